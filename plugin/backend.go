@@ -48,10 +48,12 @@ type backend struct {
 	records sync.RWMutex
 	pins    []*locksutil.LockEntry
 	learnt  group
+	reports group
 
 	writeTimeout time.Duration
 
-	working places // for hosts' requests that are worked on
+	working   places // for challenges and logins that are worked on
+	reporting places // the same for reports
 
 	tidied time.Time // when the records were last tidied
 }
@@ -124,8 +126,9 @@ func newBackend(mountUUID string) (*backend, error) {
 
 		writeTimeout: writeTimeout,
 		working:      places{free: maxWorking},
+		reporting:    places{free: maxGroup},
 	}
-	b.learnt.change = b.change
+	b.learnt.change, b.reports.change = b.change, b.change
 	b.Backend = &framework.Backend{
 		Help:           strings.TrimSpace(backendHelp),
 		BackendType:    logical.TypeCredential,
@@ -147,7 +150,7 @@ func (b *backend) paths() []*framework.Path {
 	return []*framework.Path{
 		b.pathConfig(),
 		b.pathRoleList(), b.pathRole(),
-		b.pathHostList(), b.pathHost(), b.pathHostAct(), b.pathHostReplace(), b.pathHostsDetailed(),
+		b.pathHostList(), b.pathHost(), b.pathHostAct(), b.pathHostReplace(), b.pathHostRename(), b.pathHostReport(), b.pathHostsDetailed(),
 		b.pathInventory(),
 		b.pathTombstoneList(), b.pathTombstone(),
 		b.pathNewTicket(), b.pathTicketList(), b.pathTicket(),

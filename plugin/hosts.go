@@ -226,6 +226,9 @@ func (b *backend) removeHost(ctx context.Context, e *edit, name string) error {
 	if err := removeVerdicts(ctx, e, name); err != nil {
 		return err
 	}
+	if err := e.Delete(ctx, reportPrefix+name); err != nil {
+		return err
+	}
 	return e.Delete(ctx, hostPrefix+name)
 }
 

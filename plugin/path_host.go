@@ -94,6 +94,9 @@ func hostResponseFields() map[string]*framework.FieldSchema {
 		Type: framework.TypeMap, Description: "Why the last login attempt was refused: at, rule, detail. Empty after a " +
 			"successful login and after a fail-over.",
 	}
+	fields["report"] = &framework.FieldSchema{
+		Type: framework.TypeMap, Description: "The last report of the host, with the time (at) when it was stored. Empty: it has sent none.",
+	}
 	for name, description := range map[string]string{
 		"reset_count":   "Reset count of the TPM at the last boot that logged in.",
 		"restart_count": "Restart count of the TPM since that reset.",
@@ -109,7 +112,7 @@ func (b *backend) readHost(ctx context.Context, req *logical.Request, d *framewo
 	if err != nil || h == nil {
 		return nil, err
 	}
-	data, err := b.describe(ctx, req.Storage, h)
+	data, err := b.describe(ctx, req.Storage, name, h)
 	if err != nil {
 		return nil, err
 	}
@@ -117,13 +120,17 @@ func (b *backend) readHost(ctx context.Context, req *logical.Request, d *framewo
 }
 
 // describe is all that is known about a host.
-func (b *backend) describe(ctx context.Context, s logical.Storage, h *host) (map[string]any, error) {
+func (b *backend) describe(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
+	last, err := lastReport(ctx, s, name, h)
+	if err != nil {
+		return nil, err
+	}
 	data := map[string]any{
 		"tpm_ids": h.TPMIDs, "ek_certificate_sha256": h.EKCertificateSHA256, "ek_issuer_serial": h.EKIssuerSerial,
 		"roles": h.Roles, "pcr_digests": h.PCRDigests, "allow_uncertified_ek": h.AllowUncertifiedEK,
 		"state": string(h.State), "way_in": string(h.WayIn), "enrolled": h.Enrolled.Format(time.RFC3339),
 		"last_seen": "", "ak_name": "", "firmware": "", "reset_count": 0, "restart_count": 0,
-		"boot": "", "would_refuse": []string{}, "last_refusal": b.lastRefusal(h),
+		"boot": "", "would_refuse": []string{}, "last_refusal": b.lastRefusal(h), "report": last,
 	}
 	if len(h.TPMIDs) == 0 {
 		return data, nil

@@ -54,7 +54,7 @@ func (b *backend) listDetailed(ctx context.Context, req *logical.Request, d *fra
 		if h == nil {
 			continue // deleted meanwhile
 		}
-		if info[name], err = b.describe(ctx, req.Storage, h); err != nil {
+		if info[name], err = b.describe(ctx, req.Storage, name, h); err != nil {
 			return nil, err
 		}
 	}

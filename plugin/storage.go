@@ -29,6 +29,7 @@ const (
 	pendingPrefix   = "pending/"     // TPM ID → pending
 	baselinePrefix  = "baseline/"
 	verdictPrefix   = "verdict/" // host/role → report
+	reportPrefix    = "report/"  // host → reported
 	seenPrefix      = "seen/"    // shard → sightings
 	approvalPrefix  = "approval/"
 	codePrefix      = "code/" // code of a TPM that is approved and has not come → owner

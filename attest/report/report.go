@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package report
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+)
+
+// MaxSize is the longest report, in bytes of JSON.
+const MaxSize = 4 << 10
+
+// Report has no names and no dates of certificates: the serial number leads to them.
+type Report struct {
+	Version      string        `json:"version"`                 // of omen-agent
+	Document     string        `json:"join_document,omitempty"` // its SHA-256; "" if the host was set up by hand
+	Certificates []Certificate `json:"certificates,omitempty"`
+	Roots        []string      `json:"roots,omitempty"` // SHA-256 of each root that the host trusts
+	Alarms       []Alarm       `json:"alarms,omitempty"`
+}
+
+// Certificate is one that the host is configured to have.
+type Certificate struct {
+	Name   string `json:"name"`             // as in its PKI role, <host>.<name>
+	Serial string `json:"serial,omitempty"` // of the installed one; "" if there is none
+	State  State  `json:"state"`
+}
+
+// State says whether a service presents a certificate.
+type State string
+
+// The states of a certificate.
+const (
+	Served    State = "served"
+	NotServed State = "not-served"
+	NotAsked  State = "not-asked" // it is a client's, no address is known, or its service was stopped
+)
+
+// Alarm is the most urgent alarm of one kind.
+type Alarm struct {
+	Kind  string    `json:"kind"`
+	Level string    `json:"level"` // info, warning or critical
+	Since time.Time `json:"since"`
+}
+
+var (
+	version = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.+~_-]{0,63}$`)
+	digest  = regexp.MustCompile(`^[0-9a-f]{64}$`)
+	name    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
+	serial  = regexp.MustCompile(`^([0-9a-f]{2}(:[0-9a-f]{2}){0,31})?$`)
+)
+
+// Decode reads and checks a report. It refuses fields that it does not know.
+func Decode(text []byte) (*Report, error) {
+	if len(text) > MaxSize {
+		return nil, fmt.Errorf("report is longer than %d bytes", MaxSize)
+	}
+	r, decoder := new(Report), json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if decoder.Decode(r) != nil || !json.Valid(text) { // the error would quote the host
+		return nil, errors.New("report has an unknown field, or one of another type")
+	}
+	return r, r.Check()
+}
+
+// Check holds each field against its pattern. Its error names the field, and never quotes it.
+func (r *Report) Check() error {
+	for _, field := range []struct {
+		name    string
+		invalid bool
+	}{
+		{"version", !version.MatchString(r.Version)},
+		{"join_document", r.Document != "" && !digest.MatchString(r.Document)},
+		{"certificates", slices.ContainsFunc(r.Certificates, Certificate.invalid)},
+		{"roots", slices.ContainsFunc(r.Roots, func(root string) bool { return !digest.MatchString(root) })},
+		{"alarms", slices.ContainsFunc(r.Alarms, Alarm.invalid)},
+	} {
+		if field.invalid {
+			return fmt.Errorf("report has an invalid value in %s", field.name)
+		}
+	}
+	return nil
+}
+
+func (c Certificate) invalid() bool {
+	return !name.MatchString(c.Name) || !serial.MatchString(c.Serial) || !slices.Contains([]State{Served, NotServed, NotAsked}, c.State)
+}
+
+func (a Alarm) invalid() bool {
+	return !name.MatchString(a.Kind) || !slices.Contains([]string{"info", "warning", "critical"}, a.Level) || a.Since.IsZero()
+}
+
+// Find returns the certificate of that name. The report may be nil.
+func (r *Report) Find(name string) (Certificate, bool) {
+	if r != nil {
+		if at := slices.IndexFunc(r.Certificates, func(c Certificate) bool { return c.Name == name }); at >= 0 {
+			return r.Certificates[at], true
+		}
+	}
+	return Certificate{}, false
+}
+
+// Alarm returns the alarm of that kind. The report may be nil.
+func (r *Report) Alarm(kind string) (Alarm, bool) {
+	if r != nil {
+		if at := slices.IndexFunc(r.Alarms, func(a Alarm) bool { return a.Kind == kind }); at >= 0 {
+			return r.Alarms[at], true
+		}
+	}
+	return Alarm{}, false
+}
+
+// Path returns where a host writes its report, below the mount of the auth method.
+func Path(mount, host string) string { return mount + "/host/" + host + "/report" }

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package plugin
+
+import (
+	"context"
+
+	"github.com/openbao/openbao/sdk/v2/framework"
+	"github.com/openbao/openbao/sdk/v2/logical"
+)
+
+func (b *backend) pathHostRename() *framework.Path {
+	return &framework.Path{
+		Pattern: hostPrefix + framework.GenericNameRegex("name") + "/rename",
+		DisplayAttrs: &framework.DisplayAttributes{
+			OperationPrefix: operationPrefix, OperationVerb: "rename", OperationSuffix: "host",
+		},
+		Fields: map[string]*framework.FieldSchema{
+			"name": {Type: framework.TypeString, Description: "Name of the host."},
+			"to":   {Type: framework.TypeString, Required: true, Description: "Its new name, which no host may have."},
+		},
+		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: written(b.rename, "Rename a host.")},
+		HelpSynopsis:    renameSynopsis,
+		HelpDescription: renameDescription,
+	}
+}
+
+func (b *backend) rename(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	from, to := d.Get("name").(string), d.Get("to").(string)
+	if err := checkHostName(to); err != nil {
+		return answer(err)
+	}
+	b.records.Lock()
+	defer b.records.Unlock()
+	return answer(b.edit(ctx, req.Storage, func(e *edit) error {
+		h, err := load[host](ctx, e, hostPrefix+from)
+		if err != nil {
+			return err
+		}
+		other, err := e.Get(ctx, hostPrefix+to)
+		switch {
+		case err != nil:
+			return err
+		case h == nil:
+			return mistake("host does not exist")
+		case other != nil:
+			return mistakef("host %s already exists", to)
+		}
+		if err := b.placeHost(ctx, e, to, nil, h, ""); err != nil {
+			return err
+		}
+		return handOver(ctx, e, from, to)
+	}))
+}
+
+// handOver moves the report and the verdicts of a host to its new name, and deletes its old record.
+func handOver(ctx context.Context, s logical.Storage, from, to string) error {
+	roles, err := s.ListPage(ctx, verdictPrefix+from+"/", "", -1)
+	if err != nil {
+		return err
+	}
+	for _, role := range roles {
+		if err := move(ctx, s, verdictPrefix+from+"/"+role, verdictPrefix+to+"/"+role); err != nil {
+			return err
+		}
+	}
+	if err := move(ctx, s, reportPrefix+from, reportPrefix+to); err != nil {
+		return err
+	}
+	return s.Delete(ctx, hostPrefix+from)
+}
+
+func move(ctx context.Context, s logical.Storage, from, to string) error {
+	entry, err := s.Get(ctx, from)
+	if err != nil || entry == nil {
+		return err
+	}
+	if err := s.Put(ctx, &logical.StorageEntry{Key: to, Value: entry.Value}); err != nil {
+		return err
+	}
+	return s.Delete(ctx, from)
+}
+
+const (
+	renameSynopsis    = "Give a host another name."
+	renameDescription = `
+The host keeps its TPM, attestation key, roles, state, verdicts and report, and no TPM gets a
+tombstone. Its next login has the new name, and the policy omen-host-<new name>. Policies and
+PKI roles are not renamed: omen apply does all three for a host with was in the fleet file.
+`
+)

@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package plugin
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"time"
+
+	"github.com/openbao/openbao/sdk/v2/framework"
+	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/attest"
+	hostreport "funlab.casa/omen/attest/report"
+)
+
+// reported is the last report of a host. No login reads it.
+type reported struct {
+	TPMID attest.TPMID `json:"tpm_id"` // of the host then: the report of another board is not shown
+	dated
+}
+
+// dated is what operators get of a report.
+type dated struct {
+	hostreport.Report
+	At time.Time `json:"at"`
+}
+
+func (b *backend) pathHostReport() *framework.Path {
+	write := written(b.writeReport, "Store the report of a host.")
+	write.Responses = ok(map[string]*framework.FieldSchema{"at": {Type: framework.TypeString, Description: "When it was stored, RFC 3339."}})
+	return &framework.Path{
+		Pattern: hostPrefix + framework.GenericNameRegex("name") + "/report",
+		DisplayAttrs: &framework.DisplayAttributes{
+			OperationPrefix: operationPrefix, OperationVerb: "write", OperationSuffix: "host-report",
+		},
+		Fields: map[string]*framework.FieldSchema{
+			"name":          {Type: framework.TypeString, Description: "Name of the host."},
+			"version":       {Type: framework.TypeString, Required: true, Description: "Version of omen-agent."},
+			"join_document": {Type: framework.TypeString, Description: "SHA-256 of the document by which the host has joined."},
+			"certificates":  {Type: framework.TypeSlice, Description: "For each certificate: name, serial, and state (served, not-served or not-asked)."},
+			"roots":         {Type: framework.TypeStringSlice, Description: "SHA-256 of each root certificate that the host trusts."},
+			"alarms":        {Type: framework.TypeSlice, Description: "For each alarm: kind, level, since."},
+		},
+		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: write},
+		HelpSynopsis:    reportSynopsis,
+		HelpDescription: reportDescription,
+	}
+}
+
+// writeReport answers when the report is stored. Reports have places and transactions of their
+// own, so no login waits for one.
+func (b *backend) writeReport(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	name := d.Get("name").(string)
+	r, err := decodeReport(req.Data)
+	if err != nil {
+		return answer(mistake(err.Error()))
+	}
+	leave, err := b.reporting.enter(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	b.records.RLock()
+	defer b.records.RUnlock()
+	h, err := get[host](ctx, b.reader(req.Storage), hostPrefix+name)
+	if err != nil {
+		return nil, err
+	}
+	if h == nil || h.State != hostActive {
+		return answer(mistake("host does not exist, or is not active"))
+	}
+	record := reported{h.logsIn(), dated{*r, b.wallClock().UTC().Truncate(time.Second)}}
+	store := func(ctx context.Context, s logical.Storage) error { return save(ctx, s, reportPrefix+name, record) }
+	if err := b.reports.do(req.Storage, []write{store}); err != nil {
+		return nil, err
+	}
+	return &logical.Response{Data: map[string]any{"at": record.At.Format(time.RFC3339)}}, nil
+}
+
+func decodeReport(data map[string]any) (*hostreport.Report, error) {
+	if room(hostreport.MaxSize, data) < 0 {
+		return nil, mistakef("report is longer than %d bytes", hostreport.MaxSize)
+	}
+	data = maps.Clone(data)
+	delete(data, "name") // it is in the path
+	text, err := json.Marshal(data)
+	if err != nil {
+		return nil, err
+	}
+	return hostreport.Decode(text)
+}
+
+// lastReport returns the fields of a host's report, none if it has not sent one.
+func lastReport(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
+	fields := map[string]any{}
+	r, err := load[reported](ctx, s, reportPrefix+name)
+	if err != nil || r == nil || r.TPMID != h.logsIn() {
+		return fields, err
+	}
+	text, err := json.Marshal(r.dated)
+	if err != nil {
+		return nil, err
+	}
+	return fields, json.Unmarshal(text, &fields)
+}
+
+const (
+	reportSynopsis    = "Store what a host says that it runs and serves."
+	reportDescription = `
+omen-agent writes its report when it has changed. The policy of the host must allow update
+on this path. A report has at most 4 KiB, replaces the previous one, and is shown with the
+host. It is the host's own word: it gives no rights, and no login depends on it.
+`
+)
