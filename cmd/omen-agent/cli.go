@@ -38,6 +38,7 @@ type cli struct {
 	Status    statusCommand    `cmd:"" help:"Show installed certificates, their expiry, and the last and next renewal."`
 	Doctor    doctorCommand    `cmd:"" help:"Find problems that prevent renewals, and show how to fix them."`
 	Verify    verifyCommand    `cmd:"" help:"Check that every service presents its installed certificate."`
+	Report    reportCommand    `cmd:"" help:"Tell OpenBao now what this host serves. omen-agent run does so after each change."`
 	Unseal    unsealCommand    `cmd:"" help:"Unseal keys for the services. Runs at boot, without a network."`
 	Announce  announceCommand  `cmd:"" help:"Announce PCR values of a planned change, so that keys can also be unsealed after it."`
 	Rollback  rollbackCommand  `cmd:"" help:"Restore the previous certificates, restart services and check what they present."`
@@ -50,6 +51,7 @@ type cli struct {
 	Version   versionCommand   `cmd:"" help:"Show the version."`
 
 	Reload     reloadCommand            `cmd:"" hidden:"" help:"Have omen-agent run reload its configuration. For ExecReload= of its unit."`
+	Continue   continueCommand          `cmd:"" hidden:"" name:"continue-join" help:"Go on with a join that waits for approval. For omen-agent-join.service."`
 	Detach     detachCommand            `cmd:"" hidden:"" help:"Put sealed keys into files, so that services start without omen-agent. For the removal of its package."`
 	Manual     manual.PageCommand       `cmd:"" hidden:"" help:"Print the manual page."`
 	Completion manual.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
@@ -83,7 +85,7 @@ func (j *job) agent() (*agent.Agent, error) {
 	}
 	a, err := agent.New(c, j.log)
 	if err == nil {
-		a.Hint = hint
+		a.Hint, a.Version = hint, version
 	}
 	return a, err
 }

@@ -76,6 +76,8 @@ func hint(err error) string {
 		return "" // each problem has its own
 	case errors.Is(err, errUsage) && remedy.Of(err) == "":
 		return "run omen-agent --help for commands and flags"
+	case errors.Is(err, join.ErrContinues):
+		return "have an operator run omen approve <host> with the code shown here; journalctl -u omen-agent-join shows how it goes on"
 	case errors.Is(err, join.ErrWaiting):
 		return "have an operator run omen approve <host> with the code shown here; then run the same command here again"
 	case errors.Is(err, join.ErrOutdated):

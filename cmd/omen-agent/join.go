@@ -18,7 +18,7 @@ type joinCommand struct {
 	URL    string   `arg:"" name:"url" help:"Address of OpenBao, as https://bao.example.org:8200."`
 	Hash   string   `arg:"" name:"hash" help:"SHA-256 of the fleet's join document."`
 	Word   []string `arg:"" name:"word" help:"Programs on this host, such as nginx; omen-agent programs lists them."`
-	NoWait bool     `help:"Do not wait for an operator to approve this host, but exit with code 9."`
+	NoWait bool     `help:"Do not wait for an operator to approve this host, but exit with code 9. Where systemd runs, omen-agent-join.service waits and joins."`
 	Device string   `help:"TPM to use instead of /dev/tpmrm0: a device, unix:PATH or tcp:HOST:PORT." placeholder:"DEV"`
 }
 
@@ -28,8 +28,22 @@ func (c *joinCommand) Run(j *job) error {
 	if err != nil {
 		return usageError(err)
 	}
-	work := join.Join{Line: line, Config: j.cli.Config, Device: c.Device, Wait: !c.NoWait, Waiting: j.showCode, Watch: j.progress, Log: j.log}
-	done, err := work.Run(j.ctx)
+	work := j.join()
+	work.Line, work.Device, work.Wait = line, c.Device, !c.NoWait
+	return j.joined(work.Start(j.ctx))
+}
+
+type continueCommand struct{}
+
+// Run goes on with the join that --no-wait has left.
+func (*continueCommand) Run(j *job) error { return j.joined(j.join().Continue(j.ctx)) }
+
+func (j *job) join() *join.Join {
+	return &join.Join{Config: j.cli.Config, Version: version, Waiting: j.showCode, Watch: j.progress, Log: j.log}
+}
+
+// joined prints the result of a join.
+func (j *job) joined(done *join.Joined, err error) error {
 	if different, is := errors.AsType[*join.DifferenceError](err); is {
 		plain.Fprintf(j.stdout, "%s", plain.Lines(different.Diff, ""))
 	}

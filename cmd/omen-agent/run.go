@@ -34,19 +34,19 @@ func (*runCommand) Run(j *job) error {
 	go systemd.Watch(j.ctx)
 	p := &process{
 		job: j, observer: j.observer(c.Metrics), api: workload.NewEndpoint(j.log),
-		names: daemon.NewNames(clock, j.log, hint), sinks: daemon.NewSinks(clock, j.log, hint),
+		checkIns: daemon.NewCheckIns(clock, j.log, hint), sinks: daemon.NewSinks(clock, j.log, hint),
 		unit: &daemon.Unit{States: service.States, ReadAgain: service.ReadAgain, Restart: service.BeginRestart, Log: j.log},
 	}
 	ctx, cancel := context.WithCancel(j.ctx)
 	var loops sync.WaitGroup
-	for _, run := range []func(context.Context){p.names.Run, p.sinks.Run, p.api.Run} {
+	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.api.Run} {
 		loops.Go(func() { run(ctx) })
 	}
 	defer loops.Wait()
 	defer cancel()
 	d := daemon.Daemon{
 		Load: p.load, Hold: c.Boot.Hold.Duration, Reload: hup, Clock: clock, Supervisor: systemd, Log: j.log, Hint: hint,
-		Fatal: func() error { p.unit.Follow(ctx); return tpm.came() },
+		Fatal: func() error { p.unit.Follow(ctx); return tpm.came() }, News: p.checkIns.Soon,
 	}
 	return d.Run(ctx)
 }
@@ -55,7 +55,7 @@ func (*runCommand) Run(j *job) error {
 type process struct {
 	job      *job
 	observer agent.Observer
-	names    *daemon.Names
+	checkIns *daemon.CheckIns
 	sinks    *daemon.Sinks
 	api      *workload.Endpoint
 	unit     *daemon.Unit
@@ -77,7 +77,7 @@ func (p *process) load() (daemon.Host, error) {
 	}
 	p.agent, a.Observer, a.Lasting = a, p.observer, true
 	a.Newest = func() (*config.Config, error) { return config.Load(j.cli.Config) }
-	p.names.Use(a)
+	p.checkIns.Use(a)
 	p.sinks.Use(a)
 	p.api.Use(a.WorkloadAPI())
 	for _, remark := range a.Rivals(j.ctx) {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -23,9 +24,10 @@ import (
 // maxFile bounds the small files that the configuration names, in bytes.
 const maxFile = 64 << 10
 
-// Agent does the job of one host. One goroutine looks and renews. Others may log in, read
-// names, fill sinks and serve the Workload API meanwhile.
+// Agent does the job of one host. One goroutine looks and renews. Others may log in, check
+// in, fill sinks and serve the Workload API meanwhile.
 type Agent struct {
+	Version  string                         // of the program; without one the host sends no reports
 	Observer Observer                       // receives attempts and states; may be nil
 	Progress func(Step)                     // is called when a step begins; may be nil
 	Hint     func(error) string             // returns the remedy of an error, for the record
@@ -39,7 +41,8 @@ type Agent struct {
 	install  *install.Installer // of Keylime's set
 	trust    trust              // as it was read last
 	history  history
-	switched func() // see OnSwitch
+	looked   atomic.Pointer[lookedReport] // of the last look that found the services settled
+	switched func()                       // see OnSwitch
 	now      func() time.Time
 	log      *slog.Logger
 

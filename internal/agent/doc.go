@@ -7,6 +7,8 @@
 //   - renew.go takes the reasons. It makes keys (keys.go), logs in (prove.go), has the keys
 //     signed (sign.go) and installs the certificates (deploy.go).
 //
+// report.go tells OpenBao what the State is, after a renewal and at each check-in (checkin.go).
+//
 // No installed file changes before every reply has been judged. The package keeps no token,
 // and the [Record] of past renewals never decides when a host renews.
 package agent

@@ -36,6 +36,7 @@ func (a *Agent) Look(ctx context.Context) (*State, error) {
 	s.Next = due(w, s, a.now())
 	if ctx.Err() == nil { // else services had no time to answer
 		a.logAlarms(s.Alarms)
+		a.noteReport(s)
 		if a.Observer != nil {
 			a.Observer.Observed(*s)
 		}

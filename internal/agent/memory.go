@@ -42,6 +42,7 @@ type memory struct {
 	Announced []Announcement        `json:"announced,omitempty"`
 	Names     map[string]roleNames  `json:"names,omitempty"` // by certificate
 	Sinks     map[string]SinkStatus `json:"sinks,omitempty"` // by file
+	Reported  reported              `json:"reported,omitzero"`
 
 	oldFiles []string // of earlier releases, found beside it
 }

@@ -150,26 +150,3 @@ func (a *Agent) roleNames(m *memory) (names map[string]roleNames) {
 	}
 	return names
 }
-
-// NamesRead returns the oldest reading of a PKI role's names, zero if there is none.
-func (a *Agent) NamesRead() (oldest time.Time) {
-	for _, names := range a.roleNames(a.recall()) {
-		if oldest.IsZero() || names.Read.Before(oldest) {
-			oldest = names.Read
-		}
-	}
-	return oldest
-}
-
-// ReadNames logs in and reads the names again. The next look compares them with what is installed.
-func (a *Agent) ReadNames(ctx context.Context) error {
-	session, _, err := a.TryLogin(ctx)
-	if err != nil {
-		return err
-	}
-	for _, c := range a.config.Certificates {
-		_, failed := a.Named(ctx, session, &c)
-		err = errors.Join(err, at(StepSign, c.Name, failed))
-	}
-	return err
-}

@@ -109,15 +109,15 @@ func TestReadNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := s.asked("login")
-	if !p.NamesRead().IsZero() || p.State().Certificates[0].Wanted.CommonName != "" {
-		t.Errorf("read at %s: %+v", p.NamesRead(), p.State().Certificates[0].Wanted)
+	if !p.LastLogin().IsZero() || p.State().Certificates[0].Wanted.CommonName != "" {
+		t.Errorf("read at %s: %+v", p.LastLogin(), p.State().Certificates[0].Wanted)
 	}
 	s.role = `{"allowed_domains":["localhost","web.test"],"allow_bare_domains":true}`
-	if err := p.ReadNames(t.Context()); err != nil {
+	if err := p.CheckIn(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if got := p.State().Certificates[0].Wanted; got.CommonName != "web.test" || !slices.Equal(got.DNS, []string{"localhost"}) || time.Since(p.NamesRead()) > time.Minute {
-		t.Errorf("read at %s: %+v", p.NamesRead(), got)
+	if got := p.State().Certificates[0].Wanted; got.CommonName != "web.test" || !slices.Equal(got.DNS, []string{"localhost"}) || time.Since(p.LastLogin()) > time.Minute {
+		t.Errorf("read at %s: %+v", p.LastLogin(), got)
 	}
 	if n := s.asked("login") - before; n != 1 || len(s.logins[len(s.logins)-1].Keys) != 0 {
 		t.Errorf("%d logins, the last over %d keys", n, len(s.logins[len(s.logins)-1].Keys))
@@ -127,7 +127,7 @@ func TestReadNames(t *testing.T) {
 	}
 	for role, words := range map[string]string{"": "permission denied", `{"allow_any_name":true}`: "allow_any_name"} {
 		s.role = role
-		err := p.ReadNames(t.Context())
+		err := p.CheckIn(t.Context())
 		if !Unnamed(err) || !Refused(err) || result(err) != RenewalRefused || !strings.Contains(err.Error(), words) {
 			t.Errorf("%v, want one about %s", err, words)
 		}

@@ -83,6 +83,7 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 		return nil, err // nothing was tried
 	}
 	r.record(ctx, outcome, err)
+	r.report(ctx)
 	return outcome, err
 }
 

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/bao"
 	"funlab.casa/omen/internal/config"
@@ -38,9 +39,10 @@ type server struct {
 	paths  []string               // what was asked
 	logins []*attest.LoginRequest // that arrived
 
-	policies []string    // of the tokens
-	role     string      // JSON of pki_int/roles/spire.nginx; "" is denied
-	older    attest.Rule // to a challenge that carries intermediates; "" takes them
+	policies []string         // of the tokens
+	role     string           // JSON of pki_int/roles/spire.nginx; "" is denied
+	older    attest.Rule      // to a challenge that carries intermediates; "" takes them
+	reports  []*report.Report // that were stored; nil: they are denied
 }
 
 func newServer(t *testing.T, script ...string) *server {
@@ -87,6 +89,14 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		answer(w, map[string]any{"data": json.RawMessage(s.role)})
+	case report.Path("auth/tpm", "spire"):
+		said, err := report.Decode(body)
+		if err != nil || s.reports == nil {
+			refuse(w, 403, "permission denied")
+			return
+		}
+		s.reports = append(s.reports, said)
+		answer(w, map[string]any{"data": map[string]any{"at": time.Now()}})
 	case "sys/health":
 		answer(w, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
 	case "sys/wrapping/lookup", "sys/wrapping/unwrap":

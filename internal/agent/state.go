@@ -32,6 +32,7 @@ type State struct {
 	TPM    *host.Condition // nil if the TPM cannot be asked
 	Next   Plan            // the next renewal
 	Soon   bool            // something has to be looked at again before long
+	News   bool            // OpenBao has another report than this State gives
 
 	memory  *memory
 	history history
@@ -84,6 +85,9 @@ func (a *Agent) State() *State {
 		s.HeldUntil = m.Cooldown.Until
 	}
 	s.NoTPMKeys, s.Remarks = withoutTPMKeys(a.config.Certificates), append(a.Remarks(), a.notRenewed(names)...)
+	if m.Reported.Refused != "" {
+		s.Remarks = append(s.Remarks, m.Reported.Refused)
+	}
 	s.raiseAlarms()
 	return s
 }

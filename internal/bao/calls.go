@@ -17,6 +17,7 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/grant"
 )
 
@@ -27,6 +28,7 @@ const (
 	opUnwrap    = "unwrap"
 	opSign      = "sign"
 	opRole      = "role"
+	opReport    = "report"
 	opHealth    = "health"
 	opPublished = "published"
 )
@@ -148,6 +150,19 @@ func (c *Client) ReadPKIRole(ctx context.Context, s *Session, path, role string)
 		}
 		return read, s.explain(err)
 	})
+}
+
+// Report has OpenBao store the report of the session's host. It asks the node of the login, once.
+func (c *Client) Report(ctx context.Context, s *Session, r *report.Report) error {
+	body, err := json.Marshal(r)
+	if err != nil {
+		return fmt.Errorf("encode report: %w", err)
+	}
+	stored := func(*api.Secret) error { return nil }
+	if failure := c.call(opReport, s.Node).once(ctx, report.Path(c.authPath, s.Host), body, s.Token, stored); failure != nil {
+		return s.explain(failure)
+	}
+	return nil
 }
 
 // nodesFrom returns the nodes beginning with first.

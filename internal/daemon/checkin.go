@@ -9,81 +9,86 @@ import (
 	"time"
 )
 
-// Namer reads which names certificates may have; an [agent.Agent] does.
-type Namer interface {
-	// NamesRead is when it did so last; zero where no certificate is to be asked about.
-	NamesRead() time.Time
-	// ReadNames asks OpenBao, by one login.
-	ReadNames(ctx context.Context) error
+// Member is a host that checks in with OpenBao; an [agent.Agent] is one.
+type Member interface {
+	// LastLogin returns when it last logged in; zero before its first renewal.
+	LastLogin() time.Time
+	// CheckIn reads the names of its certificates and sends its report, with one login.
+	CheckIn(ctx context.Context) error
 }
 
-// When names are read again. The look that finds more than is installed comes up to ten
-// minutes later, so that names count within the hour.
+// When a host checks in. The look that finds new names comes up to ten minutes later, so that
+// names count within the hour.
 const (
-	readAgain   = 35 * time.Minute
-	readSpread  = 13 * time.Minute
-	readOverdue = 5 * time.Minute // hosts that start together do not ask together
+	checkInEvery  = 35 * time.Minute
+	checkInSpread = 13 * time.Minute
+	checkInFirst  = 5 * time.Minute // hosts that start together do not ask together
 )
 
-// Names has the names of certificates read every hour, beside the renewals of a [Daemon].
-// What fails here is logged, and stops no renewal.
-type Names struct {
+// CheckIns has a host check in every hour, beside the renewals of a [Daemon]. A failure is logged,
+// and stops no renewal.
+type CheckIns struct {
 	clock Clock
 	log   *slog.Logger
 	hint  Hint
-	next  chan Namer // what Use was called with last
-	host  Namer
+	next  chan Member // the last argument of Use; nil stands for Soon
+	host  Member
 	pace  *pace
 	due   time.Duration // in elapsed time
 }
 
-// NewNames makes one that has nothing to read yet.
-func NewNames(clock Clock, log *slog.Logger, hint Hint) *Names {
-	return &Names{clock: clock, log: log, hint: hint, next: make(chan Namer, 1)}
+// NewCheckIns returns one that has no host yet.
+func NewCheckIns(clock Clock, log *slog.Logger, hint Hint) *CheckIns {
+	return &CheckIns{clock: clock, log: log, hint: hint, next: make(chan Member, 1)}
 }
 
-// Use has the names of a configuration read from now on. It is called by one goroutine.
-func (n *Names) Use(host Namer) {
-	tellLast(n.next, host)
+// Use switches to the host of another configuration. Use and Soon are called by one goroutine.
+func (c *CheckIns) Use(host Member) { tellLast(c.next, host) }
+
+// Soon has the host check in within a minute, unless it waits after a failure.
+func (c *CheckIns) Soon() {
+	select {
+	case c.next <- nil:
+	default: // the next look asks again
+	}
 }
 
-// Run reads them until ctx ends.
-func (n *Names) Run(ctx context.Context) {
+// Run checks in until ctx ends.
+func (c *CheckIns) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		now, at := n.clock.Now(), n.clock.Now().Add(lookAgain)
-		if n.host != nil {
-			at = now.Add(n.due - n.clock.Elapsed())
+		now, at := c.clock.Now(), c.clock.Now().Add(lookAgain)
+		if c.host != nil {
+			at = now.Add(c.due - c.clock.Elapsed())
 		}
 		if !at.After(now) {
-			n.read(ctx)
+			c.checkIn(ctx)
 			continue
 		}
-		if host, told := await(ctx, n.clock, n.log, at, n.next); told {
-			n.host, n.pace = host, newPace("cannot read the names in PKI roles", n.hint)
-			n.plan()
+		switch host, told := await(ctx, c.clock, c.log, at, c.next); {
+		case host != nil:
+			c.host, c.pace = host, newPace("cannot check in with OpenBao", c.hint)
+			c.plan(min(checkInEvery, host.LastLogin().Add(checkInEvery).Sub(c.clock.Now())))
+		case told && c.host != nil && c.pace.said == "":
+			c.due = min(c.due, c.clock.Elapsed()+atLeast)
 		}
 	}
 }
 
-// plan says when to read again.
-func (n *Names) plan() {
-	rest := readOverdue
-	if last := n.host.NamesRead(); !last.IsZero() {
-		rest = max(rest, min(readAgain, last.Add(readAgain).Sub(n.clock.Now())))
-	}
-	spread := time.Duration(rand.Int64N(int64(readSpread))) //nolint:gosec // spreads logins, hides nothing
-	n.due = n.clock.Elapsed() + rest + spread
+// plan sets the next check-in to a random time after the rest.
+func (c *CheckIns) plan(rest time.Duration) {
+	spread := time.Duration(rand.Int64N(int64(checkInSpread))) //nolint:gosec // spreads logins, hides nothing
+	c.due = c.clock.Elapsed() + max(rest, checkInFirst) + spread
 }
 
-func (n *Names) read(ctx context.Context) {
-	if n.host.NamesRead().IsZero() { // nothing to ask about, or not before the first renewal
-		n.plan()
+func (c *CheckIns) checkIn(ctx context.Context) {
+	if c.host.LastLogin().IsZero() { // its renewals say why
+		c.plan(0)
 		return
 	}
-	if err := n.host.ReadNames(ctx); err != nil && ctx.Err() == nil {
-		n.due = n.clock.Elapsed() + n.pace.failed(n.log, err, 0)
+	if err := c.host.CheckIn(ctx); err != nil && ctx.Err() == nil {
+		c.due = c.clock.Elapsed() + c.pace.failed(c.log, err, 0)
 		return
 	}
-	n.pace.succeeded()
-	n.plan()
+	c.pace.succeeded()
+	c.plan(checkInEvery)
 }

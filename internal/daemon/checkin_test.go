@@ -21,9 +21,9 @@ type register struct {
 	answer error
 }
 
-func (r *register) NamesRead() time.Time { return r.last }
+func (r *register) LastLogin() time.Time { return r.last }
 
-func (r *register) ReadNames(context.Context) error {
+func (r *register) CheckIn(context.Context) error {
 	r.reads = append(r.reads, time.Now())
 	if r.answer == nil {
 		r.last = r.Now()
@@ -32,10 +32,10 @@ func (r *register) ReadNames(context.Context) error {
 }
 
 // read reads names while act happens, in time that takes none.
-func (r *register) read(act func(*Names)) (said string) {
+func (r *register) read(act func(*CheckIns)) (said string) {
 	var log bytes.Buffer
 	ctx, stop := context.WithCancel(r.t.Context())
-	n := NewNames(r, slog.New(slog.NewTextHandler(&log, nil)), hint)
+	n := NewCheckIns(r, slog.New(slog.NewTextHandler(&log, nil)), hint)
 	n.Use(r)
 	ended := make(chan struct{})
 	go func() { defer close(ended); n.Run(ctx) }()
@@ -51,7 +51,7 @@ func (r *register) read(act func(*Names)) (said string) {
 func TestNamesAreReadEveryHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &register{machine: newMachine(t), last: time.Now()}
-		r.read(func(*Names) { after(10 * 24 * time.Hour) })
+		r.read(func(*CheckIns) { after(10 * 24 * time.Hour) })
 		least, longest := time.Hour, time.Duration(0)
 		for i := 1; i < len(r.reads); i++ {
 			gap := r.reads[i].Sub(r.reads[i-1])
@@ -63,11 +63,11 @@ func TestNamesAreReadEveryHour(t *testing.T) {
 	})
 }
 
-// TestNobodyIsAskedForNoName: a host whose agent.toml has all names logs in for none.
-func TestNobodyIsAskedForNoName(t *testing.T) {
+// TestNoCheckInBeforeTheFirstRenewal: such a host has nothing to read or to report.
+func TestNoCheckInBeforeTheFirstRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &register{machine: newMachine(t)}
-		r.read(func(n *Names) {
+		r.read(func(n *CheckIns) {
 			after(5 * time.Hour)
 			if len(r.reads) != 0 {
 				t.Errorf("read at %v", r.reads)
@@ -86,13 +86,28 @@ func TestNobodyIsAskedForNoName(t *testing.T) {
 func TestNamesThatCannotBeRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &register{machine: newMachine(t), last: time.Now(), answer: errors.New("no answer")}
-		said := r.read(func(*Names) {
+		said := r.read(func(*CheckIns) {
 			after(2 * time.Hour)
 			r.setClock(-24 * time.Hour)
 			after(22 * time.Hour)
 		})
-		if n := len(r.reads); n < 24 || n > 24*60 || strings.Count(said, "cannot read the names in PKI roles") != 1 {
+		if n := len(r.reads); n < 24 || n > 24*60 || strings.Count(said, "cannot check in with OpenBao") != 1 {
 			t.Errorf("%d times:\n%s", n, said)
 		}
+	})
+}
+
+// TestNewsAreReportedSoon: within a minute, but not sooner than a failure allows.
+func TestNewsAreReportedSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &register{machine: newMachine(t), last: time.Now(), answer: denied(time.Now())}
+		r.read(func(c *CheckIns) {
+			for range 2 {
+				c.Soon()
+				if after(atLeast + time.Second); len(r.reads) != 1 {
+					t.Errorf("checked in at %v", r.reads)
+				}
+			}
+		})
 	})
 }

@@ -64,6 +64,7 @@ type Daemon struct {
 	Log        *slog.Logger
 	Hint       Hint
 	Fatal      func() error // an error that only a restart of this process ends; may be nil
+	News       func()       // is called when a look finds something to report; may be nil
 
 	host      Host
 	boot      *boot
@@ -86,13 +87,13 @@ func (d *Daemon) Run(ctx context.Context) error {
 	defer d.boot.holdFor(ctx, d.Hold)()
 	for ctx.Err() == nil {
 		d.Supervisor.Alive()
+		if d.host.Superseded() {
+			d.reload()
+		}
 		if d.Fatal != nil {
 			if err := d.Fatal(); err != nil {
 				return err
 			}
-		}
-		if d.host.Superseded() {
-			d.reload()
 		}
 		next, soon := d.look(ctx)
 		if d.Clock.Now().Before(next) {
@@ -120,6 +121,9 @@ func (d *Daemon) look(ctx context.Context) (next time.Time, soon bool) {
 	allowed := now.Add(d.notBefore - d.Clock.Elapsed())
 	if err != nil { // a renewal may repair it, or says what is wrong
 		d.pace.say(d.Log, "cannot read the installed certificates", agent.EventFailed, err, atLeast)
+	}
+	if state.News && d.News != nil {
+		d.News()
 	}
 	d.plan, next = state.Next, state.Next.At
 	if from := state.ValidFrom(); now.Before(from) { // by a wrong clock nothing is due, or everything

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/remedy"
@@ -107,7 +108,11 @@ func (j *Join) complete(ctx context.Context, h *found, p *plan) (*Joined, error)
 		a, err = j.renewed(ctx)
 	}
 	if err != nil {
-		return nil, errors.Join(asBefore(err), h.place.write(authorities(old), 0), h.place.in(h.place.restore), h.record(h.document), h.place.in(tidy))
+		err = errors.Join(asBefore(err), h.place.write(authorities(old), 0), h.place.in(h.place.restore), h.record(h.document), h.place.in(tidy))
+		if before, unusable := j.agent(); unusable == nil && a != nil {
+			_, _ = before.Report(ctx) // the renewal has reported what is undone now; else the service corrects that
+		}
+		return nil, err
 	}
 	if err := errors.Join(h.place.in(tidy), h.renewer.begin(ctx)); err != nil {
 		return nil, err
@@ -140,7 +145,10 @@ func (j *Join) renewed(ctx context.Context) (*agent.Agent, error) {
 	}
 	defer j.Watch(a)()
 	err = j.patiently(ctx, "no certificates yet; trying again", func() error {
-		_, err := a.Renew(ctx, nil)
+		outcome, err := a.Renew(ctx, nil)
+		if outcome != nil && j.hasAll(a.Config(), outcome.Renewed) { // the fleet may have taken another program away
+			return nil
+		}
 		return err
 	})
 	if errors.Is(err, service.ErrNotFound) {
@@ -150,13 +158,28 @@ func (j *Join) renewed(ctx context.Context) (*agent.Agent, error) {
 	return a, err
 }
 
+// hasAll reports whether the certificates of all programs of the line are among these.
+func (j *Join) hasAll(c *config.Config, names []string) bool {
+	var renewed present
+	for _, one := range c.Certificates {
+		if slices.Contains(names, one.Name) {
+			renewed.profiles = append(renewed.profiles, one.ProfileName())
+		}
+	}
+	return renewed.keeps(j.Line.Words...)
+}
+
 // agent is that of the agent.toml in its place.
 func (j *Join) agent() (*agent.Agent, error) {
 	c, err := config.Load(j.Config)
 	if err != nil {
 		return nil, err
 	}
-	return agent.New(c, j.Log)
+	a, err := agent.New(c, j.Log)
+	if err == nil {
+		a.Version = j.Version
+	}
+	return a, err
 }
 
 // already describes this host if all its certificates are installed and proven, else it returns nil.

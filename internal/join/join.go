@@ -18,6 +18,7 @@ import (
 type Join struct {
 	Line    Line
 	Config  string                                    // path of agent.toml
+	Version string                                    // of this program, for the report
 	Device  string                                    // of the TPM; "" is that of agent.toml, or the default
 	Wait    bool                                      // for an operator's approval, and longer than half a minute for a server that is away
 	Waiting func(code attest.Code, goesOn bool) error // hears once that an operator has to approve this host

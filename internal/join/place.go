@@ -22,13 +22,13 @@ import (
 )
 
 // Folder is what join makes beside agent.toml, with the CAs that this names.
-const Folder = "joined"
+const Folder = joindoc.Folder
 
 // Names in the folder. While a host joins, the file of the document has another name, and
 // beside it is what the host goes back to.
 const (
-	documentName = "document.json"
-	joiningName  = "joining.json"
+	documentName = joindoc.File
+	joiningName  = joindoc.JoiningFile
 	newName      = "agent.toml"  // until it is in its place
 	beforeName   = "before.toml" // the agent.toml that was there
 	noneName     = "none"        // says that there was none

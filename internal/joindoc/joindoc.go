@@ -25,6 +25,13 @@ const (
 	maxRoots     = 4 // of one mount, while a CA is replaced
 )
 
+// A host keeps its document in a folder beside agent.toml, with the CAs that it names.
+const (
+	Folder      = "joined"
+	File        = "document.json"
+	JoiningFile = "joining.json" // its name until the first join has ended
+)
+
 // Document is what a host has to know before it can log in.
 type Document struct {
 	Version        int      `json:"version"`

@@ -51,7 +51,12 @@ func (c *Container) Unpack(ctx context.Context, module string) (err error) {
 }
 
 // Root is where its files are.
-func (c *Container) Root() string { return filepath.Join(c.dir, "root") }
+func (c *Container) Root() string {
+	if c.dir == "" { // a relative path would put files into the checkout
+		panic("nspawn: Root before Unpack")
+	}
+	return filepath.Join(c.dir, "root")
+}
 
 // Boot starts nspawn as PID 1 of a namespace of its own: whatever ends it ends the whole
 // container. It returns when all jobs of the boot are done.

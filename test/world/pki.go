@@ -142,7 +142,11 @@ func hostPolicy(names HostNames) string {
 			"  allowed_parameters = { \"csr\" = [], \"ttl\" = [], \"format\" = [] }\n}\n"+
 			"path %q {\n  capabilities = [\"read\"]\n}\n", path, strings.Replace(path, "/sign/", "/roles/", 1))
 	}
-	return out.String()
+	return out.String() + reportRule(names.Host)
+}
+
+func reportRule(host string) string {
+	return fmt.Sprintf("path \"auth/tpm/host/%s/report\" {\n  capabilities = [\"update\"]\n}\n", host)
 }
 
 // A ProgramRole is the PKI role of one program's certificate on a host.
@@ -180,6 +184,6 @@ func (b *OpenBao) AllowPrograms(ctx context.Context, host string, roles ...Progr
 			fmt.Fprintf(&policy, "path %q {\n  capabilities = [\"read\"]\n}\n", "pki_int/roles/"+path)
 		}
 	}
-	_, err := b.Write(ctx, "sys/policies/acl/omen-host-"+host, map[string]any{"policy": policy.String()})
+	_, err := b.Write(ctx, "sys/policies/acl/omen-host-"+host, map[string]any{"policy": policy.String() + reportRule(host)})
 	return err
 }

@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"io"
+	"strings"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/plain"
+)
+
+type reportCommand struct{}
+
+// Run sends the report, and prints what it says of each certificate.
+func (*reportCommand) Run(j *job, a *agent.Agent) error {
+	sent, err := a.Report(j.ctx)
+	if err != nil {
+		return err
+	}
+	return show(j, sent, func(w io.Writer, r *report.Report) {
+		for _, c := range r.Certificates {
+			plain.Fprintf(w, "%s\t%s\t%s\n", c.Name, strings.ReplaceAll(string(c.State), "-", " "), c.Serial)
+		}
+	})
+}

@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"time"
+
+	"funlab.casa/omen/attest/report"
+)
+
+// lookedReport is the report of one look.
+type lookedReport struct {
+	*report.Report
+	at time.Time
+}
+
+// noteReport keeps the report of a look for the next check-in. Services that start or reload get
+// their time first: after a power cut, a fleet would report twice for nothing.
+func (a *Agent) noteReport(s *State) {
+	if a.Version == "" || s.Soon {
+		return
+	}
+	r, last := a.reportOf(s), s.memory.Reported
+	a.looked.Store(&lookedReport{r, s.Time})
+	s.News = last.Refused == "" && !reflect.DeepEqual(r, last.Report)
+}
+
+// LastLogin returns when this host last renewed or read its names, zero if it never has.
+func (a *Agent) LastLogin() time.Time {
+	m := a.recall()
+	last := m.LastSuccess
+	for _, names := range a.roleNames(m) {
+		last = latest(last, names.Read)
+	}
+	return last
+}
+
+// CheckIn logs in between renewals. It reads the names in the host's PKI roles, which the next
+// look compares with what is installed, and sends the report of the last look if that is new.
+func (a *Agent) CheckIn(ctx context.Context) error {
+	session, _, err := a.TryLogin(ctx)
+	if err != nil {
+		return err
+	}
+	if a.recall().Host != session.Host { // it was renamed
+		a.remember(func(m *memory) { m.Host = session.Host })
+	}
+	for _, c := range a.config.Certificates {
+		_, failed := a.Named(ctx, session, &c)
+		err = errors.Join(err, at(StepSign, c.Name, failed))
+	}
+	if last := a.looked.Load(); last != nil && !a.recall().LastAttempt.After(last.at) { // else a renewal knew better
+		if failed := a.sendNews(ctx, session, last.Report); !errors.Is(failed, errNoReports) {
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+// Report asks the services, logs in, and sends the report, even if OpenBao should have it.
+func (a *Agent) Report(ctx context.Context) (*report.Report, error) {
+	asked := a.State()
+	a.askServices(ctx, asked)
+	s := a.State() // the answers may have settled doubts
+	s.Served = asked.Served
+	session, _, err := a.TryLogin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r := a.reportOf(s)
+	return r, at(StepLogin, "", a.send(ctx, session, r))
+}

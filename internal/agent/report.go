@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/alarm"
+	"funlab.casa/omen/internal/bao"
+	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/internal/joindoc"
+	"funlab.casa/omen/internal/program"
+)
+
+// reported is the last report that OpenBao has stored.
+type reported struct {
+	Host    string         `json:"host,omitempty"`
+	Report  *report.Report `json:"report,omitempty"`
+	Refused string         `json:"refused,omitempty"` // why it did not take the next one
+}
+
+// reportTimeout is how long a finished renewal waits for OpenBao to store the report.
+const reportTimeout = 10 * time.Second
+
+// report tells OpenBao how a renewal has ended, if its token still lives. Otherwise, and after an
+// error, the next check-in does.
+func (r *renewal) report(ctx context.Context) {
+	a := r.agent
+	if a.Version == "" || r.session == nil || time.Now().After(r.session.Ends) || ctx.Err() != nil {
+		return
+	}
+	s := a.State()
+	for _, c := range s.Certificates { // the renewal has just asked its services, and no others
+		last, _ := s.memory.Reported.Report.Find(reportedName(c.Wanted))
+		if slices.Contains(r.done, c.Name) && canBeAsked(c.Wanted) && !c.reloading {
+			put(&s.Served, c.Name, true)
+		} else if last.Serial == c.Serial && last.State != report.NotAsked {
+			put(&s.Served, c.Name, last.State == report.Served)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	if err := a.sendNews(ctx, r.session, a.reportOf(s)); err != nil {
+		a.log.Debug("cannot send the report", "error", err)
+	}
+}
+
+// reportOf returns what OpenBao is told of a State.
+func (a *Agent) reportOf(s *State) *report.Report {
+	r := &report.Report{Version: a.Version, Document: a.document()}
+	for _, c := range s.Certificates {
+		if c.Wanted.Usage() != config.Root {
+			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Wanted), Serial: c.Serial, State: s.served(c)})
+		}
+		for _, root := range a.Roots(c.Wanted.Anchor) {
+			r.Roots = appendNew(r.Roots, fmt.Sprintf("%x", sha256.Sum256(root.Raw)))
+		}
+	}
+	for _, one := range s.Alarms { // the most urgent first
+		routine := one.Kind == AlarmExpiry && one.Level == alarm.Info // before each renewal
+		if _, listed := r.Alarm(string(one.Kind)); !listed && !routine {
+			r.Alarms = append(r.Alarms, report.Alarm{Kind: string(one.Kind), Level: one.Level.String(), Since: a.since(s, one.Kind)})
+		}
+	}
+	return r
+}
+
+// since returns when an alarm began: earlier reports know, or it begins now.
+func (a *Agent) since(s *State, kind AlarmKind) time.Time {
+	if known, is := s.memory.Reported.Report.Alarm(string(kind)); is {
+		return known.Since
+	}
+	if last := a.looked.Load(); last != nil {
+		if known, is := last.Alarm(string(kind)); is {
+			return known.Since
+		}
+	}
+	return s.Time.UTC().Truncate(time.Second)
+}
+
+// served says whether a certificate is presented, as far as its service has been asked.
+func (s *State) served(c Certificate) report.State {
+	presented, asked := s.Served[c.Name]
+	inDoubt := canBeAsked(c.Wanted) && slices.ContainsFunc(s.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name })
+	switch {
+	case c.Serial == "" || inDoubt || asked && !presented:
+		return report.NotServed
+	case asked:
+		return report.Served
+	}
+	return report.NotAsked
+}
+
+func canBeAsked(c *config.Certificate) bool {
+	return c.Usage() != config.Client && (c.Profile != config.General || c.Service.Probe != "")
+}
+
+// reportedName returns the name by which operators know a certificate: the end of its PKI role's.
+func reportedName(c *config.Certificate) string {
+	if known, is := program.ByProfile(c.ProfileName()); is {
+		return known.Name
+	}
+	return strings.ToLower(c.Name)
+}
+
+// document returns the digest of the document by which this host has joined, "" if it has not.
+func (a *Agent) document() string {
+	folder := filepath.Dir(a.config.OpenBao.CAFile)
+	for _, name := range []string{joindoc.File, joindoc.JoiningFile} {
+		if text, err := beneath.ReadFile(filepath.Join(folder, name), joindoc.MaxSize); err == nil && filepath.Base(folder) == joindoc.Folder {
+			return joindoc.Digest(text)
+		}
+	}
+	return ""
+}
+
+// sendNews sends a report unless OpenBao has it.
+func (a *Agent) sendNews(ctx context.Context, session *bao.Session, r *report.Report) error {
+	if reflect.DeepEqual(a.recall().Reported, reported{Host: session.Host, Report: r}) {
+		return nil
+	}
+	return a.send(ctx, session, r)
+}
+
+// errNoReports means that a policy or a plugin does not know reports.
+var errNoReports = errors.New("OpenBao does not take the reports of this host") //nolint:staticcheck // a name
+
+// send has OpenBao store a report, and remembers the answer.
+func (a *Agent) send(ctx context.Context, session *bao.Session, r *report.Report) error {
+	switch err := a.bao.Report(ctx, session, r); {
+	case err == nil:
+		a.remember(func(m *memory) { m.Reported = reported{Host: session.Host, Report: r} })
+		return nil
+	case !Refused(err):
+		return err
+	default:
+		hint := "omen apply lets its policy update " + report.Path(a.config.OpenBao.AuthPath, session.Host) + ", which needs a plugin newer than v0.2"
+		a.remember(func(m *memory) { m.Reported.Refused = errNoReports.Error() + ": " + hint })
+		return remedy.Errorf(hint, "%w: %w", errNoReports, err)
+	}
+}
