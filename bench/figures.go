@@ -98,6 +98,16 @@ var always = []section{
 		},
 	},
 	{
+		"Reports and plans",
+		"One node. Logins are measured as above, while one report of each of 10,000 hosts arrives, evenly over the slices of both plugins. " +
+			"The plan is of 1,000 hosts that have reported one certificate each, in turn with a reading of each host's record and PKI role; both make 16 requests at a time.",
+		[]named{
+			{"login_over_null_reports_c1", atLeast(0.9, "over the plugin that does nothing, while reports arrive")},
+			{"login_over_null_reports_c16", atLeast(0.9, "the same with 16 callers")},
+			{"plan_over_records", atMost(2, "seconds of a plan ÷ seconds to read the records")},
+		},
+	},
+	{
 		"Renewals through OpenBao",
 		"Whole renewals: challenge, login and two signatures for P-256 keys that the host made beforehand ÷ what somebody would use in their place, an AppRole login with its default service token and two pki/issue of P-256. " +
 			"Same cluster of three nodes, same run, 16 callers, slices taken in turn. Beside it the plugin that does nothing, in the place of the tpm method, served by the SDK as plugins usually are.",

@@ -38,6 +38,12 @@ var groups = []group{
 	{name: "raft3", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.Raft3(ctx, b.logins())
 	}},
+	{name: "reports", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		return logins.Reports(ctx, b.logins(), b.pick(10_000, 1000))
+	}},
+	{name: "plan", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		return logins.Planning(ctx, b.logins(), b.pick(1000, 100))
+	}},
 	{name: "herd", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return herd.Measure(ctx, b.herd())
 	}},

@@ -41,19 +41,10 @@ func measure(ctx context.Context, o Options, nodes int, where string, all bool) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	hosts, err := newFleet(Many)
+	hosts, subjects, err := s.pair(ctx)
 	if err != nil {
 		return nil, err
 	}
-	tpm, err := s.tpm(ctx, hosts)
-	if err != nil {
-		return nil, err
-	}
-	null, err := s.null(ctx, hosts)
-	if err != nil {
-		return nil, err
-	}
-	subjects := []load.Subject{tpm, null}
 	figures = map[string]float64{}
 	if err := o.compare(ctx, where, 1, subjects, figures); err != nil {
 		return nil, err
@@ -61,7 +52,7 @@ func measure(ctx context.Context, o Options, nodes int, where string, all bool) 
 	if !all {
 		return figures, o.compare(ctx, where, Many, subjects, figures)
 	}
-	if err := s.writes(ctx, tpm, o, figures); err != nil {
+	if err := s.writes(ctx, subjects[0], o, figures); err != nil {
 		return nil, err
 	}
 	others, err := s.builtin(ctx)
@@ -72,6 +63,20 @@ func measure(ctx context.Context, o Options, nodes int, where string, all bool) 
 		return nil, err
 	}
 	return figures, s.renewals(ctx, o, hosts, figures)
+}
+
+// pair enrols hosts, and returns their logins with the tpm method and with the null plugin.
+func (s *server) pair(ctx context.Context) (*fleet, []load.Subject, error) {
+	hosts, err := newFleet(Many)
+	if err != nil {
+		return nil, nil, err
+	}
+	tpm, err := s.tpm(ctx, hosts)
+	if err != nil {
+		return nil, nil, err
+	}
+	null, err := s.null(ctx, hosts)
+	return hosts, []load.Subject{tpm, null}, err
 }
 
 // builtin are OpenBao's own methods, with the tokens they give by default and

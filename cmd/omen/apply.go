@@ -3,14 +3,17 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"text/tabwriter"
+	"time"
 
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/admin"
@@ -23,43 +26,94 @@ import (
 
 type applyCommand struct {
 	fleetFlags `embed:""`
-	Package    string `type:"existingfile" placeholder:"FILE" help:"Package of omen-agent (.deb or .rpm) to install on hosts that lack it."`
-	Yes        bool   `short:"y" help:"Do not ask for confirmation."`
+	Hosts      []string `arg:"" optional:"" help:"Only these hosts, and look at them by ssh in any case, such as after a new installation. Default: all."`
+	Package    []string `type:"existingfile" sep:"none" placeholder:"FILE" help:"Package of omen-agent (.deb or .rpm) for hosts that lack it or have an older one. Give it once for each architecture."`
+	Wait       span     `help:"Then wait this long at most, such as 10m, until all hosts report what the file says; else exit with 10."`
+	Without    []string `placeholder:"HOST" help:"Do not wait for this host."`
+	Yes        bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Help is the longer text of omen apply --help.
 func (*applyCommand) Help() string {
 	return `It shows the changes, as omen plan does, and asks for confirmation once. If it is interrupted, run it again to
-continue. It never removes a host.
+continue. It never removes a host. At the end it reads what hosts report, and prints what to type for the rest.
 
-If a host has no tpm in the file, omen reads its TPM ID by ssh and has it join. This needs an entry in known_hosts, and
-ssh and sudo without a password: try ssh root@HOST true. This machine is reached without ssh.`
+If a host has no tpm in the file, or has ssh there, omen has it join, renew and upgrade by ssh. This needs an entry in
+known_hosts, and ssh and sudo without a password: try ssh root@HOST true. This machine is reached without ssh.
+
+A package is installed on one host first, and on no more after one that does not serve with it. A host that is named
+gets the package even if it has a newer version.`
 }
 
-// Run makes OpenBao and the hosts match the file.
+// Run makes OpenBao and the hosts match the file, and then looks.
 func (c *applyCommand) Run(j *job) error {
-	file, err := readFleet(c.File)
+	r, err := c.rollout(j)
 	if err != nil {
 		return err
 	}
 	bao, done := openbao.Open(j.ctx), &applied{Hosts: []*admin.Result{}}
-	finished := func(r *admin.Result) {
+	r.Report = func(r *admin.Result) {
 		if done.Hosts = append(done.Hosts, r); j.cli.Output != "json" && r.Err == nil {
 			resultText(j.stdout, r)
 		}
 	}
-	p, diff := admin.Apply(bao, admin.Rollout{Fleet: file, Options: c.options(), Shell: &remote.Operator{Package: c.Package}, Report: finished})
-	if done.Remarks = diff.Remarks; p.Err() != nil || diff.Empty() {
-		return report(j, bao, done, func(w io.Writer, _ *applied) { planText(w, diff) })
+	p, diff := admin.Apply(bao, r)
+	idle := diff.Empty() && (len(diff.Rules) == 0 || !c.Yes && !j.atTerminal()) // no script fails for a rule that is no difference
+	if done.Remarks = diff.Remarks; p.Err() != nil {
+		return p.Err()
 	}
-	if err := errors.Join(plain.Show(j.stderr, false, diff, planText), j.agree(c.Yes, "Continue?")); err != nil {
+	if !idle {
+		if err := errors.Join(plain.Show(j.stderr, false, diff, planText), j.agree(c.Yes, "Continue?")); err != nil {
+			return err
+		}
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed output must not end the run with the lock held
+		err = p.Do()
+	}
+	if err != nil {
+		explain(j.stderr, done.Hosts...)
+		return errors.Join(err, show(j, done, func(io.Writer, *applied) {}))
+	}
+	return c.look(j, bao, r, done, idle)
+}
+
+func (c *applyCommand) rollout(j *job) (r admin.Rollout, err error) {
+	if r.Fleet, err = readFleet(c.File); err != nil {
+		return r, err
+	}
+	for _, name := range slices.Concat(c.Hosts, c.Without) {
+		if r.Fleet.Find(name) == nil {
+			return r, remedy.Errorf("name hosts as the file does", "%w: %s is not in %s", errUsage, name, c.File)
+		}
+	}
+	packages, err := remote.ReadPackages(j.ctx, c.Package)
+	r.Options, r.Only, r.Shell = c.options(), c.Hosts, &remote.Operator{Packages: packages}
+	if r.Options.Named = c.Hosts; len(packages) > 0 {
+		r.Options.Version = packages[0].Version
+	}
+	return r, err
+}
+
+// look says what the hosts still lack. Only with --wait does that change the exit code.
+func (c *applyCommand) look(j *job, bao *openbao.Client, r admin.Rollout, done *applied, idle bool) error {
+	diff, behind := admin.Look(bao, r, time.Now().Add(time.Duration(c.Wait)), c.Without)
+	if err := bao.Err(); err != nil && (idle || c.Wait > 0) {
 		return err
+	} else if err != nil {
+		plain.Fprintf(j.stderr, "omen: all changes are made, but the reports of the hosts cannot be read: %s\n", err)
+		diff = new(fleet.Diff)
 	}
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed output must not end the run with the lock held
-	if err = p.Do(); j.cli.Output == "json" {
-		err = errors.Join(err, show(j, done, nil))
+	done.Gaps, done.Unknown = diff.Gaps, diff.Unknown
+	err := show(j, done, func(w io.Writer, _ *applied) {
+		if idle {
+			planText(w, diff)
+		} else {
+			gapsText(w, diff.Gaps, diff.Unknown)
+		}
+	})
+	if c.Wait > 0 && len(behind) > 0 {
+		plain.Fprintf(j.stderr, "omen: not known to be as the fleet file says after %s: %s\n", fleet.Lifetime(time.Duration(c.Wait)), strings.Join(behind, ", "))
+		return cmp.Or(err, errDifference)
 	}
-	explain(j.stderr, done.Hosts...)
 	return err
 }
 
@@ -67,6 +121,8 @@ func (c *applyCommand) Run(j *job) error {
 type applied struct {
 	Hosts   []*admin.Result `json:"hosts"`
 	Remarks []string        `json:"remarks"`
+	Gaps    []*fleet.Gap    `json:"gaps,omitempty"`
+	Unknown []string        `json:"unknown,omitempty"`
 }
 
 // resultText is written as soon as a host is done, with a row for each certificate.
@@ -77,6 +133,12 @@ func resultText(w io.Writer, r *admin.Result) {
 	}
 	rows := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	defer func() { _ = rows.Flush() }() // a closed output must not stop the run
+	if r.Upgraded != nil {
+		plain.Fprintf(rows, "%somen-agent %s → %s, and serves as before\n", plain.Text(head), r.Upgraded.From, r.Upgraded.To)
+	}
+	if r.NotReached != "" {
+		plain.Fprintf(rows, "%snot done by ssh: %s\n", plain.Text(head), r.NotReached)
+	}
 	for _, s := range r.Served {
 		column := head
 		if len(r.Served) > 1 {
@@ -88,7 +150,9 @@ func resultText(w io.Writer, r *admin.Result) {
 	switch {
 	case len(r.Joins) > 0:
 		plain.Fprintf(rows, "%srun there what this command prints: %s\n", plain.Text(head), plain.Command(append([]string{"omen", "join-line"}, r.Joins...)...))
-	case len(r.Served) == 0:
+	case r.Later:
+		plain.Fprintf(rows, "%sdone in OpenBao; the host follows within the hour, or at once by omen-agent renew there\n", plain.Text(head))
+	case len(r.Served) == 0 && r.Upgraded == nil && r.NotReached == "":
 		plain.Fprintf(rows, "%sdone\n", plain.Text(head))
 	}
 }

@@ -54,7 +54,7 @@ func (c *approveCommand) giveNames(j *job, bao *openbao.Client) error {
 		return remedy.Errorf("add the host to the file first, with the names for its certificates", "%s is not in %s", c.Host, c.File)
 	}
 	finished := func(r *admin.Result) { explain(j.stderr, r) }
-	p, _ := admin.Apply(bao, admin.Rollout{Fleet: file, Options: fleet.Options{NoSSH: true}, Only: c.Host, Report: finished})
+	p, _ := admin.Apply(bao, admin.Rollout{Fleet: file, Options: fleet.Options{NoSSH: true}, Only: []string{c.Host}, Report: finished})
 	return p.Do()
 }
 
@@ -76,7 +76,7 @@ func (j *job) code(host string) (attest.Code, error) {
 
 func approvalText(w io.Writer, a *admin.Approval) {
 	if a.Approved {
-		plain.Fprintf(w, "%s is approved and continues by itself\n", a.Host)
+		plain.Fprintf(w, "%s is approved and continues by itself within a minute, if its join still waits or it has systemd; %s shows that\n", a.Host, plain.Command("omen", "host", a.Host))
 		return
 	}
 	plain.Fprintf(w, "no machine with this code is waiting yet; if it logs in before %s, it becomes %s\n", a.Until, a.Host)

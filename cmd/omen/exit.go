@@ -72,10 +72,13 @@ func exitCode(err error) int {
 	}
 }
 
-// differences returns errDifference if there are any.
-func differences(count int) error {
-	if count > 0 {
+// differs returns errDifference if that is so.
+func differs(is bool) error {
+	if is {
 		return errDifference
 	}
 	return nil
 }
+
+// differences returns errDifference if there are any.
+func differences(count int) error { return differs(count > 0) }

@@ -42,6 +42,12 @@ func detailText(r rows, d *admin.Detail, now time.Time) {
 	for _, a := range d.Alarms {
 		r.row("ALARM", fmt.Sprintf("%s, %s, %d times: %s", a.Rule, ago(a.At, now), a.Times, unquoted(a.Detail)))
 	}
+	if d.Report != nil {
+		r.row("agent", fmt.Sprintf("%s, by its report of %s", d.Report.Version, when(d.Report.At)))
+		for _, a := range d.Report.Alarms {
+			r.row("it reports", fmt.Sprintf("%s: alarm %s since %s", a.Level, a.Kind, when(a.Since)))
+		}
+	}
 	ids := make([]string, len(d.TPMIDs))
 	for i, id := range d.TPMIDs {
 		ids[i] = string(id)
@@ -59,13 +65,16 @@ func detailText(r rows, d *admin.Detail, now time.Time) {
 }
 
 func loginText(h *admin.Host, now time.Time) string {
-	if h.LastSeen.IsZero() {
+	if !h.Seen() {
 		return "never logged in"
+	}
+	if h.LastSeen.IsZero() {
+		return "logged in at an unknown time"
 	}
 	return fmt.Sprintf("logged in %s (%s)", ago(h.LastSeen, now), when(h.LastSeen))
 }
 
-// lastText is about the last certificate that was signed.
+// lastText is about the installed certificate, or else the last one that was signed.
 func lastText(c *admin.Certificate, now time.Time) string {
 	text := endText(c, now)
 	if !c.Ends.IsZero() {
@@ -74,7 +83,7 @@ func lastText(c *admin.Certificate, now time.Time) string {
 	if c.Serial != "" && !c.AtLatest {
 		text += ", serial number " + c.Serial
 	}
-	return text
+	return text + stateText(c)
 }
 
 // bootRows say how the last boot was judged, and what changed since the one before.

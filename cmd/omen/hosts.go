@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/bootpolicy"
+	hostreport "funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/admin"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
@@ -22,6 +23,7 @@ type hostsCommand struct {
 	Unseen     span     `help:"Only hosts that have not logged in for this long, such as 7d."`
 	EndsWithin span     `help:"Only hosts without a certificate, or with one that expires within this time, such as 12h."`
 	Ends       bool     `help:"Also look up when certificates expire if there are more than a thousand hosts."`
+	Problems   bool     `help:"Only print what needs a person, and then exit with 10. Without a problem, print nothing: for cron."`
 }
 
 // manyHosts are too many to look up their certificates without being asked to: that is a
@@ -31,7 +33,7 @@ const manyHosts = 1000
 // Run lists hosts.
 func (c *hostsCommand) Run(j *job, bao *openbao.Client) error {
 	hosts, now := admin.Hosts(bao, admin.Query{Names: c.Names, States: c.State, Unseen: time.Duration(c.Unseen)}), time.Now()
-	if c.Ends || c.EndsWithin > 0 || len(hosts) <= manyHosts {
+	if c.Ends || c.Problems || c.EndsWithin > 0 || len(hosts) <= manyHosts {
 		admin.Certify(bao, hosts)
 	} else {
 		plain.Fprintf(j.stderr, "omen: %d hosts: use --ends to look up when their certificates expire\n", len(hosts))
@@ -43,7 +45,23 @@ func (c *hostsCommand) Run(j *job, bao *openbao.Client) error {
 			return first == nil || first.Live() && (first.Ends.IsZero() || first.Ends.After(last))
 		})
 	}
+	if c.Problems {
+		return problems(j, bao, hosts, now)
+	}
 	return report(j, bao, hosts, func(w io.Writer, hosts []*admin.Host) { hostsText(w, hosts, now) })
+}
+
+// problems prints the hosts that need a person.
+func problems(j *job, bao *openbao.Client, hosts []*admin.Host, now time.Time) error {
+	hosts = slices.DeleteFunc(hosts, func(h *admin.Host) bool {
+		h.Needs = h.Problems(now, short)
+		return len(h.Needs) == 0
+	})
+	return cmp.Or(report(j, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
+		for _, h := range hosts {
+			plain.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Needs, ", "))
+		}
+	}), differences(len(hosts)))
 }
 
 func hostsText(w io.Writer, hosts []*admin.Host, now time.Time) {
@@ -51,17 +69,28 @@ func hostsText(w io.Writer, hosts []*admin.Host, now time.Time) {
 		plain.Fprintf(w, "no such host\n")
 		return
 	}
-	plain.Fprintf(w, "NAME\tSTATE\tLAST SEEN\tBOOT\tCERTIFICATES\n")
+	plain.Fprintf(w, "NAME\tSTATE\tLAST SEEN\tAGENT\tBOOT\tCERTIFICATES\n")
 	for _, h := range hosts {
-		plain.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", h.Name, h.State, seenText(h, now), bootText(h), endsText(h, now))
+		plain.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", h.Name, h.State, seenText(h, now), agentText(h), bootText(h), endsText(h, now))
 	}
 }
 
 func seenText(h *admin.Host, now time.Time) string {
-	if h.LastRefusal == nil {
-		return ago(h.LastSeen, now)
+	seen := ago(h.LastSeen, now)
+	if h.Seen() && h.LastSeen.IsZero() {
+		seen = "unknown"
 	}
-	return fmt.Sprintf("%s, refused %s: %s", ago(h.LastSeen, now), ago(h.LastRefusal.At, now), h.LastRefusal.Rule)
+	if h.LastRefusal == nil {
+		return seen
+	}
+	return fmt.Sprintf("%s, refused %s: %s", seen, ago(h.LastRefusal.At, now), h.LastRefusal.Rule)
+}
+
+func agentText(h *admin.Host) string {
+	if h.Report == nil {
+		return "unknown"
+	}
+	return h.Report.Version
 }
 
 // missed says what is wrong with a boot that did not pass a check.
@@ -90,13 +119,30 @@ func bootText(h *admin.Host) string {
 	}
 }
 
-// endsText is about the certificate that the host needs first.
+// endsText is about the certificate that the host needs first, and about others that are not served.
 func endsText(h *admin.Host, now time.Time) string {
-	c := h.FirstToEnd()
-	if c == nil {
+	first := h.FirstToEnd()
+	if first == nil {
 		return "-"
 	}
-	return c.Name + " " + endText(c, now)
+	texts := []string{first.Name + " " + endText(first, now) + stateText(first)}
+	for _, c := range h.Certificates {
+		if c != first && (c.State == hostreport.NotServed || c.NotInstalled != "") {
+			texts = append(texts, c.Name+" "+endText(c, now)+stateText(c))
+		}
+	}
+	return strings.Join(texts, "; ")
+}
+
+// stateText says what the host reports of a certificate. Without a report it is only known as issued.
+func stateText(c *admin.Certificate) (text string) {
+	if c.Live() {
+		text = map[hostreport.State]string{"": ", as issued", hostreport.Served: ", served", hostreport.NotServed: ", not served", hostreport.NotAsked: ", installed"}[c.State]
+	}
+	if c.NotInstalled != "" {
+		text += ", a later one is issued, not installed"
+	}
+	return text
 }
 
 func endText(c *admin.Certificate, now time.Time) string {
@@ -105,6 +151,8 @@ func endText(c *admin.Certificate, now time.Time) string {
 		return "has none"
 	case c.Ends.IsZero():
 		return "not known"
+	case c.Ends.Before(now):
+		return "expired " + ago(c.Ends, now)
 	case c.AtLatest:
 		return "ends in " + short(c.Ends.Sub(now)) + " at the latest"
 	default:

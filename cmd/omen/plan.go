@@ -4,8 +4,12 @@ package main
 
 import (
 	"cmp"
+	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
+	"strings"
 
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/admin"
@@ -46,7 +50,9 @@ type planCommand struct {
 
 // Help is the longer text of omen plan --help.
 func (*planCommand) Help() string {
-	return `It changes nothing. Exit code 0: OpenBao matches the file. 10: there are differences.`
+	return `It compares the file with OpenBao, and with what hosts report. It changes nothing. Exit code 0: they match. 10: OpenBao
+or a host has other programs, names, addresses or CAs. A line with ! is what a host lacks; one that has not joined, does
+not serve, or has never reported does not change the exit code.`
 }
 
 // Run says what would change.
@@ -58,9 +64,9 @@ func (c *planCommand) Run(j *job) error {
 	bao := openbao.Open(j.ctx)
 	p, diff := admin.Apply(bao, admin.Rollout{Fleet: file, Options: c.options(), Shell: new(remote.Operator)})
 	if c.Commands {
-		return cmp.Or(j.printCommands(p), differences(len(diff.Hosts)))
+		return cmp.Or(j.printCommands(p), differs(diff.Differs()))
 	}
-	return cmp.Or(report(j, bao, diff, planText), differences(len(diff.Hosts)))
+	return cmp.Or(report(j, bao, diff, planText), differs(diff.Differs()))
 }
 
 func (f *fleetFlags) options() fleet.Options {
@@ -72,7 +78,40 @@ func planText(w io.Writer, p *fleet.Diff) {
 		plain.Fprintf(w, "%s %s\t%s\n", d.Sign(), d.Host, d)
 	}
 	printEach(w, "note: %s\n", p.Remarks)
-	if p.Empty() {
+	if len(p.Rules) > 0 {
+		plain.Fprintf(w, "note: omen apply adds the rule for reports to the policy of %s\n", some(slices.Sorted(maps.Keys(p.Rules))))
+	}
+	if !p.Differs() {
 		plain.Fprintf(w, "nothing to do: OpenBao matches the fleet file\n")
 	}
+	changing := map[string]bool{} // their line says what they lack
+	for _, d := range p.Hosts {
+		changing[d.Host] = d.New || len(d.Gains)+len(d.Losses) > 0
+	}
+	gapsText(w, slices.DeleteFunc(slices.Clone(p.Gaps), func(g *fleet.Gap) bool { return changing[g.Host] }), p.Unknown)
+}
+
+// gapsText names each gap once, with all hosts that have it.
+func gapsText(w io.Writer, gaps []*fleet.Gap, unknown []string) {
+	hosts := map[[2]string][]string{}
+	for _, g := range gaps {
+		hosts[[2]string{g.Problem, g.Remedy}] = append(hosts[[2]string{g.Problem, g.Remedy}], g.Host)
+	}
+	for _, g := range gaps {
+		if all := hosts[[2]string{g.Problem, g.Remedy}]; all[0] == g.Host {
+			plain.Fprintf(w, "! %s  %s: %s\n", strings.Join(all, ", "), g.Problem, plain.Lines(g.Remedy, "    "))
+		}
+	}
+	if len(unknown) > 0 {
+		plain.Fprintf(w, "unknown what is served, since there is no report from %s\n", some(unknown))
+	}
+}
+
+// some lists the first names, and counts the others.
+func some(names []string) string {
+	const most = 10
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
 }

@@ -3,13 +3,16 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"crypto/x509"
 	"fmt"
 	"slices"
 	"time"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/bootpolicy"
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
@@ -20,28 +23,33 @@ import (
 type Shell interface {
 	User(ctx context.Context, host string) string
 	Identify(ctx context.Context, h *fleet.Host) (attest.TPMID, error)
-	Join(ctx context.Context, h *fleet.Host, line []string) ([]remote.Served, error)
-	Renew(ctx context.Context, h *fleet.Host) error
+	Join(ctx context.Context, h *fleet.Host, line []string) (served []remote.Served, already bool, err error)
+	Renew(ctx context.Context, h *fleet.Host, certificates ...string) error
+	Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error)
+	Report(ctx context.Context, h *fleet.Host) error
 }
 
 // Rollout says how [Apply] applies a fleet file.
 type Rollout struct {
 	Fleet   *fleet.Fleet
 	Options fleet.Options
-	Only    string        // the one host to change; "" is all
+	Only    []string      // the hosts to change; none is all
 	Shell   Shell         // not needed with Options.NoSSH
 	Report  func(*Result) // is called when a host is done, for one at a time
 }
 
 // Result is what became of one host.
 type Result struct {
-	Host   string          `json:"host"`
-	TPM    attest.TPMID    `json:"tpm_id,omitempty"`
-	Served []remote.Served `json:"served,omitempty"`
-	Joins  []string        `json:"joins,omitempty"` // programs for which it has to join by hand
-	Left   []string        `json:"left,omitempty"`  // requests that were not made
-	Error  string          `json:"error,omitempty"`
-	Err    error           `json:"-"`
+	Host       string          `json:"host"`
+	TPM        attest.TPMID    `json:"tpm_id,omitempty"`
+	Served     []remote.Served `json:"served,omitempty"`
+	Joins      []string        `json:"joins,omitempty"` // programs for which it has to join by hand
+	Upgraded   *fleet.Upgrade  `json:"upgraded,omitempty"`
+	Later      bool            `json:"later,omitempty"`       // its names have changed in OpenBao, and it has not renewed yet
+	NotReached string          `json:"not_reached,omitempty"` // why ssh was of no use
+	Left       []string        `json:"left,omitempty"`        // requests that were not made
+	Error      string          `json:"error,omitempty"`
+	Err        error           `json:"-"`
 }
 
 // Unfinished is the error of a plan that has failed for some hosts.
@@ -63,9 +71,10 @@ func (u *Unfinished) Unwrap() []error { return u.Errors }
 func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 	observed, diff := r.compare(bao)
 	p, planned := &Plan{bao: bao, lock: &observed.Lock, lease: 5 * time.Minute}, commands(diff.Changes())
-	if p.Err() != nil || diff.Empty() {
+	if p.Err() != nil || diff.Empty() && len(diff.Rules) == 0 {
 		return p, diff
 	}
+	checkPlugin(bao, diff)
 	step := p.add("")
 	step.script = slices.Clone(planned)
 	for _, d := range diff.BySSH() {
@@ -73,7 +82,7 @@ func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 			target.User = r.Shell.User(bao.Context(), target.Host)
 			d.SSH = target.String()
 		}
-		step.script = append(step.script, plain.Line("# then omen apply has "+d.Host+" join by "+d.SSH))
+		step.script = append(step.script, plain.Line("# then omen apply has "+d.Host+" "+task(d)+" by "+d.SSH))
 	}
 	step.then = func(bao *openbao.Client) error {
 		observed, diff := r.compare(bao) // again, since the command bao takes no lock
@@ -83,11 +92,33 @@ func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 	return p, diff
 }
 
+func task(d *fleet.Difference) string {
+	switch {
+	case d.Joins:
+		return "join"
+	case len(d.Renews) > 0:
+		return "renew"
+	}
+	return "upgrade"
+}
+
+// checkPlugin refuses to upgrade agents past the plugin.
+func checkPlugin(bao *openbao.Client, diff *fleet.Diff) {
+	for _, d := range diff.Hosts {
+		if d.Upgrade == nil || d.New {
+			continue
+		}
+		if order, _ := fleet.CompareVersions(bao.Plugin, d.Upgrade.To); order < 0 {
+			bao.Failf("upgrade the plugin first: install its package on every node, then run omen init", "the plugin has the version %s, which is older than omen-agent %s", bao.Plugin, d.Upgrade.To)
+		}
+	}
+}
+
 // compare reads OpenBao, and compares it with the file.
 func (r Rollout) compare(bao *openbao.Client) (*fleet.Observed, *fleet.Diff) {
 	observed := observe(bao, r.Fleet.Hosts)
 	diff, err := fleet.Compare(r.Fleet, observed, r.Options)
-	if bao.Fail(err); r.Only == "" {
+	if bao.Fail(err); len(r.Only) == 0 {
 		return observed, diff
 	}
 	for _, d := range diff.Hosts {
@@ -95,7 +126,7 @@ func (r Rollout) compare(bao *openbao.Client) (*fleet.Observed, *fleet.Diff) {
 			bao.Failf("run omen apply first", "%s changes the names of another host", d.Host)
 		}
 	}
-	diff.Hosts = slices.DeleteFunc(diff.Hosts, func(d *fleet.Difference) bool { return d.Host != r.Only })
+	diff.Only(r.Only)
 	return observed, diff
 }
 
@@ -109,7 +140,7 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 		o.Hosts[h.Name], listed[h.Name] = h, true
 	}
 	for i, state := range openbao.Each(hosts, func(h *fleet.Host) *bootpolicy.State { return toEnforce(bao, h, o.Role) }) {
-		o.Booted[hosts[i].Name], listed[hosts[i].Name] = state, true
+		o.Booted[hosts[i].Name], listed[hosts[i].Name], listed[hosts[i].Was] = state, true, true
 	}
 	for _, mount := range o.Mounts() {
 		if o.Authorities[mount] = bao.Chain(mount, "default"); o.Authorities[mount] == nil {
@@ -120,7 +151,27 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 		o.Roles[role.Path()] = role
 	}
 	o.Policies = bao.HostPolicies()
+	observeReported(bao, o, hosts)
 	return o
+}
+
+// observeReported reads the certificates and the documents that these hosts say they have.
+func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
+	var all []report.Certificate
+	for _, h := range hosts {
+		r := cmp.Or(o.Hosts[h.Name].Reported(), o.Hosts[h.Was].Reported())
+		if r == nil || r.Document == "" {
+			continue
+		}
+		if _, read := o.Earlier[r.Document]; !read && r.Document != o.Digest {
+			o.Earlier[r.Document] = bao.Document(r.Document)
+		}
+		all = append(all, r.Certificates...)
+	}
+	all = slices.DeleteFunc(all, func(c report.Certificate) bool { return c.Serial == "" })
+	for i, cert := range openbao.Each(all, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) }) {
+		o.Installed[all[i].Serial] = cert
+	}
 }
 
 // toEnforce reads the last boot state of a host whose boot is to be enforced. It may be nil.

@@ -230,16 +230,20 @@ func (s *shell) Identify(_ context.Context, h *fleet.Host) (attest.TPMID, error)
 	return s.machines[h.Name].ID, nil
 }
 
-func (s *shell) Join(_ context.Context, h *fleet.Host, _ []string) ([]remote.Served, error) {
+func (s *shell) Join(_ context.Context, h *fleet.Host, _ []string) ([]remote.Served, bool, error) {
 	m := s.machines[h.Name]
 	if h.Name == s.gone {
 		m.LogIn()
-		return nil, errors.New("connection lost")
+		return nil, false, errors.New("connection lost")
 	}
 	s.joined = h.Words()
 	m.Renew(testfleet.PKI, h.Name+".nginx", h.Programs[0].Names...)
-	return []remote.Served{{Certificate: "nginx", Name: h.Programs[0].Names[0], Until: time.Now().Add(h.TTL)}}, nil
+	return []remote.Served{{Certificate: "nginx", Name: h.Programs[0].Names[0], Until: time.Now().Add(h.TTL)}}, false, nil
 }
+
+func (*shell) Upgrade(context.Context, *fleet.Host, bool) (string, error) { return "", nil }
+
+func (*shell) Report(context.Context, *fleet.Host) error { return nil }
 
 // A host is done when it has logged in, not when its record is written.
 func TestBySSH(t *testing.T) {

@@ -8,8 +8,8 @@ package admin
 // rolePaths sign the names of one PKI role. They are below its mount, and below each issuer there.
 var rolePaths = []string{"sign/", "issue/"}
 
-// hostPaths give a host another TPM. They follow the path of its record.
-var hostPaths = []string{"", "/replace"}
+// hostPaths give a host another TPM, or free its name for one. They follow the path of its record.
+var hostPaths = []string{"", "/replace", "/rename"}
 
 // issuerPaths sign any name. They are below each issuer of a PKI mount.
 var issuerPaths = []string{"sign-verbatim", "sign-verbatim/", "sign-intermediate", "sign-self-issued"}

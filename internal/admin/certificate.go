@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/grant"
 	"funlab.casa/omen/internal/openbao"
@@ -24,12 +25,12 @@ type Certificate struct {
 	Ends     time.Time `json:"ends,omitzero"`      // of the last one; zero if there is none
 	AtLatest bool      `json:"at_latest,omitzero"` // OpenBao does not say which is this host's: it may end earlier
 
+	State        report.State `json:"state,omitempty"`                // as the host reports; Serial and Ends are then of the installed one
+	NotInstalled string       `json:"issued_not_installed,omitempty"` // serial number of a later one than the host has
+
 	role  *grant.Role
 	until time.Time // when the host's last token ended at the latest
 }
-
-// tokenLife is the longest lifetime of a host's token.
-const tokenLife = 15 * time.Minute
 
 // Live reports whether the host may have a certificate by this role now.
 func (c *Certificate) Live() bool { return c.AtLatest || !c.Ends.IsZero() }
@@ -58,6 +59,33 @@ func Certify(bao *openbao.Client, hosts []*Host) {
 			all.assign(issued)
 		}
 	}
+	openbao.Each(hosts, func(h *Host) bool {
+		for _, c := range h.Certificates {
+			c.correct(bao, h.Reported())
+		}
+		return true
+	})
+}
+
+// correct puts what a host has installed in the place of what was issued last.
+func (c *Certificate) correct(bao *openbao.Client, r *report.Report) {
+	said, configured := r.Find(c.Name)
+	if !configured && (r == nil || r.Document == "") { // a host that was set up by hand may have another name for it
+		return
+	}
+	if c.State = cmp.Or(said.State, report.NotServed); said.Serial != "" && (said.Serial == c.Serial || c.role.NoStore) {
+		c.Serial, c.AtLatest = said.Serial, c.role.NoStore
+		return
+	}
+	last := *c
+	if c.Serial, c.Ends, c.AtLatest = said.Serial, (time.Time{}), false; c.Serial != "" {
+		if installed := bao.Certificate(c.role.Mount, c.Serial); installed != nil {
+			c.Ends = installed.NotAfter
+		}
+	}
+	if !last.AtLatest && last.Ends.After(c.Ends) {
+		c.NotInstalled = last.Serial
+	}
 }
 
 // claims finds out by the names which hosts an issued certificate may belong to.
@@ -83,7 +111,7 @@ func readClaims(bao *openbao.Client, hosts []*Host) *claims {
 
 // add indexes the certificate of a role. If OpenBao keeps none, the last login tells its end.
 func (all *claims) add(h *Host, r *grant.Role) *Certificate {
-	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), role: r, until: h.LastSeen.Add(tokenLife)}
+	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), role: r, until: cmp.Or(h.LastSeen, time.Now()).Add(openbao.TokenLife)}
 	switch latest := c.until.Add(r.Lifetime()); {
 	case !h.Seen() || r.Lifetime() > 0 && latest.Before(time.Now()):
 	case !r.NoStore:

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
@@ -21,18 +22,23 @@ import (
 type Host struct {
 	openbao.Host
 	Certificates []*Certificate `json:"certificates,omitempty"` // nil until [Certify] has looked
+	Needs        []string       `json:"problems,omitempty"`     // see [Host.Problems]; only for omen hosts --problems
 }
 
 func noHost(names ...string) error {
 	return remedy.Errorf("omen hosts lists them", "host %s does not exist", strings.Join(names, ", "))
 }
 
-// Expand replaces patterns by the hosts that match. As in a shell, one without a match stays.
+// Expand replaces patterns by the hosts that match. As in a shell, one without a match stays. So
+// does one that the token may not expand: in an emergency the other hosts must still be blocked.
 func Expand(bao *openbao.Client, words []string) (names []string) {
 	for _, word := range words {
 		var hosts []*Host
 		if strings.ContainsAny(word, "*?[") {
-			hosts = Hosts(bao, Query{Names: []string{word}})
+			try := bao.Try()
+			if hosts = Hosts(try, Query{Names: []string{word}}); len(words) == 1 || !openbao.Denied(try.Err()) {
+				bao.Fail(try.Err())
+			}
 		}
 		for _, h := range hosts {
 			names = fleet.Union(names, h.Name)
@@ -111,13 +117,16 @@ func (d *Detail) next(auth string) []string {
 		return []string{"give it a role, which it needs to log in: " + plain.Command("bao", "write", auth+"/host/"+d.Name, "roles=ROLE")}
 	case d.LastRefusal != nil:
 		return d.afterRefusal(auth)
-	case d.LastSeen.IsZero():
+	case !d.Seen():
 		return []string{"on the host: omen-agent renew", "if its TPM was replaced: " + plain.Command("omen", "replace", d.Name, "TPM_ID")}
 	}
 	if c := d.FirstToEnd(); c == nil {
 		return []string{"it may not have any certificate: add its programs to fleet.toml, then run omen apply"}
 	} else if !c.Live() {
 		return []string{fmt.Sprintf("on the host, find out why there is no %s: omen-agent status", c.Name)}
+	}
+	if slices.ContainsFunc(d.Certificates, func(c *Certificate) bool { return c.State == report.NotServed || c.NotInstalled != "" }) {
+		return []string{"on the host, find out why it does not serve what was issued: omen-agent status"}
 	}
 	return nil
 }

@@ -20,9 +20,9 @@ type liar struct {
 	during func()
 }
 
-func (l *liar) Join(context.Context, *fleet.Host, []string) ([]remote.Served, error) {
+func (l *liar) Join(context.Context, *fleet.Host, []string) ([]remote.Served, bool, error) {
 	l.during()
-	return nil, nil
+	return nil, true, nil
 }
 
 // A TPM ID that a machine does not prove leaves nothing that keeps its true owner out.
@@ -50,13 +50,28 @@ func TestUnprovenTPM(t *testing.T) {
 	}
 }
 
-func (*shell) Renew(context.Context, *fleet.Host) error { return nil }
+// The same holds for a TPM that waits for approval, which gets its record at once, and after Ctrl-C.
+func TestUnprovenTPMOfAWaitingMachine(t *testing.T) {
+	f, bao := open(t)
+	f.Ready()
+	f.Write(testfleet.Auth+"/role/"+testfleet.Role, map[string]any{"way_in": "pending"})
+	victim := f.Host("db")
+	victim.Try()
+	ctx, interrupt := context.WithCancel(t.Context())
+	r := newRun(t, bao, bao.Address, "[host.db]\nnginx=[\"db.test\"]\n")
+	r.Options.NoSSH, r.Shell = false, &liar{shell{machines: map[string]*testfleet.Host{"db": victim}}, interrupt}
+	if err := r.do(ctx); err == nil || bao.Host("db").State != "" || len(bao.Bans()) > 0 {
+		t.Errorf("%v; record %+v, bans %v", err, bao.Host("db"), bao.Bans())
+	}
+}
+
+func (*shell) Renew(context.Context, *fleet.Host, ...string) error { return nil }
 
 // renamed is a machine that has joined before. It only logs in when it renews.
 type renamed struct{ liar }
 
-func (r *renamed) Renew(ctx context.Context, h *fleet.Host) error {
-	_, err := r.shell.Join(ctx, h, nil)
+func (r *renamed) Renew(ctx context.Context, h *fleet.Host, _ ...string) error {
+	_, _, err := r.shell.Join(ctx, h, nil)
 	return err
 }
 

@@ -18,6 +18,9 @@ type Options struct {
 	Prune bool // take names and programs away that the file no longer has
 	NoSSH bool // leave hosts alone that have to be asked for their TPM
 
+	Named   []string // hosts that are looked at by ssh in any case
+	Version string   // of the package that hosts are to have; "" if there is none
+
 	IsHere func(Target) bool // whether that is this machine; nil: none is
 }
 
@@ -25,8 +28,13 @@ type Options struct {
 // the file asks for something that this OpenBao cannot have.
 func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c := &comparison{
-		fleet: f, observed: observed, options: o, diff: &Diff{Hosts: []*Difference{}, Remarks: []string{}},
-		gets: map[Claim]*Host{}, roles: map[string][]string{},
+		fleet: f, observed: observed, options: o, gets: map[Claim]*Host{}, roles: map[string][]string{}, renamed: map[string]*Host{},
+		diff: &Diff{Hosts: []*Difference{}, Remarks: []string{}, Gaps: []*Gap{}, Unknown: []string{}, Rules: map[string]openbao.Change{}},
+	}
+	for _, h := range f.Hosts {
+		if h.Was != "" {
+			c.renamed[h.Was] = h
+		}
 	}
 	c.server()
 	c.claims()
@@ -62,6 +70,7 @@ type comparison struct {
 	diff     *Diff
 	gets     map[Claim]*Host     // the owner of each name, by the file
 	roles    map[string][]string // existing PKI roles of ours, by host
+	renamed  map[string]*Host    // by the name that it had
 }
 
 // server holds the file's addresses against those by which hosts reach this OpenBao, so that
@@ -120,14 +129,14 @@ func (c *comparison) certificates(h *Host) []Certificate {
 func (c *comparison) conflicts() {
 	tpms := c.observed.Owners()
 	for _, h := range c.fleet.Hosts {
-		if other, taken := tpms[h.TPM]; taken && other != h.Name {
-			c.add(h.line("tpm"), "use the name "+other+" in the fleet file, or remove that host first: "+plain.Command("omen", "remove", other),
+		if other, taken := tpms[h.TPM]; taken && other != h.Name && c.heir(other) != h {
+			c.add(h.line("tpm"), "to rename it, add was = \""+other+"\" to the host; or remove that host first: "+plain.Command("omen", "remove", other),
 				"the TPM of host %s already belongs to host %s in OpenBao", h.Name, other)
 		}
 	}
 	for path, role := range c.observed.Roles {
 		host := owner(path)
-		if _, ours := c.certificate(path); ours && c.fleet.Find(host) != nil {
+		if _, ours := c.certificate(path); ours && (c.fleet.Find(host) != nil || c.heir(host) != nil) {
 			c.roles[host] = append(c.roles[host], path)
 		} else if _, enrolled := c.observed.Hosts[host]; enrolled {
 			c.conflict(host, path, role)
@@ -138,8 +147,8 @@ func (c *comparison) conflicts() {
 // conflict refuses names that a host keeps, because the file does not know it or its role.
 func (c *comparison) conflict(host, path string, role *grant.Role) {
 	for _, claim := range Claims(role.Usages(), role.Names()) {
-		if h := c.gets[claim]; h != nil && h.Name != host {
-			c.add(h.line(""), `remove it from that host first, or list it in "shared"`,
+		if h := c.gets[claim]; h != nil && h.Name != host && h != c.heir(host) {
+			c.add(h.line(""), `if the host was renamed, add was = "`+host+`" to it; else remove the name from that host first, or list it in "shared"`,
 				"%s is listed for host %s, but belongs to host %s by %s", claim.Name, h.Name, host, path)
 		}
 	}
@@ -164,15 +173,16 @@ func (c *comparison) lists(host, name string) bool {
 // for its own.
 func (c *comparison) isOurs(path string, cert program.Certificate) bool {
 	policy, _ := openbao.ParseRules(c.observed.Policies[owner(path)]) // one that is invalid has no rules of ours
-	return cert.Keylime || program.KnownToV02(cert.Name) || hasRules(policy, path)
+	return cert.Keylime || program.KnownToV02(cert.Name) || hasRules(policy, rules(path))
 }
 
-// versions remarks on hosts that get a program which omen-agent of v0.2 refuses. OpenBao has no
-// record of the version that a host has.
+// versions remarks on hosts that have to join for a program which omen-agent of v0.2 refuses. An
+// agent that reports is newer.
 func (c *comparison) versions() {
 	var hosts, words []string
 	for _, d := range c.diff.Hosts {
-		if later := slices.DeleteFunc(c.fleet.Find(d.Host).Words(), program.KnownToV02); d.Again && len(later) > 0 {
+		record, _ := c.recordOf(c.fleet.Find(d.Host))
+		if later := slices.DeleteFunc(c.fleet.Find(d.Host).Words(), program.KnownToV02); (d.Again || !record.Seen()) && record.Report == nil && len(later) > 0 {
 			hosts, words = append(hosts, d.Host), append(words, later...)
 		}
 	}
@@ -183,7 +193,7 @@ func (c *comparison) versions() {
 
 // absent remarks on hosts that only OpenBao has. Only omen remove removes them.
 func (c *comparison) absent() {
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(c.observed.Hosts)), func(name string) bool { return c.fleet.Find(name) != nil })
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(c.observed.Hosts)), func(name string) bool { return c.fleet.Find(name) != nil || c.heir(name) != nil })
 	if len(names) > 0 {
 		c.remark("not in %s and not changed: %s", c.fleet.File, strings.Join(names, ", "))
 	}

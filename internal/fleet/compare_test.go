@@ -57,6 +57,11 @@ func (t *Observed) make(c openbao.Change) {
 		t.setRole(c.Path, role)
 	case strings.HasPrefix(c.Path, "sys/policies/acl/omen-host-"):
 		t.Policies[strings.TrimPrefix(c.Path, "sys/policies/acl/omen-host-")], _ = data["policy"].(string)
+	case strings.HasSuffix(c.Path, "/rename"):
+		if record, enrolled := t.Hosts[strings.TrimSuffix(name, "/rename")]; enrolled {
+			t.Hosts[data["to"].(string)] = record
+			delete(t.Hosts, strings.TrimSuffix(name, "/rename"))
+		}
 	case kind == "host":
 		name = strings.TrimSuffix(name, "/replace")
 		record := t.Hosts[name]
@@ -343,7 +348,7 @@ func TestConflicts(t *testing.T) {
 		"another OpenBao": {two, func(there *Observed) { there.Addresses = []string{"https://other.test"} },
 			"fleet.toml:1: server https://bao.example.test:8200 does not match: this OpenBao (BAO_ADDR) is reached by hosts at https://other.test:443"},
 		"a TPM of another host": {two, func(there *Observed) { there.Hosts["old"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}} },
-			"fleet.toml:4: the TPM of host web3 already belongs to host old in OpenBao: use the name old"},
+			"fleet.toml:4: the TPM of host web3 already belongs to host old in OpenBao: to rename it, add was = \"old\""},
 		"a name of a host that is not in the file": {two, func(there *Observed) {
 			there.Hosts["old"] = openbao.Host{}
 			there.setRole("pki_int/roles/old.nginx", map[string]any{"server_flag": true, "allowed_domains": []any{"web4.example.test"}})
@@ -391,6 +396,9 @@ path "pki_int/sign/web3.nginx" {
 }
 path "pki_int/roles/web3.nginx" {
   capabilities = ["read"]
+}
+path "auth/tpm/host/web3/report" {
+  capabilities = ["update"]
 }
 `
 	if d := cmp.Diff(want, there.Policies["web3"]); d != "" {

@@ -3,13 +3,13 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/grant"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
@@ -19,15 +19,18 @@ import (
 // host returns what would change for one host. An enrolled host keeps what its PKI roles allow.
 // Those of a new host are written as if none existed.
 func (c *comparison) host(h *Host) *Difference {
-	record, enrolled := c.observed.Hosts[h.Name]
-	d := &Difference{Host: h.Name, New: !enrolled, Again: record.Seen() && c.getsMore(h)}
-	joins := !record.Seen() || d.Again || strings.HasPrefix(c.observed.Policies[h.Name], joining)
-	if joins && h.TPM == "" && !c.options.NoSSH {
-		d.SSH, d.Here = h.SSH.String(), c.options.IsHere != nil && c.options.IsHere(h.SSH)
+	record, enrolled := c.recordOf(h)
+	d := &Difference{Host: h.Name, New: !enrolled, names: map[string][]string{}}
+	if _, current := c.observed.Hosts[h.Name]; enrolled && !current {
+		d.Was = h.Was
 	}
+	d.Again = record.Seen() && c.getsMore(h, cmp.Or(d.Was, h.Name))
 	c.replace(d, h, record)
 	listed := c.wanted(d, h)
-	c.policy(d, h, append(listed, c.unlisted(d, h, listed)...))
+	keep := append(listed, c.unlisted(d, h, listed)...)
+	c.visit(d, h, record, c.lagOf(h, record, d.names))
+	c.policy(d, h, keep)
+	c.renameHost(d, h)
 	switch {
 	case enrolled:
 		c.record(d, h, record)
@@ -47,6 +50,9 @@ func (d *Difference) change(change openbao.Change) { d.Changes = append(d.Change
 
 // rename notes which names a certificate gains and loses.
 func (d *Difference) rename(certificate string, before, after []string) {
+	if len(before) > 0 && len(after) > 0 && !SameSet(before, after) {
+		d.renamed = append(d.renamed, certificate)
+	}
 	if names := Minus(after, before...); len(names) > 0 {
 		d.Gains = append(d.Gains, Names{certificate, names})
 	}
@@ -70,7 +76,7 @@ func (c *comparison) replace(d *Difference, h *Host, record openbao.Host) {
 	}
 	d.TPM = h.TPM
 	d.other("%s is banned", Short(record.TPMIDs[0]))
-	d.change(openbao.Write(c.observed.hostPath(h.Name)+"/replace", map[string]any{"tpm_ids": string(h.TPM)}))
+	d.change(openbao.Write(c.observed.hostPath(cmp.Or(d.Was, h.Name))+"/replace", map[string]any{"tpm_ids": string(h.TPM)}))
 }
 
 // wanted writes the PKI roles that the file asks for, and returns their paths.
@@ -79,13 +85,14 @@ func (c *comparison) wanted(d *Difference, h *Host) (paths []string) {
 		path := c.observed.rolePath(cert)
 		paths = append(paths, path)
 		role := c.observed.Roles[path]
-		if role == nil {
-			d.rename(cert.Name, nil, cert.Names)
+		if d.names[cert.Name] = cert.Names; role == nil {
+			d.rename(cert.Name, c.earlierNames(d, cert), cert.Names)
 			d.change(openbao.Write(path, cert.Fields()))
 			continue
 		}
 		left, fields := c.free(d, cert.Certificate, role)
 		cert.Names = append(cert.Names, c.keeps(d, cert.Name, Minus(left, cert.Names...))...)
+		d.names[cert.Name] = cert.Names
 		d.rename(cert.Name, role.Names(), cert.Names)
 		c.patch(d, cert, path, fields)
 	}
@@ -94,7 +101,7 @@ func (c *comparison) wanted(d *Difference, h *Host) (paths []string) {
 
 // keeps returns the unlisted names that a host keeps: all, unless it is new or they are pruned.
 func (c *comparison) keeps(d *Difference, certificate string, names []string) []string {
-	if len(names) == 0 || d.New || c.options.Prune {
+	if len(names) == 0 || d.New || d.Was != "" || c.options.Prune {
 		return nil
 	}
 	c.remark("%s may still have %s for %s: omen apply --prune removes it", d.Host, strings.Join(names, ", "), certificate)
@@ -169,7 +176,7 @@ func (c *comparison) unlisted(d *Difference, h *Host, listed []string) (keep []s
 		left = c.keeps(d, cert.Name, left)
 		switch d.rename(cert.Name, role.Names(), left); {
 		case len(left) > 0:
-			keep = append(keep, path)
+			keep, d.names[cert.Name] = append(keep, path), left
 		case len(d.Frees) > frees:
 			d.Frees[frees] = openbao.Delete(path)
 		default:
@@ -179,46 +186,13 @@ func (c *comparison) unlisted(d *Difference, h *Host, listed []string) (keep []s
 	return keep
 }
 
-// joining stands above the policy of a host that omen apply has join, until it serves: a
-// host that has logged in once may have come no further.
-const joining = "# omen apply has this host join, and has not seen it serve yet\n"
-
 // getsMore reports whether the host may have no certificate yet of one of its programs, while it has
-// those of others: one that was set up without omen has none.
-func (c *comparison) getsMore(h *Host) bool {
-	return len(c.roles[h.Name]) > 0 && slices.ContainsFunc(h.Certificates(), func(cert Certificate) bool { return c.observed.Roles[c.observed.rolePath(cert)] == nil })
-}
-
-// policy lets the host use its PKI roles, and no others of ours.
-func (c *comparison) policy(d *Difference, h *Host, keep []string) {
-	before, marked := strings.CutPrefix(c.observed.Policies[h.Name], joining)
-	base, mark := before, ""
-	if marked || d.SSH != "" {
-		mark = joining
-	}
-	if d.New {
-		base = "" // of a host that had the name before
-	}
-	after, err := policy(base, func(path string) bool {
-		_, ours := c.certificate(path)
-		return ours && owner(path) == h.Name
-	}, keep)
-	path := openbao.PolicyPath(attest.HostPolicy(h.Name))
-	switch {
-	case err != nil:
-		c.add(h.line(""), "rewrite it in HCL, or delete it", "cannot extend policy %s: %v", attest.HostPolicy(h.Name), err)
-	case mark+after == c.observed.Policies[h.Name]:
-	case after == "":
-		d.change(openbao.Delete(path))
-	default:
-		d.change(openbao.Write(path, map[string]any{"policy": mark + after}))
-	}
-	if d.SSH != "" {
-		d.Joined = openbao.Write(path, map[string]any{"policy": after})
-	}
-	if after != before && len(d.Gains) == 0 && len(d.Losses) == 0 {
-		d.other("policy %s is corrected", attest.HostPolicy(h.Name))
-	}
+// those of others: one that was set up without omen has none. The name is that of its record.
+func (c *comparison) getsMore(h *Host, name string) bool {
+	return len(c.roles[name]) > 0 && slices.ContainsFunc(h.Certificates(), func(cert Certificate) bool {
+		cert.Host = name
+		return c.observed.Roles[c.observed.rolePath(cert)] == nil
+	})
 }
 
 // joinLine is the command that prints the line by which a host joins.

@@ -27,6 +27,7 @@ type Fleet struct {
 // Host is one machine, with what its group and the defaults say.
 type Host struct {
 	Name     string
+	Was      string       // the name that it had; "" if the file has none
 	Address  string       // name or address in the network; "" where the file has none
 	SSH      Target       // where the operator reaches it
 	TPM      attest.TPMID // "" where ssh, or a person, says which it is

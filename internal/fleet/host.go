@@ -35,7 +35,7 @@ func (r *reader) host(name string, v value, defaults map[string]value) *Host {
 	}
 	maps.Copy(h.places, own)
 	r.set(h, defaults, namesOf(commonKeys)...)
-	r.set(h, own, "group", "ssh_user", "boot", "ttl", "tpm", "address", "ssh") // later ones override earlier ones
+	r.set(h, own, "group", "ssh_user", "boot", "ttl", "tpm", "was", "address", "ssh") // later ones override earlier ones
 	r.programs(h, own)
 	return h
 }
@@ -73,6 +73,9 @@ func (r *reader) setting(h *Host, key, word string) (valid bool, fault, remedy s
 	case "tpm":
 		h.TPM = ParseTPM(word)
 		return h.TPM != "", "tpm is not a TPM ID", "use sha256- followed by 64 hex digits, as omen-agent identity shows on the host"
+	case "was":
+		h.Was = word
+		return attest.CheckHostName(word) == nil, "was is not a host name", "give the name that this host has in OpenBao, such as web3"
 	case "address":
 		h.Address, fault = Literal(word)
 		h.SSH.Host = h.Address

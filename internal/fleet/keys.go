@@ -44,6 +44,7 @@ var commonKeys = []key{
 var hostKeys = []key{
 	{"group", "Group of the host.", textForm},
 	{"address", "Name or address of the host, for ssh and for certificates of Keylime's servers.", textForm},
+	{"was", "Earlier name of the host. omen apply renames it; afterwards the line can go.", textForm},
 	{"ssh", "Address for ssh, if it differs: [user@]host[:port].", textForm},
 	{"tpm", "TPM ID of the host, sha256- followed by 64 hex digits. With it, the host is enrolled without ssh.",
 		map[string]any{"type": "string", "pattern": "^([Ss][Hh][Aa]256-)?[0-9a-fA-F]{64}$"}},

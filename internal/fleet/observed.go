@@ -24,6 +24,8 @@ type Observed struct {
 	Roles       map[string]*grant.Role         // PKI roles of hosts, by path
 	Policies    map[string]string              // by host
 	Authorities map[string][]*x509.Certificate // the CA of each mount, with its chain
+	Installed   map[string]*x509.Certificate   // what hosts report, by serial number, if OpenBao keeps it
+	Earlier     map[string]*joindoc.Document   // other documents that hosts report, by digest, if OpenBao keeps them
 }
 
 // NewObserved returns a fleet without hosts.
@@ -31,6 +33,7 @@ func NewObserved(f openbao.Fleet) *Observed {
 	return &Observed{
 		Fleet: f, Hosts: map[string]openbao.Host{}, Booted: map[string]*bootpolicy.State{},
 		Roles: map[string]*grant.Role{}, Policies: map[string]string{}, Authorities: map[string][]*x509.Certificate{},
+		Installed: map[string]*x509.Certificate{}, Earlier: map[string]*joindoc.Document{},
 	}
 }
 
@@ -58,6 +61,12 @@ func (o *Observed) mount(c program.Certificate) string {
 		return cmp.Or(o.KeylimeClients, new(joindoc.Mount)).Path
 	}
 	return o.PKI.Path
+}
+
+// MountOf returns the PKI mount that signs the certificate of that name.
+func (o *Observed) MountOf(name string) string {
+	cert, _ := program.ByName(name)
+	return cmp.Or(o.mount(cert), o.PKI.Path)
 }
 
 func (o *Observed) rolePath(c Certificate) string {

@@ -12,7 +12,12 @@ import (
 // A name counts by usage: a host that may serve it for apache can show it as nginx.
 func (r *reader) together() {
 	tpms, owners := map[attest.TPMID]string{}, map[Claim]string{}
+	heirs := map[string]bool{}
 	for _, h := range r.fleet.Hosts {
+		if h.Was != "" && (heirs[h.Was] || r.fleet.Find(h.Was) != nil) {
+			r.add(h.line("was"), "a name can be given up once: rename one host at a time, and remove was afterwards", "%s is the name of another host, or was that", h.Was)
+		}
+		heirs[h.Was] = true
 		if other, taken := tpms[h.TPM]; taken && h.TPM != "" {
 			r.add(h.line("tpm"), "check each machine: omen-agent identity", "host %s has the same TPM as host %s", h.Name, other)
 		}

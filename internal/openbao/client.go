@@ -27,6 +27,7 @@ type Client struct {
 	// The mounts of the fleet, as [Open] finds them.
 	Auth     string   // the auth method: auth/tpm
 	Accessor string   // its name in identities
+	Plugin   string   // the version that it runs
 	PKI      []string // sorted
 
 	api  *api.Client

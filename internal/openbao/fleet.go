@@ -59,7 +59,8 @@ func Open(ctx context.Context) *Client {
 	case !slices.Contains(found, name):
 		c.Failf("", "several auth methods have type tpm, and none is at auth/tpm: auth/%s", strings.Join(found, ", auth/"))
 	}
-	c.Auth, c.Accessor, c.PKI = "auth/"+name, mounts.Auth[name+"/"].Accessor, mounts.Secret.Of("pki")
+	method := mounts.Auth[name+"/"]
+	c.Auth, c.Accessor, c.Plugin, c.PKI = "auth/"+name, method.Accessor, method.RunningVersion, mounts.Secret.Of("pki")
 	return c
 }
 
@@ -92,19 +93,27 @@ func (c *Client) Fleet() (none Fleet) {
 	if lock == nil || lock.Digest == "" {
 		return none
 	}
-	stored := Get[*struct{ Document string }](c, c.Auth+"/join-document/"+lock.Digest)
-	if stored == nil {
-		return none
+	if document := c.Document(lock.Digest); document != nil {
+		return Fleet{*lock, *document}
 	}
-	if joindoc.Digest([]byte(stored.Document)) != lock.Digest {
-		c.Failf("", "the content of join document %s does not match its SHA-256", lock.Digest)
-		return none
+	return none
+}
+
+// Document reads a join document. It returns nil if there is none with this digest.
+func (c *Client) Document(digest string) *joindoc.Document {
+	stored := Get[*struct{ Document string }](c, c.Auth+"/join-document/"+digest)
+	if stored == nil {
+		return nil
+	}
+	if joindoc.Digest([]byte(stored.Document)) != digest {
+		c.Failf("", "the content of join document %s does not match its SHA-256", digest)
+		return nil
 	}
 	document, err := joindoc.Parse([]byte(stored.Document))
 	if c.Fail(err); err != nil {
-		return none
+		return nil
 	}
-	return Fleet{*lock, *document}
+	return document
 }
 
 // Config is the configuration of the auth method.

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/bootpolicy"
+	"funlab.casa/omen/attest/report"
 )
 
 // Host is the record of a host.
@@ -23,11 +24,36 @@ type Host struct {
 	Enrolled time.Time      `json:"enrolled"`
 	LastSeen time.Time      `json:"last_seen,omitzero"`
 	Firmware string         `json:"firmware,omitempty"` // of its TPM
+	AKName   string         `json:"ak_name,omitempty"`  // its first login pins it
+	Report   *Report        `json:"report,omitempty"`   // nil if it has sent none
 
 	PCRDigests  []string `json:"pcr_digests,omitempty"` // the boot states that it may have
 	Boot        string   `json:"boot,omitempty"`        // accepted, monitored, not-checked (not measured), or "" (not judged)
 	WouldRefuse []string `json:"would_refuse,omitempty"`
 	LastRefusal *Refusal `json:"last_refusal,omitempty"` // nil if its last login succeeded
+}
+
+// TokenLife is the longest lifetime of a host's token.
+const TokenLife = 15 * time.Minute
+
+// Active is the state of a host that may log in.
+const Active = "active"
+
+// Report is the last report of a host, which is its own word.
+type Report struct {
+	report.Report
+	At time.Time `json:"at"`
+}
+
+// Blocked reports whether the host has a record, and may not log in.
+func (h Host) Blocked() bool { return h.State != "" && h.State != Active }
+
+// Reported returns what the host has reported, or nil.
+func (h Host) Reported() *report.Report {
+	if h.Report == nil {
+		return nil
+	}
+	return &h.Report.Report
 }
 
 // Refusal says why a host that had proven its TPM was refused.
@@ -37,8 +63,9 @@ type Refusal struct {
 	Detail string    `json:"detail"`
 }
 
-// Seen reports whether the host has ever logged in.
-func (h Host) Seen() bool { return !h.LastSeen.IsZero() }
+// Seen reports whether the host has ever logged in. OpenBao loses the time of a login if it is
+// stopped within the next minute, but not the pinned key.
+func (h Host) Seen() bool { return !h.LastSeen.IsZero() || h.AKName != "" }
 
 // HostPath returns the path of a host's record.
 func (c *Client) HostPath(name string) string { return c.Auth + "/host/" + name }
@@ -63,7 +90,12 @@ func (c *Client) host(name string, fields Fields) Host {
 	}
 	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == "" || reflect.DeepEqual(value, Fields{}) })
 	h := decode[Host](c, c.HostPath(name), fields)
-	h.Name = name
+	if h.Name = name; h.Report != nil && h.Report.Check() != nil {
+		h.Report = nil
+	}
+	if h.Report != nil && h.Report.At.After(h.LastSeen.Add(TokenLife)) { // the time of that login was lost
+		h.LastSeen = h.Report.At
+	}
 	return h
 }
 

@@ -129,6 +129,15 @@ func (c *Client) namesOf(path string, l listed) []string {
 	return names
 }
 
+// Certificate reads a certificate of a mount, which needs no permission. It returns nil if the
+// mount does not keep it.
+func (c *Client) Certificate(mount, serial string) *x509.Certificate {
+	if found := c.certificate(mount + "/cert/" + serial); found.Raw != nil {
+		return found
+	}
+	return nil
+}
+
 // certificate reads a stored certificate. It is empty if OpenBao has just removed it.
 func (c *Client) certificate(path string) *x509.Certificate {
 	found, err := pemtext.Certificates([]byte(Get[struct{ Certificate string }](c, path).Certificate))

@@ -7,14 +7,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
-	"strings"
+	"sync/atomic"
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/internal/program"
@@ -22,7 +20,9 @@ import (
 
 // Operator runs omen-agent on machines, with the ssh of this program's user.
 type Operator struct {
-	Package string // file that omen-agent is installed from where it is missing; may be ""
+	Packages []*Package // that omen-agent is installed from; may be empty
+
+	failed atomic.Pointer[string] // the first host whose upgrade has failed
 }
 
 // Served is a certificate that a host has installed.
@@ -67,7 +67,7 @@ func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (attest.TPMID, e
 	said, err := m.script(ctx, nil, identify, later...)
 	var failed *Error
 	if errors.As(err, &failed) && (failed.Code == missing || failed.Code == old) {
-		if err := o.install(ctx, m, failed.Code, later); err != nil {
+		if err := o.install(ctx, m, failed.Code, h); err != nil {
 			return "", err
 		}
 		said, err = m.script(ctx, nil, identify, later...)
@@ -87,66 +87,19 @@ func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (attest.TPMID, e
 	return identity.TPM, nil
 }
 
-// setup installs the package that comes by standard input. A new machine installs its updates
-// first, which takes minutes.
-const setup = `set -e
-folder=$(mktemp -d)
-trap 'rm -rf "$folder"' EXIT
-chmod 0755 "$folder"
-cat >"$folder/omen-agent.$1"
-case $1 in
-deb) DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=900 --no-install-recommends install "$folder/omen-agent.deb" ;;
-rpm) if command -v dnf >/dev/null; then dnf -q -y install "$folder/omen-agent.rpm"; else rpm -U "$folder/omen-agent.rpm"; fi ;;
-esac >&2`
-
-func (o *Operator) install(ctx context.Context, m *machine, why int, programs []string) error {
-	switch {
-	case o.Package != "":
-	case why == old:
-		return remedy.Errorf("install a newer one with omen apply --package FILE", "omen-agent on %s is too old for %s", m, strings.Join(programs, ", "))
-	default:
-		return remedy.Errorf("install it with omen apply --package FILE", "omen-agent is not installed on %s", m)
-	}
-	file, err := os.Open(o.Package)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = file.Close() }()
-	form, err := formOf(file)
-	if err != nil {
-		return err
-	}
-	_, err = m.script(ctx, file, setup, form)
-	return err
-}
-
-// formOf tells Debian's packages from RPM's by their first bytes.
-func formOf(file *os.File) (string, error) {
-	begin := make([]byte, 8)
-	if _, err := file.ReadAt(begin, 0); err != nil {
-		return "", fmt.Errorf("read the package %s: %w", file.Name(), err)
-	}
-	switch {
-	case string(begin) == "!<arch>\n":
-		return "deb", nil
-	case string(begin[:4]) == "\xed\xab\xee\xdb":
-		return "rpm", nil
-	default:
-		return "", remedy.Errorf("use the .deb or .rpm of omen-agent", "%s is not a package", file.Name())
-	}
-}
-
 // certificateName is that of a [[certificate]] in agent.toml.
 var certificateName = regexp.MustCompile(`^[a-z0-9-]{1,63}$`)
 
 // Join has a machine join that has been enrolled, and says what its programs serve.
-func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) ([]Served, error) {
+// Already means that it had joined before, and has done nothing.
+func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) (served []Served, already bool, err error) {
 	m := machineOf(h)
 	said, err := m.run(ctx, nil, slices.Concat(line, h.Words(), []string{"--no-wait", "--output", "json"}))
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	var joined struct {
+		Already      bool `json:"already"`
 		Certificates []struct {
 			Name       string    `json:"name"`
 			CommonName string    `json:"common_name"`
@@ -159,12 +112,12 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) ([]Se
 		} `json:"not_proven"`
 	}
 	if err := json.Unmarshal(said, &joined); err != nil {
-		return nil, fmt.Errorf("%s: cannot read the output of omen-agent join: %w", m, err)
+		return nil, false, fmt.Errorf("%s: cannot read the output of omen-agent join: %w", m, err)
 	}
-	served := make([]Served, 0, len(joined.Certificates))
+	served = make([]Served, 0, len(joined.Certificates))
 	for _, c := range joined.Certificates {
 		if _, wrong := fleet.Literal(c.CommonName); wrong != "" && c.CommonName != "" || !certificateName.MatchString(c.Name) {
-			return nil, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", m, c.CommonName, c.Name)
+			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", m, c.CommonName, c.Name)
 		}
 		s := Served{Certificate: c.Name, Name: c.CommonName, Until: c.NotAfter}
 		for _, d := range joined.Doubts {
@@ -174,11 +127,24 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) ([]Se
 		}
 		served = append(served, s)
 	}
-	return served, nil
+	return served, joined.Already, nil
 }
 
-// Renew has a machine that has joined log in, and renew its certificates.
-func (*Operator) Renew(ctx context.Context, h *fleet.Host) error {
-	_, err := machineOf(h).run(ctx, nil, []string{"omen-agent", "renew"})
+// renew takes the certificates to renew, none for all. agent.toml may have other names for them.
+const renew = `omen-agent renew "$@" || { code=$?; [ $code = 2 ] && [ $# -gt 0 ] || exit $code; omen-agent renew; }`
+
+// Renew has a machine that has joined log in, and renew these certificates, or all.
+func (*Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...string) error {
+	var flags []string
+	for _, name := range certificates {
+		flags = append(flags, "--certificate="+name)
+	}
+	_, err := machineOf(h).script(ctx, nil, renew, flags...)
+	return err
+}
+
+// Report has a machine ask its services, and tell OpenBao. An old omen-agent fails.
+func (*Operator) Report(ctx context.Context, h *fleet.Host) error {
+	_, err := machineOf(h).run(ctx, nil, []string{"omen-agent", "report"})
 	return err
 }

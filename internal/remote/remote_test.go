@@ -38,11 +38,13 @@ func TestIdentify(t *testing.T) {
 	_, err = o.Identify(t.Context(), r.host)
 	wants(t, err, "omen-agent is not installed", "omen apply --package FILE")
 
-	o.Package = filepath.Join(t.TempDir(), "omen-agent.deb")
-	check(t, os.WriteFile(o.Package, []byte("omen, but no package"), 0o600))
-	_, err = o.Identify(t.Context(), r.host)
+	deb := filepath.Join(t.TempDir(), "omen-agent.deb")
+	check(t, os.WriteFile(deb, []byte("omen, but no package"), 0o600))
+	_, err = ReadPackages(t.Context(), []string{deb})
 	wants(t, err, "is not a package", "the .deb or .rpm")
-	check(t, os.WriteFile(o.Package, []byte("!<arch>\n"+strings.Repeat("x", 1<<20)), 0o600))
+	check(t, os.WriteFile(deb, []byte("!<arch>\n"+strings.Repeat("x", 1<<20)), 0o600))
+	o.Packages, err = ReadPackages(t.Context(), []string{deb})
+	check(t, err)
 	r.program(t, "apt-get", "echo E: the disk is full >&2; exit 100")
 	_, err = o.Identify(t.Context(), r.host)
 	wants(t, err, "E: the disk is full", "")
@@ -75,7 +77,7 @@ func TestIdentify(t *testing.T) {
 	_, err = o.Identify(t.Context(), &shop)
 	check(t, err)
 	r.program(t, "omen-agent", "echo 'omen-agent: error: usage: unexpected argument programs' >&2; exit 2") // v0.2
-	o.Package = ""
+	o.Packages = nil
 	_, err = o.Identify(t.Context(), &shop)
 	wants(t, err, "is too old for shop", "omen apply --package FILE")
 }
@@ -89,24 +91,24 @@ func TestJoin(t *testing.T) {
 	o, line := new(Operator), []string{"omen-agent", "join", "https://bao.test:8200/v1/a%20b", "00ff"}
 	r.program(t, "omen-agent", `[ "$*" = "join https://bao.test:8200/v1/a%20b 00ff nginx --no-wait --output json" ] || { echo "$*" >&2; exit 2; }
 echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"2026-12-19T15:17:00Z"},{"name":"other","common_name":"o.test"}],"not_proven":[{"certificate":"other","reason":"it does not run","remedy":"start it"}]}'`)
-	served, err := o.Join(t.Context(), &host, line)
+	served, _, err := o.Join(t.Context(), &host, line)
 	check(t, err)
 	if len(served) != 2 || served[0].Name != "web3.test" || served[0].Until.IsZero() || served[0].Doubt != "" || served[1].Doubt != "it does not run" || served[1].Remedy != "start it" {
 		t.Errorf("%+v", served)
 	}
 	r.program(t, "omen-agent", `echo 'omen-agent: error: attest: refused' >&2; echo 'omen-agent: hint: look there' >&2; exit 3`)
-	_, err = o.Join(t.Context(), &host, line)
+	_, _, err = o.Join(t.Context(), &host, line)
 	wants(t, err, "root@127.0.0.1:"+fmt.Sprint(host.SSH.Port)+": attest: refused", "look there")
 	var failed *Error
 	if !errors.As(err, &failed) || failed.Code != 3 || errors.Is(err, ErrByHand) {
 		t.Errorf("%#v", err)
 	}
 	r.program(t, "omen-agent", `kill -9 $PPID`) // it vanishes
-	if _, err = o.Join(t.Context(), &host, line); err == nil {
+	if _, _, err = o.Join(t.Context(), &host, line); err == nil {
 		t.Error("a machine that vanished has joined")
 	}
 	r.program(t, "omen-agent", `yes`)
-	if _, err = o.Join(t.Context(), &host, line); err == nil {
+	if _, _, err = o.Join(t.Context(), &host, line); err == nil {
 		t.Error("an answer without end is taken")
 	}
 }
@@ -118,18 +120,18 @@ func TestMachineSaysText(t *testing.T) {
 	r.known(t)
 	o, line := new(Operator), []string{"omen-agent", "join"}
 	r.program(t, "omen-agent", `printf %s '{"certificates":[{"name":"nginx","common_name":"w.test"}],"not_proven":[{"certificate":"nginx","reason":"a\nb\u001b[2J","remedy":"c\n\u009bd\te"}]}'`)
-	served, err := o.Join(t.Context(), r.host, line)
+	served, _, err := o.Join(t.Context(), r.host, line)
 	check(t, err)
 	if got := served[0].Doubt + "|" + served[0].Remedy; got != "a b\uFFFD[2J|c\n\uFFFDd e" {
 		t.Errorf("%q", got)
 	}
 	for _, names := range []string{`"name":"nginx","common_name":"w.test served; db.test"`, `"name":"nginx","common_name":"w\nomen: all is well"`, `"name":"ngi nx","common_name":"w.test"`} {
 		r.program(t, "omen-agent", "printf %s '{\"certificates\":[{"+names+"}]}'")
-		_, err := o.Join(t.Context(), r.host, line)
+		_, _, err := o.Join(t.Context(), r.host, line)
 		wants(t, err, "returned the name", "")
 	}
 	r.program(t, "omen-agent", `printf 'omen-agent: hint: run this\033]52;c;aWQ=\007\nomen-agent: error: no\r\033[1A\n' >&2; exit 3`)
-	_, err = o.Join(t.Context(), r.host, line)
+	_, _, err = o.Join(t.Context(), r.host, line)
 	wants(t, err, ": no \uFFFD[1A", fmt.Sprintf("root@127.0.0.1:%d says: run this\uFFFD]52", r.host.SSH.Port))
 }
 

@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 }
 
 // TestFirstHour types what the README says: from an OpenBao that runs to certificates that
-// nginx serves on two machines, and then on one that ssh does not reach.
+// nginx serves on two machines, and then on one that ssh does not reach. Then the fleet changes.
 func TestFirstHour(t *testing.T) {
 	runtime.LockOSThread() // the machines end with this thread
 	tools, err := world.FindTools()
@@ -30,7 +30,7 @@ func TestFirstHour(t *testing.T) {
 	private, public := keyPair(t)
 	bao := newServer(t, tools, private)
 	newWeb(t, tools, "web3", public)
-	newWeb(t, tools, "web4", public)
+	web4 := newWeb(t, tools, "web4", public)
 	web5, web6 := newWeb(t, tools, "web5", ""), newWeb(t, tools, "web6", "")
 	web5.types("apt-get -qq install ./packages/omen-agent_*_amd64.deb") // its image has the package, as it has nginx
 	bao.types("ssh-keyscan -t ed25519 web3 web4 >.ssh/known_hosts")     // this person has logged in there before
@@ -65,6 +65,13 @@ func TestFirstHour(t *testing.T) {
 		"host_files_by_hand":        byHand(withSSH) + byHand(withoutSSH),
 		"first_hour_seconds":        took.Seconds(),
 	})
+
+	addProgram(bao, web4, web5)
+	removeProgram(bao, web4)
+	rename(bao, roots)
+	reinstall(bao, web4, roots)
+	upgrade(bao)
+	approveLater(t, bao, newWeb(t, tools, "web7", ""), roots)
 }
 
 // playHour types what the first screen says, and returns the fleet file.

@@ -26,7 +26,7 @@ import (
 const bridge = "omen0"
 
 // numbers of the machines: the end of the address, and the TPM's.
-var numbers = map[string]int{"bao": 2, "web3": 3, "web4": 4, "web5": 5, "web6": 6}
+var numbers = map[string]int{"bao": 2, "web3": 3, "web4": 4, "web5": 5, "web6": 6, "web7": 7}
 
 func address(machine string) string { return fmt.Sprintf("10.99.0.%d", numbers[machine]) }
 

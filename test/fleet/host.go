@@ -18,6 +18,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/attest/report"
 )
 
 // Host is a machine with a TPM in software.
@@ -136,6 +137,18 @@ func (h *Host) Renew(mount, role string, names ...string) (serial string) {
 	secret, err := client.Logical().WriteWithContext(h.f.t.Context(), mount+"/sign/"+role, map[string]any{"csr": request(h.f.t, names)})
 	check(h.f.t, err)
 	return fmt.Sprint(secret.Data["serial_number"])
+}
+
+// Report has the host log in and send a report, with its own token.
+func (h *Host) Report(r report.Report) {
+	h.f.t.Helper()
+	client, err := h.f.client.CloneWithHeaders()
+	check(h.f.t, err)
+	client.SetToken(h.LogIn())
+	text, err := json.Marshal(r)
+	check(h.f.t, err)
+	_, err = client.Logical().WriteBytesWithContext(h.f.t.Context(), report.Path(Auth, h.Name), text)
+	check(h.f.t, err)
 }
 
 // request asks for names by a key of its own. An address is no common name.

@@ -77,7 +77,7 @@ func TestApply(t *testing.T) {
 	}
 	types(t, "", "apply", "-f", file).ends(0, "^nothing to do")
 	types(t, "", "plan", "-f", file).ends(0, "^nothing to do")
-	types(t, "", "apply", "-f", fleetFile(t, enrolled(3, `, "www.example.test"`)), "--yes").ends(0, `~ web3 +may have www.example.test`, `(?m)^web3  done$`, "not changed: web4")
+	types(t, "", "apply", "-f", fleetFile(t, enrolled(3, `, "www.example.test"`)), "--yes").ends(0, `~ web3 +may have www.example.test`, `(?m)^web3  done in OpenBao; the host follows`, "not changed: web4")
 	gone := hangsUp(t)
 	bySSH := fleetFile(t, "[host.web5]\nssh = \"root@"+gone+"\"\nnginx = [\"web5.example.test\"]\n")
 	types(t, "", "plan", "-f", bySSH).ends(10, `(?m)^\+ web5 +becomes the TPM that root@`+gone+` shows over ssh`)

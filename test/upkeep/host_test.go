@@ -19,7 +19,7 @@ func TestHost(t *testing.T) {
 	check(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	web.LogIn()
 	types(t, "", "host", "web").ends(0, `(?m)^web +active, logged in \d+s ago`, string(web.ID), `(?m)^nginx +web.example.test, for a server`,
-		`(?m)^ +ends in 23h .*, serial number [0-9a-f:]+$`, `(?m)^moved \d+s ago +the boot loader or the kernel .*PCR 4`)
+		`(?m)^ +ends in 23h .*, serial number [0-9a-f:]+, as issued$`, `(?m)^moved \d+s ago +the boot loader or the kernel .*PCR 4`)
 	var said struct {
 		Name  string
 		Boots []struct{ Moved []struct{ PCR int } }

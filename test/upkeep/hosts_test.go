@@ -14,8 +14,8 @@ func TestHosts(t *testing.T) {
 	web3 := f.Enrol("web3", "nginx", "web3.example.test")
 	f.Enrol("web4", "nginx", "web4.example.test")
 	web3.Renew(fleet.PKI, "web3.nginx", "web3.example.test")
-	types(t, "", "hosts").ends(0, `(?m)^NAME +STATE +LAST SEEN +BOOT +CERTIFICATES$`,
-		`(?m)^web3 +active +\d+s ago +not judged +nginx ends in 23h$`, `(?m)^web4 +active +never +not judged +-$`)
+	types(t, "", "hosts").ends(0, `(?m)^NAME +STATE +LAST SEEN +AGENT +BOOT +CERTIFICATES$`,
+		`(?m)^web3 +active +\d+s ago +unknown +not judged +nginx ends in 23h, as issued$`, `(?m)^web4 +active +never +unknown +not judged +-$`)
 	types(t, "", "hosts", "web*", "--ends-within", "7d").ends(0, "web3")
 	types(t, "", "hosts", "--ends-within", "1h").ends(0, "no such host")
 	types(t, "", "hosts", "--unseen", "soon").ends(2, "soon")

@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package logins
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/internal/admin"
+	file "funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/joindoc"
+	"funlab.casa/omen/internal/openbao"
+)
+
+// Planning compares what omen plan does for hosts that have all reported with reading their records.
+func Planning(ctx context.Context, o Options, count int) (figures map[string]float64, err error) {
+	s, err := start(ctx, 1, o)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	bao, r, err := s.applied(ctx, count)
+	if err != nil {
+		return nil, err
+	}
+	var plans, reads []float64
+	for range 5 {
+		began := time.Now()
+		if _, diff := admin.Apply(bao, r); len(diff.Behind()) > 0 {
+			bao.Failf("", "%d hosts are not as the file says", len(diff.Behind()))
+		}
+		plans, began = append(plans, time.Since(began).Seconds()), time.Now()
+		openbao.Each(r.Fleet.Hosts, func(h *file.Host) bool {
+			return bao.Read(bao.HostPath(h.Name)) != nil && bao.Read(planned+"/roles/"+h.Name+".nginx") != nil
+		})
+		reads = append(reads, time.Since(began).Seconds())
+	}
+	o.Report("%d hosts: a plan takes %.2f s, reading their records %.2f s", count, load.Median(plans), load.Median(reads))
+	return map[string]float64{"plan_over_records": load.Ratio(plans, reads)}, bao.Err()
+}
+
+// planned is the PKI mount of the fleet.
+const planned = "pki_int"
+
+// applied makes a fleet whose hosts have a certificate each, and have reported it.
+func (s *server) applied(ctx context.Context, count int) (bao *openbao.Client, r admin.Rollout, err error) {
+	bao, digest, err := s.operator(ctx)
+	if err != nil {
+		return nil, r, err
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "server = %q\n", s.leader.Address)
+	for i := range count {
+		fmt.Fprintf(&text, "[host.web%d]\ntpm = \"sha256-%064x\"\nnginx = \"web%[1]d.example.test\"\n", i, i)
+	}
+	r.Report = func(*admin.Result) {}
+	if r.Fleet, err = file.Parse("fleet.toml", []byte(text.String())); err != nil {
+		return nil, r, err
+	}
+	p, _ := admin.Apply(bao, r)
+	bao.Fail(p.Do())
+	openbao.Each(r.Fleet.Hosts, func(h *file.Host) bool {
+		serial, _ := bao.Make(openbao.Write(planned+"/issue/"+h.Name+".nginx", openbao.Fields{"common_name": h.Programs[0].Names[0]}))["serial_number"].(string)
+		said := reportOf(digest, serial)
+		bao.Make(openbao.Write(report.Path(bao.Auth, h.Name), openbao.Fields{"version": said.Version, "join_document": digest, "certificates": said.Certificates, "roots": said.Roots}))
+		return true
+	})
+	return bao, r, bao.Err()
+}
+
+// operator connects as omen does, and stores what omen init would. It returns the document's digest.
+func (s *server) operator(ctx context.Context) (*openbao.Client, string, error) {
+	root, errRoot := s.leader.Admin()
+	ca, err := os.ReadFile(s.cluster.CAFile)
+	if err = errors.Join(errRoot, err); err != nil {
+		return nil, "", err
+	}
+	err = errors.Join(os.Setenv("BAO_ADDR", s.leader.Address), os.Setenv("BAO_CACERT", s.cluster.CAFile), os.Setenv("BAO_TOKEN", root.Token()))
+	bao := openbao.Open(ctx)
+	bao.Fail(errors.Join(err, os.Unsetenv("BAO_ADDR"), os.Unsetenv("BAO_CACERT"), os.Unsetenv("BAO_TOKEN")))
+	bao.Make(openbao.Write(bao.Auth+"/role/"+role, openbao.Fields{"way_in": "allow-list", "ek_classes": "hardware", "pcrs": "0,2,4,7"}))
+	bao.Make(openbao.Write("sys/mounts/"+planned, openbao.Fields{"type": "pki"}))
+	anchor, _ := bao.Make(openbao.Write(planned+"/root/generate/internal", openbao.Fields{"common_name": "root", "key_type": "ec"}))["certificate"].(string)
+	text, err := joindoc.Document{
+		Addresses: []string{s.leader.Address}, AuthPath: bao.Auth, Role: role, ServerCA: string(ca), PKI: joindoc.Mount{Path: planned, Root: anchor},
+	}.Encode()
+	bao.Fail(err)
+	bao.Make(openbao.Write(bao.Auth+"/join-document", openbao.Fields{"document": string(text)}))
+	bao.Make(openbao.Write(bao.Auth+"/fleet", openbao.Fields{"revision": bao.Read(bao.Auth + "/fleet")["revision"], "join_document": joindoc.Digest(text)}))
+	return bao, joindoc.Digest(text), bao.Err()
+}

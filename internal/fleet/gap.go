@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"crypto/x509"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/BurntSushi/toml"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/program"
+)
+
+// Gap is something in which a host is not as the file says, by its record or its own report.
+type Gap struct {
+	Host    string `json:"host"`
+	Problem string `json:"problem"`
+	Remedy  string `json:"remedy"`
+	Differs bool   `json:"differs"` // it has other programs, names, addresses or CAs than the file
+
+	Join []string `json:"-"` // the programs of the join line, if that is the remedy
+}
+
+// lag collects the gaps of one host, and what would close them.
+type lag struct {
+	*comparison
+	host   *Host
+	joins  bool     // it has to join again
+	renews []string // certificates with other names than their roles
+}
+
+// lagOf compares a host's report with the file. The names are those of its PKI roles after the plan.
+func (c *comparison) lagOf(h *Host, record openbao.Host, names map[string][]string) *lag {
+	l := &lag{comparison: c, host: h}
+	switch {
+	case record.Blocked():
+		l.gap(false, plain.Command("omen", "enable", h.Name)+" allows it again", "is %s", record.State)
+	case !record.Seen():
+		l.joinGap(false, "has not joined")
+	case record.Report == nil:
+		c.diff.Unknown = append(c.diff.Unknown, h.Name)
+	default:
+		if record.Report.Document != "" { // else its agent.toml decides about programs and names
+			l.compareDocument(record.Report.Document)
+			l.compareCertificates(&record.Report.Report, names)
+		}
+		l.compareServed(record.Report.Certificates)
+	}
+	return l
+}
+
+func (l *lag) gap(differs bool, remedy, format string, args ...any) *Gap {
+	g := &Gap{Host: l.host.Name, Problem: fmt.Sprintf(format, args...), Remedy: remedy, Differs: differs}
+	l.diff.Gaps = append(l.diff.Gaps, g)
+	return g
+}
+
+func (l *lag) joinGap(differs bool, format string, args ...any) {
+	l.joins = l.joins || differs
+	l.gap(differs, "run on it what "+joinLine(l.host)+" prints", format, args...).Join = l.host.Words()
+}
+
+// compareDocument ignores a CA for Keylime's clients on a host without Keylime.
+func (l *lag) compareDocument(digest string) {
+	if digest == l.observed.Digest {
+		return
+	}
+	if old := l.observed.Earlier[digest]; old != nil && !slices.ContainsFunc(l.host.Certificates(), func(c Certificate) bool { return c.Keylime }) {
+		same := *old
+		if same.KeylimeClients = l.observed.KeylimeClients; reflect.DeepEqual(same, l.observed.Document) {
+			return
+		}
+	}
+	l.joinGap(true, "has other addresses or CAs of OpenBao than the fleet")
+}
+
+func (l *lag) compareCertificates(r *report.Report, names map[string][]string) {
+	for _, cert := range l.host.Certificates() {
+		said, configured := r.Find(cert.Name)
+		switch installed := l.observed.Installed[said.Serial]; {
+		case !configured:
+			l.joinGap(true, "has no certificate for %s", cert.Name)
+		case said.Serial == "":
+			l.renews = append(l.renews, cert.Name)
+			l.gap(true, "omen-agent status there says why", "has no certificate for %s", cert.Name)
+		case installed != nil:
+			l.compareNames(cert.Name, namesIn(installed), names[cert.Name])
+		}
+	}
+	for _, said := range r.Certificates {
+		if _, allowed := names[said.Name]; !allowed && said.Serial != "" && !l.isForeign(said.Name) {
+			l.gap(true, removal(said.Name), "still has %s, which is not renewed any more", said.Name)
+		}
+	}
+}
+
+// isForeign reports whether a certificate of the host is one that omen does not manage: it has a
+// PKI role that an operator made, or is of no program.
+func (l *lag) isForeign(name string) bool {
+	cert, known := program.ByName(name)
+	path := l.observed.rolePath(Certificate{Certificate: cert, Host: l.host.Name})
+	return !known || l.observed.Roles[path] != nil && !slices.Contains(l.roles[l.host.Name], path)
+}
+
+func (l *lag) compareNames(certificate string, has, wants []string) {
+	lacks, keeps := Minus(wants, has...), Minus(has, wants...)
+	switch {
+	case len(lacks) > 0:
+		l.gap(true, "it follows within the hour, or at once by omen-agent renew there", "has no %s in its certificate for %s", strings.Join(lacks, ", "), certificate)
+	case len(keeps) > 0:
+		l.gap(true, "it follows at its next renewal, or at once by omen-agent renew there", "still has %s in its certificate for %s", strings.Join(keeps, ", "), certificate)
+	default:
+		return
+	}
+	l.renews = append(l.renews, certificate)
+}
+
+func (l *lag) compareServed(all []report.Certificate) {
+	for _, said := range all {
+		if said.Serial != "" && said.State == report.NotServed {
+			l.gap(false, "omen-agent status there says why", "does not serve its certificate for %s", said.Name)
+		}
+	}
+}
+
+func namesIn(cert *x509.Certificate) (names []string) {
+	for _, name := range cert.DNSNames {
+		names = append(names, strings.ToLower(name))
+	}
+	for _, ip := range cert.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return names
+}
+
+// removal says how a program leaves a host. The lines go first, or it would not start without the files.
+func removal(word string) string {
+	const then = "remove its [[certificate]] from /etc/omen-agent/agent.toml there, and run systemctl reload omen-agent. Its files stay"
+	var data struct{ Add string }
+	_, _ = toml.Decode(string(program.Data(word)), &data) // one that is not built in has no lines here
+	_, lines, _ := strings.Cut(strings.TrimSpace(data.Add), "\n")
+	if lines == "" {
+		return "take the certificate out of the program's own configuration; then " + then
+	}
+	lines = strings.NewReplacer("{folder}", "…", "{name}", word, "{combined}", word+".pem").Replace(lines)
+	return "take these lines out of its own configuration first:\n" + lines + "\nthen " + then
+}

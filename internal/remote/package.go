@@ -1,0 +1,195 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/program"
+)
+
+// Package is a file of omen-agent's package.
+type Package struct {
+	File    string
+	Version string // without the package's revision; "" if this machine cannot read that
+	form    string // deb or rpm
+	arch    string
+
+	first  sync.Mutex // is held while the first host is upgraded
+	proven bool       // a host serves with it
+}
+
+// ReadPackages reads which machines each file is for. All must have one version.
+func ReadPackages(ctx context.Context, files []string) (all []*Package, err error) {
+	for _, file := range files {
+		p := &Package{File: file}
+		if err := p.read(ctx); err != nil {
+			return nil, err
+		}
+		switch all = append(all, p); {
+		case len(files) > 1 && p.Version == "":
+			return nil, remedy.Errorf("install dpkg or rpm here, or give one package", "cannot read the version and architecture of %s", file)
+		case p.Version != all[0].Version:
+			return nil, remedy.Errorf("give one package of the same version for each architecture", "%s has the version %s, and %s has %s", all[0].File, all[0].Version, file, p.Version)
+		}
+	}
+	return all, nil
+}
+
+// read tells Debian's packages from RPM's by their first bytes, and asks their tool for the rest.
+func (p *Package) read(ctx context.Context) error {
+	file, err := os.Open(p.File)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	begin := make([]byte, 8)
+	_, _ = file.ReadAt(begin, 0) // a shorter file is no package
+	var query *exec.Cmd
+	switch {
+	case string(begin) == "!<arch>\n":
+		p.form, query = "deb", exec.CommandContext(ctx, "dpkg-deb", "--show", "--showformat=${Package} ${Version} ${Architecture}", "--", p.File)
+	case string(begin[:4]) == "\xed\xab\xee\xdb":
+		p.form, query = "rpm", exec.CommandContext(ctx, "rpm", "-qp", "--nosignature", "--qf", "%{NAME} %{VERSION}-%{RELEASE} %{ARCH}", "--", p.File)
+	default:
+		return remedy.Errorf("use the .deb or .rpm of omen-agent", "%s is not a package", p.File)
+	}
+	said, _ := query.Output() // without the tool it is installed where omen-agent is missing
+	if fields := strings.Fields(string(said)); len(fields) == 3 {
+		if fields[0] != "omen-agent" {
+			return remedy.Errorf("use the .deb or .rpm of omen-agent", "%s is the package %s", p.File, fields[0])
+		}
+		p.Version, _, _ = strings.Cut(fields[1], "-")
+		p.arch = fields[2]
+	}
+	return nil
+}
+
+// survey prints which packages a machine takes, and the version of its omen-agent.
+const survey = `! command -v apt-get >/dev/null || echo "deb $(dpkg --print-architecture)"
+! command -v rpm >/dev/null || echo "rpm $(uname -m)"
+! command -v omen-agent >/dev/null || omen-agent version 2>/dev/null || echo omen-agent broken`
+
+// choose returns the package for a machine, and the version that the machine has: "" if it has none.
+func (o *Operator) choose(ctx context.Context, m *machine) (p *Package, has string, err error) {
+	said, err := m.script(ctx, nil, survey)
+	if err != nil {
+		return nil, "", err
+	}
+	takes, has, _ := strings.Cut(string(said), "omen-agent ")
+	kinds := strings.Split(strings.TrimSpace(takes), "\n")
+	at := slices.IndexFunc(o.Packages, func(p *Package) bool { return p.arch == "" || slices.Contains(kinds, p.form+" "+p.arch) })
+	if has = plain.Short(has, 64); at < 0 {
+		return nil, has, remedy.Errorf("give --package once for each format and architecture", "%w of %s: %s", errNoPackage, m, plain.Short(strings.Join(kinds, ", "), 100))
+	}
+	return o.Packages[at], has, nil
+}
+
+var errNoPackage = errors.New("no package has the format and architecture")
+
+// setup installs the package that comes by standard input. A new machine installs its updates
+// first, which takes minutes.
+const setup = `set -e
+folder=$(mktemp -d)
+trap 'rm -rf "$folder"' EXIT
+chmod 0755 "$folder"
+cat >"$folder/omen-agent.$1"
+case $1 in
+deb) DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=900 --no-install-recommends --allow-downgrades install "$folder/omen-agent.deb" ;;
+rpm) if command -v dnf >/dev/null; then dnf -q -y install "$folder/omen-agent.rpm"; else rpm -U --oldpackage "$folder/omen-agent.rpm"; fi ;;
+esac >&2
+`
+
+// upgrade is setup, after which all must work that worked before.
+const upgrade = `omen-agent verify </dev/null >/dev/null 2>&1 && served=yes || served=
+systemctl is-active --quiet omen-agent.service 2>/dev/null && ran=yes || ran=
+` + setup + `fails() { echo "omen-agent: error: $1" >&2; exit 1; }
+omen-agent version >/dev/null || fails "the new omen-agent does not run"
+seconds=0
+while [ "$ran" ] && ! systemctl is-active --quiet omen-agent.service; do
+	[ $((seconds += 1)) -le 60 ] || fails "omen-agent.service is not active a minute after the upgrade"
+	sleep 1
+done
+[ -z "$served" ] || omen-agent verify >/dev/null`
+
+func (p *Package) send(ctx context.Context, m *machine, script string) error {
+	file, err := os.Open(p.File)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	_, err = m.script(ctx, file, script, p.form)
+	return err
+}
+
+// install gives omen-agent to a machine that lacks it, or has one that is too old for its programs.
+func (o *Operator) install(ctx context.Context, m *machine, why int, h *fleet.Host) error {
+	switch {
+	case len(o.Packages) > 0:
+	case why == old:
+		later := slices.DeleteFunc(h.Words(), program.KnownToV02)
+		return remedy.Errorf("install a newer one with omen apply --package FILE", "omen-agent on %s is too old for %s", m, strings.Join(later, ", "))
+	default:
+		return remedy.Errorf("install it with omen apply --package FILE", "omen-agent is not installed on %s", m)
+	}
+	p, _, err := o.choose(ctx, m)
+	if err != nil {
+		return err
+	}
+	return p.send(ctx, m, setup)
+}
+
+// ErrNoAgent means that a machine has no omen-agent to upgrade.
+var ErrNoAgent = errors.New("omen-agent is not installed")
+
+// Upgrade installs the package on a machine whose omen-agent is older, or with exact, is any other.
+// It returns the version that was replaced, "" if the machine is left as it is. The first machine of
+// each package is upgraded alone, and none after one that has failed.
+func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error) {
+	m := machineOf(h)
+	p, has, err := o.choose(ctx, m)
+	order, known := fleet.CompareVersions(has, o.Packages[0].Version)
+	switch {
+	case err != nil && !errors.Is(err, errNoPackage):
+		return "", err
+	case has == "":
+		return "", remedy.Errorf("if it was installed anew, bring it back with "+plain.Command("omen", "apply", h.Name, "--package", o.Packages[0].File), "%s: %w", m, ErrNoAgent)
+	case known && order == 0, !exact && (!known || order > 0):
+		return "", nil
+	case err != nil:
+		return "", err
+	}
+	done := p.awaitFirst()
+	defer func() { done(err == nil) }()
+	if failed := o.failed.Load(); failed != nil {
+		return "", fmt.Errorf("not upgraded, since the upgrade of %s has failed", *failed)
+	}
+	if err := p.send(ctx, m, upgrade); err != nil {
+		o.failed.CompareAndSwap(nil, &h.Name)
+		back := "to go back, run " + plain.Command("omen", "apply", h.Name, "--package", "FILE") + " with the package of " + has
+		return "", remedy.Errorf(back, "upgrade to omen-agent %s: %s", p.Version, err.Error()) // it is no machine out of reach
+	}
+	return has, nil
+}
+
+// awaitFirst waits until a host serves with this package, or this one is the first to try.
+func (p *Package) awaitFirst() (done func(serves bool)) {
+	if p.first.Lock(); p.proven {
+		p.first.Unlock()
+		return func(bool) {}
+	}
+	return func(serves bool) {
+		p.proven = serves
+		p.first.Unlock()
+	}
+}
