@@ -15,6 +15,7 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/openbao/openbao/api/v2"
@@ -109,6 +110,7 @@ func (e *Error) transportFailure(err error) {
 		e.Kind, e.Err = KindCancelled, context.Canceled
 	case errors.As(err, &name):
 		e.Kind, e.Message = KindUnreachable, clean(name.Error())
+	case errors.Is(err, syscall.ETIMEDOUT): // the machine is gone, not slow: see limitSilence
 	case errors.As(err, &network) && network.Timeout(), errors.Is(err, context.DeadlineExceeded):
 		e.Kind, e.Err = KindUnreachable, context.DeadlineExceeded
 	}

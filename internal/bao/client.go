@@ -50,11 +50,12 @@ type timing struct {
 	patience time.Duration // how long an address that is not seen keeps the next from being asked
 	slowness time.Duration // the same, at least, for one that is seen
 	spacing  time.Duration // least time between two requests to an address that fails
+	silence  time.Duration // how long the server's kernel may leave a ping unacknowledged
 }
 
 // ofClient are the times of every client of [New].
 var ofClient = timing{
-	budget: dial.Away, attempt: dial.Request, spacing: time.Second, patience: 2 * time.Second, slowness: 20 * time.Second,
+	budget: dial.Away, attempt: dial.Request, spacing: time.Second, patience: 2 * time.Second, slowness: 20 * time.Second, silence: 10 * time.Second,
 }
 
 // Client speaks to one OpenBao cluster. It is safe for concurrent use.
@@ -243,9 +244,7 @@ func newTransport(roots *x509.CertPool, serverName string) *http.Transport {
 		MaxResponseHeaderBytes: maxHeader,
 		MaxIdleConnsPerHost:    2,
 		IdleConnTimeout:        30 * time.Second,
-		// A server that lost its power closes no connection. One that has ten thousand
-		// hosts at once answers a ping after seconds.
-		HTTP2: &http.HTTP2Config{SendPingTimeout: 3 * time.Second, PingTimeout: 10 * time.Second},
+		HTTP2:                  &http.HTTP2Config{SendPingTimeout: 3 * time.Second, PingTimeout: dial.Answer}, // see limitSilence
 	}
 }
 

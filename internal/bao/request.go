@@ -4,10 +4,12 @@ package bao
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -17,6 +19,7 @@ import (
 	"time"
 
 	"github.com/openbao/openbao/api/v2"
+	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/plain"
 )
@@ -61,8 +64,22 @@ func (c *call) watch(ctx context.Context) context.Context {
 	}
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		ConnectDone:  func(_, _ string, err error) { note(&c.connected, err) },
+		GotConn:      c.client.limitSilence,
 		WroteRequest: func(info httptrace.WroteRequestInfo) { note(&c.sent, info.Err) },
 	})
+}
+
+// limitSilence tells a machine without power from a frozen server: neither answers a ping, but the
+// kernel of the latter acknowledges it. Before the handshake, a busy server's kernel may be silent too.
+func (c *Client) limitSilence(got httptrace.GotConnInfo) {
+	if secured, is := got.Conn.(*tls.Conn); is && secured.ConnectionState().NegotiatedProtocol == "h2" {
+		if tcp, is := secured.NetConn().(*net.TCPConn); is {
+			raw, _ := tcp.SyscallConn()            // it fails only for a nil connection
+			_ = raw.Control(func(socket uintptr) { // after an error the limit of the answer holds
+				_ = unix.SetsockoptInt(int(socket), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(c.timing.silence.Milliseconds()))
+			})
+		}
+	}
 }
 
 // note records the head of an answer. OpenBao sends Retry-After in seconds (RFC 9110, section
