@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
+	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/remedy"
@@ -140,6 +141,35 @@ func originalFile(f *found, name string) (beneath.Info, error) {
 		}
 	}
 	return beneath.Info{}, nil
+}
+
+// inheritRights gives a program's certificates and CA files the owner, group and mode of the files
+// that they replace. Only the owner may write them.
+func inheritRights(f *found, old, files []beneath.File) (err error) {
+	for at, file := range files {
+		if f.general == nil || file.Mode&0o004 == 0 || !fileset.IsLaid(files, file.Name) {
+			continue
+		}
+		var was beneath.Info
+		if before, there := fileset.Find(old, file.Name); there && f.current.ours {
+			was = beneath.Info{Kind: beneath.Plain, Mode: before.Mode, UID: before.UID, GID: before.GID}
+		} else if was, err = originalFile(f, file.Name); err != nil {
+			return err
+		}
+		key, _ := fileset.Find(files, f.general.item.Name+".key")
+		if was.Kind == beneath.Plain && mayInherit(file.Name, was, key, f.general.owner.user) {
+			files[at].Mode, files[at].UID, files[at].GID = was.Mode&0o644|0o400, was.UID, was.GID
+		}
+	}
+	return nil
+}
+
+// mayInherit reports whether the key's readers can read such a file, and its owner is safe. The owner
+// can also write the stored copy, and the agent trusts the CAs in ca.crt and hands them to others.
+func mayInherit(name string, was beneath.Info, key beneath.File, user account.Account) bool {
+	groupReads := key.Mode&0o040 == 0 || was.GID == key.GID && was.Mode&0o040 != 0
+	readable := was.Mode&0o004 != 0 || canRead(user, was) && groupReads
+	return readable && (was.UID == 0 || was.UID == key.UID && name != keylime.BundleFile)
 }
 
 // canRead reports whether a user can read a key as root, as its owner or by its group.
