@@ -137,15 +137,15 @@ func (c *Certificate) complete(p Certificate) {
 	setDefault(&p.Files.Folder, "/etc/ssl/omen/{name}")
 	setDefault(&c.Key, p.Key)
 	supply(&c.Files, p.Files, strings.NewReplacer("{name}", c.Name))
-	supply(&c.Service, p.Service.beside(c.Service, c.ForUsage), c.filler())
+	supply(&c.Service, p.Service.defaultsFor(c.Service, c.ForUsage), c.filler())
 	if s := c.Service; s.Unit != "" || len(s.Start) > 0 || len(s.Reload) > 0 || s.Signal != "" {
 		setDefault(&c.Service.Action, Reload)
 	}
 }
 
-// beside returns the defaults that fit the keys in agent.toml. A start, reload or signal there
+// defaultsFor returns the defaults that fit the keys in agent.toml. A start, reload or signal there
 // replaces the program's whole way of reloading, and a client has no probe.
-func (s Service) beside(own Service, usage string) Service {
+func (s Service) defaultsFor(own Service, usage string) Service {
 	if usage == Client {
 		s.Probe = ""
 	}

@@ -29,7 +29,7 @@ type exam struct {
 
 	state   func() *agent.State
 	surveys once[[]install.Survey]
-	chip    once[tpmState]
+	tpm     once[tpmState]
 	health  once[[]bao.Health]
 	trial   once[login]
 	systemd once[ownUnits]

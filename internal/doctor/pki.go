@@ -37,7 +37,7 @@ func pkiChecks() []Check {
 		{
 			Name: "pki-client-auth", Area: AreaIssuing, needs: []string{"login"}, run: checkPKIClientAuth,
 			Asks:   "this host cannot get a client certificate of the CA by which Keylime recognises administrators, unless one is configured",
-			Remedy: "delete the role <host>.client of that mount; then give Keylime's client certificates a CA of their own: omen init",
+			Remedy: "delete the role <host>.client of that mount; then give Keylime's client certificates a CA of their own: omen init --keylime",
 		},
 		{
 			Name: "pki-anchor", Area: AreaIssuing, run: checkAnchors,

@@ -155,6 +155,9 @@ func checkVersion(ctx context.Context, p *exam) []Result {
 		if _, err := fmt.Sscanf(strings.TrimPrefix(h.Version, "v"), "%d.%d.%d", &major, &minor, &patch); err != nil {
 			return warning(h.Node.Address, "", "an OpenBao without a version (%q)", h.Version)
 		}
+		if major == 1 { // OpenBao began with 2.0
+			return warning(h.Node.Address, "move to OpenBao, or accept that a host can have any address signed", "HashiCorp Vault %s, whose PKI roles cannot limit IP addresses", h.Version)
+		}
 		if slices.Compare([]int{major, minor, patch}, []int{2, 6, 2}) < 0 {
 			return warning(h.Node.Address, "", "OpenBao %s", h.Version)
 		}

@@ -23,7 +23,7 @@ type tpmState struct {
 
 // asked opens the TPM, asks it for its properties, and closes it.
 func (p *exam) asked(ctx context.Context) tpmState {
-	return p.chip.get(func() (look tpmState) {
+	return p.tpm.get(func() (look tpmState) {
 		look.err = p.withTPM(ctx, func(opened *tpm.TPM) (err error) {
 			if look.properties, err = opened.Properties(ctx); err == nil {
 				look.condition, err = opened.Condition(ctx)
