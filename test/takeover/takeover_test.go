@@ -77,8 +77,9 @@ func (p *player) play(s setting) {
 		p.wantOld(s, before, old, said)
 		return
 	}
+	replaced := p.installed(s)
 	said := p.renew(0)
-	p.wantNew(s, said)
+	p.wantNew(s, replaced, said)
 }
 
 // keyFile is the file from which the server reads its key.
@@ -235,7 +236,7 @@ func (p *player) wantOld(s setting, before string, old []byte, said string) {
 
 // wantNew: what ran runs, and serves the new certificate, at the latest when its
 // configuration names it.
-func (p *player) wantNew(s setting, said string) {
+func (p *player) wantNew(s setting, replaced []byte, said string) {
 	p.Helper()
 	if s.before != "stopped" && !p.runs(s) {
 		p.Errorf("the server does not run any more:\n%s\n%s", said, p.words(s))
@@ -254,16 +255,26 @@ func (p *player) wantNew(s setting, said string) {
 		p.must(s.start())
 	}
 	p.await(s, true)
-	block, _ := pem.Decode([]byte(p.must(`cat "$1"`, s.folder+"/"+s.name()+".crt")))
-	if block == nil {
-		p.Fatalf("no certificate is installed:\n%s", said)
+	installed := p.installed(s)
+	if installed == nil || bytes.Equal(installed, replaced) || issuer(installed) == byHandIssuer {
+		p.Fatalf("no new certificate is installed (by %s):\n%s", issuer(installed), said)
 	}
-	if now := p.served(s); !bytes.Equal(now, block.Bytes) {
+	if now := p.served(s); !bytes.Equal(now, installed) {
 		p.Errorf("another certificate is served than is installed (by %s):\n%s", issuer(now), said)
 	}
 	if s.place == "acl" {
 		p.must(`setpriv --reuid=second --regid=second --clear-groups cat "$1" >/dev/null`, p.keyFile(s))
 	}
+}
+
+// installed returns the certificate in the file that every set has; nil for none.
+func (p *player) installed(s setting) []byte {
+	p.Helper()
+	block, _ := pem.Decode([]byte(p.must(`[ ! -e "$1" ] || cat "$1"`, s.folder+"/"+s.name()+".crt")))
+	if block == nil {
+		return nil
+	}
+	return block.Bytes
 }
 
 func issuer(raw []byte) string {
