@@ -20,7 +20,7 @@ import (
 
 // TestReleases: on each release of Debian, nginx and PostgreSQL get their first certificate,
 // renewals by the service and by hand, and the previous certificate back. They serve after a
-// reboot with sealed keys, and after one without the package.
+// reboot with sealed keys, and after one without the package. Verify and doctor find no problem.
 func TestReleases(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 15*time.Minute)
 	t.Cleanup(cancel)
@@ -85,6 +85,7 @@ func (m *machine) playRelease(postgres string) {
 	if said := m.must("omen-agent", "status"); strings.Fields(said)[1] != "OK" {
 		m.T.Errorf("status says\n%s", said)
 	}
+	m.wantSound(programs)
 
 	m.T.Log("rolled back")
 	m.must("systemctl", "stop", debian.AgentService)
@@ -97,6 +98,7 @@ func (m *machine) playRelease(postgres string) {
 	m.powerCycle()
 	m.wantServing(programs, debian.AgentService, debian.UnsealService)
 	m.must("test", "-L", "/etc/nginx/omen/nginx.pem")
+	m.wantSound(programs)
 
 	m.T.Log("rebooted without the package")
 	if said := m.must("dpkg", "--remove", "omen-agent"); !strings.Contains(said, "nothing renews them any more") {
@@ -110,6 +112,17 @@ func (m *machine) playRelease(postgres string) {
 	m.must("systemctl", "stop", debian.AgentService)
 	m.must("omen-agent", "uninstall")
 	m.must("sh", "-c", "! ls -d /etc/nginx/omen /etc/ssl/postgresql /run/omen-agent/* 2>/dev/null")
+}
+
+// wantSound wants verify and doctor to see each certificate served, and to find no problem.
+func (m *machine) wantSound(programs []story.Program) {
+	m.T.Helper()
+	for _, command := range [][]string{{"omen-agent", "verify"}, {"omen-agent", "doctor", "--all"}} {
+		said := m.must(command...)
+		if strings.Count(said, "installed certificate is served") != len(programs) {
+			m.T.Errorf("%s says\n%s", command, said)
+		}
+	}
 }
 
 // wantServing wants the programs to serve, and these units and theirs to have started.
