@@ -3,6 +3,7 @@
 package bao
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -108,10 +109,10 @@ func (c *call) write(ctx context.Context, path string, body []byte, token Token,
 // finish decodes what the library returned, or classifies its failure.
 func (c *call) finish(ctx context.Context, secret *api.Secret, err error, decode decoder) *Error {
 	switch {
-	case err != nil || c.status >= 400:
+	case err != nil && !errors.Is(err, io.ErrUnexpectedEOF) || c.status >= 400:
 		return c.failure(err)
-	case secret == nil && ctx.Err() != nil:
-		return c.failure(ctx.Err()) // we hung up, so it is incomplete
+	case secret == nil && cmp.Or(ctx.Err(), err) != nil:
+		return c.failure(cmp.Or(ctx.Err(), err)) // if we hung up, that is why it is incomplete
 	case secret == nil:
 		return c.newError(KindGarbage, "the answer is empty")
 	case c.op == opLogin && secret.Auth != nil && secret.Auth.MFARequirement != nil:
