@@ -5,6 +5,8 @@ LDFLAGS  = -s -w -X main.version=$(VERSION) -X funlab.casa/omen/plugin.Version=$
 BUILD    = CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)'
 TOOL     = $(GO) tool -modfile=tools/go.mod
 FUZZTIME ?= 20s
+# Only the command line sets it: a KEY in the environment may be another program's secret.
+KEY      =
 # With the race detector each program waits for a second before it ends, by default.
 export GORACE ?= atexit_sleep_ms=10
 
@@ -23,8 +25,8 @@ build: ## build omen-agent, omen and openbao-plugin-auth-tpm into bin/
 release: ## write the plugin's release files for VERSION into dist/out/
 	@cd tools && $(GO) run ./release -version '$(VERSION)' -source .. -out ../dist/out
 
-packages: ## write .deb and .rpm of omen-agent, omen and the plugin for VERSION into dist/out/
-	@cd tools && $(GO) run ./package -version '$(VERSION)' -source .. -out ../dist/out
+packages: ## write .deb, .rpm, Arch packages and archives for VERSION into dist/out/; sign with KEY=file [PASSPHRASE_FILE=file]
+	@cd tools && $(GO) run ./package -version '$(VERSION)' -source .. -out ../dist/out -key '$(abspath $(KEY))' -passphrase-file '$(abspath $(PASSPHRASE_FILE))'
 
 demo: setup build ## play the whole story with real parts (root, under two minutes)
 	@$(BUILD) -o bin/ ./test/demo ./test/standin

@@ -8,8 +8,10 @@ tool golang.org/x/vuln/cmd/govulncheck // govulncheck: known vulnerabilities in 
 
 require (
 	github.com/CycloneDX/cyclonedx-go v0.12.0 // SBOMs in the standard's form
+	github.com/ProtonMail/go-crypto v1.3.0 // signs packages; nfpm has it too
 	github.com/google/go-containerregistry v0.21.9 // the OCI image layout, and a registry for its test
-	github.com/goreleaser/nfpm/v2 v2.45.0 // writes .deb and .rpm, without dpkg and rpm, the same bytes each time
+	github.com/goreleaser/nfpm/v2 v2.45.0 // writes .deb, .rpm and Arch packages without their tools, the same bytes each time
+	github.com/klauspost/compress v1.19.1 // a faster gzip for the archives; nfpm has it too
 	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3 // judges the SBOMs by CycloneDX's schema, in tests
 	github.com/yuin/goldmark v1.8.7 // reads docs/configuration.md, of which agent.toml(5) is made
 )
@@ -41,7 +43,6 @@ require (
 	github.com/Microsoft/go-winio v0.6.2 // indirect
 	github.com/MirrexOne/unqueryvet v1.5.4 // indirect
 	github.com/OpenPeeDeeP/depguard/v2 v2.2.1 // indirect
-	github.com/ProtonMail/go-crypto v1.3.0 // indirect
 	github.com/alecthomas/chroma/v2 v2.27.0 // indirect
 	github.com/alecthomas/go-check-sumtype v0.5.1-0.20260828200218-ae6904d28606 // indirect
 	github.com/alexkohler/nakedret/v2 v2.0.6 // indirect
@@ -147,7 +148,6 @@ require (
 	github.com/kevinburke/ssh_config v1.2.0 // indirect
 	github.com/kisielk/errcheck v1.30.0 // indirect
 	github.com/kkHAIKE/contextcheck v1.1.6 // indirect
-	github.com/klauspost/compress v1.19.1 // indirect
 	github.com/klauspost/pgzip v1.2.6 // indirect
 	github.com/kulti/thelper v0.7.1 // indirect
 	github.com/kunwardeep/paralleltest v1.0.16 // indirect

@@ -35,6 +35,7 @@ packages=(
     tpm2-abrmd libtss2-tcti-tabrmd0 dbus-daemon dbus-bin # by a resource manager on a bus of the test's own
     systemd               # systemd-analyze judges the units; journald takes what the agent logs
     lintian rpm rpmlint   # judge and install the packages
+    pacman-package-manager gpg gpg-agent # install the Arch packages; make the keys that sign packages
     mandoc man-db         # judge the manual pages
     zsh fish              # the completions are tried in the shells they are for
 )

@@ -25,23 +25,26 @@ type Order struct {
 }
 
 // Main is the process of a maker: it ends with code 1 where that fails.
-func Main(name string, make func(context.Context, Order) error) {
+func Main(name string, make func(context.Context, Order) error, more ...func(*flag.FlagSet)) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := Run(ctx, name, os.Args[1:], make); err != nil {
+	if err := Run(ctx, name, os.Args[1:], make, more...); err != nil {
 		fmt.Fprintf(os.Stderr, "%s: error: %v\n", name, err)
 		stop()
 		os.Exit(1)
 	}
 }
 
-// Run reads the command line and has the order made.
-func Run(ctx context.Context, name string, args []string, make func(context.Context, Order) error) (err error) {
+// Run reads the command line and has the order made. More declares the maker's own flags.
+func Run(ctx context.Context, name string, args []string, make func(context.Context, Order) error, more ...func(*flag.FlagSet)) (err error) {
 	var o Order
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	flags.StringVar(&o.Version, "version", "", "version of what is made, a semantic version with v")
 	flags.StringVar(&o.Source, "source", "..", "the checkout")
 	flags.StringVar(&o.Out, "out", "../dist/out", "the folder to write to")
+	for _, declare := range more {
+		declare(flags)
+	}
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -60,7 +63,7 @@ func (o Order) Clear(files []string, checksums string) error {
 	if err := os.MkdirAll(o.Out, 0o755); err != nil {
 		return err
 	}
-	old, err := filepath.Glob(filepath.Join(o.Out, checksums+"v*.txt"))
+	old, err := filepath.Glob(filepath.Join(o.Out, checksums+"v*.txt*")) // with its signature
 	if err != nil {
 		return err
 	}

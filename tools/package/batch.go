@@ -16,18 +16,19 @@ import (
 // checksums begins the name of the file with the packages' checksums.
 const checksums = "package-checksums-"
 
-// architectures are those of Go; both package formats know them by these names.
+// architectures are those of Go; all formats know them by these names.
 var architectures = []string{"amd64", "arm64"}
 
 // A batch is all packages of one version, made from a checkout.
 type batch struct {
 	output.Order
 	work string // where files of packages are laid out, while it is made
+	sign signer // nil without a key
 }
 
 // make writes all packages.
 func (b batch) make(ctx context.Context) (err error) {
-	old, err := b.files()
+	old, err := b.files("*") // with signatures
 	if err != nil {
 		return err
 	}
@@ -53,11 +54,19 @@ func (b batch) make(ctx context.Context) (err error) {
 			}
 		}
 	}
-	made, err := b.files()
+	return b.writeChecksums()
+}
+
+// writeChecksums lists the packages. The list's signature is the one of .deb files and archives.
+func (b batch) writeChecksums() error {
+	made, err := b.files("")
 	if err != nil {
 		return err
 	}
-	return b.WriteChecksums(made, checksums)
+	if err := b.WriteChecksums(made, checksums); err != nil {
+		return err
+	}
+	return b.signBeside(checksums + b.Version + ".txt")
 }
 
 // pack builds a program for an architecture and writes its packages and its list of
@@ -75,8 +84,17 @@ func (b batch) pack(ctx context.Context, arch string, d description) error {
 	if err != nil {
 		return fmt.Errorf("list the parts of %s: %w", d.program, err)
 	}
+	licences, err := p.Licences(ctx, b.Source)
+	if err != nil {
+		return err
+	}
+	return b.writeFormats(d, arch, target, licences)
+}
+
+// writeFormats writes the packages of the program in the file built.
+func (b batch) writeFormats(d description, arch, built string, licences []byte) error {
 	for _, format := range formats {
-		contents, err := b.layOut(ctx, p, target, d, format)
+		contents, err := b.layOut(built, licences, d, format)
 		if err != nil {
 			return fmt.Errorf("%s of %s: %w", format.name, d.program, err)
 		}
@@ -87,12 +105,12 @@ func (b batch) pack(ctx context.Context, arch string, d description) error {
 	return nil
 }
 
-// files are the packages, sorted.
-func (b batch) files() ([]string, error) {
+// files are the packages, sorted. The pattern more follows their names.
+func (b batch) files(more string) ([]string, error) {
 	var all []string
 	for _, d := range packages(b.Version, saying{}, saying{}) {
-		for _, pattern := range []string{d.program + "_*.deb", d.program + "-[0-9]*.rpm"} {
-			found, err := filepath.Glob(filepath.Join(b.Out, pattern))
+		for _, pattern := range []string{"_*.deb", "-[0-9]*.rpm", "-[0-9]*.pkg.tar.zst", "-[0-9]*-linux-*.tar.gz"} {
+			found, err := filepath.Glob(filepath.Join(b.Out, d.program+pattern+more))
 			if err != nil {
 				return nil, err
 			}

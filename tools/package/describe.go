@@ -11,7 +11,7 @@ type description struct {
 	summary    string // one line
 	text       string // more lines
 	where      string // of the program
-	files      []file // beside it, in both formats
+	files      []file // beside it, in all formats
 	links      []link
 	folders    []string
 	depends    map[string][]string          // by format
@@ -50,6 +50,7 @@ be sealed to the TPM and come back at boot without a network.`,
 		files: []file{
 			{path: units + "omen-agent.service", from: "dist/systemd/omen-agent.service"},
 			{path: units + "omen-agent-unseal.service", from: "dist/systemd/omen-agent-unseal.service"},
+			{path: units + "omen-agent-join.service", from: "dist/systemd/omen-agent-join.service"},
 			{path: "/usr/lib/udev/rules.d/60-omen-agent.rules", from: "dist/udev/60-omen-agent.rules"},
 			{path: "/usr/share/man/man1/omen-agent.1.gz", content: said.page, packed: true},
 			{path: "/usr/share/man/man5/agent.toml.5.gz", content: said.configuration, packed: true},

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/goreleaser/nfpm/v2"
+	"github.com/goreleaser/nfpm/v2/arch"
 	"github.com/goreleaser/nfpm/v2/deb"
 	"github.com/goreleaser/nfpm/v2/files"
 	"github.com/goreleaser/nfpm/v2/rpm"
@@ -24,15 +25,20 @@ const (
 // A format is one kind of package.
 type format struct {
 	name   string
+	like   string // the format whose files and scripts it has
 	packer nfpm.Packager
 	papers func(b batch, d description, licences []byte) []file // changelog and terms
 	kind   func(path string) string                             // of a file, for the format
 }
 
 var formats = []format{
-	{"deb", deb.Default, debianPapers, func(string) string { return files.TypeFile }},
-	{"rpm", rpm.DefaultRPM, rpmPapers, rpmKind},
+	{"deb", "deb", deb.Default, debianPapers, plainKind},
+	{"rpm", "rpm", rpm.DefaultRPM, rpmPapers, rpmKind},
+	{"arch", "rpm", arch.Default, rpmPapers, plainKind},
+	{"tar", "rpm", archive{}, rpmPapers, plainKind},
 }
+
+func plainKind(string) string { return files.TypeFile }
 
 // rpmKind marks what an installation may leave out, and terms.
 func rpmKind(path string) string {
@@ -45,44 +51,59 @@ func rpmKind(path string) string {
 	return files.TypeFile
 }
 
-func (b batch) writePackage(d description, arch string, f format, contents files.Contents) error {
+func (b batch) writePackage(d description, architecture string, f format, contents files.Contents) error {
 	scripts, err := b.scripts(d, f)
 	if err != nil {
 		return err
 	}
 	info := nfpm.WithDefaults(&nfpm.Info{
-		Name: d.program, Arch: arch, Version: b.Version, Release: revision,
+		Name: d.program, Arch: architecture, Version: b.Version, Release: revision,
 		Section: d.section, Priority: "optional", Maintainer: maintainer, Homepage: homepage,
 		Description: d.summary + "\n" + d.text, MTime: b.Date, DisableGlobbing: true,
 		Overridables: nfpm.Overridables{
-			Contents: contents, Depends: d.depends[f.name], Recommends: d.recommends[f.name],
+			Contents: contents, Depends: d.depends[f.like], Recommends: d.recommends[f.like],
 			Scripts: nfpm.Scripts{PreInstall: scripts["preinst"], PostInstall: scripts["postinst"], PreRemove: scripts["prerm"], PostRemove: scripts["postrm"]},
 			RPM: nfpm.RPM{
 				Summary: strings.ToUpper(d.summary[:1]) + d.summary[1:], Group: "System Environment/Daemons", BuildHost: "omen", Packager: maintainer,
-				Scripts: nfpm.RPMScripts{PostTrans: scripts["posttrans"]},
+				Scripts:   nfpm.RPMScripts{PostTrans: scripts["posttrans"]},
+				Signature: nfpm.RPMSignature{PackageSignature: nfpm.PackageSignature{SignFn: b.sign}},
 			},
+			ArchLinux: nfpm.ArchLinux{Packager: maintainer, Scripts: nfpm.ArchLinuxScripts{PreUpgrade: scripts["preupgrade"], PostUpgrade: scripts["postupgrade"]}},
 		},
 	})
-	if f.name == "rpm" { // Debian has no such field
+	if f.name != "deb" { // Debian has no such field
 		info.License = "Apache-2.0"
+	}
+	if f.name == "arch" {
+		info.Version, info.Prerelease, info.Description = pacmanVersion(b.Version), "", d.summary
 	}
 	var out bytes.Buffer
 	if err := f.packer.Package(info, &out); err != nil {
 		return err
 	}
-	return b.Write(f.packer.ConventionalFileName(info), out.Bytes())
+	name := f.packer.ConventionalFileName(info)
+	if err := b.Write(name, out.Bytes()); err != nil || f.name != "arch" {
+		return err
+	}
+	return b.signBeside(name) // where pacman looks for it
 }
 
-// scripts are the package's, each with the version of the program in it.
-func (b batch) scripts(d description, f format) (all map[string]string, err error) {
-	all = map[string]string{}
-	for when, from := range d.scripts[f.name] {
+// scripts are the files of the package's scripts, each with the version of the program in it.
+func (b batch) scripts(d description, f format) (map[string]string, error) {
+	all := map[string]string{}
+	for when, from := range d.scripts[f.like] {
 		text, err := os.ReadFile(filepath.Join(b.Source, from))
 		if err != nil {
 			return nil, err
 		}
-		text = bytes.ReplaceAll(text, []byte("{version}"), []byte(b.Version))
-		if all[when], err = b.lay(d, f, when, text); err != nil {
+		all[when] = strings.ReplaceAll(string(text), "{version}", b.Version)
+	}
+	if f.name == "arch" {
+		all = forPacman(all)
+	}
+	for when, text := range all {
+		var err error
+		if all[when], err = b.lay(d, f, when, []byte(text)); err != nil {
 			return nil, err
 		}
 	}

@@ -38,26 +38,6 @@ func (b batch) testRPMInstalled(t *testing.T) {
 	}
 }
 
-// testRPMSigned signs a package as the pages say, with a key of the test's own: rpm 6 refuses
-// packages without a signature, as older versions do when they are told.
-func (b batch) testRPMSigned(t *testing.T) {
-	dir := t.TempDir()
-	t.Setenv("GNUPGHOME", dir)
-	t.Cleanup(func() { outputOf(t, "gpgconf", "--kill", "gpg-agent") })
-	file, key := filepath.Join(dir, "omen.rpm"), filepath.Join(dir, "key.asc")
-	outputOf(t, "cp", filepath.Join(b.Out, "omen-9.8.7~rc.1-1.x86_64.rpm"), file)
-	root := t.TempDir()
-	install := []string{"--root", root, "--define", "_pkgverify_level all", "--install", "--nodeps", "--noscripts", file}
-	if said, err := exec.Command("rpm", install...).CombinedOutput(); err == nil || !strings.Contains(string(said), "no signature") {
-		t.Errorf("unsigned: %v\n%s", err, said)
-	}
-	outputOf(t, "gpg", "--batch", "--passphrase", "", "--quick-generate-key", "packages@example.org", "ed25519", "sign", "never")
-	outputOf(t, "gpg", "--armor", "--output", key, "--export", "packages@example.org")
-	outputOf(t, "rpmsign", "--define", "__gpg /usr/bin/gpg", "--define", "_gpg_name packages@example.org", "--addsign", file)
-	outputOf(t, "rpm", "--root", root, "--import", key)
-	outputOf(t, "rpm", install...)
-}
-
 // ours lists what is no folder that packages share, and none of rpm's books.
 func ours(t *testing.T, root string) (found []string) {
 	t.Helper()

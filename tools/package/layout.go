@@ -5,7 +5,6 @@ package main
 import (
 	"bytes"
 	"compress/gzip"
-	"context"
 	"os"
 	"path"
 	"path/filepath"
@@ -13,17 +12,11 @@ import (
 	"strings"
 
 	"github.com/goreleaser/nfpm/v2/files"
-
-	"funlab.casa/omen/tools/program"
 )
 
 // layOut lists what a package holds. What is no file yet is made in the working folder.
-func (b batch) layOut(ctx context.Context, p program.Program, built string, d description, f format) (files.Contents, error) {
-	licences, err := p.Licences(ctx, b.Source)
-	if err != nil {
-		return nil, err
-	}
-	all := append(append(append([]file{}, d.files...), d.more[f.name]...), f.papers(b, d, licences)...)
+func (b batch) layOut(built string, licences []byte, d description, f format) (files.Contents, error) {
+	all := slices.Concat(d.files, d.more[f.like], f.papers(b, d, licences))
 	contents := files.Contents{b.entry(d.where, built, 0o755)}
 	for _, one := range all {
 		from, err := b.laid(d, f, one)

@@ -54,7 +54,7 @@ func TestPackages(t *testing.T) {
 	t.Run("lintian", b.testLintian)
 	t.Run("rpmlint", b.testRPM)
 	t.Run("rpm", b.testRPMInstalled)
-	t.Run("rpm, signed", b.testRPMSigned)
+	t.Run("same files", b.testSameFiles)
 	t.Run("pages", b.testPages)
 	t.Run("again elsewhere", func(t *testing.T) {
 		t.Setenv("TZ", "Pacific/Kiritimati")
@@ -72,7 +72,9 @@ func TestPackages(t *testing.T) {
 func made(t *testing.T, tool, source string) batch {
 	t.Helper()
 	out := t.TempDir()
-	check(t, os.WriteFile(filepath.Join(out, "omen-agent_0.0.1-1_amd64.deb"), nil, 0o600)) // of an earlier run
+	for _, earlier := range []string{"omen-agent_0.0.1-1_amd64.deb", "omen-0.0.1-1-x86_64.pkg.tar.zst.sig", "package-checksums-v0.0.1.txt.sig"} {
+		check(t, os.WriteFile(filepath.Join(out, earlier), nil, 0o600))
+	}
 	command := exec.Command(tool, "-version", testVersion, "-source", source, "-out", out)
 	command.Env = append(os.Environ(), fmt.Sprintf("SOURCE_DATE_EPOCH=%d", testDate.Unix()))
 	if said, err := command.CombinedOutput(); err != nil {
@@ -119,7 +121,8 @@ func (b batch) testFiles(t *testing.T) {
 	var packages, lists []string
 	for _, d := range described() {
 		for arch, machine := range map[string]string{"amd64": "x86_64", "arm64": "aarch64"} {
-			packages = append(packages, debFile(d.program, arch), d.program+"-9.8.7~rc.1-1."+machine+".rpm")
+			packages = append(packages, debFile(d.program, arch), d.program+"-9.8.7~rc.1-1."+machine+".rpm",
+				d.program+"-9.8.7rc.1-1-"+machine+".pkg.tar.zst", d.program+"-9.8.7-rc.1-linux-"+arch+".tar.gz")
 			lists = append(lists, d.program+"_linux_"+arch+".cdx.json")
 		}
 	}
@@ -141,7 +144,7 @@ func (b batch) testContents(t *testing.T) {
 	common := []string{
 		"/usr/bin/omen-agent", "/usr/lib/systemd/system/omen-agent.service", "/usr/lib/systemd/system/omen-agent-unseal.service",
 		"/usr/lib/systemd/system-generators/omen-agent-generator", "/usr/share/man/man1/omen-agent.1.gz", "/usr/share/man/man5/agent.toml.5.gz",
-		"/usr/share/man/man7/omen-agent.7.gz",
+		"/usr/share/man/man7/omen-agent.7.gz", "/usr/lib/systemd/system/omen-agent-join.service",
 		"/usr/share/bash-completion/completions/omen-agent", "/usr/share/fish/vendor_completions.d/omen-agent.fish",
 		"/usr/lib/udev/rules.d/60-omen-agent.rules", "/usr/share/doc/omen-agent/examples/agent.toml", "/etc/omen-agent",
 	}
@@ -283,12 +286,12 @@ func (b batch) testPages(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	out := t.TempDir()
 	for _, v := range []string{"", "0.1.0", "v1.2.3+meta"} {
-		if err := output.Run(t.Context(), "package", []string{"-version", v, "-out", out}, makePackages); err == nil || !strings.Contains(err.Error(), "version") {
+		if err := output.Run(t.Context(), "package", []string{"-version", v, "-out", out}, new(options).make); err == nil || !strings.Contains(err.Error(), "version") {
 			t.Errorf("version %q: %v", v, err)
 		}
 	}
 	t.Setenv("SOURCE_DATE_EPOCH", "today")
-	if err := output.Run(t.Context(), "package", []string{"-version", "v1.2.3", "-out", out}, makePackages); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
+	if err := output.Run(t.Context(), "package", []string{"-version", "v1.2.3", "-out", out}, new(options).make); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
 		t.Errorf("date: %v", err)
 	}
 	if files, err := os.ReadDir(out); err != nil || len(files) != 0 {

@@ -29,11 +29,17 @@ func (p Program) Licences(ctx context.Context, source string) ([]byte, error) {
 	if err := appendLicences(&out, "Go, "+p.Info.GoVersion, root); err != nil {
 		return nil, err
 	}
-	for _, module := range linked(p.Info) {
-		dir, err := ask(ctx, source, "list", "-m", "-f", "{{.Dir}}", module.Path)
-		if err != nil {
-			return nil, err
-		}
+	modules, question := linked(p.Info), []string{"list", "-m", "-f", "{{.Dir}}"}
+	for _, module := range modules {
+		question = append(question, module.Path)
+	}
+	answer, err := ask(ctx, source, question...)
+	if err != nil {
+		return nil, err
+	}
+	for _, module := range modules {
+		var dir string
+		dir, answer, _ = strings.Cut(answer, "\n")
 		if err := appendLicences(&out, module.Path+" "+module.Version, dir); err != nil {
 			return nil, err
 		}

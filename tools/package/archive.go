@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"archive/tar"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/goreleaser/nfpm/v2"
+	"github.com/goreleaser/nfpm/v2/files"
+	"github.com/klauspost/compress/gzip"
+)
+
+// archive packs the files of a package for tar -C / -xf. It has no entries for folders such as
+// /usr: tar would change their modes, and replace those that are links.
+type archive struct{}
+
+// ConventionalFileName returns a name such as omen-agent-0.2.0-linux-amd64.tar.gz.
+func (archive) ConventionalFileName(info *nfpm.Info) string {
+	return fmt.Sprintf("%s-%s-linux-%s.tar.gz", info.Name, strings.TrimSuffix(info.Version+"-"+info.Prerelease, "-"), info.Arch)
+}
+
+// Package writes the archive.
+func (archive) Package(info *nfpm.Info, out io.Writer) error {
+	packed := gzip.NewWriter(out)
+	w := tar.NewWriter(packed)
+	byName := func(a, b *files.Content) int { return cmp.Compare(a.Destination, b.Destination) }
+	for _, entry := range slices.SortedFunc(slices.Values(info.Contents), byName) {
+		if err := writeEntry(w, entry); err != nil {
+			return err
+		}
+	}
+	return errors.Join(w.Close(), packed.Close())
+}
+
+func writeEntry(w *tar.Writer, entry *files.Content) (err error) {
+	var content []byte
+	header := &tar.Header{Name: strings.Trim(entry.Destination, "/"), Mode: int64(entry.Mode()), ModTime: entry.ModTime(), Uname: "root", Gname: "root"}
+	switch entry.Type {
+	case files.TypeRPMGhost:
+		return nil
+	case files.TypeDir:
+		header.Typeflag, header.Name = tar.TypeDir, header.Name+"/"
+	case files.TypeSymlink:
+		header.Typeflag, header.Linkname, header.Mode = tar.TypeSymlink, entry.Source, 0o777
+	default:
+		if content, err = os.ReadFile(entry.Source); err != nil {
+			return err
+		}
+		header.Size = int64(len(content))
+	}
+	if err := w.WriteHeader(header); err != nil {
+		return err
+	}
+	_, err = w.Write(content)
+	return err
+}
