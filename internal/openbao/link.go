@@ -4,8 +4,10 @@ package openbao
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net/http"
+	"net/url"
 	"strconv"
 	"sync/atomic"
 	"syscall"
@@ -16,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/dial"
 )
 
-// A link waits for an OpenBao that restarts or limits its rate. Such a request was not carried out,
-// and can be sent again. Any other is sent once: a repeated one could make a second CA.
+// A link waits for an OpenBao that restarts or limits its rate. It repeats reads, and writes that
+// were refused. Any other write is sent once: a repeated one could make a second CA.
 type link struct{ served atomic.Bool } // whether this program had an answer before
 
 // setLimits gives each step of a request its own time, unless the environment has limits.
@@ -49,14 +51,24 @@ func (b bounded) RoundTrip(request *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// repeats reports whether a request was refused by a rate limit, or by an OpenBao that starts or
-// is sealed until it unseals itself.
+// repeats reports whether to send a request again. Only a rate limit is waited for before the first
+// answer: a wrong address fails at once.
 func (l *link) repeats(ctx context.Context, response *http.Response, err error) (bool, error) {
-	if errors.Is(err, syscall.ECONNREFUSED) || err == nil && response.StatusCode == http.StatusServiceUnavailable {
-		return l.served.Load(), ctx.Err()
+	var again bool
+	switch request, is := errors.AsType[*url.Error](err); {
+	case is && request.Op == "Get":
+		again = !request.Timeout() && !errors.As(err, new(*tls.CertificateVerificationError))
+	case err != nil:
+		again = errors.Is(err, syscall.ECONNREFUSED)
+	case response.StatusCode == http.StatusServiceUnavailable: // it starts, or is sealed until it unseals itself
+		again = true
+	case response.StatusCode == http.StatusBadGateway, response.StatusCode == http.StatusGatewayTimeout:
+		again = response.Request.Method == http.MethodGet
+	default:
+		l.served.Store(true)
+		return response.StatusCode == http.StatusTooManyRequests, ctx.Err()
 	}
-	l.served.CompareAndSwap(false, err == nil)
-	return err == nil && response.StatusCode == http.StatusTooManyRequests, ctx.Err()
+	return again && l.served.Load(), ctx.Err()
 }
 
 // pause returns the time before the next attempt: a second, or up to a minute for a rate limit.

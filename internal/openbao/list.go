@@ -25,6 +25,8 @@ type page[T any] struct {
 
 // list yields the keys below a path that begin with a prefix, each with its details. A short page
 // need not be the last, since a policy may filter it. A list without pages comes with a warning.
+// OpenBao gives the same 404 for a page that was filtered whole as for the end, so such a page
+// ends the list.
 func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 	return func(yield func(string, T) bool) {
 		for after, limit, whole := prefix, pageSize, false; !whole; {
