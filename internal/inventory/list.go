@@ -5,6 +5,7 @@ package inventory
 import (
 	"cmp"
 	"encoding/base64"
+	"errors"
 	"maps"
 	"net/netip"
 	"slices"
@@ -60,18 +61,34 @@ func (r *reader) read(s *sheet) {
 		r.found.remark("ignored columns: %s", strings.Join(unused, ", "))
 	}
 	s.dropTemplates(r.columns)
-	faulty := map[*Host]bool{}
+	faulty, rows := map[*Host]bool{}, map[*Host]row{}
 	for _, w := range s.rows {
 		before := len(r.faults)
-		if h := r.row(w); len(r.faults) > before {
-			faulty[h] = true
-		}
+		h := r.row(w)
+		faulty[h], rows[h] = faulty[h] || len(r.faults) > before, w
 	}
+	owners := map[attest.TPMID]*Host{}
 	for _, name := range slices.Sorted(maps.Keys(r.hosts)) {
-		if h := r.hosts[name]; !faulty[h] {
-			r.found.Hosts = append(r.found.Hosts, h)
+		h := r.hosts[name]
+		if other := owners[h.TPM]; other != nil && h.TPM != "" {
+			r.fault(rows[h], "host "+name+" has the same TPM as host "+other.Name, "check both machines: omen-agent identity")
+			faulty[h], faulty[other] = true, true
+		}
+		owners[h.TPM], r.found.Hosts = h, append(r.found.Hosts, h)
+	}
+	r.found.Hosts = slices.DeleteFunc(r.found.Hosts, func(h *Host) bool { return faulty[h] || !r.valid(rows[h], h) })
+}
+
+// valid reports whether a fleet file can have this host. What it cannot have is a fault of the row.
+func (r *reader) valid(w row, h *Host) bool {
+	alone := Found{Servers: []string{"https://bao.example.test"}, Hosts: []*Host{h}}
+	_, err := fleet.Parse("", []byte(alone.Text()))
+	if invalid, is := errors.AsType[*fleet.Error](err); is {
+		for _, f := range invalid.Faults {
+			r.fault(w, f.What, f.Remedy)
 		}
 	}
+	return err == nil
 }
 
 // reader makes hosts of rows.
@@ -90,6 +107,9 @@ func (r *reader) fault(w row, what, remedy string) {
 
 // row reads a row, and returns its host. A host may have several.
 func (r *reader) row(w row) *Host {
+	if w.broken {
+		r.fault(w, "a quote is not closed, or text follows it", `enclose the cell in quotes, and write a quote inside it as ""`)
+	}
 	said := map[column][]string{}
 	for i, cell := range w.cells {
 		if i < len(r.columns) && r.columns[i] != noColumn {

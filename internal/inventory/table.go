@@ -3,9 +3,9 @@
 package inventory
 
 import (
+	"bytes"
 	"encoding/csv"
 	"errors"
-	"io"
 	"slices"
 	"strings"
 
@@ -33,67 +33,72 @@ func (s *sheet) dropTemplates(columns []column) {
 
 // row is what a list says of one machine: a cell for each title.
 type row struct {
-	line  int // 0 in JSON
-	place string
-	cells [][]string
+	line   int // 0 in JSON
+	place  string
+	cells  [][]string
+	broken bool // its cells cannot be told apart
 }
 
 // maxTitle is how many lines may stand above the titles of the columns.
 const maxTitle = 20
 
-// readTable reads what a spreadsheet saves as CSV. What parts the cells is what makes the
-// most titles known.
-func readTable(text string) (*sheet, *fleet.Fault) {
+// readTable reads what a spreadsheet saves as CSV. The separator is the one that makes the most
+// titles known.
+func readTable(text string) (best *sheet, wrong *fleet.Fault) {
 	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text)
-	var best *sheet
-	var wrong *fleet.Fault
 	most := 0
 	for _, separator := range ",;\t|" {
-		s, known, err := readParted(text, separator)
-		if known > most {
-			best, wrong, most = s, err, known
+		if s := readParted([]byte(text), separator); s != nil && knownIn(s.titles) > most {
+			best, most = s, knownIn(s.titles)
 		}
 	}
 	if best == nil {
 		return nil, &fleet.Fault{Line: 1, What: "the column names are missing", Remedy: "name the column with the machines' " +
 			"names host, and save the list as CSV or JSON; " + fromAnsible}
 	}
-	return best, wrong
+	return best, nil
 }
 
-// readParted reads a table whose cells this separator parts, and says how many of its
-// titles are known.
-func readParted(text string, separator rune) (s *sheet, known int, wrong *fleet.Fault) {
-	r := csv.NewReader(strings.NewReader(text))
-	r.Comma, r.FieldsPerRecord = separator, -1
-	for {
-		cells, err := r.Read()
-		if errors.Is(err, io.EOF) {
-			return s, known, nil
-		}
-		if err != nil {
-			return s, known, badLine(err)
-		}
-		line, _ := r.FieldPos(0)
+// readParted reads a table with this separator. It returns nil if it finds no titles.
+func readParted(text []byte, separator rune) (s *sheet) {
+	for line := 1; len(text) > 0 && (s != nil || line <= maxTitle); {
+		cells, length := readRecord(text, separator)
 		switch {
 		case s != nil && !slices.Equal(cells, s.titles): // they stand above each printed page
 			s.rows = append(s.rows, newRow(line, cells))
-		case s == nil && line > maxTitle:
-			return nil, 0, nil
-		case s == nil:
-			if known = knownIn(cells); known > 0 {
-				s = &sheet{titles: cells}
-			}
+		case s == nil && knownIn(cells) > 0:
+			s = &sheet{titles: cells}
 		}
+		line, text = line+bytes.Count(text[:length], []byte("\n")), text[length:]
 	}
+	return s
 }
 
-func badLine(err error) *fleet.Fault {
-	var at *csv.ParseError
-	if errors.As(err, &at) {
-		return &fleet.Fault{Line: at.Line, What: at.Err.Error(), Remedy: "save the list as CSV again"}
+// maxStray bounds the stray quotes of a record, each of which has it read again.
+const maxStray = 20
+
+// readRecord reads the first record of a text, and returns its length. A stray quote, as in
+// 19" rack, becomes an apostrophe. A record that cannot be read has no cells, and ends with its
+// first line. LazyQuotes would read all lines after an open quote as one cell.
+func readRecord(text []byte, separator rune) (cells []string, length int) {
+	if text[0] == '\n' {
+		return []string{}, 1
 	}
-	return &fleet.Fault{What: err.Error()}
+	for range maxStray {
+		r := csv.NewReader(bytes.NewReader(text))
+		r.Comma, r.TrimLeadingSpace = separator, separator != '\t'
+		cells, err := r.Read()
+		if err == nil {
+			return cells, int(r.InputOffset())
+		}
+		at, is := errors.AsType[*csv.ParseError](err)
+		if !is || !errors.Is(err, csv.ErrBareQuote) {
+			break
+		}
+		bytes.SplitN(text, []byte("\n"), at.Line+1)[at.Line-1][at.Column-1] = '\''
+	}
+	first, _, _ := bytes.Cut(text, []byte("\n"))
+	return nil, min(len(first)+1, len(text))
 }
 
 // knownIn counts the titles that are known; without one for the machines' names there is
@@ -107,7 +112,7 @@ func knownIn(cells []string) int {
 }
 
 func newRow(line int, cells []string) row {
-	w := row{line: line, cells: make([][]string, len(cells))}
+	w := row{line: line, broken: cells == nil, cells: make([][]string, len(cells))}
 	for i, cell := range cells {
 		if cell = strings.TrimSpace(cell); !isNothing(cell) {
 			w.cells[i] = []string{cell}
