@@ -104,9 +104,13 @@ func (i *initializer) createSigner(path string) {
 	}
 }
 
-// capture has a shell keep one field of the answer to bao write, in a variable of the same name.
-func capture(field, command string) string {
-	return field + "=$(" + strings.Replace(command, "write", "write -field="+field, 1) + ")"
+// capture has a shell keep one field of the answer to a bao command, in a variable of the same name.
+func capture(field, command string) string { return field + "=$(" + onlyField(field, command) + ")" }
+
+// onlyField has a bao command print one field as it is, whatever BAO_FORMAT says.
+func onlyField(field, command string) string {
+	verb, rest, _ := strings.Cut(strings.TrimPrefix(command, "bao "), " ")
+	return "bao " + verb + " -format=table -field=" + field + " " + rest
 }
 
 func (i *initializer) createRoot(path, name, mark string, fields openbao.Fields) {

@@ -73,7 +73,7 @@ func (i *initializer) storeScript() []string {
 	// A shell would interpret these characters in a here document. JSON has other forms for them.
 	replace := []string{`\\`, `\u005c`, "$", `\u0024`, "`", `\u0060`}
 	i.fillRoots(func(mount string) string {
-		mark, read := fmt.Sprintf("ROOT %d", len(replace)), plain.Command("bao", "read", "-field=certificate", mount+"/cert/ca")
+		mark, read := fmt.Sprintf("ROOT %d", len(replace)), onlyField("certificate", plain.Command("bao", "read", mount+"/cert/ca"))
 		replace = append(replace, mark, "$("+read+` | awk '{printf "%s\\n", $0}')`)
 		return mark
 	})
@@ -81,7 +81,8 @@ func (i *initializer) storeScript() []string {
 	i.bao.Fail(err)
 	text, lock := strings.NewReplacer(replace...).Replace(text), i.bao.Auth+"/fleet"
 	return []string{
-		"document=$(" + plain.Command("bao", "write", "-field=sha256", i.bao.Auth+"/join-document", "document=-") + " <<END\n" + text + "\nEND\n)",
-		plain.Command("bao", "write", lock) + ` join_document="$document" revision="$(` + plain.Command("bao", "read", "-field=revision", lock) + `)"`,
+		capture("sha256", plain.Command("bao", "write", i.bao.Auth+"/join-document", "document=-")+" <<END\n"+text+"\nEND\n"),
+		capture("revision", plain.Command("bao", "read", lock)),
+		plain.Command("bao", "write", lock) + ` join_document="$sha256" revision="$revision"`,
 	}
 }

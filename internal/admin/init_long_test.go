@@ -92,7 +92,7 @@ func testTyped(t *testing.T, c *cluster.Cluster, server *openbao.Client) {
 	bao, err := cluster.FindBao()
 	check(t, err)
 	command := exec.CommandContext(t.Context(), "sh", "-e")
-	command.Env = append(os.Environ(), "PATH="+filepath.Dir(bao)+":"+os.Getenv("PATH"))
+	command.Env = append(os.Environ(), "PATH="+filepath.Dir(bao)+":"+os.Getenv("PATH"), "BAO_FORMAT=json")
 	command.Stdin = strings.NewReader(strings.Join(plan.Commands(), "\n") + "\n")
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s\n%s", err, strings.Join(plan.Commands(), "\n"), out)
