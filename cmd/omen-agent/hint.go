@@ -30,7 +30,7 @@ func serverHint(err error, e *bao.Error) string {
 func withTPMID(hint string, err error) string {
 	var step *agent.StepError
 	if errors.As(err, &step) && step.TPMID != "" {
-		return strings.ReplaceAll(hint, "<TPM ID>", string(step.TPMID))
+		return strings.NewReplacer("<TPM ID>", string(step.TPMID), "<code>", step.TPMID.Code().String()).Replace(hint)
 	}
 	return hint
 }
@@ -43,21 +43,24 @@ func goneHint(err error) string {
 	return ""
 }
 
+// newBoardHint is for a TPM that OpenBao does not know, in a host that it knows.
+const newBoardHint = "If it is a known host with a new board: omen replace <host> <TPM ID>"
+
 // ruleHints are the remedies for a host's operator. What exactly was wrong is in
 // OpenBao's log: the host is not told.
 var ruleHints = map[attest.Rule]string{
-	attest.RuleHostUnknown: "enrol this host: bao write auth/tpm/host/<name> tpm_ids=<TPM ID> roles=<role>; or, if the role " +
+	attest.RuleHostUnknown: "an operator has to add this host to fleet.toml, with tpm = \"<TPM ID>\", and run omen apply. " + newBoardHint +
+		". Without omen, enrol this host: bao write auth/tpm/host/<name> tpm_ids=<TPM ID> roles=<role>; or, if the role " +
 		"accepts tickets, ask the operator for one and use --ticket-file",
-	attest.RulePending: "an operator has to approve this host: bao read auth/tpm/pending/<TPM ID> shows what is known of it," +
-		" bao write auth/tpm/pending/<TPM ID>/approve name=<host> roles=<role> approves it; then try again",
-	attest.RuleHostDisabled: "this host is disabled or quarantined, or its TPM is banned: bao read auth/tpm/host/<name> and" +
-		" bao read auth/tpm/tombstone/<TPM ID> show which",
+	attest.RulePending: "an operator has to approve this host: omen approve <host>, with the code <code>. " + newBoardHint +
+		". Without omen: bao write auth/tpm/pending/<TPM ID>/approve name=<host> roles=<role>; then try again",
+	attest.RuleHostDisabled: "if this host is disabled or quarantined, an operator can allow it again: omen enable <host>. " +
+		"If it was removed, replaced or denied, its TPM is banned: omen release <TPM ID>, and enrol it again",
 	attest.RuleTicket: "the ticket is not for this TPM (<TPM ID>) and role, has expired, or was used by another TPM; if that TPM is not" +
 		" yours, tell the operator",
 	attest.RuleNameTaken: "the host name of this ticket is already in use; ask the operator for a ticket with another name",
-	attest.RuleBootPolicy: "OpenBao does not accept the boot state of this machine. An operator can see what changed with " +
-		"bao read auth/tpm/verdict/<host>. If the change was intended, accept it in the host's pcr_digests or the " +
-		"role's baseline",
+	attest.RuleBootPolicy: "OpenBao does not accept the boot state of this machine. An operator can see what changed: omen host <host>, or " +
+		"bao read auth/tpm/verdict/<host>. If the change was intended: omen baseline promote <host>",
 	attest.RulePCRDigest: "the PCR values do not match the quote; check what sits between this program and the TPM",
 	attest.RuleEventLog: "the event log does not explain what the TPM measured: event_log in [tpm] must be the log of this boot, whole;" +
 		" bao read auth/tpm/verdict/<host> shows where they differ",
@@ -69,7 +72,7 @@ var ruleHints = map[attest.Rule]string{
 	attest.RuleRole:     "the role in agent.toml does not exist, or is not listed in roles of the host record",
 	attest.RuleAudience: "add the address, namespace and mount that this host dials to audiences in auth/tpm/config, as https://host:port||auth/tpm, or with a namespace https://host:port|team/|auth/tpm",
 	attest.RuleEKCertificate: "the role does not take this TPM, or OpenBao does not trust its endorsement key; OpenBao's log says which. A virtual machine's" +
-		" TPM needs a role with ek_classes=virtual (the default is hardware,firmware). Else add the issuer of its certificate to the roots in auth/tpm/config" +
+		" TPM needs the roots of its hypervisor: omen init --virtual-roots FILE, which also adds virtual to the role's ek_classes. Else add the issuer of its certificate to the roots in auth/tpm/config" +
 		" (omen-agent identity --output json shows the certificate), or name what is between them with ek_intermediates in [tpm];" +
 		" a key without certificate must be listed for a host with allow_uncertified_ek",
 	attest.RuleEKWeak:    "this TPM's endorsement key is not of a kind that is trusted; choose another with ek in [tpm]",

@@ -56,7 +56,7 @@ func revokedText(w io.Writer, s stopped) {
 		plain.Fprintf(w, "revoked: %s, serial number %s\n", strings.Join(c.Names, ", "), c.Serial)
 	}
 	for _, c := range s.Shared {
-		plain.Fprintf(w, "not revoked: %s may belong to %s. If it does not: %s\n", strings.Join(c.Names, ", "), strings.Join(c.Hosts, "'s or "), c.Revoke())
+		plain.Fprintf(w, "not revoked: %s may belong to %s. If it does not: %s\n", strings.Join(c.Names, ", "), strings.Join(c.Hosts, " or "), c.Revoke())
 	}
 	printEach(w, "not revoked: %s\n", s.Missing)
 	if len(s.Revoked)+len(s.Shared)+len(s.Missing) == 0 {

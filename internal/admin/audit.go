@@ -121,7 +121,8 @@ func (a *auditor) checkACME() {
 func (a *auditor) checkWidth() {
 	for _, r := range a.roles {
 		if wide := r.Wide(); len(wide) > 0 && a.isHost[r.Host()] {
-			a.find(KindWide, "list its names literally in fleet.toml, then run omen apply", "%s signs %s", r.Path(), strings.Join(wide, ", and "))
+			a.find(KindWide, "list its names literally in fleet.toml, then run omen apply. If it belongs to no program there, restrict it by hand, "+
+				"or delete it: "+openbao.Delete(r.Path()).String(), "%s signs %s", r.Path(), strings.Join(wide, ", and "))
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/plain"
 )
 
 // Promotion says by what a host's boot is to be accepted.
@@ -20,7 +21,8 @@ type Promotion struct {
 // Promote accepts the last boot of a host: for all hosts of a baseline, or for this host alone
 // if its record lists boot states. Earlier states stay accepted, so that a host can go back.
 func Promote(bao *openbao.Client, name string, how Promotion) (*Plan, *openbao.Boot) {
-	p, h, b := &Plan{bao: bao}, enrolled(bao, name), chooseBoot(bao, name, how.Role)
+	p, h := &Plan{bao: bao}, enrolled(bao, name)
+	b := chooseBoot(bao, h, how.Role)
 	switch {
 	case b == nil:
 	case b.State.Unmeasured() != "":
@@ -40,8 +42,8 @@ func Promote(bao *openbao.Client, name string, how Promotion) (*Plan, *openbao.B
 }
 
 // chooseBoot returns the verdict for a role, or the only one.
-func chooseBoot(bao *openbao.Client, host, role string) *openbao.Boot {
-	boots, roles := bao.Boots(host), []string{}
+func chooseBoot(bao *openbao.Client, h openbao.Host, role string) *openbao.Boot {
+	boots, roles := bao.Boots(h.Name), []string{}
 	for _, b := range boots {
 		if b.Role == role || role == "" && len(boots) == 1 {
 			return b
@@ -49,11 +51,21 @@ func chooseBoot(bao *openbao.Client, host, role string) *openbao.Boot {
 		roles = append(roles, b.Role)
 	}
 	if len(roles) == 0 {
-		bao.Failf("enable a check (bao write auth/tpm/role/ROLE secure_boot=monitor), and have the host log in", "there is no boot verdict for %s yet", host)
+		bao.Failf(verdictHint(bao, h), "there is no boot verdict for %s yet", h.Name)
 	} else {
-		bao.Failf("choose one with --role", "%s has verdicts for several roles: %s", host, strings.Join(roles, ", "))
+		bao.Failf("choose one with --role ROLE", "%s has verdicts for these roles: %s", h.Name, strings.Join(roles, ", "))
 	}
 	return nil
+}
+
+// verdictHint says how a host gets its first verdict. It never lowers a check that is enforced.
+func verdictHint(bao *openbao.Client, h openbao.Host) string {
+	for _, role := range h.Roles {
+		if path := bao.Auth + "/role/" + role; bao.Read(path)["secure_boot"] == "off" {
+			return "enable a check (" + plain.Command("bao", "write", path, "secure_boot=monitor") + "), and have the host log in"
+		}
+	}
+	return "have the host log in: omen-agent renew"
 }
 
 // chooseBaseline returns the named baseline, or the only one of the role.
@@ -65,9 +77,10 @@ func chooseBaseline(bao *openbao.Client, role, named string) string {
 	case 1:
 		return all[0]
 	case 0:
-		bao.Failf("choose one with --baseline, and add it to the role's baselines", "role %s has no baseline: it does not check boot states", role)
+		bao.Failf("choose one with --baseline NAME, then give it to the role: "+plain.Command("bao", "write", bao.Auth+"/role/"+role, "baselines=NAME"),
+			"role %s has no baseline: it does not check boot states", role)
 	default:
-		bao.Failf("choose one with --baseline", "role %s has several baselines: %s", role, strings.Join(all, ", "))
+		bao.Failf("choose one with --baseline NAME", "role %s has several baselines: %s", role, strings.Join(all, ", "))
 	}
 	return ""
 }

@@ -24,7 +24,7 @@ func Replace(bao *openbao.Client, name, tpm string) *Plan {
 		p.note("its previous TPM, %s, is banned: to allow it again, %s", old, plain.Command("omen", "release", string(old)))
 	}
 	if len(h.PCRDigests) > 0 {
-		p.note("%s may only boot what the old board booted: run %s after it was refused once", name, plain.Command("omen", "baseline", "promote", name))
+		p.note(`the boot states of %s are forgotten: to hold it to the new one, keep boot = "enforce" in fleet.toml and run omen apply after its next login`, name)
 	}
 	return p
 }

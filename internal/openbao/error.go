@@ -40,10 +40,10 @@ func failed(verb, path string, err error) error {
 	if errors.As(err, new(*http.MaxBytesError)) {
 		err = errors.New("the answer is longer than 64 MiB")
 	}
-	return &remedy.Error{Err: &Error{Verb: verb, Path: path, Err: err}, Hint: hintFor(path, err)}
+	return &remedy.Error{Err: &Error{Verb: verb, Path: path, Err: err}, Hint: hintFor(verb, path, err)}
 }
 
-func hintFor(path string, err error) string {
+func hintFor(verb, path string, err error) string {
 	var request *url.Error
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
@@ -51,9 +51,13 @@ func hintFor(path string, err error) string {
 	case errors.As(err, new(x509.HostnameError)):
 		return "set BAO_ADDR to a name that is in the certificate of OpenBao"
 	case Denied(err):
-		return "log in with a token that is allowed to do this (" + plain.Command("bao", "token", "capabilities", path) + " shows what this one may do)"
+		if verb == "list" {
+			path += "/" // as policies see it
+		}
+		return "log in with a token that is allowed to do this (" + plain.Command("bao", "token", "capabilities", path) +
+			" shows what this one may do). If that is refused too, the token may have expired: bao login"
 	case status(err) == http.StatusTooManyRequests:
-		return "try again later, or raise the limit: bao list sys/quotas/rate-limit"
+		return "try again later, or raise the limit: BAO_NAMESPACE= bao list sys/quotas/rate-limit"
 	case status(err) == http.StatusServiceUnavailable && strings.Contains(err.Error(), "sealed"):
 		return "unseal it (bao operator unseal), or restart it if it unseals itself"
 	case errors.As(err, &request) && request.Timeout():

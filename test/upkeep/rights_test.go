@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/attest"
 	"funlab.casa/omen/test/fleet"
 )
 
@@ -31,4 +32,24 @@ func TestPrintedPolicies(t *testing.T) {
 	as("omen-on-call")
 	types(t, "", "replace", "web", string(f.Host("web").ID), "-y").ends(3)
 	as("omen-operator", "apply -y -f "+file, "plan -f "+file, "audit", "import -f -", "join-line nginx", "remove web -y", "release web -y")
+
+	f.Write(fleet.Auth+"/role/"+fleet.Role, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
+	db, board, stranger := f.Host("db"), f.Host("db"), f.Host("stranger")
+	for _, h := range []*fleet.Host{db, board, stranger} {
+		refused(t, h, attest.RulePending)
+	}
+	types(t, db.ID.Code().String(), "approve", "db", "-f", fleetFile(t, "[host.db]\nnginx = \"db.example.test\"\n")).ends(0, "db is approved")
+	db.Renew(fleet.PKI, "db.nginx", "db.example.test")
+	types(t, "", "baseline", "promote", "db", "--baseline", "fleet", "-y").ends(0)
+	types(t, "", "replace", "db", board.ID.Code().String(), "-y").ends(0)
+	board.LogIn()
+	types(t, "", "deny", stranger.ID.Code().String(), "-y").ends(0)
+	refused(t, stranger, attest.RuleHostDisabled)
+}
+
+func refused(t *testing.T, h *fleet.Host, want attest.Rule) {
+	t.Helper()
+	if _, rule := h.Try(); rule != want {
+		t.Fatalf("%s is refused by %q, want %q", h.Name, rule, want)
+	}
 }

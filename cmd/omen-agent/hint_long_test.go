@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/bao"
+	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/test/fleet"
+)
+
+// An operator types what the hint of a refused host says, and the host gets in.
+func TestHintsForOperator(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	server, err := fleet.Start(t.Context())
+	must(err)
+	t.Cleanup(func() { must(server.Close()) })
+	f, dir := server.New(t), t.TempDir()
+	f.Ready()
+	program, err := cluster.FindBao()
+	must(err)
+	must(exec.Command("go", "build", "-o", dir, "../omen").Run())
+	t.Setenv("PATH", dir+":"+filepath.Dir(program)+":"+os.Getenv("PATH"))
+	t.Chdir(dir)
+	shell := func(line string) {
+		t.Helper()
+		if said, err := exec.Command("sh", "-c", line).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", line, err, said)
+		}
+	}
+	// told returns the part of the hint that matches a pattern, with its placeholders filled in.
+	told := func(h *fleet.Host, rule attest.Rule, pattern string) string {
+		t.Helper()
+		_, got := h.Try()
+		text := hint(&agent.StepError{Step: agent.StepLogin, TPMID: h.ID, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Status: got.Status(), Rule: got}})
+		found := regexp.MustCompile(pattern).FindString(text)
+		if got != rule || found == "" {
+			t.Fatalf("%s is refused by %q, want %q and %s in: %s", h.Name, got, rule, pattern, text)
+		}
+		return strings.NewReplacer("<host>", h.Name, "<name>", h.Name, "<role>", fleet.Role).Replace(found)
+	}
+	follows := func(h *fleet.Host, rule attest.Rule, begin, more string) *fleet.Host {
+		t.Helper()
+		shell(told(h, rule, begin+`[^,;.]*`) + more)
+		h.LogIn()
+		return h
+	}
+	const role = fleet.Auth + "/role/" + fleet.Role
+
+	web := f.Host("web")
+	must(os.WriteFile("fleet.toml", fmt.Appendf(nil, "server = %q\n[host.web]\n%s\n", os.Getenv("BAO_ADDR"), told(web, attest.RuleHostUnknown, `tpm = ".*?"`)), 0o600))
+	follows(web, attest.RuleHostUnknown, "omen apply", " -y")
+	must(os.Remove("fleet.toml"))
+	follows(f.Host("web"), attest.RuleHostUnknown, "omen replace", " -y")
+	follows(f.Host("mail"), attest.RuleHostUnknown, "bao write", "")
+
+	f.Write(role, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
+	shell(told(web, attest.RuleHostDisabled, `omen release [^,]*`) + " -y")
+	follows(web, attest.RulePending, "omen replace", " -y")
+	follows(f.Host("ftp"), attest.RulePending, "bao write", "")
+	db := f.Host("db")
+	follows(db, attest.RulePending, "omen approve", " <<END\n"+strings.TrimPrefix(told(db, attest.RulePending, `code [^.]*`), "code ")+"\nEND")
+
+	shell("omen quarantine db -y")
+	follows(db, attest.RuleHostDisabled, "omen enable", " -y")
+
+	f.Write(fleet.Auth+"/host/db", map[string]any{"pcr_digests": strings.Repeat("2a", 32)})
+	shell(told(db, attest.RuleBootPolicy, `omen host [^,]*`) + " && " + told(db, attest.RuleBootPolicy, `bao read [^.]*`))
+	follows(db, attest.RuleBootPolicy, "omen baseline promote", " -y")
+
+	web.TPM.Reset()
+	web.LogIn()
+	web.TPM.Clear()
+	follows(web, attest.RuleClone, "bao write", "")
+
+	must(os.WriteFile("FILE", fmt.Append(nil, f.Read(fleet.Auth + "/config")["virtual_roots"]), 0o600))
+	f.Write(role, map[string]any{"ek_classes": "hardware,firmware"})
+	follows(web, attest.RuleEKCertificate, "omen init", " -y")
+}
