@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"io"
 
 	"funlab.casa/omen/install/remedy"
@@ -33,7 +34,7 @@ func (j *job) carryOut(p *admin.Plan, yes bool, question string) error {
 		for _, step := range p.Steps {
 			plain.Fprintf(j.stderr, "  %s: %s\n", map[bool]string{true: "done", false: "not done"}[step.Made], step.Words)
 		}
-		return remedy.Errorf("fix this, then run the same command again to continue", "%w", err)
+		return remedy.Errorf(cmp.Or(remedy.Of(err), "fix this")+", then run the same command again to continue", "%w", err)
 	}
 	return nil
 }

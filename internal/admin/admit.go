@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/dial"
 	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/internal/program"
 )
 
@@ -98,7 +99,7 @@ func Deny(bao *openbao.Client, code attest.Code) (p *Plan, machine openbao.Waiti
 		machine = found[0]
 		p.add("its TPM is banned", openbao.Write(bao.Auth+"/pending/"+string(machine.ID)+"/deny", nil))
 	default:
-		bao.Failf("", "%d machines with the code %s are waiting: approve one by its full TPM ID, bao write auth/tpm/pending/TPM_ID/approve", len(found), code)
+		bao.Failf("deny one by its full TPM ID: "+plain.Command("bao", "write", "-force", bao.Auth+"/pending/TPM_ID/deny"), "%d machines with the code %s are waiting", len(found), code)
 	}
 	return p, machine
 }

@@ -144,7 +144,8 @@ func (d *Detail) afterRefusal(auth string) []string {
 	case attest.RuleTPMTaken, attest.RuleAKHierarchy:
 		return []string{"if its board was replaced: " + plain.Command("omen", "replace", d.Name, "TPM_ID")}
 	case attest.RuleEKCertificate:
-		return []string{"check which TPMs are trusted: " + plain.Command("bao", "read", auth+"/config") + ", and ek_classes in " + plain.Command("bao", "read", auth+"/role/"+d.Roles[0])}
+		return []string{"check which TPMs are trusted: " + plain.Command("bao", "read", auth+"/config") + ", and ek_classes in " + plain.Command("bao", "read", auth+"/role/"+d.Roles[0]),
+			"if its TPM has no certificate: " + plain.Command("bao", "write", auth+"/host/"+d.Name, "allow_uncertified_ek=true")}
 	default:
 		return []string{"on the host, find out more: omen-agent status"}
 	}

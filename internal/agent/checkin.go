@@ -62,10 +62,8 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 
 // Report asks the services, logs in, and sends the report, even if OpenBao should have it.
 func (a *Agent) Report(ctx context.Context) (*report.Report, error) {
-	asked := a.State()
-	a.askServices(ctx, asked)
-	s := a.State() // the answers may have settled doubts
-	s.Served = asked.Served
+	s := a.State()
+	a.askServices(ctx, s)
 	session, _, err := a.TryLogin(ctx)
 	if err != nil {
 		return nil, err

@@ -44,9 +44,11 @@ func (r *renewal) report(ctx context.Context) {
 	s := a.State()
 	for _, c := range s.Certificates { // the renewal has just asked its services, and no others
 		last, _ := s.memory.Reported.Report.Find(reportedName(c.Wanted))
-		if slices.Contains(r.done, c.Name) && canBeAsked(c.Wanted) && !c.reloading {
+		switch {
+		case s.inDoubt(c) || c.reloading:
+		case slices.Contains(r.done, c.Name) && canBeAsked(c.Wanted):
 			put(&s.Served, c.Name, true)
-		} else if last.Serial == c.Serial && last.State != report.NotAsked {
+		case last.Serial == c.Serial && last.State != report.NotAsked:
 			put(&s.Served, c.Name, last.State == report.Served)
 		}
 	}
@@ -92,15 +94,18 @@ func (a *Agent) since(s *State, kind AlarmKind) time.Time {
 
 // served says whether a certificate is presented, as far as its service has been asked.
 func (s *State) served(c Certificate) report.State {
-	presented, asked := s.Served[c.Name]
-	inDoubt := canBeAsked(c.Wanted) && slices.ContainsFunc(s.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name })
-	switch {
-	case c.Serial == "" || inDoubt || asked && !presented:
-		return report.NotServed
-	case asked:
+	switch presented, asked := s.Served[c.Name]; {
+	case presented && c.Serial != "": // also if the disk had a doubt before that answer
 		return report.Served
+	case asked || c.Serial == "" || s.inDoubt(c):
+		return report.NotServed
 	}
 	return report.NotAsked
+}
+
+// inDoubt reports that a service which can be asked has never presented its certificate.
+func (s *State) inDoubt(c Certificate) bool {
+	return canBeAsked(c.Wanted) && slices.ContainsFunc(s.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name })
 }
 
 func canBeAsked(c *config.Certificate) bool {

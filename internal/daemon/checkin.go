@@ -31,27 +31,32 @@ type CheckIns struct {
 	clock Clock
 	log   *slog.Logger
 	hint  Hint
-	next  chan Member // the last argument of Use; nil stands for Soon
+	next  chan checkInWish
+	used  Member // the last argument of Use
 	host  Member
 	pace  *pace
 	due   time.Duration // in elapsed time
 }
 
+// checkInWish is the last that Use or Soon has asked for.
+type checkInWish struct {
+	host Member
+	soon bool
+}
+
 // NewCheckIns returns one that has no host yet.
 func NewCheckIns(clock Clock, log *slog.Logger, hint Hint) *CheckIns {
-	return &CheckIns{clock: clock, log: log, hint: hint, next: make(chan Member, 1)}
+	return &CheckIns{clock: clock, log: log, hint: hint, next: make(chan checkInWish, 1)}
 }
 
 // Use switches to the host of another configuration. Use and Soon are called by one goroutine.
-func (c *CheckIns) Use(host Member) { tellLast(c.next, host) }
+func (c *CheckIns) Use(host Member) {
+	c.used = host
+	tellLast(c.next, checkInWish{host: host})
+}
 
 // Soon has the host check in within a minute, unless it waits after a failure.
-func (c *CheckIns) Soon() {
-	select {
-	case c.next <- nil:
-	default: // the next look asks again
-	}
-}
+func (c *CheckIns) Soon() { tellLast(c.next, checkInWish{c.used, true}) }
 
 // Run checks in until ctx ends.
 func (c *CheckIns) Run(ctx context.Context) {
@@ -64,13 +69,19 @@ func (c *CheckIns) Run(ctx context.Context) {
 			c.checkIn(ctx)
 			continue
 		}
-		switch host, told := await(ctx, c.clock, c.log, at, c.next); {
-		case host != nil:
-			c.host, c.pace = host, newPace("cannot check in with OpenBao", c.hint)
-			c.plan(min(checkInEvery, host.LastLogin().Add(checkInEvery).Sub(c.clock.Now())))
-		case told && c.host != nil && c.pace.said == "":
-			c.due = min(c.due, c.clock.Elapsed()+atLeast)
+		if wish, told := await(ctx, c.clock, c.log, at, c.next); told {
+			c.take(wish)
 		}
+	}
+}
+
+func (c *CheckIns) take(wish checkInWish) {
+	if wish.host != c.host {
+		c.host, c.pace = wish.host, newPace("cannot check in with OpenBao", c.hint)
+		c.plan(min(checkInEvery, c.host.LastLogin().Add(checkInEvery).Sub(c.clock.Now())))
+	}
+	if wish.soon && c.pace.said == "" {
+		c.due = min(c.due, c.clock.Elapsed()+atLeast)
 	}
 }
 

@@ -25,7 +25,7 @@ func (m *machine) says(code, line string, patterns ...string) (group string) {
 	return group
 }
 
-const allIsWell = "omen apply --wait 5m && omen plan && omen hosts --problems"
+const allIsWell = "omen apply --wait 3m && omen plan && omen hosts --problems"
 
 const shopProgram = `add = """
 in a second server:
@@ -100,7 +100,7 @@ func upgrade(bao *machine) {
 	bao.says("0", "omen hosts", `^web4 .* v0.1.9 `)
 	back := bao.says("1", "omen apply --yes --package broken.deb", "the new omen-agent does not run", "not upgraded, since the upgrade of", `to go back, run (omen apply \S+ --package FILE) with the package of v0.1.9`)
 	bao.types(strings.Replace(back, "FILE", "old.deb --yes", 1))
-	bao.says("0", "omen apply --yes --package packages/omen-agent_*_arm64.deb --package omen-agent_*.deb --wait 5m", `^db1 +omen-agent v0.1.9 → 0.2.0`, `^web4 +omen-agent v0.1.9 → 0.2.0`)
+	bao.says("0", "omen apply --yes --package packages/omen-agent_*_arm64.deb --package omen-agent_*.deb --wait 3m", `^db1 +omen-agent v0.1.9 → 0.2.0`, `^web4 +omen-agent v0.1.9 → 0.2.0`)
 	if after := bao.types(serials); after != before {
 		bao.t.Errorf("certificates before the upgrades:\n%s\nand after them:\n%s", before, after)
 	}
@@ -114,7 +114,7 @@ func approveLater(t *testing.T, bao, web *machine, roots string) {
 	check(t, web.Cut())
 	web.boot()
 	bao.types("printf '\\n[host.web7]\\nnginx = \"web7.example.test\"\\n' >>fleet.toml && echo " + code + " | omen approve web7")
-	bao.types("omen apply --yes --no-ssh --wait 5m")
+	bao.types("omen apply --yes --no-ssh --wait 3m")
 	serves(t, roots, "web7", "web7.example.test")
 	web.types("timeout 120 sh -c 'while [ -e /etc/omen-agent/waiting.json ]; do sleep 0.2; done'; systemctl is-active omen-agent && ! test -e /etc/omen-agent/waiting.json")
 }
