@@ -36,7 +36,10 @@ func slowly(t *testing.T) (a *Agent, script string) {
 	a.install.Outage = time.Second // as half a minute is for a busy agent
 	a.Lasting = true
 	t.Cleanup(func() {
-		for a.sets()[1].install.Reloading() != nil {
+		for round := 0; a.sets()[1].install.Reloading() != nil; round++ {
+			if round == 10 {
+				t.Fatal("the installation does not end")
+			}
 			place(t, script+".go-on", "")
 			if err := a.sets()[1].install.AwaitReload(context.Background(), a.sets()[1].items); err != nil {
 				t.Fatal(err)
@@ -126,8 +129,15 @@ func TestRenewWaitsForAReload(t *testing.T) {
 	r := a.ordered(t)
 	ended := make(chan error, 1)
 	go func() { _, err := r.deploy(ctx); ended <- err }()
-	for a.sets()[1].install.Reloading() == nil {
-		time.Sleep(10 * time.Millisecond)
+	for { // the journal names the command before it has started
+		if _, err := os.Stat(script + ".starts"); err == nil {
+			break
+		}
+		select {
+		case err := <-ended:
+			t.Fatalf("the command did not start: %v", err)
+		case <-time.After(10 * time.Millisecond):
+		}
 	}
 	cancel()
 	if err := <-ended; err == nil || a.sets()[1].install.Reloading() == nil {
