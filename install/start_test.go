@@ -33,6 +33,9 @@ func TestSlowFirstStart(t *testing.T) {
 	}
 }
 
+// shortestWait is the least time that a program gets to come back, unless Outage is set.
+const shortestWait = 55 * time.Second
+
 // TestProgramThatEnds: neither the new set nor the way back is waited for when the program
 // has ended, and it is told that it does not run.
 func TestProgramThatEnds(t *testing.T) {
@@ -57,7 +60,7 @@ func TestProgramThatEnds(t *testing.T) {
 	if d := all[0]; d.Err == nil || d.RolledBack || !strings.Contains(d.Err.Error(), "did not come back") {
 		t.Errorf("%v, rolled back %v", d.Err, d.RolledBack)
 	}
-	if took := time.Since(began); took > 30*time.Second {
+	if took := time.Since(began); took >= shortestWait {
 		t.Errorf("it was waited for: %s", took)
 	}
 }

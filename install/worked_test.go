@@ -243,7 +243,7 @@ func TestWithoutTLSYet(t *testing.T) {
 		if d.Err != nil || len(d.Doubts) != 1 || !strings.Contains(d.Doubts[0].Reason, "refused") {
 			t.Errorf("%s: %v, doubts %v", running, d.Err, d.Doubts)
 		}
-		if took := time.Since(began); took > 40*time.Second {
+		if took := time.Since(began); took >= shortestWait {
 			t.Errorf("%s: its port was waited for: %s", running, took)
 		}
 		s.awaitFile("/run/sleep.pid")

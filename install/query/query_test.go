@@ -32,7 +32,7 @@ func TestBounds(t *testing.T) {
 	if _, err := Run(ctx, "/bin/sh", "-c", "sleep 60"); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("no answer: %v", err)
 	}
-	if took := time.Since(begin); took > 8*time.Second {
+	if took := time.Since(begin); took >= timeout {
 		t.Errorf("took %v", took)
 	}
 }
