@@ -17,26 +17,10 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/test/cluster"
 )
 
 const pluginName = "openbao-plugin-auth-tpm"
-
-// baoBinary finds the real server: OMEN_BAO, PATH, or where make setup puts it.
-func baoBinary(t *testing.T) string {
-	t.Helper()
-	if path := os.Getenv("OMEN_BAO"); path != "" {
-		return path
-	}
-	if path, err := exec.LookPath("bao"); err == nil {
-		return path
-	}
-	path, err := filepath.Abs("../.cache/venv/bin/bao")
-	check(t, err)
-	if _, err := os.Stat(path); err != nil {
-		t.Fatal("bao is not here: run make setup, or name it in OMEN_BAO")
-	}
-	return path
-}
 
 // server is a real OpenBao in development mode with the plugin that was built
 // from this tree.
@@ -48,13 +32,14 @@ type server struct {
 
 func startBao(t *testing.T) *server {
 	t.Helper()
-	bao, dir := baoBinary(t), t.TempDir()
+	bao, err := cluster.FindBao()
+	check(t, err)
+	dir := t.TempDir()
 	plugins := filepath.Join(dir, "plugins")
 	check(t, os.Mkdir(plugins, 0o700))
-	build := exec.Command("go", "build", "-o", filepath.Join(plugins, pluginName), "../cmd/"+pluginName)
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build plugin: %v\n%s", err, out)
-	}
+	built, err := cluster.BuildPlugin(t.Context(), plugins, Version)
+	check(t, err)
+	check(t, os.Rename(built.Binary, filepath.Join(plugins, pluginName)))
 	address := freePort(t)
 	log, err := os.Create(filepath.Join(dir, "log"))
 	check(t, err)

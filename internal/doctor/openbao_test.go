@@ -13,8 +13,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -58,15 +56,11 @@ func openBao(t *testing.T) *server {
 	dir, err := os.MkdirTemp("", "omen-doctor-plugin-")
 	must(t, err)
 	common.dir = dir
-	program := filepath.Join(dir, "plugin")
-	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w -X funlab.casa/omen/plugin.Version="+pluginVersion, "-o", program, "../../cmd/openbao-plugin-auth-tpm")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build plugin: %v\n%s", err, out)
-	}
+	plugin, err := cluster.BuildPlugin(t.Context(), dir, pluginVersion)
+	must(t, err)
 	vendor := tpmsim.TestCA(t)
 	c, err := cluster.Start(context.Background(), cluster.Config{
-		Nodes: 1, Plugins: []cluster.Plugin{{Name: "tpm", Version: pluginVersion, Binary: program}},
+		Nodes: 1, Plugins: []cluster.Plugin{plugin},
 		Initialise: func(addresses []string) []cluster.Group { return initialise(vendor, addresses) },
 	})
 	must(t, err)

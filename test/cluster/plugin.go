@@ -33,7 +33,9 @@ func BuildPlugin(ctx context.Context, dir, version string) (Plugin, error) {
 	const name = "openbao-plugin-auth-tpm"
 	p := Plugin{Name: "tpm", Version: version, File: name + "-" + version}
 	p.Binary = filepath.Join(dir, p.File)
-	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w -X funlab.casa/omen/plugin.Version="+version, "-o", p.Binary, "funlab.casa/omen/cmd/"+name)
+	// go run keeps the program in the build cache, so all tests share one link. go build links each time.
+	build := exec.CommandContext(ctx, "go", "run", "-exec=cp", "-trimpath", "-ldflags=-s -w -X funlab.casa/omen/plugin.Version="+version,
+		"funlab.casa/omen/cmd/"+name, p.Binary)
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return p, fmt.Errorf("build plugin %s: %w\n%s", version, err, out)

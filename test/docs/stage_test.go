@@ -72,14 +72,9 @@ func openStage(t *testing.T) *stage {
 // build makes the plugin's program in dir, under the name of its version.
 func build(t *testing.T, dir, version string) string {
 	t.Helper()
-	program := filepath.Join(dir, pluginProgram+"-"+version)
-	cmd := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w -X funlab.casa/omen/plugin.Version="+version,
-		"-o", program, "../../cmd/"+pluginProgram)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build plugin: %v\n%s", err, out)
-	}
-	return program
+	plugin, err := cluster.BuildPlugin(t.Context(), dir, version)
+	check(t, err)
+	return plugin.Binary
 }
 
 // plugins is the server's plugin directory.
