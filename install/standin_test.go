@@ -31,7 +31,26 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	if err := hideOtherProcesses(); err != nil {
+		fmt.Fprintln(os.Stderr, "make a process namespace:", err)
+		os.Exit(1)
+	}
 	os.Exit(cell.Main(m))
+}
+
+// hideOtherProcesses starts this program again in a process namespace, unless it is in one.
+// Each look at a service reads all of /proc, and the machine's takes longer than the tests.
+func hideOtherProcesses() error {
+	const hidden = "OMEN_TEST_PROCESSES"
+	if os.Getenv(hidden) != "" || os.Geteuid() != 0 {
+		return nil
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	unshare := []string{"/usr/bin/unshare", "--pid", "--kill-child", "--mount-proc", self}
+	return syscall.Exec(unshare[0], append(unshare, os.Args[1:]...), append(os.Environ(), hidden+"=hidden"))
 }
 
 // standIn serves what verifier, registrar and agent answer to probes.
