@@ -2,12 +2,12 @@
 # SPDX-License-Identifier: Apache-2.0
 # For the minute between two edits. It builds everything, and tests the packages that differ from
 # the last commit, the rules about imports and pages, and the packages that import a changed one.
-# An importer is left to make test if its tests start a server: OpenBao, a host or a service.
+# Of an importer it runs only the tests that start no server: no OpenBao, host or service.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS-} -trimpath" # shares its cache with make build
 module=$(go list -m)
-server_kits="$module/(test/(cluster|crash|fleet|nspawn|story|world)|install/internal/cell) "
+kits='(test/(cluster|crash|fleet|nspawn|story|world)|install/internal/cell)' # these start servers
 
 # changed_packages prints the package of each changed file. Test data and embedded files belong
 # to the nearest package above them.
@@ -21,13 +21,36 @@ changed_packages() {
 	done | sort -u
 }
 
+# tests_without_server prints the names of such tests in a folder, joined by "|". A function needs
+# a server if it uses a kit, or calls a function that needs one. If TestMain does, all tests do.
+tests_without_server() {
+	# shellcheck disable=SC2016 # awk's variables
+	{ grep -sL '^//go:build' "$1"/*_test.go || true; } | xargs -r awk -v kits="$module/$kits\"" '
+		FNR == 1 { used = "\n"; name = "" }
+		$0 ~ kits { kit = $0; gsub(/.*\/|"/, "", kit); used = used "|[^.[:alnum:]]" kit "\\." }
+		/^func / { name = $0; sub(/^func (\([^)]*\) )?/, "", name); sub(/[[(].*/, "", name) }
+		name != "" { body[name] = body[name] $0; if ($0 ~ used) heavy[name] }
+		/^}/ { name = "" }
+		END {
+			do {
+				calls = "\n"; more = 0
+				for (name in heavy) calls = calls "|[^[:alnum:]]" name "\\("
+				for (name in body) if (!(name in heavy) && body[name] ~ calls) { heavy[name]; more = 1 }
+			} while (more)
+			if ("TestMain" in heavy) exit
+			for (name in body) if (name ~ /^(Test|Fuzz)/ && !(name in heavy)) print name
+		}' | paste -sd '|'
+}
+
 mapfile -t changed < <(changed_packages)
-tested=("$module/internal/deps" "$module/internal/doctest" "${changed[@]}") left=()
+tested=("$module/internal/deps" "$module/internal/doctest" "${changed[@]}") importers=()
 imports=$(go list -f '{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}}' ./...)
 while read -r package imported; do
 	for name in "${changed[@]}"; do
 		[[ " $imported " == *" $name "* && " ${tested[*]} " != *" $package "* ]] || continue
-		if [[ "$package $imported " =~ $server_kits ]]; then left+=("${package#"$module"/}"); else tested+=("$package"); fi
+		[[ ! $package =~ /$kits$ ]] || break
+		tests=$(tests_without_server "${package#"$module"/}")
+		[[ -z $tests ]] || importers+=("$package" "-run=^($tests)\$")
 		break
 	done
 done <<<"$imports"
@@ -35,4 +58,4 @@ done <<<"$imports"
 go build ./...
 go vet "${tested[@]}"
 go test -vet=off -p 4 "${tested[@]}"
-[[ ${#left[@]} == 0 ]] || echo "left to make test: ${left[*]}"
+[[ ${#importers[@]} == 0 ]] || printf '%s\n' "${importers[@]}" | xargs -n 2 -P 4 go test -vet=off
