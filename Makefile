@@ -11,12 +11,16 @@ KEY      =
 export GORACE ?= atexit_sleep_ms=10
 
 .DEFAULT_GOAL := help
-.PHONY: help setup corpus demo quick test test-long test-openssl-provider test-keylime-agent test-spire lint fuzz bench bench-scale build release packages clean
+.PHONY: help setup servers corpus demo quick test test-long test-openssl-provider test-keylime-agent test-spire lint fuzz bench bench-scale build release packages clean
 
 help: ## show these targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 32
 
-setup: ## install what the demo and the tests need (Debian packages, OpenBao, Keylime)
+setup: servers ## install what the demo, the tests and the linters need, and compile the dependencies
+	@test/setup/go.sh
+
+# Debian packages, OpenBao and Keylime: the part of setup that Go does not fetch by itself.
+servers:
 	@test/setup/setup.sh
 
 build: ## build omen-agent, omen and openbao-plugin-auth-tpm into bin/
@@ -28,39 +32,38 @@ release: ## write the plugin's release files for VERSION into dist/out/
 packages: ## write .deb, .rpm, Arch packages and archives for VERSION into dist/out/; sign with KEY=file [PASSPHRASE_FILE=file]
 	@cd tools && $(GO) run ./package -version '$(VERSION)' -source .. -out ../dist/out -key '$(abspath $(KEY))' -passphrase-file '$(abspath $(PASSPHRASE_FILE))'
 
-demo: setup build ## play the whole story with real parts (root, under two minutes)
+demo: servers build ## play the whole story with real parts (root, under two minutes)
 	@$(BUILD) -o bin/ ./test/demo ./test/standin
 	@bin/demo
 
 quick: ## build, and test the packages that differ from the last commit, and their importers
 	@test/quick.sh
 
-test: setup build ## run the tests, race detector on (root, about ten minutes)
+test: servers build ## run the tests, race detector on (root, about five minutes)
 	@$(BUILD) -o bin/ ./test/demo ./test/standin
 	@test/run.sh
 
 # Computers are made on amd64 alone.
-VM = $(if $(filter amd64,$(shell $(GO) env GOARCH)),./test/vm ./test/confined)
+VM = $(filter amd64,$(shell $(GO) env GOARCH))
 
-test-long: setup build packages ## what takes longer: a real systemd, leaders killed, more crashes, outages at each step (root, under twenty minutes)
+test-long: servers build packages ## what takes longer: a real systemd, leaders killed, more crashes, outages at each step (root, about an hour)
 	@$(BUILD) -o bin/ ./test/standin ./test/soak/soaker
 	@test/setup/debian-root.sh >/dev/null
 	@$(if $(VM),test/setup/confined-disk.sh >/dev/null)
-	@{ go test -race -json -count=1 -tags long -run '^TestSeed$$' ./test/e2e; \
-	go test -race -json -count=1 -tags long -timeout 20m ./test/systemd ./test/cluster ./test/crash ./test/soak ./test/boot ./test/firsthour ./test/faults ./test/compat ./test/guide ./test/story ./test/takeover ./internal/admin $(VM); } | go run ./test/sum
-	@cd tools && go test -race -count=1 -timeout 10m ./...
+	@test/long.sh
+	@cd tools && go test -trimpath -race -count=1 -timeout 45m ./...
 
 test-openssl-provider: export PROVIDER := $(PROVIDER)
-test-openssl-provider: setup ## have Python's ssl use keys in a TPM, with PROVIDER=/path/tpm2.so (tpm2-openssl 1.3 or newer)
+test-openssl-provider: servers ## have Python's ssl use keys in a TPM, with PROVIDER=/path/tpm2.so (tpm2-openssl 1.3 or newer)
 	@$(GO) test -race -count=1 -tags provider -timeout 10m ./test/openssl
 
 test-keylime-agent: export KEYLIME_AGENT := $(KEYLIME_AGENT)
-test-keylime-agent: setup build ## have a Rust agent attest while its certificates change, with KEYLIME_AGENT=/path/keylime_agent (0.2.9 or newer)
+test-keylime-agent: servers build ## have a Rust agent attest while its certificates change, with KEYLIME_AGENT=/path/keylime_agent (0.2.9 or newer)
 	@$(BUILD) -o bin/ ./test/standin
 	@$(GO) test -race -count=1 -tags keylimeagent -timeout 20m ./test/attestation
 
 test-spire: export SPIRE := $(SPIRE)
-test-spire: setup build ## have SPIRE's agent keep its ID over renewals, with SPIRE=/path, a folder with spire-server and spire-agent
+test-spire: servers build ## have SPIRE's agent keep its ID over renewals, with SPIRE=/path, a folder with spire-server and spire-agent
 	@$(GO) test -race -count=1 -tags spire -timeout 10m ./test/spire
 
 corpus: ## compare with files of other people's machines, with DIR=/path (a folder for each kind, LIST.tsv in each)
@@ -72,17 +75,17 @@ lint: ## judge the code: gofmt, go vet, golangci-lint, shellcheck, tidy modules
 fuzz: ## fuzz every parser the network reaches, FUZZTIME each (20s)
 	@test/fuzz.sh $(FUZZTIME)
 
-bench: setup build packages ## measure all, or ONLY=raft3,agent, and write bench/RESULTS.md and bench/results.json (root, under 40 minutes)
+bench: servers build packages ## measure all, or ONLY=raft3,agent, and write bench/RESULTS.md and bench/results.json (root, under 40 minutes)
 	@$(BUILD) -o bin/ ./test/standin ./test/soak/soaker
 	@test/setup/debian-root.sh >/dev/null
 	@cd bench && $(GO) run . $(if $(ONLY),-update -only '$(ONLY)')
 
-bench-short: setup build packages ## measure less, and print only (root, under six minutes)
+bench-short: servers build packages ## measure less, and print only (root, under six minutes)
 	@$(BUILD) -o bin/ ./test/standin ./test/soak/soaker
 	@test/setup/debian-root.sh >/dev/null
 	@cd bench && $(GO) run . -short
 
-bench-scale: setup build ## measure one mount with 1,000, 10,000 and 100,000 hosts, and print only (root, half an hour)
+bench-scale: servers build ## measure one mount with 1,000, 10,000 and 100,000 hosts, and print only (root, half an hour)
 	@cd bench && $(GO) run . -only scale
 
 clean: ## remove bin/, dist/out/ and the caches of this checkout

@@ -5,6 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 # As make build has them: what that compiles is not compiled again.
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS-} -trimpath"
+export GOGC=400 GOMEMLIMIT=4GiB # memory is there, processors are not
 
 bad=$(git ls-files -z --cached --others --exclude-standard '*.go' | xargs -0 gofmt -l)
 if [[ -n $bad ]]; then

@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# SPDX-License-Identifier: Apache-2.0
+# Runs the tests that make test leaves out, race detector on: those in files with the build tag
+# long, and all tests of the packages that test/whole.txt names.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+export GOFLAGS="${GOFLAGS-} -trimpath" # shares its cache with make test
+
+# test_files prints the test files that are built with the given flags.
+test_files() {
+	# shellcheck disable=SC2016 # a variable of the template
+	go list "$@" -f '{{$dir := .Dir}}{{range .TestGoFiles}}{{$dir}}/{{.}}
+{{end}}{{range .XTestGoFiles}}{{$dir}}/{{.}}
+{{end}}' ./... | sed "s|^$PWD/|./|" | grep . | sort
+}
+
+mapfile -t files < <(
+	comm -13 <(test_files) <(test_files -tags long)
+	test_files -tags long | grep -Ff <(sed -n 's|^[^#].*|./&/|p' test/whole.txt)
+)
+tests=$(sed -n 's/^func \(\(Test\|Fuzz\|Example\)[A-Za-z0-9_]*\)(.*/\1/p' "${files[@]}" | sort -u | paste -sd '|')
+# The longest come first, else the last minutes are one package's alone.
+longest=(./test/{takeover,boot,systemd,vm,confined,firsthour,crash,faults,soak,e2e})
+found=$(dirname "${files[@]}" | sort -u)
+mapfile -t packages < <(printf '%s\n' "${longest[@]}" | grep -Fx "$found"; echo "$found")
+
+# The timeout is for a package that hangs. Tests have their own deadlines.
+go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 90m -run "^($tests)\$" "${packages[@]}" | go run ./test/sum
