@@ -372,3 +372,22 @@ func TestSPIREX509PoP(t *testing.T) {
 		}
 	}
 }
+
+// venv is the Python environment that make setup prepares.
+func venv(t *testing.T) string {
+	t.Helper()
+	dir, err := os.Getwd()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for ; dir != "/"; dir = filepath.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			break
+		}
+	}
+	found, err := filepath.EvalSymlinks(filepath.Join(dir, ".cache/venv"))
+	if err != nil {
+		t.Fatalf("Keylime is missing: make setup (%v)", err)
+	}
+	return found
+}

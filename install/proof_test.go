@@ -4,10 +4,8 @@ package install
 
 import (
 	"errors"
-	"net"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -34,31 +32,6 @@ func TestDoorsThatAreOpen(t *testing.T) {
 				t.Errorf("got %v", err)
 			}
 		})
-	}
-}
-
-// checkRefusals: Keylime's own verifier and registrar refuse who has no certificate,
-// and who has one for servers only; that both let anybody shake hands is not taken
-// for a refusal.
-func (h *host) checkRefusals() {
-	h.t.Helper()
-	right := map[string]bool{}
-	for _, finding := range h.installer.Verify(h.t.Context(), h.keylimeItems()) {
-		right[finding.Certificate+": "+finding.Check] = finding.Err == nil
-	}
-	for _, name := range []string{"verifier", "registrar"} {
-		for _, check := range []string{checkServed, checkNobody, checkOwn, checkClient} {
-			if !right[name+": "+check] {
-				h.t.Errorf("%s: %s: not asked, or wrong", name, check)
-			}
-		}
-		leaf, err := keypair.ParseCertificates([]byte(h.read(certs + "/" + name + ".crt")))
-		h.must(err)
-		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(h.port("keylime-"+name)))
-		target := probe.Target{Address: address, Leaf: leaf[0], Bundle: h.ca.Bundle()}
-		if err := probe.Demands(h.t.Context(), target); !errors.Is(err, probe.ErrOpen) {
-			h.t.Errorf("%s demands a certificate in the handshake: %v", name, err)
-		}
 	}
 }
 

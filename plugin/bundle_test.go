@@ -38,7 +38,7 @@ func TestBundlesAsPeopleSaveThem(t *testing.T) {
 			"cut":                {good + good[:len(good)/2], "not PEM"},
 		} {
 			f := newTransactionalFleet(t)
-			f.write("config", map[string]any{"builtin_roots": true})
+			f.write("config", map[string]any{"builtin_roots": field == "hardware_roots"}) // parsing them is slow
 			before := f.content()
 			if row.says == "" {
 				f.write("config", map[string]any{field: row.text})

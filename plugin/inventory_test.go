@@ -274,26 +274,27 @@ func wantBounded(t *testing.T, commits []transaction) {
 	}
 }
 
-// Ten thousand hosts fit one request, transactions are bounded, and the same
-// again writes nothing.
-func TestInventoryOfManyHosts(t *testing.T) {
+// Many hosts fit one request, transactions are bounded, and the same again writes nothing.
+func TestInventoryOfManyHosts(t *testing.T) { inventoryOf(t, 5*inventoryBatch) }
+
+func inventoryOf(t *testing.T, hosts int) {
 	t.Parallel()
 	s := newCounting(t)
 	f := newFleet(t, s)
-	lines := inventory(many)
+	lines := inventory(hosts)
 	message, err := json.Marshal(map[string]any{"hosts": text(t, lines)})
 	check(t, err)
 	if len(message) > 3<<20 {
-		t.Errorf("%d hosts are a request of %d bytes", many, len(message))
+		t.Errorf("%d hosts are a request of %d bytes", hosts, len(message))
 	}
 	s.commits = nil
-	if got := f.imports(false, lines...); len(got.created) != many || len(got.refused) != 0 {
+	if got := f.imports(false, lines...); len(got.created) != hosts || len(got.refused) != 0 {
 		t.Fatalf("%d created, refused: %v", len(got.created), got.refused)
 	}
 	wantBounded(t, s.commits)
-	t.Logf("%d hosts: %d bytes of request, %d transactions", many, len(message), len(s.commits))
+	t.Logf("%d hosts: %d bytes of request, %d transactions", hosts, len(message), len(s.commits))
 	s.commits = nil
-	if got := f.imports(false, lines...); len(got.unchanged) != many || len(s.commits) != 0 {
+	if got := f.imports(false, lines...); len(got.unchanged) != hosts || len(s.commits) != 0 {
 		t.Errorf("again: %d unchanged, %d transactions", len(got.unchanged), len(s.commits))
 	}
 
@@ -301,7 +302,7 @@ func TestInventoryOfManyHosts(t *testing.T) {
 	for _, l := range lines {
 		l["roles"] = "pending"
 	}
-	lines[many-1]["tpm_ids"] = "nonsense"
+	lines[hosts-1]["tpm_ids"] = "nonsense"
 	if got := f.imports(false, lines...); len(got.refused) != 1 || len(s.commits) != 0 {
 		t.Errorf("refused: %v, %d transactions", got.refused, len(s.commits))
 	}

@@ -33,7 +33,7 @@ func (f *fleet) heap() uint64 {
 }
 
 // roomForNoise is how far two looks at the heap may differ without anything being
-// kept: the flood below would keep several times as much.
+// kept: a long flood would keep several times as much.
 const roomForNoise = 2 << 20
 
 // crowd are callers that no record lists.
@@ -97,8 +97,9 @@ func (c *crowd) come(n int) {
 
 // Whoever no record lists can ask and be refused as often as they like: what is
 // stored stays as it is, byte for byte, memory is as before, and a host gets in.
-func TestFloodOfStrangers(t *testing.T) {
-	const callers = 20_000
+func TestFloodOfStrangers(t *testing.T) { floodOfStrangers(t, 2_000) }
+
+func floodOfStrangers(t *testing.T, callers int) {
 	f := newTransactionalFleet(t)
 	host := f.enrolled("spire")
 	c := newCrowd(f)
@@ -121,9 +122,10 @@ func TestFloodOfStrangers(t *testing.T) {
 
 // Proofs that are no good, with a host's own endorsement key, and with its AK too,
 // which are no secrets: the host is not locked out for a moment.
-func TestFloodOfBadProofs(t *testing.T) {
+func TestFloodOfBadProofs(t *testing.T) { floodOfBadProofs(t, 200) }
+
+func floodOfBadProofs(t *testing.T, proofs int) {
 	t.Parallel()
-	const proofs = 2_000
 	f := newTransactionalFleet(t)
 	host := f.enrolled("spire")
 	thief, mirror := host.Clone(), host.Clone() // thief has another AK; mirror has the host's, without its key

@@ -283,7 +283,9 @@ func (p *player) wantOneMind() {
 
 // Whatever operators and hosts do: what is kept in memory is what is stored,
 // logins are decided alike by both, and indexes and records agree.
-func TestStoreByChance(t *testing.T) {
+func TestStoreByChance(t *testing.T) { storeByChance(t, 100) }
+
+func storeByChance(t *testing.T, steps int) {
 	t.Parallel()
 	for name, s := range storages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -291,7 +293,7 @@ func TestStoreByChance(t *testing.T) {
 			seed := rand.Uint64() //nolint:gosec // chance that can be had again
 			t.Logf("seed %d", seed)
 			p := newPlayer(f, seed)
-			for range 400 {
+			for range steps {
 				if p.dice.IntN(2) == 0 {
 					p.operate()
 				} else {

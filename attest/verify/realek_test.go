@@ -46,7 +46,7 @@ func realEK(t testing.TB, name string) []byte {
 
 // Certificates of real TPMs, at a time when all were valid.
 func TestCheckEKOfRealTPMs(t *testing.T) {
-	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+	trusted, now := builtin(t), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for _, row := range []struct {
 		name   string
 		want   attest.Rule
@@ -73,7 +73,7 @@ func TestCheckEKOfRealTPMs(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			der := realEK(t, row.name)
-			ek, err := verify.CheckEK(der, nil, builtin(t), now)
+			ek, err := verify.CheckEK(der, nil, trusted, now)
 			wantRule(t, err, row.want)
 			if row.want != "" {
 				if !strings.Contains(err.Error(), row.detail) {
@@ -84,7 +84,7 @@ func TestCheckEKOfRealTPMs(t *testing.T) {
 			if got := ek.Manufacturer + " " + ek.Model + " " + ek.Firmware; got != row.tpm || ek.Class != row.class {
 				t.Errorf("%s %s, want %s %s", ek.Class, got, row.class, row.tpm)
 			}
-			_, err = verify.CheckEK(der, nil, builtin(t), now.AddDate(100, 0, 0))
+			_, err = verify.CheckEK(der, nil, trusted, now.AddDate(100, 0, 0))
 			wantRule(t, err, attest.RuleEKCertificate)
 		})
 	}
@@ -109,10 +109,10 @@ func TestIssuerSerialIsWhatThePageComputes(t *testing.T) {
 	if !found || !ended {
 		t.Fatal("no such lines in the page")
 	}
-	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+	trusted, now := builtin(t), time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for _, name := range []string{"nuvoton-rsa", "infineon-p256", "infineon-rsa", "stm-p256", "google-rsa"} {
 		der := realEK(t, name)
-		ek, err := verify.CheckEK(der, nil, builtin(t), now)
+		ek, err := verify.CheckEK(der, nil, trusted, now)
 		wantRule(t, err, "")
 		dir := t.TempDir()
 		check(t, os.WriteFile(filepath.Join(dir, "ek.pem"), toPEM(parsed(t, der)), 0o600))

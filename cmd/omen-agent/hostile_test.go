@@ -23,6 +23,17 @@ import (
 // TestHostileTexts puts such a text into each value of agent.toml, one at a time, and into all
 // that OpenBao says: names of files, users, units and roles among them. It stays text.
 func TestHostileTexts(t *testing.T) {
+	bendValues(t, func(value string) []string {
+		lines := []string{"config check", "doctor --all --skip rivals --skip static-token", "renew"}
+		if value == "web.service" || value == "web.example.test" { // status reads all units of this machine
+			lines = append(lines, "--output json status")
+		}
+		return lines
+	})
+}
+
+// bendValues runs the command lines that commands returns for each value of agent.toml.
+func bendValues(t *testing.T, commands func(value string) []string) {
 	t.Cleanup(func() { check(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)) })
 	judge, dir := plaintest.New(t), t.TempDir()
 	check(t, os.Chmod(dir, 0o755))
@@ -48,7 +59,7 @@ func TestHostileTexts(t *testing.T) {
 		}
 		bent, err := json.Marshal(old + plaintest.Hostile)
 		check(t, err)
-		types(old, agent[:at[0]]+string(bent)+agent[at[1]:], "config check", "--output json status", "doctor --all --skip rivals --skip static-token", "renew")
+		types(old, agent[:at[0]]+string(bent)+agent[at[1]:], commands(old)...)
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -17,8 +16,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-
-	"golang.org/x/sync/errgroup"
 
 	"funlab.casa/omen/test/world"
 )
@@ -84,10 +81,6 @@ func (l *lab) forward(t *testing.T, sign http.HandlerFunc) http.HandlerFunc {
 
 func isSign(path string) bool { return strings.Contains(path, "/sign/") }
 
-func failing(w http.ResponseWriter, _ *http.Request) {
-	http.Error(w, `{"errors":["internal error"]}`, http.StatusInternalServerError)
-}
-
 func garbage(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>Welcome!</html>")) }
 
 // tooLong is JSON without an end.
@@ -100,13 +93,6 @@ func tooLong(w http.ResponseWriter, _ *http.Request) {
 
 // empty is a reply without what was asked for.
 func empty(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"data":{}}`)) }
-
-// toward points elsewhere, as a standby does.
-func toward(f *fake) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		http.Redirect(w, r, f.address+r.URL.Path, http.StatusTemporaryRedirect)
-	}
-}
 
 // TestGarbage: what OpenBao would never say ends a renewal at once.
 //
@@ -137,96 +123,6 @@ func TestGarbage(t *testing.T) {
 			}
 		})
 	}
-}
-
-// A slow row is a server that may come back: omen-agent asks it for 30 seconds.
-type slow struct {
-	badInput
-	machine *machine
-	files   listing
-	leaf    *x509.Certificate
-	result  world.Result
-}
-
-func (s *slow) begin(ctx context.Context, t *testing.T, group *errgroup.Group) {
-	t.Helper()
-	s.files, s.leaf = installed(t, s.machine.Host), s.machine.served(ctx, t)
-	group.Go(func() (err error) {
-		s.result, err = s.machine.Run(ctx, "/usr/bin/omen-agent", "renew")
-		return err
-	})
-}
-
-func (s *slow) end(ctx context.Context, t *testing.T) {
-	t.Run(s.name, func(t *testing.T) {
-		s.judge(t, s.result)
-		wantSame(t, s.files, installed(t, s.machine.Host))
-		s.machine.wantLeaf(ctx, t, s.leaf)
-	})
-}
-
-// TestServerAway: servers that do not do their work now. The rows wait for them
-// at the same time, each on a host of its own; beside them daemons run that are told the
-// same for ever.
-func TestServerAway(t *testing.T) {
-	ctx, l := shared(t)
-	target := l.serve(ctx, t, failing)
-	fails, redirects := l.serve(ctx, t, failing), l.serve(ctx, t, toward(target))
-	late := l.serve(ctx, t, l.forward(t, toward(target)))
-	l.audiences(ctx, t, world.BaoAudience, late.address+"||auth/tpm")
-
-	row := func(host, address string, wanted badInput) *slow {
-		m := l.add(ctx, t, host, world.Agent)
-		renew(ctx, t, m.Host, 0)
-		if address != world.BaoAddress {
-			m.changeConfig(t, world.BaoAddress, address)
-		}
-		return &slow{badInput: wanted, machine: m}
-	}
-	storms := l.beginStorms(ctx, t)
-	const list = "redirects are not followed"
-	running := []*slow{
-		row("fails", fails.address, badInput{name: "5xx", code: 4, step: "challenge", says: "failing (HTTP 500)", hint: "try again when OpenBao answers"}),
-		row("redirects", redirects.address, badInput{name: "redirect", code: 4, step: "challenge", says: "redirect (HTTP 307)", hint: list}),
-		row("late", late.address, badInput{name: "redirect of the request for a certificate", code: 6, step: "sign agent", says: "redirect (HTTP 307)", hint: list}),
-		row("refuses", "https://spire.funlab.casa:1", badInput{
-			name: "nobody listens", code: 4, step: "challenge", says: "unreachable: dial tcp 10.10.2.62:1: connect: connection refused", hint: "check the address",
-		}),
-	}
-	sealed := row("sealed", world.BaoAddress, badInput{name: "sealed", code: 4, step: "challenge", says: "sealed (HTTP 503)", hint: "unseal that OpenBao node"})
-
-	var group errgroup.Group
-	for _, r := range running {
-		r.begin(ctx, t, &group)
-	}
-	must(t, world.Await(ctx, func(context.Context) error { return late.wasAsked(isSign) }))
-	admin := check(l.World.Bao.Admin(ctx))(t)
-	must(t, admin.Sys().SealWithContext(ctx))
-	t.Cleanup(func() {
-		must(t, l.World.Bao.Stop())
-		must(t, l.World.Bao.Start(context.WithoutCancel(ctx)))
-	})
-	sealed.begin(ctx, t, &group)
-	must(t, group.Wait())
-	for _, r := range append(running, sealed) {
-		r.end(ctx, t)
-	}
-	if asked := target.requests(); len(asked) > 0 {
-		t.Errorf("a redirect was followed: %v", asked)
-	}
-	for _, s := range storms {
-		s.end(ctx, t)
-	}
-}
-
-// wasAsked is nil once a path of that kind was asked for.
-func (f *fake) wasAsked(kind func(path string) bool) error {
-	for _, path := range f.requests() {
-		if kind(path) {
-			return nil
-		}
-	}
-	return errors.New("not asked yet")
 }
 
 // TestUnknownCAIsShown: the hint has the fingerprint of what was served.

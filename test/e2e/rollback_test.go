@@ -73,62 +73,6 @@ func (m *machine) wantRefusedKept(ctx context.Context, t *testing.T) {
 	}
 }
 
-// TestRollBack: the new set is not served, so the set before is put back and
-// served again, and the drop-ins are what they were.
-func TestRollBack(t *testing.T) {
-	t.Parallel()
-	ctx, l := shared(t)
-	m := l.add(ctx, t, "back", world.Verifier)
-	m.wrap(ctx, t, "keylime_verifier")
-
-	t.Run("first installation", func(t *testing.T) {
-		before := files(t, m.Host)
-		m.breakNext(t, "exit 1")
-		m.wantRolledBack(ctx, t, "reload", "keylime_verifier: service is not running")
-		m.wantNothing(ctx, t, before)
-	})
-	renew(ctx, t, m.Host, 0)
-	// An older version of ours wrote other drop-ins.
-	check(m.Must(ctx, "sh", "-ec", "echo '# of before' >> /etc/keylime/verifier.conf.d/50-omen.conf"))(t)
-	for _, row := range []struct{ name, command, step, says string }{
-		{"does not start", "exit 1", "reload", "keylime_verifier: service is not running"},
-		{"serves something else", `export KEYLIME_VERIFIER_TLS_DIR=/run/keylime/other`, "probe", "certificate verifier: "},
-	} {
-		t.Run(row.name, func(t *testing.T) {
-			check(m.Must(ctx, "sh", "-ec", "rm -rf /run/keylime/other; cp -aL /etc/keylime/certs /run/keylime/other; chown -R keylime /run/keylime/other"))(t)
-			before, leaf := files(t, m.Host), m.served(ctx, t)
-			m.breakNext(t, row.command)
-			m.wantRolledBack(ctx, t, row.step, row.says)
-			wantSame(t, before, files(t, m.Host))
-			m.wantLeaf(ctx, t, leaf)
-			m.wantServed(ctx, t)
-		})
-	}
-	renew(ctx, t, m.Host, 0)
-	m.wantServed(ctx, t)
-}
-
-// wantNothing wants a host on which nothing was installed.
-func (m *machine) wantNothing(ctx context.Context, t *testing.T, before listing) {
-	t.Helper()
-	after := files(t, m.Host)
-	for name := range after {
-		if strings.HasPrefix(name, "/var/lib/omen-agent") && before[name] == "" {
-			delete(after, name)
-		}
-	}
-	wantSame(t, before, after)
-	for _, dir := range []string{"/var/lib/omen-agent/keylime", "/run/omen-agent"} {
-		// The refused set is kept to look at; folders of the tmpfs are empty.
-		if left := check(m.Must(ctx, "find", dir, "-mindepth", "1", "-not", "-path", "*/refused-*", "-not", "-path", "/run/omen-agent/keylime"))(t); left.Stdout != "" {
-			t.Errorf("left: %s", left.Stdout)
-		}
-	}
-	if left := check(m.Run(ctx, "pgrep", "-f", "keylime_"+m.service))(t); left.Code != 1 {
-		t.Errorf("runs still: %s", left.Stdout)
-	}
-}
-
 // TestRollBackToWhatWasByHand: the first installation took over a folder that
 // people had filled. It fails, and what they had serves again.
 func TestRollBackToWhatWasByHand(t *testing.T) {

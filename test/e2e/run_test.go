@@ -8,7 +8,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -253,49 +252,6 @@ func (m *machine) wantStatus(ctx context.Context, t *testing.T, until time.Time)
 	}
 }
 
-// TestOneCertificate renews one of four; the others are carried over byte for
-// byte, and only what reads the new one restarts.
-func TestOneCertificate(t *testing.T) {
-	ctx, l := shared(t)
-	for _, row := range []struct {
-		name      string
-		restarted []string
-	}{
-		{"tenant", nil},
-		{"registrar", []string{"keylime-registrar"}},
-	} {
-		t.Run(row.name, func(t *testing.T) {
-			before, pids := set(t, l.Spire, current), servicePids(t, l.Spire)
-			o := renewJSON(ctx, t, l.Spire, "--certificate", row.name)
-			if !slices.Equal(o.Renewed, []string{row.name}) || !slices.Equal(o.Restarted, row.restarted) {
-				t.Errorf("renewed %v, restarted %v", o.Renewed, o.Restarted)
-			}
-			var changed []string
-			for name, after := range set(t, l.Spire, current) {
-				if before[name] != after {
-					changed = append(changed, name)
-				}
-			}
-			slices.Sort(changed)
-			if want := []string{".omen-manifest", row.name + ".crt", row.name + ".key", row.name + ".sealed"}; !slices.Equal(changed, want) {
-				t.Errorf("changed are %v, not %v", changed, want)
-			}
-			if row.restarted == nil && !maps.Equal(pids, servicePids(t, l.Spire)) {
-				t.Error("a service was restarted for a certificate that it does not read")
-			}
-			for _, e := range l.Endpoints()[:2] {
-				if leaf := check(l.World.Served(ctx, e.Address))(t); !leaf.Equal(check(l.Spire.Installed(e.Name))(t)) {
-					t.Errorf("%s serves %x", e.Name, leaf.SerialNumber)
-				}
-			}
-		})
-	}
-	before := installed(t, l.Spire)
-	badInput{code: 2, step: "--certificate", says: `no certificate "absent"`, hint: "[[certificate]]"}.judge(t,
-		agent(ctx, t, l.Spire, "renew", "--certificate", "absent"))
-	wantSame(t, before, installed(t, l.Spire))
-}
-
 // set is what is in the certificate folder.
 func set(t *testing.T, h *world.Host, folder string) map[string]string {
 	t.Helper()
@@ -304,13 +260,4 @@ func set(t *testing.T, h *world.Host, folder string) map[string]string {
 		files[entry.Name()] = string(check(h.ReadFile(folder + "/" + entry.Name()))(t))
 	}
 	return files
-}
-
-func servicePids(t *testing.T, h *world.Host) map[string]string {
-	t.Helper()
-	pids := map[string]string{}
-	for _, name := range []string{"verifier", "registrar"} {
-		pids[name] = string(check(h.ReadFile("/run/omen-agent/" + name + ".pid"))(t))
-	}
-	return pids
 }

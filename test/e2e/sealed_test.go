@@ -37,11 +37,11 @@ func (m *machine) event(t *testing.T) []byte {
 func TestSealedKeys(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "asleep", world.Verifier)
+	m := l.add(ctx, t, "asleep", world.Agent)
 	renew(ctx, t, m.Host, 0)
-	key := check(m.Readlink("/var/lib/omen-agent/keylime/current/verifier.key"))(t)
-	if key != plainKeys+"/gen-000001/verifier.key" {
-		t.Fatalf("verifier.key leads to %s", key)
+	key := check(m.Readlink("/var/lib/omen-agent/keylime/current/agent.key"))(t)
+	if key != plainKeys+"/gen-000001/agent.key" {
+		t.Fatalf("agent.key leads to %s", key)
 	}
 	before := check(m.ReadFile(key))(t)
 	for name, text := range installed(t, m.Host) {
@@ -52,7 +52,7 @@ func TestSealedKeys(t *testing.T) {
 
 	t.Run("reboot", func(t *testing.T) {
 		m.rebooted(ctx, t)
-		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || !strings.Contains(r.Stdout, "verifier-client, verifier") {
+		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || !strings.Contains(r.Stdout, "agent") {
 			t.Fatalf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
 		if after := check(m.ReadFile(key))(t); string(after) != string(before) {
@@ -61,7 +61,7 @@ func TestSealedKeys(t *testing.T) {
 		if owner := check(m.Must(ctx, "stat", "-c", "%U %a", key))(t); strings.TrimSpace(owner.Stdout) != "keylime 600" {
 			t.Errorf("the key is of %s", owner.Stdout)
 		}
-		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || strings.Contains(r.Stdout, "verifier") {
+		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || strings.Contains(r.Stdout, "agent") {
 			t.Errorf("a second time: exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
 	})
@@ -88,7 +88,7 @@ func TestSealedKeys(t *testing.T) {
 		}
 		m.rebooted(ctx, t)
 		m.event(t)
-		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || !strings.Contains(r.Stdout, "verifier") {
+		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || !strings.Contains(r.Stdout, "agent") {
 			t.Errorf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
 		m.wantServed(ctx, t)

@@ -1,44 +1,31 @@
 // SPDX-License-Identifier: Apache-2.0
 
+//go:build long
+
 package install
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 
 	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/test/testca"
 )
 
 // These tests have Keylime's own verifier, registrar and tenant as judges, on
 // their real paths and ports, in a cell.
-
-// venv is the Python environment that make setup prepares.
-func venv(t *testing.T) string {
-	t.Helper()
-	dir, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for ; dir != "/"; dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			break
-		}
-	}
-	found, err := filepath.EvalSymlinks(filepath.Join(dir, ".cache/venv"))
-	if err != nil {
-		t.Fatalf("Keylime is missing: make setup (%v)", err)
-	}
-	return found
-}
 
 // newKeylimeHost is this machine with private layers over what is written, a
 // user keylime, and Keylime's own main files.
@@ -237,4 +224,29 @@ func (h *host) startByHand(program string) {
 	command.Stdout, command.Stderr = log, log
 	h.must(command.Start())
 	go func() { _ = command.Wait() }() // reaped whenever it ends
+}
+
+// checkRefusals: Keylime's own verifier and registrar refuse who has no certificate,
+// and who has one for servers only; that both let anybody shake hands is not taken
+// for a refusal.
+func (h *host) checkRefusals() {
+	h.t.Helper()
+	right := map[string]bool{}
+	for _, finding := range h.installer.Verify(h.t.Context(), h.keylimeItems()) {
+		right[finding.Certificate+": "+finding.Check] = finding.Err == nil
+	}
+	for _, name := range []string{"verifier", "registrar"} {
+		for _, check := range []string{checkServed, checkNobody, checkOwn, checkClient} {
+			if !right[name+": "+check] {
+				h.t.Errorf("%s: %s: not asked, or wrong", name, check)
+			}
+		}
+		leaf, err := keypair.ParseCertificates([]byte(h.read(certs + "/" + name + ".crt")))
+		h.must(err)
+		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(h.port("keylime-"+name)))
+		target := probe.Target{Address: address, Leaf: leaf[0], Bundle: h.ca.Bundle()}
+		if err := probe.Demands(h.t.Context(), target); !errors.Is(err, probe.ErrOpen) {
+			h.t.Errorf("%s demands a certificate in the handshake: %v", name, err)
+		}
+	}
 }
