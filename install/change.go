@@ -275,15 +275,18 @@ func (c *change) close(f *found) error {
 	if err == nil && current == c.next.number {
 		err = f.store.Prune(current, f.proven.number, f.original.ByHand())
 	}
-	return errors.Join(err, c.folder.Close())
+	if c.folder != nil {
+		err = errors.Join(err, c.folder.Close())
+	}
+	return err
 }
 
 // reopen restores a postponed change from its journal.
 func reopen(f *found) (c *change, err error) {
 	c = &change{next: f.current, fresh: f.journal.Reload.Fresh, restart: f.programs, touched: f.programs, journal: new(*f.journal)}
 	c.next.number, c.journal.Reload = f.journal.To, nil
-	if err = f.rewind(); err == nil {
-		c.folder, err = laid.Open(f.site.Root, f.site.Set.realFolder())
+	if err = f.rewind(); err == nil && f.current.exists() { // else a first installation is rolled back, and has no folder
+		c.folder, err = laid.Make(f.site.Root, f.site.Set.realFolder())
 	}
 	return c, err
 }

@@ -138,3 +138,24 @@ func (s stack) settled() {
 		s.t.Errorf("to be finished: %+v, %v", d, err)
 	}
 }
+
+// TestSlowReloadOfAFirstRollback: the folder is gone by then, and the rollback still ends.
+func TestSlowReloadOfAFirstRollback(t *testing.T) {
+	if !cell.Enter(t) {
+		return
+	}
+	s := newStack(t)
+	s.write("/srv/restart-stack", "#!/bin/sh\nwhile [ ! -e /srv/go-on ]; do sleep 0.05; done\nrm /srv/go-on\n! rm /srv/fails\n")
+	s.must(os.Chmod("/srv/restart-stack", 0o755))
+	s.write("/srv/fails", "")
+	s.item.Service.Probe, s.installer.Outage = "", time.Second
+	if d := s.deliver(s.fresh()); d.Err != nil || d.Reloading == nil {
+		t.Fatalf("%+v", d)
+	}
+	if d := s.resume(); d.Err == nil || d.Reloading == nil {
+		t.Fatalf("failed: %+v", d)
+	}
+	if d := s.resume(); d.Err != nil || !d.RolledBack || s.installer.Reloading() != nil {
+		t.Errorf("back: %+v", d)
+	}
+}
