@@ -19,13 +19,14 @@ func TestHostsText(t *testing.T) {
 		return &admin.Certificate{Name: "nginx", Ends: at(ends), AtLatest: latest}
 	}
 	for want, h := range map[string]*admin.Host{
-		"web3 active never not judged -":                                      {Host: openbao.Host{State: "active"}},
-		"web3 active 12m ago as expected nginx ends in 21h":                   {Host: openbao.Host{State: "active", LastSeen: at(-12*time.Minute - time.Second), Boot: "accepted"}, Certificates: []*admin.Certificate{nginx(21*time.Hour+time.Minute, false)}},
-		"web3 active 3d ago as expected nginx ends in 5s at the latest":       {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "monitored"}, Certificates: []*admin.Certificate{nginx(2*time.Hour, false), nginx(5*time.Second+time.Millisecond, true)}},
-		"web3 active 3d ago not measured -":                                   {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "not-checked", WouldRefuse: []string{"secure-boot"}}},
-		"web3 active 3d ago not judged client has none":                       {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{nginx(time.Hour, false), {Name: "client"}}},
-		"web3 active 3d ago not judged client not known":                      {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{{Name: "client", AtLatest: true}}},
-		"web3 disabled 2h ago, refused 1h ago: clone Secure Boot is not on -": {Host: openbao.Host{State: "disabled", LastSeen: at(-2 * time.Hour), Boot: "monitored", WouldRefuse: []string{"secure-boot"}, LastRefusal: &openbao.Refusal{At: at(-time.Hour), Rule: "clone"}}},
+		"web3 active unknown unknown not judged -":                                         {Host: openbao.Host{State: "active", AKName: "00"}},
+		"web3 active never unknown not judged -":                                           {Host: openbao.Host{State: "active"}},
+		"web3 active 12m ago unknown as expected nginx ends in 21h, as issued":             {Host: openbao.Host{State: "active", LastSeen: at(-12*time.Minute - time.Second), Boot: "accepted"}, Certificates: []*admin.Certificate{nginx(21*time.Hour+time.Minute, false)}},
+		"web3 active 3d ago unknown as expected nginx ends in 5s at the latest, as issued": {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "monitored"}, Certificates: []*admin.Certificate{nginx(2*time.Hour, false), nginx(5*time.Second+time.Millisecond, true)}},
+		"web3 active 3d ago unknown not measured -":                                        {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour), Boot: "not-checked", WouldRefuse: []string{"secure-boot"}}},
+		"web3 active 3d ago unknown not judged client has none":                            {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{nginx(time.Hour, false), {Name: "client"}}},
+		"web3 active 3d ago unknown not judged client not known, as issued":                {Host: openbao.Host{State: "active", LastSeen: at(-80 * time.Hour)}, Certificates: []*admin.Certificate{{Name: "client", AtLatest: true}}},
+		"web3 disabled 2h ago, refused 1h ago: clone unknown Secure Boot is not on -":      {Host: openbao.Host{State: "disabled", LastSeen: at(-2 * time.Hour), Boot: "monitored", WouldRefuse: []string{"secure-boot"}, LastRefusal: &openbao.Refusal{At: at(-time.Hour), Rule: "clone"}}},
 	} {
 		h.Name = "web3"
 		var out strings.Builder

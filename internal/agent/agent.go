@@ -41,8 +41,8 @@ type Agent struct {
 	install  *install.Installer // of Keylime's set
 	trust    trust              // as it was read last
 	history  history
-	looked   atomic.Pointer[lookedReport] // of the last look that found the services settled
-	switched func()                       // see OnSwitch
+	looked   *atomic.Pointer[lookedReport] // of the last look that found the services settled
+	switched func()                        // see OnSwitch
 	now      func() time.Time
 	log      *slog.Logger
 
@@ -70,7 +70,7 @@ func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, faults 
 	tpm.StateDir, tpm.LookOnly = filepath.Join(root, install.DefaultStateDir, "state"), true
 	a = &Agent{
 		Hint: remedy.Of, config: c, tpm: tpm, install: &install.Installer{Root: root, Log: log},
-		switched: func() {}, now: time.Now, log: log, turn: semaphore.NewWeighted(1),
+		switched: func() {}, now: time.Now, log: log, turn: semaphore.NewWeighted(1), looked: new(atomic.Pointer[lookedReport]),
 	}
 	a.install.Sign, a.install.Open = a.signInTPM, a.unsealOne
 	return a, slices.DeleteFunc([]error{err, a.readTrust(), a.connect()}, func(err error) bool { return err == nil })

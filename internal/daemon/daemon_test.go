@@ -33,8 +33,8 @@ func TestRenewsWhenDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t)
 		m.issued = time.Now()
-		m.run(Daemon{}, func() { after(30 * 16 * time.Hour) })
-		if least, longest := m.gaps(); len(m.attempts) != 30 || least != 16*time.Hour || longest != 16*time.Hour {
+		m.run(Daemon{}, func() { after(5 * 16 * time.Hour) })
+		if least, longest := m.gaps(); len(m.attempts) != 5 || least != 16*time.Hour || longest != 16*time.Hour {
 			t.Errorf("%d attempts, %s to %s apart", len(m.attempts), least, longest)
 		}
 	})

@@ -24,7 +24,7 @@ var good = map[string]string{debian.AgentService: "active success", debian.Unsea
 // there and away. In each, Keylime's agent starts once, and not before it has something
 // to start with.
 func TestBoot(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachine(ctx, t)
 

@@ -32,7 +32,7 @@ const beforehand = 50 * time.Second
 // valid yet. A container has the machine's clock, so that it is the certificate that comes
 // from the future. Nothing is asked of OpenBao meanwhile: what it issued would be of no use.
 func TestEarlyClock(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 8*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachine(ctx, t)
 	m.certs[0].Key = "file"

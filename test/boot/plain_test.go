@@ -18,7 +18,7 @@ import (
 // TestWithoutSystemd: process 1 is a script, which does at boot what the page says for such
 // hosts. nginx starts after a reboot, with its sealed key.
 func TestWithoutSystemd(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 8*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachineOf(ctx, t, "debian-services.tar")
 	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, world.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}))

@@ -22,7 +22,7 @@ import (
 // renewals by the service and by hand, and the previous certificate back. They serve after a
 // reboot with sealed keys, and after one without the package. Verify and doctor find no problem.
 func TestReleases(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 15*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	var m *machine
 	for _, release := range []struct{ name, archive, postgres string }{

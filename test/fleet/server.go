@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 
 	"funlab.casa/omen/attest/attacker"
@@ -51,12 +49,9 @@ func Start(ctx context.Context) (s *Server, err error) {
 	if s.dir, err = os.MkdirTemp("", "omen-fleet-"); err != nil {
 		return nil, err
 	}
-	plugin := cluster.Plugin{Name: "tpm", Version: version, Binary: filepath.Join(s.dir, "plugin")}
-	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w -X funlab.casa/omen/plugin.Version="+version,
-		"-o", plugin.Binary, "funlab.casa/omen/cmd/openbao-plugin-auth-tpm")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return nil, errors.Join(fmt.Errorf("build plugin: %w\n%s", err, out), os.RemoveAll(s.dir))
+	plugin, err := cluster.BuildPlugin(ctx, s.dir, version)
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(s.dir))
 	}
 	s.cluster, err = cluster.Start(ctx, cluster.Config{Nodes: 1, Multiplier: 2, Plugins: []cluster.Plugin{plugin}})
 	if err != nil {

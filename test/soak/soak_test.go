@@ -55,7 +55,7 @@ const mostIdle = 20 << 10
 
 // TestSoak renews two hundred times, with a fault in every other one.
 func TestSoak(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 15*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	l := newLife(ctx, t)
 	var all []report

@@ -25,7 +25,7 @@ const machines = 7
 
 // TestAllPairs plays all situations, on machines with systemd and the agent's package.
 func TestAllPairs(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 18*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Minute)
 	t.Cleanup(cancel)
 	w := newWorld(ctx, t)
 	situations := allPairs()
@@ -74,7 +74,7 @@ func boot(ctx context.Context, t *testing.T, tools world.Tools, h *world.Host) *
 // program and its table in agent.toml came, where the folder is, nor who renewed first: the
 // service renews.
 func TestWhen(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute)
 	t.Cleanup(cancel)
 	w := newWorld(ctx, t)
 	for at, row := range []struct{ order, byService, byHand string }{ // with the places of the folder

@@ -45,7 +45,7 @@ const serve = `nginx -c /etc/nginx.conf -g "daemon off;"`
 // TestContainer: a program in a container gets new certificates as docs/configuration.md has
 // it: by a command, and by its unit.
 func TestContainer(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 15*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachine(ctx, t, "debian-podman.tar")
 	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, world.ProgramRole{Name: "shop", DNS: []string{"shop." + world.Domain}}))

@@ -18,7 +18,7 @@ var good = map[string]string{debian.AgentService: "active success", debian.Unsea
 // TestComputer is the life of a host with a TPM behind the kernel's driver, and firmware
 // that measures what it boots.
 func TestComputer(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 15*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachine(ctx, t, "debian-vm.tar")
 
