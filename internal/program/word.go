@@ -12,8 +12,8 @@ import (
 
 const (
 	longest = 40
-	// shortest is how long a word must be for another one to be a misspelling of it: app, api
-	// and web are good names for programs.
+	// shortest is how long one of two words must be for them to differ by a misspelling: app,
+	// api and web are good names for programs.
 	shortest = 5
 )
 
@@ -51,7 +51,7 @@ func Check(word string) error {
 func Meant(word string, known []string) string {
 	lower := strings.ToLower(word)
 	for _, other := range known {
-		if lower == other && word != other || len(word) >= shortest && slip(lower, other) {
+		if lower == other && word != other || max(len(word), len(other)) >= shortest && slip(lower, other) {
 			return other
 		}
 	}

@@ -14,8 +14,9 @@ import (
 func TestCheck(t *testing.T) {
 	const cannot = "use another word"
 	for word, want := range map[string]string{
-		"nginx": "", "verifier": "", "nginx2": "", "nginx-shop": "", "app": "", "api": "", "web": "", "shop": "", "ngin": "", "a-1-b": "", strings.Repeat("a", 40): "",
+		"nginx": "", "verifier": "", "nginx2": "", "nginx-shop": "", "app": "", "api": "", "web": "", "shop": "", "bin": "", "nat": "", "mind": "", "a-1-b": "", strings.Repeat("a", 40): "",
 		"ngnix": "nginx", "nginxx": "nginx", "niginx": "nginx", "nginy": "nginx", "apahce": "apache", "apach": "apache", "Nginx": "nginx", "tennant": "tenant",
+		"ngin": "nginx", "ngnx": "nginx", "cady": "caddy", "redi": "redis",
 		"verifier-client": cannot, "server": cannot, "client": cannot, "ca": cannot, "general": cannot, "keylime-agent": cannot,
 		"a_b": cannot, "2a": cannot, "a--b": cannot, "-a": cannot, "a-": cannot, "../a": cannot, "a.b": cannot, "": cannot, strings.Repeat("a", 41): cannot,
 	} {
