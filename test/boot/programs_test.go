@@ -19,10 +19,12 @@ import (
 	"funlab.casa/omen/test/world"
 )
 
-// programs are those of debian-programs.tar, and OpenBao, each with a script for its own
-// configuration. Its argument are the lines to add, which are already in the file that the first
-// of them calls new. All else is what omen-agent programs says.
-var programs = []struct{ word, add string }{
+// A played program has a script for its own configuration. Its argument are the lines to add, which
+// are already in the file that the first of them calls new. All else is what omen-agent programs says.
+type played struct{ word, add string }
+
+// programs are those of debian-programs.tar, and OpenBao.
+var programs = []played{
 	{"bind", `printf '%s\n' "$1" | tail -n +2 | sed -i '/^options {/r /dev/stdin' /etc/bind/named.conf.options && printf '%s\n' "$1" | head -n 1 >>/etc/bind/named.conf`},
 	{"caddy", `printf '{\ndefault_sni caddy.funlab.casa\n}\n:443 {\n%s\nrespond 204\n}\n' "$1" >/etc/caddy/Caddyfile`},
 	{"cockpit", ""},
@@ -38,6 +40,7 @@ var programs = []struct{ word, add string }{
 	{"prometheus", `sed -i 's|^ARGS="|&--web.config.file=/etc/prometheus/web.yml|' /etc/default/prometheus`},
 	{"rabbitmq", `printf '%s\n' "$1" >>/etc/rabbitmq/rabbitmq.conf`},
 	{"redis", `printf 'requirepass secret\n%s\n' "$1" >>/etc/redis/redis.conf`},
+	{"slapd", `systemctl stop slapd; printf '%s\n' "$1" | runuser -u openldap -- slapmodify -n 0; sed -i 's|^SLAPD_SERVICES="|&ldaps:/// |' /etc/default/slapd`},
 	{"unbound", ""},
 }
 
@@ -48,17 +51,31 @@ func TestPrograms(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 20*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachineOf(ctx, t, "debian-programs.tar")
+	m.installOpenBao()
+	m.Must(m.root().Chroot(ctx, "sh", "-c", offline))
+	m.play(t, programs...)
+}
+
+// TestExim is TestPrograms on a machine without Postfix.
+func TestExim(t *testing.T) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 10*time.Minute)
+	t.Cleanup(cancel)
+	newMachineOf(ctx, t, "debian-exim.tar").play(t, played{"exim", `printf '%s\n' "$1" >>/etc/exim4/exim4.conf.localmacros`})
+}
+
+// play boots the machine without agent.toml, and serves each program by its word.
+func (m *machine) play(t *testing.T, programs ...played) {
+	t.Helper()
 	agent, err := m.Story.World.Tools.Program("omen-agent") // as built, so that another data file needs no package
 	m.Must(err)
 	m.container.Binds = append(m.container.Binds, agent+":/usr/bin/omen-agent")
-	m.installOpenBao()
 	var roles []world.ProgramRole
 	for _, p := range programs {
 		roles = append(roles, world.ProgramRole{Name: p.word, DNS: []string{p.word + "." + world.Domain}})
 	}
-	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, roles...))
+	m.Must(m.Story.World.Bao.AllowPrograms(m.Context, m.Story.Auth.Name, roles...))
 	m.Must(os.Remove(filepath.Join(m.container.Root(), world.AgentConfig)))
-	m.Must(m.root().Chroot(ctx, "sh", "-c", offline+"; rm -rf /etc/systemd/system/*.wants; systemctl enable "+debian.AgentService+" "+debian.UnsealService))
+	m.Must(m.root().Chroot(m.Context, "sh", "-c", "rm -rf /etc/systemd/system/*.wants; systemctl enable "+debian.AgentService+" "+debian.UnsealService))
 	m.powerCycle()
 	for _, p := range programs {
 		t.Run(p.word, func(t *testing.T) {

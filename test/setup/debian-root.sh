@@ -6,9 +6,9 @@
 # the programs that agent.toml has a word for (500 and 700 MB), .cache/debian-web.tar for one
 # with nginx that ssh reaches (250 MB), and .cache/debian-vm.tar for a computer (300 MB), with a
 # kernel: all of them are Debian 12.
-# .cache/debian-11.tar and .cache/debian-13.tar have nginx and PostgreSQL (200 MB each). All
-# are links into the cache. Needs root and a Debian mirror the first time; with nothing
-# missing it takes a moment.
+# .cache/debian-11.tar and .cache/debian-13.tar have nginx and PostgreSQL, .cache/debian-exim.tar
+# has Exim, which cannot be installed beside Postfix (200 MB each). All are links into the cache.
+# Needs root and a Debian mirror the first time; with nothing missing it takes a moment.
 #
 # OMEN_CACHE  where the tars are kept (default /var/cache/omen).
 set -euo pipefail
@@ -27,6 +27,7 @@ web="systemd,dbus,apt,iproute2,nginx-light,openssh-server,openssh-client,sudo,py
 services="$container,nginx-light,apache2,haproxy,postgresql,mosquitto"
 # Programs that are known by a word, beside those of services.
 programs="systemd,dbus,tpm2-tools,lighttpd,lighttpd-mod-openssl,caddy,mosquitto,dovecot-imapd,postfix,bind9,unbound,slapd,redis-server,mariadb-server,docker-registry,cockpit-ws,prometheus,prometheus-node-exporter,nats-server,rabbitmq-server"
+exim="systemd,dbus,tpm2-tools,exim4-daemon-light"
 other_release="systemd,dbus,nginx-light,postgresql"
 computer="systemd,dbus,udev,kmod,tpm2-tools,qemu-guest-agent,linux-image-cloud-amd64"
 recipe=(--variant=essential
@@ -89,6 +90,7 @@ main() {
     lay debian-web "$web"
     lay debian-services "$services"
     lay debian-programs "$programs"
+    lay debian-exim "$exim"
     lay debian-11 "$other_release" bullseye
     lay debian-13 "$other_release" trixie
     [ -z "$with_computer" ] || lay debian-vm "$computer"
