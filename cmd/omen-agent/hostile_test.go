@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
+	"iter"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -20,8 +21,9 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// TestHostileTexts puts such a text into each value of agent.toml, one at a time, and into all
-// that OpenBao says: names of files, users, units and roles among them. It stays text.
+// TestHostileTexts puts such a text into each value of agent.toml and of a program's data file, one
+// at a time, and into all that OpenBao says: names of files, users, units and roles among them.
+// It stays text.
 func TestHostileTexts(t *testing.T) {
 	bendValues(t, func(value string) []string {
 		lines := []string{"config check", "doctor --all --skip rivals --skip static-token", "renew"}
@@ -49,17 +51,51 @@ func bendValues(t *testing.T, commands func(value string) []string) {
 	}
 	agent := hostileAgent(t, dir)
 	types("OpenBao", agent, "doctor --all", "renew", "login")
-	value := regexp.MustCompile(`"([^"\n]*)"`)
-	for _, at := range value.FindAllStringSubmatchIndex(agent, -1) {
-		old := agent[at[2]:at[3]]
+	for old, bent := range eachBent(t, agent) {
 		if _, err := os.Stat(old); err == nil {
 			content, err := os.ReadFile(old)
 			check(t, err)
 			check(t, os.WriteFile(old+plaintest.Hostile, content, 0o600))
 		}
-		bent, err := json.Marshal(old + plaintest.Hostile)
-		check(t, err)
-		types(old, agent[:at[0]]+string(bent)+agent[at[1]:], commands(old)...)
+		types(old, bent, commands(old)...)
+	}
+
+	check(t, os.Mkdir(filepath.Join(dir, "programs"), 0o755))
+	data := fmt.Sprintf(hostileProgram, dir)
+	agent += "[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n"
+	for old, bent := range eachBent(t, data) {
+		check(t, os.WriteFile(filepath.Join(dir, "programs/shop.toml"), []byte(bent), 0o644))
+		types(old, agent, "programs", "programs shop", "--output json programs shop", "config check")
+	}
+	check(t, os.WriteFile(filepath.Join(dir, "programs", "a"+plaintest.Hostile+".toml"), []byte(data), 0o644))
+	types("the name of a data file", agent, "programs", "--output json programs")
+}
+
+// hostileProgram is a data file with many keys.
+const hostileProgram = `add = "in shop.conf, then systemctl reload {unit}:"
+key = "file"
+[files]
+folder = "%s/shop"
+combined = "shop.pem"
+owner = "root"
+[service]
+unit = "shop.service"
+action = "reload"
+probe = "127.0.0.1:1"
+`
+
+// eachBent yields each value of a TOML text, and the text with a hostile one behind that value.
+func eachBent(t *testing.T, text string) iter.Seq2[string, string] {
+	t.Helper()
+	return func(yield func(old, bent string) bool) {
+		for _, at := range regexp.MustCompile(`"([^"\n]*)"`).FindAllStringSubmatchIndex(text, -1) {
+			old := text[at[2]:at[3]]
+			bent, err := json.Marshal(old + plaintest.Hostile)
+			check(t, err)
+			if !yield(old, text[:at[0]]+string(bent)+text[at[1]:]) {
+				return
+			}
+		}
 	}
 }
 

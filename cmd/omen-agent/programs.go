@@ -6,10 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
+	"unicode"
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/config"
 	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/internal/program"
@@ -30,7 +33,8 @@ type knownProgram struct {
 	File   string `json:"file,omitempty"` // of this host; none: it is built in
 }
 
-// Run lists programs, or prints data files.
+// Run lists programs, or prints data files. Words in JSON are how omen asks whether this host can
+// join for them, so their units must exist.
 func (c *programsCommand) Run(j *job) error {
 	if len(c.Word) > 0 && j.cli.Output == "text" {
 		return printData(j, c.Word)
@@ -42,6 +46,9 @@ func (c *programsCommand) Run(j *job) error {
 	known, faults := []knownProgram{}, error(nil)
 	for _, word := range words {
 		p, err := describe(j, word)
+		if err == nil && len(c.Word) > 0 && ofKeylime(word) == nil {
+			err = checkUnit(j, word)
+		}
 		switch {
 		case err == nil:
 			known = append(known, p)
@@ -61,7 +68,7 @@ func describe(j *job, word string) (knownProgram, error) {
 	if _, err := config.FindProgram(j.cli.Config, word); err != nil {
 		return knownProgram{}, err
 	}
-	d, err := config.Draft(j.cli.Config, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", word))
+	d, err := draftOf(j, word)
 	if err != nil {
 		return knownProgram{}, err
 	}
@@ -69,6 +76,36 @@ func describe(j *job, word string) (knownProgram, error) {
 	return knownProgram{
 		Word: word, Unit: c.Service.Unit, Action: c.Service.Action, Folder: c.Files.Folder, Probe: c.Service.Probe, Add: c.Advice(), File: c.ProgramFile(),
 	}, nil
+}
+
+// draftOf returns a configuration that has nothing but a word.
+func draftOf(j *job, word string) (*config.Config, error) {
+	return config.Draft(j.cli.Config, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n", word))
+}
+
+// checkUnit returns an error if systemd says that the unit of a program does not exist. A table in
+// agent.toml counts before the data file.
+func checkUnit(j *job, word string) error {
+	c, err := config.Read(j.cli.Config)
+	drafted := err != nil || !slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.ProfileName() == word })
+	if drafted {
+		if c, err = draftOf(j, word); err != nil {
+			return err
+		}
+	}
+	for i := range c.Certificates {
+		if other := &c.Certificates[i]; other.ProfileName() != word {
+			other.Service.Unit = ""
+		}
+	}
+	fault, missing := errors.AsType[*config.Error](agent.CheckUnits(j.ctx, c))
+	if !missing {
+		return nil
+	}
+	if drafted && fault.File == j.cli.Config {
+		fault.Line = 0 // agent.toml does not have that line
+	}
+	return fault
 }
 
 // ofKeylime returns the profile of a program of Keylime's, nil for any other.
@@ -102,9 +139,22 @@ func printData(j *job, words []string) error {
 			}
 			text = p.Text
 		}
-		if _, err := j.stdout.Write(text); err != nil {
+		if _, err := io.WriteString(j.stdout, escaped(text)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// escaped writes what could control a terminal as TOML's escapes.
+func escaped(text []byte) string {
+	var out strings.Builder
+	for _, r := range string(text) {
+		if r == '\n' || r == '\t' || unicode.IsPrint(r) {
+			out.WriteRune(r)
+		} else {
+			fmt.Fprintf(&out, `\U%08x`, r)
+		}
+	}
+	return out.String()
 }

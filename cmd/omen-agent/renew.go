@@ -3,11 +3,15 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
 
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/config"
 	"funlab.casa/omen/internal/doctor"
 )
 
@@ -30,12 +34,24 @@ func (r *renewCommand) Run(j *job, a *agent.Agent) (err error) {
 	end := j.progress(a)
 	outcome, err := a.Renew(j.ctx, reasons)
 	if end(); err != nil {
-		return err
+		return locateUnit(j, a.Config(), err)
 	}
 	if warning := doctor.Unattended(j.ctx, a.Search()); warning != nil {
 		j.log.Warn(warning.Reason)
 	}
 	return show(j, outcome, outcomeText)
+}
+
+// locateUnit adds to an error about a missing unit which line names it. That is added as text, so
+// that the exit code stays the one of the step that failed.
+func locateUnit(j *job, c *config.Config, err error) error {
+	if !errors.Is(err, service.ErrNotFound) {
+		return err
+	}
+	if fault, missing := errors.AsType[*config.Error](agent.CheckUnits(j.ctx, c)); missing {
+		return remedy.Errorf(fault.Hint, "%w; %s", err, fault.Error())
+	}
+	return err
 }
 
 // doing says in words what is done in a step.

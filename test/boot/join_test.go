@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -28,16 +29,7 @@ const nginxUnit = "nginx.service"
 func TestJoin(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 10*time.Minute)
 	t.Cleanup(cancel)
-	m := newMachineOf(ctx, t, "debian-services.tar")
-	for _, p := range story.Programs() {
-		m.Must(m.root().Chroot(ctx, "systemctl", "disable", p.Unit))
-	}
-	m.Must(m.root().Chroot(ctx, "systemctl", "enable", nginxUnit))
-	m.Must(m.root().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent, "postgresql.service"))
-	m.write("[tpm]\ndevice = \"" + m.Story.Auth.TPM.Device() + "\"\n")
-	digest, err := m.Story.World.JoinDocument(ctx, nil)
-	m.Must(err)
-	line := []string{"omen-agent", "--log-level=error", "join", world.BaoAddress, digest}
+	m, line := newcomer(ctx, t)
 	m.powerCycle()
 
 	code := m.forget()
@@ -83,6 +75,91 @@ func TestJoin(t *testing.T) {
 	t.Log("after a boot the service is there, and nginx serves")
 	m.powerCycle()
 	m.wantRenewer(nginx.Address)
+}
+
+// shopUnit serves TLS with what the data file of shop names.
+const shopUnit = `[Service]
+ExecStart=/usr/bin/openssl s_server -quiet -accept 8443 -cert /etc/ssl/omen/shop/shop.pem -key /etc/ssl/omen/shop/shop.pem
+`
+
+// TestJoinWithAWordOfItsOwn: the line is refused until the machine has a data file for the word, and
+// the unit that it names. OpenBao does not hear of the machine before.
+func TestJoinWithAWordOfItsOwn(t *testing.T) {
+	const file = "/etc/omen-agent/programs/shop.toml"
+	const noUnit, remedy = ": unit shop.service does not exist", "hint: install the program, or name another unit"
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 10*time.Minute)
+	t.Cleanup(cancel)
+	m, line := newcomer(ctx, t)
+	line = append(line, "nginx", "shop")
+	ask := []string{"omen-agent", "programs", "--output", "json"}
+	m.Must(m.root().Chroot(ctx, append(ask, "redis")...)) // without systemd, no unit is missing
+	m.powerCycle()
+	code := m.forget()
+
+	m.wantExit(2, line, "this host does not know the program shop", "hint: describe it in "+file, "nothing was changed on this host")
+	m.must("sh", "-ec", `omen-agent programs nginx > $0; sed -i 's/"nginx.service"/"shop.service"/; s/:443"/:8443"/; /^folder/d' $0`, file)
+	place := file + ":" + m.Inside("sed", "-n", "/^unit/=", file)
+	m.wantExit(2, line, place+noUnit, remedy, "nothing was changed on this host")
+	m.wantExit(2, append(ask, "shop"), place+noUnit, remedy)
+	m.wantExit(2, append(ask, "redis"), world.AgentConfig+": unit redis", remedy)
+	m.must("omen-agent", "programs", "redis") // an example needs no unit
+	m.must(ask...)                            // nor does the list
+	admin, err := m.Story.World.Bao.Admin(ctx)
+	m.Must(err)
+	if waiting, err := admin.Logical().ListWithContext(ctx, "auth/tpm/pending"); err != nil || waiting != nil {
+		t.Errorf("OpenBao has heard of the machine: %v, %v", waiting, err)
+	}
+
+	m.Must(m.root().Write("/etc/systemd/system/shop.service", shopUnit))
+	m.must("systemctl", "daemon-reload")
+	m.wantExit(9, append(line, "--no-wait"), code)
+	m.operator("auth/tpm/approval/auth", map[string]any{"code": code, "roles": world.JoinRole})
+	m.Must(m.Story.World.Bao.AllowPrograms(ctx, "auth",
+		world.ProgramRole{Name: "nginx", DNS: []string{"files.funlab.casa"}}, world.ProgramRole{Name: "shop", DNS: []string{"web.funlab.casa"}}))
+	if said := m.must(line...); !strings.Contains(said, "/etc/nginx/omen/nginx.pem") {
+		t.Errorf("no line for nginx:\n%s", said)
+	}
+	m.wantRenewer("127.0.0.1:8443")
+
+	t.Log("the unit is removed")
+	m.must("sh", "-ec", "systemctl stop shop.service $0; rm /etc/systemd/system/shop.service; systemctl daemon-reload", debian.AgentService)
+	before := m.must("cat", "/etc/ssl/omen/shop/shop.crt")
+	m.wantExit(7, []string{"omen-agent", "renew"}, place+noUnit, remedy)
+	if m.must("cat", "/etc/ssl/omen/shop/shop.crt") != before {
+		t.Error("the certificate was replaced")
+	}
+	t.Log("agent.toml names another unit than the data file")
+	m.must("sh", "-ec", `printf '[[certificate]]\nprofile = "redis"\n[certificate.service]\nunit = "nginx.service"\n' >>$0`, world.AgentConfig)
+	m.must(append(ask, "redis")...)
+}
+
+// wantExit wants a command to end with a code, and to say some texts.
+func (m *machine) wantExit(code int, command []string, texts ...string) {
+	m.T.Helper()
+	said, err := m.Run(m.Context, command...)
+	if ended, is := errors.AsType[*exec.ExitError](err); !is || ended.ExitCode() != code {
+		m.T.Errorf("%v: %v, want exit code %d:\n%s", command, err, code, said)
+	}
+	for _, text := range texts {
+		if !strings.Contains(string(said), text) {
+			m.T.Errorf("%v does not say %q:\n%s", command, text, said)
+		}
+	}
+}
+
+// newcomer is a machine with nginx that has not booted yet, and the line without words by which it joins.
+func newcomer(ctx context.Context, t *testing.T) (*machine, []string) {
+	t.Helper()
+	m := newMachineOf(ctx, t, "debian-services.tar")
+	for _, p := range story.Programs() {
+		m.Must(m.root().Chroot(ctx, "systemctl", "disable", p.Unit))
+	}
+	m.Must(m.root().Chroot(ctx, "systemctl", "enable", nginxUnit))
+	m.Must(m.root().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent, "postgresql.service"))
+	m.write("[tpm]\ndevice = \"" + m.Story.Auth.TPM.Device() + "\"\n")
+	digest, err := m.Story.World.JoinDocument(ctx, nil)
+	m.Must(err)
+	return m, []string{"omen-agent", "--log-level=error", "join", world.BaoAddress, digest}
 }
 
 // forget has OpenBao know nothing of this machine, and returns its code.

@@ -29,13 +29,16 @@ ExecStart=/usr/bin/openssl s_server -quiet -accept 8443 -cert /etc/ssl/omen/shop
 `
 
 // TestPrograms: a machine runs programs that omen-agent knows, and gets one that it does not know.
-// OpenBao stays as it is until the machine has a data file; then it joins again.
+// OpenBao stays as it is until the machine has a data file and the unit; then it joins again.
 func TestPrograms(t *testing.T) {
 	runtime.LockOSThread() // the machine ends with this thread
 	tools, err := world.FindTools()
 	check(t, err)
 	layBridge(t)
 	m := newServerOf(t, tools, "debian-programs.tar", "")
+	// Caddy of this root takes port 80 too, and lighttpd would start again and again.
+	m.types("systemctl stop caddy.service && systemctl reset-failed && systemctl restart lighttpd.service")
+	m.types("timeout 120 bash -c 'until : </dev/tcp/127.0.0.1/80; do sleep 0.2; done'")
 	m.types("dpkg --install packages/*_amd64.deb")
 	m.answersYes("omen init --virtual-roots vendor.pem")
 
@@ -47,17 +50,27 @@ func TestPrograms(t *testing.T) {
 	}
 
 	m.write("/root/fleet.toml", programsFleet+morePrograms)
-	m.write("/etc/systemd/system/shop.service", shopUnit)
-	m.types("systemctl daemon-reload")
 	shows(t, "bao: this machine: this host does not know the program shop\n"+
 		"  hint: this machine says: describe it in /etc/omen-agent/programs/shop.toml, then run the command again. omen-agent programs nginx prints an example",
 		m.types("omen apply --yes 2>&1; [ $? = 1 ]"))
-	if roles := m.types("bao list pki_int/roles"); strings.Contains(roles, "bao.shop") {
-		t.Errorf("the host does not know the program, and has the PKI roles\n%s", roles)
+	wantNoRole := func(why string) {
+		t.Helper()
+		if roles := m.types("bao list pki_int/roles"); strings.Contains(roles, "bao.shop") {
+			t.Errorf("%s, and has the PKI roles\n%s", why, roles)
+		}
 	}
+	wantNoRole("the host does not know the program")
 
 	m.types("omen-agent programs nginx > /etc/omen-agent/programs/shop.toml")
 	m.types(`sed -i 's/"nginx.service"/"shop.service"\naction = "restart"/; s/:443"/:8443"/; /^folder/d' /etc/omen-agent/programs/shop.toml`)
+	line := strings.TrimSpace(m.types("sed -n '/^unit/=' /etc/omen-agent/programs/shop.toml"))
+	shows(t, "bao: this machine: /etc/omen-agent/programs/shop.toml:"+line+": unit shop.service does not exist\n"+
+		"  hint: this machine says: install the program, or name another unit; systemctl list-unit-files --type=service lists them",
+		m.types("omen apply --yes 2>&1; [ $? = 1 ]"))
+	wantNoRole("the host does not have the unit")
+
+	m.write("/etc/systemd/system/shop.service", shopUnit)
+	m.types("systemctl daemon-reload")
 	shows(t, "~ bao  joins again, and is this machine; may have shop.example.test for shop; may have bao.example.test for spire-client", m.types("omen plan; [ $? = 10 ]"))
 	said = m.types("omen apply --yes")
 	shows(t, "bao  sha256-fb29aaf4…  shop          shop.example.test served until 2026-12-19 15:17\n"+
