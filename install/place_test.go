@@ -44,7 +44,7 @@ func TestFolderBehindALink(t *testing.T) {
 	h := newHost(t)
 	item := h.web()
 	h.must(os.Symlink("/srv/certs", h.path("etc/web/omen")))
-	if err := h.renew(item); err == nil || !strings.Contains(remedy.Of(err), "mkdir -p /srv/certs") {
+	if err := h.renew(item); err == nil || !strings.Contains(err.Error(), "link to /srv/certs") || remedy.Of(err) != "create its target, or remove the link" {
 		t.Errorf("a link to nothing: %v, hint %q", err, remedy.Of(err))
 	}
 	h.mkdir("srv/certs")

@@ -77,6 +77,7 @@ func furnish(t *testing.T, f *fleet.Fleet) (code, file string) {
 	web.TPM.Reset()
 	check(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	web.Renew(fleet.PKI, "web.nginx", "www.example.test")
+	f.Write(fleet.Auth+"/host/web/report", map[string]any{"version": "v0.2.0", "certificates": []any{map[string]any{"name": "nginx", "serial": "01", "state": "not-served"}}})
 	db.LogIn()
 	f.Share(db, "ada")
 	f.Write("sys/policies/acl/helpdesk", map[string]any{"policy": `path "pki_int/sign/db.nginx" { capabilities = ["update"] }`})

@@ -78,7 +78,7 @@ func Make(root, name string) (*Folder, error) {
 	defer above.Close()
 	base, waiting := path.Base(name), MadeName(name)
 	if target, err := above.dir.ReadLink(base); err == nil {
-		return nil, remedy.Errorf(plain.Command("mkdir", "-p", target)+", or remove the link", "%s is a link to %s, which is missing", name, target)
+		return nil, remedy.Errorf("create its target, or remove the link", "%s is a link to %s, which is missing", name, target)
 	}
 	if err := above.dir.RemoveIfEmpty(waiting); err != nil {
 		return nil, err

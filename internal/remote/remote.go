@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -46,31 +47,37 @@ const (
 	old     = 93
 )
 
-// identify asks about programs only where they are given: omen-agent of v0.2 does not know the
-// question, and ends with 2 as for a program that a host does not know.
+// identify takes the exit code for an omen-agent of v0.2, which cannot be asked about programs, and
+// their words. That code is 0 if v0.2 knows them all.
 const identify = `command -v omen-agent >/dev/null || exit 91
 if ! [ -e /etc/omen-agent/joined ] && grep -qs '^ *\[openbao\]' /etc/omen-agent/agent.toml; then
 	echo 'people wrote its agent.toml' >&2
 	exit 92
 fi
-if [ $# -gt 0 ]; then
-	omen-agent programs --help >/dev/null 2>&1 || exit 93
-	omen-agent programs --output json "$@" >/dev/null || exit
+old=$1
+shift
+if omen-agent programs --help >/dev/null 2>&1; then
+	[ $# = 0 ] || omen-agent programs --output json "$@" >/dev/null || exit
+elif [ "$old" != 0 ]; then
+	exit "$old"
 fi
 exec omen-agent identity --output json`
 
-// Identify asks which TPM a machine has, and whether it knows its programs. It installs omen-agent
+// Identify asks which TPM a machine has, and whether it knows and has its programs. It installs omen-agent
 // where that is missing or too old.
 func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (attest.TPMID, error) {
 	m := machineOf(h)
-	later := slices.DeleteFunc(h.Words(), program.KnownToV02)
-	said, err := m.script(ctx, nil, identify, later...)
+	args := append([]string{"0"}, h.Words()...)
+	if len(slices.DeleteFunc(h.Words(), program.KnownToV02)) > 0 {
+		args[0] = strconv.Itoa(old)
+	}
+	said, err := m.script(ctx, nil, identify, args...)
 	var failed *Error
 	if errors.As(err, &failed) && (failed.Code == missing || failed.Code == old) {
 		if err := o.install(ctx, m, failed.Code, h); err != nil {
 			return "", err
 		}
-		said, err = m.script(ctx, nil, identify, later...)
+		said, err = m.script(ctx, nil, identify, args...)
 	}
 	if err != nil {
 		return "", err

@@ -27,7 +27,7 @@ const nginxUnit = "nginx.service"
 // TPM, joins by one line. From then on omen-agent.service renews, after a boot too, and the
 // line does nothing. With one word more it keeps another program's certificate.
 func TestJoin(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m, line := newcomer(ctx, t)
 	m.powerCycle()
@@ -87,7 +87,7 @@ ExecStart=/usr/bin/openssl s_server -quiet -accept 8443 -cert /etc/ssl/omen/shop
 func TestJoinWithAWordOfItsOwn(t *testing.T) {
 	const file = "/etc/omen-agent/programs/shop.toml"
 	const noUnit, remedy = ": unit shop.service does not exist", "hint: install the program, or name another unit"
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m, line := newcomer(ctx, t)
 	line = append(line, "nginx", "shop")

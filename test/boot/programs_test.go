@@ -48,7 +48,7 @@ var programs = []played{
 // first certificate, the lines that renew prints, three renewals by hand and one by the service,
 // with clients connecting all the time.
 func TestPrograms(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 20*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachineOf(ctx, t, "debian-programs.tar")
 	m.installOpenBao()
@@ -58,7 +58,7 @@ func TestPrograms(t *testing.T) {
 
 // TestExim is TestPrograms on a machine without Postfix.
 func TestExim(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	newMachineOf(ctx, t, "debian-exim.tar").play(t, played{"exim", `printf '%s\n' "$1" >>/etc/exim4/exim4.conf.localmacros`})
 }

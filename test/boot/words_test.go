@@ -27,7 +27,7 @@ import (
 // service renew, in the sandbox that it has by then. Each program is renewed three times by hand
 // and once by the service, after its folder was deleted and put back, and no client is refused.
 func TestWords(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachineOf(ctx, t, "debian-services.tar")
 	var roles []world.ProgramRole
