@@ -285,7 +285,8 @@ func (c *change) close(f *found) error {
 func reopen(f *found) (c *change, err error) {
 	c = &change{next: f.current, fresh: f.journal.Reload.Fresh, restart: f.programs, touched: f.programs, journal: new(*f.journal)}
 	c.next.number, c.journal.Reload = f.journal.To, nil
-	if err = f.rewind(); err == nil && f.current.exists() { // else a first installation is rolled back, and has no folder
+	hasFolder := f.current.exists() // a first installation that is rolled back has none
+	if err = f.rewind(); err == nil && hasFolder {
 		c.folder, err = laid.Make(f.site.Root, f.site.Set.realFolder())
 	}
 	return c, err

@@ -63,6 +63,7 @@ func (f *fleet) calls() []call {
 		{list, approvalPrefix, nil}, {read, approvalPrefix + "web5", nil}, {remove, approvalPrefix + "web5", nil},
 		{update, "baseline/fleet", map[string]any{"pcr_digests": strings.Repeat("0", 64)}},
 		{list, "baseline/", nil}, {read, "baseline/fleet", nil},
+		{update, "host/auth/report", aReport("v1")}, {read, "host/auth", nil}, {update, "host/auth/rename", map[string]any{"to": "login"}},
 		{update, "tidy", nil}, {read, "statistics", nil}, {remove, "baseline/fleet", nil},
 		{update, "config", map[string]any{"pending_limit": 7}}, // last: what was asked before is asked again
 		{update, "config", map[string]any{"pending_limit": 7}},

@@ -153,7 +153,7 @@ func escaped(text []byte) string {
 		if r == '\n' || r == '\t' || unicode.IsPrint(r) {
 			out.WriteRune(r)
 		} else {
-			fmt.Fprintf(&out, `\U%08x`, r)
+			plain.Fprintf(&out, `\U%08x`, int(r))
 		}
 	}
 	return out.String()

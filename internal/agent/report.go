@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -117,7 +118,8 @@ func reportedName(c *config.Certificate) string {
 	if known, is := program.ByProfile(c.ProfileName()); is {
 		return known.Name
 	}
-	return strings.ToLower(c.Name)
+	_, ofRole, _ := strings.Cut(c.Role, ".")
+	return strings.ToLower(cmp.Or(ofRole, c.Name))
 }
 
 // document returns the digest of the document by which this host has joined, "" if it has not.

@@ -209,14 +209,14 @@ func TestJoinWithOmen(t *testing.T) {
 	wantEnd(t, n.Host, check(n.Run(ctx, line[0], append(line[1:], "--no-wait")...))(t), 9, n.id.Code().String())
 	l.omen(ctx, t, n.id.Code().String(), "approve", "line", "--file", "/root/fleet.toml")
 	wantEnd(t, n.Host, check(n.Run(ctx, line[0], line[1:]...))(t), 0, "line.test valid until")
-	if said := l.omen(ctx, t, "", "hosts", "line"); !strings.Contains(said, "tenant ends in 23h, installed") {
+	if said := l.omen(ctx, t, "", "host", "line"); !strings.Contains(said, ", installed\n") {
 		t.Errorf("the host has not reported:\n%s", said)
 	}
 	must(t, l.Spire.WriteFile("/root/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.row]\nwas = \"line\"\ntenant = [\"row.test\"]\n", world.BaoAddress), 0o644))
 	if said := l.omen(ctx, t, "", "apply", "--yes", "--no-ssh", "--file", "/root/fleet.toml"); !strings.Contains(said, "! row  has no row.test") {
 		t.Errorf("the host has its old name, and omen says:\n%s", said)
 	}
-	wantEnd(t, n.Host, check(n.Run(ctx, line[0], "renew"))(t), 0, "row.test")
+	wantEnd(t, n.Host, check(n.Run(ctx, line[0], "renew"))(t), 0, "row")
 	wantEnd(t, n.Host, check(n.Run(ctx, line[0], "report"))(t), 0, "not asked")
 	l.omen(ctx, t, "", "apply", "--no-ssh", "--wait", "1s", "--file", "/root/fleet.toml")
 }
