@@ -58,22 +58,24 @@ func (c *applyCommand) Run(j *job) error {
 		}
 	}
 	p, diff := admin.Apply(bao, r)
-	idle := diff.Empty() && (len(diff.Rules) == 0 || !c.Yes && !j.atTerminal()) // no script fails for a rule that is no difference
 	if done.Remarks = diff.Remarks; p.Err() != nil {
 		return p.Err()
 	}
-	if !idle {
-		if err := errors.Join(plain.Show(j.stderr, false, diff, planText), j.agree(c.Yes, "Continue?")); err != nil {
-			return err
-		}
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed output must not end the run with the lock held
-		err = p.Do()
+	if diff.Empty() && (len(diff.Rules) == 0 || !c.Yes && !j.atTerminal()) { // no script fails for a rule that is no difference
+		return c.look(j, bao, r, done, diff)
 	}
-	if err != nil {
-		explain(j.stderr, done.Hosts...)
+	if err := errors.Join(plain.Show(j.stderr, false, diff, planText), j.agree(c.Yes, "Continue?")); err != nil {
+		return err
+	}
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed output must not end the run with the lock held
+	if err = p.Do(); err != nil {
+		c.Wait = 0
+		defer explain(j.stderr, done.Hosts...)
+	}
+	if err != nil && (openbao.Unreachable(err) || !errors.As(err, new(*admin.Unfinished))) {
 		return errors.Join(err, show(j, done, func(io.Writer, *applied) {}))
 	}
-	return c.look(j, bao, r, done, idle)
+	return cmp.Or(err, c.look(j, bao, r, done, nil))
 }
 
 func (c *applyCommand) rollout(j *job) (r admin.Rollout, err error) {
@@ -93,18 +95,19 @@ func (c *applyCommand) rollout(j *job) (r admin.Rollout, err error) {
 	return r, err
 }
 
-// look says what the hosts still lack. Only with --wait does that change the exit code.
-func (c *applyCommand) look(j *job, bao *openbao.Client, r admin.Rollout, done *applied, idle bool) error {
-	diff, behind := admin.Look(bao, r, time.Now().Add(time.Duration(c.Wait)), c.Without)
-	if err := bao.Err(); err != nil && (idle || c.Wait > 0) {
+// look says what the hosts still lack. Only with --wait does that change the exit code. If there was
+// nothing to do, it gets the difference that says so.
+func (c *applyCommand) look(j *job, bao *openbao.Client, r admin.Rollout, done *applied, idle *fleet.Diff) error {
+	diff, behind := admin.Look(bao, r, idle, time.Now().Add(time.Duration(c.Wait)), c.Without)
+	if err := bao.Err(); err != nil && c.Wait > 0 {
 		return err
 	} else if err != nil {
-		plain.Fprintf(j.stderr, "omen: all changes are made, but the reports of the hosts cannot be read: %s\n", err)
+		plain.Fprintf(j.stderr, "omen: cannot read what the hosts report: %s\n", err)
 		diff = new(fleet.Diff)
 	}
 	done.Gaps, done.Unknown = diff.Gaps, diff.Unknown
 	err := show(j, done, func(w io.Writer, _ *applied) {
-		if idle {
+		if idle != nil {
 			planText(w, diff)
 		} else {
 			gapsText(w, diff.Gaps, diff.Unknown)

@@ -133,7 +133,7 @@ func (r Rollout) compare(bao *openbao.Client) (*fleet.Observed, *fleet.Diff) {
 // observe reads all that a comparison with these hosts needs.
 func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 	o, listed := fleet.NewObserved(bao.Fleet()), map[string]bool{}
-	if o.Digest == "" {
+	if o.Time = time.Now(); o.Digest == "" {
 		bao.Failf("run omen init", "this OpenBao is not set up for hosts")
 	}
 	for _, h := range bao.Hosts() {

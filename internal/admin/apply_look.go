@@ -11,13 +11,15 @@ import (
 	"funlab.casa/omen/internal/plain"
 )
 
-// Look compares the file with OpenBao and the reports again, and puts the join line into the
-// remedies. With a deadline it goes on until only hosts of without are behind, or the time is over.
-func Look(bao *openbao.Client, r Rollout, deadline time.Time, without []string) (diff *fleet.Diff, behind []string) {
-	r.Options.NoSSH = true
-	for {
+// Look returns how the hosts differ from the file, with the join line in the remedies. It begins with
+// the known difference, unless that is nil. It compares again until only hosts of without are behind,
+// or the deadline has passed.
+func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, without []string) (_ *fleet.Diff, behind []string) {
+	for r.Options.NoSSH = true; ; diff = nil {
 		began := time.Now()
-		_, diff = r.compare(bao)
+		if diff == nil {
+			_, diff = r.compare(bao)
+		}
 		behind = fleet.Minus(diff.Behind(), without...)
 		pause := min(max(2*time.Second, 2*time.Since(began)), time.Until(deadline)) // a large fleet is read less often
 		if len(behind) == 0 || pause <= 0 || bao.Err() != nil || !openbao.Sleep(bao.Context(), pause) {

@@ -50,7 +50,7 @@ func (c *comparison) lagOf(h *Host, record openbao.Host, names map[string][]stri
 			l.compareDocument(record.Report.Document)
 			l.compareCertificates(&record.Report.Report, names)
 		}
-		l.compareServed(record.Report.Certificates)
+		l.compareServed(record)
 	}
 	return l
 }
@@ -121,9 +121,21 @@ func (l *lag) compareNames(certificate string, has, wants []string) {
 	l.renews = append(l.renews, certificate)
 }
 
-func (l *lag) compareServed(all []report.Certificate) {
-	for _, said := range all {
-		if said.Serial != "" && said.State == report.NotServed {
+// compareServed does not believe the last report of a host that has gone silent. OpenBao forgets
+// expired certificates, but none is issued without a login.
+func (l *lag) compareServed(record openbao.Host) {
+	for _, said := range record.Report.Certificates {
+		ends := record.LastSeen.Add(maxTTL)
+		if installed := l.observed.Installed[said.Serial]; installed != nil {
+			ends = installed.NotAfter
+		} else if record.Report.Document != "" {
+			ends = record.LastSeen.Add(l.host.TTL)
+		}
+		switch {
+		case said.Serial == "":
+		case l.observed.Time.After(ends):
+			l.gap(false, "omen-agent status there says why", "has an expired certificate for %s", said.Name)
+		case said.State == report.NotServed:
 			l.gap(false, "omen-agent status there says why", "does not serve its certificate for %s", said.Name)
 		}
 	}

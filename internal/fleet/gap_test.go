@@ -54,6 +54,10 @@ func TestGaps(t *testing.T) {
 			bend: func(_ *Observed, h record) { h.Report.Certificates[0].State = report.NotServed },
 			want: []string{"! does not serve its certificate for nginx"},
 		},
+		"switched off for two days": {
+			bend: func(o *Observed, _ record) { clear(o.Installed); o.Time = time.Now().Add(48 * time.Hour) },
+			want: []string{"! has an expired certificate for nginx"},
+		},
 		"a program is missing": {
 			bend: func(_ *Observed, h record) { h.Report.Certificates = nil },
 			want: []string{joinsAgain, "! has no certificate for nginx"}, differs: true,

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"path"
 	"strings"
+	"time"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/bootpolicy"
@@ -19,6 +20,7 @@ import (
 // Observed is what OpenBao has of a fleet at one revision.
 type Observed struct {
 	openbao.Fleet
+	Time        time.Time // of the reading
 	Hosts       map[string]openbao.Host
 	Booted      map[string]*bootpolicy.State   // the last boot of hosts with boot = "enforce"
 	Roles       map[string]*grant.Role         // PKI roles of hosts, by path

@@ -66,6 +66,9 @@ func (j *Join) Run(ctx context.Context) (*Joined, error) {
 
 func (j *Join) run(ctx context.Context) (*Joined, error) {
 	done, err := j.ask(ctx)
+	if err == nil && done == nil {
+		err = j.withdrawOther(ctx)
+	}
 	if err != nil {
 		return nil, untouched(err)
 	}

@@ -40,14 +40,9 @@ func (j *Join) waitingText() []byte {
 	return append(text, '\n')
 }
 
-// Start is Run for a line that was typed. It replaces another line that still waits. If it may not
-// wait for the approval itself, systemd goes on with it.
+// Start is Run for a line that was typed. If it may not wait for the approval itself, systemd goes
+// on with it.
 func (j *Join) Start(ctx context.Context) (*Joined, error) {
-	if left, err := beneath.ReadFile(j.waitingFile(), maxText); err == nil && !bytes.Equal(left, j.waitingText()) {
-		if err := j.withdraw(ctx); err != nil {
-			return nil, untouched(err)
-		}
-	}
 	done, err := j.Run(ctx)
 	if !errors.Is(err, ErrWaiting) || j.Wait || j.Config != config.DefaultPath {
 		return done, err
@@ -66,11 +61,14 @@ var ErrContinues = errors.New(waitingUnit + " joins after it")
 
 // leave hands the line to the unit. It reports false if the host has no such unit, or no systemd.
 func (j *Join) leave(ctx context.Context) (bool, error) {
+	if err := j.withdrawOther(ctx); err != nil {
+		return false, err
+	}
 	states, err := service.States(ctx, []string{waitingUnit})
 	if err != nil || len(states) == 0 || states[0].Load != "loaded" {
 		return false, err
 	}
-	if states[0].Active == "active" { // with this line: Start has withdrawn any other
+	if states[0].Active == "active" { // with this line
 		return true, nil
 	}
 	err = os.MkdirAll(filepath.Dir(j.Config), 0o755)
@@ -86,8 +84,12 @@ func (j *Join) leave(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// withdraw stops the unit, which undoes what it has begun, and removes its line.
-func (j *Join) withdraw(ctx context.Context) error {
+// withdrawOther ends the wait of another line, once this one has turned out to be good. The unit
+// undoes what it has begun.
+func (j *Join) withdrawOther(ctx context.Context) error {
+	if left, err := beneath.ReadFile(j.waitingFile(), maxText); err != nil || bytes.Equal(left, j.waitingText()) {
+		return beneath.IgnoreAbsent(err)
+	}
 	active, err := service.ActiveUnits(ctx, []string{waitingUnit})
 	if err == nil && len(active) > 0 {
 		var unit service.Controller

@@ -110,11 +110,15 @@ func upgrade(bao *machine) {
 func approveLater(t *testing.T, bao, web *machine, roots string) {
 	t.Helper()
 	web.types("apt-get -qq install ./packages/omen-agent_*_amd64.deb")
-	code := web.says("9", bao.types("omen join-line nginx")+" --no-wait", "omen-agent-join.service joins after it", `^code (\S+)`)
+	web.write("/etc/omen-agent/programs/shop.toml", shopProgram)
+	line := bao.types("omen join-line nginx")
+	web.says("9", line+" shop --no-wait") // the next line replaces it, and the mistyped one does not
+	code := web.says("9", line+" --no-wait", "omen-agent-join.service joins after it", `^code (\S+)`)
+	web.says("2", line+" wiki --no-wait", "does not know the program wiki")
 	check(t, web.Cut())
 	web.boot()
 	bao.types("printf '\\n[host.web7]\\nnginx = \"web7.example.test\"\\n' >>fleet.toml && echo " + code + " | omen approve web7")
 	bao.types("omen apply --yes --no-ssh --wait 3m")
 	serves(t, roots, "web7", "web7.example.test")
-	web.types("timeout 120 sh -c 'while [ -e /etc/omen-agent/waiting.json ]; do sleep 0.2; done'; systemctl is-active omen-agent && ! test -e /etc/omen-agent/waiting.json")
+	web.types("timeout 120 sh -c 'while [ -e /etc/omen-agent/waiting.json ]; do sleep 0.2; done'; systemctl is-active omen-agent && ! grep shop /etc/omen-agent/agent.toml && ! test -e /etc/omen-agent/waiting.json")
 }
