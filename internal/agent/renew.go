@@ -83,7 +83,7 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 		return nil, err // nothing was tried
 	}
 	r.record(ctx, outcome, err)
-	r.report(ctx)
+	r.report(ctx, outcome)
 	return outcome, err
 }
 

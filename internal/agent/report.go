@@ -37,12 +37,12 @@ const reportTimeout = 10 * time.Second
 
 // report tells OpenBao how a renewal has ended, if its token still lives. Otherwise, and after an
 // error, the next check-in does.
-func (r *renewal) report(ctx context.Context) {
+func (r *renewal) report(ctx context.Context, outcome *Outcome) {
 	a := r.agent
 	if a.Version == "" || r.session == nil || time.Now().After(r.session.Ends) || ctx.Err() != nil {
 		return
 	}
-	s := a.State()
+	s := r.stateAfter(outcome)
 	for _, c := range s.Certificates { // the renewal has just asked its services, and no others
 		last, _ := s.memory.Reported.Report.Find(reportedName(c.Wanted))
 		switch {
@@ -60,6 +60,22 @@ func (r *renewal) report(ctx context.Context) {
 	}
 }
 
+// stateAfter reads the disk only if the outcome does not tell enough. A command that has renewed all
+// certificates knows what is installed, and leaves alarms to the next look.
+func (r *renewal) stateAfter(o *Outcome) *State {
+	a := r.agent
+	if o == nil || a.Lasting || len(o.Renewed) < len(a.config.Certificates) {
+		return a.State()
+	}
+	s := &State{Status: &Status{Doubts: o.Doubts}, memory: a.recall()}
+	for _, installed := range o.Certificates {
+		if wanted := a.certificate(installed.Name); wanted != nil {
+			s.Certificates = append(s.Certificates, Certificate{Certificate: installed, Wanted: wanted})
+		}
+	}
+	return s
+}
+
 // reportOf returns what OpenBao is told of a State.
 func (a *Agent) reportOf(s *State) *report.Report {
 	r := &report.Report{Version: a.Version, Document: a.document()}
@@ -71,6 +87,8 @@ func (a *Agent) reportOf(s *State) *report.Report {
 			r.Roots = appendNew(r.Roots, fmt.Sprintf("%x", sha256.Sum256(root.Raw)))
 		}
 	}
+	slices.SortFunc(r.Certificates, func(a, b report.Certificate) int { return cmp.Compare(a.Name, b.Name) })
+	slices.Sort(r.Roots)
 	for _, one := range s.Alarms { // the most urgent first
 		routine := one.Kind == AlarmExpiry && one.Level == alarm.Info // before each renewal
 		if _, listed := r.Alarm(string(one.Kind)); !listed && !routine {
