@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -22,6 +23,9 @@ func exporterFor(t *testing.T, name string, args ...string) (end func()) {
 	t.Helper()
 	command := exec.Command("/bin/sh")
 	command.Args = append([]string{name, "-c", "echo ready; read word", "sh"}, args...)
+	if slices.Contains(args, "in a container") {
+		command.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
+	}
 	in, err := command.StdinPipe()
 	must(t, err)
 	out, err := command.StdoutPipe()
@@ -64,6 +68,9 @@ var extraBreaks = map[string]func(*testing.T){
 		end()
 		end = exporterFor(t, "/usr/bin/node_exporter")
 		h.bad("metrics-textfile", Warning, "reads no text files")
+		end()
+		end = exporterFor(t, "/usr/bin/node_exporter", "in a container")
+		h.good("metrics-textfile")
 		end()
 		end = exporterFor(t, "prometheus-node-exporter", "--collector.textfile.directory", folder)
 		h.good("metrics-textfile")

@@ -79,7 +79,8 @@ const (
 	debianFolder     = "/var/lib/prometheus/node-exporter"
 )
 
-// exporters finds the running node_exporters by their command lines.
+// exporters finds the running node_exporters by their command lines. One in a container with its own
+// process IDs reads other folders than this host's paths name.
 func exporters() []exporter {
 	lines, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
 	var found []exporter
@@ -90,12 +91,23 @@ func exporters() []exporter {
 			continue
 		}
 		words := strings.Split(string(bytes.TrimRight(text, "\x00")), "\x00")
-		if name := path.Base(words[0]); name != upstreamExporter && name != debianExporter {
+		if name := path.Base(words[0]); name != upstreamExporter && name != debianExporter || inContainer(path.Dir(line)) {
 			continue
 		}
 		found = append(found, exporter{path.Base(path.Dir(line)), int(stat.Uid), int(stat.Gid), collected(words)})
 	}
 	return found
+}
+
+// inContainer reports whether a process has more IDs than this one: one for each PID namespace.
+func inContainer(process string) bool {
+	depth := func(process string) int {
+		status, _ := beneath.ReadFile(process+"/status", 1<<16) // one that has ended has no IDs
+		_, ids, _ := strings.Cut(string(status), "\nNSpid:")
+		ids, _, _ = strings.Cut(ids, "\n")
+		return len(strings.Fields(ids))
+	}
+	return depth(process) > depth("/proc/self")
 }
 
 // collected are the folders that a command line of node_exporter has it read.

@@ -138,6 +138,23 @@ func (b *bench) deliver(item install.Item) *install.Delivery {
 	return all[0]
 }
 
+// deliverFirst waits until the program serves its first certificate. An installation gives a stopped
+// program 15 s, and an emulated guest on a busy machine needs more.
+func (b *bench) deliverFirst() {
+	b.t.Helper()
+	item := b.item(false)
+	b.must(b.deliver(item).Err)
+	ctx, cancel := context.WithTimeout(b.t.Context(), 5*time.Minute)
+	defer cancel()
+	b.must(world.Await(ctx, func(ctx context.Context) error {
+		answers, err := b.installer.Ask(ctx, []install.Item{item})
+		if err != nil || len(answers.Served) == 0 {
+			return errors.Join(errors.New("it is still in doubt"), err)
+		}
+		return answers.Served[0].Err
+	}))
+}
+
 // wantServed wants the program to serve what is installed, under full verification, and to
 // be confined.
 func (b *bench) wantServed() {
@@ -183,12 +200,12 @@ func TestKeyInFile(t *testing.T) {
 	for name := range programs {
 		t.Run(name, func(t *testing.T) {
 			b := newBench(t, name)
-			for range 2 {
-				if d := b.deliver(b.item(false)); d.Err != nil || len(d.Doubts) != 0 {
-					t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
-				}
-				b.wantServed()
+			b.deliverFirst()
+			b.wantServed()
+			if d := b.deliver(b.item(false)); d.Err != nil || len(d.Doubts) != 0 {
+				t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
 			}
+			b.wantServed()
 		})
 	}
 }
@@ -199,9 +216,7 @@ func TestSealedKey(t *testing.T) {
 	for name, p := range programs {
 		t.Run(name, func(t *testing.T) {
 			b := newBench(t, name)
-			if d := b.deliver(b.item(false)); d.Err != nil {
-				t.Fatal(d.Err)
-			}
+			b.deliverFirst()
 			next := b.item(true)
 			cannot := b.installer.KeepsInMemory(t.Context(), next)
 			d := b.deliver(next)
