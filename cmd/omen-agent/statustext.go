@@ -26,7 +26,7 @@ func statusText(p page, s *agent.Status, now time.Time) {
 		p.row("generation", strconv.Itoa(s.Generation))
 	}
 	if s.Unproven {
-		p.row("NOT PROVEN", "the installation was interrupted; run omen-agent renew or omen-agent rollback")
+		p.row("NOT PROVEN", "the installation was interrupted; run omen-agent renew or omen-agent rollback --certificate NAME")
 	}
 	for _, r := range s.Reloading {
 		p.row("reloading", reloadingText(r, now))

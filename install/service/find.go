@@ -84,7 +84,7 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 
 func cannotUse(name, state string) error {
 	if state == "masked" {
-		return HeldError{remedy.Errorf(plain.Command("systemctl", "unmask", name), "unit %s is masked: %w", name, ErrNotFound)}
+		return HeldError{remedy.Errorf(plain.Command("systemctl", "unmask", name)+" && "+plain.Command("systemctl", "unmask", "--runtime", name), "unit %s is masked: %w", name, ErrNotFound)}
 	}
 	return remedy.Errorf(plain.Command("systemctl", "status", name), "unit %s is not loaded (%s): %w", name, state, ErrNotFound)
 }

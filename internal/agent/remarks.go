@@ -37,7 +37,7 @@ func (a *Agent) Remarks() (remarks []string) {
 func (a *Agent) notRenewed(names map[string]roleNames) (remarks []string) {
 	orphans, err := a.orphans()
 	for _, s := range orphans {
-		remarks = append(remarks, fmt.Sprintf("set %s in %s is not renewed: agent.toml has no [[certificate]] for it (add it again, or run omen-agent uninstall)", s.name, s.folder))
+		remarks = append(remarks, fmt.Sprintf("set %s in %s is not renewed: agent.toml has no [[certificate]] for it (add it again; or run omen-agent uninstall, which removes all sets, then omen-agent renew)", s.name, s.folder))
 	}
 	if err != nil {
 		remarks = append(remarks, fmt.Sprintf("cannot read the installed certificates: %v", err))

@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"golang.org/x/net/http/httpproxy"
-
-	"funlab.casa/omen/internal/plain"
 )
 
 // A meaning is what words of OpenBao's, or of Go's TLS, say beyond their status. Their
@@ -117,7 +115,7 @@ func (e *Error) rejectedHint() string {
 	case e.Op == opJoin:
 		return "the document was deleted, or the line is incorrect: " + askForLine
 	case e.Op == opRole:
-		return "the PKI role does not exist: create it with the host's names, or set common_name in agent.toml: " + plain.Command("bao", "write", e.path) + " allowed_domains=…"
+		return "the PKI role does not exist: an operator creates it with the host's names: omen apply"
 	case e.Op == opSign:
 		return "the PKI role <host>.<usage> must exist and allow exactly the names, addresses and lifetime that agent.toml asks for"
 	}

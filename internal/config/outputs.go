@@ -95,7 +95,7 @@ func (s Sink) check(i int, signs string) *fault {
 	case !loginRole.MatchString(s.Role):
 		return at("role", "set role to the role of the auth method for this token", "role = %q", s.Role)
 	case s.Role == signs:
-		return at("role", "use a separate role that signs nothing: bao write auth/tpm/role/<name> host_policy=false token_policies=…",
+		return at("role", "use a separate role that signs nothing: bao write auth/tpm/role/<name> way_in=allow-list pcrs=… host_policy=false token_policies=…",
 			"role %q is also used in [openbao], whose tokens can sign this host's certificates", s.Role)
 	case s.Owner != "" && checkUser(s.Owner) != nil:
 		return at("owner", "use \"user\" or \"user:group\"", "owner = %q: %w", s.Owner, checkUser(s.Owner))

@@ -209,7 +209,7 @@ func checkLastRenewal(_ context.Context, p *exam) []Result {
 	case status.Err != nil:
 		return p.fault(status.Err)
 	case status.Unproven:
-		return problem("", "omen-agent renew; or go back: omen-agent rollback", "an installation was interrupted: nobody checked that services present these certificates")
+		return problem("", "omen-agent renew; or go back: omen-agent rollback --certificate NAME", "an installation was interrupted: nobody checked that services present these certificates")
 	case status.Failure != nil:
 		return problem("", "", "%s failed: %s", status.LastAttempt.Format(time.RFC3339), status.Failure.Message)
 	case status.LastSuccess.IsZero():

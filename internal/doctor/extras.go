@@ -67,7 +67,7 @@ func (p *exam) badPlace(sink config.Sink) []Result {
 func (p *exam) badFolder(file string, inMemory bool, reader string) []Result {
 	folder := path.Dir(file)
 	if err := rundir.Look(p.under("/"), folder, inMemory); err != nil {
-		return problem(file, cmp.Or(remedy.Of(err), plain.Command("mkdir", "-m", "0711", folder)), "%v", err)
+		return problem(file, cmp.Or(remedy.Of(err), plain.Command("mkdir", "-p", "-m", "0711", folder)), "%v", err)
 	}
 	if _, err := os.Stat(p.under(folder)); err == nil && reader != "" && !passable(p.under(folder)) {
 		return warning(file, "let all users enter "+folder+" and the folders above it", "%s cannot enter the folder", reader)

@@ -32,7 +32,7 @@ func pkiChecks() []Check {
 		{
 			Name: "pki-other-host", Area: AreaIssuing, needs: []string{"login"}, run: checkPKIOtherHost,
 			Asks:   "the host's policy keeps it from the PKI roles of other hosts",
-			Remedy: "an operator spells out the sign paths in the policy omen-host-<host> (omen apply), and removes wider policies from the auth role",
+			Remedy: "an operator removes sign paths with a pattern from the policy omen-host-<host>, and wider policies from the auth role; then omen apply",
 		},
 		{
 			Name: "pki-client-auth", Area: AreaIssuing, needs: []string{"login"}, run: checkPKIClientAuth,
@@ -104,7 +104,7 @@ func (i issuance) String() string { return i.path + "/sign/" + i.role }
 func (i issuance) stored() string { return i.path + "/roles/" + i.role }
 
 func (i issuance) compare() string {
-	return "omen apply corrects the role; by hand, spell out all names in allowed_domains and switch off everything else that allows names (" + plain.Command("bao", "read", i.stored()) + ")"
+	return "correct what the message names, in the role or in its mount: " + plain.Command("bao", "read", i.stored()) + " shows the role"
 }
 
 // issuances are those of the configuration, each once.

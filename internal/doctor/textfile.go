@@ -31,7 +31,7 @@ func checkTextfile(ctx context.Context, p *exam) []Result {
 	dir, err := beneath.OpenPlain(p.under(folder))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return warning(folder, "install prometheus-node-exporter, or "+plain.Command("mkdir", folder), "the folder does not exist: no metrics are written")
+		return warning(folder, "install prometheus-node-exporter, or "+plain.Command("mkdir", "-p", folder), "the folder does not exist: no metrics are written")
 	case errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENOTDIR):
 		return warning(folder, "set textfile to a path without symbolic links (realpath "+folder+"), then "+afterChange, "omen-agent does not follow the symbolic link in this path: no metrics are written")
 	case err != nil:
