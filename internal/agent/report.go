@@ -17,7 +17,6 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/alarm"
 	"funlab.casa/omen/internal/bao"
 	"funlab.casa/omen/internal/config"
@@ -173,6 +172,6 @@ func (a *Agent) send(ctx context.Context, session *bao.Session, r *report.Report
 	default:
 		hint := "omen apply lets its policy update " + report.Path(a.config.OpenBao.AuthPath, session.Host) + ", which needs a plugin newer than v0.2"
 		a.remember(func(m *memory) { m.Reported.Refused = errNoReports.Error() + ": " + hint })
-		return remedy.Errorf(hint, "%w: %w", errNoReports, err)
+		return fmt.Errorf("%w: %w", errNoReports, err)
 	}
 }

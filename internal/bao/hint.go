@@ -96,6 +96,8 @@ func (e *Error) deniedHint() string {
 		return "no auth method returns join documents at this path: correct the address, or upgrade the plugin to v0.2 or newer"
 	case opRole:
 		return "the host's policy omen-host-<host> must also allow it to read its PKI role: path \"" + e.path + "\" { capabilities = [\"read\"] }"
+	case opReport:
+		return "the host's policy omen-host-<host> must allow update on its report: an operator runs omen apply"
 	case opLogin:
 		return "the identity entity of this host is disabled in OpenBao. Find it with bao write identity/lookup/entity " +
 			"alias_name=<TPM ID> alias_mount_accessor=<accessor of the auth method>, and enable it with bao write " +
@@ -114,6 +116,8 @@ func (e *Error) rejectedHint() string {
 		return "the ticket was not issued by this auth method: do not use it, and tell the operator"
 	case e.Op == opJoin:
 		return "the document was deleted, or the line is incorrect: " + askForLine
+	case e.Op == opReport:
+		return "reports need a plugin newer than v0.2: an operator upgrades it"
 	case e.Op == opRole:
 		return "the PKI role does not exist: an operator creates it with the host's names: omen apply"
 	case e.Op == opSign:

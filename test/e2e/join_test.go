@@ -201,24 +201,24 @@ func TestJoinWithOmen(t *testing.T) {
 	ctx, l := shared(t)
 	n := l.newcomer(ctx, t, "line")
 	vendor := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: l.World.VendorRoot().Raw})
-	must(t, l.Spire.WriteFile("/root/vendor.pem", vendor, 0o644))
-	must(t, l.Spire.WriteFile("/root/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.line]\ntenant = [\"line.test\"]\n", world.BaoAddress), 0o644))
+	must(t, l.Spire.WriteFile("/etc/vendor.pem", vendor, 0o644))
+	must(t, l.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.line]\ntenant = [\"line.test\"]\n", world.BaoAddress), 0o644))
 
-	l.omen(ctx, t, "", "init", "--yes", "--keylime", "--pki", "pki_fleet", "--virtual-roots", "/root/vendor.pem", "--address", world.BaoAddress)
+	l.omen(ctx, t, "", "init", "--yes", "--keylime", "--pki", "pki_fleet", "--virtual-roots", "/etc/vendor.pem", "--address", world.BaoAddress)
 	line := strings.Fields(l.omen(ctx, t, "", "join-line", "tenant"))
 	wantEnd(t, n.Host, check(n.Run(ctx, line[0], append(line[1:], "--no-wait")...))(t), 9, n.id.Code().String())
-	l.omen(ctx, t, n.id.Code().String(), "approve", "line", "--file", "/root/fleet.toml")
+	l.omen(ctx, t, n.id.Code().String(), "approve", "line", "--file", "/etc/fleet.toml")
 	wantEnd(t, n.Host, check(n.Run(ctx, line[0], line[1:]...))(t), 0, "line.test valid until")
 	if said := l.omen(ctx, t, "", "host", "line"); !strings.Contains(said, ", installed\n") {
 		t.Errorf("the host has not reported:\n%s", said)
 	}
-	must(t, l.Spire.WriteFile("/root/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.row]\nwas = \"line\"\ntenant = [\"row.test\"]\n", world.BaoAddress), 0o644))
-	if said := l.omen(ctx, t, "", "apply", "--yes", "--no-ssh", "--file", "/root/fleet.toml"); !strings.Contains(said, "! row  has no row.test") {
+	must(t, l.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.row]\nwas = \"line\"\ntenant = [\"row.test\"]\n", world.BaoAddress), 0o644))
+	if said := l.omen(ctx, t, "", "apply", "--yes", "--no-ssh", "--file", "/etc/fleet.toml"); !strings.Contains(said, "! row  has no row.test") {
 		t.Errorf("the host has its old name, and omen says:\n%s", said)
 	}
 	wantEnd(t, n.Host, check(n.Run(ctx, line[0], "renew"))(t), 0, "row")
 	wantEnd(t, n.Host, check(n.Run(ctx, line[0], "report"))(t), 0, "not asked")
-	l.omen(ctx, t, "", "apply", "--no-ssh", "--wait", "1s", "--file", "/root/fleet.toml")
+	l.omen(ctx, t, "", "apply", "--no-ssh", "--wait", "1s", "--file", "/etc/fleet.toml")
 }
 
 // omen is what the operator's program prints, which has to succeed. Its input is one line.
