@@ -79,17 +79,22 @@ func (s Store) inOwnRun(number int, do func(*beneath.Dir) error) error {
 	return do(run)
 }
 
-// label gives the folder of plain keys the SELinux label of the folder that links to them.
+// label gives the folder of plain keys the SELinux label of the folder that links to them. RunDir gets
+// that of its parent: if a script has created it, it has a label that services may not pass.
 func (s Store) label(set *beneath.Dir) error {
 	if s.Folder == "" {
 		return nil
 	}
-	folder, err := laid.Open(s.root, s.Folder)
+	return cmp.Or(s.labelLike(s.Folder, set), s.in(RunDir, func(run *beneath.Dir) error { return s.labelLike(path.Dir(RunDir), run) }))
+}
+
+func (s Store) labelLike(name string, dir *beneath.Dir) error {
+	folder, err := laid.Open(s.root, name)
 	if err != nil {
 		return beneath.IgnoreAbsent(err)
 	}
 	defer folder.Close()
-	return folder.LabelLike(set)
+	return folder.LabelLike(dir)
 }
 
 // in calls do in a folder of the host, if that exists.

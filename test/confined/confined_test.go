@@ -75,8 +75,8 @@ func newBench(t *testing.T, name string) *bench {
 	b.run("ip", "link", "set", "lo", "up")
 	b.run("sysctl", "-qw", "kernel.printk_ratelimit=0")
 	b.run("dmesg", "--clear")
-	// As omen-agent.service has it made, with the label of the policy.
-	b.run("systemd-run", "--quiet", "--wait", "--property=RuntimeDirectory=omen-agent", "--property=RuntimeDirectoryMode=0711", "--property=RuntimeDirectoryPreserve=yes", "true")
+	// As a join by a script leaves it: with the script's label, and not with the policy's.
+	b.must(errors.Join(os.RemoveAll(install.DefaultRunDir), os.Mkdir(install.DefaultRunDir, 0o711)))
 	b.run("systemctl", "stop", p.unit)
 	b.must(os.WriteFile(p.config, []byte(p.text), 0o644))
 	t.Cleanup(func() {
