@@ -104,7 +104,10 @@ func filesToCarry(ctx context.Context, f *found) ([]beneath.File, error) {
 		}
 		owners[m.item.Name+".key"], owners[m.item.Name+fileset.SealedSuffix] = m.owner.user, m.owner.user
 	}
-	files, err := f.store.Read(f.current.number) // again, for the keys that were unsealed
+	files, err := slices.Clone(f.current.files), f.current.unreadable
+	if len(owners) > 0 || len(damage) > 0 {
+		files, err = f.store.Read(f.current.number) // again, for the keys that were unsealed
+	}
 	for at := range files {
 		file := &files[at]
 		if e := manifest.Entry(file.Name); e != nil {

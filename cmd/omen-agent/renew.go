@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"slices"
 
 	"funlab.casa/omen/install/remedy"
@@ -22,6 +23,7 @@ type renewCommand struct {
 
 // Run renews once.
 func (r *renewCommand) Run(j *job, a *agent.Agent) (err error) {
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // one renewal allocates a few MiB, and then the process ends
 	if r.TicketFile != "" {
 		if a.Ticket, err = agent.ReadTicketFile(r.TicketFile, os.Stdin); err != nil {
 			return err
