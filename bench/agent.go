@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/test/world"
 )
 
-// pairs is how often a renewal and its bare parts are timed in turn.
-const pairs = 7
+// pairs is how often a renewal and its bare parts are timed in turn. One ratio scatters from 1.3 to 3.
+const pairs = 21
 
 // own are the steps in which the agent itself works: no network, no restart, no
 // service that is asked.
