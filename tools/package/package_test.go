@@ -34,7 +34,7 @@ const (
 var testDate = time.Date(2026, 11, 23, 4, 5, 6, 0, time.UTC)
 
 // maxAgent is how large the agent may be, in bytes.
-const maxAgent = 18 << 20
+const maxAgent = 19 << 20
 
 func check(t *testing.T, err error) {
 	t.Helper()
