@@ -13,14 +13,17 @@ import (
 )
 
 // MaxSize is the longest report, in bytes of JSON.
-const MaxSize = 4 << 10
+const MaxSize = 8 << 10
 
 // Report has no names and no dates of certificates: the serial number leads to them.
 type Report struct {
 	Version      string        `json:"version"`                 // of omen-agent
 	Document     string        `json:"join_document,omitempty"` // its SHA-256; "" if the host was set up by hand
 	Certificates []Certificate `json:"certificates,omitempty"`
-	Roots        []string      `json:"roots,omitempty"` // SHA-256 of each root that the host trusts
+	Roots        []string      `json:"roots,omitempty"`        // SHA-256 of each root that the installed files trust
+	SystemRoots  []string      `json:"system_roots,omitempty"` // SHA-256 of each root that was added to the system's trust store
+	Secrets      []Secret      `json:"secrets,omitempty"`
+	Quarantines  bool          `json:"quarantines,omitempty"` // it quarantines the hosts that Keylime fails
 	Alarms       []Alarm       `json:"alarms,omitempty"`
 }
 
@@ -39,6 +42,22 @@ const (
 	Served    State = "served"
 	NotServed State = "not-served"
 	NotAsked  State = "not-asked" // it is a client's, no address is known, or its service was stopped
+)
+
+// Secret is one that the host is configured to have.
+type Secret struct {
+	Name  string      `json:"name"`
+	State SecretState `json:"state"`
+}
+
+// SecretState says whether the files of a secret are there.
+type SecretState string
+
+// The states of a secret.
+const (
+	SecretPresent SecretState = "present"
+	SecretAbsent  SecretState = "absent" // OpenBao has no value, denies it, or was not asked yet
+	SecretFailed  SecretState = "failed" // the value cannot be used; an earlier one may be there
 )
 
 // Alarm is the most urgent alarm of one kind.
@@ -77,7 +96,9 @@ func (r *Report) Check() error {
 		{"version", !version.MatchString(r.Version)},
 		{"join_document", r.Document != "" && !digest.MatchString(r.Document)},
 		{"certificates", slices.ContainsFunc(r.Certificates, Certificate.invalid)},
-		{"roots", slices.ContainsFunc(r.Roots, func(root string) bool { return !digest.MatchString(root) })},
+		{"roots", slices.ContainsFunc(r.Roots, noDigest)},
+		{"system_roots", slices.ContainsFunc(r.SystemRoots, noDigest)},
+		{"secrets", slices.ContainsFunc(r.Secrets, Secret.invalid)},
 		{"alarms", slices.ContainsFunc(r.Alarms, Alarm.invalid)},
 	} {
 		if field.invalid {
@@ -89,6 +110,12 @@ func (r *Report) Check() error {
 
 func (c Certificate) invalid() bool {
 	return !name.MatchString(c.Name) || !serial.MatchString(c.Serial) || !slices.Contains([]State{Served, NotServed, NotAsked}, c.State)
+}
+
+func noDigest(text string) bool { return !digest.MatchString(text) }
+
+func (s Secret) invalid() bool {
+	return !name.MatchString(s.Name) || !slices.Contains([]SecretState{SecretPresent, SecretAbsent, SecretFailed}, s.State)
 }
 
 func (a Alarm) invalid() bool {
@@ -117,3 +144,6 @@ func (r *Report) Alarm(kind string) (Alarm, bool) {
 
 // Path returns where a host writes its report, below the mount of the auth method.
 func Path(mount, host string) string { return mount + "/host/" + host + "/report" }
+
+// ValidName reports that a certificate or a secret of that name can be reported.
+func ValidName(text string) bool { return name.MatchString(text) }

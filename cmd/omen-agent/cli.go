@@ -39,6 +39,7 @@ type cli struct {
 	Doctor    doctorCommand    `cmd:"" help:"Find problems that prevent renewals, and show how to fix them."`
 	Verify    verifyCommand    `cmd:"" help:"Check that every service presents its installed certificate."`
 	Report    reportCommand    `cmd:"" help:"Tell OpenBao now what this host serves. omen-agent run does so after each change."`
+	Secrets   secretsCommand   `cmd:"" help:"Fetch the secrets of this host from OpenBao now."`
 	Unseal    unsealCommand    `cmd:"" help:"Unseal keys for the services. Runs at boot, without a network."`
 	Announce  announceCommand  `cmd:"" help:"Announce PCR values of a planned change, so that keys can also be unsealed after it."`
 	Rollback  rollbackCommand  `cmd:"" help:"Restore the previous certificates, restart services and check what they present."`

@@ -34,6 +34,9 @@ type cli struct {
 	Audit      auditCommand      `cmd:"" help:"Check OpenBao for risky permissions, and for problems that will stop renewals."`
 	Baseline   baselineCommand   `cmd:"" help:"Manage which boot states are accepted."`
 
+	CA         caCommand         `cmd:"" name:"ca" help:"Show the CAs and who trusts them, or replace them."`
+	AutoUnseal autoUnsealCommand `cmd:"" help:"Have the TPM of this machine keep the key shares, and unseal OpenBao whenever it starts."`
+
 	Schema  schemaCommand  `cmd:"" help:"Print the JSON schema of fleet.toml, for editors."`
 	Version versionCommand `cmd:"" help:"Show the version."`
 

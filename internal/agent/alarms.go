@@ -33,11 +33,13 @@ const (
 	AlarmAuthority AlarmKind = "ca"     // a CA behind a certificate is near its end
 	AlarmCRL       AlarmKind = "crl"    // a revocation list has run out
 	AlarmEntity    AlarmKind = "entity" // this host may do more in OpenBao than its role and name give it
+
+	AlarmSecret AlarmKind = "secret" // a secret cannot be fetched or used
 )
 
 // AlarmKinds lists all of them.
 func AlarmKinds() []AlarmKind {
-	return []AlarmKind{AlarmExpiry, AlarmMissing, AlarmKey, AlarmUnproven, AlarmRenewal, AlarmServed, AlarmClock, AlarmLockout, AlarmAuthority, AlarmCRL, AlarmEntity}
+	return []AlarmKind{AlarmExpiry, AlarmMissing, AlarmKey, AlarmUnproven, AlarmRenewal, AlarmServed, AlarmClock, AlarmLockout, AlarmAuthority, AlarmCRL, AlarmEntity, AlarmSecret}
 }
 
 // Alarm is something that an operator should look at.

@@ -52,6 +52,7 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 		_, failed := a.Named(ctx, session, &c)
 		err = errors.Join(err, at(StepSign, c.Name, failed))
 	}
+	err = errors.Join(err, a.followCAs(ctx))
 	if last := a.looked.Load(); last != nil && !a.recall().LastAttempt.After(last.at) { // else a renewal knew better
 		if failed := a.sendNews(ctx, session, last.Report); !errors.Is(failed, errNoReports) {
 			err = errors.Join(err, failed)

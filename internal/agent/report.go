@@ -77,7 +77,7 @@ func (r *renewal) stateAfter(o *Outcome) *State {
 
 // reportOf returns what OpenBao is told of a State.
 func (a *Agent) reportOf(s *State) *report.Report {
-	r := &report.Report{Version: a.Version, Document: a.document()}
+	r := &report.Report{Version: a.Version, Document: a.document(), Secrets: a.reportSecrets(), Quarantines: a.config.Keylime.Quarantine}
 	for _, c := range s.Certificates {
 		if c.Wanted.Usage() != config.Root {
 			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Wanted), Serial: c.Serial, State: s.served(c)})

@@ -66,7 +66,7 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		}
 		return err
 	})
-	err = errors.Join(err, unread)
+	err = errors.Join(err, unread, a.removeSecrets())
 	if err := dropMetrics(a.root(), a.config.Metrics.Textfile); err != nil {
 		all.Warnings = append(all.Warnings, "cannot remove the metrics file: "+err.Error())
 	}

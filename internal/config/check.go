@@ -90,6 +90,9 @@ func (c *Config) keepSound() (faults []error) {
 		drop(c.checkCertificates(), func() {})
 	}
 	drop(c.checkSinks(), func() { c.Sinks = nil })
+	drop(c.checkSecrets(), func() { c.Secrets = nil })
+	drop(c.checkAlarm(), func() { c.Alarm = Alarm{} })
+	drop(c.checkQuarantine(), func() { c.Keylime.Quarantine = false })
 	drop(c.checkWorkloadAPI(), func() { c.WorkloadAPI = WorkloadAPI{} })
 	c.Certificates = sound // last: faults know a certificate by its index
 	return faults

@@ -26,6 +26,8 @@ type Config struct {
 	WorkloadAPI  WorkloadAPI   `toml:"workload_api"`
 	Certificates []Certificate `toml:"certificate"`
 	Sinks        []Sink        `toml:"sink"`
+	Secrets      []Secret      `toml:"secret"`
+	Alarm        Alarm         `toml:"alarm"`
 
 	path string // of agent.toml, and what it says: for faults
 	text []byte
@@ -132,6 +134,9 @@ type Keylime struct {
 	ClientCA string `toml:"client_ca"` // PEM file: roots that clients are verified by
 	ServerCA string `toml:"server_ca"` // PEM file: roots, and intermediates, that servers are verified by
 	Readers  Names  `toml:"readers"`   // units and files of cron that name the folder of the certificates and only read there
+	// ClientPath is the PKI mount that announces a successor of the roots in ClientCA.
+	ClientPath string `toml:"client_path"`
+	Quarantine bool   `toml:"quarantine"` // quarantine the hosts that the verifier fails
 }
 
 // fill puts the defaults of an absent key in place.
@@ -152,6 +157,10 @@ func (c *Config) fill() {
 		setDefault(&c.WorkloadAPI.Socket, defaultSocket)
 	}
 	setDefault(&c.PKI.Path, "pki_int")
+	setDefault(&c.Keylime.ClientPath, "pki_keylime_clients")
+	for i := range c.Secrets {
+		c.Secrets[i].fill()
+	}
 	for i := range c.Certificates {
 		cert := &c.Certificates[i]
 		cert.spellOut(c.path)
@@ -179,6 +188,7 @@ func (c *Config) tidy() {
 	c.Metrics.Listen = strings.Replace(c.Metrics.Listen, "localhost:", "127.0.0.1:", 1)
 	tidyPath(&c.Metrics.Textfile)
 	tidyMount(&c.PKI.Path)
+	tidyMount(&c.Keylime.ClientPath)
 	for i := range c.Certificates {
 		c.Certificates[i].tidy()
 	}
