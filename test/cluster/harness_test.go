@@ -5,6 +5,8 @@ package cluster_test
 import (
 	"os"
 	"path/filepath"
+	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -95,5 +97,22 @@ func TestStartFails(t *testing.T) {
 		if left, err := os.ReadDir(parent); err != nil || len(left) != 0 {
 			t.Errorf("%s leaves %v: %v", what, left, err)
 		}
+	}
+}
+
+// A server outlives the thread of its caller.
+func TestStarterEnds(t *testing.T) {
+	c := start(t, cluster.Config{Nodes: 1})
+	n := c.Nodes[0]
+	check(t, n.Kill())
+	started := make(chan error)
+	go func() {
+		runtime.LockOSThread() // never unlocked
+		started <- n.Start(t.Context())
+	}()
+	check(t, <-started)
+	for i := range 20 { // each is a write to raft, and outlasts a server that was told to end
+		_, err := n.Write(t.Context(), "sys/policies/acl/p"+strconv.Itoa(i), map[string]any{"policy": "# empty"})
+		check(t, err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -79,13 +80,25 @@ func (n *Node) Start(ctx context.Context) error {
 	cmd.Stdout, cmd.Stderr = log, log
 	// A signal from the terminal is not for it, but it shall not outlive us.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
-	if err := cmd.Start(); err != nil {
+	started, ended := make(chan error), make(chan struct{})
+	go run(cmd, started, ended)
+	if err := <-started; err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
-	ended := make(chan struct{})
-	go func() { defer close(ended); _ = cmd.Wait() }()
 	n.cmd, n.ended = cmd, ended
 	return n.awaitReady(ctx)
+}
+
+// run keeps the thread that starts a command until the command ends. The kernel sends Pdeathsig
+// when that thread ends, and code that reads a file as another user ends the thread that it ran on.
+func run(cmd *exec.Cmd, started chan<- error, ended chan<- struct{}) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	defer close(ended)
+	err := cmd.Start()
+	if started <- err; err == nil {
+		_ = cmd.Wait()
+	}
 }
 
 // Running reports whether the server's process is there.
