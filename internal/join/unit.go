@@ -26,7 +26,7 @@ func findRenewer(ctx context.Context) (*renewer, error) {
 		return nil, err
 	}
 	if load := states[0].Load; load != "loaded" {
-		return nil, remedy.Errorf("install the package omen-agent; if the unit is masked: systemctl unmask "+unitfile.Agent,
+		return nil, remedy.Errorf("install the package omen-agent; if the unit is masked: systemctl unmask "+unitfile.Agent+" && systemctl unmask --runtime "+unitfile.Agent,
 			"%s, which renews the certificates, is %s", unitfile.Agent, load)
 	}
 	r := &renewer{before: states[0].Active}
