@@ -11,7 +11,7 @@ import (
 )
 
 type joinLineCommand struct {
-	Word []string `arg:"" help:"Programs on the host, such as nginx; omen-agent programs lists them there."`
+	Word []string `arg:"" help:"Programs on the host, such as nginx; omen-agent programs lists them there. Other words: trust, secret:NAME, quarantine; with no- before it, such a word is taken back."`
 }
 
 // Help is the longer text of omen join-line --help.

@@ -29,8 +29,9 @@ func joinable(bao *openbao.Client) openbao.Fleet {
 // JoinLine returns the command by which a host with these programs joins.
 func JoinLine(bao *openbao.Client, words []string) []string {
 	f := joinable(bao)
-	for _, word := range words {
-		bao.Fail(program.Check(word))
+	programs, _, err := program.Split(words)
+	bao.Fail(err)
+	for _, word := range programs {
 		p, _ := program.Find(word)
 		if f.KeylimeClients == nil && slices.ContainsFunc(p.Certificates, func(c program.Certificate) bool { return c.Keylime }) {
 			bao.Failf("create it with omen init --keylime", "%s belongs to Keylime, and the fleet has no CA for Keylime's clients", word)

@@ -90,9 +90,15 @@ func (c *Config) keepSound() (faults []error) {
 		drop(c.checkCertificates(), func() {})
 	}
 	drop(c.checkSinks(), func() { c.Sinks = nil })
-	drop(c.checkSecrets(), func() { c.Secrets = nil })
-	drop(c.checkAlarm(), func() { c.Alarm = Alarm{} })
-	drop(c.checkQuarantine(), func() { c.Keylime.Quarantine = false })
+	if len(c.Secrets) > 0 {
+		drop(c.checkSecrets(), func() { c.Secrets = nil })
+	}
+	if c.Alarm.Command != nil {
+		drop(c.checkAlarm(), func() { c.Alarm = Alarm{} })
+	}
+	if c.Keylime.Quarantine {
+		drop(c.checkQuarantine(), func() { c.Keylime.Quarantine = false })
+	}
 	drop(c.checkWorkloadAPI(), func() { c.WorkloadAPI = WorkloadAPI{} })
 	c.Certificates = sound // last: faults know a certificate by its index
 	return faults

@@ -129,6 +129,9 @@ const (
 	mostHold    = 8 * time.Minute // TimeoutStartSec= of our unit is longer
 )
 
+// DefaultClientPath is the usual PKI mount of Keylime's clients.
+const DefaultClientPath = "pki_keylime_clients"
+
 // Keylime names the CAs that Keylime's services trust besides those of this host's certificates.
 type Keylime struct {
 	ClientCA string `toml:"client_ca"` // PEM file: roots that clients are verified by
@@ -157,7 +160,7 @@ func (c *Config) fill() {
 		setDefault(&c.WorkloadAPI.Socket, defaultSocket)
 	}
 	setDefault(&c.PKI.Path, "pki_int")
-	setDefault(&c.Keylime.ClientPath, "pki_keylime_clients")
+	setDefault(&c.Keylime.ClientPath, DefaultClientPath)
 	for i := range c.Secrets {
 		c.Secrets[i].fill()
 	}

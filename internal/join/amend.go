@@ -20,18 +20,40 @@ func amend(text string, tables ...table) string {
 		lines = nil
 	}
 	for _, t := range tables {
-		from, to := t.find(lines)
-		if from == to {
-			lines = t.begin(lines)
-			from, to = len(lines)-1, len(lines)
-		}
-		s := section(slices.Clone(lines[from:to]))
-		for _, k := range t.keys {
-			s = s.with(k)
-		}
-		lines = slices.Replace(lines, from, to, s...)
+		lines = t.amend(lines)
 	}
 	return strings.Join(lines, "\n") + "\n"
+}
+
+func (t table) amend(lines []string) []string {
+	from, to := t.find(lines)
+	switch {
+	case t.gone:
+		return without(lines, from, to)
+	case from == to && !slices.ContainsFunc(t.keys, func(k key) bool { return k.value != "" }):
+		return lines
+	case from == to:
+		lines = t.begin(lines)
+		from, to = len(lines)-1, len(lines)
+	}
+	s := section(slices.Clone(lines[from:to]))
+	for _, k := range t.keys {
+		s = s.with(k)
+	}
+	return slices.Replace(lines, from, to, s...)
+}
+
+// without removes a table, and the empty line before it. Comments at its end are the next table's.
+func without(lines []string, from, to int) []string {
+	for ; to > from; to-- {
+		if line := strings.TrimSpace(lines[to-1]); line != "" && line[0] != '#' {
+			break
+		}
+	}
+	if from > 0 && strings.TrimSpace(lines[from-1]) == "" {
+		from--
+	}
+	return slices.Delete(lines, from, to)
 }
 
 var tableLine = regexp.MustCompile(`^\s*\[{1,2}\s*([A-Za-z0-9_-]+)\s*\]{1,2}\s*(#.*)?$`)
@@ -45,7 +67,8 @@ func (t table) find(lines []string) (from, to int) {
 		for to = from + 1; to < len(lines) && !tableLine.MatchString(lines[to]); {
 			to++
 		}
-		if _, _, profile := section(lines[from:to]).find("profile"); t.profile == "" || profile == t.profile {
+		_, _, value := section(lines[from:to]).find(t.by)
+		if text, _ := value.(string); t.by == "" || slices.Contains(t.among, text) {
 			return from, to
 		}
 	}
@@ -57,7 +80,7 @@ func (t table) begin(lines []string) []string {
 	if len(lines) > 0 && strings.TrimSpace(lines[len(lines)-1]) != "" {
 		lines = append(lines, "")
 	}
-	if t.profile != "" {
+	if t.by != "" {
 		return append(lines, "[["+t.name+"]]")
 	}
 	return append(lines, "["+t.name+"]")

@@ -204,3 +204,25 @@ func FuzzAmend(f *testing.F) {
 		}
 	})
 }
+
+func TestExtras(t *testing.T) {
+	const (
+		own    = "[keylime]\nclient_ca = \"/ca\"\n"
+		trust  = "\n[[certificate]]\nname = \"trust\"\nprofile = \"trust\"\n"
+		restic = "\n[[secret]]\nname = \"restic\"\nowner = \"backup\"\n[secret.service]\nunit = \"restic.service\"\n"
+		wifi   = "\n# of the roof\n[[secret]]\nname = \"wifi\"\n"
+	)
+	for _, row := range []struct{ before, words, after string }{
+		{own, "trust quarantine", own + "quarantine = true\n" + trust},
+		{own + "quarantine = true\n" + trust, "no-trust no-quarantine", own},
+		{own + trust, "trust-any-name", own + strings.Replace(trust, `profile = "trust"`, `profile = "trust-any-name"`, 1)},
+		{own + restic, "secret:restic secret:wifi", own + restic + "\n[[secret]]\nname = \"wifi\"\n"},
+		{own + restic + wifi, "no-secret:restic", own + wifi},
+		{"[tpm]\n" + wifi, "no-trust no-quarantine no-secret:restic", "[tpm]\n" + wifi},
+	} {
+		_, extras, err := program.Split(strings.Fields(row.words))
+		if got := amend(row.before, extraTables(extras)...); err != nil || got != row.after {
+			t.Errorf("%s: %v\n%s\nwant\n%s", row.words, err, got, row.after)
+		}
+	}
+}

@@ -103,12 +103,13 @@ func (j *Join) complete(ctx context.Context, h *found, p *plan) (*Joined, error)
 		return nil, untouched(err)
 	}
 	p.document = cmp.Or(p.document, old)
+	roots := h.authorities(&plan{document: old, source: h.document})
 	var a *agent.Agent
 	if err = h.update(p); err == nil {
 		a, err = j.renewed(ctx)
 	}
 	if err != nil {
-		err = errors.Join(asBefore(err), h.place.write(authorities(old), 0), h.place.in(h.place.restore), h.record(h.document), h.place.in(tidy))
+		err = errors.Join(asBefore(err), h.place.write(roots, 0), h.place.in(h.place.restore), h.record(h.document), h.place.in(tidy))
 		if before, unusable := j.agent(); unusable == nil && a != nil {
 			_, _ = before.Report(ctx) // the renewal has reported what is undone now; else the service corrects that
 		}

@@ -137,9 +137,9 @@ func (j *Join) act(ctx context.Context) (*Joined, error) {
 	return j.settle(ctx, h)
 }
 
-// isWhole reports that agent.toml has this host in the fleet with all these programs.
+// isWhole reports that agent.toml has this host in the fleet with all words of the line.
 func (j *Join) isWhole(h *found) bool {
-	return j.isBy(h.document) && h.now.keeps(j.Line.Words...)
+	return j.isBy(h.document) && h.now.keeps(j.Line.Words...) && amend(h.now.text, extraTables(j.Line.Extras)...) == amend(h.now.text)
 }
 
 func (j *Join) isBy(document []byte) bool { return joindoc.Digest(document) == j.Line.Digest }

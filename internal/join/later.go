@@ -10,12 +10,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/internal/program"
 )
 
 // A join that may not wait for its approval leaves its line in a file. A unit goes on with it, also
@@ -36,7 +38,8 @@ type waiting struct {
 func (j *Join) waitingFile() string { return filepath.Join(filepath.Dir(j.Config), waitingName) }
 
 func (j *Join) waitingText() []byte {
-	text, _ := json.Marshal(waiting{j.Line.Address + "/v1/" + j.Line.Mount, j.Line.Digest, j.Line.Words, j.Device}) // strings always have a form
+	words := slices.Concat(j.Line.Words, program.WordsOf(j.Line.Extras))
+	text, _ := json.Marshal(waiting{j.Line.Address + "/v1/" + j.Line.Mount, j.Line.Digest, words, j.Device}) // strings always have a form
 	return append(text, '\n')
 }
 

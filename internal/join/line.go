@@ -17,10 +17,11 @@ import (
 
 // A Line is what is typed on a host that is to join.
 type Line struct {
-	Address string // of OpenBao: https://host:port
-	Mount   string // of the auth method below /v1/, with its namespace: team/auth/tpm
-	Digest  string // of the join document, as joindoc.Digest gives it
-	Words   []string
+	Address string   // of OpenBao: https://host:port
+	Mount   string   // of the auth method below /v1/, with its namespace: team/auth/tpm
+	Digest  string   // of the join document, as joindoc.Digest gives it
+	Words   []string // programs
+	Extras  []program.Extra
 }
 
 const (
@@ -40,13 +41,8 @@ func ParseLine(where, digest string, words []string) (Line, error) {
 	if l.Address, l.Mount, err = split(where); err != nil {
 		return l, remedy.Errorf(lineHint, "%q is not an address of OpenBao: %w", where[strings.LastIndex(where, "@")+1:], err) // without a password
 	}
-	for _, word := range words {
-		if err := program.Check(word); err != nil {
-			return l, err
-		}
-	}
-	l.Words = program.Sorted(words)
-	return l, nil
+	l.Words, l.Extras, err = program.Split(words)
+	return l, err
 }
 
 // split takes the mount off an address.

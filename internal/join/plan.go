@@ -3,6 +3,7 @@
 package join
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,10 +14,12 @@ import (
 
 	"github.com/rogpeppe/go-internal/diff"
 
+	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/bao"
 	"funlab.casa/omen/internal/config"
 	"funlab.casa/omen/internal/joindoc"
+	"funlab.casa/omen/internal/pemtext"
 	"funlab.casa/omen/internal/program"
 )
 
@@ -99,7 +102,7 @@ func (j *Join) amended(document *joindoc.Document, h *found, own []table) (strin
 			Hint: "add the program to the line for this host, or remove its [[certificate]]"}
 	}
 	tables, err := tablesOf(document, j.Line.Words, h.place.folder())
-	return amend(h.now.text, append(own, tables...)...), err
+	return amend(h.now.text, slices.Concat(own, tables, clientPath(document, j.Line.Words), extraTables(j.Line.Extras))...), err
 }
 
 // known returns the document of the line. If this host does not have it, it is fetched once, from
@@ -138,7 +141,7 @@ func (h *found) lay(p *plan) error {
 // draft writes the new agent.toml into our folder, with its CAs and other files, and loads it as
 // the agent will. Every agent.toml that join writes is drafted first, and then committed.
 func (h *found) draft(p *plan, others map[string]string) error {
-	files := authorities(p.document)
+	files := h.authorities(p)
 	maps.Copy(files, others)
 	files[newName] = p.text
 	if err := h.place.write(files, h.now.mode); err != nil {
@@ -146,6 +149,22 @@ func (h *found) draft(p *plan, others map[string]string) error {
 	}
 	_, err := config.LoadNew(h.place.folder()+"/"+newName, h.path())
 	return h.inPlace(err, p.text)
+}
+
+// authorities returns the files of the CAs for a plan. With the same document they stay as they are:
+// the agent may have followed a replacement of the CAs since.
+func (h *found) authorities(p *plan) map[string]string {
+	files := authorities(p.document)
+	if h.stage != joined || !bytes.Equal(p.source, h.document) {
+		return files
+	}
+	for name := range files {
+		text, _ := beneath.ReadFile(filepath.Join(h.place.folder(), name), maxText) // a damaged one is written anew
+		if roots, err := pemtext.Certificates(text); err == nil && len(roots) > 0 {
+			files[name] = string(text)
+		}
+	}
+	return files
 }
 
 // path is that of agent.toml.

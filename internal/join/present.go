@@ -31,7 +31,7 @@ type present struct {
 }
 
 // ofTheMachine are the tables that say how a machine is, and nothing of a fleet.
-var ofTheMachine = []string{"tpm", "seal", "boot", "metrics"}
+var ofTheMachine = []string{"tpm", "seal", "boot", "metrics", "alarm", "secret"}
 
 // readPresent reads agent.toml at the path, of which root alone may be the author.
 func (p *place) readPresent(path string) (*present, error) {

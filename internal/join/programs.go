@@ -47,7 +47,7 @@ func (p *present) keeps(words ...string) bool {
 // extra returns a profile of agent.toml that none of these programs has, or "".
 func (p *present) extra(words []string) string {
 	for _, profile := range p.profiles {
-		if !slices.ContainsFunc(certificatesOf(words...), func(c program.Certificate) bool { return c.Profile == profile }) {
+		if !slices.Contains(trustProfiles, profile) && !slices.ContainsFunc(certificatesOf(words...), func(c program.Certificate) bool { return c.Profile == profile }) {
 			return profile
 		}
 	}

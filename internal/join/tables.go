@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/config"
 	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/program"
 )
@@ -14,9 +15,11 @@ import (
 // A table is what join sets in one table of agent.toml. The names of certificates are not among
 // its keys: they are in the host's PKI roles.
 type table struct {
-	name    string
-	profile string // tells one [[certificate]] from the others
-	keys    []key
+	name  string
+	by    string   // the key that tells one [[table]] from the others; "" for a [table]
+	among []string // its values in this one
+	keys  []key
+	gone  bool // the table is removed
 }
 
 // A key with the value "" is removed.
@@ -60,7 +63,35 @@ func tablesOf(d *joindoc.Document, words []string, folder string) ([]table, erro
 }
 
 func certificateTable(c program.Certificate) table {
-	return table{"certificate", c.Profile, []key{{"name", c.Name}, {"profile", c.Profile}}}
+	return table{name: "certificate", by: "profile", among: []string{c.Profile}, keys: []key{{"name", c.Name}, {"profile", c.Profile}}}
+}
+
+// extraTables returns what the words that are no programs mean.
+func extraTables(extras []program.Extra) (tables []table) {
+	for _, e := range extras {
+		t := table{name: "certificate", by: "profile", among: trustProfiles, keys: []key{{"name", program.Trust}, {"profile", e.Kind}}, gone: e.Off}
+		switch {
+		case e.Kind == program.Secret:
+			t.name, t.by, t.among, t.keys = "secret", "name", []string{e.Name}, []key{{"name", e.Name}}
+		case e.Kind == program.Quarantine && e.Off:
+			t = table{name: "keylime", keys: []key{{"quarantine", ""}}}
+		case e.Kind == program.Quarantine:
+			t = table{name: "keylime", keys: []key{{"quarantine", true}}}
+		}
+		tables = append(tables, t)
+	}
+	return tables
+}
+
+// trustProfiles are called like their words.
+var trustProfiles = []string{program.Trust, program.TrustAnyName}
+
+// clientPath names the mount of Keylime's clients, unless it is the usual one.
+func clientPath(d *joindoc.Document, words []string) []table {
+	if d.KeylimeClients == nil || d.KeylimeClients.Path == config.DefaultClientPath || !slices.ContainsFunc(words, isKeylime) {
+		return nil
+	}
+	return []table{{name: "keylime", keys: []key{{"client_path", d.KeylimeClients.Path}}}}
 }
 
 // authorities returns the files of the CAs, by name.

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package program
+
+import (
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/install/remedy"
+)
+
+// Words of a join line that are no programs. With Not before it, a word is taken back.
+const (
+	Trust        = "trust"          // the fleet's roots go into the system's trust store
+	TrustAnyName = "trust-any-name" // even those that may sign for any name
+	Quarantine   = "quarantine"     // the host quarantines those that Keylime fails
+	Secret       = "secret:"        // followed by the name of a secret
+	Not          = "no-"
+)
+
+// MaxSecrets is how many secrets a host can have.
+const MaxSecrets = 32
+
+// AnyNameWarning says what trusting a root without name limits means.
+const AnyNameWarning = "whoever controls OpenBao can then pose as any website to that host"
+
+// An Extra is a word of a join line that is no program.
+type Extra struct {
+	Kind string // Trust, TrustAnyName, Quarantine or Secret
+	Name string // of the secret
+	Off  bool   // the host gives it up
+}
+
+// String returns the word.
+func (e Extra) String() string {
+	if e.Off {
+		return Not + e.Kind + e.Name
+	}
+	return e.Kind + e.Name
+}
+
+// subject returns what the word is about. A line says one thing about each subject.
+func (e Extra) subject() string { return strings.Replace(e.Kind, TrustAnyName, Trust, 1) + e.Name }
+
+func parseExtra(word string) (e Extra, is bool) {
+	e.Kind, e.Off = strings.CutPrefix(word, Not)
+	if name, secret := strings.CutPrefix(e.Kind, Secret); secret {
+		return Extra{Secret, name, e.Off}, true
+	}
+	return e, slices.Contains([]string{Trust, TrustAnyName, Quarantine}, e.Kind)
+}
+
+// CheckSecret says why a secret cannot have this name.
+func CheckSecret(name string) error {
+	if !report.ValidName(name) {
+		return remedy.Errorf("use up to 64 characters of a-z, 0-9, dot, hyphen and underscore, beginning with a letter or digit", "%q cannot be the name of a secret", name)
+	}
+	return nil
+}
+
+// Split checks the words of a join line. It returns its programs and its other words, each once.
+func Split(words []string) (programs []string, extras []Extra, err error) {
+	for _, word := range words {
+		e, is := parseExtra(word)
+		other := slices.IndexFunc(extras, func(x Extra) bool { return x.subject() == e.subject() })
+		switch {
+		case !is:
+			programs, err = append(programs, word), Check(word)
+		case other >= 0 && extras[other] != e:
+			err = remedy.Errorf("give one of them", "%s contradicts %s", word, extras[other])
+		case other >= 0:
+		case e.Kind == Secret:
+			extras, err = append(extras, e), CheckSecret(e.Name)
+		default:
+			extras = append(extras, e)
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	return Sorted(programs), extras, nil
+}
+
+// WordsOf returns the words of extras.
+func WordsOf(extras []Extra) (words []string) {
+	for _, e := range extras {
+		words = append(words, e.String())
+	}
+	return words
+}
