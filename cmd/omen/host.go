@@ -36,6 +36,9 @@ func (r rows) row(label string, lines ...string) {
 
 func detailText(r rows, d *admin.Detail, now time.Time) {
 	r.row(d.Name, d.State+", "+loginText(&d.Host, now))
+	if change := d.StateChange; change != nil && d.Blocked() {
+		r.row(d.State, strings.TrimSuffix(fmt.Sprintf("%s by %s: %s", when(change.At), change.By, change.Reason), ": "))
+	}
 	if refused := d.LastRefusal; refused != nil {
 		r.row("REFUSED", fmt.Sprintf("%s, by the rule %s: %s", ago(refused.At, now), refused.Rule, unquoted(refused.Detail)))
 	}

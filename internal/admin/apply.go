@@ -152,7 +152,29 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 	}
 	o.Policies = bao.HostPolicies()
 	observeReported(bao, o, hosts)
+	observeSecrets(bao, o, hosts)
 	return o
+}
+
+// observeSecrets asks which secrets have a value. It reads no value.
+func observeSecrets(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
+	if !slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return len(h.Secrets) > 0 }) {
+		return
+	}
+	if o.KV = bao.KV(); o.KV != openbao.KVVersion2 {
+		return
+	}
+	var paths []string
+	for _, h := range hosts {
+		paths = append(paths, o.ToAsk(h)...)
+	}
+	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
+	type answer struct{ has, known bool }
+	for i, a := range openbao.Each(paths, func(path string) (a answer) { a.has, a.known = bao.HasValue(path); return a }) {
+		if a.known {
+			o.Values[paths[i]] = a.has
+		}
+	}
 }
 
 // observeReported reads the certificates and the documents that these hosts say they have.

@@ -99,7 +99,7 @@ func (a *applier) host(bao *openbao.Client, d *fleet.Difference, r *Result) (err
 	case bySSH:
 		err = a.visit(bao, h, d, r)
 	case d.New || d.Again:
-		r.Joins = h.Words()
+		r.Joins = append(h.Words(), d.Drops...)
 	default:
 		r.Later = len(d.Gains) > 0
 	}

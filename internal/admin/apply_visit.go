@@ -62,7 +62,7 @@ func (a *applier) visit(bao *openbao.Client, h *fleet.Host, d *fleet.Difference,
 	case d.New && h.TPM == "":
 		r.Served, err = a.enrol(bao, h, r.TPM)
 	case d.Joins || len(d.Renews) > 0:
-		r.Served, err = a.rejoin(bao, h, d.Renews)
+		r.Served, err = a.rejoin(bao, h, d)
 	default:
 		_ = a.Shell.Report(bao.Context(), h) // an old agent cannot; the last look names what is unknown
 	}
@@ -80,13 +80,13 @@ func (a *applier) visit(bao *openbao.Client, h *fleet.Host, d *fleet.Difference,
 }
 
 // rejoin runs the join line on an enrolled machine. If that finds nothing to do, the machine renews
-// these certificates, or else asks its services: what it has on its disk may not be served.
-func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, renews []string) ([]remote.Served, error) {
-	served, already, err := a.Shell.Join(bao.Context(), h, a.line)
+// certificates with other names, or else asks its services: what it has on its disk may not be served.
+func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.Difference) ([]remote.Served, error) {
+	served, already, err := a.Shell.Join(bao.Context(), h, slices.Concat(a.line, d.Drops))
 	switch {
 	case err != nil || !already:
-	case len(renews) > 0:
-		return a.renew(bao.Context(), h, renews...)
+	case len(d.Renews) > 0:
+		return a.renew(bao.Context(), h, d.Renews...)
 	case a.Shell.Report(bao.Context(), h) == nil:
 		said := bao.Try().Host(h.Name).Reported()
 		for i, s := range served {

@@ -111,6 +111,8 @@ func Describe(bao *openbao.Client, name string) *Detail {
 // next says what an operator may want to do: the first that fits.
 func (d *Detail) next(auth string) []string {
 	switch {
+	case d.Blocked() && d.StateChange != nil && d.StateChange.Reason != "":
+		return []string{"repair it, and have Keylime attest it again: while Keylime fails it, it is quarantined again", "then allow it again: " + plain.Command("omen", "enable", d.Name)}
 	case d.State != "active":
 		return []string{"allow it again: " + plain.Command("omen", "enable", d.Name), "remove it for good: " + plain.Command("omen", "remove", d.Name)}
 	case len(d.Roles) == 0:

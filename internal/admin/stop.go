@@ -4,9 +4,11 @@ package admin
 
 import (
 	"slices"
+	"strings"
 	"sync"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/grant"
 	"funlab.casa/omen/internal/openbao"
 )
@@ -16,8 +18,16 @@ func Quarantine(bao *openbao.Client, names ...string) *Plan {
 	p := &Plan{bao: bao, urgent: true}
 	for _, name := range p.setState(names, "quarantine", "can no longer log in") {
 		p.setDisabled(name, true, "refused")
+		p.noteSecrets(name)
 	}
 	return p
+}
+
+// noteSecrets names the secrets that a host may have copied. A token that may not read its policy is not stopped by that.
+func (p *Plan) noteSecrets(host string) {
+	if names := fleet.SecretsIn(p.bao.Try().Policy(attest.HostPolicy(host)), host); len(names) > 0 {
+		p.note("%s may have a copy of these secrets, so change their values: %s", host, strings.Join(names, ", "))
+	}
 }
 
 // Enable undoes [Quarantine].
@@ -88,6 +98,7 @@ func (p *Plan) remove(h openbao.Host, roles []*grant.Role, bans func() []*openba
 	}
 	if policy := openbao.PolicyPath(attest.HostPolicy(h.Name)); p.bao.Read(policy) != nil {
 		p.add("its policy is deleted", openbao.Delete(policy))
+		p.noteSecrets(h.Name)
 	}
 	if h.State != "" {
 		p.add(h.Name+" is removed, and its TPM is banned", openbao.Delete(p.bao.HostPath(h.Name)))

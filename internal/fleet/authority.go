@@ -7,6 +7,9 @@ import (
 	"net"
 	"slices"
 	"strings"
+
+	"funlab.casa/omen/internal/joindoc"
+	"funlab.casa/omen/internal/pemtext"
 )
 
 // permits reports whether the name constraints of all CAs allow a name (RFC 5280, 4.2.1.10).
@@ -31,4 +34,20 @@ func isBelow(name, domain string) bool {
 		return true
 	}
 	return strings.HasSuffix(name, "."+strings.TrimPrefix(domain, "."))
+}
+
+// limits says which domains the CAs are for, "" if they name none.
+func limits(authorities []*x509.Certificate) string {
+	for _, ca := range authorities {
+		if domains := Minus(ca.PermittedDNSDomains, "localhost"); len(domains) > 0 {
+			return "; the CA is only for " + strings.Join(domains, ", ")
+		}
+	}
+	return ""
+}
+
+// rootsOf returns the roots that hosts pin for a mount.
+func rootsOf(m *joindoc.Mount) []*x509.Certificate {
+	roots, _ := pemtext.Certificates([]byte(m.Root)) // the document was checked when it was read
+	return roots
 }

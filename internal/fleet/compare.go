@@ -39,6 +39,8 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c.server()
 	c.claims()
 	c.conflicts()
+	c.checkTrust()
+	c.checkSecrets()
 	for _, h := range f.Hosts {
 		if d := c.host(h); len(d.Frees)+len(d.Changes) > 0 || d.SSH != "" {
 			c.diff.Hosts = append(c.diff.Hosts, d)
@@ -101,7 +103,8 @@ func (c *comparison) claims() {
 			}
 			for _, name := range cert.Names {
 				if !permits(c.observed.Authorities[mount], name) {
-					c.add(h.line(cert.Program), "remove the name, or use another CA", "%s: the name constraints of %s do not allow %s", cert.Program, mount, name)
+					c.add(h.line(cert.Program), "remove the name, or use another CA", "%s: the name constraints of %s do not allow %s%s",
+						cert.Program, mount, name, limits(c.observed.Authorities[mount]))
 				}
 			}
 			for _, one := range Claims(cert.Usages(), cert.Names) {

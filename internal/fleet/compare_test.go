@@ -359,7 +359,7 @@ func TestConflicts(t *testing.T) {
 		}, "fleet.toml:6: web4.example.test is listed for host web4, but belongs to host web3 by pki_int/roles/web3.server"},
 		"a name that the CA may not sign": {two, func(there *Observed) {
 			there.Authorities = root(func(ca *x509.Certificate) { ca.PermittedDNSDomains = []string{"web3.example.test", "www.example.test"} })
-		}, "fleet.toml:7: nginx: the name constraints of pki_int do not allow web4.example.test: remove the name"},
+		}, "fleet.toml:7: nginx: the name constraints of pki_int do not allow web4.example.test; the CA is only for web3.example.test, www.example.test: remove the name"},
 		"no CA for Keylime's clients": {head + "[host.a]\ntenant=[\"a.test\"]\n", func(there *Observed) { there.KeylimeClients = nil },
 			"fleet.toml:3: tenant: this OpenBao has no CA for Keylime's clients: create it with omen init --keylime"},
 		"a policy in JSON": {two, func(there *Observed) {

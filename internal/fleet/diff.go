@@ -38,8 +38,9 @@ type Difference struct {
 	Losses  []Names      `json:"losses,omitempty"`
 	Others  []string     `json:"others,omitempty"` // what else changes, in words
 
-	Joins bool `json:"-"` // it runs the join line by ssh
-	Must  bool `json:"-"` // it is a failure if ssh does not reach it; else omen says what to type there
+	Joins bool     `json:"-"` // it runs the join line by ssh
+	Drops []string `json:"-"` // words of that line which take something back
+	Must  bool     `json:"-"` // it is a failure if ssh does not reach it; else omen says what to type there
 
 	// Frees takes names away that another host gets: all hosts' go first.
 	Frees []openbao.Change `json:"-"`
@@ -48,9 +49,11 @@ type Difference struct {
 	// Joined is the last one where the host joins over ssh: it is made when the host serves.
 	Joined openbao.Change `json:"-"`
 
-	first   bool                // it has not been seen to serve yet
-	renamed []string            // certificates that it keeps, with other names
-	names   map[string][]string // of each certificate that it may have after the changes
+	first     bool                // it has not been seen to serve yet
+	rights    []right             // that its policy has after the changes, besides those for certificates
+	regranted bool                // they change
+	renamed   []string            // certificates that it keeps, with other names
+	names     map[string][]string // of each certificate that it may have after the changes
 }
 
 // Names are what a host may have for one certificate.

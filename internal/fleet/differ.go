@@ -28,7 +28,9 @@ func (c *comparison) host(h *Host) *Difference {
 	c.replace(d, h, record)
 	listed := c.wanted(d, h)
 	keep := append(listed, c.unlisted(d, h, listed)...)
-	c.visit(d, h, record, c.lagOf(h, record, d.names))
+	c.grant(d, h)
+	c.visit(d, h, record, c.lagOf(d, h, record))
+	c.noteTrust(d, h, record.Reported())
 	c.policy(d, h, keep)
 	c.renameHost(d, h)
 	switch {
@@ -38,10 +40,10 @@ func (c *comparison) host(h *Host) *Difference {
 		d.TPM = h.TPM
 		d.change(c.observed.Enrol(h.Name, h.TPM))
 	case c.options.NoSSH:
-		c.remark("%s has no TPM yet: run on it what %s prints", h.Name, joinLine(h))
+		c.remark("%s has no TPM yet: run on it what %s prints", h.Name, joinLine(h.Words()))
 	}
 	if d.Again && d.SSH == "" {
-		c.remark("%s gets another program: run on it what %s prints", h.Name, joinLine(h))
+		c.remark("%s gets another program: run on it what %s prints", h.Name, joinLine(h.Words()))
 	}
 	return d
 }
@@ -196,8 +198,8 @@ func (c *comparison) getsMore(h *Host, name string) bool {
 }
 
 // joinLine is the command that prints the line by which a host joins.
-func joinLine(h *Host) string {
-	return plain.Command(append([]string{"omen", "join-line"}, h.Words()...)...)
+func joinLine(words []string) string {
+	return plain.Command(append([]string{"omen", "join-line"}, words...)...)
 }
 
 // record corrects the record of an enrolled host.

@@ -26,14 +26,18 @@ type Fleet struct {
 
 // Host is one machine, with what its group and the defaults say.
 type Host struct {
-	Name     string
-	Was      string       // the name that it had; "" if the file has none
-	Address  string       // name or address in the network; "" where the file has none
-	SSH      Target       // where the operator reaches it
-	TPM      attest.TPMID // "" where ssh, or a person, says which it is
-	Boot     Boot
-	TTL      time.Duration // of its certificates
-	Programs []Program     // in the order of program.Sorted
+	Name       string
+	Was        string       // the name that it had; "" if the file has none
+	Address    string       // name or address in the network; "" where the file has none
+	SSH        Target       // where the operator reaches it
+	TPM        attest.TPMID // "" where ssh, or a person, says which it is
+	Boot       Boot
+	TTL        time.Duration // of its certificates
+	Programs   []Program     // in the order of program.Sorted
+	Secrets    []string      // sorted
+	Trust      Switch        // the fleet's roots are in the system's trust store
+	AnyName    bool          // even those without name limits
+	Quarantine Switch        // it quarantines the hosts that Keylime fails
 
 	places map[string]value // of its keys
 }
@@ -52,6 +56,16 @@ const (
 	BootUnsaid  Boot = ""        // what OpenBao has stays
 	BootWatch   Boot = "watch"   // it is recorded, and the host may log in
 	BootEnforce Boot = "enforce" // the host is refused
+)
+
+// Switch is a setting that a file may leave out.
+type Switch int
+
+// What a file can say of a [Switch].
+const (
+	Unsaid Switch = iota // what the host has stays, unless it is pruned
+	On
+	Off
 )
 
 // Target is where ssh reaches a host.
@@ -83,8 +97,11 @@ func (f *Fleet) Find(name string) *Host {
 	return nil
 }
 
-// Words are the programs that the host runs, as a line by which it joins has them.
-func (h *Host) Words() []string {
+// Words returns the words of the line by which the host joins.
+func (h *Host) Words() []string { return append(h.ProgramWords(), program.WordsOf(h.extras())...) }
+
+// ProgramWords returns those words that are programs.
+func (h *Host) ProgramWords() []string {
 	words := make([]string, len(h.Programs))
 	for i, p := range h.Programs {
 		words[i] = p.Word

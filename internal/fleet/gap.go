@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"crypto/sha256"
 	"crypto/x509"
 	"fmt"
 	"reflect"
@@ -12,6 +13,7 @@ import (
 	"github.com/BurntSushi/toml"
 
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/internal/program"
@@ -31,27 +33,33 @@ type Gap struct {
 type lag struct {
 	*comparison
 	host   *Host
+	words  []string // of its join line
 	joins  bool     // it has to join again
 	renews []string // certificates with other names than their roles
 }
 
 // lagOf compares a host's report with the file. The names are those of its PKI roles after the plan.
-func (c *comparison) lagOf(h *Host, record openbao.Host, names map[string][]string) *lag {
-	l := &lag{comparison: c, host: h}
+func (c *comparison) lagOf(d *Difference, h *Host, record openbao.Host) *lag {
+	d.Drops = c.drops(d, h, record.Reported())
+	l := &lag{comparison: c, host: h, words: append(h.Words(), d.Drops...)}
 	switch {
 	case record.Blocked():
 		l.gap(false, plain.Command("omen", "enable", h.Name)+" allows it again", "is %s", record.State)
 	case !record.Seen():
 		l.joinGap(false, "has not joined")
 	case record.Report == nil:
-		c.diff.Unknown = append(c.diff.Unknown, h.Name)
+		if c.diff.Unknown = append(c.diff.Unknown, h.Name); len(h.extras()) > 0 {
+			l.joinGap(true, "is not known to have joined with %s", strings.Join(program.WordsOf(h.extras()), " "))
+		}
 	default:
 		if record.Report.Document != "" { // else its agent.toml decides about programs and names
-			l.compareDocument(record.Report.Document)
-			l.compareCertificates(&record.Report.Report, names)
+			l.compareDocument(&record.Report.Report)
+			l.compareCertificates(&record.Report.Report, d.names)
 		}
+		l.compareExtras(&record.Report.Report, d.Drops)
 		l.compareServed(record)
 	}
+	l.compareValues(record.Reported())
 	return l
 }
 
@@ -63,21 +71,35 @@ func (l *lag) gap(differs bool, remedy, format string, args ...any) *Gap {
 
 func (l *lag) joinGap(differs bool, format string, args ...any) {
 	l.joins = l.joins || differs
-	l.gap(differs, "run on it what "+joinLine(l.host)+" prints", format, args...).Join = l.host.Words()
+	l.gap(differs, "run on it what "+joinLine(l.words)+" prints", format, args...).Join = l.words
 }
 
-// compareDocument ignores a CA for Keylime's clients on a host without Keylime.
-func (l *lag) compareDocument(digest string) {
-	if digest == l.observed.Digest {
+// compareDocument ignores roots that the host follows by itself, and a CA for Keylime's clients on a
+// host without Keylime.
+func (l *lag) compareDocument(r *report.Report) {
+	if r.Document == l.observed.Digest {
 		return
 	}
-	if old := l.observed.Earlier[digest]; old != nil && !slices.ContainsFunc(l.host.Certificates(), func(c Certificate) bool { return c.Keylime }) {
-		same := *old
-		if same.KeylimeClients = l.observed.KeylimeClients; reflect.DeepEqual(same, l.observed.Document) {
+	if old := l.observed.Earlier[r.Document]; old != nil {
+		same, now := *old, l.observed.Document
+		if follows(r, &same.PKI, &now.PKI) {
+			same.PKI = now.PKI
+		}
+		if follows(r, same.KeylimeClients, now.KeylimeClients) || !slices.ContainsFunc(l.host.Certificates(), func(c Certificate) bool { return c.Keylime }) {
+			same.KeylimeClients = now.KeylimeClients
+		}
+		if reflect.DeepEqual(same, now) {
 			return
 		}
 	}
 	l.joinGap(true, "has other addresses or CAs of OpenBao than the fleet")
+}
+
+// follows reports whether a host trusts a current root of the same mount. It learns of the others there.
+func follows(r *report.Report, old, now *joindoc.Mount) bool {
+	return old != nil && now != nil && old.Path == now.Path && slices.ContainsFunc(rootsOf(now), func(root *x509.Certificate) bool {
+		return slices.Contains(r.Roots, fmt.Sprintf("%x", sha256.Sum256(root.Raw)))
+	})
 }
 
 func (l *lag) compareCertificates(r *report.Report, names map[string][]string) {

@@ -35,8 +35,11 @@ func (r *reader) host(name string, v value, defaults map[string]value) *Host {
 	}
 	maps.Copy(h.places, own)
 	r.set(h, defaults, namesOf(commonKeys)...)
-	r.set(h, own, "group", "ssh_user", "boot", "ttl", "tpm", "was", "address", "ssh") // later ones override earlier ones
+	r.set(h, own, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "tpm", "was", "address", "ssh") // later ones override earlier ones
 	r.programs(h, own)
+	if h.Quarantine == On && !slices.Contains(h.ProgramWords(), "tenant") {
+		r.add(h.line("quarantine"), "move it to the host that has tenant = […]", "quarantine needs the certificate of Keylime's tenant, to ask the verifier")
+	}
 	return h
 }
 
@@ -44,8 +47,7 @@ func (r *reader) host(name string, v value, defaults map[string]value) *Host {
 func (r *reader) set(h *Host, table map[string]value, keys ...string) {
 	for _, key := range keys {
 		if v, there := table[key]; there {
-			word, _ := v.text()
-			if valid, fault, remedy := r.setting(h, key, word); !valid {
+			if valid, fault, remedy := r.setting(h, key, v); !valid {
 				r.add(v.line(), remedy, "%s", fault)
 			}
 		}
@@ -53,8 +55,19 @@ func (r *reader) set(h *Host, table map[string]value, keys ...string) {
 }
 
 // setting gives a host one setting. It returns whether that is valid, and what to say if not.
-func (r *reader) setting(h *Host, key, word string) (valid bool, fault, remedy string) {
+func (r *reader) setting(h *Host, key string, v value) (valid bool, fault, remedy string) {
+	word, _ := v.text()
 	switch key {
+	case "trust":
+		if h.Trust, h.AnyName = v.onOrOff(), word == anyName; h.AnyName {
+			h.Trust = On
+		}
+		return h.Trust != Unsaid, "invalid value for trust", `use true, false or "any name"`
+	case "quarantine":
+		h.Quarantine = v.onOrOff()
+		return h.Quarantine != Unsaid, "invalid value for quarantine", "use true or false"
+	case "secrets":
+		return h.readSecrets(v)
 	case "group":
 		if _, valid = r.groups[word]; !valid {
 			remedy = near(word, slices.Sorted(maps.Keys(r.groups)))

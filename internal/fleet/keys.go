@@ -38,6 +38,10 @@ var commonKeys = []key{
 	{"boot", "What to do if a host boots another state than before: watch records it, enforce refuses the host.",
 		map[string]any{"enum": []any{string(BootWatch), string(BootEnforce)}}},
 	{"ttl", "Lifetime of certificates, 5m to 2160h; usually 24h.", map[string]any{"type": "string", "pattern": "^([0-9]+(h|m|s|d))+$"}},
+	{"trust", "true adds the fleet's root to the system's trust store, false removes it. A root without name limits needs \"any name\".",
+		map[string]any{"enum": []any{true, false, anyName}}},
+	{"secrets", "Names of the secrets that the host gets as files, from kv/hosts/HOST/NAME or else kv/shared/NAME.",
+		map[string]any{"anyOf": []any{textForm, map[string]any{"type": "array", "items": textForm}}}},
 }
 
 // hostKeys are a host's alone.
@@ -45,6 +49,7 @@ var hostKeys = []key{
 	{"group", "Group of the host.", textForm},
 	{"address", "Name or address of the host, for ssh and for certificates of Keylime's servers.", textForm},
 	{"was", "Earlier name of the host. omen apply renames it; afterwards the line can go.", textForm},
+	{"quarantine", "true has this host, which needs tenant, quarantine those that fail Keylime's attestation.", map[string]any{"type": "boolean"}},
 	{"ssh", "Address for ssh, if it differs: [user@]host[:port].", textForm},
 	{"tpm", "TPM ID of the host, sha256- followed by 64 hex digits. With it, the host is enrolled without ssh.",
 		map[string]any{"type": "string", "pattern": "^([Ss][Hh][Aa]256-)?[0-9a-fA-F]{64}$"}},

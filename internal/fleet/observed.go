@@ -28,6 +28,8 @@ type Observed struct {
 	Authorities map[string][]*x509.Certificate // the CA of each mount, with its chain
 	Installed   map[string]*x509.Certificate   // what hosts report, by serial number, if OpenBao keeps it
 	Earlier     map[string]*joindoc.Document   // other documents that hosts report, by digest, if OpenBao keeps them
+	KV          openbao.KV                     // is only read if the file has secrets
+	Values      map[string]bool                // whether a path below kv/ has a value, as far as it was asked and answered
 }
 
 // NewObserved returns a fleet without hosts.
@@ -35,7 +37,7 @@ func NewObserved(f openbao.Fleet) *Observed {
 	return &Observed{
 		Fleet: f, Hosts: map[string]openbao.Host{}, Booted: map[string]*bootpolicy.State{},
 		Roles: map[string]*grant.Role{}, Policies: map[string]string{}, Authorities: map[string][]*x509.Certificate{},
-		Installed: map[string]*x509.Certificate{}, Earlier: map[string]*joindoc.Document{},
+		Installed: map[string]*x509.Certificate{}, Earlier: map[string]*joindoc.Document{}, Values: map[string]bool{},
 	}
 }
 

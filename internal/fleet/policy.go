@@ -25,7 +25,7 @@ func (c *comparison) policy(d *Difference, h *Host, keep []string) {
 	if marked || d.Joins && (d.first || d.Again) {
 		mark = joining
 	}
-	roles, after, err := c.policyText(d, h, before, keep)
+	roles, after, err := c.policyText(d, h, keep)
 	write := func(text string) openbao.Change {
 		return openbao.Write(openbao.PolicyPath(attest.HostPolicy(h.Name)), map[string]any{"policy": text})
 	}
@@ -43,31 +43,42 @@ func (c *comparison) policy(d *Difference, h *Host, keep []string) {
 	if d.Joins {
 		d.Joined = write(after)
 	}
-	if roles != before && after != before && d.Was == "" && len(d.Gains) == 0 && len(d.Losses) == 0 {
+	if roles != before && after != before && d.Was == "" && len(d.Gains) == 0 && len(d.Losses) == 0 && !d.regranted {
 		d.other("policy %s is corrected", attest.HostPolicy(h.Name))
 	}
 }
 
-// policyText returns a host's policy with the rules for its PKI roles, and the same with the rule
+// policyText returns a host's policy with the rules for its PKI roles and its rights, and the same with the rule
 // for its report.
-func (c *comparison) policyText(d *Difference, h *Host, base string, keep []string) (roles, whole string, err error) {
-	if d.New || d.Was != "" { // what it has is of a host that had the name before
-		base = strings.TrimPrefix(c.observed.Policies[d.Was], joining)
-	}
+func (c *comparison) policyText(d *Difference, h *Host, keep []string) (roles, whole string, err error) {
+	base := c.basePolicy(d)
 	isOwn := func(host string) bool { return host == h.Name || host == d.Was }
 	roles, err = policy(base, func(path string) bool {
 		_, ours := c.certificate(path)
 		return ours && isOwn(owner(path))
 	}, keep)
+	if err == nil {
+		roles, err = withRights(roles, c.rightsOf(d), d.rights)
+	}
 	if err != nil {
 		return "", "", err
 	}
 	path, wanted := report.Path(c.observed.AuthPath, h.Name), ""
-	if len(keep) > 0 {
+	if len(keep)+len(d.rights)+len(h.extras()) > 0 {
 		wanted = fmt.Sprintf("path %q {\n  capabilities = [\"update\"]\n}\n", path)
 	}
-	whole, err = withRules(roles, func(other string) bool { return other == path || other == report.Path(c.observed.AuthPath, d.Was) }, wanted)
+	whole, err = withRules(roles, func(r openbao.Rule) bool { return r.Path == path || r.Path == report.Path(c.observed.AuthPath, d.Was) }, wanted)
 	return roles, whole, err
+}
+
+// basePolicy returns the text that a host's policy is made from. What a new or renamed host has
+// under its name is of a host that had the name before.
+func (c *comparison) basePolicy(d *Difference) string {
+	name := d.Host
+	if d.New || d.Was != "" {
+		name = d.Was
+	}
+	return strings.TrimPrefix(c.observed.Policies[name], joining)
 }
 
 // rules returns the part of a host's policy for one PKI role: to sign, and to read its names.
@@ -90,17 +101,17 @@ func policy(text string, ours func(rolePath string) bool, keep []string) (string
 	for _, rolePath := range keep {
 		wanted.WriteString(rules(rolePath))
 	}
-	return withRules(text, func(path string) bool { return ours(strings.Replace(path, "/sign/", "/roles/", 1)) }, wanted.String())
+	return withRules(text, func(r openbao.Rule) bool { return ours(strings.Replace(r.Path, "/sign/", "/roles/", 1)) }, wanted.String())
 }
 
-// withRules replaces the rules for our paths by the wanted ones. All other text stays, and so do
+// withRules replaces our rules by the wanted ones. All other text stays, and so do
 // rules of ours that were only formatted.
-func withRules(text string, ours func(path string) bool, wanted string) (string, error) {
+func withRules(text string, ours func(openbao.Rule) bool, wanted string) (string, error) {
 	if strings.HasPrefix(strings.TrimSpace(text), "{") {
 		return "", errors.New("it is in JSON")
 	}
 	own, err := openbao.ParseRules(text)
-	own = slices.DeleteFunc(own, func(r openbao.Rule) bool { return !ours(r.Path) })
+	own = slices.DeleteFunc(own, func(r openbao.Rule) bool { return !ours(r) })
 	if len(own) == strings.Count(wanted, "path \"") && hasRules(own, wanted) {
 		return text, err
 	}

@@ -19,6 +19,18 @@ func (v value) text() (text string, ok bool) {
 	return text, v.meta.PrimitiveDecode(v.raw, &text) == nil
 }
 
+// onOrOff is the value, if it is true or false.
+func (v value) onOrOff() Switch {
+	var on bool
+	switch err := v.meta.PrimitiveDecode(v.raw, &on); {
+	case err != nil:
+		return Unsaid
+	case on:
+		return On
+	}
+	return Off
+}
+
 // texts is the value, if it is a list of texts or a single one.
 func (v value) texts() (texts []string, ok bool) {
 	if text, ok := v.text(); ok {

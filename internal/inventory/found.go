@@ -23,13 +23,15 @@ type Found struct {
 
 // Host is a machine that was found.
 type Host struct {
-	Name    string
-	Address string
-	SSH     string // [user@]host:port, where it is neither root's nor port 22
-	SSHUser string
-	TPM     attest.TPMID
-	Enforce bool // it is held to what it boots
-	TTL     time.Duration
+	Name       string
+	Address    string
+	SSH        string // [user@]host:port, where it is neither root's nor port 22
+	SSHUser    string
+	TPM        attest.TPMID
+	Enforce    bool     // it is held to what it boots
+	Secrets    []string // that its policy lets it read
+	Quarantine bool     // its policy lets it quarantine others
+	TTL        time.Duration
 
 	// Names are the certificates' names, by the word of their program. Those without
 	// a known program are at "".

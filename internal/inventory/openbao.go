@@ -19,16 +19,22 @@ import (
 func OpenBao(bao *openbao.Client, wish Wish) *Found {
 	f, hosts := &Found{Servers: Servers(bao)}, bao.Hosts()
 	named := bao.RolesOf(hosts)
-	for i, roles := range openbao.Each(hosts, func(h openbao.Host) []*grant.Role { return granted(bao, h.Name, named[h.Name]) }) {
-		f.Hosts = append(f.Hosts, f.enrolled(hosts[i], roles, wish))
+	policies := openbao.Each(hosts, func(h openbao.Host) openbao.Rules { return bao.Policy(attest.HostPolicy(h.Name)) })
+	for i, known := range hosts {
+		h := f.enrolled(known, granted(bao, policies[i], named[known.Name]), wish)
+		h.Secrets, h.Quarantine = fleet.SecretsIn(policies[i], h.Name), h.Names["tenant"] != nil && policies[i].Write(bao.Auth+"/quarantine")
+		if r := known.Reported(); r != nil && len(r.SystemRoots) > 0 {
+			f.remark("%s says that it trusts the root in all programs: add trust = true to keep that", h.Name)
+		}
+		f.Hosts = append(f.Hosts, h)
 	}
 	f.sayShared()
 	return f
 }
 
 // granted adds the PKI roles that a host's policy lets it use, whatever their names are.
-func granted(bao *openbao.Client, host string, roles []*grant.Role) []*grant.Role {
-	for _, rule := range bao.Policy(attest.HostPolicy(host)) {
+func granted(bao *openbao.Client, policy openbao.Rules, roles []*grant.Role) []*grant.Role {
+	for _, rule := range policy {
 		mount, name, _ := strings.Cut(rule.Path, "/sign/")
 		known := slices.ContainsFunc(roles, func(r *grant.Role) bool { return r.Mount == mount && r.Name == name })
 		if name != "" && !known && slices.Contains(bao.PKI, mount) && rule.Literal() && rule.Writes() {

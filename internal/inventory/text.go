@@ -58,6 +58,12 @@ func (h *Host) write(out *strings.Builder, common time.Duration) {
 	if h.Enforce {
 		setting(out, "boot", "enforce")
 	}
+	if len(h.Secrets) > 0 {
+		list(out, "secrets", h.Secrets)
+	}
+	if h.Quarantine {
+		fmt.Fprint(out, "quarantine = true\n")
+	}
 	if ttl := cmp.Or(h.TTL, usualTTL); ttl != common {
 		setting(out, "ttl", fleet.Lifetime(ttl))
 	}

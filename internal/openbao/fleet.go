@@ -23,6 +23,8 @@ type Mount struct {
 	RunningVersion string `json:"running_plugin_version"`
 	RunningDigest  string `json:"running_sha256"`
 
+	Options struct{ Version string } // of KV
+
 	Config struct { // the fields that the audit log shows in clear
 		Requests []string `json:"audit_non_hmac_request_keys"`
 		Answers  []string `json:"audit_non_hmac_response_keys"`

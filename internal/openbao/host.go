@@ -31,6 +31,15 @@ type Host struct {
 	Boot        string   `json:"boot,omitempty"`        // accepted, monitored, not-checked (not measured), or "" (not judged)
 	WouldRefuse []string `json:"would_refuse,omitempty"`
 	LastRefusal *Refusal `json:"last_refusal,omitempty"` // nil if its last login succeeded
+
+	StateChange *StateChange `json:"state_change,omitempty"` // nil if the state never changed, or the plugin does not say
+}
+
+// StateChange says who last changed the state of a host.
+type StateChange struct {
+	At     time.Time `json:"at"`
+	By     string    `json:"by"`     // a host, or the name of an operator's token
+	Reason string    `json:"reason"` // only a host gives one
 }
 
 // TokenLife is the longest lifetime of a host's token.

@@ -67,7 +67,7 @@ exec omen-agent identity --output json`
 // where that is missing or too old.
 func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (attest.TPMID, error) {
 	m := machineOf(h)
-	args := append([]string{"0"}, h.Words()...)
+	args := append([]string{"0"}, h.ProgramWords()...)
 	if len(slices.DeleteFunc(h.Words(), program.KnownToV02)) > 0 {
 		args[0] = strconv.Itoa(old)
 	}

@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/program"
+)
+
+// anyName is the value of trust that accepts a root without name limits.
+const anyName = "any name"
+
+// extras returns the words of the host's join line that are no programs.
+func (h *Host) extras() []program.Extra {
+	all := secretExtras(h.Secrets)
+	switch {
+	case h.AnyName:
+		all = append(all, program.Extra{Kind: program.TrustAnyName})
+	case h.Trust == On:
+		all = append(all, program.Extra{Kind: program.Trust})
+	}
+	if h.Quarantine == On {
+		all = append(all, program.Extra{Kind: program.Quarantine})
+	}
+	return all
+}
+
+func isTrust(e program.Extra) bool { return e.Kind == program.Trust || e.Kind == program.TrustAnyName }
+
+// reportedExtras returns what a host says that it has. Both words for trust count as the one that the
+// file has.
+func reportedExtras(h *Host, r *report.Report) (all []program.Extra) {
+	if r == nil {
+		return nil
+	}
+	for _, s := range r.Secrets {
+		all = append(all, program.Extra{Kind: program.Secret, Name: s.Name})
+	}
+	switch {
+	case len(r.SystemRoots) > 0 && h.AnyName:
+		all = append(all, program.Extra{Kind: program.TrustAnyName})
+	case len(r.SystemRoots) > 0:
+		all = append(all, program.Extra{Kind: program.Trust})
+	}
+	if r.Quarantines {
+		all = append(all, program.Extra{Kind: program.Quarantine})
+	}
+	return all
+}
+
+// checkTrust refuses trust = true, once, if a root may sign for any name.
+func (c *comparison) checkTrust() {
+	at := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.AnyName })
+	if at >= 0 && c.hasOpenRoot() {
+		h := c.fleet.Hosts[at]
+		c.add(h.line("trust"), `limit it to your domain with omen ca replace --domain DOMAIN; or accept that, with trust = "any name"`,
+			"%s cannot trust a root that may sign for any name: %s", h.Name, program.AnyNameWarning)
+	}
+}
+
+func (c *comparison) hasOpenRoot() bool {
+	return slices.ContainsFunc(rootsOf(&c.observed.PKI), func(root *x509.Certificate) bool { return len(root.PermittedDNSDomains) == 0 })
+}
+
+// drops returns the words that take back what a host has and the file does not list. It remarks on
+// what stays, unless the host's rights say so already.
+func (c *comparison) drops(d *Difference, h *Host, r *report.Report) (words []string) {
+	for _, e := range Minus(reportedExtras(h, r), h.extras()...) {
+		switch {
+		case r.Document == "": // its agent.toml decides
+		case c.takes(h, e):
+			e.Off = true
+			words = append(words, e.String())
+		case !slices.ContainsFunc(d.rights, func(r right) bool { return r.Extra == e }):
+			c.remark("%s has also joined with %s: omen apply --prune takes that back", h.Name, e)
+		}
+	}
+	return words
+}
+
+// noteTrust says in the plan that a host begins to trust the root, and warns if that has no limits.
+func (c *comparison) noteTrust(d *Difference, h *Host, r *report.Report) {
+	if h.Trust != On || !d.Joins && !d.New || r != nil && len(r.SystemRoots) > 0 {
+		return
+	}
+	warning := ""
+	if h.AnyName && c.hasOpenRoot() {
+		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
+	}
+	d.other("trusts the root in all programs%s", warning)
+}
+
+// compareExtras has a host join again for the words that it lacks, or is to give up.
+func (l *lag) compareExtras(r *report.Report, drops []string) {
+	if lacks := Minus(l.host.extras(), reportedExtras(l.host, r)...); len(lacks) > 0 {
+		l.joinGap(true, "lacks %s", strings.Join(program.WordsOf(lacks), ", "))
+	}
+	for _, word := range drops {
+		l.joinGap(true, "still has %s", strings.TrimPrefix(word, program.Not))
+	}
+}

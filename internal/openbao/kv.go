@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+// KV says what is mounted at kv/, where the secrets of hosts are.
+type KV int
+
+// What can be at kv/.
+const (
+	KVHidden KV = iota // the token may not see it
+	KVMissing
+	KVVersion1
+	KVVersion2
+)
+
+// KV returns what is mounted at kv/.
+func (c *Client) KV() KV {
+	kv := Get[struct{ Secret Mounts }](c, "sys/internal/ui/mounts").Secret["kv/"]
+	switch {
+	case kv.Type == "kv" && kv.Options.Version == "2":
+		return KVVersion2
+	case kv.Type == "kv":
+		return KVVersion1
+	}
+	if _, known := c.exists("kv/config"); !known && kv.Type == "" {
+		return KVHidden
+	}
+	return KVMissing
+}
+
+// HasValue reports whether a secret below kv/ has a current value. It never reads the value. The
+// answer is not known if the token may not ask.
+func (c *Client) HasValue(path string) (has, known bool) {
+	fields, known := c.exists("kv/subkeys/" + path)
+	return fields["subkeys"] != nil, known
+}
+
+func (c *Client) exists(path string) (fields map[string]any, known bool) {
+	try := c.Try()
+	if fields = try.Read(path); Denied(try.Err()) {
+		return nil, false
+	}
+	c.Fail(try.Err())
+	return fields, true
+}
