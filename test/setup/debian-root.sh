@@ -23,7 +23,7 @@ with_computer=$([ "$(dpkg --print-architecture)" != amd64 ] || echo yes)
 # What Keylime in the Python environment of setup.sh rests on: python3, python3-gpg, tpm2-tools.
 # rpm is for the package of the other format.
 container="systemd,dbus,python3,python3-gpg,rpm,tpm2-tools"
-web="systemd,dbus,apt,iproute2,nginx-light,openssh-server,openssh-client,sudo,python3,python3-gpg,tpm2-tools"
+web="systemd,dbus,apt,ca-certificates,curl,iproute2,nginx-light,openssh-server,openssh-client,sudo,python3,python3-gpg,tpm2-tools"
 services="$container,nginx-light,apache2,haproxy,postgresql,mosquitto"
 # Programs that are known by a word, beside those of services.
 programs="systemd,dbus,tpm2-tools,lighttpd,lighttpd-mod-openssl,caddy,mosquitto,dovecot-imapd,postfix,bind9,unbound,slapd,redis-server,mariadb-server,docker-registry,cockpit-ws,prometheus,prometheus-node-exporter,nats-server,rabbitmq-server"
