@@ -2,4 +2,156 @@
 
 package main
 
-type caCommand struct{}
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/admin"
+	"funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/plain"
+)
+
+type caCommand struct {
+	Show caShowCommand `cmd:"" default:"withargs" help:"Show the CAs, how to get the root, and which hosts trust it. The same as omen ca."`
+}
+
+type caShowCommand struct {
+	PEM bool `name:"pem" help:"Only print the root of the hosts' certificates, as PEM. While it is replaced, both roots."`
+}
+
+// Help is the longer text of omen ca show --help.
+func (*caShowCommand) Help() string {
+	return `It changes nothing. Exit code 10 means that a host trusts, or OpenBao announces, a root that the fleet does not have.`
+}
+
+// Run shows the CAs.
+func (c *caShowCommand) Run(j *job, bao *openbao.Client) error {
+	if c.PEM {
+		return report(j, bao, map[string]string{"pem": admin.RootPEM(bao)}, func(w io.Writer, root map[string]string) {
+			plain.Fprintf(w, "%s", plain.Text(root["pem"]))
+		})
+	}
+	all := admin.CAs(bao)
+	return cmp.Or(report(j, bao, all, authoritiesText), differs(all.Unknown()))
+}
+
+func authoritiesText(w io.Writer, a admin.Authorities) {
+	var root admin.CA // the newest of the hosts' certificates
+	for _, ca := range a.CAs {
+		plain.Fprintf(w, "%s\tuntil %s  %s\n", ca.Name, ca.Ends.Local().Format(time.DateOnly), strings.Join(purposes(ca), "; "))
+		if ca.Root {
+			plain.Fprintf(w, "\tSHA-256 %s\n", inGroups(ca.SHA256))
+		}
+		if ca.Root && !ca.Keylime {
+			root = ca
+		}
+	}
+	if root.URL != "" {
+		plain.Fprintf(w, "phones and browsers:\t%s  compare the SHA-256 before you trust it\n", root.URL)
+	}
+	plain.Fprintf(w, "other machines:\tomen ca --pem > omen-root.crt\n")
+	if len(root.Domains) == 0 {
+		plain.Fprintf(w, "\tWhoever holds OpenBao can pose as any website to those who trust this root. To limit it: omen ca replace --domain NAME\n")
+	}
+	trustText(w, a.Hosts)
+	for _, s := range a.Strays {
+		strayText(w, s)
+	}
+}
+
+func purposes(ca admin.CA) (words []string) {
+	whose := map[bool]string{false: "hosts", true: "Keylime's clients"}[ca.Keylime]
+	switch {
+	case ca.Issues:
+		words = append(words, "issues the certificates of "+whose)
+	case ca.Next && (!ca.Root || ca.Keylime):
+		words = append(words, "will issue the certificates of "+whose)
+	}
+	switch {
+	case !ca.Root || ca.Keylime:
+	case len(ca.Domains) == 0:
+		words = append(words, "any name")
+	default:
+		words = append(words, "only "+strings.Join(ca.Domains, ", "), "addresses are not limited")
+	}
+	if ca.Root && ca.Next {
+		words = append(words, "the successor: omen ca replace continues")
+	}
+	return words
+}
+
+func trustText(w io.Writer, t admin.Trust) {
+	label := "hosts:"
+	line := func(hosts []string, format string) {
+		if len(hosts) > 0 {
+			plain.Fprintf(w, "%s\t"+format+"\n", label, few(hosts))
+			label = ""
+		}
+	}
+	line(t.System, "trusted by all programs on %s")
+	line(t.Agent, "trusted only by the programs of omen-agent on %s; for all: trust = true in fleet.toml")
+	line(t.Neither, "not trusted on %s")
+	line(t.Silent, "not reported by %s")
+}
+
+func strayText(w io.Writer, s *admin.Stray) {
+	if s.Announcer != "" {
+		plain.Fprintf(w, "%s announces %s %s\n", s.Announcer, map[bool]string{false: "an UNKNOWN root", true: "an earlier root"}[s.Earlier], s.SHA256)
+	}
+	switch trust := map[bool]string{false: "trust", true: "trusts"}[len(s.Hosts) == 1]; {
+	case len(s.Hosts) == 0:
+	case s.Earlier:
+		plain.Fprintf(w, "%s still %s an earlier root %s\n", few(s.Hosts), trust, s.SHA256)
+	default:
+		plain.Fprintf(w, "%s %s an UNKNOWN root %s\n", few(s.Hosts), trust, s.SHA256)
+	}
+	if !s.Earlier {
+		plain.Fprintf(w, "  Unless you added it, somebody else has used the key of the root. omen audit lists who may\n")
+	}
+}
+
+// few names the first hosts of a list. JSON has all.
+func few(hosts []string) string {
+	const most = 10
+	if len(hosts) > most+1 {
+		return fmt.Sprintf("%s and %d others", strings.Join(hosts[:most], ", "), len(hosts)-most)
+	}
+	return strings.Join(hosts, ", ")
+}
+
+// inGroups parts hex digits into groups of four, for people who compare them.
+func inGroups(digits string) string {
+	var groups []string
+	for group := range slices.Chunk([]byte(digits), 4) {
+		groups = append(groups, string(group))
+	}
+	return strings.Join(groups, " ")
+}
+
+// domain is a DNS name on the command line. It stands for the names below it too.
+type domain string
+
+// UnmarshalText reads a domain.
+func (d *domain) UnmarshalText(text []byte) error {
+	name, wrong := fleet.Literal(string(text))
+	if _, err := netip.ParseAddr(name); err == nil {
+		wrong = "is an address, and addresses cannot be limited"
+	}
+	if *d = domain(name); wrong != "" {
+		return fmt.Errorf("%q %s: name a domain such as example.test, which includes all names below it", text, wrong)
+	}
+	return nil
+}
+
+func namesOf(domains []domain) (names []string) {
+	for _, d := range domains {
+		names = append(names, string(d))
+	}
+	return names
+}

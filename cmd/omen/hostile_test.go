@@ -19,26 +19,32 @@ import (
 	"funlab.casa/omen/test/fleet"
 )
 
-// TestHostileServer has whoever answers as OpenBao put such a text into each field of each
-// answer, one at a time, for every command of omen. It stays text: no character of it reaches
-// the terminal as a control, no line is its own, and no shell finds a command in it.
-func TestHostileServer(t *testing.T) {
+// The lines that are tried, in their order. FILE is a fleet file, and CODE that of a machine that waits.
+// The tests with the tag long try the slow ones.
+var (
+	quickLines = []string{"version", "schema", "hosts", "pending", "release", "join-line nginx tenant", "ca show --pem"}
+	slowLines  = []string{
+		"hosts --output json", "host web", "host gone", "audit -f FILE", "ca show",
+		"init --commands", "init --commands --auth-path auth/new --pki pki_new_int --keylime --domain example.test", "init --yes", "init --policies",
+		"plan -f FILE", "plan --prune --commands -f FILE", "import -f -", "baseline promote web --baseline fleet --yes", "replace db CODE --yes", "deny CODE --yes",
+		"approve late -f FILE", "apply --no-ssh --yes -f FILE", "quarantine web --revoke --yes", "enable web --yes", "remove web --yes", "release web --yes",
+	}
+)
+
+func TestHostileServer(t *testing.T) { tryHostile(t, quickLines) }
+
+// tryHostile has whoever answers as OpenBao put such a text into each field of each answer, one at
+// a time. It stays text: no character of it reaches the terminal as a control, no line is its own,
+// and no shell finds a command in it.
+func tryHostile(t *testing.T, lines []string) {
 	server, err := fleet.Start(t.Context())
 	check(t, err)
 	t.Cleanup(func() { check(t, server.Close()) })
-	f := server.New(t)
-	code, file := furnish(t, f)
+	code, file := furnish(t, server.New(t))
 	judge := plaintest.New(t)
 	tape := record(t)
-	var typed [][]string
-	for _, line := range []string{
-		"version", "schema", "hosts", "hosts --output json", "host web", "host gone", "audit -f " + file, "pending", "release",
-		"init --commands", "init --commands --auth-path auth/new --pki pki_new_int --keylime", "init --yes", "init --policies", "plan -f " + file, "plan --prune --commands -f " + file,
-		"join-line nginx tenant", "import -f -", "baseline promote web --baseline fleet --yes", "replace db " + code + " --yes", "deny " + code + " --yes",
-		"approve late -f " + file, "apply --no-ssh --yes -f " + file, "quarantine web --revoke --yes", "enable web --yes", "remove web --yes", "release web --yes",
-	} {
-		args := strings.Fields(line)
-		typed = append(typed, args)
+	for _, line := range lines {
+		args := strings.Fields(strings.NewReplacer("FILE", file, "CODE", code).Replace(line))
 		tape.each(t, args, code, func(field, out, errs string) {
 			if slices.Contains(args, "--commands") || slices.Contains(args, "--policies") || args[0] == "join-line" {
 				judge.Run(line+", "+field, out)
@@ -47,8 +53,13 @@ func TestHostileServer(t *testing.T) {
 			judge.Read(line+", "+field, out+errs)
 		})
 	}
+}
+
+// Every command meets the hostile server. auto-unseal needs a TPM and systemd, and has tests of its own.
+func TestHostileLines(t *testing.T) {
+	lines := slices.Concat(quickLines, slowLines, []string{"auto-unseal"})
 	eachCommand(model(t).Node, nil, func(words []string) {
-		if !slices.ContainsFunc(typed, func(args []string) bool { return len(args) >= len(words) && slices.Equal(args[:len(words)], words) }) {
+		if !slices.ContainsFunc(lines, func(line string) bool { return strings.HasPrefix(line+" ", strings.Join(words, " ")+" ") }) {
 			t.Errorf("omen %s is not tried", strings.Join(words, " "))
 		}
 	})

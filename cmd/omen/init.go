@@ -18,6 +18,7 @@ type initCommand struct {
 	PKI       string   `name:"pki" placeholder:"MOUNT" help:"PKI mount that issues certificates for hosts. It is created if it does not exist. Default: a new pki_int."`
 	PKIRoot   []byte   `name:"pki-root" type:"filecontent" placeholder:"FILE" help:"PEM file with the root of that mount, if OpenBao does not have it."`
 	CAName    string   `name:"ca-name" default:"Omen" placeholder:"NAME" help:"Prefix for the names of new CAs."`
+	Domain    []domain `placeholder:"NAME" help:"Limit a new root to the names in this domain, so that it is safe to trust everywhere. Can be repeated."`
 	Keylime   bool     `help:"Create a CA for Keylime's clients. Default if this machine has Keylime."`
 	Virtual   []byte   `name:"virtual-roots" type:"filecontent" placeholder:"FILE" help:"PEM file with the root certificates for TPMs of virtual machines."`
 	AuthPath  string   `default:"auth/tpm" placeholder:"auth/NAME" help:"Mount path of the auth method."`
@@ -48,7 +49,7 @@ func (c *initCommand) Run(j *job) error {
 	_, noKeylime := os.Stat("/etc/keylime")
 	p, server := admin.Init(bao, admin.Setup{
 		AuthPath: c.AuthPath, Addresses: c.Address, Program: c.Plugin, Installed: c.Installed, VirtualRoots: string(c.Virtual),
-		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Keylime: c.Keylime || noKeylime == nil,
+		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Domains: namesOf(c.Domain), Keylime: c.Keylime || noKeylime == nil,
 	})
 	if err := p.Err(); err != nil {
 		return err
@@ -67,7 +68,7 @@ func (c *initCommand) Run(j *job) error {
 		}
 	}
 	f := bao.Fleet()
-	return report(j, bao, readiness{server.Version, f.Addresses, f.PKI.Path, f.Digest, p.Done}, readyText)
+	return report(j, bao, readiness{server.Version, f.Addresses, f.PKI.Path, f.Digest, p.Done, server.Seal}, readyText)
 }
 
 // readiness is what omen init says at last.
@@ -77,9 +78,13 @@ type readiness struct {
 	PKI          string   `json:"pki"`
 	JoinDocument string   `json:"join_document"`
 	Steps        int      `json:"steps_done"`
+	Seal         string   `json:"seal"`
 }
 
 func readyText(w io.Writer, r readiness) {
 	plain.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(r.Addresses, ", "), r.PKI)
 	plain.Fprintf(w, "Next: list the hosts in fleet.toml, then run omen plan. For a host without ssh: omen join-line nginx\n")
+	if r.Seal == "shamir" {
+		plain.Fprintf(w, "After a power cut OpenBao waits for its key shares, and certificates run out within about 8 hours: omen auto-unseal\n")
+	}
 }

@@ -24,6 +24,7 @@ type Setup struct {
 	PKI          string   // mount that signs the certificates of hosts: a new pki_int
 	PKIRoot      string   // PEM: its root, if OpenBao does not have it
 	CAName       string   // prefix for the names of new CAs
+	Domains      []string // a new root is limited to them
 	Keylime      bool     // whether Keylime's clients need a CA
 	Program      string   // a copy of the plugin, if this machine is not a node
 	Installed    bool     // the plugin is installed on nodes that cannot be asked

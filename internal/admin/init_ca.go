@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/pemtext"
@@ -59,7 +60,10 @@ func (i *initializer) planPKI() {
 	case i.cas[path] == nil:
 		i.createSigner(path)
 	}
-	i.wanted.PKI = joindoc.Mount{Path: path, Root: i.rootOf(path)}
+	i.wanted.PKI = i.mountOf(path, &i.current.PKI)
+	if roots := i.wanted.PKI.Roots(); len(roots) > 0 {
+		i.checkLimits(roots[len(roots)-1])
+	}
 	i.planSettings(path)
 }
 
@@ -75,22 +79,51 @@ func (i *initializer) planKeylime() {
 		i.roots[path] = path
 		i.createRoot(path, "Keylime Clients CA", clientsMark, openbao.Fields{"key_bits": 256, "max_path_length": 0})
 	}
-	i.wanted.KeylimeClients = &joindoc.Mount{Path: path, Root: i.rootOf(path)}
+	i.wanted.KeylimeClients = new(i.mountOf(path, i.current.KeylimeClients))
 	i.planSettings(path)
 }
 
+// mountOf returns a mount for the join document. It keeps both roots of a CA that is being replaced.
+func (i *initializer) mountOf(path string, current *joindoc.Mount) joindoc.Mount {
+	root := i.rootOf(path)
+	if current != nil && current.Path == path && root != "" && strings.Contains(current.Root, root) {
+		return *current
+	}
+	return joindoc.Mount{Path: path, Root: root}
+}
+
+// checkLimits refuses --domain for a root that exists with other limits. Limits cannot be changed.
+func (i *initializer) checkLimits(root *x509.Certificate) {
+	wanted, has := limitsFor(i.setup.Domains, root), root.PermittedDNSDomains
+	if len(wanted) == 0 || fleet.SameSet(wanted, has) {
+		return
+	}
+	hint := widerHint(i.setup.Domains)
+	if len(outside(wanted, has)) == 0 && i.current.PKI.Path == i.wanted.PKI.Path && i.current.PKI.Path != "" {
+		hint = "replace it by one with these limits: " + withDomains(i.setup.Domains, "omen", "ca", "replace")
+	}
+	i.bao.Failf(hint, "the root %q exists already and is for %s: --domain only applies to a new root", root.Subject.CommonName, describeLimits(has))
+}
+
+// rootMountOf returns where omen init puts the root of a mount.
+func rootMountOf(mount string) string { return strings.TrimSuffix(mount, "_int") + "_root" }
+
 // createSigner creates a root, and below it the CA that signs.
 func (i *initializer) createSigner(path string) {
-	root, name := strings.TrimSuffix(path, "_int")+"_root", i.setup.CAName+" Intermediate CA"
+	root, name := rootMountOf(path), i.setup.CAName+" Intermediate CA"
 	if mount, exists := i.mounts[root+"/"]; exists && mount.Description != rootMark {
 		i.bao.Failf("choose another name: --pki NAME; or use an existing mount: --pki MOUNT",
 			"the root CA for %s needs the mount %s, which already exists and was not created by omen", path, root)
 	}
+	limits := limitsFor(i.setup.Domains, new(x509.Certificate))
 	if i.roots[path] = root; i.cas[root] == nil {
-		i.createRoot(root, "Root CA", rootMark, openbao.Fields{"key_bits": 384})
+		i.createRoot(root, "Root CA", rootMark, limited(limits, openbao.Fields{"key_bits": 384}))
+	} else { // an earlier run was interrupted
+		i.checkLimits(i.cas[root][0])
+		limits = i.cas[root][0].PermittedDNSDomains
 	}
 	request := openbao.Write(path+"/intermediate/generate/internal", openbao.Fields{"common_name": name, "key_type": "ec", "key_bits": 256})
-	sign := openbao.Write(root+"/root/sign-intermediate", openbao.Fields{"common_name": name, "ttl": fiveYears, "max_path_length": 0})
+	sign := openbao.Write(root+"/root/sign-intermediate", limited(limits, openbao.Fields{"common_name": name, "ttl": fiveYears, "max_path_length": 0}))
 	step := i.add(fmt.Sprintf("create the CA that issues certificates for hosts: %q, in %s", name, path), i.mountPKI(path, signerMark, fiveYears)...)
 	step.script = []string{
 		capture("csr", request.String()),
@@ -117,7 +150,11 @@ func (i *initializer) createRoot(path, name, mark string, fields openbao.Fields)
 	name = i.setup.CAName + " " + name
 	maps.Copy(fields, openbao.Fields{"common_name": name, "key_type": "ec", "ttl": tenYears})
 	generate := openbao.Write(path+"/root/generate/internal", fields)
-	i.add(fmt.Sprintf("create a CA: %q, in %s", name, path), append(i.mountPKI(path, mark, tenYears), generate)...)
+	words := fmt.Sprintf("create a CA: %q, in %s", name, path)
+	if limits, has := fields[limitsField].([]string); has {
+		words += ", for " + describeLimits(limits)
+	}
+	i.add(words, append(i.mountPKI(path, mark, tenYears), generate)...)
 }
 
 // mountPKI returns the change that creates a mount, unless it exists.

@@ -51,6 +51,20 @@ type Mount struct {
 	Root string `json:"root"` // PEM
 }
 
+// Roots returns the roots of a checked document. While a CA is replaced, its successor is the last.
+func (m Mount) Roots() []*x509.Certificate {
+	roots, _ := pemtext.Certificates([]byte(m.Root)) // check has read them
+	return roots
+}
+
+// PKIs returns the mount that signs for hosts, followed by that of Keylime's clients if there is one.
+func (d *Document) PKIs() []*Mount {
+	if d.KeylimeClients == nil {
+		return []*Mount{&d.PKI}
+	}
+	return []*Mount{&d.PKI, d.KeylimeClients}
+}
+
 var (
 	mountPath  = regexp.MustCompile(`^[A-Za-z0-9_-]+(/[A-Za-z0-9_-]+)*$`)
 	roleName   = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,126}[a-z0-9_])?$`)
@@ -155,13 +169,14 @@ func (m Mount) check(name string) error {
 		return fmt.Errorf("join document: %s has %d roots, at most %d are allowed", name, len(roots), maxRoots)
 	}
 	for _, root := range roots {
-		if !isRoot(root) {
+		if !IsRoot(root) {
 			return fmt.Errorf("join document: %s: %s is not a root CA", name, root.Subject)
 		}
 	}
 	return nil
 }
 
-func isRoot(c *x509.Certificate) bool {
+// IsRoot reports whether a certificate is a CA that has signed itself.
+func IsRoot(c *x509.Certificate) bool {
 	return c.IsCA && bytes.Equal(c.RawSubject, c.RawIssuer) && c.CheckSignatureFrom(c) == nil
 }

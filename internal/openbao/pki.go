@@ -69,8 +69,41 @@ func (c *Client) Chain(mount, issuer string) []*x509.Certificate {
 
 // Issuer is a CA of a PKI mount.
 type Issuer struct {
-	Name string `json:"issuer_name"`
+	Name    string `json:"issuer_name"`
+	Key     string `json:"key_id"` // "" if the mount does not have its key
+	Default bool   `json:"is_default"`
 }
+
+// CA is an issuer with its place and its certificate.
+type CA struct {
+	Issuer
+	Mount, ID string
+	Chain     []*x509.Certificate // as OpenBao sends it; the first is the CA's own
+}
+
+// Certificate returns the CA's own certificate.
+func (ca *CA) Certificate() *x509.Certificate { return ca.Chain[0] }
+
+// Path returns the path of the issuer.
+func (ca *CA) Path() string { return ca.Mount + "/issuer/" + ca.ID }
+
+// CAs reads the issuers of a mount. That needs no permission.
+func (c *Client) CAs(mount string) (all []*CA) {
+	for id, issuer := range c.Issuers(mount) {
+		if chain := c.Chain(mount, id); len(chain) > 0 {
+			all = append(all, &CA{issuer, mount, id, chain})
+		}
+	}
+	return all
+}
+
+// Key is a private key of a PKI mount.
+type Key struct {
+	Name string `json:"key_name"`
+}
+
+// PKIKeys yields the keys of a mount with their IDs.
+func (c *Client) PKIKeys(mount string) iter.Seq2[string, Key] { return list[Key](c, mount+"/keys", "") }
 
 // Issuers yields the CAs of a mount with their IDs.
 func (c *Client) Issuers(mount string) iter.Seq2[string, Issuer] {
@@ -84,6 +117,7 @@ type Issued struct {
 	Names  []string  `json:"names"` // DNS names, or addresses if it has none
 	Begins time.Time `json:"-"`
 	Ends   time.Time `json:"ends"`
+	Issuer string    `json:"-"` // the subject of its CA
 }
 
 // Revoke returns the change that revokes the certificate.
@@ -91,6 +125,7 @@ func (i Issued) Revoke() Change { return Write(i.Mount+"/revoke", Fields{"serial
 
 // listed is a certificate in the list of a mount.
 type listed struct {
+	Issuer     string    `json:"issuer"`
 	CommonName string    `json:"common_name"`
 	DNSNames   []string  `json:"dns_names"`
 	NotBefore  time.Time `json:"not_before"`
@@ -104,7 +139,7 @@ func (c *Client) Issued(mount string) []Issued {
 	return slices.Concat(Each(strings.Split("0123456789abcdef", ""), func(digit string) (valid []Issued) {
 		for serial, l := range list[listed](c, mount+"/certs/detailed", digit) {
 			if _, gone := revoked[serial]; !gone && l.NotAfter.After(time.Now()) {
-				valid = append(valid, Issued{mount, serial, c.namesOf(mount+"/cert/"+serial, l), l.NotBefore, l.NotAfter})
+				valid = append(valid, Issued{mount, serial, c.namesOf(mount+"/cert/"+serial, l), l.NotBefore, l.NotAfter, l.Issuer})
 			}
 		}
 		return valid

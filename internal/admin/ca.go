@@ -1,0 +1,192 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"cmp"
+	"crypto/x509"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/joindoc"
+	"funlab.casa/omen/internal/openbao"
+)
+
+// CA is a root of the fleet, or a CA that issues certificates.
+type CA struct {
+	Name    string    `json:"name"`
+	Mount   string    `json:"mount"` // that issues the certificates below it
+	Keylime bool      `json:"keylime_clients"`
+	Root    bool      `json:"root"`
+	Issues  bool      `json:"issues"`
+	Next    bool      `json:"successor"` // it replaces the others
+	Ends    time.Time `json:"ends"`
+	Domains []string  `json:"domains"` // empty: any name. Addresses are never limited
+	SHA256  string    `json:"sha256"`
+	URL     string    `json:"url,omitempty"` // of a root that OpenBao has, as DER; it needs no token
+	PEM     string    `json:"pem"`
+}
+
+// Trust says which hosts trust the root of the hosts' certificates, by their own reports.
+type Trust struct {
+	System  []string `json:"system"`  // in the system's store, for all programs
+	Agent   []string `json:"agent"`   // only in the files of omen-agent
+	Neither []string `json:"neither"` // they report other roots
+	Silent  []string `json:"silent"`  // they report no roots
+}
+
+// Stray is a root that the fleet does not have.
+type Stray struct {
+	SHA256    string   `json:"sha256"`
+	Earlier   bool     `json:"earlier"` // the fleet had it; any other is unknown
+	Hosts     []string `json:"hosts"`   // that trust it
+	Announcer string   `json:"announced_by,omitempty"`
+}
+
+// Authorities is the result of [CAs].
+type Authorities struct {
+	CAs    []CA     `json:"cas"`
+	Hosts  Trust    `json:"hosts"`
+	Strays []*Stray `json:"other_roots"`
+}
+
+// Unknown reports whether there is a root that the fleet never had.
+func (a Authorities) Unknown() bool {
+	return slices.ContainsFunc(a.Strays, func(s *Stray) bool { return !s.Earlier })
+}
+
+// RootPEM returns the root of the hosts' certificates, and its successor if there is one.
+func RootPEM(bao *openbao.Client) string { return encode(joinable(bao).PKI.Roots()...) }
+
+// CAs reads the CAs of the fleet, and who trusts them.
+func CAs(bao *openbao.Client) Authorities {
+	f, shown := joinable(bao), Authorities{Hosts: Trust{[]string{}, []string{}, []string{}, []string{}}, Strays: []*Stray{}}
+	all, hosts := readAuthorities(bao, f), bao.Hosts()
+	for i, a := range all {
+		shown.CAs = append(shown.CAs, a.describe(f, i > 0)...)
+	}
+	for _, h := range hosts {
+		shown.Hosts.add(h, fingerprints(f.PKI.Roots()))
+	}
+	shown.findStrays(all, hosts)
+	shown.markEarlier(bao, all, hosts)
+	return shown
+}
+
+// describe lists each root, followed by the CA below it that issues certificates or will do so.
+func (a *authority) describe(f openbao.Fleet, keylime bool) (all []CA) {
+	for i, root := range a.roots {
+		add := func(c *x509.Certificate, url string) {
+			all = append(all, CA{
+				Name: nameOf(c), Mount: a.mount, Keylime: keylime, Root: c == root, Issues: c.Equal(a.signer().Certificate()), Next: i > 0,
+				Ends: c.NotAfter, Domains: append([]string{}, c.PermittedDNSDomains...), SHA256: fingerprint(c), URL: url, PEM: encode(c),
+			})
+		}
+		add(root, a.download(f, root))
+		for _, ca := range a.below(root) {
+			if !a.flat() && (ca == a.signer() || ca == a.nextSigner()) {
+				add(ca.Certificate(), "")
+			}
+		}
+	}
+	return all
+}
+
+// download returns where OpenBao gives a root to everybody, or "" if it does not have it.
+func (a *authority) download(f openbao.Fleet, root *x509.Certificate) string {
+	ca := cmp.Or(a.home(root), a.find(func(ca *openbao.CA) bool { return ca.Certificate().Equal(root) }))
+	if ca == nil {
+		return ""
+	}
+	path := ca.Path() + "/der"
+	if ca.Default {
+		path = ca.Mount + "/ca"
+	}
+	address, _ := url.JoinPath(f.Addresses[0], "v1", f.Namespace, path) // the document's addresses are checked
+	return address
+}
+
+func (t *Trust) add(h openbao.Host, roots []string) {
+	group := &t.Neither
+	switch r := h.Report; {
+	case !h.Seen():
+		return
+	case len(trusted(h)) == 0:
+		group = &t.Silent
+	case len(fleet.Minus(roots, r.SystemRoots...)) < len(roots):
+		group = &t.System
+	case len(fleet.Minus(roots, r.Roots...)) < len(roots):
+		group = &t.Agent
+	}
+	*group = append(*group, h.Name)
+}
+
+// trusted returns the fingerprints of all roots that a host reports.
+func trusted(h openbao.Host) []string {
+	if h.Report == nil {
+		return nil
+	}
+	return fleet.Union(fleet.Union(nil, h.Report.Roots...), h.Report.SystemRoots...)
+}
+
+// findStrays finds the roots outside the join document that OpenBao sends to hosts, or that hosts trust.
+func (shown *Authorities) findStrays(all []*authority, hosts []openbao.Host) {
+	found := map[string]*Stray{}
+	for _, ca := range shown.CAs {
+		found[ca.SHA256] = new(Stray) // not listed
+	}
+	stray := func(sum string) *Stray {
+		if found[sum] == nil {
+			found[sum] = &Stray{SHA256: sum, Hosts: []string{}}
+			shown.Strays = append(shown.Strays, found[sum])
+		}
+		return found[sum]
+	}
+	for _, a := range all {
+		for _, c := range a.signer().Chain {
+			if joindoc.IsRoot(c) {
+				stray(fingerprint(c)).Announcer = a.mount
+			}
+		}
+	}
+	for _, h := range hosts {
+		for _, sum := range trusted(h) {
+			stray(sum).Hosts = append(stray(sum).Hosts, h.Name)
+		}
+	}
+}
+
+// markEarlier marks the roots that the present ones have replaced, and those that a host has joined with.
+func (shown *Authorities) markEarlier(bao *openbao.Client, all []*authority, hosts []openbao.Host) {
+	var earlier, documents []string
+	for _, a := range all {
+		if home := a.home(a.root); home != nil {
+			earlier = append(earlier, strings.TrimPrefix(home.Name, successorPrefix))
+		}
+	}
+	for _, h := range hosts {
+		if len(shown.Strays) > 0 && h.Report != nil && h.Report.Document != "" {
+			documents = fleet.Union(documents, h.Report.Document)
+		}
+	}
+	for _, d := range openbao.Each(documents, bao.Document) {
+		for _, m := range cmp.Or(d, new(joindoc.Document)).PKIs() {
+			earlier = append(earlier, fingerprints(m.Roots())...)
+		}
+	}
+	for _, s := range shown.Strays {
+		s.Earlier = slices.Contains(earlier, s.SHA256)
+	}
+}
+
+func fingerprints(certificates []*x509.Certificate) (sums []string) {
+	for _, c := range certificates {
+		sums = append(sums, fingerprint(c))
+	}
+	return sums
+}
+
+func nameOf(c *x509.Certificate) string { return cmp.Or(c.Subject.CommonName, c.Subject.String()) }
