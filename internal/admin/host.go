@@ -143,8 +143,11 @@ func (d *Detail) afterRefusal(auth string) []string {
 			"if its TPM was cleared, or the board was repaired: " + plain.Command("bao", "write", "-force", auth+"/host/"+d.Name+"/accept-reset"),
 			"otherwise two machines use the same TPM ID: " + plain.Command("omen", "quarantine", d.Name, "--revoke"),
 		}
-	case attest.RuleTPMTaken, attest.RuleAKHierarchy:
-		return []string{"if its board was replaced: " + plain.Command("omen", "replace", d.Name, "TPM_ID")}
+	case attest.RuleTPMTaken:
+		return []string{
+			"the refusal names another TPM ID of the same board. If a host has that ID and is not needed: " + plain.Command("omen", "remove", "HOST"),
+			"if that ID is banned, and the board may come back: " + plain.Command("omen", "release", "TPM_ID"),
+		}
 	case attest.RuleEKCertificate:
 		return []string{"check which TPMs are trusted: " + plain.Command("bao", "read", auth+"/config") + ", and ek_classes in " + plain.Command("bao", "read", auth+"/role/"+d.Roles[0]),
 			"if its TPM has no certificate: " + plain.Command("bao", "write", auth+"/host/"+d.Name, "allow_uncertified_ek=true")}
