@@ -7,9 +7,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-
-	"funlab.casa/omen/internal/joindoc"
-	"funlab.casa/omen/internal/pemtext"
 )
 
 // permits reports whether the name constraints of all CAs allow a name (RFC 5280, 4.2.1.10).
@@ -44,10 +41,4 @@ func limits(authorities []*x509.Certificate) string {
 		}
 	}
 	return ""
-}
-
-// rootsOf returns the roots that hosts pin for a mount.
-func rootsOf(m *joindoc.Mount) []*x509.Certificate {
-	roots, _ := pemtext.Certificates([]byte(m.Root)) // the document was checked when it was read
-	return roots
 }

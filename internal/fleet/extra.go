@@ -64,7 +64,7 @@ func (c *comparison) checkTrust() {
 }
 
 func (c *comparison) hasOpenRoot() bool {
-	return slices.ContainsFunc(rootsOf(&c.observed.PKI), func(root *x509.Certificate) bool { return len(root.PermittedDNSDomains) == 0 })
+	return slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return len(root.PermittedDNSDomains) == 0 })
 }
 
 // drops returns the words that take back what a host has and the file does not list. It remarks on

@@ -162,7 +162,7 @@ func newRoot(t *testing.T) *x509.Certificate {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return rootsOf(&joindoc.Mount{Root: string(ca.PEM())})[0]
+	return (&joindoc.Mount{Root: string(ca.PEM())}).Roots()[0]
 }
 
 func pemOf(roots ...*x509.Certificate) (text string) {

@@ -95,11 +95,13 @@ func (l *lag) compareDocument(r *report.Report) {
 	l.joinGap(true, "has other addresses or CAs of OpenBao than the fleet")
 }
 
-// follows reports whether a host trusts a current root of the same mount. It learns of the others there.
+// follows reports whether a host trusts a current root of the same mount, where it learns of the
+// others. One that uses no root needs none.
 func follows(r *report.Report, old, now *joindoc.Mount) bool {
-	return old != nil && now != nil && old.Path == now.Path && slices.ContainsFunc(rootsOf(now), func(root *x509.Certificate) bool {
-		return slices.Contains(r.Roots, fmt.Sprintf("%x", sha256.Sum256(root.Raw)))
-	})
+	trusted := slices.Concat(r.Roots, r.SystemRoots)
+	return old != nil && now != nil && old.Path == now.Path && (len(trusted) == 0 || slices.ContainsFunc(now.Roots(), func(root *x509.Certificate) bool {
+		return slices.Contains(trusted, fmt.Sprintf("%x", sha256.Sum256(root.Raw)))
+	}))
 }
 
 func (l *lag) compareCertificates(r *report.Report, names map[string][]string) {
