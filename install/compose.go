@@ -3,6 +3,7 @@
 package install
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/x509"
@@ -224,7 +225,7 @@ func trustFiles(s site, members []*member, old []beneath.File) (files []beneath.
 // carried over keeps its CAs from the old files.
 func (m *member) authorities(old []beneath.File) ([]*x509.Certificate, error) {
 	if m.fresh != nil {
-		return slices.Concat(m.fresh.Chain[1:], m.ca), nil
+		return slices.DeleteFunc(slices.Concat(m.fresh.Chain[1:], m.ca), m.leadsAway), nil
 	}
 	chain, err := fileset.Certificates(old, m.item.Name+".crt")
 	if err != nil || len(chain) == 0 {
@@ -232,8 +233,17 @@ func (m *member) authorities(old []beneath.File) ([]*x509.Certificate, error) {
 	}
 	servers, errServers := fileset.Certificates(old, keylime.BundleFile)
 	clients, errClients := fileset.Certificates(old, keylime.ClientsBundleFile)
-	issuers := keypair.IssuersOf(chain[0], slices.Concat(chain[1:], servers, clients))
+	issuers := keypair.IssuersOf(chain[0], slices.DeleteFunc(slices.Concat(chain[1:], servers, clients), m.leadsAway))
 	return slices.Concat(m.ca, issuers), cmp.Or(errServers, errClients)
+}
+
+// leadsAway reports a cross certificate from one of the item's roots to a CA that the item does not
+// have. A CA file needs neither of the two: that CA has been replaced.
+func (m *member) leadsAway(cert *x509.Certificate) bool {
+	named := func(all []*x509.Certificate, name []byte) bool {
+		return slices.ContainsFunc(all, func(ca *x509.Certificate) bool { return bytes.Equal(ca.RawSubject, name) })
+	}
+	return named(rootsOf(m.ca), cert.RawSubject) && !named(m.ca, cert.RawIssuer)
 }
 
 // The suffixes of the files that outputs lead to.

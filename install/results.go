@@ -3,6 +3,7 @@
 package install
 
 import (
+	"crypto/x509"
 	"time"
 
 	"funlab.casa/omen/install/generation"
@@ -63,7 +64,8 @@ const (
 // Inspected is one certificate of the current set, and what is wrong with it.
 type Inspected struct {
 	Certificate
-	Missing   error // it is not there, or no certificate; the rest is empty
+	Presented []*x509.Certificate // the certificate, then its intermediates
+	Missing   error               // it is not there, or no certificate; the rest is empty
 	DNSNames  []string
 	Addresses []string // IP addresses, as net.IP and netip.Addr write them
 	URIs      []string

@@ -4,6 +4,7 @@ package install
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -23,12 +24,13 @@ import (
 // State is all that the disk says about a set.
 type State struct {
 	Installed
-	Inspected   []Inspected // one for each item that has a certificate
-	OtherTrust  bool        // a renewal would write other CA files
-	TrustErr    error       // the CA files could not be compared
-	ReloadEnded bool        // the command in Reloading has ended: see [Installer.Resume]
-	NeedsRepair bool        // there is damage, or an ACL to record: see [Installer.Repair]
-	NoFolder    bool        // the set's folder is missing
+	Inspected   []Inspected         // one for each item that has a certificate
+	Roots       []*x509.Certificate // in the CA files
+	OtherTrust  bool                // a renewal would write other CA files
+	TrustErr    error               // the CA files could not be compared
+	ReloadEnded bool                // the command in Reloading has ended: see [Installer.Resume]
+	NeedsRepair bool                // there is damage, or an ACL to record: see [Installer.Repair]
+	NoFolder    bool                // the set's folder is missing
 }
 
 // State reads the current set once. It changes nothing, takes no lock and asks no service. Items
@@ -53,7 +55,7 @@ func (i *Installer) State(items []Item) (*State, error) {
 	recorded, errACL := f.store.Remembers(f.current.names())
 	s.NeedsRepair = len(damage) > 0 || !recorded || errACL != nil
 	s.OtherTrust, s.TrustErr = hasOtherTrust(f, items)
-	s.Inspected = inspectAll(f.current, items)
+	s.Inspected, s.Roots = inspectAll(f.current, items), trustedRoots(f.current)
 	return s, nil
 }
 
@@ -116,6 +118,13 @@ func hasOtherTrust(f *found, items []Item) (bool, error) {
 	return err == nil && (differs(keylime.BundleFile) || differs(keylime.ClientsBundleFile)), err
 }
 
+// trustedRoots returns the roots in the CA files. A file that cannot be read trusts none, and is damage.
+func trustedRoots(s snapshot) []*x509.Certificate {
+	servers, _ := fileset.Certificates(s.files, keylime.BundleFile)
+	clients, _ := fileset.Certificates(s.files, keylime.ClientsBundleFile)
+	return rootsOf(slices.Concat(servers, clients))
+}
+
 func inspectAll(s snapshot, items []Item) (all []Inspected) {
 	for _, item := range items {
 		if profile, valid := profileOf(item); valid && !profile.RootOnly {
@@ -131,7 +140,7 @@ func inspect(s snapshot, name string, profile keylime.Profile) Inspected {
 		return Inspected{Certificate: Certificate{Name: name}, Missing: err}
 	}
 	leaf, now := chain[0], time.Now()
-	result := Inspected{Certificate: s.describe(name, leaf), DNSNames: leaf.DNSNames}
+	result := Inspected{Certificate: s.describe(name, leaf), Presented: chain, DNSNames: leaf.DNSNames}
 	for _, ip := range leaf.IPAddresses {
 		result.Addresses = append(result.Addresses, ip.String())
 	}

@@ -25,6 +25,10 @@ func TestState(t *testing.T) {
 		Installed: Installed{Generation: 1, Certificates: d.Certificates},
 		Inspected: []Inspected{{Certificate: d.Certificates[0], DNSNames: []string{"web.test"}, Addresses: []string{"127.0.0.1"}}},
 	}
+	if chain := s.Inspected[0].Presented; len(chain) != 2 || len(s.Roots) != 1 || chain[1].CheckSignatureFrom(s.Roots[0]) != nil {
+		t.Errorf("a chain of %d certificates, and %d roots", len(chain), len(s.Roots))
+	}
+	want.Roots, want.Inspected[0].Presented = s.Roots, s.Inspected[0].Presented
 	if diff := cmp.Diff(want, s); diff != "" {
 		t.Error(diff)
 	}

@@ -130,6 +130,25 @@ func parseReply(reply Reply) (leaf *x509.Certificate, served []*x509.Certificate
 	return leaf, served, nil
 }
 
+// Authorities returns the CA certificates of a reply, the issuer first. They are not judged.
+func (r Reply) Authorities() ([]*x509.Certificate, error) {
+	_, served, err := parseReply(r)
+	return served, err
+}
+
+// Announces reports that a chain has a root beside another certificate of its name and key. Only
+// such a chain can have [Successors]. It checks no signature.
+func Announces(chain []*x509.Certificate) bool {
+	return slices.ContainsFunc(chain, func(root *x509.Certificate) bool {
+		return slices.ContainsFunc(chain, func(cross *x509.Certificate) bool { return isCrossOf(cross, root) })
+	})
+}
+
+func isCrossOf(cross, root *x509.Certificate) bool {
+	return bytes.Equal(root.RawSubject, root.RawIssuer) && !bytes.Equal(cross.RawSubject, cross.RawIssuer) &&
+		bytes.Equal(cross.RawSubject, root.RawSubject) && bytes.Equal(cross.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo)
+}
+
 // parseCertificates reads the text of a file: at least one certificate, and at most limit.
 func parseCertificates(what string, text []byte, limit int) ([]*x509.Certificate, error) {
 	if len(text) > limit*maxCertificatePEM {
@@ -175,9 +194,10 @@ func encodeCertificate(cert *x509.Certificate) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
 }
 
-// buildChain finds the shortest path from leaf over the served CAs to one of the
-// anchors: certificate first, root last. Other roots that came along are believed in
-// nothing: OpenBao sends the new one while a CA is replaced.
+// buildChain finds the longest path from leaf over the served CAs to one of the
+// anchors: certificate first, root last. While a CA is replaced that is the one over the
+// cross certificate, which clients with either root accept. Other roots that came along
+// are believed in nothing.
 func buildChain(leaf *x509.Certificate, served, anchors []*x509.Certificate,
 	usage Usage, now time.Time,
 ) ([]*x509.Certificate, error) {
@@ -213,13 +233,7 @@ func buildChain(leaf *x509.Certificate, served, anchors []*x509.Certificate,
 	if err != nil {
 		return nil, chainError(leaf, anchors, stranger, err)
 	}
-	shortest := chains[0]
-	for _, chain := range chains[1:] {
-		if len(chain) < len(shortest) {
-			shortest = chain
-		}
-	}
-	return shortest, nil
+	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return len(a) - len(b) }), nil
 }
 
 // chainError gives the reason of crypto/x509 the name of our rule. A stranger is a root

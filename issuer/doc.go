@@ -8,6 +8,8 @@
 // its key is ours, its chain reaches the pinned root, its names, usage and
 // dates are the ones that were asked for and nothing more.
 //
+// While a CA is replaced, [Successors] says which new root a pinned one has named.
+//
 // A key is plain ([ModeFile]), plain until the next boot and sealed to the TPM for
 // after it ([ModeSealed]), or in the TPM, which signs ([ModeResident], [Signers]).
 // What is needed of a TPM is a [Storage] that the caller opens and closes.

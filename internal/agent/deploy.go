@@ -5,19 +5,27 @@ package agent
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/issuer"
 )
 
 // deploy installs the sets that change, and has their services load and present them. A set that
 // fails is rolled back alone.
 func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
+	if len(r.orders) == 0 { // no reply has shown a chain
+		if err := r.follow(ctx, chains{}); err != nil {
+			return nil, err
+		}
+	}
 	sets := slices.DeleteFunc(slices.Clone(r.sets), func(s set) bool { return len(r.changesIn(s)) == 0 })
 	var orders []install.Order
 	for _, s := range sets {
@@ -67,11 +75,22 @@ func (r *renewal) filled(s set) ([]install.Item, error) {
 			if err != nil {
 				return nil, at(StepKey, o.cert.Name, err)
 			}
-			items[i].Chain, items[i].Key, items[i].CA, items[i].Sealed = o.issued.ChainPEM, key.Reveal(), o.issued.CAPEM, o.sealed
+			items[i].Chain, items[i].Key, items[i].CA, items[i].Sealed = r.agent.chainOf(o), key.Reveal(), o.issued.CAPEM, o.sealed
 			items[i].Judged = o.issued.Vouches
 		}
 	}
 	return items, nil
+}
+
+// chainOf returns the chain that a service presents: see crossLasts.
+func (a *Agent) chainOf(o *order) []byte {
+	pushedTo := o.cert.Profile == keylime.Verifier || o.cert.Profile == keylime.Registrar
+	for _, s := range a.trust.successions {
+		if pushedTo && s.File == o.cert.Anchor && s.bridges(o.issued, a.now()) {
+			return slices.Concat(o.issued.ChainPEM, issuer.EncodeCertificates([]*x509.Certificate{s.Cross.Certificate}))
+		}
+	}
+	return o.issued.ChainPEM
 }
 
 func (r *renewal) progress(stage install.Stage) {

@@ -30,6 +30,11 @@ func (a *Agent) Remarks() (remarks []string) {
 			remarks = append(remarks, c.Name+": "+config.ListenerOfHosts)
 		}
 	}
+	for _, s := range a.trust.successions {
+		if s.Failure != "" {
+			remarks = append(remarks, s.remark())
+		}
+	}
 	return remarks
 }
 

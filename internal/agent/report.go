@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -67,6 +68,9 @@ func (r *renewal) stateAfter(o *Outcome) *State {
 		return a.State()
 	}
 	s := &State{Status: &Status{Doubts: o.Doubts}, memory: a.recall()}
+	for _, one := range r.sets {
+		s.Sets = append(s.Sets, SetState{State: install.State{Roots: a.wantedRoots(one)}, set: one})
+	}
 	for _, installed := range o.Certificates {
 		if wanted := a.certificate(installed.Name); wanted != nil {
 			s.Certificates = append(s.Certificates, Certificate{Certificate: installed, Wanted: wanted})
@@ -82,12 +86,9 @@ func (a *Agent) reportOf(s *State) *report.Report {
 		if c.Wanted.Usage() != config.Root {
 			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Wanted), Serial: c.Serial, State: s.served(c)})
 		}
-		for _, root := range a.Roots(c.Wanted.Anchor) {
-			r.Roots = appendNew(r.Roots, fmt.Sprintf("%x", sha256.Sum256(root.Raw)))
-		}
 	}
 	slices.SortFunc(r.Certificates, func(a, b report.Certificate) int { return cmp.Compare(a.Name, b.Name) })
-	slices.Sort(r.Roots)
+	r.Roots = digestsOf(a.installedRoots(s))
 	for _, one := range s.Alarms { // the most urgent first
 		routine := one.Kind == AlarmExpiry && one.Level == alarm.Info // before each renewal
 		if _, listed := r.Alarm(string(one.Kind)); !listed && !routine {
@@ -95,6 +96,49 @@ func (a *Agent) reportOf(s *State) *report.Report {
 		}
 	}
 	return r
+}
+
+// installedRoots returns the roots that the installed files trust. It leaves out one that some files
+// still lack: an operator who sees it goes on to issue from it.
+func (a *Agent) installedRoots(s *State) []*x509.Certificate {
+	var all, lacking []*x509.Certificate
+	for _, one := range s.Sets {
+		if all = append(all, one.Roots...); one.Err == nil {
+			lacking = append(lacking, without(a.wantedRoots(one.set), one.Roots)...)
+		}
+	}
+	for _, one := range a.trust.successions {
+		if one.Failure != "" {
+			lacking = append(lacking, one.New.Certificate)
+		}
+	}
+	return without(all, lacking)
+}
+
+// wantedRoots returns the roots that a renewal writes into the files of a set.
+func (a *Agent) wantedRoots(s set) (roots []*x509.Certificate) {
+	for _, c := range s.certs {
+		roots = append(roots, a.Roots(c.Anchor)...)
+	}
+	if s.ofKeylime() {
+		roots = append(roots, a.trust.beside...)
+	}
+	return roots
+}
+
+func without(all, some []*x509.Certificate) []*x509.Certificate {
+	return slices.DeleteFunc(slices.Clone(all), func(c *x509.Certificate) bool { return slices.ContainsFunc(some, c.Equal) })
+}
+
+func digestOf(cert *x509.Certificate) string { return fmt.Sprintf("%x", sha256.Sum256(cert.Raw)) }
+
+// digestsOf returns the digests of certificates, sorted and each once.
+func digestsOf(all []*x509.Certificate) (digests []string) {
+	for _, cert := range all {
+		digests = appendNew(digests, digestOf(cert))
+	}
+	slices.Sort(digests)
+	return digests
 }
 
 // since returns when an alarm began: earlier reports know, or it begins now.

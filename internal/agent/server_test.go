@@ -97,6 +97,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		s.reports = append(s.reports, said)
 		answer(w, map[string]any{"data": map[string]any{"at": time.Now()}})
+	case "pki_int/ca_chain":
+		refuse(w, 404, "no handler for route")
 	case "sys/health":
 		answer(w, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
 	case "sys/wrapping/lookup", "sys/wrapping/unwrap":

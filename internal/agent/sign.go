@@ -17,44 +17,79 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// sign has the key of each order signed, and judges the reply.
+// A signing is a request with its reply, which is not judged yet.
+type signing struct {
+	order   *order
+	request issuer.Request
+	reply   issuer.Reply
+}
+
+// sign has the key of each order signed, and judges the replies by the roots that they leave pinned.
 func (r *renewal) sign(ctx context.Context) error {
-	return each(r.orders, func(o *order) error {
-		err := r.signOne(ctx, o)
+	var all []*signing
+	err := each(r.orders, func(o *order) error {
+		s, err := r.signOne(ctx, o)
 		if o.cert.NamesFromRole() && bao.NotAllowed(err) { // the role may have lost a name a moment ago
-			err = r.signOne(ctx, o)
+			s, err = r.signOne(ctx, o)
 		}
-		if Unnamed(err) { // the others go on
+		if err == nil {
+			all = append(all, s)
+		} else if Unnamed(err) { // the others go on
 			o.unnamed, err = err, nil
 		}
 		return err
 	})
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	r.watch.begin(StepCheck)
+	if err := r.follow(ctx, chainsOf(all)); err != nil {
+		return err
+	}
+	return each(all, r.judge)
+}
+
+// chainsOf returns what the replies show of their mounts. Two PKI roles may have different issuers.
+func chainsOf(all []*signing) chains {
+	seen := chains{}
+	for _, s := range all {
+		cas, _ := s.reply.Authorities() // judge says what is wrong with it
+		for _, ca := range cas {
+			if mount := s.order.cert.Path; !slices.ContainsFunc(seen[mount], ca.Equal) {
+				seen[mount] = append(seen[mount], ca)
+			}
+		}
+	}
+	return seen
+}
+
+func (r *renewal) judge(s *signing) (err error) {
+	a, o := r.agent, s.order
+	o.issued, err = issuer.Judge(s.reply, s.request, o.key.SPKI(), a.Roots(o.cert.Anchor), a.now())
+	return at(StepCheck, o.cert.Name, err)
 }
 
 var usages = map[string]issuer.Usage{config.Server: issuer.ServerAuth, config.Client: issuer.ClientAuth, config.Both: issuer.BothAuth}
 
-func (r *renewal) signOne(ctx context.Context, o *order) error {
+func (r *renewal) signOne(ctx context.Context, o *order) (*signing, error) {
 	a := r.agent
 	r.watch.begin(StepSign)
 	c, err := a.Named(ctx, r.session, o.cert)
 	if err != nil {
-		return at(StepSign, c.Name, err)
+		return nil, at(StepSign, c.Name, err)
 	}
 	r.watch.begin(StepKey)
 	request := issuer.Request{Name: c.Name, CommonName: c.CommonName, DNS: c.DNS, IP: c.IP, URI: c.URI, Usage: usages[c.Usage()], TTL: c.TTL.Duration}
 	csr, err := o.key.CSR(request)
 	if err != nil {
-		return at(StepKey, c.Name, err)
+		return nil, at(StepKey, c.Name, err)
 	}
 	r.watch.begin(StepSign)
 	signed, err := a.bao.Sign(ctx, r.session, c.Path, o.cert.PKIRole(r.session.Host), csr, request.TTL)
 	if err != nil {
-		return at(StepSign, c.Name, err)
+		return nil, at(StepSign, c.Name, err)
 	}
-	r.watch.begin(StepCheck)
-	reply := issuer.Reply{Certificate: signed.Certificate, IssuingCA: signed.IssuingCA, CAChain: signed.CAChain}
-	o.issued, err = issuer.Judge(reply, request, o.key.SPKI(), a.Roots(c.Anchor), a.now())
-	return at(StepCheck, c.Name, err)
+	return &signing{o, request, issuer.Reply{Certificate: signed.Certificate, IssuingCA: signed.IssuingCA, CAChain: signed.CAChain}}, nil
 }
 
 // dropUnnamed leaves out the orders without names, and returns their errors. If such a certificate
@@ -79,8 +114,8 @@ func (r *renewal) dropUnnamed(ctx context.Context) (err error) {
 	return err
 }
 
-// crlTimeout is how long a finished renewal waits for revocation lists.
-const crlTimeout = 5 * time.Second
+// publishedTimeout is how long a renewal waits for CA chains, and for revocation lists.
+const publishedTimeout = 5 * time.Second
 
 // describe adds to an outcome what was issued, and by which CAs.
 func (r *renewal) describe(ctx context.Context, o *Outcome, issued time.Time) {
@@ -95,7 +130,7 @@ func (r *renewal) describe(ctx context.Context, o *Outcome, issued time.Time) {
 			put(&o.Authorities, name, append(o.Authorities[name], AuthorityOf(ca)))
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, crlTimeout)
+	ctx, cancel := context.WithTimeout(ctx, publishedTimeout)
 	defer cancel()
 	for _, mount := range r.agent.config.Mounts() {
 		if end, err := r.agent.bao.CRLEnds(ctx, mount); err == nil && end.Before(issued) {

@@ -4,11 +4,16 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"crypto/x509"
 	"errors"
+	"maps"
+	"path/filepath"
 	"slices"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/bao"
 	"funlab.casa/omen/internal/config"
 	"funlab.casa/omen/issuer"
 )
@@ -23,6 +28,8 @@ const (
 type trust struct {
 	roots            map[string][]*x509.Certificate // by anchor file
 	clients, servers []*x509.Certificate            // the roots of Keylime's clients and servers
+	beside           []*x509.Certificate            // the roots of client_ca and server_ca
+	successions      []*succession
 }
 
 // readTrust reads the files again: they change under a running agent while a CA is replaced. After
@@ -38,6 +45,10 @@ func (a *Agent) readTrust() error {
 	t.clients = append(t.clients, clientCA...)
 	if err = cmp.Or(err, each(a.config.Certificates, t.checkBoth)); err != nil {
 		return err
+	}
+	t.beside, t.successions = slices.Concat(clientCA, rootsAmong(serverCA)), a.successions()
+	for _, s := range t.successions { // Keylime's Rust agent does not send its intermediate
+		serverCA = append(serverCA, s.intermediates(t.servers)...)
 	}
 	a.trust = t
 	a.install.Trust = install.Trust{Clients: issuer.EncodeCertificates(clientCA), Servers: issuer.EncodeCertificates(serverCA)}
@@ -90,3 +101,107 @@ func (a *Agent) SharesCA() bool { return a.trust.admits(a.trust.servers) }
 
 // Roots returns the roots in an anchor file, as they were read last.
 func (a *Agent) Roots(file string) []*x509.Certificate { return a.trust.roots[file] }
+
+func rootsAmong(cas []*x509.Certificate) []*x509.Certificate {
+	return slices.DeleteFunc(slices.Clone(cas), func(ca *x509.Certificate) bool { return !keypair.IsRoot(ca) })
+}
+
+// A rootFile is a file of pinned roots, with the PKI mounts that may announce their successors.
+type rootFile struct {
+	path   string
+	mounts []string
+	bundle bool // it may have intermediates too
+}
+
+// rootFiles returns the files of anchor, client_ca and server_ca, each once.
+func (a *Agent) rootFiles() (files []rootFile) {
+	add := func(path string, bundle bool, mounts ...string) {
+		at := slices.IndexFunc(files, func(f rootFile) bool { return f.path == path })
+		if at < 0 {
+			at, files = len(files), append(files, rootFile{path: path, bundle: bundle})
+		}
+		for _, mount := range mounts {
+			files[at].mounts = appendNew(files[at].mounts, mount)
+		}
+	}
+	c, ofKeylime := a.config, map[string][]string{}
+	for _, one := range c.Certificates {
+		add(one.Anchor, false, cmp.Or(one.Path, c.PKI.Path))
+		if one.Profile != config.General {
+			ofKeylime[one.Usage()] = append(ofKeylime[one.Usage()], one.Path)
+		}
+	}
+	add(c.PKI.Anchor, false, c.PKI.Path)
+	if len(ofKeylime[config.Client]) == 0 {
+		ofKeylime[config.Client] = []string{c.Keylime.ClientPath}
+	}
+	add(c.Keylime.ClientCA, false, ofKeylime[config.Client]...)
+	add(c.Keylime.ServerCA, true, append(ofKeylime[config.Server], c.PKI.Path)...)
+	return slices.DeleteFunc(files, func(f rootFile) bool { return f.path == "" })
+}
+
+// successionsName is a file in the state folder. It is JSON, but that ending is for files of earlier releases.
+const successionsName = "successions"
+
+// successions reads those of the configured files. A damaged record counts as lost: it is made again
+// while the successor is announced, and after that the old root stays.
+func (a *Agent) successions() (all []*succession) {
+	if err := readJSON(filepath.Join(a.tpm.StateDir, successionsName), &all); err != nil {
+		a.log.Debug("cannot read which CAs are being replaced", "error", err)
+	}
+	return slices.DeleteFunc(all, func(s *succession) bool {
+		return !s.complete() || !slices.ContainsFunc(a.rootFiles(), func(f rootFile) bool { return f.path == s.File })
+	})
+}
+
+// chains are the CAs that PKI mounts show, the issuer first. A mount that is not there has none, and
+// one that has not answered has no entry.
+type chains map[string][]*x509.Certificate
+
+func (c chains) announce() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(c)), issuer.Announces)
+}
+
+// askChains adds the chains that are wanted and missing. A failure only delays a succession.
+func (a *Agent) askChains(ctx context.Context, seen chains, wanted func(mount string) bool) {
+	var asked []string
+	for _, file := range a.rootFiles() {
+		for _, mount := range file.mounts {
+			if _, known := seen[mount]; known || a.bao == nil || !wanted(mount) || slices.Contains(asked, mount) {
+				continue
+			}
+			asked = append(asked, mount)
+			if chain, err := a.bao.CAChain(ctx, mount); err == nil || bao.NoMount(err) {
+				seen[mount] = chain
+			} else {
+				a.log.Debug("cannot read a CA chain", "mount", mount, "error", err)
+			}
+		}
+	}
+}
+
+// follow has the files of roots follow the chains of the replies, so that this renewal installs a
+// successor. Other mounts are asked if no certificate comes from them, or while a CA is replaced.
+func (r *renewal) follow(ctx context.Context, seen chains) error {
+	a := r.agent
+	ctx, cancel := context.WithTimeout(ctx, publishedTimeout)
+	defer cancel()
+	replacing := func() bool { return len(a.trust.successions) > 0 || seen.announce() }
+	a.askChains(ctx, seen, func(mount string) bool { return replacing() || a.onlyAnnounces(mount) })
+	if !replacing() {
+		return nil
+	}
+	if err := a.follow(seen); err != nil {
+		a.log.Warn("cannot follow the replacement of a CA", "error", err)
+	}
+	err := a.readTrust()
+	r.sets = a.sets()
+	return err
+}
+
+// onlyAnnounces reports that installed roots come from a mount, and no certificate does.
+func (a *Agent) onlyAnnounces(mount string) bool {
+	c := a.config
+	rootOnly := slices.ContainsFunc(c.Certificates, func(one config.Certificate) bool { return one.Usage() == config.Root })
+	return !slices.Contains(c.Mounts(), mount) && (mount != c.PKI.Path || rootOnly || c.Keylime.ServerCA != "")
+}

@@ -9,6 +9,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -189,8 +190,8 @@ func (c *Client) CRLEnds(ctx context.Context, path string) (time.Time, error) {
 	return list.NextUpdate, nil
 }
 
-// CAChain returns the issuing CA of the PKI mount at path, and those above it. They are not
-// verified: they are only for warnings.
+// CAChain returns the issuing CA of the PKI mount at path, those above it, and those that it
+// announces. They are not verified.
 func (c *Client) CAChain(ctx context.Context, path string) (chain []*x509.Certificate, err error) {
 	text, err := c.published(ctx, path, "ca_chain")
 	if err != nil {
@@ -207,6 +208,13 @@ func (c *Client) CAChain(ctx context.Context, path string) (chain []*x509.Certif
 		return nil, fmt.Errorf("%s has no CA", path)
 	}
 	return chain, nil
+}
+
+// NoMount reports that OpenBao has no PKI mount at the path that CAChain was asked for. Without a
+// token, it denies a path that it does not know.
+func NoMount(err error) bool {
+	e, is := errors.AsType[*Error](err)
+	return is && e.Op == opPublished && (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound)
 }
 
 // published is what the first node that answers shows of a PKI mount without a token.

@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package issuer
+
+import (
+	"bytes"
+	"crypto/x509"
+	"math"
+	"net"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A Succession is a root that a pinned root has named as its successor.
+type Succession struct {
+	Old, New *x509.Certificate
+	Cross    *x509.Certificate // the name and the key of New, signed by Old
+}
+
+// Successors returns the successors of pinned roots in the CA chain of a PKI mount, also those that
+// are pinned already. A root of the chain is a successor if
+//
+//   - the chain has a cross certificate: one of the same name and key that a pinned root has signed;
+//   - all three are valid now, and the root ends no later than the cross certificate;
+//   - it may sign for no names and usages but those of the pinned root and the cross certificate;
+//   - it may have as many CAs below it as the pinned root, and as the cross certificate says.
+//
+// The last rule tells a cross certificate from an ordinary intermediate, whose holder could
+// otherwise sign a root with its name and key. A chain that is too long has no successors.
+func Successors(chain, pinned []*x509.Certificate, now time.Time) (found []Succession) {
+	if len(chain) > maxBundle {
+		return nil
+	}
+	for _, root := range chain {
+		for _, cross := range chain {
+			for _, old := range pinned {
+				s := Succession{Old: old, New: root, Cross: cross}
+				if isCrossOf(cross, root) && !slices.ContainsFunc(found, s.repeats) && s.holds(now) {
+					found = append(found, s)
+				}
+			}
+		}
+	}
+	return found
+}
+
+func (s Succession) repeats(other Succession) bool {
+	return s.Old.Equal(other.Old) && s.New.Equal(other.New)
+}
+
+func (s Succession) holds(now time.Time) bool {
+	unusable := func(c *x509.Certificate) bool {
+		return !c.IsCA || now.Before(c.NotBefore) || now.After(c.NotAfter) || len(c.UnhandledCriticalExtensions) > 0
+	}
+	return !slices.ContainsFunc([]*x509.Certificate{s.Old, s.New, s.Cross}, unusable) &&
+		!s.New.NotAfter.After(s.Cross.NotAfter) &&
+		within(s.New, s.Old) && within(s.New, s.Cross) &&
+		depth(s.New) >= depth(s.Old) && depth(s.New) == depth(s.Cross) &&
+		isSelfSigned(s.New) && SignedBy(s.Cross, s.Old)
+}
+
+// SignedBy reports that a CA has issued a certificate. It looks at no dates.
+func SignedBy(cert, ca *x509.Certificate) bool {
+	return bytes.Equal(cert.RawIssuer, ca.RawSubject) && cert.CheckSignatureFrom(ca) == nil
+}
+
+// depth returns how many CAs may be below a CA (RFC 5280 section 4.2.1.9).
+func depth(ca *x509.Certificate) int {
+	if ca.MaxPathLen > 0 || ca.MaxPathLenZero {
+		return ca.MaxPathLen
+	}
+	return math.MaxInt
+}
+
+// within reports that a CA has all the limits of another (RFC 5280 section 4.2.1.10). Only a limit of
+// host names may be narrower: the others must be there as they are.
+func within(ca, limit *x509.Certificate) bool {
+	return permitted(ca.PermittedDNSDomains, limit.PermittedDNSDomains, inDomain) &&
+		permitted(ca.PermittedIPRanges, limit.PermittedIPRanges, sameRange) &&
+		permitted(ca.PermittedEmailAddresses, limit.PermittedEmailAddresses, strings.EqualFold) &&
+		permitted(ca.PermittedURIDomains, limit.PermittedURIDomains, strings.EqualFold) &&
+		covered(limit.ExcludedDNSDomains, ca.ExcludedDNSDomains, inDomain) &&
+		covered(limit.ExcludedIPRanges, ca.ExcludedIPRanges, sameRange) &&
+		covered(limit.ExcludedEmailAddresses, ca.ExcludedEmailAddresses, strings.EqualFold) &&
+		covered(limit.ExcludedURIDomains, ca.ExcludedURIDomains, strings.EqualFold) &&
+		permitted(usagesOf(ca), usagesOf(limit), strings.EqualFold)
+}
+
+// permitted reports that a list allows no more than the limit. An empty list allows everything.
+func permitted[T any](list, limit []T, inside func(T, T) bool) bool {
+	return len(limit) == 0 || len(list) > 0 && covered(list, limit, inside)
+}
+
+// covered reports that each entry of a list is inside an entry of another.
+func covered[T any](list, by []T, inside func(T, T) bool) bool {
+	for _, entry := range list {
+		if !slices.ContainsFunc(by, func(outer T) bool { return inside(entry, outer) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// inDomain compares two limits of host names. One that begins with a dot is only for names below it.
+func inDomain(inner, outer string) bool {
+	inner, outer = strings.ToLower(inner), strings.ToLower(outer)
+	return inner == outer || strings.HasSuffix(inner, "."+strings.TrimPrefix(outer, "."))
+}
+
+func sameRange(a, b *net.IPNet) bool { return a.String() == b.String() }
+
+func usagesOf(ca *x509.Certificate) (oids []string) {
+	for _, usage := range ca.ExtKeyUsage {
+		oids = append(oids, usage.OID().String())
+	}
+	for _, oid := range ca.UnknownExtKeyUsage {
+		oids = append(oids, oid.String())
+	}
+	return oids
+}
