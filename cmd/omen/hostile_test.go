@@ -28,6 +28,7 @@ var (
 		"init --commands", "init --commands --auth-path auth/new --pki pki_new_int --keylime --domain example.test", "init --yes", "init --policies",
 		"plan -f FILE", "plan --prune --commands -f FILE", "import -f -", "baseline promote web --baseline fleet --yes", "replace db CODE --yes", "deny CODE --yes",
 		"approve late -f FILE", "apply --no-ssh --yes -f FILE", "quarantine web --revoke --yes", "enable web --yes", "remove web --yes", "release web --yes",
+		"ca replace --domain example.test --yes", "ca replace --without nobody", "ca replace --without db --without late --yes", "ca replace --without db --without late --yes",
 	}
 )
 

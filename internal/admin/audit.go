@@ -3,8 +3,10 @@
 package admin
 
 import (
+	"cmp"
 	"crypto/x509"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/alarm"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/grant"
+	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
 )
@@ -65,6 +68,7 @@ func Audit(bao *openbao.Client, common func(name string) bool) Findings {
 	a.checkNames()
 	a.checkHosts()
 	a.checkPolicies()
+	a.noteSuccessors()
 	a.checkACME()
 	a.checkWidth()
 	a.checkIdentities()
@@ -105,6 +109,32 @@ func (a *auditor) checkNames() {
 			owners[c] = r.Host()
 		}
 	}
+}
+
+// noteSuccessors lists who can have a root sign another one. Hosts take that for its successor.
+func (a *auditor) noteSuccessors() {
+	var paths []string
+	for _, mount := range a.bao.PKI {
+		for _, ca := range a.bao.CAs(mount) {
+			if ca.Key != "" && joindoc.IsRoot(ca.Certificate()) {
+				paths = append(paths, combine(pathsOf(ca), successorPaths...)...)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.policies)) {
+		if at := slices.IndexFunc(paths, a.policies[name].Write); at >= 0 {
+			a.found.Notes = append(a.found.Notes, "the policy "+name+" can name a successor of a root, which hosts then trust: "+paths[at])
+		}
+	}
+}
+
+// pathsOf returns the paths below which a root signs.
+func pathsOf(ca *openbao.CA) []string {
+	paths := combine([]string{ca.Mount + "/issuer/"}, cmp.Or(ca.Name, ca.ID)+"/", ca.ID+"/")
+	if ca.Default {
+		return append([]string{ca.Mount + "/issuer/default/", ca.Mount + "/root/"}, paths...)
+	}
+	return paths
 }
 
 // checkACME finds mounts that sign without a token.
@@ -149,7 +179,7 @@ func (a *auditor) checkCAs(now time.Time) {
 		for _, ca := range a.bao.Chain(mount, "default") {
 			if alarm.NearCA(ca.NotBefore, ca.NotAfter, now, 0) != alarm.None && !slices.ContainsFunc(seen, ca.Equal) {
 				seen = append(seen, ca)
-				a.find(KindAuthority, "create the next CA in time, and have hosts trust both before you use it",
+				a.find(KindAuthority, "replace it in time: omen ca replace",
 					"%s, the CA of %s, expires at %s", ca.Subject, mount, ca.NotAfter.UTC().Format(time.RFC3339))
 			}
 		}

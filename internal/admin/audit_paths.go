@@ -14,6 +14,9 @@ var hostPaths = []string{"", "/replace", "/rename"}
 // issuerPaths sign any name. They are below each issuer of a PKI mount.
 var issuerPaths = []string{"sign-verbatim", "sign-verbatim/", "sign-intermediate", "sign-self-issued"}
 
+// successorPaths are below a root. Each can sign the cross certificate by which hosts accept a new root.
+var successorPaths = []string{"sign-self-issued", "sign-intermediate"}
+
 // mountPaths are below a PKI mount. They sign any name, or decide which names are signed. What the
 // program of a CEL role allows cannot be judged.
 var mountPaths = []string{

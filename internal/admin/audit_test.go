@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -78,8 +79,13 @@ func TestAudit(t *testing.T) {
 		row.undo()
 	}
 	policy("admin", "*")()
-	if a, err := Audit(f, func(string) bool { return true }), f.Err(); err != nil || len(a.Findings) != 1 || len(a.Notes) != 1 {
+	if a, err := Audit(f, func(string) bool { return true }), f.Err(); err != nil || len(a.Findings) != 1 || len(a.Notes) != 2 {
 		t.Errorf("%+v, %v", a, err)
+	}
+	policy("rotation", "pki_int/issuer/+/sign-self-issued")()
+	want := "the policy rotation can name a successor of a root, which hosts then trust: pki_int/issuer/default/sign-self-issued"
+	if a := Audit(f, func(string) bool { return true }); !slices.Contains(a.Notes, want) || len(a.Findings) != 2 {
+		t.Errorf("%+v, %v", a, f.Err())
 	}
 }
 

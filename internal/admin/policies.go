@@ -10,7 +10,8 @@ import (
 	"funlab.casa/omen/internal/openbao"
 )
 
-// A right is what some commands need at some paths. AUTH and PKI stand for the fleet's mounts.
+// A right is what some commands need at some paths. AUTH and PKI stand for the fleet's mounts,
+// CA for those of PKI and those of their roots.
 type right struct{ capabilities, paths, more string }
 
 // onCall is for hosts, host, pending, quarantine and enable. It gives no certificate.
@@ -23,10 +24,14 @@ var onCall = []right{
 // operator is for all commands but init.
 var operator = []right{
 	{"create read update patch delete list", "AUTH/* PKI/roles/* sys/policies/acl/omen-host-*", ""},
-	{"read list", "PKI/certs/* PKI/crl/rotate PKI/issuers PKI/config/acme sys/policies/acl/* sys/policies/detailed/acl identity/group/id/+", ""},
+	{"read list", "PKI/crl/rotate sys/policies/acl/* sys/policies/detailed/acl identity/group/id/+", ""},
 	{"update", "PKI/revoke identity/lookup/entity", ""},
 	{"update delete", "identity/entity/id/+", onlyDisable},
 	{"delete", "identity/entity-alias/id/+", ""},
+	{"read list", "CA/roles/* CA/certs/* CA/issuers CA/keys CA/config/acme", ""},
+	{"read update patch delete", "CA/config/issuers CA/issuer/+ CA/key/+", ""},
+	{"update", "CA/root/rotate/internal CA/issuer/+/sign-self-issued CA/issuer/+/sign-intermediate " +
+		"PKI/issuers/import/cert PKI/intermediate/generate/internal PKI/intermediate/set-signed", ""},
 }
 
 const onlyDisable = `, allowed_parameters = { "disabled" = [] }`
@@ -34,19 +39,41 @@ const onlyDisable = `, allowed_parameters = { "disabled" = [] }`
 // Policies writes the policies of an operator, and of a person on call.
 func Policies(bao *openbao.Client) *Plan {
 	p, f := &Plan{bao: bao}, joinable(bao)
-	p.add("for all commands but omen init; it can write policies, so give it to administrators only", policy("omen-operator", f, operator))
-	p.add("for omen hosts, host, pending, quarantine and enable", policy("omen-on-call", f, onCall))
+	places := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), rootMounts(bao.Try(), f)...)}
+	p.add("for all commands but omen init; it can write policies and replace CAs, so give it to administrators only", policy("omen-operator", places, operator))
+	p.add("for omen hosts, host, pending, quarantine and enable", policy("omen-on-call", places, onCall))
 	return p
 }
 
-func policy(name string, f openbao.Fleet, rights []right) openbao.Change {
+// rootMounts returns the mounts that have the keys of the fleet's roots, as far as they can be found.
+func rootMounts(bao *openbao.Client, f openbao.Fleet) (mounts []string) {
+	bao.PKI = openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret.Of("pki")
+	for _, a := range readAuthorities(bao, f) {
+		for _, root := range a.roots {
+			if home := a.home(root); home != nil {
+				mounts = append(mounts, home.Mount)
+			}
+		}
+	}
+	return mounts
+}
+
+func policy(name string, places map[string][]string, rights []right) openbao.Change {
 	var rules []string
 	for _, r := range rights {
-		for _, mount := range f.Mounts() {
-			for path := range strings.FieldsSeq(strings.NewReplacer("AUTH", f.AuthPath, "PKI", mount).Replace(r.paths)) {
+		for pattern := range strings.FieldsSeq(r.paths) {
+			for _, path := range expand(pattern, places) {
 				rules = fleet.Union(rules, fmt.Sprintf("path %q { capabilities = [\"%s\"]%s }\n", path, strings.ReplaceAll(r.capabilities, " ", `", "`), r.more))
 			}
 		}
 	}
 	return openbao.Write(openbao.PolicyPath(name), openbao.Fields{"policy": strings.Join(rules, "")})
+}
+
+// expand puts each mount in the place of the word that stands for it.
+func expand(pattern string, places map[string][]string) []string {
+	if first, rest, _ := strings.Cut(pattern, "/"); places[first] != nil {
+		return combine(places[first], "/"+rest)
+	}
+	return []string{pattern}
 }

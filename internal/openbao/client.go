@@ -35,6 +35,7 @@ type Client struct {
 	fail context.CancelCauseFunc
 
 	command context.Context // ends when the program is interrupted
+	lease   *lease          // nil unless the client works under the fleet's lock
 }
 
 // Err returns the first error of the client, or the reason why its context ended. An interruption

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/dial"
+	"funlab.casa/omen/internal/joindoc"
 )
 
 // A write of the lock is repeated this often, and may take this long each time.
@@ -21,10 +22,12 @@ const (
 
 // lease is the fleet's lock while this program holds it.
 type lease struct {
-	client   *Client
-	length   time.Duration // how long each write keeps others out
-	revision int64         // for the next write
-	unsure   bool          // a write without an answer may have changed the revision
+	client *Client
+	length time.Duration // how long each write keeps others out
+
+	writing  sync.Mutex // the prolonger and [Client.Publish] take turns
+	revision int64      // for the next write
+	unsure   bool       // a write without an answer may have changed the revision
 	ends     time.Time
 }
 
@@ -33,12 +36,13 @@ type lease struct {
 // The lock of a program that was killed ends after length.
 func (c *Client) Locked(revision int64, length time.Duration, work func(*Client) error) error {
 	l := &lease{client: c, length: length, revision: revision}
-	if err := l.write(c.Try(), false); status(err) == http.StatusBadRequest && strings.Contains(err.Error(), " the fleet ") {
+	if err := l.write(c.Try(), Fields{"done": false}); status(err) == http.StatusBadRequest && strings.Contains(err.Error(), " the fleet ") {
 		return ContendedError{err}
 	} else if err != nil {
 		return err
 	}
 	working := c.Try()
+	working.lease = l
 	prolonging, stop := context.WithCancel(c.ctx)
 	var prolonger sync.WaitGroup
 	prolonger.Go(func() { working.To("lost the lock of the fleet").Fail(l.prolong(prolonging)) })
@@ -50,10 +54,27 @@ func (c *Client) Locked(revision int64, length time.Duration, work func(*Client)
 
 // prolong keeps the lock until the context ends. It gives up before others may take the lock.
 func (l *lease) prolong(ctx context.Context) (err error) {
-	for err == nil && Sleep(ctx, time.Until(l.ends)-l.length*2/3) {
-		err = l.insist(ctx, time.Until(l.ends)-l.length/10, false)
+	for err == nil && Sleep(ctx, l.left()-l.length*2/3) {
+		err = l.insist(ctx, l.left()-l.length/10, false)
 	}
 	return err
+}
+
+func (l *lease) left() time.Duration {
+	l.writing.Lock()
+	defer l.writing.Unlock()
+	return time.Until(l.ends)
+}
+
+// Publish stores a join document and makes it the current one. The client must be that of the work
+// in [Client.Locked]. Earlier documents stay, so that printed lines still work.
+func (c *Client) Publish(document []byte) {
+	c.Make(Write(c.Auth+"/join-document", Fields{"document": string(document)}))
+	c.lease.writing.Lock()
+	defer c.lease.writing.Unlock()
+	if c.Err() == nil {
+		c.Fail(c.lease.write(c, Fields{"join_document": joindoc.Digest(document)}))
+	}
 }
 
 // insist repeats a write for some time while OpenBao does not answer. When the context ends, it
@@ -62,21 +83,25 @@ func (l *lease) insist(ctx context.Context, limit time.Duration, done bool) erro
 	for until := time.Now().Add(limit); ; {
 		attempt, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), min(time.Until(until), tryFor),
 			failed("write", l.client.fleetPath(), context.DeadlineExceeded))
-		err := l.write(l.client.With(attempt), done)
+		l.writing.Lock()
+		err := l.write(l.client.With(attempt), Fields{"done": done})
+		unsure := l.unsure
+		l.writing.Unlock()
 		cancel()
-		if !l.unsure || time.Until(until) < tryEvery || !Sleep(ctx, tryEvery) {
+		if !unsure || time.Until(until) < tryEvery || !Sleep(ctx, tryEvery) {
 			return err
 		}
 	}
 }
 
-// write takes or prolongs the lock, or releases it if the work is done.
-func (l *lease) write(c *Client, done bool) error {
+// write takes or prolongs the lock, or releases it if the fields say that the work is done.
+func (l *lease) write(c *Client, fields Fields) error {
 	if l.unsure {
 		l.recall(c)
 	}
 	began := time.Now()
-	answer := c.Make(Write(c.fleetPath(), Fields{"revision": l.revision, "busy": int64(l.length / time.Second), "done": done}))
+	fields["revision"], fields["busy"] = l.revision, int64(l.length/time.Second)
+	answer := c.Make(Write(c.fleetPath(), fields))
 	next := decode[*int64](c, c.fleetPath(), answer["revision"])
 	if next == nil {
 		c.Failf("", "%s returned no revision", c.fleetPath())

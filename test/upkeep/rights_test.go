@@ -3,6 +3,7 @@
 package upkeep
 
 import (
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -15,11 +16,7 @@ import (
 func TestPrintedPolicies(t *testing.T) {
 	f := server.New(t)
 	f.Ready()
-	printed := types(t, "", "init", "--policies")
-	printed.ends(0)
-	for _, found := range regexp.MustCompile(`(?s)bao write (\S+) policy=- <<'END'\n(.*?)END`).FindAllStringSubmatch(printed.out, -1) {
-		f.Write(found[1], map[string]any{"policy": found[2]})
-	}
+	storePolicies(t, f)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	file := fleetFile(t, enrolled(1, ""))
 	as := func(policy string, lines ...string) {
@@ -52,4 +49,23 @@ func refused(t *testing.T, h *fleet.Host, want attest.Rule) {
 	if _, rule := h.Try(); rule != want {
 		t.Fatalf("%s is refused by %q, want %q", h.Name, rule, want)
 	}
+}
+
+// storePolicies stores the policies that omen init prints.
+func storePolicies(t *testing.T, f *fleet.Fleet) {
+	t.Helper()
+	printed := types(t, "", "init", "--policies")
+	printed.ends(0)
+	for _, found := range regexp.MustCompile(`(?s)bao write (\S+) policy=- <<'END'\n(.*?)END`).FindAllStringSubmatch(printed.out, -1) {
+		f.Write(found[1], map[string]any{"policy": found[2]})
+	}
+}
+
+// asOperator logs in with the printed policy of an operator, and returns the way back.
+func asOperator(t *testing.T, f *fleet.Fleet) (back func()) {
+	t.Helper()
+	storePolicies(t, f)
+	before := os.Getenv("BAO_TOKEN")
+	t.Setenv("BAO_TOKEN", f.Token("omen-operator"))
+	return func() { t.Setenv("BAO_TOKEN", before) }
 }

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"cmp"
+	"io"
+	"time"
+
+	"funlab.casa/omen/internal/admin"
+	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/plain"
+)
+
+type caReplaceCommand struct {
+	Without []string `placeholder:"HOST" help:"Do not wait for this host. Can be repeated."`
+	Domain  []domain `placeholder:"NAME" help:"Limit the new root to the names in this domain. Can be repeated. Default: the limits of the old root."`
+	Yes     bool     `short:"y" help:"Do not ask for confirmation."`
+}
+
+// Help is the longer text of omen ca replace --help.
+func (*caReplaceCommand) Help() string {
+	return `The first run creates new CAs, also for Keylime's clients, and has the old roots sign the new ones. Hosts add them
+within an hour. The second run issues from the new CAs, once all hosts trust them. The third deletes the old CAs and
+their keys, once no certificate of theirs is in force. If it is interrupted, run it again. Exit code 10 means that the
+replacement is not finished; a run after exit code 0 begins another one.
+
+Do not use it if somebody else has had the key of a root: hosts would accept a successor of theirs too. Then create a CA
+with omen init --pki NAME, and have every host join again.`
+}
+
+// progress is what omen ca replace says at last.
+type progress struct {
+	Made     []*admin.Step      `json:"steps"`
+	Finished bool               `json:"finished"`
+	Next     *admin.Replacement `json:"next,omitempty"`
+}
+
+// Run makes the next stage if it is due, and says what the one after it waits for.
+func (c *caReplaceCommand) Run(j *job, bao *openbao.Client) error {
+	choice := admin.Succession{Without: c.Without, Domains: namesOf(c.Domain)}
+	r := admin.ReplaceCA(bao, choice)
+	p := progress{Made: append([]*admin.Step{}, r.Steps...), Next: r}
+	if len(r.Steps) > 0 {
+		if err := j.carryOut(r.Plan, c.Yes, "Continue?"); err != nil {
+			return err
+		}
+		if p.Finished, p.Next = r.Stage == admin.StageDelete, nil; !p.Finished {
+			p.Next = admin.ReplaceCA(bao, choice)
+		}
+	}
+	return cmp.Or(report(j, bao, p, progressText), differs(!p.Finished))
+}
+
+func progressText(w io.Writer, p progress) {
+	switch r := p.Next; {
+	case p.Finished:
+		plain.Fprintf(w, "The CAs are replaced. Hosts drop the old roots within an hour.\n")
+	case len(r.Missing) > 0:
+		missingText(w, r)
+	case r.InForce > 0:
+		plain.Fprintf(w, "The new CAs issue. Certificates of the old ones that are in force: %d. Run omen ca replace again after %s.\n", r.InForce, when(r.Last.Ends.Add(time.Minute)))
+		plain.Fprintf(w, "The last to end is for %s. If it is not in use: %s\n", few(r.Last.Names), r.Last.Revoke().String())
+	case r.Stage == admin.StageDelete:
+		plain.Fprintf(w, "No certificate of the old CAs is in force. Run omen ca replace again to delete them.\n")
+	case r.Stage == admin.StageSwitch:
+		plain.Fprintf(w, "No host is waited for. Run omen ca replace again to issue from the new CAs.\n")
+	default:
+		plain.Fprintf(w, "Run omen ca replace again to continue.\n")
+	}
+}
+
+func missingText(w io.Writer, r *admin.Replacement) {
+	plain.Fprintf(w, "%d of %d hosts trust the new roots. Waiting for:\n", r.Hosts-len(r.Missing), r.Hosts)
+	for _, m := range r.Missing {
+		why := "it follows within an hour, or at once by omen-agent renew there"
+		switch {
+		case m.State != openbao.Active:
+			why = "it is " + m.State
+		case m.Silent:
+			why = "its omen-agent reports no roots: upgrade it"
+		}
+		plain.Fprintf(w, "  %s\tseen %s\t%s\n", m.Host, ago(m.LastSeen, time.Now()), why)
+	}
+	plain.Fprintf(w, "Run omen ca replace again to continue. To go on without a host: omen ca replace --without HOST\n")
+}
