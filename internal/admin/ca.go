@@ -97,7 +97,7 @@ func (a *authority) describe(f openbao.Fleet, keylime bool) (all []CA) {
 
 // download returns where OpenBao gives a root to everybody, or "" if it does not have it.
 func (a *authority) download(f openbao.Fleet, root *x509.Certificate) string {
-	ca := cmp.Or(a.home(root), a.find(func(ca *openbao.CA) bool { return ca.Certificate().Equal(root) }))
+	ca := a.issuer(root)
 	if ca == nil {
 		return ""
 	}

@@ -4,6 +4,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"crypto/x509"
 	"fmt"
@@ -84,12 +85,16 @@ const successorPrefix = "after-"
 
 // successor returns the new root, or nil if there is none yet.
 func (a *authority) successor() *openbao.CA {
-	if last := a.roots[len(a.roots)-1]; last != a.root && a.home(last) != nil {
-		return a.home(last)
+	if last := a.roots[len(a.roots)-1]; last != a.root && a.issuer(last) != nil {
+		return a.issuer(last)
 	}
-	return a.find(func(ca *openbao.CA) bool {
-		return ca.Name == successorPrefix+fingerprint(a.root) && joindoc.IsRoot(ca.Certificate())
-	})
+	name := successorPrefix + fingerprint(a.root)
+	return a.find(func(ca *openbao.CA) bool { return ca.Name == name && joindoc.IsRoot(ca.Certificate()) })
+}
+
+// issuer returns an issuer that has a root, if possible with its key, or nil.
+func (a *authority) issuer(root *x509.Certificate) *openbao.CA {
+	return cmp.Or(a.home(root), a.find(func(ca *openbao.CA) bool { return ca.Certificate().Equal(root) }))
 }
 
 // isCross reports whether a CA is the new root as the old one has signed it.

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
 )
 
@@ -107,12 +106,12 @@ func (r *Replacement) planSwitch(hosts []openbao.Host) {
 		if !a.switched() {
 			r.makeDefault(a.nextSigner(), "issue from %q in %s")
 		}
-		if old := a.home(a.root); old != nil && old.Default && old.Mount != a.mount && !a.shared(r.bao) {
+		if old := a.home(a.root); old != nil && old.Default && old.Mount != a.mount && len(a.others(r.bao)) == 0 {
 			r.makeDefault(a.successor(), "make %q the default of %s")
 		}
 	}
-	if len(r.Steps) > 0 && len(r.choice.Without) > 0 {
-		r.note("until %s trusts the new roots, Keylime does not work there", strings.Join(r.choice.Without, ", "))
+	if len(r.Steps) > 0 && len(r.choice.Without) > 0 && r.fleet.KeylimeClients != nil {
+		r.note("Keylime does not work on a host until it trusts the new roots. Not waited for: %s", strings.Join(r.choice.Without, ", "))
 	}
 }
 
@@ -139,108 +138,6 @@ func (r *Replacement) count(hosts []openbao.Host) {
 // lags reports whether a list of fingerprints has the old root without the new one.
 func (a *authority) lags(roots []string) bool {
 	return slices.Contains(roots, fingerprint(a.root)) && !slices.Contains(roots, fingerprint(a.successor().Certificate()))
-}
-
-// shared reports whether a root in a mount of its own has signed valid certificates for others than
-// the fleet. Such a root is not ours to retire.
-func (a *authority) shared(bao *openbao.Client) bool {
-	old := a.home(a.root)
-	return old != nil && old.Mount != a.mount && slices.ContainsFunc(bao.Issued(old.Mount), func(i openbao.Issued) bool { return a.inForce(i, old) })
-}
-
-// inForce reports whether one of these CAs has signed a certificate that is no CA of the fleet. A
-// certificate counts if OpenBao does not name its issuer.
-func (a *authority) inForce(i openbao.Issued, cas ...*openbao.CA) bool {
-	ours := a.own(func(ca *openbao.CA) bool { return slices.Contains(i.Names, ca.Certificate().Subject.CommonName) })
-	return ours == nil && !slices.Contains(i.Names, a.root.Subject.CommonName) &&
-		slices.ContainsFunc(cas, func(ca *openbao.CA) bool { return i.Issuer == "" || i.Issuer == ca.Certificate().Subject.String() })
-}
-
-// retiredPrefix begins the name of a key that is to be deleted. OpenBao deletes a key only after its
-// issuers, and nothing else would tell which one it was.
-const retiredPrefix = "omen-retired-"
-
-// planDelete deletes the old CAs once no certificate of theirs is in force. The join document is
-// last: with it the replacement ends.
-func (r *Replacement) planDelete() {
-	for _, a := range r.all {
-		r.countOld(a)
-	}
-	if r.InForce > 0 {
-		return
-	}
-	for _, a := range r.all {
-		r.planRetirement(a)
-	}
-	r.note("phones, browsers and other machines that only trust the old root refuse all certificates from now on: omen ca shows the new one")
-	if len(r.choice.Without) > 0 {
-		r.note("unless %s trusts the new roots by now, it has to join again: omen join-line", strings.Join(r.choice.Without, ", "))
-	}
-	r.publish("store the join document with the new roots alone", func(a *authority) string { return encode(a.successor().Certificate()) })
-}
-
-// old returns the CAs of the own mount that are below the old root.
-func (a *authority) old() []*openbao.CA {
-	return where(a.below(a.root), func(ca *openbao.CA) bool { return ca.Mount == a.mount })
-}
-
-func (r *Replacement) countOld(a *authority) {
-	old := a.old()
-	for _, i := range r.bao.Issued(a.mount) {
-		if a.inForce(i, old...) {
-			if r.InForce++; r.Last == nil || i.Ends.After(r.Last.Ends) {
-				r.Last = &i
-			}
-		}
-	}
-	for _, role := range r.bao.Roles([]string{a.mount}, func(string) bool { return true }) {
-		if role.NoStore {
-			r.note("OpenBao does not keep the certificates of %s: make sure that they have been renewed", role.Path())
-		}
-	}
-}
-
-// planRetirement deletes the cross certificate, the old issuers, and then their keys. The root goes
-// before the CAs below it, which would otherwise look like those of others.
-func (r *Replacement) planRetirement(a *authority) {
-	gone := a.old()
-	if home := a.home(a.root); a.shared(r.bao) {
-		r.note("%q stays in %s: it has signed valid certificates for others", nameOf(a.root), home.Mount)
-	} else if home != nil {
-		gone = fleet.Union([]*openbao.CA{home}, gone...)
-	}
-	gone = append(where(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCross(ca) }), gone...)
-	var unchain, mark, issuers []openbao.Change
-	var names []string
-	for _, ca := range fleet.Union(a.old(), a.signer()) { // a chain must not name an issuer that is gone
-		unchain = append(unchain, openbao.Patch(ca.Path(), openbao.Fields{"manual_chain": []string{}}))
-	}
-	keys := a.retiredKeys(r.bao)
-	for _, ca := range gone {
-		issuers = append(issuers, openbao.Delete(ca.Path()))
-		if ca.Key != "" && a.find(func(other *openbao.CA) bool { return other.Key == ca.Key && !slices.Contains(gone, other) }) == nil {
-			path := ca.Mount + "/key/" + ca.Key
-			mark, keys = append(mark, openbao.Write(path, openbao.Fields{"key_name": retiredPrefix + ca.Key})), fleet.Union(keys, path)
-			names = append(names, fmt.Sprintf("%q in %s", nameOf(ca.Certificate()), ca.Mount))
-		}
-	}
-	changes := slices.Concat(mark, unchain, issuers)
-	for _, path := range keys {
-		changes = append(changes, openbao.Delete(path))
-	}
-	r.add("delete with their keys: "+cmp.Or(strings.Join(names, ", "), "what is left of the old CAs of "+a.mount), changes...)
-}
-
-// retiredKeys returns the paths of the keys that an interrupted run has left without an issuer.
-func (a *authority) retiredKeys(bao *openbao.Client) (paths []string) {
-	for _, mount := range fleet.Union([]string{a.mount}, a.successor().Mount) {
-		for id, key := range bao.PKIKeys(mount) {
-			if key.Name == retiredPrefix+id && a.find(func(ca *openbao.CA) bool { return ca.Key == id }) == nil {
-				paths = append(paths, mount+"/key/"+id)
-			}
-		}
-	}
-	return paths
 }
 
 // publish adds the step that stores a join document with other roots.

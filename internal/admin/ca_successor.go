@@ -21,8 +21,8 @@ import (
 // the chains, so that no host trusts a root that the fleet does not have.
 func (r *Replacement) planAnnounce() {
 	for _, a := range r.all {
-		if a.switched() && (a.successor() == nil || len(a.roots) == 1) {
-			r.bao.Failf("store a new join document with omen init", "OpenBao does not have the key of the root above the CA of %s", a.mount)
+		if a.switched() && a.successor() == nil {
+			r.bao.Failf("", "the new root above the CA of %s has been deleted from OpenBao", a.mount)
 		}
 	}
 	limits := r.limits()

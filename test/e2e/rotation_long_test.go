@@ -37,7 +37,7 @@ const (
 
 var generations = [2]string{"first", "second"}
 
-// TestRotation replaces both CAs as docs/operate.md says: new roots everywhere,
+// TestRotation replaces both CAs by hand, without cross certificates: new roots everywhere,
 // then leaves of the new CAs, then the old roots go. Judges are a real verifier and
 // Keylime's own client.
 func TestRotation(t *testing.T) {

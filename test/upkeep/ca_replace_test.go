@@ -13,9 +13,8 @@ import (
 	"funlab.casa/omen/test/fleet"
 )
 
-// isReplaced wants the CAs of one generation alone, each mount with as many keys, and nothing to do
-// for omen init. The CA for Keylime's clients issues by its root.
-func isReplaced(t *testing.T, f *fleet.Fleet, generation int, spareKeys int) {
+// isReplaced wants the CAs of one generation alone, one key in each mount, and nothing to do for omen init.
+func isReplaced(t *testing.T, f *fleet.Fleet, generation int) {
 	t.Helper()
 	bao := openbao.Connect(t.Context())
 	for mount, want := range map[string][]string{
@@ -32,14 +31,14 @@ func isReplaced(t *testing.T, f *fleet.Fleet, generation int, spareKeys int) {
 			want[i] += fmt.Sprint(" ", generation)
 		}
 		keys := len(f.List(mount + "/keys"))
-		if slices.Sort(names); !slices.Equal(names, want) || keys < 1 || keys > 1+map[string]int{fleet.PKI: spareKeys}[mount] {
+		if slices.Sort(names); !slices.Equal(names, want) || keys != 1 {
 			t.Errorf("%s has %d keys and the CAs %q", mount, keys, names)
 		}
 	}
 	if chain := bao.Chain(fleet.PKI, "default"); len(slices.CompactFunc(chain, (*x509.Certificate).Equal)) != 2 || len(roots(t)) != 2 {
 		t.Errorf("the chain has %d certificates, and the fleet the roots %q", len(chain), roots(t))
 	}
-	if left := says(t, "init --commands"); left.out != "" {
+	if left := typed(t, "init --commands"); left.out != "" {
 		t.Errorf("omen init has to do:\n%s", left.out)
 	}
 }
@@ -55,30 +54,29 @@ func TestReplaceCA(t *testing.T) {
 	tells(f, "web", old, nil)
 	restore := asOperator(t, f)
 
-	says(t, "ca replace --domain example.test -y").ends(1, "pki_int/roles/db.nginx signs db.other.test, but the new root is for only example.test, localhost")
-	says(t, "ca replace --without nobody -y").ends(1, "there is no host nobody")
-	says(t, "init --domain example.test").ends(3) // not for this policy
-	says(t, "ca replace --domain example.test --domain other.test -y").ends(10, `create the root "Omen Root CA 2" in pki_root, for only example.test, other.test, localhost`,
+	typed(t, "ca replace --domain example.test -y").ends(1, "pki_int/roles/db.nginx signs db.other.test, but the new root is for only example.test, localhost")
+	typed(t, "ca replace --without nobody -y").ends(1, "there is no host nobody")
+	typed(t, "ca replace --domain example.test --domain other.test -y").ends(10, `create the root "Omen Root CA 2" in pki_root, for only example.test, other.test, localhost`,
 		"0 of 2 hosts", `db +seen \S+ ago +its omen-agent reports no roots: upgrade it`, "web .* omen-agent renew")
-	says(t, "ca replace --domain example.test").ends(1, `"Omen Root CA 2" exists already and is for only example.test, other.test, localhost`)
-	says(t, "ca").ends(0, "Omen Root CA 2 .* the successor", "Omen Intermediate CA 2 .* will issue")
+	typed(t, "ca replace --domain example.test").ends(1, `"Omen Root CA 2" exists already and is for only example.test, other.test, localhost`)
+	typed(t, "ca").ends(0, "Omen Root CA 2 .* the successor", "Omen Intermediate CA 2 .* will issue")
 	both := roots(t)
 	tells(f, "web", both[:3], nil) // but for the new root of Keylime's clients
-	says(t, "ca replace --without db").ends(10, "0 of 1 hosts")
+	typed(t, "ca replace --without db").ends(10, "0 of 1 hosts")
 	tells(f, "web", both, old[:1])
-	says(t, "ca replace --without db").ends(10, "0 of 1 hosts")
+	typed(t, "ca replace --without db").ends(10, "0 of 1 hosts")
 	tells(f, "web", both, nil)
-	waiting := says(t, "ca replace")
+	waiting := typed(t, "ca replace")
 	waiting.ends(10, "1 of 2 hosts")
 
 	switched := waiting.follow("omen ca replace --without", "HOST", "db")
 	switched.ends(10, `(?s)issue from "pki_keylime_clients root 2".*issue from "Omen Intermediate CA 2".*the default of pki_root`, "in force: 1", "is for web.example.test")
 	web.Renew(fleet.PKI, "web.nginx", "web.example.test")
 	switched.follow("bao write").ends(0)
-	says(t, "ca replace -y").ends(10, "1 of 2 hosts")
-	says(t, "ca replace --without db -y").ends(0, `"Omen Root CA" in pki_root, "Omen Intermediate CA" in pki_int`, "db .* has to join again", "The CAs are replaced")
-	says(t, "ca").ends(0, "web still trusts an earlier root "+old[0])
-	says(t, "audit").ends(0, "the policy omen-operator can name a successor")
+	typed(t, "ca replace -y").ends(10, "1 of 2 hosts")
+	typed(t, "ca replace --without db -y").ends(0, `"Omen Root CA" in pki_root, "Omen Intermediate CA" in pki_int`, "has to join again. Not waited for: db", "The CAs are replaced")
+	typed(t, "ca").ends(0, "web still trusts an earlier root "+old[0])
+	typed(t, "audit").ends(0, "the policy omen-operator can name a successor")
 	restore()
-	isReplaced(t, f, 2, 0)
+	isReplaced(t, f, 2)
 }

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/test/fleet"
 )
 
-// says types a line without quotes.
-func says(t *testing.T, line string) *answer {
+// typed types a line without quotes.
+func typed(t *testing.T, line string) *answer {
 	t.Helper()
 	a := types(t, "", strings.Fields(line)...)
 	t.Logf("%s\n%s%s", a.line, a.errors, a.out)
@@ -29,7 +29,7 @@ func initialized(t *testing.T, flags string) *fleet.Fleet {
 	t.Helper()
 	f := server.New(t)
 	f.Delete("sys/mounts/" + fleet.PKI)
-	says(t, "init --yes --address "+os.Getenv("BAO_ADDR")+" "+flags).ends(0)
+	typed(t, "init --yes --address "+os.Getenv("BAO_ADDR")+" "+flags).ends(0)
 	return f
 }
 
@@ -56,21 +56,21 @@ func TestCA(t *testing.T) {
 	if ca := openbao.Connect(t.Context()).Chain(fleet.PKI, "default")[0]; fmt.Sprint(ca.PermittedDNSDomains) != "[example.test other.test localhost]" {
 		t.Errorf("the intermediate is for %q", ca.PermittedDNSDomains)
 	}
-	says(t, "init --domain other.test --domain example.test").ends(0, "OpenBao is ready")
-	wider := says(t, "init --domain third.test")
+	typed(t, "init --domain other.test --domain example.test").ends(0, "OpenBao is ready")
+	wider := typed(t, "init --domain third.test")
 	wider.ends(1, `"Omen Root CA" exists already and is for only example.test, other.test, localhost`)
 
-	root, err := pemtext.Certificates([]byte(says(t, "ca --pem").out))
+	root, err := pemtext.Certificates([]byte(typed(t, "ca --pem").out))
 	check(t, err)
 	sum, foreign := fmt.Sprintf("%x", sha256.Sum256(root[0].Raw)), strings.Repeat("9f", 32)
 	f.Enrol("web", "nginx", "web.example.test").LogIn()
 	f.Enrol("db", "nginx", "db.example.test").LogIn()
 	tells(f, "web", roots(t), []string{sum})
-	says(t, "ca").ends(0, `Omen Root CA +until 20\d\d-\d\d-\d\d  only example.test, other.test, localhost; addresses are not limited\n +SHA-256 `+sum[:4]+" "+sum[4:8],
+	typed(t, "ca").ends(0, `Omen Root CA +until 20\d\d-\d\d-\d\d  only example.test, other.test, localhost; addresses are not limited\n +SHA-256 `+sum[:4]+" "+sum[4:8],
 		"Omen Intermediate CA .* issues the certificates of hosts", "/v1/"+f.Namespace+"/pki_root/ca ", "all programs on web\n", "not reported by db\n")
 	tells(f, "db", []string{sum, foreign}, nil)
-	says(t, "ca").ends(10, "omen-agent on db; for all: trust = true", "db trusts an UNKNOWN root "+foreign)
+	typed(t, "ca").ends(10, "omen-agent on db; for all: trust = true", "db trusts an UNKNOWN root "+foreign)
 
 	wider.follow("omen init", "NAME", "new").ends(0, `"Omen Root CA", in new_root, for only third.test, localhost`)
-	says(t, "ca").ends(10, "not trusted on db, web")
+	typed(t, "ca").ends(10, "not trusted on db, web")
 }
