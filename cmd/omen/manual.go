@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"funlab.casa/omen/internal/autounseal"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/manual"
 )
@@ -17,14 +18,15 @@ func about(date time.Time) manual.About {
 		Description: `omen sets up OpenBao for hosts that log in with their TPM, adds hosts, defines which names each may have in its certificates,
 and shows their state. The program on the hosts is omen-agent(1).
 
-It connects to OpenBao like bao, with BAO_ADDR, BAO_CACERT, BAO_NAMESPACE, and BAO_TOKEN or the token of bao login. It stores no
-state of its own, and shows all changes before it asks for confirmation.`,
+It connects to OpenBao like bao, with BAO_ADDR, BAO_CACERT, BAO_NAMESPACE, and BAO_TOKEN or the token of bao login. Only omen
+auto-unseal stores state of its own. omen shows all changes before it asks for confirmation.`,
 		Exits:    exitEntries(),
 		Sections: []manual.Section{{Title: "FLEET FILE", Entries: keyEntries()}},
 		Files: []manual.Entry{
 			{Name: "fleet.toml", Text: "The fleet file, in the current folder."},
 			{Name: "/usr/share/doc/omen/examples/fleet.toml", Text: "An example."},
 			{Name: "/usr/share/omen/fleet.schema.json", Text: "The form of a fleet file, for editors: see omen schema."},
+			{Name: autounseal.File, Text: "The key shares of omen auto-unseal, sealed by the TPM."},
 		},
 		SeeAlso: []string{"omen-agent(1)"},
 	}

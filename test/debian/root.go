@@ -72,20 +72,21 @@ func (r Root) Lay(ctx context.Context, tools world.Tools, host *world.Host) erro
 			return err
 		}
 	}
-	if err := r.installPackage(ctx, tools); err != nil {
+	if err := r.InstallPackage(ctx, tools, "omen-agent"); err != nil {
 		return err
 	}
 	return r.Chroot(ctx, "systemctl", "enable", KeylimeAgent)
 }
 
-func (r Root) installPackage(ctx context.Context, tools world.Tools) error {
-	found, err := filepath.Glob(filepath.Join(tools.Module, "dist/out", "omen-agent_*_"+runtime.GOARCH+".deb"))
+// InstallPackage installs a .deb of make packages. The file stays, as /root/NAME.deb.
+func (r Root) InstallPackage(ctx context.Context, tools world.Tools, name string) error {
+	found, err := filepath.Glob(filepath.Join(tools.Module, "dist/out", name+"_*_"+runtime.GOARCH+".deb"))
 	if err != nil || len(found) != 1 {
 		return fmt.Errorf("packages %v, %v: run make packages", found, err) //nolint:errorlint // it may be nil
 	}
 	text, err := os.ReadFile(found[0])
-	if err := errors.Join(err, r.Write("/root/omen-agent.deb", string(text))); err != nil {
+	if err := errors.Join(err, r.Write("/root/"+name+".deb", string(text))); err != nil {
 		return err
 	}
-	return r.Chroot(ctx, "dpkg", "--install", "/root/omen-agent.deb")
+	return r.Chroot(ctx, "dpkg", "--install", "/root/"+name+".deb")
 }

@@ -115,6 +115,26 @@ func TestArchAgent(t *testing.T) {
 		"systemctl --no-reload disable --now "+units, "omen-agent --log-level=error detach", reload)
 }
 
+// A removal of omen says that OpenBao no longer opens itself. An upgrade does not, and starts nothing.
+func TestArchOperator(t *testing.T) {
+	r, d := newArchRoot(t), operatorPackage(saying{})
+	if calls := r.install(t, "v1.0.0", d); len(calls) > 0 {
+		t.Errorf("without key shares: %q", calls)
+	}
+	check(t, os.MkdirAll(r.path+"/var/lib/omen", 0o700))
+	check(t, os.WriteFile(r.path+"/var/lib/omen/auto-unseal.json", nil, 0o600))
+	if calls := r.install(t, "v1.0.1", d); len(calls) > 0 { // the output of daemon-reload is dropped
+		t.Errorf("upgrade: %q", calls)
+	}
+	said := outputOf(t, "pacman", append(r.pacman, "--remove", d.program)...)
+	log, err := os.ReadFile(r.pacman[slices.Index(r.pacman, "--logfile")+1])
+	check(t, err)
+	const waits = "OpenBao waits for people"
+	if !strings.Contains(said, waits) || !strings.Contains(said, "stop omen-auto-unseal.service") || strings.Count(string(log), waits) != 1 {
+		t.Errorf("%s\n%s", said, log)
+	}
+}
+
 // OpenBao finds the program that it runs after an upgrade, and after the package is removed.
 func TestArchPlugin(t *testing.T) {
 	r, versions := newArchRoot(t), []string{"v1.0.0", "v1.0.1"}

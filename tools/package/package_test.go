@@ -169,6 +169,7 @@ func (b batch) testContents(t *testing.T) {
 	for _, want := range []string{
 		"/usr/bin/omen", "/usr/share/man/man1/omen.1.gz", "/usr/share/bash-completion/completions/omen", "/usr/share/zsh/vendor-completions/_omen",
 		"/usr/share/fish/vendor_completions.d/omen.fish", "/usr/share/omen/fleet.schema.json", "/usr/share/doc/omen/examples/fleet.toml",
+		"/usr/lib/systemd/system/omen-auto-unseal.service",
 	} {
 		if !strings.Contains(list, " ."+want+"\n") {
 			t.Errorf("omen: no %s in\n%s", want, list)

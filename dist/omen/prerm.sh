@@ -1,0 +1,7 @@
+#!/bin/sh
+# SPDX-License-Identifier: Apache-2.0
+set -e
+
+if [ "$1" = remove ] && [ -e /var/lib/omen/auto-unseal.json ] && [ -d /run/systemd/system ]; then
+	deb-systemd-invoke stop omen-auto-unseal.service >/dev/null || true
+fi

@@ -1,0 +1,5 @@
+# SPDX-License-Identifier: Apache-2.0
+# shellcheck shell=sh
+if [ "$1" -eq 0 ] && [ -e /var/lib/omen/auto-unseal.json ] && [ -d /run/systemd/system ]; then
+	systemctl stop omen-auto-unseal.service || :
+fi

@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package autounseal
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/tpm"
+)
+
+// File is where the sealed shares are kept.
+const File = "/var/lib/omen/auto-unseal.json"
+
+const (
+	fileVersion = 1
+	maxFile     = 1 << 20
+)
+
+// kept is the content of [File].
+type kept struct {
+	Version int    `json:"version"`
+	Unit    string `json:"unit"`
+	Device  string `json:"tpm"`
+	listener
+	Shares []tpm.Blob `json:"shares"`
+}
+
+func (m Machine) file() string { return filepath.Join(m.Root, File) }
+
+// Keeps reports whether the machine has a file of key shares.
+func (m Machine) Keeps() bool {
+	_, err := os.Lstat(m.file())
+	return err == nil
+}
+
+// read reads the file. Whoever can write to it says where the shares are sent, so that must be root.
+func (m Machine) read() (k kept, err error) {
+	text, _, err := beneath.ReadVetted(m.file(), maxFile, func(info os.FileInfo) error { return beneath.OwnedByRoot(m.file(), info) })
+	if err == nil {
+		err = json.Unmarshal(text, &k)
+	}
+	switch {
+	case k.Version > fileVersion:
+		return kept{}, remedy.Errorf("upgrade omen, or run "+m.command(), "%s has version %d, and this omen reads version %d", File, k.Version, fileVersion)
+	case err == nil && (k.Version != fileVersion || k.Address == "" || k.Name == "" || len(k.Shares) == 0):
+		err = errors.New("the file is incomplete")
+	}
+	if err != nil {
+		return kept{}, remedy.Errorf("run "+m.command(), "read %s: %w", File, err)
+	}
+	return k, nil
+}
+
+// writeDurably replaces a file in one step, which a power cut does not undo.
+func writeDurably(path string, content []byte, mode uint32) error {
+	if err := beneath.WriteFileSynced(path, content, mode); err != nil {
+		return err
+	}
+	return syncFolder(filepath.Dir(path))
+}
+
+// syncFolder makes the entries of a folder durable, and its own, since it may be new.
+func syncFolder(path string) error {
+	for _, name := range []string{path, filepath.Dir(path)} {
+		folder, err := os.Open(name)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(folder.Sync(), folder.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// lock waits until nobody else enters shares or changes the file. The lock is on the folder, which
+// only root can open. It ends when the result is closed, or with the process.
+func (m Machine) lock(ctx context.Context) (*os.File, error) {
+	folder, err := os.Open(filepath.Dir(m.file()))
+	for err == nil {
+		if err = unix.Flock(int(folder.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
+			return folder, nil
+		}
+		if errors.Is(err, unix.EWOULDBLOCK) {
+			openbao.Sleep(ctx, pause)
+			err = context.Cause(ctx)
+		}
+	}
+	folder.Close()
+	return nil, fmt.Errorf("lock the key shares: %w", err)
+}

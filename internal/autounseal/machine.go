@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package autounseal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/tpm"
+)
+
+// Machine is a machine on which OpenBao runs. Unit and Device may be empty: then they are those of
+// the last time, or openbao.service and /dev/tpmrm0.
+type Machine struct {
+	Root   string // above /var and /etc; "" is /
+	Unit   string // of OpenBao
+	Device string // of the TPM
+}
+
+// command returns the command that sets this machine up again.
+func (m Machine) command() string {
+	words := []string{"omen", "auto-unseal"}
+	if m.Unit != "" {
+		words = append(words, "--unit", m.Unit)
+	}
+	if m.Device != "" {
+		words = append(words, "--tpm", m.Device)
+	}
+	return plain.Command(words...)
+}
+
+// Open waits until OpenBao listens, and enters the kept shares if it is sealed. It returns the type
+// of the seal: only one of the type [Shamir] is given shares.
+func (m Machine) Open(ctx context.Context) (seal string, err error) {
+	lock, err := m.lock(ctx) // a person may be checking new shares
+	if err != nil {
+		return "", remedy.Errorf("run "+m.command()+" as root", "%w", err)
+	}
+	defer lock.Close()
+	k, err := m.read()
+	if err != nil {
+		return "", err
+	}
+	seal, err = k.open(ctx)
+	switch {
+	case errors.Is(err, errOpen):
+		return seal, nil
+	case errors.Is(err, errWrong):
+		return seal, remedy.Errorf("run "+m.command(), "the key shares were changed: %w", err)
+	}
+	return seal, m.explain(k, err)
+}
+
+// open asks the TPM also if OpenBao is open, so that a run of the unit always checks it.
+func (k kept) open(ctx context.Context) (seal string, err error) {
+	s, err := k.await(ctx)
+	if err != nil || s.Type != Shamir {
+		return s.Type, err
+	}
+	if err := s.check(); err != nil {
+		return s.Type, err
+	}
+	shares, err := unseal(ctx, k.Device, k.Shares)
+	if err != nil {
+		return s.Type, err
+	}
+	return s.Type, k.enter(ctx, s, shares)
+}
+
+// explain adds what a failure of the TPM or of TLS means, and its remedy.
+func (m Machine) explain(k kept, err error) error {
+	switch {
+	case errors.Is(err, tpm.ErrAbsent):
+		return remedy.Errorf("enable the TPM in the firmware, or enter the shares: bao operator unseal",
+			"this machine has no TPM 2.0 (%s): OpenBao goes on waiting for key shares", k.Device)
+	case errors.Is(err, tpm.ErrStorage):
+		return remedy.Errorf("run "+m.command(), "the key shares were kept by another TPM, or this one was cleared")
+	case untrusted(err):
+		return remedy.Errorf("renew the listener's certificate if it has expired, then run "+m.command()+" with BAO_CACERT", "%w", err)
+	}
+	return err
+}
+
+// Off deletes the kept shares, and has nothing run when OpenBao starts. OpenBao stays as it is.
+func (m Machine) Off(ctx context.Context) error {
+	if err := needRoot(); err != nil {
+		return err
+	}
+	stopped := m.disable(ctx) // first, since the unit holds the lock while it waits for OpenBao
+	lock, err := m.lock(ctx)
+	if err == nil {
+		defer lock.Close()
+		err = remove(m.file())
+	}
+	if err = beneath.IgnoreAbsent(err); err != nil {
+		return fmt.Errorf("delete the key shares: %w", err)
+	}
+	return stopped
+}

@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package autounseal
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/tpm"
+)
+
+// Setup is what was found on a machine before it is given key shares. If Seal is not [Shamir],
+// there is nothing to do, and the other fields are empty.
+type Setup struct {
+	Seal      string
+	Threshold int    // how many shares open OpenBao
+	Unit      string // of OpenBao
+	Restarts  bool   // OpenBao is open, so only a restart can check the shares
+
+	machine Machine
+	kept    kept
+}
+
+// Prepare checks all that can be checked without key shares. It changes nothing.
+func (m Machine) Prepare(ctx context.Context, bao *openbao.Client) (*Setup, error) {
+	bao = bao.In("")
+	first := openbao.Get[status](bao, "sys/seal-status")
+	if err := bao.Err(); err != nil || first.Type != Shamir && first.Type != "" {
+		return &Setup{Seal: first.Type}, err
+	}
+	if err := cmp.Or(first.check(), needRoot()); err != nil {
+		return nil, err
+	}
+	k, err := m.survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var s status // of this node: BAO_ADDR may lead to another
+	if k.listener, s, err = findListener(bao, first.Sealed); err != nil {
+		return nil, err
+	}
+	return &Setup{Seal: s.Type, Threshold: s.Threshold, Unit: k.Unit, Restarts: !s.Sealed, machine: m, kept: k}, s.check()
+}
+
+func needRoot() error {
+	if os.Geteuid() != 0 {
+		return remedy.Errorf("run it as root", "only root can change how OpenBao starts")
+	}
+	return nil
+}
+
+// survey finds the TPM and OpenBao's unit.
+func (m Machine) survey(ctx context.Context) (k kept, err error) {
+	last, _ := m.read() // a file that is missing or damaged is replaced
+	k = kept{Version: fileVersion, Device: cmp.Or(m.Device, last.Device, tpm.DefaultDevice)}
+	if err := withStorage(ctx, k.Device, func(*tpm.Storage) error { return nil }); err != nil {
+		return k, m.explain(k, err)
+	}
+	k.Unit, err = findUnit(ctx, cmp.Or(m.Unit, last.Unit, defaultUnit))
+	return k, err
+}
+
+// Keep has the TPM seal the shares, and opens OpenBao with what it gives back. Only then are they
+// kept, and entered at each start.
+func (s *Setup) Keep(ctx context.Context, shares Shares) (err error) {
+	if s.kept.Shares, err = seal(ctx, s.kept.Device, shares); err == nil {
+		shares, err = unseal(ctx, s.kept.Device, s.kept.Shares)
+	}
+	if err != nil {
+		return remedy.Errorf("nothing was changed", "the TPM does not keep the key shares: %w", err)
+	}
+	if err := s.replace(ctx, shares); err != nil {
+		return &remedy.Error{Err: err, Hint: s.aftermath(ctx, err)}
+	}
+	if _, err := systemctl(ctx, "restart", ownUnit); err != nil { // it finds TPM and listener from its sandbox
+		return remedy.Errorf("read why: journalctl -u "+ownUnit, "OpenBao is open, but will not open itself: %w", err)
+	}
+	return nil
+}
+
+// replace holds the lock while it tries the shares. The unit, which starts with OpenBao, waits
+// meanwhile. So it enters the previous shares if these are wrong, or this process is killed.
+func (s *Setup) replace(ctx context.Context, shares Shares) error {
+	m := s.machine
+	folder := filepath.Dir(m.file())
+	if err := errors.Join(os.MkdirAll(folder, 0o700), os.Chmod(folder, 0o700)); err != nil {
+		return err
+	}
+	lock, err := m.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := s.try(ctx, shares); err != nil {
+		return err
+	}
+	text, err := json.MarshalIndent(s.kept, "", "  ")
+	if err == nil {
+		err = writeDurably(m.file(), append(text, '\n'), 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	return m.enable(context.WithoutCancel(ctx), s.Unit)
+}
+
+func (s *Setup) try(ctx context.Context, shares Shares) error {
+	if s.Restarts {
+		if err := restart(ctx, s.Unit); err != nil {
+			return err
+		}
+	}
+	now, err := s.kept.await(ctx)
+	if err != nil {
+		return err
+	}
+	if s.Restarts && !now.Sealed {
+		return remedy.Errorf("name the unit of OpenBao with --unit, and stop other programs that unseal it",
+			"OpenBao is open after a restart of %s, so the key shares could not be checked", s.Unit)
+	}
+	return s.kept.enter(ctx, now, shares)
+}
+
+// aftermath says how OpenBao is after a failure, and what to do.
+func (s *Setup) aftermath(ctx context.Context, failure error) string {
+	next := cmp.Or(remedy.Of(failure), "enter them again: "+s.machine.command())
+	if s.Restarts && errors.Is(failure, errWrong) && s.machine.Keeps() {
+		_, _ = systemctl(ctx, "start", ownUnit) // waits for it; the status below is its result
+	}
+	switch now, err := s.kept.status(ctx); {
+	case err != nil:
+		return "OpenBao may be sealed (bao status); " + next
+	case now.Sealed:
+		return "OpenBao is sealed; " + next
+	case errors.Is(failure, errWrong) && s.machine.Keeps():
+		return "OpenBao is open, and the previous key shares are still kept; to replace them, " + next
+	}
+	return "OpenBao is open; " + next
+}

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package autounseal
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"funlab.casa/omen/internal/tpm"
+)
+
+// Shares are key shares of OpenBao. They do not print, log or serialise.
+type Shares struct {
+	all *[][]byte // fmt shows a pointer as an address, also where it cannot call Format
+}
+
+// A share is an AES key, followed by one byte if the key was split.
+const minShare, maxShare = 16, 33
+
+// Add adds a share in base64 or hexadecimal, as OpenBao prints it.
+func (s *Shares) Add(text string) error {
+	share, err := hex.DecodeString(text)
+	if err != nil {
+		share, err = base64.StdEncoding.DecodeString(text)
+	}
+	switch {
+	case err != nil || len(share) < minShare || len(share) > maxShare:
+		return errors.New("this is not a key share: expected 44 characters of base64, or hexadecimal")
+	case slices.ContainsFunc(s.list(), func(other []byte) bool { return bytes.Equal(share, other) }):
+		return errors.New("this key share was entered before")
+	}
+	s.add(share)
+	return nil
+}
+
+func (s *Shares) add(share []byte) { s.all = new(append(s.list(), share)) }
+
+func (s Shares) list() [][]byte {
+	if s.all == nil {
+		return nil
+	}
+	return *s.all
+}
+
+// Len returns the number of shares.
+func (s Shares) Len() int { return len(s.list()) }
+
+// Format hides the shares from every verb.
+func (Shares) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, "[key shares]") }
+
+// seal has a TPM seal each share. There is no PCR policy: a firmware update takes effect at the
+// next boot, and that may be the one after a power cut.
+func seal(ctx context.Context, device string, shares Shares) (blobs []tpm.Blob, err error) {
+	err = withStorage(ctx, device, func(storage *tpm.Storage) error {
+		for _, share := range shares.list() {
+			blob, err := storage.Seal(ctx, share, tpm.SealPolicy{})
+			if err != nil {
+				return err
+			}
+			blobs = append(blobs, blob)
+		}
+		return nil
+	})
+	return blobs, err
+}
+
+// unseal gets the shares back from the TPM that sealed them.
+func unseal(ctx context.Context, device string, blobs []tpm.Blob) (shares Shares, err error) {
+	err = withStorage(ctx, device, func(storage *tpm.Storage) error {
+		for _, blob := range blobs {
+			share, err := storage.Unseal(ctx, blob, tpm.SealPolicy{})
+			if err != nil {
+				return err
+			}
+			shares.add(share)
+		}
+		return nil
+	})
+	return shares, err
+}
+
+func withStorage(ctx context.Context, device string, use func(*tpm.Storage) error) error {
+	chip, err := tpm.Open(ctx, tpm.Config{Device: device})
+	if err != nil {
+		return err
+	}
+	storage, err := chip.Storage(ctx, nil)
+	if err == nil {
+		err = errors.Join(use(storage), storage.Close(ctx))
+	}
+	return errors.Join(err, chip.Close())
+}
