@@ -16,7 +16,6 @@ import (
 
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/autounseal"
-	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
 )
 
@@ -65,7 +64,7 @@ func (c *autoUnsealCommand) Run(j *job) error {
 }
 
 func (c *autoUnsealCommand) setUp(j *job, m autounseal.Machine) error {
-	s, err := m.Prepare(j.ctx, openbao.Connect(j.ctx))
+	s, err := m.Prepare(j.ctx)
 	if err != nil {
 		return err
 	}

@@ -167,8 +167,12 @@ func (m *sealedMachine) kept() string {
 
 func TestAutoUnsealKeepsAndEnters(t *testing.T) {
 	m := newSealedMachine(t)
+	t.Setenv("HOME", m.root)
+	t.Setenv("BAO_TOKEN", "") // nobody can log in while it is sealed
 	m.want(m.piped(), "\ufeff"+paperShares[0]+" \r\n\r\nUnseal Key 2: "+strings.ToUpper(paperShares[1])+"\r\nspare\r\n", 0, "will open itself")
 	m.wantNoShare(m.kept())
+	m.want(m.piped(), "", exitOther, "bao login")
+	t.Setenv("BAO_TOKEN", "s.test")
 	m.change(func() { m.listener["address"] = "192.0.2.1:8200" }) // of the active node
 	code, said := m.run(t.Context(), autoUnsealCommand{Yes: true}, strings.NewReader(strings.Join(paperShares, "\n")), "json")
 	if code != 0 || !strings.Contains(said, `"shares_kept": true`) || !strings.Contains(said, `"restarted": true`) || !strings.Contains(m.kept(), `"version": 1`) {

@@ -121,7 +121,7 @@ func found(t *testing.T, nodes []*node) (paper []string) {
 	t.Setenv("BAO_TOKEN", made.RootToken)
 	for _, n := range nodes {
 		n.api.SetToken(made.RootToken)
-		await(t, func() error { _, err := n.Prepare(t.Context(), n.connect()); return err })
+		await(t, func() error { _, err := n.ask(); return err })
 		n.keep(made.KeysB64)
 	}
 	await(t, func() error {
@@ -237,13 +237,14 @@ func (n *node) start() {
 	check(n.t, n.process.Start())
 }
 
-func (n *node) connect() *openbao.Client {
-	return openbao.Connect(n.t.Context()).At(n.api.Address(), "")
+func (n *node) ask() (*Setup, error) {
+	n.t.Setenv("BAO_ADDR", n.api.Address())
+	return n.Prepare(n.t.Context())
 }
 
 func (n *node) prepare() *Setup {
 	n.t.Helper()
-	s, err := n.Prepare(n.t.Context(), n.connect())
+	s, err := n.ask()
 	check(n.t, err)
 	return s
 }

@@ -26,7 +26,7 @@ import (
 const elsewhere = "run this on the machine of OpenBao, with BAO_ADDR set to the address of that node"
 
 // findListener finds the listener of this machine's OpenBao, and asks it for its status.
-func findListener(bao *openbao.Client, sealed bool) (l listener, s status, err error) {
+func findListener(ctx context.Context, bao *openbao.Client, sealed bool) (l listener, s status, err error) {
 	server, err := url.Parse(bao.Address)
 	if err != nil || server.Scheme != "https" {
 		return l, s, remedy.Errorf("set BAO_ADDR, such as https://bao.example.test:8200", "key shares are only sent by TLS, not to %s", bao.Address)
@@ -35,15 +35,17 @@ func findListener(bao *openbao.Client, sealed bool) (l listener, s status, err e
 	var addresses []string
 	port := cmp.Or(server.Port(), "443")
 	if !sealed { // a sealed OpenBao does not show its configuration
-		addresses = here(bao.Context(), configured(bao, port)...)
+		operator := openbao.Connect(ctx).In("")
+		addresses = here(ctx, configured(operator, port)...)
+		bao.Fail(operator.Err())
 	}
 	if len(addresses) == 0 { // a standby may show that of the active node
-		addresses = here(bao.Context(), net.JoinHostPort(server.Hostname(), port))
+		addresses = here(ctx, net.JoinHostPort(server.Hostname(), port))
 	}
 	if err := bao.Err(); err != nil {
 		return l, s, err
 	}
-	return l.among(bao.Context(), addresses)
+	return l.among(ctx, addresses)
 }
 
 // among returns the listener at the first of the addresses that answers.

@@ -27,9 +27,10 @@ type Setup struct {
 	kept    kept
 }
 
-// Prepare checks all that can be checked without key shares. It changes nothing.
-func (m Machine) Prepare(ctx context.Context, bao *openbao.Client) (*Setup, error) {
-	bao = bao.In("")
+// Prepare checks all that can be checked without key shares. It changes nothing. OpenBao is
+// the one of BAO_ADDR; a token is only needed if it is open.
+func (m Machine) Prepare(ctx context.Context) (*Setup, error) {
+	bao := openbao.ConnectAnonymously(ctx).In("")
 	first := openbao.Get[status](bao, "sys/seal-status")
 	if err := bao.Err(); err != nil || first.Type != Shamir && first.Type != "" {
 		return &Setup{Seal: first.Type}, err
@@ -42,7 +43,7 @@ func (m Machine) Prepare(ctx context.Context, bao *openbao.Client) (*Setup, erro
 		return nil, err
 	}
 	var s status // of this node: BAO_ADDR may lead to another
-	if k.listener, s, err = findListener(bao, first.Sealed); err != nil {
+	if k.listener, s, err = findListener(ctx, bao, first.Sealed); err != nil {
 		return nil, err
 	}
 	return &Setup{Seal: s.Type, Threshold: s.Threshold, Unit: k.Unit, Restarts: !s.Sealed, machine: m, kept: k}, s.check()
