@@ -1,11 +1,10 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# For all formats: dpkg says remove, rpm says 0. Only a purge deletes the key shares, since they
-# may be the last ones that anybody has.
+# Only a purge deletes the key shares, since they may be the last ones that anybody has.
 set -e
 
 kept=/var/lib/omen/auto-unseal.json
-if { [ "$1" = remove ] || [ "$1" = 0 ]; } && [ -e "$kept" ]; then
+if [ "$1" = remove ] && [ -e "$kept" ]; then
 	if [ -d /run/systemd/system ]; then
 		systemctl --system daemon-reload >/dev/null || true
 	fi

@@ -36,8 +36,9 @@ type computer struct {
 	*guest
 	dir      string
 	tpm      *tpmsim.State
-	network  string // QEMU's -netdev
-	emulated bool   // by instructions, since /dev/kvm does not serve
+	network  string        // QEMU's -netdev
+	emulated bool          // by instructions, since /dev/kvm does not serve
+	slower   time.Duration // how much longer an emulated boot may take
 
 	qemu  *os.Process
 	ended chan struct{}
@@ -85,7 +86,11 @@ func (c *computer) bootOnce(ctx context.Context, kernel []string) error {
 	if err := c.switchOn(ctx, kernel); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, answers)
+	patience := answers
+	if c.emulated {
+		patience += c.slower
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if err := c.await(ctx, c.dead); err != nil {
 		return fmt.Errorf("boot: %w\n%s\n%s", err, c.tail("qemu"), c.tail("console"))

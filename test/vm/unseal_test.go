@@ -65,7 +65,7 @@ func newServer(ctx context.Context, t *testing.T) *machine {
 	var err error
 	m.computer, err = newComputer(ctx, dir, string(root), tpmsim.DeviceState(t, 0), "restrict=on,hostfwd=tcp:"+website+"-:443")
 	m.Must(err)
-	m.Machine = m.computer
+	m.Machine, m.computer.slower = m.computer, slow // OpenBao starts beside the guest agent
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(m.Inside("journalctl", "--no-pager", "-b", "-n", "150", "-o", "short-monotonic", "-u", "omen*", "-u", "openbao", "-u", "nginx"))

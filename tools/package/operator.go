@@ -28,7 +28,7 @@ hosts have omen-agent.`,
 		},
 		scripts: map[string]map[string]string{
 			"deb": {"postinst": "dist/omen/post.sh", "prerm": "dist/omen/prerm.sh", "postrm": "dist/omen/postrm.sh"},
-			"rpm": {"postinst": "dist/omen/post.sh", "prerm": "dist/omen/preun.sh", "postrm": "dist/omen/postrm.sh"},
+			"rpm": {"postinst": "dist/omen/post.sh", "prerm": "dist/omen/preun.sh", "postrm": "dist/omen/postun.sh"},
 		},
 		recommends: map[string][]string{"deb": {"openssh-client"}, "rpm": {"openssh-clients"}},
 		override:   "dist/deb/omen.lintian-overrides",

@@ -1,0 +1,12 @@
+# SPDX-License-Identifier: Apache-2.0
+# shellcheck shell=sh
+# The key shares stay, since they may be the last ones that anybody has.
+kept=/var/lib/omen/auto-unseal.json
+if [ "$1" -eq 0 ] && [ -e "$kept" ]; then
+	if [ -d /run/systemd/system ]; then
+		systemctl daemon-reload || :
+	fi
+	echo "omen: OpenBao waits for people to enter key shares again after its next start." >&2
+	echo "omen: $kept stays, for the case that you install omen again." >&2
+	echo "omen: Until you delete that file, whoever has the whole machine can open OpenBao." >&2
+fi
