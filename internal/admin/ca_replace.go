@@ -41,7 +41,8 @@ type Replacement struct {
 
 	choice Succession
 	fleet  openbao.Fleet
-	all    []*authority // that are replaced
+	all    []*authority   // that are replaced
+	hosts  []openbao.Host // that are waited for
 }
 
 // Missing is a host that does not trust the new roots, as far as it has said.
@@ -60,11 +61,11 @@ func ReplaceCA(bao *openbao.Client, choice Succession) *Replacement {
 	if begun := where(r.all, func(a *authority) bool { return len(a.roots) > 1 }); len(begun) > 0 {
 		r.all = begun // a CA that was added since is new already
 	}
-	hosts := r.awaited()
+	r.hosts = r.awaited()
 	for _, stage := range []struct {
 		name Stage
 		plan func()
-	}{{StageAnnounce, r.planAnnounce}, {StageSwitch, func() { r.planSwitch(hosts) }}, {StageDelete, r.planDelete}} {
+	}{{StageAnnounce, r.planAnnounce}, {StageSwitch, r.planSwitch}, {StageDelete, r.planDelete}} {
 		if bao.Err() == nil && len(r.Steps)+len(r.Missing) == 0 {
 			r.Stage = stage.name
 			stage.plan()
@@ -91,27 +92,35 @@ func (r *Replacement) awaited() []openbao.Host {
 
 // planSwitch has the new CAs issue once all hosts trust them. Keylime's clients come first, and the
 // mount of the root last. A CA that has expired issues nothing, so nobody gains by waiting.
-func (r *Replacement) planSwitch(hosts []openbao.Host) {
-	due := where(r.all, func(a *authority) bool {
-		return !a.switched() && (expired(a.root) || expired(a.signer().Certificate()))
-	})
+func (r *Replacement) planSwitch() {
+	waiting := r.unswitched()
+	due := where(waiting, func(a *authority) bool { return expired(a.root) || expired(a.signer().Certificate()) })
 	if len(due) == 0 {
-		if r.count(hosts); len(r.Missing) > 0 {
-			r.Stage = map[bool]Stage{true: StageSwitch, false: StageDelete}[slices.ContainsFunc(r.all, func(a *authority) bool { return !a.switched() })]
+		if len(waiting) > 0 && !r.allFollow() {
 			return
 		}
 		due = r.all
 	}
 	for _, a := range slices.Backward(due) {
-		if !a.switched() {
-			r.makeDefault(a.nextSigner(), "issue from %q in %s")
-		}
-		if old := a.home(a.root); old != nil && old.Default && old.Mount != a.mount && len(a.others(r.bao)) == 0 {
-			r.makeDefault(a.successor(), "make %q the default of %s")
-		}
+		r.switchOver(a)
 	}
 	if len(r.Steps) > 0 && len(r.choice.Without) > 0 && r.fleet.KeylimeClients != nil {
 		r.note("Keylime does not work on a host until it trusts the new roots. Not waited for: %s", strings.Join(r.choice.Without, ", "))
+	}
+}
+
+func (r *Replacement) unswitched() []*authority {
+	return where(r.all, func(a *authority) bool { return !a.switched() })
+}
+
+// switchOver leaves the default of a root's mount alone while others use that root.
+func (r *Replacement) switchOver(a *authority) {
+	if !a.switched() {
+		r.makeDefault(a.nextSigner(), "issue from %q in %s")
+	}
+	old, next := a.home(a.root), a.successor()
+	if old != nil && old.Default && old.Mount != a.mount && old.Mount == next.Mount && len(a.others(r.bao)) == 0 {
+		r.makeDefault(next, "make %q the default of %s")
 	}
 }
 
@@ -121,9 +130,10 @@ func (r *Replacement) makeDefault(ca *openbao.CA, words string) {
 
 func expired(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) }
 
-// count finds the hosts that trust an old root without its successor, or do not say.
-func (r *Replacement) count(hosts []openbao.Host) {
-	for _, h := range hosts {
+// allFollow reports whether no host is missing. One is if it trusts an old root without its
+// successor, or has certificates and reports no roots.
+func (r *Replacement) allFollow() bool {
+	for _, h := range r.hosts {
 		said := cmp.Or(h.Reported(), new(report.Report))
 		silent := len(trusted(h)) == 0 && (h.Report == nil || slices.ContainsFunc(said.Certificates, func(c report.Certificate) bool { return c.Serial != "" }))
 		if silent || slices.ContainsFunc(r.all, func(a *authority) bool { return a.lags(said.Roots) || a.lags(said.SystemRoots) }) {
@@ -133,6 +143,7 @@ func (r *Replacement) count(hosts []openbao.Host) {
 			r.Hosts++
 		}
 	}
+	return len(r.Missing) == 0
 }
 
 // lags reports whether a list of fingerprints has the old root without the new one.

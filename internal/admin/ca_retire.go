@@ -46,9 +46,12 @@ func (a *authority) isOurs(bao *openbao.Client, i openbao.Issued) bool {
 // issuers, and nothing else would tell which one it was.
 const retiredPrefix = "omen-retired-"
 
-// planDelete deletes the old CAs once no certificate of theirs is in force. The join document is
-// last: with it the replacement ends.
+// planDelete deletes the old CAs once all hosts follow and no certificate of theirs is in force. The
+// join document is last: with it the replacement ends.
 func (r *Replacement) planDelete() {
+	if !r.allFollow() {
+		return
+	}
 	for _, a := range r.all {
 		r.countOld(a)
 	}

@@ -26,7 +26,7 @@ func (r *Replacement) planAnnounce() {
 		}
 	}
 	limits := r.limits()
-	waiting := where(r.all, func(a *authority) bool { return !a.switched() })
+	waiting := r.unswitched()
 	for _, a := range waiting {
 		if a.home(a.root) == nil && a.own(a.isCross) == nil {
 			r.planElsewhere(a, limits[a])

@@ -8,8 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -200,7 +200,7 @@ func (c *rotation) wantSettled(ctx context.Context, t *testing.T, first []string
 		t.Errorf("omen ca says\n%s", c.types(ctx, t, "omen ca", 0))
 	}
 	for _, h := range []*world.Host{c.Spire, c.Auth} {
-		if said := check(h.Must(ctx, "omen-agent", "status"))(t).Stdout; strings.Contains(said, "due now") {
+		if said := check(h.Must(ctx, "omen-agent", "status"))(t).Stdout; !regexp.MustCompile(`next renewal .*, in `).MatchString(said) {
 			t.Errorf("%s has more to do:\n%s", h.Name, said)
 		}
 	}
