@@ -32,12 +32,16 @@ func TestReplacementCut(t *testing.T) {
 		wasCut = false
 		oldKeys := keysOf(bao)
 		for _, stage := range []Stage{StageAnnounce, StageSwitch, StageDelete} {
+			before := bao.Lock().Digest
 			wasCut = cut(t, bao, way, stage, at) || wasCut
 			if shown := CAs(bao); shown.Unknown() {
 				t.Errorf("%s, cut after write %d: %+v", stage, at, shown.Strays[0])
 			}
 			if r := ReplaceCA(bao, Succession{}); r.Stage == stage {
 				check(t, r.Do())
+			}
+			if bao.Lock().Digest != before { // OpenBao keeps only sixteen
+				f.Delete(testfleet.Auth + "/join-document/" + before)
 			}
 			if stage != StageDelete {
 				hostsFollow(t, bao)

@@ -7,8 +7,8 @@
 //
 // In make test the agent is Keylime's last Python agent, run by agent.py. It makes
 // a new attestation key whenever it starts, which a registrar of today refuses, so
-// that it cannot be restarted; make test-keylime-agent, with a Rust agent given
-// from outside, plays the same and adds renewals. The package itself is empty. It
-// never looks into a program, and never waits for time to pass, only for a
-// condition.
+// that it is only restarted with keep_ak.py; make test-keylime-agent, with a Rust
+// agent given from outside, plays the same and adds renewals. The package itself is
+// empty. It never looks into a program, and never waits for time to pass, only for
+// a condition.
 package attestation
