@@ -38,6 +38,7 @@ func (f *fleet) calls() []call {
 	check(f.t, err)
 	_, answer := f.answered(host, to(byAllowList))
 	_, ahead := f.answered(host, to(byAllowList))
+	f.speakAs(idOf(f.t, host))
 	document := map[string]any{"document": `{"version": 1}`}
 	joining := documentName([]byte(`{"version": 1}`))
 	return []call{
@@ -50,7 +51,8 @@ func (f *fleet) calls() []call {
 		{update, "role/other", map[string]any{"way_in": "ticket", "pcrs": "7"}}, {remove, "role/other", nil},
 		{list, "host/", nil}, {list, "hosts/detailed/", nil}, {read, "host/spire", nil},
 		{update, challengePath, body(f.t, request)}, {logical.AliasLookaheadOperation, loginPath, ahead}, {update, loginPath, answer},
-		{update, "host/spire", map[string]any{"roles": "allow-list"}}, {update, "host/spire/quarantine", nil},
+		{update, "host/spire", map[string]any{"roles": "allow-list"}}, {update, "quarantine", map[string]any{"tpm_id": numbered(9)}},
+		{update, "host/spire/quarantine", nil},
 		{update, "host/spire/replace", map[string]any{"tpm_ids": numbered(1)}}, {remove, "host/spire", nil},
 		{update, "inventory", map[string]any{"hosts": text(f.t, inventory(8)[6:])}},
 		{list, tombstonePrefix, nil}, {read, tombstonePrefix + idOf(f.t, gone), nil}, {remove, tombstonePrefix + idOf(f.t, gone), nil},

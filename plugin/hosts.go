@@ -34,6 +34,8 @@ type host struct {
 	State              hostState `json:"state"`
 	WayIn              wayIn     `json:"way_in"`
 	Enrolled           time.Time `json:"enrolled"`
+
+	StateChange stateChange `json:"state_change,omitzero"`
 }
 
 // hostState says whether a host may log in.

@@ -94,6 +94,9 @@ func hostResponseFields() map[string]*framework.FieldSchema {
 		Type: framework.TypeMap, Description: "Why the last login attempt was refused: at, rule, detail. Empty after a " +
 			"successful login and after a fail-over.",
 	}
+	fields["state_change"] = &framework.FieldSchema{
+		Type: framework.TypeMap, Description: "The last change of the state: at, by (a host, or the display name of a token), reason. Empty: there was none.",
+	}
 	fields["report"] = &framework.FieldSchema{
 		Type: framework.TypeMap, Description: "The last report of the host, with the time (at) when it was stored. Empty: it has sent none.",
 	}
@@ -131,6 +134,7 @@ func (b *backend) describe(ctx context.Context, s logical.Storage, name string, 
 		"state": string(h.State), "way_in": string(h.WayIn), "enrolled": h.Enrolled.Format(time.RFC3339),
 		"last_seen": "", "ak_name": "", "firmware": "", "reset_count": 0, "restart_count": 0,
 		"boot": "", "would_refuse": []string{}, "last_refusal": b.lastRefusal(h), "report": last,
+		"state_change": h.StateChange.describe(),
 	}
 	if len(h.TPMIDs) == 0 {
 		return data, nil

@@ -4,18 +4,49 @@ package plugin
 
 import (
 	"context"
+	"strings"
+	"time"
 
 	"github.com/openbao/openbao/sdk/v2/framework"
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// acts are what an operator can do to a host, by the last word of the path.
-var acts = map[string]func(h *host, p *pin){
-	"enable":     func(h *host, _ *pin) { h.State = hostActive },
-	"disable":    func(h *host, _ *pin) { h.State = hostDisabled },
-	"quarantine": func(h *host, _ *pin) { h.State = hostQuarantined },
-	// After TPM2_Clear or work on the board the counters begin again.
-	"accept-reset": func(_ *host, p *pin) { p.ResetCount, p.RestartCount = 0, 0 },
+// states are those that an operator can give a host, by the last word of the path.
+var states = map[string]hostState{"enable": hostActive, "disable": hostDisabled, "quarantine": hostQuarantined}
+
+// stateChange says how a host came by its state.
+type stateChange struct {
+	At     time.Time `json:"at"`
+	By     string    `json:"by"` // the name of a host, or the display name of an operator's token
+	Reason string    `json:"reason,omitempty"`
+}
+
+// changeState keeps the earlier change if the state stays: it has the reason.
+func (h *host) changeState(to hostState, c stateChange) {
+	if h.State != to {
+		h.State, h.StateChange = to, stateChange{c.At, shortASCII(c.By), shortASCII(c.Reason)}
+	}
+}
+
+// describe returns no fields for a state that has never changed.
+func (c stateChange) describe() map[string]any {
+	if c.At.IsZero() {
+		return map[string]any{}
+	}
+	return map[string]any{"at": c.At.Format(time.RFC3339), "by": c.By, "reason": c.Reason}
+}
+
+// maxReason bounds the texts of a stateChange, in bytes.
+const maxReason = 256
+
+// shortASCII makes a text fit to be stored and shown. It refuses none: a quarantine must not fail by its reason.
+func shortASCII(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r < ' ' || r > '~' {
+			return '?'
+		}
+		return r
+	}, text[:min(len(text), maxReason)])
 }
 
 func (b *backend) pathHostAct() *framework.Path {
@@ -48,28 +79,24 @@ func (b *backend) act(ctx context.Context, req *logical.Request, d *framework.Fi
 		if h == nil {
 			return mistake("host does not exist")
 		}
-		return actOn(ctx, e, name, h, act)
+		if act == "accept-reset" {
+			return acceptReset(ctx, e, h)
+		}
+		h.changeState(states[act], stateChange{At: b.wallClock().UTC(), By: req.DisplayName})
+		return save(ctx, e, hostPrefix+name, h)
 	}))
 }
 
-func actOn(ctx context.Context, e *edit, name string, h *host, act string) error {
-	p := new(pin)
-	if len(h.TPMIDs) > 0 {
-		stored, err := load[pin](ctx, e, pinPrefix+string(h.TPMIDs[0]))
-		if err != nil {
-			return err
-		}
-		if stored != nil {
-			p = stored
-		}
+// acceptReset clears the counters, which begin again after TPM2_Clear or work on the board.
+func acceptReset(ctx context.Context, e *edit, h *host) error {
+	if len(h.TPMIDs) == 0 {
+		return nil
 	}
-	acts[act](h, p)
-	if act != "accept-reset" {
-		return save(ctx, e, hostPrefix+name, h)
+	p, err := load[pin](ctx, e, pinPrefix+string(h.TPMIDs[0]))
+	if err != nil || p == nil || len(p.AK) == 0 {
+		return err // nothing is known yet that could have gone back
 	}
-	if len(h.TPMIDs) == 0 || len(p.AK) == 0 {
-		return nil // nothing is known yet that could have gone back
-	}
+	p.ResetCount, p.RestartCount = 0, 0
 	e.unseen = append(e.unseen, h.TPMIDs[0])
 	return save(ctx, e, pinPrefix+string(h.TPMIDs[0]), p)
 }

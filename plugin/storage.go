@@ -34,6 +34,8 @@ const (
 	approvalPrefix  = "approval/"
 	codePrefix      = "code/" // code of a TPM that is approved and has not come → owner
 
+	quarantinesKey = "quarantines"
+
 	fleetKey           = "fleet"
 	joinDocumentPrefix = "join-document/" // SHA-256 → the document as it is
 )

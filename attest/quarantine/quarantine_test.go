@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package quarantine
+
+import "testing"
+
+func TestCheck(t *testing.T) {
+	for answer, valid := range map[Answer]bool{
+		{Done, "web1"}: true, {Stopped, "web1"}: true, {Unknown, ""}: true,
+		{}: false, {Done, ""}: false, {Done, "web1\n"}: false, {Unknown, "web1"}: false, {"enabled", "web1"}: false,
+	} {
+		if err := answer.Check(); (err == nil) != valid {
+			t.Errorf("%q: %v", answer, err)
+		}
+	}
+}
