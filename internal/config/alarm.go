@@ -2,11 +2,42 @@
 
 package config
 
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/install/keylime"
+)
+
 // Alarm says who is told of alarms.
 type Alarm struct {
 	Command []string `toml:"command"`
 }
 
-func (c *Config) checkAlarm() *fault { return nil }
+// Untrusted returns an error if another user than root can change the program of the command.
+func (a Alarm) Untrusted() error { return untrusted(trustedProgram(a.Command[0])) }
 
-func (c *Config) checkQuarantine() *fault { return nil }
+// checkAlarm accepts a program that is missing: that must not stop the renewals.
+func (c *Config) checkAlarm() *fault {
+	command, at := c.Alarm.Command, in("alarm", 0)
+	if len(command) == 0 {
+		return nil
+	}
+	if !filepath.IsAbs(command[0]) || strings.ContainsRune(strings.Join(command, ""), 0) {
+		return at("command", "use the full path of the program, then its arguments; it is not run by a shell", "command = %q", command)
+	}
+	if err := c.Alarm.Untrusted(); err != nil {
+		return at("command", trustHint(command[0], err), "command: %w", err)
+	}
+	return nil
+}
+
+func (c *Config) checkQuarantine() *fault {
+	isTenant := func(one Certificate) bool { return one.Profile == keylime.Tenant }
+	if !c.Keylime.Quarantine || slices.ContainsFunc(c.Certificates, isTenant) {
+		return nil
+	}
+	return in("keylime", 0)("quarantine", "set it on a host that has a certificate with profile "+keylime.Tenant+": only an administrator may ask the verifier",
+		"quarantine = true without profile %s", keylime.Tenant)
+}

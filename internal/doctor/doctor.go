@@ -73,7 +73,7 @@ const (
 // Checks returns all checks, in the order in which they run.
 func Checks() []Check {
 	return slices.Concat(configurationChecks(), tpmChecks(), keyChecks(), serverChecks(), loginChecks(), pkiChecks(),
-		certificateChecks(), keylimeChecks(), systemChecks(), ownUnitChecks(), extraChecks(), rivalChecks(), serviceChecks())
+		certificateChecks(), keylimeChecks(), systemChecks(), ownUnitChecks(), extraChecks(), alarmChecks(), rivalChecks(), serviceChecks())
 }
 
 // Doctor says which host to look at.

@@ -163,6 +163,7 @@ var systemBreaks = map[string]func(*testing.T){
 }
 
 var serviceBreaks = map[string]func(*testing.T){
+	"alarm": breakAlarm,
 	"served": func(t *testing.T) {
 		h := web(t)
 		h.good("served")

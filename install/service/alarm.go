@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package service
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/dbus"
+	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/install/unitfile"
+)
+
+// AlarmCommand is a command that tells somebody of an alarm. It runs as a reload command does: as
+// root, without a shell, outside our environment and sandbox. Unlike one, it is ended if it hangs.
+type AlarmCommand struct {
+	Words    []string // Words[0] is absolute
+	Env      []string // NAME=value, besides what every command gets
+	Patience time.Duration
+}
+
+// Check refuses a command that is not the full path of an executable file.
+func (c AlarmCommand) Check() error { return checkProgram("command", c.Words) }
+
+// Run runs the command and waits for its end. What it leaves behind keeps running, since that may
+// be delivering a mail. If ctx ends first, the command is not waited for.
+func (c AlarmCommand) Run(ctx context.Context, root string) error {
+	f := runFile(runPath(root, "alarm", []string{rand.Text()})) // doctor may run it at the same time
+	if err := cmp.Or(c.Check(), ctx.Err(), os.MkdirAll(filepath.Dir(string(f)), 0o711)); err != nil {
+		return err
+	}
+	log, err := os.OpenFile(f.log(), os.O_CREATE|os.O_EXCL|os.O_RDWR|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	defer func() { _ = os.Remove(f.log()) }()
+	run := c.runChild
+	if managed(root) {
+		run = c.runUnit
+	}
+	if err := run(ctx, log); err != nil {
+		return fmt.Errorf("%s: %w%s", c.Words[0], err, f.lastWords())
+	}
+	return nil
+}
+
+// runChild is for hosts without systemd.
+func (c AlarmCommand) runChild(ctx context.Context, log *os.File) error {
+	command := detached(c.Words, rootAccount(), log)
+	command.Env = append(command.Env, c.Env...)
+	if err := command.Start(); err != nil {
+		return err
+	}
+	done := make(chan error, 1)
+	go func() { done <- command.Wait() }()
+	return c.await(ctx, log, func() { _ = unix.Kill(-command.Process.Pid, unix.SIGKILL) }, func() (bool, error) {
+		select {
+		case err := <-done:
+			return true, err
+		default:
+			return false, nil
+		}
+	})
+}
+
+func (c AlarmCommand) runUnit(ctx context.Context, log *os.File) error {
+	lasting := context.WithoutCancel(ctx)
+	return withBus(lasting, func(bus *dbus.Conn) error {
+		own := transientUnit(bus, "omen-agent-alarm-", ".service")
+		asking, cancel := context.WithTimeout(lasting, 2*busTime+c.Patience)
+		defer cancel()
+		if _, err := bus.StartTransientUnitContext(asking, own.name, jobMode(asking, bus), c.settings(log), nil); err != nil {
+			return err
+		}
+		defer own.forget(asking)
+		kill := func() {
+			_ = bus.KillUnitWithTarget(asking, own.name, dbus.All, int32(syscall.SIGKILL))
+			own.discard(asking)
+		}
+		return c.await(ctx, log, kill, func() (bool, error) { return endOf(asking, own.name) })
+	})
+}
+
+// settings are those of a reload command, with a time limit for the case that we end first.
+func (c AlarmCommand) settings(log *os.File) []dbus.Property {
+	own := []dbus.Property{
+		dbus.PropDescription("Alarm of " + unitfile.Agent + ": " + c.Words[0]),
+		setting("Environment", append(environment(rootAccount()), c.Env...)),
+		setting("TimeoutStartUSec", uint64((c.Patience + busTime).Microseconds())), //nolint:gosec // it is positive
+	}
+	return append(slices.DeleteFunc(transientOf(c.Words, log.Fd()), func(p dbus.Property) bool {
+		return slices.ContainsFunc(own, func(o dbus.Property) bool { return o.Name == p.Name })
+	}), own...)
+}
+
+// await asks for the state of the command until it has ended, and kills it when its time is over.
+func (c AlarmCommand) await(ctx context.Context, log *os.File, kill func(), state func() (ended bool, err error)) error {
+	for began, pause := time.Now(), time.Millisecond; ; pause = min(2*pause, time.Second/4) {
+		if ended, err := state(); ended || err != nil {
+			return err
+		}
+		if info, err := log.Stat(); err == nil && info.Size() > maxLog {
+			_ = log.Truncate(0) // it is in memory, and only its end is shown
+		}
+		if time.Since(began) > c.Patience {
+			kill()
+			return fmt.Errorf("killed after %s", c.Patience)
+		}
+		if !sleep(ctx, pause) {
+			return ctx.Err()
+		}
+	}
+}

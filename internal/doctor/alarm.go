@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package doctor
+
+import (
+	"context"
+	"slices"
+
+	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/alarm"
+	"funlab.casa/omen/internal/plain"
+)
+
+const alarmCheck = "alarm"
+
+func alarmChecks() []Check {
+	return []Check{{
+		Name: alarmCheck, Area: AreaService, root: true, run: checkAlarm,
+		Asks:   "the program of `command` in `[alarm]` is executable; with `--check alarm` it is run once, with `OMEN_KIND=test`",
+		Remedy: "correct the program, or command in [alarm]",
+	}}
+}
+
+// checkAlarm runs the command only if the check was asked for by name: it may wake somebody.
+func checkAlarm(ctx context.Context, p *exam) []Result {
+	command := p.config.Alarm.Command
+	if len(command) == 0 {
+		return notApplicable("agent.toml has no valid command in [alarm]")
+	}
+	if err := p.agent.CheckAlarmCommand(); err != nil {
+		return problem("", "", "%v: nobody is told of alarms", err)
+	}
+	if !slices.Contains(p.Only, alarmCheck) {
+		return ok(command[0], "can be run; %s runs it", plain.Command("omen-agent", "doctor", "--check", alarmCheck))
+	}
+	test := agent.Alarm{Kind: agent.AlarmTest, Level: alarm.Warning, Reason: "this is a test by omen-agent doctor"}
+	if err := p.agent.Tell(ctx, test); err != nil {
+		return problem("", "", "%v", err)
+	}
+	return ok(command[0], "has run with OMEN_KIND=test")
+}
