@@ -35,11 +35,12 @@ func (*runCommand) Run(j *job) error {
 	p := &process{
 		job: j, observer: j.observer(c.Metrics), api: workload.NewEndpoint(j.log),
 		checkIns: daemon.NewCheckIns(clock, j.log, hint), sinks: daemon.NewSinks(clock, j.log, hint),
+		alarms: daemon.NewAlarms(clock, j.log, hint), quarantines: daemon.NewQuarantines(clock, j.log, hint),
 		unit: &daemon.Unit{States: service.States, ReadAgain: service.ReadAgain, Restart: service.BeginRestart, Log: j.log},
 	}
 	ctx, cancel := context.WithCancel(j.ctx)
 	var loops sync.WaitGroup
-	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.api.Run} {
+	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.api.Run, p.alarms.Run, p.quarantines.Run} {
 		loops.Go(func() { run(ctx) })
 	}
 	defer loops.Wait()
@@ -47,6 +48,7 @@ func (*runCommand) Run(j *job) error {
 	d := daemon.Daemon{
 		Load: p.load, Hold: c.Boot.Hold.Duration, Reload: hup, Clock: clock, Supervisor: systemd, Log: j.log, Hint: hint,
 		Fatal: func() error { p.unit.Follow(ctx); return tpm.came() }, News: p.checkIns.Soon,
+		Looked: p.alarms.Looked, Changed: p.quarantines.Changed(),
 	}
 	return d.Run(ctx)
 }
@@ -60,6 +62,9 @@ type process struct {
 	api      *workload.Endpoint
 	unit     *daemon.Unit
 	agent    *agent.Agent // of the last configuration
+
+	alarms      *daemon.Alarms
+	quarantines *daemon.Quarantines
 }
 
 // load reads the configuration, and hands its agent to each part.
@@ -80,10 +85,25 @@ func (p *process) load() (daemon.Host, error) {
 	p.checkIns.Use(a)
 	p.sinks.Use(a)
 	p.api.Use(a.WorkloadAPI())
+	p.useOptional(a)
 	for _, remark := range a.Rivals(j.ctx) {
 		j.log.Warn(remark)
 	}
 	return a, nil
+}
+
+// useOptional hands the agent to the parts that agent.toml has to ask for, and turns the others off.
+func (p *process) useOptional(a *agent.Agent) {
+	var teller daemon.Teller
+	if len(a.Config().Alarm.Command) > 0 {
+		teller = a
+	}
+	p.alarms.Use(teller)
+	var warden daemon.Warden
+	if a.Config().Keylime.Quarantine {
+		warden = a.Warden()
+	}
+	p.quarantines.Use(warden)
 }
 
 // observer returns the metrics that [metrics] asks for, or nil. A listener that fails is only logged.

@@ -35,11 +35,17 @@ const (
 	AlarmEntity    AlarmKind = "entity" // this host may do more in OpenBao than its role and name give it
 
 	AlarmSecret AlarmKind = "secret" // a secret cannot be fetched or used
+
+	AlarmQuarantine AlarmKind = "quarantine" // Keylime fails a host
+	AlarmVerifier   AlarmKind = "verifier"   // Keylime's verifier does not say which hosts it fails
 )
 
 // AlarmKinds lists all of them.
 func AlarmKinds() []AlarmKind {
-	return []AlarmKind{AlarmExpiry, AlarmMissing, AlarmKey, AlarmUnproven, AlarmRenewal, AlarmServed, AlarmClock, AlarmLockout, AlarmAuthority, AlarmCRL, AlarmEntity, AlarmSecret}
+	return []AlarmKind{
+		AlarmExpiry, AlarmMissing, AlarmKey, AlarmUnproven, AlarmRenewal, AlarmServed, AlarmClock, AlarmLockout,
+		AlarmAuthority, AlarmCRL, AlarmEntity, AlarmSecret, AlarmQuarantine, AlarmVerifier,
+	}
 }
 
 // Alarm is something that an operator should look at.

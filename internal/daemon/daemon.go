@@ -8,6 +8,7 @@ import (
 	"os"
 	"runtime/debug"
 	"slices"
+	"sync"
 	"time"
 
 	"funlab.casa/omen/install/service"
@@ -65,6 +66,11 @@ type Daemon struct {
 	Hint       Hint
 	Fatal      func() error // an error that only a restart of this process ends; may be nil
 	News       func()       // is called when a look finds something to report; may be nil
+
+	// Looked receives the State of each look after which no renewal is due. It must not block, and may be nil.
+	Looked func(*agent.State)
+	// Changed asks for a look before its time; it may be nil.
+	Changed <-chan struct{}
 
 	host      Host
 	boot      *boot
@@ -135,11 +141,14 @@ func (d *Daemon) look(ctx context.Context) (next time.Time, soon bool) {
 		d.boot.ready("certificates are installed")
 	}
 	d.tell(state.Status, next, now)
+	if d.Looked != nil && next.After(now) && ctx.Err() == nil { // what the renewal mends in a moment alarms nobody
+		d.Looked(state)
+	}
 	return next, state.Soon || err != nil
 }
 
-// wait waits for the time, or for what comes before it: a reload, a clock that is set, the
-// next look.
+// wait waits for the time, or for what comes before it: a reload, a change, a clock that is set,
+// the next look.
 func (d *Daemon) wait(ctx context.Context, next time.Time, soon bool) {
 	debug.FreeOSMemory() // for minutes nothing will need what a look, or a renewal, did
 	look := lookAgain
@@ -147,7 +156,18 @@ func (d *Daemon) wait(ctx context.Context, next time.Time, soon bool) {
 		look = atLeast
 	}
 	until := earlier(next, d.Clock.Now().Add(look))
-	if _, told := await(ctx, d.Clock, d.Log, until, d.Reload); told {
+	ctx, stop := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		select {
+		case <-d.Changed:
+			stop()
+		case <-ctx.Done():
+		}
+	})
+	_, told := await(ctx, d.Clock, d.Log, until, d.Reload)
+	stop()
+	if watching.Wait(); told {
 		d.reload()
 	}
 }

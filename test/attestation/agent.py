@@ -2,8 +2,8 @@
 """Runs Keylime's last Python agent (6.6.0) against a Keylime of today.
 
 That agent does attest to a 7.14 verifier, but four things have changed around it
-since. Each is bridged here, and nothing else: TPM, quotes, TLS and registration
-are the agent's own.
+since. Each is bridged here, and the IMA list is a file. TPM, quotes, TLS and
+registration are the agent's own.
 """
 
 from keylime import config, crypto, keylime_agent, registrar_client, requests_client
@@ -50,5 +50,8 @@ def getlist(component, option, section=None):
 
 
 config.getlist = getlist
+
+# The kernel's IMA list is not this host's. A test that needs one writes it here.
+config.IMA_ML = "/var/lib/keylime/ima"
 
 keylime_agent.main()

@@ -3,12 +3,18 @@
 package attestation_test
 
 import (
+	"os"
 	"testing"
 
 	"funlab.casa/omen/test/world"
 )
 
-func TestMain(m *testing.M) { world.Main(m.Run) }
+func TestMain(m *testing.M) {
+	if os.Args[0] == lookerProgram {
+		os.Exit(look())
+	}
+	world.Main(m.Run)
+}
 
 // must ends the test on an error.
 func must(t *testing.T, err error) {

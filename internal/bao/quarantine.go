@@ -1,0 +1,26 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package bao
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"funlab.casa/omen/attest/quarantine"
+)
+
+const opQuarantine = "quarantine"
+
+// Quarantine asks for the quarantine of another host. It asks the node of the login, once.
+func (c *Client) Quarantine(ctx context.Context, s *Session, r quarantine.Request) (quarantine.Answer, error) {
+	var answer quarantine.Answer
+	body, err := json.Marshal(r)
+	if err != nil {
+		return answer, fmt.Errorf("encode quarantine request: %w", err)
+	}
+	if failure := c.call(opQuarantine, s.Node).once(ctx, quarantine.Path(c.authPath), body, s.Token, into(&answer)); failure != nil {
+		return quarantine.Answer{}, s.explain(failure)
+	}
+	return answer, nil
+}

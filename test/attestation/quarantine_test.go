@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package attestation_test
+
+import (
+	"context"
+	"crypto/sha1" //nolint:gosec // IMA's list has it
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/test/story"
+	"funlab.casa/omen/test/world"
+)
+
+const (
+	imaList  = "/var/lib/keylime/ima" // see agent.py
+	toldFile = "/run/told"
+)
+
+// TestViolationQuarantines plays the whole way in real time: a file runs that the runtime policy
+// does not have, the verifier fails the agent, omen-agent run has its host quarantined at the third
+// look and tells somebody. Keylime knows the host by another endorsement key than it logs in with.
+func TestViolationQuarantines(t *testing.T) {
+	ctx, l := newLab(t, "", 10*time.Minute)
+	allowed := map[string][]string{"boot_aggregate": {l.measure(t, "boot_aggregate")}, "/usr/bin/true": {l.measure(t, "/usr/bin/true")}}
+	l.renew(ctx, t, l.Auth)
+	check(l.tenant(ctx, "add", "-t", world.AuthIP, "--runtime-policy", l.runtimePolicy(t, allowed)))(t)
+	l.attested(ctx, t, 1)
+	ids := []string{check(l.Auth.Identify(ctx))(t).TPMID, l.certifiedID(ctx, t, world.AgentUUID)}
+	check(l.World.Bao.Write(ctx, "auth/tpm/host/auth", map[string]any{"tpm_ids": ids}))(t)
+	l.mayQuarantine(ctx, t)
+	must(t, l.Spire.WriteFile("/usr/bin/tell", []byte("#!/bin/sh\necho \"$OMEN_HOST $OMEN_LEVEL $OMEN_KIND: $OMEN_REASON\" >>"+toldFile+"\n"), 0o755))
+	l.turnOn(t, "[alarm]\ncommand = [\"/usr/bin/tell\"]\n")
+
+	l.measure(t, "/tmp/miner")
+	l.await(ctx, t, time.Minute, func(w watched) bool { return w.State == invalidQuote })
+	began := time.Now()
+	daemon := check(l.Spire.StartDaemon(ctx))(t)
+	must(t, l.Spire.AwaitSaid(ctx, 5*time.Minute, "ran the alarm command"))
+	if took := time.Since(began); took < 2*time.Minute {
+		t.Errorf("three looks in %s", took)
+	}
+	want(t, l.stateOf(ctx, t, "auth"), "quarantined by spire: Keylime failed it (3 of 5 looks): invalid quote, ima.validation.ima-ng.not_in_allowlist")
+	want(t, string(check(l.Spire.ReadFile(toldFile))(t)), "spire warning quarantine: Keylime fails auth, which is quarantined\n")
+	want(t, check(story.Renew(ctx, l.Auth, 3))(t).Stderr, "host-disabled")
+	must(t, l.Spire.Said("quarantined a host"))
+	if code := check(daemon.Terminate(ctx))(t); code != 0 {
+		t.Errorf("exit code %d", code)
+	}
+}
+
+const invalidQuote = 9
+
+// measure does what IMA does when a file is run, and returns the file's digest.
+func (l *lab) measure(t *testing.T, path string) string {
+	t.Helper()
+	digest := sha256.Sum256([]byte("the content of " + path))
+	var entry []byte
+	for _, field := range []string{"sha256:\x00" + string(digest[:]), path + "\x00"} { // template ima-ng
+		entry = append(binary.LittleEndian.AppendUint32(entry, uint32(len(field))), field...)
+	}
+	line := fmt.Sprintf("10 %x ima-ng sha256:%x %s", sha1.Sum(entry), digest, path) //nolint:gosec // see above
+	check(l.Auth.Must(t.Context(), "sh", "-c", `echo "$1" >>"$0" && chmod 644 "$0"`, imaList, line))(t)
+	extended := sha256.Sum256(entry)
+	must(t, l.device.Extend(10, tpm2.TPMAlgSHA256, extended[:]))
+	return fmt.Sprintf("%x", digest)
+}
+
+// runtimePolicy writes one on the tenant's host, and returns its path.
+func (l *lab) runtimePolicy(t *testing.T, digests map[string][]string) string {
+	t.Helper()
+	const path = "/run/policy.json"
+	must(t, l.Spire.WriteFile(path, fmt.Appendf(nil, `{"meta": {"version": 1, "generator": 3}, "release": 0, "digests": %s, "excludes": [], "keyrings": {},
+		"ima": {"ignored_keyrings": [], "log_hash_alg": "sha1", "dm_policy": null}, "ima-buf": {}, "verification-keys": ""}`, check(json.Marshal(digests))(t)), 0o644))
+	return path
+}
+
+// certifiedID returns the TPM ID of an agent by its certificate, which omen-agent does not read.
+func (l *lab) certifiedID(ctx context.Context, t *testing.T, agent string) string {
+	t.Helper()
+	var registered struct{ EKCert []byte }
+	l.call(ctx, t, http.MethodGet, registrar+agent, nil, &registered)
+	return fmt.Sprintf("sha256-%x", sha256.Sum256(check(x509.ParseCertificate(registered.EKCert))(t).RawSubjectPublicKeyInfo))
+}
+
+// mayQuarantine adds the one rule to spire's policy.
+func (l *lab) mayQuarantine(ctx context.Context, t *testing.T) {
+	t.Helper()
+	sys := check(l.World.Bao.Admin(ctx))(t).Sys()
+	policy := check(sys.GetPolicyWithContext(ctx, "omen-host-spire"))(t)
+	must(t, sys.PutPolicyWithContext(ctx, "omen-host-spire", policy+`path "auth/tpm/quarantine" { capabilities = ["update"] }`))
+}
+
+// turnOn writes quarantine = true, and more, into spire's agent.toml.
+func (l *lab) turnOn(t *testing.T, more string) {
+	t.Helper()
+	text := strings.Replace(string(check(l.Spire.ReadFile(world.AgentConfig))(t)), "[keylime]\n", "[keylime]\nquarantine = true\n", 1)
+	must(t, l.Spire.WriteFile(world.AgentConfig, []byte(text+more), 0o644))
+}
+
+// stateOf returns the state of a host, and who has changed it why.
+func (l *lab) stateOf(ctx context.Context, t *testing.T, host string) string {
+	t.Helper()
+	record := check(check(l.World.Bao.Admin(ctx))(t).Logical().ReadWithContext(ctx, "auth/tpm/host/"+host))(t).Data
+	if change, _ := record["state_change"].(map[string]any); len(change) > 0 {
+		return fmt.Sprintf("%s by %s: %s", record["state"], change["by"], change["reason"])
+	}
+	return fmt.Sprint(record["state"])
+}
+
+// TestQuarantineKeepsItsBounds has verifier, registrar and OpenBao as they are, and looks that do
+// not wait for the minute.
+func TestQuarantineKeepsItsBounds(t *testing.T) {
+	ctx, l := newLab(t, impatient, 15*time.Minute)
+	for _, name := range []string{"web1", "web2", "web3", "web4", "calm"} {
+		l.enrolWithAgent(ctx, t, name)
+	}
+	l.register(ctx, t, "spire", l.Spire.TPM, true)
+	l.register(ctx, t, "liar", l.Auth.TPM, false) // it claims the endorsement key of auth
+	l.register(ctx, t, "stranger", l.device, true)
+	l.turnOn(t, "")
+	k := l.startLooker(ctx, t)
+	states := func(words string) {
+		t.Helper()
+		var got []string
+		for _, host := range []string{"web1", "web2", "web3", "web4", "calm", "auth", "spire"} {
+			if strings.HasPrefix(l.stateOf(ctx, t, host), "quarantined") {
+				got = append(got, host)
+			}
+		}
+		if strings.Join(got, " ") != words {
+			t.Fatalf("quarantined: %v, not %q", got, words)
+		}
+	}
+
+	t.Log("an agent that cannot be reached has not failed")
+	l.watch(ctx, t, "calm")
+	l.awaitGivenUp(ctx, t, "calm")
+	wantExactly(t, k.looks(5), "")
+
+	t.Log("without the rule in its policy")
+	l.fail(ctx, t, "web1")
+	want(t, k.looks(3), "critical quarantine: Keylime fails agent web1, whose host cannot be quarantined: this host may not quarantine others")
+	l.mayQuarantine(ctx, t)
+	l.wantNoOtherRight(ctx, t)
+	l.forget(ctx, t, "web1")
+	wantExactly(t, k.looks(5), "")
+
+	t.Log("itself, a registration that was never activated, and a TPM of no host")
+	l.fail(ctx, t, "spire", "liar", "stranger")
+	want(t, k.looks(3), "warning quarantine: ", "spire, which does not quarantine itself",
+		"agent liar, but its TPM is not known: the registrar has no activated registration of it", "agent stranger, but no host has "+idOf(t, l.device))
+	l.forget(ctx, t, "spire", "liar", "stranger")
+
+	t.Log("two of five, again and again")
+	for range 2 {
+		l.fail(ctx, t, "web1")
+		k.looks(2)
+		l.forget(ctx, t, "web1")
+		wantExactly(t, k.looks(3), "")
+	}
+	states("")
+
+	t.Log("the verifier is away")
+	l.fail(ctx, t, "web1")
+	k.looks(2)
+	pid := strings.TrimSpace(string(check(l.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
+	check(l.Spire.Must(ctx, "kill", "-KILL", "--", "-"+pid))(t)
+	wantExactly(t, k.looks(9), "")
+	want(t, k.looks(1), "warning verifier: Keylime's verifier does not say which hosts it fails")
+	l.renew(ctx, t, l.Spire) // it starts the verifier, and the tenant has another certificate
+	l.forget(ctx, t, "web1")
+	l.fail(ctx, t, "web1")
+	wantExactly(t, k.looks(2), "")
+	states("")
+
+	t.Log("OpenBao is away")
+	must(t, l.World.Bao.Stop())
+	want(t, k.looks(1), "critical quarantine: Keylime fails agent web1, whose host cannot be quarantined: ", "unreachable")
+	must(t, l.World.Bao.Start(ctx))
+	k.until("warning quarantine: Keylime fails web1, which is quarantined")
+	states("web1")
+	want(t, l.stateOf(ctx, t, "web1"), "quarantined by spire: Keylime failed it (", " of 5 looks): tenant quote failed")
+
+	t.Log("a person enables it, and Keylime keeps its verdict")
+	k.looks(9)
+	check(l.World.Bao.Write(ctx, "auth/tpm/host/web1/enable", nil))(t)
+	want(t, k.looks(1), "web1, which was enabled")
+	k.looks(2)
+	states("")
+	k.until("web1, which is quarantined")
+
+	t.Log("with that, four in an hour; and the limit outlives the process")
+	l.fail(ctx, t, "web2", "web3", "web4")
+	const stopped = "critical quarantine: Keylime fails web3, which stays active: quarantines have stopped after 3 in an hour; web4, which stays active"
+	want(t, k.looks(3), stopped)
+	k = l.startLooker(ctx, t)
+	want(t, k.looks(1), stopped)
+	want(t, k.looks(15), stopped)
+	states("web1 web2")
+}
+
+func wantExactly(t *testing.T, got, wanted string) {
+	t.Helper()
+	if got != wanted {
+		t.Errorf("got %q, not %q", got, wanted)
+	}
+}
+
+// wantNoOtherRight tries all else that can be done to a host, with a token of spire.
+func (l *lab) wantNoOtherRight(ctx context.Context, t *testing.T) {
+	t.Helper()
+	client := check(check(l.World.Bao.Admin(ctx))(t).Clone())(t)
+	client.SetToken(l.startLooker(ctx, t).say("token"))
+	answer := check(client.Logical().WriteWithContext(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": idOf(t, l.Spire.TPM)}))(t)
+	wantExactly(t, fmt.Sprint(answer.Data["outcome"]), "own-tpm")
+	for _, act := range []string{"", "/enable", "/disable", "/quarantine", "/accept-reset", "/replace", "/rename", "/report"} {
+		_, err := client.Logical().WriteWithContext(ctx, "auth/tpm/host/web1"+act, map[string]any{"roles": "other"})
+		want(t, fmt.Sprint(err), "Code: 403")
+	}
+	_, err := client.Logical().ReadWithContext(ctx, "auth/tpm/host/web1")
+	want(t, fmt.Sprint(err), "Code: 403")
+	_, err = client.Logical().DeleteWithContext(ctx, "auth/tpm/host/web1")
+	want(t, fmt.Sprint(err), "Code: 403")
+	_, err = l.World.Bao.Write(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": idOf(t, l.Auth.TPM)})
+	want(t, fmt.Sprint(err), "the token is not that of an active host")
+}
