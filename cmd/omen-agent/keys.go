@@ -4,6 +4,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -15,13 +16,20 @@ import (
 
 type unsealCommand struct{}
 
-// Run puts sealed keys where the services read them.
+// Run puts sealed keys and secrets where the services read them.
 func (*unsealCommand) Run(j *job, a *agent.Agent) error {
 	names, failed := a.Unseal(j.ctx)
-	err := show(j, map[string][]string{"unsealed": names}, func(w io.Writer, _ map[string][]string) {
-		plain.Fprintf(w, "unsealed\t%s\n", list(names))
+	secrets, shut := a.UnsealSecrets(j.ctx)
+	done := map[string][]string{"unsealed": names}
+	if a.HasSecrets() {
+		done["secrets"] = secrets
+	}
+	err := show(j, done, func(w io.Writer, _ map[string][]string) {
+		if plain.Fprintf(w, "unsealed\t%s\n", list(names)); a.HasSecrets() {
+			plain.Fprintf(w, "secrets\t%s\n", list(secrets))
+		}
 	})
-	return cmp.Or(failed, err)
+	return cmp.Or(errors.Join(failed, shut), err)
 }
 
 type announceCommand struct {
@@ -47,6 +55,9 @@ func (c *announceCommand) Run(j *job, a *agent.Agent) (err error) {
 	end := j.progress(a)
 	outcome, err := a.Renew(j.ctx, nil)
 	if end(); err != nil {
+		return c.notSealed(err)
+	}
+	if err := outcome.NotSealed; err != nil {
 		return c.notSealed(err)
 	}
 	return show(j, outcome, outcomeText)

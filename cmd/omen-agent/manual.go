@@ -24,7 +24,7 @@ hint.`,
 		Files: []manual.Entry{
 			{Name: config.DefaultPath, Text: "The configuration, agent.toml(5). After a change: systemctl reload omen-agent.service."},
 			{Name: "/var/lib/omen-agent", Text: "Certificates with earlier versions, and the record of the TPM."},
-			{Name: "/run/omen-agent", Text: "Unsealed keys, in memory."},
+			{Name: "/run/omen-agent", Text: "Unsealed keys and secrets, in memory."},
 		},
 		SeeAlso: []string{"agent.toml(5)", "systemd.service(5)", "systemd.generator(7)"},
 	}

@@ -35,6 +35,9 @@ func outcomeText(w io.Writer, o *agent.Outcome) {
 	for _, c := range o.Certificates {
 		plain.Fprintf(w, "certificate\t%s\tserial %s\tuntil %s\n", c.Name, c.Serial, when(c.NotAfter))
 	}
+	for _, s := range o.Secrets {
+		plain.Fprintf(w, "secret\t%s\t%s\n", s.Name, secretText(s))
+	}
 	plain.Fprintf(w, "restarted\t%s\n", list(o.Restarted))
 	doubtsText(w, o.Doubts)
 }

@@ -2,4 +2,55 @@
 
 package main
 
+import (
+	"cmp"
+	"io"
+	"strings"
+
+	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/plain"
+)
+
 type secretsCommand struct{}
+
+// Run fetches the secrets, and prints how each stands, also after an error.
+func (*secretsCommand) Run(j *job, a *agent.Agent) error {
+	all, failed := a.FetchSecrets(j.ctx)
+	return cmp.Or(failed, show(j, append([]agent.SecretStatus{}, all...), func(w io.Writer, all []agent.SecretStatus) {
+		if len(all) == 0 {
+			plain.Fprintf(w, "%s has no [[secret]]\n", j.cli.Config)
+		}
+		for _, s := range all {
+			plain.Fprintf(w, "%s\t%s\n", s.Name, secretText(s))
+		}
+	}))
+}
+
+// secretText names the files of a secret, or says why there are none.
+func secretText(s agent.SecretStatus) string {
+	files := s.Folder + ": " + strings.Join(s.Keys, ", ")
+	switch {
+	case len(s.Keys) == 0 && s.Failure != nil:
+		return "FAILED; no files"
+	case len(s.Keys) == 0:
+		return s.Absence()
+	case len(s.Failures()) > 0:
+		return "FAILED; " + files
+	}
+	return files
+}
+
+// secretsText prints the secrets for status. Their failures are among the alarms.
+func secretsText(p page, all []agent.SecretStatus) {
+	for _, s := range all {
+		p.row("secret", s.Name+": "+secretText(s))
+		if s.Path != "" {
+			p.row("", s.Path+", read "+when(s.Read))
+		}
+		for _, f := range s.Failures() {
+			if f.Remedy != "" {
+				p.row("remedy", f.Remedy)
+			}
+		}
+	}
+}

@@ -40,6 +40,7 @@ func statusText(p page, s *agent.Status, now time.Time) {
 	for _, c := range s.Certificates {
 		certificateText(p, c, now)
 	}
+	secretsText(p, s.Secrets)
 	authoritiesText(p, s, now)
 	readersText(p, s.NoTPMKeys)
 	renewalText(p, s, now)

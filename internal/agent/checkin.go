@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"reflect"
@@ -38,13 +39,19 @@ func (a *Agent) LastLogin() time.Time {
 	return last
 }
 
-// CheckIn logs in between renewals. It reads the names in the host's PKI roles, which the next
-// look compares with what is installed, and sends the report of the last look if that is new.
+// HasSecrets reports that agent.toml names secrets.
+func (a *Agent) HasSecrets() bool { return len(a.config.Secrets) > 0 }
+
+// CheckIn logs in between renewals. It fetches the secrets, and reads the names in the host's PKI
+// roles, which the next look compares with what is installed. It sends the report of the last look
+// if that is new. What is wrong with a secret is an alarm, and no error.
 func (a *Agent) CheckIn(ctx context.Context) error {
-	session, _, err := a.TryLogin(ctx)
+	r, err := a.logInForSecrets(ctx)
 	if err != nil {
+		_ = a.tellServices(ctx) // of what was unsealed late, or written before a crash
 		return err
 	}
+	session := r.session
 	if a.recall().Host != session.Host { // it was renamed
 		a.remember(func(m *memory) { m.Host = session.Host })
 	}
@@ -53,12 +60,26 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 		err = errors.Join(err, at(StepSign, c.Name, failed))
 	}
 	err = errors.Join(err, a.followCAs(ctx))
-	if last := a.looked.Load(); last != nil && !a.recall().LastAttempt.After(last.at) { // else a renewal knew better
-		if failed := a.sendNews(ctx, session, last.Report); !errors.Is(failed, errNoReports) {
+	_ = a.tellServices(ctx) // its failures are logged, and are alarms
+	if news := a.nextReport(); news != nil {
+		if failed := a.sendNews(ctx, session, news); !errors.Is(failed, errNoReports) {
 			err = errors.Join(err, failed)
 		}
 	}
 	return err
+}
+
+// nextReport returns the report of the last look, nil if a renewal knew better. The secrets are
+// reported as they are now.
+func (a *Agent) nextReport() (r *report.Report) {
+	m := a.recall()
+	if last := a.looked.Load(); last != nil && !m.LastAttempt.After(last.at) {
+		r = last.Report
+	}
+	if r := cmp.Or(r, m.Reported.Report); r != nil && a.HasSecrets() {
+		return a.withSecrets(r)
+	}
+	return r
 }
 
 // Report asks the services, logs in, and sends the report, even if OpenBao should have it.

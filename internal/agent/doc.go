@@ -9,6 +9,9 @@
 //
 // report.go tells OpenBao what the State is, after a renewal and at each check-in (checkin.go).
 //
+// secret.go keeps secrets as files, with the logins of renewals and check-ins. Their sealed copies
+// (secretcopy.go) bring them back after a reboot. A secret never fails a renewal or another secret.
+//
 // No installed file changes before every reply has been judged. The package keeps no token,
-// and the [Record] of past renewals never decides when a host renews.
+// and the [Record] of past renewals never decides when a certificate is renewed.
 package agent

@@ -22,10 +22,15 @@ func (a *Agent) Login(ctx context.Context, role string) (*bao.Session, error) {
 // TryLogin logs in as a renewal does, but has nothing signed. If keys are kept in the TPM, it
 // names one that is thrown away. The TPM ID is that of the request, "" if none was made.
 func (a *Agent) TryLogin(ctx context.Context) (*bao.Session, attest.TPMID, error) {
+	return a.login(ctx, a.config.OpenBao.Role, a.throwAway()...)
+}
+
+// throwAway returns the order for that key, if one is needed.
+func (a *Agent) throwAway() []*order {
 	if slices.ContainsFunc(a.config.Certificates, keptInTPM) {
-		return a.login(ctx, a.config.OpenBao.Role, &order{cert: &config.Certificate{Name: "throw-away"}, mode: issuer.ModeResident})
+		return []*order{{cert: &config.Certificate{Name: "throw-away"}, mode: issuer.ModeResident}}
 	}
-	return a.login(ctx, a.config.OpenBao.Role)
+	return nil
 }
 
 func keptInTPM(c config.Certificate) bool {
@@ -33,11 +38,16 @@ func keptInTPM(c config.Certificate) bool {
 }
 
 func (a *Agent) login(ctx context.Context, role string, orders ...*order) (*bao.Session, attest.TPMID, error) {
-	if err := a.turn.Acquire(ctx, 1); err != nil {
-		return nil, "", at(StepTPM, "", err)
-	}
-	defer a.turn.Release(1)
 	r := &renewal{agent: a, orders: orders, watch: newStopwatch(nil)}
-	err := r.withTPM(ctx, r.makeKeys, r.logIn(role, nil))
+	err := r.login(ctx, role)
 	return r.session, r.id, err
+}
+
+// login logs in outside a renewal, and then takes more steps with the TPM.
+func (r *renewal) login(ctx context.Context, role string, more ...func(context.Context) error) error {
+	if err := r.agent.turn.Acquire(ctx, 1); err != nil {
+		return at(StepTPM, "", err)
+	}
+	defer r.agent.turn.Release(1)
+	return r.withTPM(ctx, append([]func(context.Context) error{r.makeKeys, r.logIn(role, nil)}, more...)...)
 }

@@ -26,6 +26,8 @@ import (
 const (
 	// memoryName is the file in the state folder. Earlier releases read the Record in it.
 	memoryName = "status.json"
+	// copiesName is the folder with the sealed copies of secrets. omen-agent-unseal.service knows it.
+	copiesName = "secrets"
 	// memoryVersion changes when a key changes its meaning, not when one is added.
 	memoryVersion = 1
 	maxMemory     = 4 << 20 // bytes
@@ -43,6 +45,9 @@ type memory struct {
 	Names     map[string]roleNames  `json:"names,omitempty"` // by certificate
 	Sinks     map[string]SinkStatus `json:"sinks,omitempty"` // by file
 	Reported  reported              `json:"reported,omitzero"`
+
+	Secrets      map[string]secretRecord `json:"secrets,omitempty"`       // by name
+	SecretTables string                  `json:"secret_tables,omitempty"` // that were used last; see secretTables
 
 	oldFiles []string // of earlier releases, found beside it
 }
@@ -85,6 +90,12 @@ func (a *Agent) recall() *memory {
 	}
 	m.Announced = slices.DeleteFunc(m.Announced, func(one Announcement) bool { return a.now().After(one.Until) })
 	return m
+}
+
+// keepsSecrets reports that this host has fetched secrets, by any configuration, and has not removed them all.
+func (a *Agent) keepsSecrets() bool {
+	_, err := os.Lstat(filepath.Join(a.tpm.StateDir, copiesName))
+	return err == nil
 }
 
 // readJSON leaves into as it is if the file is absent or damaged.
@@ -147,6 +158,8 @@ type history struct {
 	renewBy  time.Time                // when the server wants the next login; zero if it did not say
 	unserved map[string]time.Time     // since when no service presents a certificate
 	alarmed  map[alarmKey]alarm.Level // what was logged
+
+	askedForSecrets bool // a look has logged in, since their sealed copies stayed shut
 }
 
 // put sets a key of a map that may be nil.

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/bao"
 	"funlab.casa/omen/internal/config"
@@ -34,6 +35,9 @@ type Outcome struct {
 	Authorities    map[string][]Authority `json:"authorities,omitempty"`     // see [Record]
 	EntityPolicies []string               `json:"entity_policies,omitempty"` // see [Record]
 	OldCRLs        map[string]time.Time   `json:"old_crls,omitempty"`        // see [Record]
+
+	Secrets   []SecretStatus `json:"secrets,omitempty"`
+	NotSealed error          `json:"-"` // why the copy of a secret is not sealed to the states of this renewal
 }
 
 // A renewal is one way through the steps. A login or a rollback takes a part of that way.
@@ -48,6 +52,10 @@ type renewal struct {
 	id      attest.TPMID // that the server was told
 	done    []string     // certificates that are installed
 	undone  []string     // certificates that an earlier renewal installed, and that are rolled back
+
+	renews     bool  // it is more than a login: secrets are sealed again, to the states of now
+	secretsErr error // of fetchSecrets
+	notSealed  error // see Outcome
 }
 
 // An order is one certificate on its way from the configuration to its files.
@@ -78,11 +86,15 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 		}
 	}
 	r := a.newRenewal(reasons...)
+	r.renews = true
 	outcome, err := r.run(ctx)
 	if errors.Is(err, errAllReloading) {
 		return nil, err // nothing was tried
 	}
 	r.record(ctx, outcome, err)
+	if len(a.config.Secrets) > 0 || a.keepsSecrets() {
+		r.finishSecrets(ctx, outcome, err)
+	}
 	r.report(ctx, outcome)
 	return outcome, err
 }
@@ -103,11 +115,14 @@ func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 	if err := r.orderDamaged(ctx); err != nil {
 		return nil, err
 	}
+	if len(r.orders) == 0 && len(a.config.Secrets) > 0 {
+		return r.renewSecrets(ctx)
+	}
 	if len(r.orders) == 0 { // only roots are installed
 		return r.deploy(ctx)
 	}
 	// The TPM is closed before services restart: they may use it themselves.
-	if err := r.withTPM(ctx, r.chooseModes, r.makeKeys, r.logIn(a.config.OpenBao.Role, a.Ticket), r.sign, r.seal); err != nil {
+	if err := r.withTPM(ctx, r.chooseModes, r.makeKeys, r.logIn(a.config.OpenBao.Role, a.Ticket), r.sign, r.seal, r.fetchSecrets); err != nil {
 		return nil, err
 	}
 	issued, unnamed := a.now(), r.dropUnnamed(ctx)
@@ -120,6 +135,27 @@ func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 	}
 	r.describe(ctx, outcome, issued)
 	return outcome, unnamed
+}
+
+// fetchSecrets is the last step with the TPM, so that services find their secrets when they restart.
+// It never fails: what is wrong with a secret is an alarm.
+func (r *renewal) fetchSecrets(ctx context.Context) error {
+	if len(r.agent.config.Secrets) > 0 {
+		r.secretsErr = r.keepSecrets(ctx)
+	}
+	return nil
+}
+
+// reportSecrets returns what OpenBao is told of the secrets.
+func (a *Agent) reportSecrets() (all []report.Secret) {
+	if len(a.config.Secrets) == 0 {
+		return nil
+	}
+	for _, s := range a.secretStatus(a.recall()) {
+		all = append(all, report.Secret{Name: s.Name, State: s.State})
+	}
+	slices.SortFunc(all, func(a, b report.Secret) int { return cmp.Compare(a.Name, b.Name) })
+	return all
 }
 
 // concerns reports that a certificate is to be renewed for these reasons.

@@ -89,6 +89,9 @@ func (a *Agent) State() *State {
 		s.Remarks = append(s.Remarks, m.Reported.Refused)
 	}
 	s.raiseAlarms()
+	if len(a.config.Secrets) > 0 {
+		a.addSecrets(s)
+	}
 	return s
 }
 

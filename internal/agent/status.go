@@ -30,9 +30,10 @@ type Status struct {
 	NoTPMKeys    []Reader         `json:"cannot_use_tpm_keys,omitempty"`
 	Remarks      []string         `json:"remarks,omitempty"` // see [Agent.Remarks]
 	Sinks        []SinkStatus     `json:"sinks,omitempty"`
+	Secrets      []SecretStatus   `json:"secrets,omitempty"`
 }
 
-// Record describes the last renewals. It is only shown: no renewal is decided by it.
+// Record describes the last renewals. It is only shown: no certificate is renewed by it.
 type Record struct {
 	Host        string            `json:"host,omitempty"`
 	LastAttempt time.Time         `json:"last_attempt,omitzero"`

@@ -16,6 +16,9 @@ import (
 // Unseal puts the sealed keys where their services read them, as after a reboot. It needs no
 // network. It returns the names of the certificates.
 func (a *Agent) Unseal(ctx context.Context) (names []string, err error) {
+	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 {
+		return nil, nil
+	}
 	if err := a.turn.Acquire(ctx, 1); err != nil {
 		return nil, at(StepTPM, "", err)
 	}
@@ -61,6 +64,14 @@ func explainState(ctx context.Context, prover *host.Prover, text []byte, cause e
 	policy, err := issuer.SealedPolicy(text)
 	if err != nil {
 		return errors.Join(cause, err)
+	}
+	return explainMoved(ctx, prover, policy, cause)
+}
+
+// explainMoved is explainState for a policy that has been read.
+func explainMoved(ctx context.Context, prover *host.Prover, policy issuer.Policy, cause error) error {
+	if !errors.Is(cause, host.ErrState) {
+		return cause
 	}
 	moved, err := prover.Moved(ctx, policy)
 	if err != nil {

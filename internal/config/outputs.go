@@ -106,6 +106,15 @@ func (s Sink) check(i int, signs string) *fault {
 	return nil
 }
 
+func (c *Config) checkSecrets() *fault {
+	for i := range c.Secrets {
+		if f := c.checkSecret(i); f != nil {
+			return f
+		}
+	}
+	return nil
+}
+
 // checkRunFile checks a path at which root creates a token or socket. Other users must not be able
 // to redirect it.
 func checkRunFile(path string) error {

@@ -13,7 +13,9 @@ import (
 type Member interface {
 	// LastLogin returns when it last logged in; zero before its first renewal.
 	LastLogin() time.Time
-	// CheckIn reads the names of its certificates and sends its report, with one login.
+	// HasSecrets reports that its check-ins also fetch secrets.
+	HasSecrets() bool
+	// CheckIn reads its secrets and the names of its certificates, and sends its report, with one login.
 	CheckIn(ctx context.Context) error
 }
 
@@ -25,8 +27,14 @@ const (
 	checkInFirst  = 5 * time.Minute // hosts that start together do not ask together
 )
 
-// CheckIns has a host check in every hour, beside the renewals of a [Daemon]. A failure is logged,
-// and stops no renewal.
+// When a host with secrets checks in: a new value, or a quarantine, counts within ten minutes.
+const (
+	secretsEvery  = 8 * time.Minute
+	secretsSpread = 2 * time.Minute
+)
+
+// CheckIns has a host check in every hour, or with secrets every ten minutes, beside the renewals
+// of a [Daemon]. A failure is logged, and stops no renewal.
 type CheckIns struct {
 	clock Clock
 	log   *slog.Logger
@@ -77,22 +85,40 @@ func (c *CheckIns) Run(ctx context.Context) {
 
 func (c *CheckIns) take(wish checkInWish) {
 	if wish.host != c.host {
-		c.host, c.pace = wish.host, newPace("cannot check in with OpenBao", c.hint)
-		c.plan(min(checkInEvery, c.host.LastLogin().Add(checkInEvery).Sub(c.clock.Now())))
+		c.begin(wish.host)
 	}
 	if wish.soon && c.pace.said == "" {
 		c.due = min(c.due, c.clock.Elapsed()+atLeast)
 	}
 }
 
+// begin plans the first check-in of a host. Its secrets may have changed while it was off, or with
+// its configuration, so it does not wait for them.
+func (c *CheckIns) begin(host Member) {
+	c.host, c.pace = host, newPace("cannot check in with OpenBao", c.hint)
+	if host.HasSecrets() {
+		c.pace.longest = func() time.Duration { return secretsEvery + upTo(secretsSpread) }
+		c.due = c.clock.Elapsed() + upTo(secretsSpread)
+		return
+	}
+	c.plan(min(checkInEvery, host.LastLogin().Add(checkInEvery).Sub(c.clock.Now())))
+}
+
 // plan sets the next check-in to a random time after the rest.
 func (c *CheckIns) plan(rest time.Duration) {
-	spread := time.Duration(rand.Int64N(int64(checkInSpread))) //nolint:gosec // spreads logins, hides nothing
-	c.due = c.clock.Elapsed() + max(rest, checkInFirst) + spread
+	if c.due = c.clock.Elapsed(); c.host.HasSecrets() {
+		c.due += c.pace.longest()
+	} else {
+		c.due += max(rest, checkInFirst) + upTo(checkInSpread)
+	}
+}
+
+func upTo(spread time.Duration) time.Duration {
+	return time.Duration(rand.Int64N(int64(spread))) //nolint:gosec // spreads logins, hides nothing
 }
 
 func (c *CheckIns) checkIn(ctx context.Context) {
-	if c.host.LastLogin().IsZero() { // its renewals say why
+	if c.host.LastLogin().IsZero() && !c.host.HasSecrets() { // its renewals say why
 		c.plan(0)
 		return
 	}

@@ -19,7 +19,11 @@ type register struct {
 	last   time.Time
 	reads  []time.Time
 	answer error
+
+	secrets bool
 }
+
+func (r *register) HasSecrets() bool { return r.secrets }
 
 func (r *register) LastLogin() time.Time { return r.last }
 

@@ -37,6 +37,8 @@ type pace struct {
 	what string        // fails, in words
 	said string        // the last error
 	gate time.Duration // when an attempt is made although the clock is wrong, in elapsed time; 0: it is right
+
+	longest func() time.Duration // bounds a wait, unless the server asks for more; may be nil
 }
 
 // newPace waits with full jitter: from nothing to twice the interval, so that hosts which
@@ -68,6 +70,9 @@ func (p *pace) failed(log *slog.Logger, err error, left time.Duration) time.Dura
 		pause, what, event = afterRefusal, "OpenBao refused; an operator has to change something", agent.EventRefused
 	case left > 0:
 		pause = min(pause, left/4)
+	}
+	if p.longest != nil {
+		pause = min(pause, p.longest())
 	}
 	if server != nil {
 		pause = max(pause, min(server.RetryAfter, mostAsked))

@@ -10,8 +10,10 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/agent"
@@ -33,6 +35,11 @@ func extraChecks() []Check {
 			Name: "sinks", Area: AreaInstall, root: true, run: checkSinks,
 			Asks:   "each `[[sink]]` has a valid token, in a folder on a tmpfs that only root can write and the token's owner can enter",
 			Remedy: "omen-agent status shows why the last attempt failed",
+		},
+		{
+			Name: "secrets", Area: AreaInstall, root: true, run: checkSecrets,
+			Asks:   "each `[[secret]]` has its files, on a tmpfs; its owner exists; its last value was stored, and its service told",
+			Remedy: "omen-agent secrets",
 		},
 		{
 			Name: "workload-api", Area: AreaService, root: true, run: checkWorkloadAPI,
@@ -91,6 +98,38 @@ func token(s agent.SinkStatus, now time.Time) []Result {
 		return problem(s.File, byHand, "role %s: the token expired %s and was not replaced", s.Role, s.Until.Format(time.RFC3339))
 	}
 	return ok(s.File, "role %s: valid until %s", s.Role, s.Until.Format(time.RFC3339))
+}
+
+func checkSecrets(_ context.Context, p *exam) []Result {
+	return eachOf(p.config.Secrets, "agent.toml has no [[secret]]", func(s config.Secret) []Result {
+		if _, err := p.accounts().Find(cmp.Or(s.Owner, "0")); err != nil {
+			return problem(s.Name, "create the user, or correct owner in [[secret]]", "its owner: %v", err)
+		}
+		if err := rundir.Look(p.under("/"), path.Dir(config.SecretsFolder), true); errors.Is(err, rundir.ErrNotMemory) {
+			return problem(s.Name, "mount a tmpfs on "+path.Dir(config.SecretsFolder), "%v", err)
+		}
+		all := p.state().Secrets
+		return secretFiles(all[slices.IndexFunc(all, func(one agent.SecretStatus) bool { return one.Name == s.Name })])
+	})
+}
+
+// secretFiles judges what is on record of a secret. No value is read.
+func secretFiles(s agent.SecretStatus) []Result {
+	switch failures := s.Failures(); {
+	case s.State == report.SecretFailed:
+		return problem(s.Name, failures[len(failures)-1].Remedy, "%s", failures[len(failures)-1].Message)
+	case s.Refused:
+		return problem(s.Name, "have an operator let this host in again", "%s", s.Absence())
+	case s.Sealed:
+		return problem(s.Name, "", "%s", s.Absence())
+	case len(failures) > 0:
+		return warning(s.Name, "", "%s", failures[0].Message)
+	case s.Missing != "":
+		return warning(s.Name, "have an operator write its value, and list it under secrets in fleet.toml", "%s", s.Missing)
+	case len(s.Keys) == 0:
+		return warning(s.Name, "", "%s", s.Absence())
+	}
+	return ok(s.Name, "%s: %s", s.Folder, strings.Join(s.Keys, ", "))
 }
 
 func checkWorkloadAPI(ctx context.Context, p *exam) []Result {

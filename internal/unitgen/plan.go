@@ -14,7 +14,7 @@ import (
 
 // plan is what agent.toml asks of the two units.
 type plan struct {
-	before  []string // units that read the certificates
+	before  []string // units that read the certificates and secrets
 	early   []Early  // those of them that cannot wait for the agent
 	device  string   // node of the TPM, "" for a socket
 	awaited bool     // the node is not there yet
@@ -33,11 +33,12 @@ func makePlan(c *config.Config, there func(path string) bool) (plan, error) {
 	for _, cert := range c.Certificates {
 		p.needs = append(p.needs, needsOf(cert.Service)...)
 		for _, unit := range unitsOf(&cert) {
-			if err := checkUnit(unit); err != nil {
-				errs = append(errs, err)
-			} else if !slices.Contains(p.before, unit) {
-				p.before = append(p.before, unit)
-			}
+			errs = append(errs, p.precede(unit))
+		}
+	}
+	for _, secret := range c.Secrets {
+		if unit := secret.Service.Unit; unit != "" {
+			errs = append(errs, p.precede(unit))
 		}
 	}
 	if p.device != "" && p.device != defaultDevice {
@@ -46,6 +47,15 @@ func makePlan(c *config.Config, there func(path string) bool) (plan, error) {
 	slices.Sort(p.needs)
 	p.needs = slices.Compact(p.needs)
 	return p, errors.Join(errs...)
+}
+
+// precede has a unit wait for ours.
+func (p *plan) precede(unit string) error {
+	err := checkUnit(unit)
+	if err == nil && !slices.Contains(p.before, unit) {
+		p.before = append(p.before, unit)
+	}
+	return err
 }
 
 // needsOf returns what the agent needs for a service without a unit. A reload command alone needs

@@ -1,0 +1,254 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/gofrs/flock"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/bao"
+	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/internal/rundir"
+)
+
+// unfinished is the name of a file while it is written. No secret and no key begins with a dot.
+const unfinished = ".new"
+
+// A secretNote says how far the files of a secret have come since the boot. It is in memory beside
+// their folder, for root alone, so that another process can go on where one was killed.
+type secretNote struct {
+	Sealed  string         `json:"sealed,omitempty"`  // see sealedDigest
+	Writing bool           `json:"writing,omitempty"` // the files may be of two values
+	Untold  service.Moment `json:"untold,omitempty"`  // when they changed, until the service is told
+	Begun   service.Moment `json:"begun,omitempty"`   // the change for which a reload command was started
+	Gone    bool           `json:"gone,omitempty"`    // the sealed copy could not be removed, and must not be used
+}
+
+func noteName(secret string) string { return "." + secret + ".json" }
+
+// note returns the note of a secret; a damaged one counts as absent.
+func (a *Agent) note(secret string) (note secretNote, there bool) {
+	var found *secretNote
+	if readJSON(filepath.Join(a.root(), config.SecretsFolder, noteName(secret)), &found) != nil || found == nil {
+		return secretNote{}, false
+	}
+	return *found, true
+}
+
+// changeNote changes the note of a secret, under the lock.
+func (a *Agent) changeNote(secret string, change func(*secretNote)) error {
+	old, there := a.note(secret)
+	note := old
+	if change(&note); there && note == old {
+		return nil
+	}
+	text, err := json.Marshal(note)
+	if err != nil {
+		return err
+	}
+	return rundir.WriteSecret(a.root(), path.Join(config.SecretsFolder, noteName(secret)), os.Geteuid(), os.Getegid(), text)
+}
+
+// withSecretsLock calls do while no other process or goroutine changes secrets. Who also needs the
+// TPM opens that first.
+func (a *Agent) withSecretsLock(ctx context.Context, do func() error) error {
+	return a.withLock(ctx, "secrets.lock", do)
+}
+
+// withLock calls do under the lock of a file in the state folder.
+func (a *Agent) withLock(ctx context.Context, name string, do func() error) error {
+	if err := os.MkdirAll(a.tpm.StateDir, 0o700); err != nil {
+		return at(StepInstall, "", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
+	defer cancel()
+	lock := flock.New(filepath.Join(a.tpm.StateDir, name))
+	if _, err := lock.TryLockContext(ctx, 20*time.Millisecond); err != nil {
+		return at(StepInstall, "", fmt.Errorf("lock %s: %w", lock.Path(), err))
+	}
+	defer lock.Close()
+	return do()
+}
+
+// openSecrets opens the folder of all secrets, and makes it if it is missing.
+func (a *Agent) openSecrets() (*beneath.Dir, error) {
+	above := path.Dir(config.SecretsFolder)
+	dir, err := rundir.Open(a.root(), above)
+	if err == nil {
+		err = cmp.Or(dir.Close(), rundir.Look(a.root(), config.SecretsFolder, true))
+	}
+	if errors.Is(err, rundir.ErrNotMemory) {
+		return nil, remedy.Errorf("mount a tmpfs on "+above+": secrets are never written to a disk", "%s is %w", config.SecretsFolder, rundir.ErrNotMemory)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return rundir.Open(a.root(), config.SecretsFolder)
+}
+
+// openSecret opens the folder of a secret. It is root's, and the owner's group may list it.
+func (a *Agent) openSecret(h heldSecret) (*beneath.Dir, error) {
+	const mode = 0o751
+	all, err := a.openSecrets()
+	if err != nil {
+		return nil, err
+	}
+	defer all.Close()
+	if _, noted := a.note(h.Name); !noted { // by the note, a removal finds the folder
+		if err := a.changeNote(h.Name, func(n *secretNote) { n.Writing = true }); err != nil {
+			return nil, err
+		}
+	}
+	dir, err := all.Make(h.Name, mode, os.Geteuid(), h.gid)
+	if !errors.Is(err, fs.ErrExist) {
+		return dir, err
+	}
+	if dir, err = all.Sub(h.Name); err != nil {
+		return nil, err
+	}
+	if err := dir.Chown(mode, os.Geteuid(), h.gid); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	return dir, nil
+}
+
+// writeSecret makes the files of a secret equal to its value. If any content changes and tell is
+// set, the service has to be told.
+func (a *Agent) writeSecret(h heldSecret, sealed string, tell bool) error {
+	dir, err := a.openSecret(h)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	write, remove, changed, err := compareFiles(dir, h)
+	if err == nil && changed {
+		err = a.changeNote(h.Name, func(n *secretNote) { n.Writing = true })
+	}
+	if err != nil {
+		return err
+	}
+	replace := func(f beneath.File) error { return dir.ReplaceBy(dir, unfinished, f) }
+	if err := cmp.Or(each(write, replace), each(remove, dir.Remove)); err != nil {
+		return err
+	}
+	if changed {
+		a.log.Info("secret written", "secret", h.Name, "folder", h.Folder())
+	}
+	return a.changeNote(h.Name, func(n *secretNote) {
+		if n.Writing && tell && h.Service.Action != config.NoAct {
+			n.Untold = service.Now()
+		}
+		n.Sealed, n.Writing, n.Gone = sealed, false, false
+	})
+}
+
+// compareFiles returns the files to write and to remove, and whether a reader will find other
+// content. A file is also replaced for its owner or mode: who had it open before sees no later value.
+func compareFiles(dir *beneath.Dir, h heldSecret) (write []beneath.File, remove []string, changed bool, err error) {
+	values := h.values.Reveal()
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		want := beneath.File{Name: key, Mode: h.Mode(), UID: h.uid, GID: h.gid, Content: []byte(values[key])}
+		old, err := dir.Read(key, bao.MaxValues)
+		other := err != nil || !bytes.Equal(old.Content, want.Content)
+		if changed = changed || other; other || old.Mode != want.Mode || old.UID != want.UID || old.GID != want.GID {
+			write = append(write, want)
+		}
+	}
+	remove, err = dir.Names()
+	remove = slices.DeleteFunc(remove, func(name string) bool { _, wanted := values[name]; return wanted })
+	return write, remove, changed || len(remove) > 0, err
+}
+
+// keysOf returns the names of a secret's files.
+func (a *Agent) keysOf(s *config.Secret) []string {
+	return slices.DeleteFunc(namesIn(filepath.Join(a.root(), s.Folder())), func(name string) bool { return name == unfinished })
+}
+
+// namesIn lists a folder; one that cannot be read is empty.
+func namesIn(folder string) (names []string) {
+	entries, _ := os.ReadDir(folder)
+	for _, entry := range entries {
+		names = append(names, entry.Name())
+	}
+	return names
+}
+
+// awaitsUnsealing reports that a secret has a sealed copy, and that its files are missing or half written.
+func (a *Agent) awaitsUnsealing(s config.Secret) bool {
+	if _, err := os.Lstat(a.copyPath(s.Name)); err != nil {
+		return false
+	}
+	note, there := a.note(s.Name)
+	return !note.Gone && (!there || note.Writing || len(a.keysOf(&s)) == 0)
+}
+
+// keptSecrets returns the secrets that have a sealed copy or a note. Other names in the folder are
+// not ours: a host without secrets may have a certificate that is named "secrets".
+func (a *Agent) keptSecrets() []string {
+	names := namesIn(a.copyPath(""))
+	for _, file := range namesIn(filepath.Join(a.root(), config.SecretsFolder)) {
+		if name := strings.TrimSuffix(file[1:], ".json"); file == noteName(name) {
+			names = appendNew(names, name)
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !report.ValidName(name) })
+}
+
+// removeExcept removes all secrets but these, under the lock. With the last one the folders go.
+func (a *Agent) removeExcept(keep []config.Secret) (err error) {
+	unwanted := func(name string) bool {
+		return !slices.ContainsFunc(keep, func(s config.Secret) bool { return s.Name == name })
+	}
+	for _, name := range a.keptSecrets() {
+		if unwanted(name) {
+			err = errors.Join(err, a.removeSecret(name))
+		}
+	}
+	if slices.ContainsFunc(slices.Collect(maps.Keys(a.recall().Secrets)), unwanted) {
+		a.remember(func(m *memory) {
+			maps.DeleteFunc(m.Secrets, func(name string, _ secretRecord) bool { return unwanted(name) })
+		})
+	}
+	if err != nil || len(keep) > 0 {
+		return err
+	}
+	_ = os.Remove(filepath.Join(a.root(), config.SecretsFolder)) // only if it is empty
+	return os.RemoveAll(a.copyPath(""))
+}
+
+// removeSecret removes the sealed copy and the files of a secret, under the lock. The files also go
+// if the disk takes no change.
+func (a *Agent) removeSecret(name string) error {
+	if !slices.Contains(a.keptSecrets(), name) {
+		return nil
+	}
+	kept := a.removeCopy(name)
+	all, err := beneath.Open(a.root(), config.SecretsFolder)
+	if err != nil {
+		return errors.Join(kept, beneath.IgnoreAbsent(err))
+	}
+	defer all.Close()
+	if err := errors.Join(kept, all.RemoveFlat(name)); err != nil {
+		return errors.Join(err, a.changeNote(name, func(n *secretNote) { *n = secretNote{Gone: true} }))
+	}
+	a.log.Info("secret removed", "secret", name)
+	return all.Remove(noteName(name))
+}
