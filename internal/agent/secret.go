@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"time"
@@ -145,7 +146,7 @@ func (r *renewal) keepSecret(ctx, reading context.Context, s *config.Secret, sea
 		}
 	}
 	err = ofSecret(s.Name, err)
-	if found.Failure = a.failure(err); ctx.Err() == nil {
+	if found.Failure = a.secretFailure(err); ctx.Err() == nil {
 		a.recordSecret(s.Name, found)
 	}
 	return err
@@ -238,7 +239,10 @@ func (a *Agent) dropOrWarn(ctx context.Context) {
 // dropUnconfigured is dropSecrets under the lock. It notes which tables are in force.
 func (a *Agent) dropUnconfigured() error {
 	if tables := secretTables(a.config); a.recall().SecretTables != tables {
-		a.remember(func(m *memory) { m.SecretTables = tables })
+		a.remember(func(m *memory) {
+			m.SecretTables = tables
+			maps.DeleteFunc(m.Secrets, func(name string, _ secretRecord) bool { return !hasSecret(a.config.Secrets, name) })
+		})
 	}
 	return a.removeExcept(a.config.Secrets)
 }

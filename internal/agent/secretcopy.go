@@ -194,13 +194,15 @@ type unsealer struct {
 	keys   map[string]cipher.AEAD // by the private part
 }
 
-// restore writes the files of a secret from its copy.
-func (u *unsealer) restore(ctx context.Context, s *config.Secret, tell bool) error {
+// restore writes the files of a secret from its copy. The service is told if that is late, or not
+// the first time since the boot.
+func (u *unsealer) restore(ctx context.Context, s *config.Secret, late bool) error {
 	h, err := u.read(ctx, s)
 	if err != nil {
 		return at(StepKey, "", err)
 	}
-	return at(StepInstall, "", u.agent.writeSecret(h, u.agent.sealedDigest(h), tell))
+	_, again := u.agent.note(s.Name)
+	return at(StepInstall, "", u.agent.writeSecret(h, u.agent.sealedDigest(h), late || again))
 }
 
 func (u *unsealer) read(ctx context.Context, s *config.Secret) (heldSecret, error) {

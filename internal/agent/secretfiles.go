@@ -214,24 +214,20 @@ func (a *Agent) keptSecrets() []string {
 
 // removeExcept removes all secrets but these, under the lock. With the last one the folders go.
 func (a *Agent) removeExcept(keep []config.Secret) (err error) {
-	unwanted := func(name string) bool {
-		return !slices.ContainsFunc(keep, func(s config.Secret) bool { return s.Name == name })
-	}
 	for _, name := range a.keptSecrets() {
-		if unwanted(name) {
+		if !hasSecret(keep, name) {
 			err = errors.Join(err, a.removeSecret(name))
 		}
-	}
-	if slices.ContainsFunc(slices.Collect(maps.Keys(a.recall().Secrets)), unwanted) {
-		a.remember(func(m *memory) {
-			maps.DeleteFunc(m.Secrets, func(name string, _ secretRecord) bool { return unwanted(name) })
-		})
 	}
 	if err != nil || len(keep) > 0 {
 		return err
 	}
 	_ = os.Remove(filepath.Join(a.root(), config.SecretsFolder)) // only if it is empty
 	return os.RemoveAll(a.copyPath(""))
+}
+
+func hasSecret(all []config.Secret, name string) bool {
+	return slices.ContainsFunc(all, func(s config.Secret) bool { return s.Name == name })
 }
 
 // removeSecret removes the sealed copy and the files of a secret, under the lock. The files also go

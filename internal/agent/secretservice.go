@@ -17,6 +17,9 @@ import (
 // before they have read anything.
 const stayTime = time.Second
 
+// tellingTime is how long a service is waited for, since renewals wait meanwhile. Its job goes on.
+const tellingTime = 2 * time.Minute
+
 // errStarting means that a service is told later. It may wait for this very process.
 var errStarting = errors.New("the service is starting")
 
@@ -29,7 +32,7 @@ func (a *Agent) tellServices(ctx context.Context) (err error) {
 			continue
 		}
 		failed = ofSecret(s.Name, at(StepReload, "", failed))
-		a.recordService(s.Name, a.failure(failed))
+		a.recordService(s.Name, a.secretFailure(failed))
 		err = errors.Join(err, failed)
 	}
 	return err
@@ -54,6 +57,9 @@ func (a *Agent) tellService(ctx context.Context, s *config.Secret) error {
 		return err
 	}
 	defer a.turn.Release(1)
+	ctx, leave := context.WithCancelCause(ctx) // package service ignores deadlines
+	defer leave(nil)
+	defer time.AfterFunc(tellingTime, func() { leave(fmt.Errorf("not finished after %s", tellingTime)) }).Stop()
 	return a.withLock(ctx, "services.lock", func() error { return a.tellOnce(ctx, s, c) })
 }
 

@@ -5,6 +5,7 @@ package agent
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"funlab.casa/omen/attest/report"
@@ -87,6 +88,15 @@ func (s *State) raiseForSecrets() {
 			s.raise(AlarmSecret, alarm.Warning, "", "secret "+one.Name+": "+one.Absence())
 		}
 	}
+}
+
+// secretFailure describes an error for the record. Its message begins with the secret, not the step.
+func (a *Agent) secretFailure(err error) *Failure {
+	f := a.failure(err)
+	if f != nil {
+		f.Message = strings.TrimPrefix(f.Message, string(f.Step)+": ")
+	}
+	return f
 }
 
 // recordSecret stores what an attempt found, and logs what is new of it.

@@ -39,10 +39,11 @@ type server struct {
 	paths  []string               // what was asked
 	logins []*attest.LoginRequest // that arrived
 
-	policies []string         // of the tokens
-	role     string           // JSON of pki_int/roles/spire.nginx; "" is denied
-	older    attest.Rule      // to a challenge that carries intermediates; "" takes them
-	reports  []*report.Report // that were stored; nil: they are denied
+	policies []string          // of the tokens
+	role     string            // JSON of pki_int/roles/spire.nginx; "" is denied
+	older    attest.Rule       // to a challenge that carries intermediates; "" takes them
+	reports  []*report.Report  // that were stored; nil: they are denied
+	values   map[string]string // of the secret wifi, by "hosts" or "shared": a text, or a status
 }
 
 func newServer(t *testing.T, script ...string) *server {
@@ -99,6 +100,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		answer(w, map[string]any{"data": map[string]any{"at": time.Now()}})
 	case "pki_int/ca_chain":
 		refuse(w, 404, "no handler for route")
+	case "kv/data/hosts/spire/wifi", "kv/data/shared/wifi":
+		s.readValue(w, strings.Split(path, "/")[2])
 	case "sys/health":
 		answer(w, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
 	case "sys/wrapping/lookup", "sys/wrapping/unwrap":

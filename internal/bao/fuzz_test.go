@@ -26,12 +26,14 @@ func (c canned) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // FuzzAnswer hands the client any answer. It must end in a whole ticket, in a
-// PKI role, in a session with a token and a host name, or in an *Error that can be shown.
+// PKI role, in values with names of files, in a session with a token and a host name, or in an
+// *Error that can be shown.
 func FuzzAnswer(f *testing.F) {
 	for _, body := range []string{`{"data":{}}`, `{"auth":{"client_token":"a","lease_duration":1,"metadata":{"host":"a"}}}`,
 		`{"errors":["omen: refused: state"]}`, "", "{", "null", `{"data":{"kind":"known","nonce":"AAAA"}}`,
 		`{"data":{"ticket":"AAAA","creation_path":""}}`, `{"data":{"ticket":"` + strings.Repeat("A", 43) + `="}}`,
 		`{"data":{"allowed_domains":["a.test"],"allowed_ip_sans_cidr":["10.0.0.3/32"],"allow_bare_domains":true}}`,
+		`{"data":{"data":{"a":"b"}}}`, `{"data":{"data":{"../a":1}}}`,
 		`{"data":{"renew_after":60},"auth":{"client_token":"a","lease_duration":1,"metadata":{"host":"a"}}}`} {
 		f.Add(200, body)
 		f.Add(403, body)
@@ -65,6 +67,13 @@ func FuzzAnswer(f *testing.F) {
 		}
 		if _, err := client.ReadPKIRole(t.Context(), &Session{Token: wrapped, Node: where}, "pki", "web.nginx"); err != nil {
 			_ = asError(t, err)
+		}
+		if values, err := client.ReadValues(t.Context(), &Session{Token: wrapped, Node: where}, "shared", "a"); err == nil {
+			for key := range values.Reveal() {
+				if strings.ContainsAny(key, "/\x00") || strings.HasPrefix(key, ".") {
+					t.Errorf("key %q", key)
+				}
+			}
 		}
 		session, err := client.Login(t.Context(), where, loginRequest(where))
 		if err == nil && (session.Token.header() == "" || session.Host == "") {

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/openbao/openbao/api/v2"
 
@@ -78,11 +79,14 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string
 	var data map[string]any
 	call := c.call(opValue, s.Node)
 	secret, err := call.view(s.Token).Logical().ReadWithContext(call.watch(ctx), "kv/data/"+folder+"/"+name)
-	switch failure := s.explain(call.finish(ctx, secret, err, keysInto(&data))); {
+	switch failure := call.finish(ctx, secret, err, keysInto(&data)); {
 	case failure == nil && len(data) > 0:
 		return NewValues(data)
 	case failure == nil, failure.Status == http.StatusNotFound:
 		return Values{}, ErrNoValue
+	case failure.Kind == KindDenied && s.mayBeOver():
+		failure.Kind = KindTokenOver
+		return Values{}, failure
 	case failure.Kind == KindDenied:
 		return Values{}, ErrNoReading
 	case failure.Kind == KindGarbage && strings.HasPrefix(failure.Message, "the answer is longer"):
@@ -90,6 +94,13 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string
 	default:
 		return Values{}, failure
 	}
+}
+
+// mayBeOver reports that a denial may only mean that the token has expired. OpenBao counts its life
+// from a whole second, and only the wall clock goes on while this machine sleeps.
+func (s *Session) mayBeOver() bool {
+	soon := time.Now().Add(5 * time.Second)
+	return soon.After(s.Ends) || soon.Round(0).After(s.Ends)
 }
 
 // keysInto decodes an answer of KV version 2.

@@ -115,3 +115,25 @@ func TestNewsAreReportedSoon(t *testing.T) {
 		})
 	})
 }
+
+// TestSecretsAreReadEveryTenMinutes: from the start on, also before a renewal has succeeded, and
+// whatever the answer is.
+func TestSecretsAreReadEveryTenMinutes(t *testing.T) {
+	for name, row := range map[string]struct {
+		answer error
+		least  time.Duration
+	}{"read": {nil, 8 * time.Minute}, "refused": {denied(time.Now()), 8 * time.Minute}, "away": {errors.New("no answer"), time.Minute}} {
+		synctest.Test(t, func(t *testing.T) {
+			r, start := &register{machine: newMachine(t), secrets: true, answer: row.answer}, time.Now()
+			r.read(func(*CheckIns) { after(24 * time.Hour) })
+			least, longest := time.Hour, time.Duration(0)
+			for i := 1; i < len(r.reads); i++ {
+				gap := r.reads[i].Sub(r.reads[i-1])
+				least, longest = min(least, gap), max(longest, gap)
+			}
+			if first := r.reads[0].Sub(start); first > 2*time.Minute || least < row.least || longest > 10*time.Minute || longest-least < time.Minute {
+				t.Errorf("%s: first after %s, then %s to %s apart", name, first, least, longest)
+			}
+		})
+	}
+}

@@ -118,6 +118,35 @@ var extraBreaks = map[string]func(*testing.T){
 		disk.more = "[[sink]]\nrole = \"token\"\nfile = \"/run/bao.token\"\n"
 		disk.bad("sinks", Problem, "not on a tmpfs")
 	},
+	"secrets": func(t *testing.T) {
+		h := bareHost(t)
+		h.bad("secrets", NotApplicable, "no [[secret]]")
+		const table = "[[secret]]\nname = \"wifi\"\n"
+		record := func(text string) {
+			h.place("var/lib/omen-agent/state/status.json", `{"secrets": {"wifi": {`+text+`}}}`, 0o600)
+		}
+		h.more = table
+		h.bad("secrets", Warning, "not fetched yet")
+		record(`"missing": "no value in OpenBao"`)
+		h.bad("secrets", Warning, "no value in OpenBao")
+		record(`"missing": "OpenBao refused this host: host-disabled", "refused": true`)
+		h.bad("secrets", Problem, "host-disabled")
+		record("")
+		h.place("var/lib/omen-agent/state/secrets/wifi", "{}", 0o600)
+		h.bad("secrets", Problem, "not unsealed since the boot")
+		h.place("run/omen-agent/secrets/wifi/psk", "SECRET", 0o600)
+		h.good("secrets")
+		record(`"away": true, "failure": {"message": "sealed"}`)
+		h.bad("secrets", Warning, "sealed")
+		record(`"service_failure": {"message": "job failed"}`)
+		h.bad("secrets", Problem, "job failed")
+		h.more = table + "owner = \"nobody-here\"\n"
+		h.bad("secrets", Problem, "its owner: unknown user")
+
+		disk := hostIn(t, "/var/tmp")
+		disk.more = table
+		disk.bad("secrets", Problem, "not on a tmpfs")
+	},
 	"workload-api": func(t *testing.T) {
 		h := webOf(t, func(c *x509.Certificate) { c.URIs = []*url.URL{{Scheme: "spiffe", Host: "keylime.test", Path: "/web"}} })
 		h.bad("workload-api", NotApplicable, "no [workload_api]")

@@ -156,6 +156,15 @@ func TestDropIns(t *testing.T) {
 	}
 }
 
+// The unit of a secret waits for both of ours, also if it is never told.
+func TestSecretsComeFirst(t *testing.T) {
+	folder, err := run(t, "[[secret]]\nname = \"a\"\n[[secret]]\nname = \"b\"\n[secret.service]\nunit = \"k3s\"\naction = \"none\"\n", []string{"/dev/tpmrm0"})
+	check(t, err)
+	if got := written(t, folder); strings.Count(got, "\nBefore=k3s.service\n") != 2 || strings.Count(got, "\nBefore=") != 2 {
+		t.Error(got)
+	}
+}
+
 // TestLacking: a process has what the generator gave it, and one that may start programs has all.
 func TestLacking(t *testing.T) {
 	read := func(name string) *config.Config {

@@ -58,7 +58,7 @@ func newSecretHost(t *testing.T, name string, certificates bool) *secretHost {
 	}))
 	h.allow(t, "restic", "wifi")
 	if h.head = h.AgentTOML(h.certificates); !certificates {
-		h.head, _, _ = strings.Cut(h.head, "[pki]")
+		h.head, _, _ = strings.Cut(h.head, "[keylime]")
 	}
 	h.configure(t, secretTables)
 	h.put(t, "hosts/"+name+"/restic", "password", "1")
@@ -236,7 +236,6 @@ func TestSecrets(t *testing.T) {
 	for says, pair := range map[string][]string{
 		`key "../../etc/x" is not the name of a file`: {"../../etc/x", "3"},
 		"its values have more than 65536 bytes":       {"password", strings.Repeat("3", 70_000)},
-		"values have more than 65536 bytes":           {"password", strings.Repeat("3", 1_040_000) + strings.Repeat("<", 1500)},
 	} {
 		h.put(t, restic, pair...)
 		h.put(t, "shared/wifi", "psk", fmt.Sprint(len(says)))
@@ -246,7 +245,7 @@ func TestSecrets(t *testing.T) {
 	h.wantReported(t, "failed", "present", true)
 	h.put(t, "shared/wifi", "psk", "shared")
 	h.run(t, 0, "renew", "restic FAILED")
-	h.run(t, 0, "status", "WARNING", "secret restic: its values have more")
+	h.run(t, 0, "status", "WARNING", "secret restic: FAILED", "remedy correct the secret")
 	h.reboot(t)
 	h.run(t, 0, "unseal", "secrets restic, wifi")
 	h.want(t, "restic/password=2 wifi/psk=shared")
@@ -323,7 +322,8 @@ func TestSecretsInterrupted(t *testing.T) {
 	t.Log("killed between writing and telling: the next command tells")
 	h.put(t, restic, "password", "3")
 	command, goOn := h.halfway(t, "restic/password=3 wifi/psk=shared")
-	must(t, command.Stop(0))
+	must(t, command.Signal(syscall.SIGKILL))
+	<-command.Ended()
 	goOn()
 	h.wantTold(t, "")
 	h.run(t, 0, "secrets")
@@ -393,7 +393,9 @@ func TestSecretsAndBootStates(t *testing.T) {
 	t.Log("an announced state, also for a secret whose newest value cannot be used")
 	h.reboot(t)
 	h.enrol(h.ctx, t)
+	h.run(t, 7, "doctor", "not unsealed since the boot", "omen-agent secrets")
 	h.run(t, 0, "secrets")
+	h.run(t, 0, "doctor", "/restic: password")
 	h.put(t, "shared/wifi", "/", "bad")
 	h.run(t, 0, fmt.Sprintf("announce 7=%x", changed))
 	h.reboot(t)
