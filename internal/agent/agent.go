@@ -110,7 +110,7 @@ func (a *Agent) Superseded() bool {
 		return false
 	}
 	newest, last := fingerprint(c), a.recall().Applied
-	return newest != fingerprint(a.config) && last != nil && (last.Configuration == newest || last.Part == newest)
+	return a.secretsSuperseded() || newest != fingerprint(a.config) && last != nil && (last.Configuration == newest || last.Part == newest)
 }
 
 // OnSwitch has act called whenever new sets are in place, before any service restarts.

@@ -63,6 +63,9 @@ const (
 
 // due returns when the next renewal is due, and its reasons. It is pure.
 func due(w wanted, s *State, now time.Time) (next Plan) {
+	if len(s.Certificates) == 0 { // the host has only secrets
+		return Plan{At: s.NextRenewal}
+	}
 	h := s.history
 	retry := slices.ContainsFunc(s.Certificates, func(c Certificate) bool { return h.leftOut[c.Name] })
 	for _, c := range s.Certificates {

@@ -66,6 +66,9 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		}
 		return err
 	})
+	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 && errors.Is(err, install.ErrNotInstalled) {
+		err, all.Folder, folders = nil, "removed", []string{"secrets"}
+	}
 	err = errors.Join(err, unread, a.removeSecrets())
 	if err := dropMetrics(a.root(), a.config.Metrics.Textfile); err != nil {
 		all.Warnings = append(all.Warnings, "cannot remove the metrics file: "+err.Error())
@@ -107,6 +110,9 @@ type Forgotten struct {
 func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
 	orphans, err := a.orphans()
 	if err = cmp.Or(err, each(append(a.sets(), orphans...), checkUninstalled)); err != nil {
+		return nil, at(StepInstall, "", err)
+	}
+	if err := a.removeSecrets(); err != nil {
 		return nil, at(StepInstall, "", err)
 	}
 	forgotten := &Forgotten{State: a.tpm.StateDir}

@@ -236,7 +236,7 @@ func (c *Config) checkReaders() *fault {
 
 // checkCertificates checks the certificates against each other and against the rest of the host.
 func (c *Config) checkCertificates() *fault {
-	if len(c.Certificates) == 0 {
+	if len(c.Certificates)+len(c.Secrets) == 0 {
 		return in("certificate", 0)("", "add a [[certificate]] table for each certificate of this host", "no certificate is configured")
 	}
 	if len(c.Certificates) > attest.MaxKeys {
