@@ -65,6 +65,11 @@ func SignedBy(cert, ca *x509.Certificate) bool {
 	return bytes.Equal(cert.RawIssuer, ca.RawSubject) && cert.CheckSignatureFrom(ca) == nil
 }
 
+// LimitsNames reports that a CA may sign only for the host names of some domains.
+func LimitsNames(ca *x509.Certificate) bool {
+	return len(ca.PermittedDNSDomains) > 0 && !slices.ContainsFunc(ca.PermittedDNSDomains, func(domain string) bool { return strings.Trim(domain, ".") == "" })
+}
+
 // depth returns how many CAs may be below a CA (RFC 5280 section 4.2.1.9).
 func depth(ca *x509.Certificate) int {
 	if ca.MaxPathLen > 0 || ca.MaxPathLenZero {

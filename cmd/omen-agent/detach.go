@@ -3,18 +3,41 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/truststore"
+	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/plain"
 )
 
 type detachCommand struct{}
 
-// Run puts the keys of all certificates on this host into files. It needs no agent.toml,
-// which may be gone already.
-func (*detachCommand) Run(j *job) error {
+// Run prepares the removal of the package. It needs no agent.toml, which may be gone already.
+func (*detachCommand) Run(j *job) error { return errors.Join(detachSets(j), distrust(j)) }
+
+// distrust takes our roots out of the system's trust store: nothing would do that when they are replaced.
+func distrust(j *job) error {
+	files, err := agent.EmptyStore(j.ctx, truststore.Store{Run: runHere})
+	for _, file := range files {
+		plain.Fprintf(j.stdout, "omen-agent: %s is removed from the system's trust store.\n", file)
+	}
+	return err
+}
+
+// runHere passes our environment on, by which Java's hook knows that dpkg is running.
+func runHere(ctx context.Context, command []string) error {
+	if said, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil { //nolint:gosec // package truststore names it
+		return fmt.Errorf("%s: %w: %s", command[0], err, plain.Short(string(said), 300))
+	}
+	return nil
+}
+
+// detachSets puts the keys of all certificates on this host into files.
+func detachSets(j *job) error {
 	sets, err := (&install.Installer{}).Sets()
 	if err != nil || len(sets) == 0 {
 		return err

@@ -91,12 +91,13 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 	if errors.Is(err, errAllReloading) {
 		return nil, err // nothing was tried
 	}
+	distrusted := a.renewStore(ctx)
 	r.record(ctx, outcome, err)
 	if len(a.config.Secrets) > 0 || a.keepsSecrets() {
 		r.finishSecrets(ctx, outcome, err)
 	}
 	r.report(ctx, outcome)
-	return outcome, err
+	return outcome, cmp.Or(err, distrusted)
 }
 
 // run is the whole job, from the TPM to what is served.

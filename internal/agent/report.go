@@ -64,7 +64,7 @@ func (r *renewal) report(ctx context.Context, outcome *Outcome) {
 // certificates knows what is installed, and leaves alarms to the next look.
 func (r *renewal) stateAfter(o *Outcome) *State {
 	a := r.agent
-	if o == nil || a.Lasting || len(o.Renewed) < len(a.config.Certificates) {
+	if o == nil || a.Lasting || a.usesStore() || len(o.Renewed) < len(a.config.Certificates) {
 		return a.State()
 	}
 	s := &State{Status: &Status{Doubts: o.Doubts}, memory: a.recall()}
@@ -89,6 +89,9 @@ func (a *Agent) reportOf(s *State) *report.Report {
 	}
 	slices.SortFunc(r.Certificates, func(a, b report.Certificate) int { return cmp.Compare(a.Name, b.Name) })
 	r.Roots = digestsOf(a.installedRoots(s))
+	for _, root := range s.SystemRoots {
+		r.SystemRoots = append(r.SystemRoots, root.SHA256)
+	}
 	for _, one := range s.Alarms { // the most urgent first
 		routine := one.Kind == AlarmExpiry && one.Level == alarm.Info // before each renewal
 		if _, listed := r.Alarm(string(one.Kind)); !listed && !routine {

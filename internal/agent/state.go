@@ -36,6 +36,7 @@ type State struct {
 
 	memory  *memory
 	history history
+	store   *storeState // nil on a host that leaves the system's trust store alone
 }
 
 // SetState is what the disk says about one set.
@@ -85,6 +86,9 @@ func (a *Agent) State() *State {
 		s.HeldUntil = m.Cooldown.Until
 	}
 	s.NoTPMKeys, s.Remarks = withoutTPMKeys(a.config.Certificates), append(a.Remarks(), a.notRenewed(names)...)
+	if a.usesStore() {
+		a.addStore(s)
+	}
 	if m.Reported.Refused != "" {
 		s.Remarks = append(s.Remarks, m.Reported.Refused)
 	}
@@ -207,15 +211,20 @@ func (s SetState) Verify(ctx context.Context) []install.Finding {
 // The findings are complete even with an error, which is a *StepError of step probe.
 func (s *State) Verify(ctx context.Context) (findings []install.Finding, err error) {
 	for _, one := range s.Sets {
+		if len(one.set.certs) == 0 { // the host has no certificate
+			continue
+		}
 		findings = append(findings, one.Verify(ctx)...)
 		if one.set.ofKeylime() {
 			findings = append(findings, one.set.install.Attested(ctx, one.set.items)...)
 		}
 	}
+	stored := s.VerifyStore()
+	all := slices.Concat(findings, stored)
 	for _, f := range findings {
 		if f.Err != nil {
-			return findings, at(StepProbe, f.Certificate, fmt.Errorf("a service does not present what is installed: %s: %w", f.Check, f.Err))
+			return all, at(StepProbe, f.Certificate, fmt.Errorf("a service does not present what is installed: %s: %w", f.Check, f.Err))
 		}
 	}
-	return findings, nil
+	return all, each(stored, func(f install.Finding) error { return at(StepProbe, f.Certificate, f.Err) })
 }

@@ -20,6 +20,7 @@ type Status struct {
 	Unproven     bool             `json:"unproven,omitempty"` // its installation ended in the middle: a renewal is due
 	Damage       []install.Damage `json:"damage,omitempty"`   // installed files that another program has changed
 	Certificates []Certificate    `json:"certificates"`
+	SystemRoots  []SystemRoot     `json:"system_roots,omitempty"`
 	Doubts       []install.Doubt  `json:"not_proven,omitempty"` // installed, and not seen served
 	Down         []string         `json:"down,omitempty"`       // services that did not come back when a set was taken back
 	Reloading    []Reloading      `json:"reloading,omitempty"`

@@ -64,7 +64,7 @@ func (f *follower) followIn(file rootFile) error {
 	}
 	for _, s := range f.of(file) {
 		if f.replaced(file, s, after) {
-			after = slices.DeleteFunc(after, s.restsOnOld)
+			after = slices.DeleteFunc(after, s.signedByOld)
 		}
 	}
 	f.conclude(file, announced, before, after, file.write(before, after))

@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -39,6 +40,7 @@ func (a *Agent) readTrust() error {
 	var clientCA, serverCA []*x509.Certificate
 	err := cmp.Or(
 		each(a.config.Certificates, t.add),
+		a.addStoreAnchor(&t),
 		load(&clientCA, a.config.Keylime.ClientCA, issuer.ParseAnchors, "client_ca"+rootsHint),
 		load(&serverCA, a.config.Keylime.ServerCA, parseBundle, serversHint),
 	)
@@ -70,6 +72,14 @@ func (t *trust) add(c config.Certificate) (err error) {
 		t.servers = append(t.servers, roots...)
 	}
 	return err
+}
+
+// addStoreAnchor reads pki.anchor for the system's store.
+func (a *Agent) addStoreAnchor(t *trust) error {
+	if !a.usesStore() {
+		return nil
+	}
+	return t.add(config.Certificate{Profile: config.General, Anchor: a.config.PKI.Anchor})
 }
 
 func parseBundle(text []byte) ([]*x509.Certificate, error) {
@@ -135,7 +145,7 @@ func (a *Agent) rootFiles() (files []rootFile) {
 	if len(ofKeylime[config.Client]) == 0 {
 		ofKeylime[config.Client] = []string{c.Keylime.ClientPath}
 	}
-	add(c.Keylime.ClientCA, false, ofKeylime[config.Client]...)
+	add(c.Keylime.ClientCA, false, append(ofKeylime[config.Client], c.PKI.Path)...) // clients may share the servers' CA
 	add(c.Keylime.ServerCA, true, append(ofKeylime[config.Server], c.PKI.Path)...)
 	return slices.DeleteFunc(files, func(f rootFile) bool { return f.path == "" })
 }
@@ -202,6 +212,27 @@ func (r *renewal) follow(ctx context.Context, seen chains) error {
 // onlyAnnounces reports that installed roots come from a mount, and no certificate does.
 func (a *Agent) onlyAnnounces(mount string) bool {
 	c := a.config
-	rootOnly := slices.ContainsFunc(c.Certificates, func(one config.Certificate) bool { return one.Usage() == config.Root })
+	rootOnly := c.SystemTrust() != "" || slices.ContainsFunc(c.Certificates, func(one config.Certificate) bool { return one.Usage() == config.Root })
 	return !slices.Contains(c.Mounts(), mount) && (mount != c.PKI.Path || rootOnly || c.Keylime.ServerCA != "")
+}
+
+// storeRecordName is a file in the state folder, as successionsName is.
+const storeRecordName = "system-store"
+
+// usesStore reports that this host adds roots to the system's trust store, or has yet to remove them.
+func (a *Agent) usesStore() bool {
+	_, err := os.Lstat(filepath.Join(a.tpm.StateDir, storeRecordName))
+	return err == nil || a.config.SystemTrust() != ""
+}
+
+// renewStore follows a renewal, and cannot stop it. A command gets the error. The daemon has an
+// alarm for it, since a failure would have it renew again.
+func (a *Agent) renewStore(ctx context.Context) error {
+	if !a.usesStore() {
+		return nil
+	}
+	if err := a.keepStore(ctx); !a.Lasting {
+		return err
+	}
+	return nil
 }

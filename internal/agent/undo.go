@@ -52,9 +52,13 @@ func (a *Agent) Rollback(ctx context.Context, certificate string) (*Returned, er
 func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	orphans, unread := a.orphans()
 	all := &install.Uninstalled{}
-	var folders []string
+	folders, kept := a.uninstallStore(ctx, all)
+	trusted := len(folders) > 0
 	err := eachInstalled(append(a.sets(), orphans...), func(s set) error {
 		done, err := s.install.Uninstall(ctx, s.items)
+		if trusted && errors.Is(err, install.ErrNotInstalled) {
+			return nil
+		}
 		if done != nil {
 			folders = append(folders, s.folder+": "+done.Folder)
 			all.Folder = done.Folder
@@ -73,13 +77,23 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	if err := dropMetrics(a.root(), a.config.Metrics.Textfile); err != nil {
 		all.Warnings = append(all.Warnings, "cannot remove the metrics file: "+err.Error())
 	}
-	if len(folders) == 0 {
+	if err = errors.Join(err, kept); len(folders) == 0 {
 		return nil, at(StepInstall, "", err)
 	}
 	if len(folders) > 1 {
 		all.Folder = strings.Join(folders, ", ")
 	}
 	return all, at(StepInstall, "", err)
+}
+
+// uninstallStore removes our roots from the system's trust store, and returns a line for each.
+func (a *Agent) uninstallStore(ctx context.Context, done *install.Uninstalled) (lines []string, err error) {
+	files, err := emptyStore(ctx, a.store(), a.tpm.StateDir)
+	for _, file := range files {
+		done.Folder = file + ": removed"
+		lines = append(lines, done.Folder)
+	}
+	return lines, err
 }
 
 // dropMetrics removes the metrics file, which would be shown for ever. It follows no link, since the
@@ -109,6 +123,9 @@ type Forgotten struct {
 // installed, whose sealed keys would be lost. OpenBao keeps its record of this host.
 func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
 	orphans, err := a.orphans()
+	if len(a.systemRoots()) > 0 {
+		err = remedy.Errorf("omen-agent uninstall, then omen-agent forget", "the system's trust store has roots of omen-agent")
+	}
 	if err = cmp.Or(err, each(append(a.sets(), orphans...), checkUninstalled)); err != nil {
 		return nil, at(StepInstall, "", err)
 	}

@@ -32,7 +32,7 @@ func (c *Certificate) check(i int) *fault {
 	switch {
 	case !certName.MatchString(c.Name) || c.Name == "ca" || c.Name == "clients-ca" || c.Name == "root":
 		return at("name", "use lower-case letters, digits and hyphens. The name is also the file name; ca, clients-ca and root are reserved", "name = %q", c.Name)
-	case c.Profile == "" || c.unknown != nil:
+	case c.Profile == "" || c.unknown != nil || c.isTrust():
 		return c.checkProgram(i)
 	case c.Profile != General && c.Mode != "drop-in" && c.Mode != "edit":
 		return at("mode", "use \"drop-in\", which is the default, or \"edit\"", "mode = %q", c.Mode)
@@ -59,6 +59,8 @@ func (c *Certificate) checkProgram(i int) *fault {
 		return at("profile", "omen-agent programs lists the programs", "profile is missing")
 	case c.unknown != nil:
 		return at("profile", remedy.Of(c.unknown), "%w", c.unknown)
+	case c.isTrust():
+		return nil
 	}
 	return cmp.Or(c.checkProfile(i, at), c.checkKey(at), c.Service.check(i))
 }

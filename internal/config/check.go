@@ -100,7 +100,7 @@ func (c *Config) keepSound() (faults []error) {
 		drop(c.checkQuarantine(), func() { c.Keylime.Quarantine = false })
 	}
 	drop(c.checkWorkloadAPI(), func() { c.WorkloadAPI = WorkloadAPI{} })
-	c.Certificates = sound // last: faults know a certificate by its index
+	c.Certificates, c.trust = splitTrust(sound) // last: faults know a certificate by its index
 	return faults
 }
 

@@ -29,6 +29,8 @@ type Config struct {
 	Secrets      []Secret      `toml:"secret"`
 	Alarm        Alarm         `toml:"alarm"`
 
+	trust string // see [Config.SystemTrust]
+
 	path string // of agent.toml, and what it says: for faults
 	text []byte
 }

@@ -30,6 +30,8 @@ func (c *Certificate) Usage() string {
 	}
 	p, ofKeylime := keylime.Find(c.Profile)
 	switch {
+	case c.isTrust():
+		return Root
 	case !ofKeylime:
 		return ""
 	case p.RootOnly:
@@ -39,6 +41,27 @@ func (c *Certificate) Usage() string {
 	default:
 		return Server
 	}
+}
+
+// isTrust reports a table that adds the roots of pki.anchor to the system's trust store.
+func (c *Certificate) isTrust() bool {
+	return c.Profile == program.Trust || c.Profile == program.TrustAnyName
+}
+
+// SystemTrust returns program.Trust or program.TrustAnyName if a table has that profile, else "".
+// That table is not among the Certificates of a checked configuration.
+func (c *Config) SystemTrust() string { return c.trust }
+
+// splitTrust takes the table of the system's store out of the certificates, and returns its profile.
+func splitTrust(all []Certificate) (others []Certificate, profile string) {
+	for _, c := range all {
+		if c.isTrust() {
+			profile = c.Profile
+		} else {
+			others = append(others, c)
+		}
+	}
+	return others, profile
 }
 
 // Mounts are the PKI mounts that certificates are issued by, each once.

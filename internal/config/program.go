@@ -89,7 +89,7 @@ var ErrUnknownProgram = errors.New("this host does not know the program")
 
 // unknownProgram returns an error that suggests a similar word, or where to describe the program.
 func unknownProgram(agentFile, word string) error {
-	profiles := append(program.Words(), General)
+	profiles := append(program.Words(), General, program.Trust, program.TrustAnyName)
 	for _, p := range keylime.Profiles() {
 		profiles = append(profiles, p.Name)
 	}
@@ -123,6 +123,10 @@ func (c *Certificate) spellOut(agentFile string) {
 	if _, ofKeylime := keylime.Find(c.Profile); ofKeylime || c.Profile == General || c.Profile == "" {
 		return
 	}
+	if c.isTrust() && !host("").has(programFile(agentFile, c.Profile)) { // a host may have had a program of that name before
+		c.unknown = c.onlyNamed()
+		return
+	}
 	if c.program, c.unknown = FindProgram(agentFile, c.Profile); c.unknown != nil {
 		return
 	}
@@ -130,6 +134,15 @@ func (c *Certificate) spellOut(agentFile string) {
 	c.Profile, c.word = General, c.Profile
 	setDefault(&c.ForUsage, known.Usage)
 	c.complete(c.program.on(""))
+}
+
+// onlyNamed refuses any other key in the table of the system's store, and any other name.
+func (c *Certificate) onlyNamed() error {
+	if reflect.DeepEqual(*c, Certificate{Name: program.Trust, Profile: c.Profile}) {
+		return nil
+	}
+	return remedy.Errorf(`use name = "trust" and profile, and remove the other lines: the roots are those of anchor in [pki]`,
+		"profile %s has a fixed name, and no other keys", c.Profile)
 }
 
 // complete gives a certificate the keys of its program that agent.toml does not say.

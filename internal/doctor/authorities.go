@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/alarm"
 	"funlab.casa/omen/internal/config"
@@ -30,9 +31,20 @@ func checkAnchors(_ context.Context, p *exam) []Result {
 			files = append(files, c.Anchor)
 		}
 	}
-	return eachOf(files, "agent.toml names no root", func(file string) []Result {
+	if p.config.SystemTrust() != "" && p.config.PKI.Anchor != "" && !slices.Contains(files, p.config.PKI.Anchor) {
+		files = append(files, p.config.PKI.Anchor)
+	}
+	return append(eachOf(files, "agent.toml names no root", func(file string) []Result {
 		return eachOf(p.agent.Roots(file), file+" holds no root", func(root *x509.Certificate) []Result { return judgeCA(file, root, 0) })
-	})
+	}), checkSystemStore(p)...)
+}
+
+// checkSystemStore says whether programs trust the roots, if agent.toml asks for that.
+func checkSystemStore(p *exam) []Result {
+	if p.config.SystemTrust() == "" || p.config.PKI.Anchor == "" {
+		return nil
+	}
+	return collect(p.state().VerifyStore(), func(f install.Finding) []Result { return p.judge(f.Certificate, f.Err, f.Check+" "+f.Detail) })
 }
 
 // checkCAs asks the mounts, so that it knows of a CA that has issued nothing here yet.

@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/install/truststore"
+	"funlab.casa/omen/internal/alarm"
+	"funlab.casa/omen/internal/program"
+	"funlab.casa/omen/issuer"
+)
+
+// A SystemRoot is a root that this host has added to the system's trust store.
+type SystemRoot struct {
+	Authority
+	SHA256  string   `json:"sha256"`
+	File    string   `json:"file"`
+	Domains []string `json:"domains,omitempty"` // that it may sign for; none is any name
+
+	cert *x509.Certificate
+}
+
+// storeRecord is what the state folder has about the system's store, as long as we use that. It is
+// the journal of package truststore.
+type storeRecord struct {
+	Profile string   `json:"profile,omitempty"` // that was applied last
+	Changed []string `json:"pending,omitempty"`
+	Failure string   `json:"failure,omitempty"`
+	Remedy  string   `json:"remedy,omitempty"`
+
+	path string
+}
+
+func readStoreRecord(stateDir string) *storeRecord {
+	r := new(storeRecord)
+	path := filepath.Join(stateDir, storeRecordName)
+	_ = readJSON(path, r) // the store itself says which roots it has
+	r.path = path
+	return r
+}
+
+// Pending implements truststore.Journal. It reads again, since another process may have had the lock.
+func (r *storeRecord) Pending() []string {
+	r.Changed = readStoreRecord(filepath.Dir(r.path)).Changed
+	return r.Changed
+}
+
+// Note implements truststore.Journal.
+func (r *storeRecord) Note(pending []string) error {
+	if r.Changed = pending; r.Profile == "" && r.Failure == "" && len(pending) == 0 {
+		return beneath.IgnoreAbsent(os.Remove(r.path))
+	}
+	text, err := json.Marshal(r)
+	if old, _ := beneath.ReadFile(r.path, maxFile); err != nil || slices.Equal(old, text) { // one that cannot be read is replaced
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(r.path), 0o700); err != nil {
+		return err
+	}
+	return replaceDurably(r.path, beneath.File{Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: text})
+}
+
+// apply leaves these roots of ours in the store, and records how that has ended.
+func (r *storeRecord) apply(ctx context.Context, store truststore.Store, profile string, roots []*x509.Certificate) error {
+	r.Profile, r.Failure, r.Remedy = profile, "", ""
+	err := store.Keep(ctx, roots, r)
+	if err != nil {
+		r.Failure, r.Remedy = err.Error(), remedy.Of(err)
+	}
+	return errors.Join(err, r.Note(r.Pending()))
+}
+
+func (a *Agent) store() truststore.Store {
+	return truststore.Store{Root: a.root(), Run: func(ctx context.Context, command []string) error {
+		return service.RunOutside(ctx, a.root(), command)
+	}}
+}
+
+// trustProfile returns the profile that counts, "" for none. A daemon does not undo what a renewal by
+// hand has made of a newer agent.toml.
+func (a *Agent) trustProfile(r *storeRecord) string {
+	own := a.config.SystemTrust()
+	if r.Profile != own && a.Newest != nil {
+		if c, err := a.Newest(); err == nil && c.SystemTrust() == r.Profile {
+			return r.Profile
+		}
+	}
+	return own
+}
+
+// storeRoots returns the pinned roots that a profile lets into the store. The error says why there is none.
+func (a *Agent) storeRoots(profile string) ([]*x509.Certificate, error) {
+	if profile == "" {
+		return nil, nil
+	}
+	roots := without(a.Roots(a.config.PKI.Anchor), a.trust.clients)
+	if len(roots) == 0 {
+		return nil, remedy.Errorf("give Keylime's clients a CA of their own, or remove profile "+profile+" from agent.toml",
+			"the root in %s is that of Keylime's clients, so it is not added to the system's trust store", a.config.PKI.Anchor)
+	}
+	name := AuthorityOf(roots[0]).Name
+	if profile != program.TrustAnyName {
+		roots = slices.DeleteFunc(roots, func(root *x509.Certificate) bool { return !issuer.LimitsNames(root) })
+	}
+	if len(roots) == 0 {
+		return nil, remedy.Errorf("have an operator limit the CA to your domains: omen ca replace --domain NAME; or accept that with "+program.TrustAnyName+" in place of "+program.Trust,
+			"the root %q may sign for any name, so it is not added to the system's trust store: %s", name, program.AnyNameWarning)
+	}
+	return roots, nil
+}
+
+// keepStore has the system's store follow agent.toml and the pinned roots. It needs no network.
+func (a *Agent) keepStore(ctx context.Context) error {
+	record := readStoreRecord(a.tpm.StateDir)
+	profile := a.trustProfile(record)
+	if profile != "" && len(a.Roots(a.config.PKI.Anchor)) == 0 { // the next look reads them
+		return nil
+	}
+	roots, refused := a.storeRoots(profile)
+	before := a.systemRoots()
+	err := record.apply(ctx, a.store(), profile, roots)
+	if after := a.systemRoots(); err == nil && !slices.EqualFunc(before, after, func(a, b SystemRoot) bool { return a.SHA256 == b.SHA256 }) {
+		a.log.Info("the system's trust store is updated", "roots", len(after))
+	}
+	return at(StepInstall, program.Trust, cmp.Or(err, refused))
+}
+
+// systemRoots returns our roots in the store, but for those that its bundles may not have yet.
+func (a *Agent) systemRoots() (all []SystemRoot) {
+	store, pending := a.store(), readStoreRecord(a.tpm.StateDir).Changed
+	roots, _ := store.Roots() // keepStore has the same error
+	for _, root := range roots {
+		if file := store.File(root); !slices.Contains(pending, filepath.Base(file)) {
+			all = append(all, SystemRoot{AuthorityOf(root), digestOf(root), file, root.PermittedDNSDomains, root})
+		}
+	}
+	return all
+}
+
+// addStore adds the roots in the system's store to a State, and an alarm if they are not the right ones.
+func (a *Agent) addStore(s *State) {
+	record := readStoreRecord(a.tpm.StateDir)
+	wanted, refused := a.storeRoots(a.trustProfile(record))
+	s.SystemRoots = a.systemRoots()
+	s.store = &storeState{Store: a.store(), err: cmp.Or(refused, record.compare(wanted, s.SystemRoots))}
+	if err := s.store.err; err != nil {
+		s.raise(AlarmMissing, alarm.Warning, program.Trust, fmt.Sprintf("%v; %s", err, remedy.Of(err)))
+	}
+	if len(s.Certificates) == 0 && !s.LastSuccess.IsZero() {
+		s.NextRenewal = s.LastSuccess.Add(24 * time.Hour)
+	}
+}
+
+// compare returns an error unless the store has exactly the wanted roots.
+func (r *storeRecord) compare(wanted []*x509.Certificate, found []SystemRoot) error {
+	missing := slices.ContainsFunc(wanted, func(root *x509.Certificate) bool {
+		return !slices.ContainsFunc(found, func(one SystemRoot) bool { return one.cert.Equal(root) })
+	})
+	if !missing && len(wanted) == len(found) && len(r.Changed) == 0 {
+		return nil
+	}
+	return remedy.Errorf(cmp.Or(r.Remedy, "omen-agent renew"), "%s", cmp.Or(r.Failure, "the system's trust store does not have the roots that agent.toml asks for"))
+}
+
+// storeState is the system's store as a State has found it.
+type storeState struct {
+	truststore.Store
+	err error
+}
+
+// VerifyStore checks that programs find our roots in the system's bundle. It has no findings on a host
+// that leaves the store alone.
+func (s *State) VerifyStore() (findings []install.Finding) {
+	if s.store == nil {
+		return nil
+	}
+	const check = "the system's trust store has the root"
+	if s.store.err != nil {
+		findings = append(findings, install.Finding{Certificate: program.Trust, Check: check, Err: s.store.err})
+	}
+	for _, root := range s.SystemRoots {
+		findings = append(findings, install.Finding{Certificate: program.Trust, Check: check, Detail: root.Name, Err: s.store.Verify(root.cert)})
+	}
+	return findings
+}
+
+// EmptyStore removes our roots from the system's store, and returns their files. It needs no agent.toml.
+func EmptyStore(ctx context.Context, store truststore.Store) ([]string, error) {
+	return emptyStore(ctx, store, filepath.Join("/", store.Root, install.DefaultStateDir, "state"))
+}
+
+func emptyStore(ctx context.Context, store truststore.Store, stateDir string) (files []string, err error) {
+	roots, _ := store.Roots() // apply has the same error
+	for _, root := range roots {
+		files = append(files, store.File(root))
+	}
+	record := readStoreRecord(stateDir)
+	if _, err := os.Lstat(record.path); err != nil && len(files) == 0 {
+		return nil, nil //nolint:nilerr // the store was never used
+	}
+	return files, record.apply(ctx, store, "", nil)
+}
