@@ -79,6 +79,12 @@ func joinedText(w io.Writer, done *join.Joined) {
 			plain.Fprintf(w, "%s\t%s %s until %s\n", c.Name, c.CommonName, use(c.Name), when(c.NotAfter))
 		}
 	}
+	for _, root := range done.SystemRoots {
+		plain.Fprintf(w, "%s\t%s is trusted by all programs\n", program.Trust, root.Name)
+	}
+	for _, s := range done.Secrets {
+		plain.Fprintf(w, "%s\t%s\n", program.Secret+s.Name, secretText(s))
+	}
 	doubtsText(w, done.Doubts)
 	if done.Renewer == "" {
 		plain.Fprintf(w, "systemd is not running: at boot, run omen-agent unseal before the services start, then omen-agent run, which renews\n")

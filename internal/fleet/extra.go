@@ -53,19 +53,19 @@ func reportedExtras(h *Host, r *report.Report) (all []program.Extra) {
 	return all
 }
 
-// checkTrust refuses trust = true, once, if a root may sign for any name.
+// checkTrust refuses trust = true, once, if all roots may sign for any name. A host leaves out such a root
+// while its limited successor is there.
 func (c *comparison) checkTrust() {
+	roots := c.observed.PKI.Roots()
 	at := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.AnyName })
-	if at >= 0 && c.hasOpenRoot() {
+	if at >= 0 && len(roots) > 0 && !slices.ContainsFunc(roots, isLimited) {
 		h := c.fleet.Hosts[at]
 		c.add(h.line("trust"), `limit it to your domain with omen ca replace --domain DOMAIN; or accept that, with trust = "any name"`,
 			"%s cannot trust a root that may sign for any name: %s", h.Name, program.AnyNameWarning)
 	}
 }
 
-func (c *comparison) hasOpenRoot() bool {
-	return slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return len(root.PermittedDNSDomains) == 0 })
-}
+func isLimited(root *x509.Certificate) bool { return len(root.PermittedDNSDomains) > 0 }
 
 // drops returns the words that take back what a host has and the file does not list. It remarks on
 // what stays, unless the host's rights say so already.
@@ -89,7 +89,7 @@ func (c *comparison) noteTrust(d *Difference, h *Host, r *report.Report) {
 		return
 	}
 	warning := ""
-	if h.AnyName && c.hasOpenRoot() {
+	if h.AnyName && slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return !isLimited(root) }) {
 		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
 	}
 	d.other("trusts the root in all programs%s", warning)

@@ -107,13 +107,14 @@ func TestExtrasInTheFile(t *testing.T) {
 		}
 	}
 	for line, want := range map[string]string{
-		`trust = "yes"`:        "invalid value for trust",
-		`secrets = [1]`:        "secrets is not a list of names",
-		`secrets = ["a/../b"]`: "cannot be the name of a secret",
-		`secrets = ["*"]`:      "cannot be the name of a secret",
-		`secret = ["a"]`:       "did you mean secrets?",
-		`quarantine = "true"`:  "invalid value for quarantine",
-		`quarantine = true`:    "quarantine needs the certificate of Keylime's tenant",
+		`trust = "yes"`:         "invalid value for trust",
+		`secrets = [1]`:         "secrets is not a list of names",
+		`secrets = ["a/../b"]`:  "cannot be the name of a secret",
+		`secrets = ["*"]`:       "cannot be the name of a secret",
+		`secret = ["a"]`:        "did you mean secrets?",
+		`no-trust = ["a.test"]`: "unknown key",
+		`quarantine = "true"`:   "invalid value for quarantine",
+		`quarantine = true`:     "quarantine needs the certificate of Keylime's tenant",
 	} {
 		if _, err := Parse("fleet.toml", []byte(oneHost+line)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", line, err)

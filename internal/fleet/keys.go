@@ -76,7 +76,7 @@ func (r *reader) wordsOf(own map[string]value) (words []string) {
 		switch meant := program.Meant(name, known); {
 		case meant != "" && !program.IsBuiltIn(name):
 			r.add(own[name].line(), "did you mean "+meant+"?", "unknown key %q", name)
-		case !can || slices.Contains(namesOf(topKeys), name):
+		case !can || slices.Contains(namesOf(topKeys), name) || program.IsExtra(name):
 			r.add(own[name].line(), near(name, known), "unknown key %q", name)
 		default:
 			words = append(words, name)

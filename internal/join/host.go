@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/config"
 	"funlab.casa/omen/internal/joindoc"
+	"funlab.casa/omen/internal/program"
 )
 
 // A found is this host as the join finds it.
@@ -147,7 +148,7 @@ func (j *Join) renewed(ctx context.Context) (*agent.Agent, error) {
 	defer j.Watch(a)()
 	err = j.patiently(ctx, "no certificates yet; trying again", func() error {
 		outcome, err := a.Renew(ctx, nil)
-		if outcome != nil && j.hasAll(a.Config(), outcome.Renewed) { // the fleet may have taken another program away
+		if outcome != nil && j.hasAll(a.Config(), outcome.Renewed) && !isAboutTrust(err) { // the fleet may have taken another program away
 			return nil
 		}
 		return err
@@ -157,6 +158,11 @@ func (j *Join) renewed(ctx context.Context) (*agent.Agent, error) {
 			"[certificate.service] with unit = … or start = […]", "%w", err)
 	}
 	return a, err
+}
+
+func isAboutTrust(err error) bool {
+	step, is := errors.AsType[*agent.StepError](err)
+	return is && step.Certificate == program.Trust
 }
 
 // hasAll reports whether the certificates of all programs of the line are among these.
@@ -233,7 +239,8 @@ func describe(a *agent.Agent, r *renewer) (*Joined, error) {
 	if err != nil {
 		return nil, err
 	}
-	done := &Joined{Host: s.Host, Doubts: s.Doubts, Renewer: r.name(), incomplete: s.Unproven}
+	done := &Joined{Host: s.Host, Doubts: s.Doubts, Secrets: s.Secrets, SystemRoots: s.SystemRoots, Renewer: r.name()}
+	done.incomplete = s.Unproven || slices.ContainsFunc(s.Alarms, func(a agent.Alarm) bool { return a.Certificate == program.Trust })
 	for _, c := range s.Certificates {
 		done.Certificates = append(done.Certificates, c.Certificate)
 		done.incomplete = done.incomplete || c.Serial == ""

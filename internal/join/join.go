@@ -35,7 +35,9 @@ type Joined struct {
 	Host         string                `json:"host"`    // the server's name for this host
 	Certificates []install.Certificate `json:"certificates"`
 	Doubts       []install.Doubt       `json:"not_proven,omitempty"` // installed, but not verified as served
-	Renewer      string                `json:"renewer,omitempty"`    // the unit that renews from here on; "": something else has to
+	Secrets      []agent.SecretStatus  `json:"secrets,omitempty"`
+	SystemRoots  []agent.SystemRoot    `json:"system_roots,omitempty"`
+	Renewer      string                `json:"renewer,omitempty"` // the unit that renews from here on; "": something else has to
 
 	incomplete bool // a certificate is missing, or its installation is not proven
 }

@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/pemtext"
 	"funlab.casa/omen/internal/program"
+	"funlab.casa/omen/issuer"
 )
 
 // A plan is what will be written when OpenBao lets this host in.
@@ -57,6 +58,9 @@ func (j *Join) plan(ctx context.Context, h *found) (*plan, error) {
 	if err != nil {
 		return nil, remedy.Errorf("upgrade omen-agent to the version of omen that the operator uses", "%w", err)
 	}
+	if err := j.checkTrust(document); err != nil {
+		return nil, err
+	}
 	after, err := j.amended(document, h, own)
 	if err != nil {
 		return nil, err
@@ -72,6 +76,15 @@ func (j *Join) plan(ctx context.Context, h *found) (*plan, error) {
 		}
 	}
 	return p, nil
+}
+
+// checkTrust refuses the word trust if no root has name limits, before anybody is asked for an approval.
+func (j *Join) checkTrust(d *joindoc.Document) error {
+	if !slices.Contains(j.Line.Extras, program.Extra{Kind: program.Trust}) || slices.ContainsFunc(d.PKI.Roots(), issuer.LimitsNames) {
+		return nil
+	}
+	return remedy.Errorf("have an operator limit the CA to your domains; or accept that with "+program.TrustAnyName+" in place of "+program.Trust,
+		"trust: the root of this fleet may sign for any name: %s", program.AnyNameWarning)
 }
 
 // isOurs reports whether agent.toml still says what join wrote by the host's document.

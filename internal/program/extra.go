@@ -51,6 +51,12 @@ func parseExtra(word string) (e Extra, is bool) {
 	return e, slices.Contains([]string{Trust, TrustAnyName, Quarantine}, e.Kind)
 }
 
+// IsExtra reports whether a join line takes a word for an [Extra].
+func IsExtra(word string) bool {
+	_, is := parseExtra(word)
+	return is
+}
+
 // CheckSecret says why a secret cannot have this name.
 func CheckSecret(name string) error {
 	if !report.ValidName(name) {
