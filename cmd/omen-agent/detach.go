@@ -30,7 +30,7 @@ func distrust(j *job) error {
 
 // runHere passes our environment on, by which Java's hook knows that dpkg is running.
 func runHere(ctx context.Context, command []string) error {
-	if said, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil { //nolint:gosec // package truststore names it
+	if said, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w: %s", command[0], err, plain.Short(string(said), 300))
 	}
 	return nil

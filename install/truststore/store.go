@@ -108,7 +108,7 @@ func (s Store) Keep(ctx context.Context, roots []*x509.Certificate, journal Jour
 	if _, err := lock.TryLockContext(waiting, 50*time.Millisecond); err != nil {
 		return fmt.Errorf("lock %s: %w", on.folder, err)
 	}
-	defer lock.Close()
+	defer func() { _ = lock.Close() }() // it was only read
 	wanted := map[string]*x509.Certificate{}
 	for _, root := range roots {
 		wanted[nameOf(root)] = root
