@@ -39,7 +39,7 @@ func TestFingerprintOfBefore(t *testing.T) {
 // TestFingerprintOfEveryKey: a key that is given another value has certificates renewed.
 // A new one belongs into madeFrom, or here where a renewal does not ask for it.
 func TestFingerprintOfEveryKey(t *testing.T) {
-	beside := []string{"Boot", "Metrics", "WorkloadAPI", "Sinks"}
+	beside := []string{"Boot", "Metrics", "WorkloadAPI", "Sinks", "Secrets", "Alarm", "Keylime.ClientPath", "Keylime.Quarantine"}
 	full := config.Config{}
 	fill(reflect.ValueOf(&full).Elem())
 	for key, value := range settings("", reflect.ValueOf(&full).Elem()) {

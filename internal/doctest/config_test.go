@@ -42,7 +42,7 @@ func collect(t *testing.T, found map[string][]string, heading string, table refl
 		switch inner := field.Type; {
 		case inner.Kind() == reflect.Slice && inner.Elem().Kind() == reflect.Struct && strings.HasSuffix(inner.Elem().PkgPath(), "/config"):
 			collect(t, found, "## [["+below+"]]", inner.Elem(), below)
-		case inner.Kind() == reflect.Struct && inner.NumField() > 1:
+		case inner.Kind() == reflect.Struct && inner.Field(0).Tag.Get("toml") != "":
 			collect(t, found, "## ["+below+"]", inner, below)
 		default:
 			found[heading] = append(found[heading], key)

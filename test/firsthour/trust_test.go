@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package firsthour
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/test/page"
+	"funlab.casa/omen/test/world"
+)
+
+// storeFiles lists what the system's trust store has, with the content.
+const storeFiles = "find /etc/ssl/certs /usr/local/share/ca-certificates ! -type d | sort | xargs sha256sum"
+
+// TestTrustAndSecrets types the end of Get started. Then the hosts get a secret, follow a replacement
+// of the CA, and give up both words again.
+func TestTrustAndSecrets(t *testing.T) {
+	runtime.LockOSThread() // the machines end with this thread
+	tools, err := world.FindTools()
+	check(t, err)
+	layBridge(t)
+	private, public := keyPair(t)
+	bao, web3, web4 := newServer(t, tools, private), newWeb(t, tools, "web3", public), newWeb(t, tools, "web4", public)
+	bao.types("ssh-keyscan -t ed25519 web3 web4 >.ssh/known_hosts")
+	readme, _ := screens(t, tools.Module)
+	playHour(bao, readme)
+
+	before := web4.types(storeFiles)
+	web4.says("60", curl, "certificate")
+	machines := map[string]*machine{"bao": bao, "web4": web4}
+	for _, e := range lastScreen(t, tools.Module) {
+		machines[e.Host].answersYes(e.Command)
+	}
+	bao.types(allIsWell)
+	bao.says("0", "omen ca", "web3, web4")
+
+	giveSecret(bao, web3, web4)
+	replaceCA(bao, web3, web4)
+
+	bao.types("sed -i '/^secrets/d; s/^trust = true/trust = false/' fleet.toml")
+	bao.says("0", "omen apply --yes --wait 3m", "web3 may still read the secret restic")
+	web4.says("60", curl, "certificate")
+	if after := web4.types(storeFiles); after != before {
+		t.Errorf("the trust store before:\n%s\nand after:\n%s", before, after)
+	}
+	bao.says("0", "omen apply --yes --prune --wait 3m", "may no longer read the secret restic")
+	web3.types("! test -e " + password + " && ! grep -e secret -e trust /etc/omen-agent/agent.toml")
+	bao.types(allIsWell)
+}
+
+const (
+	curl     = "curl https://web3.example.test"
+	password = "/run/omen-agent/secrets/restic/password"
+)
+
+// lastScreen returns the commands that Get started ends with.
+func lastScreen(t *testing.T, module string) []page.Exchange {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(module, "docs/get-started.md"))
+	check(t, err)
+	blocks := page.Blocks(string(text))
+	screen, err := page.Exchanges(blocks[len(blocks)-1].Text)
+	if check(t, err); screen[len(screen)-1].Command != curl {
+		t.Fatalf("the page ends with %q", screen)
+	}
+	return screen
+}
+
+// giveSecret gives one host a value of its own, and the other the shared one.
+func giveSecret(bao, web3, web4 *machine) {
+	bao.t.Helper()
+	bao.types(`echo 'secrets = ["restic"]' >>fleet.toml`)
+	bao.types(bao.says("2", "omen apply --yes", "no KV mount at kv/: (.*)$"))
+	put := bao.says("0", "omen apply --yes", "! web3  has no value for the secret restic yet: (.*)$")
+	bao.types(strings.Replace(put, "KEY=VALUE", "password=own", 1) + " && bao kv put kv/shared/restic password=shared")
+	fetch := bao.says("0", "omen plan", "! web3, web4  has not fetched the secret restic: .* by (omen-agent secrets) there")
+	web3.says("0", fetch+" && cat "+password, "own$")
+	web4.says("0", fetch+" && cat "+password, "shared$")
+	bao.types(allIsWell)
+
+	bao.types("systemctl kill -s STOP openbao")
+	check(bao.t, web3.Cut())
+	web3.boot()
+	web3.says("0", "timeout 120 sh -c 'until cat "+password+"; do sleep 0.2; done'", "own$")
+	bao.types("systemctl kill -s CONT openbao")
+}
+
+// replaceCA has the hosts renew after each step, where they would take a day.
+func replaceCA(bao, web3, web4 *machine) {
+	bao.t.Helper()
+	old := bao.types("omen ca --pem")
+	for range 3 {
+		bao.types("omen ca replace --yes || [ $? = 10 ]")
+		bao.says("0", "omen plan", "nothing to do")
+		for _, web := range []*machine{web3, web4} {
+			web.types("omen-agent renew && omen-agent report")
+			web4.types(curl)
+		}
+	}
+	now := bao.types("omen ca --pem")
+	if strings.Contains(now, old) {
+		bao.t.Fatalf("the old root is still there:\n%s", bao.types("omen ca"))
+	}
+	serves(bao.t, now, "web3", "web3.example.test")
+	web4.says("0", "cat /usr/local/share/ca-certificates/omen-* | grep -c BEGIN", "^1$")
+}
