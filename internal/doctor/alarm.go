@@ -23,14 +23,17 @@ func alarmChecks() []Check {
 
 // checkAlarm runs the command only if the check was asked for by name: it may wake somebody.
 func checkAlarm(ctx context.Context, p *exam) []Result {
-	command := p.config.Alarm.Command
+	command, named := p.config.Alarm.Command, slices.Contains(p.Only, alarmCheck)
+	if len(command) == 0 && named && len(p.faults) > 0 { // one of them may have taken the command away
+		return p.failed("", p.faults[0])
+	}
 	if len(command) == 0 {
 		return notApplicable("agent.toml has no valid command in [alarm]")
 	}
 	if err := p.agent.CheckAlarmCommand(); err != nil {
 		return problem("", "", "%v: nobody is told of alarms", err)
 	}
-	if !slices.Contains(p.Only, alarmCheck) {
+	if !named {
 		return ok(command[0], "can be run; %s runs it", plain.Command("omen-agent", "doctor", "--check", alarmCheck))
 	}
 	test := agent.Alarm{Kind: agent.AlarmTest, Level: alarm.Warning, Reason: "this is a test by omen-agent doctor"}

@@ -31,6 +31,8 @@ func (h *machine) wantFile(name, want string) {
 func breakAlarm(t *testing.T) {
 	h := hostIn(t, os.TempDir()) // where programs may run
 	h.bad("alarm", NotApplicable, "no valid command")
+	h.more = "[alarm]\ncommand = [\"mail\"]\n"
+	h.bad("alarm", Problem, `command = ["mail"]`)
 	h.tellsBy("#!/bin/sh\necho \"$OMEN_LEVEL $OMEN_KIND\" >>" + h.path("told") + "\n")
 	d := h.doctor()
 	if results := checkAlarm(t.Context(), d.newExam()); results[0].Status != OK || !strings.HasSuffix(results[0].Seen, "omen-agent doctor --check alarm runs it") {
