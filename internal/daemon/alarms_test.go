@@ -160,6 +160,7 @@ func TestWhenTheAlarmCommandRuns(t *testing.T) {
 func TestAlarmCommandDelaysNoRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pager{machine: newMachine(t), stop: func() {}, hangs: true}
+		p.life = 30 * time.Minute
 		p.start()
 		looked := func(s *agent.State) {
 			if s.Certificates[0].Serial == "" {
@@ -168,7 +169,7 @@ func TestAlarmCommandDelaysNoRenewal(t *testing.T) {
 			s.Warn(expiry(alarm.Critical, "web", ""))
 			p.Looked(s)
 		}
-		p.run(Daemon{Looked: looked}, func() { after(33 * time.Hour) })
+		p.run(Daemon{Looked: looked}, func() { after(45 * time.Minute) })
 		if p.stop(); len(p.attempts) != 3 || len(p.runs) != 1 {
 			t.Errorf("renewed at %v, told %v", p.attempts, p.runs)
 		}

@@ -159,9 +159,13 @@ func (q *Quarantines) accuse(ctx context.Context) {
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return
 		}
+		before := s.note
 		s.due = q.looks + askAgain
 		if err := q.accuseOne(ctx, s, logIn); err != nil {
 			q.notAsked(s, err)
+		}
+		if s.note != before { // the alarm names only a few
+			q.log.Info("Keylime fails an agent", "agent", s.name, "reason", s.why, "outcome", s.note)
 		}
 	}
 }

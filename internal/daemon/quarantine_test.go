@@ -149,7 +149,8 @@ func TestWhenAHostIsQuarantined(t *testing.T) {
 func TestAFleetThatFails(t *testing.T) {
 	k := &keylime{verifier: "FFFFFFFF", agents: 3*mostAccused + 1}
 	k.play(t)
-	if last := k.alarms[len(k.alarms)-1]; k.logins != 4 || len(k.asked) != k.agents || !strings.HasSuffix(last, "; and others") || len(last) > 200 {
+	if last := k.alarms[len(k.alarms)-1]; k.logins != 4 || len(k.asked) != k.agents || !strings.HasSuffix(last, "; and others") || len(last) > 200 ||
+		strings.Count(k.log.String(), "Keylime fails an agent") != k.agents {
 		t.Errorf("%d logins, %d requests, %s", k.logins, len(k.asked), last)
 	}
 }
