@@ -237,13 +237,12 @@ func (m *member) authorities(old []beneath.File) ([]*x509.Certificate, error) {
 	return slices.Concat(m.ca, issuers), cmp.Or(errServers, errClients)
 }
 
-// leadsAway reports a cross certificate from one of the item's roots to a CA that the item does not
-// have. A CA file needs neither of the two: that CA has been replaced.
+// leadsAway reports a cross certificate of one of the item's roots. A CA file must not have both:
+// OpenSSL takes the first of that name, and refuses every peer once the root above it has expired.
 func (m *member) leadsAway(cert *x509.Certificate) bool {
-	named := func(all []*x509.Certificate, name []byte) bool {
-		return slices.ContainsFunc(all, func(ca *x509.Certificate) bool { return bytes.Equal(ca.RawSubject, name) })
-	}
-	return named(rootsOf(m.ca), cert.RawSubject) && !named(m.ca, cert.RawIssuer)
+	return !keypair.IsRoot(cert) && slices.ContainsFunc(rootsOf(m.ca), func(root *x509.Certificate) bool {
+		return bytes.Equal(root.RawSubject, cert.RawSubject) && bytes.Equal(root.RawSubjectPublicKeyInfo, cert.RawSubjectPublicKeyInfo)
+	})
 }
 
 // The suffixes of the files that outputs lead to.
