@@ -95,14 +95,19 @@ func giveSecret(bao, web3, web4 *machine) {
 func replaceCA(bao, web3, web4 *machine) {
 	bao.t.Helper()
 	old := bao.types("omen ca --pem")
-	for range 3 {
-		bao.types("omen ca replace --yes || [ $? = 10 ]")
+	step := func(code string) {
+		bao.says(code, "omen ca replace --yes")
 		bao.says("0", "omen plan", "nothing to do")
 		for _, web := range []*machine{web3, web4} {
 			web.types("omen-agent renew && omen-agent report")
 			web4.types(curl)
 		}
 	}
+	step("10")
+	bao.types("bao list -format=yaml pki_int/certs | tr -d '\"' | cut -c3- >old")
+	step("10")
+	bao.types("for serial in $(cat old); do bao write pki_int/revoke serial_number=$serial; done") // else they last for a day
+	step("0")
 	now := bao.types("omen ca --pem")
 	if strings.Contains(now, old) {
 		bao.t.Fatalf("the old root is still there:\n%s", bao.types("omen ca"))
