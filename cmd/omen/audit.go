@@ -35,7 +35,7 @@ func (c *auditCommand) Run(j *job) error {
 	}
 	bao := openbao.Open(j.ctx)
 	found := admin.Audit(bao, file.Common)
-	return cmp.Or(report(j, bao, found, auditText), differences(len(found.Findings)))
+	return cmp.Or(report(j, bao, found, auditText), differs(len(found.Findings) > 0))
 }
 
 func auditText(w io.Writer, a admin.Findings) {

@@ -79,6 +79,3 @@ func differs(is bool) error {
 	}
 	return nil
 }
-
-// differences returns errDifference if there are any.
-func differences(count int) error { return differs(count > 0) }

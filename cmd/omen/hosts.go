@@ -61,7 +61,7 @@ func problems(j *job, bao *openbao.Client, hosts []*admin.Host, now time.Time) e
 		for _, h := range hosts {
 			plain.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Needs, ", "))
 		}
-	}), differences(len(hosts)))
+	}), differs(len(hosts) > 0))
 }
 
 func hostsText(w io.Writer, hosts []*admin.Host, now time.Time) {

@@ -53,7 +53,7 @@ func (c *importCommand) Run(j *job) error {
 	}
 	done := imported{File: c.File, Hosts: len(found.Hosts), Unfinished: found.Open(), Remarks: append([]string{}, found.Remarks...)}
 	_, invalid := fleet.Parse(c.File, []byte(text))
-	return cmp.Or(show(j, done, importedText), invalid, differences(len(done.Unfinished)+found.LeftOut))
+	return cmp.Or(show(j, done, importedText), invalid, differs(len(done.Unfinished)+found.LeftOut > 0))
 }
 
 // find reads the list, or asks OpenBao.

@@ -45,7 +45,7 @@ func (c *quarantineCommand) Run(j *job, bao *openbao.Client) error {
 	if failed := revoke.Do(); failed != nil {
 		r.Missing, err = append(r.Missing, failed.Error()), cmp.Or(err, failed)
 	}
-	return cmp.Or(err, show(j, stopped{p, r}, revokedText), differences(len(r.Shared)+len(r.Missing)))
+	return cmp.Or(err, show(j, stopped{p, r}, revokedText), differs(len(r.Shared)+len(r.Missing) > 0))
 }
 
 func revokedText(w io.Writer, s stopped) {

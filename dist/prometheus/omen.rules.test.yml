@@ -706,3 +706,16 @@ tests:
             exp_annotations:
               summary: "a CA behind certificates on spire is near its end: replace it"
               runbook: docs/operate.md#prometheus
+  - name: a secret cannot be used, and nothing is wrong with the verifier
+    interval: 1m
+    input_series:
+      - {series: 'omen_alarm_level{kind="secret",instance="spire"}', values: '2x60'}
+      - {series: 'omen_alarm_level{kind="verifier",instance="spire"}', values: '0x60'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: OmenAlarm
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: spire, kind: secret}
+            exp_annotations:
+              summary: "spire has an alarm of the kind secret"
+              runbook: docs/operate.md#prometheus

@@ -91,6 +91,12 @@ groups:
         annotations:
           summary: "somebody fails to authorise at the TPM of {{ $labels.instance }}"
           runbook: docs/operate.md#prometheus
+      - alert: OmenAlarm
+        expr: omen_alarm_level{kind=~"secret|quarantine|verifier"} >= 2
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has an alarm of the kind {{ $labels.kind }}"
+          runbook: docs/operate.md#prometheus
       - alert: OmenAgentNotSeen
         expr: time() - omen_observed_timestamp_seconds > 1800
         for: 5m

@@ -17,6 +17,12 @@ import (
 // maxAnswer bounds an answer, in bytes.
 const maxAnswer = 1 << 20
 
+// NotFound reports an answer with status 404.
+func NotFound(err error) bool {
+	status, is := errors.AsType[*StatusError](err)
+	return is && status.Status == http.StatusNotFound
+}
+
 // StatusError is an answer with another status than 200.
 type StatusError struct {
 	Method string

@@ -13,7 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
-	"net/http"
 	"path/filepath"
 	"slices"
 
@@ -67,7 +66,7 @@ func (w *Warden) TPMOf(ctx context.Context, agent string) (attest.TPMID, error) 
 		key, err = registrar.EndorsementKey(ctx, agent)
 		return err
 	})
-	if status, is := errors.AsType[*probe.StatusError](err); is && status.Status == http.StatusNotFound {
+	if probe.NotFound(err) {
 		return "", fmt.Errorf("%w: the registrar has no activated registration of it", ErrNoTPM)
 	} else if err != nil {
 		return "", fmt.Errorf("ask the registrar: %w", err)

@@ -30,7 +30,7 @@ func TestFleetExamples(t *testing.T) {
 	}
 }
 
-var omenCommand = regexp.MustCompile(`(?m)(?:^|` + "`" + `)omen ((?:baseline )?[a-z][a-z-]*)((?: --[a-z-]+)*)`)
+var omenCommand = regexp.MustCompile(`(?m)(?:^|` + "`" + `)omen ((?:baseline |ca )?[a-z][a-z-]*)((?: --[a-z-]+)*)`)
 
 // TestOmenCommands: omen has each command that a page types, with its flags.
 func TestOmenCommands(t *testing.T) {

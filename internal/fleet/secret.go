@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/internal/program"
@@ -30,7 +29,7 @@ func (h *Host) readSecrets(v value) (valid bool, fault, hint string) {
 	names, valid := v.texts()
 	for _, name := range names {
 		if err := program.CheckSecret(name); err != nil {
-			return false, err.Error(), remedy.Of(err)
+			return false, err.Error(), program.SecretNames
 		}
 	}
 	h.Secrets = slices.Compact(slices.Sorted(slices.Values(names)))
