@@ -51,4 +51,9 @@ func TestKeylime(t *testing.T) {
 			t.Errorf("keylime_tenant -c %s:\n%s", command, said)
 		}
 	}
+
+	m.types("echo 'quarantine = true' >>fleet.toml")
+	m.says("0", "omen apply --yes --wait 3m && omen audit && bao policy read omen-host-bao", "may quarantine hosts that Keylime fails", `^path "auth/tpm/quarantine"`)
+	m.types("sed -i 's/^quarantine = true/quarantine = false/' fleet.toml")
+	m.types("omen apply --yes --wait 3m && ! { bao policy read omen-host-bao; cat /etc/omen-agent/agent.toml; } | grep quarantine")
 }

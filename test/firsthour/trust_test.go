@@ -27,7 +27,8 @@ func TestTrustAndSecrets(t *testing.T) {
 	layBridge(t)
 	private, public := keyPair(t)
 	bao, web3, web4 := newServer(t, tools, private), newWeb(t, tools, "web3", public), newWeb(t, tools, "web4", public)
-	bao.types("ssh-keyscan -t ed25519 web3 web4 >.ssh/known_hosts")
+	web5 := newWeb(t, tools, "web5", public)
+	bao.types("ssh-keyscan -t ed25519 web3 web4 web5 >.ssh/known_hosts")
 	readme, _ := screens(t, tools.Module)
 	playHour(bao, readme)
 
@@ -40,11 +41,19 @@ func TestTrustAndSecrets(t *testing.T) {
 	bao.types(allIsWell)
 	bao.says("0", "omen ca", "web3, web4")
 
-	giveSecret(bao, web3, web4)
-	replaceCA(bao, web3, web4)
+	bao.types(`sed -i 's/^\[defaults\]/[host.web5]\n&/' fleet.toml`) // it has no program, and so no certificate
+	bao.types("omen apply --yes --package omen-agent_*.deb --wait 3m")
+	web5.types(curl)
+
+	giveSecret(bao, web3, web4, web5)
+	replaceCA(bao, web3, web4, web5)
 
 	bao.types("sed -i '/^secrets/d; s/^trust = true/trust = false/' fleet.toml")
 	bao.says("0", "omen apply --yes --wait 3m", "web3 may still read the secret restic")
+	web5.says("0", "! "+curl+" && cat "+password, "shared$")
+	bao.types("omen remove web5 --yes && sed -i /host.web5/d fleet.toml")
+	web5.says("3", "omen-agent secrets")
+	web5.types("! test -e " + password)
 	web4.says("60", curl, "certificate")
 	if after := web4.types(storeFiles); after != before {
 		t.Errorf("the trust store before:\n%s\nand after:\n%s", before, after)
@@ -72,16 +81,17 @@ func lastScreen(t *testing.T, module string) []page.Exchange {
 	return screen
 }
 
-// giveSecret gives one host a value of its own, and the other the shared one.
-func giveSecret(bao, web3, web4 *machine) {
+// giveSecret gives one host a value of its own, and the others the shared one.
+func giveSecret(bao, web3, web4, web5 *machine) {
 	bao.t.Helper()
 	bao.types(`echo 'secrets = ["restic"]' >>fleet.toml`)
 	bao.types(bao.says("2", "omen apply --yes", "no KV mount at kv/: (.*)$"))
 	put := bao.says("0", "omen apply --yes", "! web3  has no value for the secret restic yet: (.*)$")
 	bao.types(strings.Replace(put, "KEY=VALUE", "password=own", 1) + " && bao kv put kv/shared/restic password=shared")
-	fetch := bao.says("0", "omen plan", "! web3, web4  has not fetched the secret restic: .* by (omen-agent secrets) there")
+	fetch := bao.says("0", "omen plan", "! web3, web4, web5  has not fetched the secret restic: .* by (omen-agent secrets) there")
 	web3.says("0", fetch+" && cat "+password, "own$")
 	web4.says("0", fetch+" && cat "+password, "shared$")
+	web5.types(fetch)
 	bao.types(allIsWell)
 
 	bao.types("systemctl kill -s STOP openbao")
@@ -92,15 +102,16 @@ func giveSecret(bao, web3, web4 *machine) {
 }
 
 // replaceCA has the hosts renew after each step, where they would take a day.
-func replaceCA(bao, web3, web4 *machine) {
+func replaceCA(bao, web3, web4, web5 *machine) {
 	bao.t.Helper()
 	old := bao.types("omen ca --pem")
 	step := func(code string) {
 		bao.says(code, "omen ca replace --yes")
 		bao.says("0", "omen plan", "nothing to do")
-		for _, web := range []*machine{web3, web4} {
+		for _, web := range []*machine{web3, web4, web5} {
 			web.types("omen-agent renew && omen-agent report")
 			web4.types(curl)
+			web5.types(curl)
 		}
 	}
 	step("10")
