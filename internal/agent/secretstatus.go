@@ -77,7 +77,7 @@ func (s *State) raiseForSecrets() {
 	for _, one := range s.Secrets {
 		for _, f := range one.Failures() {
 			level := alarm.Warning
-			if f == one.Failure && one.Away && len(one.Keys) > 0 {
+			if f == one.Failure && one.Away && (len(one.Keys) > 0 || one.Missing != "") {
 				level = alarm.Info
 			}
 			s.raise(AlarmSecret, level, "", f.Message)
@@ -103,7 +103,7 @@ func (a *Agent) secretFailure(err error) *Failure {
 func (a *Agent) recordSecret(name string, found secretRecord) {
 	var old secretRecord
 	a.remember(func(m *memory) {
-		if old = m.Secrets[name]; found.Away {
+		if old = m.Secrets[name]; found.Away && !old.Refused {
 			found.Path, found.Read, found.Missing = old.Path, old.Read, old.Missing
 		}
 		found.Service = old.Service

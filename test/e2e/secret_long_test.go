@@ -395,7 +395,7 @@ func TestSecretsAndBootStates(t *testing.T) {
 	h.enrol(h.ctx, t)
 	h.run(t, 7, "doctor", "not unsealed since the boot", "omen-agent secrets")
 	h.run(t, 0, "secrets")
-	h.run(t, 0, "doctor", "/restic: password")
+	h.run(t, 0, "doctor --all", "/restic: password")
 	h.put(t, "shared/wifi", "/", "bad")
 	h.run(t, 0, fmt.Sprintf("announce 7=%x", changed))
 	h.reboot(t)
