@@ -46,10 +46,11 @@ func (a *Agent) HasSecrets() bool { return len(a.config.Secrets) > 0 }
 // roles, which the next look compares with what is installed. It sends the report of the last look
 // if that is new. What is wrong with a secret is an alarm, and no error.
 func (a *Agent) CheckIn(ctx context.Context) error {
-	r, err := a.logInForSecrets(ctx)
-	if err != nil {
+	err := a.followCAs(ctx) // first: a host whose login is refused follows too
+	r, refused := a.logInForSecrets(ctx)
+	if refused != nil {
 		_ = a.tellServices(ctx) // of what was unsealed late, or written before a crash
-		return err
+		return errors.Join(refused, err)
 	}
 	session := r.session
 	if a.recall().Host != session.Host { // it was renamed
@@ -59,7 +60,6 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 		_, failed := a.Named(ctx, session, &c)
 		err = errors.Join(err, at(StepSign, c.Name, failed))
 	}
-	err = errors.Join(err, a.followCAs(ctx))
 	_ = a.tellServices(ctx) // its failures are logged, and are alarms
 	if news := a.nextReport(); news != nil {
 		if failed := a.sendNews(ctx, session, news); !errors.Is(failed, errNoReports) {

@@ -55,21 +55,22 @@ func (a *Agent) logInForSecrets(ctx context.Context) (*renewal, error) {
 	return r, err
 }
 
-// renewSecrets is a renewal that has no certificate signed. If it installs roots, these need no login.
+// renewSecrets is a renewal that has no certificate signed. Roots are installed without a login too.
 func (r *renewal) renewSecrets(ctx context.Context) (*Outcome, error) {
 	a := r.agent
-	err := r.withTPM(ctx, r.logIn(a.config.OpenBao.Role, a.Ticket), r.fetchSecrets)
-	switch {
-	case len(a.config.Certificates) > 0:
-		if a.withdrawSecrets(err); err != nil {
-			a.log.Warn("cannot fetch secrets", "error", err)
-			r.notSealed = err
+	if err := r.withTPM(ctx, r.logIn(a.config.OpenBao.Role, a.Ticket), r.fetchSecrets); err != nil {
+		if len(a.config.Certificates) == 0 && !a.usesStore() {
+			return nil, err
 		}
-		return r.deploy(ctx)
-	case err != nil:
-		return nil, err
+		a.withdrawSecrets(err)
+		a.log.Warn("cannot fetch secrets", "error", err)
+		r.notSealed = err
 	}
-	return &Outcome{Host: r.session.Host, InUse: InUse{Generation: -1}, Spent: r.watch.spent, TPMCommands: r.watch.commands}, nil
+	outcome, err := r.deploy(ctx)
+	if err == nil && r.session != nil {
+		outcome.Host = r.session.Host
+	}
+	return outcome, err
 }
 
 // finishSecrets ends a renewal. Services are told last, since one that the renewal has restarted

@@ -35,7 +35,7 @@ func newSecretHost(t *testing.T, below string) secretHost {
 	t.Helper()
 	s := newServer(t)
 	h := secretHost{newProver(t, s), t, s}
-	root, err := os.MkdirTemp(below, "secrets") //nolint:usetesting // on that file system
+	root, err := os.MkdirTemp(below, "secrets") // on that file system
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -63,7 +63,7 @@ func (h heldSecret) encode() []byte {
 	for key, text := range h.values.Reveal() {
 		put(&content.Values, key, any(text))
 	}
-	text, _ := json.Marshal(content) //nolint:errcheck,errchkjson // texts and numbers
+	text, _ := json.Marshal(content) //nolint:errcheck // texts and numbers
 	return text
 }
 

@@ -84,7 +84,7 @@ func (a *Agent) withLock(ctx context.Context, name string, do func() error) erro
 	if _, err := lock.TryLockContext(ctx, 20*time.Millisecond); err != nil {
 		return at(StepInstall, "", fmt.Errorf("lock %s: %w", lock.Path(), err))
 	}
-	defer lock.Close()
+	defer func() { _ = lock.Close() }() // the lock ends with its descriptor
 	return do()
 }
 

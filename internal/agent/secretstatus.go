@@ -61,14 +61,10 @@ func (a *Agent) secretStatus(m *memory) (list []SecretStatus) {
 	return list
 }
 
-// addSecrets adds the secrets to a State. A host without certificates renews daily all the same,
-// so that its secrets follow announcements as keys do.
+// addSecrets adds the secrets to a State.
 func (a *Agent) addSecrets(s *State) {
 	s.Secrets = a.secretStatus(s.memory)
 	s.raiseForSecrets()
-	if len(s.Certificates) == 0 && !s.LastSuccess.IsZero() {
-		s.NextRenewal = s.LastSuccess.Add(24 * time.Hour)
-	}
 }
 
 // raiseForSecrets raises no alarm for a secret without a value: an operator has yet to write one,

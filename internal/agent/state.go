@@ -81,6 +81,9 @@ func (a *Agent) State() *State {
 	if len(s.Certificates) > 0 && !s.Unproven {
 		s.NextRenewal = slices.MinFunc(s.Certificates, func(a, b Certificate) int { return a.RenewAt.Compare(b.RenewAt) }).RenewAt
 	}
+	if len(s.Certificates) == 0 && !s.LastSuccess.IsZero() { // daily: its secrets follow announcements, and its roots their successors
+		s.NextRenewal = s.LastSuccess.Add(24 * time.Hour)
+	}
 	// A longer cooldown is not ours, or the clock was set back.
 	if left := m.Cooldown.Until.Sub(s.Time); left > 0 && left <= maxCooldown && m.Cooldown.Configuration == fingerprint(a.config) {
 		s.HeldUntil = m.Cooldown.Until
@@ -93,6 +96,9 @@ func (a *Agent) State() *State {
 		s.Remarks = append(s.Remarks, m.Reported.Refused)
 	}
 	s.raiseAlarms()
+	if a.config.Keylime.Quarantine {
+		a.raiseWatched(s)
+	}
 	if len(a.config.Secrets) > 0 {
 		a.addSecrets(s)
 	}

@@ -7,13 +7,11 @@ import (
 	"slices"
 
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/program"
 )
 
 // SecretsFolder has a folder for each secret, with a file for each key.
 const SecretsFolder = runFolder + "/secrets"
-
-// MaxSecrets is how many secrets a host can have.
-const MaxSecrets = 32
 
 // Secret is one secret of OpenBao's KV that is kept as files.
 type Secret struct {
@@ -56,7 +54,7 @@ func (s *Secret) fill() {
 func (c *Config) checkSecret(i int) *fault {
 	s, at := &c.Secrets[i], in("secret", i)
 	switch {
-	case i >= MaxSecrets:
+	case i >= program.MaxSecrets:
 		return at("", "a host can have at most 32; a secret can have many keys", "too many secrets: %d", len(c.Secrets))
 	case !report.ValidName(s.Name):
 		return at("name", "use the last part of its path in OpenBao: up to 64 lower-case letters, digits, dots, hyphens and underscores", "name = %q", s.Name)

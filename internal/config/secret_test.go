@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/program"
 )
 
 const secretTable = `
@@ -39,7 +41,7 @@ func TestSecret(t *testing.T) {
 func TestSecretRefused(t *testing.T) {
 	const unit = `unit     = "restic"`
 	var many strings.Builder
-	for i := range MaxSecrets {
+	for i := range program.MaxSecrets {
 		fmt.Fprintf(&many, "\n[[secret]]\nname = \"s%d\"", i)
 	}
 	first := strings.Count(spire, "\n") + 2 // the line of [[secret]]
@@ -60,7 +62,7 @@ func TestSecretRefused(t *testing.T) {
 		"relative command":   {unit, `reload = ["true"]`, 5, "reload = "},
 		"a key of others":    {unit, `probe = "a:1"`, 5, "unknown key"},
 		"twice":              {unit, "[[secret]]\nname = \"restic\"", 6, "duplicate name"},
-		"too many":           {unit, many.String(), 4 + 2*MaxSecrets, "too many secrets: 33"},
+		"too many":           {unit, many.String(), 4 + 2*program.MaxSecrets, "too many secrets: 33"},
 		"its folder is taken": {unit, "[[certificate]]\nname = \"secrets\"\nprofile = \"general\"\nusage = \"client\"\ncommon_name = \"a.test\"\nfiles.folder = \"/etc/a\"",
 			0, "a certificate is named secrets"},
 	} {

@@ -438,7 +438,7 @@ func TestSecretsOfTheDaemon(t *testing.T) {
 
 	h.lab.write(h.ctx, t, "auth/tpm/host/checking/quarantine", nil)
 	d.signal(h.ctx, t, "HUP")
-	awaitLog(h.ctx, t, h.Host, "cannot check in with OpenBao")
+	awaitLog(h.ctx, t, h.Host, "OpenBao refused; an operator")
 	h.want(t, "")
 	h.wantNoLeak(t)
 }
