@@ -56,14 +56,14 @@ func NewValues(data map[string]any) (Values, error) {
 		case !isText:
 			return Values{}, unusable("the value of key %q is not text", key)
 		case size > MaxValues:
-			return Values{}, errTooLong
+			return Values{}, valuesTooLong()
 		}
 		texts[key] = text
 	}
 	return Values{func() map[string]string { return texts }}, nil
 }
 
-var errTooLong = unusable("its values have more than %d bytes", MaxValues)
+func valuesTooLong() error { return unusable("its values have more than %d bytes", MaxValues) }
 
 func unusable(format string, args ...any) error {
 	return remedy.Errorf("correct the secret in OpenBao: at most 64 texts of 64 KiB in all; keys begin with a letter or digit, "+
@@ -90,7 +90,7 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string
 	case failure.Kind == KindDenied:
 		return Values{}, ErrNoReading
 	case failure.Kind == KindGarbage && strings.HasPrefix(failure.Message, "the answer is longer"):
-		return Values{}, errTooLong
+		return Values{}, valuesTooLong()
 	default:
 		return Values{}, failure
 	}
