@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/test/cluster"
@@ -155,4 +156,23 @@ func TestCAOutsideTheDocument(t *testing.T) {
 	refused.ends(1, "not below a root of the join document")
 	refused.follow("omen init").ends(0, os.Getenv("BAO_ADDR"))
 	typed(t, "ca").ends(0, "By hand")
+}
+
+// A host that follows the replacement does not have to join again. One that has missed it does.
+func TestPlanWhileReplacing(t *testing.T) {
+	f := initialized(t, "")
+	web, joined := f.Host("web"), openbao.Open(t.Context()).Lock().Digest
+	file := fleetFile(t, fmt.Sprintf("[host.web]\ntpm = %q\nnginx = \"web.example.test\"\n", web.ID))
+	typed(t, "apply -y -f "+file).ends(0)
+	asksToJoin := func(trusted []string) bool {
+		web.Report(report.Report{Version: "v0.3.0", Document: joined, Roots: trusted})
+		return strings.Contains(typed(t, "plan -f "+file).out, "other addresses or CAs")
+	}
+	old := roots(t)
+	for _, code := range []int{10, 10, 0} {
+		typed(t, "ca replace -y --without web").ends(code)
+		if asksToJoin(roots(t)) || asksToJoin(old) != (code == 0) {
+			t.Errorf("omen plan is wrong about who has to join, with the roots %q", roots(t))
+		}
+	}
 }
