@@ -40,7 +40,7 @@ var harmless = map[string]string{
 	"it is the word of a host, and gives no rights": "auth/tpm/host/+/report",
 	"they only make new hosts": `auth/tpm/approval/+ auth/tpm/pending/+/approve auth/tpm/pending/+/deny auth/tpm/ticket auth/tpm/ticket/+
 		auth/tpm/tombstone/+ auth/tpm/join-document auth/tpm/join-document/+ auth/tpm/fleet`,
-	"they decide when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy",
+	"they decide when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy auth/tpm/quarantine",
 	"ACME is a finding if it is enabled": `pki_int/eab/+ acme/account/+ acme/authorization/+ acme/challenge/+/+ acme/new-account acme/new-eab
 		acme/new-order acme/order/+ acme/order/+/cert acme/order/+/finalize acme/orders acme/revoke-cert`,
 	"they make or choose CAs, but sign no foreign key below the hosts' root": `pki_int/config/ca pki_int/config/issuers pki_int/config/keys

@@ -22,6 +22,8 @@ type authority struct {
 	root   *x509.Certificate   // the first of them: the one that is replaced
 	mounts []string            // that may have the root; the own one is first
 	cas    []*openbao.CA       // of all these mounts
+
+	belowRoot []*openbao.CA // the issuers of root, and of the CAs below it
 }
 
 // readAuthorities reads the CA of the hosts, followed by that of Keylime's clients if there is one.
@@ -54,6 +56,7 @@ func (a *authority) read(bao *openbao.Client) {
 			bao.Fail(try.Err())
 		}
 	}
+	a.belowRoot = a.below(a.root)
 }
 
 // find returns the first CA that fits, or nil.
@@ -129,7 +132,7 @@ func (a *authority) nextSigner() *openbao.CA {
 func (a *authority) flat() bool { return joindoc.IsRoot(a.signer().Certificate()) }
 
 // switched reports whether certificates come from below the new root.
-func (a *authority) switched() bool { return !slices.Contains(a.below(a.root), a.signer()) }
+func (a *authority) switched() bool { return !slices.Contains(a.belowRoot, a.signer()) }
 
 func signs(ca, c *x509.Certificate) bool {
 	return bytes.Equal(c.RawIssuer, ca.RawSubject) && c.CheckSignatureFrom(ca) == nil

@@ -70,7 +70,7 @@ func (r *Replacement) planDelete() {
 
 // old returns the CAs of the own mount that are below the old root.
 func (a *authority) old() []*openbao.CA {
-	return where(a.below(a.root), func(ca *openbao.CA) bool { return ca.Mount == a.mount })
+	return where(a.belowRoot, func(ca *openbao.CA) bool { return ca.Mount == a.mount })
 }
 
 func (r *Replacement) countOld(a *authority) {

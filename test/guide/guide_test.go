@@ -173,8 +173,7 @@ func (r *reader) converse(t *testing.T, b page.Block) {
 		}
 		a, err := r.typeLine(terminal, e.Command)
 		must(t, err)
-		unfinished := a.code == 10 && strings.Contains(e.Command, "omen ca replace")
-		if refused := strings.Contains(e.Shown, "omen-agent: error: "); (a.code != 0 && !unfinished) != refused {
+		if refused := strings.Contains(e.Shown, "omen-agent: error: "); (a.code != 0) != refused {
 			t.Fatalf("line %d: %s# %s\nended with code %d:\n%s%s", b.Line, e.Host, e.Command, a.code, a.stdout, a.stderr)
 		}
 		if e.Shown == "" {

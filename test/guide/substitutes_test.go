@@ -36,6 +36,7 @@ var substitutes = []substitute{
 	{regexp.MustCompile(`^bao operator unseal$`), (*reader).unseal},
 	{regexp.MustCompile(`^scp ([a-z0-9.\- ]+) root@([a-z]+)\.funlab\.casa:$`), (*reader).carry},
 	{regexp.MustCompile(`^\./omen init (.*)$`), (*reader).makeReady},
+	{regexp.MustCompile(`^\./omen ca replace$`), (*reader).agreeToReplace},
 	{regexp.MustCompile(`^\./omen apply (.*)$`), (*reader).apply},
 	{regexp.MustCompile(`^\./omen-agent identity (.*)$`), (*reader).identify},
 }
@@ -51,6 +52,15 @@ func (r *reader) typeLine(t *terminal, line string) (answer, error) {
 		return answer{}, fmt.Errorf("there is no systemd here, and nothing in its place for %q", line)
 	}
 	return t.run(line, "")
+}
+
+// agreeToReplace answers the question. The page leaves out the plan before it.
+func (r *reader) agreeToReplace(t *terminal, m []string) (answer, error) {
+	a, err := t.run(m[0]+" --yes", "")
+	if a.code == 10 { // the replacement has begun, and is not finished
+		a.code, a.stderr = 0, ""
+	}
+	return a, err
 }
 
 // disableTimer takes the link away that switches the timer on.
