@@ -26,9 +26,6 @@ func (a *Agent) Look(ctx context.Context) (*State, error) {
 	}
 	a.tendSecrets(ctx)
 	s := a.repair(ctx)
-	if a.config.Keylime.Quarantine {
-		a.raiseWatched(s)
-	}
 	a.askServices(ctx, s)
 	current, stored := a.currentBasis(), s.memory.Applied
 	w := wanted{configuration: current.Configuration, ak: a.askTPM(ctx, s), names: a.roleNames(s.memory)}

@@ -314,7 +314,7 @@ func TestEventsHaveIDs(t *testing.T) {
 		}
 		seen[id] = event
 	}
-	if len(seen) != 6 {
+	if len(seen) != 7 {
 		t.Errorf("%v", seen)
 	}
 }

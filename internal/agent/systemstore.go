@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/beneath"
@@ -159,9 +158,6 @@ func (a *Agent) addStore(s *State) {
 	s.store = &storeState{Store: a.store(), err: cmp.Or(refused, record.compare(wanted, s.SystemRoots))}
 	if err := s.store.err; err != nil {
 		s.raise(AlarmMissing, alarm.Warning, program.Trust, fmt.Sprintf("%v; %s", err, remedy.Of(err)))
-	}
-	if len(s.Certificates) == 0 && !s.LastSuccess.IsZero() {
-		s.NextRenewal = s.LastSuccess.Add(24 * time.Hour)
 	}
 }
 

@@ -8,7 +8,7 @@ import "testing"
 // of a host.
 func TestInterplayExamples(t *testing.T) {
 	text, all := page(t, configurationPage), examples(t)[0]
-	for _, heading := range []string{"## A token for bao agent", "## SPIFFE"} {
+	for _, heading := range []string{"## Secrets", "## A token for bao agent", "## SPIFFE"} {
 		found := tomlBlock.FindAllStringSubmatch(section(t, text, heading), -1)
 		if len(found) != 1 {
 			t.Fatalf("%s: %d examples", heading, len(found))

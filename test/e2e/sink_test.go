@@ -36,7 +36,7 @@ file  = "/run/omen-agent/bao-agent.token"
 owner = "openbao:openbao"
 `
 
-// baoAgent is OpenBao's own agent, as docs/configuration.md has it.
+// baoAgent is OpenBao's own agent, with the settings that docs/configuration.md names.
 const baoAgent = `vault {
   address = "https://spire.funlab.casa:8200"
   ca_cert = "/etc/omen-agent/openbao-ca.pem"
