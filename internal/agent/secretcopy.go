@@ -129,7 +129,8 @@ func (s *sealer) sealCopy(ctx context.Context, h heldSecret) error {
 	if s.err != nil {
 		return &StepError{Step: StepKey, Err: fmt.Errorf("cannot seal it for a reboot: %w", s.err)}
 	}
-	text, err := json.Marshal(sealedCopy{Version: copyVersion, Key: s.key, Content: s.aead.Seal(nil, nil, h.encode(), []byte(h.Name))})
+	content := s.aead.Seal(nil, nil, h.encode(), []byte(h.Name)) //nolint:gosec // this AEAD draws its own nonce
+	text, err := json.Marshal(sealedCopy{Version: copyVersion, Key: s.key, Content: content})
 	if err == nil {
 		err = s.agent.changeCopies(func(dir *beneath.Dir) error {
 			return dir.ReplaceBy(dir, unfinished, beneath.File{Name: h.Name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: append(text, '\n')})

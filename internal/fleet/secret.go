@@ -29,7 +29,7 @@ func (h *Host) readSecrets(v value) (valid bool, fault, hint string) {
 	names, valid := v.texts()
 	for _, name := range names {
 		if err := program.CheckSecret(name); err != nil {
-			return false, err.Error(), program.SecretNames
+			return false, err.Error(), program.NameRule
 		}
 	}
 	h.Secrets = slices.Compact(slices.Sorted(slices.Values(names)))

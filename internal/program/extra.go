@@ -57,13 +57,13 @@ func IsExtra(word string) bool {
 	return is
 }
 
-// SecretNames says how a secret can be named.
-const SecretNames = "use up to 64 characters of a-z, 0-9, dot, hyphen and underscore, beginning with a letter or digit"
+// NameRule says how a secret can be named.
+const NameRule = "use up to 64 characters of a-z, 0-9, dot, hyphen and underscore, beginning with a letter or digit"
 
 // CheckSecret says why a secret cannot have this name.
 func CheckSecret(name string) error {
 	if !report.ValidName(name) {
-		return remedy.Errorf(SecretNames, "%q cannot be the name of a secret", name)
+		return remedy.Errorf(NameRule, "%q cannot be the name of a secret", name)
 	}
 	return nil
 }

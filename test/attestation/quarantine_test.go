@@ -42,7 +42,7 @@ func TestViolationQuarantines(t *testing.T) {
 	l.turnOn(t, "[alarm]\ncommand = [\"/usr/bin/tell\"]\n")
 
 	l.measure(t, "/tmp/miner")
-	l.await(ctx, t, time.Minute, func(w watched) bool { return w.State == invalidQuote })
+	l.await(ctx, t, time.Minute, func(w watched) bool { return w.State == stateInvalid })
 	began := time.Now()
 	daemon := check(l.Spire.StartDaemon(ctx))(t)
 	must(t, l.Spire.AwaitSaid(ctx, 5*time.Minute, "ran the alarm command"))
@@ -58,7 +58,7 @@ func TestViolationQuarantines(t *testing.T) {
 	}
 }
 
-const invalidQuote = 9
+const stateInvalid = 9
 
 // measure does what IMA does when a file is run, and returns the file's digest.
 func (l *lab) measure(t *testing.T, path string) string {
