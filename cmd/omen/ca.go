@@ -18,7 +18,7 @@ import (
 )
 
 type caCommand struct {
-	Show    caShowCommand    `cmd:"" default:"withargs" help:"Show the CAs, how to get the root, and which hosts trust it. The same as omen ca."`
+	Show    caShowCommand    `cmd:"" default:"withargs" help:"Show the CAs, how to get the root, and which hosts trust it. The same as omen ca; omen ca --pem prints only the root."`
 	Replace caReplaceCommand `cmd:"" help:"Replace the CAs by new ones, without an interruption. Each run makes the next of three steps."`
 }
 
