@@ -91,7 +91,7 @@ func trustText(w io.Writer, t admin.Trust) {
 	label := "hosts:"
 	line := func(hosts []string, format string) {
 		if len(hosts) > 0 {
-			plain.Fprintf(w, "%s\t"+format+"\n", label, few(hosts))
+			plain.Fprintf(w, "%s\t"+format+"\n", label, some(hosts))
 			label = ""
 		}
 	}
@@ -108,22 +108,13 @@ func strayText(w io.Writer, s *admin.Stray) {
 	switch trust := map[bool]string{false: "trust", true: "trusts"}[len(s.Hosts) == 1]; {
 	case len(s.Hosts) == 0:
 	case s.Earlier:
-		plain.Fprintf(w, "%s still %s an earlier root %s\n", few(s.Hosts), trust, s.SHA256)
+		plain.Fprintf(w, "%s still %s an earlier root %s\n", some(s.Hosts), trust, s.SHA256)
 	default:
-		plain.Fprintf(w, "%s %s an UNKNOWN root %s\n", few(s.Hosts), trust, s.SHA256)
+		plain.Fprintf(w, "%s %s an UNKNOWN root %s\n", some(s.Hosts), trust, s.SHA256)
 	}
 	if !s.Earlier {
 		plain.Fprintf(w, "  Unless you added it, somebody else has used the key of the root. omen audit lists who may\n")
 	}
-}
-
-// few names the first hosts of a list. JSON has all.
-func few(hosts []string) string {
-	const most = 10
-	if len(hosts) > most+1 {
-		return fmt.Sprintf("%s and %d others", strings.Join(hosts[:most], ", "), len(hosts)-most)
-	}
-	return strings.Join(hosts, ", ")
 }
 
 // inGroups parts hex digits into groups of four, for people who compare them.

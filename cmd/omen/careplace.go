@@ -60,7 +60,7 @@ func progressText(w io.Writer, p progress) {
 		missingText(w, r)
 	case r.InForce > 0:
 		plain.Fprintf(w, "The new CAs issue. Certificates of the old ones that are in force: %d. Run omen ca replace again after %s.\n", r.InForce, when(r.Last.Ends.Add(time.Minute)))
-		plain.Fprintf(w, "The last to end is for %s. If it is not in use: %s\n", few(r.Last.Names), r.Last.Revoke().String())
+		plain.Fprintf(w, "The last to end is for %s. If it is not in use: %s\n", some(r.Last.Names), r.Last.Revoke().String())
 	case r.Stage == admin.StageDelete:
 		plain.Fprintf(w, "No certificate of the old CAs is in force. Run omen ca replace again to delete them.\n")
 	case r.Stage == admin.StageSwitch:

@@ -256,7 +256,7 @@ func (r *Replacement) checkNames(a *authority, limits []string) {
 	for _, role := range r.bao.Roles([]string{a.mount}, func(string) bool { return true }) {
 		names := where(role.Domains, func(name string) bool { _, err := netip.ParseAddr(name); return err != nil })
 		if left := outside(names, limits); len(left) > 0 {
-			hint := "take that name out of fleet.toml and run omen apply, or change the role"
+			hint := "take that name out of fleet.toml and run omen apply --prune, or change the role"
 			if a.successor() == nil {
 				hint = "add its domain with another --domain. Or " + hint
 			}

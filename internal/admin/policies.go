@@ -28,6 +28,7 @@ var operator = []right{
 	{"update", "PKI/revoke identity/lookup/entity", ""},
 	{"update delete", "identity/entity/id/+", onlyDisable},
 	{"delete", "identity/entity-alias/id/+", ""},
+	{"read", "kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""}, // whether a secret has a value, and never the value
 	{"read list", "CA/roles/* CA/certs/* CA/issuers CA/keys CA/config/acme", ""},
 	{"read update patch delete", "CA/config/issuers CA/issuer/+ CA/key/+", ""},
 	{"update", "CA/root/rotate/internal CA/issuer/+/sign-self-issued CA/issuer/+/sign-intermediate " +
