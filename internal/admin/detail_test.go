@@ -69,7 +69,7 @@ func TestNext(t *testing.T) {
 		"no certificate": {seen, "add its programs to fleet.toml"},
 		"no role":        {without, "bao write auth/tpm/host/web roles=ROLE"},
 		"boot":           {refused("boot-policy"), "omen baseline promote web"},
-		"another board":  {refused("tpm-taken"), "omen replace web"},
+		"another board":  {refused("tpm-taken"), "omen release TPM_ID"},
 		"a strange TPM":  {refused("ek-certificate"), "bao read auth/tpm/config"},
 		"another rule":   {refused("audience"), "omen-agent status"},
 	} {

@@ -39,14 +39,14 @@ func (r *renewal) sign(ctx context.Context) error {
 		}
 		return err
 	})
-	if err != nil || len(all) == 0 {
+	if len(all) == 0 {
 		return err
 	}
 	r.watch.begin(StepCheck)
 	if err := r.follow(ctx, chainsOf(all)); err != nil {
 		return err
 	}
-	return each(all, r.judge)
+	return cmp.Or(each(all, r.judge), err) // the first certificate's error comes first
 }
 
 // chainsOf returns what the replies show of their mounts. Two PKI roles may have different issuers.

@@ -27,7 +27,7 @@ func TestDoctor(t *testing.T) {
 		var found []doctor.Result
 		must(t, json.Unmarshal([]byte(result.Stdout), &found))
 		warned := []string{"tpm-software", "tpm-measurements", "tpm-event-log", "memory"} // the last where the machine swaps
-		absent := []string{"spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "sinks", "workload-api"}
+		absent := []string{"spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "sinks", "workload-api", "secrets", "alarm"}
 		if h == l.Spire {
 			absent = append(absent, "keylime-agent-version")
 		}
