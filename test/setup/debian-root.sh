@@ -7,7 +7,8 @@
 # with nginx that ssh reaches (250 MB), and .cache/debian-vm.tar for a computer (300 MB), with a
 # kernel: all of them are Debian 12.
 # .cache/debian-11.tar and .cache/debian-13.tar have nginx and PostgreSQL, .cache/debian-exim.tar
-# has Exim, which cannot be installed beside Postfix (200 MB each). All are links into the cache.
+# has Exim, which cannot be installed beside Postfix (200 MB each), .cache/debian-java.tar has Java
+# with its own trust store. All are links into the cache.
 # Needs root and a Debian mirror the first time; with nothing missing it takes a moment.
 #
 # OMEN_CACHE  where the tars are kept (default /var/cache/omen).
@@ -27,6 +28,7 @@ web="systemd,dbus,apt,ca-certificates,curl,iproute2,nginx-light,openssh-server,o
 services="$container,nginx-light,apache2,haproxy,postgresql,mosquitto"
 # Programs that are known by a word, beside those of services.
 programs="systemd,dbus,tpm2-tools,lighttpd,lighttpd-mod-openssl,caddy,mosquitto,dovecot-imapd,postfix,bind9,unbound,slapd,redis-server,mariadb-server,docker-registry,cockpit-ws,prometheus,prometheus-node-exporter,nats-server,rabbitmq-server"
+java="systemd,dbus,ca-certificates,curl,nginx-light,default-jre-headless"
 exim="systemd,dbus,tpm2-tools,exim4-daemon-light"
 other_release="systemd,dbus,nginx-light,postgresql"
 computer="systemd,dbus,udev,kmod,tpm2-tools,qemu-guest-agent,linux-image-cloud-amd64"
@@ -66,10 +68,10 @@ make_tar() {
     rm -rf "$work"
 }
 
-# lay NAME PACKAGES [RELEASE] makes a root where there is none yet, and the link to it.
+# lay NAME PACKAGES [RELEASE [OPTION]] makes a root where there is none yet, and the link to it.
 lay() {
     local how tar
-    how=("${recipe[0]}" "--include=$2" "${recipe[@]:1}" "${3:-bookworm}")
+    how=("${recipe[0]}" "--include=$2" "${recipe[@]:1}" "${@:4}" "${3:-bookworm}")
     tar=$(realpath -m "$cache")/$1-$(echo "${how[*]}" | sha256sum | cut -c1-16).tar
     if [ ! -e "$tar" ]; then
         mkdir -p "$cache"
@@ -90,6 +92,8 @@ main() {
     lay debian-web "$web"
     lay debian-services "$services"
     lay debian-programs "$programs"
+    # shellcheck disable=SC2016 # mmdebstrap gives $1. Java's package needs the folder for its links.
+    lay debian-java "$java" bookworm '--essential-hook=mkdir -p "$1/usr/share/man/man1"'
     lay debian-exim "$exim"
     lay debian-11 "$other_release" bullseye
     lay debian-13 "$other_release" trixie

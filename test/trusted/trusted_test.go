@@ -77,19 +77,12 @@ func (m machine) awaits(line string) {
 // store lists every file, link and mode of the trust store, and Java's keystore.
 func (m machine) store() string {
 	m.t.Helper()
-	return m.says(`cd /; set -- etc/ssl/certs usr/local/share/ca-certificates etc/ca-certificates.conf java
-		find "$@" -printf '%p %y %m %u %l\n' | sort; find "$@" -type f -exec sha256sum {} + | sort`)
+	return m.says(`cd /; set -- etc/ssl/certs usr/local/share/ca-certificates etc/ca-certificates.conf
+		find "$@" -printf '%p %y %m %u %l\n' | sort; find "$@" -type f ! -name cacerts -exec sha256sum {} + | sort; ` + java)
 }
 
-// javaHook keeps a file for each certificate, by the protocol of ca-certificates-java.
-const javaHook = `#!/bin/sh
-while read -r line; do
-	case $line in
-	+*omen*) touch "/java/${line##*/}" ;;
-	-*) rm -f "/java/${line##*/}" ;;
-	esac
-done
-`
+// java lists the names in Java's keystore, which is written anew at each change.
+const java = "keytool -list -cacerts -storepass changeit | grep trustedCertEntry | cut -d, -f1 | sort"
 
 const configuration = `[openbao]
 addresses = ["https://old.example.test"]
@@ -156,16 +149,13 @@ func refuses(site string) string { return curl(site) + "; test $? = 60" }
 func newMachine(t *testing.T) machine {
 	t.Helper()
 	module, err := filepath.Abs("../..")
-	m := machine{&nspawn.Container{Archive: "debian-web.tar", Binds: []string{
+	m := machine{&nspawn.Container{Archive: "debian-java.tar", Binds: []string{
 		module + "/bin/omen-agent:/usr/bin/omen-agent", module + "/dist/systemd/omen-agent.service:/etc/systemd/system/omen-agent.service",
 	}}, t}
 	m.must(err)
 	t.Cleanup(func() { m.must(m.Remove()) })
 	m.must(m.Unpack(t.Context(), module))
 	m.write("/etc/hosts", "127.0.0.1 localhost old.example.test new.example.test any.example.test\n")
-	m.write("/etc/ca-certificates/update.d/jks-keystore", javaHook)
-	m.must(os.Chmod(m.Root()+"/etc/ca-certificates/update.d/jks-keystore", 0o755))
-	m.write("/java/others", "")
 	m.write("/srv/www/index.html", "")
 	return m
 }
@@ -190,7 +180,7 @@ func TestTrustStore(t *testing.T) {
 	}
 	m.awaits(refuses("old"))
 
-	m.says("omen-agent renew && " + curl("old") + " && ls /java/omen-*.pem && " + refuses("new"))
+	m.says("omen-agent renew && " + curl("old") + " && " + java + " | grep omen- && " + refuses("new"))
 	m.says("omen-agent status", "old root in all programs for example.test")
 	m.says("omen-agent verify", "old root")
 	m.says("omen-agent doctor --all; true", "the system's trust store has the root old root")
@@ -207,7 +197,7 @@ func TestTrustStore(t *testing.T) {
 	m.awaits(curl("new") + " && " + curl("old") + " && omen-agent verify")
 	m.says("journalctl -o cat -u omen-agent", "has named a successor")
 	m.write(chain, next.String())
-	m.says("omen-agent renew && " + curl("new") + " && " + refuses("old") + " && test $(ls /java | wc -l) = 2")
+	m.says("omen-agent renew && " + curl("new") + " && " + refuses("old") + " && test $(" + java + " | grep -c omen-) = 1")
 
 	m.write(toml, configuration+client)
 	m.says("systemctl reload omen-agent")
