@@ -108,6 +108,7 @@ func (p Profile) CheckMainFile(root string) error {
 			return nil
 		}
 	}
-	hint := fmt.Sprintf("keylime_upgrade_config --defaults makes %s/%s (or the distribution's %s/%s)", ConfigDir, name, VendorDir, name)
+	// Without --component it replaces the main files of all other components by defaults.
+	hint := fmt.Sprintf("keylime_upgrade_config --defaults --component %s makes %s/%s (or the distribution's %s/%s)", p.Component, ConfigDir, name, VendorDir, name)
 	return remedy.Errorf(hint, "%s: %w", name, ErrNoMainFile)
 }
