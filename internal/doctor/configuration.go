@@ -19,7 +19,7 @@ func configurationChecks() []Check {
 		{
 			Name: "configuration", Area: AreaConfiguration, run: checkConfiguration,
 			Asks:   "agent.toml exists, only root can write it, and every value in it is valid",
-			Remedy: "correct the named line; man agent.toml lists all keys",
+			Remedy: "correct the named line",
 		},
 		{
 			Name: "configuration-files", Area: AreaConfiguration, run: checkConfigurationFiles,

@@ -22,12 +22,12 @@ func keylimeChecks() []Check {
 		{
 			Name: "keylime-settings", Area: AreaInstall, root: true, run: checkSettings,
 			Asks:   "nothing overrides our settings for Keylime: a later drop-in, an environment variable, a missing main file, a file that the service cannot read",
-			Remedy: "remove the setting that the message names, then omen-agent renew",
+			Remedy: "correct the file that the message names",
 		},
 		{
 			Name: "keylime-agent-version", Area: AreaInstall, root: true, run: checkAgentVersion,
 			Asks:   "Keylime's agent is rust-keylime 0.2.9 or newer: before, every quote fails with an EC key",
-			Remedy: "install rust-keylime 0.2.10 or newer, start it, and once it is attested omen-agent renew; for an agent that no package owns, set agent_version in [[certificate]]",
+			Remedy: keylime.OldAgentRemedy,
 		},
 		{
 			Name: "keylime-tmpfiles", Area: AreaInstall, run: checkTmpfiles,

@@ -17,7 +17,7 @@ func loginChecks() []Check {
 		{
 			Name: "auth-mount", Area: AreaLogin, needs: first, run: checkMount,
 			Asks:   "the auth method answers at `auth_path`, in this namespace",
-			Remedy: "bao auth enable -path=tpm tpm; if bao auth list shows it elsewhere, correct auth_path or namespace in [openbao]",
+			Remedy: "correct addresses, auth_path or namespace in [openbao]",
 		},
 		{
 			Name: "plugin-version", Area: AreaLogin, needs: []string{"auth-mount"}, run: checkPlugin,
@@ -26,18 +26,16 @@ func loginChecks() []Check {
 		},
 		{
 			Name: "auth-role", Area: AreaLogin, needs: []string{"auth-mount"}, run: checkRole,
-			Asks:   "the role in `[openbao]` exists, and this host may use it",
-			Remedy: "correct role in [openbao] (bao list auth/tpm/role shows all); or an operator adds it to the host's roles",
+			Asks: "the role in `[openbao]` exists, and this host may use it",
 		},
 		{
 			Name: "host-known", Area: AreaLogin, needs: []string{"auth-mount"}, run: checkHost,
-			Asks:   "OpenBao knows this host, and it is neither waiting, disabled nor quarantined",
-			Remedy: "an operator approves it: omen approve <host>, with the code that omen-agent identity shows",
+			Asks: "OpenBao knows this host, and it is neither waiting, disabled nor quarantined",
 		},
 		{
 			Name: "login", Area: AreaLogin, needs: first, run: checkLogin,
 			Asks:   "a whole login succeeds; nothing is signed, and the token is discarded",
-			Remedy: "bao read auth/tpm/verdict/<host> shows why OpenBao refused",
+			Remedy: "if OpenBao has refused the login, its log says why",
 		},
 		{
 			Name: "host-rights", Area: AreaLogin, needs: []string{"login"}, run: checkRights,

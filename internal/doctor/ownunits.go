@@ -112,7 +112,7 @@ func (p *exam) otherWay(ctx context.Context, u service.State) []Result {
 	case "not-found":
 		seen, mend = "it is not installed", "install the package omen-agent, or let a timer run omen-agent renew"
 	case "masked":
-		seen, mend = "it is masked", "systemctl unmask "+unitfile.Agent+" && systemctl enable --now "+unitfile.Agent
+		seen, mend = "it is masked", unmask(unitfile.Agent)+" && systemctl enable --now "+unitfile.Agent
 	}
 	switch {
 	case len(ways) > 0:
@@ -121,6 +121,11 @@ func (p *exam) otherWay(ctx context.Context, u service.State) []Result {
 		return warning(unitfile.Agent, mend, "%s, and some files that may run omen-agent could not be read: %v", seen, err)
 	}
 	return warning(unitfile.Agent, mend, "%s, and nothing else runs omen-agent renew: certificates expire unless you renew them by hand", seen)
+}
+
+// unmask lifts both kinds of mask: systemctl leaves one below /run in place unless it is told.
+func unmask(unit string) string {
+	return plain.Command("systemctl", "unmask", unit) + " && " + plain.Command("systemctl", "unmask", "--runtime", unit)
 }
 
 // manyRestarts are more than a TPM that comes late, or one bad night, explains.
@@ -154,7 +159,7 @@ func checkUnsealUnit(_ context.Context, p *exam, own ownUnits) []Result {
 	case u.Load == "not-found":
 		return warning(unitfile.Unseal, "install the package omen-agent, or let omen-agent unseal run at boot before the services", "it is not installed, but keys are sealed")
 	case u.Load == "masked":
-		return warning(unitfile.Unseal, "systemctl unmask "+unitfile.Unseal+" && systemctl enable "+unitfile.Unseal, "it is masked, but keys are sealed")
+		return warning(unitfile.Unseal, unmask(unitfile.Unseal)+" && systemctl enable "+unitfile.Unseal, "it is masked, but keys are sealed")
 	case u.Active == "failed":
 		return warning(unitfile.Unseal, "journalctl -b -u "+unitfile.Unseal+" shows why; then systemctl restart "+unitfile.Unseal, "it failed: %s", u.Result)
 	case u.Enabled:

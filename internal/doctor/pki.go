@@ -22,7 +22,7 @@ func pkiChecks() []Check {
 		{
 			Name: "pki-role", Area: AreaIssuing, needs: []string{"login"}, run: checkPKIRole,
 			Asks:   "for each certificate the PKI role exists, the host's policy allows it, and the CA answers. Where agent.toml leaves names out, the host can read the role, which lists them",
-			Remedy: "an operator creates the PKI role and the policy omen-host-<host>: omen apply",
+			Remedy: "check the PKI role and its mount in OpenBao",
 		},
 		{
 			Name: "pki-names", Area: AreaIssuing, needs: []string{"pki-role"}, run: checkPKINames,
@@ -53,7 +53,7 @@ func pkiChecks() []Check {
 		{
 			Name: "pki-crl", Area: AreaIssuing, needs: []string{"openbao-tls"}, run: checkCRLs,
 			Asks:   "the revocation list of each PKI mount has not expired: clients that check an expired one refuse every certificate",
-			Remedy: "bao write <mount>/config/crl auto_rebuild=true",
+			Remedy: "correct path in [pki] or [[certificate]]",
 		},
 	}
 }

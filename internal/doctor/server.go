@@ -36,8 +36,7 @@ func serverChecks() []Check {
 		},
 		{
 			Name: "openbao-seal", Area: AreaServer, needs: []string{"openbao-tls"}, run: checkSeal,
-			Asks:   "each node is initialised and unsealed, and one is active",
-			Remedy: "bao operator unseal on that node",
+			Asks: "each node is initialised and unsealed, and one is active",
 		},
 		{
 			Name: "openbao-version", Area: AreaServer, needs: []string{"openbao-tls"}, run: checkVersion,

@@ -23,7 +23,7 @@ func systemChecks() []Check {
 		{
 			Name: "units", Area: AreaInstall, root: true, run: checkUnits,
 			Asks:   "the unit or command of each service exists, can be restarted, and would start again; which units cannot wait for the agent at boot",
-			Remedy: "systemctl status UNIT; if the service has another unit or command, set unit or start in [certificate.service]",
+			Remedy: "start the service; if it has another unit or command, set unit or start in [certificate.service]",
 		},
 		{
 			Name: "ports", Area: AreaService, root: true, run: checkPorts,

@@ -55,7 +55,7 @@ func tpmChecks() []Check {
 		{
 			Name: "tpm-access", Area: AreaTPM, run: checkAccess,
 			Asks:   "who can open the TPM: such a program can log in to OpenBao as this host",
-			Remedy: "chmod o-rw the device, and keep users and network-facing services out of its group",
+			Remedy: "correct device in [tpm]",
 		},
 		{
 			Name: "tpm-holder", Area: AreaTPM, run: checkHolders,
