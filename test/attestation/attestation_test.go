@@ -43,7 +43,7 @@ func TestAttestationGoesOn(t *testing.T) {
 	t.Log(told)
 	want(t, told, "operational_state 7 again: it was reactivated since certificates changed")
 	l.wantReactivated(t, 1)
-	check(l.tenant(ctx, "reactivate"))(t)
+	l.followHint(ctx, t)
 	l.attested(ctx, t, 0)
 	l.verify(ctx, t, 0)
 }

@@ -66,7 +66,7 @@ func (s *baoServer) begin() {
 	s.fails("omen auto-unseal --tpm "+s.device(), "OpenBao does not run as openbao.service", "--unit NAME")
 	said := s.fails(wrongShares+"omen auto-unseal --yes --unit secrets --tpm "+s.device(), "these key shares do not open OpenBao", "OpenBao is sealed")
 	said = s.fails(rightShares+hinted(said, "enter them again: ")+" --yes", "OpenBao is open, but will not open itself")
-	s.eventually(hinted(said, "read why: ") + " | grep 'TPM'") // the sandbox hides the socket
+	s.eventually("journalctl" + hinted(said, "read why: journalctl") + " | grep 'TPM'") // the sandbox hides the socket
 	s.Must(debian.Root(s.container.Root()).Write("/usr/local/lib/systemd/system/"+autoUnseal+".d/test.conf", softwareTPM))
 	s.eventually("bao token lookup")
 	s.says(rightShares+"omen --output json auto-unseal --yes", `"restarted": true`)

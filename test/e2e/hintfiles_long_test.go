@@ -24,6 +24,7 @@ func TestHintsForFiles(t *testing.T) {
 		{"programs", hintsForPrograms},
 		{"folders", hintsForFolders},
 		{"rivals", hintsForRivals},
+		{"main file", hintsForMainFile},
 	})
 }
 
@@ -58,6 +59,11 @@ func hintsForSecrets(r *reader) {
 	r.types("echo password >/etc/web/password && chmod 0644 /etc/web/password")
 	r.adds("pkcs12 = \"web.p12\"\npkcs12_password_file = \"/etc/web/password\"")
 	c := r.sees(renewLine, "can be read by other")
+	c.followWith("chmod", c.named()).isGone()
+
+	r.types("echo password >/etc/web/owner && chmod 0644 /etc/web/owner")
+	r.edits(`s,^event_log.*,&\nowner_auth_file = "/etc/web/owner",`)
+	c = r.sees(checkLine, "can be read by other")
 	c.followWith("chmod", c.named()).isGone()
 }
 

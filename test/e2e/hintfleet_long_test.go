@@ -62,6 +62,10 @@ func hintsForJoin(r *reader) (line string) {
 	byHand := r.sees(line, "systemd is not running")
 	r.types("rm -r /run/omen-agent/nginx")
 	byHand.follow(unsealLine, "nginx")
+	r.types("rm /etc/nginx/omen/nginx.pem")
+	daemon := check(r.Start(runLog, "sh", "-c", "exec "+byHand.command("omen-agent run")))(r.t)
+	r.awaits(func() bool { _, code := r.tries("test -e /etc/nginx/omen/nginx.pem"); return code == 0 })
+	must(r.t, daemon.Stop(typing))
 	return line
 }
 
@@ -82,7 +86,10 @@ func hintsForApply(r *reader) {
 	applies(r.sees(renewLine, "the PKI role does not exist"))
 	r.types(rewrite("s,/report,/other,"))
 	refused := r.sees("omen-agent report", "does not take the reports")
-	r.tries(r.sees(statusLine, refused.words).command("omen apply") + " --yes --no-ssh")
+	if command := r.sees(statusLine, refused.words).command("omen apply"); command != refused.command("omen apply") {
+		r.t.Errorf("the status names another command than the report: %s", command)
+	}
+	r.tries(refused.command("omen apply") + " --yes --no-ssh")
 	refused.isGone()
 
 	r.types(rewrite("s,sign/web.nginx,sign/*,"))

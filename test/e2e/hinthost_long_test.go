@@ -35,6 +35,7 @@ func TestHintsForCertificates(t *testing.T) {
 		{"way back", hintsForWayBack},
 		{"sets", hintsForSets},
 		{"reload", hintsForReload},
+		{"finished elsewhere", hintsForOtherProcess},
 	})
 }
 
@@ -200,6 +201,9 @@ func hintsForReload(r *reader) {
 func TestHintsForTPM(t *testing.T) {
 	playHints(t, []hintRow{
 		{"leftovers", hintsForLeftovers},
+		{"sessions", hintsForSessions},
+		{"persistent keys", hintsForPersistentKeys},
+		{"banks", hintsForBanks},
 		{"open to all", hintsForOpenTPM},
 		{"cleared", hintsForClearedTPM},
 		{"password", hintsForOwnerPassword},

@@ -22,6 +22,8 @@ func TestHintsForOpenBao(t *testing.T) {
 	playHints(t, []hintRow{
 		{"roles", hintsForPKIRoles},
 		{"old CA", hintsForOldCA},
+		{"old root", hintsForOldRoot},
+		{"one node down", hintsForNodeDown},
 		{"revocation list", hintsForCRL},
 		{"entity", hintsForEntity},
 		{"second factor", hintsForMFA},

@@ -62,10 +62,10 @@ func TestDoctorOfUnits(t *testing.T) {
 	m.dropIn(agentService, lasting)
 	t.Cleanup(func() { m.systemctl("stop", agentService) })
 
-	m.pasted(m.diagnosed("agent-service", doctor.Problem, "it is enabled but not running"))
+	m.pasted(m.commandIn(m.diagnosed("agent-service", doctor.Problem, "it is enabled but not running"), "systemctl daemon-reload && systemctl start"))
 	m.diagnosed("agent-service", doctor.OK, "enabled, and active since")
 	m.systemctl("disable", agentService)
-	m.pasted(m.diagnosed("agent-service", doctor.Warning, "it will not start at the next boot"))
+	m.pasted(m.commandIn(m.diagnosed("agent-service", doctor.Warning, "it will not start at the next boot"), "systemctl enable"))
 	m.systemctl("disable", "--now", agentService)
 	m.pasted(m.diagnosed("agent-service", doctor.Warning, "it is disabled, and nothing else runs omen-agent renew"))
 	m.diagnosed("agent-service", doctor.OK, "enabled, and active since")
@@ -99,8 +99,7 @@ func TestDoctorOfRestarts(t *testing.T) {
 	m.await("three restarts", func() bool { n, err := strconv.Atoi(m.show(agentService, "NRestarts")); return err == nil && n >= 3 })
 	m.raiseFlag()
 	m.await("active", func() bool { return m.show(agentService, "SubState") == "running" })
-	_, forget, _ := strings.Cut(m.diagnosed("agent-service", doctor.Warning, "automatic restarts"), "once that is fixed: ")
-	m.pasted(forget)
+	m.pasted(m.commandIn(m.diagnosed("agent-service", doctor.Warning, "automatic restarts"), "systemctl reset-failed"))
 	m.diagnosed("agent-service", doctor.OK, "enabled, and active since")
 }
 
@@ -117,8 +116,8 @@ func TestDoctorOfReload(t *testing.T) {
 	m.diagnosed("daemon-reload", doctor.OK, unsealService)
 	m.write(configFile, "[[certificate]]\nname = \"web\"\nprofile = \"general\"\n")
 	m.diagnosed("daemon-reload", doctor.Warning, agentService+": it or agent.toml has changed")
-	m.pasted(m.diagnosed("daemon-reload", doctor.Warning, unsealService+": it or agent.toml has changed"))
-	m.pasted(m.diagnosed("daemon-reload", doctor.Warning, agentService+": agent.toml has changed since it was read"))
+	m.pasted(m.commandIn(m.diagnosed("daemon-reload", doctor.Warning, unsealService+": it or agent.toml has changed"), "systemctl daemon-reload"))
+	m.pasted(m.commandIn(m.diagnosed("daemon-reload", doctor.Warning, agentService+": agent.toml has changed since it was read"), "systemctl reload"))
 	m.diagnosed("daemon-reload", doctor.OK, agentService)
 	m.diagnosed("daemon-reload", doctor.OK, unsealService)
 }

@@ -5,6 +5,7 @@
 package systemd
 
 import (
+	"context"
 	"os"
 	"os/exec"
 	"regexp"
@@ -66,11 +67,11 @@ func TestHintsForAgentUnit(t *testing.T) {
 	hint := m.diagnosed("agent-service", doctor.Problem, "it has failed")
 	m.shows(hint, "journalctl", "the reason")
 	m.dropIn(agentService, lasting)
-	m.pasted(m.commandIn(hint, "systemctl"))
+	m.pasted(m.commandIn(hint, "systemctl restart"))
 	m.diagnosed("agent-service", doctor.OK, "enabled, and active since")
 
 	m.write("/etc/systemd/system/"+agentService+".d/60-more.conf", "[Service]\nEnvironment=MORE=1\n")
-	m.pasted(m.diagnosed("daemon-reload", doctor.Warning, agentService+": it or agent.toml has changed"))
+	m.pasted(m.commandIn(m.diagnosed("daemon-reload", doctor.Warning, agentService+": it or agent.toml has changed"), "systemctl daemon-reload && systemctl restart"))
 	m.diagnosed("daemon-reload", doctor.OK, agentService)
 
 	m.dropIn(agentService, "[Service]\nType=exec\n"+strings.Replace(failing, "the reason", "another reason", 1))
@@ -93,7 +94,7 @@ func TestHintsForUnsealUnit(t *testing.T) {
 	hint := m.diagnosed("unseal-service", doctor.Warning, "it failed")
 	m.shows(hint, "journalctl", "the reason")
 	m.dropIn(unsealService, always+"ExecStart=\nExecStart=/usr/bin/true\n")
-	m.pasted(m.commandIn(hint, "systemctl"))
+	m.pasted(m.commandIn(hint, "systemctl restart"))
 	m.diagnosed("unseal-service", doctor.OK, "enabled")
 }
 
@@ -103,7 +104,7 @@ func TestHintForUnknownUnit(t *testing.T) {
 		"[[certificate]]\nname = \"web\"\nprofile = \"general\"\nusage = \"server\"\ncommon_name = \"web.test\"\n"+
 		"[certificate.files]\nfolder = \"/srv/omen-web\"\n[certificate.service]\nunit = \"keylime_agnet.service\"\n")
 	output, _ := exec.Command("omen-agent", "config", "check").CombinedOutput()
-	m.shows(string(output), "systemctl", agentUnit)
+	m.shows(string(output), "systemctl list-unit-files", agentUnit)
 }
 
 // hintOf returns the hint of an error that has these words.
@@ -122,7 +123,7 @@ func TestHintsForMaskedUnit(t *testing.T) {
 			m := newMachine(t)
 			m.systemctl(append(mask, agentUnit)...)
 			t.Cleanup(func() { m.systemctl("unmask", "--runtime", agentUnit) })
-			m.pasted(m.hintOf(m.renew(m.agentItem()).err, "is masked"))
+			m.pasted(m.commandIn(m.hintOf(m.renew(m.agentItem()).err, "is masked"), "systemctl unmask"))
 			m.start(agentUnit)
 			m.renewed(m.agentItem())
 		})
@@ -133,7 +134,7 @@ func TestHintsForMaskedUnit(t *testing.T) {
 func TestHintsForService(t *testing.T) {
 	m := newWeb(t)
 	_, err := service.Find(t.Context(), service.Spec{Root: "/", Unit: "omen-none.service"})
-	m.shows(m.hintOf(err, "is not loaded"), "systemctl", "could not be found")
+	m.shows(m.hintOf(err, "is not loaded"), "systemctl status", "could not be found")
 
 	s := m.play(webUnit, "[Service]\nType=notify\n"+failing)
 	m.shows(m.hintOf(s.Restart(t.Context()), webUnit), "journalctl", "the reason")
@@ -150,4 +151,26 @@ func TestHintsForService(t *testing.T) {
 
 	failed := reloadBy(t.Context(), t, "/bin/sh", "-c", "exit 3")
 	m.shows(m.hintOf(failed, "exit status 3"), "journalctl", "status=3") // what it has printed is in the error
+}
+
+// systemd refuses to read its units while /run, a tmpfs of the container's own, is almost full.
+func TestHintForRefusedReload(t *testing.T) {
+	m := newMachine(t)
+	m.pasted("mount -o remount,size=$(($(df --output=used /run | tail -n 1) + 4096))k /run")
+	t.Cleanup(func() { m.run("mount", "-o", "remount,size=20%", "/run") })
+	m.shows(m.hintOf(service.ReadAgain(t.Context()), "systemd: "), "systemctl daemon-reload", "not enough space")
+}
+
+// The agent is told to end while a service takes long to start.
+func TestHintsForJob(t *testing.T) {
+	m := newWeb(t)
+	s := m.play(webUnit, "[Service]\nType=notify\nExecStart=\nExecStart=/bin/sh -c 'echo it waits; exec sleep infinity'\n")
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- s.Restart(ctx) }()
+	m.await("activating", func() bool { return m.show(webUnit, "SubState") == "start" })
+	cancel()
+	waiting := m.hintOf(<-ended, "context canceled")
+	m.shows(waiting, "systemctl list-jobs", webUnit)
+	m.shows(waiting, "journalctl", "it waits")
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // commandEnd is where a sentence goes on after a command.
-const commandEnd = `[,;)\n]|\.\s|\.$|$| (?:lists|shows|after|again|before|on) `
+const commandEnd = `[,;)\n]|\.\s|\.$|$| (?:adds|after|again|allows|before|continues|first|lists|on|prints|removes|shows|takes|writes)\b`
 
 // follow types the command in the output that begins with these words, as it is printed. Fill has
 // pairs of a placeholder and its value.
