@@ -39,7 +39,7 @@ demo: servers build ## play the whole story with real parts (root, under two min
 quick: ## build, and test the packages that differ from the last commit, and their importers
 	@test/quick.sh
 
-test: servers build ## run the tests, race detector on (root, about six minutes)
+test: servers build ## run the tests, race detector on (root, about seven minutes)
 	@$(BUILD) -o bin/ ./test/demo ./test/standin
 	@test/run.sh
 

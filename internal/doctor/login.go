@@ -26,11 +26,13 @@ func loginChecks() []Check {
 		},
 		{
 			Name: "auth-role", Area: AreaLogin, needs: []string{"auth-mount"}, run: checkRole,
-			Asks: "the role in `[openbao]` exists, and this host may use it",
+			Asks:   "the role in `[openbao]` exists, and this host may use it",
+			Remedy: "correct role in [openbao], or have an operator add it to the roles of this host",
 		},
 		{
 			Name: "host-known", Area: AreaLogin, needs: []string{"auth-mount"}, run: checkHost,
-			Asks: "OpenBao knows this host, and it is neither waiting, disabled nor quarantined",
+			Asks:   "OpenBao knows this host, and it is neither waiting, disabled nor quarantined",
+			Remedy: "have an operator approve or enable this host",
 		},
 		{
 			Name: "login", Area: AreaLogin, needs: first, run: checkLogin,

@@ -36,7 +36,8 @@ func serverChecks() []Check {
 		},
 		{
 			Name: "openbao-seal", Area: AreaServer, needs: []string{"openbao-tls"}, run: checkSeal,
-			Asks: "each node is initialised and unsealed, and one is active",
+			Asks:   "each node is initialised and unsealed, and one is active",
+			Remedy: "unseal that node",
 		},
 		{
 			Name: "openbao-version", Area: AreaServer, needs: []string{"openbao-tls"}, run: checkVersion,

@@ -205,7 +205,7 @@ func checkBanks(ctx context.Context, p *exam) []Result {
 	return ok("", "%s", seen)
 }
 
-// seals reports that a certificate has, or may have, a sealed key.
+// seals reports that a secret is sealed, or that a certificate has or may have a sealed key.
 func seals(c *config.Config) bool {
-	return slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.Key == "sealed" || c.Key == "auto" })
+	return len(c.Secrets) > 0 || slices.ContainsFunc(c.Certificates, func(c config.Certificate) bool { return c.Key == "sealed" || c.Key == "auto" })
 }
