@@ -47,7 +47,7 @@ func TestEachCheck(t *testing.T) {
 func TestChecks(t *testing.T) {
 	var before []string
 	for _, c := range Checks() {
-		if c.Asks == "" || c.Area == "" || slices.Contains(before, c.Name) {
+		if c.Asks == "" || c.Remedy == "" || c.Area == "" || slices.Contains(before, c.Name) {
 			t.Errorf("%+v", c)
 		}
 		for _, need := range c.needs {

@@ -18,8 +18,10 @@ import (
 // never having had a certificate to three renewals in which no client is refused. The lines
 // that its own configuration needs are those that renew says. There is no systemd here: how
 // the program is told stands beside the word.
+//
+// It is not parallel. All hosts share the loopback, so the agent of another test would take these
+// programs for its own, and wait for them after they have ended.
 func TestWords(t *testing.T) {
-	t.Parallel()
 	for _, p := range story.Programs() {
 		t.Run(p.Word, func(t *testing.T) {
 			ctx, l := shared(t)
