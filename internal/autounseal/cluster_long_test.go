@@ -102,7 +102,7 @@ func TestThreeNodes(t *testing.T) {
 	serves(t, nodes...)
 
 	t.Log("rotated shares")
-	paper = rotate(t, nodes[0].api, paper)
+	paper = rotate(t, active(t, nodes).api, paper)
 	serves(t, nodes...)
 	powerCut(t, nodes, "were changed", "were changed", "were changed")
 	for _, n := range nodes {
@@ -132,6 +132,20 @@ func found(t *testing.T, nodes []*node) (paper []string) {
 		return err
 	})
 	return made.KeysB64
+}
+
+// active returns the leader. A standby begins a rotation itself, and cannot store its result.
+func active(t *testing.T, nodes []*node) (leader *node) {
+	t.Helper()
+	await(t, func() error {
+		for _, leader = range nodes {
+			if said, err := leader.api.Sys().Leader(); err == nil && said.IsSelf {
+				return nil
+			}
+		}
+		return errors.New("no node is active")
+	})
+	return leader
 }
 
 func rotate(t *testing.T, client *api.Client, paper []string) []string {
