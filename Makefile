@@ -52,6 +52,7 @@ test-long: servers build packages ## what takes longer: a real systemd, leaders 
 	@$(if $(VM),test/setup/confined-disk.sh >/dev/null)
 	@test/long.sh
 	@cd tools && go test -trimpath -race -count=1 -timeout 45m ./...
+	@cd bench && go test -trimpath -count=1 ./...
 
 test-openssl-provider: export PROVIDER := $(PROVIDER)
 test-openssl-provider: servers ## have Python's ssl use keys in a TPM, with PROVIDER=/path/tpm2.so (tpm2-openssl 1.3 or newer)
