@@ -4,6 +4,7 @@ package report
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -147,3 +148,6 @@ func Path(mount, host string) string { return mount + "/host/" + host + "/report
 
 // ValidName reports that a certificate or a secret of that name can be reported.
 func ValidName(text string) bool { return name.MatchString(text) }
+
+// Digest returns the name that a root has in a report: the SHA-256 of its DER.
+func Digest(der []byte) string { return fmt.Sprintf("%x", sha256.Sum256(der)) }

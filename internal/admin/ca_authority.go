@@ -5,11 +5,10 @@ package admin
 import (
 	"bytes"
 	"cmp"
-	"crypto/sha256"
 	"crypto/x509"
-	"fmt"
 	"slices"
 
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/openbao"
@@ -139,4 +138,4 @@ func signs(ca, c *x509.Certificate) bool {
 }
 
 // fingerprint returns the SHA-256 of a certificate, as hosts report it.
-func fingerprint(c *x509.Certificate) string { return fmt.Sprintf("%x", sha256.Sum256(c.Raw)) }
+func fingerprint(c *x509.Certificate) string { return report.Digest(c.Raw) }

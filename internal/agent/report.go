@@ -5,7 +5,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -133,7 +132,7 @@ func without(all, some []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(slices.Clone(all), func(c *x509.Certificate) bool { return slices.ContainsFunc(some, c.Equal) })
 }
 
-func digestOf(cert *x509.Certificate) string { return fmt.Sprintf("%x", sha256.Sum256(cert.Raw)) }
+func digestOf(cert *x509.Certificate) string { return report.Digest(cert.Raw) }
 
 // digestsOf returns the digests of certificates, sorted and each once.
 func digestsOf(all []*x509.Certificate) (digests []string) {

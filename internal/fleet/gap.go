@@ -3,7 +3,6 @@
 package fleet
 
 import (
-	"crypto/sha256"
 	"crypto/x509"
 	"fmt"
 	"reflect"
@@ -100,7 +99,7 @@ func (l *lag) compareDocument(r *report.Report) {
 func follows(r *report.Report, old, now *joindoc.Mount) bool {
 	trusted := slices.Concat(r.Roots, r.SystemRoots)
 	return old != nil && now != nil && old.Path == now.Path && (len(trusted) == 0 || slices.ContainsFunc(now.Roots(), func(root *x509.Certificate) bool {
-		return slices.Contains(trusted, fmt.Sprintf("%x", sha256.Sum256(root.Raw)))
+		return slices.Contains(trusted, report.Digest(root.Raw))
 	}))
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/program"
 )
@@ -26,7 +27,7 @@ func (c *comparison) rightFor(host string, e program.Extra) right {
 	if e.Kind == program.Secret {
 		return right{e, rule("kv/data/"+OwnSecret(host, e.Name), "read") + rule("kv/data/"+SharedSecret(e.Name), "read")}
 	}
-	return right{e, rule(c.observed.AuthPath+"/quarantine", "update")}
+	return right{e, rule(quarantine.Path(c.observed.AuthPath), "update")}
 }
 
 // rightsOf returns the rights that omen has given a host. Other rules for these paths are an operator's.

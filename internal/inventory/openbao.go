@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/grant"
 	"funlab.casa/omen/internal/openbao"
@@ -22,7 +23,7 @@ func OpenBao(bao *openbao.Client, wish Wish) *Found {
 	policies := openbao.Each(hosts, func(h openbao.Host) openbao.Rules { return bao.Policy(attest.HostPolicy(h.Name)) })
 	for i, known := range hosts {
 		h := f.enrolled(known, granted(bao, policies[i], named[known.Name]), wish)
-		h.Secrets, h.Quarantine = fleet.SecretsIn(policies[i], h.Name), h.Names["tenant"] != nil && policies[i].Write(bao.Auth+"/quarantine")
+		h.Secrets, h.Quarantine = fleet.SecretsIn(policies[i], h.Name), h.Names["tenant"] != nil && policies[i].Write(quarantine.Path(bao.Auth))
 		if r := known.Reported(); r != nil && len(r.SystemRoots) > 0 {
 			f.remark("%s says that it trusts the root in all programs: add trust = true to keep that", h.Name)
 		}
