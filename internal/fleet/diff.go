@@ -50,7 +50,8 @@ type Difference struct {
 	Joined openbao.Change `json:"-"`
 
 	first     bool                // it has not been seen to serve yet
-	rights    []right             // that its policy has after the changes, besides those for certificates
+	had       []right             // that its policy has, besides those for certificates
+	rights    []right             // the same after the changes
 	regranted bool                // they change
 	renamed   []string            // certificates that it keeps, with other names
 	names     map[string][]string // of each certificate that it may have after the changes

@@ -58,7 +58,7 @@ func (c *comparison) policyText(d *Difference, h *Host, keep []string) (roles, w
 		return ours && isOwn(owner(path))
 	}, keep)
 	if err == nil {
-		roles, err = withRights(roles, c.rightsOf(d), d.rights)
+		roles, err = withRights(roles, d.had, d.rights)
 	}
 	if err != nil {
 		return "", "", err

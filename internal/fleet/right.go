@@ -56,7 +56,8 @@ func SecretsIn(policy openbao.Rules, host string) (names []string) {
 // grant decides which rights a host has after the changes. It keeps unlisted ones unless they are pruned.
 func (c *comparison) grant(d *Difference, h *Host) {
 	var before []program.Extra
-	for _, r := range c.rightsOf(d) {
+	d.had = c.rightsOf(d)
+	for _, r := range d.had {
 		before = append(before, r.Extra)
 	}
 	after := slices.DeleteFunc(h.extras(), isTrust)
@@ -94,6 +95,9 @@ func allows(e program.Extra) string {
 
 // withRights replaces the rules of the rights that a policy has by those of the wanted ones.
 func withRights(text string, has, wants []right) (string, error) {
+	if len(has)+len(wants) == 0 {
+		return text, nil
+	}
 	var all, wanted strings.Builder
 	for _, r := range slices.Concat(has, wants) {
 		all.WriteString(r.rules)
