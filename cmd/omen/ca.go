@@ -117,7 +117,7 @@ func strayText(w io.Writer, s *admin.Stray) {
 	}
 }
 
-// inGroups parts hex digits into groups of four, for people who compare them.
+// inGroups splits hex digits into groups of four, which are easier to compare.
 func inGroups(digits string) string {
 	var groups []string
 	for group := range slices.Chunk([]byte(digits), 4) {

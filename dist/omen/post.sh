@@ -4,5 +4,6 @@
 set -e
 
 if [ -e /var/lib/omen/auto-unseal.json ] && [ -d /run/systemd/system ]; then
+	# A failed reload must not fail the installation.
 	systemctl --system daemon-reload >/dev/null || true
 fi

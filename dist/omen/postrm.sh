@@ -6,6 +6,7 @@ set -e
 kept=/var/lib/omen/auto-unseal.json
 if [ "$1" = remove ] && [ -e "$kept" ]; then
 	if [ -d /run/systemd/system ]; then
+		# A failed reload must not fail the removal.
 		systemctl --system daemon-reload >/dev/null || true
 	fi
 	echo "omen: OpenBao waits for people to enter key shares again after its next start." >&2

@@ -3,5 +3,6 @@
 set -e
 
 if [ "$1" = remove ] && [ -e /var/lib/omen/auto-unseal.json ] && [ -d /run/systemd/system ]; then
+	# A unit that cannot be stopped must not prevent the removal.
 	deb-systemd-invoke stop omen-auto-unseal.service >/dev/null || true
 fi

@@ -91,7 +91,7 @@ func (r *Replacement) awaited() []openbao.Host {
 }
 
 // planSwitch has the new CAs issue once all hosts trust them. Keylime's clients come first, and the
-// mount of the root last. A CA that has expired issues nothing, so nobody gains by waiting.
+// mount of the root last. An expired CA issues nothing, so it is replaced without waiting.
 func (r *Replacement) planSwitch() {
 	waiting := r.unswitched()
 	due := where(waiting, func(a *authority) bool { return expired(a.root) || expired(a.signer().Certificate()) })

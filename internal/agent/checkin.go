@@ -44,7 +44,7 @@ func (a *Agent) HasSecrets() bool { return len(a.config.Secrets) > 0 }
 
 // CheckIn logs in between renewals. It fetches the secrets, and reads the names in the host's PKI
 // roles, which the next look compares with what is installed. It sends the report of the last look
-// if that is new. What is wrong with a secret is an alarm, and no error.
+// if that is new. A failed secret raises an alarm and returns no error.
 func (a *Agent) CheckIn(ctx context.Context) error {
 	err := a.followCAs(ctx) // first: a host whose login is refused follows too
 	r, refused := a.logInForSecrets(ctx)

@@ -139,7 +139,7 @@ func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 }
 
 // fetchSecrets is the last step with the TPM, so that services find their secrets when they restart.
-// It never fails: what is wrong with a secret is an alarm.
+// It never fails: a failed secret raises an alarm.
 func (r *renewal) fetchSecrets(ctx context.Context) error {
 	if len(r.agent.config.Secrets) > 0 {
 		r.secretsErr = r.keepSecrets(ctx)
