@@ -18,14 +18,15 @@ const MaxSize = 8 << 10
 
 // Report has no names and no dates of certificates: the serial number leads to them.
 type Report struct {
-	Version      string        `json:"version"`                 // of omen-agent
-	Document     string        `json:"join_document,omitempty"` // its SHA-256; "" if the host was set up by hand
-	Certificates []Certificate `json:"certificates,omitempty"`
-	Roots        []string      `json:"roots,omitempty"`        // SHA-256 of each root that the installed files trust
-	SystemRoots  []string      `json:"system_roots,omitempty"` // SHA-256 of each root that was added to the system's trust store
-	Secrets      []Secret      `json:"secrets,omitempty"`
-	Quarantines  bool          `json:"quarantines,omitempty"` // it quarantines the hosts that Keylime fails
-	Alarms       []Alarm       `json:"alarms,omitempty"`
+	Version       string        `json:"version"`                 // of omen-agent
+	Document      string        `json:"join_document,omitempty"` // its SHA-256; "" if the host was set up by hand
+	Certificates  []Certificate `json:"certificates,omitempty"`
+	Roots         []string      `json:"roots,omitempty"`           // SHA-256 of each root that the installed files trust
+	SystemRoots   []string      `json:"system_roots,omitempty"`    // SHA-256 of each root that was added to the system's trust store
+	TrustsAnyName bool          `json:"trusts_any_name,omitempty"` // that store also takes roots without name limits
+	Secrets       []Secret      `json:"secrets,omitempty"`
+	Quarantines   bool          `json:"quarantines,omitempty"` // it quarantines the hosts that Keylime fails
+	Alarms        []Alarm       `json:"alarms,omitempty"`
 }
 
 // Certificate is one that the host is configured to have.

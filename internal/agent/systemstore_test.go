@@ -64,6 +64,9 @@ func TestSystemStore(t *testing.T) {
 	h.pin("root.pem", d.roots[0], d.clients)
 	h.renew()
 	h.stores("", d.roots[0])
+	if !h.reportOf(h.repair(t.Context())).TrustsAnyName {
+		t.Error("the report does not name the wider trust")
+	}
 	if _, err := h.Forget(t.Context()); err == nil || !strings.Contains(err.Error(), "trust store") {
 		t.Errorf("forget: %v", err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/program"
+	"funlab.casa/omen/issuer"
 )
 
 // anyName is the value of trust that accepts a root without name limits.
@@ -17,14 +18,32 @@ const anyName = "any name"
 
 // extras returns the words of the host's join line that are no programs.
 func (h *Host) extras() []program.Extra {
-	all := secretExtras(h.Secrets)
+	return extrasOf(h.Secrets, h.Trust == On, h.AnyName, h.Quarantine == On)
+}
+
+// reportedExtras returns those that a host says it has.
+func reportedExtras(r *report.Report) []program.Extra {
+	if r == nil {
+		return nil
+	}
+	var secrets []string
+	for _, s := range r.Secrets {
+		secrets = append(secrets, s.Name)
+	}
+	return extrasOf(secrets, len(r.SystemRoots) > 0, r.TrustsAnyName, r.Quarantines)
+}
+
+func extrasOf(secrets []string, trusts, anyName, quarantines bool) (all []program.Extra) {
+	for _, name := range secrets {
+		all = append(all, program.Extra{Kind: program.Secret, Name: name})
+	}
 	switch {
-	case h.AnyName:
+	case trusts && anyName:
 		all = append(all, program.Extra{Kind: program.TrustAnyName})
-	case h.Trust == On:
+	case trusts:
 		all = append(all, program.Extra{Kind: program.Trust})
 	}
-	if h.Quarantine == On {
+	if quarantines {
 		all = append(all, program.Extra{Kind: program.Quarantine})
 	}
 	return all
@@ -32,47 +51,25 @@ func (h *Host) extras() []program.Extra {
 
 func isTrust(e program.Extra) bool { return e.Kind == program.Trust || e.Kind == program.TrustAnyName }
 
-// reportedExtras returns what a host says that it has. Both words for trust count as the one that the
-// file has.
-func reportedExtras(h *Host, r *report.Report) (all []program.Extra) {
-	if r == nil {
-		return nil
-	}
-	for _, s := range r.Secrets {
-		all = append(all, program.Extra{Kind: program.Secret, Name: s.Name})
-	}
-	switch {
-	case len(r.SystemRoots) > 0 && h.AnyName:
-		all = append(all, program.Extra{Kind: program.TrustAnyName})
-	case len(r.SystemRoots) > 0:
-		all = append(all, program.Extra{Kind: program.Trust})
-	}
-	if r.Quarantines {
-		all = append(all, program.Extra{Kind: program.Quarantine})
-	}
-	return all
-}
-
 // checkTrust refuses trust = true, once, if all roots may sign for any name. A host leaves out such a root
 // while its limited successor is there.
 func (c *comparison) checkTrust() {
 	roots := c.observed.PKI.Roots()
 	at := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.AnyName })
-	if at >= 0 && len(roots) > 0 && !slices.ContainsFunc(roots, isLimited) {
+	if at >= 0 && len(roots) > 0 && !slices.ContainsFunc(roots, issuer.LimitsNames) {
 		h := c.fleet.Hosts[at]
 		c.add(h.line("trust"), `limit it to your domain with omen ca replace --domain DOMAIN; or accept that, with trust = "any name"`,
 			"%s cannot trust a root that may sign for any name: %s", h.Name, program.AnyNameWarning)
 	}
 }
 
-func isLimited(root *x509.Certificate) bool { return len(root.PermittedDNSDomains) > 0 }
-
 // drops returns the words that take back what a host has and the file does not list. It remarks on
 // what stays, unless the host's rights say so already.
 func (c *comparison) drops(d *Difference, h *Host, r *report.Report) (words []string) {
-	for _, e := range Minus(reportedExtras(h, r), h.extras()...) {
+	for _, e := range Minus(reportedExtras(r), h.extras()...) {
 		switch {
 		case r.Document == "": // its agent.toml decides
+		case isTrust(e) && h.Trust == On: // the other word for trust replaces it
 		case c.takes(h, e):
 			e.Off = true
 			words = append(words, e.String())
@@ -85,11 +82,11 @@ func (c *comparison) drops(d *Difference, h *Host, r *report.Report) (words []st
 
 // noteTrust says in the plan that a host begins to trust the root, and warns if that has no limits.
 func (c *comparison) noteTrust(d *Difference, h *Host, r *report.Report) {
-	if h.Trust != On || !d.Joins && !d.New || r != nil && len(r.SystemRoots) > 0 {
+	if !d.Joins && !d.New || !slices.ContainsFunc(Minus(h.extras(), reportedExtras(r)...), isTrust) {
 		return
 	}
 	warning := ""
-	if h.AnyName && slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return !isLimited(root) }) {
+	if h.AnyName && slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return !issuer.LimitsNames(root) }) {
 		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
 	}
 	d.other("trusts the root in all programs%s", warning)
@@ -97,7 +94,7 @@ func (c *comparison) noteTrust(d *Difference, h *Host, r *report.Report) {
 
 // compareExtras has a host join again for the words that it lacks, or is to give up.
 func (l *lag) compareExtras(r *report.Report, drops []string) {
-	if lacks := Minus(l.host.extras(), reportedExtras(l.host, r)...); len(lacks) > 0 {
+	if lacks := Minus(l.host.extras(), reportedExtras(r)...); len(lacks) > 0 {
 		l.joinGap(true, "lacks %s", strings.Join(program.WordsOf(lacks), ", "))
 	}
 	for _, word := range drops {

@@ -39,7 +39,7 @@ func having(t *testing.T, lines string) *Observed {
 		r.Secrets = append(r.Secrets, report.Secret{Name: name, State: report.SecretPresent})
 	}
 	if h.Trust == On {
-		r.SystemRoots = []string{"root"}
+		r.SystemRoots, r.TrustsAnyName = []string{"root"}, h.AnyName
 	}
 	return there
 }
@@ -49,6 +49,7 @@ func TestExtras(t *testing.T) {
 		again  = "~ a  joins again by ssh to root@a"
 		restic = "secrets = [\"restic\"]\n"
 		trust  = "trust = true\n"
+		wide   = "trust = \"any name\"\n"
 	)
 	state := func(s report.SecretState) func(*Observed) {
 		return func(o *Observed) { o.Hosts["a"].Report.Secrets[0].State = s }
@@ -59,9 +60,13 @@ func TestExtras(t *testing.T) {
 		bend      func(*Observed)
 		want      []string
 	}{
-		"as the file says": {had: restic + trust, file: restic + trust},
-		"a new secret":     {file: restic, want: []string{again + "; may read the secret restic", "! lacks secret:restic nginx secret:restic"}},
-		"new trust":        {file: trust, want: []string{again + "; trusts the root in all programs", "! lacks trust nginx trust"}},
+		"as the file says":           {had: restic + trust, file: restic + trust},
+		"a new secret":               {file: restic, want: []string{again + "; may read the secret restic", "! lacks secret:restic nginx secret:restic"}},
+		"new trust":                  {file: trust, want: []string{again + "; trusts the root in all programs", "! lacks trust nginx trust"}},
+		"any name, as the file says": {had: wide, file: wide},
+		"narrower trust":             {had: wide, file: trust, prune: true, want: []string{again + "; trusts the root in all programs", "! lacks trust nginx trust"}},
+		"wider trust":                {had: trust, file: wide, want: []string{again + "; trusts the root in all programs", "! lacks trust-any-name nginx trust-any-name"}},
+		"any name is taken back":     {had: wide, file: "trust = false\n", want: []string{again, "! still has trust-any-name nginx no-trust-any-name"}},
 		"an agent without reports": {
 			file: trust, bend: func(o *Observed) { h := o.Hosts["a"]; h.Report = nil; o.Hosts["a"] = h },
 			want: []string{again + "; trusts the root in all programs",

@@ -34,7 +34,7 @@ func (c *comparison) rightFor(host string, e program.Extra) right {
 func (c *comparison) rightsOf(d *Difference) (has []right) {
 	policy, _ := openbao.ParseRules(c.basePolicy(d)) // one that is invalid has no rules of ours
 	host := cmp.Or(d.Was, d.Host)
-	for _, e := range append(secretExtras(SecretsIn(policy, host)), program.Extra{Kind: program.Quarantine}) {
+	for _, e := range extrasOf(SecretsIn(policy, host), false, false, true) {
 		if r := c.rightFor(host, e); hasRules(policy, r.rules) {
 			has = append(has, r)
 		}

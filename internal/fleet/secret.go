@@ -18,13 +18,6 @@ func OwnSecret(host, name string) string { return "hosts/" + host + "/" + name }
 // SharedSecret returns the path of the secret for hosts without one of their own, below kv/.
 func SharedSecret(name string) string { return "shared/" + name }
 
-func secretExtras(names []string) (all []program.Extra) {
-	for _, name := range names {
-		all = append(all, program.Extra{Kind: program.Secret, Name: name})
-	}
-	return all
-}
-
 func (h *Host) readSecrets(v value) (valid bool, fault, hint string) {
 	names, valid := v.texts()
 	for _, name := range names {

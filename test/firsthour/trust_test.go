@@ -41,6 +41,13 @@ func TestTrustAndSecrets(t *testing.T) {
 	bao.types(allIsWell)
 	bao.says("0", "omen ca", "web3, web4")
 
+	for _, step := range [][2]string{{`"any name"`, "trust-any-name"}, {"true", "trust"}} {
+		bao.types("sed -i 's/^trust = .*/trust = " + step[0] + "/' fleet.toml")
+		bao.says("10", "omen plan", "trusts the root in all programs")
+		bao.types("omen apply --yes --wait 3m")
+		web4.says("0", "grep '^profile.*trust' /etc/omen-agent/agent.toml", `^profile = "`+step[1]+`"\s*$`)
+	}
+
 	bao.types(`sed -i 's/^\[defaults\]/[host.web5]\n&/' fleet.toml`) // it has no program, and so no certificate
 	bao.types("omen apply --yes --package omen-agent_*.deb --wait 3m")
 	web5.types(curl)
