@@ -3,6 +3,7 @@
 package remote
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -30,6 +31,29 @@ func TestTalkativeLogin(t *testing.T) {
 	r.write(t, "operator.pub", `command="printf 'Welcome {'; eval \"$SSH_ORIGINAL_COMMAND\"" `+string(key))
 	if said, err := machineOf(r.host).run(t.Context(), nil, []string{"echo", "{}"}); err != nil || string(said) != "{}\n" {
 		t.Errorf("%q, %v", said, err)
+	}
+}
+
+// With requiretty a command gets all its input, keeps its streams apart, and has its exit code. sudo refuses once.
+func TestSudoWantsTerminal(t *testing.T) {
+	r := startRemote(t)
+	r.known(t)
+	r.program(t, "sudo", `true 2>/dev/null </dev/tty || { echo >>"$0.refused"; head -c 9 >/dev/null; echo "sudo: you must have a TTY" >&2; exit 1; }
+shift 2; exec "$@"`)
+	own := t.TempDir() // the test's server only has root
+	check(t, os.WriteFile(own+"/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+r.keys+"/ssh_config -l root \"$@\"\n"), 0o755))
+	t.Setenv("PATH", own+":"+os.Getenv("PATH"))
+	r.host.SSH.User = "ada"
+	o, content := new(Operator), strings.Repeat("\r\n~.\x03\x04\x00\xff", 100_000)
+	if said, err := o.machine(r.host).script(t.Context(), strings.NewReader(content), `echo warning >&2; cat; printf %s "$1"`, "it's $HOME"); string(said) != content+"it's $HOME" {
+		t.Errorf("%d of %d bytes, %v", len(said), len(content), err)
+	}
+	_, err := o.machine(r.host).script(t.Context(), nil, "echo no space >&2; exit 7")
+	if e, is := errors.AsType[*Error](err); !is || e.Code != 7 || e.Said != "no space" {
+		t.Error(err)
+	}
+	if refused, _ := os.ReadFile(r.dir + "/sudo.refused"); len(refused) != 1 {
+		t.Errorf("sudo has refused %d times", len(refused))
 	}
 }
 

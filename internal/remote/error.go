@@ -30,6 +30,11 @@ func (e *Error) Is(target error) bool {
 	return target == ErrByHand && (e.Code == byHand || e.Code == 255 || bySudo(e.Said))
 }
 
+// wantsTerminal reports whether sudo has refused the command because of requiretty.
+func (e *Error) wantsTerminal() bool {
+	return e.Code == 1 && bySudo(e.Said) && strings.Contains(strings.ToLower(e.Said), "tty")
+}
+
 func bySudo(line string) bool {
 	return strings.HasPrefix(line, "sudo: ") || strings.HasPrefix(line, "sudo-rs: ")
 }
@@ -58,8 +63,8 @@ const maxSaid, maxLines = 2000, 10
 
 func hintFor(m *machine, e *Error) string {
 	switch {
-	case bySudo(e.Said) && strings.Contains(e.Said, "tty"):
-		return "omen gives sudo no terminal: add the line Defaults:" + m.target.User + " !requiretty there with visudo"
+	case e.wantsTerminal():
+		return "omen needs the program script of util-linux there to give sudo a terminal. Install it, or add the line Defaults:" + m.target.User + " !requiretty there with visudo"
 	case bySudo(e.Said):
 		return "allow " + m.target.User + " to use sudo there without a password, or set ssh_user = \"root\" in the fleet file"
 	case m.here || e.Code != 255:

@@ -10,7 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
-	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -22,9 +22,17 @@ import (
 type machine struct {
 	target fleet.Target
 	here   bool
+
+	requireTTY atomic.Bool // its sudo has refused a command for want of a terminal
 }
 
 func machineOf(h *fleet.Host) *machine { return &machine{target: h.SSH, here: IsHere(h.SSH)} }
+
+// machine returns the machine of a host, with what earlier commands have found out about it.
+func (o *Operator) machine(h *fleet.Host) *machine {
+	m, _ := o.machines.LoadOrStore(h.SSH, machineOf(h))
+	return m.(*machine)
+}
 
 // String is what errors call the machine.
 func (m *machine) String() string {
@@ -35,12 +43,25 @@ func (m *machine) String() string {
 }
 
 // script runs a script of this package, with arguments.
-func (m *machine) script(ctx context.Context, input io.Reader, text string, args ...string) ([]byte, error) {
+func (m *machine) script(ctx context.Context, input io.ReadSeeker, text string, args ...string) ([]byte, error) {
 	return m.run(ctx, input, append([]string{"sh", "-c", text, "omen"}, args...))
 }
 
-// run runs a command, and returns what it prints.
-func (m *machine) run(ctx context.Context, input io.Reader, words []string) ([]byte, error) {
+// run runs a command, and returns what it prints. If sudo wants a terminal, it runs it again with one.
+func (m *machine) run(ctx context.Context, input io.ReadSeeker, words []string) ([]byte, error) {
+	said, err := m.runOnce(ctx, input, words)
+	if e, is := errors.AsType[*Error](err); !is || !e.wantsTerminal() || m.requireTTY.Swap(true) {
+		return said, err
+	}
+	if input != nil {
+		if _, err := input.Seek(0, io.SeekStart); err != nil {
+			return nil, err
+		}
+	}
+	return m.runOnce(ctx, input, words)
+}
+
+func (m *machine) runOnce(ctx context.Context, input io.Reader, words []string) ([]byte, error) {
 	line := m.line(words)
 	command := exec.CommandContext(ctx, line[0], line[1:]...)
 	if command.WaitDelay = 5 * time.Second; !m.here {
@@ -70,6 +91,11 @@ func detach(ssh *exec.Cmd) {
 	ssh.Cancel = func() error { return syscall.Kill(-ssh.Process.Pid, syscall.SIGKILL) }
 }
 
+// withTerminal runs a command with a terminal that only sudo sees. The three streams pass beside it:
+// the terminal of ssh -t would mix the output with the errors, and change the bytes of a package.
+const withTerminal = `command -v script >/dev/null || exec sh -c "$1"
+SHELL=/bin/sh exec script -qec "$1 <&3 >&4 2>&5" /dev/null 3<&0 4>&1 5>&2 </dev/null >/dev/null`
+
 // line is the whole command. What ssh gets is read by a shell there.
 func (m *machine) line(words []string) []string {
 	root := m.target.User == "root"
@@ -79,12 +105,11 @@ func (m *machine) line(words []string) []string {
 	if !root {
 		words = append([]string{"sudo", "-n", "--"}, words...)
 	}
+	if m.requireTTY.Load() {
+		words = []string{"sh", "-c", withTerminal, "omen", execOf(words)}
+	}
 	if m.here {
 		return words
-	}
-	quoted := make([]string, len(words))
-	for i, word := range words {
-		quoted[i] = plain.Quote(word)
 	}
 	ssh := []string{
 		"ssh", "-T", "-a", "-x", "-o", "ClearAllForwardings=yes", // whatever the operator's own configuration forwards
@@ -96,5 +121,14 @@ func (m *machine) line(words []string) []string {
 	if m.target.Port != 0 {
 		ssh = append(ssh, "-p", strconv.Itoa(m.target.Port))
 	}
-	return append(ssh, "--", m.target.Host, "echo "+mark+"; exec "+strings.Join(quoted, " "))
+	return append(ssh, "--", m.target.Host, "echo "+mark+"; "+execOf(words))
+}
+
+// execOf returns the line by which a shell becomes a command.
+func execOf(words []string) string {
+	line := "exec"
+	for _, word := range words {
+		line += " " + plain.Quote(word)
+	}
+	return line
 }

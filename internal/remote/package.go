@@ -156,7 +156,7 @@ var ErrNoAgent = errors.New("omen-agent is not installed")
 // It returns the version that was replaced, "" if the machine is left as it is. The first machine of
 // each package is upgraded alone, and none after one that has failed.
 func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error) {
-	m := machineOf(h)
+	m := o.machine(h)
 	p, has, err := o.choose(ctx, m)
 	order, known := fleet.CompareVersions(has, o.Packages[0].Version)
 	switch {

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,7 +24,8 @@ import (
 type Operator struct {
 	Packages []*Package // that omen-agent is installed from; may be empty
 
-	failed atomic.Pointer[string] // the first host whose upgrade has failed
+	failed   atomic.Pointer[string] // the first host whose upgrade has failed
+	machines sync.Map               // by their fleet.Target
 }
 
 // Served is a certificate that a host has installed.
@@ -66,7 +68,7 @@ exec omen-agent identity --output json`
 // Identify asks which TPM a machine has, and whether it knows and has its programs. It installs omen-agent
 // where that is missing or too old.
 func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (attest.TPMID, error) {
-	m := machineOf(h)
+	m := o.machine(h)
 	args := append([]string{"0"}, h.ProgramWords()...)
 	if len(slices.DeleteFunc(h.Words(), program.KnownToV02)) > 0 {
 		args[0] = strconv.Itoa(old)
@@ -100,7 +102,7 @@ var certificateName = regexp.MustCompile(`^[a-z0-9-]{1,63}$`)
 // Join has a machine join that has been enrolled, and says what its programs serve.
 // Already means that it had joined before, and has done nothing.
 func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) (served []Served, already bool, err error) {
-	m := machineOf(h)
+	m := o.machine(h)
 	said, err := m.run(ctx, nil, slices.Concat(line, h.Words(), []string{"--no-wait", "--output", "json"}))
 	if err != nil {
 		return nil, false, err
@@ -141,17 +143,17 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) (serv
 const renew = `omen-agent renew "$@" || { code=$?; [ $code = 2 ] && [ $# -gt 0 ] || exit $code; omen-agent renew; }`
 
 // Renew has a machine that has joined log in, and renew these certificates, or all.
-func (*Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...string) error {
+func (o *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...string) error {
 	var flags []string
 	for _, name := range certificates {
 		flags = append(flags, "--certificate="+name)
 	}
-	_, err := machineOf(h).script(ctx, nil, renew, flags...)
+	_, err := o.machine(h).script(ctx, nil, renew, flags...)
 	return err
 }
 
 // Report has a machine ask its services, and tell OpenBao. An old omen-agent fails.
-func (*Operator) Report(ctx context.Context, h *fleet.Host) error {
-	_, err := machineOf(h).run(ctx, nil, []string{"omen-agent", "report"})
+func (o *Operator) Report(ctx context.Context, h *fleet.Host) error {
+	_, err := o.machine(h).run(ctx, nil, []string{"omen-agent", "report"})
 	return err
 }

@@ -188,12 +188,18 @@ func hintsForSSH(bao, web, _ *machine) {
 
 func hintsForSudo(bao, web, _ *machine) {
 	web.types("printf 'Defaults requiretty\\nada ALL=(ALL) NOPASSWD: ALL\\n' >>/etc/sudoers")
-	tty := bao.sees(applyLine, "omen gives sudo no terminal")
+	web.types("mv /usr/bin/script /root/")
+	tty := bao.sees(applyLine, "omen needs the program script")
 	web.types("echo '" + regexp.MustCompile(`Defaults:.*requiretty`).FindString(tty.text) + "' | EDITOR='tee -a' " + tty.command("visudo"))
 	tty.isGone()
 
 	user := web.sees("runuser -u ada -- omen-agent doctor --check root", "running as user")
 	web.sees("runuser -u ada -- "+user.command("sudo omen-agent")+" --all", "running as root")
+
+	web.types("mv /root/script /usr/bin/ && sed -i /!requiretty/d /etc/sudoers") // it stays so for all later parts
+	bao.sees("ssh ada@web3 sudo -n true", "must have a tty")
+	web.types("apt-get -qq purge omen-agent")
+	bao.sees(applyLine+" web3", "web3.example.test served")
 }
 
 // The machines have no manual pages, so this one shows those of the packages.
