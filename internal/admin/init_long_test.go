@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -38,7 +39,7 @@ func TestOneNode(t *testing.T) {
 		{"no program", testNoProgram}, {"no address", testNoAddress}, {"typed", testTyped}, {"taken", testTaken},
 		{"foreign", testForeign}, {"own certificate", testOwnCertificate}, {"unknown CA", testUnknownCA}, {"changed", testChanged}, {"repeated", testRepeated},
 		{"denied", testDenied}, {"by program", testByProgram}, {"sealed", testSealed},
-		{"no folder", testNoFolder}, {"no way", testNoWay}, // the last: they restart the server
+		{"no folder", testNoFolder}, {"no way", testNoWay}, {"plain http", testPlainHTTP}, // the last: they restart the server
 	} {
 		t.Run(part.name, func(t *testing.T) {
 			namespace := strings.ReplaceAll(part.name, " ", "-")
@@ -327,10 +328,8 @@ func testNoFolder(t *testing.T, c *cluster.Cluster, server *openbao.Client) {
 // testNoWay is a node whose address for clients cannot be used from here. Only what could stop
 // it needs the operator's word that it has the plugin.
 func testNoWay(t *testing.T, c *cluster.Cluster, server *openbao.Client) {
-	configure(t, c.Nodes[0], func(text string) string {
-		return strings.Replace(text, `api_addr      = "https`, `api_addr      = "http`, 1)
-	})
-	refuses(t, server, here(c), "cannot ask http://", "--plugin-installed")
+	setAPIAddress(t, c.Nodes[0], "https://127.0.0.1:1")
+	refuses(t, server, here(c), "cannot ask https://127.0.0.1:1", "--plugin-installed")
 	wish := here(c)
 	wish.Installed = true
 	_, err := initialize(server, wish)
@@ -339,6 +338,23 @@ func testNoWay(t *testing.T, c *cluster.Cluster, server *openbao.Client) {
 	if err != nil || len(plan.Steps) > 0 || len(plan.Notes) != 1 || !strings.Contains(plan.Notes[0], "cannot ask") {
 		t.Errorf("afterwards: %+v, %v", plan, err)
 	}
+}
+
+// testPlainHTTP is a node as OpenBao's Helm chart sets it up.
+func testPlainHTTP(t *testing.T, c *cluster.Cluster, server *openbao.Client) {
+	setAPIAddress(t, c.Nodes[0], "http://127.0.0.1:1")
+	if plan, err := look(server, here(c)); err != nil || len(plan.Notes) != 1 || !strings.Contains(plan.Notes[0], "http://127.0.0.1:1 is not checked") {
+		t.Fatalf("%+v, %v", plan, err)
+	}
+	_, err := initialize(server, here(c))
+	check(t, err)
+}
+
+func setAPIAddress(t *testing.T, n *cluster.Node, address string) {
+	t.Helper()
+	configure(t, n, func(text string) string {
+		return regexp.MustCompile(`(?m)^api_addr.*`).ReplaceAllString(text, `api_addr = "`+address+`"`)
+	})
 }
 
 // configure changes a server's configuration and restarts it.

@@ -100,8 +100,9 @@ func notInstalled(nodes openbao.Nodes, version string) error {
 }
 
 // checkAllAnswer refuses a cluster with a member that cannot be asked whether it has the plugin.
+// One with plain http can never be asked, so it only gets a note.
 func (i *initializer) checkAllAnswer() {
-	if away := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Away != nil }); len(away) > 0 && !i.setup.Installed {
+	if away := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Away != nil && !n.PlainHTTP() }); len(away) > 0 && !i.setup.Installed {
 		i.bao.Failf("run omen init on a machine that reaches them by https, such as one of the nodes, with their CA in BAO_CACERT. Or install "+
 			"the package openbao-plugin-auth-tpm on every node, in the same version, and run omen init --plugin-installed",
 			"cannot ask %s whether the plugin is installed there, and a node without it would stop: %w", away, away[0].Away)

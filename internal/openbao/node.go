@@ -29,6 +29,9 @@ type Node struct {
 	client *Client
 }
 
+// PlainHTTP reports whether the node's address has no TLS, as with OpenBao's Helm chart.
+func (n *Node) PlainHTTP() bool { return strings.HasPrefix(n.Address, "http://") }
+
 // Nodes are servers of one cluster. The active one is last, as it is in all work on them.
 type Nodes []*Node
 
@@ -131,7 +134,9 @@ func (n *Node) runs(auth, digest string) bool {
 // Unchecked returns a note for each node that cannot be asked whether it has the plugin.
 func (nodes Nodes) Unchecked() (notes []string) {
 	for _, n := range nodes {
-		if n.Away != nil {
+		if n.PlainHTTP() {
+			notes = append(notes, n.Address+" is not checked, since omen sends no token by plain http: make sure that the plugin is installed there, or that node will stop")
+		} else if n.Away != nil {
 			notes = append(notes, fmt.Sprintf("cannot ask the node %s whether it has the plugin: %v", n.Address, n.Away))
 		} else if n.Forwards {
 			notes = append(notes, n.Address+" forwards all requests (disable_standby_reads): check yourself that the plugin is installed there")
