@@ -134,11 +134,9 @@ func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]
 const undoTime = time.Minute
 
 // hasLoggedIn reads whether a host has ever logged in. A token may only be allowed to list hosts.
-func hasLoggedIn(bao *openbao.Client, name string) bool {
-	try := bao.Try()
-	if h := try.Host(name); !openbao.Denied(try.Err()) {
-		bao.Fail(try.Err())
-		return h.Seen()
+func hasLoggedIn(bao *openbao.Client, name string) (seen bool) {
+	if bao.IfAllowed(func(bao *openbao.Client) { seen = bao.Host(name).Seen() }) {
+		return seen
 	}
 	return slices.ContainsFunc(bao.Hosts(), func(h openbao.Host) bool { return h.Name == name && h.Seen() })
 }

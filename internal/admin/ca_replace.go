@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
 )
 
@@ -58,7 +59,7 @@ type Missing struct {
 func ReplaceCA(bao *openbao.Client, choice Succession) *Replacement {
 	f := joinable(bao)
 	r := &Replacement{Plan: &Plan{bao: bao, lock: &f.Lock}, Missing: []Missing{}, choice: choice, fleet: f, all: readAuthorities(bao, f)}
-	if begun := where(r.all, func(a *authority) bool { return len(a.roots) > 1 }); len(begun) > 0 {
+	if begun := fleet.Where(r.all, func(a *authority) bool { return len(a.roots) > 1 }); len(begun) > 0 {
 		r.all = begun // a CA that was added since is new already
 	}
 	r.hosts = r.awaited()
@@ -74,11 +75,6 @@ func ReplaceCA(bao *openbao.Client, choice Succession) *Replacement {
 	return r
 }
 
-// where returns the items that fit.
-func where[T any](items []T, fits func(T) bool) []T {
-	return slices.DeleteFunc(slices.Clone(items), func(item T) bool { return !fits(item) })
-}
-
 // awaited returns the hosts that have joined, but for those that the operator goes on without.
 func (r *Replacement) awaited() []openbao.Host {
 	hosts := r.bao.Hosts()
@@ -87,14 +83,14 @@ func (r *Replacement) awaited() []openbao.Host {
 			r.bao.Failf("omen hosts lists them", "--without: there is no host %s", name)
 		}
 	}
-	return where(hosts, func(h openbao.Host) bool { return h.Seen() && !slices.Contains(r.choice.Without, h.Name) })
+	return fleet.Where(hosts, func(h openbao.Host) bool { return h.Seen() && !slices.Contains(r.choice.Without, h.Name) })
 }
 
 // planSwitch has the new CAs issue once all hosts trust them. Keylime's clients come first, and the
 // mount of the root last. An expired CA issues nothing, so it is replaced without waiting.
 func (r *Replacement) planSwitch() {
 	waiting := r.unswitched()
-	due := where(waiting, func(a *authority) bool { return expired(a.root) || expired(a.signer().Certificate()) })
+	due := fleet.Where(waiting, func(a *authority) bool { return expired(a.root) || expired(a.signer().Certificate()) })
 	if len(due) == 0 {
 		if len(waiting) > 0 && !r.allFollow() {
 			return
@@ -110,7 +106,7 @@ func (r *Replacement) planSwitch() {
 }
 
 func (r *Replacement) unswitched() []*authority {
-	return where(r.all, func(a *authority) bool { return !a.switched() })
+	return fleet.Where(r.all, func(a *authority) bool { return !a.switched() })
 }
 
 // switchOver leaves the default of a root's mount alone while others use that root.

@@ -25,7 +25,7 @@ func (a *authority) others(bao *openbao.Client) []openbao.Issued {
 // inForce returns the valid certificates of a mount that these CAs have signed, but for the CAs of the
 // fleet. A certificate counts if OpenBao does not name its issuer.
 func (a *authority) inForce(bao *openbao.Client, mount string, cas ...*openbao.CA) []openbao.Issued {
-	return where(bao.Issued(mount), func(i openbao.Issued) bool {
+	return fleet.Where(bao.Issued(mount), func(i openbao.Issued) bool {
 		signed := func(ca *openbao.CA) bool { return i.Issuer == "" || i.Issuer == ca.Certificate().Subject.String() }
 		return slices.ContainsFunc(cas, signed) && !a.isOurs(bao, i)
 	})
@@ -70,7 +70,7 @@ func (r *Replacement) planDelete() {
 
 // old returns the CAs of the own mount that are below the old root.
 func (a *authority) old() []*openbao.CA {
-	return where(a.belowRoot, func(ca *openbao.CA) bool { return ca.Mount == a.mount })
+	return fleet.Where(a.belowRoot, func(ca *openbao.CA) bool { return ca.Mount == a.mount })
 }
 
 func (r *Replacement) countOld(a *authority) {
@@ -91,7 +91,7 @@ func (r *Replacement) planRetirement(a *authority) {
 	gone, keys := r.retiring(a), a.retiredKeys(r.bao)
 	var changes []openbao.Change
 	var names []string
-	for _, ca := range where(gone, func(ca *openbao.CA) bool { return ca.Key != "" && !a.keyStays(ca.Key, gone) }) {
+	for _, ca := range fleet.Where(gone, func(ca *openbao.CA) bool { return ca.Key != "" && !a.keyStays(ca.Key, gone) }) {
 		path := ca.Mount + "/key/" + ca.Key
 		changes, keys = append(changes, openbao.Write(path, openbao.Fields{"key_name": retiredPrefix + ca.Key})), fleet.Union(keys, path)
 		names = append(names, fmt.Sprintf("%q in %s", nameOf(ca.Certificate()), ca.Mount))
@@ -111,7 +111,7 @@ func (r *Replacement) planRetirement(a *authority) {
 // retiring returns the issuers to delete, in their order. The root goes before the CAs below it, which
 // would otherwise look like those of others. Of these the lowest goes first, or it would lose its way to the root.
 func (r *Replacement) retiring(a *authority) []*openbao.CA {
-	gone, old := where(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCross(ca) }), a.old()
+	gone, old := fleet.Where(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCross(ca) }), a.old()
 	if home, others := a.home(a.root), a.others(r.bao); len(others) > 0 {
 		r.note("%q stays in %s with its key: it has also signed for others, such as %q", nameOf(a.root), home.Mount, strings.Join(others[0].Names, ", "))
 	} else if home != nil {

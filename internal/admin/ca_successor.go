@@ -192,10 +192,10 @@ func (a *authority) announce(bao *openbao.Client) {
 	if !a.has(bao, added...) {
 		return
 	}
-	for _, ca := range where(added, func(ca *openbao.CA) bool { return ca.Key != "" }) { // as omen init sets it
+	for _, ca := range fleet.Where(added, func(ca *openbao.CA) bool { return ca.Key != "" }) { // as omen init sets it
 		bao.Make(openbao.Patch(ca.Path(), openbao.Fields{"leaf_not_after_behavior": "truncate"}))
 	}
-	chain := where(a.cas, func(ca *openbao.CA) bool {
+	chain := fleet.Where(a.cas, func(ca *openbao.CA) bool {
 		return ca.Mount == a.mount && slices.ContainsFunc(old.Chain, ca.Certificate().Equal)
 	})
 	bao.Make(setChain(fleet.Union(added, old)))
@@ -254,7 +254,7 @@ func (r *Replacement) chosenLimits(a *authority, old *x509.Certificate) []string
 // and every client would refuse the certificate.
 func (r *Replacement) checkNames(a *authority, limits []string) {
 	for _, role := range r.bao.Roles([]string{a.mount}, func(string) bool { return true }) {
-		names := where(role.Domains, func(name string) bool { _, err := netip.ParseAddr(name); return err != nil })
+		names := fleet.Where(role.Domains, func(name string) bool { _, err := netip.ParseAddr(name); return err != nil })
 		if left := outside(names, limits); len(left) > 0 {
 			hint := "take that name out of fleet.toml and run omen apply --prune, or change the role"
 			if a.successor() == nil {

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/program"
 )
 
 // Diff is what a fleet file asks for and OpenBao does not have.
@@ -49,12 +50,11 @@ type Difference struct {
 	// Joined is the last one where the host joins over ssh: it is made when the host serves.
 	Joined openbao.Change `json:"-"`
 
-	first     bool                // it has not been seen to serve yet
-	had       []right             // that its policy has, besides those for certificates
-	rights    []right             // the same after the changes
-	regranted bool                // they change
-	renamed   []string            // certificates that it keeps, with other names
-	names     map[string][]string // of each certificate that it may have after the changes
+	first   bool                // it has not been seen to serve yet
+	had     []program.Extra     // the rights that its policy has, besides those for certificates
+	rights  []program.Extra     // the same after the changes
+	renamed []string            // certificates that it keeps, with other names
+	names   map[string][]string // of each certificate that it may have after the changes
 }
 
 // Names are what a host may have for one certificate.
@@ -95,7 +95,7 @@ func (diff *Diff) Only(names []string) {
 
 // BySSH returns the hosts that omen apply visits.
 func (diff *Diff) BySSH() []*Difference {
-	return slices.DeleteFunc(slices.Clone(diff.Hosts), func(d *Difference) bool { return d.SSH == "" })
+	return Where(diff.Hosts, func(d *Difference) bool { return d.SSH != "" })
 }
 
 // Changes returns all requests, in an order in which two hosts never have the same name.

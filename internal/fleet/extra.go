@@ -73,7 +73,7 @@ func (c *comparison) drops(d *Difference, h *Host, r *report.Report) (words []st
 		case c.takes(h, e):
 			e.Off = true
 			words = append(words, e.String())
-		case !slices.ContainsFunc(d.rights, func(r right) bool { return r.Extra == e }):
+		case !slices.Contains(d.rights, e):
 			c.remark("%s has also joined with %s: omen apply --prune takes that back", h.Name, e)
 		}
 	}

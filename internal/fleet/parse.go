@@ -43,7 +43,7 @@ func (r *reader) decode(text string) {
 	case err != nil:
 		r.add(0, "the format is TOML", "%v", err)
 	default:
-		r.document(&meta, top)
+		r.document(valuesOf(&meta, top))
 	}
 }
 
@@ -54,11 +54,7 @@ type reader struct {
 	groups map[string]value
 }
 
-func (r *reader) document(meta *toml.MetaData, top map[string]toml.Primitive) {
-	table := make(map[string]value, len(top))
-	for name, primitive := range top {
-		table[name] = value{meta, primitive}
-	}
+func (r *reader) document(table map[string]value) {
 	r.known(table, topKeys)
 	r.fleet.servers = table["server"]
 	r.fleet.Servers = r.server(table)

@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -43,7 +44,7 @@ func (c *comparison) policy(d *Difference, h *Host, keep []string) {
 	if d.Joins {
 		d.Joined = write(after)
 	}
-	if roles != before && after != before && d.Was == "" && len(d.Gains) == 0 && len(d.Losses) == 0 && !d.regranted {
+	if roles != before && after != before && d.Was == "" && len(d.Gains) == 0 && len(d.Losses) == 0 && SameSet(d.had, d.rights) {
 		d.other("policy %s is corrected", attest.HostPolicy(h.Name))
 	}
 }
@@ -51,23 +52,21 @@ func (c *comparison) policy(d *Difference, h *Host, keep []string) {
 // policyText returns a host's policy with the rules for its PKI roles and its rights, and the same with the rule
 // for its report.
 func (c *comparison) policyText(d *Difference, h *Host, keep []string) (roles, whole string, err error) {
-	base := c.basePolicy(d)
-	isOwn := func(host string) bool { return host == h.Name || host == d.Was }
-	roles, err = policy(base, func(path string) bool {
+	wanted := rules(keep...) + c.rightRules(h.Name, d.rights...)
+	rights, _ := openbao.ParseRules(c.rightRules(cmp.Or(d.Was, h.Name), d.had...) + c.rightRules(h.Name, d.rights...)) // they were made here
+	roles, err = withRules(c.basePolicy(d), wanted, func(r openbao.Rule) bool {
+		path := strings.Replace(r.Path, "/sign/", "/roles/", 1)
 		_, ours := c.certificate(path)
-		return ours && isOwn(owner(path))
-	}, keep)
-	if err == nil {
-		roles, err = withRights(roles, d.had, d.rights)
-	}
+		return ours && (owner(path) == h.Name || owner(path) == d.Was) || slices.ContainsFunc(rights, r.Equal)
+	})
 	if err != nil {
 		return "", "", err
 	}
-	path, wanted := report.Path(c.observed.AuthPath, h.Name), ""
-	if len(keep)+len(d.rights)+len(h.extras()) > 0 {
-		wanted = fmt.Sprintf("path %q {\n  capabilities = [\"update\"]\n}\n", path)
+	path, reports := report.Path(c.observed.AuthPath, h.Name), ""
+	if wanted != "" || h.Trust == On {
+		reports = rule(path, "update")
 	}
-	whole, err = withRules(roles, func(r openbao.Rule) bool { return r.Path == path || r.Path == report.Path(c.observed.AuthPath, d.Was) }, wanted)
+	whole, err = withRules(roles, reports, func(r openbao.Rule) bool { return r.Path == path || r.Path == report.Path(c.observed.AuthPath, d.Was) })
 	return roles, whole, err
 }
 
@@ -81,37 +80,33 @@ func (c *comparison) basePolicy(d *Difference) string {
 	return strings.TrimPrefix(c.observed.Policies[name], joining)
 }
 
-// rules returns the part of a host's policy for one PKI role: to sign, and to read its names.
-func rules(rolePath string) string {
-	return fmt.Sprintf(`path "%s" {
+// rules returns the part of a host's policy for its PKI roles: to sign, and to read their names.
+func rules(rolePaths ...string) (text string) {
+	for _, path := range rolePaths {
+		text += fmt.Sprintf(signRule, strings.Replace(path, "/roles/", "/sign/", 1)) + rule(path, "read")
+	}
+	return text
+}
+
+const signRule = `path "%s" {
   capabilities        = ["update"]
   required_parameters = ["csr"]
   allowed_parameters  = { "csr" = [], "ttl" = [], "format" = [] }
 }
-path "%s" {
-  capabilities = ["read"]
-}
-`, strings.Replace(rolePath, "/roles/", "/sign/", 1), rolePath)
-}
+`
 
-// policy returns a host's policy with the rules for the PKI roles to keep, and none for other
-// roles of ours.
-func policy(text string, ours func(rolePath string) bool, keep []string) (string, error) {
-	var wanted strings.Builder
-	for _, rolePath := range keep {
-		wanted.WriteString(rules(rolePath))
-	}
-	return withRules(text, func(r openbao.Rule) bool { return ours(strings.Replace(r.Path, "/sign/", "/roles/", 1)) }, wanted.String())
+func rule(path, capability string) string {
+	return fmt.Sprintf("path %q {\n  capabilities = [%q]\n}\n", path, capability)
 }
 
 // withRules replaces our rules by the wanted ones. All other text stays, and so do
 // rules of ours that were only formatted.
-func withRules(text string, ours func(openbao.Rule) bool, wanted string) (string, error) {
+func withRules(text, wanted string, ours func(openbao.Rule) bool) (string, error) {
 	if strings.HasPrefix(strings.TrimSpace(text), "{") {
 		return "", errors.New("it is in JSON")
 	}
 	own, err := openbao.ParseRules(text)
-	own = slices.DeleteFunc(own, func(r openbao.Rule) bool { return !ours(r) })
+	own = Where(own, ours)
 	if len(own) == strings.Count(wanted, "path \"") && hasRules(own, wanted) {
 		return text, err
 	}

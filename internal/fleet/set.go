@@ -21,4 +21,9 @@ func Minus[T comparable](list []T, items ...T) []T {
 }
 
 // SameSet reports whether two lists have the same items, in any order.
-func SameSet(a, b []string) bool { return len(Minus(a, b...))+len(Minus(b, a...)) == 0 }
+func SameSet[T comparable](a, b []T) bool { return len(Minus(a, b...))+len(Minus(b, a...)) == 0 }
+
+// Where returns a copy of a list with the items that fit.
+func Where[T any](list []T, fits func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(list), func(item T) bool { return !fits(item) })
+}

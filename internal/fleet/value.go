@@ -48,11 +48,15 @@ func (v value) table() (table map[string]value, ok bool) {
 	if v.meta.PrimitiveDecode(v.raw, &raw) != nil || raw == nil { // which is how the library passes over a number
 		return nil, false
 	}
-	table = make(map[string]value, len(raw))
+	return valuesOf(v.meta, raw), true
+}
+
+func valuesOf(meta *toml.MetaData, raw map[string]toml.Primitive) map[string]value {
+	table := make(map[string]value, len(raw))
 	for key, primitive := range raw {
-		table[key] = value{v.meta, primitive}
+		table[key] = value{meta, primitive}
 	}
-	return table, true
+	return table
 }
 
 // refusing takes no value, and has the library say on which line it stands.

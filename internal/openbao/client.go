@@ -73,6 +73,16 @@ func (c *Client) With(ctx context.Context) *Client {
 // Try returns a client that stops with c, but whose own errors do not stop c.
 func (c *Client) Try() *Client { return c.With(c.ctx) }
 
+// IfAllowed calls read, and reports whether the token may do that. Any other error stops c.
+func (c *Client) IfAllowed(read func(*Client)) bool {
+	try := c.Try()
+	if read(try); Denied(try.Err()) {
+		return false
+	}
+	c.Fail(try.Err())
+	return true
+}
+
 // To returns the client with a purpose, which its errors begin with.
 func (c *Client) To(purpose string) *Client {
 	other := *c

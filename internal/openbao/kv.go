@@ -21,8 +21,7 @@ func (c *Client) KV() KV {
 		return KVVersion2
 	case kv.Type == "kv":
 		return KVVersion1
-	}
-	if _, known := c.exists("kv/config"); !known && kv.Type == "" {
+	case kv.Type == "" && !c.IfAllowed(func(c *Client) { c.Read("kv/config") }):
 		return KVHidden
 	}
 	return KVMissing
@@ -31,15 +30,6 @@ func (c *Client) KV() KV {
 // HasValue reports whether a secret below kv/ has a current value. It never reads the value. The
 // answer is not known if the token may not ask.
 func (c *Client) HasValue(path string) (has, known bool) {
-	fields, known := c.exists("kv/subkeys/" + path)
-	return fields["subkeys"] != nil, known
-}
-
-func (c *Client) exists(path string) (fields map[string]any, known bool) {
-	try := c.Try()
-	if fields = try.Read(path); Denied(try.Err()) {
-		return nil, false
-	}
-	c.Fail(try.Err())
-	return fields, true
+	known = c.IfAllowed(func(c *Client) { has = c.Read("kv/subkeys/" + path)["subkeys"] != nil })
+	return has, known
 }
