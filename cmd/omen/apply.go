@@ -68,7 +68,9 @@ func (c *applyCommand) Run(j *job) error {
 		return err
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed output must not end the run with the lock held
-	if err = p.Do(); err != nil {
+	if err = p.Do(); errors.As(err, new(openbao.ContendedError)) {
+		err = remedy.Errorf("nothing was changed: run the same command again", "%w", err)
+	} else if err != nil {
 		c.Wait = 0
 		defer explain(j.stderr, done.Hosts...)
 	}

@@ -80,4 +80,5 @@ func approvalText(w io.Writer, a *admin.Approval) {
 		return
 	}
 	plain.Fprintf(w, "no machine with this code is waiting yet; if it logs in before %s, it becomes %s\n", a.Until, a.Host)
+	plain.Fprintf(w, "if the machine shows its code already, check what you have typed\n")
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/dial"
 	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/openbao"
@@ -85,6 +86,9 @@ func Approve(bao *openbao.Client, host string, code attest.Code) (*Plan, *Approv
 		a.Approved, _ = answer["approved"].(bool)
 		a.TPMID, _ = answer["tpm_id"].(string)
 		a.Until, _ = answer["expires"].(string)
+		if err := bao.Err(); openbao.Answered(err) && strings.Contains(err.Error(), "already exists") {
+			return remedy.Errorf("give the machine another name. Or, if it is that host with a new board: "+plain.Command("omen", "replace", host, code.String()), "%w", err)
+		}
 		return bao.Err()
 	}
 	return p, a

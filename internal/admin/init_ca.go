@@ -64,7 +64,16 @@ func (i *initializer) planPKI() {
 	if roots := i.wanted.PKI.Roots(); len(roots) > 0 {
 		i.checkLimits(roots[len(roots)-1])
 	}
+	i.noteEnd(i.cas[path])
 	i.planSettings(path)
+}
+
+// noteEnd names the first CA of a chain that expires within half a year. A root that was made with
+// the defaults of a mount lives for 32 days.
+func (i *initializer) noteEnd(chain []*x509.Certificate) {
+	if at := slices.IndexFunc(chain, func(ca *x509.Certificate) bool { return time.Until(ca.NotAfter) < 180*day }); at >= 0 {
+		i.note("%q expires on %s. Replace it in time: omen ca replace", nameOf(chain[at]), chain[at].NotAfter.Local().Format(time.DateOnly))
+	}
 }
 
 // planKeylime gives Keylime's clients a CA of their own: each of its certificates administers Keylime.

@@ -56,7 +56,7 @@ func (r *reader) set(h *Host, table map[string]value, keys ...string) {
 
 // setting gives a host one setting. It returns whether that is valid, and what to say if not.
 func (r *reader) setting(h *Host, key string, v value) (valid bool, fault, remedy string) {
-	word, _ := v.text()
+	word, isText := v.text()
 	switch key {
 	case "trust":
 		if h.Trust, h.AnyName = v.onOrOff(), word == anyName; h.AnyName {
@@ -69,6 +69,9 @@ func (r *reader) setting(h *Host, key string, v value) (valid bool, fault, remed
 	case "secrets":
 		return h.readSecrets(v)
 	case "group":
+		if !isText {
+			return false, "group is not one name", `a host has one group, such as group = "web"`
+		}
 		if _, valid = r.groups[word]; !valid {
 			remedy = near(word, slices.Sorted(maps.Keys(r.groups)))
 		}

@@ -120,6 +120,7 @@ func TestFaults(t *testing.T) {
 		"address of many":      {head + "[defaults]\naddress = \"10.0.0.1\"\n", `fleet.toml:3: unknown key "address": valid keys are ssh_user, boot, ttl`},
 		"a name with a dot":    {head + "[host.\"a.test\"]\n", `fleet.toml:2: "a.test" is not a host name: use 1 to 63`},
 		"a host that is none":  {head + "host.a = 3\n", `fleet.toml:2: host "a" is not a table`},
+		"two groups":           {head + "[group.web]\n[group.dmz]\n[host.a]\ngroup = [\"web\", \"dmz\"]\n", "fleet.toml:5: group is not one name: a host has one group"},
 		"no such group":        {head + "[group.web]\n[host.a]\ngroup = \"wep\"\n", "fleet.toml:4: [group.wep] does not exist: did you mean web"},
 		"unused group":         {head + "[group.web]\nttl = \"soon\"\n", "fleet.toml:3: invalid ttl"},
 		"a long life":          {head + "[host.a]\nttl = \"91d\"\n", "fleet.toml:3: invalid ttl"},
