@@ -145,7 +145,7 @@ func (f *Folder) next() (*beneath.Dir, error) {
 	}
 	self, err := next.Self()
 	if err == nil && (self.UID != os.Geteuid() || self.Mode&0o077 != 0) {
-		err = remedy.Errorf(plain.Command("rm", "-r", next.Path()), "%s was not made by omen-agent", next.Path())
+		err = remedy.Errorf("run again; if this repeats, stop the program that changes "+f.dir.Path(), "%s was not made by omen-agent", next.Path())
 	}
 	if err != nil {
 		return nil, errors.Join(err, next.Close())
@@ -162,7 +162,11 @@ func (f *Folder) Clear() error {
 	if there.Kind != beneath.Folder {
 		return errors.Join(f.dir.Remove(NextName), f.dir.Sync())
 	}
-	return errors.Join(f.dir.RemoveFlat(NextName), f.dir.Sync())
+	if err = f.dir.RemoveFlat(NextName); errors.Is(err, unix.EISDIR) {
+		next := path.Join(f.dir.Path(), NextName)
+		err = remedy.Errorf(plain.Command("rm", "-r", next), "%s holds a folder that was not made by omen-agent", next)
+	}
+	return errors.Join(err, f.dir.Sync())
 }
 
 // Remove takes files out of the folder.

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"strconv"
 
 	"golang.org/x/sys/unix"
 )
@@ -31,6 +32,9 @@ func (h *Host) open(name string, flags int, mode fs.FileMode) (*os.File, error) 
 		return os.NewFile(uintptr(fd), h.Name+":"+name), nil
 	}
 }
+
+// Root is the host's root folder, for code that keeps all its paths inside one.
+func (h *Host) Root() string { return "/proc/" + strconv.Itoa(h.pid) + "/root" }
 
 // ReadFile reads a file of the host.
 func (h *Host) ReadFile(name string) ([]byte, error) {
