@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/internal/tpm"
 )
 
@@ -135,8 +136,10 @@ func (s *Setup) aftermath(ctx context.Context, failure error) string {
 		_, _ = systemctl(ctx, "start", ownUnit) // waits for it; the status below is its result
 	}
 	switch now, err := s.kept.status(ctx); {
-	case err != nil:
+	case err != nil && ctx.Err() != nil:
 		return "OpenBao may be sealed (bao status); " + next
+	case err != nil:
+		return "OpenBao does not answer (" + plain.Command("journalctl", "-u", s.Unit) + " says why); when it does, " + next
 	case now.Sealed:
 		return "OpenBao is sealed; " + next
 	case errors.Is(failure, errWrong) && s.machine.Keeps():

@@ -28,6 +28,7 @@ const (
 	softwareTPM = "[Service]\nRestrictAddressFamilies=AF_UNIX\nReadWritePaths=" + tpmFolder + "\n"
 	wrongShares = "for x in 1 2; do printf '%064d0%d\\n' $x $x; done | "
 	rightShares = "grep Key /root/paper | "
+	byHand      = "for key in $(head -2 /root/paper | cut -d: -f2); do bao operator unseal $key; done"
 )
 
 // A baoServer is a machine with OpenBao and the package omen. OpenBao's unit has a name of its own.
@@ -44,6 +45,7 @@ func TestAutoUnseal(t *testing.T) {
 	s.begin()
 	s.starts()
 	s.mistakes()
+	s.doesNotStart()
 	s.rotation()
 	s.packages()
 
@@ -61,9 +63,10 @@ func (s *baoServer) begin() {
 	s.fails("omen auto-unseal", "OpenBao is not initialized", "bao operator init")
 	s.types("bao operator init -key-shares=3 -key-threshold=2 >/root/init; grep 'Unseal Key' /root/init >/root/paper")
 	s.fails("omen auto-unseal", "this machine has no TPM 2.0 (/dev/tpmrm0): OpenBao goes on waiting for key shares", "bao operator unseal")
-	s.types("for key in $(head -2 /root/paper | cut -d: -f2); do bao operator unseal $key; done")
+	s.types(byHand)
 	s.eventually("sed -n 's/^Initial Root Token: //p' /root/init | bao login -no-print -")
 	s.fails("omen auto-unseal --tpm "+s.device(), "OpenBao does not run as openbao.service", "--unit NAME")
+	s.interrupted()
 	said := s.fails(wrongShares+"omen auto-unseal --yes --unit secrets --tpm "+s.device(), "these key shares do not open OpenBao", "OpenBao is sealed")
 	said = s.fails(rightShares+hinted(said, "enter them again: ")+" --yes", "OpenBao is open, but will not open itself")
 	s.eventually("journalctl" + hinted(said, "read why: journalctl") + " | grep 'TPM'") // the sandbox hides the socket
@@ -73,6 +76,32 @@ func (s *baoServer) begin() {
 	s.wantOpen()
 	s.says("stat -c %a /var/lib/omen "+keptShares, "700\n600")
 	s.says("cat "+keptShares, `"127.0.0.1:8200"`)
+}
+
+// interrupted presses Ctrl-C when OpenBao has been restarted.
+func (s *baoServer) interrupted() {
+	s.types(`mkdir /root/ctrl-c; cd /root/ctrl-c
+		printf '#!/bin/sh\n/usr/bin/systemctl "$@" && { [ $1 != restart ] || { kill -INT $PPID; exec sleep 600; }; }' >systemctl; chmod +x systemctl`)
+	said := s.fails(rightShares+"PATH=/root/ctrl-c:$PATH omen auto-unseal --yes --unit secrets --tpm "+s.device(), "OpenBao may be sealed (bao status")
+	status, _, _ := strings.Cut(hinted(said, "may be sealed ("), ")")
+	s.fails(status+" | tr -s ' '; exit ${PIPESTATUS[0]}", "Sealed true")
+	s.types(byHand)
+	s.eventually("bao token lookup")
+}
+
+// doesNotStart has a mistake in OpenBao's configuration, which the restart brings out.
+func (s *baoServer) doesNotStart() {
+	s.T.Log("OpenBao does not start again")
+	s.eventually("bao token lookup")
+	s.types("echo '{' >>/etc/openbao/openbao.hcl")
+	said := s.fails(rightShares+"omen auto-unseal --yes", "OpenBao does not answer (journalctl")
+	log, _, _ := strings.Cut(hinted(said, "does not answer ("), " says why")
+	s.eventually(log + " | grep 'error loading configuration'")
+	s.types("sed -i '$d' /etc/openbao/openbao.hcl")
+	s.restart()
+	s.wantOpen()
+	s.eventually("bao token lookup")
+	s.says(rightShares+hinted(said, "enter them again: ")+" --yes", "will open itself")
 }
 
 func (s *baoServer) starts() {
