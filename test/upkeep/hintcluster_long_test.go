@@ -79,6 +79,13 @@ func TestHintsForCluster(t *testing.T) {
 	lacking.follow("omen init", withOptions...).ends(0)
 	says(t, "join-line nginx").ends(0)
 
+	t.Log("the operator's machine reaches only a load balancer")
+	atShell(t, "bao auth disable tpm").ends(0)
+	afar := atWorkstation(t, "omen init"+options)
+	afar.ends(4, "connection refused", "run omen init on a machine that reaches them")
+	afar.from("hint:").follow("omen init", withOptions...).ends(0, "check that every node can run it")
+	says(t, "join-line nginx").ends(0)
+
 	t.Log("a node names an address with plain http")
 	atShell(t, "bao auth disable tpm").ends(0)
 	check(t, standbys[0].Stop())
