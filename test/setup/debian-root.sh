@@ -97,7 +97,8 @@ main() {
     lay debian-exim "$exim"
     lay debian-11 "$other_release" bullseye
     lay debian-13 "$other_release" trixie
-    [ -z "$with_computer" ] || lay debian-vm "$computer"
+    # A hint turns the time service on. Its package must have the very version of systemd's.
+    [ -z "$with_computer" ] || lay debian-vm "$computer,systemd-timesyncd"
     [ -z "$with_computer" ] || lay debian-podman "$computer,nginx-light,podman,podman-docker" trixie
 }
 

@@ -105,6 +105,7 @@ func (m *machine) install(archive string) {
 		world.AgentConfig:                     m.configuration(),
 		"/etc/hostname":                       auth.Name + "\n",
 		"/etc/systemd/network/10-lan.network": link,
+		"/etc/systemd/timesyncd.conf":         timeSource,
 		"/usr/bin/keylime_agent":              string(program),
 		"/usr/local/sbin/late-tpm":            late,
 		impatient:                             "[Unit]\nJobRunningTimeoutSec=5s\n",
@@ -113,6 +114,7 @@ func (m *machine) install(archive string) {
 	}
 	m.Must(root.Chroot(m.Context, "chmod", "0755", "/usr/bin/keylime_agent", "/usr/local/sbin/late-tpm"))
 	m.Must(root.Chroot(m.Context, "systemctl", "enable", "systemd-networkd.service"))
+	m.Must(root.Chroot(m.Context, "rm", "-f", "/etc/systemd/system/sysinit.target.wants/systemd-timesyncd.service")) // tests set the clock
 	m.Must(root.Lay(m.Context, tools, auth))
 	m.Must(auth.TPM.Stop())
 	m.computer, err = newComputer(m.Context, dir, string(root), auth.TPM.State(), network)

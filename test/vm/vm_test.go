@@ -81,4 +81,7 @@ func TestComputer(t *testing.T) {
 		t.Error("another certificate is served")
 	}
 	m.Expect(map[string]string{debian.AgentService: "active success", debian.KeylimeAgent: "active success"})
+
+	t.Log("a clock that is wrong, and the hint for it")
+	m.hintsForClock()
 }
