@@ -84,7 +84,7 @@ type mention struct{ file, command string }
 // here until somebody has written down which test executes it.
 func TestHintsAreExecuted(t *testing.T) {
 	found := mentions(goFiles(t, isProduct, "cmd", "internal", "install", "issuer", "attest", "plugin"))
-	tests := testTexts(goFiles(t, func(path string) bool { return strings.HasSuffix(path, "_test.go") }, "cmd", "internal/admin", "test"))
+	tests := testTexts(goFiles(t, func(path string) bool { return strings.HasSuffix(path, "_test.go") }, "cmd", "internal/admin", "internal/doctor", "test"))
 	listed := map[mention]int{}
 	for line := range strings.Lines(page(t, hintsFile)) {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
@@ -126,9 +126,9 @@ func differences(found, listed map[mention]int) (lines []string) {
 	return lines
 }
 
-// executes returns an error unless a reason is given, or each of these functions spells the command.
+// executes returns an error unless the text is no hint, or each of these functions spells the command.
 func executes(tests map[string]string, by, command string) error {
-	if strings.HasPrefix(by, "not executed: ") || strings.HasPrefix(by, "no hint: ") {
+	if strings.HasPrefix(by, "no hint: ") {
 		return nil
 	}
 	for name := range strings.FieldsSeq(by) {
