@@ -7,11 +7,9 @@ package vm_test
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"funlab.casa/omen/internal/doctor"
@@ -113,12 +111,10 @@ func (m *machine) sleep(length time.Duration) {
 	ctx, cancel := context.WithTimeout(m.Context, length+m.Patience)
 	defer cancel()
 	m.Must(world.Await(ctx, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		// The question has to be cheap: one that times out goes on in the guest, and slows the next.
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
-		said, err := m.Run(ctx, "journalctl", "--no-pager", "-b", "-k", "-o", "cat")
-		if err == nil && !strings.Contains(string(said), "Waking up from system sleep state S3") {
-			err = errors.New("it has not woken up")
-		}
+		_, err := m.Run(ctx, "sh", "-c", "dmesg | grep 'Waking up from system sleep state S3'")
 		return err
 	}))
 }
