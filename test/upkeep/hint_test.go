@@ -23,11 +23,17 @@ const commandEnd = `[,;)\n]|\.\s|\.$|$| (?:adds|after|again|allows|before|contin
 // pairs of a placeholder and its value.
 func (a *answer) follow(begin string, fill ...string) *answer {
 	a.t.Helper()
+	return atShell(a.t, strings.NewReplacer(fill...).Replace(a.command(begin)))
+}
+
+// command returns the command in the output that begins with these words.
+func (a *answer) command(begin string) string {
+	a.t.Helper()
 	found := regexp.MustCompile(`(?:^|[\s(])(` + regexp.QuoteMeta(begin) + `.*?)(?:` + commandEnd + `)`).FindStringSubmatch(a.errors + a.out)
 	if found == nil {
 		a.t.Fatalf("%s does not name %s:\n%s%s", a.line, begin, a.out, a.errors)
 	}
-	return atShell(a.t, strings.NewReplacer(fill...).Replace(found[1]))
+	return found[1]
 }
 
 // atShell types a line into a shell that has omen and bao, and answers y to a question.

@@ -85,6 +85,9 @@ func TestHintsForCluster(t *testing.T) {
 	afar.ends(4, "connection refused", "run omen init on a machine that reaches them")
 	afar.from("hint:").follow("omen init", withOptions...).ends(0, "check that every node can run it")
 	says(t, "join-line nginx").ends(0)
+	atShell(t, "bao auth disable tpm").ends(0)
+	atWorkstation(t, afar.command("omen init --plugin-installed")+" -y --address $BAO_ADDR").ends(0)
+	says(t, "join-line nginx").ends(0)
 
 	t.Log("a node names an address with plain http")
 	atShell(t, "bao auth disable tpm").ends(0)
@@ -92,6 +95,7 @@ func TestHintsForCluster(t *testing.T) {
 	config := filepath.Join(filepath.Dir(standbys[0].PluginFolder()), "node.hcl")
 	atShell(t, `sed -i '/^api_addr/s/https/http/' `+config).ends(0)
 	check(t, standbys[0].Start(ctx))
-	eventually(t, "omen init"+options+" --commands", "whether the plugin is installed there").follow("omen init --plugin-installed", withOptions...).ends(0)
+	eventually(t, "omen init"+options+" --commands", "is not checked")
+	atShell(t, "omen init"+options).ends(0, "is not checked")
 	says(t, "join-line nginx").ends(0)
 }

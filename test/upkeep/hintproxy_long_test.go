@@ -35,7 +35,7 @@ func typesThrough(t *testing.T, proxy http.Handler, line string) *answer {
 	front := httptest.NewTLSServer(proxy)
 	defer front.Close()
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw})
-	return atShell(t, fmt.Sprintf("BAO_ADDR=%s BAO_CACERT=%s %s", front.URL, saved(t, string(ca)), line))
+	return atShell(t, fmt.Sprintf("export BAO_ADDR=%s BAO_CACERT=%s; %s", front.URL, saved(t, string(ca)), line))
 }
 
 // atWorkstation types a line on a machine with a network of its own. It reaches a load balancer
