@@ -108,3 +108,15 @@ func TestFullHostName(t *testing.T) {
 		}
 	}
 }
+
+// A daemon that an upgrade has restarted holds the lock while it looks at its certificates.
+func TestRenewWaitsForDaemon(t *testing.T) {
+	r := startRemote(t)
+	r.known(t)
+	r.program(t, "omen-agent", `echo >>"$0.runs"; case $(wc -l <"$0.runs") in
+1) echo "omen-agent: error: install: another omen-agent is installing (lock /var/lib/omen-agent/install.lock)" >&2; exit 7 ;;
+3) echo "omen-agent: error: install: no space" >&2; exit 7 ;;
+esac`)
+	check(t, new(Operator).Renew(t.Context(), r.host, "nginx"))
+	wants(t, new(Operator).Renew(t.Context(), r.host, "nginx"), "no space", "")
+}

@@ -10,12 +10,14 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/internal/program"
 )
@@ -142,14 +144,19 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) (serv
 // renew takes the certificates to renew, none for all. agent.toml may have other names for them.
 const renew = `omen-agent renew "$@" || { code=$?; [ $code = 2 ] && [ $# -gt 0 ] || exit $code; omen-agent renew; }`
 
-// Renew has a machine that has joined log in, and renew these certificates, or all.
+// Renew has a machine that has joined log in, and renew these certificates, or all. It waits two
+// minutes for a daemon that holds the lock, as one does that an upgrade has just restarted.
 func (o *Operator) Renew(ctx context.Context, h *fleet.Host, certificates ...string) error {
 	var flags []string
 	for _, name := range certificates {
 		flags = append(flags, "--certificate="+name)
 	}
-	_, err := o.machine(h).script(ctx, nil, renew, flags...)
-	return err
+	for pause := time.Second; ; pause *= 2 {
+		_, err := o.machine(h).script(ctx, nil, renew, flags...)
+		if err == nil || !strings.Contains(err.Error(), "another omen-agent is installing") || pause > time.Minute || !openbao.Sleep(ctx, pause) {
+			return err
+		}
+	}
 }
 
 // Report has a machine ask its services, and tell OpenBao. An old omen-agent fails.

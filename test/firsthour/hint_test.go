@@ -263,7 +263,8 @@ func hintsForNames(bao, web, _ *machine) {
 
 // The status on the host shows what the operator is told to look for.
 func hintsForNotServed(bao, web, _ *machine) {
-	web.types("mv /etc/nginx/conf.d/site.conf . && systemctl restart nginx && omen-agent renew && omen-agent report")
+	web.types("mv /etc/nginx/conf.d/site.conf . && systemctl restart nginx")
+	web.types("omen-agent renew && omen-agent report")
 	web.sees(bao.sees("omen host web3", "why it does not serve").command("omen-agent status"), "127.0.0.1:443")
 	status := bao.sees("omen plan", "does not serve its certificate").command("omen-agent status")
 	advice := web.sees(status, "in the server { }")

@@ -112,7 +112,7 @@ func hintsForOutputs(bao, web, _ *machine) {
 		web.doctorSees("workload-api", "no program serves it").follow("systemctl").isGone()
 	})
 	bao.types("bao policy write omen-host-web3 policy && bao delete pki_int/roles/web3.server")
-	web.types("rm -r /var/lib/omen-agent/mesh && omen-agent renew")
+	web.types("rm -rf /var/lib/omen-agent/mesh && omen-agent renew")
 }
 
 // systemd refuses to read its units while /run, a tmpfs of the machine's own, is almost full.

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/test/debian"
@@ -95,14 +96,19 @@ func (m *machine) boot() {
 	m.types("ip link set lo up && ip link set host0 up && ip address add " + address(m.name) + "/24 dev host0")
 }
 
-// types is what a shell says of a line that root types, which has to succeed.
+// types is what a shell says of a line that root types, which has to succeed. A line that meets
+// the daemon at work is typed again, as the hint says.
 func (m *machine) types(line string) string {
 	m.t.Helper()
-	said, err := m.Run(m.t.Context(), "bash", "-c", ". /root/.profile; cd; "+line)
-	if err != nil {
-		m.t.Fatalf("%s# %s: %v\n%s", m.name, line, err, said)
+	for until := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) {
+		said, err := m.Run(m.t.Context(), "bash", "-c", ". /root/.profile; cd; "+line)
+		if err == nil {
+			return strings.TrimSpace(string(said))
+		}
+		if !strings.Contains(string(said), "another omen-agent is installing") || time.Now().After(until) {
+			m.t.Fatalf("%s# %s: %v\n%s", m.name, line, err, said)
+		}
 	}
-	return strings.TrimSpace(string(said))
 }
 
 // answersYes is types for a line that may ask once, at a terminal.
