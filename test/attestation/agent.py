@@ -6,6 +6,8 @@ since. Each is bridged here, and the IMA list is a file. TPM, quotes, TLS and
 registration are the agent's own.
 """
 
+from pathlib import Path
+
 from keylime import config, crypto, keylime_agent, registrar_client, requests_client
 from keylime import json
 
@@ -37,8 +39,19 @@ registrar_client.doRegisterAgent = register
 
 # 3. One RSA key used to serve TLS and to receive payloads. The key of the
 # certificate is EC, and stays with TLS; payloads, of which there are none, get one
-# of their own, as today's agents do.
-crypto.rsa_import_privkey = lambda key, password=None: crypto.rsa_generate(2048)
+# of their own, as today's agents do. It is kept: a verifier that has not noticed a
+# restart checks the next quote against the key that it knows.
+PAYLOAD_KEY = Path("/var/lib/keylime/payload.key")
+plain_import = crypto.rsa_import_privkey
+
+
+def payload_key(key, password=None):
+    if not PAYLOAD_KEY.exists():
+        PAYLOAD_KEY.write_bytes(crypto.rsa_export_privkey(crypto.rsa_generate(2048)))
+    return plain_import(PAYLOAD_KEY.read_bytes())
+
+
+crypto.rsa_import_privkey = payload_key
 
 # 4. Today's agents read trusted_client_ca as names with commas, not as a list.
 plain_list = config.getlist
