@@ -9,8 +9,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -56,9 +54,7 @@ func TestThreeNodesBehindBalancer(t *testing.T) {
 	}
 	f.runs(version)
 
-	check(t, last.Stop())
-	check(t, os.Remove(filepath.Join(last.PluginFolder(), built[version].File)))
-	check(t, last.Start(t.Context()))
+	f.losePlugin(last, version)
 	f.together()
 	if lacking, notes, err := lackingNodes(server); err != nil || !slices.Equal(lacking, []string{last.Address}) || len(notes) > 0 {
 		t.Errorf("lacking the program: %q, notes %q, %v", lacking, notes, err)

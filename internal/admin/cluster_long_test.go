@@ -6,6 +6,7 @@ package admin_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -54,10 +55,7 @@ func TestThreeNodes(t *testing.T) {
 	f.runs(later)
 
 	standby := f.standby()
-	lost := filepath.Join(standby.PluginFolder(), built[later].File)
-	check(t, standby.Stop())
-	check(t, os.Remove(lost))
-	check(t, standby.Start(t.Context()))
+	f.losePlugin(standby, later)
 	f.stops("the plugin is not installed on " + standby.Address)
 	if lacking, _, err := lackingNodes(server); err != nil || !slices.Equal(lacking, []string{standby.Address}) {
 		t.Errorf("lacking the program: %q, %v", lacking, err)
@@ -116,6 +114,27 @@ func (f *nodes) together() {
 		}
 		return nil
 	}))
+}
+
+// losePlugin restarts a standby without the plugin. It has all writes before that: it would stop at
+// one below the mount that it had to catch up on.
+func (f *nodes) losePlugin(standby *cluster.Node, version string) {
+	f.t.Helper()
+	ctx, cancel := context.WithTimeout(f.t.Context(), 2*time.Minute)
+	defer cancel()
+	leader, err := activeOf(ctx, f.Cluster)
+	check(f.t, err)
+	written, _, err := leader.RaftIndex(ctx)
+	check(f.t, err)
+	check(f.t, cluster.Await(ctx, func(ctx context.Context) error {
+		if _, applied, err := standby.RaftIndex(ctx); err != nil || applied < written {
+			return errors.Join(fmt.Errorf("%s has applied %d of %d", standby.Name, applied, written), err)
+		}
+		return nil
+	}))
+	check(f.t, standby.Stop())
+	check(f.t, os.Remove(filepath.Join(standby.PluginFolder(), built[version].File)))
+	check(f.t, standby.Start(f.t.Context()))
 }
 
 // stops wants omen init to stop, and every node to live on.
