@@ -88,7 +88,7 @@ func (a *Agent) reportOf(s *State) *report.Report {
 	}
 	slices.SortFunc(r.Certificates, func(a, b report.Certificate) int { return cmp.Compare(a.Name, b.Name) })
 	r.Roots = digestsOf(a.installedRoots(s))
-	r.TrustsAnyName = a.trustProfile(readStoreRecord(a.tpm.StateDir)) == program.TrustAnyName
+	r.TrustsAnyName = s.store != nil && s.store.profile == program.TrustAnyName
 	for _, root := range s.SystemRoots {
 		r.SystemRoots = append(r.SystemRoots, root.SHA256)
 	}

@@ -153,9 +153,10 @@ func (a *Agent) systemRoots() (all []SystemRoot) {
 // addStore adds the roots in the system's store to a State, and an alarm if they are not the right ones.
 func (a *Agent) addStore(s *State) {
 	record := readStoreRecord(a.tpm.StateDir)
-	wanted, refused := a.storeRoots(a.trustProfile(record))
+	profile := a.trustProfile(record)
+	wanted, refused := a.storeRoots(profile)
 	s.SystemRoots = a.systemRoots()
-	s.store = &storeState{Store: a.store(), err: cmp.Or(refused, record.compare(wanted, s.SystemRoots))}
+	s.store = &storeState{Store: a.store(), profile: profile, err: cmp.Or(refused, record.compare(wanted, s.SystemRoots))}
 	if err := s.store.err; err != nil {
 		s.raise(AlarmMissing, alarm.Warning, program.Trust, fmt.Sprintf("%v; %s", err, remedy.Of(err)))
 	}
@@ -175,7 +176,8 @@ func (r *storeRecord) compare(wanted []*x509.Certificate, found []SystemRoot) er
 // storeState is the system's store as a State has found it.
 type storeState struct {
 	truststore.Store
-	err error
+	profile string // see trustProfile
+	err     error
 }
 
 // VerifyStore checks that programs find our roots in the system's bundle. It has no findings on a host
