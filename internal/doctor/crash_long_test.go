@@ -15,6 +15,7 @@ import (
 
 // The command in the hint prints what a report of the crash needs.
 func TestHintForCrash(t *testing.T) {
+	// The panic is the situation: no real check is known to crash.
 	broken := Check{Name: "broken", run: func(context.Context, *exam) []Result { panic("a nil map") }}
 	hint := broken.make(t.Context(), nil, nil)[0].Remedy
 	words := strings.Fields(regexp.MustCompile(`omen-agent version.*`).FindString(hint))

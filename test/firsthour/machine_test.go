@@ -100,7 +100,7 @@ func (m *machine) boot() {
 // the daemon at work is typed again, as the hint says.
 func (m *machine) types(line string) string {
 	m.t.Helper()
-	for until := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) {
+	for until := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) { // polls for the lock
 		said, err := m.Run(m.t.Context(), "bash", "-c", ". /root/.profile; cd; "+line)
 		if err == nil {
 			return strings.TrimSpace(string(said))
