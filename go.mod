@@ -2,6 +2,8 @@ module funlab.casa/omen
 
 go 1.26.0
 
+toolchain go1.26.8
+
 require (
 	github.com/BurntSushi/toml v1.6.0 // TOML that knows which keys it did not use, and lines
 	github.com/alecthomas/kong v1.17.0 // command line as a structure; help, manual page and completions come from the same source
@@ -69,11 +71,11 @@ require (
 	github.com/stretchr/testify v1.12.1 // indirect
 	go.yaml.in/yaml/v3 v3.0.5 // indirect
 	golang.org/x/crypto v0.57.0 // cryptobyte: DER read strictly, for TSS2 files
-	golang.org/x/net v0.59.0 // netutil: a bound on the connections of a listener
+	golang.org/x/net v0.60.0 // netutil: a bound on the connections of a listener
 	golang.org/x/text v0.42.0 // indirect
 	golang.org/x/time v0.15.0 // indirect
 	golang.org/x/tools v0.49.0 // indirect
-	google.golang.org/genproto/googleapis/rpc v0.0.0-20260523011958-0a33c5d7ca68 // indirect
-	google.golang.org/grpc v1.81.1 // the server of the auth method; status codes and a bare client of the Workload API, in tests. Never in the agent: it would be a quarter more of it
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20260921155816-b14227669459 // indirect
+	google.golang.org/grpc v1.86.0 // the server of the auth method; status codes and a bare client of the Workload API, in tests. Never in the agent: it would be a quarter more of it
 	google.golang.org/protobuf v1.36.12 // protowire: the wire format of two messages
 )

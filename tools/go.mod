@@ -2,6 +2,8 @@ module funlab.casa/omen/tools
 
 go 1.26.0
 
+toolchain go1.26.8
+
 tool github.com/golangci/golangci-lint/v2/cmd/golangci-lint // linters, by .golangci.yml
 
 tool golang.org/x/vuln/cmd/govulncheck // govulncheck: known vulnerabilities in what is linked. It needs access to the Go vulnerability database
