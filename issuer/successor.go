@@ -4,8 +4,10 @@ package issuer
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"crypto/x509"
 	"math"
+	"math/big"
 	"net"
 	"slices"
 	"strings"
@@ -18,16 +20,30 @@ type Succession struct {
 	Cross    *x509.Certificate // the name and the key of New, signed by Old
 }
 
-// Successors returns the successors of pinned roots in the CA chain of a PKI mount, also those that
-// are pinned already. A root of the chain is a successor if
+// CrossSerial returns the serial number that marks a cross certificate as the endorsement of a
+// successor root. It is a SHA-256 of the root's DER, cut to the 20 bytes that RFC 5280 allows.
 //
-//   - the chain has a cross certificate: one of the same name and key that a pinned root has signed;
-//   - all three are valid now, and the root ends no later than the cross certificate;
-//   - it may sign for no names and usages but those of the pinned root and the cross certificate;
-//   - it may have as many CAs below it as the pinned root, and as the cross certificate says.
+// Without the mark, a cross certificate looks like any intermediate that has no path length
+// limit, and the holder of such an intermediate could self-sign its key and become a root. The
+// mark is the serial number because the signing CA always chooses it, whereas names and
+// extensions may be copied from a CSR.
+func CrossSerial(successor *x509.Certificate) *big.Int {
+	sum := sha256.Sum256(slices.Concat([]byte("omen successor root\x00"), successor.Raw))
+	sum[0] = sum[0]&0x3f | 0x40 // positive, and without a leading zero byte
+	return new(big.Int).SetBytes(sum[:20])
+}
+
+// Successors returns the successors of pinned roots in the CA chain of a PKI mount, including
+// successors that are already pinned. The chain is untrusted input. A root in the chain is a
+// successor if all of these hold:
 //
-// The last rule tells a cross certificate from an ordinary intermediate, whose holder could
-// otherwise sign a root with its name and key. A chain that is too long has no successors.
+//   - The chain has a cross certificate: the root's name and key, signed by a pinned root.
+//   - The serial number of the cross certificate is the [CrossSerial] of the root.
+//   - All three certificates are valid now, and the root does not outlive the cross certificate.
+//   - The root has the name and usage limits of the pinned root and of the cross certificate.
+//   - The root allows as many CAs below it as the cross certificate, and no fewer than the pinned root.
+//
+// A chain that is too long has no successors.
 func Successors(chain, pinned []*x509.Certificate, now time.Time) (found []Succession) {
 	if len(chain) > maxBundle {
 		return nil
@@ -53,7 +69,8 @@ func (s Succession) holds(now time.Time) bool {
 	unusable := func(c *x509.Certificate) bool {
 		return !c.IsCA || now.Before(c.NotBefore) || now.After(c.NotAfter) || len(c.UnhandledCriticalExtensions) > 0
 	}
-	return !slices.ContainsFunc([]*x509.Certificate{s.Old, s.New, s.Cross}, unusable) &&
+	return s.Cross.SerialNumber.Cmp(CrossSerial(s.New)) == 0 &&
+		!slices.ContainsFunc([]*x509.Certificate{s.Old, s.New, s.Cross}, unusable) &&
 		!s.New.NotAfter.After(s.Cross.NotAfter) &&
 		within(s.New, s.Old) && within(s.New, s.Cross) &&
 		depth(s.New) >= depth(s.Old) && depth(s.New) == depth(s.Cross) &&

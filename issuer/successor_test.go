@@ -41,6 +41,7 @@ func (h *handover) make(tb testing.TB) *made {
 	m := &made{old: newAuthority(tb, h.old, nil), next: newAuthority(tb, h.next, nil)}
 	inter, cross := limited("Intermediate"), *h.next
 	inter.MaxPathLenZero = true
+	cross.SerialNumber = CrossSerial(m.next.cert)
 	h.cross(&cross)
 	m.inter, m.cross = newAuthority(tb, inter, m.old), m.old.issue(tb, &cross, m.next.key.Public())
 	return m
@@ -95,19 +96,35 @@ func TestSuccessors(t *testing.T) {
 		}},
 		"cross has no CA below": {false, func(h *handover) { h.cross = func(c *x509.Certificate) { c.MaxPathLenZero = true } }},
 		"cross of another name": {false, func(h *handover) { h.cross = func(c *x509.Certificate) { c.Subject.CommonName = "Other" } }},
-		"no cross":              {false, crossBy(func(m *made, _ testing.TB) *x509.Certificate { return m.old.cert })},
+		"cross without the mark": {false, func(h *handover) {
+			h.cross = func(c *x509.Certificate) { c.SerialNumber = h.next.SerialNumber }
+		}},
+		"mark of another root with the same name and key": {false, func(h *handover) {
+			h.chain = func(m *made, tb testing.TB) []*x509.Certificate {
+				return []*x509.Certificate{m.next.issue(tb, m.next.cert, m.next.key.Public()), m.cross}
+			}
+		}},
+		"an unlimited intermediate as a root": {false, func(h *handover) {
+			h.chain = func(m *made, tb testing.TB) []*x509.Certificate {
+				unlimited := newAuthority(tb, limited("Unlimited"), m.old)
+				return []*x509.Certificate{m.inter.cert, unlimited.issue(tb, unlimited.cert, unlimited.key.Public()), unlimited.cert}
+			}
+		}},
+		"no cross": {false, crossBy(func(m *made, _ testing.TB) *x509.Certificate { return m.old.cert })},
 		"cross of another key": {false, crossBy(func(m *made, tb testing.TB) *x509.Certificate {
-			return m.old.issue(tb, limited("Next"), newTestKey(tb).Public())
+			return m.old.issue(tb, m.cross, newTestKey(tb).Public())
 		})},
 		"cross by the intermediate": {false, crossBy(func(m *made, tb testing.TB) *x509.Certificate {
-			return m.inter.issue(tb, limited("Next"), m.next.key.Public())
+			return m.inter.issue(tb, m.cross, m.next.key.Public())
 		})},
 		"cross by a root of the same name": {false, crossBy(func(m *made, tb testing.TB) *x509.Certificate {
-			return newAuthority(tb, limited("Root"), nil).issue(tb, limited("Next"), m.next.key.Public())
+			return newAuthority(tb, limited("Root"), nil).issue(tb, m.cross, m.next.key.Public())
 		})},
 		"root not signed by its key": {false, func(h *handover) {
 			h.chain = func(m *made, tb testing.TB) []*x509.Certificate {
-				return []*x509.Certificate{newAuthority(tb, limited("Next"), nil).issue(tb, limited("Next"), m.next.key.Public()), m.cross}
+				forged, cross := newAuthority(tb, limited("Next"), nil).issue(tb, limited("Next"), m.next.key.Public()), limited("Next")
+				cross.SerialNumber = CrossSerial(forged)
+				return []*x509.Certificate{forged, m.old.issue(tb, cross, m.next.key.Public())}
 			}
 		}},
 		"the intermediate as a root": {false, func(h *handover) {
@@ -132,6 +149,14 @@ func TestSuccessors(t *testing.T) {
 		if got := Successors(chain, roots(m.old), now); !slices.Equal(got, want) || row.counts && !Announces(chain) {
 			t.Errorf("%s: %d successors", name, len(got))
 		}
+	}
+}
+
+// The mark is part of the protocol between omen and omen-agent, and must never change.
+func TestCrossSerialIsStable(t *testing.T) {
+	const want = "5856ed3980548aa3939ec7f03ca8859df6628afe"
+	if got := CrossSerial(&x509.Certificate{Raw: []byte("root")}).Text(16); got != want {
+		t.Errorf("CrossSerial = %s, want %s", got, want)
 	}
 }
 

@@ -48,6 +48,7 @@ func authoritiesText(w io.Writer, a admin.Authorities) {
 		plain.Fprintf(w, "%s\tuntil %s  %s\n", ca.Name, ca.Ends.Local().Format(time.DateOnly), strings.Join(purposes(ca), "; "))
 		if ca.Root {
 			plain.Fprintf(w, "\tSHA-256 %s\n", inGroups(ca.SHA256))
+			plain.Fprintf(w, "\tkey in %s\n", cmp.Or(ca.KeyMount, "no mount that this token can read"))
 		}
 		if ca.Root && !ca.Keylime {
 			root = ca
@@ -59,6 +60,8 @@ func authoritiesText(w io.Writer, a admin.Authorities) {
 	plain.Fprintf(w, "other machines:\tomen ca --pem > omen-root.crt\n")
 	if len(root.Domains) == 0 {
 		plain.Fprintf(w, "\tWhoever holds OpenBao can pose as any website to those who trust this root. To limit it: omen ca replace --domain NAME\n")
+	} else {
+		plain.Fprintf(w, "\tJava and Erlang ignore the root's domain limit. Mbed TLS cannot load this root.\n")
 	}
 	trustText(w, a.Hosts)
 	for _, s := range a.Strays {
@@ -95,8 +98,8 @@ func trustText(w io.Writer, t admin.Trust) {
 			label = ""
 		}
 	}
-	line(t.System, "trusted by all programs on %s")
-	line(t.Agent, "trusted only by the programs of omen-agent on %s; for all: trust = true in fleet.toml")
+	line(t.System, "in the system trust store of %s")
+	line(t.Agent, "trusted only by the programs of omen-agent on %s; for the system trust store: trust = true in fleet.toml")
 	line(t.Neither, "not trusted on %s")
 	line(t.Silent, "not reported by %s")
 }
@@ -113,7 +116,7 @@ func strayText(w io.Writer, s *admin.Stray) {
 		plain.Fprintf(w, "%s %s an UNKNOWN root %s\n", some(s.Hosts), trust, s.SHA256)
 	}
 	if !s.Earlier {
-		plain.Fprintf(w, "  Unless you added it, somebody else has used the key of the root. omen audit lists who may\n")
+		plain.Fprintf(w, "  Unless you added it, another token has written to a PKI mount. omen audit lists the policies that allow that\n")
 	}
 }
 
@@ -125,6 +128,11 @@ func inGroups(digits string) string {
 	}
 	return strings.Join(groups, " ")
 }
+
+// domainHelp explains the limits of --domain in the help of the commands that have the flag.
+const domainHelp = `--domain gives the root X.509 name constraints, which can be narrowed later but never removed.
+OpenSSL, GnuTLS, Go and browsers then reject certificates for other names. Java and Erlang ignore
+the constraints of a root, and Mbed TLS cannot load such a root at all. IP addresses are not limited.`
 
 // domain is a DNS name on the command line. It stands for the names below it too.
 type domain string

@@ -14,7 +14,7 @@ import (
 
 type caReplaceCommand struct {
 	Without []string `placeholder:"HOST" help:"Do not wait for this host. Can be repeated."`
-	Domain  []domain `placeholder:"NAME" help:"Limit the new root to the names in this domain. Can be repeated. Default: the limits of the old root."`
+	Domain  []domain `placeholder:"NAME" help:"Limit the new root to the DNS names in this domain; see above. Can be repeated. Default: the limits of the old root."`
 	Yes     bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
@@ -26,7 +26,10 @@ their keys, once no certificate of theirs is in force. If it is interrupted, run
 replacement is not finished; a run after exit code 0 begins another one.
 
 Do not use it if somebody else has had the key of a root: hosts would accept a successor of theirs too. Then create a CA
-with omen init --pki NAME, and have every host join again.`
+with omen init --pki NAME, and have every host join again.
+
+` + domainHelp + ` If the new root has a domain limit, Erlang clients that trust the old root reject
+the new certificates between the second and the third run.`
 }
 
 // progress is what omen ca replace says at last.

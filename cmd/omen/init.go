@@ -16,9 +16,9 @@ import (
 type initCommand struct {
 	Address   []string `placeholder:"URL" help:"Address at which hosts reach OpenBao, such as https://bao.example.test:8200. Can be repeated. Default: as reported by its nodes."`
 	PKI       string   `name:"pki" placeholder:"MOUNT" help:"PKI mount that issues certificates for hosts. It is created if it does not exist. Default: a new pki_int."`
-	PKIRoot   []byte   `name:"pki-root" type:"filecontent" placeholder:"FILE" help:"PEM file with the root of that mount, if OpenBao does not have it."`
+	PKIRoot   []byte   `name:"pki-root" type:"filecontent" placeholder:"FILE" help:"PEM file with the root of that mount. Needed if OpenBao does not have it, or if you replaced a root by hand."`
 	CAName    string   `name:"ca-name" default:"Omen" placeholder:"NAME" help:"Prefix for the names of new CAs."`
-	Domain    []domain `placeholder:"NAME" help:"Limit a new root to the names in this domain, so that it is safe to trust everywhere. Can be repeated."`
+	Domain    []domain `placeholder:"NAME" help:"Limit a new root to the DNS names in this domain. Not all clients support or enforce that; see above. Can be repeated."`
 	Keylime   bool     `help:"Create a CA for Keylime's clients. Default if this machine has Keylime."`
 	Virtual   []byte   `name:"virtual-roots" type:"filecontent" placeholder:"FILE" help:"PEM file with the root certificates for TPMs of virtual machines."`
 	AuthPath  string   `default:"auth/tpm" placeholder:"auth/NAME" help:"Mount path of the auth method."`
@@ -37,7 +37,9 @@ BAO_ADDR, BAO_CACERT, and BAO_TOKEN or bao login.
 
 Virtual machines need --virtual-roots. With swtpm, as in libvirt and Proxmox, put the files
 swtpm-localca-rootca-cert.pem and issuercert.pem from /var/lib/swtpm-localca of each hypervisor
-into one file. In a cloud, ask the provider for the CAs of its endorsement key certificates.`
+into one file. In a cloud, ask the provider for the CAs of its endorsement key certificates.
+
+` + domainHelp
 }
 
 // Run makes OpenBao ready.

@@ -27,7 +27,7 @@ const (
 	KindNames     Kind = "names"     // a host's names can be signed for others
 	KindWide      Kind = "wide"      // a role signs more than it lists
 	KindIdentity  Kind = "identity"  // a host shares its identity
-	KindAuthority Kind = "authority" // a CA expires
+	KindAuthority Kind = "authority" // a CA expires, or others could replace its root
 	KindPlugin    Kind = "plugin"    // a node of OpenBao cannot let hosts log in
 )
 
@@ -69,6 +69,7 @@ func Audit(bao *openbao.Client, common func(name string) bool) Findings {
 	a.checkHosts()
 	a.checkPolicies()
 	a.noteSuccessors()
+	a.checkRootControl()
 	a.checkACME()
 	a.checkWidth()
 	a.checkIdentities()

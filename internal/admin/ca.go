@@ -3,11 +3,11 @@
 package admin
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/x509"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"funlab.casa/omen/internal/fleet"
@@ -28,11 +28,13 @@ type CA struct {
 	SHA256  string    `json:"sha256"`
 	URL     string    `json:"url,omitempty"` // of a root that OpenBao has, as DER; it needs no token
 	PEM     string    `json:"pem"`
+
+	KeyMount string `json:"key_mount,omitempty"` // that has its key; empty if the token can read no such mount
 }
 
 // Trust says which hosts trust the root of the hosts' certificates, by their own reports.
 type Trust struct {
-	System  []string `json:"system"`  // in the system's store, for all programs
+	System  []string `json:"system"`  // in the system trust store
 	Agent   []string `json:"agent"`   // only in the files of omen-agent
 	Neither []string `json:"neither"` // they report other roots
 	Silent  []string `json:"silent"`  // they report no roots
@@ -72,7 +74,7 @@ func CAs(bao *openbao.Client) Authorities {
 		shown.Hosts.add(h, fingerprints(f.PKI.Roots()))
 	}
 	shown.findStrays(all, hosts)
-	shown.markEarlier(bao, all, hosts)
+	shown.markEarlier(bao, all)
 	return shown
 }
 
@@ -80,9 +82,14 @@ func CAs(bao *openbao.Client) Authorities {
 func (a *authority) describe(f openbao.Fleet, keylime bool) (all []CA) {
 	for i, root := range a.roots {
 		add := func(c *x509.Certificate, url string) {
+			keyMount := ""
+			if home := a.home(c); home != nil {
+				keyMount = home.Mount
+			}
 			all = append(all, CA{
 				Name: nameOf(c), Mount: a.mount, Keylime: keylime, Root: c == root, Issues: c.Equal(a.signer().Certificate()), Next: i > 0,
 				Ends: c.NotAfter, Domains: append([]string{}, c.PermittedDNSDomains...), SHA256: fingerprint(c), URL: url, PEM: encode(c),
+				KeyMount: keyMount,
 			})
 		}
 		add(root, a.download(f, root))
@@ -159,27 +166,33 @@ func (shown *Authorities) findStrays(all []*authority, hosts []openbao.Host) {
 	}
 }
 
-// markEarlier marks the roots that the present ones have replaced, and those that a host has joined with.
-func (shown *Authorities) markEarlier(bao *openbao.Client, all []*authority, hosts []openbao.Host) {
-	var earlier, documents []string
-	for _, a := range all {
-		if home := a.home(a.root); home != nil {
-			earlier = append(earlier, strings.TrimPrefix(home.Name, successorPrefix))
+// markEarlier marks the roots that a stored join document lists. A root that a current root has
+// cross-signed in an issuing mount is being promoted, not retired, so it is never marked.
+func (shown *Authorities) markEarlier(bao *openbao.Client, all []*authority) {
+	if len(shown.Strays) == 0 {
+		return
+	}
+	var earlier []*x509.Certificate
+	for _, document := range storedDocuments(bao) {
+		for _, m := range document.PKIs() {
+			earlier = append(earlier, m.Roots()...)
 		}
 	}
-	for _, h := range hosts {
-		if len(shown.Strays) > 0 && h.Report != nil && h.Report.Document != "" {
-			documents = fleet.Union(documents, h.Report.Document)
-		}
-	}
-	for _, d := range openbao.Each(documents, bao.Document) {
-		for _, m := range cmp.Or(d, new(joindoc.Document)).PKIs() {
-			earlier = append(earlier, fingerprints(m.Roots())...)
-		}
-	}
+	earlier = slices.DeleteFunc(earlier, func(root *x509.Certificate) bool {
+		return slices.ContainsFunc(all, func(a *authority) bool { return a.crossSigns(root) })
+	})
 	for _, s := range shown.Strays {
-		s.Earlier = slices.Contains(earlier, s.SHA256)
+		s.Earlier = slices.Contains(fingerprints(earlier), s.SHA256)
 	}
+}
+
+// crossSigns reports whether the issuing mount has a certificate for the key of root that a current root has signed.
+func (a *authority) crossSigns(root *x509.Certificate) bool {
+	return a.own(func(ca *openbao.CA) bool {
+		c := ca.Certificate()
+		return bytes.Equal(c.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo) &&
+			slices.ContainsFunc(a.roots, func(current *x509.Certificate) bool { return signs(current, c) })
+	}) != nil
 }
 
 func fingerprints(certificates []*x509.Certificate) (sums []string) {

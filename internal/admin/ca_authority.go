@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/issuer"
 )
 
 // authority is the CA of one mount of the fleet, with its successor while it is replaced.
@@ -19,10 +20,15 @@ type authority struct {
 	mount  string
 	roots  []*x509.Certificate // of the join document
 	root   *x509.Certificate   // the first of them: the one that is replaced
+	next   *x509.Certificate   // the new root, as recorded in a join document; nil if there is none yet
 	mounts []string            // that may have the root; the own one is first
 	cas    []*openbao.CA       // of all these mounts
 
 	belowRoot []*openbao.CA // the issuers of root, and of the CAs below it
+
+	// unmarkedSuffices is set if every host already trusts the new root. A cross certificate
+	// without the mark of [issuer.CrossSerial], as omen v0.2 made them, then needs no replacement.
+	unmarkedSuffices bool
 }
 
 // readAuthorities reads the CA of the hosts, followed by that of Keylime's clients if there is one.
@@ -33,10 +39,14 @@ func readAuthorities(bao *openbao.Client, f openbao.Fleet) (all []*authority) {
 		}
 		roots := m.Roots()
 		a := &authority{mount: m.Path, roots: roots, root: roots[0], mounts: fleet.Union([]string{m.Path, rootMountOf(m.Path)}, bao.PKI...)}
-		if a.read(bao); a.signer() == nil {
+		if len(roots) > 1 {
+			a.next = roots[len(roots)-1]
+		}
+		a.read(bao)
+		if a.signer() == nil {
 			bao.Failf("create one with omen init", "%s has no CA", a.mount)
 		} else if !slices.ContainsFunc(roots, func(root *x509.Certificate) bool { return slices.Contains(a.below(root), a.signer()) }) {
-			bao.Failf("store a new join document with omen init", "the CA of %s is not below a root of the join document", a.mount)
+			bao.Failf(otherRootHint(a.mount), "the CA of %s is not below a root of the join document", a.mount)
 		}
 		all = append(all, a)
 	}
@@ -81,17 +91,13 @@ func (a *authority) home(root *x509.Certificate) *openbao.CA {
 	return a.find(func(ca *openbao.CA) bool { return ca.Key != "" && ca.Certificate().Equal(root) })
 }
 
-// successorPrefix begins the issuer name of a new root. The fingerprint of the old root follows,
-// so that a run finds what an interrupted one has made.
-const successorPrefix = "after-"
-
-// successor returns the new root, or nil if there is none yet.
+// successor returns the issuer of the new root, or nil if there is none yet. It matches the
+// certificate only: anyone who can write to a PKI mount can choose the names of its issuers.
 func (a *authority) successor() *openbao.CA {
-	if last := a.roots[len(a.roots)-1]; last != a.root && a.issuer(last) != nil {
-		return a.issuer(last)
+	if a.next == nil {
+		return nil
 	}
-	name := successorPrefix + fingerprint(a.root)
-	return a.find(func(ca *openbao.CA) bool { return ca.Name == name && joindoc.IsRoot(ca.Certificate()) })
+	return a.issuer(a.next)
 }
 
 // issuer returns an issuer that has a root, if possible with its key, or nil.
@@ -101,9 +107,20 @@ func (a *authority) issuer(root *x509.Certificate) *openbao.CA {
 
 // isCross reports whether a CA is the new root as the old one has signed it.
 func (a *authority) isCross(ca *openbao.CA) bool {
-	next, c := a.successor(), ca.Certificate()
-	return next != nil && c.IsCA && signs(a.root, c) && bytes.Equal(c.RawSubject, next.Certificate().RawSubject) &&
-		bytes.Equal(c.RawSubjectPublicKeyInfo, next.Certificate().RawSubjectPublicKeyInfo)
+	c := ca.Certificate()
+	return a.next != nil && c.IsCA && signs(a.root, c) && bytes.Equal(c.RawSubject, a.next.RawSubject) &&
+		bytes.Equal(c.RawSubjectPublicKeyInfo, a.next.RawSubjectPublicKeyInfo)
+}
+
+// cross returns the cross certificate that hosts need, or nil if the old root has yet to sign it.
+func (a *authority) cross() *openbao.CA {
+	marked := a.own(func(ca *openbao.CA) bool {
+		return a.isCross(ca) && ca.Certificate().SerialNumber.Cmp(issuer.CrossSerial(a.next)) == 0
+	})
+	if marked == nil && a.unmarkedSuffices {
+		return a.own(a.isCross)
+	}
+	return marked
 }
 
 // below returns the issuers of a root and of all CAs below it. It does not pass the cross certificate.
@@ -128,7 +145,7 @@ func (a *authority) nextSigner() *openbao.CA {
 }
 
 // flat reports whether the root issues certificates itself.
-func (a *authority) flat() bool { return joindoc.IsRoot(a.signer().Certificate()) }
+func (a *authority) flat() bool { return slices.ContainsFunc(a.roots, a.signer().Certificate().Equal) }
 
 // switched reports whether certificates come from below the new root.
 func (a *authority) switched() bool { return !slices.Contains(a.belowRoot, a.signer()) }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,6 +40,7 @@ func TestReplacementCut(t *testing.T) {
 			}
 			if r := ReplaceCA(bao, Succession{}); r.Stage == stage {
 				check(t, r.Do())
+				deleteUnrecordedRoots(t, f, r.Notes)
 			}
 			if bao.Lock().Digest != before { // OpenBao keeps only sixteen
 				f.Delete(testfleet.Auth + "/join-document/" + before)
@@ -51,6 +53,16 @@ func TestReplacementCut(t *testing.T) {
 	}
 	if at < 15 {
 		t.Errorf("no stage has more than %d writes", at)
+	}
+}
+
+// deleteUnrecordedRoots deletes the roots that the notes name: those that a cut run has created but not recorded.
+func deleteUnrecordedRoots(t *testing.T, f *testfleet.Fleet, notes []string) {
+	t.Helper()
+	for _, note := range notes {
+		if _, path, ok := strings.Cut(note, "delete it: bao delete "); ok {
+			f.Delete(path)
+		}
 	}
 }
 

@@ -55,7 +55,7 @@ type Missing struct {
 }
 
 // ReplaceCA plans the next stage in replacing the CAs of the fleet. It keeps no state of its own:
-// a replacement has begun if the join document has two roots for a mount, and all else is in the mounts.
+// a replacement has begun if a join document has two roots for a mount, and all else is in the mounts.
 func ReplaceCA(bao *openbao.Client, choice Succession) *Replacement {
 	f := joinable(bao)
 	r := &Replacement{Plan: &Plan{bao: bao, lock: &f.Lock}, Missing: []Missing{}, choice: choice, fleet: f, all: readAuthorities(bao, f)}
@@ -142,25 +142,39 @@ func (r *Replacement) allFollow() bool {
 	return len(r.Missing) == 0
 }
 
-// lags reports whether a list of fingerprints has the old root without the new one.
-func (a *authority) lags(roots []string) bool {
-	return slices.Contains(roots, fingerprint(a.root)) && !slices.Contains(roots, fingerprint(a.successor().Certificate()))
+// anyLags reports whether an awaited host trusts the old root of a CA without its successor.
+func (r *Replacement) anyLags(a *authority) bool {
+	return slices.ContainsFunc(r.hosts, func(h openbao.Host) bool {
+		reported := cmp.Or(h.Reported(), new(report.Report))
+		return a.lags(reported.Roots) || a.lags(reported.SystemRoots)
+	})
 }
 
-// publish adds the step that stores a join document with other roots.
+// lags reports whether a list of fingerprints has the old root without the new one.
+func (a *authority) lags(roots []string) bool {
+	return slices.Contains(roots, fingerprint(a.root)) && !slices.Contains(roots, fingerprint(a.next))
+}
+
+// publish adds the step that makes a join document with other roots the current one.
 func (r *Replacement) publish(words string, roots func(*authority) string) {
 	r.add(words).then = func(bao *openbao.Client) error {
-		for _, a := range r.all {
-			a.read(bao)
-			for _, m := range r.fleet.PKIs() {
-				if m.Path == a.mount && a.has(bao, a.successor()) {
-					m.Root = roots(a)
-				}
-			}
-		}
-		text, err := r.fleet.Encode()
-		bao.Fail(err)
-		bao.Publish(text)
+		document := r.document(bao, roots)
+		bao.Publish(document)
 		return bao.Err()
 	}
+}
+
+// document returns the join document with other roots. It stops the client if a new root is missing.
+func (r *Replacement) document(bao *openbao.Client, roots func(*authority) string) []byte {
+	for _, a := range r.all {
+		a.read(bao)
+		for _, m := range r.fleet.PKIs() {
+			if m.Path == a.mount && a.has(bao, a.successor()) {
+				m.Root = roots(a)
+			}
+		}
+	}
+	text, err := r.fleet.Encode()
+	bao.Fail(err)
+	return text
 }

@@ -14,47 +14,52 @@ import (
 
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
 )
 
-// planAnnounce makes what the successors lack, and tells the hosts. The join document comes before
-// the chains, so that no host trusts a root that the fleet does not have.
+// planAnnounce creates and signs the new CAs, and announces them to the hosts. The join document is
+// published before the chains, so that no host trusts a root that the fleet does not have.
 func (r *Replacement) planAnnounce() {
-	for _, a := range r.all {
-		if a.switched() && a.successor() == nil {
-			r.bao.Failf("", "the new root above the CA of %s has been deleted from OpenBao", a.mount)
-		}
-	}
+	r.findNewRoots()
 	limits := r.limits()
-	waiting := r.unswitched()
-	for _, a := range waiting {
-		if a.home(a.root) == nil && a.own(a.isCross) == nil {
-			r.planElsewhere(a, limits[a])
+	pending := fleet.Where(r.all, func(a *authority) bool { return !a.switched() || r.needsMarkedCross(a) })
+	r.planNewRoots(pending, limits)
+	for _, a := range pending {
+		if a.home(a.root) == nil && a.cross() == nil {
+			r.awaitOfflineSignature(a)
 			return
 		}
 	}
-	for _, a := range waiting {
-		r.planSuccessor(a, limits[a])
+	for _, a := range pending {
+		r.planSuccessor(a)
 	}
-	if slices.ContainsFunc(waiting, func(a *authority) bool { return !a.published() }) {
-		r.publish("store the join document with old and new roots", func(a *authority) string { return encode(a.root, a.successor().Certificate()) })
+	if slices.ContainsFunc(pending, func(a *authority) bool { return !a.published() }) {
+		r.publish("store the join document with old and new roots", (*authority).bothRoots)
 	}
-	for _, a := range waiting {
+	for _, a := range pending {
 		if !a.announced() {
 			r.step(a, "announce the new CA to the hosts, in the chain of "+a.mount, a.announce)
 		}
 	}
 }
 
+// needsMarkedCross reports whether a host still has to pick up the new root, although the new CA
+// already issues, and the only cross certificate is an unmarked one that the host would ignore.
+func (r *Replacement) needsMarkedCross(a *authority) bool {
+	return a.own(a.isCross) != nil && r.anyLags(a)
+}
+
+func (a *authority) bothRoots() string { return encode(a.root, a.next) }
+
+// published reports whether the current join document has the new root.
 func (a *authority) published() bool {
-	next := a.successor()
-	return next != nil && next.Certificate().Equal(a.roots[len(a.roots)-1])
+	return a.next != nil && a.next.Equal(a.roots[len(a.roots)-1])
 }
 
 // step adds a step that needs what earlier ones have made.
 func (r *Replacement) step(a *authority, words string, work func(*openbao.Client)) {
 	r.add(words).then = func(bao *openbao.Client) error {
-		if a.read(bao); a.has(bao, a.signer(), a.successor()) {
+		a.read(bao)
+		if a.has(bao, a.signer(), a.successor()) {
 			work(bao)
 		}
 		return bao.Err()
@@ -69,17 +74,17 @@ func (a *authority) has(bao *openbao.Client, cas ...*openbao.CA) bool {
 	return bao.Err() == nil
 }
 
-// planSuccessor makes the new root, the cross certificate, and the CA below the new root.
-func (r *Replacement) planSuccessor(a *authority, limits []string) {
-	r.keepDefaults(a)
-	name := nextName(a.root)
-	if next := a.successor(); next == nil {
-		r.planRoot(a, a.home(a.root).Mount, limits)
-	} else {
-		name = nameOf(next.Certificate())
+// planSuccessor creates the cross certificate, and the CA below the new root.
+func (r *Replacement) planSuccessor(a *authority) {
+	if a.next != nil { // otherwise planNewRoots has done it
+		r.keepDefaults(a)
 	}
-	if a.own(a.isCross) == nil || a.nextRoot() == nil {
-		r.step(a, fmt.Sprintf("have %q sign %q, so that hosts accept it", nameOf(a.root), name), a.crossSign)
+	if a.cross() == nil || a.nextRoot() == nil {
+		name := fmt.Sprintf("%q", nextName(a.root))
+		if next := a.successor(); next != nil {
+			name = fmt.Sprintf("%q in %s (SHA-256 %s)", nameOf(a.next), next.Mount, fingerprint(a.next))
+		}
+		r.step(a, fmt.Sprintf("have %q sign %s, so that hosts accept it", nameOf(a.root), name), a.crossSign)
 	}
 	if !a.flat() && a.nextSigner() == nil {
 		r.step(a, fmt.Sprintf("create %q below it, in %s", nextName(a.signer().Certificate()), a.mount), a.createSigner)
@@ -99,25 +104,6 @@ func (r *Replacement) keepDefaults(a *authority) {
 	}
 }
 
-// planRoot makes the new root. Its end is a date, since the mount would cut a lifetime to its own limit.
-func (r *Replacement) planRoot(a *authority, mount string, limits []string) {
-	c := a.root
-	if len(c.ExcludedDNSDomains)+len(c.PermittedIPRanges)+len(c.ExcludedIPRanges)+len(c.PermittedEmailAddresses)+len(c.ExcludedEmailAddresses)+
-		len(c.PermittedURIDomains)+len(c.ExcludedURIDomains)+len(c.ExtKeyUsage)+len(c.UnknownExtKeyUsage) > 0 {
-		r.bao.Failf("create a CA in new mounts, and have every host join again: omen init --pki NAME",
-			"%q has limits that OpenBao cannot give to a new root, and hosts refuse a successor without them", nameOf(c))
-	}
-	fields := openbao.Fields{"common_name": nextName(c), "issuer_name": successorPrefix + fingerprint(c), "key_type": "ec", "key_bits": 384, "not_after": inYears(10)}
-	if c.MaxPathLenZero {
-		fields["key_bits"], fields["max_path_length"] = 256, 0
-	}
-	words := fmt.Sprintf("create the root %q in %s", nextName(c), mount)
-	if a.mount == r.fleet.PKI.Path {
-		words += ", for " + describeLimits(limits)
-	}
-	r.add(words, openbao.Write(mount+"/root/rotate/internal", limited(limits, fields)))
-}
-
 func inYears(n int) string { return time.Now().UTC().AddDate(n, 0, 0).Format("2006-01-02T15:04:05Z") }
 
 // nextName counts up the number at the end of a CA's name. A name without one is the first.
@@ -131,38 +117,10 @@ func nextName(c *x509.Certificate) string {
 	return name + " 2"
 }
 
-// planElsewhere makes the new root for an old one whose key is not in OpenBao, or says how to sign it.
-// Nothing else is made before that.
-func (r *Replacement) planElsewhere(a *authority, limits []string) {
-	next := a.successor()
-	if next == nil {
-		r.keepDefaults(a)
-		r.planRoot(a, a.mount, limits)
-		r.note("the key of %q is not in OpenBao: you sign the new root next. The key of the new root stays in OpenBao", nameOf(a.root))
-		return
-	}
-	r.bao.Failf(strings.Join([]string{
-		"sign the new root where the key of the old one is, import the result, and run omen ca replace again:",
-		onlyField("certificate", plain.Command("bao", "read", next.Path()+"/json")) + " > new-root.pem",
-		"echo authorityKeyIdentifier=keyid > cross.ext",
-		"openssl x509 -in new-root.pem -CA OLD-ROOT.pem -CAkey OLD-ROOT.key -preserve_dates -extfile cross.ext -out cross.pem",
-		plain.Command("bao", "write", a.mount+"/issuers/import/cert") + " pem_bundle=@cross.pem",
-	}, "\n"), "%q has not signed %q, and its key is not in OpenBao", nameOf(a.root), nameOf(next.Certificate()))
-}
-
 // nextRoot returns the new root as the own mount has it, or nil.
 func (a *authority) nextRoot() *openbao.CA {
 	next := a.successor()
 	return a.own(func(ca *openbao.CA) bool { return next != nil && ca.Certificate().Equal(next.Certificate()) })
-}
-
-// crossSign gives the own mount the new root, and the cross certificate unless it has one.
-func (a *authority) crossSign(bao *openbao.Client) {
-	bundle := encode(a.successor().Certificate())
-	if old := a.home(a.root); a.own(a.isCross) == nil && a.has(bao, old) {
-		bundle += fmt.Sprint(bao.Make(openbao.Write(old.Path()+"/sign-self-issued", openbao.Fields{"certificate": bundle}))["certificate"])
-	}
-	bao.Make(openbao.Write(a.mount+"/issuers/import/cert", openbao.Fields{"pem_bundle": bundle}))
 }
 
 // createSigner makes the CA below the new root. An interruption can leave a key without an issuer.
@@ -176,7 +134,7 @@ func (a *authority) createSigner(bao *openbao.Client) {
 
 // announcement returns what hosts have to see in a chain. A CA that is not made yet is nil.
 func (a *authority) announcement() []*openbao.CA {
-	return fleet.Union(nil, a.nextSigner(), a.nextRoot(), a.own(a.isCross))
+	return fleet.Union(nil, a.nextSigner(), a.nextRoot(), a.cross())
 }
 
 func (a *authority) announced() bool {
@@ -217,10 +175,13 @@ func (r *Replacement) limits() map[*authority][]string {
 	all := map[*authority][]string{}
 	for _, a := range r.all {
 		limit := a.root
-		if c := a.signer().Certificate(); len(c.PermittedDNSDomains) > 0 && !a.switched() {
-			limit = c
+		signer := a.signer().Certificate()
+		narrower := len(signer.PermittedDNSDomains) > 0 && len(outside(signer.PermittedDNSDomains, a.root.PermittedDNSDomains)) == 0
+		if narrower && !a.switched() {
+			limit = signer
 		}
-		if all[a] = limit.PermittedDNSDomains; a.mount == r.fleet.PKI.Path {
+		all[a] = limit.PermittedDNSDomains
+		if a.mount == r.fleet.PKI.Path {
 			all[a] = r.chosenLimits(a, limit)
 		}
 		if !a.switched() && !fleet.SameSet(all[a], limit.PermittedDNSDomains) {

@@ -33,7 +33,7 @@ const tenYears, fiveYears = "87600h", "43800h"
 // root, each mount's default, the roots of the join document, and all other issuers.
 func (i *initializer) readCAs() {
 	i.mounts = openbao.Get[openbao.Mounts](i.bao, "sys/mounts")
-	i.known, _ = pemtext.Certificates([]byte(i.setup.PKIRoot)) // both are optional
+	i.known = i.namedRoots()
 	others, _ := pemtext.Certificates([]byte(i.current.PKI.Root + cmp.Or(i.current.KeylimeClients, new(joindoc.Mount)).Root))
 	for _, path := range i.mounts.Of("pki") {
 		if chain := i.bao.Chain(path, "default"); chain != nil {
@@ -64,6 +64,7 @@ func (i *initializer) planPKI() {
 	if roots := i.wanted.PKI.Roots(); len(roots) > 0 {
 		i.checkLimits(roots[len(roots)-1])
 	}
+	i.noteUnlimited(i.wanted.PKI)
 	i.noteEnd(i.cas[path])
 	i.planSettings(path)
 }
@@ -90,15 +91,6 @@ func (i *initializer) planKeylime() {
 	}
 	i.wanted.KeylimeClients = new(i.mountOf(path, i.current.KeylimeClients))
 	i.planSettings(path)
-}
-
-// mountOf returns a mount for the join document. It keeps both roots of a CA that is being replaced.
-func (i *initializer) mountOf(path string, current *joindoc.Mount) joindoc.Mount {
-	root := i.rootOf(path)
-	if current != nil && current.Path == path && root != "" && strings.Contains(current.Root, root) {
-		return *current
-	}
-	return joindoc.Mount{Path: path, Root: root}
 }
 
 // checkLimits refuses --domain for a root that exists with other limits. Limits cannot be changed.
@@ -157,11 +149,12 @@ func onlyField(field, command string) string {
 
 func (i *initializer) createRoot(path, name, mark string, fields openbao.Fields) {
 	name = i.setup.CAName + " " + name
-	maps.Copy(fields, openbao.Fields{"common_name": name, "key_type": "ec", "ttl": tenYears})
+	maps.Copy(fields, openbao.Fields{"common_name": name, "key_type": "ec", "ttl": tenYears, usagesField: tlsUsages()})
 	generate := openbao.Write(path+"/root/generate/internal", fields)
 	words := fmt.Sprintf("create a CA: %q, in %s", name, path)
 	if limits, has := fields[limitsField].([]string); has {
 		words += ", for " + describeLimits(limits)
+		i.Notes = append(i.Notes, domainCaveats(limits)...)
 	}
 	i.add(words, append(i.mountPKI(path, mark, tenYears), generate)...)
 }
@@ -171,28 +164,12 @@ func (i *initializer) mountPKI(path, mark, longest string) []openbao.Change {
 	if _, exists := i.mounts[path+"/"]; exists {
 		return nil
 	}
-	fields := openbao.Fields{"type": "pki", "description": mark, "config": openbao.Fields{"max_lease_ttl": longest}}
-	return []openbao.Change{openbao.Write("sys/mounts/"+path, fields)}
+	return []openbao.Change{newPKIMount(path, mark, longest)}
 }
 
-// rootOf follows the CA of a mount up to its root, and returns that in PEM; "" if it has no CA.
-func (i *initializer) rootOf(path string) string {
-	if i.cas[path] == nil {
-		return ""
-	}
-	ca := i.cas[path][0]
-	signs := func(above *x509.Certificate) bool { return ca.CheckSignatureFrom(above) == nil }
-	for range 8 { // longer than any chain that a client accepts
-		if signs(ca) {
-			return encode(ca)
-		}
-		if at := slices.IndexFunc(i.known, signs); at >= 0 {
-			ca = i.known[at]
-		}
-	}
-	i.bao.Failf("name the file with the root: --pki-root FILE",
-		"the chain of %s ends in %q, which is not a root certificate, and OpenBao does not have the CA above it", path, ca.Subject)
-	return ""
+func newPKIMount(path, mark, maxTTL string) openbao.Change {
+	fields := openbao.Fields{"type": "pki", "description": mark, "config": openbao.Fields{"max_lease_ttl": maxTTL}}
+	return openbao.Write("sys/mounts/"+path, fields)
 }
 
 func encode(certificates ...*x509.Certificate) (text string) {

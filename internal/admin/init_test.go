@@ -44,8 +44,11 @@ func TestInitAgain(t *testing.T) {
 		signed := f.Write("pki_root/issuer/two/sign-intermediate", map[string]any{"csr": csr, "common_name": "CA 2", "ttl": "800h"})["certificate"]
 		id := f.Write("pki_int/intermediate/set-signed", map[string]any{"certificate": signed})["imported_issuers"].([]any)[0]
 		f.Write("pki_int/config/issuers", map[string]any{"default": id})
-		again(t, bao, Setup{})
-		f.Delete("sys/mounts/pki_root") // now only the join document has it, as after --pki-root
+		if p, _ := Init(bao.Try(), Setup{}); !strings.Contains(fmt.Sprint(p.Err()), `no longer below the fleet's root, but below "Root 2"`) {
+			t.Errorf("omen init takes a new root from the mount: %v", p.Err())
+		}
+		again(t, bao, Setup{PKIRoot: fmt.Sprint(root)})
+		f.Delete("sys/mounts/pki_root") // now only the join document has it
 		again(t, bao, Setup{})
 		if got := strings.TrimSpace(bao.Fleet().PKI.Root); got != root {
 			t.Errorf("hosts get the root\n%s", got)

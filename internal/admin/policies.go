@@ -4,6 +4,7 @@ package admin
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"funlab.casa/omen/internal/fleet"
@@ -40,23 +41,33 @@ const onlyDisable = `, allowed_parameters = { "disabled" = [] }`
 // Policies writes the policies of an operator, and of a person on call.
 func Policies(bao *openbao.Client) *Plan {
 	p, f := &Plan{bao: bao}, joinable(bao)
-	places := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), rootMounts(bao.Try(), f)...)}
-	p.add("for all commands but omen init; it can write policies and replace CAs, so give it to administrators only", policy("omen-operator", places, operator))
+	existing, toCreate := rootMounts(bao.Try(), f)
+	places := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
+	mayMount := right{"update", strings.Join(combine([]string{"sys/mounts/"}, toCreate...), " "), ""}
+	p.add("for all commands but omen init; it can write policies and replace CAs, so give it to administrators only",
+		policy("omen-operator", places, append(slices.Clone(operator), mayMount)))
 	p.add("for omen hosts, host, pending, quarantine and enable", policy("omen-on-call", places, onCall))
 	return p
 }
 
-// rootMounts returns the mounts that have the keys of the fleet's roots, as far as they can be found.
-func rootMounts(bao *openbao.Client, f openbao.Fleet) (mounts []string) {
+// rootMounts returns the mounts that have, or will get, the keys of the fleet's roots, as far as
+// they can be found. toCreate are those that omen ca replace has yet to mount.
+func rootMounts(bao *openbao.Client, f openbao.Fleet) (existing, toCreate []string) {
 	bao.PKI = openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret.Of("pki")
 	for _, a := range readAuthorities(bao, f) {
 		for _, root := range a.roots {
 			if home := a.home(root); home != nil {
-				mounts = append(mounts, home.Mount)
+				existing = append(existing, home.Mount)
 			}
 		}
+		switch mount, exists := a.newRootMount(bao); {
+		case exists:
+			existing = append(existing, mount)
+		case mount != "":
+			toCreate = append(toCreate, mount)
+		}
 	}
-	return mounts
+	return existing, toCreate
 }
 
 func policy(name string, places map[string][]string, rights []right) openbao.Change {

@@ -37,15 +37,21 @@ type follower struct {
 }
 
 // follow adds successors to the files of roots, and removes the roots that they have replaced. A
-// file that cannot be written is a remark in the status, and no error.
-func (a *Agent) follow(seen chains) (err error) {
-	locked := a.update(func(*memory) { // for its lock: a renewal by hand may do the same
-		f := &follower{agent: a, seen: seen, all: a.successions()}
-		for _, file := range a.rootFiles() {
-			err = errors.Join(err, f.followIn(file))
+// file that cannot be written is a warning in the status, not an error.
+func (a *Agent) follow(seen chains) error {
+	var errs []error
+	lockErr := a.update(func(*memory) { // only for its lock: a manual renewal may do the same
+		all, err := a.readSuccessions()
+		if err != nil {
+			errs = append(errs, err)
+			return
+		}
+		f := &follower{agent: a, seen: seen, all: all}
+		for _, file := range a.rootFiles() { // the files are independent of each other
+			errs = append(errs, f.followIn(file))
 		}
 	})
-	return errors.Join(err, locked)
+	return errors.Join(append(errs, lockErr)...)
 }
 
 // followIn stores a succession before it changes the file, so that the old root is known after a power cut.
@@ -67,7 +73,9 @@ func (f *follower) followIn(file rootFile) error {
 			after = slices.DeleteFunc(after, s.signedByOld)
 		}
 	}
-	f.conclude(file, announced, before, after, file.write(before, after))
+	f.warnOfIgnored(file, after)
+	writeErr := file.write(before, after)
+	f.conclude(file, announced, before, after, writeErr)
 	return f.save()
 }
 
@@ -91,6 +99,23 @@ func (f *follower) note(file rootFile, cas []*x509.Certificate) (announced []*su
 		}
 	}
 	return announced
+}
+
+// warnOfIgnored logs each root that a mount presents with a cross certificate from a pinned root,
+// but that is not a valid successor.
+func (f *follower) warnOfIgnored(file rootFile, pinned []*x509.Certificate) {
+	for _, mount := range file.mounts {
+		for _, root := range rootsAmong(f.seen[mount]) {
+			crossSigned := slices.ContainsFunc(f.seen[mount], func(cross *x509.Certificate) bool {
+				return issuer.Announces([]*x509.Certificate{root, cross}) &&
+					slices.ContainsFunc(pinned, func(old *x509.Certificate) bool { return issuer.SignedBy(cross, old) })
+			})
+			if crossSigned && !slices.ContainsFunc(pinned, root.Equal) {
+				f.agent.log.Warn("ignoring an announced root: no pinned root has signed it as its successor",
+					"file", file.path, "mount", mount, "new", root.Subject.String(), "sha256", digestOf(root))
+			}
+		}
+	}
 }
 
 // replaced reports that the old root can go: the new one issues, no mount shows anything that the old
@@ -180,7 +205,7 @@ func (file rootFile) parse(text []byte) ([]*x509.Certificate, error) {
 	return issuer.ParseAnchors(text)
 }
 
-// storeFolders are those of the system's trust store. A root that is added there is trusted by all programs.
+// storeFolders are the directories of the system trust store. Only the trust setting may add a root there.
 var storeFolders = []string{
 	"/etc/ssl/certs/", "/etc/pki/ca-trust/", "/etc/pki/trust/", "/usr/share/pki/", "/usr/share/ca-certificates/", "/usr/local/share/ca-certificates/",
 }

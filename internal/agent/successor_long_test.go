@@ -58,7 +58,7 @@ func (o operator) intermediate(name, root string) string {
 
 func (o operator) cross(mount, old, text string) any {
 	o.t.Helper()
-	return o.write(mount+"/issuer/"+old+"/sign-self-issued", fields{"certificate": text})["certificate"]
+	return o.write(mount+"/issuer/"+old+"/sign-self-issued", fields{"certificate": withCrossSerial(o.t, parsePEM(o.t, text))})["certificate"]
 }
 
 // TestSuccessorsOfOpenBao follows both kinds of CA through a replacement, by the chains that OpenBao builds.
@@ -127,6 +127,8 @@ func TestSuccessorsOfOpenBao(t *testing.T) {
 	h.has("../var/lib/omen-agent/keylime/current/ca.crt", "I2 R2")
 	h.has("omen-agent/clients.pem", "C2")
 }
+
+func TestOnlyRootHolderChoosesNextRootMoreSeeds(t *testing.T) { testRootControl(t, 2, 9) }
 
 // verifiedBy has OpenSSL verify the chain of web with one root.
 func (h *heir) verifiedBy(root *x509.Certificate) {

@@ -7,11 +7,14 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"errors"
+	"log/slog"
 	"math/big"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -133,7 +136,9 @@ func newDynasty(t *testing.T) (*dynasty, *heir) {
 	}
 	d.roots, d.clients = [2]*x509.Certificate{add("R1", nil), add("R2", nil)}, add("C1", nil)
 	d.intermediates = [2]*x509.Certificate{add("I1", d.roots[0]), add("I2", d.roots[1])}
-	d.cross = d.issue(t, d.roots[1], d.roots[0], d.roots[1].PublicKey)
+	marked := *d.roots[1]
+	marked.SerialNumber = issuer.CrossSerial(d.roots[1])
+	d.cross = d.issue(t, &marked, d.roots[0], marked.PublicKey)
 	d.shown = chains{"pki_clients": {d.clients}, "pki_int": {d.intermediates[0], d.roots[0]}}
 	h := newHeir(t, d.roots[0], d.clients)
 	h.sign = func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply {
@@ -203,6 +208,37 @@ func TestOldRootStays(t *testing.T) {
 			h.has("omen-agent/root.pem", row.want)
 		})
 	}
+}
+
+// The holder of an intermediate's key can self-sign it, and present the intermediate as the cross certificate.
+func TestSelfSignedIntermediateIsIgnored(t *testing.T) {
+	d, h := newDynasty(t)
+	var logged strings.Builder
+	h.log = slog.New(slog.NewTextHandler(&logged, nil))
+	intermediate := d.intermediates[0]
+	twin := d.issue(t, intermediate, intermediate, intermediate.PublicKey)
+	succeeds(t, h.follow(d.show(intermediate, twin)))
+	h.has("omen-agent/root.pem", "R1")
+	if !strings.Contains(logged.String(), "ignoring an announced root") {
+		t.Errorf("the log has no warning: %s", &logged)
+	}
+}
+
+func TestUnreadableSuccessionRecordIsKept(t *testing.T) {
+	d, h := newDynasty(t)
+	succeeds(t, h.follow(d.change()))
+	h.renew()
+	record := filepath.Join(h.tpm.StateDir, successionsName)
+	succeeds(t, os.Rename(record, record+".away"))
+	succeeds(t, os.Symlink(successionsName, record)) // opening it fails with ELOOP
+	if err := h.follow(d.finish()); !errors.Is(err, syscall.ELOOP) {
+		t.Errorf("follow returned %v, want the read error", err)
+	}
+	sure(os.Lstat(record))(t)
+
+	succeeds(t, os.Rename(record+".away", record))
+	succeeds(t, h.follow(d.finish()))
+	h.has("omen-agent/root.pem", "R2")
 }
 
 // A file that cannot be written stops no renewal, and the operator is not told that the host is ready.

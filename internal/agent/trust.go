@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keypair"
@@ -38,14 +39,20 @@ type trust struct {
 func (a *Agent) readTrust() error {
 	var t trust
 	var clientCA, serverCA []*x509.Certificate
-	err := cmp.Or(
-		each(a.config.Certificates, t.add),
-		a.addStoreAnchor(&t),
-		load(&clientCA, a.config.Keylime.ClientCA, issuer.ParseAnchors, "client_ca"+rootsHint),
-		load(&serverCA, a.config.Keylime.ServerCA, parseBundle, serversHint),
-	)
+	if err := each(a.config.Certificates, t.add); err != nil {
+		return err
+	}
+	if err := a.addStoreAnchor(&t); err != nil {
+		return err
+	}
+	if err := load(&clientCA, a.config.Keylime.ClientCA, issuer.ParseAnchors, "client_ca"+rootsHint); err != nil {
+		return err
+	}
+	if err := load(&serverCA, a.config.Keylime.ServerCA, parseBundle, serversHint); err != nil {
+		return err
+	}
 	t.clients = append(t.clients, clientCA...)
-	if err = cmp.Or(err, each(a.config.Certificates, t.checkBoth)); err != nil {
+	if err := each(a.config.Certificates, t.checkBoth); err != nil {
 		return err
 	}
 	t.beside, t.successions = slices.Concat(clientCA, rootsAmong(serverCA)), a.successions()
@@ -153,15 +160,31 @@ func (a *Agent) rootFiles() (files []rootFile) {
 // successionsName is a file in the state folder. It is JSON, but that ending is for files of earlier releases.
 const successionsName = "successions"
 
-// successions reads those of the configured files. A damaged record counts as lost: it is made again
-// while the successor is announced, and after that the old root stays.
-func (a *Agent) successions() (all []*succession) {
-	if err := readJSON(filepath.Join(a.tpm.StateDir, successionsName), &all); err != nil {
+// successions returns the recorded successions of the configured files, or none if the record
+// cannot be read. Code that rewrites the record must use readSuccessions.
+func (a *Agent) successions() []*succession {
+	all, err := a.readSuccessions()
+	if err != nil {
 		a.log.Debug("cannot read which CAs are being replaced", "error", err)
+	}
+	return all
+}
+
+// readSuccessions returns the recorded successions of the configured files. A corrupt record counts
+// as empty: it is rebuilt while the successor is announced, and after that the old root stays. An
+// I/O error is returned, because the record may still be intact.
+func (a *Agent) readSuccessions() ([]*succession, error) {
+	var all []*succession
+	err := readJSON(filepath.Join(a.tpm.StateDir, successionsName), &all)
+	if _, ok := errors.AsType[syscall.Errno](err); ok {
+		return nil, err
+	}
+	if err != nil {
+		a.log.Debug("the record of CA replacements is corrupt", "error", err)
 	}
 	return slices.DeleteFunc(all, func(s *succession) bool {
 		return !s.complete() || !slices.ContainsFunc(a.rootFiles(), func(f rootFile) bool { return f.path == s.File })
-	})
+	}), nil
 }
 
 // chains are the CAs that PKI mounts show, the issuer first. A mount that is not there has none, and
@@ -172,7 +195,9 @@ func (c chains) announce() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(c)), issuer.Announces)
 }
 
-// askChains adds the chains that are wanted and missing. A failure only delays a succession.
+// askChains adds the chains that are wanted and missing. A failure only delays a succession. A
+// missing mount counts as empty only if this host gets no certificate from it. Otherwise it may
+// have been moved, and may still need the old root when it is back.
 func (a *Agent) askChains(ctx context.Context, seen chains, wanted func(mount string) bool) {
 	var asked []string
 	for _, file := range a.rootFiles() {
@@ -181,7 +206,8 @@ func (a *Agent) askChains(ctx context.Context, seen chains, wanted func(mount st
 				continue
 			}
 			asked = append(asked, mount)
-			if chain, err := a.bao.CAChain(ctx, mount); err == nil || bao.NoMount(err) {
+			chain, err := a.bao.CAChain(ctx, mount)
+			if err == nil || bao.NoMount(err) && !slices.Contains(a.config.Mounts(), mount) {
 				seen[mount] = chain
 			} else {
 				a.log.Debug("cannot read a CA chain", "mount", mount, "error", err)
@@ -222,7 +248,7 @@ const storeRecordName = "system-store"
 // usesStore reports that this host adds roots to the system's trust store, or has yet to remove them.
 func (a *Agent) usesStore() bool {
 	_, err := os.Lstat(filepath.Join(a.tpm.StateDir, storeRecordName))
-	return err == nil || a.config.SystemTrust() != ""
+	return !errors.Is(err, os.ErrNotExist) || a.config.SystemTrust() != ""
 }
 
 // renewStore follows a renewal, and cannot stop it. A command gets the error. The daemon has an

@@ -226,15 +226,16 @@ func (c *rotation) wantSettled(ctx context.Context, t *testing.T, first []string
 	c.wantReactivated(t, 0)
 }
 
-// foreignSuccessor has somebody who may write in the PKI mounts announce a root of their own.
+// foreignSuccessor announces a root that omen has not created, with a token for both PKI mounts. Its
+// cross certificate lacks the mark of a successor, so the operator sees it and the host ignores it.
 func (c *rotation) foreignSuccessor(ctx context.Context, t *testing.T) {
 	t.Helper()
 	c.types(ctx, t, `set -e
-bao write -field=certificate pki_root/root/rotate/internal common_name=Foreign key_type=ec permitted_dns_domains=`+world.Domain+` > foreign.pem
+bao write -field=certificate pki_root/root/rotate/internal common_name=Foreign key_type=ec ext_key_usage=ServerAuth,ClientAuth permitted_dns_domains=`+world.Domain+` > foreign.pem
 bao write -field=certificate pki_root/root/sign-self-issued certificate=@foreign.pem > cross.pem
 ids=$(for file in foreign.pem cross.pem; do bao write -field=imported_issuers pki_int/issuers/import/cert pem_bundle=@$file | tr -d '[]'; echo; done)
 bao patch pki_int/issuer/default manual_chain=self $(printf ' manual_chain=%s' $ids)`, 0)
 	c.types(ctx, t, "omen ca", 10, "pki_int announces an UNKNOWN root")
 	c.renew(ctx, t, c.absent)
-	c.types(ctx, t, "omen ca", 10, "absent trusts an UNKNOWN root")
+	c.types(ctx, t, "omen ca | grep 'absent trusts an UNKNOWN root'", 1)
 }

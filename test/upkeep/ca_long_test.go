@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -84,7 +85,7 @@ func TestRootElsewhere(t *testing.T) {
 		t.Error("OpenBao does not have the root")
 	}
 	back := asOperator(t, f)
-	typed(t, "ca replace -y --domain example.test").ends(1, `create the root "Example Root 2" in pki_int`, "its key is not in OpenBao")
+	typed(t, "ca replace -y --domain example.test").ends(1, `create the root "Example Root 2" in pki_root`, "its key is not in OpenBao")
 	refused := typed(t, "ca replace -y")
 	refused.ends(1, "sign the new root where the key of the old one is")
 	_, commands, _ := strings.Cut(refused.errors, "again:\n")
@@ -99,15 +100,15 @@ func TestRootElsewhere(t *testing.T) {
 	atShell(t, "bao read -field=certificate pki_int/cert/ca | openssl verify -CAfile OLD-ROOT.pem -untrusted cross.pem").ends(0)
 	back()
 	finish(t, 1).ends(0, `"Example CA" in pki_int`)
-	finish(t, 3).ends(0, `"Example Root 2" in pki_int, "Example CA 2" in pki_int`)
-	if cas := bao.CAs(fleet.PKI); len(cas) != 2 || len(f.List("pki_int/keys")) != 2 || time.Until(cas[0].Certificate().NotAfter) < 1800*24*time.Hour {
+	finish(t, 3).ends(0, `"Example Root 2" in pki_root, "Example CA 2" in pki_int`)
+	if cas := bao.CAs(fleet.PKI); len(cas) != 2 || len(f.List("pki_int/keys")) != 1 || time.Until(cas[0].Certificate().NotAfter) < 1800*24*time.Hour {
 		t.Errorf("pki_int has %d CAs; one ends %s", len(cas), cas[0].Certificate().NotAfter)
 	}
 }
 
 func TestRootWithOtherLimits(t *testing.T) {
 	withRootElsewhere(t, "-addext 'nameConstraints=critical,excluded;DNS:bank.test'")
-	typed(t, "ca replace -y").ends(1, "has limits that OpenBao cannot give to a new root")
+	typed(t, "ca replace -y").ends(1, "has limits that omen cannot give to a new root")
 }
 
 // A root that others use stays as it is. A mount that would issue from a new CA at once does not.
@@ -151,10 +152,13 @@ func TestCAOutsideTheDocument(t *testing.T) {
 	typed(t, "ca").ends(1, "OpenBao has no join document")
 	f.Ready()
 	f.Delete(fleet.PKI + "/root")
-	f.Write(fleet.PKI+"/root/generate/internal", map[string]any{"common_name": "By hand", "key_type": "ec"})
-	refused := typed(t, "ca replace -y")
-	refused.ends(1, "not below a root of the join document")
-	refused.follow("omen init").ends(0, os.Getenv("BAO_ADDR"))
+	root := f.Write(fleet.PKI+"/root/generate/internal", map[string]any{"common_name": "By hand", "key_type": "ec"})["certificate"]
+	file := filepath.Join(t.TempDir(), "root.pem")
+	check(t, os.WriteFile(file, []byte(fmt.Sprint(root)), 0o600))
+	typed(t, "ca replace -y").ends(1, "not below a root of the join document", "omen init --pki-root FILE")
+	refused := typed(t, "init --yes")
+	refused.ends(1, `no longer below the fleet's root, but below "By hand"`)
+	refused.follow("omen init", "FILE", file).ends(0, `hosts will trust the root "By hand"`, os.Getenv("BAO_ADDR"))
 	typed(t, "ca").ends(0, "By hand")
 }
 

@@ -67,9 +67,9 @@ func TestCA(t *testing.T) {
 	f.Enrol("db", "nginx", "db.example.test").LogIn()
 	tells(f, "web", roots(t), []string{sum})
 	typed(t, "ca").ends(0, `Omen Root CA +until 20\d\d-\d\d-\d\d  only example.test, other.test, localhost; addresses are not limited\n +SHA-256 `+sum[:4]+" "+sum[4:8],
-		"Omen Intermediate CA .* issues the certificates of hosts", "/v1/"+f.Namespace+"/pki_root/ca ", "all programs on web\n", "not reported by db\n")
+		"Omen Intermediate CA .* issues the certificates of hosts", "/v1/"+f.Namespace+"/pki_root/ca ", "system trust store of web\n", "key in pki_root\n", "Java and Erlang ignore", "not reported by db\n")
 	tells(f, "db", []string{sum, foreign}, nil)
-	typed(t, "ca").ends(10, "omen-agent on db; for all: trust = true", "db trusts an UNKNOWN root "+foreign)
+	typed(t, "ca").ends(10, "omen-agent on db; for the system trust store: trust = true", "db trusts an UNKNOWN root "+foreign)
 
 	wider.follow("omen init", "NAME", "new").ends(0, `"Omen Root CA", in new_root, for only third.test, localhost`)
 	typed(t, "ca").ends(10, "not trusted on db, web")

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"crypto/x509"
+	"slices"
+
+	"funlab.casa/omen/internal/joindoc"
+	"funlab.casa/omen/internal/pemtext"
+)
+
+// namedRoots returns the certificates of --pki-root.
+func (i *initializer) namedRoots() []*x509.Certificate {
+	if i.setup.PKIRoot == "" {
+		return nil
+	}
+	roots, err := pemtext.Certificates([]byte(i.setup.PKIRoot))
+	i.bao.To("read the file of --pki-root").Fail(err)
+	return roots
+}
+
+// mountOf returns the entry of a PKI mount for the join document. current is the entry that the
+// document has now, or nil.
+//
+// Anyone who can write to the mount controls its chain, and omen apply brings the document's roots
+// to every host. So the roots of a mount that the fleet already uses change only if the operator
+// names the new root.
+func (i *initializer) mountOf(path string, current *joindoc.Mount) joindoc.Mount {
+	if i.cas[path] == nil {
+		return joindoc.Mount{Path: path} // this plan creates the CA
+	}
+	signer := i.cas[path][0]
+	inUse := current != nil && current.Path == path
+	for _, named := range i.namedRoots() {
+		alreadyPinned := inUse && slices.ContainsFunc(current.Roots(), named.Equal)
+		if joindoc.IsRoot(named) && !alreadyPinned && i.leadsTo(signer, named) {
+			return i.adopt(path, named)
+		}
+	}
+	if inUse && slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool { return i.leadsTo(signer, root) }) {
+		return *current // with both roots, if the CA is being replaced
+	}
+	root := i.rootOf(path)
+	if root == nil {
+		return joindoc.Mount{Path: path}
+	}
+	if inUse {
+		i.bao.Failf(otherRootHint(path), "the CA of %s is no longer below the fleet's root, but below %q (SHA-256 %s)", path, nameOf(root), fingerprint(root))
+	}
+	return i.adopt(path, root)
+}
+
+// adopt returns the entry for a root that omen has not created, and shows its fingerprint.
+func (i *initializer) adopt(path string, root *x509.Certificate) joindoc.Mount {
+	i.note("hosts will trust the root %q of %s (SHA-256 %s)", nameOf(root), path, fingerprint(root))
+	return joindoc.Mount{Path: path, Root: encode(root)}
+}
+
+// otherRootHint is for a mount whose CA is not below a root of the join document.
+func otherRootHint(mount string) string {
+	return "anyone who can write to " + mount + " can cause this. If you did not replace the CA, restore its default issuer. " +
+		"If you did, name your own copy of the new root: omen init --pki-root FILE"
+}
+
+// leadsTo reports whether ca is root, or has a path to root through the known CAs.
+func (i *initializer) leadsTo(ca, root *x509.Certificate) bool {
+	reached := []*x509.Certificate{ca}
+	for at := 0; at < len(reached); at++ {
+		if signs(root, reached[at]) {
+			return true
+		}
+		for _, above := range i.known {
+			if !slices.ContainsFunc(reached, above.Equal) && signs(above, reached[at]) {
+				reached = append(reached, above)
+			}
+		}
+	}
+	return false
+}
+
+// rootOf follows the CA of a mount up to its root. It stops the client and returns nil if the root is unknown.
+func (i *initializer) rootOf(path string) *x509.Certificate {
+	ca := i.cas[path][0]
+	signed := func(above *x509.Certificate) bool { return ca.CheckSignatureFrom(above) == nil }
+	for range 8 { // longer than any chain that a client accepts
+		if signed(ca) {
+			return ca
+		}
+		if at := slices.IndexFunc(i.known, signed); at >= 0 {
+			ca = i.known[at]
+		}
+	}
+	i.bao.Failf("name the file with the root: --pki-root FILE",
+		"the chain of %s ends in %q, which is not a root certificate, and OpenBao does not have the CA above it", path, ca.Subject)
+	return nil
+}
+
+// noteUnlimited warns of the intermediates of a mount for which [isUnlimited] holds.
+func (i *initializer) noteUnlimited(m joindoc.Mount) {
+	if i.cas[m.Path] == nil {
+		return
+	}
+	for _, ca := range unlimitedIntermediates(i.bao.CAs(m.Path), m.Roots()) {
+		i.note("%s. To fix this, %s", describeUnlimited(ca.Certificate(), ca.Mount), unlimitedHint)
+	}
+}
