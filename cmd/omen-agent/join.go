@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/join"
 	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/internal/program"
@@ -80,7 +81,13 @@ func joinedText(w io.Writer, done *join.Joined) {
 		}
 	}
 	for _, root := range done.SystemRoots {
-		plain.Fprintf(w, "%s\t%s is trusted by all programs\n", program.Trust, root.Name)
+		plain.Fprintf(w, "%s\t%s is in the system trust store\n", program.Trust, root.Name)
+	}
+	if len(done.SystemRoots) > 0 {
+		plain.Fprintf(w, "\tnote: %s\n", program.TrustReachNote)
+	}
+	if slices.ContainsFunc(done.SystemRoots, func(root agent.SystemRoot) bool { return len(root.Domains) > 0 }) {
+		plain.Fprintf(w, "\tnote: %s\n", program.TrustLimitNote)
 	}
 	for _, s := range done.Secrets {
 		plain.Fprintf(w, "%s\t%s\n", program.Secret+s.Name, secretText(s))

@@ -44,7 +44,7 @@ func statusText(p page, s *agent.Status, now time.Time) {
 	secretsText(p, s.Secrets)
 	authoritiesText(p, s, now)
 	for _, root := range s.SystemRoots {
-		p.row("trusted", root.Name+" in all programs", "for "+cmp.Or(strings.Join(root.Domains, ", "), "any name"), root.File)
+		p.row("trusted", root.Name+" in the system trust store", "for "+cmp.Or(strings.Join(root.Domains, ", "), "any name"), root.File)
 	}
 	readersText(p, s.NoTPMKeys)
 	renewalText(p, s, now)

@@ -17,7 +17,10 @@ type joinLineCommand struct {
 // Help is the longer text of omen join-line --help.
 func (*joinLineCommand) Help() string {
 	return `Run the printed command on the host as root, or put it into cloud-init or Ansible. It contains no secret, and is the
-same for all hosts with these programs. The host shows a code, which you enter in omen approve HOST.`
+same for all hosts with these programs. The host shows a code, which you enter in omen approve HOST.
+
+trust adds the fleet's root to the system trust store. Running programs, browsers, Node.js and Python's certifi do
+not see it there. Java and Erlang ignore the root's domain limit, and Mbed TLS cannot load a root that has one.`
 }
 
 // Run prints the line, and nothing else on standard output.

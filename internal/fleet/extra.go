@@ -80,7 +80,7 @@ func (c *comparison) drops(d *Difference, h *Host, r *report.Report) (words []st
 	return words
 }
 
-// noteTrust says in the plan that a host begins to trust the root, and warns if that has no limits.
+// noteTrust says in the plan that a host begins to trust the root, and what that does and does not protect.
 func (c *comparison) noteTrust(d *Difference, h *Host, r *report.Report) {
 	if !d.Joins && !d.New || !slices.ContainsFunc(Minus(h.extras(), reportedExtras(r)...), isTrust) {
 		return
@@ -89,7 +89,11 @@ func (c *comparison) noteTrust(d *Difference, h *Host, r *report.Report) {
 	if h.AnyName && slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return !issuer.LimitsNames(root) }) {
 		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
 	}
-	d.other("trusts the root in all programs%s", warning)
+	d.other("adds the root to the system trust store%s", warning)
+	c.diff.Remarks = Union(c.diff.Remarks, "trust: "+program.TrustReachNote)
+	if slices.ContainsFunc(c.observed.PKI.Roots(), issuer.LimitsNames) {
+		c.diff.Remarks = Union(c.diff.Remarks, "trust: "+program.TrustLimitNote)
+	}
 }
 
 // compareExtras has a host join again for the words that it lacks, or is to give up.

@@ -3,6 +3,9 @@
 package fleet
 
 import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/sha256"
 	"crypto/x509"
 	"fmt"
@@ -13,6 +16,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/program"
 	"funlab.casa/omen/test/authority"
 )
 
@@ -49,6 +53,7 @@ func TestExtras(t *testing.T) {
 		again  = "~ a  joins again by ssh to root@a"
 		restic = "secrets = [\"restic\"]\n"
 		trust  = "trust = true\n"
+		reach  = "trust: " + program.TrustReachNote
 		wide   = "trust = \"any name\"\n"
 	)
 	state := func(s report.SecretState) func(*Observed) {
@@ -62,14 +67,14 @@ func TestExtras(t *testing.T) {
 	}{
 		"as the file says":           {had: restic + trust, file: restic + trust},
 		"a new secret":               {file: restic, want: []string{again + "; may read the secret restic", "! lacks secret:restic nginx secret:restic"}},
-		"new trust":                  {file: trust, want: []string{again + "; trusts the root in all programs", "! lacks trust nginx trust"}},
+		"new trust":                  {file: trust, want: []string{again + "; adds the root to the system trust store", reach, "! lacks trust nginx trust"}},
 		"any name, as the file says": {had: wide, file: wide},
-		"narrower trust":             {had: wide, file: trust, prune: true, want: []string{again + "; trusts the root in all programs", "! lacks trust nginx trust"}},
-		"wider trust":                {had: trust, file: wide, want: []string{again + "; trusts the root in all programs", "! lacks trust-any-name nginx trust-any-name"}},
+		"narrower trust":             {had: wide, file: trust, prune: true, want: []string{again + "; adds the root to the system trust store", reach, "! lacks trust nginx trust"}},
+		"wider trust":                {had: trust, file: wide, want: []string{again + "; adds the root to the system trust store", reach, "! lacks trust-any-name nginx trust-any-name"}},
 		"any name is taken back":     {had: wide, file: "trust = false\n", want: []string{again, "! still has trust-any-name nginx no-trust-any-name"}},
 		"an agent without reports": {
 			file: trust, bend: func(o *Observed) { h := o.Hosts["a"]; h.Report = nil; o.Hosts["a"] = h },
-			want: []string{again + "; trusts the root in all programs",
+			want: []string{again + "; adds the root to the system trust store", reach,
 				"a: omen-agent must be newer than v0.2 for trust; OpenBao does not know which version it is", "! is not known to have joined with trust nginx trust"},
 		},
 		"lines are gone": {had: restic + trust, want: []string{
@@ -159,6 +164,25 @@ func TestTrustNeedsLimits(t *testing.T) {
 	}
 	if got := said(compared(t, parsed(t, oneHost+"trust = \"any name\"\n"), there, Options{})); !strings.Contains(got[0], "pose as any website") {
 		t.Error(got)
+	}
+}
+
+func TestTrustCaveatsAppearOncePerPlan(t *testing.T) {
+	there := serving(t)
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	limited := &x509.Certificate{IsCA: true, BasicConstraintsValid: true, PermittedDNSDomains: []string{"example.test"}}
+	der, err := x509.CreateCertificate(rand.Reader, limited, limited, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	there.PKI.Root = string(authority.CertificatePEM(der))
+	file := parsed(t, oneHost+"trust = true\n[host.b]\nnginx = \"b.example.test\"\ntrust = true\n")
+	want := []string{"trust: " + program.TrustReachNote, "trust: " + program.TrustLimitNote}
+	if got := compared(t, file, there, Options{}).Remarks; !slices.Equal(got, want) {
+		t.Errorf("the notes are %q, want %q", got, want)
 	}
 }
 

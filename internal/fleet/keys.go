@@ -38,7 +38,8 @@ var commonKeys = []key{
 	{"boot", "What to do if a host boots another state than before: watch records it, enforce refuses the host.",
 		map[string]any{"enum": []any{string(BootWatch), string(BootEnforce)}}},
 	{"ttl", "Lifetime of certificates, 5m to 2160h; usually 24h.", map[string]any{"type": "string", "pattern": "^([0-9]+(h|m|s|d))+$"}},
-	{"trust", "true adds the fleet's root to the system's trust store, false removes it. A root without name limits needs \"any name\".",
+	{"trust", "true adds the fleet's root to the system's trust store, false removes it. A root without name limits needs \"any name\". " +
+		"Running programs, browsers, Node.js and Python's certifi do not see the root. Java and Erlang ignore its name limits, and Mbed TLS cannot load a root that has any.",
 		map[string]any{"enum": []any{true, false, anyName}}},
 	{"secrets", "Names of the secrets that the host gets as files, from kv/hosts/HOST/NAME or else kv/shared/NAME.",
 		map[string]any{"anyOf": []any{textForm, map[string]any{"type": "array", "items": textForm}}}},

@@ -25,7 +25,7 @@ func OpenBao(bao *openbao.Client, wish Wish) *Found {
 		h := f.enrolled(known, granted(bao, policies[i], named[known.Name]), wish)
 		h.Secrets, h.Quarantine = fleet.SecretsIn(policies[i], h.Name), h.Names["tenant"] != nil && policies[i].Write(quarantine.Path(bao.Auth))
 		if r := known.Reported(); r != nil && len(r.SystemRoots) > 0 {
-			f.remark("%s says that it trusts the root in all programs: add trust = %s to keep that", h.Name, map[bool]string{false: "true", true: `"any name"`}[r.TrustsAnyName])
+			f.remark("%s reports the root in its system trust store: add trust = %s to keep that", h.Name, map[bool]string{false: "true", true: `"any name"`}[r.TrustsAnyName])
 		}
 		f.Hosts = append(f.Hosts, h)
 	}

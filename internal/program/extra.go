@@ -25,6 +25,14 @@ const MaxSecrets = 32
 // AnyNameWarning says what trusting a root without name limits means.
 const AnyNameWarning = "whoever controls OpenBao can then pose as any website to that host"
 
+// What a root in the system trust store does not do. Both are shown when a host gets the root.
+const (
+	TrustReachNote = "running programs see a new root in the system trust store only after a restart. " +
+		"Browsers, Node.js and Python's certifi have their own stores, and do not see it"
+	TrustLimitNote = "Java and Erlang ignore the root's domain limit, so whoever has its key can impersonate any site to them. " +
+		"Mbed TLS cannot load the root, and some programs that use it then reject the whole trust store"
+)
+
 // An Extra is a word of a join line that is no program.
 type Extra struct {
 	Kind string // Trust, TrustAnyName, Quarantine or Secret

@@ -43,7 +43,7 @@ func TestTrustAndSecrets(t *testing.T) {
 
 	for _, step := range [][2]string{{`"any name"`, "trust-any-name"}, {"true", "trust"}} {
 		bao.types("sed -i 's/^trust = .*/trust = " + step[0] + "/' fleet.toml")
-		bao.says("10", "omen plan", "trusts the root in all programs")
+		bao.says("10", "omen plan", "adds the root to the system trust store")
 		bao.types("omen apply --yes --wait 3m")
 		web4.says("0", "grep '^profile.*trust' /etc/omen-agent/agent.toml", `^profile = "`+step[1]+`"\s*$`)
 	}

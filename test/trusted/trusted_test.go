@@ -181,7 +181,7 @@ func TestTrustStore(t *testing.T) {
 	m.awaits(refuses("old"))
 
 	m.says("omen-agent renew && " + curl("old") + " && " + java + " | grep omen- && " + refuses("new"))
-	m.says("omen-agent status", "old root in all programs for example.test")
+	m.says("omen-agent status", "old root in the system trust store for example.test")
 	m.says("omen-agent verify", "old root")
 	m.says("omen-agent doctor --all; true", "the system's trust store has the root old root")
 	m.says("echo >/etc/ssl/certs/ca-certificates.crt; ! omen-agent verify", "hint: /usr/sbin/update-ca-certificates")
