@@ -165,7 +165,9 @@ func (*checkCommand) Run(j *job, a *agent.Agent) error {
 	c := a.Config()
 	plain.Fprintf(j.stdout, "%s: ok, %d certificates\n", j.cli.Config, len(c.Certificates))
 	remarks := a.Remarks()
-	for _, err := range []error{agent.CheckEventLog(c.TPM), agent.CheckUnits(j.ctx, c)} {
+	eventLogErr := agent.CheckEventLog(c.TPM)
+	unitsErr := agent.CheckUnits(j.ctx, c)
+	for _, err := range []error{eventLogErr, unitsErr} {
 		if err != nil {
 			remarks = append(remarks, fmt.Sprintf("omen-agent renew will fail here: %v; %s", err, hint(err)))
 		}

@@ -17,7 +17,11 @@ import (
 type detachCommand struct{}
 
 // Run prepares the removal of the package. It needs no agent.toml, which may be gone already.
-func (*detachCommand) Run(j *job) error { return errors.Join(detachSets(j), distrust(j)) }
+func (*detachCommand) Run(j *job) error {
+	setsErr := detachSets(j)
+	rootsErr := distrust(j) // independent: the package is removed even after an error
+	return errors.Join(setsErr, rootsErr)
+}
 
 // distrust takes our roots out of the system's trust store: nothing would do that when they are replaced.
 func distrust(j *job) error {

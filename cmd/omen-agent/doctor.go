@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -32,7 +31,10 @@ func (d *doctorCommand) Run(j *job) error {
 	if d.All || len(d.Check) > 0 {
 		text = resultsText
 	}
-	return cmp.Or(show(j, results, text), diagnosis(results))
+	if err := show(j, results, text); err != nil {
+		return err
+	}
+	return diagnosis(results)
 }
 
 // problemsError means that doctor has found problems.

@@ -16,14 +16,15 @@ type secretsCommand struct{}
 // Run fetches the secrets, and prints how each stands, also after an error.
 func (*secretsCommand) Run(j *job, a *agent.Agent) error {
 	all, failed := a.FetchSecrets(j.ctx)
-	return cmp.Or(failed, show(j, append([]agent.SecretStatus{}, all...), func(w io.Writer, all []agent.SecretStatus) {
+	showErr := show(j, append([]agent.SecretStatus{}, all...), func(w io.Writer, all []agent.SecretStatus) {
 		if len(all) == 0 {
 			plain.Fprintf(w, "%s has no [[secret]]\n", j.cli.Config)
 		}
 		for _, s := range all {
 			plain.Fprintf(w, "%s\t%s\n", s.Name, secretText(s))
 		}
-	}))
+	})
+	return cmp.Or(failed, showErr)
 }
 
 // secretText names the files of a secret, or says why there are none.

@@ -73,7 +73,10 @@ func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, faults 
 		switched: func() {}, now: time.Now, log: log, turn: semaphore.NewWeighted(1), looked: new(atomic.Pointer[lookedReport]),
 	}
 	a.install.Sign, a.install.Open = a.signInTPM, a.unsealOne
-	return a, slices.DeleteFunc([]error{err, a.readTrust(), a.connect()}, func(err error) bool { return err == nil })
+	// The three tables are independent, and a diagnosis lists the faults of all of them.
+	trustErr := a.readTrust()
+	connectErr := a.connect()
+	return a, slices.DeleteFunc([]error{err, trustErr, connectErr}, func(err error) bool { return err == nil })
 }
 
 func (a *Agent) connect() error {

@@ -58,7 +58,8 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 	}
 	for _, c := range a.config.Certificates {
 		_, failed := a.Named(ctx, session, &c)
-		err = errors.Join(err, at(StepSign, c.Name, failed))
+		failed = at(StepSign, c.Name, failed)
+		err = errors.Join(err, failed)
 	}
 	_ = a.tellServices(ctx) // its failures are logged, and are alarms
 	if news := a.nextReport(); news != nil {

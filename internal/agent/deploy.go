@@ -148,7 +148,8 @@ func (s set) finish(ctx context.Context, d *install.Delivery, tell func(install.
 			time.Sleep(time.Second) // another process may be finishing it
 			continue
 		case err != nil:
-			d.Err = errors.Join(d.Err, remedy.Errorf("it goes on; when it has ended, omen-agent.service checks the service, or omen-agent renew", "%w", err))
+			err = remedy.Errorf("it goes on; when it has ended, omen-agent.service checks the service, or omen-agent renew", "%w", err)
+			d.Err = errors.Join(d.Err, err)
 			return d
 		case next == nil:
 			return s.finishedElsewhere(d)
@@ -166,7 +167,9 @@ func (s set) finishedElsewhere(d *install.Delivery) *install.Delivery {
 	d.Reloading, d.Certificates, d.Doubts = nil, now.Certificates, now.Doubts
 	if now.Err != nil || d.Err != nil || now.Generation != d.Generation {
 		d.RolledBack = now.Err == nil
-		d.Err = cmp.Or(d.Err, remedy.Errorf("omen-agent status", "omen-agent.service has rolled it back"))
+		if d.Err == nil {
+			d.Err = remedy.Errorf("omen-agent status", "omen-agent.service has rolled it back")
+		}
 	}
 	return d
 }

@@ -3,7 +3,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -129,7 +128,10 @@ func (s SetState) unreadable() error {
 
 func (s *State) addSet(one SetState) {
 	s.uses(one.Name, one.Generation, len(s.Sets) == 0)
-	s.Sets, s.Err = append(s.Sets, one), cmp.Or(s.Err, one.unreadable())
+	s.Sets = append(s.Sets, one)
+	if s.Err == nil {
+		s.Err = one.unreadable()
+	}
 	s.Unproven, s.Damage = s.Unproven || one.Unproven, append(s.Damage, one.Damage...)
 	s.Doubts, s.Down = append(s.Doubts, one.Doubts...), append(s.Down, one.set.services(one.Down)...)
 	if one.Reloading != nil {

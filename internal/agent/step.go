@@ -3,7 +3,6 @@
 package agent
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -74,14 +73,18 @@ func (e *StepError) LogAttrs() []slog.Attr {
 
 // stepOf returns the first StepError in err, or an empty one.
 func stepOf(err error) *StepError {
-	step, _ := errors.AsType[*StepError](err)
-	return cmp.Or(step, new(StepError))
+	if step, ok := errors.AsType[*StepError](err); ok {
+		return step
+	}
+	return new(StepError)
 }
 
 // ruleOf returns the rule by which the auth method refused, or "".
 func ruleOf(err error) attest.Rule {
-	server, _ := errors.AsType[*bao.Error](err)
-	return cmp.Or(server, new(bao.Error)).Rule
+	if server, ok := errors.AsType[*bao.Error](err); ok {
+		return server.Rule
+	}
+	return ""
 }
 
 // Refused reports a final no of the server, which only an operator can change.

@@ -26,7 +26,11 @@ const (
 
 // CheckAlarmCommand returns why the command of [alarm] cannot be run. It has to be configured.
 func (a *Agent) CheckAlarmCommand() error {
-	return cmp.Or(service.AlarmCommand{Words: a.config.Alarm.Command}.Check(), a.config.Alarm.Untrusted())
+	command := service.AlarmCommand{Words: a.config.Alarm.Command}
+	if err := command.Check(); err != nil {
+		return err
+	}
+	return a.config.Alarm.Untrusted()
 }
 
 // Tell runs the command of [alarm] for an alarm, and waits for its end.
@@ -76,7 +80,10 @@ func (a *Agent) KeepTold(told Told) {
 // writeState replaces a file in the state folder that only one goroutine writes.
 func (a *Agent) writeState(name string, value any) error {
 	text, err := json.Marshal(value)
-	if err = cmp.Or(err, os.MkdirAll(a.tpm.StateDir, 0o700)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(a.tpm.StateDir, 0o700); err != nil {
 		return err
 	}
 	return beneath.WriteFile(filepath.Join(a.tpm.StateDir, name), append(text, '\n'), 0o600)

@@ -4,7 +4,6 @@ package agent
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto"
 	"encoding/asn1"
@@ -72,14 +71,18 @@ func deviceOf(c config.TPM) (device, error) {
 	if d.Uncertified {
 		c.EKCertificate = ""
 	}
-	if err := cmp.Or(
-		load(&d.OwnerAuth, c.OwnerAuthFile, parseAuthValue, authHint),
-		load(&d.EndorsementAuth, c.EndorsementAuthFile, parseAuthValue, authHint),
-		load(&d.EKCertificate, c.EKCertificate, parseEKCertificate,
-			"ek_certificate is one certificate, DER or PEM, as the TPM's vendor delivers it or tpm2_nvread reads it"),
-		load(&d.EKIntermediates, c.EKIntermediates, parseIntermediates,
-			fmt.Sprintf("ek_intermediates is 1 to %d CA certificates as PEM, the issuer of this TPM's first, without the root", attest.MaxIntermediates)),
-	); err != nil {
+	if err := load(&d.OwnerAuth, c.OwnerAuthFile, parseAuthValue, authHint); err != nil {
+		return d, err
+	}
+	if err := load(&d.EndorsementAuth, c.EndorsementAuthFile, parseAuthValue, authHint); err != nil {
+		return d, err
+	}
+	const certificateHint = "ek_certificate is one certificate, DER or PEM, as the TPM's vendor delivers it or tpm2_nvread reads it"
+	if err := load(&d.EKCertificate, c.EKCertificate, parseEKCertificate, certificateHint); err != nil {
+		return d, err
+	}
+	intermediatesHint := fmt.Sprintf("ek_intermediates is 1 to %d CA certificates as PEM, the issuer of this TPM's first, without the root", attest.MaxIntermediates)
+	if err := load(&d.EKIntermediates, c.EKIntermediates, parseIntermediates, intermediatesHint); err != nil {
 		return d, err
 	}
 	if err := (*host.Config)(&d).Check(); err != nil {
@@ -96,14 +99,20 @@ func parseAuthValue(text []byte) (host.AuthValue, error) {
 func parseEKCertificate(text []byte) ([]byte, error) {
 	if strings.Contains(pemtext.Plain(text), "-----BEGIN ") {
 		all, err := pemtext.Blocks(text)
-		if err != nil || len(all) != 1 {
-			return nil, cmp.Or(err, fmt.Errorf("%d certificates", len(all)))
+		if err != nil {
+			return nil, err
+		}
+		if len(all) != 1 {
+			return nil, fmt.Errorf("%d certificates", len(all))
 		}
 		text = all[0]
 	}
 	der, rest, err := attest.CutCertificate(text)
-	if err != nil || len(attest.CutFilling(rest)) > 0 {
-		return nil, cmp.Or(err, fmt.Errorf("%d bytes after the certificate", len(rest)))
+	if err != nil {
+		return nil, err
+	}
+	if len(attest.CutFilling(rest)) > 0 {
+		return nil, fmt.Errorf("%d bytes after the certificate", len(rest))
 	}
 	return der, checkCertificate(der)
 }
@@ -113,7 +122,10 @@ func parseIntermediates(text []byte) ([][]byte, error) {
 	if err == nil && len(all) > attest.MaxIntermediates {
 		err = fmt.Errorf("%d certificates", len(all))
 	}
-	return all, cmp.Or(each(all, checkCertificate), err)
+	if invalid := each(all, checkCertificate); invalid != nil {
+		return all, invalid
+	}
+	return all, err
 }
 
 // checkCertificate does not look inside: a vendor's certificate may be odd, and the server judges it.

@@ -3,7 +3,6 @@
 package bao
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -193,7 +192,10 @@ func (p *pass) verdict(ctx context.Context) error {
 	var best *Error
 	for _, kind := range telling {
 		for _, c := range p.all {
-			failure := cmp.Or(c.failure, p.rests.of(c.node).failure) // a resting node was not asked
+			failure := c.failure
+			if failure == nil { // a resting node was not asked
+				failure = p.rests.of(c.node).failure
+			}
 			if failure == nil || failure.Kind != kind {
 				continue
 			}

@@ -3,7 +3,6 @@
 package config
 
 import (
-	"cmp"
 	"errors"
 	"path/filepath"
 	"reflect"
@@ -47,8 +46,16 @@ func (c *Certificate) check(i int) *fault {
 	case c.AgentVersion != "" && !version.MatchString(c.AgentVersion):
 		return at("agent_version", "use a version such as agent_version = \"0.2.9\"", "agent_version = %q", c.AgentVersion)
 	}
-	return cmp.Or(c.checkProgram(i), c.checkNames(at), c.checkBundles(at),
-		at.file("anchor", &c.Anchor, required, "name a PEM file with the root certificate for this certificate's chain"))
+	if f := c.checkProgram(i); f != nil {
+		return f
+	}
+	if f := c.checkNames(at); f != nil {
+		return f
+	}
+	if f := c.checkBundles(at); f != nil {
+		return f
+	}
+	return at.file("anchor", &c.Anchor, required, "name a PEM file with the root certificate for this certificate's chain")
 }
 
 // checkProgram looks at what is said of the program: its profile, its files, and how it is told.
@@ -62,7 +69,13 @@ func (c *Certificate) checkProgram(i int) *fault {
 	case c.isTrust():
 		return nil
 	}
-	return cmp.Or(c.checkProfile(i, at), c.checkKey(at), c.Service.check(i))
+	if f := c.checkProfile(i, at); f != nil {
+		return f
+	}
+	if f := c.checkKey(at); f != nil {
+		return f
+	}
+	return c.Service.check(i)
 }
 
 func (c *Certificate) checkProfile(i int, at table) *fault {
@@ -95,8 +108,16 @@ func (c *Certificate) checkRoot(i int, at table) *fault {
 			return at(about.key, "remove the line: profile "+c.Profile+" has no certificate, it only installs the root", "%s is not supported in a table without a certificate", about.key)
 		}
 	}
-	return cmp.Or(c.checkProfile(i, at), c.Service.check(i), c.checkBundles(at),
-		at.file("anchor", &c.Anchor, required, "name a PEM file with the root of the servers' certificates"))
+	if f := c.checkProfile(i, at); f != nil {
+		return f
+	}
+	if f := c.Service.check(i); f != nil {
+		return f
+	}
+	if f := c.checkBundles(at); f != nil {
+		return f
+	}
+	return at.file("anchor", &c.Anchor, required, "name a PEM file with the root of the servers' certificates")
 }
 
 // maxNames bounds the further names, and the addresses, of one certificate.

@@ -3,7 +3,6 @@
 package config
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -185,12 +184,18 @@ func (c *Config) checkTPM() *fault {
 	case t.EKIntermediates != "":
 		return at("ek_intermediates", "remove one of the two lines", "ek_intermediates together with ek_certificate = \"none\"")
 	}
-	const hint = "name a file with the authorisation value, mode 0600"
-	return cmp.Or(certificate,
-		at.file("ek_intermediates", &t.EKIntermediates, optional, "name a PEM file with the vendor's CA certificates, "+
-			"starting with the issuer of this TPM's certificate"),
-		at.file("owner_auth_file", &t.OwnerAuthFile, optional|secret, hint),
-		at.file("endorsement_auth_file", &t.EndorsementAuthFile, optional|secret, hint))
+	if certificate != nil {
+		return certificate
+	}
+	const intermediatesHint = "name a PEM file with the vendor's CA certificates, starting with the issuer of this TPM's certificate"
+	const authHint = "name a file with the authorisation value, mode 0600"
+	if f := at.file("ek_intermediates", &t.EKIntermediates, optional, intermediatesHint); f != nil {
+		return f
+	}
+	if f := at.file("owner_auth_file", &t.OwnerAuthFile, optional|secret, authHint); f != nil {
+		return f
+	}
+	return at.file("endorsement_auth_file", &t.EndorsementAuthFile, optional|secret, authHint)
 }
 
 func (c *Config) checkPKI() *fault {
@@ -209,10 +214,11 @@ func (b *Boot) check() *fault {
 
 func (c *Config) checkKeylime() *fault {
 	k, at := &c.Keylime, in("keylime", 0)
-	return cmp.Or(
-		at.file("client_ca", &k.ClientCA, optional, "name a PEM file with the root of the CA for Keylime's client certificates"),
-		at.file("server_ca", &k.ServerCA, optional, "name a PEM file with the root and intermediates of the "+
-			"CA for Keylime's server certificates"))
+	if f := at.file("client_ca", &k.ClientCA, optional, "name a PEM file with the root of the CA for Keylime's client certificates"); f != nil {
+		return f
+	}
+	return at.file("server_ca", &k.ServerCA, optional, "name a PEM file with the root and intermediates of the "+
+		"CA for Keylime's server certificates")
 }
 
 // maxReaders bounds what a person vouches for by name.
@@ -242,11 +248,14 @@ func (c *Config) checkCertificates() *fault {
 	if len(c.Certificates) > attest.MaxKeys {
 		return in("certificate", attest.MaxKeys)("", "a host can have at most 16", "too many certificates: %d", len(c.Certificates))
 	}
-	var unique, together *fault
-	for i := range c.Certificates {
-		unique, together = cmp.Or(unique, c.checkUnique(i)), cmp.Or(together, c.checkTogether(i))
+	for _, check := range []func(int) *fault{c.checkUnique, c.checkTogether} {
+		for i := range c.Certificates {
+			if f := check(i); f != nil {
+				return f
+			}
+		}
 	}
-	return cmp.Or(unique, together)
+	return nil
 }
 
 // checkUnique refuses a name, profile, folder or bundle that an earlier certificate has.

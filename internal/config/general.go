@@ -3,7 +3,6 @@
 package config
 
 import (
-	"cmp"
 	"fmt"
 	"path/filepath"
 	"regexp"
@@ -88,7 +87,10 @@ func (c *Certificate) checkGeneral(i int, at table) *fault {
 	case c.AgentVersion != "":
 		return at("agent_version", "remove the line: it is only for profile keylime-agent", "agent_version is not supported for profile general")
 	}
-	return cmp.Or(c.checkFiles(i), c.checkAction(i))
+	if f := c.checkFiles(i); f != nil {
+		return f
+	}
+	return c.checkAction(i)
 }
 
 var (
@@ -115,8 +117,10 @@ func (c *Certificate) checkFiles(i int) *fault {
 	if err := untrusted(trustedWay(f.Folder)); err != nil {
 		return at("folder", "use a folder that only root can change, such as \"/etc/nginx/omen\"; or chown root: and chmod go-w what the message names", "folder %q: %w", f.Folder, err)
 	}
-	return cmp.Or(c.checkFileNames(at),
-		at.file("pkcs12_password_file", &f.PasswordFile, optional|secret, "name a file that contains only the password, mode 0600"))
+	if invalid := c.checkFileNames(at); invalid != nil {
+		return invalid
+	}
+	return at.file("pkcs12_password_file", &f.PasswordFile, optional|secret, "name a file that contains only the password, mode 0600")
 }
 
 // checkFileNames refuses names that would meet one another, or what is in every set.
