@@ -16,6 +16,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/unitfile"
@@ -292,10 +293,13 @@ func (h host) hasUnit(name string) bool {
 	return template != "" && h.hasUnit(template)
 }
 
+// maxPasswd bounds /etc/passwd, in bytes.
+const maxPasswd = 16 << 20
+
 // hasUser reports whether /etc/passwd has a user, of "user" or "user:group": packages add theirs
 // there.
 func (h host) hasUser(owner string) bool {
-	text, err := os.ReadFile(string(h) + "/etc/passwd")
+	text, err := beneath.ReadFile(string(h)+"/etc/passwd", maxPasswd)
 	name, _, _ := strings.Cut(owner, ":")
 	return err == nil && strings.Contains("\n"+string(text), "\n"+name+":")
 }
