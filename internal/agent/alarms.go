@@ -58,6 +58,9 @@ type Alarm struct {
 
 // raiseAlarms raises those that follow from the disk.
 func (s *State) raiseAlarms() {
+	if s.memory != nil && s.memory.unreadable != nil {
+		s.raise(AlarmRenewal, alarm.Warning, "", "cannot read the saved status, so failures may be missing here: "+s.memory.unreadable.Error())
+	}
 	for _, c := range s.Certificates {
 		s.raiseFor(c)
 	}

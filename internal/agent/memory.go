@@ -10,12 +10,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
-
-	"github.com/gofrs/flock"
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install/beneath"
@@ -31,7 +29,6 @@ const (
 	// memoryVersion changes when a key changes its meaning, not when one is added.
 	memoryVersion = 1
 	maxMemory     = 4 << 20 // bytes
-	lockTimeout   = time.Minute
 )
 
 // memory is what the agent remembers on the disk. Its loss stops no renewal and causes none. The
@@ -49,7 +46,8 @@ type memory struct {
 	Secrets      map[string]secretRecord `json:"secrets,omitempty"`       // by name
 	SecretTables string                  `json:"secret_tables,omitempty"` // that were used last; see secretTables
 
-	oldFiles []string // of earlier releases, found beside it
+	oldFiles   []string // of earlier releases, found beside it
+	unreadable error    // why a state file could not be read; it must not be replaced then
 }
 
 // basis is what certificates were made from.
@@ -72,30 +70,38 @@ const (
 	maxCooldown = time.Hour
 )
 
-// recall reads the memory. A file that is damaged, or of a later version, counts as lost.
+// recall reads the state files. A file that is damaged, or of a later version, counts as lost. So does
+// one that cannot be read, but the result then says so in its field unreadable.
 func (a *Agent) recall() *memory {
 	m := new(memory)
-	entries, _ := os.ReadDir(a.tpm.StateDir) // the file in it has the same error
+	names, listErr := namesIn(a.tpm.StateDir)
 	err := readJSON(filepath.Join(a.tpm.StateDir, memoryName), m)
 	if m.Version > memoryVersion {
 		m, err = new(memory), fmt.Errorf("written by a later version, in form %d", m.Version)
 	}
-	for _, entry := range entries {
-		if name := entry.Name(); name != memoryName && name != host.RecordName && filepath.Ext(name) == ".json" {
-			err = errors.Join(err, m.readOld(a.tpm.StateDir, name))
+	errs := []error{err, listErr}
+	for _, name := range names {
+		if name != memoryName && name != host.RecordName && filepath.Ext(name) == ".json" {
+			errs = append(errs, m.readOld(a.tpm.StateDir, name))
 		}
 	}
-	if err != nil {
+	if err := errors.Join(errs...); err != nil {
 		a.log.Warn("cannot read the saved status", "error", err)
+	}
+	if i := slices.IndexFunc(errs, isUnreadable); i >= 0 {
+		m.unreadable = errs[i]
 	}
 	m.Announced = slices.DeleteFunc(m.Announced, func(one Announcement) bool { return a.now().After(one.Until) })
 	return m
 }
 
+// isUnreadable reports whether the kernel refused to read a file. Unlike a damaged file, such a file
+// may be intact.
+func isUnreadable(err error) bool { return errors.As(err, new(syscall.Errno)) }
+
 // keepsSecrets reports that this host has fetched secrets, by any configuration, and has not removed them all.
 func (a *Agent) keepsSecrets() bool {
-	_, err := os.Lstat(filepath.Join(a.tpm.StateDir, copiesName))
-	return err == nil
+	return mayExist(filepath.Join(a.tpm.StateDir, copiesName))
 }
 
 // readJSON leaves into as it is if the file is absent or damaged.
@@ -112,22 +118,20 @@ func readJSON[T any](path string, into *T) error {
 	return nil
 }
 
-// update changes the memory under a lock on the state folder, so that no process or goroutine
-// undoes another's change. Readers need no lock: the file is replaced in one step.
+// update changes the state file under a lock on the state directory, so that no process or goroutine
+// undoes another's change. Readers need no lock, because the file is replaced atomically.
 func (a *Agent) update(change func(*memory)) error {
-	folder := a.tpm.StateDir
-	if err := os.MkdirAll(folder, 0o700); err != nil {
+	lock, err := a.lockState(context.Background(), ".")
+	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), lockTimeout)
-	defer cancel()
-	lock := flock.New(folder, flock.SetFlag(os.O_RDONLY))
-	if _, err := lock.TryLockContext(ctx, 5*time.Millisecond); err != nil {
-		return fmt.Errorf("lock %s: %w", folder, err)
-	}
+	defer func() { _ = lock.Close() }() // the lock ends with its descriptor
 	m := a.recall()
+	if m.unreadable != nil {
+		return m.unreadable
+	}
 	change(m)
-	return errors.Join(m.write(folder), lock.Close())
+	return m.write(a.tpm.StateDir)
 }
 
 // remember is update for changes whose loss is only worth a warning.

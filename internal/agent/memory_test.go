@@ -159,3 +159,44 @@ func TestCooldown(t *testing.T) {
 		t.Error("a cooldown of a day counts")
 	}
 }
+
+// makeUnreadable puts a symlink loop at path, which even root cannot open.
+func makeUnreadable(t *testing.T, path string) {
+	t.Helper()
+	if err := os.RemoveAll(path); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(filepath.Base(path), path); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestUnreadableStateFileIsKeptAndRaisesAlarm(t *testing.T) {
+	for _, name := range []string{memoryName, announcedName} {
+		a := remembering(t.TempDir())
+		a.remember(func(m *memory) { m.Host = "spire" })
+		path := filepath.Join(a.tpm.StateDir, name)
+		makeUnreadable(t, path)
+		if err := a.update(func(*memory) {}); err == nil {
+			t.Errorf("%s: the update succeeded", name)
+		}
+		if _, err := os.Readlink(path); err != nil {
+			t.Errorf("%s was replaced or removed: %v", name, err)
+		}
+		if alarms := a.State().Alarms; len(alarms) != 1 || !strings.Contains(alarms[0].Reason, path) {
+			t.Errorf("%s: alarms %v", name, alarms)
+		}
+	}
+}
+
+func TestUnreadableKeylimeAlarmsRaiseAlarm(t *testing.T) {
+	a := remembering(t.TempDir())
+	a.config.Keylime.Quarantine = true
+	if err := a.Warden().Raise(nil); err != nil || len(a.State().Alarms) != 0 {
+		t.Fatalf("alarms %v, error %v", a.State().Alarms, err)
+	}
+	makeUnreadable(t, filepath.Join(a.tpm.StateDir, watchedName))
+	if alarms := a.State().Alarms; len(alarms) != 1 || alarms[0].Kind != AlarmVerifier {
+		t.Errorf("alarms %v", alarms)
+	}
+}

@@ -42,21 +42,29 @@ func (m *memory) readOld(folder, name string) (err error) {
 	return err
 }
 
-// replaceOld removes the old files. Announcements keep a copy in theirs while they last. They are
-// the only part that a host cannot find out again, after a downgrade or a power cut.
-func (m *memory) replaceOld(folder string) (err error) {
+// replaceOld removes the old files. Announcements keep a copy in their old file while they last,
+// because they are the only part that a host cannot recover after a downgrade or a power cut.
+func (m *memory) replaceOld(folder string) error {
+	var errs []error // the files are independent of each other
 	for _, name := range m.oldFiles {
 		if name != announcedName || len(m.Announced) == 0 {
-			err = errors.Join(err, os.Remove(filepath.Join(folder, name)))
+			errs = append(errs, os.Remove(filepath.Join(folder, name)))
 		}
 	}
-	if len(m.Announced) == 0 {
+	if len(m.Announced) > 0 {
+		errs = append(errs, m.writeAnnounced(folder))
+	}
+	return errors.Join(errs...)
+}
+
+func (m *memory) writeAnnounced(folder string) error {
+	text, err := json.Marshal(m.Announced)
+	if err != nil {
 		return err
 	}
 	path := filepath.Join(folder, announcedName)
-	text, failed := json.Marshal(m.Announced)
-	if old, _ := beneath.ReadFile(path, maxMemory); failed == nil && !bytes.Equal(old, text) {
-		failed = beneath.WriteFileSynced(path, text, 0o600)
+	if old, _ := beneath.ReadFile(path, maxMemory); bytes.Equal(old, text) {
+		return nil
 	}
-	return errors.Join(err, failed)
+	return beneath.WriteFileSynced(path, text, 0o600)
 }

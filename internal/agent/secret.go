@@ -38,7 +38,8 @@ func (a *Agent) FetchSecrets(ctx context.Context) ([]SecretStatus, error) {
 		return nil, at(StepInstall, "", a.dropSecrets(ctx))
 	}
 	r, err := a.logInForSecrets(ctx)
-	err = errors.Join(err, r.secretsErr, a.tellServices(ctx))
+	reloadErr := a.tellServices(ctx) // also without a login: an earlier process may have changed files
+	err = errors.Join(err, r.secretsErr, reloadErr)
 	if last := a.recall().Reported.Report; last != nil && r.session != nil {
 		if failed := a.sendNews(ctx, r.session, a.withSecrets(last)); failed != nil {
 			a.log.Debug("cannot send the report", "error", failed)
@@ -100,6 +101,7 @@ func (r *renewal) keepSecrets(ctx context.Context) error {
 		if a.secretsSuperseded() {
 			return errors.New("a command has used other [[secret]] tables, and agent.toml has not been read again")
 		}
+		// These steps are independent: secrets are delivered even if the disk accepts no changes.
 		unmade := os.MkdirAll(a.copyPath(""), 0o700)
 		dropped := a.dropUnconfigured()
 		single = r.keepEach(ctx)
@@ -212,7 +214,8 @@ func (a *Agent) withdrawSecrets(refusal error) {
 
 // removeSecrets removes the files and the sealed copies of all secrets, also of earlier configurations.
 func (a *Agent) removeSecrets() error {
-	if len(a.keptSecrets()) == 0 && !a.keepsSecrets() {
+	names, err := a.keptSecrets()
+	if err == nil && len(names) == 0 && !a.keepsSecrets() {
 		return nil
 	}
 	return a.withSecretsLock(context.Background(), func() error { return a.removeExcept(nil) })
@@ -287,8 +290,9 @@ func (a *Agent) restoreSecrets(ctx context.Context, late bool) (names []string, 
 				if !a.awaitsUnsealing(s) {
 					continue
 				}
-				failed := open.restore(ctx, &s, late)
-				if err = errors.Join(err, ofSecret(s.Name, failed)); failed == nil {
+				failed := ofSecret(s.Name, open.restore(ctx, &s, late))
+				err = errors.Join(err, failed)
+				if failed == nil {
 					names = append(names, s.Name)
 				}
 			}

@@ -66,6 +66,15 @@ func (h secretHost) file(name string) string {
 	return filepath.Join(h.root(), config.SecretsFolder, name)
 }
 
+func (h secretHost) list(dir string) []string {
+	h.t.Helper()
+	names, err := namesIn(h.file(dir))
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return names
+}
+
 // want wants this value, with a sealed copy; for "", neither.
 func (h secretHost) want(when, value string) {
 	h.t.Helper()
@@ -131,8 +140,8 @@ func TestHalfWrittenSecret(t *testing.T) {
 	h.server.script = []string{string(attest.RuleBootPolicy)}
 	h.tendSecrets(t.Context())
 	err := h.CheckIn(t.Context())
-	if text, _ := os.ReadFile(told); string(text) != "new" || !Refused(err) || len(namesIn(h.file("wifi"))) != 1 {
-		t.Errorf("told %q, files %v, %v", text, namesIn(h.file("wifi")), err)
+	if text, _ := os.ReadFile(told); string(text) != "new" || !Refused(err) || len(h.list("wifi")) != 1 {
+		t.Errorf("told %q, files %v, %v", text, h.list("wifi"), err)
 	}
 }
 
@@ -178,8 +187,8 @@ func TestOnlySecretsAreRemoved(t *testing.T) {
 	if err := h.removeSecrets(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(key); err != nil || len(namesIn(h.file(""))) != 1 {
-		t.Errorf("%v, %v", err, namesIn(h.file("")))
+	if _, err := os.Stat(key); err != nil || len(h.list("")) != 1 {
+		t.Errorf("%v, %v", err, h.list(""))
 	}
 }
 

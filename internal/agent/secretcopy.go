@@ -69,8 +69,12 @@ func (h heldSecret) encode() []byte {
 
 // sealedDigest ties a value and [seal] to the file that was made of them. It shows without the TPM
 // that a copy is up to date. It is never written to a disk, where it would let others guess a value.
+// It returns "" if the copy cannot be read.
 func (a *Agent) sealedDigest(h heldSecret) string {
-	file, _ := beneath.ReadFile(a.copyPath(h.Name), maxCopy) // without one the digest is another
+	file, err := beneath.ReadFile(a.copyPath(h.Name), maxCopy)
+	if err != nil {
+		return ""
+	}
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(h.encode(), "%v%x", a.config.Seal, sha256.Sum256(file))))
 }
 
@@ -100,19 +104,24 @@ func (s *sealer) keep(ctx context.Context, secret *config.Secret, values bao.Val
 		return at(StepInstall, "", err)
 	}
 	digest := a.sealedDigest(h)
-	if note, _ := a.note(h.Name); s.renews || note.Sealed != digest {
-		if digest, err = "", s.sealCopy(ctx, h); err == nil {
+	note, _, _ := a.note(h.Name) // without a note, the value is sealed again
+	var sealErr error
+	if s.renews || digest == "" || note.Sealed != digest {
+		digest = ""
+		sealErr = s.sealCopy(ctx, h)
+		if sealErr == nil {
 			digest = a.sealedDigest(h)
 		}
 	}
-	return cmp.Or(at(StepInstall, "", a.writeSecret(h, digest, true)), err)
+	writeErr := at(StepInstall, "", a.writeSecret(h, digest, true))
+	return cmp.Or(writeErr, sealErr)
 }
 
 // keepLast seals the last value again if this is a renewal, so that it follows announcements too.
 // It takes the value from the copy: the files are their owner's, who may have changed them.
 func (s *sealer) keepLast(ctx context.Context, secret *config.Secret) error {
-	if _, err := os.Lstat(s.agent.copyPath(secret.Name)); err != nil || !s.renews {
-		return nil //nolint:nilerr // there is no last value, or nothing to do
+	if !s.renews || !mayExist(s.agent.copyPath(secret.Name)) {
+		return nil
 	}
 	s.open = cmp.Or(s.open, &unsealer{agent: s.agent, prover: s.prover})
 	h, err := s.open.read(ctx, secret)
@@ -176,11 +185,16 @@ func (a *Agent) changeCopies(change func(*beneath.Dir) error) error {
 		return err
 	}
 	defer dir.Close()
-	return cmp.Or(change(dir), dir.Sync())
+	if err := change(dir); err != nil {
+		return err
+	}
+	return dir.Sync()
 }
 
 func (a *Agent) removeCopy(name string) error {
-	return beneath.IgnoreAbsent(a.changeCopies(func(dir *beneath.Dir) error { return errors.Join(dir.Remove(name), dir.Remove(unfinished)) }))
+	return beneath.IgnoreAbsent(a.changeCopies(func(dir *beneath.Dir) error {
+		return each([]string{name, unfinished}, dir.Remove)
+	}))
 }
 
 // copyPath returns the file of a secret's sealed copy, or for "" the folder of all.
@@ -198,11 +212,17 @@ type unsealer struct {
 // restore writes the files of a secret from its copy. The service is told if that is late, or not
 // the first time since the boot.
 func (u *unsealer) restore(ctx context.Context, s *config.Secret, late bool) error {
+	note, again, err := u.agent.note(s.Name)
+	if err != nil {
+		return at(StepInstall, "", err)
+	}
+	if note.Gone {
+		return at(StepInstall, "", errors.New("it was removed, so its sealed copy is not used"))
+	}
 	h, err := u.read(ctx, s)
 	if err != nil {
 		return at(StepKey, "", err)
 	}
-	_, again := u.agent.note(s.Name)
 	return at(StepInstall, "", u.agent.writeSecret(h, u.agent.sealedDigest(h), late || again))
 }
 

@@ -4,11 +4,9 @@ package agent
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -16,9 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
-
-	"github.com/gofrs/flock"
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install/beneath"
@@ -44,20 +39,28 @@ type secretNote struct {
 
 func noteName(secret string) string { return "." + secret + ".json" }
 
-// note returns the note of a secret; a damaged one counts as absent.
-func (a *Agent) note(secret string) (note secretNote, there bool) {
+// note returns the note of a secret. A damaged note counts as absent; an unreadable one is an error.
+func (a *Agent) note(secret string) (note secretNote, exists bool, err error) {
 	var found *secretNote
-	if readJSON(filepath.Join(a.root(), config.SecretsFolder, noteName(secret)), &found) != nil || found == nil {
-		return secretNote{}, false
+	err = readJSON(filepath.Join(a.root(), config.SecretsFolder, noteName(secret)), &found)
+	if isUnreadable(err) {
+		return secretNote{}, false, err
 	}
-	return *found, true
+	if found == nil {
+		return secretNote{}, false, nil
+	}
+	return *found, true, nil
 }
 
 // changeNote changes the note of a secret, under the lock.
 func (a *Agent) changeNote(secret string, change func(*secretNote)) error {
-	old, there := a.note(secret)
+	old, exists, err := a.note(secret)
+	if err != nil {
+		return err
+	}
 	note := old
-	if change(&note); there && note == old {
+	change(&note)
+	if exists && note == old {
 		return nil
 	}
 	text, err := json.Marshal(note)
@@ -73,28 +76,15 @@ func (a *Agent) withSecretsLock(ctx context.Context, do func() error) error {
 	return a.withLock(ctx, "secrets.lock", do)
 }
 
-// withLock calls do under the lock of a file in the state folder.
-func (a *Agent) withLock(ctx context.Context, name string, do func() error) error {
-	if err := os.MkdirAll(a.tpm.StateDir, 0o700); err != nil {
-		return at(StepInstall, "", err)
-	}
-	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
-	defer cancel()
-	lock := flock.New(filepath.Join(a.tpm.StateDir, name))
-	if _, err := lock.TryLockContext(ctx, 20*time.Millisecond); err != nil {
-		return at(StepInstall, "", fmt.Errorf("lock %s: %w", lock.Path(), err))
-	}
-	defer func() { _ = lock.Close() }() // the lock ends with its descriptor
-	return do()
-}
-
 // openSecrets opens the folder of all secrets, and makes it if it is missing.
 func (a *Agent) openSecrets() (*beneath.Dir, error) {
 	above := path.Dir(config.SecretsFolder)
 	dir, err := rundir.Open(a.root(), above)
-	if err == nil {
-		err = cmp.Or(dir.Close(), rundir.Look(a.root(), config.SecretsFolder, true))
+	if err != nil {
+		return nil, err
 	}
+	defer dir.Close()
+	err = rundir.Look(a.root(), config.SecretsFolder, true)
 	if errors.Is(err, rundir.ErrNotMemory) {
 		return nil, remedy.Errorf("mount a tmpfs on "+above+": secrets are never written to a disk", "%s is %w", config.SecretsFolder, rundir.ErrNotMemory)
 	}
@@ -112,7 +102,11 @@ func (a *Agent) openSecret(h heldSecret) (*beneath.Dir, error) {
 		return nil, err
 	}
 	defer all.Close()
-	if _, noted := a.note(h.Name); !noted { // by the note, a removal finds the folder
+	_, noted, err := a.note(h.Name)
+	if err != nil {
+		return nil, err
+	}
+	if !noted { // by the note, a removal finds the folder
 		if err := a.changeNote(h.Name, func(n *secretNote) { n.Writing = true }); err != nil {
 			return nil, err
 		}
@@ -146,7 +140,10 @@ func (a *Agent) writeSecret(h heldSecret, sealed string, tell bool) error {
 		return err
 	}
 	replace := func(f beneath.File) error { return dir.ReplaceBy(dir, unfinished, f) }
-	if err := cmp.Or(each(write, replace), each(remove, dir.Remove)); err != nil {
+	if err := each(write, replace); err != nil {
+		return err
+	}
+	if err := each(remove, dir.Remove); err != nil {
 		return err
 	}
 	if changed {
@@ -177,46 +174,64 @@ func compareFiles(dir *beneath.Dir, h heldSecret) (write []beneath.File, remove 
 	return write, remove, changed || len(remove) > 0, err
 }
 
-// keysOf returns the names of a secret's files.
+// keysOf returns the names of a secret's files. If they cannot be listed, the secret counts as not
+// delivered.
 func (a *Agent) keysOf(s *config.Secret) []string {
-	return slices.DeleteFunc(namesIn(filepath.Join(a.root(), s.Folder())), func(name string) bool { return name == unfinished })
+	names, _ := namesIn(filepath.Join(a.root(), s.Folder()))
+	return slices.DeleteFunc(names, func(name string) bool { return name == unfinished })
 }
 
-// namesIn lists a folder; one that cannot be read is empty.
-func namesIn(folder string) (names []string) {
-	entries, _ := os.ReadDir(folder)
+// namesIn lists a directory. A directory that does not exist is empty.
+func namesIn(dir string) (names []string, err error) {
+	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
 		names = append(names, entry.Name())
 	}
-	return names
+	return names, beneath.IgnoreAbsent(err)
 }
 
-// awaitsUnsealing reports that a secret has a sealed copy, and that its files are missing or half written.
+// mayExist reports whether a file exists or cannot be examined.
+func mayExist(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// awaitsUnsealing reports whether a secret has a sealed copy while its files are missing or half
+// written. It returns true if it cannot tell, so that the attempt to unseal reports the error.
 func (a *Agent) awaitsUnsealing(s config.Secret) bool {
-	if _, err := os.Lstat(a.copyPath(s.Name)); err != nil {
+	if !mayExist(a.copyPath(s.Name)) {
 		return false
 	}
-	note, there := a.note(s.Name)
-	return !note.Gone && (!there || note.Writing || len(a.keysOf(&s)) == 0)
+	note, exists, _ := a.note(s.Name)
+	return !note.Gone && (!exists || note.Writing || len(a.keysOf(&s)) == 0)
+}
+
+// mayHaveSecret reports whether this host has a sealed copy or files of a secret, or cannot tell.
+func (a *Agent) mayHaveSecret(name string) bool {
+	return mayExist(a.copyPath(name)) || mayExist(filepath.Join(a.root(), config.SecretsFolder, noteName(name)))
 }
 
 // keptSecrets returns the secrets that have a sealed copy or a note. Other names in the folder are
 // not ours: a host without secrets may have a certificate that is named "secrets".
-func (a *Agent) keptSecrets() []string {
-	names := namesIn(a.copyPath(""))
-	for _, file := range namesIn(filepath.Join(a.root(), config.SecretsFolder)) {
+func (a *Agent) keptSecrets() ([]string, error) {
+	names, copiesErr := namesIn(a.copyPath(""))
+	files, notesErr := namesIn(filepath.Join(a.root(), config.SecretsFolder))
+	for _, file := range files {
 		if name := strings.TrimSuffix(file[1:], ".json"); file == noteName(name) {
 			names = appendNew(names, name)
 		}
 	}
-	return slices.DeleteFunc(names, func(name string) bool { return !report.ValidName(name) })
+	names = slices.DeleteFunc(names, func(name string) bool { return !report.ValidName(name) })
+	return names, errors.Join(copiesErr, notesErr)
 }
 
 // removeExcept removes all secrets but these, under the lock. With the last one the folders go.
-func (a *Agent) removeExcept(keep []config.Secret) (err error) {
-	for _, name := range a.keptSecrets() {
+func (a *Agent) removeExcept(keep []config.Secret) error {
+	names, err := a.keptSecrets()
+	for _, name := range names { // every secret that can be removed is removed, also after an error
 		if !hasSecret(keep, name) {
-			err = errors.Join(err, a.removeSecret(name))
+			removeErr := a.removeSecret(name)
+			err = errors.Join(err, removeErr)
 		}
 	}
 	if err != nil || len(keep) > 0 {
@@ -230,20 +245,25 @@ func hasSecret(all []config.Secret, name string) bool {
 	return slices.ContainsFunc(all, func(s config.Secret) bool { return s.Name == name })
 }
 
-// removeSecret removes the sealed copy and the files of a secret, under the lock. The files also go
-// if the disk takes no change.
+// removeSecret removes the sealed copy and the files of a secret. The caller holds the lock. The files
+// are removed even if the copy cannot be, as on a read-only disk; the note then blocks the copy.
 func (a *Agent) removeSecret(name string) error {
-	if !slices.Contains(a.keptSecrets(), name) {
+	if !a.mayHaveSecret(name) {
 		return nil
 	}
-	kept := a.removeCopy(name)
+	copyErr := a.removeCopy(name)
 	all, err := beneath.Open(a.root(), config.SecretsFolder)
+	if errors.Is(err, fs.ErrNotExist) {
+		return copyErr
+	}
 	if err != nil {
-		return errors.Join(kept, beneath.IgnoreAbsent(err))
+		return errors.Join(copyErr, err)
 	}
 	defer all.Close()
-	if err := errors.Join(kept, all.RemoveFlat(name)); err != nil {
-		return errors.Join(err, a.changeNote(name, func(n *secretNote) { *n = secretNote{Gone: true} }))
+	filesErr := all.RemoveFlat(name)
+	if copyErr != nil || filesErr != nil {
+		noteErr := a.changeNote(name, func(n *secretNote) { *n = secretNote{Gone: true} })
+		return errors.Join(copyErr, filesErr, noteErr)
 	}
 	a.log.Info("secret removed", "secret", name)
 	return all.Remove(noteName(name))

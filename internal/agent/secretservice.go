@@ -39,8 +39,12 @@ func (a *Agent) tellServices(ctx context.Context) (err error) {
 }
 
 func (a *Agent) tellService(ctx context.Context, s *config.Secret) error {
-	if note, _ := a.note(s.Name); note.Untold == 0 || s.Service.Action == config.NoAct {
+	if s.Service.Action == config.NoAct {
 		return nil
+	}
+	note, _, err := a.note(s.Name)
+	if err != nil || note.Untold == 0 {
+		return err
 	}
 	c, err := service.Find(ctx, service.Spec{Root: a.root(), Unit: s.Service.Unit, Reload: service.Reload{Command: s.Service.Reload}, Masked: true})
 	if errors.Is(err, service.ErrNotFound) {
@@ -75,9 +79,9 @@ func statusOf(ctx context.Context, c service.Controller) (service.Status, error)
 // tellOnce tells a service unless another process has, and notes that. A change that comes
 // meanwhile stays untold.
 func (a *Agent) tellOnce(ctx context.Context, s *config.Secret, c service.Controller) error {
-	note, _ := a.note(s.Name)
-	if note.Untold == 0 || note.Writing {
-		return nil
+	note, _, err := a.note(s.Name)
+	if err != nil || note.Untold == 0 || note.Writing {
+		return err
 	}
 	needed, err := a.needsTelling(ctx, s, c, note.Untold)
 	if err == nil && needed {
@@ -92,8 +96,9 @@ func (a *Agent) tellOnce(ctx context.Context, s *config.Secret, c service.Contro
 // changeUntold changes the note of a secret if it is still about the same change.
 func (a *Agent) changeUntold(ctx context.Context, name string, untold service.Moment, change func(*secretNote)) error {
 	return a.withSecretsLock(ctx, func() error {
-		if note, _ := a.note(name); note.Untold != untold {
-			return nil
+		note, _, err := a.note(name)
+		if err != nil || note.Untold != untold {
+			return err
 		}
 		return a.changeNote(name, change)
 	})

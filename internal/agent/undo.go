@@ -3,7 +3,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,14 +69,24 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		}
 		return err
 	})
+	// Secrets, trusted roots and certificates are removed independently of each other.
+	secretsErr := a.removeSecrets()
 	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 && errors.Is(err, install.ErrNotInstalled) {
-		err, all.Folder, folders = nil, "removed", []string{"secrets"}
+		err = nil
+		if secretsErr == nil {
+			all.Folder = "removed"
+			folders = []string{"secrets"}
+		}
 	}
-	err = errors.Join(err, unread, a.removeSecrets())
+	otherErrs := errors.Join(unread, secretsErr, kept)
+	if otherErrs != nil && errors.Is(err, install.ErrNotInstalled) {
+		err = nil // callers take ErrNotInstalled to mean that nothing is left
+	}
+	err = errors.Join(err, otherErrs)
 	if err := dropMetrics(a.root(), a.config.Metrics.Textfile); err != nil {
 		all.Warnings = append(all.Warnings, "cannot remove the metrics file: "+err.Error())
 	}
-	if err = errors.Join(err, kept); len(folders) == 0 {
+	if len(folders) == 0 {
 		return nil, at(StepInstall, "", err)
 	}
 	if len(folders) > 1 {
@@ -126,7 +135,10 @@ func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
 	if len(a.systemRoots()) > 0 {
 		err = remedy.Errorf("omen-agent uninstall, then omen-agent forget", "the system's trust store has roots of omen-agent")
 	}
-	if err = cmp.Or(err, each(append(a.sets(), orphans...), checkUninstalled)); err != nil {
+	if err != nil {
+		return nil, at(StepInstall, "", err)
+	}
+	if err := each(append(a.sets(), orphans...), checkUninstalled); err != nil {
 		return nil, at(StepInstall, "", err)
 	}
 	if err := a.removeSecrets(); err != nil {

@@ -22,6 +22,7 @@ import (
 	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/alarm"
 	"funlab.casa/omen/internal/bao"
 )
 
@@ -132,7 +133,7 @@ func (w *Warden) Raise(alarms []Alarm) error { return w.agent.writeState(watched
 func (a *Agent) raiseWatched(s *State) {
 	var alarms []Alarm
 	if err := readJSON(filepath.Join(a.tpm.StateDir, watchedName), &alarms); err != nil {
-		a.log.Warn("cannot read the alarms about Keylime", "error", err)
+		s.raise(AlarmVerifier, alarm.Warning, "", "cannot read the saved alarms about Keylime: "+err.Error())
 	}
 	for _, one := range alarms {
 		s.Warn(one)
