@@ -59,11 +59,13 @@ func (r *renewal) report(ctx context.Context, outcome *Outcome) {
 	}
 }
 
-// stateAfter reads the disk only if the outcome does not tell enough. A command that has renewed all
-// certificates knows what is installed, and leaves alarms to the next look.
+// stateAfter returns the state to report after a renewal. A command that has renewed all certificates
+// knows what is installed without reading the disk. That shortcut has no alarms, so a host with
+// secrets or quarantines does not take it: a renewal does not end their alarms.
 func (r *renewal) stateAfter(o *Outcome) *State {
 	a := r.agent
-	if o == nil || a.Lasting || a.usesStore() || len(o.Renewed) < len(a.config.Certificates) {
+	hasOtherAlarms := a.HasSecrets() || a.config.Keylime.Quarantine
+	if o == nil || a.Lasting || a.usesStore() || hasOtherAlarms || len(o.Renewed) < len(a.config.Certificates) {
 		return a.State()
 	}
 	s := &State{Status: &Status{Doubts: o.Doubts}, memory: a.recall()}

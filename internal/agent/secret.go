@@ -114,32 +114,47 @@ func (r *renewal) keepSecrets(ctx context.Context) error {
 	return errors.Join(single, err)
 }
 
-func (r *renewal) keepEach(ctx context.Context) (err error) {
+// keepEach updates every secret. A failure of one secret does not stop the others.
+func (r *renewal) keepEach(ctx context.Context) error {
 	reading, cancel := context.WithTimeout(ctx, readingTime)
 	defer cancel()
+	reader := r.newSecretReader(reading)
 	seal := &sealer{renewal: r}
+	var errs []error
 	for _, s := range r.agent.config.Secrets {
 		if ctx.Err() == nil {
-			err = errors.Join(err, r.keepSecret(ctx, reading, &s, seal))
+			errs = append(errs, r.keepSecret(ctx, reading, &s, reader, seal))
 		}
 	}
-	return err
+	return errors.Join(errs...)
 }
 
 // keepSecret reads one secret, and stores or removes it. If OpenBao gives no usable answer, the
 // last value stays.
-func (r *renewal) keepSecret(ctx, reading context.Context, s *config.Secret, seal *sealer) error {
+func (r *renewal) keepSecret(ctx, reading context.Context, s *config.Secret, reader *secretReader, seal *sealer) error {
 	a := r.agent
-	values, path, err := r.readSecret(reading, s.Name)
+	values, path, err := reader.read(reading, s.Name)
 	found := secretRecord{Path: path, Read: a.now()}
+	server, fromServer := errors.AsType[*bao.Error](err)
 	switch {
 	case err == nil:
+		found.Mount = reader.mountOf(s.Name)
 		err = seal.keep(ctx, s, values)
 	case isAny(err, bao.ErrNoValue, bao.ErrNoReading):
-		found.Missing, err = err.Error(), at(StepInstall, "", a.removeSecret(s.Name))
-	case errors.As(err, new(*bao.Error)):
-		found.Away = true
+		found.Missing = err.Error()
+		err = at(StepInstall, "", a.removeSecret(s.Name))
+		if err != nil { // the next attempt must find the same evidence for the removal
+			found.Path = reader.last[s.Name].Path
+			found.Mount = reader.last[s.Name].Mount
+		}
+	case fromServer:
+		found.unanswered = true
+		found.Away = !server.Final()
+	case isAny(err, errMountReplaced, bao.ErrNotKV2):
+		found.unanswered = true
+		err = at(StepCheck, "", err)
 	default:
+		found.Mount = reader.mountOf(s.Name)
 		err = at(StepCheck, "", err)
 	}
 	if err != nil && found.Missing == "" {
@@ -164,21 +179,6 @@ func ofSecret(name string, err error) error {
 		return fmt.Errorf("secret %s: %w", name, err)
 	}
 	return nil
-}
-
-// readSecret returns the host's own value, else the shared one, and its path. The shared one is
-// only taken if OpenBao has said that there is no other.
-func (r *renewal) readSecret(ctx context.Context, name string) (_ bao.Values, path string, _ error) {
-	missing := bao.ErrNoReading
-	for _, folder := range []string{"hosts/" + r.session.Host, "shared"} {
-		switch values, err := r.agent.bao.ReadValues(ctx, r.session, folder, name); {
-		case errors.Is(err, bao.ErrNoValue):
-			missing = err
-		case !errors.Is(err, bao.ErrNoReading):
-			return values, "kv/" + folder + "/" + name, err
-		}
-	}
-	return bao.Values{}, "", missing
 }
 
 // hold finds the owner of a secret's files.

@@ -17,11 +17,28 @@ import (
 )
 
 func (s *server) readValue(w http.ResponseWriter, folder string) {
-	if status, err := strconv.Atoi(s.values[folder]); err == nil {
+	status, err := strconv.Atoi(s.values[folder])
+	switch {
+	case s.values[folder] == "unmounted":
+		refuse(w, http.StatusNotFound, "no handler for route")
+	case err != nil:
+		answer(w, map[string]any{"data": map[string]any{"data": map[string]string{"psk": s.values[folder]}}})
+	case status == http.StatusNotFound:
+		w.WriteHeader(status)
+		answer(w, map[string]any{"errors": []string{}})
+	case status == http.StatusForbidden:
+		refuse(w, status, "1 error occurred:\n\t* permission denied\n\n")
+	default:
 		refuse(w, status, "no")
+	}
+}
+
+func (s *server) readMount(w http.ResponseWriter) {
+	if s.mount == "" {
+		refuse(w, http.StatusForbidden, "preflight capability check returned 403")
 		return
 	}
-	answer(w, map[string]any{"data": map[string]any{"data": map[string]string{"psk": s.values[folder]}}})
+	answer(w, map[string]any{"data": map[string]any{"type": "kv", "uuid": s.mount, "options": map[string]string{"version": "2"}}})
 }
 
 // A secretHost has the secret wifi, and its root below a folder.

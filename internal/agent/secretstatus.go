@@ -14,13 +14,16 @@ import (
 
 // secretRecord is what the last attempt found of a secret. It has nothing of the value.
 type secretRecord struct {
-	Path    string    `json:"path,omitempty"`    // in OpenBao, that was read last
-	Read    time.Time `json:"read,omitzero"`     // when OpenBao last answered about it
-	Missing string    `json:"missing,omitempty"` // why this host has no value
-	Refused bool      `json:"refused,omitempty"` // that is a refusal of the host itself
-	Failure *Failure  `json:"failure,omitempty"` // why the value was not read or stored; an earlier one stays
-	Away    bool      `json:"away,omitempty"`    // that is for lack of an answer
+	Path    string    `json:"path,omitempty"`       // in OpenBao, that was read last
+	Mount   string    `json:"mount_uuid,omitempty"` // of kv/ when Path was read
+	Read    time.Time `json:"read,omitzero"`        // when OpenBao last answered about it
+	Missing string    `json:"missing,omitempty"`    // why this host has no value
+	Refused bool      `json:"refused,omitempty"`    // that is a refusal of the host itself
+	Failure *Failure  `json:"failure,omitempty"`    // why the value was not read or stored; an earlier one stays
+	Away    bool      `json:"away,omitempty"`       // that is for lack of an answer
 	Service *Failure  `json:"service_failure,omitempty"`
+
+	unanswered bool // OpenBao said nothing about the secret, so the earlier record still describes it
 }
 
 // SecretStatus is a configured secret as it stands.
@@ -99,8 +102,12 @@ func (a *Agent) secretFailure(err error) *Failure {
 func (a *Agent) recordSecret(name string, found secretRecord) {
 	var old secretRecord
 	a.remember(func(m *memory) {
-		if old = m.Secrets[name]; found.Away && !old.Refused {
-			found.Path, found.Read, found.Missing = old.Path, old.Read, old.Missing
+		old = m.Secrets[name]
+		if found.unanswered && !old.Refused {
+			found.Path = old.Path
+			found.Mount = old.Mount
+			found.Read = old.Read
+			found.Missing = old.Missing
 		}
 		found.Service = old.Service
 		put(&m.Secrets, name, found)

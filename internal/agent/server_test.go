@@ -44,11 +44,12 @@ type server struct {
 	older    attest.Rule       // to a challenge that carries intermediates; "" takes them
 	reports  []*report.Report  // that were stored; nil: they are denied
 	values   map[string]string // of the secret wifi, by "hosts" or "shared": a text, or a status
+	mount    string            // the UUID of kv/; "" is denied
 }
 
 func newServer(t *testing.T, script ...string) *server {
 	t.Helper()
-	s := &server{t: t, script: script}
+	s := &server{t: t, script: script, mount: "first"}
 	s.Server = httptest.NewUnstartedServer(s)
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
 	s.StartTLS()
@@ -102,6 +103,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, 404, "no handler for route")
 	case "kv/data/hosts/spire/wifi", "kv/data/shared/wifi":
 		s.readValue(w, strings.Split(path, "/")[2])
+	case "sys/internal/ui/mounts/kv":
+		s.readMount(w)
 	case "sys/health":
 		answer(w, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
 	case "sys/wrapping/lookup", "sys/wrapping/unwrap":

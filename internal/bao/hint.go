@@ -36,6 +36,9 @@ const (
 	saysOldTLS            = "tls: protocol version not supported"
 )
 
+// kvMountHint is the remedy if kv/ is not mounted, or holds another engine.
+const kvMountHint = "mount the KV version 2 engine that holds the secrets at kv/, and check that no proxy responds in place of OpenBao"
+
 // askForLine is how an operator gets the line for a host anew.
 const askForLine = "get it from the operator: omen join-line prints it"
 
@@ -98,6 +101,8 @@ func (e *Error) deniedHint() string {
 		return "the host's policy omen-host-<host> must also allow it to read its PKI role: path \"" + e.path + "\" { capabilities = [\"read\"] }"
 	case opReport:
 		return "the host's policy omen-host-<host> must allow update on its report: an operator runs omen apply"
+	case opValue:
+		return "OpenBao did not accept the token that it has just issued, or a proxy in front of OpenBao blocked the request"
 	case opLogin:
 		return "the identity entity of this host is disabled in OpenBao. Find it with bao write identity/lookup/entity " +
 			"alias_name=<TPM ID> alias_mount_accessor=<accessor of the auth method>, and enable it with bao write " +
@@ -116,6 +121,8 @@ func (e *Error) rejectedHint() string {
 		return "the ticket was not issued by this auth method: do not use it, and tell the operator"
 	case e.Op == opJoin:
 		return "the document was deleted, or the line is incorrect: " + askForLine
+	case e.Op == opValue:
+		return kvMountHint
 	case e.Op == opReport:
 		return "reports need a plugin newer than v0.2: an operator upgrades it"
 	case e.Op == opRole:

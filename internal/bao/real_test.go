@@ -59,6 +59,7 @@ func TestOpenBao(t *testing.T) {
 	t.Run("errors", s.testErrors)
 	t.Run("names in a role", s.testPKIRole)
 	t.Run("namespaces", s.testNamespaces)
+	t.Run("KV responses", s.testKVResponses)
 	t.Run("CRL", s.testCRL)
 	t.Run("CA ends", s.testCAEnds)
 	t.Run("root cross-signed", s.testCrossSigned)

@@ -3,6 +3,7 @@
 package bao
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,11 @@ var (
 	ErrNoValue   = errors.New("no value in OpenBao")
 	ErrNoReading = errors.New("the policy of this host does not allow it")
 )
+
+// ErrNoTrace is an [ErrNoValue] for a path that has no versions at all, not even deleted ones.
+// OpenBao responds in the same way if the secret was never written, if its metadata was deleted, and
+// if kv/ is a new mount or one of KV version 1. [Client.KVMountID] tells these cases apart.
+var ErrNoTrace = fmt.Errorf("%w", ErrNoValue)
 
 // Values are the texts of one secret, by key. Like a [Token], they are neither printed nor serialised.
 type Values struct{ reveal func() map[string]string }
@@ -70,30 +76,102 @@ func unusable(format string, args ...any) error {
 		"and have only those, dots, hyphens and underscores", format, args...)
 }
 
-// ReadValues reads the current version of a secret in the KV mount kv/. It asks the node of the
-// login, once. An [*Error] means that OpenBao has said nothing about the secret.
+// ReadValues reads the current version of a secret in the KV mount kv/. It sends one request to the
+// node of the login. An [*Error] means that the response says nothing about the secret, for example
+// because kv/ is not mounted.
 func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string) (Values, error) {
 	if !isPath(folder) || !report.ValidName(name) {
 		return Values{}, fmt.Errorf("invalid secret %q in %q", clean(name), clean(folder))
 	}
-	var data map[string]any
 	call := c.call(opValue, s.Node)
-	secret, err := call.view(s.Token).Logical().ReadWithContext(call.watch(ctx), "kv/data/"+folder+"/"+name)
+	secret, err := call.read(ctx, "kv/data/"+folder+"/"+name, s.Token)
+	if absent := absence(call.status, secret, err); absent != nil {
+		return Values{}, absent
+	}
+	var data map[string]any
 	switch failure := call.finish(ctx, secret, err, keysInto(&data)); {
 	case failure == nil && len(data) > 0:
 		return NewValues(data)
-	case failure == nil, failure.Status == http.StatusNotFound:
+	case failure == nil:
 		return Values{}, ErrNoValue
 	case failure.Kind == KindDenied && s.mayBeOver():
 		failure.Kind = KindTokenOver
 		return Values{}, failure
-	case failure.Kind == KindDenied:
+	case failure.Kind == KindDenied && isPolicyDenial(err):
 		return Values{}, ErrNoReading
 	case failure.Kind == KindGarbage && strings.HasPrefix(failure.Message, "the answer is longer"):
 		return Values{}, valuesTooLong()
 	default:
 		return Values{}, failure
 	}
+}
+
+// read sends a GET request. Unlike the library's Read, it returns the error of a 404 response
+// together with any data in it.
+func (c *call) read(ctx context.Context, path string, token Token) (*api.Secret, error) {
+	response, err := c.view(token).Logical().ReadRawWithContext(c.watch(ctx), path)
+	if response == nil {
+		return nil, err
+	}
+	defer func() { _ = response.Body.Close() }()
+	secret, parseErr := api.ParseSecret(response.Body)
+	return secret, cmp.Or(err, parseErr)
+}
+
+// absence returns ErrNoValue or ErrNoTrace if a response is one of the two 404s that the KV engine
+// sends. It returns nil for all other responses, including the 404 of a missing mount, of another
+// engine, of a deleted namespace and of a proxy.
+func absence(status int, secret *api.Secret, err error) error {
+	response, ok := errors.AsType[*api.ResponseError](err)
+	if !ok || status != http.StatusNotFound || len(response.Errors) > 0 {
+		return nil
+	}
+	if response.Errors != nil { // the body is {"errors":[]}
+		return ErrNoTrace
+	}
+	if secret == nil {
+		return nil
+	}
+	// The current version is deleted, destroyed or expired.
+	metadata, _ := secret.Data["metadata"].(map[string]any)
+	if metadata["version"] != nil {
+		return ErrNoValue
+	}
+	return nil
+}
+
+// isPolicyDenial reports whether a 403 is the result of evaluating the token's policies. OpenBao
+// formats that as a list of errors. For a token that it does not accept, it sends the bare text.
+func isPolicyDenial(err error) bool {
+	response, ok := errors.AsType[*api.ResponseError](err)
+	return ok && !response.RawError && len(response.Errors) == 1 &&
+		strings.Join(strings.Fields(response.Errors[0]), " ") == "1 error occurred: * permission denied"
+}
+
+// ErrNotKV2 means that the engine mounted at kv/ is not KV version 2.
+var ErrNotKV2 = errors.New("the mount kv/ is not KV version 2")
+
+// KVMountID returns the UUID of the KV version 2 mount at kv/. A mount keeps its UUID when it is
+// moved or restored from a snapshot, and a new mount gets a new one. Every token that may access a
+// path in the mount can read the UUID; the bao command uses the same endpoint to detect the version.
+func (c *Client) KVMountID(ctx context.Context, s *Session) (string, error) {
+	var mount struct {
+		Type    string
+		UUID    string
+		Options struct{ Version string }
+	}
+	call := c.call(opValue, s.Node)
+	secret, err := call.read(ctx, "sys/internal/ui/mounts/kv", s.Token)
+	if failure := call.finish(ctx, secret, err, into(&mount)); failure != nil {
+		return "", s.explain(failure)
+	}
+	if mount.UUID == "" {
+		return "", call.newError(KindGarbage, "the response has no UUID of the mount kv/")
+	}
+	if mount.Type != "kv" || mount.Options.Version != "2" {
+		return "", remedy.Errorf(kvMountHint, "%w", ErrNotKV2)
+	}
+	return clean(mount.UUID), nil
 }
 
 // mayBeOver reports that a denial may only mean that the token has expired. OpenBao counts its life

@@ -13,8 +13,16 @@ import (
 	"time"
 )
 
+func rawAnswer(status int, body string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(status)
+		fmt.Fprint(w, body)
+	}
+}
+
 func TestReadValues(t *testing.T) {
 	const value = "hunter2"
+	const denial = "1 error occurred:\n\t* permission denied\n\n"
 	keys := func(data map[string]any) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			respond(w, map[string]any{"data": map[string]any{"data": data}})
@@ -41,10 +49,16 @@ func TestReadValues(t *testing.T) {
 		"a line more":      {keys(map[string]any{"a\n": value}), time.Minute, "not the name of a file", false},
 		"a list":           {keys(map[string]any{"a": []string{value}}), time.Minute, "is not text", false},
 		"no keys":          {keys(map[string]any{}), time.Minute, ErrNoValue.Error(), false},
-		"deleted":          {errorAnswer(404), time.Minute, ErrNoValue.Error(), false},
-		"no mount":         {errorAnswer(404, "no handler for route"), time.Minute, ErrNoValue.Error(), false},
-		"denied":           {errorAnswer(403, "permission denied"), time.Minute, ErrNoReading.Error(), false},
-		"token at its end": {errorAnswer(403, "permission denied"), time.Second, "token-over", true},
+		"deleted":          {rawAnswer(404, `{"errors":[]}`), time.Minute, ErrNoValue.Error(), false},
+		"no mount":         {errorAnswer(404, "no handler for route"), time.Minute, "no handler for route", true},
+		"proxy, text":      {rawAnswer(404, "404 page not found"), time.Minute, "HTTP 404", true},
+		"proxy, HTML":      {rawAnswer(404, "<html>Not Found</html>"), time.Minute, "HTTP 404", true},
+		"proxy, JSON":      {rawAnswer(404, `{"message":"no Route matched"}`), time.Minute, "HTTP 404", true},
+		"proxy, no body":   {rawAnswer(404, ""), time.Minute, "HTTP 404", true},
+		"proxy, no fields": {rawAnswer(404, "{}"), time.Minute, "HTTP 404", true},
+		"proxy denies":     {rawAnswer(403, "<html>permission denied</html>"), time.Minute, "HTTP 403", true},
+		"denied":           {errorAnswer(403, denial), time.Minute, ErrNoReading.Error(), false},
+		"token at its end": {errorAnswer(403, denial), time.Second, "token-over", true},
 		"sealed":           {errorAnswer(503, "Vault is sealed"), time.Minute, "sealed", true},
 		"busy":             {errorAnswer(429), time.Minute, "busy", true},
 		"failing":          {errorAnswer(500), time.Minute, "failing", true},

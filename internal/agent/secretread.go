@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/bao"
+)
+
+// errMountReplaced means that a secret may be absent only because kv/ was rebuilt.
+var errMountReplaced = errors.New("kv/ is not known to be the mount that the current value came from")
+
+// A secretReader reads the secrets of one login, and decides whether an absent secret was deleted.
+//
+// A deleted version and a policy denial are evidence that an operator removed the secret. A path
+// without any versions is not, because every path of a rebuilt mount looks like that. It counts as
+// deleted only if kv/ is still the mount from which the host read its value.
+type secretReader struct {
+	agent   *Agent
+	session *bao.Session
+	last    map[string]secretRecord // by name, from before this login
+	mount   string                  // the UUID of kv/ before the first read; "" if unknown
+}
+
+func (r *renewal) newSecretReader(ctx context.Context) *secretReader {
+	a := r.agent
+	mount, err := a.bao.KVMountID(ctx, r.session)
+	if err != nil { // values can still be read, and confirmAbsent asks again
+		a.log.Debug("cannot identify the mount kv/", "error", err)
+	}
+	return &secretReader{agent: a, session: r.session, last: a.recall().Secrets, mount: mount}
+}
+
+// mountOf returns the mount to record for a secret that was just read.
+func (r *secretReader) mountOf(name string) string { return cmp.Or(r.mount, r.last[name].Mount) }
+
+// read returns the host's own value, or else the shared one, and its path. It returns bao.ErrNoValue
+// or bao.ErrNoReading only if the host's files may be removed.
+func (r *secretReader) read(ctx context.Context, name string) (bao.Values, string, error) {
+	missing := bao.ErrNoReading
+	confirmed := false
+	for _, folder := range []string{"hosts/" + r.session.Host, "shared"} {
+		path := "kv/" + folder + "/" + name
+		values, err := r.agent.bao.ReadValues(ctx, r.session, folder, name)
+		if !isAny(err, bao.ErrNoValue, bao.ErrNoReading) {
+			return values, path, err
+		}
+		if errors.Is(err, bao.ErrNoValue) {
+			missing = bao.ErrNoValue
+		}
+		if !errors.Is(err, bao.ErrNoTrace) {
+			confirmed = true
+		} else if path == r.last[name].Path {
+			// Confirm this now, so that the shared value does not replace a lost value of the host.
+			if err := r.confirmAbsent(ctx, name, path); err != nil {
+				return bao.Values{}, "", err
+			}
+			confirmed = true
+		}
+	}
+	if !confirmed {
+		if err := r.confirmAbsent(ctx, name, "kv/hosts/"+r.session.Host+"/"+name); err != nil {
+			return bao.Values{}, "", err
+		}
+	}
+	return bao.Values{}, "", missing
+}
+
+// confirmAbsent returns nil if a path without versions means that the secret does not exist. It
+// identifies the mount again, because kv/ may have been replaced since the first request.
+func (r *secretReader) confirmAbsent(ctx context.Context, name, path string) error {
+	mount, err := r.agent.bao.KVMountID(ctx, r.session)
+	if errors.Is(err, bao.ErrNotKV2) {
+		return err
+	}
+	if !r.agent.mayHaveSecret(name) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("%s does not exist, and the mount kv/ cannot be identified: %w", path, err)
+	}
+	if mount != r.last[name].Mount {
+		return remedy.Errorf("write the secret to "+path+" again. To remove it from this host instead, write any value there and then delete it",
+			"%s does not exist, but %w; the files are kept", path, errMountReplaced)
+	}
+	return nil
+}

@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package bao
+
+import (
+	"errors"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/openbao/openbao/api/v2"
+)
+
+// kvReader reads kv/shared/app with the token of a host, in a namespace of its own.
+type kvReader struct {
+	t       *testing.T
+	admin   *openBao
+	client  *Client
+	session *Session
+}
+
+func newKVReader(t *testing.T, server *openBao) *kvReader {
+	t.Helper()
+	server.write(t, "sys/namespaces/secrets", nil)
+	admin := &openBao{admin: server.admin.WithNamespace("secrets")}
+	admin.write(t, "sys/policies/acl/host", map[string]any{"policy": `path "kv/data/shared/app" { capabilities = ["read"] }`})
+	login, err := admin.admin.Auth().Token().Create(&api.TokenCreateRequest{
+		Type: "batch", TTL: "10m", Policies: []string{"host"}, NoDefaultPolicy: true, NoParent: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	token, err := newToken(login.Auth.ClientToken)
+	if err != nil {
+		t.Fatal(err)
+	}
+	client := newClient(t, Config{Addresses: []string{server.address}, CAFile: server.caFile, AuthPath: "auth/tpm", Namespace: "secrets"})
+	return &kvReader{t, admin, client, &Session{Token: token, Node: client.Nodes()[0], Ends: time.Now().Add(10 * time.Minute)}}
+}
+
+func (k *kvReader) remove(admin *openBao, path string) {
+	k.t.Helper()
+	if _, err := admin.admin.Logical().Delete(path); err != nil {
+		k.t.Fatal(err)
+	}
+}
+
+// await reads until the result is accepted: OpenBao mounts, moves and deletes in the background.
+func (k *kvReader) await(state string, accept func(error) bool) {
+	k.t.Helper()
+	deadline := time.Now().Add(20 * time.Second)
+	for tick := time.Tick(20 * time.Millisecond); ; <-tick {
+		_, err := k.client.ReadValues(k.t.Context(), k.session, "shared", "app")
+		if accept(err) {
+			return
+		}
+		if time.Now().After(deadline) {
+			k.t.Fatalf("%s: %v", state, err)
+		}
+	}
+}
+
+func (k *kvReader) want(state string, want error) {
+	k.t.Helper()
+	k.await(state, func(err error) bool {
+		return errors.Is(err, want) && errors.Is(err, ErrNoTrace) == errors.Is(want, ErrNoTrace)
+	})
+}
+
+// wantFailure expects a response that says nothing about the secret, and needs an operator.
+func (k *kvReader) wantFailure(state string, status int) {
+	k.t.Helper()
+	k.await(state, func(err error) bool {
+		e, ok := errors.AsType[*Error](err)
+		return ok && e.Status == status && e.Final() && e.Hint() != ""
+	})
+}
+
+func (k *kvReader) mountID() string {
+	k.t.Helper()
+	id, err := k.client.KVMountID(k.t.Context(), k.session)
+	if err != nil || id == "" {
+		k.t.Fatalf("mount ID %q: %v", id, err)
+	}
+	return id
+}
+
+// testKVResponses checks which responses of the real server count as an absent secret.
+func (s *signing) testKVResponses(t *testing.T) {
+	k := newKVReader(t, s.server)
+	admin := k.admin
+	version2 := map[string]any{"type": "kv", "options": map[string]any{"version": "2"}}
+
+	k.wantFailure("never mounted", http.StatusNotFound)
+	admin.write(t, "sys/mounts/kv", version2)
+	k.want("never written", ErrNoTrace)
+	first := k.mountID()
+	admin.write(t, "kv/data/shared/app", map[string]any{"data": map[string]any{"key": "value"}})
+	k.want("written", nil)
+
+	admin.write(t, "sys/remount", map[string]any{"from": "kv", "to": "old"})
+	k.wantFailure("moved away", http.StatusNotFound)
+	k.await("moved back", func(err error) bool {
+		// This fails until the first move has finished.
+		_, _ = admin.admin.Logical().Write("sys/remount", map[string]any{"from": "old", "to": "kv"})
+		return err == nil
+	})
+	if id := k.mountID(); id != first {
+		t.Errorf("a move changed the mount ID from %s to %s", first, id)
+	}
+
+	k.remove(admin, "kv/data/shared/app")
+	k.want("version deleted", ErrNoValue)
+	admin.write(t, "kv/destroy/shared/app", map[string]any{"versions": []int{1}})
+	k.want("version destroyed", ErrNoValue)
+	k.remove(admin, "kv/metadata/shared/app")
+	k.want("metadata deleted", ErrNoTrace)
+
+	k.remove(admin, "sys/mounts/kv")
+	k.wantFailure("unmounted", http.StatusNotFound)
+	admin.write(t, "sys/mounts/kv", version2)
+	k.want("rebuilt", ErrNoTrace)
+	if k.mountID() == first {
+		t.Error("a rebuilt mount has the ID of the old one")
+	}
+
+	k.remove(admin, "sys/mounts/kv")
+	admin.write(t, "sys/mounts/kv", map[string]any{"type": "kv"})
+	k.want("KV version 1", ErrNoTrace)
+	if _, err := k.client.KVMountID(t.Context(), k.session); !errors.Is(err, ErrNotKV2) {
+		t.Errorf("mount ID of KV version 1: %v", err)
+	}
+	k.remove(admin, "sys/mounts/kv")
+	admin.write(t, "sys/mounts/kv", map[string]any{"type": "transit"})
+	k.wantFailure("another engine", http.StatusNotFound)
+
+	k.remove(admin, "sys/policies/acl/host")
+	k.want("policy deleted", ErrNoReading)
+	k.session.Token, _ = newToken("b.not-a-token")
+	k.wantFailure("invalid token", http.StatusForbidden)
+	k.remove(s.server, "sys/namespaces/secrets")
+	k.wantFailure("namespace deleted", http.StatusNotFound)
+}

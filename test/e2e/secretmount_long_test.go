@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package e2e_test
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/test/world"
+)
+
+// moveMount moves a secrets engine, and waits until OpenBao has finished.
+func (h *secretHost) moveMount(t *testing.T, from, to string) {
+	t.Helper()
+	admin := check(h.lab.World.Bao.Admin(h.ctx))(t)
+	must(t, admin.Sys().RemountWithContext(h.ctx, from, to))
+}
+
+// rebuildMount replaces kv/ with an empty mount of this KV version.
+func (h *secretHost) rebuildMount(t *testing.T, version string) {
+	t.Helper()
+	h.lab.remove(h.ctx, t, "sys/mounts/kv")
+	h.lab.write(h.ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": version}})
+	must(t, world.Await(h.ctx, func(ctx context.Context) error { // a new mount refuses requests at first
+		_, err := h.lab.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
+		return err
+	}))
+}
+
+// wantWarningReported expects OpenBao to have a secret alarm of a level that the operator's list of
+// problems includes.
+func (h *secretHost) wantWarningReported(t *testing.T) {
+	t.Helper()
+	record := string(check(json.Marshal(h.lab.read(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
+	if !strings.Contains(record, `"kind":"secret","level":"warning"`) {
+		t.Errorf("OpenBao has %s", record)
+	}
+}
+
+func TestSecretsOutliveTheirMount(t *testing.T) {
+	h := newSecretHost(t, "mounts", true)
+	const restic = "hosts/mounts/restic"
+	const all = "restic/password=1 wifi/psk=shared"
+	h.run(t, 0, "renew")
+	h.want(t, all)
+
+	t.Log("kv/ is moved away")
+	h.moveMount(t, "kv", "kv-old")
+	h.run(t, 3, "secrets", "no handler for route", "mount the KV version 2 engine")
+	h.want(t, all)
+	h.run(t, 0, "status", "WARNING", "secret restic: FAILED")
+	h.wantWarningReported(t)
+	if problems := h.problems(t); !strings.Contains(problems, "alarm secret") {
+		t.Errorf("omen hosts --problems prints:\n%s", problems)
+	}
+
+	t.Log("neither a renewal nor a reboot loses the secrets or the alarm")
+	h.run(t, 0, "renew", "restic FAILED")
+	h.wantWarningReported(t)
+	h.reboot(t)
+	h.run(t, 0, "unseal")
+	h.want(t, all)
+
+	t.Log("kv/ is moved back")
+	h.moveMount(t, "kv-old", "kv")
+	h.run(t, 0, "secrets")
+	h.wantReported(t, "present", "present", false)
+
+	t.Log("kv/ is rebuilt")
+	h.rebuildMount(t, "1")
+	h.run(t, 6, "secrets", "not KV version 2")
+	h.want(t, all)
+	h.rebuildMount(t, "2")
+	h.put(t, "shared/restic", "password", "shared")
+	h.run(t, 6, "secrets", "kv/"+restic+" does not exist", "write any value there and then delete it")
+	h.want(t, all)
+	h.wantWarningReported(t)
+
+	t.Log("one secret is written again, and the other is removed as the hint says")
+	h.put(t, restic, "password", "2")
+	h.put(t, "shared/wifi", "psk", "any")
+	h.lab.remove(h.ctx, t, "kv/data/shared/wifi")
+	h.run(t, 0, "secrets")
+	h.want(t, "restic/password=2")
+	h.wantReported(t, "present", "absent", false)
+
+	t.Log("deleting the metadata is a deletion too")
+	h.lab.remove(h.ctx, t, "kv/metadata/"+restic)
+	h.run(t, 0, "secrets")
+	h.want(t, "restic/password=shared")
+	h.lab.remove(h.ctx, t, "kv/metadata/shared/restic")
+	h.run(t, 0, "secrets", "restic no value in OpenBao")
+	h.want(t, "")
+}
+
+// problems returns the output of omen hosts --problems, which must not succeed.
+func (h *secretHost) problems(t *testing.T) string {
+	t.Helper()
+	admin := check(h.lab.World.Bao.Admin(h.ctx))(t)
+	cmd := h.lab.Spire.Command(h.ctx, check(h.lab.World.Tools.Program("omen"))(t), "hosts", "--problems")
+	cmd.Env = append(cmd.Env, "BAO_ADDR="+world.BaoAddress, "BAO_CACERT="+world.BaoCAFile, "BAO_TOKEN="+admin.Token())
+	output, err := cmd.CombinedOutput()
+	if err == nil {
+		t.Errorf("omen hosts --problems succeeds:\n%s", output)
+	}
+	return string(output)
+}
