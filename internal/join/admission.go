@@ -3,7 +3,6 @@
 package join
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,7 +48,8 @@ func (j *Join) admitted(ctx context.Context, p *plan) error {
 		}
 		err = ErrWaiting
 		if !told {
-			err = errors.Join(err, j.Waiting(id.Code(), j.Wait))
+			showErr := j.Waiting(id.Code(), j.Wait)
+			err = errors.Join(err, showErr)
 		}
 		told = true
 		return err
@@ -124,6 +124,8 @@ func passes(err error) bool {
 
 // serverError returns the error of the server within err, or an empty one.
 func serverError(err error) *bao.Error {
-	server, _ := errors.AsType[*bao.Error](err)
-	return cmp.Or(server, new(bao.Error))
+	if server, ok := errors.AsType[*bao.Error](err); ok {
+		return server
+	}
+	return new(bao.Error)
 }

@@ -3,10 +3,8 @@
 package join
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -17,7 +15,6 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/program"
 )
 
@@ -28,24 +25,29 @@ type found struct {
 	now      *present
 	stage    stage
 	document []byte // by which it joined, or began to
+
+	unfinished bool // an earlier join was killed, or could not be rolled back
 }
 
 // find reads the host, and changes nothing but for making the folder of agent.toml. With lock it
 // waits for other joins first, and keeps them out until the result is closed.
 func (j *Join) find(ctx context.Context, lock bool) (*found, error) {
-	p, err := openPlace(j.Config)
+	p, err := openPlace(j.Config, j.Log)
 	if err != nil {
 		return nil, err
 	}
 	h := &found{place: p}
 	if lock {
-		err = p.lock(ctx, j.Log)
+		err = p.lock(ctx, lockTimeout)
 	}
 	if err == nil {
 		h.now, err = p.readPresent(j.Config)
 	}
 	if err == nil {
 		h.stage, h.document, err = p.standing()
+	}
+	if err == nil {
+		h.unfinished, err = p.hasWorkFiles()
 	}
 	if err == nil {
 		h.renewer, err = findRenewer(ctx)
@@ -62,19 +64,23 @@ func (h *found) close() {
 	h.place.close()
 }
 
-// settle has a host that was let in renew by itself from here on, or as it was before.
+// settle completes the first join of an approved host, and starts automatic renewal. If that fails,
+// it rolls the join back.
 func (j *Join) settle(ctx context.Context, h *found) (*Joined, error) {
+	sets, err := new(install.Installer).Sets()
+	if err != nil {
+		return nil, err
+	}
 	done, err := j.begin(ctx, h)
-	if err == nil {
-		err = h.place.finish()
+	if err != nil {
+		rollbackErr := j.takeBack(ctx, h)
+		return nil, h.rolledBack(err, rollbackErr, sets)
 	}
-	if err == nil {
-		return done, nil
+	// The host works now, and finish removes what a rollback needs.
+	if err := h.place.finish(); err != nil {
+		return nil, unfinished(err)
 	}
-	if undone := j.takeBack(ctx, h); undone != nil {
-		return nil, errors.Join(err, fmt.Errorf("could not undo everything: %w", undone))
-	}
-	return nil, asBefore(err)
+	return done, nil
 }
 
 func (j *Join) begin(ctx context.Context, h *found) (*Joined, error) {
@@ -90,36 +96,47 @@ func (j *Join) begin(ctx context.Context, h *found) (*Joined, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := h.renewer.begin(ctx); err != nil {
+	done, err := describe(a, h.renewer)
+	if err != nil {
 		return nil, err
+	}
+	return done, h.renewer.begin(ctx)
+}
+
+// complete applies a plan to a host that has already joined, and installs all its certificates. If
+// that fails, it restores the previous files. The service keeps the old agent.toml until the end.
+func (j *Join) complete(ctx context.Context, h *found, p *plan) (*Joined, error) {
+	previous, err := h.prepareUpdate(p)
+	if err != nil {
+		return nil, untouched(err)
+	}
+	var a *agent.Agent
+	err = h.update(p)
+	if err == nil {
+		a, err = j.renewed(ctx)
+	}
+	if err != nil {
+		rollbackErr := h.revert(previous)
+		if a != nil {
+			j.reportAgain(ctx)
+		}
+		return nil, h.rolledBack(err, rollbackErr, previous.sets)
+	}
+	if err := h.renewer.begin(ctx); err != nil {
+		return nil, unfinished(err)
+	}
+	if err := h.place.in(tidy); err != nil {
+		return nil, unfinished(err)
 	}
 	return describe(a, h.renewer)
 }
 
-// complete installs all certificates of a host that has joined, after the changes of a plan.
-// Its service renews by the old agent.toml until then.
-func (j *Join) complete(ctx context.Context, h *found, p *plan) (*Joined, error) {
-	old, err := joindoc.Parse(h.document)
-	if err = cmp.Or(err, h.place.in(tidy)); err != nil { // a killed join may have left an older agent.toml
-		return nil, untouched(err)
+// reportAgain replaces the report of a renewal that was rolled back. If this fails, the service
+// corrects the report at its next check-in.
+func (j *Join) reportAgain(ctx context.Context) {
+	if a, err := j.agent(); err == nil {
+		_, _ = a.Report(ctx)
 	}
-	p.document = cmp.Or(p.document, old)
-	roots := h.authorities(&plan{document: old, source: h.document})
-	var a *agent.Agent
-	if err = h.update(p); err == nil {
-		a, err = j.renewed(ctx)
-	}
-	if err != nil {
-		err = errors.Join(asBefore(err), h.place.write(roots, 0), h.place.in(h.place.restore), h.record(h.document), h.place.in(tidy))
-		if before, unusable := j.agent(); unusable == nil && a != nil {
-			_, _ = before.Report(ctx) // the renewal has reported what is undone now; else the service corrects that
-		}
-		return nil, err
-	}
-	if err := errors.Join(h.place.in(tidy), h.renewer.begin(ctx)); err != nil {
-		return nil, err
-	}
-	return describe(a, h.renewer)
 }
 
 // update puts a plan in force. The document is last, so that the same line continues after a kill.
@@ -191,6 +208,9 @@ func (j *Join) agent() (*agent.Agent, error) {
 
 // already describes this host if all its certificates are installed and proven, else it returns nil.
 func (j *Join) already(h *found) (*Joined, error) {
+	if h.unfinished {
+		return nil, nil //nolint:nilnil // the earlier join has to be completed
+	}
 	a, err := j.agent()
 	if err != nil {
 		return nil, err
@@ -201,36 +221,6 @@ func (j *Join) already(h *found) (*Joined, error) {
 	}
 	done.Already = true
 	return done, nil
-}
-
-// asBefore says what an error means for this host.
-func asBefore(err error) error { return fmt.Errorf("%w; all changes on this host were undone", err) }
-
-// takeBack has the host as it was before the join. It does all that it can.
-func (j *Join) takeBack(ctx context.Context, h *found) error {
-	ctx = context.WithoutCancel(ctx)
-	err := h.renewer.rest(ctx)
-	if h.place.has(bareName) {
-		err = errors.Join(err, j.uninstall(ctx, h.place))
-	}
-	return errors.Join(err, h.place.takeBack(), h.renewer.resume(ctx))
-}
-
-func (j *Join) uninstall(ctx context.Context, p *place) error {
-	a, err := j.agent()
-	if err != nil {
-		return nil //nolint:nilerr // by an agent.toml that cannot be used nothing was installed
-	}
-	if _, err := a.Uninstall(ctx); err != nil && !errors.Is(err, install.ErrNotInstalled) {
-		return err
-	}
-	if p.has(firstName) {
-		_, err = a.Forget(ctx)
-	}
-	if p.has(homelessName) {
-		_ = os.Remove(install.DefaultStateDir) // an empty folder; what else is in there stays
-	}
-	return err
 }
 
 // describe says how a host stands whose agent.toml this agent has.
@@ -252,8 +242,11 @@ func describe(a *agent.Agent, r *renewer) (*Joined, error) {
 func before() (map[string]string, error) {
 	marks := map[string]string{}
 	for name, path := range map[string]string{homelessName: install.DefaultStateDir, firstName: filepath.Join(install.DefaultStateDir, "state")} {
-		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		_, err := os.Stat(path)
+		if errors.Is(err, fs.ErrNotExist) {
 			marks[name] = ""
+		} else if err != nil {
+			return nil, err
 		}
 	}
 	sets, err := new(install.Installer).Sets()

@@ -122,7 +122,7 @@ func (j *Join) act(ctx context.Context) (*Joined, error) {
 		return j.settle(ctx, h)
 	case h.stage == joining:
 		if err := j.takeBack(ctx, h); err != nil {
-			return nil, err
+			return nil, fmt.Errorf("could not undo an interrupted join: %w", h.place.withBackup(err))
 		}
 		return nil, errTakenBack
 	}

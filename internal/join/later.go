@@ -126,5 +126,6 @@ func (j *Join) Continue(ctx context.Context) (*Joined, error) {
 	if step, _ := errors.AsType[*agent.StepError](err); ctx.Err() != nil || step != nil && step.Step == agent.StepTPM {
 		return done, err
 	}
-	return done, errors.Join(err, beneath.IgnoreAbsent(os.Remove(j.waitingFile())))
+	removeErr := beneath.IgnoreAbsent(os.Remove(j.waitingFile()))
+	return done, errors.Join(err, removeErr)
 }

@@ -3,16 +3,13 @@
 package join
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -45,15 +42,17 @@ type place struct {
 	*beneath.Dir
 	name   string       // of agent.toml
 	parent *beneath.Dir // where this join made the folder; else nil
+	log    *slog.Logger
+	held   *os.File // the lock file, while this join holds the lock
 }
 
 // openPlace opens the folder of agent.toml, made where it is missing.
-func openPlace(path string) (*place, error) {
+func openPlace(path string, log *slog.Logger) (*place, error) {
 	folder, err := filepath.Abs(filepath.Dir(path))
 	if err != nil {
 		return nil, err
 	}
-	p := &place{name: filepath.Base(path)}
+	p := &place{name: filepath.Base(path), log: log}
 	if p.Dir, err = beneath.Open("/", folder); err == nil {
 		return p, p.writable()
 	}
@@ -88,34 +87,14 @@ func asRoot(err error) error {
 // folder is where the files are that agent.toml names.
 func (p *place) folder() string { return p.Path() + "/" + Folder }
 
-// close takes back a folder that was made for nothing.
+// close releases the lock, and removes the directory if this join created it and left it empty.
 func (p *place) close() {
+	p.unlock()
 	if p.parent != nil {
 		_ = p.parent.RemoveIfEmpty(filepath.Base(p.Path())) // an empty folder is all that would be left
 		_ = p.parent.Close()
 	}
 	_ = p.Close()
-}
-
-// lockPause is how long to wait before another join is asked about again.
-const lockPause = 200 * time.Millisecond
-
-// lock waits until no other join changes this host. It ends with the place.
-func (p *place) lock(ctx context.Context, log *slog.Logger) error {
-	for told := false; ; told = true {
-		err := unix.Flock(p.FD(), unix.LOCK_EX|unix.LOCK_NB)
-		if !errors.Is(err, unix.EWOULDBLOCK) {
-			return err
-		}
-		if !told {
-			log.Info("another omen-agent join is running on this host; waiting for it")
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("wait for another omen-agent join: %w", ctx.Err())
-		case <-time.After(lockPause):
-		}
-	}
 }
 
 // A stage is how far a host has come.
@@ -127,21 +106,28 @@ const (
 	joined
 )
 
-// standing returns how far this host has come, and by which document.
-func (p *place) standing() (reached stage, document []byte, err error) {
+// standing returns the stage that this host has reached, and the join document that it used.
+func (p *place) standing() (stage, []byte, error) {
+	files, err := p.files()
+	if err != nil {
+		return stranger, nil, err
+	}
 	name, reached := documentName, joined
-	if !p.has(name) && !p.has(newName) && (p.has(beforeName) || p.has(noneName)) {
+	if !files[documentName] && !files[newName] && (files[beforeName] || files[noneName]) {
 		name, reached = joiningName, joining
 	}
-	err = p.in(func(ours *beneath.Dir) error {
-		file, err := ours.Read(name, joindoc.MaxSize)
-		document = file.Content
+	if !files[name] {
+		return stranger, nil, nil
+	}
+	var document beneath.File
+	err = p.in(func(ours *beneath.Dir) (err error) {
+		document, err = ours.Read(name, joindoc.MaxSize)
 		return err
 	})
-	if err != nil {
+	if err != nil { // without the lock, another join may have renamed the file since it was listed
 		return stranger, nil, beneath.IgnoreAbsent(err)
 	}
-	return reached, document, nil
+	return reached, document.Content, nil
 }
 
 // in opens our folder for some work.
@@ -154,23 +140,46 @@ func (p *place) in(work func(ours *beneath.Dir) error) error {
 	return work(ours)
 }
 
-// has reports whether our folder has a file.
-func (p *place) has(name string) bool {
-	return p.in(func(ours *beneath.Dir) error {
-		return unix.Fstatat(ours.FD(), name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW)
-	}) == nil
+// files returns the set of names in the join directory. It is empty if the directory does not exist.
+func (p *place) files() (map[string]bool, error) {
+	files := map[string]bool{}
+	err := p.in(func(ours *beneath.Dir) error {
+		names, err := ours.Names()
+		for _, name := range names {
+			files[name] = true
+		}
+		return err
+	})
+	return files, beneath.IgnoreAbsent(err)
 }
 
-// reset makes our folder anew. A join that was killed early may have left one.
+// reset creates an empty join directory, in place of any that an earlier join left.
 func (p *place) reset() error {
-	if err := p.RemoveFlat(Folder); err != nil {
+	if err := p.discard(); err != nil {
 		return err
 	}
 	ours, err := p.Make(Folder, 0o755, os.Geteuid(), os.Getegid())
 	if err != nil {
 		return err
 	}
-	return errors.Join(ours.Close(), p.Sync())
+	defer ours.Close()
+	return p.Sync()
+}
+
+// discard removes the join directory. A backup of agent.toml in it is preserved.
+func (p *place) discard() error {
+	if err := p.preserveBackup(); err != nil {
+		return err
+	}
+	// The documents go first, so that a partly removed directory never looks like a join in progress.
+	err := p.in(func(ours *beneath.Dir) error { return removeFiles(ours, joiningName, documentName) })
+	if err != nil {
+		return beneath.IgnoreAbsent(err)
+	}
+	if err := p.RemoveFlat(Folder); err != nil {
+		return err
+	}
+	return p.Sync()
 }
 
 // write puts files into our folder, each whole and synced. A new agent.toml gets mode. The sorted
@@ -182,7 +191,10 @@ func (p *place) write(files map[string]string, mode uint32) error {
 			if name == newName {
 				f.Mode = mode
 			}
-			if err := errors.Join(ours.Replace(f), ours.Sync()); err != nil {
+			if err := ours.Replace(f); err != nil {
+				return err
+			}
+			if err := ours.Sync(); err != nil {
 				return err
 			}
 		}
@@ -196,45 +208,77 @@ func (p *place) commit() error {
 		if err := beneath.IgnoreAbsent(p.LinkInto(p.name, ours, beforeName)); err != nil {
 			return err
 		}
-		return errors.Join(ours.Sync(), ours.RenameInto(newName, p.Dir, p.name), p.Sync(), ours.Sync())
+		if err := ours.Sync(); err != nil { // the backup must be durable before the original is replaced
+			return err
+		}
+		if err := ours.RenameInto(newName, p.Dir, p.name); err != nil {
+			return err
+		}
+		if err := p.Sync(); err != nil {
+			return err
+		}
+		return ours.Sync()
 	})
 }
 
 // finish makes this a host that has joined.
 func (p *place) finish() error {
 	return p.in(func(ours *beneath.Dir) error {
-		if err := errors.Join(ours.Rename(joiningName, documentName), ours.Sync()); err != nil {
+		if err := ours.Rename(joiningName, documentName); err != nil {
+			return err
+		}
+		if err := ours.Sync(); err != nil {
 			return err
 		}
 		return tidy(ours)
 	})
 }
 
-// tidy removes the draft, and what was kept for the way back.
-func tidy(ours *beneath.Dir) (err error) {
-	for _, name := range []string{newName, beforeName, noneName, firstName, homelessName, bareName} {
-		err = errors.Join(err, ours.Remove(name))
-	}
-	return err
+// workFiles returns the files that exist only while a join is changing the host.
+func workFiles() []string {
+	return []string{newName, beforeName, noneName, firstName, homelessName, bareName}
 }
 
-// takeBack restores the same agent.toml, or none, and removes our folder. It can be killed and
-// called again.
+// tidy removes the draft, the backup of agent.toml and the markers for a rollback.
+func tidy(ours *beneath.Dir) error { return removeFiles(ours, workFiles()...) }
+
+func removeFiles(dir *beneath.Dir, names ...string) error {
+	for _, name := range names {
+		if err := dir.Remove(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// takeBack rolls back the files of a first join: it restores the original agent.toml, or its absence,
+// and removes the join directory. If it is interrupted, it can be called again.
 func (p *place) takeBack() error {
 	stage, _, err := p.standing()
-	if stage == joining {
-		err = p.in(p.restore)
-	}
 	if err != nil {
 		return err
 	}
-	return errors.Join(p.RemoveFlat(Folder), p.Sync())
+	if stage == joining {
+		if err := p.in(p.restore); err != nil {
+			return err
+		}
+	}
+	return p.discard()
 }
 
-// restore undoes commit, if that was done.
+// restore undoes commit. It does nothing if commit has not replaced agent.toml.
 func (p *place) restore(ours *beneath.Dir) error {
-	if p.has(noneName) {
-		return errors.Join(beneath.IgnoreAbsent(p.RenameInto(p.name, ours, newName)), p.Sync())
+	marker, err := ours.Stat(noneName)
+	if err != nil {
+		return err
 	}
-	return errors.Join(beneath.IgnoreAbsent(ours.RenameInto(beforeName, p.Dir, p.name)), p.Sync())
+	if marker.Kind == beneath.Absent {
+		err = ours.RenameInto(beforeName, p.Dir, p.name)
+	} else {
+		err = p.RenameInto(p.name, ours, newName)
+	}
+	if err := beneath.IgnoreAbsent(err); err != nil {
+		return err
+	}
+	return p.Sync()
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -33,19 +34,25 @@ func TestMain(m *testing.M) {
 
 // play does what Run does with files.
 func play(part, folder string) error {
-	p, err := openPlace(folder + "/agent.toml")
+	p, err := openPlace(folder+"/agent.toml", slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
 	defer p.close()
-	if part == "takeBack" {
+	switch part {
+	case "takeBack":
 		return p.takeBack()
+	case "update":
+		return failingUpdate(p)
 	}
 	files := map[string]string{newName: newText, joiningName: "{}", serverCA: "CA", pkiRoot: "root"}
 	if _, err := os.Lstat(folder + "/agent.toml"); errors.Is(err, fs.ErrNotExist) {
 		files[noneName] = ""
 	}
-	if err := errors.Join(p.reset(), p.write(files, 0o640)); err != nil {
+	if err := p.reset(); err != nil {
+		return err
+	}
+	if err := p.write(files, 0o640); err != nil {
 		return err
 	}
 	if err := p.commit(); err != nil || part == "commit" {
@@ -199,7 +206,7 @@ func TestKilledInTakingBack(t *testing.T) {
 
 func reached(t *testing.T, folder string) stage {
 	t.Helper()
-	p, err := openPlace(folder + "/agent.toml")
+	p, err := openPlace(folder+"/agent.toml", slog.New(slog.DiscardHandler))
 	must(t, err)
 	defer p.close()
 	_, err = p.readPresent(folder + "/agent.toml") // as the next join does first

@@ -7,10 +7,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/rogpeppe/go-internal/diff"
 
@@ -146,7 +148,8 @@ func (h *found) lay(p *plan) error {
 		err = h.draft(p, files)
 	}
 	if err != nil {
-		return errors.Join(err, h.place.takeBack())
+		cleanupErr := h.place.discard()
+		return errors.Join(err, cleanupErr)
 	}
 	return nil
 }
@@ -154,30 +157,37 @@ func (h *found) lay(p *plan) error {
 // draft writes the new agent.toml into our folder, with its CAs and other files, and loads it as
 // the agent will. Every agent.toml that join writes is drafted first, and then committed.
 func (h *found) draft(p *plan, others map[string]string) error {
-	files := h.authorities(p)
+	files, err := h.authorities(p)
+	if err != nil {
+		return err
+	}
 	maps.Copy(files, others)
 	files[newName] = p.text
 	if err := h.place.write(files, h.now.mode); err != nil {
 		return err
 	}
-	_, err := config.LoadNew(h.place.folder()+"/"+newName, h.path())
+	_, err = config.LoadNew(h.place.folder()+"/"+newName, h.path())
 	return h.inPlace(err, p.text)
 }
 
-// authorities returns the files of the CAs for a plan. With the same document they stay as they are:
-// the agent may have followed a replacement of the CAs since.
-func (h *found) authorities(p *plan) map[string]string {
+// authorities returns the CA files for a plan, by name. If the document has not changed, the existing
+// files are kept, because the agent may have followed a CA rotation since the host joined. Only a
+// missing or damaged file is then written from the document.
+func (h *found) authorities(p *plan) (map[string]string, error) {
 	files := authorities(p.document)
 	if h.stage != joined || !bytes.Equal(p.source, h.document) {
-		return files
+		return files, nil
 	}
 	for name := range files {
-		text, _ := beneath.ReadFile(filepath.Join(h.place.folder(), name), maxText) // a damaged one is written anew
+		text, err := beneath.ReadFile(filepath.Join(h.place.folder(), name), maxText)
+		if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
 		if roots, err := pemtext.Certificates(text); err == nil && len(roots) > 0 {
 			files[name] = string(text)
 		}
 	}
-	return files
+	return files, nil
 }
 
 // path is that of agent.toml.

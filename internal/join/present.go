@@ -40,8 +40,12 @@ func (p *place) readPresent(path string) (*present, error) {
 		return nil, err
 	}
 	found := &present{mode: 0o644, tpm: *tpm, said: map[string]any{}}
+	files, err := p.files()
+	if err != nil {
+		return nil, err
+	}
 	read := p.Read
-	if p.has(beforeName) { // a commit may have been killed after it gave the file a second name
+	if files[beforeName] { // a commit may have been killed after it gave the file a second name
 		read = p.ReadNamedTwice
 	}
 	file, err := read(p.name, maxText)

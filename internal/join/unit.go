@@ -17,6 +17,8 @@ type renewer struct {
 	unit   service.Controller
 	before string   // its ActiveState
 	enable []string // units that belong to each boot
+
+	started bool // begin has started the unit with the new agent.toml
 }
 
 // findRenewer looks for the unit before anything depends on it.
@@ -56,7 +58,7 @@ func (r *renewer) close() {
 // rest stops a unit that runs, or tries to, with the agent.toml of before: two agents do
 // not install at a time.
 func (r *renewer) rest(ctx context.Context) error {
-	if r == nil || r.before == "inactive" || r.before == "failed" {
+	if r == nil || !r.started && (r.before == "inactive" || r.before == "failed") {
 		return nil
 	}
 	return r.unit.Stop(ctx)
@@ -83,6 +85,7 @@ func (r *renewer) begin(ctx context.Context) error {
 	if err := service.ReadAgain(ctx); err != nil {
 		return err
 	}
+	r.started = true // a unit that fails to start is restarted by systemd
 	if err := r.unit.Restart(ctx); err != nil {
 		return err
 	}
