@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Command agentonce performs one operation of omen-agent for the crash tests:
+//
+//	agentonce ROOT join URL DIGEST DEVICE WORD...
+//	agentonce ROOT secrets
+//	agentonce ROOT unseal
+//
+// It must be started in a mount namespace of its own, where it mounts ROOT/run, ROOT/srv and
+// ROOT/var/lib over the real directories. Unlike omen-agent, it makes its file system calls from
+// its first thread, so strace without -f counts them in a reproducible order.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"runtime"
+	"syscall"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/internal/join"
+)
+
+const configPath = "/srv/omen-agent/agent.toml"
+
+// The main goroutine stays on the first thread only if it is locked during initialisation.
+func init() { runtime.LockOSThread() }
+
+func main() {
+	if err := run(context.Background(), os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "agentonce: error:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, args []string) error {
+	if len(args) < 2 {
+		return errors.New("usage: agentonce ROOT join|secrets|unseal [ARGUMENT...]")
+	}
+	if err := mountHost(args[0]); err != nil {
+		return err
+	}
+	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	if args[1] == "join" {
+		return runJoin(ctx, log, args[2:])
+	}
+	c, err := config.Load(configPath)
+	if err != nil {
+		return err
+	}
+	a, err := agent.New(c, log)
+	if err != nil {
+		return err
+	}
+	switch args[1] {
+	case "secrets":
+		_, err = a.FetchSecrets(ctx)
+	case "unseal":
+		_, err = a.UnsealSecrets(ctx)
+	default:
+		err = fmt.Errorf("unknown operation %q", args[1])
+	}
+	return err
+}
+
+func mountHost(root string) error {
+	for _, dir := range []string{"/run", "/srv", "/var/lib"} {
+		if err := syscall.Mount(root+dir, dir, "", syscall.MS_BIND, ""); err != nil {
+			return fmt.Errorf("mount %s: %w", dir, err)
+		}
+	}
+	return nil
+}
+
+func runJoin(ctx context.Context, log *slog.Logger, args []string) error {
+	if len(args) < 4 {
+		return errors.New("usage: agentonce ROOT join URL DIGEST DEVICE WORD")
+	}
+	line, err := join.ParseLine(args[0], args[1], args[3:])
+	if err != nil {
+		return err
+	}
+	j := &join.Join{
+		Line: line, Config: configPath, Device: args[2], Log: log,
+		Waiting: func(attest.Code, bool) error { return nil },
+		Watch:   func(*agent.Agent) func() { return func() {} },
+	}
+	_, err = j.Run(ctx)
+	return err
+}

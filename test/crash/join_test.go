@@ -1,0 +1,244 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package crash
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/joindoc"
+	"funlab.casa/omen/test/fleet"
+	"funlab.casa/omen/tpmsim"
+)
+
+const joinOperatorConfig = "# Written by the operator.\n[boot]\nhold = \"1m\"\n"
+
+// TestJoinSurvivesFaults kills a join, or fails one of its system calls. The operator's agent.toml
+// must survive, the error message must be true, and the next join must reach the intended state.
+func TestJoinSurvivesFaults(t *testing.T) {
+	scenarios := []struct {
+		name    string
+		config  string   // the operator's agent.toml, if any
+		earlier []string // the arguments of an earlier, successful join
+		words   []string
+		change  func(*joindoc.Document) // turns the document of the earlier join into a new one
+		refused bool                    // OpenBao refuses a certificate, so the join is rolled back
+		late    bool                    // another scenario covers the calls before agent.toml is replaced
+	}{
+		{name: "first", config: joinOperatorConfig, words: []string{"shop"}},
+		{name: "first-refused", config: joinOperatorConfig, words: []string{"blog"}, refused: true, late: true},
+		{name: "no-config-refused", words: []string{"blog"}, refused: true},
+		{name: "update", config: joinOperatorConfig, earlier: []string{"shop"}, words: []string{"shop", "secret:app"},
+			change: func(d *joindoc.Document) { d.TLSServerName = "127.0.0.1" }},
+		{name: "update-refused", config: joinOperatorConfig, earlier: []string{"shop"}, words: []string{"shop", "blog"}, refused: true, late: true},
+		{name: "new-document-refused", earlier: []string{"shop"}, words: []string{"shop"}, refused: true, late: true,
+			change: func(d *joindoc.Document) { d.PKI = *d.KeylimeClients }},
+	}
+	f := newAgentFleet(t)
+	tpms := tpmsim.StartN(t, len(scenarios))
+	for i, s := range scenarios {
+		h := f.newHost(t, s.name, tpms[i])
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			if s.config != "" {
+				h.writeFile(t, agentConfig, s.config)
+			}
+			if s.earlier != nil {
+				agentMust(t, h.run(h.joinArgs(s.earlier...)...).err)
+			}
+			if s.change != nil {
+				h.useNewDocument(t, s.change)
+			}
+			c := &joinCheck{host: h, args: h.joinArgs(s.words...), refused: s.refused, recovered: map[string]bool{}}
+			c.learn(t)
+			sweep := agentSweep{args: c.args, focus: []string{agentConfigDir + "/joined", agentConfig}, check: c.check}
+			if s.late {
+				sweep.from = func(c call) bool { return c.name == "renameat2" && c.paths()[1] == agentConfig }
+			}
+			h.sweepFaults(t, sweep)
+		})
+	}
+}
+
+func TestJoinNamesCertificatesThatStayAfterRollback(t *testing.T) {
+	h := newAgentFleet(t).newHost(t, "partial", tpmsim.Start(t))
+	agentMust(t, h.run(h.joinArgs("shop")...).err)
+	r := h.run(h.joinArgs("shop", "wiki", "blog")...)
+	if !strings.Contains(r.stderr, "the new certificates in /srv/wiki stay installed") || strings.Contains(r.stderr, "were undone") {
+		t.Errorf("error: %v", r.err)
+	}
+}
+
+// useNewDocument stores a changed copy of the host's join document in OpenBao, for the next join.
+func (h *agentHost) useNewDocument(t *testing.T, change func(*joindoc.Document)) {
+	t.Helper()
+	text, err := os.ReadFile(h.root + agentConfigDir + "/joined/document.json")
+	agentMust(t, err)
+	document, err := joindoc.Parse(text)
+	agentMust(t, err)
+	change(document)
+	text, err = document.Encode()
+	agentMust(t, err)
+	h.fleet.Write(fleet.Auth+"/join-document", map[string]any{"document": string(text)})
+	h.digest = joindoc.Digest(text)
+}
+
+// joinState is what a join may change.
+type joinState struct {
+	files map[string]string // below the directory of agent.toml
+	sets  []install.Set
+}
+
+func (h *agentHost) joinState() (joinState, error) {
+	files, err := h.files(agentConfigDir)
+	if err != nil {
+		return joinState{}, err
+	}
+	sets, err := (&install.Installer{Root: h.root}).Sets()
+	return joinState{files, sets}, err
+}
+
+// effective returns the state without the drafts, markers, backups and locks that the agent ignores.
+func (s joinState) effective() joinState {
+	files := maps.Clone(s.files)
+	maps.DeleteFunc(files, func(name, _ string) bool {
+		return name != "agent.toml" && name != "joined/document.json" && !strings.HasSuffix(name, ".pem")
+	})
+	if _, ok := files["joined/document.json"]; !ok { // no agent.toml refers to these CAs yet
+		maps.DeleteFunc(files, func(name, _ string) bool { return name != "agent.toml" })
+	}
+	return joinState{files, s.sets}
+}
+
+func (s joinState) equal(other joinState) bool {
+	return maps.Equal(s.files, other.files) && slices.Equal(s.sets, other.sets)
+}
+
+func (s joinState) String() string {
+	return fmt.Sprintf("files %v, sets %v", slices.Sorted(maps.Keys(s.files)), s.sets)
+}
+
+// holds reports whether any file has this content.
+func (s joinState) holds(content string) bool {
+	return slices.Contains(slices.Collect(maps.Values(s.files)), content)
+}
+
+// joinCheck verifies a host after a disturbed join.
+type joinCheck struct {
+	host    *agentHost
+	args    []string
+	refused bool
+
+	before, after joinState       // around an undisturbed join
+	recovered     map[string]bool // the states from which a next join was already run
+}
+
+func (c *joinCheck) learn(t *testing.T) {
+	t.Helper()
+	restore, err := c.host.save("before")
+	agentMust(t, err)
+	c.before, err = c.host.joinState()
+	agentMust(t, err)
+	r := c.host.run(c.args...)
+	if (r.err != nil) != c.refused || c.refused && !strings.Contains(r.stderr, "all changes on this host were undone") {
+		t.Fatalf("without a fault: %v", r.err)
+	}
+	c.after, err = c.host.joinState()
+	agentMust(t, err)
+	if c.after.equal(c.before) != c.refused {
+		t.Fatalf("without a fault, the join leaves %v", c.after)
+	}
+	agentMust(t, restore())
+}
+
+func (c *joinCheck) check(r result) error {
+	now, err := c.host.joinState()
+	if err != nil {
+		return err
+	}
+	if err := c.checkMessage(r, now); err != nil {
+		return err
+	}
+	if err := c.checkOriginal(now); err != nil {
+		return err
+	}
+	// Most faults leave the same files as another one.
+	key, err := c.stateKey(now)
+	if err != nil || c.recovered[key] {
+		return err
+	}
+	c.recovered[key] = true
+	return c.checkNextJoin()
+}
+
+// joinVariablePart matches what differs between equivalent states: the process ID in a temporary name.
+var joinVariablePart = regexp.MustCompile(`\.new-[0-9]+`)
+
+// stateKey identifies a state by the names of all files, and by the content of the configuration.
+func (c *joinCheck) stateKey(now joinState) (string, error) {
+	files, err := c.host.files("")
+	return joinVariablePart.ReplaceAllString(fmt.Sprint(slices.Sorted(maps.Keys(files)), now.files), ""), err
+}
+
+func (c *joinCheck) checkNextJoin() error {
+	next := c.host.run(c.args...)
+	if (next.err != nil) != c.refused {
+		return fmt.Errorf("the next join returned: %v", next.err) //nolint:errorlint // it may be nil
+	}
+	now, err := c.host.joinState()
+	if err != nil {
+		return err
+	}
+	if err := c.checkOriginal(now); err != nil {
+		return fmt.Errorf("after the next join: %w", err)
+	}
+	// A refused update cannot know that an agent.toml from an interrupted one was never good.
+	if c.refused && len(c.before.sets) > 0 {
+		return nil
+	}
+	if !now.effective().equal(c.after.effective()) {
+		return fmt.Errorf("the next join left %v, want %v", now, c.after)
+	}
+	return nil
+}
+
+func (c *joinCheck) checkMessage(r result, now joinState) error {
+	unchanged := strings.Contains(r.stderr, "nothing was changed") || strings.Contains(r.stderr, "all changes on this host were undone")
+	switch {
+	case r.err == nil && c.refused:
+		return errors.New("the join succeeded without its certificate")
+	case r.err == nil && !now.effective().equal(c.after.effective()):
+		return fmt.Errorf("the join succeeded, but left %v", now)
+	case unchanged && !now.effective().equal(c.before.effective()):
+		return fmt.Errorf("the error says that the host is unchanged, but it has %v", now)
+	}
+	if _, backup, ok := strings.Cut(r.stderr, "the previous agent.toml is saved as "); ok {
+		content, err := os.ReadFile(c.host.root + strings.Fields(backup)[0])
+		if err != nil || string(content) != c.before.files["agent.toml"] {
+			return errors.Join(errors.New("the error names a backup that is missing or wrong"), err)
+		}
+	}
+	return nil
+}
+
+// checkOriginal requires the original agent.toml or a backup of it, unless the join has completed.
+func (c *joinCheck) checkOriginal(now joinState) error {
+	original, existed := c.before.files["agent.toml"]
+	if !existed || !c.refused && now.effective().equal(c.after.effective()) {
+		return nil
+	}
+	if _, ok := now.files["agent.toml"]; !ok {
+		return fmt.Errorf("agent.toml is missing: %v", now)
+	}
+	if !now.holds(original) {
+		return fmt.Errorf("the original agent.toml is lost: %v", now)
+	}
+	return nil
+}

@@ -1,0 +1,281 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package crash
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/test/fleet"
+	"funlab.casa/omen/tpmsim"
+)
+
+// This file has the fixtures for the join and secrets tests: a real OpenBao, and hosts with swtpm
+// that run the command agentonce.
+
+const (
+	agentConfigDir = "/srv/omen-agent"
+	agentConfig    = agentConfigDir + "/agent.toml"
+
+	// agentCalls adds the calls whose failure could be mistaken for "the file does not exist".
+	agentCalls = fileCalls + ",newfstatat,getdents64"
+)
+
+var buildAgentOnce = sync.OnceValues(func() ([]byte, error) {
+	build := exec.Command("go", "build", "-trimpath", "-o", program("agentonce"), "./agentonce")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	return build.CombinedOutput()
+})
+
+func agentMust(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// agentFleet is an OpenBao with the auth method, a PKI and a KV mount.
+type agentFleet struct {
+	*fleet.Fleet
+	url, digest string // the arguments of the join command
+}
+
+func newAgentFleet(t *testing.T) *agentFleet {
+	t.Helper()
+	if output, err := buildAgentOnce(); err != nil {
+		t.Fatalf("go build: %v\n%s", err, output)
+	}
+	server, err := fleet.Start(t.Context())
+	agentMust(t, err)
+	t.Cleanup(func() { agentMust(t, server.Close()) })
+	f := &agentFleet{Fleet: server.New(t)}
+	f.Write("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
+	f.Write(fleet.Auth+"/config", map[string]any{
+		"virtual_roots": string(tpmsim.TestCA(t).PEM()),
+		"audiences":     f.Read(fleet.Auth + "/config")["audiences"],
+	})
+	f.url = os.Getenv("BAO_ADDR") + "/v1/" + f.Namespace + "/" + fleet.Auth
+	f.digest = f.Ready()
+	return f
+}
+
+// agentHost is an enrolled host. It may request certificates for the programs "shop" and "wiki", and
+// read the secret "app". It has the program "blog" too, but OpenBao refuses that certificate.
+type agentHost struct {
+	fleet *agentFleet
+	name  string
+	tpm   *tpmsim.TPM
+	root  string // holds the host's /run, /srv and /var/lib
+
+	digest string // of the document to join with
+}
+
+func (f *agentFleet) newHost(t *testing.T, name string, tpm *tpmsim.TPM) *agentHost {
+	t.Helper()
+	h := &agentHost{fleet: f, name: name, tpm: tpm, digest: f.digest, root: filepath.Join(space(), "agent-"+name, "host")}
+	t.Cleanup(func() { agentMust(t, os.RemoveAll(filepath.Dir(h.root))) })
+	for _, dir := range []string{"/run", "/var/lib", agentConfigDir + "/programs"} {
+		agentMust(t, os.MkdirAll(h.root+dir, 0o755))
+	}
+	for _, name := range []string{"shop", "wiki", "blog"} {
+		h.writeFile(t, agentConfigDir+"/programs/"+name+".toml", "[files]\nfolder = \"/srv/"+name+"\"\n[service]\naction = \"none\"\n")
+	}
+
+	device, err := config.LoadTPM(h.root + agentConfig)
+	agentMust(t, err)
+	device.Device = tpm.Device()
+	identity, err := agent.Identify(t.Context(), device, attest.Selection{Bank: "sha256", PCRs: []int{7}})
+	agentMust(t, err)
+	f.Write(fleet.Auth+"/host/"+name, map[string]any{"tpm_ids": string(identity.TPMID), "roles": fleet.Role})
+	paths := []string{"kv/data/hosts/" + name + "/app", "kv/data/shared/app"}
+	for _, role := range []string{name + ".shop", name + ".wiki"} {
+		f.PKIRole(fleet.PKI, role, []string{name + ".example.test"}, nil)
+		paths = append(paths, fleet.PKI+"/sign/"+role, fleet.PKI+"/roles/"+role)
+	}
+	var policy strings.Builder
+	for _, allowed := range paths {
+		fmt.Fprintf(&policy, "path %q { capabilities = [\"read\", \"update\"] }\n", allowed)
+	}
+	f.Write("sys/policies/acl/omen-host-"+name, map[string]any{"policy": policy.String()})
+	return h
+}
+
+func (h *agentHost) writeFile(t *testing.T, name, content string) {
+	t.Helper()
+	agentMust(t, os.WriteFile(h.root+name, []byte(content), 0o644))
+}
+
+// files returns the content of every regular file below dir, by its path relative to dir.
+func (h *agentHost) files(dir string) (map[string]string, error) {
+	found := map[string]string{}
+	err := filepath.WalkDir(h.root+dir, func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return err
+		}
+		content, err := os.ReadFile(name)
+		found[strings.TrimPrefix(name, h.root+dir+"/")] = string(content)
+		return err
+	})
+	if errors.Is(err, fs.ErrNotExist) {
+		return found, nil
+	}
+	return found, err
+}
+
+func (h *agentHost) joinArgs(words ...string) []string {
+	return append([]string{"join", h.fleet.url, h.digest, h.tpm.Device()}, words...)
+}
+
+// run performs an operation without faults.
+func (h *agentHost) run(args ...string) result { return h.runUnder(nil, args) }
+
+func (h *agentHost) runUnder(tracer, args []string) result {
+	r := once(slices.Concat([]string{"unshare", "--mount"}, tracer, []string{program("agentonce"), h.root}, args))
+	// The kernel's resource manager flushes the objects of a killed process; swtpm does not.
+	leaked, err := h.tpm.Leaks()
+	if err == nil {
+		err = h.tpm.Flush(leaked...)
+	}
+	r.err = errors.Join(r.err, err)
+	return r
+}
+
+// trace performs an operation under strace, and returns its system calls.
+func (h *agentHost) trace(args []string, options ...string) (result, []call, error) {
+	log := h.root + ".log"
+	tracer := append([]string{"strace", "-o", log, "-y", "-xx", "-s", "256", "-e", "trace=" + agentCalls}, options...)
+	r := h.runUnder(tracer, args)
+	text, err := os.ReadFile(log)
+	if err != nil {
+		return r, nil, errors.Join(err, r.err)
+	}
+	// strace marks truncated buffers with three dots.
+	calls, err := parseLog(strings.ReplaceAll(string(text), `"...`, `"`))
+	return r, calls, err
+}
+
+// save copies the host's files, and returns a function that restores them.
+func (h *agentHost) save(name string) (restore func() error, err error) {
+	saved := h.root + "." + name
+	replace := func(from, to string) error {
+		if err := os.RemoveAll(to); err != nil {
+			return err
+		}
+		return exec.Command("cp", "-a", from, to).Run()
+	}
+	return func() error { return replace(saved, h.root) }, replace(h.root, saved)
+}
+
+// agentCallPath returns the file that a call is about.
+func agentCallPath(c call) string {
+	if c.name != "newfstatat" {
+		return c.paths()[0]
+	}
+	if path.IsAbs(c.args[1]) {
+		return c.args[1]
+	}
+	return path.Join(c.args[0], c.args[1])
+}
+
+func agentCallBelow(c call, dirs ...string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(agentCallPath(c)+"/", dir+"/") })
+}
+
+// agentFault is a kill before a system call, or an I/O error in its place.
+type agentFault struct {
+	at   call
+	kill bool
+}
+
+func (f agentFault) String() string {
+	return fmt.Sprintf("%s (%s)", f.injection(), agentCallPath(f.at))
+}
+
+func (f agentFault) injection() string {
+	if f.kill {
+		return fmt.Sprintf("inject=%s:signal=KILL:when=%d", f.at.name, f.at.ordinal)
+	}
+	return fmt.Sprintf("inject=%s:error=EIO:when=%d", f.at.name, f.at.ordinal)
+}
+
+// agentFaults returns an error for each call, and a kill for each call that changes a file. A kill
+// before any other call leaves the same files as a kill before the next call that changes one.
+func agentFaults(calls []call) (faults []agentFault) {
+	for _, c := range calls {
+		faults = append(faults, agentFault{at: c})
+		if c.name != "newfstatat" && c.name != "getdents64" && c.changes() {
+			faults = append(faults, agentFault{at: c, kill: true})
+		}
+	}
+	return faults
+}
+
+// agentSweep describes an operation, and where to inject faults into it.
+type agentSweep struct {
+	args  []string
+	focus []string           // every call below these paths is disturbed; of the host's other files, a sample
+	from  func(call) bool    // selects the first call to disturb; nil for all
+	check func(result) error // runs after each fault
+}
+
+// sweepFaults runs an operation once for each fault, always starting from the host's current files.
+func (h *agentHost) sweepFaults(t *testing.T, s agentSweep) {
+	t.Helper()
+	restore, err := h.save("start")
+	agentMust(t, err)
+	undisturbed, calls, err := h.trace(s.args)
+	agentMust(t, err)
+	if err := s.check(undisturbed); err != nil {
+		t.Fatalf("without a fault: %v%s", err, undisturbed.said())
+	}
+	if s.from != nil {
+		calls = calls[slices.IndexFunc(calls, s.from):]
+	}
+	var inFocus, others []call
+	for _, c := range calls {
+		if agentCallBelow(c, s.focus...) {
+			inFocus = append(inFocus, c)
+		} else if agentCallBelow(c, "/run", "/srv", "/var/lib") {
+			others = append(others, c)
+		}
+	}
+	if len(inFocus) < 10 {
+		t.Fatalf("strace saw only %d calls below %v", len(inFocus), s.focus)
+	}
+	faults := append(every(agentFaults(inFocus), strideKill, 0), every(agentFaults(others), 3*strideError, 0)...)
+	hits := 0
+	for _, fault := range faults {
+		agentMust(t, restore())
+		r, calls, err := h.trace(s.args, "-e", fault.injection())
+		agentMust(t, err)
+		// Writes to sockets and to the Go runtime's eventfd depend on timing, and can shift the count.
+		if !slices.ContainsFunc(calls, fault.hit) {
+			continue
+		}
+		hits++
+		if err := s.check(r); err != nil {
+			t.Errorf("%v: %v%s", fault, err, r.said())
+		}
+	}
+	if hits < len(faults)*4/5 {
+		t.Errorf("only %d of %d faults hit a file of the host", hits, len(faults))
+	}
+	t.Logf("injected %d of %d faults", hits, len(faults))
+}
+
+// hit reports whether the fault was injected into c, and c is about a file of the host.
+func (f agentFault) hit(c call) bool {
+	return c.name == f.at.name && c.ordinal == f.at.ordinal && agentCallBelow(c, "/run", "/srv", "/var/lib")
+}

@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package crash
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/tpmsim"
+)
+
+const (
+	secretsCopies = "/var/lib/omen-agent/state/secrets"
+	secretsFiles  = config.SecretsFolder + "/app"
+	secretsSeen   = "/run/seen" // the reload command copies the password here
+
+	secretsTable = "[[secret]]\nname = \"app\"\n[secret.service]\nreload = [\"/bin/cp\", \"" + secretsFiles + "/password\", \"" + secretsSeen + "\"]\n"
+)
+
+// TestSecretsSurviveFaults kills the agent while it changes a secret, or fails one of its system
+// calls. Each file must hold the old or the new value, the sealed copy must still open, success must
+// be true, and the next run must reach the new value and reload the service.
+func TestSecretsSurviveFaults(t *testing.T) {
+	one := map[string]string{"password": "one", "dropped": "old", "same": "same"}
+	two := map[string]string{"password": "two", "added": "new", "same": "same"}
+	scenarios := []struct {
+		name      string
+		operation string
+		old, next map[string]string
+	}{
+		{"created", "secrets", nil, one},
+		{"changed", "secrets", one, two},
+		{"unchanged", "secrets", one, one},
+		{"deleted", "secrets", one, nil},
+		{"rebooted", "unseal", one, one},
+	}
+	f := newAgentFleet(t)
+	tpms := tpmsim.StartN(t, len(scenarios))
+	for i, s := range scenarios {
+		h := f.newHost(t, s.name, tpms[i])
+		h.writeFile(t, agentConfig, secretsTable)
+		h.storeSecret(s.old)
+		agentMust(t, h.run(h.joinArgs("shop", "secret:app")...).err)
+		h.storeSecret(s.next)
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			if s.operation == "unseal" {
+				agentMust(t, h.clearRun())
+			}
+			c := &secretsCheck{host: h, operation: s.operation, old: s.old, next: s.next}
+			h.sweepFaults(t, agentSweep{args: []string{s.operation}, focus: []string{config.SecretsFolder, secretsCopies}, check: c.check})
+		})
+	}
+}
+
+// storeSecret writes the host's secret to OpenBao, or deletes it if values is nil.
+func (h *agentHost) storeSecret(values map[string]string) {
+	path := "kv/data/hosts/" + h.name + "/app"
+	if values == nil {
+		h.fleet.Delete(path)
+		return
+	}
+	h.fleet.Write(path, map[string]any{"data": values})
+}
+
+// clearRun empties /run, as a reboot does.
+func (h *agentHost) clearRun() error {
+	if err := os.RemoveAll(h.root + "/run"); err != nil {
+		return err
+	}
+	return os.Mkdir(h.root+"/run", 0o755)
+}
+
+// secretsCheck verifies a host after a disturbed operation on its secret.
+type secretsCheck struct {
+	host      *agentHost
+	operation string
+	old, next map[string]string
+}
+
+func (c *secretsCheck) check(r result) error {
+	if err := c.checkFiles(); err != nil {
+		return err
+	}
+	if r.err == nil {
+		if err := c.checkComplete(); err != nil {
+			return fmt.Errorf("it reported success, but %w", err)
+		}
+	}
+	if err := c.checkSealedCopy(r.err == nil); err != nil {
+		return fmt.Errorf("after a reboot: %w", err)
+	}
+	if err := c.host.run(c.operation).err; err != nil {
+		return fmt.Errorf("the next run failed: %w", err)
+	}
+	if err := c.checkComplete(); err != nil {
+		return fmt.Errorf("after the next run, %w", err)
+	}
+	return nil
+}
+
+// checkFiles verifies what a service can read directly after the fault.
+func (c *secretsCheck) checkFiles() error {
+	files, err := c.host.files(secretsFiles)
+	if err != nil {
+		return err
+	}
+	delete(files, ".new") // the temporary file
+	for key, content := range files {
+		if content == "" || content != c.old[key] && content != c.next[key] {
+			return fmt.Errorf("file %s holds %q", key, content)
+		}
+	}
+	if c.operation == "unseal" || c.next == nil {
+		return nil
+	}
+	for key := range c.old {
+		if _, ok := files[key]; !ok && !maps.Equal(files, c.next) {
+			return fmt.Errorf("file %s is missing before the new value is complete: %v", key, files)
+		}
+	}
+	return nil
+}
+
+// checkComplete requires the new value, no temporary files, and a service that has seen the value.
+func (c *secretsCheck) checkComplete() error {
+	files, err := c.host.files(secretsFiles)
+	if err != nil {
+		return err
+	}
+	if !maps.Equal(files, c.next) {
+		return fmt.Errorf("the files are %v", files)
+	}
+	copies, err := c.host.files(secretsCopies)
+	if err != nil {
+		return err
+	}
+	if _, sealed := copies["app"]; sealed != (c.next != nil) || len(copies) > 1 {
+		return fmt.Errorf("there are %d sealed copies", len(copies))
+	}
+	if c.operation == "unseal" || c.next == nil {
+		return nil
+	}
+	seen, err := os.ReadFile(c.host.root + secretsSeen)
+	if err != nil || string(seen) != c.next["password"] {
+		return errors.Join(fmt.Errorf("the service has seen the password %q", seen), err)
+	}
+	return nil
+}
+
+// checkSealedCopy reboots the host and unseals the secret. It then restores the host's files.
+func (c *secretsCheck) checkSealedCopy(wantNext bool) error {
+	restore, err := c.host.save("faulted")
+	if err != nil {
+		return err
+	}
+	if err := c.host.clearRun(); err != nil {
+		return err
+	}
+	if r := c.host.run("unseal"); r.err != nil {
+		return fmt.Errorf("the sealed copy does not open: %s", strings.TrimSpace(r.stderr))
+	}
+	files, err := c.host.files(secretsFiles)
+	if err != nil {
+		return err
+	}
+	if !maps.Equal(files, c.next) && (wantNext || !maps.Equal(files, c.old)) {
+		return fmt.Errorf("the sealed copy holds %v", files)
+	}
+	return restore()
+}
