@@ -166,7 +166,8 @@ func (ca *CA) Manufacture(name string) (*State, error) {
 		"--create-ek-cert", "--create-platform-cert", "--lock-nvram",
 		"--pcr-banks", "sha1,sha256", "--vmid", name)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("manufacture %s: %w", name, err), os.RemoveAll(dir))
+		removeErr := os.RemoveAll(dir)
+		return nil, errors.Join(fmt.Errorf("manufacture %s: %w", name, err), removeErr)
 	}
 	return &State{dir: dir}, nil
 }

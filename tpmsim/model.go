@@ -4,7 +4,6 @@ package tpmsim
 
 import (
 	"encoding/binary"
-	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -31,29 +30,39 @@ func StartModel(t testing.TB, model Model, took func(time.Duration)) (device str
 	})
 }
 
-// prepare leaves the device as machines have it.
+// prepare puts the TPM into the state in which machines of this model have it.
 func (m Model) prepare(sim *TPM) error {
-	var all error
 	if m.Banks != nil {
-		all = sim.Allocate(m.Banks...)
+		if err := sim.Allocate(m.Banks...); err != nil {
+			return err
+		}
 	}
 	if !m.KeepsEK {
-		all = errors.Join(all, sim.Evict(0x81010001), sim.Evict(0x81010016))
+		for _, handle := range []tpm2.TPMHandle{0x81010001, 0x81010016} {
+			if err := sim.Evict(handle); err != nil {
+				return err
+			}
+		}
 	}
 	if m.KeepsSRK { // Windows makes an RSA key
-		_, err := sim.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.RSASRKTemplate)
-		all = errors.Join(all, err)
+		if _, err := sim.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.RSASRKTemplate); err != nil {
+			return err
+		}
 	}
 	if m.LockedOut {
-		all = errors.Join(all, sim.LockOut())
+		if err := sim.LockOut(); err != nil {
+			return err
+		}
 	}
 	if m.OwnerAuth {
-		all = errors.Join(all, sim.SetAuth(tpm2.TPMRHOwner, HierarchyAuth))
+		if err := sim.SetAuth(tpm2.TPMRHOwner, HierarchyAuth); err != nil {
+			return err
+		}
 	}
 	if m.EndorsementAuth {
-		all = errors.Join(all, sim.SetAuth(tpm2.TPMRHEndorsement, HierarchyAuth))
+		return sim.SetAuth(tpm2.TPMRHEndorsement, HierarchyAuth)
 	}
-	return all
+	return nil
 }
 
 // optional are the commands that some TPMs lack.

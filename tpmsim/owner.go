@@ -22,7 +22,8 @@ func (t *TPM) Persist(hierarchy, handle tpm2.TPMHandle, template tpm2.TPMTPublic
 	if err != nil {
 		err = fmt.Errorf("persist key at 0x%08x: %w", uint32(handle), err)
 	}
-	return made.OutPublic.Bytes(), errors.Join(err, t.Flush(made.ObjectHandle))
+	flushErr := t.Flush(made.ObjectHandle)
+	return made.OutPublic.Bytes(), errors.Join(err, flushErr)
 }
 
 // Evict takes a persistent key off its handle.
@@ -57,7 +58,8 @@ func (t *TPM) Flush(handles ...tpm2.TPMHandle) error {
 	var all error
 	for _, handle := range handles {
 		if _, err := (tpm2.FlushContext{FlushHandle: handle}).Execute(t); err != nil {
-			all = errors.Join(all, fmt.Errorf("flush 0x%08x: %w", uint32(handle), err))
+			err = fmt.Errorf("flush 0x%08x: %w", uint32(handle), err)
+			all = errors.Join(all, err)
 		}
 	}
 	return all
@@ -93,5 +95,6 @@ func (t *TPM) LockOut() error {
 			return t.Flush(made.ObjectHandle)
 		}
 	}
-	return errors.Join(fmt.Errorf("lock out: the TPM still says: %w", err), t.Flush(made.ObjectHandle))
+	flushErr := t.Flush(made.ObjectHandle)
+	return errors.Join(fmt.Errorf("lock out: the TPM still says: %w", err), flushErr)
 }

@@ -55,11 +55,13 @@ func (s *State) Start(options Options) (*TPM, error) {
 		return nil, err
 	}
 	t := &TPM{state: s, options: options, dir: dir}
-	if err := t.checkPaths(); err != nil {
-		return nil, errors.Join(fmt.Errorf("start TPM: %w", err), t.removeSockets())
+	err = t.checkPaths()
+	if err == nil {
+		err = t.boot(0)
 	}
-	if err := t.boot(0); err != nil {
-		return nil, errors.Join(fmt.Errorf("start TPM: %w", err), t.removeSockets())
+	if err != nil {
+		removeErr := t.removeSockets()
+		return nil, errors.Join(fmt.Errorf("start TPM: %w", err), removeErr)
 	}
 	return t, nil
 }
@@ -134,7 +136,9 @@ func (t *TPM) Stop() error {
 	if t.Pid() == 0 {
 		return nil
 	}
-	return errors.Join(t.powerOff(), t.removeSockets())
+	powerErr := t.powerOff()
+	removeErr := t.removeSockets()
+	return errors.Join(powerErr, removeErr)
 }
 
 // Freeze stops swtpm from answering without closing anything: a TPM that
@@ -186,7 +190,9 @@ func (t *TPM) boot(locality byte) error {
 		return err
 	}
 	if err := t.startup(process, locality); err != nil {
-		return errors.Join(err, process.end(), t.removeSocketFiles())
+		endErr := process.end()
+		removeErr := t.removeSocketFiles()
+		return errors.Join(err, endErr, removeErr)
 	}
 	t.mu.Lock()
 	t.process = process
@@ -251,7 +257,9 @@ func (t *TPM) powerOff() error {
 	t.leaked = append(t.leaked, loaded...)
 	t.process = nil
 	t.mu.Unlock()
-	return errors.Join(err, process.end(), t.removeSocketFiles())
+	endErr := process.end()
+	removeErr := t.removeSocketFiles()
+	return errors.Join(err, endErr, removeErr)
 }
 
 // startTimeout is how long a loaded machine may take to start swtpm; it takes
@@ -259,7 +267,9 @@ func (t *TPM) powerOff() error {
 const startTimeout = 20 * time.Second
 
 func (t *TPM) removeSocketFiles() error {
-	return errors.Join(removeFile(t.Socket()), removeFile(t.controlSocket()))
+	socketErr := removeFile(t.Socket())
+	controlErr := removeFile(t.controlSocket())
+	return errors.Join(socketErr, controlErr)
 }
 
 func removeFile(path string) error {
@@ -273,6 +283,7 @@ func (t *TPM) removeSockets() error {
 	if t.options.Dir == "" {
 		return os.RemoveAll(t.dir)
 	}
-	// The agent's lock lies beside the socket it guards.
-	return errors.Join(t.removeSocketFiles(), removeFile(t.Socket()+".lock"))
+	socketsErr := t.removeSocketFiles()
+	lockErr := removeFile(t.Socket() + ".lock") // omen-agent creates it next to the socket
+	return errors.Join(socketsErr, lockErr)
 }

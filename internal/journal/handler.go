@@ -79,7 +79,8 @@ func (h *Handler) Handle(ctx context.Context, record slog.Record) error {
 	maps.Copy(fields, fieldsOf(attrs))
 	err := h.send(message(record.Message, attrs), priority(record.Level), fields)
 	if err != nil {
-		return errors.Join(err, h.otherwise.Handle(ctx, record))
+		fallbackErr := h.otherwise.Handle(ctx, record)
+		return errors.Join(err, fallbackErr)
 	}
 	return nil
 }

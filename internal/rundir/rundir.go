@@ -116,7 +116,10 @@ func RemoveSecret(root, file string) error {
 	if info, err := dir.Stat(path.Base(file)); err != nil || info.Kind == beneath.Absent {
 		return err
 	}
-	if err := errors.Join(check(dir), checkMemory(dir)); err != nil {
+	if err := check(dir); err != nil {
+		return err
+	}
+	if err := checkMemory(dir); err != nil {
 		return err
 	}
 	return dir.Remove(path.Base(file))

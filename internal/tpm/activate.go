@@ -4,7 +4,6 @@ package tpm
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/google/go-tpm/tpm2"
@@ -33,7 +32,7 @@ func (t *TPM) ActivateCredential(ctx context.Context, ak, ek Key, branches [][]b
 	if err != nil {
 		return nil, fmt.Errorf("activate credential: start session: %w", hint(err))
 	}
-	defer func() { err = errors.Join(err, t.flush(ctx, session.Handle())) }()
+	defer func() { err = t.flushAfter(ctx, session.Handle(), err) }()
 	if err = t.satisfy(t.in(ctx), session, branches); err != nil {
 		return nil, fmt.Errorf("activate credential: %w", err)
 	}

@@ -128,7 +128,7 @@ func (t *TPM) create(ctx context.Context, primary Primary, fn func(Key) error) (
 			return err
 		}
 	}
-	defer func() { err = errors.Join(err, t.flush(ctx, key.handle)) }()
+	defer func() { err = t.flushAfter(ctx, key.handle, err) }()
 	if err := primary.Accept(key.raw); err != nil {
 		return fmt.Errorf("create primary key: %w", err)
 	}
@@ -149,7 +149,7 @@ func (t *TPM) make(ctx context.Context, primary Primary) (Key, error) {
 	}
 	key, err := Key{handle: response.ObjectHandle}.withPublic(response.OutPublic)
 	if err != nil {
-		return Key{}, errors.Join(err, t.flush(ctx, response.ObjectHandle))
+		return Key{}, t.flushAfter(ctx, response.ObjectHandle, err)
 	}
 	if primary.Keep {
 		t.keep(ctx, primary, key)
@@ -228,4 +228,10 @@ func slots(err error) error {
 		}
 	}
 	return err
+}
+
+// flushAfter flushes a handle whether or not its use has failed with err, and returns both errors.
+func (t *TPM) flushAfter(ctx context.Context, handle tpm2.TPMHandle, err error) error {
+	flushErr := t.flush(ctx, handle)
+	return errors.Join(err, flushErr)
 }

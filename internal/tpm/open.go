@@ -102,7 +102,7 @@ func Open(ctx context.Context, config Config) (*TPM, error) {
 func (t *TPM) Close() error {
 	var err error
 	for _, handle := range t.link.leftovers() {
-		err = errors.Join(err, t.flush(context.Background(), handle))
+		err = t.flushAfter(context.Background(), handle, err)
 	}
 	return errors.Join(err, t.link.Close())
 }

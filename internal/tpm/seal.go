@@ -200,7 +200,7 @@ func (s *Storage) unsealHere(ctx context.Context, blob Blob, policy SealPolicy) 
 		if err != nil {
 			return fmt.Errorf("load: %w", err)
 		}
-		defer func() { err = errors.Join(err, s.tpm.flush(ctx, object.handle)) }()
+		defer func() { err = s.tpm.flushAfter(ctx, object.handle, err) }()
 		secret, err = s.open(ctx, parent, object, policy)
 		return err
 	})
@@ -233,7 +233,7 @@ func (s *Storage) openInState(ctx context.Context, parent, object Key, policy Se
 	if err != nil {
 		return nil, fmt.Errorf("start session: %w", storageError(err))
 	}
-	defer func() { err = errors.Join(err, s.tpm.flush(ctx, session.Handle())) }()
+	defer func() { err = s.tpm.flushAfter(ctx, session.Handle(), err) }()
 	if err := s.satisfy(ctx, session, policy); err != nil {
 		return nil, err
 	}

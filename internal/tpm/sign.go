@@ -44,7 +44,7 @@ func (s *Storage) createLoaded(ctx context.Context, parent Key, template tpm2.TP
 	blob := Blob{Public: response.OutPublic.Bytes(), Private: response.OutPrivate.Buffer}
 	key, err := Key{handle: response.ObjectHandle}.withPublic(response.OutPublic)
 	if err != nil {
-		return Blob{}, errors.Join(err, s.tpm.flush(ctx, response.ObjectHandle))
+		return Blob{}, s.tpm.flushAfter(ctx, response.ObjectHandle, err)
 	}
 	s.held = &heldKey{key: key, private: blob.Private}
 	return blob, nil

@@ -183,7 +183,7 @@ func (s *Storage) load(ctx context.Context, blob Blob) (key Key, err error) {
 	})
 	if err != nil {
 		if key.handle != 0 { // the parent could not be flushed
-			err = errors.Join(err, s.tpm.flush(ctx, key.handle))
+			err = s.tpm.flushAfter(ctx, key.handle, err)
 		}
 		return Key{}, fmt.Errorf("load: %w", err)
 	}

@@ -38,7 +38,9 @@ func (c *TPM) use(ctx context.Context, fn func(storage *tpm.Storage) error) erro
 	if err != nil {
 		return errors.Join(err, opened.Close())
 	}
-	return errors.Join(fn(storage), storage.Close(ctx), opened.Close())
+	err = fn(storage)
+	closeErr := storage.Close(ctx)
+	return errors.Join(err, closeErr, opened.Close())
 }
 
 // Key makes a key and gives its file.
