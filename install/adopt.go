@@ -123,9 +123,24 @@ func adoptFolder(f *found, o *originalFiles) error {
 	}
 	err := f.place().Mend(o.files, o.folder)
 	if state, unknown := f.place().State(); err == nil && unknown == nil && state == place.Filled { // the folder is whole again
-		err = errors.Join(f.startFrom(current), f.setOriginal(recorded), emptyFolder(f), removeFolder(f.site))
+		err = undoAdoption(f, current, recorded)
 	}
 	return errors.Join(failed, err)
+}
+
+// undoAdoption restores the current generation and the record from before an adoption, and then
+// removes the real directory. The adopted generation must stay on record as long as it is current.
+func undoAdoption(f *found, current snapshot, recorded *record.Found) error {
+	if err := f.startFrom(current); err != nil {
+		return err
+	}
+	if err := f.setOriginal(recorded); err != nil {
+		return err
+	}
+	if err := emptyFolder(f); err != nil {
+		return err
+	}
+	return removeFolder(f.site)
 }
 
 // adoptFiles stores the files that the first installation replaces. A later installation refuses to

@@ -102,7 +102,8 @@ func (c *change) apply(ctx context.Context, f *found) error {
 		if c.folder != nil {
 			defer c.folder.Close()
 		}
-		return errors.Join(err, revert(f, c))
+		revertErr := revert(f, c)
+		return errors.Join(err, revertErr)
 	}
 	c.switched = service.Now()
 	f.site.Log.Info("set installed", "generation", c.next.number, "before", f.proven.number)
@@ -111,7 +112,10 @@ func (c *change) apply(ctx context.Context, f *found) error {
 
 // openFolder frees space, takes over what is at the set's path, and opens the real folder.
 func (c *change) openFolder(f *found) error {
-	err := errors.Join(c.prune(f, f.current), f.store.PruneRefused())
+	err := c.prune(f, f.current)
+	if err == nil {
+		err = f.store.PruneRefused()
+	}
 	if err == nil && (f.oldLayout || f.original != nil && len(f.original.Outputs) > 0) {
 		err = f.run(migrateFolder, migrateLinks)
 	}
@@ -256,7 +260,10 @@ func (c *change) commit(f *found) error {
 	if err := writeDoubts(f, slices.Concat(c.doubts, old)); err != nil {
 		return err
 	}
-	return errors.Join(c.endJournal(f), c.folder.Clear())
+	if err := c.endJournal(f); err != nil {
+		return err // a rollback is still possible, and needs the hard links to the old files
+	}
+	return c.folder.Clear()
 }
 
 // endJournal removes the journal: the current generation is proven.

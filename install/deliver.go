@@ -114,12 +114,15 @@ func (d *Delivery) finish(ctx context.Context, f *found, c *change, tell func(St
 		d.Err = d.postpone(f, c, d.Err)
 	default:
 		err := c.rollBack(ctx, f)
-		d.RolledBack, d.Err = err == nil, errors.Join(d.Err, d.postpone(f, c, err))
+		d.RolledBack = err == nil
+		err = d.postpone(f, c, err)
+		d.Err = errors.Join(d.Err, err)
 	}
 	if d.Doubts = c.doubts; d.Err == nil {
 		d.Certificates = c.next.certificates(f.site.Log)
 	}
-	d.Err = errors.Join(d.Err, c.close(f))
+	closeErr := c.close(f)
+	d.Err = errors.Join(d.Err, closeErr)
 }
 
 // longWait is how long a service may take before the services of other sets go on.

@@ -25,7 +25,10 @@ func checkedDropIns(f *found) ([]keylime.DropIn, error) {
 			f.site.Log.Warn("Keylime's configuration", "error", finding.Err, "hint", remedy.Of(finding.Err))
 		}
 	}
-	return drops, cmp.Or(err, keylime.Stopping(findings))
+	if err != nil {
+		return drops, err
+	}
+	return drops, keylime.Stopping(findings)
 }
 
 // examineDropIns makes the settings, and examines what else the components would read.
@@ -68,16 +71,22 @@ func storedDropIns(f *found, s snapshot) (drops []keylime.DropIn, err error) {
 // get no drop-in return to their original settings.
 func prepareSettings(f *found, drops []keylime.DropIn, reset []string) (all []keylime.Written, err error) {
 	for _, drop := range drops {
-		written, failed := drop.Prepare(f.site.Root, f.parent, time.Now())
-		all, err = append(all, written), cmp.Or(err, failed)
+		written, err := drop.Prepare(f.site.Root, f.parent, time.Now())
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, written)
 	}
 	for _, component := range reset {
 		if !hasDropIn(drops, component) {
-			written, failed := originalSettings(f, component)
-			all, err = append(all, written), cmp.Or(err, failed)
+			written, err := originalSettings(f, component)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, written)
 		}
 	}
-	return all, err
+	return all, nil
 }
 
 func hasDropIn(drops []keylime.DropIn, component string) bool {

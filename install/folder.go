@@ -3,7 +3,6 @@
 package install
 
 import (
-	"cmp"
 	"errors"
 	"path"
 	"syscall"
@@ -19,7 +18,10 @@ func fillFolder(f *found, folder *laid.Folder, s snapshot, others ...snapshot) e
 	if folder.Holds(files, gone) || folder.Back() == nil && folder.Holds(files, gone) {
 		return nil
 	}
-	return errors.Join(folder.Stage(files, gone), folder.Turn(files, gone))
+	if err := folder.Stage(files, gone); err != nil {
+		return err
+	}
+	return folder.Turn(files, gone)
 }
 
 // resetFolder is fillFolder for a folder that an interrupted installation may have left mixed.
@@ -40,7 +42,10 @@ func makeFolder(f *found, name string) error {
 		return err
 	}
 	defer folder.Close()
-	return errors.Join(fillFolder(f, folder, f.current), folder.Clear())
+	if err := fillFolder(f, folder, f.current); err != nil {
+		return err
+	}
+	return folder.Clear()
 }
 
 // emptyFolder removes the files of all generations from the real folder.
@@ -50,17 +55,27 @@ func emptyFolder(f *found) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(folder.Remove(snapshot{}.lacks(all...)), folder.Clear())
+		if err := folder.Remove(snapshot{}.lacks(all...)); err != nil {
+			return err
+		}
+		return folder.Clear()
 	})
 }
 
-func loadAll(f *found) (all []snapshot, err error) {
+func loadAll(f *found) ([]snapshot, error) {
 	numbers, err := f.store.Numbers()
-	for _, number := range numbers {
-		s, failed := f.load(number)
-		all, err = append(all, s), cmp.Or(err, failed)
+	if err != nil {
+		return nil, err
 	}
-	return all, err
+	var all []snapshot
+	for _, number := range numbers {
+		s, err := f.load(number)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, s)
+	}
+	return all, nil
 }
 
 // removeFolder removes the real folder if it is empty.
@@ -82,5 +97,11 @@ func removeEmpty(s site, name string) error {
 		return beneath.IgnoreAbsent(err)
 	}
 	defer parent.Close()
-	return errors.Join(parent.RemoveIfEmpty(path.Base(name)), parent.RemoveIfEmpty(laid.MadeName(name)), parent.Sync())
+	if err := parent.RemoveIfEmpty(path.Base(name)); err != nil {
+		return err
+	}
+	if err := parent.RemoveIfEmpty(laid.MadeName(name)); err != nil {
+		return err
+	}
+	return parent.Sync()
 }

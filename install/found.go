@@ -3,7 +3,6 @@
 package install
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -88,7 +87,10 @@ func (f *found) readLocked() error {
 	if err == nil && f.original == nil && f.current.exists() {
 		f.original, err = guessOriginal(f)
 	}
-	if err = cmp.Or(err, f.original.Moved(f.site.Set.Folder)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := f.original.Moved(f.site.Set.Folder); err != nil {
 		return err
 	}
 	if f.proven = f.current; f.journal != nil && f.journal.From != f.current.number {
@@ -186,7 +188,10 @@ func (f *found) lookUpForChange(ctx context.Context, items []Item) (err error) {
 			m.item.Files.Alone, err = shareFolder(f, reader, m.item)
 		}
 	}
-	return cmp.Or(err, f.run((*found).findDropIns, (*found).readPath))
+	if err != nil {
+		return err
+	}
+	return f.run((*found).findDropIns, (*found).readPath)
 }
 
 // lookUp finds what is configured: the members and Keylime's settings.

@@ -28,7 +28,10 @@ func missingLinks(s site, links []record.Link) (missing []record.Link, err error
 
 func makeLink(s site, link record.Link) error {
 	return inLinkFolder(s, link, func(dir *beneath.Dir) error {
-		return errors.Join(dir.Symlink(link.Target, path.Base(link.Path)), dir.Sync())
+		if err := dir.Symlink(link.Target, path.Base(link.Path)); err != nil {
+			return err
+		}
+		return dir.Sync()
 	})
 }
 
@@ -64,7 +67,10 @@ func changeLink(s site, link record.Link, act func(dir *beneath.Dir, name string
 	case act == nil:
 		return true, nil
 	}
-	return true, errors.Join(act(dir, name), dir.Sync())
+	if err := act(dir, name); err != nil {
+		return true, err
+	}
+	return true, dir.Sync()
 }
 
 // removeLinks removes our symlinks and leaves everything else.

@@ -3,7 +3,6 @@
 package install
 
 import (
-	"errors"
 	"path"
 
 	"funlab.casa/omen/install/beneath"
@@ -25,18 +24,33 @@ func migrateFolder(f *found) error {
 		if err := makeFolder(f, set.realFolder()); err != nil {
 			return err
 		}
-		return errors.Join(replaceLink(f.parent, set.base(), set.realFolder()), f.parent.Sync())
+		if err := replaceLink(f.parent, set.base(), set.realFolder()); err != nil {
+			return err
+		}
+		return f.parent.Sync()
 	}
 	if err := makeFolder(f, path.Join(set.parent(), parked)); err != nil {
 		return err
 	}
-	err := f.parent.Exchange(parked, set.base())
-	if beneath.CannotExchange(err) {
-		err = errors.Join(f.parent.Remove(set.base()), f.parent.Rename(parked, set.base()))
-	} else if err == nil {
-		err = f.parent.Remove(parked)
+	if err := moveOverLink(f.parent, parked, set.base()); err != nil {
+		return err
 	}
-	return errors.Join(err, f.parent.Sync())
+	return f.parent.Sync()
+}
+
+// moveOverLink replaces a symlink with a directory, atomically if the file system supports that.
+func moveOverLink(parent *beneath.Dir, dir, link string) error {
+	err := parent.Exchange(dir, link)
+	if err == nil {
+		return parent.Remove(dir) // the symlink has that name now
+	}
+	if !beneath.CannotExchange(err) {
+		return err
+	}
+	if err := parent.Remove(link); err != nil {
+		return err
+	}
+	return parent.Rename(dir, link)
 }
 
 // migrateLinks points the links to CA bundles into the real folder, also after an interrupted migration.
@@ -65,7 +79,10 @@ func migrateLinks(f *found) error {
 // replaceLink gives a symlink another target, by one rename.
 func replaceLink(dir *beneath.Dir, name, target string) error {
 	parked := "." + name + ".omen"
-	if err := errors.Join(dir.Remove(parked), dir.Symlink(target, parked)); err != nil {
+	if err := dir.Remove(parked); err != nil {
+		return err
+	}
+	if err := dir.Symlink(target, parked); err != nil {
 		return err
 	}
 	return dir.Rename(parked, name)

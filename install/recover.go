@@ -3,7 +3,6 @@
 package install
 
 import (
-	"errors"
 	"path"
 
 	"funlab.casa/omen/install/beneath"
@@ -29,7 +28,10 @@ func sweep(f *found) error {
 			return err
 		}
 	}
-	if err := errors.Join(p.RemoveIfLink(p.FoundFolder()), f.parent.RemoveFlat(p.FoundFolder())); err != nil {
+	if err := p.RemoveIfLink(p.FoundFolder()); err != nil {
+		return err
+	}
+	if err := f.parent.RemoveFlat(p.FoundFolder()); err != nil {
 		return err
 	}
 	for _, name := range []string{p.ParkedLink(), p.ParkedFolder()} {
@@ -55,14 +57,21 @@ func sweepFolder(f *found, name string) error {
 	case err != nil:
 		return err
 	case occupant.Kind == beneath.Absent:
-		return errors.Join(f.parent.Rename(name, set.base()), f.parent.Sync())
+		if err := f.parent.Rename(name, set.base()); err != nil {
+			return err
+		}
+		return f.parent.Sync()
 	}
 	folder, err := laid.Open(f.site.Root, path.Join(set.parent(), name))
 	if err != nil {
 		return err
 	}
+	defer folder.Close()
 	all, err := loadAll(f)
-	if err := errors.Join(err, folder.Clear(), folder.Close()); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := folder.Clear(); err != nil {
 		return err
 	}
 	for _, s := range all {

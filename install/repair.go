@@ -72,5 +72,8 @@ func revive(ctx context.Context, f *found, p *program) error {
 	if err == nil && (status.Activity == service.Stopped || status.Activity == service.Failed) {
 		err = bringUp(ctx, f.site, p, p.controller.Restart, false)
 	}
-	return errors.Join(err, staysUp(ctx, p))
+	if err != nil {
+		return err
+	}
+	return staysUp(ctx, p)
 }

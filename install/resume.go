@@ -76,7 +76,10 @@ func resume(ctx context.Context, f *found, items []Item, tell func(Stage)) (*Del
 		return nil, err
 	case rolledBack:
 		err = restoreServices(ctx, f, c, f.proven, nil)
-		d.RolledBack, d.Err = err == nil, errors.Join(d.postpone(f, c, err), c.close(f))
+		d.RolledBack = err == nil
+		err = d.postpone(f, c, err)
+		closeErr := c.close(f)
+		d.Err = errors.Join(err, closeErr)
 	default:
 		d.finish(ctx, f, c, tell)
 	}

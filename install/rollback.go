@@ -31,7 +31,8 @@ func (c *change) rollBack(ctx context.Context, f *found) error {
 	if c.fresh {
 		err = f.store.Refuse(c.next.number)
 	}
-	if err = errors.Join(err, c.prune(f, proven)); err != nil {
+	pruneErr := c.prune(f, proven) // also removes the new generation if Refuse has left it half done
+	if err = errors.Join(err, pruneErr); err != nil {
 		err = fmt.Errorf("roll back: %w", f.site.explainDisk(err))
 	}
 	return restoreServices(ctx, f, c, proven, err)
@@ -73,31 +74,40 @@ func switchBack(f *found, c *change, to snapshot, j *record.Journal) error {
 	if now, err := f.store.Current(); failed != nil && (err != nil || now != to.number) {
 		return failed // if only the fsync has failed, the files have to follow
 	}
-	if err := errors.Join(failed, fillFolder(f, c.folder, to, c.next)); err != nil {
+	fillErr := fillFolder(f, c.folder, to, c.next)
+	if err := errors.Join(failed, fillErr); err != nil {
 		return err
 	}
 	return unstage(f, c, to)
 }
 
-// undoSettings undoes the settings and links of a journal. The set's symlink goes last, because the
-// settings name it.
-func undoSettings(f *found, j *record.Journal) (err error) {
+// undoSettings undoes the settings and symlinks of a journal. Components and symlinks to CA bundles
+// are independent, so all are tried. The set's symlink is removed only after all have succeeded,
+// because the settings refer to it.
+func undoSettings(f *found, j *record.Journal) error {
+	var errs []error
 	for _, written := range slices.Backward(j.Written) {
-		err = errors.Join(err, written.Undo(f.parent))
+		errs = append(errs, written.Undo(f.parent))
 	}
-	if err = errors.Join(err, removeLinks(f.site, j.Outputs)); err != nil || !j.LinkMade {
+	errs = append(errs, removeLinks(f.site, j.Outputs))
+	if err := errors.Join(errs...); err != nil || !j.LinkMade {
 		return err
 	}
-	return errors.Join(f.place().RemoveIfLink(f.site.Set.base()), f.parent.Sync())
+	if err := f.place().RemoveIfLink(f.site.Set.base()); err != nil {
+		return err
+	}
+	return f.parent.Sync()
 }
 
-// unstage removes the staged files, and the folder too if this change has made it.
+// unstage removes the staged files, and the directory too if this change has created it.
 func unstage(f *found, c *change, current snapshot) error {
-	err := c.folder.Clear()
-	if !current.exists() && f.path == place.Absent {
-		err = errors.Join(err, removeFolder(f.site))
+	if err := c.folder.Clear(); err != nil {
+		return err
 	}
-	return err
+	if current.exists() || f.path != place.Absent {
+		return nil
+	}
+	return removeFolder(f.site)
 }
 
 // restoreServices makes the restarted services load the proven generation. After any error the
@@ -108,16 +118,20 @@ func restoreServices(ctx context.Context, f *found, c *change, proven snapshot, 
 	for _, p := range c.touched {
 		if err := restoreService(ctx, f, c, p, proven); err != nil {
 			left.Services = append(left.Services, p.profile.Name)
-			failed = errors.Join(failed, fmt.Errorf("roll back: %s did not come back: %w", p.controller.Name(), err))
+			err = fmt.Errorf("roll back: %s did not come back: %w", p.controller.Name(), err)
+			failed = errors.Join(failed, err)
 		}
 	}
 	if failed != nil {
-		return errors.Join(failed, writeJournal(f, &left))
+		journalErr := writeJournal(f, &left)
+		return errors.Join(failed, journalErr)
 	}
 	if !proven.exists() {
-		failed = writeOriginal(f, f.original)
+		if err := writeOriginal(f, f.original); err != nil {
+			return err
+		}
 	}
-	return errors.Join(failed, c.endJournal(f))
+	return c.endJournal(f)
 }
 
 // restoreService brings one service back to how it was, and checks that. A service that did not run
@@ -179,10 +193,19 @@ func revert(f *found, c *change) (err error) {
 		err = unstage(f, c, f.current)
 	}
 	if err == nil && c.journal != nil {
-		err = errors.Join(writeJournal(f, f.journal), writeOriginal(f, f.original))
+		err = restoreRecords(f)
 	}
 	if err != nil {
 		return err
 	}
 	return c.prune(f, f.current)
+}
+
+// restoreRecords puts back the records that a change found, in the reverse order of announce: as
+// long as the new journal exists, recovery needs the record of the original that goes with it.
+func restoreRecords(f *found) error {
+	if err := writeJournal(f, f.journal); err != nil {
+		return err
+	}
+	return writeOriginal(f, f.original)
 }

@@ -76,10 +76,15 @@ func findDamage(f *found, repair bool) (all []Damage, err error) {
 		if repair { // the modes in the store may have just changed
 			current, err = f.load(current.number)
 		}
+		if err != nil {
+			return err
+		}
 		for _, file := range f.layout(current) {
 			d := Damage{File: file.Name, Certificate: generation.CertificateOf(f.site.Set.Name, file.Name), Harm: harms[folder.Differs(file)]}
-			if d.Mended = repair && d.Harm == Reowned; d.Mended {
-				err = errors.Join(err, folder.Mend(file))
+			if repair && d.Harm == Reowned {
+				mendErr := folder.Mend(file) // a failure does not keep the other files from being repaired
+				d.Mended = mendErr == nil
+				err = errors.Join(err, mendErr)
 			}
 			if d.Harm != "" && !slices.ContainsFunc(all, func(known Damage) bool { return known.File == d.File }) {
 				all = append(all, d)

@@ -41,7 +41,7 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 		return nil, cmp.Or(i.site().explainDisk(err), ErrNotInstalled)
 	}
 	idle := func(f *found) error { return checkIdle(ctx, f.site, items) }
-	err = i.locked(idle, (*found).readLocked, (*found).openParent, func(f *found) (err error) {
+	err = i.locked(idle, (*found).readLocked, (*found).openParent, func(f *found) error {
 		u = &Uninstalled{Folder: "nothing"}
 		f.findPrograms(ctx, knownMembers(f, items))
 		if f.parent != nil { // settings first: what the original ones name exists in our folder too
@@ -49,10 +49,13 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 				return err
 			}
 		}
+		// The files are restored, so a service that fails needs nothing from the store.
+		var errs []error
 		for _, m := range servers(f.members) {
-			err = errors.Join(err, u.restoreService(ctx, f, m))
+			errs = append(errs, u.restoreService(ctx, f, m))
 		}
-		return errors.Join(err, f.run(removeStore, u.removeState))
+		errs = append(errs, f.run(removeStore, u.removeState))
+		return errors.Join(errs...)
 	})
 	return u, err
 }
@@ -122,8 +125,14 @@ func (u *Uninstalled) restorePath(f *found) error {
 		if err != nil {
 			return err
 		}
+		if err := resetFolder(f, folder, original); err != nil {
+			return err
+		}
+		if err := folder.Clear(); err != nil {
+			return err
+		}
 		was := f.original.Folder
-		return errors.Join(resetFolder(f, folder, original), folder.Clear(), folder.Own(was.Mode, was.UID, was.GID))
+		return folder.Own(was.Mode, was.UID, was.GID)
 	})
 }
 
@@ -139,7 +148,10 @@ func (u *Uninstalled) replaceLink(f *found) error {
 		}
 		return f.place().PutBack(f.path, f.original.Folder, original.files)
 	case f.path == place.Linked:
-		return errors.Join(f.parent.Remove(f.site.Set.base()), f.parent.Sync())
+		if err := f.parent.Remove(f.site.Set.base()); err != nil {
+			return err
+		}
+		return f.parent.Sync()
 	}
 	return nil
 }
@@ -206,27 +218,44 @@ func (u *Uninstalled) restoreGeneral(ctx context.Context, f *found, p *program) 
 	return err
 }
 
-// removeStore removes every generation, plain key and record. The record of the original goes last:
-// it shows that the host is not yet restored.
+// removeStore removes every generation, unsealed key and record. The record of the original is
+// removed last, and only after everything else: a repeated uninstallation needs it.
 func removeStore(f *found) error {
-	s := f.store
-	errs := []error{s.SwitchTo(record.None), s.Prune(), s.RemoveRefused(), s.RemoveRun()}
+	if err := f.store.SwitchTo(record.None); err != nil {
+		return err
+	}
+	if err := emptyStore(f.store); err != nil {
+		return err
+	}
+	if f.original != nil && (f.site.Set.linked() || f.original.Folder == nil) {
+		if err := removeFolder(f.site); err != nil {
+			return err
+		}
+	}
+	if f.original != nil && f.original.MadeRoom {
+		if err := removeEmpty(f.site, f.site.Set.parent()); err != nil {
+			return err
+		}
+	}
+	return writeOriginal(f, nil)
+}
+
+// emptyStore removes everything but the record of the original from a store that has no current
+// generation. Nothing needs these files any more, so each removal is tried even if another fails.
+func emptyStore(s generation.Store) error {
+	var errs []error
+	errs = append(errs, s.Prune())
+	errs = append(errs, s.RemoveRefused())
+	errs = append(errs, s.RemoveRun())
 	for _, name := range []string{record.JournalName, reactivatedName, doubtsName, generation.AccessName, record.FoundName} {
-		errs = append(errs, s.Dir.Remove(name+".new"), s.Dir.Remove(name+".bad"))
+		errs = append(errs, s.Dir.Remove(name+".new"))
+		errs = append(errs, s.Dir.Remove(name+".bad"))
 		if name != record.FoundName {
 			errs = append(errs, s.Dir.Remove(name))
 		}
 	}
-	if err := errors.Join(append(errs, s.Dir.Sync())...); err != nil {
-		return err
-	}
-	if f.original != nil && (f.site.Set.linked() || f.original.Folder == nil) {
-		errs = append(errs, removeFolder(f.site))
-	}
-	if f.original != nil && f.original.MadeRoom {
-		errs = append(errs, removeEmpty(f.site, f.site.Set.parent()))
-	}
-	return errors.Join(append(errs, writeOriginal(f, nil))...)
+	errs = append(errs, s.Dir.Sync())
+	return errors.Join(errs...)
 }
 
 // removeState removes the empty store, and the lock and the state directory after the last set.
@@ -241,13 +270,19 @@ func (u *Uninstalled) removeState(f *found) error {
 		return err
 	}
 	names, err := state.Names()
+	if err != nil {
+		return err
+	}
 	if slices.Contains(names, s.Set.Name) {
 		u.warn("%s/%s was not removed: it contains files that are not from omen-agent", s.StateDir, s.Set.Name)
 	}
-	if err != nil || slices.ContainsFunc(names, func(name string) bool { return name != lockName && name != "state" }) {
-		return errors.Join(err, state.Sync())
+	if slices.ContainsFunc(names, func(name string) bool { return name != lockName && name != "state" }) {
+		return state.Sync()
 	}
-	if err := errors.Join(state.Remove(lockName), state.Sync()); err != nil {
+	if err := state.Remove(lockName); err != nil {
+		return err
+	}
+	if err := state.Sync(); err != nil {
 		return err
 	}
 	return removeEmpty(s, s.StateDir)
@@ -271,7 +306,13 @@ func (i *Installer) Detach() (left []string, err error) {
 			if len(keys) == 0 {
 				return nil
 			}
-			return errors.Join(folder.Stage(keys, nil), folder.Turn(keys, nil), folder.Clear())
+			if err := folder.Stage(keys, nil); err != nil {
+				return err
+			}
+			if err := folder.Turn(keys, nil); err != nil {
+				return err
+			}
+			return folder.Clear()
 		})
 	})
 	return left, err

@@ -53,7 +53,8 @@ func (d *Dir) create(f File, finish func(*os.File) error) error {
 		err = finish(file)
 	}
 	if err = errors.Join(err, file.Close()); err != nil {
-		return errors.Join(err, d.Remove(f.Name))
+		removeErr := d.Remove(f.Name)
+		return errors.Join(err, removeErr)
 	}
 	return nil
 }
@@ -259,7 +260,8 @@ func (d *Dir) replaceBy(by *Dir, waiting string, f File, finish func(*os.File) e
 		return err
 	}
 	if err := by.RenameInto(waiting, d, name); err != nil {
-		return errors.Join(err, by.Remove(waiting))
+		removeErr := by.Remove(waiting)
+		return errors.Join(err, removeErr)
 	}
 	return nil
 }

@@ -73,23 +73,34 @@ func (s Store) Refuse(number int) error {
 		return err
 	}
 	defer dir.Close()
-	if err := errors.Join(withoutKeys(dir), s.removePlain(number)); err != nil {
+	diskErr := withoutKeys(dir)
+	memoryErr := s.removePlain(number)
+	if err := errors.Join(diskErr, memoryErr); err != nil {
 		return err
 	}
-	return errors.Join(s.Dir.Rename(NameOf(number), refused.name(number)), s.Dir.Sync(), s.PruneRefused())
+	if err := s.Dir.Rename(NameOf(number), refused.name(number)); err != nil {
+		return err
+	}
+	if err := s.Dir.Sync(); err != nil {
+		return err
+	}
+	return s.PruneRefused()
 }
 
 // RemoveRefused removes every set that was refused.
 func (s Store) RemoveRefused() error { return refused.prune(s.Dir) }
 
-// withoutKeys removes everything from a folder except certificates and the manifest.
+// withoutKeys removes everything from a directory except certificates and the manifest. It also
+// removes a file that it cannot read, which may be a key, and continues after a failure.
 func withoutKeys(dir *beneath.Dir) error {
 	names, err := dir.Names()
+	errs := []error{err}
 	for _, name := range names {
 		f, _ := dir.Read(name, keypair.MaxFile) //nolint:errcheck // then it has no certificates
 		if found, invalid := keypair.ParseCertificates(f.Content); name != ManifestName && (invalid != nil || len(found) == 0) {
-			err = errors.Join(err, dir.Remove(name))
+			errs = append(errs, dir.Remove(name))
 		}
 	}
-	return errors.Join(err, dir.Sync())
+	errs = append(errs, dir.Sync())
+	return errors.Join(errs...)
 }

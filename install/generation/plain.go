@@ -3,7 +3,6 @@
 package generation
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,9 +31,13 @@ func openMemory(root string) (*beneath.Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	if memory, err := dir.InMemory(); !memory {
+	memory, err := dir.InMemory()
+	if err == nil && !memory {
+		err = remedy.Errorf("mount a tmpfs there, or keep keys in files: key = \"file\"", "%s is %w", dir.Path(), ErrNotMemory)
+	}
+	if err != nil {
 		dir.Close()
-		return nil, cmp.Or(err, remedy.Errorf("mount a tmpfs there, or keep keys in files: key = \"file\"", "%s is %w", dir.Path(), ErrNotMemory))
+		return nil, err
 	}
 	return dir, nil
 }
@@ -85,7 +88,10 @@ func (s Store) label(set *beneath.Dir) error {
 	if s.Folder == "" {
 		return nil
 	}
-	return cmp.Or(s.labelLike(s.Folder, set), s.in(RunDir, func(run *beneath.Dir) error { return s.labelLike(path.Dir(RunDir), run) }))
+	if err := s.labelLike(s.Folder, set); err != nil {
+		return err
+	}
+	return s.in(RunDir, func(run *beneath.Dir) error { return s.labelLike(path.Dir(RunDir), run) })
 }
 
 func (s Store) labelLike(name string, dir *beneath.Dir) error {
@@ -119,7 +125,10 @@ func (s Store) writePlain(number int, key beneath.File) error {
 	name := key.Name
 	key.Name += ".new"
 	return s.inOwnRun(number, func(run *beneath.Dir) error {
-		err := cmp.Or(run.Remove(key.Name), run.Create(key))
+		if err := run.Remove(key.Name); err != nil {
+			return err
+		}
+		err := run.Create(key)
 		if acl := s.Access()[name]; err == nil && acl != nil {
 			err = acl.Give(run, key.Name, key.Mode)
 		}
@@ -127,7 +136,8 @@ func (s Store) writePlain(number int, key beneath.File) error {
 			err = run.Rename(key.Name, name)
 		}
 		if err != nil {
-			return errors.Join(err, run.Remove(key.Name))
+			removeErr := run.Remove(key.Name)
+			return errors.Join(err, removeErr)
 		}
 		return nil
 	})
@@ -160,7 +170,13 @@ func (s Store) RemoveRun() error {
 	remove := func(name string) error {
 		return s.in(path.Dir(name), func(above *beneath.Dir) error { return above.RemoveIfEmpty(path.Base(name)) })
 	}
-	return errors.Join(s.prunePlain(nil), remove(s.runPath()), remove(RunDir))
+	if err := s.prunePlain(nil); err != nil {
+		return err
+	}
+	if err := remove(s.runPath()); err != nil {
+		return err
+	}
+	return remove(RunDir)
 }
 
 // Unseal opens every sealed key of a set whose plain form is not there, or is
@@ -287,20 +303,31 @@ func (s Store) accessOf(file string) (acl laid.Access, there bool, err error) {
 func (s Store) Admit(number int) error {
 	return s.in(s.PlainPath(number, ""), func(dir *beneath.Dir) error {
 		names, err := dir.Names()
+		if err != nil {
+			return err
+		}
 		known := s.Access()
 		for _, name := range names {
-			err = cmp.Or(err, admit(dir, name, known[name]))
+			if err := admit(dir, name, known[name]); err != nil {
+				return err
+			}
 		}
-		return err
+		return nil
 	})
 }
 
 func admit(dir *beneath.Dir, name string, acl laid.Access) error {
-	entry, errEntry := dir.Stat(name)
+	entry, err := dir.Stat(name)
+	if err != nil || entry.Kind != beneath.Plain {
+		return err
+	}
 	had, err := laid.AccessOf(dir, name)
-	if err = cmp.Or(errEntry, err); err != nil || entry.Kind != beneath.Plain || had == nil && acl == nil {
+	if err != nil || had == nil && acl == nil {
 		return err
 	}
 	mode := had.Without(entry.Mode) // or the mask of a removed ACL would become the group's rights
-	return errors.Join(dir.Own(name, mode, entry.UID, entry.GID), acl.Give(dir, name, mode))
+	if err := dir.Own(name, mode, entry.UID, entry.GID); err != nil {
+		return err
+	}
+	return acl.Give(dir, name, mode)
 }

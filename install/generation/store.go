@@ -74,15 +74,19 @@ func (s series) in(dir *beneath.Dir) (numbers []int, err error) {
 	return numbers, err
 }
 
-// prune removes the folders of the series, except those to keep.
+// prune removes the directories of the series, except those to keep. It continues after a failure.
 func (s series) prune(dir *beneath.Dir, keep ...int) error {
 	numbers, err := s.in(dir)
+	if err != nil {
+		return err
+	}
+	var errs []error
 	for _, number := range numbers {
 		if !slices.Contains(keep, number) {
-			err = errors.Join(err, dir.RemoveFlat(s.name(number)))
+			errs = append(errs, dir.RemoveFlat(s.name(number)))
 		}
 	}
-	return err
+	return errors.Join(errs...)
 }
 
 // Open opens the folder of generations.
@@ -148,10 +152,14 @@ func (s Store) Write(number int, files []beneath.File, drops ...keylime.DropIn) 
 	defer dir.Close()
 	for _, file := range append(slices.Clip(files), record.File(ManifestName, manifest)) {
 		if err := s.writeFile(dir, number, files, file); err != nil {
-			return errors.Join(err, s.Remove(number))
+			removeErr := s.Remove(number)
+			return errors.Join(err, removeErr)
 		}
 	}
-	return errors.Join(dir.Sync(), s.Dir.Sync())
+	if err := dir.Sync(); err != nil {
+		return err
+	}
+	return s.Dir.Sync()
 }
 
 // writeFile writes one file of a generation: a sealed key as a link to the tmpfs.
@@ -167,7 +175,9 @@ func (s Store) writeFile(dir *beneath.Dir, number int, files []beneath.File, f b
 
 // Remove takes a generation away, from the disk and from the tmpfs.
 func (s Store) Remove(number int) error {
-	return errors.Join(s.removePlain(number), s.Dir.RemoveFlat(NameOf(number)))
+	memoryErr := s.removePlain(number)
+	diskErr := s.Dir.RemoveFlat(NameOf(number))
+	return errors.Join(memoryErr, diskErr)
 }
 
 // Read returns every file of a generation. A key belongs to its service, which may have given
@@ -223,7 +233,10 @@ func readEach(dir *beneath.Dir, read func(name string) (beneath.File, error)) ([
 // SwitchTo makes a generation current by one rename; none takes the link away.
 func (s Store) SwitchTo(number int) error {
 	if number == record.None {
-		return errors.Join(s.Dir.Remove(CurrentName), s.Dir.Sync())
+		if err := s.Dir.Remove(CurrentName); err != nil {
+			return err
+		}
+		return s.Dir.Sync()
 	}
 	if err := s.Dir.Remove(waitingLink); err != nil {
 		return err
@@ -233,27 +246,39 @@ func (s Store) SwitchTo(number int) error {
 		err = s.Dir.Rename(waitingLink, CurrentName)
 	}
 	if err != nil {
-		return errors.Join(err, s.Dir.Remove(waitingLink))
+		removeErr := s.Dir.Remove(waitingLink)
+		return errors.Join(err, removeErr)
 	}
 	return s.Dir.Sync()
 }
 
 // Prune removes all generations but those to keep, also their plain keys.
 func (s Store) Prune(keep ...int) error {
-	return errors.Join(s.Dir.Remove(waitingLink), s.prunePlain(keep), accepted.prune(s.Dir, keep...), s.Dir.Sync())
+	// Nothing needs any of these, so each removal is tried even if another one fails.
+	linkErr := s.Dir.Remove(waitingLink)
+	memoryErr := s.prunePlain(keep)
+	diskErr := accepted.prune(s.Dir, keep...)
+	syncErr := s.Dir.Sync()
+	return errors.Join(linkErr, memoryErr, diskErr, syncErr)
 }
 
 // PruneRefused removes all refused sets except the last one, if that is complete.
 func (s Store) PruneRefused() error {
 	numbers, err := refused.in(s.Dir)
+	if err != nil {
+		return err
+	}
+	keep := record.None
 	if len(numbers) > 0 {
-		keep := slices.Max(numbers)
+		keep = slices.Max(numbers)
 		if _, err := s.modified(refused.name(keep) + "/" + ManifestName); err != nil {
 			keep = record.None
 		}
-		err = refused.prune(s.Dir, keep)
 	}
-	return errors.Join(err, s.Dir.Sync())
+	if err := refused.prune(s.Dir, keep); err != nil {
+		return err
+	}
+	return s.Dir.Sync()
 }
 
 // Before returns the newest generation older than number, or none.

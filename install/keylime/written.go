@@ -57,13 +57,15 @@ func (w Written) Apply(config *beneath.Dir) error {
 	return nil
 }
 
-// Undo puts back what stood there before, also after half an Apply. It may be repeated.
+// Undo restores the earlier files, also after a partial Apply. It can be repeated. Like Apply it
+// stops at the first failure: a main file must not be replaced before its backup exists again.
 func (w Written) Undo(config *beneath.Dir) error {
-	var errs []error
 	for _, p := range slices.Backward(w.Places) {
-		errs = append(errs, p.put(config, p.Before))
+		if err := p.put(config, p.Before); err != nil {
+			return err
+		}
 	}
-	return errors.Join(errs...)
+	return nil
 }
 
 func (p Place) isFolder() bool {
@@ -88,9 +90,15 @@ func (p Place) put(config *beneath.Dir, e *Entry) error {
 	case p.isFolder() && e != nil:
 		return makeFolder(dir, p.Name, e)
 	case p.isFolder(): // it stays if it has other files by now
-		return errors.Join(dir.RemoveIfEmpty(p.Name), dir.Sync())
+		if err := dir.RemoveIfEmpty(p.Name); err != nil {
+			return err
+		}
+		return dir.Sync()
 	case e == nil:
-		return errors.Join(dir.Remove(p.Name), dir.Sync())
+		if err := dir.Remove(p.Name); err != nil {
+			return err
+		}
+		return dir.Sync()
 	}
 	if now, err := read(dir, p.Name); err == nil && (Place{Before: now, After: e}).stays() {
 		return nil
@@ -98,7 +106,10 @@ func (p Place) put(config *beneath.Dir, e *Entry) error {
 	if err := dir.ReplaceBy(config, waiting, beneath.File{Name: p.Name, Mode: e.Mode, UID: e.UID, GID: e.GID, Content: e.Content}); err != nil {
 		return err
 	}
-	return errors.Join(dir.Sync(), config.Sync())
+	if err := dir.Sync(); err != nil {
+		return err
+	}
+	return config.Sync()
 }
 
 func makeFolder(dir *beneath.Dir, name string, e *Entry) error {
@@ -109,7 +120,8 @@ func makeFolder(dir *beneath.Dir, name string, e *Entry) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(made.Close(), dir.Sync())
+	defer made.Close()
+	return dir.Sync()
 }
 
 // same reports that two entries read the same.

@@ -83,15 +83,27 @@ func Make(root, name string) (*Folder, error) {
 	if err := above.dir.RemoveIfEmpty(waiting); err != nil {
 		return nil, err
 	}
-	made, err := above.dir.Make(waiting, wayMode, os.Geteuid(), os.Getegid())
-	if err != nil {
-		return nil, errors.Join(explainOwners(name, err), above.dir.RemoveIfEmpty(waiting))
-	}
-	defer made.Close()
-	if err := errors.Join(made.Sync(), above.dir.Rename(waiting, base), above.dir.Sync()); err != nil {
-		return nil, errors.Join(err, above.dir.RemoveIfEmpty(waiting))
+	if err := makeDurably(above.dir, waiting, base); err != nil {
+		removeErr := above.dir.RemoveIfEmpty(waiting)
+		return nil, errors.Join(explainOwners(name, err), removeErr)
 	}
 	return Open(root, name)
+}
+
+// makeDurably creates a directory under a temporary name, and renames it once its mode is durable.
+func makeDurably(parent *beneath.Dir, temporary, name string) error {
+	made, err := parent.Make(temporary, wayMode, os.Geteuid(), os.Getegid())
+	if err != nil {
+		return err
+	}
+	defer made.Close()
+	if err := made.Sync(); err != nil {
+		return err
+	}
+	if err := parent.Rename(temporary, name); err != nil {
+		return err
+	}
+	return parent.Sync()
 }
 
 // MadeName is the name of a new folder until it has its mode: a crash would leave it closed.
@@ -121,8 +133,11 @@ func (f *Folder) Found(names []string, limit int64) ([]beneath.File, error) {
 		if errors.Is(err, beneath.ErrNotPlain) || errors.Is(err, beneath.ErrTooLarge) {
 			return nil, remedy.Errorf("move "+f.dir.Path()+"/"+name+" away, or give the certificate's file another name", "%w: %w", ErrOccupied, err)
 		}
-		acl, errAccess := AccessOf(f.dir, name)
-		if err := errors.Join(err, errAccess); err != nil {
+		if err != nil {
+			return nil, err
+		}
+		acl, err := AccessOf(f.dir, name)
+		if err != nil {
 			return nil, err
 		}
 		file.Mode = acl.Without(file.Mode)
@@ -160,13 +175,20 @@ func (f *Folder) Clear() error {
 		return err
 	}
 	if there.Kind != beneath.Folder {
-		return errors.Join(f.dir.Remove(NextName), f.dir.Sync())
+		if err := f.dir.Remove(NextName); err != nil {
+			return err
+		}
+		return f.dir.Sync()
 	}
-	if err = f.dir.RemoveFlat(NextName); errors.Is(err, unix.EISDIR) {
+	err = f.dir.RemoveFlat(NextName)
+	if errors.Is(err, unix.EISDIR) {
 		next := path.Join(f.dir.Path(), NextName)
-		err = remedy.Errorf(plain.Command("rm", "-r", next), "%s holds a folder that was not made by omen-agent", next)
+		return remedy.Errorf(plain.Command("rm", "-r", next), "%s holds a folder that was not made by omen-agent", next)
 	}
-	return errors.Join(err, f.dir.Sync())
+	if err != nil {
+		return err
+	}
+	return f.dir.Sync()
 }
 
 // Remove takes files out of the folder.
@@ -231,31 +253,42 @@ func (f *Folder) Mend(want File) error {
 	return Own(f.dir, want.Name, want.Mode, want.UID, want.GID)
 }
 
-// Stage writes the files where they wait, and keeps what stands under their names and under
-// those that shall go. Nothing that a service reads changes, and nothing needs space from here
-// on.
+// Stage writes the new files into a staging directory, and backs up the files that they will
+// replace and those named in gone. Nothing that a service reads changes, and no later step needs
+// free space. After an error Stage removes the staging directory.
 func (f *Folder) Stage(files []File, gone []string) error {
 	if err := f.Clear(); err != nil {
 		return err
 	}
+	if err := f.stage(files, gone); err != nil {
+		clearErr := f.Clear()
+		return errors.Join(err, clearErr)
+	}
+	return nil
+}
+
+func (f *Folder) stage(files []File, gone []string) error {
 	next, err := f.dir.Make(NextName, 0o700, unix.Geteuid(), unix.Getegid())
 	if err != nil {
-		return errors.Join(explainOwners(f.dir.Path(), err), f.Clear())
+		return explainOwners(f.dir.Path(), err)
 	}
 	defer next.Close()
 	names := slices.Clone(gone)
 	for _, file := range files {
 		if err := f.write(next, file); err != nil {
-			return errors.Join(explainOwners(f.dir.Path(), err), f.Clear())
+			return explainOwners(f.dir.Path(), err)
 		}
 		names = append(names, file.Name)
 	}
 	for _, name := range names {
 		if err := f.keep(next, name); err != nil {
-			return errors.Join(err, f.Clear())
+			return err
 		}
 	}
-	return errors.Join(next.Sync(), f.dir.Sync())
+	if err := next.Sync(); err != nil {
+		return err
+	}
+	return f.dir.Sync()
 }
 
 func (f *Folder) write(next *beneath.Dir, file File) error {
@@ -291,11 +324,12 @@ func (f *Folder) keep(next *beneath.Dir, name string) error {
 		return next.Symlink(target, kept+name)
 	}
 	found, err := f.Found([]string{name}, maxCopy)
-	for _, file := range found {
-		file.Name = kept + name
-		err = errors.Join(err, next.Create(file))
+	if err != nil || len(found) == 0 {
+		return err
 	}
-	return err
+	backup := found[0]
+	backup.Name = kept + name
+	return next.Create(backup)
 }
 
 // maxCopy bounds what is copied for want of a second name, in bytes.
@@ -370,5 +404,8 @@ func (f *Folder) putBack(next *beneath.Dir, name string) error {
 	if err != nil {
 		return next.RenameInto(kept+name, f.dir, name)
 	}
-	return errors.Join(next.RenameInto(again, f.dir, name), next.Remove(again))
+	if err := next.RenameInto(again, f.dir, name); err != nil {
+		return err
+	}
+	return next.Remove(again)
 }

@@ -30,7 +30,8 @@ func (p Place) TakeOver(copied []beneath.File) error {
 		}
 	}
 	if err != nil {
-		return errors.Join(err, p.RemoveIfLink(p.ParkedLink()))
+		removeErr := p.RemoveIfLink(p.ParkedLink())
+		return errors.Join(err, removeErr)
 	}
 	return p.Dir.Sync()
 }
@@ -70,24 +71,33 @@ func (p Place) Finish(copied []beneath.File) error {
 			return err
 		}
 	}
-	return errors.Join(p.fillPlace(), p.Dir.Sync())
+	if err := p.fillPlace(); err != nil {
+		return err
+	}
+	return p.Dir.Sync()
 }
 
-// discard removes a folder in which nothing is that was not copied; one that changed
-// meanwhile is put back. What was renamed until here is durable before a file goes.
+// discard removes a directory that holds only copied files. If that cannot be verified, it calls
+// putBack and removes nothing.
 func (p Place) discard(name string, copied []beneath.File, putBack func() error) error {
-	if err := p.Dir.Sync(); err != nil {
-		return errors.Join(err, putBack())
-	}
-	same, err := p.Holds(name, copied)
-	if err == nil && !same {
-		err = remedy.Errorf("find what writes there (a timer of the manual set-up?), stop it, run again",
-			"%s changed while it was taken over: %w", p.Folder, ErrNotAdoptable)
-	}
-	if err != nil {
-		return errors.Join(err, putBack())
+	if err := p.checkDiscardable(name, copied); err != nil {
+		putBackErr := putBack()
+		return errors.Join(err, putBackErr)
 	}
 	return p.Dir.RemoveFlat(name)
+}
+
+// checkDiscardable makes earlier renames durable, and verifies that a directory holds only copied files.
+func (p Place) checkDiscardable(name string, copied []beneath.File) error {
+	if err := p.Dir.Sync(); err != nil {
+		return err
+	}
+	same, err := p.Holds(name, copied)
+	if err != nil || same {
+		return err
+	}
+	return remedy.Errorf("find what writes there (a timer of the manual set-up?), stop it, run again",
+		"%s changed while it was taken over: %w", p.Folder, ErrNotAdoptable)
 }
 
 // Holds reports whether a folder has none but these files with these contents.
@@ -127,7 +137,8 @@ func (p Place) Mend(copied []beneath.File, was *record.Folder) error {
 			err = errors.Join(err, failed)
 		}
 	}
-	return errors.Join(err, folder.Sync())
+	syncErr := folder.Sync() // for the files that were restored, even if others were not
+	return errors.Join(err, syncErr)
 }
 
 // PutBack makes the original folder, and has it take the place.
@@ -139,7 +150,7 @@ func (p Place) PutBack(state State, was *record.Folder, files []beneath.File) er
 	if state == Linked {
 		err := p.Dir.Exchange(name, link)
 		if err == nil {
-			return errors.Join(p.Dir.Sync(), p.Dir.Remove(name), p.Dir.Sync())
+			return p.removeExchangedLink(name)
 		}
 		if !beneath.CannotExchange(err) {
 			return err
@@ -148,7 +159,22 @@ func (p Place) PutBack(state State, was *record.Folder, files []beneath.File) er
 			return err
 		}
 	}
-	return errors.Join(p.Dir.Rename(name, link), p.Dir.Sync())
+	if err := p.Dir.Rename(name, link); err != nil {
+		return err
+	}
+	return p.Dir.Sync()
+}
+
+// removeExchangedLink removes the symlink that an exchange has moved to name. The exchange is made
+// durable first: otherwise a power cut could leave nothing at the set's path.
+func (p Place) removeExchangedLink(name string) error {
+	if err := p.Dir.Sync(); err != nil {
+		return err
+	}
+	if err := p.Dir.Remove(name); err != nil {
+		return err
+	}
+	return p.Dir.Sync()
 }
 
 func (p Place) writeFolder(was *record.Folder, files []beneath.File) error {
@@ -162,5 +188,8 @@ func (p Place) writeFolder(was *record.Folder, files []beneath.File) error {
 			return err
 		}
 	}
-	return errors.Join(dir.Sync(), p.Dir.Sync())
+	if err := dir.Sync(); err != nil {
+		return err
+	}
+	return p.Dir.Sync()
 }

@@ -120,7 +120,10 @@ func Recall(dir *beneath.Dir, name string, r Record, log *slog.Logger) (there, b
 	if fromDisk(cause) {
 		return false, false, cause
 	}
-	aside := errors.Join(dir.Remove(name+".bad"), dir.Rename(name, name+".bad"))
+	aside := dir.Remove(name + ".bad")
+	if aside == nil {
+		aside = dir.Rename(name, name+".bad")
+	}
 	log.Warn("corrupt state file moved", "path", dir.Path()+"/"+name+".bad", "cause", cause, "error", aside)
 	return false, true, nil
 }
@@ -133,5 +136,8 @@ func fromDisk(err error) bool {
 
 // Forget removes a record, durably.
 func Forget(dir *beneath.Dir, name string) error {
-	return errors.Join(dir.Remove(name), dir.Sync())
+	if err := dir.Remove(name); err != nil {
+		return err
+	}
+	return dir.Sync()
 }

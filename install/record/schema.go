@@ -208,7 +208,10 @@ func (f *Found) Check() error {
 	if slices.ContainsFunc(f.Services, func(s Service) bool { return !IsName(s.Profile) }) {
 		return errors.New("record names an invalid service")
 	}
-	return errors.Join(checkLinks(f.Outputs), f.Folder.check())
+	if err := checkLinks(f.Outputs); err != nil {
+		return err
+	}
+	return f.Folder.check()
 }
 
 func (f *Folder) check() error {

@@ -34,7 +34,10 @@ func (c AlarmCommand) Check() error { return checkProgram("command", c.Words) }
 // be delivering a mail. If ctx ends first, the command is not waited for.
 func (c AlarmCommand) Run(ctx context.Context, root string) error {
 	f := runFile(runPath(root, "alarm", []string{rand.Text()})) // doctor may run it at the same time
-	if err := cmp.Or(c.Check(), ctx.Err(), os.MkdirAll(filepath.Dir(string(f)), 0o711)); err != nil {
+	if err := cmp.Or(c.Check(), ctx.Err()); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(string(f)), 0o711); err != nil {
 		return err
 	}
 	log, err := os.OpenFile(f.log(), os.O_CREATE|os.O_EXCL|os.O_RDWR|os.O_APPEND, 0o600)

@@ -62,7 +62,8 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 		runs := running(found["ActiveState"])
 		switch state := of[string](found, "LoadState"); {
 		case state != "loaded" && (spec.Unit != "" || state != "not-found" && len(spec.Start) == 0):
-			useless = errors.Join(useless, cannotUse(name, state))
+			reason := cannotUse(name, state)
+			useless = errors.Join(useless, reason)
 			if state == "masked" && spec.Masked {
 				masked = unit
 			}

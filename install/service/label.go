@@ -3,7 +3,6 @@
 package service
 
 import (
-	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -87,7 +86,10 @@ func (s *Process) saveLabel(l label) error {
 	if l == "" {
 		return beneath.IgnoreAbsent(os.Remove(s.labelPath()))
 	}
-	return cmp.Or(os.MkdirAll(filepath.Dir(s.labelPath()), 0o711), beneath.WriteFile(s.labelPath(), []byte(l), 0o600))
+	if err := os.MkdirAll(filepath.Dir(s.labelPath()), 0o711); err != nil {
+		return err
+	}
+	return beneath.WriteFile(s.labelPath(), []byte(l), 0o600)
 }
 
 // labelPath depends on the pid file, which stays the same when a wrong command is corrected.

@@ -38,8 +38,11 @@ type child struct {
 } // nil while it runs
 
 func newProcess(spec Spec) (*Process, error) {
+	if err := checkProgram("start", spec.Start); err != nil {
+		return nil, err
+	}
 	marker, err := markerOf(spec.Start)
-	if err = cmp.Or(checkProgram("start", spec.Start), err); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	spec.Program, spec.PIDFile = marker, cmp.Or(spec.PIDFile, "/run/omen-agent/"+marker+".pid")
@@ -173,25 +176,40 @@ func (s *Process) Executables() []string {
 
 // Startable checks the command as its user, the port, the label and the log.
 func (s *Process) Startable(context.Context, []string) error {
-	running, err := s.anyRunning()
-	err = cmp.Or(checkProgram("start", s.spec.Start), checkExecutable("/", s.runAs, s.spec.Start[0]), err, s.label(running).check())
-	if err == nil {
-		var log *os.File
-		log, err = openLog(s.logPath())
-		log.Close() // does nothing for nil
-	}
-	if err != nil {
+	if err := s.checkStart(); err != nil {
 		return fmt.Errorf("%w: %w", ErrCannotStart, err)
 	}
 	return nil
+}
+
+func (s *Process) checkStart() error {
+	if err := checkProgram("start", s.spec.Start); err != nil {
+		return err
+	}
+	if err := checkExecutable("/", s.runAs, s.spec.Start[0]); err != nil {
+		return err
+	}
+	running, err := s.anyRunning()
+	if err != nil {
+		return err
+	}
+	if err := s.label(running).check(); err != nil {
+		return err
+	}
+	log, err := openLog(s.logPath())
+	log.Close() // does nothing for nil
+	return err
 }
 
 // Since is when the oldest of the service's processes was started: a worker that
 // outlived its parent has what the parent had read.
 func (s *Process) Since(context.Context) (time.Time, error) {
 	running, err := s.running()
+	if err != nil {
+		return time.Time{}, err
+	}
 	if len(running) == 0 {
-		return time.Time{}, cmp.Or(err, s.notRunning())
+		return time.Time{}, s.notRunning()
 	}
 	return slices.MinFunc(running, func(a, b process) int { return cmp.Compare(a.start, b.start) }).started()
 }
@@ -203,8 +221,11 @@ func (s *Process) Started(context.Context, Moment) (bool, error) { return false,
 
 // Reload tells the service by a command or a signal. One that does not run is started.
 func (s *Process) Reload(ctx context.Context, how Reload) error {
+	if err := how.check(s.spec.Program); err != nil {
+		return err
+	}
 	running, err := s.anyRunning()
-	if err = cmp.Or(how.check(s.spec.Program), err); err != nil {
+	if err != nil {
 		return err
 	}
 	if how.IsZero() || len(running) == 0 {
@@ -259,7 +280,10 @@ func (s *Process) stop(ctx context.Context, running []process) error {
 		if err := s.saveLabel(s.label(running)); err != nil {
 			return err
 		}
-		if err := cmp.Or(stop(ctx, running), s.checkStopped()); err != nil {
+		if err := stop(ctx, running); err != nil {
+			return err
+		}
+		if err := s.checkStopped(); err != nil {
 			return err
 		}
 	}
@@ -291,7 +315,7 @@ func (s *Process) start(ctx context.Context, l label) error {
 		return fmt.Errorf("start %s: %w", s.Name(), err)
 	}
 	pid, pidFile := command.Process.Pid, filepath.Join(s.spec.Root, s.spec.PIDFile)
-	err = cmp.Or(os.MkdirAll(filepath.Dir(pidFile), 0o755), beneath.WriteFile(pidFile, fmt.Appendln(nil, pid), 0o644))
+	err = writePIDFile(pidFile, pid) // the process runs either way, and must be reaped
 	if managed(s.spec.Root) {
 		moveToScope(ctx, s.Name(), pid) // before Wait frees the number
 	}
@@ -301,6 +325,13 @@ func (s *Process) start(ctx context.Context, l label) error {
 		started.exit.Store(command.ProcessState)
 	}()
 	return err
+}
+
+func writePIDFile(path string, pid int) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return beneath.WriteFile(path, fmt.Appendln(nil, pid), 0o644)
 }
 
 // credential returns the IDs for a child, nil if an unprivileged caller starts it as itself.
@@ -342,8 +373,12 @@ func openLog(path string) (*os.File, error) {
 // Alive looks at the process that was started, else at the process list.
 func (s *Process) Alive(context.Context) error {
 	if s.child == nil {
-		if running, err := s.anyRunning(); len(running) == 0 {
-			return cmp.Or(err, s.notRunning())
+		running, err := s.anyRunning()
+		if err != nil {
+			return err
+		}
+		if len(running) == 0 {
+			return s.notRunning()
 		}
 	} else if exit := s.child.exit.Load(); exit != nil {
 		hint := "start it by hand and read what it says, or configure log in [certificate.service]"

@@ -114,7 +114,10 @@ func (t *Told) Restore(ctx context.Context) error { return t.Reload(ctx, Reload{
 
 // Startable looks at the command, or for the process.
 func (t *Told) Startable(ctx context.Context, _ []string) error {
-	return cmp.Or(t.spec.Reload.check(t.spec.Program), t.Alive(ctx))
+	if err := t.spec.Reload.check(t.spec.Program); err != nil {
+		return err
+	}
+	return t.Alive(ctx)
 }
 
 // Since is not known where nothing tells which process it is.
@@ -176,7 +179,10 @@ func (r Reload) run(ctx context.Context, root string) error {
 // start starts the command as a unit, or as a child if there is no systemd.
 func (r Reload) start(ctx context.Context, root string) error {
 	f := r.file(root)
-	if err := cmp.Or(ctx.Err(), os.MkdirAll(filepath.Dir(string(f)), 0o711)); err != nil {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(string(f)), 0o711); err != nil {
 		return err
 	}
 	// Its output goes to a file, since a pipe would break when we end.

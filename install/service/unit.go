@@ -3,7 +3,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,9 +55,13 @@ func (u *Unit) Reload(ctx context.Context, how Reload) error {
 		return remedy.Errorf("give the unit an ExecReload=, or name a command", "unit %s: a signal needs a pid file, and is not for a unit", u.name)
 	}
 	properties, err := u.properties(ctx)
-	switch err = cmp.Or(err, u.note(ctx)); {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	if err := u.note(ctx); err != nil {
+		return err
+	}
+	switch {
 	case !canReload(properties, how) || isKeylime(u.name):
 		return u.restart(ctx)
 	case !sleep(ctx, untilSettled(properties)):

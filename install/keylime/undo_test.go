@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylime
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"funlab.casa/omen/install/beneath"
+)
+
+// The change has restored the main file from its backup, and removed the backup. If Undo cannot
+// write the backup again, the main file holds the only copy of the original settings.
+func TestUndoKeepsMainFileIfBackupCannotBeRestored(t *testing.T) {
+	dir := t.TempDir()
+	entry := func(text string) *Entry {
+		return &Entry{Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(text)}
+	}
+	w := Written{Places: []Place{
+		{Name: "verifier.conf", Before: entry("edited"), After: entry("original")},
+		{Name: "verifier.conf.backup-1", Before: entry("original")},
+	}}
+	config, err := beneath.Open("/", dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer config.Close()
+	if err := w.Apply(config); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(filepath.Join(dir, "verifier.conf.backup-1"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Undo(config); err == nil {
+		t.Error("Undo reports success")
+	}
+	if text, err := os.ReadFile(filepath.Join(dir, "verifier.conf")); err != nil || string(text) != "original" {
+		t.Errorf("main file: %q, %v", text, err)
+	}
+}

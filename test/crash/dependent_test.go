@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package crash
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestFailedStepStopsDependentSteps fails one or two chosen system calls with EIO, and verifies
+// that the step which depends on them is not taken. Calls are regular expressions for
+// "NAME PATH[ PATH]".
+func TestFailedStepStopsDependentSteps(t *testing.T) {
+	for name, row := range map[string]struct {
+		scenario  scenario
+		uninstall bool
+		fail      []string // in order; at most one for each system call
+		forbidden string   // must not succeed after the last failure
+		until     string   // ends the prohibition; "" for never
+	}{
+		"new directory is not renamed after its fsync failed": {
+			fail: []string{`^fsync .*\.omen-made$`}, forbidden: `^renameat2 .*\.omen-made `,
+		},
+		"rollback links stay while the journal does": {
+			scenario: scenario{before: 1},
+			fail:     []string{`^unlinkat .*/journal$`}, forbidden: `^unlinkat .*/\.omen-next/old\.`, until: `^renameat2 .*/current$`,
+		},
+		"journal stays if a rollback cannot remove the record of the original": {
+			scenario: scenario{refused: true},
+			fail:     []string{`^unlinkat .*/found$`}, forbidden: `^unlinkat .*/journal$`,
+		},
+		"record of the original stays while the journal does": {
+			fail: []string{`^symlinkat /etc/trusted.pem$`, `^unlinkat .*/journal$`}, forbidden: `^unlinkat .*/found$`,
+		},
+		"adopted files stay while they are current": {
+			scenario: scenario{byHand: true},
+			fail:     []string{`^symlinkat .*/\.certs\.omen$`, `^unlinkat .*/current$`}, forbidden: `^unlinkat .*/(found|gen-000000/.*)$`,
+		},
+		"uninstall does not rename files whose directory was not synced": {
+			scenario: scenario{before: 1, byHand: true, general: true}, uninstall: true,
+			fail: []string{`^fsync .*/\.omen-next$`}, forbidden: `^renameat2 .*/\.omen-next/new\.`,
+		},
+		"uninstall keeps rollback links after a failed rename": {
+			scenario: scenario{before: 1, byHand: true, general: true}, uninstall: true,
+			fail: []string{`^renameat2 .*/new\.web\.crt `}, forbidden: `^unlinkat .*/\.omen-next/old\.`,
+		},
+		"uninstall keeps generations while one is current": {
+			scenario: scenario{before: 1}, uninstall: true,
+			fail: []string{`^unlinkat .*/current$`}, forbidden: `^unlinkat .*/gen-`,
+		},
+		"uninstall keeps its record while the directory is left": {
+			scenario: scenario{before: 1}, uninstall: true,
+			fail: []string{`^unlinkat /etc/ssl/omen/keylime$`}, forbidden: `^unlinkat .*/found$`,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g := row.scenario.stage(t)
+			act := g.act()
+			if row.uninstall {
+				act = Remove
+			}
+			r, rest := g.failInOrder(t, act, row.fail)
+			if r.err == nil || !strings.Contains(r.stderr, faults["EIO"]) {
+				t.Errorf("the failure is not reported%s", r.said())
+			}
+			if row.until != "" {
+				rest = rest[:mustFindCall(t, rest, row.until)]
+			}
+			succeeded := slices.DeleteFunc(rest, func(c call) bool { return c.value < 0 })
+			if i := findCall(succeeded, row.forbidden); i >= 0 {
+				t.Errorf("%v follows the failure", succeeded[i])
+			}
+		})
+	}
+}
+
+// failInOrder performs an act during which the first call that matches each pattern fails. It
+// returns the calls that follow the last failure. Each failure changes the calls after it, so
+// every pattern takes one more run to locate.
+func (g *stage) failInOrder(t *testing.T, act Act, patterns []string) (result, []call) {
+	t.Helper()
+	var inject []string
+	skip := 0
+	for run := 0; ; run++ {
+		h, err := g.prepare(hostAt(filepath.Join(space(), t.Name()), run))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, calls, err := h.trace(h.order(g.next, act), inject...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		calls = slices.DeleteFunc(calls, func(c call) bool { return !c.within(h.root) })[skip:]
+		if run == len(patterns) {
+			return r, calls
+		}
+		i := mustFindCall(t, calls, patterns[run])
+		inject = append(inject, "-e", fmt.Sprintf("inject=%s:error=EIO:when=%d", calls[i].name, calls[i].ordinal))
+		skip += i + 1
+	}
+}
+
+// findCall returns the index of the first call that matches a pattern, or -1.
+func findCall(calls []call, pattern string) int {
+	matches := regexp.MustCompile(pattern).MatchString
+	return slices.IndexFunc(calls, func(c call) bool {
+		return matches(c.name + " " + strings.ReplaceAll(strings.Join(c.paths(), " "), c.root, ""))
+	})
+}
+
+func mustFindCall(t *testing.T, calls []call, pattern string) int {
+	t.Helper()
+	i := findCall(calls, pattern)
+	if i < 0 {
+		t.Fatalf("no call matches %s in %v", pattern, calls)
+	}
+	return i
+}
