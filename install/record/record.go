@@ -117,7 +117,7 @@ func Recall(dir *beneath.Dir, name string, r Record, log *slog.Logger) (there, b
 	if cause == nil || errors.Is(cause, fs.ErrNotExist) {
 		return cause == nil, false, nil
 	}
-	if fromDisk(cause) {
+	if Unreadable(cause) {
 		return false, false, cause
 	}
 	aside := dir.Remove(name + ".bad")
@@ -128,10 +128,11 @@ func Recall(dir *beneath.Dir, name string, r Record, log *slog.Logger) (there, b
 	return false, true, nil
 }
 
-// fromDisk reports that an error is of the disk or this process, not of the record.
-func fromDisk(err error) bool {
-	failed, is := errors.AsType[syscall.Errno](err)
-	return is && failed != syscall.ELOOP && failed != syscall.EISDIR && failed != syscall.ENXIO
+// Unreadable reports whether a read failed for a reason that says nothing about the file, such as an
+// I/O error or missing permissions. It is false for a file that is missing, corrupt or of the wrong type.
+func Unreadable(err error) bool {
+	errno, ok := errors.AsType[syscall.Errno](err)
+	return ok && errno != syscall.ENOENT && errno != syscall.ELOOP && errno != syscall.EISDIR && errno != syscall.ENXIO
 }
 
 // Forget removes a record, durably.
