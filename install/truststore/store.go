@@ -4,7 +4,6 @@ package truststore
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
@@ -16,12 +15,10 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"time"
-
-	"github.com/gofrs/flock"
 
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/plain"
 )
@@ -40,6 +37,11 @@ const (
 
 var ourName = regexp.MustCompile(`^omen-[0-9a-f]{8}\.crt$`)
 
+// temporaryName matches the file that [beneath.Dir.Replace] writes before it renames it. If the
+// process is killed in between, distributions that read every file of the directory trust the root
+// in that file too.
+var temporaryName = regexp.MustCompile(`^\.(omen-[0-9a-f]{8}\.crt)\.new-[0-9]+$`)
+
 func nameOf(root *x509.Certificate) string {
 	sum := sha256.Sum256(root.Raw)
 	return fmt.Sprintf("omen-%x.crt", sum[:4])
@@ -47,36 +49,59 @@ func nameOf(root *x509.Certificate) string {
 
 // File returns the path that a root has in the store.
 func (s Store) File(root *x509.Certificate) string {
-	on, _ := s.system()
+	on, _, _ := s.system() //nolint:errcheck // Roots and Keep report it
 	return filepath.Join(on.folder, nameOf(root))
 }
 
-// Roots returns the roots that we have in the store.
+// Roots returns the agent's roots in the store. After an error the list may be incomplete.
 func (s Store) Roots() (roots []*x509.Certificate, err error) {
-	on, _ := s.system()
-	files, err := s.files(on)
-	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if files[name] != nil {
-			roots = append(roots, files[name])
+	on, _, err := s.system()
+	if err != nil {
+		return nil, err
+	}
+	found, err := s.list(on)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(found.roots)) {
+		if root := found.roots[name]; root != nil {
+			roots = append(roots, root)
 		}
 	}
-	return roots, err
+	return roots, found.readErr
 }
 
-// files returns our files by name. One that does not hold the root of its name has nil.
-func (s Store) files(on system) (map[string]*x509.Certificate, error) {
+// A listing describes the agent's files in the directory for local CAs.
+type listing struct {
+	roots     map[string]*x509.Certificate // by file name; nil if a file is unreadable or holds something else
+	temporary map[string]string            // files left by an interrupted write, and their final names
+	readErr   error                        // why files in roots are unreadable
+}
+
+func (s Store) list(on system) (listing, error) {
+	found := listing{roots: map[string]*x509.Certificate{}, temporary: map[string]string{}}
 	if on.folder == "" {
-		return nil, nil
+		return found, nil
 	}
 	entries, err := os.ReadDir(s.path(on.folder))
-	files := map[string]*x509.Certificate{}
-	for _, entry := range entries {
-		if name := entry.Name(); ourName.MatchString(name) {
-			text, _ := beneath.ReadFile(filepath.Join(s.path(on.folder), name), maxRoot) // one that cannot be read is written again
-			files[name] = rootIn(name, text)
-		}
+	if err != nil {
+		return found, err
 	}
-	return files, err
+	for _, entry := range entries {
+		name := entry.Name()
+		if match := temporaryName.FindStringSubmatch(name); match != nil {
+			found.temporary[name] = match[1]
+		}
+		if !ourName.MatchString(name) {
+			continue
+		}
+		text, err := beneath.ReadFile(filepath.Join(s.path(on.folder), name), maxRoot)
+		if record.Unreadable(err) {
+			found.readErr = errors.Join(found.readErr, err)
+		}
+		found.roots[name] = rootIn(name, text)
+	}
+	return found, nil
 }
 
 func rootIn(name string, text []byte) *x509.Certificate {
@@ -92,65 +117,103 @@ type Journal interface {
 	Note(pending []string) error
 }
 
-// Keep leaves exactly these roots of ours in the store. It finishes what an earlier call has begun,
-// and runs no command if nothing is to do.
+// Keep leaves exactly these roots of the agent in the store, and finishes what an earlier call has
+// begun. If nothing has to change, it takes no lock and runs no command. Otherwise it waits up to a
+// minute for other callers on the host.
 func (s Store) Keep(ctx context.Context, roots []*x509.Certificate, journal Journal) error {
-	on, usable := s.system()
+	on, usable, err := s.system()
+	if err != nil {
+		return err
+	}
 	if !usable && len(roots) > 0 {
 		return remedy.Errorf("install the package ca-certificates", "this system has no trust store like that of Debian, Fedora, openSUSE or Alpine")
 	}
 	if on.folder == "" {
 		return journal.Note(nil)
 	}
-	lock := flock.New(s.path(on.folder), flock.SetFlag(os.O_RDONLY))
-	waiting, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	if _, err := lock.TryLockContext(waiting, 50*time.Millisecond); err != nil {
-		return fmt.Errorf("lock %s: %w", on.folder, err)
-	}
-	defer func() { _ = lock.Close() }() // it was only read
 	wanted := map[string]*x509.Certificate{}
 	for _, root := range roots {
 		wanted[nameOf(root)] = root
 	}
-	pending, err := s.change(on, wanted, journal)
-	if err != nil || len(pending) == 0 {
+	todo, err := s.plan(on, wanted, journal)
+	if err != nil || len(todo.pending) == 0 {
+		return err
+	}
+
+	unlock, err := s.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	todo, err = s.plan(on, wanted, journal) // another process may have changed the store meanwhile
+	if err != nil || len(todo.pending) == 0 {
+		return err
+	}
+	if err := journal.Note(todo.pending); err != nil {
+		return err
+	}
+	if err := s.writeFiles(on, todo); err != nil {
 		return err
 	}
 	if usable {
-		err = s.update(ctx, on, slices.DeleteFunc(pending, func(name string) bool { return wanted[name] != nil }))
-	}
-	if err != nil {
-		return err
+		if err := s.update(ctx, on, todo.removed()); err != nil {
+			return err
+		}
 	}
 	return journal.Note(nil)
 }
 
-// change writes and removes files, after the journal has their names. It returns all that are pending.
-func (s Store) change(on system, wanted map[string]*x509.Certificate, journal Journal) ([]string, error) {
-	files, err := s.files(on)
+// A change is what Keep has to do.
+type change struct {
+	wanted    map[string]*x509.Certificate // by file name
+	pending   []string                     // files to write or remove, sorted
+	temporary []string                     // files left by an interrupted write
+}
+
+// removed returns the pending files that are not wanted.
+func (c change) removed() []string {
+	return slices.DeleteFunc(slices.Clone(c.pending), func(name string) bool { return c.wanted[name] != nil })
+}
+
+// plan compares the store with the wanted roots. An unreadable file of the agent is written again or
+// removed, like a damaged one.
+//
+// plan reads the journal after the directory. Keep writes them in the opposite order, so even without
+// the lock plan sees the journal of any file that another process has changed and not yet bundled.
+func (s Store) plan(on system, wanted map[string]*x509.Certificate, journal Journal) (change, error) {
+	found, err := s.list(on)
+	if err != nil {
+		return change{}, err
+	}
 	pending := slices.DeleteFunc(slices.Clone(journal.Pending()), func(name string) bool { return !ourName.MatchString(name) })
-	for _, name := range slices.Concat(slices.Collect(maps.Keys(files)), slices.Collect(maps.Keys(wanted))) {
-		if files[name] == nil || !files[name].Equal(wanted[name]) {
+	pending = slices.AppendSeq(pending, maps.Values(found.temporary))
+	for _, name := range slices.Concat(slices.Collect(maps.Keys(found.roots)), slices.Collect(maps.Keys(wanted))) {
+		if found.roots[name] == nil || !found.roots[name].Equal(wanted[name]) {
 			pending = append(pending, name)
 		}
 	}
 	slices.Sort(pending)
-	if pending = slices.Compact(pending); err != nil || len(pending) == 0 {
-		return nil, err
-	}
+	return change{wanted: wanted, pending: slices.Compact(pending), temporary: slices.Sorted(maps.Keys(found.temporary))}, nil
+}
+
+// writeFiles applies a change to the directory for local CAs, durably.
+func (s Store) writeFiles(on system, c change) error {
 	dir, err := beneath.Open(s.path("/"), on.folder)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer dir.Close()
-	err = journal.Note(pending)
-	for _, name := range pending {
-		if err == nil {
-			err = put(dir, name, wanted[name])
+	for _, name := range c.temporary {
+		if err := dir.Remove(name); err != nil {
+			return err
 		}
 	}
-	return pending, cmp.Or(err, dir.Sync())
+	for _, name := range c.pending {
+		if err := put(dir, name, c.wanted[name]); err != nil {
+			return err
+		}
+	}
+	return dir.Sync()
 }
 
 // put writes the file of a root, or removes it for nil.
@@ -162,7 +225,11 @@ func put(dir *beneath.Dir, name string, root *x509.Certificate) error {
 }
 
 func (s Store) update(ctx context.Context, on system, removed []string) error {
-	for _, command := range s.commands(on, removed) {
+	commands, err := s.commands(on, removed)
+	if err != nil {
+		return err
+	}
+	for _, command := range commands {
 		if err := s.Run(ctx, command); err != nil {
 			return fmt.Errorf("update the system's trust store: %w", err)
 		}
@@ -172,7 +239,10 @@ func (s Store) update(ctx context.Context, on system, removed []string) error {
 
 // Verify checks that the bundle which programs read has a root.
 func (s Store) Verify(root *x509.Certificate) error {
-	on, usable := s.system()
+	on, usable, err := s.system()
+	if err != nil {
+		return err
+	}
 	if !usable {
 		return errors.New("this system has no trust store")
 	}

@@ -102,8 +102,11 @@ func TestSystems(t *testing.T) {
 			}
 			h.write(row.bundle, append([]byte("# Root\n"), keypair.EncodeCertificates([]*x509.Certificate{root})...))
 			h.keep(row.add + row.removal)
-			if err := h.Verify(root); err != nil || !h.has(theirs) {
-				t.Errorf("%v, or a file of others is gone", err)
+			if err := h.Verify(root); err != nil {
+				t.Error(err)
+			}
+			if _, err := os.Stat(h.path(theirs)); err != nil {
+				t.Errorf("a file of the administrator is gone: %v", err)
 			}
 		})
 	}

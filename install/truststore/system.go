@@ -3,9 +3,13 @@
 package truststore
 
 import (
+	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 )
 
 // A system is how a family of distributions keeps its trust store.
@@ -28,44 +32,71 @@ func systems() []system {
 	}
 }
 
-// system returns the first system whose folder and command are there. Without any command it is the
-// first with a folder, from which files can still be removed.
-func (s Store) system() (found system, usable bool) {
+// system returns the first system whose directory and command exist. If no command exists, it returns
+// the first system with a directory, from which files can still be removed.
+func (s Store) system() (found system, usable bool, err error) {
 	for _, one := range systems() {
-		switch {
-		case !s.has(one.folder) || one.mark != "" && !s.has(one.mark):
-		case s.has(one.command):
-			return one, true
-		case found.folder == "":
+		matches, err := s.exist(one.folder, one.mark)
+		if err != nil {
+			return system{}, false, err
+		}
+		if !matches {
+			continue
+		}
+		usable, err := s.exist(one.command)
+		if err != nil {
+			return system{}, false, err
+		}
+		if usable {
+			return one, true, nil
+		}
+		if found.folder == "" {
 			found = one
 		}
 	}
-	return found, false
+	return found, false, nil
 }
 
 func (s Store) path(name string) string { return filepath.Join("/", s.Root, name) }
 
-func (s Store) has(name string) bool {
-	_, err := os.Stat(s.path(name))
-	return err == nil
+// exist reports whether all named files exist. It skips empty names, and returns an error if it
+// cannot tell.
+func (s Store) exist(names ...string) (bool, error) {
+	for _, name := range names {
+		if name == "" {
+			continue
+		}
+		_, err := os.Stat(s.path(name))
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+			return false, nil
+		}
+		if err != nil {
+			return false, fmt.Errorf("find the system's trust store: %w", err)
+		}
+	}
+	return true, nil
 }
 
 // javaHook is how Debian tells Java's keystore what has changed, a line for each file on its standard input.
 const javaHook = "/etc/ca-certificates/update.d/jks-keystore"
 
-// commands returns what makes a change count. After a removal, Debian leaves dead links without
-// --fresh, and does not tell Java.
-func (s Store) commands(on system, removed []string) [][]string {
+// commands returns the commands that rebuild the bundles. After a removal, Debian's command leaves
+// dangling symlinks unless it gets --fresh, and does not notify Java.
+func (s Store) commands(on system, removed []string) ([][]string, error) {
 	if !on.debian || len(removed) == 0 {
-		return [][]string{{s.path(on.command)}}
+		return [][]string{{s.path(on.command)}}, nil
 	}
 	all := [][]string{{s.path(on.command), "--fresh"}}
-	if s.has(javaHook) {
-		tell := []string{"/bin/sh", "-c", `printf '%s\n' "$@" | "$0"`, s.path(javaHook)}
-		for _, name := range removed {
-			tell = append(tell, "-/etc/ssl/certs/"+strings.TrimSuffix(name, ".crt")+".pem")
-		}
-		all = append(all, tell)
+	hasJava, err := s.exist(javaHook)
+	if err != nil {
+		return nil, err
 	}
-	return all
+	if hasJava {
+		notify := []string{"/bin/sh", "-c", `printf '%s\n' "$@" | "$0"`, s.path(javaHook)}
+		for _, name := range removed {
+			notify = append(notify, "-/etc/ssl/certs/"+strings.TrimSuffix(name, ".crt")+".pem")
+		}
+		all = append(all, notify)
+	}
+	return all, nil
 }

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package truststore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/gofrs/flock"
+)
+
+// lockFile serialises changes of the trust store. Any user who can open a file can lock it, so it has
+// mode 0600, in a directory that only root can write. It is not in a state directory, because all
+// callers on a host share one trust store.
+const lockFile = "/run/omen-agent/truststore.lock"
+
+// lockTimeout bounds the wait for another process that changes the trust store.
+const lockTimeout = time.Minute
+
+// lock waits for exclusive access to the store. unlock removes the lock file, so that nothing is
+// left in /run/omen-agent when the package is removed.
+func (s Store) lock(ctx context.Context) (unlock func(), err error) {
+	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
+	defer cancel()
+	path := s.path(lockFile)
+	for {
+		lock, err := lockPath(ctx, path)
+		// The previous holder has removed the file, or an uninstallation its empty directory.
+		if errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("lock the system's trust store (%s): %w", lockFile, err)
+		}
+		return func() {
+			_ = os.Remove(path) // before unlocking; a file that stays is simply reused
+			_ = lock.Close()    // nothing was written
+		}, nil
+	}
+}
+
+// lockPath creates a file and locks it. It returns fs.ErrNotExist if the path no longer names that
+// file when the lock is granted.
+func lockPath(ctx context.Context, path string) (*flock.Flock, error) {
+	if err := os.MkdirAll(filepath.Dir(path), 0o711); err != nil {
+		return nil, err
+	}
+	lock := flock.New(path, flock.SetFlag(os.O_CREATE|os.O_RDWR|syscall.O_NOFOLLOW), flock.SetPermissions(0o600))
+	if _, err := lock.TryLockContext(ctx, 50*time.Millisecond); err != nil {
+		return nil, err
+	}
+	if err := checkStillNamed(lock); err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	return lock, nil
+}
+
+func checkStillNamed(lock *flock.Flock) error {
+	held, err := lock.Stat()
+	if err != nil {
+		return err
+	}
+	named, err := os.Lstat(lock.Path())
+	if err != nil {
+		return err
+	}
+	if !os.SameFile(held, named) {
+		return fs.ErrNotExist
+	}
+	return nil
+}

@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package truststore
+
+import (
+	"bufio"
+	"context"
+	"crypto/x509"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// asNobody returns a command that runs as an unprivileged user who can enter the host's root directory.
+func (h *host) asNobody(args ...string) *exec.Cmd {
+	h.t.Helper()
+	for _, dir := range []string{h.Root, filepath.Dir(h.Root)} {
+		if err := os.Chmod(dir, 0o755); err != nil {
+			h.t.Fatal(err)
+		}
+	}
+	command := exec.CommandContext(h.t.Context(), args[0], args[1:]...)
+	command.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
+	return command
+}
+
+// whileUpdating adds a root, and calls during at a time when the store is locked.
+func (h *host) whileUpdating(root *x509.Certificate, during func()) {
+	h.t.Helper()
+	store := Store{Root: h.Root, Run: func(context.Context, []string) error {
+		during()
+		return nil
+	}}
+	if err := store.Keep(h.t.Context(), []*x509.Certificate{root}, h); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func TestLocalUserCannotKeepRootInStore(t *testing.T) {
+	h := newHost(t, local+"/theirs.crt", update)
+	h.keep(update, newRoot(t))
+	user := h.asNobody("flock", "--no-fork", h.path(local), "sh", "-c", "echo; exec sleep 100")
+	output, err := user.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := user.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = user.Wait() }) // the test's context has killed it by then
+	if _, err := bufio.NewReader(output).ReadString('\n'); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	if err := h.Keep(ctx, nil, h); err != nil {
+		t.Fatal(err)
+	}
+	if left, err := h.Roots(); err != nil || len(left) > 0 {
+		t.Errorf("%d roots are left: %v", len(left), err)
+	}
+}
+
+func TestLocalUserCannotOpenOrCreateLockFile(t *testing.T) {
+	h := newHost(t, local+"/theirs.crt", update)
+	wantDenied := func() {
+		t.Helper()
+		command := h.asNobody("flock", "--nonblock", h.path(lockFile), "true")
+		command.Env = []string{"LC_ALL=C"}
+		if output, _ := command.CombinedOutput(); !strings.Contains(string(output), "Permission denied") {
+			t.Errorf("flock as nobody: %q", output)
+		}
+	}
+	h.whileUpdating(newRoot(t), wantDenied)
+	if _, err := os.Lstat(h.path(lockFile)); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the lock file is left behind: %v", err)
+	}
+	wantDenied()
+}
+
+func TestKeepTakesNoLockIfNothingChanges(t *testing.T) {
+	h := newHost(t, local+"/theirs.crt", update)
+	root := newRoot(t)
+	h.whileUpdating(root, func() {
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if err := h.Keep(ctx, []*x509.Certificate{root}, new(host)); err != nil {
+			t.Errorf("nothing to change: %v", err)
+		}
+		if err := h.Keep(ctx, nil, new(host)); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a change while the store is locked: %v", err)
+		}
+	})
+}
+
+// Each caller has a journal of its own, as agents with different state directories would.
+func TestCallersWithSeparateJournalsExcludeEachOther(t *testing.T) {
+	h := newHost(t, local+"/theirs.crt", update)
+	var running atomic.Int32
+	store := Store{Root: h.Root, Run: func(context.Context, []string) error {
+		defer running.Add(-1)
+		if running.Add(1) > 1 {
+			return errors.New("two updates run at once")
+		}
+		roots, err := h.Roots()
+		if err == nil && len(roots) != 1 {
+			err = errors.New("another caller changed the directory during the update")
+		}
+		return err
+	}}
+	var group sync.WaitGroup
+	for range 4 {
+		roots := []*x509.Certificate{newRoot(t)}
+		group.Go(func() {
+			journal := new(host)
+			for range 5 {
+				if err := store.Keep(t.Context(), roots, journal); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	group.Wait()
+}

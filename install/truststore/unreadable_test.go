@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package truststore
+
+import (
+	"errors"
+	"os"
+	"syscall"
+	"testing"
+)
+
+func TestRootsReportsUnreadableFile(t *testing.T) {
+	h := newHost(t, local+"/theirs.crt", update)
+	root := newRoot(t)
+	if err := os.Symlink("/proc/self/mem", h.path(h.File(root))); err != nil { // reading it fails with EIO
+		t.Fatal(err)
+	}
+	if _, err := h.Roots(); !errors.Is(err, syscall.EIO) {
+		t.Errorf("Roots: %v", err)
+	}
+	h.keep(update, root)
+}
+
+func TestKeepKeepsJournalIfStoreCannotBeExamined(t *testing.T) {
+	h := newHost(t, "/usr/local/share/other", update)
+	if err := os.Symlink(h.path(local), h.path(local)); err != nil {
+		t.Fatal(err)
+	}
+	h.pending = []string{nameOf(newRoot(t))}
+	if err := h.Keep(t.Context(), nil, h); !errors.Is(err, syscall.ELOOP) || len(h.pending) == 0 {
+		t.Errorf("Keep: %v, pending %v", err, h.pending)
+	}
+	if _, err := h.Roots(); !errors.Is(err, syscall.ELOOP) {
+		t.Errorf("Roots: %v", err)
+	}
+}
