@@ -13,4 +13,6 @@ const (
 	mostCuts    = 60 // of each scenario, evenly spread
 	strideAgain = 13
 	strideTwice = 307
+	strideTrust = 1
+	strideUndo  = 1
 )

@@ -12,4 +12,6 @@ const (
 	mostCuts    = 12 // of each scenario
 	strideAgain = 37
 	strideTwice = 3001
+	strideTrust = 13
+	strideUndo  = 11
 )

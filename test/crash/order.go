@@ -25,6 +25,7 @@ const (
 	Refuse  Act = "refuse"  // install, reload, and roll back as after a failed probe
 	Unseal  Act = "unseal"  // what a host does at boot
 	Remove  Act = "remove"  // uninstall
+	Trust   Act = "trust"   // leave exactly Order.Roots in the system trust store
 )
 
 // Order is one installation, as the tests hand it to the program.
@@ -34,6 +35,7 @@ type Order struct {
 	Set        install.Set
 	Inseparate bool // renameat2 has no RENAME_EXCHANGE
 	Items      []Item
+	Roots      string // PEM, for Trust
 }
 
 // Item is an install.Item that can be written down: its keys are worth nothing.
@@ -77,6 +79,8 @@ func (o Order) Perform(ctx context.Context, say io.Writer) error {
 	case Unseal:
 		_, err := installer.Unseal(ctx, unseal)
 		return err
+	case Trust:
+		return o.updateTrustStore(ctx)
 	case Remove:
 		_, err := installer.Uninstall(ctx, o.items())
 		return err
@@ -89,7 +93,8 @@ func (o Order) Perform(ctx context.Context, say io.Writer) error {
 		err = o.probe(ctx, change, say)
 	}
 	if err != nil {
-		return errors.Join(err, change.RollBack(ctx), change.Close())
+		rollbackErr := change.RollBack(ctx)
+		return errors.Join(err, rollbackErr, change.Close())
 	}
 	fmt.Fprintln(say, SaysProven)
 	return change.Close()

@@ -144,7 +144,7 @@ func (c call) paths() []string {
 		return path.Join(dir, name)
 	}
 	switch c.name {
-	case "openat", "openat2", "mkdirat", "unlinkat", "fchownat", "fchmodat":
+	case "openat", "openat2", "mkdirat", "unlinkat", "fchownat", "fchmodat", "newfstatat":
 		return []string{below(c.args[0], c.args[1])}
 	case "symlinkat":
 		return []string{below(c.args[1], c.args[2])}

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package crash
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/install/truststore"
+)
+
+// trustJournalPath is where a host keeps its trustJournal.
+const trustJournalPath = "/var/lib/trust-journal"
+
+// trustJournal implements truststore.Journal with a file that lists one name per line.
+type trustJournal struct {
+	path    string
+	pending []string
+}
+
+// Pending returns the names that were noted last.
+func (j *trustJournal) Pending() []string { return j.pending }
+
+// Note replaces the file atomically, or removes it if nothing is pending.
+func (j *trustJournal) Note(pending []string) error {
+	j.pending = pending
+	if len(pending) == 0 {
+		return beneath.IgnoreAbsent(os.Remove(j.path))
+	}
+	return beneath.WriteFileSynced(j.path, []byte(strings.Join(pending, "\n")), 0o600)
+}
+
+// updateTrustStore leaves exactly the order's roots in the host's trust store.
+func (o Order) updateTrustStore(ctx context.Context) error {
+	roots, err := keypair.ParseCertificates([]byte(o.Roots))
+	if err != nil {
+		return err
+	}
+	journal := &trustJournal{path: filepath.Join(o.Root, trustJournalPath)}
+	text, err := os.ReadFile(journal.path)
+	if beneath.IgnoreAbsent(err) != nil {
+		return err
+	}
+	journal.pending = strings.Fields(string(text))
+	return truststore.Store{Root: o.Root, Run: runTrustCommand}.Keep(ctx, roots, journal)
+}
+
+func runTrustCommand(ctx context.Context, command []string) error {
+	output, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("%s: %w: %s", command[0], err, output)
+	}
+	return nil
+}

@@ -1,0 +1,301 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package crash
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/install/truststore"
+	"funlab.casa/omen/test/testca"
+)
+
+// A trustLayout is the trust store of one distribution, below the root directory of a host.
+type trustLayout struct {
+	name    string
+	anchors string            // directory for local CAs
+	bundle  string            // what programs read
+	scripts map[string]string // by path; each runs in the host's root directory
+}
+
+// javaKeystore stands for Java's keystore: a directory with an empty file for each alias.
+const javaKeystore = "etc/java-keystore"
+
+var trustLayouts = []trustLayout{
+	{
+		name: "Debian", anchors: "usr/local/share/ca-certificates", bundle: "etc/ssl/certs/ca-certificates.crt",
+		scripts: map[string]string{
+			"usr/sbin/update-ca-certificates": `exec /usr/sbin/update-ca-certificates "$@" --certsconf "$PWD/etc/ca-certificates.conf" ` +
+				`--certsdir "$PWD/usr/share/ca-certificates" --localcertsdir "$PWD/usr/local/share/ca-certificates" ` +
+				`--etccertsdir "$PWD/etc/ssl/certs" --hooksdir "$PWD/etc/ca-certificates/update.d"`,
+			"etc/ca-certificates/update.d/jks-keystore": `while read -r line; do case $line in ` +
+				`+*) : >"` + javaKeystore + `/${line##*/}" ;; -*) rm -f "` + javaKeystore + `/${line##*/}" ;; esac; done`,
+		},
+	},
+	{
+		// Unlike Debian's command, p11-kit reads every file in the directory, whatever its name.
+		name: "Fedora", anchors: "etc/pki/ca-trust/source/anchors", bundle: "etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+		scripts: map[string]string{
+			"usr/bin/update-ca-trust": `find etc/pki/ca-trust/source/anchors -type f -exec cat {} + >etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem`,
+		},
+	},
+}
+
+// foreignAnchors are files of the administrator. The last two have names that resemble the agent's.
+var foreignAnchors = []string{"site.crt", "omen-root.crt", ".omen-root.crt.new-1"}
+
+// trustCalls adds the system calls that read and lock to fileCalls. A failed read must not be
+// mistaken for a missing file.
+const trustCalls = "trace=" + fileCalls + ",newfstatat,getdents64,read,flock"
+
+// A trustChange is one update of a trust store, into which faults are injected.
+type trustChange struct {
+	trustLayout
+	foreign       []string // PEM, one for each of foreignAnchors
+	before, after []string // PEM, the agent's roots
+}
+
+// TestTrustStoreSurvivesFaultAtEveryCall kills an update of the trust store before each system
+// call that changes the disk, and fails each of its calls with EIO. The next run must converge,
+// both if it asks for the same roots and if it asks for the earlier ones.
+func TestTrustStoreSurvivesFaultAtEveryCall(t *testing.T) {
+	newRoot := func(name string) string { return string(testca.NewSmall(t, name).RootPEM) }
+	old, next := newRoot("Old"), newRoot("Next")
+	foreign := []string{newRoot("Site"), newRoot("Similar"), "not a certificate\n"}
+	for _, layout := range trustLayouts {
+		for name, change := range map[string]trustChange{
+			"add":     {layout, foreign, nil, []string{next}},
+			"replace": {layout, foreign, []string{old}, []string{next}},
+			"remove":  {layout, foreign, []string{old, next}, nil},
+		} {
+			t.Run(layout.name+"/"+name, func(t *testing.T) {
+				dir := filepath.Join(space(), t.Name())
+				cases := every(change.faults(t, dir), strideTrust, len(name))
+				sweep(t, dir, cases, change.inject)
+				t.Logf("injected %d faults", len(cases))
+			})
+		}
+	}
+}
+
+// A trustFault is a kill or an error at one system call, and what the next run asks for.
+type trustFault struct {
+	call
+	kill   bool
+	revert bool // the next run asks for the earlier roots
+}
+
+func (f trustFault) String() string {
+	return fmt.Sprintf("%s at %v (revert: %t)", f.action(), f.call, f.revert)
+}
+
+// action returns the fault in the syntax of strace.
+func (f trustFault) action() string {
+	if f.kill {
+		return "signal=KILL"
+	}
+	return "error=EIO"
+}
+
+// faults runs the change undisturbed, and returns the faults for all calls that it made.
+func (c trustChange) faults(t *testing.T, dir string) (faults []trustFault) {
+	t.Helper()
+	h, err := c.prepare(filepath.Join(dir, "plan"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, calls, err := h.trace(trustOrder(h, c.after), "-e", trustCalls)
+	if err != nil || r.err != nil {
+		t.Fatalf("undisturbed: %v, %v", r.err, err)
+	}
+	for _, made := range calls {
+		if !made.within(h.root) {
+			continue
+		}
+		faults = append(faults, trustFault{call: made})
+		if made.changes() && !slices.Contains([]string{"newfstatat", "getdents64", "read", "flock"}, made.name) {
+			faults = append(faults, trustFault{call: made, revert: true}, trustFault{call: made, kill: true}, trustFault{call: made, kill: true, revert: true})
+		}
+	}
+	if len(faults) < 40 {
+		t.Fatalf("only %d faults: strace does not see the update", len(faults))
+	}
+	return faults
+}
+
+func trustOrder(h *host, roots []string) Order {
+	return Order{Root: h.root, Act: Trust, Roots: strings.Join(roots, "")}
+}
+
+// prepare creates a host whose trust store has the earlier roots.
+func (c trustChange) prepare(root string) (*host, error) {
+	h := &host{root: root}
+	if err := h.removeFiles(); err != nil {
+		return nil, err
+	}
+	files := map[string]string{"etc/ca-certificates.conf": "# no CAs of the distribution\n", c.bundle: c.foreign[0] + c.foreign[1]}
+	for i, name := range foreignAnchors {
+		files[filepath.Join(c.anchors, name)] = c.foreign[i]
+	}
+	for name, script := range c.scripts {
+		files[name] = fmt.Sprintf("#!/bin/sh\ncd %q || exit\n%s\n", root, script)
+	}
+	for name, text := range files {
+		if err := writeFile(filepath.Join(root, name), text); err != nil {
+			return nil, err
+		}
+	}
+	for name := range c.scripts {
+		if err := os.Chmod(filepath.Join(root, name), 0o755); err != nil {
+			return nil, err
+		}
+	}
+	for _, name := range []string{"var/lib", "run", javaKeystore} {
+		if err := os.MkdirAll(filepath.Join(root, name), 0o755); err != nil {
+			return nil, err
+		}
+	}
+	return h, h.run(trustOrder(h, c.before)).err
+}
+
+// errOtherCall means that the fault hit another call than planned. strace counts calls, and the
+// number of reads and writes by Go's runtime depends on timing.
+var errOtherCall = errors.New("the fault hit another call")
+
+func (c trustChange) inject(fault trustFault, root string) (err error) {
+	for range 10 {
+		err = c.injectOnce(fault, root)
+		if !errors.Is(err, errOtherCall) {
+			break
+		}
+	}
+	return err
+}
+
+func (c trustChange) injectOnce(fault trustFault, root string) (err error) {
+	h, err := c.prepare(root)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, h.removeFiles()) }()
+	r, calls, err := h.trace(trustOrder(h, c.after), "-e", trustCalls, "-e", fmt.Sprintf("inject=%s:%s:when=%d", fault.name, fault.action(), fault.ordinal))
+	if err != nil {
+		return err
+	}
+	hit := slices.ContainsFunc(calls, func(made call) bool {
+		return made.name == fault.name && made.ordinal == fault.ordinal && made.within(root)
+	})
+	if !hit {
+		return errOtherCall
+	}
+	if err := c.checkOutcome(h, fault, r); err != nil {
+		return fmt.Errorf("%w%s", err, r.said())
+	}
+	wanted := c.after
+	if fault.revert {
+		wanted = c.before
+	}
+	if next := h.run(trustOrder(h, wanted)); next.err != nil {
+		return fmt.Errorf("the next run: %w", next.err)
+	}
+	if err := c.checkConverged(h, wanted); err != nil {
+		return fmt.Errorf("after the next run: %w", err)
+	}
+	return nil
+}
+
+// checkOutcome verifies that the disturbed run either finished the update or reported the fault.
+func (c trustChange) checkOutcome(h *host, fault trustFault, r result) error {
+	switch {
+	case r.killed != fault.kill:
+		return fmt.Errorf("killed: %t", r.killed)
+	case r.err == nil:
+		if err := c.checkConverged(h, c.after); err != nil {
+			return fmt.Errorf("the run reported success, but %w", err)
+		}
+	case !fault.kill && !strings.Contains(r.stderr, faults["EIO"]):
+		return errors.New("the error does not name its cause")
+	}
+	return c.checkForeign(h)
+}
+
+// checkForeign verifies that the administrator's files are unchanged and still in the bundle.
+func (c trustChange) checkForeign(h *host) error {
+	for i, name := range foreignAnchors {
+		text, err := os.ReadFile(filepath.Join(h.root, c.anchors, name))
+		if err != nil {
+			return err
+		}
+		if string(text) != c.foreign[i] {
+			return fmt.Errorf("%s has changed", name)
+		}
+	}
+	bundle, err := os.ReadFile(filepath.Join(h.root, c.bundle))
+	if err != nil {
+		return err
+	}
+	if !strings.Contains(string(bundle), c.foreign[0]) || !strings.Contains(string(bundle), c.foreign[1]) {
+		return errors.New("the bundle has lost a root of the administrator")
+	}
+	return nil
+}
+
+// checkConverged verifies that the directory, the bundle and Java's keystore have exactly the
+// wanted roots of the agent, and that the journal is gone.
+func (c trustChange) checkConverged(h *host, wanted []string) error {
+	bundle, err := os.ReadFile(filepath.Join(h.root, c.bundle))
+	if err != nil {
+		return err
+	}
+	names := slices.Clone(foreignAnchors)
+	for _, root := range slices.Concat(c.before, c.after) {
+		want := slices.Contains(wanted, root)
+		if strings.Contains(string(bundle), root) != want {
+			return fmt.Errorf("a root is in the bundle: %t, want %t", !want, want)
+		}
+		parsed, err := keypair.ParseCertificates([]byte(root))
+		if err != nil {
+			return err
+		}
+		if err := c.checkJava(h, parsed[0], want); err != nil {
+			return err
+		}
+		if want {
+			names = append(names, anchorName(h, parsed[0]))
+		}
+	}
+	entries, err := os.ReadDir(filepath.Join(h.root, c.anchors))
+	if err != nil {
+		return err
+	}
+	if len(entries) != len(names) || slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !slices.Contains(names, e.Name()) }) {
+		return fmt.Errorf("the directory has the wrong files%s%v, want %v", saying, entries, names)
+	}
+	if _, err := os.Lstat(h.root + trustJournalPath); err == nil {
+		return errors.New("the journal is still there")
+	}
+	return c.checkForeign(h)
+}
+
+func (c trustChange) checkJava(h *host, root *x509.Certificate, want bool) error {
+	if c.name != "Debian" {
+		return nil
+	}
+	alias := strings.TrimSuffix(anchorName(h, root), ".crt") + ".pem"
+	_, err := os.Lstat(filepath.Join(h.root, javaKeystore, alias))
+	if got := err == nil; got != want {
+		return fmt.Errorf("a root is in Java's keystore: %t, want %t", got, want)
+	}
+	return nil
+}
+
+func anchorName(h *host, root *x509.Certificate) string {
+	return filepath.Base(truststore.Store{Root: h.root}.File(root))
+}
