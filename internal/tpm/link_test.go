@@ -239,7 +239,7 @@ func TestAbsentTPM(t *testing.T) {
 			t.Errorf("%s: %v", device, err)
 		}
 	}
-	if err := os.Remove(filepath.Join(os.TempDir(), "omen-tpm-127.0.0.1:1.lock")); err != nil {
+	if err := os.Remove(tcpLock("127.0.0.1:1")); err != nil {
 		t.Error(err)
 	}
 }
@@ -298,7 +298,7 @@ func openRelayed(t *testing.T, sim *tpmsim.TPM) (opened *tpm.TPM, end func() []b
 			t.Error(err)
 		}
 		<-done
-		if err := os.Remove(filepath.Join(os.TempDir(), "omen-tpm-"+address+".lock")); err != nil {
+		if err := os.Remove(tcpLock(address)); err != nil {
 			t.Error(err)
 		}
 		return seen.Bytes()

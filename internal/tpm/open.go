@@ -181,7 +181,7 @@ func (c *lockedConnection) Close() error { return errors.Join(c.Conn.Close(), c.
 func lockSocket(ctx context.Context, network, address string, wait time.Duration) (*flock.Flock, error) {
 	path := lockPath(address)
 	if network == "tcp" {
-		path = filepath.Join(os.TempDir(), "omen-tpm-"+strings.ReplaceAll(address, "/", "_")+".lock")
+		path = filepath.Join(tcpLockDir(), "omen-tpm-"+strings.ReplaceAll(address, "/", "_")+".lock")
 	} else if _, err := os.Stat(address); err != nil {
 		return nil, err
 	}
@@ -196,6 +196,16 @@ func lockSocket(ctx context.Context, network, address string, wait time.Duration
 		return nil, fmt.Errorf("%w: %s is locked", ErrBusy, path)
 	}
 	return nil, fmt.Errorf("lock %s: %w", path, err)
+}
+
+// tcpLockDir returns the directory for the locks of TCP addresses. Root uses /run, where no other
+// user can create the file first and hold it. Other users, and a sandbox in which /run is read-only,
+// use the temporary directory.
+func tcpLockDir() string {
+	if os.Geteuid() == 0 && unix.Access("/run", unix.W_OK) == nil {
+		return "/run"
+	}
+	return os.TempDir()
 }
 
 // explain puts the one word a caller branches on in front of the system's.

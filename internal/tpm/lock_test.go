@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package tpm_test
+
+import (
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/gofrs/flock"
+
+	"funlab.casa/omen/internal/tpm"
+)
+
+// tcpLock returns the file with which this user locks a TPM at a TCP address.
+func tcpLock(address string) string {
+	dir := os.TempDir()
+	if os.Geteuid() == 0 {
+		dir = "/run"
+	}
+	return filepath.Join(dir, "omen-tpm-"+address+".lock")
+}
+
+func TestLockInTempDirDoesNotBlockRoot(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Fatal("this test needs root: sudo make test")
+	}
+	t.Setenv("TMPDIR", t.TempDir())
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	address := listener.Addr().String()
+	planted := flock.New(filepath.Join(os.TempDir(), "omen-tpm-"+address+".lock"))
+	if err := planted.Lock(); err != nil {
+		t.Fatal(err)
+	}
+	defer planted.Close()
+	defer os.Remove(tcpLock(address))
+	opened, err := tpm.Open(t.Context(), tpm.Config{Device: "tcp:" + address, LockWait: 100 * time.Millisecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer opened.Close()
+	if info, err := os.Stat(tcpLock(address)); err != nil || info.Mode() != 0o600 {
+		t.Errorf("lock file: %v, %v", info, err)
+	}
+}
