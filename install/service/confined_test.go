@@ -39,7 +39,10 @@ func TestContainerOnTheHostsNetworkIsLeftAlone(t *testing.T) {
 	}
 }
 
-func holdsPort(pid int) bool { return process{pid: pid}.holds(listeningSockets(port)) }
+func holdsPort(pid int) bool {
+	sockets, err := listeningSockets(port)
+	return err == nil && process{pid: pid}.holds(sockets)
+}
 
 // A process with reduced rights is not started again by its own command line with all rights.
 func TestConfinedProcessComesBackByTheCommand(t *testing.T) {

@@ -3,7 +3,9 @@
 package service
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"slices"
 	"strings"
@@ -13,9 +15,9 @@ import (
 
 // listeners returns the processes that listen on a TCP port of this network; port 0 has none.
 func listeners(port int) ([]process, error) {
-	sockets := listeningSockets(port)
-	if len(sockets) == 0 {
-		return nil, nil
+	sockets, err := listeningSockets(port)
+	if err != nil || len(sockets) == 0 {
+		return nil, err
 	}
 	all, err := allProcesses()
 	return slices.DeleteFunc(all, func(p process) bool { return !p.holds(sockets) }), err
@@ -32,19 +34,25 @@ func (p process) holds(sockets map[string]bool) bool {
 
 // listeningSockets returns the sockets that listen on a port, named as in /proc/PID/fd. It takes
 // milliseconds, since the kernel walks its whole table of connections.
-func listeningSockets(port int) map[string]bool {
+func listeningSockets(port int) (map[string]bool, error) {
 	const listening = "0A"
 	if port == 0 {
-		return nil
+		return nil, nil
 	}
 	sockets, suffix := map[string]bool{}, fmt.Sprintf(":%04X", port)
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		text, _ := os.ReadFile(table) //nolint:errcheck // a kernel without IPv6
+		text, err := os.ReadFile(table)
+		if table == "/proc/net/tcp6" && errors.Is(err, fs.ErrNotExist) {
+			continue // a kernel without IPv6
+		}
+		if err != nil {
+			return nil, fmt.Errorf("find what listens on port %d: %w", port, err)
+		}
 		for line := range strings.Lines(string(text)) {
 			if f := strings.Fields(line); len(f) > 9 && strings.HasSuffix(f[1], suffix) && f[3] == listening {
 				sockets["socket:["+f[9]+"]"] = true
 			}
 		}
 	}
-	return sockets
+	return sockets, nil
 }

@@ -47,6 +47,13 @@ func readProcess(pid int) (process, error) {
 	return process{pid: pid, parent: stat.PPID, session: stat.Session, threads: stat.NumThreads, state: stat.State, start: stat.Starttime}, err
 }
 
+// stateUnknown reports whether an error of readProcess leaves open if the process exists, as a lack
+// of file descriptors does. A process that /proc hides (hidepid) counts as not existing.
+func stateUnknown(err error) bool {
+	errno, ok := errors.AsType[syscall.Errno](err)
+	return ok && errno != syscall.ENOENT && errno != syscall.ESRCH && !errors.Is(errno, fs.ErrPermission)
+}
+
 // texts returns the entries of cmdline or environ, none for a process that has ended.
 func (p process) texts(name string) []string {
 	text, _ := os.ReadFile(p.file(name)) //nolint:errcheck // it has ended
@@ -101,6 +108,9 @@ func identify(pid int) identity {
 
 func (i identity) alive() bool {
 	p, err := readProcess(i.PID)
+	if stateUnknown(err) {
+		return true
+	}
 	return err == nil && !p.gone() && p.start == i.Start
 }
 

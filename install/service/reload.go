@@ -22,6 +22,7 @@ import (
 
 	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/plain"
 )
@@ -164,7 +165,11 @@ const patient = 30 * time.Second
 // run runs the command as root, outside our environment and sandbox. If it was started before and
 // its [Reload.Outcome] was not collected, run waits for that one.
 func (r Reload) run(ctx context.Context, root string) error {
-	if _, begun := r.file(root).read(); !begun {
+	_, begun, err := r.file(root).read()
+	if err != nil {
+		return err
+	}
+	if !begun {
 		if err := r.start(ctx, root); err != nil {
 			r.file(root).remove()
 			return fmt.Errorf("reload by %s: %w", r.Command[0], err)
@@ -218,10 +223,13 @@ func (f runFile) startChild(command *exec.Cmd) error {
 
 // Await waits until the command has ended. After the given time it returns an [UnfinishedError].
 func (r Reload) Await(ctx context.Context, root string, most time.Duration) error {
-	f := r.file(root)
-	now, there := f.read()
-	if len(r.Command) == 0 || !there {
+	if len(r.Command) == 0 {
 		return nil
+	}
+	f := r.file(root)
+	now, there, err := f.read()
+	if !there {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
@@ -239,21 +247,21 @@ func (r Reload) Await(ctx context.Context, root string, most time.Duration) erro
 		case !sleep(ctx, pause):
 			return &UnfinishedError{Command: r.Command[0], Since: now.Began}
 		}
-		now, there = f.read()
+		now, there, err = f.read()
 	}
-	return nil
+	return err
 }
 
 // Outcome returns the failure of the command that ran last, if one is known, and forgets the run.
 func (r Reload) Outcome(ctx context.Context, root string) error {
 	f := r.file(root)
-	last, there := f.read()
+	last, there, err := f.read()
 	if !there {
-		return nil
+		return err
 	}
 	defer f.remove()
 	ctx = context.WithoutCancel(ctx)
-	_, err := last.state(ctx)
+	_, err = last.state(ctx)
 	if last.Unit != "" && err != nil {
 		_ = withBus(ctx, func(bus *dbus.Conn) error { (&Unit{name: last.Unit, bus: bus}).forget(ctx); return nil })
 	}
@@ -297,9 +305,14 @@ func runPath(root, kind string, command []string) string {
 func (f runFile) record() string { return string(f) + ".json" }
 func (f runFile) log() string    { return string(f) + ".log" }
 
-func (f runFile) read() (last run, there bool) {
+// read returns the record of the last run. A missing or corrupt record means that there is no run.
+func (f runFile) read() (last run, there bool, err error) {
 	text, _, err := beneath.ReadVetted(f.record(), maxRun, onlyRootWrites)
-	return last, err == nil && json.Unmarshal(text, &last) == nil
+	if record.Unreadable(err) {
+		return last, false, fmt.Errorf("cannot tell whether a reload command runs: %w", err)
+	}
+	there = err == nil && json.Unmarshal(text, &last) == nil
+	return last, there, nil
 }
 
 func (f runFile) write(r run) error {

@@ -92,8 +92,8 @@ func TestReloadCommandOfAnother(t *testing.T) {
 	s := slowReload(t, "exit 3")
 	s.interrupted()
 	f := s.file(s.root)
-	found, there := f.read()
-	if !there || !found.Process.alive() {
+	found, there, err := f.read()
+	if err != nil || !there || !found.Process.alive() {
 		t.Fatalf("no record of it: %+v", found)
 	}
 	found.Parent.Start++ // it has ended, and another has its number

@@ -14,16 +14,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// allProcesses lists every process that could be read.
+// allProcesses lists every process that this process is allowed to see.
 func allProcesses() ([]process, error) {
 	numbers, err := procfs.AllProcs()
+	if err != nil {
+		return nil, err
+	}
 	var all []process
 	for _, one := range numbers {
-		if found, err := readProcess(one.PID); err == nil {
+		found, err := readProcess(one.PID)
+		if stateUnknown(err) {
+			return nil, err
+		}
+		if err == nil {
 			all = append(all, found)
 		}
 	}
-	return all, err
+	return all, nil
 }
 
 // inOurNamespaces reports that a process is in our namespaces (namespaces(7)), and in no container or
@@ -150,5 +157,8 @@ func (t tree) wait(ctx context.Context, limit time.Duration) bool {
 // ended reports whether all threads of a process have ended. Those of a zombie may hold its port.
 func (p process) ended() bool {
 	now, err := readProcess(p.pid)
+	if stateUnknown(err) {
+		return false
+	}
 	return err != nil || now.start != p.start || now.gone() && now.threads <= 1
 }

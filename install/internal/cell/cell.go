@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"sync"
 	"syscall"
 	"testing"
 )
@@ -96,6 +97,22 @@ func Mount(t *testing.T, source, target, kind string, flags uintptr, options str
 			t.Errorf("unmount %s: %v", target, err)
 		}
 	})
+}
+
+// FailReads makes every read of an existing file fail with EIO, until restore is called.
+func FailReads(t *testing.T, path string) (restore func()) {
+	t.Helper()
+	// A process has nothing mapped at address 0, where reading its memory begins.
+	if err := syscall.Mount("/proc/self/mem", path, "", syscall.MS_BIND, ""); err != nil {
+		t.Fatalf("mount %s: %v", path, err)
+	}
+	restore = sync.OnceFunc(func() {
+		if err := syscall.Unmount(path, syscall.MNT_DETACH); err != nil {
+			t.Errorf("unmount %s: %v", path, err)
+		}
+	})
+	t.Cleanup(restore)
+	return restore
 }
 
 // Cover puts a writable layer over dir; what is written there is gone with the

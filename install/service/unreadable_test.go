@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package service
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/install/internal/cell"
+)
+
+func TestUnreadableRunRecordIsNotSuccess(t *testing.T) {
+	if !cell.Enter(t) {
+		return
+	}
+	root := t.TempDir()
+	marker := filepath.Join(root, "started")
+	reload := Reload{Command: []string{"/usr/bin/touch", marker}}
+	f := reload.file(root)
+	if err := os.MkdirAll(filepath.Dir(f.record()), 0o711); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.write(run{Ended: true, Failure: "exit status 1"}); err != nil {
+		t.Fatal(err)
+	}
+	cell.FailReads(t, f.record())
+	for name, err := range map[string]error{
+		"Await":   reload.Await(t.Context(), root, time.Second),
+		"Outcome": reload.Outcome(t.Context(), root),
+		"run":     reload.run(t.Context(), root),
+	} {
+		if !errors.Is(err, syscall.EIO) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	if _, err := os.Stat(marker); err == nil {
+		t.Error("the command was started again")
+	}
+}
+
+func TestUnreadableProcessIsNotGone(t *testing.T) {
+	if !cell.Enter(t) {
+		return
+	}
+	command := exec.CommandContext(t.Context(), "sleep", "100")
+	if err := command.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = command.Wait() }) // the test's context has killed it by then
+	p, err := readProcess(command.Process.Pid)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cell.FailReads(t, fmt.Sprintf("/proc/%d/stat", p.pid))
+	if p.ended() || !(identity{PID: p.pid, Start: p.start}).alive() {
+		t.Error("the process counts as ended")
+	}
+	if _, err := allProcesses(); !errors.Is(err, syscall.EIO) {
+		t.Errorf("allProcesses: %v", err)
+	}
+}
+
+func TestHiddenSocketTableIsNotAFreePort(t *testing.T) {
+	if !cell.Enter(t) {
+		return
+	}
+	cell.Mount(t, "proc", "/proc", "proc", 0, "subset=pid") // as ProcSubset=pid does
+	if _, err := listeners(port); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("got %v", err)
+	}
+}
