@@ -5,9 +5,11 @@ package host
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"github.com/google/go-tpm/tpm2"
 
@@ -29,14 +31,24 @@ type rootRecord struct {
 // nameSize is that of a Name by SHA-256 (TPM 2.0 part 1, section 16).
 const nameSize = 2 + 32
 
-// loadRoot reads the record, nil where there is none. What is not exactly one is
-// none.
-func loadRoot(dir string) *rootRecord {
+// loadRoot reads the record. It returns nil and no error if the record is missing or corrupt.
+func loadRoot(dir string) (*rootRecord, error) {
 	if dir == "" {
-		return nil
+		return nil, nil
 	}
 	text, err := beneath.ReadFile(filepath.Join(dir, RootRecordName), maxRecord)
-	if err != nil || len(text) < 4+nameSize {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT {
+		return nil, fmt.Errorf("read storage root record: %w", err)
+	}
+	if err != nil {
+		text = nil // missing, too large or not a regular file
+	}
+	return parseRoot(text), nil
+}
+
+// parseRoot decodes a record, or returns nil if it is invalid.
+func parseRoot(text []byte) *rootRecord {
+	if len(text) < 4+nameSize {
 		return nil
 	}
 	r := &rootRecord{voucher: text[4 : 4+nameSize]}
@@ -63,12 +75,18 @@ func (r rootRecord) save(dir string) error {
 	return nil
 }
 
-// RecordedRoot is the storage root on record in a state directory, for who looks; nil
-// where there is none. It is to be trusted no more than the file.
+// RecordedRoot is [ReadRecordedRoot] without the error: it also returns nil for an unreadable record.
 func RecordedRoot(dir string) *tpm.StorageRoot {
-	known := loadRoot(dir)
+	root, _ := ReadRecordedRoot(dir) //nolint:errcheck // as documented
+	return root
+}
+
+// ReadRecordedRoot returns the storage root that is on record in a state directory, or nil if the
+// record is missing or corrupt. The result is only as trustworthy as the file.
+func ReadRecordedRoot(dir string) (*tpm.StorageRoot, error) {
+	known, err := loadRoot(dir)
 	if known == nil {
-		return nil
+		return nil, err
 	}
-	return &known.root
+	return &known.root, nil
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/google/go-tpm/tpm2"
@@ -118,6 +119,24 @@ func TestKeyUnderAnotherRoot(t *testing.T) {
 		storage, err := prover.Storage(t.Context())
 		if err != nil || storage.Parent() != tpm2.TPMRHOwner {
 			t.Errorf("not the standard key (%v)", err)
+		}
+	})
+}
+
+func TestUnreadableRootRecordIsNotMissing(t *testing.T) {
+	m := newMachine(t, tpmsim.Start(t))
+	if err := os.MkdirAll(m.config.StateDir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink("/proc/self/mem", filepath.Join(m.config.StateDir, host.RootRecordName)); err != nil { // reading it fails with EIO
+		t.Fatal(err)
+	}
+	m.with(t, func(prover *host.Prover) {
+		if _, err := prover.RecordedStorage(t.Context()); !errors.Is(err, syscall.EIO) {
+			t.Errorf("RecordedStorage: %v", err)
+		}
+		if _, err := prover.Storage(t.Context()); err != nil { // a renewal does without the record
+			t.Errorf("Storage: %v", err)
 		}
 	})
 }

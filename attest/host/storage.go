@@ -78,7 +78,10 @@ func (p *Prover) openStorage(ctx context.Context) error {
 // knownRoot is the storage root on record that the present attestation key vouched
 // for, unless it is in doubt.
 func (p *Prover) knownRoot() *rootRecord {
-	known := loadRoot(p.config.StateDir)
+	known, err := loadRoot(p.config.StateDir)
+	if err != nil { // the attestation key certifies the root again, and Accepted replaces the file
+		return nil
+	}
 	if p.doubted || known == nil || !p.vouches(known.voucher) {
 		return nil
 	}
@@ -129,7 +132,10 @@ func (p *Prover) vouchOnce(ctx context.Context, storage *tpm.Storage) error {
 // RecordedStorage gives the storage root on record, for secrets that were sealed
 // before. It asks nobody, and takes no other one: ErrNoRecord where there is none.
 func (p *Prover) RecordedStorage(ctx context.Context) (*tpm.Storage, error) {
-	known := loadRoot(p.config.StateDir)
+	known, err := loadRoot(p.config.StateDir)
+	if err != nil {
+		return nil, err
+	}
 	if known == nil {
 		return nil, ErrNoRecord
 	}

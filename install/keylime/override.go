@@ -62,7 +62,11 @@ func (d DropIn) Examine(root string, environment []string) []Finding {
 		found = append(found, Finding{Path: filepath.Join(root, ConfigDir, mainName(d.Profile.Component)), Err: err, Stops: true})
 	}
 	found = append(found, d.closedFolders(root)...)
-	for _, path := range d.Profile.files(root) {
+	files, err := d.Profile.files(root)
+	if err != nil {
+		found = append(found, finding(false, "make the directory readable", filepath.Join(root, ConfigDir), "", err))
+	}
+	for _, path := range files {
 		if path != d.ownPath(root) {
 			found = append(found, d.examineFile(root, path)...)
 		}

@@ -5,11 +5,13 @@ package keylime
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/remedy"
@@ -28,7 +30,11 @@ func (p Profile) Load(root string) (Settings, error) { return p.LoadWith(root, n
 // files. A name without a value has an unknown value.
 func (p Profile) LoadWith(root string, environment []string) (Settings, error) {
 	effective := Settings{}
-	for _, path := range p.files(root) {
+	files, err := p.files(root)
+	if err != nil {
+		return nil, err
+	}
+	for _, path := range files {
 		text, err := beneath.ReadFile(path, maxConfig) // the folder is Keylime's: a pipe there must not block us
 		if beneath.IgnoreAbsent(err) != nil {
 			return nil, err
@@ -50,29 +56,37 @@ func (p Profile) LoadWith(root string, environment []string) (Settings, error) {
 	return effective, nil
 }
 
-// files lists what the component reads, in its order.
-func (p Profile) files(root string) []string {
-	vendor, local := filepath.Join(root, VendorDir, mainName(p.Component)), filepath.Join(root, ConfigDir, mainName(p.Component))
+// files lists the files that the component reads, in its order. The error names the drop-in
+// directories that could not be listed; the list is complete except for their files.
+func (p Profile) files(root string) ([]string, error) {
+	vendor := filepath.Join(root, VendorDir, mainName(p.Component))
+	local := filepath.Join(root, ConfigDir, mainName(p.Component))
+	vendorDropIns, vendorErr := dropIns(vendor + ".d")
+	localDropIns, localErr := dropIns(local + ".d")
+	err := errors.Join(vendorErr, localErr)
 	if p.TOML {
-		return slices.Concat([]string{vendor}, dropIns(vendor+".d"), []string{local}, dropIns(local+".d"))
+		return slices.Concat([]string{vendor}, vendorDropIns, []string{local}, localDropIns), err
 	}
 	main := vendor
 	if exists(local) {
 		main = local
 	}
-	return slices.Concat([]string{main}, dropIns(vendor+".d"), dropIns(local+".d"))
+	return slices.Concat([]string{main}, vendorDropIns, localDropIns), err
 }
 
 // dropIns lists every regular file of a directory, sorted, hidden ones too, as Keylime does.
-func dropIns(dir string) (files []string) {
-	entries, _ := os.ReadDir(dir) //nolint:errcheck // Keylime reads none then
+func dropIns(dir string) (files []string, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+		return nil, nil
+	}
 	for _, entry := range entries {
 		path := filepath.Join(dir, entry.Name())
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
 			files = append(files, path)
 		}
 	}
-	return files
+	return files, err
 }
 
 // Get returns a value without the quotes that Keylime takes off, or other.

@@ -120,6 +120,9 @@ func checkHolders(_ context.Context, p *exam) []Result {
 	held := collect(holders(watched), func(holder string) []Result {
 		return warning(watched, "", "held open by %s: commands wait or fail", holder)
 	})
+	if os.Geteuid() != 0 { // the open files of other users are hidden
+		return or(held, notApplicable(rootAlone))
+	}
 	return or(held, ok(path, "no program has exclusive access"))
 }
 

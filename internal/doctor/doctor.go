@@ -202,6 +202,15 @@ func (p *exam) failed(about string, err error) []Result {
 	return problem(about, p.Hint(err), "%v", err)
 }
 
+// unreadable is the result of a check that cannot tell whether all is well, because it could not read
+// a file or directory.
+func unreadable(about string, err error) []Result {
+	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
+		return notApplicable("%s: %v", rootAlone, err)
+	}
+	return warning(about, "make it readable, or check it by hand", "not checked: %v", err)
+}
+
 // judge returns the problem of an error, or else that all is well.
 func (p *exam) judge(about string, err error, good string) []Result {
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/config"
 )
@@ -97,6 +98,7 @@ type recursive struct{ file, folder, mode string }
 type tmpfiles struct {
 	closing []recursive     // lines of type Z whose mode leaves folders without x
 	mended  map[string]bool // folders that a line of their own opens again
+	unread  []Result        // one for each file or directory that could not be read
 }
 
 // checkTmpfiles looks for lines that would take the x off a folder in which, or below
@@ -107,7 +109,7 @@ func checkTmpfiles(_ context.Context, p *exam) []Result {
 		return notApplicable("agent.toml has no certificate")
 	}
 	lines := p.tmpfiles()
-	var results []Result
+	results := lines.unread
 	for _, line := range lines.closing {
 		for _, folder := range folders {
 			if strings.HasPrefix(folder+"/", line.folder+"/") && !lines.mended[folder] {
@@ -138,22 +140,28 @@ func (p *exam) keyFolders() []string {
 	return slices.Compact(folders)
 }
 
-// tmpfiles reads the lines that matter here. What cannot be read counts for
-// nothing: systemd-tmpfiles runs as root too.
+// tmpfiles reads the lines of tmpfiles.d that change the modes of directories.
 func (p *exam) tmpfiles() tmpfiles {
 	seen := map[string]bool{}
 	all := tmpfiles{mended: map[string]bool{}}
 	for _, folder := range tmpfilesFolders {
-		entries, _ := os.ReadDir(p.under(folder))
+		entries, err := os.ReadDir(p.under(folder))
+		if beneath.IgnoreAbsent(err) != nil {
+			all.unread = append(all.unread, unreadable(folder, err)...)
+		}
 		for _, entry := range entries {
 			name := entry.Name()
 			if !strings.HasSuffix(name, ".conf") || seen[name] {
 				continue
 			}
 			seen[name] = true
-			if text, err := beneath.ReadFile(p.under(path.Join(folder, name)), maxTmpfiles); err == nil {
-				all.read(path.Join(folder, name), text)
+			file := path.Join(folder, name)
+			text, err := beneath.ReadFile(p.under(file), maxTmpfiles)
+			// A symlink to /dev/null, which masks a file, is neither readable text nor a failure.
+			if record.Unreadable(err) || errors.Is(err, beneath.ErrTooLarge) {
+				all.unread = append(all.unread, unreadable(file, err)...)
 			}
+			all.read(file, text)
 		}
 	}
 	return all

@@ -121,7 +121,10 @@ func checkStorageRoot(ctx context.Context, p *exam) []Result {
 	if err != nil {
 		return p.failed(handle, err)
 	}
-	known := host.RecordedRoot(p.agent.TPM().StateDir)
+	known, err := host.ReadRecordedRoot(p.agent.TPM().StateDir)
+	if err != nil {
+		return unreadable(handle, err)
+	}
 	standard := public != nil && tpm.CheckStorageRoot(public) == nil
 	switch {
 	case known != nil && known.Parent == tpm.SRKHandle && !bytes.Equal(public, known.Public):

@@ -4,9 +4,12 @@ package doctor
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"net/url"
 	"regexp"
 	"strings"
+	"syscall"
 
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/internal/rival"
@@ -76,8 +79,11 @@ const maxSPIRE = 256 << 10
 func checkSPIRE(_ context.Context, p *exam) []Result {
 	return eachOf(spireFiles, "no SPIRE server is here", func(file string) []Result {
 		text, err := beneath.ReadFile(p.under(file), maxSPIRE)
-		if err != nil {
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 			return nil
+		}
+		if err != nil {
+			return unreadable(file, err)
 		}
 		domain := trustDomain.FindSubmatch(text)
 		if domain == nil {

@@ -93,11 +93,11 @@ func checkDisk(_ context.Context, p *exam) []Result {
 	return eachOf([]string{install.DefaultStateDir, install.DefaultRunDir}, "", func(place string) []Result {
 		var stat unix.Statfs_t
 		err := unix.Statfs(p.under(place), &stat)
-		for ; err != nil && place != "/"; err = unix.Statfs(p.under(place), &stat) {
+		for ; errors.Is(err, os.ErrNotExist) && place != "/"; err = unix.Statfs(p.under(place), &stat) {
 			place = path.Dir(place) // the first renewal creates it
 		}
 		if err != nil {
-			return problem(place, "", "%v", err)
+			return unreadable(place, err)
 		}
 		left := stat.Bavail * uint64(stat.Bsize)
 		switch {
@@ -120,7 +120,10 @@ func checkMemory(_ context.Context, p *exam) []Result {
 		return problem("/run", p.Hint(err), "%v", err)
 	}
 	swaps, err := beneath.ReadFile(p.under("/proc/swaps"), 1<<16)
-	if err == nil && bytes.Count(swaps, []byte("\n")) > 1 {
+	if beneath.IgnoreAbsent(err) != nil { // a kernel without support for swap has no such file
+		return unreadable("/proc/swaps", err)
+	}
+	if bytes.Count(swaps, []byte("\n")) > 1 {
 		return warning("/proc/swaps", "", "there is swap: an unsealed key may be written to it")
 	}
 	return ok("/run", "in memory, and no swap")

@@ -56,8 +56,10 @@ func (p *exam) stale(ctx context.Context, file string) []Result {
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && own.agent != nil && own.agent.Active == "active":
 		return warning(file, look, "the file does not exist, although %s runs", unitfile.Agent)
-	case err != nil:
+	case errors.Is(err, fs.ErrNotExist):
 		return nil
+	case err != nil:
+		return unreadable(file, err)
 	case time.Since(info.ModTime()) > fresh:
 		return warning(file, look, "written last %s: omen-agent run is not running, or cannot write it", info.ModTime().Format(time.RFC3339))
 	}

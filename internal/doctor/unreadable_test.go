@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package doctor
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+
+	"funlab.casa/omen/attest/host"
+)
+
+// unreadable creates a file whose reads fail with EIO.
+func (h *machine) unreadable(name string) {
+	h.t.Helper()
+	must(h.t, os.MkdirAll(filepath.Dir(h.path(name)), 0o755))
+	must(h.t, os.Symlink("/proc/self/mem", h.path(name)))
+}
+
+// loop creates a symlink to itself, so that every access fails with ELOOP.
+func (h *machine) loop(name string) {
+	h.t.Helper()
+	must(h.t, os.Symlink(h.path(name), h.path(name)))
+}
+
+func TestUnreadableFileIsNotReportedAsOK(t *testing.T) {
+	const eio, eloop = "input/output error", "too many levels of symbolic links"
+	t.Run("memory", func(t *testing.T) {
+		h := bareHost(t)
+		h.certificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"sealed\"")
+		h.unreadable("proc/swaps")
+		h.bad("memory", Warning, eio)
+	})
+	t.Run("disk", func(t *testing.T) {
+		h := bareHost(t)
+		h.loop("var/lib/omen-agent")
+		h.bad("disk", Warning, eloop)
+	})
+	t.Run("spire-server", func(t *testing.T) {
+		h := bareHost(t)
+		h.unreadable("etc/spire/server.conf")
+		h.bad("spire-server", Warning, eio)
+	})
+	t.Run("keylime-tmpfiles", func(t *testing.T) {
+		h := bareHost(t)
+		h.unreadable("usr/lib/tmpfiles.d/keylime.conf")
+		h.loop("etc/tmpfiles.d")
+		h.bad("keylime-tmpfiles", Warning, eio)
+		h.bad("keylime-tmpfiles", Warning, eloop)
+	})
+	t.Run("keylime-settings", func(t *testing.T) {
+		h := bareHost(t)
+		h.loop("etc/keylime/tenant.conf.d")
+		h.bad("keylime-settings", Warning, eloop)
+	})
+	t.Run("metrics-textfile", func(t *testing.T) {
+		h := bareHost(t)
+		h.more = "[metrics]\ntextfile = \"/var/lib/" + strings.Repeat("x", 255) + ".prom\"\n"
+		h.bad("metrics-textfile", Warning, "file name too long")
+	})
+	t.Run("tpm-storage-root", func(t *testing.T) {
+		h := newHost(t)
+		h.unreadable("var/lib/omen-agent/state/" + host.RootRecordName)
+		h.bad("tpm-storage-root", Warning, eio)
+	})
+}
+
+func TestMaskedTmpfilesConfigIsOK(t *testing.T) {
+	h := bareHost(t)
+	h.place("usr/lib/tmpfiles.d/keylime.conf", "Z /var/lib/omen-agent 0400\n", 0o644)
+	must(t, os.MkdirAll(h.path("etc/tmpfiles.d"), 0o755))
+	must(t, os.Symlink("/dev/null", h.path("etc/tmpfiles.d/keylime.conf")))
+	h.good("keylime-tmpfiles")
+}
+
+func TestHolderCheckNeedsRoot(t *testing.T) {
+	h := bareHost(t)
+	h.tpm["device"] = quoted("/dev/tpmrm0")
+	p := h.doctor().newExam()
+	defer p.close()
+	done := make(chan []Result)
+	go func() {
+		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		if _, _, errno := syscall.RawSyscall(syscall.SYS_SETRESUID, ^uintptr(0), 65534, ^uintptr(0)); errno != 0 {
+			t.Error(errno)
+		}
+		done <- checkHolders(t.Context(), p)
+	}()
+	if results := <-done; results[0].Status != NotApplicable {
+		t.Errorf("got %+v", results)
+	}
+}
