@@ -41,7 +41,10 @@ func (i *Installer) Ask(ctx context.Context, items []Item) (a Answers, err error
 		group.Go(func() { findings[at] = askOnce(ctx, f.current, p) })
 	}
 	group.Wait()
-	doubts := readDoubts(f)
+	doubts, err := readDoubts(f)
+	if err != nil {
+		return a, err
+	}
 	for at, p := range f.programs {
 		finding := findings[at]
 		if inDoubt(doubts, p.certificate) && (finding != nil && finding.Err == nil || p.address == "" && startedWithCurrent(ctx, f, p)) {

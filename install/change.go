@@ -254,7 +254,11 @@ func (c *change) restartAll(ctx context.Context, f *found) error {
 
 // commit makes the new generation the proven one. Doubts about services that it did not concern stay.
 func (c *change) commit(f *found) error {
-	old := slices.DeleteFunc(readDoubts(f), func(d Doubt) bool {
+	old, err := readDoubts(f)
+	if err != nil { // replacing the record repairs it; failing here would fail every later renewal too
+		f.site.Log.Warn("cannot read which services were not verified earlier", "error", err)
+	}
+	old = slices.DeleteFunc(old, func(d Doubt) bool {
 		return !slices.ContainsFunc(f.programs, func(p *program) bool { return p.certificate == d.Certificate && !slices.Contains(c.restart, p) })
 	})
 	if err := writeDoubts(f, slices.Concat(c.doubts, old)); err != nil {

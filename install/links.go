@@ -5,6 +5,7 @@ package install
 import (
 	"errors"
 	"path"
+	"slices"
 	"syscall"
 
 	"funlab.casa/omen/install/beneath"
@@ -73,12 +74,22 @@ func changeLink(s site, link record.Link, act func(dir *beneath.Dir, name string
 	return true, dir.Sync()
 }
 
-// removeLinks removes our symlinks and leaves everything else.
-func removeLinks(s site, links []record.Link) (failed error) {
+// removeLinks removes the agent's symlinks, and leaves anything else at their paths. It continues
+// after a failure.
+func removeLinks(s site, links []record.Link) error {
+	var errs []error
 	for _, link := range links {
-		if there, err := changeLink(s, link, (*beneath.Dir).Remove); there || isDiskError(err) || errors.Is(err, syscall.EIO) {
-			failed = errors.Join(failed, err) // it may still be ours
+		there, err := changeLink(s, link, (*beneath.Dir).Remove)
+		if there || !provesNoLink(err) {
+			errs = append(errs, err)
 		}
 	}
-	return failed
+	return errors.Join(errs...)
+}
+
+// provesNoLink reports whether an error of changeLink shows that the agent's symlink is not at its
+// path. After any other error the symlink may still be there.
+func provesNoLink(err error) bool {
+	causes := []error{ErrOccupied, syscall.ENOENT, syscall.ENOTDIR, syscall.ELOOP, syscall.ENAMETOOLONG}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }

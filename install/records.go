@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/install/service"
 )
 
 // A recaller reads a record, and reports whether it is there or corrupt: see [record.Recall].
@@ -47,7 +48,9 @@ func recordOriginal(ctx context.Context, f *found, c *change) error {
 	}
 	for _, p := range f.programs {
 		if !slices.ContainsFunc(original.Services, func(s record.Service) bool { return s.Profile == p.profile.Name }) {
-			original.Services = append(original.Services, record.Service{Profile: p.profile.Name, Ran: p.controller.Alive(ctx) == nil})
+			// An uninstallation stops a service that did not run, so one whose state is unknown counts as running.
+			ran := !errors.Is(p.controller.Alive(ctx), service.ErrNotRunning)
+			original.Services = append(original.Services, record.Service{Profile: p.profile.Name, Ran: ran})
 		}
 	}
 	return writeOriginal(f, original)
@@ -108,16 +111,21 @@ func (i *Installer) Reloading() *Reloading {
 }
 
 // peekJournal returns the journal, or nil if it is missing or corrupt.
-func peekJournal(s site) (j *record.Journal, err error) {
+func peekJournal(s site) (*record.Journal, error) {
 	store, err := generation.Open(s.Root, s.StateDir, s.Set.Name)
 	if err != nil {
 		return nil, beneath.IgnoreAbsent(err)
 	}
 	defer store.Close()
-	if read := new(record.Journal); record.Read(store.Dir, record.JournalName, read) == nil {
-		j = read
+	j := new(record.Journal)
+	err = record.Read(store.Dir, record.JournalName, j)
+	switch {
+	case record.Unreadable(err):
+		return nil, err
+	case err == nil:
+		return j, nil
 	}
-	return j, nil
+	return nil, nil
 }
 
 func reloadingIn(j *record.Journal) *Reloading {
@@ -142,13 +150,17 @@ func (d *doubtRecord) Check() error {
 	return nil
 }
 
-// readDoubts returns the recorded doubts. A record that cannot be read has none.
-func readDoubts(f *found) []Doubt {
+// readDoubts returns the recorded doubts. A missing or corrupt record has none.
+func readDoubts(f *found) ([]Doubt, error) {
 	d := &doubtRecord{}
-	if record.Read(f.store.Dir, doubtsName, d) != nil {
-		return nil
+	err := record.Read(f.store.Dir, doubtsName, d)
+	switch {
+	case record.Unreadable(err):
+		return nil, err
+	case err == nil:
+		return d.Doubts, nil
 	}
-	return d.Doubts
+	return nil, nil
 }
 
 // writeDoubts writes the record, or removes it if there are none.

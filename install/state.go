@@ -45,9 +45,13 @@ func (i *Installer) State(items []Item) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
+	doubts, err := readDoubts(f)
+	if err != nil {
+		return nil, err
+	}
 	s := &State{Installed: Installed{
 		Generation: f.current.number, Certificates: f.current.certificates(f.site.Log), Damage: damage,
-		Doubts: readDoubts(f), Down: down(f), Reloading: reloadingIn(f.journal),
+		Doubts: doubts, Down: down(f), Reloading: reloadingIn(f.journal),
 	}}
 	s.Unproven = f.badJournal || f.journal != nil && s.Reloading == nil
 	s.ReloadEnded = s.Reloading != nil && awaitReload(context.Background(), f.site, items, 0) == nil

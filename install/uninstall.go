@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"funlab.casa/omen/install/beneath"
@@ -15,6 +16,7 @@ import (
 	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/place"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
 )
 
@@ -35,13 +37,14 @@ func (u *Uninstalled) warn(format string, args ...any) {
 // stops the others, and removes every generation and record. It can be repeated after an
 // interruption. Nothing of ours on the host is ErrNotInstalled.
 //
-// A service that does not come back is an error, but everything else is done.
+// A service that does not come back is an error, but everything else is done. If original files
+// are stored and their directory is missing, Uninstall changes nothing and returns an error.
 func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled, err error) {
 	if there, err := hasState(i.site()); err != nil || !there {
 		return nil, cmp.Or(i.site().explainDisk(err), ErrNotInstalled)
 	}
 	idle := func(f *found) error { return checkIdle(ctx, f.site, items) }
-	err = i.locked(idle, (*found).readLocked, (*found).openParent, func(f *found) error {
+	err = i.locked(idle, (*found).readLocked, (*found).openParent, checkRestorable, func(f *found) error {
 		u = &Uninstalled{Folder: "nothing"}
 		f.findPrograms(ctx, knownMembers(f, items))
 		if f.parent != nil { // settings first: what the original ones name exists in our folder too
@@ -69,6 +72,32 @@ func hasState(s site) (bool, error) {
 	defer state.Close()
 	names, err := state.Names()
 	return slices.Contains(names, s.Set.Name) || slices.Contains(names, lockName), err
+}
+
+// checkRestorable refuses an uninstallation that would delete the only copy of the original files,
+// because the directory that they belong in is missing. Its file system may just not be mounted.
+func checkRestorable(f *found) error {
+	stored, err := originalIsStored(f)
+	if err != nil || !stored || len(f.original.Folder.Files) == 0 {
+		return err
+	}
+	dir := f.site.Set.Folder
+	if f.site.Set.linked() { // the uninstallation creates Keylime's directory
+		dir = f.site.Set.parent()
+	}
+	if f.parent != nil && (f.site.Set.linked() || !folderIsMissing(f.site)) {
+		return nil
+	}
+	return remedy.Errorf("mount its file system, or create the directory; then run the command again",
+		"cannot restore the original files: %s is missing", dir)
+}
+
+// originalIsStored reports whether the store has a generation with the original files.
+func originalIsStored(f *found) (bool, error) {
+	if f.original.ByHand() == record.None {
+		return false, nil
+	}
+	return f.store.Has(f.original.ByHand())
 }
 
 // knownMembers returns the configured members, and one for each service of Keylime that once was.
@@ -120,6 +149,10 @@ func (u *Uninstalled) restorePath(f *found) error {
 	case f.original.ByHand() == record.None:
 		return emptyFolder(f)
 	}
+	if restored, err := alreadyRestored(f); err != nil || restored {
+		u.Folder = "folder"
+		return err
+	}
 	return f.site.inFolder(func(folder *laid.Folder) error {
 		original, err := u.loadOriginal(f)
 		if err != nil {
@@ -134,6 +167,25 @@ func (u *Uninstalled) restorePath(f *found) error {
 		was := f.original.Folder
 		return folder.Own(was.Mode, was.UID, was.GID)
 	})
+}
+
+// alreadyRestored reports whether an interrupted uninstallation has restored the original files and
+// begun to delete their stored copy. removeStore deletes the symlink to the current generation
+// first, and of each generation the manifest first.
+func alreadyRestored(f *found) (bool, error) {
+	if f.current.exists() {
+		return false, nil
+	}
+	dir, err := f.store.Dir.Sub(generation.NameOf(f.original.ByHand()))
+	if errors.Is(err, fs.ErrNotExist) {
+		return true, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer dir.Close()
+	info, err := dir.Stat(generation.ManifestName)
+	return err == nil && info.Kind == beneath.Absent, err
 }
 
 // replaceLink replaces our symlink by the original folder, or by nothing.

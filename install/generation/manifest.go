@@ -165,7 +165,7 @@ func (s Store) Inspect(number int) (*Manifest, []Damage, error) {
 	defer dir.Close()
 	m := &Manifest{}
 	switch err := record.Read(dir, ManifestName, m); {
-	case errors.Is(err, fs.ErrPermission):
+	case record.Unreadable(err):
 		return nil, nil, err
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, []Damage{{File: ManifestName, Harm: Missing}}, nil

@@ -122,6 +122,10 @@ func (s Store) PlainPath(number int, name string) string {
 
 // writePlain puts a key on the tmpfs, in one step, with the ACL that is written down for it.
 func (s Store) writePlain(number int, key beneath.File) error {
+	recorded, err := s.readAccess()
+	if err != nil {
+		return err
+	}
 	name := key.Name
 	key.Name += ".new"
 	return s.inOwnRun(number, func(run *beneath.Dir) error {
@@ -129,7 +133,7 @@ func (s Store) writePlain(number int, key beneath.File) error {
 			return err
 		}
 		err := run.Create(key)
-		if acl := s.Access()[name]; err == nil && acl != nil {
+		if acl := recorded[name]; err == nil && acl != nil {
 			err = acl.Give(run, key.Name, key.Mode)
 		}
 		if err == nil {
@@ -239,13 +243,23 @@ func (a *access) Check() error {
 	return nil
 }
 
-// Access is what the record says of ACLs, by the names of files. One that cannot be read has none.
+// Access returns the recorded ACLs by file name. It returns none if the record cannot be read.
 func (s Store) Access() map[string]laid.Access {
+	files, _ := s.readAccess() //nolint:errcheck // methods that change ACLs or the record call readAccess
+	return files
+}
+
+// readAccess returns the recorded ACLs by file name. A missing or corrupt record has none.
+func (s Store) readAccess() (map[string]laid.Access, error) {
 	a := &access{}
-	if record.Read(s.Dir, AccessName, a) != nil || a.Files == nil {
-		return map[string]laid.Access{}
+	err := record.Read(s.Dir, AccessName, a)
+	switch {
+	case record.Unreadable(err):
+		return map[string]laid.Access{}, err
+	case err == nil && a.Files != nil:
+		return a.Files, nil
 	}
-	return a.Files
+	return map[string]laid.Access{}, nil
 }
 
 // Remember writes down which ACLs the files of the set have where services read them.
@@ -268,7 +282,10 @@ func (s Store) Remembers(names []string) (bool, error) {
 
 // accessNow returns the record as it should be. A missing key keeps its last ACL.
 func (s Store) accessNow(names []string) (now map[string]laid.Access, changed bool, err error) {
-	before := s.Access()
+	before, err := s.readAccess()
+	if err != nil {
+		return nil, false, err
+	}
 	now = maps.Clone(before)
 	for _, name := range names {
 		acl, there, err := s.accessOf(path.Join(s.Folder, name))
@@ -306,7 +323,10 @@ func (s Store) Admit(number int) error {
 		if err != nil {
 			return err
 		}
-		known := s.Access()
+		known, err := s.readAccess()
+		if err != nil {
+			return err
+		}
 		for _, name := range names {
 			if err := admit(dir, name, known[name]); err != nil {
 				return err

@@ -271,8 +271,11 @@ func (s Store) PruneRefused() error {
 	keep := record.None
 	if len(numbers) > 0 {
 		keep = slices.Max(numbers)
-		if _, err := s.modified(refused.name(keep) + "/" + ManifestName); err != nil {
+		_, err := s.modified(refused.name(keep) + "/" + ManifestName)
+		if errors.Is(err, fs.ErrNotExist) {
 			keep = record.None
+		} else if err != nil {
+			return err
 		}
 	}
 	if err := refused.prune(s.Dir, keep); err != nil {

@@ -379,15 +379,22 @@ func (f *Folder) Back() error {
 			err = f.putBack(next, name)
 		}
 		if name, absent := strings.CutPrefix(entry, none); absent && err == nil {
-			if waiting, unknown := next.Stat(waits + name); unknown == nil && waiting.Kind == beneath.Absent { // it was renamed
-				err = f.dir.Remove(name)
-			}
+			err = f.removeIfTurned(next, name)
 		}
 	}
 	if err != nil {
 		return err
 	}
 	return f.dir.Sync()
+}
+
+// removeIfTurned removes a new file if Turn has already moved it out of the staging directory.
+func (f *Folder) removeIfTurned(next *beneath.Dir, name string) error {
+	staged, err := next.Stat(waits + name)
+	if err != nil || staged.Kind != beneath.Absent {
+		return err
+	}
+	return f.dir.Remove(name)
 }
 
 // putBack renames a copy of the second name, so that it can be done again. The kernel does not

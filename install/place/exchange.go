@@ -63,8 +63,11 @@ func (p Place) Finish(copied []beneath.File) error {
 		return err
 	}
 	if stands.Kind == beneath.Folder {
-		same, err := p.Holds(p.name(), copied)
-		if half := err == nil && same && !p.Whole(copied); !half {
+		found, err := p.filesIn(p.name())
+		if record.Unreadable(err) {
+			return err
+		}
+		if half := err == nil && fileset.HasAll(copied, found) && !fileset.HasAll(found, copied); !half {
 			return nil
 		}
 		if err := p.Dir.RemoveFlat(p.name()); err != nil {

@@ -40,6 +40,10 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 			scenario: scenario{byHand: true},
 			fail:     []string{`^symlinkat .*/\.certs\.omen$`, `^unlinkat .*/current$`}, forbidden: `^unlinkat .*/(found|gen-000000/.*)$`,
 		},
+		"refused certificates stay if their manifest cannot be examined": {
+			scenario: scenario{before: 1, refused: true},
+			fail:     []string{`^newfstatat .*/refused-\d+/\.omen-manifest$`}, forbidden: `^unlinkat .*/refused-`,
+		},
 		"uninstall does not rename files whose directory was not synced": {
 			scenario: scenario{before: 1, byHand: true, general: true}, uninstall: true,
 			fail: []string{`^fsync .*/\.omen-next$`}, forbidden: `^renameat2 .*/\.omen-next/new\.`,
@@ -83,7 +87,7 @@ func TestFailedStepStopsDependentSteps(t *testing.T) {
 // every pattern takes one more run to locate.
 func (g *stage) failInOrder(t *testing.T, act Act, patterns []string) (result, []call) {
 	t.Helper()
-	var inject []string
+	inject := []string{"-e", "trace=" + fileCalls + ",newfstatat"}
 	skip := 0
 	for run := 0; ; run++ {
 		h, err := g.prepare(hostAt(filepath.Join(space(), t.Name()), run))

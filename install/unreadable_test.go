@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package install
+
+import (
+	"context"
+	"errors"
+	"os"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/install/service"
+)
+
+const webStore = "var/lib/omen-agent/web/"
+
+func wantEIO(t *testing.T, what string, err error) {
+	t.Helper()
+	if !errors.Is(err, syscall.EIO) {
+		t.Errorf("%s: got %v, want EIO", what, err)
+	}
+}
+
+func TestUninstallKeepsOriginalFilesWhileDirectoryIsMissing(t *testing.T) {
+	for _, missing := range []string{"etc/web", "etc/web/omen"} {
+		t.Run(missing, func(t *testing.T) {
+			h := newHost(t)
+			old := h.web()
+			h.write("etc/web/omen/web.crt", string(old.Chain), 0o644)
+			h.write("etc/web/omen/web.key", string(old.Key), 0o600)
+			h.must(h.renew(h.web()))
+			items := []Item{h.web()}
+			store := h.snapshot(webStore)
+
+			h.must(os.Rename(h.path(missing), h.path("unmounted")))
+			_, err := h.installer.Uninstall(t.Context(), items)
+			if !strings.Contains(remedy.Of(err), "create the directory") {
+				t.Fatalf("got %v", err)
+			}
+			if diff := cmp.Diff(store, h.snapshot(webStore)); diff != "" {
+				t.Errorf("the store has changed:\n%s", diff)
+			}
+
+			h.mkdir("etc/web/omen")
+			_, err = h.installer.Uninstall(t.Context(), items)
+			h.must(err)
+			if h.read("etc/web/omen/web.key") != string(old.Key) {
+				t.Error("the original key was not restored")
+			}
+		})
+	}
+}
+
+func TestUninstallNeedsNoDirectoryWithoutOriginalFiles(t *testing.T) {
+	h := newHost(t)
+	h.mkdir("etc/web/omen")
+	items := []Item{h.web()}
+	h.must(h.renew(items...))
+	h.must(os.RemoveAll(h.path("etc/web")))
+	_, err := h.installer.Uninstall(t.Context(), items)
+	h.must(err)
+	if _, err := os.Lstat(h.path(webStore)); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the store is left: %v", err)
+	}
+}
+
+func TestUnreadableRecordIsAnError(t *testing.T) {
+	if !cell.Enter(t) {
+		return
+	}
+	h := newHost(t)
+	items := []Item{seal(h.web())}
+	h.installer.Open = unseal
+	h.must(h.renew(items...))
+	state := func() error { _, err := h.installer.State(nil); return err }
+	resume := func() error { _, err := h.installer.Resume(t.Context(), items, func(Stage) {}); return err }
+	repair := func() error { _, err := h.installer.Repair(); return err }
+	for _, row := range []struct {
+		file string
+		call func() error
+	}{
+		{doubtsName, state},
+		{record.JournalName, resume},
+		{generation.AccessName, repair},
+		{"current/" + generation.ManifestName, state},
+	} {
+		h.write(webStore+row.file, "", 0o600)
+		restore := cell.FailReads(t, h.path(webStore+row.file))
+		wantEIO(t, row.file, row.call())
+		restore()
+		h.must(os.Remove(h.path(webStore + row.file)))
+	}
+}
+
+// An adoption without RENAME_EXCHANGE was interrupted while it emptied the original directory. The
+// stored generation has the only copy of the removed file.
+func TestInterruptedAdoptionStopsAtUnreadableFile(t *testing.T) {
+	if !cell.Enter(t) {
+		return
+	}
+	h := newHost(t)
+	h.byHand()
+	f, c := h.planned(h.tenant())
+	h.must(storeOriginal(f, *c.adopted.folder, c.adopted.files))
+	removed, left := c.adopted.files[0].Name, c.adopted.files[1].Name
+	h.must(os.Remove(h.path("etc/keylime/certs/" + removed)))
+
+	restore := cell.FailReads(t, h.path(kept+"/"+generation.ManifestName))
+	_, err := readOriginal(f)
+	wantEIO(t, "manifest", err)
+	restore()
+
+	p := f.place()
+	h.must(os.Symlink(p.Target, h.path("etc/keylime/"+p.ParkedLink())))
+	cell.FailReads(t, h.path("etc/keylime/certs/"+left))
+	wantEIO(t, "file in the directory", p.Finish(c.adopted.files))
+}
+
+func TestRemoveLinksReportsUnreadableDirectory(t *testing.T) {
+	h := newHost(t)
+	link := record.Link{Path: "/etc/private/trusted.pem", Target: "/etc/ssl/omen/keylime/ca.crt"}
+	h.mkdir("etc/private")
+	h.must(os.Symlink(link.Target, h.path(link.Path)))
+	h.must(os.Chmod(h.path("etc/private"), 0o700))
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		if err := syscall.Setfsuid(serviceUID); err != nil {
+			t.Error(err)
+		}
+		done <- removeLinks(h.installer.site(), []record.Link{link})
+	}()
+	if err := <-done; !errors.Is(err, os.ErrPermission) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// unanswered is a service whose manager does not respond.
+type unanswered struct{ service.Controller }
+
+func (unanswered) Alive(context.Context) error { return context.DeadlineExceeded }
+
+func TestServiceInUnknownStateIsNotRecordedAsStopped(t *testing.T) {
+	h := newHost(t)
+	f, c := h.planned(h.all()...)
+	verifier := programOf(f.programs, keylime.Verifier)
+	verifier.controller = unanswered{verifier.controller}
+	h.must(recordOriginal(t.Context(), f, c))
+	original := &record.Found{}
+	h.must(record.Read(f.store.Dir, record.FoundName, original))
+	ran := map[string]bool{}
+	for _, s := range original.Services {
+		ran[s.Profile] = s.Ran
+	}
+	if diff := cmp.Diff(map[string]bool{keylime.Verifier: true, keylime.Registrar: false}, ran); diff != "" {
+		t.Error(diff)
+	}
+}
