@@ -183,7 +183,7 @@ func (s site) explainDisk(err error) error {
 	case errors.Is(err, syscall.EPERM) && protected != "":
 		return &remedy.Error{Err: err, Hint: plain.Command("chattr", "-i", protected) + ", which is protected from changes"}
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
-		return &remedy.Error{Err: err, Hint: "free some space below " + where + "; the old certificates are in place"}
+		return &remedy.Error{Err: err, Hint: "free some space below " + where}
 	case errors.Is(err, syscall.EROFS):
 		return &remedy.Error{Err: err, Hint: "make " + where + " writable: mount it read-write; the sandbox of a unit may need it in ReadWritePaths="}
 	}
