@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -76,10 +77,20 @@ func newSealedMachine(t *testing.T) *sealedMachine {
 	t.Cleanup(server.Close)
 	check(t, os.WriteFile(m.root+"/systemctl", []byte(sealingSystemctl), 0o700))
 	check(t, os.WriteFile(m.root+"/ca.pem", m.ca.RootPEM, 0o600))
+	m.placeInUnit("openbao.service", os.Getpid())
+	m.placeInUnit("other.service", os.Getpid())
 	for name, value := range map[string]string{"PATH": m.root + ":" + os.Getenv("PATH"), "BAO_ADDR": server.URL, "BAO_CACERT": m.root + "/ca.pem", "BAO_TOKEN": "s.test"} {
 		t.Setenv(name, value)
 	}
 	return m
+}
+
+// placeInUnit lists a process as the only one of a unit, in the layout of version 1 cgroups.
+func (m *sealedMachine) placeInUnit(unit string, pid int) {
+	m.t.Helper()
+	group := filepath.Join(m.root, "sys/fs/cgroup/systemd/system.slice", unit)
+	check(m.t, os.MkdirAll(group, 0o755))
+	check(m.t, os.WriteFile(group+"/cgroup.procs", []byte(strconv.Itoa(pid)+"\n"), 0o644))
 }
 
 func (m *sealedMachine) change(do func()) { m.Lock(); defer m.Unlock(); do() }

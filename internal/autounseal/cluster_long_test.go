@@ -249,6 +249,7 @@ func (n *node) start() {
 	n.process.Dir, n.process.Stderr = n.dir, &n.log
 	n.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	check(n.t, n.process.Start())
+	placeInUnit(n.t, n.Root, n.process.Process.Pid)
 }
 
 func (n *node) ask() (*Setup, error) {

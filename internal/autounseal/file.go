@@ -58,6 +58,7 @@ func (m Machine) read() (k kept, err error) {
 	if err != nil {
 		return kept{}, remedy.Errorf("run "+m.command(), "read %s: %w", File, err)
 	}
+	k.owner = owner{root: m.Root, unit: k.Unit}
 	return k, nil
 }
 

@@ -26,12 +26,12 @@ import (
 const elsewhere = "run this on the machine of OpenBao, with BAO_ADDR set to the address of that node"
 
 // findListener finds the listener of this machine's OpenBao, and asks it for its status.
-func findListener(ctx context.Context, bao *openbao.Client, sealed bool) (l listener, s status, err error) {
+func findListener(ctx context.Context, bao *openbao.Client, unit owner, sealed bool) (l listener, s status, err error) {
 	server, err := url.Parse(bao.Address)
 	if err != nil || server.Scheme != "https" {
 		return l, s, remedy.Errorf("set BAO_ADDR, such as https://bao.example.test:8200", "key shares are only sent by TLS, not to %s", bao.Address)
 	}
-	l = listener{Name: cmp.Or(openbao.ServerName(), server.Hostname()), CA: roots(bao)}
+	l = listener{Name: cmp.Or(openbao.ServerName(), server.Hostname()), CA: roots(bao), owner: unit}
 	var addresses []string
 	port := cmp.Or(server.Port(), "443")
 	if !sealed { // a sealed OpenBao does not show its configuration
@@ -58,7 +58,7 @@ func (l listener) among(ctx context.Context, addresses []string) (listener, stat
 		}
 		first = cmp.Or(first, err)
 	}
-	return l, status{}, &remedy.Error{Hint: elsewhere, Err: cmp.Or(first, errors.New("the OpenBao at BAO_ADDR runs on another machine"))}
+	return l, status{}, &remedy.Error{Hint: cmp.Or(remedy.Of(first), elsewhere), Err: cmp.Or(first, errors.New("the OpenBao at BAO_ADDR runs on another machine"))}
 }
 
 // configured returns the addresses of the listeners with TLS. Those with this port come first.

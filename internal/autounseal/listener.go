@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -28,6 +29,8 @@ type listener struct {
 	Address string `json:"address"` // IP:PORT: name servers may be down after a power cut
 	Name    string `json:"name"`    // in its certificate
 	CA      string `json:"ca"`      // PEM
+
+	owner owner
 }
 
 // status is OpenBao's answer about its seal.
@@ -55,14 +58,29 @@ var (
 	errOpen  = errors.New("OpenBao was opened by somebody else, so the key shares could not be checked")
 )
 
-// client uses no proxy, follows no redirection, and takes nothing from the environment.
+// client returns a transport that uses no proxy, follows no redirects, and ignores the environment.
+// It opens and verifies a new connection for each request.
 func (l listener) client() *http.Transport {
+	return &http.Transport{DialTLSContext: l.dial, DisableKeepAlives: true, MaxResponseHeaderBytes: maxAnswer}
+}
+
+// dial connects to the listener, and verifies both its certificate and the owner of the socket at
+// the other end. The owner is checked on the connection that carries the request, so another
+// program cannot take over the port between the check and the request.
+func (l listener) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(l.CA))
-	return &http.Transport{
-		TLSClientConfig:   &tls.Config{RootCAs: roots, ServerName: l.Name, MinVersion: tls.VersionTLS12},
-		DisableKeepAlives: true, MaxResponseHeaderBytes: maxAnswer,
+	dialer := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: l.Name, MinVersion: tls.VersionTLS12}}
+	conn, err := dialer.DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
 	}
+	// The handshake has completed, so the server has accepted the connection.
+	if err := l.owner.verify(conn.(*tls.Conn).NetConn().(*net.TCPConn)); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return conn, nil
 }
 
 // call sends one request, once.
@@ -100,10 +118,10 @@ func (l listener) status(ctx context.Context) (status, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
 	s, err := l.call(ctx, http.MethodGet, "sys/seal-status", nil)
-	if err != nil {
-		return s, &openbao.Error{Verb: "ask", Path: "OpenBao at " + l.Address, Err: err}
+	if err == nil || errors.Is(err, errOwner) {
+		return s, err
 	}
-	return s, nil
+	return s, &openbao.Error{Verb: "ask", Path: "OpenBao at " + l.Address, Err: err}
 }
 
 // await returns the first status that OpenBao gives.
@@ -112,7 +130,7 @@ func (l listener) await(ctx context.Context) (status, error) {
 	defer cancel()
 	for {
 		s, err := l.status(ctx)
-		if err == nil || untrusted(err) && !early(err) || !openbao.Sleep(ctx, pause) {
+		if err == nil || errors.Is(err, errOwner) || untrusted(err) && !early(err) || !openbao.Sleep(ctx, pause) {
 			return s, err
 		}
 	}
@@ -166,8 +184,8 @@ func (l listener) awaitOpen(ctx context.Context, s status) (err error) {
 // put writes to sys/unseal. Its error does not have the secret, even if the server repeats it.
 func (l listener) put(ctx context.Context, body, secret string) (status, error) {
 	s, err := l.call(ctx, http.MethodPut, "sys/unseal", []byte(body))
-	if err == nil {
-		return s, nil
+	if err == nil || errors.Is(err, errOwner) {
+		return s, err
 	}
 	failure := &openbao.Error{Verb: "write", Path: "sys/unseal", Err: err}
 	answer, answered := errors.AsType[*api.ResponseError](err)

@@ -16,7 +16,7 @@ import (
 // Machine is a machine on which OpenBao runs. Unit and Device may be empty: then they are those of
 // the last time, or openbao.service and /dev/tpmrm0.
 type Machine struct {
-	Root   string // above /var and /etc; "" is /
+	Root   string // above /var, /etc and /sys; "" is /
 	Unit   string // of OpenBao
 	Device string // of the TPM
 }

@@ -44,7 +44,7 @@ func (m Machine) Prepare(ctx context.Context) (*Setup, error) {
 		return nil, err
 	}
 	var s status // of this node: BAO_ADDR may lead to another
-	if k.listener, s, err = findListener(ctx, bao, first.Sealed); err != nil {
+	if k.listener, s, err = findListener(ctx, bao, owner{root: m.Root, unit: k.Unit}, first.Sealed); err != nil {
 		return nil, err
 	}
 	return &Setup{Seal: s.Type, Threshold: s.Threshold, Unit: k.Unit, Restarts: !s.Sealed, machine: m, kept: k}, s.check()
@@ -138,6 +138,8 @@ func (s *Setup) aftermath(ctx context.Context, failure error) string {
 	switch now, err := s.kept.status(ctx); {
 	case err != nil && ctx.Err() != nil:
 		return "OpenBao may be sealed (bao status); " + next
+	case errors.Is(err, errOwner):
+		return "OpenBao may be sealed; " + next
 	case err != nil:
 		return "OpenBao does not answer (" + plain.Command("journalctl", "-u", s.Unit) + " says why); when it does, " + next
 	case now.Sealed:
