@@ -32,8 +32,9 @@ type autoUnsealCommand struct {
 // Help is the longer text of omen auto-unseal --help.
 func (*autoUnsealCommand) Help() string {
 	return `Run it as root on each node of OpenBao, standbys first. It asks for the key shares, or with --yes reads one from each line
-of a pipe. An open OpenBao is restarted to check them. Whoever has the whole machine can then open OpenBao; its disk alone is not
-enough. The shares on paper still work. Run it again after bao operator rotate-keys, and after the TPM was replaced or cleared.`
+of a pipe. An open OpenBao is restarted to check them. Whoever has the whole machine can then open OpenBao. With a physical TPM,
+the disk alone is not enough. With a virtual TPM, a backup or snapshot that includes the TPM's state is enough.
+The shares on paper still work. Run it again after bao operator rotate-keys, and after the TPM was replaced or cleared.`
 }
 
 // unsealing is how OpenBao starts from now on.
@@ -86,9 +87,20 @@ func (c *autoUnsealCommand) setUp(j *job, m autounseal.Machine) error {
 		"OpenBao is open, and will open itself whenever it starts.\nKeep the shares: they are needed when the board of this machine is replaced.")
 }
 
+// copiedTPM describes the risk of a virtual TPM.
+const copiedTPM = `  A backup, snapshot or clone of this machine that includes the TPM's state then reveals the key shares,
+  and so does access to the hypervisor. Protect these as you protect the key shares.
+`
+
 func warnOfUnsealing(w io.Writer, s *autounseal.Setup) {
 	plain.Fprintf(w, "The TPM of this machine will keep the key shares.\n")
 	plain.Fprintf(w, "Whoever has the whole machine can then open OpenBao, with every secret and CA key in it.\n")
+	switch s.TPM {
+	case autounseal.VirtualTPM:
+		plain.Fprintf(w, "WARNING: this TPM is virtual, so its state can be copied.\n%s", plain.Text(copiedTPM))
+	case autounseal.UnknownTPM:
+		plain.Fprintf(w, "WARNING: cannot tell whether this TPM is virtual. If it is, its state can be copied.\n%s", plain.Text(copiedTPM))
+	}
 	if s.Restarts {
 		plain.Fprintf(w, "OpenBao (%s) is restarted to check the key shares: some seconds without new certificates.\n", s.Unit)
 	}

@@ -207,7 +207,7 @@ func TestAutoUnsealAtTerminal(t *testing.T) {
 	m := newSealedMachine(t)
 	c := autoUnsealCommand{TPM: m.tpm.Device()}
 	code, said := m.run(t.Context(), c, terminal(t, "n\n"), "text")
-	if !strings.Contains(said, "can then open OpenBao, with every secret and CA key in it.\nContinue? [y/N] ") || code != exitOther || m.kept() != "" {
+	if !strings.Contains(said, "can then open OpenBao, with every secret and CA key in it.\n") || code != exitOther || m.kept() != "" {
 		t.Errorf("declined: %d: %s", code, said)
 	}
 	typed := terminal(t, "y\n"+paperShares[0]+"\n"+paperShares[0]+"\noops\n"+paperShares[1]+"\nspare\n")

@@ -23,6 +23,7 @@ type Setup struct {
 	Threshold int    // how many shares open OpenBao
 	Unit      string // of OpenBao
 	Restarts  bool   // OpenBao is open, so only a restart can check the shares
+	TPM       TPMKind
 
 	machine Machine
 	kept    kept
@@ -47,7 +48,9 @@ func (m Machine) Prepare(ctx context.Context) (*Setup, error) {
 	if k.listener, s, err = findListener(ctx, bao, owner{root: m.Root, unit: k.Unit}, first.Sealed); err != nil {
 		return nil, err
 	}
-	return &Setup{Seal: s.Type, Threshold: s.Threshold, Unit: k.Unit, Restarts: !s.Sealed, machine: m, kept: k}, s.check()
+	setup := &Setup{Seal: s.Type, Threshold: s.Threshold, Unit: k.Unit, Restarts: !s.Sealed, machine: m, kept: k}
+	setup.TPM = detectTPMKind(ctx, k.Device)
+	return setup, s.check()
 }
 
 func needRoot() error {
