@@ -70,7 +70,11 @@ func (c *autoUnsealCommand) setUp(j *job, m autounseal.Machine) error {
 		return err
 	}
 	if s.Seal != autounseal.Shamir {
-		return showUnsealing(j, unsealing{Kept: m.Keeps(), Seal: s.Seal}, "")
+		kept, err := m.Keeps()
+		if err != nil {
+			return fmt.Errorf("check for stored key shares: %w", err)
+		}
+		return showUnsealing(j, unsealing{Kept: kept, Seal: s.Seal}, "")
 	}
 	warnOfUnsealing(j.stderr, s)
 	if err := j.agree(c.Yes, "Continue?"); err != nil {

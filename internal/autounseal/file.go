@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -38,9 +39,15 @@ type kept struct {
 func (m Machine) file() string { return filepath.Join(m.Root, File) }
 
 // Keeps reports whether the machine has a file of key shares.
-func (m Machine) Keeps() bool {
-	_, err := os.Lstat(m.file())
-	return err == nil
+func (m Machine) Keeps() (bool, error) { return exists(m.file()) }
+
+// exists reports whether there is a file or symlink at path.
+func exists(path string) (bool, error) {
+	_, err := os.Lstat(path)
+	if errors.Is(err, unix.ENOTDIR) {
+		return false, nil
+	}
+	return err == nil, beneath.IgnoreAbsent(err)
 }
 
 // read reads the file. Whoever can write to it says where the shares are sent, so that must be root.
@@ -68,6 +75,40 @@ func writeDurably(path string, content []byte, mode uint32) error {
 		return err
 	}
 	return syncFolder(filepath.Dir(path))
+}
+
+// remove durably deletes a file, and the temporary copies that a killed [writeDurably] has left.
+// It also deletes the directory if that is empty afterwards.
+func remove(path string) error {
+	dir := filepath.Dir(path)
+	name := filepath.Base(path)
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return beneath.IgnoreAbsent(err)
+	}
+	for _, entry := range entries {
+		if entry.Name() != name && !strings.HasPrefix(entry.Name(), "."+name+".new-") {
+			continue
+		}
+		if err := beneath.IgnoreAbsent(os.Remove(filepath.Join(dir, entry.Name()))); err != nil {
+			return err
+		}
+	}
+	if err := syncFolder(dir); err != nil {
+		return err
+	}
+	_ = unix.Rmdir(dir) // fails if it holds other files
+	return nil
+}
+
+// removeAll calls [remove] for each path in order, and stops at the first error.
+func removeAll(paths ...string) error {
+	for _, path := range paths {
+		if err := remove(path); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // syncFolder makes the entries of a folder durable, and its own, since it may be new.

@@ -121,9 +121,14 @@ func roots(bao *openbao.Client) (text string) {
 	for _, chain := range bao.Served() {
 		all = append(all, chain[len(chain)-1].Raw)
 	}
-	if content, err := beneath.ReadFile(api.ReadBaoVariable(api.EnvVaultCACert), maxFile/2); err == nil {
-		named, _ := pemtext.Blocks(content)
-		all = append(all, named...)
+	if path := api.ReadBaoVariable(api.EnvVaultCACert); path != "" {
+		content, err := beneath.ReadFile(path, maxFile/2)
+		if err == nil {
+			named, _ := pemtext.Blocks(content)
+			all = append(all, named...)
+		} else if !errors.Is(err, beneath.ErrTooLarge) { // such a bundle would not fit into the file
+			bao.To("read BAO_CACERT").Fail(err)
+		}
 	}
 	seen := map[string]bool{}
 	for _, der := range all {

@@ -85,19 +85,29 @@ func (m Machine) explain(k kept, err error) error {
 	return err
 }
 
-// Off deletes the kept shares, and has nothing run when OpenBao starts. OpenBao stays as it is.
+// Off deletes the stored key shares, and stops our unit from running when OpenBao starts. It does
+// not seal or restart OpenBao.
 func (m Machine) Off(ctx context.Context) error {
 	if err := needRoot(); err != nil {
 		return err
 	}
-	stopped := m.disable(ctx) // first, since the unit holds the lock while it waits for OpenBao
+	// The unit is stopped first, because it holds the lock while it waits for OpenBao. The shares
+	// are deleted even if that fails: without them the unit does nothing.
+	disableErr := m.disable(ctx)
+	if err := m.deleteShares(ctx); err != nil {
+		return errors.Join(fmt.Errorf("delete the key shares: %w", err), disableErr)
+	}
+	if disableErr != nil {
+		return fmt.Errorf("the key shares are deleted, but %s may still be enabled: %w", ownUnit, disableErr)
+	}
+	return nil
+}
+
+func (m Machine) deleteShares(ctx context.Context) error {
 	lock, err := m.lock(ctx)
-	if err == nil {
-		defer lock.Close()
-		err = remove(m.file())
+	if err != nil {
+		return beneath.IgnoreAbsent(err)
 	}
-	if err = beneath.IgnoreAbsent(err); err != nil {
-		return fmt.Errorf("delete the key shares: %w", err)
-	}
-	return stopped
+	defer lock.Close()
+	return remove(m.file())
 }

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/openbao"
@@ -37,7 +38,10 @@ func (m Machine) Prepare(ctx context.Context) (*Setup, error) {
 	if err := bao.Err(); err != nil || first.Type != Shamir && first.Type != "" {
 		return &Setup{Seal: first.Type}, err
 	}
-	if err := cmp.Or(first.check(), needRoot()); err != nil {
+	if err := first.check(); err != nil {
+		return nil, err
+	}
+	if err := needRoot(); err != nil {
 		return nil, err
 	}
 	k, err := m.survey(ctx)
@@ -62,7 +66,12 @@ func needRoot() error {
 
 // survey finds the TPM and OpenBao's unit.
 func (m Machine) survey(ctx context.Context) (k kept, err error) {
-	last, _ := m.read() // a file that is missing or damaged is replaced
+	// A missing or damaged file is replaced. An unreadable one may name another TPM or unit than
+	// the defaults.
+	last, err := m.read()
+	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT && errno != syscall.ELOOP {
+		return k, remedy.Errorf("check the disk; if the file stays unreadable, delete it and run the same command again", "%w", err)
+	}
 	k = kept{Version: fileVersion, Device: cmp.Or(m.Device, last.Device, tpm.DefaultDevice)}
 	if err := withStorage(ctx, k.Device, func(*tpm.Storage) error { return nil }); err != nil {
 		return k, m.explain(k, err)
@@ -94,7 +103,10 @@ func (s *Setup) Keep(ctx context.Context, shares Shares) (err error) {
 func (s *Setup) replace(ctx context.Context, shares Shares) error {
 	m := s.machine
 	folder := filepath.Dir(m.file())
-	if err := errors.Join(os.MkdirAll(folder, 0o700), os.Chmod(folder, 0o700)); err != nil {
+	if err := os.MkdirAll(folder, 0o700); err != nil {
+		return err
+	}
+	if err := os.Chmod(folder, 0o700); err != nil {
 		return err
 	}
 	lock, err := m.lock(ctx)
@@ -135,7 +147,8 @@ func (s *Setup) try(ctx context.Context, shares Shares) error {
 // aftermath says how OpenBao is after a failure, and what to do.
 func (s *Setup) aftermath(ctx context.Context, failure error) string {
 	next := cmp.Or(remedy.Of(failure), "enter them again: "+s.machine.command())
-	if s.Restarts && errors.Is(failure, errWrong) && s.machine.Keeps() {
+	previous, _ := s.machine.Keeps() // if that is unknown, the result does not mention previous shares
+	if s.Restarts && errors.Is(failure, errWrong) && previous {
 		_, _ = systemctl(ctx, "start", ownUnit) // waits for it; the status below is its result
 	}
 	switch now, err := s.kept.status(ctx); {
@@ -147,7 +160,7 @@ func (s *Setup) aftermath(ctx context.Context, failure error) string {
 		return "OpenBao does not answer (" + plain.Command("journalctl", "-u", s.Unit) + " says why); when it does, " + next
 	case now.Sealed:
 		return "OpenBao is sealed; " + next
-	case errors.Is(failure, errWrong) && s.machine.Keeps():
+	case errors.Is(failure, errWrong) && previous:
 		return "OpenBao is open, and the previous key shares are still kept; to replace them, " + next
 	}
 	return "OpenBao is open; " + next

@@ -92,7 +92,9 @@ func withStorage(ctx context.Context, device string, use func(*tpm.Storage) erro
 	}
 	storage, err := chip.Storage(ctx, nil)
 	if err == nil {
-		err = errors.Join(use(storage), storage.Close(ctx))
+		useErr := use(storage)
+		closeErr := storage.Close(ctx)
+		err = errors.Join(useErr, closeErr)
 	}
 	return errors.Join(err, chip.Close())
 }

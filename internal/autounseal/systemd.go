@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"funlab.casa/omen/install/beneath"
@@ -75,56 +76,82 @@ func restart(ctx context.Context, unit string) error {
 	return err
 }
 
-// enable has our unit started with each start of OpenBao's, and of no other.
+// enable makes systemd start our unit whenever it starts OpenBao's unit, and with no other unit.
+// The symlink of a previous unit is removed only after the new symlink is durable.
 func (m Machine) enable(ctx context.Context, unit string) error {
-	path, link := filepath.Join(m.Root, unitFolder, dropIn), filepath.Join(m.Root, unitFolder, unit+".wants", ownUnit)
-	err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.MkdirAll(filepath.Dir(link), 0o755))
-	if err == nil {
-		err = writeDurably(path, fmt.Appendf(nil, binding, unit), 0o644)
-	}
-	if err == nil {
-		_, err = systemctl(ctx, "add-wants", "--no-reload", unit, ownUnit)
-	}
-	if err == nil {
-		err = errors.Join(m.unlink(link), syncFolder(filepath.Dir(link)))
-	}
-	if err == nil {
-		_, err = systemctl(ctx, "daemon-reload")
-	}
-	return err
-}
-
-// unlink removes the links that start our unit, except one.
-func (m Machine) unlink(except string) error {
-	links, err := filepath.Glob(filepath.Join(m.Root, unitFolder, "*.service.wants", ownUnit))
-	for _, link := range links {
-		if link != except {
-			err = errors.Join(err, remove(link))
+	path := filepath.Join(m.Root, unitFolder, dropIn)
+	link := filepath.Join(m.Root, unitFolder, unit+".wants", ownUnit)
+	for _, dir := range []string{filepath.Dir(path), filepath.Dir(link)} {
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return err
 		}
 	}
+	if err := writeDurably(path, fmt.Appendf(nil, binding, unit), 0o644); err != nil {
+		return err
+	}
+	if _, err := systemctl(ctx, "add-wants", "--no-reload", unit, ownUnit); err != nil {
+		return err
+	}
+	if err := syncFolder(filepath.Dir(link)); err != nil {
+		return err
+	}
+	links, err := m.links()
+	if err != nil {
+		return err
+	}
+	previous := slices.DeleteFunc(links, func(other string) bool { return other == link })
+	if err := removeAll(previous...); err != nil {
+		return err
+	}
+	_, err = systemctl(ctx, "daemon-reload")
 	return err
 }
 
-// disable undoes enable.
+// links returns the symlinks that start our unit. It does not use filepath.Glob, which ignores
+// I/O errors.
+func (m Machine) links() (links []string, err error) {
+	dir := filepath.Join(m.Root, unitFolder)
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, beneath.IgnoreAbsent(err)
+	}
+	for _, entry := range entries {
+		if !strings.HasSuffix(entry.Name(), ".service.wants") {
+			continue
+		}
+		link := filepath.Join(dir, entry.Name(), ownUnit)
+		found, err := exists(link)
+		if err != nil {
+			return nil, err
+		}
+		if found {
+			links = append(links, link)
+		}
+	}
+	return links, nil
+}
+
+// disable undoes enable, even one that was interrupted. It removes the drop-in last: a symlink
+// without the drop-in would start our unit without waiting for OpenBao.
 func (m Machine) disable(ctx context.Context) error {
 	path := filepath.Join(m.Root, unitFolder, dropIn)
-	if _, err := os.Lstat(path); err != nil {
-		return beneath.IgnoreAbsent(err)
+	bound, err := exists(path)
+	if err != nil {
+		return err
+	}
+	links, err := m.links()
+	if err != nil {
+		return err
+	}
+	if !bound && len(links) == 0 {
+		return remove(path) // systemd is not involved, but a temporary file may be left
 	}
 	// These fail if systemd has not loaded the unit, and then there is nothing to stop.
 	_, _ = systemctl(ctx, "stop", ownUnit)
 	_, _ = systemctl(ctx, "reset-failed", ownUnit)
-	err := errors.Join(m.unlink(""), remove(path))
-	_, reload := systemctl(ctx, "daemon-reload")
-	return errors.Join(err, reload)
-}
-
-// remove removes a file durably, and its folder if nothing else is in it.
-func remove(path string) error {
-	err := os.Remove(path)
-	if err == nil {
-		err = syncFolder(filepath.Dir(path))
-		_ = os.Remove(filepath.Dir(path))
+	if err := removeAll(append(links, path)...); err != nil {
+		return err
 	}
-	return beneath.IgnoreAbsent(err)
+	_, err = systemctl(ctx, "daemon-reload")
+	return err
 }

@@ -1,0 +1,251 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package crash
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/autounseal"
+	listenerca "funlab.casa/omen/test/authority"
+	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/tpmsim"
+)
+
+// unsealProgram is the first argument that makes the test binary run one auto-unseal operation.
+const unsealProgram = "auto-unseal"
+
+// strace follows only the main thread, and only package initialization is sure to run on it.
+func init() {
+	if len(os.Args) != 6 || os.Args[1] != unsealProgram {
+		return
+	}
+	runtime.LockOSThread()
+	machine := autounseal.Machine{Root: os.Args[2], Unit: os.Args[3], Device: os.Args[4]}
+	if err := unsealPerform(context.Background(), machine, os.Args[5]); err != nil {
+		fmt.Fprintf(os.Stderr, "error: %v\nhint: %s\n", err, remedy.Of(err))
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+// unsealPerform stores the key shares that a file lists. Without a file it turns auto-unseal off.
+func unsealPerform(ctx context.Context, machine autounseal.Machine, sharesFile string) error {
+	if sharesFile == "" {
+		return machine.Off(ctx)
+	}
+	text, err := os.ReadFile(sharesFile)
+	if err != nil {
+		return err
+	}
+	var shares autounseal.Shares
+	for share := range strings.FieldsSeq(string(text)) {
+		if err := shares.Add(share); err != nil {
+			return err
+		}
+	}
+	setup, err := machine.Prepare(ctx)
+	if err != nil {
+		return err
+	}
+	return setup.Keep(ctx, shares)
+}
+
+// unsealSystemctl stands in for systemd. A restart of OpenBao's unit seals the real server. If
+// FAULT_AT is set, the call with that number runs FAULT instead.
+const unsealSystemctl = `#!/bin/sh
+echo "$*" >>"$MACHINE.systemctl"
+[ -z "$FAULT_AT" ] || [ "$(wc -l <"$MACHINE.systemctl")" != "$FAULT_AT" ] || eval "$FAULT"
+case "$*" in
+*LoadState*) echo loaded ;;
+*ActiveState*) echo active ;;
+*=Id*) echo "$5" ;;
+add-wants*) ln -sfn "/usr/lib/systemd/system/$4" "$MACHINE/etc/systemd/system/$3.wants/$4" ;;
+"restart omen-auto-unseal.service") ;;
+restart*) curl -sSf -X PUT --cacert "$BAO_CACERT" -H "@${0%/*}/token-header" "$BAO_ADDR/v1/sys/seal" ;;
+esac
+`
+
+// The port is free, because the tests run in a network namespace of their own.
+const (
+	unsealAddress = "https://127.0.0.1:18200"
+	unsealConfig  = `storage "pebbledb" { path = "data" }
+listener "tcp" {
+  address       = "127.0.0.1:18200"
+  tls_cert_file = "tls.crt"
+  tls_key_file  = "tls.key"
+}
+`
+)
+
+// An unsealNode is a real OpenBao with a software TPM. Any two of its three key shares unseal it.
+type unsealNode struct {
+	t      *testing.T
+	dir    string
+	pid    int
+	device string
+	api    *api.Client
+	keys   *api.InitResponse
+}
+
+func newUnsealNode(t *testing.T) *unsealNode {
+	t.Helper()
+	n := &unsealNode{t: t, dir: filepath.Join(space(), t.Name()), device: tpmsim.Start(t).Device()}
+	ca, err := listenerca.New("listener")
+	n.must(err)
+	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
+	n.must(err)
+	for name, content := range map[string]string{
+		"ca.pem": string(ca.PEM()), "tls.crt": string(certificate), "tls.key": string(key),
+		"bao.hcl": unsealConfig, "systemctl": unsealSystemctl,
+	} {
+		n.write(filepath.Join(n.dir, name), content)
+	}
+	t.Setenv("PATH", n.dir+":"+os.Getenv("PATH"))
+	t.Setenv("BAO_ADDR", unsealAddress)
+	t.Setenv("BAO_CACERT", filepath.Join(n.dir, "ca.pem"))
+	n.startServer()
+	n.keys, err = n.api.Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2})
+	n.must(err)
+	n.api.SetToken(n.keys.RootToken)
+	t.Setenv("BAO_TOKEN", n.keys.RootToken)
+	n.write(filepath.Join(n.dir, "token-header"), "X-Vault-Token: "+n.keys.RootToken)
+	n.write(n.oldShares(), strings.Join(n.keys.Keys[:2], "\n"))
+	n.write(n.newShares(), strings.Join(n.keys.Keys[1:], "\n"))
+	return n
+}
+
+func (n *unsealNode) oldShares() string { return filepath.Join(n.dir, "old-shares") }
+
+func (n *unsealNode) newShares() string { return filepath.Join(n.dir, "new-shares") }
+
+func (n *unsealNode) must(err error) {
+	n.t.Helper()
+	if err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+func (n *unsealNode) write(path, content string) {
+	n.t.Helper()
+	n.must(os.MkdirAll(filepath.Dir(path), 0o755))
+	n.must(os.WriteFile(path, []byte(content), 0o700))
+}
+
+func (n *unsealNode) startServer() {
+	n.t.Helper()
+	bao, err := cluster.FindBao()
+	n.must(err)
+	server := exec.CommandContext(n.t.Context(), bao, "server", "-log-level=error", "-config=bao.hcl")
+	server.Dir = n.dir
+	server.Stderr = n.t.Output()
+	n.must(server.Start())
+	n.t.Cleanup(func() { _ = server.Wait() })
+	n.pid = server.Process.Pid
+	n.api, err = api.NewClient(nil)
+	n.must(err)
+	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
+	defer cancel()
+	n.must(cluster.Await(ctx, func(ctx context.Context) error {
+		_, err := n.api.Sys().SealStatusWithContext(ctx)
+		return err
+	}))
+}
+
+func (n *unsealNode) sealed() bool {
+	n.t.Helper()
+	status, err := n.api.Sys().SealStatus()
+	n.must(err)
+	return status.Sealed
+}
+
+// unsealByHand unseals OpenBao if it is sealed.
+func (n *unsealNode) unsealByHand() {
+	n.t.Helper()
+	_, err := n.api.Sys().ResetUnsealProcess()
+	if !n.sealed() {
+		return
+	}
+	n.must(err)
+	for _, share := range n.keys.Keys[:2] {
+		_, err := n.api.Sys().Unseal(share)
+		n.must(err)
+	}
+}
+
+// newMachine returns an empty machine on which OpenBao runs in each of these units.
+func (n *unsealNode) newMachine(name string, units ...string) string {
+	n.t.Helper()
+	root := filepath.Join(n.dir, name)
+	for _, unit := range units {
+		n.write(filepath.Join(root, "sys/fs/cgroup/systemd/system.slice", unit, "cgroup.procs"), fmt.Sprintln(n.pid))
+	}
+	n.must(os.MkdirAll(filepath.Join(root, "etc/systemd/system"), 0o755))
+	n.must(os.MkdirAll(filepath.Join(root, "var/lib"), 0o755))
+	return root
+}
+
+// copyMachine replaces the machine with this name by a copy of another one.
+func (n *unsealNode) copyMachine(from, name string) string {
+	n.t.Helper()
+	root := filepath.Join(n.dir, name)
+	n.must(os.RemoveAll(root))
+	n.must(os.RemoveAll(root + ".systemctl"))
+	n.must(exec.Command("cp", "-a", from, root).Run())
+	return root
+}
+
+// perform runs an operation in this process, without a fault.
+func (n *unsealNode) perform(root, unit, sharesFile string) error {
+	n.t.Helper()
+	n.unsealByHand()
+	n.t.Setenv("MACHINE", root)
+	return unsealPerform(n.t.Context(), autounseal.Machine{Root: root, Unit: unit, Device: n.device}, sharesFile)
+}
+
+// opensAtStart seals OpenBao, and does what omen-auto-unseal.service does.
+func (n *unsealNode) opensAtStart(root string) error {
+	n.t.Helper()
+	if !n.sealed() {
+		n.must(n.api.Sys().Seal())
+	}
+	if _, err := (autounseal.Machine{Root: root}).Open(n.t.Context()); err != nil {
+		return err
+	}
+	if n.sealed() {
+		return errors.New("OpenBao is still sealed")
+	}
+	return nil
+}
+
+// files returns the content of each file and symlink below /etc and /var, by its path.
+func (n *unsealNode) files(root string) map[string]string {
+	n.t.Helper()
+	files := map[string]string{}
+	for _, top := range []string{"/etc", "/var"} {
+		n.must(filepath.WalkDir(root+top, func(path string, entry fs.DirEntry, err error) error {
+			var content []byte
+			if err == nil && entry.Type().IsRegular() {
+				content, err = os.ReadFile(path)
+			}
+			if err == nil && !entry.IsDir() {
+				files[strings.TrimPrefix(path, root)] = string(content)
+			}
+			return err
+		}))
+	}
+	return files
+}

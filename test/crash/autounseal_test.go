@@ -1,0 +1,304 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package crash
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/autounseal"
+)
+
+const (
+	unsealOldUnit = "openbao.service"
+	unsealNewUnit = "secrets.service"
+	unsealDropIn  = "/etc/systemd/system/omen-auto-unseal.service.d/openbao.conf"
+
+	// unsealCalls adds the calls whose failure could be mistaken for a missing file.
+	unsealCalls = fileCalls + ",newfstatat,getdents64,flock"
+)
+
+func unsealLink(unit string) string {
+	return "/etc/systemd/system/" + unit + ".wants/omen-auto-unseal.service"
+}
+
+// An unsealScenario is one run of omen auto-unseal.
+type unsealScenario struct {
+	name       string
+	configured bool   // the old shares are stored for unsealOldUnit before the run
+	unit       string // for which the new shares are stored; "" turns auto-unseal off
+}
+
+// An unsealFault is a kill or an error at one system call, or at one call of systemctl.
+type unsealFault struct {
+	call      call
+	errno     string // "" is a kill
+	systemctl int    // the number of the call, from 1; 0 for a system call
+}
+
+func (f unsealFault) String() string {
+	what := f.errno
+	if what == "" {
+		what = "kill"
+	}
+	if f.systemctl > 0 {
+		return fmt.Sprintf("%s at call %d of systemctl", what, f.systemctl)
+	}
+	return fmt.Sprintf("%s at %s %d %s", what, f.call.name, f.call.ordinal, unsealTarget(f.call))
+}
+
+// unsealTarget returns the paths in a call's arguments, without the machine's root and process IDs.
+func unsealTarget(c call) string {
+	var paths []string
+	for _, arg := range c.args {
+		if path, ok := strings.CutPrefix(arg, c.root+"/"); ok {
+			paths = append(paths, regexp.MustCompile(`new-\d+`).ReplaceAllString(path, "new-PID"))
+		}
+	}
+	return strings.Join(paths, ", ")
+}
+
+// TestAutoUnsealSurvivesFaults kills each operation of auto-unseal before every call that changes
+// the disk, fails each of its file-system calls with EIO, and does both at each call of systemctl.
+func TestAutoUnsealSurvivesFaults(t *testing.T) {
+	for offset, s := range []unsealScenario{
+		{name: "setup", unit: unsealOldUnit},
+		{name: "replace", configured: true, unit: unsealOldUnit},
+		{name: "other-unit", configured: true, unit: unsealNewUnit},
+		{name: "off", configured: true},
+	} {
+		t.Run(s.name, func(t *testing.T) {
+			r := &unsealRun{unsealScenario: s, unsealNode: newUnsealNode(t)}
+			r.base = r.newMachine("base", unsealOldUnit, unsealNewUnit)
+			if s.configured {
+				r.must(r.perform(r.base, unsealOldUnit, r.oldShares()))
+			}
+			cases := every(r.plan(), strideKill, offset)
+			for _, fault := range cases {
+				if err := r.try(fault); err != nil {
+					t.Errorf("%v: %v", fault, err)
+				}
+			}
+			t.Logf("%d faults", len(cases))
+		})
+	}
+}
+
+// An unsealRun repeats a scenario on copies of one machine.
+type unsealRun struct {
+	unsealScenario
+	*unsealNode
+	base string
+}
+
+func (r *unsealRun) sharesFile() string {
+	if r.unit == "" {
+		return ""
+	}
+	return r.newShares()
+}
+
+// trace runs the scenario under strace on a new copy of the machine.
+func (r *unsealRun) trace(variables []string, options ...string) (root string, outcome result, calls []call) {
+	r.t.Helper()
+	r.unsealByHand()
+	root = r.copyMachine(r.base, "machine")
+	self, err := os.Executable()
+	r.must(err)
+	variables = append(variables, "MACHINE="+root)
+	for _, name := range []string{"BAO_ADDR", "BAO_CACERT", "BAO_TOKEN"} {
+		variables = append(variables, name+"="+os.Getenv(name))
+	}
+	outcome = once(slices.Concat(
+		[]string{"env"}, variables,
+		[]string{"strace", "-o", root + ".log", "-y", "-xx", "-s", "131072", "-e", "trace=" + unsealCalls}, options,
+		[]string{self, unsealProgram, root, r.unit, r.device, r.sharesFile()},
+	))
+	log, err := os.ReadFile(root + ".log")
+	r.must(err)
+	calls, err = parseLog(string(log))
+	r.must(err)
+	for i := range calls {
+		calls[i].root = root
+	}
+	return root, outcome, calls
+}
+
+// plan runs the scenario without a fault, and returns the faults to try.
+func (r *unsealRun) plan() (cases []unsealFault) {
+	r.t.Helper()
+	root, outcome, calls := r.trace(nil)
+	r.must(outcome.err)
+	r.must(r.checkComplete(root))
+	for _, c := range calls {
+		if unsealTarget(c) == "" {
+			continue
+		}
+		cases = append(cases, unsealFault{call: c, errno: "EIO"})
+		if c.changes() && !slices.Contains([]string{"newfstatat", "getdents64", "flock"}, c.name) {
+			cases = append(cases, unsealFault{call: c})
+		}
+	}
+	if len(cases) < 20 {
+		r.t.Fatalf("only %d faults: strace does not see the operation", len(cases))
+	}
+	log, err := os.ReadFile(root + ".systemctl")
+	r.must(err)
+	for i := range strings.Count(string(log), "\n") {
+		cases = append(cases, unsealFault{systemctl: i + 1, errno: "EIO"}, unsealFault{systemctl: i + 1})
+	}
+	return cases
+}
+
+// inject runs the scenario with a fault. It repeats the run if the fault hits another call, since
+// the number of writes with which the Go runtime wakes itself depends on timing.
+func (r *unsealRun) inject(f unsealFault) (root string, outcome result, calls []call) {
+	r.t.Helper()
+	if f.systemctl > 0 {
+		action := "kill -KILL $PPID; exit 1"
+		if f.errno != "" {
+			action = "echo '" + faults[f.errno] + "' >&2; exit 1"
+		}
+		return r.trace([]string{fmt.Sprint("FAULT_AT=", f.systemctl), "FAULT=" + action})
+	}
+	action := "signal=KILL"
+	if f.errno != "" {
+		action = "error=" + f.errno
+	}
+	options := []string{"-e", fmt.Sprintf("inject=%s:%s:when=%d", f.call.name, action, f.call.ordinal)}
+	for range 30 {
+		root, outcome, calls = r.trace(nil, options...)
+		if slices.ContainsFunc(calls, func(c call) bool {
+			return c.name == f.call.name && c.ordinal == f.call.ordinal && unsealTarget(c) == unsealTarget(f.call)
+		}) {
+			return root, outcome, calls
+		}
+	}
+	r.t.Fatalf("%v: the call was not made", f)
+	return "", result{}, nil
+}
+
+// try injects one fault, checks what it has left, and then checks that both repeating the
+// operation and turning auto-unseal off work from there.
+func (r *unsealRun) try(f unsealFault) error {
+	root, outcome, calls := r.inject(f)
+	if err := r.checkNoPlaintext(root, outcome, calls); err != nil {
+		return err
+	}
+	if err := r.checkMessage(root, f, outcome); err != nil {
+		return fmt.Errorf("%w%s", err, outcome.said())
+	}
+	if err := r.checkOpens(root); err != nil {
+		return fmt.Errorf("%w%s", err, outcome.said())
+	}
+	removed := r.copyMachine(root, "removed")
+	if err := r.perform(removed, "", ""); err != nil {
+		return fmt.Errorf("turn auto-unseal off afterwards: %w", err)
+	}
+	if left := r.files(removed); len(left) > 0 {
+		return fmt.Errorf("turning auto-unseal off afterwards leaves %q", slices.Sorted(maps.Keys(left)))
+	}
+	if err := r.perform(root, r.unit, r.sharesFile()); err != nil {
+		return fmt.Errorf("repeat the operation: %w", err)
+	}
+	return r.checkComplete(root)
+}
+
+// checkNoPlaintext searches the output, the files, and everything that was written to a file.
+func (r *unsealRun) checkNoPlaintext(root string, outcome result, calls []call) error {
+	texts := slices.AppendSeq([]string{outcome.stdout, outcome.stderr}, maps.Values(r.files(root)))
+	for _, c := range calls {
+		if c.name == "write" && strings.HasPrefix(c.args[0], "/") {
+			texts = append(texts, c.args[1])
+		}
+	}
+	all := strings.Join(texts, "\n")
+	for i, share := range r.keys.Keys {
+		raw, err := hex.DecodeString(share)
+		r.must(err)
+		if strings.Contains(all, share) || strings.Contains(all, string(raw)) || strings.Contains(all, r.keys.KeysB64[i]) {
+			return errors.New("a key share is in the clear")
+		}
+	}
+	return nil
+}
+
+// checkMessage compares what the operation has reported with the state of the machine.
+func (r *unsealRun) checkMessage(root string, f unsealFault, outcome result) error {
+	says := func(words string) bool { return strings.Contains(outcome.stderr, words) }
+	files := r.files(root)
+	_, stored := files[autounseal.File]
+	switch {
+	case f.errno == "" && !outcome.killed:
+		return errors.New("it was not killed")
+	case f.errno == "":
+		return nil
+	case outcome.killed || says("goroutine "):
+		return errors.New("it crashed")
+	case outcome.err == nil && f.call.keeps():
+		return errors.New("it reports success although a change may not be durable")
+	case outcome.err == nil:
+		return r.checkComplete(root)
+	case !says(faults[f.errno]):
+		return errors.New("the message does not give the cause")
+	case says("OpenBao is open") && r.sealed(), says("OpenBao is sealed") && !r.sealed():
+		return errors.New("the message is wrong about the seal")
+	case r.sealed() && !says("OpenBao is sealed") && !says("OpenBao may be sealed"):
+		return errors.New("the message does not say that OpenBao is sealed now")
+	case says("nothing was changed") && !maps.Equal(files, r.files(r.base)):
+		return errors.New("files were changed")
+	case says("the key shares are deleted") && stored:
+		return errors.New("the key shares are still stored")
+	}
+	return nil
+}
+
+// checkOpens requires that stored shares unseal OpenBao, and that a replacement never leaves the
+// machine without shares or without the files that start the unit.
+func (r *unsealRun) checkOpens(root string) error {
+	files := r.files(root)
+	if r.configured && r.unit == unsealOldUnit {
+		for path := range r.files(r.base) {
+			if _, ok := files[path]; !ok {
+				return fmt.Errorf("%s is gone", path)
+			}
+		}
+	}
+	if _, stored := files[autounseal.File]; !stored && (!r.configured || r.unit == "") {
+		return nil
+	}
+	if err := r.opensAtStart(root); err != nil {
+		return fmt.Errorf("the stored shares do not unseal OpenBao: %w", err)
+	}
+	return nil
+}
+
+// checkComplete requires exactly the files that the operation leaves when it succeeds.
+func (r *unsealRun) checkComplete(root string) error {
+	files := r.files(root)
+	var want []string
+	if r.unit != "" {
+		want = []string{autounseal.File, unsealDropIn, unsealLink(r.unit)}
+		slices.Sort(want)
+	}
+	if got := slices.Sorted(maps.Keys(files)); !slices.Equal(got, want) {
+		return fmt.Errorf("the files are %q, want %q", got, want)
+	}
+	if r.unit == "" {
+		return nil
+	}
+	if files[autounseal.File] == r.files(r.base)[autounseal.File] {
+		return errors.New("the old shares are still stored")
+	}
+	if !strings.Contains(files[unsealDropIn], "BindsTo="+r.unit+"\n") {
+		return fmt.Errorf("the drop-in is %q", files[unsealDropIn])
+	}
+	return nil
+}
