@@ -64,7 +64,10 @@ func (c *applyCommand) Run(j *job) error {
 	if diff.Empty() && (len(diff.Rules) == 0 || !c.Yes && !j.atTerminal()) { // no script fails for a rule that is no difference
 		return c.look(j, bao, r, done, diff)
 	}
-	if err := errors.Join(plain.Show(j.stderr, false, diff, planText), j.agree(c.Yes, "Continue?")); err != nil {
+	if err := plain.Show(j.stderr, false, diff, planText); err != nil {
+		return err
+	}
+	if err := j.agree(c.Yes, "Continue?"); err != nil {
 		return err
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed output must not end the run with the lock held
@@ -75,9 +78,11 @@ func (c *applyCommand) Run(j *job) error {
 		defer explain(j.stderr, done.Hosts...)
 	}
 	if err != nil && (openbao.Unreachable(err) || !errors.As(err, new(*admin.Unfinished))) {
-		return errors.Join(err, show(j, done, func(io.Writer, *applied) {}))
+		showErr := show(j, done, func(io.Writer, *applied) {}) // the JSON lists the hosts that are done
+		return errors.Join(err, showErr)
 	}
-	return cmp.Or(err, c.look(j, bao, r, done, nil))
+	lookErr := c.look(j, bao, r, done, nil) // it only reads, and also reports on the hosts that have not failed
+	return cmp.Or(err, lookErr)
 }
 
 func (c *applyCommand) rollout(j *job) (r admin.Rollout, err error) {

@@ -35,7 +35,10 @@ func (c *auditCommand) Run(j *job) error {
 	}
 	bao := openbao.Open(j.ctx)
 	found := admin.Audit(bao, file.Common)
-	return cmp.Or(report(j, bao, found, auditText), differs(len(found.Findings) > 0))
+	if err := report(j, bao, found, auditText); err != nil {
+		return err
+	}
+	return differs(len(found.Findings) > 0)
 }
 
 func auditText(w io.Writer, a admin.Findings) {

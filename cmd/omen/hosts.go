@@ -57,11 +57,15 @@ func problems(j *job, bao *openbao.Client, hosts []*admin.Host, now time.Time) e
 		h.Needs = h.Problems(now, short)
 		return len(h.Needs) == 0
 	})
-	return cmp.Or(report(j, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
+	err := report(j, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
 		for _, h := range hosts {
 			plain.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Needs, ", "))
 		}
-	}), differs(len(hosts) > 0))
+	})
+	if err != nil {
+		return err
+	}
+	return differs(len(hosts) > 0)
 }
 
 func hostsText(w io.Writer, hosts []*admin.Host, now time.Time) {

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -52,8 +51,13 @@ func (c *importCommand) Run(j *job) error {
 		j.stdout = j.stderr
 	}
 	done := imported{File: c.File, Hosts: len(found.Hosts), Unfinished: found.Open(), Remarks: append([]string{}, found.Remarks...)}
-	_, invalid := fleet.Parse(c.File, []byte(text))
-	return cmp.Or(show(j, done, importedText), invalid, differs(len(done.Unfinished)+found.LeftOut > 0))
+	if err := show(j, done, importedText); err != nil {
+		return err
+	}
+	if _, err := fleet.Parse(c.File, []byte(text)); err != nil {
+		return err
+	}
+	return differs(len(done.Unfinished)+found.LeftOut > 0)
 }
 
 // find reads the list, or asks OpenBao.

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -64,9 +63,14 @@ func (c *planCommand) Run(j *job) error {
 	bao := openbao.Open(j.ctx)
 	p, diff := admin.Apply(bao, admin.Rollout{Fleet: file, Options: c.options(), Shell: new(remote.Operator)})
 	if c.Commands {
-		return cmp.Or(j.printCommands(p), differs(diff.Differs()))
+		err = j.printCommands(p)
+	} else {
+		err = report(j, bao, diff, planText)
 	}
-	return cmp.Or(report(j, bao, diff, planText), differs(diff.Differs()))
+	if err != nil {
+		return err
+	}
+	return differs(diff.Differs())
 }
 
 func (f *fleetFlags) options() fleet.Options {

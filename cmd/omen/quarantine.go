@@ -45,7 +45,11 @@ func (c *quarantineCommand) Run(j *job, bao *openbao.Client) error {
 	if failed := revoke.Do(); failed != nil {
 		r.Missing, err = append(r.Missing, failed.Error()), cmp.Or(err, failed)
 	}
-	return cmp.Or(err, show(j, stopped{p, r}, revokedText), differs(len(r.Shared)+len(r.Missing) > 0))
+	showErr := show(j, stopped{p, r}, revokedText) // also after a failure: it lists what was revoked
+	if err := cmp.Or(err, showErr); err != nil {
+		return err
+	}
+	return differs(len(r.Shared)+len(r.Missing) > 0)
 }
 
 func revokedText(w io.Writer, s stopped) {

@@ -42,7 +42,10 @@ func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 		}
 	}
 	openbao.Each(slices.Collect(maps.Values(diff.Rules)), bao.Make)
-	return cmp.Or(bao.Err(), a.hosts(bao, diff.Hosts))
+	if err := bao.Err(); err != nil {
+		return err
+	}
+	return a.hosts(bao, diff.Hosts)
 }
 
 // hosts works on several hosts at once, as long as OpenBao answers.

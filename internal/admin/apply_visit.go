@@ -120,8 +120,10 @@ func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(bao.Context()), undoTime) // also after Ctrl-C
 	defer cancel()
 	last := bao.With(ctx)
-	if hasLoggedIn(last, h.Name) || last.Err() != nil {
-		return served, cmp.Or(err, last.Err())
+	loggedIn := hasLoggedIn(last, h.Name)
+	readErr := last.Err()
+	if loggedIn || readErr != nil { // a host that may have logged in is never removed
+		return served, cmp.Or(err, readErr)
 	}
 	_, kept := makeAll(last, undo...)
 	if openbao.Denied(kept) { // the token need not have this right, so the failure of the join decides the exit code

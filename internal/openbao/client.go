@@ -3,7 +3,6 @@
 package openbao
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -118,7 +117,10 @@ func Get[T any](c *Client, path string) T { return decode[T](c, path, c.Read(pat
 func decode[T any](c *Client, path string, fields any) (none T) {
 	var record T
 	text, err := json.Marshal(fields)
-	if err = cmp.Or(err, json.Unmarshal(text, &record)); err != nil {
+	if err == nil {
+		err = json.Unmarshal(text, &record)
+	}
+	if err != nil {
 		c.To("read " + path).Fail(err)
 		return none
 	}

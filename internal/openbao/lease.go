@@ -49,7 +49,9 @@ func (c *Client) Locked(revision int64, length time.Duration, work func(*Client)
 	err := work(working)
 	stop()
 	prolonger.Wait()
-	return errors.Join(err, l.insist(c.ctx, min(time.Until(l.ends), dial.Away), true))
+	// The lock is released whether or not the work has succeeded.
+	releaseErr := l.insist(c.ctx, min(time.Until(l.ends), dial.Away), true)
+	return errors.Join(err, releaseErr)
 }
 
 // prolong keeps the lock until the context ends. It gives up before others may take the lock.

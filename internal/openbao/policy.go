@@ -89,11 +89,16 @@ func readRule(item *ast.ObjectItem) (r Rule, err error) {
 	if !ok || len(item.Keys) < 2 {
 		return r, fmt.Errorf("line %d: the path is missing", item.Pos().Line)
 	}
-	err = cmp.Or(hcl.DecodeObject(&r, body), hcl.DecodeObject(&r.fields, body))
+	if err := hcl.DecodeObject(&r, body); err != nil {
+		return r, err
+	}
+	if err := hcl.DecodeObject(&r.fields, body); err != nil {
+		return r, err
+	}
 	r.Path = strings.TrimPrefix(fmt.Sprint(item.Keys[1].Token.Value()), "/")
 	r.Capabilities = append(r.Capabilities, shorts[r.Short]...)
 	r.From, r.To, r.pattern = item.Pos().Offset, body.Rbrace.Offset+1, pattern(r.Path)
-	return r, err
+	return r, nil
 }
 
 var identityPart = regexp.MustCompile(`\\\{\\\{.*?\\\}\\\}`)

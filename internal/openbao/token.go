@@ -3,7 +3,6 @@
 package openbao
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +27,10 @@ func savedToken(ctx context.Context, address string) (string, error) {
 		Helper string `hcl:"token_helper"`
 	}
 	text, err := readOwn("BAO_CONFIG_PATH", ".bao")
-	if err = cmp.Or(err, hcl.Decode(&config, text)); err != nil {
+	if err == nil {
+		err = hcl.Decode(&config, text)
+	}
+	if err != nil {
 		return "", fmt.Errorf("read the configuration of bao, ~/.bao or BAO_CONFIG_PATH: %w", err)
 	}
 	if config.Helper != "" {

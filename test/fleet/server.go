@@ -51,17 +51,23 @@ func Start(ctx context.Context) (s *Server, err error) {
 	}
 	plugin, err := cluster.BuildPlugin(ctx, s.dir, version)
 	if err != nil {
-		return nil, errors.Join(err, os.RemoveAll(s.dir))
+		removeErr := os.RemoveAll(s.dir)
+		return nil, errors.Join(err, removeErr)
 	}
 	s.cluster, err = cluster.Start(ctx, cluster.Config{Nodes: 1, Multiplier: 2, Plugins: []cluster.Plugin{plugin}})
 	if err != nil {
-		return nil, errors.Join(err, os.RemoveAll(s.dir))
+		removeErr := os.RemoveAll(s.dir)
+		return nil, errors.Join(err, removeErr)
 	}
 	return s, nil
 }
 
 // Close ends it.
-func (s *Server) Close() error { return errors.Join(s.cluster.Close(), os.RemoveAll(s.dir)) }
+func (s *Server) Close() error {
+	closeErr := s.cluster.Close()
+	removeErr := os.RemoveAll(s.dir)
+	return errors.Join(closeErr, removeErr)
+}
 
 func (s *Server) vendorPEM() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.vendor.Certificate.Raw}))
