@@ -64,7 +64,9 @@ func (m *machine) run(ctx context.Context, input io.ReadSeeker, words []string) 
 func (m *machine) runOnce(ctx context.Context, input io.Reader, words []string) ([]byte, error) {
 	line := m.line(words)
 	command := exec.CommandContext(ctx, line[0], line[1:]...)
-	if command.WaitDelay = 5 * time.Second; !m.here {
+	command.Env = environment()
+	command.WaitDelay = 5 * time.Second
+	if !m.here {
 		detach(command)
 	}
 	said, complaint := &head{most: 1 << 20}, &tail{most: 16 << 10}
@@ -86,7 +88,7 @@ const mark = "omen-output-follows"
 // detach keeps ssh from asking questions. BatchMode does not reach the ssh to a jump host, so
 // neither gets a terminal or a program to ask with.
 func detach(ssh *exec.Cmd) {
-	ssh.Env = append(os.Environ(), "SSH_ASKPASS=false")
+	ssh.Env = append(ssh.Env, "SSH_ASKPASS=false")
 	ssh.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	ssh.Cancel = func() error { return syscall.Kill(-ssh.Process.Pid, syscall.SIGKILL) }
 }
@@ -112,7 +114,8 @@ func (m *machine) line(words []string) []string {
 		return words
 	}
 	ssh := []string{
-		"ssh", "-T", "-a", "-x", "-o", "ClearAllForwardings=yes", // whatever the operator's own configuration forwards
+		// Whatever the operator's configuration says, forward no agent, display, Kerberos ticket, port or tunnel.
+		"ssh", "-T", "-a", "-x", "-k", "-o", "ClearAllForwardings=yes",
 		"-o", "StrictHostKeyChecking=yes", "-o", "BatchMode=yes", "-o", "RemoteCommand=none",
 		"-o", "ConnectTimeout=60", // with the exchange of keys, which takes six round trips
 		"-o", "ServerAliveInterval=10", "-o", "ServerAliveCountMax=6", // so that one that vanishes is missed

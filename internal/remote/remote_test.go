@@ -168,7 +168,7 @@ func TestForwardsNothing(t *testing.T) {
 func TestLine(t *testing.T) {
 	name, err := os.Hostname()
 	check(t, err)
-	always := "ssh -T -a -x -o ClearAllForwardings=yes -o StrictHostKeyChecking=yes -o BatchMode=yes "
+	always := "ssh -T -a -x -k -o ClearAllForwardings=yes -o StrictHostKeyChecking=yes -o BatchMode=yes "
 	for _, c := range []struct {
 		target fleet.Target
 		want   string // what it begins with

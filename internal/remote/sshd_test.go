@@ -38,7 +38,7 @@ func startRemote(t *testing.T) *sshd {
 	port := freePort(t)
 	r.host = &fleet.Host{Name: "web3", SSH: fleet.Target{User: "root", Host: "127.0.0.1", Port: port}}
 	r.write(t, "sshd_config", fmt.Sprintf("ListenAddress 127.0.0.1:%d\nHostKey %[2]s/server\nAuthorizedKeysFile %[2]s/operator.pub\n"+
-		"StrictModes no\nUsePAM no\nPidFile none\nPermitRootLogin prohibit-password\nSetEnv PATH=%[3]s:/usr/bin:/bin\n", port, r.keys, r.dir))
+		"StrictModes no\nUsePAM no\nAcceptEnv BAO_* VAULT_*\nPidFile none\nPermitRootLogin prohibit-password\nSetEnv PATH=%[3]s:/usr/bin:/bin\n", port, r.keys, r.dir))
 	check(t, os.MkdirAll("/run/sshd", 0o755)) // as the unit does
 	server := exec.Command("/usr/sbin/sshd", "-D", "-e", "-f", filepath.Join(r.keys, "sshd_config"))
 	server.Stderr = t.Output()

@@ -39,8 +39,12 @@ func userOrRoot(ctx context.Context, host, config string) string {
 
 // configuredUser has ssh evaluate its configuration, without connecting.
 func configuredUser(ctx context.Context, args ...string) string {
-	settings, _ := exec.CommandContext(ctx, "ssh", append([]string{"-G"}, args...)...).Output() // the login will say what is wrong
-	_, rest, _ := strings.Cut("\n"+string(settings), "\nuser ")
+	settings := &head{most: 1 << 20}
+	ssh := exec.CommandContext(ctx, "ssh", append([]string{"-G"}, args...)...)
+	ssh.Env = environment()
+	ssh.Stdout = settings
+	_ = ssh.Run() // the login will report what is wrong
+	_, rest, _ := strings.Cut("\n"+string(settings.text), "\nuser ")
 	name, _, _ := strings.Cut(rest, "\n")
 	return cmp.Or(name, "root")
 }
