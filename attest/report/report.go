@@ -121,7 +121,9 @@ func (s Secret) invalid() bool {
 }
 
 func (a Alarm) invalid() bool {
-	return !name.MatchString(a.Kind) || !slices.Contains([]string{"info", "warning", "critical"}, a.Level) || a.Since.IsZero()
+	// The JSON decoder accepts times that the encoder refuses, such as those with the zone +24:00.
+	_, err := a.Since.MarshalJSON()
+	return !name.MatchString(a.Kind) || !slices.Contains([]string{"info", "warning", "critical"}, a.Level) || a.Since.IsZero() || err != nil
 }
 
 // Find returns the certificate of that name. The report may be nil.

@@ -192,7 +192,9 @@ func observeReported(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host
 	}
 	all = slices.DeleteFunc(all, func(c report.Certificate) bool { return c.Serial == "" })
 	for i, cert := range openbao.Each(all, func(c report.Certificate) *x509.Certificate { return bao.Certificate(o.MountOf(c.Name), c.Serial) }) {
-		o.Installed[all[i].Serial] = cert
+		if cert != nil { // another host may report the same serial number for a mount that lacks it
+			o.Installed[all[i].Serial] = cert
+		}
 	}
 }
 

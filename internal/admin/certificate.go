@@ -59,16 +59,17 @@ func Certify(bao *openbao.Client, hosts []*Host) {
 			all.assign(issued)
 		}
 	}
+	reported := newReportedCertificates(bao)
 	openbao.Each(hosts, func(h *Host) bool {
 		for _, c := range h.Certificates {
-			c.correct(bao, h.Reported())
+			c.correct(reported, h.Reported())
 		}
 		return true
 	})
 }
 
 // correct puts what a host has installed in the place of what was issued last.
-func (c *Certificate) correct(bao *openbao.Client, r *report.Report) {
+func (c *Certificate) correct(reported *reportedCertificates, r *report.Report) {
 	said, configured := r.Find(c.Name)
 	if !configured && (r == nil || r.Document == "") { // a host that was set up by hand may have another name for it
 		return
@@ -79,7 +80,7 @@ func (c *Certificate) correct(bao *openbao.Client, r *report.Report) {
 	}
 	last := *c
 	if c.Serial, c.Ends, c.AtLatest = said.Serial, (time.Time{}), false; c.Serial != "" {
-		if installed := bao.Certificate(c.role.Mount, c.Serial); installed != nil {
+		if installed := reported.find(c.role, c.Serial); installed != nil {
 			c.Ends = installed.NotAfter
 		}
 	}

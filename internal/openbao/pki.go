@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"iter"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -164,13 +165,21 @@ func (c *Client) namesOf(path string, l listed) []string {
 	return names
 }
 
+// serialNumber matches a serial number of at least two bytes. A single byte could be "ca", which
+// is the path of the mount's CA.
+var serialNumber = regexp.MustCompile(`^[0-9a-f]{2}(:[0-9a-f]{2})+$`)
+
 // Certificate reads a certificate of a mount, which needs no permission. It returns nil if the
-// mount does not keep it.
+// mount does not store one with this serial number. The serial number may come from a host.
 func (c *Client) Certificate(mount, serial string) *x509.Certificate {
-	if found := c.certificate(mount + "/cert/" + serial); found.Raw != nil {
-		return found
+	if !serialNumber.MatchString(serial) {
+		return nil
 	}
-	return nil
+	found := c.certificate(mount + "/cert/" + serial)
+	if found.Raw == nil {
+		return nil
+	}
+	return found
 }
 
 // certificate reads a stored certificate. It is empty if OpenBao has just removed it.

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"crypto/x509"
+	"slices"
+	"sync"
+
+	"funlab.casa/omen/internal/grant"
+	"funlab.casa/omen/internal/openbao"
+)
+
+// reportedCertificates looks up the serial numbers that hosts report. A host can report any serial
+// number, and OpenBao does not record who requested a certificate, so the names decide.
+type reportedCertificates struct {
+	bao   *openbao.Client
+	roles func() []*grant.Role // of all hosts; only read when a certificate does not fit its role
+}
+
+func newReportedCertificates(bao *openbao.Client) *reportedCertificates {
+	roles := sync.OnceValue(func() []*grant.Role {
+		return bao.Try().Roles(bao.PKI, func(string) bool { return true })
+	})
+	return &reportedCertificates{bao: bao, roles: roles}
+}
+
+// find returns the certificate that a host reports for one of its PKI roles. It returns nil if
+// OpenBao does not store the certificate, or if the certificate is not this host's.
+//
+// A certificate with names that the role does not allow may have been issued before those names
+// were removed. It counts as the host's if the role still allows one of its names, unless the
+// role of another host lists all of them.
+func (r *reportedCertificates) find(role *grant.Role, serial string) *x509.Certificate {
+	cert := r.bao.Certificate(role.Mount, serial)
+	if cert == nil {
+		return nil
+	}
+	names := subjectNames(cert)
+	if !slices.ContainsFunc(names, role.Signs) {
+		return nil
+	}
+	if signsAll(role, names) {
+		return cert
+	}
+	for _, other := range r.roles() {
+		if other.Mount == role.Mount && other.Host() != role.Host() && len(other.Wide()) == 0 && signsAll(other, names) {
+			return nil
+		}
+	}
+	return cert
+}
+
+// subjectNames returns the DNS names and addresses of a certificate, or else its common name.
+func subjectNames(cert *x509.Certificate) []string {
+	names := slices.Clone(cert.DNSNames)
+	for _, ip := range cert.IPAddresses {
+		names = append(names, ip.String())
+	}
+	if len(names) == 0 {
+		return []string{cert.Subject.CommonName}
+	}
+	return names
+}
+
+func signsAll(role *grant.Role, names []string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool { return !role.Signs(name) })
+}
