@@ -16,11 +16,11 @@ import (
 type initCommand struct {
 	Address   []string `placeholder:"URL" help:"Address at which hosts reach OpenBao, such as https://bao.example.test:8200. Can be repeated. Default: as reported by its nodes."`
 	PKI       string   `name:"pki" placeholder:"MOUNT" help:"PKI mount that issues certificates for hosts. It is created if it does not exist. Default: a new pki_int."`
-	PKIRoot   []byte   `name:"pki-root" type:"filecontent" placeholder:"FILE" help:"PEM file with the root of that mount. Needed if OpenBao does not have it, or if you replaced a root by hand."`
+	PKIRoot   pemFile  `name:"pki-root" placeholder:"FILE" help:"PEM file with the root of that mount. Needed if OpenBao does not have it, or if you replaced a root by hand."`
 	CAName    string   `name:"ca-name" default:"Omen" placeholder:"NAME" help:"Prefix for the names of new CAs."`
 	Domain    []domain `placeholder:"NAME" help:"Limit a new root to the DNS names in this domain. Not all clients support or enforce that; see above. Can be repeated."`
 	Keylime   bool     `help:"Create a CA for Keylime's clients. Default if this machine has Keylime."`
-	Virtual   []byte   `name:"virtual-roots" type:"filecontent" placeholder:"FILE" help:"PEM file with the root certificates for TPMs of virtual machines."`
+	Virtual   pemFile  `name:"virtual-roots" placeholder:"FILE" help:"PEM file with the root certificates for TPMs of virtual machines."`
 	AuthPath  string   `default:"auth/tpm" placeholder:"auth/NAME" help:"Mount path of the auth method."`
 	Plugin    string   `type:"existingfile" placeholder:"FILE" help:"Plugin binary, if this machine is not a node of OpenBao."`
 	Installed bool     `name:"plugin-installed" help:"The plugin is installed on every node. Needed if omen cannot ask each of them."`

@@ -50,6 +50,9 @@ func (c *Client) In(namespace string) *Client {
 
 // open prepares the connection. An empty address or name is taken from the environment.
 func (c *Client) open(address, name string) (err error) {
+	if err := checkTLSFiles(); err != nil {
+		return fmt.Errorf("connect to OpenBao: %w", err)
+	}
 	config := api.DefaultConfig()
 	if config.Error != nil {
 		return fmt.Errorf("connect to OpenBao: %w", config.Error)

@@ -71,12 +71,33 @@ func askHelper(ctx context.Context, program, address string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	var complaint strings.Builder
+	var stdout, stderr cappedBuffer
 	command := exec.CommandContext(ctx, program, "get")
-	command.Env, command.Stderr = append(os.Environ(), "BAO_ADDR="+address, "VAULT_ADDR="+address), &complaint
-	token, err := command.Output()
-	if err != nil {
-		return "", fmt.Errorf("ask the token helper %s: %w: %s", program, err, strings.TrimSpace(complaint.String()))
+	command.Env = append(os.Environ(), "BAO_ADDR="+address, "VAULT_ADDR="+address)
+	command.Stdout = &stdout
+	command.Stderr = &stderr
+	err = command.Run()
+	if stdout.full || stderr.full {
+		return "", fmt.Errorf("the token helper %s printed more than %d bytes", program, maxToken)
 	}
-	return string(token), nil
+	if err != nil {
+		return "", fmt.Errorf("ask the token helper %s: %w: %s", program, err, strings.TrimSpace(string(stderr.data)))
+	}
+	return string(stdout.data), nil
+}
+
+// cappedBuffer collects at most maxToken bytes.
+type cappedBuffer struct {
+	data []byte
+	full bool // a write was refused
+}
+
+// Write implements io.Writer.
+func (b *cappedBuffer) Write(p []byte) (int, error) {
+	if len(b.data)+len(p) > maxToken {
+		b.full = true
+		return 0, io.ErrShortWrite
+	}
+	b.data = append(b.data, p...)
+	return len(p), nil
 }

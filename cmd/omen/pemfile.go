@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"fmt"
+	"os"
+
+	"github.com/alecthomas/kong"
+
+	"funlab.casa/omen/install/beneath"
+)
+
+// maxPEMFile is the size of the largest bundle of certificates that the auth method accepts.
+const maxPEMFile = 1 << 20
+
+// pemFile is the content of the file that a flag names. The file may be a pipe, or - for standard
+// input. Unlike kong's type filecontent, it has a size limit.
+type pemFile []byte
+
+// Decode implements kong.MapperValue.
+func (f *pemFile) Decode(ctx *kong.DecodeContext) error {
+	var path string
+	if err := ctx.Scan.PopValueInto("file", &path); err != nil {
+		return err
+	}
+	if ctx.Value.Set { // the first of several flags wins, as with filecontent
+		return nil
+	}
+	file := os.Stdin
+	if path != "-" {
+		var err error
+		file, err = os.Open(kong.ExpandPath(path))
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+	}
+	content, err := beneath.ReadAll(file, maxPEMFile)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	*f = content
+	return nil
+}

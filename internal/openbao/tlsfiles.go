@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/openbao/openbao/api/v2"
+)
+
+const maxTLSFile = 16 << 20
+
+// checkTLSFiles refuses oversized certificate and key files, because OpenBao's client library
+// reads them without a limit. Files that cannot be read are left for the library to report.
+func checkTLSFiles() error {
+	for _, variable := range []string{api.EnvVaultCACert, api.EnvVaultCAPath, api.EnvVaultClientCert, api.EnvVaultClientKey} {
+		for _, path := range filesBelow(api.ReadBaoVariable(variable)) {
+			info, err := os.Stat(path)
+			if err == nil && !info.IsDir() && (!info.Mode().IsRegular() || info.Size() > maxTLSFile) {
+				return fmt.Errorf("%s: %s is not a regular file of at most %d MiB", variable, path, maxTLSFile>>20)
+			}
+		}
+	}
+	return nil
+}
+
+// filesBelow returns root and, if it is a directory, all paths below it.
+func filesBelow(root string) (paths []string) {
+	_ = filepath.WalkDir(root, func(path string, _ fs.DirEntry, _ error) error {
+		paths = append(paths, path)
+		return nil
+	})
+	return paths
+}
