@@ -20,7 +20,8 @@ type quarantineCommand struct {
 
 // Help is the longer text of omen quarantine --help.
 func (*quarantineCommand) Help() string {
-	return `The host can no longer log in, and its tokens stop working. Its record, names and policy are kept: omen enable allows it
+	return `The host can no longer log in. Its tokens stop working at once if you may disable identities, as with the policy
+omen-operator. Otherwise they expire within 15 minutes. Its record, names and policy are kept: omen enable allows it
 again. With --revoke, exit code 10 means that some certificates were not revoked: check them yourself.`
 }
 
@@ -41,7 +42,9 @@ func (c *quarantineCommand) Run(j *job, bao *openbao.Client) error {
 	if p.Done == 0 {
 		return err
 	}
+	live := admin.LiveTokens(bao, names...)  // before the certificates are listed
 	revoke, r := admin.Revoke(bao, names...) // only now, when the hosts get no more
+	r.Missing = append(r.Missing, live...)
 	if failed := revoke.Do(); failed != nil {
 		r.Missing, err = append(r.Missing, failed.Error()), cmp.Or(err, failed)
 	}
@@ -54,7 +57,7 @@ func (c *quarantineCommand) Run(j *job, bao *openbao.Client) error {
 
 func revokedText(w io.Writer, s stopped) {
 	if s.Done == len(s.Steps) {
-		plain.Fprintf(w, "refused from now on\n")
+		plain.Fprintf(w, "logins are refused from now on\n")
 	}
 	for _, c := range s.Revoked {
 		plain.Fprintf(w, "revoked: %s, serial number %s\n", strings.Join(c.Names, ", "), c.Serial)

@@ -33,6 +33,7 @@ type Step struct {
 	Words string `json:"does"`
 	Made  bool   `json:"-"`
 
+	needs   []*Step // earlier steps of an urgent plan without which this one is skipped
 	changes []openbao.Change
 	then    func(*openbao.Client) error // work after the changes that depends on answers; may be nil
 	script  []string                    // that work as shell commands
@@ -89,6 +90,9 @@ func checkSame(bao *openbao.Client, planned, current []string) {
 // run returns the first error. Only an urgent plan continues after it, while OpenBao answers.
 func (p *Plan) run(bao *openbao.Client) (first error) {
 	for _, step := range p.Steps {
+		if slices.ContainsFunc(step.needs, func(earlier *Step) bool { return !earlier.Made }) {
+			continue
+		}
 		_, err := makeAll(bao.Try(), step.changes...)
 		if err == nil && step.then != nil {
 			err = step.then(bao.Try())

@@ -15,11 +15,13 @@ import (
 // CA for those of PKI and those of their roots.
 type right struct{ capabilities, paths, more string }
 
-// onCall is for hosts, host, pending, quarantine and enable. It gives no certificate.
+// onCall is for hosts, host, pending, quarantine and enable. It gives no certificate. It cannot
+// change identities, because a policy cannot tell the identity of a host from that of a person.
 var onCall = []right{
 	{"read list", "AUTH/host/+ AUTH/hosts/detailed AUTH/verdict/+ AUTH/statistics AUTH/pending PKI/roles/* PKI/certs/* PKI/crl/rotate", ""},
-	{"update", "AUTH/host/+/quarantine AUTH/host/+/enable PKI/revoke identity/lookup/entity", ""},
-	{"update", "identity/entity/id/+", onlyDisable},
+	{"read", "AUTH/fleet AUTH/join-document/+", ""},
+	{"update", "AUTH/host/+/quarantine AUTH/host/+/enable PKI/revoke sys/capabilities-self", ""},
+	{"update", "identity/lookup/entity", onlyByTPM},
 }
 
 // operator is for all commands but init.
@@ -36,7 +38,10 @@ var operator = []right{
 		"PKI/issuers/import/cert PKI/intermediate/generate/internal PKI/intermediate/set-signed", ""},
 }
 
-const onlyDisable = `, allowed_parameters = { "disabled" = [] }`
+const (
+	onlyDisable = `, allowed_parameters = { "disabled" = [] }`
+	onlyByTPM   = `, allowed_parameters = { "alias_name" = ["sha256-*"], "alias_mount_accessor" = [] }`
+)
 
 // Policies writes the policies of an operator, and of a person on call.
 func Policies(bao *openbao.Client) *Plan {

@@ -3,7 +3,6 @@
 package admin
 
 import (
-	"slices"
 	"strings"
 	"sync"
 
@@ -13,65 +12,65 @@ import (
 	"funlab.casa/omen/internal/openbao"
 )
 
-// Quarantine refuses the logins of hosts, and then the tokens that they have.
+// Quarantine refuses the logins of hosts, and then the tokens that they already have. The second
+// part needs a token that may disable identities.
 func Quarantine(bao *openbao.Client, names ...string) *Plan {
 	p := &Plan{bao: bao, urgent: true}
-	for _, name := range p.setState(names, "quarantine", "can no longer log in") {
-		p.setDisabled(name, true, "refused")
+	var found []string
+	for _, name := range names {
+		if p.setState(name, "quarantine", "can no longer log in") != nil {
+			found = append(found, name)
+		}
+	}
+	if len(found) == 0 {
+		bao.Fail(noHost(names...))
+	}
+	for _, name := range found {
+		p.disableIdentities(name)
 		p.noteSecrets(name)
 	}
 	return p
 }
 
-// noteSecrets names the secrets that a host may have copied. A token that may not read its policy is not stopped by that.
+// noteSecrets names the secrets that a host may have copied. If the token may not read the host's
+// policy, it says so and does not stop the plan.
 func (p *Plan) noteSecrets(host string) {
-	if names := fleet.SecretsIn(p.bao.Try().Policy(attest.HostPolicy(host)), host); len(names) > 0 {
+	try := p.bao.Try()
+	names := fleet.SecretsIn(try.Policy(attest.HostPolicy(host)), host)
+	if err := try.Err(); err != nil {
+		p.note("cannot tell which secrets %s may have copied: its policy could not be read", host)
+	} else if len(names) > 0 {
 		p.note("%s may have a copy of these secrets, so change their values: %s", host, strings.Join(names, ", "))
 	}
 }
 
-// Enable undoes [Quarantine].
+// Enable undoes [Quarantine]. OpenBao refuses the login of a disabled identity, so a host stays
+// quarantined if its identity cannot be enabled.
 func Enable(bao *openbao.Client, names ...string) *Plan {
 	p := &Plan{bao: bao, urgent: true}
-	for _, name := range p.setState(names, "enable", "can log in again") {
-		p.setDisabled(name, false, "accepted again")
+	found := false
+	for _, name := range names {
+		identities := p.enableIdentities(name)
+		if step := p.setState(name, "enable", "can log in again"); step != nil {
+			step.needs = identities
+			found = true
+		}
 	}
-	slices.Reverse(p.Steps) // OpenBao refuses the login of a disabled identity
+	if !found {
+		bao.Fail(noHost(names...))
+	}
 	return p
 }
 
-// setState changes the state of hosts, and returns those that may exist. It also tries a host
-// whose record it may not read.
-func (p *Plan) setState(names []string, act, effect string) (found []string) {
-	for _, name := range names {
-		if try := p.bao.Try(); attest.CheckHostName(name) != nil || try.Host(name).State == "" && try.Err() == nil {
-			p.impossible(name+" "+effect, noHost(name))
-			continue
-		}
-		p.add(name+" "+effect, openbao.Write(p.bao.HostPath(name)+"/"+act, nil))
-		found = append(found, name)
+// setState adds the step that changes the state of a host, and returns it. It also tries a host
+// whose record it cannot read. For a host that does not exist it adds a failing step and returns nil.
+func (p *Plan) setState(name, action, effect string) *Step {
+	try := p.bao.Try()
+	if attest.CheckHostName(name) != nil || try.Host(name).State == "" && try.Err() == nil {
+		p.impossible(name+" "+effect, noHost(name))
+		return nil
 	}
-	if len(found) == 0 {
-		p.bao.Fail(noHost(names...))
-	}
-	return found
-}
-
-// setDisabled disables or enables the identities of a host. A shared one is not changed.
-func (p *Plan) setDisabled(name string, disabled bool, effect string) {
-	try, words := p.bao.Try(), "tokens of "+name+" are "+effect
-	for _, e := range try.Entities(try.Host(name)) {
-		switch {
-		case e.Disabled == disabled:
-		case len(e.Others) > 0:
-			p.note("%s shares its identity with %s: its tokens remain valid until they expire (omen audit)", name, e.Others[0].Name)
-		default:
-			p.add(words, openbao.Write(e.Path(), openbao.Fields{"disabled": disabled}))
-		}
-	}
-	if err := try.Err(); err != nil {
-		p.impossible(words, err)
-	}
+	return p.add(name+" "+effect, openbao.Write(p.bao.HostPath(name)+"/"+action, nil))
 }
 
 // Remove takes hosts out of OpenBao. Some may be gone already, as after an interruption.

@@ -22,13 +22,13 @@ func TestPrintedPolicies(t *testing.T) {
 	as := func(policy string, lines ...string) {
 		web.Renew(fleet.PKI, "web.nginx", "web.example.test")
 		t.Setenv("BAO_TOKEN", f.Token(policy))
-		for _, line := range append([]string{"hosts", "host web", "pending", "quarantine web --revoke -y", "enable web -y"}, lines...) {
+		for _, line := range append([]string{"hosts", "hosts --problems", "host web", "pending", "quarantine web -y", "enable web -y"}, lines...) {
 			types(t, "", strings.Fields(line)...).ends(0)
 		}
 	}
 	as("omen-on-call")
 	types(t, "", "replace", "web", string(f.Host("web").ID), "-y").ends(3)
-	as("omen-operator", "apply -y -f "+file, "plan -f "+file, "audit", "import -f -", "join-line nginx", "remove web -y", "release web -y")
+	as("omen-operator", "quarantine web --revoke -y", "enable web -y", "apply -y -f "+file, "plan -f "+file, "audit", "import -f -", "join-line nginx", "remove web -y", "release web -y")
 
 	f.Write(fleet.Auth+"/role/"+fleet.Role, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
 	db, board, stranger := f.Host("db"), f.Host("db"), f.Host("stranger")
