@@ -114,7 +114,7 @@ const (
 	reportSynopsis    = "Store what a host says that it runs and serves."
 	reportDescription = `
 omen-agent writes its report when it has changed. The policy of the host must allow update
-on this path. A report has at most 4 KiB, replaces the previous one, and is shown with the
+on this path. A report has at most 8 KiB, replaces the previous one, and is shown with the
 host. It is the host's own word: it gives no rights, and no login depends on it.
 `
 )

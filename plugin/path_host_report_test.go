@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package plugin
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	hostreport "funlab.casa/omen/attest/report"
+)
+
+func TestReportHelpStatesTheSizeLimit(t *testing.T) {
+	if want := fmt.Sprintf("at most %d KiB", hostreport.MaxSize>>10); !strings.Contains(reportDescription, want) {
+		t.Errorf("the help lacks %q:%s", want, reportDescription)
+	}
+}
