@@ -34,7 +34,7 @@ func (c *auditCommand) Run(j *job) error {
 		return err
 	}
 	bao := openbao.Open(j.ctx)
-	found := admin.Audit(bao, file.Common)
+	found := admin.AuditFleet(bao, file.Common)
 	if err := report(j, bao, found, auditText); err != nil {
 		return err
 	}

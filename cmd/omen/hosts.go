@@ -33,6 +33,9 @@ const manyHosts = 1000
 // Run lists hosts.
 func (c *hostsCommand) Run(j *job, bao *openbao.Client) error {
 	hosts, now := admin.Hosts(bao, admin.Query{Names: c.Names, States: c.State, Unseen: time.Duration(c.Unseen)}), time.Now()
+	if err := c.checkPKI(j, bao, hosts); err != nil {
+		return err
+	}
 	if c.Ends || c.Problems || c.EndsWithin > 0 || len(hosts) <= manyHosts {
 		admin.Certify(bao, hosts)
 	} else {
@@ -49,6 +52,23 @@ func (c *hostsCommand) Run(j *job, bao *openbao.Client) error {
 		return problems(j, bao, hosts, now)
 	}
 	return report(j, bao, hosts, func(w io.Writer, hosts []*admin.Host) { hostsText(w, hosts, now) })
+}
+
+// checkPKI handles PKI mounts that cannot be read. A plain list gets a warning. A filter on
+// certificates fails, because its empty result would be taken for an all-clear.
+func (c *hostsCommand) checkPKI(j *job, bao *openbao.Client, hosts []*admin.Host) error {
+	if len(hosts) == 0 {
+		return nil
+	}
+	err := bao.CheckPKI()
+	if err == nil {
+		return nil
+	}
+	if c.Problems || c.EndsWithin > 0 {
+		return fmt.Errorf("cannot check certificates: %w", err)
+	}
+	plain.Fprintf(j.stderr, "omen: certificates may be missing from this list: %s\n", err)
+	return nil
 }
 
 // problems prints the hosts that need a person.

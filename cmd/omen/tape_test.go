@@ -144,7 +144,7 @@ func (p *tape) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if p.bent == nil {
 		p.answers[request], p.last = append(p.answers[request], p.forward(r)), request
 	}
-	a := answer{http.StatusNotFound, map[string]any{}}
+	a := answer{http.StatusNotFound, map[string]any{"errors": []any{}}}
 	if all := p.answers[request]; len(all) > 0 {
 		a = all[min(p.asked[request], len(all)-1)]
 	}

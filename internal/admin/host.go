@@ -34,7 +34,7 @@ func noHost(names ...string) error {
 func Expand(bao *openbao.Client, words []string) (names []string) {
 	for _, word := range words {
 		var hosts []*Host
-		if strings.ContainsAny(word, "*?[") {
+		if isPattern(word) {
 			try := bao.Try()
 			if hosts = Hosts(try, Query{Names: []string{word}}); len(words) == 1 || !openbao.Denied(try.Err()) {
 				bao.Fail(try.Err())
@@ -48,6 +48,19 @@ func Expand(bao *openbao.Client, words []string) (names []string) {
 		}
 	}
 	return names
+}
+
+func isPattern(word string) bool { return strings.ContainsAny(word, "*?[") }
+
+// checkExpanded returns an error if a name is a pattern that [Expand] has left because the token may
+// not list hosts. Such a pattern must not be reported as matching no host.
+func checkExpanded(bao *openbao.Client, name string) error {
+	if !isPattern(name) {
+		return nil
+	}
+	try := bao.Try()
+	try.Hosts()
+	return try.Err()
 }
 
 // enrolled reads a host, which must exist.
@@ -105,8 +118,14 @@ func Describe(bao *openbao.Client, name string) *Detail {
 	d := &Detail{Host: Host{Host: h}, Boots: bao.Boots(name), Alarms: bao.Alarms(h)}
 	Certify(bao, []*Host{&d.Host})
 	d.Next = d.next(bao.Auth)
+	if err := bao.CheckPKI(); err != nil {
+		d.Next = slices.DeleteFunc(d.Next, func(advice string) bool { return advice == noCertificateAdvice })
+		d.Next = append(d.Next, "certificates may be missing here: "+err.Error())
+	}
 	return d
 }
+
+const noCertificateAdvice = "it may not have any certificate: add its programs to fleet.toml, then run omen apply"
 
 // next says what an operator may want to do: the first that fits.
 func (d *Detail) next(auth string) []string {
@@ -123,7 +142,7 @@ func (d *Detail) next(auth string) []string {
 		return []string{"on the host: omen-agent renew", "if its TPM was replaced: " + plain.Command("omen", "replace", d.Name, "TPM_ID")}
 	}
 	if c := d.FirstToEnd(); c == nil {
-		return []string{"it may not have any certificate: add its programs to fleet.toml, then run omen apply"}
+		return []string{noCertificateAdvice}
 	} else if !c.Live() {
 		return []string{fmt.Sprintf("on the host, find out why there is no %s: omen-agent status", c.Name)}
 	}

@@ -31,7 +31,7 @@ func TestPlace(t *testing.T) {
 // The line names an address that answers; the only one is named untested, since a slow link is
 // no reason to refuse it.
 func TestAnswering(t *testing.T) {
-	up := httptest.NewTLSServer(http.NotFoundHandler())
+	up := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer up.Close()
 	down := httptest.NewTLSServer(http.NotFoundHandler())
 	down.Close()

@@ -30,6 +30,7 @@ func (h *Host) Problems(now time.Time, short func(time.Duration) string) (proble
 		return problems
 	}
 	add(!h.LastSeen.IsZero() && now.Sub(h.LastSeen) > h.shortestLife()*2/3+day, "not seen for %s", short(now.Sub(h.LastSeen)))
+	add(h.reportsWithoutRoles(), "reports certificates, but has no PKI role that this token can see")
 	_, failing := h.Reported().Alarm("renewal")
 	for _, c := range h.Certificates {
 		left := c.Ends.Sub(now)
@@ -43,6 +44,13 @@ func (h *Host) Problems(now time.Time, short func(time.Duration) string) (proble
 		add(a.Level != "info", "%s: alarm %s for %s", a.Level, a.Kind, short(now.Sub(a.Since)))
 	}
 	return problems
+}
+
+// reportsWithoutRoles reports whether a host that has joined reports certificates although none of
+// its PKI roles was found. A host that was set up by hand may use roles with other names.
+func (h *Host) reportsWithoutRoles() bool {
+	r := h.Reported()
+	return len(h.Certificates) == 0 && r != nil && r.Document != "" && len(r.Certificates) > 0
 }
 
 // shortestLife returns the shortest lifetime of the host's certificates, a day if no role has one.

@@ -39,8 +39,13 @@ func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 			}
 		}
 	}
-	if len(bao.PKI) == 0 {
-		r.Missing = append(r.Missing, "any certificate: this token may use no PKI mount")
+	if err := bao.CheckPKI(); err != nil { // the other mounts are still worth revoking in
+		r.Missing = append(r.Missing, "certificates that cannot be listed: "+err.Error())
+	}
+	for _, h := range hosts {
+		if h.reportsWithoutRoles() {
+			r.Missing = append(r.Missing, "the certificates that "+h.Name+" reports: it has no PKI role that this token can see")
+		}
 	}
 	for _, mount := range mounts {
 		r.plan(p, all, mount, names)

@@ -65,8 +65,12 @@ func Enable(bao *openbao.Client, names ...string) *Plan {
 // setState adds the step that changes the state of a host, and returns it. It also tries a host
 // whose record it cannot read. For a host that does not exist it adds a failing step and returns nil.
 func (p *Plan) setState(name, action, effect string) *Step {
+	if err := checkExpanded(p.bao, name); err != nil {
+		p.impossible(name+" "+effect, err)
+		return nil
+	}
 	try := p.bao.Try()
-	if attest.CheckHostName(name) != nil || try.Host(name).State == "" && try.Err() == nil {
+	if try.Host(name).State == "" && try.Err() == nil {
 		p.impossible(name+" "+effect, noHost(name))
 		return nil
 	}
@@ -76,6 +80,12 @@ func (p *Plan) setState(name, action, effect string) *Step {
 // Remove takes hosts out of OpenBao. Some may be gone already, as after an interruption.
 func Remove(bao *openbao.Client, names ...string) *Plan {
 	p := &Plan{bao: bao, lock: bao.Lock(), again: func(bao *openbao.Client) *Plan { return Remove(bao, names...) }}
+	for _, name := range names {
+		bao.Fail(checkExpanded(bao, name))
+	}
+	if err := bao.CheckPKI(); err != nil {
+		p.note("PKI roles may be left behind: %v", err)
+	}
 	hosts := openbao.Each(names, bao.Host)
 	roles, bans := bao.RolesOf(hosts), sync.OnceValue(bao.Bans)
 	for _, h := range hosts {

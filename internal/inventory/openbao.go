@@ -19,6 +19,9 @@ import (
 // OpenBao finds the hosts that an OpenBao knows, and the names that each may have.
 func OpenBao(bao *openbao.Client, wish Wish) *Found {
 	f, hosts := &Found{Servers: Servers(bao)}, bao.Hosts()
+	if len(hosts) > 0 { // a file without some of their programs would have omen apply --prune delete those
+		bao.Fail(bao.CheckPKI())
+	}
 	named := bao.RolesOf(hosts)
 	policies := openbao.Each(hosts, func(h openbao.Host) openbao.Rules { return bao.Policy(attest.HostPolicy(h.Name)) })
 	for i, known := range hosts {

@@ -28,6 +28,7 @@ type Client struct {
 	Accessor string   // its name in identities
 	Plugin   string   // the version that it runs
 	PKI      []string // sorted
+	mounts   []string // all that the token may see, with a final slash; each of them must respond
 
 	api  *api.Client
 	ctx  context.Context
@@ -107,8 +108,19 @@ func (c *Client) Read(path string) map[string]any { return c.get("read", path, n
 
 func (c *Client) get(verb Verb, path string, query url.Values) api.Secret {
 	return c.request(verb, path, func(l *api.Logical) (*api.Secret, error) {
-		return l.ReadWithDataWithContext(c.ctx, path, query)
+		ctx, cancel := c.withTimeout() // raw reads do not apply it themselves
+		defer cancel()
+		response, err := l.ReadRawWithDataWithContext(ctx, path, query)
+		return c.parseRead(path, response, err)
 	})
+}
+
+// withTimeout returns the context for one request, which expires after BAO_CLIENT_TIMEOUT or the default.
+func (c *Client) withTimeout() (context.Context, context.CancelFunc) {
+	if timeout := c.api.ClientTimeout(); timeout > 0 {
+		return context.WithTimeout(c.ctx, timeout)
+	}
+	return context.WithCancel(c.ctx)
 }
 
 // Get returns the record at a path, or the zero value if there is none.

@@ -50,6 +50,10 @@ func hintFor(verb, path string, err error) string {
 		return "name the CA of OpenBao's certificate in BAO_CACERT"
 	case errors.As(err, new(x509.HostnameError)):
 		return "set BAO_ADDR to a name that is in the certificate of OpenBao"
+	case NotLoaded(err):
+		return "OpenBao has not loaded the plugin of this mount, so no host can log in. Find out why: omen audit"
+	case notFound(err, unsupportedPath):
+		return "check that OpenBao and its plugin are as new as omen"
 	case Denied(err):
 		if verb == "list" {
 			path += "/" // as policies see it

@@ -63,6 +63,7 @@ func Open(ctx context.Context) *Client {
 	}
 	method := mounts.Auth[name+"/"]
 	c.Auth, c.Accessor, c.Plugin, c.PKI = "auth/"+name, method.Accessor, method.RunningVersion, mounts.Secret.Of("pki")
+	c.mounts = append(slices.Collect(maps.Keys(mounts.Secret)), c.Auth+"/")
 	return c
 }
 
@@ -75,8 +76,15 @@ type Lock struct {
 
 func (c *Client) fleetPath() string { return c.Auth + "/fleet" }
 
-// Lock reads the fleet's lock. It returns nil for a plugin older than v0.2.0.
-func (c *Client) Lock() *Lock { return Get[*Lock](c, c.fleetPath()) }
+// Lock reads the fleet's lock. It returns nil for a plugin older than v0.2.0, which has no such path.
+func (c *Client) Lock() *Lock {
+	try := c.Try()
+	lock := Get[*Lock](try, c.fleetPath())
+	if !notFound(try.Err(), unsupportedPath) {
+		c.Fail(try.Err())
+	}
+	return lock
+}
 
 // Fleet is the current join document, with the revision at which it was read.
 type Fleet struct {

@@ -79,8 +79,13 @@ func (h Host) Seen() bool { return !h.LastSeen.IsZero() || h.AKName != "" }
 // HostPath returns the path of a host's record.
 func (c *Client) HostPath(name string) string { return c.Auth + "/host/" + name }
 
-// Host reads one host.
-func (c *Client) Host(name string) Host { return c.host(name, c.Read(c.HostPath(name))) }
+// Host reads one host. The State of the result is empty if the host does not exist.
+func (c *Client) Host(name string) Host {
+	if attest.CheckHostName(name) != nil { // the plugin has no path for such a name
+		return Host{Name: name}
+	}
+	return c.host(name, c.Read(c.HostPath(name)))
+}
 
 // Hosts reads all hosts, sorted by name.
 func (c *Client) Hosts() (hosts []Host) {

@@ -42,13 +42,17 @@ const maxAnswer = 64 << 20
 // bounded is a transport that cuts off endless answers.
 type bounded struct{ http.RoundTripper }
 
-// RoundTrip bounds the body of the answer.
+// RoundTrip limits the size of the response body, and refuses a 404 that is not OpenBao's.
 func (b bounded) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := b.RoundTripper.RoundTrip(request)
-	if err == nil {
-		response.Body = http.MaxBytesReader(nil, response.Body, maxAnswer)
+	if err != nil {
+		return nil, err
 	}
-	return response, err
+	response.Body = http.MaxBytesReader(nil, response.Body, maxAnswer)
+	if err := checkNotFound(response); err != nil {
+		return nil, err
+	}
+	return response, nil
 }
 
 // repeats reports whether to send a request again. Only a rate limit is waited for before the first

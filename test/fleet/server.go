@@ -21,6 +21,7 @@ const version = "v0.2.0"
 type Server struct {
 	cluster *cluster.Cluster
 	vendor  *attacker.Vendor // of all TPMs
+	plugin  cluster.Plugin
 	dir     string
 }
 
@@ -49,12 +50,12 @@ func Start(ctx context.Context) (s *Server, err error) {
 	if s.dir, err = os.MkdirTemp("", "omen-fleet-"); err != nil {
 		return nil, err
 	}
-	plugin, err := cluster.BuildPlugin(ctx, s.dir, version)
+	s.plugin, err = cluster.BuildPlugin(ctx, s.dir, version)
 	if err != nil {
 		removeErr := os.RemoveAll(s.dir)
 		return nil, errors.Join(err, removeErr)
 	}
-	s.cluster, err = cluster.Start(ctx, cluster.Config{Nodes: 1, Multiplier: 2, Plugins: []cluster.Plugin{plugin}})
+	s.cluster, err = cluster.Start(ctx, cluster.Config{Nodes: 1, Multiplier: 2, Plugins: []cluster.Plugin{s.plugin}})
 	if err != nil {
 		removeErr := os.RemoveAll(s.dir)
 		return nil, errors.Join(err, removeErr)
