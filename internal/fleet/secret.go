@@ -77,9 +77,20 @@ func (c *comparison) checkSecrets() {
 			case c.observed.Values[from] && c.observed.lacks(to):
 				c.add(h.line("was"), plain.Command("bao", "kv", "get", "-format=json", "-field=data", "kv/"+from)+" | "+plain.Command("bao", "kv", "put", "kv/"+to, "-"),
 					"%s would lose the secret %s: copy it to the new name first", h.Name, name)
+			case c.observed.mayLose(h, name):
+				c.add(h.line("was"), "log in with a token that may read kv/subkeys/hosts/*, which reveals no values",
+					"cannot tell whether %s would lose the secret %s by its new name", h.Name, name)
 			}
 		}
 	}
+}
+
+// mayLose reports whether a host is about to be renamed, and the token may not check that its own
+// secret has been copied to the new name. The host deletes a secret that has no value.
+func (o *Observed) mayLose(h *Host, secret string) bool {
+	_, oldExists := o.Hosts[h.Was]
+	_, newExists := o.Hosts[h.Name]
+	return oldExists && !newExists && !o.lacks(OwnSecret(h.Was, secret)) && !o.Values[OwnSecret(h.Name, secret)]
 }
 
 // compareValues names the secrets that have no value, or that the host has not got. The report may be nil.

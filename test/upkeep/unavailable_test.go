@@ -132,6 +132,22 @@ func TestUnmountedDuringCommandIsAnError(t *testing.T) {
 	}
 }
 
+func TestRenameIsRefusedIfSecretsCannotBeChecked(t *testing.T) {
+	f := server.New(t)
+	f.Ready()
+	f.Write("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
+	host := "]\ntpm = \"" + string(f.Host("web").ID) + "\"\nnginx = \"web.example.test\"\nsecrets = [\"restic\"]\n"
+	f.Write("sys/policies/acl/no-kv", map[string]any{"policy": `path "*" { capabilities = ["create", "read", "update", "patch", "delete", "list"] }
+		path "kv/*" { capabilities = ["deny"] }`})
+	renamed := fleetFile(t, "[host.www"+host+"was = \"web\"\n")
+	t.Run("without access to kv", func(t *testing.T) {
+		t.Setenv("BAO_TOKEN", f.Token("no-kv"))
+		types(t, "", "apply", "-y", "-f", fleetFile(t, "[host.web"+host)).ends(0)
+		types(t, "", "apply", "-y", "-f", renamed).ends(2, "cannot tell whether www would lose the secret restic")
+	})
+	types(t, "", "apply", "-y", "-f", renamed).ends(0)
+}
+
 func TestPatternThatCannotBeExpandedIsNotReportedAsMissing(t *testing.T) {
 	f := server.New(t)
 	f.Enrol("web1", "nginx", "web1.example.test")
