@@ -157,8 +157,9 @@ func (r *unsealRun) plan() (cases []unsealFault) {
 	return cases
 }
 
-// inject runs the scenario with a fault. It repeats the run if the fault hits another call, since
-// the number of writes with which the Go runtime wakes itself depends on timing.
+// inject runs the scenario with a fault. strace counts calls by name, and the number of writes with
+// which the Go runtime wakes itself depends on timing. If the fault hits another write, inject
+// corrects the count and repeats the run.
 func (r *unsealRun) inject(f unsealFault) (root string, outcome result, calls []call) {
 	r.t.Helper()
 	if f.systemctl > 0 {
@@ -172,13 +173,22 @@ func (r *unsealRun) inject(f unsealFault) (root string, outcome result, calls []
 	if f.errno != "" {
 		action = "error=" + f.errno
 	}
-	options := []string{"-e", fmt.Sprintf("inject=%s:%s:when=%d", f.call.name, action, f.call.ordinal)}
-	for range 30 {
-		root, outcome, calls = r.trace(nil, options...)
-		if slices.ContainsFunc(calls, func(c call) bool {
-			return c.name == f.call.name && c.ordinal == f.call.ordinal && unsealTarget(c) == unsealTarget(f.call)
-		}) {
+	ordinal := f.call.ordinal
+	for range 100 {
+		root, outcome, calls = r.trace(nil, "-e", fmt.Sprintf("inject=%s:%s:when=%d", f.call.name, action, ordinal))
+		same := slices.DeleteFunc(slices.Clone(calls), func(c call) bool {
+			return c.name != f.call.name || unsealTarget(c) != unsealTarget(f.call)
+		})
+		if slices.ContainsFunc(same, func(c call) bool { return c.ordinal == ordinal }) {
 			return root, outcome, calls
+		}
+		if f.call.name != "write" {
+			break
+		}
+		if len(same) > 0 { // each file is written once
+			ordinal = same[0].ordinal
+		} else {
+			ordinal++
 		}
 	}
 	r.t.Fatalf("%v: the call was not made", f)
