@@ -44,6 +44,7 @@ func TestAutoUnseal(t *testing.T) {
 	s := newBaoServer(t)
 	s.begin()
 	s.starts()
+	s.impostor()
 	s.mistakes()
 	s.doesNotStart()
 	s.rotation()
@@ -127,6 +128,23 @@ func (s *baoServer) starts() {
 		s.T.Errorf("an upgrade says: %s", said)
 	}
 	s.wantSealed()
+	s.restart()
+	s.wantOpen()
+}
+
+// impostor runs a second OpenBao at the port, with the same user, key and data, in another unit.
+// OpenBao's own unit counts as active meanwhile, as one with Type=simple does before it listens.
+func (s *baoServer) impostor() {
+	s.T.Log("another unit at OpenBao's port")
+	const dropIn = "/run/systemd/system/secrets.service.d"
+	s.types(`systemctl stop secrets; mkdir -p ` + dropIn + `
+		printf '[Service]\nType=simple\nExecStart=\nExecStart=/usr/bin/sleep 600\n' >` + dropIn + `/idle.conf; systemctl daemon-reload
+		systemd-run --unit impostor --uid openbao --service-type notify /usr/bin/bao server -config=/etc/openbao/openbao.hcl`)
+	s.restart()
+	s.Await(autoUnseal, "does not belong to secrets.service")
+	s.wantSealed()
+	s.says("bao status || true", "0/2")
+	s.types("systemctl stop impostor secrets; rm -r " + dropIn + "; systemctl daemon-reload")
 	s.restart()
 	s.wantOpen()
 }
