@@ -66,6 +66,12 @@ func (o owner) owns(peer peerSocket) (bool, error) {
 		return false, err
 	}
 	if len(groups) == 0 {
+		// Without systemd there are no units to compare. Root is then the only safe owner: it can
+		// unseal the shares with the TPM anyway.
+		_, err := os.Stat(filepath.Join(hierarchy, "system.slice"))
+		if errors.Is(err, fs.ErrNotExist) && peer.uid == 0 {
+			return true, nil
+		}
 		return false, fmt.Errorf("the unit has no cgroup in %s", hierarchy)
 	}
 	for _, group := range groups {

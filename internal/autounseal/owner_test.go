@@ -185,3 +185,17 @@ func TestListenerIsNotMistakenForThePeer(t *testing.T) {
 		t.Errorf("found %+v, %v", peer, err)
 	}
 }
+
+func TestOnlyRootIsTrustedWithoutSystemd(t *testing.T) {
+	unit := owner{root: t.TempDir(), unit: "openbao.service"}
+	if owns, err := unit.owns(peerSocket{uid: 0}); !owns {
+		t.Errorf("without systemd, root's listener is refused: %v", err)
+	}
+	if owns, _ := unit.owns(peerSocket{uid: 65534}); owns {
+		t.Error("without systemd, another user's listener is accepted")
+	}
+	check(t, os.MkdirAll(filepath.Join(unit.root, cgroupMount, "systemd/system.slice"), 0o755))
+	if owns, _ := unit.owns(peerSocket{uid: 0}); owns {
+		t.Error("with systemd, root's listener is accepted although the unit does not run")
+	}
+}
