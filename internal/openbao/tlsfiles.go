@@ -14,12 +14,13 @@ import (
 const maxTLSFile = 16 << 20
 
 // checkTLSFiles refuses oversized certificate and key files, because OpenBao's client library
-// reads them without a limit. Files that cannot be read are left for the library to report.
+// reads them without a limit. Files that cannot be read are left for the library to report. A pipe
+// is allowed, so that a script can pass a key without writing it to disk.
 func checkTLSFiles() error {
 	for _, variable := range []string{api.EnvVaultCACert, api.EnvVaultCAPath, api.EnvVaultClientCert, api.EnvVaultClientKey} {
 		for _, path := range filesBelow(api.ReadBaoVariable(variable)) {
 			info, err := os.Stat(path)
-			if err == nil && !info.IsDir() && (!info.Mode().IsRegular() || info.Size() > maxTLSFile) {
+			if err == nil && (info.Mode()&fs.ModeDevice != 0 || info.Size() > maxTLSFile) {
 				return fmt.Errorf("%s: %s is not a regular file of at most %d MiB", variable, path, maxTLSFile>>20)
 			}
 		}
