@@ -41,26 +41,35 @@ type storeRecord struct {
 	Failure string   `json:"failure,omitempty"`
 	Remedy  string   `json:"remedy,omitempty"`
 
-	path string
+	path    string
+	readErr error // why the file could not be read; it may list pending changes, so it must not be replaced
 }
 
 func readStoreRecord(stateDir string) *storeRecord {
 	r := new(storeRecord)
 	path := filepath.Join(stateDir, storeRecordName)
-	_ = readJSON(path, r) // the store itself says which roots it has
+	if err := readJSON(path, r); isUnreadable(err) { // a corrupt record is replaced
+		r.readErr = err
+	}
 	r.path = path
 	return r
 }
 
 // Pending implements truststore.Journal. It reads again, since another process may have had the lock.
 func (r *storeRecord) Pending() []string {
-	r.Changed = readStoreRecord(filepath.Dir(r.path)).Changed
+	stored := readStoreRecord(filepath.Dir(r.path))
+	r.Changed = stored.Changed
+	r.readErr = stored.readErr
 	return r.Changed
 }
 
 // Note implements truststore.Journal.
 func (r *storeRecord) Note(pending []string) error {
-	if r.Changed = pending; r.Profile == "" && r.Failure == "" && len(pending) == 0 {
+	if r.readErr != nil {
+		return r.readErr
+	}
+	r.Changed = pending
+	if r.Profile == "" && r.Failure == "" && len(pending) == 0 {
 		return beneath.IgnoreAbsent(os.Remove(r.path))
 	}
 	text, err := json.Marshal(r)
@@ -80,7 +89,8 @@ func (r *storeRecord) apply(ctx context.Context, store truststore.Store, profile
 	if err != nil {
 		r.Failure, r.Remedy = err.Error(), remedy.Of(err)
 	}
-	return errors.Join(err, r.Note(r.Pending()))
+	noteErr := r.Note(r.Pending()) // also after a failure, which the record reports to later commands
+	return errors.Join(err, noteErr)
 }
 
 func (a *Agent) store() truststore.Store {
@@ -156,10 +166,33 @@ func (a *Agent) addStore(s *State) {
 	profile := a.trustProfile(record)
 	wanted, refused := a.storeRoots(profile)
 	s.SystemRoots = a.systemRoots()
-	s.store = &storeState{Store: a.store(), profile: profile, err: cmp.Or(refused, record.compare(wanted, s.SystemRoots))}
+	unreadable := checkReadable(a.store(), record)
+	differs := record.compare(wanted, s.SystemRoots)
+	s.store = &storeState{Store: a.store(), profile: profile, err: cmp.Or(unreadable, refused, differs)}
 	if err := s.store.err; err != nil {
 		s.raise(AlarmMissing, alarm.Warning, program.Trust, fmt.Sprintf("%v; %s", err, remedy.Of(err)))
 	}
+}
+
+// checkReadable returns an error if the agent's roots in the store, or their record, cannot be read.
+func checkReadable(store truststore.Store, r *storeRecord) error {
+	_, err := store.Roots()
+	if err = cmp.Or(err, r.readErr); err != nil {
+		return remedy.Errorf("check the disk, and the permissions of that file", "cannot check the system trust store: %w", err)
+	}
+	return nil
+}
+
+// checkStoreEmpty returns an error unless the system trust store is known to have no root of the agent.
+func (a *Agent) checkStoreEmpty() error {
+	record := readStoreRecord(a.tpm.StateDir)
+	if err := checkReadable(a.store(), record); err != nil {
+		return err
+	}
+	if len(a.systemRoots())+len(record.Changed) > 0 {
+		return remedy.Errorf("omen-agent uninstall, then omen-agent forget", "the system's trust store has roots of omen-agent")
+	}
+	return nil
 }
 
 // compare returns an error unless the store has exactly the wanted roots.
@@ -202,13 +235,16 @@ func EmptyStore(ctx context.Context, store truststore.Store) ([]string, error) {
 }
 
 func emptyStore(ctx context.Context, store truststore.Store, stateDir string) (files []string, err error) {
-	roots, _ := store.Roots() // apply has the same error
+	roots, rootsErr := store.Roots()
 	for _, root := range roots {
 		files = append(files, store.File(root))
 	}
 	record := readStoreRecord(stateDir)
-	if _, err := os.Lstat(record.path); err != nil && len(files) == 0 {
-		return nil, nil //nolint:nilerr // the store was never used
+	if !mayExist(record.path) && rootsErr == nil && len(files) == 0 {
+		return nil, nil // the store was never used
 	}
-	return files, record.apply(ctx, store, "", nil)
+	if err := record.apply(ctx, store, "", nil); err != nil {
+		return nil, err // callers report the returned files as removed
+	}
+	return files, nil
 }

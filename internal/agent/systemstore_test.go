@@ -91,3 +91,25 @@ func TestSystemStore(t *testing.T) {
 		t.Error("the record is left")
 	}
 }
+
+// The record lists a removed root until the bundle is rebuilt without it.
+func TestUnreadableStoreRecordIsNoAllClear(t *testing.T) {
+	d, h := newDynasty(t)
+	command := filepath.Join(h.root(), "usr/sbin/update-ca-certificates")
+	place(t, command, "#!/bin/sh\n")
+	succeeds(t, os.Chmod(command, 0o755))
+	place(t, filepath.Join(h.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
+	h.config = h.trusting("trust-any-name")
+	h.stores("", d.roots[0])
+
+	record := filepath.Join(h.tpm.StateDir, storeRecordName)
+	succeeds(t, os.Remove(record))
+	succeeds(t, os.Symlink(storeRecordName, record)) // opening it fails with ELOOP
+	h.stores("cannot check the system trust store", d.roots[0])
+	if removed, err := emptyStore(t.Context(), h.store(), h.tpm.StateDir); err == nil || len(removed) > 0 {
+		t.Errorf("emptyStore reports %q as removed: %v", removed, err)
+	}
+	if _, err := h.Forget(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot check") {
+		t.Errorf("forget: %v", err)
+	}
+}

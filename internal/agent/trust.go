@@ -8,10 +8,8 @@ import (
 	"crypto/x509"
 	"errors"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keypair"
@@ -176,7 +174,7 @@ func (a *Agent) successions() []*succession {
 func (a *Agent) readSuccessions() ([]*succession, error) {
 	var all []*succession
 	err := readJSON(filepath.Join(a.tpm.StateDir, successionsName), &all)
-	if _, ok := errors.AsType[syscall.Errno](err); ok {
+	if isUnreadable(err) {
 		return nil, err
 	}
 	if err != nil {
@@ -247,8 +245,7 @@ const storeRecordName = "system-store"
 
 // usesStore reports that this host adds roots to the system's trust store, or has yet to remove them.
 func (a *Agent) usesStore() bool {
-	_, err := os.Lstat(filepath.Join(a.tpm.StateDir, storeRecordName))
-	return !errors.Is(err, os.ErrNotExist) || a.config.SystemTrust() != ""
+	return mayExist(filepath.Join(a.tpm.StateDir, storeRecordName)) || a.config.SystemTrust() != ""
 }
 
 // renewStore follows a renewal, and cannot stop it. A command gets the error. The daemon has an

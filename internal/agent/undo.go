@@ -131,10 +131,10 @@ type Forgotten struct {
 // Forget removes the attestation key from the TPM, and the state folder. It refuses while a set is
 // installed, whose sealed keys would be lost. OpenBao keeps its record of this host.
 func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
-	orphans, err := a.orphans()
-	if len(a.systemRoots()) > 0 {
-		err = remedy.Errorf("omen-agent uninstall, then omen-agent forget", "the system's trust store has roots of omen-agent")
+	if err := a.checkStoreEmpty(); err != nil {
+		return nil, at(StepInstall, "", err)
 	}
+	orphans, err := a.orphans()
 	if err != nil {
 		return nil, at(StepInstall, "", err)
 	}
