@@ -39,7 +39,10 @@ func (c *caShowCommand) Run(j *job, bao *openbao.Client) error {
 		})
 	}
 	all := admin.CAs(bao)
-	return cmp.Or(report(j, bao, all, authoritiesText), differs(all.Unknown()))
+	if err := report(j, bao, all, authoritiesText); err != nil {
+		return err
+	}
+	return differs(all.Unknown())
 }
 
 func authoritiesText(w io.Writer, a admin.Authorities) {

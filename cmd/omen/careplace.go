@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"io"
 	"time"
 
@@ -52,7 +51,10 @@ func (c *caReplaceCommand) Run(j *job, bao *openbao.Client) error {
 			p.Next = admin.ReplaceCA(bao, choice)
 		}
 	}
-	return cmp.Or(report(j, bao, p, progressText), differs(!p.Finished))
+	if err := report(j, bao, p, progressText); err != nil {
+		return err
+	}
+	return differs(!p.Finished)
 }
 
 func progressText(w io.Writer, p progress) {
