@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package deps holds the rules about who may import whom, as a test. It has no
-// code of its own and nothing imports it.
+// Package deps tests rules that apply to the whole product: which package may import which, and
+// that no step hides in an argument of errors.Join or cmp.Or. It has no code of its own.
 package deps
