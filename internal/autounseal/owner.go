@@ -130,7 +130,7 @@ func unitCgroups(slice, unit string) (groups []string, err error) {
 
 // subtree returns a directory and all directories below it.
 func subtree(top string) (dirs []string, err error) {
-	err = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
+	err = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error { //nolint:gosec // top is a directory of the cgroup file system
 		if err == nil && entry.IsDir() {
 			dirs = append(dirs, path)
 		}
