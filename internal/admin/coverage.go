@@ -19,7 +19,7 @@ func AuditFleet(bao *openbao.Client, common func(name string) bool) Findings {
 		return auditWithoutPlugin(bao, common)
 	}
 	bao.Fail(try.Err())
-	if err := bao.CheckPKI(); err != nil {
+	if err := bao.CheckPKI(); err != nil && !openbao.NotLoaded(err) { // that is a finding about the plugin
 		found.Findings = append(found.Findings, Finding{Kind: KindAuthority, Text: err.Error(), Remedy: remedy.Of(err)})
 	}
 	return found

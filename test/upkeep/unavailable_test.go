@@ -45,7 +45,7 @@ func TestCommandsFailWhilePluginIsNotLoaded(t *testing.T) {
 	if f.Read(fleet.PKI+"/roles/web.nginx") == nil || f.Read("sys/policies/acl/omen-host-web") == nil {
 		t.Error("the role or the policy of the host was deleted")
 	}
-	types(t, "", "audit").ends(10, "no host can log in while it is the active node", "note: the hosts were not checked")
+	types(t, "", "audit").ends(10, "no host can log in while it is the active node", "note: .* (not checked|skipped), because .* the plugin")
 
 	// omen init uses such a client, and must get far enough to repair the plugin.
 	bao := openbao.Connect(t.Context())
@@ -57,7 +57,7 @@ func TestCommandsFailWhilePluginIsNotLoaded(t *testing.T) {
 	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
 	types(t, "", "hosts", "--problems").ends(3, "has not loaded the plugin")
 	t.Setenv("BAO_TOKEN", f.Token("omen-operator"))
-	types(t, "", "audit").ends(10, "OpenBao has not loaded the plugin of auth/tpm")
+	types(t, "", "audit").ends(10, "the plugin of auth/tpm")
 }
 
 func TestCommandsFailInWrongNamespace(t *testing.T) {
