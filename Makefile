@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 GO      ?= go
-VERSION ?= v0.2.0
+# A release names its version: make packages VERSION=v0.3.0. Other builds derive one from git.
+ifndef VERSION
+override VERSION := $(or $(shell tools/version.sh),$(error cannot derive a version from git: set VERSION))
+endif
 LDFLAGS  = -s -w -X main.version=$(VERSION) -X funlab.casa/omen/plugin.Version=$(VERSION)
-BUILD    = CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)'
+BUILD    = CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags '$(LDFLAGS)'
 TOOL     = $(GO) tool -modfile=tools/go.mod
 FUZZTIME ?= 20s
 # Only the command line sets it: a KEY in the environment may be another program's secret.
@@ -50,6 +53,7 @@ test-long: servers build packages ## what takes longer: a real systemd, leaders 
 	@$(BUILD) -o bin/ ./test/standin ./test/soak/soaker
 	@test/setup/debian-root.sh >/dev/null
 	@$(if $(VM),test/setup/confined-disk.sh >/dev/null)
+	@for commit in e329787 9b9d1d4; do test/setup/released-packages.sh $$commit >/dev/null || exit; done
 	@test/long.sh
 	@cd tools && go test -trimpath -race -count=1 -timeout 45m ./...
 	@cd bench && go test -trimpath -count=1 ./...

@@ -72,6 +72,7 @@ type bench struct {
 	short   bool
 	data    string // where servers keep their data
 	tools   world.Tools
+	version string // of the programs in bin/
 	dir     string // of programs built for this run
 	figures map[string]float64
 	remarks []string // what was measured beside the figures
@@ -83,6 +84,9 @@ func newBench(short bool, data string) (*bench, error) {
 		return nil, err
 	}
 	b := &bench{short: short, data: data, tools: tools, figures: map[string]float64{}}
+	if b.version, err = tools.Version(context.Background()); err != nil {
+		return nil, err
+	}
 	if b.dir, err = os.MkdirTemp("", "omen-bench-"); err != nil {
 		return nil, err
 	}
@@ -140,11 +144,14 @@ func (b *bench) remark(format string, args ...any) {
 
 func (b *bench) logins() logins.Options {
 	return logins.Options{
-		Plugins: logins.Plugins{TPM: b.tpm(), Null: b.null()}, Parent: b.data,
+		Plugins: logins.Plugins{TPM: b.tpm(), TPMVersion: b.version, Null: b.null()}, Parent: b.data,
 		Rounds: b.pick(27, 9), Slice: time.Duration(b.pick(1000, 500)) * time.Millisecond, Report: b.remark,
 	}
 }
 
 func (b *bench) herd() herd.Options {
-	return herd.Options{Plugin: b.tpm(), Parent: b.data, Hosts: b.pick(10_000, 1000), Part: b.pick(1000, 100), Rounds: b.pick(3, 1), Report: b.remark}
+	return herd.Options{
+		Plugin: b.tpm(), Version: b.version, Parent: b.data,
+		Hosts: b.pick(10_000, 1000), Part: b.pick(1000, 100), Rounds: b.pick(3, 1), Report: b.remark,
+	}
 }

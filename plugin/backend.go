@@ -24,9 +24,9 @@ import (
 // operationPrefix begins the OpenAPI names of all operations.
 const operationPrefix = "tpm"
 
-// Version is the version the plugin reports to OpenBao, a semantic version with
-// its v; the linker sets it for releases.
-var Version = "v0.2.0"
+// Version is the semantic version, with a leading v, that the plugin reports to OpenBao.
+// The linker or the main package replaces this default with the version of the build.
+var Version = "v0.3.0-dev"
 
 // backend is one mount of the auth method.
 type backend struct {

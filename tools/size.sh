@@ -9,8 +9,9 @@ export CGO_ENABLED=0 GOFLAGS="${GOFLAGS-} -trimpath" OMEN_BIN=$PWD/.cache/size
 
 rm -rf "$OMEN_BIN"
 mkdir -p "$OMEN_BIN/coverage"
-go build -o "$OMEN_BIN/" ./cmd/openbao-plugin-auth-tpm ./test/standin ./test/covered
-go build -o "$OMEN_BIN/" -cover ./cmd/omen-agent
+version=$(tools/version.sh)
+go build -o "$OMEN_BIN/" -ldflags "-X funlab.casa/omen/plugin.Version=$version" ./cmd/openbao-plugin-auth-tpm ./test/standin ./test/covered
+go build -o "$OMEN_BIN/" -ldflags "-X main.version=$version" -cover ./cmd/omen-agent
 "$OMEN_BIN/covered" | tar -x -C "$OMEN_BIN/coverage"
 go tool covdata textfmt -i "$OMEN_BIN/coverage" -o "$OMEN_BIN/profile"
 

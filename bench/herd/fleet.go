@@ -15,7 +15,6 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/bao"
 	"funlab.casa/omen/test/cluster"
-	"funlab.casa/omen/test/world"
 )
 
 // A fleet is all hosts and the cluster that knows them.
@@ -51,7 +50,7 @@ func newFleet(ctx context.Context, o Options) (*fleet, error) {
 		return nil, err
 	}
 	f.cluster, err = cluster.Start(ctx, cluster.Config{Parent: o.Parent, LogLevel: "warn", Multiplier: multiplier, Plugins: []cluster.Plugin{
-		{Name: "tpm", Version: world.PluginVersion, Binary: o.Plugin},
+		{Name: "tpm", Version: o.Version, Binary: o.Plugin},
 	}})
 	if err != nil {
 		return nil, err

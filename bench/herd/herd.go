@@ -14,11 +14,12 @@ import (
 
 // Options say how large a herd to make.
 type Options struct {
-	Plugin string // the tpm plugin's binary
-	Parent string // directory for the servers' data; "" is the system's for temporary files
-	Hosts  int
-	Part   int // how many of them are a small herd
-	Rounds int
+	Plugin  string // the tpm plugin's binary
+	Version string // the version that Plugin reports
+	Parent  string // directory for the servers' data; "" is the system's for temporary files
+	Hosts   int
+	Part    int // how many of them are a small herd
+	Rounds  int
 	// Report hears what was measured beside the figures.
 	Report func(format string, args ...any)
 }

@@ -9,12 +9,12 @@ import (
 	"os"
 
 	"funlab.casa/omen/test/cluster"
-	"funlab.casa/omen/test/world"
 )
 
 // Plugins are the binaries that the servers run.
 type Plugins struct {
-	TPM, Null string
+	TPM, Null  string
+	TPMVersion string // the version that TPM reports
 }
 
 // A server is a cluster with every auth method that is compared.
@@ -26,7 +26,7 @@ type server struct {
 
 func start(ctx context.Context, nodes int, o Options) (*server, error) {
 	c, err := cluster.Start(ctx, cluster.Config{Nodes: nodes, Parent: o.Parent, LogLevel: "warn", Plugins: []cluster.Plugin{
-		{Name: "tpm", Version: world.PluginVersion, Binary: o.Plugins.TPM},
+		{Name: "tpm", Version: o.Plugins.TPMVersion, Binary: o.Plugins.TPM},
 		{Name: "null", Version: "v0.1.0", Binary: o.Plugins.Null},
 	}})
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/openbao"
 )
 
-// version is set when a release is built; main asks Go where it is not.
+// version is set by the linker. Otherwise main derives it from the build information.
 var version = build.Unsaid
 
 func main() {

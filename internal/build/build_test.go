@@ -3,17 +3,47 @@
 package build
 
 import (
-	"runtime/debug"
+	"os"
+	"path/filepath"
+	"regexp"
 	"testing"
 )
 
-func TestVersion(t *testing.T) {
+func TestLinkedVersionWins(t *testing.T) {
 	if got := Version("v0.2.0"); got != "v0.2.0" {
-		t.Errorf("a release is %s", got)
+		t.Errorf("got %s, want v0.2.0", got)
 	}
-	for installed, want := range map[string]string{"v0.2.1": "v0.2.1", "v0.0.0-20261222061530-74e830d0abcd": "v0.0.0-20261222061530-74e830d0abcd", "(devel)": Unsaid, "": Unsaid} {
-		if got := of(&debug.BuildInfo{Main: debug.Module{Version: installed}}); got != want {
-			t.Errorf("built from %q it is %s", installed, got)
+}
+
+func TestModuleVersionIsConverted(t *testing.T) {
+	for module, want := range map[string]string{
+		"v0.2.1":                               "v0.2.1",
+		"v0.3.0-rc.1":                          "v0.3.0-rc.1",
+		"v0.0.0-20261222061530-74e830d0abcd":   Development + ".20261222061530.0.g74e830d",
+		"v0.2.1-0.20261222061530-74e830d0abcd": Development + ".20261222061530.0.g74e830d",
+	} {
+		if got := fromModule(module, ""); got != want {
+			t.Errorf("module version %q: got %s, want %s", module, got, want)
+		}
+	}
+}
+
+func TestBuildsWithoutCleanCommitDiffer(t *testing.T) {
+	first := filepath.Join(t.TempDir(), "first")
+	second := filepath.Join(t.TempDir(), "second")
+	for _, path := range []string{first, second} {
+		if err := os.WriteFile(path, []byte(path), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	format := regexp.MustCompile(`^` + Development + `\.\d+\.0\.\w+\.\d+\.(dirty|nogit)$`)
+	for _, module := range []string{"", "(devel)", "v0.2.1+dirty", "v0.0.0-20261222061530-74e830d0abcd+dirty"} {
+		version := fromModule(module, first)
+		if !format.MatchString(version) {
+			t.Errorf("module version %q: %s is not a development version", module, version)
+		}
+		if version == fromModule(module, second) {
+			t.Errorf("module version %q: two executables share the version %s", module, version)
 		}
 	}
 }

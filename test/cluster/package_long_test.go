@@ -106,9 +106,10 @@ func (b books) made(t *testing.T) string {
 	return path
 }
 
-// versionOf is what the program in a package says it is.
+// versionOf returns the plugin's version from the file name of its .deb or .rpm.
 func versionOf(path string) string {
-	return "v" + regexp.MustCompile(`\d+\.\d+\.\d+`).FindString(filepath.Base(path))
+	version := regexp.MustCompile(`\d+\.\d+\.\d+[^-]*`).FindString(filepath.Base(path))
+	return "v" + strings.Replace(version, "~", "-", 1)
 }
 
 // install installs a package on a node and returns what it says. The node is this machine

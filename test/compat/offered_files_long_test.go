@@ -41,7 +41,7 @@ func searched(t *testing.T) found {
 // puts on a host.
 func packaged(t *testing.T) found {
 	all := found{}
-	version := regexp.MustCompile(`\d+\.\d+\.\d+`)
+	version := regexp.MustCompile(`\d+\.\d+\.\d+([-~]?dev\.\d+\.\d+\.[a-z0-9]+(\.\d+\.(dirty|nogit))?)?`)
 	for _, file := range check(filepath.Glob("../../dist/out/*"))(t) {
 		all["file "+version.ReplaceAllString(filepath.Base(file), "VERSION")] = true
 	}

@@ -13,17 +13,24 @@ import (
 	"funlab.casa/omen/test/world"
 )
 
+// builtVersion returns the version of the programs under test.
+func builtVersion(t *testing.T) string {
+	t.Helper()
+	tools := check(world.FindTools())(t)
+	return check(tools.Version(t.Context()))(t)
+}
+
 // upgradeMount does what docs/auth-method.md says.
 func upgradeMount(ctx context.Context, t *testing.T, bao *world.OpenBao) {
 	t.Helper()
-	check(bao.Write(ctx, "sys/auth/tpm/tune", map[string]any{"plugin_version": world.PluginVersion}))(t)
+	check(bao.Write(ctx, "sys/auth/tpm/tune", map[string]any{"plugin_version": builtVersion(t)}))(t)
 	check(bao.Write(ctx, "sys/plugins/reload/backend", map[string]any{"plugin": "tpm"}))(t)
 }
 
 // records wants every record of the mount to read as it did.
 func records(ctx context.Context, t *testing.T, bao *world.OpenBao, all map[string]any) {
 	client := check(bao.Admin(ctx))(t)
-	if running := read(ctx, t, client, "sys/auth/tpm")["running_plugin_version"]; running != world.PluginVersion {
+	if running := read(ctx, t, client, "sys/auth/tpm")["running_plugin_version"]; running != builtVersion(t) {
 		t.Fatalf("the mount runs %v", running)
 	}
 	if len(all) < 200 {

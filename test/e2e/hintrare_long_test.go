@@ -106,7 +106,7 @@ func hintsForOldRoot(r *reader) {
 
 func hintsForNodeDown(r *reader) {
 	r.edits(`s,"` + world.BaoAddress + `",&\, "https://` + r.IP + `:8200",`)
-	r.doctorSees("openbao-reachable", "start OpenBao on that node").follow("bao auth list", "tpm/ tpm", world.PluginVersion)
+	r.doctorSees("openbao-reachable", "start OpenBao on that node").follow("bao auth list", "tpm/ tpm", check(r.lab.World.Tools.Version(r.ctx))(r.t))
 }
 
 // Keylime's clients have the CA of its servers, in an OpenBao that was set up by hand.

@@ -268,7 +268,7 @@ func hintsForVersion(r *reader) {
 		fmt.Fprintf(w, `{"errors":[%q]}`, attest.RefusalPrefix+string(attest.RuleSyntax))
 	})
 	r.edits("s," + world.BaoAddress + "," + other.address + ",")
-	r.doctorSees("plugin-version", "does not accept this agent's messages").follow("bao auth list", "tpm/ tpm", world.PluginVersion)
+	r.doctorSees("plugin-version", "does not accept this agent's messages").follow("bao auth list", "tpm/ tpm", check(r.lab.World.Tools.Version(r.ctx))(r.t))
 }
 
 // A new server is initialised and unsealed as the doctor says.

@@ -114,7 +114,8 @@ func newThreesome(ctx context.Context, t *testing.T) *threesome {
 	t.Cleanup(func() { must(t, s.Close()) })
 	check(story.BuildWorld(ctx, s))(t)
 	c := &threesome{Host: s.Auth, lead: newLead(t, s.Auth), ttl: 20}
-	plugin := cluster.Plugin{Name: "tpm", Version: world.PluginVersion, Binary: check(s.World.Tools.Program(world.PluginName))(t)}
+	version := check(s.World.Tools.Version(ctx))(t)
+	plugin := cluster.Plugin{Name: "tpm", Version: version, Binary: check(s.World.Tools.Program(world.PluginName))(t)}
 	var err error
 	c.Cluster, err = cluster.Start(ctx, cluster.Config{
 		Plugins: []cluster.Plugin{plugin}, Multiplier: 2,

@@ -86,9 +86,9 @@ func reinstall(bao, web4 *machine, roots string) {
 }
 
 // otherPackages makes the agent's package with an older version, and with an agent that does not run.
-const otherPackages = `dpkg-deb -R omen-agent_*.deb old && rm old/DEBIAN/md5sums && cp -a old broken &&
-sed -i 's/v0\.2\.0/v0.1.9/g' old/usr/bin/omen-agent && sed -i 's/^Version: .*/Version: 0.1.9-1/' old/DEBIAN/control &&
-printf '#!/bin/sh\nexit 1\n' >broken/usr/bin/omen-agent && dpkg-deb -Znone -b old old.deb && dpkg-deb -Znone -b broken broken.deb`
+const otherPackages = relabelled + `0.1.9 true && mv 0.1.9.deb old.deb &&
+dpkg-deb -R omen-agent_*.deb broken && rm broken/DEBIAN/md5sums &&
+printf '#!/bin/sh\nexit 1\n' >broken/usr/bin/omen-agent && dpkg-deb -Znone -b broken broken.deb`
 
 // upgrade stops at the first host that a package breaks, goes back by the hint, and renews nothing.
 func upgrade(bao *machine) {
@@ -96,11 +96,11 @@ func upgrade(bao *machine) {
 	const serials = "omen hosts --output json | grep '\"serial\"'"
 	before := bao.types(serials)
 	bao.types(otherPackages)
-	bao.says("0", "omen apply --yes db1 web4 --package old.deb", `^db1 .*omen-agent v0.2.0 → 0.1.9`)
-	bao.says("0", "omen hosts", `^web4 .* v0.1.9 `)
+	bao.says("0", "omen apply --yes db1 web4 --package old.deb", `^db1 .*omen-agent v\S+ → 0.1.9`)
+	bao.says("0", "omen hosts", `^web4 .* v0.1.9\S* `)
 	back := bao.says("1", "omen apply --yes --package broken.deb", "the new omen-agent does not run", "not upgraded, since the upgrade of", `to go back, run (omen apply \S+ --package FILE) with the package of v0.1.9`)
 	bao.types(strings.Replace(back, "FILE", "old.deb --yes", 1))
-	bao.says("0", "omen apply --yes --package packages/omen-agent_*_arm64.deb --package omen-agent_*.deb --wait 3m", `^db1 +omen-agent v0.1.9 → 0.2.0`, `^web4 +omen-agent v0.1.9 → 0.2.0`)
+	bao.says("0", "omen apply --yes --package packages/omen-agent_*_arm64.deb --package omen-agent_*.deb --wait 3m", `^db1 +omen-agent v0.1.9\S* → \S+`, `^web4 +omen-agent v0.1.9\S* → \S+`)
 	if after := bao.types(serials); after != before {
 		bao.t.Errorf("certificates before the upgrades:\n%s\nand after them:\n%s", before, after)
 	}

@@ -303,18 +303,23 @@ func hintsForNewCA(bao, web, _ *machine) {
 	web.sees("omen-agent forget", "trust store has roots").follow("omen-agent uninstall").follow("omen-agent forget")
 }
 
-// relabelled makes the agent's package with another version, in the folder $1 and as $1.deb.
-const relabelled = `relabel() { dpkg-deb -R omen-agent_*.deb $1 && rm -f $1/DEBIAN/md5sums && sed -i "s/v0\.2\.0/v$1/g" $1/usr/bin/omen-agent &&
-sed -i "s/^Version: .*/Version: $1-1/" $1/DEBIAN/control && eval "$2" && dpkg-deb -Znone -b $1 $1.deb; }; relabel `
+// renumber defines a shell function that copies a binary from its input to its output, and replaces
+// the release number in its version with $1. The length of the version must not change.
+const renumber = `renumber() { v=$(omen version | cut -d' ' -f2) && sed "s/$v/v$1${v#v?.?.?}/g"; }; `
+
+// relabelled makes the agent's package with another release number, in the directory $1 and as $1.deb.
+const relabelled = renumber + `relabel() { dpkg-deb -R omen-agent_*.deb $1 && rm -f $1/DEBIAN/md5sums &&
+renumber $1 <$1/usr/bin/omen-agent >renumbered && cat renumbered >$1/usr/bin/omen-agent &&
+sed -i "s/^Version: [0-9.]*/Version: $1/" $1/DEBIAN/control && eval "$2" && dpkg-deb -Znone -b $1 $1.deb; }; relabel `
 
 func hintsForPackages(bao, web, other *machine) {
-	bao.types(relabelled + "0.2.1 true")
-	newer := bao.sees("omen apply --yes --package 0.2.1.deb", "upgrade the plugin first")
-	bao.types("cd " + plugins + ` && sed 's/v0\.2\.0/v0.2.1/g' *v0.2.0 >openbao-plugin-auth-tpm-v0.2.1 && chmod 0755 *`) // as its package does
+	bao.types(relabelled + "9.9.9 true")
+	newer := bao.sees("omen apply --yes --package 9.9.9.deb", "upgrade the plugin first")
+	bao.types(renumber + "cd " + plugins + ` && old=$(echo *) && renumber 9.9.9 <$old >$(echo $old | renumber 9.9.9) && chmod 0755 *`) // as its package does
 	bao.types(newer.command("omen init") + " --yes")
 
 	web.types("apt-get -qq purge omen-agent && rm -rf /var/lib/omen-agent /etc/nginx/omen /etc/omen-agent/joined && sed -i '3,$d' /etc/omen-agent/agent.toml")
-	gone := bao.sees("omen apply --yes --package 0.2.1.deb", "if it was installed anew")
+	gone := bao.sees("omen apply --yes --package 9.9.9.deb", "if it was installed anew")
 	bao.types(gone.command("omen apply") + " --yes")
 	web.types("omen-agent verify")
 	newer.isGone()
@@ -325,7 +330,7 @@ func hintsForPackages(bao, web, other *machine) {
 	other.write("/etc/omen-agent/programs/shop.toml", shopProgram)
 	bao.write("/root/fleet.toml", fleetFile+"[host.web4]\nshop = \"web4.example.test\"\n")
 	old := bao.sees("omen apply --yes", "is too old for shop")
-	bao.sees(strings.Replace(old.command("omen apply"), "FILE", "0.2.1.deb --yes", 1), "web4.example.test")
+	bao.sees(strings.Replace(old.command("omen apply"), "FILE", "9.9.9.deb --yes", 1), "web4.example.test")
 	other.types("test -s /etc/ssl/omen/shop/shop.pem")
 }
 

@@ -36,6 +36,7 @@ packages=(
     systemd               # systemd-analyze judges the units; journald takes what the agent logs
     lintian rpm rpmlint   # judge and install the packages
     pacman-package-manager gpg gpg-agent # install the Arch packages; make the keys that sign packages
+    makepkg               # vercmp: how pacman orders versions
     mandoc man-db         # judge the manual pages
     zsh fish              # the completions are tried in the shells they are for
 )

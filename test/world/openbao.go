@@ -121,7 +121,11 @@ func (b *OpenBao) install(ctx context.Context, names []HostNames) error {
 	if err != nil {
 		return err
 	}
-	return b.layNew(ctx, b.config(digest, names))
+	config, err := b.config(ctx, digest, names)
+	if err != nil {
+		return err
+	}
+	return b.layNew(ctx, config)
 }
 
 // layNew is lay for a server that has stored nothing yet.
@@ -166,12 +170,16 @@ func (b *OpenBao) installPlugin(ctx context.Context, name string) (digest string
 	return hex.EncodeToString(sum[:]), err
 }
 
-func (b *OpenBao) config(digest string, names []HostNames) string {
-	text := b.bareConfig() + strings.NewReplacer("{command}", PluginName, "{sha256}", digest, "{version}", PluginVersion).Replace(declaredPlugin)
+func (b *OpenBao) config(ctx context.Context, digest string, names []HostNames) (string, error) {
+	version, err := b.world.Tools.Version(ctx)
+	if err != nil {
+		return "", err
+	}
+	text := b.bareConfig() + strings.NewReplacer("{command}", PluginName, "{sha256}", digest, "{version}", version).Replace(declaredPlugin)
 	for _, g := range append([]group{bookOfOmens(), keylimeClients()}, b.initialise(names)...) {
 		text += g.render()
 	}
-	return text
+	return text, nil
 }
 
 // bareConfig is that of a server which knows of no plugin, and makes nothing.

@@ -15,7 +15,11 @@ import (
 // administrator, and the plugin's package is installed.
 func (w *World) StartNewOpenBao(ctx context.Context, h *Host) error {
 	bao := &OpenBao{Host: h, world: w, password: rand.Text()}
-	if _, err := bao.installPlugin(ctx, PluginName+"-"+PluginVersion); err != nil {
+	version, err := w.Tools.Version(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err := bao.installPlugin(ctx, PluginName+"-"+version); err != nil {
 		return err
 	}
 	if err := bao.layNew(ctx, bao.bareConfig()+bao.administrator().render()); err != nil {

@@ -25,7 +25,11 @@ func (w *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := bao.lay(ctx, map[string][]byte{"seal.key": seal, "openbao.hcl": []byte(bao.config(digest, nil))}); err != nil {
+	config, err := bao.config(ctx, digest, nil)
+	if err != nil {
+		return err
+	}
+	if err := bao.lay(ctx, map[string][]byte{"seal.key": seal, "openbao.hcl": []byte(config)}); err != nil {
 		return fmt.Errorf("install OpenBao: %w", err)
 	}
 	const storage = "/var/lib/openbao"

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 )
@@ -24,11 +25,8 @@ var programs = map[string]string{
 	"standin":    "/usr/bin/keylime_agent",
 }
 
-// PluginName is the auth plugin's binary, PluginVersion what it says of itself.
-const (
-	PluginName    = "openbao-plugin-auth-tpm"
-	PluginVersion = "v0.2.0"
-)
+// PluginName is the auth plugin's binary.
+const PluginName = "openbao-plugin-auth-tpm"
 
 // binVariable names another folder than bin, for programs built in another way.
 const binVariable = "OMEN_BIN"
@@ -83,6 +81,20 @@ func (t Tools) Program(name string) (string, error) {
 		return "", fmt.Errorf("find %s: %w: run make build", name, err)
 	}
 	return path, nil
+}
+
+// Version returns the version of the programs in Bin. It runs omen-agent, because the plugin
+// reports its version only to OpenBao.
+func (t Tools) Version(ctx context.Context) (string, error) {
+	agent, err := t.Program("omen-agent")
+	if err != nil {
+		return "", err
+	}
+	output, err := exec.CommandContext(ctx, agent, "version").Output()
+	if err != nil {
+		return "", fmt.Errorf("%s version: %w", agent, err)
+	}
+	return strings.TrimSpace(strings.TrimPrefix(string(output), "omen-agent ")), nil
 }
 
 // Promtool is Prometheus' own judge of rules and metrics.

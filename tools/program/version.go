@@ -28,7 +28,8 @@ func CheckVersion(v string) error {
 // https://reproducible-builds.org/specs/source-date-epoch/.
 func SourceDate(ctx context.Context, source, epoch string) (time.Time, error) {
 	if epoch == "" {
-		git := exec.CommandContext(ctx, "git", "-C", source, "log", "-1", "--format=%ct")
+		// The checkout may belong to another user. Whoever builds it runs its code anyway.
+		git := exec.CommandContext(ctx, "git", "-c", "safe.directory=*", "-C", source, "log", "-1", "--format=%ct")
 		out, err := git.Output()
 		if err != nil {
 			return time.Time{}, fmt.Errorf("find the time of the last commit: %w: outside a clone, set SOURCE_DATE_EPOCH", err)
