@@ -22,8 +22,8 @@ import (
 const (
 	mount         = "auth/tpm"
 	pluginProgram = "openbao-plugin-auth-tpm"
-	version       = "v0.2.0"
-	nextVersion   = "v0.2.1"
+	version       = "v0.3.0"
+	nextVersion   = "v0.3.1"
 )
 
 var selection = attest.Selection{Bank: "sha256", PCRs: []int{0, 2, 4, 7}}

@@ -26,7 +26,9 @@ const (
 // Then the hosts are operated as docs/operate.md says.
 func TestGuide(t *testing.T) {
 	ctx, w, token := openWorld(t)
-	r := &reader{ctx: ctx, world: w, token: token, terminals: map[string]*terminal{}}
+	version, err := w.Tools.Version(ctx)
+	must(t, err)
+	r := &reader{ctx: ctx, world: w, version: version, token: token, terminals: map[string]*terminal{}}
 	for _, h := range w.Hosts() {
 		terminal, err := openTerminal(ctx, h)
 		must(t, err)
@@ -111,6 +113,7 @@ type reader struct {
 	world     *world.World
 	terminals map[string]*terminal
 	admin     *api.Client
+	version   string // of the programs under test
 	token     string // in the script of before
 }
 
@@ -171,7 +174,7 @@ func (r *reader) converse(t *testing.T, b page.Block) {
 		if terminal == nil {
 			t.Fatalf("line %d: there is no host %q", b.Line, e.Host)
 		}
-		a, err := r.typeLine(terminal, e.Command)
+		a, err := r.typeLine(terminal, strings.ReplaceAll(e.Command, pageVersion, r.version))
 		must(t, err)
 		if refused := strings.Contains(e.Shown, "omen-agent: error: "); (a.code != 0) != refused {
 			t.Fatalf("line %d: %s# %s\nended with code %d:\n%s%s", b.Line, e.Host, e.Command, a.code, a.stdout, a.stderr)

@@ -18,8 +18,11 @@ const pluginProgram = "openbao-plugin-auth-tpm"
 // programs are what the reader of the page has downloaded or built.
 var programs = []string{"omen-agent", "omen", pluginProgram}
 
+// pageVersion is the release that the pages name. The test substitutes the version that was built.
+const pageVersion = "v0.3.0"
+
 // nextVersion is the agent's.
-const nextVersion = "v0.2.1"
+const nextVersion = "v0.3.1"
 
 // openWorld makes the two hosts as the deployment by hand left them. Nothing of ours
 // is on them. The token is the one in the script that renews.

@@ -164,7 +164,7 @@ func (r release) pageOf(t *testing.T, name string, n *node, image string) page {
 	text, err := os.ReadFile(name)
 	check(t, err)
 	return page{t, strings.NewReplacer(
-		"v0.2.0", testVersion, "v0.2.1", nextVersion, "/usr/lib/openbao/plugins", n.plugins, "/etc/openbao/openbao.hcl", n.config,
+		"v0.3.0", testVersion, "v0.3.1", nextVersion, "/usr/lib/openbao/plugins", n.plugins, "/etc/openbao/openbao.hcl", n.config,
 		`"SHA256"`, `"`+r.hostSum(t)+`"`, "registry.example.org/"+plugin, image, "linux_amd64", "linux_"+runtime.GOARCH,
 	).Replace(string(text))}
 }
