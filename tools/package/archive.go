@@ -5,7 +5,6 @@ package main
 import (
 	"archive/tar"
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -36,7 +35,10 @@ func (archive) Package(info *nfpm.Info, out io.Writer) error {
 			return err
 		}
 	}
-	return errors.Join(w.Close(), packed.Close())
+	if err := w.Close(); err != nil {
+		return err
+	}
+	return packed.Close()
 }
 
 func writeEntry(w *tar.Writer, entry *files.Content) (err error) {

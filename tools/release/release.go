@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -86,8 +87,13 @@ func (r release) make(ctx context.Context) error {
 // files are the released files but the checksums, sorted.
 func (r release) files() ([]string, error) {
 	files, err := filepath.Glob(filepath.Join(r.Out, plugin+"_linux_*"))
-	if _, missing := os.Stat(filepath.Join(r.Out, plugin+imageSuffix)); err == nil && missing == nil {
-		files = append(files, filepath.Join(r.Out, plugin+imageSuffix))
+	if err != nil {
+		return nil, err
 	}
-	return files, err
+	image := filepath.Join(r.Out, plugin+imageSuffix)
+	_, err = os.Stat(image)
+	if errors.Is(err, os.ErrNotExist) {
+		return files, nil
+	}
+	return append(files, image), err
 }

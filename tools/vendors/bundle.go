@@ -8,7 +8,6 @@ import (
 	"crypto/x509/pkix"
 	"encoding/base64"
 	"encoding/hex"
-	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -48,14 +47,19 @@ func readBundle(folder string) (bundle, error) {
 		b.without[match[1]] = true
 	}
 	files, err := filepath.Glob(filepath.Join(folder, "*.pem"))
+	if err != nil {
+		return b, err
+	}
 	for _, file := range files {
-		text, failed := os.ReadFile(file)
-		err = errors.Join(err, failed)
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return b, err
+		}
 		for _, c := range certificates(text) {
 			b.settled[c.sum], b.settled[c.nameAndKey()], b.vendors[owner(c.Subject)] = true, true, true
 		}
 	}
-	return b, err
+	return b, nil
 }
 
 // lacks reports whether c is a CA of a known vendor that is missing without a reason. It
