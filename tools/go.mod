@@ -13,6 +13,7 @@ require (
 	github.com/ProtonMail/go-crypto v1.3.0 // signs packages; nfpm has it too
 	github.com/google/go-containerregistry v0.21.9 // the OCI image layout, and a registry for its test
 	github.com/goreleaser/nfpm/v2 v2.45.0 // writes .deb, .rpm and Arch packages without their tools, the same bytes each time
+	github.com/hashicorp/go-version v1.9.0 // orders versions as OpenBao does, in tests
 	github.com/klauspost/compress v1.19.1 // a faster gzip for the archives; nfpm has it too
 	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3 // judges the SBOMs by CycloneDX's schema, in tests
 	github.com/yuin/goldmark v1.8.7 // reads docs/configuration.md, of which agent.toml(5) is made
@@ -137,7 +138,6 @@ require (
 	github.com/gostaticanalysis/forcetypeassert v0.2.0 // indirect
 	github.com/gostaticanalysis/nilerr v0.1.2 // indirect
 	github.com/hashicorp/go-immutable-radix/v2 v2.1.0 // indirect
-	github.com/hashicorp/go-version v1.9.0 // indirect
 	github.com/hashicorp/golang-lru/v2 v2.0.7 // indirect
 	github.com/hexops/gotextdiff v1.0.3 // indirect
 	github.com/huandu/xstrings v1.5.0 // indirect

@@ -12,14 +12,23 @@ if [ "${DPKG_MAINTSCRIPT_NAME:-}" = postinst ]; then
 		dpkg-divert --quiet --local --no-rename --remove "$program"
 	done
 fi
+# dpkg also runs this script after a failed upgrade or removal, when nothing was installed.
+case "$1" in
+abort-*) exit 0 ;;
+esac
+# On Arch, restore.sh may have put another build back. It has printed a warning in that case.
 sum=$(sha256sum "$plugins/$name-{version}")
+packaged="{sha256}"
+[ "${sum%% *}" = "$packaged" ] || exit 0
 cat <<EOF
-$plugins has $name-{version} now, beside the programs that were there.
-OpenBao goes on with the one it is told to run. When every node has this package, on one of them:
-  bao plugin register -sha256=${sum%% *} -command=$name-{version} -version={version} auth tpm
-Then, where the auth method is mounted (tpm/):
+Installed $plugins/$name-{version}.
+OpenBao does not switch to a new version by itself. When every node has this package, run on one node:
+  omen init
+To do the same by hand, register the plugin:
+  bao plugin register -sha256=$packaged -command=$name-{version} -version={version} auth tpm
+If the auth method is mounted at tpm/, switch it to this version:
   bao auth tune -plugin-version={version} tpm/
   bao plugin reload -plugin=tpm -scope=global
-and where it is not:
+Otherwise, mount it:
   bao auth enable -path=tpm -plugin-version={version} tpm
 EOF

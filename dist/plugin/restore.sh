@@ -1,14 +1,32 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# After files of a package were removed: brings back what keep.sh kept. The folder stays in
-# any case: OpenBao does not start without the plugin_directory of its configuration.
+# Runs after a package has removed or unpacked files. It restores each binary that keep.sh saved
+# and that is now missing or different. A binary can differ because pacman ignores a failing
+# script, so guard.sh cannot stop it, and because older packages have no guard.
+# The directory always stays: OpenBao does not start without its plugin_directory.
 set -e
 
 plugins=/usr/lib/openbao/plugins
 mkdir -p "$plugins"
 if [ -d "$plugins/.kept" ]; then
 	for program in "$plugins"/.kept/*; do
-		[ -e "$plugins/${program##*/}" ] || ln "$program" "$plugins/"
+		[ -e "$program" ] || continue
+		binary=$plugins/${program##*/}
+		if [ ! -e "$binary" ]; then
+			ln "$program" "$binary"
+			continue
+		fi
+		saved=$(sha256sum <"$program")
+		unpacked=$(sha256sum <"$binary")
+		if [ "$saved" != "$unpacked" ]; then
+			ln -f "$program" "$binary"
+			cat >&2 <<END
+warning: the package has a different binary with the same version as $binary
+The previous binary was kept. If OpenBao has registered it, replacing it would stop all logins
+at OpenBao's next restart. Build the package with a new version.
+If the previous binary is damaged or was never registered, delete it and install again.
+END
+		fi
 	done
 	rm -r "$plugins/.kept"
 fi

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -93,12 +94,17 @@ func (b batch) pack(ctx context.Context, arch string, d description) error {
 
 // writeFormats writes the packages of the program in the file built.
 func (b batch) writeFormats(d description, arch, built string, licences []byte) error {
+	binary, err := os.ReadFile(built)
+	if err != nil {
+		return err
+	}
+	checksum := fmt.Sprintf("%x", sha256.Sum256(binary))
 	for _, format := range formats {
 		contents, err := b.layOut(built, licences, d, format)
 		if err != nil {
 			return fmt.Errorf("%s of %s: %w", format.name, d.program, err)
 		}
-		if err := b.writePackage(d, arch, format, contents); err != nil {
+		if err := b.writePackage(d, arch, format, contents, checksum); err != nil {
 			return fmt.Errorf("%s of %s: %w", format.name, d.program, err)
 		}
 	}

@@ -14,12 +14,12 @@ type description struct {
 	files      []file // beside it, in all formats
 	links      []link
 	folders    []string
-	depends    map[string][]string          // by format
-	recommends map[string][]string          // by format
-	more       map[string][]file            // by format
-	ghosts     []string                     // files that rpm leaves alone when an older version had them
-	scripts    map[string]map[string]string // by format, then when: files of the checkout, {version} in them is the program's
-	override   string                       // lintian's, a file of the checkout
+	depends    map[string][]string            // by format
+	recommends map[string][]string            // by format
+	more       map[string][]file              // by format
+	ghosts     []string                       // files that rpm leaves alone when an older version had them
+	scripts    map[string]map[string][]string // by format, then by phase: files of the checkout, which are concatenated
+	override   string                         // lintian's, a file of the checkout
 }
 
 // A file of a package comes from the checkout, or is content.
@@ -69,9 +69,9 @@ be sealed to the TPM and come back at boot without a network.`,
 		links:   []link{{path: "/usr/lib/systemd/system-generators/omen-agent-generator", to: "../../../bin/omen-agent"}},
 		folders: []string{"/etc/omen-agent", "/etc/omen-agent/programs"},
 		depends: map[string][]string{"rpm": {"systemd"}},
-		scripts: map[string]map[string]string{
-			"deb": {"postinst": "dist/deb/postinst.sh", "prerm": "dist/deb/prerm.sh", "postrm": "dist/deb/postrm.sh"},
-			"rpm": {"postinst": "dist/rpm/post.sh", "prerm": "dist/rpm/preun.sh", "postrm": "dist/rpm/postun.sh"},
+		scripts: map[string]map[string][]string{
+			"deb": {"postinst": {"dist/deb/postinst.sh"}, "prerm": {"dist/deb/prerm.sh"}, "postrm": {"dist/deb/postrm.sh"}},
+			"rpm": {"postinst": {"dist/rpm/post.sh"}, "prerm": {"dist/rpm/preun.sh"}, "postrm": {"dist/rpm/postun.sh"}},
 		},
 		override: "dist/deb/omen-agent.lintian-overrides",
 	}
@@ -85,6 +85,12 @@ const pluginFolder = "/usr/lib/openbao/plugins"
 // and none is ever removed with a package: the nodes of a cluster run one of them until an
 // operator has them run another.
 func pluginPackage(version string) description {
+	const (
+		guard   = "dist/plugin/guard.sh"
+		keep    = "dist/plugin/keep.sh"
+		post    = "dist/plugin/post.sh"
+		restore = "dist/plugin/restore.sh"
+	)
 	var pages []file
 	for _, name := range []string{"auth-method", "auth-method-api", "operate", "protocol", "security"} {
 		pages = append(pages, file{path: "/usr/share/doc/" + program.Plugin + "/" + name + ".md.gz", from: "docs/" + name + ".md", packed: true})
@@ -98,15 +104,11 @@ says how when it is installed, and operate.md has more.`,
 		files:   pages,
 		folders: []string{"/usr/lib/openbao", pluginFolder},
 		ghosts:  []string{pluginFolder + "/" + program.Plugin}, // of v0.1.0
-		scripts: map[string]map[string]string{
-			"deb": {
-				"preinst": "dist/deb/plugin-preinst.sh", "postinst": "dist/plugin/post.sh",
-				"prerm": "dist/plugin/keep.sh", "postrm": "dist/plugin/restore.sh",
-			},
-			"rpm": {
-				"preinst": "dist/plugin/keep.sh", "postinst": "dist/plugin/post.sh",
-				"prerm": "dist/plugin/keep.sh", "postrm": "dist/plugin/restore.sh", "posttrans": "dist/plugin/restore.sh",
-			},
+		scripts: map[string]map[string][]string{
+			"deb": {"preinst": {guard, "dist/deb/plugin-preinst.sh"}, "postinst": {post}, "prerm": {keep}, "postrm": {restore}},
+			"rpm": {"preinst": {guard, keep}, "postinst": {post}, "prerm": {keep}, "postrm": {restore}, "posttrans": {restore}},
+			// A script cannot stop pacman, so the previous binary is restored afterwards.
+			"arch": {"preinst": {keep}, "postinst": {restore, post}, "prerm": {keep}, "postrm": {restore}},
 		},
 		override: "dist/deb/openbao-plugin-auth-tpm.lintian-overrides",
 	}

@@ -51,8 +51,8 @@ func rpmKind(path string) string {
 	return files.TypeFile
 }
 
-func (b batch) writePackage(d description, architecture string, f format, contents files.Contents) error {
-	scripts, err := b.scripts(d, f)
+func (b batch) writePackage(d description, architecture string, f format, contents files.Contents, checksum string) error {
+	scripts, err := b.scripts(d, f, checksum)
 	if err != nil {
 		return err
 	}
@@ -88,15 +88,23 @@ func (b batch) writePackage(d description, architecture string, f format, conten
 	return b.signBeside(name) // where pacman looks for it
 }
 
-// scripts are the files of the package's scripts, each with the version of the program in it.
-func (b batch) scripts(d description, f format) (map[string]string, error) {
+// scripts writes the package's scripts and returns their paths by phase. It replaces {version}
+// and {sha256} in them with the version and checksum of the packaged binary.
+func (b batch) scripts(d description, f format, checksum string) (map[string]string, error) {
+	sources, ok := d.scripts[f.name]
+	if !ok {
+		sources = d.scripts[f.like]
+	}
+	placeholders := strings.NewReplacer("{version}", b.Version, "{sha256}", checksum)
 	all := map[string]string{}
-	for when, from := range d.scripts[f.like] {
-		text, err := os.ReadFile(filepath.Join(b.Source, from))
-		if err != nil {
-			return nil, err
+	for when, parts := range sources {
+		for _, part := range parts {
+			text, err := os.ReadFile(filepath.Join(b.Source, part))
+			if err != nil {
+				return nil, err
+			}
+			all[when] += placeholders.Replace(string(text))
 		}
-		all[when] = strings.ReplaceAll(string(text), "{version}", b.Version)
 	}
 	if f.name == "arch" {
 		all = forPacman(all)

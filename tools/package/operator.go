@@ -26,9 +26,9 @@ hosts have omen-agent.`,
 			"deb": {{path: "/usr/share/zsh/vendor-completions/_omen", content: said.zsh}},
 			"rpm": {{path: "/usr/share/zsh/site-functions/_omen", content: said.zsh}},
 		},
-		scripts: map[string]map[string]string{
-			"deb": {"postinst": "dist/omen/post.sh", "prerm": "dist/omen/prerm.sh", "postrm": "dist/omen/postrm.sh"},
-			"rpm": {"postinst": "dist/omen/post.sh", "prerm": "dist/omen/preun.sh", "postrm": "dist/omen/postun.sh"},
+		scripts: map[string]map[string][]string{
+			"deb": {"postinst": {"dist/omen/post.sh"}, "prerm": {"dist/omen/prerm.sh"}, "postrm": {"dist/omen/postrm.sh"}},
+			"rpm": {"postinst": {"dist/omen/post.sh"}, "prerm": {"dist/omen/preun.sh"}, "postrm": {"dist/omen/postun.sh"}},
 		},
 		recommends: map[string][]string{"deb": {"openssh-client"}, "rpm": {"openssh-clients"}},
 		override:   "dist/deb/omen.lintian-overrides",

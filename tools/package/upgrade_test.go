@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/tools/output"
+	"funlab.casa/omen/tools/program"
+)
+
+// buildPackages packages a stand-in binary in all formats, and returns their directory.
+func buildPackages(t *testing.T, version string, d description, binary string) string {
+	t.Helper()
+	b := batch{Order: output.Order{Version: version, Date: testDate, Source: repository, Out: t.TempDir()}, work: t.TempDir()}
+	check(t, os.WriteFile(b.work+"/program", []byte(binary), 0o600))
+	check(t, b.writeFormats(d, runtime.GOARCH, b.work+"/program", nil))
+	return b.Out
+}
+
+// packageManager has the shell commands of one format. $db is its database.
+type packageManager struct{ name, suffix, install, remove string }
+
+const pacmanOptions = `pacman --config "$db/pacman.conf" --dbpath "$db" --cachedir "$db" --logfile "$db/log" --hookdir "$db" --noconfirm -dd`
+
+var packageManagers = []packageManager{
+	{"dpkg", ".deb", `dpkg --admindir="$db" --log="$db/log" --force-depends --install`, `dpkg --admindir="$db" --log="$db/log" --remove`},
+	{"rpm", ".rpm", `rpm --dbpath="$db" --nodeps --upgrade --force`, `rpm --dbpath="$db" --nodeps --erase`},
+	{"pacman", ".zst", pacmanOptions + ` --overwrite '*' --upgrade`, pacmanOptions + " --remove"},
+}
+
+// sandbox is this machine with private changes to /usr, /etc and /var, and with an empty package database.
+type sandbox struct {
+	packageManager
+	t   *testing.T
+	dir string
+}
+
+func forEachManager(t *testing.T, test func(t *testing.T, s sandbox)) {
+	t.Helper()
+	for _, manager := range packageManagers {
+		t.Run(manager.name, func(t *testing.T) {
+			s := sandbox{manager, t, t.TempDir()}
+			// An overlay cannot keep its changes on another overlay, which the temporary directory may be.
+			outputOf(t, "mount", "-t", "tmpfs", "none", s.dir)
+			t.Cleanup(func() { outputOf(t, "umount", s.dir) })
+			s.must(`mkdir "$db/info" "$db/updates"; touch "$db/status"; printf '[options]\nArchitecture = auto\nSigLevel = Never\n' >"$db/pacman.conf"`)
+			if manager.name == "pacman" {
+				s.must("ln -sf bash /usr/bin/sh") // as on Arch
+			}
+			test(t, s)
+		})
+	}
+}
+
+const enterSandbox = `db=$1/db
+for dir in usr etc var; do
+	mkdir -p "$db" "$1/$dir/upper" "$1/$dir/work"
+	mount -t overlay -o "lowerdir=/$dir,upperdir=$1/$dir/upper,workdir=$1/$dir/work" none "/$dir"
+done
+mount -t tmpfs none /run
+`
+
+func (s sandbox) run(script string) (string, error) {
+	output, err := exec.CommandContext(s.t.Context(), "unshare", "--mount", "sh", "-ec", enterSandbox+script, "sh", s.dir).CombinedOutput()
+	return string(output), err
+}
+
+func (s sandbox) must(script string) string {
+	s.t.Helper()
+	output, err := s.run(script)
+	if err != nil {
+		s.t.Fatalf("%s: %v\n%s", script, err, output)
+	}
+	return output
+}
+
+// installing returns the command that installs a package from a directory.
+func (s sandbox) installing(dir, name string) string {
+	s.t.Helper()
+	return s.install + " " + onlyFile(s.t, dir, name+"*"+s.suffix)
+}
+
+// pluginChecksums lists everything in the plugin directory. It fails on a leftover directory.
+func (s sandbox) pluginChecksums() string {
+	s.t.Helper()
+	return s.must("cd " + pluginFolder + " && sha256sum $(ls -A)")
+}
+
+func TestPackageNeverReplacesPluginBinary(t *testing.T) {
+	first := buildPackages(t, "v1.0.0", pluginPackage("v1.0.0"), "first build")
+	second := buildPackages(t, "v1.0.0", pluginPackage("v1.0.0"), "second build")
+	later := buildPackages(t, "v1.0.1", pluginPackage("v1.0.1"), "later version")
+	forEachManager(t, func(t *testing.T, s sandbox) {
+		wantKept := func(state string) {
+			t.Helper()
+			before := s.pluginChecksums()
+			output, err := s.run(s.installing(second, program.Plugin))
+			if err == nil && s.name != "pacman" {
+				t.Errorf("%s: the installation succeeded", state)
+			}
+			if !strings.Contains(output, "different binary with the same version") || strings.Contains(output, "Installed /") {
+				t.Errorf("%s: the package printed:\n%s", state, output)
+			}
+			if after := s.pluginChecksums(); after != before {
+				t.Errorf("%s: the plugin directory changed from\n%sto\n%s", state, before, after)
+			}
+		}
+		s.must(s.installing(first, program.Plugin))
+		if output := s.must(s.installing(first, program.Plugin)); !strings.Contains(output, digest([]byte("first build"))) {
+			t.Errorf("reinstalling the same build printed:\n%s", output)
+		}
+		wantKept("same version installed")
+		s.must(s.installing(later, program.Plugin))
+		wantKept("later version installed")
+		s.must(s.remove + " " + program.Plugin)
+		wantKept("package removed")
+
+		s.must("rm " + pluginFolder + "/*-v1.0.0") // as the message suggests
+		s.must(s.installing(second, program.Plugin))
+		if got := s.pluginChecksums(); !strings.Contains(got, digest([]byte("second build"))) {
+			t.Errorf("after deleting the old binary:\n%s", got)
+		}
+	})
+}
+
+func TestReleasedPluginBinarySurvivesUpgradeAndRemoval(t *testing.T) {
+	const version = "v0.3.0-dev.20261226100000.720.g3be2e3f"
+	next := buildPackages(t, version, pluginPackage(version), "next")
+	for _, commit := range []string{"e329787", "9b9d1d4"} {
+		build := exec.Command(filepath.Join(repository, "test/setup/released-packages.sh"), commit)
+		build.Stderr = t.Output()
+		released, err := build.Output()
+		check(t, err)
+		t.Run(commit, func(t *testing.T) {
+			forEachManager(t, func(t *testing.T, s sandbox) {
+				dir := strings.TrimSpace(string(released))
+				if commit == "e329787" && s.name == "pacman" {
+					// That commit has no Arch package, so its binary was installed by hand.
+					s.must("dpkg-deb --fsys-tarfile " + onlyFile(t, dir, program.Plugin+"*.deb") + " | tar -x -C / ." + pluginFolder)
+				} else {
+					s.must(s.installing(dir, program.Plugin))
+				}
+				want := s.pluginChecksums() + digest([]byte("next")) + "  " + program.Plugin + "-" + version + "\n"
+				for _, command := range []string{s.installing(next, program.Plugin), s.remove + " " + program.Plugin} {
+					s.must(command)
+					if got := s.pluginChecksums(); got != want {
+						t.Errorf("after %s:\n%swant:\n%s", command, got, want)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestAgentRemovalReportsFailedCleanup(t *testing.T) {
+	failing := buildPackages(t, "v1.0.0", agentPackage(saying{}), "#!/bin/sh\nexit 1\n")
+	forEachManager(t, func(t *testing.T, s sandbox) {
+		s.must(s.installing(failing, program.Agent))
+		output := s.must(s.remove + " " + program.Agent)
+		_, commands, ok := strings.Cut(output, "remove the roots by hand:\n")
+		if !ok {
+			t.Fatalf("the removal printed:\n%s", output)
+		}
+		if s.name != "dpkg" {
+			return // the other commands are for other distributions
+		}
+		const root = "/usr/local/share/ca-certificates/omen-0123abcd.crt"
+		command, _, _ := strings.Cut(commands, "\n")
+		s.must("touch " + root + "; " + command + "; test ! -e " + root)
+	})
+}
