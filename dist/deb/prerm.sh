@@ -11,5 +11,12 @@ if [ "$1" = remove ]; then
 	fi
 	# omen-agent join has enabled it, so deb-systemd-helper does not know the link.
 	rm -f /etc/systemd/system/multi-user.target.wants/omen-agent-join.service
-	omen-agent --log-level=error detach >&2 || true
+	if ! omen-agent --log-level=error detach >&2; then
+		cat >&2 <<'END'
+omen-agent: warning: the cleanup failed, see the error above. The package is removed anyway.
+This host may still trust Omen's root certificates, and nothing will remove them later.
+To retry, install the package and remove it again. Or remove the roots by hand:
+  rm -f /usr/local/share/ca-certificates/omen-????????.crt && update-ca-certificates --fresh
+END
+	fi
 fi

@@ -8,5 +8,13 @@ if [ "$1" -eq 0 ]; then
 	elif [ -x /usr/bin/systemctl ]; then
 		systemctl --no-reload disable omen-agent-join.service omen-agent.service omen-agent-unseal.service || :
 	fi
-	omen-agent --log-level=error detach || :
+	if ! omen-agent --log-level=error detach; then
+		cat >&2 <<'END'
+omen-agent: warning: the cleanup failed, see the error above. The package is removed anyway.
+This host may still trust Omen's root certificates, and nothing will remove them later.
+To retry, install the package and remove it again. Or remove the roots by hand:
+  rm -f /etc/pki/ca-trust/source/anchors/omen-????????.crt && update-ca-trust    # Fedora, RHEL
+  rm -f /etc/pki/trust/anchors/omen-????????.crt && update-ca-certificates       # SUSE
+END
+	fi
 fi
