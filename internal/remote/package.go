@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"slices"
@@ -24,6 +25,7 @@ type Package struct {
 	Version string // without the package's revision; "" if this machine cannot read that
 	form    string // deb or rpm
 	arch    string
+	digest  string // SHA-256 of the omen-agent binary in it; "" if Version is ""
 
 	first  sync.Mutex // is held while the first host is upgraded
 	proven bool       // a host serves with it
@@ -54,7 +56,10 @@ func (p *Package) read(ctx context.Context) error {
 	}
 	defer file.Close()
 	begin := make([]byte, 8)
-	_, _ = file.ReadAt(begin, 0) // a shorter file is no package
+	_, err = file.ReadAt(begin, 0)
+	if err != nil && !errors.Is(err, io.EOF) { // a shorter file is rejected below
+		return err
+	}
 	var query *exec.Cmd
 	switch {
 	case string(begin) == "!<arch>\n":
@@ -64,49 +69,71 @@ func (p *Package) read(ctx context.Context) error {
 	default:
 		return remedy.Errorf("use the .deb or .rpm of omen-agent", "%s is not a package", p.File)
 	}
-	said, _ := query.Output() // without the tool it is installed where omen-agent is missing
-	if fields := strings.Fields(string(said)); len(fields) == 3 {
-		if fields[0] != "omen-agent" {
-			return remedy.Errorf("use the .deb or .rpm of omen-agent", "%s is the package %s", p.File, fields[0])
-		}
-		p.Version, _, _ = strings.Cut(fields[1], "-")
-		p.arch = fields[2]
+	output, err := query.Output()
+	if errors.Is(err, exec.ErrNotFound) {
+		return nil // the package can still be installed where omen-agent is missing
+	}
+	fields := strings.Fields(string(output))
+	if err != nil || len(fields) != 3 {
+		return remedy.Errorf("copy or build the package again", "%s is damaged: %s cannot read it", p.File, query.Args[0])
+	}
+	if fields[0] != "omen-agent" {
+		return remedy.Errorf("use the .deb or .rpm of omen-agent", "%s is the package %s", p.File, fields[0])
+	}
+	p.Version, p.arch = fields[1], fields[2]
+	if revision := strings.LastIndex(p.Version, "-"); revision >= 0 {
+		p.Version = p.Version[:revision]
+	}
+	p.digest, err = p.agentDigest(ctx)
+	if err != nil {
+		return remedy.Errorf("copy or build the package again", "cannot read omen-agent from %s: %w", p.File, err)
 	}
 	return nil
 }
 
-// survey prints which packages a machine takes, and the version of its omen-agent.
+// survey prints which packages a machine takes, and the checksum and version of its omen-agent.
 const survey = `! command -v apt-get >/dev/null || echo "deb $(dpkg --print-architecture)"
 ! command -v rpm >/dev/null || echo "rpm $(uname -m)"
-! command -v omen-agent >/dev/null || omen-agent version 2>/dev/null || echo omen-agent broken`
+agent=$(command -v omen-agent) || exit 0
+echo "sha256 $(sha256sum <"$agent")"
+omen-agent version 2>/dev/null || echo omen-agent broken`
 
-// choose returns the package for a machine, and the version that the machine has: "" if it has none.
-func (o *Operator) choose(ctx context.Context, m *machine) (p *Package, has string, err error) {
-	said, err := m.script(ctx, nil, survey)
+// installedAgent is the omen-agent in a machine's PATH. Its version is "" if there is none.
+type installedAgent struct{ version, digest string }
+
+// choose returns the package for a machine, and the omen-agent that the machine has.
+func (o *Operator) choose(ctx context.Context, m *machine) (*Package, installedAgent, error) {
+	output, err := m.script(ctx, nil, survey)
 	if err != nil {
-		return nil, "", err
+		return nil, installedAgent{}, err
 	}
-	takes, has, _ := strings.Cut(string(said), "omen-agent ")
-	kinds := strings.Split(strings.TrimSpace(takes), "\n")
+	rest, version, _ := strings.Cut(string(output), "omen-agent ")
+	formats, checksum, _ := strings.Cut(rest, "sha256 ")
+	digest, _, _ := strings.Cut(checksum, " ")
+	agent := installedAgent{version: plain.Short(version, 64), digest: digest}
+	kinds := strings.Split(strings.TrimSpace(formats), "\n")
 	at := slices.IndexFunc(o.Packages, func(p *Package) bool { return p.arch == "" || slices.Contains(kinds, p.form+" "+p.arch) })
-	if has = plain.Short(has, 64); at < 0 {
-		return nil, has, remedy.Errorf("give --package once for each format and architecture", "%w of %s: %s", errNoPackage, m, plain.Short(strings.Join(kinds, ", "), 100))
+	if at < 0 {
+		return nil, agent, remedy.Errorf("give --package once for each format and architecture", "%w of %s: %s", errNoPackage, m, plain.Short(strings.Join(kinds, ", "), 100))
 	}
-	return o.Packages[at], has, nil
+	return o.Packages[at], agent, nil
 }
 
 var errNoPackage = errors.New("no package has the format and architecture")
 
-// setup installs the package that comes by standard input. A new machine installs its updates
-// first, which takes minutes.
+// setup installs the package from its standard input, even if the same version is installed. It
+// waits for dpkg's lock, because a new machine spends minutes installing its updates.
 const setup = `set -e
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 chmod 0755 "$folder"
 cat >"$folder/omen-agent.$1"
 case $1 in
-deb) DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=900 --no-install-recommends --allow-downgrades install "$folder/omen-agent.deb" ;;
-rpm) if command -v dnf >/dev/null; then dnf -q -y install "$folder/omen-agent.rpm"; else rpm -U --oldpackage "$folder/omen-agent.rpm"; fi ;;
+deb) DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=900 --no-install-recommends --allow-downgrades --reinstall install "$folder/omen-agent.deb" ;;
+rpm)
+	dnf=install rpm="-U --oldpackage"
+	if rpm --quiet -q "$(rpm -qp --nosignature "$folder/omen-agent.rpm")"; then dnf=reinstall rpm=--reinstall; fi
+	if command -v dnf >/dev/null; then dnf -q -y $dnf "$folder/omen-agent.rpm"; else rpm $rpm "$folder/omen-agent.rpm"; fi ;;
 esac >&2
 `
 
@@ -152,22 +179,30 @@ func (o *Operator) install(ctx context.Context, m *machine, why int, h *fleet.Ho
 // ErrNoAgent means that a machine has no omen-agent to upgrade.
 var ErrNoAgent = errors.New("omen-agent is not installed")
 
-// Upgrade installs the package on a machine whose omen-agent is older, or with exact, is any other.
-// It returns the version that was replaced, "" if the machine is left as it is. The first machine of
-// each package is upgraded alone, and none after one that has failed.
+// Upgrade installs the package on a machine whose omen-agent is older, or is a different build of
+// the same version. With exact, it also replaces a newer agent or one with an unknown version.
+// It returns the version that was replaced, or "" if the machine needs no upgrade.
+//
+// The first machine of each package is upgraded alone. No machine is upgraded after a failure.
 func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error) {
 	m := o.machine(h)
-	p, has, err := o.choose(ctx, m)
-	order, known := fleet.CompareVersions(has, o.Packages[0].Version)
+	p, agent, err := o.choose(ctx, m)
+	order, known := fleet.CompareVersions(agent.version, o.Packages[0].Version)
+	byName := plain.Command("omen", "apply", h.Name, "--package", o.Packages[0].File)
 	switch {
 	case err != nil && !errors.Is(err, errNoPackage):
 		return "", err
-	case has == "":
-		return "", remedy.Errorf("if it was installed anew, bring it back with "+plain.Command("omen", "apply", h.Name, "--package", o.Packages[0].File), "%s: %w", m, ErrNoAgent)
-	case known && order == 0, !exact && (!known || order > 0):
+	case agent.version == "":
+		return "", remedy.Errorf("if it was installed anew, bring it back with "+byName, "%s: %w", m, ErrNoAgent)
+	case !exact && known && order > 0:
 		return "", nil
 	case err != nil:
 		return "", err
+	case known && order == 0 && agent.digest == p.digest:
+		return "", nil
+	case !exact && !known:
+		return "", remedy.Errorf("to install the package anyway, name the host: "+byName,
+			"not upgraded: cannot tell whether omen-agent on %s (version: %s) is older than %s", m, agent.version, p.Version)
 	}
 	done := p.awaitFirst()
 	defer func() { done(err == nil) }()
@@ -176,10 +211,28 @@ func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from
 	}
 	if err := p.send(ctx, m, upgrade); err != nil {
 		o.failed.CompareAndSwap(nil, &h.Name)
-		back := "to go back, run " + plain.Command("omen", "apply", h.Name, "--package", "FILE") + " with the package of " + has
+		back := "to go back, run " + plain.Command("omen", "apply", h.Name, "--package", "FILE") + " with the package of " + agent.version
 		return "", remedy.Errorf(back, "upgrade to omen-agent %s: %s", p.Version, err.Error()) // it is no machine out of reach
 	}
-	return has, nil
+	if err := o.checkUpgraded(ctx, m, p); err != nil {
+		o.failed.CompareAndSwap(nil, &h.Name)
+		return "", err
+	}
+	return agent.version, nil
+}
+
+// checkUpgraded verifies that a machine now runs the package's version of omen-agent.
+func (o *Operator) checkUpgraded(ctx context.Context, m *machine, p *Package) error {
+	_, agent, err := o.choose(ctx, m)
+	if err != nil {
+		return err
+	}
+	order, known := fleet.CompareVersions(agent.version, p.Version)
+	if known && order == 0 {
+		return nil
+	}
+	return remedy.Errorf("remove the omen-agent that comes before /usr/bin in PATH, usually in /usr/local/bin",
+		"the package of %s is installed, but the version of omen-agent on %s is %s", p.Version, m, agent.version)
 }
 
 // awaitFirst waits until a host serves with this package, or this one is the first to try.

@@ -12,57 +12,143 @@ import (
 	"testing"
 )
 
-// deb builds an empty package.
-func deb(t *testing.T, name, version, arch string) string {
+// deb builds a package whose /usr/bin/omen-agent has the given content.
+func deb(t *testing.T, name, version, arch, binary string) string {
 	t.Helper()
-	folder := t.TempDir()
-	check(t, os.Mkdir(folder+"/DEBIAN", 0o755))
+	dir := t.TempDir()
+	check(t, os.Mkdir(dir+"/DEBIAN", 0o755))
 	control := fmt.Sprintf("Package: %s\nVersion: %s-1\nArchitecture: %s\nMaintainer: none\nDescription: empty\n", name, version, arch)
-	check(t, os.WriteFile(folder+"/DEBIAN/control", []byte(control), 0o644))
+	check(t, os.WriteFile(dir+"/DEBIAN/control", []byte(control), 0o644))
+	check(t, os.MkdirAll(dir+"/usr/bin", 0o755))
+	check(t, os.WriteFile(dir+agentPath, []byte(binary), 0o755))
 	file := filepath.Join(t.TempDir(), "a.deb")
-	check(t, exec.Command("dpkg-deb", "--build", folder, file).Run())
+	check(t, exec.Command("dpkg-deb", "-Znone", "--build", dir, file).Run())
 	return file
 }
 
+func agentDeb(t *testing.T, version, arch, binary string) string {
+	t.Helper()
+	return deb(t, "omen-agent", version, arch, binary)
+}
+
+// fakeAgent returns a script that prints a version, and runs a command for verify.
+func fakeAgent(version, verify string) string {
+	return "#!/bin/sh\ncase $1 in version) echo omen-agent " + version + ";; verify) " + verify + ";; esac"
+}
+
 func TestReadPackages(t *testing.T) {
-	_, err := ReadPackages(t.Context(), []string{deb(t, "omen", "0.3.0", "amd64")})
+	_, err := ReadPackages(t.Context(), []string{deb(t, "omen", "0.3.0", "amd64", "")})
 	wants(t, err, "is the package omen", "of omen-agent")
-	_, err = ReadPackages(t.Context(), []string{deb(t, "omen-agent", "0.3.0", "amd64"), deb(t, "omen-agent", "0.4.0", "arm64")})
+	_, err = ReadPackages(t.Context(), []string{agentDeb(t, "0.3.0", "amd64", ""), agentDeb(t, "0.4.0", "arm64", "")})
 	wants(t, err, "has the version 0.3.0", "of the same version")
 }
 
-// A machine gets the package of its architecture if its agent is older. After one that served
-// before and does not afterwards, no other machine is touched.
-func TestUpgrade(t *testing.T) {
+// upgradeTarget is a machine whose apt-get unpacks omen-agent into its PATH.
+type upgradeTarget struct{ *sshd }
+
+func newUpgradeTarget(t *testing.T) upgradeTarget {
+	t.Helper()
 	r := startRemote(t)
 	r.known(t)
 	r.program(t, "systemctl", "exit 3")
-	r.program(t, "apt-get", `for file; do :; done; dpkg-deb -f "$file" Architecture >>"$0.log"`)
-	agent := func(version, verify string) {
-		r.program(t, "omen-agent", `case $1 in version) echo omen-agent `+version+`;; verify) `+verify+`;; esac`)
-	}
-	packages, err := ReadPackages(t.Context(), []string{deb(t, "omen-agent", "0.3.0", "s390x"), deb(t, "omen-agent", "0.3.0", runtime.GOARCH)})
+	r.program(t, "apt-get", `for file; do :; done; dpkg-deb -f "$file" Architecture >>"$0.log"
+dpkg-deb --fsys-tarfile "$file" | tar -xO ./usr/bin/omen-agent >"${0%/*}/omen-agent"`)
+	return upgradeTarget{r}
+}
+
+func (u upgradeTarget) setAgent(t *testing.T, script string) {
+	t.Helper()
+	check(t, os.WriteFile(u.dir+"/omen-agent", []byte(script), 0o755))
+}
+
+// A machine gets the package of its architecture if its agent is older or a different build.
+// After a machine that served before and does not afterwards, no other machine is touched.
+func TestUpgrade(t *testing.T) {
+	const version = "v0.3.0-dev.20261226100000.720.g3be2e3f"
+	const debVersion = "0.3.0~dev.20261226100000.720.g3be2e3f"
+	r := newUpgradeTarget(t)
+	packaged := fakeAgent(version, "echo omen-agent: error: another certificate >&2; exit 8")
+	packages, err := ReadPackages(t.Context(), []string{agentDeb(t, debVersion, "s390x", ""), agentDeb(t, debVersion, runtime.GOARCH, packaged)})
 	check(t, err)
 	o := &Operator{Packages: packages}
+	const notServing = "exit 8" // what did not serve before need not afterwards
 	for _, c := range []struct {
-		has   string
-		exact bool
-		from  string
-	}{{"v0.4.0", false, ""}, {"v0.3.0", true, ""}, {"v0.4.0", true, "v0.4.0"}, {"v0.2.0", false, "v0.2.0"}} {
-		agent(c.has, "exit 8") // what did not serve before need not afterwards
+		name, agent string
+		exact       bool
+		from        string
+	}{
+		{"newer", fakeAgent("v0.3.0", notServing), false, ""},
+		{"newer, named", fakeAgent("v0.3.0", notServing), true, "v0.3.0"},
+		{"older", fakeAgent("v0.2.0", notServing), false, "v0.2.0"},
+		{"same build", packaged, true, ""},
+		{"different build of the same version", fakeAgent(version, notServing), false, version},
+		{"unknown version, named", fakeAgent("dev", notServing), true, "dev"},
+	} {
+		r.setAgent(t, c.agent)
 		if from, err := o.Upgrade(t.Context(), r.host, c.exact); err != nil || from != c.from {
-			t.Errorf("%+v: %q, %v", c, from, err)
+			t.Errorf("%s: %q, %v", c.name, from, err)
 		}
 	}
+	r.setAgent(t, fakeAgent("dev", notServing))
+	_, err = o.Upgrade(t.Context(), r.host, false)
+	wants(t, err, "cannot tell whether", "omen apply web3 --package")
+
+	r.setAgent(t, fakeAgent("v0.2.0", "true"))
 	_, err = (&Operator{Packages: packages[:1]}).Upgrade(t.Context(), r.host, false)
 	wants(t, err, "deb "+runtime.GOARCH, "once for each")
-
-	agent("v0.2.0", `[ $(wc -l <`+r.dir+`/apt-get.log) = 2 ] || { echo omen-agent: error: another certificate >&2; exit 8; }`)
 	_, err = o.Upgrade(t.Context(), r.host, false)
 	wants(t, err, "another certificate", "omen apply web3 --package FILE with the package of v0.2.0")
+	r.setAgent(t, fakeAgent("v0.2.0", "true"))
 	_, err = o.Upgrade(t.Context(), r.host, false)
 	wants(t, err, "not upgraded, since the upgrade of web3 has failed", "")
-	if installed, _ := os.ReadFile(r.dir + "/apt-get.log"); string(installed) != strings.Repeat(runtime.GOARCH+"\n", 3) {
+	if installed, _ := os.ReadFile(r.dir + "/apt-get.log"); string(installed) != strings.Repeat(runtime.GOARCH+"\n", 5) {
 		t.Errorf("installed: %q", installed)
 	}
+}
+
+func TestUpgradeFailsIfOldAgentRemainsInPath(t *testing.T) {
+	r := newUpgradeTarget(t)
+	r.program(t, "apt-get", "true")
+	r.setAgent(t, fakeAgent("v0.2.0", "true"))
+	packages, err := ReadPackages(t.Context(), []string{agentDeb(t, "0.3.0", runtime.GOARCH, "")})
+	check(t, err)
+	_, err = (&Operator{Packages: packages}).Upgrade(t.Context(), r.host, false)
+	wants(t, err, "is v0.2.0", "/usr/local/bin")
+}
+
+// rpm refuses to upgrade to the version that is installed, so another build needs a reinstallation.
+func TestUpgradeReinstallsRPMOfSameVersion(t *testing.T) {
+	r := newUpgradeTarget(t)
+	// The real rpm works in a root of its own, and the agent in PATH is a symlink into that root.
+	root := t.TempDir()
+	check(t, os.MkdirAll(root+"/usr/bin", 0o755))
+	check(t, os.Symlink(root+agentPath, r.dir+"/omen-agent"))
+	r.program(t, "rpm", `exec /usr/bin/rpm --root `+root+` "$@"`)
+	for _, build := range []string{"first", "second"} {
+		r.setAgent(t, fakeAgent("v0.3.0", "echo unpackaged"))
+		packages, err := ReadPackages(t.Context(), []string{agentRPM(t, fakeAgent("v0.3.0", "echo "+build))})
+		check(t, err)
+		o := &Operator{Packages: packages}
+		for _, want := range []string{"v0.3.0", ""} { // the second call finds the same build
+			if from, err := o.Upgrade(t.Context(), r.host, false); err != nil || from != want {
+				t.Fatalf("%s build: replaced %q, want %q: %v", build, from, want, err)
+			}
+		}
+	}
+}
+
+// agentRPM builds a package of omen-agent 0.3.0.
+func agentRPM(t *testing.T, binary string) string {
+	t.Helper()
+	dir := t.TempDir()
+	check(t, os.WriteFile(dir+"/agent", []byte(binary), 0o600))
+	spec := "Name: omen-agent\nVersion: 0.3.0\nRelease: 1\nSummary: test\nLicense: none\nAutoReqProv: no\n" +
+		"%global __os_install_post %{nil}\n%description\ntest\n" +
+		"%install\ninstall -D " + dir + "/agent %{buildroot}" + agentPath + "\n%files\n" + agentPath + "\n"
+	check(t, os.WriteFile(dir+"/spec", []byte(spec), 0o600))
+	build := exec.Command("rpmbuild", "-bb", "--define", "_topdir "+dir, "--define", "_rpmfilename agent.rpm", dir+"/spec")
+	if output, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, output)
+	}
+	return dir + "/RPMS/agent.rpm"
 }

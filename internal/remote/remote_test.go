@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -43,7 +44,12 @@ func TestIdentify(t *testing.T) {
 	_, err = ReadPackages(t.Context(), []string{deb})
 	wants(t, err, "is not a package", "the .deb or .rpm")
 	check(t, os.WriteFile(deb, []byte("!<arch>\n"+strings.Repeat("x", 1<<20)), 0o600))
+	_, err = ReadPackages(t.Context(), []string{deb})
+	wants(t, err, "is damaged", "build the package again")
+	deb = agentDeb(t, "0.3.0", runtime.GOARCH, strings.Repeat("x", 1<<20))
 	o.Packages, err = ReadPackages(t.Context(), []string{deb})
+	check(t, err)
+	sent, err := os.Stat(deb)
 	check(t, err)
 	r.program(t, "apt-get", "echo E: the disk is full >&2; exit 100")
 	_, err = o.Identify(t.Context(), r.host)
@@ -57,7 +63,7 @@ func TestIdentify(t *testing.T) {
 	config := filepath.Join(t.TempDir(), "agent.toml")
 	check(t, os.WriteFile(config, fmt.Appendf(nil, "[tpm]\ndevice = \"unix:%s\"\nevent_log = \"none\"\n", tpmsim.Start(t).Socket()), 0o600))
 	installed := fmt.Sprintf("#!/bin/sh\nexec %s --config %s \"$@\"\n", agent, config)
-	r.program(t, "apt-get", fmt.Sprintf("for file; do :; done\n[ $(stat -c %%s \"$file\") = %d ] || exit 1\nprintf %%s '%s' >%[3]s/omen-agent\nchmod 755 %[3]s/omen-agent\necho installed\n", 8+1<<20, installed, r.dir))
+	r.program(t, "apt-get", fmt.Sprintf("for file; do :; done\n[ $(stat -c %%s \"$file\") = %d ] || exit 1\nprintf %%s '%s' >%[3]s/omen-agent\nchmod 755 %[3]s/omen-agent\necho installed\n", sent.Size(), installed, r.dir))
 	id, err := o.Identify(t.Context(), r.host)
 	check(t, err)
 	check(t, id.Check())

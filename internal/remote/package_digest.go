@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"archive/tar"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"path"
+	"strings"
+)
+
+// agentPath is where the packages install omen-agent.
+const agentPath = "/usr/bin/omen-agent"
+
+var errNoAgentInPackage = errors.New("the package does not contain " + agentPath)
+
+// agentDigest returns the SHA-256 of the omen-agent binary in the package.
+func (p *Package) agentDigest(ctx context.Context) (string, error) {
+	if p.form == "rpm" {
+		return digestInRPM(ctx, p.File)
+	}
+	return digestInDeb(ctx, p.File)
+}
+
+func digestInRPM(ctx context.Context, file string) (string, error) {
+	list, err := exec.CommandContext(ctx, "rpm", "-qp", "--nosignature", "--qf", `[%{FILEDIGESTS} %{FILENAMES}\n]`, "--", file).Output()
+	if err != nil {
+		return "", err
+	}
+	for line := range strings.Lines(string(list)) {
+		if digest, ok := strings.CutSuffix(line, " "+agentPath+"\n"); ok {
+			return digest, nil
+		}
+	}
+	return "", errNoAgentInPackage
+}
+
+func digestInDeb(ctx context.Context, file string) (string, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	unpack := exec.CommandContext(ctx, "dpkg-deb", "--fsys-tarfile", "--", file)
+	files, err := unpack.StdoutPipe()
+	if err != nil {
+		return "", err
+	}
+	if err := unpack.Start(); err != nil {
+		return "", err
+	}
+	digest, err := digestInTar(files)
+	cancel() // the rest of the archive is not needed
+	_ = unpack.Wait()
+	return digest, err
+}
+
+func digestInTar(files io.Reader) (string, error) {
+	archive := tar.NewReader(files)
+	for {
+		header, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			return "", errNoAgentInPackage
+		}
+		if err != nil {
+			return "", err
+		}
+		if path.Join("/", header.Name) != agentPath { //nolint:gosec // nothing is extracted
+			continue
+		}
+		hash := sha256.New()
+		if _, err := io.CopyN(hash, archive, header.Size); err != nil {
+			return "", err
+		}
+		return fmt.Sprintf("%x", hash.Sum(nil)), nil
+	}
+}
