@@ -63,6 +63,9 @@ type auditor struct {
 // Several hosts may have the names that are common.
 func Audit(bao *openbao.Client, common func(name string) bool) Findings {
 	a := &auditor{found: Findings{[]Finding{}, []string{}}, bao: bao, common: common}
+	if !a.checkPlugin() {
+		return a.found
+	}
 	a.read()
 	a.findRoutes()
 	a.checkNames()
@@ -74,7 +77,6 @@ func Audit(bao *openbao.Client, common func(name string) bool) Findings {
 	a.checkWidth()
 	a.checkIdentities()
 	a.checkCAs(time.Now())
-	a.checkNodes()
 	return a.found
 }
 
@@ -184,19 +186,5 @@ func (a *auditor) checkCAs(now time.Time) {
 					"%s, the CA of %s, expires at %s", ca.Subject, mount, ca.NotAfter.UTC().Format(time.RFC3339))
 			}
 		}
-	}
-}
-
-// checkNodes finds nodes without the plugin. The operator of a namespace may not ask them.
-func (a *auditor) checkNodes() {
-	bao := a.bao.Try()
-	nodes := bao.Nodes()
-	if err := bao.Err(); err != nil {
-		a.found.Notes = append(a.found.Notes, "cannot check whether all nodes have the plugin: "+err.Error())
-		return
-	}
-	a.found.Notes = append(a.found.Notes, nodes.Unchecked()...)
-	for _, n := range nodes.Lacking(bao.Auth, "", 0) {
-		a.find(KindPlugin, installHint, "%s cannot run the plugin: no host can log in while it is the active node", n.Address)
 	}
 }

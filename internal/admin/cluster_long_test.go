@@ -120,6 +120,15 @@ func (f *nodes) together() {
 // one below the mount that it had to catch up on.
 func (f *nodes) losePlugin(standby *cluster.Node, version string) {
 	f.t.Helper()
+	f.catchUp(standby)
+	check(f.t, standby.Stop())
+	check(f.t, os.Remove(filepath.Join(standby.PluginFolder(), built[version].File)))
+	check(f.t, standby.Start(f.t.Context()))
+}
+
+// catchUp waits until a standby has applied all writes of the active node.
+func (f *nodes) catchUp(standby *cluster.Node) {
+	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), 2*time.Minute)
 	defer cancel()
 	leader, err := activeOf(ctx, f.Cluster)
@@ -132,9 +141,6 @@ func (f *nodes) losePlugin(standby *cluster.Node, version string) {
 		}
 		return nil
 	}))
-	check(f.t, standby.Stop())
-	check(f.t, os.Remove(filepath.Join(standby.PluginFolder(), built[version].File)))
-	check(f.t, standby.Start(f.t.Context()))
 }
 
 // stops wants omen init to stop, and every node to live on.

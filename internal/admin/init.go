@@ -57,6 +57,8 @@ type initializer struct {
 	cas     map[string][]*x509.Certificate // the default CA of each mount, with its chain
 	known   []*x509.Certificate            // all CAs that may be in a chain
 	roots   map[string]string              // the mount of a new CA's root, by the mount of that CA
+
+	deferred bool // the plan only gets the plugin running, see deferRest
 }
 
 // Init plans what a running OpenBao lacks for a fleet: the plugin, its configuration, CAs, and
@@ -68,7 +70,7 @@ func Init(bao *openbao.Client, setup Setup) (*Plan, Server) {
 		i.checkServer, i.checkNodes, i.planMethod, i.findAddresses, i.planConfig, i.planRole,
 		i.readCAs, i.planPKI, i.planKeylime, i.checkListeners, i.planDocument,
 	} {
-		if bao.Err() == nil {
+		if bao.Err() == nil && !i.deferred {
 			part()
 		}
 	}

@@ -156,16 +156,14 @@ func (nodes Nodes) String() string {
 	return strings.Join(names, ", ")
 }
 
-// Declares reports whether the configuration of the nodes declares a version of an auth plugin.
-func (c *Client) Declares(plugin, version string) bool {
-	return c.In("").get("read", "sys/plugins/catalog/auth/"+plugin, url.Values{"version": {version}}).Data["declarative"] == true
-}
-
 // Members reads the names of all members of a raft cluster, including those that do not answer.
 func (c *Client) Members() (names []string) {
 	type config struct{ Servers []Fields }
 	for _, member := range Get[struct{ Config config }](c.In(""), "sys/storage/raft/configuration").Config.Servers {
 		names = append(names, fmt.Sprint(member["node_id"]))
+	}
+	if len(names) == 0 {
+		c.Failf("", "OpenBao at %s does not list the members of its cluster (sys/storage/raft/configuration)", c.Address)
 	}
 	return names
 }

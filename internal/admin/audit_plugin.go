@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"strings"
+
+	"funlab.casa/omen/internal/openbao"
+)
+
+// visibleMount reads the auth method's mount from an endpoint that every token may use.
+func (a *auditor) visibleMount() openbao.Mount {
+	mounts := openbao.Get[struct{ Auth openbao.Mounts }](a.bao, "sys/internal/ui/mounts")
+	return mounts.Auth[strings.TrimPrefix(a.bao.Auth, "auth/")+"/"]
+}
+
+// checkPlugin finds what keeps the plugin from running, now or after the next restart. It reports
+// whether the plugin runs on the node that omen is connected to. The other checks need that.
+func (a *auditor) checkPlugin() (running bool) {
+	mount := a.visibleMount()
+	if a.bao.Err() != nil {
+		return false
+	}
+	before := len(a.found.Findings)
+	a.checkNodes(mount)
+	if mount.RunningDigest != "" && mount.RunningDigest != "n/a" {
+		return true
+	}
+	if len(a.found.Findings) == before {
+		a.find(KindPlugin, notRunningHint, "%s does not run the plugin of %s", a.bao.Address, a.bao.Auth)
+	}
+	a.note("all other checks were skipped, because they need the plugin")
+	return false
+}
+
+const notRunningHint = "run omen init on that node. It needs the package openbao-plugin-auth-tpm, in the same version as on the other nodes"
+
+// checkNodes finds a changed plugin binary, and nodes that do not run the plugin. The operator of
+// a namespace may not be allowed to query the nodes.
+func (a *auditor) checkNodes(mount openbao.Mount) {
+	bao := a.bao.Try()
+	nodes := bao.Nodes()
+	if err := bao.Err(); err != nil {
+		a.note("cannot check whether all nodes have the plugin: " + err.Error())
+		return
+	}
+	a.found.Notes = append(a.found.Notes, nodes.Unchecked()...)
+	a.checkChecksum(mount, nodes)
+	for _, n := range nodes.Lacking(bao.Auth, "", 0) {
+		a.find(KindPlugin, notRunningHint, "%s cannot run the plugin: no host can log in while it is the active node", n.Address)
+	}
+}
+
+// checkChecksum finds a plugin binary on this machine that OpenBao will refuse to start.
+func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
+	bao := a.bao.Try()
+	entry := bao.CatalogEntry(mount.Type, mount.Version)
+	if err := bao.Err(); err != nil {
+		a.note(checksumUnknown + err.Error())
+		return
+	}
+	if entry == nil {
+		a.note(checksumUnknown + "the catalog does not list the version of " + bao.Auth)
+		return
+	}
+	changed, err := changedBinary(entry, nodes)
+	if err != nil {
+		a.note(checksumUnknown + err.Error())
+		return
+	}
+	if len(nodes) > 1 {
+		a.note("the plugin binary's checksum was checked on this machine only: repeat the audit on the other nodes")
+	}
+	if changed == nil {
+		return
+	}
+	hint := "if a package upgrade replaced the binary, run omen init on this machine. Otherwise find out who changed it, and restore it"
+	if entry.Declarative {
+		hint = declaredHint
+	}
+	a.find(KindPlugin, hint, "%s does not match its registered checksum, so OpenBao cannot start it and no host can log in after a restart: "+
+		"its SHA-256 is %s, but the catalog has %s", changed.path, changed.sha256, entry.SHA256)
+}
+
+func (a *auditor) note(text string) { a.found.Notes = append(a.found.Notes, text) }

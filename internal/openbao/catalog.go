@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"net/url"
+
+	"github.com/openbao/openbao/api/v2"
+)
+
+// CatalogPath is the prefix of auth plugins in the catalog, which is in the root namespace.
+const CatalogPath = "sys/plugins/catalog/auth/"
+
+// CatalogEntry is one registered version of an auth plugin.
+type CatalogEntry struct {
+	Name, Version, SHA256 string
+
+	Command     string // the binary's name in the plugin directory
+	Args        []string
+	Declarative bool // the entry comes from the servers' configuration
+}
+
+// CatalogEntry reads one version of an auth plugin. It returns nil if that version is not registered.
+func (c *Client) CatalogEntry(name, version string) *CatalogEntry {
+	response := c.In("").get("read", CatalogPath+name, url.Values{"version": {version}})
+	return decode[*CatalogEntry](c, CatalogPath+name, response.Data)
+}
+
+// Deregister removes one version of an auth plugin from the catalog.
+func (c *Client) Deregister(name, version string) {
+	c.In("").request(VerbDelete, CatalogPath+name, func(l *api.Logical) (*api.Secret, error) {
+		return l.DeleteWithDataWithContext(c.ctx, CatalogPath+name, url.Values{"version": {version}})
+	})
+}
