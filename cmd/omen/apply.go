@@ -98,6 +98,10 @@ func (c *applyCommand) rollout(j *job) (r admin.Rollout, err error) {
 	r.Options, r.Only, r.Shell = c.options(), c.Hosts, &remote.Operator{Packages: packages}
 	if r.Options.Named = c.Hosts; len(packages) > 0 {
 		r.Options.Version = packages[0].Version
+		if r.Options.Version == "" {
+			plain.Fprintf(j.stderr, "note: no host is upgraded, because this machine has neither dpkg nor rpm to read the package's version. "+
+				"The package is only installed on hosts without omen-agent\n")
+		}
 	}
 	return r, err
 }
