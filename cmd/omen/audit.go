@@ -21,7 +21,8 @@ type auditCommand struct {
 // Help is the longer text of omen audit --help.
 func (*auditCommand) Help() string {
 	return `It finds hosts and users that could get a certificate in another host's name, PKI roles that allow more than they
-list, hosts that share an identity, CAs that expire soon, and OpenBao nodes without the plugin. It changes nothing.
+list, hosts that share an identity, CAs that expire soon or whose root another token could replace, OpenBao nodes
+without the plugin, and a plugin binary that no longer matches its checksum. It changes nothing.
 Exit code 10 means that there are findings. The token must be allowed to read all policies, PKI roles and identities.`
 }
 
