@@ -45,6 +45,9 @@ func crossTemplate(root *x509.Certificate) (*x509.Certificate, error) {
 	}
 	template := *root
 	template.SerialNumber = issuer.CrossSerial(root)
+	// Erlang/OTP 27.2 rejects a chain through a CA that has TLS usages but not digitalSignature. The
+	// cross certificate needs no usages: it is only used under the old root, whose limits apply.
+	template.ExtKeyUsage = nil
 	template.SignatureAlgorithm = x509.ECDSAWithSHA384
 	parent := &x509.Certificate{RawSubject: root.RawSubject}
 	der, err := x509.CreateCertificate(rand.Reader, &template, parent, root.PublicKey, throwaway)

@@ -199,6 +199,9 @@ func TestNewRootsAreLimitedToTLS(t *testing.T) {
 		wantUsages(t, tls)
 		typed(t, "ca replace -y").ends(10)
 		wantUsages(t, tls)
+		if usages := successorsOf(t)[0].Cross.ExtKeyUsage; len(usages) > 0 {
+			t.Errorf("the cross certificate has the usages %v, which Erlang 27.2 rejects", usages)
+		}
 	})
 	t.Run("successor of an unlimited root", func(t *testing.T) {
 		server.New(t).Ready()
