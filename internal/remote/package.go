@@ -96,7 +96,10 @@ const survey = `! command -v apt-get >/dev/null || echo "deb $(dpkg --print-arch
 ! command -v rpm >/dev/null || echo "rpm $(uname -m)"
 agent=$(command -v omen-agent) || exit 0
 echo "sha256 $(sha256sum <"$agent")"
-omen-agent version 2>/dev/null || echo omen-agent broken`
+omen-agent version 2>/dev/null || echo omen-agent ` + brokenAgent
+
+// brokenAgent stands for the version of an omen-agent that does not run.
+const brokenAgent = "broken"
 
 // installedAgent is the omen-agent in a machine's PATH. Its version is "" if there is none.
 type installedAgent struct{ version, digest string }
@@ -179,8 +182,8 @@ func (o *Operator) install(ctx context.Context, m *machine, why int, h *fleet.Ho
 // ErrNoAgent means that a machine has no omen-agent to upgrade.
 var ErrNoAgent = errors.New("omen-agent is not installed")
 
-// Upgrade installs the package on a machine whose omen-agent is older, or is a different build of
-// the same version. With exact, it also replaces a newer agent or one with an unknown version.
+// Upgrade installs the package on a machine whose omen-agent is older, does not run, or is a
+// different build of the same version. With exact, it also replaces a newer or unknown version.
 // It returns the version that was replaced, or "" if the machine needs no upgrade.
 //
 // The first machine of each package is upgraded alone. No machine is upgraded after a failure.
@@ -200,7 +203,7 @@ func (o *Operator) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from
 		return "", err
 	case known && order == 0 && agent.digest == p.digest:
 		return "", nil
-	case !exact && !known:
+	case !exact && !known && agent.version != brokenAgent:
 		return "", remedy.Errorf("to install the package anyway, name the host: "+byName,
 			"not upgraded: cannot tell whether omen-agent on %s (version: %s) is older than %s", m, agent.version, p.Version)
 	}

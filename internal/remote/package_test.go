@@ -82,6 +82,7 @@ func TestUpgrade(t *testing.T) {
 		{"older", fakeAgent("v0.2.0", notServing), false, "v0.2.0"},
 		{"same build", packaged, true, ""},
 		{"different build of the same version", fakeAgent(version, notServing), false, version},
+		{"does not run", "#!/bin/sh\nexit 2", false, "broken"},
 		{"unknown version, named", fakeAgent("dev", notServing), true, "dev"},
 	} {
 		r.setAgent(t, c.agent)
@@ -101,7 +102,7 @@ func TestUpgrade(t *testing.T) {
 	r.setAgent(t, fakeAgent("v0.2.0", "true"))
 	_, err = o.Upgrade(t.Context(), r.host, false)
 	wants(t, err, "not upgraded, since the upgrade of web3 has failed", "")
-	if installed, _ := os.ReadFile(r.dir + "/apt-get.log"); string(installed) != strings.Repeat(runtime.GOARCH+"\n", 5) {
+	if installed, _ := os.ReadFile(r.dir + "/apt-get.log"); string(installed) != strings.Repeat(runtime.GOARCH+"\n", 6) {
 		t.Errorf("installed: %q", installed)
 	}
 }
