@@ -227,7 +227,7 @@ func (s *server) checkToken(auth *api.SecretAuth, id string) {
 	s.t.Helper()
 	mounts, err := s.root.Sys().ListAuth()
 	check(s.t, err)
-	if v := mounts["tpm/"].RunningVersion; v != Version {
+	if v := mounts["tpm/"].RunningVersion; v != linkedVersion {
 		s.t.Errorf("plugin runs as %s", v)
 	}
 	if auth.LeaseDuration != 120 || auth.Renewable {

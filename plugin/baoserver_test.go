@@ -37,7 +37,7 @@ func startBao(t *testing.T) *server {
 	dir := t.TempDir()
 	plugins := filepath.Join(dir, "plugins")
 	check(t, os.Mkdir(plugins, 0o700))
-	built, err := cluster.BuildPlugin(t.Context(), plugins, Version)
+	built, err := cluster.BuildPlugin(t.Context(), plugins, linkedVersion)
 	check(t, err)
 	check(t, os.Rename(built.Binary, filepath.Join(plugins, pluginName)))
 	address := freePort(t)
@@ -147,3 +147,6 @@ func wantHTTP(t *testing.T, err error, want attest.Rule) {
 		t.Fatalf("got %d %q, want %d and the rule %s", e.StatusCode, e.Errors, want.Status(), want)
 	}
 }
+
+// linkedVersion is the version that the tests link into the plugin binary.
+const linkedVersion = "v1.2.3"

@@ -42,7 +42,7 @@ func TestAutoUnsealSendsNoShareToAnotherService(t *testing.T) {
 	m.placeInUnit("openbao.service", openBao.Process.Pid)
 	refuses("does not belong to openbao.service")
 
-	check(t, os.RemoveAll(filepath.Join(m.root, "sys")))
+	check(t, os.RemoveAll(filepath.Join(m.root, "sys/fs/cgroup/systemd/system.slice/openbao.service")))
 	refuses("cannot tell whether the listener")
 }
 

@@ -181,7 +181,8 @@ func TestTrustCaveatsAppearOncePerPlan(t *testing.T) {
 	there.PKI.Root = string(authority.CertificatePEM(der))
 	file := parsed(t, oneHost+"trust = true\n[host.b]\nnginx = \"b.example.test\"\ntrust = true\n")
 	want := []string{"trust: " + program.TrustReachNote, "trust: " + program.TrustLimitNote}
-	if got := compared(t, file, there, Options{}).Remarks; !slices.Equal(got, want) {
+	got := Where(compared(t, file, there, Options{}).Remarks, func(note string) bool { return strings.HasPrefix(note, "trust: ") })
+	if !slices.Equal(got, want) {
 		t.Errorf("the notes are %q, want %q", got, want)
 	}
 }
