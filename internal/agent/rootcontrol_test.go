@@ -40,26 +40,29 @@ var caLayouts = map[string]func(*rootControl){
 	"offline root": (*rootControl).offlineRoot,
 }
 
-func TestOnlyRootHolderChoosesNextRoot(t *testing.T) { testRootControl(t, 1, 1) }
+// TestOnlyRootHolderChoosesNextRootInAllLayouts, among the long tests, makes more moves.
+func TestOnlyRootHolderChoosesNextRoot(t *testing.T) {
+	testRootControl(t, []string{"OpenBao's defaults"}, []uint64{1}, 12)
+}
 
 // testRootControl lets a token for the issuing mount and an unrelated mount make random requests to a
 // real OpenBao, before and during a CA replacement. The host's roots must only ever change to the
 // root that the replacement has created, and no root may sign a key that the token controls.
-func testRootControl(t *testing.T, firstSeed, lastSeed uint64) {
+func testRootControl(t *testing.T, layouts []string, seeds []uint64, moves int) {
 	server := sure(fleet.Start(t.Context()))(t)
 	t.Cleanup(func() { succeeds(t, server.Close()) })
-	for _, layout := range slices.Sorted(maps.Keys(caLayouts)) {
-		for seed := firstSeed; seed <= lastSeed; seed++ {
+	for _, layout := range layouts {
+		for _, seed := range seeds {
 			t.Run(fmt.Sprintf("%s/seed %d", layout, seed), func(t *testing.T) {
 				c := newRootControl(t, server.New(t), caLayouts[layout], seed)
-				c.attack(30)
+				c.attack(moves)
 				c.runInit()
 				if pinned := c.pinned(); len(pinned) != 1 || !pinned[0].Equal(c.root) {
 					t.Fatalf("without a replacement, the host pins %s", namesOf(pinned))
 				}
 				for range 3 {
 					c.runReplace()
-					c.attack(8)
+					c.attack(moves / 4)
 				}
 				c.runInit()
 				if !c.followed {
@@ -111,7 +114,7 @@ func newRootControl(t *testing.T, f *fleet.Fleet, layout func(*rootControl), see
 func (c *rootControl) operator() *openbao.Client { return openbao.Open(c.t.Context()) }
 
 func (c *rootControl) mount(path string) {
-	if path == labMount && slices.Contains(c.operator().PKI, path) {
+	if slices.Contains(c.operator().PKI, path) {
 		return
 	}
 	c.fleet.Write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})

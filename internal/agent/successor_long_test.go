@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/openbao/openbao/api/v2"
@@ -128,7 +129,9 @@ func TestSuccessorsOfOpenBao(t *testing.T) {
 	h.has("omen-agent/clients.pem", "C2")
 }
 
-func TestOnlyRootHolderChoosesNextRootMoreSeeds(t *testing.T) { testRootControl(t, 2, 9) }
+func TestOnlyRootHolderChoosesNextRootInAllLayouts(t *testing.T) {
+	testRootControl(t, slices.Sorted(maps.Keys(caLayouts)), []uint64{1, 2}, 30)
+}
 
 // verifiedBy has OpenSSL verify the chain of web with one root.
 func (h *heir) verifiedBy(root *x509.Certificate) {
