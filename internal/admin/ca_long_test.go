@@ -21,13 +21,13 @@ import (
 
 // Each stage is cut at each of its writes, and run again. One replacement follows the other.
 func TestReplacementCut(t *testing.T) {
-	f, bao := open(t)
+	f, _ := open(t)
 	f.Delete("sys/mounts/" + testfleet.PKI)
-	again(t, bao, Setup{Addresses: []string{os.Getenv("BAO_ADDR")}, Domains: []string{"example.test"}})
+	again(t, openbao.Connect(t.Context()), Setup{Addresses: []string{os.Getenv("BAO_ADDR")}, Domains: []string{"example.test"}})
 	way := f.Line()
 	t.Setenv("BAO_ADDR", way.Address)
 	t.Setenv("BAO_MAX_RETRIES", "0")
-	bao = connect(t)
+	bao := connect(t)
 	at := 0
 	for wasCut := true; wasCut; at++ {
 		wasCut = false
