@@ -192,7 +192,9 @@ func TestTrustStore(t *testing.T) {
 	m.says("omen-agent uninstall", "removed")
 	asBefore("uninstall")
 
-	m.write(chain, old.String()+next.String()+m.issue(next.cert, next.key, old).String())
+	cross := *next.cert
+	cross.SerialNumber = issuer.CrossSerial(next.cert)
+	m.write(chain, old.String()+next.String()+m.issue(&cross, next.key, old).String())
 	m.says("rm /var/lib/omen-agent/state/status.json && systemctl start omen-agent") // its first renewal, in the sandbox
 	m.awaits(curl("new") + " && " + curl("old") + " && omen-agent verify")
 	m.says("journalctl -o cat -u omen-agent", "has named a successor")
