@@ -84,15 +84,16 @@ func (r *Replacement) checkKeyMount(a *authority) {
 	if old != nil && old.Mount != a.mount {
 		expected = []string{old.Mount}
 	}
-	where := "in no mount that this token can read"
-	if home := a.home(a.next); home != nil {
-		if slices.Contains(expected, home.Mount) {
-			return
-		}
-		where = "in " + home.Mount
+	home := a.home(a.next)
+	if home == nil {
+		r.bao.Failf("use a token that may read "+expected[0]+". If the key is not there: "+foreignRootHint,
+			"cannot find the key of the new root %q (SHA-256 %s) in any mount that this token can read", nameOf(a.next), fingerprint(a.next))
+		return
 	}
-	r.bao.Failf(foreignRootHint, "the key of the new root %q (SHA-256 %s) is %s; omen creates it in %s",
-		nameOf(a.next), fingerprint(a.next), where, expected[0])
+	if !slices.Contains(expected, home.Mount) {
+		r.bao.Failf(foreignRootHint, "the key of the new root %q (SHA-256 %s) is in %s; omen creates it in %s",
+			nameOf(a.next), fingerprint(a.next), home.Mount, expected[0])
+	}
 }
 
 // foreignRootHint is the way out if hosts may trust a root that the operator does not control.
@@ -120,7 +121,7 @@ func (a *authority) newRootMount(bao *openbao.Client) (path string, exists bool)
 			return path, exists
 		}
 	}
-	bao.Failf("", "the new root needs a mount of its own, but %s exist and were not created by omen", strings.Join(candidates, " and "))
+	bao.Failf("move one of these mounts to another path", "the new root needs a mount of its own, but %s exist and were not created by omen", strings.Join(candidates, " and "))
 	return "", false
 }
 

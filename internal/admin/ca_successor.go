@@ -20,8 +20,11 @@ import (
 // published before the chains, so that no host trusts a root that the fleet does not have.
 func (r *Replacement) planAnnounce() {
 	r.findNewRoots()
+	if r.bao.Err() != nil {
+		return
+	}
 	limits := r.limits()
-	pending := fleet.Where(r.all, func(a *authority) bool { return !a.switched() || r.needsMarkedCross(a) })
+	pending := fleet.Where(r.all, func(a *authority) bool { return !a.switched() || r.stillAnnounces(a) })
 	r.planNewRoots(pending, limits)
 	for _, a := range pending {
 		if a.home(a.root) == nil && a.cross() == nil {
@@ -42,9 +45,9 @@ func (r *Replacement) planAnnounce() {
 	}
 }
 
-// needsMarkedCross reports whether a host still has to pick up the new root, although the new CA
-// already issues, and the only cross certificate is an unmarked one that the host would ignore.
-func (r *Replacement) needsMarkedCross(a *authority) bool {
+// stillAnnounces reports whether a CA that already issues must keep announcing its root, because a
+// host has yet to pick it up. The announcement is then renewed if its cross certificate is unmarked.
+func (r *Replacement) stillAnnounces(a *authority) bool {
 	return a.own(a.isCross) != nil && r.anyLags(a)
 }
 
