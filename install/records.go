@@ -150,7 +150,8 @@ func (d *doubtRecord) Check() error {
 	return nil
 }
 
-// readDoubts returns the recorded doubts. A missing or corrupt record has none.
+// readDoubts returns the certificates that are recorded as installed but unverified. A missing or
+// corrupt record lists none.
 func readDoubts(f *found) ([]Doubt, error) {
 	d := &doubtRecord{}
 	err := record.Read(f.store.Dir, doubtsName, d)

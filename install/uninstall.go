@@ -33,7 +33,7 @@ func (u *Uninstalled) warn(format string, args ...any) {
 }
 
 // Uninstall restores the host as it was before the first installation: settings, links to CA
-// bundles, and the folder with its files, modes and owners. It restarts the services that ran then,
+// bundles, and the directory with its files, modes and owners. It restarts the services that ran then,
 // stops the others, and removes every generation and record. It can be repeated after an
 // interruption. Nothing of ours on the host is ErrNotInstalled.
 //

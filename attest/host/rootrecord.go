@@ -77,7 +77,7 @@ func (r rootRecord) save(dir string) error {
 
 // RecordedRoot is [ReadRecordedRoot] without the error: it also returns nil for an unreadable record.
 func RecordedRoot(dir string) *tpm.StorageRoot {
-	root, _ := ReadRecordedRoot(dir) //nolint:errcheck // as documented
+	root, _ := ReadRecordedRoot(dir) //nolint:errcheck // the released signature has no error; the product calls ReadRecordedRoot
 	return root
 }
 

@@ -55,7 +55,7 @@ func (c *hostsCommand) Run(j *job, bao *openbao.Client) error {
 }
 
 // checkPKI handles PKI mounts that cannot be read. A plain list gets a warning. A filter on
-// certificates fails, because its empty result would be taken for an all-clear.
+// certificates fails, because its empty result would look like a healthy fleet.
 func (c *hostsCommand) checkPKI(j *job, bao *openbao.Client, hosts []*admin.Host) error {
 	if len(hosts) == 0 {
 		return nil

@@ -163,7 +163,7 @@ func (s Store) Keep(ctx context.Context, roots []*x509.Certificate, journal Jour
 	return journal.Note(nil)
 }
 
-// A change is what Keep has to do.
+// A change lists the files that Keep must write or remove.
 type change struct {
 	wanted    map[string]*x509.Certificate // by file name
 	pending   []string                     // files to write or remove, sorted

@@ -19,7 +19,7 @@ const (
 	clientAuth = "ClientAuth"
 )
 
-// tlsUsages limits a root to TLS. Name constraints alone would let it sign for S/MIME and code.
+// tlsUsages limits a root to TLS. With only name constraints, it could still sign for S/MIME and code.
 func tlsUsages() []string { return []string{serverAuth, clientAuth} }
 
 // usagesOfNewRoot returns the extended key usages for the successor of a root, or nil for no limit.
@@ -48,7 +48,7 @@ func tlsUsagesOf(ca *x509.Certificate) (usages []string, onlyTLS bool) {
 	return usages, len(usages) == len(ca.ExtKeyUsage)+len(ca.UnknownExtKeyUsage)
 }
 
-// issuesBeyondTLS reports whether a PKI role issues certificates for another use than TLS.
+// issuesBeyondTLS reports whether a PKI role issues certificates for uses other than TLS.
 func issuesBeyondTLS(role *grant.Role) bool {
 	oids, _ := role.Fields["ext_key_usage_oids"].([]any)
 	if len(oids) > 0 || role.Fields["code_signing_flag"] == true || role.Fields["email_protection_flag"] == true {

@@ -179,8 +179,8 @@ func notInstalled(nodes openbao.Nodes, p plugin) error {
 		"the plugin is not installed on %s (%s)", nodes, binary)
 }
 
-// checkAllReachable refuses a cluster with a running node that cannot be asked whether it has the
-// plugin. A node with plain HTTP can never be asked, so it only gets a note.
+// checkAllReachable refuses a cluster with a running node that omen cannot check for the
+// plugin. omen never queries a node over plain HTTP, so it only gets a note.
 func (i *initializer) checkAllReachable() {
 	if away := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Away != nil && !n.PlainHTTP() }); len(away) > 0 && !i.setup.Installed {
 		i.bao.Failf("run omen init on a machine that reaches them by https, such as one of the nodes, with their CA in BAO_CACERT. Or install "+

@@ -143,7 +143,7 @@ func (s *baoServer) impostor() {
 	s.restart()
 	s.Await(autoUnseal, "does not belong to secrets.service")
 	s.wantSealed()
-	s.says("bao status || true", "0/2")
+	s.says("bao status || true", "0/2") // bao status exits with 2 while sealed; no share has arrived
 	s.types("systemctl stop impostor secrets; rm -r " + dropIn + "; systemctl daemon-reload")
 	s.restart()
 	s.wantOpen()
