@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/openbao/openbao/sdk/v2/framework"
 	"github.com/openbao/openbao/sdk/v2/logical"
@@ -30,6 +31,8 @@ type config struct {
 	Audiences       []string `json:"audiences"`
 	PendingLimit    int      `json:"pending_limit"`
 	MaxEventLog     int      `json:"max_event_log"`
+
+	Changed time.Time `json:"changed,omitzero"`
 
 	// sum identifies the configuration as stored.
 	sum [sha256.Size]byte
@@ -66,7 +69,7 @@ func (b *backend) pathConfig() *framework.Path {
 			logical.ReadOperation: &framework.PathOperation{
 				Callback:     b.readConfig,
 				Summary:      "Read the configuration of the mount.",
-				Responses:    ok(configFields()),
+				Responses:    ok(withChangedField(configFields())),
 				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "configuration"},
 			},
 			logical.UpdateOperation: &framework.PathOperation{
@@ -128,7 +131,7 @@ func (b *backend) readConfig(ctx context.Context, req *logical.Request, _ *frame
 	}
 	data := map[string]any{
 		"builtin_roots": c.BuiltinRoots, "audiences": c.Audiences,
-		"pending_limit": c.PendingLimit, "max_event_log": c.MaxEventLog,
+		"pending_limit": c.PendingLimit, "max_event_log": c.MaxEventLog, "changed": moment(c.Changed),
 	}
 	for name, bundle := range c.bundles() {
 		data[name] = *bundle
@@ -150,6 +153,7 @@ func (b *backend) writeConfig(ctx context.Context, req *logical.Request, d *fram
 		if err := c.check(); err != nil {
 			return mistake(err.Error())
 		}
+		c.Changed = b.changeTime(c, c.sum, c.Changed)
 		return save(ctx, s, configKey, c)
 	}))
 }

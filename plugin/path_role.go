@@ -128,7 +128,7 @@ var tokenFields = map[string]string{ //nolint:gosec // names of fields
 func roleResponseFields() map[string]*framework.FieldSchema {
 	fields := roleFields()
 	delete(fields, "name")
-	return fields
+	return withChangedField(fields)
 }
 
 // exists is the existence check of a path whose records lie under prefix.
@@ -155,6 +155,7 @@ func (b *backend) readRole(ctx context.Context, req *logical.Request, d *framewo
 		"require_resident": r.RequireResident,
 		"renew_after":      int64(r.RenewAfter.Seconds()),
 		"baselines":        r.Baselines,
+		"changed":          moment(r.Changed),
 	}
 	for check, name := range checkFields {
 		data[name] = string(r.mode(check))
@@ -191,6 +192,7 @@ func (b *backend) writeRole(ctx context.Context, req *logical.Request, d *framew
 				missing = append(missing, name)
 			}
 		}
+		r.Changed = b.changeTime(r, r.settings, r.Changed)
 		return save(ctx, s, rolePrefix+name, r)
 	}))
 	if err == nil && !resp.IsError() {

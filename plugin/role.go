@@ -36,6 +36,8 @@ type role struct {
 	Baselines []string                             `json:"baselines"`
 	Checks    map[bootpolicy.Check]bootpolicy.Mode `json:"checks"`
 
+	Changed time.Time `json:"changed,omitzero"`
+
 	// settings identifies the role as stored: another hash, another role.
 	settings [sha256.Size]byte
 }

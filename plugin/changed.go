@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package plugin
+
+import (
+	"crypto/sha256"
+	"time"
+
+	"github.com/openbao/openbao/sdk/v2/framework"
+	"github.com/openbao/openbao/sdk/v2/logical"
+)
+
+// Roles and the configuration record when they last changed. Many logins are refused before the
+// host is known, which leaves no trace in the host's record. With that time, an operator can find
+// the hosts that have not logged in under the current settings.
+
+// withChangedField adds the time of the last change to the fields of a response.
+func withChangedField(fields map[string]*framework.FieldSchema) map[string]*framework.FieldSchema {
+	fields["changed"] = &framework.FieldSchema{
+		Type:        framework.TypeString,
+		Description: "When a write last changed a setting, RFC 3339. Empty if that is not known.",
+	}
+	return fields
+}
+
+// changeTime returns the time of the last change to store with a record. That is previous if the
+// record still encodes to the bytes whose SHA-256 is stored, and the current time otherwise.
+func (b *backend) changeTime(record any, stored [sha256.Size]byte, previous time.Time) time.Time {
+	entry, err := logical.StorageEntryJSON("", record)
+	if err == nil && sha256.Sum256(entry.Value) == stored {
+		return previous
+	}
+	return b.wallClock().UTC().Truncate(time.Second)
+}
