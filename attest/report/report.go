@@ -16,6 +16,12 @@ import (
 // MaxSize is the longest report, in bytes of JSON.
 const MaxSize = 8 << 10
 
+// The longest time between two check-ins of a running omen-agent that sends reports.
+const (
+	CheckInInterval        = 48 * time.Minute
+	SecretsCheckInInterval = 10 * time.Minute // of a host with secrets
+)
+
 // Report has no names and no dates of certificates: the serial number leads to them.
 type Report struct {
 	Version       string        `json:"version"`                 // of omen-agent

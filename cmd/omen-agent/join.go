@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/join"
+	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/internal/program"
 )
@@ -21,6 +22,8 @@ type joinCommand struct {
 	Word   []string `arg:"" name:"word" help:"Programs on this host, such as nginx; omen-agent programs lists them. Other words: trust, secret:NAME, quarantine; with no- before it, such a word is taken back."`
 	NoWait bool     `help:"Do not wait for an operator to approve this host, but exit with code 9. Where systemd runs, omen-agent-join.service waits and joins."`
 	Device string   `help:"TPM to use instead of /dev/tpmrm0: a device, unix:PATH or tcp:HOST:PORT." placeholder:"DEV"`
+
+	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Trust this root again although the host has retired it, such as after OpenBao was restored from a snapshot."`
 }
 
 // Run joins.
@@ -31,6 +34,7 @@ func (c *joinCommand) Run(j *job) error {
 	}
 	work := j.join()
 	work.Line, work.Device, work.Wait = line, c.Device, !c.NoWait
+	work.TrustRoots = joindoc.Digests(c.TrustRoot)
 	return j.joined(work.Start(j.ctx))
 }
 

@@ -67,6 +67,9 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 			err = errors.Join(err, failed)
 		}
 	}
+	if failed := a.reportIfRestored(ctx, session); !errors.Is(failed, errNoReports) {
+		err = errors.Join(err, failed)
+	}
 	return err
 }
 

@@ -225,6 +225,9 @@ func (file rootFile) write(before, after []*x509.Certificate) error {
 	if err != nil {
 		return err
 	}
+	if err := RetireRoots(filepath.Dir(file.path), rootsAmong(without(before, after))); err != nil {
+		return err
+	}
 	owner := info.Sys().(*syscall.Stat_t)
 	return replaceDurably(file.path, beneath.File{Mode: uint32(info.Mode().Perm()), UID: int(owner.Uid), GID: int(owner.Gid), Content: text})
 }

@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"time"
+
+	"funlab.casa/omen/attest/report"
 )
 
 // Member is a host that checks in with OpenBao; an [agent.Agent] is one.
@@ -23,14 +25,14 @@ type Member interface {
 // names count within the hour.
 const (
 	checkInEvery  = 35 * time.Minute
-	checkInSpread = 13 * time.Minute
+	checkInSpread = report.CheckInInterval - checkInEvery
 	checkInFirst  = 5 * time.Minute // hosts that start together do not ask together
 )
 
 // When a host with secrets checks in: a new value, or a quarantine, counts within ten minutes.
 const (
 	secretsEvery  = 8 * time.Minute
-	secretsSpread = 2 * time.Minute
+	secretsSpread = report.SecretsCheckInInterval - secretsEvery
 )
 
 // CheckIns has a host check in every hour, or with secrets every ten minutes, beside the renewals

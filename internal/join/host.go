@@ -141,6 +141,9 @@ func (j *Join) reportAgain(ctx context.Context) {
 
 // update puts a plan in force. The document is last, so that the same line continues after a kill.
 func (h *found) update(p *plan) error {
+	if err := h.retireRoots(p); err != nil {
+		return err
+	}
 	err := h.draft(p, nil)
 	if err == nil && p.text != h.now.text {
 		err = h.place.commit()

@@ -25,6 +25,9 @@ type Join struct {
 	Watch   func(*agent.Agent) (end func())           // shows the steps of the first renewal
 	Log     *slog.Logger
 
+	// TrustRoots are the fingerprints of retired roots that the operator allows again.
+	TrustRoots []string
+
 	document []byte   // once it was fetched
 	banks    []string // of the TPM, once it was asked
 }
@@ -141,7 +144,7 @@ func (j *Join) act(ctx context.Context) (*Joined, error) {
 
 // isWhole reports that agent.toml has this host in the fleet with all words of the line.
 func (j *Join) isWhole(h *found) bool {
-	return j.isBy(h.document) && h.now.keeps(j.Line.Words...) && amend(h.now.text, extraTables(j.Line.Extras)...) == amend(h.now.text)
+	return j.isBy(h.document) && !j.lacksNamedRoot(h) && h.now.keeps(j.Line.Words...) && amend(h.now.text, extraTables(j.Line.Extras)...) == amend(h.now.text)
 }
 
 func (j *Join) isBy(document []byte) bool { return joindoc.Digest(document) == j.Line.Digest }

@@ -3,7 +3,6 @@
 package join
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +32,8 @@ type plan struct {
 	source   []byte // the document as it is written
 	text     string // of agent.toml
 	changes  bool   // a host that has joined, and not one that is new
+
+	resetsRoots bool // the document's roots replace the pinned roots, although the document is not new
 }
 
 // DifferenceError means that agent.toml was written by hand. It shows what has to change.
@@ -67,7 +68,10 @@ func (j *Join) plan(ctx context.Context, h *found) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &plan{document: document, tpm: h.now.tpm, source: text, text: after}
+	p := &plan{document: document, tpm: h.now.tpm, source: text, text: after, resetsRoots: j.lacksNamedRoot(h)}
+	if err := j.checkRoots(h, p); err != nil {
+		return nil, err
+	}
 	switch {
 	case h.now.text == "":
 		p.text = "# Written by omen-agent join. agent.toml(5) has every key; names stand in OpenBao.\n\n" + after
@@ -175,7 +179,7 @@ func (h *found) draft(p *plan, others map[string]string) error {
 // missing or damaged file is then written from the document.
 func (h *found) authorities(p *plan) (map[string]string, error) {
 	files := authorities(p.document)
-	if h.stage != joined || !bytes.Equal(p.source, h.document) {
+	if !p.keepsRoots(h) {
 		return files, nil
 	}
 	for name := range files {

@@ -10,9 +10,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"slices"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/pemtext"
+	"funlab.casa/omen/issuer"
 )
 
 const (
@@ -55,6 +57,37 @@ type Mount struct {
 func (m Mount) Roots() []*x509.Certificate {
 	roots, _ := pemtext.Certificates([]byte(m.Root)) // check has read them
 	return roots
+}
+
+// RootsAbove returns the roots of the mount that a CA chain leads to. The chain begins with the
+// issuing CA. While a CA is replaced, a cross certificate in the chain also leads to the old root.
+func (m Mount) RootsAbove(chain []*x509.Certificate) []*x509.Certificate {
+	return slices.DeleteFunc(m.Roots(), func(root *x509.Certificate) bool {
+		return len(chain) == 0 || !LeadsTo(chain[0], root, chain)
+	})
+}
+
+// LeadsTo reports whether ca is root, or has a path of signatures to root through the known CAs.
+// It ignores validity periods and constraints.
+func LeadsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
+	reached := []*x509.Certificate{ca}
+	for at := 0; at < len(reached); at++ {
+		if issuer.SignedBy(reached[at], root) {
+			return true
+		}
+		for _, above := range known {
+			if !slices.ContainsFunc(reached, above.Equal) && issuer.SignedBy(reached[at], above) {
+				reached = append(reached, above)
+			}
+		}
+	}
+	return false
+}
+
+// ServerCAs returns the CAs by which hosts verify OpenBao's listener, from a checked document.
+func (d *Document) ServerCAs() []*x509.Certificate {
+	cas, _ := pemtext.Certificates([]byte(d.ServerCA)) // check has read them
+	return cas
 }
 
 // PKIs returns the mount that signs for hosts, followed by that of Keylime's clients if there is one.
