@@ -105,6 +105,7 @@ var always = []section{
 			{"login_over_null_reports_c1", atLeast(0.9, "over the plugin that does nothing, while reports arrive")},
 			{"login_over_null_reports_c16", atLeast(0.9, "the same with 16 callers")},
 			{"plan_over_records", atMost(2, "seconds of a plan ÷ seconds to read the records")},
+			{"status_over_plan", atMost(2, "seconds of omen status ÷ seconds of a plan, for the same hosts")},
 		},
 	},
 	{

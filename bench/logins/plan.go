@@ -10,15 +10,18 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/bench/load"
 	"funlab.casa/omen/internal/admin"
 	file "funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/health"
 	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/openbao"
 )
 
-// Planning compares what omen plan does for hosts that have all reported with reading their records.
+// Planning compares what omen plan does for hosts that have all reported with reading their records,
+// and with omen status.
 func Planning(ctx context.Context, o Options, count int) (figures map[string]float64, err error) {
 	s, err := start(ctx, 1, o)
 	if err != nil {
@@ -29,7 +32,7 @@ func Planning(ctx context.Context, o Options, count int) (figures map[string]flo
 	if err != nil {
 		return nil, err
 	}
-	var plans, reads []float64
+	var plans, reads, checks []float64
 	for range 5 {
 		began := time.Now()
 		if _, diff := admin.Apply(bao, r); len(diff.Behind()) > 0 {
@@ -40,9 +43,23 @@ func Planning(ctx context.Context, o Options, count int) (figures map[string]flo
 			return bao.Read(bao.HostPath(h.Name)) != nil && bao.Read(planned+"/roles/"+h.Name+".nginx") != nil
 		})
 		reads = append(reads, time.Since(began).Seconds())
+		checks = append(checks, timeStatus(bao, r.Fleet))
 	}
-	o.Report("%d hosts: a plan takes %.2f s, reading their records %.2f s", count, load.Median(plans), load.Median(reads))
-	return map[string]float64{"plan_over_records": load.Ratio(plans, reads)}, bao.Err()
+	o.Report("%d hosts: a plan takes %.2f s, reading their records %.2f s, omen status %.2f s", count, load.Median(plans), load.Median(reads), load.Median(checks))
+	return map[string]float64{"plan_over_records": load.Ratio(plans, reads), "status_over_plan": load.Ratio(checks, plans)}, bao.Err()
+}
+
+// timeStatus returns the seconds that omen status takes. Every host must be healthy, because the
+// checks of a host end early after some findings.
+func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
+	began := time.Now()
+	result, err := health.Check(bao, health.Options{Now: began, File: fleet})
+	seconds := time.Since(began).Seconds()
+	bao.Fail(err)
+	if result.Healthy != len(fleet.Hosts) {
+		bao.Failf("", "%d of %d hosts are healthy: %+v", result.Healthy, len(fleet.Hosts), result.Findings[:min(3, len(result.Findings))])
+	}
+	return seconds
 }
 
 // planned is the PKI mount of the fleet.
@@ -65,9 +82,12 @@ func (s *server) applied(ctx context.Context, count int) (bao *openbao.Client, r
 	}
 	p, _ := admin.Apply(bao, r)
 	bao.Fail(p.Do())
+	roots := file.RootDigests(bao.Document(digest))
 	openbao.Each(r.Fleet.Hosts, func(h *file.Host) bool {
 		serial, _ := bao.Make(openbao.Write(planned+"/issue/"+h.Name+".nginx", openbao.Fields{"common_name": h.Programs[0].Names[0]}))["serial_number"].(string)
 		said := reportOf(digest, serial)
+		said.Roots = roots
+		bao.Make(openbao.Write("identity/entity-alias", openbao.Fields{"name": h.TPM, "mount_accessor": bao.Accessor})) // as a login does
 		bao.Make(openbao.Write(report.Path(bao.Auth, h.Name), openbao.Fields{"version": said.Version, "join_document": digest, "certificates": said.Certificates, "roots": said.Roots}))
 		return true
 	})
@@ -85,6 +105,9 @@ func (s *server) operator(ctx context.Context) (*openbao.Client, string, error) 
 	bao := openbao.Open(ctx)
 	bao.Fail(errors.Join(err, os.Unsetenv("BAO_ADDR"), os.Unsetenv("BAO_CACERT"), os.Unsetenv("BAO_TOKEN")))
 	bao.Make(openbao.Write(bao.Auth+"/role/"+role, openbao.Fields{"way_in": "allow-list", "ek_classes": "hardware", "pcrs": "0,2,4,7"}))
+	audience, err := attest.Audience(s.leader.Address, "", bao.Auth)
+	bao.Fail(err)
+	bao.Make(openbao.Write(bao.Auth+"/config", openbao.Fields{"builtin_roots": true, "audiences": audience}))
 	bao.Make(openbao.Write("sys/mounts/"+planned, openbao.Fields{"type": "pki"}))
 	anchor, _ := bao.Make(openbao.Write(planned+"/root/generate/internal", openbao.Fields{"common_name": "root", "key_type": "ec"}))["certificate"].(string)
 	text, err := joindoc.Document{

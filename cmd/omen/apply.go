@@ -106,7 +106,8 @@ func (c *applyCommand) rollout(j *job) (r admin.Rollout, err error) {
 	return r, err
 }
 
-// look says what the hosts still lack. Only with --wait does that change the exit code. If there was
+// look says what the hosts still lack. That changes the exit code only with --wait, or if a host
+// has retired the fleet's root. If there was
 // nothing to do, it gets the difference that says so.
 func (c *applyCommand) look(j *job, bao *openbao.Client, r admin.Rollout, done *applied, idle *fleet.Diff) error {
 	diff, behind := admin.Look(bao, r, idle, time.Now().Add(time.Duration(c.Wait)), c.Without)
@@ -124,6 +125,9 @@ func (c *applyCommand) look(j *job, bao *openbao.Client, r admin.Rollout, done *
 			gapsText(w, diff.Gaps, diff.Unknown)
 		}
 	})
+	if at := slices.IndexFunc(diff.Gaps, func(g *fleet.Gap) bool { return g.NeedsRoot }); at >= 0 && err == nil {
+		return remedy.Errorf(diff.Gaps[at].Remedy, "%s cannot renew: it %s", diff.Gaps[at].Host, diff.Gaps[at].Problem)
+	}
 	if c.Wait > 0 && len(behind) > 0 {
 		plain.Fprintf(j.stderr, "omen: not known to be as the fleet file says after %s: %s\n", fleet.Lifetime(time.Duration(c.Wait)), strings.Join(behind, ", "))
 		return cmp.Or(err, errDifference)

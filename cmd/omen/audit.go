@@ -4,9 +4,7 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"io"
-	"os"
 
 	"funlab.casa/omen/internal/admin"
 	"funlab.casa/omen/internal/fleet"
@@ -28,14 +26,12 @@ Exit code 10 means that there are findings. The token must be allowed to read al
 
 // Run looks for what an operator should mend.
 func (c *auditCommand) Run(j *job) error {
-	file, err := readFleet(cmp.Or(c.File, usualFile))
-	if c.File == "" && errors.Is(err, os.ErrNotExist) {
-		file = new(fleet.Fleet)
-	} else if err != nil {
+	file, err := readOptionalFleet(c.File)
+	if err != nil {
 		return err
 	}
 	bao := openbao.Open(j.ctx)
-	found := admin.AuditFleet(bao, file.Common)
+	found := admin.AuditFleet(bao, cmp.Or(file, new(fleet.Fleet)).Common)
 	if err := report(j, bao, found, auditText); err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ type cli struct {
 	Approve  approveCommand  `cmd:"" help:"Approve a machine by the code that it shows."`
 	Deny     denyCommand     `cmd:"" help:"Deny a machine by the code that it shows, and ban its TPM."`
 
+	Status     statusCommand     `cmd:"" help:"Check that the next renewal of every host will succeed."`
 	Hosts      hostsCommand      `cmd:"" help:"List hosts with state, last login, agent, boot verdict and the certificates that they serve."`
 	Host       hostCommand       `cmd:"" help:"Show one host: TPM, names, last login, changes at its last boot, and what to do next."`
 	Quarantine quarantineCommand `cmd:"" help:"Refuse logins of a host, and with --revoke also revoke its certificates."`

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 	hostreport "funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/admin"
+	"funlab.casa/omen/internal/health"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
 )
@@ -23,7 +24,7 @@ type hostsCommand struct {
 	Unseen     span     `help:"Only hosts that have not logged in for this long, such as 7d."`
 	EndsWithin span     `help:"Only hosts without a certificate, or with one that expires within this time, such as 12h."`
 	Ends       bool     `help:"Also look up when certificates expire if there are more than a thousand hosts."`
-	Problems   bool     `help:"Only print what needs a person, and then exit with 10. Without a problem, print nothing: for cron."`
+	Problems   bool     `help:"Only print the problems and warnings of omen status for each host, and exit with 10 if there are any."`
 }
 
 // manyHosts are too many to look up their certificates without being asked to: that is a
@@ -73,13 +74,17 @@ func (c *hostsCommand) checkPKI(j *job, bao *openbao.Client, hosts []*admin.Host
 
 // problems prints the hosts that need a person.
 func problems(j *job, bao *openbao.Client, hosts []*admin.Host, now time.Time) error {
+	var messages map[string][]string
+	if len(hosts) > 0 {
+		messages = health.CheckHosts(bao, hosts, health.Options{Now: now}).ByHost()
+	}
 	hosts = slices.DeleteFunc(hosts, func(h *admin.Host) bool {
-		h.Needs = h.Problems(now, short)
+		h.Needs = messages[h.Name]
 		return len(h.Needs) == 0
 	})
 	err := report(j, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
 		for _, h := range hosts {
-			plain.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Needs, ", "))
+			plain.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Needs, " "))
 		}
 	})
 	if err != nil {
@@ -171,6 +176,8 @@ func stateText(c *admin.Certificate) (text string) {
 
 func endText(c *admin.Certificate, now time.Time) string {
 	switch {
+	case c.Unrecorded:
+		return "is not on record in OpenBao"
 	case !c.Live():
 		return "has none"
 	case c.Ends.IsZero():

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/admin"
+	"funlab.casa/omen/internal/autounseal"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
 )
@@ -21,11 +22,12 @@ type initCommand struct {
 	Domain    []domain `placeholder:"NAME" help:"Limit a new root to the DNS names in this domain. Not all clients support or enforce that; see above. Can be repeated."`
 	Keylime   bool     `help:"Create a CA for Keylime's clients. Default if this machine has Keylime."`
 	Virtual   pemFile  `name:"virtual-roots" placeholder:"FILE" help:"PEM file with the root certificates for TPMs of virtual machines."`
+	Listener  pemFile  `name:"listener-ca" placeholder:"FILE" help:"PEM file with the CAs that hosts are to trust for OpenBao's listener, besides the CA in use. Use it to publish the next CA in advance, and to withdraw the old CA afterwards."`
 	AuthPath  string   `default:"auth/tpm" placeholder:"auth/NAME" help:"Mount path of the auth method."`
 	Plugin    string   `type:"existingfile" placeholder:"FILE" help:"Plugin binary, if this machine is not a node of OpenBao."`
 	Installed bool     `name:"plugin-installed" help:"The plugin is installed on every node. Needed if omen cannot ask each of them."`
 	Commands  bool     `help:"Only print the changes, as bao commands."`
-	Policies  bool     `help:"Only print the policies for an operator and for a person on call, as bao commands."`
+	Policies  bool     `help:"Only print the policies for an operator, a person on call and omen status, as bao commands."`
 	Yes       bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
@@ -52,6 +54,7 @@ func (c *initCommand) Run(j *job) error {
 	p, server := admin.Init(bao, admin.Setup{
 		AuthPath: c.AuthPath, Addresses: c.Address, Program: c.Plugin, Installed: c.Installed, VirtualRoots: string(c.Virtual),
 		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Domains: namesOf(c.Domain), Keylime: c.Keylime || noKeylime == nil,
+		ListenerCAs: string(c.Listener),
 	})
 	if err := p.Err(); err != nil {
 		return err
@@ -86,7 +89,7 @@ type readiness struct {
 func readyText(w io.Writer, r readiness) {
 	plain.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(r.Addresses, ", "), r.PKI)
 	plain.Fprintf(w, "Next: list the hosts in fleet.toml, then run omen plan. For a host without ssh: omen join-line nginx\n")
-	if r.Seal == "shamir" {
+	if unsealsItself, _ := (autounseal.Machine{}).Keeps(); r.Seal == autounseal.Shamir && !unsealsItself {
 		plain.Fprintf(w, "After a power cut OpenBao waits for its key shares, and certificates run out within about 8 hours: omen auto-unseal\n")
 	}
 }

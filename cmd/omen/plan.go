@@ -3,6 +3,8 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -13,6 +15,7 @@ import (
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/admin"
 	"funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/joindoc"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
 	"funlab.casa/omen/internal/remote"
@@ -26,6 +29,8 @@ type fleetFlags struct {
 	File  string `short:"f" default:"fleet.toml" placeholder:"FILE" help:"The fleet file."`
 	Prune bool   `help:"Also remove names and programs that are no longer in the file. Hosts are never removed."`
 	NoSSH bool   `name:"no-ssh" help:"Skip hosts whose TPM ID is not in the file, instead of reading it by ssh."`
+
+	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"After a restore of an older snapshot, make every host trust this retired root again. Do not use it if the root's key was stolen."`
 }
 
 // readFleet reads no more of a file than one can have.
@@ -40,6 +45,16 @@ func readFleet(path string) (*fleet.Fleet, error) {
 		return nil, err
 	}
 	return fleet.Parse(path, text)
+}
+
+// readOptionalFleet reads the fleet file at path. If path is empty, it reads the default file, and
+// returns nil if that does not exist.
+func readOptionalFleet(path string) (*fleet.Fleet, error) {
+	file, err := readFleet(cmp.Or(path, usualFile))
+	if path == "" && errors.Is(err, os.ErrNotExist) {
+		return nil, nil //nolint:nilnil // the file is optional
+	}
+	return file, err
 }
 
 type planCommand struct {
@@ -74,7 +89,7 @@ func (c *planCommand) Run(j *job) error {
 }
 
 func (f *fleetFlags) options() fleet.Options {
-	return fleet.Options{Prune: f.Prune, NoSSH: f.NoSSH, IsHere: remote.IsHere}
+	return fleet.Options{Prune: f.Prune, NoSSH: f.NoSSH, IsHere: remote.IsHere, TrustRoots: joindoc.Digests(f.TrustRoot)}
 }
 
 func planText(w io.Writer, p *fleet.Diff) {

@@ -60,7 +60,7 @@ func answering(bao *openbao.Client, addresses []string) string {
 	}
 	const headStart = 5 * time.Second // of each address, before the next is asked too
 	address, err := dial.First(bao.Context(), addresses, headStart, func(ctx context.Context, address string) (string, error) {
-		at := bao.With(ctx).At(address, "")
+		at := bao.With(ctx).At(address, "").From(openbao.PublishedAddress)
 		at.Served()
 		return address, at.Err()
 	})

@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"funlab.casa/omen/attest"
@@ -151,9 +152,28 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 		o.Roles[role.Path()] = role
 	}
 	o.Policies = bao.HostPolicies()
+	o.KnownRoots = KnownRoots(bao)
 	observeReported(bao, o, hosts)
 	observeSecrets(bao, o, hosts)
 	return o
+}
+
+// KnownRoots returns a function that reads the fingerprints of the roots in all stored join
+// documents, when it is first called. It returns none if the token may not list the documents.
+func KnownRoots(bao *openbao.Client) func() []string {
+	return sync.OnceValue(func() (digests []string) {
+		bao.IfAllowed(func(bao *openbao.Client) { digests = fleet.RootDigests(storedDocuments(bao)...) })
+		return digests
+	})
+}
+
+// joinLine returns the join command without a host's programs.
+func (r Rollout) joinLine(bao *openbao.Client) []string {
+	line := JoinLine(bao, nil)
+	for _, fingerprint := range r.Options.TrustRoots {
+		line = append(line, "--trust-root="+fingerprint)
+	}
+	return line
 }
 
 // observeSecrets asks which secrets have a value. It reads no value.

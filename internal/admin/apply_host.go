@@ -31,7 +31,7 @@ type applier struct {
 // run takes names away before it gives any.
 func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 	if len(diff.BySSH()) > 0 {
-		a.line = JoinLine(bao, nil)
+		a.line = a.joinLine(bao)
 	}
 	if err := bao.Err(); err != nil {
 		return err

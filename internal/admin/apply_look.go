@@ -23,19 +23,19 @@ func Look(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, 
 		behind = fleet.Minus(diff.Behind(), without...)
 		pause := min(max(2*time.Second, 2*time.Since(began)), time.Until(deadline)) // a large fleet is read less often
 		if len(behind) == 0 || pause <= 0 || bao.Err() != nil || !openbao.Sleep(bao.Context(), pause) {
-			addJoinLines(bao.Try(), diff.Gaps)
+			r.addJoinLines(bao.Try(), diff.Gaps)
 			return diff, behind
 		}
 	}
 }
 
 // addJoinLines leaves the remedies as they are if no address of the fleet answers here.
-func addJoinLines(bao *openbao.Client, gaps []*fleet.Gap) {
+func (r Rollout) addJoinLines(bao *openbao.Client, gaps []*fleet.Gap) {
 	gaps = slices.DeleteFunc(slices.Clone(gaps), func(g *fleet.Gap) bool { return len(g.Join) == 0 })
 	if len(gaps) == 0 {
 		return
 	}
-	if line := JoinLine(bao, nil); bao.Err() == nil {
+	if line := r.joinLine(bao); bao.Err() == nil {
 		for _, g := range gaps {
 			g.Remedy = "run there: " + plain.Command(slices.Concat(line, g.Join)...)
 		}

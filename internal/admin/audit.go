@@ -77,6 +77,7 @@ func Audit(bao *openbao.Client, common func(name string) bool) Findings {
 	a.checkWidth()
 	a.checkIdentities()
 	a.checkCAs(time.Now())
+	a.found.Notes = append(a.found.Notes, describeListenerExpiry(bao.Try().Served())...)
 	return a.found
 }
 

@@ -69,7 +69,7 @@ func (a *auditor) checkRootKeys(m joindoc.Mount, cas []*openbao.CA) {
 		case home.Mount == m.Path:
 			a.find(KindAuthority, "create a root in a mount of its own: omen ca replace",
 				"the key of the root %q is in the issuing mount, so a token for %s can choose the next root", nameOf(root), m.Path)
-		case createdByOmen && !slices.Contains(dedicatedRootMounts(m.Path), home.Mount):
+		case createdByOmen && !slices.Contains(DedicatedRootMounts(m.Path), home.Mount):
 			a.find(KindAuthority, foreignRootHint, "the key of the root %q (SHA-256 %s) is in %s; omen creates it in %s",
 				nameOf(root), fingerprint(root), home.Mount, rootMountOf(m.Path))
 		}

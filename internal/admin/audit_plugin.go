@@ -3,6 +3,9 @@
 package admin
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"funlab.casa/omen/internal/openbao"
@@ -33,22 +36,31 @@ func (a *auditor) checkPlugin() (running bool) {
 	return false
 }
 
+// AuditPlugin runs only the checks of [Audit] that concern the plugin. Each note is a check that
+// could not be made. The nodes are nil if the token may not query them.
+func AuditPlugin(bao *openbao.Client) (Findings, openbao.Nodes) {
+	a := &auditor{bao: bao}
+	nodes := a.checkNodes(a.visibleMount())
+	return a.found, nodes
+}
+
 const notRunningHint = "run omen init on that node. It needs the package openbao-plugin-auth-tpm, in the same version as on the other nodes"
 
 // checkNodes finds a changed plugin binary, and nodes that do not run the plugin. The operator of
 // a namespace may not be allowed to query the nodes.
-func (a *auditor) checkNodes(mount openbao.Mount) {
+func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 	bao := a.bao.Try()
 	nodes := bao.Nodes()
 	if err := bao.Err(); err != nil {
 		a.note("cannot check whether all nodes have the plugin: " + err.Error())
-		return
+		return nil
 	}
 	a.found.Notes = append(a.found.Notes, nodes.Unchecked()...)
 	a.checkChecksum(mount, nodes)
 	for _, n := range nodes.Lacking(bao.Auth, "", 0) {
 		a.find(KindPlugin, notRunningHint, "%s cannot run the plugin: no host can log in while it is the active node", n.Address)
 	}
+	return nodes
 }
 
 // checkChecksum finds a plugin binary on this machine that OpenBao will refuse to start.
@@ -60,7 +72,10 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 		return
 	}
 	if entry == nil {
-		a.note(checksumUnknown + "the catalog does not list the version of " + bao.Auth)
+		a.find(KindPlugin, "run omen init on a node", "the plugin catalog does not list %s %s, so no host can log in after a restart", mount.Type, mount.Version)
+		return
+	}
+	if a.findUnusableBinary(entry, nodes) {
 		return
 	}
 	changed, err := changedBinary(entry, nodes)
@@ -80,6 +95,24 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 	}
 	a.find(KindPlugin, hint, "%s does not match its registered checksum, so OpenBao cannot start it and no host can log in after a restart: "+
 		"its SHA-256 is %s, but the catalog has %s", changed.path, changed.sha256, entry.SHA256)
+}
+
+// findUnusableBinary reports whether this machine is a node whose plugin binary is missing or not
+// executable, and adds the finding. A node in a container has no plugin directory here.
+func (a *auditor) findUnusableBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) bool {
+	for _, directory := range pluginDirectories(nodes.Where((*openbao.Node).IsLocal)) {
+		if _, err := os.Stat(directory); err != nil {
+			continue
+		}
+		path := filepath.Join(directory, entry.Command)
+		info, err := os.Stat(path)
+		if errors.Is(err, os.ErrNotExist) || err == nil && info.Mode()&0o111 == 0 {
+			a.find(KindPlugin, "reinstall the package openbao-plugin-auth-tpm "+entry.Version+" on this machine",
+				"the plugin binary %s is missing or not executable, so no host can log in after a restart", path)
+			return true
+		}
+	}
+	return false
 }
 
 func (a *auditor) note(text string) { a.found.Notes = append(a.found.Notes, text) }

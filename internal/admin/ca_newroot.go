@@ -80,7 +80,7 @@ func (r *Replacement) checkKeyMount(a *authority) {
 	if old == nil && a.switched() && a.own(a.isCross) == nil {
 		return // the last stage was interrupted after it had deleted the old root
 	}
-	expected := append(dedicatedRootMounts(a.mount), a.mount)
+	expected := append(DedicatedRootMounts(a.mount), a.mount)
 	if old != nil && old.Mount != a.mount {
 		expected = []string{old.Mount}
 	}
@@ -100,9 +100,9 @@ func (r *Replacement) checkKeyMount(a *authority) {
 const foreignRootHint = "unless you created that root, treat the CA as compromised. " +
 	"Create a CA in new mounts, and have every host join again: omen init --pki NAME"
 
-// dedicatedRootMounts returns where omen may mount a PKI engine for the root above an issuing
+// DedicatedRootMounts returns where omen may mount a PKI engine for the root above an issuing
 // mount. The second path is for when the first is taken.
-func dedicatedRootMounts(mount string) []string {
+func DedicatedRootMounts(mount string) []string {
 	return []string{rootMountOf(mount), rootMountOf(mount) + "_omen"}
 }
 
@@ -114,7 +114,7 @@ func (a *authority) newRootMount(bao *openbao.Client) (path string, exists bool)
 		return old.Mount, true
 	}
 	mounts := openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret
-	candidates := dedicatedRootMounts(a.mount)
+	candidates := DedicatedRootMounts(a.mount)
 	for _, path := range candidates {
 		mount, exists := mounts[path+"/"]
 		if !exists || mount.Type == "pki" && mount.Description == rootMark {
@@ -160,7 +160,8 @@ func (r *Replacement) planRoot(a *authority, limits []string) {
 
 	mount, exists := a.newRootMount(r.bao)
 	if !exists {
-		r.add("create the mount "+mount+", which keeps the key of the new root apart from "+a.mount, newPKIMount(mount, rootMark, tenYears))
+		r.add("create the mount "+mount+", which keeps the key of the new root apart from "+a.mount,
+			newPKIMount(mount, rootMark, tenYears), openbao.Write(mount+"/config/crl", openbao.Fields{"auto_rebuild": true}))
 		a.mounts = fleet.Union(a.mounts, mount)
 	}
 	words := fmt.Sprintf("create the root %q in %s", name, mount)

@@ -124,6 +124,8 @@ func (r *Replacement) makeDefault(ca *openbao.CA, words string) {
 	r.add(fmt.Sprintf(words, nameOf(ca.Certificate()), ca.Mount), openbao.Write(ca.Mount+"/config/issuers", openbao.Fields{"default": ca.ID}))
 }
 
+const day = 24 * time.Hour
+
 func expired(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) }
 
 // allFollow reports whether no host is missing. One is if it trusts an old root without its

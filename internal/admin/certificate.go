@@ -28,8 +28,29 @@ type Certificate struct {
 	State        report.State `json:"state,omitempty"`                // as the host reports; Serial and Ends are then of the installed one
 	NotInstalled string       `json:"issued_not_installed,omitempty"` // serial number of a later one than the host has
 
-	role  *grant.Role
-	until time.Time // when the host's last token ended at the latest
+	// Unrecorded is set if the host reports a serial number that OpenBao should know, but does not.
+	Unrecorded bool `json:"unrecorded,omitzero"`
+
+	// Installed is the certificate that the host reports, if OpenBao has it. Otherwise it is nil.
+	Installed *Installed  `json:"-"`
+	PKIRole   *grant.Role `json:"-"`
+
+	issued openbao.Issued // the last one
+	until  time.Time      // when the host's last token ended at the latest
+}
+
+// Installed describes the certificate that a host has installed.
+type Installed struct {
+	Names    []string // DNS names, and addresses if the PKI role lists any
+	Lifetime time.Duration
+}
+
+// Lifetime returns the lifetime of the installed certificate, or else the longest that its role allows.
+func (c *Certificate) Lifetime() time.Duration {
+	if c.Installed != nil {
+		return c.Installed.Lifetime
+	}
+	return c.PKIRole.Lifetime()
 }
 
 // Live reports whether the host may have a certificate by this role now.
@@ -54,6 +75,7 @@ func (h *Host) FirstToEnd() *Certificate {
 // another host than these may have as well counts as theirs.
 func Certify(bao *openbao.Client, hosts []*Host) {
 	all := readClaims(bao, hosts)
+	dropLeftOvers(bao, hosts)
 	for _, mount := range all.mounts {
 		for _, issued := range bao.Issued(mount) {
 			all.assign(issued)
@@ -62,27 +84,76 @@ func Certify(bao *openbao.Client, hosts []*Host) {
 	reported := newReportedCertificates(bao)
 	openbao.Each(hosts, func(h *Host) bool {
 		for _, c := range h.Certificates {
-			c.correct(reported, h.Reported())
+			c.correct(reported, h.Report)
 		}
 		return true
 	})
 }
 
-// correct puts what a host has installed in the place of what was issued last.
-func (c *Certificate) correct(reported *reportedCertificates, r *report.Report) {
-	said, configured := r.Find(c.Name)
-	if !configured && (r == nil || r.Document == "") { // a host that was set up by hand may have another name for it
-		return
-	}
-	if c.State = cmp.Or(said.State, report.NotServed); said.Serial != "" && (said.Serial == c.Serial || c.role.NoStore) {
-		c.Serial, c.AtLatest = said.Serial, c.role.NoStore
-		return
-	}
-	last := *c
-	if c.Serial, c.Ends, c.AtLatest = said.Serial, (time.Time{}), false; c.Serial != "" {
-		if installed := reported.find(c.role, c.Serial); installed != nil {
-			c.Ends = installed.NotAfter
+// dropLeftOvers removes the certificates whose PKI roles remain from a move of the fleet to other
+// mounts. The host then has a role of the same name in a mount of the document that it joined with.
+func dropLeftOvers(bao *openbao.Client, hosts []*Host) {
+	mountsOf := map[string][]string{} // by the digest of a join document
+	for _, h := range hosts {
+		if len(h.Certificates) < 2 || h.Report == nil || h.Report.Document == "" {
+			continue
 		}
+		used, ok := mountsOf[h.Report.Document]
+		if !ok {
+			if document := bao.Try().Document(h.Report.Document); document != nil { // otherwise all roles count
+				used = openbao.Fleet{Document: *document}.Mounts()
+			}
+			mountsOf[h.Report.Document] = used
+		}
+		current := fleet.Where(h.Certificates, func(c *Certificate) bool { return slices.Contains(used, c.PKIRole.Mount) })
+		h.Certificates = slices.DeleteFunc(h.Certificates, func(c *Certificate) bool {
+			return !slices.Contains(current, c) && slices.ContainsFunc(current, func(other *Certificate) bool { return other.Name == c.Name })
+		})
+	}
+}
+
+// ReportsWithoutRoles reports whether a host that has joined reports certificates although none of
+// its PKI roles was found. A host that was set up by hand may use roles with other names.
+func (h *Host) ReportsWithoutRoles() bool {
+	r := h.Reported()
+	return len(h.Certificates) == 0 && r != nil && r.Document != "" && len(r.Certificates) > 0
+}
+
+// correct replaces the certificate that was issued last by the one that the host has installed.
+func (c *Certificate) correct(reported *reportedCertificates, r *openbao.Report) {
+	if r == nil {
+		return
+	}
+	said, configured := r.Find(c.Name)
+	if !configured && r.Document == "" { // a host that was set up by hand may have another name for it
+		return
+	}
+	c.State = cmp.Or(said.State, report.NotServed)
+	isLast := said.Serial != "" && said.Serial == c.Serial
+	if isLast || said.Serial != "" && c.PKIRole.NoStore {
+		c.Serial = said.Serial
+		c.AtLatest = c.PKIRole.NoStore
+	}
+	switch {
+	case isLast && !c.PKIRole.Addresses: // the list of issued certificates leaves out addresses
+		c.Installed = &Installed{Names: c.issued.Names, Lifetime: c.issued.Ends.Sub(c.issued.Begins)}
+	case said.Serial == "" || !c.PKIRole.NoStore:
+		c.lookUp(reported, r, said.Serial)
+	}
+}
+
+// lookUp reads the certificate that a host reports. serial is empty if the host has none.
+func (c *Certificate) lookUp(reported *reportedCertificates, r *openbao.Report, serial string) {
+	last := *c
+	c.Serial = serial
+	c.Ends = time.Time{}
+	c.AtLatest = false
+	switch stored := reported.bao.Certificate(c.PKIRole.Mount, serial); {
+	case stored == nil:
+		c.Unrecorded = openbao.IsSerialNumber(serial) && r.ExpectsRecords(time.Now())
+	case reported.belongsTo(c.PKIRole, stored):
+		c.Ends = stored.NotAfter
+		c.Installed = &Installed{Names: subjectNames(stored), Lifetime: stored.NotAfter.Sub(stored.NotBefore)}
 	}
 	if !last.AtLatest && last.Ends.After(c.Ends) {
 		c.NotInstalled = last.Serial
@@ -112,7 +183,7 @@ func readClaims(bao *openbao.Client, hosts []*Host) *claims {
 
 // add indexes the certificate of a role. If OpenBao keeps none, the last login tells its end.
 func (all *claims) add(h *Host, r *grant.Role) *Certificate {
-	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), role: r, until: cmp.Or(h.LastSeen, time.Now()).Add(openbao.TokenLife)}
+	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), PKIRole: r, until: cmp.Or(h.LastSeen, time.Now()).Add(openbao.TokenLife)}
 	switch latest := c.until.Add(r.Lifetime()); {
 	case !h.Seen() || r.Lifetime() > 0 && latest.Before(time.Now()):
 	case !r.NoStore:
@@ -139,8 +210,8 @@ func (all *claims) fitting(issued openbao.Issued) []*Certificate {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Concat(all.named[strings.ToLower(issued.Names[0])], all.wide), func(c *Certificate) bool {
-		return c.role.Mount != issued.Mount || issued.Begins.After(c.until) ||
-			slices.ContainsFunc(issued.Names, func(name string) bool { return !c.role.Signs(name) })
+		return c.PKIRole.Mount != issued.Mount || issued.Begins.After(c.until) ||
+			slices.ContainsFunc(issued.Names, func(name string) bool { return !c.PKIRole.Signs(name) })
 	})
 }
 
@@ -149,7 +220,7 @@ func (all *claims) fitting(issued openbao.Issued) []*Certificate {
 func (all *claims) assign(issued openbao.Issued) {
 	fit := all.fitting(issued)
 	exact := slices.DeleteFunc(slices.Clone(fit), func(c *Certificate) bool {
-		return !fleet.SameSet(c.role.Domains, issued.Names) && !fleet.SameSet(c.Names, issued.Names)
+		return !fleet.SameSet(c.PKIRole.Domains, issued.Names) && !fleet.SameSet(c.Names, issued.Names)
 	})
 	if len(exact) > 0 {
 		fit = exact
@@ -157,6 +228,7 @@ func (all *claims) assign(issued openbao.Issued) {
 	for _, c := range fit {
 		if issued.Ends.After(c.Ends) {
 			c.Ends, c.Serial, c.AtLatest = issued.Ends, issued.Serial, len(fit) > 1
+			c.issued = issued
 		}
 	}
 }

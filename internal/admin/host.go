@@ -22,7 +22,7 @@ import (
 type Host struct {
 	openbao.Host
 	Certificates []*Certificate `json:"certificates,omitempty"` // nil until [Certify] has looked
-	Needs        []string       `json:"problems,omitempty"`     // see [Host.Problems]; only for omen hosts --problems
+	Needs        []string       `json:"problems,omitempty"`     // only for omen hosts --problems
 }
 
 func noHost(names ...string) error {
@@ -137,7 +137,7 @@ func (d *Detail) next(auth string) []string {
 	case len(d.Roles) == 0:
 		return []string{"give it a role, which it needs to log in: " + plain.Command("bao", "write", auth+"/host/"+d.Name, "roles=ROLE")}
 	case d.LastRefusal != nil:
-		return d.afterRefusal(auth)
+		return d.AfterRefusal(auth, d.Boots)
 	case !d.Seen():
 		return []string{"on the host: omen-agent renew", "if its TPM was replaced: " + plain.Command("omen", "replace", d.Name, "TPM_ID")}
 	}
@@ -152,15 +152,26 @@ func (d *Detail) next(auth string) []string {
 	return nil
 }
 
-// afterRefusal says what to do about the rule that refuses the host.
-func (d *Detail) afterRefusal(auth string) []string {
-	switch attest.Rule(d.LastRefusal.Rule) {
+// AcceptBootCommand returns the command that accepts the boot state for which the host was refused.
+// A baseline does not help a host whose record pins its own digests, as boot = "enforce" does.
+func (h *Host) AcceptBootCommand(auth string, boots []*openbao.Boot) string {
+	for _, boot := range boots {
+		if !boot.Accepted && len(h.PCRDigests) > 0 && !slices.Contains(h.PCRDigests, boot.State.PCRDigest) {
+			return plain.Command("bao", "write", auth+"/host/"+h.Name, "pcr_digests="+boot.State.PCRDigest)
+		}
+	}
+	return plain.Command("omen", "baseline", "promote", h.Name)
+}
+
+// AfterRefusal says what to do about the rule that refuses the host.
+func (h *Host) AfterRefusal(auth string, boots []*openbao.Boot) []string {
+	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleBootPolicy:
-		return []string{"if the change was intended: " + plain.Command("omen", "baseline", "promote", d.Name), "otherwise: " + plain.Command("omen", "quarantine", d.Name, "--revoke")}
+		return []string{"if the change was intended: " + h.AcceptBootCommand(auth, boots), "otherwise: " + plain.Command("omen", "quarantine", h.Name, "--revoke")}
 	case attest.RuleClone:
 		return []string{
-			"if its TPM was cleared, or the board was repaired: " + plain.Command("bao", "write", "-force", auth+"/host/"+d.Name+"/accept-reset"),
-			"otherwise two machines use the same TPM ID: " + plain.Command("omen", "quarantine", d.Name, "--revoke"),
+			"if its TPM was cleared, the board was repaired, or the virtual machine was reverted to a snapshot: " + plain.Command("bao", "write", "-force", auth+"/host/"+h.Name+"/accept-reset"),
+			"otherwise two machines use the same TPM ID: " + plain.Command("omen", "quarantine", h.Name, "--revoke"),
 		}
 	case attest.RuleTPMTaken:
 		return []string{
@@ -168,8 +179,8 @@ func (d *Detail) afterRefusal(auth string) []string {
 			"if that ID is banned, and the board may come back: " + plain.Command("omen", "release", "TPM_ID"),
 		}
 	case attest.RuleEKCertificate:
-		return []string{"check which TPMs are trusted: " + plain.Command("bao", "read", auth+"/config") + ", and ek_classes in " + plain.Command("bao", "read", auth+"/role/"+d.Roles[0]),
-			"if its TPM has no certificate: " + plain.Command("bao", "write", auth+"/host/"+d.Name, "allow_uncertified_ek=true")}
+		return []string{"check which TPMs are trusted: " + plain.Command("bao", "read", auth+"/config") + ", and ek_classes in " + plain.Command("bao", "read", auth+"/role/"+h.Roles[0]),
+			"if its TPM has no certificate: " + plain.Command("bao", "write", auth+"/host/"+h.Name, "allow_uncertified_ek=true")}
 	default:
 		return []string{"on the host, find out more: omen-agent status"}
 	}

@@ -29,6 +29,7 @@ type Setup struct {
 	Program      string   // a copy of the plugin, if this machine is not a node
 	Installed    bool     // the plugin is installed on nodes that cannot be asked
 	VirtualRoots string   // PEM: the roots for TPMs of virtual machines
+	ListenerCAs  string   // PEM: CAs of OpenBao's listener to publish besides those in use
 }
 
 // Server is the OpenBao that [Init] found.
@@ -112,10 +113,13 @@ func older(one, other string) bool {
 func (i *initializer) findAddresses() {
 	const hint = "name the address at which hosts reach it: --address https://HOST:PORT"
 	addresses := i.setup.Addresses
+	source := openbao.AddressSource{Name: "--address", Change: "correct --address"}
 	if len(addresses) == 0 {
 		addresses = i.current.Addresses
+		source = openbao.PublishedAddress
 	}
 	if len(addresses) == 0 {
+		source = openbao.AddressSource{Name: "OpenBao's api_addr", Change: hint}
 		for _, n := range i.server.Nodes.Where(isPublic) {
 			addresses = append(addresses, n.Public)
 		}
@@ -129,7 +133,7 @@ func (i *initializer) findAddresses() {
 		if _, err := attest.Audience(address, i.bao.Namespace, i.bao.Auth); err != nil {
 			i.bao.Failf(hint, "%q: %w", address, err)
 		}
-		i.served = append(i.served, i.bao.At(address, "").Served()...)
+		i.served = append(i.served, i.bao.At(address, "").From(source).Served()...)
 	}
 }
 

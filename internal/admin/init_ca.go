@@ -67,6 +67,7 @@ func (i *initializer) planPKI() {
 	i.noteUnlimited(i.wanted.PKI)
 	i.noteEnd(i.cas[path])
 	i.planSettings(path)
+	i.planRootCRL(path)
 }
 
 // noteEnd names the first CA of a chain that expires within half a year. A root that was made with
@@ -177,20 +178,4 @@ func encode(certificates ...*x509.Certificate) (text string) {
 		text += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
 	}
 	return text
-}
-
-// checkListeners refuses a short-lived certificate that OpenBao has signed for itself. Only a
-// running OpenBao can renew it: after a weekend off it has expired, and no host can log in.
-func (i *initializer) checkListeners() {
-	const shortest = 30 * 24 * time.Hour
-	for _, chain := range i.served {
-		leaf := chain[0]
-		for path, ca := range i.cas {
-			if life := leaf.NotAfter.Sub(leaf.NotBefore); life < shortest && leaf.CheckSignatureFrom(ca[0]) == nil {
-				i.bao.Failf("give that listener a certificate that is valid for months, from this CA or another one. omen-agent must not renew it",
-					"the certificate of OpenBao itself (%s) is from its own %s and valid for %s. "+
-						"If OpenBao is down for longer, no host can log in", leaf.Subject, path, life)
-			}
-		}
-	}
 }

@@ -3,13 +3,10 @@
 package admin
 
 import (
-	"bytes"
 	"cmp"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 
 	"funlab.casa/omen/internal/joindoc"
@@ -30,16 +27,6 @@ func (i *initializer) planDocument() {
 		step := i.add("store the join document: addresses, and the CAs of OpenBao and of the certificates")
 		step.then, step.script = i.store, i.storeScript()
 	}
-}
-
-// serverCA returns the CAs by which OpenBao's addresses were verified, in PEM.
-func (i *initializer) serverCA() string {
-	var ends []*x509.Certificate
-	for _, chain := range i.served {
-		ends = append(ends, chain[len(chain)-1])
-	}
-	slices.SortFunc(ends, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })
-	return encode(slices.CompactFunc(ends, (*x509.Certificate).Equal)...)
 }
 
 // fillRoots sets the roots of the CAs that this plan creates. It passes root their mount.

@@ -34,11 +34,11 @@ func (i *initializer) mountOf(path string, current *joindoc.Mount) joindoc.Mount
 	inUse := current != nil && current.Path == path
 	for _, named := range i.namedRoots() {
 		alreadyPinned := inUse && slices.ContainsFunc(current.Roots(), named.Equal)
-		if joindoc.IsRoot(named) && !alreadyPinned && i.leadsTo(signer, named) {
+		if joindoc.IsRoot(named) && !alreadyPinned && joindoc.LeadsTo(signer, named, i.known) {
 			return i.adopt(path, named)
 		}
 	}
-	if inUse && slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool { return i.leadsTo(signer, root) }) {
+	if inUse && slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool { return joindoc.LeadsTo(signer, root, i.known) }) {
 		return *current // with both roots, if the CA is being replaced
 	}
 	root := i.rootOf(path)
@@ -46,7 +46,7 @@ func (i *initializer) mountOf(path string, current *joindoc.Mount) joindoc.Mount
 		return joindoc.Mount{Path: path}
 	}
 	if inUse {
-		i.bao.Failf(otherRootHint(path), "the CA of %s is no longer below the fleet's root, but below %q (SHA-256 %s)", path, nameOf(root), fingerprint(root))
+		i.bao.Failf(OtherRootHint(path), "the CA of %s is no longer below the fleet's root, but below %q (SHA-256 %s)", path, nameOf(root), fingerprint(root))
 	}
 	return i.adopt(path, root)
 }
@@ -57,26 +57,10 @@ func (i *initializer) adopt(path string, root *x509.Certificate) joindoc.Mount {
 	return joindoc.Mount{Path: path, Root: encode(root)}
 }
 
-// otherRootHint is for a mount whose CA is not below a root of the join document.
-func otherRootHint(mount string) string {
+// OtherRootHint is for a mount whose CA is not below a root of the join document.
+func OtherRootHint(mount string) string {
 	return "anyone who can write to " + mount + " can cause this. If you did not replace the CA, restore its default issuer. " +
 		"If you did, name your own copy of the new root: omen init --pki-root FILE"
-}
-
-// leadsTo reports whether ca is root, or has a path to root through the known CAs.
-func (i *initializer) leadsTo(ca, root *x509.Certificate) bool {
-	reached := []*x509.Certificate{ca}
-	for at := 0; at < len(reached); at++ {
-		if signs(root, reached[at]) {
-			return true
-		}
-		for _, above := range i.known {
-			if !slices.ContainsFunc(reached, above.Equal) && signs(above, reached[at]) {
-				reached = append(reached, above)
-			}
-		}
-	}
-	return false
 }
 
 // rootOf follows the CA of a mount up to its root. It stops the client and returns nil if the root is unknown.

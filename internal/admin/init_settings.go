@@ -30,6 +30,19 @@ func (i *initializer) planSettings(path string) {
 	}
 }
 
+// planRootCRL makes OpenBao renew the CRL of a root that omen has created. Otherwise the CRL expires
+// after three days, and clients that check the whole chain reject every certificate.
+func (i *initializer) planRootCRL(signer string) {
+	for _, mount := range DedicatedRootMounts(signer) {
+		if i.roots[signer] != mount && i.mounts[mount+"/"].Description != rootMark {
+			continue
+		}
+		if changes := i.enable(mount+"/config/crl", "auto_rebuild"); len(changes) > 0 {
+			i.add("in "+mount+": the revocation list is renewed", changes...)
+		}
+	}
+}
+
 // truncate lets certificates end with their CA. Otherwise all renewals are refused once the CA
 // has less time left than a certificate lives.
 func (i *initializer) truncate(path string) (changes []openbao.Change) {

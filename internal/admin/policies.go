@@ -24,6 +24,20 @@ var onCall = []right{
 	{"update", "identity/lookup/entity", onlyByTPM},
 }
 
+// status is for omen status. OpenBao's lookup of an identity is a write request, but changes nothing.
+var status = []right{
+	{"read list", "AUTH/hosts/detailed AUTH/join-document AUTH/tombstone PKI/roles/* PKI/certs/* sys/policies/detailed/acl", ""},
+	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/config AUTH/role/+ AUTH/tombstone/+ AUTH/verdict/+ PKI/issuer/+ sys/policies/acl/*", ""},
+	{"read", "kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""},
+	{"update", "identity/lookup/entity", onlyByTPM},
+}
+
+// nodeStatus lets omen status check the nodes of the cluster. OpenBao requires sudo even to read
+// these paths, and only has them in the root namespace.
+var nodeStatus = []right{
+	{"read sudo", "sys/ha-status sys/storage/raft/configuration sys/config/state/sanitized sys/plugins/catalog/auth/+ sys/auth/+", ""},
+}
+
 // operator is for all commands but init.
 var operator = []right{
 	{"create read update patch delete list", "AUTH/* PKI/roles/* sys/policies/acl/omen-host-*", ""},
@@ -43,15 +57,17 @@ const (
 	onlyByTPM   = `, allowed_parameters = { "alias_name" = ["sha256-*"], "alias_mount_accessor" = [] }`
 )
 
-// Policies writes the policies of an operator, and of a person on call.
+// Policies writes the policies of an operator, of a person on call, and of a health check.
 func Policies(bao *openbao.Client) *Plan {
 	p, f := &Plan{bao: bao}, joinable(bao)
 	existing, toCreate := rootMounts(bao.Try(), f)
 	places := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
-	mayMount := right{"update", strings.Join(combine([]string{"sys/mounts/"}, toCreate...), " "), ""}
+	newMountPaths := slices.Concat(combine([]string{"sys/mounts/"}, toCreate...), combine(toCreate, "/config/crl"))
+	mayMount := right{"update", strings.Join(newMountPaths, " "), ""}
 	p.add("for all commands but omen init; it can write policies and replace CAs, so give it to administrators only",
-		policy("omen-operator", places, append(slices.Clone(operator), mayMount)))
+		policy("omen-operator", places, slices.Concat(operator, nodeStatus, []right{mayMount})))
 	p.add("for omen hosts, host, pending, quarantine and enable", policy("omen-on-call", places, onCall))
+	p.add("for omen status and omen hosts; it changes nothing, and reads no secret", policy("omen-status", places, slices.Concat(status, nodeStatus)))
 	return p
 }
 

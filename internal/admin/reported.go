@@ -25,30 +25,23 @@ func newReportedCertificates(bao *openbao.Client) *reportedCertificates {
 	return &reportedCertificates{bao: bao, roles: roles}
 }
 
-// find returns the certificate that a host reports for one of its PKI roles. It returns nil if
-// OpenBao does not store the certificate, or if the certificate is not this host's.
+// belongsTo reports whether a certificate that a host reports for one of its PKI roles is really
+// that host's.
 //
 // A certificate with names that the role does not allow may have been issued before those names
 // were removed. It counts as the host's if the role still allows one of its names, unless the
 // role of another host lists all of them.
-func (r *reportedCertificates) find(role *grant.Role, serial string) *x509.Certificate {
-	cert := r.bao.Certificate(role.Mount, serial)
-	if cert == nil {
-		return nil
-	}
+func (r *reportedCertificates) belongsTo(role *grant.Role, cert *x509.Certificate) bool {
 	names := subjectNames(cert)
 	if !slices.ContainsFunc(names, role.Signs) {
-		return nil
+		return false
 	}
 	if signsAll(role, names) {
-		return cert
+		return true
 	}
-	for _, other := range r.roles() {
-		if other.Mount == role.Mount && other.Host() != role.Host() && len(other.Wide()) == 0 && signsAll(other, names) {
-			return nil
-		}
-	}
-	return cert
+	return !slices.ContainsFunc(r.roles(), func(other *grant.Role) bool {
+		return other.Mount == role.Mount && other.Host() != role.Host() && len(other.Wide()) == 0 && signsAll(other, names)
+	})
 }
 
 // subjectNames returns the DNS names and addresses of a certificate, or else its common name.

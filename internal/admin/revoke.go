@@ -34,7 +34,7 @@ func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 	}
 	for _, h := range hosts {
 		for _, c := range h.Certificates {
-			if mounts = fleet.Union(mounts, c.role.Mount); c.AtLatest {
+			if mounts = fleet.Union(mounts, c.PKIRole.Mount); c.AtLatest {
 				r.Missing = append(r.Missing, c.notKept())
 			}
 		}
@@ -43,7 +43,7 @@ func Revoke(bao *openbao.Client, names ...string) (*Plan, *Revocation) {
 		r.Missing = append(r.Missing, "certificates that cannot be listed: "+err.Error())
 	}
 	for _, h := range hosts {
-		if h.reportsWithoutRoles() {
+		if h.ReportsWithoutRoles() {
 			r.Missing = append(r.Missing, "the certificates that "+h.Name+" reports: it has no PKI role that this token can see")
 		}
 	}
@@ -59,7 +59,7 @@ func (r *Revocation) plan(p *Plan, all *claims, mount string, names []string) {
 	for _, issued := range p.bao.Issued(mount) {
 		var owners []string
 		for _, c := range all.fitting(issued) {
-			owners = fleet.Union(owners, c.role.Host())
+			owners = fleet.Union(owners, c.PKIRole.Host())
 		}
 		switch others := fleet.Minus(owners, names...); {
 		case len(others) == len(owners):
@@ -82,7 +82,7 @@ func (r *Revocation) plan(p *Plan, all *claims, mount string, names []string) {
 
 // notKept describes a certificate that OpenBao does not store.
 func (c *Certificate) notKept() string {
-	until := "for as long as " + c.role.Mount + " lets them live"
+	until := "for as long as " + c.PKIRole.Mount + " lets them live"
 	if !c.Ends.IsZero() {
 		until = "until " + c.Ends.UTC().Format(time.RFC3339) + " at the latest"
 	}

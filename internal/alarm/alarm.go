@@ -64,6 +64,24 @@ func Near(notBefore, notAfter, now time.Time) Level {
 	return None
 }
 
+// ListenerWarning is how long before its expiry the certificate of OpenBao's listener needs attention.
+const ListenerWarning = 14 * 24 * time.Hour
+
+// NearListener says how near its end a certificate in the chain of OpenBao's listener is. A
+// certificate that lives for a day or less must be renewed by a program, so it only counts in the
+// last quarter of its life, when that renewal is overdue.
+func NearListener(notBefore, notAfter, now time.Time) Level {
+	const dailyLifetime = 25 * time.Hour // issuers backdate certificates
+	threshold := ListenerWarning
+	if life := notAfter.Sub(notBefore); life <= dailyLifetime {
+		threshold = life / 4
+	}
+	if notAfter.Sub(now) <= threshold {
+		return Warning
+	}
+	return None
+}
+
 // Alarms for a CA come early, since its replacement involves every host. For a CA that lives for
 // less than half a year it is a quarter of its life.
 const (

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -19,6 +18,7 @@ import (
 
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/dial"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/pemtext"
 )
@@ -98,20 +98,12 @@ func here(ctx context.Context, addresses ...string) (local []string) {
 				local = append(local, net.JoinHostPort("127.0.0.1", port), net.JoinHostPort("::1", port))
 				break
 			}
-			if isLocal(ip) {
+			if dial.IsLocal(ip) {
 				local = append(local, net.JoinHostPort(ip.String(), port))
 			}
 		}
 	}
 	return local
-}
-
-func isLocal(ip netip.Addr) bool {
-	own, _ := net.InterfaceAddrs()
-	return ip.IsLoopback() || slices.ContainsFunc(own, func(a net.Addr) bool {
-		prefix, err := netip.ParsePrefix(a.String())
-		return err == nil && prefix.Addr() == ip
-	})
 }
 
 // roots returns the CAs to verify the listener by: the one of today, and all of BAO_CACERT, which

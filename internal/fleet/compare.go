@@ -21,6 +21,9 @@ type Options struct {
 	Named   []string // hosts that are looked at by ssh in any case
 	Version string   // of the package that hosts are to have; "" if there is none
 
+	// TrustRoots are the fingerprints of retired roots that hosts are to trust again.
+	TrustRoots []string
+
 	IsHere func(Target) bool // whether that is this machine; nil: none is
 }
 
@@ -36,6 +39,8 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 			c.renamed[h.Was] = h
 		}
 	}
+	c.roots = observed.rootChecks()
+	c.checkTrustRoots()
 	c.server()
 	c.claims()
 	c.conflicts()
@@ -48,6 +53,7 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	}
 	c.versions()
 	c.absent()
+	c.noteRestore()
 	return c.diff, c.err(f.File)
 }
 
@@ -70,9 +76,10 @@ type comparison struct {
 	observed *Observed
 	options  Options
 	diff     *Diff
-	gets     map[Claim]*Host     // the owner of each name, by the file
-	roles    map[string][]string // existing PKI roles of ours, by host
-	renamed  map[string]*Host    // by the name that it had
+	gets     map[Claim]*Host      // the owner of each name, by the file
+	roles    map[string][]string  // existing PKI roles of ours, by host
+	renamed  map[string]*Host     // by the name that it had
+	roots    map[string]RootCheck // by PKI mount
 }
 
 // server holds the file's addresses against those by which hosts reach this OpenBao, so that
@@ -86,7 +93,8 @@ func (c *comparison) server() {
 	}
 	for _, address := range c.fleet.Servers {
 		if !slices.Contains(known, address) {
-			c.add(c.fleet.servers.line(), "change server in the fleet file, or set BAO_ADDR to the OpenBao that it names",
+			c.add(c.fleet.servers.line(), "if OpenBao has a new address, publish it: "+plain.Command("omen", "init", "--address", address)+
+				". Otherwise change server in the fleet file, or set BAO_ADDR to the OpenBao that it names",
 				"server %s does not match: this OpenBao (BAO_ADDR) is reached by hosts at %s", address, strings.Join(known, ", "))
 		}
 	}

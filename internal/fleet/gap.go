@@ -26,6 +26,11 @@ type Gap struct {
 	Differs bool   `json:"differs"` // it has other programs, names, addresses or CAs than the file
 
 	Join []string `json:"-"` // the programs of the join line, if that is the remedy
+
+	// NeedsRoot is set if only [Options.TrustRoots] can close the gap.
+	NeedsRoot bool `json:"-"`
+
+	unrecorded bool // the host has a certificate that OpenBao does not know
 }
 
 // lag collects the gaps of one host, and what would close them.
@@ -34,7 +39,9 @@ type lag struct {
 	host   *Host
 	words  []string // of its join line
 	joins  bool     // it has to join again
-	renews []string // certificates with other names than their roles
+	renews []string // certificates that differ from their roles
+
+	needsRoot bool // it must be left alone until the operator names the root that it has retired
 }
 
 // lagOf compares a host's report with the file. The names are those of its PKI roles after the plan.
@@ -52,8 +59,12 @@ func (c *comparison) lagOf(d *Difference, h *Host, record openbao.Host) *lag {
 		}
 	default:
 		if record.Report.Document != "" { // else its agent.toml decides about programs and names
+			l.compareRoots(&record.Report.Report)
+			if l.needsRoot {
+				return l // the remedies of other gaps would not work
+			}
 			l.compareDocument(&record.Report.Report)
-			l.compareCertificates(&record.Report.Report, d.names)
+			l.compareCertificates(record.Report, d.names)
 		}
 		l.compareExtras(&record.Report.Report, d.Drops)
 		l.compareServed(record)
@@ -90,6 +101,12 @@ func (l *lag) compareDocument(r *report.Report) {
 		if reflect.DeepEqual(same, now) {
 			return
 		}
+		for _, ca := range now.ServerCAs() {
+			if !slices.ContainsFunc(old.ServerCAs(), ca.Equal) {
+				l.joinGap(true, "lacks the listener CA %q (SHA-256 %s)", ca.Subject.CommonName, report.Digest(ca.Raw))
+				return
+			}
+		}
 	}
 	l.joinGap(true, "has other addresses or CAs of OpenBao than the fleet")
 }
@@ -103,7 +120,7 @@ func follows(r *report.Report, old, now *joindoc.Mount) bool {
 	}))
 }
 
-func (l *lag) compareCertificates(r *report.Report, names map[string][]string) {
+func (l *lag) compareCertificates(r *openbao.Report, names map[string][]string) {
 	for _, cert := range l.host.Certificates() {
 		said, configured := r.Find(cert.Name)
 		switch installed := l.observed.Installed[said.Serial]; {
@@ -114,6 +131,10 @@ func (l *lag) compareCertificates(r *report.Report, names map[string][]string) {
 			l.gap(true, "omen-agent status there says why", "has no certificate for %s", cert.Name)
 		case installed != nil:
 			l.compareNames(cert.Name, namesIn(installed), names[cert.Name])
+			l.compareLifetime(cert, installed)
+		case l.isUnrecorded(r, cert, said.Serial):
+			l.renews = append(l.renews, cert.Name)
+			l.gap(true, "OpenBao cannot revoke it; omen-agent renew there replaces it", "has a certificate for %s that OpenBao has no record of", cert.Name).unrecorded = true
 		}
 	}
 	for _, said := range r.Certificates {

@@ -30,6 +30,9 @@ type Observed struct {
 	Earlier     map[string]*joindoc.Document   // other documents that hosts report, by digest, if OpenBao keeps them
 	KV          openbao.KV                     // is only read if the file has secrets
 	Values      map[string]bool                // whether a path below kv/ has a value, as far as it was asked and answered
+
+	// KnownRoots returns the fingerprints of the roots in all stored join documents.
+	KnownRoots func() []string
 }
 
 // NewObserved returns a fleet without hosts.
@@ -38,6 +41,7 @@ func NewObserved(f openbao.Fleet) *Observed {
 		Fleet: f, Hosts: map[string]openbao.Host{}, Booted: map[string]*bootpolicy.State{},
 		Roles: map[string]*grant.Role{}, Policies: map[string]string{}, Authorities: map[string][]*x509.Certificate{},
 		Installed: map[string]*x509.Certificate{}, Earlier: map[string]*joindoc.Document{}, Values: map[string]bool{},
+		KnownRoots: func() []string { return nil },
 	}
 }
 
@@ -60,17 +64,22 @@ func (o *Observed) Enrol(host string, id attest.TPMID) openbao.Change {
 func (o *Observed) hostPath(host string) string { return o.AuthPath + "/host/" + host }
 
 // mount returns the PKI mount that signs a certificate, or "" if the fleet has none for it.
-func (o *Observed) mount(c program.Certificate) string {
+func (o *Observed) mount(c program.Certificate) string { return mountIn(&o.Document, c) }
+
+func mountIn(d *joindoc.Document, c program.Certificate) string {
 	if c.Keylime && c.Usage == program.Client {
-		return cmp.Or(o.KeylimeClients, new(joindoc.Mount)).Path
+		return cmp.Or(d.KeylimeClients, new(joindoc.Mount)).Path
 	}
-	return o.PKI.Path
+	return d.PKI.Path
 }
 
 // MountOf returns the PKI mount that signs the certificate of that name.
-func (o *Observed) MountOf(name string) string {
+func (o *Observed) MountOf(name string) string { return MountOf(&o.Document, name) }
+
+// MountOf returns the PKI mount of a join document that signs the certificate of that name.
+func MountOf(d *joindoc.Document, name string) string {
 	cert, _ := program.ByName(name)
-	return cmp.Or(o.mount(cert), o.PKI.Path)
+	return cmp.Or(mountIn(d, cert), d.PKI.Path)
 }
 
 func (o *Observed) rolePath(c Certificate) string {

@@ -39,15 +39,16 @@ func (o *Observed) ToAsk(h *Host) (paths []string) {
 		if renames {
 			paths = append(paths, OwnSecret(h.Was, name))
 		}
-		if secretState(o.Hosts[h.Name].Reported(), name) != report.SecretPresent {
+		if SecretState(o.Hosts[h.Name].Reported(), name) != report.SecretPresent {
 			paths = append(paths, OwnSecret(h.Name, name), SharedSecret(name))
 		}
 	}
 	return paths
 }
 
-// secretState returns "" for a secret that the host does not ask for.
-func secretState(r *report.Report, name string) report.SecretState {
+// SecretState returns the state of a secret in a report, which may be nil. It returns "" for
+// a secret that the host does not ask for.
+func SecretState(r *report.Report, name string) report.SecretState {
 	if r != nil {
 		if at := slices.IndexFunc(r.Secrets, func(s report.Secret) bool { return s.Name == name }); at >= 0 {
 			return r.Secrets[at].State
@@ -99,9 +100,9 @@ func (l *lag) compareValues(r *report.Report) {
 		switch own := OwnSecret(l.host.Name, name); {
 		case l.observed.lacks(own) && l.observed.lacks(SharedSecret(name)):
 			l.gap(false, plain.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"), "has no value for the secret %s yet", name)
-		case secretState(r, name) == report.SecretFailed:
+		case SecretState(r, name) == report.SecretFailed:
 			l.gap(false, "omen-agent status there says why", "cannot use the secret %s", name)
-		case secretState(r, name) == report.SecretAbsent:
+		case SecretState(r, name) == report.SecretAbsent:
 			l.gap(false, "it follows within ten minutes, or at once by omen-agent secrets there", "has not fetched the secret %s", name)
 		}
 	}

@@ -17,7 +17,7 @@ func (c *comparison) visit(d *Difference, h *Host, record openbao.Host, l *lag) 
 	d.first = !record.Seen() || strings.HasPrefix(c.observed.Policies[h.Name], joining)
 	byHand := record.Report != nil && record.Report.Document == ""
 	upgrades := c.upgrade(d, h, record, named)
-	if !c.reaches(h, record, named) {
+	if l.needsRoot || !c.reaches(h, record, named) {
 		d.Upgrade = nil
 		return
 	}

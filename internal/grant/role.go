@@ -43,6 +43,8 @@ type Role struct {
 	TTL     int64 `json:"ttl"`     // seconds; 0: the mount's
 	MaxTTL  int64 `json:"max_ttl"` // seconds; 0: the mount's
 	NoStore bool  `json:"no_store"`
+
+	Backdating int64 `json:"not_before_duration"` // seconds
 }
 
 // ReadRole is a PKI role as OpenBao answers it.

@@ -30,6 +30,8 @@ type Client struct {
 	PKI      []string // sorted
 	mounts   []string // all that the token may see, with a final slash; each of them must respond
 
+	source AddressSource // of Address; empty is BAO_ADDR
+
 	api  *api.Client
 	ctx  context.Context
 	fail context.CancelCauseFunc

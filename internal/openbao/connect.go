@@ -100,7 +100,7 @@ func (c *Client) Served() [][]*x509.Certificate {
 	web.Timeout = c.api.ClientTimeout()
 	response, err := web.Do(request)
 	if err != nil {
-		c.Fail(failed("connect", c.Address, err))
+		c.Fail(cmp.Or(c.source, environmentAddress).connectFailed(c.Address, err))
 		return nil
 	}
 	defer response.Body.Close()

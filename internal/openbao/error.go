@@ -4,17 +4,14 @@ package openbao
 
 import (
 	"cmp"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"strings"
 
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/dial"
 	"funlab.casa/omen/internal/plain"
 )
 
@@ -44,12 +41,7 @@ func failed(verb, path string, err error) error {
 }
 
 func hintFor(verb, path string, err error) string {
-	var request *url.Error
 	switch {
-	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return "name the CA of OpenBao's certificate in BAO_CACERT"
-	case errors.As(err, new(x509.HostnameError)):
-		return "set BAO_ADDR to a name that is in the certificate of OpenBao"
 	case NotLoaded(err):
 		return "OpenBao has not loaded the plugin of this mount, so no host can log in. Find out why: omen audit"
 	case notFound(err, unsupportedPath):
@@ -64,14 +56,10 @@ func hintFor(verb, path string, err error) string {
 		return "try again later, or raise the limit: BAO_NAMESPACE= bao list sys/quotas/rate-limit"
 	case status(err) == http.StatusServiceUnavailable && strings.Contains(err.Error(), "sealed"):
 		return "unseal it (bao operator unseal), or restart it if it unseals itself"
-	case errors.As(err, &request) && request.Timeout():
-		return "OpenBao is reachable and slow: check its load, or allow more time with BAO_CLIENT_TIMEOUT, such as 5m"
-	case errors.As(err, new(*dial.NameError)):
-		return "check BAO_ADDR, and the name servers in /etc/resolv.conf"
-	case errors.As(err, &request):
-		return "check that OpenBao is running, and that BAO_ADDR is right"
+	case status(err) == http.StatusInternalServerError && strings.Contains(err.Error(), "internal error"):
+		return "OpenBao's log has the cause. A common one is a full disk under its audit log"
 	default:
-		return ""
+		return environmentAddress.hint(err)
 	}
 }
 

@@ -5,9 +5,11 @@ package openbao
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"funlab.casa/omen/internal/joindoc"
 )
@@ -48,6 +50,9 @@ func (m Mounts) Of(types ...string) (paths []string) {
 	return paths
 }
 
+// ErrNoMethod means that [Open] has found no mount of the plugin.
+var ErrNoMethod = errors.New("OpenBao has no auth method of type tpm that this token can use") //nolint:staticcheck // OpenBao is a name
+
 // Open connects, and finds the mounts of the fleet among those that the token may see.
 func Open(ctx context.Context) *Client {
 	c := Connect(ctx)
@@ -55,7 +60,7 @@ func Open(ctx context.Context) *Client {
 	name := "tpm"
 	switch found := mounts.Auth.Of(MethodTypes()...); {
 	case len(found) == 0:
-		c.Failf("create it with omen init; in a namespace, set BAO_NAMESPACE", "OpenBao has no auth method of type tpm that this token can use")
+		c.Failf("create it with omen init; in a namespace, set BAO_NAMESPACE", "%w", ErrNoMethod)
 	case len(found) == 1:
 		name = found[0]
 	case !slices.Contains(found, name):
@@ -133,6 +138,7 @@ type Config struct {
 	HardwareRoots string `json:"hardware_roots"`
 	FirmwareRoots string `json:"firmware_roots"`
 	VirtualRoots  string `json:"virtual_roots"`
+	Changed       Time
 }
 
 // Config reads the configuration of the auth method.
@@ -145,6 +151,20 @@ type LoginRole struct {
 	Classes   []string `json:"ek_classes"`
 	Policies  []string `json:"token_policies"`
 	NoDefault bool     `json:"token_no_default_policy"`
+
+	HostPolicy bool `json:"host_policy"`
+	Changed    Time
+}
+
+// Time is a time in a response of the plugin, which sends "" if it is not known.
+type Time struct{ time.Time }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (t *Time) UnmarshalJSON(text []byte) error {
+	if string(text) == `""` {
+		return nil
+	}
+	return t.Time.UnmarshalJSON(text)
 }
 
 // LoginRole reads a role of the auth method.

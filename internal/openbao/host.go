@@ -54,6 +54,17 @@ type Report struct {
 	At time.Time `json:"at"`
 }
 
+// tidyDelay is how long OpenBao keeps an expired certificate by default.
+const tidyDelay = 72 * time.Hour
+
+// ExpectsRecords reports whether OpenBao must still have a record of each certificate in the
+// report. That holds if no certificate was about to expire when the host sent the report, and the
+// report is too recent for OpenBao to have removed one since.
+func (r *Report) ExpectsRecords(now time.Time) bool {
+	expiry, _ := r.Alarm("expiry")
+	return expiry.Level != "critical" && now.Sub(r.At) < tidyDelay
+}
+
 // Blocked reports whether the host has a record, and may not log in.
 func (h Host) Blocked() bool { return h.State != "" && h.State != Active }
 

@@ -30,6 +30,13 @@ func (c *Client) KV() KV {
 // HasValue reports whether a secret below kv/ has a current value. It never reads the value. The
 // answer is not known if the token may not ask.
 func (c *Client) HasValue(path string) (has, known bool) {
-	known = c.IfAllowed(func(c *Client) { has = c.Read("kv/subkeys/" + path)["subkeys"] != nil })
+	known = c.IfAllowed(func(c *Client) { has = c.ValueExists(path) })
 	return has, known
+}
+
+// ValueExists is [Client.HasValue] for callers that treat a denied request as an error.
+// A secret without keys has no value.
+func (c *Client) ValueExists(path string) bool {
+	keys, _ := c.Read("kv/subkeys/" + path)["subkeys"].(Fields)
+	return len(keys) > 0
 }

@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"funlab.casa/omen/internal/dial"
 	"funlab.casa/omen/internal/plain"
 )
 
@@ -31,6 +33,16 @@ type Node struct {
 
 // PlainHTTP reports whether the node's address has no TLS, as with OpenBao's Helm chart.
 func (n *Node) PlainHTTP() bool { return strings.HasPrefix(n.Address, "http://") }
+
+// IsLocal reports whether the node's address belongs to this machine.
+func (n *Node) IsLocal() bool {
+	u, err := url.Parse(n.Address)
+	if err != nil {
+		return false
+	}
+	ips, _ := net.DefaultResolver.LookupNetIP(n.client.ctx, "ip", u.Hostname()) // an unknown name is not local
+	return slices.ContainsFunc(ips, dial.IsLocal)
+}
 
 // Nodes are servers of one cluster. The active one is last, as it is in all work on them.
 type Nodes []*Node
@@ -97,7 +109,7 @@ func (c *Client) ask(n *Node) *Node {
 }
 
 func (n *Node) connect(c *Client, name string) {
-	n.client = c.Try().At(n.Address, name)
+	n.client = c.Try().At(n.Address, name).From(AddressSource{Name: "the node's api_addr", Change: "correct api_addr"})
 	n.client.Served()
 	n.Away = n.client.Err()
 }

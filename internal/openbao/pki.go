@@ -5,6 +5,7 @@ package openbao
 import (
 	"cmp"
 	"crypto/x509"
+	"encoding/pem"
 	"iter"
 	"maps"
 	"regexp"
@@ -98,6 +99,18 @@ func (c *Client) CAs(mount string) (all []*CA) {
 	return all
 }
 
+// CRL reads the revocation list of an issuer, which needs no permission. It returns nil if the
+// issuer has none.
+func (c *Client) CRL(ca *CA) *x509.RevocationList {
+	block, _ := pem.Decode([]byte(Get[struct{ CRL string }](c, ca.Path()+"/crl").CRL))
+	if block == nil {
+		return nil
+	}
+	list, err := x509.ParseRevocationList(block.Bytes)
+	c.To("read the CRL of " + ca.Mount).Fail(err)
+	return list
+}
+
 // Key is a private key of a PKI mount.
 type Key struct {
 	Name string `json:"key_name"`
@@ -169,10 +182,13 @@ func (c *Client) namesOf(path string, l listed) []string {
 // is the path of the mount's CA.
 var serialNumber = regexp.MustCompile(`^[0-9a-f]{2}(:[0-9a-f]{2})+$`)
 
+// IsSerialNumber reports whether a text from a host can be the serial number of a certificate.
+func IsSerialNumber(text string) bool { return serialNumber.MatchString(text) }
+
 // Certificate reads a certificate of a mount, which needs no permission. It returns nil if the
 // mount does not store one with this serial number. The serial number may come from a host.
 func (c *Client) Certificate(mount, serial string) *x509.Certificate {
-	if !serialNumber.MatchString(serial) {
+	if !IsSerialNumber(serial) {
 		return nil
 	}
 	found := c.certificate(mount + "/cert/" + serial)

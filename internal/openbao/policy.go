@@ -47,6 +47,8 @@ type Rule struct {
 	Capabilities []string `hcl:"capabilities"`
 	Short        string   `hcl:"policy"` // the old form: read, write, sudo, deny
 	Allowed      Fields   `hcl:"allowed_parameters"`
+	Denied       Fields   `hcl:"denied_parameters"`
+	Required     []string `hcl:"required_parameters"`
 	From, To     int      `hcl:"-"` // its place in a text that is not JSON
 
 	fields  Fields         // all that it has
@@ -152,9 +154,15 @@ func (r *Rule) Writes() bool {
 // Rules are those of one policy, or of all policies of a token.
 type Rules []Rule
 
-// Write reports whether the rules allow a change, or a signature, at a path. As in OpenBao, only
-// the rules with the closest path count.
+// Write reports whether the rules allow a change, or a signature, at a path.
 func (rules Rules) Write(path string) bool {
+	best := rules.At(path)
+	return best.Writes()
+}
+
+// At returns the rule that applies to a path. As in OpenBao, only the rules with the closest path
+// count, and their capabilities are merged. The result has no capabilities if no rule matches.
+func (rules Rules) At(path string) Rule {
 	var best Rule
 	for _, r := range rules {
 		switch {
@@ -165,7 +173,24 @@ func (rules Rules) Write(path string) bool {
 			best = r
 		}
 	}
-	return best.Writes()
+	return best
+}
+
+// Allows reports whether the rule allows a request that needs a capability and sends these
+// parameters. It does not check the parameters' values.
+func (r *Rule) Allows(capability string, parameters ...string) bool {
+	lists := func(fields Fields, name string) bool { return fields[name] != nil || fields["*"] != nil }
+	for _, name := range parameters {
+		if len(r.Allowed) > 0 && !lists(r.Allowed, name) || lists(r.Denied, name) {
+			return false
+		}
+	}
+	for _, name := range r.Required {
+		if len(parameters) > 0 && !slices.Contains(parameters, name) {
+			return false
+		}
+	}
+	return slices.Contains(r.Capabilities, capability) && !slices.Contains(r.Capabilities, "deny")
 }
 
 // closer says which of two paths of rules fits better where both fit: the one whose first

@@ -47,7 +47,7 @@ func addProgram(bao, web4, web5 *machine) {
 	line := bao.says("10", "omen apply --yes --wait 1s", `^web4 .* shop +the host says: add in a second server`, `! web4  does not serve its certificate for shop`,
 		`after 1s: web4, web5$`, `! web5  has no certificate for shop: run there: (omen-agent join .*)$`)
 	web5.types(line)
-	bao.says("10", "omen hosts --problems", `^web4 +shop is not served$`, `^web5 +shop is not served$`)
+	bao.says("10", "omen hosts --problems", `^web4 +The certificate for shop is not served\.`, `^web5 +The certificate for shop is not served\.`)
 	for _, web := range []*machine{web4, web5} {
 		web.write("/etc/nginx/conf.d/shop.conf", strings.NewReplacer("443", "8443", "/etc/nginx/omen/nginx.pem", "/etc/ssl/omen/shop/shop.pem").Replace(site))
 		web.types("systemctl restart nginx")

@@ -90,7 +90,7 @@ func TestHostStaysQuarantinedIfItsIdentityCannotBeEnabled(t *testing.T) {
 
 	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
 	types(t, "", "enable", "web", "db", "-y").ends(3, "not done: web can log in again", "  done: db can log in again", "hint: log in with the policy omen-operator")
-	types(t, "", "hosts", "--problems").ends(10, "web +quarantined")
+	types(t, "", "hosts", "--problems").ends(10, "web +The host is quarantined")
 	db.LogIn()
 
 	t.Setenv("BAO_TOKEN", f.Token("omen-operator"))

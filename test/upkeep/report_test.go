@@ -46,7 +46,7 @@ func TestReports(t *testing.T) {
 	said.Alarms = []report.Alarm{{Kind: "renewal", Level: "info", Since: time.Now()}, {Kind: "clock", Level: "warning", Since: time.Now().Add(-3 * time.Hour)}}
 	reports(first, report.NotServed)
 	f.Write(fleet.Auth+"/host/old/quarantine", nil)
-	types(t, "", "hosts", "--problems").ends(10, "^old +quarantined\nweb +nginx is not served, nginx was issued, not installed, warning: alarm clock for 3h\n$")
+	types(t, "", "hosts", "--problems").ends(10, "^old +The host is quarantined.\nweb +.*nginx is not served.*nginx was issued, but not installed.*the alarm clock for 3h00m.\n$")
 	types(t, "", "host", "web").ends(0, "serial number "+first+", not served, a later one is issued, not installed", "omen-agent status")
 
 	said.Alarms = nil

@@ -54,6 +54,7 @@ func TestCommandsFailWhilePluginIsNotLoaded(t *testing.T) {
 	bao.Config()
 	check(t, bao.Err())
 
+	types(t, "", "status").ends(10, "problem +The plugin of auth/tpm is not loaded")
 	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
 	types(t, "", "hosts", "--problems").ends(3, "has not loaded the plugin")
 	t.Setenv("BAO_TOKEN", f.Token("omen-operator"))
@@ -97,7 +98,7 @@ func TestMissingPKIMountIsNoAllClear(t *testing.T) {
 
 	t.Run("token that may not read the join document", func(t *testing.T) {
 		t.Setenv("BAO_TOKEN", f.Token("partial"))
-		types(t, "", "hosts", "--problems").ends(10, "web +reports certificates, but has no PKI role")
+		types(t, "", "hosts", "--problems").ends(10, "web +The host reports certificates, but has no PKI role")
 		types(t, "", "quarantine", "web", "--revoke", "-y").ends(10, "not revoked: the certificates that web reports")
 	})
 	types(t, "", "quarantine", "web", "--revoke", "-y").ends(10, "not revoked: .*"+missing)

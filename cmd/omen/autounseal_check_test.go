@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"crypto/x509"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/autounseal"
+	"funlab.casa/omen/internal/pemtext"
+	"funlab.casa/omen/test/testca"
+)
+
+// The check that omen status uses predicts whether auto-unseal survives a change of the listener's CA.
+func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
+	m := newSealedMachine(t)
+	m.keep()
+	next := testca.New(t, "next")
+	bothPEM := append(m.ca.RootPEM, next.RootPEM...)
+	both, err := pemtext.Certificates(bothPEM)
+	check(t, err)
+	want := func(published []*x509.Certificate, text string) {
+		t.Helper()
+		err := autounseal.Machine{Root: m.root}.CheckListener(t.Context(), published)
+		if text == "" {
+			check(t, err)
+		} else if err == nil || !strings.Contains(err.Error(), text) || !strings.Contains(remedy.Of(err), "omen auto-unseal") {
+			t.Fatalf("got %v, want %q and a remedy", err, text)
+		}
+	}
+	want(both[:1], "")
+	want(both, `does not trust the published listener CA "next root"`)
+	m.certify(next, time.Time{})
+	want(both[:1], "unknown authority")
+
+	check(t, os.WriteFile(m.root+"/ca.pem", bothPEM, 0o600))
+	m.certify(m.ca, time.Time{})
+	m.keep()
+	want(both, "")
+	m.certify(next, time.Time{})
+	m.seal()
+	m.want(autoUnsealCommand{AtStart: true}, "", 0, "OpenBao is open")
+}

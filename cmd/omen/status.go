@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"io"
+	"slices"
+	"strconv"
+	"time"
+
+	"funlab.casa/omen/internal/health"
+	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/plain"
+)
+
+type statusCommand struct {
+	File  string `short:"f" placeholder:"FILE" help:"The fleet file, to also find hosts, names and secrets that OpenBao has lost. Default: fleet.toml, if it exists."`
+	Quiet bool   `short:"q" help:"Print nothing if the exit code is 0: for cron."`
+}
+
+// Help is the longer text of omen status --help.
+func (*statusCommand) Help() string {
+	return `It follows the path of a renewal: OpenBao's addresses and listener certificates, the plugin, roles, policies, issuers,
+CRLs, secrets, and what each host reports. It changes nothing.
+
+Exit code 0: the next renewal of every host is expected to succeed. 10: there is a problem or a warning, or a part of a
+renewal could not be checked. 4: OpenBao does not respond. Run it as root on each node of OpenBao to also check that node's
+plugin binary and auto-unseal.
+
+Example, for cron: omen status --quiet --file /etc/omen/fleet.toml`
+}
+
+// Run checks the health of the fleet.
+func (c *statusCommand) Run(j *job) error {
+	file, err := readOptionalFleet(c.File)
+	if err != nil {
+		return err
+	}
+	result, err := health.Check(openbao.Open(j.ctx), health.Options{Now: time.Now(), File: file})
+	if err != nil || result.OK && c.Quiet {
+		return err
+	}
+	if err := show(j, result, statusText); err != nil {
+		return err
+	}
+	return differs(!result.OK)
+}
+
+// statusText prints each finding once, with all hosts that have it.
+func statusText(w io.Writer, r *health.Report) {
+	type key struct {
+		level                    health.Level
+		message, remedy, command string
+	}
+	keyOf := func(f *health.Finding) key { return key{f.Level, f.Message, f.Remedy, f.Command} }
+	hosts := map[key][]string{}
+	for _, f := range r.Findings {
+		hosts[keyOf(f)] = append(hosts[keyOf(f)], f.Host)
+	}
+	for _, f := range r.Findings {
+		if same := hosts[keyOf(f)]; same[0] == f.Host {
+			findingText(w, f, slices.Compact(same))
+		}
+	}
+	switch {
+	case r.Hosts == 0 && r.OK:
+		plain.Fprintf(w, "OpenBao is healthy. It has no hosts yet.\n")
+	case r.Hosts > 0:
+		plain.Fprintf(w, "%d of %d hosts are healthy.\n", r.Healthy, r.Hosts)
+	}
+}
+
+func findingText(w io.Writer, f *health.Finding, hosts []string) {
+	level := string(f.Level)
+	if f.Level == health.NotChecked {
+		level = "not checked"
+	}
+	subject := f.Host
+	switch {
+	case f.Host == "":
+		subject = "OpenBao"
+	case len(hosts) > 1:
+		subject = strconv.Itoa(len(hosts)) + " hosts"
+	}
+	plain.Fprintf(w, "%s\t%s\t%s\n", subject, level, f.Message)
+	if len(hosts) > 1 {
+		plain.Fprintf(w, "\t\tHosts: %s\n", some(hosts))
+	}
+	if f.Remedy != "" {
+		plain.Fprintf(w, "\t\t%s\n", plain.Lines(f.Remedy, "\t\t"))
+	}
+	switch {
+	case f.OnHost:
+		plain.Fprintf(w, "\t\tRun on the host: %s\n", f.Command)
+	case f.Command != "":
+		plain.Fprintf(w, "\t\tRun: %s\n", f.Command)
+	}
+}

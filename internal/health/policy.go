@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/openbao"
+)
+
+// readPolicies gives each joined host the rules of its own policy and of its login role's policies.
+func (c *checker) readPolicies() {
+	var policies map[string]string
+	shared := map[string]openbao.Rules{} // by login role
+	read := func(bao *openbao.Client) {
+		policies = bao.HostPolicies()
+		for name, role := range c.loginRoles {
+			for _, policy := range role.Policies {
+				shared[name] = append(shared[name], bao.Policy(policy)...)
+			}
+		}
+	}
+	if !c.try(StepSign, c.hosts, "the policies of hosts", read) {
+		return
+	}
+	c.policies = policies
+	for _, h := range c.hosts {
+		if h.joined != nil {
+			own, _ := openbao.ParseRules(policies[h.Name]) // a policy that cannot be parsed allows nothing
+			h.policy = slices.Concat(own, shared[h.joined.Role])
+		}
+	}
+}
+
+// checkPolicy checks that the host may make each request of a renewal and of a check-in.
+func (c *checker) checkPolicy(h *host) {
+	if c.policies == nil {
+		return
+	}
+	var denied []string
+	require := func(capability, path string, parameters ...string) {
+		if rule := h.policy.At(path); !rule.Allows(capability, parameters...) {
+			denied = append(denied, path)
+		}
+	}
+	for _, reported := range h.Report.Certificates {
+		if cert := h.certificate(reported.Name); cert != nil && h.isManaged(cert) {
+			require("read", cert.Role)
+			require("update", strings.Replace(cert.Role, "/roles/", "/sign/", 1), "csr", "ttl", "format")
+		}
+	}
+	for _, secret := range h.Report.Secrets {
+		require("read", "kv/data/"+fleet.OwnSecret(h.Name, secret.Name))
+		require("read", "kv/data/"+fleet.SharedSecret(secret.Name))
+	}
+
+	name := attest.HostPolicy(h.Name)
+	reports := h.policy.At(report.Path(c.bao.Auth, h.Name))
+	switch _, exists := c.policies[h.Name]; {
+	case len(denied) == 0 && reports.Allows("update"):
+	case len(denied) == 0:
+		c.add(Warning, StepCheckIn, h.Name, "The policy %s does not allow the host to report, so its last report may be out of date.", name).run(applyCommand)
+	case !exists:
+		c.add(Problem, StepSign, h.Name, "The policy %s does not exist.", name).run(applyCommand)
+	default:
+		c.add(Problem, StepSign, h.Name, "The policy %s does not allow the host's requests to %s.", name, strings.Join(denied, ", ")).run(applyCommand)
+	}
+}

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"slices"
+	"strings"
+)
+
+// Level says how serious a finding is.
+type Level string
+
+// The levels of a [Finding].
+const (
+	Problem    Level = "problem"     // a renewal or a service fails now
+	Warning    Level = "warning"     // something needs attention before it causes a failure
+	NotChecked Level = "not-checked" // the result is unknown
+)
+
+// Step is the part of a renewal that a finding concerns.
+type Step string
+
+// The steps, in the order of a renewal.
+const (
+	StepConnect Step = "connect"
+	StepLogin   Step = "login"
+	StepSign    Step = "sign"
+	StepInstall Step = "install"
+	StepCheckIn Step = "check-in"
+	StepRestart Step = "restart" // not part of a renewal: whether OpenBao survives a restart or failover
+)
+
+// Finding is one result of a health check.
+type Finding struct {
+	Level Level  `json:"level"`
+	Step  Step   `json:"step"`
+	Host  string `json:"host,omitempty"` // empty for a finding about OpenBao
+
+	// Affects lists the hosts that a finding about OpenBao concerns.
+	Affects []string `json:"affects,omitempty"`
+
+	Message string `json:"message"`
+	Remedy  string `json:"remedy,omitempty"`     // what to do, or when to run Command
+	Command string `json:"command,omitempty"`    // for a shell
+	OnHost  bool   `json:"run_on_host,omitzero"` // Command is run on Host, not on the operator's machine
+}
+
+// hosts returns the hosts that the finding concerns.
+func (f *Finding) hosts() []string {
+	if f.Host != "" {
+		return []string{f.Host}
+	}
+	return f.Affects
+}
+
+// advise sets the finding's remedy.
+func (f *Finding) advise(remedy string) *Finding {
+	f.Remedy = remedy
+	return f
+}
+
+// run sets the command that the operator runs.
+func (f *Finding) run(command string) *Finding {
+	f.Command = command
+	return f
+}
+
+// runOnHost sets the command that the operator runs on the finding's host.
+func (f *Finding) runOnHost(command string) *Finding {
+	f.OnHost = true
+	return f.run(command)
+}
+
+// needsAttention is false only for an unchecked restart. Those checks need each node's own files, so
+// no single machine can make all of them, and they do not concern the next renewal.
+func (f *Finding) needsAttention() bool { return f.Level != NotChecked || f.Step != StepRestart }
+
+// Report is the result of a health check.
+type Report struct {
+	OK       bool       `json:"ok"` // no finding needs attention
+	Hosts    int        `json:"hosts"`
+	Healthy  int        `json:"healthy"`
+	Findings []*Finding `json:"findings"` // those about OpenBao first, then by host
+}
+
+// newReport counts the healthy hosts. A warning about OpenBao does not make a host unhealthy.
+func newReport(hosts []string, findings []*Finding) *Report {
+	r := &Report{OK: !slices.ContainsFunc(findings, (*Finding).needsAttention), Findings: append([]*Finding{}, findings...)}
+	slices.SortStableFunc(r.Findings, func(a, b *Finding) int { return strings.Compare(a.Host, b.Host) })
+	healthy := map[string]bool{}
+	for _, name := range hosts {
+		healthy[name] = true
+	}
+	for _, f := range findings {
+		if f.Host != "" || f.Level != Warning && f.needsAttention() {
+			for _, name := range f.hosts() {
+				healthy[name] = false
+			}
+		}
+	}
+	r.Hosts = len(healthy)
+	for _, ok := range healthy {
+		if ok {
+			r.Healthy++
+		}
+	}
+	return r
+}
+
+// ByHost returns the messages of the problems and warnings that concern each host.
+func (r *Report) ByHost() map[string][]string {
+	messages := map[string][]string{}
+	for _, f := range r.Findings {
+		if f.Level == NotChecked {
+			continue
+		}
+		for _, name := range f.hosts() {
+			messages[name] = append(messages[name], f.Message)
+		}
+	}
+	return messages
+}
