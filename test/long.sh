@@ -20,7 +20,7 @@ mapfile -t files < <(
 )
 tests=$(sed -n 's/^func \(\(Test\|Fuzz\|Example\)[A-Za-z0-9_]*\)(.*/\1/p' "${files[@]}" | sort -u | paste -sd '|')
 # The longest come first, else the last minutes are one package's alone.
-longest=(./test/{takeover,boot,systemd,vm,confined,firsthour,crash,faults,soak,e2e})
+longest=(./test/{breakage,takeover,boot,systemd,vm,confined,firsthour,crash,faults,soak,e2e})
 found=$(dirname "${files[@]}" | sort -u)
 mapfile -t packages < <(printf '%s\n' "${longest[@]}" | grep -Fx "$found"; echo "$found")
 

@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package breakage
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"path"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// plannedWrite matches the path of each write in the output of --commands.
+var plannedWrite = regexp.MustCompile(`bao (?:write|patch)(?: -\S+)* ([^\s)]+)`)
+
+// createdBy maps endpoints that perform an action to the object that they create in their mount.
+var createdBy = map[string]string{
+	"root/generate/internal":         "issuer/default",
+	"root/sign-intermediate":         "issuer/default",
+	"intermediate/generate/internal": "key/default",
+	"intermediate/set-signed":        "issuer/default",
+}
+
+// objects returns the paths of everything that omen init and omen apply have created.
+func (s *site) objects() []string {
+	// A login creates the host's record and identity, and the operator creates the secrets.
+	entity := s.sh("bao write -field=id identity/lookup/entity alias_name=$(bao read -format=json auth/tpm/host/web | grep -om1 'sha256-[0-9a-f]*') " +
+		"alias_mount_accessor=$(bao read -field=accessor sys/auth/tpm)")
+	paths := []string{"auth/tpm/host/web", "identity/entity/id/" + entity, "sys/mounts/kv", "kv/data/shared/app"}
+	for _, match := range plannedWrite.FindAllStringSubmatch(s.plans, -1) {
+		object := match[1]
+		mount, endpoint, _ := strings.Cut(object, "/")
+		switch {
+		case createdBy[endpoint] != "":
+			object = mount + "/" + createdBy[endpoint]
+		case object == "auth/tpm/join-document":
+			object += "/" + s.sh("bao read -field=join_document auth/tpm/fleet")
+		case strings.HasPrefix(object, catalog):
+			continue // needs a version and a restart: see pluginFaults
+		}
+		if len(s.read(object)) == 0 {
+			s.t.Fatalf("cannot read %s, which a plan writes: add it to createdBy", object)
+		}
+		paths = append(paths, object)
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
+
+const catalog = "sys/plugins/catalog/"
+
+// read returns the fields of an object, or nil.
+func (s *site) read(object string) map[string]any {
+	secret, err := s.admin.Logical().ReadWithContext(s.t.Context(), object)
+	if err != nil || secret == nil {
+		return nil
+	}
+	return secret.Data
+}
+
+// set changes one field of an object, and reports whether OpenBao then shows another value.
+func (s *site) set(object, field string, value any) bool {
+	before := s.read(object)[field]
+	data := map[string]any{field: value}
+	if object == "auth/tpm/fleet" {
+		data["revision"] = s.read(object)["revision"]
+	}
+	// A write to a PKI role or an issuer would reset all other fields.
+	if strings.Contains(object, "/roles/") || strings.Contains(object, "/issuer/") {
+		_, _ = s.admin.Logical().JSONMergePatch(s.t.Context(), object, data) // the comparison below is the result
+	} else {
+		_, _ = s.admin.Logical().WriteWithContext(s.t.Context(), object, data)
+	}
+	return !reflect.DeepEqual(before, s.read(object)[field])
+}
+
+// mentionOf returns how omen status names an object.
+func mentionOf(object string) string {
+	mount, rest, _ := strings.Cut(object, "/")
+	switch {
+	case strings.HasPrefix(object, "sys/auth/"):
+		return "auth method"
+	case mount == "sys":
+		return path.Base(strings.TrimSuffix(object, "/tune"))
+	case mount == "identity":
+		return "identity"
+	case mount == "kv":
+		return "secret app"
+	case strings.HasPrefix(rest, "issuer/") || strings.HasPrefix(rest, "key/"):
+		return "issuer of " + mount
+	}
+	return object
+}
+
+func deletion(object string) fault {
+	return fault{name: "delete " + object, mention: mentionOf(object), inject: func(s *site) bool {
+		_, err := s.admin.Logical().DeleteWithContext(s.t.Context(), object)
+		return err == nil
+	}}
+}
+
+// otherValues are valid values for fields that refuse or ignore the generic ones of valuesFor.
+var otherValues = map[string][]any{
+	"key_type":                {"rsa"},
+	"key_bits":                {384},
+	"key_usage":               {"KeyAgreement", "DigitalSignature,CertSign"},
+	"ext_key_usage":           {"ServerAuth", "CodeSigning"},
+	"ext_key_usage_oids":      {"1.2.3.4"},
+	"cn_validations":          {"email"},
+	"not_after":               {"2020-01-01T00:00:00Z"},
+	"not_before":              {"2099-01-01T00:00:00Z"},
+	"not_after_bound":         {"ttl-limited", "2020-01-01T00:00:00Z"},
+	"not_before_duration":     {3600},
+	"allowed_domains":         {"web.example.test"},
+	"usage":                   {"read-only,crl-signing"},
+	"leaf_not_after_behavior": {"err"},
+	"pcr_bank":                {"sha384"},
+	"way_in":                  {"allow-list"},
+	"ek_classes":              {"hardware"},
+	"ek_key_types":            {"p384"},
+	"secure_boot":             {"enforce"},
+	"token_bound_cidrs":       {"192.0.2.0/24"},
+	"token_type":              {"service"},
+	"audiences":               {"https://other.example.test:8200||auth/tpm"},
+	"pcr_digests":             {strings.Repeat("0", 64)},
+}
+
+// valuesFor returns other values for a field, by its type.
+func valuesFor(field string, current any) []any {
+	values := slices.Clone(otherValues[field])
+	switch v := current.(type) {
+	case bool:
+		return []any{!v}
+	case json.Number:
+		return append(values, 1)
+	case string:
+		if field == "policy" {
+			return policyVariants(v)
+		}
+		return append(values, "", "other")
+	default:
+		return append(values, []string{}, []string{"other"})
+	}
+}
+
+// policyVariants returns a policy without each of its rules, and with stricter parameters.
+func policyVariants(policy string) (variants []any) {
+	for _, rule := range regexp.MustCompile(`(?ms)^path .*?^}\n?`).FindAllString(policy, -1) {
+		variants = append(variants, strings.Replace(policy, rule, "", 1))
+	}
+	return append(variants, strings.Replace(policy, `"format" = []`, `"other" = []`, 1), strings.Replace(policy, `"update"`, `"deny"`, 1))
+}
+
+// needsLogin lists the fields whose effect only a login reveals.
+var needsLogin = map[string]string{
+	"pcr_digests": "comparing it with the host's last boot would take a request for each host",
+}
+
+// alterations returns a fault for each other value of each field of an object.
+func (s *site) alterations(object string) (faults []fault) {
+	fields := s.read(object)
+	for _, field := range slices.Sorted(maps.Keys(fields)) {
+		for i, value := range valuesFor(field, fields[field]) {
+			original := fields[field]
+			if original == nil {
+				original = []string{}
+			}
+			faults = append(faults, fault{
+				name:          fmt.Sprintf("alter %s %s %d", object, field, i),
+				mention:       mentionOf(object),
+				unpredictable: needsLogin[field],
+				inject:        func(s *site) bool { return s.set(object, field, value) },
+				undo:          func(s *site) { s.set(object, field, original) },
+			})
+		}
+	}
+	return faults
+}
+
+// objectFaults returns the deletion of every object, and the alterations of one object of each
+// kind: the settings of the other PKI mounts and roles go through the same code.
+func (s *site) objectFaults() (faults []fault) {
+	for _, object := range s.objects() {
+		faults = append(faults, deletion(object))
+		if !strings.Contains(object, "pki_root") && !strings.Contains(object, "pki_keylime_clients") {
+			faults = append(faults, s.alterations(object)...)
+		}
+	}
+	return faults
+}
