@@ -15,7 +15,7 @@ func (s Selection) Unmeasured(values [][]byte) (why, remedy string) {
 	case len(values) == 0:
 		return "the TPM's " + s.Bank + " PCR bank is not active", ActivateBank(s.Bank)
 	case s.isReset(values):
-		return "the firmware's PCRs in the " + s.Bank + " bank are all zero: it measures nothing, or into the SHA-1 bank only",
+		return "the firmware's PCRs in the " + s.Bank + " bank were all zero when it started the operating system: it measures nothing, or into the SHA-1 bank only",
 			"enable measured boot with " + s.Bank + " in the firmware's setup (TPM on, UEFI, no legacy boot), or update the firmware"
 	}
 	return "", ""
@@ -27,18 +27,35 @@ func ActivateBank(bank string) string {
 		"tpm2_pcrallocate %[1]s:all+sha1:none and reboot", bank)
 }
 
-// isReset reports that those of PCRs 0 to 7 that are selected are as after a reset. The last
-// byte of PCR 0 is then the locality of TPM2_Startup (TPM 2.0 Part 3, 9.3).
+// isReset reports whether the firmware has extended none of the selected PCRs among 0 to 7.
 func (s Selection) isReset(values [][]byte) bool {
 	firmware := 0
 	for i, pcr := range s.PCRs {
 		if pcr > 7 || i >= len(values) || len(values[i]) == 0 {
 			continue
 		}
-		if len(bytes.Trim(values[i][:len(values[i])-1], "\x00")) > 0 {
+		if !s.isResetValue(values[i]) {
 			return false
 		}
 		firmware++
 	}
 	return firmware > 0
+}
+
+// isResetValue reports whether a PCR has its reset value, with or without [OSSeparator]: systemd
+// also extends a bank that the firmware leaves out. The last byte of PCR 0 starts as the locality
+// of TPM2_Startup, 0 to 4 (TPM 2.0 Part 3, 9.3).
+func (s Selection) isResetValue(value []byte) bool {
+	last := len(value) - 1
+	if len(bytes.Trim(value[:last], "\x00")) == 0 {
+		return true
+	}
+	reset := make([]byte, len(value))
+	for locality := range byte(5) {
+		reset[last] = locality
+		if bytes.Equal(value, s.WithOSSeparator(reset)) {
+			return true
+		}
+	}
+	return false
 }

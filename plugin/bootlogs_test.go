@@ -92,8 +92,14 @@ func TestRealLogs(t *testing.T) {
 func (m *machineRoom) boot(log *recorded) *prover.Prover {
 	m.t.Helper()
 	check(m.t, m.tpm.Replay(log.raw))
+	check(m.t, os.WriteFile(filepath.Join(m.dir, "event-log"), log.raw, 0o600))
+	return m.open()
+}
+
+// open opens the machine as it last booted.
+func (m *machineRoom) open() *prover.Prover {
+	m.t.Helper()
 	path := filepath.Join(m.dir, "event-log")
-	check(m.t, os.WriteFile(path, log.raw, 0o600))
 	p, err := prover.Open(m.t.Context(), prover.Config{Device: m.tpm.Device(), EventLog: path, StateDir: m.dir})
 	check(m.t, err)
 	return p

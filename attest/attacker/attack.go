@@ -38,7 +38,7 @@ func Attacks() []Attack {
 	return slices.Concat(
 		freshnessAttacks(), audienceAttacks(), signatureAttacks(), quoteAttacks(), bindingAttacks(),
 		akAttacks(), akEncodingAttacks(), residenceAttacks(), endorsementAttacks(), chainAttacks(), weakAttacks(), uncertifiedAttacks(),
-		selectionAttacks(), measurementAttacks(), logBytesAttacks(), logAttacks(),
+		selectionAttacks(), measurementAttacks(), logBytesAttacks(), logAttacks(), osSeparatorAttacks(),
 		keyAttacks(), certificationAttacks(), cloneAttacks(),
 		admissionAttacks(), sizeAttacks(), requestSyntaxAttacks(), loginSyntaxAttacks(), textAttacks(),
 	)

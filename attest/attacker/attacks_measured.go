@@ -162,6 +162,32 @@ func logged(name string, lie func(*TPM, *Login) error) Attack {
 	return measured("event-log/"+name, threatLog, attest.RuleEventLog, lie)
 }
 
+// osSeparatorAttacks extend PCR 7 with anything but the one os-separator that may follow the
+// firmware's log. The host adds the first of the words, as many as inLog, to its log.
+func osSeparatorAttacks() []Attack {
+	extended := func(name string, inLog int, words ...string) Attack {
+		return logged("os-separator "+name, func(t *TPM, _ *Login) error {
+			length := len(t.Events) + inLog
+			for _, word := range words {
+				if err := t.Measure(Event{PCR: 7, Type: EventIPL, Data: []byte(word)}); err != nil {
+					return err
+				}
+			}
+			t.Events = t.Events[:length]
+			return nil
+		})
+	}
+	const separator = "os-separator"
+	return []Attack{
+		extended("twice", 0, separator, separator),
+		extended("twice, logged once", 1, separator, separator),
+		extended("misspelt", 0, separator+"\x00"),
+		extended("after an unlogged event", 0, "other", separator),
+		extended("before an unlogged event", 0, separator, "other"),
+		extended("logged before a forged event", 2, separator, "other"),
+	}
+}
+
 // retyped calls the last event something that is not measured.
 func retyped(events []Event, kind uint32) []Event {
 	changed := append([]Event{}, events...)

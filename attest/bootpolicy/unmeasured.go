@@ -5,6 +5,7 @@ package bootpolicy
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"slices"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/eventlog"
@@ -38,7 +39,7 @@ func (s *State) Unmeasured() string {
 }
 
 // values are the PCRs, as far as they are known: where there is the digest alone, all of
-// them if it is that of zeros.
+// them if it is that of PCRs which the firmware has not extended.
 func (s *State) values() [][]byte {
 	values := make([][]byte, len(s.PCRs))
 	for i := range min(len(values), len(s.Values)) {
@@ -47,10 +48,23 @@ func (s *State) values() [][]byte {
 	if len(s.Values) > 0 {
 		return values
 	}
-	size := s.Selection().Hash().Size()
-	if zeros := sha256.Sum256(make([]byte, len(values)*size)); s.PCRDigest == hex.EncodeToString(zeros[:]) {
-		for i := range values {
-			values[i] = make([]byte, size)
+	for _, separated := range []bool{false, true} {
+		reset := resetValues(s.Selection(), separated)
+		if digest := sha256.Sum256(slices.Concat(reset...)); s.PCRDigest == hex.EncodeToString(digest[:]) {
+			return reset
+		}
+	}
+	return values
+}
+
+// resetValues returns zeros for each selected PCR. If separated is set, it extends them with
+// [attest.OSSeparator] as systemd does.
+func resetValues(selection attest.Selection, separated bool) [][]byte {
+	values := make([][]byte, len(selection.PCRs))
+	for i, pcr := range selection.PCRs {
+		values[i] = make([]byte, selection.Hash().Size())
+		if separated && attest.HasOSSeparator(pcr) {
+			values[i] = selection.WithOSSeparator(values[i])
 		}
 	}
 	return values

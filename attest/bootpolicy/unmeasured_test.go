@@ -27,21 +27,31 @@ func TestUnmeasured(t *testing.T) {
 		}
 		return s
 	}
+	firmware := attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
 	none := func([][]byte) {}
 	kernel := attest.Selection{Bank: "sha384", PCRs: []int{0, 7, 10}}
+	separate := func(values [][]byte) {
+		for i := range values {
+			values[i] = firmware.WithOSSeparator(values[i])
+		}
+	}
 	for name, row := range map[string]struct {
 		state *State
 		says  string
 	}{
-		"a boot":                 {boot(t, rhel8, usual), ""},
-		"its digest":             {FromDigest(usual, [32]byte{1}), ""},
-		"no PCR":                 {NothingQuoted(kernel), "run tpm2_pcrallocate sha384:all+sha1:none"},
-		"zeros":                  {zero(usual, none), "all zero"},
-		"their digest":           {FromDigest(usual, sha256.Sum256(make([]byte, 32*len(usual.PCRs)))), "all zero"},
-		"a start at locality 3":  {zero(usual, func(v [][]byte) { v[0][31] = 3 }), "all zero"},
-		"only the kernel's PCR":  {zero(kernel, func(v [][]byte) { v[2][0] = 1 }), "all zero"},
-		"one of the firmware's":  {zero(kernel, func(v [][]byte) { v[1][0] = 1 }), ""},
-		"none of the firmware's": {zero(attest.Selection{Bank: "sha256", PCRs: []int{8, 14}}, none), ""},
+		"only systemd's separator":    {zero(firmware, separate), "all zero"},
+		"the separator's digest":      {FromDigest(firmware, sha256.Sum256(bytes.Repeat(firmware.WithOSSeparator(make([]byte, 32)), 8))), "all zero"},
+		"the separator at locality 3": {zero(firmware, func(v [][]byte) { v[0][31] = 3; separate(v) }), "all zero"},
+		"the separator after a boot":  {zero(firmware, func(v [][]byte) { v[7][0] = 1; separate(v) }), ""},
+		"a boot":                      {boot(t, rhel8, usual), ""},
+		"its digest":                  {FromDigest(usual, [32]byte{1}), ""},
+		"no PCR":                      {NothingQuoted(kernel), "run tpm2_pcrallocate sha384:all+sha1:none"},
+		"zeros":                       {zero(usual, none), "all zero"},
+		"their digest":                {FromDigest(usual, sha256.Sum256(make([]byte, 32*len(usual.PCRs)))), "all zero"},
+		"a start at locality 3":       {zero(usual, func(v [][]byte) { v[0][31] = 3 }), "all zero"},
+		"only the kernel's PCR":       {zero(kernel, func(v [][]byte) { v[2][0] = 1 }), "all zero"},
+		"one of the firmware's":       {zero(kernel, func(v [][]byte) { v[1][0] = 1 }), ""},
+		"none of the firmware's":      {zero(attest.Selection{Bank: "sha256", PCRs: []int{8, 14}}, none), ""},
 	} {
 		if got := row.state.Unmeasured(); (got == "") != (row.says == "") || !strings.Contains(got, row.says) {
 			t.Errorf("%s: %q, want %q", name, got, row.says)

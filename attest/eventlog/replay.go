@@ -75,6 +75,11 @@ type Proven struct {
 // For every selected PCR that must be [Explained] the replay must give the
 // value; one without events must thus still have its reset value.
 //
+// The value may also be the replay extended once more, with [attest.OSSeparator].
+// That digest is a constant which comes after all logged events, so it cannot hide
+// or change any of them. The log itself must not contain the digest: a host could
+// use such an event to pass off later extensions as the firmware's.
+//
 // The error is a *[attest.Refusal] with rule event-log. That values are the ones
 // the TPM signed is for the caller to have checked.
 func (l *Log) Against(selection attest.Selection, values [][]byte) (*Proven, error) {
@@ -87,17 +92,33 @@ func (l *Log) Against(selection attest.Selection, values [][]byte) (*Proven, err
 			p.covered |= 1 << pcr
 		}
 	}
+	if err := l.checkNoOSSeparator(p.covered); err != nil {
+		return nil, err
+	}
 	registers := l.replay(p.covered)
 	for i, pcr := range selection.PCRs {
 		if !Explained(pcr) {
 			continue
 		}
-		//nolint:gosec // as many values as PCRs: see above
-		if r := &registers[pcr]; !bytes.Equal(r.value[:l.bank.size], values[i]) {
-			return nil, refuse("PCR %d: %d events do not replay to its value", pcr, r.events)
+		replayed := registers[pcr].value[:l.bank.size]
+		value := values[i] //nolint:gosec // as many values as PCRs: see above
+		if !bytes.Equal(value, replayed) && !bytes.Equal(value, selection.WithOSSeparator(replayed)) {
+			return nil, refuse("PCR %d: %d events do not replay to its value", pcr, registers[pcr].events)
 		}
 	}
 	return p, nil
+}
+
+// checkNoOSSeparator refuses a log that extends a PCR with [attest.OSSeparator]. It checks the
+// PCRs whose bits are set, and compares digests only: the host can forge an event's type and data.
+func (l *Log) checkNoOSSeparator(pcrs uint32) error {
+	separator := l.bank.sum([]byte(attest.OSSeparator))
+	for e := range l.Events() {
+		if e.Extends() && pcrs>>e.PCR&1 == 1 && bytes.Equal(e.Digest, separator[:l.bank.size]) {
+			return refuse("PCR %d: event %d is systemd's %s, which firmware does not log", e.PCR, e.Index, attest.OSSeparator)
+		}
+	}
+	return nil
 }
 
 // Covers reports whether the PCR was quoted and its value is explained.

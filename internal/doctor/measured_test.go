@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"crypto/sha256"
 	"slices"
 	"strings"
 	"testing"
@@ -29,4 +30,21 @@ func TestSHA1Alone(t *testing.T) {
 	h.server.write(t, "auth/tpm/role/keylime", map[string]any{"secure_boot": "enforce"})
 	defer h.server.write(t, "auth/tpm/role/keylime", map[string]any{"secure_boot": "off"})
 	h.bad("login", Problem, "pcr-selection (HTTP 403): the TPM does not have this PCR bank: sha256")
+}
+
+func TestEventLogCheckAcceptsOneOSSeparator(t *testing.T) {
+	h := newHost(t)
+	separate := func() {
+		digest := sha256.Sum256([]byte("os-separator"))
+		for pcr := range 8 {
+			must(t, h.sim.Extend(pcr, tpm2.TPMAlgSHA256, digest[:]))
+		}
+	}
+	separate()
+	h.good("tpm-event-log")
+	separate()
+	h.bad("tpm-event-log", Problem, "PCR 0")
+	must(t, h.sim.Reboot()) // a firmware that leaves out this bank
+	separate()
+	h.bad("tpm-measurements", Warning, "all zero")
 }
