@@ -5,16 +5,17 @@
 //
 //	cd tools && go run ./vendors FOLDER...
 //
-// It prints each CA of a known vendor that is not built in and that LEFTOUT does not
-// explain, and exits with 1 if there is one. It changes nothing.
+// It prints every certificate that is neither built in nor listed in LEFTOUT, with the
+// reason, and then counts all certificates. It exits with 1 if a CA is missing or a
+// certificate cannot be read. It changes nothing.
 package main
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
+	"io"
+	"maps"
 	"os"
-	"path/filepath"
+	"slices"
 )
 
 func main() {
@@ -22,59 +23,55 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: vendors FOLDER...")
 		os.Exit(2)
 	}
-	missing, err := compare("../attest/vendors", os.Args[1:])
+	all, err := compare("../attest/vendors", os.Args[1:])
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "vendors: error: %v\n", err)
 		os.Exit(2)
 	}
-	for _, c := range missing {
-		fmt.Printf("%s  %s  %s\n", c.sum, c.Subject, c.path)
-	}
-	fmt.Printf("%d CAs are missing\n", len(missing))
-	if len(missing) > 0 {
+	if report(os.Stdout, all) > 0 {
 		os.Exit(1)
 	}
 }
 
-// compare returns the CAs below paths that the bundle in folder neither has nor explains.
-func compare(folder string, paths []string) (missing []found, err error) {
+// compare returns each distinct certificate below paths, with its status in the bundle in folder.
+func compare(folder string, paths []string) (all []found, err error) {
 	b, err := readBundle(folder)
 	if err != nil {
 		return nil, err
 	}
+	seen := map[string]bool{}
 	for _, path := range paths {
 		list, err := collection(path)
 		if err != nil {
 			return nil, err
 		}
 		for _, c := range list {
-			if b.lacks(c) {
-				missing = append(missing, c)
+			if seen[c.sum] {
+				continue
 			}
+			seen[c.sum] = true
+			c.status = b.statusOf(c)
+			all = append(all, c)
 		}
 	}
-	return missing, nil
+	return all, nil
 }
 
-// collection reads every certificate of a folder or file; none is an error.
-func collection(path string) (list []found, err error) {
-	if path, err = filepath.Abs(path); err != nil {
-		return nil, err
-	}
-	folder := os.DirFS(filepath.Dir(path))
-	err = fs.WalkDir(folder, filepath.Base(path), func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || !entry.Type().IsRegular() {
-			return err
+// report prints the result of compare, and returns how many certificates need a decision.
+func report(w io.Writer, all []found) (undecided int) {
+	counts := map[status]int{}
+	for _, c := range all {
+		counts[c.status]++
+		if c.status.needsDecision() {
+			undecided++
 		}
-		content, err := fs.ReadFile(folder, name)
-		for _, c := range certificates(content) {
-			c.path = name
-			list = append(list, c)
+		if c.status != builtIn && c.status != leftOut {
+			fmt.Fprintf(w, "%s: %s  %s  %s\n", c.status, c.sum, c.description(), c.path)
 		}
-		return err
-	})
-	if err == nil && len(list) == 0 {
-		err = errors.New("no certificates in " + path)
 	}
-	return list, err
+	for _, s := range slices.Sorted(maps.Keys(counts)) {
+		fmt.Fprintf(w, "%d %s\n", counts[s], s)
+	}
+	fmt.Fprintf(w, "%d of %d certificates need a decision\n", undecided, len(all))
+	return undecided
 }

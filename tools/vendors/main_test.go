@@ -12,6 +12,7 @@ import (
 	"math/big"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -44,8 +45,7 @@ func asPEM(der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-// A collection in all forms that there are: what is missing is named, once, and what is
-// built in, left out or a stranger's is not.
+// Every certificate of a collection is either built in or printed, once, whatever its format.
 func TestCompare(t *testing.T) {
 	infineon := func(name string) pkix.Name {
 		return pkix.Name{CommonName: name, Organization: []string{"Infineon Technologies AG"}}
@@ -55,29 +55,53 @@ func TestCompare(t *testing.T) {
 		Locality: []string{"Redmond"}, Province: []string{"Washington"}, Country: []string{"US"},
 	}
 	inText, inSource := certified(t, infineon("in a text"), infineon("root"), true), certified(t, infineon("in source code"), infineon("root"), true)
-	builtIn, err := os.ReadFile(filepath.Join(folder, "intermediates.pem"))
+	bundled, err := os.ReadFile(filepath.Join(folder, "intermediates.pem"))
 	check(t, err)
 	dir := t.TempDir()
 	for name, content := range map[string]string{
-		"built-in.pem": string(builtIn),
+		"built-in.pem": string(bundled),
 		"der.cer":      string(certified(t, infineon("in DER"), infineon("root"), true)),
 		"joined.pem":   strings.TrimSpace(asPEM(inText)) + asPEM(inText),
 		"list.h":       `"` + strings.ReplaceAll(asPEM(inSource), "\n", "\\n\"\n\"") + `"`,
 		"leaf.cer":     string(certified(t, infineon("of a chip"), infineon("root"), false)),
 		"stranger.cer": string(certified(t, pkix.Name{CommonName: "a CA"}, pkix.Name{}, true)),
 		"windows.cer":  string(certified(t, pkix.Name{CommonName: "keys of Windows", Organization: windows.Organization}, windows, true)),
+		"cut.cer":      string(inText[:100]),
+		"two":          string(inText) + string(inSource),
+		"padded":       string(certified(t, infineon("padded"), infineon("root"), true)) + "\x00\x00",
+		"no-end.txt":   "-----BEGIN CERTIFICATE-----\nMIIB\n",
+		"page.crt":     "<html>not found</html>",
 		"notes.txt":    "no certificate",
 	} {
 		check(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600))
 	}
-	missing, err := compare(folder, []string{dir})
+	elsewhere := filepath.Join(t.TempDir(), "target")
+	check(t, os.WriteFile(elsewhere, certified(t, infineon("behind a symlink"), infineon("root"), true), 0o600))
+	check(t, os.Symlink(elsewhere, filepath.Join(dir, "symlink")))
+	all, err := compare(folder, []string{dir})
 	check(t, err)
-	var got []string
-	for _, c := range missing {
-		got = append(got, filepath.Base(c.path)+": "+c.Subject.CommonName)
+	var out strings.Builder
+	if undecided := report(&out, all); undecided != 10 {
+		t.Errorf("%d certificates need a decision, want 10", undecided)
 	}
-	if want := "der.cer: in DER, joined.pem: in a text, list.h: in source code"; strings.Join(got, ", ") != want {
-		t.Errorf("missing are %q, want %s", got, want)
+	got := map[string][]status{}
+	for _, c := range all {
+		if c.status == builtIn {
+			continue
+		}
+		name := filepath.Base(c.path)
+		got[name] = append(got[name], c.status)
+		if !strings.Contains(out.String(), string(c.status)+": "+c.sum) {
+			t.Errorf("%s is not printed", name)
+		}
+	}
+	want := map[string][]status{
+		"der.cer": {missing}, "joined.pem": {missing}, "list.h": {missing}, "stranger.cer": {missing}, "symlink": {missing},
+		"cut.cer": {unreadable}, "padded": {missing}, "two": {unreadable}, "no-end.txt": {unreadable}, "page.crt": {unreadable},
+		"leaf.cer": {notCA}, "windows.cer": {belowLeftOut},
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

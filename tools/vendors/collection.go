@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/asn1"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// found is a certificate in a file, or something that should be a certificate.
+type found struct {
+	*x509.Certificate        // nil if err is set
+	err               error  // why it cannot be parsed
+	sum               string // SHA-256 of its DER
+	path              string
+	status            status
+}
+
+func (c found) nameAndKey() string { return c.Subject.String() + string(c.RawSubjectPublicKeyInfo) }
+
+// description returns the subject, or why the certificate cannot be parsed.
+func (c found) description() string {
+	if c.err != nil {
+		return c.err.Error()
+	}
+	return c.Subject.String()
+}
+
+// collection reads every certificate of a directory or file. It fails if there is no certificate.
+func collection(path string) (list []found, err error) {
+	if path, err = filepath.Abs(path); err != nil {
+		return nil, err
+	}
+	folder := os.DirFS(filepath.Dir(path))
+	err = fs.WalkDir(folder, filepath.Base(path), func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		content, err := fs.ReadFile(folder, name) // follows a symlink, and fails if its target is not a file
+		if err != nil {
+			list = append(list, unparsed(name, []byte(name), err))
+			return nil
+		}
+		list = append(list, certificates(name, content)...)
+		return nil
+	})
+	if err == nil && len(list) == 0 {
+		err = errors.New("no certificates in " + path)
+	}
+	return list, err
+}
+
+var (
+	pemBegin  = regexp.MustCompile(`-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----`)
+	notBase64 = regexp.MustCompile(`\\[nr]|[^0-9A-Za-z+/=]`)
+
+	// certificateExtensions are those of files that should contain certificates.
+	certificateExtensions = []string{".cer", ".crt", ".der", ".pem", ".p7b", ".p7c"}
+)
+
+// certificates returns those of a file: DER, or PEM in any text, including source code. A damaged
+// certificate is returned with its error.
+func certificates(path string, content []byte) (list []found) {
+	blocks := pemBegin.Split(string(content), -1)[1:]
+	for _, block := range blocks {
+		list = append(list, parsePEM(path, block))
+	}
+	looksLikeDER := bytes.HasPrefix(content, []byte{0x30, 0x82}) || bytes.HasPrefix(content, []byte{0x30, 0x81})
+	if len(blocks) == 0 && (looksLikeDER || slices.Contains(certificateExtensions, strings.ToLower(filepath.Ext(path)))) {
+		list = append(list, parseDER(path, content))
+	}
+	return list
+}
+
+// parsePEM parses the text that follows a BEGIN line.
+func parsePEM(path, block string) found {
+	encoded, _, ok := strings.Cut(block, "-----END ")
+	if !ok {
+		return unparsed(path, []byte(block), errors.New("PEM block has no END line"))
+	}
+	der, err := base64.StdEncoding.DecodeString(notBase64.ReplaceAllString(encoded, ""))
+	if err != nil {
+		return unparsed(path, []byte(encoded), err)
+	}
+	return parseDER(path, der)
+}
+
+// parseDER parses a certificate. It ignores padding after it, which some of AMD's files have.
+func parseDER(path string, der []byte) found {
+	var first asn1.RawValue
+	rest, err := asn1.Unmarshal(der, &first)
+	if err == nil && len(bytes.Trim(rest, "\x00\xff\r\n")) == 0 {
+		der = first.FullBytes
+	}
+	c, err := x509.ParseCertificate(der)
+	if err != nil {
+		return unparsed(path, der, err)
+	}
+	return found{Certificate: c, sum: hash(der), path: path}
+}
+
+func unparsed(path string, content []byte, err error) found {
+	return found{err: err, sum: hash(content), path: path}
+}
+
+func hash(content []byte) string {
+	sum := sha256.Sum256(content)
+	return hex.EncodeToString(sum[:])
+}
