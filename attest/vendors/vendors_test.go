@@ -219,7 +219,7 @@ func TestCounts(t *testing.T) {
 		got[c.Vendor] = n
 	}
 	want := map[string][2]int{ // roots, intermediate certificates
-		"AMD": {5, 41}, "Google": {2, 3}, "Infineon": {6, 134}, "Intel": {2, 44}, "Microsoft": {1, 2},
+		"AMD": {5, 66}, "Google": {2, 5}, "Infineon": {6, 136}, "Intel": {2, 54}, "Microsoft": {1, 2},
 		"NationZ": {1, 3}, "NSING": {2, 10}, "Nuvoton": {16, 4}, "STMicroelectronics": {8, 17},
 	}
 	if !maps.Equal(got, want) {
@@ -288,7 +288,7 @@ func read(t testing.TB, name string) string {
 
 var (
 	sourceEntry = regexp.MustCompile(`(?m)^source +(\S+)\n((?:  .*\n)+)`)
-	holdsLine   = regexp.MustCompile(`(?m)^  holds +(\d+) certificates`)
+	holdsLine   = regexp.MustCompile(`(?m)^  holds +(\d+) certificate`)
 	dateLine    = regexp.MustCompile(`As of (\d{4}-\d\d-\d\d)\.`)
 )
 
