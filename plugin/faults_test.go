@@ -340,7 +340,7 @@ func TestPrintable(t *testing.T) {
 	for in, want := range map[string]string{
 		"plain":                  `"plain"`,
 		"\x1b[2J\u202e":          `"\x1b[2J\u202e"`,
-		strings.Repeat("a", 500): `"` + strings.Repeat("a", maxDetail) + `\u2026"`,
+		strings.Repeat("a", 2*maxDetail): `"` + strings.Repeat("a", maxDetail) + `\u2026"`,
 	} {
 		if got := printable(in); got != want {
 			t.Errorf("%q becomes %s", in, got)

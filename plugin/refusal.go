@@ -49,8 +49,9 @@ func (b *backend) storageError(req *logical.Request, err error) error {
 	return logical.CodedError(http.StatusInternalServerError, storageFailed)
 }
 
-// maxDetail bounds what one refusal may write into the log.
-const maxDetail = 300
+// maxDetail bounds what one refusal may write into the log. It has room for the name and address
+// of a missing issuer.
+const maxDetail = 600
 
 // printable makes a detail safe for a terminal and a log: it may quote a client.
 func printable(detail string) string {

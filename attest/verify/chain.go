@@ -50,7 +50,7 @@ func (r *Roots) chain(ek *x509.Certificate, sent [][]byte, now time.Time) (*chai
 	}
 	found, err := ek.Verify(r.options(pool, now))
 	if err != nil {
-		return nil, attest.Refuse(attest.RuleEKCertificate, "chain: %v", err)
+		return nil, r.refuseChain(ek, sent, err)
 	}
 	if best := r.weakest(found); best != nil {
 		return best, nil

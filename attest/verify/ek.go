@@ -91,7 +91,9 @@ func CheckEK(der []byte, intermediates [][]byte, roots *Roots, now time.Time) (*
 	}
 	name, unnamed := madeFor(c)
 	chain, err := roots.chain(c, intermediates, now)
-	if unnamed != nil && (err != nil || !chain.nameless) {
+	// Only a chain shows whether the certificate has to name its TPM, so an error of the chain comes
+	// first. The exception is a critical subjectAltName that madeFor rejected: that causes the error.
+	if unnamed != nil && (len(c.UnhandledCriticalExtensions) > 0 || err == nil && !chain.nameless) {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "EK certificate: %v", unnamed)
 	}
 	if err != nil {

@@ -4,7 +4,6 @@ package main
 
 import (
 	"crypto/sha256"
-	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -63,7 +62,7 @@ func wantChain(err error) error {
 	if err == nil {
 		return errors.New("expected to lack its issuer, and has it")
 	}
-	if !strings.Contains(err.Error(), x509.UnknownAuthorityError{}.Error()) {
+	if !strings.Contains(err.Error(), "chain is incomplete: missing issuer") {
 		return fmt.Errorf("expected to lack its issuer alone: %w", err)
 	}
 	return nil

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package attest
+
+import (
+	"crypto/x509"
+	"fmt"
+	"strings"
+)
+
+// Bounds of what [DescribeIssuer] shows, in bytes. Real vendors stay below them.
+const (
+	maxIssuerName  = 200
+	maxIssuerURL   = 200
+	maxIssuerKeyID = 32
+)
+
+// DescribeIssuer returns the name and key ID of a certificate's issuer, and the download address
+// that the certificate gives for it. The certificate may be forged, so the result is bounded,
+// printable ASCII. The address is for an operator to read: Omen never requests it.
+func DescribeIssuer(c *x509.Certificate) string {
+	text := `"` + printableASCII(c.Issuer.String(), maxIssuerName) + `"`
+	if id := c.AuthorityKeyId; len(id) > 0 && len(id) <= maxIssuerKeyID {
+		text += fmt.Sprintf(" (key ID %x)", id)
+	}
+	for _, address := range c.IssuingCertificateURL {
+		// Some of Infineon's and Nuvoton's addresses contain spaces.
+		if address = strings.ReplaceAll(address, " ", "%20"); isPlainURL(address) {
+			return text + ", which the certificate says is at " + address
+		}
+	}
+	return text + ", for which the certificate gives no usable download address"
+}
+
+// printableASCII cuts a text to limit bytes, and replaces quotes and all unprintable or non-ASCII bytes.
+func printableASCII(text string, limit int) string {
+	if len(text) > limit {
+		text = text[:limit] + "..."
+	}
+	return strings.Map(func(r rune) rune {
+		if r < ' ' || r > '~' || r == '"' {
+			return '?'
+		}
+		return r
+	}, text)
+}
+
+// isPlainURL reports whether an address is a short HTTP or HTTPS URL that is safe to paste into a shell.
+func isPlainURL(address string) bool {
+	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._:/%+=,"
+	isHTTP := strings.HasPrefix(address, "http://") || strings.HasPrefix(address, "https://")
+	return isHTTP && len(address) <= maxIssuerURL && strings.Trim(address, allowed) == ""
+}

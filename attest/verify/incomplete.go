@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package verify
+
+import (
+	"bytes"
+	"crypto/x509"
+	"errors"
+	"slices"
+
+	"funlab.casa/omen/attest"
+)
+
+// refuseChain returns the refusal for an EK certificate that package x509 could not verify. If a
+// CA is missing from the chain, the refusal names it.
+func (r *Roots) refuseChain(ek *x509.Certificate, sent [][]byte, cause error) error {
+	var top *x509.Certificate
+	if errors.As(cause, new(x509.UnknownAuthorityError)) {
+		top = r.topOfIncompleteChain(ek, sent)
+	}
+	switch {
+	case top == nil:
+		return attest.Refuse(attest.RuleEKCertificate, "chain: %v", cause)
+	case bytes.Equal(top.RawIssuer, top.RawSubject):
+		return attest.Refuse(attest.RuleEKCertificate, "chain ends at a root that is not trusted: %s", attest.DescribeIssuer(top))
+	}
+	return attest.Refuse(attest.RuleEKCertificate, "chain is incomplete: missing issuer %s", attest.DescribeIssuer(top))
+}
+
+// topOfIncompleteChain follows the issuers of an EK certificate, and returns the last certificate
+// that is configured or was sent. It returns nil if it reaches a trusted root. It goes by names
+// and key IDs, and checks no signature: the result only explains a refusal.
+func (r *Roots) topOfIncompleteChain(ek *x509.Certificate, sent [][]byte) *x509.Certificate {
+	var fromHost []*x509.Certificate
+	for _, der := range sent {
+		if c, err := x509.ParseCertificate(der); err == nil {
+			fromHost = append(fromHost, c)
+		}
+	}
+	top := ek
+	for range maxChain {
+		issuer := findIssuer(top, slices.Concat(r.spellings[plainName(top.Issuer)], fromHost))
+		if issuer == nil || issuer == top {
+			return top
+		}
+		if _, trusted := r.rank[string(issuer.Raw)]; trusted {
+			return nil
+		}
+		top = issuer
+	}
+	return nil
+}
+
+// findIssuer returns the first candidate with the name and key ID of a certificate's issuer, or nil.
+// Key IDs tell apart CAs that share a name, as Google's do.
+func findIssuer(c *x509.Certificate, candidates []*x509.Certificate) *x509.Certificate {
+	name := plainName(c.Issuer)
+	for _, candidate := range candidates {
+		hasKeyIDs := len(c.AuthorityKeyId) > 0 && len(candidate.SubjectKeyId) > 0
+		if hasKeyIDs && !bytes.Equal(c.AuthorityKeyId, candidate.SubjectKeyId) {
+			continue
+		}
+		if plainName(candidate.Subject) == name {
+			return candidate
+		}
+	}
+	return nil
+}

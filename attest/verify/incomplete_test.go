@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package verify_test
+
+import (
+	"crypto/elliptic"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/hex"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/vendors"
+	"funlab.casa/omen/attest/verify"
+)
+
+// wantDetail fails unless err is an ek-certificate refusal that contains each text.
+func wantDetail(t *testing.T, err error, texts ...string) {
+	t.Helper()
+	wantRule(t, err, attest.RuleEKCertificate)
+	for _, text := range texts {
+		if !strings.Contains(err.Error(), text) {
+			t.Errorf("%v, want %s", err, text)
+		}
+	}
+}
+
+// The other intermediates stay configured, and two of them have the name of Google's missing one.
+func TestRefusalNamesTheMissingIssuerOfRealTPMs(t *testing.T) {
+	all, err := vendors.List()
+	check(t, err)
+	for _, name := range []string{"google-confidential-rsa", "google-rsa", "infineon-rsa", "stm-p256"} {
+		ek := parsed(t, realEK(t, name))
+		var others []byte
+		for _, c := range all {
+			if ca := parsed(t, c.DER); c.Use == "intermediate" && !slices.Equal(ca.SubjectKeyId, ek.AuthorityKeyId) {
+				others = append(others, toPEM(ca)...)
+			}
+		}
+		r, err := verify.ParseRoots(byClass{attest.ClassVirtual: vendors.Roots(attest.ClassVirtual)}, others)
+		check(t, err)
+		_, err = verify.CheckEK(ek.Raw, nil, r, time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC))
+		wantDetail(t, err, "chain is incomplete", ek.Issuer.String(), hex.EncodeToString(ek.AuthorityKeyId), ek.IssuingCertificateURL[0])
+	}
+}
+
+func TestRefusalNamesTheFirstGapInTheChain(t *testing.T) {
+	named := func(name, issuerURL string) func(*x509.Certificate) {
+		return func(x *x509.Certificate) {
+			x.Subject = pkix.Name{CommonName: name}
+			x.IssuingCertificateURL = []string{"ldap://ca.example.test/", issuerURL}
+		}
+	}
+	root := newAuthority(t, elliptic.P256())
+	family := root.below(t, named("family", "http://ca.example.test/root.crt"))
+	factory := family.below(t, named("factory", "http://ca.example.test/family ca.crt"))
+	chip := factory.below(t, named("chip", "http://ca.example.test/factory.crt"))
+	der := chip.certify(t, newCast(t).liar.EK.Public(), nil)
+	r, err := verify.ParseRoots(hardware(toPEM(root.certificate)), toPEM(factory.certificate))
+	check(t, err)
+
+	_, err = verify.CheckEK(der, nil, r, time.Now())
+	wantDetail(t, err, `missing issuer "CN=chip"`, "no usable download address")
+	_, err = verify.CheckEK(der, [][]byte{chip.certificate.Raw}, r, time.Now())
+	wantDetail(t, err, `missing issuer "CN=family"`, "http://ca.example.test/family%20ca.crt")
+	sent := [][]byte{chip.certificate.Raw, family.certificate.Raw}
+	_, err = verify.CheckEK(der, sent, r, time.Now())
+	wantRule(t, err, "")
+
+	other := roots(t, string(toPEM(newAuthority(t, elliptic.P256()).certificate)))
+	_, err = verify.CheckEK(der, append(sent, factory.certificate.Raw, root.certificate.Raw), other, time.Now())
+	wantDetail(t, err, "root that is not trusted")
+
+	forged := slices.Clone(der)
+	forged[len(forged)-1] ^= 1
+	_, err = verify.CheckEK(forged, sent, r, time.Now())
+	if wantDetail(t, err); strings.Contains(err.Error(), "missing issuer") {
+		t.Errorf("a wrong signature is reported as %v", err)
+	}
+}
+
+func TestMissingIssuerIsBoundedAndEscaped(t *testing.T) {
+	root := newAuthority(t, elliptic.P256())
+	ca := root.below(t, func(x *x509.Certificate) {
+		x.Subject = pkix.Name{CommonName: "\x1b[2J\n\u202e" + strings.Repeat("a", 1000)}
+	})
+	for _, address := range []string{
+		"http://ca.example.test/\x1b[2J", "http://ca.example.test/$(id)", "http://ca.example.test/a;b", "file:///ca.example.test",
+		"http://ca.example.test/" + strings.Repeat("a", 200),
+	} {
+		der := ca.certify(t, newCast(t).liar.EK.Public(), func(x *x509.Certificate) { x.IssuingCertificateURL = []string{address} })
+		_, err := verify.CheckEK(der, nil, roots(t, string(toPEM(root.certificate))), time.Now())
+		wantDetail(t, err, "missing issuer", "no usable download address")
+		unprintable := func(r rune) bool { return r < ' ' || r > '~' }
+		if text := err.Error(); len(text) > 500 || strings.ContainsFunc(text, unprintable) {
+			t.Errorf("%q", text)
+		}
+	}
+}
