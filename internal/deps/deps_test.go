@@ -83,6 +83,8 @@ var rules = []rule{
 		why: "key shares go to the TPM and to one verified listener, and are never logged"},
 	{from: "cmd/omen-agent", never: []string{module + "internal/autounseal"},
 		why: "a host has nothing to do with key shares"},
+	{from: "cmd/omen-agent", never: []string{module + "internal/ekservice"},
+		why: "only the operator's machine contacts TPM vendors"},
 	{from: "internal/grant", never: []string{"os", "net", "net/http", module}, direct: true,
 		why: "what OpenBao allows is a matter of texts"},
 	{from: "internal/admin", never: []string{module + "plugin", module + "internal/agent"}, direct: true,
