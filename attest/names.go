@@ -15,6 +15,10 @@ const (
 	ClassUncertified EKClass = "uncertified" // nobody vouches: an operator listed the key
 )
 
+// UncertifiedPrefix comes before the TPM ID in a fleet file that admits the TPM without an EK
+// certificate: tpm = "uncertified:sha256-…".
+const UncertifiedPrefix = string(ClassUncertified) + ":"
+
 // Known reports whether c is one of the classes.
 func (c EKClass) Known() bool {
 	return c == ClassHardware || c == ClassFirmware || c == ClassVirtual || c == ClassUncertified

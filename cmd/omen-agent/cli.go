@@ -51,6 +51,7 @@ type cli struct {
 	Conf      configCommand    `cmd:"" name:"config" help:"Check the configuration."`
 	Version   versionCommand   `cmd:"" help:"Show the version."`
 
+	SetEK      setEKCommand             `cmd:"" hidden:"" name:"set-ek-certificate" help:"Set ek_certificate for a TPM that stores no certificate. The operator's tool runs this over SSH."`
 	Reload     reloadCommand            `cmd:"" hidden:"" help:"Have omen-agent run reload its configuration. For ExecReload= of its unit."`
 	Continue   continueCommand          `cmd:"" hidden:"" name:"continue-join" help:"Go on with a join that waits for approval. For omen-agent-join.service."`
 	Detach     detachCommand            `cmd:"" hidden:"" help:"Put sealed keys into files, so that services start without omen-agent. For the removal of its package."`

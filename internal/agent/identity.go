@@ -33,6 +33,10 @@ type Identity struct {
 	PCRs          map[string]string `json:"pcrs"`                 // index to hexadecimal
 	PCRDigest     string            `json:"pcr_digest,omitempty"` // absent where the TPM does not have the bank
 	Unmeasured    string            `json:"unmeasured,omitempty"` // why the PCRs do not show what was booted, and what to do
+
+	// CertificateMissing means that the TPM stores no EK certificate, and that agent.toml has no
+	// ek_certificate yet. The host cannot log in until that is set.
+	CertificateMissing bool `json:"certificate_missing,omitempty"`
 }
 
 // Identify returns the TPM's identity and the given PCRs. It needs no server, and changes nothing.
@@ -40,11 +44,18 @@ func Identify(ctx context.Context, c *config.TPM, pcrs attest.Selection) (identi
 	if err = pcrs.Check(); err != nil {
 		return nil, &config.Error{File: "--pcrs", Err: err, Hint: "PCRs are numbers from 0 to 23, ascending"}
 	}
-	found, err := askDevice(ctx, c, func(prover *host.Prover) (*host.Identity, error) { return prover.Identity(ctx, pcrs) })
+	read := func(prover *host.Prover) (*host.Identity, error) { return prover.Identity(ctx, pcrs) }
+	found, err := askDevice(ctx, c, read)
+	missing := LacksEKCertificate(ctx, c, err)
+	if missing {
+		found, err = askDevice(ctx, Uncertified(*c), read)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return describe(found), nil
+	identity = describe(found)
+	identity.CertificateMissing = missing
+	return identity, nil
 }
 
 // Banks asks the TPM for its active PCR banks, by the names "sha1" and "sha256".

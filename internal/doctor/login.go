@@ -150,6 +150,8 @@ func checkLogin(ctx context.Context, p *exam) []Result {
 		return notApplicable("refused: %s, see above", l.refusal())
 	case l.refusal() == "" && errors.As(l.err, new(*bao.Error)):
 		return notApplicable("no verdict: see auth-mount")
+	case l.refusal() == attest.RuleEKCertificate:
+		return problem(string(l.id), p.Hint(l.err), "%v%s", l.err, agent.IssuerNote(ctx, &p.config.TPM))
 	}
 	return problem(string(l.id), p.Hint(l.err), "%v", l.err)
 }

@@ -32,8 +32,28 @@ const (
 
 // admitted proves this host to OpenBao until it is let in. Nothing is kept of it, on the
 // disk or in the TPM, and its tokens end by themselves.
+//
+// If the TPM has no EK certificate, the host tries again with the bare key. OpenBao accepts that
+// only if an operator has allowed it for this TPM ID.
 func (j *Join) admitted(ctx context.Context, p *plan) error {
-	a, err := j.candidate(p.document, p.tpm)
+	err := j.awaitAdmission(ctx, p.document, p.tpm)
+	j.noEKCert = agent.LacksEKCertificate(ctx, &p.tpm, err)
+	if j.noEKCert {
+		err = j.awaitAdmission(ctx, p.document, *agent.Uncertified(p.tpm))
+	}
+	step, ok := errors.AsType[*agent.StepError](err)
+	switch {
+	case !ok || serverError(err).Rule != attest.RuleEKCertificate:
+		return err
+	case j.noEKCert || p.tpm.EKCertificate == config.NoCertificate:
+		return fmt.Errorf("%w: this TPM has no EK certificate; fleet.toml can admit it with tpm = %q", err, attest.UncertifiedPrefix+string(step.TPMID))
+	}
+	return fmt.Errorf("%w%s", err, agent.IssuerNote(ctx, &p.tpm))
+}
+
+// awaitAdmission logs in with these TPM settings, and waits for an approval if one is needed.
+func (j *Join) awaitAdmission(ctx context.Context, document *joindoc.Document, tpm config.TPM) error {
+	a, err := j.candidate(document, tpm)
 	if err != nil {
 		return err
 	}

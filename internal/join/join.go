@@ -30,6 +30,7 @@ type Join struct {
 
 	document []byte   // once it was fetched
 	banks    []string // of the TPM, once it was asked
+	noEKCert bool     // the TPM has no EK certificate, and the host logs in with the bare key
 }
 
 // Joined is how a host stands that has joined.

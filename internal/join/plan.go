@@ -111,7 +111,7 @@ func (j *Join) machine(ctx context.Context, h *found) ([]table, error) {
 		return nil, err
 	}
 	seal, err := j.seal(ctx, h)
-	return append(tpm, seal...), err
+	return slices.Concat(tpm, j.endorsement(), seal), err
 }
 
 // amended returns the agent.toml for this line, with the tables of the machine.

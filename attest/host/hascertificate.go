@@ -1,0 +1,12 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package host
+
+import "context"
+
+// HasCertificate reports whether the TPM stores a certificate for any of its endorsement keys.
+// A certificate that cannot be parsed counts as one.
+func (p *Prover) HasCertificate(ctx context.Context) (bool, error) {
+	ek, unreadable, err := p.firstCertified(ctx, classes)
+	return ek != nil || len(unreadable) > 0, err
+}
