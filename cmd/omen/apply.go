@@ -41,6 +41,9 @@ continue. It never removes a host. At the end it reads what hosts report, and pr
 If a host has no tpm in the file, or has ssh there, omen has it join, renew and upgrade by ssh. This needs an entry in
 known_hosts, and ssh and sudo without a password: try ssh root@HOST true. This machine is reached without ssh.
 
+If a TPM of AMD or Intel stores no EK certificate, omen offers to download it from the vendor, in a second plan that
+shows the address. --yes confirms that plan, too.
+
 A package is installed on one host first, and on no more after one that does not serve with it. A host that is named
 gets the package even if it has a newer version.`
 }
@@ -71,7 +74,10 @@ func (c *applyCommand) Run(j *job) error {
 		return err
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed output must not end the run with the lock held
-	if err = p.Do(); errors.As(err, new(openbao.ContendedError)) {
+	if err = p.Do(); errors.As(err, new(*admin.DownloadNeededError)) && !openbao.Unreachable(err) {
+		err = c.offerDownloads(j, bao, r, done)
+	}
+	if errors.As(err, new(openbao.ContendedError)) {
 		err = remedy.Errorf("nothing was changed: run the same command again", "%w", err)
 	} else if err != nil {
 		c.Wait = 0

@@ -77,6 +77,7 @@ func (c *planCommand) Run(j *job) error {
 	}
 	bao := openbao.Open(j.ctx)
 	p, diff := admin.Apply(bao, admin.Rollout{Fleet: file, Options: c.options(), Shell: new(remote.Operator)})
+	noteDownloads(file, diff)
 	if c.Commands {
 		err = j.printCommands(p)
 	} else {

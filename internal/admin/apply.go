@@ -23,7 +23,8 @@ import (
 // Shell runs omen-agent on machines, as [remote.Operator] does.
 type Shell interface {
 	User(ctx context.Context, host string) string
-	Identify(ctx context.Context, h *fleet.Host) (attest.TPMID, error)
+	Identify(ctx context.Context, h *fleet.Host) (*remote.Identity, error)
+	SetEKCertificate(ctx context.Context, h *fleet.Host, der []byte) error
 	Join(ctx context.Context, h *fleet.Host, line []string) (served []remote.Served, already bool, err error)
 	Renew(ctx context.Context, h *fleet.Host, certificates ...string) error
 	Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error)
@@ -37,6 +38,9 @@ type Rollout struct {
 	Only    []string      // the hosts to change; none is all
 	Shell   Shell         // not needed with Options.NoSSH
 	Report  func(*Result) // is called when a host is done, for one at a time
+
+	// Downloads are the addresses of EK certificates that the operator has agreed to download, by host.
+	Downloads map[string]string
 }
 
 // Result is what became of one host.
@@ -51,6 +55,8 @@ type Result struct {
 	Left       []string        `json:"left,omitempty"`        // requests that were not made
 	Error      string          `json:"error,omitempty"`
 	Err        error           `json:"-"`
+
+	identity *remote.Identity // nil if the machine was not asked for its TPM
 }
 
 // Unfinished is the error of a plan that has failed for some hosts.
@@ -155,6 +161,7 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 	o.KnownRoots = KnownRoots(bao)
 	observeReported(bao, o, hosts)
 	observeSecrets(bao, o, hosts)
+	observeEKClasses(bao, o, hosts)
 	return o
 }
 

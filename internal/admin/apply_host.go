@@ -50,7 +50,7 @@ func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 
 // hosts works on several hosts at once, as long as OpenBao answers.
 func (a *applier) hosts(bao *openbao.Client, all []*fleet.Difference) error {
-	unfinished := &Unfinished{All: len(all)}
+	var results []*Result
 	var reporting sync.Mutex
 	var group errgroup.Group
 	group.SetLimit(hostsAtOnce)
@@ -63,16 +63,29 @@ func (a *applier) hosts(bao *openbao.Client, all []*fleet.Difference) error {
 			reporting.Lock()
 			defer reporting.Unlock()
 			if r.Err != nil {
-				r.Error, unfinished.Errors = r.Err.Error(), append(unfinished.Errors, r.Err)
+				r.Error = r.Err.Error()
 			}
+			results = append(results, r)
 			a.Report(r)
 			return r.Err
 		})
 	}
-	if group.Wait() != nil {
-		return remedy.Errorf("fix this, then run omen apply again to continue", "%w", unfinished)
+	_ = group.Wait() // each result has its error
+	return Outcome(results)
+}
+
+// Outcome returns an *[Unfinished] if any host has failed, and otherwise nil.
+func Outcome(results []*Result) error {
+	unfinished := &Unfinished{All: len(results)}
+	for _, r := range results {
+		if r.Err != nil {
+			unfinished.Errors = append(unfinished.Errors, r.Err)
+		}
 	}
-	return nil
+	if len(unfinished.Errors) == 0 {
+		return nil
+	}
+	return remedy.Errorf("fix this, then run omen apply again to continue", "%w", unfinished)
 }
 
 // host makes the changes of one host until one fails, so a host without its PKI roles has no

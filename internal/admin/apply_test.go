@@ -135,11 +135,15 @@ type shell struct {
 	user     string // in the configuration of ssh
 }
 
-func (s *shell) Identify(_ context.Context, h *fleet.Host) (attest.TPMID, error) {
+func (s *shell) Identify(_ context.Context, h *fleet.Host) (*remote.Identity, error) {
 	if s.away {
-		return "", fmt.Errorf("no route: %w", remote.ErrByHand)
+		return nil, fmt.Errorf("no route: %w", remote.ErrByHand)
 	}
-	return s.machines[h.Name].ID, nil
+	return &remote.Identity{TPM: s.machines[h.Name].ID}, nil
+}
+
+func (*shell) SetEKCertificate(context.Context, *fleet.Host, []byte) error {
+	return errors.New("these machines have EK certificates")
 }
 
 func (s *shell) Join(_ context.Context, h *fleet.Host, _ []string) ([]remote.Served, bool, error) {

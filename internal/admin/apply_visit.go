@@ -32,18 +32,25 @@ func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.Differenc
 			r.Upgraded = &fleet.Upgrade{From: from, To: d.Upgrade.To}
 		}
 	}
-	if joins {
-		r.TPM, err = a.identify(bao, h, cmp.Or(d.Was, h.Name))
+	if !joins {
+		return nil
 	}
-	return err
+	if r.identity, err = a.Shell.Identify(bao.Context(), h); err != nil {
+		return err
+	}
+	r.TPM = r.identity.TPM
+	name := cmp.Or(d.Was, h.Name)
+	if err := a.checkTPM(h, name, r.TPM); err != nil {
+		return err
+	}
+	return a.prepareEK(bao, h, a.observed.Hosts[name], r.identity)
 }
 
-// identify asks a machine for its TPM, and checks the answer against the record of that name.
-func (a *applier) identify(bao *openbao.Client, h *fleet.Host, name string) (attest.TPMID, error) {
-	id, err := a.Shell.Identify(bao.Context(), h)
+// checkTPM checks a machine's TPM against the file, and against the record of that name.
+func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err error) {
 	_, enrolled := a.observed.Hosts[name]
 	switch owner := a.observed.Owners()[id]; {
-	case err != nil || owner == name || id == h.TPM:
+	case owner == name || id == h.TPM:
 	case owner != "":
 		err = remedy.Errorf("correct ssh or address of one of them. If the host was renamed, add was = \""+owner+"\" to it; or: "+plain.Command("omen", "remove", owner),
 			"%s has the same TPM as host %s", h.SSH, owner)
@@ -53,7 +60,7 @@ func (a *applier) identify(bao *openbao.Client, h *fleet.Host, name string) (att
 		err = remedy.Errorf("if the board was replaced: "+plain.Command("omen", "replace", name, string(id)),
 			"%s has the TPM %s, but is enrolled with another one", h.SSH, id)
 	}
-	return id, err
+	return err
 }
 
 // visit has a machine join, renew or report, after OpenBao has what it needs.
@@ -67,6 +74,7 @@ func (a *applier) visit(bao *openbao.Client, h *fleet.Host, d *fleet.Difference,
 		_ = a.Shell.Report(bao.Context(), h) // an old agent cannot; the last look names what is unknown
 	}
 	if err != nil || !d.Joins {
+		explainEKRefusal(bao, r.identity, err)
 		return err
 	}
 	if state := toEnforce(bao, h, a.observed.Role); state != nil && len(a.observed.Hosts[cmp.Or(d.Was, h.Name)].PCRDigests) == 0 {

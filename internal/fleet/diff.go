@@ -134,6 +134,8 @@ func (d *Difference) becomes() string {
 		way = ", and is this machine"
 	}
 	switch {
+	case d.TPM != "" && d.Joins:
+		return "becomes the TPM " + Short(d.TPM) + way
 	case d.TPM != "":
 		return "becomes the TPM " + Short(d.TPM)
 	case d.New && d.Here:

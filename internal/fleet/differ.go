@@ -24,7 +24,7 @@ func (c *comparison) host(h *Host) *Difference {
 	if _, current := c.observed.Hosts[h.Name]; enrolled && !current {
 		d.Was = h.Was
 	}
-	d.Again = record.Seen() && c.getsMore(h, cmp.Or(d.Was, h.Name))
+	d.Again = record.Seen() && (c.getsMore(h, cmp.Or(d.Was, h.Name)) || replacesUncertified(h, record))
 	c.replace(d, h, record)
 	listed := c.wanted(d, h)
 	keep := append(listed, c.unlisted(d, h, listed)...)
@@ -42,7 +42,8 @@ func (c *comparison) host(h *Host) *Difference {
 	case c.options.NoSSH:
 		c.remark("%s has no TPM yet: run on it what %s prints", h.Name, joinLine(h.Words()))
 	}
-	if d.Again && d.SSH == "" {
+	c.uncertified(d, h, record)
+	if d.Again && d.SSH == "" && !replacesUncertified(h, record) {
 		c.remark("%s gets another program: run on it what %s prints", h.Name, joinLine(h.Words()))
 	}
 	return d
@@ -73,12 +74,17 @@ func (c *comparison) remark(format string, args ...any) {
 
 // replace gives a host another board before it gets anything else.
 func (c *comparison) replace(d *Difference, h *Host, record openbao.Host) {
-	if h.TPM == "" || len(record.TPMIDs) == 0 || slices.Contains(record.TPMIDs, h.TPM) {
+	if !hasNewTPM(h, record) {
 		return
 	}
 	d.TPM = h.TPM
 	d.other("%s is banned", Short(record.TPMIDs[0]))
 	d.change(openbao.Write(c.observed.hostPath(cmp.Or(d.Was, h.Name))+"/replace", map[string]any{"tpm_ids": string(h.TPM)}))
+}
+
+// hasNewTPM reports whether the file gives an enrolled host a TPM that its record does not list.
+func hasNewTPM(h *Host, record openbao.Host) bool {
+	return h.TPM != "" && len(record.TPMIDs) > 0 && !slices.Contains(record.TPMIDs, h.TPM)
 }
 
 // wanted writes the PKI roles that the file asks for, and returns their paths.

@@ -39,6 +39,9 @@ type Host struct {
 	AnyName    bool          // even those without name limits
 	Quarantine Switch        // it quarantines the hosts that Keylime fails
 
+	// Uncertified admits TPM without an EK certificate. It is only set together with TPM.
+	Uncertified bool
+
 	places map[string]value // of its keys
 }
 

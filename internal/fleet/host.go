@@ -87,6 +87,7 @@ func (r *reader) setting(h *Host, key string, v value) (valid bool, fault, remed
 		h.TTL = ParseDuration(word)
 		return ValidTTL(h.TTL), "invalid ttl", `use 5m to 2160h, such as "24h"`
 	case "tpm":
+		word, h.Uncertified = strings.CutPrefix(word, attest.UncertifiedPrefix)
 		h.TPM = ParseTPM(word)
 		return h.TPM != "", "tpm is not a TPM ID", "use sha256- followed by 64 hex digits, as omen-agent identity shows on the host"
 	case "was":

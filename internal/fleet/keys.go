@@ -52,8 +52,9 @@ var hostKeys = []key{
 	{"was", "Earlier name of the host. omen apply renames it; afterwards the line can go.", textForm},
 	{"quarantine", "true has this host, which needs tenant, quarantine those that fail Keylime's attestation.", map[string]any{"type": "boolean"}},
 	{"ssh", "Address for ssh, if it differs: [user@]host[:port].", textForm},
-	{"tpm", "TPM ID of the host, sha256- followed by 64 hex digits. With it, the host is enrolled without ssh.",
-		map[string]any{"type": "string", "pattern": "^([Ss][Hh][Aa]256-)?[0-9a-fA-F]{64}$"}},
+	{"tpm", "TPM ID of the host, sha256- followed by 64 hex digits. With it, the host is enrolled without ssh. " +
+		"To admit a TPM that has no EK certificate, write uncertified: before the ID. Nothing then proves that the key is in a TPM.",
+		map[string]any{"type": "string", "pattern": "^(uncertified:)?([Ss][Hh][Aa]256-)?[0-9a-fA-F]{64}$"}},
 }
 
 // settings are the keys of a host that are no programs.

@@ -28,6 +28,7 @@ type Observed struct {
 	Authorities map[string][]*x509.Certificate // the CA of each mount, with its chain
 	Installed   map[string]*x509.Certificate   // what hosts report, by serial number, if OpenBao keeps it
 	Earlier     map[string]*joindoc.Document   // other documents that hosts report, by digest, if OpenBao keeps them
+	EKClasses   []string                       // that the hosts' role accepts; only read if the file has an uncertified TPM
 	KV          openbao.KV                     // is only read if the file has secrets
 	Values      map[string]bool                // whether a path below kv/ has a value, as far as it was asked and answered
 

@@ -24,17 +24,17 @@ func (c *comparison) visit(d *Difference, h *Host, record openbao.Host, l *lag) 
 	if !d.first && !byHand {
 		d.Again, d.Renews = d.Again || l.joins, Union(l.renews, d.renamed...)
 	}
-	d.Joins, d.Must = d.first || d.Again || named && !byHand, d.first && !d.Again || named
+	d.Joins, d.Must = d.first || d.Again || named && !byHand, d.first && !d.Again && !h.Uncertified || named
 	if d.Joins || len(d.Renews) > 0 || upgrades || named {
 		d.SSH, d.Here = h.SSH.String(), c.options.IsHere != nil && c.options.IsHere(h.SSH)
 	}
 }
 
 // reaches reports whether ssh is used for a host. One with a TPM ID in the file is enrolled without
-// ssh, and a blocked one cannot log in.
+// ssh, unless that TPM is uncertified and needs a setting on the host. A blocked host cannot log in.
 func (c *comparison) reaches(h *Host, record openbao.Host, named bool) bool {
 	_, hasSSH := h.places["ssh"]
-	return !c.options.NoSSH && (named || !record.Blocked() && (h.TPM == "" || hasSSH && record.Seen()))
+	return !c.options.NoSSH && (named || !record.Blocked() && (h.TPM == "" || h.Uncertified || hasSSH && record.Seen()))
 }
 
 // Upgrade is the installation of a package on a host.

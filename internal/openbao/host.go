@@ -32,6 +32,8 @@ type Host struct {
 	WouldRefuse []string `json:"would_refuse,omitempty"`
 	LastRefusal *Refusal `json:"last_refusal,omitempty"` // nil if its last login succeeded
 
+	AllowUncertifiedEK bool `json:"allow_uncertified_ek,omitempty"` // it may log in without an EK certificate
+
 	StateChange *StateChange `json:"state_change,omitempty"` // nil if the state never changed, or the plugin does not say
 }
 

@@ -15,7 +15,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
@@ -69,7 +68,7 @@ exec omen-agent identity --output json`
 
 // Identify asks which TPM a machine has, and whether it knows and has its programs. It installs omen-agent
 // where that is missing or too old.
-func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (attest.TPMID, error) {
+func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (*Identity, error) {
 	m := o.machine(h)
 	args := append([]string{"0"}, h.ProgramWords()...)
 	if len(slices.DeleteFunc(h.Words(), program.KnownToV02)) > 0 {
@@ -79,23 +78,21 @@ func (o *Operator) Identify(ctx context.Context, h *fleet.Host) (attest.TPMID, e
 	var failed *Error
 	if errors.As(err, &failed) && (failed.Code == missing || failed.Code == old) {
 		if err := o.install(ctx, m, failed.Code, h); err != nil {
-			return "", err
+			return nil, err
 		}
 		said, err = m.script(ctx, nil, identify, args...)
 	}
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	var identity struct {
-		TPM attest.TPMID `json:"tpm_id"`
-	}
-	if err = json.Unmarshal(said, &identity); err == nil {
+	identity := new(Identity)
+	if err = json.Unmarshal(said, identity); err == nil {
 		err = identity.TPM.Check()
 	}
 	if err != nil {
-		return "", fmt.Errorf("%s: omen-agent identity did not return a TPM ID: %w", m, err)
+		return nil, fmt.Errorf("%s: omen-agent identity did not return a TPM ID: %w", m, err)
 	}
-	return identity.TPM, nil
+	return identity, nil
 }
 
 // certificateName is that of a [[certificate]] in agent.toml.

@@ -66,10 +66,10 @@ func TestIdentify(t *testing.T) {
 	r.program(t, "apt-get", fmt.Sprintf("for file; do :; done\n[ $(stat -c %%s \"$file\") = %d ] || exit 1\nprintf %%s '%s' >%[3]s/omen-agent\nchmod 755 %[3]s/omen-agent\necho installed\n", sent.Size(), installed, r.dir))
 	id, err := o.Identify(t.Context(), r.host)
 	check(t, err)
-	check(t, id.Check())
+	check(t, id.TPM.Check())
 	again, err := o.Identify(t.Context(), r.host)
-	if err != nil || again != id {
-		t.Errorf("then it is %s: %v", again, err)
+	if err != nil || again.TPM != id.TPM {
+		t.Errorf("then it is %v: %v", again, err)
 	}
 
 	shop := *r.host
