@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/remote"
