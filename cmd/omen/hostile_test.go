@@ -24,7 +24,7 @@ import (
 var (
 	quickLines = []string{"version", "schema", "hosts", "pending", "release", "join-line nginx tenant", "ca show --pem"}
 	slowLines  = []string{
-		"hosts --output json", "host web", "host gone", "audit -f FILE", "ca show",
+		"status -f FILE", "hosts --problems", "hosts --output json", "host web", "host gone", "audit -f FILE", "ca show",
 		"init --commands", "init --commands --auth-path auth/new --pki pki_new_int --keylime --domain example.test", "init --yes", "init --policies",
 		"plan -f FILE", "plan --prune --commands -f FILE", "import -f -", "baseline promote web --baseline fleet --yes", "replace db CODE --yes", "deny CODE --yes",
 		"approve late -f FILE", "apply --no-ssh --yes -f FILE", "quarantine web --revoke --yes", "enable web --yes", "remove web --yes", "release web --yes",

@@ -67,7 +67,10 @@ func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 	bao := a.bao.Try()
 	entry := bao.CatalogEntry(mount.Type, mount.Version)
-	if err := bao.Err(); err != nil {
+	if err := bao.Err(); isBinaryMissing(err) {
+		a.find(KindPlugin, reinstallHint(mount.Version, "the active node"), "OpenBao cannot find the plugin binary, so no host can log in after a restart: %v", err)
+		return
+	} else if err != nil {
 		a.note(checksumUnknown + err.Error())
 		return
 	}
@@ -97,6 +100,16 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 		"its SHA-256 is %s, but the catalog has %s", changed.path, changed.sha256, entry.SHA256)
 }
 
+// isBinaryMissing reports whether OpenBao has refused a catalog request because it cannot find the
+// plugin binary.
+func isBinaryMissing(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "validating the command path")
+}
+
+func reinstallHint(version, where string) string {
+	return "reinstall the package openbao-plugin-auth-tpm " + version + " on " + where
+}
+
 // findUnusableBinary reports whether this machine is a node whose plugin binary is missing or not
 // executable, and adds the finding. A node in a container has no plugin directory here.
 func (a *auditor) findUnusableBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) bool {
@@ -107,7 +120,7 @@ func (a *auditor) findUnusableBinary(entry *openbao.CatalogEntry, nodes openbao.
 		path := filepath.Join(directory, entry.Command)
 		info, err := os.Stat(path)
 		if errors.Is(err, os.ErrNotExist) || err == nil && info.Mode()&0o111 == 0 {
-			a.find(KindPlugin, "reinstall the package openbao-plugin-auth-tpm "+entry.Version+" on this machine",
+			a.find(KindPlugin, reinstallHint(entry.Version, "this machine"),
 				"the plugin binary %s is missing or not executable, so no host can log in after a restart", path)
 			return true
 		}

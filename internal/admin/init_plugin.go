@@ -124,7 +124,7 @@ func (i *initializer) addEntry(words string, entry openbao.CatalogEntry) {
 	step.script = []string{i.inRootNamespace(change.String())}
 	step.then = func(bao *openbao.Client) error {
 		_, err := makeAll(bao.In(""), change)
-		if err == nil || !strings.Contains(err.Error(), "validating the command path") {
+		if !isBinaryMissing(err) {
 			return explainChecksum(err)
 		}
 		active := i.server.Nodes.Where(func(n *openbao.Node) bool { return n.Active })

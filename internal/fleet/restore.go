@@ -122,7 +122,7 @@ func (l *lag) isUnrecorded(r *openbao.Report, cert Certificate, serial string) b
 		return false // the certificate is in the mount that the fleet used before
 	}
 	role := l.observed.Roles[l.observed.rolePath(cert)]
-	return role != nil && !role.NoStore && openbao.IsSerialNumber(serial) && r.ExpectsRecords(l.observed.Time)
+	return (role == nil || !role.NoStore) && openbao.IsSerialNumber(serial) && r.ExpectsRecords(l.observed.Time)
 }
 
 // noteRestore warns once if any host shows that OpenBao has gone back in time.

@@ -45,9 +45,9 @@ func Check(bao *openbao.Client, o Options) (*Report, error) {
 	try := bao.Try()
 	hosts := admin.Hosts(try, admin.Query{})
 	if openbao.NotLoaded(try.Err()) {
+		c.checkNodes() // first, because it may find the cause
 		c.addGlobal(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.Auth).
 			advise("OpenBao's log has the cause. Run this on a node that has the plugin's package.").run(initCommand)
-		c.checkNodes()
 		return newReport(nil, c.findings), bao.Err()
 	}
 	bao.Fail(try.Err())

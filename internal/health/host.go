@@ -168,10 +168,10 @@ func (c *checker) checkAlarms(h *host) {
 		case a.Kind == "renewal":
 			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal (%s alarm renewal for %s).", a.Level, c.since(a.Since)).
 				advise(renewAdvice).runOnHost(renewCommand)
-		case a.Level == alarm.Critical.String():
+		case a.Level == alarm.Critical.String() && a.Kind != "ca": // a CA that has expired is reported for the fleet
 			c.add(Problem, StepInstall, h.Name, "The host reports the critical alarm %s for %s.", a.Kind, c.since(a.Since)).
 				advise(statusAdvice).runOnHost(statusCommand)
-		case a.Level == alarm.Warning.String():
+		case a.Level != alarm.Info.String():
 			c.add(Warning, StepInstall, h.Name, "The host reports the alarm %s for %s.", a.Kind, c.since(a.Since)).
 				advise(statusAdvice).runOnHost(statusCommand)
 		}

@@ -44,7 +44,7 @@ func (c *checker) checkIssuers() {
 		if chain == nil {
 			continue
 		}
-		if published[mount] == nil { // the fleet has left this mount, so only its chain names its roots
+		if published[mount] == nil { // the fleet has left this mount, so the current document has no roots for it
 			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(fleet.Where(chain, joindoc.IsRoot)))}
 			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, knownRoots)
 			continue
@@ -76,8 +76,8 @@ func (h *host) mounts() (mounts []string) {
 	return mounts
 }
 
-// checkIssuer checks the default issuer of a mount. It returns the issuer's chain, or nil if the
-// mount cannot issue.
+// checkIssuer checks the default issuer of a mount. It returns the issuer's chain followed by the
+// published roots, or nil if the mount cannot issue.
 func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 	if !slices.Contains(c.bao.PKI, mount) {
 		c.addGlobal(Problem, StepSign, hosts, "The PKI mount %s is not mounted, or this token may not use it.", mount).
@@ -94,10 +94,23 @@ func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 		return nil
 	}
 	signer := cas[at]
+	signer.Chain = append(signer.Chain, c.publishedRoots(mount)...) // OpenBao's chain may end below the root
 	c.checkIssuerSettings(signer, hosts)
 	c.checkChainExpiry(signer, hosts)
 	c.checkCRLs(signer, hosts)
 	return signer.Chain
+}
+
+// publishedRoots returns the roots of a mount in the join documents that are in use.
+func (c *checker) publishedRoots(mount string) (roots []*x509.Certificate) {
+	for _, d := range c.documents {
+		for _, m := range d.PKIs() {
+			if m.Path == mount {
+				roots = append(roots, m.Roots()...)
+			}
+		}
+	}
+	return roots
 }
 
 func (c *checker) reportNoIssuer(mount string, cas []*openbao.CA, hosts []*host) {
@@ -147,7 +160,8 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 			c.addGlobal(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.Span(-left)).
 				advise("Run this command twice.").run(replaceCommand)
 		case alarm.NearCA(ca.NotBefore, ca.NotAfter, c.Now, longest) != alarm.None:
-			c.addGlobal(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.Span(left)).run(replaceCommand)
+			c.addGlobal(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.Span(left)).
+				advise("The replacement has three stages. Each run says what the next one waits for.").run(replaceCommand)
 		}
 	}
 }

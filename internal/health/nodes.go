@@ -18,7 +18,10 @@ import (
 func (c *checker) checkNodes() {
 	audit, nodes := admin.AuditPlugin(c.bao)
 	for _, f := range audit.Findings {
-		c.addGlobal(Warning, StepRestart, c.hosts, "%s.", sentence(f.Text)).advise(sentence(f.Remedy) + ".")
+		finding := c.addGlobal(Warning, StepRestart, c.hosts, "%s.", sentence(f.Text)).advise(sentence(f.Remedy) + ".")
+		if strings.Contains(f.Remedy, initCommand) {
+			finding.run(initCommand)
+		}
 	}
 	for _, note := range audit.Notes {
 		c.addGlobal(NotChecked, StepRestart, c.hosts, "%s.", sentence(note))

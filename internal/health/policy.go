@@ -41,32 +41,33 @@ func (c *checker) checkPolicy(h *host) {
 	if c.policies == nil {
 		return
 	}
-	var denied []string
-	require := func(capability, path string, parameters ...string) {
+	name := attest.HostPolicy(h.Name)
+	if _, exists := c.policies[h.Name]; !exists && len(h.policy) == 0 {
+		c.add(Problem, StepSign, h.Name, "The policy %s does not exist.", name).run(applyCommand)
+		return
+	}
+	denied := map[Level][]string{}
+	require := func(level Level, capability, path string, parameters ...string) {
 		if rule := h.policy.At(path); !rule.Allows(capability, parameters...) {
-			denied = append(denied, path)
+			denied[level] = append(denied[level], path)
 		}
 	}
 	for _, reported := range h.Report.Certificates {
 		if cert := h.certificate(reported.Name); cert != nil && h.isManaged(cert) {
-			require("read", cert.Role)
-			require("update", strings.Replace(cert.Role, "/roles/", "/sign/", 1), "csr", "ttl", "format")
+			require(Problem, "read", cert.Role)
+			require(Problem, "update", strings.Replace(cert.Role, "/roles/", "/sign/", 1), "csr", "ttl", "format")
 		}
 	}
+	// A host renews without these, but its secrets or its last report may be out of date.
 	for _, secret := range h.Report.Secrets {
-		require("read", "kv/data/"+fleet.OwnSecret(h.Name, secret.Name))
-		require("read", "kv/data/"+fleet.SharedSecret(secret.Name))
+		require(Warning, "read", "kv/data/"+fleet.OwnSecret(h.Name, secret.Name))
+		require(Warning, "read", "kv/data/"+fleet.SharedSecret(secret.Name))
 	}
+	require(Warning, "update", report.Path(c.bao.Auth, h.Name))
 
-	name := attest.HostPolicy(h.Name)
-	reports := h.policy.At(report.Path(c.bao.Auth, h.Name))
-	switch _, exists := c.policies[h.Name]; {
-	case len(denied) == 0 && reports.Allows("update"):
-	case len(denied) == 0:
-		c.add(Warning, StepCheckIn, h.Name, "The policy %s does not allow the host to report, so its last report may be out of date.", name).run(applyCommand)
-	case !exists:
-		c.add(Problem, StepSign, h.Name, "The policy %s does not exist.", name).run(applyCommand)
-	default:
-		c.add(Problem, StepSign, h.Name, "The policy %s does not allow the host's requests to %s.", name, strings.Join(denied, ", ")).run(applyCommand)
+	for _, level := range []Level{Problem, Warning} {
+		if paths := denied[level]; len(paths) > 0 {
+			c.add(level, StepSign, h.Name, "The policy %s does not allow the host's requests to %s.", name, strings.Join(paths, ", ")).run(applyCommand)
+		}
 	}
 }

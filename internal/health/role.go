@@ -57,6 +57,11 @@ func (c *checker) checkRole(h *host, cert *admin.Certificate) {
 	}
 }
 
+// otherExtendedUsages are the values of ext_key_usage that OpenBao knows, besides those for TLS. It
+// ignores any other value.
+const otherExtendedUsages = "any codesigning emailprotection ipsecendsystem ipsectunnel ipsecuser timestamping ocspsigning " +
+	"microsoftservergatedcrypto netscapeservergatedcrypto"
+
 // blockingFields returns the fields of a role that make OpenBao refuse omen-agent's request, or make
 // omen-agent refuse the certificate. Each has the value that works.
 func blockingFields(r *grant.Role) openbao.Fields {
@@ -83,20 +88,27 @@ func blockingFields(r *grant.Role) openbao.Fields {
 		"key_usage", "DigitalSignature")
 
 	wanted, _ := program.ByName(r.Program())
+	extended := texts(r.Fields["ext_key_usage"])
+	unwanted := strings.Fields(otherExtendedUsages)
 	for usage, enabled := range map[string]bool{program.Server: r.Server, program.Client: r.Client} {
-		require(enabled == slices.Contains(wanted.Usages(), usage), usage+"_flag", !enabled)
+		if slices.Contains(wanted.Usages(), usage) {
+			require(enabled || slices.Contains(extended, usage+"auth"), usage+"_flag", true)
+		} else {
+			require(!enabled, usage+"_flag", false)
+			unwanted = append(unwanted, usage+"auth")
+		}
 	}
 	require(r.Fields["code_signing_flag"] != true, "code_signing_flag", false)
 	require(r.Fields["email_protection_flag"] != true, "email_protection_flag", false)
-	require(!slices.ContainsFunc(texts(r.Fields["ext_key_usage"]), func(usage string) bool {
-		return !slices.Contains(wanted.Usages(), strings.TrimSuffix(usage, "auth"))
-	}), "ext_key_usage", []string{})
+	require(len(fleet.Minus(extended, unwanted...)) == len(extended), "ext_key_usage", []string{})
 	require(len(texts(r.Fields["ext_key_usage_oids"])) == 0, "ext_key_usage_oids", []string{})
 
 	const maxBackdating = 5 * time.Minute // what omen-agent tolerates on top of the requested lifetime
 	require(time.Duration(r.Backdating)*time.Second <= maxBackdating, "not_before_duration", 60)
 	require(r.Fields["not_after"] == nil || r.Fields["not_after"] == "", "not_after", "")
-	require(r.Fields["not_before"] == nil || r.Fields["not_before"] == "", "not_before", "")
+	require(r.Fields["not_before"] == nil || r.Fields["not_before"] == "" || r.Fields["not_before_bound"] == "forbid", "not_before", "")
+	bound, err := time.Parse(time.RFC3339, fmt.Sprint(r.Fields["not_after_bound"])) // it may also be a keyword
+	require(err != nil || time.Until(bound) > r.Lifetime(), "not_after_bound", "forbid")
 	tooShort := r.MaxTTL > 0 && time.Duration(r.MaxTTL)*time.Second <= time.Minute
 	require(!tooShort, "ttl", "24h")
 	require(!tooShort, "max_ttl", "24h")

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// lifetime is that of all certificates: longer than any test.
-const lifetime = 24 * time.Hour
+// lifetime is that of all certificates: long enough that omen does not warn of their expiry.
+const lifetime = 90 * 24 * time.Hour
 
 // Authority is a self-signed CA with a P-256 key.
 type Authority struct {

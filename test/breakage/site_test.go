@@ -213,18 +213,25 @@ func (s *site) status() status {
 	return got
 }
 
-// awaitHealthy makes the host log in until omen status has no findings at all. A login in the same
-// second as a change of the login settings does not count.
-func (s *site) awaitHealthy() {
+// becomesHealthy makes the host log in, and reports whether omen status then has no findings at all.
+// It tries twice, because a login in the same second as a change of the login settings does not count.
+func (s *site) becomesHealthy() bool {
 	s.t.Helper()
-	for range 5 {
-		must(s.t, s.failure(s.runOnWeb("omen-agent report")))
+	for range 2 {
+		s.runOnWeb("omen-agent report")
 		if got := s.status(); got.code == 0 && len(got.Findings) == 0 {
-			return
+			return true
 		}
 		s.awaitNextSecond()
 	}
-	s.t.Fatalf("the site is not healthy:\n%s", s.status().output)
+	return false
+}
+
+func (s *site) awaitHealthy() {
+	s.t.Helper()
+	if !s.becomesHealthy() {
+		s.t.Fatalf("the site is not healthy:\n%s", s.status().output)
+	}
 }
 
 func (s *site) awaitNextSecond() {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/health"
 	"funlab.casa/omen/test/world"
 )
@@ -125,8 +126,8 @@ func (s *site) applyRemedies(f fault, got status) {
 			return
 		}
 		first := &health.Finding{Message: got.output}
-		if len(got.Findings) > 0 {
-			first = got.Findings[0]
+		if at := slices.IndexFunc(got.Findings, func(f *health.Finding) bool { return f.Remedy != fleet.RestoreWarning }); at >= 0 {
+			first = got.Findings[at]
 		}
 		var err error
 		switch {
@@ -147,8 +148,8 @@ func (s *site) applyRemedies(f fault, got status) {
 				s.runOnWeb("omen-agent renew")
 			}
 		}
-		if strings.Contains(first.Remedy, "ends with its next login") {
-			s.runOnWeb("omen-agent report")
+		if strings.Contains(first.Remedy, "ends with its next login") || first.Command == "omen ca replace" {
+			s.runOnWeb("omen-agent renew") // instead of waiting for the host
 		}
 		got = s.status()
 	}
@@ -172,12 +173,13 @@ func (s *site) verifyAll(faults []fault) (breaking int) {
 		if result.breaks {
 			breaking++
 		}
-		if f.undo == nil || result.changed || !passed {
-			s.reset()
-		} else {
+		if f.undo != nil && passed && !result.changed { // much faster than a reset
 			f.undo(s)
-			s.awaitHealthy()
+			if s.becomesHealthy() {
+				continue
+			}
 		}
+		s.reset()
 	}
 	return breaking
 }

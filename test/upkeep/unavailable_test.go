@@ -83,6 +83,7 @@ func TestMissingPKIMountIsNoAllClear(t *testing.T) {
 	serial := f.Enrol("web", "nginx", "web.example.test").Renew(fleet.PKI, "web.nginx", "web.example.test")
 	reportServed(f, "web", document, "nginx", serial)
 	file := fleetFile(t, "[host.web]\nnginx = \"web.example.test\"\n")
+	types(t, "", "apply", "--no-ssh", "-y", "-f", file).ends(0)
 	types(t, "", "hosts", "--problems").ends(0, "^$")
 	f.Delete("sys/mounts/" + fleet.PKI)
 
