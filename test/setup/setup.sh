@@ -29,6 +29,7 @@ packages=(
     curl jq               # examples of the pages are run as they stand
     nginx-light           # a service that reads its files again
     openssh-server openssh-client # omen apply reaches hosts by the operator's ssh
+    sudo                  # omen apply uses it if ssh_user is not root
     apache2 haproxy postgresql # the others that a word in agent.toml stands for, as Debian has them
     mosquitto             # starts as root, and becomes its own user before it reads its key
     tpm2-openssl          # OpenSSL's provider: openssl s_server uses a key in the TPM,

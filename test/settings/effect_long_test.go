@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package settings
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	"funlab.casa/omen/test/world"
+)
+
+func TestMain(m *testing.M) { world.Main(m.Run) }
+
+func TestEverySettingHasAnEffect(t *testing.T) {
+	s := startSite(t)
+	all := rows()
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		t.Run(key, func(t *testing.T) { all[key](s.newFixture(t)) })
+	}
+}
+
+// TestSettingsInOtherSetups covers the values whose effect depends on how OpenBao or the host is set up.
+func TestSettingsInOtherSetups(t *testing.T) {
+	s := startSite(t)
+	for name, test := range map[string]func(*fixture){
+		"trust with an unconstrained root": testTrustAnyName,
+		"ttl in agent.toml":                testAgentTTLWins,
+		"ttl with names in agent.toml":     testTTLWithOwnNames,
+		"ttl of a hand-made role":          testHandMadeRole,
+		"ttl above the maximum of a mount": testTTLAboveMountMaximum,
+		"ttl beyond the expiry of the CA":  testTTLBeyondCA,
+	} {
+		t.Run(name, func(t *testing.T) { test(s.newFixture(t)) })
+	}
+}
+
+// startSite starts OpenBao, and gives the operator an SSH key.
+func startSite(t *testing.T) *site {
+	t.Helper()
+	ctx := t.Context()
+	w, err := world.New()
+	must(t, err)
+	t.Cleanup(func() { must(t, w.Close()) })
+	server, err := w.AddHost(ctx, world.Spire, world.SpireIP)
+	must(t, err)
+	must(t, w.StartNewOpenBao(ctx, server))
+	operator, err := w.NewOperator(ctx)
+	must(t, err)
+	result, err := operator.Types(ctx, sshSetup)
+	must(t, err)
+	if result.Code != 0 {
+		t.Fatal(result.Unexpected(server, 0))
+	}
+	return &site{world: w, operator: operator}
+}
+
+// sshSetup creates the operator's key, and one host key for all hosts. The wrapper keeps ssh away
+// from the files of the machine's root user, which it would read regardless of HOME.
+const sshSetup = `set -e
+ssh-keygen -q -t ed25519 -N '' -f key
+ssh-keygen -q -t ed25519 -N '' -f host_key
+echo "* $(cat host_key.pub)" >known_hosts
+printf '%s\n' "IdentityFile $PWD/key" "IdentitiesOnly yes" "UserKnownHostsFile $PWD/known_hosts" "GlobalKnownHostsFile none" >ssh_config
+printf '%s\n' '#!/bin/sh' "exec /usr/bin/ssh -F $PWD/ssh_config \"\$@\"" >/usr/local/bin/ssh
+chmod +x /usr/local/bin/ssh`
+
+// newFixture creates a namespace in OpenBao for one test.
+func (s *site) newFixture(t *testing.T) *fixture {
+	t.Helper()
+	f := &fixture{T: t, site: s}
+	namespace := s.nextName("test")
+	f.operate(0, "bao namespace create "+namespace)
+	f.namespace = namespace
+	return f
+}

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package settings
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/test/world"
+)
+
+// Exit codes of omen and omen-agent.
+const (
+	exitInvalid = 2
+	exitRefused = 3
+)
+
+// A site is an OpenBao server with an operator. Its tests run one after another.
+type site struct {
+	world    *world.World
+	operator *world.Operator
+	count    int // of the names that were handed out
+}
+
+func (s *site) nextName(prefix string) string {
+	s.count++
+	return fmt.Sprintf("%s%d", prefix, s.count)
+}
+
+// A fixture is the fleet of one test, in its own namespace.
+type fixture struct {
+	*testing.T
+	*site
+	namespace string
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// operate runs a shell command as the operator, checks its exit code, and returns its output.
+func (f *fixture) operate(code int, command string) string {
+	f.Helper()
+	result, err := f.operator.Types(f.Context(), "export BAO_NAMESPACE="+f.namespace+" && "+command)
+	must(f.T, err)
+	if result.Code != code {
+		f.Fatal(result.Unexpected(f.world.Bao.Host, code))
+	}
+	return result.Stdout + result.Stderr
+}
+
+// initialize runs omen init. Without flags, it creates a root with name constraints.
+func (f *fixture) initialize(flags ...string) {
+	f.Helper()
+	if len(flags) == 0 {
+		flags = []string{"--domain", world.Domain}
+	}
+	f.operate(0, "omen init --yes --virtual-roots "+world.VendorFile+" "+strings.Join(flags, " "))
+}
+
+// writeFleet writes fleet.toml, with the usual server unless the text begins with another.
+func (f *fixture) writeFleet(text string) {
+	f.Helper()
+	if !strings.HasPrefix(text, "server") {
+		text = fmt.Sprintf("server = %q\n%s", world.BaoAddress, text)
+	}
+	must(f.T, f.operator.Write("fleet.toml", text))
+}
+
+// apply applies a fleet file, and checks that a second plan has nothing left to do.
+func (f *fixture) apply(text string, flags ...string) string {
+	f.Helper()
+	f.writeFleet(text)
+	output := f.operate(0, "omen apply --yes "+strings.Join(flags, " "))
+	f.operate(0, "omen plan")
+	return output
+}
+
+// wantInvalid checks that omen apply refuses a fleet file for the given reason.
+func (f *fixture) wantInvalid(text, reason string) {
+	f.Helper()
+	f.writeFleet(text)
+	f.wantContains(f.operate(exitInvalid, "omen apply --yes"), reason)
+}
+
+func (f *fixture) wantContains(output, want string) {
+	f.Helper()
+	if !strings.Contains(output, want) {
+		f.Errorf("the output lacks %q:\n%s", want, output)
+	}
+}
+
+// A level is a table of fleet.toml that can hold the settings of a host.
+type level string
+
+const (
+	inDefaults level = "defaults"
+	inGroup    level = "group.*"
+	inHost     level = "host.*"
+)
+
+// fleetWith returns a fleet file that sets key to value at this level. The levels that this level
+// overrides get the value overridden, which must have no effect.
+func (l level) fleetWith(h *host, key, value, overridden string) string {
+	values := map[level][3]string{
+		inDefaults: {value, "", ""},
+		inGroup:    {overridden, value, ""},
+		inHost:     {overridden, overridden, value},
+	}[l]
+	var text strings.Builder
+	for i, table := range []string{"[defaults]\n", "[group.web]\n", h.table() + "group = \"web\"\n"} {
+		text.WriteString(table)
+		if values[i] != "" {
+			fmt.Fprintf(&text, "%s = %s\n", key, values[i])
+		}
+	}
+	return text.String()
+}

@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package settings
+
+import (
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/program"
+	"funlab.casa/omen/test/world"
+)
+
+// testProgram checks that the names of a built-in profile end up in each of its certificates.
+func testProgram(f *fixture, name string) {
+	p, _ := program.Find(name)
+	if p.Certificates[0].Keylime {
+		testKeylimeProgram(f, p)
+		return
+	}
+	f.initialize()
+	h := f.newBareHost()
+	h.configure(name, "")
+	h.startSSH("root", 22)
+	h.wantNamesApplied(name)
+}
+
+func testCustomProgram(f *fixture) {
+	f.initialize()
+	h := f.newBareHost()
+	must(f.T, h.WriteFile("/etc/omen-agent/programs/shop.toml", []byte("[service]\nreload = [\"/bin/true\"]\n"), 0o644))
+	h.configure("shop", "")
+	h.startSSH("root", 22)
+	h.wantNamesApplied("shop")
+}
+
+// wantNamesApplied gives a program a name and an address, and then replaces the address by a name.
+func (h *host) wantNamesApplied(name string) {
+	f := h.f
+	f.Helper()
+	for _, second := range []string{h.IP, "www." + world.Domain} {
+		f.apply(fmt.Sprintf("[host.%s]\n%s = [%q, %q]\n", h.Name, name, h.FQDN(), second), "--prune")
+		f.wantNames(h.certificate(), h.FQDN(), second)
+	}
+}
+
+func testKeylimeProgram(f *fixture, p program.Program) {
+	const name = "keylime." + world.Domain
+	f.initialize("--keylime")
+	h := f.newKeylimeHost(p.Word)
+	f.apply(fmt.Sprintf("[host.%s]\naddress = %q\n%s = %q\n", h.Name, h.IP, p.Word, name))
+	for _, c := range p.Certificates {
+		want := []string{name}
+		if c.Usage == program.Server {
+			want = append(want, h.IP, "localhost", "127.0.0.1", "::1")
+		}
+		f.wantNames(h.keylimeCertificate(c.Name), want...)
+	}
+}
+
+// newKeylimeHost returns a host with one component of Keylime, which omen-agent starts.
+func (f *fixture) newKeylimeHost(component string) *host {
+	f.Helper()
+	h := f.newBareHost()
+	must(f.T, f.world.InstallKeylime(f.Context(), h.Host, world.Component(component)))
+	certificates := append(world.SpireCertificates(), world.AgentCertificate(h.IP))
+	certificates = slices.DeleteFunc(certificates, func(c world.Certificate) bool { return c.Name != component })
+	if service := certificates[0].Service; service != nil {
+		service.Probe = strings.Replace(service.Probe, world.SpireIP, h.IP, 1)
+	}
+	must(f.T, h.WriteMachineConfig(certificates))
+	h.startSSH("root", 22)
+	return h
+}
+
+func (h *host) keylimeCertificate(name string) *x509.Certificate {
+	h.f.Helper()
+	return h.leaves(world.CertsDir + "/" + name + ".crt")[0]
+}
+
+// testQuarantine checks that the setting reaches agent.toml, and that the token of the
+// host's login can quarantine another host. Package attestation tests the steps in between.
+func testQuarantine(f *fixture) {
+	f.initialize("--keylime")
+	tenant, target := f.newKeylimeHost("tenant"), f.newHost()
+	tables := target.table() + fmt.Sprintf("[host.%s]\ntenant = %q\n", tenant.Name, tenant.FQDN())
+	request := fmt.Sprintf("BAO_TOKEN=$(omen-agent login --print) bao write -address=%s -ca-cert=%s -namespace=%s auth/tpm/quarantine tpm_id=%s",
+		world.BaoAddress, world.BaoCAFile, f.namespace, target.tpmID())
+	const setting = "grep -q '^quarantine *= true' " + world.AgentConfig
+
+	f.apply(tables + "quarantine = true")
+	tenant.run(0, setting)
+	target.run(0, "omen-agent login")
+	tenant.run(0, request)
+	f.wantContains(target.run(exitRefused, "omen-agent login"), "host-disabled")
+
+	f.operate(0, "omen enable --yes "+target.Name)
+	f.apply(tables + "quarantine = false")
+	tenant.run(1, setting)
+	f.wantContains(tenant.run(2, request), "permission denied")
+}

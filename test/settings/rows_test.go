@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package settings
+
+import (
+	"fmt"
+	"strings"
+
+	"funlab.casa/omen/internal/program"
+	"funlab.casa/omen/test/world"
+)
+
+// rows returns the test of each key, by its path in the schema.
+func rows() map[string]func(*fixture) {
+	all := map[string]func(*fixture){
+		"server":            testServer,
+		"shared":            testShared,
+		"host.*.address":    testAddress,
+		"host.*.group":      testGroup,
+		"host.*.quarantine": testQuarantine,
+		"host.*.ssh":        testSSH,
+		"host.*.tpm":        testTPM,
+		"host.*.was":        testWas,
+		"host.*.*":          testCustomProgram,
+	}
+	for key, test := range map[string]func(*fixture, level){
+		"boot":     testBoot,
+		"secrets":  testSecrets,
+		"ssh_user": testSSHUser,
+		"trust":    testTrust,
+		"ttl":      testTTL,
+	} {
+		for _, at := range []level{inDefaults, inGroup, inHost} {
+			all[string(at)+"."+key] = func(f *fixture) { test(f, at) }
+		}
+	}
+	for _, name := range program.Words() {
+		all["host.*."+name] = func(f *fixture) { testProgram(f, name) }
+	}
+	return all
+}
+
+// testServer checks that a host renews through the second address when the first is unreachable.
+func testServer(f *fixture) {
+	const second = "https://" + world.SpireIP + ":8200"
+	f.initialize("--address", world.BaoAddress, "--address", second)
+	h := f.newHost()
+	f.wantInvalid("server = \"https://"+world.SpireIP+":8300\"\n"+h.table(), "does not match")
+
+	f.apply(fmt.Sprintf("server = [%q, %q]\n", world.BaoAddress, second) + h.table())
+	before := h.certificate()
+	h.run(0, "echo 127.0.0.1 spire."+world.Domain+" >/etc/hosts && omen-agent renew")
+	if h.certificate().Equal(before) {
+		f.Error("the certificate was not renewed")
+	}
+}
+
+func testShared(f *fixture) {
+	const name = "www." + world.Domain
+	f.initialize()
+	hosts := []*host{f.newHost(), f.newHost()}
+	tables := ""
+	for _, h := range hosts {
+		tables += fmt.Sprintf("[host.%s]\nnginx = [%q, %q]\n", h.Name, h.FQDN(), name)
+	}
+	f.wantInvalid(tables, "already belongs to host")
+
+	f.apply(fmt.Sprintf("shared = [%q]\n", name) + tables)
+	for _, h := range hosts {
+		f.wantNames(h.certificate(), h.FQDN(), name)
+	}
+}
+
+// testAddress names the host differently from the machine, so that only the address leads to it.
+func testAddress(f *fixture) {
+	f.initialize("--keylime")
+	h := f.newKeylimeHost("agent")
+	f.apply(fmt.Sprintf("[host.unresolvable]\naddress = %q\nagent = %q\n", h.IP, h.FQDN()))
+	f.wantNames(h.keylimeCertificate("agent"), h.FQDN(), h.IP, "localhost", "127.0.0.1", "::1")
+}
+
+func testGroup(f *fixture) {
+	const groups = "[group.short]\nttl = \"2h\"\n[group.long]\nttl = \"48h\"\n"
+	f.initialize()
+	h := f.newHost()
+	f.apply(groups + h.table() + `group = "long"`)
+	h.wantLifetime("48h")
+
+	f.apply(groups + h.table() + `group = "short"`)
+	h.run(0, "omen-agent renew")
+	h.wantLifetime("2h")
+}
+
+func testSSH(f *fixture) {
+	f.initialize()
+	h := f.newBareHost()
+	h.configure("nginx", "")
+	h.addSudoer("deploy")
+	h.startSSH("deploy", 2222)
+	f.apply(fmt.Sprintf("[host.unresolvable]\nssh_user = \"nobody\"\nssh = \"deploy@%s:2222\"\nnginx = %q\n", h.IP, h.FQDN()))
+	f.wantNames(h.certificate(), h.FQDN())
+}
+
+func testSSHUser(f *fixture, at level) {
+	f.initialize()
+	h := f.newBareHost()
+	h.configure("nginx", "")
+	h.addSudoer("deploy")
+	h.startSSH("deploy", 22)
+	f.apply(at.fleetWith(h, "ssh_user", `"deploy"`, `"root"`))
+	f.wantNames(h.certificate(), h.FQDN())
+}
+
+func (h *host) addSudoer(user string) {
+	h.f.Helper()
+	if !h.Exists("/usr/bin/sudo") {
+		h.f.Fatal("sudo is missing: run make setup")
+	}
+	h.run(0, fmt.Sprintf("useradd --home-dir / %[1]s && echo '%[1]s ALL=NOPASSWD: ALL' >/etc/sudoers.d/%[1]s", user))
+}
+
+// testTPM enrols a host that has no SSH server, and then gives its name to another TPM.
+func testTPM(f *fixture) {
+	f.initialize()
+	first, second := f.newBareHost(), f.newBareHost()
+	join := strings.TrimSpace(f.operate(0, "omen join-line nginx")) + " --no-wait"
+	for _, h := range []*host{first, second} {
+		h.configure("nginx", "")
+		f.writeFleet(first.table() + fmt.Sprintf("tpm = %q\n", h.tpmID()))
+		f.operate(0, "omen apply --yes")
+		h.run(0, join)
+		f.wantNames(h.certificate(), first.FQDN())
+	}
+	f.wantContains(first.run(exitRefused, "omen-agent renew"), "host-disabled")
+}
+
+func testWas(f *fixture) {
+	f.initialize()
+	h := f.newHost()
+	f.apply(h.table())
+	f.wantContains(h.run(0, "omen-agent login --output json"), `"`+h.Name+`"`)
+
+	const name = "renamed." + world.Domain
+	f.apply(fmt.Sprintf("[host.renamed]\nwas = %q\naddress = %q\nnginx = %q\n", h.Name, h.IP, name))
+	f.wantContains(h.run(0, "omen-agent login --output json"), `"renamed"`)
+	f.wantNames(h.certificate(), name)
+}
+
+func testBoot(f *fixture, at level) {
+	f.initialize()
+	h := f.newHost()
+	f.apply(h.table())
+	h.measure("first update")
+	h.run(0, "omen-agent login")
+
+	f.apply(at.fleetWith(h, "boot", `"enforce"`, `"watch"`))
+	h.run(0, "omen-agent login")
+	h.measure("second update")
+	f.wantContains(h.run(exitRefused, "omen-agent login"), "boot-policy")
+
+	f.apply(at.fleetWith(h, "boot", `"watch"`, `"enforce"`))
+	h.run(0, "omen-agent login")
+}
+
+func testSecrets(f *fixture, at level) {
+	const list = "cd /run/omen-agent/secrets 2>/dev/null && grep -r '' *; true"
+	f.initialize()
+	f.enableKV()
+	h := f.newHost()
+	f.operate(0, "bao kv put kv/shared/wifi key=shared && bao kv put kv/shared/other key=other && bao kv put kv/shared/backup key=shared")
+	f.operate(0, "bao kv put kv/hosts/"+h.Name+"/backup key=own")
+	wantFiles := func(want string) {
+		f.Helper()
+		if got := h.run(0, list); got != want {
+			f.Errorf("the host has the secrets %q, want %q", got, want)
+		}
+	}
+	f.apply(h.table())
+	wantFiles("")
+
+	f.apply(at.fleetWith(h, "secrets", `["backup", "wifi"]`, `["other"]`))
+	wantFiles("backup/key:own\nwifi/key:shared\n")
+
+	f.apply(at.fleetWith(h, "secrets", `[]`, `["other"]`), "--prune")
+	wantFiles("")
+}
+
+// enableKV mounts kv/, and waits until it accepts requests.
+func (f *fixture) enableKV() {
+	f.Helper()
+	f.operate(0, "bao secrets enable -path=kv kv-v2 && timeout 60 sh -c 'until bao kv put kv/ready key=value; do :; done'")
+}
+
+func testTrust(f *fixture, at level) {
+	f.initialize()
+	h := f.newHost()
+	f.apply(h.table())
+	h.wantTrusted(false)
+
+	f.apply(at.fleetWith(h, "trust", "true", "false"))
+	h.wantTrusted(true)
+
+	f.apply(at.fleetWith(h, "trust", "false", "true"))
+	h.wantTrusted(false)
+}
+
+// wantTrusted checks whether OpenSSL accepts the host's certificate with the system trust store.
+func (h *host) wantTrusted(want bool) {
+	h.f.Helper()
+	const verify = "openssl verify -untrusted " + certificateDir + "/nginx.pem " + certificateDir + "/nginx.pem"
+	if want {
+		h.run(0, verify)
+	} else {
+		h.f.wantContains(h.run(2, verify), "unable to get local issuer certificate")
+	}
+}

@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package settings
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	"funlab.casa/omen/internal/fleet"
+)
+
+// schemaKeys returns the path of each value that a JSON schema allows, such as host.*.ttl. An
+// asterisk stands for a name that the operator chooses.
+func schemaKeys(path string, schema map[string]any) []string {
+	if schema["type"] != "object" {
+		return []string{path}
+	}
+	if path != "" {
+		path += "."
+	}
+	var keys []string
+	properties, _ := schema["properties"].(map[string]any)
+	for name, property := range properties {
+		keys = append(keys, schemaKeys(path+name, property.(map[string]any))...)
+	}
+	if other, ok := schema["additionalProperties"].(map[string]any); ok {
+		keys = append(keys, schemaKeys(path+"*", other)...)
+	}
+	return keys
+}
+
+func TestEveryKeyHasARow(t *testing.T) {
+	keys := schemaKeys("", fleet.Schema())
+	covered := slices.Sorted(maps.Keys(rows()))
+	for _, key := range fleet.Minus(keys, covered...) {
+		t.Errorf("no test shows that %s has an effect: add it to rows", key)
+	}
+	for _, key := range fleet.Minus(covered, keys...) {
+		t.Errorf("rows has %s, but the schema does not", key)
+	}
+}

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package settings
+
+import (
+	"fmt"
+	"time"
+)
+
+func testTrustAnyName(f *fixture) {
+	f.initialize("--pki", "pki_int")
+	h := f.newHost()
+	f.wantInvalid(h.table()+"trust = true", "may sign for any name")
+
+	f.apply(h.table() + `trust = "any name"`)
+	h.wantTrusted(true)
+}
+
+func testAgentTTLWins(f *fixture) {
+	f.initialize()
+	h := f.newHost()
+	f.apply(h.table() + `ttl = "7d"`)
+	h.run(0, `sed -i '/^profile/a ttl = "24h"' /etc/omen-agent/agent.toml && omen-agent renew`)
+	h.wantLifetime("24h")
+}
+
+func testTTLWithOwnNames(f *fixture) {
+	f.initialize()
+	h := f.newHost()
+	f.apply(h.table())
+	h.run(0, fmt.Sprintf(`sed -i '/^profile/a common_name = %q\nrole = "%s.nginx"' /etc/omen-agent/agent.toml`, h.FQDN(), h.Name))
+	f.apply(h.table() + `ttl = "7d"`)
+	h.run(0, "omen-agent renew")
+	h.wantLifetime("168h")
+}
+
+// testHandMadeRole checks that a long lifetime in a PKI role is only a limit, unless fleet.toml set it.
+func testHandMadeRole(f *fixture) {
+	f.initialize()
+	h := f.newHost()
+	f.apply(h.table())
+	for _, fields := range []string{"ttl=720h max_ttl=720h", "ttl=0 max_ttl=0"} {
+		f.operate(0, "bao patch pki_int/roles/"+h.Name+".nginx "+fields)
+		h.run(0, "omen-agent renew")
+		h.wantLifetime("24h")
+	}
+}
+
+// testTTLAboveMountMaximum relies on OpenBao preferring the max_ttl of a role to that of its mount.
+func testTTLAboveMountMaximum(f *fixture) {
+	f.initialize()
+	f.operate(0, "bao secrets tune -default-lease-ttl=48h -max-lease-ttl=48h pki_int")
+	h := f.newHost()
+	f.apply(h.table() + `ttl = "7d"`)
+	h.wantLifetime("168h")
+}
+
+func testTTLBeyondCA(f *fixture) {
+	f.operate(0, "bao secrets enable -path=short pki && bao write short/root/generate/internal common_name=Short key_type=ec ttl=240h")
+	f.initialize("--pki", "short")
+	h := f.newHost()
+	f.wantContains(f.apply(h.table()+`ttl = "30d"`), "cannot be valid for 720h")
+	if left := time.Until(h.certificate().NotAfter); left < 239*time.Hour || left > 240*time.Hour {
+		f.Errorf("the certificate expires in %s, want it to expire with the CA", left)
+	}
+
+	f.operate(0, "bao patch short/issuer/default leaf_not_after_behavior=err")
+	h.run(0, "omen-agent renew")
+	h.wantLifetime("24h")
+}
