@@ -27,6 +27,8 @@ type roleNames struct {
 	DNS     []string     `json:"dns"` // the common name first
 	IP      []netip.Addr `json:"ip,omitempty"`
 	Missing string       `json:"missing,omitempty"` // why the last reading gave none; DNS and IP are older then
+
+	TTL time.Duration `json:"ttl,omitempty"` // from fleet.toml; 0 if the role does not pass one on
 }
 
 // errUnnamed marks a PKI role without names for a certificate. The installed certificate stays.
@@ -48,12 +50,14 @@ func (a *Agent) Named(ctx context.Context, session *bao.Session, c *config.Certi
 	var found roleNames
 	if err == nil {
 		found, err = literal(role)
+		found.TTL = role.FleetTTL()
 	}
 	found.Role, found.Read = c.Path+"/roles/"+c.PKIRole(session.Host), a.now()
 	if err != nil {
 		err = fmt.Errorf("PKI role %s %w: %w", found.Role, errUnnamed, err)
 		old := a.recall().Names[c.Name]
 		found.DNS, found.IP, found.Missing = old.DNS, old.IP, err.Error()
+		found.TTL = old.TTL
 	}
 	if !a.tpm.LookOnly {
 		a.remember(func(m *memory) { put(&m.Names, c.Name, found) })
@@ -123,8 +127,9 @@ func (n *roleNames) arrange(signed bool) error {
 	return nil
 }
 
-// of returns the certificate with these names, if there are any.
+// of returns the certificate with this lifetime and these names, if there are any.
 func (n roleNames) of(c *config.Certificate) *config.Certificate {
+	c = c.WithFleetTTL(n.TTL)
 	if len(n.DNS) == 0 {
 		return c
 	}
@@ -141,11 +146,16 @@ func (n roleNames) exceed(leaf *install.Inspected) bool {
 		slices.ContainsFunc(n.IP, func(ip netip.Addr) bool { return !slices.Contains(leaf.Addresses, ip.String()) })
 }
 
-// roleNames returns the remembered names of the certificates that have none of their own.
+// roleNames returns the remembered names of the certificates that have none of their own. For the
+// others it returns only the lifetime.
 func (a *Agent) roleNames(m *memory) (names map[string]roleNames) {
 	for _, c := range a.config.Certificates {
-		if found, known := m.Names[c.Name]; known && c.NamesFromRole() {
+		found, known := m.Names[c.Name]
+		switch {
+		case known && c.NamesFromRole():
 			put(&names, c.Name, found)
+		case known && readsRoleForTTL(&c):
+			put(&names, c.Name, roleNames{TTL: found.TTL})
 		}
 	}
 	return names

@@ -72,9 +72,8 @@ func (r *renewal) judge(s *signing) (err error) {
 var usages = map[string]issuer.Usage{config.Server: issuer.ServerAuth, config.Client: issuer.ClientAuth, config.Both: issuer.BothAuth}
 
 func (r *renewal) signOne(ctx context.Context, o *order) (*signing, error) {
-	a := r.agent
 	r.watch.begin(StepSign)
-	c, err := a.Named(ctx, r.session, o.cert)
+	c, err := r.resolve(ctx, o.cert)
 	if err != nil {
 		return nil, at(StepSign, c.Name, err)
 	}
@@ -85,7 +84,7 @@ func (r *renewal) signOne(ctx context.Context, o *order) (*signing, error) {
 		return nil, at(StepKey, c.Name, err)
 	}
 	r.watch.begin(StepSign)
-	signed, err := a.bao.Sign(ctx, r.session, c.Path, o.cert.PKIRole(r.session.Host), csr, request.TTL)
+	signed, err := r.submit(ctx, c, csr, &request)
 	if err != nil {
 		return nil, at(StepSign, c.Name, err)
 	}

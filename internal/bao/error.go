@@ -3,6 +3,7 @@
 package bao
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -116,6 +117,12 @@ func (e *Error) Final() bool {
 // has expired, or it never was one.
 func (e *Error) Spent() bool {
 	return (e.Op == opLookup || e.Op == opUnwrap) && e.Status == http.StatusBadRequest
+}
+
+// OutlivesCA reports whether a PKI mount refused to sign a certificate that would expire after its CA.
+func OutlivesCA(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Op == opSign && strings.Contains(e.Message, saysOutlivesCA)
 }
 
 // elsewhere reports whether another address may do better although this one

@@ -15,7 +15,7 @@ import (
 type meaning struct{ words, remedy string }
 
 var meanings = []meaning{
-	{"beyond the expiration of the CA certificate", "the CA expires before the requested certificate would. Replace the CA: " +
+	{saysOutlivesCA, "the CA expires before the requested certificate would. Replace the CA: " +
 		"distribute its new root to the anchor files of all hosts first. To keep issuing certificates that expire " +
 		"together with the CA, run on its mount: bao patch <mount>/issuer/default leaf_not_after_behavior=truncate"},
 	{"namespace is sealed", "unseal the namespace from its parent namespace: bao namespace unseal <namespace>"},
@@ -31,6 +31,7 @@ var meanings = []meaning{
 
 // What is said without an answer, or in one that holds no token.
 const (
+	saysOutlivesCA        = "beyond the expiration of the CA certificate"
 	saysMFA               = "login MFA is required"
 	saysClientCertificate = "tls: certificate required"
 	saysOldTLS            = "tls: protocol version not supported"

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
@@ -37,7 +36,7 @@ func (c *Certificate) check(i int) *fault {
 		return at("mode", "use \"drop-in\", which is the default, or \"edit\"", "mode = %q", c.Mode)
 	case c.Usage() == Root:
 		return c.checkRoot(i, at)
-	case c.TTL.Duration < 5*time.Minute || c.TTL.Duration > 90*24*time.Hour:
+	case !validTTL(c.TTL.Duration):
 		return at("ttl", "use 5m to 2160h; usually 24h", "ttl = %s", c.TTL.Duration)
 	case !mountPath.MatchString(c.Path):
 		return at("path", "name the PKI mount of the issuing CA, for example \"pki_int\"", "path = %q", c.Path)

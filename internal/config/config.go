@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"funlab.casa/omen/internal/grant"
 )
 
 // DefaultPath is where the agent looks for its configuration.
@@ -102,6 +104,8 @@ type Certificate struct {
 	program  *Program // that the word stands for
 	unknown  error    // why the profile stands for nothing
 	fromRole bool     // see [Certificate.NamesFromRole]
+
+	ttlFromRole bool // see [Certificate.TTLFromRole]
 }
 
 // Service says what the profile cannot look up by itself.
@@ -181,7 +185,8 @@ func (c *Config) fill() {
 		}
 		setDefault(&cert.Path, c.PKI.Path)
 		setDefault(&cert.Key, "sealed")
-		setDefault(&cert.TTL.Duration, 24*time.Hour)
+		cert.ttlFromRole = cert.TTL.Duration == 0
+		setDefault(&cert.TTL.Duration, grant.DefaultTTL)
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/alarm"
-	"funlab.casa/omen/internal/config"
 	"funlab.casa/omen/internal/plain"
 )
 
@@ -54,15 +53,15 @@ func checkCAs(ctx context.Context, p *exam) []Result {
 		if err != nil {
 			return p.failed(path, err)
 		}
-		return eachOf(chain, path+" has no CA", func(ca *x509.Certificate) []Result { return judgeCA(path, ca, longest(p.config.Certificates, path)) })
+		return eachOf(chain, path+" has no CA", func(ca *x509.Certificate) []Result { return judgeCA(path, ca, longest(p.state().Certificates, path)) })
 	})
 }
 
 // longest is for how long a mount is asked to sign at most.
-func longest(certs []config.Certificate, path string) (lifetime time.Duration) {
+func longest(certs []agent.Certificate, path string) (lifetime time.Duration) {
 	for _, c := range certs {
-		if c.Path == path {
-			lifetime = max(lifetime, c.TTL.Duration)
+		if c.Wanted.Path == path {
+			lifetime = max(lifetime, c.Wanted.TTL.Duration)
 		}
 	}
 	return lifetime

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"funlab.casa/omen/internal/grant"
 	"funlab.casa/omen/internal/program"
 )
 
@@ -59,6 +60,9 @@ func (c Certificate) Fields() map[string]any {
 		"not_after_bound": "forbid", "not_before_bound": "forbid",
 		"no_store": false, "generate_lease": false,
 	})
+	if c.TTL > grant.DefaultTTL { // max_ttl enforces a shorter lifetime, also for older agents
+		fields[grant.TTLMarker] = true
+	}
 	return fields
 }
 

@@ -46,6 +46,7 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c.conflicts()
 	c.checkTrust()
 	c.checkSecrets()
+	c.checkCAExpiry()
 	for _, h := range f.Hosts {
 		if d := c.host(h); len(d.Frees)+len(d.Changes) > 0 || d.SSH != "" {
 			c.diff.Hosts = append(c.diff.Hosts, d)

@@ -152,8 +152,8 @@ func (c *comparison) patch(d *Difference, cert Certificate, path string, role ma
 		data[field] = wanted[field]
 		switch field {
 		case "allowed_domains", "allowed_ip_sans_cidr", "allow_ip_sans", "max_ttl":
-		case "ttl":
-			d.other("certificates for %s are valid for %s", cert.Name, Lifetime(cert.TTL))
+		case "ttl", grant.TTLMarker:
+			d.Others = Union(d.Others, fmt.Sprintf("certificates for %s are valid for %s", cert.Name, Lifetime(cert.TTL)))
 		default:
 			d.other("%s for %s changes to %v", field, cert.Name, wanted[field])
 		}

@@ -37,7 +37,7 @@ var commonKeys = []key{
 	{"ssh_user", "User for ssh: root, or a user with passwordless sudo. Default: the User of ssh's configuration, else root.", textForm},
 	{"boot", "What to do if a host boots another state than before: watch records it, enforce refuses the host.",
 		map[string]any{"enum": []any{string(BootWatch), string(BootEnforce)}}},
-	{"ttl", "Lifetime of certificates, 5m to 2160h; usually 24h.", map[string]any{"type": "string", "pattern": "^([0-9]+(h|m|s|d))+$"}},
+	{"ttl", "Lifetime of certificates, 5m to 2160h. Default: 24h. A ttl in the agent.toml of a host can shorten it.", map[string]any{"type": "string", "pattern": "^([0-9]+(h|m|s|d))+$"}},
 	{"trust", "true adds the fleet's root to the system's trust store, false removes it. A root without name limits needs \"any name\". " +
 		"Running programs, browsers, Node.js and Python's certifi do not see the root. Java and Erlang ignore its name limits, and Mbed TLS cannot load a root that has any.",
 		map[string]any{"enum": []any{true, false, anyName}}},

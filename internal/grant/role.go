@@ -28,10 +28,11 @@ type Role struct {
 	Template    bool     `json:"allowed_domains_template"`
 	DisplayName bool     `json:"allow_token_displayname"`
 
-	Addresses bool     `json:"allow_ip_sans"`
-	Networks  []string `json:"allowed_ip_sans_cidr"`
-	URIs      []string `json:"allowed_uri_sans"`
-	Others    []string `json:"allowed_other_sans"`
+	Addresses   bool     `json:"allow_ip_sans"`
+	Networks    []string `json:"allowed_ip_sans_cidr"`
+	URIs        []string `json:"allowed_uri_sans"`
+	URITemplate bool     `json:"allowed_uri_sans_template"` // see [TTLMarker]
+	Others      []string `json:"allowed_other_sans"`
 
 	KeyType string `json:"key_type"` // that a request has to have, or any
 	KeyBits int    `json:"key_bits"` // at least; 0: what is usual
