@@ -48,6 +48,9 @@ func secretsText(p page, all []agent.SecretStatus) {
 		if s.Path != "" {
 			p.row("", s.Path+", read "+when(s.Read))
 		}
+		if s.Missing != "" && !s.Refused {
+			p.row("remedy", "an operator must write its value, and list it under secrets in fleet.toml. If it is not needed, remove it from fleet.toml and agent.toml")
+		}
 		for _, f := range s.Failures() {
 			if f.Remedy != "" {
 				p.row("remedy", f.Remedy)

@@ -15,8 +15,6 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/bao"
 	"funlab.casa/omen/internal/config"
 )
@@ -52,7 +50,7 @@ func (a *Agent) FetchSecrets(ctx context.Context) ([]SecretStatus, error) {
 func (a *Agent) logInForSecrets(ctx context.Context) (*renewal, error) {
 	r := &renewal{agent: a, orders: a.throwAway(), watch: newStopwatch(nil)}
 	err := r.login(ctx, a.config.OpenBao.Role, r.fetchSecrets)
-	a.withdrawSecrets(err)
+	a.handleRefusal(err)
 	return r, err
 }
 
@@ -63,7 +61,7 @@ func (r *renewal) renewSecrets(ctx context.Context) (*Outcome, error) {
 		if len(a.config.Certificates) == 0 && !a.usesStore() {
 			return nil, err
 		}
-		a.withdrawSecrets(err)
+		a.handleRefusal(err)
 		a.log.Warn("cannot fetch secrets", "error", err)
 		r.notSealed = err
 	}
@@ -79,7 +77,7 @@ func (r *renewal) renewSecrets(ctx context.Context) (*Outcome, error) {
 // its next check-in tells them.
 func (r *renewal) finishSecrets(ctx context.Context, o *Outcome, err error) {
 	a := r.agent
-	a.withdrawSecrets(err)
+	a.handleRefusal(err)
 	a.dropOrWarn(ctx)
 	if err == nil {
 		a.switched()
@@ -181,28 +179,26 @@ func ofSecret(name string, err error) error {
 	return nil
 }
 
-// hold finds the owner of a secret's files.
-func (a *Agent) hold(s *config.Secret, values bao.Values) (heldSecret, error) {
-	owner := account.Account{UID: os.Geteuid(), GID: os.Getegid()}
-	if s.Owner != "" {
-		var err error
-		if owner, err = account.Of(a.root()).Find(s.Owner); err != nil {
-			return heldSecret{}, remedy.Errorf("create the user, or correct owner in [[secret]]", "its owner: %w", err)
+// handleRefusal removes all secrets if OpenBao has refused this host as disabled, which is the result
+// of a quarantine, a removal or a replaced TPM. A host that OpenBao merely does not know keeps its
+// secrets, because OpenBao may have been restored from an older snapshot.
+func (a *Agent) handleRefusal(refusal error) {
+	switch rule := ruleOf(refusal); rule {
+	case attest.RuleHostDisabled:
+		a.withdrawSecrets(rule)
+	case attest.RuleHostUnknown, attest.RulePending:
+		records := a.recall().Secrets
+		for _, s := range a.config.Secrets {
+			if a.mayHaveSecret(s.Name) && !records[s.Name].Refused { // a failed removal stays on record
+				failure := a.failure(refusal)
+				failure.Message = fmt.Sprintf("secret %s is kept but not updated, because OpenBao does not know this host (%s)", s.Name, rule)
+				a.recordSecret(s.Name, secretRecord{Failure: failure, unanswered: true})
+			}
 		}
 	}
-	return heldSecret{s, values, owner.UID, owner.GID}, nil
 }
 
-// withdrawing are the refusals of a host that is not, or no longer, part of the fleet. A role that
-// admits hosts by approval says pending to one that it does not know.
-var withdrawing = []attest.Rule{attest.RuleHostDisabled, attest.RuleHostUnknown, attest.RulePending}
-
-// withdrawSecrets removes all secrets if a login has ended in one of those refusals.
-func (a *Agent) withdrawSecrets(refusal error) {
-	rule := ruleOf(refusal)
-	if !slices.Contains(withdrawing, rule) {
-		return
-	}
+func (a *Agent) withdrawSecrets(rule attest.Rule) {
 	found := secretRecord{Missing: "OpenBao refused this host: " + string(rule), Refused: true, Read: a.now()}
 	if err := a.removeSecrets(); err != nil {
 		found.Failure = a.failure(fmt.Errorf("cannot remove secrets: %w", err))

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/alarm"
 	"funlab.casa/omen/internal/config"
 )
 
@@ -119,16 +120,21 @@ func TestWhatKeepsASecret(t *testing.T) {
 		"denied":              {"403", "403", nil, ""},
 		"another boot state":  {"own", "", []string{string(attest.RuleBootPolicy)}, "old"},
 		"disabled":            {"own", "", twice(attest.RuleHostDisabled), ""},
-		"unknown":             {"own", "", twice(attest.RuleHostUnknown), ""},
-		"pending":             {"own", "", twice(attest.RulePending), ""},
+		"unknown":             {"own", "", twice(attest.RuleHostUnknown), "old"},
+		"pending":             {"own", "", twice(attest.RulePending), "old"},
 	} {
 		h.mustFetch("old")
 		if err := h.fetch(row.own, row.shared, row.logins...); (err != nil) != (row.want == "old" || row.logins != nil) {
 			t.Errorf("%s: %v", name, err)
 		}
 		h.want(name, row.want)
-		if state := h.reportSecrets()[0].State; (state == report.SecretPresent) != (row.want != "") {
+		unknown := name == "unknown" || name == "pending"
+		healthy := row.want != "" && !unknown
+		if state := h.reportSecrets()[0].State; (state == report.SecretPresent) != healthy {
 			t.Errorf("%s: reported as %s", name, state)
+		}
+		if s := h.State(); (s.Level < alarm.Warning) != healthy {
+			t.Errorf("%s: the alarms are %+v", name, s.Alarms)
 		}
 	}
 }

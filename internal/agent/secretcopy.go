@@ -59,10 +59,7 @@ type copyContent struct {
 var errCopy = errors.New("its sealed copy is damaged")
 
 func (h heldSecret) encode() []byte {
-	content := copyContent{Owner: h.Owner, UID: h.uid, GID: h.gid}
-	for key, text := range h.values.Reveal() {
-		put(&content.Values, key, any(text))
-	}
+	content := copyContent{Owner: h.Owner, UID: h.uid, GID: h.gid, Values: h.values.Encode()}
 	text, _ := json.Marshal(content) //nolint:errcheck // texts and numbers
 	return text
 }
@@ -99,7 +96,7 @@ type sealer struct {
 // files are written even if the TPM seals nothing.
 func (s *sealer) keep(ctx context.Context, secret *config.Secret, values bao.Values) error {
 	a := s.agent
-	h, err := a.hold(secret, values)
+	h, err := a.hold(ctx, secret, values)
 	if err != nil {
 		return at(StepInstall, "", err)
 	}
@@ -113,7 +110,11 @@ func (s *sealer) keep(ctx context.Context, secret *config.Secret, values bao.Val
 			digest = a.sealedDigest(h)
 		}
 	}
-	writeErr := at(StepInstall, "", a.writeSecret(h, digest, true))
+	writeErr := a.writeSecret(h, digest, true)
+	if writeErr == nil {
+		writeErr = a.checkReader(ctx, h)
+	}
+	writeErr = at(StepInstall, "", writeErr)
 	return cmp.Or(writeErr, sealErr)
 }
 
@@ -245,7 +246,7 @@ func (u *unsealer) read(ctx context.Context, s *config.Secret) (heldSecret, erro
 		return heldSecret{}, errCopy
 	}
 	if content.Owner != s.Owner {
-		return u.agent.hold(s, values)
+		return u.agent.hold(ctx, s, values)
 	}
 	return heldSecret{s, values, content.UID, content.GID}, nil
 }

@@ -35,6 +35,9 @@ type secretNote struct {
 	Untold  service.Moment `json:"untold,omitempty"`  // when they changed, until the service is told
 	Begun   service.Moment `json:"begun,omitempty"`   // the change for which a reload command was started
 	Gone    bool           `json:"gone,omitempty"`    // the sealed copy could not be removed, and must not be used
+
+	// AccessOnly means that Untold is about a new owner or mode, which concerns only a failed service.
+	AccessOnly bool `json:"access_only,omitempty"`
 }
 
 func noteName(secret string) string { return "." + secret + ".json" }
@@ -125,7 +128,7 @@ func (a *Agent) openSecret(h heldSecret) (*beneath.Dir, error) {
 }
 
 // writeSecret makes the files of a secret equal to its value. If any content changes and tell is
-// set, the service has to be told.
+// set, the service has to be told. A new owner or mode is a reason to start a failed service.
 func (a *Agent) writeSecret(h heldSecret, sealed string, tell bool) error {
 	dir, err := a.openSecret(h)
 	if err != nil {
@@ -150,8 +153,14 @@ func (a *Agent) writeSecret(h heldSecret, sealed string, tell bool) error {
 		a.log.Info("secret written", "secret", h.Name, "folder", h.Folder())
 	}
 	return a.changeNote(h.Name, func(n *secretNote) {
-		if n.Writing && tell && h.Service.Action != config.NoAct {
+		notifies := tell && h.Service.Action != config.NoAct
+		switch {
+		case notifies && n.Writing:
 			n.Untold = service.Now()
+			n.AccessOnly = false
+		case notifies && len(write) > 0 && n.Untold == 0 && h.Service.Unit != "":
+			n.Untold = service.Now()
+			n.AccessOnly = true
 		}
 		n.Sealed, n.Writing, n.Gone = sealed, false, false
 	})

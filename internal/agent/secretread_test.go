@@ -45,7 +45,7 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 			err := h.fetch(row.own, row.shared)
 			h.want(name, row.want)
 			kept := row.want == "old"
-			if level := h.State().Level; (err != nil) != kept || (level == alarm.Warning) != kept {
+			if level := h.State().Level; (err != nil) != kept || (level == alarm.Warning) != (kept || row.want == "") {
 				t.Errorf("%s: alarm level %s, error %v", name, level, err)
 			}
 		}

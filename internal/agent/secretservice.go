@@ -83,7 +83,7 @@ func (a *Agent) tellOnce(ctx context.Context, s *config.Secret, c service.Contro
 	if err != nil || note.Untold == 0 || note.Writing {
 		return err
 	}
-	needed, err := a.needsTelling(ctx, s, c, note.Untold)
+	needed, err := a.needsTelling(ctx, s, c, note)
 	if err == nil && needed {
 		err = a.tell(ctx, s, c, note)
 	}
@@ -106,14 +106,16 @@ func (a *Agent) changeUntold(ctx context.Context, name string, untold service.Mo
 
 // needsTelling is false for a service that was started after the change, and for a stopped one. A
 // failed one is started if it is enabled, or if an earlier value made it fail.
-func (a *Agent) needsTelling(ctx context.Context, s *config.Secret, c service.Controller, changed service.Moment) (bool, error) {
+func (a *Agent) needsTelling(ctx context.Context, s *config.Secret, c service.Controller, note secretNote) (bool, error) {
 	switch status, err := statusOf(ctx, c); {
 	case err != nil || status.Activity == service.Stopped:
 		return false, err
 	case status.Activity == service.Failed:
 		return status.Enabled || a.recall().Secrets[s.Name].Service != nil, nil
+	case note.AccessOnly:
+		return false, nil
 	}
-	started, err := c.Started(ctx, changed)
+	started, err := c.Started(ctx, note.Untold)
 	return !started, err
 }
 

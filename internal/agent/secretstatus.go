@@ -70,8 +70,8 @@ func (a *Agent) addSecrets(s *State) {
 	s.raiseForSecrets()
 }
 
-// raiseForSecrets raises no alarm for a secret without a value: an operator has yet to write one,
-// or has taken it away.
+// raiseForSecrets raises an alarm for each secret that has failed or has no files. A running service
+// may still have the value of a deleted secret, but fails at its next start.
 func (s *State) raiseForSecrets() {
 	for _, one := range s.Secrets {
 		for _, f := range one.Failures() {
@@ -81,10 +81,13 @@ func (s *State) raiseForSecrets() {
 			}
 			s.raise(AlarmSecret, level, "", f.Message)
 		}
-		if one.Refused {
+		switch {
+		case one.Refused:
 			s.raise(AlarmSecret, alarm.Warning, "", "secrets are removed: "+one.Missing)
-		} else if one.Sealed {
+		case one.Sealed || one.Missing != "":
 			s.raise(AlarmSecret, alarm.Warning, "", "secret "+one.Name+": "+one.Absence())
+		case len(one.Keys) == 0 && one.Failure == nil:
+			s.raise(AlarmSecret, alarm.Info, "", "secret "+one.Name+": "+one.Absence())
 		}
 	}
 }

@@ -42,31 +42,35 @@ var (
 // if kv/ is a new mount or one of KV version 1. [Client.KVMountID] tells these cases apart.
 var ErrNoTrace = fmt.Errorf("%w", ErrNoValue)
 
-// Values are the texts of one secret, by key. Like a [Token], they are neither printed nor serialised.
+// Values are the contents of the files of one secret, by name. Like a [Token], they are neither printed nor serialised.
 type Values struct{ reveal func() map[string]string }
 
-// Reveal returns the texts themselves.
+// Reveal returns the contents themselves.
 func (v Values) Reveal() map[string]string { return v.reveal() }
 
-// NewValues takes texts whose keys are names of files. Its errors repeat no value.
+// NewValues takes texts whose keys are names of files. It decodes the values whose keys end in
+// :base64. Its errors repeat no value.
 func NewValues(data map[string]any) (Values, error) {
 	if len(data) > maxKeys {
 		return Values{}, unusable("it has %d keys, at most %d", len(data), maxKeys)
 	}
-	texts, size := map[string]string{}, 0
+	files := map[string]string{}
+	size := 0
 	for _, key := range slices.Sorted(maps.Keys(data)) {
-		text, isText := data[key].(string)
-		switch size += len(text); {
-		case !keyName.MatchString(key):
-			return Values{}, unusable("key %.40q is not the name of a file", key)
-		case !isText:
-			return Values{}, unusable("the value of key %q is not text", key)
-		case size > MaxValues:
+		name, content, err := decodeValue(key, data[key])
+		if err != nil {
+			return Values{}, err
+		}
+		if _, exists := files[name]; exists {
+			return Values{}, remedy.Errorf("remove one of the two keys from the secret in OpenBao", "keys %q and %q name the same file", name, key)
+		}
+		size += len(content)
+		if size > MaxValues {
 			return Values{}, valuesTooLong()
 		}
-		texts[key] = text
+		files[name] = content
 	}
-	return Values{func() map[string]string { return texts }}, nil
+	return Values{func() map[string]string { return files }}, nil
 }
 
 func valuesTooLong() error { return unusable("its values have more than %d bytes", MaxValues) }
@@ -91,6 +95,9 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string
 	var data map[string]any
 	switch failure := call.finish(ctx, secret, err, keysInto(&data)); {
 	case failure == nil && len(data) > 0:
+		if err := checkNotMangled(data); err != nil {
+			return Values{}, err
+		}
 		return NewValues(data)
 	case failure == nil:
 		return Values{}, ErrNoValue

@@ -3,6 +3,7 @@
 package bao
 
 import (
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -40,29 +41,35 @@ func TestReadValues(t *testing.T) {
 		says   string        // "" for no error
 		away   bool
 	}{
-		"the most":         {keys(map[string]any{"a": strings.Repeat("x", MaxValues), "A_1.b-c": ""}), time.Minute, "", false},
-		"too long in all":  {keys(map[string]any{"a": strings.Repeat("x", MaxValues), "b": value}), time.Minute, "more than 65536 bytes", false},
-		"answer too long":  {keys(map[string]any{"a": strings.Repeat("x", maxReply)}), time.Minute, "more than 65536 bytes", false},
-		"too many keys":    {keys(many), time.Minute, "65 keys", false},
-		"a path":           {keys(map[string]any{"a/b": value}), time.Minute, "not the name of a file", false},
-		"a hidden file":    {keys(map[string]any{".new": value}), time.Minute, "not the name of a file", false},
-		"a line more":      {keys(map[string]any{"a\n": value}), time.Minute, "not the name of a file", false},
-		"a list":           {keys(map[string]any{"a": []string{value}}), time.Minute, "is not text", false},
-		"no keys":          {keys(map[string]any{}), time.Minute, ErrNoValue.Error(), false},
-		"deleted":          {rawAnswer(404, `{"errors":[]}`), time.Minute, ErrNoValue.Error(), false},
-		"no mount":         {errorAnswer(404, "no handler for route"), time.Minute, "no handler for route", true},
-		"proxy, text":      {rawAnswer(404, "404 page not found"), time.Minute, "HTTP 404", true},
-		"proxy, HTML":      {rawAnswer(404, "<html>Not Found</html>"), time.Minute, "HTTP 404", true},
-		"proxy, JSON":      {rawAnswer(404, `{"message":"no Route matched"}`), time.Minute, "HTTP 404", true},
-		"proxy, no body":   {rawAnswer(404, ""), time.Minute, "HTTP 404", true},
-		"proxy, no fields": {rawAnswer(404, "{}"), time.Minute, "HTTP 404", true},
-		"proxy denies":     {rawAnswer(403, "<html>permission denied</html>"), time.Minute, "HTTP 403", true},
-		"denied":           {errorAnswer(403, denial), time.Minute, ErrNoReading.Error(), false},
-		"token at its end": {errorAnswer(403, denial), time.Second, "token-over", true},
-		"sealed":           {errorAnswer(503, "Vault is sealed"), time.Minute, "sealed", true},
-		"busy":             {errorAnswer(429), time.Minute, "busy", true},
-		"failing":          {errorAnswer(500), time.Minute, "failing", true},
-		"not KV":           {keys(nil), time.Minute, "not from KV version 2", true},
+		"the most":           {keys(map[string]any{"a": strings.Repeat("x", MaxValues), "A_1.b-c": ""}), time.Minute, "", false},
+		"too long in all":    {keys(map[string]any{"a": strings.Repeat("x", MaxValues), "b": value}), time.Minute, "more than 65536 bytes", false},
+		"answer too long":    {keys(map[string]any{"a": strings.Repeat("x", maxReply)}), time.Minute, "more than 65536 bytes", false},
+		"too many keys":      {keys(many), time.Minute, "65 keys", false},
+		"a path":             {keys(map[string]any{"a/b": value}), time.Minute, "not the name of a file", false},
+		"a hidden file":      {keys(map[string]any{".new": value}), time.Minute, "not the name of a file", false},
+		"a line more":        {keys(map[string]any{"a\n": value}), time.Minute, "not the name of a file", false},
+		"a list":             {keys(map[string]any{"a": []string{value}}), time.Minute, "is not text", false},
+		"the most in base64": {keys(map[string]any{"a:base64": base64.StdEncoding.EncodeToString(make([]byte, MaxValues))}), time.Minute, "", false},
+		"too long in base64": {keys(map[string]any{"a:base64": base64.StdEncoding.EncodeToString(make([]byte, MaxValues+1))}), time.Minute, "more than 65536 bytes", false},
+		"invalid base64":     {keys(map[string]any{"a:base64": value}), time.Minute, "not valid base64", false},
+		"a path in base64":   {keys(map[string]any{"../a:base64": "AA=="}), time.Minute, "not the name of a file", false},
+		"text and base64":    {keys(map[string]any{"a": value, "a:base64": "AA=="}), time.Minute, "name the same file", false},
+		"mangled":            {keys(map[string]any{"a": value + "\ufffd"}), time.Minute, "U+FFFD", false},
+		"no keys":            {keys(map[string]any{}), time.Minute, ErrNoValue.Error(), false},
+		"deleted":            {rawAnswer(404, `{"errors":[]}`), time.Minute, ErrNoValue.Error(), false},
+		"no mount":           {errorAnswer(404, "no handler for route"), time.Minute, "no handler for route", true},
+		"proxy, text":        {rawAnswer(404, "404 page not found"), time.Minute, "HTTP 404", true},
+		"proxy, HTML":        {rawAnswer(404, "<html>Not Found</html>"), time.Minute, "HTTP 404", true},
+		"proxy, JSON":        {rawAnswer(404, `{"message":"no Route matched"}`), time.Minute, "HTTP 404", true},
+		"proxy, no body":     {rawAnswer(404, ""), time.Minute, "HTTP 404", true},
+		"proxy, no fields":   {rawAnswer(404, "{}"), time.Minute, "HTTP 404", true},
+		"proxy denies":       {rawAnswer(403, "<html>permission denied</html>"), time.Minute, "HTTP 403", true},
+		"denied":             {errorAnswer(403, denial), time.Minute, ErrNoReading.Error(), false},
+		"token at its end":   {errorAnswer(403, denial), time.Second, "token-over", true},
+		"sealed":             {errorAnswer(503, "Vault is sealed"), time.Minute, "sealed", true},
+		"busy":               {errorAnswer(429), time.Minute, "busy", true},
+		"failing":            {errorAnswer(500), time.Minute, "failing", true},
+		"not KV":             {keys(nil), time.Minute, "not from KV version 2", true},
 	} {
 		handler = row.answer
 		_, err := client.ReadValues(t.Context(), &Session{Node: client.Nodes()[0], Ends: time.Now().Add(row.left)}, "shared", "wifi")

@@ -16,7 +16,7 @@ const SecretsFolder = runFolder + "/secrets"
 // Secret is one secret of OpenBao's KV that is kept as files.
 type Secret struct {
 	Name    string        `toml:"name"`
-	Owner   string        `toml:"owner"` // "user" or "user:group" of the files; root
+	Owner   string        `toml:"owner"` // "user" or "user:group" of the files; "" is the user of the unit, or root
 	KeyMode string        `toml:"key_mode"`
 	Service SecretService `toml:"service"`
 }

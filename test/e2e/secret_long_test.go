@@ -265,7 +265,7 @@ func TestSecrets(t *testing.T) {
 	l.remove(ctx, t, "kv/data/"+restic)
 	h.run(t, 0, "secrets", "restic no value in OpenBao")
 	h.want(t, "wifi/psk=shared")
-	h.wantReported(t, "absent", "present", false)
+	h.wantReported(t, "absent", "present", true)
 	h.put(t, restic, "password", "4")
 	h.allow(t, "restic")
 	h.run(t, 0, "secrets", "wifi the policy of this host does not allow it")

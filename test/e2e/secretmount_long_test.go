@@ -86,7 +86,7 @@ func TestSecretsOutliveTheirMount(t *testing.T) {
 	h.lab.remove(h.ctx, t, "kv/data/shared/wifi")
 	h.run(t, 0, "secrets")
 	h.want(t, "restic/password=2")
-	h.wantReported(t, "present", "absent", false)
+	h.wantReported(t, "present", "absent", true)
 
 	t.Log("deleting the metadata is a deletion too")
 	h.lab.remove(h.ctx, t, "kv/metadata/"+restic)

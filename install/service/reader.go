@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package service
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/install/account"
+)
+
+// A Reader describes how a unit gets at the files in a directory.
+type Reader struct {
+	User       account.Account
+	Dynamic    bool // systemd allocates the user at each start
+	BySystemd  bool // LoadCredential= or EnvironmentFile= names a file in the directory
+	Privileged bool // a command of the unit can read files regardless of their mode
+
+	profile string // AppArmor profile; "" for none
+}
+
+// dynamicID is the first UID and GID that systemd allocates for DynamicUser=.
+const dynamicID = 61184
+
+// FindReader examines a unit. It returns [ErrNotFound] if the unit is not loaded, or if systemd is
+// not running.
+func FindReader(ctx context.Context, root, unit, dir string) (Reader, error) {
+	c, err := Find(ctx, Spec{Root: root, Unit: unit})
+	if err != nil {
+		return Reader{}, err
+	}
+	defer c.Close()
+	properties, err := propertiesOf(ctx, c)
+	if err != nil {
+		return Reader{}, err
+	}
+	r := Reader{User: c.Account(), Dynamic: HasDynamicUser(c), Privileged: isPrivileged(properties), profile: Profile(ctx, c)}
+	if r.Dynamic && r.User.UID == 0 { // the unit is not running, so it has no user yet
+		r.User = account.Account{Name: "dynamic", UID: dynamicID, GID: dynamicID, Groups: r.User.Groups}
+	}
+	sources := append(credentialsOf(properties), pathsOf(properties["EnvironmentFiles"])...)
+	r.BySystemd = slices.ContainsFunc(sources, func(source string) bool {
+		return strings.HasPrefix(strings.TrimPrefix(source, "/var")+"/", dir+"/") // /var/run is /run
+	})
+	return r, nil
+}
+
+// isPrivileged reports whether a unit starts a command as root despite User=, or has a capability
+// that overrides file permissions.
+func isPrivileged(properties map[string]any) bool {
+	const overrides = 1<<unix.CAP_DAC_OVERRIDE | 1<<unix.CAP_DAC_READ_SEARCH
+	if of[uint64](properties, "AmbientCapabilities")&overrides != 0 || of[bool](properties, "PermissionsStartOnly") {
+		return true
+	}
+	for _, setting := range []string{"ExecStartPreEx", "ExecStartEx", "ExecStartPostEx"} {
+		for _, command := range of[[][]any](properties, setting) { // path, arguments, flags, and the last result
+			if len(command) < 3 {
+				continue
+			}
+			flags, _ := command[2].([]string)
+			if slices.Contains(flags, "privileged") || slices.Contains(flags, "no-setuid") { // the prefixes + and !
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// CheckOpen opens a file below root as the unit's user, and within its AppArmor profile.
+func (r Reader) CheckOpen(root, name string) error {
+	if err := openAs(root, r.User, "", name, forReading, func(*os.File) error { return nil }); err != nil {
+		return err
+	}
+	return CheckProfile(root, r.User, r.profile, name)
+}
