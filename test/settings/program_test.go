@@ -48,8 +48,14 @@ func (h *host) wantNamesApplied(name string) {
 func testKeylimeProgram(f *fixture, p program.Program) {
 	const name = "keylime." + world.Domain
 	f.initialize("--keylime")
-	h := f.newKeylimeHost(p.Word)
-	f.apply(fmt.Sprintf("[host.%s]\naddress = %q\n%s = %q\n", h.Name, h.IP, p.Word, name))
+	components := []string{p.Word}
+	others := ""
+	if p.Word == "agent" { // the Keylime agent is not started without a registrar
+		components = append(components, "registrar")
+		others = `registrar = "registrar.` + world.Domain + `"`
+	}
+	h := f.newKeylimeHost(components...)
+	f.apply(fmt.Sprintf("[host.%s]\naddress = %q\n%s = %q\n%s", h.Name, h.IP, p.Word, name, others))
 	for _, c := range p.Certificates {
 		want := []string{name}
 		if c.Usage == program.Server {
@@ -59,16 +65,22 @@ func testKeylimeProgram(f *fixture, p program.Program) {
 	}
 }
 
-// newKeylimeHost returns a host with one component of Keylime, which omen-agent starts.
-func (f *fixture) newKeylimeHost(component string) *host {
+// newKeylimeHost returns a host with these components of Keylime, which omen-agent starts.
+func (f *fixture) newKeylimeHost(components ...string) *host {
 	f.Helper()
 	h := f.newBareHost()
-	must(f.T, f.world.InstallKeylime(f.Context(), h.Host, world.Component(component)))
-	certificates := append(world.SpireCertificates(), world.AgentCertificate(h.IP))
-	certificates = slices.DeleteFunc(certificates, func(c world.Certificate) bool { return c.Name != component })
-	if service := certificates[0].Service; service != nil {
-		service.Probe = strings.Replace(service.Probe, world.SpireIP, h.IP, 1)
+	var certificates []world.Certificate
+	for _, c := range append(world.SpireCertificates(), world.AgentCertificate(h.IP)) {
+		if !slices.Contains(components, c.Name) {
+			continue
+		}
+		must(f.T, f.world.InstallKeylime(f.Context(), h.Host, world.Component(c.Name)))
+		if c.Service != nil {
+			c.Service.Probe = strings.Replace(c.Service.Probe, world.SpireIP, h.IP, 1)
+		}
+		certificates = append(certificates, c)
 	}
+	h.run(0, fmt.Sprintf("sed -i s/%s/%s/ /etc/keylime/*.conf", world.SpireIP, h.IP))
 	must(f.T, h.WriteMachineConfig(certificates))
 	h.startSSH("root", 22)
 	return h

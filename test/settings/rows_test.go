@@ -74,9 +74,9 @@ func testShared(f *fixture) {
 // testAddress names the host differently from the machine, so that only the address leads to it.
 func testAddress(f *fixture) {
 	f.initialize("--keylime")
-	h := f.newKeylimeHost("agent")
-	f.apply(fmt.Sprintf("[host.unresolvable]\naddress = %q\nagent = %q\n", h.IP, h.FQDN()))
-	f.wantNames(h.keylimeCertificate("agent"), h.FQDN(), h.IP, "localhost", "127.0.0.1", "::1")
+	h := f.newKeylimeHost("registrar")
+	f.apply(fmt.Sprintf("[host.unresolvable]\naddress = %q\nregistrar = %q\n", h.IP, h.FQDN()))
+	f.wantNames(h.keylimeCertificate("registrar"), h.FQDN(), h.IP, "localhost", "127.0.0.1", "::1")
 }
 
 func testGroup(f *fixture) {
