@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/latetpm"
 )
 
 // A TPM that comes late ends the process at once; one that the kernel had already, and
@@ -41,7 +43,8 @@ func TestLateTPM(t *testing.T) {
 			}
 		}
 		lay(row.first)
-		w := (&lateTPM{device: filepath.Join(dir, "tpmrm7"), classes: filepath.Join(dir, "class"), elapsed: func() time.Duration { return now }}).begin()
+		device := latetpm.Device{Path: filepath.Join(dir, "tpmrm7"), Classes: filepath.Join(dir, "class")}
+		w := (&lateTPM{device: device, elapsed: func() time.Duration { return now }}).begin()
 		if err := w.came(); err != nil {
 			t.Errorf("%s: ended at its beginning: %v", name, err)
 		}
@@ -57,12 +60,12 @@ func TestLateTPM(t *testing.T) {
 func TestLateTPMOfNobody(t *testing.T) {
 	for device, invocation := range map[string]string{"/dev/tpmrm0": "", "unix:/run/tpm": "1", "tcp:localhost:2321": "1"} {
 		t.Setenv("INVOCATION_ID", invocation)
-		if w := watchTPM(device); w.device != "" || w.came() != nil {
+		if w := watchTPM(device); w.device.Path != "" || w.came() != nil {
 			t.Errorf("%s is waited for", device)
 		}
 	}
 	t.Setenv("INVOCATION_ID", "1")
-	if w := watchTPM("/dev/tpmrm0"); w.device != "/dev/tpmrm0" || w.classes != "/sys/class" {
+	if w := watchTPM("/dev/tpmrm0"); w.device.Path != "/dev/tpmrm0" || w.device.Classes != "/sys/class" {
 		t.Errorf("%+v", w)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/autounseal"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
@@ -21,6 +22,7 @@ const (
 	exitRefused     = 3 // OpenBao said no
 	exitUnreachable = 4 // OpenBao could not be asked
 	exitDifference  = 10
+	exitRestart     = 75 // only for omen-auto-unseal.service, which then restarts
 )
 
 var (
@@ -63,6 +65,8 @@ func exitCode(err error) int {
 	switch {
 	case errors.Is(err, errUsage), errors.As(err, new(*fleet.Error)):
 		return exitUsage
+	case errors.Is(err, autounseal.ErrLateTPM):
+		return exitRestart
 	case openbao.Answered(err):
 		return exitRefused
 	case openbao.Unreachable(err):

@@ -34,7 +34,8 @@ func (m Machine) command() string {
 }
 
 // Open waits until OpenBao listens, and enters the kept shares if it is sealed. It returns the type
-// of the seal: only one of the type [Shamir] is given shares.
+// of the seal: only one of the type [Shamir] is given shares. If the TPM's driver has not
+// loaded yet, Open waits for it and returns [ErrLateTPM].
 func (m Machine) Open(ctx context.Context) (seal string, err error) {
 	lock, err := m.lock(ctx) // a person may be checking new shares
 	if err != nil {
@@ -45,7 +46,9 @@ func (m Machine) Open(ctx context.Context) (seal string, err error) {
 	if err != nil {
 		return "", err
 	}
+	driver := m.newDriverWait(k.Device)
 	seal, err = k.open(ctx)
+	err = driver.await(ctx, err)
 	switch {
 	case errors.Is(err, errOpen):
 		return seal, nil

@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package latetpm
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// Device is a TPM device node that a systemd sandbox may hide. The zero value is never late.
+type Device struct {
+	Path    string // such as /dev/tpmrm0
+	Classes string // /sys/class
+}
+
+// Watch returns the device at path, with sysfs below root. It returns the zero value if path is not
+// a device node, or if systemd did not start this process.
+func Watch(root, path string) Device {
+	if !strings.HasPrefix(path, "/dev/") || os.Getenv("INVOCATION_ID") == "" {
+		return Device{}
+	}
+	return Device{Path: path, Classes: filepath.Join("/", root, "sys/class")}
+}
+
+// InKernel reports whether a driver has registered the device.
+func (d Device) InKernel() bool {
+	if d.Path == "" {
+		return false
+	}
+	for _, class := range []string{"tpm", "tpmrm"} {
+		if _, err := os.Stat(filepath.Join(d.Classes, class, filepath.Base(d.Path))); err == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// Hidden reports whether the kernel has the device, but this process has no node for it.
+func (d Device) Hidden() bool {
+	_, err := os.Stat(d.Path)
+	return os.IsNotExist(err) && d.InKernel()
+}
