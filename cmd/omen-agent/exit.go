@@ -89,7 +89,7 @@ func hint(err error) string {
 	case errors.As(err, &server):
 		return serverHint(err, server)
 	case errors.As(err, &judged):
-		return "nothing was changed on this host; " + judgedHint(judged.Rule)
+		return "nothing was changed on this host; " + judgedHint(judged.Rule, errors.As(err, new(agent.FleetRootsError)))
 	case remedy.Of(err) != "":
 		return remedy.Of(err)
 	default:
@@ -97,8 +97,16 @@ func hint(err error) string {
 	}
 }
 
-// judgedHint is for a reply of the PKI that was not accepted.
-func judgedHint(rule issuer.Rule) string {
+// judgedHint is for a reply of the PKI that was not accepted. On a joined host, the operator's
+// commands manage the roots.
+func judgedHint(rule issuer.Rule, joined bool) string {
+	const diagnose = "run omen status on the operator's machine, which shows the cause and the remedy"
+	switch {
+	case joined && (rule == issuer.RuleAnchor || rule == issuer.RuleChain):
+		return "OpenBao signs with a CA that does not lead to the roots of this host: " + diagnose
+	case joined && rule == issuer.RuleIssuerExpired:
+		return "check this host's clock. If it is right, a CA has expired: " + diagnose
+	}
 	switch rule {
 	case issuer.RuleAnchor, issuer.RuleChain:
 		return "copy the root certificate of the PKI mount to the anchor file in agent.toml, over a trusted channel"

@@ -65,8 +65,8 @@ var ruleHints = map[attest.Rule]string{
 	attest.RuleEventLog: "the event log does not explain what the TPM measured: event_log in [tpm] must be the log of this boot, whole;" +
 		" bao read auth/tpm/verdict/<host> shows where they differ",
 	attest.RuleEventLogNeeded: "OpenBao requests the event log at every login; see its log for the reason",
-	attest.RuleClone: "the TPM's counters went back, as if two machines used the same TPM ID. If the TPM was cleared or the " +
-		"board repaired: bao write -f auth/tpm/host/<name>/accept-reset. Otherwise find the other machine",
+	attest.RuleClone: "the TPM's counters went back, as if two machines used the same TPM ID. If a virtual machine was reverted to a " +
+		"snapshot, the TPM was cleared or the board repaired: bao write -f auth/tpm/host/<name>/accept-reset. Otherwise find the other machine",
 	attest.RuleKey: "the role wants keys that are proven to be in the TPM (require_resident): key = \"tpm\" for every certificate of this host, as far as what" +
 		" reads them can use such keys; omen-agent status says which cannot",
 	attest.RuleRole:     "the role in agent.toml does not exist, or is not listed in roles of the host record",

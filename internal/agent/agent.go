@@ -86,6 +86,7 @@ func (a *Agent) connect() error {
 	}
 	client, err := bao.New(bao.Config{
 		Addresses: c.Addresses, CAFile: c.CAFile, Namespace: c.Namespace, TLSServerName: c.TLSServerName, AuthPath: c.AuthPath,
+		File: a.config.Path(), Joined: config.IsFromJoin(c.CAFile),
 	})
 	if err != nil {
 		return &config.Error{File: "[openbao]", Err: err, Hint: "correct the [openbao] table, or the file that the message names"}

@@ -66,8 +66,17 @@ func chainsOf(all []*signing) chains {
 func (r *renewal) judge(s *signing) (err error) {
 	a, o := r.agent, s.order
 	o.issued, err = issuer.Judge(s.reply, s.request, o.key.SPKI(), a.Roots(o.cert.Anchor), a.now())
+	if err != nil && config.IsFromJoin(o.cert.Anchor) {
+		err = FleetRootsError{err}
+	}
 	return at(StepCheck, o.cert.Name, err)
 }
+
+// FleetRootsError marks a reply that failed verification against roots from the join document.
+type FleetRootsError struct{ error }
+
+// Unwrap returns the cause.
+func (e FleetRootsError) Unwrap() error { return e.error }
 
 var usages = map[string]issuer.Usage{config.Server: issuer.ServerAuth, config.Client: issuer.ClientAuth, config.Both: issuer.BothAuth}
 

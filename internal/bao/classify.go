@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,7 +24,7 @@ import (
 )
 
 func (c *call) newError(kind Kind, message string) *Error {
-	return &Error{Op: c.op, Address: c.node.Address, Kind: kind, Status: c.status, Message: clean(message), caFile: c.client.caFile}
+	return &Error{Op: c.op, Address: c.node.Address, Kind: kind, Status: c.status, Message: clean(message), origin: c.client.origin}
 }
 
 // failure classifies an error of the library.
@@ -119,8 +118,8 @@ func (e *Error) transportFailure(err error) {
 // badServer distinguishes an unknown CA from an invalid certificate. Of an unknown CA it keeps what
 // identifies it.
 func (e *Error) badServer(verification *tls.CertificateVerificationError) {
-	var unknown x509.UnknownAuthorityError
-	if !errors.As(verification.Err, &unknown) {
+	e.invalid = whyInvalid(verification, time.Now())
+	if e.invalid != nil {
 		e.Kind = KindCertificate
 		e.Message = clean(verification.Err.Error())
 		return

@@ -34,6 +34,8 @@ type Config struct {
 	Namespace     string   // empty for the root namespace
 	TLSServerName string   // the name in the server's certificate where it is not the address's host
 	AuthPath      string   // mount of the auth method: auth/tpm
+	File          string   // the agent.toml that has these settings, for hints; may be empty
+	Joined        bool     // omen-agent join wrote them, so the operator's commands change them
 }
 
 // Node is one address of the cluster.
@@ -61,7 +63,7 @@ var ofClient = timing{
 // Client speaks to one OpenBao cluster. It is safe for concurrent use.
 type Client struct {
 	nodes     []Node
-	caFile    string
+	origin    origin
 	authPath  string
 	api       *api.Client // for the first node; calls are re-addressed, see view
 	transport *http.Transport
@@ -102,7 +104,7 @@ func New(c Config) (*Client, error) {
 	}
 	return &Client{
 		nodes:     nodes,
-		caFile:    c.CAFile,
+		origin:    origin{file: c.File, caFile: c.CAFile, serverName: c.TLSServerName, joined: c.Joined},
 		authPath:  authPath,
 		api:       inner,
 		transport: transport,

@@ -28,7 +28,7 @@ const (
 	KindOverloaded  Kind = "overloaded"      // the server has the request, and does not answer in time
 	KindUnreachable Kind = "unreachable"     // no connection, or a lost one
 	KindUnknownCA   Kind = "unknown-ca"      // no CA of ours vouches for the server; Served says what it showed
-	KindCertificate Kind = "bad-certificate" // the server's certificate is for another name, or expired
+	KindCertificate Kind = "bad-certificate" // the server's certificate is for another name, or it or its CA is not valid now
 	KindTLS         Kind = "tls"             // the server wants what a host has not: a certificate of its own, or TLS 1.2
 	KindGarbage     Kind = "garbage"         // an answer that OpenBao does not give
 	KindCancelled   Kind = "cancelled"       // the caller stopped waiting
@@ -57,8 +57,10 @@ type Error struct {
 	// 10.2.3), 0 for no wish.
 	RetryAfter time.Duration
 
-	caFile string // for the hint
-	path   string // the same: of a PKI role
+	// These are for the hint.
+	origin  origin
+	path    string              // of a PKI role
+	invalid *invalidCertificate // for KindCertificate
 }
 
 // Error says address, kind, and the server's words; which call it was is the

@@ -3,7 +3,7 @@
 package bao
 
 import (
-	"fmt"
+	"net/http"
 	"net/url"
 	"strings"
 
@@ -18,6 +18,8 @@ var meanings = []meaning{
 	{saysOutlivesCA, "the CA expires before the requested certificate would. Replace the CA: " +
 		"distribute its new root to the anchor files of all hosts first. To keep issuing certificates that expire " +
 		"together with the CA, run on its mount: bao patch <mount>/issuer/default leaf_not_after_behavior=truncate"},
+	{"no default issuer", "the PKI mount has no default issuer, so it cannot sign. An operator repairs that with omen init, " +
+		"and then omen apply. Without omen, set default in <mount>/config/issuers"},
 	{"namespace is sealed", "unseal the namespace from its parent namespace: bao namespace unseal <namespace>"},
 	{"has been locked by an administrator", "unlock the namespace from its parent namespace: bao namespace unlock <namespace>"},
 	{"namespace not found", "correct namespace in [openbao]; bao namespace list shows the existing ones"},
@@ -46,6 +48,14 @@ const askForLine = "get it from the operator: omen join-line prints it"
 // Hint is the remedy, as a sentence for a person; "" when there is none but
 // what Error says.
 func (e *Error) Hint() string {
+	hint := e.causeHint()
+	if origin := e.addressOrigin(); origin != "" && hint != "" {
+		return hint + ". " + origin
+	}
+	return hint
+}
+
+func (e *Error) causeHint() string {
 	if meant := e.Meant(); meant != "" {
 		return meant
 	}
@@ -53,7 +63,12 @@ func (e *Error) Hint() string {
 	case KindUnknownCA:
 		return e.unknownCAHint()
 	case KindCertificate:
-		return "use a name or IP address that is in the server's certificate, or set tls_server_name to one; also check both clocks"
+		return e.certificateHint()
+	case KindFailing:
+		if e.Status == http.StatusInternalServerError {
+			return "OpenBao could not handle the request, and its log has the reason. Common causes are a full disk, a failing " +
+				"audit device, and a cluster without an active node"
+		}
 	case KindSealed:
 		return "unseal that OpenBao node, or list the addresses of its peers"
 	case KindRedirect:
@@ -148,18 +163,4 @@ func (e *Error) unreachableHint() string {
 		return "correct the address of OpenBao or the name servers in /etc/resolv.conf, or add the name to /etc/hosts"
 	}
 	return "check the address, the route to it, and that OpenBao is listening there"
-}
-
-func (e *Error) unknownCAHint() string {
-	if e.Served == nil {
-		return "add the CA of OpenBao to " + e.caFile
-	}
-	served := fmt.Sprintf("the server's chain ends in %q with SHA-256 fingerprint %s, which is not trusted. ",
-		e.Served.Subject, e.Served.SHA256)
-	if e.Served.Issuer != e.Served.Subject {
-		return served + fmt.Sprintf("It does not include the CA %q that issued it: copy that CA's certificate from the "+
-			"OpenBao host to %s over a trusted channel", e.Served.Issuer, e.caFile)
-	}
-	return served + "On the OpenBao host, compare it with: openssl x509 -in <its CA file> -noout -fingerprint -sha256. Only if they " +
-		"are equal, copy that CA file to " + e.caFile
 }

@@ -22,7 +22,7 @@ func serverChecks() []Check {
 		{
 			Name: "openbao-dns", Area: AreaServer, run: checkDNS,
 			Asks:   "the name in each address of `[openbao]` resolves",
-			Remedy: "correct the address, /etc/resolv.conf or /etc/hosts; or give an IP address that is in the server's certificate",
+			Remedy: "correct addresses in [openbao] of agent.toml, /etc/resolv.conf or /etc/hosts; or give an IP address that is in the server's certificate",
 		},
 		{
 			Name: "openbao-reachable", Area: AreaServer, run: checkReachable,
@@ -106,7 +106,7 @@ func (p *exam) reach(ctx context.Context) []Result {
 		connection, err := dial.New().DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")))
 		if err != nil {
 			unreachable := bao.Error{Kind: bao.KindUnreachable, Address: u.String(), Message: err.Error()}
-			return problem(u.Host, unreachable.Hint(), "%v", err)
+			return problem(u.Host, unreachable.Hint()+". The address is from addresses in [openbao] of "+p.Config, "%v", err)
 		}
 		connection.Close()
 		return ok(u.Host, "connected in %s", time.Since(began).Round(time.Millisecond))

@@ -130,7 +130,7 @@ func TestServerAway(t *testing.T) {
 	storms := l.beginStorms(ctx, t)
 	const list = "redirects are not followed"
 	running := []*slow{
-		row("fails", fails.address, badInput{name: "5xx", code: 4, step: "challenge", says: "failing (HTTP 500)", hint: "try again when OpenBao answers"}),
+		row("fails", fails.address, badInput{name: "5xx", code: 4, step: "challenge", says: "failing (HTTP 500)", hint: "its log has the reason"}),
 		row("redirects", redirects.address, badInput{name: "redirect", code: 4, step: "challenge", says: "redirect (HTTP 307)", hint: list}),
 		row("late", late.address, badInput{name: "redirect of the request for a certificate", code: 6, step: "sign agent", says: "redirect (HTTP 307)", hint: list}),
 		row("refuses", "https://spire.funlab.casa:1", badInput{

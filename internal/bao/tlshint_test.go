@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package bao
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"net"
+	"strings"
+	"testing"
+	"time"
+)
+
+// listenerWithCA starts a server whose certificate a new CA has signed, and returns the CA's file.
+func listenerWithCA(t *testing.T, change func(leaf, ca *x509.Certificate)) (n *node, caFile string) {
+	t.Helper()
+	start, end := time.Now().Add(-2*time.Hour), time.Now().Add(2*time.Hour)
+	ca := &x509.Certificate{Subject: pkix.Name{CommonName: "Listener CA"}, NotBefore: start, NotAfter: end, IsCA: true, BasicConstraintsValid: true}
+	leaf := &x509.Certificate{Subject: pkix.Name{CommonName: "bao"}, NotBefore: start, NotAfter: end, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
+	change(leaf, ca)
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sign := func(template *x509.Certificate) []byte {
+		der, err := x509.CreateCertificate(rand.Reader, template, ca, key.Public(), key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return der
+	}
+	n = unstarted(t, healthy)
+	n.TLS = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{{Certificate: [][]byte{sign(leaf)}, PrivateKey: key}}}
+	n.StartTLS()
+	return n, writeFile(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: sign(ca)}))
+}
+
+func TestTLSHintFollowsTheCause(t *testing.T) {
+	past, future := time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
+	unchanged := func(_, _ *x509.Certificate) {}
+	_, otherCA := listenerWithCA(t, unchanged)
+	for name, row := range map[string]struct {
+		change func(leaf, ca *x509.Certificate)
+		config Config
+		want   string
+	}{
+		"expired":               {func(leaf, _ *x509.Certificate) { leaf.NotAfter = past }, Config{}, "expired at " + past.UTC().Format(time.RFC3339) + ": renew it"},
+		"not yet valid":         {func(leaf, _ *x509.Certificate) { leaf.NotBefore = future }, Config{}, "not valid before " + future.UTC().Format(time.RFC3339) + ": correct this host's clock"},
+		"expired CA":            {func(_, ca *x509.Certificate) { ca.NotAfter = past }, Config{}, "a CA in the chain of OpenBao's listener has expired"},
+		"wrong name":            {func(leaf, _ *x509.Certificate) { leaf.IPAddresses = nil }, Config{}, "add 127.0.0.1 to the subject alternative names"},
+		"wrong name, joined":    {func(leaf, _ *x509.Certificate) { leaf.IPAddresses = nil }, Config{Joined: true}, "omen init --address"},
+		"wrong tls_server_name": {unchanged, Config{TLSServerName: "bao.example.test"}, "correct tls_server_name"},
+		"client certificate":    {func(leaf, _ *x509.Certificate) { leaf.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }, Config{}, "a valid TLS server certificate"},
+		"unknown CA":            {unchanged, Config{CAFile: otherCA}, "to " + otherCA + " over a trusted channel"},
+		"unknown CA, joined":    {unchanged, Config{CAFile: otherCA, Joined: true}, "omen init, and then omen apply"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, ca := listenerWithCA(t, row.change)
+			config := row.config
+			config.Addresses = []string{n.URL}
+			config.AuthPath = "auth/tpm"
+			config.File = "/etc/agent.toml"
+			if config.CAFile == "" {
+				config.CAFile = ca
+			}
+			_, _, err := newClient(t, config).Challenge(t.Context(), challengeRequest())
+			hint := asError(t, err).Hint()
+			if !strings.Contains(hint, row.want) || !strings.HasSuffix(hint, "addresses in [openbao] of /etc/agent.toml") {
+				t.Errorf("error %v has the hint %q, want %q and the origin of the address", err, hint, row.want)
+			}
+		})
+	}
+}
+
+func TestInternalErrorHintNamesTheLog(t *testing.T) {
+	client := clientFor(t, newNode(t, errorAnswer(500, "internal error"))).Once()
+	_, _, err := client.Challenge(t.Context(), challengeRequest())
+	if hint := asError(t, err).Hint(); !strings.Contains(hint, "its log") {
+		t.Errorf("the hint is %q", hint)
+	}
+}
