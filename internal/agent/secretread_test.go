@@ -54,7 +54,7 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 
 func TestHostWithoutValueAcceptsEmptyMount(t *testing.T) {
 	h := newSecretHost(t, "/dev/shm")
-	if err := h.fetch("404", "404"); err != nil || h.State().Level != alarm.None {
+	if err := h.fetch("404", "404"); err != nil || h.State().Secrets[0].Missing == "" {
 		t.Errorf("alarms %v, error %v", h.State().Alarms, err)
 	}
 }
