@@ -126,7 +126,7 @@ func (s Store) Keep(ctx context.Context, roots []*x509.Certificate, journal Jour
 		return err
 	}
 	if !usable && len(roots) > 0 {
-		return remedy.Errorf("install the package ca-certificates", "this system has no trust store like that of Debian, Fedora, openSUSE or Alpine")
+		return remedy.Errorf("install the package ca-certificates", "this system has no trust store like that of Debian, Fedora, Arch, openSUSE or Alpine")
 	}
 	if on.folder == "" {
 		return journal.Note(nil)

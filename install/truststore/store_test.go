@@ -86,6 +86,7 @@ func TestSystems(t *testing.T) {
 		"Debian with a folder of Fedora's": {local, update, " --fresh", "/etc/ssl/certs/ca-certificates.crt", []string{"/etc/pki/ca-trust/source/anchors/a.crt"}},
 		"Alpine":                           {local, update, "", "/etc/ssl/certs/ca-certificates.crt", []string{"/etc/alpine-release"}},
 		"Fedora":                           {"/etc/pki/ca-trust/source/anchors", "/usr/bin/update-ca-trust", "", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", []string{local + "/a.crt"}},
+		"Arch":                             {"/etc/ca-certificates/trust-source/anchors", "/usr/bin/update-ca-trust", "", "/etc/ca-certificates/extracted/tls-ca-bundle.pem", []string{local + "/a.crt"}},
 		"openSUSE":                         {"/etc/pki/trust/anchors", update, "", "/var/lib/ca-certificates/ca-bundle.pem", []string{local + "/a.crt"}},
 	} {
 		t.Run(name, func(t *testing.T) {

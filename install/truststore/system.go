@@ -26,6 +26,7 @@ func systems() []system {
 	const local, update, bundle = "/usr/local/share/ca-certificates", "/usr/sbin/update-ca-certificates", "/etc/ssl/certs/ca-certificates.crt"
 	return []system{
 		{folder: "/etc/pki/ca-trust/source/anchors", command: "/usr/bin/update-ca-trust", bundle: "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem"},
+		{folder: "/etc/ca-certificates/trust-source/anchors", command: "/usr/bin/update-ca-trust", bundle: "/etc/ca-certificates/extracted/tls-ca-bundle.pem"},
 		{folder: "/etc/pki/trust/anchors", command: update, bundle: "/var/lib/ca-certificates/ca-bundle.pem"},
 		{folder: local, command: update, bundle: bundle, mark: "/etc/alpine-release"},
 		{folder: local, command: update, bundle: bundle, debian: true},
