@@ -143,7 +143,7 @@ func (a *Agent) keepStore(ctx context.Context) error {
 	before := a.systemRoots()
 	err := record.apply(ctx, a.store(), profile, roots)
 	if after := a.systemRoots(); err == nil && !slices.EqualFunc(before, after, func(a, b SystemRoot) bool { return a.SHA256 == b.SHA256 }) {
-		a.log.Info("the system's trust store is updated", "roots", len(after))
+		a.log.Info("the system's trust store is updated", "roots", len(after), "note", program.TrustChangeNote)
 	}
 	return at(StepInstall, program.Trust, cmp.Or(err, refused))
 }

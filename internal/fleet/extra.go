@@ -73,6 +73,9 @@ func (c *comparison) drops(d *Difference, h *Host, r *report.Report) (words []st
 		case c.takes(h, e):
 			e.Off = true
 			words = append(words, e.String())
+			if isTrust(e) {
+				c.diff.Remarks = Union(c.diff.Remarks, "trust: "+program.TrustChangeNote)
+			}
 		case !slices.Contains(d.rights, e):
 			c.remark("%s has also joined with %s: omen apply --prune takes that back", h.Name, e)
 		}

@@ -53,6 +53,7 @@ func TestExtras(t *testing.T) {
 		again  = "~ a  joins again by ssh to root@a"
 		restic = "secrets = [\"restic\"]\n"
 		trust  = "trust = true\n"
+		change = "trust: " + program.TrustChangeNote
 		reach  = "trust: " + program.TrustReachNote
 		wide   = "trust = \"any name\"\n"
 	)
@@ -71,7 +72,7 @@ func TestExtras(t *testing.T) {
 		"any name, as the file says": {had: wide, file: wide},
 		"narrower trust":             {had: wide, file: trust, prune: true, want: []string{again + "; adds the root to the system trust store", reach, "! lacks trust nginx trust"}},
 		"wider trust":                {had: trust, file: wide, want: []string{again + "; adds the root to the system trust store", reach, "! lacks trust-any-name nginx trust-any-name"}},
-		"any name is taken back":     {had: wide, file: "trust = false\n", want: []string{again, "! still has trust-any-name nginx no-trust-any-name"}},
+		"any name is taken back":     {had: wide, file: "trust = false\n", want: []string{again, change, "! still has trust-any-name nginx no-trust-any-name"}},
 		"an agent without reports": {
 			file: trust, bend: func(o *Observed) { h := o.Hosts["a"]; h.Report = nil; o.Hosts["a"] = h },
 			want: []string{again + "; adds the root to the system trust store", reach,
@@ -83,7 +84,7 @@ func TestExtras(t *testing.T) {
 		"pruned": {had: restic, prune: true, want: []string{
 			again + "; may no longer read the secret restic", "! still has secret:restic nginx no-secret:restic",
 		}},
-		"trust = false":  {had: trust, file: "trust = false\n", want: []string{again, "! still has trust nginx no-trust"}},
+		"trust = false":  {had: trust, file: "trust = false\n", want: []string{again, change, "! still has trust nginx no-trust"}},
 		"set up by hand": {had: trust, prune: true, bend: func(o *Observed) { o.Hosts["a"].Report.Document = "" }},
 		"a rule of an operator": {prune: true, bend: func(o *Observed) {
 			o.Policies["a"] += "path \"kv/data/hosts/a/own\" { capabilities = [\"read\"] }\n"

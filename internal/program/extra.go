@@ -33,6 +33,9 @@ const (
 		"Mbed TLS cannot load the root, and some programs that use it then reject the whole trust store"
 )
 
+// TrustChangeNote is shown whenever a root enters or leaves the system trust store.
+const TrustChangeNote = "running programs keep the roots that they have loaded until you restart them"
+
 // An Extra is a word of a join line that is no program.
 type Extra struct {
 	Kind string // Trust, TrustAnyName, Quarantine or Secret
