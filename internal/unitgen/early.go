@@ -32,9 +32,10 @@ func FindEarly(c *config.Config, root string) []Early {
 }
 
 // sortOut finds the early units by the unit files below root. Most of them can still wait for the
-// unsealing, which needs no network; the others leave the order.
+// unsealing, which needs no network; the others leave the order. It also finds the companions.
 func (p *plan) sortOut(root string) {
 	s := readSequence(root)
+	p.companions = findCompanions(s, p.before)
 	p.before = slices.DeleteFunc(p.before, func(unit string) bool {
 		way := s.way(unit, unitfile.Agent)
 		if way != nil {

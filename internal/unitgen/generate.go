@@ -56,6 +56,9 @@ func generate(args []string, path, root string, there func(path string) bool) er
 	for _, one := range p.dropIns() {
 		errs = append(errs, one.write(args[0]))
 	}
+	for _, other := range p.companions {
+		errs = append(errs, other.dropIn().write(args[0]))
+	}
 	return errors.Join(errs...)
 }
 

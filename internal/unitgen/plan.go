@@ -14,12 +14,13 @@ import (
 
 // plan is what agent.toml asks of the two units.
 type plan struct {
-	before  []string // units that read the certificates and secrets
-	early   []Early  // those of them that cannot wait for the agent
-	device  string   // node of the TPM, "" for a socket
-	awaited bool     // the node is not there yet
-	socket  bool     // the TPM is behind a socket of the file system
-	needs   []string // beyond the agent's unit as shipped, sorted: a device, and the words of needsOf
+	before     []string    // units that read the certificates and secrets
+	early      []Early     // those of them that cannot wait for the agent
+	companions []companion // other units that can read the same keys
+	device     string      // node of the TPM, "" for a socket
+	awaited    bool        // the node is not there yet
+	socket     bool        // the TPM is behind a socket of the file system
+	needs      []string    // beyond the agent's unit as shipped, sorted: a device, and the words of needsOf
 }
 
 // defaultDevice is what the units as shipped leave open.

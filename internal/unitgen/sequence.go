@@ -22,7 +22,8 @@ type sequence struct {
 // place is what a unit says of its own place.
 type place struct {
 	before, after, wants []string
-	plain                bool // it gets no order that it does not name
+	partOf               []string // units whose reloads or restarts it follows
+	plain                bool     // it gets no order that it does not name
 }
 
 // readSequence reads the unit files below root. What cannot be read orders nothing.
@@ -107,6 +108,8 @@ func placeOf(name string, settings []unitfile.Setting) *place {
 			p.after = append(p.after, names...)
 		case "Wants", "Requires", "BindsTo", "Requisite":
 			p.wants = append(p.wants, names...)
+		case "PartOf", "ReloadPropagatedFrom":
+			p.partOf = append(p.partOf, names...)
 		case "DefaultDependencies":
 			p.plain = slices.Contains([]string{"no", "n", "false", "f", "off", "0"}, strings.ToLower(one.Value))
 		}

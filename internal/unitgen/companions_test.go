@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package unitgen
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/install/unitfile"
+)
+
+func TestUnitsThatCanReadTheKeyWait(t *testing.T) {
+	const (
+		units  = "usr/lib/systemd/system/"
+		member = "[Unit]\nPartOf=db.service\n"
+		both   = unitfile.Unseal + " " + unitfile.Agent
+	)
+	for name, row := range map[string]struct {
+		named, other string
+		files        map[string]string
+		want         string // After= of the other unit
+	}{
+		"template below an umbrella":     {"db.service", "db@.service", map[string]string{units + "db@.service": member}, both},
+		"unit that gets the reloads":     {"db.service", "x.service", map[string]string{units + "x.service": "[Unit]\nReloadPropagatedFrom=db.service\n"}, both},
+		"further instances":              {"db.service", "db@.service", map[string]string{units + "db@.service": "[Unit]\n"}, unitfile.Unseal},
+		"instances beside the named one": {"db@a.service", "db@.service", map[string]string{units + "db@.service": member}, unitfile.Unseal},
+		"another program":                {"db.service", "x@.service", map[string]string{units + "x@.service": "[Unit]\n"}, ""},
+		"member before the network":      {"db.service", "db@.service", map[string]string{units + "db@.service": member + "Before=network.target\n"}, unitfile.Unseal},
+		"one instance before the network": {"db.service", "db@.service", map[string]string{
+			units + "db@.service": member, units + "db@a.service.d/early.conf": "[Unit]\nBefore=network.target\n",
+		}, unitfile.Unseal},
+		"member before the unsealing": {"db.service", "db@.service", map[string]string{
+			units + "db@.service": member + "DefaultDependencies=no\nBefore=local-fs.target\n",
+		}, ""},
+	} {
+		root := t.TempDir()
+		lay(t, root, network)
+		lay(t, root, row.files)
+		dir, err := runBelow(t, root, "[[certificate]]\nprofile = \"general\"\n[certificate.service]\nunit = \""+row.named+"\"\n", []string{"/dev/tpmrm0"})
+		check(t, err)
+		text, err := os.ReadFile(filepath.Join(dir, row.other+".d/50-omen-agent.conf"))
+		if !os.IsNotExist(err) {
+			check(t, err)
+		}
+		if _, got, _ := strings.Cut(string(text), "\nAfter="); strings.TrimSpace(got) != row.want {
+			t.Errorf("%s: After=%s, want %q", name, got, row.want)
+		}
+	}
+}
