@@ -158,6 +158,22 @@ func (e *UnfinishedError) Error() string {
 	return fmt.Sprintf("%s still runs, since %s", e.Command, e.Since.Local().Format(time.TimeOnly))
 }
 
+// ReloadError means that a reload command, or the reload job of a unit, failed.
+type ReloadError struct{ Err error }
+
+func (e *ReloadError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the cause.
+func (e *ReloadError) Unwrap() error { return e.Err }
+
+// reloadFailed marks the error of a reload. It returns nil for nil.
+func reloadFailed(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &ReloadError{Err: err}
+}
+
 // patient is how long Reload itself waits for a command. One that needs longer goes on, and
 // Reload returns an [UnfinishedError].
 const patient = 30 * time.Second
@@ -172,7 +188,7 @@ func (r Reload) run(ctx context.Context, root string) error {
 	if !begun {
 		if err := r.start(ctx, root); err != nil {
 			r.file(root).remove()
-			return fmt.Errorf("reload by %s: %w", r.Command[0], err)
+			return reloadFailed(fmt.Errorf("reload by %s: %w", r.Command[0], err))
 		}
 	}
 	if err := r.Await(ctx, root, patient); err != nil {
@@ -266,7 +282,7 @@ func (r Reload) Outcome(ctx context.Context, root string) error {
 		_ = withBus(ctx, func(bus *dbus.Conn) error { (&Unit{name: last.Unit, bus: bus}).forget(ctx); return nil })
 	}
 	if err != nil {
-		err = fmt.Errorf("reload by %s: %w%s", r.Command[0], err, f.lastWords())
+		err = reloadFailed(fmt.Errorf("reload by %s: %w%s", r.Command[0], err, f.lastWords()))
 	}
 	return err
 }

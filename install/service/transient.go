@@ -137,12 +137,29 @@ func endOf(ctx context.Context, name string) (ended bool, err error) {
 		}
 		state := of[string](properties, "ActiveState")
 		ended = jobOf(properties["Job"]) == 0 && (state == "inactive" || state == "failed")
-		if state == "failed" && ended {
-			return remedy.Errorf(plain.Command("journalctl", "-u", name), "%w", failureOf(properties))
+		switch {
+		case state != "failed" || !ended:
+			return nil
+		case commandRan(properties): // its output is in our log file, not in the journal
+			return failureOf(properties)
 		}
-		return nil
+		return remedy.Errorf(plain.Command("journalctl", "-u", name), "%w", failureOf(properties))
 	})
 	return ended, err
+}
+
+// commandRan reports whether a unit failed in its command. Otherwise systemd could not execute the
+// command, and has logged why.
+func commandRan(properties map[string]any) bool {
+	const firstOfSystemd, lastOfSystemd = 200, 245 // "Process Exit Codes" in systemd.exec(5)
+	switch of[string](properties, "Result") {
+	case "exit-code":
+		status := of[int32](properties, "ExecMainStatus")
+		return status < firstOfSystemd || status > lastOfSystemd
+	case "signal", "core-dump":
+		return true
+	}
+	return false
 }
 
 // failureOf says in the words of package os how the command of a failed unit ended.

@@ -149,8 +149,8 @@ func TestHintsForService(t *testing.T) {
 	m.pasted(m.commandIn(hint, "systemctl daemon-reload"))
 	m.renewed(m.webItem(install.ActRestart))
 
-	failed := reloadBy(t.Context(), t, "/bin/sh", "-c", "exit 3")
-	m.shows(m.hintOf(failed, "exit status 3"), "journalctl", "status=3") // what it has printed is in the error
+	failed := reloadBy(t.Context(), t, "/usr/bin/omen-none")
+	m.shows(m.hintOf(failed, "exit status 203"), "journalctl", "No such file or directory")
 }
 
 // systemd refuses to read its units while /run, a tmpfs of the container's own, is almost full.

@@ -193,7 +193,8 @@ func reloadFails(t *testing.T) {
 		if len(err.Error()) > 1000 || strings.ContainsAny(err.Error(), "\x1b\n") || name == "fails" && !strings.HasSuffix(err.Error(), "x [1mbad configuration") {
 			t.Errorf("%s: %d bytes: %q", name, len(err.Error()), err)
 		}
-		if !strings.HasPrefix(remedy.Of(err), "journalctl -u omen-agent-reload-") {
+		// The journal has the reason only if systemd could not execute the command.
+		if strings.HasPrefix(remedy.Of(err), "journalctl -u omen-agent-reload-") != (name == "no such") {
 			t.Errorf("%s: hint %q", name, remedy.Of(err))
 		}
 	}
