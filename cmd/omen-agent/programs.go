@@ -74,7 +74,7 @@ func describe(j *job, word string) (knownProgram, error) {
 	}
 	c := &d.Certificates[0]
 	return knownProgram{
-		Word: word, Unit: c.Service.Unit, Action: c.Service.Action, Folder: c.Files.Folder, Probe: c.Service.Probe, Add: c.Advice(), File: c.ProgramFile(),
+		Word: word, Unit: c.Service.Unit, Action: c.Service.Action, Folder: c.Files.Folder, Probe: c.Service.Probe, Add: c.LinesToAdd(), File: c.ProgramFile(),
 	}, nil
 }
 

@@ -104,7 +104,8 @@ func (a *Agent) InheritFrom(previous *Agent) {
 	}
 }
 
-// Superseded reports that the configuration has changed, and that a renewal by hand has used it.
+// Superseded reports that the configuration has changed, and that a renewal by hand has used it,
+// or that the unit of a profile has changed.
 func (a *Agent) Superseded() bool {
 	if a.Newest == nil {
 		return false
@@ -112,6 +113,9 @@ func (a *Agent) Superseded() bool {
 	c, err := a.Newest()
 	if err != nil {
 		return false
+	}
+	if a.config.UnitsMoved() {
+		return true
 	}
 	newest, last := fingerprint(c), a.recall().Applied
 	return a.secretsSuperseded() || newest != fingerprint(a.config) && last != nil && (last.Configuration == newest || last.Part == newest)

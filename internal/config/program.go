@@ -29,9 +29,10 @@ const ProgramsFolder = "programs"
 // A Program is what a host has to know of one: a data file with keys of [[certificate]]. Of a
 // list the first entry counts that this host has, else the last.
 type Program struct {
-	Add   Names `toml:"add"` // where to add lines to the program's own configuration, then the lines
-	Key   Names `toml:"key"`
-	Files struct {
+	Add       Names  `toml:"add"`        // where to add lines to the program's own configuration, then the lines
+	NotServed string `toml:"not_served"` // the remedy if the program keeps presenting another certificate
+	Key       Names  `toml:"key"`
+	Files     struct {
 		Files
 		Folder Names `toml:"folder"`
 		Owner  Names `toml:"owner"`
@@ -43,6 +44,8 @@ type Program struct {
 
 	File string `toml:"-"` // of the host; "": it is built in
 	Text []byte `toml:"-"`
+
+	supplied supplied // to the certificate that uses this profile
 }
 
 // FindProgram returns what the host with this agent.toml knows of a program: its own data file
@@ -134,7 +137,9 @@ func (c *Certificate) spellOut(agentFile string) {
 	known, _ := program.ByProfile(c.Profile)
 	c.Profile, c.word = General, c.Profile
 	setDefault(&c.ForUsage, known.Usage)
+	own := *c
 	c.complete(c.program.on(""))
+	c.program.supplied = suppliedTo(&own, c)
 }
 
 // onlyNamed refuses any other key in the table of the system's store, and any other name.
@@ -151,7 +156,9 @@ func (c *Certificate) complete(p Certificate) {
 	setDefault(&p.Files.Folder, "/etc/ssl/omen/{name}")
 	setDefault(&c.Key, p.Key)
 	supply(&c.Files, p.Files, strings.NewReplacer("{name}", c.Name))
-	supply(&c.Service, p.Service.defaultsFor(c.Service, c.ForUsage), c.filler())
+	defaults := p.Service.defaultsFor(c.Service, c.ForUsage)
+	setDefault(&c.Service.Unit, c.filler().Replace(defaults.Unit)) // first, since reload can refer to it
+	supply(&c.Service, defaults, c.filler())
 	if s := c.Service; s.Unit != "" || len(s.Start) > 0 || len(s.Reload) > 0 || s.Signal != "" {
 		setDefault(&c.Service.Action, Reload)
 	}
@@ -194,7 +201,16 @@ func supply[T any](table *T, defaults T, fill *strings.Replacer) {
 
 // filler fills in what a data file cannot know.
 func (c *Certificate) filler() *strings.Replacer {
-	return strings.NewReplacer("{folder}", c.Files.Folder, "{combined}", c.Files.Combined, "{name}", c.Name, "{unit}", c.Service.Unit)
+	return strings.NewReplacer("{folder}", c.Files.Folder, "{combined}", c.Files.Combined, "{name}", c.Name, "{unit}", c.Service.Unit, "{agent}", agentPath())
+}
+
+// agentPath returns the path of this program, or where the packages install it if that is unknown.
+func agentPath() string {
+	path, err := os.Executable()
+	if err != nil {
+		return "/usr/bin/omen-agent"
+	}
+	return path
 }
 
 // ProfileName returns the profile as written in agent.toml, where Profile has general for a word.
@@ -211,16 +227,31 @@ func (c *Certificate) ProgramFile() string {
 	return c.program.File
 }
 
-// Advice returns the lines that the program's own configuration needs, "" if they are unknown.
-func (c *Certificate) Advice() string {
+// Advice returns what to do if the program does not present its certificate yet, "" if that is unknown.
+func (c *Certificate) Advice() string { return cmp.Or(c.LinesToAdd(), c.NotServedHint()) }
+
+// LinesToAdd returns the lines that the program's own configuration needs, "" if they are unknown.
+func (c *Certificate) LinesToAdd() string {
 	if c.program == nil || len(c.program.Add) == 0 {
 		return ""
 	}
-	text := host("").pick(c.program.Add, always)
-	if c.Service.Unit == "" {
-		text = strings.NewReplacer("systemctl reload {unit}", "reload the program", "systemctl restart {unit}", "restart the program").Replace(text)
+	return c.fillHint("add " + host("").pick(c.program.Add, always))
+}
+
+// NotServedHint returns the profile's remedy for a program that presents another certificate, or "".
+func (c *Certificate) NotServedHint() string {
+	if c.program == nil {
+		return ""
 	}
-	return c.filler().Replace("add " + strings.TrimSpace(text))
+	return c.fillHint(c.program.NotServed)
+}
+
+// fillHint fills in the placeholders of a text from a data file.
+func (c *Certificate) fillHint(text string) string {
+	if c.Service.Unit == "" {
+		text = strings.NewReplacer("systemctl reload {unit}", "reload the program", "systemctl restart {unit}", "restart the program", "{unit}", "its unit").Replace(text)
+	}
+	return c.filler().Replace(strings.TrimSpace(text))
 }
 
 // on returns what a program's data file says of the host below root, which is "" for this one.

@@ -158,7 +158,7 @@ func TestBuiltIn(t *testing.T) {
 			t.Errorf("%s: %v", word, err)
 			continue
 		}
-		advice := c.Certificates[0].Advice()
+		advice := c.Certificates[0].LinesToAdd()
 		if where, lines, _ := strings.Cut(advice, "\n"); advice != "" && (!strings.HasSuffix(where, ":") || lines == "" || strings.Contains(advice, "{name}")) {
 			t.Errorf("%s: %s", word, advice)
 		}

@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import "funlab.casa/omen/internal/program/redis"
+
+type reloadRedisCommand struct {
+	Unit   string `arg:"" help:"Unit that runs Redis."`
+	Folder string `arg:"" help:"Directory of the certificate."`
+}
+
+// Run makes Redis read its certificate again.
+func (c *reloadRedisCommand) Run(j *job) error { return redis.ReloadUnit(j.ctx, c.Unit, c.Folder) }
