@@ -8,7 +8,8 @@
 # kernel: all of them are Debian 12.
 # .cache/debian-11.tar and .cache/debian-13.tar have nginx and PostgreSQL, .cache/debian-exim.tar
 # has Exim, which cannot be installed beside Postfix (200 MB each), .cache/debian-java.tar has Java
-# with its own trust store. All are links into the cache.
+# with its own trust store. .cache/debian-11-profiles.tar and .cache/debian-13-profiles.tar have
+# every program of that release that has a built-in profile (1.3 GB each). All are links into the cache.
 # Needs root and a Debian mirror the first time; with nothing missing it takes a moment.
 #
 # OMEN_CACHE  where the tars are kept (default /var/cache/omen).
@@ -31,6 +32,12 @@ programs="systemd,dbus,tpm2-tools,lighttpd,lighttpd-mod-openssl,caddy,mosquitto,
 java="systemd,dbus,ca-certificates,curl,nginx-light,default-jre-headless"
 exim="systemd,dbus,tpm2-tools,exim4-daemon-light"
 other_release="systemd,dbus,nginx-light,postgresql"
+# Debian 11 has no Caddy and no NATS, and its BIND has no TLS.
+profiles_11="$other_release,openssl,apache2,haproxy,lighttpd,lighttpd-mod-openssl,mosquitto,dovecot-imapd,postfix,unbound,slapd,redis-server,mariadb-server,docker-registry,cockpit-ws,prometheus,prometheus-node-exporter,rabbitmq-server"
+profiles_13="$profiles_11,bind9,caddy,nats-server,p11-kit"
+# Exim cannot be installed beside Postfix, so its packages wait in /opt/exim.
+# shellcheck disable=SC2016 # mmdebstrap sets $1 and the variable.
+download_exim='--customize-hook=mkdir -p "$1/opt/exim/partial" && APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get -y install --download-only -o Dir::Cache::archives="$1/opt/exim" exim4-daemon-light'
 computer="systemd,dbus,udev,kmod,tpm2-tools,qemu-guest-agent,linux-image-cloud-amd64"
 recipe=(--variant=essential
     --dpkgopt=path-exclude=/usr/share/doc/* --dpkgopt=path-exclude=/usr/share/man/*
@@ -97,6 +104,8 @@ main() {
     lay debian-exim "$exim"
     lay debian-11 "$other_release" bullseye
     lay debian-13 "$other_release" trixie
+    lay debian-11-profiles "$profiles_11" bullseye "$download_exim"
+    lay debian-13-profiles "$profiles_13" trixie "$download_exim"
     # A hint turns the time service on. Its package must have the very version of systemd's.
     [ -z "$with_computer" ] || lay debian-vm "$computer,systemd-timesyncd"
     [ -z "$with_computer" ] || lay debian-podman "$computer,nginx-light,podman,podman-docker" trixie
