@@ -229,6 +229,9 @@ func (s *State) VerifyStore() (findings []install.Finding) {
 	return findings
 }
 
+// storeChangedWarning is for a command that has removed roots from the store.
+const storeChangedWarning = "the system trust store has changed: " + program.TrustChangeNote
+
 // EmptyStore removes our roots from the system's store, and returns their files. It needs no agent.toml.
 func EmptyStore(ctx context.Context, store truststore.Store) ([]string, error) {
 	return emptyStore(ctx, store, filepath.Join("/", store.Root, install.DefaultStateDir, "state"))
