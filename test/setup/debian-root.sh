@@ -104,7 +104,7 @@ main() {
     lay debian-exim "$exim"
     lay debian-11 "$other_release" bullseye
     lay debian-13 "$other_release" trixie
-    lay debian-11-profiles "$profiles_11" bullseye "$download_exim"
+    lay debian-11-profiles "$profiles_11,ldap-utils" bullseye "$download_exim"
     lay debian-13-profiles "$profiles_13" trixie "$download_exim"
     # A hint turns the time service on. Its package must have the very version of systemd's.
     [ -z "$with_computer" ] || lay debian-vm "$computer,systemd-timesyncd"
