@@ -149,7 +149,12 @@ func TestHintsForService(t *testing.T) {
 	m.pasted(m.commandIn(hint, "systemctl daemon-reload"))
 	m.renewed(m.webItem(install.ActRestart))
 
-	failed := reloadBy(t.Context(), t, "/usr/bin/omen-none")
+	const script = "/srv/omen-no-interpreter"
+	m.write(script, "#!/usr/bin/omen-none\n")
+	if err := os.Chmod(script, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	failed := reloadBy(t.Context(), t, script)
 	m.shows(m.hintOf(failed, "exit status 203"), "journalctl", "No such file or directory")
 }
 
