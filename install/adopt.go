@@ -155,6 +155,10 @@ func adoptFiles(f *found, c *change) error {
 	names := slices.DeleteFunc(f.current.lacks(c.next), func(name string) bool {
 		return c.folder.Leads(name, path.Join(DefaultRunDir, set.Name)) // our link to a key, from a store that is lost
 	})
+	names, err := withoutLostFiles(f, names)
+	if err != nil {
+		return err
+	}
 	switch files, err := c.folder.Found(names, keypair.MaxFile); {
 	case errors.Is(err, laid.ErrOccupied):
 		return fmt.Errorf("%s %w: %w", set.Folder, ErrNotAdoptable, err)

@@ -81,9 +81,9 @@ func (f *found) survey(ctx context.Context, items []Item) error {
 	return nil
 }
 
-// readLocked reads the store for a caller that holds the lock. It sets corrupt records aside.
+// readLocked reads the store for a caller that holds the lock. It moves damaged state aside.
 func (f *found) readLocked() error {
-	err := f.read(record.Recall)
+	err := f.run((*found).openStore, moveDamagedAside, (*found).readRepaired)
 	if err == nil && f.original == nil && f.current.exists() {
 		f.original, err = guessOriginal(f)
 	}
@@ -99,6 +99,28 @@ func (f *found) readLocked() error {
 	return err
 }
 
+// readRepaired reads the store, and repairs the symlinks that it has lost.
+func (f *found) readRepaired() error {
+	if err := f.read(record.Recall); err != nil {
+		return err
+	}
+	if err := restoreCurrent(f); err != nil {
+		return err
+	}
+	number, err := f.store.Current()
+	if err == nil && number != f.current.number {
+		f.current, err = f.load(number)
+	}
+	if err != nil || !f.current.ours {
+		return err
+	}
+	relinked, err := f.store.RelinkSealedKeys(number, f.site.Log)
+	if err == nil && relinked {
+		f.current, err = f.load(number)
+	}
+	return err
+}
+
 // readInstalled reads the store without changing it. Nothing installed is ErrNotInstalled.
 func (f *found) readInstalled() error {
 	err := f.read(peek)
@@ -108,17 +130,22 @@ func (f *found) readInstalled() error {
 	case err == nil && !f.current.exists():
 		return ErrNotInstalled
 	}
+	return explainDamage(err)
+}
+
+func (f *found) openStore() (err error) {
+	if f.store.Dir == nil {
+		f.store, err = generation.Open(f.site.Root, f.site.StateDir, f.site.Set.Name)
+		f.store.Folder = f.site.Set.realFolder()
+	}
 	return err
 }
 
 // read reads the current generation and the records. The number comes first: a reader without the
 // lock then sees the journal of a generation that is not proven.
 func (f *found) read(recall recaller) (err error) {
-	if f.store.Dir == nil {
-		if f.store, err = generation.Open(f.site.Root, f.site.StateDir, f.site.Set.Name); err != nil {
-			return err
-		}
-		f.store.Folder = f.site.Set.realFolder()
+	if err := f.openStore(); err != nil {
+		return err
 	}
 	number, err := f.store.Current()
 	if err != nil {

@@ -21,6 +21,9 @@ type recaller func(dir *beneath.Dir, name string, r record.Record, log *slog.Log
 // peek is the recaller that leaves a corrupt record in place, for the next installation to report.
 func peek(dir *beneath.Dir, name string, r record.Record, _ *slog.Logger) (there, bad bool, err error) {
 	cause := record.Read(dir, name, r)
+	if errors.Is(cause, record.ErrNewer) {
+		return false, false, cause
+	}
 	return cause == nil, beneath.IgnoreAbsent(cause) != nil, nil
 }
 

@@ -17,7 +17,15 @@ func recoverFolder(f *found) error {
 	if err := sweep(f); err != nil || f.journal == nil {
 		return err
 	}
-	return f.site.inFolder(func(folder *laid.Folder) error { return resetFolder(f, folder, f.current) })
+	return f.site.inFolder(func(folder *laid.Folder) error {
+		switch {
+		case !hasLostFiles(f, f.current):
+			return resetFolder(f, folder, f.current)
+		case f.current.number == f.journal.To:
+			return nil // its files were switched before it became current
+		}
+		return beneath.IgnoreAbsent(folder.Back())
+	})
 }
 
 // sweep removes what an interrupted adoption, migration or uninstallation left beside the set's path.

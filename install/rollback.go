@@ -58,6 +58,9 @@ func judgeProven(ctx context.Context, f *found, c *change) (snapshot, error) {
 		}
 	}
 	proven, err := judgeStored(ctx, f, f.proven.number, members, now)
+	if err == nil && len(members) == 0 && hasLostFiles(f, proven) {
+		err = fmt.Errorf("generation %d: %w", proven.number, ErrDamaged)
+	}
 	if err != nil {
 		err = fmt.Errorf("%w: %w", ErrNothingBetter, err)
 	}
@@ -74,7 +77,12 @@ func switchBack(f *found, c *change, to snapshot, j *record.Journal) error {
 	if now, err := f.store.Current(); failed != nil && (err != nil || now != to.number) {
 		return failed // if only the fsync has failed, the files have to follow
 	}
-	fillErr := fillFolder(f, c.folder, to, c.next)
+	var fillErr error
+	if hasLostFiles(f, to) { // the backups are the files that services had
+		fillErr = c.folder.Back()
+	} else {
+		fillErr = fillFolder(f, c.folder, to, c.next)
+	}
 	if err := errors.Join(failed, fillErr); err != nil {
 		return err
 	}

@@ -194,7 +194,7 @@ func (i *Installer) Sets() (sets []Set, err error) {
 		case err == nil && original.At != "":
 			sets = append(sets, Set{Name: name, Folder: original.At})
 		case err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) && !errors.Is(err, syscall.ELOOP):
-			return nil, err
+			return nil, fmt.Errorf("%s/%s/%s: %w", state.Path(), name, record.FoundName, err)
 		}
 	}
 	return sets, err

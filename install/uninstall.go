@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"syscall"
 
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/generation"
@@ -46,6 +47,9 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 	idle := func(f *found) error { return checkIdle(ctx, f.site, items) }
 	err = i.locked(idle, (*found).readLocked, (*found).openParent, checkRestorable, func(f *found) error {
 		u = &Uninstalled{Folder: "nothing"}
+		if err := u.skipLostOriginal(f); err != nil {
+			return err
+		}
 		f.findPrograms(ctx, knownMembers(f, items))
 		if f.parent != nil { // settings first: what the original ones name exists in our folder too
 			if err := f.run(restoreSettings, sweep, u.restorePath); err != nil {
@@ -301,7 +305,9 @@ func emptyStore(s generation.Store) error {
 	errs = append(errs, s.RemoveRun())
 	for _, name := range []string{record.JournalName, reactivatedName, doubtsName, generation.AccessName, record.FoundName} {
 		errs = append(errs, s.Dir.Remove(name+".new"))
-		errs = append(errs, s.Dir.Remove(name+".bad"))
+		if err := s.Dir.Remove(name + ".bad"); !errors.Is(err, syscall.EISDIR) { // a directory is not ours
+			errs = append(errs, err)
+		}
 		if name != record.FoundName {
 			errs = append(errs, s.Dir.Remove(name))
 		}
@@ -326,7 +332,7 @@ func (u *Uninstalled) removeState(f *found) error {
 		return err
 	}
 	if slices.Contains(names, s.Set.Name) {
-		u.warn("%s/%s was not removed: it contains files that are not from omen-agent", s.StateDir, s.Set.Name)
+		u.warn("%s/%s was not removed: it contains files that are not from omen-agent, or damaged state that was moved aside", s.StateDir, s.Set.Name)
 	}
 	if slices.ContainsFunc(names, func(name string) bool { return name != lockName && name != "state" }) {
 		return state.Sync()

@@ -20,6 +20,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
@@ -115,13 +116,16 @@ func (s Store) Has(number int) (bool, error) {
 // Current returns the number that the link names, none without a link.
 func (s Store) Current() (int, error) {
 	target, err := s.Dir.ReadLink(CurrentName)
+	if errors.Is(err, syscall.EINVAL) {
+		return record.None, fmt.Errorf("%w: %s/%s is not a symlink", ErrDamaged, s.Dir.Path(), CurrentName)
+	}
 	if err != nil {
 		return record.None, beneath.IgnoreAbsent(err)
 	}
 	if number, is := accepted.number(target); is {
 		return number, nil
 	}
-	return record.None, fmt.Errorf("%s/%s points to %q, which is no generation", s.Dir.Path(), CurrentName, target)
+	return record.None, fmt.Errorf("%w: %s/%s points to %q, which is not a generation", ErrDamaged, s.Dir.Path(), CurrentName, target)
 }
 
 // Next returns a number above every generation there is.

@@ -14,6 +14,7 @@ package record
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,6 +27,7 @@ import (
 	"syscall"
 
 	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/remedy"
 )
 
 // None is the number of no generation.
@@ -94,7 +96,26 @@ func Read(dir *beneath.Dir, name string, r Record) error {
 	if f.UID != os.Geteuid() || f.Mode&0o022 != 0 {
 		return fmt.Errorf("%s/%s can be written by others", dir.Path(), name)
 	}
-	return Decode(f.Content, r)
+	err = Decode(f.Content, r)
+	if err != nil && name == FoundName && versionOf(f.Content) > FoundVersion {
+		return remedy.Errorf("upgrade omen-agent again", "%s/%s: %w", dir.Path(), name, ErrNewer)
+	}
+	return err
+}
+
+// ErrNewer means that the record of the original files has a later format. Unlike a corrupt record it
+// stays in place, because only that record says how to restore them.
+var ErrNewer = errors.New("written by a newer omen-agent")
+
+// versionOf returns the version of a record of any format, or 0.
+func versionOf(text []byte) int {
+	var header struct {
+		Version int `json:"version"`
+	}
+	if err := json.Unmarshal(text, &header); err != nil {
+		return 0
+	}
+	return header.Version
 }
 
 // Decode reads one record and nothing behind it, without a field that it does not have.
@@ -111,20 +132,18 @@ func Decode(text []byte, r Record) error {
 }
 
 // Recall reads a record and reports whether it is there. A corrupt one is renamed to NAME.bad
-// and logged: it must not stop a renewal. An error is the disk's.
+// and logged: it must not stop a renewal. An error is the disk's, or ErrNewer.
 func Recall(dir *beneath.Dir, name string, r Record, log *slog.Logger) (there, bad bool, err error) {
 	cause := Read(dir, name, r)
 	if cause == nil || errors.Is(cause, fs.ErrNotExist) {
 		return cause == nil, false, nil
 	}
-	if Unreadable(cause) {
+	if Unreadable(cause) || errors.Is(cause, ErrNewer) {
 		return false, false, cause
 	}
-	aside := dir.Remove(name + ".bad")
-	if aside == nil {
-		aside = dir.Rename(name, name+".bad")
-	}
-	log.Warn("corrupt state file moved", "path", dir.Path()+"/"+name+".bad", "cause", cause, "error", aside)
+	_ = dir.Remove(name + ".bad") // if it stays, MoveAside picks another name
+	moved, moveErr := dir.MoveAside(name, dir, name)
+	log.Warn("corrupt state file moved", "path", cmp.Or(moved, dir.Path()+"/"+name), "cause", cause, "error", moveErr)
 	return false, true, nil
 }
 

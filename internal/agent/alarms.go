@@ -61,6 +61,9 @@ func (s *State) raiseAlarms() {
 	if s.memory != nil && s.memory.unreadable != nil {
 		s.raise(AlarmRenewal, alarm.Warning, "", "cannot read the saved status, so failures may be missing here: "+s.memory.unreadable.Error())
 	}
+	for _, one := range s.Sets {
+		s.raiseForDamage(one)
+	}
 	for _, c := range s.Certificates {
 		s.raiseFor(c)
 	}

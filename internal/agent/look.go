@@ -24,6 +24,7 @@ func (a *Agent) Look(ctx context.Context) (*State, error) {
 	if err := a.readTrust(); err != nil {
 		a.log.Warn("cannot compare the CAs", "error", err)
 	}
+	a.moveDamagedAside()
 	a.tendSecrets(ctx)
 	s := a.repair(ctx)
 	a.askServices(ctx, s)

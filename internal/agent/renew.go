@@ -85,6 +85,7 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 			return nil, flagError(fmt.Errorf("no certificate %q", reason.Certificate))
 		}
 	}
+	a.moveDamagedAside()
 	r := a.newRenewal(reasons...)
 	r.renews = true
 	outcome, err := r.run(ctx)

@@ -129,7 +129,7 @@ func (s SetState) unreadable() error {
 func (s *State) addSet(one SetState) {
 	s.uses(one.Name, one.Generation, len(s.Sets) == 0)
 	s.Sets = append(s.Sets, one)
-	if s.Err == nil {
+	if s.Err == nil && !errors.Is(one.Err, install.ErrDamaged) { // damage is an alarm
 		s.Err = one.unreadable()
 	}
 	s.Unproven, s.Damage = s.Unproven || one.Unproven, append(s.Damage, one.Damage...)

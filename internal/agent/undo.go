@@ -49,6 +49,7 @@ func (a *Agent) Rollback(ctx context.Context, certificate string) (*Returned, er
 // Uninstall restores the host as it was before the first installation, also for sets of earlier
 // configurations. It returns what it did even with an error.
 func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
+	a.moveDamagedAside()
 	orphans, unread := a.orphans()
 	all := &install.Uninstalled{}
 	folders, kept := a.uninstallStore(ctx, all)
@@ -69,6 +70,9 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		}
 		return err
 	})
+	if unread != nil { // a corrupt record of a configured set has gone with that set
+		unread = a.checkNoOrphans()
+	}
 	// Secrets, trusted roots and certificates are removed independently of each other.
 	secretsErr := a.removeSecrets()
 	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 && errors.Is(err, install.ErrNotInstalled) {
@@ -93,6 +97,15 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		all.Folder = strings.Join(folders, ", ")
 	}
 	return all, at(StepInstall, "", err)
+}
+
+// checkNoOrphans returns an error if a set of an earlier configuration is, or may be, installed.
+func (a *Agent) checkNoOrphans() error {
+	orphans, err := a.orphans()
+	if err == nil && len(orphans) > 0 {
+		return remedy.Errorf("run the command again", "set %s is still installed", orphans[0].name)
+	}
+	return err
 }
 
 // uninstallStore removes our roots from the system's trust store, and returns a line for each.

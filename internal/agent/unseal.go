@@ -16,6 +16,7 @@ import (
 // Unseal puts the sealed keys where their services read them, as after a reboot. It needs no
 // network. It returns the names of the certificates.
 func (a *Agent) Unseal(ctx context.Context) (names []string, err error) {
+	a.moveDamagedAside()
 	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 {
 		return nil, nil
 	}

@@ -1,0 +1,155 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package generation
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+
+	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/fileset"
+	"funlab.casa/omen/install/keypair"
+)
+
+// ErrDamaged means that an entry of the state directory is not what omen-agent has put there. It is
+// never the result of an I/O error.
+var ErrDamaged = errors.New("damaged state")
+
+// MoveDamagedAside moves the entries aside that would block every installation: a current that is
+// not a symlink to a generation, a generation that is not a directory, and a directory in the place
+// of a file. records are the names of the files next to the generations. The caller holds the lock.
+func (s Store) MoveDamagedAside(log *slog.Logger, records ...string) error {
+	names, err := s.Dir.Names()
+	if err != nil {
+		return err
+	}
+	aside := beneath.Aside{Into: s.Dir, Log: log}
+	for _, name := range names {
+		_, isAccepted := accepted.number(name)
+		_, isRefused := refused.number(name)
+		switch {
+		case name == CurrentName:
+			err = s.moveCurrentAside(aside)
+		case isAccepted || isRefused:
+			err = s.moveGenerationAside(aside, name)
+		case name == waitingLink || slices.Contains(records, name):
+			err = aside.MoveIf(s.Dir, name, beneath.Folder)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s Store) moveCurrentAside(aside beneath.Aside) error {
+	if _, err := s.Current(); !errors.Is(err, ErrDamaged) {
+		return err
+	}
+	info, err := s.Dir.Stat(CurrentName)
+	if err == nil && info.Kind == beneath.Folder {
+		err = s.removeUnsealedCopies(CurrentName)
+	}
+	if err != nil {
+		return err
+	}
+	return aside.Move(s.Dir, CurrentName)
+}
+
+// removeUnsealedCopies removes the plaintext of sealed keys from a copy of a generation. A backup
+// that follows symlinks copies it from the tmpfs to the disk, where it must not stay.
+func (s Store) removeUnsealedCopies(name string) error {
+	dir, err := s.Dir.Sub(name)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	files, err := readEach(dir, func(name string) (beneath.File, error) {
+		file, err := dir.Read(name, keypair.MaxFile)
+		if unusable(err) {
+			return beneath.File{Name: name}, nil
+		}
+		return file, err
+	})
+	for _, file := range files {
+		if err == nil && len(file.Content) > 0 && fileset.IsSealed(files, file.Name) {
+			err = dir.Remove(file.Name)
+		}
+	}
+	return err
+}
+
+// moveGenerationAside moves a generation aside if it is not a directory, or else its subdirectories.
+func (s Store) moveGenerationAside(aside beneath.Aside, name string) error {
+	info, err := s.Dir.Stat(name)
+	if err != nil {
+		return err
+	}
+	if info.Kind != beneath.Folder {
+		return aside.Move(s.Dir, name)
+	}
+	dir, err := s.Dir.Sub(name)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	entries, err := dir.Names()
+	aside.Prefix = name + "-"
+	for _, entry := range entries {
+		if err == nil {
+			err = aside.MoveIf(dir, entry, beneath.Folder)
+		}
+	}
+	return err
+}
+
+// RelinkSealedKeys restores the symlinks from a generation to its keys on the tmpfs, where regular
+// files have replaced them, and reports whether it has. It does so only if all other files are intact.
+func (s Store) RelinkSealedKeys(number int, log *slog.Logger) (relinked bool, err error) {
+	manifest, damage, err := s.Inspect(number)
+	if err != nil || manifest == nil {
+		return false, err
+	}
+	isUnsealedKey := func(d Damage) bool { return d.Lost() && manifest.Entry(d.File).Sealed }
+	if slices.ContainsFunc(damage, func(d Damage) bool { return d.Lost() && !isUnsealedKey(d) }) {
+		return false, nil // the generation needs a renewal anyway
+	}
+	for _, d := range damage {
+		if !isUnsealedKey(d) {
+			continue
+		}
+		if err := s.relink(number, d.File); err != nil {
+			return relinked, err
+		}
+		relinked = true
+		log.Warn("restored the symlink to a sealed key", "path", s.Dir.Path()+"/"+NameOf(number)+"/"+d.File)
+	}
+	return relinked, nil
+}
+
+func (s Store) relink(number int, name string) error {
+	dir, err := s.Dir.Sub(NameOf(number))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := dir.Remove(name); err != nil {
+		return err
+	}
+	if err := dir.Symlink(s.PlainPath(number, name), name); err != nil {
+		return err
+	}
+	return dir.Sync()
+}
+
+// MakeEmpty creates an empty directory for a generation whose files are lost. Inspect then reports
+// the generation as damaged, so that it is neither carried over nor rolled back to.
+func (s Store) MakeEmpty(number int) error {
+	dir, err := s.Dir.Make(NameOf(number), wayMode, 0, 0)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return s.Dir.Sync()
+}
