@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -275,7 +276,7 @@ func (h *host) stopAll() {
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		h.must(err)
-		if pid, err := strconv.Atoi(string(text[:len(text)-1])); err == nil && pid > 1 {
+		if pid, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && pid > 1 {
 			// It may have ended by itself.
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
