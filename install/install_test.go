@@ -260,16 +260,6 @@ func TestStateThatIsNotOurs(t *testing.T) {
 			h.mkdir("var/lib/omen-agent")
 			h.must(os.Symlink("../../../tmp", h.path("var/lib/omen-agent/keylime")))
 		},
-		"current to elsewhere": func(h *host) {
-			h.mkdir("var/lib/omen-agent/keylime")
-			h.must(os.Symlink("../../../../etc", h.path("var/lib/omen-agent/keylime/current")))
-		},
-		"set is a link": func(h *host) {
-			h.mkdir("var/lib/omen-agent/keylime")
-			h.mkdir("tmp")
-			h.must(os.Symlink("/tmp", h.path("var/lib/omen-agent/keylime/gen-000003")))
-			h.must(os.Symlink("gen-000003", h.path("var/lib/omen-agent/keylime/current")))
-		},
 		"conf.d is a link": func(h *host) {
 			h.mkdir("tmp")
 			h.must(os.Symlink("../../tmp", h.path("etc/keylime/verifier.conf.d")))

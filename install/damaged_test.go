@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package install
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/install/record"
+)
+
+func TestSymlinksOutOfTheStoreAreMovedAsideNotFollowed(t *testing.T) {
+	for name, target := range map[string]string{"current": "../../../../outside", "gen-000001": "/outside"} {
+		h := newHost(t)
+		h.must(h.renew(h.web()))
+		h.write("outside/file", "kept", 0o644)
+		before := h.snapshot("outside")
+		h.must(os.RemoveAll(h.path(webStore + name)))
+		h.must(os.Symlink(target, h.path(webStore+name)))
+		if _, err := h.installer.State(nil); !errors.Is(err, ErrDamaged) {
+			t.Errorf("%s: got %v, want ErrDamaged", name, err)
+		}
+		h.must(h.renew(h.web()))
+		if moved, err := os.Readlink(h.path(webStore + name + ".bad")); moved != target {
+			t.Errorf("%s was not moved aside: %v", name, err)
+		}
+		if diff := cmp.Diff(before, h.snapshot("outside")); diff != "" {
+			t.Errorf("%s was followed:\n%s", name, diff)
+		}
+	}
+}
+
+func TestRollbackNeverInstallsDamagedGeneration(t *testing.T) {
+	for _, lost := range []string{"gen-000001", "gen-000001/web.key"} {
+		h := newHost(t)
+		h.must(h.renew(h.web()))
+		h.must(os.RemoveAll(h.path(webStore + lost)))
+		item := h.web()
+		change, err := h.installer.Install(t.Context(), []Item{item})
+		h.must(err)
+		if err := change.RollBack(t.Context()); !errors.Is(err, ErrNothingBetter) {
+			t.Errorf("%s: got %v, want ErrNothingBetter", lost, err)
+		}
+		h.must(change.Close())
+		if h.read("etc/web/omen/web.key") != string(item.Key) {
+			t.Errorf("%s: the new key is gone", lost)
+		}
+	}
+}
+
+func TestRestoredCopiesOfSealedKeysLeaveTheDisk(t *testing.T) {
+	h := newHost(t)
+	h.installer.Open = unseal
+	item := seal(h.web())
+	h.must(h.renew(item))
+	for _, name := range []string{"current", "gen-000001/web.key"} {
+		h.must(os.Remove(h.path(webStore + name)))
+	}
+	h.write(webStore+"gen-000001/web.key", string(item.Key), 0o600)
+	h.must(os.CopyFS(h.path(webStore+"current"), os.DirFS(h.path(webStore+"gen-000001"))))
+	h.reboot()
+	if names, err := h.installer.Unseal(t.Context(), unseal); err != nil || len(names) != 1 {
+		t.Errorf("unsealed %v: %v", names, err)
+	}
+	for name, text := range h.snapshot(webStore) {
+		if strings.Contains(text, "PRIVATE KEY") {
+			t.Errorf("%s has the plaintext key", name)
+		}
+	}
+}
+
+func TestNewerOrUnreadableStateIsNotMovedAside(t *testing.T) {
+	if !cell.Enter(t) {
+		return
+	}
+	h := newHost(t)
+	h.must(h.renew(h.web()))
+	before := h.snapshot(webStore)
+	restore := cell.FailReads(t, h.path(webStore+record.FoundName))
+	wantEIO(t, "renewal", h.renew(h.web()))
+	restore()
+	if diff := cmp.Diff(before, h.snapshot(webStore)); diff != "" {
+		t.Errorf("after an I/O error:\n%s", diff)
+	}
+
+	h.write(webStore+record.FoundName, `{"version":2,"added":true}`, 0o600)
+	before = h.snapshot(webStore)
+	if err := h.renew(h.web()); !errors.Is(err, record.ErrNewer) {
+		t.Errorf("got %v, want ErrNewer", err)
+	}
+	if diff := cmp.Diff(before, h.snapshot(webStore)); diff != "" {
+		t.Errorf("with a newer record:\n%s", diff)
+	}
+}
