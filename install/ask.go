@@ -20,13 +20,14 @@ import (
 
 // Answers is what the services of a set say.
 type Answers struct {
-	Served []Finding // one for each service that was asked
-	Stale  []string  // certificates whose service has run since before they were installed
+	Served     []Finding // one for each service that was asked, and is not in doubt
+	Unverified []Finding // of services in doubt whose port is not closed
+	Stale      []string  // certificates whose service has run since before they were installed
 }
 
 // Ask asks all services at once, with one handshake each: unlike Verify it is cheap enough for every
-// few minutes. It takes no lock. It clears the doubts that the answers settle, and leaves out the
-// services that are still in doubt. Nothing installed gives no answers.
+// few minutes. It takes no lock. It clears the doubts that the answers settle. Nothing installed gives
+// no answers.
 func (i *Installer) Ask(ctx context.Context, items []Item) (a Answers, err error) {
 	f := newFound(i.quiet())
 	defer f.close()
@@ -35,12 +36,7 @@ func (i *Installer) Ask(ctx context.Context, items []Item) (a Answers, err error
 	} else if err != nil {
 		return a, err
 	}
-	findings := make([]*Finding, len(f.programs))
-	var group sync.WaitGroup
-	for at, p := range f.programs {
-		group.Go(func() { findings[at] = askOnce(ctx, f.current, p) })
-	}
-	group.Wait()
+	findings := askAll(ctx, f)
 	doubts, err := readDoubts(f)
 	if err != nil {
 		return a, err
@@ -51,12 +47,47 @@ func (i *Installer) Ask(ctx context.Context, items []Item) (a Answers, err error
 			doubts = slices.DeleteFunc(doubts, func(d Doubt) bool { return d.Certificate == p.certificate })
 			err = writeDoubts(f, doubts)
 		}
-		if finding != nil && !inDoubt(doubts, p.certificate) {
+		switch {
+		case finding == nil:
+		case !inDoubt(doubts, p.certificate):
 			a.Served = append(a.Served, *finding)
+		case !finding.PortClosed():
+			a.Unverified = append(a.Unverified, *finding)
 		}
 	}
 	a.Stale = staleCertificates(ctx, f, i.site().Log)
 	return a, err
+}
+
+// CheckPorts makes one handshake with each service that has a port, whatever the state of its unit.
+// It changes nothing and takes no lock.
+func (i *Installer) CheckPorts(ctx context.Context, items []Item) (findings []Finding, err error) {
+	f := newFound(i.quiet())
+	defer f.close()
+	if err := examine(ctx, f, items); err != nil {
+		return nil, err
+	}
+	for _, finding := range askAll(ctx, f) {
+		if finding != nil {
+			findings = append(findings, *finding)
+		}
+	}
+	return findings, nil
+}
+
+// PortClosed reports whether nothing listens at the port. After any other error, something may be
+// serving a wrong certificate there.
+func (f Finding) PortClosed() bool { return errors.Is(f.Err, syscall.ECONNREFUSED) }
+
+// askAll calls askOnce for all services concurrently. The results are in the order of f.programs.
+func askAll(ctx context.Context, f *found) []*Finding {
+	findings := make([]*Finding, len(f.programs))
+	var group sync.WaitGroup
+	for at, p := range f.programs {
+		group.Go(func() { findings[at] = askOnce(ctx, f.current, p) })
+	}
+	group.Wait()
+	return findings
 }
 
 // quiet returns this installer without its log.

@@ -243,7 +243,7 @@ func (c *change) restartAll(ctx context.Context, f *found) error {
 			return explainOwner(f, err)
 		}
 		if doubt != nil {
-			c.doubts = append(c.doubts, reportDoubt(f, *doubt))
+			c.doubts = append(c.doubts, reportDoubt(f, checkOutdated(ctx, f, c, p, *doubt)))
 		}
 	}
 	if m := f.general; m != nil && m.item.Advice != "" && m.item.Service.Probe == "" && c.next.ours && !f.current.issued(m.item.Name) {

@@ -38,12 +38,13 @@ type Certificate struct {
 	NotGiven   bool      `json:"-"` // the sealed key is not unsealed
 }
 
-// A Doubt is a certificate that is installed, but was not seen served. It is no failure: the
+// A Doubt is a certificate that is installed, but was not seen served. It causes no rollback: the
 // service runs as before.
 type Doubt struct {
 	Certificate string `json:"certificate"`
 	Reason      string `json:"reason"`
 	Remedy      string `json:"remedy,omitempty"`
+	Outdated    bool   `json:"-"` // the port presents a previous certificate of this host; only set in a Delivery
 }
 
 // Damage is one file that is not as Install left it.

@@ -110,7 +110,7 @@ type statusCommand struct{}
 
 // Run shows the state of this host.
 func (*statusCommand) Run(j *job, a *agent.Agent) error {
-	status, err := a.Status()
+	status, err := a.Health(j.ctx)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,10 @@ func (r *renewCommand) Run(j *job, a *agent.Agent) (err error) {
 	if warning := doctor.Unattended(j.ctx, a.Search()); warning != nil {
 		j.log.Warn(warning.Reason)
 	}
-	return show(j, outcome, outcomeText)
+	if err := show(j, outcome, outcomeText); err != nil {
+		return err
+	}
+	return outcome.Outdated()
 }
 
 // locateUnit adds to an error about a missing unit which line names it. That is added as text, so

@@ -75,7 +75,10 @@ func (a *Agent) askServices(ctx context.Context, s *State) {
 			s.raise(AlarmServed, alarm.Warning, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", one.Name, err))
 		}
 		s.mark(answers.Stale, func(c *Certificate) { c.stale = true })
-		for _, f := range answers.Served {
+		for _, f := range answers.Served { // only these: a renewal cannot help a service that the last one left in doubt
+			s.mark([]string{f.Certificate}, func(c *Certificate) { c.stranger = errors.As(f.Err, new(*probe.WrongLeafError)) })
+		}
+		for _, f := range slices.Concat(answers.Served, answers.Unverified) {
 			if put(&s.Served, f.Certificate, f.Err == nil); f.Err != nil {
 				put(&a.history.unserved, f.Certificate, cmp.Or(before[f.Certificate], s.Time))
 				s.notServed(f, a.history.unserved[f.Certificate])
@@ -84,10 +87,8 @@ func (a *Agent) askServices(ctx context.Context, s *State) {
 	}
 }
 
-// notServed raises an alarm once a service has had its time. One that presents another certificate
-// needs a restart; one that does not run may have been stopped on purpose.
+// notServed raises an alarm once a service has had its time.
 func (s *State) notServed(f install.Finding, since time.Time) {
-	s.mark([]string{f.Certificate}, func(c *Certificate) { c.stranger = errors.As(f.Err, new(*probe.WrongLeafError)) })
 	if s.Time.Sub(since) < settleTime {
 		s.Soon = true
 	} else {

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"testing"
+	"time"
+)
+
+func hasAlarm(s *Status, kind AlarmKind) bool {
+	return slices.ContainsFunc(s.Alarms, func(a Alarm) bool { return a.Kind == kind })
+}
+
+func TestUnverifiedCertificateRaisesAlarmUnlessPortIsClosed(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewUnstartedServer(http.NotFoundHandler())
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	defer server.Close()
+	a, _ := several(t)
+	a.certificate("web").Service.Probe = server.Listener.Addr().String()
+	a.mustDeploy(t)
+	for _, open := range []bool{true, false} {
+		if !open {
+			server.Close()
+		}
+		status, err := a.Health(t.Context())
+		if err != nil || len(status.Doubts) != 1 || hasAlarm(status, AlarmServed) != open {
+			t.Errorf("port open %v: status has alarms %v, doubts %v, error %v", open, status.Alarms, status.Doubts, err)
+		}
+		a.now = time.Now
+		look(t, a)
+		a.now = in(settleTime + time.Second)
+		s := wantDue(t, a, "") // a renewal would not help
+		if hasAlarm(s.Status, AlarmServed) != open {
+			t.Errorf("port open %v: the daemon has alarms %v", open, s.Alarms)
+		}
+	}
+}
