@@ -167,6 +167,9 @@ func (c *change) store(f *found) error {
 
 // stage writes the new files beside those that services read.
 func (c *change) stage(f *found) error {
+	if slices.ContainsFunc(f.programs, func(p *program) bool { return p.action == ActNone && p.address != "" }) {
+		c.folder.CopyBackups() // the probe waits for a program that watches its files
+	}
 	return c.folder.Stage(f.layout(c.next), c.next.lacks(f.current))
 }
 

@@ -51,7 +51,14 @@ type File struct {
 }
 
 // Folder is the open folder. Close it after use.
-type Folder struct{ dir *beneath.Dir }
+type Folder struct {
+	dir         *beneath.Dir
+	copyBackups bool
+}
+
+// CopyBackups makes Stage copy the files that it backs up. A hard link keeps the replaced file alive,
+// so a program that watches that file gets no IN_DELETE_SELF until Clear.
+func (f *Folder) CopyBackups() { f.copyBackups = true }
 
 // Open opens the folder at a path inside root; one that is not there is fs.ErrNotExist.
 func Open(root, name string) (*Folder, error) {
@@ -59,7 +66,7 @@ func Open(root, name string) (*Folder, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Folder{dir}, nil
+	return &Folder{dir: dir}, nil
 }
 
 // wayMode is that of folders that are made: everybody may pass and list them.
@@ -275,7 +282,7 @@ func (f *Folder) stage(files []File, gone []string) error {
 	defer next.Close()
 	names := slices.Clone(gone)
 	for _, file := range files {
-		if err := f.write(next, file); err != nil {
+		if err := f.writeAs(next, waits+file.Name, file); err != nil {
 			return explainOwners(f.dir.Path(), err)
 		}
 		names = append(names, file.Name)
@@ -291,8 +298,8 @@ func (f *Folder) stage(files []File, gone []string) error {
 	return f.dir.Sync()
 }
 
-func (f *Folder) write(next *beneath.Dir, file File) error {
-	name := waits + file.Name
+// writeAs writes a file into the staging directory under another name.
+func (f *Folder) writeAs(next *beneath.Dir, name string, file File) error {
 	if file.Link != "" {
 		return next.Symlink(file.Link, name)
 	}
@@ -313,6 +320,11 @@ func (f *Folder) keep(next *beneath.Dir, name string) error {
 	if err := f.dir.Changeable(name); err != nil {
 		return err
 	}
+	if f.copyBackups {
+		if copied, err := f.copyBackup(next, name); copied || err != nil {
+			return err
+		}
+	}
 	err := f.dir.LinkInto(name, next, kept+name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -330,6 +342,23 @@ func (f *Folder) keep(next *beneath.Dir, name string) error {
 	backup := found[0]
 	backup.Name = kept + name
 	return next.Create(backup)
+}
+
+// copyBackup backs up a regular file as a copy with the same owner, mode, ACL and SELinux label. It
+// reports false for anything else. The copy gets its name only when it is complete.
+func (f *Folder) copyBackup(next *beneath.Dir, name string) (copied bool, err error) {
+	found, err := f.Found([]string{name}, maxCopy)
+	if errors.Is(err, ErrOccupied) {
+		return false, nil
+	}
+	if err != nil || len(found) == 0 {
+		return false, err
+	}
+	const partial = "copy"
+	if err := f.writeAs(next, partial, File{File: found[0]}); err != nil {
+		return false, err
+	}
+	return true, next.Rename(partial, kept+name)
 }
 
 // maxCopy bounds what is copied for want of a second name, in bytes.
