@@ -5,6 +5,7 @@ package install
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path"
 	"slices"
 	"syscall"
@@ -24,8 +25,12 @@ var ErrDamaged = generation.ErrDamaged
 
 // explainDamage turns the error of a reader into ErrDamaged if a path is not a directory, and adds
 // the remedy.
-func explainDamage(err error) error {
+func (s site) explainDamage(err error) error {
 	if errors.Is(err, syscall.ENOTDIR) {
+		store := path.Join(s.Root, s.StateDir, s.Set.Name)
+		if info, statErr := os.Lstat(store); statErr == nil && info.Mode()&os.ModeSymlink != 0 {
+			return remedy.Errorf("replace the symlink "+store+" with the directory that it points to", "%w", err)
+		}
 		err = fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	if errors.Is(err, ErrDamaged) {

@@ -130,7 +130,7 @@ func (f *found) readInstalled() error {
 	case err == nil && !f.current.exists():
 		return ErrNotInstalled
 	}
-	return explainDamage(err)
+	return f.site.explainDamage(err)
 }
 
 func (f *found) openStore() (err error) {

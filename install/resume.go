@@ -71,6 +71,10 @@ func resume(ctx context.Context, f *found, items []Item, tell func(Stage)) (*Del
 		return nil, err
 	}
 	rolledBack := j.From == f.current.number
+	if !rolledBack && !f.current.exists() || hasLostFiles(f, f.current) {
+		j.Reload = nil // nothing is left to verify: the installation counts as interrupted, and a renewal follows
+		return nil, writeJournal(f, j)
+	}
 	switch c, err := reopen(f); {
 	case err != nil:
 		return nil, err

@@ -128,7 +128,8 @@ func TestUnreadableSet(t *testing.T) {
 		if err := os.RemoveAll(filepath.Join(root, folder)); err != nil {
 			t.Fatal(err)
 		}
-		place(t, filepath.Join(root, folder), "not a folder")
+		place(t, filepath.Join(root, folder+".moved"), "not a folder")
+		succeeds(t, os.Symlink(filepath.Base(folder)+".moved", filepath.Join(root, folder))) // a file would be moved aside
 		if err := a.deployed(t); err == nil {
 			t.Fatalf("%s: web is installed", folder)
 		}
