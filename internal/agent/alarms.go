@@ -126,7 +126,11 @@ func (s *State) raiseFor(c Certificate) {
 	}
 	// A root has no key. It reaches the level info years before its end.
 	if level := alarm.Near(c.NotBefore, c.NotAfter, s.Time); level > alarm.Info || c.Key.Configured != "" {
-		s.raise(AlarmExpiry, level, c.Name, c.Left(s.Time))
+		reason := c.Left(s.Time)
+		if s.Failure != nil && level > alarm.Info {
+			reason += "; the last renewal failed: " + s.Failure.Message
+		}
+		s.raise(AlarmExpiry, level, c.Name, reason)
 	}
 	if c.Key.NotGiven {
 		s.raise(AlarmKey, alarm.Warning, c.Name, "its key has not been unsealed since the boot")

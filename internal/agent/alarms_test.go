@@ -27,6 +27,9 @@ func TestAlarms(t *testing.T) {
 		{"near its end", func(s *Status) { s.end(now.Add(4 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
 		{"at its end", func(s *Status) { s.end(now.Add(90 * time.Second)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "1m30s of 24h00m left"}}},
 		{"expired", func(s *Status) { s.end(now.Add(-80 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 3d ago"}}},
+		{"near its end, with the cause", func(s *Status) { s.end(now.Add(4 * time.Hour)); s.Failure = &Failure{Message: "login: no route"} },
+			[]Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left; the last renewal failed: login: no route"},
+				{AlarmRenewal, alarm.Info, "", "the last renewal failed"}}},
 		{"a root, due", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.end(now.Add(7 * time.Hour)) }, nil},
 		{"a root, near its end", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.end(now.Add(4 * time.Hour)) },
 			[]Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
@@ -52,8 +55,8 @@ func TestAlarms(t *testing.T) {
 			ca := Authority{Name: "Old CA", NotBefore: now.AddDate(-9, 0, 0), NotAfter: now.AddDate(0, 0, 42)}
 			s.Authorities = map[string][]Authority{"verifier": {ca, ca, {NotBefore: now, NotAfter: now.AddDate(5, 0, 0)}}, "gone": {{Name: "Older CA"}}}
 		}, []Alarm{{AlarmAuthority, alarm.Warning, "", `the CA "Old CA" ends in 42d: replace it`}}},
-		{"the most urgent first", func(s *Status) { s.Unproven = true; s.Failure = &Failure{}; s.end(now) },
-			[]Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 0s ago"}, {AlarmUnproven, alarm.Warning, "", "an installation ended in the middle"},
+		{"the most urgent first", func(s *Status) { s.Unproven = true; s.Failure = &Failure{Message: "no"}; s.end(now) },
+			[]Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 0s ago; the last renewal failed: no"}, {AlarmUnproven, alarm.Warning, "", "an installation ended in the middle"},
 				{AlarmRenewal, alarm.Info, "", "the last renewal failed"}}},
 	} {
 		s := &Status{Certificates: []Certificate{{Certificate: install.Certificate{Name: "verifier", Serial: "01"}, Wanted: new(config.Certificate), Key: KeyStatus{Configured: issuer.ModeFile}}}}

@@ -138,10 +138,14 @@ func isNews(now, told agent.Alarm) bool {
 	return now.Level > told.Level || now.Kind == agent.AlarmQuarantine && now.Reason != told.Reason
 }
 
+// resolved is the reason of an all-clear. The alarm's own reason is no longer true.
+const resolved = "resolved"
+
 func ended(last agent.ToldAlarm) agent.ToldAlarm {
 	if last.Level != alarm.None {
 		last = agent.ToldAlarm{Alarm: last.Alarm}
 		last.Level = alarm.None
+		last.Reason = resolved
 	}
 	return last
 }

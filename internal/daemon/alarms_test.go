@@ -29,6 +29,9 @@ type pager struct {
 }
 
 func (p *pager) Tell(ctx context.Context, a agent.Alarm) (err error) {
+	if a.Level == alarm.None && a.Reason != "resolved" {
+		p.t.Errorf("the all-clear repeats the reason %q", a.Reason)
+	}
 	var hangs bool
 	p.change(func() {
 		p.runs = append(p.runs, strings.TrimSpace(fmt.Sprint(p.Elapsed(), " ", a.Level, " ", a.Kind, " ", a.Certificate)))
