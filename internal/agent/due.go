@@ -88,7 +88,7 @@ func due(w wanted, s *State, now time.Time) (next Plan) {
 			{causeStranger, c.stranger, latest(again(causeStranger), h.unserved[c.Name].Add(settleTime))},
 			{causeUnproven, c.unproven, now},
 			{causeServer, !h.renewBy.IsZero() && (!retry || h.leftOut[c.Name]), h.renewBy},
-			{causeTime, true, c.RenewAt},
+			{causeTime, true, s.regularRenewal(c)},
 		} {
 			if rule.applies {
 				next.consider(Reason{rule.cause, c.Name}, latest(rule.at, earliest))
@@ -96,6 +96,19 @@ func due(w wanted, s *State, now time.Time) (next Plan) {
 		}
 	}
 	return next.withOthers(s)
+}
+
+// regularRenewal returns when a certificate is due by its age. If this host's clock is far ahead, even
+// a new certificate looks due. It is then renewed once an hour, or when it is due by OpenBao's clock.
+func (s *State) regularRenewal(c Certificate) time.Time {
+	if !s.Clock.Wrong() || s.Clock.Offset > 0 {
+		return c.RenewAt
+	}
+	byServer := c.RenewAt.Add(-s.Clock.Offset)
+	if hourly := s.LastSuccess.Add(repeatAfter); hourly.Before(byServer) {
+		return latest(c.RenewAt, hourly)
+	}
+	return byServer
 }
 
 // consider keeps the reasons that are due first.

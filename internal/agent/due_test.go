@@ -22,6 +22,9 @@ func TestDue(t *testing.T) {
 	renewed := func(cause Cause) { put(&h.renewed, Reason{cause, "web"}, now.Add(-hour/4)) }
 	leftOut := func(name string) { put(&h.leftOut, name, true) }
 	role := func(names roleNames) { put(&w.names, "web", names) }
+	clockAhead := func(by time.Duration, lastSuccess time.Time) {
+		s.Clock, s.LastSuccess, web.RenewAt = &Clock{Offset: -by}, lastSuccess, now.Add(-hour)
+	}
 	type want struct {
 		in        time.Duration
 		web, mail Cause // the first cause of each; "" if it is not renewed
@@ -35,6 +38,10 @@ func TestDue(t *testing.T) {
 		"overdue":       {func() { web.RenewAt = now.Add(-hour) }, want{0, causeTime, causeTogether}},
 		"not installed": {func() { web.RenewAt, web.Leaf = time.Time{}, nil }, want{0, causeTime, causeTogether}},
 		"interrupted":   {func() { web.unproven = true }, want{0, causeUnproven, causeTogether}},
+
+		"clock ahead, just renewed": {func() { clockAhead(17*hour, now) }, want{hour, causeTime, causeTogether}},
+		"clock ahead, long ago":     {func() { clockAhead(17*hour, now.Add(-2*hour)) }, want{0, causeTime, causeTogether}},
+		"clock ahead, really due":   {func() { clockAhead(hour/2, now) }, want{0, causeTime, causeTogether}},
 
 		"the server asks":         {func() { h.renewBy = now.Add(hour) }, want{hour, causeServer, causeServer}},
 		"the server asks later":   {func() { h.renewBy = now.Add(20 * hour) }, regular},
