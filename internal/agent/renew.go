@@ -80,12 +80,17 @@ func (a *Agent) newRenewal(reasons ...Reason) *renewal {
 // No installed file changes before every reply has been judged. A set that cannot be installed, or
 // is not served, is rolled back. Every error is a [*StepError] or a *config.Error.
 func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
+	withTrust := slices.ContainsFunc(reasons, a.namesTrust)
+	reasons = slices.DeleteFunc(slices.Clone(reasons), a.namesTrust) // every renewal updates the trust store
 	for _, reason := range reasons {
 		if a.certificate(reason.Certificate) == nil {
 			return nil, flagError(fmt.Errorf("no certificate %q", reason.Certificate))
 		}
 	}
 	a.moveDamagedAside()
+	if withTrust && len(reasons) == 0 {
+		return a.renewTrust(ctx)
+	}
 	r := a.newRenewal(reasons...)
 	r.renews = true
 	outcome, err := r.run(ctx)
@@ -239,7 +244,7 @@ func (r *renewal) record(ctx context.Context, outcome *Outcome, err error) {
 	r.watch.begin(r.watch.step) // adds the time of the last step
 	a, now, current := r.agent, r.agent.now(), r.agent.currentBasis()
 	applied := r.updateHistory(current)
-	a.remember(func(m *memory) {
+	saveErr := a.update(func(m *memory) {
 		m.LastAttempt, m.Failure, m.Clock = now, a.failure(err), cmp.Or(a.clock(), m.Clock)
 		if outcome != nil { // also if some certificates had no names
 			m.add(outcome)
@@ -251,6 +256,7 @@ func (r *renewal) record(ctx context.Context, outcome *Outcome, err error) {
 		}
 		m.Applied = cmp.Or(applied, m.Applied)
 	})
+	a.keepUnsaved(now, a.failure(err), saveErr)
 	if err == nil {
 		a.history.renewBy = outcome.RenewBy
 	}

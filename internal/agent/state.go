@@ -94,6 +94,7 @@ func (a *Agent) State() *State {
 	if m.Reported.Refused != "" {
 		s.Remarks = append(s.Remarks, m.Reported.Refused)
 	}
+	a.addUnsaved(s)
 	s.raiseAlarms()
 	if a.config.Keylime.Quarantine {
 		a.raiseWatched(s)

@@ -50,6 +50,7 @@ func (a *Agent) Rollback(ctx context.Context, certificate string) (*Returned, er
 // configurations. It returns what it did even with an error.
 func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	a.moveDamagedAside()
+	a.removeUnsaved()
 	orphans, unread := a.orphans()
 	all := &install.Uninstalled{}
 	folders, kept := a.uninstallStore(ctx, all)
