@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package e2e_test
+
+import (
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/test/world"
+)
+
+// TestRenewalFailsWhilePortPresentsPreviousCertificate has a reload command that succeeds, but no
+// longer reaches the server.
+func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
+	t.Parallel()
+	ctx, l := shared(t)
+	h := serveWeb(t, l.add(ctx, t, "outdated", world.Tenant), "file", "")
+	h.wantLevel(t, "warning") // nothing is installed
+	renew(ctx, t, h.Host, 0)
+	h.wantLevel(t, "none")
+	previous := h.served(ctx, t)
+
+	h.renewUnnoticed(t)
+	h.wantLevel(t, "warning")
+	h.shell(t, `sed -i "s|>$2;|>/dev/null;|" "$1"`, world.AgentConfig, reloadRequest)
+	result := renew(ctx, t, h.Host, 8)
+	if !strings.Contains(result.Stderr, "still presents a previous certificate") {
+		t.Errorf("renew does not name the cause:\n%s", result.Stderr)
+	}
+	if h.installedLeaf(t).Equal(previous) {
+		t.Error("the new certificate is not installed")
+	}
+	h.wantLevel(t, "warning")
+
+	h.start(t)
+	h.wantLevel(t, "none")
+}
+
+// renewUnnoticed renews with a probe at a closed port, so that the server is not reloaded.
+func (h *damageHost) renewUnnoticed(t *testing.T) {
+	t.Helper()
+	h.shell(t, `sed 's/:8443/:8444/' "$1" >/run/closed-port.toml; omen-agent --config /run/closed-port.toml renew`, world.AgentConfig)
+}
+
+func (h *damageHost) wantLevel(t *testing.T, want string) {
+	t.Helper()
+	if status := h.status(t); status.Level != want {
+		t.Errorf("status is %+v, want level %s", status, want)
+	}
+}

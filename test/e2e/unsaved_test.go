@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package e2e_test
+
+import (
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/test/world"
+)
+
+func TestStatusShowsFailureThatCannotBeSaved(t *testing.T) {
+	t.Parallel()
+	ctx, l := shared(t)
+	h := serveWeb(t, l.add(ctx, t, "read-only", world.Tenant), "file", "")
+	renew(ctx, t, h.Host, 0)
+	h.shell(t, `mount --bind "$1" "$1" && mount -o remount,bind,ro "$1"`, stateDir)
+	renew(ctx, t, h.Host, 7)
+	if status := h.status(t); status.Level != "warning" || !strings.Contains(status.Alarms[0].Reason, "read-only file system") {
+		t.Errorf("status is %+v", status)
+	}
+	h.shell(t, `umount "$1"`, stateDir)
+	renew(ctx, t, h.Host, 0)
+	h.wantLevel(t, "none")
+}
