@@ -35,7 +35,7 @@ func exitEntries() []manual.Entry {
 	for code, text := range []string{
 		0: "Done.", exitOther: "Something else.", exitUsage: "Command line or configuration.", exitRefused: "Refused by the server.",
 		exitUnreachable: "The server cannot be reached.", exitTPM: "The TPM.", exitIssuing: "A certificate could not be issued, or was not as requested.",
-		exitInstall: "Installation.", exitProbe: "A service did not present the new certificate, which was rolled back; or verify found one that is not presented.",
+		exitInstall: "Installation.", exitProbe: "A service does not present the new or installed certificate. The message says whether it was rolled back.",
 		exitWaiting: "join --no-wait: an operator has not approved this host yet.",
 	} {
 		entries = append(entries, manual.Entry{Name: strconv.Itoa(code), Text: text})
