@@ -13,7 +13,10 @@ import (
 	"testing"
 )
 
-const stateDir = "/var/lib/omen-agent"
+const (
+	stateDir     = "/var/lib/omen-agent"
+	renewCommand = "omen-agent renew" // the remedy for all damage
+)
 
 // stateDamages are shell commands that damage the file, directory or symlink $1.
 var stateDamages = map[string]string{
@@ -65,8 +68,14 @@ func (h *damageHost) runRows(t *testing.T, rows []damageRow) {
 		name := strings.ReplaceAll(strings.TrimPrefix(row.path, "/var/lib/"), "/", ":") + "," + row.damage
 		t.Run(name+",renew", func(t *testing.T) {
 			h.applyDamage(t, row)
-			if status := h.status(t); status.Level == "none" {
+			status := h.status(t)
+			if status.Level == "none" {
 				h.wantHealthy(t, "status is OK")
+			}
+			for _, alarm := range status.Alarms {
+				if _, remedy, ok := strings.Cut(alarm.Reason, ": run "); ok && remedy != renewCommand {
+					t.Errorf("status recommends a command that this test does not run: %s", alarm.Reason)
+				}
 			}
 			h.wantRenewal(t)
 			h.wantRenewal(t) // this one prunes the generation that was current
@@ -133,7 +142,7 @@ func (h *damageHost) wantHealthy(t *testing.T, when string) {
 func (h *damageHost) wantRenewal(t *testing.T) {
 	t.Helper()
 	before := h.served(t.Context(), t)
-	renew(t.Context(), t, h.Host, 0)
+	h.shell(t, renewCommand)
 	after := h.served(t.Context(), t)
 	if after.Equal(before) || !after.Equal(h.installedLeaf(t)) {
 		t.Fatal("the port does not present the new certificate")
