@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/keypair"
@@ -49,7 +51,7 @@ func (s Store) moveCurrentAside(aside beneath.Aside) error {
 	}
 	info, err := s.Dir.Stat(CurrentName)
 	if err == nil && info.Kind == beneath.Folder {
-		err = s.removeUnsealedCopies(CurrentName)
+		err = s.cleanCopy(CurrentName)
 	}
 	if err != nil {
 		return err
@@ -57,27 +59,42 @@ func (s Store) moveCurrentAside(aside beneath.Aside) error {
 	return aside.Move(s.Dir, CurrentName)
 }
 
-// removeUnsealedCopies removes the plaintext of sealed keys from a copy of a generation. A backup
-// that follows symlinks copies it from the tmpfs to the disk, where it must not stay.
-func (s Store) removeUnsealedCopies(name string) error {
+// cleanCopy removes two things from the copy of a generation that a backup has made by following
+// symlinks. The plaintext of sealed keys must not stay on the disk. Hard links to the generation's own
+// files, as cp -aL makes them, would keep those files from being read.
+func (s Store) cleanCopy(name string) error {
 	dir, err := s.Dir.Sub(name)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
 	files, err := readEach(dir, func(name string) (beneath.File, error) {
-		file, err := dir.Read(name, keypair.MaxFile)
+		file, err := dir.ReadNamedTwice(name, keypair.MaxFile)
 		if unusable(err) {
 			return beneath.File{Name: name}, nil
 		}
 		return file, err
 	})
-	for _, file := range files {
-		if err == nil && len(file.Content) > 0 && fileset.IsSealed(files, file.Name) {
-			err = dir.Remove(file.Name)
+	if err != nil {
+		return err
+	}
+	for _, file := range append(files, beneath.File{Name: ManifestName}) {
+		unsealed := len(file.Content) > 0 && fileset.IsSealed(files, file.Name)
+		if !unsealed && !isHardLinked(dir, file.Name) {
+			continue
+		}
+		if err := dir.Remove(file.Name); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
+}
+
+// isHardLinked reports whether an entry is a regular file that also has another name.
+func isHardLinked(dir *beneath.Dir, name string) bool {
+	var stat unix.Stat_t
+	err := unix.Fstatat(dir.FD(), name, &stat, unix.AT_SYMLINK_NOFOLLOW)
+	return err == nil && stat.Mode&unix.S_IFMT == unix.S_IFREG && stat.Nlink > 1
 }
 
 // moveGenerationAside moves a generation aside if it is not a directory, or else its subdirectories.

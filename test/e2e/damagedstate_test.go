@@ -25,6 +25,7 @@ var stateDamages = map[string]string{
 	"garbage":   `if [ -L "$1" ] || [ -d "$1" ]; then rm -r "$1"; fi; yes "$(printf 'garbage\377')" | head -c 700 >"$1"`,
 	"directory": `rm -r "$1" && mkdir -p "$1/inner" && echo stray >"$1/inner/file"`,
 	"copy":      `cp -RL "$1" "$1.copy" && rm -r "$1" && mv "$1.copy" "$1"`,
+	"archive":   `cp -aL "$1" "$1.copy" && rm -r "$1" && mv "$1.copy" "$1"`, // also hard-links the copies of one file
 	"dangling":  `ln -sfn /nowhere "$1"`,
 }
 
@@ -36,7 +37,8 @@ func (h *damageHost) allDamageRows(t *testing.T, name string) (rows []damageRow)
 	t.Helper()
 	info := check(h.Lstat(name))(t)
 	for _, damage := range slices.Sorted(maps.Keys(stateDamages)) {
-		if damage != "dangling" || info.Mode()&fs.ModeSymlink != 0 {
+		applies := map[string]bool{"dangling": info.Mode()&fs.ModeSymlink != 0, "archive": info.IsDir()}
+		if ok, restricted := applies[damage]; ok || !restricted {
 			rows = append(rows, damageRow{name, damage})
 		}
 	}
@@ -54,7 +56,7 @@ func TestRenewalSurvivesDamagedState(t *testing.T) {
 	ctx, l := shared(t)
 	h := newWebDamageHost(ctx, t, l, "damaged")
 	h.runRows(t, []damageRow{
-		{stateDir, "copy"},
+		{stateDir, "archive"},
 		{stateDir + "/web/current", "delete"},
 		{stateDir + "/web/" + check(h.Readlink(stateDir+"/web/current"))(t), "garbage"},
 		{stateDir + "/state/tpm.json", "directory"},
@@ -153,7 +155,9 @@ func (h *damageHost) wantRenewal(t *testing.T) {
 // the row has left alone.
 func (h *damageHost) wantUninstall(t *testing.T, row damageRow) {
 	t.Helper()
-	destroyed := func(name string) bool { return row.damage != "copy" && strings.HasPrefix(name+"/", row.path+"/") }
+	destroyed := func(name string) bool {
+		return row.damage != "copy" && row.damage != "archive" && strings.HasPrefix(name+"/", row.path+"/")
+	}
 	result := agent(t.Context(), t, h.Host, "uninstall")
 	nothingKnown := destroyed(path.Join(stateDir, h.set)) && strings.Contains(result.Stderr, "not installed")
 	// Without the record "found", uninstall restarts a Keylime agent that had no certificate and did not run.
