@@ -137,6 +137,9 @@ func checkFiles(ctx context.Context, f *found, next snapshot, m *member) error {
 	if m.program.credentials {
 		return nil // systemd reads them, as root
 	}
+	if c := m.program.controller; m.item.KnownReader && service.HasDynamicUser(c) && service.PreparesAsRoot(ctx, c) {
+		return nil // no file can belong to that user, so the unit copies them as root
+	}
 	user, names := m.owner.user, []string{m.item.Name + ".key", m.item.Name + ".crt", m.profile.Bundle()}
 	if m == f.general && m.program.action != ActNone {
 		user = m.program.controller.Account()

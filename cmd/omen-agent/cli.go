@@ -55,6 +55,7 @@ type cli struct {
 	Reload     reloadCommand            `cmd:"" hidden:"" help:"Have omen-agent run reload its configuration. For ExecReload= of its unit."`
 	Continue   continueCommand          `cmd:"" hidden:"" name:"continue-join" help:"Go on with a join that waits for approval. For omen-agent-join.service."`
 	Detach     detachCommand            `cmd:"" hidden:"" help:"Put sealed keys into files, so that services start without omen-agent. For the removal of its package."`
+	Redis      reloadRedisCommand       `cmd:"" hidden:"" name:"reload-redis" help:"Make Redis load its certificate again. The reload command of profile redis."`
 	Manual     manual.PageCommand       `cmd:"" hidden:"" help:"Print the manual page."`
 	Completion manual.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
 }

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/install/truststore"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/program"
 )
 
 type detachCommand struct{}
@@ -28,6 +29,9 @@ func distrust(j *job) error {
 	files, err := agent.EmptyStore(j.ctx, truststore.Store{Run: runHere})
 	for _, file := range files {
 		plain.Fprintf(j.stdout, "omen-agent: %s is removed from the system's trust store.\n", file)
+	}
+	if len(files) > 0 {
+		plain.Fprintf(j.stdout, "omen-agent: %s.\n", program.TrustChangeNote)
 	}
 	return err
 }

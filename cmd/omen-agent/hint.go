@@ -71,10 +71,11 @@ var ruleHints = map[attest.Rule]string{
 		" reads them can use such keys; omen-agent status says which cannot",
 	attest.RuleRole:     "the role in agent.toml does not exist, or is not listed in roles of the host record",
 	attest.RuleAudience: "add the address, namespace and mount that this host dials to audiences in auth/tpm/config, as https://host:port||auth/tpm, or with a namespace https://host:port|team/|auth/tpm",
-	attest.RuleEKCertificate: "the role does not take this TPM, or OpenBao does not trust its endorsement key; OpenBao's log says which. A virtual machine's" +
-		" TPM needs the roots of its hypervisor: omen init --virtual-roots FILE, which also adds virtual to the role's ek_classes. Else add the issuer of its certificate to the roots in auth/tpm/config" +
-		" (omen-agent identity --output json shows the certificate), or name what is between them with ek_intermediates in [tpm];" +
-		" a key without certificate must be listed for a host with allow_uncertified_ek",
+	attest.RuleEKCertificate: "OpenBao does not trust this TPM's endorsement key (EK), or the role does not accept its class; OpenBao's log says which." +
+		" If a CA is missing, the log names it: add it to ek_intermediates in auth/tpm/config (omen-agent identity --output json shows the certificate)." +
+		" A virtual machine needs the roots of its hypervisor: omen init --virtual-roots FILE, which also adds virtual to the role's ek_classes." +
+		" If the TPM has no EK certificate, omen apply <host> downloads one from AMD or Intel; to admit it without one," +
+		" put tpm = \"uncertified:<TPM ID>\" into fleet.toml",
 	attest.RuleEKWeak:    "this TPM's endorsement key is not of a kind that is trusted; choose another with ek in [tpm]",
 	attest.RuleEKAK:      "the attestation key is not in the TPM of the endorsement key; check what sits between this program and the TPM",
 	attest.RuleTPMTaken:  "another host record lists this TPM or its key; an operator has to correct one of them",
@@ -136,6 +137,7 @@ func storageHint(err error) string {
 }
 
 // noCertificateHint names the way without a certificate, and its price.
-const noCertificateHint = "this TPM has no certificate of that endorsement key; try another with ek in [tpm]. Where the vendor delivers it elsewhere," +
+const noCertificateHint = "this TPM has no certificate of that endorsement key; try another with ek in [tpm]." +
+	" If it has none at all, omen apply <host> downloads one from AMD or Intel, or prints the line that admits it. If you have the certificate," +
 	" name its file: ek_certificate = \"PATH\". Where there is none at all: ek_certificate = \"none\"; then nothing proves that the key is in a TPM" +
 	" and not in a program, and OpenBao takes it only where an operator lists its TPM ID with allow_uncertified_ek"

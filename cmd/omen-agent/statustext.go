@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/alarm"
 )
 
 // statusText prints the status, the most urgent first.
@@ -59,7 +60,7 @@ func reloadingText(r agent.Reloading, now time.Time) string {
 	if r.Ended {
 		return fmt.Sprintf("%s: %s has ended; omen-agent.service checks the new certificate within minutes, or run omen-agent renew", r.Certificate, r.Command)
 	}
-	return fmt.Sprintf("%s: %s has been running for %s; the new certificate is checked when it has ended", r.Certificate, r.Command, agent.Span(now.Sub(r.Since)))
+	return fmt.Sprintf("%s: %s has been running for %s; the new certificate is checked when it has ended", r.Certificate, r.Command, alarm.Span(now.Sub(r.Since)))
 }
 
 // doubtText keeps the lines of a remedy apart: they are copied into a program's configuration.
@@ -93,7 +94,7 @@ func authoritiesText(p page, s *agent.Status, now time.Time) {
 		for _, ca := range s.Authorities[c.Name] {
 			if !slices.Contains(told, ca) {
 				told = append(told, ca)
-				p.row("CA", fmt.Sprintf("%s until %s, %s left", ca.Name, ca.NotAfter.Local().Format(time.DateOnly), agent.Span(max(0, ca.NotAfter.Sub(now)))))
+				p.row("CA", fmt.Sprintf("%s until %s, %s left", ca.Name, ca.NotAfter.Local().Format(time.DateOnly), alarm.Span(max(0, ca.NotAfter.Sub(now)))))
 			}
 		}
 	}
@@ -103,11 +104,11 @@ func renewalText(p page, s *agent.Status, now time.Time) {
 	p.row("last renewal", when(s.LastSuccess))
 	next := "now"
 	if due := s.Due(); due.After(now) {
-		next = fmt.Sprintf("%s, in %s", when(due), agent.Span(due.Sub(now)))
+		next = fmt.Sprintf("%s, in %s", when(due), alarm.Span(due.Sub(now)))
 	}
 	p.row("next renewal", next)
 	if s.HeldUntil.After(now) {
-		p.row("held back", fmt.Sprintf("until %s, for %s: the service did not present a new certificate. To renew now: omen-agent renew", when(s.HeldUntil), agent.Span(s.HeldUntil.Sub(now))))
+		p.row("held back", fmt.Sprintf("until %s, for %s: the service did not present a new certificate. To renew now: omen-agent renew", when(s.HeldUntil), alarm.Span(s.HeldUntil.Sub(now))))
 	}
 	if s.Clock.Wrong() {
 		p.row("clock", fmt.Sprintf("%s, seen %s: correct one of the clocks", s.Clock, when(s.Clock.At)))

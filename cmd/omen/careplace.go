@@ -66,13 +66,20 @@ func progressText(w io.Writer, p progress) {
 	case r.InForce > 0:
 		plain.Fprintf(w, "The new CAs issue. Certificates of the old ones that are in force: %d. Run omen ca replace again after %s.\n", r.InForce, when(r.Last.Ends.Add(time.Minute)))
 		plain.Fprintf(w, "The last to end is for %s. If it is not in use: %s\n", some(r.Last.Names), r.Last.Revoke().String())
+		restartText(w)
 	case r.Stage == admin.StageDelete:
 		plain.Fprintf(w, "No certificate of the old CAs is in force. Run omen ca replace again to delete them.\n")
+		restartText(w)
 	case r.Stage == admin.StageSwitch:
 		plain.Fprintf(w, "No host is waited for. Run omen ca replace again to issue from the new CAs.\n")
 	default:
 		plain.Fprintf(w, "Run omen ca replace again to continue.\n")
 	}
+}
+
+// restartText warns that the last run ends the cross certificate, on which programs with only the old root depend.
+func restartText(w io.Writer) {
+	plain.Fprintf(w, "Before the last run, restart the programs that use the system trust store: they see the new root only after a restart.\n")
 }
 
 func missingText(w io.Writer, r *admin.Replacement) {

@@ -69,7 +69,7 @@ func (u *Unit) Reload(ctx context.Context, how Reload) error {
 	case !how.IsZero():
 		return how.run(ctx, "/")
 	}
-	return u.job(ctx, "reload", u.bus.ReloadUnitContext)
+	return reloadFailed(u.job(ctx, "reload", u.bus.ReloadUnitContext))
 }
 
 // untilSettled returns how long a reload has to wait. systemd takes some types of services for

@@ -88,7 +88,7 @@ func (s *State) raiseAlarms() {
 	}
 	for _, path := range slices.Sorted(maps.Keys(s.OldCRLs)) {
 		s.raise(AlarmCRL, alarm.Info, "", fmt.Sprintf("the revocation list of %s expired %s ago, and clients that check it refuse every certificate: %s",
-			path, Span(s.Time.Sub(s.OldCRLs[path])), plain.Command("bao", "write", path+"/config/crl", "auto_rebuild=true")))
+			path, alarm.Span(s.Time.Sub(s.OldCRLs[path])), plain.Command("bao", "write", path+"/config/crl", "auto_rebuild=true")))
 	}
 	if len(s.EntityPolicies) > 0 {
 		s.raise(AlarmEntity, alarm.Warning, "", EntityReason(s.EntityPolicies))
@@ -141,18 +141,18 @@ func (s *State) raiseFor(c Certificate) {
 func (c Authority) Ends(now time.Time) string {
 	left := c.NotAfter.Sub(now)
 	if left <= 0 {
-		return fmt.Sprintf("the CA %q expired %s ago", c.Name, Span(-left))
+		return fmt.Sprintf("the CA %q expired %s ago", c.Name, alarm.Span(-left))
 	}
-	return fmt.Sprintf("the CA %q ends in %s", c.Name, Span(left))
+	return fmt.Sprintf("the CA %q ends in %s", c.Name, alarm.Span(left))
 }
 
 // Left says how much of its life a certificate has left.
 func (c Certificate) Left(now time.Time) string {
 	left := c.NotAfter.Sub(now)
 	if left <= 0 {
-		return "expired " + Span(-left) + " ago"
+		return "expired " + alarm.Span(-left) + " ago"
 	}
-	return fmt.Sprintf("%s of %s left", Span(left), Span(c.NotAfter.Sub(c.NotBefore)))
+	return fmt.Sprintf("%s of %s left", alarm.Span(left), alarm.Span(c.NotAfter.Sub(c.NotBefore)))
 }
 
 // renewalAlarm is a warning if the failure needs an operator, or has restarted services in vain.
@@ -169,20 +169,6 @@ func renewalAlarm(s *Status) Alarm {
 		reason += " at step " + string(s.Failure.Step)
 	}
 	return Alarm{Kind: AlarmRenewal, Level: level, Reason: reason}
-}
-
-// Span formats a duration in its two largest units.
-func Span(d time.Duration) string {
-	const day = 24 * time.Hour
-	switch d = d.Round(time.Second); {
-	case d >= 3*day:
-		return fmt.Sprintf("%dd", d/day)
-	case d >= time.Hour:
-		return fmt.Sprintf("%dh%02dm", d/time.Hour, d%time.Hour/time.Minute)
-	case d >= time.Minute:
-		return fmt.Sprintf("%dm%02ds", d/time.Minute, d%time.Minute/time.Second)
-	}
-	return fmt.Sprintf("%ds", d/time.Second)
 }
 
 // alarmKey identifies an alarm from one look to the next.

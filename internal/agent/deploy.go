@@ -119,7 +119,7 @@ func (r *renewal) delivered(s set, d *install.Delivery, o *Outcome) error {
 
 // failure returns the error of a set that was not installed, or not served.
 func (s set) failure(d *install.Delivery) error {
-	err := &StepError{Step: Step(d.Stage), Err: d.Err, RolledBack: d.RolledBack}
+	err := &StepError{Step: Step(d.Stage), Err: s.explainProfile(d.Err), RolledBack: d.RolledBack}
 	if !s.ofKeylime() {
 		err.Certificate = s.name
 	}

@@ -264,7 +264,7 @@ type madeCertificate struct {
 // fingerprint returns the SHA-256 of a configuration's madeFrom.
 func fingerprint(c *config.Config) string {
 	var m madeFrom
-	text, err := json.Marshal(c)
+	text, err := json.Marshal(c.ForFingerprint())
 	if err == nil {
 		err = json.Unmarshal(text, &m)
 	}

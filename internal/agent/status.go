@@ -68,9 +68,9 @@ type Clock struct {
 // String says which of the two is behind.
 func (c Clock) String() string {
 	if c.Offset < 0 {
-		return "this host's clock is " + Span(-c.Offset) + " ahead of OpenBao's"
+		return "this host's clock is " + alarm.Span(-c.Offset) + " ahead of OpenBao's"
 	}
-	return "this host's clock is " + Span(c.Offset) + " behind OpenBao's"
+	return "this host's clock is " + alarm.Span(c.Offset) + " behind OpenBao's"
 }
 
 // Wrong reports that the clocks differ by more than half of the minute by which certificates are

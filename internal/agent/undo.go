@@ -116,6 +116,9 @@ func (a *Agent) uninstallStore(ctx context.Context, done *install.Uninstalled) (
 		done.Folder = file + ": removed"
 		lines = append(lines, done.Folder)
 	}
+	if len(files) > 0 {
+		done.Warnings = append(done.Warnings, storeChangedWarning)
+	}
 	return lines, err
 }
 

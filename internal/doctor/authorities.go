@@ -74,7 +74,7 @@ func checkCRLs(ctx context.Context, p *exam) []Result {
 		case err != nil:
 			return p.failed(path, err)
 		case left <= 0:
-			return warning(path, plain.Command("bao", "write", path+"/config/crl", "auto_rebuild=true"), "the revocation list expired %s ago", agent.Span(-left))
+			return warning(path, plain.Command("bao", "write", path+"/config/crl", "auto_rebuild=true"), "the revocation list expired %s ago", alarm.Span(-left))
 		}
 		return ok(path, "until %s", end.Format(time.RFC3339))
 	})

@@ -23,7 +23,7 @@ func checkServed(ctx context.Context, p *exam) []Result {
 	}
 	return eachOf(findings, "no service is configured", func(f install.Finding) []Result {
 		if f.Err != nil {
-			return problem(f.Certificate, p.Hint(f.Err), "%s: %v", f.Check, f.Err)
+			return problem(f.Certificate, p.Hint(p.agent.ExplainFinding(f)), "%s: %v", f.Check, f.Err)
 		}
 		return ok(f.Certificate, "%s %s", f.Check, f.Detail)
 	})

@@ -80,8 +80,8 @@ func TestRestoreBeforeCAReplacementNeedsFingerprint(t *testing.T) {
 	oldRoots := s.sh("omen ca --pem")
 	s.replaceCAs()
 	s.restore(snapshot)
-	if s.runOnWeb("omen-agent renew").Code == 0 {
-		t.Fatal("the host accepts a certificate from the root that it has retired")
+	if refused := s.runOnWeb("omen-agent renew"); refused.Code == 0 || !strings.Contains(refused.Stderr, "omen status") {
+		t.Fatalf("the host must refuse a certificate from the root that it has retired: %+v", refused)
 	}
 
 	said := s.expect("omen status", 10, "has retired the root", "Repeat any quarantines")
