@@ -338,8 +338,8 @@ func (readOnly) Put(context.Context, *logical.StorageEntry) error { return logic
 // What a client sent is for the log in quotes, and in part only.
 func TestPrintable(t *testing.T) {
 	for in, want := range map[string]string{
-		"plain":                  `"plain"`,
-		"\x1b[2J\u202e":          `"\x1b[2J\u202e"`,
+		"plain":                          `"plain"`,
+		"\x1b[2J\u202e":                  `"\x1b[2J\u202e"`,
 		strings.Repeat("a", 2*maxDetail): `"` + strings.Repeat("a", maxDetail) + `\u2026"`,
 	} {
 		if got := printable(in); got != want {

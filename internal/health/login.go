@@ -12,6 +12,9 @@ import (
 	"funlab.casa/omen/internal/plain"
 )
 
+// minTokenSeconds is the shortest token lifetime that leaves a slow host time for its requests.
+const minTokenSeconds = 30
+
 // checkLogins checks the configuration of the auth method, and the roles that join documents name.
 func (c *checker) checkLogins() {
 	c.loginRoles = map[string]openbao.LoginRole{}
@@ -56,6 +59,11 @@ func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) 
 	if !role.HostPolicy {
 		c.addGlobal(Problem, StepLogin, d.hosts, "The login role %s does not give hosts their own policies.", path).
 			run(plain.Command("bao", "write", path, "host_policy=true"))
+	}
+	limits := []int64{role.TokenTTL, role.TokenMaxTTL, role.TokenExplicitMaxTTL}
+	if slices.ContainsFunc(limits, func(seconds int64) bool { return seconds > 0 && seconds < minTokenSeconds }) {
+		c.addGlobal(Warning, StepLogin, d.hosts, "Tokens of the login role %s can expire before a renewal has finished.", path).
+			run(plain.Command("bao", "write", path, "token_ttl=2m", "token_max_ttl=0", "token_explicit_max_ttl=0"))
 	}
 	return role, true
 }

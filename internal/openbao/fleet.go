@@ -154,6 +154,11 @@ type LoginRole struct {
 
 	HostPolicy bool `json:"host_policy"`
 	Changed    Time
+
+	// Limits on the lifetime of a token, in seconds. 0 is no limit.
+	TokenTTL            int64 `json:"token_ttl"`
+	TokenMaxTTL         int64 `json:"token_max_ttl"`
+	TokenExplicitMaxTTL int64 `json:"token_explicit_max_ttl"`
 }
 
 // Time is a time in a response of the plugin, which sends "" if it is not known.
