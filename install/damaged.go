@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/plain"
 )
 
 // Damaged state must not stop a renewal. Callers that hold the lock move it aside and go on as if it
@@ -148,16 +149,19 @@ func hasLostFiles(f *found, s snapshot) bool {
 	return err == nil && slices.ContainsFunc(damage, Damage.Lost)
 }
 
-// skipLostOriginal lets an uninstallation continue if the stored original files are lost. An
-// interrupted uninstallation has deleted them itself, but only after the symlink to the current generation.
-func (u *Uninstalled) skipLostOriginal(f *found) error {
+// checkLostOriginal refuses to remove files that work if the files that they have replaced cannot
+// be restored. An interrupted uninstallation has deleted the stored originals itself, but only after
+// the symlink to the current generation.
+func checkLostOriginal(f *found) error {
 	stored, err := originalIsStored(f)
 	if err != nil || stored || f.original.ByHand() == record.None || !f.current.exists() {
 		return err
 	}
-	if len(f.original.Folder.Files) > 0 {
-		u.warn("cannot restore the files that were in %s before: their stored copy is lost", f.site.Set.Folder)
+	if len(f.original.Folder.Files) == 0 {
+		f.original.Folder = nil // nothing is lost
+		return nil
 	}
-	f.original.Folder = nil
-	return nil
+	lost := f.store.Dir.Path() + "/" + generation.NameOf(f.original.ByHand())
+	return remedy.Errorf("restore it from a backup. To uninstall without those files, first run: "+plain.Command("mkdir", lost),
+		"cannot restore the files that were in %s before: their stored copy %s is missing", f.site.Set.Folder, lost)
 }

@@ -45,11 +45,8 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 		return nil, cmp.Or(i.site().explainDisk(err), ErrNotInstalled)
 	}
 	idle := func(f *found) error { return checkIdle(ctx, f.site, items) }
-	err = i.locked(idle, (*found).readLocked, (*found).openParent, checkRestorable, func(f *found) error {
+	err = i.locked(idle, (*found).readLocked, (*found).openParent, checkRestorable, checkLostOriginal, func(f *found) error {
 		u = &Uninstalled{Folder: "nothing"}
-		if err := u.skipLostOriginal(f); err != nil {
-			return err
-		}
 		f.findPrograms(ctx, knownMembers(f, items))
 		if f.parent != nil { // settings first: what the original ones name exists in our folder too
 			if err := f.run(restoreSettings, sweep, u.restorePath); err != nil {

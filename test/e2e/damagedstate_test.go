@@ -159,6 +159,13 @@ func (h *damageHost) wantUninstall(t *testing.T, row damageRow) {
 		return row.damage != "copy" && row.damage != "archive" && strings.HasPrefix(name+"/", row.path+"/")
 	}
 	result := agent(t.Context(), t, h.Host, "uninstall")
+	if _, lost, ok := strings.Cut(result.Stderr, "first run: mkdir "); ok {
+		if !destroyed(strings.TrimSpace(lost)) {
+			t.Errorf("uninstall misses a directory that is intact: %s", result.Stderr)
+		}
+		h.shell(t, "mkdir "+lost)
+		result = agent(t.Context(), t, h.Host, "uninstall")
+	}
 	nothingKnown := destroyed(path.Join(stateDir, h.set)) && strings.Contains(result.Stderr, "not installed")
 	// Without the record "found", uninstall restarts a Keylime agent that had no certificate and did not run.
 	cannotStart := h.set == "keylime" && destroyed(stateDir+"/keylime/found") && strings.Contains(result.Stderr, "service is not running")
