@@ -24,6 +24,7 @@ const (
 	renewCommand  = "omen-agent renew"
 	reportCommand = "omen-agent report"
 	statusCommand = "omen-agent status"
+	fetchCommand  = "omen-agent secrets"
 )
 
 // Options are the inputs of a health check besides OpenBao.

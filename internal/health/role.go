@@ -106,7 +106,9 @@ func blockingFields(r *grant.Role) openbao.Fields {
 	const maxBackdating = 5 * time.Minute // what omen-agent tolerates on top of the requested lifetime
 	require(time.Duration(r.Backdating)*time.Second <= maxBackdating, "not_before_duration", 60)
 	require(r.Fields["not_after"] == nil || r.Fields["not_after"] == "", "not_after", "")
-	require(r.Fields["not_before"] == nil || r.Fields["not_before"] == "" || r.Fields["not_before_bound"] == "forbid", "not_before", "")
+	notBefore, _ := r.Fields["not_before"].(string)
+	_, err := time.Parse(time.RFC3339, notBefore)
+	require(notBefore == "" || err == nil, "not_before", "")
 	bound, err := time.Parse(time.RFC3339, fmt.Sprint(r.Fields["not_after_bound"])) // it may also be a keyword
 	require(err != nil || time.Until(bound) > r.Lifetime(), "not_after_bound", "forbid")
 	tooShort := r.MaxTTL > 0 && time.Duration(r.MaxTTL)*time.Second <= time.Minute

@@ -78,12 +78,10 @@ func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
 			advise("Store a value, or remove the secret from fleet.toml.").run(plain.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
 	case state == report.SecretFailed:
-		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).advise("Fetch it now. If that fails, it prints the cause.").runOnHost(secretsCommand)
+		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).advise("Fetch it now. If that fails, it prints the cause.").runOnHost(fetchCommand)
 	case state == report.SecretAbsent:
-		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).runOnHost(secretsCommand)
+		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).runOnHost(fetchCommand)
 	case state == "" && h.joined != nil:
 		c.add(Warning, StepCheckIn, h.Name, "The host does not fetch the secret %s, which %s lists.", name, c.File.File).run(applyCommand)
 	}
 }
-
-const secretsCommand = "omen-agent secrets"
