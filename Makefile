@@ -49,7 +49,7 @@ test: servers build ## run the tests, race detector on (root, about seven minute
 # Computers are made on amd64 alone.
 VM = $(filter amd64,$(shell $(GO) env GOARCH))
 
-test-long: servers build packages ## what takes longer: a real systemd, leaders killed, more crashes, outages at each step (root, about an hour)
+test-long: servers build packages ## what takes longer: a real systemd, leaders killed, more crashes, outages at each step (root, several hours)
 	@$(BUILD) -o bin/ ./test/standin ./test/soak/soaker
 	@test/setup/debian-root.sh >/dev/null
 	@$(if $(VM),test/setup/confined-disk.sh >/dev/null)

@@ -12,6 +12,10 @@ import (
 	"funlab.casa/omen/attest/attacker"
 )
 
+func TestAttacksOnOtherRoles(t *testing.T) {
+	runAttacks(t, attackTarget{"pinned AK", "plain", true}, attackTarget{"always activated", "always", false})
+}
+
 // TestAttacksOnBao plays the attacks on a real OpenBao, over HTTP.
 func TestAttacksOnBao(t *testing.T) {
 	vendor, err := attacker.NewVendor(attacker.P256)

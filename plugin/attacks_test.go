@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -74,30 +75,43 @@ func (m *mount) serve(ctx context.Context, path string, message []byte) (*attack
 	return answer, err
 }
 
-// TestAttacks plays every attack of package attacker through the real entry, on
-// hosts of every sort: each is refused by its rule, leaves nothing in the storage
-// and no control character in the log, and locks nobody out.
+// An attackTarget is a role, and whether OpenBao has already pinned the host's AK.
+type attackTarget struct {
+	name, role string
+	pinned     bool
+}
+
+func (target attackTarget) isOpenTo(a attacker.Attack) bool {
+	return a.Applies(attacker.Setting{OtherRole: "other", Pinned: target.pinned, ReadsLog: target.role == "logged"})
+}
+
+// TestAttacks covers a first login, and a later login whose boot is checked. Between them, they
+// make every attack apply. TestAttacksOnOtherRoles has the other combinations.
 func TestAttacks(t *testing.T) {
+	targets := []attackTarget{{"first login", "plain", false}, {"boot judged", "logged", true}}
+	for _, a := range attacker.Attacks() {
+		if !slices.ContainsFunc(targets, func(target attackTarget) bool { return target.isOpenTo(a) }) {
+			t.Errorf("%s applies to no target", a.Name)
+		}
+	}
+	runAttacks(t, targets...)
+}
+
+// runAttacks sends every attack of package attacker to the plugin. Each must be refused by its
+// rule, store nothing, write no control character to the log, and lock nobody out.
+func runAttacks(t *testing.T, targets ...attackTarget) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	check(t, err)
-	for _, s := range []struct {
-		name, role string
-		pinned     bool
-	}{
-		{"first login", "plain", false},
-		{"pinned AK", "plain", true},
-		{"always activated", "always", false},
-		{"boot judged", "logged", true},
-	} {
-		t.Run(s.name, func(t *testing.T) {
+	for _, target := range targets {
+		t.Run(target.name, func(t *testing.T) {
 			for _, a := range attacker.Attacks() {
-				if !a.Applies(attacker.Setting{OtherRole: "other", Pinned: s.pinned, ReadsLog: s.role == "logged"}) {
+				if !target.isOpenTo(a) {
 					continue
 				}
 				t.Run(a.Name, func(t *testing.T) {
 					m := newMount(t, storages(t)["transactional"], "mount-1")
-					setting := attacked(vendor, s.role, func(path string, data map[string]any) { m.write(path, data) })
-					setting.Server, setting.Pinned = attacker.Handler(m.serve), s.pinned
+					setting := attacked(vendor, target.role, func(path string, data map[string]any) { m.write(path, data) })
+					setting.Server, setting.Pinned = attacker.Handler(m.serve), target.pinned
 					m.attack(t, a, setting)
 				})
 			}

@@ -25,4 +25,4 @@ found=$(dirname "${files[@]}" | sort -u)
 mapfile -t packages < <(printf '%s\n' "${longest[@]}" | grep -Fx "$found"; echo "$found")
 
 # The timeout is for a package that hangs. Tests have their own deadlines.
-go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 90m -run "^($tests)\$" "${packages[@]}" | go run ./test/sum
+go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -tags long -timeout 4h -run "^($tests)\$" "${packages[@]}" | go run ./test/sum
