@@ -6,7 +6,9 @@ import (
 	"crypto/x509"
 	"slices"
 
+	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/joindoc"
+	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/pemtext"
 )
 
@@ -25,7 +27,7 @@ func (i *initializer) namedRoots() []*x509.Certificate {
 //
 // Anyone who can write to the mount controls its chain, and omen apply brings the document's roots
 // to every host. So the roots of a mount that the fleet already uses change only if the operator
-// names the new root.
+// names the new root, or if it was created next to the current root.
 func (i *initializer) mountOf(path string, current *joindoc.Mount) joindoc.Mount {
 	if i.cas[path] == nil {
 		return joindoc.Mount{Path: path} // this plan creates the CA
@@ -45,10 +47,26 @@ func (i *initializer) mountOf(path string, current *joindoc.Mount) joindoc.Mount
 	if root == nil {
 		return joindoc.Mount{Path: path}
 	}
-	if inUse {
+	if inUse && !i.sharesRootMount(root, current) {
 		i.bao.Failf(OtherRootHint(path), "the CA of %s is no longer below the fleet's root, but below %q (SHA-256 %s)", path, nameOf(root), fingerprint(root))
 	}
 	return i.adopt(path, root)
+}
+
+// sharesRootMount reports whether the key of a root is in the same mount as the key of a current
+// root, and that mount is not the issuing mount. Only a token for that mount can have put it there,
+// and such a token already controls the current root.
+func (i *initializer) sharesRootMount(root *x509.Certificate, current *joindoc.Mount) bool {
+	for _, mount := range fleet.Minus(i.mounts.Of("pki"), current.Path) {
+		cas := i.bao.Try().CAs(mount) // the mount may be none of ours
+		hasKeyOf := func(cert *x509.Certificate) bool {
+			return slices.ContainsFunc(cas, func(ca *openbao.CA) bool { return ca.Key != "" && ca.Certificate().Equal(cert) })
+		}
+		if hasKeyOf(root) && slices.ContainsFunc(current.Roots(), hasKeyOf) {
+			return true
+		}
+	}
+	return false
 }
 
 // adopt returns the entry for a root that omen has not created, and shows its fingerprint.

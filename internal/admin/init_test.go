@@ -39,15 +39,21 @@ func TestInitAgain(t *testing.T) {
 	})
 	t.Run("CA replaced", func(t *testing.T) {
 		f.Mount("pki_root")
-		root := f.Write("pki_root/root/rotate/internal", map[string]any{"common_name": "Root 2", "issuer_name": "two", "key_type": "ec", "ttl": "900h"})["certificate"]
-		csr := f.Write("pki_int/intermediate/generate/internal", map[string]any{"common_name": "CA 2", "key_type": "ec"})["csr"]
-		signed := f.Write("pki_root/issuer/two/sign-intermediate", map[string]any{"csr": csr, "common_name": "CA 2", "ttl": "800h"})["certificate"]
-		id := f.Write("pki_int/intermediate/set-signed", map[string]any{"certificate": signed})["imported_issuers"].([]any)[0]
-		f.Write("pki_int/config/issuers", map[string]any{"default": id})
+		replaceByHand := func(number string) (root any) {
+			root = f.Write("pki_root/root/rotate/internal", map[string]any{"common_name": "Root " + number, "issuer_name": "root-" + number, "key_type": "ec", "ttl": "900h"})["certificate"]
+			csr := f.Write("pki_int/intermediate/generate/internal", map[string]any{"common_name": "CA " + number, "key_type": "ec"})["csr"]
+			signed := f.Write("pki_root/issuer/root-"+number+"/sign-intermediate", map[string]any{"csr": csr, "common_name": "CA " + number, "ttl": "800h"})["certificate"]
+			id := f.Write("pki_int/intermediate/set-signed", map[string]any{"certificate": signed})["imported_issuers"].([]any)[0]
+			f.Write("pki_int/config/issuers", map[string]any{"default": id})
+			return root
+		}
+		root := replaceByHand("2")
 		if p, _ := Init(bao.Try(), Setup{}); !strings.Contains(fmt.Sprint(p.Err()), `no longer below the fleet's root, but below "Root 2"`) {
 			t.Errorf("omen init takes a new root from the mount: %v", p.Err())
 		}
 		again(t, bao, Setup{PKIRoot: fmt.Sprint(root)})
+		root = replaceByHand("3") // needs no option, because the key of Root 2 is in the same mount
+		again(t, bao, Setup{})
 		f.Delete("sys/mounts/pki_root") // now only the join document has it
 		again(t, bao, Setup{})
 		if got := strings.TrimSpace(bao.Fleet().PKI.Root); got != root {
