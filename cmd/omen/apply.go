@@ -64,7 +64,7 @@ func (c *applyCommand) Run(j *job) error {
 	if done.Remarks = diff.Remarks; p.Err() != nil {
 		return p.Err()
 	}
-	if diff.Empty() && (len(diff.Rules) == 0 || !c.Yes && !j.atTerminal()) { // no script fails for a rule that is no difference
+	if diff.Empty() && (len(diff.Migrations()) == 0 || !c.Yes && !j.atTerminal()) { // no script fails for a migration, which is no difference
 		return c.look(j, bao, r, done, diff)
 	}
 	if err := plain.Show(j.stderr, false, diff, planText); err != nil {

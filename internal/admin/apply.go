@@ -78,7 +78,7 @@ func (u *Unfinished) Unwrap() []error { return u.Errors }
 func Apply(bao *openbao.Client, r Rollout) (*Plan, *fleet.Diff) {
 	observed, diff := r.compare(bao)
 	p, planned := &Plan{bao: bao, lock: &observed.Lock, lease: 5 * time.Minute}, commands(diff.Changes())
-	if p.Err() != nil || diff.Empty() && len(diff.Rules) == 0 {
+	if p.Err() != nil || diff.Empty() && len(diff.Migrations()) == 0 {
 		return p, diff
 	}
 	checkPlugin(bao, diff)

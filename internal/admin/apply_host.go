@@ -5,8 +5,6 @@ package admin
 import (
 	"cmp"
 	"errors"
-	"maps"
-	"slices"
 	"strings"
 	"sync"
 
@@ -41,7 +39,7 @@ func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 			return remedy.Errorf("run omen apply again to continue", "no names were granted: names of %s must be removed first: %w", d.Host, err)
 		}
 	}
-	openbao.Each(slices.Collect(maps.Values(diff.Rules)), bao.Make)
+	openbao.Each(diff.Migrations(), bao.Make)
 	if err := bao.Err(); err != nil {
 		return err
 	}

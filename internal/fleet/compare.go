@@ -32,7 +32,8 @@ type Options struct {
 func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c := &comparison{
 		fleet: f, observed: observed, options: o, gets: map[Claim]*Host{}, roles: map[string][]string{}, renamed: map[string]*Host{},
-		diff: &Diff{Hosts: []*Difference{}, Remarks: []string{}, Gaps: []*Gap{}, Unknown: []string{}, Rules: map[string]openbao.Change{}},
+		diff: &Diff{Hosts: []*Difference{}, Remarks: []string{}, Gaps: []*Gap{}, Unknown: []string{},
+			Rules: map[string]openbao.Change{}, Markers: map[string][]openbao.Change{}},
 	}
 	for _, h := range f.Hosts {
 		if h.Was != "" {

@@ -22,6 +22,19 @@ type Diff struct {
 
 	// Rules add the rule for reports to policies that lack nothing else, by host. They are no difference.
 	Rules map[string]openbao.Change `json:"-"`
+	// Markers add [grant.TTLMarker] to PKI roles that lack nothing else, by host. They are no difference.
+	Markers map[string][]openbao.Change `json:"-"`
+}
+
+// Migrations returns the changes that bring what an earlier omen wrote up to date.
+func (diff *Diff) Migrations() (changes []openbao.Change) {
+	for _, host := range slices.Sorted(maps.Keys(diff.Rules)) {
+		changes = append(changes, diff.Rules[host])
+	}
+	for _, host := range slices.Sorted(maps.Keys(diff.Markers)) {
+		changes = append(changes, diff.Markers[host]...)
+	}
+	return changes
 }
 
 // Difference is what would change for one host.
@@ -91,6 +104,7 @@ func (diff *Diff) Only(names []string) {
 	diff.Gaps = slices.DeleteFunc(diff.Gaps, func(g *Gap) bool { return other(g.Host) })
 	diff.Unknown = slices.DeleteFunc(diff.Unknown, other)
 	maps.DeleteFunc(diff.Rules, func(name string, _ openbao.Change) bool { return other(name) })
+	maps.DeleteFunc(diff.Markers, func(name string, _ []openbao.Change) bool { return other(name) })
 }
 
 // BySSH returns the hosts that omen apply visits.
@@ -104,10 +118,7 @@ func (diff *Diff) Changes() []openbao.Change {
 	for _, d := range diff.Hosts {
 		frees, others = append(frees, d.Frees...), append(others, d.Changes...)
 	}
-	for _, host := range slices.Sorted(maps.Keys(diff.Rules)) {
-		others = append(others, diff.Rules[host])
-	}
-	return slices.Concat(frees, others)
+	return slices.Concat(frees, others, diff.Migrations())
 }
 
 // Sign is + for a host that OpenBao does not know yet, and ~ for one that changes.

@@ -151,14 +151,17 @@ func (c *comparison) patch(d *Difference, cert Certificate, path string, role ma
 		}
 		data[field] = wanted[field]
 		switch field {
-		case "allowed_domains", "allowed_ip_sans_cidr", "allow_ip_sans", "max_ttl":
-		case "ttl", grant.TTLMarker:
-			d.Others = Union(d.Others, fmt.Sprintf("certificates for %s are valid for %s", cert.Name, Lifetime(cert.TTL)))
+		case "allowed_domains", "allowed_ip_sans_cidr", "allow_ip_sans", "max_ttl", grant.TTLMarker:
+		case "ttl":
+			d.other("certificates for %s are valid for %s", cert.Name, Lifetime(cert.TTL))
 		default:
 			d.other("%s for %s changes to %v", field, cert.Name, wanted[field])
 		}
 	}
-	if len(data) > 0 {
+	switch {
+	case len(data) == 1 && data[grant.TTLMarker] != nil:
+		c.diff.Markers[d.Host] = append(c.diff.Markers[d.Host], openbao.Patch(path, data))
+	case len(data) > 0:
 		d.change(openbao.Patch(path, data))
 	}
 }

@@ -4,7 +4,11 @@
 
 package breakage
 
-import "testing"
+import (
+	"testing"
+
+	"funlab.casa/omen/internal/grant"
+)
 
 func TestLifetimeLagIsReported(t *testing.T) {
 	s := newSite(t)
@@ -13,6 +17,14 @@ func TestLifetimeLagIsReported(t *testing.T) {
 	s.expect("omen apply --no-ssh", 0, "lasts 24h instead of 168h", "omen-agent renew")
 	s.expect("omen status", 10, "The certificate for nginx lasts 24h")
 	s.mustOnWeb("omen-agent renew")
+	s.expect("omen status", 0)
+
+	// omen v0.2 wrote the same role without the marker. That is no difference, but omen apply adds it.
+	s.sh("bao patch pki_int/roles/web.nginx " + grant.TTLMarker + "=false")
+	s.expect("omen plan", 0, "makes a ttl above 24h take effect for web")
+	s.mustOnWeb("omen-agent renew")
+	s.expect("omen status", 10, "The certificate for nginx lasts 24h")
+	s.sh("omen apply")
 	s.expect("omen status", 0)
 
 	// Over SSH, omen apply makes the host renew at once.
