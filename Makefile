@@ -42,7 +42,7 @@ demo: servers build ## play the whole story with real parts (root, under two min
 quick: ## build, and test the packages that differ from the last commit, and their importers
 	@test/quick.sh
 
-test: servers build ## run the tests, race detector on (root, about seven minutes)
+test: servers build ## run the tests, race detector on (root, about a quarter of an hour on two cores)
 	@$(BUILD) -o bin/ ./test/demo ./test/standin
 	@test/run.sh
 

@@ -100,7 +100,7 @@ var always = []section{
 	{
 		"Reports and plans",
 		"One node. Logins are measured as above, while one report of each of 10,000 hosts arrives, evenly over the slices of both plugins. " +
-			"The plan is of 1,000 hosts that have reported one certificate each, in turn with a reading of each host's record and PKI role; both make 16 requests at a time.",
+			"The plan is of 1,000 hosts that have reported one certificate each, in turn with a reading of each host's record and PKI role; both make 16 requests at a time. omen status checks the same hosts, with the fleet file.",
 		[]named{
 			{"login_over_null_reports_c1", atLeast(0.9, "over the plugin that does nothing, while reports arrive")},
 			{"login_over_null_reports_c16", atLeast(0.9, "the same with 16 callers")},

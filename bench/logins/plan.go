@@ -56,8 +56,8 @@ func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
 	result, err := health.Check(bao, health.Options{Now: began, File: fleet})
 	seconds := time.Since(began).Seconds()
 	bao.Fail(err)
-	if result.Healthy != len(fleet.Hosts) {
-		bao.Failf("", "%d of %d hosts are healthy: %+v", result.Healthy, len(fleet.Hosts), result.Findings[:min(3, len(result.Findings))])
+	if !result.OK {
+		bao.Failf("", "%d of %d hosts are healthy: %s", result.Healthy, len(fleet.Hosts), result.Findings[0].Message)
 	}
 	return seconds
 }
@@ -109,6 +109,7 @@ func (s *server) operator(ctx context.Context) (*openbao.Client, string, error) 
 	bao.Fail(err)
 	bao.Make(openbao.Write(bao.Auth+"/config", openbao.Fields{"builtin_roots": true, "audiences": audience}))
 	bao.Make(openbao.Write("sys/mounts/"+planned, openbao.Fields{"type": "pki"}))
+	bao.PKI = []string{planned} // Open ran before this mount existed
 	anchor, _ := bao.Make(openbao.Write(planned+"/root/generate/internal", openbao.Fields{"common_name": "root", "key_type": "ec"}))["certificate"].(string)
 	text, err := joindoc.Document{
 		Addresses: []string{s.leader.Address}, AuthPath: bao.Auth, Role: role, ServerCA: string(ca), PKI: joindoc.Mount{Path: planned, Root: anchor},
