@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/test/cluster"
 	"funlab.casa/omen/test/testca"
@@ -49,7 +50,7 @@ func newServerOf(t *testing.T, tools world.Tools, archive, key string, binds ...
 	program, err := cluster.FindBao()
 	check(t, err)
 	m := newMachineOf(t, tools, archive, "bao", append(binds, program+":/usr/bin/bao")...)
-	ca := testca.New(t, "listener")
+	ca := testca.NewUntil(t, "listener", time.Now().AddDate(1, 0, 0))
 	chain, listener := ca.Issue(t, testca.Want{Name: "bao.example.test", Usages: testca.Server()})
 	m.write("/etc/openbao/openbao.hcl", openbaoConfig)
 	m.write("/etc/openbao/tls.crt", string(chain))

@@ -30,10 +30,19 @@ type CA struct {
 // New makes a CA whose root has the given name.
 func New(t testing.TB, name string) *CA {
 	t.Helper()
+	return NewUntil(t, name, authority(name).NotAfter)
+}
+
+// NewUntil is [New] for a CA whose root and intermediate expire at notAfter.
+func NewUntil(t testing.TB, name string, notAfter time.Time) *CA {
+	t.Helper()
 	rootKey, key := newKey(t), newKey(t)
 	root := authority(name + " root")
+	root.NotAfter = notAfter
+	intermediate := authority(name + " intermediate")
+	intermediate.NotAfter = notAfter
 	rootDER := sign(t, root, root, rootKey.Public(), rootKey)
-	intermediateDER := sign(t, authority(name+" intermediate"), root, key.Public(), rootKey)
+	intermediateDER := sign(t, intermediate, root, key.Public(), rootKey)
 	parsed, err := x509.ParseCertificate(intermediateDER)
 	if err != nil {
 		t.Fatal(err)
