@@ -17,7 +17,7 @@ import (
 
 // offerDownloads shows a second plan for the hosts whose EK certificate has to be downloaded, and
 // applies it if the operator agrees. The first plan cannot name these hosts, because it is made
-// before any machine is asked for its TPM. The result covers the hosts of both plans.
+// before omen has read the TPM of any machine. The result covers the hosts of both plans.
 func (c *applyCommand) offerDownloads(j *job, bao *openbao.Client, r admin.Rollout, done *applied) error {
 	r.Downloads = map[string]string{}
 	for _, result := range done.Hosts {
@@ -57,7 +57,7 @@ func downloadsText(w io.Writer, diff *fleet.Diff, downloads map[string]string) {
 	plain.Fprintf(w, "note: the vendor learns this machine's IP address, and which TPMs you have\n")
 }
 
-// noteDownloads adds a remark to a plan if applying it can lead to the offer of a download.
+// noteDownloads adds a note to a plan if applying it can lead to the offer of a download.
 func noteDownloads(file *fleet.Fleet, diff *fleet.Diff) {
 	mayOffer := func(d *fleet.Difference) bool { return d.Joins && !d.Again && !file.Find(d.Host).Uncertified }
 	if slices.ContainsFunc(diff.Hosts, mayOffer) {

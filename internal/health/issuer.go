@@ -188,7 +188,7 @@ func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
 	path := pathToRoot(signer.Chain)
 	for _, mount := range fleet.Union(slices.Clone(c.bao.PKI), admin.DedicatedRootMounts(signer.Mount)...) {
-		for _, ca := range c.bao.Try().CAs(mount) { // a mount for the root need not exist
+		for _, ca := range c.issuersIfMounted(mount, hosts) {
 			if ca.Key == "" || !slices.ContainsFunc(path, ca.Certificate().Equal) {
 				continue
 			}
@@ -198,6 +198,16 @@ func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
 			}
 		}
 	}
+}
+
+// issuersIfMounted returns the issuers of a mount that may not exist, such as that of an offline
+// root. Listing issuers needs no permission, so a denial means that there is no such mount. Any
+// other error is reported as not checked.
+func (c *checker) issuersIfMounted(mount string, hosts []*host) (cas []*openbao.CA) {
+	c.try(StepSign, hosts, "the issuers of "+mount, func(bao *openbao.Client) {
+		bao.IfAllowed(func(bao *openbao.Client) { cas = bao.CAs(mount) })
+	})
+	return cas
 }
 
 func (c *checker) checkCRL(mount string, crl *x509.RevocationList, signer *openbao.CA, hosts []*host) {
