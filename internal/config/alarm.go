@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"funlab.casa/omen/install/keylime"
 )
@@ -31,6 +32,21 @@ func (c *Config) checkAlarm() *fault {
 		return at("command", trustHint(command[0], err), "command: %w", err)
 	}
 	return nil
+}
+
+// The default and the bounds of [Keylime.PollInterval].
+const (
+	defaultPollInterval = time.Minute
+	minPollInterval     = time.Second
+	maxPollInterval     = 10 * time.Minute
+)
+
+func (c *Config) checkPollInterval() *fault {
+	interval := c.Keylime.PollInterval
+	if interval == nil || interval.Duration >= minPollInterval && interval.Duration <= maxPollInterval {
+		return nil
+	}
+	return in("keylime", 0)("poll_interval", `use "1s" to "10m"`, "poll_interval = %q", interval)
 }
 
 func (c *Config) checkQuarantine() *fault {

@@ -98,6 +98,7 @@ func (c *Config) keepSound() (faults []error) {
 	if c.Keylime.Quarantine {
 		drop(c.checkQuarantine(), func() { c.Keylime.Quarantine = false })
 	}
+	drop(c.checkPollInterval(), func() { c.Keylime.PollInterval = &Duration{defaultPollInterval} })
 	drop(c.checkWorkloadAPI(), func() { c.WorkloadAPI = WorkloadAPI{} })
 	c.Certificates, c.trust = splitTrust(sound) // last: faults know a certificate by its index
 	return faults

@@ -146,6 +146,8 @@ type Keylime struct {
 	// ClientPath is the PKI mount that announces a successor of the roots in ClientCA.
 	ClientPath string `toml:"client_path"`
 	Quarantine bool   `toml:"quarantine"` // quarantine the hosts that the verifier fails
+	// PollInterval is the time between two polls of the verifier, on a host with the tenant's certificate.
+	PollInterval *Duration `toml:"poll_interval"`
 }
 
 // fill puts the defaults of an absent key in place.
@@ -161,6 +163,7 @@ func (c *Config) fill() {
 			c.Seal.PCRs = []int{7}
 		}
 	}
+	setDefault(&c.Keylime.PollInterval, &Duration{defaultPollInterval})
 	setDefault(&c.Boot.Hold, &Duration{defaultHold})
 	if c.WorkloadAPI.On() {
 		setDefault(&c.WorkloadAPI.Socket, defaultSocket)
