@@ -42,6 +42,12 @@ type Host struct {
 	// Uncertified admits TPM without an EK certificate. It is only set together with TPM.
 	Uncertified bool
 
+	// The Keylime agent's settings. They are zero for a host that has no Keylime agent.
+	Push         bool   // the host runs the push model agent
+	Attest       Switch // Omen configures the agent and adds it to the verifier
+	Policy       string // name of a runtime policy in the verifier; "" means TPM quotes only
+	AgentVersion string // of a pull agent that no package owns
+
 	places map[string]value // of its keys
 }
 

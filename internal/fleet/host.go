@@ -36,7 +36,9 @@ func (r *reader) host(name string, v value, defaults map[string]value) *Host {
 	maps.Copy(h.places, own)
 	r.set(h, defaults, namesOf(commonKeys)...)
 	r.set(h, own, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "tpm", "was", "address", "ssh") // later ones override earlier ones
+	r.set(h, own, "attest", "agent_version", "push_agent")
 	r.programs(h, own)
+	r.checkKeylimeAgent(h, own)
 	if h.Quarantine == On && !slices.Contains(h.ProgramWords(), "tenant") {
 		r.add(h.line("quarantine"), "move it to the host that has tenant = […]", "quarantine needs the certificate of Keylime's tenant, to ask the verifier")
 	}
@@ -68,6 +70,8 @@ func (r *reader) setting(h *Host, key string, v value) (valid bool, fault, remed
 		return h.Quarantine != Unsaid, "invalid value for quarantine", "use true or false"
 	case "secrets":
 		return h.readSecrets(v)
+	case "attest", "agent_version", "push_agent":
+		return h.readKeylimeSetting(key, v)
 	case "group":
 		if !isText {
 			return false, "group is not one name", `a host has one group, such as group = "web"`

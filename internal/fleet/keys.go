@@ -21,6 +21,7 @@ type key struct {
 var (
 	textForm  = map[string]any{"type": "string"}
 	textsForm = map[string]any{"anyOf": []any{textForm, map[string]any{"type": "array", "items": textForm, "minItems": 1}}}
+	boolForm  = map[string]any{"type": "boolean"}
 	tableForm = map[string]any{"type": "object"}
 )
 
@@ -43,6 +44,11 @@ var commonKeys = []key{
 		map[string]any{"enum": []any{true, false, anyName}}},
 	{"secrets", "Names of the secrets that the host gets as files, from kv/hosts/HOST/NAME or else kv/shared/NAME.",
 		map[string]any{"anyOf": []any{textForm, map[string]any{"type": "array", "items": textForm}}}},
+	{"attest", "Name of a runtime policy that is stored in Keylime's verifier. Omen configures the host's Keylime agent, and adds it to the verifier with that policy. " +
+		"true checks TPM quotes only, and false turns this off. It applies only to hosts with agent or push_agent.",
+		map[string]any{"anyOf": []any{boolForm, map[string]any{"type": "string", "pattern": policyName.String()}}}},
+	{"agent_version", "Version of a Keylime agent that no package owns, such as 0.2.9. It applies only to hosts with agent.",
+		map[string]any{"type": "string", "pattern": program.AgentVersionPattern}},
 }
 
 // hostKeys are a host's alone.
@@ -50,7 +56,8 @@ var hostKeys = []key{
 	{"group", "Group of the host.", textForm},
 	{"address", "Name or address of the host, for ssh and for certificates of Keylime's servers.", textForm},
 	{"was", "Earlier name of the host. omen apply renames it; afterwards the line can go.", textForm},
-	{"quarantine", "true has this host, which needs tenant, quarantine those that fail Keylime's attestation.", map[string]any{"type": "boolean"}},
+	{"quarantine", "true has this host, which needs tenant, quarantine those that fail Keylime's attestation.", boolForm},
+	{"push_agent", "true if the host runs Keylime's push model agent, which needs the fleet's root but no certificate.", boolForm},
 	{"ssh", "Address for ssh, if it differs: [user@]host[:port].", textForm},
 	{"tpm", "TPM ID of the host, sha256- followed by 64 hex digits. With it, the host is enrolled without ssh. " +
 		"To admit a TPM that has no EK certificate, write uncertified: before the ID. Nothing then proves that the key is in a TPM.",

@@ -27,6 +27,7 @@ func Parse(file string, text []byte) (*Fleet, error) {
 	}
 	if len(r.faults) == 0 {
 		r.together()
+		r.checkAttestation()
 	}
 	if err := r.err(file); err != nil {
 		return nil, err
