@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -17,14 +15,12 @@ import (
 	"funlab.casa/omen/test/authority"
 	"funlab.casa/omen/test/story"
 	"funlab.casa/omen/test/world"
-	"funlab.casa/omen/tpmsim"
 )
 
 // A lab is the story's two hosts, with a real agent of Keylime on auth.
 type lab struct {
 	*story.Story
-	vendor *tpmsim.CA  // of the TPM that Keylime's agent has for itself
-	device *tpmsim.TPM // an agent of 6.6.0 takes ownership, and swtpm serves one client at a time
+	agent *world.KeylimeAgent // on auth
 }
 
 // newLab brings the story to where spire has its certificates and its services
@@ -48,25 +44,10 @@ func newLab(t *testing.T, drop string, limit time.Duration) (context.Context, *l
 		}
 		t.Logf("%s: %s", step.Name, told)
 	}
-	l.startTPM(t)
 	l.configure(ctx, t, drop)
-	l.installAgent(ctx, t)
+	l.agent = check(l.World.InstallKeylimeAgent(ctx, l.Auth))(t)
 	l.renew(ctx, t, l.Spire)
 	return ctx, l
-}
-
-// startTPM switches on a TPM for the user keylime.
-func (l *lab) startTPM(t *testing.T) {
-	t.Helper()
-	dir := t.TempDir()
-	l.vendor = check(tpmsim.NewCA(filepath.Join(dir, "vendor")))(t)
-	state := check(l.vendor.Manufacture("keylime"))(t)
-	l.device = check(state.Start(tpmsim.Options{}))(t)
-	t.Cleanup(func() { must(t, l.device.Stop()) })
-	user := check(l.Auth.User("keylime"))(t)
-	for _, path := range []string{filepath.Dir(l.device.Socket()), l.device.Socket(), l.device.Socket() + ".ctrl"} {
-		must(t, os.Chown(path, user.UID, user.GID))
-	}
 }
 
 // configure has the tenant's host watch the agent, and tells Keylime what the
@@ -76,7 +57,7 @@ func (l *lab) configure(ctx context.Context, t *testing.T, drop string) {
 	certificates := world.SpireCertificates()
 	certificates[3].Agents = []string{world.AgentUUID}
 	must(t, l.Spire.WriteAgentConfig(certificates))
-	issuer := authority.CertificatePEM(l.vendor.Issuer().Raw)
+	issuer := authority.CertificatePEM(l.World.VendorIssuer().Raw)
 	user := check(l.Spire.User("keylime"))(t)
 	check(l.Spire.Must(ctx, "install", "-d", "-o", "keylime", "-m", "0700", "/var/lib/keylime/tpm_cert_store"))(t)
 	must(t, l.Spire.WriteFileAs("/var/lib/keylime/tpm_cert_store/issuer.pem", issuer, 0o400, user.UID, user.GID))

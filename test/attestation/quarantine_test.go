@@ -4,44 +4,32 @@ package attestation_test
 
 import (
 	"context"
-	"crypto/sha1" //nolint:gosec // IMA's list has it
-	"crypto/sha256"
-	"crypto/x509"
-	"encoding/binary"
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/google/go-tpm/tpm2"
-
 	"funlab.casa/omen/test/story"
 	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/tpmsim"
 )
 
-const (
-	imaList  = "/var/lib/keylime/ima" // see agent.py
-	toldFile = "/run/told"
-)
+const toldFile = "/run/told"
 
 // TestViolationQuarantines plays the whole way in real time: a file runs that the runtime policy
 // does not have, the verifier fails the agent, omen-agent run has its host quarantined at the third
-// look and tells somebody. Keylime knows the host by another endorsement key than it logs in with.
+// look and tells somebody.
 func TestViolationQuarantines(t *testing.T) {
 	ctx, l := newLab(t, "", 10*time.Minute)
-	allowed := map[string][]string{"boot_aggregate": {l.measure(t, "boot_aggregate")}, "/usr/bin/true": {l.measure(t, "/usr/bin/true")}}
+	must(t, l.agent.Measure("/usr/bin/true"))
 	l.renew(ctx, t, l.Auth)
-	check(l.tenant(ctx, "add", "-t", world.AuthIP, "--runtime-policy", l.runtimePolicy(t, allowed)))(t)
+	check(l.tenant(ctx, "add", "-t", world.AuthIP, "--runtime-policy", l.runtimePolicy(t)))(t)
 	l.attested(ctx, t, 1)
-	ids := []string{check(l.Auth.Identify(ctx))(t).TPMID, l.certifiedID(ctx, t, world.AgentUUID)}
-	check(l.World.Bao.Write(ctx, "auth/tpm/host/auth", map[string]any{"tpm_ids": ids}))(t)
 	l.mayQuarantine(ctx, t)
 	must(t, l.Spire.WriteFile("/usr/bin/tell", []byte("#!/bin/sh\necho \"$OMEN_HOST $OMEN_LEVEL $OMEN_KIND: $OMEN_REASON\" >>"+toldFile+"\n"), 0o755))
 	l.turnOn(t, "[alarm]\ncommand = [\"/usr/bin/tell\"]\n")
 
-	l.measure(t, "/tmp/miner")
+	must(t, l.agent.Measure("/tmp/miner"))
 	l.await(ctx, t, time.Minute, func(w watched) bool { return w.State == stateInvalid })
 	began := time.Now()
 	daemon := check(l.Spire.StartDaemon(ctx))(t)
@@ -60,36 +48,12 @@ func TestViolationQuarantines(t *testing.T) {
 
 const stateInvalid = 9
 
-// measure does what IMA does when a file is run, and returns the file's digest.
-func (l *lab) measure(t *testing.T, path string) string {
-	t.Helper()
-	digest := sha256.Sum256([]byte("the content of " + path))
-	var entry []byte
-	for _, field := range []string{"sha256:\x00" + string(digest[:]), path + "\x00"} { // template ima-ng
-		entry = append(binary.LittleEndian.AppendUint32(entry, uint32(len(field))), field...)
-	}
-	line := fmt.Sprintf("10 %x ima-ng sha256:%x %s", sha1.Sum(entry), digest, path) //nolint:gosec // see above
-	check(l.Auth.Must(t.Context(), "sh", "-c", `echo "$1" >>"$0" && chmod 644 "$0"`, imaList, line))(t)
-	extended := sha256.Sum256(entry)
-	must(t, l.device.Extend(10, tpm2.TPMAlgSHA256, extended[:]))
-	return fmt.Sprintf("%x", digest)
-}
-
 // runtimePolicy writes one on the tenant's host, and returns its path.
-func (l *lab) runtimePolicy(t *testing.T, digests map[string][]string) string {
+func (l *lab) runtimePolicy(t *testing.T) string {
 	t.Helper()
 	const path = "/run/policy.json"
-	must(t, l.Spire.WriteFile(path, fmt.Appendf(nil, `{"meta": {"version": 1, "generator": 3}, "release": 0, "digests": %s, "excludes": [], "keyrings": {},
-		"ima": {"ignored_keyrings": [], "log_hash_alg": "sha1", "dm_policy": null}, "ima-buf": {}, "verification-keys": ""}`, check(json.Marshal(digests))(t)), 0o644))
+	must(t, l.Spire.WriteFile(path, check(l.agent.RuntimePolicy())(t), 0o644))
 	return path
-}
-
-// certifiedID returns the TPM ID of an agent by its certificate, which omen-agent does not read.
-func (l *lab) certifiedID(ctx context.Context, t *testing.T, agent string) string {
-	t.Helper()
-	var registered struct{ EKCert []byte }
-	l.call(ctx, t, http.MethodGet, registrar+agent, nil, &registered)
-	return fmt.Sprintf("sha256-%x", sha256.Sum256(check(x509.ParseCertificate(registered.EKCert))(t).RawSubjectPublicKeyInfo))
 }
 
 // mayQuarantine adds the one rule to spire's policy.
@@ -126,7 +90,8 @@ func TestQuarantineKeepsItsBounds(t *testing.T) {
 	}
 	l.register(ctx, t, "spire", l.Spire.TPM, true)
 	l.register(ctx, t, "liar", l.Auth.TPM, false) // it claims the endorsement key of auth
-	l.register(ctx, t, "stranger", l.device, true)
+	stranger := tpmsim.Start(t)
+	l.register(ctx, t, "stranger", stranger, true)
 	l.turnOn(t, "")
 	k := l.startLooker(ctx, t)
 	states := func(words string) {
@@ -158,7 +123,7 @@ func TestQuarantineKeepsItsBounds(t *testing.T) {
 	t.Log("itself, a registration that was never activated, and a TPM of no host")
 	l.fail(ctx, t, "spire", "liar", "stranger")
 	want(t, k.looks(3), "warning quarantine: ", "spire, which does not quarantine itself",
-		"agent liar, but its TPM is not known: the registrar has no activated registration of it", "agent stranger, but no host has "+idOf(t, l.device))
+		"agent liar, but its TPM is not known: the registrar has no activated registration of it", "agent stranger, but no host has "+idOf(t, stranger))
 	l.forget(ctx, t, "spire", "liar", "stranger")
 
 	t.Log("two of five, again and again")

@@ -74,7 +74,7 @@ func idOf(t *testing.T, device *tpmsim.TPM) string {
 // enrolWithAgent makes a TPM that OpenBao and the registrar know under one name.
 func (l *lab) enrolWithAgent(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
-	device := check(check(l.vendor.Manufacture(name))(t).Start(tpmsim.Options{}))(t)
+	device := check(check(tpmsim.TestCA(t).Manufacture(name))(t).Start(tpmsim.Options{}))(t)
 	defer func() { must(t, device.Stop()) }()
 	check(l.World.Bao.Write(ctx, "auth/tpm/host/"+name, map[string]any{"tpm_ids": idOf(t, device), "roles": world.AgentRole}))(t)
 	l.register(ctx, t, name, device, true)

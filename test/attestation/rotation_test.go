@@ -7,11 +7,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -80,9 +78,6 @@ func newRotation(t *testing.T) (context.Context, *rotation) {
 	earlier := buildEarlier(t)
 	ctx, l := newLab(t, "", 20*time.Minute)
 	c := &rotation{lab: l, operator: check(l.World.NewOperator(ctx))(t), pids: map[string][]string{}}
-	if os.Getenv(agentVariable) == "" {
-		c.keepAK(t)
-	}
 	c.old, c.absent = c.addHost(ctx, t, "old", "10.10.2.101"), c.addHost(ctx, t, "absent", "10.10.2.102")
 	check(c.old.Must(ctx, "install", "-m", "0755", earlier, "/usr/bin/omen-agent"))(t)
 	c.makeBriefCAs(ctx, t)
@@ -94,14 +89,6 @@ func newRotation(t *testing.T) (context.Context, *rotation) {
 	c.add(ctx, t)
 	c.attests(ctx, t)
 	return ctx, c
-}
-
-// keepAK lets the Python agent be restarted.
-func (c *rotation) keepAK(t *testing.T) {
-	t.Helper()
-	const program, last = agentFolder + "/keylime_agent", "keylime_agent.main()"
-	text := strings.Replace(string(check(c.Auth.ReadFile(program))(t)), last, string(check(os.ReadFile("keep_ak.py"))(t))+last, 1)
-	must(t, c.Auth.WriteFile(program, []byte(text), 0o644))
 }
 
 // buildEarlier builds omen-agent of the earlier release from the history of this repository.

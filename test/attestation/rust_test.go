@@ -27,7 +27,7 @@ const invalidQuote = 9
 // newRustLab is newLab with the verifier's own patience, and an agent that attests.
 func newRustLab(t *testing.T, drop string) (context.Context, *lab) {
 	t.Helper()
-	if os.Getenv(agentVariable) == "" {
+	if os.Getenv(world.RustAgentVariable) == "" {
 		t.Fatal("no agent to test: make test-keylime-agent KEYLIME_AGENT=/path/to/keylime_agent")
 	}
 	ctx, l := newLab(t, drop, 8*time.Minute)

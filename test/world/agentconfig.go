@@ -74,8 +74,8 @@ func AgentCertificate(address string) Certificate {
 		Name: "agent", Profile: "keylime-agent", CommonName: "agent.keylime." + Domain,
 		DNS: []string{"localhost"}, IP: []string{address, "127.0.0.1"}, AgentVersion: "0.2.9",
 		Service: &Service{
-			Start: []string{"/usr/bin/keylime_agent"}, User: "root", Log: "/var/log/keylime/agent.log",
-			PIDFile: "/run/omen-agent/agent.pid", Probe: address + ":9002",
+			Start: []string{agentLauncher}, User: "root", Log: KeylimeAgentLog,
+			PIDFile: agentPIDFile, Probe: address + ":9002",
 		},
 	}
 }
@@ -104,7 +104,7 @@ anchor = %q
 
 [keylime]
 client_ca = %q
-`, BaoAddress, BaoCAFile, AgentRole, h.TPM.Device(), AnchorFile, ClientsAnchorFile)
+`, BaoAddress, BaoCAFile, AgentRole, h.TPMDevice(), AnchorFile, ClientsAnchorFile)
 	for _, c := range certificates {
 		c.write(&out)
 	}
@@ -142,7 +142,7 @@ func (s *Service) write(out *strings.Builder) {
 // fleet: its TPM is software, and no systemd starts these programs.
 func (h *Host) WriteMachineConfig(certificates []Certificate) error {
 	var out strings.Builder
-	fmt.Fprintf(&out, "[tpm]\ndevice = %q\n", h.TPM.Device())
+	fmt.Fprintf(&out, "[tpm]\ndevice = %q\n", h.TPMDevice())
 	for _, c := range certificates {
 		if c.Service != nil {
 			fmt.Fprintf(&out, "\n[[certificate]]\nprofile = %q\n", c.Profile)

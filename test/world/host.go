@@ -20,12 +20,14 @@ import (
 type Host struct {
 	Name string      // one label: spire
 	IP   string      // the address that is this host's
-	TPM  *tpmsim.TPM // runs; nobody but this host's agent uses it
+	TPM  *tpmsim.TPM // running; programs on the host use [Host.TPMDevice]
 
 	pid   int // its process 1, in the world's numbering
 	stdin io.Closer
 	root  *os.File
 	ended chan struct{}
+
+	resourceManager *resourceManager // nil unless the host has a [KeylimeAgent]
 }
 
 // FQDN is the host's full name: spire.funlab.casa.
@@ -71,6 +73,9 @@ func (h *Host) close() error {
 	<-h.ended
 	if h.root != nil {
 		err = errors.Join(err, h.root.Close())
+	}
+	if h.resourceManager != nil {
+		err = errors.Join(err, h.resourceManager.listener.Close())
 	}
 	if h.TPM != nil {
 		err = errors.Join(err, h.TPM.Stop())

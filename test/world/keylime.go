@@ -28,10 +28,19 @@ const (
 // ConfigFile is the component's main file.
 func (c Component) ConfigFile() string { return "/etc/keylime/" + string(c) + ".conf" }
 
-// InstallKeylime lays down what Keylime's package would: the folders of the
-// user keylime, and main files from Keylime's own templates, in which only the
-// addresses are set. Nothing is started.
+// InstallKeylime is [World.InstallStockKeylime] with the addresses of this world set in the main
+// configuration files, as an administrator would set them.
 func (w *World) InstallKeylime(ctx context.Context, h *Host, components ...Component) error {
+	return w.installKeylime(ctx, h, components, func(c Component) map[string]string { return addresses(h, c) })
+}
+
+// InstallStockKeylime installs what Keylime's packages would: the directories of the user keylime,
+// and the unmodified configuration files. Nothing is started.
+func (w *World) InstallStockKeylime(ctx context.Context, h *Host, components ...Component) error {
+	return w.installKeylime(ctx, h, components, func(Component) map[string]string { return nil })
+}
+
+func (w *World) installKeylime(ctx context.Context, h *Host, components []Component, settings func(Component) map[string]string) error {
 	for _, dir := range []struct{ mode, path string }{
 		{"0700", "/var/lib/keylime"}, {"0700", "/run/keylime"}, {"0750", "/var/log/keylime"}, {"0500", "/etc/keylime"},
 	} {
@@ -43,19 +52,19 @@ func (w *World) InstallKeylime(ctx context.Context, h *Host, components ...Compo
 		w.Watch(h, "/var/log/keylime/"+string(c)+".log")
 	}
 	for _, name := range append([]Component{"ca", "logging"}, components...) {
-		if err := w.installMain(ctx, h, name); err != nil {
+		if err := w.installMain(ctx, h, name, settings(name)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *World) installMain(ctx context.Context, h *Host, name Component) error {
+func (w *World) installMain(ctx context.Context, h *Host, name Component, settings map[string]string) error {
 	text, err := w.Template(name)
 	if err != nil {
 		return err
 	}
-	for key, value := range addresses(h, name) {
+	for key, value := range settings {
 		if text, err = setKey(text, key, value); err != nil {
 			return fmt.Errorf("%s: %w", name.ConfigFile(), err)
 		}
@@ -119,4 +128,15 @@ func keyLine(text, key string) (string, error) {
 // KeylimeTenant runs Keylime's command-line client on the host.
 func (h *Host) KeylimeTenant(ctx context.Context, args ...string) (Result, error) {
 	return h.Must(ctx, "/usr/bin/keylime_tenant", args...)
+}
+
+// StoreRuntimePolicy stores a runtime policy in the verifier under a name. The host must have
+// a working tenant.
+func (h *Host) StoreRuntimePolicy(ctx context.Context, name string, policy []byte) error {
+	const file = "/run/runtime-policy.json"
+	if err := h.WriteFile(file, policy, 0o644); err != nil {
+		return err
+	}
+	_, err := h.KeylimeTenant(ctx, "-c", "addruntimepolicy", "--runtime-policy-name", name, "--runtime-policy", file)
+	return err
 }

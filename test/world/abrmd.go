@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package world
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+const (
+	busConfigFile = "/run/tabrmd/bus.conf"
+	busAddress    = "unix:path=/run/tabrmd/bus"
+	abrmdLog      = "/var/log/tpm2-abrmd.log"
+	abrmdTCTI     = "tabrmd:bus_type=system"
+	busVariable   = "DBUS_SYSTEM_BUS_ADDRESS=" + busAddress
+)
+
+// busConfig describes a message bus for tpm2-abrmd that every user of the host may use.
+const busConfig = `<busconfig>
+  <listen>` + busAddress + `</listen>
+  <auth>EXTERNAL</auth>
+  <policy context="default">
+    <allow user="*"/> <allow own="*"/> <allow send_destination="*"/> <allow receive_sender="*"/>
+  </policy>
+</busconfig>
+`
+
+// A resourceManager is tpm2-abrmd in front of a host's TPM. It does the job of the kernel's
+// /dev/tpmrm0: several programs can use the TPM at once.
+type resourceManager struct {
+	host     *Host
+	daemon   *Process
+	listener net.Listener // serves raw TPM commands, for omen-agent
+}
+
+// TPMDevice returns the value of [tpm] device in the host's agent.toml.
+func (h *Host) TPMDevice() string {
+	if h.resourceManager != nil {
+		return "unix:" + h.resourceManager.listener.Addr().String()
+	}
+	return h.TPM.Device()
+}
+
+// shareTPM starts a resource manager on the host. If the host already has an agent.toml,
+// shareTPM points it at the resource manager.
+func (h *Host) shareTPM(ctx context.Context) error {
+	if err := h.startBus(ctx); err != nil {
+		return err
+	}
+	socket := filepath.Join(filepath.Dir(h.TPM.Socket()), "rm")
+	listener, err := new(net.ListenConfig).Listen(ctx, "unix", socket)
+	if err != nil {
+		return err
+	}
+	h.resourceManager = &resourceManager{host: h, listener: listener}
+	if err := h.resourceManager.start(ctx); err != nil {
+		return err
+	}
+	go h.resourceManager.serve()
+
+	if !h.Exists(AgentConfig) {
+		return nil
+	}
+	config, err := h.ReadFile(AgentConfig)
+	if err != nil {
+		return err
+	}
+	shared := strings.ReplaceAll(string(config), h.TPM.Device(), h.TPMDevice())
+	return h.WriteFile(AgentConfig, []byte(shared), 0o644)
+}
+
+func (h *Host) startBus(ctx context.Context) error {
+	if err := h.WriteFile(busConfigFile, []byte(busConfig), 0o644); err != nil {
+		return err
+	}
+	bus, err := h.Start(abrmdLog, "dbus-daemon", "--nofork", "--config-file="+busConfigFile)
+	if err != nil {
+		return err
+	}
+	return bus.Await(ctx, func(ctx context.Context) error {
+		_, err := h.Must(ctx, "dbus-send", "--bus="+busAddress, "--print-reply", "--dest=org.freedesktop.DBus", "/", "org.freedesktop.DBus.GetId")
+		return err
+	})
+}
+
+// start starts tpm2-abrmd and waits until it passes a command to the TPM.
+func (m *resourceManager) start(ctx context.Context) error {
+	daemon, err := m.host.StartEnv([]string{busVariable}, abrmdLog, "tpm2-abrmd", "--allow-root", "--tcti=swtpm:path="+m.host.TPM.Socket())
+	if err != nil {
+		return err
+	}
+	m.daemon = daemon
+	return daemon.Await(ctx, func(ctx context.Context) error {
+		_, err := m.host.Must(ctx, "env", busVariable, "tpm2_getrandom", "--tcti="+abrmdTCTI, "--hex", "1")
+		return err
+	})
+}
+
+// rebootTPM power-cycles the TPM. It also restarts tpm2-abrmd, whose saved contexts become invalid.
+func (m *resourceManager) rebootTPM(ctx context.Context) error {
+	if err := m.daemon.Stop(5 * time.Second); err != nil {
+		return err
+	}
+	if err := m.host.TPM.Reboot(); err != nil {
+		return fmt.Errorf("%s: %w", m.host.Name, err)
+	}
+	return m.start(ctx)
+}
+
+// serve accepts connections until the listener is closed.
+func (m *resourceManager) serve() {
+	for {
+		conn, err := m.listener.Accept()
+		if err != nil {
+			return
+		}
+		go m.relay(conn)
+	}
+}
+
+// relay makes conn a client of tpm2-abrmd. omen-agent does not speak D-Bus, so tpm2_send
+// forwards its commands.
+func (m *resourceManager) relay(conn net.Conn) {
+	defer func() { _ = conn.Close() }()
+	cmd := m.host.Command(context.Background(), "tpm2_send", "--tcti="+abrmdTCTI)
+	cmd.Env = append(cmd.Env, busVariable)
+	cmd.Stdin, cmd.Stdout = conn, conn
+	_ = cmd.Run() // the client sees a failure as a closed connection
+}

@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs Keylime's last Python agent (6.6.0) against a current Keylime.
+
+The patches below make it behave like the Rust agent wherever a test can tell the
+difference. Quotes, credential activation, TLS and registration are the agent's own.
+"""
+
+import base64
+import json
+import os
+import subprocess
+import tempfile
+from pathlib import Path
+
+from keylime import config, crypto, keylime_agent, registrar_client, requests_client, secure_mount
+from keylime import json as keylime_json
+from keylime.common import algorithms
+
+AGENT_DATA = Path("/var/lib/keylime/agent_data.json")
+PAYLOAD_KEY = Path("/var/lib/keylime/payload-private.pem")
+EK_HANDLE = 0x81010001  # where swtpm_setup persists the RSA EK
+
+tpm = keylime_agent.tpm_instance
+
+
+def patch_registration():
+    """Sends the content type and the public EK, which a current registrar requires."""
+    original_register = registrar_client.doRegisterAgent
+    original_init = requests_client.RequestsClient.__init__
+    original_post = requests_client.RequestsClient.post
+
+    def init(self, *args, **kwargs):
+        original_init(self, *args, **kwargs)
+        self.session.headers["Content-Type"] = "application/json"
+
+    def register(ip, port, agent, ek_tpm, *args, **kwargs):
+        def post(self, url, data, **more):
+            body = {**json.loads(data), "ek_tpm": ek_tpm}
+            return original_post(self, url, data=keylime_json.dumps(body), **more)
+
+        requests_client.RequestsClient.post = post
+        return original_register(ip, port, agent, ek_tpm, *args, **kwargs)
+
+    requests_client.RequestsClient.__init__ = init
+    registrar_client.doRegisterAgent = register
+
+
+def patch_payload_key():
+    """Uses a persistent RSA key for payloads, separate from the TLS key, which may be EC.
+
+    Every quote is bound to the payload key, so the key must survive a restart.
+    """
+    original_import = crypto.rsa_import_privkey
+    original_generate = crypto.rsa_generate
+
+    def payload_key(*_args, **_kwargs):
+        if not PAYLOAD_KEY.exists():
+            PAYLOAD_KEY.write_bytes(crypto.rsa_export_privkey(original_generate(2048)))
+        return original_import(PAYLOAD_KEY.read_bytes())
+
+    crypto.rsa_import_privkey = payload_key
+    crypto.rsa_generate = payload_key
+
+
+def patch_config():
+    """Reads comma-separated lists and ima_ml_path as the Rust agent does."""
+    original_getlist = config.getlist
+
+    def getlist(component, option, section=None):
+        text = config.get(component, option, section)
+        if text.startswith("["):
+            return original_getlist(component, option, section)
+        return [name.strip() for name in text.split(",")]
+
+    config.getlist = getlist
+    config.IMA_ML = config.get("agent", "ima_ml_path")
+
+
+def run(*command):
+    subprocess.run([str(word) for word in command], check=True, stdout=subprocess.DEVNULL)
+
+
+def load_ak(context):
+    """Loads the AK of AGENT_DATA into a context file, and returns its public area.
+
+    The first start creates the AK.
+    """
+    with tempfile.TemporaryDirectory() as directory:
+        files = {name: Path(directory, name) for name in ("ak_public", "ak_private")}
+        blobs = ("-u", files["ak_public"], "-r", files["ak_private"])
+        if not AGENT_DATA.exists():
+            run("tpm2_createak", "-C", hex(EK_HANDLE), "-c", context, "-G", "rsa", "-g", "sha256", "-s", "rsassa", *blobs)
+            AGENT_DATA.write_text(json.dumps({name: file.read_bytes().hex() for name, file in files.items()}))
+            return files["ak_public"].read_bytes()
+
+        for name, blob in json.loads(AGENT_DATA.read_text()).items():
+            files[name].write_bytes(bytes.fromhex(blob))
+        session = Path(directory, "session")
+        run("tpm2_startauthsession", "--policy-session", "-S", session)
+        run("tpm2_policysecret", "-S", session, "-c", "e")
+        run("tpm2_load", "-C", hex(EK_HANDLE), "-c", context, "-P", f"session:{session}", *blobs)
+        run("tpm2_flushcontext", session)
+        return files["ak_public"].read_bytes()
+
+
+def tpm_init(**_kwargs):
+    """Replaces the agent's TPM setup, which sets an owner password and creates a new AK."""
+    tpm.defaults["hash"] = algorithms.Hash.SHA256
+    context = os.path.join(secure_mount.mount(), "ak.context")
+    ak_public = load_ak(context)
+    with tempfile.NamedTemporaryFile() as file:
+        run("tpm2_readpublic", "-c", hex(EK_HANDLE), "-o", file.name)
+        ek_public = Path(file.name).read_bytes()
+    tpm.global_tpmdata = {"owner_pw": "", "aik_pw": "", "ek_handle": EK_HANDLE, "aik_handle": context}
+    return tpm.read_ekcert_nvram(), base64.b64encode(ek_public), base64.b64encode(ak_public)
+
+
+def do_nothing(*_args):
+    return None
+
+
+def patch_tpm():
+    """Makes the agent share the TPM with other programs."""
+    tpm.tpm_init = tpm_init
+    tpm.flush_keys = do_nothing  # would evict every persistent key, including omen-agent's
+    tpm.read_key_nvram = do_nothing
+    tpm.write_key_nvram = do_nothing
+    secure_mount.umount = do_nothing  # would delete a self-signed certificate
+
+
+patch_registration()
+patch_payload_key()
+patch_config()
+patch_tpm()
+keylime_agent.main()
