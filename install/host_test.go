@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
@@ -277,8 +279,26 @@ func (h *host) stopAll() {
 		text, err := os.ReadFile(file)
 		h.must(err)
 		if pid, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && pid > 1 {
-			// It may have ended by itself.
-			_ = syscall.Kill(pid, syscall.SIGKILL)
+			h.killAndWait(pid)
+		}
+	}
+}
+
+// killAndWait kills a process, unless it has exited, and waits until all its threads are gone.
+func (h *host) killAndWait(pid int) {
+	fd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return
+	}
+	defer unix.Close(fd)
+	_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) // it may have exited
+	for {
+		ready, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(time.Minute.Milliseconds()))
+		if ready == 1 {
+			return
+		}
+		if !errors.Is(err, unix.EINTR) {
+			h.t.Fatalf("process %d did not exit within a minute: %v", pid, err)
 		}
 	}
 }

@@ -14,13 +14,14 @@ import (
 )
 
 // listeners returns the processes that listen on a TCP port of this network; port 0 has none.
+// It omits processes that are exiting.
 func listeners(port int) ([]process, error) {
 	sockets, err := listeningSockets(port)
 	if err != nil || len(sockets) == 0 {
 		return nil, err
 	}
 	all, err := allProcesses()
-	return slices.DeleteFunc(all, func(p process) bool { return !p.holds(sockets) }), err
+	return slices.DeleteFunc(all, func(p process) bool { return p.exiting() || !p.holds(sockets) }), err
 }
 
 func (p process) holds(sockets map[string]bool) bool {

@@ -30,10 +30,28 @@ type process struct {
 	pid, parent, session, threads int
 	state                         string
 	start                         uint64 // clock ticks since boot
+	flags                         uint   // the kernel's PF_* bits
 }
 
 // gone reports whether the process does no work any more.
 func (p process) gone() bool { return p.state == "Z" || p.state == "X" }
+
+// pfExiting is the kernel's PF_EXITING.
+const pfExiting = 0x4
+
+// exiting reports whether the process had begun to exit when it was read. The kernel releases its
+// command line and executable before its sockets, and then its namespaces, so /proc no longer
+// identifies it.
+func (p process) exiting() bool { return p.gone() || p.flags&pfExiting != 0 }
+
+// exitedSince reads the process again, and reports whether it is exiting or has exited.
+func (p process) exitedSince() bool {
+	now, err := readProcess(p.pid)
+	if stateUnknown(err) {
+		return false
+	}
+	return err != nil || now.start != p.start || now.exiting()
+}
 
 // file is what the kernel tells of the process.
 func (p process) file(name string) string { return fmt.Sprintf("/proc/%d/%s", p.pid, name) }
@@ -44,7 +62,10 @@ func readProcess(pid int) (process, error) {
 		return process{}, err
 	}
 	stat, err := found.Stat()
-	return process{pid: pid, parent: stat.PPID, session: stat.Session, threads: stat.NumThreads, state: stat.State, start: stat.Starttime}, err
+	return process{
+		pid: pid, parent: stat.PPID, session: stat.Session, threads: stat.NumThreads,
+		state: stat.State, start: stat.Starttime, flags: stat.Flags,
+	}, err
 }
 
 // stateUnknown reports whether an error of readProcess leaves open if the process exists, as a lack

@@ -101,19 +101,27 @@ func (s *Process) anyRunning() ([]process, error) {
 // the listeners on its port. Another program on the port is an error only if the service does not
 // run: it may listen at another address.
 func (s *Process) running() ([]process, error) {
-	var tops []process
-	if p, ok := s.spec.fromPIDFile(); ok {
-		tops = append(tops, p)
-	}
 	holders, err := listeners(s.spec.Port)
 	if err != nil {
 		return nil, err
+	}
+	return s.topProcesses(holders)
+}
+
+// topProcesses is running for a given list of the port's listeners, which may have exited since.
+func (s *Process) topProcesses(holders []process) ([]process, error) {
+	var tops []process
+	if p, ok := s.spec.fromPIDFile(); ok {
+		tops = append(tops, p)
 	}
 	var stranger error
 	for _, holder := range holders {
 		top, ok := climb(holder, s.spec.Program)
 		if !ok {
-			stranger = s.strange(holder)
+			// Inspect first: the result only counts if the process was not exiting by then.
+			if err := s.strange(holder); !holder.exitedSince() {
+				stranger = err
+			}
 		} else if !slices.ContainsFunc(tops, func(p process) bool { return p.pid == top.pid }) {
 			tops = append(tops, top)
 		}

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package service
+
+import (
+	"os/exec"
+	"strconv"
+	"testing"
+
+	"funlab.casa/omen/install/internal/cell"
+)
+
+// A service can exit between the search for its port's listeners and their inspection.
+func TestExitingListenerIsNotAnotherProgram(t *testing.T) {
+	if !cell.Enter(t) {
+		return
+	}
+	command := exec.Command(linkProgram(t), "worker", strconv.Itoa(port))
+	s := open(t, Spec{Start: command.Args, Port: port})
+	if err := command.Start(); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the service listens", func() bool { return listens(port) })
+	holders, err := listeners(port)
+	if err != nil || len(holders) != 1 {
+		t.Fatalf("listeners: %v, %v", holders, err)
+	}
+
+	if err := command.Process.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the service is a zombie", holders[0].ended)
+	if running, err := s.topProcesses(holders); err != nil || len(running) > 0 {
+		t.Errorf("before it is reaped: %v, %v", running, err)
+	}
+
+	_ = command.Wait() // it was killed
+	if running, err := s.topProcesses(holders); err != nil || len(running) > 0 {
+		t.Errorf("after it is reaped: %v, %v", running, err)
+	}
+}
