@@ -29,17 +29,22 @@ type Attestation struct {
 // State is a verifier's operational_state of an agent.
 type State int
 
-// The first and last state in which a verifier asks an agent, those two in which it
-// has the answers it wants, and the one in which it has given up.
+// The states of keylime.common.states.
 const (
-	stateStart         State = 1
-	stateGetQuote      State = 3
-	stateProvideV      State = 5
-	stateProvideVRetry State = 6
-	stateFailed        State = 7
+	stateRegistered State = iota
+	stateStart
+	stateSaved
+	stateGetQuote
+	stateGetQuoteRetry
+	stateProvideV
+	stateProvideVRetry
+	stateFailed
+	stateTerminated
+	stateInvalidQuote
+	stateTenantFailed
 )
 
-// statePushes stands for no state at all: the agent pushes its evidence.
+// statePushes replaces the operational_state of a push agent, which has no meaning.
 const statePushes State = -1
 
 // Pushes reports that the verifier does not ask the agent, which has no port.
@@ -109,15 +114,26 @@ var host = regexp.MustCompile(`^(?:[A-Za-z0-9_.-]{1,253}|\[?[0-9A-Fa-f:.]{2,45}\
 
 // AgentState asks a verifier for one of its agents.
 func (c *Client) AgentState(ctx context.Context, agent string) (Attestation, error) {
-	state := Attestation{State: statePushes} // null leaves it
-	err := c.askAbout(ctx, http.MethodGet, agent, "", &state)
-	return state, err
+	record := newAgentRecord()
+	err := c.askAbout(ctx, http.MethodGet, agent, "", &record)
+	if record.pushes() {
+		record.State = statePushes
+	}
+	return record.Attestation, err
+}
+
+// checkUUID returns an error unless agent is a UUID that is safe as a segment of a URL's path.
+func checkUUID(agent string) error {
+	if !uuid.MatchString(agent) || strings.Trim(agent, ".") == "" {
+		return fmt.Errorf("agent %q: not an agent's UUID", agent)
+	}
+	return nil
 }
 
 // askAbout sends a request about an agent to a verifier or registrar.
 func (c *Client) askAbout(ctx context.Context, method, agent, action string, into any) error {
-	if !uuid.MatchString(agent) || strings.Trim(agent, ".") == "" {
-		return fmt.Errorf("agent %q: not an agent's UUID", agent)
+	if err := checkUUID(agent); err != nil {
+		return err
 	}
 	prefix, err := c.prefix(ctx)
 	if err != nil {
@@ -143,6 +159,16 @@ type Registration struct {
 func (c *Client) Registration(ctx context.Context, agent string) (r Registration, err error) {
 	err = c.askAbout(ctx, http.MethodGet, agent, "", &r)
 	return r, err
+}
+
+// EndorsementKey asks a registrar for the key to which it has made an agent's challenge, as the
+// base64 of a TPM2B_PUBLIC. The status is 404 unless the agent has answered that challenge.
+func (c *Client) EndorsementKey(ctx context.Context, agent string) (string, error) {
+	var registered struct {
+		EK string `json:"ek_tpm"`
+	}
+	err := c.askAbout(ctx, http.MethodGet, agent, "", &registered)
+	return registered.EK, err
 }
 
 // Target is the agent's port, which must serve the registered certificate.

@@ -26,7 +26,7 @@ func TestAgentState(t *testing.T) {
 				"last_successful_attestation":1000,"maximum_attestation_interval":"10s","last_event_id":"internal.verifier.not_reachable",
 				"ip":"127.0.0.1","port":9002,"mtls_cert":"disabled"}}`)
 		case "GET /v2.6/agents/pushes":
-			io.WriteString(w, `{"results":{"operational_state":null,"ip":null,"port":null,"attestation_status":"PASS","attestation_count":7,
+			io.WriteString(w, `{"results":{"operational_state":3,"ip":null,"port":null,"attestation_status":"PASS","attestation_count":7,
 				"last_successful_attestation":null,"maximum_attestation_interval":"10s","last_event_id":null}}`)
 		case "PUT /v2.6/agents/d432fbb3/reactivate":
 			reactivated = append(reactivated, r.URL.Path)

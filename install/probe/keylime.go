@@ -67,9 +67,9 @@ func isRefusal(err error) bool {
 	return is && (status.Status == http.StatusForbidden || status.Status == http.StatusUnauthorized)
 }
 
-// pushAPI is what a verifier speaks that its agents push their evidence to. It says 410
-// to the question for its versions.
-const pushAPI = "2.6"
+// pushAPI is the API version to use with a verifier in push mode, which answers 410 to /version.
+// Every 7.14 release supports it.
+const pushAPI = "2.5"
 
 func (c *Client) prefix(ctx context.Context) (string, error) {
 	versions, err := c.Version(ctx)

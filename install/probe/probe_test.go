@@ -61,7 +61,7 @@ func answer(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/version":
 		io.WriteString(w, `{"results":{"current_version":"2.6","supported_versions":["2.6"]}}`)
-	case "/v2.6/agents/":
+	case "/v2.5/agents/", "/v2.6/agents/":
 		if len(r.TLS.PeerCertificates) == 0 {
 			w.WriteHeader(http.StatusForbidden)
 			return

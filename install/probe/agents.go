@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package probe
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+)
+
+// maxListBytes bounds a verifier's list of agents. An agent takes about 1 KiB.
+const maxListBytes = 128 << 20
+
+// Agents returns all agents of a verifier by UUID. It omits entries whose UUID is invalid.
+//
+// The list is one request. Push agents that read FAIL take one more, and one or two each if the
+// verifier is older than 7.14.3.
+func (c *Client) Agents(ctx context.Context) (map[string]AgentStatus, error) {
+	prefix, err := c.prefix(ctx)
+	if err != nil {
+		return nil, err
+	}
+	response, err := c.open(ctx, prefix+"/agents/?bulk=True")
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	records, err := readAgents(response.Body)
+	if err != nil {
+		return nil, fmt.Errorf("GET %s: not a list of agents: %w", response.Request.URL, err)
+	}
+	return c.evaluate(ctx, records, serverTime(response))
+}
+
+// Agent returns one agent of a verifier. NotFound reports the error for an agent that was not added.
+func (c *Client) Agent(ctx context.Context, agent string) (AgentStatus, error) {
+	if err := checkUUID(agent); err != nil {
+		return AgentStatus{}, err
+	}
+	prefix, err := c.prefix(ctx)
+	if err != nil {
+		return AgentStatus{}, err
+	}
+	response, err := c.open(ctx, prefix+"/agents/"+agent)
+	if err != nil {
+		return AgentStatus{}, err
+	}
+	defer response.Body.Close()
+	body := struct {
+		Results agentRecord `json:"results"`
+	}{newAgentRecord()}
+	if err := json.NewDecoder(io.LimitReader(response.Body, maxAnswer)).Decode(&body); err != nil {
+		return AgentStatus{}, fmt.Errorf("GET %s: not an agent: %w", response.Request.URL, err)
+	}
+	agents, err := c.evaluate(ctx, map[string]agentRecord{agent: body.Results}, serverTime(response))
+	return agents[agent], err
+}
+
+// Failing returns the agents that a verifier has failed, each with the reason.
+func (c *Client) Failing(ctx context.Context) (map[string]string, error) {
+	agents, err := c.Agents(ctx)
+	if err != nil {
+		return nil, err
+	}
+	failing := map[string]string{}
+	for id, agent := range agents {
+		if agent.Verdict == VerdictFailed {
+			failing[id] = agent.Reason
+		}
+	}
+	return failing, nil
+}
+
+// evaluate returns the status of each record at the verifier's time now.
+func (c *Client) evaluate(ctx context.Context, records map[string]agentRecord, now time.Time) (map[string]AgentStatus, error) {
+	agents := make(map[string]AgentStatus, len(records))
+	for id, record := range records {
+		agents[id] = record.status(now)
+	}
+	if err := c.confirmFailures(ctx, agents, records, now); err != nil {
+		return nil, err
+	}
+	return agents, nil
+}
+
+// open sends a GET request, and returns the response if its status is 200. The caller closes the body.
+func (c *Client) open(ctx context.Context, path string) (*http.Response, error) {
+	url := "https://" + c.target.Address + path
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	response, err := c.http.Do(request)
+	if err != nil {
+		return nil, c.target.explain(err)
+	}
+	if response.StatusCode != http.StatusOK {
+		response.Body.Close()
+		return nil, &StatusError{Method: http.MethodGet, URL: url, Status: response.StatusCode}
+	}
+	return response, nil
+}
+
+// serverTime returns the time in a response's Date header, or the local time if there is none.
+func serverTime(response *http.Response) time.Time {
+	date, err := http.ParseTime(response.Header.Get("Date"))
+	if err != nil {
+		return time.Now()
+	}
+	return date
+}
+
+// readAgents decodes one agent at a time: the list of a large fleet has megabytes.
+func readAgents(body io.Reader) (map[string]agentRecord, error) {
+	var records map[string]agentRecord
+	list := newListReader(io.LimitReader(body, maxListBytes))
+	err := list.members(func(key string) error {
+		if key != "results" {
+			return list.skip()
+		}
+		records = map[string]agentRecord{}
+		return list.members(func(agent string) error {
+			record := newAgentRecord()
+			if err := list.Decode(&record); err != nil {
+				return err
+			}
+			if checkUUID(agent) == nil {
+				records[agent] = record
+			}
+			return nil
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	if records == nil {
+		return nil, errors.New("it has no results")
+	}
+	return records, nil
+}

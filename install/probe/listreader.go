@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package probe
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+)
+
+// maxListed bounds the members of one JSON object, such as the agents in a verifier's list.
+const maxListed = 1 << 15
+
+// listReader reads JSON with a bound on each member of an object.
+type listReader struct {
+	limited *io.LimitedReader
+	*json.Decoder
+}
+
+func newListReader(body io.Reader) listReader {
+	limited := &io.LimitedReader{R: body, N: maxAnswer}
+	return listReader{limited, json.NewDecoder(limited)}
+}
+
+// skip discards the next value.
+func (l listReader) skip() error { return l.Decode(new(json.RawMessage)) }
+
+// members reads an object. read gets each key, and has to read the value.
+func (l listReader) members(read func(key string) error) error {
+	if token, err := l.Token(); token != json.Delim('{') {
+		return errors.Join(errors.New("an object is missing"), err)
+	}
+	for count := 0; l.More(); count++ {
+		if l.limited.N = maxAnswer; count == maxListed {
+			return fmt.Errorf("more than %d entries", maxListed)
+		}
+		token, err := l.Token()
+		if key, is := token.(string); is {
+			err = read(key)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	_, err := l.Token()
+	return err
+}

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package probe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"time"
+)
+
+// timeoutAPI is the API version of Keylime 7.14.3, the first release that reports a silent push
+// agent as TIMEOUT. Earlier releases answer 404 to it.
+const timeoutAPI = "2.6"
+
+// maxConfirmed bounds the push agents whose attestations one call of Agents looks up.
+const maxConfirmed = 100
+
+// confirmFailures corrects the verdict of push agents that read FAIL without having failed.
+//
+// Keylime 7.14.0 to 7.14.2 report FAIL both for rejected evidence and for silence, and the records
+// are identical: these releases update last_received_quote only on success. The result of the
+// agent's last attestation, in API version 3, tells the cases apart. If that result is not
+// available, the agent has timed out rather than failed.
+func (c *Client) confirmFailures(ctx context.Context, agents map[string]AgentStatus, records map[string]agentRecord, now time.Time) error {
+	var failed []string
+	for id, agent := range agents {
+		if agent.Push && agent.Verdict == VerdictFailed {
+			failed = append(failed, id)
+		}
+	}
+	if len(failed) == 0 {
+		return nil
+	}
+	// Recent failures come first, in case the limit is reached.
+	slices.Sort(failed)
+	slices.SortStableFunc(failed, func(a, b string) int { return agents[b].LastAttested.Compare(agents[a].LastAttested) })
+	if err := c.Results(ctx, "/v"+timeoutAPI+"/agents/"+failed[0], nil); !NotFound(err) {
+		return err
+	}
+	for n, id := range failed {
+		evaluation, err := "", errors.New("too many agents read FAIL")
+		if n < maxConfirmed {
+			evaluation, err = c.lastEvaluation(ctx, id)
+		}
+		agent := agents[id]
+		switch {
+		case err != nil && !NotFound(err):
+			agent.Verdict, agent.Reason = VerdictTimedOut, "silent or failing; the verifier's log has the cause"
+		case evaluation == "pass":
+			// A worker process can fire its timeout although another worker has received evidence.
+			agent.Verdict, agent.Reason = VerdictTimedOut, reasonSilent
+			if records[id].WorkedAt(now) {
+				agent.Verdict, agent.Reason = VerdictAttested, ""
+			}
+		case evaluation != "fail":
+			agent.Verdict, agent.Reason = VerdictTimedOut, reasonSilent
+		}
+		agents[id] = agent
+	}
+	return ctx.Err()
+}
+
+// lastEvaluation returns the result of a push agent's last completed attestation: "pass", "fail",
+// or "pending" if its last two attestations are both incomplete.
+func (c *Client) lastEvaluation(ctx context.Context, agent string) (string, error) {
+	path := "/v3.0/agents/" + agent + "/attestations/"
+	index, evaluation, err := c.evaluation(ctx, path+"latest")
+	if err == nil && evaluation == "pending" && index > 0 {
+		_, evaluation, err = c.evaluation(ctx, path+strconv.Itoa(index-1))
+	}
+	return evaluation, err
+}
+
+// evaluation returns the index and the result of the attestation at path.
+func (c *Client) evaluation(ctx context.Context, path string) (index int, evaluation string, err error) {
+	response, err := c.open(ctx, path)
+	if err != nil {
+		return 0, "", err
+	}
+	defer response.Body.Close()
+	return readEvaluation(response.Body)
+}
+
+// readEvaluation reads a JSON:API attestation only as far as its evaluation. The evidence, which
+// follows, can have megabytes.
+func readEvaluation(body io.Reader) (index int, evaluation string, err error) {
+	errFound := errors.New("found")
+	reader := newListReader(io.LimitReader(body, maxAnswer))
+	var read func(key string) error
+	depth := 0
+	read = func(key string) error {
+		switch key {
+		case "data", "attributes":
+			if depth++; depth > 2 {
+				return errors.New("it is nested too deeply")
+			}
+			return reader.members(read)
+		case "id":
+			var id string
+			err := reader.Decode(&id)
+			index, _ = strconv.Atoi(id) // 0 only prevents the lookup of the previous attestation
+			return err
+		case "evaluation":
+			if err := reader.Decode(&evaluation); err != nil {
+				return err
+			}
+			return errFound
+		}
+		return reader.skip()
+	}
+	switch err := reader.members(read); {
+	case errors.Is(err, errFound):
+		return index, evaluation, nil
+	case err != nil:
+		return 0, "", fmt.Errorf("not an attestation: %w", err)
+	}
+	return 0, "", errors.New("the attestation has no evaluation")
+}

@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package probe
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/plain"
+)
+
+// Verdict is the outcome of an agent's attestation, in pull or push mode.
+type Verdict string
+
+// The verdicts. Only VerdictFailed means that the agent's evidence or response was rejected.
+const (
+	VerdictAttested    Verdict = "attested"
+	VerdictPending     Verdict = "pending"     // added, and not attested yet
+	VerdictFailed      Verdict = "failed"      // see AgentStatus.Reason
+	VerdictRetrying    Verdict = "retrying"    // pull mode: the verifier retries, or the last attestation is stale
+	VerdictGivenUp     Verdict = "given-up"    // pull mode: not polled again until it is reactivated
+	VerdictTimedOut    Verdict = "timed-out"   // push mode: the agent has stopped sending evidence
+	VerdictTerminating Verdict = "terminating" // the verifier is deleting the agent
+	VerdictUnknown     Verdict = "unknown"     // a state that Keylime 7.14 does not have
+)
+
+// AgentStatus is a verifier's record of an agent.
+type AgentStatus struct {
+	Verdict Verdict
+	// Reason explains the verdict in one printable line. It is always set for VerdictFailed.
+	Reason string
+
+	Push bool   // the agent pushes its evidence, and has neither IP nor Port
+	IP   string // address or host name, as given to the verifier; not validated
+	Port int
+
+	Count        int       // successful attestations since the agent was added
+	LastAttested time.Time // by the verifier's clock; zero if never
+
+	TPMPolicy        string // JSON
+	Metadata         string // JSON
+	V                string // the verifier's share of the payload key; a secret
+	HasRuntimePolicy bool
+	HasBootPolicy    bool
+
+	HashAlgs, EncryptionAlgs, SigningAlgs []string // accepted TPM algorithms
+}
+
+// String returns the verdict and its reason. It keeps V out of logs and errors.
+func (a AgentStatus) String() string {
+	if a.Reason == "" {
+		return string(a.Verdict)
+	}
+	return fmt.Sprintf("%s (%s)", a.Verdict, a.Reason)
+}
+
+// maxEvent bounds the name of an event in a reason, in bytes.
+const maxEvent = 120
+
+// agentRecord is an agent in a response of the verifier's API version 2.
+type agentRecord struct {
+	Attestation
+	// IP and Port are raw because null, unlike an absent member, marks a push agent.
+	IP               json.RawMessage `json:"ip"`
+	Port             json.RawMessage `json:"port"`
+	TPMPolicy        json.RawMessage `json:"tpm_policy"`
+	Metadata         json.RawMessage `json:"meta_data"`
+	V                string          `json:"v"`
+	HasRuntimePolicy int             `json:"has_runtime_policy"`
+	HasBootPolicy    int             `json:"has_mb_refstate"`
+	HashAlgs         []string        `json:"accept_tpm_hash_algs"`
+	EncryptionAlgs   []string        `json:"accept_tpm_encryption_algs"`
+	SigningAlgs      []string        `json:"accept_tpm_signing_algs"`
+}
+
+// newAgentRecord returns a record to decode into. A null operational_state leaves its State.
+func newAgentRecord() agentRecord {
+	return agentRecord{Attestation: Attestation{State: statePushes}}
+}
+
+// pushes applies the rule of Keylime's is_push_mode_agent.
+func (r agentRecord) pushes() bool {
+	return r.State == statePushes || string(r.IP) == "null" && string(r.Port) == "null"
+}
+
+// status evaluates the record at the verifier's time now.
+func (r agentRecord) status(now time.Time) AgentStatus {
+	status := AgentStatus{
+		Push: r.pushes(), IP: rawText(r.IP), Count: r.Count,
+		TPMPolicy: rawText(r.TPMPolicy), Metadata: rawText(r.Metadata), V: r.V,
+		HasRuntimePolicy: r.HasRuntimePolicy != 0, HasBootPolicy: r.HasBootPolicy != 0,
+		HashAlgs: r.HashAlgs, EncryptionAlgs: r.EncryptionAlgs, SigningAlgs: r.SigningAlgs,
+	}
+	_ = json.Unmarshal(r.Port, &status.Port) // anything but a number leaves 0
+	if r.Last > 0 {
+		status.LastAttested = time.Unix(r.Last, 0)
+	}
+	switch {
+	case r.State == stateTerminated:
+		status.Verdict = VerdictTerminating
+	case status.Push:
+		status.Verdict, status.Reason = r.pushVerdict(now)
+	default:
+		status.Verdict, status.Reason = r.pullVerdict(now)
+	}
+	return status
+}
+
+// rawText returns the content of a JSON string, "" for null, and the JSON of any other value.
+func rawText(raw json.RawMessage) string {
+	var text string
+	if err := json.Unmarshal(raw, &text); err != nil {
+		return string(raw)
+	}
+	return text
+}
+
+// pullVerdict uses operational_state: attestation_status is PASS during retries, and FAIL for an
+// agent that is only unreachable.
+func (a Attestation) pullVerdict(now time.Time) (Verdict, string) {
+	switch a.State {
+	case stateRegistered, stateStart, stateSaved:
+		return VerdictPending, ""
+	case stateGetQuote, stateProvideV:
+		return a.verdictByAge(now, VerdictRetrying)
+	case stateGetQuoteRetry, stateProvideVRetry:
+		return VerdictRetrying, "the verifier cannot reach the agent"
+	case stateInvalidQuote:
+		return VerdictFailed, a.withEvent("invalid quote")
+	case stateTenantFailed: // the tenant records no event
+		return VerdictFailed, "tenant quote failed"
+	case stateFailed:
+		// A rejected quote leads to stateInvalidQuote. Keylime keeps the first event of the highest
+		// severity, so any but an internal event here is left from before a reactivation.
+		if strings.HasPrefix(a.Event, "internal.") && !a.GivenUp() {
+			return VerdictFailed, a.withEvent("attestation failed")
+		}
+		return VerdictGivenUp, "the verifier could not reach the agent"
+	}
+	return VerdictUnknown, "operational_state " + a.State.String()
+}
+
+// pushVerdict uses attestation_status, as Keylime 7.14.3 defines it. See Client.confirmFailures for
+// earlier releases.
+func (a Attestation) pushVerdict(now time.Time) (Verdict, string) {
+	switch a.Status {
+	case "PASS": // a verifier before 7.14.3 loses its timeouts when it restarts
+		return a.verdictByAge(now, VerdictTimedOut)
+	case "PENDING":
+		return VerdictPending, ""
+	case "TIMEOUT":
+		return VerdictTimedOut, reasonSilent
+	case "FAIL":
+		return VerdictFailed, a.withEvent("attestation failed")
+	}
+	return VerdictUnknown, "attestation_status " + plain.Short(a.Status, maxEvent)
+}
+
+const reasonSilent = "the agent has stopped sending evidence"
+
+// staleMargin is added to twice the verifier's own limit, which a verifier under load exceeds.
+const staleMargin = time.Minute
+
+// verdictByAge returns VerdictAttested if the last successful attestation is recent, and ifStale if
+// it is not.
+func (a Attestation) verdictByAge(now time.Time, ifStale Verdict) (Verdict, string) {
+	if a.Last <= 0 {
+		return VerdictPending, ""
+	}
+	last := time.Unix(a.Last, 0)
+	if now.Sub(last) > 2*a.MaxInterval()+staleMargin {
+		return ifStale, "last attested " + last.UTC().Format(time.RFC3339)
+	}
+	return VerdictAttested, ""
+}
+
+// withEvent appends the verifier's last event, if there is one, to a reason.
+func (a Attestation) withEvent(reason string) string {
+	if event := plain.Short(a.Event, maxEvent); event != "" {
+		return reason + ", " + event
+	}
+	return reason
+}
