@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/google/go-tpm/tpm2"
 )
 
 const (
@@ -100,10 +102,14 @@ func (m *resourceManager) start(ctx context.Context) error {
 	})
 }
 
-// rebootTPM power-cycles the TPM. It also restarts tpm2-abrmd, whose saved contexts become invalid.
+// rebootTPM reboots the TPM. It also restarts tpm2-abrmd, whose saved contexts become invalid.
 func (m *resourceManager) rebootTPM(ctx context.Context) error {
 	if err := m.daemon.Stop(5 * time.Second); err != nil {
 		return err
+	}
+	// For a few seconds after a power cut the TPM's clock is not "safe", and the verifier fails such a quote.
+	if _, err := (tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}).Execute(m.host.TPM); err != nil {
+		return fmt.Errorf("%s: shut the TPM down: %w", m.host.Name, err)
 	}
 	if err := m.host.TPM.Reboot(); err != nil {
 		return fmt.Errorf("%s: %w", m.host.Name, err)
