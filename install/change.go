@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/place"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
 )
 
@@ -25,6 +26,7 @@ type change struct {
 	links    []record.Link      // to CA bundles, still to be made
 	dropIns  []keylime.DropIn   // Keylime's settings that go with next
 	settings []keylime.Written  // what they change in its configuration
+	newUUID  *keylime.DropIn    // of an agent that gets its UUID from the EK now; nil for none
 	restart  []*program         // services that have something new to load, in order
 	held     map[*program]error // why a service may not be restarted
 	turn     *turn              // nil: no other set waits for this one
@@ -76,11 +78,45 @@ func (c *change) planNew(ctx context.Context, f *found) (old []beneath.File, err
 	if err != nil {
 		return nil, err
 	}
-	if c.next, err = compose(f, old); err == nil && len(f.dropIns) > 0 {
-		c.dropIns = f.dropIns
-		c.settings, err = prepareSettings(f, c.dropIns, nil)
+	if c.next, err = compose(f, old); err != nil || len(f.dropIns) == 0 {
+		return old, err
 	}
+	c.dropIns = slices.Clone(f.dropIns)
+	if err := c.planAttestation(ctx, f); err != nil {
+		return nil, err
+	}
+	c.settings, err = prepareSettings(f, c.dropIns, nil)
 	return old, err
+}
+
+// planAttestation adds the attestation settings to the drop-ins. A contradiction is only logged,
+// because it must not stop a renewal: see [Installer.CheckAttestation].
+func (c *change) planAttestation(ctx context.Context, f *found) error {
+	for i := range c.dropIns {
+		drop := &c.dropIns[i]
+		planned, err := planComponent(ctx, f, drop.Profile)
+		if err != nil {
+			return err
+		}
+		drop.Settings = slices.Concat(drop.Settings, planned.settings)
+		if planned.newUUID {
+			c.newUUID = drop
+		}
+		for _, finding := range planned.findings {
+			f.site.Log.Warn("Keylime's configuration", "error", finding.Err, "hint", remedy.Of(finding.Err))
+		}
+	}
+	return nil
+}
+
+// plannedSettings returns the settings in a component's drop-in after the change.
+func (c *change) plannedSettings(component string) []keylime.Setting {
+	for _, drop := range c.dropIns {
+		if drop.Profile.Component == component {
+			return drop.Settings
+		}
+	}
+	return nil
 }
 
 // planReturn plans the return to an earlier generation, with its settings.
@@ -221,6 +257,11 @@ func (c *change) switchFiles(f *found) error {
 func (c *change) switchSettings(f *found) error {
 	for _, link := range c.links {
 		if err := makeLink(f.site, link); err != nil {
+			return err
+		}
+	}
+	if c.newUUID != nil { // first: with the registrar's address alone, the agent would register with the stock UUID
+		if err := c.newUUID.WriteUUIDFile(f.parent); err != nil {
 			return err
 		}
 	}

@@ -37,6 +37,9 @@ type Installer struct {
 	Log      *slog.Logger  // nil for none
 	Outage   time.Duration // how long one service may take to be back; 0: as long as its own limits allow
 
+	Attestation      keylime.Attestation // addresses and mode for Keylime's components; zero: they keep their own
+	StartAttestation bool                // start the services that Attestation covers, even if they were stopped
+
 	held *Lock // see Under; nil: each installation takes the lock
 }
 

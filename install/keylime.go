@@ -43,32 +43,36 @@ func checkProfiles(members []*member) error {
 const keylimeUser = "keylime"
 
 // findKeylime completes findProgram for a service of Keylime.
-func findKeylime(ctx context.Context, p *program, spec service.Spec) (err error) {
+func findKeylime(ctx context.Context, s site, p *program, spec service.Spec) (err error) {
 	if p.profile.RunsAs { // it starts as root and then becomes run_as, so its present user is no guide
 		spec.User = cmp.Or(spec.User, "root")
 	} else {
 		spec.Default = keylimeUser
 	}
 	configured := p.address
-	if err := readSettings(spec.Root, p, configured, nil); err != nil {
+	if err := readSettings(s, p, configured, nil); err != nil {
 		return err
 	}
 	spec.Port = probe.Port(p.address)
 	if p.controller, err = service.Find(ctx, spec); err != nil || !p.profile.IsOverridden(p.controller.Environment()) {
 		return err
 	}
-	if err = readSettings(spec.Root, p, configured, p.controller.Environment()); err != nil {
+	if err = readSettings(s, p, configured, p.controller.Environment()); err != nil {
 		p.controller.Close()
 	}
 	return err
 }
 
 // readSettings takes a service's user from its settings, and its address unless one is configured.
-func readSettings(root string, p *program, configured string, environment []string) error {
+func readSettings(s site, p *program, configured string, environment []string) error {
 	if configured != "" && !p.profile.RunsAs {
 		return nil
 	}
-	settings, err := p.profile.LoadWith(root, environment)
+	planned, _, err := s.Attestation.Settings(s.Root, p.profile, environment, nil)
+	if err != nil {
+		return err
+	}
+	settings, err := p.profile.LoadPlanned(s.Root, environment, planned)
 	if err != nil {
 		return err
 	}
@@ -132,7 +136,7 @@ func checkAgentVersion(ctx context.Context, s site, m *member) error {
 	}
 	switch enough, err := keylime.UsesEC(version); {
 	case version == "":
-		return remedy.Errorf(hint, "%w: its version is not known: mTLS is already on, no package owns it, agent_version is not configured", keylime.ErrOldAgent)
+		return remedy.Errorf(keylime.UnknownAgentRemedy, "%w: its version is not known: mTLS is already on, no package owns it, agent_version is not configured", keylime.ErrOldAgent)
 	case err != nil:
 		return fmt.Errorf("%s: %w", source, err)
 	case !enough:
@@ -144,19 +148,28 @@ func checkAgentVersion(ctx context.Context, s site, m *member) error {
 // registrarPatience is how long a registrar may be away, as when it restarts.
 const registrarPatience = 20 * time.Second
 
-// awaitRegistrar waits for the registrar that the agent's settings name, if they name one. The agent
-// listens only after it has registered.
-func awaitRegistrar(ctx context.Context, s site, agent *program) error {
-	ip, port, err := serverIn(s, agent.profile, keylime.Registrar, agent.controller.Environment())
+// awaitRegistrar waits for the registrar that the agent's settings name after the change, if they name
+// one. The agent listens only after it has registered.
+func awaitRegistrar(ctx context.Context, f *found, c *change, agent *program) error {
+	settings, err := agent.profile.LoadPlanned(f.site.Root, agent.controller.Environment(), c.plannedSettings(agent.profile.Component))
+	if err != nil {
+		return err
+	}
+	ip, port, err := serverOf(settings, agent.profile, keylime.Registrar)
 	if ip == "" || err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, registrarPatience)
 	defer cancel()
-	if err := probe.Ready(ctx, probe.Address(ip, port), nil); err != nil {
-		return remedy.Errorf("start the registrar first: the agent cannot come back without it", "the agent is not restarted: its registrar does not answer: %w", err)
+	if err = probe.Ready(ctx, probe.Address(ip, port), nil); err == nil {
+		return nil
 	}
-	return nil
+	hint := "start the registrar first: the agent cannot come back without it"
+	if keylime.IsLoopback(ip) && memberOf(f.members, keylime.Registrar) == nil {
+		hint = "registrar_ip in the Keylime agent's configuration is " + ip + ", which is this host. Set it to the registrar's address, " +
+			"or give this host attest in fleet.toml. If the registrar does run on this host, start the registrar first"
+	}
+	return remedy.Errorf(hint, "the agent is not restarted: its registrar does not answer: %w", err)
 }
 
 // serverIn returns the address of the verifier or registrar in the settings of a client.
@@ -165,6 +178,10 @@ func serverIn(s site, client keylime.Profile, profile string, environment []stri
 	if err != nil {
 		return "", 0, err
 	}
+	return serverOf(settings, client, profile)
+}
+
+func serverOf(settings keylime.Settings, client keylime.Profile, profile string) (ip string, port int, err error) {
 	server, _ := keylime.Find(profile)
 	text := settings.Get(server.Component+"_port", strconv.Itoa(server.Port))
 	number, err := strconv.ParseUint(text, 10, 16)

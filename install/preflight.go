@@ -67,7 +67,10 @@ func checkNew(ctx context.Context, f *found) error {
 		return errors.New("nothing to install: no item has a certificate")
 	}
 	if agent := memberOf(f.members, keylime.Agent); agent != nil && getsFirstECKey(f, agent) {
-		return checkAgentVersion(ctx, f.site, agent)
+		if err := checkAgentVersion(ctx, f.site, agent); err != nil {
+			return err
+		}
+		warnOfPlainAgent(ctx, f, agent)
 	}
 	return nil
 }
@@ -91,7 +94,7 @@ func checkRestarts(ctx context.Context, f *found, c *change) (map[*program]error
 	}
 	// A registrar on this host restarts first. A stopped agent, as at boot, needs its files at once.
 	if agent := programOf(c.restart, keylime.Agent); agent != nil && agent.before.ran() && programOf(c.restart, keylime.Registrar) == nil {
-		return held, awaitRegistrar(ctx, f.site, agent)
+		return held, awaitRegistrar(ctx, f, c, agent)
 	}
 	return held, nil
 }

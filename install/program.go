@@ -49,7 +49,7 @@ func findProgram(ctx context.Context, s site, m *member) (p *program, err error)
 	}
 	switch {
 	case !p.general():
-		err = findKeylime(ctx, p, spec)
+		err = findKeylime(ctx, s, p, spec)
 	case c.Action == ActNone || c.Action == "":
 		p.action, p.controller = ActNone, service.Untouched{What: "what reads " + s.Set.Folder, Reader: userOfUnit(ctx, s, c.Unit)}
 	default:

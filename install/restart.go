@@ -23,6 +23,9 @@ func mustRestart(ctx context.Context, f *found, c *change, p *program, old []ben
 			fileset.OtherFile(old, c.next.files, m.item.Name+".crt") || fileset.OtherFile(old, c.next.files, m.item.Name+".key")
 	})
 	newSettings := slices.ContainsFunc(c.settings, func(w keylime.Written) bool { return w.Changed && w.Component == p.profile.Component })
+	if c.newUUID != nil && c.newUUID.Profile.Name == p.profile.Name || f.mustStart(p) {
+		return true
+	}
 	return newFiles || newSettings || f.interrupted(p) || c.fresh && f.current.ours && isStale(ctx, f, p)
 }
 
@@ -37,7 +40,7 @@ func (f *found) interrupted(p *program) bool {
 // it is enabled, or if it has a start command, which nothing else would run.
 func (f *found) staysStopped(p *program) bool {
 	switch status := p.before.status; {
-	case p.byCommand():
+	case p.byCommand() || f.mustStart(p):
 		return false
 	case status.Activity == service.Unknown:
 		return p.before.silent // a reload command does not start it
@@ -57,7 +60,7 @@ func restart(ctx context.Context, f *found, c *change, p *program) (touched bool
 	}
 	defer c.turn.lend(p)()
 	if p.profile.Name == keylime.Agent {
-		if err := awaitRegistrar(ctx, f.site, p); err != nil {
+		if err := awaitRegistrar(ctx, f, c, p); err != nil {
 			return false, nil, err
 		}
 	}

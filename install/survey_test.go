@@ -101,7 +101,7 @@ func TestWhereTheEnvironmentSays(t *testing.T) {
 		{"192.0.2.2:1", "192.0.2.2:1", "c:d", environment},
 	} {
 		r := program{profile: profile, address: row.probed}
-		if err := readSettings(h.root, &r, row.probed, row.environment); err != nil || r.address != row.address || r.runAs != row.runAs {
+		if err := readSettings(site{Root: h.root}, &r, row.probed, row.environment); err != nil || r.address != row.address || r.runAs != row.runAs {
 			t.Errorf("%+v: %s as %s, %v", row, r.address, r.runAs, err)
 		}
 	}

@@ -33,6 +33,9 @@ type Report struct {
 	Secrets       []Secret      `json:"secrets,omitempty"`
 	Quarantines   bool          `json:"quarantines,omitempty"` // it quarantines the hosts that Keylime fails
 	Alarms        []Alarm       `json:"alarms,omitempty"`
+
+	PushAgent       bool              `json:"push_agent,omitempty"`       // it is configured for Keylime's push model agent
+	KeylimeSettings map[string]string `json:"keylime_settings,omitempty"` // the keylime:KEY=VALUE settings of its join command
 }
 
 // Certificate is one that the host is configured to have.
@@ -79,6 +82,7 @@ var (
 	version = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.+~_-]{0,63}$`)
 	digest  = regexp.MustCompile(`^[0-9a-f]{64}$`)
 	name    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
+	setting = regexp.MustCompile(`^[A-Za-z0-9:.+-]{1,253}$`)
 	serial  = regexp.MustCompile(`^([0-9a-f]{2}(:[0-9a-f]{2}){0,31})?$`)
 )
 
@@ -108,6 +112,7 @@ func (r *Report) Check() error {
 		{"system_roots", slices.ContainsFunc(r.SystemRoots, noDigest)},
 		{"secrets", slices.ContainsFunc(r.Secrets, Secret.invalid)},
 		{"alarms", slices.ContainsFunc(r.Alarms, Alarm.invalid)},
+		{"keylime_settings", invalidSettings(r.KeylimeSettings)},
 	} {
 		if field.invalid {
 			return fmt.Errorf("report has an invalid value in %s", field.name)
@@ -118,6 +123,15 @@ func (r *Report) Check() error {
 
 func (c Certificate) invalid() bool {
 	return !name.MatchString(c.Name) || !serial.MatchString(c.Serial) || !slices.Contains([]State{Served, NotServed, NotAsked}, c.State)
+}
+
+func invalidSettings(settings map[string]string) bool {
+	for key, value := range settings {
+		if !name.MatchString(key) || !setting.MatchString(value) {
+			return true
+		}
+	}
+	return false
 }
 
 func noDigest(text string) bool { return !digest.MatchString(text) }
@@ -151,6 +165,9 @@ func (r *Report) Alarm(kind string) (Alarm, bool) {
 	}
 	return Alarm{}, false
 }
+
+// HasPushAgent reports whether the host is configured for Keylime's push model agent. The report may be nil.
+func (r *Report) HasPushAgent() bool { return r != nil && r.PushAgent }
 
 // Path returns where a host writes its report, below the mount of the auth method.
 func Path(mount, host string) string { return mount + "/host/" + host + "/report" }

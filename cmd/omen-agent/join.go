@@ -19,7 +19,7 @@ import (
 type joinCommand struct {
 	URL    string   `arg:"" name:"url" help:"Address of OpenBao, as https://bao.example.org:8200."`
 	Hash   string   `arg:"" name:"hash" help:"SHA-256 of the fleet's join document."`
-	Word   []string `arg:"" name:"word" help:"Programs on this host, such as nginx; omen-agent programs lists them. Other words: trust, secret:NAME, quarantine; with no- before it, such a word is taken back."`
+	Word   []string `arg:"" name:"word" help:"Programs on this host, such as nginx; omen-agent programs lists them. Other words: trust, secret:NAME, quarantine, keylime-push-agent, keylime:KEY=VALUE; with no- before it, such a word is taken back."`
 	NoWait bool     `help:"Do not wait for an operator to approve this host, but exit with code 9. Where systemd runs, omen-agent-join.service waits and joins."`
 	Device string   `help:"TPM to use instead of /dev/tpmrm0: a device, unix:PATH or tcp:HOST:PORT." placeholder:"DEV"`
 
@@ -104,8 +104,11 @@ func joinedText(w io.Writer, done *join.Joined) {
 	plain.Fprintf(w, "%s renews from here on\n", done.Renewer)
 }
 
-// use returns "valid" for a client certificate, which no service presents.
+// use returns the verb for a certificate. No service presents a client certificate, or the push agent's root.
 func use(name string) string {
+	if name == program.PushAgentName {
+		return "trusted"
+	}
 	if c, _ := program.ByName(name); c.Usage == program.Client {
 		return "valid"
 	}

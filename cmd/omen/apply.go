@@ -199,6 +199,9 @@ func servedText(s remote.Served) string {
 
 // use says what becomes of a certificate: a client's is shown to servers, and never served.
 func use(certificate string) string {
+	if certificate == program.PushAgentName {
+		return "trusted"
+	}
 	if c, _ := program.ByName(certificate); c.Usage == program.Client {
 		return "for a client"
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 type joinLineCommand struct {
-	Word []string `arg:"" help:"Programs on the host, such as nginx; omen-agent programs lists them there. Other words: trust, secret:NAME, quarantine; with no- before it, such a word is taken back."`
+	Word []string `arg:"" help:"Programs on the host, such as nginx; omen-agent programs lists them there. Other words: trust, secret:NAME, quarantine, keylime-push-agent, keylime:KEY=VALUE; with no- before it, such a word is taken back."`
 }
 
 // Help is the longer text of omen join-line --help.
@@ -20,7 +20,10 @@ func (*joinLineCommand) Help() string {
 same for all hosts with these programs. The host shows a code, which you enter in omen approve HOST.
 
 trust adds the fleet's root to the system trust store. Running programs, browsers, Node.js and Python's certifi do
-not see it there. Java and Erlang ignore the root's domain limit, and Mbed TLS cannot load a root that has one.`
+not see it there. Java and Erlang ignore the root's domain limit, and Mbed TLS cannot load a root that has one.
+
+keylime-push-agent is for Keylime's push model agent. The keylime:KEY=VALUE settings come from attest and
+agent_version in fleet.toml: omen plan prints the whole command for such a host.`
 }
 
 // Run prints the line, and nothing else on standard output.

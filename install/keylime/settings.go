@@ -29,31 +29,74 @@ func (p Profile) Load(root string) (Settings, error) { return p.LoadWith(root, n
 // LoadWith is Load for a component with an environment ("NAME=value"), which counts more than
 // files. A name without a value has an unknown value.
 func (p Profile) LoadWith(root string, environment []string) (Settings, error) {
-	effective := Settings{}
 	files, err := p.files(root)
 	if err != nil {
 		return nil, err
 	}
+	settings, _, err := p.load(files, environment)
+	return settings, err
+}
+
+// LoadPlanned is LoadWith as it will be once the drop-in has the planned settings.
+func (p Profile) LoadPlanned(root string, environment []string, planned []Setting) (Settings, error) {
+	settings, _, err := p.loadWithoutDropIn(root, environment)
+	if err != nil {
+		return nil, err
+	}
+	for _, setting := range planned {
+		settings[setting.Key] = setting.Value
+	}
+	return settings, nil
+}
+
+// loadWithoutDropIn returns the settings of Keylime's packages and the administrator.
+func (p Profile) loadWithoutDropIn(root string, environment []string) (Settings, sources, error) {
+	files, err := p.files(root)
+	if err != nil {
+		return nil, nil, err
+	}
+	own := DropIn{Profile: p}.ownPath(root)
+	return p.load(slices.DeleteFunc(files, func(path string) bool { return path == own }), environment)
+}
+
+// sources maps each key to the file or the environment variable that sets it last.
+type sources map[string]string
+
+const variablePrefix = "environment variable "
+
+func (p Profile) load(files, environment []string) (Settings, sources, error) {
+	effective, from := Settings{}, sources{}
 	for _, path := range files {
 		text, err := beneath.ReadFile(path, maxConfig) // the folder is Keylime's: a pipe there must not block us
 		if beneath.IgnoreAbsent(err) != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		parsed, err := p.parse(string(text))
 		if err != nil && p.TOML { // Python skips what it does not understand
-			return nil, remedy.Errorf("correct the file: the agent itself would not start with it", "%s: %w", path, err)
+			return nil, nil, remedy.Errorf("correct the file: the agent itself would not start with it", "%s: %w", path, err)
 		}
 		for key, value := range parsed[p.Component] {
-			effective[key] = fmt.Sprint(value)
+			effective[key], from[key] = fmt.Sprint(value), path
 		}
 	}
 	for _, variable := range environment {
 		name, value, _ := strings.Cut(variable, "=")
-		if key, ours := strings.CutPrefix(name, p.variable("")); ours && value != "" {
+		key, ours := strings.CutPrefix(name, p.variable(""))
+		if !ours {
+			continue
+		}
+		from[strings.ToLower(key)] = variablePrefix + name
+		if value != "" {
 			effective[strings.ToLower(key)] = value
 		}
 	}
-	return effective, nil
+	return effective, from, nil
+}
+
+// beatsDropIn reports whether a key is set in the environment, or in a file that is read after the drop-in.
+func (s sources) beatsDropIn(key, dropIn string) bool {
+	source := s[key]
+	return strings.HasPrefix(source, variablePrefix) || filepath.Dir(source) == filepath.Dir(dropIn) && source > dropIn
 }
 
 // files lists the files that the component reads, in its order. The error names the drop-in

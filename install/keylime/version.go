@@ -23,6 +23,11 @@ const OldAgentRemedy = "install rust-keylime 0.2.10 or later, start it once with
 	"from its first start on it keeps that key for payloads. With 0.2.9, or with a new key at once, an attested agent can fail for good (invalid_pcr_16). " +
 	"Of an agent that no package owns, say its version: agent_version = \"0.2.10\" in [[certificate]]"
 
+// UnknownAgentRemedy is for an agent whose version neither it nor a package reveals.
+const UnknownAgentRemedy = "if you built the agent from source, state its version: agent_version = \"0.2.9\" for this host in fleet.toml, " +
+	"or in its [[certificate]] in agent.toml. If it is older than 0.2.9, install rust-keylime 0.2.10 or later, " +
+	"start it once with the key that it has, and renew when it is attested"
+
 // firstEC is the first release of rust-keylime that attests with an EC key. Distributions count
 // builds after the release before it by their commits.
 var (

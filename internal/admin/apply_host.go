@@ -46,13 +46,23 @@ func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 	return a.hosts(bao, diff.Hosts)
 }
 
-// hosts works on several hosts at once, as long as OpenBao answers.
+// hosts works on Keylime's servers first, because an agent starts only while its registrar listens.
 func (a *applier) hosts(bao *openbao.Client, all []*fleet.Difference) error {
-	var results []*Result
+	servers := fleet.Where(all, func(d *fleet.Difference) bool {
+		h := a.Fleet.Find(d.Host)
+		return h.Runs("registrar") || h.Runs("verifier")
+	})
+	results := a.concurrently(bao, servers)
+	results = append(results, a.concurrently(bao, fleet.Minus(all, servers...))...)
+	return Outcome(results)
+}
+
+// concurrently works on several hosts at once, as long as OpenBao answers.
+func (a *applier) concurrently(bao *openbao.Client, hosts []*fleet.Difference) (results []*Result) {
 	var reporting sync.Mutex
 	var group errgroup.Group
 	group.SetLimit(hostsAtOnce)
-	for _, d := range all {
+	for _, d := range hosts {
 		group.Go(func() error {
 			r := &Result{Host: d.Host, TPM: d.TPM}
 			if r.Err = a.host(bao.Try(), d, r); openbao.Unreachable(r.Err) {
@@ -69,7 +79,7 @@ func (a *applier) hosts(bao *openbao.Client, all []*fleet.Difference) error {
 		})
 	}
 	_ = group.Wait() // each result has its error
-	return Outcome(results)
+	return results
 }
 
 // Outcome returns an *[Unfinished] if any host has failed, and otherwise nil.

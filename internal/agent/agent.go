@@ -72,6 +72,7 @@ func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, faults 
 		Hint: remedy.Of, config: c, tpm: tpm, install: &install.Installer{Root: root, Log: log},
 		switched: func() {}, now: time.Now, log: log, turn: semaphore.NewWeighted(1), looked: new(atomic.Pointer[lookedReport]),
 	}
+	a.install.Attestation = c.Keylime.Attestation()
 	a.install.Sign, a.install.Open = a.signInTPM, a.unsealOne
 	// The three tables are independent, and a diagnosis lists the faults of all of them.
 	trustErr := a.readTrust()

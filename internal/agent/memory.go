@@ -234,6 +234,8 @@ type madeFrom struct {
 	Keylime struct {
 		ClientCA, ServerCA string
 		Readers            []string
+
+		Registrar, Verifier, Address, Mode string `json:",omitzero"`
 	}
 	Certificates []madeCertificate
 }

@@ -34,10 +34,17 @@ type reported struct {
 // reportTimeout is how long a finished renewal waits for OpenBao to store the report.
 const reportTimeout = 10 * time.Second
 
+// rootsReportTimeout also covers a login, for which a slow TPM may have to create its EK.
+const rootsReportTimeout = time.Minute
+
 // report tells OpenBao how a renewal has ended, if its token still lives. Otherwise, and after an
 // error, the next check-in does.
 func (r *renewal) report(ctx context.Context, outcome *Outcome) {
 	a := r.agent
+	if a.Version != "" && r.session == nil && outcome != nil && a.config.HasPushAgent() && !a.Lasting {
+		a.reportRoots(ctx)
+		return
+	}
 	if a.Version == "" || r.session == nil || time.Now().After(r.session.Ends) || ctx.Err() != nil {
 		return
 	}
@@ -55,6 +62,16 @@ func (r *renewal) report(ctx context.Context, outcome *Outcome) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	if err := a.sendNews(ctx, r.session, a.reportOf(s)); err != nil {
+		a.log.Debug("cannot send the report", "error", err)
+	}
+}
+
+// reportRoots logs in only to report. A push agent's host has no certificate, so its renewal has no
+// session. The daemon leaves this to its next check-in.
+func (a *Agent) reportRoots(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, rootsReportTimeout)
+	defer cancel()
+	if _, err := a.Report(ctx); err != nil {
 		a.log.Debug("cannot send the report", "error", err)
 	}
 }
@@ -83,6 +100,7 @@ func (r *renewal) stateAfter(o *Outcome) *State {
 // reportOf returns what OpenBao is told of a State.
 func (a *Agent) reportOf(s *State) *report.Report {
 	r := &report.Report{Version: a.Version, Document: a.document(), Secrets: a.reportSecrets(), Quarantines: a.config.Keylime.Quarantine}
+	r.PushAgent, r.KeylimeSettings = a.config.HasPushAgent(), a.config.Keylime.Settings()
 	for _, c := range s.Certificates {
 		if c.Wanted.Usage() != config.Root {
 			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Wanted), Serial: c.Serial, State: s.served(c)})
@@ -212,7 +230,13 @@ var errNoReports = errors.New("OpenBao does not take the reports of this host") 
 
 // send has OpenBao store a report, and remembers the answer.
 func (a *Agent) send(ctx context.Context, session *bao.Session, r *report.Report) error {
-	switch err := a.bao.Report(ctx, session, r); {
+	err := a.bao.Report(ctx, session, r)
+	if Refused(err) && r.PushAgent { // an older plugin rejects the field, but took this host's reports before
+		compatible := *r
+		compatible.PushAgent = false
+		err = a.bao.Report(ctx, session, &compatible)
+	}
+	switch {
 	case err == nil:
 		a.remember(func(m *memory) { m.Reported = reported{Host: session.Host, Report: r} })
 		return nil

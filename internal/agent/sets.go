@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -52,7 +53,11 @@ func (a *Agent) newSet(which install.Set, certs ...*config.Certificate) set {
 		own.Set, own.Trust = which, install.Trust{}
 	}
 	for _, c := range certs {
-		s.items = append(s.items, itemOf(c, a.Roots(c.Anchor)))
+		item := itemOf(c, a.Roots(c.Anchor))
+		if c.Profile == keylime.Agent {
+			item.AgentVersion = cmp.Or(item.AgentVersion, a.config.Keylime.AgentVersion)
+		}
+		s.items = append(s.items, item)
 	}
 	return s
 }

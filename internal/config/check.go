@@ -75,6 +75,7 @@ func (c *Config) keepSound() (faults []error) {
 	drop(c.Boot.check(), func() { c.Boot = empty().Boot })
 	drop(c.checkPKI(), func() { c.PKI.Anchor = "" })
 	drop(c.checkKeylime(), func() { c.Keylime.ClientCA, c.Keylime.ServerCA = "", "" })
+	drop(c.Keylime.checkSettings(), c.Keylime.clearSettings)
 	drop(c.checkReaders(), func() { c.Keylime.Readers = nil })
 	drop(c.checkMetrics(), func() { c.Metrics = Metrics{} })
 	var sound []Certificate

@@ -148,6 +148,13 @@ type Keylime struct {
 	Quarantine bool   `toml:"quarantine"` // quarantine the hosts that the verifier fails
 	// PollInterval is the time between two polls of the verifier, on a host with the tenant's certificate.
 	PollInterval *Duration `toml:"poll_interval"`
+
+	// The settings that a join command passes on from fleet.toml: see [Keylime.Attestation].
+	Registrar    string `toml:"registrar"`
+	Verifier     string `toml:"verifier"`
+	Address      string `toml:"address"`
+	Mode         string `toml:"mode"`
+	AgentVersion string `toml:"agent_version"` // unless the agent's certificate has its own
 }
 
 // fill puts the defaults of an absent key in place.
@@ -202,6 +209,9 @@ func (c *Config) tidy() {
 	tidyPath(&c.Metrics.Textfile)
 	tidyMount(&c.PKI.Path)
 	tidyMount(&c.Keylime.ClientPath)
+	tidyHost(&c.Keylime.Registrar)
+	tidyHost(&c.Keylime.Verifier)
+	tidyHost(&c.Keylime.Address)
 	for i := range c.Certificates {
 		c.Certificates[i].tidy()
 	}

@@ -18,7 +18,7 @@ const anyName = "any name"
 
 // extras returns the words of the host's join line that are no programs.
 func (h *Host) extras() []program.Extra {
-	return extrasOf(h.Secrets, h.Trust == On, h.AnyName, h.Quarantine == On)
+	return append(extrasOf(h.Secrets, h.Trust == On, h.AnyName, h.Quarantine == On), keylimeExtras(h.Push, h.keylimeSettings)...)
 }
 
 // reportedExtras returns those that a host says it has.
@@ -30,7 +30,7 @@ func reportedExtras(r *report.Report) []program.Extra {
 	for _, s := range r.Secrets {
 		secrets = append(secrets, s.Name)
 	}
-	return extrasOf(secrets, len(r.SystemRoots) > 0, r.TrustsAnyName, r.Quarantines)
+	return append(extrasOf(secrets, len(r.SystemRoots) > 0, r.TrustsAnyName, r.Quarantines), keylimeExtras(r.PushAgent, r.KeylimeSettings)...)
 }
 
 func extrasOf(secrets []string, trusts, anyName, quarantines bool) (all []program.Extra) {
@@ -70,11 +70,16 @@ func (c *comparison) drops(d *Difference, h *Host, r *report.Report) (words []st
 		switch {
 		case r.Document == "": // its agent.toml decides
 		case isTrust(e) && h.Trust == On: // the other word for trust replaces it
-		case c.takes(h, e):
+		case e.Kind == program.KeylimeSetting && h.keylimeSettings[e.Name] != "": // the new value replaces it
+		case e.Kind == program.PushAgent && !h.dropsPushAgent(): // the administrator may have added it by hand
+		case e.Kind == program.PushAgent || c.takes(h, e):
 			e.Off = true
 			words = append(words, e.String())
 			if isTrust(e) {
 				c.diff.Remarks = Union(c.diff.Remarks, "trust: "+program.TrustChangeNote)
+			}
+			if e.Kind == program.KeylimeSetting && e.Name != program.KeyAgentVersion {
+				c.diff.Remarks = Union(c.diff.Remarks, h.Name+": "+settingsRemovedNote)
 			}
 		case !slices.Contains(d.rights, e):
 			c.remark("%s has also joined with %s: omen apply --prune takes that back", h.Name, e)

@@ -48,7 +48,8 @@ type Host struct {
 	Policy       string // name of a runtime policy in the verifier; "" means TPM quotes only
 	AgentVersion string // of a pull agent that no package owns
 
-	places map[string]value // of its keys
+	keylimeSettings map[string]string // of its join command, by key
+	places          map[string]value  // of its keys
 }
 
 // Program is one that the host runs.

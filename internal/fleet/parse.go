@@ -32,6 +32,7 @@ func Parse(file string, text []byte) (*Fleet, error) {
 	if err := r.err(file); err != nil {
 		return nil, err
 	}
+	r.fleet.assignKeylimeSettings()
 	return r.fleet, nil
 }
 

@@ -63,7 +63,7 @@ func (c *comparison) policyText(d *Difference, h *Host, keep []string) (roles, w
 		return "", "", err
 	}
 	path, reports := report.Path(c.observed.AuthPath, h.Name), ""
-	if wanted != "" || h.Trust == On {
+	if wanted != "" || h.Trust == On || h.Push {
 		reports = rule(path, "update")
 	}
 	whole, err = withRules(roles, reports, func(r openbao.Rule) bool { return r.Path == path || r.Path == report.Path(c.observed.AuthPath, d.Was) })

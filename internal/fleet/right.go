@@ -44,7 +44,7 @@ func SecretsIn(policy openbao.Rules, host string) (names []string) {
 
 // grant decides which rights a host has after the changes. It keeps unlisted ones unless they are pruned.
 func (c *comparison) grant(d *Difference, h *Host) {
-	d.had, d.rights = c.rightsOf(d), slices.DeleteFunc(h.extras(), isTrust)
+	d.had, d.rights = c.rightsOf(d), extrasOf(h.Secrets, false, false, h.Quarantine == On)
 	for _, e := range Minus(d.rights, d.had...) {
 		d.other("may %s", allows(e))
 	}

@@ -33,6 +33,9 @@ type Host struct {
 	Quarantine bool     // its policy lets it quarantine others
 	TTL        time.Duration
 
+	PushAgent    bool   // it reports Keylime's push model agent
+	AgentVersion string // of its Keylime agent, as it reports it
+
 	// Names are the certificates' names, by the word of their program. Those without
 	// a known program are at "".
 	Names map[string][]string

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/quarantine"
+	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/grant"
 	"funlab.casa/omen/internal/openbao"
@@ -30,10 +31,27 @@ func OpenBao(bao *openbao.Client, wish Wish) *Found {
 		if r := known.Reported(); r != nil && len(r.SystemRoots) > 0 {
 			f.remark("%s reports the root in its system trust store: add trust = %s to keep that", h.Name, map[bool]string{false: "true", true: `"any name"`}[r.TrustsAnyName])
 		}
+		f.keylime(h, known.Reported())
 		f.Hosts = append(f.Hosts, h)
 	}
 	f.sayShared()
 	return f
+}
+
+// keylime takes a host's Keylime settings from its report, which may be nil. The report has no runtime
+// policy, and attest = true would ask for less than the host may have now.
+func (f *Found) keylime(h *Host, r *report.Report) {
+	if r == nil {
+		return
+	}
+	pulls := h.Names["agent"] != nil
+	h.PushAgent = r.HasPushAgent() && !pulls && h.Names["verifier"] == nil && h.Names["tenant"] == nil
+	if version := r.KeylimeSettings[program.KeyAgentVersion]; pulls && program.CheckAgentVersion(version) == nil {
+		h.AgentVersion = version
+	}
+	if pulls && r.KeylimeSettings[program.KeyAddress] != "" || h.PushAgent && r.KeylimeSettings[program.KeyVerifier] != "" {
+		f.remark("%s was configured for attestation: add attest with the name of its runtime policy to keep that", h.Name)
+	}
 }
 
 // granted adds the PKI roles that a host's policy lets it use, whatever their names are.

@@ -64,6 +64,12 @@ func (h *Host) write(out *strings.Builder, common time.Duration) {
 	if h.Quarantine {
 		fmt.Fprint(out, "quarantine = true\n")
 	}
+	if h.PushAgent {
+		fmt.Fprint(out, "push_agent = true\n")
+	}
+	if h.AgentVersion != "" {
+		setting(out, "agent_version", h.AgentVersion)
+	}
 	if ttl := cmp.Or(h.TTL, usualTTL); ttl != common {
 		setting(out, "ttl", fleet.Lifetime(ttl))
 	}

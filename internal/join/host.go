@@ -77,6 +77,9 @@ func (j *Join) settle(ctx context.Context, h *found) (*Joined, error) {
 		return nil, h.rolledBack(err, rollbackErr, sets)
 	}
 	// The host works now, and finish removes what a rollback needs.
+	if err := j.enableKeylime(ctx); err != nil {
+		return nil, unfinished(err)
+	}
 	if err := h.place.finish(); err != nil {
 		return nil, unfinished(err)
 	}
@@ -125,10 +128,22 @@ func (j *Join) complete(ctx context.Context, h *found, p *plan) (*Joined, error)
 	if err := h.renewer.begin(ctx); err != nil {
 		return nil, unfinished(err)
 	}
+	if err := j.enableKeylime(ctx); err != nil {
+		return nil, unfinished(err)
+	}
 	if err := h.place.in(tidy); err != nil {
 		return nil, unfinished(err)
 	}
 	return describe(a, h.renewer)
+}
+
+// enableKeylime enables Keylime's units. It runs after the last step that can cause a rollback.
+func (j *Join) enableKeylime(ctx context.Context) error {
+	a, err := j.agent()
+	if err != nil {
+		return err
+	}
+	return a.EnableKeylime(ctx)
 }
 
 // reportAgain replaces the report of a renewal that was rolled back. If this fails, the service
@@ -163,6 +178,9 @@ func (h *found) record(document []byte) error {
 func (j *Join) renewed(ctx context.Context) (*agent.Agent, error) {
 	a, err := j.agent()
 	if err != nil {
+		return nil, err
+	}
+	if err := a.PrepareKeylime(ctx); err != nil {
 		return nil, err
 	}
 	defer j.Watch(a)()

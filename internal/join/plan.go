@@ -116,7 +116,7 @@ func (j *Join) machine(ctx context.Context, h *found) ([]table, error) {
 
 // amended returns the agent.toml for this line, with the tables of the machine.
 func (j *Join) amended(document *joindoc.Document, h *found, own []table) (string, error) {
-	if profile := h.now.extra(j.Line.Words); profile != "" && !h.now.ofFleet() {
+	if profile := h.now.extra(j.Line); profile != "" && !h.now.ofFleet() {
 		return "", &config.Error{File: j.Config, Err: fmt.Errorf("has a [[certificate]] of profile %s, but this line does not include that program", profile),
 			Hint: "add the program to the line for this host, or remove its [[certificate]]"}
 	}

@@ -81,6 +81,9 @@ func (p *present) ofFleet() bool {
 		if table == "certificate" && known && !slices.ContainsFunc(certificates, saysFleet) {
 			continue
 		}
+		if keys, _ := value.(map[string]any); table == "keylime" && len(keys) == 1 && keys["poll_interval"] != nil {
+			continue
+		}
 		if !slices.Contains(ofTheMachine, table) {
 			return true
 		}

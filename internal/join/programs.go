@@ -44,10 +44,17 @@ func (p *present) keeps(words ...string) bool {
 	return !slices.ContainsFunc(certificatesOf(words...), func(c program.Certificate) bool { return !slices.Contains(p.profiles, c.Profile) })
 }
 
-// extra returns a profile of agent.toml that none of these programs has, or "".
-func (p *present) extra(words []string) string {
+// extra returns a profile of agent.toml that the line does not include, or "".
+func (p *present) extra(line Line) string {
+	included := slices.Clone(trustProfiles)
+	for _, c := range certificatesOf(line.Words...) {
+		included = append(included, c.Profile)
+	}
+	if slices.ContainsFunc(line.Extras, func(e program.Extra) bool { return e.Kind == program.PushAgent }) {
+		included = append(included, program.PushAgent)
+	}
 	for _, profile := range p.profiles {
-		if !slices.Contains(trustProfiles, profile) && !slices.ContainsFunc(certificatesOf(words...), func(c program.Certificate) bool { return c.Profile == profile }) {
+		if !slices.Contains(included, profile) {
 			return profile
 		}
 	}

@@ -73,6 +73,10 @@ func extraTables(extras []program.Extra) (tables []table) {
 		switch {
 		case e.Kind == program.Secret:
 			t.name, t.by, t.among, t.keys = "secret", "name", []string{e.Name}, []key{{"name", e.Name}}
+		case e.Kind == program.PushAgent:
+			t.among, t.keys = []string{e.Kind}, []key{{"name", program.PushAgentName}, {"profile", e.Kind}}
+		case e.Kind == program.KeylimeSetting:
+			t = table{name: "keylime", keys: []key{{e.Name, e.Value}}}
 		case e.Kind == program.Quarantine && e.Off:
 			t = table{name: "keylime", keys: []key{{"quarantine", ""}}}
 		case e.Kind == program.Quarantine:

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/remedy"
 )
 
@@ -17,6 +18,9 @@ const (
 	Quarantine   = "quarantine"     // the host quarantines those that Keylime fails
 	Secret       = "secret:"        // followed by the name of a secret
 	Not          = "no-"
+
+	PushAgent      = keylime.PushAgent // the host runs Keylime's push model agent, which has no certificate
+	KeylimeSetting = "keylime:"        // followed by KEY=VALUE, a key of [keylime] in agent.toml
 )
 
 // MaxSecrets is how many secrets a host can have.
@@ -38,15 +42,19 @@ const TrustChangeNote = "running programs keep the roots that they have loaded u
 
 // An Extra is a word of a join line that is no program.
 type Extra struct {
-	Kind string // Trust, TrustAnyName, Quarantine or Secret
-	Name string // of the secret
-	Off  bool   // the host gives it up
+	Kind  string // Trust, TrustAnyName, Quarantine, Secret, PushAgent or KeylimeSetting
+	Name  string // of the secret or the setting
+	Off   bool   // the host gives it up
+	Value string // of the setting
 }
 
 // String returns the word.
 func (e Extra) String() string {
-	if e.Off {
+	switch {
+	case e.Off:
 		return Not + e.Kind + e.Name
+	case e.Kind == KeylimeSetting:
+		return e.Kind + e.Name + "=" + e.Value
 	}
 	return e.Kind + e.Name
 }
@@ -57,9 +65,13 @@ func (e Extra) subject() string { return strings.Replace(e.Kind, TrustAnyName, T
 func parseExtra(word string) (e Extra, is bool) {
 	e.Kind, e.Off = strings.CutPrefix(word, Not)
 	if name, secret := strings.CutPrefix(e.Kind, Secret); secret {
-		return Extra{Secret, name, e.Off}, true
+		return Extra{Kind: Secret, Name: name, Off: e.Off}, true
 	}
-	return e, slices.Contains([]string{Trust, TrustAnyName, Quarantine}, e.Kind)
+	if setting, ok := strings.CutPrefix(e.Kind, KeylimeSetting); ok {
+		key, value, _ := strings.Cut(setting, "=")
+		return Extra{Kind: KeylimeSetting, Name: key, Value: value, Off: e.Off}, true
+	}
+	return e, slices.Contains([]string{Trust, TrustAnyName, Quarantine, PushAgent}, e.Kind)
 }
 
 // IsExtra reports whether a join line takes a word for an [Extra].
@@ -92,6 +104,8 @@ func Split(words []string) (programs []string, extras []Extra, err error) {
 		case other >= 0:
 		case e.Kind == Secret:
 			extras, err = append(extras, e), CheckSecret(e.Name)
+		case e.Kind == KeylimeSetting:
+			extras, err = append(extras, e), checkKeylimeWord(e)
 		default:
 			extras = append(extras, e)
 		}

@@ -124,6 +124,9 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) (serv
 	}
 	served = make([]Served, 0, len(joined.Certificates))
 	for _, c := range joined.Certificates {
+		if c.Name == program.PushAgentName && h.Push {
+			c.CommonName = "root" // the common name of a CA is not a DNS name
+		}
 		if _, wrong := fleet.Literal(c.CommonName); wrong != "" && c.CommonName != "" || !certificateName.MatchString(c.Name) {
 			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", m, c.CommonName, c.Name)
 		}

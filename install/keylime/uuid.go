@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylime
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+
+	"funlab.casa/omen/install/beneath"
+)
+
+const (
+	// StockUUID is the UUID that every agent ships with. A registrar accepts it from only one TPM.
+	StockUUID = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
+
+	// UUIDFile is the drop-in that derives an agent's UUID from its EK. It is separate from DropInFile
+	// because it outlasts a rollback and an uninstallation: the agent may have registered in between.
+	UUIDFile = "50-omen-uuid.conf"
+
+	uuidKey    = "uuid"
+	uuidFromEK = "hash_ek"
+)
+
+const uuidFileContent = `# Written once by omen-agent, which never changes or removes this file.
+# Keylime's registrar and verifier know this agent by the hash of its EK.
+[agent]
+uuid = "hash_ek"
+`
+
+var uuidPattern = regexp.MustCompile(`^(urn:uuid:|\{)?[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}\}?$`)
+
+// Identity is what an agent's files show about its UUID.
+type Identity struct {
+	UUID   string // as the packages, the administrator or UUIDFile set it; "" if the value is unknown
+	Source string // the file or environment variable that sets UUID
+	Fixed  bool   // a drop-in of omen-agent cannot override Source
+	Kept   bool   // an earlier installation decided to keep StockUUID
+
+	HasRun    bool   // the agent may have been started; it stores its AK even if it cannot register
+	Registrar string // registrar_ip, without the drop-in of omen-agent
+}
+
+// ReadIdentity reads the identity of the agent with this profile.
+func (p Profile) ReadIdentity(root string, environment []string) (Identity, error) {
+	own := DropIn{Profile: p}.ownPath(root)
+	settings, from, err := p.loadWithoutDropIn(root, environment)
+	if err != nil {
+		return Identity{}, err
+	}
+	installed, _, err := p.load([]string{own}, nil)
+	if err != nil {
+		return Identity{}, err
+	}
+	id := Identity{
+		UUID: settings.Get(uuidKey, ""), Source: from[uuidKey], Fixed: from.beatsDropIn(uuidKey, own),
+		Kept: installed[uuidKey] == StockUUID, Registrar: settings.Get("registrar_ip", stockIP),
+	}
+	if id.Source == "" {
+		id.UUID = StockUUID
+	}
+	id.HasRun, err = hasRun(root, settings)
+	return id, err
+}
+
+// hasRun reports whether the agent's data file exists. An agent that stores no data may have run.
+func hasRun(root string, settings Settings) (bool, error) {
+	path := settings.Get("agent_data_path", "default")
+	switch path {
+	case "":
+		return true, nil
+	case "default":
+		path = "agent_data.json"
+	}
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(cmp.Or(settings.Get("keylime_dir", ""), "/var/lib/keylime"), path)
+	}
+	_, err := os.Stat(filepath.Join(root, path))
+	return err == nil, beneath.IgnoreAbsent(err)
+}
+
+// IsLiteral reports whether the setting is the UUID itself, and not a way to derive one.
+func (id Identity) IsLiteral() bool { return uuidPattern.MatchString(id.UUID) }
+
+// Findings returns a finding if the agent gets a random UUID at each start, as it does for any value that it does not understand.
+func (id Identity) Findings() []Finding {
+	if id.UUID == "" || id.UUID == uuidFromEK || id.IsLiteral() {
+		return nil
+	}
+	cause := fmt.Errorf("%q %w: the agent gets another UUID at each start, so attestation would end with the next renewal", id.UUID, ErrContradicts)
+	return []Finding{finding(true, "remove the setting there, or change it to "+uuidFromEK, id.Source, uuidKey, cause)}
+}
+
+// KeepStockUUID returns the setting that records the decision to keep StockUUID in the drop-in.
+func KeepStockUUID() Setting { return Setting{uuidKey, StockUUID} }
+
+// WriteUUIDFile writes UUIDFile next to the drop-in. config is ConfigDir.
+func (d DropIn) WriteUUIDFile(config *beneath.Dir) error {
+	if err := makeFolder(config, folderName(d.Profile.Component), &Entry{Mode: 0o500, UID: d.UID, GID: d.GID}); err != nil {
+		return err
+	}
+	file := Place{Folder: folderName(d.Profile.Component), Name: UUIDFile}
+	return file.put(config, &Entry{Mode: 0o440, UID: d.UID, GID: d.GID, Content: []byte(uuidFileContent)})
+}

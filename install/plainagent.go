@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package install
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/plain"
+)
+
+// warnOfPlainAgent warns if the installation turns mTLS on for a running agent. The verifier keeps
+// using plain HTTP for an agent that was added without mTLS. The tenant's host updates an agent that has attest.
+func warnOfPlainAgent(ctx context.Context, f *found, agent *member) {
+	if f.site.Attestation.Covers(keylime.Agent) {
+		return
+	}
+	p := agent.program
+	versions, err := probe.PlainVersion(ctx, p.address)
+	if err != nil || !versions.Known() {
+		return
+	}
+	uuid := cmp.Or(plainAgentUUID(ctx, p.address, versions.One), "UUID")
+	update := plain.Command("keylime_tenant", "-c", "update", "--uuid", uuid, "-t", contactAddress(agent.fresh.Leaf()))
+	f.site.Log.Warn("mTLS is turned on for the Keylime agent; a verifier that added it without mTLS stops attesting it",
+		"hint", "after this renewal, run on the tenant's host, with the policy options that the agent was added with: "+update)
+}
+
+var agentID = regexp.MustCompile(`^[0-9a-fA-F-]{32,64}$`)
+
+// plainAgentUUID asks an agent for its UUID over plain HTTP. It returns "" if that fails.
+func plainAgentUUID(ctx context.Context, address, apiVersion string) string {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	info := url.URL{Scheme: "http", Host: address, Path: "/v" + apiVersion + "/agent/info"}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, info.String(), nil)
+	if err != nil {
+		return ""
+	}
+	transport := &http.Transport{DisableKeepAlives: true} // no proxy and no redirects
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return ""
+	}
+	defer response.Body.Close()
+	var body struct {
+		Results struct {
+			UUID string `json:"agent_uuid"`
+		} `json:"results"`
+	}
+	if json.NewDecoder(io.LimitReader(response.Body, 64<<10)).Decode(&body) != nil || !agentID.MatchString(body.Results.UUID) {
+		return ""
+	}
+	return body.Results.UUID
+}
+
+// contactAddress returns an address in the agent's certificate at which other hosts can reach it.
+func contactAddress(leaf *x509.Certificate) string {
+	for _, ip := range leaf.IPAddresses {
+		if !ip.IsLoopback() {
+			return ip.String()
+		}
+	}
+	return leaf.Subject.CommonName
+}
