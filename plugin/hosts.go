@@ -198,6 +198,9 @@ func settleTPMs(ctx context.Context, s logical.Storage, before, h *host) error {
 // giveUp takes away what before has in the indexes and h, which may be nil, does
 // not keep.
 func (b *backend) giveUp(ctx context.Context, e *edit, name string, before, h *host, reason string) error {
+	if err := unbindKeylime(ctx, e, name, h); err != nil {
+		return err
+	}
 	var keep []string
 	if h != nil {
 		keep = h.claims()

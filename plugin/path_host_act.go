@@ -82,6 +82,11 @@ func (b *backend) act(ctx context.Context, req *logical.Request, d *framework.Fi
 		if act == "accept-reset" {
 			return acceptReset(ctx, e, h)
 		}
+		if states[act] == hostActive && h.State != hostActive {
+			if err := resetFailedAttestation(ctx, e, name, b.wallClock()); err != nil {
+				return err
+			}
+		}
 		h.changeState(states[act], stateChange{At: b.wallClock().UTC(), By: req.DisplayName})
 		return save(ctx, e, hostPrefix+name, h)
 	}))

@@ -53,7 +53,7 @@ func (b *backend) rename(ctx context.Context, req *logical.Request, d *framework
 	}))
 }
 
-// handOver moves the report and the verdicts of a host to its new name, and deletes its old record.
+// handOver moves the report, the verdicts and the Keylime record of a host to its new name, and deletes its old record.
 func handOver(ctx context.Context, s logical.Storage, from, to string) error {
 	roles, err := s.ListPage(ctx, verdictPrefix+from+"/", "", -1)
 	if err != nil {
@@ -65,6 +65,9 @@ func handOver(ctx context.Context, s logical.Storage, from, to string) error {
 		}
 	}
 	if err := move(ctx, s, reportPrefix+from, reportPrefix+to); err != nil {
+		return err
+	}
+	if err := move(ctx, s, keylimeHostPrefix+from, keylimeHostPrefix+to); err != nil {
 		return err
 	}
 	return s.Delete(ctx, hostPrefix+from)

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package plugin
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/internal/attestation"
+)
+
+// Where the records about Keylime are stored. No login reads them.
+const (
+	keylimeHostPrefix    = "keylime/host/"    // host → attestation.Record
+	keylimeRemovalPrefix = "keylime/removal/" // UUID → attestation.Binding
+	keylimePollKey       = "keylime/poll"
+	keylimeUnknownKey    = "keylime/unknown"
+)
+
+// editKeylime changes the Keylime record of a host, and creates the record if there is none.
+func editKeylime(ctx context.Context, s logical.Storage, name string, change func(*attestation.Record)) error {
+	record, err := load[attestation.Record](ctx, s, keylimeHostPrefix+name)
+	if err != nil {
+		return err
+	}
+	if record == nil {
+		record = new(attestation.Record)
+	}
+	change(record)
+	return save(ctx, s, keylimeHostPrefix+name, record)
+}
+
+// nextRevision returns a revision that the record has not had. It is based on the time, so that it
+// is also new after OpenBao was restored from a snapshot.
+func nextRevision(record *attestation.Record, now time.Time) int64 {
+	revision := now.Unix()
+	if record.Settings != nil {
+		revision = max(revision, record.Settings.Revision+1)
+	}
+	if record.Binding != nil {
+		revision = max(revision, record.Binding.Revision+1)
+	}
+	return revision
+}
+
+// resetFailedAttestation asks the controller to add a failing host's agent again. Keylime never
+// clears a failure by itself, so a host that an operator enables would be quarantined again.
+func resetFailedAttestation(ctx context.Context, s logical.Storage, name string, now time.Time) error {
+	record, err := load[attestation.Record](ctx, s, keylimeHostPrefix+name)
+	if err != nil || record == nil || record.Settings == nil || record.Status.State != attestation.Failing {
+		return err
+	}
+	record.Settings.Revision = nextRevision(record, now)
+	record.Settings.Reset = true
+	return save(ctx, s, keylimeHostPrefix+name, record)
+}
+
+// unbindKeylime drops a binding to a TPM that the host no longer has, and queues its agent for
+// removal from Keylime if the controller added it. h is nil for a host that is removed.
+func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host) error {
+	record, err := load[attestation.Record](ctx, s, keylimeHostPrefix+name)
+	if err != nil || record == nil {
+		return err
+	}
+	binding := record.Binding
+	if h != nil && (binding == nil || slices.Contains(h.TPMIDs, binding.TPMID)) {
+		return nil
+	}
+	if binding != nil && binding.Managed {
+		if err := queueRemoval(ctx, s, *binding); err != nil {
+			return err
+		}
+	}
+	if h == nil {
+		return s.Delete(ctx, keylimeHostPrefix+name)
+	}
+	return save(ctx, s, keylimeHostPrefix+name, attestation.Record{Settings: record.Settings})
+}
+
+// queueRemoval asks the controller to delete an agent from Keylime.
+func queueRemoval(ctx context.Context, s logical.Storage, binding attestation.Binding) error {
+	binding.Kept = attestation.Policies{} // not needed, and a page has to stay small
+	return save(ctx, s, keylimeRemovalPrefix+binding.UUID, binding)
+}

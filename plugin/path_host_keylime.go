@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package plugin
+
+import (
+	"context"
+
+	"github.com/openbao/openbao/sdk/v2/framework"
+	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/internal/attestation"
+)
+
+func (b *backend) pathHostKeylime() *framework.Path {
+	return &framework.Path{
+		Pattern:      hostPrefix + framework.GenericNameRegex("name") + "/keylime",
+		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationSuffix: "host-keylime"},
+		Fields: map[string]*framework.FieldSchema{
+			"name":    {Type: framework.TypeString, Description: "Name of the host."},
+			"policy":  {Type: framework.TypeString, Description: "Name of a runtime policy in the verifier. Empty: the verifier checks TPM quotes only."},
+			"address": {Type: framework.TypeString, Description: "Name or IP address at which the verifier reaches the agent. Empty: the agent pushes its evidence."},
+			"reset": {
+				Type: framework.TypeBool, Default: false,
+				Description: "Add the agent even if it has failed attestation, has a new attestation key, or was deleted from the verifier.",
+			},
+			"replace_policy": {Type: framework.TypeBool, Default: false, Description: "Replace a runtime policy that the agent was added with by hand."},
+		},
+		Operations: map[logical.Operation]framework.OperationHandler{
+			logical.UpdateOperation: written(b.writeKeylimeSettings, "Have the host's agent added to Keylime's verifier."),
+			logical.DeleteOperation: written(b.deleteKeylimeSettings, "Stop managing the host's agent in Keylime's verifier."),
+		},
+		HelpSynopsis:    hostKeylimeSynopsis,
+		HelpDescription: hostKeylimeDescription,
+	}
+}
+
+func (b *backend) writeKeylimeSettings(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	settings := &attestation.Settings{
+		Policy:        d.Get("policy").(string),
+		Address:       d.Get("address").(string),
+		Reset:         d.Get("reset").(bool),
+		ReplacePolicy: d.Get("replace_policy").(bool),
+	}
+	if err := settings.Check(); err != nil {
+		return answer(mistake(err.Error()))
+	}
+	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *attestation.Record) {
+		settings.Revision = nextRevision(record, b.wallClock())
+		record.Settings = settings
+	})
+}
+
+func (b *backend) deleteKeylimeSettings(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *attestation.Record) { record.Settings = nil })
+}
+
+func (b *backend) changeKeylimeSettings(ctx context.Context, storage logical.Storage, name string, change func(*attestation.Record)) (*logical.Response, error) {
+	b.records.Lock()
+	defer b.records.Unlock()
+	return answer(b.change(ctx, storage, func(s logical.Storage) error {
+		h, err := load[host](ctx, s, hostPrefix+name)
+		if err != nil {
+			return err
+		}
+		if h == nil {
+			return mistake("host does not exist")
+		}
+		return editKeylime(ctx, s, name, change)
+	}))
+}
+
+const (
+	hostKeylimeSynopsis    = "Have Keylime attest a host."
+	hostKeylimeDescription = `
+omen apply writes here for a host with attest in the fleet file. After each write, omen-agent on
+the tenant's host adds the host's Keylime agent to the verifier once. A delete leaves the agent in
+the verifier. To read the settings, read the path keylime.
+`
+)

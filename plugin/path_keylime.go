@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package plugin
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"github.com/openbao/openbao/sdk/v2/framework"
+	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/internal/attestation"
+)
+
+const (
+	// A page of hosts ends after this many hosts, or after this many bytes of JSON.
+	keylimePageHosts = 1000
+	keylimePageSize  = 400_000
+
+	// A poll is stale after three intervals, plus the time that a slow poll may take.
+	missedPolls = 3
+	pollGrace   = 2 * time.Minute
+)
+
+func (b *backend) pathKeylime() *framework.Path {
+	write := written(b.writeKeylimeReport, "Report the results of a poll of Keylime.")
+	write.DisplayAttrs = &framework.DisplayAttributes{OperationVerb: "report", OperationSuffix: "keylime"}
+	write.Responses = ok(map[string]*framework.FieldSchema{
+		"discovered": {Type: framework.TypeInt, Description: "Number of machines in unknown that are hosts. The next read lists these hosts."},
+	})
+	return &framework.Path{
+		Pattern:      "keylime$",
+		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix},
+		Fields: map[string]*framework.FieldSchema{
+			"after":   {Type: framework.TypeString, Query: true, Description: "For a read: start the page after this host."},
+			"hosts":   {Type: framework.TypeSlice, Description: "For at most 50 hosts: host, binding and status."},
+			"removed": {Type: framework.TypeStringSlice, Description: "UUIDs of the removals that are done."},
+			"poll":    {Type: framework.TypeMap, Description: "In the last report of a poll: interval in seconds, and error if the poll failed."},
+			"unknown": {Type: framework.TypeSlice, Description: "With poll: at most 1000 registered machines that match none of the listed hosts."},
+		},
+		Operations: map[logical.Operation]framework.OperationHandler{
+			logical.ReadOperation: &framework.PathOperation{
+				Callback: b.readKeylime, Summary: "Read the attestation of hosts by Keylime.", ForwardPerformanceStandby: true,
+				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "keylime"},
+				Responses: ok(map[string]*framework.FieldSchema{
+					"poll":     {Type: framework.TypeMap, Description: "The last poll: by, at, interval, error, and stale. Null if there was none."},
+					"hosts":    {Type: framework.TypeSlice, Description: "For each host that Keylime knows or is to attest: name, tpm_ids, settings, binding and status."},
+					"unknown":  {Type: framework.TypeSlice, Description: "Registered machines whose TPM belongs to no host. On the first page only."},
+					"removals": {Type: framework.TypeSlice, Description: "Agents of removed hosts that are still to be deleted from Keylime. On the first page only."},
+					"next":     {Type: framework.TypeString, Description: "Value of after for the next page. Empty on the last page."},
+				}),
+			},
+			logical.UpdateOperation: write,
+		},
+		HelpSynopsis:    keylimeSynopsis,
+		HelpDescription: keylimeDescription,
+	}
+}
+
+func (b *backend) readKeylime(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	b.records.RLock()
+	defer b.records.RUnlock()
+	after := d.Get("after").(string)
+	fleet, err := b.keylimeHosts(ctx, req.Storage, after)
+	if err != nil {
+		return nil, err
+	}
+	if after == "" {
+		if err := b.describeLastPoll(ctx, req.Storage, fleet); err != nil {
+			return nil, err
+		}
+	}
+	data := map[string]any{"poll": nil, "unknown": []any{}, "removals": []any{}, "next": ""}
+	text, err := json.Marshal(fleet)
+	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(text, &data); err != nil {
+		return nil, err
+	}
+	return &logical.Response{Data: data}, nil
+}
+
+// keylimeHosts returns one page of the hosts that have a Keylime record.
+func (b *backend) keylimeHosts(ctx context.Context, s logical.Storage, after string) (*attestation.Fleet, error) {
+	names, err := s.ListPage(ctx, keylimeHostPrefix, after, keylimePageHosts+1)
+	if err != nil {
+		return nil, err
+	}
+	fleet := &attestation.Fleet{Hosts: []attestation.Host{}}
+	size := 0
+	for i, name := range names {
+		if i == keylimePageHosts || size > keylimePageSize {
+			fleet.Next = names[i-1]
+			break
+		}
+		h, err := b.keylimeHost(ctx, s, name)
+		if err != nil {
+			return nil, err
+		}
+		if h == nil {
+			continue
+		}
+		text, err := json.Marshal(h)
+		if err != nil {
+			return nil, err
+		}
+		size += len(text)
+		fleet.Hosts = append(fleet.Hosts, *h)
+	}
+	return fleet, nil
+}
+
+// keylimeHost returns nil for a record without a host, which an older plugin leaves when it removes a host.
+func (b *backend) keylimeHost(ctx context.Context, s logical.Storage, name string) (*attestation.Host, error) {
+	record, err := get[attestation.Record](ctx, b.reader(s), keylimeHostPrefix+name)
+	if err != nil || record == nil {
+		return nil, err
+	}
+	h, err := get[host](ctx, b.reader(s), hostPrefix+name)
+	if err != nil || h == nil {
+		return nil, err
+	}
+	described := &attestation.Host{Record: *record, Name: name, TPMIDs: h.TPMIDs, Active: h.State == hostActive}
+	id := h.logsIn()
+	if id == "" {
+		return described, nil
+	}
+	pinned, err := get[pin](ctx, b.reader(s), pinPrefix+string(id))
+	if err != nil || pinned == nil {
+		return described, err
+	}
+	described.Proven = id
+	seen, ok, err := b.seen.last(ctx, s, id)
+	if ok {
+		described.LastSeen = time.Unix(seen.at, 0).UTC()
+	}
+	return described, err
+}
+
+// describeLastPoll fills in the parts of the first page that are not about hosts.
+func (b *backend) describeLastPoll(ctx context.Context, s logical.Storage, fleet *attestation.Fleet) error {
+	poll, err := load[attestation.Poll](ctx, s, keylimePollKey)
+	if err != nil {
+		return err
+	}
+	if poll != nil {
+		poll.Stale = b.wallClock().Sub(poll.At) > missedPolls*time.Duration(poll.Interval)*time.Second+pollGrace
+		fleet.Poll = poll
+	}
+	unknown, err := get[[]attestation.Machine](ctx, b.reader(s), keylimeUnknownKey)
+	if err != nil {
+		return err
+	}
+	if unknown != nil {
+		fleet.Unknown = *unknown
+	}
+	uuids, err := s.ListPage(ctx, keylimeRemovalPrefix, "", attestation.MaxUpdates)
+	if err != nil {
+		return err
+	}
+	for _, uuid := range uuids {
+		binding, err := load[attestation.Binding](ctx, s, keylimeRemovalPrefix+uuid)
+		if err != nil {
+			return err
+		}
+		if binding != nil {
+			fleet.Removals = append(fleet.Removals, *binding)
+		}
+	}
+	return nil
+}
+
+const (
+	keylimeSynopsis    = "Read or report whether Keylime attests each host."
+	keylimeDescription = `
+omen-agent on the host with the tenant's certificate reads this path, polls Keylime, and writes
+what it found. The token of a write must be that of an active host. A report cannot change a host's
+settings, state or TPM, and no login depends on it. omen hosts and omen status read this path.
+`
+)

@@ -1,0 +1,149 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package plugin
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/openbao/openbao/sdk/v2/framework"
+	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/attestation"
+)
+
+const errNotController = mistake("the token is not that of an active host")
+
+func (b *backend) writeKeylimeReport(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
+	report, err := decodeKeylimeReport(req.Data)
+	if err != nil {
+		return answer(err)
+	}
+	caller, err := b.tpmOfCaller(req)
+	if errors.Is(err, errNoHost) {
+		err = errNotController
+	}
+	if err != nil {
+		return answer(err)
+	}
+	b.records.Lock()
+	defer b.records.Unlock()
+	var discovered int
+	err = b.change(ctx, req.Storage, func(s logical.Storage) (err error) {
+		discovered, err = storeKeylimeReport(ctx, s, caller, report, b.wallClock())
+		return err
+	})
+	if err != nil {
+		return answer(err)
+	}
+	return &logical.Response{Data: map[string]any{"discovered": discovered}}, nil
+}
+
+func decodeKeylimeReport(data map[string]any) (*attestation.Report, error) {
+	if room(attestation.MaxReport, data) < 0 {
+		return nil, mistakef("report is longer than %d bytes", attestation.MaxReport)
+	}
+	text, err := json.Marshal(data)
+	if err != nil {
+		return nil, err
+	}
+	report := new(attestation.Report)
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if decoder.Decode(report) != nil { // the decoder's error would quote the host
+		return nil, mistake("report has an unknown field, or one of another type")
+	}
+	if err := report.Check(); err != nil {
+		return nil, mistake(err.Error())
+	}
+	return report, nil
+}
+
+// storeKeylimeReport returns the number of hosts that it has created a record for.
+func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TPMID, report *attestation.Report, now time.Time) (int, error) {
+	by, controller, err := hostOfTPM(ctx, s, caller)
+	if err != nil {
+		return 0, err
+	}
+	if controller == nil || controller.State != hostActive {
+		return 0, errNotController
+	}
+	for _, update := range report.Hosts {
+		if err := storeKeylimeUpdate(ctx, s, update); err != nil {
+			return 0, err
+		}
+	}
+	for _, uuid := range report.Removed {
+		if err := s.Delete(ctx, keylimeRemovalPrefix+uuid); err != nil {
+			return 0, err
+		}
+	}
+	if report.Poll == nil {
+		return 0, nil
+	}
+	poll := attestation.Poll{Interval: report.Poll.Interval, Error: report.Poll.Error, By: by, At: now.UTC().Truncate(time.Second)}
+	if err := save(ctx, s, keylimePollKey, poll); err != nil || poll.Error != "" {
+		return 0, err
+	}
+	return storeUnknownMachines(ctx, s, report.Unknown)
+}
+
+// storeKeylimeUpdate stores a host's binding and status. If the host was removed, or got another
+// TPM, while the controller added its agent, that agent is queued for removal instead.
+func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update attestation.Update) error {
+	h, err := load[host](ctx, s, hostPrefix+update.Host)
+	if err != nil {
+		return err
+	}
+	binding := update.Binding
+	if h != nil && (binding == nil || slices.Contains(h.TPMIDs, binding.TPMID)) {
+		return editKeylime(ctx, s, update.Host, func(record *attestation.Record) {
+			record.Binding = binding
+			record.Status = update.Status
+		})
+	}
+	if binding == nil || !binding.Managed {
+		return nil
+	}
+	_, renamed, err := hostOfTPM(ctx, s, binding.TPMID)
+	if err != nil || renamed != nil {
+		return err
+	}
+	return queueRemoval(ctx, s, *binding)
+}
+
+// storeUnknownMachines gives a record to each host that has the TPM of one of the machines, and
+// stores the other machines. It returns the number of these hosts.
+func storeUnknownMachines(ctx context.Context, s logical.Storage, machines []attestation.Machine) (int, error) {
+	var unknown []attestation.Machine
+	for _, machine := range machines {
+		name, h, err := hostOfTPM(ctx, s, machine.TPMID)
+		if err != nil {
+			return 0, err
+		}
+		if h == nil {
+			unknown = append(unknown, machine)
+			continue
+		}
+		err = editKeylime(ctx, s, name, func(record *attestation.Record) {
+			record.Status = attestation.Status{Agent: machine.Agent, State: attestation.Pending}
+		})
+		if err != nil {
+			return 0, err
+		}
+	}
+	discovered := len(machines) - len(unknown)
+	stored, err := load[[]attestation.Machine](ctx, s, keylimeUnknownKey)
+	if err != nil {
+		return 0, err
+	}
+	if stored != nil && slices.Equal(*stored, unknown) {
+		return discovered, nil
+	}
+	return discovered, save(ctx, s, keylimeUnknownKey, unknown)
+}
