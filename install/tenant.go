@@ -4,15 +4,27 @@ package install
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
 )
 
-// AsTenant calls ask with clients of Keylime's verifier and registrar, which present the tenant's
-// certificate as it is installed now. It changes nothing and takes no lock.
-func (i *Installer) AsTenant(ctx context.Context, items []Item, ask func(verifier, registrar *probe.Client) error) error {
+// Tenant holds what a client needs to act as Keylime's tenant.
+type Tenant struct {
+	Verifier, Registrar *probe.Client
+
+	Certificate *tls.Certificate // the tenant's, which agents accept too
+	Bundle      []byte           // the CAs of Keylime's servers and agents
+
+	// Setting returns a value from tenant.conf and its drop-ins, or fallback if it is not set.
+	Setting func(key, fallback string) string
+}
+
+// WithTenant calls use with the tenant's certificate as it is installed now. It changes nothing and
+// takes no lock.
+func (i *Installer) WithTenant(ctx context.Context, items []Item, use func(Tenant) error) error {
 	f := newFound(i)
 	defer f.close()
 	if err := examine(ctx, f, items); err != nil {
@@ -26,5 +38,14 @@ func (i *Installer) AsTenant(ctx context.Context, items []Item, ask func(verifie
 	if err != nil {
 		return err
 	}
-	return ask(w.verifier, w.registrar)
+	settings, err := tenant.profile.Load(f.site.Root)
+	if err != nil {
+		return err
+	}
+	return use(Tenant{Verifier: w.verifier, Registrar: w.registrar, Certificate: w.own, Bundle: f.current.bundle(), Setting: settings.Get})
+}
+
+// AsTenant is [Installer.WithTenant] for a caller that only needs the verifier and the registrar.
+func (i *Installer) AsTenant(ctx context.Context, items []Item, ask func(verifier, registrar *probe.Client) error) error {
+	return i.WithTenant(ctx, items, func(t Tenant) error { return ask(t.Verifier, t.Registrar) })
 }

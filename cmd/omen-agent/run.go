@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/internal/controller"
 	"funlab.casa/omen/internal/daemon"
 	"funlab.casa/omen/internal/metrics"
 	"funlab.casa/omen/internal/unitgen"
@@ -35,12 +36,12 @@ func (*runCommand) Run(j *job) error {
 	p := &process{
 		job: j, observer: j.observer(c.Metrics), api: workload.NewEndpoint(j.log),
 		checkIns: daemon.NewCheckIns(clock, j.log, hint), sinks: daemon.NewSinks(clock, j.log, hint),
-		alarms: daemon.NewAlarms(clock, j.log, hint), quarantines: daemon.NewQuarantines(clock, j.log, hint),
+		alarms: daemon.NewAlarms(clock, j.log, hint), keylime: controller.New(j.log, hint),
 		unit: &daemon.Unit{States: service.States, ReadAgain: service.ReadAgain, Restart: service.BeginRestart, Log: j.log},
 	}
 	ctx, cancel := context.WithCancel(j.ctx)
 	var loops sync.WaitGroup
-	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.api.Run, p.alarms.Run, p.quarantines.Run} {
+	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.api.Run, p.alarms.Run, p.keylime.Run} {
 		loops.Go(func() { run(ctx) })
 	}
 	defer loops.Wait()
@@ -48,7 +49,7 @@ func (*runCommand) Run(j *job) error {
 	d := daemon.Daemon{
 		Load: p.load, Hold: c.Boot.Hold.Duration, Reload: hup, Clock: clock, Supervisor: systemd, Log: j.log, Hint: hint,
 		Fatal: func() error { p.unit.Follow(ctx); return tpm.came() }, News: p.checkIns.Soon,
-		Looked: p.alarms.Looked, Changed: p.quarantines.Changed(),
+		Looked: p.alarms.Looked, Changed: p.keylime.Changed(),
 	}
 	return d.Run(ctx)
 }
@@ -63,8 +64,8 @@ type process struct {
 	unit     *daemon.Unit
 	agent    *agent.Agent // of the last configuration
 
-	alarms      *daemon.Alarms
-	quarantines *daemon.Quarantines
+	alarms  *daemon.Alarms
+	keylime *controller.Controller
 }
 
 // load reads the configuration, and hands its agent to each part.
@@ -99,11 +100,7 @@ func (p *process) useOptional(a *agent.Agent) {
 		teller = a
 	}
 	p.alarms.Use(teller)
-	var warden daemon.Warden
-	if a.Config().Keylime.Quarantine {
-		warden = a.Warden()
-	}
-	p.quarantines.Use(warden)
+	p.keylime.Use(a.Tenant())
 }
 
 // observer returns the metrics that [metrics] asks for, or nil. A listener that fails is only logged.

@@ -36,15 +36,16 @@ const (
 
 	AlarmSecret AlarmKind = "secret" // a secret cannot be fetched or used
 
-	AlarmQuarantine AlarmKind = "quarantine" // Keylime fails a host
-	AlarmVerifier   AlarmKind = "verifier"   // Keylime's verifier does not say which hosts it fails
+	AlarmQuarantine AlarmKind = "quarantine"      // Keylime fails a host
+	AlarmVerifier   AlarmKind = "verifier"        // Keylime's verifier does not say which hosts it fails
+	AlarmDuplicate  AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent
 )
 
 // AlarmKinds lists all of them.
 func AlarmKinds() []AlarmKind {
 	return []AlarmKind{
 		AlarmExpiry, AlarmMissing, AlarmKey, AlarmUnproven, AlarmRenewal, AlarmServed, AlarmClock, AlarmLockout,
-		AlarmAuthority, AlarmCRL, AlarmEntity, AlarmSecret, AlarmQuarantine, AlarmVerifier,
+		AlarmAuthority, AlarmCRL, AlarmEntity, AlarmSecret, AlarmQuarantine, AlarmVerifier, AlarmDuplicate,
 	}
 }
 

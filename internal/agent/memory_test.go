@@ -191,12 +191,13 @@ func TestUnreadableStateFileIsKeptAndRaisesAlarm(t *testing.T) {
 
 func TestUnreadableKeylimeAlarmsRaiseAlarm(t *testing.T) {
 	a := remembering(t.TempDir())
-	a.config.Keylime.Quarantine = true
-	if err := a.Warden().Raise(nil); err != nil || len(a.State().Alarms) != 0 {
-		t.Fatalf("alarms %v, error %v", a.State().Alarms, err)
+	if err := (&Tenant{agent: a}).Raise(nil); err != nil {
+		t.Fatal(err)
 	}
 	makeUnreadable(t, filepath.Join(a.tpm.StateDir, watchedName))
-	if alarms := a.State().Alarms; len(alarms) != 1 || alarms[0].Kind != AlarmVerifier {
+	var state State
+	a.raiseWatched(&state)
+	if alarms := state.Alarms; len(alarms) != 1 || alarms[0].Kind != AlarmVerifier {
 		t.Errorf("alarms %v", alarms)
 	}
 }

@@ -96,7 +96,7 @@ func (a *Agent) State() *State {
 	}
 	a.addUnsaved(s)
 	s.raiseAlarms()
-	if a.config.Keylime.Quarantine {
+	if a.isTenant() {
 		a.raiseWatched(s)
 	}
 	if len(a.config.Secrets) > 0 {

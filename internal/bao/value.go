@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -116,7 +117,12 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string
 // read sends a GET request. Unlike the library's Read, it returns the error of a 404 response
 // together with any data in it.
 func (c *call) read(ctx context.Context, path string, token Token) (*api.Secret, error) {
-	response, err := c.view(token).Logical().ReadRawWithContext(c.watch(ctx), path)
+	return c.query(ctx, path, nil, token)
+}
+
+// query is read with query parameters.
+func (c *call) query(ctx context.Context, path string, parameters url.Values, token Token) (*api.Secret, error) {
+	response, err := c.view(token).Logical().ReadRawWithDataWithContext(c.watch(ctx), path, parameters)
 	if response == nil {
 		return nil, err
 	}

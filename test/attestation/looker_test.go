@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/daemon"
+	"funlab.casa/omen/internal/controller"
 	"funlab.casa/omen/test/world"
 )
 
@@ -36,21 +36,21 @@ func look() int {
 		log.Error("cannot start", "error", err)
 		return 1
 	}
-	q := daemon.NewQuarantines(daemon.WallClock{}, log, remedy.Of)
-	q.Use(a.Warden())
+	q := controller.New(log, remedy.Of)
+	q.Use(a.Tenant())
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		if lines.Text() == "token" {
 			fmt.Println(tokenOf(ctx, a))
 			continue
 		}
-		q.Look(ctx)
+		q.Poll(ctx)
 		fmt.Println(alarmsOf(ctx, a))
 	}
 	return 0
 }
 
 func tokenOf(ctx context.Context, a *agent.Agent) string {
-	session, err := a.Warden().LogIn(ctx)
+	session, err := a.Tenant().LogIn(ctx)
 	if err != nil {
 		return err.Error()
 	}

@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package probe
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"funlab.casa/omen/internal/plain"
+)
+
+const (
+	// sessionTimeout bounds one request of a session. Storing a large runtime policy is slow.
+	sessionTimeout = time.Minute
+	// maxErrorBody bounds how much of an error response is read for its message.
+	maxErrorBody = 4 << 10
+	// maxIdleConnections is how many connections a session keeps open.
+	maxIdleConnections = 8
+)
+
+// Session sends requests to the REST API of a verifier or registrar. Unlike a [Client] it reuses
+// its connections, because each handshake may cost a signature by the TPM.
+type Session struct {
+	target Target
+	http   *http.Client
+	prefix string
+}
+
+// Request is one request of a [Session].
+type Request struct {
+	Method string // empty means GET
+	Path   string // below the API version, such as /agents/
+	Body   any    // is sent as JSON unless it is nil
+
+	Version string // of the API, if it is not the service's current v2 version
+	Limit   int64  // of the response in bytes; 0 means 1 MiB
+}
+
+// Open negotiates the API version. The caller must close the session.
+func (c *Client) Open(ctx context.Context) (*Session, error) {
+	prefix, err := c.prefix(ctx)
+	if err != nil {
+		return nil, err
+	}
+	transport := c.http.Transport.(*http.Transport).Clone() //nolint:forcetypeassert // httpClient sets it
+	transport.DisableKeepAlives = false
+	transport.MaxIdleConnsPerHost = maxIdleConnections
+	client := &http.Client{Transport: transport, Timeout: sessionTimeout, CheckRedirect: c.http.CheckRedirect}
+	return &Session{target: c.target, http: client, prefix: prefix}, nil
+}
+
+// Close closes the session's connections.
+func (s *Session) Close() { s.http.CloseIdleConnections() }
+
+// Do sends a request, and decodes the JSON response into response unless that is nil. A status
+// other than 2xx results in an error that wraps a [StatusError].
+func (s *Session) Do(ctx context.Context, r Request, response any) error {
+	request, err := s.newRequest(ctx, r)
+	if err != nil {
+		return err
+	}
+	received, err := s.http.Do(request)
+	if err != nil {
+		return s.target.explain(err)
+	}
+	defer received.Body.Close()
+	url := *request.URL
+	url.RawQuery = "" // it may be a whole quote
+	if received.StatusCode/100 != 2 {
+		return withMessage(&StatusError{Method: request.Method, URL: url.String(), Status: received.StatusCode}, received.Body)
+	}
+	limit := cmp.Or(r.Limit, maxAnswer)
+	body, err := io.ReadAll(io.LimitReader(received.Body, limit+1))
+	switch {
+	case err != nil:
+	case int64(len(body)) > limit:
+		err = fmt.Errorf("the response is larger than %d bytes", limit)
+	case response != nil && json.Unmarshal(body, response) != nil:
+		err = errors.New("the response is not Keylime's")
+	}
+	if err != nil {
+		return fmt.Errorf("%s %s: %w", request.Method, url.String(), err)
+	}
+	return nil
+}
+
+func (s *Session) newRequest(ctx context.Context, r Request) (*http.Request, error) {
+	prefix := s.prefix
+	if r.Version != "" {
+		prefix = "/v" + r.Version
+	}
+	var body []byte
+	if r.Body != nil {
+		var err error
+		if body, err = json.Marshal(r.Body); err != nil {
+			return nil, err
+		}
+	}
+	request, err := http.NewRequestWithContext(ctx, cmp.Or(r.Method, http.MethodGet), "https://"+s.target.Address+prefix+r.Path, bytes.NewReader(body))
+	if err == nil && r.Body != nil {
+		request.Header.Set("Content-Type", "application/json")
+	}
+	return request, err
+}
+
+// withMessage adds the reason that Keylime gives in the body of an error response.
+func withMessage(failure *StatusError, body io.Reader) error {
+	var response struct{ Status string }
+	if json.NewDecoder(io.LimitReader(body, maxErrorBody)).Decode(&response) != nil || response.Status == "" {
+		return failure
+	}
+	return fmt.Errorf("%w: %s", failure, plain.Short(response.Status, maxEvent))
+}
+
+// PlainResults is [Client.Results] for an agent that runs with mTLS off.
+func PlainResults(ctx context.Context, address, path string, into any) error {
+	return ask(ctx, httpClient(nil, 2*dialTimeout), http.MethodGet, "http://"+address+path, into)
+}

@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"bytes"
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rsa"
+	"encoding/base64"
+	"errors"
+	"math/big"
+	"slices"
+	"strings"
+
+	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/attest"
+)
+
+// tpmIDOf returns the TPM ID of an endorsement key's TPM2B_PUBLIC, or "" if it is not a standard key
+// of RSA-2048, P-256 or P-384. It does not parse the structure. It takes each kind of key from the
+// end, and compares all bytes with the standard public area of that key.
+func tpmIDOf(area []byte) attest.TPMID {
+	for _, key := range keysAtEnd(area) {
+		public, err := attest.EKPublic(key)
+		if err != nil || !bytes.Equal(tpm2.Marshal(tpm2.New2B(*public)), area) {
+			continue
+		}
+		if id, err := attest.NewTPMID(key); err == nil {
+			return id
+		}
+	}
+	return ""
+}
+
+// keysAtEnd returns the keys that a public area may end with: a modulus, or X and Y with their lengths.
+func keysAtEnd(area []byte) (keys []crypto.PublicKey) {
+	if start := len(area) - 256; start >= 0 {
+		keys = append(keys, &rsa.PublicKey{N: new(big.Int).SetBytes(area[start:]), E: 65537})
+	}
+	for size, curve := range map[int]elliptic.Curve{32: elliptic.P256(), 48: elliptic.P384()} {
+		if x := len(area) - 2*size - 2; x >= 0 {
+			point := slices.Concat([]byte{4}, area[x:x+size], area[x+size+2:])
+			if key, err := ecdsa.ParseUncompressedPublicKey(curve, point); err == nil {
+				keys = append(keys, key)
+			}
+		}
+	}
+	return keys
+}
+
+var (
+	errQuoteFormat    = errors.New("the agent's quote is malformed")
+	errQuoteSignature = errors.New("the agent's quote is not signed by the attestation key in the registrar")
+)
+
+// verifyQuote checks that a quote in Keylime's format answers the nonce, and is signed by the
+// attestation key with this TPM2B_PUBLIC. The format is "r" and three base64 fields with colons
+// between them: TPMS_ATTEST, TPMT_SIGNATURE and the PCR values.
+func verifyQuote(quote, nonce string, ak []byte) error {
+	fields := strings.Split(strings.TrimPrefix(quote, "r"), ":")
+	if len(fields) != 3 {
+		return errQuoteFormat
+	}
+	message, err := base64.StdEncoding.DecodeString(fields[0])
+	if err != nil {
+		return errQuoteFormat
+	}
+	encodedSignature, err := base64.StdEncoding.DecodeString(fields[1])
+	if err != nil {
+		return errQuoteFormat
+	}
+	signature, err := tpm2.Unmarshal[tpm2.TPMTSignature](encodedSignature)
+	if err != nil {
+		return errQuoteFormat
+	}
+	key, err := publicKey(ak)
+	if err != nil {
+		return err
+	}
+	if !signedBy(key, message, signature) {
+		return errQuoteSignature
+	}
+	attested, err := tpm2.Unmarshal[tpm2.TPMSAttest](message)
+	if err != nil || attested.Type != tpm2.TPMSTAttestQuote || string(attested.ExtraData.Buffer) != nonce {
+		return errors.New("the agent's quote does not answer the nonce")
+	}
+	return nil
+}
+
+func publicKey(area []byte) (crypto.PublicKey, error) {
+	errKey := errors.New("the attestation key in the registrar is malformed")
+	const lengthPrefix = 2
+	if len(area) < lengthPrefix {
+		return nil, errKey
+	}
+	public, err := tpm2.Unmarshal[tpm2.TPMTPublic](area[lengthPrefix:])
+	if err != nil {
+		return nil, errKey
+	}
+	key, err := tpm2.Pub(*public)
+	if err != nil {
+		return nil, errKey
+	}
+	return key, nil
+}
+
+// signedBy verifies an RSASSA, RSA-PSS or ECDSA signature.
+func signedBy(key crypto.PublicKey, message []byte, signature *tpm2.TPMTSignature) bool {
+	switch key := key.(type) {
+	case *rsa.PublicKey:
+		if s, err := signature.Signature.RSASSA(); err == nil {
+			hash, digest := digestOf(s.Hash, message)
+			return digest != nil && rsa.VerifyPKCS1v15(key, hash, digest, s.Sig.Buffer) == nil
+		}
+		if s, err := signature.Signature.RSAPSS(); err == nil {
+			hash, digest := digestOf(s.Hash, message)
+			return digest != nil && rsa.VerifyPSS(key, hash, digest, s.Sig.Buffer, nil) == nil
+		}
+	case *ecdsa.PublicKey:
+		if s, err := signature.Signature.ECDSA(); err == nil {
+			_, digest := digestOf(s.Hash, message)
+			return digest != nil && ecdsa.Verify(key, digest, new(big.Int).SetBytes(s.SignatureR.Buffer), new(big.Int).SetBytes(s.SignatureS.Buffer))
+		}
+	}
+	return false
+}
+
+// digestOf returns a nil digest for an unknown algorithm.
+func digestOf(algorithm tpm2.TPMIAlgHash, message []byte) (crypto.Hash, []byte) {
+	hash, err := algorithm.Hash()
+	if err != nil || !hash.Available() {
+		return 0, nil
+	}
+	state := hash.New()
+	state.Write(message)
+	return hash, state.Sum(nil)
+}

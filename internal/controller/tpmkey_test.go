@@ -1,0 +1,141 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/rsa"
+	"encoding/base64"
+	"errors"
+	"math/big"
+	"slices"
+	"testing"
+
+	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/tpmsim"
+)
+
+// registeredKeys returns a public area of each kind of endorsement key, by its TPM ID.
+func registeredKeys(tb testing.TB) map[attest.TPMID][]byte {
+	tb.Helper()
+	keys := []crypto.PublicKey{&rsa.PublicKey{N: new(big.Int).SetBytes(slices.Repeat([]byte{0xc1}, 256)), E: 65537}}
+	for _, curve := range []elliptic.Curve{elliptic.P256(), elliptic.P384()} {
+		key, err := ecdsa.GenerateKey(curve, rand.Reader)
+		if err != nil {
+			tb.Fatal(err)
+		}
+		keys = append(keys, key.Public())
+	}
+	areas := map[attest.TPMID][]byte{}
+	for _, key := range keys {
+		public, err := attest.EKPublic(key)
+		id, failed := attest.NewTPMID(key)
+		if err != nil || failed != nil {
+			tb.Fatal(err, failed)
+		}
+		areas[id] = tpm2.Marshal(tpm2.New2B(*public))
+	}
+	return areas
+}
+
+// The registrar encrypts its challenge to the key that it parses, so another host's key behind that
+// key must not count.
+func TestTPMIDOfAcceptsOnlyStandardKeys(t *testing.T) {
+	areas := registeredKeys(t)
+	for want, area := range areas {
+		if id := tpmIDOf(area); id != want {
+			t.Errorf("got %q, want %s", id, want)
+		}
+		tampered := slices.Clone(area)
+		tampered[9] ^= 2 // fixedTPM
+		others := [][]byte{nil, area[1:], area[:len(area)-1], tampered}
+		for _, own := range areas {
+			others = append(others, slices.Concat(own, area))
+		}
+		for _, other := range others {
+			if id := tpmIDOf(other); id != "" {
+				t.Errorf("%x is %s", other, id)
+			}
+		}
+	}
+}
+
+func FuzzTPMIDOf(f *testing.F) {
+	for _, area := range registeredKeys(f) {
+		f.Add(area)
+	}
+	f.Fuzz(func(t *testing.T, area []byte) {
+		if id := tpmIDOf(area); id != "" && id.Check() != nil {
+			t.Errorf("got %q", id)
+		}
+	})
+}
+
+// tpmQuote returns a quote in Keylime's format from a software TPM, and its attestation key.
+func tpmQuote(tb testing.TB, device *tpmsim.TPM, unique byte, nonce string) (quote string, ak []byte) {
+	tb.Helper()
+	scheme := tpm2.TPMTECCScheme{Scheme: tpm2.TPMAlgECDSA, Details: tpm2.NewTPMUAsymScheme(tpm2.TPMAlgECDSA, &tpm2.TPMSSigSchemeECDSA{HashAlg: tpm2.TPMAlgSHA256})}
+	key, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(tpm2.TPMTPublic{
+		Type: tpm2.TPMAlgECC, NameAlg: tpm2.TPMAlgSHA256,
+		ObjectAttributes: tpm2.TPMAObject{FixedTPM: true, FixedParent: true, SensitiveDataOrigin: true, UserWithAuth: true, Restricted: true, SignEncrypt: true},
+		Parameters:       tpm2.NewTPMUPublicParms(tpm2.TPMAlgECC, &tpm2.TPMSECCParms{CurveID: tpm2.TPMECCNistP256, Scheme: scheme}),
+		Unique:           tpm2.NewTPMUPublicID(tpm2.TPMAlgECC, &tpm2.TPMSECCPoint{X: tpm2.TPM2BECCParameter{Buffer: []byte{unique}}}),
+	})}.Execute(device)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	quoted, err := tpm2.Quote{
+		SignHandle: tpm2.NamedHandle{Handle: key.ObjectHandle, Name: key.Name}, QualifyingData: tpm2.TPM2BData{Buffer: []byte(nonce)},
+		InScheme: tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
+	}.Execute(device)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	encode := base64.StdEncoding.EncodeToString
+	return "r" + encode(quoted.Quoted.Bytes()) + ":" + encode(tpm2.Marshal(quoted.Signature)) + ":", tpm2.Marshal(key.OutPublic)
+}
+
+func startTPM(tb testing.TB) *tpmsim.TPM {
+	tb.Helper()
+	device, err := tpmsim.DeviceState(tb, 1).Start(tpmsim.Options{})
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() {
+		if err := device.Stop(); err != nil {
+			tb.Error(err)
+		}
+	})
+	return device
+}
+
+func TestVerifyQuote(t *testing.T) {
+	device := startTPM(t)
+	quote, ak := tpmQuote(t, device, 1, "nonce")
+	_, otherAK := tpmQuote(t, device, 2, "nonce")
+	if err := verifyQuote(quote, "nonce", ak); err != nil {
+		t.Errorf("a valid quote: %v", err)
+	}
+	if err := verifyQuote(quote, "nonce", otherAK); !errors.Is(err, errQuoteSignature) {
+		t.Errorf("another key: %v", err)
+	}
+	if verifyQuote(quote, "fresh", ak) == nil {
+		t.Error("a replayed quote was accepted")
+	}
+}
+
+func FuzzVerifyQuote(f *testing.F) {
+	quote, ak := tpmQuote(f, startTPM(f), 1, "nonce")
+	f.Add(quote, ak)
+	f.Add("r::", []byte{0})
+	f.Fuzz(func(t *testing.T, quote string, ak []byte) {
+		if verifyQuote(quote, "a nonce that no seed answers", ak) == nil {
+			t.Errorf("accepted %q", quote)
+		}
+	})
+}
