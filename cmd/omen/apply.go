@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/signal"
 	"slices"
@@ -28,7 +29,7 @@ type applyCommand struct {
 	fleetFlags `embed:""`
 	Hosts      []string `arg:"" optional:"" help:"Only these hosts, and look at them by ssh in any case, such as after a new installation. Default: all."`
 	Package    []string `type:"existingfile" sep:"none" placeholder:"FILE" help:"Package of omen-agent (.deb or .rpm) for hosts that lack it or have an older one. Give it once for each architecture."`
-	Wait       span     `help:"Then wait this long at most, such as 10m, until all hosts report what the file says; else exit with 10."`
+	Wait       span     `help:"Then wait this long at most, such as 10m, until all hosts report what the file says, and those with attest are attested; else exit with 10."`
 	Without    []string `placeholder:"HOST" help:"Do not wait for this host."`
 	Yes        bool     `short:"y" help:"Do not ask for confirmation."`
 }
@@ -123,13 +124,14 @@ func (c *applyCommand) look(j *job, bao *openbao.Client, r admin.Rollout, done *
 		plain.Fprintf(j.stderr, "omen: cannot read what the hosts report: %s\n", err)
 		diff = new(fleet.Diff)
 	}
-	done.Gaps, done.Unknown = diff.Gaps, diff.Unknown
+	done.Gaps, done.Unknown, done.Attested = diff.Gaps, diff.Unknown, diff.Attested
 	err := show(j, done, func(w io.Writer, _ *applied) {
 		if idle != nil {
 			planText(w, diff)
 		} else {
 			gapsText(w, diff.Gaps, diff.Unknown)
 		}
+		attestedText(w, diff.Attested)
 	})
 	if at := slices.IndexFunc(diff.Gaps, func(g *fleet.Gap) bool { return g.NeedsRoot }); at >= 0 && err == nil {
 		return remedy.Errorf(diff.Gaps[at].Remedy, "%s cannot renew: it %s", diff.Gaps[at].Host, diff.Gaps[at].Problem)
@@ -147,6 +149,19 @@ type applied struct {
 	Remarks []string        `json:"remarks"`
 	Gaps    []*fleet.Gap    `json:"gaps,omitempty"`
 	Unknown []string        `json:"unknown,omitempty"`
+
+	Attested []fleet.AttestedHost `json:"attested,omitempty"`
+}
+
+// attestedText writes one line for each policy that Keylime attests hosts with.
+func attestedText(w io.Writer, attested []fleet.AttestedHost) {
+	hosts := map[string][]string{}
+	for _, a := range attested {
+		hosts[a.String()] = append(hosts[a.String()], a.Host)
+	}
+	for _, text := range slices.Sorted(maps.Keys(hosts)) {
+		plain.Fprintf(w, "%s  %s\n", some(hosts[text]), text)
+	}
 }
 
 // resultText is written as soon as a host is done, with a row for each certificate.

@@ -5,11 +5,13 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"funlab.casa/omen/internal/admin"
+	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
 )
@@ -61,10 +63,21 @@ func detailText(r rows, d *admin.Detail, now time.Time) {
 	for _, c := range d.Certificates {
 		r.row(c.Name, fmt.Sprintf("%s, for a %s", strings.Join(c.Names, ", "), strings.Join(c.Usages, " and ")), lastText(c, now))
 	}
+	if d.Keylime != nil {
+		r.row("Keylime", keylimeLines(d.Keylime)...)
+	}
 	for _, b := range d.Boots {
 		bootRows(r, b, now)
 	}
 	r.row("next", d.Next...)
+}
+
+func keylimeLines(a *fleet.Attestation) []string {
+	state := a.String()
+	if a.UUID != "" {
+		state += ", agent " + a.UUID
+	}
+	return slices.DeleteFunc([]string{state, a.Detail, a.Remedy, a.Command}, func(line string) bool { return line == "" })
 }
 
 func loginText(h *admin.Host, now time.Time) string {

@@ -52,6 +52,7 @@ func (c *hostsCommand) Run(j *job, bao *openbao.Client) error {
 	if c.Problems {
 		return problems(j, bao, hosts, now)
 	}
+	admin.AddAttestations(bao, hosts)
 	return report(j, bao, hosts, func(w io.Writer, hosts []*admin.Host) { hostsText(w, hosts, now) })
 }
 
@@ -98,10 +99,26 @@ func hostsText(w io.Writer, hosts []*admin.Host, now time.Time) {
 		plain.Fprintf(w, "no such host\n")
 		return
 	}
-	plain.Fprintf(w, "NAME\tSTATE\tLAST SEEN\tAGENT\tBOOT\tCERTIFICATES\n")
-	for _, h := range hosts {
-		plain.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", h.Name, h.State, seenText(h, now), agentText(h), bootText(h), endsText(h, now))
+	hasKeylime := slices.ContainsFunc(hosts, func(h *admin.Host) bool { return h.Keylime != nil })
+	heading := "NAME\tSTATE\tLAST SEEN\tAGENT\tBOOT\tCERTIFICATES"
+	if hasKeylime {
+		heading += "\tKEYLIME"
 	}
+	plain.Fprintf(w, "%s\n", plain.Text(heading))
+	for _, h := range hosts {
+		plain.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", h.Name, h.State, seenText(h, now), agentText(h), bootText(h), endsText(h, now))
+		if hasKeylime {
+			plain.Fprintf(w, "\t%s", keylimeState(h))
+		}
+		plain.Fprintf(w, "\n")
+	}
+}
+
+func keylimeState(h *admin.Host) string {
+	if h.Keylime == nil {
+		return "-"
+	}
+	return string(h.Keylime.State)
 }
 
 func seenText(h *admin.Host, now time.Time) string {

@@ -99,7 +99,7 @@ func planText(w io.Writer, p *fleet.Diff) {
 	}
 	printEach(w, "note: %s\n", p.Remarks)
 	if len(p.Rules) > 0 {
-		plain.Fprintf(w, "note: omen apply adds the rule for reports to the policy of %s\n", some(slices.Sorted(maps.Keys(p.Rules))))
+		plain.Fprintf(w, "note: omen apply adds the rules for reports to the policy of %s\n", some(slices.Sorted(maps.Keys(p.Rules))))
 	}
 	if len(p.Markers) > 0 {
 		plain.Fprintf(w, "note: applying this plan makes a ttl above 24h take effect for %s\n", some(slices.Sorted(maps.Keys(p.Markers))))

@@ -162,6 +162,7 @@ func observe(bao *openbao.Client, hosts []*fleet.Host) *fleet.Observed {
 	observeReported(bao, o, hosts)
 	observeSecrets(bao, o, hosts)
 	observeEKClasses(bao, o, hosts)
+	observeKeylime(bao, o, hosts)
 	return o
 }
 

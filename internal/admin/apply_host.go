@@ -127,6 +127,9 @@ func (a *applier) host(bao *openbao.Client, d *fleet.Difference, r *Result) (err
 	default:
 		r.Later = len(d.Gains) > 0
 	}
+	if err == nil {
+		_, err = makeAll(bao, d.Attest...)
+	}
 	if openbao.Answered(err) && r.TPM != "" && strings.Contains(err.Error(), "tombstone/"+string(r.TPM)) {
 		err = remedy.Errorf("if this board may come back: "+plain.Command("omen", "release", string(r.TPM)), "%w", err)
 	}

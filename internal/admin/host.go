@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/attestation"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
@@ -23,6 +24,8 @@ type Host struct {
 	openbao.Host
 	Certificates []*Certificate `json:"certificates,omitempty"` // nil until [Certify] has looked
 	Needs        []string       `json:"problems,omitempty"`     // only for omen hosts --problems
+
+	Keylime *fleet.Attestation `json:"keylime,omitempty"` // set by [AddAttestations]; nil for a host without a Keylime agent
 }
 
 func noHost(names ...string) error {
@@ -110,6 +113,8 @@ type Detail struct {
 	Boots  []*openbao.Boot `json:"boots"`
 	Alarms []openbao.Alarm `json:"alarms"`
 	Next   []string        `json:"next"` // what the operator may want to do
+
+	attest bool // Omen manages its Keylime agent
 }
 
 // Describe reads everything about one host.
@@ -117,6 +122,8 @@ func Describe(bao *openbao.Client, name string) *Detail {
 	h := enrolled(bao, name)
 	d := &Detail{Host: Host{Host: h}, Boots: bao.Boots(name), Alarms: bao.Alarms(h)}
 	Certify(bao, []*Host{&d.Host})
+	all := AddAttestations(bao, []*Host{&d.Host})
+	d.attest = all != nil && all.Record(name).Settings != nil
 	d.Next = d.next(bao.Auth)
 	if err := bao.CheckPKI(); err != nil {
 		d.Next = slices.DeleteFunc(d.Next, func(advice string) bool { return advice == noCertificateAdvice })
@@ -130,6 +137,8 @@ const noCertificateAdvice = "it may not have any certificate: add its programs t
 // next says what an operator may want to do: the first that fits.
 func (d *Detail) next(auth string) []string {
 	switch {
+	case d.Blocked() && d.attest && d.Keylime.State == attestation.Failing:
+		return []string{"repair and reboot it", "then allow it again, which also adds its agent to Keylime again: " + plain.Command("omen", "enable", d.Name)}
 	case d.Blocked() && d.StateChange != nil && d.StateChange.Reason != "":
 		return []string{"repair it, and have Keylime attest it again: while Keylime fails it, it is quarantined again", "then allow it again: " + plain.Command("omen", "enable", d.Name)}
 	case d.State != "active":

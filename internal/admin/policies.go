@@ -19,7 +19,7 @@ type right struct{ capabilities, paths, more string }
 // change identities, because a policy cannot tell the identity of a host from that of a person.
 var onCall = []right{
 	{"read list", "AUTH/host/+ AUTH/hosts/detailed AUTH/verdict/+ AUTH/statistics AUTH/pending PKI/roles/* PKI/certs/* PKI/crl/rotate", ""},
-	{"read", "AUTH/fleet AUTH/join-document/+", ""},
+	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/keylime", ""},
 	{"update", "AUTH/host/+/quarantine AUTH/host/+/enable PKI/revoke sys/capabilities-self", ""},
 	{"update", "identity/lookup/entity", onlyByTPM},
 }
@@ -28,7 +28,7 @@ var onCall = []right{
 var status = []right{
 	{"read list", "AUTH/hosts/detailed AUTH/join-document AUTH/tombstone PKI/roles/* PKI/certs/* sys/policies/detailed/acl", ""},
 	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/config AUTH/role/+ AUTH/tombstone/+ AUTH/verdict/+ PKI/issuer/+ sys/policies/acl/*", ""},
-	{"read", "kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""},
+	{"read", "AUTH/keylime kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""},
 	{"update", "identity/lookup/entity", onlyByTPM},
 }
 

@@ -48,8 +48,9 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c.checkTrust()
 	c.checkSecrets()
 	c.checkCAExpiry()
+	c.checkKeylimeRecords()
 	for _, h := range f.Hosts {
-		if d := c.host(h); len(d.Frees)+len(d.Changes) > 0 || d.SSH != "" {
+		if d := c.host(h); len(d.Frees)+len(d.Changes)+len(d.Attest) > 0 || d.SSH != "" {
 			c.diff.Hosts = append(c.diff.Hosts, d)
 		}
 	}

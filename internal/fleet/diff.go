@@ -20,7 +20,9 @@ type Diff struct {
 	Gaps    []*Gap        `json:"gaps"`    // what hosts lack now, sorted by host
 	Unknown []string      `json:"unknown"` // hosts that have never reported
 
-	// Rules add the rule for reports to policies that lack nothing else, by host. They are no difference.
+	Attested []AttestedHost `json:"attested,omitempty"` // sorted by name
+
+	// Rules add the rules for reports to policies that lack nothing else, by host. They are no difference.
 	Rules map[string]openbao.Change `json:"-"`
 	// Markers add [grant.TTLMarker] to PKI roles that lack nothing else, by host. They are no difference.
 	Markers map[string][]openbao.Change `json:"-"`
@@ -62,6 +64,8 @@ type Difference struct {
 	Changes []openbao.Change `json:"-"`
 	// Joined is the last one where the host joins over ssh: it is made when the host serves.
 	Joined openbao.Change `json:"-"`
+	// Attest changes its Keylime settings. It comes after the join, which may create the host's record.
+	Attest []openbao.Change `json:"-"`
 
 	first   bool                // it has not been seen to serve yet
 	had     []program.Extra     // the rights that its policy has, besides those for certificates
@@ -103,6 +107,7 @@ func (diff *Diff) Only(names []string) {
 	diff.Hosts = slices.DeleteFunc(diff.Hosts, func(d *Difference) bool { return other(d.Host) })
 	diff.Gaps = slices.DeleteFunc(diff.Gaps, func(g *Gap) bool { return other(g.Host) })
 	diff.Unknown = slices.DeleteFunc(diff.Unknown, other)
+	diff.Attested = slices.DeleteFunc(diff.Attested, func(a AttestedHost) bool { return other(a.Host) })
 	maps.DeleteFunc(diff.Rules, func(name string, _ openbao.Change) bool { return other(name) })
 	maps.DeleteFunc(diff.Markers, func(name string, _ []openbao.Change) bool { return other(name) })
 }
@@ -116,7 +121,9 @@ func (diff *Diff) BySSH() []*Difference {
 func (diff *Diff) Changes() []openbao.Change {
 	var frees, others []openbao.Change
 	for _, d := range diff.Hosts {
-		frees, others = append(frees, d.Frees...), append(others, d.Changes...)
+		frees = append(frees, d.Frees...)
+		others = append(others, d.Changes...)
+		others = append(others, d.Attest...)
 	}
 	return slices.Concat(frees, others, diff.Migrations())
 }

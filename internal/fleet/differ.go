@@ -43,6 +43,7 @@ func (c *comparison) host(h *Host) *Difference {
 		c.remark("%s has no TPM yet: run on it what %s prints", h.Name, joinLine(h.Words()))
 	}
 	c.uncertified(d, h, record)
+	c.planAttestation(d, h, record)
 	if d.Again && d.SSH == "" && !replacesUncertified(h, record) {
 		c.remark("%s gets another program: run on it what %s prints", h.Name, joinLine(h.Words()))
 	}

@@ -3,15 +3,13 @@
 package fleet
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/attestation"
 	"funlab.casa/omen/internal/program"
 )
-
-var policyName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,79}$`)
 
 // Runs reports whether the host lists a program, such as "verifier".
 func (h *Host) Runs(word string) bool {
@@ -64,7 +62,7 @@ func (h *Host) readKeylimeSetting(key string, v value) (valid bool, fault, hint 
 	switch key {
 	case "attest":
 		h.Attest, h.Policy = v.onOrOff(), ""
-		if isText && policyName.MatchString(text) {
+		if isText && attestation.ValidPolicyName(text) {
 			h.Attest, h.Policy = On, text
 		}
 		return h.Attest != Unsaid, "invalid value for attest",

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/attestation"
 	"funlab.casa/omen/internal/program"
 )
 
@@ -46,7 +47,7 @@ var commonKeys = []key{
 		map[string]any{"anyOf": []any{textForm, map[string]any{"type": "array", "items": textForm}}}},
 	{"attest", "Name of a runtime policy that is stored in Keylime's verifier. Omen configures the host's Keylime agent, and adds it to the verifier with that policy. " +
 		"true checks TPM quotes only, and false turns this off. It applies only to hosts with agent or push_agent.",
-		map[string]any{"anyOf": []any{boolForm, map[string]any{"type": "string", "pattern": policyName.String()}}}},
+		map[string]any{"anyOf": []any{boolForm, map[string]any{"type": "string", "pattern": attestation.PolicyPattern}}}},
 	{"agent_version", "Version of a Keylime agent that no package owns, such as 0.2.9. It applies only to hosts with agent.",
 		map[string]any{"type": "string", "pattern": program.AgentVersionPattern}},
 }

@@ -32,6 +32,10 @@ type Observed struct {
 	KV          openbao.KV                     // is only read if the file has secrets
 	Values      map[string]bool                // whether a path below kv/ has a value, as far as it was asked and answered
 
+	// Keylime is only read if the file has Keylime hosts. KeylimeUnsupported is set if the plugin is too old for that.
+	Keylime            *Attestations
+	KeylimeUnsupported bool
+
 	// KnownRoots returns the fingerprints of the roots in all stored join documents.
 	KnownRoots func() []string
 }
@@ -42,7 +46,7 @@ func NewObserved(f openbao.Fleet) *Observed {
 		Fleet: f, Hosts: map[string]openbao.Host{}, Booted: map[string]*bootpolicy.State{},
 		Roles: map[string]*grant.Role{}, Policies: map[string]string{}, Authorities: map[string][]*x509.Certificate{},
 		Installed: map[string]*x509.Certificate{}, Earlier: map[string]*joindoc.Document{}, Values: map[string]bool{},
-		KnownRoots: func() []string { return nil },
+		Keylime: NewAttestations(nil), KnownRoots: func() []string { return nil },
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/attestation"
 	"funlab.casa/omen/internal/openbao"
 )
 
@@ -49,8 +50,8 @@ func (c *comparison) policy(d *Difference, h *Host, keep []string) {
 	}
 }
 
-// policyText returns a host's policy with the rules for its PKI roles and its rights, and the same with the rule
-// for its report.
+// policyText returns a host's policy with the rules for its PKI roles and its rights, and the same with the rules
+// for its reports.
 func (c *comparison) policyText(d *Difference, h *Host, keep []string) (roles, whole string, err error) {
 	wanted := rules(keep...) + c.rightRules(h.Name, d.rights...)
 	rights, _ := openbao.ParseRules(c.rightRules(cmp.Or(d.Was, h.Name), d.had...) + c.rightRules(h.Name, d.rights...)) // they were made here
@@ -66,7 +67,8 @@ func (c *comparison) policyText(d *Difference, h *Host, keep []string) (roles, w
 	if wanted != "" || h.Trust == On || h.Push {
 		reports = rule(path, "update")
 	}
-	whole, err = withRules(roles, reports, func(r openbao.Rule) bool { return r.Path == path || r.Path == report.Path(c.observed.AuthPath, d.Was) })
+	reportPaths := []string{path, report.Path(c.observed.AuthPath, d.Was), attestation.Path(c.observed.AuthPath)}
+	whole, err = withRules(roles, reports+c.controllerRule(h), func(r openbao.Rule) bool { return slices.Contains(reportPaths, r.Path) })
 	return roles, whole, err
 }
 

@@ -115,6 +115,7 @@ func (c *checker) checkAll(hosts []*admin.Host) {
 		c.checkHost(h)
 	}
 	c.checkSecrets()
+	c.checkKeylime(hosts)
 	c.noteRestore()
 	// Refusals and alarms are symptoms. They come last, after the findings that name their causes.
 	for _, h := range c.hosts {

@@ -27,6 +27,7 @@ const (
 	StepSign    Step = "sign"
 	StepInstall Step = "install"
 	StepCheckIn Step = "check-in"
+	StepKeylime Step = "keylime" // not part of a renewal: whether Keylime attests the host
 	StepRestart Step = "restart" // not part of a renewal: whether OpenBao survives a restart or failover
 )
 
