@@ -71,7 +71,7 @@ func (c *Certificate) checkProgram(i int) *fault {
 	if f := c.checkProfile(i, at); f != nil {
 		return f
 	}
-	if f := c.checkKey(at); f != nil {
+	if f := c.checkKey(at); f != nil && c.Usage() != Root { // a root has no key
 		return f
 	}
 	return c.Service.check(i)
