@@ -70,7 +70,7 @@ func due(w wanted, s *State, now time.Time) (next Plan) {
 	retry := slices.ContainsFunc(s.Certificates, func(c Certificate) bool { return h.leftOut[c.Name] })
 	for _, c := range s.Certificates {
 		earliest, from := latest(now, s.HeldUntil), h.basis[c.Name]
-		if c.reloading {
+		if c.reloading || c.installing {
 			earliest = latest(earliest, now.Add(reloadTime))
 		}
 		again := func(cause Cause) time.Time { return h.renewed[Reason{cause, c.Name}].Add(repeatAfter) }

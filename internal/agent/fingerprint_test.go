@@ -19,6 +19,8 @@ import (
 func TestFingerprintOfBefore(t *testing.T) {
 	full := &config.Config{}
 	fill(reflect.ValueOf(full).Elem())
+	k := &full.Keylime
+	k.Registrar, k.Verifier, k.Address, k.Mode = "", "", "", "" // the first release has no such keys
 	for _, row := range []struct {
 		name   string
 		config *config.Config
@@ -39,7 +41,10 @@ func TestFingerprintOfBefore(t *testing.T) {
 // TestFingerprintOfEveryKey: a key that is given another value has certificates renewed.
 // A new one belongs into madeFrom, or here where a renewal does not ask for it.
 func TestFingerprintOfEveryKey(t *testing.T) {
-	beside := []string{"Boot", "Metrics", "WorkloadAPI", "Sinks", "Secrets", "Alarm", "Keylime.ClientPath", "Keylime.Quarantine"}
+	beside := []string{
+		"Boot", "Metrics", "WorkloadAPI", "Sinks", "Secrets", "Alarm",
+		"Keylime.ClientPath", "Keylime.Quarantine", "Keylime.PollInterval", "Keylime.AgentVersion",
+	}
 	full := config.Config{}
 	fill(reflect.ValueOf(&full).Elem())
 	for key, value := range settings("", reflect.ValueOf(&full).Elem()) {

@@ -18,6 +18,11 @@ func (a *Agent) repair(ctx context.Context) *State {
 	}
 	var keyless []string
 	s, damaged := a.repairSets(ctx)
+	if s.Unproven {
+		if s = a.stateUnlessInstalling(); s.Soon {
+			return s
+		}
+	}
 	soon := false
 	for _, one := range s.Sets {
 		soon = len(one.Down) > 0 && !a.restartDown(ctx, one.set) || soon
@@ -34,6 +39,25 @@ func (a *Agent) repair(ctx context.Context) *State {
 	}
 	s.Soon = soon
 	s.mark(damaged, func(c *Certificate) { c.damaged = true })
+	return s
+}
+
+// stateUnlessInstalling reads the State under the installation lock. Without the lock, an installation
+// that another process is running, such as a join, looks like an interrupted one. If that process holds
+// the lock, the State postpones all renewals and asks for another look soon.
+func (a *Agent) stateUnlessInstalling() *State {
+	lock, err := a.install.Lock()
+	s := a.State()
+	if err == nil {
+		_ = lock.Close() // the lock ends with its descriptor
+	}
+	if errors.Is(err, install.ErrBusy) { // a renewal reports any other error
+		s.Soon = true
+		s.Alarms = slices.DeleteFunc(s.Alarms, func(one Alarm) bool { return one.Kind == AlarmUnproven })
+		for i := range s.Certificates {
+			s.Certificates[i].installing = true
+		}
+	}
 	return s
 }
 

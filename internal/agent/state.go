@@ -59,6 +59,7 @@ type Certificate struct {
 	Leaf   *install.Inspected  `json:"-"` // nil for a root, and if it is not installed
 
 	unproven, reloading, otherTrust bool // as its set is
+	installing                      bool // another process holds the installation lock
 	damaged                         bool // a look could not repair its files or its key
 	stale                           bool // its service has run since before it was installed
 	stranger                        bool // its service presents another certificate

@@ -87,3 +87,19 @@ func TestUnprovenSetIsDue(t *testing.T) {
 		t.Errorf("%+v", s.Status)
 	}
 }
+
+func TestRunningInstallationIsNotDue(t *testing.T) {
+	a, root := severalInstalled(t)
+	lock, err := a.install.Lock()
+	if err != nil {
+		t.Fatal(err)
+	}
+	place(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
+	if s := wantDue(t, a, ""); !s.Soon || len(s.Alarms) > 0 {
+		t.Errorf("Soon = %v, alarms = %v; want another look soon and no alarm", s.Soon, s.Alarms)
+	}
+	if err := lock.Close(); err != nil {
+		t.Fatal(err)
+	}
+	wantDue(t, a, "", "tenant", "web", "other")
+}
