@@ -90,7 +90,7 @@ func missingText(w io.Writer, r *admin.Replacement) {
 		case m.State != openbao.Active:
 			why = "it is " + m.State
 		case m.Silent:
-			why = "its omen-agent reports no roots: upgrade it"
+			why = "its omen-agent reports no roots: upgrade it, or give a push agent's host push_agent = true in fleet.toml"
 		}
 		plain.Fprintf(w, "  %s\tseen %s\t%s\n", m.Host, ago(m.LastSeen, time.Now()), why)
 	}

@@ -12,8 +12,10 @@ import (
 
 // Exit codes of omen and omen-agent.
 const (
+	exitOther   = 1
 	exitInvalid = 2
 	exitRefused = 3
+	exitWaiting = 10
 )
 
 // A site is an OpenBao server with an operator. Its tests run one after another.

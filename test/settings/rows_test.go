@@ -17,6 +17,7 @@ func rows() map[string]func(*fixture) {
 		"shared":            testShared,
 		"host.*.address":    testAddress,
 		"host.*.group":      testGroup,
+		"host.*.push_agent": testPushAgent,
 		"host.*.quarantine": testQuarantine,
 		"host.*.ssh":        testSSH,
 		"host.*.tpm":        testTPM,
@@ -24,11 +25,13 @@ func rows() map[string]func(*fixture) {
 		"host.*.*":          testCustomProgram,
 	}
 	for key, test := range map[string]func(*fixture, level){
-		"boot":     testBoot,
-		"secrets":  testSecrets,
-		"ssh_user": testSSHUser,
-		"trust":    testTrust,
-		"ttl":      testTTL,
+		"agent_version": testAgentVersion,
+		"attest":        testAttest,
+		"boot":          testBoot,
+		"secrets":       testSecrets,
+		"ssh_user":      testSSHUser,
+		"trust":         testTrust,
+		"ttl":           testTTL,
 	} {
 		for _, at := range []level{inDefaults, inGroup, inHost} {
 			all[string(at)+"."+key] = func(f *fixture) { test(f, at) }

@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package settings
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"funlab.casa/omen/test/world"
+)
+
+// newStockHost returns a host whose Keylime components have their stock configuration.
+func (f *fixture) newStockHost(components ...string) *host {
+	f.Helper()
+	h := f.newKeylimeHost(components...)
+	h.run(0, fmt.Sprintf("sed -i s/%s/127.0.0.1/ /etc/keylime/*.conf && sed -i '/^probe/d' %s", h.IP, world.AgentConfig))
+	return h
+}
+
+// newKeylimeServer returns a stock host with verifier, registrar and tenant, and its table in fleet.toml.
+func (f *fixture) newKeylimeServer() (*host, string) {
+	f.Helper()
+	must(f.T, os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)) // the world's network routes between the hosts
+	h := f.newStockHost("verifier", "registrar", "tenant")
+	return h, fmt.Sprintf("[host.%s]\naddress = %q\nverifier = %[3]q\nregistrar = %[3]q\ntenant = %[3]q\n", h.Name, h.IP, h.FQDN())
+}
+
+// agentFleetWith is [level.fleetWith] for a host that runs a pull agent instead of nginx.
+func (l level) agentFleetWith(h *host, key, value, overridden string) string {
+	return strings.Replace(l.fleetWith(h, key, value, overridden), "nginx = ", fmt.Sprintf("address = %q\nagent = ", h.IP), 1)
+}
+
+// wantListening checks that another host can connect to these ports.
+func (h *host) wantListening(from *host, ports ...int) {
+	h.f.Helper()
+	for _, port := range ports {
+		from.run(0, fmt.Sprintf("bash -c ': </dev/tcp/%s/%d'", h.IP, port))
+	}
+}
+
+func (h *host) dropIns(component string) string {
+	h.f.Helper()
+	return h.run(0, "cat /etc/keylime/"+component+".conf.d/*")
+}
+
+// testAttest checks that one omen apply connects two hosts with Keylime's stock configuration. Package
+// attestation tests the steps that need a real agent.
+func testAttest(f *fixture, at level) {
+	f.initialize("--keylime")
+	agent := f.newStockHost("agent") // its name sorts first
+	server, table := f.newKeylimeServer()
+	f.apply(at.agentFleetWith(agent, "attest", "true", "false") + table)
+	server.wantListening(agent, 8881, 8890, 8891)
+	agent.wantListening(server, 9002)
+	for _, line := range []string{`uuid = "hash_ek"`, `registrar_ip = "` + server.IP + `"`, `contact_ip = "` + agent.IP + `"`} {
+		f.wantContains(agent.dropIns("agent"), line)
+	}
+
+	f.wantContains(f.apply(at.agentFleetWith(agent, "attest", "false", "true")+table), "omen apply --prune takes that back")
+	agent.run(0, "omen-agent renew")
+	agent.wantListening(server, 9002)
+}
+
+func testAgentVersion(f *fixture, at level) {
+	const registrar = "registrar = \"registrar." + world.Domain + "\"\n"
+	f.initialize("--keylime")
+	h := f.newKeylimeHost("agent", "registrar")
+	h.run(0, "sed -i /^agent_version/d "+world.AgentConfig)
+	f.writeFleet(fmt.Sprintf("[host.%s]\naddress = %q\nagent = %q\n", h.Name, h.IP, h.FQDN()) + registrar)
+	f.wantContains(f.operate(exitOther, "omen apply --yes"), `agent_version = "0.2.9" for this host in fleet.toml`)
+
+	f.apply(at.agentFleetWith(h, "agent_version", `"0.2.9"`, `"0.2.10"`) + registrar)
+	f.wantContains(h.run(0, "cat "+world.AgentConfig), `agent_version = "0.2.9"`)
+	h.keylimeCertificate("agent")
+}
+
+// testPushAgent checks that a push agent's host joins over SSH, and reports its roots to omen ca replace.
+func testPushAgent(f *fixture) {
+	const service = `[[certificate]]
+profile = "keylime-push-agent"
+[certificate.service]
+start = ["/usr/bin/sleep", "infinity"]
+pid_file = "/run/omen-agent/push.pid"
+`
+	f.initialize("--keylime")
+	server, table := f.newKeylimeServer()
+	h := f.newStockHost("agent")
+	must(f.T, h.WriteFile(world.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n%s", h.TPM.Device(), service), 0o644))
+	f.wantContains(f.operate(0, "omen join-line keylime-push-agent"), " keylime-push-agent")
+
+	f.wantContains(f.apply(table+fmt.Sprintf("[host.%s]\npush_agent = true\nattest = true\n", h.Name)), "root trusted until")
+	f.wantContains(server.dropIns("verifier"), "mode = push")
+	f.wantContains(h.dropIns("agent"), `verifier_url = "https://`+server.IP+`:8881"`)
+	f.wantContains(h.dropIns("agent"), `uuid = "hash_ek"`)
+	f.wantContains(f.operate(0, "omen import -f -"), "push_agent = true")
+
+	f.wantContains(f.operate(exitWaiting, "omen ca replace --yes"), "0 of 2 hosts")
+	server.run(0, "omen-agent renew")
+	f.wantContains(f.operate(exitWaiting, "omen ca replace --yes"), "1 of 2 hosts")
+	h.run(0, "omen-agent renew")
+	f.wantContains(f.operate(exitWaiting, "omen ca replace --yes"), "issue from")
+}
