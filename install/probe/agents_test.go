@@ -106,6 +106,25 @@ func TestPullVerdicts(t *testing.T) {
 	}
 }
 
+// Keylime leaves state 3 when a reactivated agent fails or is given up again.
+func TestSecondFailureIsRecognized(t *testing.T) {
+	for name, row := range map[string]struct {
+		receivedAge, attestedAge int
+		want                     Verdict
+	}{
+		"healthy":        {1, 1, VerdictAttested},
+		"quote rejected": {1, 3, VerdictFailed},
+		"being retried":  {400, 400, VerdictRetrying},
+		"given up":       {700, 700, VerdictGivenUp},
+	} {
+		record := fmt.Sprintf(`{"operational_state": 3, "ip": "10.0.0.1", "port": 9002, "last_event_id": "internal.verifier.not_reachable",
+			"last_received_quote": %d, "last_successful_attestation": %d}`, verifierNow-row.receivedAge, verifierNow-row.attestedAge)
+		if got := (fakeVerifier{record: record}).status(t); got.Verdict != row.want {
+			t.Errorf("%s: got %v, want %s", name, got, row.want)
+		}
+	}
+}
+
 func TestPushVerdicts(t *testing.T) {
 	type attestations = map[string]string
 	for name, row := range map[string]struct {
@@ -156,6 +175,17 @@ func TestAgentStatusHasTheRecordsSettings(t *testing.T) {
 	if printed := fmt.Sprintf("%+v", got); strings.Contains(printed, got.V) {
 		t.Errorf("the key share is printed: %s", printed)
 	}
+}
+
+func TestUntrustedRemoteVerifierIsAnError(t *testing.T) {
+	server := pair(t, testca.New(t, "other"), "verifier.test", testca.Server()...)
+	address := serve(t, &tls.Config{Certificates: []tls.Certificate{server}}, answer)
+	client, err := NewClient(Target{Address: address, Bundle: testca.New(t, "ca").Bundle()}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = client.Agents(t.Context())
+	check(t, err, "unknown authority")
 }
 
 func TestListsOfAgents(t *testing.T) {

@@ -190,6 +190,9 @@ func (t Target) wrongLeaf(served *x509.Certificate) error {
 
 // explain turns a failed verification of another certificate into that fact.
 func (t Target) explain(err error) error {
+	if t.Leaf == nil {
+		return err
+	}
 	if failed, is := errors.AsType[*tls.CertificateVerificationError](err); is && len(failed.UnverifiedCertificates) > 0 && !failed.UnverifiedCertificates[0].Equal(t.Leaf) {
 		return fmt.Errorf("%w: %w", t.wrongLeaf(failed.UnverifiedCertificates[0]), failed.Err)
 	}

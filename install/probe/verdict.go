@@ -67,6 +67,7 @@ type agentRecord struct {
 	Port             json.RawMessage `json:"port"`
 	TPMPolicy        json.RawMessage `json:"tpm_policy"`
 	Metadata         json.RawMessage `json:"meta_data"`
+	LastReceived     int64           `json:"last_received_quote"` // Unix seconds
 	V                string          `json:"v"`
 	HasRuntimePolicy int             `json:"has_runtime_policy"`
 	HasBootPolicy    int             `json:"has_mb_refstate"`
@@ -102,6 +103,8 @@ func (r agentRecord) status(now time.Time) AgentStatus {
 		status.Verdict = VerdictTerminating
 	case status.Push:
 		status.Verdict, status.Reason = r.pushVerdict(now)
+	case r.Goes() && r.Event != "":
+		status.Verdict, status.Reason = r.reactivatedVerdict(now)
 	default:
 		status.Verdict, status.Reason = r.pullVerdict(now)
 	}
@@ -137,9 +140,26 @@ func (a Attestation) pullVerdict(now time.Time) (Verdict, string) {
 		if strings.HasPrefix(a.Event, "internal.") && !a.GivenUp() {
 			return VerdictFailed, a.withEvent("attestation failed")
 		}
-		return VerdictGivenUp, "the verifier could not reach the agent"
+		return VerdictGivenUp, reasonUnreachable
 	}
 	return VerdictUnknown, "operational_state " + a.State.String()
+}
+
+// maxRetryTime exceeds how long a verifier with default settings retries an agent: 62 seconds of
+// backoff, and six requests that time out after a minute each.
+const maxRetryTime = 10 * time.Minute
+
+// reactivatedVerdict is pullVerdict for an agent that has failed or was given up before. Keylime
+// stores a failure only if it is more severe than the stored one, which a reactivation keeps. So
+// after a second failure the verifier stops polling, but leaves the state active.
+func (r agentRecord) reactivatedVerdict(now time.Time) (Verdict, string) {
+	switch {
+	case r.LastReceived > r.Last:
+		return VerdictFailed, "invalid quote"
+	case r.Last > 0 && now.Sub(time.Unix(r.Last, 0)) > r.MaxInterval()+maxRetryTime:
+		return VerdictGivenUp, reasonUnreachable
+	}
+	return r.pullVerdict(now)
 }
 
 // pushVerdict uses attestation_status, as Keylime 7.14.3 defines it. See Client.confirmFailures for
@@ -158,7 +178,10 @@ func (a Attestation) pushVerdict(now time.Time) (Verdict, string) {
 	return VerdictUnknown, "attestation_status " + plain.Short(a.Status, maxEvent)
 }
 
-const reasonSilent = "the agent has stopped sending evidence"
+const (
+	reasonSilent      = "the agent has stopped sending evidence"
+	reasonUnreachable = "the verifier could not reach the agent"
+)
 
 // staleMargin is added to twice the verifier's own limit, which a verifier under load exceeds.
 const staleMargin = time.Minute
