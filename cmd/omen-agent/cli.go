@@ -56,6 +56,7 @@ type cli struct {
 	Continue   continueCommand          `cmd:"" hidden:"" name:"continue-join" help:"Go on with a join that waits for approval. For omen-agent-join.service."`
 	Detach     detachCommand            `cmd:"" hidden:"" help:"Put sealed keys into files, so that services start without omen-agent. For the removal of its package."`
 	Redis      reloadRedisCommand       `cmd:"" hidden:"" name:"reload-redis" help:"Make Redis load its certificate again. The reload command of profile redis."`
+	Registrar  awaitRegistrarCommand    `cmd:"" hidden:"" name:"await-registrar" help:"Wait for Keylime's registrar. For ExecStartPre= of the push agent's unit."`
 	Manual     manual.PageCommand       `cmd:"" hidden:"" help:"Print the manual page."`
 	Completion manual.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
 }

@@ -4,7 +4,9 @@ package keylime
 
 import (
 	"cmp"
+	"path/filepath"
 	"slices"
+	"strings"
 )
 
 // The ports of a registrar, and the settings by which an agent finds them.
@@ -24,10 +26,25 @@ func (d DropIn) withPort(root string) ([]Setting, error) {
 	if err != nil {
 		return nil, err
 	}
-	chosen := settings.Get(plainPortKey, "")
+	return append(slices.Clone(d.Settings), Setting{plainPortKey, settings.registrarTLSPort()}), nil
+}
+
+func (s Settings) registrarTLSPort() string {
+	chosen := s.Get(plainPortKey, "")
 	if chosen == plainPort {
 		chosen = ""
 	}
-	port := cmp.Or(settings.Get(tlsPortKey, ""), chosen, tlsPort)
-	return append(slices.Clone(d.Settings), Setting{plainPortKey, port}), nil
+	return cmp.Or(s.Get(tlsPortKey, ""), chosen, tlsPort)
+}
+
+// RegistrarTLS returns the host and port at which a push agent registers, and the CA file that it
+// verifies the registrar with. ok is false unless the agent uses TLS with a CA file that is named
+// by its absolute path, as Omen's drop-in does.
+func (s Settings) RegistrarTLS() (host, port, caFile string, ok bool) {
+	caFile = s.Get("registrar_tls_ca_cert", "")
+	if s.Get("registrar_tls_enabled", "") != "true" || !filepath.IsAbs(caFile) {
+		return "", "", "", false
+	}
+	host = strings.Trim(s.Get("registrar_ip", "127.0.0.1"), "[]")
+	return host, s.registrarTLSPort(), caFile, true
 }

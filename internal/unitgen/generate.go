@@ -53,7 +53,7 @@ func generate(args []string, path, root string, there func(path string) bool) er
 	for _, e := range p.early {
 		errs = append(errs, errors.New(e.String()))
 	}
-	for _, one := range p.dropIns() {
+	for _, one := range append(p.dropIns(), pushAgentDropIns(c, root)...) {
 		errs = append(errs, one.write(args[0]))
 	}
 	for _, other := range p.companions {

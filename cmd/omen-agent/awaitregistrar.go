@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"context"
+	"net"
+	"os"
+	"time"
+
+	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/install/remedy"
+)
+
+// maxRegistrarCA bounds the push agent's CA file, in bytes.
+const maxRegistrarCA = 1 << 20
+
+// awaitRegistrarCommand keeps Keylime's push agent from starting while its registrar is down. The
+// agent uses TLS only for its first attempt to register. It then retries in plain HTTP on the TLS
+// port until it is restarted.
+type awaitRegistrarCommand struct {
+	Timeout time.Duration `help:"How long to wait. The boot waits for this too." default:"20s"`
+}
+
+// Run waits until the registrar answers over TLS. It does not prevent the start of an agent whose
+// settings it cannot read.
+func (c *awaitRegistrarCommand) Run(j *job) error {
+	registrar, err := registrarOfPushAgent()
+	if err != nil {
+		j.log.Warn("not waiting for the registrar", "error", err)
+		return nil
+	}
+	if registrar == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(j.ctx, c.Timeout)
+	defer cancel()
+	if err := awaitVersion(ctx, registrar); err != nil {
+		return remedy.Errorf("check the registrar, and registrar_ip in Keylime's agent.conf; systemd keeps trying to start the Keylime agent",
+			"the registrar of Keylime's push agent does not answer: %w", err)
+	}
+	return nil
+}
+
+// registrarOfPushAgent returns a client that connects as the push agent does, or nil if the agent
+// does not register over TLS. This process has the environment of the agent's unit.
+func registrarOfPushAgent() (*probe.Client, error) {
+	profile, _ := keylime.Find(keylime.PushAgent)
+	settings, err := profile.LoadWith("/", os.Environ())
+	if err != nil {
+		return nil, err
+	}
+	host, port, caFile, ok := settings.RegistrarTLS()
+	if !ok {
+		return nil, nil
+	}
+	bundle, err := beneath.ReadFile(caFile, maxRegistrarCA)
+	if err != nil {
+		return nil, err
+	}
+	return probe.NewClient(probe.Target{Address: net.JoinHostPort(host, port), Bundle: bundle}, nil)
+}
+
+// awaitVersion requests /version until that succeeds or ctx ends, and returns the last error.
+func awaitVersion(ctx context.Context, server *probe.Client) error {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	var last error
+	for {
+		_, err := server.Version(ctx)
+		if err == nil {
+			return nil
+		}
+		if last == nil || ctx.Err() == nil {
+			last = err
+		}
+		select {
+		case <-ctx.Done():
+			return last
+		case <-ticker.C:
+		}
+	}
+}
