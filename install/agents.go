@@ -68,7 +68,7 @@ func (w *watch) judge(ctx context.Context, agent string) []Finding {
 	attested := Finding{Certificate: w.tenant, Agent: agent, Check: checkAgent}
 	state, err := w.verifier.AgentState(ctx, agent)
 	if err == nil && state.Pushes() {
-		attested.Detail, attested.Err = "attestation_status "+state.Status, state.Healthy(time.Now())
+		attested.Detail, attested.Err = w.awaitPush(ctx, agent, state)
 		return []Finding{attested}
 	}
 	port := Finding{Certificate: w.tenant, Agent: agent, Check: checkAgentPort}
@@ -144,6 +144,49 @@ func judgeStalled(first, last probe.Attestation, waited time.Duration) (string, 
 		return fmt.Sprintf("attestation_count %d, %s ago; the next is due within %s", last.Count, age, last.MaxInterval()), nil
 	}
 	return "", remedy.Errorf("look at the verifier's log", "attestation_count stays at %d for %s", first.Count, waited)
+}
+
+// awaitPush waits until the verifier has counted another attestation of a push agent. If that may
+// take too long, the verifier's verdict has to do.
+func (w *watch) awaitPush(ctx context.Context, agent string, first probe.Attestation) (string, error) {
+	wait := min(first.MaxInterval(), w.patience)
+	deadline := time.Now().Add(wait)
+	ticker := time.NewTicker(max(wait/20, 200*time.Millisecond))
+	defer ticker.Stop()
+	for {
+		status, err := w.verifier.Agent(ctx, agent)
+		if err != nil {
+			return "", err
+		}
+		attested, expired := status.Verdict == probe.VerdictAttested, time.Now().After(deadline)
+		switch {
+		case status.Verdict == probe.VerdictFailed:
+			return "", errPushFailed(agent, status.Reason)
+		case attested && status.Count != first.Count:
+			return fmt.Sprintf("attestation_count %d, then %d; push mode", first.Count, status.Count), nil
+		case attested && expired && wait < first.MaxInterval():
+			return fmt.Sprintf("attestation_count %d; push mode; the next is due within %s", status.Count, first.MaxInterval()), nil
+		case !attested && status.Verdict != probe.VerdictPending:
+			return "", remedy.Errorf(silentPushRemedy, "%s", status)
+		case expired:
+			return "", remedy.Errorf(silentPushRemedy, "attestation_count stays at %d for %s", status.Count, wait)
+		}
+		select {
+		case <-ctx.Done():
+			return "", ctx.Err()
+		case <-ticker.C:
+		}
+	}
+}
+
+const silentPushRemedy = "check that the host is on and that its Keylime agent is running; the agent's log shows whether it reaches the verifier"
+
+// errPushFailed returns the error for a push agent whose evidence was rejected. Reactivating does
+// not clear its verdict.
+func errPushFailed(agent, reason string) error {
+	update := plain.Command("keylime_tenant", "-c", "update", "--push-model", "--uuid", agent)
+	return remedy.Errorf("fix and reboot the host. If it has attest in fleet.toml, run omen apply HOST. "+
+		"Otherwise add the agent again, and append the options for its policies: "+update, "%s", reason)
 }
 
 // watch asks Keylime about agents, as the tenant of this host.

@@ -46,12 +46,15 @@ func (k *keylimeOf) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "GET /version":
 		results = map[string]any{"current_version": "2.6"}
 	case "GET /v2.6/agents/" + testAgent:
-		if k.moves && k.state.Goes() {
+		if k.moves && (k.state.Goes() || k.pushes != "") {
 			k.state.Count++
 			k.state.Last = time.Now().Unix()
 		}
 		if k.pushes != "" {
-			results = map[string]any{"operational_state": nil, "attestation_status": k.pushes}
+			results = map[string]any{
+				"operational_state": 3, "ip": nil, "port": nil, "attestation_status": k.pushes, "attestation_count": k.state.Count,
+				"last_successful_attestation": k.state.Last, "maximum_attestation_interval": "1s",
+			}
 			break
 		}
 		address := k.agent.(*net.TCPAddr)
@@ -173,14 +176,27 @@ func TestAgentsAreWatched(t *testing.T) {
 	}
 }
 
-// TestAgentThatPushes has no port, and no state in which the verifier would ask it.
-func TestAgentThatPushes(t *testing.T) {
+func TestPushAgentIsVerified(t *testing.T) {
 	_, w, k := newWatchOf(t)
-	for status, well := range map[string]bool{"PASS": true, "TIMEOUT": false} {
-		k.pushes = status
+	for name, row := range map[string]struct {
+		status    string
+		moves     bool
+		err, hint string
+	}{
+		"healthy":       {"PASS", true, "", ""},
+		"just stopped":  {"PASS", false, "attestation_count stays at 5", "agent's log"},
+		"silent":        {"TIMEOUT", false, "timed-out", "agent's log"},
+		"never started": {"PENDING", false, "attestation_count stays at 5", "agent's log"},
+		"failed":        {"FAIL", true, "attestation failed", "keylime_tenant -c update --push-model --uuid " + testAgent},
+	} {
+		k.set(probe.Attestation{Count: 5, Last: time.Now().Unix()}, row.moves)
+		k.pushes = row.status
 		found := w.judge(t.Context(), testAgent)
-		if len(found) != 1 || (found[0].Err == nil) != well || k.asked() != 0 {
-			t.Errorf("%s: found %+v", status, found)
+		if len(found) != 1 || k.asked() != 0 || (found[0].Err == nil) != (row.err == "") {
+			t.Fatalf("%s: found %+v", name, found)
+		}
+		if err := found[0].Err; err != nil && (!strings.Contains(err.Error(), row.err) || !strings.Contains(remedy.Of(err), row.hint)) {
+			t.Errorf("%s: %v; hint: %s", name, err, remedy.Of(err))
 		}
 	}
 }

@@ -4,6 +4,7 @@ package install
 
 import (
 	"crypto/x509"
+	"strings"
 	"time"
 
 	"funlab.casa/omen/install/generation"
@@ -82,5 +83,21 @@ type Finding struct {
 	Check       string // what was checked, in words
 	Detail      string // what was learnt, when it is right
 	Did         string // what was done about it, in words; mostly nothing
-	Err         error  // what is wrong; nil when it is right
+	Err         error  // what is wrong; nil when it is right, or was not checked
+}
+
+// notCheckedPrefix begins the Detail of a check that could not be made.
+const notCheckedPrefix = "not checked: "
+
+// notChecked returns the finding for a check that could not be made.
+func notChecked(certificate, check, reason string) Finding {
+	return Finding{Certificate: certificate, Check: check, Detail: notCheckedPrefix + reason}
+}
+
+// NotChecked reports whether the check could not be made, and why. Such a finding has no Err.
+func (f Finding) NotChecked() (reason string, ok bool) {
+	if f.Err != nil || !strings.HasPrefix(f.Detail, notCheckedPrefix) {
+		return "", false
+	}
+	return strings.TrimPrefix(f.Detail, notCheckedPrefix), true
 }

@@ -10,10 +10,11 @@ import (
 
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/service"
 )
 
 // Verify runs every check of the files and the services. It changes nothing and takes no lock.
-// Items need neither chain nor key.
+// Items need neither chain nor key. See Finding.NotChecked for checks that it cannot make.
 func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Finding) {
 	f := newFound(i)
 	defer f.close()
@@ -32,9 +33,50 @@ func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Findin
 		findings = append(findings, Finding{Certificate: d.Certificate, Check: checkUntouched, Err: errors.New(d.String())})
 	}
 	for _, p := range f.programs {
-		findings = append(findings, checkService(ctx, f, f.current, p)...)
+		findings = append(findings, verifyService(ctx, f, p)...)
+	}
+	return append(findings, attestationNotChecked(f.members)...)
+}
+
+// verifyService is checkService, with a finding for each check that it cannot make.
+func verifyService(ctx context.Context, f *found, p *program) []Finding {
+	findings := checkService(ctx, f, f.current, p)
+	for n, finding := range findings {
+		switch {
+		case finding.Err != nil && (finding.Check == checkServed || finding.Check == checkAlive):
+			findings[n].Err = explainRejection(ctx, p, finding.Err)
+		case finding.Check == checkAlive && !service.Observable(p.controller):
+			findings[n] = notChecked(p.certificate, checkAlive, "the service has no unit and no PID file")
+		}
+	}
+	switch {
+	case p.profile.RootOnly:
+		findings = append(findings, notChecked(p.certificate, checkRootUsed, "a push agent has no port to connect to"))
+	case p.general() && p.address == "":
+		findings = append(findings, notChecked(p.certificate, checkServed, "[certificate.service] has no probe address"))
 	}
 	return findings
+}
+
+// checkRootUsed is the counterpart of checkServed for a push agent.
+const checkRootUsed = "installed root is in use"
+
+// attestationNotChecked returns a finding if this host is part of Keylime, but Attested has no
+// agent to check.
+func attestationNotChecked(members []*member) []Finding {
+	const where = "; omen hosts shows which hosts are attested"
+	if tenant := memberOf(members, keylime.Tenant); tenant != nil {
+		if len(tenant.item.Agents) > 0 {
+			return nil
+		}
+		return []Finding{notChecked(tenant.item.Name, checkAgent, "agent.toml lists no agents"+where)}
+	}
+	for _, profile := range []string{keylime.Agent, keylime.PushAgent, keylime.Verifier} {
+		if m := memberOf(members, profile); m != nil {
+			return []Finding{notChecked(m.item.Name, checkAgent, "only the tenant's host can query the verifier"+where)}
+		}
+	}
+	return nil
 }
 
 func verifyInstalled(current snapshot, m *member) (detail string, err error) {

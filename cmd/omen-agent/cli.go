@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -131,7 +130,10 @@ type verifyCommand struct{}
 // good; the error says that one is not.
 func (*verifyCommand) Run(j *job, a *agent.Agent) error {
 	found, failed := a.State().Verify(j.ctx)
-	return cmp.Or(show(j, findings(found), findingsText), failed)
+	if err := showFindings(j, found); err != nil {
+		return err
+	}
+	return failed
 }
 
 type identityCommand struct {

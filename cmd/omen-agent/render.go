@@ -73,6 +73,8 @@ type finding struct {
 	OK          bool   `json:"ok"`
 	Detail      string `json:"detail,omitempty"`
 	Did         string `json:"did,omitempty"`
+
+	notChecked bool // Detail has the reason
 }
 
 func findings(list []install.Finding) []finding {
@@ -82,8 +84,25 @@ func findings(list []install.Finding) []finding {
 		if f.Err != nil {
 			shown[i].Detail = f.Err.Error()
 		}
+		if reason, ok := f.NotChecked(); ok {
+			shown[i].OK, shown[i].Detail, shown[i].notChecked = false, reason, true
+		}
 	}
 	return shown
+}
+
+// showFindings prints the findings of verify. JSON lists only the checks that were made, because
+// scripts take "ok" for passed or failed; the others are logged.
+func showFindings(j *job, found []install.Finding) error {
+	shown := []finding{}
+	for _, f := range findings(found) {
+		if f.notChecked && j.cli.Output == "json" {
+			j.log.Info("not checked", "certificate", f.Certificate, "check", f.Check, "reason", f.Detail)
+			continue
+		}
+		shown = append(shown, f)
+	}
+	return show(j, shown, findingsText)
 }
 
 // said is everything of a finding that is words.
@@ -100,9 +119,12 @@ func (f finding) said() string {
 
 func findingsText(w io.Writer, list []finding) {
 	for _, f := range list {
-		verdict := "ok"
-		if !f.OK {
-			verdict = "WRONG"
+		verdict := "WRONG"
+		switch {
+		case f.notChecked:
+			verdict = "not checked"
+		case f.OK:
+			verdict = "ok"
 		}
 		plain.Fprintf(w, "%s\t%s\t%s\t%s\n", verdict, f.Certificate, f.Check, f.said())
 	}

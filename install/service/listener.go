@@ -26,6 +26,12 @@ func AwaitsConnection(ctx context.Context, c Controller) bool {
 	})
 }
 
+// HasListener reports whether a socket of this host listens on a TCP port. It does not connect.
+func HasListener(port int) (bool, error) {
+	sockets, err := listeningSockets(port)
+	return len(sockets) > 0, err
+}
+
 // DescribeListener names a process that listens on a TCP port, for a message.
 func DescribeListener(port int) string {
 	processes, err := listeners(port)

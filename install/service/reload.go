@@ -137,6 +137,17 @@ func (t *Told) Alive(context.Context) error {
 	return nil
 }
 
+// Observable reports whether Alive can tell that a service has stopped.
+func Observable(c Controller) bool {
+	switch c := c.(type) {
+	case *Told:
+		return c.spec.PIDFile != "" && c.spec.Program != ""
+	case Untouched, *Untouched:
+		return false
+	}
+	return true
+}
+
 // A run is a reload command that was started. We never end it: it may have stopped a service and
 // not yet started it. Later processes find it by its file, which a reboot removes.
 type run struct {

@@ -212,6 +212,11 @@ func (s SetState) Survey(ctx context.Context) install.Survey {
 	return s.set.install.Survey(ctx, s.set.items)
 }
 
+// SurveyAgent examines the Keylime agent of the set. It returns nil if the set has none.
+func (s SetState) SurveyAgent(ctx context.Context) (*install.AgentSurvey, error) {
+	return s.set.install.SurveyAgent(ctx, s.set.items)
+}
+
 // Verify puts every question to the services of the set on this host. A look only makes a handshake.
 func (s SetState) Verify(ctx context.Context) []install.Finding {
 	return s.set.install.Verify(ctx, s.set.items)
@@ -232,6 +237,9 @@ func (s *State) Verify(ctx context.Context) (findings []install.Finding, err err
 	stored := s.VerifyStore()
 	all := slices.Concat(findings, stored)
 	for _, f := range findings {
+		if f.Err != nil && f.Agent != "" {
+			return all, at(StepProbe, f.Certificate, fmt.Errorf("check of Keylime agent %s failed: %s: %w", f.Agent, f.Check, f.Err))
+		}
 		if f.Err != nil {
 			return all, at(StepProbe, f.Certificate, fmt.Errorf("a service does not present what is installed: %s: %w", f.Check, f.Err))
 		}

@@ -25,6 +25,9 @@ func checkServed(ctx context.Context, p *exam) []Result {
 		if f.Err != nil {
 			return problem(f.Certificate, p.Hint(p.agent.ExplainFinding(f)), "%s: %v", f.Check, f.Err)
 		}
+		if _, skipped := f.NotChecked(); skipped {
+			return nil
+		}
 		return ok(f.Certificate, "%s %s", f.Check, f.Detail)
 	})
 }

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/install/service"
+)
+
+// AgentSurvey describes the Keylime agent of this host.
+type AgentSurvey struct {
+	Push     bool
+	Settings keylime.Settings // effective values, including the service's environment
+	Running  bool
+	Rejected error // set if the registrar refused its last registration, according to its log
+}
+
+// SurveyAgent examines the Keylime agent among the items, and returns nil if there is none. It
+// changes nothing and takes no lock. Items need neither chain nor key.
+func (i *Installer) SurveyAgent(ctx context.Context, items []Item) (*AgentSurvey, error) {
+	f := newFound(i)
+	defer f.close()
+	members, err := judge(withoutBytes(items), f.site.Set)
+	if err != nil {
+		return nil, err
+	}
+	m := memberOf(members, keylime.Agent)
+	if m == nil {
+		m = memberOf(members, keylime.PushAgent)
+	}
+	if m == nil {
+		return nil, nil
+	}
+	f.findPrograms(ctx, members)
+	if m.program == nil {
+		return nil, m.missing
+	}
+	controller := m.program.controller
+	settings, err := m.profile.LoadWith(f.site.Root, controller.Environment())
+	if err != nil {
+		return nil, err
+	}
+	for _, variable := range controller.Environment() {
+		if dir, ok := strings.CutPrefix(variable, "KEYLIME_DIR="); ok && dir != "" {
+			settings["keylime_dir"] = dir
+		}
+	}
+	return &AgentSurvey{
+		Push: m.profile.RootOnly, Settings: settings,
+		Running: controller.Alive(ctx) == nil, Rejected: checkRegistration(ctx, controller),
+	}, nil
+}
+
+// ReregisterRemedy is the hint for a Keylime agent whose keys differ from those in the registrar.
+const ReregisterRemedy = "on the tenant's host, run keylime_tenant -c regdelete --uuid UUID, unless another host uses that UUID; " +
+	"restart the Keylime agent; then run omen apply HOST, which adds a host with attest to the verifier again"
+
+var errRejected = errors.New("the registrar has another key for this agent's UUID (403): agent_data.json was lost, or two hosts share the UUID")
+
+// registrationResult matches what rust-keylime logs when a registration succeeds or is forbidden.
+var registrationResult = regexp.MustCompile(`SUCCESS: Agent \S+ activated|Registration ?[Ff]orbidden`)
+
+// checkRegistration returns an error if the last registration in an agent's log was forbidden. A
+// log that cannot be read is no error.
+func checkRegistration(ctx context.Context, agent service.Controller) error {
+	log, _ := service.RecentLog(ctx, agent) //nolint:errcheck // the log only adds to a diagnosis
+	results := registrationResult.FindAllString(log, -1)
+	if len(results) == 0 || strings.HasPrefix(results[len(results)-1], "SUCCESS") {
+		return nil
+	}
+	return &remedy.Error{Err: errRejected, Hint: ReregisterRemedy}
+}
+
+// explainRejection adds the cause and its remedy to the error of a Keylime agent that the
+// registrar has refused. It returns any other error unchanged.
+func explainRejection(ctx context.Context, p *program, err error) error {
+	if p.profile.Component != "agent" || checkRegistration(ctx, p.controller) == nil {
+		return err
+	}
+	return &remedy.Error{Err: fmt.Errorf("%w; %w", err, errRejected), Hint: ReregisterRemedy}
+}

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package service
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestRecentLogReadsTheEndOfARegularFile(t *testing.T) {
+	dir := t.TempDir()
+	log, link := filepath.Join(dir, "log"), filepath.Join(dir, "link")
+	if err := os.WriteFile(log, []byte(strings.Repeat("x", 2*recentLogBytes)+"end"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(log, link); err != nil {
+		t.Fatal(err)
+	}
+	read := func(path string) (string, error) {
+		return RecentLog(t.Context(), &Process{spec: Spec{Root: "/", Log: path}})
+	}
+	if text, err := read(log); err != nil || len(text) != recentLogBytes || !strings.HasSuffix(text, "end") {
+		t.Errorf("%d bytes, %v", len(text), err)
+	}
+	for _, path := range []string{link, dir} {
+		if _, err := read(path); err == nil {
+			t.Errorf("%s is read", path)
+		}
+	}
+	if _, err := read(""); !errors.Is(err, ErrNoLog) {
+		t.Errorf("without a log: %v", err)
+	}
+}
+
+func TestServiceWithoutUnitOrPIDFileIsNotObservable(t *testing.T) {
+	if Observable(&Told{}) || Observable(Untouched{}) {
+		t.Error("Alive is trusted, although it always succeeds")
+	}
+	if !Observable(&Told{spec: Spec{PIDFile: "/run/web.pid", Program: "web"}}) || !Observable(&Process{}) {
+		t.Error("Alive is not trusted, although it looks at a process")
+	}
+}
