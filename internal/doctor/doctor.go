@@ -73,7 +73,8 @@ const (
 // Checks returns all checks, in the order in which they run.
 func Checks() []Check {
 	return slices.Concat(configurationChecks(), tpmChecks(), keyChecks(), serverChecks(), loginChecks(), pkiChecks(),
-		certificateChecks(), keylimeChecks(), systemChecks(), ownUnitChecks(), extraChecks(), alarmChecks(), rivalChecks(), serviceChecks())
+		certificateChecks(), keylimeChecks(), systemChecks(), ownUnitChecks(), extraChecks(), alarmChecks(), rivalChecks(),
+		keylimeAgentChecks(), serviceChecks())
 }
 
 // Doctor says which host to look at.

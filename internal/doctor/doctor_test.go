@@ -20,7 +20,7 @@ func breaks() map[string]func(*testing.T) {
 	all := map[string]func(*testing.T){}
 	for _, some := range []map[string]func(*testing.T){
 		configurationBreaks, tpmBreaks, keyBreaks, serverBreaks, loginBreaks, pkiBreaks, certificateBreaks, keylimeBreaks, systemBreaks,
-		ownUnitBreaks, extraBreaks, rivalBreaks, serviceBreaks,
+		ownUnitBreaks, extraBreaks, rivalBreaks, keylimeAgentBreaks, serviceBreaks,
 	} {
 		maps.Copy(all, some)
 	}
