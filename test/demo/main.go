@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command demo plays the story of package story with real parts, in a world of
-// its own: an operator types omen, and two hosts with software TPMs join, with OpenBao and
-// Keylime. It needs root,
-// for namespaces, and leaves nothing behind. With KEEP=1 the world stays after
-// the story until Ctrl-C, and it says how to look around.
+// Command demo runs [story.FleetSteps]: two hosts with software TPMs join a real OpenBao, and a
+// real Keylime attests one of them. It needs root to create namespaces, and leaves nothing behind.
+// With KEEP=1 the hosts keep running until Ctrl-C.
 package main
 
 import (
@@ -29,7 +27,7 @@ func play() int {
 	defer stop()
 	s := &story.Story{}
 	defer func() { _ = s.Close() }() // the kernel ends what is left
-	fmt.Print("Omen: from two TPMs to certificates that Keylime serves, with real parts.\n\n")
+	fmt.Print("Omen: from two TPMs to a host that Keylime attests, with real components.\n\n")
 	err := playWithin(ctx, s)
 	if err != nil {
 		tellFailure(s, err)

@@ -1,13 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package story is what Omen is for, played from beginning to end in a world
-// of test/world: two hosts get from their TPMs to certificates that Keylime
-// serves, get new ones, and those that must not get any do not.
+// Package story holds end-to-end scenarios that run on the hosts of package world.
 //
-// [Steps] is the whole story as a table, with OpenBao set up by hand; [FleetSteps] is the same
-// by omen init and omen apply, which the demo plays. A test may play a part of one and go on by
-// itself. A step returns one sentence about
-// what it saw, or the first thing that was not as it should be. It judges by
-// what the programs did (files, exit codes, what is served) and never looks
-// into them.
+// [FleetSteps] is the demo. It sets everything up with omen init and omen apply, and ends with
+// attestation by a real Keylime agent. [Steps] sets OpenBao up by hand and uses a stand-in for that
+// agent; other test suites run its first steps as their fixture.
+//
+// A step returns a summary of what it observed, or an error. Steps check only what is visible from
+// outside the programs: files, exit codes, output and served certificates.
 package story

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/google/go-tpm/tpm2"
@@ -14,39 +15,47 @@ import (
 	"funlab.casa/omen/test/world"
 )
 
-// fleetFile is the fleet that Omen began with.
+// fleetFile is the demo's fleet.toml. The table of auth comes last, so that a step can append to it.
 const fleetFile = `server = "https://spire.funlab.casa:8200"
 
 [host.spire]
-address   = "10.10.2.62"
-verifier  = ["verifier.keylime.funlab.casa"]
-registrar = ["registrar.keylime.funlab.casa"]
-tenant    = ["tenant.keylime.funlab.casa"]
+address    = "10.10.2.62"
+verifier   = ["verifier.keylime.funlab.casa"]
+registrar  = ["registrar.keylime.funlab.casa"]
+tenant     = ["tenant.keylime.funlab.casa"]
+quarantine = true
 
 [host.auth]
-address = "10.10.2.70"
-agent   = ["agent.keylime.funlab.casa"]
+address       = "10.10.2.70"
+agent         = ["agent.keylime.funlab.casa"]
+agent_version = "0.2.9"
+attest        = "base"
 `
 
-// FleetSteps is the story as an operator has it who types omen: one file says who may have
-// which names, and both machines join.
+// FleetSteps returns the steps of the demo: an operator takes two hosts from installed Keylime
+// packages to attestation, with omen and one fleet.toml.
 func FleetSteps() []Step {
 	return []Step{
-		{"two machines, each with a TPM of its own", BuildFleet},
-		{"OpenBao runs on spire, and knows no machine", StartNewOpenBao},
-		{"Keylime is installed, with no certificate", LayKeylime},
-		{"the operator makes OpenBao ready", InitFleet},
-		{"the operator writes down who may have which names", PlanFleet},
-		{"both machines join, and Keylime starts", ApplyFleet},
-		{"keylime_tenant talks mTLS to verifier and registrar", TalkAsTenant},
-		{"the agent's port takes the verifier's client certificate", ReachAgent},
-		{"the agent's own certificate opens no door", RefuseServerCertificate},
-		{"another service's client certificate, of the CA that signs for servers, opens no door", RefuseOthersClient},
-		{"a second renewal: new certificates, served", RenewAgain},
-		{"a machine that nobody approved gets nothing", RefuseUnapproved},
-		{"from now on auth has to boot as it did", EnforceBoot},
-		{"a machine whose boot measurements moved gets nothing", RefuseMovedPCR},
-		{"the operator sees which one that is", ShowHosts},
+		{"Two hosts start, each with its own TPM", BuildFleet},
+		{"OpenBao starts on spire, with no hosts enrolled", StartNewOpenBao},
+		{"Keylime is installed, without certificates", InstallStockKeylime},
+		{"The operator sets up OpenBao", InitFleet},
+		{"The operator describes the hosts in fleet.toml", PlanFleet},
+		{"Both hosts join, and Keylime starts", ApplyFleet},
+		{"keylime_tenant connects to the verifier and the registrar with mTLS", TalkAsTenant},
+		{"Keylime rejects the agent's server certificate as a client certificate", RefuseServerCertificate},
+		{"Keylime rejects another service's client certificate from the server CA", RefuseOthersClient},
+		{"A host that was not approved gets no certificate", RefuseUnapproved},
+		{"The operator enforces the boot measurements of auth", EnforceBoot},
+		{"auth gets no certificate after its boot measurements change", RefuseMovedPCR},
+		{"The operator sees which measurement changed", ShowAuth},
+		{"auth reboots with its approved configuration", RebootAuth},
+		{"The operator stores a runtime policy in the verifier", StorePolicy},
+		{"Omen adds auth to the verifier, and Keylime attests it", AwaitAttested},
+		{"Both hosts renew their certificates", RenewAgain},
+		{"auth is still attested", StillAttested},
+		{"auth runs a program that the policy does not allow", ViolatePolicy},
+		{"Omen quarantines auth", AwaitQuarantine},
 	}
 }
 
@@ -68,11 +77,16 @@ func BuildFleet(ctx context.Context, s *Story) (told string, err error) {
 	if s.Auth, err = s.World.AddFarHost(ctx, world.Auth, world.AuthIP); err != nil {
 		return "", err
 	}
-	firmware := sha256.Sum256([]byte("the firmware's version"))
-	if err := s.Auth.TPM.Extend(0, tpm2.TPMAlgSHA256, firmware[:]); err != nil {
+	if err := measureFirmware(s.Auth); err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("spire is %s, auth is %s: real paths and ports, nothing of this machine", s.Spire.IP, s.Auth.IP), nil
+	return fmt.Sprintf("spire is %s and auth is %s, in private namespaces with real paths and ports", s.Spire.IP, s.Auth.IP), nil
+}
+
+// measureFirmware extends PCR 0, as the firmware does at each boot.
+func measureFirmware(h *world.Host) error {
+	firmware := sha256.Sum256([]byte("the firmware's version"))
+	return h.TPM.Extend(0, tpm2.TPMAlgSHA256, firmware[:])
 }
 
 // StartNewOpenBao starts the server as people have it, and seats the operator on its host.
@@ -83,18 +97,34 @@ func StartNewOpenBao(ctx context.Context, s *Story) (told string, err error) {
 	if s.operator, err = s.World.NewOperator(ctx); err != nil {
 		return "", err
 	}
-	return world.BaoAddress + ": raft, static seal; the plugin's program is in its folder, and ssh leads to auth", s.operator.LetIn(ctx, s.Auth)
+	return world.BaoAddress + ": raft, static seal; the plugin is installed, and the operator can reach auth over SSH", s.operator.LetIn(ctx, s.Auth)
 }
 
-// LayKeylime lays Keylime's files. What agent.toml says is how this world is.
-func LayKeylime(ctx context.Context, s *Story) (string, error) {
-	err := errors.Join(
-		s.World.InstallKeylime(ctx, s.Spire, world.Verifier, world.Registrar, world.Tenant),
-		s.World.InstallKeylime(ctx, s.Auth, world.Agent),
-		s.Spire.WriteMachineConfig(world.SpireCertificates()),
-		s.Auth.WriteMachineConfig(world.AuthCertificates()),
-	)
-	return "stock configuration but for the addresses; agent.toml says that the TPMs are software, and how Keylime starts without systemd", err
+// InstallStockKeylime installs Keylime with its stock configuration, and a real agent on auth.
+func InstallStockKeylime(ctx context.Context, s *Story) (summary string, err error) {
+	if err := s.World.InstallStockKeylime(ctx, s.Spire, world.Verifier, world.Registrar, world.Tenant); err != nil {
+		return "", err
+	}
+	if err := s.Spire.WriteMachineConfig(world.SpireCertificates()); err != nil {
+		return "", err
+	}
+	if err := s.World.InstallStockKeylime(ctx, s.Auth, world.Agent); err != nil {
+		return "", err
+	}
+	if s.agent, err = s.World.InstallKeylimeAgent(ctx, s.Auth); err != nil {
+		return "", err
+	}
+	certificate := world.AgentCertificate(s.Auth.IP)
+	certificate.AgentVersion = "" // fleet.toml has it
+	if err := s.Auth.WriteMachineConfig([]world.Certificate{certificate}); err != nil {
+		return "", err
+	}
+	agent := "Keylime's Python agent, adapted to behave like the Rust agent 0.2.9"
+	if os.Getenv(world.RustAgentVariable) != "" {
+		agent = "Keylime's Rust agent"
+	}
+	return "Keylime has its stock configuration; agent.toml only names the software TPM and starts Keylime without systemd\n" +
+		"auth has " + agent + ", which shares one TPM with omen-agent", nil
 }
 
 // types is what the operator types and reads, which has to end with this code.
@@ -170,10 +200,10 @@ func RefuseUnapproved(ctx context.Context, s *Story) (string, error) {
 
 // EnforceBoot has the fleet file say that auth is let in by the boot that it has shown alone.
 func EnforceBoot(ctx context.Context, s *Story) (string, error) {
-	if err := s.operator.Write("fleet.toml", fleetFile+"boot    = \"enforce\"\n"); err != nil {
+	if err := s.operator.Write("fleet.toml", fleetFile+"boot          = \"enforce\"\n"); err != nil {
 		return "", err
 	}
-	file, err := s.types(ctx, 0, "tail -n 3 fleet.toml")
+	file, err := s.types(ctx, 0, "tail -n 6 fleet.toml")
 	if err != nil {
 		return "", err
 	}
@@ -181,7 +211,7 @@ func EnforceBoot(ctx context.Context, s *Story) (string, error) {
 	return file + "\n" + said, err
 }
 
-// ShowHosts asks how the machines are.
-func ShowHosts(ctx context.Context, s *Story) (string, error) {
-	return s.types(ctx, 0, "omen hosts; omen host auth")
+// ShowAuth shows the record of auth.
+func ShowAuth(ctx context.Context, s *Story) (string, error) {
+	return s.types(ctx, 0, "omen host auth")
 }

@@ -18,7 +18,9 @@ type Story struct {
 	Spire *world.Host // OpenBao, and Keylime's verifier, registrar and tenant
 	Auth  *world.Host // the machine that Keylime watches
 
-	operator *world.Operator // who types omen, in [FleetSteps]
+	// Only [FleetSteps] sets the following fields.
+	operator *world.Operator
+	agent    *world.KeylimeAgent // on Auth
 }
 
 // A Step is one thing that happens. Run returns a sentence about it.

@@ -12,7 +12,7 @@ import (
 // playSteps plays steps in a world that ends with the test.
 func playSteps(t *testing.T, steps []Step) *Story {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	s := &Story{}
 	t.Cleanup(func() {
 		cancel()

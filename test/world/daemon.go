@@ -70,3 +70,15 @@ func (h *Host) Said(want string) error {
 	}
 	return err
 }
+
+// SetPollInterval sets [keylime] poll_interval in the host's agent.toml, which must not have it yet.
+func (h *Host) SetPollInterval(interval time.Duration) error {
+	const table = "[keylime]\n"
+	text, err := h.ReadFile(AgentConfig)
+	if err != nil {
+		return err
+	}
+	before, after, _ := strings.Cut(string(text), table)
+	config := fmt.Sprintf("%s%spoll_interval = %q\n%s", before, table, interval, after)
+	return h.WriteFile(AgentConfig, []byte(config), 0o644)
+}
