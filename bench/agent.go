@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/bench/polling"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/test/story"
 	"funlab.casa/omen/test/world"
@@ -51,30 +52,44 @@ func inWorld(ctx context.Context, b *bench, part string) (map[string]float64, er
 	return figures, json.Unmarshal(text, &figures)
 }
 
-// parts are what is measured in a world, on a host whose AK is pinned and persisted
-// and whose services run.
-var parts = map[string]func(context.Context, *story.Story) (map[string]float64, error){
-	agentPart: func(ctx context.Context, s *story.Story) (map[string]float64, error) {
+// keylimePart is the argument with which this program measures the Keylime controller.
+const keylimePart = "keylime"
+
+// A part is a measurement that runs in a world, after some steps of the story.
+type part struct {
+	setup   []story.Step
+	measure func(context.Context, *story.Story) (map[string]float64, error)
+}
+
+// untilFirstRenewal leaves spire with its AK pinned and persisted, and its services running.
+var untilFirstRenewal = story.Steps()[:5]
+
+var parts = map[string]*part{
+	agentPart: {untilFirstRenewal, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
 		f, err := renewals(ctx, s.Spire)
 		if err == nil {
 			f["agent_rss_mib"], err = idleMemory(ctx, s)
 		}
 		return f, err
-	},
-	servicesPart: func(ctx context.Context, s *story.Story) (map[string]float64, error) { return restarts(ctx, s.Spire) },
+	}},
+	servicesPart: {untilFirstRenewal, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
+		return restarts(ctx, s.Spire)
+	}},
+	keylimePart: {story.FleetSteps()[:2], func(ctx context.Context, s *story.Story) (map[string]float64, error) {
+		return polling.Measure(ctx, s.World)
+	}},
 }
 
 // inside measures in the world and prints the figures.
-func inside(part string) (err error) {
+func inside(name string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	s := &story.Story{}
 	defer func() { _ = s.Close() }() // the kernel ends what is left
-	// The story up to the first renewal: after it the AK is pinned and persisted.
-	if err := s.Play(ctx, io.Discard, story.Steps()[:5]); err != nil {
+	if err := s.Play(ctx, io.Discard, parts[name].setup); err != nil {
 		return err
 	}
-	figures, err := parts[part](ctx, s)
+	figures, err := parts[name].measure(ctx, s)
 	if err != nil {
 		return err
 	}

@@ -56,7 +56,7 @@ func TestRecall(t *testing.T) {
 	if err := errors.Join(os.Mkdir(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(`{"herd_10000_seconds": 33}`), 0o644)); err != nil {
 		t.Fatal(err)
 	}
-	most, err := choose("verification,single,raft3,reports,plan,agent,services,firsthour")
+	most, err := choose("verification,single,raft3,reports,plan,agent,services,keylime,firsthour")
 	if err == nil {
 		err = b.recall(most)
 	}

@@ -5,8 +5,8 @@
 // taken in turn in one run; an absolute figure belongs to the machine that
 // RESULTS.md names.
 //
-// Each group of figures is a package: verification, logins, herd; the agent is
-// measured here. null is a plugin to compare with, load makes callers, proof
+// Each group of figures is a package: verification, logins, herd, polling; the agent
+// is measured here. null is a plugin to compare with, load makes callers, proof
 // makes the input.
 //
 // It never compares with a number that was measured elsewhere.

@@ -156,6 +156,18 @@ var always = []section{
 		},
 	},
 	{
+		"Polling Keylime",
+		"omen-agent run polls a real verifier and registrar (SQLite) with 1,000 push agents, and reports to OpenBao, all on one machine. " +
+			"Each agent belongs to a host with attest and is attested. Polls alternate with downloads of the verifier's list (GET /v2.1/agents/?bulk=True).",
+		[]named{
+			{"keylime_poll_over_list", atMost(2, "seconds of a poll ÷ seconds of the list")},
+			{"keylime_first_poll_over_list", plain("the same for the first poll after omen-agent starts")},
+			{"keylime_poll_seconds", plain("seconds of a poll")},
+			{"keylime_list_seconds", plain("seconds of the list")},
+			{"keylime_add_seconds", plain("seconds of the polls that add the 1,000 agents to the verifier")},
+		},
+	},
+	{
 		"The first hour",
 		"What the README says, typed on fresh machines with a real systemd, nginx and software TPMs: from an OpenBao that runs to certificates that nginx serves on two hosts. Installing the packages counts.",
 		[]named{

@@ -53,6 +53,9 @@ var groups = []group{
 	{name: "services", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return inWorld(ctx, b, servicesPart)
 	}},
+	{name: "keylime", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		return inWorld(ctx, b, keylimePart)
+	}},
 	{name: "firsthour", measure: firstHour},
 	{name: "scale", asked: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.Scale(ctx, b.logins(), logins.Sizes[:b.pick(len(logins.Sizes), 1)])

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package polling
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"funlab.casa/omen/test/world"
+)
+
+// pollTimeout bounds the wait for one poll, which may add every agent.
+const pollTimeout = 10 * time.Minute
+
+// A controller is a running omen-agent run, whose debug log reports each poll.
+type controller struct {
+	host    *world.Host
+	process *world.Process
+	seen    int // polls that nextPoll has returned
+}
+
+// A poll is the controller's log record of one poll.
+type poll struct {
+	End      time.Time     `json:"time"`
+	Duration time.Duration `json:"duration"`
+	Agents   int           `json:"agents"`
+}
+
+func (p poll) start() time.Time { return p.End.Add(-p.Duration) }
+
+func startController(h *world.Host) (*controller, error) {
+	if err := h.WriteFile(world.RunLog, nil, 0o640); err != nil {
+		return nil, err
+	}
+	process, err := h.Start(world.RunLog, "omen-agent", "--log-level", "debug", "--log-format", "json", "run")
+	if err != nil {
+		return nil, err
+	}
+	return &controller{host: h, process: process}, nil
+}
+
+// nextPoll waits for the first poll that it has not returned yet.
+func (c *controller) nextPoll(ctx context.Context) (poll, error) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	var polls []poll
+	err := c.process.Await(ctx, func(context.Context) (err error) {
+		polls, err = c.loggedPolls()
+		if err == nil && len(polls) <= c.seen {
+			err = errors.New("no new poll is logged")
+		}
+		return err
+	})
+	if err != nil {
+		return poll{}, err
+	}
+	c.seen++
+	return polls[c.seen-1], nil
+}
+
+func (c *controller) loggedPolls() ([]poll, error) {
+	const message = "polled Keylime"
+	log, err := c.host.ReadFile(world.RunLog)
+	if err != nil {
+		return nil, err
+	}
+	var polls []poll
+	for line := range bytes.Lines(log) {
+		if !bytes.Contains(line, []byte(message)) {
+			continue
+		}
+		var p poll
+		if err := json.Unmarshal(line, &p); err != nil {
+			return nil, err
+		}
+		polls = append(polls, p)
+	}
+	return polls, nil
+}

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package polling
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/attest"
+)
+
+const (
+	registrarDatabase = "/var/lib/keylime/reg_data.sqlite"
+	verifierDatabase  = "/var/lib/keylime/cv_data.sqlite"
+)
+
+// runSQL is a Python program that runs a file's SQL statement and prints the number of changed rows.
+const runSQL = `import sqlite3, sys
+with sqlite3.connect(sys.argv[1], timeout=60) as database:
+    print(database.execute(open(sys.argv[2]).read()).rowcount)`
+
+// execute runs one SQL statement in a database of Keylime, and returns the number of changed rows.
+func (f *fleet) execute(ctx context.Context, database, statement string) (int, error) {
+	const file = "/run/statement.sql"
+	if err := f.spire.WriteFile(file, []byte(statement), 0o644); err != nil {
+		return 0, err
+	}
+	python := filepath.Join(f.world.Tools.Venv, "bin", "python")
+	result, err := f.spire.Must(ctx, "setpriv", "--reuid=keylime", "--regid=keylime", "--clear-groups", python, "-c", runSQL, database, file)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(strings.TrimSpace(result.Stdout))
+}
+
+// register gives each TPM an activated registration.
+func (f *fleet) register(ctx context.Context) error {
+	encode := base64.StdEncoding.EncodeToString
+	var rows []string
+	for i, tpm := range f.tpms {
+		ek, err := attest.EKPublic(tpm.EK.Public())
+		if err != nil {
+			return err
+		}
+		ak := tpm2.Marshal(tpm2.TPM2BData{Buffer: tpm.AK.Public})
+		rows = append(rows, fmt.Sprintf("('%064x', '%s', '%s', '%s', 1, 1, 0, '{}')",
+			i, encode(tpm2.Marshal(tpm2.New2B(*ek))), encode(tpm.EKCertificate), encode(ak)))
+	}
+	const insert = "INSERT INTO registrarmain (agent_id, ek_tpm, ekcert, aik_tpm, active, regcount, virtual, provider_keys) VALUES "
+	_, err := f.execute(ctx, registrarDatabase, insert+strings.Join(rows, ", "))
+	return err
+}
+
+// markPassing records a successful attestation for each agent in the verifier, and returns their number.
+func (f *fleet) markPassing(ctx context.Context) (int, error) {
+	return f.execute(ctx, verifierDatabase, `UPDATE verifiermain SET attestation_count = 1,
+		last_received_quote = strftime('%s'), last_successful_attestation = strftime('%s')`)
+}

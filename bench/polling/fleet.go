@@ -1,0 +1,206 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package polling
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/test/world"
+)
+
+const (
+	verifierName = "verifier.keylime." + world.Domain
+	policyName   = "base"
+
+	spireTable = `server = "` + world.BaoAddress + `"
+[host.spire]
+address    = "` + world.SpireIP + `"
+verifier   = ["` + verifierName + `"]
+registrar  = ["registrar.keylime.` + world.Domain + `"]
+tenant     = ["tenant.keylime.` + world.Domain + `"]
+quarantine = true
+`
+	hostTable = "[host.web%d]\ntpm = %q\npush_agent = true\nattest = \"" + policyName + "\"\n"
+
+	// verifierDropIn keeps the verifier from timing out agents that never send evidence.
+	verifierDropIn = "[verifier]\nquote_interval = 3600\n"
+
+	runtimePolicy = `{"meta": {"version": 1, "generator": 3}, "release": 0, "digests": {}, "excludes": [], "keyrings": {},
+		"ima": {"ignored_keyrings": [], "log_hash_alg": "sha1", "dm_policy": null}, "ima-buf": {}, "verification-keys": ""}`
+)
+
+// A fleet is the host spire, with OpenBao and Keylime, and the TPMs of the attested hosts.
+type fleet struct {
+	world    *world.World
+	spire    *world.Host
+	operator *world.Operator
+	tpms     []*attacker.TPM
+}
+
+// newFleet returns a fleet whose hosts have logged in to OpenBao and registered with Keylime.
+func newFleet(ctx context.Context, w *world.World) (*fleet, error) {
+	operator, err := w.NewOperator(ctx)
+	if err != nil {
+		return nil, err
+	}
+	f := &fleet{world: w, spire: w.Host(world.Spire), operator: operator}
+	for _, step := range []func(context.Context) error{f.createTPMs, f.installKeylime, f.apply, f.logIn, f.register} {
+		if err := step(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := f.spire.StoreRuntimePolicy(ctx, policyName, []byte(runtimePolicy)); err != nil {
+		return nil, err
+	}
+	return f, f.spire.SetPollInterval(interval)
+}
+
+// run runs a command as the operator, and returns its output.
+func (f *fleet) run(ctx context.Context, command string) (string, error) {
+	result, err := f.operator.Types(ctx, command)
+	if err == nil && result.Code != 0 {
+		err = result.Unexpected(f.spire, 0)
+	}
+	return result.Stdout, err
+}
+
+func (f *fleet) createTPMs(context.Context) error {
+	vendor, err := attacker.NewVendor(attacker.P256)
+	if err != nil {
+		return err
+	}
+	for range agents {
+		tpm, err := attacker.NewTPM(vendor, attacker.P256)
+		if err != nil {
+			return err
+		}
+		f.tpms = append(f.tpms, tpm)
+	}
+	return f.operator.Write("fleet-vendor.pem", vendor.PEM())
+}
+
+func (f *fleet) installKeylime(ctx context.Context) error {
+	if err := f.world.InstallStockKeylime(ctx, f.spire, world.Verifier, world.Registrar, world.Tenant); err != nil {
+		return err
+	}
+	if err := f.spire.WriteFile("/etc/keylime/verifier.conf.d/10-bench.conf", []byte(verifierDropIn), 0o644); err != nil {
+		return err
+	}
+	return f.spire.WriteMachineConfig(world.SpireCertificates())
+}
+
+// apply sets up OpenBao, enrols all hosts, and joins spire.
+func (f *fleet) apply(ctx context.Context) error {
+	var file strings.Builder
+	file.WriteString(spireTable)
+	for i, tpm := range f.tpms {
+		id, err := tpm.ID()
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(&file, hostTable, i, id)
+	}
+	if err := f.operator.Write("fleet.toml", file.String()); err != nil {
+		return err
+	}
+	if _, err := f.run(ctx, "cat fleet-vendor.pem >>"+world.VendorFile+" && omen init --yes --virtual-roots "+world.VendorFile); err != nil {
+		return err
+	}
+	if err := f.world.LearnRoots(ctx); err != nil {
+		return err
+	}
+	_, err := f.run(ctx, "omen apply --yes")
+	return err
+}
+
+// logIn logs each host in once, which proves its TPM to OpenBao.
+func (f *fleet) logIn(ctx context.Context) error {
+	const mount = "auth/tpm"
+	ca, err := f.spire.ReadFile(world.BaoCAFile)
+	if err != nil {
+		return err
+	}
+	server, err := attacker.NewHTTP("https://"+f.spire.IP+":8200", "", mount, ca)
+	if err != nil {
+		return err
+	}
+	audience, err := attest.Audience(world.BaoAddress, "", mount)
+	if err != nil {
+		return err
+	}
+	for i, tpm := range f.tpms {
+		response, err := tpm.Attest(ctx, server, attacker.Login{Role: world.JoinRole, Audience: audience})
+		if err != nil {
+			return err
+		}
+		if !response.In() {
+			return fmt.Errorf("web%d cannot log in: %s", i, response.Rule())
+		}
+	}
+	return nil
+}
+
+// attestAll lets the controller add every agent to the verifier, and then marks the agents as
+// passing. It returns the seconds of the polls that added agents.
+func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
+	c, err := startController(f.spire)
+	if err != nil {
+		return 0, err
+	}
+	for added, stalled := 0, 0; added < agents; {
+		poll, err := c.nextPoll(ctx)
+		if err != nil {
+			return 0, err
+		}
+		before := added
+		if added, err = f.markPassing(ctx); err != nil {
+			return 0, err
+		}
+		seconds += poll.Duration.Seconds()
+		if added == before {
+			stalled++
+		}
+		if stalled == 3 {
+			return 0, fmt.Errorf("the controller has added only %d agents: %w", added, f.checkAttested(ctx))
+		}
+	}
+	for range 2 { // the first of these polls may have begun before the last agent was marked
+		if _, err := c.nextPoll(ctx); err != nil {
+			return 0, err
+		}
+	}
+	if err := f.checkAttested(ctx); err != nil {
+		return 0, err
+	}
+	return seconds, c.process.Stop(time.Minute)
+}
+
+// checkAttested returns an error unless omen hosts shows every host but spire as attested.
+func (f *fleet) checkAttested(ctx context.Context) error {
+	output, err := f.run(ctx, "omen hosts --output json")
+	if err != nil {
+		return err
+	}
+	var hosts []struct {
+		Name    string
+		Keylime struct{ State, Detail string }
+	}
+	if err := json.Unmarshal([]byte(output), &hosts); err != nil {
+		return fmt.Errorf("omen hosts: %w", err)
+	}
+	if len(hosts) != agents+1 {
+		return fmt.Errorf("omen hosts lists %d hosts", len(hosts))
+	}
+	for _, h := range hosts {
+		if h.Name != world.Spire && h.Keylime.State != "attested" {
+			return fmt.Errorf("%s is not attested: %+v", h.Name, h.Keylime)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package polling compares a poll of omen-agent's Keylime controller with the verifier's own list
+// of its agents.
+//
+// OpenBao, the verifier, the registrar and omen-agent are real. The hosts are software TPMs that
+// log in to OpenBao once. Their agents are in push mode, so the verifier never contacts them.
+package polling
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"time"
+
+	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/test/world"
+)
+
+const (
+	agents = 1000
+	pairs  = 7
+	// interval leaves time for a list between two polls.
+	interval = 15 * time.Second
+)
+
+// Measure sets up the fleet in a world in which a new OpenBao runs, and returns the figures.
+func Measure(ctx context.Context, w *world.World) (map[string]float64, error) {
+	f, err := newFleet(ctx, w)
+	if err != nil {
+		return nil, err
+	}
+	addSeconds, err := f.attestAll(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	c, err := startController(f.spire)
+	if err != nil {
+		return nil, err
+	}
+	first, err := c.nextPoll(ctx)
+	if err != nil {
+		return nil, err
+	}
+	polls, lists, err := f.timePairs(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.checkAttested(ctx); err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(os.Stderr, "bench: seconds of the polls: first %.2f, then %.2f; of the lists: %.2f\n", first.Duration.Seconds(), polls, lists)
+	return map[string]float64{
+		"keylime_poll_over_list":       load.Ratio(polls, lists),
+		"keylime_first_poll_over_list": first.Duration.Seconds() / load.Median(lists),
+		"keylime_poll_seconds":         load.Median(polls),
+		"keylime_list_seconds":         load.Median(lists),
+		"keylime_add_seconds":          addSeconds,
+	}, nil
+}
+
+// timePairs alternates between a list and a poll, and returns the seconds of each. It drops a
+// pair that overlaps, because the two would slow each other down.
+func (f *fleet) timePairs(ctx context.Context, c *controller) (polls, lists []float64, err error) {
+	for range 2 * pairs {
+		list, err := f.timeList(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		listed := time.Now()
+		poll, err := c.nextPoll(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		if poll.Agents != agents {
+			return nil, nil, fmt.Errorf("a poll saw %d of %d agents", poll.Agents, agents)
+		}
+		if poll.start().Before(listed) {
+			continue
+		}
+		polls = append(polls, poll.Duration.Seconds())
+		lists = append(lists, list.Seconds())
+		if len(polls) == pairs {
+			return polls, lists, nil
+		}
+	}
+	return nil, nil, fmt.Errorf("a poll and a list do not fit into %s: the machine is too busy", interval)
+}
+
+// timeList returns how long it takes to download the verifier's bulk list. Decoding is not counted.
+func (f *fleet) timeList(ctx context.Context) (time.Duration, error) {
+	tenant, err := f.spire.Pair("tenant")
+	if err != nil {
+		return 0, err
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(f.world.RootPEM())
+	client := &http.Client{Transport: &http.Transport{
+		DisableKeepAlives: true,
+		TLSClientConfig:   &tls.Config{Certificates: []tls.Certificate{tenant}, RootCAs: roots, ServerName: verifierName},
+	}}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+f.spire.IP+":8881/v2.1/agents/?bulk=True", nil)
+	if err != nil {
+		return 0, err
+	}
+
+	start := time.Now()
+	response, err := client.Do(request)
+	if err != nil {
+		return 0, err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		return 0, err
+	}
+	elapsed := time.Since(start)
+
+	var list struct{ Results map[string]json.RawMessage }
+	if err := json.Unmarshal(body, &list); err != nil {
+		return 0, fmt.Errorf("decode the verifier's list: %w", err)
+	}
+	if len(list.Results) != agents {
+		return 0, fmt.Errorf("the verifier lists %d of %d agents (%s)", len(list.Results), agents, response.Status)
+	}
+	return elapsed, nil
+}
