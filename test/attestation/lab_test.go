@@ -21,6 +21,8 @@ import (
 type lab struct {
 	*story.Story
 	agent *world.KeylimeAgent // on auth
+
+	markers map[string]string // the metadata with which Omen would add each agent that register has made
 }
 
 // newLab brings the story to where spire has its certificates and its services
@@ -30,7 +32,7 @@ func newLab(t *testing.T, drop string, limit time.Duration) (context.Context, *l
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	t.Cleanup(cancel)
-	l := &lab{Story: &story.Story{}}
+	l := &lab{Story: &story.Story{}, markers: map[string]string{}}
 	t.Cleanup(func() { must(t, l.Close()) })
 	t.Cleanup(func() {
 		if t.Failed() && l.World != nil {

@@ -10,8 +10,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if os.Args[0] == lookerProgram {
-		os.Exit(look())
+	if os.Args[0] == pollerProgram {
+		os.Exit(runPoller())
 	}
 	world.Main(m.Run)
 }

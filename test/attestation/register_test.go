@@ -4,6 +4,7 @@ package attestation_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
@@ -84,11 +85,14 @@ func (l *lab) enrolWithAgent(ctx context.Context, t *testing.T, name string) {
 // endorsement key cannot activate its registration.
 func (l *lab) register(ctx context.Context, t *testing.T, agent string, device *tpmsim.TPM, activate bool) {
 	t.Helper()
+	id := idOf(t, device)
 	ek, ak := primary(t, device, tpm2.RSAEKTemplate), primary(t, device, akTemplate())
 	defer func() { must(t, device.Flush(ek.ObjectHandle, ak.ObjectHandle)) }()
 	var challenge struct{ Blob []byte }
 	l.call(ctx, t, http.MethodPost, registrar+agent, map[string]any{"ek_tpm": tpm2.Marshal(ek.OutPublic), "aik_tpm": tpm2.Marshal(ak.OutPublic)}, &challenge)
 	if activate {
+		keys := sha256.Sum256(fmt.Appendf(nil, "%s %x", id, sha256.Sum256(tpm2.Marshal(ak.OutPublic))))
+		l.markers[agent] = fmt.Sprintf(`{"omen_keys": "%x"}`, keys[:16])
 		tag := hmac.New(sha512.New384, []byte(base64.StdEncoding.EncodeToString(secretOf(t, device, ek, ak, challenge.Blob))))
 		tag.Write([]byte(agent))
 		l.call(ctx, t, http.MethodPost, registrar+agent+"/activate", map[string]any{"auth_tag": hex.EncodeToString(tag.Sum(nil))}, nil)
@@ -124,7 +128,7 @@ func secretOf(t *testing.T, device *tpmsim.TPM, ek, ak *tpm2.CreatePrimaryRespon
 func (l *lab) watch(ctx context.Context, t *testing.T, agent string) {
 	t.Helper()
 	l.call(ctx, t, http.MethodPost, verifier+agent, map[string]any{
-		"cloudagent_ip": world.AuthIP, "cloudagent_port": 9003, "supported_version": "2.1", "tpm_policy": `{"mask": "0x0"}`, "metadata": "{}",
+		"cloudagent_ip": world.AuthIP, "cloudagent_port": 9003, "supported_version": "2.1", "tpm_policy": `{"mask": "0x0"}`, "metadata": cmp.Or(l.markers[agent], "{}"),
 		"ima_sign_verification_keys": "", "revocation_key": "", "ak_tpm": "", "runtime_policy": "", "mb_policy": "", "mb_policy_name": "",
 		"accept_tpm_hash_algs": []string{"sha256"}, "accept_tpm_encryption_algs": []string{"rsa"}, "accept_tpm_signing_algs": []string{"ecdsa"},
 		"mtls_cert": string(l.World.IntermediatePEM()),

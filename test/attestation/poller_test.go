@@ -20,12 +20,12 @@ import (
 	"funlab.casa/omen/test/world"
 )
 
-// lookerProgram is this binary on spire. There it is the part of omen-agent run that asks the
-// verifier, but it looks when it is told to, and not each minute.
-const lookerProgram = "/usr/bin/looker"
+// pollerProgram is this test binary on spire. It runs the Keylime controller of omen-agent run, but
+// polls on request instead of on a timer.
+const pollerProgram = "/usr/bin/poller"
 
-// look is the main function of that program. It answers each line with one.
-func look() int {
+// runPoller is the main function of that program. It prints one line for each line that it reads.
+func runPoller() int {
 	ctx, log := context.Background(), slog.New(slog.NewTextHandler(os.Stderr, nil))
 	c, err := config.Load(world.AgentConfig)
 	var a *agent.Agent
@@ -61,56 +61,56 @@ func alarmsOf(ctx context.Context, a *agent.Agent) string {
 	state, _ := a.Look(ctx) //nolint:errcheck // the state is valid
 	var all []string
 	for _, one := range state.Alarms {
-		if one.Kind == agent.AlarmQuarantine || one.Kind == agent.AlarmVerifier {
+		if one.Kind == agent.AlarmQuarantine || one.Kind == agent.AlarmVerifier || one.Kind == agent.AlarmDuplicate {
 			all = append(all, fmt.Sprintf("%s %s: %s", one.Level, one.Kind, one.Reason))
 		}
 	}
 	return strings.Join(all, " | ")
 }
 
-// looker is that program, running.
-type looker struct {
+// poller is that program, running.
+type poller struct {
 	t   *testing.T
 	in  io.Writer
 	out *bufio.Reader
 }
 
-func (l *lab) startLooker(ctx context.Context, t *testing.T) *looker {
+func (l *lab) startPoller(ctx context.Context, t *testing.T) *poller {
 	t.Helper()
-	if !l.Spire.Exists(lookerProgram) {
-		must(t, l.Spire.WriteFile(lookerProgram, check(os.ReadFile("/proc/self/exe"))(t), 0o755))
+	if !l.Spire.Exists(pollerProgram) {
+		must(t, l.Spire.WriteFile(pollerProgram, check(os.ReadFile("/proc/self/exe"))(t), 0o755))
 	}
-	command := l.Spire.Command(ctx, lookerProgram)
+	command := l.Spire.Command(ctx, pollerProgram)
 	in := check(command.StdinPipe())(t)
-	k := &looker{t, in, bufio.NewReader(check(command.StdoutPipe())(t))}
+	k := &poller{t, in, bufio.NewReader(check(command.StdoutPipe())(t))}
 	command.Stderr = t.Output()
 	must(t, command.Start())
 	t.Cleanup(func() { _, _ = in.Close(), command.Wait() })
 	return k
 }
 
-func (k *looker) say(word string) string {
+func (k *poller) say(word string) string {
 	k.t.Helper()
 	check(fmt.Fprintln(k.in, word))(k.t)
 	return strings.TrimSpace(check(k.out.ReadString('\n'))(k.t))
 }
 
-// looks returns the alarms about Keylime after so many looks.
-func (k *looker) looks(n int) (alarms string) {
+// polls polls n times, and returns the alarms about Keylime.
+func (k *poller) polls(n int) (alarms string) {
 	k.t.Helper()
 	for range n {
-		alarms = k.say("look")
+		alarms = k.say("poll")
 	}
 	return alarms
 }
 
-// until looks until an alarm has these words.
-func (k *looker) until(words string) {
+// until polls until an alarm contains the text.
+func (k *poller) until(words string) {
 	k.t.Helper()
 	ctx, cancel := context.WithTimeout(k.t.Context(), 2*time.Minute)
 	defer cancel()
 	must(k.t, world.Await(ctx, func(context.Context) error {
-		if alarms := k.looks(1); !strings.Contains(alarms, words) {
+		if alarms := k.polls(1); !strings.Contains(alarms, words) {
 			return fmt.Errorf("%q is not in %q", words, alarms)
 		}
 		return nil

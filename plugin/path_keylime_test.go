@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package plugin
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/attestation"
+)
+
+func convert[T any](t *testing.T, value any) (converted T) {
+	t.Helper()
+	text, err := json.Marshal(value)
+	if err == nil {
+		err = json.Unmarshal(text, &converted)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return converted
+}
+
+func (f *fleet) keylime(t *testing.T) *attestation.Fleet {
+	t.Helper()
+	all, err := attestation.ReadFleet(func(after string) (*attestation.Fleet, error) {
+		resp, err := f.request(logical.ReadOperation, "keylime", map[string]any{"after": after})
+		if err != nil {
+			return nil, err
+		}
+		return convert[*attestation.Fleet](t, resp.Data), nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+func (f *fleet) reportKeylime(t *testing.T, r attestation.Report) any {
+	t.Helper()
+	return f.write("keylime", convert[map[string]any](t, r)).Data["discovered"]
+}
+
+// boundTo returns the update for host hN with an agent aN in this state.
+func boundTo(n int, managed bool, state attestation.State) attestation.Update {
+	return attestation.Update{
+		Host:    fmt.Sprint("h", n),
+		Binding: &attestation.Binding{UUID: fmt.Sprint("a", n), TPMID: attest.TPMID(numbered(n)), AK: strings.Repeat("0", 64), Managed: managed},
+		Status:  attestation.Status{State: state},
+	}
+}
+
+func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
+	eachStorage(t, func(t *testing.T, f *fleet) {
+		wardenFleet(t, f)
+		f.write("host/h4/keylime", map[string]any{"policy": "base"})
+		f.reportKeylime(t, attestation.Report{Hosts: []attestation.Update{
+			boundTo(2, true, attestation.Attested), boundTo(3, false, attestation.Attested), boundTo(4, true, attestation.Attested), boundTo(5, true, attestation.Attested),
+		}})
+		for _, name := range []string{"h2", "h3"} {
+			if _, err := f.request(logical.DeleteOperation, "host/"+name, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		f.write("host/h4/replace", map[string]any{"tpm_ids": numbered(40)})
+		f.write("host/h5/rename", map[string]any{"to": "renamed"})
+		// A controller that has not seen these changes yet must not undo them, or remove the renamed host's agent.
+		f.reportKeylime(t, attestation.Report{Hosts: []attestation.Update{boundTo(3, false, attestation.Failing), boundTo(4, true, attestation.Failing), boundTo(5, true, attestation.Failing)}})
+
+		all := f.keylime(t)
+		var got []string
+		for _, h := range all.Hosts {
+			got = append(got, fmt.Sprint(h.Name, ":", h.Status.State, ":", h.NeedsAdd()))
+		}
+		for _, b := range all.Removals {
+			got = append(got, "remove "+b.UUID)
+		}
+		if want := "h4::true, renamed:attested:false, remove a2, remove a4"; strings.Join(got, ", ") != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		f.reportKeylime(t, attestation.Report{Removed: []string{"a2", "a4"}})
+		if left := f.keylime(t).Removals; len(left) > 0 {
+			t.Errorf("removals left: %v", left)
+		}
+	})
+}
+
+func TestOnlyEnablingAFailingHostResetsItsAttestation(t *testing.T) {
+	f := newFleet(t, new(logical.InmemStorage))
+	wardenFleet(t, f)
+	for n, state := range map[int]attestation.State{2: attestation.Failing, 3: attestation.Attested, 4: attestation.Failing} {
+		f.write(fmt.Sprintf("host/h%d/keylime", n), map[string]any{"policy": "base"})
+		f.reportKeylime(t, attestation.Report{Hosts: []attestation.Update{boundTo(n, true, state)}})
+	}
+	before := f.keylime(t).Hosts
+	f.write("host/h2/quarantine", nil)
+	f.write("host/h3/quarantine", nil)
+	for _, h := range before {
+		f.write("host/"+h.Name+"/enable", nil)
+	}
+	for i, h := range f.keylime(t).Hosts {
+		if want := h.Name == "h2"; h.Settings.Reset != want || (h.Settings.Revision != before[i].Settings.Revision) != want {
+			t.Errorf("%s: %+v", h.Name, h.Settings)
+		}
+	}
+}
+
+func TestKeylimePollGoesStale(t *testing.T) {
+	f := newFleet(t, new(logical.InmemStorage))
+	now := wardenFleet(t, f)
+	machines := []attestation.Machine{
+		{Agent: attestation.Agent{UUID: "known"}, TPMID: attest.TPMID(numbered(2))},
+		{Agent: attestation.Agent{UUID: "stranger"}, TPMID: attest.TPMID(numbered(9))},
+		{Agent: attestation.Agent{UUID: "odd-key"}},
+	}
+	if discovered := f.reportKeylime(t, attestation.Report{Poll: &attestation.Poll{Interval: 60, By: "forged"}, Unknown: machines}); discovered != 1 {
+		t.Errorf("discovered %v hosts", discovered)
+	}
+	*now = now.Add(5 * time.Minute)
+	if all := f.keylime(t); !all.Poll.Current() || all.Poll.By != "h1" || len(all.Hosts) != 1 || len(all.Unknown) != 2 {
+		t.Errorf("got %+v with %+v", all, all.Poll)
+	}
+	*now = now.Add(time.Second)
+	if f.keylime(t).Poll.Current() {
+		t.Error("the poll is still current")
+	}
+}
+
+func TestInvalidKeylimeWritesChangeNothing(t *testing.T) {
+	f := newFleet(t, new(logical.InmemStorage))
+	wardenFleet(t, f)
+	f.write("host/h6/quarantine", nil)
+	before := f.content()
+	for _, row := range []struct{ caller, path, body, want string }{
+		{numbered(1), "host/nobody/keylime", `{}`, "host does not exist"},
+		{numbered(1), "host/h2/keylime", `{"policy": "../agents", "address": "a b"}`, "invalid address, policy"},
+		{numbered(1), "keylime", `{"hosts": [{"host": "h2", "settings": {}, "status": {"state": "attested"}}]}`, "unknown field"},
+		{numbered(1), "keylime", `{"hosts": [{"host": "h2", "status": {"state": "fine"}}]}`, "invalid state"},
+		{numbered(1), "keylime", `{"hosts": [{"host": "h2", "status": {"state": "failing", "uuid": "a; reboot"}}]}`, "invalid uuid"},
+		{numbered(1), "keylime", `{"removed": [".."]}`, "invalid removed"},
+		{numbered(1), "keylime", `{"poll": {"interval": 999999}}`, "invalid poll"},
+		{numbered(1), "keylime", `{"poll": {"interval": 60, "error": "` + strings.Repeat("e", attestation.MaxReport) + `"}}`, "longer than"},
+		{numbered(6), "keylime", `{"poll": {"interval": 60}}`, "not that of an active host"},
+		{"an operator", "keylime", `{"poll": {"interval": 60}}`, "not that of an active host"},
+	} {
+		f.speakAs(row.caller)
+		resp, err := f.request(logical.UpdateOperation, row.path, convert[map[string]any](t, json.RawMessage(row.body)))
+		if got := fmt.Sprint(err, resp.Error()); !strings.Contains(got, row.want) {
+			t.Errorf("%.80s: got %s, want %s", row.body, got, row.want)
+		}
+	}
+	f.wantContent(before)
+}
+
+func TestKeylimeHostsAreReadInPages(t *testing.T) {
+	f := newFleet(t, new(logical.InmemStorage))
+	wardenFleet(t, f)
+	const hosts = 120
+	for n := 100; n < 100+hosts; n++ {
+		f.write(fmt.Sprint("host/h", n), map[string]any{"tpm_ids": numbered(n), "roles": "allow-list"})
+		update := boundTo(n, true, attestation.Attested)
+		update.Binding.Kept.TPM = `"` + strings.Repeat("0", attestation.MaxTPMPolicy-2) + `"`
+		f.reportKeylime(t, attestation.Report{Hosts: []attestation.Update{update}})
+	}
+	if next := f.read("keylime")["next"]; next == "" || len(f.keylime(t).Hosts) != hosts {
+		t.Errorf("next is %q, and all pages have %d hosts", next, len(f.keylime(t).Hosts))
+	}
+}
