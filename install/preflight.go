@@ -93,7 +93,8 @@ func checkRestarts(ctx context.Context, f *found, c *change) (map[*program]error
 		}
 	}
 	// A registrar on this host restarts first. A stopped agent, as at boot, needs its files at once.
-	if agent := programOf(c.restart, keylime.Agent); agent != nil && agent.before.ran() && programOf(c.restart, keylime.Registrar) == nil {
+	agent := programOf(c.restart, keylime.Agent)
+	if agent != nil && (agent.before.ran() || f.mustStart(agent)) && programOf(c.restart, keylime.Registrar) == nil {
 		return held, awaitRegistrar(ctx, f, c, agent)
 	}
 	return held, nil

@@ -21,7 +21,9 @@ func (f *fixture) newStockHost(components ...string) *host {
 // newKeylimeServer returns a stock host with verifier, registrar and tenant, and its table in fleet.toml.
 func (f *fixture) newKeylimeServer() (*host, string) {
 	f.Helper()
-	must(f.T, os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)) // the world's network routes between the hosts
+	for _, setting := range []string{"ip_forward", "conf/all/proxy_arp"} { // route between the hosts, in the world's private network
+		must(f.T, os.WriteFile("/proc/sys/net/ipv4/"+setting, []byte("1"), 0o644))
+	}
 	h := f.newStockHost("verifier", "registrar", "tenant")
 	return h, fmt.Sprintf("[host.%s]\naddress = %q\nverifier = %[3]q\nregistrar = %[3]q\ntenant = %[3]q\n", h.Name, h.IP, h.FQDN())
 }
