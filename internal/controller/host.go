@@ -5,6 +5,7 @@ package controller
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 
 	"funlab.casa/omen/install/probe"
@@ -31,8 +32,12 @@ func (h *host) setCause(cause attestation.Cause, err error) {
 	h.status.Detail = shortText(err.Error())
 }
 
+// localEndpoint matches the source address and port in a network error.
+var localEndpoint = regexp.MustCompile(`\S+:\d+->`)
+
+// shortText bounds a text, and removes what differs between two occurrences of the same error.
 func shortText(text string) string {
-	return plain.Short(text, attestation.MaxText)
+	return plain.Short(localEndpoint.ReplaceAllString(text, ""), attestation.MaxText)
 }
 
 func (h *host) update() attestation.Update {

@@ -204,3 +204,19 @@ func FuzzParseTPMPolicy(f *testing.F) {
 		}
 	})
 }
+
+// Keylime misspells some of its events, so the controller lists those that it trusts.
+func TestFailureBeforeTheSignatureCheckNeedsAProof(t *testing.T) {
+	for reason, want := range map[string]bool{
+		"invalid quote, ima.validation.ima-ng.not_in_allowlist": true,
+		"invalid quote, pcr_validation.invalid_pcr_15":          true,
+		"invalid quote, quote_validation.quote_validation":      false,
+		"invalid quote, qoute_validation.invalid_ima_entry_nb":  false,
+		"attestation failed, internal.verifier.no_pubkey":       false,
+		"invalid quote": false,
+	} {
+		if got := failedWithOwnKey(probe.AgentStatus{Reason: reason}); got != want {
+			t.Errorf("%s: got %t", reason, got)
+		}
+	}
+}

@@ -149,10 +149,10 @@ func (p *poll) culprit(ctx context.Context, uuid string) (attestation.Binding, e
 		}
 	}
 	binding, ok := p.knownBinding(uuid, agent)
-	if ok && !hasBadSignature(agent) {
+	if ok && failedWithOwnKey(agent) {
 		return binding, nil
 	}
-	// Another machine that has taken over the host's address also causes a bad signature.
+	// The failure may be that of another machine, which has taken over the host's address.
 	fresh, err := p.prove(ctx, uuid, agent)
 	if err == nil && ok && fresh.TPMID != binding.TPMID {
 		err = fmt.Errorf("%w: %w", errUnverified, errOtherAK)
@@ -160,8 +160,12 @@ func (p *poll) culprit(ctx context.Context, uuid string) (attestation.Binding, e
 	return fresh, err
 }
 
-// hasBadSignature reports whether the verifier has failed an agent before it could tell that the
-// quote came from the agent's TPM.
-func hasBadSignature(agent probe.AgentStatus) bool {
-	return strings.Contains(agent.Reason, "quote_validation.")
+// authenticatedFailures occur in the reasons of failures that the verifier only finds in a quote
+// with a valid signature, or that an administrator has ordered.
+var authenticatedFailures = []string{", ima.", ", pcr_validation.", ", measured_boot.", "tenant quote failed"}
+
+// failedWithOwnKey reports whether the evidence that the verifier has rejected is known to come from
+// the agent's TPM. A push agent has to authenticate before it sends any.
+func failedWithOwnKey(agent probe.AgentStatus) bool {
+	return agent.Push || slices.ContainsFunc(authenticatedFailures, func(text string) bool { return strings.Contains(agent.Reason, text) })
 }

@@ -17,7 +17,6 @@ import (
 	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/internal/alarm"
-	"funlab.casa/omen/internal/plain"
 )
 
 // Numbers of polls.
@@ -188,10 +187,9 @@ func (q *quarantines) noteAnswer(s *suspect, r quarantine.Request, answer quaran
 
 // noteError records why OpenBao has not decided. After a transient error, the next poll tries again.
 func (q *quarantines) noteError(s *suspect, err error) {
-	const maxError = 200
 	if errors.Is(err, errUnverified) {
 		s.level = alarm.Warning
-		s.outcome = fmt.Sprintf("agent %s, but %s", s.uuid, plain.Short(err.Error(), maxError))
+		s.outcome = fmt.Sprintf("agent %s, but %s", s.uuid, shortText(err.Error()))
 		return
 	}
 	if !isRefusal(err) {
@@ -202,7 +200,7 @@ func (q *quarantines) noteError(s *suspect, err error) {
 		return
 	}
 	s.level = alarm.Critical
-	s.outcome = prefix + plain.Short(err.Error(), maxError)
+	s.outcome = prefix + shortText(err.Error())
 	attributes := []any{"agent", s.uuid, "error", err}
 	if hint := q.hint(err); hint != "" {
 		attributes = append(attributes, "remedy", hint)

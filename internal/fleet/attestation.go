@@ -67,7 +67,8 @@ func (all *Attestations) Outage() *Attestation {
 	switch poll := all.Poll; {
 	case poll == nil:
 		a.Detail = "no host has reported on Keylime yet"
-		a.advise("omen-agent.service on the tenant's host reports every minute. It needs the current omen-agent and plugin, and the policy that this command writes.", "omen apply")
+		a.advise("omen-agent.service on the tenant's host reports within a minute of its start. "+
+			"If it does not, upgrade it and the plugin, and then grant it the permission.", "omen apply")
 	case poll.Stale:
 		a.Detail = fmt.Sprintf("%s has not reported on Keylime since %s", poll.By, poll.At.Format("2006-01-02 15:04 MST"))
 		a.advise("Check that omen-agent.service runs on "+poll.By+", and reaches OpenBao.", "")
