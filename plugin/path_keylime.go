@@ -128,13 +128,8 @@ func (b *backend) keylimeHost(ctx context.Context, s logical.Storage, name strin
 		return described, nil
 	}
 	pinned, err := get[pin](ctx, b.reader(s), pinPrefix+string(id))
-	if err != nil || pinned == nil {
-		return described, err
-	}
-	described.Proven = id
-	seen, ok, err := b.seen.last(ctx, s, id)
-	if ok {
-		described.LastSeen = time.Unix(seen.at, 0).UTC()
+	if pinned != nil {
+		described.Proven = id
 	}
 	return described, err
 }

@@ -72,11 +72,10 @@ type Policies struct {
 // Host is a [Record] with the parts of the host's own record that the controller needs.
 type Host struct {
 	Record
-	Name     string         `json:"name"`
-	TPMIDs   []attest.TPMID `json:"tpm_ids"`
-	Proven   attest.TPMID   `json:"proven,omitempty"` // the TPM ID that the host has logged in with
-	Active   bool           `json:"active"`
-	LastSeen time.Time      `json:"last_seen,omitzero"`
+	Name   string         `json:"name"`
+	TPMIDs []attest.TPMID `json:"tpm_ids"`
+	Proven attest.TPMID   `json:"proven,omitempty"` // the TPM ID that the host has logged in with
+	Active bool           `json:"active"`
 }
 
 // Machine is an activated registration whose TPM belongs to no host.

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/attestation"
@@ -30,23 +31,34 @@ func blocked(cause attestation.Cause, format string, args ...any) error {
 // errNotYet means that a host is not ready, and that its state already says why.
 var errNotYet = errors.New("the agent cannot be added yet")
 
+// recoveryPolls is the least number of polls between two recoveries of an agent. It limits the
+// attempts for an agent that the tenant's host can reach and the verifier cannot.
+const recoveryPolls = 5
+
 // mayAdd reports whether the controller is allowed to add a host's agent now.
 func (p *poll) mayAdd(h *host) bool {
-	if !h.needsAdd() || !h.Active || h.Proven == "" || len(h.registered) != 1 || p.belongsToOther(h, h.registered[0]) {
+	if h.Settings == nil || !h.Active || h.Proven == "" || len(h.registered) != 1 || p.belongsToOther(h, h.registered[0]) {
 		return false
 	}
 	if h.agent == nil {
-		return h.status.State != attestation.Deleted
+		return h.needsAdd() && h.status.State != attestation.Deleted
 	}
-	if h.Settings.Reset {
+	if h.reset {
 		return h.verified || isHostsAgent(h)
+	}
+	if !h.verified || h.status.UUID != h.registered[0] {
+		return false
+	}
+	if !h.needsAdd() {
+		// The verifier could also be asked to reactivate the agent. But it would keep the severity
+		// of that failure, and then neither record nor announce a policy violation.
+		return h.agent.Verdict == probe.VerdictGivenUp && time.Since(p.recoveredAt[h.status.UUID]) >= recoveryPolls*p.interval
 	}
 	// Adding an agent again clears its verdict. A pull agent that cannot be reached has passed its
 	// last attestation, and that is how an agent looks after mTLS was turned on.
 	verdict := h.agent.Verdict
 	unreachable := !h.agent.Push && (verdict == probe.VerdictRetrying || verdict == probe.VerdictGivenUp)
-	passing := verdict == probe.VerdictAttested || unreachable && (h.agent.Count > 0 || h.binding != nil && h.binding.Managed)
-	return passing && h.verified && h.status.UUID == h.registered[0]
+	return verdict == probe.VerdictAttested || unreachable && (h.agent.Count > 0 || h.binding.Managed)
 }
 
 // isHostsAgent reports whether an agent that could not be verified is still meant to be the host's,
@@ -123,11 +135,12 @@ func (p *poll) add(ctx context.Context, h *host) error {
 // so that the next poll can complete the work if this process ends.
 func (p *poll) deleteForAdd(ctx context.Context, h *host, next attestation.Binding) error {
 	interim := next
-	interim.Managed, interim.Revision = false, 0
+	interim.Managed = false
 	if h.binding != nil {
 		interim = *h.binding
 		interim.Kept = next.Kept
 	}
+	interim.Revision = 0 // so that the next poll does not take the agent for one that an operator has deleted
 	h.binding = &interim
 	if _, err := p.report(ctx, &attestation.Report{Hosts: []attestation.Update{h.update()}}); err != nil {
 		return fmt.Errorf("store the agent's policies in OpenBao: %w", err)
@@ -137,10 +150,10 @@ func (p *poll) deleteForAdd(ctx context.Context, h *host, next attestation.Bindi
 	if err != nil {
 		return err
 	}
-	if current.Verdict == probe.VerdictFailed && !h.Settings.Reset {
+	if current.Verdict == probe.VerdictFailed && !h.reset {
 		return errNotYet // it has failed since this poll listed it
 	}
-	if err := p.keylime.deleteAgent(ctx, uuid); err != nil {
+	if err := p.keylime.deleteAgent(ctx, uuid, current); err != nil {
 		return err
 	}
 	h.status = attestation.Status{State: attestation.NotAdded, Agent: attestation.Agent{UUID: next.UUID}}
@@ -180,7 +193,7 @@ func (p *poll) checkAgent(ctx context.Context, h *host, r *registration) (*addRe
 	if id.tpm != h.Proven {
 		return nil, blocked(attestation.CauseOtherEK, "the agent uses the endorsement key %s, but the host has proven %s", id.tpm, h.Proven)
 	}
-	if h.binding != nil && h.binding.AK != id.ak && !h.Settings.Reset {
+	if h.binding != nil && h.binding.AK != id.ak && !h.reset {
 		return nil, obstacle{errNewAK, attestation.CauseNewAK}
 	}
 	push, err := p.pushMode()

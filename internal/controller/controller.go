@@ -30,10 +30,11 @@ const (
 
 // Controller polls Keylime. It runs concurrently with renewals, and never delays or stops one.
 type Controller struct {
-	log     *slog.Logger
-	next    chan *agent.Tenant
-	changed chan struct{}
-	tenant  *agent.Tenant // nil on a host without the tenant's certificate
+	log      *slog.Logger
+	next     chan *agent.Tenant
+	changed  chan struct{}
+	tenant   *agent.Tenant // nil on a host without the tenant's certificate
+	interval time.Duration
 
 	sessionMu    sync.Mutex
 	session      *bao.Session
@@ -44,7 +45,7 @@ type Controller struct {
 
 	registrations registrations
 	proven        map[string]attestation.Binding // by UUID
-	reactivated   map[string]time.Time           // by UUID
+	recoveredAt   map[string]time.Time           // by UUID
 	quarantines   *quarantines
 
 	proofTurns, actionTurns, removalTurns turns
@@ -61,7 +62,7 @@ func New(log *slog.Logger, hint func(error) string) *Controller {
 		changed:       make(chan struct{}, 1),
 		registrations: registrations{entries: map[string]cachedRegistration{}},
 		proven:        map[string]attestation.Binding{},
-		reactivated:   map[string]time.Time{},
+		recoveredAt:   map[string]time.Time{},
 		quarantines:   newQuarantines(log, hint),
 	}
 }
@@ -82,12 +83,13 @@ func (c *Controller) switchTo(tenant *agent.Tenant) {
 	c.tenant = tenant
 	c.session = nil
 	c.refusedUntil = time.Time{}
+	if tenant != nil {
+		c.interval = tenant.Config().PollInterval.Duration
+	}
 	if tenant == nil || !tenant.Config().Quarantine {
 		c.quarantines.reset()
 	}
 }
-
-func (c *Controller) interval() time.Duration { return c.tenant.Config().PollInterval.Duration }
 
 // Run polls until ctx is done.
 func (c *Controller) Run(ctx context.Context) {
@@ -101,7 +103,7 @@ func (c *Controller) Run(ctx context.Context) {
 		case tenant := <-c.next:
 			c.switchTo(tenant)
 			if tenant != nil {
-				timer.Reset(min(followUpDelay, c.interval()))
+				timer.Reset(min(followUpDelay, c.interval))
 			}
 			continue
 		case <-timer.C:
@@ -110,12 +112,12 @@ func (c *Controller) Run(ctx context.Context) {
 			continue
 		}
 		// Follow-up polls do not count, or three failed polls could be seconds apart.
-		counts := time.Since(counted) >= c.interval()
+		counts := time.Since(counted) >= c.interval
 		followUp := c.poll(ctx, counts)
 		if counts {
 			counted = time.Now()
 		}
-		delay := c.interval() - time.Since(counted)
+		delay := c.interval - time.Since(counted)
 		if followUp {
 			delay = min(delay, followUpDelay)
 		}
@@ -176,7 +178,7 @@ func (p *poll) run(ctx context.Context, tenant install.Tenant) error {
 	if err := p.read(ctx, tenant); err != nil {
 		return err
 	}
-	maps.DeleteFunc(p.reactivated, func(uuid string, _ time.Time) bool {
+	maps.DeleteFunc(p.recoveredAt, func(uuid string, _ time.Time) bool {
 		_, exists := p.agents[uuid]
 		return !exists
 	})

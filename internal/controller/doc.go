@@ -8,8 +8,8 @@
 //  1. Read the hosts from OpenBao, the agents from the verifier, and the registrations from the
 //     registrar (registrations.go).
 //  2. Find out which TPM each agent in the verifier belongs to (identify.go).
-//  3. Work out each host's state (host.go). For a host with attest, add or reactivate its agent
-//     (add.go, policies.go).
+//  3. Work out each host's state (host.go). For a host with attest, add its agent if it is new, has new
+//     settings, or was given up as unreachable (add.go, policies.go).
 //  4. Report the changes to OpenBao.
 //  5. With quarantine = true, ask OpenBao to quarantine the hosts that keep failing (quarantine.go).
 //

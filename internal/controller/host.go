@@ -20,6 +20,7 @@ type host struct {
 	registered []string           // the UUIDs that its TPM has registered
 	agent      *probe.AgentStatus // its agent in the verifier; nil if there is none
 	verified   bool               // the agent is known to belong to the host's TPM
+	reset      bool               // an operator has asked for a reset, which is yet to be done
 
 	// The new record.
 	binding *attestation.Binding
@@ -79,6 +80,7 @@ func (p *poll) observe(stored attestation.Host) *host {
 	} else {
 		p.observeAgent(h, uuid)
 	}
+	h.reset = h.needsAdd() && h.Settings.Reset
 	others := slices.DeleteFunc(slices.Clone(h.registered), func(other string) bool { return other == h.status.UUID })
 	if len(others) > 0 && h.status.State != attestation.Deleted {
 		h.status.Extra = others[0]

@@ -94,8 +94,8 @@ func (s *situation) outcome() string {
 	if p.mayAdd(h) {
 		outcome += " ADD"
 	}
-	if mayReactivate(h) {
-		outcome += " REACTIVATE"
+	if h.reset {
+		outcome += " RESET"
 	}
 	return strings.Join(strings.Fields(outcome), " ")
 }
@@ -117,8 +117,8 @@ func TestWhatTheControllerDoes(t *testing.T) {
 		"failing":                                "failing",
 		"failing reset":                          "failing", // an earlier command, which has been applied
 		"failing new-settings":                   "failing",
-		"failing new-settings reset":             "failing ADD",
-		"failing new-settings reset quarantined": "failing",
+		"failing new-settings reset":             "failing ADD RESET",
+		"failing new-settings reset quarantined": "failing RESET",
 		"failing second":                         "failing",
 		"failing second unregistered":            "failing",
 		"failing new-ak":                         "failing new-ak",
@@ -129,18 +129,19 @@ func TestWhatTheControllerDoes(t *testing.T) {
 		"absent":                                "deleted",
 		"absent second unregistered":            "deleted",
 		"absent was-deleted new-settings":       "deleted",
-		"absent was-deleted new-settings reset": "not-added ADD",
+		"absent was-deleted new-settings reset": "not-added ADD RESET",
 
-		"given-up":             "given-up REACTIVATE",
-		"given-up no-attest":   "given-up",
-		"given-up quarantined": "given-up",
+		"given-up":              "given-up ADD",
+		"given-up reset new-ak": "given-up new-ak ADD", // which checkAgent refuses without RESET
+		"given-up no-attest":    "given-up",
+		"given-up quarantined":  "given-up",
 
 		// Migration.
 		"by-hand":                       "attested ADD",
 		"by-hand no-attest":             "attested",
 		"by-hand failing":               "failing",
 		"by-hand given-up was-plain":    "given-up ADD",
-		"by-hand given-up never-passed": "given-up REACTIVATE",
+		"by-hand given-up never-passed": "given-up",
 
 		// The verifier and the registrar may describe different machines.
 		"taken-over":           "attested",
@@ -205,12 +206,11 @@ func FuzzParseTPMPolicy(f *testing.F) {
 	})
 }
 
-// Keylime misspells some of its events, so the controller lists those that it trusts.
 func TestFailureBeforeTheSignatureCheckNeedsAProof(t *testing.T) {
 	for reason, want := range map[string]bool{
 		"invalid quote, ima.validation.ima-ng.not_in_allowlist": true,
 		"invalid quote, pcr_validation.invalid_pcr_15":          true,
-		"invalid quote, quote_validation.quote_validation":      false,
+		"invalid quote, qoute_validation.quote_validation":      false,
 		"invalid quote, qoute_validation.invalid_ima_entry_nb":  false,
 		"attestation failed, internal.verifier.no_pubkey":       false,
 		"invalid quote": false,

@@ -122,17 +122,24 @@ func (k *keylime) pushMode(ctx context.Context) (bool, error) {
 }
 
 // deleteAgent deletes an agent from the verifier, and waits until it is gone.
-func (k *keylime) deleteAgent(ctx context.Context, uuid string) error {
+func (k *keylime) deleteAgent(ctx context.Context, uuid string, agent probe.AgentStatus) error {
 	ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
 	defer cancel()
 	if err := k.verifier.Do(ctx, probe.Request{Method: http.MethodDelete, Path: "/agents/" + uuid}, nil); err != nil && !probe.NotFound(err) {
 		return err
 	}
+	// The verifier leaves the deletion of an agent in an active state to that agent's polling loop.
+	// After a reactivation and a second failure the state is active, but the loop has ended.
+	needsLoop := slices.Contains([]probe.Verdict{probe.VerdictFailed, probe.VerdictGivenUp, probe.VerdictTerminating}, agent.Verdict)
 	ticker := time.NewTicker(deletePollInterval)
 	defer ticker.Stop()
 	for {
-		if err := k.verifier.Do(ctx, probe.Request{Path: "/agents/" + uuid}, nil); probe.NotFound(err) {
+		err := k.verifier.Do(ctx, probe.Request{Path: "/agents/" + uuid}, nil)
+		if probe.NotFound(err) {
 			return nil
+		}
+		if err == nil && needsLoop {
+			needsLoop = k.Verifier.Reactivate(ctx, uuid) != nil
 		}
 		select {
 		case <-ticker.C:

@@ -60,7 +60,7 @@ func (c *Controller) readFleet(ctx context.Context) *attestation.Fleet {
 	switch {
 	case err == nil || ctx.Err() != nil:
 	case agent.Refused(err):
-		c.refusedUntil = time.Now().Add(refusedPolls * c.interval())
+		c.refusedUntil = time.Now().Add(refusedPolls * c.interval)
 		if !c.readFailed {
 			c.log.Info("this host does not report on Keylime's attestations to OpenBao", "reason", err.Error())
 		}

@@ -36,7 +36,7 @@ type poll struct {
 	mu      sync.Mutex
 	bound   map[string]attestation.Binding // the agents whose TPM is known
 	unbound map[string]error               // the agents whose proof has failed
-	touched map[string]bool                // the agents that this poll has added, deleted or reactivated
+	touched map[string]bool                // the agents that this poll has added or deleted
 
 	followUp bool // another poll soon would find something new
 }
@@ -55,6 +55,9 @@ func (p *poll) noteChange(uuid string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.touched[uuid] = true
+	if p.agents[uuid].Verdict == probe.VerdictGivenUp {
+		p.recoveredAt[uuid] = time.Now()
+	}
 	p.quarantines.forget(uuid)
 	p.followUp = true
 }
@@ -138,7 +141,7 @@ func (p *poll) reconcile(ctx context.Context) error {
 	for _, stored := range p.fleet.Hosts {
 		h := p.observe(stored)
 		hosts[h.Name] = h
-		if p.mayAdd(h) || mayReactivate(h) {
+		if p.mayAdd(h) {
 			actionable = append(actionable, h.Name)
 		}
 	}
@@ -165,18 +168,12 @@ func (p *poll) reconcile(ctx context.Context) error {
 	return err
 }
 
-// act adds or reactivates the agents of the named hosts, as far as the poll's time allows.
+// act adds the agents of the named hosts, as far as the poll's time allows.
 func (p *poll) act(ctx context.Context, hosts map[string]*host, names []string) {
 	hadTurn := sync.Map{}
 	p.actionTurns.run(names, func(name string) {
 		hadTurn.Store(name, true)
-		h := hosts[name]
-		if p.mayAdd(h) {
-			p.tryAdd(ctx, h)
-		}
-		if h.status.State == attestation.GivenUp && mayReactivate(h) {
-			p.tryReactivate(ctx, h)
-		}
+		p.tryAdd(ctx, hosts[name])
 	})
 	for _, name := range names {
 		h := hosts[name]
@@ -225,7 +222,7 @@ func rank(m attestation.Machine) int {
 
 // summary describes the poll for OpenBao. err is why it has failed, if it has.
 func (p *poll) summary(err error) *attestation.Poll {
-	summary := &attestation.Poll{Interval: int(p.interval() / time.Second)}
+	summary := &attestation.Poll{Interval: int(p.interval / time.Second)}
 	if err != nil {
 		summary.Error = shortText(err.Error())
 	}

@@ -44,7 +44,7 @@ func (p *poll) remove(ctx context.Context, binding attestation.Binding) error {
 		if markerOf(agent).Keys != keysDigest(binding.TPMID, binding.AK) {
 			return nil
 		}
-		if err := p.keylime.deleteAgent(ctx, uuid); err != nil {
+		if err := p.keylime.deleteAgent(ctx, uuid, agent); err != nil {
 			return err
 		}
 		p.log.Info("deleted the agent of a removed host from Keylime's verifier", "agent", uuid)

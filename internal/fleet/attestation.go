@@ -184,10 +184,8 @@ func (e explainer) explainFailure(a *Attestation) {
 		a.advise(repair+"Then enable the host, which also adds its agent again.", plain.Command("omen", "enable", e.host))
 	case e.Settings != nil:
 		a.advise(repair+"Then add its agent again.", e.applyCommand())
-	case e.Status.Push || e.Status.NoMTLS:
-		a.advise(repair+updateAdvice(e.Status.Agent), UpdateCommand(e.Status.Agent))
 	default:
-		a.advise(repair+onTenant+"then reactivate its agent.", tenantCommand("reactivate", e.Status.UUID))
+		a.advise(repair+updateAdvice(e.Status.Agent), UpdateCommand(e.Status.Agent))
 	}
 }
 
@@ -201,19 +199,18 @@ func (e explainer) explainUnreachable(a *Attestation) {
 		a.Detail += ". The agent was added with mTLS off, so the verifier still uses plain HTTP"
 		a.advise(updateAdvice(e.Status.Agent), UpdateCommand(e.Status.Agent))
 	case e.Settings != nil:
-		a.adviseOnHost(doctorAdvice+" Omen reactivates the agent when the host is back.", doctorLine)
+		a.adviseOnHost(doctorAdvice+" Attestation resumes by itself when the agent responds.", doctorLine)
 	case a.State == attestation.Unreachable:
 		a.adviseOnHost(doctorAdvice, doctorLine)
 	default:
-		a.advise(doctorAdvice+" If the agent was added with mTLS off, it needs "+UpdateCommand(e.Status.Agent)+". Otherwise, on the tenant's host, reactivate it.",
-			tenantCommand("reactivate", e.Status.UUID))
+		a.advise(doctorAdvice+" "+updateAdvice(e.Status.Agent)+" With attest in the fleet file, Omen does that for you.", UpdateCommand(e.Status.Agent))
 	}
 }
 
 // explainCause adds why Omen has not added the agent, or does not trust its verdict.
 func (e explainer) explainCause(a *Attestation) {
 	cause := e.Status.Cause
-	if cause == "" {
+	if cause == "" || cause == attestation.CauseUnreachable && e.Status.State == attestation.GivenUp {
 		return
 	}
 	detail := e.Status.Detail
@@ -272,7 +269,8 @@ func (e explainer) adviseOnCause(a *Attestation) {
 }
 
 // UpdateCommand returns the command that adds an agent to the verifier again. It clears the agent's
-// verdict and deletes the policies that were given as files, so it has to name them again.
+// verdict and deletes the policies that were given as files, so it has to name them again. The
+// command reactivate is shorter, but after it Keylime no longer records a failure of that agent.
 func UpdateCommand(agent attestation.Agent) string {
 	words := []string{"keylime_tenant", "-c", "update", "--uuid", agent.UUID}
 	if agent.Push {
@@ -295,7 +293,7 @@ func UpdateCommand(agent attestation.Agent) string {
 func updateAdvice(agent attestation.Agent) string {
 	advice := onTenant + "add the agent again."
 	if agent.HasRuntimePolicy || agent.HasBootPolicy {
-		advice += " Give the policy files that you added it with."
+		advice += " Give the policies that you added it with."
 	}
 	return advice
 }

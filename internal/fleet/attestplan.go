@@ -97,7 +97,10 @@ func withPolicy(policy string) string {
 // needsReset reports whether only an operator's command can bring a host to the state that the file asks for.
 func needsReset(stored attestation.Record) bool {
 	status := stored.Status
-	stuck := []attestation.State{attestation.Failing, attestation.Deleted, attestation.Duplicate, attestation.GivenUp, attestation.TimedOut, attestation.Unknown}
+	stuck := []attestation.State{
+		attestation.Failing, attestation.Deleted, attestation.Duplicate, attestation.GivenUp, attestation.TimedOut,
+		attestation.Pending, attestation.Unknown,
+	}
 	return slices.Contains(stuck, status.State) || status.Cause == attestation.CauseNewAK || keepsOwnPolicy(stored)
 }
 

@@ -99,9 +99,9 @@ func TestEachKeylimeProblemHasItsOwnRemedy(t *testing.T) {
 	}{
 		{true, attestation.Status{State: attestation.Attested}, ""},
 		{true, attestation.Status{State: attestation.Failing}, "omen apply auth"},
-		{false, attestation.Status{State: attestation.Failing}, "keylime_tenant -c reactivate --uuid u"},
+		{false, attestation.Status{State: attestation.Failing}, "keylime_tenant -c update --uuid u"},
 		{false, attestation.Status{State: attestation.Failing, Agent: attestation.Agent{Push: true}}, "keylime_tenant -c update --uuid u --push-model"},
-		{false, attestation.Status{State: attestation.GivenUp}, "keylime_tenant -c reactivate --uuid u"},
+		{false, attestation.Status{State: attestation.GivenUp}, "keylime_tenant -c update --uuid u"},
 		{false, attestation.Status{State: attestation.GivenUp, Agent: attestation.Agent{NoMTLS: true}}, "keylime_tenant -c update --uuid u"},
 		{true, attestation.Status{State: attestation.GivenUp}, "omen-agent doctor"},
 		{true, attestation.Status{State: attestation.TimedOut}, "omen-agent doctor"},

@@ -223,11 +223,26 @@ func TestAgentLifecycle(t *testing.T) {
 
 	t.Log("the verifier gives up, and the agent comes back")
 	must(t, c.agent.Stop(c.ctx))
-	c.reaches("auth", "given-up")
+	c.reaches("auth", "given-up unreachable")
 	must(t, c.agent.Start(c.ctx))
 	c.poller = c.startPoller(c.ctx, t) // a restarted controller needs nothing but OpenBao
 	c.reaches("auth", "attested")
 	c.wantHostState("auth", "active")
+
+	t.Log("the verifier still records a violation, which it would not after a reactivation")
+	c.violate()
+	c.reaches("auth", "failing")
+
+	t.Log("an operator reactivates the agent, whose second failure leaves a state that a plain delete does not end")
+	c.reboot()
+	c.call(c.ctx, t, http.MethodPut, verifier+world.AgentUUID+"/reactivate", nil, nil)
+	c.reaches("auth", "attested")
+	must(t, c.agent.Measure("/tmp/miner"))
+	c.reaches("auth", "failing")
+	c.until("Keylime fails auth, which is quarantined")
+	c.reboot()
+	c.write("host/auth/enable", nil)
+	c.reaches("auth", "attested")
 
 	t.Log("an operator deletes the agent")
 	check(c.tenant(c.ctx, "delete"))(t)
@@ -243,7 +258,6 @@ func TestAgentLifecycle(t *testing.T) {
 	check(c.Auth.Must(c.ctx, "rm", "/var/lib/keylime/agent_data.json"))(t)
 	c.unregister(world.AgentUUID)
 	c.reboot()
-	c.call(c.ctx, t, http.MethodPut, verifier+world.AgentUUID+"/reactivate", nil, nil)
 	c.reaches("auth", "failing new-ak")
 	want(t, c.polls(5), "but its TPM is not known: the verifier and the registrar hold different attestation keys")
 	c.wantHostState("auth", "active")
