@@ -28,10 +28,19 @@ func warnOfPlainAgent(ctx context.Context, f *found, agent *member) {
 	if err != nil || !versions.Known() {
 		return
 	}
-	uuid := cmp.Or(plainAgentUUID(ctx, p.address, versions.One), "UUID")
+	uuid := cmp.Or(plainAgentUUID(ctx, p.address, versions.One), configuredUUID(f, p), "UUID")
 	update := plain.Command("keylime_tenant", "-c", "update", "--uuid", uuid, "-t", contactAddress(agent.fresh.Leaf()))
 	f.site.Log.Warn("mTLS is turned on for the Keylime agent; a verifier that added it without mTLS stops attesting it",
 		"hint", "after this renewal, run on the tenant's host, with the policy options that the agent was added with: "+update)
+}
+
+// configuredUUID returns the UUID in an agent's configuration, or "" if the agent derives its UUID.
+func configuredUUID(f *found, agent *program) string {
+	id, err := agent.profile.ReadIdentity(f.site.Root, agent.controller.Environment())
+	if err != nil || !id.IsLiteral() {
+		return ""
+	}
+	return id.UUID
 }
 
 var agentID = regexp.MustCompile(`^[0-9a-fA-F-]{32,64}$`)

@@ -39,7 +39,7 @@ type Identity struct {
 	Fixed  bool   // a drop-in of omen-agent cannot override Source
 	Kept   bool   // an earlier installation decided to keep StockUUID
 
-	HasRun    bool   // the agent may have been started; it stores its AK even if it cannot register
+	HasRun    bool   // the agent has been started; it stores its AK even if it cannot register
 	Registrar string // registrar_ip, without the drop-in of omen-agent
 }
 
@@ -65,13 +65,10 @@ func (p Profile) ReadIdentity(root string, environment []string) (Identity, erro
 	return id, err
 }
 
-// hasRun reports whether the agent's data file exists. An agent that stores no data may have run.
+// hasRun reports whether the agent's data file exists.
 func hasRun(root string, settings Settings) (bool, error) {
-	path := settings.Get("agent_data_path", "default")
-	switch path {
-	case "":
-		return true, nil
-	case "default":
+	path := settings.Get("agent_data_path", "")
+	if path == "" || path == "default" {
 		path = "agent_data.json"
 	}
 	if !filepath.IsAbs(path) {

@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/remedy"
+)
+
+const (
+	uuidFile     = "etc/keylime/agent.conf.d/" + keylime.UUIDFile
+	agentDropIn  = "etc/keylime/agent.conf.d/" + keylime.DropInFile
+	registrarsIP = "127.0.0.9"
+)
+
+// newAttestedHost returns a host with attestation settings and a registrar that accepts connections.
+// settings are added to the agent's main file.
+func newAttestedHost(t *testing.T, settings string) *host {
+	t.Helper()
+	h := newHost(t)
+	registrar, err := net.Listen("tcp", registrarsIP+":0")
+	h.must(err)
+	t.Cleanup(func() { registrar.Close() })
+	port := registrar.Addr().(*net.TCPAddr).Port
+	h.write("etc/keylime/agent.conf", fmt.Sprintf("[agent]\nagent_data_path = \"\"\nregistrar_port = %d\n%s\n", port, settings), 0o644)
+	h.installer.Attestation = keylime.Attestation{Registrar: registrarsIP, Address: "192.0.2.3"}
+	return h
+}
+
+func (h *host) derivesUUID() bool {
+	_, err := os.Stat(h.path(uuidFile))
+	return err == nil
+}
+
+func TestOnlyUnregisteredAgentGetsUUIDFromEK(t *testing.T) {
+	const remote = `registrar_ip = "192.0.2.1"`
+	for name, c := range map[string]struct {
+		settings        string
+		hasRun, listens bool
+		want            bool
+	}{
+		"never started":                {settings: remote, want: true},
+		"started without a registrar":  {hasRun: true, want: true},
+		"started with a registrar":     {settings: remote, hasRun: true},
+		"started with a local one":     {settings: `registrar_ip = "` + registrarsIP + `"`, hasRun: true},
+		"listening":                    {listens: true},
+		"UUID set by an administrator": {settings: `uuid = "11111111-2222-3333-4444-555555555555"`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newAttestedHost(t, c.settings)
+			if c.hasRun {
+				h.write("var/lib/keylime/agent_data.json", "{}", 0o600)
+			}
+			if c.listens {
+				h.plainAgent(plainNew)
+			}
+			change, err := h.installer.Install(t.Context(), []Item{h.agent("0.2.9")})
+			h.must(err)
+			h.must(change.Close())
+			if got := h.derivesUUID(); got != c.want {
+				t.Errorf("the UUID is derived from the EK: %v, want %v", got, c.want)
+			}
+		})
+	}
+}
+
+func TestDerivedUUIDOutlastsTheSettings(t *testing.T) {
+	h := newAttestedHost(t, "")
+	h.must(h.renew(h.agent("0.2.9")))
+	h.must(h.renew(h.agent("0.2.9"))) // the agent listens now
+	if dropIn := h.read(agentDropIn); strings.Contains(dropIn, "uuid") || !strings.Contains(dropIn, `registrar_ip = "`+registrarsIP+`"`) {
+		t.Errorf("unexpected drop-in:\n%s", dropIn)
+	}
+	_, err := h.installer.Uninstall(t.Context(), []Item{h.agent("0.2.9")})
+	h.must(err)
+	if !h.derivesUUID() {
+		t.Error("the uninstallation changed the agent's UUID")
+	}
+}
+
+func TestKeptUUIDIsNotReconsidered(t *testing.T) {
+	h := newAttestedHost(t, `registrar_ip = "`+registrarsIP+`"`)
+	h.write("var/lib/keylime/agent_data.json", "{}", 0o600)
+	h.must(h.renew(h.agent("0.2.9")))
+	h.stopAll()
+	h.must(os.Remove(h.path("var/lib/keylime/agent_data.json")))
+	h.must(h.renew(h.agent("0.2.9")))
+	if h.derivesUUID() {
+		t.Error("a renewal changed the agent's UUID")
+	}
+}
+
+func TestContradictionIsReportedButStopsNoRenewal(t *testing.T) {
+	for _, setting := range []string{`ip = "localhost"`, `uuid = "generate"`, `uuid = "web3"`} {
+		h := newAttestedHost(t, setting)
+		err := h.installer.CheckAttestation(t.Context(), []Item{h.agent("0.2.9")})
+		if !errors.Is(err, keylime.ErrContradicts) || !strings.Contains(err.Error(), "/etc/keylime/agent.conf") {
+			t.Errorf("%s: got %v", setting, err)
+		}
+		h.must(h.renew(h.agent("0.2.9")))
+	}
+}
+
+func TestStockRegistrarAddressIsNamedInTheHint(t *testing.T) {
+	h := newAttestedHost(t, `registrar_ip = "127.0.0.1"`)
+	h.installer.Attestation = keylime.Attestation{}
+	h.plainAgent(plainNew)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	_, err := h.installer.Install(ctx, []Item{h.agent("0.2.9")})
+	if hint := remedy.Of(err); !strings.HasPrefix(hint, "registrar_ip in the Keylime agent's configuration is 127.0.0.1") {
+		t.Errorf("got %v, with the hint %q", err, hint)
+	}
+}
+
+func TestTurningMTLSOnWarnsUnlessAttested(t *testing.T) {
+	const command = "keylime_tenant -c update --uuid " + keylime.StockUUID + " -t agent.keylime.test"
+	for _, attested := range []bool{false, true} {
+		h := newAttestedHost(t, `registrar_ip = "`+registrarsIP+`"`)
+		if !attested {
+			h.installer.Attestation = keylime.Attestation{}
+		}
+		var log strings.Builder
+		h.installer.Log = slog.New(slog.NewTextHandler(&log, nil))
+		h.plainAgent(plainNew)
+		change, err := h.installer.Install(t.Context(), []Item{h.agent("")})
+		h.must(err)
+		h.must(change.Close())
+		if strings.Contains(log.String(), command) == attested {
+			t.Errorf("attested = %v, but the log is:\n%s", attested, &log)
+		}
+	}
+}

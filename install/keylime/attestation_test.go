@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylime
+
+import (
+	"fmt"
+	"testing"
+)
+
+func TestAttestationReplacesOnlyStockValues(t *testing.T) {
+	v4 := Attestation{Registrar: "192.0.2.1", Verifier: "192.0.2.2", Address: "192.0.2.3", Mode: ModePush}
+	v6 := Attestation{Registrar: "2001:db8::1", Verifier: "2001:db8::2"}
+	const agentWithoutRegistrar = "[{ip 0.0.0.0} {contact_ip 192.0.2.3}]"
+	for name, c := range map[string]struct {
+		attestation        Attestation
+		profile            string
+		main, later        string // the main file, and a drop-in that sorts after ours
+		environment, local []string
+		want               string
+		warns, stops       bool
+	}{
+		"nothing configured":   {profile: Agent, want: "[]"},
+		"agent without attest": {attestation: v6, profile: Agent, want: "[]"},
+		"stock agent": {
+			attestation: v4, profile: Agent, main: `ip = "127.0.0.1"`,
+			want: "[{registrar_ip 192.0.2.1} {ip 0.0.0.0} {contact_ip 192.0.2.3}]",
+		},
+		"registrar by name":          {attestation: v4, profile: Agent, main: `registrar_ip = "spire"`, want: agentWithoutRegistrar},
+		"another registrar":          {attestation: v4, profile: Agent, main: `registrar_ip = "192.0.2.9"`, want: agentWithoutRegistrar, warns: true},
+		"stock value read last":      {attestation: v4, profile: Agent, later: `registrar_ip = "127.0.0.1"`, want: agentWithoutRegistrar, warns: true, stops: true},
+		"variable of unknown value":  {attestation: v4, profile: Agent, environment: []string{"KEYLIME_AGENT_REGISTRAR_IP"}, want: agentWithoutRegistrar},
+		"push agent":                 {attestation: v6, profile: PushAgent, want: "[{registrar_ip 2001:db8::1} {verifier_url https://[2001:db8::2]:8881}]"},
+		"verifier on another port":   {attestation: v4, profile: PushAgent, main: `verifier_url = "https://192.0.2.2:443"`, want: "[{registrar_ip 192.0.2.1}]"},
+		"stock verifier":             {attestation: v4, profile: Verifier, main: "ip = \"127.0.0.1\"\nmode = pull", want: "[{ip 0.0.0.0} {mode push}]"},
+		"verifier in the other mode": {attestation: v4, profile: Verifier, environment: []string{"KEYLIME_VERIFIER_MODE=pull"}, want: "[{ip 0.0.0.0}]", warns: true, stops: true},
+		"registrar on IPv6":          {attestation: v6, profile: Registrar, want: "[{ip ::}]"},
+		"registrar on one address":   {attestation: v4, profile: Registrar, main: "ip = 192.0.2.1", want: "[]"},
+		"registrar on the loopback":  {attestation: v4, profile: Registrar, main: "ip = localhost", want: "[]", warns: true, stops: true},
+		"tenant with its verifier":   {attestation: v4, profile: Tenant, local: []string{Verifier}, want: "[{registrar_ip 192.0.2.1}]"},
+		"tenant with IPv6 servers":   {attestation: v6, profile: Tenant, local: []string{Verifier, Registrar}, want: "[{verifier_ip 2001:db8::2} {registrar_ip 2001:db8::1}]"},
+	} {
+		root, _ := config(t)
+		profile, _ := Find(c.profile)
+		section := "[" + profile.Component + "]\n"
+		writeConfig(t, root, profile.Component+".conf", section+c.main+"\n")
+		writeConfig(t, root, profile.Component+".conf.d/90-site.conf", section+c.later+"\n")
+		writeConfig(t, root, profile.Component+".conf.d/"+DropInFile, section+"ip = \"192.0.2.99\"\n") // of an earlier installation
+		settings, findings, err := c.attestation.Settings(root, profile, c.environment, c.local)
+		must(t, err)
+		if fmt.Sprint(settings) != c.want || (len(findings) > 0) != c.warns || (Stopping(findings) != nil) != c.stops {
+			t.Errorf("%s: got %v and %v, want %s", name, settings, findings, c.want)
+		}
+	}
+}
