@@ -197,7 +197,7 @@ func (c *comparison) versions() {
 	for _, d := range c.diff.Hosts {
 		record, _ := c.recordOf(c.fleet.Find(d.Host))
 		if later := slices.DeleteFunc(c.fleet.Find(d.Host).Words(), program.KnownToV02); (d.Again || !record.Seen()) && record.Report == nil && len(later) > 0 {
-			hosts, words = append(hosts, d.Host), append(words, later...)
+			hosts, words = append(hosts, d.Host), append(words, program.Summarize(later)...)
 		}
 	}
 	if len(hosts) > 0 {

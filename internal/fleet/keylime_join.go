@@ -8,7 +8,8 @@ import (
 )
 
 // settingsRemovedNote warns of what omen apply --prune does to a host that no longer needs the settings for attest.
-const settingsRemovedNote = "Keylime returns to the addresses and the mode in its own configuration files, which can end attestation. An agent keeps its UUID"
+const settingsRemovedNote = "Keylime returns to the addresses and the mode in its own configuration files. " +
+	"To keep attestation going, copy them there from 50-omen.conf first. An agent keeps its UUID"
 
 // assignKeylimeSettings gives each host of a valid fleet the Keylime settings of its join command.
 func (f *Fleet) assignKeylimeSettings() {

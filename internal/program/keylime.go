@@ -39,6 +39,15 @@ func KeylimeExtras(settings map[string]string) (extras []Extra) {
 	return extras
 }
 
+// Summarize returns the words of a join command for a message, with one term for all Keylime settings.
+func Summarize(words []string) []string {
+	others := slices.DeleteFunc(slices.Clone(words), func(word string) bool { return strings.HasPrefix(word, KeylimeSetting) })
+	if len(others) < len(words) {
+		others = append(others, "Keylime settings")
+	}
+	return others
+}
+
 func checkKeylimeWord(e Extra) error {
 	switch {
 	case !slices.Contains(KeylimeKeys(), e.Name):

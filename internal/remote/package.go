@@ -168,7 +168,7 @@ func (o *Operator) install(ctx context.Context, m *machine, why int, h *fleet.Ho
 	case len(o.Packages) > 0:
 	case why == old:
 		later := slices.DeleteFunc(h.Words(), program.KnownToV02)
-		return remedy.Errorf("install a newer one with omen apply --package FILE", "omen-agent on %s is too old for %s", m, strings.Join(later, ", "))
+		return remedy.Errorf("install a newer one with omen apply --package FILE", "omen-agent on %s is too old for %s", m, strings.Join(program.Summarize(later), ", "))
 	default:
 		return remedy.Errorf("install it with omen apply --package FILE", "omen-agent is not installed on %s", m)
 	}

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/fleet"
 	"funlab.casa/omen/internal/openbao"
 	"funlab.casa/omen/internal/plain"
@@ -104,7 +105,7 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) (serv
 	m := o.machine(h)
 	said, err := m.run(ctx, nil, slices.Concat(line, h.Words(), []string{"--no-wait", "--output", "json"}))
 	if err != nil {
-		return nil, false, err
+		return nil, false, explainOldAgent(err)
 	}
 	var joined struct {
 		Already      bool `json:"already"`
@@ -139,6 +140,16 @@ func (o *Operator) Join(ctx context.Context, h *fleet.Host, line []string) (serv
 		served = append(served, s)
 	}
 	return served, joined.Already, nil
+}
+
+// keylimeWordRefused matches how an omen-agent without the Keylime words of a join command refuses them.
+var keylimeWordRefused = regexp.MustCompile(`"(no-)?keylime(:[^"]*|-push-agent)" cannot be the name of a program`)
+
+func explainOldAgent(err error) error {
+	if !keylimeWordRefused.MatchString(err.Error()) {
+		return err
+	}
+	return remedy.Errorf("its omen-agent is too old for attest, push_agent and agent_version: upgrade it", "%w", err)
 }
 
 // renew takes the certificates to renew, none for all. agent.toml may have other names for them.
