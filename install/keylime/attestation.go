@@ -96,7 +96,11 @@ func (a Attestation) rules(profile string, local []string) (rules []rule) {
 	case profile == Agent && a.Address != "" && a.Registrar != "":
 		return []rule{registrar, listenRule(a.Address), {key: "contact_ip", value: a.Address, stock: stockIP}}
 	case profile == PushAgent && a.Verifier != "" && a.Registrar != "":
-		return []rule{registrar, verifierURLRule(a.Verifier)}
+		return []rule{
+			registrar, verifierURLRule(a.Verifier),
+			// Keylime 7.14's template leaves these empty. That overrides the agent's defaults, and it then never attests.
+			{key: "certification_keys_server_identifier", value: "ak"}, {key: "uefi_logs_evidence_version", value: "2.1"},
+		}
 	case profile == Tenant: // the stock address reaches a local server, unless that listens on IPv6 only
 		if a.Verifier != "" && (!verifierIsLocal || isIPv6(a.Verifier)) {
 			rules = append(rules, connectRule("verifier", a.Verifier, verifierIsLocal))

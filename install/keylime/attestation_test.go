@@ -10,6 +10,7 @@ import (
 func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 	v4 := Attestation{Registrar: "192.0.2.1", Verifier: "192.0.2.2", Address: "192.0.2.3", Mode: ModePush}
 	v6 := Attestation{Registrar: "2001:db8::1", Verifier: "2001:db8::2"}
+	const evidence = "{certification_keys_server_identifier ak} {uefi_logs_evidence_version 2.1}"
 	const agentWithoutRegistrar = "[{ip 0.0.0.0} {contact_ip 192.0.2.3}]"
 	for name, c := range map[string]struct {
 		attestation        Attestation
@@ -29,8 +30,8 @@ func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 		"another registrar":          {attestation: v4, profile: Agent, main: `registrar_ip = "192.0.2.9"`, want: agentWithoutRegistrar, warns: true},
 		"stock value read last":      {attestation: v4, profile: Agent, later: `registrar_ip = "127.0.0.1"`, want: agentWithoutRegistrar, warns: true, stops: true},
 		"variable of unknown value":  {attestation: v4, profile: Agent, environment: []string{"KEYLIME_AGENT_REGISTRAR_IP"}, want: agentWithoutRegistrar},
-		"push agent":                 {attestation: v6, profile: PushAgent, want: "[{registrar_ip 2001:db8::1} {verifier_url https://[2001:db8::2]:8881}]"},
-		"verifier on another port":   {attestation: v4, profile: PushAgent, main: `verifier_url = "https://192.0.2.2:443"`, want: "[{registrar_ip 192.0.2.1}]"},
+		"push agent":                 {attestation: v6, profile: PushAgent, want: "[{registrar_ip 2001:db8::1} {verifier_url https://[2001:db8::2]:8881} " + evidence + "]"},
+		"verifier on another port":   {attestation: v4, profile: PushAgent, main: `verifier_url = "https://192.0.2.2:443"`, want: "[{registrar_ip 192.0.2.1} " + evidence + "]"},
 		"stock verifier":             {attestation: v4, profile: Verifier, main: "ip = \"127.0.0.1\"\nmode = pull", want: "[{ip 0.0.0.0} {mode push}]"},
 		"verifier in the other mode": {attestation: v4, profile: Verifier, environment: []string{"KEYLIME_VERIFIER_MODE=pull"}, want: "[{ip 0.0.0.0}]", warns: true, stops: true},
 		"registrar on IPv6":          {attestation: v6, profile: Registrar, want: "[{ip ::}]"},
