@@ -87,7 +87,7 @@ func (c *Client) evaluate(ctx context.Context, records map[string]agentRecord, n
 	return agents, nil
 }
 
-// open sends a GET request, and returns the response if its status is 200. The caller closes the body.
+// open sends a GET request, and returns the response if it is a success. The caller closes the body.
 func (c *Client) open(ctx context.Context, path string) (*http.Response, error) {
 	url := "https://" + c.target.Address + path
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -98,7 +98,8 @@ func (c *Client) open(ctx context.Context, path string) (*http.Response, error) 
 	if err != nil {
 		return nil, c.target.explain(err)
 	}
-	if response.StatusCode != http.StatusOK {
+	// API version 3 answers 201 to the GET of an attestation.
+	if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusCreated {
 		response.Body.Close()
 		return nil, &StatusError{Method: http.MethodGet, URL: url, Status: response.StatusCode}
 	}

@@ -41,7 +41,9 @@ func (v fakeVerifier) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	case evaluation == "error":
 		w.WriteHeader(http.StatusInternalServerError)
 	case evaluation != "":
-		fmt.Fprintf(w, `{"data": {"type": "attestation", "id": "5", "attributes": {"stage": "", "evaluation": %q, "evidence": "`, evaluation)
+		w.Header().Set("Location", "/3/agents/a/attestations/5")
+		w.WriteHeader(http.StatusCreated)
+		fmt.Fprintf(w, `{"data": {"type": "attestation", "attributes": {"stage": "", "evaluation": %q, "evidence": "`, evaluation)
 		io.WriteString(w, strings.Repeat("e", 2*maxAnswer)+`"}}}`)
 	default:
 		http.NotFound(w, r)
@@ -144,7 +146,7 @@ func TestPushVerdicts(t *testing.T) {
 		"old: never completes":          {"2.5", "FAIL", 20, attestations{"latest": "pending", "4": "pending"}, VerdictTimedOut},
 		"old: never seen":               {"2.5", "FAIL", verifierNow, nil, VerdictTimedOut},
 		"old: lookup fails":             {"2.5", "FAIL", 20, attestations{"latest": "error"}, VerdictTimedOut},
-		"old: another worker's timer":   {"2.5", "FAIL", 1, attestations{"latest": "pass"}, VerdictAttested},
+		"old: resumed":                  {"2.5", "FAIL", 1, attestations{"latest": "pass"}, VerdictAttested},
 		"old: failing":                  {"2.5", "FAIL", 20, attestations{"latest": "fail"}, VerdictFailed},
 		"old: failing from the start":   {"2.5", "FAIL", verifierNow, attestations{"latest": "fail"}, VerdictFailed},
 		"old: failing, and tries again": {"2.5", "FAIL", 20, attestations{"latest": "pending", "4": "fail"}, VerdictFailed},
@@ -219,9 +221,9 @@ func FuzzAgents(f *testing.F) {
 }
 
 func FuzzEvaluation(f *testing.F) {
-	f.Add(`{"data": {"type": "attestation", "id": "5", "attributes": {"evaluation": "pass"}}}`)
+	f.Add(`{"data": {"type": "attestation", "attributes": {"evaluation": "pass"}}}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		if _, evaluation, err := readEvaluation(strings.NewReader(text)); err != nil && evaluation != "" {
+		if evaluation, err := readEvaluation(strings.NewReader(text)); err != nil && evaluation != "" {
 			t.Errorf("%q with error %v", evaluation, err)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"strconv"
 	"time"
@@ -51,7 +52,7 @@ func (c *Client) confirmFailures(ctx context.Context, agents map[string]AgentSta
 		case err != nil && !NotFound(err):
 			agent.Verdict, agent.Reason = VerdictTimedOut, "silent or failing; the verifier's log has the cause"
 		case evaluation == "pass":
-			// A worker process can fire its timeout although another worker has received evidence.
+			// These releases can keep reporting FAIL for an agent that has resumed after a timeout.
 			agent.Verdict, agent.Reason = VerdictTimedOut, reasonSilent
 			if records[id].WorkedAt(now) {
 				agent.Verdict, agent.Reason = VerdictAttested, ""
@@ -67,27 +68,29 @@ func (c *Client) confirmFailures(ctx context.Context, agents map[string]AgentSta
 // lastEvaluation returns the result of a push agent's last completed attestation: "pass", "fail",
 // or "pending" if its last two attestations are both incomplete.
 func (c *Client) lastEvaluation(ctx context.Context, agent string) (string, error) {
-	path := "/v3.0/agents/" + agent + "/attestations/"
-	index, evaluation, err := c.evaluation(ctx, path+"latest")
+	attestations := "/v3.0/agents/" + agent + "/attestations/"
+	index, evaluation, err := c.evaluation(ctx, attestations+"latest")
 	if err == nil && evaluation == "pending" && index > 0 {
-		_, evaluation, err = c.evaluation(ctx, path+strconv.Itoa(index-1))
+		_, evaluation, err = c.evaluation(ctx, attestations+strconv.Itoa(index-1))
 	}
 	return evaluation, err
 }
 
-// evaluation returns the index and the result of the attestation at path.
-func (c *Client) evaluation(ctx context.Context, path string) (index int, evaluation string, err error) {
-	response, err := c.open(ctx, path)
+// evaluation returns the index and the result of the attestation at a URL's path.
+func (c *Client) evaluation(ctx context.Context, urlPath string) (index int, evaluation string, err error) {
+	response, err := c.open(ctx, urlPath)
 	if err != nil {
 		return 0, "", err
 	}
 	defer response.Body.Close()
-	return readEvaluation(response.Body)
+	index, _ = strconv.Atoi(path.Base(response.Header.Get("Location"))) // 0 only prevents the lookup of the previous one
+	evaluation, err = readEvaluation(response.Body)
+	return index, evaluation, err
 }
 
 // readEvaluation reads a JSON:API attestation only as far as its evaluation. The evidence, which
 // follows, can have megabytes.
-func readEvaluation(body io.Reader) (index int, evaluation string, err error) {
+func readEvaluation(body io.Reader) (evaluation string, err error) {
 	errFound := errors.New("found")
 	reader := newListReader(io.LimitReader(body, maxAnswer))
 	var read func(key string) error
@@ -99,11 +102,6 @@ func readEvaluation(body io.Reader) (index int, evaluation string, err error) {
 				return errors.New("it is nested too deeply")
 			}
 			return reader.members(read)
-		case "id":
-			var id string
-			err := reader.Decode(&id)
-			index, _ = strconv.Atoi(id) // 0 only prevents the lookup of the previous attestation
-			return err
 		case "evaluation":
 			if err := reader.Decode(&evaluation); err != nil {
 				return err
@@ -114,9 +112,9 @@ func readEvaluation(body io.Reader) (index int, evaluation string, err error) {
 	}
 	switch err := reader.members(read); {
 	case errors.Is(err, errFound):
-		return index, evaluation, nil
+		return evaluation, nil
 	case err != nil:
-		return 0, "", fmt.Errorf("not an attestation: %w", err)
+		return "", fmt.Errorf("not an attestation: %w", err)
 	}
-	return 0, "", errors.New("the attestation has no evaluation")
+	return "", errors.New("the attestation has no evaluation")
 }
