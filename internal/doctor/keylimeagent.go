@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -98,7 +99,10 @@ func checkAgentAddresses(p *exam, agent *install.AgentSurvey) []Result {
 	}
 	if agent.Push {
 		text := agent.Settings.Get("verifier_url", stockVerifierURL)
-		if verifier, err := url.Parse(text); err == nil && isLoopback(verifier.Hostname()) && !p.hasProfile(keylime.Verifier) {
+		switch verifier, err := url.Parse(text); {
+		case err != nil || verifier.Hostname() == "":
+			results = append(results, warning("verifier_url", "", "it is %q, which names no verifier", text)...)
+		case isLoopback(verifier.Hostname()) && !p.hasProfile(keylime.Verifier):
 			results = append(results, checkLocalServer("verifier_url", text, "verifier", verifier.Port())...)
 		}
 	} else if !isLoopback(registrar) && !registrarHere && !p.hasProfile(keylime.Verifier) {
@@ -138,7 +142,8 @@ func checkAgentIdentity(p *exam, agent *install.AgentSurvey) []Result {
 	if agent.Rejected != nil {
 		results = problem("", "", "%v", agent.Rejected)
 	}
-	if file := agentDataPath(agent.Settings); agent.Running && file != "" {
+	if agent.Running {
+		file := agentDataPath(agent.Settings)
 		_, err := os.Stat(p.under(file))
 		if errors.Is(err, fs.ErrNotExist) {
 			results = append(results, warning(file, "restore the file from a backup; or else, "+install.ReregisterRemedy,
@@ -155,14 +160,14 @@ func checkAgentIdentity(p *exam, agent *install.AgentSurvey) []Result {
 	return or(results, ok("", "its uuid is %q", uuid))
 }
 
-// agentDataPath returns the file in which the agent keeps its AK, or "" if it keeps none.
+// agentDataPath returns the file in which the agent keeps its AK.
 func agentDataPath(settings keylime.Settings) string {
-	file := settings.Get("agent_data_path", "default")
-	if file == "default" {
+	file := settings.Get("agent_data_path", "")
+	if file == "" || file == "default" {
 		file = "agent_data.json"
 	}
-	if file == "" || path.IsAbs(file) {
+	if path.IsAbs(file) {
 		return file
 	}
-	return path.Join(settings.Get("keylime_dir", "/var/lib/keylime"), file)
+	return path.Join(cmp.Or(settings.Get("keylime_dir", ""), "/var/lib/keylime"), file)
 }

@@ -60,12 +60,14 @@ var keylimeAgentBreaks = map[string]func(*testing.T){
 		h.good(check)
 		h.agentSettings(remote + "verifier_url = \"https://localhost:1\"\n")
 		h.bad(check, Warning, "no verifier runs on this host")
+		h.agentSettings(remote + "verifier_url = \"\"\n")
+		h.bad(check, Warning, "names no verifier")
 	},
 	"keylime-agent-identity": func(t *testing.T) {
 		const check = "keylime-agent-identity"
 		h := keylimeAgentHost(t, keylime.Agent)
 		h.bad(check, Warning, "the default of every Keylime agent")
-		h.agentSettings("uuid = \"hash_ek\"\n")
+		h.agentSettings("uuid = \"hash_ek\"\nagent_data_path = \"\"\n")
 		h.good(check) // an agent that has never run has no agent_data.json
 
 		const forbidden, activated = "ERROR Failed to register agent: Registration forbidden - {}\n", "INFO SUCCESS: Agent a activated\n"
