@@ -171,6 +171,23 @@ complete() {
     touch "$1/.complete"
 }
 
+# Installs each release of requirements-releases.txt into a directory named after its version.
+# Called under the lock.
+install_releases() {
+    local venv=$1 releases=$2 requirement hash
+    [ ! -e "$releases/.complete" ] || return 0
+    echo "setup: making $releases"
+    rm -rf "$releases"
+    mkdir "$releases"
+    while read -r requirement hash; do
+        echo "$requirement $hash" >"$releases/requirement.txt"
+        "$venv/bin/pip" install --quiet --disable-pip-version-check --no-input --require-hashes --only-binary :all: \
+            --no-deps --target "$releases/${requirement#*==}" -r "$releases/requirement.txt" ||
+            die "$requirement cannot be installed" "look at the network and at requirements-releases.txt"
+    done < <(grep -v '^#' "$here/requirements-releases.txt")
+    touch "$releases/.complete"
+}
+
 main() {
     command -v dpkg-query >/dev/null || die "this is no Debian" "Debian 12 is what the tests are made for"
     install_packages
@@ -183,6 +200,10 @@ main() {
     [ -L "$root/.cache/venv" ] || [ ! -e "$root/.cache/venv" ] ||
         die "$root/.cache/venv is a folder, not the link that belongs there" "move it away"
     ln -sfn "$venv" "$root/.cache/venv"
+    local releases
+    releases=$(realpath -m "$cache")/keylime-releases-$(sha256sum <"$here/requirements-releases.txt" | cut -c1-16)
+    [ -e "$releases/.complete" ] || { open_cache; install_releases "$venv" "$releases"; }
+    ln -sfn "$releases" "$root/.cache/keylime-releases"
     local at program
     for at in "${!programs[@]}"; do
         program=${programs[$at]}

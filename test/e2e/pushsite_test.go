@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long || keylimeagent
+
+package e2e_test
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/test/world"
+)
+
+// currentRelease is the Keylime of test/setup/requirements.txt.
+const currentRelease = "7.14.3"
+
+// keylimeReleases are currentRelease and those of test/setup/requirements-releases.txt.
+func keylimeReleases() []string { return []string{"7.14.0", "7.14.1", "7.14.2", currentRelease} }
+
+// A pushSite is a host with a registrar, a tenant, and a verifier in push mode. Its tenant
+// certificate lists the agent world.AgentUUID.
+type pushSite struct{ *machine }
+
+// addPushSite installs a release of Keylime on a new host. The first renewal starts its services.
+func (l *lab) addPushSite(ctx context.Context, t *testing.T, name, release string) pushSite {
+	t.Helper()
+	s := pushSite{l.add(ctx, t, name, world.Verifier)}
+	must(t, l.World.InstallKeylime(ctx, s.Host, world.Registrar, world.Tenant))
+	s.useRelease(ctx, t, release)
+	dropIn(t, s.Host, world.Verifier, "mode = push\nnum_workers = 1\n")
+	dropIn(t, s.Host, world.Tenant, fmt.Sprintf("verifier_ip = %[1]s\nregistrar_ip = %[1]s\nrequire_ek_cert = False\n", s.IP))
+
+	more := world.SpireCertificates()[2:]
+	registrar, tenant := &more[0], &more[1]
+	registrar.CommonName, registrar.IP, registrar.Service.Probe = s.names.Server[0], []string{s.IP}, s.IP+":8891"
+	tenant.CommonName, tenant.Agents = s.names.Client[0], []string{world.AgentUUID}
+	s.certificates = append(s.certificates, more...)
+	must(t, s.WriteAgentConfig(s.certificates))
+	t.Cleanup(func() { agent(context.WithoutCancel(ctx), t, s.Host, "uninstall") }) // stops the services
+	return s
+}
+
+// useRelease makes the host's Keylime programs run another release.
+func (s pushSite) useRelease(ctx context.Context, t *testing.T, release string) {
+	t.Helper()
+	if release == currentRelease {
+		return
+	}
+	releases := map[string]string{"keylime_verifier": release, "keylime_registrar": release, "keylime_tenant": release}
+	if release == "7.14.0" { // with --push-model, its tenant requests an API that its registrar lacks
+		releases["keylime_tenant"] = "7.14.1"
+	}
+	tools := s.lab.World.Tools
+	for name, release := range releases {
+		dir, err := filepath.EvalSymlinks(filepath.Join(tools.Module, ".cache", "keylime-releases", release))
+		if err != nil {
+			t.Fatalf("find Keylime %s: %v: run make setup", release, err)
+		}
+		check(s.Must(ctx, "rm", "/usr/bin/"+name))(t)
+		launcher := fmt.Sprintf("#!/bin/sh\nexec env PYTHONPATH='%s' '%s/bin/%s' \"$@\"\n", dir, tools.Venv, name)
+		must(t, s.WriteFile("/usr/bin/"+name, []byte(launcher), 0o755))
+	}
+}
+
+// dropIn adds settings to a component of Keylime.
+func dropIn(t *testing.T, h *world.Host, component world.Component, settings string) {
+	t.Helper()
+	text := fmt.Sprintf("[%s]\n%s", component, settings)
+	must(t, h.WriteFile(component.ConfigFile()+".d/10-test.conf", []byte(text), 0o444))
+}
+
+// client connects to a port of the site as its tenant.
+func (s pushSite) client(t *testing.T, port string) *probe.Client {
+	t.Helper()
+	tenant := check(s.Pair("tenant"))(t)
+	bundle := check(s.ReadFile("/etc/ssl/omen/keylime/ca.crt"))(t)
+	return check(probe.NewClient(probe.Target{Address: s.IP + ":" + port, Bundle: bundle}, &tenant))(t)
+}
+
+// awaitVerdict waits until the verifier's list has this verdict for the agent.
+func (s pushSite) awaitVerdict(ctx context.Context, t *testing.T, want probe.Verdict) {
+	t.Helper()
+	verifier := s.client(t, "8881")
+	deadline, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	must(t, world.Await(deadline, func(context.Context) error {
+		agents, err := verifier.Agents(ctx)
+		if err != nil {
+			return err
+		}
+		got := agents[world.AgentUUID]
+		if got.Verdict == probe.VerdictFailed && want == probe.VerdictTimedOut {
+			t.Fatalf("a silent agent is %v", got)
+		}
+		if got.Verdict != want || !got.Push {
+			return fmt.Errorf("the agent is %v, not %s; push: %t", got, want, got.Push)
+		}
+		return nil
+	}))
+}
+
+// wantOutput runs omen-agent, and checks its exit code and its output.
+func wantOutput(ctx context.Context, t *testing.T, h *world.Host, command string, code int, texts ...string) {
+	t.Helper()
+	result := agent(ctx, t, h, strings.Fields(command)...)
+	if result.Code != code {
+		t.Fatal(result.Unexpected(h, code))
+	}
+	output := strings.Join(strings.Fields(result.Stdout+result.Stderr), " ")
+	for _, text := range texts {
+		if !strings.Contains(output, text) {
+			t.Errorf("omen-agent %s does not print %q:\n%s%s", command, text, result.Stdout, result.Stderr)
+		}
+	}
+}
