@@ -52,8 +52,11 @@ func inWorld(ctx context.Context, b *bench, part string) (map[string]float64, er
 	return figures, json.Unmarshal(text, &figures)
 }
 
-// keylimePart is the argument with which this program measures the Keylime controller.
-const keylimePart = "keylime"
+// The arguments with which this program measures the Keylime controller.
+const (
+	keylimePart      = "keylime"
+	keylimeShortPart = "keylime-short"
+)
 
 // A part is a measurement that runs in a world, after some steps of the story.
 type part struct {
@@ -75,9 +78,15 @@ var parts = map[string]*part{
 	servicesPart: {untilFirstRenewal, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
 		return restarts(ctx, s.Spire)
 	}},
-	keylimePart: {story.FleetSteps()[:2], func(ctx context.Context, s *story.Story) (map[string]float64, error) {
-		return polling.Measure(ctx, s.World)
-	}},
+	keylimePart:      pollingPart(1000),
+	keylimeShortPart: pollingPart(100),
+}
+
+func pollingPart(agents int) *part {
+	untilOpenBaoRuns := story.FleetSteps()[:2]
+	return &part{untilOpenBaoRuns, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
+		return polling.Measure(ctx, s.World, agents)
+	}}
 }
 
 // inside measures in the world and prints the figures.

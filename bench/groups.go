@@ -54,6 +54,9 @@ var groups = []group{
 		return inWorld(ctx, b, servicesPart)
 	}},
 	{name: "keylime", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		if b.short {
+			return inWorld(ctx, b, keylimeShortPart)
+		}
 		return inWorld(ctx, b, keylimePart)
 	}},
 	{name: "firsthour", measure: firstHour},

@@ -16,7 +16,7 @@ import (
 )
 
 // limit is how long everything may take together.
-const limit = 40 * time.Minute
+const limit = 50 * time.Minute
 
 func main() {
 	switch {

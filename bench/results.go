@@ -51,7 +51,7 @@ func (b *bench) page(ctx context.Context) string {
 	page.WriteString("\nRepeat with `make bench`, or a part of it in minutes with `make bench-short`. " +
 		"Each ratio is the median of pairs taken in turn in one run; absolute figures belong to this machine.\n")
 	if b.short {
-		page.WriteString("\nThis was a short run: fewer pairs, and a herd of 1,000 (its part, 100).\n")
+		page.WriteString("\nThis was a short run: fewer pairs, a herd of 1,000 (its part, 100), and 100 Keylime agents.\n")
 	}
 	for _, s := range sections {
 		b.table(&page, s)

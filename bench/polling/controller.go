@@ -31,7 +31,10 @@ type poll struct {
 
 func (p poll) start() time.Time { return p.End.Add(-p.Duration) }
 
-func startController(h *world.Host) (*controller, error) {
+func startController(h *world.Host, interval time.Duration) (*controller, error) {
+	if err := h.SetPollInterval(interval); err != nil {
+		return nil, err
+	}
 	if err := h.WriteFile(world.RunLog, nil, 0o640); err != nil {
 		return nil, err
 	}

@@ -40,25 +40,23 @@ type fleet struct {
 	world    *world.World
 	spire    *world.Host
 	operator *world.Operator
+	agents   int
 	tpms     []*attacker.TPM
 }
 
 // newFleet returns a fleet whose hosts have logged in to OpenBao and registered with Keylime.
-func newFleet(ctx context.Context, w *world.World) (*fleet, error) {
+func newFleet(ctx context.Context, w *world.World, agents int) (*fleet, error) {
 	operator, err := w.NewOperator(ctx)
 	if err != nil {
 		return nil, err
 	}
-	f := &fleet{world: w, spire: w.Host(world.Spire), operator: operator}
+	f := &fleet{world: w, spire: w.Host(world.Spire), operator: operator, agents: agents}
 	for _, step := range []func(context.Context) error{f.createTPMs, f.installKeylime, f.apply, f.logIn, f.register} {
 		if err := step(ctx); err != nil {
 			return nil, err
 		}
 	}
-	if err := f.spire.StoreRuntimePolicy(ctx, policyName, []byte(runtimePolicy)); err != nil {
-		return nil, err
-	}
-	return f, f.spire.SetPollInterval(interval)
+	return f, f.spire.StoreRuntimePolicy(ctx, policyName, []byte(runtimePolicy))
 }
 
 // run runs a command as the operator, and returns its output.
@@ -75,7 +73,7 @@ func (f *fleet) createTPMs(context.Context) error {
 	if err != nil {
 		return err
 	}
-	for range agents {
+	for range f.agents {
 		tpm, err := attacker.NewTPM(vendor, attacker.P256)
 		if err != nil {
 			return err
@@ -121,7 +119,7 @@ func (f *fleet) apply(ctx context.Context) error {
 
 // logIn logs each host in once, which proves its TPM to OpenBao.
 func (f *fleet) logIn(ctx context.Context) error {
-	const mount = "auth/tpm"
+	const mount, role = "auth/tpm", "omen" // the defaults of omen init
 	ca, err := f.spire.ReadFile(world.BaoCAFile)
 	if err != nil {
 		return err
@@ -135,7 +133,7 @@ func (f *fleet) logIn(ctx context.Context) error {
 		return err
 	}
 	for i, tpm := range f.tpms {
-		response, err := tpm.Attest(ctx, server, attacker.Login{Role: world.JoinRole, Audience: audience})
+		response, err := tpm.Attest(ctx, server, attacker.Login{Role: role, Audience: audience})
 		if err != nil {
 			return err
 		}
@@ -149,11 +147,11 @@ func (f *fleet) logIn(ctx context.Context) error {
 // attestAll lets the controller add every agent to the verifier, and then marks the agents as
 // passing. It returns the seconds of the polls that added agents.
 func (f *fleet) attestAll(ctx context.Context) (seconds float64, err error) {
-	c, err := startController(f.spire)
+	c, err := startController(f.spire, time.Second)
 	if err != nil {
 		return 0, err
 	}
-	for added, stalled := 0, 0; added < agents; {
+	for added, stalled := 0, 0; added < f.agents; {
 		poll, err := c.nextPoll(ctx)
 		if err != nil {
 			return 0, err
@@ -194,7 +192,7 @@ func (f *fleet) checkAttested(ctx context.Context) error {
 	if err := json.Unmarshal([]byte(output), &hosts); err != nil {
 		return fmt.Errorf("omen hosts: %w", err)
 	}
-	if len(hosts) != agents+1 {
+	if len(hosts) != f.agents+1 {
 		return fmt.Errorf("omen hosts lists %d hosts", len(hosts))
 	}
 	for _, h := range hosts {

@@ -23,15 +23,15 @@ import (
 )
 
 const (
-	agents = 1000
-	pairs  = 7
+	pairs = 7
 	// interval leaves time for a list between two polls.
 	interval = 15 * time.Second
 )
 
-// Measure sets up the fleet in a world in which a new OpenBao runs, and returns the figures.
-func Measure(ctx context.Context, w *world.World) (map[string]float64, error) {
-	f, err := newFleet(ctx, w)
+// Measure sets up a fleet with this many agents, and returns the figures. A new OpenBao must be
+// running in the world.
+func Measure(ctx context.Context, w *world.World, agents int) (map[string]float64, error) {
+	f, err := newFleet(ctx, w, agents)
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func Measure(ctx context.Context, w *world.World) (map[string]float64, error) {
 		return nil, err
 	}
 
-	c, err := startController(f.spire)
+	c, err := startController(f.spire, interval)
 	if err != nil {
 		return nil, err
 	}
@@ -78,8 +78,8 @@ func (f *fleet) timePairs(ctx context.Context, c *controller) (polls, lists []fl
 		if err != nil {
 			return nil, nil, err
 		}
-		if poll.Agents != agents {
-			return nil, nil, fmt.Errorf("a poll saw %d of %d agents", poll.Agents, agents)
+		if poll.Agents != f.agents {
+			return nil, nil, fmt.Errorf("a poll saw %d of %d agents", poll.Agents, f.agents)
 		}
 		if poll.start().Before(listed) {
 			continue
@@ -126,8 +126,8 @@ func (f *fleet) timeList(ctx context.Context) (time.Duration, error) {
 	if err := json.Unmarshal(body, &list); err != nil {
 		return 0, fmt.Errorf("decode the verifier's list: %w", err)
 	}
-	if len(list.Results) != agents {
-		return 0, fmt.Errorf("the verifier lists %d of %d agents (%s)", len(list.Results), agents, response.Status)
+	if len(list.Results) != f.agents {
+		return 0, fmt.Errorf("the verifier lists %d of %d agents (%s)", len(list.Results), f.agents, response.Status)
 	}
 	return elapsed, nil
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -71,13 +72,14 @@ func (h *Host) Said(want string) error {
 	return err
 }
 
-// SetPollInterval sets [keylime] poll_interval in the host's agent.toml, which must not have it yet.
+// SetPollInterval sets [keylime] poll_interval in the host's agent.toml.
 func (h *Host) SetPollInterval(interval time.Duration) error {
 	const table = "[keylime]\n"
 	text, err := h.ReadFile(AgentConfig)
 	if err != nil {
 		return err
 	}
+	text = regexp.MustCompile(`(?m)^poll_interval\s*=.*\n`).ReplaceAll(text, nil)
 	before, after, _ := strings.Cut(string(text), table)
 	config := fmt.Sprintf("%s%spoll_interval = %q\n%s", before, table, interval, after)
 	return h.WriteFile(AgentConfig, []byte(config), 0o644)
