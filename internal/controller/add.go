@@ -103,7 +103,7 @@ func (p *poll) add(ctx context.Context, h *host) error {
 	if err != nil {
 		return err
 	}
-	if err := request.setPolicies(kept, h.Settings.Policy); err != nil {
+	if err := request.setPolicies(kept, h.Settings.Policy, h.Settings.Push()); err != nil {
 		return err
 	}
 	id := r.identity()

@@ -210,6 +210,7 @@ func TestFailureBeforeTheSignatureCheckNeedsAProof(t *testing.T) {
 	for reason, want := range map[string]bool{
 		"invalid quote, ima.validation.ima-ng.not_in_allowlist": true,
 		"invalid quote, pcr_validation.invalid_pcr_15":          true,
+		"invalid quote, pcr_validation.missing_pcr_16":          false,
 		"invalid quote, qoute_validation.quote_validation":      false,
 		"invalid quote, qoute_validation.invalid_ima_entry_nb":  false,
 		"attestation failed, internal.verifier.no_pubkey":       false,

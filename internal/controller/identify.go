@@ -161,8 +161,9 @@ func (p *poll) culprit(ctx context.Context, uuid string) (attestation.Binding, e
 }
 
 // authenticatedFailures occur in the reasons of failures that the verifier only finds in a quote
-// with a valid signature, or that an administrator has ordered.
-var authenticatedFailures = []string{", ima.", ", pcr_validation.", ", measured_boot.", "tenant quote failed"}
+// with a valid signature, or that an administrator has ordered. It treats a quote with a bad
+// signature as one without PCRs, which results in pcr_validation.missing_pcr_16.
+var authenticatedFailures = []string{", ima.", ".invalid_pcr_", "tenant quote failed"}
 
 // failedWithOwnKey reports whether the evidence that the verifier has rejected is known to come from
 // the agent's TPM. A push agent has to authenticate before it sends any.

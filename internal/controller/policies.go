@@ -19,8 +19,13 @@ import (
 	"funlab.casa/omen/internal/attestation"
 )
 
-// imaMask selects PCR 10. The verifier applies a runtime policy only if the quote covers that PCR.
-const imaMask = 1 << 10
+const (
+	// imaMask selects PCR 10. The verifier applies a runtime policy only if the quote covers that PCR.
+	imaMask = 1 << 10
+	// firmwareMask selects PCR 0, with any value. A push verifier requests no quote of zero PCRs,
+	// and then never reaches a verdict.
+	firmwareMask = 1 << 0
+)
 
 // tpmPolicy is Keylime's tpm_policy: the PCRs to quote, and the values that some of them may have.
 type tpmPolicy struct {
@@ -73,7 +78,7 @@ func compactJSON(fields map[string]json.RawMessage) string {
 }
 
 // setPolicies gives the request the kept policies, and the runtime policy from the fleet file if none was kept.
-func (r *addRequest) setPolicies(kept attestation.Policies, runtime string) error {
+func (r *addRequest) setPolicies(kept attestation.Policies, runtime string, push bool) error {
 	policy, err := parseTPMPolicy(kept.TPM)
 	if err != nil {
 		return err
@@ -83,6 +88,9 @@ func (r *addRequest) setPolicies(kept attestation.Policies, runtime string) erro
 	policy.mask &^= imaMask
 	if r.RuntimePolicyName != "" {
 		policy.mask |= imaMask
+	}
+	if policy.mask == 0 && push {
+		policy.mask = firmwareMask
 	}
 	r.TPMPolicy = policy.String()
 	return nil
