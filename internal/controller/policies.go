@@ -19,13 +19,8 @@ import (
 	"funlab.casa/omen/internal/attestation"
 )
 
-const (
-	// imaMask selects PCR 10. The verifier applies a runtime policy only if the quote covers that PCR.
-	imaMask = 1 << 10
-	// firmwareMask selects PCR 0, with any value. A push verifier requests no quote of zero PCRs,
-	// and then never reaches a verdict.
-	firmwareMask = 1 << 0
-)
+// imaMask selects PCR 10. The verifier applies a runtime policy only if the quote covers that PCR.
+const imaMask = 1 << 10
 
 // tpmPolicy is Keylime's tpm_policy: the PCRs to quote, and the values that some of them may have.
 type tpmPolicy struct {
@@ -89,8 +84,8 @@ func (r *addRequest) setPolicies(kept attestation.Policies, runtime string, push
 	if r.RuntimePolicyName != "" {
 		policy.mask |= imaMask
 	}
-	if policy.mask == 0 && push {
-		policy.mask = firmwareMask
+	if push && r.RuntimePolicyName == "" && r.BootPolicyName == "" && len(policy.values) == 0 {
+		return blocked(attestation.CauseNoPolicy, "a verifier in push mode requests no quote from an agent without a policy")
 	}
 	r.TPMPolicy = policy.String()
 	return nil

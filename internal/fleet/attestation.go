@@ -238,7 +238,8 @@ func (e explainer) adviseOnCause(a *Attestation) {
 	a.OnHost = false
 	switch cause {
 	case attestation.CauseNoPolicy:
-		if e.Settings != nil {
+		a.advise("Name a runtime policy with attest in the fleet file.", "omen apply")
+		if e.Settings != nil && e.Settings.Policy != "" {
 			a.advise("Correct attest in the fleet file. Or, on the tenant's host, store the policy; Omen then adds the agent by itself.",
 				plain.Command("keylime_tenant", "-c", "addruntimepolicy", "--runtime-policy-name", e.Settings.Policy, "--runtime-policy", "POLICY.json"))
 		}

@@ -39,6 +39,9 @@ func (c *comparison) planAttestation(d *Difference, h *Host, record openbao.Host
 	path := attestation.SettingsPath(c.observed.AuthPath, h.Name)
 	c.warnOfMTLS(h, record, stored)
 	switch {
+	case h.Attest == On && h.Push && h.Policy == "" && !stored.Status.Added && stored.Settings == nil:
+		// Only an agent that was added by hand has policies of its own.
+		c.add(h.line("attest"), `name a runtime policy, such as attest = "base"`, "%s: a verifier in push mode requests no quote from an agent without a policy", h.Name)
 	case h.Attest == On && d.New && h.TPM == "" && d.SSH == "":
 		c.remark("%s will be added to Keylime by the next omen apply after it has joined", h.Name)
 	case h.Attest == On:

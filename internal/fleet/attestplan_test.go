@@ -140,3 +140,10 @@ func TestOnlyOneTenantHostReportsOnKeylime(t *testing.T) {
 		}
 	}
 }
+
+func TestPushAgentNeedsAPolicy(t *testing.T) {
+	file := parsed(t, strings.Replace(keylimeFleet, `agent = ["agent.example.test"]`, "push_agent = true\nattest = true", 1))
+	if _, err := Compare(file, empty(), Options{}); err == nil || !strings.Contains(err.Error(), "without a policy") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -91,7 +91,7 @@ pid_file = "/run/omen-agent/push.pid"
 	must(f.T, h.WriteFile(world.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n%s", h.TPM.Device(), service), 0o644))
 	f.wantContains(f.operate(0, "omen join-line keylime-push-agent"), " keylime-push-agent")
 
-	f.wantContains(f.apply(table+fmt.Sprintf("[host.%s]\npush_agent = true\nattest = true\n", h.Name)), "root trusted until")
+	f.wantContains(f.apply(table+fmt.Sprintf("[host.%s]\npush_agent = true\nattest = \"base\"\n", h.Name)), "root trusted until")
 	f.wantContains(server.dropIns("verifier"), "mode = push")
 	f.wantContains(h.dropIns("agent"), `verifier_url = "https://`+server.IP+`:8881"`)
 	f.wantContains(h.dropIns("agent"), `uuid = "hash_ek"`)
