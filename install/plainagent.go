@@ -6,9 +6,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/json"
-	"io"
-	"net/http"
 	"net/url"
 	"regexp"
 
@@ -47,28 +44,14 @@ var agentID = regexp.MustCompile(`^[0-9a-fA-F-]{32,64}$`)
 
 // plainAgentUUID asks an agent for its UUID over plain HTTP. It returns "" if that fails.
 func plainAgentUUID(ctx context.Context, address, apiVersion string) string {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
-	defer cancel()
-	info := url.URL{Scheme: "http", Host: address, Path: "/v" + apiVersion + "/agent/info"}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, info.String(), nil)
-	if err != nil {
+	var info struct {
+		UUID string `json:"agent_uuid"`
+	}
+	err := probe.PlainResults(ctx, address, "/v"+url.PathEscape(apiVersion)+"/agent/info", &info)
+	if err != nil || !agentID.MatchString(info.UUID) {
 		return ""
 	}
-	transport := &http.Transport{DisableKeepAlives: true} // no proxy and no redirects
-	response, err := transport.RoundTrip(request)
-	if err != nil {
-		return ""
-	}
-	defer response.Body.Close()
-	var body struct {
-		Results struct {
-			UUID string `json:"agent_uuid"`
-		} `json:"results"`
-	}
-	if json.NewDecoder(io.LimitReader(response.Body, 64<<10)).Decode(&body) != nil || !agentID.MatchString(body.Results.UUID) {
-		return ""
-	}
-	return body.Results.UUID
+	return info.UUID
 }
 
 // contactAddress returns an address in the agent's certificate at which other hosts can reach it.

@@ -5,11 +5,9 @@ package keylime
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -135,7 +133,11 @@ func connectRule(server, address string, isLocal bool) rule {
 
 func verifierURLRule(address string) rule {
 	verifier, _ := Find(Verifier)
-	value := "https://" + net.JoinHostPort(address, strconv.Itoa(verifier.Port))
+	host := address
+	if isIPv6(address) {
+		host = "[" + address + "]"
+	}
+	value := fmt.Sprintf("https://%s:%d", host, verifier.Port)
 	return rule{key: "verifier_url", value: value, stock: stockVerifierURL, check: func(value string) (string, bool) {
 		parsed, err := url.Parse(value)
 		if err != nil || parsed.Hostname() == "" {

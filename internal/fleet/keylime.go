@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/attestation"
 	"funlab.casa/omen/internal/program"
 )
@@ -69,7 +68,7 @@ func (h *Host) readKeylimeSetting(key string, v value) (valid bool, fault, hint 
 			`use true, false or the name of a runtime policy, such as "base": up to 80 letters, digits, dots, hyphens and underscores`
 	case "agent_version":
 		if err := program.CheckAgentVersion(text); err != nil {
-			return false, err.Error(), remedy.Of(err)
+			return false, err.Error(), program.AgentVersionHint
 		}
 		h.AgentVersion = text
 		return true, "", ""

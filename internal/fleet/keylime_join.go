@@ -2,10 +2,7 @@
 
 package fleet
 
-import (
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/internal/program"
-)
+import "funlab.casa/omen/internal/program"
 
 // settingsRemovedNote warns of what omen apply --prune does to a host that no longer needs the settings for attest.
 const settingsRemovedNote = "Keylime returns to the addresses and the mode in its own configuration files. " +
@@ -22,9 +19,9 @@ func (f *Fleet) assignKeylimeSettings() {
 	}
 	registrar := f.running("registrar")[0].KeylimeAddress("registrar")
 	verifier := f.running("verifier")[0].KeylimeAddress("verifier")
-	mode := keylime.ModePull
+	mode := program.ModePull
 	if attested[0].Push {
-		mode = keylime.ModePush
+		mode = program.ModePush
 	}
 	for _, h := range f.Hosts {
 		settings := h.keylimeSettings

@@ -21,6 +21,12 @@ const (
 	KeyAgentVersion = "agent_version"
 )
 
+// The values of KeyMode.
+const (
+	ModePull = keylime.ModePull
+	ModePush = keylime.ModePush
+)
+
 // PushAgentName is the name of the [[certificate]] table that join writes for [PushAgent].
 const PushAgentName = "push-agent"
 
@@ -66,7 +72,7 @@ func CheckKeylimeSetting(key, value string) error {
 	switch {
 	case key == KeyAgentVersion:
 		return CheckAgentVersion(value)
-	case key == KeyMode && value != keylime.ModePull && value != keylime.ModePush:
+	case key == KeyMode && value != ModePull && value != ModePush:
 		return remedy.Errorf(`use "pull" or "push"`, "invalid Keylime mode %q", value)
 	case key != KeyMode && !isHostAddress(value):
 		return remedy.Errorf("give one IP address, or a DNS name in lower case, without port", "invalid Keylime %s %q", key, value)
@@ -88,19 +94,22 @@ func isHostAddress(text string) bool {
 // It has no character that a shell expands.
 const AgentVersionPattern = `^v?[0-9]{1,6}\.[0-9]{1,6}\.[0-9]{1,6}([+.-][0-9A-Za-z.+-]{1,40})?$`
 
+// AgentVersionHint is the remedy for an error of [CheckAgentVersion].
+const AgentVersionHint = `give the version of the installed rust-keylime, which must be "0.2.9" or later`
+
 var agentVersion = regexp.MustCompile(AgentVersionPattern)
 
 // CheckAgentVersion returns an error unless version names a Keylime agent that can use Omen's keys.
 func CheckAgentVersion(version string) error {
 	if !agentVersion.MatchString(version) {
-		return remedy.Errorf(`give the version of rust-keylime, such as "0.2.9"`, "invalid agent_version %q", version)
+		return remedy.Errorf(AgentVersionHint, "invalid agent_version %q", version)
 	}
 	usesEC, err := keylime.UsesEC(version)
 	if err != nil {
 		return err
 	}
 	if !usesEC {
-		return remedy.Errorf("install rust-keylime 0.2.9 or later", "agent_version %s is too old to attest with an EC key", version)
+		return remedy.Errorf(AgentVersionHint, "agent_version %s is too old to attest with an EC key", version)
 	}
 	return nil
 }
