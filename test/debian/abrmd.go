@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package debian
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+)
+
+// ResourceManagerSocket accepts raw TPM commands, as /dev/tpmrm0 does. Each connection is a separate
+// client of tpm2-abrmd.
+const ResourceManagerSocket = "/opt/tpmrm/tpm"
+
+// ResourceManagerTCTI is the TCTI string with which TSS programs reach tpm2-abrmd.
+const ResourceManagerTCTI = "tabrmd:bus_type=system"
+
+// copyAbrmd copies this machine's tpm2-abrmd, its TCTI, and the libraries that the root $0 lacks.
+const copyAbrmd = `
+files="/usr/sbin/tpm2-abrmd $(ls /usr/lib/*/libtss2-tcti-tabrmd.so.0)"
+for file in $files $(ldd $files | awk '$2 == "=>" {print $3}') /etc/dbus-1/system.d/tpm2-abrmd.conf; do
+	[ -e "$0$file" ] || install -D "$file" "$0$file"
+done`
+
+const abrmdUnit = `[Service]
+Type=dbus
+BusName=com.intel.tss2.Tabrmd
+ExecStart=/usr/sbin/tpm2-abrmd --allow-root --tcti=swtpm:path=%s
+`
+
+// The socket listens before omen-agent unseals keys, as a device node exists by then.
+const bridgeSocket = `[Unit]
+DefaultDependencies=no
+Before=` + UnsealService + `
+[Socket]
+ListenStream=` + ResourceManagerSocket + `
+SocketMode=0600
+Accept=yes
+[Install]
+WantedBy=sockets.target
+`
+
+const bridgeUnit = `[Unit]
+Requires=tpm2-abrmd.service
+After=tpm2-abrmd.service
+CollectMode=inactive-or-failed
+[Service]
+ExecStart=/usr/bin/tpm2_send --tcti=` + ResourceManagerTCTI + `
+StandardInput=socket
+StandardError=journal
+`
+
+// InstallResourceManager puts tpm2-abrmd in front of the swtpm whose socket has the given path inside
+// the root, so that several programs can use that TPM at the same time.
+func (r Root) InstallResourceManager(ctx context.Context, swtpm string) error {
+	if output, err := exec.CommandContext(ctx, "sh", "-ec", copyAbrmd, string(r)).CombinedOutput(); err != nil {
+		return fmt.Errorf("copy tpm2-abrmd: %w: %s: run make setup", err, output)
+	}
+	for name, text := range map[string]string{
+		"tpm2-abrmd.service": fmt.Sprintf(abrmdUnit, swtpm),
+		"tpmrm.socket":       bridgeSocket,
+		"tpmrm@.service":     bridgeUnit,
+	} {
+		if err := r.Write("/etc/systemd/system/"+name, text); err != nil {
+			return err
+		}
+	}
+	return r.Chroot(ctx, "systemctl", "enable", "tpmrm.socket")
+}

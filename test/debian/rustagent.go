@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package debian
+
+import (
+	"os"
+	"path/filepath"
+)
+
+// KeylimePushAgent is the unit of Keylime's agent for push mode.
+const KeylimePushAgent = "keylime_push_model_agent.service"
+
+// PrepareRustAgents adds to [Root.LayKeylime] what an installation of rust-keylime from source has,
+// except for the two programs. Both agents use the TPM of [Root.InstallResourceManager]. No unit is
+// enabled.
+func (r Root) PrepareRustAgents() error {
+	unit, err := packaged.ReadFile("keylime/" + KeylimePushAgent)
+	if err != nil {
+		return err
+	}
+	if err := r.Write("/usr/lib/systemd/system/"+KeylimePushAgent, string(unit)); err != nil {
+		return err
+	}
+	for _, name := range []string{KeylimeAgent, KeylimePushAgent} {
+		if err := r.Write("/etc/systemd/system/"+name+".d/tcti.conf", "[Service]\nEnvironment=TCTI="+ResourceManagerTCTI+"\n"); err != nil {
+			return err
+		}
+	}
+	return os.MkdirAll(filepath.Join(string(r), "usr/libexec/keylime"), 0o755)
+}
