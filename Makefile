@@ -63,9 +63,11 @@ test-openssl-provider: servers ## have Python's ssl use keys in a TPM, with PROV
 	@$(GO) test -race -count=1 -tags provider -timeout 10m ./test/openssl
 
 test-keylime-agent: export KEYLIME_AGENT := $(KEYLIME_AGENT)
-test-keylime-agent: servers build ## have a Rust agent attest while its certificates change, with KEYLIME_AGENT=/path/keylime_agent (0.2.9 or newer)
+test-keylime-agent: export KEYLIME_PUSH_AGENT := $(KEYLIME_PUSH_AGENT)
+test-keylime-agent: servers build packages ## test with the Rust agents (0.2.9 or newer), with KEYLIME_AGENT=/path/keylime_agent [KEYLIME_PUSH_AGENT=/path] (root)
 	@$(BUILD) -o bin/ ./test/standin
-	@$(GO) test -race -count=1 -tags keylimeagent -timeout 20m ./test/attestation
+	@test/setup/debian-root.sh >/dev/null
+	@test/keylime-agent.sh
 
 test-spire: export SPIRE := $(SPIRE)
 test-spire: servers build ## have SPIRE's agent keep its ID over renewals, with SPIRE=/path, a folder with spire-server and spire-agent

@@ -5,25 +5,9 @@
 package firsthour
 
 import (
-	"regexp"
 	"strings"
 	"testing"
 )
-
-// says wants a line to end with this code, and to print something for each pattern. It returns the
-// group of the last one.
-func (m *machine) says(code, line string, patterns ...string) (group string) {
-	m.t.Helper()
-	said := m.types(line + " 2>&1; [ $? = " + code + " ]")
-	for _, pattern := range patterns {
-		found := regexp.MustCompile("(?m)" + pattern).FindStringSubmatch(said)
-		if found == nil {
-			m.t.Fatalf("%s# %s does not say %q:\n%s", m.name, line, pattern, said)
-		}
-		group = found[len(found)-1]
-	}
-	return group
-}
 
 const allIsWell = "omen apply --wait 3m && omen plan && omen hosts --problems"
 

@@ -10,15 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/nspawn"
 	"funlab.casa/omen/test/page"
 	"funlab.casa/omen/test/world"
 )
-
-func TestMain(m *testing.M) {
-	nspawn.Become()
-	world.Main(m.Run)
-}
 
 // TestFirstHour types what the README says: from an OpenBao that runs to certificates that
 // nginx serves on two machines, and then on one that ssh does not reach. Then the fleet changes.

@@ -5,8 +5,6 @@
 package firsthour
 
 import (
-	"context"
-	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,7 +12,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"funlab.casa/omen/test/world"
 )
@@ -40,32 +37,6 @@ func TestHints(t *testing.T) {
 		t.Log(part.name)
 		part.play(bao, web, other)
 	}
-}
-
-// tries types a line that may fail. Lines that were broken for the terminal are joined again.
-func (m *machine) tries(line string) (said string, ok bool) {
-	m.t.Helper()
-	ctx, cancel := context.WithTimeout(m.t.Context(), 5*time.Minute)
-	defer cancel()
-	output, err := m.Run(ctx, "bash", "-c", ". /root/.profile; cd; "+line)
-	return regexp.MustCompile(`\n {14,}`).ReplaceAllString(string(output), " "), err == nil
-}
-
-// awaits types a line until its result is as wanted.
-func (m *machine) awaits(line string, wanted func(said string, ok bool) bool) (said string) {
-	m.t.Helper()
-	ctx, cancel := context.WithTimeout(m.t.Context(), 3*time.Minute)
-	defer cancel()
-	var ok bool
-	if world.Await(ctx, func(context.Context) error {
-		if said, ok = m.tries(line); !wanted(said, ok) {
-			return errors.New("not yet")
-		}
-		return nil
-	}) != nil {
-		m.t.Fatalf("%s# %s is not as expected:\n%s", m.name, line, said[max(0, len(said)-3000):])
-	}
-	return said
 }
 
 // A complaint is what a line has printed, from some words on.

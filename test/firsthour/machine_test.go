@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build long
+//go:build long || keylimeagent
 
 package firsthour
 
@@ -27,7 +27,7 @@ import (
 const bridge = "omen0"
 
 // numbers of the machines: the end of the address, and the TPM's.
-var numbers = map[string]int{"bao": 2, "web3": 3, "web4": 4, "web5": 5, "web6": 6, "web7": 7}
+var numbers = map[string]int{"bao": 2, "web3": 3, "web4": 4, "web5": 5, "web6": 6, "web7": 7, "node1": 11, "node2": 12, "node3": 13}
 
 func address(machine string) string { return fmt.Sprintf("10.99.0.%d", numbers[machine]) }
 
@@ -36,6 +36,7 @@ func address(machine string) string { return fmt.Sprintf("10.99.0.%d", numbers[m
 type machine struct {
 	t    *testing.T
 	name string
+	tpm  *tpmsim.TPM
 	*nspawn.Container
 }
 
@@ -59,7 +60,7 @@ func newMachineOf(t *testing.T, tools world.Tools, archive, name string, binds .
 	tpm, err := tpmsim.DeviceState(t, numbers[name]).Start(tpmsim.Options{})
 	check(t, err)
 	t.Cleanup(func() { check(t, tpm.Stop()) })
-	m := &machine{t, name, &nspawn.Container{
+	m := &machine{t, name, tpm, &nspawn.Container{
 		Archive: archive, Bridge: bridge, Name: name, Writable: []string{filepath.Dir(tpm.Socket()) + ":/opt/tpm"},
 		Binds: append(binds, filepath.Join(tools.Module, "dist/out")+":/root/packages"),
 	}}
@@ -93,7 +94,7 @@ func (m *machine) secret(path, text string) {
 func (m *machine) boot() {
 	m.t.Helper()
 	check(m.t, m.Boot(context.WithoutCancel(m.t.Context())))
-	m.types("ip link set lo up && ip link set host0 up && ip address add " + address(m.name) + "/24 dev host0")
+	m.types("ip link set lo up && ip link set host0 up && ip address replace " + address(m.name) + "/24 dev host0")
 }
 
 // types is what a shell says of a line that root types, which has to succeed. A line that meets
