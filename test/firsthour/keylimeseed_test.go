@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 )
 
 // withoutMTLS is the configuration of a Keylime agent that speaks plain HTTP.
@@ -65,7 +66,9 @@ func TestMigrateFromHandMadeCertificates(t *testing.T) {
 	s.recordAttestations(passingUUID)
 	s.followGuide(passing, "Before you begin", "Describe your hosts", "Start from certificates made by hand")
 	s.awaitRisingCount(passingUUID)
-	s.longestGap()
+	if gap := s.longestGap(); gap >= 2*time.Minute { // one poll at the default interval, and the restarts
+		t.Errorf("attestation paused for %s", gap)
+	}
 	passing.expect(0, "omen-agent verify")
 
 	s.pollFaster()
