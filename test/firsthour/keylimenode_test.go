@@ -6,7 +6,7 @@ package firsthour
 
 import (
 	"cmp"
-	"crypto/sha1" //nolint:gosec // the template hash in IMA's list is SHA-1
+	"crypto/sha1"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
@@ -118,7 +118,7 @@ func (n node) measure(path string) {
 	}
 	list, err := os.OpenFile(filepath.Join(n.Root(), imaList), os.O_WRONLY|os.O_APPEND, 0)
 	check(n.t, err)
-	_, err = fmt.Fprintf(list, "10 %x ima-ng sha256:%x %s\n", sha1.Sum(entry), digest, path) //nolint:gosec // see the import
+	_, err = fmt.Fprintf(list, "10 %x ima-ng sha256:%x %s\n", sha1.Sum(entry), digest, path)
 	check(n.t, err)
 	check(n.t, list.Close())
 	extended := sha256.Sum256(entry)
