@@ -26,10 +26,10 @@ func TestDoctor(t *testing.T) {
 		}
 		var found []doctor.Result
 		must(t, json.Unmarshal([]byte(result.Stdout), &found))
-		warned := []string{"tpm-software", "tpm-measurements", "tpm-event-log", "memory"} // the last where the machine swaps
-		absent := []string{"spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "sinks", "workload-api", "secrets", "alarm"}
+		warned := []string{"keylime-agent-identity", "tpm-software", "tpm-measurements", "tpm-event-log", "memory"} // the last where the machine swaps
+		absent := []string{"keylime-units", "spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "sinks", "workload-api", "secrets", "alarm"}
 		if h == l.Spire {
-			absent = append(absent, "keylime-agent-version")
+			absent = append(absent, "keylime-agent-version", "keylime-agent-address", "keylime-agent-identity")
 		}
 		for _, r := range found {
 			fine := r.Status == doctor.OK || r.Status == doctor.Warning && slices.Contains(warned, r.Check) ||

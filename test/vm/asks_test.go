@@ -41,6 +41,9 @@ func (m *machine) wantHealth() {
 	m.Must(json.Unmarshal([]byte(m.Inside("omen-agent", "--output", "json", "doctor")), &results))
 	var remarks, good []string
 	for _, r := range results {
+		if r.Check == "keylime-agent-identity" { // the stand-in has the stock UUID, and no agent_data.json
+			continue
+		}
 		switch r.Status {
 		case doctor.OK:
 			good = append(good, r.Check)
