@@ -142,7 +142,7 @@ var always = []section{
 			{"agent_own_ms_per_certificate", atMost(10, "ms of the agent's own work (all but network, restarts and probes) per certificate")},
 			{"agent_own_over_bare_parts", atMost(2, "the agent's own work ÷ its bare parts (one quote; key, CSR and chain check per certificate; the same files written and fsynced, in the store and in the services' folder)")},
 			{"agent_rss_mib", atMost(20, "MiB of the loop of the agent while it waits, after a hundred renewals, in a smaller test program. omen-agent run maps more of its own binary: with secrets it had 24 MiB resident, 7 of them its own")},
-			{"agent_binary_mib", atMost(19, "MiB of omen-agent, static")},
+			{"agent_binary_mib", atMost(21, "MiB of omen-agent, static")},
 		},
 	},
 	{

@@ -92,7 +92,7 @@ groups:
           summary: "somebody fails to authorise at the TPM of {{ $labels.instance }}"
           runbook: docs/operate.md#prometheus
       - alert: OmenAlarm
-        expr: omen_alarm_level{kind=~"secret|quarantine|verifier"} >= 2
+        expr: omen_alarm_level{kind=~"secret|quarantine|verifier|duplicate-agent"} >= 2
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has an alarm of the kind {{ $labels.kind }}"

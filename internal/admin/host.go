@@ -151,6 +151,9 @@ func (d *Detail) next(auth string) []string {
 		return []string{"on the host: omen-agent renew", "if its TPM was replaced: " + plain.Command("omen", "replace", d.Name, "TPM_ID")}
 	}
 	if c := d.FirstToEnd(); c == nil {
+		if d.Reported().HasPushAgent() { // which needs no certificate
+			return nil
+		}
 		return []string{noCertificateAdvice}
 	} else if !c.Live() {
 		return []string{fmt.Sprintf("on the host, find out why there is no %s: omen-agent status", c.Name)}

@@ -32,6 +32,7 @@ const (
 	CauseAddress     Cause = "address"      // the agent registered another address than the fleet file has
 	CauseUnreachable Cause = "unreachable"  // the agent does not respond at the address
 	CauseNoMTLS      Cause = "no-mtls"      // the agent still runs with mTLS off
+	CauseUnsafeClock Cause = "unsafe-clock" // the TPM has recently lost power
 	CauseMode        Cause = "mode"         // the verifier is in pull mode and the agent pushes, or the reverse
 	CauseOtherEK     Cause = "other-ek"     // the agent uses an endorsement key that the host has not proven
 	CauseNewAK       Cause = "new-ak"       // the agent has registered a new attestation key
@@ -42,7 +43,7 @@ const (
 )
 
 var causes = []Cause{
-	"", CauseNoPolicy, CauseAddress, CauseUnreachable, CauseNoMTLS, CauseMode,
+	"", CauseNoPolicy, CauseAddress, CauseUnreachable, CauseNoMTLS, CauseUnsafeClock, CauseMode,
 	CauseOtherEK, CauseNewAK, CauseUUIDTaken, CauseUnverified, CauseOwnPolicies, CauseRefused,
 }
 

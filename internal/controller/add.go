@@ -235,6 +235,9 @@ func (p *poll) checkPullAgent(ctx context.Context, h *host, r *registration, req
 	if err != nil {
 		return blocked(attestation.CauseUnreachable, "no valid quote from %s: %w", address, err)
 	}
+	if !quote.clockIsSafe {
+		return blocked(attestation.CauseUnsafeClock, "its TPM has lost power, and the verifier would fail its quotes until the TPM marks its clock as safe again")
+	}
 	request.IP = h.Settings.Address
 	request.Port = r.Port
 	request.APIVersion = quote.apiVersion

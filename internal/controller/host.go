@@ -123,6 +123,9 @@ func (p *poll) observeAgent(h *host, uuid string) {
 	if agent.Verdict == probe.VerdictFailed || agent.Verdict == probe.VerdictUnknown { // other reasons change with each poll
 		h.status.Reason = shortText(agent.Reason)
 	}
+	if registered, _ := p.registrations.get(uuid); h.status.NoMTLS && !registered.mtlsSince.IsZero() && h.status.State == attestation.Attested {
+		h.status.State = attestation.Unreachable // the verifier takes a minute to notice
+	}
 	binding, ok := p.bound[uuid]
 	if !ok {
 		p.observeUnverified(h, uuid)

@@ -155,6 +155,9 @@ type identityQuote struct {
 	HashAlg    string `json:"hash_alg"`
 	nonce      string
 	apiVersion string // the newest one of the agent that the verifier can poll with
+
+	// clockIsSafe is false for a while after the TPM has lost power without a shutdown.
+	clockIsSafe bool
 }
 
 // quote gets an identity quote from the agent at an address, and verifies it with the registration's
@@ -182,7 +185,12 @@ func (k *keylime) quote(ctx context.Context, address string, r *registration) (*
 	if err := get(ctx, "/v"+q.apiVersion+"/quotes/identity?nonce="+q.nonce, q); err != nil {
 		return nil, withoutQuery(err, q.nonce)
 	}
-	return q, verifyQuote(q.Quote, q.nonce, r.AK)
+	attested, err := verifyQuote(q.Quote, q.nonce, r.AK)
+	if err != nil {
+		return nil, err
+	}
+	q.clockIsSafe = bool(attested.ClockInfo.Safe)
+	return q, nil
 }
 
 // withoutQuery removes a nonce from an error's text, so that the same fault is reported only once.

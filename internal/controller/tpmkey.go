@@ -59,35 +59,35 @@ var (
 // verifyQuote checks that a quote in Keylime's format answers the nonce, and is signed by the
 // attestation key with this TPM2B_PUBLIC. The format is "r" and three base64 fields with colons
 // between them: TPMS_ATTEST, TPMT_SIGNATURE and the PCR values.
-func verifyQuote(quote, nonce string, ak []byte) error {
+func verifyQuote(quote, nonce string, ak []byte) (*tpm2.TPMSAttest, error) {
 	fields := strings.Split(strings.TrimPrefix(quote, "r"), ":")
 	if len(fields) != 3 {
-		return errQuoteFormat
+		return nil, errQuoteFormat
 	}
 	message, err := base64.StdEncoding.DecodeString(fields[0])
 	if err != nil {
-		return errQuoteFormat
+		return nil, errQuoteFormat
 	}
 	encodedSignature, err := base64.StdEncoding.DecodeString(fields[1])
 	if err != nil {
-		return errQuoteFormat
+		return nil, errQuoteFormat
 	}
 	signature, err := tpm2.Unmarshal[tpm2.TPMTSignature](encodedSignature)
 	if err != nil {
-		return errQuoteFormat
+		return nil, errQuoteFormat
 	}
 	key, err := publicKey(ak)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if !signedBy(key, message, signature) {
-		return errQuoteSignature
+		return nil, errQuoteSignature
 	}
 	attested, err := tpm2.Unmarshal[tpm2.TPMSAttest](message)
 	if err != nil || attested.Type != tpm2.TPMSTAttestQuote || string(attested.ExtraData.Buffer) != nonce {
-		return errors.New("the agent's quote does not answer the nonce")
+		return nil, errors.New("the agent's quote does not answer the nonce")
 	}
-	return nil
+	return attested, nil
 }
 
 func publicKey(area []byte) (crypto.PublicKey, error) {

@@ -118,13 +118,13 @@ func TestVerifyQuote(t *testing.T) {
 	device := startTPM(t)
 	quote, ak := tpmQuote(t, device, 1, "nonce")
 	_, otherAK := tpmQuote(t, device, 2, "nonce")
-	if err := verifyQuote(quote, "nonce", ak); err != nil {
+	if _, err := verifyQuote(quote, "nonce", ak); err != nil {
 		t.Errorf("a valid quote: %v", err)
 	}
-	if err := verifyQuote(quote, "nonce", otherAK); !errors.Is(err, errQuoteSignature) {
+	if _, err := verifyQuote(quote, "nonce", otherAK); !errors.Is(err, errQuoteSignature) {
 		t.Errorf("another key: %v", err)
 	}
-	if verifyQuote(quote, "fresh", ak) == nil {
+	if _, err := verifyQuote(quote, "fresh", ak); err == nil {
 		t.Error("a replayed quote was accepted")
 	}
 }
@@ -134,7 +134,7 @@ func FuzzVerifyQuote(f *testing.F) {
 	f.Add(quote, ak)
 	f.Add("r::", []byte{0})
 	f.Fuzz(func(t *testing.T, quote string, ak []byte) {
-		if verifyQuote(quote, "a nonce that no seed answers", ak) == nil {
+		if _, err := verifyQuote(quote, "a nonce that no seed answers", ak); err == nil {
 			t.Errorf("accepted %q", quote)
 		}
 	})

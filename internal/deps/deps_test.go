@@ -77,6 +77,8 @@ var rules = []rule{
 		why: "how urgent something is depends on times alone"},
 	{from: "internal/fleet", never: []string{"os", "net/http", "crypto/tls", module + "install", module + "internal/bao"}, direct: true,
 		why: "a fleet file is a text, and what follows from it is a value"},
+	{from: "internal/attestation", never: []string{"os", "net", module + "internal", module + "install"}, direct: true,
+		why: "the plugin, omen and omen-agent all use these records"},
 	{from: "internal/journal", never: []string{module},
 		why: "a log that looks into no value of ours can show none"},
 	{from: "internal/autounseal", never: []string{module + "internal/admin", module + "internal/agent", module + "internal/bao", module + "internal/journal", "log", "log/slog"}, direct: true,
@@ -158,7 +160,7 @@ func (r rule) judge(t *testing.T, p pkg) {
 		reached = p.Imports
 	}
 	for _, dep := range reached {
-		if dep == module+"internal/plain" { // texts alone: everybody may use it
+		if dep == module+"internal/plain" || dep == module+"internal/attestation" { // neither does I/O, so every package may use them
 			continue
 		}
 		for _, never := range r.never {

@@ -13,7 +13,7 @@ import (
 
 // TestFleetExamples: each fleet file that a page shows is one.
 func TestFleetExamples(t *testing.T) {
-	for name, want := range map[string]int{"docs/get-started.md": 2} {
+	for name, want := range map[string]int{"docs/get-started.md": 1, "docs/keylime.md": 1} {
 		found := 0
 		for _, match := range tomlBlock.FindAllStringSubmatch(page(t, name), -1) {
 			if !strings.HasPrefix(match[1], "# fleet.toml\n") {
@@ -38,7 +38,7 @@ func TestOmenCommands(t *testing.T) {
 	if out, err := exec.Command("go", "build", "-o", built, "../../cmd/omen").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	for _, name := range []string{"README.md", "docs/get-started.md", "docs/operate.md", "docs/auth-method.md", "docs/configuration.md", "docs/guide.md"} {
+	for _, name := range []string{"README.md", "docs/get-started.md", "docs/keylime.md", "docs/operate.md", "docs/auth-method.md", "docs/configuration.md", "docs/guide.md"} {
 		for _, match := range omenCommand.FindAllStringSubmatch(page(t, name), -1) {
 			help, err := exec.Command(built, append(strings.Fields(match[1]), "--help")...).CombinedOutput()
 			if err != nil {

@@ -249,6 +249,8 @@ func (e explainer) adviseOnCause(a *Attestation) {
 		a.adviseOnHost("Check address in the fleet file, and that the tenant's host reaches the agent's port.", doctorLine)
 	case attestation.CauseNoMTLS:
 		a.advise("The host has to join, which turns mTLS on.", "omen apply")
+	case attestation.CauseUnsafeClock:
+		a.advise("Wait. Omen adds the agent when the clock is safe, which can take about an hour.", "")
 	case attestation.CauseMode:
 		a.advise("Correct mode in the verifier's configuration, or push_agent in the fleet file.", "")
 	case attestation.CauseOtherEK:

@@ -68,6 +68,9 @@ func (c *comparison) planSettings(d *Difference, h *Host, stored attestation.Rec
 	switch {
 	case before == nil:
 		d.other("is attested by Keylime%s", withPolicy(h.Policy))
+		if slices.ContainsFunc(c.candidateAgents(h, stored), func(a attestation.Agent) bool { return a.Added }) {
+			d.other("its agent keeps the policies that it was added with")
+		}
 	case before.Policy != wanted.Policy:
 		wanted.Reset = named || status.State != attestation.Deleted
 		wanted.ReplacePolicy = true
@@ -92,7 +95,7 @@ func (c *comparison) planSettings(d *Difference, h *Host, stored attestation.Rec
 
 func withPolicy(policy string) string {
 	if policy == "" {
-		return ", by TPM quotes only"
+		return " with no policy from the fleet file"
 	}
 	return fmt.Sprintf(" with policy %q", policy)
 }

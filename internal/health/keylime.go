@@ -62,12 +62,12 @@ func (c *checker) noteUnknownMachines(machines []attestation.Machine) {
 		if m.TPMID != "" {
 			tpm = "no host has its TPM " + string(m.TPMID)
 		}
-		added := "It was not added to the verifier."
-		if m.Added {
-			added = "It was added to the verifier by hand."
+		f := c.addGlobal(Warning, StepKeylime, nil, "An unknown machine has registered with Keylime as %s: %s.", m.UUID, tpm)
+		if m.Added { // an administrator has done that, so the machine is probably yet to be migrated
+			f.advise("It was added to the verifier by hand. Add it to the fleet file, and let it join.").run(applyCommand)
+			continue
 		}
-		c.addGlobal(Warning, StepKeylime, nil, "An unknown machine has registered with Keylime as %s: %s. %s", m.UUID, tpm, added).
-			advise("If it is yours, add it to the fleet file. Otherwise, on the tenant's host, delete its registration.").
+		f.advise("It was not added to the verifier. If it is yours, add it to the fleet file. Otherwise, on the tenant's host, delete its registration.").
 			run(plain.Command("keylime_tenant", "-c", "regdelete", "--uuid", m.UUID))
 	}
 	if len(machines) > maxUnknownMachines {
