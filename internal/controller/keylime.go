@@ -221,10 +221,21 @@ func newestV2(versions probe.Versions) string {
 }
 
 // verifierAccepts reports whether a quote is signed by the attestation key that the verifier holds for an agent.
+//
+// Keylime 7.14 calls a quote with a bad signature valid, because the text of that exception is empty.
+// It compares the nonce only after a good signature, so it must also reject the quote for a wrong nonce.
 func (k *keylime) verifierAccepts(ctx context.Context, uuid string, q *identityQuote) (bool, error) {
-	query := url.Values{"agent_uuid": {uuid}, "quote": {q.Quote}, "nonce": {q.nonce}, "hash_alg": {q.HashAlg}}
-	verdict, err := results[struct{ Valid int }](ctx, k.verifier, probe.Request{Path: "/verify/identity?" + query.Encode()})
-	return verdict.Valid == 1, err
+	isValid := func(nonce string) (bool, error) {
+		query := url.Values{"agent_uuid": {uuid}, "quote": {q.Quote}, "nonce": {nonce}, "hash_alg": {q.HashAlg}}
+		verdict, err := results[struct{ Valid int }](ctx, k.verifier, probe.Request{Path: "/verify/identity?" + query.Encode()})
+		return verdict.Valid == 1, err
+	}
+	valid, err := isValid(q.nonce)
+	if err != nil || !valid {
+		return false, err
+	}
+	valid, err = isValid("omenExpectsThisToFail")
+	return err == nil && !valid, err
 }
 
 // pushedKeys returns the attestation keys that a push agent named in its last attestation.

@@ -23,6 +23,7 @@ func TestPullAgentIsAttested(t *testing.T) {
 	s.renewBothHosts(n, uuid)
 	s.surviveOutage(n, uuid)
 	s.quarantineAndRecover(n, uuid)
+	s.clearWithApply(n, uuid)
 	s.reportUnknownMachine()
 	s.removeHost(n, uuid)
 }
@@ -74,6 +75,7 @@ func (s *keylimeSite) surviveOutage(n node, uuid string) {
 
 	n.powerOn()
 	s.awaitRisingCount(uuid)
+	n.expect(0, "omen-agent doctor --check keylime-agent-identity")
 	s.awaitKeylimeState(n, "attested")
 	s.awaitNoProblems()
 }
@@ -97,6 +99,14 @@ func (s *keylimeSite) quarantineAndRecover(n node, uuid string) {
 	s.awaitNoProblems()
 }
 
+// clearWithApply deletes the agent from the verifier. It stays deleted until the operator names its host.
+func (s *keylimeSite) clearWithApply(n node, uuid string) {
+	s.types("keylime_tenant -c delete --uuid " + uuid)
+	s.awaitKeylimeState(n, "deleted")
+	s.expect(10, "omen apply --yes --wait 6s", "was deleted from the verifier", "omen apply node1")
+	s.expect(0, "omen apply --yes --wait 2m node1", `^node1 +attested by Keylime`)
+}
+
 // reportUnknownMachine registers an agent whose TPM no host has.
 func (s *keylimeSite) reportUnknownMachine() {
 	unknown := s.addNode("node2")
@@ -104,6 +114,7 @@ func (s *keylimeSite) reportUnknownMachine() {
 	unknown.types("systemctl start keylime_agent.service")
 	uuid := unknown.uuid()
 	s.awaitOutput("omen status", "unknown machine .*"+uuid)
+	s.expect(0, "bao read -format=json auth/tpm/keylime", uuid)
 	s.expect(0, verifierAgents+uuid, `"code": 404`)
 
 	unknown.powerOff()

@@ -28,7 +28,15 @@ func TestPushAgentIsAttested(t *testing.T) {
 	s.stopPushAgent(n)
 	s.startWithoutRegistrar(n, uuid)
 	s.quarantineAndRecover(n, uuid)
+	s.addPushAgentByHand(n, uuid)
 	s.replaceCAsWhileAttested(n, uuid)
+}
+
+// addPushAgentByHand replaces Omen's record in the verifier. Omen then has to find out whose agent it is.
+func (s *keylimeSite) addPushAgentByHand(n node, uuid string) {
+	s.types("KEYLIME_TENANT_REQUIRE_EK_CERT=False keylime_tenant -c update --push-model --runtime-policy-name base --uuid " + uuid)
+	s.awaitRisingCount(uuid)
+	s.awaitOutput("omen host "+n.name, "attested by Keylime, agent "+uuid)
 }
 
 // shortenPushRetries shortens the pause after a failed start from 120 seconds, and the pause after
