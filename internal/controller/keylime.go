@@ -189,7 +189,7 @@ func (k *keylime) quote(ctx context.Context, address string, r *registration) (*
 	if err != nil {
 		return nil, err
 	}
-	q.clockIsSafe = bool(attested.ClockInfo.Safe)
+	q.clockIsSafe = attested.ClockInfo.Safe
 	return q, nil
 }
 
