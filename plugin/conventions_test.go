@@ -52,6 +52,8 @@ func (f *fleet) calls() []call {
 		{list, "host/", nil}, {list, "hosts/detailed/", nil}, {read, "host/spire", nil},
 		{update, challengePath, body(f.t, request)}, {logical.AliasLookaheadOperation, loginPath, ahead}, {update, loginPath, answer},
 		{update, "host/spire", map[string]any{"roles": "allow-list"}}, {update, "quarantine", map[string]any{"tpm_id": numbered(9)}},
+		{read, "keylime", nil}, {update, "host/spire/keylime", map[string]any{"policy": "base"}},
+		{update, "keylime", map[string]any{"poll": map[string]any{"interval": 60}}}, {read, "keylime", nil}, {remove, "host/spire/keylime", nil},
 		{update, "host/spire/quarantine", nil},
 		{update, "host/spire/replace", map[string]any{"tpm_ids": numbered(1)}}, {remove, "host/spire", nil},
 		{update, "inventory", map[string]any{"hosts": text(f.t, inventory(8)[6:])}},

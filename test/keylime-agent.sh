@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs all tests of every package that has a file with the build tag keylimeagent, race detector on.
+# Runs test/attestation and all tests with the build tag keylimeagent, race detector on. Arguments
+# limit that to some directories.
 # KEYLIME_AGENT and KEYLIME_PUSH_AGENT are the paths of the Rust agents. By default, the push agent
 # is in the same directory as the pull agent.
 set -euo pipefail
@@ -17,12 +18,18 @@ for name in KEYLIME_AGENT KEYLIME_PUSH_AGENT; do
 	export "$name=$(realpath "${!name}")"
 done
 
-# test_files prints each package with its test files, as built with the given flags.
-test_files() {
-	go list "$@" -f '{{.ImportPath}} {{.TestGoFiles}} {{.XTestGoFiles}}' ./... | sort
-}
+tagged_files() { grep -rlx --include='*_test.go' '//go:build keylimeagent' "$@"; }
 
-mapfile -t packages < <(comm -13 <(test_files) <(test_files -tags keylimeagent) | cut -d' ' -f1)
+directories=("$@")
+if ((${#directories[@]} == 0)); then
+	mapfile -t directories < <(tagged_files test | xargs dirname | sort -u)
+fi
 
 # One package at a time: Keylime gives up on an agent that a busy machine starves.
-go test -race -count=1 -p 1 -tags keylimeagent -timeout 90m "${packages[@]}"
+for directory in "${directories[@]}"; do
+	tests='.*' # test/attestation uses the Rust agent in place of the Python agent in all its tests
+	if [[ $directory != test/attestation ]]; then
+		tests=$(tagged_files "$directory" | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\)(t .*/\1/p' | paste -sd'|')
+	fi
+	go test -race -count=1 -tags keylimeagent -timeout 60m -run "^($tests)\$" "./$directory"
+done

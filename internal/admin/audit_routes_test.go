@@ -38,6 +38,7 @@ func TestAuditFindsRoutes(t *testing.T) {
 var harmless = map[string]string{
 	"they need the host's TPM":                      "auth/tpm/challenge auth/tpm/login",
 	"it is the word of a host, and gives no rights": "auth/tpm/host/+/report",
+	"they only concern attestation by Keylime":      "auth/tpm/keylime auth/tpm/host/+/keylime",
 	"they only make new hosts": `auth/tpm/approval/+ auth/tpm/pending/+/approve auth/tpm/pending/+/deny auth/tpm/ticket auth/tpm/ticket/+
 		auth/tpm/tombstone/+ auth/tpm/join-document auth/tpm/join-document/+ auth/tpm/fleet`,
 	"they decide when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy auth/tpm/quarantine",

@@ -195,7 +195,7 @@ func TestUnreadableKeylimeAlarmsRaiseAlarm(t *testing.T) {
 		t.Fatal(err)
 	}
 	makeUnreadable(t, filepath.Join(a.tpm.StateDir, watchedName))
-	var state State
+	state := State{Status: new(Status)}
 	a.raiseWatched(&state)
 	if alarms := state.Alarms; len(alarms) != 1 || alarms[0].Kind != AlarmVerifier {
 		t.Errorf("alarms %v", alarms)

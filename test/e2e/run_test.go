@@ -203,7 +203,8 @@ func TestStatusAndVerify(t *testing.T) {
 	before := installed(t, m.Host)
 	got := agent(ctx, t, m.Host, "verify")
 	badInput{code: 8, step: "probe agent", says: "a service does not present what is installed"}.judge(t, got)
-	if !strings.Contains(got.Stdout, "WRONG  agent  installed certificate is served") || !strings.Contains(got.Stdout, "ok     agent  installed ") {
+	rows := strings.Join(strings.Fields(got.Stdout), " ")
+	if !strings.Contains(rows, "WRONG agent installed certificate is served") || !strings.Contains(rows, "ok agent installed valid until") {
 		t.Errorf("verify says:\n%s", got.Stdout)
 	}
 	wantSame(t, before, installed(t, m.Host))
