@@ -179,7 +179,7 @@ func TestEverySetIsKnown(t *testing.T) {
 		t.Errorf("back to nothing: %v", err)
 	}
 	findings, err := a.State().Verify(t.Context())
-	if err != nil || len(findings) != 3 {
+	if err != nil || len(findings) != 4 { // one for each set, and that attestation was not checked
 		t.Errorf("%+v, %v", findings, err)
 	}
 	if _, err := a.Forget(t.Context()); err == nil {
