@@ -66,7 +66,7 @@ func (f *found) mustStart(p *program) bool {
 	return f.site.StartAttestation && f.site.Attestation.Covers(p.profile.Name) && p.before.stopped()
 }
 
-// componentPlan is what attestation needs of one Keylime component.
+// componentPlan holds the changes to one Keylime component that attestation needs.
 type componentPlan struct {
 	settings []keylime.Setting
 	findings []keylime.Finding

@@ -63,7 +63,7 @@ func registrarOfPushAgent() (*probe.Client, error) {
 	return probe.NewClient(probe.Target{Address: net.JoinHostPort(host, port), Bundle: bundle}, nil)
 }
 
-// awaitVersion requests /version until that succeeds or ctx ends, and returns the last error.
+// awaitVersion requests /version until that succeeds or ctx is done, and returns the last error.
 func awaitVersion(ctx context.Context, server *probe.Client) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()

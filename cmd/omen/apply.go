@@ -124,7 +124,9 @@ func (c *applyCommand) look(j *job, bao *openbao.Client, r admin.Rollout, done *
 		plain.Fprintf(j.stderr, "omen: cannot read what the hosts report: %s\n", err)
 		diff = new(fleet.Diff)
 	}
-	done.Gaps, done.Unknown, done.Attested = diff.Gaps, diff.Unknown, diff.Attested
+	done.Gaps = diff.Gaps
+	done.Unknown = diff.Unknown
+	done.Attested = diff.Attested
 	err := show(j, done, func(w io.Writer, _ *applied) {
 		if idle != nil {
 			planText(w, diff)

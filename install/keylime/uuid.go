@@ -32,7 +32,7 @@ uuid = "hash_ek"
 
 var uuidPattern = regexp.MustCompile(`^(urn:uuid:|\{)?[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}\}?$`)
 
-// Identity is what an agent's files show about its UUID.
+// Identity describes an agent's UUID setting, and whether the agent may have registered with it.
 type Identity struct {
 	UUID   string // as the packages, the administrator or UUIDFile set it; "" if the value is unknown
 	Source string // the file or environment variable that sets UUID

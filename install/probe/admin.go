@@ -21,7 +21,7 @@ const (
 	sessionTimeout = time.Minute
 	// maxErrorBody bounds how much of an error response is read for its message.
 	maxErrorBody = 4 << 10
-	// maxIdleConnections is how many connections a session keeps open.
+	// maxIdleConnections limits the connections that a session keeps open.
 	maxIdleConnections = 8
 )
 

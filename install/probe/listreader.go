@@ -36,7 +36,7 @@ func (l listReader) members(read func(key string) error) error {
 			return fmt.Errorf("more than %d entries", maxListed)
 		}
 		token, err := l.Token()
-		if key, is := token.(string); is {
+		if key, ok := token.(string); ok {
 			err = read(key)
 		}
 		if err != nil {

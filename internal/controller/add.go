@@ -141,17 +141,13 @@ func (p *poll) deleteForAdd(ctx context.Context, h *host, next attestation.Bindi
 		interim.Kept = next.Kept
 	}
 	interim.Revision = 0 // so that the next poll does not take the agent for one that an operator has deleted
+	previous := h.binding
 	h.binding = &interim
-	if _, err := p.report(ctx, &attestation.Report{Hosts: []attestation.Update{h.update()}}); err != nil {
-		return fmt.Errorf("store the agent's policies in OpenBao: %w", err)
-	}
 	uuid := h.status.UUID
-	current, err := p.keylime.Verifier.Agent(ctx, uuid)
+	current, err := p.prepareDelete(ctx, h)
 	if err != nil {
+		h.binding = previous // or a reset that is already done would count as pending again
 		return err
-	}
-	if current.Verdict == probe.VerdictFailed && !h.reset {
-		return errNotYet // it has failed since this poll listed it
 	}
 	if err := p.keylime.deleteAgent(ctx, uuid, current); err != nil {
 		return err
@@ -159,6 +155,18 @@ func (p *poll) deleteForAdd(ctx context.Context, h *host, next attestation.Bindi
 	h.status = attestation.Status{State: attestation.NotAdded, Agent: attestation.Agent{UUID: next.UUID}}
 	p.noteChange(uuid)
 	return nil
+}
+
+// prepareDelete stores the host's record, and returns its agent as the verifier has it now.
+func (p *poll) prepareDelete(ctx context.Context, h *host) (probe.AgentStatus, error) {
+	if _, err := p.report(ctx, &attestation.Report{Hosts: []attestation.Update{h.update()}}); err != nil {
+		return probe.AgentStatus{}, fmt.Errorf("store the agent's policies in OpenBao: %w", err)
+	}
+	current, err := p.keylime.Verifier.Agent(ctx, h.status.UUID)
+	if err == nil && current.Verdict == probe.VerdictFailed && !h.reset {
+		return current, errNotYet // it has failed since this poll listed it
+	}
+	return current, err
 }
 
 // addRequest is the body of the request that keylime_tenant -c add sends to the verifier.

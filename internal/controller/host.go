@@ -197,8 +197,10 @@ func (p *poll) describe(uuid string, earlier attestation.Agent) attestation.Agen
 	if !added || markerOf(agent).Keys != "" {
 		return described
 	}
+	// The verifier's own flag misses a policy without a generator, and the mask may be unreadable.
+	described.HasRuntimePolicy = agent.HasRuntimePolicy
 	if policy, err := parseTPMPolicy(agent.TPMPolicy); err == nil {
-		described.HasRuntimePolicy = policy.usesIMA()
+		described.HasRuntimePolicy = agent.HasRuntimePolicy || policy.usesIMA()
 		described.TPMPolicy = policy.allowedValues()
 	}
 	described.HasBootPolicy = agent.HasBootPolicy

@@ -221,3 +221,12 @@ func TestFailureBeforeTheSignatureCheckNeedsAProof(t *testing.T) {
 		}
 	}
 }
+
+// The update command that Omen prints drops every policy that it does not name.
+func TestUnreadableTPMPolicyDoesNotHideTheRuntimePolicy(t *testing.T) {
+	p := New(slog.New(slog.DiscardHandler), nil).newPoll()
+	p.agents = map[string]probe.AgentStatus{"a": {HasRuntimePolicy: true, TPMPolicy: "not JSON"}}
+	if !p.describe("a", attestation.Agent{}).HasRuntimePolicy {
+		t.Error("the agent is described without its runtime policy")
+	}
+}
