@@ -49,6 +49,8 @@ type Agent struct {
 	// turn lets one goroutine use the TPM: a renewal, until its keys are served, or a login. Other
 	// processes find the TPM busy, or the kernel shares it.
 	turn *semaphore.Weighted
+
+	secretVersions map[string]secretVersion // by name; guarded by turn
 }
 
 // New returns the agent of a checked configuration. It reads the files that the configuration

@@ -116,7 +116,7 @@ func (r *renewal) keepSecrets(ctx context.Context) error {
 func (r *renewal) keepEach(ctx context.Context) error {
 	reading, cancel := context.WithTimeout(ctx, readingTime)
 	defer cancel()
-	reader := r.newSecretReader(reading)
+	reader := r.newSecretReader()
 	seal := &sealer{renewal: r}
 	var errs []error
 	for _, s := range r.agent.config.Secrets {

@@ -4,12 +4,14 @@ package agent
 
 import (
 	"errors"
+	"hash/crc32"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
@@ -23,7 +25,10 @@ func (s *server) readValue(w http.ResponseWriter, folder string) {
 	case s.values[folder] == "unmounted":
 		refuse(w, http.StatusNotFound, "no handler for route")
 	case err != nil:
-		answer(w, map[string]any{"data": map[string]any{"data": map[string]string{"psk": s.values[folder]}}})
+		answer(w, map[string]any{"data": map[string]any{
+			"data":     map[string]string{"psk": s.values[folder]},
+			"metadata": map[string]any{"created_time": createdTime(s.mount, s.values[folder])},
+		}})
 	case status == http.StatusNotFound:
 		w.WriteHeader(status)
 		answer(w, map[string]any{"errors": []string{}})
@@ -32,6 +37,11 @@ func (s *server) readValue(w http.ResponseWriter, folder string) {
 	default:
 		refuse(w, status, "no")
 	}
+}
+
+// createdTime returns a different time for each value of each mount, as OpenBao does.
+func createdTime(mount, value string) time.Time {
+	return time.Unix(1, int64(crc32.ChecksumIEEE([]byte(mount+"/"+value))))
 }
 
 func (s *server) readMount(w http.ResponseWriter) {

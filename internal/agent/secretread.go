@@ -24,16 +24,20 @@ type secretReader struct {
 	agent   *Agent
 	session *bao.Session
 	last    map[string]secretRecord // by name, from before this login
-	mount   string                  // the UUID of kv/ before the first read; "" if unknown
+
+	askedForMount bool
+	mount         string // the UUID of kv/; "" if unknown
 }
 
-func (r *renewal) newSecretReader(ctx context.Context) *secretReader {
-	a := r.agent
-	mount, err := a.bao.KVMountID(ctx, r.session)
-	if err != nil { // values can still be read, and confirmAbsent asks again
-		a.log.Debug("cannot identify the mount kv/", "error", err)
-	}
-	return &secretReader{agent: a, session: r.session, last: a.recall().Secrets, mount: mount}
+// A secretVersion identifies a value that this process has read, and the mount that it came from.
+type secretVersion struct {
+	path    string
+	created int64
+	mount   string
+}
+
+func (r *renewal) newSecretReader() *secretReader {
+	return &secretReader{agent: r.agent, session: r.session, last: r.agent.recall().Secrets}
 }
 
 // mountOf returns the mount to record for a secret that was just read.
@@ -41,7 +45,46 @@ func (r *secretReader) mountOf(name string) string { return cmp.Or(r.mount, r.la
 
 // read returns the host's own value, or else the shared one, and its path. It returns bao.ErrNoValue
 // or bao.ErrNoReading only if the host's files may be removed.
+//
+// The mount must be identified before a value is read. In the other order, a value from a mount that
+// was just replaced would be recorded as the new mount's, and its absence would later look like a
+// deletion. A version that this process has read before needs no request for the mount: no other mount
+// has a version with the same creation time.
 func (r *secretReader) read(ctx context.Context, name string) (bao.Values, string, error) {
+	known, ok := r.agent.secretVersions[name]
+	if ok && !r.askedForMount {
+		values, path, err := r.lookUp(ctx, name)
+		if err == nil && known == (secretVersion{path, values.Created, r.last[name].Mount}) {
+			return values, path, nil
+		}
+		if _, unanswered := errors.AsType[*bao.Error](err); unanswered {
+			return values, path, err
+		}
+	}
+	delete(r.agent.secretVersions, name)
+	r.identifyMount(ctx)
+	values, path, err := r.lookUp(ctx, name)
+	if err == nil && values.Created != 0 && r.mount != "" {
+		put(&r.agent.secretVersions, name, secretVersion{path, values.Created, r.mount})
+	}
+	return values, path, err
+}
+
+// identifyMount asks for the UUID of kv/, at most once per login.
+func (r *secretReader) identifyMount(ctx context.Context) {
+	if r.askedForMount {
+		return
+	}
+	r.askedForMount = true
+	mount, err := r.agent.bao.KVMountID(ctx, r.session)
+	if err != nil { // values can still be read, and confirmAbsent asks again
+		r.agent.log.Debug("cannot identify the mount kv/", "error", err)
+	}
+	r.mount = mount
+}
+
+// lookUp tries the host's own path, and then the shared path.
+func (r *secretReader) lookUp(ctx context.Context, name string) (bao.Values, string, error) {
 	missing := bao.ErrNoReading
 	confirmed := false
 	for _, folder := range []string{"hosts/" + r.session.Host, "shared"} {

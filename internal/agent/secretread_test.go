@@ -52,6 +52,31 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 	}
 }
 
+func TestMountIsIdentifiedOnlyForNewVersions(t *testing.T) {
+	h := newSecretHost(t, "/dev/shm")
+	for _, step := range []struct {
+		name, mount, value string
+		wantRequests       int
+	}{
+		{"first value", "first", "old", 1},
+		{"same version", "first", "old", 0},
+		{"new version", "first", "new", 1},
+		{"same value in a rebuilt mount", "second", "new", 1},
+		{"same version again", "second", "new", 0},
+	} {
+		before := h.server.asked("mounts/kv")
+		h.setMount(step.mount)
+		h.mustFetch(step.value)
+		h.want(step.name, step.value)
+		if got := h.server.asked("mounts/kv") - before; got != step.wantRequests {
+			t.Errorf("%s: %d requests for the mount, want %d", step.name, got, step.wantRequests)
+		}
+		if got := h.recall().Secrets["wifi"].Mount; got != step.mount {
+			t.Errorf("%s: recorded mount %q, want %q", step.name, got, step.mount)
+		}
+	}
+}
+
 func TestHostWithoutValueAcceptsEmptyMount(t *testing.T) {
 	h := newSecretHost(t, "/dev/shm")
 	if err := h.fetch("404", "404"); err != nil || h.State().Secrets[0].Missing == "" {

@@ -44,7 +44,12 @@ var (
 var ErrNoTrace = fmt.Errorf("%w", ErrNoValue)
 
 // Values are the contents of the files of one secret, by name. Like a [Token], they are neither printed nor serialised.
-type Values struct{ reveal func() map[string]string }
+type Values struct {
+	reveal func() map[string]string
+
+	// Created is when OpenBao stored this version, in nanoseconds. It is zero if unknown.
+	Created int64
+}
 
 // Reveal returns the contents themselves.
 func (v Values) Reveal() map[string]string { return v.reveal() }
@@ -71,7 +76,7 @@ func NewValues(data map[string]any) (Values, error) {
 		}
 		files[name] = content
 	}
-	return Values{func() map[string]string { return files }}, nil
+	return Values{reveal: func() map[string]string { return files }}, nil
 }
 
 func valuesTooLong() error { return unusable("its values have more than %d bytes", MaxValues) }
@@ -99,7 +104,9 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string
 		if err := checkNotMangled(data); err != nil {
 			return Values{}, err
 		}
-		return NewValues(data)
+		values, err := NewValues(data)
+		values.Created = createdTime(secret)
+		return values, err
 	case failure == nil:
 		return Values{}, ErrNoValue
 	case failure.Kind == KindDenied && s.mayBeOver():
@@ -112,6 +119,17 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string
 	default:
 		return Values{}, failure
 	}
+}
+
+// createdTime returns the creation time of the version in a KV response, or zero if it has none.
+func createdTime(secret *api.Secret) int64 {
+	metadata, _ := secret.Data["metadata"].(map[string]any)
+	text, _ := metadata["created_time"].(string)
+	created, err := time.Parse(time.RFC3339Nano, text)
+	if err != nil {
+		return 0
+	}
+	return created.UnixNano()
 }
 
 // read sends a GET request. Unlike the library's Read, it returns the error of a 404 response
