@@ -19,6 +19,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/pluginserver"
 )
 
 // operationPrefix begins the OpenAPI names of all operations.
@@ -65,7 +66,7 @@ func Factory(ctx context.Context, config *logical.BackendConfig) (logical.Backen
 		return nil, err
 	}
 	own := *config
-	own.System = newSystem(config.System)
+	own.System = pluginserver.CacheSystemView(config.System)
 	if err := b.Setup(ctx, &own); err != nil {
 		return nil, fmt.Errorf("set up backend: %w", err)
 	}

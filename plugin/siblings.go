@@ -6,7 +6,6 @@ import (
 	"context"
 	"sync"
 
-	"github.com/openbao/openbao/sdk/v2/helper/pluginutil"
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
@@ -14,14 +13,14 @@ import (
 // OpenBao has that one alone clean up, and then ends the process of all.
 type siblings struct {
 	mu     sync.Mutex
-	mounts map[*backend]string // with the ID by which OpenBao means each
+	mounts map[*backend]bool
 }
 
 // NewFactory is [Factory] for the mounts of one process: the end of one writes down
 // what the others, too, have only in memory.
 func NewFactory() logical.Factory { return newSiblings().add }
 
-func newSiblings() *siblings { return &siblings{mounts: map[*backend]string{}} }
+func newSiblings() *siblings { return &siblings{mounts: map[*backend]bool{}} }
 
 func (s *siblings) add(ctx context.Context, config *logical.BackendConfig) (logical.Backend, error) {
 	made, err := Factory(ctx, config)
@@ -37,7 +36,7 @@ func (s *siblings) add(ctx context.Context, config *logical.BackendConfig) (logi
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mounts[b] = multiplexID(ctx)
+	s.mounts[b] = true
 	return b, nil
 }
 
@@ -50,23 +49,4 @@ func (s *siblings) leave(b *backend) (others []*backend) {
 		others = append(others, mount)
 	}
 	return others
-}
-
-// meant is the mount that a call of OpenBao is for; nil where it is not known.
-func (s *siblings) meant(ctx context.Context) *backend {
-	id := multiplexID(ctx)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for mount, its := range s.mounts {
-		if id != "" && its == id {
-			return mount
-		}
-	}
-	return nil
-}
-
-// multiplexID is "" outside of a call by OpenBao.
-func multiplexID(ctx context.Context) string {
-	id, _ := pluginutil.GetMultiplexIDFromContext(ctx) //nolint:errcheck // then it is empty
-	return id
 }

@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command null is an auth plugin that does nothing, as a measure for one that
-// does: it answers challenge and login with bodies of the size that the tpm
-// method's have, forwards, looks ahead and resolves roles where that one does,
-// and returns a batch token with as much in it.
+// Command null is an auth plugin that checks nothing. It is the benchmark's baseline: the cost of a
+// login in OpenBao without the TPM auth method's own work. It is served by the same code as that
+// method, handles the same operations, and returns responses and batch tokens of the same size.
 //
-// It lets everybody in. It is for the servers of this module's measurements,
-// which listen on 127.0.0.1 and are gone afterwards.
+// It gives a token to every caller, so it must run only in the benchmark's servers on 127.0.0.1.
 package main

@@ -4,34 +4,24 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"os"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/openbao/openbao/api/v2"
 	"github.com/openbao/openbao/sdk/v2/framework"
 	"github.com/openbao/openbao/sdk/v2/logical"
-	"github.com/openbao/openbao/sdk/v2/plugin"
+
+	"funlab.casa/omen/internal/pluginserver"
 )
 
 func main() {
-	if err := serve(); err != nil {
-		fmt.Fprintln(os.Stderr, "null:", err)
+	log := hclog.New(&hclog.LoggerOptions{Level: hclog.Trace, Output: os.Stderr, JSONFormat: true})
+	if err := pluginserver.Serve(log, factory, isLoginPath); err != nil {
+		log.Error("plugin stopped", "error", err)
 		os.Exit(1)
 	}
 }
 
-func serve() error {
-	meta := &api.PluginAPIClientMeta{}
-	if err := meta.FlagSet().Parse(os.Args[1:]); err != nil {
-		return err
-	}
-	return plugin.ServeMultiplex(&plugin.ServeOpts{
-		BackendFactoryFunc: factory,
-		TLSProviderFunc:    api.VaultPluginTLSProvider(meta.GetTLSConfig()),
-		Logger:             hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: os.Stderr, JSONFormat: true}),
-	})
-}
+func isLoginPath(path string) bool { return path == "challenge" || path == "login" }
 
 func factory(ctx context.Context, config *logical.BackendConfig) (logical.Backend, error) {
 	b := &framework.Backend{
@@ -40,5 +30,7 @@ func factory(ctx context.Context, config *logical.BackendConfig) (logical.Backen
 		PathsSpecial:   &logical.Paths{Unauthenticated: []string{"challenge", "login"}},
 		Paths:          []*framework.Path{challengePath(), loginPath()},
 	}
-	return b, b.Setup(ctx, config)
+	cached := *config
+	cached.System = pluginserver.CacheSystemView(config.System)
+	return b, b.Setup(ctx, &cached)
 }

@@ -46,6 +46,7 @@ type rule struct {
 	from   string // path pattern below the module
 	except []string
 	never  []string // import path prefixes
+	allow  []string // import paths that are exempt from never
 	direct bool
 	why    string
 }
@@ -94,7 +95,8 @@ var rules = []rule{
 	{from: "attest/attacker", never: []string{"testing", module + "plugin", module + "internal", module + "attest/verify", module + "attest/host"},
 		why: "the attacker plays on any server, and believes its own code alone"},
 	{from: "plugin", never: []string{module + "attest/host", module + "internal", module + "install", module + "issuer"},
-		why: "the auth method needs no TPM and no host"},
+		allow: []string{module + "internal/pluginserver"},
+		why:   "the auth method needs no TPM and no host"},
 	{from: "cmd/omen-agent", never: []string{module + "plugin", module + "attest/verify", module + "attest/vendors", "github.com/openbao/openbao/sdk"},
 		why: "the host's binary stays small"},
 	{from: "cmd/omen-agent", never: []string{"google.golang.org/grpc"},
@@ -161,6 +163,9 @@ func (r rule) judge(t *testing.T, p pkg) {
 	}
 	for _, dep := range reached {
 		if dep == module+"internal/plain" || dep == module+"internal/attestation" { // neither does I/O, so every package may use them
+			continue
+		}
+		if slices.Contains(r.allow, dep) {
 			continue
 		}
 		for _, never := range r.never {
