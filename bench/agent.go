@@ -78,6 +78,7 @@ var parts = map[string]*part{
 	servicesPart: {untilFirstRenewal, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
 		return restarts(ctx, s.Spire)
 	}},
+	tracePart:        {story.FleetSteps()[:2], traceAgent},
 	keylimePart:      pollingPart(1000),
 	keylimeShortPart: pollingPart(100),
 }

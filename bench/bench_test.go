@@ -37,13 +37,13 @@ func TestChoose(t *testing.T) {
 
 // A bound belongs to what meets it; a figure that was not taken has no line.
 func TestTables(t *testing.T) {
-	b := &bench{figures: map[string]float64{"low": 0.5, "high": 3, "plain": 7, "zero": 0}}
+	b := &bench{figures: map[string]float64{"low": 0.5, "high": 3, "plain": 123456, "zero": 0}}
 	var page strings.Builder
 	b.table(&page, section{title: "T", intro: "I.", figures: []named{
 		{"low", atLeast(0.85, "a")}, {"high", atMost(4, "b")}, {"plain", plain("c")}, {"zero", atMost(0, "d")}, {"absent", plain("e")},
 	}})
 	want := "\n## T\n\nI.\n\n| figure | value | wanted | meaning |\n|---|---|---|---|\n" +
-		"| `low` | 0.5 | ≥ 0.85: **missed** | a |\n| `high` | 3 | ≤ 4: met | b |\n| `plain` | 7 |  | c |\n| `zero` | 0 | ≤ 0: met | d |\n"
+		"| `low` | 0.5 | ≥ 0.85: **missed** | a |\n| `high` | 3 | ≤ 4: met | b |\n| `plain` | 123000 |  | c |\n| `zero` | 0 | ≤ 0: met | d |\n"
 	if page.String() != want {
 		t.Errorf("table\n%s\nwant\n%s", page.String(), want)
 	}
@@ -56,7 +56,7 @@ func TestRecall(t *testing.T) {
 	if err := errors.Join(os.Mkdir(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(`{"herd_10000_seconds": 33}`), 0o644)); err != nil {
 		t.Fatal(err)
 	}
-	most, err := choose("verification,single,raft3,reports,plan,agent,services,keylime,firsthour")
+	most, err := choose("verification,single,raft3,reports,plan,steady,agent,services,keylime,firsthour")
 	if err == nil {
 		err = b.recall(most)
 	}

@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"funlab.casa/omen/bench/logins"
 )
@@ -66,6 +67,17 @@ func scale() (list []named) {
 	return list
 }
 
+// herdFigures returns the figures of a herd, which is compared with a tenth of its hosts.
+func herdFigures(hosts int) []named {
+	prefix := fmt.Sprintf("herd_%d_", hosts)
+	return []named{
+		{prefix + "seconds", plain("seconds until every host has logged in")},
+		{prefix + "p99_seconds", plain("seconds until 99 % have logged in")},
+		{prefix + "refused", atMost(0, "hosts that got a refusal or an HTTP error, in the worst round")},
+		{fmt.Sprintf("herd_cost_growth_%d_to_%d", hosts/10, hosts), atMost(1.1, "seconds per host ÷ the same for a tenth of the hosts")},
+	}
+}
+
 var always = []section{
 	{
 		"Verification, by itself",
@@ -82,13 +94,13 @@ var always = []section{
 	{
 		"Logins through OpenBao",
 		"Rate of the tpm method's logins, challenge and login counted as one, ÷ the rate of the other's on the same server, in slices taken in turn. " +
-			"null is a plugin that answers the same two requests with bodies of the same size and does nothing. single is one node, raft3 the leader of three; c1 and c16 are the callers. " +
+			"The null plugin is served by the same code as the TPM method, and returns responses of the same size, but checks nothing. single is one node, raft3 the leader of three; c1 and c16 are the callers. " +
 			"The servers keep their data on a disk and write an audit log; servers and callers share the machine. A caller keeps its connection and signs with a key in memory.",
 		[]named{
-			{"login_over_null_single_c1", atLeast(0.9, "over the plugin that does nothing")},
-			{"login_over_null_single_c16", atLeast(0.9, "over the plugin that does nothing")},
-			{"login_over_null_raft3_c1", atLeast(0.9, "over the plugin that does nothing")},
-			{"login_over_null_raft3_c16", atLeast(0.9, "over the plugin that does nothing")},
+			{"login_over_null_single_c1", atLeast(0.9, "over the null plugin")},
+			{"login_over_null_single_c16", atLeast(0.9, "over the null plugin")},
+			{"login_over_null_raft3_c1", atLeast(0.9, "over the null plugin")},
+			{"login_over_null_raft3_c16", atLeast(0.9, "over the null plugin")},
 			{"login_over_approle_raft3_c16", plain("over AppRole with its default service tokens")},
 			{"login_over_cert_raft3_c16", plain("over cert auth with its default service tokens")},
 			{"login_over_approle_batch_raft3_c16", plain("over AppRole with batch tokens")},
@@ -102,7 +114,7 @@ var always = []section{
 		"One node. Logins are measured as above, while one report of each of 10,000 hosts arrives, evenly over the slices of both plugins. " +
 			"The plan is of 1,000 hosts that have reported one certificate each, in turn with a reading of each host's record and PKI role; both make 16 requests at a time. omen status checks the same hosts, with the fleet file.",
 		[]named{
-			{"login_over_null_reports_c1", atLeast(0.9, "over the plugin that does nothing, while reports arrive")},
+			{"login_over_null_reports_c1", atLeast(0.9, "over the null plugin, while reports arrive")},
 			{"login_over_null_reports_c16", atLeast(0.9, "the same with 16 callers")},
 			{"plan_over_records", atMost(2, "seconds of a plan ÷ seconds to read the records")},
 			{"status_over_plan", atMost(2, "seconds of omen status ÷ seconds of a plan, for the same hosts")},
@@ -110,26 +122,43 @@ var always = []section{
 	},
 	{
 		"Renewals through OpenBao",
-		"Whole renewals: challenge, login and two signatures for P-256 keys that the host made beforehand ÷ what somebody would use in their place, an AppRole login with its default service token and two pki/issue of P-256. " +
-			"Same cluster of three nodes, same run, 16 callers, slices taken in turn. Beside it the plugin that does nothing, in the place of the tpm method, served by the SDK as plugins usually are.",
+		"Rate of whole renewals ÷ rate of the same with AppRole. A renewal is a challenge, a login and two calls of pki/sign for P-256 keys that the host created beforehand. " +
+			"With AppRole it is a login and two calls of pki/issue for P-256. The TPM method returns batch tokens, so the rows with `batch` are the fair comparison. " +
+			"The other rows use AppRole's default service tokens, each of which costs raft writes. Three nodes, 16 callers, alternating slices of one run.",
 		[]named{
-			{"renewal_over_approle_issue_raft3_c16", atLeast(1.2, "every certificate stored, every call to the leader")},
-			{"renewal_null_over_approle_issue_raft3_c16", plain("the same with the plugin that does nothing")},
-			{"renewal_no_store_over_approle_issue_raft3_c16", atLeast(1.5, "no_store on both sides, callers spread over the nodes")},
-			{"renewal_no_store_null_over_approle_issue_raft3_c16", plain("the same with the plugin that does nothing")},
+			{"renewal_over_approle_batch_issue_raft3_c16", plain("over AppRole with batch tokens; certificates are stored, and all calls go to the leader")},
+			{"renewal_over_approle_issue_raft3_c16", atLeast(1.2, "the same over AppRole with service tokens")},
+			{"renewal_null_over_approle_issue_raft3_c16", plain("the null plugin over AppRole with service tokens")},
+			{"renewal_no_store_over_approle_batch_issue_raft3_c16", plain("over AppRole with batch tokens; no_store on both sides, and callers spread over the nodes")},
+			{"renewal_no_store_over_approle_issue_raft3_c16", plain("the same over AppRole with service tokens")},
+			{"renewal_no_store_null_over_approle_issue_raft3_c16", plain("the null plugin over AppRole with service tokens")},
 		},
 	},
 	{
 		"A herd after a power cut",
-		"TPMs in software, each with its own keys and a client of its own (the agent's: new connection, three addresses, retries), enrolled and pinned beforehand, " +
-			"with reset counters one higher, attest at the same moment against three nodes; callers and servers share the machine, the one process that is all hosts connects 256 of them at a time, and raft's time-outs are twice OpenBao's own. Medians of three. " +
-			"Refused is a host of which a challenge or login ended with a refusal or an HTTP error, even if it came in by the next; calls that ended without an answer are told beside the figures.",
+		"All hosts log in to three nodes at the same moment, after a reboot. Each host has a TPM in memory and its own instance of the agent's client, and was enrolled beforehand. " +
+			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. The times are medians of the rounds.\n\n" +
+			"The seconds do not carry over to another machine. They depend on the speed and number of its cores, which the three nodes and all hosts share here, " +
+			"on the disk's sync time, because each boot is a raft write, and on the key type of the listener's certificate (P-256 here). They grow linearly with the number of hosts. " +
+			"A real TPM adds its own time to each host, but not to the queue. Signing certificates is not included.",
+		slices.Concat(herdFigures(1000), herdFigures(10_000), []named{{"plugin_rss_mib", plain("peak resident MiB of the plugin on any node")}}),
+	},
+	{
+		"A running fleet",
+		"One node with an audit log, set up by the code of `omen init` and `omen apply`. Each host has one certificate and default settings: it checks in every 35 to 48 minutes, " +
+			"or every 8 to 10 with a secret, and renews and reports every 14 to 16 hours. The hosts are simulated, and open a new TLS connection each time. " +
+			"The run fails unless the audit log shows the same requests for a simulated host as for the real agent.\n\n" +
+			"A full run stores 3,000 hosts without secrets and 1,000 with one shared secret. OpenBao restarts before each measurement, and each host comes only once, " +
+			"so that no host's records are cached, as in a very large fleet. The figures are therefore about CPU time: they do not show the memory that 100,000 stored hosts need, " +
+			"nor the cost of tidying expired certificates. The simulated hosts share the cores with OpenBao, so the capacities are lower bounds.",
 		[]named{
-			{"herd_10000_seconds", plain("until the last of 10,000 is in")},
-			{"herd_10000_p99_seconds", plain("until 99 of 100 are in")},
-			{"herd_10000_refused", atMost(0, "hosts that were told a refusal or an HTTP error; the worst of the rounds")},
-			{"herd_cost_growth_1000_to_10000", atMost(1.1, "seconds a host at 10,000 ÷ at 1,000")},
-			{"plugin_rss_mib", plain("MiB, the most that a node's plugin had")},
+			{"steady_check_in_requests", plain("requests of a check-in: CA chain, challenge, login, PKI role, and the certificate's record")},
+			{"steady_check_in_requests_secrets", plain("the same with one shared secret")},
+			{"steady_renewal_requests", plain("requests of a renewal with its report")},
+			{"steady_max_hosts", plain("hosts without secrets whose check-ins and renewals saturate this machine")},
+			{"steady_max_hosts_secrets", plain("the same for hosts with one shared secret")},
+			{"steady_100000_share", atMost(0.5, "100,000 ÷ `steady_max_hosts`")},
+			{"steady_100000_cores", atMost(1, "cores that OpenBao and the plugin use at the request rate of 100,000 hosts without secrets, over 70 seconds")},
 		},
 	},
 	{

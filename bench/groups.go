@@ -47,6 +47,7 @@ var groups = []group{
 	{name: "herd", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return herd.Measure(ctx, b.herd())
 	}},
+	{name: "steady", measure: steadyState},
 	{name: "agent", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return inWorld(ctx, b, agentPart)
 	}},

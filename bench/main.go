@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"funlab.casa/omen/bench/steady"
 	"funlab.casa/omen/test/world"
 )
 
@@ -24,6 +25,8 @@ func main() {
 		os.Exit(bare(os.Args[2], os.Args[3]))
 	case len(os.Args) == 5 && os.Args[1] == "restart":
 		os.Exit(bareRestart(os.Args[2], os.Args[3], os.Args[4]))
+	case len(os.Args) == 3 && os.Args[1] == steady.TraceCommand:
+		os.Exit(report(steady.TraceThisHost(context.Background(), os.Args[2], os.Stdout)))
 	case len(os.Args) == 2 && parts[os.Args[1]] != nil:
 		code, done := world.Enter()
 		if !done {

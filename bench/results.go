@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -51,7 +52,7 @@ func (b *bench) page(ctx context.Context) string {
 	page.WriteString("\nRepeat with `make bench`, or a part of it in minutes with `make bench-short`. " +
 		"Each ratio is the median of pairs taken in turn in one run; absolute figures belong to this machine.\n")
 	if b.short {
-		page.WriteString("\nThis was a short run: fewer pairs, a herd of 1,000 (its part, 100), and 100 Keylime agents.\n")
+		page.WriteString("\nThis was a short run: fewer pairs, fewer hosts, and 100 Keylime agents. Its ratios vary more than those of a full run.\n")
 	}
 	for _, s := range sections {
 		b.table(&page, s)
@@ -72,9 +73,18 @@ func (b *bench) table(page *strings.Builder, s section) {
 		if !measured {
 			continue
 		}
-		fmt.Fprintf(page, "%s| `%s` | %.3g | %s | %s |\n", head, f.name, value, f.wanted(value), f.about)
+		fmt.Fprintf(page, "%s| `%s` | %s | %s | %s |\n", head, f.name, format(value), f.wanted(value), f.about)
 		head = ""
 	}
+}
+
+// format rounds a value to three significant digits, without an exponent.
+func format(value float64) string {
+	rounded, err := strconv.ParseFloat(fmt.Sprintf("%.3g", value), 64)
+	if err != nil {
+		return fmt.Sprint(value)
+	}
+	return strconv.FormatFloat(rounded, 'f', -1, 64)
 }
 
 // wanted is the bound of a figure and whether its value is within.

@@ -24,8 +24,7 @@ type Options struct {
 	Report func(format string, args ...any)
 }
 
-// Measure takes every figure of this package. The names say 10,000 and 1,000
-// whatever the options do.
+// Measure returns the figures of this package. Their names contain the number of hosts.
 func Measure(ctx context.Context, o Options) (figures map[string]float64, err error) {
 	f, err := newFleet(ctx, o)
 	if err != nil {
@@ -44,7 +43,7 @@ func Measure(ctx context.Context, o Options) (figures map[string]float64, err er
 	o.Report("herd: %d first logins, 32 at once, in %.0f s", o.Hosts, time.Since(began).Seconds())
 	rounds := &rounds{}
 	rounds.rss, err = peak(ctx, f.cluster, func() error { return rounds.play(ctx, f, o) })
-	return rounds.figures(), err
+	return rounds.figures(o.Hosts, o.Part), err
 }
 
 // rounds gathers what each round gave.
@@ -79,12 +78,12 @@ func (r *rounds) add(part, whole *stampede) {
 
 // stampede has the first of the fleet's hosts come back.
 func (f *fleet) stampede(ctx context.Context, hosts int, report func(string, ...any)) (*stampede, error) {
-	before, err := processorTime(f.cluster)
+	before, err := load.ProcessorTime(f.cluster)
 	if err != nil {
 		return nil, err
 	}
 	s, failed := run(ctx, f.hosts[:hosts])
-	after, err := processorTime(f.cluster)
+	after, err := load.ProcessorTime(f.cluster)
 	s.cpu = after - before
 	report("%s", s)
 	if failed != nil {
@@ -93,15 +92,17 @@ func (f *fleet) stampede(ctx context.Context, hosts int, report func(string, ...
 	return s, err
 }
 
-func (r *rounds) figures() map[string]float64 {
+func (r *rounds) figures(hosts, part int) map[string]float64 {
 	if len(r.seconds) == 0 {
 		return nil
 	}
+	prefix := fmt.Sprintf("herd_%d_", hosts)
+	growth := fmt.Sprintf("herd_cost_growth_%d_to_%d", part, hosts)
 	return map[string]float64{
-		"herd_10000_seconds":             load.Median(r.seconds),
-		"herd_10000_p99_seconds":         load.Median(r.p99),
-		"herd_10000_refused":             slices.Max(r.refused),
-		"herd_cost_growth_1000_to_10000": load.Median(r.growth),
-		"plugin_rss_mib":                 r.rss,
+		prefix + "seconds":     load.Median(r.seconds),
+		prefix + "p99_seconds": load.Median(r.p99),
+		prefix + "refused":     slices.Max(r.refused),
+		growth:                 load.Median(r.growth),
+		"plugin_rss_mib":       r.rss,
 	}
 }

@@ -3,7 +3,6 @@
 package herd
 
 import (
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -41,7 +40,7 @@ func TestStampede(t *testing.T) {
 // The figures are medians over the rounds, but the worst of what was refused.
 func TestFigures(t *testing.T) {
 	r := rounds{}
-	if r.figures() != nil {
+	if r.figures(10_000, 1000) != nil {
 		t.Error("figures of nothing")
 	}
 	for _, seconds := range []int{30, 90, 40} {
@@ -49,32 +48,14 @@ func TestFigures(t *testing.T) {
 		whole := &stampede{took: time.Duration(seconds) * time.Second, waited: make([]time.Duration, 10_000), refused: seconds / 90}
 		r.add(part, whole)
 	}
-	got := r.figures()
+	got := r.figures(10_000, 1000)
 	if got["herd_10000_seconds"] != 40 || got["herd_10000_refused"] != 1 {
 		t.Errorf("figures %v", got)
 	}
 	if growth := got["herd_cost_growth_1000_to_10000"]; growth < 1.33 || growth > 1.34 {
 		t.Errorf("growth %f, want 4/3", growth)
 	}
-}
-
-// The state of a process, whatever its name is; this one's is read from the kernel.
-func TestProcessorTime(t *testing.T) {
-	used, err := parseStat("12 (a) b (c) S 1 12 12 0 -1 4194560 100 0 0 0 250 50 7 7 20 0 1 0 100 0 0")
-	if err != nil || used != 3*time.Second {
-		t.Errorf("%s: %v, want 3s", used, err)
+	if small := r.figures(1000, 100); small["herd_1000_seconds"] != 40 || small["herd_10000_seconds"] != 0 {
+		t.Errorf("the names do not say the size of the herd: %v", small)
 	}
-	for _, text := range []string{"", "12 (a) S 1", "12 (a) S 1 12 12 0 -1 4194560 100 0 0 0 x 50 7"} {
-		if _, err := parseStat(text); err == nil {
-			t.Errorf("%q is read", text)
-		}
-	}
-	before, err := processorTimeOf(os.Getpid())
-	for deadline := time.Now().Add(20 * time.Second); err == nil && time.Now().Before(deadline); {
-		var after time.Duration
-		if after, err = processorTimeOf(os.Getpid()); after > before {
-			return
-		}
-	}
-	t.Errorf("no time passes: %v", err)
 }

@@ -96,14 +96,18 @@ func (s *server) applied(ctx context.Context, count int) (bao *openbao.Client, r
 
 // operator connects as omen does, and stores what omen init would. It returns the document's digest.
 func (s *server) operator(ctx context.Context) (*openbao.Client, string, error) {
-	root, errRoot := s.leader.Admin()
 	ca, err := os.ReadFile(s.cluster.CAFile)
-	if err = errors.Join(errRoot, err); err != nil {
+	if err != nil {
 		return nil, "", err
 	}
-	err = errors.Join(os.Setenv("BAO_ADDR", s.leader.Address), os.Setenv("BAO_CACERT", s.cluster.CAFile), os.Setenv("BAO_TOKEN", root.Token()))
-	bao := openbao.Open(ctx)
-	bao.Fail(errors.Join(err, os.Unsetenv("BAO_ADDR"), os.Unsetenv("BAO_CACERT"), os.Unsetenv("BAO_TOKEN")))
+	var bao *openbao.Client
+	err = load.AsOperator(s.leader, s.cluster.CAFile, func() error {
+		bao = openbao.Open(ctx)
+		return bao.Err()
+	})
+	if err != nil {
+		return nil, "", err
+	}
 	bao.Make(openbao.Write(bao.Auth+"/role/"+role, openbao.Fields{"way_in": "allow-list", "ek_classes": "hardware", "pcrs": "0,2,4,7"}))
 	audience, err := attest.Audience(s.leader.Address, "", bao.Auth)
 	bao.Fail(err)

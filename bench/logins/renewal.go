@@ -19,10 +19,9 @@ import (
 // and a client's.
 const perRenewal = 2
 
-// renewals compares whole renewals with what somebody would use in their place: AppRole
-// with the service tokens it gives by default, and keys that OpenBao makes. First with
-// every certificate stored and every call to the leader; then with none stored, and the
-// callers spread over the nodes.
+// renewals compares whole renewals with AppRole and pki/issue, both with AppRole's default service
+// tokens and with batch tokens. It measures once with stored certificates on the leader, and once
+// with no_store and callers spread over the nodes.
 func (s *server) renewals(ctx context.Context, o Options, f *fleet, figures map[string]float64) error {
 	if err := s.authority(ctx, f); err != nil {
 		return err
@@ -32,11 +31,15 @@ func (s *server) renewals(ctx context.Context, o Options, f *fleet, figures map[
 		name, role string
 		nodes      []string
 	}{{"renewal", "stored", leader}, {"renewal_no_store", "unstored", s.cluster.Addresses()}} {
-		approle, err := s.issued(ctx, row.role, row.nodes)
+		approle, err := s.issued(ctx, "approle", "default", row.role, row.nodes)
 		if err != nil {
 			return err
 		}
-		subjects := []load.Subject{approle}
+		batch, err := s.issued(ctx, "approle_batch", "batch", row.role, row.nodes)
+		if err != nil {
+			return err
+		}
+		subjects := []load.Subject{approle, batch}
 		for _, method := range []string{"tpm", "null"} {
 			subject, err := s.signed(method, row.role, row.nodes, f)
 			if err != nil {
@@ -53,6 +56,7 @@ func (s *server) renewals(ctx context.Context, o Options, f *fleet, figures map[
 			o.Report("raft3 c%d: %s by %s %.0f/s", Many, row.name, subject.Name, load.Median(rates[subject.Name]))
 		}
 		figures[row.name+"_over_approle_issue_raft3_c16"] = load.Ratio(rates["tpm"], rates["approle"])
+		figures[row.name+"_over_approle_batch_issue_raft3_c16"] = load.Ratio(rates["tpm"], rates["approle_batch"])
 		figures[row.name+"_null_over_approle_issue_raft3_c16"] = load.Ratio(rates["null"], rates["approle"])
 	}
 	return nil
@@ -136,17 +140,18 @@ func signingRequest() (string, error) {
 }
 
 // issued are renewals with AppRole and pki/issue.
-func (s *server) issued(ctx context.Context, role string, nodes []string) (load.Subject, error) {
-	bodies, err := s.secretIDs(ctx, "issue-"+role, map[string]any{"token_policies": hostPolicy(0)}, Many)
+func (s *server) issued(ctx context.Context, name, tokenType, role string, nodes []string) (load.Subject, error) {
+	settings := map[string]any{"token_policies": hostPolicy(0), "token_type": tokenType}
+	bodies, err := s.secretIDs(ctx, name+"-"+role, settings, Many)
 	callers := s.callers(nodes)
-	return load.Subject{Name: "approle", Login: func(ctx context.Context, i int) error {
+	return load.Subject{Name: name, Login: func(ctx context.Context, i int) error {
 		var login loggedIn
 		if err := callers[i].Write(ctx, "auth/approle/login", bodies[i], &login); err != nil {
 			return err
 		}
 		for range perRenewal {
-			name := map[string]any{"common_name": "bench.example"}
-			if err := callers[i].WriteAs(ctx, login.Auth.Token, "pki/issue/"+role, name, nil); err != nil {
+			body := map[string]any{"common_name": "bench.example"}
+			if err := callers[i].WriteAs(ctx, login.Auth.Token, "pki/issue/"+role, body, nil); err != nil {
 				return fmt.Errorf("issue: %w", err)
 			}
 		}

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package herd
+package load
 
 import (
 	"errors"
@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/test/cluster"
 )
 
-// processorTime is what the servers of a cluster and their plugins have used.
-func processorTime(c *cluster.Cluster) (sum time.Duration, err error) {
+// ProcessorTime returns the CPU time that the servers of a cluster and their plugins have used.
+func ProcessorTime(c *cluster.Cluster) (sum time.Duration, err error) {
 	for _, node := range c.Nodes {
 		server, failed := node.Server()
 		plugins, failedToo := node.Plugins()

@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package load
+
+import (
+	"os"
+
+	"funlab.casa/omen/test/cluster"
+)
+
+// AsOperator calls run with the environment of an operator who is logged in to a node as its
+// administrator. The code of omen reads that environment whenever it opens a connection.
+func AsOperator(node *cluster.Node, caFile string, run func() error) error {
+	admin, err := node.Admin()
+	if err != nil {
+		return err
+	}
+	variables := map[string]string{"BAO_ADDR": node.Address, "BAO_CACERT": caFile, "BAO_TOKEN": admin.Token()}
+	defer func() {
+		for name := range variables {
+			_ = os.Unsetenv(name) // fails only for an invalid name
+		}
+	}()
+	for name, value := range variables {
+		if err := os.Setenv(name, value); err != nil {
+			return err
+		}
+	}
+	return run()
+}

@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package steady
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+
+	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/test/world"
+)
+
+// TraceCommand is the argument with which the benchmark must call [TraceThisHost].
+const TraceCommand = "trace-agent"
+
+// TraceAgent has the host of OpenBao join the fleet, and records the requests of its agent: first
+// without secrets, then with a secret. The world must have a running OpenBao that is not set up yet.
+func TraceAgent(ctx context.Context, w *world.World) (Trace, error) {
+	host := w.Bao.Host
+	operator, err := w.NewOperator(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := host.WriteMachineConfig(nil); err != nil {
+		return nil, err
+	}
+	version, err := w.Tools.Version(ctx)
+	if err != nil {
+		return nil, err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	file := fmt.Sprintf("server = %q\n[host.%s]\naddress = %q\n%s = \"host.example.test\"\n", world.BaoAddress, host.Name, host.IP, program)
+	trace := Trace{}
+	for _, step := range []struct{ file, command string }{
+		{file, "omen init --yes --virtual-roots " + world.VendorFile + " && omen apply --yes"},
+		{file + secretsLine, "bao secrets enable -path=kv kv-v2 && omen apply --yes && bao kv put kv/shared/" + secretName + " password=example"},
+	} {
+		if err := operator.Write("fleet.toml", step.file); err != nil {
+			return nil, err
+		}
+		result, err := operator.Types(ctx, step.command)
+		if err != nil {
+			return nil, err
+		}
+		if result.Code != 0 {
+			return nil, result.Unexpected(host, 0)
+		}
+		result, err = host.Must(ctx, self, TraceCommand, version)
+		if err != nil {
+			return nil, err
+		}
+		if err := json.Unmarshal([]byte(result.Stdout), &trace); err != nil {
+			return nil, err
+		}
+	}
+	return trace, nil
+}
+
+// TraceThisHost prints the Trace of one check-in and one renewal. It calls the agent as omen-agent run
+// does, which would wait for more than half an hour between two check-ins.
+func TraceThisHost(ctx context.Context, version string, out io.Writer) error {
+	settings, err := config.Load(world.AgentConfig)
+	if err != nil {
+		return err
+	}
+	a, err := agent.New(settings, slog.Default())
+	if err != nil {
+		return err
+	}
+	a.Version = version
+	a.Lasting = true
+	// The first check-in of a process may fetch a new secret and send a new report.
+	if err := a.CheckIn(ctx); err != nil {
+		return err
+	}
+	state, err := a.Look(ctx)
+	if err != nil {
+		return err
+	}
+	trace := Trace{}
+	t := tracer{auditFile: world.BaoAudit, host: state.Host, hasSecrets: a.HasSecrets()}
+	if err := t.record(ctx, trace, checkIn, a.CheckIn); err != nil {
+		return err
+	}
+	renew := func(ctx context.Context) error {
+		_, err := a.Renew(ctx, nil)
+		return err
+	}
+	if err := t.record(ctx, trace, renewal, renew); err != nil {
+		return err
+	}
+	return json.NewEncoder(out).Encode(trace)
+}

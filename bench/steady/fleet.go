@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package steady
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/internal/admin"
+	"funlab.casa/omen/internal/bao"
+	fleetfile "funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/test/cluster"
+)
+
+const (
+	// program is a built-in profile with one certificate, and no service that would have to run.
+	program = "spire-client"
+
+	secretName  = "app"
+	secretsLine = `secrets = ["` + secretName + `"]` + "\n"
+
+	// The defaults of omen init.
+	loginRole = "omen"
+	pkiMount  = "pki_int"
+)
+
+// A fleet is one OpenBao node and its hosts.
+type fleet struct {
+	cluster        *cluster.Cluster
+	node           *cluster.Node
+	plain, secrets []*host // without and with secrets
+}
+
+// enrol sets up the node with the code of omen init and omen apply, and has each host renew once.
+func (f *fleet) enrol(ctx context.Context, o Options) error {
+	vendor, err := attacker.NewVendor(attacker.P256)
+	if err != nil {
+		return err
+	}
+	for i := range o.Hosts + o.HostsWithSecrets {
+		h, err := f.newHost(ctx, fmt.Sprintf("host-%05d", i), vendor)
+		if err != nil {
+			return err
+		}
+		h.hasSecrets = i >= o.Hosts
+		if h.hasSecrets {
+			f.secrets = append(f.secrets, h)
+		} else {
+			f.plain = append(f.plain, h)
+		}
+	}
+	hosts := slices.Concat(f.plain, f.secrets)
+	var document string
+	var roots []string
+	err = load.AsOperator(f.node, f.cluster.CAFile, func() (err error) {
+		document, roots, err = f.apply(ctx, vendor, hosts)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return forEach(ctx, hosts, func(ctx context.Context, _ int, h *host) error {
+		h.report = report.Report{Version: o.Version, Document: document, Roots: roots}
+		if h.hasSecrets {
+			h.report.Secrets = []report.Secret{{Name: secretName, State: report.SecretPresent}}
+		}
+		return h.renew(ctx)
+	})
+}
+
+func (f *fleet) newHost(ctx context.Context, name string, vendor *attacker.Vendor) (*host, error) {
+	tpm, err := attacker.NewTPM(vendor, attacker.P256)
+	if err != nil {
+		return nil, err
+	}
+	client, err := bao.New(bao.Config{Addresses: f.cluster.Addresses(), CAFile: f.cluster.CAFile, AuthPath: openbao.DefaultAuth})
+	if err != nil {
+		return nil, err
+	}
+	h := &host{name: name, tpm: tpm, client: client}
+	return h, h.prepareKey(ctx)
+}
+
+// apply stores the hosts in OpenBao. It returns the digests of the join document and of its roots.
+func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*host) (document string, roots []string, err error) {
+	operator := openbao.Connect(ctx)
+	plan, _ := admin.Init(operator, admin.Setup{Addresses: f.cluster.Addresses(), VirtualRoots: vendor.PEM(), Installed: true})
+	if err := plan.Do(); err != nil {
+		return "", nil, fmt.Errorf("omen init: %w", err)
+	}
+	operator.Make(openbao.Write("sys/mounts/kv", openbao.Fields{"type": "kv-v2"}))
+	if err := operator.Err(); err != nil {
+		return "", nil, err
+	}
+	// A new client sees the mounts that the plan has created.
+	operator = openbao.Open(ctx)
+	file, err := f.file(hosts)
+	if err != nil {
+		return "", nil, err
+	}
+	plan, _ = admin.Apply(operator, admin.Rollout{Fleet: file, Options: fleetfile.Options{NoSSH: true}, Report: func(*admin.Result) {}})
+	if err := plan.Do(); err != nil {
+		return "", nil, fmt.Errorf("omen apply: %w", err)
+	}
+	operator.Make(openbao.Write("kv/data/shared/"+secretName, openbao.Fields{"data": map[string]string{"password": "example"}}))
+	document, _ = operator.Read(operator.Auth + "/fleet")["join_document"].(string)
+	roots = fleetfile.RootDigests(operator.Document(document))
+	return document, roots, operator.Err()
+}
+
+// file returns the fleet.toml that lists the hosts.
+func (f *fleet) file(hosts []*host) (*fleetfile.Fleet, error) {
+	var text strings.Builder
+	fmt.Fprintf(&text, "server = %q\n", f.node.Address)
+	for _, h := range hosts {
+		id, err := h.tpm.ID()
+		if err != nil {
+			return nil, err
+		}
+		fmt.Fprintf(&text, "[host.%s]\ntpm = %q\n%s = %q\n", h.name, id, program, h.dnsName())
+		if h.hasSecrets {
+			text.WriteString(secretsLine)
+		}
+	}
+	return fleetfile.Parse("fleet.toml", []byte(text.String()))
+}
+
+// emptyCaches restarts the node, and waits until the plugin runs. In a fleet of 100,000, a host's
+// records have left the caches of OpenBao and the plugin by its next check-in. A smaller fleet would
+// be served from those caches, so each measurement starts without them and uses each host only once.
+func (f *fleet) emptyCaches(ctx context.Context) error {
+	if err := f.node.Stop(); err != nil {
+		return err
+	}
+	if err := f.node.Start(ctx); err != nil {
+		return err
+	}
+	client, err := f.node.Admin()
+	if err != nil {
+		return err
+	}
+	return cluster.Await(ctx, func(ctx context.Context) error {
+		_, err := client.Logical().ReadWithContext(ctx, openbao.DefaultAuth+"/config")
+		return err
+	})
+}

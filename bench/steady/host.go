@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package steady
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"strings"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/bao"
+	"funlab.casa/omen/internal/grant"
+	"funlab.casa/omen/internal/pemtext"
+	"funlab.casa/omen/issuer"
+)
+
+// A host sends the requests of an agent that has one certificate, and perhaps one shared secret. Like
+// the agent, it opens a new TLS connection for each check-in and each renewal.
+type host struct {
+	name       string
+	hasSecrets bool
+	tpm        *attacker.TPM
+	client     *bao.Client
+	csr        []byte
+	publicKey  []byte // of the CSR
+	report     report.Report
+}
+
+func (h *host) dnsName() string { return h.name + ".example.test" }
+
+func (h *host) pkiRole() string { return h.name + "." + program }
+
+// prepareKey creates one key for all renewals, because key generation would take CPU time from the server.
+func (h *host) prepareKey(ctx context.Context) error {
+	key, err := issuer.NewKey(ctx, issuer.ModeFile, nil)
+	if err != nil {
+		return err
+	}
+	h.publicKey = key.SPKI()
+	h.csr, err = key.CSR(issuer.Request{Name: program, CommonName: h.dnsName(), Usage: issuer.ServerAuth, TTL: grant.DefaultTTL})
+	return err
+}
+
+func (h *host) checkIn(ctx context.Context) error {
+	defer h.client.Close()
+	if _, err := h.client.CAChain(ctx, pkiMount); err != nil {
+		return err
+	}
+	session, err := h.login(ctx, attacker.Login{})
+	if err != nil {
+		return err
+	}
+	if err := h.readSecret(ctx, session); err != nil {
+		return err
+	}
+	if _, err := h.client.ReadPKIRole(ctx, session, pkiMount, h.pkiRole()); err != nil {
+		return err
+	}
+	if h.client.LacksCertificate(ctx, pkiMount, h.report.Certificates[0].Serial) {
+		return errors.New("OpenBao has lost the certificate")
+	}
+	return nil
+}
+
+func (h *host) renew(ctx context.Context) error {
+	defer h.client.Close()
+	session, err := h.login(ctx, attacker.Login{Keys: [][]byte{h.publicKey}})
+	if err != nil {
+		return err
+	}
+	if _, err := h.client.ReadPKIRole(ctx, session, pkiMount, h.pkiRole()); err != nil {
+		return err
+	}
+	signed, err := h.client.Sign(ctx, session, pkiMount, h.pkiRole(), h.csr, grant.DefaultTTL)
+	if err != nil {
+		return err
+	}
+	leaf, err := pemtext.Certificates([]byte(signed.Certificate))
+	if err != nil {
+		return err
+	}
+	if err := h.readSecret(ctx, session); err != nil {
+		return err
+	}
+	if _, err := h.client.CRLEnds(ctx, pkiMount); err != nil {
+		return err
+	}
+	h.report.Certificates = []report.Certificate{{Name: program, Serial: serialOf(leaf[0]), State: report.NotAsked}}
+	return h.client.Report(ctx, session, &h.report)
+}
+
+// serialOf formats a serial number as OpenBao does.
+func serialOf(certificate *x509.Certificate) string {
+	return strings.ReplaceAll(fmt.Sprintf("% x", certificate.SerialNumber.Bytes()), " ", ":")
+}
+
+// login sends the event log only if the server asks for it, which it does once per boot.
+func (h *host) login(ctx context.Context, options attacker.Login) (*bao.Session, error) {
+	request, err := h.tpm.Request(loginRole)
+	if err != nil {
+		return nil, err
+	}
+	challenge, node, err := h.client.Challenge(ctx, *request)
+	if err != nil {
+		return nil, err
+	}
+	options.Role = loginRole
+	options.Audience = node.Audience
+	answer, err := h.tpm.Answer(challenge, options)
+	if err != nil {
+		return nil, err
+	}
+	session, err := h.client.Login(ctx, node, *answer)
+	if refusal, ok := errors.AsType[*bao.Error](err); ok && refusal.Rule == attest.RuleEventLogNeeded && !options.Measured {
+		options.Measured = true
+		return h.login(ctx, options)
+	}
+	return session, err
+}
+
+// readSecret looks for the host's own value, and then reads the shared value.
+func (h *host) readSecret(ctx context.Context, session *bao.Session) error {
+	if !h.hasSecrets {
+		return nil
+	}
+	_, err := h.client.ReadValues(ctx, session, "hosts/"+h.name, secretName)
+	if err != nil && !errors.Is(err, bao.ErrNoValue) {
+		return err
+	}
+	_, err = h.client.ReadValues(ctx, session, "shared", secretName)
+	return err
+}

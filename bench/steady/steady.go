@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package steady
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/test/cluster"
+)
+
+// targetFleet is the number of hosts without secrets that must take at most half of two cores.
+const targetFleet = 100_000
+
+// Options configure a measurement.
+type Options struct {
+	Plugin  string // path of the plugin's binary
+	Version string // the version that the plugin reports
+	Parent  string // directory for the server's data; "" is the default temporary directory
+	Agent   Trace  // the result of TraceAgent
+
+	Hosts, HostsWithSecrets int
+	Rounds                  int
+
+	// Paced adds a run at the rate of 100,000 hosts. Hosts must be at least 2,700 for that run to
+	// include the plugin's write of last-seen times, which happens once a minute.
+	Paced bool
+
+	// Report receives details that are not figures.
+	Report func(format string, args ...any)
+}
+
+// Measure starts one OpenBao node, enrols the hosts, and returns the figures whose names begin with steady_.
+func Measure(ctx context.Context, o Options) (figures map[string]float64, err error) {
+	c, err := cluster.Start(ctx, cluster.Config{Nodes: 1, Parent: o.Parent, LogLevel: "warn", Multiplier: 2, Plugins: []cluster.Plugin{
+		{Name: "tpm", Version: o.Version, Binary: o.Plugin},
+	}})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	f := &fleet{cluster: c, node: c.Nodes[0]}
+	if err := f.enrol(ctx, o); err != nil {
+		return nil, err
+	}
+	if err := f.compareWithAgent(ctx, o.Agent); err != nil {
+		return nil, err
+	}
+	plain := workload{f, f.plain, checkInInterval}
+	secrets := workload{f, f.secrets, secretsCheckInInterval}
+	figures = map[string]float64{
+		"steady_check_in_requests":         o.Agent.requests(checkIn),
+		"steady_check_in_requests_secrets": o.Agent.requests(checkIn + withSecrets),
+		"steady_renewal_requests":          o.Agent.requests(renewal),
+	}
+	if figures["steady_max_hosts"], err = o.capacity(ctx, plain); err != nil {
+		return nil, err
+	}
+	if figures["steady_max_hosts_secrets"], err = o.capacity(ctx, secrets); err != nil {
+		return nil, err
+	}
+	figures["steady_100000_share"] = targetFleet / figures["steady_max_hosts"]
+	if o.Paced {
+		figures["steady_100000_cores"], err = plain.pace(ctx, targetFleet)
+	}
+	return figures, err
+}
+
+// capacity returns the median number of hosts that saturate the server.
+func (o Options) capacity(ctx context.Context, w workload) (float64, error) {
+	var results []float64
+	for range o.Rounds {
+		hosts, err := w.saturate(ctx, o.Report)
+		if err != nil {
+			return 0, err
+		}
+		results = append(results, hosts)
+	}
+	return load.Median(results), nil
+}
+
+// compareWithAgent returns an error unless simulated hosts send the same requests as the real agent.
+func (f *fleet) compareWithAgent(ctx context.Context, agent Trace) error {
+	simulated := Trace{}
+	for _, h := range []*host{f.plain[0], f.secrets[0]} {
+		t := tracer{auditFile: f.node.AuditFile(), host: h.name, hasSecrets: h.hasSecrets}
+		if err := t.record(ctx, simulated, checkIn, h.checkIn); err != nil {
+			return err
+		}
+		if err := t.record(ctx, simulated, renewal, h.renew); err != nil {
+			return err
+		}
+	}
+	return compare(agent, simulated)
+}
+
+func compare(agent, simulated Trace) error {
+	all := maps.Clone(simulated)
+	maps.Copy(all, agent)
+	var differences []error
+	for _, request := range slices.Sorted(maps.Keys(all)) {
+		if agent[request] != simulated[request] {
+			differences = append(differences, fmt.Errorf("%s: the agent sends %g, a simulated host %g", request, agent[request], simulated[request]))
+		}
+	}
+	if len(differences) > 0 {
+		return fmt.Errorf("update bench/steady/host.go to match the agent:\n%w", errors.Join(differences...))
+	}
+	return nil
+}

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package steady
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"funlab.casa/omen/bench/load"
+)
+
+// The mean intervals of an agent with default settings.
+const (
+	checkInInterval        = 41*time.Minute + 30*time.Second // 35 to 48 minutes
+	secretsCheckInInterval = 9 * time.Minute                 // 8 to 10 minutes
+	renewalInterval        = 15 * time.Hour                  // 14 to 16 hours
+)
+
+// concurrency is the number of hosts that talk to the server at once while it is saturated.
+const concurrency = 16
+
+// A workload is the mix of check-ins and renewals of hosts with the same check-in interval. Either of
+// the two is called a visit.
+type workload struct {
+	fleet    *fleet
+	hosts    []*host
+	interval time.Duration
+}
+
+// visitsPerHost returns how many visits one host makes per second.
+func (w workload) visitsPerHost() float64 {
+	return 1/w.interval.Seconds() + 1/renewalInterval.Seconds()
+}
+
+// visit makes the i-th visit. Renewals are at least as frequent as in a real fleet.
+func (w workload) visit(ctx context.Context, i int, h *host) error {
+	if i%int(renewalInterval/w.interval) == 0 {
+		return h.renew(ctx)
+	}
+	return h.checkIn(ctx)
+}
+
+// saturate has each host visit once, as fast as the server responds. It returns the size of the fleet
+// that would make visits at that rate.
+func (w workload) saturate(ctx context.Context, report func(string, ...any)) (hosts float64, err error) {
+	elapsed, cpu, err := w.measure(ctx, func() error { return forEach(ctx, w.hosts, w.visit) })
+	if err != nil {
+		return 0, err
+	}
+	visits := float64(len(w.hosts))
+	rate := visits / elapsed.Seconds()
+	report("steady state, a check-in every %s: at most %.0f check-ins and renewals per second, each with %.1f ms of CPU time in OpenBao and the plugin",
+		w.interval, rate, 1000*cpu.Seconds()/visits)
+	return rate / w.visitsPerHost(), nil
+}
+
+// pace has each host visit once, at the rate of a fleet of the given size. It returns the number of
+// cores that OpenBao and the plugin used.
+func (w workload) pace(ctx context.Context, fleetSize int) (cores float64, err error) {
+	gap := time.Duration(float64(time.Second) / (float64(fleetSize) * w.visitsPerHost()))
+	duration := time.Duration(len(w.hosts)) * gap
+	_, cpu, err := w.measure(ctx, func() error {
+		ticker := time.NewTicker(gap)
+		defer ticker.Stop()
+		group, ctx := errgroup.WithContext(ctx)
+		for i, h := range w.hosts {
+			select {
+			case <-ticker.C:
+				group.Go(func() error { return w.visit(ctx, i, h) })
+			case <-ctx.Done():
+				_ = group.Wait() // its error is the context's cause
+				return context.Cause(ctx)
+			}
+		}
+		return group.Wait()
+	})
+	// The planned duration is used, so that a run that falls behind cannot lower the result.
+	return cpu.Seconds() / duration.Seconds(), err
+}
+
+// measure empties the caches, and returns the duration of run and the server's CPU time in it.
+func (w workload) measure(ctx context.Context, run func() error) (elapsed, cpu time.Duration, err error) {
+	if err := w.fleet.emptyCaches(ctx); err != nil {
+		return 0, 0, err
+	}
+	before, err := load.ProcessorTime(w.fleet.cluster)
+	if err != nil {
+		return 0, 0, err
+	}
+	start := time.Now()
+	if err := run(); err != nil {
+		return 0, 0, err
+	}
+	elapsed = time.Since(start)
+	after, err := load.ProcessorTime(w.fleet.cluster)
+	return elapsed, after - before, err
+}
+
+func forEach(ctx context.Context, hosts []*host, run func(context.Context, int, *host) error) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrency)
+	for i, h := range hosts {
+		group.Go(func() error {
+			if err := run(ctx, i, h); err != nil {
+				return fmt.Errorf("%s: %w", h.name, err)
+			}
+			return nil
+		})
+	}
+	return group.Wait()
+}
