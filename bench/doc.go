@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command bench measures Omen with real parts and writes RESULTS.md for people
-// and results.json, flat name to number. A ratio is the median of pairs that were
-// taken in turn in one run; an absolute figure belongs to the machine that
-// RESULTS.md names.
+// Command bench measures Omen against real servers, and writes RESULTS.md and results.json.
 //
-// Each group of figures is a package: verification, logins, herd, polling; the agent
-// is measured here. null is a plugin to compare with, load makes callers, proof
-// makes the input.
+// Start reading at groups.go, which lists the measurements, and figures.go, which lists the figures and
+// their targets. Packages verification, logins, herd, steady and polling each measure one group; this
+// package measures the agent. The plugin in null is the baseline for logins, load has the shared
+// client and timing code, and proof creates the input for verification.
 //
-// It never compares with a number that was measured elsewhere.
+// Every ratio is the median of pairs that were measured in turn in one run. Absolute figures apply only
+// to the machine that RESULTS.md names.
 package main
