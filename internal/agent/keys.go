@@ -81,16 +81,30 @@ func (r *renewal) seal(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.underRoot(ctx, orders, func(o *order) error {
-		storage, err := r.prover.Storage(ctx)
-		if err != nil {
-			return at(StepTPM, o.cert.Name, err)
-		}
-		if o.sealed, err = o.key.Seal(ctx, storage, policy); err != nil {
-			return o.keyError(err)
-		}
-		return r.prover.Accepted() // the key that logged in has vouched for a new root
+	return r.retryWithNewRoot(ctx, func() error { return r.sealKeys(ctx, orders, policy) })
+}
+
+// sealKeys seals the keys of orders in one TPM session, which has ended when it returns.
+func (r *renewal) sealKeys(ctx context.Context, orders []*order, policy issuer.Policy) error {
+	storage, err := r.prover.Storage(ctx)
+	if err != nil {
+		return at(StepTPM, orders[0].cert.Name, err)
+	}
+	if len(orders) > 1 { // for a single key, a batch costs one more command
+		storage.BeginBatch()
+	}
+	sealErr := each(orders, func(o *order) (err error) {
+		o.sealed, err = o.key.Seal(ctx, storage, policy)
+		return o.keyError(err)
 	})
+	endErr := at(StepTPM, "", storage.EndBatch(ctx))
+	if sealErr != nil {
+		return sealErr
+	}
+	if endErr != nil {
+		return endErr
+	}
+	return r.prover.Accepted() // the key that logged in has vouched for a new root
 }
 
 // policy returns what keys are sealed to: the present state of the machine, and the announced ones.
@@ -108,17 +122,22 @@ func (r *renewal) policy(ctx context.Context) (issuer.Policy, error) {
 	return policy, err
 }
 
-// underRoot calls do for each order. It starts over once if the TPM has another storage root than
-// before: keys under the old root are lost, but these are new.
+// underRoot calls do for each order, and starts over like retryWithNewRoot.
 func (r *renewal) underRoot(ctx context.Context, orders []*order, do func(*order) error) error {
-	err := each(orders, do)
+	return r.retryWithNewRoot(ctx, func() error { return each(orders, do) })
+}
+
+// retryWithNewRoot calls do, and once more if the TPM has another storage root than before. Keys
+// under the old root are lost, so do must only create new keys.
+func (r *renewal) retryWithNewRoot(ctx context.Context, do func() error) error {
+	err := do()
 	if !errors.Is(err, host.ErrStorage) || ctx.Err() != nil {
 		return err
 	}
 	if err := r.forgetRoot(ctx, err); err != nil {
 		return err
 	}
-	return each(orders, do)
+	return do()
 }
 
 func (r *renewal) forgetRoot(ctx context.Context, cause error) error {

@@ -161,7 +161,7 @@ func (s *sealer) newKey(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = s.underRoot(ctx, []*order{nil}, func(*order) error {
+	err = s.retryWithNewRoot(ctx, func() error {
 		storage, err := s.prover.Storage(ctx)
 		if err != nil {
 			return err

@@ -43,12 +43,15 @@ func (a *Agent) unsealOne(ctx context.Context, sealed []byte, leaf *x509.Certifi
 	return key, err
 }
 
+// opener returns a function that unseals keys. All its calls share one TPM session, which ends when
+// prover is closed, so the caller must not wait for the network or a service before that.
 func opener(prover *host.Prover) install.Opener {
 	return func(ctx context.Context, sealed []byte, leaf *x509.Certificate) (install.KeyPEM, error) {
 		storage, err := prover.RecordedStorage(ctx)
 		if err != nil {
 			return nil, err
 		}
+		storage.BeginBatch()
 		key, err := issuer.Unseal(ctx, storage, sealed, leaf.RawSubjectPublicKeyInfo)
 		if err != nil {
 			return nil, explainState(ctx, prover, sealed, err)

@@ -120,9 +120,11 @@ func (s *Storage) Seal(ctx context.Context, secret []byte, policy SealPolicy) (b
 	if err := s.release(ctx); err != nil {
 		return Blob{}, err
 	}
-	err = s.with(ctx, func(parent Key) (err error) {
-		blob, err = s.seal(ctx, parent, secret, digest)
-		return err
+	err = s.with(ctx, func(parent Key) error {
+		return s.withSession(ctx, parent, sealSession, func(session tpm2.Session) (err error) {
+			blob, err = s.seal(ctx, parent, session, secret, digest)
+			return err
+		})
 	})
 	if err != nil {
 		return Blob{}, fmt.Errorf("seal: %w", err)
@@ -130,9 +132,9 @@ func (s *Storage) Seal(ctx context.Context, secret []byte, policy SealPolicy) (b
 	return blob, nil
 }
 
-func (s *Storage) seal(ctx context.Context, parent Key, secret []byte, policy tpm2.TPM2BDigest) (Blob, error) {
+func (s *Storage) seal(ctx context.Context, parent Key, session tpm2.Session, secret []byte, policy tpm2.TPM2BDigest) (Blob, error) {
 	response, err := tpm2.Create{
-		ParentHandle: tpm2.AuthHandle{Handle: parent.handle, Name: parent.name, Auth: s.private(parent, tpm2.AESEncryption(128, tpm2.EncryptIn))},
+		ParentHandle: tpm2.AuthHandle{Handle: parent.handle, Name: parent.name, Auth: session},
 		InSensitive: tpm2.TPM2BSensitiveCreate{Sensitive: &tpm2.TPMSSensitiveCreate{
 			Data: tpm2.NewTPMUSensitiveCreate(&tpm2.TPM2BSensitiveData{Buffer: secret}),
 		}},
@@ -142,13 +144,6 @@ func (s *Storage) seal(ctx context.Context, parent Key, secret []byte, policy tp
 		return Blob{}, storageError(err)
 	}
 	return Blob{Public: response.OutPublic.Bytes(), Private: response.OutPrivate.Buffer}, nil
-}
-
-// private is a session for one command whose first parameter, there or back,
-// nobody on the bus can read. It fails with another key than the one that is
-// known under this handle.
-func (s *Storage) private(parent Key, encryption tpm2.AuthOption) tpm2.Session {
-	return tpm2.HMAC(tpm2.TPMAlgSHA256, 16, tpm2.Salted(parent.handle, parent.public), encryption)
 }
 
 // sealTemplate is an object that holds data. Without a policy its empty authValue
@@ -214,11 +209,18 @@ func (s *Storage) unsealHere(ctx context.Context, blob Blob, policy SealPolicy) 
 // open tries again when a PCR was extended meanwhile, be it one that the policy
 // does not name: a running system extends some all the time.
 func (s *Storage) open(ctx context.Context, parent, object Key, policy SealPolicy) (secret []byte, err error) {
+	kind := unsealPolicySession
 	if len(policy.States) == 0 {
-		return s.unseal(ctx, object, s.private(parent, tpm2.AESEncryption(128, tpm2.EncryptOut)))
+		kind = unsealSession
 	}
 	for range 5 {
-		secret, err = s.openInState(ctx, parent, object, policy)
+		err = s.withSession(ctx, parent, kind, func(session tpm2.Session) (err error) {
+			if err := s.satisfy(ctx, session, policy); err != nil {
+				return err
+			}
+			secret, err = s.unseal(ctx, object, session)
+			return err
+		})
 		if !errors.Is(err, ErrPCRMoved) {
 			break
 		}
@@ -226,21 +228,10 @@ func (s *Storage) open(ctx context.Context, parent, object Key, policy SealPolic
 	return secret, err
 }
 
-func (s *Storage) openInState(ctx context.Context, parent, object Key, policy SealPolicy) (secret []byte, err error) {
-	// The closer of go-tpm is not used: it would fail with a context that is over.
-	session, _, err := tpm2.PolicySession(s.tpm.in(ctx), tpm2.TPMAlgSHA256, 16,
-		tpm2.Salted(parent.handle, parent.public), tpm2.AESEncryption(128, tpm2.EncryptOut))
-	if err != nil {
-		return nil, fmt.Errorf("start session: %w", storageError(err))
-	}
-	defer func() { err = s.tpm.flushAfter(ctx, session.Handle(), err) }()
-	if err := s.satisfy(ctx, session, policy); err != nil {
-		return nil, err
-	}
-	return s.unseal(ctx, object, session)
-}
-
 func (s *Storage) satisfy(ctx context.Context, session tpm2.Session, policy SealPolicy) error {
+	if len(policy.States) == 0 {
+		return nil
+	}
 	if _, err := (tpm2.PolicyPCR{PolicySession: session.Handle(), Pcrs: policy.selection()}).Execute(s.tpm.in(ctx)); err != nil {
 		return fmt.Errorf("policy PCR: %w", err)
 	}

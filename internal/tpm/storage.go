@@ -33,7 +33,7 @@ type StorageRoot struct {
 // Storage is the standard P-256 storage root key, the parent of every key and
 // secret of ours. It is the one that is persistent at [SRKHandle]; where that
 // handle is empty, or holds another key, which is left alone, the same key is
-// made from its template each time it is used. That takes the owner's authorisation:
+// made from its template for each use, or once for a batch. That takes the owner's authorisation:
 // where he has one and we were not given it, a key of the same template is made of the
 // endorsement hierarchy, which outlives TPM2_Clear. Close ends it. It is for one
 // goroutine.
@@ -43,6 +43,7 @@ type Storage struct {
 	persistent bool
 	hierarchy  tpm2.TPMHandle // of which the root is made, or was
 	held       *heldKey
+	batch      *batch // nil outside a batch
 }
 
 // A heldKey is a key that stays loaded between two uses, so that one renewal
@@ -113,7 +114,11 @@ func CheckParent(parent tpm2.TPMHandle) error {
 }
 
 // Close flushes what is still loaded. The TPM stays open.
-func (s *Storage) Close(ctx context.Context) error { return s.release(ctx) }
+func (s *Storage) Close(ctx context.Context) error {
+	releaseErr := s.release(ctx)
+	batchErr := s.EndBatch(ctx)
+	return errors.Join(releaseErr, batchErr)
+}
 
 func srk(handle tpm2.TPMHandle) Primary {
 	return Primary{Hierarchy: tpm2.TPMRHOwner, Template: RootTemplate(), Handle: handle, Accept: CheckStorageRoot}
@@ -142,38 +147,57 @@ func CheckStorageRoot(public []byte) error {
 }
 
 // with runs fn with the storage root loaded.
-func (s *Storage) with(ctx context.Context, fn func(parent Key) error) error {
+func (s *Storage) with(ctx context.Context, fn func(parent Key) error) (err error) {
+	if s.batch != nil {
+		return s.withBatchRoot(ctx, fn)
+	}
 	if s.persistent {
 		return fn(*s.root)
 	}
-	made := false
-	primary := srk(0)
-	primary.Hierarchy = s.hierarchy
-	err := s.tpm.create(ctx, primary, func(root Key) error {
-		made = true
-		return s.withMade(root, fn)
-	})
-	switch needsOwner := !made && s.hierarchy == tpm2.TPMRHOwner && s.tpm.config.OwnerAuth.empty() && errors.Is(err, ErrAuth); {
-	case needsOwner && s.root == nil:
-		s.hierarchy = tpm2.TPMRHEndorsement
-		return s.with(ctx, fn)
-	case needsOwner: // he got his authorisation since: what is under this root is out of reach
-		return fmt.Errorf("%w: %w", ErrStorage, err)
-	default:
+	root, err := s.createRoot(ctx)
+	if err != nil {
 		return err
 	}
+	defer func() { err = s.tpm.flushAfter(ctx, root.handle, err) }()
+	return fn(root)
 }
 
-func (s *Storage) withMade(made Key, fn func(parent Key) error) error {
+// createRoot creates and verifies the transient storage root key. The caller flushes it.
+func (s *Storage) createRoot(ctx context.Context) (Key, error) {
+	primary := srk(0)
+	primary.Hierarchy = s.hierarchy
+	root, err := s.tpm.make(ctx, primary)
+	needsOwner := s.hierarchy == tpm2.TPMRHOwner && s.tpm.config.OwnerAuth.empty() && errors.Is(err, ErrAuth)
+	switch {
+	case needsOwner && s.root == nil:
+		s.hierarchy = tpm2.TPMRHEndorsement
+		return s.createRoot(ctx)
+	case needsOwner: // the owner has set a password since, so the known key is out of reach
+		return Key{}, fmt.Errorf("%w: %w", ErrStorage, err)
+	case err != nil:
+		return Key{}, err
+	}
+	if err := s.verifyRoot(root); err != nil {
+		return Key{}, s.tpm.flushAfter(ctx, root.handle, err)
+	}
+	return root, nil
+}
+
+// verifyRoot checks that created is the known storage root key. If none is known yet,
+// created becomes the known key.
+func (s *Storage) verifyRoot(created Key) error {
+	if err := CheckStorageRoot(created.raw); err != nil {
+		return fmt.Errorf("create primary key: %w", err)
+	}
 	if s.root == nil {
-		root := made
+		root := created
 		root.handle = 0 // the next one may have another
 		s.root = &root
 	}
-	if !bytes.Equal(s.root.raw, made.raw) {
+	if !bytes.Equal(s.root.raw, created.raw) {
 		return fmt.Errorf("make storage root key: %w", ErrStorage)
 	}
-	return fn(made)
+	return nil
 }
 
 func (s *Storage) load(ctx context.Context, blob Blob) (key Key, err error) {

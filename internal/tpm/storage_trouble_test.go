@@ -309,6 +309,19 @@ func operations(here tpm.SealPolicy) map[string]func(context.Context, *tpm.TPM, 
 			}
 			return nil
 		},
+		"batch": func(ctx context.Context, _ *tpm.TPM, storage *tpm.Storage) error {
+			storage.BeginBatch()
+			blobs, err := sealTwice(ctx, storage, here)
+			if err != nil {
+				return err
+			}
+			for _, blob := range blobs {
+				if _, err := storage.Unseal(ctx, blob, here); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
 	}
 }
 

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"bytes"
+	"crypto/x509"
+	"slices"
+	"testing"
+
+	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/tpm"
+	"funlab.casa/omen/issuer"
+	"funlab.casa/omen/tpmsim"
+)
+
+// With default settings, keys are sealed to PCR 7 and the TPM has no persistent
+// storage root key. The commands are counted at the TPM's socket.
+func TestTPMCommandsWithDefaultSettings(t *testing.T) {
+	k := newKeeper(t)
+	counter := tpmsim.NewCounter(nil)
+	k.tpm.Device = k.sim.Interpose(t, func(command []byte) []byte {
+		counter.Count(tpm.CommandName(command))
+		return nil
+	})
+	if _, err := k.obtainKeys(t, orderKeys(issuer.ModeSealed), nil); err != nil { // records the AK and the storage root key
+		t.Fatal(err)
+	}
+	for _, row := range []struct{ keys, renewal, unsealing int }{{1, 7, 8}, {4, 11, 20}} {
+		orders := orderKeys(slices.Repeat([]issuer.Mode{issuer.ModeSealed}, row.keys)...)
+		counter.Reset()
+		if _, err := k.obtainKeys(t, orders, nil); err != nil {
+			t.Fatal(err)
+		}
+		if got := counter.Total(); got != row.renewal {
+			t.Errorf("renewing %d keys took %d commands, want %d: %v", row.keys, got, row.renewal, counter.Counts())
+		}
+		counter.Reset()
+		unsealOrders(t, k, orders)
+		if got := counter.Total(); got != row.unsealing {
+			t.Errorf("unsealing %d keys took %d commands, want %d: %v", row.keys, got, row.unsealing, counter.Counts())
+		}
+	}
+}
+
+// unsealOrders unseals the keys of orders with the opener that Agent.Unseal uses.
+func unsealOrders(t *testing.T, k *keeper, orders []*order) {
+	t.Helper()
+	err := k.tpm.use(t.Context(), func(prover *host.Prover) error {
+		for _, o := range orders {
+			got, err := opener(prover)(t.Context(), o.sealed, &x509.Certificate{RawSubjectPublicKeyInfo: o.key.SPKI()})
+			if err != nil {
+				return err
+			}
+			want, err := o.key.PEM()
+			if err != nil {
+				return err
+			}
+			if !bytes.Equal(got, want.Reveal()) {
+				t.Error("the unsealed key differs from the sealed key")
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package tpm
+
+import (
+	"context"
+	"errors"
+
+	"github.com/google/go-tpm/tpm2"
+)
+
+// A batch holds what consecutive calls of Seal or Unseal share: at most one object
+// and one session, so a batch needs no more TPM slots than a single call.
+type batch struct {
+	root    *Key         // the transient storage root key; nil if it is persistent or not loaded
+	session tpm2.Session // nil if none is open
+	kind    sessionKind  // of session
+}
+
+// BeginBatch makes the following calls of Seal and Unseal share the loaded storage
+// root key and one salted session, until EndBatch or Close. It sends no command, and
+// does nothing if a batch is already open.
+//
+// Both occupy TPM slots between calls, so the caller must not wait for the network or
+// another program during a batch. A call that fails flushes both, and the next call
+// starts afresh.
+func (s *Storage) BeginBatch() {
+	if s.batch == nil {
+		s.batch = &batch{}
+	}
+}
+
+// EndBatch flushes what the batch has loaded, even if ctx is done. It does nothing if
+// no batch is open.
+func (s *Storage) EndBatch(ctx context.Context) error {
+	if s.batch == nil {
+		return nil
+	}
+	err := s.flushBatch(ctx)
+	s.batch = nil
+	return err
+}
+
+// withBatchRoot runs fn with the storage root key, which stays loaded unless fn fails.
+func (s *Storage) withBatchRoot(ctx context.Context, fn func(parent Key) error) error {
+	parent, err := s.batchRoot(ctx)
+	if err == nil {
+		err = fn(parent)
+	}
+	if err != nil {
+		flushErr := s.flushBatch(ctx)
+		return errors.Join(err, flushErr)
+	}
+	return nil
+}
+
+// batchRoot returns the storage root key, and creates it if it is not loaded.
+func (s *Storage) batchRoot(ctx context.Context) (Key, error) {
+	if s.persistent {
+		return *s.root, nil
+	}
+	if s.batch.root == nil {
+		root, err := s.createRoot(ctx)
+		if err != nil {
+			return Key{}, err
+		}
+		s.batch.root = &root
+	}
+	return *s.batch.root, nil
+}
+
+// withBatchSession runs fn with the batch's session, and starts one if none of this
+// kind is open. The session is flushed if fn fails, because its nonces and its policy
+// digest are then unknown. After a success the TPM resets the digest itself, so each
+// secret has to satisfy its policy again.
+func (s *Storage) withBatchSession(ctx context.Context, parent Key, kind sessionKind, fn func(tpm2.Session) error) error {
+	if s.batch.session == nil || s.batch.kind != kind {
+		if err := s.flushBatchSession(ctx); err != nil {
+			return err
+		}
+		session, err := s.startSession(ctx, parent, kind)
+		if err != nil {
+			return err
+		}
+		s.batch.session, s.batch.kind = session, kind
+	}
+	if err := fn(s.batch.session); err != nil {
+		flushErr := s.flushBatchSession(ctx)
+		return errors.Join(err, flushErr)
+	}
+	return nil
+}
+
+func (s *Storage) flushBatch(ctx context.Context) error {
+	err := s.flushBatchSession(ctx)
+	if root := s.batch.root; root != nil {
+		s.batch.root = nil
+		return s.tpm.flushAfter(ctx, root.handle, err)
+	}
+	return err
+}
+
+func (s *Storage) flushBatchSession(ctx context.Context) error {
+	session := s.batch.session
+	if session == nil {
+		return nil
+	}
+	s.batch.session = nil
+	return s.tpm.flush(ctx, session.Handle())
+}

@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package tpm_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/tpm"
+	"funlab.casa/omen/tpmsim"
+)
+
+func sealTwice(ctx context.Context, storage *tpm.Storage, policy tpm.SealPolicy) (blobs [2]tpm.Blob, err error) {
+	for i := range blobs {
+		if blobs[i], err = storage.Seal(ctx, secret, policy); err != nil {
+			break
+		}
+	}
+	return blobs, err
+}
+
+// openBatch opens sim through an interposer, which lets the test use sim meanwhile,
+// and begins a batch.
+func openBatch(t *testing.T, sim *tpmsim.TPM, answer func(command []byte) []byte) (*tpm.Storage, *tpmsim.Counter) {
+	t.Helper()
+	device := sim.Interpose(t, answer)
+	opened, counter := open(t, sim, func(c *tpm.Config) { c.Device = device })
+	storage := findRoot(t, opened, nil)
+	storage.BeginBatch()
+	counter.Reset()
+	return storage, counter
+}
+
+func passThrough([]byte) []byte { return nil }
+
+func mustSeal(t *testing.T, storage *tpm.Storage, policy tpm.SealPolicy) tpm.Blob {
+	t.Helper()
+	blob, err := storage.Seal(t.Context(), secret, policy)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return blob
+}
+
+func mustUnseal(t *testing.T, storage *tpm.Storage, blob tpm.Blob, policy tpm.SealPolicy) {
+	t.Helper()
+	got, err := storage.Unseal(t.Context(), blob, policy)
+	if err != nil || !bytes.Equal(got, secret) {
+		t.Fatalf("unsealed %d bytes: %v", len(got), err)
+	}
+}
+
+func wantLoaded(t *testing.T, sim *tpmsim.TPM, want int) {
+	t.Helper()
+	if loaded, err := sim.Leaks(); err != nil || len(loaded) != want {
+		t.Fatalf("loaded handles are %x, want %d: %v", loaded, want, err)
+	}
+}
+
+func TestBatchEncryptsEverySecretOnTheBus(t *testing.T) {
+	for name, prepare := range roots {
+		t.Run(name, func(t *testing.T) {
+			sim := tpmsim.Start(t)
+			prepare(t, sim)
+			here := present(t, sim, 7)
+			storage, counter := openBatch(t, sim, func(command []byte) []byte {
+				response, err := sim.Send(command)
+				if err != nil {
+					t.Error(err)
+				}
+				if bytes.Contains(command, secret[:16]) || bytes.Contains(response, secret[:16]) {
+					t.Errorf("%s has the secret in the clear", tpm.CommandName(command))
+				}
+				return response
+			})
+			policies := []tpm.SealPolicy{{}, {}, here, or(here, 3), here}
+			var blobs []tpm.Blob
+			for _, policy := range policies {
+				blobs = append(blobs, mustSeal(t, storage, policy))
+			}
+			for i, policy := range policies {
+				mustUnseal(t, storage, blobs[i], policy)
+			}
+			if counts := counter.Counts(); counts["StartAuthSession"] != 3 || counts["CreatePrimary"] > 1 {
+				t.Errorf("want one session of each kind and at most one primary key, got %v", counts)
+			}
+			if err := storage.EndBatch(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			wantLoaded(t, sim, 0)
+		})
+	}
+}
+
+func TestBatchChecksThePolicyForEachSecret(t *testing.T) {
+	sim := tpmsim.Start(t)
+	here := present(t, sim, 7)
+	storage, _ := openBatch(t, sim, passThrough)
+	first, second := mustSeal(t, storage, here), mustSeal(t, storage, here)
+	announced := mustSeal(t, storage, or(here, 2))
+	mustUnseal(t, storage, first, here)
+	if err := sim.Extend(7, tpm2.TPMAlgSHA256, event); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := storage.Unseal(t.Context(), second, here); !errors.Is(err, tpm.ErrState) {
+		t.Errorf("after PCR 7 changed, got %v, want ErrState", err)
+	}
+	mustUnseal(t, storage, announced, or(here, 2))
+}
+
+func TestBatchContinuesAfterAFailure(t *testing.T) {
+	for name, prepare := range roots {
+		t.Run(name, func(t *testing.T) {
+			sim := tpmsim.Start(t)
+			prepare(t, sim)
+			here := present(t, sim, 7)
+			creates := 0
+			storage, _ := openBatch(t, sim, func(command []byte) []byte {
+				if tpm.CommandName(command) != "Create" {
+					return nil
+				}
+				if creates++; creates != 2 {
+					return nil
+				}
+				// The TPM runs the command and rolls the session's nonce, but the caller sees an error.
+				if _, err := sim.Send(command); err != nil {
+					t.Error(err)
+				}
+				return tpmsim.Refusal(uint32(tpm2.TPMRCFailure))
+			})
+			first := mustSeal(t, storage, here)
+			if _, err := storage.Seal(t.Context(), secret, here); !errors.Is(err, tpm2.TPMRCFailure) {
+				t.Fatalf("got %v, want TPM_RC_FAILURE", err)
+			}
+			wantLoaded(t, sim, 0)
+			third := mustSeal(t, storage, here)
+
+			mustUnseal(t, storage, first, here)
+			corrupt := tpm.Blob{Public: first.Public, Private: third.Private}
+			if _, err := storage.Unseal(t.Context(), corrupt, here); !errors.Is(err, tpm.ErrStorage) {
+				t.Fatalf("got %v, want ErrStorage", err)
+			}
+			wantLoaded(t, sim, 0)
+			mustUnseal(t, storage, third, here)
+		})
+	}
+}
+
+// swtpm has three object slots and three session slots, and no resource manager. Other
+// programs hold all but those that a single Unseal needs.
+func TestBatchNeedsTwoObjectSlotsAndOneSessionSlot(t *testing.T) {
+	for name, prepare := range roots {
+		t.Run(name, func(t *testing.T) {
+			sim := tpmsim.Start(t)
+			prepare(t, sim)
+			here := present(t, sim, 7)
+			occupied, err := sim.Occupy(1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for range 2 {
+				session, _, err := tpm2.HMACSession(sim, tpm2.TPMAlgSHA256, 16)
+				if err != nil {
+					t.Fatal(err)
+				}
+				occupied = append(occupied, session.Handle())
+			}
+			storage, _ := openBatch(t, sim, passThrough)
+			for _, policy := range []tpm.SealPolicy{here, {}} {
+				blobs, err := sealTwice(t.Context(), storage, policy)
+				if err != nil {
+					t.Fatal(err)
+				}
+				for _, blob := range blobs {
+					mustUnseal(t, storage, blob, policy)
+				}
+			}
+			if err := sim.Flush(occupied...); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}
+
+func TestBatchRefusesAnotherStorageRoot(t *testing.T) {
+	for name, prepare := range roots {
+		t.Run(name, func(t *testing.T) {
+			devices := tpmsim.StartN(t, 2)
+			for _, sim := range devices {
+				prepare(t, sim)
+			}
+			blob, policy, known := sealOn(t, devices[0])
+			opened, _ := open(t, devices[1])
+			storage := findRoot(t, opened, known)
+			storage.BeginBatch()
+			for range 2 {
+				if _, err := storage.Seal(t.Context(), secret, policy); !errors.Is(err, tpm.ErrStorage) {
+					t.Errorf("Seal: got %v, want ErrStorage", err)
+				}
+				if _, err := storage.Unseal(t.Context(), blob, policy); !errors.Is(err, tpm.ErrStorage) {
+					t.Errorf("Unseal: got %v, want ErrStorage", err)
+				}
+			}
+		})
+	}
+}
