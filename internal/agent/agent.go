@@ -101,6 +101,9 @@ func (a *Agent) connect() error {
 // InheritFrom continues the work of the previous configuration's agent. Its alarms are not logged
 // again, its renewals are not repeated, and the two do not open the TPM at once.
 func (a *Agent) InheritFrom(previous *Agent) {
+	if previous.bao != nil {
+		previous.bao.Close() // its idle connections would keep their buffers until they time out
+	}
 	a.turn, a.history = previous.turn, previous.history
 	if a.history.stored.Part != fingerprint(a.config) { // else it knows which part is renewed
 		a.history.basis = nil
