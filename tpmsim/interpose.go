@@ -3,6 +3,7 @@
 package tpmsim
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -19,19 +20,29 @@ import (
 func (t *TPM) Interpose(tb testing.TB, answer func(command []byte) []byte) (device string) {
 	tb.Helper()
 	path := filepath.Join(directory(tb), "tpm")
-	listener, err := new(net.ListenConfig).Listen(tb.Context(), "unix", path)
+	stop, err := t.Proxy(tb.Context(), path, answer)
 	fatalOnError(tb, err)
+	tb.Cleanup(stop)
+	return "unix:" + path
+}
+
+// Proxy is [TPM.Interpose] for programs that are not tests. It listens on a unix socket
+// at path until stop is called, which waits for open connections to end.
+func (t *TPM) Proxy(ctx context.Context, path string, answer func(command []byte) []byte) (stop func(), err error) {
+	listener, err := new(net.ListenConfig).Listen(ctx, "unix", path)
+	if err != nil {
+		return nil, err
+	}
 	i := &interposer{device: t, answer: answer}
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
 		i.serve(listener)
 	}()
-	tb.Cleanup(func() {
+	return func() {
 		_ = listener.Close()
 		<-served
-	})
-	return "unix:" + path
+	}, nil
 }
 
 // Refusal is the response of a TPM that refuses with a response code (TPM 2.0 part
