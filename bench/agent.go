@@ -7,11 +7,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -22,16 +22,26 @@ import (
 	"funlab.casa/omen/test/world"
 )
 
-// pairs is how often a renewal and its bare parts are timed in turn. One ratio scatters from 1.3 to 3.
-const pairs = 21
-
 // own are the steps in which the agent itself works: no network, no restart, no
 // service that is asked.
 var own = []agent.Step{agent.StepTPM, agent.StepKey, agent.StepCheck, agent.StepInstall}
 
-// agentPart is the argument with which this program measures the agent, in a
-// world of its own.
-const agentPart = "agent"
+// The arguments with which this program measures the agent, in a world of its own.
+const (
+	agentPart      = "agent"
+	agentShortPart = "agent-short"
+)
+
+// pairs is how often a renewal and its bare parts are timed in turn. One ratio scatters from 1.3 to 3.
+const pairs = 21
+
+// agentGroup measures the group "agent".
+func agentGroup(ctx context.Context, b *bench) (map[string]float64, error) {
+	if b.short {
+		return inWorld(ctx, b, agentShortPart)
+	}
+	return inWorld(ctx, b, agentPart)
+}
 
 // inWorld has this program start itself again in a world, as a part of it: the
 // servers of other groups keep their data on a disk, which a world does not have.
@@ -68,19 +78,26 @@ type part struct {
 var untilFirstRenewal = story.Steps()[:5]
 
 var parts = map[string]*part{
-	agentPart: {untilFirstRenewal, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
-		f, err := renewals(ctx, s.Spire)
-		if err == nil {
-			f["agent_rss_mib"], err = idleMemory(ctx, s)
-		}
-		return f, err
-	}},
+	agentPart:      agentPartOf(100),
+	agentShortPart: agentPartOf(20),
 	servicesPart: {untilFirstRenewal, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
 		return restarts(ctx, s.Spire)
 	}},
 	tracePart:        {story.FleetSteps()[:2], traceAgent},
 	keylimePart:      pollingPart(1000),
 	keylimeShortPart: pollingPart(100),
+}
+
+// agentPartOf returns the part that reads the agent's memory after this many renewals.
+func agentPartOf(renewals int) *part {
+	untilEnrolled := story.Steps()[:4]
+	setup := slices.Concat(untilEnrolled, []story.Step{
+		{Name: "omen-agent renews on spire", Run: startStubs},
+		{Name: "omen-agent renews on auth", Run: story.RenewAuth},
+	})
+	return &part{setup, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
+		return measureAgent(ctx, s, renewals)
+	}}
 }
 
 func pollingPart(agents int) *part {
@@ -106,35 +123,47 @@ func inside(name string) (err error) {
 	return json.NewEncoder(os.Stdout).Encode(figures)
 }
 
-// keepInFiles has the host keep its keys in files, which is what the bare parts do,
-// and renews once.
-func keepInFiles(ctx context.Context, h *world.Host) error {
-	certificates := world.SpireCertificates()
-	for i := range certificates {
-		certificates[i].Key = "file"
+// measureAgent measures default settings first, because the later steps change spire's
+// agent.toml and persist its storage root key.
+func measureAgent(ctx context.Context, s *story.Story, renewals int) (map[string]float64, error) {
+	f := map[string]float64{}
+	for _, step := range []func() error{
+		func() error { return measureSealedKeys(ctx, f, s.Auth, 1) },
+		func() error { return measureSealedKeys(ctx, f, s.Spire, 4) },
+		func() error { return measureMemory(ctx, f, s.Auth, renewals) },
+		func() error { return measureFileKeys(ctx, f, s.Spire) },
+		func() error { return measureGeneral(ctx, f, s.Spire) },
+		func() error { return binarySize(f, s.Spire) },
+	} {
+		if err := step(); err != nil {
+			return nil, err
+		}
 	}
+	return f, nil
+}
+
+// measureFileKeys switches the host to key = "file", which is what the bare parts do. It
+// counts the TPM commands of one renewal, and times further ones against their bare parts.
+func measureFileKeys(ctx context.Context, f map[string]float64, h *world.Host) (err error) {
+	certificates := stubbedCertificates("file")
 	if err := h.WriteAgentConfig(certificates); err != nil {
 		return err
 	}
-	_, err := renew(ctx, h)
-	return err
-}
-
-// renewals renews on a host whose AK is pinned and persisted.
-func renewals(ctx context.Context, h *world.Host) (map[string]float64, error) {
-	if err := keepInFiles(ctx, h); err != nil {
-		return nil, err
+	f["tpm_commands_renewal_file"], err = countTPMCommands(ctx, h, func() error {
+		return renewAll(ctx, h, len(certificates))
+	})
+	if err != nil {
+		return err
 	}
-	f := map[string]float64{}
 	var perCertificate, ratio []float64
 	for range pairs {
 		outcome, err := renew(ctx, h)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		parts, err := barely(ctx, h)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		var spent time.Duration
 		for _, step := range own {
@@ -142,23 +171,10 @@ func renewals(ctx context.Context, h *world.Host) (map[string]float64, error) {
 		}
 		perCertificate = append(perCertificate, spent.Seconds()*1000/float64(len(outcome.Renewed)))
 		ratio = append(ratio, spent.Seconds()/parts.Seconds())
-		f["tpm_commands_renewal_file"] = float64(commands(outcome))
 	}
 	f["agent_own_ms_per_certificate"] = load.Median(perCertificate)
 	f["agent_own_over_bare_parts"] = load.Median(ratio)
-	others, err := general(ctx, h)
-	if err != nil {
-		return nil, err
-	}
-	maps.Copy(f, others)
-	return f, binarySize(f, h)
-}
-
-func commands(o *agent.Outcome) (n int) {
-	for _, count := range o.TPMCommands {
-		n += count
-	}
-	return n
+	return nil
 }
 
 func renew(ctx context.Context, h *world.Host) (*agent.Outcome, error) {

@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"fmt"
 	"net"
 	"sync"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"funlab.casa/omen/internal/agent"
 	"funlab.casa/omen/test/world"
 )
 
@@ -71,50 +69,42 @@ http {
 }
 `
 
-// general measures what profile general promises: nginx refuses nobody while it gets
-// new certificates, and what a key in the TPM costs the TPM, with the storage root
-// where most machines have it.
-func general(ctx context.Context, h *world.Host) (map[string]float64, error) {
+// measureGeneral measures what profile general promises: nginx refuses nobody while it
+// gets new certificates, and what a key in the TPM costs the TPM, with a persistent
+// storage root key.
+func measureGeneral(ctx context.Context, f map[string]float64, h *world.Host) (err error) {
 	if _, err := h.TPM.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.ECCSRKTemplate); err != nil {
-		return nil, err
+		return err
 	}
 	if _, err := h.Must(ctx, "install", "-d", "/etc/web/tmp"); err != nil {
-		return nil, err
+		return err
 	}
 	if err := h.WriteFile("/etc/web/nginx.conf", []byte(webServer), 0o644); err != nil {
-		return nil, err
+		return err
 	}
-	config := h.AgentTOML(world.SpireCertificates()) + webTables
+	config := h.AgentTOML(stubbedCertificates("")) + webTables
 	if err := h.WriteFile(world.AgentConfig, []byte(config), 0o644); err != nil {
-		return nil, err
+		return err
 	}
-	f := map[string]float64{}
-	for range 2 { // the first learns where the storage root is
-		outcome, err := renewOne(ctx, h, "resident")
-		if err != nil {
-			return nil, err
-		}
-		f["tpm_commands_renewal_tpm"] = float64(commands(outcome))
+	if err := renewOne(ctx, h, "resident"); err != nil { // finds the new storage root key
+		return err
+	}
+	f["tpm_commands_renewal_tpm"], err = countTPMCommands(ctx, h, func() error { return renewOne(ctx, h, "resident") })
+	if err != nil {
+		return err
 	}
 	refused, err := refusedByNginx(ctx, h)
 	f["reload_handshakes_refused"] = float64(refused)
-	return f, err
+	return err
 }
 
-func renewOne(ctx context.Context, h *world.Host, certificate string) (*agent.Outcome, error) {
-	r, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", world.AgentConfig, "--output", "json", "renew", "--certificate", certificate)
-	if err != nil {
-		return nil, err
-	}
-	o := new(agent.Outcome)
-	if err := json.Unmarshal([]byte(r.Stdout), o); err != nil {
-		return nil, fmt.Errorf("what renew printed: %w", err)
-	}
-	return o, nil
+func renewOne(ctx context.Context, h *world.Host, certificate string) error {
+	_, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", world.AgentConfig, "renew", "--certificate", certificate)
+	return err
 }
 
 func refusedByNginx(ctx context.Context, h *world.Host) (refused int64, err error) {
-	if _, err := renewOne(ctx, h, "web"); err != nil { // nginx needs one to start
+	if err := renewOne(ctx, h, "web"); err != nil { // nginx needs one to start
 		return 0, err
 	}
 	nginx, err := h.Start("/etc/web/nginx.log", "/usr/sbin/nginx", "-c", "/etc/web/nginx.conf", "-e", "/etc/web/error.log")
@@ -140,7 +130,7 @@ func refusedByNginx(ctx context.Context, h *world.Host) (refused int64, err erro
 		})
 	}
 	for range reloads {
-		if _, err = renewOne(ctx, h, "web"); err != nil {
+		if err = renewOne(ctx, h, "web"); err != nil {
 			break
 		}
 	}

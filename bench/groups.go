@@ -48,9 +48,7 @@ var groups = []group{
 		return herd.Measure(ctx, b.herd())
 	}},
 	{name: "steady", measure: steadyState},
-	{name: "agent", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
-		return inWorld(ctx, b, agentPart)
-	}},
+	{name: "agent", measure: agentGroup},
 	{name: "services", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return inWorld(ctx, b, servicesPart)
 	}},

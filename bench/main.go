@@ -23,6 +23,8 @@ func main() {
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "bare":
 		os.Exit(bare(os.Args[2], os.Args[3]))
+	case len(os.Args) == 4 && os.Args[1] == stubArgument:
+		os.Exit(report(serveStub(os.Args[2], os.Args[3])))
 	case len(os.Args) == 5 && os.Args[1] == "restart":
 		os.Exit(bareRestart(os.Args[2], os.Args[3], os.Args[4]))
 	case len(os.Args) == 3 && os.Args[1] == steady.TraceCommand:

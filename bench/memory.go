@@ -3,52 +3,152 @@
 package main
 
 import (
-	"bufio"
+	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
+	"fmt"
+	"os"
 	"strings"
+	"time"
 
-	"funlab.casa/omen/test/story"
+	"funlab.casa/omen/test/world"
 )
 
-// renewalsBefore is after how many renewals the memory of a waiting agent is read.
-const renewalsBefore = 100
+const (
+	// daemonPIDFile is where [world.Host.StartDaemon] writes the PID.
+	daemonPIDFile = "/run/run.pid"
+	// renewalInterval is the least time that omen-agent run leaves between two renewals.
+	renewalInterval = time.Minute
+	// agentTimeout bounds the wait for one renewal, and for the agent to become idle.
+	agentTimeout = 30 * time.Second
+	// idleTime is how long the agent's memory must stay the same before it is reported.
+	idleTime = time.Second
+)
 
-// idleMemory is the resident memory of omen-agent run that waits, after a hundred
-// renewals on the host with one certificate: of the same loop, for which no time goes by.
-func idleMemory(ctx context.Context, s *story.Story) (mib float64, err error) {
-	if _, err := story.RenewAuth(ctx, s); err != nil {
-		return 0, err
+// memoryUsage is the memory of a process, in KiB.
+type memoryUsage struct {
+	private  int // RssAnon + VmSwap: all that is not backed by a file or shared
+	resident int // VmRSS, which includes the mapped pages of the binary
+}
+
+// measureMemory starts omen-agent run, has that process renew n times, and reads its
+// memory while it waits for the next renewal.
+func measureMemory(ctx context.Context, f map[string]float64, h *world.Host, n int) (err error) {
+	if err := changeTTL(h, 0); err != nil {
+		return err
 	}
-	program, err := s.World.Tools.Program("soaker")
+	var daemon *world.Daemon
+	clock, err := startWithBootClock(func() (err error) {
+		daemon, err = h.StartDaemon(ctx)
+		return err
+	})
 	if err != nil {
-		return 0, err
+		return err
 	}
-	if _, err := s.Auth.Must(ctx, "install", "-m", "0755", program, "/usr/bin/soaker"); err != nil {
-		return 0, err
+	serving, stopServing := context.WithCancel(ctx)
+	served := make(chan error, 1)
+	go func() { served <- clock.serve(serving) }()
+	defer func() {
+		_, stopErr := daemon.Terminate(ctx)
+		stopServing()
+		serveErr := <-served
+		err = errors.Join(err, stopErr, serveErr)
+	}()
+	if err := driveRenewals(ctx, h, daemon, clock, n); err != nil {
+		return err
 	}
-	command := s.Auth.Command(ctx, "/usr/bin/soaker")
-	command.Stdin = strings.NewReader(strings.Repeat("renew\n", renewalsBefore+1))
-	said, err := command.Output()
+	usage, err := idleMemory(ctx, h)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	lines := bufio.NewScanner(strings.NewReader(string(said)))
-	count, last := 0, struct {
-		Error string
-		Idle  float64
-	}{}
-	for ; lines.Scan(); count++ {
-		if err := json.Unmarshal(lines.Bytes(), &last); err != nil {
-			return 0, err
+	f["agent_private_mib"] = float64(usage.private) / 1024
+	f["agent_resident_mib"] = float64(usage.resident) / 1024
+	return nil
+}
+
+// driveRenewals waits for the daemon's first renewal, and causes n-1 more.
+func driveRenewals(ctx context.Context, h *world.Host, daemon *world.Daemon, clock *bootClock, n int) error {
+	for done := 1; done < n; done++ {
+		if err := awaitRenewals(ctx, h, done); err != nil {
+			return err
 		}
-		if last.Error != "" {
-			return 0, errors.New(last.Error)
+		if err := changeTTL(h, done); err != nil {
+			return err
+		}
+		clock.advance(renewalInterval)
+		if err := daemon.Signal(ctx, "HUP"); err != nil {
+			return err
 		}
 	}
-	if count != renewalsBefore+1 {
-		return 0, errors.New("not all renewals were made")
+	return awaitRenewals(ctx, h, n)
+}
+
+// changeTTL writes an agent.toml whose ttl differs for each round, which makes a renewal due.
+func changeTTL(h *world.Host, round int) error {
+	const next = world.AgentConfig + ".new" // renamed, because the daemon may be reading the file
+	ttl := 23*time.Hour + time.Duration(round)*time.Second
+	config := strings.ReplaceAll(h.AgentTOML(world.AuthCertificates()), `ttl = "24h"`, fmt.Sprintf("ttl = %q", ttl))
+	if err := h.WriteFile(next, []byte(config), 0o644); err != nil {
+		return err
 	}
-	return last.Idle / 1024, nil
+	return os.Rename(h.Root()+next, h.Root()+world.AgentConfig)
+}
+
+// awaitRenewals waits until the daemon has logged n successful renewals.
+func awaitRenewals(ctx context.Context, h *world.Host, n int) error {
+	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
+	defer cancel()
+	return world.Await(ctx, func(context.Context) error {
+		log, err := h.ReadFile(world.RunLog)
+		if err != nil {
+			return err
+		}
+		if got := bytes.Count(log, []byte(" msg=renewed ")); got < n {
+			return fmt.Errorf("omen-agent run has renewed %d times, want %d; its log ends:\n%s", got, n, log[max(0, len(log)-2000):])
+		}
+		return nil
+	})
+}
+
+// idleMemory returns the daemon's memory once it has not changed for idleTime.
+func idleMemory(ctx context.Context, h *world.Host) (last memoryUsage, err error) {
+	pid, err := h.ReadFile(daemonPIDFile)
+	if err != nil {
+		return memoryUsage{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
+	defer cancel()
+	var changed time.Time
+	err = world.Await(ctx, func(context.Context) error {
+		status, err := h.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/status")
+		if err != nil {
+			return err
+		}
+		usage, err := parseMemoryUsage(string(status))
+		if err != nil {
+			return err
+		}
+		if usage != last {
+			last, changed = usage, time.Now()
+		}
+		if time.Since(changed) < idleTime {
+			return errors.New("the memory of omen-agent run keeps changing")
+		}
+		return nil
+	})
+	return last, err
+}
+
+// parseMemoryUsage parses the contents of /proc/PID/status.
+func parseMemoryUsage(status string) (memoryUsage, error) {
+	kib := map[string]int{}
+	for _, field := range []string{"RssAnon", "VmSwap", "VmRSS"} {
+		_, rest, _ := strings.Cut(status, "\n"+field+":")
+		var value int
+		if _, err := fmt.Sscan(rest, &value); err != nil {
+			return memoryUsage{}, fmt.Errorf("read %s in /proc/PID/status: %w", field, err)
+		}
+		kib[field] = value
+	}
+	return memoryUsage{private: kib["RssAnon"] + kib["VmSwap"], resident: kib["VmRSS"]}, nil
 }

@@ -1,0 +1,148 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// A bootClock is a CLOCK_BOOTTIME that the benchmark can advance for its own child
+// processes. omen-agent run waits a minute of that clock between renewals, so this is
+// how the unmodified binary renews a hundred times in seconds.
+//
+// It answers the children's clock_gettime calls through seccomp_unotify(2). A time
+// namespace would not do: its offsets are fixed once it has a process.
+//
+// The start times of processes do not move with it, so the agent takes a service that it
+// has just restarted for an old one. That costs a warning and one extra renewal.
+type bootClock struct {
+	listener int          // seccomp notification descriptor
+	offset   atomic.Int64 // nanoseconds ahead of the real clock
+}
+
+// seccompNotif is struct seccomp_notif.
+type seccompNotif struct {
+	id         uint64
+	pid, flags uint32
+	nr, arch   uint32
+	ip         uint64
+	args       [6]uint64
+}
+
+// seccompNotifResp is struct seccomp_notif_resp.
+type seccompNotifResp struct {
+	id    uint64
+	val   int64
+	errno int32
+	flags uint32
+}
+
+// startWithBootClock calls start, and returns the clock of the processes that start
+// creates. They block on reading it until serve runs.
+func startWithBootClock(start func() error) (*bootClock, error) {
+	clock := &bootClock{}
+	done := make(chan error)
+	go func() {
+		// The filter applies to this thread and its children. The thread stays locked, so
+		// the runtime discards it when the goroutine ends.
+		runtime.LockOSThread()
+		if err := clock.installFilter(); err != nil {
+			done <- err
+			return
+		}
+		err := start()
+		if err != nil {
+			_ = unix.Close(clock.listener)
+		}
+		done <- err
+	}()
+	return clock, <-done
+}
+
+// installFilter diverts clock_gettime(CLOCK_BOOTTIME) to c.listener.
+func (c *bootClock) installFilter() error {
+	const (
+		load   = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+		equals = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
+		result = unix.BPF_RET | unix.BPF_K
+
+		// Offsets in struct seccomp_data, on a little-endian machine.
+		syscallNumber, firstArgument = 0, 16
+	)
+	filter := []unix.SockFilter{
+		{Code: load, K: syscallNumber},
+		{Code: equals, K: unix.SYS_CLOCK_GETTIME, Jf: 3},
+		{Code: load, K: firstArgument},
+		{Code: equals, K: unix.CLOCK_BOOTTIME, Jf: 1},
+		{Code: result, K: unix.SECCOMP_RET_USER_NOTIF},
+		{Code: result, K: unix.SECCOMP_RET_ALLOW},
+	}
+	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER,
+		uintptr(unsafe.Pointer(program))) //nolint:gosec // x/sys/unix has no wrapper for seccomp(2)
+	if errno != 0 {
+		return fmt.Errorf("install a seccomp filter: %w", errno)
+	}
+	c.listener = int(fd)
+	return nil
+}
+
+// advance moves the clock forward by d.
+func (c *bootClock) advance(d time.Duration) { c.offset.Add(int64(d)) }
+
+// serve answers calls until ctx is done or all processes have exited. Later calls fail.
+func (c *bootClock) serve(ctx context.Context) error {
+	defer unix.Close(c.listener) //nolint:errcheck // nothing was written to it
+	for ctx.Err() == nil {
+		fds := []unix.PollFd{{Fd: int32(c.listener), Events: unix.POLLIN}}
+		_, err := unix.Poll(fds, 100)
+		if fds[0].Revents&unix.POLLHUP != 0 {
+			return nil
+		}
+		if fds[0].Revents&unix.POLLIN != 0 {
+			err = c.answer()
+		}
+		// ENOENT and ESRCH mean that the caller has exited, or got a signal and will call again.
+		if err != nil && !errors.Is(err, unix.EINTR) && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ESRCH) {
+			return fmt.Errorf("answer clock_gettime: %w", err)
+		}
+	}
+	return nil
+}
+
+// answer completes one pending call.
+func (c *bootClock) answer() error {
+	var call seccompNotif
+	if err := ioctl(c.listener, unix.SECCOMP_IOCTL_NOTIF_RECV, &call); err != nil {
+		return err
+	}
+	var now unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
+		return err
+	}
+	now = unix.NsecToTimespec(now.Nano() + c.offset.Load())
+	const size = unsafe.Sizeof(now)
+	local := unix.Iovec{Base: (*byte)(unsafe.Pointer(&now))} //nolint:gosec // the caller expects these bytes
+	local.SetLen(int(size))
+	remote := unix.RemoteIovec{Base: uintptr(call.args[1]), Len: int(size)}
+	if _, err := unix.ProcessVMWritev(int(call.pid), []unix.Iovec{local}, []unix.RemoteIovec{remote}, 0); err != nil {
+		return err
+	}
+	return ioctl(c.listener, unix.SECCOMP_IOCTL_NOTIF_SEND, &seccompNotifResp{id: call.id})
+}
+
+func ioctl[T any](fd int, request uintptr, argument *T) error {
+	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, uintptr(unsafe.Pointer(argument))) //nolint:gosec // x/sys/unix has no wrapper for these requests
+	if errno != 0 {
+		return errno
+	}
+	return nil
+}

@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path"
+	"time"
+
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/test/story"
+	"funlab.casa/omen/test/world"
+)
+
+// The group "agent" replaces Keylime's verifier and registrar with a stub. None of its
+// figures includes a restart, and the real services take seconds for each one. The
+// group "services" measures those restarts.
+const (
+	stubArgument = "keylime-stub" // makes this program the stub
+	stubProgram  = "/usr/bin/keylime-stub"
+
+	registrarPlainAddress = world.SpireIP + ":8890"
+)
+
+// stubbedCertificates returns spire's four certificates, with the stub as their services.
+// An empty key is the default.
+func stubbedCertificates(key string) []world.Certificate {
+	certificates := world.SpireCertificates()
+	for i, c := range certificates {
+		certificates[i].Key = key
+		if c.Service != nil {
+			c.Service.Start = []string{stubProgram, stubArgument, c.Name, c.Service.Probe}
+		}
+	}
+	return certificates
+}
+
+// startStubs installs the stub on spire, and has the first renewal start it.
+func startStubs(ctx context.Context, s *story.Story) (string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	if _, err := s.Spire.Must(ctx, "install", "-m", "0755", self, stubProgram); err != nil {
+		return "", err
+	}
+	if err := s.Spire.WriteAgentConfig(stubbedCertificates("")); err != nil {
+		return "", err
+	}
+	return story.RenewSpire(ctx, s)
+}
+
+// serveStub answers omen-agent's probes as the verifier or registrar does, until it is killed.
+func serveStub(name, address string) error {
+	pair, err := tls.LoadX509KeyPair(path.Join(world.CertsDir, name+".crt"), path.Join(world.CertsDir, name+".key"))
+	if err != nil {
+		return err
+	}
+	bundle, err := os.ReadFile(path.Join(world.CertsDir, keylime.ClientsBundleFile))
+	if err != nil {
+		return err
+	}
+	clientCAs := x509.NewCertPool()
+	if !clientCAs.AppendCertsFromPEM(bundle) {
+		return fmt.Errorf("%s has no certificate", keylime.ClientsBundleFile)
+	}
+	if name == "registrar" { // omen-agent waits for this port before it restarts a Keylime agent
+		listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", registrarPlainAddress)
+		if err != nil {
+			return err
+		}
+		defer listener.Close() //nolint:errcheck // it accepts no connection
+	}
+	server := &http.Server{
+		Addr: address, Handler: http.HandlerFunc(answerProbe), ReadHeaderTimeout: 10 * time.Second,
+		TLSConfig: &tls.Config{
+			Certificates: []tls.Certificate{pair}, ClientCAs: clientCAs, ClientAuth: tls.VerifyClientCertIfGiven, MinVersion: tls.VersionTLS12,
+		},
+	}
+	return server.ListenAndServeTLS("", "")
+}
+
+// answerProbe serves the API version to everyone, and other paths only with a client certificate.
+func answerProbe(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path != "/version" && len(r.TLS.VerifiedChains) == 0 {
+		w.WriteHeader(http.StatusForbidden)
+		return
+	}
+	_, _ = io.WriteString(w, `{"code": 200, "status": "Success", "results": {"current_version": "2.1", "supported_versions": ["2.1"]}}`)
+}

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"path"
+
+	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/internal/tpm"
+	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/tpmsim"
+)
+
+// countTPMCommands returns how many commands reach the host's TPM while run runs. For
+// that time it points agent.toml at a proxy in front of the TPM's socket.
+func countTPMCommands(ctx context.Context, h *world.Host, run func() error) (float64, error) {
+	config, err := h.ReadFile(world.AgentConfig)
+	if err != nil {
+		return 0, err
+	}
+	counter := tpmsim.NewCounter(nil)
+	socket := h.TPM.Socket() + ".proxy"
+	stop, err := h.TPM.Proxy(ctx, socket, func(command []byte) []byte {
+		counter.Count(tpm.CommandName(command))
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	defer stop()
+	proxied := bytes.Replace(config, []byte(h.TPMDevice()), []byte("unix:"+socket), 1)
+	if err := h.WriteFile(world.AgentConfig, proxied, 0o644); err != nil {
+		return 0, err
+	}
+	if err := run(); err != nil {
+		return 0, err
+	}
+	if counter.Total() == 0 {
+		return 0, fmt.Errorf("%s: no TPM command passed the proxy", h.Name)
+	}
+	return float64(counter.Total()), h.WriteFile(world.AgentConfig, config, 0o644)
+}
+
+// measureSealedKeys counts the TPM commands of a renewal and of unsealing at boot. The
+// host has renewed its n certificates before, with default settings.
+func measureSealedKeys(ctx context.Context, f map[string]float64, h *world.Host, n int) (err error) {
+	f[fmt.Sprintf("tpm_commands_renewal_default_%d", n)], err = countTPMCommands(ctx, h, func() error {
+		return renewAll(ctx, h, n)
+	})
+	if err != nil {
+		return err
+	}
+	f[fmt.Sprintf("tpm_commands_unseal_default_%d", n)], err = countTPMCommands(ctx, h, func() error {
+		return unsealAsAtBoot(ctx, h, n)
+	})
+	return err
+}
+
+// renewAll renews the host's certificates, and checks that there were n.
+func renewAll(ctx context.Context, h *world.Host, n int) error {
+	outcome, err := renew(ctx, h)
+	if err != nil {
+		return err
+	}
+	if len(outcome.Renewed) != n {
+		return fmt.Errorf("%s: renewed %v, want %d certificates", h.Name, outcome.Renewed, n)
+	}
+	return nil
+}
+
+// unsealAsAtBoot removes the plain keys, as a reboot does, runs the command of
+// omen-agent-unseal.service, and checks that it unsealed n keys.
+func unsealAsAtBoot(ctx context.Context, h *world.Host, n int) error {
+	if _, err := h.Must(ctx, "rm", "-r", path.Join(generation.RunDir, "keylime")); err != nil {
+		return err
+	}
+	r, err := h.Must(ctx, "/usr/bin/omen-agent", "--output", "json", "unseal")
+	if err != nil {
+		return err
+	}
+	var output struct{ Unsealed []string }
+	if err := json.Unmarshal([]byte(r.Stdout), &output); err != nil {
+		return fmt.Errorf("parse the output of omen-agent unseal: %w", err)
+	}
+	if len(output.Unsealed) != n {
+		return fmt.Errorf("%s: unsealed %v, want %d keys", h.Name, output.Unsealed, n)
+	}
+	return nil
+}
