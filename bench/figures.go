@@ -163,14 +163,23 @@ var always = []section{
 	},
 	{
 		"The agent",
-		"In a world of its own: swtpm as TPM, state in memory.",
+		"The built omen-agent with a real OpenBao, swtpm as its TPM, stubs as Keylime's services, and its state on a tmpfs. TPM commands are counted at the TPM's socket, on hosts whose AK is pinned and persisted. " +
+			"Default settings are keys sealed to PCR 7, no secrets, and a TPM without a persistent storage root key. " +
+			"Memory is read from /proc/PID/status of one `omen-agent run` with one certificate, after it has renewed 100 times (20 in a short run), while it waits and the values have not changed for a second. " +
+			"The agent returns freed memory to the kernel before each wait, so it uses more during a renewal. " +
+			"Each renewal is caused by a changed `ttl` and SIGHUP; the benchmark advances the process's CLOCK_BOOTTIME to skip the minute between renewals.",
 		[]named{
-			{"tpm_commands_renewal_file", atMost(1, "TPM commands of one renewal with file keys, AK pinned and persisted")},
-			{"tpm_commands_renewal_tpm", atMost(5, "of one renewal with one key in the TPM, storage root persistent")},
-			{"reload_handshakes_refused", atMost(0, "handshakes that nginx refused to four clients while its certificate was renewed five times")},
-			{"agent_own_ms_per_certificate", atMost(10, "ms of the agent's own work (all but network, restarts and probes) per certificate")},
-			{"agent_own_over_bare_parts", atMost(2, "the agent's own work ÷ its bare parts (one quote; key, CSR and chain check per certificate; the same files written and fsynced, in the store and in the services' folder)")},
-			{"agent_rss_mib", atMost(20, "MiB of the loop of the agent while it waits, after a hundred renewals, in a smaller test program. omen-agent run maps more of its own binary: with secrets it had 24 MiB resident, 7 of them its own")},
+			{"tpm_commands_renewal_default_1", atMost(7, "TPM commands of a renewal of one certificate, default settings")},
+			{"tpm_commands_renewal_default_4", atMost(12, "TPM commands of a renewal of four certificates, default settings")},
+			{"tpm_commands_unseal_default_1", plain("TPM commands of unsealing one key at boot, default settings")},
+			{"tpm_commands_unseal_default_4", plain("TPM commands of unsealing four keys at boot, default settings")},
+			{"tpm_commands_renewal_file", atMost(1, `TPM commands of a renewal of four certificates, key = "file"`)},
+			{"tpm_commands_renewal_tpm", atMost(5, `TPM commands of a renewal of one certificate, key = "tpm" and a persistent storage root key`)},
+			{"reload_handshakes_refused", atMost(0, "handshakes that nginx refused to four clients while its certificate was renewed five times, default settings but a persistent storage root key")},
+			{"agent_own_ms_per_certificate", atMost(10, `ms of the agent's own work (all but network, restarts and probes) per certificate, key = "file"`)},
+			{"agent_own_over_bare_parts", atMost(2, `the agent's own work ÷ its bare parts (one quote; key, CSR and chain check per certificate; the same files written and fsynced, in the store and in the services' folder), key = "file"`)},
+			{"agent_private_mib", atMost(10, "MiB of private memory (RssAnon + VmSwap), default settings")},
+			{"agent_resident_mib", atMost(28, "MiB of resident memory (VmRSS, which includes the mapped binary), default settings")},
 			{"agent_binary_mib", atMost(21, "MiB of omen-agent, static")},
 		},
 	},
