@@ -63,17 +63,35 @@ func (c *initCommand) Run(j *job) error {
 		return j.printCommands(p)
 	}
 	if len(p.Steps) > 0 {
-		plain.Fprintf(j.stderr, "OpenBao %s, %s\nTo do:\n", server.Version, server.Nodes)
-		printEach(j.stderr, "  %s\n", wordsOf(p))
-		if err := j.agree(c.Yes, "Continue?"); err != nil {
+		plain.Fprintf(j.stderr, "OpenBao %s, %s\n", server.Version, server.Nodes)
+		if err := c.confirmAndDo(j, p); err != nil {
 			return err
 		}
-		if err := p.Do(); err != nil {
-			return fmt.Errorf("%s: %w (%d of %d steps are done and kept)", p.Steps[p.Done].Words, err, p.Done, len(p.Steps))
+	}
+	done := p.Done
+	if rest := p.Rest; rest != nil {
+		plain.Fprintf(j.stderr, "The plugin is repaired. The rest of the setup needs changes too.\n")
+		printEach(j.stderr, "note: %s\n", rest.Notes)
+		if err := c.confirmAndDo(j, rest); err != nil {
+			return err
 		}
+		done += rest.Done
 	}
 	f := bao.Fleet()
-	return report(j, bao, readiness{server.Version, f.Addresses, f.PKI.Path, f.Digest, p.Done, server.Seal}, readyText)
+	return report(j, bao, readiness{server.Version, f.Addresses, f.PKI.Path, f.Digest, done, server.Seal}, readyText)
+}
+
+// confirmAndDo shows the steps of a plan, and carries them out if the operator agrees.
+func (c *initCommand) confirmAndDo(j *job, p *admin.Plan) error {
+	plain.Fprintf(j.stderr, "To do:\n")
+	printEach(j.stderr, "  %s\n", wordsOf(p))
+	if err := j.agree(c.Yes, "Continue?"); err != nil {
+		return err
+	}
+	if err := p.Do(); err != nil {
+		return fmt.Errorf("%s: %w (%d of %d steps are done and kept)", p.Steps[p.Done].Words, err, p.Done, len(p.Steps))
+	}
+	return nil
 }
 
 // readiness is what omen init says at last.

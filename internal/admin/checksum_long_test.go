@@ -162,9 +162,7 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 	check(t, deleteAt(f.server, "auth/tpm/role/omen"))
 	checksum = f.replaceBinary("d", node)
 	f.restart(node)
-	_, err = initialize(f.server, here(f.Cluster))
-	wantText(t, fmt.Sprint(err, remedy.Of(err)), "the setup is not complete", "omen init")
-	f.goesOn()
+	f.wantRestAfterRepair("create the role omen")
 	f.wantHealthy(checksum)
 
 	t.Log("a newer version is installed after the restart")
@@ -179,6 +177,19 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 	if got := f.server.Fleet().Digest; got != document {
 		t.Errorf("the join document changed from %s to %s", document, got)
 	}
+}
+
+// wantRestAfterRepair checks that a repair leaves a second plan with this step, which completes the setup.
+func (f *nodes) wantRestAfterRepair(step string) {
+	f.t.Helper()
+	repair, err := look(f.server, here(f.Cluster))
+	check(f.t, err)
+	check(f.t, repair.Do())
+	if repair.Rest == nil {
+		f.t.Fatal("the repair has left no plan for the rest of the setup")
+	}
+	wantText(f.t, strings.Join(repair.Rest.Commands(), "\n"), step)
+	check(f.t, repair.Rest.Do())
 }
 
 func deleteAt(server *openbao.Client, path string) error {

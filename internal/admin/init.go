@@ -58,8 +58,6 @@ type initializer struct {
 	cas     map[string][]*x509.Certificate // the default CA of each mount, with its chain
 	known   []*x509.Certificate            // all CAs that may be in a chain
 	roots   map[string]string              // the mount of a new CA's root, by the mount of that CA
-
-	deferred bool // the plan only gets the plugin running, see deferRest
 }
 
 // Init plans what a running OpenBao lacks for a fleet: the plugin, its configuration, CAs, and

@@ -113,6 +113,7 @@ func (i *initializer) removeEntry(words string, p plugin) {
 
 // deferRest ends a plan that only gets the plugin running. A node without the plugin reports the
 // auth method as empty, so planning the other steps now would overwrite settings that exist.
+// The last step plans them, and leaves them in [Plan.Rest].
 func (i *initializer) deferRest() {
 	i.deferred = true
 	i.add("check that the rest of the setup is complete").then = func(bao *openbao.Client) error {
@@ -120,8 +121,11 @@ func (i *initializer) deferRest() {
 		if err := rest.Err(); err != nil {
 			return fmt.Errorf("the plugin is repaired, but: %w", err)
 		}
-		if len(rest.Steps) > 0 {
+		if rest.deferred { // a node has lost the plugin again
 			return remedy.Errorf("run omen init again", "the plugin is repaired, but the setup is not complete")
+		}
+		if len(rest.Steps) > 0 {
+			i.Rest = rest
 		}
 		return nil
 	}

@@ -21,11 +21,17 @@ type Plan struct {
 
 	Waiting func() `json:"-"` // is called once if Do waits for another operator; may be nil
 
+	// Rest is set by Do if more steps could be planned only after this plan was carried out.
+	// The operator has not confirmed them yet.
+	Rest *Plan `json:"-"`
+
 	bao    *openbao.Client
 	lock   *openbao.Lock               // as it was before the plan was made; nil if the plan needs no lock
 	lease  time.Duration               // how long the lock outlives a killed program; 0 is a minute
 	again  func(*openbao.Client) *Plan // makes the plan anew; with it, Do waits for the lock
 	urgent bool                        // a failed step does not stop the others
+
+	deferred bool // the plan only gets the plugin running, see deferRest
 }
 
 // Step is one part of a plan.

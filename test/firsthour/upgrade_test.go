@@ -105,7 +105,7 @@ func TestUpgradeRepairsOverwrittenPlugin(t *testing.T) {
 	f.web.says("3", "omen-agent login")
 
 	repair := f.bao.says("10", "omen audit", "does not match its registered checksum", "cannot run the plugin", "run (omen init) on this machine")
-	f.bao.says("0", repair+" --yes", "register the plugin v0.2.0 again", "OpenBao is ready")
+	f.bao.says("0", repair+" --yes", "register the plugin v0.2.0 again", "in pki_root: the revocation list is renewed", "OpenBao is ready")
 	f.web.types("omen-agent login")
 
 	// The agents of the two releases have the same version too.
