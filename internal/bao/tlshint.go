@@ -7,7 +7,11 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
+
+	"funlab.casa/omen/internal/dial"
+	"funlab.casa/omen/internal/plain"
 )
 
 // An origin says where the address and the TLS settings of a client come from.
@@ -34,7 +38,7 @@ type invalidCertificate struct {
 	fault certificateFault
 	limit time.Time // NotAfter if it has expired, NotBefore if it is not valid yet
 	now   time.Time
-	name  string // that the certificate lacks
+	name  x509.HostnameError
 }
 
 // whyInvalid classifies a verification error. It returns nil if the CA is unknown.
@@ -44,7 +48,7 @@ func whyInvalid(verification *tls.CertificateVerificationError, now time.Time) *
 		return nil
 	}
 	if hostname, ok := errors.AsType[x509.HostnameError](err); ok {
-		return &invalidCertificate{fault: faultName, name: hostname.Host}
+		return &invalidCertificate{fault: faultName, name: hostname}
 	}
 	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
 	switch {
@@ -88,15 +92,21 @@ func (e *Error) certificateHint() string {
 	return other
 }
 
+// nameHint suggests another name only if the certificate has one.
 func (e *Error) nameHint() string {
-	add := "add " + clean(e.invalid.name) + " to the subject alternative names in the certificate of OpenBao's listener"
+	add := dial.AddNameHint(e.invalid.name)
+	names := dial.AltNames(e.invalid.name.Certificate)
+	if len(names) == 0 {
+		return "the certificate is not valid for any host name, so " + add
+	}
+	change := "Use one of these names, in the address or in tls_server_name"
 	switch {
 	case e.origin.serverName != "":
-		return add + ", or correct tls_server_name, which asks for that name"
+		change = "If one of these names is right, correct tls_server_name"
 	case e.origin.joined:
-		return add + ". If OpenBao has a new name, an operator runs omen init --address <URL>, changes server in fleet.toml, and runs omen apply"
+		change = "If OpenBao has a new name, an operator runs omen init --address <URL>, changes server in fleet.toml, and runs omen apply"
 	}
-	return add + ". Or use a name that the certificate has, in the address or in tls_server_name"
+	return "the certificate is only for " + plain.Short(strings.Join(names, ", "), 200) + ". " + change + ". Otherwise, " + add
 }
 
 func (e *Error) unknownCAHint() string {

@@ -5,12 +5,15 @@ package openbao
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/openbao/openbao/api/v2"
 
@@ -23,10 +26,29 @@ func Connect(ctx context.Context) *Client {
 	c := (&Client{command: ctx}).With(ctx)
 	if c.Fail(c.open("", "")); c.Err() == nil && c.api.Token() == "" {
 		token, err := savedToken(ctx, c.Address)
+		if errors.Is(err, errNoToken) {
+			c.Fail(c.checkCertificate())
+		}
 		c.Fail(err)
 		c.api.SetToken(token)
 	}
 	return c
+}
+
+// checkCertificate returns an error only if the server in BAO_ADDR has a certificate that does not
+// verify. A user without a token must fix that first, because bao login would fail on it too.
+func (c *Client) checkCertificate() error {
+	if api.ReadBaoVariable(api.EnvVaultAddress) == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, 3*time.Second)
+	defer cancel()
+	probe := c.With(ctx)
+	probe.Served()
+	if err := probe.Err(); errors.As(err, new(*tls.CertificateVerificationError)) {
+		return err
+	}
+	return nil
 }
 
 // At returns the client for another address of the same OpenBao, such as one node. If name is

@@ -44,13 +44,17 @@ func (s AddressSource) connectFailed(address string, err error) error {
 func (s AddressSource) hint(err error) string {
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
 	wrongName, isWrongName := errors.AsType[x509.HostnameError](err)
+	unknownCA, isUnknownCA := errors.AsType[x509.UnknownAuthorityError](err)
 	request, isRequest := errors.AsType[*url.Error](err)
 	switch {
 	case isInvalid && invalid.Reason == x509.Expired:
 		return ValidityHint(invalid.Cert)
 	case isWrongName:
 		return s.nameHint(wrongName)
-	case errors.As(err, new(x509.UnknownAuthorityError)):
+	case isUnknownCA && dial.IsPackagedCert(unknownCA.Cert):
+		return "the certificate is self-signed. On the OpenBao server, set BAO_CACERT=" + dial.PackagedCertFile +
+			". On another machine, name a copy of that file"
+	case isUnknownCA:
 		return "name the CA of OpenBao's certificate in BAO_CACERT"
 	case isRequest && request.Timeout():
 		return "OpenBao is reachable and slow: check its load, or allow more time with BAO_CLIENT_TIMEOUT, such as 5m"
@@ -75,14 +79,12 @@ func ValidityHint(cert *x509.Certificate) string {
 	return what + " expired at " + cert.NotAfter.UTC().Format(time.RFC3339) + ": renew it, and send OpenBao a SIGHUP to load the new certificate"
 }
 
+// nameHint suggests another address only if the certificate has a name.
 func (s AddressSource) nameHint(err x509.HostnameError) string {
-	names := err.Certificate.DNSNames
-	for _, ip := range err.Certificate.IPAddresses {
-		names = append(names, ip.String())
-	}
+	names := dial.AltNames(err.Certificate)
 	if len(names) == 0 {
-		return "the certificate of OpenBao's listener has no subject alternative name: replace it with a certificate for " + err.Host
+		return "the certificate is not valid for any host name, so " + dial.AddNameHint(err)
 	}
-	return fmt.Sprintf("the certificate of OpenBao's listener is only for %s, and %s has %s: add that name to the certificate, or %s",
-		plain.Short(strings.Join(names, ", "), 200), s.Name, err.Host, s.Change)
+	return fmt.Sprintf("the certificate of OpenBao's listener is only for %s, and %s has %s. If the certificate is right, %s. Otherwise, %s",
+		plain.Short(strings.Join(names, ", "), 200), s.Name, err.Host, s.Change, dial.AddNameHint(err))
 }

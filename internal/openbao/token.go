@@ -20,6 +20,8 @@ import (
 
 const maxToken = 64 << 10
 
+var errNoToken = errors.New("no token for OpenBao")
+
 // savedToken returns the token that bao login saved: in its file, or with the token helper that
 // ~/.bao names.
 func savedToken(ctx context.Context, address string) (string, error) {
@@ -39,7 +41,7 @@ func savedToken(ctx context.Context, address string) (string, error) {
 		err = fmt.Errorf("read the token of bao login: %w", err)
 	}
 	if text = strings.TrimSpace(text); err == nil && text == "" {
-		err = remedy.Errorf("log in with bao login, or set BAO_TOKEN", "no token for OpenBao")
+		err = remedy.Errorf("log in with bao login, or set BAO_TOKEN", "%w", errNoToken)
 	}
 	return text, err
 }
