@@ -21,14 +21,9 @@ sum=$(sha256sum "$plugins/$name-{version}")
 packaged="{sha256}"
 [ "${sum%% *}" = "$packaged" ] || exit 0
 cat <<EOF
-Installed $plugins/$name-{version}.
-OpenBao does not switch to a new version by itself. When every node has this package, run on one node:
+Installed $plugins/$name-{version}
+with the SHA-256 $packaged.
+To make OpenBao use it, install this package on every node. Then install the package omen on
+one node, log in to OpenBao there, and run:
   omen init
-To do the same by hand, register the plugin:
-  bao plugin register -sha256=$packaged -command=$name-{version} -version={version} auth tpm
-If the auth method is mounted at tpm/, switch it to this version:
-  bao auth tune -plugin-version={version} tpm/
-  bao plugin reload -plugin=tpm -scope=global
-Otherwise, mount it:
-  bao auth enable -path=tpm -plugin-version={version} tpm
 EOF
