@@ -18,7 +18,7 @@ func TestShippedExample(t *testing.T) {
 		t.Error("nothing in comments")
 	}
 	few, all := load(t, example), load(t, commented.ReplaceAllString(example, "$1"))
-	if len(few.Certificates) != 3 || len(all.Certificates) != 4 {
+	if len(few.Certificates) != 1 || len(all.Certificates) != 4 {
 		t.Errorf("%d and %d certificates", len(few.Certificates), len(all.Certificates))
 	}
 }
