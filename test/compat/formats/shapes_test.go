@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package formats
+
+import (
+	"flag"
+	"go/types"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/test/golden"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+// TestGoldenJSON pins the keys, types and options of every struct that is encoded or decoded as
+// JSON. With -v it logs the Go type of each shape.
+func TestGoldenJSON(t *testing.T) {
+	structs := encodedStructs(loadSource(t), "json", func(name string) bool {
+		return strings.Contains(name, "encoding/json.") || strings.HasSuffix(name, "JSON")
+	})
+	// The configuration passes through JSON only on its way into the renewal fingerprint. The
+	// tests of the fingerprint cover the field names that matter there.
+	structs = slices.DeleteFunc(structs, func(t types.Type) bool {
+		fields := t.Underlying().(*types.Struct)
+		return hasTag(fields, "toml") && !hasTag(fields, "json")
+	})
+	golden.Check(t, "json.golden", shapes(t, "json", structs), *update)
+}
+
+// TestGoldenTOML pins the keys of agent.toml and of program profiles.
+func TestGoldenTOML(t *testing.T) {
+	structs := encodedStructs(loadSource(t), "toml", func(name string) bool {
+		return strings.Contains(name, "/toml.")
+	})
+	golden.Check(t, "toml.golden", shapes(t, "toml", structs), *update)
+}
+
+// shapes describes each distinct struct in a paragraph, with a line per key. Paragraphs have no
+// titles and are sorted by content, so they are independent of Go names. A struct that is nested
+// in another gets no paragraph of its own.
+func shapes(t *testing.T, tag string, structs []types.Type) string {
+	t.Helper()
+	w := shapeWriter{tag: tag, nested: map[*types.Struct]bool{}}
+	described := map[types.Type]string{}
+	for _, s := range structs {
+		described[s] = strings.Join(w.fields("", s.Underlying().(*types.Struct), nil), "\n")
+	}
+	paragraphs := map[string]types.Type{}
+	for _, s := range structs {
+		if text := described[s]; text != "" && !w.nested[s.Underlying().(*types.Struct)] {
+			paragraphs[text] = s
+		}
+	}
+	sorted := slices.Sorted(maps.Keys(paragraphs))
+	if testing.Verbose() {
+		for _, text := range sorted {
+			t.Logf("%.100s: %.60q", paragraphs[text], text)
+		}
+	}
+	return strings.Join(sorted, "\n\n") + "\n"
+}
+
+type shapeWriter struct {
+	tag    string
+	nested map[*types.Struct]bool
+}
+
+// fields describes the keys of a struct in declaration order, because some encodings are hashed.
+func (w shapeWriter) fields(prefix string, s *types.Struct, parents []*types.Struct) []string {
+	parents = append(slices.Clone(parents), s)
+	var lines []string
+	for i := range s.NumFields() {
+		field := s.Field(i)
+		key, options, _ := strings.Cut(reflect.StructTag(s.Tag(i)).Get(w.tag), ",")
+		kind, inner := describe(field.Type())
+		inlined := field.Embedded() && key == "" && inner != nil
+		if key == "-" || !field.Exported() && !inlined {
+			continue
+		}
+		innerPrefix := prefix
+		if !inlined {
+			if key == "" {
+				key = field.Name()
+			}
+			lines = append(lines, strings.TrimSpace(prefix+key+" "+kind+" "+options))
+			innerPrefix += key + "."
+		}
+		if inner != nil && !slices.Contains(parents, inner) {
+			w.nested[inner] = true
+			lines = append(lines, w.fields(innerPrefix, inner, parents)...)
+		}
+	}
+	return lines
+}
+
+// describe spells a type without names from this module. It also returns the struct that the
+// type contains, if any.
+func describe(t types.Type) (string, *types.Struct) {
+	if name := opaqueName(t); name != "" {
+		return name, nil
+	}
+	var prefix string
+	switch underlying := t.Underlying().(type) {
+	case *types.Struct:
+		return "object", underlying
+	case *types.Basic:
+		return types.Typ[underlying.Kind()].Name(), nil // byte and uint8 are the same
+	case *types.Interface:
+		return "any", nil
+	case *types.Pointer:
+		prefix = "*"
+	case *types.Slice:
+		prefix = "[]"
+	case *types.Array:
+		prefix = "[" + strconv.FormatInt(underlying.Len(), 10) + "]"
+	case *types.Map:
+		key, _ := describe(underlying.Key())
+		prefix = "map[" + key + "]"
+	default:
+		return "unsupported", nil
+	}
+	kind, inner := describe(t.Underlying().(interface{ Elem() types.Type }).Elem())
+	return prefix + kind, inner
+}
+
+// opaqueName describes a type of another module, or one that encodes itself. It returns "" for
+// all other types.
+func opaqueName(t types.Type) string {
+	named, ok := types.Unalias(t).(*types.Named)
+	if !ok {
+		return ""
+	}
+	if !inModule(named.Obj().Pkg()) {
+		return types.TypeString(named, (*types.Package).Name)
+	}
+	methods := types.NewMethodSet(types.NewPointer(named))
+	if methods.Lookup(nil, "MarshalText") != nil || methods.Lookup(nil, "UnmarshalText") != nil {
+		return "text"
+	}
+	return ""
+}
