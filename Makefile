@@ -10,11 +10,14 @@ TOOL     = $(GO) tool -modfile=tools/go.mod
 FUZZTIME ?= 20s
 # Only the command line sets it: a KEY in the environment may be another program's secret.
 KEY      =
+# An OpenBao binary for the demo and the tests. Setup links it as .cache/bao, where they all look.
+export BAO ?= $(OMEN_BAO)
+unexport OMEN_BAO
 # With the race detector each program waits for a second before it ends, by default.
 export GORACE ?= atexit_sleep_ms=10
 
 .DEFAULT_GOAL := help
-.PHONY: help setup servers corpus demo quick test test-long test-openssl-provider test-keylime-agent test-spire lint fuzz bench bench-scale build release packages clean
+.PHONY: help setup servers demo-servers corpus demo quick test test-long test-openssl-provider test-keylime-agent test-spire lint fuzz bench bench-scale build release packages clean
 
 help: ## show these targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 32
@@ -22,9 +25,12 @@ help: ## show these targets
 setup: servers ## install what the demo, the tests and the linters need, and compile the dependencies
 	@test/setup/go.sh
 
-# Debian packages, OpenBao and Keylime: the part of setup that Go does not fetch by itself.
+# System packages, OpenBao and Keylime: the part of setup that Go does not fetch by itself.
 servers:
-	@test/setup/setup.sh
+	@GO='$(GO)' test/setup/setup.sh test
+
+demo-servers:
+	@GO='$(GO)' test/setup/setup.sh demo
 
 build: ## build omen-agent, omen and openbao-plugin-auth-tpm into bin/
 	@$(BUILD) -o bin/ ./cmd/...
@@ -35,7 +41,7 @@ release: ## write the plugin's release files for VERSION into dist/out/
 packages: ## write .deb, .rpm, Arch packages and archives for VERSION into dist/out/; sign with KEY=file [PASSPHRASE_FILE=file]
 	@cd tools && $(GO) run ./package -version '$(VERSION)' -source .. -out ../dist/out -key '$(abspath $(KEY))' -passphrase-file '$(abspath $(PASSPHRASE_FILE))'
 
-demo: servers build ## play the whole story with real parts (root, under two minutes)
+demo: demo-servers build ## list and install what the demo needs, then run it; needs no TPM (root) [BAO=/path/to/bao]
 	@$(BUILD) -o bin/ ./test/demo ./test/standin
 	@bin/demo
 

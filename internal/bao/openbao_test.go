@@ -30,21 +30,15 @@ type openBao struct {
 
 const rootToken = "root-of-the-test"
 
-// baoBinary finds the server: OMEN_BAO, then PATH, then the set-up's folder.
+// baoBinary returns OMEN_BAO, or the OpenBao binary that make setup provided.
 func baoBinary(t *testing.T) string {
 	t.Helper()
 	if path := os.Getenv("OMEN_BAO"); path != "" {
 		return path
 	}
-	if path, err := exec.LookPath("bao"); err == nil {
-		return path
-	}
-	path, err := filepath.Abs("../../.cache/venv/bin/bao")
+	path, err := filepath.EvalSymlinks("../../.cache/bao")
 	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(path); err != nil {
-		t.Fatal("no OpenBao server: run make setup, or set OMEN_BAO")
+		t.Fatalf("find OpenBao: %v: run make setup", err)
 	}
 	return path
 }

@@ -25,6 +25,7 @@ var overlaid = []string{"/etc", "/usr", "/var/lib", "/var/log"}
 var strangers = []string{
 	"/etc/keylime", "/var/lib/keylime", "/etc/omen-agent", "/var/lib/omen-agent",
 	"/etc/openbao", "/var/lib/openbao", "/var/log/keylime", "/var/log/openbao",
+	"/usr/local/bin/bao", "/usr/local/sbin/bao", // would come before /usr/bin/bao in PATH
 }
 
 // runHost is process 1 of one host. It says "ready" when the host's file
