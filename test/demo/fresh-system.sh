@@ -54,7 +54,5 @@ done
 
 # chroot is not enough: nsenter, which the demo uses, returns to the root of the mount namespace.
 cd "$root"
-pivot_root . mnt
-hash -r
-umount --lazy /mnt
-exec env --ignore-environment --chdir=/src "${environment[@]}" "$@"
+mount --move . /
+exec chroot . env --ignore-environment --chdir=/src "${environment[@]}" "$@"

@@ -4,6 +4,7 @@ package world
 
 import (
 	"context"
+	_ "embed"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/google/go-tpm/tpm2"
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -31,12 +33,16 @@ const busConfig = `<busconfig>
 </busconfig>
 `
 
+//go:embed testdata/tpm_relay.py
+var relayProgram string
+
 // A resourceManager is tpm2-abrmd in front of a host's TPM. It does the job of the kernel's
 // /dev/tpmrm0: several programs can use the TPM at once.
 type resourceManager struct {
 	host     *Host
 	daemon   *Process
-	listener net.Listener // serves raw TPM commands, for omen-agent
+	python   string            // runs relayProgram
+	listener *net.UnixListener // serves raw TPM commands, for omen-agent
 }
 
 // TPMDevice returns the value of [tpm] device in the host's agent.toml.
@@ -49,16 +55,16 @@ func (h *Host) TPMDevice() string {
 
 // shareTPM starts a resource manager on the host. If the host already has an agent.toml,
 // shareTPM points it at the resource manager.
-func (h *Host) shareTPM(ctx context.Context) error {
+func (h *Host) shareTPM(ctx context.Context, tools Tools) error {
 	if err := h.startBus(ctx); err != nil {
 		return err
 	}
 	socket := filepath.Join(filepath.Dir(h.TPM.Socket()), "rm")
-	listener, err := new(net.ListenConfig).Listen(ctx, "unix", socket)
+	listener, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: socket})
 	if err != nil {
 		return err
 	}
-	h.resourceManager = &resourceManager{host: h, listener: listener}
+	h.resourceManager = &resourceManager{host: h, python: filepath.Join(tools.Venv, "bin", "python"), listener: listener}
 	if err := h.resourceManager.start(ctx); err != nil {
 		return err
 	}
@@ -120,20 +126,35 @@ func (m *resourceManager) rebootTPM(ctx context.Context) error {
 // serve accepts connections until the listener is closed.
 func (m *resourceManager) serve() {
 	for {
-		conn, err := m.listener.Accept()
+		conn, err := m.listener.AcceptUnix()
 		if err != nil {
 			return
 		}
-		go m.relay(conn)
+		// The client sees a failure as a closed connection. The reason is in abrmdLog.
+		go func() { _ = m.relay(conn) }()
 	}
 }
 
-// relay makes conn a client of tpm2-abrmd. omen-agent does not speak D-Bus, so tpm2_send
+// relay makes conn a client of tpm2-abrmd. omen-agent does not speak D-Bus, so relayProgram
 // forwards its commands.
-func (m *resourceManager) relay(conn net.Conn) {
+func (m *resourceManager) relay(conn *net.UnixConn) error {
 	defer func() { _ = conn.Close() }()
-	cmd := m.host.Command(context.Background(), "tpm2_send", "--tcti="+abrmdTCTI)
+	// With a file, Run returns as soon as the program exits. It would wait for any other reader.
+	socket, err := conn.File()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = socket.Close() }()
+	if err := unix.SetNonblock(int(socket.Fd()), false); err != nil {
+		return err
+	}
+	log, err := m.host.open(abrmdLog, unix.O_WRONLY|unix.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = log.Close() }()
+	cmd := m.host.Command(context.Background(), m.python, "-I", "-S", "-c", relayProgram, abrmdTCTI)
 	cmd.Env = append(cmd.Env, busVariable)
-	cmd.Stdin, cmd.Stdout = conn, conn
-	_ = cmd.Run() // the client sees a failure as a closed connection
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = socket, socket, log
+	return cmd.Run()
 }

@@ -45,7 +45,7 @@ type KeylimeAgent struct {
 // not changed. The agent is not started.
 func (w *World) InstallKeylimeAgent(ctx context.Context, h *Host) (*KeylimeAgent, error) {
 	w.Watch(h, abrmdLog)
-	if err := h.shareTPM(ctx); err != nil {
+	if err := h.shareTPM(ctx, w.Tools); err != nil {
 		return nil, err
 	}
 	a := &KeylimeAgent{Host: h}
