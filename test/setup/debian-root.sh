@@ -10,6 +10,7 @@
 # has Exim, which cannot be installed beside Postfix (200 MB each), .cache/debian-java.tar has Java
 # with its own trust store. .cache/debian-11-profiles.tar and .cache/debian-13-profiles.tar have
 # every program of that release that has a built-in profile (1.3 GB each). All are links into the cache.
+# .cache/debian-12-fresh.tar and .cache/debian-13-fresh.tar are minimal systems for make demo.
 # Needs root and a Debian mirror the first time; with nothing missing it takes a moment.
 #
 # OMEN_CACHE  where the tars are kept (default /var/cache/omen).
@@ -22,7 +23,7 @@ packages=(mmdebstrap systemd-container util-linux)
 # The computer is one with UEFI firmware that measures: on amd64 only.
 with_computer=$([ "$(dpkg --print-architecture)" != amd64 ] || echo yes)
 [ -z "$with_computer" ] || packages+=(qemu-system-x86 ovmf e2fsprogs)
-# What Keylime in the Python environment of setup.sh rests on: python3, python3-gpg, tpm2-tools.
+# Keylime, in the virtual environment of setup.sh, needs python3 and tpm2-tools.
 # rpm is for the package of the other format.
 container="systemd,dbus,python3,python3-gpg,rpm,tpm2-tools"
 web="systemd,dbus,apt,ca-certificates,curl,iproute2,nginx-light,openssh-server,openssh-client,sudo,python3,python3-gpg,tpm2-tools"
@@ -38,6 +39,8 @@ profiles_13="$profiles_11,bind9,caddy,nats-server,p11-kit"
 # Exim cannot be installed beside Postfix, so its packages wait in /opt/exim.
 # shellcheck disable=SC2016 # mmdebstrap sets $1 and the variable.
 download_exim='--customize-hook=mkdir -p "$1/opt/exim/partial" && APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get -y install --download-only -o Dir::Cache::archives="$1/opt/exim" exim4-daemon-light'
+# All that a newcomer needs for make demo, apart from Go. Debian 12 is tested as a container, without systemd.
+fresh="apt,ca-certificates,make"
 computer="systemd,dbus,udev,kmod,tpm2-tools,qemu-guest-agent,linux-image-cloud-amd64"
 recipe=(--variant=essential
     --dpkgopt=path-exclude=/usr/share/doc/* --dpkgopt=path-exclude=/usr/share/man/*
@@ -106,6 +109,8 @@ main() {
     lay debian-13 "$other_release" trixie
     lay debian-11-profiles "$profiles_11,ldap-utils" bullseye "$download_exim"
     lay debian-13-profiles "$profiles_13" trixie "$download_exim"
+    lay debian-12-fresh "$fresh"
+    lay debian-13-fresh "$fresh,systemd" trixie
     # A hint turns the time service on. Its package must have the very version of systemd's.
     [ -z "$with_computer" ] || lay debian-vm "$computer,systemd-timesyncd"
     [ -z "$with_computer" ] || lay debian-podman "$computer,nginx-light,podman,podman-docker" trixie

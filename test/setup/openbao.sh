@@ -11,7 +11,9 @@ check_own_openbao() {
     [[ -n ${BAO:-} ]] || return 0
     local output hint="set BAO to the path of an OpenBao binary, $oldest_openbao or newer, or leave it out to download one"
     # Shells do not always expand the tilde in make's arguments.
-    own_openbao=$(type -P -- "${BAO/#\~\//$HOME/}") || die "BAO=$BAO is not an executable file" "$hint"
+    own_openbao=${BAO/#\~\//$HOME/}
+    [[ -e $own_openbao ]] || own_openbao=$(type -P -- "$own_openbao") || true
+    [[ -f $own_openbao && -x $own_openbao ]] || die "BAO=$BAO is not an executable file" "$hint"
     own_openbao=$(realpath -- "$own_openbao")
     # Tests signal the server's process, and copy the file into other systems.
     [[ $(head -c 4 "$own_openbao" | tr -d '\0') == $'\x7fELF' ]] || die "BAO=$BAO is not a Linux binary; a wrapper script does not work" "$hint"
