@@ -11,6 +11,8 @@ tool golang.org/x/vuln/cmd/govulncheck // govulncheck: known vulnerabilities in 
 require (
 	github.com/CycloneDX/cyclonedx-go v0.12.0 // SBOMs in the standard's form
 	github.com/ProtonMail/go-crypto v1.3.0 // signs packages; nfpm has it too
+	github.com/blakesmith/ar v0.0.0-20190502131153-809d4375e1fb // reads .deb files for the apt index; nfpm has it too
+	github.com/cavaliergopher/rpm v1.3.0 // reads .rpm headers for the dnf index
 	github.com/google/go-containerregistry v0.21.9 // the OCI image layout, and a registry for its test
 	github.com/goreleaser/nfpm/v2 v2.45.0 // writes .deb, .rpm and Arch packages without their tools, the same bytes each time
 	github.com/hashicorp/go-version v1.9.0 // orders versions as OpenBao does, in tests
@@ -57,7 +59,6 @@ require (
 	github.com/ashanbrown/makezero/v2 v2.2.1 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/bkielbasa/cyclop v1.2.3 // indirect
-	github.com/blakesmith/ar v0.0.0-20190502131153-809d4375e1fb // indirect
 	github.com/blizzy78/varnamelen v0.8.0 // indirect
 	github.com/bombsimon/wsl/v4 v4.7.0 // indirect
 	github.com/bombsimon/wsl/v5 v5.9.0 // indirect

@@ -14,37 +14,38 @@ import (
 	"time"
 
 	"funlab.casa/omen/tools/program"
+	"funlab.casa/omen/tools/signing"
 )
 
 // Order says what is to be made, of what, and where.
 type Order struct {
-	Version string    // checked
-	Date    time.Time // of every file
-	Source  string    // the checkout
-	Out     string    // the folder that gets the files
+	Version string       // checked
+	Date    time.Time    // of every file
+	Source  string       // the checkout
+	Out     string       // the folder that gets the files
+	Key     *signing.Key // nil for an unsigned build
 }
 
 // Main is the process of a maker: it ends with code 1 where that fails.
-func Main(name string, make func(context.Context, Order) error, more ...func(*flag.FlagSet)) {
+func Main(name string, make func(context.Context, Order) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := Run(ctx, name, os.Args[1:], make, more...); err != nil {
+	if err := Run(ctx, name, os.Args[1:], make); err != nil {
 		fmt.Fprintf(os.Stderr, "%s: error: %v\n", name, err)
 		stop()
 		os.Exit(1)
 	}
 }
 
-// Run reads the command line and has the order made. More declares the maker's own flags.
-func Run(ctx context.Context, name string, args []string, make func(context.Context, Order) error, more ...func(*flag.FlagSet)) (err error) {
+// Run reads the command line and has the order made.
+func Run(ctx context.Context, name string, args []string, make func(context.Context, Order) error) (err error) {
 	var o Order
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	flags.StringVar(&o.Version, "version", "", "version of what is made, a semantic version with v")
 	flags.StringVar(&o.Source, "source", "..", "the checkout")
 	flags.StringVar(&o.Out, "out", "../dist/out", "the folder to write to")
-	for _, declare := range more {
-		declare(flags)
-	}
+	keyFile := flags.String("key", "", "file with the OpenPGP key to sign with")
+	passphraseFile := flags.String("passphrase-file", "", "file with the passphrase of that key")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -52,6 +53,9 @@ func Run(ctx context.Context, name string, args []string, make func(context.Cont
 		return err
 	}
 	if o.Date, err = program.SourceDate(ctx, o.Source, os.Getenv("SOURCE_DATE_EPOCH")); err != nil {
+		return err
+	}
+	if o.Key, err = signing.Load(*keyFile, *passphraseFile); err != nil {
 		return err
 	}
 	return make(ctx, o)
@@ -81,6 +85,7 @@ func (o Order) Write(name string, content []byte) error {
 }
 
 // WriteChecksums writes the SHA-256 of files, in the form that `sha256sum -c` reads.
+// With a key, it also signs the list.
 func (o Order) WriteChecksums(files []string, checksums string) error {
 	var out bytes.Buffer
 	for _, file := range files {
@@ -90,5 +95,21 @@ func (o Order) WriteChecksums(files []string, checksums string) error {
 		}
 		fmt.Fprintf(&out, "%x  %s\n", sha256.Sum256(content), filepath.Base(file))
 	}
-	return o.Write(checksums+o.Version+".txt", out.Bytes())
+	name := checksums + o.Version + ".txt"
+	if err := o.Write(name, out.Bytes()); err != nil {
+		return err
+	}
+	return o.WriteSignature(name, out.Bytes())
+}
+
+// WriteSignature writes the detached signature of a file to NAME.sig, if there is a key.
+func (o Order) WriteSignature(name string, content []byte) error {
+	if o.Key == nil {
+		return nil
+	}
+	signature, err := o.Key.Sign(bytes.NewReader(content))
+	if err != nil {
+		return fmt.Errorf("sign %s: %w", name, err)
+	}
+	return o.Write(name+".sig", signature)
 }

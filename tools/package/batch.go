@@ -12,10 +12,14 @@ import (
 
 	"funlab.casa/omen/tools/output"
 	"funlab.casa/omen/tools/program"
+	"funlab.casa/omen/tools/repo"
 )
 
 // checksums begins the name of the file with the packages' checksums.
 const checksums = "package-checksums-"
+
+// repoDir is the directory of the apt and dnf repository, below the output directory.
+const repoDir = "repo"
 
 // architectures are those of Go; all formats know them by these names.
 var architectures = []string{"amd64", "arm64"}
@@ -24,7 +28,6 @@ var architectures = []string{"amd64", "arm64"}
 type batch struct {
 	output.Order
 	work string // where files of packages are laid out, while it is made
-	sign signer // nil without a key
 }
 
 // make writes all packages.
@@ -34,6 +37,10 @@ func (b batch) make(ctx context.Context) (err error) {
 		return err
 	}
 	if err := b.Clear(old, checksums); err != nil {
+		return err
+	}
+	// A build that fails must not leave the previous repository to be published as the new one.
+	if err := os.RemoveAll(filepath.Join(b.Out, repoDir)); err != nil {
 		return err
 	}
 	if b.work, err = os.MkdirTemp("", "package-"); err != nil {
@@ -55,11 +62,11 @@ func (b batch) make(ctx context.Context) (err error) {
 			}
 		}
 	}
-	return b.writeChecksums()
+	return b.writeIndexes()
 }
 
-// writeChecksums lists the packages. The list's signature is the one of .deb files and archives.
-func (b batch) writeChecksums() error {
+// writeIndexes writes the checksums and the repository of the packages in the output directory.
+func (b batch) writeIndexes() error {
 	made, err := b.files("")
 	if err != nil {
 		return err
@@ -67,7 +74,10 @@ func (b batch) writeChecksums() error {
 	if err := b.WriteChecksums(made, checksums); err != nil {
 		return err
 	}
-	return b.signBeside(checksums + b.Version + ".txt")
+	if err := repo.Write(filepath.Join(b.Out, repoDir), made, b.Date, b.Key); err != nil {
+		return fmt.Errorf("write the repository: %w", err)
+	}
+	return nil
 }
 
 // pack builds a program for an architecture and writes its packages and its list of

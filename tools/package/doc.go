@@ -10,8 +10,10 @@
 // sorted, owners are root. Manual pages and completions come from the programs
 // themselves.
 //
-// With -key it signs each .rpm, each Arch package and the list of checksums. A signature has
-// the time at which it was made.
+// It also writes repo/, a repository of the .deb and .rpm files for apt and dnf.
+//
+// With -key it signs each .rpm, each Arch package, the list of checksums and the repository's
+// indexes. A signature has the time at which it was made.
 //
 // It never publishes anything, and removes no file but those it would write.
 package main

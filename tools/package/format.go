@@ -65,12 +65,14 @@ func (b batch) writePackage(d description, architecture string, f format, conten
 			Scripts: nfpm.Scripts{PreInstall: scripts["preinst"], PostInstall: scripts["postinst"], PreRemove: scripts["prerm"], PostRemove: scripts["postrm"]},
 			RPM: nfpm.RPM{
 				Summary: strings.ToUpper(d.summary[:1]) + d.summary[1:], Group: "System Environment/Daemons", BuildHost: "omen", Packager: maintainer,
-				Scripts:   nfpm.RPMScripts{PostTrans: scripts["posttrans"]},
-				Signature: nfpm.RPMSignature{PackageSignature: nfpm.PackageSignature{SignFn: b.sign}},
+				Scripts: nfpm.RPMScripts{PostTrans: scripts["posttrans"]},
 			},
 			ArchLinux: nfpm.ArchLinux{Packager: maintainer, Scripts: nfpm.ArchLinuxScripts{PreUpgrade: scripts["preupgrade"], PostUpgrade: scripts["postupgrade"]}},
 		},
 	})
+	if b.Key != nil {
+		info.RPM.Signature.SignFn = b.Key.Sign
+	}
 	if f.name != "deb" { // Debian has no such field
 		info.License = "Apache-2.0"
 	}
@@ -85,7 +87,7 @@ func (b batch) writePackage(d description, architecture string, f format, conten
 	if err := b.Write(name, out.Bytes()); err != nil || f.name != "arch" {
 		return err
 	}
-	return b.signBeside(name) // where pacman looks for it
+	return b.WriteSignature(name, out.Bytes()) // where pacman looks for it
 }
 
 // scripts writes the package's scripts and returns their paths by phase. It replaces {version}

@@ -4,28 +4,10 @@ package main
 
 import (
 	"context"
-	"flag"
 
 	"funlab.casa/omen/tools/output"
 )
 
-func main() {
-	var o options
-	output.Main("package", o.make, o.declare)
-}
+func main() { output.Main("package", makePackages) }
 
-// options are those beside the order.
-type options struct{ key, passphrase string }
-
-func (o *options) declare(flags *flag.FlagSet) {
-	flags.StringVar(&o.key, "key", "", "file with the OpenPGP key that signs the packages")
-	flags.StringVar(&o.passphrase, "passphrase-file", "", "file with the passphrase of that key")
-}
-
-func (o *options) make(ctx context.Context, order output.Order) error {
-	sign, err := newSigner(o.key, o.passphrase)
-	if err != nil {
-		return err
-	}
-	return batch{Order: order, sign: sign}.make(ctx)
-}
+func makePackages(ctx context.Context, o output.Order) error { return batch{Order: o}.make(ctx) }

@@ -20,6 +20,9 @@ hosts have omen-agent.`,
 			{path: "/usr/share/bash-completion/completions/omen", content: said.bash},
 			{path: "/usr/share/fish/vendor_completions.d/omen.fish", content: said.fish},
 			{path: "/usr/share/omen/fleet.schema.json", content: said.schema},
+			// Not in /usr/share/doc, which minimal installations exclude.
+			{path: "/usr/share/omen/prometheus/omen.rules.yml", from: "dist/prometheus/omen.rules.yml"},
+			{path: "/usr/share/omen/grafana/omen.json", from: "dist/grafana/omen.json"},
 			{path: "/usr/share/doc/omen/examples/fleet.toml", from: "dist/fleet.toml"},
 		},
 		more: map[string][]file{

@@ -287,12 +287,12 @@ func (b batch) testPages(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	out := t.TempDir()
 	for _, v := range []string{"", "0.1.0", "v1.2.3+meta"} {
-		if err := output.Run(t.Context(), "package", []string{"-version", v, "-out", out}, new(options).make); err == nil || !strings.Contains(err.Error(), "version") {
+		if err := output.Run(t.Context(), "package", []string{"-version", v, "-out", out}, makePackages); err == nil || !strings.Contains(err.Error(), "version") {
 			t.Errorf("version %q: %v", v, err)
 		}
 	}
 	t.Setenv("SOURCE_DATE_EPOCH", "today")
-	if err := output.Run(t.Context(), "package", []string{"-version", "v1.2.3", "-out", out}, new(options).make); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
+	if err := output.Run(t.Context(), "package", []string{"-version", "v1.2.3", "-out", out}, makePackages); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
 		t.Errorf("date: %v", err)
 	}
 	if files, err := os.ReadDir(out); err != nil || len(files) != 0 {

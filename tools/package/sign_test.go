@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/tools/output"
+	"funlab.casa/omen/tools/signing"
 )
 
 // A testKey is the files of a key that gpg has made.
@@ -46,9 +47,9 @@ func TestSigned(t *testing.T) {
 	for algorithm, passphrase := range map[string]string{"rsa3072": "", "ed25519": "two words"} {
 		t.Run(algorithm, func(t *testing.T) {
 			k := newKey(t, algorithm, passphrase)
-			sign, err := newSigner(k.secret, k.passphrase)
+			key, err := signing.Load(k.secret, k.passphrase)
 			check(t, err)
-			unsigned, signed := small(t, nil), small(t, sign)
+			unsigned, signed := small(t, nil), small(t, key)
 
 			root, file := t.TempDir(), "/omen-1.2.3-1.x86_64.rpm"
 			install := []string{"--root", root, "--define", "_pkgverify_level all", "--install", "--nodeps", "--ignorearch"}
@@ -69,12 +70,12 @@ func TestSigned(t *testing.T) {
 }
 
 // small makes a package in all formats, and returns their folder.
-func small(t *testing.T, sign signer) string {
+func small(t *testing.T, key *signing.Key) string {
 	t.Helper()
-	b := batch{Order: output.Order{Version: "v1.2.3", Date: testDate, Source: repository, Out: t.TempDir()}, work: t.TempDir(), sign: sign}
+	b := batch{Order: output.Order{Version: "v1.2.3", Date: testDate, Source: repository, Out: t.TempDir(), Key: key}, work: t.TempDir()}
 	d := description{program: "omen", summary: "a test", where: "/usr/bin/omen"}
 	check(t, b.writeFormats(d, "amd64", filepath.Join(repository, "LICENSE"), []byte("none")))
-	check(t, b.writeChecksums())
+	check(t, b.writeIndexes())
 	return b.Out
 }
 
@@ -89,8 +90,7 @@ func TestKeyRefused(t *testing.T) {
 		"PASSPHRASE_FILE":       {"-key", k.secret},
 		"is wrong":              {"-key", k.secret, "-passphrase-file", earlier},
 	} {
-		var o options
-		err := output.Run(t.Context(), "package", append(args, "-version", "v1.2.3", "-source", repository, "-out", out), o.make, o.declare)
+		err := output.Run(t.Context(), "package", append(args, "-version", "v1.2.3", "-source", repository, "-out", out), makePackages)
 		if _, gone := os.Stat(earlier); err == nil || !strings.Contains(err.Error(), want) || gone != nil {
 			t.Errorf("%v: %v, want %q; %v", args, err, want, gone)
 		}

@@ -9,6 +9,6 @@
 // and in any folder: times are those of the commit (or of SOURCE_DATE_EPOCH),
 // lists are sorted, owners are root, and nothing is random.
 //
-// It never publishes or signs anything, never reads a key, and removes no file
-// but those it would write.
+// With -key it signs the checksums. It never publishes anything, and removes no
+// file but those it would write.
 package main

@@ -1,43 +1,33 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package main
+package signing
 
 import (
 	"bytes"
-	"crypto"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/ProtonMail/go-crypto/openpgp"
-	"github.com/ProtonMail/go-crypto/openpgp/packet"
 )
 
-// A signer returns the detached OpenPGP signature of a text.
-type signer func(text io.Reader) ([]byte, error)
+// A Key is an OpenPGP key that is ready to sign.
+type Key struct{ entity *openpgp.Entity }
 
-// newSigner reads a key as gpg --export-secret-keys writes it. Without a key it returns nil.
-func newSigner(keyFile, passphraseFile string) (signer, error) {
+// Load reads a key that gpg --export-secret-keys wrote. If keyFile is empty, it returns nil.
+func Load(keyFile, passphraseFile string) (*Key, error) {
 	if keyFile == "" {
 		return nil, nil
 	}
-	key, err := readKey(keyFile)
+	entity, err := readKey(keyFile)
 	if err == nil {
-		err = unlock(key, passphraseFile)
+		err = unlock(entity, passphraseFile)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the key %s: %w", keyFile, err)
 	}
-	// The signature has nothing that gpg would not write, so that every rpm reads it.
-	config := &packet.Config{DefaultHash: crypto.SHA256, NonDeterministicSignaturesViaNotation: new(false)}
-	return func(text io.Reader) ([]byte, error) {
-		var signature bytes.Buffer
-		err := openpgp.DetachSign(&signature, key, text, config)
-		return signature.Bytes(), err
-	}, nil
+	return &Key{entity}, nil
 }
 
 func readKey(file string) (*openpgp.Entity, error) {
@@ -77,20 +67,4 @@ func unlock(key *openpgp.Entity, passphraseFile string) error {
 		return fmt.Errorf("the passphrase in %s is wrong", passphraseFile)
 	}
 	return err
-}
-
-// signBeside writes the signature of a file that was made into NAME.sig, if there is a key.
-func (b batch) signBeside(name string) error {
-	if b.sign == nil {
-		return nil
-	}
-	content, err := os.ReadFile(filepath.Join(b.Out, name))
-	if err != nil {
-		return err
-	}
-	signature, err := b.sign(bytes.NewReader(content))
-	if err != nil {
-		return fmt.Errorf("sign %s: %w", name, err)
-	}
-	return b.Write(name+".sig", signature)
 }

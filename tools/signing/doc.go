@@ -1,0 +1,5 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package signing signs release files with an OpenPGP key, in the forms that gpg, apt, rpm and
+// pacman verify. It reads the key and its passphrase from files, and never writes either.
+package signing
