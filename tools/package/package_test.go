@@ -7,6 +7,7 @@ import (
 	"debug/elf"
 	"encoding/hex"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"os/exec"
@@ -72,7 +73,11 @@ func TestPackages(t *testing.T) {
 func made(t *testing.T, tool, source string) batch {
 	t.Helper()
 	out := t.TempDir()
-	for _, earlier := range []string{"omen-agent_0.0.1-1_amd64.deb", "omen-0.0.1-1-x86_64.pkg.tar.zst.sig", "package-checksums-v0.0.1.txt.sig"} {
+	for _, earlier := range []string{
+		"omen-agent_0.0.1-1_amd64.deb", "omen-0.0.1-1-x86_64.pkg.tar.zst.sig", "package-checksums-v0.0.1.txt.sig",
+		"repo/omen.asc", "repo/apt/InRelease", "repo/apt/omen_0.0.1-1_amd64.deb", "repo/rpm/repodata/repomd.xml.asc",
+	} {
+		check(t, os.MkdirAll(filepath.Dir(filepath.Join(out, earlier)), 0o700))
 		check(t, os.WriteFile(filepath.Join(out, earlier), nil, 0o600))
 	}
 	command := exec.Command(tool, "-version", testVersion, "-source", source, "-out", out)
@@ -98,14 +103,16 @@ func outputOf(t *testing.T, name string, args ...string) string {
 // sums are the files that were made, by hash.
 func (b batch) sums(t *testing.T) map[string]string {
 	t.Helper()
-	files, err := os.ReadDir(b.Out)
-	check(t, err)
 	sums := map[string]string{}
-	for _, file := range files {
-		content, err := os.ReadFile(filepath.Join(b.Out, file.Name()))
-		check(t, err)
-		sums[file.Name()] = digest(content)
-	}
+	out := os.DirFS(b.Out)
+	check(t, fs.WalkDir(out, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		content, err := fs.ReadFile(out, name)
+		sums[name] = digest(content)
+		return err
+	}))
 	return sums
 }
 
@@ -119,16 +126,27 @@ func debFile(name, arch string) string { return name + "_" + debianVersion + "_"
 // testFiles has coreutils judge the checksums, of all packages and nothing else.
 func (b batch) testFiles(t *testing.T) {
 	var packages, lists []string
+	repo := []string{
+		"repo/apt/Packages", "repo/apt/Packages.gz", "repo/apt/Release",
+		"repo/rpm/repodata/repomd.xml", "repo/rpm/repodata/primary.xml.gz", "repo/rpm/repodata/filelists.xml.gz",
+	}
 	for _, d := range described() {
 		for arch, machine := range map[string]string{"amd64": "x86_64", "arm64": "aarch64"} {
 			packages = append(packages, debFile(d.program, arch), d.program+"-9.8.7~rc.1-1."+machine+".rpm",
 				d.program+"-9.8.7rc.1-1-"+machine+".pkg.tar.zst", d.program+"-9.8.7-rc.1-linux-"+arch+".tar.gz")
 			lists = append(lists, d.program+"_linux_"+arch+".cdx.json")
+			repo = append(repo, "repo/apt/"+debFile(d.program, arch), "repo/rpm/"+d.program+"-9.8.7~rc.1-1."+machine+".rpm")
 		}
 	}
 	sums := "package-checksums-" + testVersion + ".txt"
-	all := slices.Sorted(slices.Values(slices.Concat(packages, lists, []string{sums})))
-	if got := slices.Sorted(maps.Keys(b.sums(t))); !slices.Equal(got, all) {
+	all := slices.Sorted(slices.Values(slices.Concat(packages, lists, repo, []string{sums})))
+	var got []string
+	checksumPrefix := regexp.MustCompile(`[0-9a-f]{64}-`)
+	for name := range b.sums(t) {
+		got = append(got, checksumPrefix.ReplaceAllString(name, ""))
+	}
+	slices.Sort(got)
+	if !slices.Equal(got, all) {
 		t.Errorf("files %v, want %v", got, all)
 	}
 	judge := exec.Command("sha256sum", "--check", "--strict", sums)
@@ -169,7 +187,7 @@ func (b batch) testContents(t *testing.T) {
 	for _, want := range []string{
 		"/usr/bin/omen", "/usr/share/man/man1/omen.1.gz", "/usr/share/bash-completion/completions/omen", "/usr/share/zsh/vendor-completions/_omen",
 		"/usr/share/fish/vendor_completions.d/omen.fish", "/usr/share/omen/fleet.schema.json", "/usr/share/doc/omen/examples/fleet.toml",
-		"/usr/lib/systemd/system/omen-auto-unseal.service",
+		"/usr/lib/systemd/system/omen-auto-unseal.service", "/usr/share/omen/prometheus/omen.rules.yml", "/usr/share/omen/grafana/omen.json",
 	} {
 		if !strings.Contains(list, " ."+want+"\n") {
 			t.Errorf("omen: no %s in\n%s", want, list)

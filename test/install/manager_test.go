@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package install
+
+import (
+	"os/exec"
+	"runtime"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/test/debian"
+)
+
+// A manager is a package manager, and the parts of the documentation that use it.
+type manager struct {
+	name       string
+	section    string // of its installation steps
+	upgrade    int    // index of its block in the section "Upgrade"
+	newMachine func(t *testing.T) shell
+	// downloadForeign downloads omen-agent for the other architecture into the working directory.
+	downloadForeign string
+	damages         []damage
+}
+
+// A damage is a change to a published repository that a package manager must refuse.
+type damage struct{ name, script, reason string }
+
+// flip changes bytes in the middle of files and keeps their size.
+func flip(pattern string) string {
+	return "for file in " + pattern + `; do printf changed | dd of="$file" bs=1 seek=200 conv=notrunc status=none; done`
+}
+
+const replaceKey = `export GNUPGHOME=$(mktemp -d)
+trap 'gpgconf --kill all; rm -rf "$GNUPGHOME"' EXIT
+gpg --batch --passphrase '' --quick-generate-key other@example.test rsa2048 sign never
+gpg --armor --export >omen.asc`
+
+func managers() []manager {
+	debArch, rpmArch := "arm64", "aarch64"
+	if runtime.GOARCH == "arm64" {
+		debArch, rpmArch = "amd64", "x86_64"
+	}
+	return []manager{{
+		name: "apt", section: "Install with apt", upgrade: 0, newMachine: newAPTMachine,
+		downloadForeign: "dpkg --add-architecture " + debArch + "; apt-get update; apt-get download omen-agent:" + debArch + "; ls omen-agent_*_" + debArch + ".deb",
+		damages: []damage{
+			{"release", "sed -i 's/^Label: Omen/Label: Evil/' apt/InRelease", "BADSIG"},
+			{"index", "sed -i 's/^Section: admin/Section: other/' apt/Packages; " + flip("apt/Packages.gz"), "Hash Sum mismatch"},
+			{"package", flip("apt/omen-agent_*.deb"), "Hash Sum mismatch"},
+			{"unsigned", "rm apt/InRelease", "is not signed"},
+			{"key", replaceKey, "NO_PUBKEY"},
+		},
+	}, {
+		name: "dnf", section: "Install with dnf", upgrade: 1, newMachine: newDNFMachine,
+		downloadForeign: "dnf install -y --forcearch " + rpmArch + " --downloadonly --destdir . omen-agent." + rpmArch + "; ls omen-agent-*." + rpmArch + ".rpm",
+		damages: []damage{
+			{"repomd", "sed -i 's/<revision>/<revision>1/' rpm/repodata/repomd.xml", "Bad GPG signature"},
+			{"index", flip("rpm/repodata/*-primary.xml.gz"), "checksum doesn't match"},
+			{"package", flip("rpm/omen-agent-*.rpm"), "checksum doesn't match"},
+			{"unsigned", "rm rpm/repodata/repomd.xml.asc", "GPG signature is not available"},
+			{"key", replaceKey, "Bad GPG signature"},
+		},
+	}}
+}
+
+// addRepository returns the documented commands that add the repository in a directory of the server.
+func (m manager) addRepository(p *publisher, dir string) string {
+	blocks := p.docs[m.section]
+	return strings.Replace(p.adapt(blocks[0]+blocks[1], firstVersion), "/current", "/"+dir, 1)
+}
+
+func (m manager) installAgent(p *publisher) string  { return p.docs[m.section][2] }
+func (m manager) installServer(p *publisher) string { return p.docs[m.section][3] }
+func (m manager) upgradeAll(p *publisher) string    { return p.docs["Upgrade"][m.upgrade] }
+
+// newAPTMachine returns a minimal Debian system that excludes /usr/share/doc and has no package sources.
+func newAPTMachine(t *testing.T) shell {
+	t.Helper()
+	root := debian.Root(t.TempDir() + "/root")
+	check(t, root.Unpack(t.Context(), checkout, "debian-web.tar"))
+	machine := isolated(`mount --rbind /dev "$dir/dev"; mount -t proc proc "$dir/proc"; exec chroot "$dir" "$@"`, string(root))
+	machine.must(t, "rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*")
+	return machine
+}
+
+const enterOverlay = `for top in usr etc var root; do
+	mkdir -p "$dir/$top/upper" "$dir/$top/work"
+	mount -t overlay -o "lowerdir=/$top,upperdir=$dir/$top/upper,workdir=$dir/$top/work" none "/$top"
+done
+mount -t tmpfs none /run
+cd /root
+exec "$@"`
+
+// prepareDNF hides this machine's packages, and tells rpm that systemd is installed.
+const prepareDNF = `rm -rf /root/.rpmdb /var/lib/rpm /etc/yum.repos.d /usr/bin/omen /usr/bin/omen-agent /usr/lib/openbao
+printf '%s\n' 'Name: systemd' 'Version: 1' 'Release: 1' 'Summary: stub' 'License: none' 'BuildArch: noarch' \
+	'Provides: system-release(releasever) = 1' %description %files >systemd.spec
+rpmbuild --quiet -bb systemd.spec
+rpm --install rpmbuild/RPMS/noarch/systemd-1-1.noarch.rpm`
+
+// newDNFMachine returns this machine with private changes to its system directories.
+func newDNFMachine(t *testing.T) shell {
+	t.Helper()
+	if _, err := exec.LookPath("dnf"); err != nil {
+		t.Fatalf("%v: run apt-get install dnf", err)
+	}
+	dir := t.TempDir()
+	// An overlay cannot keep its changes on another overlay, which the temporary directory may be.
+	shellIn(dir).must(t, `mount -t tmpfs none "$PWD"`)
+	t.Cleanup(func() { check(t, exec.Command("umount", dir).Run()) })
+	machine := isolated(enterOverlay, dir)
+	machine.must(t, prepareDNF)
+	return machine
+}

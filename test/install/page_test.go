@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package install
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/test/page"
+)
+
+// checkout is the root of the source tree, relative to this package.
+const checkout = "../.."
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// instructions are the shell blocks of the documentation, by section.
+type instructions map[string][]string
+
+// readInstructions fails unless the pages have exactly the blocks that the tests run.
+func readInstructions(t *testing.T) instructions {
+	t.Helper()
+	docs := instructions{}
+	for _, name := range []string{"install.md", "verify.md"} {
+		text, err := os.ReadFile(filepath.Join(checkout, "docs", name))
+		check(t, err)
+		for _, block := range page.Blocks(string(text)) {
+			docs[block.Section] = append(docs[block.Section], block.Text)
+		}
+	}
+	want := map[string]int{
+		"Create a signing key": 1, "Build the repository": 1, "Publish the repository": 1,
+		"Install with apt": 4, "Install with dnf": 4, "Upgrade": 2,
+		"Check the signatures": 2, "Reproduce the build": 3,
+	}
+	for section, blocks := range docs {
+		if len(blocks) != want[section] {
+			t.Fatalf("section %q has %d blocks, but the tests run %d", section, len(blocks), want[section])
+		}
+	}
+	if len(docs) != len(want) {
+		t.Fatalf("%d sections have blocks, want %d", len(docs), len(want))
+	}
+	return docs
+}
+
+// script returns all blocks of a section as one script.
+func (docs instructions) script(section string) string { return strings.Join(docs[section], "") }

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package install
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// download returns a copy of the files of the latest release.
+func (p *publisher) download(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	check(t, os.CopyFS(dir, os.DirFS(filepath.Join(p.source, "dist/out"))))
+	return dir
+}
+
+func (p *publisher) testSignatures(t *testing.T) {
+	script := p.adapt(p.docs.script("Check the signatures"), firstVersion)
+	reviewer := func(published string) shell {
+		return shellIn(published, "PUBLISHED="+published, "GNUPGHOME="+t.TempDir())
+	}
+	reviewer(p.download(t)).must(t, script, p.fingerprint, "_amd64.deb: OK", "openbao-plugin-auth-tpm_linux_amd64: OK")
+	for pattern, reason := range map[string]string{
+		"checksums-*.txt":                     "BAD signature",
+		"package-checksums-*.txt":             "BAD signature",
+		"openbao-plugin-auth-tpm_linux_amd64": "FAILED",
+	} {
+		damaged := reviewer(p.download(t))
+		damaged.must(t, flip(pattern))
+		damaged.mustFail(t, script, reason)
+	}
+}
+
+// testReproduce rebuilds the release at another path, with another time zone and umask.
+func (p *publisher) testReproduce(t *testing.T) {
+	blocks := p.docs["Reproduce the build"]
+	rebuild, compareFiles, compareRPMs := p.adapt(blocks[0], firstVersion), blocks[1], p.adapt(blocks[2], firstVersion)
+	environment := []string{
+		"PUBLISHED=" + p.download(t), "SOURCE=" + p.source, "TZ=Pacific/Kiritimati",
+		"COMMIT=" + strings.TrimSpace(p.must(t, "git rev-parse HEAD")),
+	}
+	shellIn(p.home, environment...).must(t, "umask 077\n"+rebuild)
+	reviewer := shellIn(filepath.Join(p.home, "omen-rebuild"), environment...)
+	reviewer.must(t, compareFiles)
+	reviewer.must(t, compareRPMs, "identical")
+
+	reviewer.must(t, flip(`"$PUBLISHED"/omen_*.deb`))
+	reviewer.mustFail(t, compareFiles, "differ")
+	reviewer.must(t, `cd "$PUBLISHED"; cp omen-agent-*.x86_64.rpm omen-0*.x86_64.rpm`)
+	reviewer.mustFail(t, compareRPMs, "< omen-agent")
+}

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package tools_test
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// advisory is a made-up vulnerability in os.ReadFile, which every module calls. The argument is
+// the Go version that fixes it.
+const advisory = `{
+  "id": "GO-0000-0001", "modified": "2026-01-01T00:00:00Z", "summary": "Test advisory",
+  "affected": [{
+    "package": {"name": "stdlib", "ecosystem": "Go"},
+    "ranges": [{"type": "SEMVER", "events": [{"introduced": "0"}, {"fixed": %q}]}],
+    "ecosystem_specific": {"imports": [{"path": "os", "symbols": ["ReadFile"]}]}
+  }],
+  "database_specific": {"url": "https://example.test/GO-0000-0001"}
+}`
+
+// database writes a vulnerability database with one advisory and returns its URL.
+func database(t *testing.T, fixed string) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "GO-0000-0001.json"), fmt.Appendf(nil, advisory, fixed), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return "file://" + dir
+}
+
+func TestVulncheck(t *testing.T) {
+	unavailable := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer unavailable.Close()
+	stopped := httptest.NewServer(http.NotFoundHandler())
+	stopped.Close()
+
+	const modules = 3
+	for _, tt := range []struct {
+		name, database string
+		pass           bool
+		want           string
+		count          int
+	}{
+		{"stopped server", stopped.URL, false, "was not checked", 1},
+		{"unavailable server", unavailable.URL, false, "was not checked", 1},
+		{"missing directory", "file://" + t.TempDir() + "/missing", false, "was not checked", 1},
+		{"empty directory", "file://" + t.TempDir(), false, "was not checked", 1},
+		{"fixed", database(t, "1.1.0"), true, "No vulnerabilities found", modules},
+		{"vulnerable", database(t, "1.999.0"), false, "Vulnerability #1: GO-0000-0001", modules},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			output, err := exec.CommandContext(t.Context(), "make", "-C", "..", "vulncheck", "VULNDB="+tt.database).CombinedOutput()
+			if (err == nil) != tt.pass || strings.Count(string(output), tt.want) != tt.count {
+				t.Errorf("got error %v, want pass=%t and %d times %q in:\n%s", err, tt.pass, tt.count, tt.want, output)
+			}
+		})
+	}
+}
