@@ -29,8 +29,18 @@ const advisory = `{
 func database(t *testing.T, fixed string) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "GO-0000-0001.json"), fmt.Appendf(nil, advisory, fixed), 0o600); err != nil {
-		t.Fatal(err)
+	for name, content := range map[string]string{
+		"index/db.json":        `{"modified": "2026-01-01T00:00:00Z"}`,
+		"index/modules.json":   fmt.Sprintf(`[{"path": "stdlib", "vulns": [{"id": "GO-0000-0001", "fixed": %q}]}]`, fixed),
+		"ID/GO-0000-0001.json": fmt.Sprintf(advisory, fixed),
+	} {
+		path := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
 	}
 	return "file://" + dir
 }
@@ -52,8 +62,8 @@ func TestVulncheck(t *testing.T) {
 	}{
 		{"stopped server", stopped.URL, false, "was not checked", 1},
 		{"unavailable server", unavailable.URL, false, "was not checked", 1},
-		{"missing directory", "file://" + t.TempDir() + "/missing", false, "was not checked", 1},
-		{"empty directory", "file://" + t.TempDir(), false, "was not checked", 1},
+		{"missing directory", "file://" + t.TempDir() + "/missing", false, "is not a vulnerability database", 1},
+		{"empty directory", "file://" + t.TempDir(), false, "is not a vulnerability database", 1},
 		{"fixed", database(t, "1.1.0"), true, "No vulnerabilities found", modules},
 		{"vulnerable", database(t, "1.999.0"), false, "Vulnerability #1: GO-0000-0001", modules},
 	} {
