@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// advisory is a made-up vulnerability in os.ReadFile, which every module calls. The argument is
-// the Go version that fixes it.
+// advisory is a made-up vulnerability in os.ReadFile. The argument is the Go version that
+// fixes it.
 const advisory = `{
   "id": "GO-0000-0001", "modified": "2026-01-01T00:00:00Z", "summary": "Test advisory",
   "affected": [{
@@ -25,15 +25,17 @@ const advisory = `{
   "database_specific": {"url": "https://example.test/GO-0000-0001"}
 }`
 
-// database writes a vulnerability database with one advisory and returns its URL.
-func database(t *testing.T, fixed string) string {
+const program = `package main
+
+import "os"
+
+func main() { _, _ = os.ReadFile("file") }
+`
+
+func writeFiles(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
-	for name, content := range map[string]string{
-		"index/db.json":        `{"modified": "2026-01-01T00:00:00Z"}`,
-		"index/modules.json":   fmt.Sprintf(`[{"path": "stdlib", "vulns": [{"id": "GO-0000-0001", "fixed": %q}]}]`, fixed),
-		"ID/GO-0000-0001.json": fmt.Sprintf(advisory, fixed),
-	} {
+	for name, content := range files {
 		path := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			t.Fatal(err)
@@ -42,7 +44,31 @@ func database(t *testing.T, fixed string) string {
 			t.Fatal(err)
 		}
 	}
-	return "file://" + dir
+	return dir
+}
+
+// database writes a vulnerability database with one advisory and returns its URL.
+func database(t *testing.T, fixed string) string {
+	t.Helper()
+	return "file://" + writeFiles(t, map[string]string{
+		"index/db.json":        `{"modified": "2026-01-01T00:00:00Z"}`,
+		"index/modules.json":   fmt.Sprintf(`[{"path": "stdlib", "vulns": [{"id": "GO-0000-0001", "fixed": %q}]}]`, fixed),
+		"ID/GO-0000-0001.json": fmt.Sprintf(advisory, fixed),
+	})
+}
+
+// smallCheckout has the real Makefile, script and modules, with one small program in each module.
+// Analyzing the real code takes minutes.
+func smallCheckout(t *testing.T) string {
+	t.Helper()
+	dir := writeFiles(t, map[string]string{"main.go": program, "tools/main.go": program, "bench/main.go": program})
+	copyFiles := exec.CommandContext(t.Context(), "cp", "--parents", "-t", dir,
+		"Makefile", "tools/vulncheck.sh", "go.mod", "go.sum", "tools/go.mod", "tools/go.sum", "bench/go.mod", "bench/go.sum")
+	copyFiles.Dir = ".."
+	if output, err := copyFiles.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, output)
+	}
+	return dir
 }
 
 func TestVulncheck(t *testing.T) {
@@ -54,6 +80,7 @@ func TestVulncheck(t *testing.T) {
 	stopped.Close()
 
 	const modules = 3
+	checkout := smallCheckout(t)
 	for _, tt := range []struct {
 		name, database string
 		pass           bool
@@ -68,7 +95,7 @@ func TestVulncheck(t *testing.T) {
 		{"vulnerable", database(t, "1.999.0"), false, "Vulnerability #1: GO-0000-0001", modules},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			output, err := exec.CommandContext(t.Context(), "make", "-C", "..", "vulncheck", "VULNDB="+tt.database).CombinedOutput()
+			output, err := exec.CommandContext(t.Context(), "make", "-C", checkout, "vulncheck", "VERSION=v1.2.3", "VULNDB="+tt.database).CombinedOutput()
 			if (err == nil) != tt.pass || strings.Count(string(output), tt.want) != tt.count {
 				t.Errorf("got error %v, want pass=%t and %d times %q in:\n%s", err, tt.pass, tt.count, tt.want, output)
 			}
