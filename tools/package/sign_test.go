@@ -66,7 +66,7 @@ func TestSigned(t *testing.T) {
 			file = signed + "/package-checksums-v1.2.3.txt"
 			k.gpg(t, "--verify", file+".sig", file)
 			k.gpg(t, "--verify", signed+"/repo/apt/InRelease")
-			k.gpg(t, "--verify", signed+"/repo/rpm/repodata/repomd.xml.asc")
+			k.gpg(t, "--verify", signed+"/repo/rpm/repodata/repomd.xml.asc", signed+"/repo/rpm/repodata/repomd.xml")
 			if packets := outputOf(t, "gpg", "--homedir", k.home, "--list-packets", signed+"/repo/omen.asc"); strings.Contains(packets, "secret") {
 				t.Errorf("omen.asc contains a secret key:\n%s", packets)
 			}
