@@ -1,0 +1,26 @@
+# SPDX-License-Identifier: Apache-2.0
+argument_specs:
+  main:
+    short_description: Install omen-agent from a signed repository and join a fleet
+    options:
+      omen_agent_repository:
+        description: URL of the package repository, which contains apt/ and rpm/.
+        type: str
+        required: true
+      omen_agent_signing_key:
+        description: File on the control node with the repository's ASCII-armored public key.
+        type: path
+        required: true
+      omen_agent_server:
+        description: Address of OpenBao, as omen join-line prints it.
+        type: str
+        required: true
+      omen_agent_join_hash:
+        description: SHA-256 of the fleet's join document, as omen join-line prints it.
+        type: str
+        required: true
+      omen_agent_profiles:
+        description: The remaining arguments of omen-agent join, such as nginx or trust.
+        type: list
+        elements: str
+        required: true

@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: Apache-2.0
+
+# Exit code 9 means that the host needs approval. omen-agent-join.service then waits and joins.
+- name: Run omen-agent join
+  ansible.builtin.command:
+    argv: "{{ ['omen-agent', '--output=json', 'join', '--no-wait', '--'] + omen_agent_join_arguments }}"
+  register: omen_agent_join
+  changed_when: omen_agent_join.rc == 0 and not (omen_agent_join.stdout | from_json).already
+  failed_when: omen_agent_join.rc not in [0, 9]
+  when: not ansible_check_mode
+
+# Only this role uses the file. It makes new arguments count as a change when the join cannot
+# report one: in check mode, and while the host waits for approval.
+- name: Record the join arguments
+  ansible.builtin.copy:
+    content: |
+      {{ omen_agent_join_arguments | join(' ') }}
+    dest: /etc/omen-agent/ansible-join-arguments
+    mode: "0644"
+
+- name: Report the result of the join
+  when: not ansible_check_mode
+  vars:
+    omen_agent_result: "{{ omen_agent_join.stdout | from_json }}"
+  block:
+    - name: Show the approval code
+      ansible.builtin.debug:
+        msg: Run 'omen approve {{ inventory_hostname_short }}' and enter the code {{ omen_agent_result.code }}
+      when: omen_agent_join.rc == 9
+
+    - name: Show certificates that are installed but not in use
+      ansible.builtin.debug:
+        var: omen_agent_result.not_proven
+      when: omen_agent_result.not_proven is defined
+
+    # A join that has nothing to do does not contact OpenBao.
+    - name: Check that OpenBao still accepts the host
+      ansible.builtin.command:
+        argv: [omen-agent, login]
+      changed_when: false
+      when: omen_agent_result.already | default(false)
