@@ -12,7 +12,7 @@ write_files:
 
   - path: /etc/apt/sources.list.d/omen.list
     content: |
-      deb [signed-by=/etc/apt/keyrings/omen.asc] http://packages.example.test/omen/apt ./
+      deb [signed-by=/etc/apt/keyrings/omen.asc] https://packages.example.test/omen/current/apt ./
 
   # Deferred until nginx is installed, because nginx cannot start without the certificate.
   - path: /etc/nginx/conf.d/site.conf

@@ -116,7 +116,7 @@ func TestAnsibleRoleReportsFailures(t *testing.T) {
 
 // signRPMs signs the packages, which changes their checksums, and then the new metadata.
 const signRPMs = `set -e
-cd /var/www/html/omen/rpm
+cd /var/www/omen/current/rpm
 rpmsign --define '_gpg_name omen@example.test' --define '__gpg /usr/bin/gpg' --addsign omen-agent-*.rpm
 rm -r repodata
 createrepo_c .

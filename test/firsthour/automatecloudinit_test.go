@@ -17,11 +17,13 @@ import (
 )
 
 // offlineCloudConfig keeps cloud-init away from Debian's mirrors, the network settings and the disks.
+// The image has no locales.
 const offlineCloudConfig = `datasource_list: [NoCloud]
 network: {config: disabled}
 apt: {preserve_sources_list: true}
 growpart: {mode: "off"}
 resize_rootfs: false
+locale: false
 `
 
 // addressDropIn gives the machine its address before cloud-init runs.
@@ -67,4 +69,11 @@ func TestCloudInitExampleJoins(t *testing.T) {
 	failed := s.bootWithUserData("web4", fillIn(t, withKey, "JOIN_HASH", strings.Repeat("0", 64)))
 	failed.says("1", "cloud-init status --wait", "^status: error")
 	failed.says("0", "cat /var/log/cloud-init-output.log", "^omen-agent: error: ")
+
+	// A host whose TPM is enrolled in advance needs no approval.
+	id := failed.says("0", "omen-agent identity", `sha256-[0-9a-f]{64}`)
+	s.bao.write("/root/fleet.toml", fillIn(t, s.docBlock("toml"), "[host.web4]", fmt.Sprintf("[host.web4]\ntpm = %q", id)))
+	s.bao.types("omen apply --no-ssh --yes")
+	failed.types("omen-agent join --no-wait https://bao.example.test:8200 " + s.hash + " nginx")
+	s.servedSerial(failed)
 }

@@ -15,7 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/test/debian"
 	"funlab.casa/omen/test/page"
+	"funlab.casa/omen/test/testca"
 	"funlab.casa/omen/test/world"
 )
 
@@ -29,10 +31,19 @@ for name in omen other; do
 	gpg --batch --passphrase '' --quick-generate-key $name@example.test rsa2048 sign
 	gpg --armor --export $name@example.test >$name.asc
 done
-cp -rL packages/repo /var/www/html/omen
-gpg --yes --local-user omen@example.test --clearsign --output /var/www/html/omen/apt/InRelease /var/www/html/omen/apt/Release
-rm /etc/nginx/conf.d/site.conf
+mkdir /var/www/omen
+cp -rL packages/repo /var/www/omen/current
+cd /var/www/omen/current/apt
+gpg --yes --local-user omen@example.test --clearsign --output InRelease Release
 systemctl restart nginx`
+
+const repositorySite = `server {
+  listen 443 ssl;
+  ssl_certificate     /etc/nginx/packages/tls.pem;
+  ssl_certificate_key /etc/nginx/packages/tls.pem;
+  root /var/www;
+}
+`
 
 // automateSite is the setup that docs/automate.md assumes. One machine runs OpenBao, the package
 // repository and Ansible.
@@ -41,6 +52,7 @@ type automateSite struct {
 	tools  world.Tools
 	bao    *machine
 	sshKey string // the operator's public key
+	webCA  string // issued the repository's TLS certificate
 	hash   string // of the join document
 }
 
@@ -53,7 +65,11 @@ func newAutomateSite(t *testing.T, initFlags string) *automateSite {
 	layBridge(t)
 	private, public := keyPair(t)
 	bao := newServerOf(t, tools, automateImage, private, filepath.Join(tools.Module, "dist/ansible/roles")+":/root/roles")
-	s := &automateSite{t: t, tools: tools, bao: bao, sshKey: public}
+	ca := testca.NewUntil(t, "web", time.Now().AddDate(1, 0, 0))
+	s := &automateSite{t: t, tools: tools, bao: bao, sshKey: public, webCA: string(ca.RootPEM)}
+	chain, key := ca.Issue(t, testca.Want{Name: "packages.example.test", Usages: testca.Server()})
+	bao.secret("/etc/nginx/packages/tls.pem", string(chain)+string(key))
+	bao.write("/etc/nginx/conf.d/site.conf", repositorySite)
 	bao.types(publishRepository)
 	bao.types("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb")
 	bao.types("omen init --yes --domain example.test " + initFlags)
@@ -88,6 +104,8 @@ func (s *automateSite) newHost(name string) *machine {
 	host.write("/etc/hosts", "127.0.0.1 localhost "+name+"\n"+address("bao")+" bao.example.test packages.example.test\n")
 	host.write("/etc/resolv.conf", "")
 	host.write("/etc/apt/sources.list", "")
+	host.write("/usr/local/share/ca-certificates/web.crt", s.webCA)
+	check(s.t, debian.Root(host.Root()).Chroot(s.t.Context(), "update-ca-certificates"))
 	return host
 }
 

@@ -2,7 +2,7 @@
 - name: Copy the signing key
   ansible.builtin.copy:
     src: "{{ omen_agent_signing_key }}"
-    dest: /etc/pki/rpm-gpg/RPM-GPG-KEY-omen
+    dest: /etc/pki/rpm-gpg/omen.asc
     mode: "0644"
   register: omen_agent_key
 
@@ -11,7 +11,7 @@
     name: omen
     description: Omen
     baseurl: "{{ omen_agent_repository }}/rpm"
-    gpgkey: file:///etc/pki/rpm-gpg/RPM-GPG-KEY-omen
+    gpgkey: file:///etc/pki/rpm-gpg/omen.asc
     gpgcheck: true
     repo_gpgcheck: true
     skip_if_unavailable: false
