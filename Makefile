@@ -10,6 +10,8 @@ TOOL     = $(GO) tool -modfile=tools/go.mod
 FUZZTIME ?= 20s
 # Only the command line sets it: a KEY in the environment may be another program's secret.
 KEY      =
+SIGN     = -key '$(abspath $(KEY))' -passphrase-file '$(abspath $(PASSPHRASE_FILE))'
+VULNDB  ?= https://vuln.go.dev
 # An OpenBao binary for the demo and the tests. Setup links it as .cache/bao, where they all look.
 export BAO ?= $(OMEN_BAO)
 unexport OMEN_BAO
@@ -17,7 +19,7 @@ unexport OMEN_BAO
 export GORACE ?= atexit_sleep_ms=10
 
 .DEFAULT_GOAL := help
-.PHONY: help setup servers demo-servers corpus demo quick test test-long test-openssl-provider test-keylime-agent test-spire lint fuzz bench bench-scale build release packages clean
+.PHONY: help setup servers demo-servers corpus demo quick test test-long test-openssl-provider test-keylime-agent test-spire lint vulncheck fuzz bench bench-short bench-scale build release packages clean
 
 help: ## show these targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 32
@@ -35,11 +37,12 @@ demo-servers:
 build: ## build omen-agent, omen and openbao-plugin-auth-tpm into bin/
 	@$(BUILD) -o bin/ ./cmd/...
 
-release: ## write the plugin's release files for VERSION into dist/out/
-	@cd tools && $(GO) run ./release -version '$(VERSION)' -source .. -out ../dist/out
+release: ## write the plugin's release files for VERSION into dist/out/; sign their checksums with KEY=file [PASSPHRASE_FILE=file]
+	@cd tools && $(GO) run ./release -version '$(VERSION)' -source .. -out ../dist/out $(SIGN)
 
-packages: ## write .deb, .rpm, Arch packages and archives for VERSION into dist/out/; sign with KEY=file [PASSPHRASE_FILE=file]
-	@cd tools && $(GO) run ./package -version '$(VERSION)' -source .. -out ../dist/out -key '$(abspath $(KEY))' -passphrase-file '$(abspath $(PASSPHRASE_FILE))'
+# A signed build includes the plugin's release files, so that their checksums are signed too.
+packages: $(if $(KEY),release) ## write .deb, .rpm, Arch packages, archives and an apt and dnf repository for VERSION into dist/out/; sign with KEY=file [PASSPHRASE_FILE=file]
+	@cd tools && $(GO) run ./package -version '$(VERSION)' -source .. -out ../dist/out $(SIGN)
 
 demo: demo-servers build ## list and install what the demo needs, then run it; needs no TPM (root) [BAO=/path/to/bao]
 	@$(BUILD) -o bin/ ./test/demo ./test/standin
@@ -85,17 +88,20 @@ corpus: ## compare with files of other people's machines, with DIR=/path (a fold
 lint: ## judge the code: gofmt, go vet, golangci-lint, shellcheck, tidy modules
 	@test/lint.sh
 
+vulncheck: ## check all Go modules for known vulnerabilities; needs the online database, or VULNDB=url
+	@tools/vulncheck.sh '$(VULNDB)'
+
 fuzz: ## fuzz every parser the network reaches, FUZZTIME each (20s)
 	@test/fuzz.sh $(FUZZTIME)
 
 bench: servers build packages ## measure all, or ONLY=raft3,agent, and write bench/RESULTS.md and bench/results.json (root, under 40 minutes)
-	@$(BUILD) -o bin/ ./test/standin ./test/soak/soaker
-	@test/setup/debian-root.sh >/dev/null
+	@$(BUILD) -o bin/ ./test/standin
+	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . $(if $(ONLY),-update -only '$(ONLY)')
 
 bench-short: servers build packages ## measure less, and print only (root, under six minutes)
-	@$(BUILD) -o bin/ ./test/standin ./test/soak/soaker
-	@test/setup/debian-root.sh >/dev/null
+	@$(BUILD) -o bin/ ./test/standin
+	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . -short
 
 bench-scale: servers build ## measure one mount with 1,000, 10,000 and 100,000 hosts, and print only (root, half an hour)

@@ -26,6 +26,8 @@ auto-unseal stores state of its own. omen shows all changes before it asks for c
 			{Name: "fleet.toml", Text: "The fleet file, in the current folder."},
 			{Name: "/usr/share/doc/omen/examples/fleet.toml", Text: "An example."},
 			{Name: "/usr/share/omen/fleet.schema.json", Text: "The form of a fleet file, for editors: see omen schema."},
+			{Name: "/usr/share/omen/prometheus/omen.rules.yml", Text: "Prometheus alert rules for the metrics of omen-agent."},
+			{Name: "/usr/share/omen/grafana/omen.json", Text: "A Grafana dashboard for the same metrics."},
 			{Name: autounseal.File, Text: "The key shares of omen auto-unseal, sealed by the TPM."},
 		},
 		SeeAlso: []string{"omen-agent(1)"},

@@ -11,7 +11,10 @@
 # with its own trust store. .cache/debian-11-profiles.tar and .cache/debian-13-profiles.tar have
 # every program of that release that has a built-in profile (1.3 GB each). All are links into the cache.
 # .cache/debian-12-fresh.tar and .cache/debian-13-fresh.tar are minimal systems for make demo.
+# .cache/debian-automate.tar is debian-web.tar with Ansible, cloud-init and dnf (400 MB).
 # Needs root and a Debian mirror the first time; with nothing missing it takes a moment.
+#
+# Arguments such as debian-web limit the script to those roots.
 #
 # OMEN_CACHE  where the tars are kept (default /var/cache/omen).
 set -euo pipefail
@@ -19,7 +22,8 @@ umask 022
 
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cache=${OMEN_CACHE:-/var/cache/omen}
-packages=(mmdebstrap systemd-container util-linux)
+packages=(mmdebstrap systemd-container util-linux dnf) # test/install reads the rpm repository with dnf
+wanted=("$@")
 # The computer is one with UEFI firmware that measures: on amd64 only.
 with_computer=$([ "$(dpkg --print-architecture)" != amd64 ] || echo yes)
 [ -z "$with_computer" ] || packages+=(qemu-system-x86 ovmf e2fsprogs)
@@ -81,6 +85,7 @@ make_tar() {
 # lay NAME PACKAGES [RELEASE [OPTION]] makes a root where there is none yet, and the link to it.
 lay() {
     local how tar
+    [[ ${#wanted[@]} == 0 || " ${wanted[*]} " == *" $1 "* ]] || return 0
     how=("${recipe[0]}" "--include=$2" "${recipe[@]:1}" "${@:4}" "${3:-bookworm}")
     tar=$(realpath -m "$cache")/$1-$(echo "${how[*]}" | sha256sum | cut -c1-16).tar
     if [ ! -e "$tar" ]; then
@@ -100,6 +105,9 @@ main() {
     install_packages
     lay debian-root "$container"
     lay debian-web "$web"
+    # Ansible's package modules need python3-apt and dnf. The test signs a copy of the repository with gpg, rpm and createrepo-c.
+    # shellcheck disable=SC2016 # mmdebstrap sets $1. With only NoCloud, cloud-init contacts no metadata service.
+    lay debian-automate "$web,ansible-core,python3-apt,cloud-init,dnf,rpm,createrepo-c,gpg,gpg-agent" bookworm '--customize-hook=echo "datasource_list: [NoCloud]" >"$1/etc/cloud/cloud.cfg.d/99-nocloud.cfg" && touch "$1/etc/cloud/cloud-init.disabled"'
     lay debian-services "$services"
     lay debian-programs "$programs"
     # shellcheck disable=SC2016 # mmdebstrap gives $1. Java's package needs the folder for its links.
