@@ -158,8 +158,8 @@ func TestKeysOfRoot(t *testing.T) {
 	}
 }
 
-// TestIntermediateOnly: a CA file that ends before the root verifies nobody. (Python
-// 3.13 and later take it; the agent never does.)
+// TestIntermediateOnly checks that Keylime rejects a CA file without the root. Python 3.13 and
+// later accept such a file; the Rust agent never does.
 func TestIntermediateOnly(t *testing.T) {
 	root, _, _ := hosted(t)
 	ca := testca.New(t, "book")
@@ -167,7 +167,11 @@ func TestIntermediateOnly(t *testing.T) {
 	for name, text := range map[string][]byte{"v.crt": chain, "v.key": key, "seed.crt": ca.IntermediatePEM, "ours.crt": ca.Bundle()} {
 		must(t, os.WriteFile(filepath.Join(root, name), text, 0o644))
 	}
-	for bundle, want := range map[string]string{"seed.crt": "unable to get issuer certificate", "ours.crt": ""} {
+	withoutRoot := "unable to get issuer certificate"
+	if exec.CommandContext(t.Context(), python(t), "-c", "import sys; sys.exit(sys.version_info < (3, 13))").Run() == nil {
+		withoutRoot = ""
+	}
+	for bundle, want := range map[string]string{"seed.crt": withoutRoot, "ours.crt": ""} {
 		_, failure := ask(t, root, `shake("`+root+`", "`+root+`/`+bundle+`")`)
 		if want == "" && failure != "" || want != "" && !strings.Contains(failure, want) {
 			t.Errorf("%s: %q", bundle, failure)
