@@ -77,6 +77,7 @@ func TestForbidden(t *testing.T) {
 	bao, way := line(t, f)
 	way.Forbid("/sys/policies/acl/omen-host-b")
 	r := newRun(t, bao, address, three(`"x.test"`, `"y.test"`, `"z.test"`))
+	r.lease = 0 // the default: the connection stays up, and a busy machine can miss a short lease
 	err := r.do(t.Context())
 	var unfinished *Unfinished
 	if !errors.As(err, &unfinished) || !openbao.Denied(err) || unfinished.All != 3 || len(unfinished.Errors) != 1 {

@@ -57,7 +57,11 @@ func (m *machine) insert(ctx context.Context, t *testing.T, name, log string) {
 // powerOff ends everything that runs, and leaves nothing of the host before.
 func (m *machine) powerOff(ctx context.Context, t *testing.T) {
 	t.Helper()
-	check(m.Run(ctx, "kill", "-KILL", "-1"))(t) // all but process 1
+	// Kill all but process 1, until none is left. Only the shell's kill works: procps 4.0.4 rejects -1.
+	must(t, world.Await(ctx, func(ctx context.Context) error {
+		_, err := m.Must(ctx, "sh", "-c", "! kill -KILL -1")
+		return err
+	}))
 	check(m.Must(ctx, "sh", "-c", "rm -rf /run/* "+strings.Join(disk, " ")))(t)
 }
 

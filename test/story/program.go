@@ -17,13 +17,16 @@ import (
 type Program struct {
 	Word     string
 	Address  string // where it serves TLS once it is told to
-	Unit     string // of Debian
+	Unit     string // in Debian 12
 	Start    string // a script that starts it without systemd, and returns
 	Stop     string // one that ends it
 	Reload   []string
 	Add      string // a script that puts lines, its argument, into the program's own configuration
 	Refusals bool   // a few are right: while it restarts, or where it reads one of two files before a renewal
 }
+
+// pgCtlCluster controls the only PostgreSQL cluster, whose version depends on the Debian release.
+const pgCtlCluster = "/usr/bin/pg_ctlcluster --skip-systemctl-redirect $(ls /etc/postgresql) main"
 
 // Programs are all of them.
 func Programs() []Program {
@@ -47,10 +50,10 @@ func Programs() []Program {
 		},
 		{
 			Word: "postgresql", Address: "postgres://127.0.0.1:5432", Unit: "postgresql@15-main.service",
-			Start:  "install -d -o postgres -g postgres /run/postgresql && pg_ctlcluster --skip-systemctl-redirect 15 main start",
-			Stop:   "pg_ctlcluster --skip-systemctl-redirect -m fast 15 main stop",
-			Reload: []string{"/usr/bin/pg_ctlcluster", "--skip-systemctl-redirect", "15", "main", "reload"},
-			Add:    `printf '%s\n' "$1" >>/etc/postgresql/15/main/postgresql.conf`,
+			Start:  "install -d -o postgres -g postgres /run/postgresql && " + pgCtlCluster + " start",
+			Stop:   pgCtlCluster + " stop -- -m fast",
+			Reload: []string{"/bin/sh", "-c", pgCtlCluster + " reload"},
+			Add:    `printf '%s\n' "$1" >>/etc/postgresql/$(ls /etc/postgresql)/main/postgresql.conf`,
 		},
 	}
 }
