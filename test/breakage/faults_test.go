@@ -27,6 +27,7 @@ func (s *site) newListenerCA(name string, days int) {
 }
 
 // switchListener gives OpenBao's listener a certificate of that CA, and waits until it is served.
+// A certificate for 0 days has already expired. OpenSSL 3.5 rejects negative days.
 func (s *site) switchListener(ca, dnsName string, days int) {
 	s.sh(fmt.Sprintf(`openssl req -new %s -keyout listener.key -subj /CN=listener -addext subjectAltName=DNS:%s,IP:%s |
 		openssl x509 -req -copy_extensions copy -CA %s.pem -CAkey %[4]s.key -days %d -out listener.crt &&
@@ -54,7 +55,7 @@ func listenerFaults() []fault {
 	return []fault{
 		{name: "listener from a published CA", inject: listener("second", baoName, 90)},
 		{name: "listener expires soon", mention: "listener certificate", warns: true, inject: listener("second", baoName, 6), undo: renew},
-		{name: "listener expired", mention: "listener expired", inject: listener("second", baoName, -1), undo: renew},
+		{name: "listener expired", mention: "listener expired", inject: listener("second", baoName, 0), undo: renew},
 		{name: "listener has another name", mention: "only for other.example.test", inject: listener("second", "other.example.test", 90), undo: renew},
 		{name: "listener from another CA", mention: "listener certificate", inject: func(s *site) bool {
 			s.newListenerCA("third", 3650)
