@@ -62,11 +62,8 @@ func inWorld(ctx context.Context, b *bench, part string) (map[string]float64, er
 	return figures, json.Unmarshal(text, &figures)
 }
 
-// The arguments with which this program measures the Keylime controller.
-const (
-	keylimePart      = "keylime"
-	keylimeShortPart = "keylime-short"
-)
+// keylimePart is the argument with which this program measures the Keylime controller.
+const keylimePart = "keylime"
 
 // A part is a measurement that runs in a world, after some steps of the story.
 type part struct {
@@ -83,9 +80,8 @@ var parts = map[string]*part{
 	servicesPart: {untilFirstRenewal, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
 		return restarts(ctx, s.Spire)
 	}},
-	tracePart:        {story.FleetSteps()[:2], traceAgent},
-	keylimePart:      pollingPart(1000),
-	keylimeShortPart: pollingPart(100),
+	tracePart:   {story.FleetSteps()[:2], traceAgent},
+	keylimePart: pollingPart(1000),
 }
 
 // agentPartOf returns the part that reads the agent's memory after this many renewals.

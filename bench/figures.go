@@ -94,7 +94,7 @@ var always = []section{
 	{
 		"Logins through OpenBao",
 		"Rate of the tpm method's logins, challenge and login counted as one, ÷ the rate of the other's on the same server, in slices taken in turn. " +
-			"The null plugin is served by the same code as the TPM method, and returns responses of the same size, but checks nothing. single is one node, raft3 the leader of three; c1 and c16 are the callers. " +
+			"The null plugin is served by the same code as the TPM method, and returns responses of the same size, but checks nothing. The difference is the check of the quote's signature and the strict decoding of both requests. single is one node, raft3 the leader of three; c1 and c16 are the callers. " +
 			"The servers keep their data on a disk and write an audit log; servers and callers share the machine. A caller keeps its connection and signs with a key in memory.",
 		[]named{
 			{"login_over_null_single_c1", atLeast(0.9, "over the null plugin")},
@@ -158,7 +158,7 @@ var always = []section{
 			{"steady_max_hosts", plain("hosts without secrets whose check-ins and renewals saturate this machine")},
 			{"steady_max_hosts_secrets", plain("the same for hosts with one shared secret")},
 			{"steady_100000_share", atMost(0.5, "100,000 ÷ `steady_max_hosts`")},
-			{"steady_100000_cores", atMost(1, "cores that OpenBao and the plugin use at the request rate of 100,000 hosts without secrets, over 70 seconds")},
+			{"steady_100000_cores", atMost(1, "cores that OpenBao and the plugin use at the request rate of 100,000 hosts without secrets, over 70 seconds (7 in a short run)")},
 		},
 	},
 	{

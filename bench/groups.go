@@ -24,6 +24,9 @@ type group struct {
 	name    string
 	measure func(context.Context, *bench) (map[string]float64, error)
 	asked   bool // measured only when -only names it
+
+	// fullOnly leaves the group out of a short run, in which its figures would mean little.
+	fullOnly bool
 }
 
 // groups in the order in which they are measured: what a busy machine disturbs
@@ -38,7 +41,7 @@ var groups = []group{
 	{name: "raft3", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.Raft3(ctx, b.logins())
 	}},
-	{name: "reports", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+	{name: "reports", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.Reports(ctx, b.logins(), b.pick(10_000, 1000))
 	}},
 	{name: "plan", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
@@ -49,13 +52,10 @@ var groups = []group{
 	}},
 	{name: "steady", measure: steadyState},
 	{name: "agent", measure: agentGroup},
-	{name: "services", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+	{name: "services", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return inWorld(ctx, b, servicesPart)
 	}},
-	{name: "keylime", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
-		if b.short {
-			return inWorld(ctx, b, keylimeShortPart)
-		}
+	{name: "keylime", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return inWorld(ctx, b, keylimePart)
 	}},
 	{name: "firsthour", measure: firstHour},
@@ -150,7 +150,7 @@ func (b *bench) remark(format string, args ...any) {
 func (b *bench) logins() logins.Options {
 	return logins.Options{
 		Plugins: logins.Plugins{TPM: b.tpm(), TPMVersion: b.version, Null: b.null()}, Parent: b.data,
-		Rounds: b.pick(27, 9), Slice: time.Duration(b.pick(1000, 500)) * time.Millisecond, Report: b.remark,
+		Rounds: b.pick(15, 5), Slice: time.Duration(b.pick(1000, 300)) * time.Millisecond, Report: b.remark,
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -17,7 +18,7 @@ import (
 )
 
 // limit is how long everything may take together.
-const limit = 50 * time.Minute
+const limit = 90 * time.Minute
 
 func main() {
 	switch {
@@ -66,6 +67,9 @@ func measure() error {
 	chosen, err := choose(*only)
 	if err != nil {
 		return err
+	}
+	if *short && *only == "" {
+		chosen = slices.DeleteFunc(chosen, func(g group) bool { return g.fullOnly })
 	}
 	if *update {
 		if err := b.recall(chosen); err != nil {

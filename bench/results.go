@@ -52,7 +52,7 @@ func (b *bench) page(ctx context.Context) string {
 	page.WriteString("\nRepeat with `make bench`, or a part of it in minutes with `make bench-short`. " +
 		"Each ratio is the median of pairs taken in turn in one run; absolute figures belong to this machine.\n")
 	if b.short {
-		page.WriteString("\nThis was a short run: fewer pairs, fewer hosts, and 100 Keylime agents. Its ratios vary more than those of a full run.\n")
+		page.WriteString("\nThis was a short run: fewer groups, pairs and hosts. Its ratios vary more than those of a full run.\n")
 	}
 	for _, s := range sections {
 		b.table(&page, s)

@@ -24,6 +24,6 @@ func steadyState(ctx context.Context, b *bench) (map[string]float64, error) {
 	}
 	return steady.Measure(ctx, steady.Options{
 		Plugin: b.tpm(), Version: b.version, Parent: b.data, Agent: trace, Report: b.remark,
-		Hosts: b.pick(3000, 300), HostsWithSecrets: b.pick(1000, 100), Rounds: b.pick(3, 1), Paced: !b.short,
+		Hosts: b.pick(3000, 300), HostsWithSecrets: b.pick(1000, 100), Rounds: b.pick(3, 1),
 	})
 }

@@ -23,12 +23,10 @@ type Options struct {
 	Parent  string // directory for the server's data; "" is the default temporary directory
 	Agent   Trace  // the result of TraceAgent
 
+	// Hosts must be at least 2,700 for the paced run to include the plugin's write of last-seen
+	// times, which happens once a minute.
 	Hosts, HostsWithSecrets int
 	Rounds                  int
-
-	// Paced adds a run at the rate of 100,000 hosts. Hosts must be at least 2,700 for that run to
-	// include the plugin's write of last-seen times, which happens once a minute.
-	Paced bool
 
 	// Report receives details that are not figures.
 	Report func(format string, args ...any)
@@ -64,9 +62,7 @@ func Measure(ctx context.Context, o Options) (figures map[string]float64, err er
 		return nil, err
 	}
 	figures["steady_100000_share"] = targetFleet / figures["steady_max_hosts"]
-	if o.Paced {
-		figures["steady_100000_cores"], err = plain.pace(ctx, targetFleet)
-	}
+	figures["steady_100000_cores"], err = plain.pace(ctx, targetFleet)
 	return figures, err
 }
 

@@ -5,6 +5,7 @@
 package firsthour
 
 import (
+	"os"
 	"runtime"
 	"strings"
 	"testing"
@@ -59,6 +60,9 @@ func TestFirstHour(t *testing.T) {
 		"host_files_by_hand":        byHand(withSSH) + byHand(withoutSSH),
 		"first_hour_seconds":        took.Seconds(),
 	})
+	if os.Getenv(figuresVariable) != "" {
+		return // the benchmark needs only the figures
+	}
 
 	addProgram(bao, web4, web5)
 	removeProgram(bao, web4)
