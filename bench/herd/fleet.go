@@ -83,12 +83,20 @@ func (f *fleet) introduce(ctx context.Context) (err error) {
 // Close ends the servers.
 func (f *fleet) Close() error { return f.cluster.Close() }
 
+// importSize keeps each import well within the client's timeout on a slow machine.
+const importSize = 1000
+
 // enrol makes the mount and lists all hosts.
 func (f *fleet) enrol(ctx context.Context) error {
 	if err := f.mount(ctx); err != nil {
 		return err
 	}
-	return f.list(ctx)
+	for part := range slices.Chunk(f.hosts, importSize) {
+		if err := f.list(ctx, part); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // pin has each host log in once, however often it has to try.
@@ -130,10 +138,10 @@ func (f *fleet) mount(ctx context.Context) error {
 	return nil
 }
 
-// list puts all hosts on the allow-list, by one import.
-func (f *fleet) list(ctx context.Context) error {
-	lines := make([]map[string]any, len(f.hosts))
-	for i, h := range f.hosts {
+// list adds hosts to the allow-list with one import.
+func (f *fleet) list(ctx context.Context, hosts []*host) error {
+	lines := make([]map[string]any, len(hosts))
+	for i, h := range hosts {
 		id, err := h.tpm.ID()
 		if err != nil {
 			return err

@@ -35,7 +35,7 @@ func Measure(ctx context.Context, o Options) (figures map[string]float64, err er
 	if err := f.enrol(ctx); err != nil {
 		return nil, err
 	}
-	o.Report("herd: %d hosts enrolled by one import in %.1f s", o.Hosts, time.Since(began).Seconds())
+	o.Report("herd: %d hosts imported in %.1f s", o.Hosts, time.Since(began).Seconds())
 	began = time.Now()
 	if err := f.pin(ctx); err != nil {
 		return nil, err
