@@ -125,6 +125,10 @@ func TestUpgradeReinstallsRPMOfSameVersion(t *testing.T) {
 	check(t, os.MkdirAll(root+"/usr/bin", 0o755))
 	check(t, os.Symlink(root+agentPath, r.dir+"/omen-agent"))
 	r.program(t, "rpm", `exec /usr/bin/rpm --root `+root+` "$@"`)
+	// The script prefers dnf, which would otherwise install the package on this machine.
+	if dnf, err := exec.LookPath("dnf"); err == nil {
+		r.program(t, "dnf", `exec `+dnf+` --installroot=`+root+` --releasever=1 --setopt=reposdir=/dev/null "$@"`)
+	}
 	for _, build := range []string{"first", "second"} {
 		r.setAgent(t, fakeAgent("v0.3.0", "echo unpackaged"))
 		packages, err := ReadPackages(t.Context(), []string{agentRPM(t, fakeAgent("v0.3.0", "echo "+build))})
