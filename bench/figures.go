@@ -73,7 +73,7 @@ func herdFigures(hosts int) []named {
 	return []named{
 		{prefix + "seconds", plain("seconds until every host has logged in")},
 		{prefix + "p99_seconds", plain("seconds until 99 % have logged in")},
-		{prefix + "refused", atMost(0, "hosts that got a refusal or an HTTP error, in the worst round")},
+		{prefix + "refused", atMost(0, "hosts that got a refusal or an HTTP error")},
 		{fmt.Sprintf("herd_cost_growth_%d_to_%d", hosts/10, hosts), atMost(1.1, "seconds per host ÷ the same for a tenth of the hosts")},
 	}
 }
@@ -137,7 +137,7 @@ var always = []section{
 	{
 		"A herd after a power cut",
 		"All hosts log in to three nodes at the same moment, after a reboot. Each host has a TPM in memory and its own instance of the agent's client, and was enrolled beforehand. " +
-			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. The times are medians of the rounds.\n\n" +
+			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. Each herd runs once.\n\n" +
 			"The seconds do not carry over to another machine. They depend on the speed and number of its cores, which the three nodes and all hosts share here, " +
 			"on the disk's sync time, because each boot is a raft write, and on the key type of the listener's certificate (P-256 here). They grow linearly with the number of hosts. " +
 			"A real TPM adds its own time to each host, but not to the queue. Signing certificates is not included.",

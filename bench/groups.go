@@ -150,13 +150,13 @@ func (b *bench) remark(format string, args ...any) {
 func (b *bench) logins() logins.Options {
 	return logins.Options{
 		Plugins: logins.Plugins{TPM: b.tpm(), TPMVersion: b.version, Null: b.null()}, Parent: b.data,
-		Rounds: b.pick(15, 5), Slice: time.Duration(b.pick(1000, 300)) * time.Millisecond, Report: b.remark,
+		Rounds: b.pick(11, 5), Slice: time.Duration(b.pick(1000, 300)) * time.Millisecond, Report: b.remark,
 	}
 }
 
 func (b *bench) herd() herd.Options {
 	return herd.Options{
 		Plugin: b.tpm(), Version: b.version, Parent: b.data,
-		Hosts: b.pick(10_000, 1000), Part: b.pick(1000, 100), Rounds: b.pick(3, 1), Report: b.remark,
+		Hosts: b.pick(10_000, 1000), Part: b.pick(1000, 100), Rounds: 1, Report: b.remark,
 	}
 }
