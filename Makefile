@@ -99,7 +99,7 @@ bench: servers build packages ## measure all, or ONLY=raft3,agent, and write ben
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . $(if $(ONLY),-update -only '$(ONLY)')
 
-bench-short: servers build packages ## measure less, and print only (root, under six minutes)
+bench-short: servers build packages ## measure less, and print only (root, about six minutes on two cores once the packages are built)
 	@$(BUILD) -o bin/ ./test/standin
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . -short
