@@ -47,7 +47,7 @@ func (r *secretReader) mountOf(name string) string { return cmp.Or(r.mount, r.la
 // or bao.ErrNoReading only if the host's files may be removed.
 //
 // The mount must be identified before a value is read. In the other order, a value from a mount that
-// was just replaced would be recorded as the new mount's, and its absence would later look like a
+// was just replaced would be recorded as the new mount's, and the agent would take its absence for a
 // deletion. A version that this process has read before needs no request for the mount: no other mount
 // has a version with the same creation time.
 func (r *secretReader) read(ctx context.Context, name string) (bao.Values, string, error) {

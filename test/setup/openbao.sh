@@ -12,6 +12,7 @@ check_own_openbao() {
     local output hint="set BAO to the path of an OpenBao binary, $oldest_openbao or newer, or leave it out to download one"
     # Shells do not always expand the tilde in make's arguments.
     own_openbao=${BAO/#\~\//$HOME/}
+    # A name that is not in PATH leaves own_openbao empty, which the next check reports.
     [[ -e $own_openbao ]] || own_openbao=$(type -P -- "$own_openbao") || true
     [[ -f $own_openbao && -x $own_openbao ]] || die "BAO=$BAO is not an executable file" "$hint"
     own_openbao=$(realpath -- "$own_openbao")
