@@ -29,8 +29,8 @@ linters:
         - (io.Closer).Close
         - (io.ReadCloser).Close
         - golang.org/x/sys/unix.Close
-        - (*funlab.casa/omen/install/beneath.Dir).Close
-        - (*funlab.casa/omen/install/laid.Folder).Close
+        - (*funlab.casa/omen/internal/util/safefs.Dir).Close
+        - (*funlab.casa/omen/install/internal/livedir.Folder).Close
         - fmt.Fprintf
         - fmt.Fprintln
     funlen:
@@ -62,7 +62,7 @@ linters:
         linters: [funlen, gosec, noctx, bodyclose, errcheck]
       - path: _test\.go
         text: QF1010
-      - path: ^(test|bench|install/internal/cell)/
+      - path: ^(test|bench|internal/testutil)/
         linters: [gosec, noctx]
 formatters:
   enable: [gofmt, goimports]

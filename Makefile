@@ -45,21 +45,21 @@ packages: $(if $(KEY),release) ## write .deb, .rpm, Arch packages, archives and 
 	@cd tools && $(GO) run ./package -version '$(VERSION)' -source .. -out ../dist/out $(SIGN)
 
 demo: demo-servers build ## list and install what the demo needs, then run it; needs no TPM (root) [BAO=/path/to/bao]
-	@$(BUILD) -o bin/ ./test/demo ./test/standin
+	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent
 	@bin/demo
 
 quick: ## build, and test the packages that differ from the last commit, and their importers
 	@test/quick.sh
 
 test: servers build ## run the tests, race detector on (root, about a quarter of an hour on two cores)
-	@$(BUILD) -o bin/ ./test/demo ./test/standin
+	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent
 	@test/run.sh
 
 # Computers are made on amd64 alone.
 VM = $(filter amd64,$(shell $(GO) env GOARCH))
 
 test-long: servers build packages ## what takes longer: a real systemd, leaders killed, more crashes, outages at each step (root, several hours)
-	@$(BUILD) -o bin/ ./test/standin ./test/soak/soaker
+	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent ./test/soak/soaker
 	@test/setup/debian-root.sh >/dev/null
 	@$(if $(VM),test/setup/confined-disk.sh >/dev/null)
 	@for commit in e329787 9b9d1d4; do test/setup/released-packages.sh $$commit >/dev/null || exit; done
@@ -74,7 +74,7 @@ test-openssl-provider: servers ## have Python's ssl use keys in a TPM, with PROV
 test-keylime-agent: export KEYLIME_AGENT := $(KEYLIME_AGENT)
 test-keylime-agent: export KEYLIME_PUSH_AGENT := $(KEYLIME_PUSH_AGENT)
 test-keylime-agent: servers build packages ## test with the Rust agents (0.2.9 or newer), with KEYLIME_AGENT=/path/keylime_agent [KEYLIME_PUSH_AGENT=/path] (root)
-	@$(BUILD) -o bin/ ./test/standin
+	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
 	@test/setup/debian-root.sh >/dev/null
 	@test/keylime-agent.sh
 
@@ -83,7 +83,7 @@ test-spire: servers build ## have SPIRE's agent keep its ID over renewals, with 
 	@$(GO) test -race -count=1 -tags spire -timeout 10m ./test/spire
 
 corpus: ## compare with files of other people's machines, with DIR=/path (a folder for each kind, LIST.tsv in each)
-	@$(GO) run ./test/corpus '$(DIR)'
+	@$(GO) run ./test/cmd/corpus '$(DIR)'
 
 lint: ## judge the code: gofmt, go vet, golangci-lint, shellcheck, tidy modules
 	@test/lint.sh
@@ -95,12 +95,12 @@ fuzz: ## fuzz every parser the network reaches, FUZZTIME each (20s)
 	@test/fuzz.sh $(FUZZTIME)
 
 bench: servers build packages ## measure all, or ONLY=raft3,agent, and write bench/RESULTS.md and bench/results.json (root, under 40 minutes)
-	@$(BUILD) -o bin/ ./test/standin
+	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . $(if $(ONLY),-update -only '$(ONLY)')
 
 bench-short: servers build packages ## measure less, and print only (root, about six minutes on two cores once the packages are built)
-	@$(BUILD) -o bin/ ./test/standin
+	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . -short
 

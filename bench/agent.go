@@ -17,9 +17,9 @@ import (
 
 	"funlab.casa/omen/bench/load"
 	"funlab.casa/omen/bench/polling"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // own are the steps in which the agent itself works: no network, no restart, no
@@ -67,38 +67,38 @@ const keylimePart = "keylime"
 
 // A part is a measurement that runs in a world, after some steps of the story.
 type part struct {
-	setup   []story.Step
-	measure func(context.Context, *story.Story) (map[string]float64, error)
+	setup   []scenarios.Step
+	measure func(context.Context, *scenarios.Story) (map[string]float64, error)
 }
 
 // untilFirstRenewal leaves spire with its AK pinned and persisted, and its services running.
-var untilFirstRenewal = story.Steps()[:5]
+var untilFirstRenewal = scenarios.Steps()[:5]
 
 var parts = map[string]*part{
 	agentPart:      agentPartOf(100),
 	agentShortPart: agentPartOf(20),
-	servicesPart: {untilFirstRenewal, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
+	servicesPart: {untilFirstRenewal, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
 		return restarts(ctx, s.Spire)
 	}},
-	tracePart:   {story.FleetSteps()[:2], traceAgent},
+	tracePart:   {scenarios.FleetSteps()[:2], traceAgent},
 	keylimePart: pollingPart(1000),
 }
 
 // agentPartOf returns the part that reads the agent's memory after this many renewals.
 func agentPartOf(renewals int) *part {
-	untilEnrolled := story.Steps()[:4]
-	setup := slices.Concat(untilEnrolled, []story.Step{
+	untilEnrolled := scenarios.Steps()[:4]
+	setup := slices.Concat(untilEnrolled, []scenarios.Step{
 		{Name: "omen-agent renews on spire", Run: startStubs},
-		{Name: "omen-agent renews on auth", Run: story.RenewAuth},
+		{Name: "omen-agent renews on auth", Run: scenarios.RenewAuth},
 	})
-	return &part{setup, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
+	return &part{setup, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
 		return measureAgent(ctx, s, renewals)
 	}}
 }
 
 func pollingPart(agents int) *part {
-	untilOpenBaoRuns := story.FleetSteps()[:2]
-	return &part{untilOpenBaoRuns, func(ctx context.Context, s *story.Story) (map[string]float64, error) {
+	untilOpenBaoRuns := scenarios.FleetSteps()[:2]
+	return &part{untilOpenBaoRuns, func(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
 		return polling.Measure(ctx, s.World, agents)
 	}}
 }
@@ -107,7 +107,7 @@ func pollingPart(agents int) *part {
 func inside(name string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	s := &story.Story{}
+	s := &scenarios.Story{}
 	defer func() { _ = s.Close() }() // the kernel ends what is left
 	if err := s.Play(ctx, io.Discard, parts[name].setup); err != nil {
 		return err
@@ -121,7 +121,7 @@ func inside(name string) (err error) {
 
 // measureAgent measures default settings first, because the later steps change spire's
 // agent.toml and persist its storage root key.
-func measureAgent(ctx context.Context, s *story.Story, renewals int) (map[string]float64, error) {
+func measureAgent(ctx context.Context, s *scenarios.Story, renewals int) (map[string]float64, error) {
 	f := map[string]float64{}
 	for _, step := range []func() error{
 		func() error { return measureSealedKeys(ctx, f, s.Auth, 1) },
@@ -140,7 +140,7 @@ func measureAgent(ctx context.Context, s *story.Story, renewals int) (map[string
 
 // measureFileKeys switches the host to key = "file", which is what the bare parts do. It
 // counts the TPM commands of one renewal, and times further ones against their bare parts.
-func measureFileKeys(ctx context.Context, f map[string]float64, h *world.Host) (err error) {
+func measureFileKeys(ctx context.Context, f map[string]float64, h *testnet.Host) (err error) {
 	certificates := stubbedCertificates("file")
 	if err := h.WriteAgentConfig(certificates); err != nil {
 		return err
@@ -173,8 +173,8 @@ func measureFileKeys(ctx context.Context, f map[string]float64, h *world.Host) (
 	return nil
 }
 
-func renew(ctx context.Context, h *world.Host) (*agent.Outcome, error) {
-	r, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", world.AgentConfig, "--output", "json", "renew")
+func renew(ctx context.Context, h *testnet.Host) (*agent.Outcome, error) {
+	r, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", testnet.AgentConfig, "--output", "json", "renew")
 	if err != nil {
 		return nil, err
 	}
@@ -186,7 +186,7 @@ func renew(ctx context.Context, h *world.Host) (*agent.Outcome, error) {
 }
 
 // barely runs this program's bare parts on the host: same TPM, same disk.
-func barely(ctx context.Context, h *world.Host) (time.Duration, error) {
+func barely(ctx context.Context, h *testnet.Host) (time.Duration, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return 0, err
@@ -198,7 +198,7 @@ func barely(ctx context.Context, h *world.Host) (time.Duration, error) {
 	return time.ParseDuration(r.Stdout)
 }
 
-func binarySize(f map[string]float64, h *world.Host) error {
+func binarySize(f map[string]float64, h *testnet.Host) error {
 	info, err := h.Stat("/usr/bin/omen-agent")
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // Groups are chosen by their names, in the order that was asked for.
@@ -51,7 +51,7 @@ func TestTables(t *testing.T) {
 
 // A run of some groups keeps the figures of the others, and says so.
 func TestRecall(t *testing.T) {
-	b := &bench{figures: map[string]float64{}, tools: world.Tools{Module: t.TempDir()}}
+	b := &bench{figures: map[string]float64{}, tools: testnet.Tools{Module: t.TempDir()}}
 	file := filepath.Join(b.tools.Module, "bench", "results.json")
 	if err := errors.Join(os.Mkdir(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(`{"herd_10000_seconds": 33}`), 0o644)); err != nil {
 		t.Fatal(err)

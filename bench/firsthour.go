@@ -14,7 +14,7 @@ import (
 // firstHour runs the one test that types the README's commands, and returns the figures that it writes.
 func firstHour(ctx context.Context, b *bench) (map[string]float64, error) {
 	path := filepath.Join(b.dir, "firsthour.json")
-	cmd := exec.CommandContext(ctx, "go", "test", "-trimpath", "-vet=off", "-count=1", "-tags=long", "-run=^TestFirstHour$", "./test/firsthour")
+	cmd := exec.CommandContext(ctx, "go", "test", "-trimpath", "-vet=off", "-count=1", "-tags=long", "-run=^TestFirstHour$", "./test/quickstart")
 	cmd.Dir = b.tools.Module
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "OMEN_FIGURES="+path)
 	if said, err := cmd.CombinedOutput(); err != nil {

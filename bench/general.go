@@ -13,7 +13,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // reloads is how often the certificate of a program that reloads is renewed.
@@ -22,7 +22,7 @@ const reloads = 5
 // handshakers shake hands with it meanwhile.
 const handshakers = 4
 
-const webAddress = world.SpireIP + ":8443"
+const webAddress = testnet.SpireIP + ":8443"
 
 // webTables are two certificates of profile general: nginx's, and one whose key lives
 // in the TPM.
@@ -31,8 +31,8 @@ const webTables = `
 name = "web"
 profile = "general"
 usage = "server"
-common_name = "verifier.keylime.` + world.Domain + `"
-ip = ["` + world.SpireIP + `"]
+common_name = "verifier.keylime.` + testnet.Domain + `"
+ip = ["` + testnet.SpireIP + `"]
 [certificate.files]
 folder = "/etc/web/omen"
 combined = "web.pem"
@@ -44,7 +44,7 @@ probe = "` + webAddress + `"
 name = "resident"
 profile = "general"
 usage = "server"
-common_name = "verifier.keylime.` + world.Domain + `"
+common_name = "verifier.keylime.` + testnet.Domain + `"
 key = "tpm"
 loads_tss2 = true
 [certificate.files]
@@ -72,7 +72,7 @@ http {
 // measureGeneral measures what profile general promises: nginx refuses nobody while it
 // gets new certificates, and what a key in the TPM costs the TPM, with a persistent
 // storage root key.
-func measureGeneral(ctx context.Context, f map[string]float64, h *world.Host) (err error) {
+func measureGeneral(ctx context.Context, f map[string]float64, h *testnet.Host) (err error) {
 	if _, err := h.TPM.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.ECCSRKTemplate); err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func measureGeneral(ctx context.Context, f map[string]float64, h *world.Host) (e
 		return err
 	}
 	config := h.AgentTOML(stubbedCertificates("")) + webTables
-	if err := h.WriteFile(world.AgentConfig, []byte(config), 0o644); err != nil {
+	if err := h.WriteFile(testnet.AgentConfig, []byte(config), 0o644); err != nil {
 		return err
 	}
 	if err := renewOne(ctx, h, "resident"); err != nil { // finds the new storage root key
@@ -98,12 +98,12 @@ func measureGeneral(ctx context.Context, f map[string]float64, h *world.Host) (e
 	return err
 }
 
-func renewOne(ctx context.Context, h *world.Host, certificate string) error {
-	_, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", world.AgentConfig, "renew", "--certificate", certificate)
+func renewOne(ctx context.Context, h *testnet.Host, certificate string) error {
+	_, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", testnet.AgentConfig, "renew", "--certificate", certificate)
 	return err
 }
 
-func refusedByNginx(ctx context.Context, h *world.Host) (refused int64, err error) {
+func refusedByNginx(ctx context.Context, h *testnet.Host) (refused int64, err error) {
 	if err := renewOne(ctx, h, "web"); err != nil { // nginx needs one to start
 		return 0, err
 	}

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/bench/herd"
 	"funlab.casa/omen/bench/logins"
 	"funlab.casa/omen/bench/verification"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A group is figures that are measured together.
@@ -76,7 +76,7 @@ func names() string {
 type bench struct {
 	short   bool
 	data    string // where servers keep their data
-	tools   world.Tools
+	tools   testnet.Tools
 	version string // of the programs in bin/
 	dir     string // of programs built for this run
 	figures map[string]float64
@@ -84,7 +84,7 @@ type bench struct {
 }
 
 func newBench(short bool, data string) (*bench, error) {
-	tools, err := world.FindTools()
+	tools, err := testnet.FindTools()
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func (b *bench) buildNull(ctx context.Context) error {
 
 func (b *bench) null() string { return filepath.Join(b.dir, "null") }
 
-func (b *bench) tpm() string { return filepath.Join(b.tools.Bin, world.PluginName) }
+func (b *bench) tpm() string { return filepath.Join(b.tools.Bin, testnet.PluginName) }
 
 // pick is a number of the whole run or of the short one.
 func (b *bench) pick(whole, short int) int {

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // The group "agent" replaces Keylime's verifier and registrar with a stub. None of its
@@ -26,13 +26,13 @@ const (
 	stubArgument = "keylime-stub" // makes this program the stub
 	stubProgram  = "/usr/bin/keylime-stub"
 
-	registrarPlainAddress = world.SpireIP + ":8890"
+	registrarPlainAddress = testnet.SpireIP + ":8890"
 )
 
 // stubbedCertificates returns spire's four certificates, with the stub as their services.
 // An empty key is the default.
-func stubbedCertificates(key string) []world.Certificate {
-	certificates := world.SpireCertificates()
+func stubbedCertificates(key string) []testnet.Certificate {
+	certificates := testnet.SpireCertificates()
 	for i, c := range certificates {
 		certificates[i].Key = key
 		if c.Service != nil {
@@ -43,7 +43,7 @@ func stubbedCertificates(key string) []world.Certificate {
 }
 
 // startStubs installs the stub on spire, and has the first renewal start it.
-func startStubs(ctx context.Context, s *story.Story) (string, error) {
+func startStubs(ctx context.Context, s *scenarios.Story) (string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return "", err
@@ -54,16 +54,16 @@ func startStubs(ctx context.Context, s *story.Story) (string, error) {
 	if err := s.Spire.WriteAgentConfig(stubbedCertificates("")); err != nil {
 		return "", err
 	}
-	return story.RenewSpire(ctx, s)
+	return scenarios.RenewSpire(ctx, s)
 }
 
 // serveStub answers omen-agent's probes as the verifier or registrar does, until it is killed.
 func serveStub(name, address string) error {
-	pair, err := tls.LoadX509KeyPair(path.Join(world.CertsDir, name+".crt"), path.Join(world.CertsDir, name+".key"))
+	pair, err := tls.LoadX509KeyPair(path.Join(testnet.CertsDir, name+".crt"), path.Join(testnet.CertsDir, name+".key"))
 	if err != nil {
 		return err
 	}
-	bundle, err := os.ReadFile(path.Join(world.CertsDir, keylime.ClientsBundleFile))
+	bundle, err := os.ReadFile(path.Join(testnet.CertsDir, keylime.ClientsBundleFile))
 	if err != nil {
 		return err
 	}

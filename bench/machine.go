@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // machine says where and with what was measured.
@@ -23,7 +23,7 @@ func machine(ctx context.Context, dir string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s, %d cores of %s, Linux %s, %s", time.Now().UTC().Format(time.DateOnly),
 		runtime.NumCPU(), processor(), kernel(), runtime.Version())
-	if bao, err := cluster.FindBao(); err == nil {
+	if bao, err := baotest.FindBao(); err == nil {
 		if version, err := exec.CommandContext(ctx, bao, "version").Output(); err == nil {
 			fmt.Fprintf(&b, ", %s", strings.Join(strings.Fields(string(version))[:2], " "))
 		}

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/bench/steady"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // limit is how long everything may take together.
@@ -31,7 +31,7 @@ func main() {
 	case len(os.Args) == 3 && os.Args[1] == steady.TraceCommand:
 		os.Exit(report(steady.TraceThisHost(context.Background(), os.Args[2], os.Stdout)))
 	case len(os.Args) == 2 && parts[os.Args[1]] != nil:
-		code, done := world.Enter()
+		code, done := testnet.Enter()
 		if !done {
 			code = report(inside(os.Args[1]))
 		}

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
-	// daemonPIDFile is where [world.Host.StartDaemon] writes the PID.
+	// daemonPIDFile is where [testnet.Host.StartDaemon] writes the PID.
 	daemonPIDFile = "/run/run.pid"
 	// renewalInterval is the least time that omen-agent run leaves between two renewals.
 	renewalInterval = time.Minute
@@ -33,11 +33,11 @@ type memoryUsage struct {
 
 // measureMemory starts omen-agent run, has that process renew n times, and reads its
 // memory while it waits for the next renewal.
-func measureMemory(ctx context.Context, f map[string]float64, h *world.Host, n int) (err error) {
+func measureMemory(ctx context.Context, f map[string]float64, h *testnet.Host, n int) (err error) {
 	if err := changeTTL(h, 0); err != nil {
 		return err
 	}
-	var daemon *world.Daemon
+	var daemon *testnet.Daemon
 	clock, err := startWithBootClock(func() (err error) {
 		daemon, err = h.StartDaemon(ctx)
 		return err
@@ -67,7 +67,7 @@ func measureMemory(ctx context.Context, f map[string]float64, h *world.Host, n i
 }
 
 // driveRenewals waits for the daemon's first renewal, and causes n-1 more.
-func driveRenewals(ctx context.Context, h *world.Host, daemon *world.Daemon, clock *bootClock, n int) error {
+func driveRenewals(ctx context.Context, h *testnet.Host, daemon *testnet.Daemon, clock *bootClock, n int) error {
 	for done := 1; done < n; done++ {
 		if err := awaitRenewals(ctx, h, done); err != nil {
 			return err
@@ -84,22 +84,22 @@ func driveRenewals(ctx context.Context, h *world.Host, daemon *world.Daemon, clo
 }
 
 // changeTTL writes an agent.toml whose ttl differs for each round, which makes a renewal due.
-func changeTTL(h *world.Host, round int) error {
-	const next = world.AgentConfig + ".new" // renamed, because the daemon may be reading the file
+func changeTTL(h *testnet.Host, round int) error {
+	const next = testnet.AgentConfig + ".new" // renamed, because the daemon may be reading the file
 	ttl := 23*time.Hour + time.Duration(round)*time.Second
-	config := strings.ReplaceAll(h.AgentTOML(world.AuthCertificates()), `ttl = "24h"`, fmt.Sprintf("ttl = %q", ttl))
+	config := strings.ReplaceAll(h.AgentTOML(testnet.AuthCertificates()), `ttl = "24h"`, fmt.Sprintf("ttl = %q", ttl))
 	if err := h.WriteFile(next, []byte(config), 0o644); err != nil {
 		return err
 	}
-	return os.Rename(h.Root()+next, h.Root()+world.AgentConfig)
+	return os.Rename(h.Root()+next, h.Root()+testnet.AgentConfig)
 }
 
 // awaitRenewals waits until the daemon has logged n successful renewals.
-func awaitRenewals(ctx context.Context, h *world.Host, n int) error {
+func awaitRenewals(ctx context.Context, h *testnet.Host, n int) error {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
-	return world.Await(ctx, func(context.Context) error {
-		log, err := h.ReadFile(world.RunLog)
+	return testnet.Await(ctx, func(context.Context) error {
+		log, err := h.ReadFile(testnet.RunLog)
 		if err != nil {
 			return err
 		}
@@ -111,7 +111,7 @@ func awaitRenewals(ctx context.Context, h *world.Host, n int) error {
 }
 
 // idleMemory returns the daemon's memory once it has not changed for idleTime.
-func idleMemory(ctx context.Context, h *world.Host) (last memoryUsage, err error) {
+func idleMemory(ctx context.Context, h *testnet.Host) (last memoryUsage, err error) {
 	pid, err := h.ReadFile(daemonPIDFile)
 	if err != nil {
 		return memoryUsage{}, err
@@ -119,7 +119,7 @@ func idleMemory(ctx context.Context, h *world.Host) (last memoryUsage, err error
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	var changed time.Time
-	err = world.Await(ctx, func(context.Context) error {
+	err = testnet.Await(ctx, func(context.Context) error {
 		status, err := h.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/status")
 		if err != nil {
 			return err

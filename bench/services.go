@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/bench/load"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // servicesPart is the argument with which this program measures restarts, in a world
@@ -34,7 +34,7 @@ var keylimeServices = []keylimeService{
 
 // restarts times, for each service, how long nobody gets through a handshake while
 // its certificate is renewed, and while it is only restarted.
-func restarts(ctx context.Context, h *world.Host) (map[string]float64, error) {
+func restarts(ctx context.Context, h *testnet.Host) (map[string]float64, error) {
 	f := map[string]float64{}
 	for _, s := range keylimeServices {
 		var ratios, seconds []float64
@@ -56,13 +56,13 @@ func restarts(ctx context.Context, h *world.Host) (map[string]float64, error) {
 	return f, nil
 }
 
-func (s keylimeService) renew(ctx context.Context, h *world.Host) error {
-	_, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", world.AgentConfig, "renew", "--certificate", s.certificate)
+func (s keylimeService) renew(ctx context.Context, h *testnet.Host) error {
+	_, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", testnet.AgentConfig, "renew", "--certificate", s.certificate)
 	return err
 }
 
 // restart has this program do it on the host.
-func (s keylimeService) restart(ctx context.Context, h *world.Host) error {
+func (s keylimeService) restart(ctx context.Context, h *testnet.Host) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func (s keylimeService) restart(ctx context.Context, h *world.Host) error {
 
 // interruption is the longest time between two handshakes that were completed, from
 // before act to after it.
-func (s keylimeService) interruption(ctx context.Context, h *world.Host, act func(context.Context, *world.Host) error) (time.Duration, error) {
+func (s keylimeService) interruption(ctx context.Context, h *testnet.Host, act func(context.Context, *testnet.Host) error) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*limitOfOutage)
 	defer cancel()
 	w := &watch{address: h.IP + ":" + s.port}

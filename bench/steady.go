@@ -6,13 +6,13 @@ import (
 	"context"
 
 	"funlab.casa/omen/bench/steady"
-	"funlab.casa/omen/test/story"
+	"funlab.casa/omen/internal/testutil/scenarios"
 )
 
 // tracePart is the argument with which this program records the agent's requests in a world.
 const tracePart = "trace"
 
-func traceAgent(ctx context.Context, s *story.Story) (map[string]float64, error) {
+func traceAgent(ctx context.Context, s *scenarios.Story) (map[string]float64, error) {
 	return steady.TraceAgent(ctx, s.World)
 }
 

@@ -10,15 +10,15 @@ import (
 	"path"
 
 	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/tpm"
-	"funlab.casa/omen/test/world"
 	"funlab.casa/omen/tpmsim"
 )
 
 // countTPMCommands returns how many commands reach the host's TPM while run runs. For
 // that time it points agent.toml at a proxy in front of the TPM's socket.
-func countTPMCommands(ctx context.Context, h *world.Host, run func() error) (float64, error) {
-	config, err := h.ReadFile(world.AgentConfig)
+func countTPMCommands(ctx context.Context, h *testnet.Host, run func() error) (float64, error) {
+	config, err := h.ReadFile(testnet.AgentConfig)
 	if err != nil {
 		return 0, err
 	}
@@ -33,7 +33,7 @@ func countTPMCommands(ctx context.Context, h *world.Host, run func() error) (flo
 	}
 	defer stop()
 	proxied := bytes.Replace(config, []byte(h.TPMDevice()), []byte("unix:"+socket), 1)
-	if err := h.WriteFile(world.AgentConfig, proxied, 0o644); err != nil {
+	if err := h.WriteFile(testnet.AgentConfig, proxied, 0o644); err != nil {
 		return 0, err
 	}
 	if err := run(); err != nil {
@@ -42,12 +42,12 @@ func countTPMCommands(ctx context.Context, h *world.Host, run func() error) (flo
 	if counter.Total() == 0 {
 		return 0, fmt.Errorf("%s: no TPM command passed the proxy", h.Name)
 	}
-	return float64(counter.Total()), h.WriteFile(world.AgentConfig, config, 0o644)
+	return float64(counter.Total()), h.WriteFile(testnet.AgentConfig, config, 0o644)
 }
 
 // measureSealedKeys counts the TPM commands of a renewal and of unsealing at boot. The
 // host has renewed its n certificates before, with default settings.
-func measureSealedKeys(ctx context.Context, f map[string]float64, h *world.Host, n int) (err error) {
+func measureSealedKeys(ctx context.Context, f map[string]float64, h *testnet.Host, n int) (err error) {
 	f[fmt.Sprintf("tpm_commands_renewal_default_%d", n)], err = countTPMCommands(ctx, h, func() error {
 		return renewAll(ctx, h, n)
 	})
@@ -61,7 +61,7 @@ func measureSealedKeys(ctx context.Context, f map[string]float64, h *world.Host,
 }
 
 // renewAll renews the host's certificates, and checks that there were n.
-func renewAll(ctx context.Context, h *world.Host, n int) error {
+func renewAll(ctx context.Context, h *testnet.Host, n int) error {
 	outcome, err := renew(ctx, h)
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func renewAll(ctx context.Context, h *world.Host, n int) error {
 
 // unsealAsAtBoot removes the plain keys, as a reboot does, runs the command of
 // omen-agent-unseal.service, and checks that it unsealed n keys.
-func unsealAsAtBoot(ctx context.Context, h *world.Host, n int) error {
+func unsealAsAtBoot(ctx context.Context, h *testnet.Host, n int) error {
 	if _, err := h.Must(ctx, "rm", "-r", path.Join(generation.RunDir, "keylime")); err != nil {
 		return err
 	}

@@ -11,14 +11,14 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/install/internal/dirlink"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/laid"
-	"funlab.casa/omen/install/place"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // The original files are stored as a generation of their own, which a rollback or an uninstallation
@@ -27,7 +27,7 @@ import (
 
 // originalFiles is a folder that is to be adopted.
 type originalFiles struct {
-	files  []beneath.File
+	files  []safefs.File
 	folder *record.Folder // its generation is record.None until it is stored
 }
 
@@ -40,7 +40,7 @@ func readOriginal(f *found) (*originalFiles, error) {
 	defer folder.Close()
 	files, err := generation.ReadPlain(folder)
 	if err != nil {
-		return nil, remedy.Errorf(f.place().TidyHint(), "%s %w: %w", f.site.Set.Folder, ErrNotAdoptable, err)
+		return nil, errhint.Errorf(f.place().TidyHint(), "%s %w: %w", f.site.Set.Folder, ErrNotAdoptable, err)
 	}
 	self, err := folder.Self()
 	if err != nil {
@@ -49,7 +49,7 @@ func readOriginal(f *found) (*originalFiles, error) {
 	o := &originalFiles{files: files, folder: record.Describe(record.None, self, files)}
 	for at := range files {
 		if err := judgeOriginal(f, &files[at]); err != nil {
-			return nil, remedy.Errorf(f.place().TidyHint(), "%s/%s %w: %w", f.site.Set.Folder, files[at].Name, ErrNotAdoptable, err)
+			return nil, errhint.Errorf(f.place().TidyHint(), "%s/%s %w: %w", f.site.Set.Folder, files[at].Name, ErrNotAdoptable, err)
 		}
 	}
 	return o, o.addStored(f)
@@ -57,7 +57,7 @@ func readOriginal(f *found) (*originalFiles, error) {
 
 // judgeOriginal accepts a file of root or of a service's user, if its certificates parse. It tightens
 // the mode of the copy: only the owner may write it, and others may not read a key.
-func judgeOriginal(f *found, file *beneath.File) error {
+func judgeOriginal(f *found, file *safefs.File) error {
 	ofService := slices.ContainsFunc(f.members, func(m *member) bool { return m.owner.user.UID == file.UID })
 	switch usual, err := keylimeAccount(f.site); {
 	case strings.HasSuffix(file.Name, fileset.SealedSuffix) || strings.HasSuffix(file.Name, fileset.FormsSuffix):
@@ -87,7 +87,7 @@ func (o *originalFiles) addStored(f *found) error {
 		return nil
 	}
 	if _, damage, err := f.store.Inspect(number); err != nil || len(damage) > 0 {
-		return beneath.IgnoreAbsent(err)
+		return safefs.IgnoreAbsent(err)
 	}
 	interrupted := f.current.number == number
 	stored, err := f.store.Read(number)
@@ -122,7 +122,7 @@ func adoptFolder(f *found, o *originalFiles) error {
 		return nil
 	}
 	err := f.place().Mend(o.files, o.folder)
-	if state, unknown := f.place().State(); err == nil && unknown == nil && state == place.Filled { // the folder is whole again
+	if state, unknown := f.place().State(); err == nil && unknown == nil && state == dirlink.Filled { // the folder is whole again
 		err = undoAdoption(f, current, recorded)
 	}
 	return errors.Join(failed, err)
@@ -160,7 +160,7 @@ func adoptFiles(f *found, c *change) error {
 		return err
 	}
 	switch files, err := c.folder.Found(names, keypair.MaxFile); {
-	case errors.Is(err, laid.ErrOccupied):
+	case errors.Is(err, livedir.ErrOccupied):
 		return fmt.Errorf("%s %w: %w", set.Folder, ErrNotAdoptable, err)
 	case err != nil:
 		return err
@@ -171,13 +171,13 @@ func adoptFiles(f *found, c *change) error {
 		}
 		return storeOriginal(f, *record.Describe(record.None, self, files), files)
 	case len(files) > 0:
-		return remedy.Errorf("move it away, or give the certificate's file another name", "%s/%s was not written by omen-agent", set.Folder, files[0].Name)
+		return errhint.Errorf("move it away, or give the certificate's file another name", "%s/%s was not written by omen-agent", set.Folder, files[0].Name)
 	}
 	return nil
 }
 
 // storeOriginal makes the original files the current generation.
-func storeOriginal(f *found, folder record.Folder, files []beneath.File) (err error) {
+func storeOriginal(f *found, folder record.Folder, files []safefs.File) (err error) {
 	if folder.Generation == record.None {
 		if folder.Generation, err = f.store.Next(); err != nil {
 			return err
@@ -199,17 +199,17 @@ func storeOriginal(f *found, folder record.Folder, files []beneath.File) (err er
 }
 
 // statOriginal describes a regular file that is not adopted yet, without what its ACL adds to its mode.
-func statOriginal(s site, name string) (beneath.Info, error) {
-	dir, err := beneath.Open(s.Root, s.Set.realFolder())
+func statOriginal(s site, name string) (safefs.Info, error) {
+	dir, err := safefs.Open(s.Root, s.Set.realFolder())
 	if err != nil {
-		return beneath.Info{}, beneath.IgnoreAbsent(err)
+		return safefs.Info{}, safefs.IgnoreAbsent(err)
 	}
 	defer dir.Close()
 	info, err := dir.Stat(name)
-	if err != nil || info.Kind != beneath.Plain {
-		return beneath.Info{}, err
+	if err != nil || info.Kind != safefs.Plain {
+		return safefs.Info{}, err
 	}
-	acl, err := laid.AccessOf(dir, name)
+	acl, err := livedir.AccessOf(dir, name)
 	info.Mode = acl.Without(info.Mode)
 	return info, err
 }

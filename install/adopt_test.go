@@ -12,12 +12,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // byHand fills /etc/keylime/certs as the manual set-up did: everything owned by
@@ -135,7 +135,7 @@ func TestFolderThatIsNotTakenOver(t *testing.T) {
 			h.write("etc/keylime/certs/verifier.forms", "-----BEGIN X-----\nAAAA\n-----END X-----\n", 0o600)
 		},
 		"too many":      func(h *host) { h.many() },
-		"named pipe":    func(h *host) { cell.Run(h.t, "mkfifo", h.path("etc/keylime/certs/pipe")) },
+		"named pipe":    func(h *host) { nstest.Run(h.t, "mkfifo", h.path("etc/keylime/certs/pipe")) },
 		"service's own": func(h *host) { h.chown("etc/keylime/certs/verifier.key", 4712) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -144,8 +144,8 @@ func TestFolderThatIsNotTakenOver(t *testing.T) {
 			bend(h)
 			before := h.snapshotNames("etc")
 			err := h.renew(h.tenant())
-			if !errors.Is(err, ErrNotAdoptable) || remedy.Of(err) == "" {
-				t.Fatalf("got %v, hint %q", err, remedy.Of(err))
+			if !errors.Is(err, ErrNotAdoptable) || errhint.Of(err) == "" {
+				t.Fatalf("got %v, hint %q", err, errhint.Of(err))
 			}
 			t.Log(err)
 			if diff := cmp.Diff(before, h.snapshotNames("etc")); diff != "" {
@@ -218,7 +218,7 @@ func TestCrashBetweenTheTwoRenames(t *testing.T) {
 func scratch(t *testing.T) string {
 	t.Helper()
 	root := t.TempDir()
-	cell.Mount(t, "tmpfs", root, "tmpfs", 0, "mode=0755,size=256m")
+	nstest.Mount(t, "tmpfs", root, "tmpfs", 0, "mode=0755,size=256m")
 	for dir := filepath.Dir(root); dir != "/tmp" && dir != "/"; dir = filepath.Dir(dir) {
 		if err := os.Chmod(dir, 0o755); err != nil {
 			t.Fatal(err)

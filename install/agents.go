@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // The checks of one of Keylime's agents.
@@ -143,7 +143,7 @@ func judgeStalled(first, last probe.Attestation, waited time.Duration) (string, 
 		age := time.Since(time.Unix(last.Last, 0)).Round(time.Second)
 		return fmt.Sprintf("attestation_count %d, %s ago; the next is due within %s", last.Count, age, last.MaxInterval()), nil
 	}
-	return "", remedy.Errorf("look at the verifier's log", "attestation_count stays at %d for %s", first.Count, waited)
+	return "", errhint.Errorf("look at the verifier's log", "attestation_count stays at %d for %s", first.Count, waited)
 }
 
 // awaitPush waits until the verifier has counted another attestation of a push agent. If that may
@@ -167,9 +167,9 @@ func (w *watch) awaitPush(ctx context.Context, agent string, first probe.Attesta
 		case attested && expired && wait < first.MaxInterval():
 			return fmt.Sprintf("attestation_count %d; push mode; the next is due within %s", status.Count, first.MaxInterval()), nil
 		case !attested && status.Verdict != probe.VerdictPending:
-			return "", remedy.Errorf(silentPushRemedy, "%s", status)
+			return "", errhint.Errorf(silentPushRemedy, "%s", status)
 		case expired:
-			return "", remedy.Errorf(silentPushRemedy, "attestation_count stays at %d for %s", status.Count, wait)
+			return "", errhint.Errorf(silentPushRemedy, "attestation_count stays at %d for %s", status.Count, wait)
 		}
 		select {
 		case <-ctx.Done():
@@ -184,8 +184,8 @@ const silentPushRemedy = "check that the host is on and that its Keylime agent i
 // errPushFailed returns the error for a push agent whose evidence was rejected. Reactivating does
 // not clear its verdict.
 func errPushFailed(agent, reason string) error {
-	update := plain.Command("keylime_tenant", "-c", "update", "--push-model", "--uuid", agent)
-	return remedy.Errorf("fix and reboot the host. If it has attest in fleet.toml, run omen apply HOST. "+
+	update := termsafe.Command("keylime_tenant", "-c", "update", "--push-model", "--uuid", agent)
+	return errhint.Errorf("fix and reboot the host. If it has attest in fleet.toml, run omen apply HOST. "+
 		"Otherwise add the agent again, and append the options for its policies: "+update, "%s", reason)
 }
 
@@ -313,5 +313,5 @@ func (w *watch) once(agent string, change time.Time) (err error) {
 
 // errGivenUp returns the error for an agent that only an administrator can bring back.
 func errGivenUp(agent, format string, args ...any) error {
-	return remedy.Errorf("look at the agent, then: "+plain.Command("keylime_tenant", "-c", "reactivate", "--uuid", agent), format, args...)
+	return errhint.Errorf("look at the agent, then: "+termsafe.Command("keylime_tenant", "-c", "reactivate", "--uuid", agent), format, args...)
 }

@@ -19,15 +19,15 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 const testAgent = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
 
 // keylimeOf plays verifier and registrar for what the real ones cannot be brought
 // to within a test: an agent that failed long ago, one that stands still. A test
-// with the real ones and a real agent is test/attestation.
+// with the real ones and a real agent is test/keylime.
 type keylimeOf struct {
 	mu          sync.Mutex
 	state       probe.Attestation
@@ -195,8 +195,8 @@ func TestPushAgentIsVerified(t *testing.T) {
 		if len(found) != 1 || k.asked() != 0 || (found[0].Err == nil) != (row.err == "") {
 			t.Fatalf("%s: found %+v", name, found)
 		}
-		if err := found[0].Err; err != nil && (!strings.Contains(err.Error(), row.err) || !strings.Contains(remedy.Of(err), row.hint)) {
-			t.Errorf("%s: %v; hint: %s", name, err, remedy.Of(err))
+		if err := found[0].Err; err != nil && (!strings.Contains(err.Error(), row.err) || !strings.Contains(errhint.Of(err), row.hint)) {
+			t.Errorf("%s: %v; hint: %s", name, err, errhint.Of(err))
 		}
 	}
 }
@@ -219,7 +219,7 @@ func TestLostAgentIsReactivatedOnce(t *testing.T) {
 		if found = w.attested(t); found.Err == nil || k.asked() != 0 || !strings.Contains(found.Err.Error(), "is not twice") {
 			t.Errorf("%s: %d times: %+v", again, k.asked(), found)
 		}
-		if hint := remedy.Of(found.Err); !strings.Contains(hint, "keylime_tenant -c reactivate --uuid "+testAgent) {
+		if hint := errhint.Of(found.Err); !strings.Contains(hint, "keylime_tenant -c reactivate --uuid "+testAgent) {
 			t.Errorf("hint: %s", hint)
 		}
 		h.must(h.renew(h.tenant()))

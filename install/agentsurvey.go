@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // AgentSurvey describes the Keylime agent of this host.
@@ -75,7 +75,7 @@ func checkRegistration(ctx context.Context, agent service.Controller) error {
 	if len(results) == 0 || strings.HasPrefix(results[len(results)-1], "SUCCESS") {
 		return nil
 	}
-	return &remedy.Error{Err: errRejected, Hint: ReregisterRemedy}
+	return &errhint.Error{Err: errRejected, Hint: ReregisterRemedy}
 }
 
 // explainRejection adds the cause and its remedy to the error of a Keylime agent that the
@@ -84,5 +84,5 @@ func explainRejection(ctx context.Context, p *program, err error) error {
 	if p.profile.Component != "agent" || checkRegistration(ctx, p.controller) == nil {
 		return err
 	}
-	return &remedy.Error{Err: fmt.Errorf("%w; %w", err, errRejected), Hint: ReregisterRemedy}
+	return &errhint.Error{Err: fmt.Errorf("%w; %w", err, errRejected), Hint: ReregisterRemedy}
 }

@@ -9,8 +9,8 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // CheckAttestation returns an error if a setting of the administrator defeats [Installer.Attestation].
@@ -133,5 +133,5 @@ func mayListen(ctx context.Context, address string) bool {
 
 func stockUUIDFinding() keylime.Finding {
 	const hint = `if another host has registered with that UUID, set uuid = "hash_ek" in this agent's configuration and renew`
-	return keylime.Finding{Key: "uuid", Err: remedy.Errorf(hint, "the Keylime agent keeps the stock UUID %s, because it may have registered with it", keylime.StockUUID)}
+	return keylime.Finding{Key: "uuid", Err: errhint.Errorf(hint, "the Keylime agent keeps the stock UUID %s, because it may have registered with it", keylime.StockUUID)}
 }

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 const (
@@ -118,7 +118,7 @@ func TestStockRegistrarAddressIsNamedInTheHint(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	_, err := h.installer.Install(ctx, []Item{h.agent("0.2.9")})
-	if hint := remedy.Of(err); !strings.HasPrefix(hint, "registrar_ip in the Keylime agent's configuration is 127.0.0.1") {
+	if hint := errhint.Of(err); !strings.HasPrefix(hint, "registrar_ip in the Keylime agent's configuration is 127.0.0.1") {
 		t.Errorf("got %v, with the hint %q", err, hint)
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/install/internal/dirlink"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/laid"
-	"funlab.casa/omen/install/place"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // change is what an installation does, and how far it has come. Only this file writes it.
@@ -32,7 +32,7 @@ type change struct {
 	turn     *turn              // nil: no other set waits for this one
 
 	// The progress.
-	folder   *laid.Folder
+	folder   *livedir.Folder
 	journal  *record.Journal // with what an earlier change has left; nil once this one is over
 	own      *record.Journal // this change alone; nil until the journal is on the disk
 	switched service.Moment  // 0: not known
@@ -63,7 +63,7 @@ func plan(ctx context.Context, f *found, back bool, t *turn) (c *change, err err
 }
 
 // planNew plans a new generation. It returns the files that this replaces.
-func (c *change) planNew(ctx context.Context, f *found) (old []beneath.File, err error) {
+func (c *change) planNew(ctx context.Context, f *found) (old []safefs.File, err error) {
 	if err := checkNew(ctx, f); err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (c *change) planAttestation(ctx context.Context, f *found) error {
 			c.newUUID = drop
 		}
 		for _, finding := range planned.findings {
-			f.site.Log.Warn("Keylime's configuration", "error", finding.Err, "hint", remedy.Of(finding.Err))
+			f.site.Log.Warn("Keylime's configuration", "error", finding.Err, "hint", errhint.Of(finding.Err))
 		}
 	}
 	return nil
@@ -159,9 +159,9 @@ func (c *change) openFolder(f *found) error {
 		err = adoptFolder(f, c.adopted)
 	}
 	if err == nil {
-		c.folder, err = laid.Make(f.site.Root, f.site.Set.realFolder())
+		c.folder, err = livedir.Make(f.site.Root, f.site.Set.realFolder())
 	}
-	if err == nil && !f.site.Set.linked() && f.path != place.Absent && len(f.current.lacks(c.next)) > 0 {
+	if err == nil && !f.site.Set.linked() && f.path != dirlink.Absent && len(f.current.lacks(c.next)) > 0 {
 		err = adoptFiles(f, c)
 	}
 	return err
@@ -216,7 +216,7 @@ func (c *change) announce(ctx context.Context, f *found) error {
 	}
 	own := record.Journal{
 		Version: record.JournalVersion, From: f.proven.number, To: c.next.number, Adopted: record.None,
-		LinkMade: f.site.Set.linked() && f.path == place.Absent,
+		LinkMade: f.site.Set.linked() && f.path == dirlink.Absent,
 		Written:  record.WayBack(c.settings), Outputs: c.links, Services: profilesOf(c.active(f)),
 	}
 	if c.journal = new(own); f.journal != nil {
@@ -342,7 +342,7 @@ func reopen(f *found) (c *change, err error) {
 	c.next.number, c.journal.Reload = f.journal.To, nil
 	hasFolder := f.current.exists() // a first installation that is rolled back has none
 	if err = f.rewind(); err == nil && hasFolder {
-		c.folder, err = laid.Make(f.site.Root, f.site.Set.realFolder())
+		c.folder, err = livedir.Make(f.site.Root, f.site.Set.realFolder())
 	}
 	return c, err
 }

@@ -17,13 +17,13 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Spoiled is a certificate that has to be issued anew, and why.
@@ -84,7 +84,7 @@ func damageTo(certificate string, damage []Damage) error {
 
 // filesToCarry returns the current files with the modes and owners of their manifest. Keys that are
 // carried over get the owner that is configured now.
-func filesToCarry(ctx context.Context, f *found) ([]beneath.File, error) {
+func filesToCarry(ctx context.Context, f *found) ([]safefs.File, error) {
 	if !f.current.exists() {
 		return nil, nil
 	}
@@ -101,7 +101,7 @@ func filesToCarry(ctx context.Context, f *found) ([]beneath.File, error) {
 			continue
 		}
 		if err := checkCarried(ctx, f, damage, m.item.Name); err != nil {
-			return nil, remedy.Errorf("issue it again: "+plain.Command("omen-agent", "renew", "--certificate", m.item.Name), "%w", err)
+			return nil, errhint.Errorf("issue it again: "+termsafe.Command("omen-agent", "renew", "--certificate", m.item.Name), "%w", err)
 		}
 		owners[m.item.Name+".key"], owners[m.item.Name+fileset.SealedSuffix] = m.owner.user, m.owner.user
 	}
@@ -123,7 +123,7 @@ func filesToCarry(ctx context.Context, f *found) ([]beneath.File, error) {
 
 // compose builds the new generation: the CA files, the new certificates, and every old file that is
 // not replaced. Files that are not ours stay too, because a configuration may name them.
-func compose(f *found, old []beneath.File) (next snapshot, err error) {
+func compose(f *found, old []safefs.File) (next snapshot, err error) {
 	next = snapshot{number: record.None, ours: true}
 	if next.files, err = trustFiles(f.site, f.members, old); err != nil {
 		return next, err
@@ -136,10 +136,10 @@ func compose(f *found, old []beneath.File) (next snapshot, err error) {
 		next.files = append(next.files, files...)
 	}
 	next.files = append(next.files, carry(f.members, old, next.files)...)
-	slices.SortFunc(next.files, func(a, b beneath.File) int { return cmp.Compare(a.Name, b.Name) }) // as load returns them
+	slices.SortFunc(next.files, func(a, b safefs.File) int { return cmp.Compare(a.Name, b.Name) }) // as load returns them
 
 	if len(next.files) > record.MaxFiles { // it could be written, but never read again
-		return next, remedy.Errorf(f.place().TidyHint(), "the set would have %d files, at most %d", len(next.files), record.MaxFiles)
+		return next, errhint.Errorf(f.place().TidyHint(), "the set would have %d files, at most %d", len(next.files), record.MaxFiles)
 	}
 	return next, inheritRights(f, old, next.files)
 }
@@ -148,18 +148,18 @@ func compose(f *found, old []beneath.File) (next snapshot, err error) {
 const sealedMode = 0o400
 
 // newFiles returns a new certificate and its key, in all configured forms.
-func (m *member) newFiles(root string, bundle []byte) ([]beneath.File, error) {
+func (m *member) newFiles(root string, bundle []byte) ([]safefs.File, error) {
 	if m.profile.RootOnly && len(m.ca) > 0 { // the service reads only the first root
-		return []beneath.File{fileset.Public(keylime.RootFile, keypair.EncodeCertificates(m.ca[:1]))}, nil
+		return []safefs.File{fileset.Public(keylime.RootFile, keypair.EncodeCertificates(m.ca[:1]))}, nil
 	}
 	if m.fresh == nil {
 		return nil, nil
 	}
 	user, mode := m.owner.user, cmp.Or(m.item.Files.KeyMode, m.owner.mode, fileset.KeyMode)
-	key := beneath.File{Name: m.item.Name + ".key", Mode: mode, UID: user.UID, GID: user.GID, Content: m.fresh.Key}
-	files := []beneath.File{fileset.Public(m.item.Name+".crt", m.fresh.ChainPEM()), key}
+	key := safefs.File{Name: m.item.Name + ".key", Mode: mode, UID: user.UID, GID: user.GID, Content: m.fresh.Key}
+	files := []safefs.File{fileset.Public(m.item.Name+".crt", m.fresh.ChainPEM()), key}
 	if m.item.Sealed != nil {
-		files = append(files, beneath.File{Name: m.item.Name + fileset.SealedSuffix, Mode: sealedMode, UID: user.UID, GID: user.GID, Content: m.item.Sealed})
+		files = append(files, safefs.File{Name: m.item.Name + fileset.SealedSuffix, Mode: sealedMode, UID: user.UID, GID: user.GID, Content: m.item.Sealed})
 	}
 	if m.profile.Name != General {
 		return files, nil
@@ -170,8 +170,8 @@ func (m *member) newFiles(root string, bundle []byte) ([]beneath.File, error) {
 
 // carry returns the old files that are neither replaced nor unreadable. A sealed key goes with its
 // plain form. An output that is no longer configured goes, so that its link leads to no stale CAs.
-func carry(members []*member, old, files []beneath.File) []beneath.File {
-	return slices.DeleteFunc(fileset.WithoutForms(old), func(file beneath.File) bool {
+func carry(members []*member, old, files []safefs.File) []safefs.File {
+	return slices.DeleteFunc(fileset.WithoutForms(old), func(file safefs.File) bool {
 		_, replaced := fileset.Find(files, file.Name)
 		if name, sealed := strings.CutSuffix(file.Name, fileset.SealedSuffix); sealed {
 			key, _ := fileset.Find(old, name+".key")
@@ -188,7 +188,7 @@ func carry(members []*member, old, files []beneath.File) []beneath.File {
 // trustFiles makes the CA files of a set, and the files that outputs lead to. Servers are verified
 // by the CAs of this host's server certificates, clients by those of its client certificates. If
 // one side has no CA, it gets those of the other.
-func trustFiles(s site, members []*member, old []beneath.File) (files []beneath.File, err error) {
+func trustFiles(s site, members []*member, old []safefs.File) (files []safefs.File, err error) {
 	sides := map[string][]*x509.Certificate{}
 	for _, m := range members {
 		authorities, err := m.authorities(old)
@@ -223,7 +223,7 @@ func trustFiles(s site, members []*member, old []beneath.File) (files []beneath.
 
 // authorities returns the CAs of the item, and those above its certificate. A certificate that is
 // carried over keeps its CAs from the old files.
-func (m *member) authorities(old []beneath.File) ([]*x509.Certificate, error) {
+func (m *member) authorities(old []safefs.File) ([]*x509.Certificate, error) {
 	if m.fresh != nil {
 		return slices.DeleteFunc(slices.Concat(m.fresh.Chain[1:], m.ca), m.leadsAway), nil
 	}
@@ -251,7 +251,7 @@ const (
 	outputSPIFFE = ".bundle.json"
 )
 
-func (m *member) outputs(authorities []*x509.Certificate) (files []beneath.File, err error) {
+func (m *member) outputs(authorities []*x509.Certificate) (files []safefs.File, err error) {
 	if m.item.Output.PEM != "" {
 		files = append(files, fileset.Public(m.item.Name+outputPEM, keypair.Bundle(authorities)))
 	}

@@ -12,7 +12,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 func (h *host) pushItem(root []byte) Item {

@@ -10,12 +10,12 @@ import (
 	"slices"
 	"syscall"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/laid"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Damaged state must not stop a renewal. Callers that hold the lock move it aside and go on as if it
@@ -30,12 +30,12 @@ func (s site) explainDamage(err error) error {
 	if errors.Is(err, syscall.ENOTDIR) {
 		store := path.Join(s.Root, s.StateDir, s.Set.Name)
 		if info, statErr := os.Lstat(store); statErr == nil && info.Mode()&os.ModeSymlink != 0 {
-			return remedy.Errorf("replace the symlink "+store+" with the directory that it points to", "%w", err)
+			return errhint.Errorf("replace the symlink "+store+" with the directory that it points to", "%w", err)
 		}
 		err = fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	if errors.Is(err, ErrDamaged) {
-		return &remedy.Error{Err: err, Hint: "omen-agent renew"}
+		return &errhint.Error{Err: err, Hint: "omen-agent renew"}
 	}
 	return err
 }
@@ -44,23 +44,23 @@ func (s site) explainDamage(err error) error {
 // entries of another type have their names. It leaves symlinks alone: an administrator made those.
 func (i *Installer) MoveDamagedAside() error {
 	s := i.site()
-	notDirectory := []beneath.Kind{beneath.Plain, beneath.Other}
+	notDirectory := []safefs.Kind{safefs.Plain, safefs.Other}
 	if err := s.moveAsideIf(s.StateDir, notDirectory...); err != nil {
 		return err
 	}
-	if err := s.moveAsideIf(path.Join(s.StateDir, lockName), beneath.Folder, beneath.Other); err != nil {
+	if err := s.moveAsideIf(path.Join(s.StateDir, lockName), safefs.Folder, safefs.Other); err != nil {
 		return err
 	}
 	return s.moveAsideIf(path.Join(s.StateDir, s.Set.Name), notDirectory...)
 }
 
-func (s site) moveAsideIf(name string, wrong ...beneath.Kind) error {
-	parent, err := beneath.Open(s.Root, path.Dir(name))
+func (s site) moveAsideIf(name string, wrong ...safefs.Kind) error {
+	parent, err := safefs.Open(s.Root, path.Dir(name))
 	if err != nil {
-		return beneath.IgnoreAbsent(err)
+		return safefs.IgnoreAbsent(err)
 	}
 	defer parent.Close()
-	return beneath.Aside{Into: parent, Log: s.Log}.MoveIf(parent, path.Base(name), wrong...)
+	return safefs.Aside{Into: parent, Log: s.Log}.MoveIf(parent, path.Base(name), wrong...)
 }
 
 // moveDamagedAside clears the store of entries that block an installation. The journal and the record
@@ -99,7 +99,7 @@ func restoreCurrent(f *found) error {
 // directory that services read, or record.None if no generation has any.
 func generationInUse(f *found) (int, error) {
 	best, bestCount := record.None, 1
-	err := f.site.inFolder(func(folder *laid.Folder) error {
+	err := f.site.inFolder(func(folder *livedir.Folder) error {
 		all, err := loadAll(f)
 		for _, s := range all {
 			if count := countInUse(f, folder, s); s.ours && count >= bestCount {
@@ -113,13 +113,13 @@ func generationInUse(f *found) (int, error) {
 
 // countInUse counts the files of a generation that services read, and that contain one of its leaf
 // certificates or link to one of its keys. CA files do not count: other generations have the same.
-func countInUse(f *found, folder *laid.Folder, s snapshot) (count int) {
+func countInUse(f *found, folder *livedir.Folder, s snapshot) (count int) {
 	certificates := s.certificates(f.site.Log)
 	for _, file := range f.layout(s) {
-		alone := snapshot{files: []beneath.File{file.File}}
+		alone := snapshot{files: []safefs.File{file.File}}
 		hasLeaf := slices.ContainsFunc(certificates, func(c Certificate) bool { return alone.contains(s.leaf(c.Name)) })
 		difference := folder.Differs(file)
-		if (hasLeaf || file.Link != "") && (difference == laid.Same || difference == laid.Reowned) {
+		if (hasLeaf || file.Link != "") && (difference == livedir.Same || difference == livedir.Reowned) {
 			count++
 		}
 	}
@@ -162,6 +162,6 @@ func checkLostOriginal(f *found) error {
 		return nil
 	}
 	lost := f.store.Dir.Path() + "/" + generation.NameOf(f.original.ByHand())
-	return remedy.Errorf("restore it from a backup. To uninstall without those files, first run: "+plain.Command("mkdir", lost),
+	return errhint.Errorf("restore it from a backup. To uninstall without those files, first run: "+termsafe.Command("mkdir", lost),
 		"cannot restore the files that were in %s before: their stored copy %s is missing", f.site.Set.Folder, lost)
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 func TestSymlinksOutOfTheStoreAreMovedAsideNotFollowed(t *testing.T) {
@@ -75,13 +75,13 @@ func TestRestoredCopiesOfSealedKeysLeaveTheDisk(t *testing.T) {
 }
 
 func TestNewerOrUnreadableStateIsNotMovedAside(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	h := newHost(t)
 	h.must(h.renew(h.web()))
 	before := h.snapshot(webStore)
-	restore := cell.FailReads(t, h.path(webStore+record.FoundName))
+	restore := nstest.FailReads(t, h.path(webStore+record.FoundName))
 	wantEIO(t, "renewal", h.renew(h.web()))
 	restore()
 	if diff := cmp.Diff(before, h.snapshot(webStore)); diff != "" {

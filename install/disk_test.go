@@ -14,9 +14,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // fill leaves a file system without room.
@@ -37,19 +37,19 @@ func fill(t *testing.T, path string) {
 }
 
 func TestDiskFull(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	h := newHostIn(t, scratch(t))
 	h.mkdir("var/lib/omen-agent")
-	cell.Mount(t, "tmpfs", h.path("var/lib/omen-agent"), "tmpfs", 0, "mode=0711,size=256k")
+	nstest.Mount(t, "tmpfs", h.path("var/lib/omen-agent"), "tmpfs", 0, "mode=0711,size=256k")
 	h.must(h.renew(h.all()...))
 	h.byHandAgain()
 	before, verifier := h.snapshot("etc"), h.servedSerial(keylime.Verifier)
 	fill(t, h.path("var/lib/omen-agent/filler"))
 
 	err := h.renew(h.all()...)
-	if !errors.Is(err, syscall.ENOSPC) || !strings.Contains(remedy.Of(err), "free some space") {
+	if !errors.Is(err, syscall.ENOSPC) || !strings.Contains(errhint.Of(err), "free some space") {
 		t.Fatalf("got %v", err)
 	}
 	t.Log(err)
@@ -74,7 +74,7 @@ func (h *host) byHandAgain() {
 }
 
 func TestDiskReadOnly(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	h := newHostIn(t, scratch(t))
@@ -87,7 +87,7 @@ func TestDiskReadOnly(t *testing.T) {
 		items := h.all()
 		items[0].Name = "verifier2" // so that the drop-ins change too
 		err := h.renew(items...)
-		if !errors.Is(err, syscall.EROFS) || remedy.Of(err) == "" {
+		if !errors.Is(err, syscall.EROFS) || errhint.Of(err) == "" {
 			t.Fatalf("%s: got %v", dir, err)
 		}
 		t.Log(err)
@@ -138,8 +138,8 @@ func TestNotRoot(t *testing.T) {
 	_, uninstall := h.installer.Uninstall(t.Context(), []Item{h.tenant()})
 	become(0)
 	for _, err := range []error{install, found[0].Err, uninstall} {
-		if !errors.Is(err, fs.ErrPermission) || errors.Is(err, ErrNotInstalled) || remedy.Of(err) != "run it as root" {
-			t.Errorf("%v; hint %q", err, remedy.Of(err))
+		if !errors.Is(err, fs.ErrPermission) || errors.Is(err, ErrNotInstalled) || errhint.Of(err) != "run it as root" {
+			t.Errorf("%v; hint %q", err, errhint.Of(err))
 		}
 	}
 }

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // checkedDropIns returns the settings for Keylime's components. It refuses what would override them,
@@ -22,7 +22,7 @@ func checkedDropIns(f *found) ([]keylime.DropIn, error) {
 	drops, findings, err := examineDropIns(f)
 	for _, finding := range findings {
 		if !finding.Stops {
-			f.site.Log.Warn("Keylime's configuration", "error", finding.Err, "hint", remedy.Of(finding.Err))
+			f.site.Log.Warn("Keylime's configuration", "error", finding.Err, "hint", errhint.Of(finding.Err))
 		}
 	}
 	if err != nil {
@@ -165,15 +165,15 @@ func originalSettings(f *found, component string) (keylime.Written, error) {
 }
 
 // readDropIn returns the file that has the name of our drop-in, or nil.
-func readDropIn(config *beneath.Dir, component string) (*keylime.Entry, error) {
+func readDropIn(config *safefs.Dir, component string) (*keylime.Entry, error) {
 	dir, err := config.Sub(component + ".conf.d")
 	if err != nil {
-		return nil, beneath.IgnoreAbsent(err)
+		return nil, safefs.IgnoreAbsent(err)
 	}
 	defer dir.Close()
 	file, err := dir.Read(keylime.DropInFile, keypair.MaxFile)
 	if err != nil {
-		return nil, beneath.IgnoreAbsent(err)
+		return nil, safefs.IgnoreAbsent(err)
 	}
 	return &keylime.Entry{Mode: file.Mode, UID: file.UID, GID: file.GID, Content: file.Content}, nil
 }

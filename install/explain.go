@@ -12,8 +12,8 @@ import (
 
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // notRunning is the doubt about a service that was left stopped. A service without a unit may run,
@@ -32,7 +32,7 @@ func notRunning(f *found, p *program) *Doubt {
 // keepsRunning is the doubt about a service that may not be restarted.
 func keepsRunning(p *program, why error) *Doubt {
 	reason := fmt.Sprintf("%s goes on with the certificate that it has, and loads the new one at its next start: %v", p.controller.Name(), why)
-	return &Doubt{Certificate: p.certificate, Reason: reason, Remedy: remedy.Of(why)}
+	return &Doubt{Certificate: p.certificate, Reason: reason, Remedy: errhint.Of(why)}
 }
 
 // errStarting ends the wait for a service that had not run.
@@ -44,7 +44,7 @@ func notStarted(ctx context.Context, p *program, err error) *Doubt {
 		err = errStarting
 	}
 	reason := fmt.Sprintf("%s did not run, and did not start with the new certificate: %v", p.controller.Name(), err)
-	return &Doubt{Certificate: p.certificate, Reason: reason, Remedy: remedy.Of(err)}
+	return &Doubt{Certificate: p.certificate, Reason: reason, Remedy: errhint.Of(err)}
 }
 
 // notServed is the doubt about a service that gives a wrong answer, as it did before.
@@ -87,7 +87,7 @@ func explainOwner(f *found, err error) error {
 	if f.general == nil || !f.general.owner.guessed {
 		return err
 	}
-	return &remedy.Error{Err: err, Hint: strings.TrimPrefix(remedy.Of(err)+"; "+ownerHint, "; ")}
+	return &errhint.Error{Err: err, Hint: strings.TrimPrefix(errhint.Of(err)+"; "+ownerHint, "; ")}
 }
 
 // explainSlow adds a remedy to the error of a service that took too long.
@@ -109,7 +109,7 @@ func explainSlow(set Set, p *program, err error) error {
 	case isUnit:
 		hint = "if it needs longer, raise TimeoutStartSec= of " + p.controller.Name()
 	}
-	return &remedy.Error{Err: err, Hint: hint}
+	return &errhint.Error{Err: err, Hint: hint}
 }
 
 // explainUnusable adds to the error of a service how the new files differ from those that worked.
@@ -130,7 +130,7 @@ func explainUnusable(f *found, next snapshot, p *program, err error) error {
 	if len(causes) == 0 || !next.ours {
 		return err
 	}
-	return remedy.Errorf(strings.Join(remedies, "; "), "%w (%s)", err, strings.Join(causes, "; "))
+	return errhint.Errorf(strings.Join(remedies, "; "), "%w (%s)", err, strings.Join(causes, "; "))
 }
 
 func hasKey(leaf *x509.Certificate, algorithm x509.PublicKeyAlgorithm) bool {

@@ -7,13 +7,13 @@ import (
 	"path"
 	"syscall"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/laid"
+	"funlab.casa/omen/install/internal/livedir"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // fillFolder makes a folder hold a generation, and no file of some others. It prefers the very files
 // that were there before a change, which needs no space.
-func fillFolder(f *found, folder *laid.Folder, s snapshot, others ...snapshot) error {
+func fillFolder(f *found, folder *livedir.Folder, s snapshot, others ...snapshot) error {
 	files, gone := f.layout(s), s.lacks(others...)
 	if folder.Holds(files, gone) || folder.Back() == nil && folder.Holds(files, gone) {
 		return nil
@@ -25,7 +25,7 @@ func fillFolder(f *found, folder *laid.Folder, s snapshot, others ...snapshot) e
 }
 
 // resetFolder is fillFolder for a folder that an interrupted installation may have left mixed.
-func resetFolder(f *found, folder *laid.Folder, s snapshot) (err error) {
+func resetFolder(f *found, folder *livedir.Folder, s snapshot) (err error) {
 	var interrupted snapshot
 	if f.journal != nil {
 		if interrupted, err = f.load(f.journal.To); err != nil {
@@ -37,7 +37,7 @@ func resetFolder(f *found, folder *laid.Folder, s snapshot) (err error) {
 
 // makeFolder makes a folder that holds the current generation.
 func makeFolder(f *found, name string) error {
-	folder, err := laid.Make(f.site.Root, name)
+	folder, err := livedir.Make(f.site.Root, name)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func makeFolder(f *found, name string) error {
 
 // emptyFolder removes the files of all generations from the real folder.
 func emptyFolder(f *found) error {
-	return f.site.inFolder(func(folder *laid.Folder) error {
+	return f.site.inFolder(func(folder *livedir.Folder) error {
 		all, err := loadAll(f)
 		if err != nil {
 			return err
@@ -92,15 +92,15 @@ func removeFolder(s site) error {
 }
 
 func removeEmpty(s site, name string) error {
-	parent, err := beneath.Open(s.Root, path.Dir(name))
+	parent, err := safefs.Open(s.Root, path.Dir(name))
 	if err != nil {
-		return beneath.IgnoreAbsent(err)
+		return safefs.IgnoreAbsent(err)
 	}
 	defer parent.Close()
 	if err := parent.RemoveIfEmpty(path.Base(name)); err != nil {
 		return err
 	}
-	if err := parent.RemoveIfEmpty(laid.MadeName(name)); err != nil {
+	if err := parent.RemoveIfEmpty(livedir.MadeName(name)); err != nil {
 		return err
 	}
 	return parent.Sync()

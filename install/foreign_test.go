@@ -9,14 +9,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install/laid"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/install/internal/livedir"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // TestStagedFilesExchanged: another program puts a folder of its own in the place of the staged
 // files. The installation removes it, so nothing is left for a person to remove.
 func TestStagedFilesExchanged(t *testing.T) {
-	const staged = "etc/web/omen/" + laid.NextName
+	const staged = "etc/web/omen/" + livedir.NextName
 	h := newHost(t)
 	h.must(h.renew(h.web()))
 	before := h.exactly("etc")
@@ -26,7 +26,7 @@ func TestStagedFilesExchanged(t *testing.T) {
 	h.must(c.announce(t.Context(), f))
 	h.must(os.RemoveAll(h.path(staged)))
 	h.write(staged+"/new.web.crt", "theirs", 0o644)
-	if hint := remedy.Of(c.switchFiles(f)); !strings.HasPrefix(hint, "run again") {
+	if hint := errhint.Of(c.switchFiles(f)); !strings.HasPrefix(hint, "run again") {
 		t.Errorf("the hint is %q", hint)
 	}
 	h.must(revert(f, c))

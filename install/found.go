@@ -10,13 +10,13 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/everyfile"
 	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/install/internal/dirlink"
+	"funlab.casa/omen/install/internal/dirscan"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/laid"
-	"funlab.casa/omen/install/place"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // found is a host as an installation finds it. Only this file writes it, and not after the new
@@ -34,9 +34,9 @@ type found struct {
 	original   *record.Found   // the host before the first installation; nil if this is the first
 
 	// The set's path.
-	parent     *beneath.Dir // the directory that it is in; nil if that is missing
+	parent     *safefs.Dir // the directory that it is in; nil if that is missing
 	madeParent bool
-	path       place.State
+	path       dirlink.State
 	oldLayout  bool // the symlink of omen-agent v0.1 is there
 	adopts     bool // an original folder is where Keylime's symlink belongs
 
@@ -162,8 +162,8 @@ func (f *found) read(recall recaller) (err error) {
 }
 
 func (f *found) openParent() (err error) {
-	f.parent, err = beneath.Open(f.site.Root, f.site.Set.parent())
-	return beneath.IgnoreAbsent(err)
+	f.parent, err = safefs.Open(f.site.Root, f.site.Set.parent())
+	return safefs.IgnoreAbsent(err)
 }
 
 // undoUnsettled returns to the proven generation if an earlier change ended while it wrote settings
@@ -211,7 +211,7 @@ func (f *found) lookUpForChange(ctx context.Context, items []Item) (err error) {
 		p.credentials, p.action = credentialsOf(ctx, f.site.Set, p)
 	}
 	if m := f.general; m != nil {
-		if reader, shared := everyfile.Of(f.site.Root, f.site.Set.Folder); shared {
+		if reader, shared := dirscan.Of(f.site.Root, f.site.Set.Folder); shared {
 			m.item.Files.Alone, err = shareFolder(f, reader, m.item)
 		}
 	}
@@ -287,28 +287,28 @@ func (f *found) readPath() error {
 	set := f.site.Set
 	info, err := f.parent.Stat(set.base())
 	target := ""
-	if err == nil && info.Kind == beneath.Link {
+	if err == nil && info.Kind == safefs.Link {
 		target, err = f.parent.ReadLink(set.base())
 	}
 	if f.oldLayout = target == f.site.oldTarget(); !path.IsAbs(target) {
 		target = path.Join(set.parent(), target)
 	}
-	movedByRoot := info.Kind == beneath.Link && !set.linked() && !strings.HasPrefix(path.Clean(target), f.site.StateDir+"/")
+	movedByRoot := info.Kind == safefs.Link && !set.linked() && !strings.HasPrefix(path.Clean(target), f.site.StateDir+"/")
 	switch {
 	case err != nil:
 	case f.oldLayout:
-		f.path = place.Linked
-	case info.Kind == beneath.Folder || movedByRoot:
-		f.path = place.Filled
+		f.path = dirlink.Linked
+	case info.Kind == safefs.Folder || movedByRoot:
+		f.path = dirlink.Filled
 	default:
 		f.path, err = f.place().State()
 	}
-	f.adopts = set.linked() && f.path == place.Filled
+	f.adopts = set.linked() && f.path == dirlink.Filled
 	return err
 }
 
-func (f *found) place() place.Place {
-	return place.Place{Dir: f.parent, Folder: f.site.Set.Folder, Target: f.site.Set.realFolder()}
+func (f *found) place() dirlink.Place {
+	return dirlink.Place{Dir: f.parent, Folder: f.site.Set.Folder, Target: f.site.Set.realFolder()}
 }
 
 // makeParent makes the directory that the set's path is in: /etc/keylime is missing if the main
@@ -318,19 +318,19 @@ func (f *found) makeParent() error {
 		return nil
 	}
 	if above := path.Dir(f.site.Set.parent()); above != "/etc/ssl" {
-		dir, err := beneath.Open(f.site.Root, above)
+		dir, err := safefs.Open(f.site.Root, above)
 		if err != nil {
 			return err
 		}
 		defer dir.Close()
 	}
-	made, err := laid.Make(f.site.Root, f.site.Set.parent())
+	made, err := livedir.Make(f.site.Root, f.site.Set.parent())
 	if err != nil {
 		return err
 	}
 	defer made.Close()
 	f.madeParent = true
-	f.parent, err = beneath.Open(f.site.Root, f.site.Set.parent())
+	f.parent, err = safefs.Open(f.site.Root, f.site.Set.parent())
 	return err
 }
 
@@ -352,7 +352,7 @@ func (f *found) rewind() (err error) {
 		p.before = recallObservation(f.journal.Reload.Before)
 	}
 	if !f.proven.exists() && f.original != nil && f.original.Folder == nil { // the first installation, into a new folder
-		f.path, f.original = place.Absent, nil
+		f.path, f.original = dirlink.Absent, nil
 	}
 	f.current, err = f.load(f.journal.Reload.Was)
 	return err
@@ -362,7 +362,7 @@ func (f *found) close() {
 	for _, p := range f.programs {
 		p.controller.Close()
 	}
-	for _, dir := range []*beneath.Dir{f.parent, f.store.Dir} {
+	for _, dir := range []*safefs.Dir{f.parent, f.store.Dir} {
 		if dir != nil {
 			dir.Close()
 		}

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 const plainNew = `{"code":200,"status":"Success","results":{"supported_version":"2.2","supported_versions":["2.1","2.2","2.5"]}}`
@@ -56,8 +56,8 @@ func TestAgentsThatCannotUseAnECKey(t *testing.T) {
 				t.Fatalf("got %v", err)
 			}
 			t.Log(err)
-			if errors.Is(err, keylime.ErrOldAgent) && !strings.Contains(remedy.Of(err), "0.2.9") {
-				t.Errorf("hint: %q", remedy.Of(err))
+			if errors.Is(err, keylime.ErrOldAgent) && !strings.Contains(errhint.Of(err), "0.2.9") {
+				t.Errorf("hint: %q", errhint.Of(err))
 			}
 			if left := h.snapshot("var/lib/omen-agent/keylime"); len(left) != 1 {
 				t.Errorf("written: %v", left)

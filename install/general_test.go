@@ -22,12 +22,12 @@ import (
 
 	"software.sslmate.com/src/go-pkcs12"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/internal/testtpm"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/testtpm"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // web makes a host's installer one of a general set, and gives an item of it.
@@ -75,7 +75,7 @@ func TestFormsOfASealedKey(t *testing.T) {
 		t.Errorf("damage %v, %v", damage, err)
 	}
 	other := h.web()
-	forms, err := item.Files.Make(h.root, beneath.File{Name: "web.key", Content: other.Key}, other.Chain, nil)
+	forms, err := item.Files.Make(h.root, safefs.File{Name: "web.key", Content: other.Key}, other.Chain, nil)
 	h.must(err)
 	strange, _ := fileset.Find(forms, "tls.p12")
 	for name, text := range map[string]string{"tls.pem": "another", "tls.p12": string(strange.Content)} {

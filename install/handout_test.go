@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/internal/testtpm"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/testtpm"
 )
 
 // handed checks a handout against what was installed.

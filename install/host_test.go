@@ -20,10 +20,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // host is a root directory with users, Keylime's main files and programs. Its
@@ -69,7 +69,7 @@ func newHostIn(t *testing.T, root string) *host {
 		h.write("etc/keylime/"+component+".conf", "["+component+"]\nserver_cert = default\n", 0o440)
 		h.chown("etc/keylime/"+component+".conf", serviceUID)
 	}
-	cell.Loopback(t)
+	nstest.Loopback(t)
 	h.installer = &Installer{Root: root, Outage: time.Minute}
 	t.Cleanup(h.stopAll)
 	return h

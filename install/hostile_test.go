@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // A key belongs to its service, and every folder on the way lets it pass: what
@@ -71,7 +71,7 @@ func TestSetThatCouldNotBeReadAgainIsNotWritten(t *testing.T) {
 	}
 	before := h.snapshot("etc")
 	err := h.renew(h.all()...)
-	if err == nil || remedy.Of(err) == "" {
+	if err == nil || errhint.Of(err) == "" {
 		t.Errorf("got %v", err)
 	}
 	if _, err := h.installer.Current(); !errors.Is(err, ErrNotInstalled) {

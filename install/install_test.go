@@ -18,8 +18,8 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // all is the set of the host that the seed calls spire.
@@ -203,14 +203,14 @@ func TestErrorsCarryARemedy(t *testing.T) {
 	h := newHost(t)
 	h.must(os.Remove(h.path("etc/keylime/registrar.conf")))
 	err := h.renew(h.all()...)
-	if !errors.Is(err, keylime.ErrNoMainFile) || !strings.Contains(remedy.Of(err), "keylime_upgrade_config") {
-		t.Errorf("%v; hint: %s", err, remedy.Of(err))
+	if !errors.Is(err, keylime.ErrNoMainFile) || !strings.Contains(errhint.Of(err), "keylime_upgrade_config") {
+		t.Errorf("%v; hint: %s", err, errhint.Of(err))
 	}
 	items := newHost(t).all()
 	items[0].Service.User = "nobody-here"
 	err = newHost(t).renew(items...)
-	if !errors.Is(err, ErrMissingUser) || !strings.Contains(remedy.Of(err), "useradd") {
-		t.Errorf("%v; hint: %s", err, remedy.Of(err))
+	if !errors.Is(err, ErrMissingUser) || !strings.Contains(errhint.Of(err), "useradd") {
+		t.Errorf("%v; hint: %s", err, errhint.Of(err))
 	}
 }
 
@@ -219,7 +219,7 @@ func TestSecondAgent(t *testing.T) {
 	first, err := h.installer.Install(t.Context(), []Item{h.tenant()})
 	h.must(err)
 	second := &Installer{Root: h.root}
-	if _, err := second.Install(t.Context(), []Item{h.tenant()}); !errors.Is(err, ErrBusy) || remedy.Of(err) == "" {
+	if _, err := second.Install(t.Context(), []Item{h.tenant()}); !errors.Is(err, ErrBusy) || errhint.Of(err) == "" {
 		t.Errorf("got %v", err)
 	}
 	h.must(first.Close())

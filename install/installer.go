@@ -17,12 +17,12 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/laid"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Installer installs sets of certificates. The zero value works on the running
@@ -82,10 +82,10 @@ func (s Set) realFolder() string {
 }
 
 // inFolder calls act with the real folder, if that exists.
-func (s site) inFolder(act func(*laid.Folder) error) error {
-	folder, err := laid.Open(s.Root, s.Set.realFolder())
+func (s site) inFolder(act func(*livedir.Folder) error) error {
+	folder, err := livedir.Open(s.Root, s.Set.realFolder())
 	if err != nil {
-		return beneath.IgnoreAbsent(err)
+		return safefs.IgnoreAbsent(err)
 	}
 	defer folder.Close()
 	return act(folder)
@@ -137,11 +137,11 @@ func (s site) takeLock() (*Lock, error) {
 		return nil, fmt.Errorf("lock: %w", err)
 	}
 	if !taken {
-		return nil, errors.Join(remedy.Errorf("wait for it; "+plain.Command("fuser", name)+" names the process", "%w (lock %s)", ErrBusy, name), lock.Close())
+		return nil, errors.Join(errhint.Errorf("wait for it; "+termsafe.Command("fuser", name)+" names the process", "%w (lock %s)", ErrBusy, name), lock.Close())
 	}
 	held, err := lock.Stat()
 	if named, gone := os.Lstat(name); err == nil && (gone != nil || !os.SameFile(held, named)) {
-		err = remedy.Errorf("run again", "%w (lock %s was removed)", ErrBusy, name) // by an uninstallation
+		err = errhint.Errorf("run again", "%w (lock %s was removed)", ErrBusy, name) // by an uninstallation
 	}
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
@@ -179,16 +179,16 @@ func (s site) explainDisk(err error) error {
 	case below(s.Set.realFolder()):
 		where = s.Set.realFolder()
 	}
-	protected := beneath.Protected(failed.Path)
+	protected := safefs.Protected(failed.Path)
 	switch {
 	case errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0:
-		return &remedy.Error{Err: err, Hint: "run it as root"}
+		return &errhint.Error{Err: err, Hint: "run it as root"}
 	case errors.Is(err, syscall.EPERM) && protected != "":
-		return &remedy.Error{Err: err, Hint: plain.Command("chattr", "-i", protected) + ", which is protected from changes"}
+		return &errhint.Error{Err: err, Hint: termsafe.Command("chattr", "-i", protected) + ", which is protected from changes"}
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
-		return &remedy.Error{Err: err, Hint: "free some space below " + where}
+		return &errhint.Error{Err: err, Hint: "free some space below " + where}
 	case errors.Is(err, syscall.EROFS):
-		return &remedy.Error{Err: err, Hint: "make " + where + " writable: mount it read-write; the sandbox of a unit may need it in ReadWritePaths="}
+		return &errhint.Error{Err: err, Hint: "make " + where + " writable: mount it read-write; the sandbox of a unit may need it in ReadWritePaths="}
 	}
 	return err
 }

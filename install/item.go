@@ -8,9 +8,9 @@ import (
 
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/install/internal/dirlink"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/place"
 	"funlab.casa/omen/install/record"
 )
 
@@ -109,7 +109,7 @@ var (
 	ErrMoved         = record.ErrMoved                    // a set is installed at another folder than is configured
 	ErrNoPlainKey    = fileset.ErrNoPlainKey              // a sealed key has not been unsealed since the boot
 	ErrNoReturn      = errors.New("cannot go back")       // there is no set before, or it cannot serve; nothing has changed
-	ErrNotAdoptable  = place.ErrNotAdoptable              // the set's folder holds what we would not have put there, so it is left alone
+	ErrNotAdoptable  = dirlink.ErrNotAdoptable            // the set's folder holds what we would not have put there, so it is left alone
 	ErrNothingBetter = errors.New("the previous certificates cannot be used either; the new ones are kept")
 	ErrNotInstalled  = errors.New("not installed") // a certificate is configured, and not there
 	ErrNotMemory     = generation.ErrNotMemory     // plain keys would be written to a disk

@@ -14,11 +14,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 // interrupt installs and ends there, as a process that is killed before it has
@@ -132,13 +132,13 @@ func TestHalfRemovedFolderLosesNothing(t *testing.T) {
 }
 
 func TestFailedInstallationLeavesAnUnprovenSetAsItIs(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	h := newHostIn(t, scratch(t))
 	h.must(h.renew(h.all()...))
 	h.interrupt(h.all()...)
-	h.must(os.RemoveAll(h.path(certs + "/" + laid.NextName))) // what waits there is nobody's concern
+	h.must(os.RemoveAll(h.path(certs + "/" + livedir.NextName))) // what waits there is nobody's concern
 	journal, etc := h.read(journalPath), h.snapshot("etc")
 	path := h.path("etc/keylime")
 	h.must(syscall.Mount(path, path, "", syscall.MS_BIND, ""))

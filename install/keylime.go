@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // checkProfiles refuses profiles that do not go together. A host that pushes its evidence must have
@@ -31,9 +31,9 @@ func checkProfiles(members []*member) error {
 		switch {
 		case memberOf(members, keylime.PushAgent) == nil:
 		case m.profile.Usage == x509.ExtKeyUsageClientAuth:
-			return remedy.Errorf("keep it on another host", "client certificate %s on a host with profile %s", m.item.Name, keylime.PushAgent)
+			return errhint.Errorf("keep it on another host", "client certificate %s on a host with profile %s", m.item.Name, keylime.PushAgent)
 		case m.profile.Name == keylime.Agent:
-			return remedy.Errorf("remove one of the two: a host runs one agent", "profiles %s and %s together", keylime.Agent, keylime.PushAgent)
+			return errhint.Errorf("remove one of the two: a host runs one agent", "profiles %s and %s together", keylime.Agent, keylime.PushAgent)
 		}
 	}
 	return nil
@@ -125,7 +125,7 @@ func checkAgentVersion(ctx context.Context, s site, m *member) error {
 		if keylime.APIUsesEC(versions.One, versions.Supported) {
 			return nil
 		}
-		return remedy.Errorf(hint, "%w: %s answers with API %q, rust-keylime 0.2.9 begins at 2.5", keylime.ErrOldAgent, agent.address, versions.One)
+		return errhint.Errorf(hint, "%w: %s answers with API %q, rust-keylime 0.2.9 begins at 2.5", keylime.ErrOldAgent, agent.address, versions.One)
 	}
 	version, source := m.item.AgentVersion, "agent_version in the configuration"
 	for _, name := range append(agent.controller.Executables(), "/usr/bin/keylime_agent", "/usr/local/bin/keylime_agent") {
@@ -136,11 +136,11 @@ func checkAgentVersion(ctx context.Context, s site, m *member) error {
 	}
 	switch enough, err := keylime.UsesEC(version); {
 	case version == "":
-		return remedy.Errorf(keylime.UnknownAgentRemedy, "%w: its version is not known: mTLS is already on, no package owns it, agent_version is not configured", keylime.ErrOldAgent)
+		return errhint.Errorf(keylime.UnknownAgentRemedy, "%w: its version is not known: mTLS is already on, no package owns it, agent_version is not configured", keylime.ErrOldAgent)
 	case err != nil:
 		return fmt.Errorf("%s: %w", source, err)
 	case !enough:
-		return remedy.Errorf(hint, "%w: it is %s, says %s; every quote would fail before 0.2.9", keylime.ErrOldAgent, version, source)
+		return errhint.Errorf(hint, "%w: it is %s, says %s; every quote would fail before 0.2.9", keylime.ErrOldAgent, version, source)
 	}
 	return nil
 }
@@ -169,7 +169,7 @@ func awaitRegistrar(ctx context.Context, f *found, c *change, agent *program) er
 		hint = "registrar_ip in the Keylime agent's configuration is " + ip + ", which is this host. Set it to the registrar's address, " +
 			"or give this host attest in fleet.toml. If the registrar does run on this host, start the registrar first"
 	}
-	return remedy.Errorf(hint, "the agent is not restarted: its registrar does not answer: %w", err)
+	return errhint.Errorf(hint, "the agent is not restarted: its registrar does not answer: %w", err)
 }
 
 // serverIn returns the address of the verifier or registrar in the settings of a client.

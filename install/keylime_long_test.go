@@ -17,11 +17,11 @@ import (
 	"syscall"
 	"testing"
 
-	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // These tests have Keylime's own verifier, registrar and tenant as judges, on
@@ -33,10 +33,10 @@ func newKeylimeHost(t *testing.T) *host {
 	t.Helper()
 	python := venv(t)
 	layers := scratch(t)
-	cell.Cover(t, "/etc", layers+"/etc")
-	cell.Cover(t, "/var/lib", layers+"/lib")
-	cell.Cover(t, "/var/log", layers+"/log")
-	cell.Mount(t, "tmpfs", "/run", "tmpfs", 0, "mode=0755")
+	nstest.Cover(t, "/etc", layers+"/etc")
+	nstest.Cover(t, "/var/lib", layers+"/lib")
+	nstest.Cover(t, "/var/log", layers+"/log")
+	nstest.Mount(t, "tmpfs", "/run", "tmpfs", 0, "mode=0755")
 	h := &host{t: t, root: "/", ca: testca.New(t, "book"), ports: map[string]int{keylime.Verifier: 8881, keylime.Registrar: 8891}, programs: map[string]string{}}
 	h.installer = &Installer{}
 	h.append("etc/passwd", "keylime:x:4711:4712::/var/lib/keylime:/bin/false\n")
@@ -147,7 +147,7 @@ tenant True
 }
 
 func TestKeylime(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	h := newKeylimeHost(t)
@@ -180,7 +180,7 @@ func (h *host) edit(component string, settings [][2]string) {
 // of root, started in a shell, running with the configuration from before; main
 // files with remarks behind the values; a CA file without its root.
 func TestKeylimeSetUpByHand(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	h := newKeylimeHost(t)

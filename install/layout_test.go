@@ -11,8 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
 )
@@ -40,7 +40,7 @@ func (h *host) wantReal(folder, certificate string) {
 			h.t.Errorf("%s: %v, %v, or not of the current set", name, file, err)
 		}
 	}
-	if _, err := os.Lstat(h.path(folder + "/" + laid.NextName)); err == nil {
+	if _, err := os.Lstat(h.path(folder + "/" + livedir.NextName)); err == nil {
 		h.t.Error("something waits in the folder still")
 	}
 }

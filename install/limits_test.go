@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // TestWaitLimits: how long a service without a unit may give each wrong answer. docs/operate.md
@@ -19,7 +19,7 @@ func TestWaitLimits(t *testing.T) {
 	const s, m = time.Second, time.Minute
 	running, stopped := service.Status{Activity: service.Running}, service.Status{Activity: service.Stopped}
 	unknown, leaf := service.Status{Activity: service.Unknown}, &x509.Certificate{}
-	ours := snapshot{ours: true, files: []beneath.File{{Name: "web.crt"}}}
+	ours := snapshot{ours: true, files: []safefs.File{{Name: "web.crt"}}}
 	for name, row := range map[string]struct {
 		action  string
 		before  observation

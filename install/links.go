@@ -8,9 +8,9 @@ import (
 	"slices"
 	"syscall"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // missingLinks returns the links to CA bundles that are still to be made, if all can be.
@@ -18,7 +18,7 @@ func missingLinks(s site, links []record.Link) (missing []record.Link, err error
 	for _, link := range links {
 		there, err := changeLink(s, link, nil)
 		if err == nil && !there {
-			missing, err = append(missing, link), inLinkFolder(s, link, func(*beneath.Dir) error { return nil })
+			missing, err = append(missing, link), inLinkFolder(s, link, func(*safefs.Dir) error { return nil })
 		}
 		if err != nil {
 			return nil, err
@@ -28,7 +28,7 @@ func missingLinks(s site, links []record.Link) (missing []record.Link, err error
 }
 
 func makeLink(s site, link record.Link) error {
-	return inLinkFolder(s, link, func(dir *beneath.Dir) error {
+	return inLinkFolder(s, link, func(dir *safefs.Dir) error {
 		if err := dir.Symlink(link.Target, path.Base(link.Path)); err != nil {
 			return err
 		}
@@ -38,11 +38,11 @@ func makeLink(s site, link record.Link) error {
 
 // inLinkFolder calls act with the folder for a new link. It follows only symlinks that root alone
 // can set: a service's user must not choose where we write.
-func inLinkFolder(s site, link record.Link, act func(*beneath.Dir) error) error {
-	at, left, others := beneath.Follow(s.Root, path.Dir(link.Path))
-	dir, err := beneath.OpenPlain(path.Join(s.Root, at, path.Join(left...)))
+func inLinkFolder(s site, link record.Link, act func(*safefs.Dir) error) error {
+	at, left, others := safefs.Follow(s.Root, path.Dir(link.Path))
+	dir, err := safefs.OpenPlain(path.Join(s.Root, at, path.Join(left...)))
 	if others != nil && (errors.Is(err, syscall.ELOOP) || errors.Is(err, syscall.ENOTDIR)) {
-		return remedy.Errorf("configure a path without links", "CA bundle %s: there is a link on its path, and %w", link.Path, others)
+		return errhint.Errorf("configure a path without links", "CA bundle %s: there is a link on its path, and %w", link.Path, others)
 	}
 	if err != nil {
 		return err
@@ -53,18 +53,18 @@ func inLinkFolder(s site, link record.Link, act func(*beneath.Dir) error) error 
 
 // changeLink reports whether our link exists; anything else at its path is an error. It calls act,
 // unless nil, with the very folder that it has checked: the path could lead elsewhere by then.
-func changeLink(s site, link record.Link, act func(dir *beneath.Dir, name string) error) (there bool, err error) {
-	dir, err := beneath.Open(s.Root, path.Dir(link.Path))
+func changeLink(s site, link record.Link, act func(dir *safefs.Dir, name string) error) (there bool, err error) {
+	dir, err := safefs.Open(s.Root, path.Dir(link.Path))
 	if err != nil {
-		return false, remedy.Errorf("create the folder for the CA bundle", "CA bundle %s: %w", link.Path, err)
+		return false, errhint.Errorf("create the folder for the CA bundle", "CA bundle %s: %w", link.Path, err)
 	}
 	defer dir.Close()
 	name := path.Base(link.Path)
 	switch target, err := dir.ReadLink(name); {
 	case err != nil && !errors.Is(err, syscall.EINVAL): // EINVAL: it is no symlink
-		return false, beneath.IgnoreAbsent(err)
+		return false, safefs.IgnoreAbsent(err)
 	case err != nil || target != link.Target && target != path.Join(s.oldTarget(), path.Base(link.Target)):
-		return false, remedy.Errorf("move that file away, or configure another path", "%s %w to the CA bundle %s", link.Path, ErrOccupied, link.Target)
+		return false, errhint.Errorf("move that file away, or configure another path", "%s %w to the CA bundle %s", link.Path, ErrOccupied, link.Target)
 	case act == nil:
 		return true, nil
 	}
@@ -79,7 +79,7 @@ func changeLink(s site, link record.Link, act func(dir *beneath.Dir, name string
 func removeLinks(s site, links []record.Link) error {
 	var errs []error
 	for _, link := range links {
-		there, err := changeLink(s, link, (*beneath.Dir).Remove)
+		there, err := changeLink(s, link, (*safefs.Dir).Remove)
 		if there || !provesNoLink(err) {
 			errs = append(errs, err)
 		}

@@ -14,13 +14,13 @@ import (
 
 	"github.com/godbus/dbus/v5"
 
-	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 // TestMaskedUnitKeepsItsSealedKey: a masked unit names no user, and after a boot no plain key shows
 // one. The next key still gets the owner of the last.
 func TestMaskedUnitKeepsItsSealedKey(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	s := newShop(t, "web", x509.ExtKeyUsageServerAuth)
@@ -31,7 +31,7 @@ func TestMaskedUnitKeepsItsSealedKey(t *testing.T) {
 	s.maskUnits()
 	s.item.Service = Service{Action: ActRestart, Unit: "web.service"}
 	s.must(s.renew(seal(s.fresh())))
-	owners := cell.Run(t, "stat", "-Lc%U:%G", "/srv/web/omen/web.key", "/"+webSet+"/web.sealed")
+	owners := nstest.Run(t, "stat", "-Lc%U:%G", "/srv/web/omen/web.key", "/"+webSet+"/web.sealed")
 	if owners != "daemon:daemon\ndaemon:daemon\n" {
 		t.Errorf("the key and its sealed form belong to %q", owners)
 	}

@@ -5,8 +5,8 @@ package install
 import (
 	"path"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // Under omen-agent v0.1 the path of a set was a symlink into the store. The next renewal puts the
@@ -39,12 +39,12 @@ func migrateFolder(f *found) error {
 }
 
 // moveOverLink replaces a symlink with a directory, atomically if the file system supports that.
-func moveOverLink(parent *beneath.Dir, dir, link string) error {
+func moveOverLink(parent *safefs.Dir, dir, link string) error {
 	err := parent.Exchange(dir, link)
 	if err == nil {
 		return parent.Remove(dir) // the symlink has that name now
 	}
-	if !beneath.CannotExchange(err) {
+	if !safefs.CannotExchange(err) {
 		return err
 	}
 	if err := parent.Remove(link); err != nil {
@@ -61,7 +61,7 @@ func migrateLinks(f *found) error {
 			continue
 		}
 		link.Target = path.Join(f.site.Set.realFolder(), path.Base(link.Target))
-		there, err := changeLink(f.site, link, func(dir *beneath.Dir, name string) error { return replaceLink(dir, name, link.Target) })
+		there, err := changeLink(f.site, link, func(dir *safefs.Dir, name string) error { return replaceLink(dir, name, link.Target) })
 		if !there {
 			continue // it was removed, or is no longer ours
 		}
@@ -77,7 +77,7 @@ func migrateLinks(f *found) error {
 }
 
 // replaceLink gives a symlink another target, by one rename.
-func replaceLink(dir *beneath.Dir, name, target string) error {
+func replaceLink(dir *safefs.Dir, name, target string) error {
 	parked := "." + name + ".omen"
 	if err := dir.Remove(parked); err != nil {
 		return err
@@ -94,7 +94,7 @@ func guessOriginal(f *found) (*record.Found, error) {
 	original := &record.Found{Version: record.FoundVersion}
 	s, err := f.load(0)
 	if s.exists() {
-		original.Folder = record.Describe(0, beneath.Info{Mode: 0o755}, s.files)
+		original.Folder = record.Describe(0, safefs.Info{Mode: 0o755}, s.files)
 	}
 	return original, err
 }

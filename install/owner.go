@@ -12,14 +12,14 @@ import (
 	"syscall"
 
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // keyOwner says who gets a key.
@@ -68,17 +68,17 @@ const nobody = 65534
 // observedOwner keeps the owner, group and mode of the original key if the service can read such a
 // key. Otherwise the service's user gets the key, with the group of a setgid folder.
 func observedOwner(ctx context.Context, f *found, m *member) (owner keyOwner, err error) {
-	var key beneath.Info
+	var key safefs.Info
 	if owner = m.owner; m.item.Files.Owner == "" {
 		owner = runningUser(ctx, f, m)
 		if key, err = originalKey(f, m.item); err != nil {
 			return owner, err
 		}
 	}
-	if key.Kind == beneath.Plain && canRead(owner.user, key) {
+	if key.Kind == safefs.Plain && canRead(owner.user, key) {
 		owner = keyOwner{user: f.site.accounts().ByUID(key.UID, key.GID), mode: key.Mode}
 	} else {
-		err = f.site.inFolder(func(folder *laid.Folder) error {
+		err = f.site.inFolder(func(folder *livedir.Folder) error {
 			self, err := folder.Self()
 			if self.Mode&syscall.S_ISGID != 0 {
 				owner.user.GID = self.GID
@@ -117,9 +117,9 @@ func installedOwner(f *found, m *member) (user account.Account, installed bool) 
 }
 
 // originalKey describes the original key, with its mode cut down to one that our keys may have.
-func originalKey(f *found, item Item) (key beneath.Info, err error) {
+func originalKey(f *found, item Item) (key safefs.Info, err error) {
 	for _, name := range []string{item.Files.Key, item.Files.Combined, item.Files.PKCS12, item.Name + ".key"} {
-		if name != "" && key.Kind == beneath.Absent && err == nil {
+		if name != "" && key.Kind == safefs.Absent && err == nil {
 			key, err = originalFile(f, name)
 		}
 	}
@@ -131,33 +131,33 @@ func originalKey(f *found, item Item) (key beneath.Info, err error) {
 }
 
 // originalFile describes a file as it was before the first installation.
-func originalFile(f *found, name string) (beneath.Info, error) {
+func originalFile(f *found, name string) (safefs.Info, error) {
 	if f.original == nil {
 		return statOriginal(f.site, name)
 	}
 	for _, file := range cmp.Or(f.original.Folder, &record.Folder{}).Files {
 		if file.Name == name {
-			return beneath.Info{Kind: beneath.Plain, Mode: f.store.Access()[name].Without(file.Mode), UID: file.UID, GID: file.GID}, nil
+			return safefs.Info{Kind: safefs.Plain, Mode: f.store.Access()[name].Without(file.Mode), UID: file.UID, GID: file.GID}, nil
 		}
 	}
-	return beneath.Info{}, nil
+	return safefs.Info{}, nil
 }
 
 // inheritRights gives a program's certificates and CA files the owner, group and mode of the files
 // that they replace. Only the owner may write them.
-func inheritRights(f *found, old, files []beneath.File) (err error) {
+func inheritRights(f *found, old, files []safefs.File) (err error) {
 	for at, file := range files {
 		if f.general == nil || file.Mode&0o004 == 0 || !fileset.IsLaid(files, file.Name) {
 			continue
 		}
-		var was beneath.Info
+		var was safefs.Info
 		if before, there := fileset.Find(old, file.Name); there && f.current.ours {
-			was = beneath.Info{Kind: beneath.Plain, Mode: before.Mode, UID: before.UID, GID: before.GID}
+			was = safefs.Info{Kind: safefs.Plain, Mode: before.Mode, UID: before.UID, GID: before.GID}
 		} else if was, err = originalFile(f, file.Name); err != nil {
 			return err
 		}
 		key, _ := fileset.Find(files, f.general.item.Name+".key")
-		if was.Kind == beneath.Plain && mayInherit(file.Name, was, key, f.general.owner.user) {
+		if was.Kind == safefs.Plain && mayInherit(file.Name, was, key, f.general.owner.user) {
 			files[at].Mode, files[at].UID, files[at].GID = was.Mode&0o644|0o400, was.UID, was.GID
 		}
 	}
@@ -166,14 +166,14 @@ func inheritRights(f *found, old, files []beneath.File) (err error) {
 
 // mayInherit reports whether the key's readers can read such a file, and its owner is safe. The owner
 // can also write the stored copy, and the agent trusts the CAs in ca.crt and hands them to others.
-func mayInherit(name string, was beneath.Info, key beneath.File, user account.Account) bool {
+func mayInherit(name string, was safefs.Info, key safefs.File, user account.Account) bool {
 	groupReads := key.Mode&0o040 == 0 || was.GID == key.GID && was.Mode&0o040 != 0
 	readable := was.Mode&0o004 != 0 || canRead(user, was) && groupReads
 	return readable && (was.UID == 0 || was.UID == key.UID && name != keylime.BundleFile)
 }
 
 // canRead reports whether a user can read a key as root, as its owner or by its group.
-func canRead(user account.Account, key beneath.Info) bool {
+func canRead(user account.Account, key safefs.Info) bool {
 	inGroup := user.GID == key.GID || slices.Contains(user.Groups, key.GID)
 	return user.UID == 0 || user.UID == key.UID || inGroup && key.Mode&0o040 != 0
 }
@@ -191,5 +191,5 @@ func explainUser(err error) error {
 	if !is {
 		return err
 	}
-	return remedy.Errorf("create it ("+plain.Command("useradd", "--system", unknown.Name)+"), or name another user in agent.toml", "%w: %w", ErrMissingUser, err)
+	return errhint.Errorf("create it ("+termsafe.Command("useradd", "--system", unknown.Name)+"), or name another user in agent.toml", "%w: %w", ErrMissingUser, err)
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/install/internal/cell"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // TestGroupOfTheFolder: a folder that hands its group on gives it to the key, unless the
@@ -44,8 +44,8 @@ func TestFolderBehindALink(t *testing.T) {
 	h := newHost(t)
 	item := h.web()
 	h.must(os.Symlink("/srv/certs", h.path("etc/web/omen")))
-	if err := h.renew(item); err == nil || !strings.Contains(err.Error(), "link to /srv/certs") || remedy.Of(err) != "create its target, or remove the link" {
-		t.Errorf("a link to nothing: %v, hint %q", err, remedy.Of(err))
+	if err := h.renew(item); err == nil || !strings.Contains(err.Error(), "link to /srv/certs") || errhint.Of(err) != "create its target, or remove the link" {
+		t.Errorf("a link to nothing: %v, hint %q", err, errhint.Of(err))
 	}
 	h.mkdir("srv/certs")
 	h.write("srv/certs/notes.txt", "people's", 0o600)
@@ -81,11 +81,11 @@ func TestFixedFile(t *testing.T) {
 	h.must(h.renew(item))
 	before := h.snapshot("etc/web")
 	for _, name := range []string{"/etc/web/omen/web.key", "/etc/web/omen"} {
-		cell.Run(t, "chattr", "+i", h.path(name))
+		nstest.Run(t, "chattr", "+i", h.path(name))
 		err := h.renew(h.web())
-		cell.Run(t, "chattr", "-i", h.path(name))
-		if err == nil || remedy.Of(err) != "chattr -i "+h.path(name)+", which is protected from changes" {
-			t.Errorf("%s: %v, hint %q", name, err, remedy.Of(err))
+		nstest.Run(t, "chattr", "-i", h.path(name))
+		if err == nil || errhint.Of(err) != "chattr -i "+h.path(name)+", which is protected from changes" {
+			t.Errorf("%s: %v, hint %q", name, err, errhint.Of(err))
 		}
 		if now := h.snapshot("etc/web"); len(now) != len(before) || now["web.key"] != before["web.key"] {
 			t.Errorf("%s: the folder changed", name)
@@ -103,11 +103,11 @@ func TestFixedSettings(t *testing.T) {
 	h.write(dropIn, "[verifier]\n", 0o440) // which the next installation replaces
 	before, next := h.snapshot("etc"), h.all()
 	for _, name := range []string{dropIn, "/etc/keylime/verifier.conf.d"} {
-		cell.Run(t, "chattr", "+i", h.path(name))
+		nstest.Run(t, "chattr", "+i", h.path(name))
 		err := h.renew(next...)
-		cell.Run(t, "chattr", "-i", h.path(name))
-		if err == nil || !strings.HasPrefix(remedy.Of(err), "chattr -i "+h.path(name)+",") {
-			t.Errorf("%s: %v, hint %q", name, err, remedy.Of(err))
+		nstest.Run(t, "chattr", "-i", h.path(name))
+		if err == nil || !strings.HasPrefix(errhint.Of(err), "chattr -i "+h.path(name)+",") {
+			t.Errorf("%s: %v, hint %q", name, err, errhint.Of(err))
 		}
 		if diff := cmp.Diff(before, h.snapshot("etc")); diff != "" {
 			t.Errorf("%s: /etc changed:\n%s", name, diff)

@@ -11,7 +11,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // warnOfPlainAgent warns if the installation turns mTLS on for a running agent. The verifier keeps
@@ -26,7 +26,7 @@ func warnOfPlainAgent(ctx context.Context, f *found, agent *member) {
 		return
 	}
 	uuid := cmp.Or(plainAgentUUID(ctx, p.address, versions.One), configuredUUID(f, p), "UUID")
-	update := plain.Command("keylime_tenant", "-c", "update", "--uuid", uuid, "-t", contactAddress(agent.fresh.Leaf()))
+	update := termsafe.Command("keylime_tenant", "-c", "update", "--uuid", uuid, "-t", contactAddress(agent.fresh.Leaf()))
 	f.site.Log.Warn("mTLS is turned on for the Keylime agent; a verifier that added it without mTLS stops attesting it",
 		"hint", "after this renewal, run on the tenant's host, with the policy options that the agent was added with: "+update)
 }

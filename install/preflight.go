@@ -17,9 +17,9 @@ import (
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // KeepsInMemory returns why the unsealed key of an item cannot be kept in memory, or nil if it can:
@@ -54,7 +54,7 @@ func checkIdle(ctx context.Context, s site, items []Item) error {
 	for _, item := range items {
 		how := service.Reload{Command: item.Service.Reload}
 		if err := how.Await(ctx, s.Root, 0); err != nil {
-			return remedy.Errorf("wait until it has ended; omen-agent status shows it", "certificate %s: %w: %w", item.Name, ErrReloading, err)
+			return errhint.Errorf("wait until it has ended; omen-agent status shows it", "certificate %s: %w: %w", item.Name, ErrReloading, err)
 		}
 		_ = how.Outcome(ctx, s.Root) // clears the result of an earlier run, which no longer matters
 	}
@@ -170,7 +170,7 @@ func checkFiles(ctx context.Context, f *found, next snapshot, m *member) error {
 func readAs(s site, user account.Account, name string, limit int64) ([]byte, error) {
 	content, err := service.ReadAs(s.Root, user, name, limit)
 	if err != nil {
-		err = remedy.Errorf(plain.Command("namei", "-l", name)+" shows which folder or file is closed to that user", "%w: %w", ErrUnreadable, err)
+		err = errhint.Errorf(termsafe.Command("namei", "-l", name)+" shows which folder or file is closed to that user", "%w: %w", ErrUnreadable, err)
 	}
 	return content, err
 }
@@ -192,7 +192,7 @@ func checkAppArmor(ctx context.Context, s site, next snapshot, m *member, user a
 	}
 	const allow = "allow it in /etc/apparmor.d/local/ and load the profile again: systemctl reload apparmor"
 	if m.item.Sealed != nil {
-		return remedy.Errorf(`key = "file" in its [[certificate]], or `+allow, "%w: %w, which lies in memory, below %s, since it is sealed", ErrUnreadable, denied, DefaultRunDir)
+		return errhint.Errorf(`key = "file" in its [[certificate]], or `+allow, "%w: %w, which lies in memory, below %s, since it is sealed", ErrUnreadable, denied, DefaultRunDir)
 	}
-	return remedy.Errorf("name a folder that the profile allows in [certificate.files], or "+allow, "%w: %w", ErrUnreadable, denied)
+	return errhint.Errorf("name a folder that the profile allows in [certificate.files], or "+allow, "%w: %w", ErrUnreadable, denied)
 }

@@ -16,9 +16,9 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // pid is the number in a service's pid file.
@@ -70,7 +70,7 @@ func TestPreflight(t *testing.T) {
 			if !errors.Is(err, c.cause) || !strings.Contains(err.Error(), c.says) {
 				t.Errorf("got %v", err)
 			}
-			t.Logf("%v; hint %q", err, remedy.Of(err))
+			t.Logf("%v; hint %q", err, errhint.Of(err))
 			if h.pid("keylime_verifier") != verifier || h.pid("keylime_registrar") != registrar {
 				t.Error("a service was restarted")
 			}

@@ -21,10 +21,10 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
-	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // A shop is a machine with real paths, where programs read a general set as they do
@@ -40,7 +40,7 @@ func newShop(t *testing.T, name string, usage x509.ExtKeyUsage) *shop {
 	t.Helper()
 	t.Chdir("/") // the mounts may hide the checkout
 	for _, dir := range []string{"/srv", "/run", "/var/lib"} {
-		cell.Mount(t, "tmpfs", dir, "tmpfs", 0, "mode=0755")
+		nstest.Mount(t, "tmpfs", dir, "tmpfs", 0, "mode=0755")
 	}
 	s := &shop{t: t, ca: testca.New(t, "book"), item: Item{Name: name, Profile: General, Usage: usage}}
 	s.installer = &Installer{Outage: time.Minute, Set: Set{Name: name, Folder: "/srv/" + name + "/omen"}, Open: unseal}
@@ -190,7 +190,7 @@ http {
 // reloaded by its own command. While three renewals go on, no handshake is refused,
 // and after each the new leaf is served. A set that nginx would not load goes back.
 func TestNginx(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	nginx := executable(t, "nginx", "apt-get install nginx-light")
@@ -264,7 +264,7 @@ listener "tcp" {
 // first, and again after a SIGHUP to the process in its pid file, which stays. What
 // was found comes back.
 func TestOpenBaoListener(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	server := openBao(t) // the shop hides /srv, where the checkout may be
@@ -321,7 +321,7 @@ func (s *shop) awaitFile(name string) {
 // TestIntroduced: what a program needs in its own configuration is told with its first certificate,
 // also where nobody can ask it for the certificate.
 func TestIntroduced(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	s := newShop(t, "spire", x509.ExtKeyUsageClientAuth)
@@ -340,7 +340,7 @@ func TestIntroduced(t *testing.T) {
 // and certificate_path as a pair, intermediates_path as certificates behind it. SPIRE
 // reads them when it starts, so nobody is told.
 func TestSPIREX509PoP(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	s := newShop(t, "spire", x509.ExtKeyUsageClientAuth)

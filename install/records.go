@@ -9,22 +9,22 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // A recaller reads a record, and reports whether it is there or corrupt: see [record.Recall].
-type recaller func(dir *beneath.Dir, name string, r record.Record, log *slog.Logger) (there, bad bool, err error)
+type recaller func(dir *safefs.Dir, name string, r record.Record, log *slog.Logger) (there, bad bool, err error)
 
 // peek is the recaller that leaves a corrupt record in place, for the next installation to report.
-func peek(dir *beneath.Dir, name string, r record.Record, _ *slog.Logger) (there, bad bool, err error) {
+func peek(dir *safefs.Dir, name string, r record.Record, _ *slog.Logger) (there, bad bool, err error) {
 	cause := record.Read(dir, name, r)
 	if errors.Is(cause, record.ErrNewer) {
 		return false, false, cause
 	}
-	return cause == nil, beneath.IgnoreAbsent(cause) != nil, nil
+	return cause == nil, safefs.IgnoreAbsent(cause) != nil, nil
 }
 
 // readRecord fills in a record and returns it, or nil if it is missing or corrupt.
@@ -117,7 +117,7 @@ func (i *Installer) Reloading() *Reloading {
 func peekJournal(s site) (*record.Journal, error) {
 	store, err := generation.Open(s.Root, s.StateDir, s.Set.Name)
 	if err != nil {
-		return nil, beneath.IgnoreAbsent(err)
+		return nil, safefs.IgnoreAbsent(err)
 	}
 	defer store.Close()
 	j := new(record.Journal)
@@ -172,7 +172,7 @@ func writeDoubts(f *found, all []Doubt) error {
 	if len(all) > 0 {
 		return record.Write(f.store.Dir, doubtsName, &doubtRecord{Version: 1, Doubts: all})
 	}
-	if info, err := f.store.Dir.Stat(doubtsName); err != nil || info.Kind == beneath.Absent {
+	if info, err := f.store.Dir.Stat(doubtsName); err != nil || info.Kind == safefs.Absent {
 		return err
 	}
 	return record.Forget(f.store.Dir, doubtsName)

@@ -5,9 +5,9 @@ package install
 import (
 	"path"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/laid"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // recoverFolder makes the real folder hold the whole current generation after an interrupted
@@ -17,14 +17,14 @@ func recoverFolder(f *found) error {
 	if err := sweep(f); err != nil || f.journal == nil {
 		return err
 	}
-	return f.site.inFolder(func(folder *laid.Folder) error {
+	return f.site.inFolder(func(folder *livedir.Folder) error {
 		switch {
 		case !hasLostFiles(f, f.current):
 			return resetFolder(f, folder, f.current)
 		case f.current.number == f.journal.To:
 			return nil // its files were switched before it became current
 		}
-		return beneath.IgnoreAbsent(folder.Back())
+		return safefs.IgnoreAbsent(folder.Back())
 	})
 }
 
@@ -45,9 +45,9 @@ func sweep(f *found) error {
 	for _, name := range []string{p.ParkedLink(), p.ParkedFolder()} {
 		parked, err := f.parent.Stat(name)
 		switch {
-		case err == nil && parked.Kind == beneath.Link:
+		case err == nil && parked.Kind == safefs.Link:
 			err = f.parent.Remove(name)
-		case err == nil && parked.Kind == beneath.Folder:
+		case err == nil && parked.Kind == safefs.Folder:
 			err = sweepFolder(f, name)
 		}
 		if err != nil {
@@ -64,13 +64,13 @@ func sweepFolder(f *found, name string) error {
 	switch occupant, err := f.parent.Stat(set.base()); {
 	case err != nil:
 		return err
-	case occupant.Kind == beneath.Absent:
+	case occupant.Kind == safefs.Absent:
 		if err := f.parent.Rename(name, set.base()); err != nil {
 			return err
 		}
 		return f.parent.Sync()
 	}
-	folder, err := laid.Open(f.site.Root, path.Join(set.parent(), name))
+	folder, err := livedir.Open(f.site.Root, path.Join(set.parent(), name))
 	if err != nil {
 		return err
 	}

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/record"
 )
 
@@ -51,8 +51,8 @@ func TestFolderThatWaitedIsRemoved(t *testing.T) {
 	h.must(h.renew(h.web()))
 	h.asReleased()
 	h.write("etc/web/.omen.omen/web.crt", h.read(webSet+"/web.crt"), 0o644)
-	h.write("etc/web/.omen.omen/"+laid.NextName+"/new.web.key", "half", 0o600)
-	h.must(os.Chmod(h.path("etc/web/.omen.omen/"+laid.NextName), 0o700))
+	h.write("etc/web/.omen.omen/"+livedir.NextName+"/new.web.key", "half", 0o600)
+	h.must(os.Chmod(h.path("etc/web/.omen.omen/"+livedir.NextName), 0o700))
 	h.boots()
 	if left, err := os.ReadDir(h.path("etc/web")); err != nil || len(left) != 1 {
 		t.Errorf("after the boot: %v, %v", left, err)

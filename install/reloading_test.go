@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 // restartStack stops nginx, waits for the test, and starts nginx again.
@@ -77,7 +77,7 @@ func (s stack) serves(item Item) {
 // command is not started again. When it has ended, the set is settled, or taken back by the
 // same command.
 func TestSlowReload(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	s := newStack(t)
@@ -141,7 +141,7 @@ func (s stack) settled() {
 
 // TestSlowReloadOfAFirstRollback: the folder is gone by then, and the rollback still ends.
 func TestSlowReloadOfAFirstRollback(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	s := newStack(t)

@@ -8,16 +8,16 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // mustRestart reports whether a service has something new to load: a certificate, the CAs of its
 // peers, or settings. A service with older files in memory has too: they may expire before the
 // next renewal that would restart it.
-func mustRestart(ctx context.Context, f *found, c *change, p *program, old []beneath.File) bool {
+func mustRestart(ctx context.Context, f *found, c *change, p *program, old []safefs.File) bool {
 	newFiles := slices.ContainsFunc(p.reads, func(m *member) bool {
 		return m.fresh != nil || fileset.OtherCertificates(old, c.next.files, m.profile.Bundle()) ||
 			fileset.OtherFile(old, c.next.files, m.item.Name+".crt") || fileset.OtherFile(old, c.next.files, m.item.Name+".key")

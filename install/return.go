@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // previous returns the generation that [Installer.Return] goes to, if it can be served.
@@ -28,9 +28,9 @@ func previous(ctx context.Context, f *found) (s snapshot, err error) {
 	case !f.current.exists():
 		return s, fmt.Errorf("%w: %w", ErrNoReturn, ErrNotInstalled)
 	case number == record.None:
-		return s, remedy.Errorf("omen-agent uninstall puts this host back as it was found", "%w: there is no set before generation %d", ErrNoReturn, f.current.number)
+		return s, errhint.Errorf("omen-agent uninstall puts this host back as it was found", "%w: there is no set before generation %d", ErrNoReturn, f.current.number)
 	case f.adopts:
-		return s, remedy.Errorf("omen-agent renew takes it over", "%w: %s is a folder again", ErrNoReturn, f.site.Set.Folder)
+		return s, errhint.Errorf("omen-agent renew takes it over", "%w: %s is a folder again", ErrNoReturn, f.site.Set.Folder)
 	}
 	s, err = judgeStored(ctx, f, number, f.members, time.Now())
 	for _, file := range s.files { // the original may have pairs that no item names

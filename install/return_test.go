@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // comeBack does what omen-agent rollback does.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/place"
+	"funlab.casa/omen/install/internal/dirlink"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
@@ -112,7 +112,7 @@ func unstage(f *found, c *change, current snapshot) error {
 	if err := c.folder.Clear(); err != nil {
 		return err
 	}
-	if current.exists() || f.path != place.Absent {
+	if current.exists() || f.path != dirlink.Absent {
 		return nil
 	}
 	return removeFolder(f.site)

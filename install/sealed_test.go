@@ -19,10 +19,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // The installer does not care how a key is sealed; here it is written another way.
@@ -246,7 +246,7 @@ func TestRolledBackToSealedKeys(t *testing.T) {
 }
 
 func TestRunThatCannotHoldKeys(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	root := scratch(t)
@@ -285,8 +285,8 @@ func TestRunThatCannotHoldKeys(t *testing.T) {
 		items := h.all()
 		items[3] = seal(items[3])
 		err := h.renew(items...)
-		if err == nil || row.want != nil && !errors.Is(err, row.want) || !strings.Contains(remedy.Of(err), row.hint) {
-			t.Errorf("%s: %v, hint %q", row.name, err, remedy.Of(err))
+		if err == nil || row.want != nil && !errors.Is(err, row.want) || !strings.Contains(errhint.Of(err), row.hint) {
+			t.Errorf("%s: %v, hint %q", row.name, err, errhint.Of(err))
 		}
 		t.Log(row.name, err)
 		h.must(syscall.Unmount(h.path("run"), syscall.MNT_DETACH))

@@ -9,20 +9,20 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/internal/cell"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // TestFolderThatHAProxyReads: a real HAProxy reads every file of a folder, where another site's
 // certificate is. It starts with ours beside it, and what it could not use is refused.
 func TestFolderThatHAProxyReads(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	s := newShop(t, "www", x509.ExtKeyUsageServerAuth)
 	const folder = "/etc/haproxy/certs"
-	cell.Mount(t, "tmpfs", "/etc/haproxy", "tmpfs", 0, "mode=0755")
+	nstest.Mount(t, "tmpfs", "/etc/haproxy", "tmpfs", 0, "mode=0755")
 	s.mkdir(folder, 0o755)
 	s.installer.Set.Folder = folder
 	other := s.fresh()
@@ -39,8 +39,8 @@ func TestFolderThatHAProxyReads(t *testing.T) {
 	} {
 		item := s.fresh()
 		item.Files = row.files
-		if err := s.renew(item); err == nil || !strings.Contains(err.Error(), "HAProxy reads every file") || !strings.Contains(remedy.Of(err), row.hint) {
-			t.Errorf("%s: %v, hint %q", name, err, remedy.Of(err))
+		if err := s.renew(item); err == nil || !strings.Contains(err.Error(), "HAProxy reads every file") || !strings.Contains(errhint.Of(err), row.hint) {
+			t.Errorf("%s: %v, hint %q", name, err, errhint.Of(err))
 		}
 		s.starts("refused: " + name)
 	}
@@ -52,7 +52,7 @@ func TestFolderThatHAProxyReads(t *testing.T) {
 		if damage, err := s.installer.Damage(); err != nil || len(damage) > 0 {
 			t.Errorf("%s: %v, %v", name, damage, err)
 		}
-		dir, err := beneath.Open("/", folder)
+		dir, err := safefs.Open("/", folder)
 		s.must(err)
 		if names, err := dir.Names(); err != nil || !slices.Equal(names, []string{"old.example.pem", "www.pem"}) {
 			t.Errorf("%s: %v, %v", name, names, err)

@@ -13,19 +13,19 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // snapshot is one generation, in memory.
 type snapshot struct {
 	number int // record.None if it is not stored
-	files  []beneath.File
+	files  []safefs.File
 	ours   bool // it was issued to this host; false for the original, and for no generation
 
 	unreadable error // why it has no files: see lastProven
@@ -154,10 +154,10 @@ func (s snapshot) lacks(others ...snapshot) (names []string) {
 }
 
 // layout returns a generation as the real folder holds it.
-func (f *found) layout(s snapshot) (all []laid.File) {
+func (f *found) layout(s snapshot) (all []livedir.File) {
 	access := f.store.Access()
 	for _, name := range s.names() {
-		file := laid.File{Access: access[name]}
+		file := livedir.File{Access: access[name]}
 		if file.File, _ = fileset.Find(s.files, name); s.number == f.original.ByHand() {
 			file.File = f.original.Folder.AsFound(file.File)
 		}

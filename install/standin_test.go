@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 // TestMain makes the test binary a Keylime service when it is started under the
@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "make a process namespace:", err)
 		os.Exit(1)
 	}
-	os.Exit(cell.Main(m))
+	os.Exit(nstest.Main(m))
 }
 
 // hideOtherProcesses starts this program again in a process namespace, unless it is in one.

@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 // TestSlowFirstStart: a program that our first certificate starts gets the time of any start
 // until it listens, and is proven then.
 func TestSlowFirstStart(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	nginx := executable(t, "nginx", "apt-get install nginx-light")
@@ -39,7 +39,7 @@ const shortestWait = 55 * time.Second
 // TestProgramThatEnds: neither the new set nor the way back is waited for when the program
 // has ended, and it is told that it does not run.
 func TestProgramThatEnds(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	nginx := executable(t, "nginx", "apt-get install nginx-light")

@@ -12,13 +12,13 @@ import (
 	"syscall"
 	"time"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // State is all that the disk says about a set.
@@ -74,8 +74,8 @@ func findDamage(f *found, repair bool) (all []Damage, err error) {
 	if err != nil || !f.current.ours { // original files are the administrator's to change
 		return all, err
 	}
-	harms := map[laid.Difference]Harm{laid.Missing: Missing, laid.Changed: Changed, laid.Reowned: Reowned}
-	err = f.site.inFolder(func(folder *laid.Folder) error {
+	harms := map[livedir.Difference]Harm{livedir.Missing: Missing, livedir.Changed: Changed, livedir.Reowned: Reowned}
+	err = f.site.inFolder(func(folder *livedir.Folder) error {
 		current, err := f.current, error(nil)
 		if repair { // the modes in the store may have just changed
 			current, err = f.load(current.number)
@@ -102,7 +102,7 @@ func findDamage(f *found, repair bool) (all []Damage, err error) {
 // folderIsMissing reports whether the set's path leads nowhere. That is no damage for a renewal to
 // mend at once: its disk may not be mounted yet.
 func folderIsMissing(s site) bool {
-	folder, err := beneath.Open(s.Root, s.Set.Folder)
+	folder, err := safefs.Open(s.Root, s.Set.Folder)
 	if err == nil {
 		folder.Close()
 	}
@@ -177,9 +177,9 @@ func (i *Installed) Keyless(certificate string) bool {
 
 // Sets returns all sets on this host, also those of earlier configurations, sorted by name.
 func (i *Installer) Sets() (sets []Set, err error) {
-	state, err := beneath.Open(i.site().Root, i.site().StateDir)
+	state, err := safefs.Open(i.site().Root, i.site().StateDir)
 	if err != nil {
-		return nil, beneath.IgnoreAbsent(err)
+		return nil, safefs.IgnoreAbsent(err)
 	}
 	defer state.Close()
 	names, err := state.Names()

@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // wantBundles compares the two CA files with what these CAs are, in any order.
@@ -291,8 +291,8 @@ func TestOutputBehindLinks(t *testing.T) {
 			h.mkdir(elsewhere)
 			c.lay(h)
 			err := h.renew(h.withOutputs([]Item{h.tenant()})...)
-			if c.refused != (err != nil) || c.refused != (remedy.Of(err) != "") {
-				t.Errorf("got %v, hint %q", err, remedy.Of(err))
+			if c.refused != (err != nil) || c.refused != (errhint.Of(err) != "") {
+				t.Errorf("got %v, hint %q", err, errhint.Of(err))
 			}
 			if made, err := os.ReadDir(h.path(elsewhere)); err != nil || len(made) > 0 {
 				t.Errorf("in /%s: %v, %v", elsewhere, made, err)
@@ -329,7 +329,7 @@ func TestOutputsReplaceNothing(t *testing.T) {
 			bend(h)
 			before := h.snapshot("etc")
 			err := h.renew(h.withOutputs([]Item{h.tenant()})...)
-			if err == nil || remedy.Of(err) == "" {
+			if err == nil || errhint.Of(err) == "" {
 				t.Errorf("got %v", err)
 			}
 			if diff := cmp.Diff(before, h.snapshot("etc")); diff != "" {

@@ -11,14 +11,14 @@ import (
 	"slices"
 	"syscall"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/install/internal/dirlink"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/laid"
-	"funlab.casa/omen/install/place"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // Uninstalled tells what Uninstall did.
@@ -66,9 +66,9 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 
 // hasState reports whether something of an installation is left to remove.
 func hasState(s site) (bool, error) {
-	state, err := beneath.Open(s.Root, s.StateDir)
+	state, err := safefs.Open(s.Root, s.StateDir)
 	if err != nil {
-		return false, beneath.IgnoreAbsent(err)
+		return false, safefs.IgnoreAbsent(err)
 	}
 	defer state.Close()
 	names, err := state.Names()
@@ -89,7 +89,7 @@ func checkRestorable(f *found) error {
 	if f.parent != nil && (f.site.Set.linked() || !folderIsMissing(f.site)) {
 		return nil
 	}
-	return remedy.Errorf("mount its file system, or create the directory; then run the command again",
+	return errhint.Errorf("mount its file system, or create the directory; then run the command again",
 		"cannot restore the original files: %s is missing", dir)
 }
 
@@ -154,7 +154,7 @@ func (u *Uninstalled) restorePath(f *found) error {
 		u.Folder = "folder"
 		return err
 	}
-	return f.site.inFolder(func(folder *laid.Folder) error {
+	return f.site.inFolder(func(folder *livedir.Folder) error {
 		original, err := u.loadOriginal(f)
 		if err != nil {
 			return err
@@ -186,13 +186,13 @@ func alreadyRestored(f *found) (bool, error) {
 	}
 	defer dir.Close()
 	info, err := dir.Stat(generation.ManifestName)
-	return err == nil && info.Kind == beneath.Absent, err
+	return err == nil && info.Kind == safefs.Absent, err
 }
 
 // replaceLink replaces our symlink by the original folder, or by nothing.
 func (u *Uninstalled) replaceLink(f *found) error {
 	switch {
-	case f.path == place.Filled:
+	case f.path == dirlink.Filled:
 		u.Folder = "folder"
 	case f.original.ByHand() != record.None:
 		original, err := u.loadOriginal(f)
@@ -200,7 +200,7 @@ func (u *Uninstalled) replaceLink(f *found) error {
 			return err
 		}
 		return f.place().PutBack(f.path, f.original.Folder, original.files)
-	case f.path == place.Linked:
+	case f.path == dirlink.Linked:
 		if err := f.parent.Remove(f.site.Set.base()); err != nil {
 			return err
 		}
@@ -316,7 +316,7 @@ func emptyStore(s generation.Store) error {
 // removeState removes the empty store, and the lock and the state directory after the last set.
 func (u *Uninstalled) removeState(f *found) error {
 	s := f.site
-	state, err := beneath.Open(s.Root, s.StateDir)
+	state, err := safefs.Open(s.Root, s.StateDir)
 	if err != nil {
 		return err
 	}
@@ -347,15 +347,15 @@ func (u *Uninstalled) removeState(f *found) error {
 // omen-agent. It returns the links whose keys are not in memory. The next installation seals again.
 func (i *Installer) Detach() (left []string, err error) {
 	err = i.locked((*found).readInstalled, func(f *found) error {
-		return f.site.inFolder(func(folder *laid.Folder) error {
-			var keys []laid.File
+		return f.site.inFolder(func(folder *livedir.Folder) error {
+			var keys []livedir.File
 			for _, file := range f.layout(f.current) {
 				switch {
 				case !folder.Leads(file.Name, DefaultRunDir):
 				case len(file.Content) == 0:
 					left = append(left, f.site.Set.realFolder()+"/"+file.Name)
 				default:
-					keys = append(keys, laid.File{File: file.File, Access: file.Access})
+					keys = append(keys, livedir.File{File: file.File, Access: file.Access})
 				}
 			}
 			if len(keys) == 0 {

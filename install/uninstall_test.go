@@ -16,10 +16,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // exactly is every path below a folder, with mode, owner and content.
@@ -194,14 +194,14 @@ func TestUninstallLeavesWhatIsNotOurs(t *testing.T) {
 
 // TestUninstallWithoutExchange is on overlayfs with the folder in its lower layer.
 func TestUninstallWithoutExchange(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	root := scratch(t)
 	h := newHostIn(t, root)
 	h.byHandOddly()
 	etc := h.exactly("etc")
-	cell.Cover(t, h.path("etc"), filepath.Join(root, "layers"))
+	nstest.Cover(t, h.path("etc"), filepath.Join(root, "layers"))
 	h.must(h.renew(h.tenant()))
 	h.must(h.renew(h.tenant()))
 	_, err := h.installer.Uninstall(t.Context(), []Item{h.tenant()})
@@ -271,7 +271,7 @@ func TestFolderOfAnInstalledSetStays(t *testing.T) {
 	before := h.snapshotNames("etc")
 	err := h.renew(item)
 	_, leave := h.installer.Uninstall(t.Context(), []Item{item})
-	if !errors.Is(err, ErrMoved) || !errors.Is(leave, ErrMoved) || !strings.Contains(remedy.Of(err), "/etc/web/omen") {
+	if !errors.Is(err, ErrMoved) || !errors.Is(leave, ErrMoved) || !strings.Contains(errhint.Of(err), "/etc/web/omen") {
 		t.Errorf("renewed: %v; uninstalled: %v", err, leave)
 	}
 	if diff := cmp.Diff(before, h.snapshotNames("etc")); diff != "" {

@@ -14,11 +14,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/internal/cell"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 const webStore = "var/lib/omen-agent/web/"
@@ -43,7 +43,7 @@ func TestUninstallKeepsOriginalFilesWhileDirectoryIsMissing(t *testing.T) {
 
 			h.must(os.Rename(h.path(missing), h.path("unmounted")))
 			_, err := h.installer.Uninstall(t.Context(), items)
-			if !strings.Contains(remedy.Of(err), "create the directory") {
+			if !strings.Contains(errhint.Of(err), "create the directory") {
 				t.Fatalf("got %v", err)
 			}
 			if diff := cmp.Diff(store, h.snapshot(webStore)); diff != "" {
@@ -74,7 +74,7 @@ func TestUninstallNeedsNoDirectoryWithoutOriginalFiles(t *testing.T) {
 }
 
 func TestUnreadableRecordIsAnError(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	h := newHost(t)
@@ -94,7 +94,7 @@ func TestUnreadableRecordIsAnError(t *testing.T) {
 		{"current/" + generation.ManifestName, state},
 	} {
 		h.write(webStore+row.file, "", 0o600)
-		restore := cell.FailReads(t, h.path(webStore+row.file))
+		restore := nstest.FailReads(t, h.path(webStore+row.file))
 		wantEIO(t, row.file, row.call())
 		restore()
 		h.must(os.Remove(h.path(webStore + row.file)))
@@ -104,7 +104,7 @@ func TestUnreadableRecordIsAnError(t *testing.T) {
 // An adoption without RENAME_EXCHANGE was interrupted while it emptied the original directory. The
 // stored generation has the only copy of the removed file.
 func TestInterruptedAdoptionStopsAtUnreadableFile(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	h := newHost(t)
@@ -114,14 +114,14 @@ func TestInterruptedAdoptionStopsAtUnreadableFile(t *testing.T) {
 	removed, left := c.adopted.files[0].Name, c.adopted.files[1].Name
 	h.must(os.Remove(h.path("etc/keylime/certs/" + removed)))
 
-	restore := cell.FailReads(t, h.path(kept+"/"+generation.ManifestName))
+	restore := nstest.FailReads(t, h.path(kept+"/"+generation.ManifestName))
 	_, err := readOriginal(f)
 	wantEIO(t, "manifest", err)
 	restore()
 
 	p := f.place()
 	h.must(os.Symlink(p.Target, h.path("etc/keylime/"+p.ParkedLink())))
-	cell.FailReads(t, h.path("etc/keylime/certs/"+left))
+	nstest.FailReads(t, h.path("etc/keylime/certs/"+left))
 	wantEIO(t, "file in the directory", p.Finish(c.adopted.files))
 }
 

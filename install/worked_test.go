@@ -20,9 +20,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install/internal/cell"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // deliver does what the agent does.
@@ -38,7 +38,7 @@ func deliver(t *testing.T, installer *Installer, item Item) *Delivery {
 // TestCiphersForRSAOnly: nginx has served a certificate made by hand for long, and its ciphers
 // are for RSA keys. It goes on to serve it, and the message names the cause.
 func TestCiphersForRSAOnly(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	nginx := executable(t, "nginx", "apt-get install nginx-light")
@@ -57,8 +57,8 @@ func TestCiphersForRSAOnly(t *testing.T) {
 	s.installer.Outage = 2 * time.Second
 	for range 2 {
 		d := deliver(t, s.installer, s.fresh())
-		if d.Err == nil || !d.RolledBack || !strings.Contains(d.Err.Error(), "RSA") || !strings.Contains(remedy.Of(d.Err), "ECDSA") {
-			t.Errorf("%v, hint %q, rolled back %v", d.Err, remedy.Of(d.Err), d.RolledBack)
+		if d.Err == nil || !d.RolledBack || !strings.Contains(d.Err.Error(), "RSA") || !strings.Contains(errhint.Of(d.Err), "ECDSA") {
+			t.Errorf("%v, hint %q, rolled back %v", d.Err, errhint.Of(d.Err), d.RolledBack)
 		}
 		if got, err := s.served(); err != nil || got != leafOf(t, old) {
 			t.Errorf("served: %s, %v; before %s", got, err, leafOf(t, old))
@@ -183,8 +183,8 @@ func TestWorkedBefore(t *testing.T) {
 				}
 				return
 			}
-			if d.Err == nil || !d.RolledBack || !strings.Contains(d.Err.Error()+remedy.Of(d.Err), c.want) {
-				t.Errorf("%v, hint %q, rolled back %v", d.Err, remedy.Of(d.Err), d.RolledBack)
+			if d.Err == nil || !d.RolledBack || !strings.Contains(d.Err.Error()+errhint.Of(d.Err), c.want) {
+				t.Errorf("%v, hint %q, rolled back %v", d.Err, errhint.Of(d.Err), d.RolledBack)
 			}
 			if after != before {
 				t.Errorf("the old certificate is not served: %q", after)
@@ -231,7 +231,7 @@ func TestSlowServiceHoldsNobodyUp(t *testing.T) {
 // TestWithoutTLSYet: a program that has no certificate in its configuration yet keeps running, and
 // nobody waits for its port.
 func TestWithoutTLSYet(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	s := newShop(t, "web", x509.ExtKeyUsageServerAuth)

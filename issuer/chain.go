@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"funlab.casa/omen/internal/pemtext"
+	"funlab.casa/omen/internal/util/pemutil"
 )
 
 const (
@@ -154,7 +154,7 @@ func parseCertificates(what string, text []byte, limit int) ([]*x509.Certificate
 	if len(text) > limit*maxCertificatePEM {
 		return nil, broken(RuleSize, "%s has %d bytes, at most %d are allowed", what, len(text), limit*maxCertificatePEM)
 	}
-	certificates, err := pemtext.Certificates(text)
+	certificates, err := pemutil.Certificates(text)
 	if err != nil {
 		return nil, brokenBy(RuleSyntax, what, err)
 	}

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // TestJudgeAccepts has the shapes that an honest server answers in.
@@ -344,7 +344,7 @@ func TestJudgementErrorIsPrintable(t *testing.T) {
 		t.Fatal("accepted")
 	}
 	text := err.Error()
-	if len(text) > 300 || plain.Line(text) != text {
+	if len(text) > 300 || termsafe.Line(text) != text {
 		t.Errorf("error text %q", text)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Usage says what a certificate is for. A certificate has exactly one usage:
@@ -212,4 +212,4 @@ func checkHostName(name string) error {
 func onlyOf(s, set string) bool { return strings.Trim(s, set) == "" }
 
 // clean makes text from outside fit for a message.
-func clean(s string) string { return plain.Short(s, 200) }
+func clean(s string) string { return termsafe.Short(s, 200) }

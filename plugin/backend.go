@@ -19,7 +19,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/pluginserver"
+	"funlab.casa/omen/internal/util/pluginserver"
 )
 
 // operationPrefix begins the OpenAPI names of all operations.

@@ -17,7 +17,7 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 const pluginName = "openbao-plugin-auth-tpm"
@@ -32,12 +32,12 @@ type server struct {
 
 func startBao(t *testing.T) *server {
 	t.Helper()
-	bao, err := cluster.FindBao()
+	bao, err := baotest.FindBao()
 	check(t, err)
 	dir := t.TempDir()
 	plugins := filepath.Join(dir, "plugins")
 	check(t, os.Mkdir(plugins, 0o700))
-	built, err := cluster.BuildPlugin(t.Context(), plugins, linkedVersion)
+	built, err := baotest.BuildPlugin(t.Context(), plugins, linkedVersion)
 	check(t, err)
 	check(t, os.Rename(built.Binary, filepath.Join(plugins, pluginName)))
 	address := freePort(t)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/openbao/openbao/sdk/v2/framework"
 
-	"funlab.casa/omen/test/golden"
+	"funlab.casa/omen/internal/testutil/golden"
 )
 
 // TestGoldenAPI pins the paths, operations and fields. Unlike TestReference it ignores

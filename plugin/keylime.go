@@ -9,7 +9,7 @@ import (
 
 	"github.com/openbao/openbao/sdk/v2/logical"
 
-	"funlab.casa/omen/internal/attestation"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 // Where the records about Keylime are stored. No login reads them.
@@ -21,13 +21,13 @@ const (
 )
 
 // editKeylime changes the Keylime record of a host, and creates the record if there is none.
-func editKeylime(ctx context.Context, s logical.Storage, name string, change func(*attestation.Record)) error {
-	record, err := load[attestation.Record](ctx, s, keylimeHostPrefix+name)
+func editKeylime(ctx context.Context, s logical.Storage, name string, change func(*keylimestate.Record)) error {
+	record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)
 	if err != nil {
 		return err
 	}
 	if record == nil {
-		record = new(attestation.Record)
+		record = new(keylimestate.Record)
 	}
 	change(record)
 	return save(ctx, s, keylimeHostPrefix+name, record)
@@ -35,7 +35,7 @@ func editKeylime(ctx context.Context, s logical.Storage, name string, change fun
 
 // nextRevision returns a revision that the record has not had. It is based on the time, so that it
 // is also new after OpenBao was restored from a snapshot.
-func nextRevision(record *attestation.Record, now time.Time) int64 {
+func nextRevision(record *keylimestate.Record, now time.Time) int64 {
 	revision := now.Unix()
 	if record.Settings != nil {
 		revision = max(revision, record.Settings.Revision+1)
@@ -49,8 +49,8 @@ func nextRevision(record *attestation.Record, now time.Time) int64 {
 // resetFailedAttestation asks the controller to add a failing host's agent again. Keylime never
 // clears a failure by itself, so a host that an operator enables would be quarantined again.
 func resetFailedAttestation(ctx context.Context, s logical.Storage, name string, now time.Time) error {
-	record, err := load[attestation.Record](ctx, s, keylimeHostPrefix+name)
-	if err != nil || record == nil || record.Settings == nil || record.Status.State != attestation.Failing {
+	record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)
+	if err != nil || record == nil || record.Settings == nil || record.Status.State != keylimestate.Failing {
 		return err
 	}
 	record.Settings.Revision = nextRevision(record, now)
@@ -61,7 +61,7 @@ func resetFailedAttestation(ctx context.Context, s logical.Storage, name string,
 // unbindKeylime drops a binding to a TPM that the host no longer has, and queues its agent for
 // removal from Keylime if the controller added it. h is nil for a host that is removed.
 func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host) error {
-	record, err := load[attestation.Record](ctx, s, keylimeHostPrefix+name)
+	record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)
 	if err != nil || record == nil {
 		return err
 	}
@@ -77,11 +77,11 @@ func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host)
 	if h == nil {
 		return s.Delete(ctx, keylimeHostPrefix+name)
 	}
-	return save(ctx, s, keylimeHostPrefix+name, attestation.Record{Settings: record.Settings})
+	return save(ctx, s, keylimeHostPrefix+name, keylimestate.Record{Settings: record.Settings})
 }
 
 // queueRemoval asks the controller to delete an agent from Keylime.
-func queueRemoval(ctx context.Context, s logical.Storage, binding attestation.Binding) error {
-	binding.Kept = attestation.Policies{} // not needed, and a page has to stay small
+func queueRemoval(ctx context.Context, s logical.Storage, binding keylimestate.Binding) error {
+	binding.Kept = keylimestate.Policies{} // not needed, and a page has to stay small
 	return save(ctx, s, keylimeRemovalPrefix+binding.UUID, binding)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/framework"
 	"github.com/openbao/openbao/sdk/v2/logical"
 
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // maxBusy is how long an operator's program that died can keep the others waiting.
@@ -159,7 +159,7 @@ func (r *revision) next(displayName string, d *framework.FieldData, now time.Tim
 		return &next
 	}
 	next.Since, next.BusyUntil = now.Truncate(time.Second), time.Time{}
-	next.By = cmp.Or(plain.Short(d.Get("by").(string), maxBy), plain.Short(displayName, maxBy), "somebody")
+	next.By = cmp.Or(termsafe.Short(d.Get("by").(string), maxBy), termsafe.Short(displayName, maxBy), "somebody")
 	return &next
 }
 

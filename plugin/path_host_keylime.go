@@ -8,7 +8,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/framework"
 	"github.com/openbao/openbao/sdk/v2/logical"
 
-	"funlab.casa/omen/internal/attestation"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 func (b *backend) pathHostKeylime() *framework.Path {
@@ -35,7 +35,7 @@ func (b *backend) pathHostKeylime() *framework.Path {
 }
 
 func (b *backend) writeKeylimeSettings(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	settings := &attestation.Settings{
+	settings := &keylimestate.Settings{
 		Policy:        d.Get("policy").(string),
 		Address:       d.Get("address").(string),
 		Reset:         d.Get("reset").(bool),
@@ -44,17 +44,17 @@ func (b *backend) writeKeylimeSettings(ctx context.Context, req *logical.Request
 	if err := settings.Check(); err != nil {
 		return answer(mistake(err.Error()))
 	}
-	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *attestation.Record) {
+	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *keylimestate.Record) {
 		settings.Revision = nextRevision(record, b.wallClock())
 		record.Settings = settings
 	})
 }
 
 func (b *backend) deleteKeylimeSettings(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *attestation.Record) { record.Settings = nil })
+	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *keylimestate.Record) { record.Settings = nil })
 }
 
-func (b *backend) changeKeylimeSettings(ctx context.Context, storage logical.Storage, name string, change func(*attestation.Record)) (*logical.Response, error) {
+func (b *backend) changeKeylimeSettings(ctx context.Context, storage logical.Storage, name string, change func(*keylimestate.Record)) (*logical.Response, error) {
 	b.records.Lock()
 	defer b.records.Unlock()
 	return answer(b.change(ctx, storage, func(s logical.Storage) error {

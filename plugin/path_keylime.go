@@ -10,7 +10,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/framework"
 	"github.com/openbao/openbao/sdk/v2/logical"
 
-	"funlab.casa/omen/internal/attestation"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 const (
@@ -83,12 +83,12 @@ func (b *backend) readKeylime(ctx context.Context, req *logical.Request, d *fram
 }
 
 // keylimeHosts returns one page of the hosts that have a Keylime record.
-func (b *backend) keylimeHosts(ctx context.Context, s logical.Storage, after string) (*attestation.Fleet, error) {
+func (b *backend) keylimeHosts(ctx context.Context, s logical.Storage, after string) (*keylimestate.Fleet, error) {
 	names, err := s.ListPage(ctx, keylimeHostPrefix, after, keylimePageHosts+1)
 	if err != nil {
 		return nil, err
 	}
-	fleet := &attestation.Fleet{Hosts: []attestation.Host{}}
+	fleet := &keylimestate.Fleet{Hosts: []keylimestate.Host{}}
 	size := 0
 	for i, name := range names {
 		if i == keylimePageHosts || size > keylimePageSize {
@@ -113,8 +113,8 @@ func (b *backend) keylimeHosts(ctx context.Context, s logical.Storage, after str
 }
 
 // keylimeHost returns nil for a record without a host, which an older plugin leaves when it removes a host.
-func (b *backend) keylimeHost(ctx context.Context, s logical.Storage, name string) (*attestation.Host, error) {
-	record, err := get[attestation.Record](ctx, b.reader(s), keylimeHostPrefix+name)
+func (b *backend) keylimeHost(ctx context.Context, s logical.Storage, name string) (*keylimestate.Host, error) {
+	record, err := get[keylimestate.Record](ctx, b.reader(s), keylimeHostPrefix+name)
 	if err != nil || record == nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (b *backend) keylimeHost(ctx context.Context, s logical.Storage, name strin
 	if err != nil || h == nil {
 		return nil, err
 	}
-	described := &attestation.Host{Record: *record, Name: name, TPMIDs: h.TPMIDs, Active: h.State == hostActive}
+	described := &keylimestate.Host{Record: *record, Name: name, TPMIDs: h.TPMIDs, Active: h.State == hostActive}
 	id := h.logsIn()
 	if id == "" {
 		return described, nil
@@ -135,8 +135,8 @@ func (b *backend) keylimeHost(ctx context.Context, s logical.Storage, name strin
 }
 
 // describeLastPoll fills in the parts of the first page that are not about hosts.
-func (b *backend) describeLastPoll(ctx context.Context, s logical.Storage, fleet *attestation.Fleet) error {
-	poll, err := load[attestation.Poll](ctx, s, keylimePollKey)
+func (b *backend) describeLastPoll(ctx context.Context, s logical.Storage, fleet *keylimestate.Fleet) error {
+	poll, err := load[keylimestate.Poll](ctx, s, keylimePollKey)
 	if err != nil {
 		return err
 	}
@@ -144,19 +144,19 @@ func (b *backend) describeLastPoll(ctx context.Context, s logical.Storage, fleet
 		poll.Stale = b.wallClock().Sub(poll.At) > missedPolls*time.Duration(poll.Interval)*time.Second+pollGrace
 		fleet.Poll = poll
 	}
-	unknown, err := get[[]attestation.Machine](ctx, b.reader(s), keylimeUnknownKey)
+	unknown, err := get[[]keylimestate.Machine](ctx, b.reader(s), keylimeUnknownKey)
 	if err != nil {
 		return err
 	}
 	if unknown != nil {
 		fleet.Unknown = *unknown
 	}
-	uuids, err := s.ListPage(ctx, keylimeRemovalPrefix, "", attestation.MaxUpdates)
+	uuids, err := s.ListPage(ctx, keylimeRemovalPrefix, "", keylimestate.MaxUpdates)
 	if err != nil {
 		return err
 	}
 	for _, uuid := range uuids {
-		binding, err := load[attestation.Binding](ctx, s, keylimeRemovalPrefix+uuid)
+		binding, err := load[keylimestate.Binding](ctx, s, keylimeRemovalPrefix+uuid)
 		if err != nil {
 			return err
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/attestation"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 const errNotController = mistake("the token is not that of an active host")
@@ -44,15 +44,15 @@ func (b *backend) writeKeylimeReport(ctx context.Context, req *logical.Request, 
 	return &logical.Response{Data: map[string]any{"discovered": discovered}}, nil
 }
 
-func decodeKeylimeReport(data map[string]any) (*attestation.Report, error) {
-	if room(attestation.MaxReport, data) < 0 {
-		return nil, mistakef("report is longer than %d bytes", attestation.MaxReport)
+func decodeKeylimeReport(data map[string]any) (*keylimestate.Report, error) {
+	if room(keylimestate.MaxReport, data) < 0 {
+		return nil, mistakef("report is longer than %d bytes", keylimestate.MaxReport)
 	}
 	text, err := json.Marshal(data)
 	if err != nil {
 		return nil, err
 	}
-	report := new(attestation.Report)
+	report := new(keylimestate.Report)
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if decoder.Decode(report) != nil { // the decoder's error would quote the host
@@ -65,7 +65,7 @@ func decodeKeylimeReport(data map[string]any) (*attestation.Report, error) {
 }
 
 // storeKeylimeReport returns the number of hosts that it has created a record for.
-func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TPMID, report *attestation.Report, now time.Time) (int, error) {
+func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TPMID, report *keylimestate.Report, now time.Time) (int, error) {
 	by, controller, err := hostOfTPM(ctx, s, caller)
 	if err != nil {
 		return 0, err
@@ -86,7 +86,7 @@ func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TP
 	if report.Poll == nil {
 		return 0, nil
 	}
-	poll := attestation.Poll{Interval: report.Poll.Interval, Error: report.Poll.Error, By: by, At: now.UTC().Truncate(time.Second)}
+	poll := keylimestate.Poll{Interval: report.Poll.Interval, Error: report.Poll.Error, By: by, At: now.UTC().Truncate(time.Second)}
 	if err := save(ctx, s, keylimePollKey, poll); err != nil || poll.Error != "" {
 		return 0, err
 	}
@@ -95,14 +95,14 @@ func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TP
 
 // storeKeylimeUpdate stores a host's binding and status. If the host was removed, or got another
 // TPM, while the controller added its agent, that agent is queued for removal instead.
-func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update attestation.Update) error {
+func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimestate.Update) error {
 	h, err := load[host](ctx, s, hostPrefix+update.Host)
 	if err != nil {
 		return err
 	}
 	binding := update.Binding
 	if h != nil && (binding == nil || slices.Contains(h.TPMIDs, binding.TPMID)) {
-		return editKeylime(ctx, s, update.Host, func(record *attestation.Record) {
+		return editKeylime(ctx, s, update.Host, func(record *keylimestate.Record) {
 			record.Binding = binding
 			record.Status = update.Status
 		})
@@ -119,8 +119,8 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update attestati
 
 // storeUnknownMachines gives a record to each host that has the TPM of one of the machines, and
 // stores the other machines. It returns the number of these hosts.
-func storeUnknownMachines(ctx context.Context, s logical.Storage, machines []attestation.Machine) (int, error) {
-	var unknown []attestation.Machine
+func storeUnknownMachines(ctx context.Context, s logical.Storage, machines []keylimestate.Machine) (int, error) {
+	var unknown []keylimestate.Machine
 	for _, machine := range machines {
 		name, h, err := hostOfTPM(ctx, s, machine.TPMID)
 		if err != nil {
@@ -130,15 +130,15 @@ func storeUnknownMachines(ctx context.Context, s logical.Storage, machines []att
 			unknown = append(unknown, machine)
 			continue
 		}
-		err = editKeylime(ctx, s, name, func(record *attestation.Record) {
-			record.Status = attestation.Status{Agent: machine.Agent, State: attestation.Pending}
+		err = editKeylime(ctx, s, name, func(record *keylimestate.Record) {
+			record.Status = keylimestate.Status{Agent: machine.Agent, State: keylimestate.Pending}
 		})
 		if err != nil {
 			return 0, err
 		}
 	}
 	discovered := len(machines) - len(unknown)
-	stored, err := load[[]attestation.Machine](ctx, s, keylimeUnknownKey)
+	stored, err := load[[]keylimestate.Machine](ctx, s, keylimeUnknownKey)
 	if err != nil {
 		return 0, err
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/attestation"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 func convert[T any](t *testing.T, value any) (converted T) {
@@ -27,14 +27,14 @@ func convert[T any](t *testing.T, value any) (converted T) {
 	return converted
 }
 
-func (f *fleet) keylime(t *testing.T) *attestation.Fleet {
+func (f *fleet) keylime(t *testing.T) *keylimestate.Fleet {
 	t.Helper()
-	all, err := attestation.ReadFleet(func(after string) (*attestation.Fleet, error) {
+	all, err := keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
 		resp, err := f.request(logical.ReadOperation, "keylime", map[string]any{"after": after})
 		if err != nil {
 			return nil, err
 		}
-		return convert[*attestation.Fleet](t, resp.Data), nil
+		return convert[*keylimestate.Fleet](t, resp.Data), nil
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -42,17 +42,17 @@ func (f *fleet) keylime(t *testing.T) *attestation.Fleet {
 	return all
 }
 
-func (f *fleet) reportKeylime(t *testing.T, r attestation.Report) any {
+func (f *fleet) reportKeylime(t *testing.T, r keylimestate.Report) any {
 	t.Helper()
 	return f.write("keylime", convert[map[string]any](t, r)).Data["discovered"]
 }
 
 // boundTo returns the update for host hN with an agent aN in this state.
-func boundTo(n int, managed bool, state attestation.State) attestation.Update {
-	return attestation.Update{
+func boundTo(n int, managed bool, state keylimestate.State) keylimestate.Update {
+	return keylimestate.Update{
 		Host:    fmt.Sprint("h", n),
-		Binding: &attestation.Binding{UUID: fmt.Sprint("a", n), TPMID: attest.TPMID(numbered(n)), AK: strings.Repeat("0", 64), Managed: managed},
-		Status:  attestation.Status{State: state},
+		Binding: &keylimestate.Binding{UUID: fmt.Sprint("a", n), TPMID: attest.TPMID(numbered(n)), AK: strings.Repeat("0", 64), Managed: managed},
+		Status:  keylimestate.Status{State: state},
 	}
 }
 
@@ -60,8 +60,8 @@ func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
 	eachStorage(t, func(t *testing.T, f *fleet) {
 		wardenFleet(t, f)
 		f.write("host/h4/keylime", map[string]any{"policy": "base"})
-		f.reportKeylime(t, attestation.Report{Hosts: []attestation.Update{
-			boundTo(2, true, attestation.Attested), boundTo(3, false, attestation.Attested), boundTo(4, true, attestation.Attested), boundTo(5, true, attestation.Attested),
+		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{
+			boundTo(2, true, keylimestate.Attested), boundTo(3, false, keylimestate.Attested), boundTo(4, true, keylimestate.Attested), boundTo(5, true, keylimestate.Attested),
 		}})
 		for _, name := range []string{"h2", "h3"} {
 			if _, err := f.request(logical.DeleteOperation, "host/"+name, nil); err != nil {
@@ -71,7 +71,7 @@ func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
 		f.write("host/h4/replace", map[string]any{"tpm_ids": numbered(40)})
 		f.write("host/h5/rename", map[string]any{"to": "renamed"})
 		// A controller that has not seen these changes yet must not undo them, or remove the renamed host's agent.
-		f.reportKeylime(t, attestation.Report{Hosts: []attestation.Update{boundTo(3, false, attestation.Failing), boundTo(4, true, attestation.Failing), boundTo(5, true, attestation.Failing)}})
+		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{boundTo(3, false, keylimestate.Failing), boundTo(4, true, keylimestate.Failing), boundTo(5, true, keylimestate.Failing)}})
 
 		all := f.keylime(t)
 		var got []string
@@ -84,7 +84,7 @@ func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
 		if want := "h4::true, renamed:attested:false, remove a2, remove a4"; strings.Join(got, ", ") != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
-		f.reportKeylime(t, attestation.Report{Removed: []string{"a2", "a4"}})
+		f.reportKeylime(t, keylimestate.Report{Removed: []string{"a2", "a4"}})
 		if left := f.keylime(t).Removals; len(left) > 0 {
 			t.Errorf("removals left: %v", left)
 		}
@@ -94,9 +94,9 @@ func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
 func TestOnlyEnablingAFailingHostResetsItsAttestation(t *testing.T) {
 	f := newFleet(t, new(logical.InmemStorage))
 	wardenFleet(t, f)
-	for n, state := range map[int]attestation.State{2: attestation.Failing, 3: attestation.Attested, 4: attestation.Failing} {
+	for n, state := range map[int]keylimestate.State{2: keylimestate.Failing, 3: keylimestate.Attested, 4: keylimestate.Failing} {
 		f.write(fmt.Sprintf("host/h%d/keylime", n), map[string]any{"policy": "base"})
-		f.reportKeylime(t, attestation.Report{Hosts: []attestation.Update{boundTo(n, true, state)}})
+		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{boundTo(n, true, state)}})
 	}
 	before := f.keylime(t).Hosts
 	f.write("host/h2/quarantine", nil)
@@ -114,12 +114,12 @@ func TestOnlyEnablingAFailingHostResetsItsAttestation(t *testing.T) {
 func TestKeylimePollGoesStale(t *testing.T) {
 	f := newFleet(t, new(logical.InmemStorage))
 	now := wardenFleet(t, f)
-	machines := []attestation.Machine{
-		{Agent: attestation.Agent{UUID: "known"}, TPMID: attest.TPMID(numbered(2))},
-		{Agent: attestation.Agent{UUID: "stranger"}, TPMID: attest.TPMID(numbered(9))},
-		{Agent: attestation.Agent{UUID: "odd-key"}},
+	machines := []keylimestate.Machine{
+		{Agent: keylimestate.Agent{UUID: "known"}, TPMID: attest.TPMID(numbered(2))},
+		{Agent: keylimestate.Agent{UUID: "stranger"}, TPMID: attest.TPMID(numbered(9))},
+		{Agent: keylimestate.Agent{UUID: "odd-key"}},
 	}
-	if discovered := f.reportKeylime(t, attestation.Report{Poll: &attestation.Poll{Interval: 60, By: "forged"}, Unknown: machines}); discovered != 1 {
+	if discovered := f.reportKeylime(t, keylimestate.Report{Poll: &keylimestate.Poll{Interval: 60, By: "forged"}, Unknown: machines}); discovered != 1 {
 		t.Errorf("discovered %v hosts", discovered)
 	}
 	*now = now.Add(5 * time.Minute)
@@ -145,7 +145,7 @@ func TestInvalidKeylimeWritesChangeNothing(t *testing.T) {
 		{numbered(1), "keylime", `{"hosts": [{"host": "h2", "status": {"state": "failing", "uuid": "a; reboot"}}]}`, "invalid uuid"},
 		{numbered(1), "keylime", `{"removed": [".."]}`, "invalid removed"},
 		{numbered(1), "keylime", `{"poll": {"interval": 999999}}`, "invalid poll"},
-		{numbered(1), "keylime", `{"poll": {"interval": 60, "error": "` + strings.Repeat("e", attestation.MaxReport) + `"}}`, "longer than"},
+		{numbered(1), "keylime", `{"poll": {"interval": 60, "error": "` + strings.Repeat("e", keylimestate.MaxReport) + `"}}`, "longer than"},
 		{numbered(6), "keylime", `{"poll": {"interval": 60}}`, "not that of an active host"},
 		{"an operator", "keylime", `{"poll": {"interval": 60}}`, "not that of an active host"},
 	} {
@@ -164,9 +164,9 @@ func TestKeylimeHostsAreReadInPages(t *testing.T) {
 	const hosts = 120
 	for n := 100; n < 100+hosts; n++ {
 		f.write(fmt.Sprint("host/h", n), map[string]any{"tpm_ids": numbered(n), "roles": "allow-list"})
-		update := boundTo(n, true, attestation.Attested)
-		update.Binding.Kept.TPM = `"` + strings.Repeat("0", attestation.MaxTPMPolicy-2) + `"`
-		f.reportKeylime(t, attestation.Report{Hosts: []attestation.Update{update}})
+		update := boundTo(n, true, keylimestate.Attested)
+		update.Binding.Kept.TPM = `"` + strings.Repeat("0", keylimestate.MaxTPMPolicy-2) + `"`
+		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{update}})
 	}
 	if next := f.read("keylime")["next"]; next == "" || len(f.keylime(t).Hosts) != hosts {
 		t.Errorf("next is %q, and all pages have %d hosts", next, len(f.keylime(t).Hosts))

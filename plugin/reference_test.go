@@ -20,7 +20,7 @@ import (
 
 const (
 	referencePage = "../docs/auth-method-api.md"
-	examplesPage  = "testdata/examples.md" // package test/docs types them
+	examplesPage  = "testdata/examples.md" // package test/authdocs types them
 	printer       = "go test ./plugin -run TestReference -update"
 )
 

@@ -5,7 +5,7 @@ package plugin
 import (
 	"github.com/hashicorp/go-hclog"
 
-	"funlab.casa/omen/internal/pluginserver"
+	"funlab.casa/omen/internal/util/pluginserver"
 )
 
 // Serve handles calls from the OpenBao server that started this process, until the server ends it.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs test/attestation and all tests with the build tag keylimeagent, race detector on. Arguments
+# Runs test/keylime and all tests with the build tag keylimeagent, race detector on. Arguments
 # limit that to some directories.
 # KEYLIME_AGENT and KEYLIME_PUSH_AGENT are the paths of the Rust agents. By default, the push agent
 # is in the same directory as the pull agent.
@@ -27,8 +27,8 @@ fi
 
 # One package at a time: Keylime gives up on an agent that a busy machine starves.
 for directory in "${directories[@]}"; do
-	tests='.*' # test/attestation uses the Rust agent in place of the Python agent in all its tests
-	if [[ $directory != test/attestation ]]; then
+	tests='.*' # test/keylime uses the Rust agent in place of the Python agent in all its tests
+	if [[ $directory != test/keylime ]]; then
 		tests=$(tagged_files "$directory" | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\)(t .*/\1/p' | paste -sd'|')
 	fi
 	go test -race -count=1 -tags keylimeagent -timeout 60m -run "^($tests)\$" "./$directory"

@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS-} -trimpath" # shares its cache with make build
 module=$(go list -m)
-kits='(test/(cluster|crash|fleet|nspawn|story|world)|install/internal/cell)' # these start servers
+kits='(test/crash|internal/testutil/(baotest|fleettest|nspawn|nstest|scenarios|testnet))' # these start servers
 
 # changed_packages prints the package of each changed file. Test data and embedded files belong
 # to the nearest package above them.
@@ -43,7 +43,7 @@ tests_without_server() {
 }
 
 mapfile -t changed < <(changed_packages)
-tested=("$module/internal/deps" "$module/internal/doctest" "${changed[@]}") importers=()
+tested=("$module/test/imports" "$module/test/doclint" "${changed[@]}") importers=()
 imports=$(go list -f '{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}}' ./...)
 while read -r package imported; do
 	for name in "${changed[@]}"; do

@@ -14,7 +14,7 @@ fi
 export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # memory is there, processors are not
 # Many tests wait for services: with one package for each core, half of the time nothing runs.
 # The longest come first, else the last minutes are one package's alone.
-longest=(./test/e2e ./install ./plugin ./test/{takeover,upkeep,compat} ./internal/{admin,agent,doctor} ./cmd/... ./attest/attacker)
+longest=(./test/e2e ./install ./plugin ./test/{takeover,operator,compat} ./internal/operator/admin ./internal/host/{agent,doctor} ./cmd/... ./attest/attacker)
 # make lint has vetted all. Fuzz targets run their seeds here; make fuzz lets them search.
 go list "${longest[@]}" ./... | grep -vxFf <(sed "s|^|$(go list -m)/|" test/whole.txt) |
-	xargs go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -p 6 -timeout 45m | go run ./test/sum
+	xargs go test -exec "env CGO_ENABLED=0" -vet=off -race -json -count=1 -p 6 -timeout 45m | go run ./test/cmd/testsummary

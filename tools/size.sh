@@ -8,15 +8,15 @@ cd "$(dirname "$0")/.."
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS-} -trimpath" OMEN_BIN=$PWD/.cache/size
 
 rm -rf "$OMEN_BIN"
-mkdir -p "$OMEN_BIN/coverage"
+mkdir -p "$OMEN_BIN/covdata"
 version=$(tools/version.sh)
-go build -o "$OMEN_BIN/" -ldflags "-X funlab.casa/omen/plugin.Version=$version" ./cmd/openbao-plugin-auth-tpm ./test/standin ./test/covered
+go build -o "$OMEN_BIN/" -ldflags "-X funlab.casa/omen/plugin.Version=$version" ./cmd/openbao-plugin-auth-tpm ./test/cmd/fake-keylime-agent ./test/cmd/coverage
 go build -o "$OMEN_BIN/" -ldflags "-X main.version=$version" -cover ./cmd/omen-agent
-"$OMEN_BIN/covered" | tar -x -C "$OMEN_BIN/coverage"
-go tool covdata textfmt -i "$OMEN_BIN/coverage" -o "$OMEN_BIN/profile"
+"$OMEN_BIN/coverage" | tar -x -C "$OMEN_BIN/covdata"
+go tool covdata textfmt -i "$OMEN_BIN/covdata" -o "$OMEN_BIN/profile"
 
 files=$(awk -F '[: ]' '$4 > 0 { sub("funlab.casa/omen/", "", $1); ran[$1] += $3 } END { for (file in ran) print file, ran[file] }' "$OMEN_BIN/profile" | sort)
 lines=$(go list -deps -f '{{if and .Module .Module.Main}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}' ./cmd/... | xargs -d '\n' cat | wc -l)
 echo "$files"
-echo "one renewal: $(wc -l <<<"$files") files, $(grep -cE '^(install|internal/agent)/' <<<"$files") of them in install and internal/agent"
+echo "one renewal: $(wc -l <<<"$files") files, $(grep -cE '^(install|internal/host/agent)/' <<<"$files") of them in install and internal/host/agent"
 echo "product: $lines lines"

@@ -45,8 +45,8 @@ hash_files() {
 	done | xargs -0 -r sha256sum --
 }
 
-prefix=$(sed -n 's/^const Development = "\(.*\)"$/\1/p' internal/build/build.go)
-: "${prefix:?not found in internal/build/build.go}"
+prefix=$(sed -n 's/^const Development = "\(.*\)"$/\1/p' internal/util/buildinfo/build.go)
+: "${prefix:?not found in internal/util/buildinfo/build.go}"
 
 if [[ -e .git ]] && type -P git >/dev/null; then
 	time=$(git log --format=%ct HEAD -- | sort -n | tail -n 1)

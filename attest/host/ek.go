@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/internal/tpm"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // An endorsementKey is what its certificate says or, without one, what the TPM
@@ -136,7 +136,7 @@ func (p *Prover) certifiedKey(ctx context.Context) (*endorsementKey, error) {
 	case ek == nil && len(unreadable) == 0:
 		return nil, p.noCertificate()
 	case ek == nil:
-		return nil, &remedy.Error{Err: errors.Join(unreadable...), Hint: p.insteadOf(ctx)}
+		return nil, &errhint.Error{Err: errors.Join(unreadable...), Hint: p.insteadOf(ctx)}
 	case len(unreadable) > 0 && p.config.Log != nil:
 		p.config.Log.Warn("using another endorsement key: a certificate in the TPM cannot be read", "ek", ek.class.name, "cause", errors.Join(unreadable...))
 	}

@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // DefaultEventLog is where Linux shows the firmware's event log.
@@ -31,7 +31,7 @@ func ReadEventLog(path string) ([]byte, error) {
 	case "":
 		path = DefaultEventLog
 	}
-	log, err := beneath.ReadFile(path, attest.MaxEventLog)
+	log, err := safefs.ReadFile(path, attest.MaxEventLog)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrEventLog, err)
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // RecordName is the record's file in the state directory.
@@ -47,7 +47,7 @@ func load(dir string) *keys {
 	if dir == "" {
 		return nil
 	}
-	text, err := beneath.ReadFile(filepath.Join(dir, RecordName), maxRecord)
+	text, err := safefs.ReadFile(filepath.Join(dir, RecordName), maxRecord)
 	if err != nil {
 		return nil
 	}
@@ -141,5 +141,5 @@ func replace(path string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return beneath.WriteFileSynced(path, content, 0o600)
+	return safefs.WriteFileSynced(path, content, 0o600)
 }

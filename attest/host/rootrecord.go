@@ -13,8 +13,8 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/internal/tpm"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // RootRecordName is the file of the storage root in the state directory.
@@ -36,7 +36,7 @@ func loadRoot(dir string) (*rootRecord, error) {
 	if dir == "" {
 		return nil, nil
 	}
-	text, err := beneath.ReadFile(filepath.Join(dir, RootRecordName), maxRecord)
+	text, err := safefs.ReadFile(filepath.Join(dir, RootRecordName), maxRecord)
 	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT {
 		return nil, fmt.Errorf("read storage root record: %w", err)
 	}
@@ -66,7 +66,7 @@ func (r rootRecord) save(dir string) error {
 	}
 	text := slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(r.root.Parent)), r.voucher, r.root.Public)
 	path := filepath.Join(dir, RootRecordName)
-	if there, err := beneath.ReadFile(path, maxRecord); err == nil && bytes.Equal(there, text) {
+	if there, err := safefs.ReadFile(path, maxRecord); err == nil && bytes.Equal(there, text) {
 		return nil
 	}
 	if err := replace(path, text); err != nil {

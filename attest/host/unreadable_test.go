@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -62,8 +62,8 @@ func TestUnreadableCertificateOfTheChosenKey(t *testing.T) {
 	}
 	for _, want := range []string{`set ek_certificate = "none"`, `set ek = "p256"`} {
 		_, err := m.request(t)
-		if err == nil || !strings.Contains(err.Error(), "minimally-encoded") || !strings.HasPrefix(remedy.Of(err), want) {
-			t.Errorf("%v, hint %q, want %q", err, remedy.Of(err), want)
+		if err == nil || !strings.Contains(err.Error(), "minimally-encoded") || !strings.HasPrefix(errhint.Of(err), want) {
+			t.Errorf("%v, hint %q, want %q", err, errhint.Of(err), want)
 		}
 		giveP256(t, m.sim)
 	}

@@ -13,14 +13,14 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/internal/bao"
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // A fleet is all hosts and the cluster that knows them.
 type fleet struct {
-	cluster *cluster.Cluster
-	leader  *cluster.Node
+	cluster *baotest.Cluster
+	leader  *baotest.Node
 	vendor  string // PEM
 	hosts   []*host
 }
@@ -49,7 +49,7 @@ func newFleet(ctx context.Context, o Options) (*fleet, error) {
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	f.cluster, err = cluster.Start(ctx, cluster.Config{Parent: o.Parent, LogLevel: "warn", Multiplier: multiplier, Plugins: []cluster.Plugin{
+	f.cluster, err = baotest.Start(ctx, baotest.Config{Parent: o.Parent, LogLevel: "warn", Multiplier: multiplier, Plugins: []baotest.Plugin{
 		{Name: "tpm", Version: o.Version, Binary: o.Plugin},
 	}})
 	if err != nil {

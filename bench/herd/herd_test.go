@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/bao"
+	"funlab.casa/omen/internal/host/bao"
 )
 
 // A stampede counts hosts, not calls, and says of each call why it brought nothing.

@@ -14,7 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/internal/bao"
+	"funlab.casa/omen/internal/host/bao"
 )
 
 const (

@@ -7,11 +7,11 @@ import (
 	"errors"
 	"time"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // peak is the most memory that the plugin of any node has while do runs, in MiB.
-func peak(ctx context.Context, c *cluster.Cluster, do func() error) (mib float64, err error) {
+func peak(ctx context.Context, c *baotest.Cluster, do func() error) (mib float64, err error) {
 	ctx, stop := context.WithCancel(ctx)
 	found := make(chan float64, 1)
 	go func() { found <- watch(ctx, c) }()
@@ -24,7 +24,7 @@ func peak(ctx context.Context, c *cluster.Cluster, do func() error) (mib float64
 }
 
 // watch looks four times a second until ctx is over, and once more.
-func watch(ctx context.Context, c *cluster.Cluster) (most float64) {
+func watch(ctx context.Context, c *baotest.Cluster) (most float64) {
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -38,7 +38,7 @@ func watch(ctx context.Context, c *cluster.Cluster) (most float64) {
 }
 
 // memory is that of the largest plugin.
-func memory(c *cluster.Cluster) (most float64) {
+func memory(c *baotest.Cluster) (most float64) {
 	for _, node := range c.Nodes {
 		processes, err := node.Plugins()
 		if err != nil {

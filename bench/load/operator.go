@@ -5,12 +5,12 @@ package load
 import (
 	"os"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // AsOperator calls run with the environment of an operator who is logged in to a node as its
 // administrator. The code of omen reads that environment whenever it opens a connection.
-func AsOperator(node *cluster.Node, caFile string, run func() error) error {
+func AsOperator(node *baotest.Node, caFile string, run func() error) error {
 	admin, err := node.Admin()
 	if err != nil {
 		return err

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // ProcessorTime returns the CPU time that the servers of a cluster and their plugins have used.
-func ProcessorTime(c *cluster.Cluster) (sum time.Duration, err error) {
+func ProcessorTime(c *baotest.Cluster) (sum time.Duration, err error) {
 	for _, node := range c.Nodes {
 		server, failed := node.Server()
 		plugins, failedToo := node.Plugins()

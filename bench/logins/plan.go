@@ -13,11 +13,11 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/bench/load"
-	"funlab.casa/omen/internal/admin"
-	file "funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/health"
-	"funlab.casa/omen/internal/joindoc"
-	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/operator/admin"
+	file "funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
 )
 
 // Planning compares what omen plan does for hosts that have all reported with reading their records,

@@ -8,7 +8,7 @@ import (
 	"errors"
 	"os"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // Plugins are the binaries that the servers run.
@@ -19,13 +19,13 @@ type Plugins struct {
 
 // A server is a cluster with every auth method that is compared.
 type server struct {
-	cluster *cluster.Cluster
-	leader  *cluster.Node
+	cluster *baotest.Cluster
+	leader  *baotest.Node
 	roots   *x509.CertPool
 }
 
 func start(ctx context.Context, nodes int, o Options) (*server, error) {
-	c, err := cluster.Start(ctx, cluster.Config{Nodes: nodes, Parent: o.Parent, LogLevel: "warn", Plugins: []cluster.Plugin{
+	c, err := baotest.Start(ctx, baotest.Config{Nodes: nodes, Parent: o.Parent, LogLevel: "warn", Plugins: []baotest.Plugin{
 		{Name: "tpm", Version: o.Plugins.TPMVersion, Binary: o.Plugins.TPM},
 		{Name: "null", Version: "v0.1.0", Binary: o.Plugins.Null},
 	}})

@@ -10,7 +10,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/framework"
 	"github.com/openbao/openbao/sdk/v2/logical"
 
-	"funlab.casa/omen/internal/pluginserver"
+	"funlab.casa/omen/internal/util/pluginserver"
 )
 
 func main() {

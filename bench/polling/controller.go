@@ -9,7 +9,7 @@ import (
 	"errors"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // pollTimeout bounds the wait for one poll, which may add every agent.
@@ -17,8 +17,8 @@ const pollTimeout = 10 * time.Minute
 
 // A controller is a running omen-agent run, whose debug log reports each poll.
 type controller struct {
-	host    *world.Host
-	process *world.Process
+	host    *testnet.Host
+	process *testnet.Process
 	seen    int // polls that nextPoll has returned
 }
 
@@ -31,14 +31,14 @@ type poll struct {
 
 func (p poll) start() time.Time { return p.End.Add(-p.Duration) }
 
-func startController(h *world.Host, interval time.Duration) (*controller, error) {
+func startController(h *testnet.Host, interval time.Duration) (*controller, error) {
 	if err := h.SetPollInterval(interval); err != nil {
 		return nil, err
 	}
-	if err := h.WriteFile(world.RunLog, nil, 0o640); err != nil {
+	if err := h.WriteFile(testnet.RunLog, nil, 0o640); err != nil {
 		return nil, err
 	}
-	process, err := h.Start(world.RunLog, "omen-agent", "--log-level", "debug", "--log-format", "json", "run")
+	process, err := h.Start(testnet.RunLog, "omen-agent", "--log-level", "debug", "--log-format", "json", "run")
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func (c *controller) nextPoll(ctx context.Context) (poll, error) {
 
 func (c *controller) loggedPolls() ([]poll, error) {
 	const message = "polled Keylime"
-	log, err := c.host.ReadFile(world.RunLog)
+	log, err := c.host.ReadFile(testnet.RunLog)
 	if err != nil {
 		return nil, err
 	}

@@ -11,19 +11,19 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
-	verifierName = "verifier.keylime." + world.Domain
+	verifierName = "verifier.keylime." + testnet.Domain
 	policyName   = "base"
 
-	spireTable = `server = "` + world.BaoAddress + `"
+	spireTable = `server = "` + testnet.BaoAddress + `"
 [host.spire]
-address    = "` + world.SpireIP + `"
+address    = "` + testnet.SpireIP + `"
 verifier   = ["` + verifierName + `"]
-registrar  = ["registrar.keylime.` + world.Domain + `"]
-tenant     = ["tenant.keylime.` + world.Domain + `"]
+registrar  = ["registrar.keylime.` + testnet.Domain + `"]
+tenant     = ["tenant.keylime.` + testnet.Domain + `"]
 quarantine = true
 `
 	hostTable = "[host.web%d]\ntpm = %q\npush_agent = true\nattest = \"" + policyName + "\"\n"
@@ -37,20 +37,20 @@ quarantine = true
 
 // A fleet is the host spire, with OpenBao and Keylime, and the TPMs of the attested hosts.
 type fleet struct {
-	world    *world.World
-	spire    *world.Host
-	operator *world.Operator
+	world    *testnet.World
+	spire    *testnet.Host
+	operator *testnet.Operator
 	agents   int
 	tpms     []*attacker.TPM
 }
 
 // newFleet returns a fleet whose hosts have logged in to OpenBao and registered with Keylime.
-func newFleet(ctx context.Context, w *world.World, agents int) (*fleet, error) {
+func newFleet(ctx context.Context, w *testnet.World, agents int) (*fleet, error) {
 	operator, err := w.NewOperator(ctx)
 	if err != nil {
 		return nil, err
 	}
-	f := &fleet{world: w, spire: w.Host(world.Spire), operator: operator, agents: agents}
+	f := &fleet{world: w, spire: w.Host(testnet.Spire), operator: operator, agents: agents}
 	for _, step := range []func(context.Context) error{f.createTPMs, f.installKeylime, f.apply, f.logIn, f.register} {
 		if err := step(ctx); err != nil {
 			return nil, err
@@ -84,13 +84,13 @@ func (f *fleet) createTPMs(context.Context) error {
 }
 
 func (f *fleet) installKeylime(ctx context.Context) error {
-	if err := f.world.InstallStockKeylime(ctx, f.spire, world.Verifier, world.Registrar, world.Tenant); err != nil {
+	if err := f.world.InstallStockKeylime(ctx, f.spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
 		return err
 	}
 	if err := f.spire.WriteFile("/etc/keylime/verifier.conf.d/10-bench.conf", []byte(verifierDropIn), 0o644); err != nil {
 		return err
 	}
-	return f.spire.WriteMachineConfig(world.SpireCertificates())
+	return f.spire.WriteMachineConfig(testnet.SpireCertificates())
 }
 
 // apply sets up OpenBao, enrols all hosts, and joins spire.
@@ -107,7 +107,7 @@ func (f *fleet) apply(ctx context.Context) error {
 	if err := f.operator.Write("fleet.toml", file.String()); err != nil {
 		return err
 	}
-	if _, err := f.run(ctx, "cat fleet-vendor.pem >>"+world.VendorFile+" && omen init --yes --virtual-roots "+world.VendorFile); err != nil {
+	if _, err := f.run(ctx, "cat fleet-vendor.pem >>"+testnet.VendorFile+" && omen init --yes --virtual-roots "+testnet.VendorFile); err != nil {
 		return err
 	}
 	if err := f.world.LearnRoots(ctx); err != nil {
@@ -120,7 +120,7 @@ func (f *fleet) apply(ctx context.Context) error {
 // logIn logs each host in once, which proves its TPM to OpenBao.
 func (f *fleet) logIn(ctx context.Context) error {
 	const mount, role = "auth/tpm", "omen" // the defaults of omen init
-	ca, err := f.spire.ReadFile(world.BaoCAFile)
+	ca, err := f.spire.ReadFile(testnet.BaoCAFile)
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (f *fleet) logIn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	audience, err := attest.Audience(world.BaoAddress, "", mount)
+	audience, err := attest.Audience(testnet.BaoAddress, "", mount)
 	if err != nil {
 		return err
 	}
@@ -196,7 +196,7 @@ func (f *fleet) checkAttested(ctx context.Context) error {
 		return fmt.Errorf("omen hosts lists %d hosts", len(hosts))
 	}
 	for _, h := range hosts {
-		if h.Name != world.Spire && h.Keylime.State != "attested" {
+		if h.Name != testnet.Spire && h.Keylime.State != "attested" {
 			return fmt.Errorf("%s is not attested: %+v", h.Name, h.Keylime)
 		}
 	}

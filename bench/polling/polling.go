@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/bench/load"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
@@ -30,7 +30,7 @@ const (
 
 // Measure sets up a fleet with this many agents, and returns the figures. A new OpenBao must be
 // running in the world.
-func Measure(ctx context.Context, w *world.World, agents int) (map[string]float64, error) {
+func Measure(ctx context.Context, w *testnet.World, agents int) (map[string]float64, error) {
 	f, err := newFleet(ctx, w, agents)
 	if err != nil {
 		return nil, err

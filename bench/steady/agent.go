@@ -10,9 +10,9 @@ import (
 	"log/slog"
 	"os"
 
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TraceCommand is the argument with which the benchmark must call [TraceThisHost].
@@ -20,7 +20,7 @@ const TraceCommand = "trace-agent"
 
 // TraceAgent has the host of OpenBao join the fleet, and records the requests of its agent: first
 // without secrets, then with a secret. The world must have a running OpenBao that is not set up yet.
-func TraceAgent(ctx context.Context, w *world.World) (Trace, error) {
+func TraceAgent(ctx context.Context, w *testnet.World) (Trace, error) {
 	host := w.Bao.Host
 	operator, err := w.NewOperator(ctx)
 	if err != nil {
@@ -37,10 +37,10 @@ func TraceAgent(ctx context.Context, w *world.World) (Trace, error) {
 	if err != nil {
 		return nil, err
 	}
-	file := fmt.Sprintf("server = %q\n[host.%s]\naddress = %q\n%s = \"host.example.test\"\n", world.BaoAddress, host.Name, host.IP, program)
+	file := fmt.Sprintf("server = %q\n[host.%s]\naddress = %q\n%s = \"host.example.test\"\n", testnet.BaoAddress, host.Name, host.IP, program)
 	trace := Trace{}
 	for _, step := range []struct{ file, command string }{
-		{file, "omen init --yes --virtual-roots " + world.VendorFile + " && omen apply --yes"},
+		{file, "omen init --yes --virtual-roots " + testnet.VendorFile + " && omen apply --yes"},
 		{file + secretsLine, "bao secrets enable -path=kv kv-v2 && omen apply --yes && bao kv put kv/shared/" + secretName + " password=example"},
 	} {
 		if err := operator.Write("fleet.toml", step.file); err != nil {
@@ -67,7 +67,7 @@ func TraceAgent(ctx context.Context, w *world.World) (Trace, error) {
 // TraceThisHost prints the Trace of one check-in and one renewal. It calls the agent as omen-agent run
 // does, which would wait for more than half an hour between two check-ins.
 func TraceThisHost(ctx context.Context, version string, out io.Writer) error {
-	settings, err := config.Load(world.AgentConfig)
+	settings, err := config.Load(testnet.AgentConfig)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func TraceThisHost(ctx context.Context, version string, out io.Writer) error {
 		return err
 	}
 	trace := Trace{}
-	t := tracer{auditFile: world.BaoAudit, host: state.Host, hasSecrets: a.HasSecrets()}
+	t := tracer{auditFile: testnet.BaoAudit, host: state.Host, hasSecrets: a.HasSecrets()}
 	if err := t.record(ctx, trace, checkIn, a.CheckIn); err != nil {
 		return err
 	}

@@ -11,11 +11,11 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/bench/load"
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/bao"
-	fleetfile "funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/operator/admin"
+	fleetfile "funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 const (
@@ -32,8 +32,8 @@ const (
 
 // A fleet is one OpenBao node and its hosts.
 type fleet struct {
-	cluster        *cluster.Cluster
-	node           *cluster.Node
+	cluster        *baotest.Cluster
+	node           *baotest.Node
 	plain, secrets []*host // without and with secrets
 }
 
@@ -145,7 +145,7 @@ func (f *fleet) emptyCaches(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return cluster.Await(ctx, func(ctx context.Context) error {
+	return baotest.Await(ctx, func(ctx context.Context) error {
 		_, err := client.Logical().ReadWithContext(ctx, openbao.DefaultAuth+"/config")
 		return err
 	})

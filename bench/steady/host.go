@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/bao"
-	"funlab.casa/omen/internal/grant"
-	"funlab.casa/omen/internal/pemtext"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/issuer"
 )
 
@@ -41,7 +41,7 @@ func (h *host) prepareKey(ctx context.Context) error {
 		return err
 	}
 	h.publicKey = key.SPKI()
-	h.csr, err = key.CSR(issuer.Request{Name: program, CommonName: h.dnsName(), Usage: issuer.ServerAuth, TTL: grant.DefaultTTL})
+	h.csr, err = key.CSR(issuer.Request{Name: program, CommonName: h.dnsName(), Usage: issuer.ServerAuth, TTL: pkirole.DefaultTTL})
 	return err
 }
 
@@ -75,11 +75,11 @@ func (h *host) renew(ctx context.Context) error {
 	if _, err := h.client.ReadPKIRole(ctx, session, pkiMount, h.pkiRole()); err != nil {
 		return err
 	}
-	signed, err := h.client.Sign(ctx, session, pkiMount, h.pkiRole(), h.csr, grant.DefaultTTL)
+	signed, err := h.client.Sign(ctx, session, pkiMount, h.pkiRole(), h.csr, pkirole.DefaultTTL)
 	if err != nil {
 		return err
 	}
-	leaf, err := pemtext.Certificates([]byte(signed.Certificate))
+	leaf, err := pemutil.Certificates([]byte(signed.Certificate))
 	if err != nil {
 		return err
 	}

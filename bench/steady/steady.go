@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/bench/load"
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // targetFleet is the number of hosts without secrets that must take at most half of two cores.
@@ -34,7 +34,7 @@ type Options struct {
 
 // Measure starts one OpenBao node, enrols the hosts, and returns the figures whose names begin with steady_.
 func Measure(ctx context.Context, o Options) (figures map[string]float64, err error) {
-	c, err := cluster.Start(ctx, cluster.Config{Nodes: 1, Parent: o.Parent, LogLevel: "warn", Multiplier: 2, Plugins: []cluster.Plugin{
+	c, err := baotest.Start(ctx, baotest.Config{Nodes: 1, Parent: o.Parent, LogLevel: "warn", Multiplier: 2, Plugins: []baotest.Plugin{
 		{Name: "tpm", Version: o.Version, Binary: o.Plugin},
 	}})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"regexp"
 	"strings"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // A Trace counts the requests in OpenBao's audit log. A key names the activity, the operation and the
@@ -52,7 +52,7 @@ func (t tracer) record(ctx context.Context, trace Trace, activity string, run fu
 	}
 	hostName := regexp.MustCompile(`/` + regexp.QuoteMeta(t.host) + `([./])`)
 	for entries := json.NewDecoder(file); entries.More(); {
-		var entry cluster.AuditEntry
+		var entry baotest.AuditEntry
 		if err := entries.Decode(&entry); err != nil {
 			return fmt.Errorf("read the audit log: %w", err)
 		}

@@ -8,10 +8,10 @@ import (
 	"os"
 	"time"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // maxRegistrarCA bounds the push agent's CA file, in bytes.
@@ -38,7 +38,7 @@ func (c *awaitRegistrarCommand) Run(j *job) error {
 	ctx, cancel := context.WithTimeout(j.ctx, c.Timeout)
 	defer cancel()
 	if err := awaitVersion(ctx, registrar); err != nil {
-		return remedy.Errorf("check the registrar, and registrar_ip in Keylime's agent.conf; systemd keeps trying to start the Keylime agent",
+		return errhint.Errorf("check the registrar, and registrar_ip in Keylime's agent.conf; systemd keeps trying to start the Keylime agent",
 			"the registrar of Keylime's push agent does not answer: %w", err)
 	}
 	return nil
@@ -56,7 +56,7 @@ func registrarOfPushAgent() (*probe.Client, error) {
 	if !ok {
 		return nil, nil
 	}
-	bundle, err := beneath.ReadFile(caFile, maxRegistrarCA)
+	bundle, err := safefs.ReadFile(caFile, maxRegistrarCA)
 	if err != nil {
 		return nil, err
 	}

@@ -7,8 +7,8 @@ import (
 	"io"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type rollbackCommand struct {
@@ -26,11 +26,11 @@ func (r *rollbackCommand) Run(j *job, a *agent.Agent) error {
 }
 
 func returnedText(w io.Writer, r *agent.Returned) {
-	plain.Fprintf(w, "generation\t%d\tback from %d\n", r.Generation, r.From)
+	termsafe.Fprintf(w, "generation\t%d\tback from %d\n", r.Generation, r.From)
 	for _, c := range r.Certificates {
-		plain.Fprintf(w, "certificate\t%s\tserial %s\tuntil %s\n", c.Name, c.Serial, when(c.NotAfter))
+		termsafe.Fprintf(w, "certificate\t%s\tserial %s\tuntil %s\n", c.Name, c.Serial, when(c.NotAfter))
 	}
-	plain.Fprintf(w, "restarted\t%s\n", list(r.Restarted))
+	termsafe.Fprintf(w, "restarted\t%s\n", list(r.Restarted))
 	doubtsText(w, r.Doubts)
 }
 
@@ -47,12 +47,12 @@ func (*uninstallCommand) Run(j *job, a *agent.Agent) error {
 }
 
 func uninstalledText(w io.Writer, u *install.Uninstalled) {
-	plain.Fprintf(w, "folder\t%s\n", u.Folder)
-	plain.Fprintf(w, "restarted\t%s\n", list(u.Restarted))
+	termsafe.Fprintf(w, "folder\t%s\n", u.Folder)
+	termsafe.Fprintf(w, "restarted\t%s\n", list(u.Restarted))
 	if len(u.Stopped) > 0 {
-		plain.Fprintf(w, "stopped\t%s\n", list(u.Stopped))
+		termsafe.Fprintf(w, "stopped\t%s\n", list(u.Stopped))
 	}
 	for _, warning := range u.Warnings {
-		plain.Fprintf(w, "warning\t%s\n", warning)
+		termsafe.Fprintf(w, "warning\t%s\n", warning)
 	}
 }

@@ -12,13 +12,13 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/daemon"
-	"funlab.casa/omen/internal/doctor"
-	"funlab.casa/omen/internal/journal"
-	"funlab.casa/omen/internal/manual"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/daemon"
+	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/host/journald"
+	"funlab.casa/omen/internal/util/clidoc"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 const configPath = config.DefaultPath
@@ -56,8 +56,8 @@ type cli struct {
 	Detach     detachCommand            `cmd:"" hidden:"" help:"Put sealed keys into files, so that services start without omen-agent. For the removal of its package."`
 	Redis      reloadRedisCommand       `cmd:"" hidden:"" name:"reload-redis" help:"Make Redis load its certificate again. The reload command of profile redis."`
 	Registrar  awaitRegistrarCommand    `cmd:"" hidden:"" name:"await-registrar" help:"Wait for Keylime's registrar. For ExecStartPre= of the push agent's unit."`
-	Manual     manual.PageCommand       `cmd:"" hidden:"" help:"Print the manual page."`
-	Completion manual.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
+	Manual     clidoc.PageCommand       `cmd:"" hidden:"" help:"Print the manual page."`
+	Completion clidoc.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
 }
 
 // job is what every command needs to do its work.
@@ -101,8 +101,8 @@ func (c *cli) handler(stderr io.Writer) slog.Handler {
 	switch {
 	case c.LogFormat == "json":
 		return slog.NewJSONHandler(stderr, options)
-	case c.LogFormat == "journal", c.LogFormat == "auto" && stderr == os.Stderr && journal.Connected():
-		return journal.New(options.Level, slog.NewTextHandler(stderr, options))
+	case c.LogFormat == "journal", c.LogFormat == "auto" && stderr == os.Stderr && journald.Connected():
+		return journald.New(options.Level, slog.NewTextHandler(stderr, options))
 	}
 	return slog.NewTextHandler(stderr, options)
 }
@@ -168,7 +168,7 @@ type checkCommand struct{}
 // Run checks the configuration and changes nothing.
 func (*checkCommand) Run(j *job, a *agent.Agent) error {
 	c := a.Config()
-	plain.Fprintf(j.stdout, "%s: ok, %d certificates\n", j.cli.Config, len(c.Certificates))
+	termsafe.Fprintf(j.stdout, "%s: ok, %d certificates\n", j.cli.Config, len(c.Certificates))
 	remarks := a.Remarks()
 	eventLogErr := agent.CheckEventLog(c.TPM)
 	unitsErr := agent.CheckUnits(j.ctx, c)
@@ -178,7 +178,7 @@ func (*checkCommand) Run(j *job, a *agent.Agent) error {
 		}
 	}
 	for _, remark := range remarks {
-		plain.Fprintf(j.stdout, "remark: %s\n", remark)
+		termsafe.Fprintf(j.stdout, "remark: %s\n", remark)
 	}
 	return nil
 }
@@ -188,6 +188,6 @@ type versionCommand struct{}
 // Run shows the version.
 func (*versionCommand) Run(j *job) error {
 	return show(j, map[string]string{"version": version}, func(w io.Writer, _ map[string]string) {
-		plain.Fprintf(w, "omen-agent %s\n", version)
+		termsafe.Fprintf(w, "omen-agent %s\n", version)
 	})
 }

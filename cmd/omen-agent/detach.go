@@ -10,9 +10,9 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/truststore"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/plain"
-	"funlab.casa/omen/internal/program"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type detachCommand struct{}
@@ -28,10 +28,10 @@ func (*detachCommand) Run(j *job) error {
 func distrust(j *job) error {
 	files, err := agent.EmptyStore(j.ctx, truststore.Store{Run: runHere})
 	for _, file := range files {
-		plain.Fprintf(j.stdout, "omen-agent: %s is removed from the system's trust store.\n", file)
+		termsafe.Fprintf(j.stdout, "omen-agent: %s is removed from the system's trust store.\n", file)
 	}
 	if len(files) > 0 {
-		plain.Fprintf(j.stdout, "omen-agent: %s.\n", program.TrustChangeNote)
+		termsafe.Fprintf(j.stdout, "omen-agent: %s.\n", program.TrustChangeNote)
 	}
 	return err
 }
@@ -39,7 +39,7 @@ func distrust(j *job) error {
 // runHere passes our environment on, by which Java's hook knows that dpkg is running.
 func runHere(ctx context.Context, command []string) error {
 	if said, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", command[0], err, plain.Short(string(said), 300))
+		return fmt.Errorf("%s: %w: %s", command[0], err, termsafe.Short(string(said), 300))
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func detachSets(j *job) error {
 	if err != nil || len(sets) == 0 {
 		return err
 	}
-	plain.Fprintf(j.stdout, "omen-agent: certificates stay where services read them, with their keys, and nothing renews them any more.\n"+
+	termsafe.Fprintf(j.stdout, "omen-agent: certificates stay where services read them, with their keys, and nothing renews them any more.\n"+
 		"omen-agent: to restore what was there before: install it again, run omen-agent uninstall, remove it.\n")
 	var errs []error
 	for _, set := range sets {
@@ -59,7 +59,7 @@ func detachSets(j *job) error {
 			errs = append(errs, fmt.Errorf("%s: keys in memory are gone after the next boot: %w", set.Folder, err))
 		}
 		for _, link := range links {
-			plain.Fprintf(j.stdout, "omen-agent: the key %s is not in memory: services cannot start with it.\n", link)
+			termsafe.Fprintf(j.stdout, "omen-agent: the key %s is not in memory: services cannot start with it.\n", link)
 		}
 	}
 	return errors.Join(errs...)

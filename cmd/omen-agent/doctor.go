@@ -7,8 +7,8 @@ import (
 	"io"
 	"slices"
 
-	"funlab.casa/omen/internal/doctor"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type doctorCommand struct {
@@ -77,7 +77,7 @@ func summaryText(w io.Writer, results []doctor.Result) {
 		}
 	}
 	resultsText(w, wrong)
-	plain.Fprintf(w, "ok\t%d checks; %d not applicable; --all shows them\n", count[doctor.OK], count[doctor.NotApplicable])
+	termsafe.Fprintf(w, "ok\t%d checks; %d not applicable; --all shows them\n", count[doctor.OK], count[doctor.NotApplicable])
 }
 
 func resultsText(w io.Writer, results []doctor.Result) {
@@ -90,15 +90,15 @@ func resultsText(w io.Writer, results []doctor.Result) {
 		if r.About != "" {
 			seen = r.About + ": " + seen
 		}
-		plain.Fprintf(w, "%s\t%s\t%s\n", status, r.Check, seen)
+		termsafe.Fprintf(w, "%s\t%s\t%s\n", status, r.Check, seen)
 		if r.Remedy != "" {
-			plain.Fprintf(w, "\t\tremedy: %s\n", r.Remedy)
+			termsafe.Fprintf(w, "\t\tremedy: %s\n", r.Remedy)
 		}
 	}
 }
 
 func listedText(w io.Writer, all []doctor.Check) {
 	for _, c := range all {
-		plain.Fprintf(w, "%s\t%s\n", c.Name, c.Asks)
+		termsafe.Fprintf(w, "%s\t%s\n", c.Name, c.Asks)
 	}
 }

@@ -5,7 +5,7 @@ package main
 import (
 	"testing"
 
-	"funlab.casa/omen/internal/doctor"
+	"funlab.casa/omen/internal/host/doctor"
 )
 
 // The exit code is that of the first problem, and every area has one.

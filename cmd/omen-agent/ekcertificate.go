@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/internal/host/config"
 )
 
 type setEKCommand struct {

@@ -7,11 +7,11 @@ import (
 	"errors"
 
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/bao"
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/join"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/join"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/issuer"
 )
 
@@ -74,7 +74,7 @@ func hint(err error) string {
 		return faulty.Hint
 	case errors.As(err, new(*problemsError)):
 		return "" // each problem has its own
-	case errors.Is(err, errUsage) && remedy.Of(err) == "":
+	case errors.Is(err, errUsage) && errhint.Of(err) == "":
 		return "run omen-agent --help for commands and flags"
 	case errors.Is(err, join.ErrContinues):
 		return "have an operator run omen approve <host> with the code shown here; journalctl -u omen-agent-join shows how it goes on"
@@ -90,8 +90,8 @@ func hint(err error) string {
 		return serverHint(err, server)
 	case errors.As(err, &judged):
 		return "nothing was changed on this host; " + judgedHint(judged.Rule, errors.As(err, new(agent.FleetRootsError)))
-	case remedy.Of(err) != "":
-		return remedy.Of(err)
+	case errhint.Of(err) != "":
+		return errhint.Of(err)
 	default:
 		return tpmHint(err)
 	}

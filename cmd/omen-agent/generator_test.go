@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/unitgen"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/unitgen"
 )
 
 // TestGeneratorByItsName: under that name the program is the generator, which never

@@ -7,7 +7,7 @@ import (
 	"io"
 	"testing"
 
-	goldenfile "funlab.casa/omen/test/golden"
+	goldenfile "funlab.casa/omen/internal/testutil/golden"
 )
 
 // Kong derives the names of commands and flags from struct fields, so renaming a field can

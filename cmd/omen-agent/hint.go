@@ -8,8 +8,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/bao"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/bao"
 )
 
 // serverHint is for what OpenBao answered, or did not.

@@ -14,10 +14,10 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/bao"
-	"funlab.casa/omen/test/cluster"
-	"funlab.casa/omen/test/fleet"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
 // An operator types what the hint of a refused host says, and the host gets in.
@@ -28,12 +28,12 @@ func TestHintsForOperator(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	server, err := fleet.Start(t.Context())
+	server, err := fleettest.Start(t.Context())
 	must(err)
 	t.Cleanup(func() { must(server.Close()) })
 	f, dir := server.New(t), t.TempDir()
 	f.Ready()
-	program, err := cluster.FindBao()
+	program, err := baotest.FindBao()
 	must(err)
 	must(exec.Command("go", "build", "-o", dir, "../omen").Run())
 	t.Setenv("PATH", dir+":"+filepath.Dir(program)+":"+os.Getenv("PATH"))
@@ -45,7 +45,7 @@ func TestHintsForOperator(t *testing.T) {
 		}
 	}
 	// told returns the part of the hint that matches a pattern, with its placeholders filled in.
-	told := func(h *fleet.Host, rule attest.Rule, pattern string) string {
+	told := func(h *fleettest.Host, rule attest.Rule, pattern string) string {
 		t.Helper()
 		_, got := h.Try()
 		text := hint(&agent.StepError{Step: agent.StepLogin, TPMID: h.ID, Err: &bao.Error{Op: "login", Kind: bao.KindRefused, Status: got.Status(), Rule: got}})
@@ -53,15 +53,15 @@ func TestHintsForOperator(t *testing.T) {
 		if got != rule || found == "" {
 			t.Fatalf("%s is refused by %q, want %q and %s in: %s", h.Name, got, rule, pattern, text)
 		}
-		return strings.NewReplacer("<host>", h.Name, "<name>", h.Name, "<role>", fleet.Role).Replace(found)
+		return strings.NewReplacer("<host>", h.Name, "<name>", h.Name, "<role>", fleettest.Role).Replace(found)
 	}
-	follows := func(h *fleet.Host, rule attest.Rule, begin, more string) *fleet.Host {
+	follows := func(h *fleettest.Host, rule attest.Rule, begin, more string) *fleettest.Host {
 		t.Helper()
 		shell(told(h, rule, begin+`[^,;.]*`) + more)
 		h.LogIn()
 		return h
 	}
-	const role = fleet.Auth + "/role/" + fleet.Role
+	const role = fleettest.Auth + "/role/" + fleettest.Role
 
 	web := f.Host("web")
 	must(os.WriteFile("fleet.toml", fmt.Appendf(nil, "server = %q\n[host.web]\n%s\n", os.Getenv("BAO_ADDR"), told(web, attest.RuleHostUnknown, `tpm = ".*?"`)), 0o600))
@@ -80,7 +80,7 @@ func TestHintsForOperator(t *testing.T) {
 	shell("omen quarantine db -y")
 	follows(db, attest.RuleHostDisabled, "omen enable", " -y")
 
-	f.Write(fleet.Auth+"/host/db", map[string]any{"pcr_digests": strings.Repeat("2a", 32)})
+	f.Write(fleettest.Auth+"/host/db", map[string]any{"pcr_digests": strings.Repeat("2a", 32)})
 	shell(told(db, attest.RuleBootPolicy, `omen host [^,]*`) + " && " + told(db, attest.RuleBootPolicy, `bao read [^.]*`))
 	follows(db, attest.RuleBootPolicy, "omen baseline promote", " -y")
 
@@ -89,7 +89,7 @@ func TestHintsForOperator(t *testing.T) {
 	web.TPM.Clear()
 	follows(web, attest.RuleClone, "bao write", "")
 
-	must(os.WriteFile("FILE", fmt.Append(nil, f.Read(fleet.Auth + "/config")["virtual_roots"]), 0o600))
+	must(os.WriteFile("FILE", fmt.Append(nil, f.Read(fleettest.Auth + "/config")["virtual_roots"]), 0o600))
 	f.Write(role, map[string]any{"ek_classes": "hardware,firmware"})
 	follows(web, attest.RuleEKCertificate, "omen init", " -y")
 }

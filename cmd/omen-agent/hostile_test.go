@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/internal/plain/plaintest"
+	"funlab.casa/omen/internal/testutil/termtest"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -37,7 +37,7 @@ func TestHostileTexts(t *testing.T) {
 // bendValues runs the command lines that commands returns for each value of agent.toml.
 func bendValues(t *testing.T, commands func(value string) []string) {
 	t.Cleanup(func() { check(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)) })
-	judge, dir := plaintest.New(t), t.TempDir()
+	judge, dir := termtest.New(t), t.TempDir()
 	check(t, os.Chmod(dir, 0o755))
 	types := func(what, text string, lines ...string) {
 		t.Helper()
@@ -55,7 +55,7 @@ func bendValues(t *testing.T, commands func(value string) []string) {
 		if _, err := os.Stat(old); err == nil {
 			content, err := os.ReadFile(old)
 			check(t, err)
-			check(t, os.WriteFile(old+plaintest.Hostile, content, 0o600))
+			check(t, os.WriteFile(old+termtest.Hostile, content, 0o600))
 		}
 		types(old, bent, commands(old)...)
 	}
@@ -67,7 +67,7 @@ func bendValues(t *testing.T, commands func(value string) []string) {
 		check(t, os.WriteFile(filepath.Join(dir, "programs/shop.toml"), []byte(bent), 0o644))
 		types(old, agent, "programs", "programs shop", "--output json programs shop", "config check")
 	}
-	check(t, os.WriteFile(filepath.Join(dir, "programs", "a"+plaintest.Hostile+".toml"), []byte(data), 0o644))
+	check(t, os.WriteFile(filepath.Join(dir, "programs", "a"+termtest.Hostile+".toml"), []byte(data), 0o644))
 	types("the name of a data file", agent, "programs", "--output json programs")
 }
 
@@ -90,7 +90,7 @@ func eachBent(t *testing.T, text string) iter.Seq2[string, string] {
 	return func(yield func(old, bent string) bool) {
 		for _, at := range regexp.MustCompile(`"([^"\n]*)"`).FindAllStringSubmatchIndex(text, -1) {
 			old := text[at[2]:at[3]]
-			bent, err := json.Marshal(old + plaintest.Hostile)
+			bent, err := json.Marshal(old + termtest.Hostile)
 			check(t, err)
 			if !yield(old, text[:at[0]]+string(bent)+text[at[1]:]) {
 				return
@@ -104,7 +104,7 @@ func hostileAgent(t *testing.T, dir string) string {
 	t.Helper()
 	answers := 0
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		text, _ := json.Marshal(plaintest.Hostile) // a text can be encoded
+		text, _ := json.Marshal(termtest.Hostile) // a text can be encoded
 		if strings.HasSuffix(r.URL.Path, "/sys/health") {
 			fmt.Fprintf(w, `{"initialized": true, "sealed": false, "version": %s}`, text)
 			return

@@ -9,11 +9,11 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/join"
-	"funlab.casa/omen/internal/joindoc"
-	"funlab.casa/omen/internal/plain"
-	"funlab.casa/omen/internal/program"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/join"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type joinCommand struct {
@@ -50,7 +50,7 @@ func (j *job) join() *join.Join {
 // joined prints the result of a join.
 func (j *job) joined(done *join.Joined, err error) error {
 	if different, is := errors.AsType[*join.DifferenceError](err); is {
-		plain.Fprintf(j.stdout, "%s", plain.Lines(different.Diff, ""))
+		termsafe.Fprintf(j.stdout, "%s", termsafe.Lines(different.Diff, ""))
 	}
 	if err != nil {
 		return err
@@ -71,37 +71,37 @@ func (j *job) showCode(code attest.Code, waits bool) error {
 		return nil
 	}
 	return show(j, waitingHost{code.String()}, func(w io.Writer, h waitingHost) {
-		plain.Fprintf(w, "code %s        waiting for an operator\n", h.Code)
+		termsafe.Fprintf(w, "code %s        waiting for an operator\n", h.Code)
 	})
 }
 
 func joinedText(w io.Writer, done *join.Joined) {
 	if done.Already {
-		plain.Fprintf(w, "this host has already joined\n")
+		termsafe.Fprintf(w, "this host has already joined\n")
 	}
 	for _, c := range done.Certificates {
 		if !slices.ContainsFunc(done.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name }) {
-			plain.Fprintf(w, "%s\t%s %s until %s\n", c.Name, c.CommonName, use(c.Name), when(c.NotAfter))
+			termsafe.Fprintf(w, "%s\t%s %s until %s\n", c.Name, c.CommonName, use(c.Name), when(c.NotAfter))
 		}
 	}
 	for _, root := range done.SystemRoots {
-		plain.Fprintf(w, "%s\t%s is in the system trust store\n", program.Trust, root.Name)
+		termsafe.Fprintf(w, "%s\t%s is in the system trust store\n", program.Trust, root.Name)
 	}
 	if len(done.SystemRoots) > 0 {
-		plain.Fprintf(w, "\tnote: %s\n", program.TrustReachNote)
+		termsafe.Fprintf(w, "\tnote: %s\n", program.TrustReachNote)
 	}
 	if slices.ContainsFunc(done.SystemRoots, func(root agent.SystemRoot) bool { return len(root.Domains) > 0 }) {
-		plain.Fprintf(w, "\tnote: %s\n", program.TrustLimitNote)
+		termsafe.Fprintf(w, "\tnote: %s\n", program.TrustLimitNote)
 	}
 	for _, s := range done.Secrets {
-		plain.Fprintf(w, "%s\t%s\n", program.Secret+s.Name, secretText(s))
+		termsafe.Fprintf(w, "%s\t%s\n", program.Secret+s.Name, secretText(s))
 	}
 	doubtsText(w, done.Doubts)
 	if done.Renewer == "" {
-		plain.Fprintf(w, "systemd is not running: at boot, run omen-agent unseal before the services start, then omen-agent run, which renews\n")
+		termsafe.Fprintf(w, "systemd is not running: at boot, run omen-agent unseal before the services start, then omen-agent run, which renews\n")
 		return
 	}
-	plain.Fprintf(w, "%s renews from here on\n", done.Renewer)
+	termsafe.Fprintf(w, "%s renews from here on\n", done.Renewer)
 }
 
 // use returns the verb for a certificate. No service presents a client certificate, or the push agent's root.

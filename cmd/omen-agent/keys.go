@@ -10,8 +10,8 @@ import (
 	"maps"
 	"slices"
 
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type unsealCommand struct{}
@@ -25,8 +25,8 @@ func (*unsealCommand) Run(j *job, a *agent.Agent) error {
 		done["secrets"] = secrets
 	}
 	err := show(j, done, func(w io.Writer, _ map[string][]string) {
-		if plain.Fprintf(w, "unsealed\t%s\n", list(names)); a.HasSecrets() {
-			plain.Fprintf(w, "secrets\t%s\n", list(secrets))
+		if termsafe.Fprintf(w, "unsealed\t%s\n", list(names)); a.HasSecrets() {
+			termsafe.Fprintf(w, "secrets\t%s\n", list(secrets))
 		}
 	})
 	return cmp.Or(errors.Join(failed, shut), err)
@@ -74,7 +74,7 @@ func (c *announceCommand) notSealed(err error) error {
 func announcedText(w io.Writer, all []agent.Announcement) {
 	for _, planned := range all {
 		for _, pcr := range slices.Sorted(maps.Keys(planned.Values)) {
-			plain.Fprintf(w, "PCR %d\t%s\t%s\tuntil %s\n", pcr, planned.Bank, planned.Values[pcr], when(planned.Until))
+			termsafe.Fprintf(w, "PCR %d\t%s\t%s\tuntil %s\n", pcr, planned.Bank, planned.Values[pcr], when(planned.Until))
 		}
 	}
 }
@@ -92,6 +92,6 @@ func (*forgetCommand) Run(j *job, a *agent.Agent) error {
 		if f.AKEvicted {
 			key = "removed from the TPM"
 		}
-		plain.Fprintf(w, "attestation key\t%s\nstate\t%s removed\n", key, f.State)
+		termsafe.Fprintf(w, "attestation key\t%s\nstate\t%s removed\n", key, f.State)
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/issuer"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/host/agent"
 )
 
 func TestKeyText(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"funlab.casa/omen/internal/daemon"
-	"funlab.casa/omen/internal/latetpm"
+	"funlab.casa/omen/internal/host/daemon"
+	"funlab.casa/omen/internal/tpm/latetpm"
 )
 
 // betweenLate limits restarts for a TPM that was already missing at the start of the process.

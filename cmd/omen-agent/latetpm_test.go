@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/latetpm"
+	"funlab.casa/omen/internal/tpm/latetpm"
 )
 
 // A TPM that comes late ends the process at once; one that the kernel had already, and

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/bao"
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type loginCommand struct {
@@ -60,7 +60,7 @@ func (l *loginCommand) fill(j *job, a *agent.Agent) error {
 		return err
 	}
 	return show(j, filled, func(w io.Writer, f *agent.Filled) {
-		plain.Fprintf(w, "host\t%s\nrole\t%s\ntoken in\t%s\tuntil %s\n", f.Host, f.Role, f.File, when(f.Until))
+		termsafe.Fprintf(w, "host\t%s\nrole\t%s\ntoken in\t%s\tuntil %s\n", f.Host, f.Role, f.File, when(f.Until))
 	})
 }
 
@@ -92,12 +92,12 @@ func printed(s *bao.Session, token bool) *loggedIn {
 }
 
 func loggedInText(w io.Writer, l *loggedIn) {
-	plain.Fprintf(w, "host\t%s\n", l.Host)
-	plain.Fprintf(w, "role\t%s\n", l.Role)
-	plain.Fprintf(w, "endorsement key\t%s\n", l.EKClass)
-	plain.Fprintf(w, "boot\t%s\n", l.Boot)
-	plain.Fprintf(w, "policies\t%s\n", list(l.Policies))
-	plain.Fprintf(w, "token\tdiscarded; it was valid for %s\n", time.Duration(l.TTL)*time.Second)
+	termsafe.Fprintf(w, "host\t%s\n", l.Host)
+	termsafe.Fprintf(w, "role\t%s\n", l.Role)
+	termsafe.Fprintf(w, "endorsement key\t%s\n", l.EKClass)
+	termsafe.Fprintf(w, "boot\t%s\n", l.Boot)
+	termsafe.Fprintf(w, "policies\t%s\n", list(l.Policies))
+	termsafe.Fprintf(w, "token\tdiscarded; it was valid for %s\n", time.Duration(l.TTL)*time.Second)
 }
 
 // sinksText shows the tokens that are kept for other programs.

@@ -18,21 +18,21 @@ import (
 	"github.com/alecthomas/kong"
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/internal/build"
-	"funlab.casa/omen/internal/manual"
-	"funlab.casa/omen/internal/plain"
-	"funlab.casa/omen/internal/unitgen"
+	"funlab.casa/omen/internal/host/unitgen"
+	"funlab.casa/omen/internal/util/buildinfo"
+	"funlab.casa/omen/internal/util/clidoc"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // version is set by the linker. Otherwise main derives it from the build information.
-var version = build.Unsaid
+var version = buildinfo.Unsaid
 
 func main() {
 	if filepath.Base(os.Args[0]) == unitgen.Program { // a link to this program, run by systemd
 		unitgen.Main(os.Args[1:], os.Stderr)
 		return
 	}
-	version = build.Version(version)
+	version = buildinfo.Version(version)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	code := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	stop()
@@ -50,7 +50,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return complain(stderr, err)
 	}
-	parsed, err := manual.Parse(parser, args)
+	parsed, err := clidoc.Parse(parser, args)
 	if err != nil {
 		return complain(stderr, usageError(err))
 	}
@@ -65,7 +65,7 @@ func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
 		kong.Name("omen-agent"),
 		kong.Description("Manages the certificates of this host: logs in to OpenBao with its TPM, installs certificates, and checks that services present them."),
 		kong.Writers(stdout, stderr),
-		kong.Bind(manual.Describe(about)),
+		kong.Bind(clidoc.Describe(about)),
 		kong.BindToProvider((*job).agent), // for each command whose Run takes one
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 		kong.Vars{"config": configPath},
@@ -77,9 +77,9 @@ func complain(stderr io.Writer, err error) int {
 	if err == nil {
 		return 0
 	}
-	plain.Fprintf(stderr, "omen-agent: error: %s\n", err)
+	termsafe.Fprintf(stderr, "omen-agent: error: %s\n", err)
 	if h := hint(err); h != "" {
-		plain.Fprintf(stderr, "omen-agent: hint: %s\n", h)
+		termsafe.Fprintf(stderr, "omen-agent: hint: %s\n", h)
 	}
 	return exitCode(err)
 }

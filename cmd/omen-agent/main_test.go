@@ -22,8 +22,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/bao"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/tpmsim"
 )
 

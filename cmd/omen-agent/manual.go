@@ -6,13 +6,13 @@ import (
 	"strconv"
 	"time"
 
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/manual"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/util/clidoc"
 )
 
 // about is what the page says beside commands and flags.
-func about(date time.Time) manual.About {
-	return manual.About{
+func about(date time.Time) clidoc.About {
+	return clidoc.About{
 		Date: date, Version: version, Summary: "keep this host's certificates by TPM attestation",
 		Description: `omen-agent logs in to OpenBao with this host's TPM, requests certificates for keys that never leave the host, and installs them
 for Keylime or any other service. It restarts the services and checks that they present the new certificates. If not, it restores
@@ -21,7 +21,7 @@ the previous ones.
 It runs as omen-agent.service, and at boot as omen-agent-unseal.service. An error has one line with step and cause, and one with a
 hint.`,
 		Exits: exitEntries(),
-		Files: []manual.Entry{
+		Files: []clidoc.Entry{
 			{Name: config.DefaultPath, Text: "The configuration, agent.toml(5). After a change: systemctl reload omen-agent.service."},
 			{Name: "/var/lib/omen-agent", Text: "Certificates with earlier versions, and the record of the TPM."},
 			{Name: "/run/omen-agent", Text: "Unsealed keys and secrets, in memory."},
@@ -30,15 +30,15 @@ hint.`,
 	}
 }
 
-func exitEntries() []manual.Entry {
-	var entries []manual.Entry
+func exitEntries() []clidoc.Entry {
+	var entries []clidoc.Entry
 	for code, text := range []string{
 		0: "Done.", exitOther: "Something else.", exitUsage: "Command line or configuration.", exitRefused: "Refused by the server.",
 		exitUnreachable: "The server cannot be reached.", exitTPM: "The TPM.", exitIssuing: "A certificate could not be issued, or was not as requested.",
 		exitInstall: "Installation.", exitProbe: "A service does not present the new or installed certificate. The message says whether it was rolled back.",
 		exitWaiting: "join --no-wait: an operator has not approved this host yet.",
 	} {
-		entries = append(entries, manual.Entry{Name: strconv.Itoa(code), Text: text})
+		entries = append(entries, clidoc.Entry{Name: strconv.Itoa(code), Text: text})
 	}
 	return entries
 }

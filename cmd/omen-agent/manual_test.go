@@ -12,8 +12,8 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"funlab.casa/omen/internal/manual"
-	"funlab.casa/omen/internal/manual/manualtest"
+	"funlab.casa/omen/internal/testutil/clidoctest"
+	"funlab.casa/omen/internal/util/clidoc"
 )
 
 func model(t *testing.T) *kong.Application {
@@ -26,7 +26,7 @@ func model(t *testing.T) *kong.Application {
 }
 
 func TestManualPage(t *testing.T) {
-	page := manualtest.Page(t, model(t), manual.Page(model(t), about(time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC))))
+	page := clidoctest.Page(t, model(t), clidoc.Page(model(t), about(time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC))))
 	for _, want := range []string{".B omen-agent config check", `\fIPCR=VALUE ...\fR`, "The default is /etc/omen-agent/agent.toml.", "2026-11-24"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("%q is not in the page", want)
@@ -38,7 +38,7 @@ func TestManualPage(t *testing.T) {
 }
 
 func TestCompletions(t *testing.T) {
-	manualtest.Completions(t, model(t), []manualtest.Typed{
+	clidoctest.Completions(t, model(t), []clidoctest.Typed{
 		{Line: "omen-agent ", Want: []string{"renew", "run", "config", "uninstall"}, Never: "check"},
 		{Line: "omen-agent un", Want: []string{"unseal", "uninstall"}, Never: "run"},
 		{Line: "omen-agent config ", Want: []string{"check"}, Never: "renew"},
@@ -58,7 +58,7 @@ func TestBashValues(t *testing.T) {
 		"omen-agent --output=json config ch": {"check"},
 		"omen-agent --config=run config ch":  {"check"},
 	}
-	offered := manualtest.Offered(t, "bash", model(t), slices.Sorted(maps.Keys(wants)))
+	offered := clidoctest.Offered(t, "bash", model(t), slices.Sorted(maps.Keys(wants)))
 	for line, want := range wants {
 		if !slices.Equal(offered[line], want) {
 			t.Errorf("%q: %q, want %q", line, offered[line], want)

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"funlab.casa/omen/internal/alarm"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // A page is text in two columns, for a terminal of 80.
@@ -27,7 +27,7 @@ const (
 func (p page) row(label string, lines ...string) {
 	for _, line := range lines {
 		for _, part := range wrap(line, pageWidth-labelWidth) {
-			plain.Fprintf(p.w, "%-*s%s\n", labelWidth, label, part)
+			termsafe.Fprintf(p.w, "%-*s%s\n", labelWidth, label, part)
 			label = ""
 		}
 	}
@@ -61,5 +61,5 @@ func (p page) level(level alarm.Level) {
 	if p.colour {
 		word = "\x1b[" + inks[level] + "m" + word + "\x1b[0m"
 	}
-	plain.Fprintf(p.w, "%-*s%s\n", labelWidth, "status", plain.Text(word))
+	termsafe.Fprintf(p.w, "%-*s%s\n", labelWidth, "status", termsafe.Text(word))
 }

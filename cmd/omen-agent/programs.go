@@ -11,11 +11,11 @@ import (
 	"unicode"
 
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/plain"
-	"funlab.casa/omen/internal/program"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type programsCommand struct {
@@ -120,7 +120,7 @@ func ofKeylime(word string) *keylime.Profile {
 
 func programsText(w io.Writer, known []knownProgram) {
 	for _, p := range known {
-		plain.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Word, p.Unit, p.Folder, p.File)
+		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Word, p.Unit, p.Folder, p.File)
 	}
 }
 
@@ -129,7 +129,7 @@ func programsText(w io.Writer, known []knownProgram) {
 func printData(j *job, words []string) error {
 	for _, word := range words {
 		if ofKeylime(word) != nil {
-			return usageError(remedy.Errorf("agent.toml(5) describes its profiles", "%s is a program of Keylime's, which have no data files", word))
+			return usageError(errhint.Errorf("agent.toml(5) describes its profiles", "%s is a program of Keylime's, which have no data files", word))
 		}
 		text := program.Data(word)
 		if text == nil {
@@ -153,7 +153,7 @@ func escaped(text []byte) string {
 		if r == '\n' || r == '\t' || unicode.IsPrint(r) {
 			out.WriteRune(r)
 		} else {
-			plain.Fprintf(&out, `\U%08x`, int(r))
+			termsafe.Fprintf(&out, `\U%08x`, int(r))
 		}
 	}
 	return out.String()

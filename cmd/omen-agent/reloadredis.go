@@ -2,7 +2,7 @@
 
 package main
 
-import "funlab.casa/omen/internal/program/redis"
+import "funlab.casa/omen/internal/host/redisreload"
 
 type reloadRedisCommand struct {
 	Unit   string `arg:"" help:"Unit that runs Redis."`
@@ -10,4 +10,6 @@ type reloadRedisCommand struct {
 }
 
 // Run makes Redis read its certificate again.
-func (c *reloadRedisCommand) Run(j *job) error { return redis.ReloadUnit(j.ctx, c.Unit, c.Folder) }
+func (c *reloadRedisCommand) Run(j *job) error {
+	return redisreload.ReloadUnit(j.ctx, c.Unit, c.Folder)
+}

@@ -13,13 +13,13 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // show writes a value as JSON or as text.
 func show[T any](j *job, value T, text func(io.Writer, T)) error {
-	return plain.Show(j.stdout, j.cli.Output == "json", value, text)
+	return termsafe.Show(j.stdout, j.cli.Output == "json", value, text)
 }
 
 func when(t time.Time) string {
@@ -30,15 +30,15 @@ func when(t time.Time) string {
 }
 
 func outcomeText(w io.Writer, o *agent.Outcome) {
-	plain.Fprintf(w, "host\t%s\n", o.Host)
-	plain.Fprintf(w, "generation\t%s\n", generations(o.InUse))
+	termsafe.Fprintf(w, "host\t%s\n", o.Host)
+	termsafe.Fprintf(w, "generation\t%s\n", generations(o.InUse))
 	for _, c := range o.Certificates {
-		plain.Fprintf(w, "certificate\t%s\tserial %s\tuntil %s\n", c.Name, c.Serial, when(c.NotAfter))
+		termsafe.Fprintf(w, "certificate\t%s\tserial %s\tuntil %s\n", c.Name, c.Serial, when(c.NotAfter))
 	}
 	for _, s := range o.Secrets {
-		plain.Fprintf(w, "secret\t%s\t%s\n", s.Name, secretText(s))
+		termsafe.Fprintf(w, "secret\t%s\t%s\n", s.Name, secretText(s))
 	}
-	plain.Fprintf(w, "restarted\t%s\n", list(o.Restarted))
+	termsafe.Fprintf(w, "restarted\t%s\n", list(o.Restarted))
 	doubtsText(w, o.Doubts)
 }
 
@@ -59,7 +59,7 @@ func doubtsText(w io.Writer, doubts []install.Doubt) {
 	for _, d := range doubts {
 		label := "installed, not proven"
 		for _, line := range doubtText(d) {
-			plain.Fprintf(w, "%s\t%s\n", label, line)
+			termsafe.Fprintf(w, "%s\t%s\n", label, line)
 			label = ""
 		}
 	}
@@ -126,31 +126,31 @@ func findingsText(w io.Writer, list []finding) {
 		case f.OK:
 			verdict = "ok"
 		}
-		plain.Fprintf(w, "%s\t%s\t%s\t%s\n", verdict, f.Certificate, f.Check, f.said())
+		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\n", verdict, f.Certificate, f.Check, f.said())
 	}
 }
 
 func identityText(w io.Writer, i *agent.Identity) {
-	plain.Fprintf(w, "TPM ID\t%s\n", i.TPMID)
-	plain.Fprintf(w, "code\t%s\n", i.TPMID.Code())
+	termsafe.Fprintf(w, "TPM ID\t%s\n", i.TPMID)
+	termsafe.Fprintf(w, "code\t%s\n", i.TPMID.Code())
 	vouched := "certified"
 	if !i.Certified {
 		vouched = "NOT certified: no proof that it is in a TPM"
 	}
-	plain.Fprintf(w, "endorsement key\t%s, %s\n", i.EK, vouched)
-	plain.Fprintf(w, "AK name\t%s\n", i.AKName)
-	plain.Fprintf(w, "vendor\t%s %s, firmware %s\n", i.Manufacturer, i.Vendor, i.Firmware)
-	plain.Fprintf(w, "resets\t%d, restarts %d\n", i.ResetCount, i.RestartCount)
+	termsafe.Fprintf(w, "endorsement key\t%s, %s\n", i.EK, vouched)
+	termsafe.Fprintf(w, "AK name\t%s\n", i.AKName)
+	termsafe.Fprintf(w, "vendor\t%s %s, firmware %s\n", i.Manufacturer, i.Vendor, i.Firmware)
+	termsafe.Fprintf(w, "resets\t%d, restarts %d\n", i.ResetCount, i.RestartCount)
 	for _, pcr := range i.PCRSelection.PCRs {
 		if value, read := i.PCRs[strconv.Itoa(pcr)]; read {
-			plain.Fprintf(w, "PCR %d\t%s\n", pcr, value)
+			termsafe.Fprintf(w, "PCR %d\t%s\n", pcr, value)
 		}
 	}
 	if i.PCRDigest != "" {
-		plain.Fprintf(w, "PCR digest\t%s (%s, PCRs %s)\n", i.PCRDigest, i.PCRSelection.Bank, pcrList(i.PCRSelection.PCRs))
+		termsafe.Fprintf(w, "PCR digest\t%s (%s, PCRs %s)\n", i.PCRDigest, i.PCRSelection.Bank, pcrList(i.PCRSelection.PCRs))
 	}
 	if i.Unmeasured != "" {
-		plain.Fprintf(w, "boot\tNOT measured: %s\n", i.Unmeasured)
+		termsafe.Fprintf(w, "boot\tNOT measured: %s\n", i.Unmeasured)
 	}
 }
 

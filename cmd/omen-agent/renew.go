@@ -9,11 +9,11 @@ import (
 	"runtime/debug"
 	"slices"
 
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/doctor"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 type renewCommand struct {
@@ -54,7 +54,7 @@ func locateUnit(j *job, c *config.Config, err error) error {
 		return err
 	}
 	if fault, missing := errors.AsType[*config.Error](agent.CheckUnits(j.ctx, c)); missing {
-		return remedy.Errorf(fault.Hint, "%w; %s", err, fault.Error())
+		return errhint.Errorf(fault.Hint, "%w; %s", err, fault.Error())
 	}
 	return err
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type reportCommand struct{}
@@ -21,7 +21,7 @@ func (*reportCommand) Run(j *job, a *agent.Agent) error {
 	}
 	return show(j, sent, func(w io.Writer, r *report.Report) {
 		for _, c := range r.Certificates {
-			plain.Fprintf(w, "%s\t%s\t%s\n", c.Name, strings.ReplaceAll(string(c.State), "-", " "), c.Serial)
+			termsafe.Fprintf(w, "%s\t%s\t%s\n", c.Name, strings.ReplaceAll(string(c.State), "-", " "), c.Serial)
 		}
 	})
 }

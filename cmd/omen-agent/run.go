@@ -11,13 +11,13 @@ import (
 	"syscall"
 
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/controller"
-	"funlab.casa/omen/internal/daemon"
-	"funlab.casa/omen/internal/metrics"
-	"funlab.casa/omen/internal/unitgen"
-	"funlab.casa/omen/internal/workload"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/controller"
+	"funlab.casa/omen/internal/host/daemon"
+	"funlab.casa/omen/internal/host/metrics"
+	"funlab.casa/omen/internal/host/unitgen"
+	"funlab.casa/omen/internal/host/workload"
 )
 
 type runCommand struct{}

@@ -7,8 +7,8 @@ import (
 	"io"
 	"strings"
 
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type secretsCommand struct{}
@@ -18,10 +18,10 @@ func (*secretsCommand) Run(j *job, a *agent.Agent) error {
 	all, failed := a.FetchSecrets(j.ctx)
 	showErr := show(j, append([]agent.SecretStatus{}, all...), func(w io.Writer, all []agent.SecretStatus) {
 		if len(all) == 0 {
-			plain.Fprintf(w, "%s has no [[secret]]\n", j.cli.Config)
+			termsafe.Fprintf(w, "%s has no [[secret]]\n", j.cli.Config)
 		}
 		for _, s := range all {
-			plain.Fprintf(w, "%s\t%s\n", s.Name, secretText(s))
+			termsafe.Fprintf(w, "%s\t%s\n", s.Name, secretText(s))
 		}
 	})
 	return cmp.Or(failed, showErr)

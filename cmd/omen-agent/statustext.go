@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/alarm"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/alarm"
 )
 
 // statusText prints the status, the most urgent first.

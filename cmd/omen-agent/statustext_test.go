@@ -16,8 +16,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/alarm"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/alarm"
 )
 
 var update = flag.Bool("update", false, "write the golden files anew")

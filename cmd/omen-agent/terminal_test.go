@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/host/agent"
 )
 
 var ansi = regexp.MustCompile("\x1b\\[[0-9;]*[A-Za-z]")

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/internal/agent"
+	"funlab.casa/omen/internal/host/agent"
 )
 
 // Each trouble with a TPM that somebody can end has its remedy, at the step where it

@@ -14,17 +14,17 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/internal/bao"
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // startOpenBao starts a server that knows nothing but its configuration, and has the
 // plugin's package; the environment is a logged-in operator's.
-func startOpenBao(t *testing.T) *cluster.Cluster {
+func startOpenBao(t *testing.T) *baotest.Cluster {
 	t.Helper()
-	plugin, err := cluster.BuildPlugin(t.Context(), t.TempDir(), "v0.2.0")
+	plugin, err := baotest.BuildPlugin(t.Context(), t.TempDir(), "v0.2.0")
 	check(t, err)
-	c, err := cluster.Start(t.Context(), cluster.Config{Nodes: 1, Multiplier: 2})
+	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: 1, Multiplier: 2})
 	check(t, err)
 	t.Cleanup(func() { check(t, c.Close()) })
 	_, err = c.Nodes[0].Place(plugin)
@@ -144,7 +144,7 @@ type machine struct {
 	client *bao.Client
 }
 
-func newMachine(t *testing.T, c *cluster.Cluster, vendor *attacker.Vendor, name string) *machine {
+func newMachine(t *testing.T, c *baotest.Cluster, vendor *attacker.Vendor, name string) *machine {
 	t.Helper()
 	tpm, err := attacker.NewTPM(vendor, attacker.P256)
 	check(t, err)

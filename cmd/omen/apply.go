@@ -16,13 +16,13 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
-	"funlab.casa/omen/internal/program"
-	"funlab.casa/omen/internal/remote"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type applyCommand struct {
@@ -68,7 +68,7 @@ func (c *applyCommand) Run(j *job) error {
 	if diff.Empty() && (len(diff.Migrations()) == 0 || !c.Yes && !j.atTerminal()) { // no script fails for a migration, which is no difference
 		return c.look(j, bao, r, done, diff)
 	}
-	if err := plain.Show(j.stderr, false, diff, planText); err != nil {
+	if err := termsafe.Show(j.stderr, false, diff, planText); err != nil {
 		return err
 	}
 	if err := j.agree(c.Yes, "Continue?"); err != nil {
@@ -79,7 +79,7 @@ func (c *applyCommand) Run(j *job) error {
 		err = c.offerDownloads(j, bao, r, done)
 	}
 	if errors.As(err, new(openbao.ContendedError)) {
-		err = remedy.Errorf("nothing was changed: run the same command again", "%w", err)
+		err = errhint.Errorf("nothing was changed: run the same command again", "%w", err)
 	} else if err != nil {
 		c.Wait = 0
 		defer explain(j.stderr, done.Hosts...)
@@ -98,7 +98,7 @@ func (c *applyCommand) rollout(j *job) (r admin.Rollout, err error) {
 	}
 	for _, name := range slices.Concat(c.Hosts, c.Without) {
 		if r.Fleet.Find(name) == nil {
-			return r, remedy.Errorf("name hosts as the file does", "%w: %s is not in %s", errUsage, name, c.File)
+			return r, errhint.Errorf("name hosts as the file does", "%w: %s is not in %s", errUsage, name, c.File)
 		}
 	}
 	packages, err := remote.ReadPackages(j.ctx, c.Package)
@@ -106,7 +106,7 @@ func (c *applyCommand) rollout(j *job) (r admin.Rollout, err error) {
 	if r.Options.Named = c.Hosts; len(packages) > 0 {
 		r.Options.Version = packages[0].Version
 		if r.Options.Version == "" {
-			plain.Fprintf(j.stderr, "note: no host is upgraded, because this machine has neither dpkg nor rpm to read the package's version. "+
+			termsafe.Fprintf(j.stderr, "note: no host is upgraded, because this machine has neither dpkg nor rpm to read the package's version. "+
 				"The package is only installed on hosts without omen-agent\n")
 		}
 	}
@@ -121,7 +121,7 @@ func (c *applyCommand) look(j *job, bao *openbao.Client, r admin.Rollout, done *
 	if err := bao.Err(); err != nil && c.Wait > 0 {
 		return err
 	} else if err != nil {
-		plain.Fprintf(j.stderr, "omen: cannot read what the hosts report: %s\n", err)
+		termsafe.Fprintf(j.stderr, "omen: cannot read what the hosts report: %s\n", err)
 		diff = new(fleet.Diff)
 	}
 	done.Gaps = diff.Gaps
@@ -136,10 +136,10 @@ func (c *applyCommand) look(j *job, bao *openbao.Client, r admin.Rollout, done *
 		attestedText(w, diff.Attested)
 	})
 	if at := slices.IndexFunc(diff.Gaps, func(g *fleet.Gap) bool { return g.NeedsRoot }); at >= 0 && err == nil {
-		return remedy.Errorf(diff.Gaps[at].Remedy, "%s cannot renew: it %s", diff.Gaps[at].Host, diff.Gaps[at].Problem)
+		return errhint.Errorf(diff.Gaps[at].Remedy, "%s cannot renew: it %s", diff.Gaps[at].Host, diff.Gaps[at].Problem)
 	}
 	if c.Wait > 0 && len(behind) > 0 {
-		plain.Fprintf(j.stderr, "omen: not known to be as the fleet file says after %s: %s\n", fleet.Lifetime(time.Duration(c.Wait)), strings.Join(behind, ", "))
+		termsafe.Fprintf(j.stderr, "omen: not known to be as the fleet file says after %s: %s\n", fleet.Lifetime(time.Duration(c.Wait)), strings.Join(behind, ", "))
 		return cmp.Or(err, errDifference)
 	}
 	return err
@@ -162,39 +162,39 @@ func attestedText(w io.Writer, attested []fleet.AttestedHost) {
 		hosts[a.String()] = append(hosts[a.String()], a.Host)
 	}
 	for _, text := range slices.Sorted(maps.Keys(hosts)) {
-		plain.Fprintf(w, "%s  %s\n", some(hosts[text]), text)
+		termsafe.Fprintf(w, "%s  %s\n", some(hosts[text]), text)
 	}
 }
 
 // resultText is written as soon as a host is done, with a row for each certificate.
 func resultText(w io.Writer, r *admin.Result) {
-	head := plain.Line(r.Host) + "\t"
+	head := termsafe.Line(r.Host) + "\t"
 	if r.TPM != "" {
 		head += fleet.Short(r.TPM) + "\t"
 	}
 	rows := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	defer func() { _ = rows.Flush() }() // a closed output must not stop the run
 	if r.Upgraded != nil {
-		plain.Fprintf(rows, "%somen-agent %s → %s, and serves as before\n", plain.Text(head), r.Upgraded.From, r.Upgraded.To)
+		termsafe.Fprintf(rows, "%somen-agent %s → %s, and serves as before\n", termsafe.Text(head), r.Upgraded.From, r.Upgraded.To)
 	}
 	if r.NotReached != "" {
-		plain.Fprintf(rows, "%snot done by ssh: %s\n", plain.Text(head), r.NotReached)
+		termsafe.Fprintf(rows, "%snot done by ssh: %s\n", termsafe.Text(head), r.NotReached)
 	}
 	for _, s := range r.Served {
 		column := head
 		if len(r.Served) > 1 {
-			column += plain.Line(s.Certificate) + "\t"
+			column += termsafe.Line(s.Certificate) + "\t"
 		}
 		margin := strings.Repeat("\t", strings.Count(column, "\t"))
-		plain.Fprintf(rows, "%s%s\n", plain.Text(column), plain.Lines(servedText(s), margin))
+		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(column), termsafe.Lines(servedText(s), margin))
 	}
 	switch {
 	case len(r.Joins) > 0:
-		plain.Fprintf(rows, "%srun there what this command prints: %s\n", plain.Text(head), plain.Command(append([]string{"omen", "join-line"}, r.Joins...)...))
+		termsafe.Fprintf(rows, "%srun there what this command prints: %s\n", termsafe.Text(head), termsafe.Command(append([]string{"omen", "join-line"}, r.Joins...)...))
 	case r.Later:
-		plain.Fprintf(rows, "%sdone in OpenBao; the host follows within the hour, or at once by omen-agent renew there\n", plain.Text(head))
+		termsafe.Fprintf(rows, "%sdone in OpenBao; the host follows within the hour, or at once by omen-agent renew there\n", termsafe.Text(head))
 	case len(r.Served) == 0 && r.Upgraded == nil && r.NotReached == "":
-		plain.Fprintf(rows, "%sdone\n", plain.Text(head))
+		termsafe.Fprintf(rows, "%sdone\n", termsafe.Text(head))
 	}
 }
 
@@ -236,18 +236,18 @@ func explain(w io.Writer, results ...*admin.Result) {
 		}
 	}
 	for _, reason := range reasons {
-		plain.Fprintf(w, "%s: %s", strings.Join(hosts[reason], ", "), plain.Text(reason))
+		termsafe.Fprintf(w, "%s: %s", strings.Join(hosts[reason], ", "), termsafe.Text(reason))
 	}
 }
 
 func reasonOf(r *admin.Result) string {
 	var reason strings.Builder
-	plain.Fprintf(&reason, "%s\n", r.Err)
-	if hint := remedy.Of(r.Err); hint != "" {
-		plain.Fprintf(&reason, "  hint: %s\n", plain.Lines(hint, "    "))
+	termsafe.Fprintf(&reason, "%s\n", r.Err)
+	if hint := errhint.Of(r.Err); hint != "" {
+		termsafe.Fprintf(&reason, "  hint: %s\n", termsafe.Lines(hint, "    "))
 	}
 	if len(r.Left) > 0 && openbao.Answered(r.Err) { // else it is every host's, and omen plan says it
-		plain.Fprintf(&reason, "  not done: %s\n", strings.Join(r.Left, ", "))
+		termsafe.Fprintf(&reason, "  not done: %s\n", strings.Join(r.Left, ", "))
 	}
 	return reason.String()
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/remote"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/remote"
 )
 
 // A client's certificate is served by nobody, though it may have the name of a server's.

@@ -9,11 +9,11 @@ import (
 	"io/fs"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type approveCommand struct {
@@ -51,7 +51,7 @@ func (c *approveCommand) giveNames(j *job, bao *openbao.Client) error {
 	case err != nil:
 		return err
 	case file.Find(c.Host) == nil:
-		return remedy.Errorf("add the host to the file first, with the names for its certificates", "%s is not in %s", c.Host, c.File)
+		return errhint.Errorf("add the host to the file first, with the names for its certificates", "%s is not in %s", c.Host, c.File)
 	}
 	finished := func(r *admin.Result) { explain(j.stderr, r) }
 	p, _ := admin.Apply(bao, admin.Rollout{Fleet: file, Options: fleet.Options{NoSSH: true}, Only: []string{c.Host}, Report: finished})
@@ -61,7 +61,7 @@ func (c *approveCommand) giveNames(j *job, bao *openbao.Client) error {
 // code asks for the code that the machine shows.
 func (j *job) code(host string) (attest.Code, error) {
 	if j.atTerminal() {
-		plain.Fprintf(j.stderr, "code that %s shows: ", host)
+		termsafe.Fprintf(j.stderr, "code that %s shows: ", host)
 	}
 	text, err := j.line()
 	if err != nil {
@@ -76,9 +76,9 @@ func (j *job) code(host string) (attest.Code, error) {
 
 func approvalText(w io.Writer, a *admin.Approval) {
 	if a.Approved {
-		plain.Fprintf(w, "%s is approved and continues by itself within a minute, if its join still waits or it has systemd; %s shows that\n", a.Host, plain.Command("omen", "host", a.Host))
+		termsafe.Fprintf(w, "%s is approved and continues by itself within a minute, if its join still waits or it has systemd; %s shows that\n", a.Host, termsafe.Command("omen", "host", a.Host))
 		return
 	}
-	plain.Fprintf(w, "no machine with this code is waiting yet; if it logs in before %s, it becomes %s\n", a.Until, a.Host)
-	plain.Fprintf(w, "if the machine shows its code already, check what you have typed\n")
+	termsafe.Fprintf(w, "no machine with this code is waiting yet; if it logs in before %s, it becomes %s\n", a.Until, a.Host)
+	termsafe.Fprintf(w, "if the machine shows its code already, check what you have typed\n")
 }

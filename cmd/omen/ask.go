@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // errDeclined means that a person said no. Nothing was changed.
@@ -25,9 +25,9 @@ func (j *job) agree(yes bool, question string) error {
 		return nil
 	}
 	if !j.atTerminal() {
-		return remedy.Errorf("use --yes to skip the question", "%w: cannot ask for confirmation without a terminal", errUsage)
+		return errhint.Errorf("use --yes to skip the question", "%w: cannot ask for confirmation without a terminal", errUsage)
 	}
-	plain.Fprintf(j.stderr, "%s [y/N] ", question)
+	termsafe.Fprintf(j.stderr, "%s [y/N] ", question)
 	line, err := j.line()
 	if err != nil {
 		return err

@@ -6,10 +6,10 @@ import (
 	"cmp"
 	"io"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type auditCommand struct {
@@ -40,10 +40,10 @@ func (c *auditCommand) Run(j *job) error {
 
 func auditText(w io.Writer, a admin.Findings) {
 	for _, f := range a.Findings {
-		plain.Fprintf(w, "%s\n  %s\n", f.Text, f.Remedy)
+		termsafe.Fprintf(w, "%s\n  %s\n", f.Text, f.Remedy)
 	}
 	printEach(w, "note: %s\n", a.Notes)
 	if len(a.Findings) == 0 {
-		plain.Fprintf(w, "nothing found\n")
+		termsafe.Fprintf(w, "nothing found\n")
 	}
 }

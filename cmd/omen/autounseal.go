@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/autounseal"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type autoUnsealCommand struct {
@@ -82,7 +82,7 @@ func (c *autoUnsealCommand) setUp(j *job, m autounseal.Machine) error {
 	}
 	shares, err := j.askShares(s.Threshold)
 	if err != nil {
-		return remedy.Errorf("nothing was changed", "key share %d of %d: %w", shares.Len()+1, s.Threshold, err)
+		return errhint.Errorf("nothing was changed", "key share %d of %d: %w", shares.Len()+1, s.Threshold, err)
 	}
 	if err := s.Keep(j.ctx, shares); err != nil {
 		return err
@@ -97,29 +97,29 @@ const copiedTPM = `  A backup, snapshot or clone of this machine that includes t
 `
 
 func warnOfUnsealing(w io.Writer, s *autounseal.Setup) {
-	plain.Fprintf(w, "The TPM of this machine will keep the key shares.\n")
-	plain.Fprintf(w, "Whoever has the whole machine can then open OpenBao, with every secret and CA key in it.\n")
+	termsafe.Fprintf(w, "The TPM of this machine will keep the key shares.\n")
+	termsafe.Fprintf(w, "Whoever has the whole machine can then open OpenBao, with every secret and CA key in it.\n")
 	switch s.TPM {
 	case autounseal.VirtualTPM:
-		plain.Fprintf(w, "WARNING: this TPM is virtual, so its state can be copied.\n%s", plain.Text(copiedTPM))
+		termsafe.Fprintf(w, "WARNING: this TPM is virtual, so its state can be copied.\n%s", termsafe.Text(copiedTPM))
 	case autounseal.UnknownTPM:
-		plain.Fprintf(w, "WARNING: cannot tell whether this TPM is virtual. If it is, its state can be copied.\n%s", plain.Text(copiedTPM))
+		termsafe.Fprintf(w, "WARNING: cannot tell whether this TPM is virtual. If it is, its state can be copied.\n%s", termsafe.Text(copiedTPM))
 	}
 	if s.Restarts {
-		plain.Fprintf(w, "OpenBao (%s) is restarted to check the key shares: some seconds without new certificates.\n", s.Unit)
+		termsafe.Fprintf(w, "OpenBao (%s) is restarted to check the key shares: some seconds without new certificates.\n", s.Unit)
 	}
 }
 
 // showUnsealing shows the result. The words are for a seal that key shares open.
-func showUnsealing(j *job, u unsealing, words plain.Text) error {
+func showUnsealing(j *job, u unsealing, words termsafe.Text) error {
 	return show(j, u, func(w io.Writer, u unsealing) {
 		if cmp.Or(u.Seal, autounseal.Shamir) == autounseal.Shamir {
-			plain.Fprintf(w, "%s\n", words)
+			termsafe.Fprintf(w, "%s\n", words)
 			return
 		}
-		plain.Fprintf(w, "OpenBao already opens itself (seal: %s)\n", plain.Short(u.Seal, 100))
+		termsafe.Fprintf(w, "OpenBao already opens itself (seal: %s)\n", termsafe.Short(u.Seal, 100))
 		if u.Kept {
-			plain.Fprintf(w, "Delete the key shares that this machine still keeps: omen auto-unseal --off\n")
+			termsafe.Fprintf(w, "Delete the key shares that this machine still keeps: omen auto-unseal --off\n")
 		}
 	})
 }
@@ -137,9 +137,9 @@ func (j *job) askShares(count int) (shares autounseal.Shares, err error) {
 		prompts = j.stderr
 	}
 	for shares.Len() < count {
-		plain.Fprintf(prompts, "Key share %d of %d: ", shares.Len()+1, count)
+		termsafe.Fprintf(prompts, "Key share %d of %d: ", shares.Len()+1, count)
 		word, err := lastWord(j.ctx, lines)
-		plain.Fprintf(prompts, "\n")
+		termsafe.Fprintf(prompts, "\n")
 		if err != nil {
 			return shares, err
 		}
@@ -149,7 +149,7 @@ func (j *job) askShares(count int) (shares autounseal.Shares, err error) {
 		if err := shares.Add(word); err != nil && !typed {
 			return shares, err
 		} else if err != nil {
-			plain.Fprintf(prompts, "%v\n", err)
+			termsafe.Fprintf(prompts, "%v\n", err)
 		}
 	}
 	return shares, nil

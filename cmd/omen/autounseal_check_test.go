@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/autounseal"
-	"funlab.casa/omen/internal/pemtext"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/pemutil"
 )
 
 // The check that omen status uses predicts whether auto-unseal survives a change of the listener's CA.
@@ -21,14 +21,14 @@ func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
 	m.keep()
 	next := testca.New(t, "next")
 	bothPEM := append(m.ca.RootPEM, next.RootPEM...)
-	both, err := pemtext.Certificates(bothPEM)
+	both, err := pemutil.Certificates(bothPEM)
 	check(t, err)
 	want := func(published []*x509.Certificate, text string) {
 		t.Helper()
 		err := autounseal.Machine{Root: m.root}.CheckListener(t.Context(), published)
 		if text == "" {
 			check(t, err)
-		} else if err == nil || !strings.Contains(err.Error(), text) || !strings.Contains(remedy.Of(err), "omen auto-unseal") {
+		} else if err == nil || !strings.Contains(err.Error(), text) || !strings.Contains(errhint.Of(err), "omen auto-unseal") {
 			t.Fatalf("got %v, want %q and a remedy", err, text)
 		}
 	}

@@ -23,13 +23,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/internal/autounseal"
-	"funlab.casa/omen/internal/plain/plaintest"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/testutil/termtest"
+	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/tpmsim"
 )
 
-// The real OpenBao and systemd are in internal/autounseal, test/boot and test/vm. These stand in
+// The real OpenBao and systemd are in internal/operator/autounseal, test/boot and test/vm. These stand in
 // for them where they would be slow, or have to misbehave.
 
 // sealingSystemctl says that all units run. A restart of OpenBao takes away the file open.
@@ -329,7 +329,7 @@ func TestAutoUnsealAtStartRefuses(t *testing.T) {
 
 // What a server says stays text, and a share that it repeats is not shown.
 func TestAutoUnsealHostileServer(t *testing.T) {
-	m, judge := newSealedMachine(t), plaintest.New(t)
+	m, judge := newSealedMachine(t), termtest.New(t)
 	m.keep()
 	try := func(what string, commands ...autoUnsealCommand) {
 		for _, c := range commands {
@@ -337,19 +337,19 @@ func TestAutoUnsealHostileServer(t *testing.T) {
 			judge.Read(what, said)
 		}
 	}
-	m.change(func() { m.listener["address"] = plaintest.Hostile + ":8200" })
+	m.change(func() { m.listener["address"] = termtest.Hostile + ":8200" })
 	m.seal()
 	m.change(func() {
 		m.instead = func(w http.ResponseWriter, r *http.Request) {
 			sent, _ := io.ReadAll(r.Body)
 			w.Header().Set("Location", "/elsewhere")
 			w.WriteHeader(http.StatusTemporaryRedirect)
-			json.NewEncoder(w).Encode(map[string]any{"errors": []string{plaintest.Hostile, string(sent)}})
+			json.NewEncoder(w).Encode(map[string]any{"errors": []string{termtest.Hostile, string(sent)}})
 		}
 	})
 	try("error", m.piped(), autoUnsealCommand{AtStart: true})
 	check(t, os.WriteFile(m.root+"/open", nil, 0o600))
 	try("address", m.piped())
-	m.change(func() { m.status["type"] = plaintest.Hostile })
+	m.change(func() { m.status["type"] = termtest.Hostile })
 	try("type", m.piped(), autoUnsealCommand{AtStart: true})
 }

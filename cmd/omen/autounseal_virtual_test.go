@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"funlab.casa/omen/internal/autounseal"
+	"funlab.casa/omen/internal/operator/autounseal"
 	"funlab.casa/omen/tpmsim"
 )
 

@@ -5,9 +5,9 @@ package main
 import (
 	"time"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type baselineCommand struct {
@@ -31,7 +31,7 @@ func (*promoteCommand) Help() string {
 func (c *promoteCommand) Run(j *job, bao *openbao.Client) error {
 	p, boot := admin.Promote(bao, c.Name, admin.Promotion{Role: c.Role, Baseline: c.Baseline, TTL: time.Duration(c.For)})
 	if p.Err() == nil {
-		plain.Fprintf(j.stderr, "Boot state of %s, as of %s:\n", c.Name, when(boot.At))
+		termsafe.Fprintf(j.stderr, "Boot state of %s, as of %s:\n", c.Name, when(boot.At))
 		printEach(j.stderr, "  %s\n", append(complaints(boot), changes(boot)...))
 	}
 	return j.do(p, c.Yes)

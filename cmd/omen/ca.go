@@ -11,10 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type caCommand struct {
@@ -35,7 +35,7 @@ func (*caShowCommand) Help() string {
 func (c *caShowCommand) Run(j *job, bao *openbao.Client) error {
 	if c.PEM {
 		return report(j, bao, map[string]string{"pem": admin.RootPEM(bao)}, func(w io.Writer, root map[string]string) {
-			plain.Fprintf(w, "%s", plain.Text(root["pem"]))
+			termsafe.Fprintf(w, "%s", termsafe.Text(root["pem"]))
 		})
 	}
 	all := admin.CAs(bao)
@@ -48,23 +48,23 @@ func (c *caShowCommand) Run(j *job, bao *openbao.Client) error {
 func authoritiesText(w io.Writer, a admin.Authorities) {
 	var root admin.CA // the newest of the hosts' certificates
 	for _, ca := range a.CAs {
-		plain.Fprintf(w, "%s\tuntil %s  %s\n", ca.Name, ca.Ends.Local().Format(time.DateOnly), strings.Join(purposes(ca), "; "))
+		termsafe.Fprintf(w, "%s\tuntil %s  %s\n", ca.Name, ca.Ends.Local().Format(time.DateOnly), strings.Join(purposes(ca), "; "))
 		if ca.Root {
-			plain.Fprintf(w, "\tSHA-256 %s\n", inGroups(ca.SHA256))
-			plain.Fprintf(w, "\tkey in %s\n", cmp.Or(ca.KeyMount, "no mount that this token can read"))
+			termsafe.Fprintf(w, "\tSHA-256 %s\n", inGroups(ca.SHA256))
+			termsafe.Fprintf(w, "\tkey in %s\n", cmp.Or(ca.KeyMount, "no mount that this token can read"))
 		}
 		if ca.Root && !ca.Keylime {
 			root = ca
 		}
 	}
 	if root.URL != "" {
-		plain.Fprintf(w, "phones and browsers:\t%s  compare the SHA-256 before you trust it\n", root.URL)
+		termsafe.Fprintf(w, "phones and browsers:\t%s  compare the SHA-256 before you trust it\n", root.URL)
 	}
-	plain.Fprintf(w, "other machines:\tomen ca --pem > omen-root.crt\n")
+	termsafe.Fprintf(w, "other machines:\tomen ca --pem > omen-root.crt\n")
 	if len(root.Domains) == 0 {
-		plain.Fprintf(w, "\tWhoever holds OpenBao can pose as any website to those who trust this root. To limit it: omen ca replace --domain NAME\n")
+		termsafe.Fprintf(w, "\tWhoever holds OpenBao can pose as any website to those who trust this root. To limit it: omen ca replace --domain NAME\n")
 	} else {
-		plain.Fprintf(w, "\tJava and Erlang ignore the root's domain limit. Mbed TLS cannot load this root.\n")
+		termsafe.Fprintf(w, "\tJava and Erlang ignore the root's domain limit. Mbed TLS cannot load this root.\n")
 	}
 	trustText(w, a.Hosts)
 	for _, s := range a.Strays {
@@ -97,7 +97,7 @@ func trustText(w io.Writer, t admin.Trust) {
 	label := "hosts:"
 	line := func(hosts []string, format string) {
 		if len(hosts) > 0 {
-			plain.Fprintf(w, "%s\t"+format+"\n", label, some(hosts))
+			termsafe.Fprintf(w, "%s\t"+format+"\n", label, some(hosts))
 			label = ""
 		}
 	}
@@ -109,17 +109,17 @@ func trustText(w io.Writer, t admin.Trust) {
 
 func strayText(w io.Writer, s *admin.Stray) {
 	if s.Announcer != "" {
-		plain.Fprintf(w, "%s announces %s %s\n", s.Announcer, map[bool]string{false: "an UNKNOWN root", true: "an earlier root"}[s.Earlier], s.SHA256)
+		termsafe.Fprintf(w, "%s announces %s %s\n", s.Announcer, map[bool]string{false: "an UNKNOWN root", true: "an earlier root"}[s.Earlier], s.SHA256)
 	}
 	switch trust := map[bool]string{false: "trust", true: "trusts"}[len(s.Hosts) == 1]; {
 	case len(s.Hosts) == 0:
 	case s.Earlier:
-		plain.Fprintf(w, "%s still %s an earlier root %s\n", some(s.Hosts), trust, s.SHA256)
+		termsafe.Fprintf(w, "%s still %s an earlier root %s\n", some(s.Hosts), trust, s.SHA256)
 	default:
-		plain.Fprintf(w, "%s %s an UNKNOWN root %s\n", some(s.Hosts), trust, s.SHA256)
+		termsafe.Fprintf(w, "%s %s an UNKNOWN root %s\n", some(s.Hosts), trust, s.SHA256)
 	}
 	if !s.Earlier {
-		plain.Fprintf(w, "  Unless you added it, another token has written to a PKI mount. omen audit lists the policies that allow that\n")
+		termsafe.Fprintf(w, "  Unless you added it, another token has written to a PKI mount. omen audit lists the policies that allow that\n")
 	}
 }
 

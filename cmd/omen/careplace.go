@@ -6,9 +6,9 @@ import (
 	"io"
 	"time"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type caReplaceCommand struct {
@@ -60,30 +60,30 @@ func (c *caReplaceCommand) Run(j *job, bao *openbao.Client) error {
 func progressText(w io.Writer, p progress) {
 	switch r := p.Next; {
 	case p.Finished:
-		plain.Fprintf(w, "The CAs are replaced. Hosts drop the old roots within an hour.\n")
+		termsafe.Fprintf(w, "The CAs are replaced. Hosts drop the old roots within an hour.\n")
 	case len(r.Missing) > 0:
 		missingText(w, r)
 	case r.InForce > 0:
-		plain.Fprintf(w, "The new CAs issue. Certificates of the old ones that are in force: %d. Run omen ca replace again after %s.\n", r.InForce, when(r.Last.Ends.Add(time.Minute)))
-		plain.Fprintf(w, "The last to end is for %s. If it is not in use: %s\n", some(r.Last.Names), r.Last.Revoke().String())
+		termsafe.Fprintf(w, "The new CAs issue. Certificates of the old ones that are in force: %d. Run omen ca replace again after %s.\n", r.InForce, when(r.Last.Ends.Add(time.Minute)))
+		termsafe.Fprintf(w, "The last to end is for %s. If it is not in use: %s\n", some(r.Last.Names), r.Last.Revoke().String())
 		restartText(w)
 	case r.Stage == admin.StageDelete:
-		plain.Fprintf(w, "No certificate of the old CAs is in force. Run omen ca replace again to delete them.\n")
+		termsafe.Fprintf(w, "No certificate of the old CAs is in force. Run omen ca replace again to delete them.\n")
 		restartText(w)
 	case r.Stage == admin.StageSwitch:
-		plain.Fprintf(w, "No host is waited for. Run omen ca replace again to issue from the new CAs.\n")
+		termsafe.Fprintf(w, "No host is waited for. Run omen ca replace again to issue from the new CAs.\n")
 	default:
-		plain.Fprintf(w, "Run omen ca replace again to continue.\n")
+		termsafe.Fprintf(w, "Run omen ca replace again to continue.\n")
 	}
 }
 
 // restartText warns that the last run ends the cross certificate, on which programs with only the old root depend.
 func restartText(w io.Writer) {
-	plain.Fprintf(w, "Before the last run, restart the programs that use the system trust store: they see the new root only after a restart.\n")
+	termsafe.Fprintf(w, "Before the last run, restart the programs that use the system trust store: they see the new root only after a restart.\n")
 }
 
 func missingText(w io.Writer, r *admin.Replacement) {
-	plain.Fprintf(w, "%d of %d hosts trust the new roots. Waiting for:\n", r.Hosts-len(r.Missing), r.Hosts)
+	termsafe.Fprintf(w, "%d of %d hosts trust the new roots. Waiting for:\n", r.Hosts-len(r.Missing), r.Hosts)
 	for _, m := range r.Missing {
 		why := "it follows within an hour, or at once by omen-agent renew there"
 		switch {
@@ -92,7 +92,7 @@ func missingText(w io.Writer, r *admin.Replacement) {
 		case m.Silent:
 			why = "its omen-agent reports no roots: upgrade it, or give a push agent's host push_agent = true in fleet.toml"
 		}
-		plain.Fprintf(w, "  %s\tseen %s\t%s\n", m.Host, ago(m.LastSeen, time.Now()), why)
+		termsafe.Fprintf(w, "  %s\tseen %s\t%s\n", m.Host, ago(m.LastSeen, time.Now()), why)
 	}
-	plain.Fprintf(w, "Run omen ca replace again to continue. To go on without a host: omen ca replace --without HOST\n")
+	termsafe.Fprintf(w, "Run omen ca replace again to continue. To go on without a host: omen ca replace --without HOST\n")
 }

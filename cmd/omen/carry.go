@@ -6,9 +6,9 @@ import (
 	"cmp"
 	"io"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // do carries out a plan, and says that it is done.
@@ -29,12 +29,12 @@ func (j *job) carryOut(p *admin.Plan, yes bool, question string) error {
 	if err := j.agree(yes || len(p.Steps) == 0, question); err != nil {
 		return err
 	}
-	p.Waiting = func() { plain.Fprintf(j.stderr, "another operator is changing the fleet; waiting for that\n") }
+	p.Waiting = func() { termsafe.Fprintf(j.stderr, "another operator is changing the fleet; waiting for that\n") }
 	if err := p.Do(); err != nil {
 		for _, step := range p.Steps {
-			plain.Fprintf(j.stderr, "  %s: %s\n", map[bool]string{true: "done", false: "not done"}[step.Made], step.Words)
+			termsafe.Fprintf(j.stderr, "  %s: %s\n", map[bool]string{true: "done", false: "not done"}[step.Made], step.Words)
 		}
-		return remedy.Errorf(cmp.Or(remedy.Of(err), "fix this")+", then run the same command again to continue", "%w", err)
+		return errhint.Errorf(cmp.Or(errhint.Of(err), "fix this")+", then run the same command again to continue", "%w", err)
 	}
 	return nil
 }
@@ -48,10 +48,10 @@ func wordsOf(p *admin.Plan) (words []string) {
 
 func doneText(w io.Writer, p *admin.Plan) {
 	if len(p.Steps) == 0 {
-		plain.Fprintf(w, "nothing to do\n")
+		termsafe.Fprintf(w, "nothing to do\n")
 		return
 	}
-	plain.Fprintf(w, "done\n")
+	termsafe.Fprintf(w, "done\n")
 }
 
 // printCommands prints a plan for an operator who has only bao, or wants to see each request.
@@ -60,7 +60,7 @@ func (j *job) printCommands(p *admin.Plan) error {
 		return err
 	}
 	for _, line := range p.Commands() {
-		plain.Fprintf(j.stdout, "%s\n", plain.Text(line))
+		termsafe.Fprintf(j.stdout, "%s\n", termsafe.Text(line))
 	}
 	return nil
 }

@@ -6,9 +6,9 @@ import (
 	"context"
 	"io"
 
-	"funlab.casa/omen/internal/manual"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/clidoc"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // cli is the command line: commands, flags and their help.
@@ -41,8 +41,8 @@ type cli struct {
 	Schema  schemaCommand  `cmd:"" help:"Print the JSON schema of fleet.toml, for editors."`
 	Version versionCommand `cmd:"" help:"Show the version."`
 
-	Manual     manual.PageCommand       `cmd:"" hidden:"" help:"Print the manual page."`
-	Completion manual.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
+	Manual     clidoc.PageCommand       `cmd:"" hidden:"" help:"Print the manual page."`
+	Completion clidoc.CompletionCommand `cmd:"" hidden:"" help:"Print the completion for a shell."`
 }
 
 // job is what every command needs to do its work.
@@ -55,7 +55,7 @@ type job struct {
 
 // show prints a value as JSON, or as text.
 func show[T any](j *job, value T, text func(io.Writer, T)) error {
-	return plain.Show(j.stdout, j.cli.Output == "json", value, text)
+	return termsafe.Show(j.stdout, j.cli.Output == "json", value, text)
 }
 
 // report shows what was read from OpenBao, unless a request has failed.
@@ -69,7 +69,7 @@ func report[T any](j *job, bao *openbao.Client, value T, text func(io.Writer, T)
 // printEach prints each text in the same format.
 func printEach(w io.Writer, format string, texts []string) {
 	for _, text := range texts {
-		plain.Fprintf(w, format, text)
+		termsafe.Fprintf(w, format, text)
 	}
 }
 
@@ -78,6 +78,6 @@ type versionCommand struct{}
 // Run shows the version.
 func (*versionCommand) Run(j *job) error {
 	return show(j, map[string]string{"version": version}, func(w io.Writer, _ map[string]string) {
-		plain.Fprintf(w, "omen %s\n", version)
+		termsafe.Fprintf(w, "omen %s\n", version)
 	})
 }

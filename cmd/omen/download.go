@@ -8,11 +8,11 @@ import (
 	"maps"
 	"slices"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/ekservice"
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/ekservice"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // offerDownloads shows a second plan for the hosts whose EK certificate has to be downloaded, and
@@ -30,7 +30,7 @@ func (c *applyCommand) offerDownloads(j *job, bao *openbao.Client, r admin.Rollo
 	if err := p.Err(); err != nil {
 		return err
 	}
-	err := plain.Show(j.stderr, false, diff, func(w io.Writer, diff *fleet.Diff) { downloadsText(w, diff, r.Downloads) })
+	err := termsafe.Show(j.stderr, false, diff, func(w io.Writer, diff *fleet.Diff) { downloadsText(w, diff, r.Downloads) })
 	if err != nil {
 		return err
 	}
@@ -51,10 +51,10 @@ func (c *applyCommand) offerDownloads(j *job, bao *openbao.Client, r admin.Rollo
 
 func downloadsText(w io.Writer, diff *fleet.Diff, downloads map[string]string) {
 	for _, d := range diff.Hosts {
-		plain.Fprintf(w, "%s %s\t%s\n", d.Sign(), d.Host, d)
-		plain.Fprintf(w, "\tits TPM stores no EK certificate: this machine will download it from %s\n", downloads[d.Host])
+		termsafe.Fprintf(w, "%s %s\t%s\n", d.Sign(), d.Host, d)
+		termsafe.Fprintf(w, "\tits TPM stores no EK certificate: this machine will download it from %s\n", downloads[d.Host])
 	}
-	plain.Fprintf(w, "note: the vendor learns this machine's IP address, and which TPMs you have\n")
+	termsafe.Fprintf(w, "note: the vendor learns this machine's IP address, and which TPMs you have\n")
 }
 
 // noteDownloads adds a note to a plan if applying it can lead to the offer of a download.

@@ -7,11 +7,11 @@ import (
 	"io"
 	"strings"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/autounseal"
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Exit codes. Documentation and scripts depend on them; where omen-agent has the same
@@ -41,14 +41,14 @@ func complain(stderr io.Writer, err error) int {
 		return exitDifference
 	}
 	for _, line := range linesOf(err) {
-		plain.Fprintf(stderr, "omen: error: %s\n", line)
+		termsafe.Fprintf(stderr, "omen: error: %s\n", line)
 	}
-	hint := remedy.Of(err)
+	hint := errhint.Of(err)
 	if hint == "" && errors.Is(err, errUsage) {
 		hint = "omen --help shows commands and flags"
 	}
 	if hint != "" {
-		plain.Fprintf(stderr, "omen: hint: %s\n", plain.Lines(hint, "  "))
+		termsafe.Fprintf(stderr, "omen: hint: %s\n", termsafe.Lines(hint, "  "))
 	}
 	return exitCode(err)
 }

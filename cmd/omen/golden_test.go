@@ -9,8 +9,8 @@ import (
 	"io"
 	"testing"
 
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/test/golden"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/testutil/golden"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

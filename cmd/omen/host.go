@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type hostCommand struct {
@@ -31,7 +31,7 @@ type rows struct{ w io.Writer }
 // row writes a label and its lines.
 func (r rows) row(label string, lines ...string) {
 	for _, line := range lines {
-		plain.Fprintf(r.w, "%s\t%s\n", label, line)
+		termsafe.Fprintf(r.w, "%s\t%s\n", label, line)
 		label = ""
 	}
 }

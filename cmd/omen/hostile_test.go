@@ -14,9 +14,9 @@ import (
 	"github.com/alecthomas/kong"
 
 	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain/plaintest"
-	"funlab.casa/omen/test/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/termtest"
 )
 
 // The lines that are tried, in their order. FILE is a fleet file, and CODE that of a machine that waits.
@@ -38,11 +38,11 @@ func TestHostileServer(t *testing.T) { tryHostile(t, quickLines) }
 // a time. It stays text: no character of it reaches the terminal as a control, no line is its own,
 // and no shell finds a command in it.
 func tryHostile(t *testing.T, lines []string) {
-	server, err := fleet.Start(t.Context())
+	server, err := fleettest.Start(t.Context())
 	check(t, err)
 	t.Cleanup(func() { check(t, server.Close()) })
 	code, file := furnish(t, server.New(t))
-	judge := plaintest.New(t)
+	judge := termtest.New(t)
 	tape := record(t)
 	for _, line := range lines {
 		args := strings.Fields(strings.NewReplacer("FILE", file, "CODE", code).Replace(line))
@@ -79,24 +79,24 @@ func eachCommand(n *kong.Node, above []string, try func(words []string)) {
 
 // furnish has something to tell in every command. It gives the code of a machine that waits,
 // and a fleet file.
-func furnish(t *testing.T, f *fleet.Fleet) (code, file string) {
+func furnish(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	t.Helper()
-	f.Write(fleet.Auth+"/role/"+fleet.Role, map[string]any{"secure_boot": "monitor"})
+	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
 	web, db, gone := f.Enrol("web", "nginx", "web.example.test", "www.example.test"), f.Enrol("db", "nginx", "www.example.test"), f.Enrol("gone", "nginx", "gone.example.test")
 	f.Ready()
 	check(t, web.TPM.Measure(attacker.PlainBoot()...))
-	web.Renew(fleet.PKI, "web.nginx", "web.example.test")
+	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	web.TPM.Reset()
 	check(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
-	web.Renew(fleet.PKI, "web.nginx", "www.example.test")
-	f.Write(fleet.Auth+"/host/web/report", map[string]any{"version": "v0.2.0", "certificates": []any{map[string]any{"name": "nginx", "serial": "01", "state": "not-served"}}})
+	web.Renew(fleettest.PKI, "web.nginx", "www.example.test")
+	f.Write(fleettest.Auth+"/host/web/report", map[string]any{"version": "v0.2.0", "certificates": []any{map[string]any{"name": "nginx", "serial": "01", "state": "not-served"}}})
 	db.LogIn()
 	f.Share(db, "ada")
 	f.Write("sys/policies/acl/helpdesk", map[string]any{"policy": `path "pki_int/sign/db.nginx" { capabilities = ["update"] }`})
-	f.Write(fleet.Auth+"/host/gone/quarantine", nil)
+	f.Write(fleettest.Auth+"/host/gone/quarantine", nil)
 	gone.Try()
-	f.Delete(fleet.Auth + "/host/gone")
-	f.Write(fleet.Auth+"/role/"+fleet.Role, map[string]any{"way_in": "pending"})
+	f.Delete(fleettest.Auth + "/host/gone")
+	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"way_in": "pending"})
 	late := f.Host("late")
 	late.Try()
 	newer(t)

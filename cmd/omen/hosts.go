@@ -12,10 +12,10 @@ import (
 
 	"funlab.casa/omen/attest/bootpolicy"
 	hostreport "funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/health"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type hostsCommand struct {
@@ -40,7 +40,7 @@ func (c *hostsCommand) Run(j *job, bao *openbao.Client) error {
 	if c.Ends || c.Problems || c.EndsWithin > 0 || len(hosts) <= manyHosts {
 		admin.Certify(bao, hosts)
 	} else {
-		plain.Fprintf(j.stderr, "omen: %d hosts: use --ends to look up when their certificates expire\n", len(hosts))
+		termsafe.Fprintf(j.stderr, "omen: %d hosts: use --ends to look up when their certificates expire\n", len(hosts))
 	}
 	if c.EndsWithin > 0 {
 		last := now.Add(time.Duration(c.EndsWithin))
@@ -69,7 +69,7 @@ func (c *hostsCommand) checkPKI(j *job, bao *openbao.Client, hosts []*admin.Host
 	if c.Problems || c.EndsWithin > 0 {
 		return fmt.Errorf("cannot check certificates: %w", err)
 	}
-	plain.Fprintf(j.stderr, "omen: certificates may be missing from this list: %s\n", err)
+	termsafe.Fprintf(j.stderr, "omen: certificates may be missing from this list: %s\n", err)
 	return nil
 }
 
@@ -85,7 +85,7 @@ func problems(j *job, bao *openbao.Client, hosts []*admin.Host, now time.Time) e
 	})
 	err := report(j, bao, hosts, func(w io.Writer, hosts []*admin.Host) {
 		for _, h := range hosts {
-			plain.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Needs, " "))
+			termsafe.Fprintf(w, "%s\t%s\n", h.Name, strings.Join(h.Needs, " "))
 		}
 	})
 	if err != nil {
@@ -96,7 +96,7 @@ func problems(j *job, bao *openbao.Client, hosts []*admin.Host, now time.Time) e
 
 func hostsText(w io.Writer, hosts []*admin.Host, now time.Time) {
 	if len(hosts) == 0 {
-		plain.Fprintf(w, "no such host\n")
+		termsafe.Fprintf(w, "no such host\n")
 		return
 	}
 	hasKeylime := slices.ContainsFunc(hosts, func(h *admin.Host) bool { return h.Keylime != nil })
@@ -104,13 +104,13 @@ func hostsText(w io.Writer, hosts []*admin.Host, now time.Time) {
 	if hasKeylime {
 		heading += "\tKEYLIME"
 	}
-	plain.Fprintf(w, "%s\n", plain.Text(heading))
+	termsafe.Fprintf(w, "%s\n", termsafe.Text(heading))
 	for _, h := range hosts {
-		plain.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", h.Name, h.State, seenText(h, now), agentText(h), bootText(h), endsText(h, now))
+		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", h.Name, h.State, seenText(h, now), agentText(h), bootText(h), endsText(h, now))
 		if hasKeylime {
-			plain.Fprintf(w, "\t%s", keylimeState(h))
+			termsafe.Fprintf(w, "\t%s", keylimeState(h))
 		}
-		plain.Fprintf(w, "\n")
+		termsafe.Fprintf(w, "\n")
 	}
 }
 

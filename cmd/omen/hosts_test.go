@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/bootpolicy"
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
 )
 
 func TestHostsText(t *testing.T) {

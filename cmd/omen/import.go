@@ -10,12 +10,12 @@ import (
 	"os"
 	"strings"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/inventory"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
-	"funlab.casa/omen/internal/program"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/inventory"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type importCommand struct {
@@ -80,7 +80,7 @@ func (c *importCommand) find(j *job) (*inventory.Found, error) {
 	}
 	bao := openbao.Open(j.ctx)
 	if found.Servers = inventory.Servers(bao); bao.Err() != nil {
-		return nil, remedy.Errorf("name the address at which hosts reach OpenBao: --server https://HOST:PORT", "%w", bao.Err())
+		return nil, errhint.Errorf("name the address at which hosts reach OpenBao: --server https://HOST:PORT", "%w", bao.Err())
 	}
 	return found, nil
 }
@@ -106,7 +106,7 @@ func (c *importCommand) write(j *job, text string) error {
 	}
 	file, err := os.OpenFile(c.File, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
 	if errors.Is(err, fs.ErrExist) {
-		return remedy.Errorf("write to another file and copy what you need: omen import -f FILE", "%s already exists", c.File)
+		return errhint.Errorf("write to another file and copy what you need: omen import -f FILE", "%s already exists", c.File)
 	}
 	if err != nil {
 		return err
@@ -126,11 +126,11 @@ type imported struct {
 func importedText(w io.Writer, i imported) {
 	printEach(w, "note: %s\n", i.Remarks)
 	if i.File != "-" {
-		plain.Fprintf(w, "hosts in %s: %d\n", i.File, i.Hosts)
+		termsafe.Fprintf(w, "hosts in %s: %d\n", i.File, i.Hosts)
 	}
 	if len(i.Unfinished) > 0 {
-		plain.Fprintf(w, "incomplete, see the lines with PROGRAM or NAME: %s\n", strings.Join(i.Unfinished, ", "))
+		termsafe.Fprintf(w, "incomplete, see the lines with PROGRAM or NAME: %s\n", strings.Join(i.Unfinished, ", "))
 		return
 	}
-	plain.Fprintf(w, "next: omen plan\n")
+	termsafe.Fprintf(w, "next: omen plan\n")
 }

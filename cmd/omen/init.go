@@ -8,10 +8,10 @@ import (
 	"os"
 	"strings"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/autounseal"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type initCommand struct {
@@ -63,14 +63,14 @@ func (c *initCommand) Run(j *job) error {
 		return j.printCommands(p)
 	}
 	if len(p.Steps) > 0 {
-		plain.Fprintf(j.stderr, "OpenBao %s, %s\n", server.Version, server.Nodes)
+		termsafe.Fprintf(j.stderr, "OpenBao %s, %s\n", server.Version, server.Nodes)
 		if err := c.confirmAndDo(j, p); err != nil {
 			return err
 		}
 	}
 	done := p.Done
 	if rest := p.Rest; rest != nil {
-		plain.Fprintf(j.stderr, "The plugin is repaired. The rest of the setup needs changes too.\n")
+		termsafe.Fprintf(j.stderr, "The plugin is repaired. The rest of the setup needs changes too.\n")
 		printEach(j.stderr, "note: %s\n", rest.Notes)
 		if err := c.confirmAndDo(j, rest); err != nil {
 			return err
@@ -83,7 +83,7 @@ func (c *initCommand) Run(j *job) error {
 
 // confirmAndDo shows the steps of a plan, and carries them out if the operator agrees.
 func (c *initCommand) confirmAndDo(j *job, p *admin.Plan) error {
-	plain.Fprintf(j.stderr, "To do:\n")
+	termsafe.Fprintf(j.stderr, "To do:\n")
 	printEach(j.stderr, "  %s\n", wordsOf(p))
 	if err := j.agree(c.Yes, "Continue?"); err != nil {
 		return err
@@ -105,9 +105,9 @@ type readiness struct {
 }
 
 func readyText(w io.Writer, r readiness) {
-	plain.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(r.Addresses, ", "), r.PKI)
-	plain.Fprintf(w, "Next: list the hosts in fleet.toml, then run omen plan. For a host without ssh: omen join-line nginx\n")
+	termsafe.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(r.Addresses, ", "), r.PKI)
+	termsafe.Fprintf(w, "Next: list the hosts in fleet.toml, then run omen plan. For a host without ssh: omen join-line nginx\n")
 	if unsealsItself, _ := (autounseal.Machine{}).Keeps(); r.Seal == autounseal.Shamir && !unsealsItself {
-		plain.Fprintf(w, "After a power cut OpenBao waits for its key shares, and certificates run out within about 8 hours: omen auto-unseal\n")
+		termsafe.Fprintf(w, "After a power cut OpenBao waits for its key shares, and certificates run out within about 8 hours: omen auto-unseal\n")
 	}
 }

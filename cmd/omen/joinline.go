@@ -5,9 +5,9 @@ package main
 import (
 	"io"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type joinLineCommand struct {
@@ -28,6 +28,6 @@ agent_version in fleet.toml: omen plan prints the whole command for such a host.
 
 // Run prints the line, and nothing else on standard output.
 func (c *joinLineCommand) Run(j *job, bao *openbao.Client) error {
-	line := plain.Command(admin.JoinLine(bao, c.Word)...)
-	return report(j, bao, map[string]string{"line": line}, func(w io.Writer, _ map[string]string) { plain.Fprintf(w, "%s\n", line) })
+	line := termsafe.Command(admin.JoinLine(bao, c.Word)...)
+	return report(j, bao, map[string]string{"line": line}, func(w io.Writer, _ map[string]string) { termsafe.Fprintf(w, "%s\n", line) })
 }

@@ -15,16 +15,16 @@ import (
 	"github.com/alecthomas/kong"
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/internal/build"
-	"funlab.casa/omen/internal/manual"
-	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/buildinfo"
+	"funlab.casa/omen/internal/util/clidoc"
 )
 
 // version is set by the linker. Otherwise main derives it from the build information.
-var version = build.Unsaid
+var version = buildinfo.Unsaid
 
 func main() {
-	version = build.Version(version)
+	version = buildinfo.Version(version)
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) { // as by nohup
 		signals = append(signals, syscall.SIGHUP)
@@ -46,7 +46,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	if err != nil {
 		return complain(stderr, err)
 	}
-	parsed, err := manual.Parse(parser, args)
+	parsed, err := clidoc.Parse(parser, args)
 	if err != nil {
 		return complain(stderr, fmt.Errorf("%w: %w", errUsage, err))
 	}
@@ -65,7 +65,7 @@ func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
 		kong.Name("omen"),
 		kong.Description("Manages a fleet of hosts in one file: each with its TPM and the certificates that it may have."),
 		kong.Writers(stdout, stderr),
-		kong.Bind(manual.Describe(about)),
+		kong.Bind(clidoc.Describe(about)),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 	)
 }

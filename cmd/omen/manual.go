@@ -6,14 +6,14 @@ import (
 	"strconv"
 	"time"
 
-	"funlab.casa/omen/internal/autounseal"
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/manual"
+	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/util/clidoc"
 )
 
 // about is what the page says beside commands and flags.
-func about(date time.Time) manual.About {
-	return manual.About{
+func about(date time.Time) clidoc.About {
+	return clidoc.About{
 		Date: date, Version: version, Summary: "manage the certificates of a fleet of hosts in OpenBao",
 		Description: `omen sets up OpenBao for hosts that log in with their TPM, adds hosts, defines which names each may have in its certificates,
 and shows their state. The program on the hosts is omen-agent(1).
@@ -21,8 +21,8 @@ and shows their state. The program on the hosts is omen-agent(1).
 It connects to OpenBao like bao, with BAO_ADDR, BAO_CACERT, BAO_NAMESPACE, and BAO_TOKEN or the token of bao login. Only omen
 auto-unseal stores state of its own. omen shows all changes before it asks for confirmation.`,
 		Exits:    exitEntries(),
-		Sections: []manual.Section{{Title: "FLEET FILE", Entries: keyEntries()}},
-		Files: []manual.Entry{
+		Sections: []clidoc.Section{{Title: "FLEET FILE", Entries: keyEntries()}},
+		Files: []clidoc.Entry{
 			{Name: "fleet.toml", Text: "The fleet file, in the current folder."},
 			{Name: "/usr/share/doc/omen/examples/fleet.toml", Text: "An example."},
 			{Name: "/usr/share/omen/fleet.schema.json", Text: "The form of a fleet file, for editors: see omen schema."},
@@ -34,8 +34,8 @@ auto-unseal stores state of its own. omen shows all changes before it asks for c
 	}
 }
 
-func exitEntries() []manual.Entry {
-	return []manual.Entry{
+func exitEntries() []clidoc.Entry {
+	return []clidoc.Entry{
 		{Name: "0", Text: "Done."},
 		{Name: strconv.Itoa(exitOther), Text: "Something else."},
 		{Name: strconv.Itoa(exitUsage), Text: "Command line or fleet file."},
@@ -45,7 +45,7 @@ func exitEntries() []manual.Entry {
 	}
 }
 
-func keyEntries() (entries []manual.Entry) {
-	fleet.Describe(func(key, text string) { entries = append(entries, manual.Entry{Name: key, Text: text}) })
+func keyEntries() (entries []clidoc.Entry) {
+	fleet.Describe(func(key, text string) { entries = append(entries, clidoc.Entry{Name: key, Text: text}) })
 	return entries
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"funlab.casa/omen/internal/manual/manualtest"
+	"funlab.casa/omen/internal/testutil/clidoctest"
 )
 
 func model(t *testing.T) *kong.Application {
@@ -25,7 +25,7 @@ func TestManualPage(t *testing.T) {
 	if code != 0 {
 		t.Fatal(errs)
 	}
-	plain := manualtest.Page(t, model(t), page)
+	plain := clidoctest.Page(t, model(t), page)
 	for _, want := range []string{".B omen join-line", "2026-11-24", "[host.NAME]", "ssh_user", "postgresql", `\fB10\fR`} {
 		if !strings.Contains(plain, want) {
 			t.Errorf("%q is not in the page", want)
@@ -37,7 +37,7 @@ func TestManualPage(t *testing.T) {
 }
 
 func TestCompletions(t *testing.T) {
-	manualtest.Completions(t, model(t), []manualtest.Typed{
+	clidoctest.Completions(t, model(t), []clidoctest.Typed{
 		{Line: "omen ", Want: []string{"init", "join-line", "hosts"}, Never: "manual"},
 		{Line: "omen jo", Want: []string{"join-line"}, Never: "init"},
 		{Line: "omen init --pki", Want: []string{"--pki", "--pki-root"}, Never: "--yes"},
@@ -48,7 +48,7 @@ func TestCompletions(t *testing.T) {
 	}
 }
 
-// TestSchema: what is printed is the schema that tests of internal/fleet hold against the
+// TestSchema: what is printed is the schema that tests of internal/operator/fleet hold against the
 // parser.
 func TestSchema(t *testing.T) {
 	code, out, errs := command(t, "schema")

@@ -8,7 +8,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // maxPEMFile is the size of the largest bundle of certificates that the auth method accepts.
@@ -36,7 +36,7 @@ func (f *pemFile) Decode(ctx *kong.DecodeContext) error {
 		}
 		defer file.Close()
 	}
-	content, err := beneath.ReadAll(file, maxPEMFile)
+	content, err := safefs.ReadAll(file, maxPEMFile)
 	if err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}

@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type pendingCommand struct{}
@@ -28,12 +28,12 @@ func (*pendingCommand) Run(j *job, bao *openbao.Client) error {
 
 func pendingText(w io.Writer, all []openbao.Waiting) {
 	if len(all) == 0 {
-		plain.Fprintf(w, "no machine is waiting\n")
+		termsafe.Fprintf(w, "no machine is waiting\n")
 		return
 	}
-	plain.Fprintf(w, "CALLS ITSELF\tTPM\tFROM\tSINCE\n")
+	termsafe.Fprintf(w, "CALLS ITSELF\tTPM\tFROM\tSINCE\n")
 	for _, m := range all {
-		plain.Fprintf(w, "%s\t%s\t%s\t%s\n", m.WantedName, tpmOf(m), m.Address, m.FirstSeen)
+		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\n", m.WantedName, tpmOf(m), m.Address, m.FirstSeen)
 	}
 }
 

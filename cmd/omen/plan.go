@@ -12,13 +12,13 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/joindoc"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
-	"funlab.casa/omen/internal/remote"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // usualFile is the default fleet file.
@@ -37,7 +37,7 @@ type fleetFlags struct {
 func readFleet(path string) (*fleet.Fleet, error) {
 	file, err := os.Open(path)
 	if err != nil {
-		return nil, remedy.Errorf("omen import writes a fleet file to begin with, man omen has an example, and --file names another", "%w: %w", errUsage, err)
+		return nil, errhint.Errorf("omen import writes a fleet file to begin with, man omen has an example, and --file names another", "%w: %w", errUsage, err)
 	}
 	defer func() { _ = file.Close() }()
 	text, err := io.ReadAll(io.LimitReader(file, fleet.MaxSize+1))
@@ -95,17 +95,17 @@ func (f *fleetFlags) options() fleet.Options {
 
 func planText(w io.Writer, p *fleet.Diff) {
 	for _, d := range p.Hosts {
-		plain.Fprintf(w, "%s %s\t%s\n", d.Sign(), d.Host, d)
+		termsafe.Fprintf(w, "%s %s\t%s\n", d.Sign(), d.Host, d)
 	}
 	printEach(w, "note: %s\n", p.Remarks)
 	if len(p.Rules) > 0 {
-		plain.Fprintf(w, "note: omen apply adds the rules for reports to the policy of %s\n", some(slices.Sorted(maps.Keys(p.Rules))))
+		termsafe.Fprintf(w, "note: omen apply adds the rules for reports to the policy of %s\n", some(slices.Sorted(maps.Keys(p.Rules))))
 	}
 	if len(p.Markers) > 0 {
-		plain.Fprintf(w, "note: applying this plan makes a ttl above 24h take effect for %s\n", some(slices.Sorted(maps.Keys(p.Markers))))
+		termsafe.Fprintf(w, "note: applying this plan makes a ttl above 24h take effect for %s\n", some(slices.Sorted(maps.Keys(p.Markers))))
 	}
 	if !p.Differs() {
-		plain.Fprintf(w, "nothing to do: OpenBao matches the fleet file\n")
+		termsafe.Fprintf(w, "nothing to do: OpenBao matches the fleet file\n")
 	}
 	changing := map[string]bool{} // their line says what they lack
 	for _, d := range p.Hosts {
@@ -122,11 +122,11 @@ func gapsText(w io.Writer, gaps []*fleet.Gap, unknown []string) {
 	}
 	for _, g := range gaps {
 		if all := hosts[[2]string{g.Problem, g.Remedy}]; all[0] == g.Host {
-			plain.Fprintf(w, "! %s  %s: %s\n", strings.Join(all, ", "), g.Problem, plain.Lines(g.Remedy, "    "))
+			termsafe.Fprintf(w, "! %s  %s: %s\n", strings.Join(all, ", "), g.Problem, termsafe.Lines(g.Remedy, "    "))
 		}
 	}
 	if len(unknown) > 0 {
-		plain.Fprintf(w, "unknown what is served, since there is no report from %s\n", some(unknown))
+		termsafe.Fprintf(w, "unknown what is served, since there is no report from %s\n", some(unknown))
 	}
 }
 

@@ -7,9 +7,9 @@ import (
 	"io"
 	"strings"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type quarantineCommand struct {
@@ -57,16 +57,16 @@ func (c *quarantineCommand) Run(j *job, bao *openbao.Client) error {
 
 func revokedText(w io.Writer, s stopped) {
 	if s.Done == len(s.Steps) {
-		plain.Fprintf(w, "logins are refused from now on\n")
+		termsafe.Fprintf(w, "logins are refused from now on\n")
 	}
 	for _, c := range s.Revoked {
-		plain.Fprintf(w, "revoked: %s, serial number %s\n", strings.Join(c.Names, ", "), c.Serial)
+		termsafe.Fprintf(w, "revoked: %s, serial number %s\n", strings.Join(c.Names, ", "), c.Serial)
 	}
 	for _, c := range s.Shared {
-		plain.Fprintf(w, "not revoked: %s may belong to %s. If it does not: %s\n", strings.Join(c.Names, ", "), strings.Join(c.Hosts, " or "), c.Revoke())
+		termsafe.Fprintf(w, "not revoked: %s may belong to %s. If it does not: %s\n", strings.Join(c.Names, ", "), strings.Join(c.Hosts, " or "), c.Revoke())
 	}
 	printEach(w, "not revoked: %s\n", s.Missing)
 	if len(s.Revoked)+len(s.Shared)+len(s.Missing) == 0 {
-		plain.Fprintf(w, "the host has no valid certificate\n")
+		termsafe.Fprintf(w, "the host has no valid certificate\n")
 	}
 }

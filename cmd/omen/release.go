@@ -7,9 +7,9 @@ import (
 	"io"
 	"time"
 
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type releaseCommand struct {
@@ -33,11 +33,11 @@ func (c *releaseCommand) Run(j *job, bao *openbao.Client) error {
 
 func bannedText(w io.Writer, all []*openbao.Ban) {
 	if len(all) == 0 {
-		plain.Fprintf(w, "no TPM is banned\n")
+		termsafe.Fprintf(w, "no TPM is banned\n")
 		return
 	}
-	plain.Fprintf(w, "BANNED\tHOST\tWHY\tSINCE\n")
+	termsafe.Fprintf(w, "BANNED\tHOST\tWHY\tSINCE\n")
 	for _, b := range all {
-		plain.Fprintf(w, "%s\t%s\t%s\t%s\n", b.Name, cmp.Or(b.Host, "-"), b.Reason, ago(b.At, time.Now()))
+		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\n", b.Name, cmp.Or(b.Host, "-"), b.Reason, ago(b.At, time.Now()))
 	}
 }

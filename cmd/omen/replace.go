@@ -3,8 +3,8 @@
 package main
 
 import (
-	"funlab.casa/omen/internal/admin"
-	"funlab.casa/omen/internal/openbao"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
 )
 
 type replaceCommand struct {

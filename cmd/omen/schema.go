@@ -5,7 +5,7 @@ package main
 import (
 	"encoding/json"
 
-	"funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/operator/fleet"
 )
 
 type schemaCommand struct{}

@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"time"
 
-	"funlab.casa/omen/internal/health"
-	"funlab.casa/omen/internal/openbao"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type statusCommand struct {
@@ -64,9 +64,9 @@ func statusText(w io.Writer, r *health.Report) {
 	}
 	switch {
 	case r.Hosts == 0 && r.OK:
-		plain.Fprintf(w, "OpenBao is healthy. It has no hosts yet.\n")
+		termsafe.Fprintf(w, "OpenBao is healthy. It has no hosts yet.\n")
 	case r.Hosts > 0:
-		plain.Fprintf(w, "%d of %d hosts are healthy.\n", r.Healthy, r.Hosts)
+		termsafe.Fprintf(w, "%d of %d hosts are healthy.\n", r.Healthy, r.Hosts)
 	}
 }
 
@@ -82,17 +82,17 @@ func findingText(w io.Writer, f *health.Finding, hosts []string) {
 	case len(hosts) > 1:
 		subject = strconv.Itoa(len(hosts)) + " hosts"
 	}
-	plain.Fprintf(w, "%s\t%s\t%s\n", subject, level, f.Message)
+	termsafe.Fprintf(w, "%s\t%s\t%s\n", subject, level, f.Message)
 	if len(hosts) > 1 {
-		plain.Fprintf(w, "\t\tHosts: %s\n", some(hosts))
+		termsafe.Fprintf(w, "\t\tHosts: %s\n", some(hosts))
 	}
 	if f.Remedy != "" {
-		plain.Fprintf(w, "\t\t%s\n", plain.Lines(f.Remedy, "\t\t"))
+		termsafe.Fprintf(w, "\t\t%s\n", termsafe.Lines(f.Remedy, "\t\t"))
 	}
 	switch {
 	case f.OnHost:
-		plain.Fprintf(w, "\t\tRun on the host: %s\n", f.Command)
+		termsafe.Fprintf(w, "\t\tRun on the host: %s\n", f.Command)
 	case f.Command != "":
-		plain.Fprintf(w, "\t\tRun: %s\n", f.Command)
+		termsafe.Fprintf(w, "\t\tRun: %s\n", f.Command)
 	}
 }

@@ -20,8 +20,8 @@ import (
 	"sync"
 	"testing"
 
-	"funlab.casa/omen/internal/plain/plaintest"
-	"funlab.casa/omen/test/authority"
+	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/termtest"
 )
 
 // tape records what OpenBao answers to a command, and plays it again with one field bent.
@@ -52,7 +52,7 @@ func record(t *testing.T) *tape {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca)
 	p := &tape{t: t, ends: map[string]bool{}, address: os.Getenv("BAO_ADDR"), web: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}}}}
-	vouches, err := authority.New("tape")
+	vouches, err := listenerca.New("tape")
 	check(t, err)
 	certificate, key, err := vouches.ServerPair("127.0.0.1", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
 	check(t, err)
@@ -151,16 +151,16 @@ func (p *tape) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.asked[request]++
 	switch {
 	case slices.Contains(p.bent, request):
-		a = answer{http.StatusBadRequest, map[string]any{"errors": []string{"no" + plaintest.Hostile}}}
+		a = answer{http.StatusBadRequest, map[string]any{"errors": []string{"no" + termtest.Hostile}}}
 	case slices.Contains(p.bent, "warnings") && r.Method != http.MethodGet:
 		fields, _ := a.body.(map[string]any)
 		fields = maps.Clone(fields)
-		fields["warnings"] = []string{"ignored" + plaintest.Hostile}
+		fields["warnings"] = []string{"ignored" + termtest.Hostile}
 		a = answer{http.StatusOK, fields}
 	default:
 		a.body = walk("", a.body, func(name, text string) string {
 			if slices.Contains(p.bent, name) {
-				return text + plaintest.Hostile
+				return text + termtest.Hostile
 			}
 			return text
 		})

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/operator/fleet"
 )
 
 // span is a duration on the command line, which also knows days: 12h, 7d.

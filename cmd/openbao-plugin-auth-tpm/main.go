@@ -9,13 +9,13 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"funlab.casa/omen/internal/build"
+	"funlab.casa/omen/internal/util/buildinfo"
 	"funlab.casa/omen/plugin"
 )
 
 func main() {
-	if plugin.Version == build.Development { // the linker did not set it
-		plugin.Version = build.Version(build.Unsaid)
+	if plugin.Version == buildinfo.Development { // the linker did not set it
+		plugin.Version = buildinfo.Version(buildinfo.Unsaid)
 	}
 	// The server filters by its own log level.
 	log := hclog.New(&hclog.LoggerOptions{Level: hclog.Trace, Output: os.Stderr, JSONFormat: true})

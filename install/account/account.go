@@ -19,8 +19,8 @@ import (
 	"strconv"
 	"strings"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/query"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/sysquery"
 )
 
 // Account is a user with everything a process needs to become it.
@@ -110,8 +110,8 @@ func (b Book) find(table, name string) ([]string, error) {
 		return rows[at], nil
 	}
 	if b.root == "/" {
-		lines, failed := query.Names(context.Background(), table, name)
-		if rows, err = parse(table, lines), beneath.IgnoreAbsent(failed); len(rows) > 0 {
+		lines, failed := sysquery.Names(context.Background(), table, name)
+		if rows, err = parse(table, lines), safefs.IgnoreAbsent(failed); len(rows) > 0 {
 			return rows[0], nil
 		}
 	}
@@ -152,7 +152,7 @@ func (b Book) groupsOf(name string) []string {
 		return ids
 	}
 	// "name  4242 27", of a user whom the name service alone knows.
-	lines, _ := query.Names(context.Background(), "initgroups", name) //nolint:errcheck // an older getent cannot say
+	lines, _ := sysquery.Names(context.Background(), "initgroups", name) //nolint:errcheck // an older getent cannot say
 	for _, line := range lines {
 		words := strings.Fields(line)
 		ids = append(ids, words[min(1, len(words)):]...)

@@ -21,11 +21,11 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/tss2"
 )
 
@@ -39,23 +39,23 @@ const (
 func IsName(name string) bool { return record.IsName(name) }
 
 // Find picks one file out of a set.
-func Find(files []beneath.File, name string) (beneath.File, bool) {
-	at := slices.IndexFunc(files, func(f beneath.File) bool { return f.Name == name })
+func Find(files []safefs.File, name string) (safefs.File, bool) {
+	at := slices.IndexFunc(files, func(f safefs.File) bool { return f.Name == name })
 	if at < 0 {
-		return beneath.File{}, false
+		return safefs.File{}, false
 	}
 	return files[at], true
 }
 
 // Pair reads a pair out of a set.
-func Pair(files []beneath.File, name string) (*keypair.Pair, bool, error) {
+func Pair(files []safefs.File, name string) (*keypair.Pair, bool, error) {
 	certificate, hasCert := Find(files, name+".crt")
 	key, hasKey := Find(files, name+".key")
 	if !hasCert || !hasKey {
 		return nil, false, nil
 	}
 	if len(key.Content) == 0 && IsSealed(files, key.Name) {
-		return nil, false, remedy.Errorf("omen-agent unseal", "certificate %s: %w", name, ErrNoPlainKey)
+		return nil, false, errhint.Errorf("omen-agent unseal", "certificate %s: %w", name, ErrNoPlainKey)
 	}
 	found, err := keypair.Parse(certificate.Content, key.Content)
 	if err != nil {
@@ -65,7 +65,7 @@ func Pair(files []beneath.File, name string) (*keypair.Pair, bool, error) {
 }
 
 // Vouch refuses a pair that does not reach a root of its own set's CA file.
-func Vouch(files []beneath.File, p *keypair.Pair, profile keylime.Profile, known keypair.Authorities, now time.Time) error {
+func Vouch(files []safefs.File, p *keypair.Pair, profile keylime.Profile, known keypair.Authorities, now time.Time) error {
 	own, found := Find(files, profile.OwnBundle())
 	if !found {
 		own, _ = Find(files, keylime.BundleFile)
@@ -78,7 +78,7 @@ func Vouch(files []beneath.File, p *keypair.Pair, profile keylime.Profile, known
 }
 
 // Certificates reads the certificates in a file of a set; none where it has no such file.
-func Certificates(files []beneath.File, name string) ([]*x509.Certificate, error) {
+func Certificates(files []safefs.File, name string) ([]*x509.Certificate, error) {
 	found, _ := Find(files, name)
 	certificates, err := keypair.ParseCertificates(found.Content)
 	if err != nil {
@@ -88,13 +88,13 @@ func Certificates(files []beneath.File, name string) ([]*x509.Certificate, error
 }
 
 // Public is a file of the set that everybody may read.
-func Public(name string, content []byte) beneath.File {
-	return beneath.File{Name: name, Mode: certMode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}
+func Public(name string, content []byte) safefs.File {
+	return safefs.File{Name: name, Mode: certMode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}
 }
 
 // OtherCertificates reports whether a CA file has other certificates than before, in any order.
-func OtherCertificates(before, files []beneath.File, name string) bool {
-	inOrder := func(files []beneath.File) ([]*x509.Certificate, error) {
+func OtherCertificates(before, files []safefs.File, name string) bool {
+	inOrder := func(files []safefs.File) ([]*x509.Certificate, error) {
 		list, err := Certificates(files, name)
 		slices.SortFunc(list, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })
 		return list, err
@@ -105,21 +105,21 @@ func OtherCertificates(before, files []beneath.File, name string) bool {
 }
 
 // ApartFromClients reports that clients have another CA than a server's own certificate.
-func ApartFromClients(files []beneath.File, own *x509.Certificate) bool {
+func ApartFromClients(files []safefs.File, own *x509.Certificate) bool {
 	clients, err := Certificates(files, keylime.ClientsBundleFile)
 	return err == nil && len(clients) > 0 && len(keypair.IssuersOf(own, clients)) == 0
 }
 
 // OtherFile reports that a file has other content in the two sets, or is in one only.
-func OtherFile(now, then []beneath.File, name string) bool {
+func OtherFile(now, then []safefs.File, name string) bool {
 	a, inNow := Find(now, name)
 	b, inThen := Find(then, name)
 	return inNow != inThen || !bytes.Equal(a.Content, b.Content)
 }
 
 // HasAll reports that a copy has every one of the files, with the same content.
-func HasAll(copied, files []beneath.File) bool {
-	return !slices.ContainsFunc(files, func(f beneath.File) bool {
+func HasAll(copied, files []safefs.File) bool {
+	return !slices.ContainsFunc(files, func(f safefs.File) bool {
 		kept, found := Find(copied, f.Name)
 		return !found || !bytes.Equal(kept.Content, f.Content)
 	})
@@ -140,7 +140,7 @@ const SealedSuffix = ".sealed"
 var ErrNoPlainKey = errors.New("the key is sealed")
 
 // IsSealed says whether a set keeps this file on a tmpfs.
-func IsSealed(files []beneath.File, name string) bool {
+func IsSealed(files []safefs.File, name string) bool {
 	base, isKey := strings.CutSuffix(name, ".key")
 	if certificate, f, isForm := formIn(files, name); isForm {
 		base, isKey = certificate, f.holdsKey()
@@ -153,13 +153,13 @@ func IsSealed(files []beneath.File, name string) bool {
 type Opener func(ctx context.Context, text []byte, leaf *x509.Certificate) (keypair.KeyPEM, error)
 
 // PlainFits reports that the plain key of a certificate is there and is its key.
-func PlainFits(files []beneath.File, name string) bool {
+func PlainFits(files []safefs.File, name string) bool {
 	_, found, err := Pair(files, name)
 	return found && err == nil
 }
 
 // Unseal opens one sealed key, and judges certificate and key.
-func Unseal(ctx context.Context, files []beneath.File, sealed beneath.File, open Opener) (keypair.KeyPEM, error) {
+func Unseal(ctx context.Context, files []safefs.File, sealed safefs.File, open Opener) (keypair.KeyPEM, error) {
 	certificate, _ := Find(files, strings.TrimSuffix(sealed.Name, SealedSuffix)+".crt")
 	chain, err := keypair.ParseCertificates(certificate.Content)
 	if err == nil && len(chain) == 0 {
@@ -172,7 +172,7 @@ func Unseal(ctx context.Context, files []beneath.File, sealed beneath.File, open
 		return nil, fmt.Errorf("its certificate expired %s", chain[0].NotAfter.Format(time.RFC3339))
 	}
 	if open == nil {
-		return nil, remedy.Errorf("omen-agent unseal puts it where the service reads it", "%w", ErrNoPlainKey)
+		return nil, errhint.Errorf("omen-agent unseal puts it where the service reads it", "%w", ErrNoPlainKey)
 	}
 	key, err := open(ctx, sealed.Content, chain[0])
 	if err != nil {
@@ -183,7 +183,7 @@ func Unseal(ctx context.Context, files []beneath.File, sealed beneath.File, open
 }
 
 // KeyPlace says where the key of a certificate is, "" for none, with the text of a sealed one.
-func KeyPlace(files []beneath.File, name string) (place string, sealed []byte) {
+func KeyPlace(files []safefs.File, name string) (place string, sealed []byte) {
 	kept, isSealed := Find(files, name+SealedSuffix)
 	key, hasKey := Find(files, name+".key")
 	switch {

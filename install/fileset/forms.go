@@ -10,10 +10,10 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // Files says in which further forms, each under a name of its own, a general set has its
@@ -78,7 +78,7 @@ func (f form) holdsKey() bool {
 }
 
 // Make makes the forms of the pair whose key this is, and their record, with the key's rights.
-func (f Files) Make(root string, key beneath.File, chain, ca []byte) ([]beneath.File, error) {
+func (f Files) Make(root string, key safefs.File, chain, ca []byte) ([]safefs.File, error) {
 	name := strings.TrimSuffix(key.Name, ".key")
 	all := f.record(name, key.Mode)
 	made, err := makeForms(root, all.Files, key, chain, ca)
@@ -90,7 +90,7 @@ func (f Files) Make(root string, key beneath.File, chain, ca []byte) ([]beneath.
 }
 
 // makeForms makes forms up to the first one that fails.
-func makeForms(root string, all []form, key beneath.File, chain, ca []byte) (made []beneath.File, err error) {
+func makeForms(root string, all []form, key safefs.File, chain, ca []byte) (made []safefs.File, err error) {
 	for _, one := range all {
 		content, err := one.content(root, key.Content, chain, ca)
 		if err != nil {
@@ -127,7 +127,7 @@ func (f Files) record(name string, mode uint32) forms {
 }
 
 // formsOf reads the record of a certificate's forms. A missing or damaged one is empty.
-func formsOf(files []beneath.File, name string) (all forms) {
+func formsOf(files []safefs.File, name string) (all forms) {
 	if text, there := Find(files, name+FormsSuffix); !there || record.Decode(text.Content, &all) != nil {
 		return forms{}
 	}
@@ -135,7 +135,7 @@ func formsOf(files []beneath.File, name string) (all forms) {
 }
 
 // IsLaid reports that services find a file of a set in its folder. The others are for us alone.
-func IsLaid(files []beneath.File, name string) bool {
+func IsLaid(files []safefs.File, name string) bool {
 	if strings.HasSuffix(name, SealedSuffix) || strings.HasSuffix(name, FormsSuffix) {
 		return false
 	}
@@ -149,13 +149,13 @@ func IsLaid(files []beneath.File, name string) bool {
 }
 
 // FormOf finds the certificate that a file of a set is a form of.
-func FormOf(files []beneath.File, name string) (certificate string, found bool) {
+func FormOf(files []safefs.File, name string) (certificate string, found bool) {
 	certificate, _, found = formIn(files, name)
 	return certificate, found
 }
 
 // formIn finds the form that a file of a set is, and whose.
-func formIn(files []beneath.File, name string) (certificate string, kind form, found bool) {
+func formIn(files []safefs.File, name string) (certificate string, kind form, found bool) {
 	for _, f := range files {
 		certificate, isRecord := strings.CutSuffix(f.Name, FormsSuffix)
 		for _, one := range formsOf(files, certificate).Files {
@@ -196,23 +196,23 @@ func (f form) content(root string, key, chain, ca []byte) ([]byte, error) {
 }
 
 // WithoutForms leaves out the forms: they are made anew, or not wanted any more.
-func WithoutForms(before []beneath.File) []beneath.File {
-	return slices.DeleteFunc(slices.Clone(before), func(old beneath.File) bool {
+func WithoutForms(before []safefs.File) []safefs.File {
+	return slices.DeleteFunc(slices.Clone(before), func(old safefs.File) bool {
 		_, _, isForm := formIn(before, old.Name)
 		return isForm || strings.HasSuffix(old.Name, FormsSuffix)
 	})
 }
 
 // FormsFit reports that the forms that hold a certificate's key are there, and hold it.
-func FormsFit(root string, files []beneath.File, name string) bool {
+func FormsFit(root string, files []safefs.File, name string) bool {
 	key, _ := Find(files, name+".key")
 	key.Name = name + ".key"
 	made, err := KeyForms(root, files, key)
-	return err == nil && !slices.ContainsFunc(made, func(f beneath.File) bool { return OtherFile(files, made, f.Name) })
+	return err == nil && !slices.ContainsFunc(made, func(f safefs.File) bool { return OtherFile(files, made, f.Name) })
 }
 
 // KeyForms are the forms that hold the key of a set, as far as they can be made.
-func KeyForms(root string, files []beneath.File, key beneath.File) ([]beneath.File, error) {
+func KeyForms(root string, files []safefs.File, key safefs.File) ([]safefs.File, error) {
 	name := strings.TrimSuffix(key.Name, ".key")
 	chain, _ := Find(files, name+".crt")
 	holding := slices.DeleteFunc(formsOf(files, name).Files, func(f form) bool { return !f.holdsKey() })
@@ -220,13 +220,13 @@ func KeyForms(root string, files []beneath.File, key beneath.File) ([]beneath.Fi
 }
 
 // ModeOfKey is the mode of a certificate's plain key.
-func ModeOfKey(files []beneath.File, name string) uint32 {
+func ModeOfKey(files []safefs.File, name string) uint32 {
 	return cmp.Or(formsOf(files, name).KeyMode, KeyMode)
 }
 
 // Rank says in which order the files of a set take their places: first what holds a whole
 // pair, then CAs, then the key, and the certificate last.
-func Rank(files []beneath.File, name string) int {
+func Rank(files []safefs.File, name string) int {
 	_, f, _ := formIn(files, name)
 	switch kind := f.Kind; {
 	case kind == formCombined || kind == formPKCS12:

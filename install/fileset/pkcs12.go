@@ -15,10 +15,10 @@ import (
 
 	"software.sslmate.com/src/go-pkcs12"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/tss2"
 )
 
@@ -69,7 +69,7 @@ const saltBytes = 512
 
 // readPassword reads a password that root alone can have written and read.
 func readPassword(root, name string) (string, error) {
-	dir, err := beneath.Open(root, path.Dir(name))
+	dir, err := safefs.Open(root, path.Dir(name))
 	if err != nil {
 		return "", fmt.Errorf("password: %w", err)
 	}
@@ -79,7 +79,7 @@ func readPassword(root, name string) (string, error) {
 		return "", fmt.Errorf("password: %w", err)
 	}
 	if f.Mode&0o077 != 0 {
-		return "", remedy.Errorf(plain.Command("chmod", "go=", name), "password %s can be read by others than its owner", name)
+		return "", errhint.Errorf(termsafe.Command("chmod", "go=", name), "password %s can be read by others than its owner", name)
 	}
 	password := strings.TrimRight(strings.TrimPrefix(string(f.Content), "\ufeff"), "\r\n")
 	if password == "" || strings.Contains(password, "\n") {

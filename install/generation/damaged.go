@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // ErrDamaged means that an entry of the state directory is not what omen-agent has put there. It is
@@ -26,7 +26,7 @@ func (s Store) MoveDamagedAside(log *slog.Logger, records ...string) error {
 	if err != nil {
 		return err
 	}
-	aside := beneath.Aside{Into: s.Dir, Log: log}
+	aside := safefs.Aside{Into: s.Dir, Log: log}
 	for _, name := range names {
 		_, isAccepted := accepted.number(name)
 		_, isRefused := refused.number(name)
@@ -36,7 +36,7 @@ func (s Store) MoveDamagedAside(log *slog.Logger, records ...string) error {
 		case isAccepted || isRefused:
 			err = s.moveGenerationAside(aside, name)
 		case name == waitingLink || slices.Contains(records, name):
-			err = aside.MoveIf(s.Dir, name, beneath.Folder)
+			err = aside.MoveIf(s.Dir, name, safefs.Folder)
 		}
 		if err != nil {
 			return err
@@ -45,12 +45,12 @@ func (s Store) MoveDamagedAside(log *slog.Logger, records ...string) error {
 	return nil
 }
 
-func (s Store) moveCurrentAside(aside beneath.Aside) error {
+func (s Store) moveCurrentAside(aside safefs.Aside) error {
 	if _, err := s.Current(); !errors.Is(err, ErrDamaged) {
 		return err
 	}
 	info, err := s.Dir.Stat(CurrentName)
-	if err == nil && info.Kind == beneath.Folder {
+	if err == nil && info.Kind == safefs.Folder {
 		err = s.cleanCopy(CurrentName)
 	}
 	if err != nil {
@@ -68,17 +68,17 @@ func (s Store) cleanCopy(name string) error {
 		return err
 	}
 	defer dir.Close()
-	files, err := readEach(dir, func(name string) (beneath.File, error) {
+	files, err := readEach(dir, func(name string) (safefs.File, error) {
 		file, err := dir.ReadNamedTwice(name, keypair.MaxFile)
 		if unusable(err) {
-			return beneath.File{Name: name}, nil
+			return safefs.File{Name: name}, nil
 		}
 		return file, err
 	})
 	if err != nil {
 		return err
 	}
-	for _, file := range append(files, beneath.File{Name: ManifestName}) {
+	for _, file := range append(files, safefs.File{Name: ManifestName}) {
 		unsealed := len(file.Content) > 0 && fileset.IsSealed(files, file.Name)
 		if !unsealed && !isHardLinked(dir, file.Name) {
 			continue
@@ -91,19 +91,19 @@ func (s Store) cleanCopy(name string) error {
 }
 
 // isHardLinked reports whether an entry is a regular file that also has another name.
-func isHardLinked(dir *beneath.Dir, name string) bool {
+func isHardLinked(dir *safefs.Dir, name string) bool {
 	var stat unix.Stat_t
 	err := unix.Fstatat(dir.FD(), name, &stat, unix.AT_SYMLINK_NOFOLLOW)
 	return err == nil && stat.Mode&unix.S_IFMT == unix.S_IFREG && stat.Nlink > 1
 }
 
 // moveGenerationAside moves a generation aside if it is not a directory, or else its subdirectories.
-func (s Store) moveGenerationAside(aside beneath.Aside, name string) error {
+func (s Store) moveGenerationAside(aside safefs.Aside, name string) error {
 	info, err := s.Dir.Stat(name)
 	if err != nil {
 		return err
 	}
-	if info.Kind != beneath.Folder {
+	if info.Kind != safefs.Folder {
 		return aside.Move(s.Dir, name)
 	}
 	dir, err := s.Dir.Sub(name)
@@ -115,7 +115,7 @@ func (s Store) moveGenerationAside(aside beneath.Aside, name string) error {
 	aside.Prefix = name + "-"
 	for _, entry := range entries {
 		if err == nil {
-			err = aside.MoveIf(dir, entry, beneath.Folder)
+			err = aside.MoveIf(dir, entry, safefs.Folder)
 		}
 	}
 	return err

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // Written is when the certificate of a generation was first written, though it was carried over
@@ -92,7 +92,7 @@ func (s Store) RemoveRefused() error { return refused.prune(s.Dir) }
 
 // withoutKeys removes everything from a directory except certificates and the manifest. It also
 // removes a file that it cannot read, which may be a key, and continues after a failure.
-func withoutKeys(dir *beneath.Dir) error {
+func withoutKeys(dir *safefs.Dir) error {
 	names, err := dir.Names()
 	errs := []error{err}
 	for _, name := range names {

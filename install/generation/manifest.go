@@ -11,12 +11,12 @@ import (
 	"strings"
 	"syscall"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 const (
@@ -62,7 +62,7 @@ func (m *Manifest) Check() error {
 	return nil
 }
 
-func newManifest(files []beneath.File, drops []keylime.DropIn) *Manifest {
+func newManifest(files []safefs.File, drops []keylime.DropIn) *Manifest {
 	m := &Manifest{Version: manifestVersion}
 	for _, d := range drops {
 		m.Told = append(m.Told, Told{Profile: d.Profile.Name, Mode: d.Mode, Settings: d.Settings, UID: d.UID, GID: d.GID, Groups: d.Groups})
@@ -195,7 +195,7 @@ func (s Store) Inspect(number int) (*Manifest, []Damage, error) {
 }
 
 // examine compares one file with its entry.
-func (s Store) examine(dir *beneath.Dir, number int, e Entry) (Harm, error) {
+func (s Store) examine(dir *safefs.Dir, number int, e Entry) (Harm, error) {
 	if e.Sealed {
 		return s.examineSealed(dir, number, e)
 	}
@@ -213,7 +213,7 @@ func (s Store) examine(dir *beneath.Dir, number int, e Entry) (Harm, error) {
 	return e.rights(f), nil
 }
 
-func (e Entry) rights(f beneath.File) Harm {
+func (e Entry) rights(f safefs.File) Harm {
 	if f.Mode != e.Mode || f.UID != e.UID || f.GID != e.GID {
 		return Reowned
 	}
@@ -221,7 +221,7 @@ func (e Entry) rights(f beneath.File) Harm {
 }
 
 // examineSealed looks at the link, and at the plain key where there is one.
-func (s Store) examineSealed(dir *beneath.Dir, number int, e Entry) (Harm, error) {
+func (s Store) examineSealed(dir *safefs.Dir, number int, e Entry) (Harm, error) {
 	target, err := dir.ReadLink(e.Name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -247,7 +247,7 @@ func (s Store) examineSealed(dir *beneath.Dir, number int, e Entry) (Harm, error
 		return PlainLost, nil
 	}
 	if key.Mode != e.Mode {
-		var acl laid.Access
+		var acl livedir.Access
 		acl, _, err = s.accessOf(s.PlainPath(number, key.Name))
 		key.Mode = acl.Without(key.Mode)
 	}
@@ -270,7 +270,7 @@ func (s Store) Repair(number int) ([]Damage, error) {
 			continue
 		}
 		if e := m.Entry(damage[at].File); e.Sealed {
-			err = s.inOwnRun(number, func(run *beneath.Dir) error { return laid.Own(run, e.Name, e.Mode, e.UID, e.GID) })
+			err = s.inOwnRun(number, func(run *safefs.Dir) error { return livedir.Own(run, e.Name, e.Mode, e.UID, e.GID) })
 		} else {
 			err = dir.Own(e.Name, e.Mode, e.UID, e.GID)
 		}

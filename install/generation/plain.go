@@ -11,12 +11,12 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
+	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/laid"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // RunDir has the plain form of keys that are sealed on the disk, until the next boot.
@@ -26,14 +26,14 @@ const RunDir = "/run/omen-agent"
 var ErrNotMemory = errors.New("not a file system in memory")
 
 // openMemory opens the parent of RunDir, which must be in memory.
-func openMemory(root string) (*beneath.Dir, error) {
-	dir, err := beneath.Open(root, path.Dir(RunDir))
+func openMemory(root string) (*safefs.Dir, error) {
+	dir, err := safefs.Open(root, path.Dir(RunDir))
 	if err != nil {
 		return nil, err
 	}
 	memory, err := dir.InMemory()
 	if err == nil && !memory {
-		err = remedy.Errorf("mount a tmpfs there, or keep keys in files: key = \"file\"", "%s is %w", dir.Path(), ErrNotMemory)
+		err = errhint.Errorf("mount a tmpfs there, or keep keys in files: key = \"file\"", "%s is %w", dir.Path(), ErrNotMemory)
 	}
 	if err != nil {
 		dir.Close()
@@ -52,7 +52,7 @@ func InMemory(root string) error {
 }
 
 // RunFolder opens the folder of a set's plain keys, made when missing.
-func RunFolder(root, set string) (*beneath.Dir, error) {
+func RunFolder(root, set string) (*safefs.Dir, error) {
 	dir, err := openMemory(root)
 	for _, name := range []string{path.Base(RunDir), set} {
 		if err != nil {
@@ -65,7 +65,7 @@ func RunFolder(root, set string) (*beneath.Dir, error) {
 }
 
 // inOwnRun calls do in the folder of a generation's plain keys, which it creates if necessary.
-func (s Store) inOwnRun(number int, do func(*beneath.Dir) error) error {
+func (s Store) inOwnRun(number int, do func(*safefs.Dir) error) error {
 	set, err := RunFolder(s.root, s.set)
 	if err != nil {
 		return err
@@ -84,30 +84,30 @@ func (s Store) inOwnRun(number int, do func(*beneath.Dir) error) error {
 
 // label gives the folder of plain keys the SELinux label of the folder that links to them. RunDir gets
 // that of its parent: if a script has created it, it has a label that services may not pass.
-func (s Store) label(set *beneath.Dir) error {
+func (s Store) label(set *safefs.Dir) error {
 	if s.Folder == "" {
 		return nil
 	}
 	if err := s.labelLike(s.Folder, set); err != nil {
 		return err
 	}
-	return s.in(RunDir, func(run *beneath.Dir) error { return s.labelLike(path.Dir(RunDir), run) })
+	return s.in(RunDir, func(run *safefs.Dir) error { return s.labelLike(path.Dir(RunDir), run) })
 }
 
-func (s Store) labelLike(name string, dir *beneath.Dir) error {
-	folder, err := laid.Open(s.root, name)
+func (s Store) labelLike(name string, dir *safefs.Dir) error {
+	folder, err := livedir.Open(s.root, name)
 	if err != nil {
-		return beneath.IgnoreAbsent(err)
+		return safefs.IgnoreAbsent(err)
 	}
 	defer folder.Close()
 	return folder.LabelLike(dir)
 }
 
 // in calls do in a folder of the host, if that exists.
-func (s Store) in(folder string, do func(*beneath.Dir) error) error {
-	dir, err := beneath.Open(s.root, folder)
+func (s Store) in(folder string, do func(*safefs.Dir) error) error {
+	dir, err := safefs.Open(s.root, folder)
 	if err != nil {
-		return beneath.IgnoreAbsent(err)
+		return safefs.IgnoreAbsent(err)
 	}
 	defer dir.Close()
 	return do(dir)
@@ -121,14 +121,14 @@ func (s Store) PlainPath(number int, name string) string {
 }
 
 // writePlain puts a key on the tmpfs, in one step, with the ACL that is written down for it.
-func (s Store) writePlain(number int, key beneath.File) error {
+func (s Store) writePlain(number int, key safefs.File) error {
 	recorded, err := s.readAccess()
 	if err != nil {
 		return err
 	}
 	name := key.Name
 	key.Name += ".new"
-	return s.inOwnRun(number, func(run *beneath.Dir) error {
+	return s.inOwnRun(number, func(run *safefs.Dir) error {
 		if err := run.Remove(key.Name); err != nil {
 			return err
 		}
@@ -148,12 +148,12 @@ func (s Store) writePlain(number int, key beneath.File) error {
 }
 
 // readPlain reads a key from the tmpfs; one that is not there has no content.
-func (s Store) readPlain(number int, name string) (key beneath.File, err error) {
-	err = s.in(s.PlainPath(number, ""), func(run *beneath.Dir) error {
+func (s Store) readPlain(number int, name string) (key safefs.File, err error) {
+	err = s.in(s.PlainPath(number, ""), func(run *safefs.Dir) error {
 		if key, err = run.Read(name, keypair.MaxFile); unusable(err) {
 			return nil
 		}
-		return beneath.IgnoreAbsent(err)
+		return safefs.IgnoreAbsent(err)
 	})
 	key.Name = name
 	return key, err
@@ -161,18 +161,18 @@ func (s Store) readPlain(number int, name string) (key beneath.File, err error) 
 
 // removePlain takes the plain keys of a generation off the tmpfs.
 func (s Store) removePlain(number int) error {
-	return s.in(s.runPath(), func(dir *beneath.Dir) error { return dir.RemoveFlat(NameOf(number)) })
+	return s.in(s.runPath(), func(dir *safefs.Dir) error { return dir.RemoveFlat(NameOf(number)) })
 }
 
 // prunePlain removes the plain keys of all other generations, also of those that no longer exist.
 func (s Store) prunePlain(keep []int) error {
-	return s.in(s.runPath(), func(dir *beneath.Dir) error { return accepted.prune(dir, keep...) })
+	return s.in(s.runPath(), func(dir *safefs.Dir) error { return accepted.prune(dir, keep...) })
 }
 
 // RemoveRun takes this set's plain keys off the tmpfs, and the folders for them.
 func (s Store) RemoveRun() error {
 	remove := func(name string) error {
-		return s.in(path.Dir(name), func(above *beneath.Dir) error { return above.RemoveIfEmpty(path.Base(name)) })
+		return s.in(path.Dir(name), func(above *safefs.Dir) error { return above.RemoveIfEmpty(path.Base(name)) })
 	}
 	if err := s.prunePlain(nil); err != nil {
 		return err
@@ -185,7 +185,7 @@ func (s Store) RemoveRun() error {
 
 // Unseal opens every sealed key of a set whose plain form is not there, or is
 // another key by now. It returns the names of the certificates.
-func (s Store) Unseal(ctx context.Context, number int, files []beneath.File, open fileset.Opener) ([]string, error) {
+func (s Store) Unseal(ctx context.Context, number int, files []safefs.File, open fileset.Opener) ([]string, error) {
 	var opened []string
 	var errs []error
 	for _, sealed := range files {
@@ -203,15 +203,15 @@ func (s Store) Unseal(ctx context.Context, number int, files []beneath.File, ope
 }
 
 // UnsealOne puts one key where its service reads it, with the forms that hold it.
-func (s Store) UnsealOne(ctx context.Context, number int, files []beneath.File, sealed beneath.File, open fileset.Opener) error {
+func (s Store) UnsealOne(ctx context.Context, number int, files []safefs.File, sealed safefs.File, open fileset.Opener) error {
 	key, err := fileset.Unseal(ctx, files, sealed, open)
 	if err != nil {
 		return err
 	}
 	name := strings.TrimSuffix(sealed.Name, fileset.SealedSuffix)
-	plain := beneath.File{Name: name + ".key", Mode: fileset.ModeOfKey(files, name), UID: sealed.UID, GID: sealed.GID, Content: key}
+	plain := safefs.File{Name: name + ".key", Mode: fileset.ModeOfKey(files, name), UID: sealed.UID, GID: sealed.GID, Content: key}
 	forms, err := fileset.KeyForms(s.root, files, plain)
-	for _, form := range append([]beneath.File{plain}, forms...) {
+	for _, form := range append([]safefs.File{plain}, forms...) {
 		if err := s.writePlain(number, form); err != nil {
 			return err
 		}
@@ -226,8 +226,8 @@ const AccessName = "access"
 const accessVersion = 1
 
 type access struct {
-	Version int                    `json:"version"`
-	Files   map[string]laid.Access `json:"files"` // by name
+	Version int                       `json:"version"`
+	Files   map[string]livedir.Access `json:"files"` // by name
 }
 
 // Check refuses what no version of ours has written.
@@ -244,22 +244,22 @@ func (a *access) Check() error {
 }
 
 // Access returns the recorded ACLs by file name. It returns none if the record cannot be read.
-func (s Store) Access() map[string]laid.Access {
+func (s Store) Access() map[string]livedir.Access {
 	files, _ := s.readAccess() //nolint:errcheck // methods that change ACLs or the record call readAccess
 	return files
 }
 
 // readAccess returns the recorded ACLs by file name. A missing or corrupt record has none.
-func (s Store) readAccess() (map[string]laid.Access, error) {
+func (s Store) readAccess() (map[string]livedir.Access, error) {
 	a := &access{}
 	err := record.Read(s.Dir, AccessName, a)
 	switch {
 	case record.Unreadable(err):
-		return map[string]laid.Access{}, err
+		return map[string]livedir.Access{}, err
 	case err == nil && a.Files != nil:
 		return a.Files, nil
 	}
-	return map[string]laid.Access{}, nil
+	return map[string]livedir.Access{}, nil
 }
 
 // Remember writes down which ACLs the files of the set have where services read them.
@@ -281,7 +281,7 @@ func (s Store) Remembers(names []string) (bool, error) {
 }
 
 // accessNow returns the record as it should be. A missing key keeps its last ACL.
-func (s Store) accessNow(names []string) (now map[string]laid.Access, changed bool, err error) {
+func (s Store) accessNow(names []string) (now map[string]livedir.Access, changed bool, err error) {
 	before, err := s.readAccess()
 	if err != nil {
 		return nil, false, err
@@ -296,18 +296,18 @@ func (s Store) accessNow(names []string) (now map[string]laid.Access, changed bo
 			now[name] = acl
 		}
 	}
-	maps.DeleteFunc(now, func(_ string, acl laid.Access) bool { return acl == nil })
-	return now, !maps.EqualFunc(before, now, slices.Equal[laid.Access]), nil
+	maps.DeleteFunc(now, func(_ string, acl livedir.Access) bool { return acl == nil })
+	return now, !maps.EqualFunc(before, now, slices.Equal[livedir.Access]), nil
 }
 
 // accessOf returns the ACL of a regular file, or of the plain key that a link of ours leads to.
-func (s Store) accessOf(file string) (acl laid.Access, there bool, err error) {
+func (s Store) accessOf(file string) (acl livedir.Access, there bool, err error) {
 	isPlainKey := func(file string) bool { return strings.HasPrefix(path.Dir(file), s.runPath()+"/") }
 	name := path.Base(file)
-	err = s.in(path.Dir(file), func(dir *beneath.Dir) error {
+	err = s.in(path.Dir(file), func(dir *safefs.Dir) error {
 		entry, err := dir.Stat(name)
-		if there = entry.Kind == beneath.Plain; there {
-			acl, err = laid.AccessOf(dir, name)
+		if there = entry.Kind == safefs.Plain; there {
+			acl, err = livedir.AccessOf(dir, name)
 		} else if target, noLink := dir.ReadLink(name); noLink == nil && isPlainKey(target) && !isPlainKey(file) {
 			acl, there, err = s.accessOf(path.Join(path.Dir(target), name))
 		}
@@ -318,7 +318,7 @@ func (s Store) accessOf(file string) (acl laid.Access, there bool, err error) {
 
 // Admit gives the plain keys of a generation the recorded ACLs.
 func (s Store) Admit(number int) error {
-	return s.in(s.PlainPath(number, ""), func(dir *beneath.Dir) error {
+	return s.in(s.PlainPath(number, ""), func(dir *safefs.Dir) error {
 		names, err := dir.Names()
 		if err != nil {
 			return err
@@ -336,12 +336,12 @@ func (s Store) Admit(number int) error {
 	})
 }
 
-func admit(dir *beneath.Dir, name string, acl laid.Access) error {
+func admit(dir *safefs.Dir, name string, acl livedir.Access) error {
 	entry, err := dir.Stat(name)
-	if err != nil || entry.Kind != beneath.Plain {
+	if err != nil || entry.Kind != safefs.Plain {
 		return err
 	}
-	had, err := laid.AccessOf(dir, name)
+	had, err := livedir.AccessOf(dir, name)
 	if err != nil || had == nil && acl == nil {
 		return err
 	}

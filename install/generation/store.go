@@ -22,13 +22,13 @@ import (
 	"strings"
 	"syscall"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Names and modes in the folder of generations.
@@ -40,7 +40,7 @@ const (
 
 // Store is the folder of generations of one set.
 type Store struct {
-	Dir    *beneath.Dir
+	Dir    *safefs.Dir
 	Folder string // where services read the set, absolute on the host; "" is not known
 	root   string
 	set    string // its name
@@ -65,7 +65,7 @@ func (s series) number(name string) (int, bool) {
 }
 
 // in lists the numbers of the series in a folder, sorted.
-func (s series) in(dir *beneath.Dir) (numbers []int, err error) {
+func (s series) in(dir *safefs.Dir) (numbers []int, err error) {
 	names, err := dir.Names()
 	for _, name := range names {
 		if number, is := s.number(name); is && err == nil {
@@ -76,7 +76,7 @@ func (s series) in(dir *beneath.Dir) (numbers []int, err error) {
 }
 
 // prune removes the directories of the series, except those to keep. It continues after a failure.
-func (s series) prune(dir *beneath.Dir, keep ...int) error {
+func (s series) prune(dir *safefs.Dir, keep ...int) error {
 	numbers, err := s.in(dir)
 	if err != nil {
 		return err
@@ -92,7 +92,7 @@ func (s series) prune(dir *beneath.Dir, keep ...int) error {
 
 // Open opens the folder of generations.
 func Open(root, stateDir, set string) (Store, error) {
-	state, err := beneath.Open(root, stateDir)
+	state, err := safefs.Open(root, stateDir)
 	if err != nil {
 		return Store{}, err
 	}
@@ -110,7 +110,7 @@ func (s Store) Numbers() ([]int, error) { return accepted.in(s.Dir) }
 // Has reports that a generation is there.
 func (s Store) Has(number int) (bool, error) {
 	info, err := s.Dir.Stat(NameOf(number))
-	return info.Kind == beneath.Folder, err
+	return info.Kind == safefs.Folder, err
 }
 
 // Current returns the number that the link names, none without a link.
@@ -120,7 +120,7 @@ func (s Store) Current() (int, error) {
 		return record.None, fmt.Errorf("%w: %s/%s is not a symlink", ErrDamaged, s.Dir.Path(), CurrentName)
 	}
 	if err != nil {
-		return record.None, beneath.IgnoreAbsent(err)
+		return record.None, safefs.IgnoreAbsent(err)
 	}
 	if number, is := accepted.number(target); is {
 		return number, nil
@@ -144,7 +144,7 @@ func (s Store) Next() (int, error) {
 
 // Write makes a generation: every file durable, then the manifest, then the
 // folder, then the folder's entry. A set that could not be finished is removed.
-func (s Store) Write(number int, files []beneath.File, drops ...keylime.DropIn) error {
+func (s Store) Write(number int, files []safefs.File, drops ...keylime.DropIn) error {
 	manifest, err := record.Encode(newManifest(files, drops))
 	if err != nil {
 		return err
@@ -167,7 +167,7 @@ func (s Store) Write(number int, files []beneath.File, drops ...keylime.DropIn) 
 }
 
 // writeFile writes one file of a generation: a sealed key as a link to the tmpfs.
-func (s Store) writeFile(dir *beneath.Dir, number int, files []beneath.File, f beneath.File) error {
+func (s Store) writeFile(dir *safefs.Dir, number int, files []safefs.File, f safefs.File) error {
 	if !fileset.IsSealed(files, f.Name) {
 		return dir.Create(f)
 	}
@@ -186,35 +186,35 @@ func (s Store) Remove(number int) error {
 
 // Read returns every file of a generation. A key belongs to its service, which may have given
 // it a second name or made it too large: it comes without content, and fits no certificate.
-func (s Store) Read(number int) ([]beneath.File, error) {
+func (s Store) Read(number int) ([]safefs.File, error) {
 	dir, err := s.Dir.Sub(NameOf(number))
 	if err != nil {
 		return nil, err
 	}
 	defer dir.Close()
-	return readEach(dir, func(name string) (beneath.File, error) {
+	return readEach(dir, func(name string) (safefs.File, error) {
 		if target, err := dir.ReadLink(name); err == nil && target == s.PlainPath(number, name) {
 			return s.readPlain(number, name)
 		}
 		file, err := dir.Read(name, keypair.MaxFile)
 		if unusable(err) {
-			return beneath.File{Name: name}, nil
+			return safefs.File{Name: name}, nil
 		}
 		return file, err
 	})
 }
 
 // ReadPlain reads a folder that holds small regular files and nothing else.
-func ReadPlain(dir *beneath.Dir) ([]beneath.File, error) {
-	return readEach(dir, func(name string) (beneath.File, error) { return dir.Read(name, keypair.MaxFile) })
+func ReadPlain(dir *safefs.Dir) ([]safefs.File, error) {
+	return readEach(dir, func(name string) (safefs.File, error) { return dir.Read(name, keypair.MaxFile) })
 }
 
 // unusable reports whether a read failed because of the file's kind or size.
 func unusable(err error) bool {
-	return errors.Is(err, beneath.ErrNotPlain) || errors.Is(err, beneath.ErrTooLarge)
+	return errors.Is(err, safefs.ErrNotPlain) || errors.Is(err, safefs.ErrTooLarge)
 }
 
-func readEach(dir *beneath.Dir, read func(name string) (beneath.File, error)) ([]beneath.File, error) {
+func readEach(dir *safefs.Dir, read func(name string) (safefs.File, error)) ([]safefs.File, error) {
 	names, err := dir.Names()
 	if err != nil {
 		return nil, err
@@ -223,7 +223,7 @@ func readEach(dir *beneath.Dir, read func(name string) (beneath.File, error)) ([
 	if len(names) > record.MaxFiles {
 		return nil, fmt.Errorf("%s: more than %d files", dir.Path(), record.MaxFiles)
 	}
-	files := make([]beneath.File, 0, len(names))
+	files := make([]safefs.File, 0, len(names))
 	for _, name := range names {
 		file, err := read(name)
 		if err != nil {
@@ -313,12 +313,12 @@ func Make(root, stateDir, set string) error {
 }
 
 // MakeState opens the state directory, made when missing.
-func MakeState(root, stateDir string) (*beneath.Dir, error) {
-	state, err := beneath.Open(root, stateDir) // root may have put it elsewhere, by a link
+func MakeState(root, stateDir string) (*safefs.Dir, error) {
+	state, err := safefs.Open(root, stateDir) // root may have put it elsewhere, by a link
 	if err == nil {
 		return owned(state)
 	}
-	parent, err := beneath.Open(root, filepath.Dir(stateDir))
+	parent, err := safefs.Open(root, filepath.Dir(stateDir))
 	if err != nil {
 		return nil, err
 	}
@@ -327,7 +327,7 @@ func MakeState(root, stateDir string) (*beneath.Dir, error) {
 }
 
 // ownFolder opens a folder that only we can write and all users can pass. It creates a missing one.
-func ownFolder(parent *beneath.Dir, name string) (*beneath.Dir, error) {
+func ownFolder(parent *safefs.Dir, name string) (*safefs.Dir, error) {
 	dir, err := parent.Sub(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		if dir, err = parent.Make(name, wayMode, os.Geteuid(), os.Getegid()); err == nil {
@@ -341,12 +341,12 @@ func ownFolder(parent *beneath.Dir, name string) (*beneath.Dir, error) {
 }
 
 // owned checks the owner of a folder and corrects its mode. It closes the folder on an error.
-func owned(dir *beneath.Dir) (*beneath.Dir, error) {
+func owned(dir *safefs.Dir) (*safefs.Dir, error) {
 	info, err := dir.Self()
 	switch {
 	case err != nil:
 	case info.UID != os.Geteuid():
-		err = remedy.Errorf(plain.Command("chown", "-h", "root", dir.Path()), "%s belongs to user %d", dir.Path(), info.UID)
+		err = errhint.Errorf(termsafe.Command("chown", "-h", "root", dir.Path()), "%s belongs to user %d", dir.Path(), info.UID)
 	case info.Mode != wayMode:
 		err = dir.Chown(wayMode, info.UID, info.GID)
 	}

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // DropInFile is the name of our file in every conf.d.
@@ -57,7 +57,7 @@ type Use struct {
 func CheckModes(uses []Use) error {
 	for _, use := range uses {
 		if use.Mode != "" && use.Mode != InDropIn && use.Mode != InMain {
-			return remedy.Errorf(`use "drop-in"`, "certificate %s: unknown mode %q", use.Certificate, string(use.Mode))
+			return errhint.Errorf(`use "drop-in"`, "certificate %s: unknown mode %q", use.Certificate, string(use.Mode))
 		}
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/BurntSushi/toml"
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 func uses(profiles ...string) []Use {
@@ -84,13 +84,13 @@ func TestAbsentProfilesAreNotConfigured(t *testing.T) {
 	}
 }
 
-func config(t *testing.T) (string, *beneath.Dir) {
+func config(t *testing.T) (string, *safefs.Dir) {
 	t.Helper()
 	root := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(root, ConfigDir), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	dir, err := beneath.Open(root, ConfigDir)
+	dir, err := safefs.Open(root, ConfigDir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +101,7 @@ func config(t *testing.T) (string, *beneath.Dir) {
 var day = time.Date(2026, 2, 10, 0, 0, 0, 0, time.UTC)
 
 // write does what an installation does.
-func write(root string, dir *beneath.Dir, drop DropIn) (Written, error) {
+func write(root string, dir *safefs.Dir, drop DropIn) (Written, error) {
 	written, err := drop.Prepare(root, dir, day)
 	if err != nil {
 		return written, err

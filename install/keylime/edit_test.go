@@ -14,8 +14,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 const handMade = `# Backup created: /etc/keylime/verifier.conf.backup-20260210
@@ -104,7 +104,7 @@ func editedHosts(t *testing.T) (hosts map[string]earlier) {
 }
 
 // lay makes the host, and returns what was in ConfigDir before it was edited.
-func (e earlier) lay(t *testing.T) (root string, dir *beneath.Dir, before map[string]string) {
+func (e earlier) lay(t *testing.T) (root string, dir *safefs.Dir, before map[string]string) {
 	t.Helper()
 	root, dir = config(t)
 	for name, f := range e.Edited {
@@ -210,7 +210,7 @@ func TestBackupIsGone(t *testing.T) {
 			t.Errorf("%s: %+v, %v", mode, w, err)
 		}
 		profile, _ := Find(Verifier)
-		if _, err := Leave(dir, profile); !errors.Is(err, ErrNoWayBack) || !strings.Contains(remedy.Of(err), "server_cert") {
+		if _, err := Leave(dir, profile); !errors.Is(err, ErrNoWayBack) || !strings.Contains(errhint.Of(err), "server_cert") {
 			t.Errorf("left: %v", err)
 		}
 	}
@@ -224,7 +224,7 @@ func TestRecordOfSomebodyElse(t *testing.T) {
 		writeConfig(t, root, "verifier.conf", handMade)
 		writeConfig(t, root, ".verifier.conf.omen", text)
 		before := tree(t, root)
-		if _, err := write(root, dir, in(InMain, Verifier)); err == nil || remedy.Of(err) == "" {
+		if _, err := write(root, dir, in(InMain, Verifier)); err == nil || errhint.Of(err) == "" {
 			t.Errorf("%.20q: %v", text, err)
 		}
 		same(t, root, before, text[:1])
@@ -238,7 +238,7 @@ func TestModes(t *testing.T) {
 		t.Errorf("each mode that there is: %v", err)
 	}
 	some[2].Mode = "append"
-	if err := CheckModes(some); err == nil || remedy.Of(err) == "" {
+	if err := CheckModes(some); err == nil || errhint.Of(err) == "" {
 		t.Errorf("append: %v", err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"syscall"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 var (
@@ -39,7 +39,7 @@ func finding(stops bool, hint, path, key string, cause error) Finding {
 	if key != "" {
 		where += ": " + key
 	}
-	return Finding{Path: path, Key: key, Stops: stops, Err: remedy.Errorf(hint, "%s: %w", where, cause)}
+	return Finding{Path: path, Key: key, Stops: stops, Err: errhint.Errorf(hint, "%s: %w", where, cause)}
 }
 
 // Stopping joins the findings that stop; nil where there is none.
@@ -121,7 +121,7 @@ func (d DropIn) examineFile(root, path string) []Finding {
 	if name := filepath.Base(path); !isMain && (name[0] == '.' || !strings.HasSuffix(name, ".conf")) {
 		found = append(found, finding(false, "move it out of the folder: every file in there counts", path, "", ErrStray))
 	}
-	text, err := beneath.ReadFile(path, maxConfig)
+	text, err := safefs.ReadFile(path, maxConfig)
 	if err != nil {
 		return append(found, finding(true, "make the file readable", path, "", err))
 	}

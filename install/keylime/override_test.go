@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // TestLaterDropIns: the last file by name counts.
@@ -213,7 +213,7 @@ func TestRemedyFollowsNoLink(t *testing.T) {
 	must(t, os.Chmod(filepath.Join(root, ConfigDir, "verifier.conf.d/a; id #.conf"), 0))
 	told := 0
 	for _, f := range make(InDropIn, Verifier).Examine(root, nil) {
-		hint := remedy.Of(f.Err)
+		hint := errhint.Of(f.Err)
 		if strings.Contains(hint, "chown") || strings.Contains(hint, "chmod") || strings.Contains(hint, "id #") {
 			t.Errorf("%v: %s", f.Err, hint)
 		}

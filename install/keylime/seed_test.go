@@ -13,7 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // TestKeylimeReadsWhatWeWrite: every option that we set, of every component, on
@@ -182,7 +182,7 @@ func TestIntermediateOnly(t *testing.T) {
 // boot makes the owners and modes that Keylime's package makes at every boot.
 func boot(t *testing.T, root string) {
 	t.Helper()
-	file, err := os.Open("../../test/debian/keylime/keylime-tmpfiles.conf")
+	file, err := os.Open("../../internal/testutil/debian/keylime/keylime-tmpfiles.conf")
 	must(t, err)
 	defer file.Close()
 	command := exec.CommandContext(t.Context(), "systemd-tmpfiles", "--create", "--root="+root, "-")

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"syscall"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // maxConfig bounds one configuration file, in bytes.
@@ -67,13 +67,13 @@ const variablePrefix = "environment variable "
 func (p Profile) load(files, environment []string) (Settings, sources, error) {
 	effective, from := Settings{}, sources{}
 	for _, path := range files {
-		text, err := beneath.ReadFile(path, maxConfig) // the folder is Keylime's: a pipe there must not block us
-		if beneath.IgnoreAbsent(err) != nil {
+		text, err := safefs.ReadFile(path, maxConfig) // the folder is Keylime's: a pipe there must not block us
+		if safefs.IgnoreAbsent(err) != nil {
 			return nil, nil, err
 		}
 		parsed, err := p.parse(string(text))
 		if err != nil && p.TOML { // Python skips what it does not understand
-			return nil, nil, remedy.Errorf("correct the file: the agent itself would not start with it", "%s: %w", path, err)
+			return nil, nil, errhint.Errorf("correct the file: the agent itself would not start with it", "%s: %w", path, err)
 		}
 		for key, value := range parsed[p.Component] {
 			effective[key], from[key] = fmt.Sprint(value), path
@@ -167,5 +167,5 @@ func (p Profile) CheckMainFile(root string) error {
 	}
 	// Without --component it replaces the main files of all other components by defaults.
 	hint := fmt.Sprintf("keylime_upgrade_config --defaults --component %s makes %s/%s (or the distribution's %s/%s)", p.Component, ConfigDir, name, VendorDir, name)
-	return remedy.Errorf(hint, "%s: %w", name, ErrNoMainFile)
+	return errhint.Errorf(hint, "%s: %w", name, ErrNoMainFile)
 }

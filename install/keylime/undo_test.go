@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // The change has restored the main file from its backup, and removed the backup. If Undo cannot
@@ -21,7 +21,7 @@ func TestUndoKeepsMainFileIfBackupCannotBeRestored(t *testing.T) {
 		{Name: "verifier.conf", Before: entry("edited"), After: entry("original")},
 		{Name: "verifier.conf.backup-1", Before: entry("original")},
 	}}
-	config, err := beneath.Open("/", dir)
+	config, err := safefs.Open("/", dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 
-	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 const (
@@ -75,7 +75,7 @@ func hasRun(root string, settings Settings) (bool, error) {
 		path = filepath.Join(cmp.Or(settings.Get("keylime_dir", ""), "/var/lib/keylime"), path)
 	}
 	_, err := os.Stat(filepath.Join(root, path))
-	return err == nil, beneath.IgnoreAbsent(err)
+	return err == nil, safefs.IgnoreAbsent(err)
 }
 
 // IsLiteral reports whether the setting is the UUID itself, and not a way to derive one.
@@ -94,7 +94,7 @@ func (id Identity) Findings() []Finding {
 func KeepStockUUID() Setting { return Setting{uuidKey, StockUUID} }
 
 // WriteUUIDFile writes UUIDFile next to the drop-in. config is ConfigDir.
-func (d DropIn) WriteUUIDFile(config *beneath.Dir) error {
+func (d DropIn) WriteUUIDFile(config *safefs.Dir) error {
 	if err := makeFolder(config, folderName(d.Profile.Component), &Entry{Mode: 0o500, UID: d.UID, GID: d.GID}); err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"funlab.casa/omen/install/query"
+	"funlab.casa/omen/internal/util/sysquery"
 )
 
 // ErrOldAgent means that the agent is older than rust-keylime 0.2.9 or that its
@@ -91,7 +91,7 @@ func PackageVersion(ctx context.Context, root, path string) (string, error) {
 }
 
 func debianVersion(ctx context.Context, root, path string) (string, error) {
-	owner, err := query.Run(ctx, "/usr/bin/dpkg-query", inRoot(root, "--search", path)...)
+	owner, err := sysquery.Run(ctx, "/usr/bin/dpkg-query", inRoot(root, "--search", path)...)
 	if err != nil {
 		return "", err
 	}
@@ -99,11 +99,11 @@ func debianVersion(ctx context.Context, root, path string) (string, error) {
 	if !found || !strings.Contains(name, "rust") || strings.ContainsAny(name, ", \n") {
 		return "", errNotPackaged
 	}
-	return query.Run(ctx, "/usr/bin/dpkg-query", inRoot(root, "--show", "--showformat=${Version}", "--", name)...)
+	return sysquery.Run(ctx, "/usr/bin/dpkg-query", inRoot(root, "--show", "--showformat=${Version}", "--", name)...)
 }
 
 func rpmVersion(ctx context.Context, root, path string) (string, error) {
-	answer, err := query.Run(ctx, "/usr/bin/rpm", inRoot(root, "--query", "--file", "--queryformat", "%{NAME} %{VERSION}\n", "--", path)...)
+	answer, err := sysquery.Run(ctx, "/usr/bin/rpm", inRoot(root, "--query", "--file", "--queryformat", "%{NAME} %{VERSION}\n", "--", path)...)
 	if err != nil {
 		return "", err
 	}

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // ErrNoWayBack means that the original values of an edited main file are lost.
@@ -28,7 +28,7 @@ type state struct {
 }
 
 // survey reads what stands in ConfigDir, given open as config.
-func survey(config *beneath.Dir, profile Profile) (s state, err error) {
+func survey(config *safefs.Dir, profile Profile) (s state, err error) {
 	s.profile = profile
 	name := profile.Component
 	if s.saved, s.record, err = readRecord(config, name); err != nil {
@@ -44,7 +44,7 @@ func survey(config *beneath.Dir, profile Profile) (s state, err error) {
 	}
 	conf, err := config.Sub(folderName(name))
 	if err != nil {
-		return s, beneath.IgnoreAbsent(err)
+		return s, safefs.IgnoreAbsent(err)
 	}
 	defer conf.Close()
 	self, err := conf.Self()
@@ -65,7 +65,7 @@ func (s state) unedited() (state, error) {
 	case s.main == nil:
 		return next, nil
 	case e.Backup != "" && s.backup == nil:
-		return s, remedy.Errorf("set "+fmt.Sprint(e.Keys)+" in "+ConfigDir+"/"+name+" as they should be without omen-agent, then remove "+ConfigDir+"/"+recordName(s.profile.Component),
+		return s, errhint.Errorf("set "+fmt.Sprint(e.Keys)+" in "+ConfigDir+"/"+name+" as they should be without omen-agent, then remove "+ConfigDir+"/"+recordName(s.profile.Component),
 			"%s: %w: %s", name, ErrNoWayBack, e.Backup)
 	}
 	main, before := *s.main, cmp.Or(s.backup, &Entry{})
@@ -83,7 +83,7 @@ func (s state) unedited() (state, error) {
 
 // Prepare says what has to change in ConfigDir, given open as config; Apply does it. Root has
 // the vendor's files. A main file that an earlier version edited is put back.
-func (d DropIn) Prepare(root string, config *beneath.Dir, _ time.Time) (Written, error) {
+func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Written, error) {
 	var err error
 	if d.Settings, err = d.withPort(root); err != nil {
 		return Written{}, err
@@ -104,7 +104,7 @@ func (d DropIn) Prepare(root string, config *beneath.Dir, _ time.Time) (Written,
 }
 
 // Leave says what puts a component back as it was found; Apply does it.
-func Leave(config *beneath.Dir, profile Profile) (Written, error) {
+func Leave(config *safefs.Dir, profile Profile) (Written, error) {
 	now, err := survey(config, profile)
 	if err != nil {
 		return Written{}, err

@@ -14,8 +14,8 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // waiting is where a file is written before it is renamed into its place; beside
@@ -48,7 +48,7 @@ type Entry struct {
 }
 
 // Apply makes the change; config is ConfigDir. It may be repeated.
-func (w Written) Apply(config *beneath.Dir) error {
+func (w Written) Apply(config *safefs.Dir) error {
 	for _, p := range w.Places {
 		if err := p.put(config, p.After); err != nil {
 			return err
@@ -59,7 +59,7 @@ func (w Written) Apply(config *beneath.Dir) error {
 
 // Undo restores the earlier files, also after a partial Apply. It can be repeated. Like Apply it
 // stops at the first failure: a main file must not be replaced before its backup exists again.
-func (w Written) Undo(config *beneath.Dir) error {
+func (w Written) Undo(config *safefs.Dir) error {
 	for _, p := range slices.Backward(w.Places) {
 		if err := p.put(config, p.Before); err != nil {
 			return err
@@ -73,7 +73,7 @@ func (p Place) isFolder() bool {
 }
 
 // put makes e stand in the place.
-func (p Place) put(config *beneath.Dir, e *Entry) error {
+func (p Place) put(config *safefs.Dir, e *Entry) error {
 	dir := config
 	if p.Folder != "" {
 		folder, err := config.Sub(p.Folder)
@@ -103,7 +103,7 @@ func (p Place) put(config *beneath.Dir, e *Entry) error {
 	if now, err := read(dir, p.Name); err == nil && (Place{Before: now, After: e}).stays() {
 		return nil
 	}
-	if err := dir.ReplaceBy(config, waiting, beneath.File{Name: p.Name, Mode: e.Mode, UID: e.UID, GID: e.GID, Content: e.Content}); err != nil {
+	if err := dir.ReplaceBy(config, waiting, safefs.File{Name: p.Name, Mode: e.Mode, UID: e.UID, GID: e.GID, Content: e.Content}); err != nil {
 		return err
 	}
 	if err := dir.Sync(); err != nil {
@@ -112,7 +112,7 @@ func (p Place) put(config *beneath.Dir, e *Entry) error {
 	return config.Sync()
 }
 
-func makeFolder(dir *beneath.Dir, name string, e *Entry) error {
+func makeFolder(dir *safefs.Dir, name string, e *Entry) error {
 	made, err := dir.Make(name, e.Mode, e.UID, e.GID)
 	if errors.Is(err, fs.ErrExist) {
 		return nil
@@ -133,10 +133,10 @@ func (e *Entry) same(other *Entry) bool {
 }
 
 // read returns what stands at a name, nil for nothing.
-func read(dir *beneath.Dir, name string) (*Entry, error) {
+func read(dir *safefs.Dir, name string) (*Entry, error) {
 	f, err := dir.Read(name, maxConfig)
 	if err != nil {
-		return nil, beneath.IgnoreAbsent(err)
+		return nil, safefs.IgnoreAbsent(err)
 	}
 	return &Entry{Mode: f.Mode & 0o777, UID: f.UID, GID: f.GID, Content: f.Content}, nil
 }
@@ -162,7 +162,7 @@ func recordName(component string) string { return "." + component + ".conf.omen"
 // maxRecord bounds a record, in bytes.
 const maxRecord = 16 << 10
 
-func readRecord(config *beneath.Dir, component string) (*Entry, record, error) {
+func readRecord(config *safefs.Dir, component string) (*Entry, record, error) {
 	var r record
 	e, err := read(config, recordName(component))
 	if err != nil || e == nil {
@@ -175,7 +175,7 @@ func readRecord(config *beneath.Dir, component string) (*Entry, record, error) {
 	}
 	if err != nil {
 		path := config.Path() + "/" + recordName(component)
-		return e, r, remedy.Errorf("set "+mainName(component)+" right by hand from its backup, then remove "+path, "record %s: %w", path, err)
+		return e, r, errhint.Errorf("set "+mainName(component)+" right by hand from its backup, then remove "+path, "record %s: %w", path, err)
 	}
 	return e, r, nil
 }

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/internal/testtpm"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/testtpm"
 	"funlab.casa/omen/tss2"
 )
 

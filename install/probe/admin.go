@@ -13,7 +13,7 @@ import (
 	"net/http"
 	"time"
 
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 const (
@@ -116,7 +116,7 @@ func withMessage(failure *StatusError, body io.Reader) error {
 	if json.NewDecoder(io.LimitReader(body, maxErrorBody)).Decode(&response) != nil || response.Status == "" {
 		return failure
 	}
-	return fmt.Errorf("%w: %s", failure, plain.Short(response.Status, maxEvent))
+	return fmt.Errorf("%w: %s", failure, termsafe.Short(response.Status, maxEvent))
 }
 
 // PlainResults is [Client.Results] for an agent that runs with mTLS off.

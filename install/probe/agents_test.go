@@ -14,8 +14,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/internal/plain"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // verifierNow is the clock of the fake verifier, decades behind the local clock.
@@ -213,7 +213,7 @@ func FuzzAgents(f *testing.F) {
 		records, _ := readAgents(strings.NewReader(text)) //nolint:errcheck // an error returns no records
 		for agent, record := range records {
 			reason := record.status(time.Now()).Reason
-			if checkUUID(agent) != nil || reason != plain.Line(reason) || len(reason) > 2*maxEvent {
+			if checkUUID(agent) != nil || reason != termsafe.Line(reason) || len(reason) > 2*maxEvent {
 				t.Errorf("%q: %q", agent, reason)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 func TestAgentState(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // TestWhatWasWrongAtTheEnd: an answer that came counts for more than the question that the

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"unicode"
 
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // greeted serves TLS to whoever begins as hello wants it.

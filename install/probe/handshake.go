@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/query"
+	"funlab.casa/omen/internal/util/sysquery"
 )
 
 // The alerts by which servers refuse a client certificate (RFC 8446, section 6.2).
@@ -136,8 +136,8 @@ func connect(ctx context.Context, address string, timeout time.Duration) (net.Co
 	if _, unknown := errors.AsType[*net.DNSError](err); !unknown {
 		return conn, err
 	}
-	host, port, _ := net.SplitHostPort(address) //nolint:errcheck // the dialer has split it
-	addresses, _ := query.Addresses(ctx, host)  //nolint:errcheck // the resolver's error says enough
+	host, port, _ := net.SplitHostPort(address)   //nolint:errcheck // the dialer has split it
+	addresses, _ := sysquery.Addresses(ctx, host) //nolint:errcheck // the resolver's error says enough
 	for _, ip := range addresses {
 		if conn, err = dialer.DialContext(ctx, "tcp", net.JoinHostPort(ip.String(), port)); err == nil {
 			return conn, nil

@@ -6,18 +6,18 @@ import (
 	"net"
 	"testing"
 
-	"funlab.casa/omen/install/internal/cell"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // TestFromLoopback: MySQL never blocks connections from loopback, so they come from there,
 // whichever of this host's addresses is asked.
 func TestFromLoopback(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
-	cell.Run(t, "ip", "address", "add", "10.99.0.1/32", "dev", "lo")
-	cell.Run(t, "ip", "address", "add", "fd00::1/128", "dev", "lo")
+	nstest.Run(t, "ip", "address", "add", "10.99.0.1/32", "dev", "lo")
+	nstest.Run(t, "ip", "address", "add", "fd00::1/128", "dev", "lo")
 	book := testca.New(t, "book")
 	own := pair(t, book, "db.test", testca.Server()...)
 	from := make(chan net.Addr, 1)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // TestPresented: whatever certificate a server has, and whatever ciphers it knows, shows that it

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // pair issues a certificate for a name and 127.0.0.1.

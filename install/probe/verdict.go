@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Verdict is the outcome of an agent's attestation, in pull or push mode.
@@ -175,7 +175,7 @@ func (a Attestation) pushVerdict(now time.Time) (Verdict, string) {
 	case "FAIL":
 		return VerdictFailed, a.withEvent("attestation failed")
 	}
-	return VerdictUnknown, "attestation_status " + plain.Short(a.Status, maxEvent)
+	return VerdictUnknown, "attestation_status " + termsafe.Short(a.Status, maxEvent)
 }
 
 const (
@@ -201,7 +201,7 @@ func (a Attestation) verdictByAge(now time.Time, ifStale Verdict) (Verdict, stri
 
 // withEvent appends the verifier's last event, if there is one, to a reason.
 func (a Attestation) withEvent(reason string) string {
-	if event := plain.Short(a.Event, maxEvent); event != "" {
+	if event := termsafe.Short(a.Event, maxEvent); event != "" {
 		return reason + ", " + event
 	}
 	return reason

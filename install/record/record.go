@@ -26,8 +26,8 @@ import (
 	"strings"
 	"syscall"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // None is the number of no generation.
@@ -62,7 +62,7 @@ func validRights(mode uint32, uid, gid int) bool { return mode <= 0o7777 && uid 
 type Record interface{ Check() error }
 
 // Write writes a record, for root only, in one step and durably.
-func Write(dir *beneath.Dir, name string, r Record) error {
+func Write(dir *safefs.Dir, name string, r Record) error {
 	text, err := Encode(r)
 	if err != nil {
 		return err
@@ -74,8 +74,8 @@ func Write(dir *beneath.Dir, name string, r Record) error {
 }
 
 // File is a record as a file, for root only.
-func File(name string, text []byte) beneath.File {
-	return beneath.File{Name: name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: text}
+func File(name string, text []byte) safefs.File {
+	return safefs.File{Name: name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: text}
 }
 
 // Encode writes a record as text that Read will take.
@@ -88,7 +88,7 @@ func Encode(r Record) ([]byte, error) {
 }
 
 // Read reads a record that is ours and whole; a missing one is fs.ErrNotExist.
-func Read(dir *beneath.Dir, name string, r Record) error {
+func Read(dir *safefs.Dir, name string, r Record) error {
 	f, err := dir.Read(name, MaxSize)
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func Read(dir *beneath.Dir, name string, r Record) error {
 	}
 	err = Decode(f.Content, r)
 	if err != nil && name == FoundName && versionOf(f.Content) > FoundVersion {
-		return remedy.Errorf("upgrade omen-agent again", "%s/%s: %w", dir.Path(), name, ErrNewer)
+		return errhint.Errorf("upgrade omen-agent again", "%s/%s: %w", dir.Path(), name, ErrNewer)
 	}
 	return err
 }
@@ -133,7 +133,7 @@ func Decode(text []byte, r Record) error {
 
 // Recall reads a record and reports whether it is there. A corrupt one is renamed to NAME.bad
 // and logged: it must not stop a renewal. An error is the disk's, or ErrNewer.
-func Recall(dir *beneath.Dir, name string, r Record, log *slog.Logger) (there, bad bool, err error) {
+func Recall(dir *safefs.Dir, name string, r Record, log *slog.Logger) (there, bad bool, err error) {
 	cause := Read(dir, name, r)
 	if cause == nil || errors.Is(cause, fs.ErrNotExist) {
 		return cause == nil, false, nil
@@ -155,7 +155,7 @@ func Unreadable(err error) bool {
 }
 
 // Forget removes a record, durably.
-func Forget(dir *beneath.Dir, name string) error {
+func Forget(dir *safefs.Dir, name string) error {
 	if err := dir.Remove(name); err != nil {
 		return err
 	}

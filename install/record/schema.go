@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // The journal, beside the generations.
@@ -230,7 +230,7 @@ func (f *Folder) check() error {
 }
 
 // AsFound gives a file of the folder the mode and owner that it had.
-func (f *Folder) AsFound(file beneath.File) beneath.File {
+func (f *Folder) AsFound(file safefs.File) safefs.File {
 	if at := slices.IndexFunc(f.Files, func(w FolderFile) bool { return w.Name == file.Name }); at >= 0 {
 		file.Mode, file.UID, file.GID = f.Files[at].Mode, f.Files[at].UID, f.Files[at].GID
 	}
@@ -263,11 +263,11 @@ func (f *Found) Moved(folder string) error {
 	if f == nil || f.At == "" || f.At == folder {
 		return nil
 	}
-	return remedy.Errorf("go back to folder = \""+f.At+"\", then omen-agent uninstall; after that change it", "this set is installed at %s, not at %s: %w", f.At, folder, ErrMoved)
+	return errhint.Errorf("go back to folder = \""+f.At+"\", then omen-agent uninstall; after that change it", "this set is installed at %s, not at %s: %w", f.At, folder, ErrMoved)
 }
 
 // Describe is the record of a folder whose files are in a generation.
-func Describe(number int, self beneath.Info, files []beneath.File) *Folder {
+func Describe(number int, self safefs.Info, files []safefs.File) *Folder {
 	folder := &Folder{Generation: number, Mode: self.Mode, UID: self.UID, GID: self.GID}
 	for _, f := range files {
 		folder.Files = append(folder.Files, FolderFile{Name: f.Name, Mode: f.Mode, UID: f.UID, GID: f.GID})

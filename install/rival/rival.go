@@ -1,25 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package rival offers internal/rival to programs that used it here: to look for what else
-// touches certificates is no part of an installation.
+// Package rival keeps the import path of an earlier release working. It finds other jobs that
+// write the same certificates.
+//
+// Deprecated: This package is an implementation detail of omen-agent. It gets no new features.
 package rival
 
 import (
 	"errors"
 	"strings"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/rival"
+	"funlab.casa/omen/internal/host/conflict"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // Rival is one thing that touches the certificates.
-type Rival = rival.Rival
+type Rival = conflict.Rival
 
 // Search says where to look for it.
-type Search = rival.Search
+type Search = conflict.Search
 
 // Token is a secret that lies in the files of one.
-type Token = rival.Token
+type Token = conflict.Token
 
 // ErrActive means that something else touches the same certificates, and is switched on.
 var ErrActive = errors.New("something else renews certificates here")
@@ -37,5 +39,5 @@ func Refusal(found []Rival) error {
 	if len(who) == 0 {
 		return nil
 	}
-	return remedy.Errorf(strings.Join(how, "; "), "%w: %s", ErrActive, strings.Join(who, "; "))
+	return errhint.Errorf(strings.Join(how, "; "), "%w: %s", ErrActive, strings.Join(who, "; "))
 }

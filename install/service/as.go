@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // ReadAs reads a small regular file below root with the user and groups of an account, and without
@@ -30,7 +30,7 @@ func ReadAs(root string, who account.Account, name string, limit int64) ([]byte,
 		if err != nil || !info.Mode().IsRegular() {
 			return errors.Join(fs.ErrInvalid, err)
 		}
-		content, err = beneath.ReadAll(file, limit)
+		content, err = safefs.ReadAll(file, limit)
 		return err
 	})
 	if err != nil {
@@ -47,7 +47,7 @@ func checkExecutable(root string, who account.Account, name string) error {
 		return unix.Faccessat(int(file.Fd()), "", unix.X_OK, unix.AT_EACCESS|unix.AT_EMPTY_PATH)
 	})
 	if err != nil {
-		return remedy.Errorf(plain.Command("namei", "-l", name)+" shows which folder or file is closed to that user", "execute %s as user %s: %w", name, who.Name, err)
+		return errhint.Errorf(termsafe.Command("namei", "-l", name)+" shows which folder or file is closed to that user", "execute %s as user %s: %w", name, who.Name, err)
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func openAs(root string, who account.Account, profile, name string, flags int, u
 		if profile != "" && tellAppArmor("current", "changeprofile "+profile) != nil {
 			return errOtherProfile
 		}
-		fd, err := beneath.Inside(base, name, flags)
+		fd, err := safefs.Inside(base, name, flags)
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 func TestMarkerOf(t *testing.T) {
@@ -51,8 +51,8 @@ func TestUnknownUser(t *testing.T) {
 
 func TestNoWayToRestart(t *testing.T) {
 	_, err := Find(t.Context(), Spec{Root: t.TempDir(), Program: "keylime_verifier", Units: []string{"keylime_verifier.service"}})
-	if !errors.Is(err, ErrNotFound) || remedy.Of(err) == "" {
-		t.Errorf("got %v, hint %q", err, remedy.Of(err))
+	if !errors.Is(err, ErrNotFound) || errhint.Of(err) == "" {
+		t.Errorf("got %v, hint %q", err, errhint.Of(err))
 	}
 }
 

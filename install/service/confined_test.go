@@ -9,13 +9,13 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 // A container on the host's network has the service's name and holds its port at another
 // address. It is somebody else's: it goes on, and is never started again by us.
 func TestContainerOnTheHostsNetworkIsLeftAlone(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake := linkProgram(t)
@@ -46,7 +46,7 @@ func holdsPort(pid int) bool {
 
 // A process with reduced rights is not started again by its own command line with all rights.
 func TestConfinedProcessComesBackByTheCommand(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake := linkProgram(t)

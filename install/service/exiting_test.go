@@ -7,12 +7,12 @@ import (
 	"strconv"
 	"testing"
 
-	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 // A service can exit between the search for its port's listeners and their inspection.
 func TestExitingListenerIsNotAnotherProgram(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	command := exec.Command(linkProgram(t), "worker", strconv.Itoa(port))

@@ -16,9 +16,9 @@ import (
 	"github.com/coreos/go-systemd/v22/dbus"
 
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // findUnit returns the unit of a service, or nil if systemd knows none. A unit that is configured
@@ -71,7 +71,7 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 		case chosen == nil || runs && !running(its["ActiveState"]):
 			chosen, its = unit, found
 		case runs && found["Id"] != its["Id"]:
-			return nil, remedy.Errorf("disable one of them, or name the one to restart: [certificate.service] unit = …", "%w: %s and %s", ErrSeveral, chosen.name, name)
+			return nil, errhint.Errorf("disable one of them, or name the one to restart: [certificate.service] unit = …", "%w: %s and %s", ErrSeveral, chosen.name, name)
 		}
 	}
 	switch {
@@ -85,9 +85,9 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 
 func cannotUse(name, state string) error {
 	if state == "masked" {
-		return HeldError{remedy.Errorf(plain.Command("systemctl", "unmask", name)+" && "+plain.Command("systemctl", "unmask", "--runtime", name), "unit %s is masked: %w", name, ErrNotFound)}
+		return HeldError{errhint.Errorf(termsafe.Command("systemctl", "unmask", name)+" && "+termsafe.Command("systemctl", "unmask", "--runtime", name), "unit %s is masked: %w", name, ErrNotFound)}
 	}
-	return remedy.Errorf(plain.Command("systemctl", "status", name), "unit %s is not loaded (%s): %w", name, state, ErrNotFound)
+	return errhint.Errorf(termsafe.Command("systemctl", "status", name), "unit %s is not loaded (%s): %w", name, state, ErrNotFound)
 }
 
 // load reads what does not change while the unit is loaded.
@@ -139,8 +139,8 @@ func fromFiles(property any) (names []string) {
 	for _, pattern := range pathsOf(property) {
 		paths, _ := filepath.Glob(pattern) //nolint:errcheck // no pattern names no file
 		for _, path := range paths {
-			text, err := beneath.ReadFile(path, maxEnvironment)
-			if err != nil && !errors.Is(err, beneath.ErrTooLarge) { // the beginning counts
+			text, err := safefs.ReadFile(path, maxEnvironment)
+			if err != nil && !errors.Is(err, safefs.ErrTooLarge) { // the beginning counts
 				continue
 			}
 			for line := range strings.Lines(string(text)) {

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 // stranger is a user that no configuration names.
@@ -32,7 +32,7 @@ func asUser(t *testing.T, uid uint32, stdout *os.File, path, name string, args .
 
 // Whoever listens on the port under the service's name would be given its key.
 func TestProcessOfAnotherUserDoesNotBecomeTheOwner(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake, root := linkProgram(t), t.TempDir()
@@ -56,7 +56,7 @@ func TestProcessOfAnotherUserDoesNotBecomeTheOwner(t *testing.T) {
 // A setuid program runs as root and says what its caller wants: under any name,
 // with any arguments, with the caller's listening socket.
 func TestSetuidProgramIsNotStartedAgainAsRoot(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake, root := linkProgram(t), t.TempDir()
@@ -90,7 +90,7 @@ func TestSetuidProgramIsNotStartedAgainAsRoot(t *testing.T) {
 // What ran had a file open that it may only read; root must not open it again
 // for writing and hand it over.
 func TestOutputIsHandedBackWithNoMoreRights(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake, root := linkProgram(t), t.TempDir()
@@ -119,7 +119,7 @@ func TestOutputIsHandedBackWithNoMoreRights(t *testing.T) {
 }
 
 func TestPIDFileOfAnotherUserIsIgnored(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake := linkProgram(t)
@@ -173,7 +173,7 @@ func TestNameOfAProcessIsShownShortAndPrintable(t *testing.T) {
 // Beside a service at one address everybody can listen at another one of the
 // same port, under the service's name or under none. It must go on renewing.
 func TestStrangersBesideTheServiceStopNothing(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake, root := linkProgram(t), t.TempDir()

@@ -12,9 +12,9 @@ import (
 
 	"github.com/coreos/go-systemd/v22/dbus"
 
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/unitfile"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 const (
@@ -84,10 +84,10 @@ func (u *Unit) job(ctx context.Context, verb string, begin func(ctx context.Cont
 	defer Tell(ctx, u)()
 	result, err := u.await(ctx, jobTime(properties), done)
 	if err != nil {
-		return remedy.Errorf("systemctl list-jobs; "+plain.Command("journalctl", "-u", u.name), "%s %s: %w", verb, u.name, err)
+		return errhint.Errorf("systemctl list-jobs; "+termsafe.Command("journalctl", "-u", u.name), "%s %s: %w", verb, u.name, err)
 	}
 	if result != "done" {
-		return remedy.Errorf(plain.Command("journalctl", "-u", u.name), "%s %s: %w", verb, u.name, u.explain(ctx, result, began))
+		return errhint.Errorf(termsafe.Command("journalctl", "-u", u.name), "%s %s: %w", verb, u.name, u.explain(ctx, result, began))
 	}
 	return nil
 }

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // label is a domain of SELinux or a profile of AppArmor, as a process writes it for the next
@@ -52,7 +52,7 @@ func (l label) confine(start func() error) error {
 		tell = tellAppArmor
 	}
 	if err := inThread(func() error { return tell("exec", string(l)) }, start); err != nil {
-		return remedy.Errorf("have systemd start it: [certificate.service] unit = …", "as before in %s: %w", name, err)
+		return errhint.Errorf("have systemd start it: [certificate.service] unit = …", "as before in %s: %w", name, err)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func (s *Process) label(running []process) label {
 }
 
 func (s *Process) savedLabel() label {
-	saved, _, _ := beneath.ReadVetted(s.labelPath(), maxRun, onlyRootWrites) //nolint:errcheck // it was unconfined
+	saved, _, _ := safefs.ReadVetted(s.labelPath(), maxRun, onlyRootWrites) //nolint:errcheck // it was unconfined
 	return label(saved)
 }
 
@@ -84,12 +84,12 @@ func (s *Process) saveLabel(l label) error {
 		return nil // a rollback must not need space
 	}
 	if l == "" {
-		return beneath.IgnoreAbsent(os.Remove(s.labelPath()))
+		return safefs.IgnoreAbsent(os.Remove(s.labelPath()))
 	}
 	if err := os.MkdirAll(filepath.Dir(s.labelPath()), 0o711); err != nil {
 		return err
 	}
-	return beneath.WriteFile(s.labelPath(), []byte(l), 0o600)
+	return safefs.WriteFile(s.labelPath(), []byte(l), 0o600)
 }
 
 // labelPath depends on the pid file, which stays the same when a wrong command is corrected.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // TestLabels reads what kernels say of processes; what is unconfined gets no label.
@@ -32,7 +32,7 @@ func TestLabels(t *testing.T) {
 // TestLabelThatCannotBeTaken: nothing is started out of its sandbox.
 func TestLabelThatCannotBeTaken(t *testing.T) {
 	err := label("exec no-such-profile").confine(func() error { t.Error("started"); return nil })
-	if err == nil || !strings.Contains(err.Error(), "no-such-profile") || remedy.Of(err) == "" {
+	if err == nil || !strings.Contains(err.Error(), "no-such-profile") || errhint.Of(err) == "" {
 		t.Errorf("%v", err)
 	}
 }

@@ -20,9 +20,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // process is one process, identified by number and start time together.
@@ -90,7 +90,7 @@ func (p process) command() string {
 	if len(arguments) == 0 {
 		return "?"
 	}
-	return plain.Short(filepath.Base(arguments[0]), maxCommand)
+	return termsafe.Short(filepath.Base(arguments[0]), maxCommand)
 }
 
 // names reports whether the process runs the program, or has it as a word of its command line,
@@ -222,7 +222,7 @@ const (
 // fromPIDFile returns the process in the pid file. It must run the program, and must have started
 // before the file was written: otherwise its number was reused.
 func (s Spec) fromPIDFile() (process, bool) {
-	text, info, errFile := beneath.ReadVetted(filepath.Join(s.Root, s.PIDFile), maxPIDFile, onlyRootWrites)
+	text, info, errFile := safefs.ReadVetted(filepath.Join(s.Root, s.PIDFile), maxPIDFile, onlyRootWrites)
 	pid, errNumber := strconv.Atoi(strings.TrimSpace(string(text)))
 	if errFile != nil || errNumber != nil {
 		return process{}, false
@@ -237,7 +237,7 @@ func (s Spec) fromPIDFile() (process, bool) {
 	return found, true
 }
 
-func onlyRootWrites(info fs.FileInfo) error { return beneath.OwnedByRoot(info.Name(), info) }
+func onlyRootWrites(info fs.FileInfo) error { return safefs.OwnedByRoot(info.Name(), info) }
 
 // protected keeps this process and the init process out of every tree.
 func protected(p process) bool { return p.pid == 1 || p.pid == os.Getpid() }
@@ -245,7 +245,7 @@ func protected(p process) bool { return p.pid == 1 || p.pid == os.Getpid() }
 // checkProgram refuses a command that is not the full path of an executable file.
 func checkProgram(key string, command []string) error {
 	if !filepath.IsAbs(command[0]) {
-		return remedy.Errorf("give the full path", "%s = %q: not an absolute path", key, command[0])
+		return errhint.Errorf("give the full path", "%s = %q: not an absolute path", key, command[0])
 	}
 	info, err := os.Stat(command[0])
 	if err != nil {

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/beneath"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // Process is a service that a configured command starts. It implements Controller.
@@ -83,7 +83,7 @@ func (s *Process) lookUpAccount() (account.Account, error) {
 		}
 		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH) { // else it ended in between
 			err = cmp.Or(err, fmt.Errorf("process %d (%s) runs as unexpected user %d", p.pid, s.spec.Program, uid))
-			failure = remedy.Errorf("name the user: [certificate.service] user = …; or end the process", "%w", err)
+			failure = errhint.Errorf("name the user: [certificate.service] user = …; or end the process", "%w", err)
 		}
 	}
 	return usual, cmp.Or(failure, errUsual)
@@ -135,10 +135,10 @@ func (s *Process) topProcesses(holders []process) ([]process, error) {
 // strange returns the error for another program on the service's port.
 func (s *Process) strange(p process) error {
 	if !p.inOurNamespaces() {
-		return remedy.Errorf("end it; or name the command that restarts it, or its container: [certificate.service] reload = …, and no start",
+		return errhint.Errorf("end it; or name the command that restarts it, or its container: [certificate.service] reload = …, and no start",
 			"port %d is held by process %d (%s), which is in other namespaces, as in a container", s.spec.Port, p.pid, p.command())
 	}
-	return remedy.Errorf("end it, or correct start or probe in [certificate.service]",
+	return errhint.Errorf("end it, or correct start or probe in [certificate.service]",
 		"port %d is held by process %d (%s), which is not %s", s.spec.Port, p.pid, p.command(), s.spec.Program)
 }
 
@@ -295,7 +295,7 @@ func (s *Process) stop(ctx context.Context, running []process) error {
 			return err
 		}
 	}
-	return beneath.IgnoreAbsent(os.Remove(filepath.Join(s.spec.Root, s.spec.PIDFile)))
+	return safefs.IgnoreAbsent(os.Remove(filepath.Join(s.spec.Root, s.spec.PIDFile)))
 }
 
 // checkStopped returns an error if a supervisor has started the service again. Other programs on
@@ -339,7 +339,7 @@ func writePIDFile(path string, pid int) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	return beneath.WriteFile(path, fmt.Appendln(nil, pid), 0o644)
+	return safefs.WriteFile(path, fmt.Appendln(nil, pid), 0o644)
 }
 
 // credential returns the IDs for a child, nil if an unprivileged caller starts it as itself.
@@ -367,9 +367,9 @@ func openLog(path string) (*os.File, error) {
 	if path == "" {
 		return nil, nil
 	}
-	dir, err := beneath.OpenPlain(filepath.Dir(path))
+	dir, err := safefs.OpenPlain(filepath.Dir(path))
 	if errors.Is(err, unix.ELOOP) {
-		return nil, remedy.Errorf("give the path without links", "open log %s: there is a link in the path", path)
+		return nil, errhint.Errorf("give the path without links", "open log %s: there is a link in the path", path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open log: %w", err)
@@ -393,7 +393,7 @@ func (s *Process) Alive(context.Context) error {
 		if s.spec.Log != "" {
 			hint = "read the end of " + s.logPath()
 		}
-		return remedy.Errorf(hint, "%w: %s", s.notRunning(), exit)
+		return errhint.Errorf(hint, "%w: %s", s.notRunning(), exit)
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 const port = 8881
@@ -36,7 +36,7 @@ func open(t *testing.T, spec Spec) *Process {
 }
 
 func TestRestartStopsTheWholeTreeAndNothingElse(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake := linkProgram(t)
@@ -69,7 +69,7 @@ func TestRestartStopsTheWholeTreeAndNothingElse(t *testing.T) {
 
 // A service that has heard TERM and still delivers something is waited for.
 func TestBusyProcessIsNotKilled(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake, delivered := linkProgram(t), filepath.Join(t.TempDir(), "delivered")
@@ -100,7 +100,7 @@ func stubborn(t *testing.T) (count int) {
 }
 
 func TestOrphanedWorkerIsFoundByItsPort(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake := linkProgram(t)
@@ -119,7 +119,7 @@ func TestOrphanedWorkerIsFoundByItsPort(t *testing.T) {
 }
 
 func TestOwnSessionIsStoppedEvenWhenItsLeaderDied(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake := linkProgram(t)
@@ -147,7 +147,7 @@ func TestOwnSessionIsStoppedEvenWhenItsLeaderDied(t *testing.T) {
 }
 
 func TestPIDFileThatMeansAnotherProcessIsIgnored(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake := linkProgram(t)
@@ -176,7 +176,7 @@ func TestPIDFileThatMeansAnotherProcessIsIgnored(t *testing.T) {
 }
 
 func TestStrangerOnThePortIsLeftAlone(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
@@ -192,7 +192,7 @@ func TestStrangerOnThePortIsLeftAlone(t *testing.T) {
 }
 
 func TestStartBecomesTheUserAndKeepsTheLog(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake, root := linkProgram(t), t.TempDir()
@@ -227,7 +227,7 @@ func (s *Process) onlyProcess(t *testing.T) int {
 
 // A service that was started by hand, below sudo, fails with its new files and runs again afterwards.
 func TestRestoreBringsBackWhatRan(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake, broken := linkProgram(t), filepath.Join(t.TempDir(), "broken")
@@ -255,7 +255,7 @@ func TestRestoreBringsBackWhatRan(t *testing.T) {
 
 // TestEnvironmentOfWhatRuns: names only, and after a restart those are gone.
 func TestEnvironmentOfWhatRuns(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	t.Setenv("KEYLIME_VERIFIER_CONFIG", "/srv/secret.conf")
@@ -276,7 +276,7 @@ func TestEnvironmentOfWhatRuns(t *testing.T) {
 }
 
 func TestRestoreLeavesNothingWhereNothingRan(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	fake := linkProgram(t)

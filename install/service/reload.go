@@ -21,10 +21,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Reload says how a service is told to read its files again. The zero value is the
@@ -51,12 +51,12 @@ func (r Reload) check(program string) error {
 	case isKeylime(program):
 		return fmt.Errorf("%s %w: it is restarted", program, ErrNoReload)
 	case len(r.Command) > 0 && r.Signal != "":
-		return remedy.Errorf("configure one of them", "reload has both a command and a signal")
+		return errhint.Errorf("configure one of them", "reload has both a command and a signal")
 	case len(r.Command) > 0:
 		return checkProgram("reload command", r.Command)
 	}
 	if _, known := signals[r.Signal]; !known {
-		return remedy.Errorf("use HUP, USR1 or USR2", "signal %q is not for a reload", r.Signal)
+		return errhint.Errorf("use HUP, USR1 or USR2", "signal %q is not for a reload", r.Signal)
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func newTold(spec Spec) (*Told, error) {
 	if len(spec.Reload.Command) > 0 {
 		name = spec.Reload.Command[0]
 	} else if spec.PIDFile == "" || spec.Program == "" {
-		return nil, remedy.Errorf("set pid_file and the program's name in [certificate.service]", "signal %s needs a pid file and a program", spec.Reload.Signal)
+		return nil, errhint.Errorf("set pid_file and the program's name in [certificate.service]", "signal %s needs a pid file and a program", spec.Reload.Signal)
 	}
 	user, err := account.Of(spec.Root).Find(cmp.Or(spec.User, spec.Default, "0"))
 	return &Told{Untouched{What: name}, spec, user}, err
@@ -102,7 +102,7 @@ func (t *Told) Reload(ctx context.Context, how Reload) error {
 	}
 	p, found := t.spec.fromPIDFile()
 	if !found {
-		return remedy.Errorf("correct pid_file in [certificate.service]", "%s: %s names no process of it", t.spec.Program, t.spec.PIDFile)
+		return errhint.Errorf("correct pid_file in [certificate.service]", "%s: %s names no process of it", t.spec.Program, t.spec.PIDFile)
 	}
 	return p.signal(signals[how.Signal])
 }
@@ -334,7 +334,7 @@ func (f runFile) log() string    { return string(f) + ".log" }
 
 // read returns the record of the last run. A missing or corrupt record means that there is no run.
 func (f runFile) read() (last run, there bool, err error) {
-	text, _, err := beneath.ReadVetted(f.record(), maxRun, onlyRootWrites)
+	text, _, err := safefs.ReadVetted(f.record(), maxRun, onlyRootWrites)
 	if record.Unreadable(err) {
 		return last, false, fmt.Errorf("cannot tell whether a reload command runs: %w", err)
 	}
@@ -347,7 +347,7 @@ func (f runFile) write(r run) error {
 	if err != nil {
 		return err
 	}
-	return beneath.WriteFile(f.record(), text, 0o600)
+	return safefs.WriteFile(f.record(), text, 0o600)
 }
 
 // remove removes the files of a run. The log stays while a process has it open, so that its memory
@@ -371,10 +371,10 @@ func (f runFile) lastWords() string {
 		return ""
 	}
 	defer log.Close()
-	_, _ = log.Seek(-maxShown, io.SeekEnd)    // a shorter log is read from its beginning
-	text, _ := beneath.ReadAll(log, maxShown) //nolint:errcheck // a part will do
+	_, _ = log.Seek(-maxShown, io.SeekEnd)   // a shorter log is read from its beginning
+	text, _ := safefs.ReadAll(log, maxShown) //nolint:errcheck // a part will do
 	spaced := strings.Join(strings.FieldsFunc(string(text), unicode.IsControl), " ")
-	if said := strings.TrimSpace(plain.Line(spaced)); said != "" {
+	if said := strings.TrimSpace(termsafe.Line(spaced)); said != "" {
 		return ": " + said
 	}
 	return ""

@@ -29,7 +29,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // Spec is what is known of a service before it is looked up.
@@ -147,11 +147,11 @@ func Find(ctx context.Context, spec Spec) (Controller, error) {
 	case len(spec.Start) > 0:
 		return newProcess(spec)
 	case spec.Unit != "":
-		return nil, remedy.Errorf("configure start instead of unit", "unit %s: %w: systemd does not run here", spec.Unit, ErrNotFound)
+		return nil, errhint.Errorf("configure start instead of unit", "unit %s: %w: systemd does not run here", spec.Unit, ErrNotFound)
 	case !spec.Reload.IsZero():
 		return newTold(spec)
 	}
-	return nil, remedy.Errorf("name the unit, or the command that starts it: [certificate.service] unit = … or start = [\"/full/path/"+spec.Program+"\"]",
+	return nil, errhint.Errorf("name the unit, or the command that starts it: [certificate.service] unit = … or start = [\"/full/path/"+spec.Program+"\"]",
 		"%s: %w: %s", spec.Program, ErrNotFound, whatRuns(spec))
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/coreos/go-systemd/v22/dbus"
 	godbus "github.com/godbus/dbus/v5"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // ErrCannotStart means that a service would not come back if it were stopped now.
@@ -40,7 +40,7 @@ func (u *Unit) Startable(ctx context.Context, paths []string) error {
 		return cannotUse(u.name, state)
 	}
 	if err := u.checkPrograms(properties); err != nil {
-		return remedy.Errorf(plain.Command("systemctl", "cat", u.name)+" shows ExecStart; after a change: systemctl daemon-reload", "unit %s: %w: %w", u.name, ErrCannotStart, err)
+		return errhint.Errorf(termsafe.Command("systemctl", "cat", u.name)+" shows ExecStart; after a change: systemctl daemon-reload", "unit %s: %w: %w", u.name, ErrCannotStart, err)
 	}
 	handed := credentialsOf(properties)
 	for _, name := range paths {
@@ -48,12 +48,12 @@ func (u *Unit) Startable(ctx context.Context, paths []string) error {
 			continue // systemd reads it outside of the sandbox
 		}
 		if by := hiddenBy(properties, name); by != "" {
-			return remedy.Errorf("add BindReadOnlyPaths="+name+" to the unit, or remove it from "+by, "unit %s: %w: %s hides %s", u.name, ErrCannotStart, by, name)
+			return errhint.Errorf("add BindReadOnlyPaths="+name+" to the unit, or remove it from "+by, "unit %s: %w: %s hides %s", u.name, ErrCannotStart, by, name)
 		}
 	}
 	for _, refused := range []string{"RefuseManualStart", "RefuseManualStop"} {
 		if properties[refused] == true {
-			return HeldError{remedy.Errorf("remove "+refused+"= from the unit", "unit %s: %w: %s is set", u.name, ErrCannotStart, refused)}
+			return HeldError{errhint.Errorf("remove "+refused+"= from the unit", "unit %s: %w: %s is set", u.name, ErrCannotStart, refused)}
 		}
 	}
 	return u.checkConditions(ctx, properties)
@@ -189,7 +189,7 @@ func (u *Unit) checkConditions(ctx context.Context, properties map[string]any) e
 	if len(unmet) == 0 {
 		return nil
 	}
-	return HeldError{remedy.Errorf("it keeps running as it is until they hold again, or are removed from the unit",
+	return HeldError{errhint.Errorf("it keeps running as it is until they hold again, or are removed from the unit",
 		"unit %s: %w: systemd would not start it with %s", u.name, ErrCannotStart, strings.Join(unmet, " "))}
 }
 

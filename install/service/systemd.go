@@ -10,7 +10,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/dbus"
 
-	"funlab.casa/omen/install/remedy"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // connect opens a connection that outlives ctx, since a restart may have to be taken back.
@@ -156,7 +156,7 @@ func Enable(ctx context.Context, names []string) error {
 			err = bus.ReloadContext(ctx)
 		}
 		if err != nil {
-			return remedy.Errorf("run systemctl daemon-reload and read what it says", "systemd: %w", err)
+			return errhint.Errorf("run systemctl daemon-reload and read what it says", "systemd: %w", err)
 		}
 		return nil
 	})

@@ -16,9 +16,9 @@ import (
 	"github.com/coreos/go-systemd/v22/dbus"
 	godbus "github.com/godbus/dbus/v5"
 
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/unitfile"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // busTime bounds each request about a transient unit.
@@ -143,7 +143,7 @@ func endOf(ctx context.Context, name string) (ended bool, err error) {
 		case commandRan(properties): // its output is in our log file, not in the journal
 			return failureOf(properties)
 		}
-		return remedy.Errorf(plain.Command("journalctl", "-u", name), "%w", failureOf(properties))
+		return errhint.Errorf(termsafe.Command("journalctl", "-u", name), "%w", failureOf(properties))
 	})
 	return ended, err
 }

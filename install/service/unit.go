@@ -12,8 +12,8 @@ import (
 	"github.com/coreos/go-systemd/v22/dbus"
 
 	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Unit is a service of systemd. It implements Controller.
@@ -52,7 +52,7 @@ func (u *Unit) Reload(ctx context.Context, how Reload) error {
 		return err
 	}
 	if how.Signal != "" {
-		return remedy.Errorf("give the unit an ExecReload=, or name a command", "unit %s: a signal needs a pid file, and is not for a unit", u.name)
+		return errhint.Errorf("give the unit an ExecReload=, or name a command", "unit %s: a signal needs a pid file, and is not for a unit", u.name)
 	}
 	properties, err := u.properties(ctx)
 	if err != nil {
@@ -171,7 +171,7 @@ func (u *Unit) Alive(ctx context.Context) error {
 	if err != nil || running(state) {
 		return err
 	}
-	return remedy.Errorf(plain.Command("journalctl", "-u", u.name), "%s: %w: %s", u.name, ErrNotRunning, state)
+	return errhint.Errorf(termsafe.Command("journalctl", "-u", u.name), "%s: %w: %s", u.name, ErrNotRunning, state)
 }
 
 // Since is when the unit's main process was started, by the clock of that moment.

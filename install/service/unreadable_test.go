@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/internal/cell"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 func TestUnreadableRunRecordIsNotSuccess(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	root := t.TempDir()
@@ -29,7 +29,7 @@ func TestUnreadableRunRecordIsNotSuccess(t *testing.T) {
 	if err := f.write(run{Ended: true, Failure: "exit status 1"}); err != nil {
 		t.Fatal(err)
 	}
-	cell.FailReads(t, f.record())
+	nstest.FailReads(t, f.record())
 	for name, err := range map[string]error{
 		"Await":   reload.Await(t.Context(), root, time.Second),
 		"Outcome": reload.Outcome(t.Context(), root),
@@ -45,7 +45,7 @@ func TestUnreadableRunRecordIsNotSuccess(t *testing.T) {
 }
 
 func TestUnreadableProcessIsNotGone(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
 	command := exec.CommandContext(t.Context(), "sleep", "100")
@@ -57,7 +57,7 @@ func TestUnreadableProcessIsNotGone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cell.FailReads(t, fmt.Sprintf("/proc/%d/stat", p.pid))
+	nstest.FailReads(t, fmt.Sprintf("/proc/%d/stat", p.pid))
 	if p.ended() || !(identity{PID: p.pid, Start: p.start}).alive() {
 		t.Error("the process counts as ended")
 	}
@@ -67,10 +67,10 @@ func TestUnreadableProcessIsNotGone(t *testing.T) {
 }
 
 func TestHiddenSocketTableIsNotAFreePort(t *testing.T) {
-	if !cell.Enter(t) {
+	if !nstest.Enter(t) {
 		return
 	}
-	cell.Mount(t, "proc", "/proc", "proc", 0, "subset=pid") // as ProcSubset=pid does
+	nstest.Mount(t, "proc", "/proc", "proc", 0, "subset=pid") // as ProcSubset=pid does
 	if _, err := listeners(port); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v", err)
 	}

@@ -16,11 +16,11 @@ import (
 	"regexp"
 	"slices"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/plain"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // A Store is the trust store of a host.
@@ -37,7 +37,7 @@ const (
 
 var ourName = regexp.MustCompile(`^omen-[0-9a-f]{8}\.crt$`)
 
-// temporaryName matches the file that [beneath.Dir.Replace] writes before it renames it. If the
+// temporaryName matches the file that [safefs.Dir.Replace] writes before it renames it. If the
 // process is killed in between, distributions that read every file of the directory trust the root
 // in that file too.
 var temporaryName = regexp.MustCompile(`^\.(omen-[0-9a-f]{8}\.crt)\.new-[0-9]+$`)
@@ -95,7 +95,7 @@ func (s Store) list(on system) (listing, error) {
 		if !ourName.MatchString(name) {
 			continue
 		}
-		text, err := beneath.ReadFile(filepath.Join(s.path(on.folder), name), maxRoot)
+		text, err := safefs.ReadFile(filepath.Join(s.path(on.folder), name), maxRoot)
 		if record.Unreadable(err) {
 			found.readErr = errors.Join(found.readErr, err)
 		}
@@ -126,7 +126,7 @@ func (s Store) Keep(ctx context.Context, roots []*x509.Certificate, journal Jour
 		return err
 	}
 	if !usable && len(roots) > 0 {
-		return remedy.Errorf("install the package ca-certificates", "this system has no trust store like that of Debian, Fedora, Arch, openSUSE or Alpine")
+		return errhint.Errorf("install the package ca-certificates", "this system has no trust store like that of Debian, Fedora, Arch, openSUSE or Alpine")
 	}
 	if on.folder == "" {
 		return journal.Note(nil)
@@ -198,7 +198,7 @@ func (s Store) plan(on system, wanted map[string]*x509.Certificate, journal Jour
 
 // writeFiles applies a change to the directory for local CAs, durably.
 func (s Store) writeFiles(on system, c change) error {
-	dir, err := beneath.Open(s.path("/"), on.folder)
+	dir, err := safefs.Open(s.path("/"), on.folder)
 	if err != nil {
 		return err
 	}
@@ -217,11 +217,11 @@ func (s Store) writeFiles(on system, c change) error {
 }
 
 // put writes the file of a root, or removes it for nil.
-func put(dir *beneath.Dir, name string, root *x509.Certificate) error {
+func put(dir *safefs.Dir, name string, root *x509.Certificate) error {
 	if root == nil {
 		return dir.Remove(name)
 	}
-	return dir.Replace(beneath.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: keypair.EncodeCertificates([]*x509.Certificate{root})})
+	return dir.Replace(safefs.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: keypair.EncodeCertificates([]*x509.Certificate{root})})
 }
 
 func (s Store) update(ctx context.Context, on system, removed []string) error {
@@ -246,12 +246,12 @@ func (s Store) Verify(root *x509.Certificate) error {
 	if !usable {
 		return errors.New("this system has no trust store")
 	}
-	text, err := beneath.ReadFile(s.path(on.bundle), maxBundle)
+	text, err := safefs.ReadFile(s.path(on.bundle), maxBundle)
 	if err == nil && !bytes.Contains(bytes.Join(bytes.Fields(text), nil), base64.StdEncoding.AppendEncode(nil, root.Raw)) {
 		err = fmt.Errorf("%s lacks the root %q", on.bundle, root.Subject)
 	}
 	if err != nil {
-		return remedy.Errorf(plain.Command(on.command), "%w", err)
+		return errhint.Errorf(termsafe.Command(on.command), "%w", err)
 	}
 	return nil
 }

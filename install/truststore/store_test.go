@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // A host has the layout of a system, and notes the commands that are run.
@@ -98,7 +98,7 @@ func TestSystems(t *testing.T) {
 			if info, err := os.Stat(h.path(row.folder + "/" + nameOf(root))); err != nil || info.Mode() != 0o644 {
 				t.Errorf("%v, %v", info, err)
 			}
-			if err := h.Verify(root); remedy.Of(err) != row.add {
+			if err := h.Verify(root); errhint.Of(err) != row.add {
 				t.Errorf("an empty bundle: %v", err)
 			}
 			h.write(row.bundle, append([]byte("# Root\n"), keypair.EncodeCertificates([]*x509.Certificate{root})...))
@@ -138,7 +138,7 @@ func TestChangedByOthers(t *testing.T) {
 	if err := os.Remove(h.path(update)); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.Keep(t.Context(), []*x509.Certificate{root}, h); !strings.Contains(remedy.Of(err), "ca-certificates") {
+	if err := h.Keep(t.Context(), []*x509.Certificate{root}, h); !strings.Contains(errhint.Of(err), "ca-certificates") {
 		t.Errorf("without the package: %v", err)
 	}
 	h.keep("")

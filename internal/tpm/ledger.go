@@ -17,7 +17,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/install/beneath"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // A ledger lists what this connection has loaded: objects and sessions. The
@@ -73,7 +73,7 @@ const maxLedger = 1 << 10
 
 // read gives the handles on the list, if it is of this TPM.
 func (l *ledger) read() (handles []tpm2.TPMHandle) {
-	text, _, err := beneath.ReadVetted(l.path, maxLedger, oneName)
+	text, _, err := safefs.ReadVetted(l.path, maxLedger, oneName)
 	words := strings.Fields(string(text))
 	if err != nil || len(words) == 0 || words[0] != l.device {
 		return nil
@@ -96,7 +96,7 @@ func (l *ledger) write() {
 	for _, handle := range l.handles {
 		text = fmt.Appendf(text, "%08x\n", uint32(handle))
 	}
-	_ = beneath.OverwriteVetted(l.path, text, oneName)
+	_ = safefs.OverwriteVetted(l.path, text, oneName)
 }
 
 // list gives what is loaded, what was loaded last first.

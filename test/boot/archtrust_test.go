@@ -7,8 +7,8 @@ package boot_test
 import (
 	"strings"
 
-	"funlab.casa/omen/internal/program"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // archLayout gives Debian the trust store of Arch Linux. The real p11-kit reads the anchors and
@@ -41,6 +41,6 @@ func (m *machine) trustOnArchLayout() {
 		if output := m.must("omen-agent", "renew"); !strings.Contains(output, program.TrustChangeNote) {
 			m.T.Errorf("renew does not mention a restart:\n%s", output)
 		}
-		m.script(step.check, world.AnchorFile)
+		m.script(step.check, testnet.AnchorFile)
 	}
 }

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/cluster"
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/nspawn"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -214,9 +214,9 @@ func (s *baoServer) packages() {
 func newBaoServer(t *testing.T) *baoServer {
 	t.Helper()
 	s := &baoServer{Host: &debian.Host{T: t, Context: context.WithoutCancel(t.Context()), Patience: 3 * time.Minute}, tpm: tpmsim.Start(t)}
-	tools, err := world.FindTools()
+	tools, err := testnet.FindTools()
 	s.Must(err)
-	bao, err := cluster.FindBao()
+	bao, err := baotest.FindBao()
 	s.Must(err)
 	s.container = &nspawn.Container{
 		Binds:    []string{bao + ":/usr/bin/bao", filepath.Join(tools.Module, "dist/out") + ":/root/packages"},

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/nspawn"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
 // good is how every unit is after a boot that went well.

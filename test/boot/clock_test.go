@@ -19,9 +19,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/nspawn"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // beforehand is how long the clock of a boot shows a time before the installed certificate
@@ -161,7 +161,7 @@ func hash(content []byte) []byte {
 // logins counts the logins in OpenBao's audit log.
 func (m *machine) logins() int {
 	m.T.Helper()
-	text, err := m.Story.World.Bao.Host.ReadFile(world.BaoAudit)
+	text, err := m.Story.World.Bao.Host.ReadFile(testnet.BaoAudit)
 	m.Must(err)
 	return strings.Count(string(text), `"path":"auth/tpm/login"`)
 }

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const nginxUnit = "nginx.service"
@@ -36,16 +36,16 @@ func TestJoin(t *testing.T) {
 	if said := m.Inside(append(line, "nginx", "--no-wait")...); !strings.Contains(said, code) {
 		t.Fatalf("no code %s in:\n%s", code, said)
 	}
-	m.operator("auth/tpm/approval/auth", map[string]any{"code": code, "roles": world.JoinRole})
+	m.operator("auth/tpm/approval/auth", map[string]any{"code": code, "roles": testnet.JoinRole})
 	if said := m.Inside(append(line, "nginx")...); !strings.Contains(said, "all changes on this host were undone") || strings.Contains(m.Inside("ls", "/etc/omen-agent"), "joined") {
 		t.Errorf("without a PKI role it says\n%s", said)
 	}
 	m.Must(m.Story.World.Bao.AllowPrograms(ctx, "auth",
-		world.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}, world.ProgramRole{Name: "haproxy", DNS: []string{"proxy.funlab.casa"}}))
+		testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.funlab.casa"}}))
 	said := m.must(append(line, "nginx")...)
-	lines, err := story.ToAdd(said)
+	lines, err := scenarios.ToAdd(said)
 	m.Must(err)
-	nginx := story.Programs()[0]
+	nginx := scenarios.Programs()[0]
 	m.must("sh", "-c", nginx.Add, "sh", lines)
 	m.must("systemctl", "reload", nginxUnit)
 	m.wantRenewer(nginx.Address)
@@ -101,7 +101,7 @@ func TestJoinWithAWordOfItsOwn(t *testing.T) {
 	place := file + ":" + m.Inside("sed", "-n", "/^unit/=", file)
 	m.wantExit(2, line, place+noUnit, remedy, "nothing was changed on this host")
 	m.wantExit(2, append(ask, "shop"), place+noUnit, remedy)
-	m.wantExit(2, append(ask, "redis"), world.AgentConfig+": unit redis", remedy)
+	m.wantExit(2, append(ask, "redis"), testnet.AgentConfig+": unit redis", remedy)
 	m.must("omen-agent", "programs", "redis") // an example needs no unit
 	m.must(ask...)                            // nor does the list
 	admin, err := m.Story.World.Bao.Admin(ctx)
@@ -113,9 +113,9 @@ func TestJoinWithAWordOfItsOwn(t *testing.T) {
 	m.Must(m.root().Write("/etc/systemd/system/shop.service", shopUnit))
 	m.must("systemctl", "daemon-reload")
 	m.wantExit(9, append(line, "--no-wait"), code)
-	m.operator("auth/tpm/approval/auth", map[string]any{"code": code, "roles": world.JoinRole})
+	m.operator("auth/tpm/approval/auth", map[string]any{"code": code, "roles": testnet.JoinRole})
 	m.Must(m.Story.World.Bao.AllowPrograms(ctx, "auth",
-		world.ProgramRole{Name: "nginx", DNS: []string{"files.funlab.casa"}}, world.ProgramRole{Name: "shop", DNS: []string{"web.funlab.casa"}}))
+		testnet.ProgramRole{Name: "nginx", DNS: []string{"files.funlab.casa"}}, testnet.ProgramRole{Name: "shop", DNS: []string{"web.funlab.casa"}}))
 	if said := m.must(line...); !strings.Contains(said, "/etc/nginx/omen/nginx.pem") {
 		t.Errorf("no line for nginx:\n%s", said)
 	}
@@ -129,7 +129,7 @@ func TestJoinWithAWordOfItsOwn(t *testing.T) {
 		t.Error("the certificate was replaced")
 	}
 	t.Log("agent.toml names another unit than the data file")
-	m.must("sh", "-ec", `printf '[[certificate]]\nprofile = "redis"\n[certificate.service]\nunit = "nginx.service"\n' >>$0`, world.AgentConfig)
+	m.must("sh", "-ec", `printf '[[certificate]]\nprofile = "redis"\n[certificate.service]\nunit = "nginx.service"\n' >>$0`, testnet.AgentConfig)
 	m.must(append(ask, "redis")...)
 }
 
@@ -151,7 +151,7 @@ func (m *machine) wantExit(code int, command []string, texts ...string) {
 func newcomer(ctx context.Context, t *testing.T) (*machine, []string) {
 	t.Helper()
 	m := newMachineOf(ctx, t, "debian-services.tar")
-	for _, p := range story.Programs() {
+	for _, p := range scenarios.Programs() {
 		m.Must(m.root().Chroot(ctx, "systemctl", "disable", p.Unit))
 	}
 	m.Must(m.root().Chroot(ctx, "systemctl", "enable", nginxUnit))
@@ -159,7 +159,7 @@ func newcomer(ctx context.Context, t *testing.T) (*machine, []string) {
 	m.write("[tpm]\ndevice = \"" + m.Story.Auth.TPM.Device() + "\"\n")
 	digest, err := m.Story.World.JoinDocument(ctx, nil)
 	m.Must(err)
-	return m, []string{"omen-agent", "--log-level=error", "join", world.BaoAddress, digest}
+	return m, []string{"omen-agent", "--log-level=error", "join", testnet.BaoAddress, digest}
 }
 
 // forget has OpenBao know nothing of this machine, and returns its code.
@@ -195,7 +195,7 @@ func (m *machine) wantRenewer(address string) {
 	if _, err := os.Stat(filepath.Join(m.container.Root(), "etc/omen-agent/joined/document.json")); err != nil {
 		m.T.Error(err)
 	}
-	m.Must(world.Await(m.Context, func(ctx context.Context) error {
+	m.Must(testnet.Await(m.Context, func(ctx context.Context) error {
 		leaf, err := m.Story.World.Served(ctx, address)
 		if err == nil && leaf.Subject.CommonName != "web.funlab.casa" {
 			err = errors.New("it serves " + leaf.Subject.CommonName)

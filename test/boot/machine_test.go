@@ -12,14 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/nspawn"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 func TestMain(m *testing.M) {
 	nspawn.Become()
-	world.Main(m.Run)
+	testnet.Main(m.Run)
 }
 
 const tpmFolder = "/opt/tpm" // of the software TPM's socket, inside
@@ -29,7 +29,7 @@ const tpmFolder = "/opt/tpm" // of the software TPM's socket, inside
 type machine struct {
 	*debian.Host
 	container *nspawn.Container
-	certs     []world.Certificate
+	certs     []testnet.Certificate
 }
 
 // newMachine tells the story until OpenBao knows the machine and Keylime runs on spire,
@@ -43,8 +43,8 @@ func newMachine(ctx context.Context, t *testing.T) *machine {
 func newMachineOf(ctx context.Context, t *testing.T, archive string) *machine {
 	t.Helper()
 	runtime.LockOSThread() // the container ends with this thread
-	m := &machine{certs: world.AuthCertificates()}
-	m.Host = debian.NewHost(ctx, t, world.AuthIP+":9002", 2*time.Minute, func() error {
+	m := &machine{certs: testnet.AuthCertificates()}
+	m.Host = debian.NewHost(ctx, t, testnet.AuthIP+":9002", 2*time.Minute, func() error {
 		if m.container == nil {
 			return nil
 		}
@@ -58,7 +58,7 @@ func newMachineOf(ctx context.Context, t *testing.T, archive string) *machine {
 func (m *machine) install(archive string) {
 	m.T.Helper()
 	tools, auth := m.Story.World.Tools, m.Story.Auth
-	standin, err := tools.Program("standin")
+	standin, err := tools.Program("fake-keylime-agent")
 	m.Must(err)
 	m.container = &nspawn.Container{
 		Archive: archive, Network: true, Binds: []string{standin + ":/usr/bin/keylime_agent"},
@@ -83,7 +83,7 @@ func (m *machine) configure(more string) {
 func (m *machine) write(text string) {
 	m.T.Helper()
 	text = strings.ReplaceAll(text, m.Story.Auth.TPM.Device(), "unix:"+tpmFolder+"/"+filepath.Base(m.Story.Auth.TPM.Socket()))
-	m.Must(m.root().Write(world.AgentConfig, text))
+	m.Must(m.root().Write(testnet.AgentConfig, text))
 }
 
 // powerCycle cuts the power and gives it back, to the TPM too; it returns when the boot

@@ -4,7 +4,7 @@
 
 package boot_test
 
-import "funlab.casa/omen/test/cluster"
+import "funlab.casa/omen/internal/testutil/baotest"
 
 const openbaoUnit = `[Service]
 Type=notify
@@ -23,7 +23,7 @@ listener "tcp" {
 // installOpenBao gives the machine an OpenBao of its own, as its package has it: Debian has none.
 func (m *machine) installOpenBao() {
 	m.T.Helper()
-	program, err := cluster.FindBao()
+	program, err := baotest.FindBao()
 	m.Must(err)
 	m.container.Binds = append(m.container.Binds, program+":/usr/bin/bao")
 	m.Must(m.root().Write("/etc/systemd/system/openbao.service", openbaoUnit))

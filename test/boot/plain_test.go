@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestWithoutSystemd: process 1 is a script, which does at boot what the page says for such
@@ -21,7 +21,7 @@ func TestWithoutSystemd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachineOf(ctx, t, "debian-services.tar")
-	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, world.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}))
+	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}))
 	m.container.Init = "/etc/rc"
 	m.Must(m.root().Write("/etc/rc", "#!/bin/sh\n"+atBoot(t)+"touch /run/booted\ntail -f /dev/null\n"))
 	m.Must(os.Chmod(m.container.Root()+"/etc/rc", 0o755))
@@ -29,17 +29,17 @@ func TestWithoutSystemd(t *testing.T) {
 	m.write(head + "\n[[certificate]]\nname = \"nginx\"\nprofile = \"nginx\"\n[certificate.service]\nreload = [\"/usr/sbin/nginx\", \"-s\", \"reload\"]\n")
 
 	m.powerCycle()
-	nginx := story.Programs()[0]
+	nginx := scenarios.Programs()[0]
 	m.must("sh", "-c", "until grep -q 'new certificates are installed' /var/log/omen-agent.log; do sleep 0.2; done")
-	lines, err := story.ToAdd(m.must("omen-agent", "renew"))
+	lines, err := scenarios.ToAdd(m.must("omen-agent", "renew"))
 	m.Must(err)
 	m.must("sh", "-c", nginx.Add, "sh", lines)
 	m.must("nginx", "-s", "reload")
-	first := m.served([]story.Program{nginx}, nil)
+	first := m.served([]scenarios.Program{nginx}, nil)
 
 	m.Must(m.Story.World.Bao.Stop())
 	m.powerCycle()
-	if again := m.served([]story.Program{nginx}, nil); !again[0].Equal(first[0]) {
+	if again := m.served([]scenarios.Program{nginx}, nil); !again[0].Equal(first[0]) {
 		t.Error("another certificate is served")
 	}
 	m.must("test", "-L", "/etc/nginx/omen/nginx.pem")

@@ -21,10 +21,10 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/program"
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
@@ -44,7 +44,7 @@ func archiveOf(release, profile string) string {
 		return "debian-13-profiles.tar"
 	case profile == "exim":
 		return "debian-exim.tar"
-	case slices.ContainsFunc(story.Programs(), func(p story.Program) bool { return p.Word == profile }):
+	case slices.ContainsFunc(scenarios.Programs(), func(p scenarios.Program) bool { return p.Word == profile }):
 		return "debian-services.tar"
 	}
 	return "debian-programs.tar"
@@ -122,9 +122,9 @@ func (m *machine) subtest(name string, run func()) {
 }
 
 func (m *machine) allowProfiles() {
-	var roles []world.ProgramRole
+	var roles []testnet.ProgramRole
 	for _, row := range profileTests {
-		roles = append(roles, world.ProgramRole{Name: row.profile, DNS: []string{row.profile + "." + world.Domain}})
+		roles = append(roles, testnet.ProgramRole{Name: row.profile, DNS: []string{row.profile + "." + testnet.Domain}})
 	}
 	m.Must(m.Story.World.Bao.AllowPrograms(m.Context, m.Story.Auth.Name, roles...))
 }
@@ -136,7 +136,7 @@ func (m *machine) bootForProfiles() {
 	m.Must(err)
 	m.container.Binds = append(m.container.Binds, agent+":/usr/bin/omen-agent")
 	m.installOpenBao()
-	m.Must(os.Remove(filepath.Join(m.container.Root(), world.AgentConfig)))
+	m.Must(os.Remove(filepath.Join(m.container.Root(), testnet.AgentConfig)))
 	m.Must(m.root().Chroot(m.Context, "sh", "-c", offline+"\nrm -rf /etc/systemd/system/*.wants"))
 	m.powerCycle()
 	m.script(`find /etc | sort >/root/etc.list; tar -C / -cf /root/etc.tar --exclude etc/machine-id etc`)
@@ -236,8 +236,8 @@ func (r *deployed) addLines(lines string) {
 	if at := slices.IndexFunc(programs, func(p played) bool { return p.word == r.profile }); add == "" && at >= 0 {
 		add = r.described(r.profile, programs[at].add).Add
 	}
-	if at := slices.IndexFunc(story.Programs(), func(p story.Program) bool { return p.Word == r.profile }); add == "" && at >= 0 {
-		add = strings.ReplaceAll(story.Programs()[at].Add, "/15/", "/$PG/")
+	if at := slices.IndexFunc(scenarios.Programs(), func(p scenarios.Program) bool { return p.Word == r.profile }); add == "" && at >= 0 {
+		add = strings.ReplaceAll(scenarios.Programs()[at].Add, "/15/", "/$PG/")
 	}
 	introduction, _, _ := strings.Cut(r.resolved.Add, "\n")
 	r.script(add, lines, introduction)
@@ -253,7 +253,7 @@ func (r *deployed) followCommand(output string) {
 func (r *deployed) installFirstCertificate() {
 	r.must("systemctl", "start", r.resolved.Unit)
 	output := r.renew()
-	lines, err := story.ToAdd(output)
+	lines, err := scenarios.ToAdd(output)
 	r.Must(err)
 	r.addLines(lines)
 	r.followCommand(output)
@@ -293,7 +293,7 @@ func (r *deployed) replaceEarlierCertificate() {
 func (r *deployed) writeSelfSigned(dir string) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	r.Must(err)
-	name := r.profile + "." + world.Domain
+	name := r.profile + "." + testnet.Domain
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, DNSNames: []string{name},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),
@@ -402,5 +402,5 @@ func (r *deployed) await(condition func(context.Context) error) {
 	r.T.Helper()
 	ctx, cancel := context.WithTimeout(r.Context, time.Minute)
 	defer cancel()
-	r.Must(world.Await(ctx, condition))
+	r.Must(testnet.Await(ctx, condition))
 }

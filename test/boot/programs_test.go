@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A played program has a script for its own configuration. Its argument are the lines to add, which
@@ -69,12 +69,12 @@ func (m *machine) play(t *testing.T, programs ...played) {
 	agent, err := m.Story.World.Tools.Program("omen-agent") // as built, so that another data file needs no package
 	m.Must(err)
 	m.container.Binds = append(m.container.Binds, agent+":/usr/bin/omen-agent")
-	var roles []world.ProgramRole
+	var roles []testnet.ProgramRole
 	for _, p := range programs {
-		roles = append(roles, world.ProgramRole{Name: p.word, DNS: []string{p.word + "." + world.Domain}})
+		roles = append(roles, testnet.ProgramRole{Name: p.word, DNS: []string{p.word + "." + testnet.Domain}})
 	}
 	m.Must(m.Story.World.Bao.AllowPrograms(m.Context, m.Story.Auth.Name, roles...))
-	m.Must(os.Remove(filepath.Join(m.container.Root(), world.AgentConfig)))
+	m.Must(os.Remove(filepath.Join(m.container.Root(), testnet.AgentConfig)))
 	m.Must(m.root().Chroot(m.Context, "sh", "-c", "rm -rf /etc/systemd/system/*.wants; systemctl enable "+debian.AgentService+" "+debian.UnsealService))
 	m.powerCycle()
 	for _, p := range programs {
@@ -94,13 +94,13 @@ echo ROOT_TRUST_ANCHOR_UPDATE=false >>/etc/default/unbound`
 const intoNewFile = `mkdir -p "$(dirname %[1]s)" && printf '%%s\n' "$1" >%[1]s`
 
 // described is a program as its data file has it on the machine.
-func (m *machine) described(word, add string) story.Program {
+func (m *machine) described(word, add string) scenarios.Program {
 	m.T.Helper()
 	known := m.known(word)
 	if file := regexp.MustCompile(`in a new file ([^ ,]+)`).FindStringSubmatch(known.Add); file != nil {
 		add = fmt.Sprintf(intoNewFile, file[1]) + "\n" + add
 	}
-	return story.Program{Word: word, Unit: known.Unit, Address: known.Probe, Add: add, Refusals: known.Action != "reload"}
+	return scenarios.Program{Word: word, Unit: known.Unit, Address: known.Probe, Add: add, Refusals: known.Action != "reload"}
 }
 
 type known struct{ Unit, Folder, Probe, Action, Add string }

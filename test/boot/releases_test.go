@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestReleases: on each release of Debian, nginx and PostgreSQL get their first certificate,
@@ -33,7 +33,7 @@ func TestReleases(t *testing.T) {
 		if m == nil {
 			m = newMachineOf(ctx, t, release.archive)
 			m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name,
-				world.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}, world.ProgramRole{Name: "postgresql", DNS: []string{"db.funlab.casa"}}))
+				testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}, testnet.ProgramRole{Name: "postgresql", DNS: []string{"db.funlab.casa"}}))
 		} else {
 			m.Must(m.container.Remove())
 			m.install(release.archive)
@@ -47,8 +47,8 @@ func TestReleases(t *testing.T) {
 }
 
 // nginxAndPostgreSQL are programs of a Debian with that version of PostgreSQL.
-func nginxAndPostgreSQL(version string) (found []story.Program) {
-	for _, p := range story.Programs() {
+func nginxAndPostgreSQL(version string) (found []scenarios.Program) {
+	for _, p := range scenarios.Programs() {
 		if p.Word == "nginx" || p.Word == "postgresql" {
 			p.Unit, p.Add = strings.ReplaceAll(p.Unit, "15", version), strings.ReplaceAll(p.Add, "15", version)
 			found = append(found, p)
@@ -68,7 +68,7 @@ func (m *machine) playRelease(postgres string) {
 	m.write(config)
 	m.powerCycle()
 	for _, p := range programs {
-		lines, err := story.ToAdd(m.must("omen-agent", "renew", "--certificate", p.Word))
+		lines, err := scenarios.ToAdd(m.must("omen-agent", "renew", "--certificate", p.Word))
 		m.Must(err)
 		m.must("sh", "-c", p.Add, "sh", lines)
 		m.must("systemctl", "reload", p.Unit)
@@ -115,7 +115,7 @@ func (m *machine) playRelease(postgres string) {
 }
 
 // wantSound wants verify and doctor to see each certificate served, and to find no problem.
-func (m *machine) wantSound(programs []story.Program) {
+func (m *machine) wantSound(programs []scenarios.Program) {
 	m.T.Helper()
 	for _, command := range [][]string{{"omen-agent", "verify"}, {"omen-agent", "doctor", "--all"}} {
 		said := m.must(command...)
@@ -126,7 +126,7 @@ func (m *machine) wantSound(programs []story.Program) {
 }
 
 // wantServing wants the programs to serve, and these units and theirs to have started.
-func (m *machine) wantServing(programs []story.Program, units ...string) {
+func (m *machine) wantServing(programs []scenarios.Program, units ...string) {
 	m.T.Helper()
 	states := map[string]string{}
 	for _, unit := range units {
@@ -141,11 +141,11 @@ func (m *machine) wantServing(programs []story.Program, units ...string) {
 
 // served waits until each program serves a certificate that is not among others, and returns
 // them in the order of the programs.
-func (m *machine) served(programs []story.Program, others []*x509.Certificate) (leaves []*x509.Certificate) {
+func (m *machine) served(programs []scenarios.Program, others []*x509.Certificate) (leaves []*x509.Certificate) {
 	m.T.Helper()
 	for at, p := range programs {
 		ctx, cancel := context.WithTimeout(m.Context, m.Patience)
-		m.Must(world.Await(ctx, func(ctx context.Context) error {
+		m.Must(testnet.Await(ctx, func(ctx context.Context) error {
 			leaf, err := m.Story.World.Served(ctx, p.Address)
 			if err == nil && others != nil && leaf.Equal(others[at]) {
 				err = errors.New(p.Word + " serves the certificate of before")

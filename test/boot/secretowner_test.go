@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
+	"funlab.casa/omen/internal/testutil/debian"
 )
 
 const passwordFile = "/run/omen-agent/secrets/app/password"

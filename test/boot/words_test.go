@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestWords: a machine with a program of Debian that never had a certificate, and of which
@@ -30,16 +30,16 @@ func TestWords(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachineOf(ctx, t, "debian-services.tar")
-	var roles []world.ProgramRole
-	for _, p := range story.Programs() {
-		roles = append(roles, world.ProgramRole{Name: p.Word, DNS: []string{p.Word + "." + world.Domain}})
+	var roles []testnet.ProgramRole
+	for _, p := range scenarios.Programs() {
+		roles = append(roles, testnet.ProgramRole{Name: p.Word, DNS: []string{p.Word + "." + testnet.Domain}})
 		m.Must(m.root().Chroot(ctx, "systemctl", "disable", p.Unit))
 	}
 	m.Must(m.root().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent, "postgresql.service"))
-	m.Must(os.Remove(filepath.Join(m.container.Root(), world.AgentConfig)))
+	m.Must(os.Remove(filepath.Join(m.container.Root(), testnet.AgentConfig)))
 	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, roles...))
 	m.powerCycle()
-	for _, p := range story.Programs() {
+	for _, p := range scenarios.Programs() {
 		t.Run(p.Word, func(t *testing.T) {
 			m.T = t
 			m.serveByWord(p)
@@ -71,7 +71,7 @@ pid_file = "/run/own.pid"
 program = "own"
 `
 	var said string
-	m.Must(world.Await(m.Context, func(context.Context) error {
+	m.Must(testnet.Await(m.Context, func(context.Context) error {
 		m.write(config) // the clock of files is a little behind the one by which the service was started
 		if said = m.Inside("omen-agent", "--output", "json", "status"); !strings.Contains(said, "systemctl") {
 			return fmt.Errorf("status names no command:\n%s", said)
@@ -79,7 +79,7 @@ program = "own"
 		return nil
 	}))
 	m.typeHint(said)
-	m.Must(world.Await(m.Context, func(context.Context) error {
+	m.Must(testnet.Await(m.Context, func(context.Context) error {
 		given := m.Inside("sh", "-c", "cat /proc/$(systemctl show --value --property=MainPID "+debian.AgentService+")/environ")
 		if !strings.Contains(given, "=processes,signals\x00") {
 			return fmt.Errorf("it was given %q:\n%s", given, m.Journal(debian.AgentService))
@@ -104,7 +104,7 @@ func (m *machine) typeTold(said, form string) {
 	m.must("sh", "-ec", command)
 }
 
-func (m *machine) serveByWord(p story.Program) {
+func (m *machine) serveByWord(p scenarios.Program) {
 	m.T.Helper()
 	head, _, _ := strings.Cut(m.Story.Auth.AgentTOML(nil), "[keylime]")
 	config := fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %q\n", head, p.Word, p.Word)
@@ -116,7 +116,7 @@ func (m *machine) serveByWord(p story.Program) {
 	m.typeHint(said)
 	known := m.known(p.Word)
 	if known.Add != "" {
-		lines, err := story.ToAdd(said)
+		lines, err := scenarios.ToAdd(said)
 		m.Must(err)
 		m.must("sh", "-ec", p.Add, "sh", lines)
 		m.typeTold(said, `systemctl re(?:load|start) \S+\.service`)
@@ -128,9 +128,9 @@ func (m *machine) serveByWord(p story.Program) {
 		}
 		return err
 	}
-	m.Must(world.Await(m.Context, served))
+	m.Must(testnet.Await(m.Context, served))
 
-	crowd := story.NewCrowd(m.Context, m.Story.World, p.Address)
+	crowd := scenarios.NewCrowd(m.Context, m.Story.World, p.Address)
 	for range 3 {
 		if said := m.must("omen-agent", "renew"); strings.Contains(said, "not proven") {
 			m.T.Errorf("in doubt:\n%s", said)
@@ -153,12 +153,12 @@ func (m *machine) ports() []string {
 }
 
 // renewByService has the agent's unit find another configuration than was renewed for.
-func (m *machine) renewByService(p story.Program) {
+func (m *machine) renewByService(p scenarios.Program) {
 	m.T.Helper()
 	before, err := m.Story.World.Served(m.Context, p.Address)
 	m.Must(err)
 	m.must("systemctl", "reload", debian.AgentService)
-	m.Must(world.Await(m.Context, func(ctx context.Context) error {
+	m.Must(testnet.Await(m.Context, func(ctx context.Context) error {
 		now, err := m.Story.World.Served(ctx, p.Address)
 		if err == nil && now.Equal(before) {
 			err = fmt.Errorf("the service has not renewed:\n%s", m.Journal(debian.AgentService))

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // shell returns an inject function that runs a command as the operator.
@@ -23,7 +23,7 @@ const ecKey = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 
 // newListenerCA creates NAME.pem, and adds it to the operator's BAO_CACERT.
 func (s *site) newListenerCA(name string, days int) {
-	s.sh(fmt.Sprintf("openssl req -x509 %s -keyout %s.key -out %[2]s.pem -subj /CN=%[2]s -days %d && cat %[2]s.pem >>%[4]s", ecKey, name, days, world.BaoCAFile))
+	s.sh(fmt.Sprintf("openssl req -x509 %s -keyout %s.key -out %[2]s.pem -subj /CN=%[2]s -days %d && cat %[2]s.pem >>%[4]s", ecKey, name, days, testnet.BaoCAFile))
 }
 
 // switchListener gives OpenBao's listener a certificate of that CA, and waits until it is served.
@@ -31,17 +31,17 @@ func (s *site) newListenerCA(name string, days int) {
 func (s *site) switchListener(ca, dnsName string, days int) {
 	s.sh(fmt.Sprintf(`openssl req -new %s -keyout listener.key -subj /CN=listener -addext subjectAltName=DNS:%s,IP:%s |
 		openssl x509 -req -copy_extensions copy -CA %s.pem -CAkey %[4]s.key -days %d -out listener.crt &&
-		cat listener.key >/etc/openbao/tls.key && cat listener.crt >/etc/openbao/tls.crt && pkill -HUP -x bao`, ecKey, dnsName, world.SpireIP, ca, days))
+		cat listener.key >/etc/openbao/tls.key && cat listener.crt >/etc/openbao/tls.crt && pkill -HUP -x bao`, ecKey, dnsName, testnet.SpireIP, ca, days))
 	want := s.sh("cat listener.crt")
 	s.eventually(func() error {
-		if !strings.Contains(s.run("openssl s_client -connect "+world.SpireIP+":8200 </dev/null").Stdout, want) {
+		if !strings.Contains(s.run("openssl s_client -connect "+testnet.SpireIP+":8200 </dev/null").Stdout, want) {
 			return errors.New("the listener has not loaded its new certificate")
 		}
 		return nil
 	})
 }
 
-const baoName = world.Spire + "." + world.Domain
+const baoName = testnet.Spire + "." + testnet.Domain
 
 // listenerFaults need the CA "second", which hosts have received.
 func listenerFaults() []fault {

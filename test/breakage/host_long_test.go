@@ -7,7 +7,7 @@ package breakage
 import (
 	"testing"
 
-	"funlab.casa/omen/internal/grant"
+	"funlab.casa/omen/internal/shared/pkirole"
 )
 
 func TestLifetimeLagIsReported(t *testing.T) {
@@ -20,7 +20,7 @@ func TestLifetimeLagIsReported(t *testing.T) {
 	s.expect("omen status", 0)
 
 	// omen v0.2 wrote the same role without the marker. That is no difference, but omen apply adds it.
-	s.sh("bao patch pki_int/roles/web.nginx " + grant.TTLMarker + "=false")
+	s.sh("bao patch pki_int/roles/web.nginx " + pkirole.TTLMarker + "=false")
 	s.expect("omen plan", 0, "makes a ttl above 24h take effect for web")
 	s.mustOnWeb("omen-agent renew")
 	s.expect("omen status", 10, "The certificate for nginx lasts 24h")

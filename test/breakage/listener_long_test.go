@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestListenerMovesToAnotherCA follows the documented steps. No renewal may fail on the way.
@@ -63,11 +63,11 @@ func TestListenerSwitchesBeforeHostsHaveItsCA(t *testing.T) {
 // Messages name the source of the address that fails.
 func TestOpenBaoIsRenamed(t *testing.T) {
 	s := newSite(t)
-	const address = "https://" + world.SpireIP + ":8200"
+	const address = "https://" + testnet.SpireIP + ":8200"
 	s.newListenerCA("next", 3650)
 	s.sh("omen init --listener-ca next.pem && omen apply")
 	s.switchListener("next", "other.example.test", 90)
-	s.sh("echo export BAO_ADDR=" + address + " >>.profile && sed -i 's|" + world.BaoAddress + "|" + address + "|' fleet.toml")
+	s.sh("echo export BAO_ADDR=" + address + " >>.profile && sed -i 's|" + testnet.BaoAddress + "|" + address + "|' fleet.toml")
 
 	s.expect("omen status", 10, "is not valid for "+baoName, "omen init --address")
 	s.expect("omen init", 4, "from the fleet's join document", "omen init --address")

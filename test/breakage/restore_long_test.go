@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 func (s *site) mustOnWeb(command string) { must(s.t, s.failure(s.runOnWeb(command))) }
@@ -49,7 +49,7 @@ var trustRootCommand = regexp.MustCompile(`omen apply(?: --trust-root [0-9a-f]{6
 func TestRestoreThatUndoesQuarantineIsNoticed(t *testing.T) {
 	s := newSite(t)
 	s.sh("bao operator raft snapshot save nightly.snap")
-	snapshot, err := s.world.Bao.Host.ReadFile(world.OperatorHome + "/nightly.snap")
+	snapshot, err := s.world.Bao.Host.ReadFile(testnet.OperatorHome + "/nightly.snap")
 	must(t, err)
 	daemon, err := s.web.StartDaemon(t.Context())
 	must(t, err)

@@ -15,16 +15,16 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/internal/health"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-func TestMain(m *testing.M) { world.Main(m.Run) }
+func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 const (
 	webIP = "10.10.2.101"
 
-	fleetFile = `server = "` + world.BaoAddress + `"
+	fleetFile = `server = "` + testnet.BaoAddress + `"
 
 [host.web]
 ssh     = "` + webIP + `"
@@ -53,7 +53,7 @@ http {
 	// confirming makes the operator's shell answer yes, and add the option that virtual machines need.
 	confirming = `omen() {
   case $1 in
-  init) command omen "$@" --yes --virtual-roots ` + world.VendorFile + ` ;;
+  init) command omen "$@" --yes --virtual-roots ` + testnet.VendorFile + ` ;;
   apply | enable | quarantine | release) command omen "$@" --yes ;;
   ca) [ "$2" != replace ] || set -- "$@" --yes; command omen "$@" ;;
   *) command omen "$@" ;;
@@ -66,9 +66,9 @@ http {
 // A site is an OpenBao with an operator, and the enrolled host web.
 type site struct {
 	t        *testing.T
-	world    *world.World
-	operator *world.Operator
-	web      *world.Host
+	world    *testnet.World
+	operator *testnet.Operator
+	web      *testnet.Host
 	admin    *api.Client
 
 	plans    string // the bao commands that omen init and omen apply planned
@@ -88,11 +88,11 @@ func must(t *testing.T, err error) {
 func newSite(t *testing.T) *site {
 	t.Helper()
 	ctx := t.Context()
-	w, err := world.New()
+	w, err := testnet.New()
 	must(t, err)
 	t.Cleanup(func() { must(t, w.Close()) })
 	s := &site{t: t, world: w, remedies: map[string]bool{}}
-	server, err := w.AddHost(ctx, world.Spire, world.SpireIP)
+	server, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must(t, err)
 	must(t, w.StartNewOpenBao(ctx, server))
 	s.admin, err = w.Bao.Admin(ctx)
@@ -121,8 +121,8 @@ func (s *site) addWeb() {
 	s.web, err = s.world.AddFarHost(t.Context(), "web", webIP)
 	must(t, err)
 	must(t, s.operator.LetIn(t.Context(), s.web))
-	must(t, s.world.InstallKeylime(t.Context(), s.web, world.Tenant))
-	must(t, s.web.WriteFile(world.AgentConfig, fmt.Appendf(nil, agentFile, s.web.TPM.Device()), 0o644))
+	must(t, s.world.InstallKeylime(t.Context(), s.web, testnet.Tenant))
+	must(t, s.web.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, agentFile, s.web.TPM.Device()), 0o644))
 	must(t, s.web.WriteFile("/etc/nginx/test.conf", []byte(nginxFile), 0o644))
 }
 
@@ -134,7 +134,7 @@ func (s *site) in(t *testing.T) *site {
 }
 
 // run runs a command in the operator's shell.
-func (s *site) run(command string) world.Result {
+func (s *site) run(command string) testnet.Result {
 	s.t.Helper()
 	result, err := s.operator.Types(s.t.Context(), confirming+command)
 	must(s.t, err)
@@ -145,7 +145,7 @@ func (s *site) run(command string) world.Result {
 var progressLines = regexp.MustCompile(`(?m)^time=\S+ level=INFO .*\n`)
 
 // runOnWeb runs a command as root on the host.
-func (s *site) runOnWeb(command string) world.Result {
+func (s *site) runOnWeb(command string) testnet.Result {
 	s.t.Helper()
 	result, err := s.web.Run(s.t.Context(), "sh", "-c", command)
 	must(s.t, err)
@@ -153,7 +153,7 @@ func (s *site) runOnWeb(command string) world.Result {
 	return result
 }
 
-func (s *site) failure(r world.Result) error {
+func (s *site) failure(r testnet.Result) error {
 	if r.Code == 0 {
 		return nil
 	}
@@ -188,7 +188,7 @@ func (s *site) eventually(condition func() error) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Minute)
 	defer cancel()
-	must(s.t, world.Await(ctx, func(context.Context) error { return condition() }))
+	must(s.t, testnet.Await(ctx, func(context.Context) error { return condition() }))
 }
 
 // status is the result of omen status.
@@ -276,7 +276,7 @@ func (s *site) restore(snapshot []byte) {
 // save records the state of OpenBao, of its files and of the host, for reset.
 func (s *site) save() {
 	s.t.Helper()
-	s.sh("omen ca --pem >roots.pem && tar -C / -cf files.tar etc/openbao usr/lib/openbao/plugins " + strings.TrimPrefix(world.BaoCAFile, "/"))
+	s.sh("omen ca --pem >roots.pem && tar -C / -cf files.tar etc/openbao usr/lib/openbao/plugins " + strings.TrimPrefix(testnet.BaoCAFile, "/"))
 	must(s.t, s.failure(s.runOnWeb("tar -C / --ignore-failed-read -cf /run/state.tar "+hostState)))
 	s.snapshot = s.backUp()
 }

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/fleet"
-	"funlab.casa/omen/internal/health"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A fault is one way to break one object.
@@ -98,7 +98,7 @@ func (s *site) renew(rootsFile string) error {
 	if err := errors.Join(renewErr, secretErr); err != nil {
 		return err
 	}
-	text, err := s.world.Bao.Host.ReadFile(world.OperatorHome + "/" + rootsFile)
+	text, err := s.world.Bao.Host.ReadFile(testnet.OperatorHome + "/" + rootsFile)
 	must(s.t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(text)

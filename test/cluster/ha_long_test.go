@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // TestLeaderKilledThrice is about time, with OpenBao's own time-outs: how long
 // after the cluster has a leader again a host gets in.
 func TestLeaderKilledThrice(t *testing.T) {
-	f := newField(t, cluster.Config{})
+	f := newField(t, baotest.Config{})
 	m := f.enrol("spire")
 	f.in(m, roleKnown)
 	var took []time.Duration
@@ -44,7 +44,7 @@ func TestLeaderKilledThrice(t *testing.T) {
 // a host out there, and lets the old one go on, which still believes that it
 // leads. It may let the host in until it notices, never after.
 func TestLeaderFrozen(t *testing.T) {
-	f := newField(t, cluster.Config{})
+	f := newField(t, baotest.Config{})
 	m := f.enrol("spire")
 	f.in(m, roleKnown)
 	old, began := f.leader(), time.Now()

@@ -12,21 +12,21 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // TestThreeNodes plays everything that needs no other cluster than a healthy
 // one, in this order: each part leaves three nodes with a leader.
 func TestThreeNodes(t *testing.T) {
-	f := newField(t, cluster.Config{Multiplier: 2})
+	f := newField(t, baotest.Config{Multiplier: 2})
 	spire := f.enrol("spire")
 	t.Run("any node for challenge and login", func(t *testing.T) { f.on(t).pairs(spire) })
 	t.Run("handled once, by the leader", func(t *testing.T) { f.on(t).handledOnce(spire) })
 	t.Run("one challenge on three nodes at once", func(t *testing.T) { f.on(t).oneOfThree(spire) })
 	t.Run("shut out on all nodes", func(t *testing.T) { f.on(t).shutOut() })
 	t.Run("plugin killed", func(t *testing.T) { f.on(t).pluginKilled(spire) })
-	t.Run("leader stopped", func(t *testing.T) { f.on(t).leaderEnds(spire, (*cluster.Node).Stop) })
-	t.Run("leader killed", func(t *testing.T) { f.on(t).leaderEnds(spire, (*cluster.Node).Kill) })
+	t.Run("leader stopped", func(t *testing.T) { f.on(t).leaderEnds(spire, (*baotest.Node).Stop) })
+	t.Run("leader killed", func(t *testing.T) { f.on(t).leaderEnds(spire, (*baotest.Node).Kill) })
 	t.Run("step down and back", func(t *testing.T) { f.on(t).stepsDownAndBack(spire) })
 	t.Run("upgraded", func(t *testing.T) { f.on(t).upgrades(spire) })
 }
@@ -55,7 +55,7 @@ func (f *field) pairs(m *machine) {
 func (f *field) handledOnce(m *machine) {
 	standbys, err := f.Standbys(f.t.Context())
 	check(f.t, err)
-	before := map[*cluster.Node]int{}
+	before := map[*baotest.Node]int{}
 	for _, n := range f.Nodes {
 		before[n] = len(f.audited(n))
 	}
@@ -78,7 +78,7 @@ func (f *field) handledOnce(m *machine) {
 }
 
 // audited is path, type and error of what a node has logged about the method.
-func (f *field) audited(n *cluster.Node) (all [][3]string) {
+func (f *field) audited(n *baotest.Node) (all [][3]string) {
 	f.t.Helper()
 	entries, err := n.Audit(mount + "/")
 	check(f.t, err)
@@ -134,7 +134,7 @@ func (f *field) shutOut() {
 	for i, by := range f.Nodes {
 		m := f.enrol([]string{"alpha", "beta", "gamma"}[i])
 		f.in(m, roleKnown)
-		early := map[*cluster.Node]*attest.Challenge{}
+		early := map[*baotest.Node]*attest.Challenge{}
 		for _, n := range f.Nodes {
 			early[n] = f.challenge(m, roleKnown, n)
 		}
@@ -166,7 +166,7 @@ func (f *field) pluginKilled(m *machine) {
 // leaderEnds takes the leader away between challenge and login. The host, which
 // knows all addresses, starts over and gets in; the first conversation that
 // begins when there is a leader again succeeds.
-func (f *field) leaderEnds(m *machine, end func(*cluster.Node) error) {
+func (f *field) leaderEnds(m *machine, end func(*baotest.Node) error) {
 	ctx, client, leader := f.t.Context(), f.client(), f.leader()
 	c, node, err := m.challenge(ctx, client, roleKnown)
 	check(f.t, err)
@@ -209,7 +209,7 @@ func (f *field) stepsDownAndBack(m *machine) {
 	f.in(m, roleKnown)
 
 	// With two nodes left, the leadership can only go back.
-	var third *cluster.Node
+	var third *baotest.Node
 	for _, n := range f.Nodes {
 		if n != first && n != next {
 			third = n

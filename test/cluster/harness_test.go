@@ -10,17 +10,17 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // One node, with two versions of the plugin declared, is measured, killed and
 // started again; then nothing is left of it.
 func TestOneNode(t *testing.T) {
 	v, parent, ctx := newVendor(t), t.TempDir(), t.Context()
-	c, err := cluster.Start(ctx, cluster.Config{
+	c, err := baotest.Start(ctx, baotest.Config{
 		Nodes: 1, Multiplier: 2, Parent: parent,
-		Plugins:    []cluster.Plugin{pluginOf(versions[0]), pluginOf(versions[1])},
-		Initialise: func(addresses []string) []cluster.Group { return method(t, v, addresses) },
+		Plugins:    []baotest.Plugin{pluginOf(versions[0]), pluginOf(versions[1])},
+		Initialise: func(addresses []string) []baotest.Group { return method(t, v, addresses) },
 	})
 	check(t, err)
 	defer func() { check(t, c.Close()) }()
@@ -59,7 +59,7 @@ func TestOneNode(t *testing.T) {
 	}
 }
 
-func (f *field) hasMemory(n *cluster.Node) {
+func (f *field) hasMemory(n *baotest.Node) {
 	f.t.Helper()
 	server, err := n.Server()
 	check(f.t, err)
@@ -79,14 +79,14 @@ func (f *field) hasMemory(n *cluster.Node) {
 func TestStartFails(t *testing.T) {
 	parent := t.TempDir()
 	absent := filepath.Join(parent, "absent")
-	for what, config := range map[string]cluster.Config{
+	for what, config := range map[string]baotest.Config{
 		"two nodes":    {Nodes: 2, Parent: parent},
 		"no server":    {Nodes: 1, Parent: parent, Bao: absent},
-		"no plugin":    {Nodes: 1, Parent: parent, Plugins: []cluster.Plugin{{Name: "tpm", Version: "v0.1.0", Binary: absent}}},
+		"no plugin":    {Nodes: 1, Parent: parent, Plugins: []baotest.Plugin{{Name: "tpm", Version: "v0.1.0", Binary: absent}}},
 		"no directory": {Nodes: 1, Parent: absent},
 		"log_level":    {Nodes: 1, Parent: parent, LogLevel: "loud"},
 	} {
-		c, err := cluster.Start(t.Context(), config)
+		c, err := baotest.Start(t.Context(), config)
 		if err == nil {
 			t.Errorf("%s: a cluster starts", what)
 			check(t, c.Close())
@@ -102,7 +102,7 @@ func TestStartFails(t *testing.T) {
 
 // A server outlives the thread of its caller.
 func TestStarterEnds(t *testing.T) {
-	c := start(t, cluster.Config{Nodes: 1})
+	c := start(t, baotest.Config{Nodes: 1})
 	n := c.Nodes[0]
 	check(t, n.Kill())
 	started := make(chan error)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // versions of the plugin, all built from this tree: what runs, and what it is
@@ -37,7 +37,7 @@ func run(m *testing.M) int {
 
 func build(dir string) error {
 	for _, version := range versions {
-		p, err := cluster.BuildPlugin(context.Background(), dir, version)
+		p, err := baotest.BuildPlugin(context.Background(), dir, version)
 		if err != nil {
 			return err
 		}
@@ -46,16 +46,16 @@ func build(dir string) error {
 	return nil
 }
 
-func pluginOf(version string) cluster.Plugin {
-	return cluster.Plugin{Name: "tpm", Version: version, Binary: built[version]}
+func pluginOf(version string) baotest.Plugin {
+	return baotest.Plugin{Name: "tpm", Version: version, Binary: built[version]}
 }
 
 // start starts a cluster that ends with the test; when the test fails, the end
 // of each node's log is shown.
-func start(t *testing.T, config cluster.Config) *cluster.Cluster {
+func start(t *testing.T, config baotest.Config) *baotest.Cluster {
 	t.Helper()
 	began := time.Now()
-	c, err := cluster.Start(t.Context(), config)
+	c, err := baotest.Start(t.Context(), config)
 	check(t, err)
 	t.Logf("cluster of %d after %s", len(c.Nodes), since(began))
 	t.Cleanup(func() {

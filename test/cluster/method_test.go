@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/bao"
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 const mount = "auth/tpm"
@@ -23,16 +23,16 @@ const (
 
 // field is a cluster with the auth method, and what a test needs to play on it.
 type field struct {
-	*cluster.Cluster
+	*baotest.Cluster
 	t      *testing.T
 	vendor vendor
 }
 
-func newField(t *testing.T, config cluster.Config) *field {
+func newField(t *testing.T, config baotest.Config) *field {
 	t.Helper()
 	v := newVendor(t)
-	config.Plugins = []cluster.Plugin{pluginOf(versions[0])}
-	config.Initialise = func(addresses []string) []cluster.Group { return method(t, v, addresses) }
+	config.Plugins = []baotest.Plugin{pluginOf(versions[0])}
+	config.Initialise = func(addresses []string) []baotest.Group { return method(t, v, addresses) }
 	return &field{Cluster: start(t, config), t: t, vendor: v}
 }
 
@@ -40,7 +40,7 @@ func newField(t *testing.T, config cluster.Config) *field {
 func (f *field) on(t *testing.T) *field { return &field{Cluster: f.Cluster, t: t, vendor: f.vendor} }
 
 // method mounts and configures the auth method.
-func method(t *testing.T, v vendor, addresses []string) []cluster.Group {
+func method(t *testing.T, v vendor, addresses []string) []baotest.Group {
 	t.Helper()
 	var audiences []string
 	for _, address := range addresses {
@@ -48,12 +48,12 @@ func method(t *testing.T, v vendor, addresses []string) []cluster.Group {
 		check(t, err)
 		audiences = append(audiences, audience)
 	}
-	role := func(name string, always bool) cluster.Request {
-		return cluster.Request{Name: "role-" + name, Path: mount + "/role/" + name, Data: map[string]any{
+	role := func(name string, always bool) baotest.Request {
+		return baotest.Request{Name: "role-" + name, Path: mount + "/role/" + name, Data: map[string]any{
 			"pcrs": []string{"0", "2", "4", "7"}, "always_activate": always, "way_in": "allow-list", "ek_classes": "virtual",
 		}}
 	}
-	return []cluster.Group{{Name: "tpm", Requests: []cluster.Request{
+	return []baotest.Group{{Name: "tpm", Requests: []baotest.Request{
 		{Name: "enable", Path: "sys/" + mount, Data: map[string]any{"type": "tpm", "plugin_version": versions[0]}},
 		{Name: "config", Path: mount + "/config", Data: map[string]any{"virtual_roots": v.pem(), "audiences": audiences}},
 		role(roleKnown, false), role(roleActivate, true),
@@ -71,7 +71,7 @@ func (f *field) enrol(name string) *machine {
 }
 
 // shut takes a host's access away, by way of one node.
-func (f *field) shut(by *cluster.Node, host string) {
+func (f *field) shut(by *baotest.Node, host string) {
 	f.t.Helper()
 	_, err := by.Write(f.t.Context(), mount+"/host/"+host+"/quarantine", nil)
 	check(f.t, err)
@@ -86,7 +86,7 @@ func (f *field) write(path string, data map[string]any) {
 	check(f.t, err)
 }
 
-func (f *field) leader() *cluster.Node {
+func (f *field) leader() *baotest.Node {
 	f.t.Helper()
 	n, err := f.Leader(f.t.Context())
 	check(f.t, err)
@@ -94,7 +94,7 @@ func (f *field) leader() *cluster.Node {
 }
 
 // client asks these nodes, in this order; without nodes, all.
-func (f *field) client(nodes ...*cluster.Node) *bao.Client {
+func (f *field) client(nodes ...*baotest.Node) *bao.Client {
 	f.t.Helper()
 	addresses := f.Addresses()
 	if len(nodes) > 0 {
@@ -110,7 +110,7 @@ func (f *field) client(nodes ...*cluster.Node) *bao.Client {
 }
 
 // in lets a machine log in, where it must.
-func (f *field) in(m *machine, role string, nodes ...*cluster.Node) {
+func (f *field) in(m *machine, role string, nodes ...*baotest.Node) {
 	f.t.Helper()
 	if _, err := m.getIn(f.t.Context(), f.client(nodes...), role); err != nil {
 		f.t.Fatalf("%s does not get in: %v", m.name, err)
@@ -118,7 +118,7 @@ func (f *field) in(m *machine, role string, nodes ...*cluster.Node) {
 }
 
 // challenge is one of this node, where there must be one.
-func (f *field) challenge(m *machine, role string, by *cluster.Node) *attest.Challenge {
+func (f *field) challenge(m *machine, role string, by *baotest.Node) *attest.Challenge {
 	f.t.Helper()
 	c, _, err := m.challenge(f.t.Context(), f.client(by), role)
 	check(f.t, err)
@@ -126,7 +126,7 @@ func (f *field) challenge(m *machine, role string, by *cluster.Node) *attest.Cha
 }
 
 // login answers a challenge at a node, which need not be the one that made it.
-func (f *field) login(m *machine, role string, c *attest.Challenge, at *cluster.Node) (err error) {
+func (f *field) login(m *machine, role string, c *attest.Challenge, at *baotest.Node) (err error) {
 	f.t.Helper()
 	client := f.client(at)
 	node := client.Nodes()[0]
@@ -134,7 +134,7 @@ func (f *field) login(m *machine, role string, c *attest.Challenge, at *cluster.
 	defer cancel()
 	// A standby that does not reach the new leader yet points to it, and has looked at
 	// nothing.
-	_ = cluster.Await(ctx, func(ctx context.Context) error {
+	_ = baotest.Await(ctx, func(ctx context.Context) error {
 		err = m.login(ctx, client, c, role, node)
 		if e := new(bao.Error); errors.As(err, &e) && e.Kind == bao.KindRedirect {
 			return err

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // TestUpgradedByPackage upgrades three nodes by the plugin's package, one after the other,
@@ -29,7 +29,7 @@ import (
 func TestUpgradedByPackage(t *testing.T) {
 	for _, books := range []books{deb, rpm} {
 		t.Run(books.format, func(t *testing.T) {
-			f := &field{Cluster: start(t, cluster.Config{Multiplier: 2}), t: t, vendor: newVendor(t)}
+			f := &field{Cluster: start(t, baotest.Config{Multiplier: 2}), t: t, vendor: newVendor(t)}
 			old, next := books.released(t), books.made(t)
 			for _, n := range f.Nodes {
 				books.install(t, n, old)
@@ -114,7 +114,7 @@ func versionOf(path string) string {
 
 // install installs a package on a node and returns what it says. The node is this machine
 // with a /usr that is thrown away, but for the node's own plugin folder.
-func (b books) install(t *testing.T, n *cluster.Node, path string) string {
+func (b books) install(t *testing.T, n *baotest.Node, path string) string {
 	t.Helper()
 	const enter = `mount -t tmpfs none "$1"
 mkdir "$1/upper" "$1/work"
@@ -167,7 +167,7 @@ func (f *field) upgradeByPackage(b books, path string) error {
 	if err != nil {
 		return err
 	}
-	nodes := slices.DeleteFunc(slices.Clone(f.Nodes), func(n *cluster.Node) bool { return n == leader })
+	nodes := slices.DeleteFunc(slices.Clone(f.Nodes), func(n *baotest.Node) bool { return n == leader })
 	said := ""
 	for _, n := range append(nodes, leader) {
 		said = b.install(f.t, n, path)
@@ -180,7 +180,7 @@ func (f *field) upgradeByPackage(b books, path string) error {
 
 // obey types the commands that a package printed, but the one for a first installation.
 func (f *field) obey(said string) error {
-	bao, err := cluster.FindBao()
+	bao, err := baotest.FindBao()
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // releasedDeb returns the plugin's package as a released commit builds it.
@@ -42,7 +42,7 @@ func TestHostsLogInAfterUpgradeFromReleasedPlugin(t *testing.T) {
 		{name: "overwritten and repaired", registered: "e329787", overwrittenBy: "9b9d1d4", repairFirst: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f := &field{Cluster: start(t, cluster.Config{Nodes: 1}), t: t, vendor: newVendor(t)}
+			f := &field{Cluster: start(t, baotest.Config{Nodes: 1}), t: t, vendor: newVendor(t)}
 			node := f.Nodes[0]
 			deb.install(t, node, releasedDeb(t, c.registered))
 			f.mountInstalled("v0.2.0")
@@ -92,7 +92,7 @@ func (f *field) mountInstalled(version string) {
 	}
 }
 
-func (f *field) restart(n *cluster.Node) {
+func (f *field) restart(n *baotest.Node) {
 	f.t.Helper()
 	check(f.t, n.Stop())
 	check(f.t, n.Start(f.t.Context()))

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/testutil/baotest"
 )
 
 // upgrades is the last part of TestThreeNodes: the plugin's next version comes by
@@ -54,7 +54,7 @@ func (f *field) logIns(m *machine, patience time.Duration, done <-chan struct{})
 		default:
 		}
 		ctx, cancel := context.WithTimeout(f.t.Context(), patience)
-		err := cluster.Await(ctx, func(context.Context) error {
+		err := baotest.Await(ctx, func(context.Context) error {
 			conversations, err := m.getIn(f.t.Context(), client, roleKnown)
 			again += conversations - 1
 			return err
@@ -74,11 +74,11 @@ func (f *field) runs(version, program string) {
 	ctx, cancel := context.WithTimeout(f.t.Context(), 30*time.Second)
 	defer cancel()
 	for _, n := range f.Nodes {
-		check(f.t, cluster.Await(ctx, func(ctx context.Context) error { return running(ctx, n, version, program) }))
+		check(f.t, baotest.Await(ctx, func(ctx context.Context) error { return running(ctx, n, version, program) }))
 	}
 }
 
-func running(ctx context.Context, n *cluster.Node, version, program string) error {
+func running(ctx context.Context, n *baotest.Node, version, program string) error {
 	client, err := n.Admin()
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (f *field) declare(version string) error {
 	if err != nil {
 		return err
 	}
-	nodes := slices.DeleteFunc(slices.Clone(f.Nodes), func(n *cluster.Node) bool { return n == leader })
+	nodes := slices.DeleteFunc(slices.Clone(f.Nodes), func(n *baotest.Node) bool { return n == leader })
 	for _, n := range append(nodes, leader) {
 		if err := n.Declare(pluginOf(version)); err != nil {
 			return err

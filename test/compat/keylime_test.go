@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const eventLog = "/etc/omen-agent/event-log"
@@ -32,7 +32,7 @@ func upgrade(ctx context.Context, t *testing.T, m *machine) {
 	must(t, m.AwaitSaid(ctx, 30*time.Second, `msg="certificates valid until `)) // it has looked at everything
 	check(d.Terminate(ctx))(t)
 	if err := m.Said("renewing early"); err == nil {
-		t.Errorf("it renews because it is another version:\n%s", check(m.ReadFile(world.RunLog))(t))
+		t.Errorf("it renews because it is another version:\n%s", check(m.ReadFile(testnet.RunLog))(t))
 	}
 	if diff := cmp.Diff(files, m.files(ctx, t, installed...)); diff != "" {
 		t.Errorf("changed on disk (- before, + after):\n%s", diff)

@@ -11,20 +11,20 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/tpmsim"
 )
 
 // A machine takes one stored host after the other: its disk and its TPM.
 type machine struct {
-	*world.Host
+	*testnet.Host
 	trust []byte // the CA of this world's OpenBao
 }
 
-func newMachine(ctx context.Context, t *testing.T, w *world.World) *machine {
+func newMachine(ctx context.Context, t *testing.T, w *testnet.World) *machine {
 	t.Helper()
 	m := &machine{Host: check(w.AddHost(ctx, "machine", "10.10.2.80"))(t)}
-	m.trust = check(m.ReadFile(world.BaoCAFile))(t)
+	m.trust = check(m.ReadFile(testnet.BaoCAFile))(t)
 	for _, command := range []string{ // as the stored files have the owners
 		"usermod -u 64001 keylime", "groupmod -g 64001 keylime", "groupadd -g 64002 web", "useradd -u 64002 -g web web",
 	} {
@@ -50,7 +50,7 @@ func (m *machine) insert(ctx context.Context, t *testing.T, name, log string) {
 	t.Helper()
 	m.powerOff(ctx, t)
 	unpack(ctx, t, m.Host, "hosts/"+name, "/")
-	must(t, m.WriteFile(world.BaoCAFile, m.trust, 0o644))
+	must(t, m.WriteFile(testnet.BaoCAFile, m.trust, 0o644))
 	m.boot(ctx, t, name, log)
 }
 
@@ -58,7 +58,7 @@ func (m *machine) insert(ctx context.Context, t *testing.T, name, log string) {
 func (m *machine) powerOff(ctx context.Context, t *testing.T) {
 	t.Helper()
 	// Kill all but process 1, until none is left. Only the shell's kill works: procps 4.0.4 rejects -1.
-	must(t, world.Await(ctx, func(ctx context.Context) error {
+	must(t, testnet.Await(ctx, func(ctx context.Context) error {
 		_, err := m.Must(ctx, "sh", "-c", "! kill -KILL -1")
 		return err
 	}))
@@ -80,7 +80,7 @@ func (m *machine) boot(ctx context.Context, t *testing.T, name, log string) {
 }
 
 // unpack unpacks an archive of stored/ into a folder that the host sees.
-func unpack(ctx context.Context, t *testing.T, h *world.Host, name, dir string) {
+func unpack(ctx context.Context, t *testing.T, h *testnet.Host, name, dir string) {
 	t.Helper()
 	archive := check(filepath.Abs("stored/" + name + ".tar.xz"))(t)
 	check(h.Must(ctx, "tar", "-xJpf", archive, "--numeric-owner", "-C", dir))(t)

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestMain makes the test binary a service when it is started under the name of one.
@@ -19,21 +19,21 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, service.serve())
 		os.Exit(1)
 	}
-	world.Main(m.Run)
+	testnet.Main(m.Run)
 }
 
 // TestRelease opens what the release stored, and runs what was written for it.
 func TestRelease(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	w := check(world.New())(t)
+	w := check(testnet.New())(t)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(w.Logs(15))
 		}
 		must(t, w.Close())
 	})
-	server := check(w.AddHost(ctx, world.Spire, world.SpireIP))(t)
+	server := check(w.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
 	m := newMachine(ctx, t, w)
 	var known expected
 	known.read(t)

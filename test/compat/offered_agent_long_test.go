@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // commands asks for the help of each command line; those behind a = are run.
@@ -39,7 +39,7 @@ func (m *machine) commands(ctx context.Context, t *testing.T) {
 
 // exitCodes provokes each. Files that agent.toml is copied to have one thing changed.
 func (m *machine) exitCodes(ctx context.Context, t *testing.T) {
-	toml := string(check(m.ReadFile(world.AgentConfig))(t))
+	toml := string(check(m.ReadFile(testnet.AgentConfig))(t))
 	for name, change := range map[string][2]string{
 		"role": {`role      = "keylime"`, `role      = "guests"`}, "address": {":8200", ":8299"}, "device": {"/run/tpm/tpm", "/run/tpm/none"},
 		"probe": {"127.0.0.1:9443", "127.0.0.1:9444"}, "user": {`user     = "web"`, `user     = "nobody-there"`}, "path": {"[pki]\n", "[pki]\npath = \"pki_other\"\n"},
@@ -79,7 +79,7 @@ func (m *machine) settings(ctx context.Context, t *testing.T) {
 // small is an agent.toml around keys of one table.
 func small(profile, table string, keys []string) string {
 	tables := []struct{ name, keys string }{
-		{"[openbao]", "addresses = [\"" + world.BaoAddress + "\"]\nca_file = \"" + world.BaoCAFile + "\"\nrole = \"keylime\""},
+		{"[openbao]", "addresses = [\"" + testnet.BaoAddress + "\"]\nca_file = \"" + testnet.BaoCAFile + "\"\nrole = \"keylime\""},
 		{"[pki]", `anchor = "/etc/omen-agent/root.pem"`},
 		{"[tpm]", ""}, {"[seal]", ""}, {"[boot]", ""}, {"[keylime]", ""}, {"[metrics]", ""}, {"[workload_api]", ""}, {"[[sink]]", ""},
 		{"[[certificate]]", fmt.Sprintf("name = \"x\"\nprofile = %q\ncommon_name = \"x.funlab.casa\"", profile)},
@@ -113,7 +113,7 @@ func (m *machine) metrics(ctx context.Context, t *testing.T) found {
 	all := found{}
 	check(m.Must(ctx, "rm", "/etc/omen-chip/chip.crt"))(t)
 	d := check(m.StartDaemon(ctx))(t)
-	must(t, world.Await(ctx, func(context.Context) error {
+	must(t, testnet.Await(ctx, func(context.Context) error {
 		text, err := m.ReadFile(textfile)
 		if err == nil && !strings.Contains(string(text), "omen_tpm_commands_total{") {
 			err = errors.New("nothing is told of a renewal yet")
@@ -133,7 +133,7 @@ func (m *machine) metrics(ctx context.Context, t *testing.T) found {
 }
 
 // answers adds what commands print for scripts.
-func (m *machine) answers(ctx context.Context, t *testing.T, bao *world.OpenBao, all found) {
+func (m *machine) answers(ctx context.Context, t *testing.T, bao *testnet.OpenBao, all found) {
 	for _, command := range []string{
 		"announce --list", "status", "verify", "identity", "doctor --list", "doctor", "version", "renew", "rollback",
 	} {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestOffered looks for all that the release offered to people and scripts, which
@@ -24,9 +24,9 @@ func TestOffered(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	w := check(world.New())(t)
+	w := check(testnet.New())(t)
 	t.Cleanup(func() { must(t, w.Close()) })
-	server := check(w.AddHost(ctx, world.Spire, world.SpireIP))(t)
+	server := check(w.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
 	m, dir := newMachine(ctx, t, w), t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
 	must(t, w.ReopenBao(ctx, server, dir))

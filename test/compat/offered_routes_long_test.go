@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A specification is what OpenBao says of its routes (OpenAPI 3).
@@ -54,7 +54,7 @@ func (s schema) kind() string {
 
 // routes are those of the running plugin, with what they take and answer. What has to be
 // given now, and had not to be, is an error.
-func routes(ctx context.Context, t *testing.T, bao *world.OpenBao) found {
+func routes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) found {
 	raw := check(check(bao.Admin(ctx))(t).Logical().ReadRawWithContext(ctx, "sys/internal/specs/openapi"))(t)
 	defer raw.Body.Close()
 	var said specification

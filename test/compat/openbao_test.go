@@ -10,25 +10,25 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // builtVersion returns the version of the programs under test.
 func builtVersion(t *testing.T) string {
 	t.Helper()
-	tools := check(world.FindTools())(t)
+	tools := check(testnet.FindTools())(t)
 	return check(tools.Version(t.Context()))(t)
 }
 
 // upgradeMount does what docs/auth-method.md says.
-func upgradeMount(ctx context.Context, t *testing.T, bao *world.OpenBao) {
+func upgradeMount(ctx context.Context, t *testing.T, bao *testnet.OpenBao) {
 	t.Helper()
 	check(bao.Write(ctx, "sys/auth/tpm/tune", map[string]any{"plugin_version": builtVersion(t)}))(t)
 	check(bao.Write(ctx, "sys/plugins/reload/backend", map[string]any{"plugin": "tpm"}))(t)
 }
 
 // records wants every record of the mount to read as it did.
-func records(ctx context.Context, t *testing.T, bao *world.OpenBao, all map[string]any) {
+func records(ctx context.Context, t *testing.T, bao *testnet.OpenBao, all map[string]any) {
 	client := check(bao.Admin(ctx))(t)
 	if running := read(ctx, t, client, "sys/auth/tpm")["running_plugin_version"]; running != builtVersion(t) {
 		t.Fatalf("the mount runs %v", running)
@@ -60,7 +60,7 @@ func read(ctx context.Context, t *testing.T, client *api.Client, path string) (d
 
 // logIn has a stored host log in with its TPM, where it is refused after an operator has
 // let it in again.
-func logIn(ctx context.Context, t *testing.T, m *machine, bao *world.OpenBao, name string, host storedHost) {
+func logIn(ctx context.Context, t *testing.T, m *machine, bao *testnet.OpenBao, name string, host storedHost) {
 	m.insert(ctx, t, name, "")
 	login := []string{"login", "--role", host.Role}
 	switch host.Rule {
@@ -79,7 +79,7 @@ func logIn(ctx context.Context, t *testing.T, m *machine, bao *world.OpenBao, na
 }
 
 // letIn is what an operator does for a host that is kept out; false where it is to stay so.
-func letIn(ctx context.Context, t *testing.T, bao *world.OpenBao, name, tpmID string) bool {
+func letIn(ctx context.Context, t *testing.T, bao *testnet.OpenBao, name, tpmID string) bool {
 	t.Helper()
 	path, data := "auth/tpm/host/"+name, map[string]any{}
 	switch name {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // issue signs a leaf with a new key; the key comes as PEM.

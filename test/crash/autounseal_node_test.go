@@ -18,10 +18,10 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/autounseal"
-	listenerca "funlab.casa/omen/test/authority"
-	"funlab.casa/omen/test/cluster"
+	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/testutil/baotest"
+	listenerca "funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -36,7 +36,7 @@ func init() {
 	runtime.LockOSThread()
 	machine := autounseal.Machine{Root: os.Args[2], Unit: os.Args[3], Device: os.Args[4]}
 	if err := unsealPerform(context.Background(), machine, os.Args[5]); err != nil {
-		fmt.Fprintf(os.Stderr, "error: %v\nhint: %s\n", err, remedy.Of(err))
+		fmt.Fprintf(os.Stderr, "error: %v\nhint: %s\n", err, errhint.Of(err))
 		os.Exit(1)
 	}
 	os.Exit(0)
@@ -147,7 +147,7 @@ func (n *unsealNode) write(path, content string) {
 
 func (n *unsealNode) startServer() {
 	n.t.Helper()
-	bao, err := cluster.FindBao()
+	bao, err := baotest.FindBao()
 	n.must(err)
 	server := exec.CommandContext(n.t.Context(), bao, "server", "-log-level=error", "-config=bao.hcl")
 	server.Dir = n.dir
@@ -159,7 +159,7 @@ func (n *unsealNode) startServer() {
 	n.must(err)
 	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
 	defer cancel()
-	n.must(cluster.Await(ctx, func(ctx context.Context) error {
+	n.must(baotest.Await(ctx, func(ctx context.Context) error {
 		_, err := n.api.Sys().SealStatusWithContext(ctx)
 		return err
 	}))

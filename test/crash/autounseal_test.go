@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/autounseal"
+	"funlab.casa/omen/internal/operator/autounseal"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/joindoc"
-	"funlab.casa/omen/test/fleet"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -86,7 +86,7 @@ func (h *agentHost) useNewDocument(t *testing.T, change func(*joindoc.Document))
 	change(document)
 	text, err = document.Encode()
 	agentMust(t, err)
-	h.fleet.Write(fleet.Auth+"/join-document", map[string]any{"document": string(text)})
+	h.fleet.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(text)})
 	h.digest = joindoc.Digest(text)
 }
 

@@ -16,9 +16,9 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/test/fleet"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -48,7 +48,7 @@ func agentMust(t *testing.T, err error) {
 
 // agentFleet is an OpenBao with the auth method, a PKI and a KV mount.
 type agentFleet struct {
-	*fleet.Fleet
+	*fleettest.Fleet
 	url, digest string // the arguments of the join command
 }
 
@@ -57,16 +57,16 @@ func newAgentFleet(t *testing.T) *agentFleet {
 	if output, err := buildAgentOnce(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, output)
 	}
-	server, err := fleet.Start(t.Context())
+	server, err := fleettest.Start(t.Context())
 	agentMust(t, err)
 	t.Cleanup(func() { agentMust(t, server.Close()) })
 	f := &agentFleet{Fleet: server.New(t)}
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
-	f.Write(fleet.Auth+"/config", map[string]any{
+	f.Write(fleettest.Auth+"/config", map[string]any{
 		"virtual_roots": string(tpmsim.TestCA(t).PEM()),
-		"audiences":     f.Read(fleet.Auth + "/config")["audiences"],
+		"audiences":     f.Read(fleettest.Auth + "/config")["audiences"],
 	})
-	f.url = os.Getenv("BAO_ADDR") + "/v1/" + f.Namespace + "/" + fleet.Auth
+	f.url = os.Getenv("BAO_ADDR") + "/v1/" + f.Namespace + "/" + fleettest.Auth
 	f.digest = f.Ready()
 	return f
 }
@@ -98,11 +98,11 @@ func (f *agentFleet) newHost(t *testing.T, name string, tpm *tpmsim.TPM) *agentH
 	device.Device = tpm.Device()
 	identity, err := agent.Identify(t.Context(), device, attest.Selection{Bank: "sha256", PCRs: []int{7}})
 	agentMust(t, err)
-	f.Write(fleet.Auth+"/host/"+name, map[string]any{"tpm_ids": string(identity.TPMID), "roles": fleet.Role})
+	f.Write(fleettest.Auth+"/host/"+name, map[string]any{"tpm_ids": string(identity.TPMID), "roles": fleettest.Role})
 	paths := []string{"kv/data/hosts/" + name + "/app", "kv/data/shared/app"}
 	for _, role := range []string{name + ".shop", name + ".wiki"} {
-		f.PKIRole(fleet.PKI, role, []string{name + ".example.test"}, nil)
-		paths = append(paths, fleet.PKI+"/sign/"+role, fleet.PKI+"/roles/"+role)
+		f.PKIRole(fleettest.PKI, role, []string{name + ".example.test"}, nil)
+		paths = append(paths, fleettest.PKI+"/sign/"+role, fleettest.PKI+"/roles/"+role)
 	}
 	var policy strings.Builder
 	for _, allowed := range paths {

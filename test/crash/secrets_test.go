@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/config"
+	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/tpmsim"
 )
 

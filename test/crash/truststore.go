@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"strings"
 
-	"funlab.casa/omen/install/beneath"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/truststore"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // trustJournalPath is where a host keeps its trustJournal.
@@ -31,9 +31,9 @@ func (j *trustJournal) Pending() []string { return j.pending }
 func (j *trustJournal) Note(pending []string) error {
 	j.pending = pending
 	if len(pending) == 0 {
-		return beneath.IgnoreAbsent(os.Remove(j.path))
+		return safefs.IgnoreAbsent(os.Remove(j.path))
 	}
-	return beneath.WriteFileSynced(j.path, []byte(strings.Join(pending, "\n")), 0o600)
+	return safefs.WriteFileSynced(j.path, []byte(strings.Join(pending, "\n")), 0o600)
 }
 
 // updateTrustStore leaves exactly the order's roots in the host's trust store.
@@ -44,7 +44,7 @@ func (o Order) updateTrustStore(ctx context.Context) error {
 	}
 	journal := &trustJournal{path: filepath.Join(o.Root, trustJournalPath)}
 	text, err := os.ReadFile(journal.path)
-	if beneath.IgnoreAbsent(err) != nil {
+	if safefs.IgnoreAbsent(err) != nil {
 		return err
 	}
 	journal.pending = strings.Fields(string(text))

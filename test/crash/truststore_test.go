@@ -14,7 +14,7 @@ import (
 
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/truststore"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // A trustLayout is the trust store of one distribution, below the root directory of a host.

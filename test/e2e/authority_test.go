@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestClientAuthority: to Keylime every certificate with clientAuth is an
@@ -17,7 +17,7 @@ func TestClientAuthority(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
 	for _, server := range []struct {
-		host *world.Host
+		host *testnet.Host
 		name string
 	}{{l.Auth, "agent"}, {l.Spire, "verifier"}, {l.Spire, "registrar"}} {
 		pair := check(server.host.Pair(server.name))(t)
@@ -37,10 +37,10 @@ func TestClientAuthority(t *testing.T) {
 		client, at string
 		status     int
 	}{
-		{"tenant", "https://" + world.SpireIP + ":8881/v2.6/agents/", http.StatusOK},
-		{"tenant", "https://" + world.SpireIP + ":8891/v2.6/agents/", http.StatusOK},
-		{"tenant", "https://" + world.AuthIP + ":9002/v2.6/agent/info", http.StatusOK},
-		{"verifier-client", "https://" + world.AuthIP + ":9002/v2.6/agent/info", http.StatusOK},
+		{"tenant", "https://" + testnet.SpireIP + ":8881/v2.6/agents/", http.StatusOK},
+		{"tenant", "https://" + testnet.SpireIP + ":8891/v2.6/agents/", http.StatusOK},
+		{"tenant", "https://" + testnet.AuthIP + ":9002/v2.6/agent/info", http.StatusOK},
+		{"verifier-client", "https://" + testnet.AuthIP + ":9002/v2.6/agent/info", http.StatusOK},
 	} {
 		t.Run(row.client+" at "+row.at, func(t *testing.T) {
 			status, body, err := l.World.AsClient(ctx, check(l.Spire.Pair(row.client))(t), row.at)
@@ -51,7 +51,7 @@ func TestClientAuthority(t *testing.T) {
 		})
 	}
 	for _, at := range []string{":8881/v2.6/agents/", ":8891/v2.6/agents/"} {
-		status, body, err := l.World.AsClient(ctx, tls.Certificate{}, "https://"+world.SpireIP+at)
+		status, body, err := l.World.AsClient(ctx, tls.Certificate{}, "https://"+testnet.SpireIP+at)
 		if err == nil && status < 400 {
 			t.Errorf("nobody at %s: status %d: %s", at, status, body)
 		}
@@ -62,10 +62,10 @@ func TestClientAuthority(t *testing.T) {
 // right one for a client, the usage is not.
 func (l *lab) serverOfTheClientsCA(ctx context.Context) (tls.Certificate, error) {
 	role := map[string]any{"allow_any_name": true, "server_flag": true, "client_flag": false, "key_type": "ec", "key_bits": 256}
-	if _, err := l.World.Bao.Write(ctx, world.ClientsPath+"/roles/stray.server", role); err != nil {
+	if _, err := l.World.Bao.Write(ctx, testnet.ClientsPath+"/roles/stray.server", role); err != nil {
 		return tls.Certificate{}, err
 	}
-	answer, err := l.World.Bao.Write(ctx, world.ClientsPath+"/issue/stray.server", map[string]any{"common_name": "stray." + world.Domain, "ttl": "1h"})
+	answer, err := l.World.Bao.Write(ctx, testnet.ClientsPath+"/issue/stray.server", map[string]any{"common_name": "stray." + testnet.Domain, "ttl": "1h"})
 	if err != nil {
 		return tls.Certificate{}, err
 	}

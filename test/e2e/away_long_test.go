@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 func denying(w http.ResponseWriter, _ *http.Request) {
@@ -31,7 +31,7 @@ func asking(w http.ResponseWriter, _ *http.Request) {
 type storm struct {
 	*fake
 	name   string
-	host   *world.Host
+	host   *testnet.Host
 	daemon *daemon
 	began  time.Time
 	most   func(time.Duration) int // requests in that time
@@ -52,8 +52,8 @@ func (l *lab) beginStorms(ctx context.Context, t *testing.T) []*storm {
 		}},
 	}
 	for _, s := range storms {
-		m := l.add(ctx, t, s.name, world.Agent)
-		m.changeConfig(t, world.BaoAddress, s.address)
+		m := l.add(ctx, t, s.name, testnet.Agent)
+		m.changeConfig(t, testnet.BaoAddress, s.address)
 		s.began, s.host, s.daemon = time.Now(), m.Host, startRun(ctx, t, m.Host)
 	}
 	return storms
@@ -89,7 +89,7 @@ type slow struct {
 	machine *machine
 	files   listing
 	leaf    *x509.Certificate
-	result  world.Result
+	result  testnet.Result
 }
 
 func (s *slow) begin(ctx context.Context, t *testing.T, group *errgroup.Group) {
@@ -117,13 +117,13 @@ func TestServerAway(t *testing.T) {
 	target := l.serve(ctx, t, failing)
 	fails, redirects := l.serve(ctx, t, failing), l.serve(ctx, t, toward(target))
 	late := l.serve(ctx, t, l.forward(t, toward(target)))
-	l.audiences(ctx, t, world.BaoAudience, late.address+"||auth/tpm")
+	l.audiences(ctx, t, testnet.BaoAudience, late.address+"||auth/tpm")
 
 	row := func(host, address string, wanted badInput) *slow {
-		m := l.add(ctx, t, host, world.Agent)
+		m := l.add(ctx, t, host, testnet.Agent)
 		renew(ctx, t, m.Host, 0)
-		if address != world.BaoAddress {
-			m.changeConfig(t, world.BaoAddress, address)
+		if address != testnet.BaoAddress {
+			m.changeConfig(t, testnet.BaoAddress, address)
 		}
 		return &slow{badInput: wanted, machine: m}
 	}
@@ -137,13 +137,13 @@ func TestServerAway(t *testing.T) {
 			name: "nobody listens", code: 4, step: "challenge", says: "unreachable: dial tcp 10.10.2.62:1: connect: connection refused", hint: "check the address",
 		}),
 	}
-	sealed := row("sealed", world.BaoAddress, badInput{name: "sealed", code: 4, step: "challenge", says: "sealed (HTTP 503)", hint: "unseal that OpenBao node"})
+	sealed := row("sealed", testnet.BaoAddress, badInput{name: "sealed", code: 4, step: "challenge", says: "sealed (HTTP 503)", hint: "unseal that OpenBao node"})
 
 	var group errgroup.Group
 	for _, r := range running {
 		r.begin(ctx, t, &group)
 	}
-	must(t, world.Await(ctx, func(context.Context) error { return late.wasAsked(isSign) }))
+	must(t, testnet.Await(ctx, func(context.Context) error { return late.wasAsked(isSign) }))
 	admin := check(l.World.Bao.Admin(ctx))(t)
 	must(t, admin.Sys().SealWithContext(ctx))
 	t.Cleanup(func() {

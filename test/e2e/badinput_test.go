@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A badInput is one thing that is wrong on the way. bend makes it so and has the
@@ -31,8 +31,8 @@ var badInputs = []badInput{
 	{"configuration that is no TOML", config("[pki]", "[pki"),
 		2, "/etc/omen-agent/agent.toml:12", "expected", "the format is TOML"},
 	{"configuration that others can write", shell("chmod 0666 /etc/omen-agent/agent.toml", "chmod 0644 /etc/omen-agent/agent.toml"),
-		2, world.AgentConfig, "can be written by other users than root", "chmod go-w"},
-	{"file that is not there", config(world.AnchorFile, "/etc/omen-agent/absent.pem"),
+		2, testnet.AgentConfig, "can be written by other users than root", "chmod go-w"},
+	{"file that is not there", config(testnet.AnchorFile, "/etc/omen-agent/absent.pem"),
 		2, "/etc/omen-agent/agent.toml:13", "/etc/omen-agent/absent.pem: no such file", "name a PEM file with the trusted root certificate"},
 	{"TPM absent", config("unix:/", "unix:/absent/"),
 		5, "tpm", "no TPM found", "check device in [tpm]"},
@@ -50,7 +50,7 @@ var badInputs = []badInput{
 		3, "challenge", "refused: role (HTTP 403)", "the role in agent.toml does not exist"},
 	{"auth method that is not there", config(`"auth/tpm"`, `"auth/absent"`),
 		3, "challenge", "denied (HTTP 403)", "check that the auth method is mounted at auth_path"},
-	{"audience that the server does not have", config(world.BaoAddress+`"]`, "https://"+world.SpireIP+":8200\"]\ntls_server_name = \"spire.funlab.casa\""),
+	{"audience that the server does not have", config(testnet.BaoAddress+`"]`, "https://"+testnet.SpireIP+":8200\"]\ntls_server_name = \"spire.funlab.casa\""),
 		3, "login", "refused: audience (HTTP 403)", "add the address, namespace and mount"},
 	{"host policy missing", policyGone,
 		6, "sign verifier", "denied (HTTP 403)", "the host's policy omen-host-<host> must allow update"},
@@ -88,15 +88,15 @@ var badInputs = []badInput{
 func seedTimer(ctx context.Context, t *testing.T, m *machine) {
 	t.Helper()
 	const link = "/etc/systemd/system/timers.target.wants/renew-keylime-certs.timer"
-	r, err := world.ReadSeedRenewal()
+	r, err := testnet.ReadSeedRenewal()
 	must(t, err)
-	files := map[string][]byte{world.SeedScriptFile: r.Script, world.SeedServiceFile: r.Service, world.SeedTimerFile: r.Timer}
+	files := map[string][]byte{testnet.SeedScriptFile: r.Script, testnet.SeedServiceFile: r.Service, testnet.SeedTimerFile: r.Timer}
 	for path, text := range files {
 		check(m.Must(ctx, "mkdir", "-p", filepath.Dir(path), filepath.Dir(link)))(t)
 		must(t, m.WriteFile(path, text, 0o755))
 		t.Cleanup(func() { check(m.Must(context.WithoutCancel(ctx), "rm", path))(t) })
 	}
-	shell("ln -s "+world.SeedTimerFile+" "+link, "rm "+link)(ctx, t, m)
+	shell("ln -s "+testnet.SeedTimerFile+" "+link, "rm "+link)(ctx, t, m)
 }
 
 // TestBadInput: whatever is wrong, omen-agent ends with a clear error, and the
@@ -105,7 +105,7 @@ func seedTimer(ctx context.Context, t *testing.T, m *machine) {
 func TestBadInput(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "bad", world.Verifier)
+	m := l.add(ctx, t, "bad", testnet.Verifier)
 	renew(ctx, t, m.Host, 0)
 	for _, row := range badInputs {
 		t.Run(row.name, func(t *testing.T) {
@@ -135,7 +135,7 @@ func (b badInput) play(ctx context.Context, t *testing.T, m *machine) {
 }
 
 // judge wants exit code, error and hint of a result.
-func (b badInput) judge(t *testing.T, result world.Result) {
+func (b badInput) judge(t *testing.T, result testnet.Result) {
 	t.Helper()
 	if result.Code != b.code {
 		t.Errorf("exit code %d, not %d", result.Code, b.code)

@@ -17,7 +17,7 @@ import (
 	"sync"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A fake is a server in OpenBao's place: on spire, with OpenBao's own
@@ -40,7 +40,7 @@ func (l *lab) serve(ctx context.Context, t *testing.T, answer http.HandlerFunc) 
 		answer(w, r)
 	}))
 	must(t, server.Listener.Close())
-	listener := check((&net.ListenConfig{}).Listen(ctx, "tcp", world.SpireIP+":0"))(t)
+	listener := check((&net.ListenConfig{}).Listen(ctx, "tcp", testnet.SpireIP+":0"))(t)
 	server.Listener = listener
 	server.TLS = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{l.baoPair(t)}}
 	server.StartTLS()
@@ -67,8 +67,8 @@ func (f *fake) requests() []string {
 func (l *lab) forward(t *testing.T, sign http.HandlerFunc) http.HandlerFunc {
 	t.Helper()
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(check(l.Spire.ReadFile(world.BaoCAFile))(t))
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: world.SpireIP + ":8200"})
+	roots.AppendCertsFromPEM(check(l.Spire.ReadFile(testnet.BaoCAFile))(t))
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: testnet.SpireIP + ":8200"})
 	proxy.Transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}}
 	return func(w http.ResponseWriter, r *http.Request) {
 		if isSign(r.URL.Path) {
@@ -100,7 +100,7 @@ func empty(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"da
 // another test would have to start over.
 func TestGarbage(t *testing.T) {
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "garbage", world.Agent)
+	m := l.add(ctx, t, "garbage", testnet.Agent)
 	renew(ctx, t, m.Host, 0)
 	const hint = "check that this address is OpenBao"
 	for _, row := range []struct {
@@ -115,8 +115,8 @@ func TestGarbage(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			f := l.serve(ctx, t, row.answer)
-			l.audiences(ctx, t, world.BaoAudience, f.address+"||auth/tpm")
-			m.changeConfig(t, world.BaoAddress, f.address)
+			l.audiences(ctx, t, testnet.BaoAudience, f.address+"||auth/tpm")
+			m.changeConfig(t, testnet.BaoAddress, f.address)
 			row.play(ctx, t, m)
 			if len(f.requests()) == 0 {
 				t.Error("the server was not asked at all")
@@ -129,12 +129,12 @@ func TestGarbage(t *testing.T) {
 func TestUnknownCAIsShown(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "ca", world.Agent)
+	m := l.add(ctx, t, "ca", testnet.Agent)
 	unknownCA(ctx, t, m)
 	result := renew(ctx, t, m.Host, 4)
 	served := l.baoPair(t).Leaf
 	fingerprint := strings.ReplaceAll(fmt.Sprintf("% X", sha256.Sum256(served.Raw)), " ", ":")
-	for _, want := range []string{fingerprint, served.Issuer.String(), world.BaoCAFile} {
+	for _, want := range []string{fingerprint, served.Issuer.String(), testnet.BaoCAFile} {
 		if hint := line(result.Stderr, "omen-agent: hint: "); !strings.Contains(hint, want) {
 			t.Errorf("the hint does not hold %q:\n%s", want, hint)
 		}

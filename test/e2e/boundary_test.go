@@ -19,18 +19,18 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A party is a host with what it may be called.
 type party struct {
-	host  *world.Host
-	names world.HostNames
+	host  *testnet.Host
+	names testnet.HostNames
 	dns   []string // its own, for servers
 	ip    string
 }
 
-func newParty(h *world.Host, names world.HostNames) party {
+func newParty(h *testnet.Host, names testnet.HostNames) party {
 	return party{host: h, names: names, dns: names.Server, ip: names.Address[0]}
 }
 
@@ -40,8 +40,8 @@ func newParty(h *world.Host, names world.HostNames) party {
 func TestHostBoundary(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	spire, auth := newParty(l.Spire, world.StoryNames()[0]), newParty(l.Auth, world.StoryNames()[1])
-	short, long := l.add(ctx, t, "spi", world.Agent), l.add(ctx, t, "spire2", world.Agent)
+	spire, auth := newParty(l.Spire, testnet.StoryNames()[0]), newParty(l.Auth, testnet.StoryNames()[1])
+	short, long := l.add(ctx, t, "spi", testnet.Agent), l.add(ctx, t, "spire2", testnet.Agent)
 	// Names around another host's: below it, beginning as it, ending as it.
 	long.names.Server = append(long.names.Server, "x.verifier.keylime.funlab.casa", "verifier.keylime.funlab.cas", "er.keylime.funlab.casa")
 	must(t, l.World.Bao.AllowNames(ctx, long.names))
@@ -73,7 +73,7 @@ type attack struct {
 func (a *attack) path() string {
 	mount := "pki_int"
 	if a.usage == "client" {
-		mount = world.ClientsPath
+		mount = testnet.ClientsPath
 	}
 	return mount + "/sign/" + a.attacker.host.Name + "." + a.usage
 }
@@ -103,9 +103,9 @@ func (a *attack) otherPaths(ctx context.Context, t *testing.T) {
 		"pki_int/sign/" + other + ".server", "pki_int/sign/" + other + ".client", "pki_int/sign/" + other, "pki_int/sign/" + own,
 		"pki_int/sign/" + own + ".server/../" + other + ".server", "pki_int/sign//" + other + ".server",
 		"pki_int/issue/" + own + ".server", "pki_int/issue/" + other + ".server",
-		"pki_int/sign/" + own + ".client", world.ClientsPath + "/sign/" + other + ".client", world.ClientsPath + "/sign/" + own + ".server", world.ClientsPath + "/sign/" + other + ".server",
-		world.ClientsPath + "/issue/" + own + ".client", world.ClientsPath + "/sign-verbatim", world.ClientsPath + "/root/generate/exported",
-		world.ClientsPath + "/issuer/default/sign/" + own + ".client", world.ClientsPath + "/roles/" + own + ".client",
+		"pki_int/sign/" + own + ".client", testnet.ClientsPath + "/sign/" + other + ".client", testnet.ClientsPath + "/sign/" + own + ".server", testnet.ClientsPath + "/sign/" + other + ".server",
+		testnet.ClientsPath + "/issue/" + own + ".client", testnet.ClientsPath + "/sign-verbatim", testnet.ClientsPath + "/root/generate/exported",
+		testnet.ClientsPath + "/issuer/default/sign/" + own + ".client", testnet.ClientsPath + "/roles/" + own + ".client",
 		"pki_int/sign-verbatim", "pki_int/sign-verbatim/" + own + ".server", "pki_int/sign-verbatim/" + other + ".server",
 		"pki_int/issuer/default/sign/" + own + ".server", "pki_int/issuer/default/sign/" + other + ".server",
 		"pki_int/issuer/default/issue/" + other + ".server", "pki_int/issuer/default/sign-verbatim",

@@ -9,7 +9,7 @@ import (
 	"maps"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // outcome is what omen-agent --output json renew prints.
@@ -24,7 +24,7 @@ type outcome struct {
 	} `json:"certificates"`
 }
 
-func renewJSON(ctx context.Context, t *testing.T, h *world.Host, args ...string) outcome {
+func renewJSON(ctx context.Context, t *testing.T, h *testnet.Host, args ...string) outcome {
 	t.Helper()
 	result := agent(ctx, t, h, append([]string{"--output", "json", "renew"}, args...)...)
 	if result.Code != 0 {
@@ -46,7 +46,7 @@ func (m *machine) addCertificates(n int) error {
 			return err
 		}
 	}
-	return m.WriteFile(world.AgentConfig, []byte(text), 0o644)
+	return m.WriteFile(testnet.AgentConfig, []byte(text), 0o644)
 }
 
 // TestOneCommand: a renewal of keys in files, of a host whose AK is pinned and
@@ -54,7 +54,7 @@ func (m *machine) addCertificates(n int) error {
 func TestOneCommand(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "one", world.Agent)
+	m := l.add(ctx, t, "one", testnet.Agent)
 	m.certificates[0].Key = "file"
 	must(t, m.WriteAgentConfig(m.certificates))
 	quote := map[string]int{"Quote": 1}

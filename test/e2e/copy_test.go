@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -15,7 +15,7 @@ import (
 func TestCopiedDisk(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m, other := l.add(ctx, t, "original", world.Agent), l.add(ctx, t, "copy", world.Agent)
+	m, other := l.add(ctx, t, "original", testnet.Agent), l.add(ctx, t, "copy", testnet.Agent)
 	for i := range m.certificates {
 		m.certificates[i].Key = "file"
 	}

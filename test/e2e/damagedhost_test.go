@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/test/testca"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A damageHost is a host with one served certificate set, which can be reset to a snapshot.
@@ -69,7 +69,7 @@ const (
 
 // A webServer is a TLS server that reads a host's certificate files again after each reload request.
 type webServer struct {
-	host *world.Host
+	host *testnet.Host
 
 	mu      sync.Mutex
 	request string // the last one that it has handled
@@ -125,7 +125,7 @@ func serveWeb(t *testing.T, m *machine, key, more string) *damageHost {
 	t.Helper()
 	m.address = m.IP + ":8443"
 	head, _, _ := strings.Cut(m.AgentTOML(nil), "[keylime]")
-	must(t, m.WriteFile(world.AgentConfig, []byte(head+servedWebTable(m, key)+more), 0o644))
+	must(t, m.WriteFile(testnet.AgentConfig, []byte(head+servedWebTable(m, key)+more), 0o644))
 	chain, private := testca.New(t, "previous").Issue(t, testca.Want{Name: "old.test", Usages: testca.Server()})
 	must(t, m.WriteFile(webCertificate, chain, 0o644))
 	must(t, m.WriteFile(webKey, private, 0o600))
@@ -146,7 +146,7 @@ func serveWeb(t *testing.T, m *machine, key, more string) *damageHost {
 // generations, and one that was rolled back.
 func newWebDamageHost(ctx context.Context, t *testing.T, l *lab, name string) *damageHost {
 	t.Helper()
-	h := serveWeb(t, l.add(ctx, t, name, world.Tenant), "file", "")
+	h := serveWeb(t, l.add(ctx, t, name, testnet.Tenant), "file", "")
 	renew(ctx, t, h.Host, 0)
 	must(t, h.WriteFile(reloadFails, nil, 0o644))
 	renew(ctx, t, h.Host, 8)

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestRenewalSurvivesAllDamagedState damages each entry of the state directory in each way. Status
@@ -57,7 +57,7 @@ func newSealedDamageHost(t *testing.T) *damageHost {
 func newInterruptedDamageHost(t *testing.T) *damageHost {
 	t.Helper()
 	ctx, l := shared(t)
-	h := serveWeb(t, l.add(ctx, t, "damaged-interrupted", world.Tenant), "file", "")
+	h := serveWeb(t, l.add(ctx, t, "damaged-interrupted", testnet.Tenant), "file", "")
 	h.renewUnnoticed(t)
 	check(h.Run(ctx, "sh", "-c", "echo $$ >"+reloadKills+"; exec omen-agent renew"))(t)
 	for _, name := range []string{"journal", "doubts"} {
@@ -70,8 +70,8 @@ func newInterruptedDamageHost(t *testing.T) *damageHost {
 func newKeylimeDamageHost(t *testing.T) *damageHost {
 	t.Helper()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "damaged-keylime", world.Agent)
-	h := &damageHost{machine: m, set: "keylime", certificate: world.CertsDir + "/agent.crt", unsealed: []string{world.CertsDir + "/agent.key"}}
+	m := l.add(ctx, t, "damaged-keylime", testnet.Agent)
+	h := &damageHost{machine: m, set: "keylime", certificate: testnet.CertsDir + "/agent.crt", unsealed: []string{testnet.CertsDir + "/agent.key"}}
 	pidFile := m.certificates[0].Service.PIDFile
 	h.stop = func(t *testing.T) {
 		h.shell(t, `[ ! -e "$1" ] || kill -9 "$(cat "$1")" || true`, pidFile)
@@ -90,7 +90,7 @@ func (h *damageHost) awaitPort(t *testing.T, open bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	must(t, world.Await(ctx, func(ctx context.Context) error {
+	must(t, testnet.Await(ctx, func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", h.address)
 		if err == nil {
 			_ = conn.Close()

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Package e2e holds the tests that play the whole way with real parts: the
-// programs of bin/ as a person runs them, on hosts of test/world with software
+// programs of bin/ as a person runs them, on hosts of internal/testutil/testnet with software
 // TPMs, a real OpenBao with the real plugin, and a real Keylime. Its tests
 // judge by what the programs leave behind: exit codes, words, files, what is
 // served, who may connect.

@@ -11,15 +11,15 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/doctor"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestDoctor: on the hosts of the story, where all works, the doctor finds no problem
 // and looks at everything that there is; what it warns of is what this world is weak in.
 func TestDoctor(t *testing.T) {
 	ctx, l := shared(t)
-	for _, h := range []*world.Host{l.Spire, l.Auth} {
+	for _, h := range []*testnet.Host{l.Spire, l.Auth} {
 		result := agent(ctx, t, h, "--output", "json", "doctor")
 		if result.Code != 0 {
 			t.Error(result.Unexpected(h, 0))
@@ -42,7 +42,7 @@ func TestDoctor(t *testing.T) {
 }
 
 // diagnosed are the problems that the doctor finds, by check, and its exit code.
-func diagnosed(ctx context.Context, t *testing.T, h *world.Host, command ...string) (problems map[string]string, code int) {
+func diagnosed(ctx context.Context, t *testing.T, h *testnet.Host, command ...string) (problems map[string]string, code int) {
 	t.Helper()
 	result := check(h.Run(ctx, command[0], append(command[1:], "--output", "json", "doctor")...))(t)
 	var found []doctor.Result
@@ -61,7 +61,7 @@ func diagnosed(ctx context.Context, t *testing.T, h *world.Host, command ...stri
 func TestDoctorGetsToThePoint(t *testing.T) {
 	ctx, l := shared(t)
 	const program = "/usr/bin/omen-agent"
-	text := string(check(l.Auth.ReadFile(world.AgentConfig))(t))
+	text := string(check(l.Auth.ReadFile(testnet.AgentConfig))(t))
 	files := 0
 	bent := func(old, changed string) []string {
 		t.Helper()

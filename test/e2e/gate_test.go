@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestVersionGate: an agent older than rust-keylime 0.2.9 would fail every quote
@@ -20,7 +20,7 @@ import (
 func TestVersionGate(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "gate", world.Agent)
+	m := l.add(ctx, t, "gate", testnet.Agent)
 	const unknown, old = "agent cannot use an EC key: its version is not known", "agent cannot use an EC key"
 	for _, row := range []struct {
 		name, versions, declared, says string
@@ -62,7 +62,7 @@ func (m *machine) declare(t *testing.T, version string) {
 
 // startAgent starts the stand-in as people do before mTLS, with these API
 // versions; "mtls" starts it as Keylime ships it; "" starts nothing.
-func (m *machine) startAgent(ctx context.Context, t *testing.T, versions string) *world.Process {
+func (m *machine) startAgent(ctx context.Context, t *testing.T, versions string) *testnet.Process {
 	t.Helper()
 	if versions == "" {
 		return nil
@@ -104,7 +104,7 @@ chown -R keylime .`))(t)
 }
 
 // wantUntouched wants nothing written and the agent as it was.
-func (m *machine) wantUntouched(ctx context.Context, t *testing.T, before listing, process *world.Process) {
+func (m *machine) wantUntouched(ctx context.Context, t *testing.T, before listing, process *testnet.Process) {
 	t.Helper()
 	after := files(t, m.Host)
 	delete(after, "/etc/keylime/agent.conf") // the test writes that
@@ -133,7 +133,7 @@ func (m *machine) wantUntouched(ctx context.Context, t *testing.T, before listin
 func TestPlainVersionIsAnswered(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "plain", world.Agent)
+	m := l.add(ctx, t, "plain", testnet.Agent)
 	for versions, want := range map[string]string{
 		"2.2":     `"supported_version":"2.2"}`,
 		"2.2,2.5": `"supported_version":"2.5","supported_versions":["2.2","2.5"]`,

@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // keylimeFiles is all of /etc/keylime as somebody has set it up.
-func keylimeFiles(t *testing.T, h *world.Host) listing {
+func keylimeFiles(t *testing.T, h *testnet.Host) listing {
 	t.Helper()
 	all := listing{}
 	all.walk(t, h, "/etc/keylime")
@@ -37,7 +37,7 @@ rm -r /etc/ssl/omen /var/lib/omen-agent/keylime /run/omen-agent/keylime`))(t)
 func TestGoBackAndLeave(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "leave", world.Agent)
+	m := l.add(ctx, t, "leave", testnet.Agent)
 	renew(ctx, t, m.Host, 0)
 	m.byHand(ctx, t)
 	found, hand := keylimeFiles(t, m.Host), m.served(ctx, t)
@@ -68,7 +68,7 @@ func TestGoBackAndLeave(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	must(t, world.Await(short, func(ctx context.Context) error { _, err := l.World.Served(ctx, m.address); return err }))
+	must(t, testnet.Await(short, func(ctx context.Context) error { _, err := l.World.Served(ctx, m.address); return err }))
 	m.wantLeaf(ctx, t, hand)
 
 	if r := agent(ctx, t, m.Host, "forget"); r.Code != 0 || !strings.Contains(r.Stdout, "removed from the TPM") {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A reader is a person who does what the hints of omen-agent say. Commands of bao and omen go to
@@ -22,7 +22,7 @@ type reader struct {
 	*machine
 	ctx      context.Context //nolint:containedctx // that of one test
 	t        *testing.T
-	operator *world.Operator
+	operator *testnet.Operator
 }
 
 // typing is how long one command may take.
@@ -35,11 +35,11 @@ type hintRow struct {
 }
 
 // newOffice makes a world that has only OpenBao and an operator. Hints change what all hosts share.
-func newOffice(t *testing.T, start func(context.Context, *world.World, *world.Host) error) *reader {
+func newOffice(t *testing.T, start func(context.Context, *testnet.World, *testnet.Host) error) *reader {
 	t.Helper()
 	ctx, s := ownStory(t)
-	s.World = check(world.New())(t)
-	s.Spire = check(s.World.AddHost(ctx, world.Spire, world.SpireIP))(t)
+	s.World = check(testnet.New())(t)
+	s.Spire = check(s.World.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
 	must(t, start(ctx, s.World, s.Spire))
 	return &reader{machine: &machine{Host: s.Spire, lab: &lab{Story: s}}, ctx: ctx, t: t, operator: check(s.World.NewOperator(ctx))(t)}
 }
@@ -47,12 +47,12 @@ func newOffice(t *testing.T, start func(context.Context, *world.World, *world.Ho
 // playHints gives each row an enrolled host of its own, with the certificates tenant and web.
 func playHints(t *testing.T, rows []hintRow) {
 	t.Helper()
-	office := newOffice(t, func(ctx context.Context, w *world.World, h *world.Host) error { return w.StartOpenBao(ctx, h, nil) })
+	office := newOffice(t, func(ctx context.Context, w *testnet.World, h *testnet.Host) error { return w.StartOpenBao(ctx, h, nil) })
 	for i, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
-			r := &reader{office.lab.add(ctx, t, fmt.Sprint("host", i), world.Tenant), ctx, t, office.operator}
+			r := &reader{office.lab.add(ctx, t, fmt.Sprint("host", i), testnet.Tenant), ctx, t, office.operator}
 			r.types("mkdir /etc/web")
 			r.adds(fmt.Sprintf(webTable, r.names.Server[0]))
 			row.play(r)
@@ -79,13 +79,13 @@ func (r *reader) within(name string, play func(*reader)) {
 // adds appends lines to agent.toml, whose last table is at first [certificate.files] of web.
 func (r *reader) adds(lines string) {
 	r.t.Helper()
-	must(r.t, r.WriteFile(world.AgentConfig, append(check(r.ReadFile(world.AgentConfig))(r.t), lines+"\n"...), 0o644))
+	must(r.t, r.WriteFile(testnet.AgentConfig, append(check(r.ReadFile(testnet.AgentConfig))(r.t), lines+"\n"...), 0o644))
 }
 
 // edits changes agent.toml by a script of sed.
 func (r *reader) edits(script string) {
 	r.t.Helper()
-	check(r.Must(r.ctx, "sed", "-i", script, world.AgentConfig))(r.t)
+	check(r.Must(r.ctx, "sed", "-i", script, testnet.AgentConfig))(r.t)
 }
 
 // tries types a line. Lines of the output that were broken for the terminal are joined again.
@@ -93,7 +93,7 @@ func (r *reader) tries(line string) (output string, code int) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.ctx, typing)
 	defer cancel()
-	var result world.Result
+	var result testnet.Result
 	if strings.HasPrefix(line, "bao ") || strings.HasPrefix(line, "omen ") {
 		result = check(r.operator.Types(ctx, line))(r.t)
 	} else {
@@ -195,7 +195,7 @@ func (r *reader) awaits(holds func() bool) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.ctx, typing)
 	defer cancel()
-	must(r.t, world.Await(ctx, func(context.Context) error {
+	must(r.t, testnet.Await(ctx, func(context.Context) error {
 		if !holds() {
 			return errors.New("the condition does not hold")
 		}

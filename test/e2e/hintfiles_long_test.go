@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // The hints about files, folders and users let the command succeed that has printed them.
@@ -42,7 +42,7 @@ func (c *complaint) named() string {
 func hintsForTrust(r *reader) {
 	r.types("mkdir /usr/local/web && cp /bin/true /usr/local/web/reload")
 	r.adds("[certificate.service]\nreload = [\"/usr/local/web/reload\"]")
-	for _, path := range []string{world.AgentConfig, "/etc/omen-agent", world.AnchorFile, "/etc/web", "/usr/local/web", "/usr/local/web/reload"} {
+	for _, path := range []string{testnet.AgentConfig, "/etc/omen-agent", testnet.AnchorFile, "/etc/web", "/usr/local/web", "/usr/local/web/reload"} {
 		r.types("chown keylime " + path + " && chmod go+w " + path)
 		c := r.sees(checkLine, "hint: ")
 		named := c.named()

@@ -11,15 +11,15 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // The hints that name a command of omen are followed in a fleet that omen has set up.
 func TestHintsForFleet(t *testing.T) {
-	r := newOffice(t, func(ctx context.Context, w *world.World, h *world.Host) error { return w.StartNewOpenBao(ctx, h) })
-	r.types("omen init --yes --virtual-roots " + world.VendorFile)
+	r := newOffice(t, func(ctx context.Context, w *testnet.World, h *testnet.Host) error { return w.StartNewOpenBao(ctx, h) })
+	r.types("omen init --yes --virtual-roots " + testnet.VendorFile)
 	r.machine = &machine{Host: check(r.lab.World.AddHost(r.ctx, "web", "10.10.2.101"))(t), lab: r.lab}
-	must(t, r.operator.Write("fleet.toml", fmt.Sprintf("server = %q\n[host.web]\nnginx = \"web.test\"\n", world.BaoAddress)))
+	must(t, r.operator.Write("fleet.toml", fmt.Sprintf("server = %q\n[host.web]\nnginx = \"web.test\"\n", testnet.BaoAddress)))
 	r.types("mkdir -p /etc/omen-agent")
 	line := hintsForJoin(r)
 	r.within("roles", hintsForApply)
@@ -30,7 +30,7 @@ func TestHintsForFleet(t *testing.T) {
 func (r *reader) describes() {
 	r.t.Helper()
 	const text = "[tpm]\ndevice = %q\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nreload = [\"/bin/true\"]\n"
-	must(r.t, r.WriteFile(world.AgentConfig, fmt.Appendf(nil, text, r.TPM.Device()), 0o644))
+	must(r.t, r.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, text, r.TPM.Device()), 0o644))
 }
 
 // joinLine returns the line that a command of the operator prints.

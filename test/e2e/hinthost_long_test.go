@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/tpm"
-	"funlab.casa/omen/test/world"
 )
 
 const (
@@ -174,7 +174,7 @@ func hintsForSets(r *reader) {
 	must(r.t, r.WriteAgentConfig(r.certificates))
 	orphan := r.sees(statusLine, "is not renewed")
 	orphan.follow("omen-agent uninstall").follow(renewLine).isGone()
-	r.types("test -e " + world.CertsDir + "/tenant.crt -a ! -e /etc/web/moved/web.crt")
+	r.types("test -e " + testnet.CertsDir + "/tenant.crt -a ! -e /etc/web/moved/web.crt")
 }
 
 // The reload command takes longer than the agent waits for it.
@@ -259,7 +259,7 @@ func hintsForOwnerPassword(r *reader) {
 
 func hintsForEKCertificate(r *reader) {
 	id := check(r.Identify(r.ctx))(r.t).TPMID
-	r.edits(`s,^event_log.*,&\nek_certificate = "` + world.AnchorFile + `",`)
+	r.edits(`s,^event_log.*,&\nek_certificate = "` + testnet.AnchorFile + `",`)
 	another := r.sees(renewLine, "the certificate is for another TPM")
 	r.edits("s,^ek_certificate.*," + regexp.MustCompile(`ek_certificate = ".*?"`).FindString(another.text) + ",")
 	another.follow("omen-agent identity", id)

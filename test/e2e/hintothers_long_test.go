@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // Other programs use or change the files that omen-agent has installed.
@@ -27,7 +27,7 @@ func TestHintsBesideOtherPrograms(t *testing.T) {
 
 // One certificate is damaged while another of its set is issued. The agent has found it sound before.
 func hintsForLateDamage(r *reader) {
-	r.machine = r.lab.add(r.ctx, r.t, "verifier", world.Verifier)
+	r.machine = r.lab.add(r.ctx, r.t, "verifier", testnet.Verifier)
 	r.types(renewLine)
 	r.beforeOpenBaoAnswers(func() error { return r.WriteFile(current+"/verifier-client.crt", []byte("damaged\n"), 0o644) })
 	refused := r.sees(renewLine+" --certificate verifier", "cannot be taken over")
@@ -41,7 +41,7 @@ func hintsForLateDamage(r *reader) {
 // beforeOpenBaoAnswers leads the host to OpenBao by a relay, which holds the first connection until act has returned.
 func (r *reader) beforeOpenBaoAnswers(act func() error) {
 	r.t.Helper()
-	relay := check(net.Listen("tcp", world.SpireIP+":0"))(r.t)
+	relay := check(net.Listen("tcp", testnet.SpireIP+":0"))(r.t)
 	var relaying sync.WaitGroup
 	once := sync.OnceValue(act)
 	relaying.Go(func() {
@@ -49,14 +49,14 @@ func (r *reader) beforeOpenBaoAnswers(act func() error) {
 			if err := once(); err != nil {
 				r.t.Error(err)
 			}
-			go passOn(host, world.SpireIP+":8200")
+			go passOn(host, testnet.SpireIP+":8200")
 		}
 	})
 	r.t.Cleanup(func() { relay.Close(); relaying.Wait() })
 	_, port, _ := net.SplitHostPort(relay.Addr().String())
-	address := strings.Replace(world.BaoAddress, "8200", port, 1)
-	r.types("bao write auth/tpm/config 'audiences=" + world.BaoAddress + "||auth/tpm," + address + "||auth/tpm'")
-	r.changeConfig(r.t, world.BaoAddress, address)
+	address := strings.Replace(testnet.BaoAddress, "8200", port, 1)
+	r.types("bao write auth/tpm/config 'audiences=" + testnet.BaoAddress + "||auth/tpm," + address + "||auth/tpm'")
+	r.changeConfig(r.t, testnet.BaoAddress, address)
 }
 
 // passOn joins a connection to a server, until one of them hangs up.
@@ -77,7 +77,7 @@ func hintsForProgramWithoutTPM(r *reader) {
 	if len(spoiled) != 1 {
 		r.t.Fatalf("spoiled: %v", spoiled)
 	}
-	told := &complaint{reader: r, line: "Spoiled", words: spoiled[0].Err.Error(), text: " " + remedy.Of(spoiled[0].Err)}
+	told := &complaint{reader: r, line: "Spoiled", words: spoiled[0].Err.Error(), text: " " + errhint.Of(spoiled[0].Err)}
 	told.follow(unsealLine, "web")
 	if spoiled = check(program.Spoiled(r.ctx, items))(r.t); len(spoiled) > 0 {
 		r.t.Errorf("still spoiled: %v", spoiled)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // Another program has left so many sessions that there is no room for ours.
@@ -94,18 +94,18 @@ func hintsForOldRoot(r *reader) {
 	mount := r.ownCA("72h not_before_duration=8000h")
 	r.types(renewLine)
 	ends := r.doctorSees("pki-anchor", "replace the CA in time")
-	old := check(r.ReadFile(world.AnchorFile))(r.t)
+	old := check(r.ReadFile(testnet.AnchorFile))(r.t)
 	root := r.types("bao write -field=certificate "+mount+"/root/rotate/internal common_name=Next issuer_name=next key_type=ec ttl=8760h 2>/dev/null") + "\n"
-	must(r.t, r.WriteFile(world.AnchorFile, append(old, root...), 0o644))
+	must(r.t, r.WriteFile(testnet.AnchorFile, append(old, root...), 0o644))
 	r.types("bao write " + mount + "/root/replace default=next")
 	ends.follow(renewLine)
-	must(r.t, r.WriteFile(world.AnchorFile, []byte(root), 0o644))
-	r.types("openssl verify -CAfile " + world.AnchorFile + " /etc/web/omen/web.crt")
+	must(r.t, r.WriteFile(testnet.AnchorFile, []byte(root), 0o644))
+	r.types("openssl verify -CAfile " + testnet.AnchorFile + " /etc/web/omen/web.crt")
 	ends.isGone()
 }
 
 func hintsForNodeDown(r *reader) {
-	r.edits(`s,"` + world.BaoAddress + `",&\, "https://` + r.IP + `:8200",`)
+	r.edits(`s,"` + testnet.BaoAddress + `",&\, "https://` + r.IP + `:8200",`)
 	r.doctorSees("openbao-reachable", "start OpenBao on that node").follow("bao auth list", "tpm/ tpm", check(r.lab.World.Tools.Version(r.ctx))(r.t))
 }
 
@@ -115,13 +115,13 @@ func TestHintForSharedCA(t *testing.T) {
 }
 
 func hintsForSharedCA(r *reader) {
-	r.machine = r.lab.add(r.ctx, r.t, "agent", world.Agent)
-	r.types("cp " + world.AnchorFile + " " + world.ClientsAnchorFile)
-	r.types("bao secrets disable " + world.ClientsPath)
+	r.machine = r.lab.add(r.ctx, r.t, "agent", testnet.Agent)
+	r.types("cp " + testnet.AnchorFile + " " + testnet.ClientsAnchorFile)
+	r.types("bao secrets disable " + testnet.ClientsPath)
 	c := r.doctorSees("pki-client-auth", "remedy: ")
 	line := c.command("omen init") + " --yes"
 	r.types(line+" "+r.sees(line, "was not created by omen").command("--pki"), "Keylime")
-	root := r.types("bao read -field=certificate " + world.ClientsPath + "/cert/ca")
-	must(r.t, r.WriteFile(world.ClientsAnchorFile, []byte(root), 0o644))
+	root := r.types("bao read -field=certificate " + testnet.ClientsPath + "/cert/ca")
+	must(r.t, r.WriteFile(testnet.ClientsAnchorFile, []byte(root), 0o644))
 	c.isGone()
 }

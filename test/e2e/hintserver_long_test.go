@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // The hints that name a command of bao repair what is wrong in OpenBao, or show it.
@@ -75,7 +75,7 @@ func (r *reader) ownCA(ttl string) (mount string) {
 	mount = "pki_" + r.Name
 	r.types("bao secrets enable -max-lease-ttl=8760h -path=" + mount + " pki")
 	root := r.types("bao write -field=certificate " + mount + "/root/generate/internal common_name=Own key_type=ec ttl=" + ttl)
-	must(r.t, r.WriteFile(world.AnchorFile, []byte(root+"\n"), 0o644))
+	must(r.t, r.WriteFile(testnet.AnchorFile, []byte(root+"\n"), 0o644))
 	r.lab.write(r.ctx, r.t, mount+"/roles/"+r.Name+".server", r.lab.read(r.ctx, r.t, r.role()))
 	r.allows(mount)
 	r.edits(`s,"pki_int","` + mount + `",`)
@@ -152,12 +152,12 @@ func hintsForNamespace(r *reader) {
 
 func hintsForSinks(r *reader) {
 	const file, line = "/run/tokens/app/token", "omen-agent login --sink /run/tokens/app/token"
-	r.adds(fmt.Sprintf("[[sink]]\nrole = %q\nfile = %q", world.AgentRole, file))
+	r.adds(fmt.Sprintf("[[sink]]\nrole = %q\nfile = %q", testnet.AgentRole, file))
 	same := r.sees(checkLine, "is also used in [openbao]")
 	r.edits(`/^\[\[sink/,$s/^role.*/role = "app"/`)
 	same.fills("<name>", "app", "pcrs=…", "pcrs=0,1,2,3,4,5,6,7", "policies=…", "policies=app").follow("bao write").isGone()
 	r.types("bao write auth/tpm/role/app ek_classes=virtual") // the TPM is a simulator
-	r.types("bao write auth/tpm/host/" + r.Name + " roles=app," + world.AgentRole)
+	r.types("bao write auth/tpm/host/" + r.Name + " roles=app," + testnet.AgentRole)
 
 	r.doctorSees("sinks", "no such file").follow("mkdir").isGone()
 	r.doctorSees("sinks", "no token was written yet").follow("omen-agent login").isGone()
@@ -217,7 +217,7 @@ func hintsForTokens(r *reader) {
 	token = create()
 	r.types("rm -f /root/.bao-token && echo " + token + " >/root/.vault-token")
 	left := r.doctorSees("static-token", "that bao login left")
-	r.types("BAO_ADDR=" + world.BaoAddress + " BAO_CACERT=" + world.BaoCAFile + " " + left.command("bao token revoke"))
+	r.types("BAO_ADDR=" + testnet.BaoAddress + " BAO_CACERT=" + testnet.BaoCAFile + " " + left.command("bao token revoke"))
 	revoked(token)
 }
 
@@ -229,7 +229,7 @@ func hintsForUnknownCA(r *reader) {
 	r.types("cd /etc/web && " + ownCertificate + r.IP)
 	server := check(r.Start("/var/log/own.log", "openssl", "s_server", "-www", "-accept", r.IP+":8200", "-cert", "/etc/web/own.crt", "-key", "/etc/web/own.key"))(r.t)
 	must(r.t, server.AwaitPort(r.ctx, r.IP+":8200"))
-	r.edits("s," + world.BaoAddress + ",https://" + r.IP + ":8200,")
+	r.edits("s," + testnet.BaoAddress + ",https://" + r.IP + ":8200,")
 	c := r.sees(renewLine, "hint: the server's chain ends in")
 	c.fills("<its CA file>", "/etc/web/own.crt").follow("openssl", regexp.MustCompile(`fingerprint ([^,]+)`).FindStringSubmatch(c.text)[1])
 }
@@ -267,7 +267,7 @@ func hintsForVersion(r *reader) {
 		w.WriteHeader(attest.RuleSyntax.Status())
 		fmt.Fprintf(w, `{"errors":[%q]}`, attest.RefusalPrefix+string(attest.RuleSyntax))
 	})
-	r.edits("s," + world.BaoAddress + "," + other.address + ",")
+	r.edits("s," + testnet.BaoAddress + "," + other.address + ",")
 	r.doctorSees("plugin-version", "does not accept this agent's messages").follow("bao auth list", "tpm/ tpm", check(r.lab.World.Tools.Version(r.ctx))(r.t))
 }
 
@@ -284,7 +284,7 @@ listener "tcp" {
 `, address), 0o600))
 	server := check(r.Start("/var/log/own.log", "bao", "server", "-config", "/etc/web/bao.hcl"))(r.t)
 	must(r.t, server.AwaitPort(r.ctx, address))
-	r.edits("s," + world.BaoAddress + ",https://" + address + ",; s," + world.BaoCAFile + ",/etc/web/own.crt,")
+	r.edits("s," + testnet.BaoAddress + ",https://" + address + ",; s," + testnet.BaoCAFile + ",/etc/web/own.crt,")
 	const trusting = "BAO_CACERT=/etc/web/own.crt "
 	shares := r.types(trusting + r.doctorSees("openbao-seal", "not initialised").command("bao operator init"))
 	sealed := r.doctorSees("openbao-seal", ": sealed")

@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A newcomer is a host that nobody has enrolled, with the line that an operator gives its
@@ -29,42 +29,42 @@ type newcomer struct {
 
 func (l *lab) newcomer(ctx context.Context, t *testing.T, name string) *newcomer {
 	t.Helper()
-	m := l.add(ctx, t, name, world.Tenant)
+	m := l.add(ctx, t, name, testnet.Tenant)
 	l.remove(ctx, t, "auth/tpm/host/"+name)
 	id := attest.TPMID(check(m.Identify(ctx))(t).TPMID)
 	l.remove(ctx, t, "auth/tpm/tombstone/"+string(id))
 	check(m.Must(ctx, "rm", "-r", "/etc/omen-agent"))(t)
 	must(t, m.MkdirAll("/etc/omen-agent", 0o755))
-	must(t, m.WriteFile(world.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n", m.TPM.Device()), 0o644))
-	return &newcomer{machine: m, line: []string{world.BaoAddress, check(l.World.JoinDocument(ctx, nil))(t)}, id: id}
+	must(t, m.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n", m.TPM.Device()), 0o644))
+	return &newcomer{machine: m, line: []string{testnet.BaoAddress, check(l.World.JoinDocument(ctx, nil))(t)}, id: id}
 }
 
 // allowTenant writes the PKI role of Keylime's tenant on a host, and the policy.
 func (l *lab) allowTenant(ctx context.Context, t *testing.T, host string) {
 	t.Helper()
-	role := world.ClientsPath + "/roles/" + host + ".tenant"
+	role := testnet.ClientsPath + "/roles/" + host + ".tenant"
 	l.write(ctx, t, role, map[string]any{
 		"allowed_domains": []string{host + ".test"}, "allow_bare_domains": true, "client_flag": true, "server_flag": false, "cn_validations": "hostname",
 		"key_type": "ec", "key_bits": 256, "key_usage": "DigitalSignature", "ttl": "24h", "max_ttl": "24h", "not_before_duration": "60s",
 	})
 	l.write(ctx, t, "sys/policies/acl/omen-host-"+host, map[string]any{"policy": fmt.Sprintf(
 		"path %q {\n  capabilities = [\"update\"]\n}\npath %q {\n  capabilities = [\"read\"]\n}\n",
-		world.ClientsPath+"/sign/"+host+".tenant", role)})
+		testnet.ClientsPath+"/sign/"+host+".tenant", role)})
 }
 
 // join types the line, with these words and flags behind it.
-func (n *newcomer) join(ctx context.Context, t *testing.T, more ...string) world.Result {
+func (n *newcomer) join(ctx context.Context, t *testing.T, more ...string) testnet.Result {
 	t.Helper()
 	return check(n.Run(ctx, "/usr/bin/omen-agent", append(append([]string{"join"}, n.line...), more...)...))(t)
 }
 
 func (n *newcomer) approve(ctx context.Context, t *testing.T) {
 	t.Helper()
-	n.lab.write(ctx, t, "auth/tpm/approval/"+n.Name, map[string]any{"code": n.id.Code().String(), "roles": world.JoinRole})
+	n.lab.write(ctx, t, "auth/tpm/approval/"+n.Name, map[string]any{"code": n.id.Code().String(), "roles": testnet.JoinRole})
 }
 
 // wantEnd wants this exit code, and each of these words.
-func wantEnd(t *testing.T, h *world.Host, said world.Result, code int, words ...string) {
+func wantEnd(t *testing.T, h *testnet.Host, said testnet.Result, code int, words ...string) {
 	t.Helper()
 	if said.Code != code {
 		t.Error(said.Unexpected(h, code))
@@ -153,19 +153,19 @@ func TestJoinWithoutAUnit(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
 	n := l.newcomer(ctx, t, "unitless")
-	must(t, l.World.Bao.AllowPrograms(ctx, n.Name, world.ProgramRole{Name: "nginx", DNS: []string{"unitless.test"}}))
+	must(t, l.World.Bao.AllowPrograms(ctx, n.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"unitless.test"}}))
 	n.approve(ctx, t)
-	before := check(n.ReadFile(world.AgentConfig))(t)
+	before := check(n.ReadFile(testnet.AgentConfig))(t)
 	wantEnd(t, n.Host, n.join(ctx, t, "nginx"), 7, "no way to restart the service", "all changes on this host were undone",
-		"hint: add to "+world.AgentConfig+" how it starts, then join again: a [[certificate]] with its profile")
+		"hint: add to "+testnet.AgentConfig+" how it starts, then join again: a [[certificate]] with its profile")
 
 	service := "\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nreload = "
-	must(t, n.WriteFile(world.AgentConfig, []byte(string(before)+service+"[\"true\"]\n"), 0o644))
-	wantEnd(t, n.Host, n.join(ctx, t, "nginx"), 2, world.AgentConfig+":7: ", "nothing was changed on this host")
+	must(t, n.WriteFile(testnet.AgentConfig, []byte(string(before)+service+"[\"true\"]\n"), 0o644))
+	wantEnd(t, n.Host, n.join(ctx, t, "nginx"), 2, testnet.AgentConfig+":7: ", "nothing was changed on this host")
 	service = string(before) + service + "[\"/bin/true\"]\n"
-	must(t, n.WriteFile(world.AgentConfig, []byte(service+"[[certificate]]\nprofile = \"keylime-tenant\"\n"), 0o644))
+	must(t, n.WriteFile(testnet.AgentConfig, []byte(service+"[[certificate]]\nprofile = \"keylime-tenant\"\n"), 0o644))
 	wantEnd(t, n.Host, n.join(ctx, t, "nginx"), 2, "profile keylime-tenant, but this line does not include that program", "nothing was changed on this host")
-	must(t, n.WriteFile(world.AgentConfig, []byte(service), 0o644))
+	must(t, n.WriteFile(testnet.AgentConfig, []byte(service), 0o644))
 	wantEnd(t, n.Host, n.join(ctx, t, "nginx"), 0, "installed, not proven", "ssl_certificate")
 }
 
@@ -188,7 +188,7 @@ func TestJoinByANewerDocument(t *testing.T) {
 	}
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 0, "has already joined")
 
-	check(n.Must(ctx, "sed", "-i", "s/^role = .*/role = \"ours\"/", world.AgentConfig))(t)
+	check(n.Must(ctx, "sed", "-i", "s/^role = .*/role = \"ours\"/", testnet.AgentConfig))(t)
 	n.line[1] = check(l.World.JoinDocument(ctx, nil))(t)
 	before := installed(t, n.Host)
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 2, "-role = \"ours\"", "nothing was changed")
@@ -202,9 +202,9 @@ func TestJoinWithOmen(t *testing.T) {
 	n := l.newcomer(ctx, t, "line")
 	vendor := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: l.World.VendorRoot().Raw})
 	must(t, l.Spire.WriteFile("/etc/vendor.pem", vendor, 0o644))
-	must(t, l.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.line]\ntenant = [\"line.test\"]\n", world.BaoAddress), 0o644))
+	must(t, l.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.line]\ntenant = [\"line.test\"]\n", testnet.BaoAddress), 0o644))
 
-	l.omen(ctx, t, "", "init", "--yes", "--keylime", "--pki", "pki_fleet", "--virtual-roots", "/etc/vendor.pem", "--address", world.BaoAddress)
+	l.omen(ctx, t, "", "init", "--yes", "--keylime", "--pki", "pki_fleet", "--virtual-roots", "/etc/vendor.pem", "--address", testnet.BaoAddress)
 	line := strings.Fields(l.omen(ctx, t, "", "join-line", "tenant"))
 	wantEnd(t, n.Host, check(n.Run(ctx, line[0], append(line[1:], "--no-wait")...))(t), 9, n.id.Code().String())
 	l.omen(ctx, t, n.id.Code().String(), "approve", "line", "--file", "/etc/fleet.toml")
@@ -212,7 +212,7 @@ func TestJoinWithOmen(t *testing.T) {
 	if said := l.omen(ctx, t, "", "host", "line"); !strings.Contains(said, ", installed\n") {
 		t.Errorf("the host has not reported:\n%s", said)
 	}
-	must(t, l.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.row]\nwas = \"line\"\ntenant = [\"row.test\"]\n", world.BaoAddress), 0o644))
+	must(t, l.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.row]\nwas = \"line\"\ntenant = [\"row.test\"]\n", testnet.BaoAddress), 0o644))
 	if said := l.omen(ctx, t, "", "apply", "--yes", "--no-ssh", "--file", "/etc/fleet.toml"); !strings.Contains(said, "! row  has no row.test") {
 		t.Errorf("the host has its old name, and omen says:\n%s", said)
 	}
@@ -226,7 +226,7 @@ func (l *lab) omen(ctx context.Context, t *testing.T, input string, args ...stri
 	t.Helper()
 	admin, program := check(l.World.Bao.Admin(ctx))(t), check(l.World.Tools.Program("omen"))(t)
 	cmd := l.Spire.Command(ctx, program, args...)
-	cmd.Env = append(cmd.Env, "BAO_ADDR="+world.BaoAddress, "BAO_CACERT="+world.BaoCAFile, "BAO_TOKEN="+admin.Token())
+	cmd.Env = append(cmd.Env, "BAO_ADDR="+testnet.BaoAddress, "BAO_CACERT="+testnet.BaoCAFile, "BAO_TOKEN="+admin.Token())
 	cmd.Stdin = strings.NewReader(input + "\n")
 	var said strings.Builder
 	cmd.Stderr = &said
@@ -241,7 +241,7 @@ func (l *lab) omen(ctx context.Context, t *testing.T, input string, args ...stri
 type waitingLine struct {
 	host *newcomer
 	log  string
-	*world.Process
+	*testnet.Process
 }
 
 func (n *newcomer) begin(t *testing.T, more ...string) *waitingLine {
@@ -315,7 +315,7 @@ func TestJoinIsRefused(t *testing.T) {
 	wantEnd(t, n.Host, check(n.Run(ctx, "setpriv", others...))(t), 1, "nothing was changed", "as root")
 
 	t.Log("an agent.toml that people wrote")
-	n.replaceFile(t, world.AgentConfig, []byte(n.AgentTOML(n.certificates)))
+	n.replaceFile(t, testnet.AgentConfig, []byte(n.AgentTOML(n.certificates)))
 	before = installed(t, n.Host)
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 2, "\n-role", "\n+role = \"fleet\"", "nothing was changed", "omen-agent uninstall")
 	wantSame(t, before, installed(t, n.Host))
@@ -353,9 +353,9 @@ func TestJoinEndsInTheMiddle(t *testing.T) {
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 0)
 
 	t.Log("one program more, which is not there")
-	joined := check(n.ReadFile(world.AgentConfig))(t)
+	joined := check(n.ReadFile(testnet.AgentConfig))(t)
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant", "nginx"), 6, "all changes on this host were undone")
-	if now := check(n.ReadFile(world.AgentConfig))(t); string(now) != string(joined) {
+	if now := check(n.ReadFile(testnet.AgentConfig))(t); string(now) != string(joined) {
 		t.Errorf("agent.toml is another one:\n%s", now)
 	}
 }

@@ -12,15 +12,15 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/svid"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/svidclient"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 func TestMain(m *testing.M) {
-	code, done := svid.Play()
+	code, done := svidclient.Play()
 	if !done {
-		code, done = world.Enter()
+		code, done = testnet.Enter()
 	}
 	if !done {
 		// Tests wait for services most of the time: more of them than there are cores.
@@ -61,14 +61,14 @@ func (k *keeper) close() error {
 // that run in parallel leave these two and what all hosts have in OpenBao as they are,
 // and add hosts of their own. The others have the lab for themselves.
 type lab struct {
-	*story.Story
+	*scenarios.Story
 	hosts atomic.Int32 // added so far
 	born  time.Time    // nothing in it is older
 	sinks sync.Mutex   // one test at a time has the role and the secret of sinks
 }
 
 // prepared are the steps of the story that make the lab.
-func prepared() []story.Step { return story.Steps()[:6] }
+func prepared() []scenarios.Step { return scenarios.Steps()[:6] }
 
 // patience is how long a test may take on a slow and busy machine.
 const patience = 8 * time.Minute
@@ -81,7 +81,7 @@ func shared(t *testing.T) (context.Context, *lab) {
 	common.mu.Lock()
 	defer common.mu.Unlock()
 	if common.lab == nil {
-		l := &lab{Story: &story.Story{}, born: time.Now()}
+		l := &lab{Story: &scenarios.Story{}, born: time.Now()}
 		for _, step := range prepared() {
 			if _, err := step.Run(ctx, l.Story); err != nil {
 				t.Fatalf("%s: %v\n%s", step.Name, err, logs(l.Story))
@@ -98,7 +98,7 @@ func shared(t *testing.T) (context.Context, *lab) {
 	return ctx, l
 }
 
-func logs(s *story.Story) string {
+func logs(s *scenarios.Story) string {
 	if s.World == nil {
 		return ""
 	}
@@ -107,7 +107,7 @@ func logs(s *story.Story) string {
 
 // play runs one step of a story as a subtest; the test ends with the first that
 // goes wrong.
-func play(ctx context.Context, t *testing.T, s *story.Story, step story.Step) {
+func play(ctx context.Context, t *testing.T, s *scenarios.Story, step scenarios.Step) {
 	t.Helper()
 	ok := t.Run(step.Name, func(t *testing.T) {
 		told, err := step.Run(ctx, s)

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // canary is what a careless person has in the environment of omen-agent.
@@ -41,7 +41,7 @@ func TestNothingLeaks(t *testing.T) {
 	if token := l.login(ctx, t, l.Auth); !strings.HasPrefix(token, batchToken) {
 		t.Fatalf("a token does not begin as this test believes: %.6s…", token)
 	}
-	for _, h := range []*world.Host{l.Spire, l.Auth} {
+	for _, h := range []*testnet.Host{l.Spire, l.Auth} {
 		t.Run(h.Name, func(t *testing.T) {
 			output := renewWithCanary(ctx, t, h)
 			secrets := keySecrets(t, h)
@@ -52,7 +52,7 @@ func TestNothingLeaks(t *testing.T) {
 			searchProcesses(t, h, secrets)
 		})
 	}
-	audit := check(l.Spire.ReadFile(world.BaoAudit))(t)
+	audit := check(l.Spire.ReadFile(testnet.BaoAudit))(t)
 	for _, want := range []string{"auth/tpm/login", "pki_int/sign/auth.server", "hmac-sha256:"} {
 		if !bytes.Contains(audit, []byte(want)) {
 			t.Errorf("the audit log does not hold %q, so that it proves nothing", want)
@@ -60,7 +60,7 @@ func TestNothingLeaks(t *testing.T) {
 	}
 }
 
-func renewWithCanary(ctx context.Context, t *testing.T, h *world.Host) (output string) {
+func renewWithCanary(ctx context.Context, t *testing.T, h *testnet.Host) (output string) {
 	t.Helper()
 	cmd := h.Command(ctx, "/usr/bin/omen-agent", "--log-level", "debug", "renew")
 	cmd.Env = append(cmd.Env, "BAO_TOKEN="+canary, "VAULT_TOKEN="+canary)
@@ -73,7 +73,7 @@ func renewWithCanary(ctx context.Context, t *testing.T, h *world.Host) (output s
 
 // keySecrets are the forms in which one of the installed keys could turn up:
 // the lines of its PEM, the number in bytes, in hexadecimal and as base64.
-func keySecrets(t *testing.T, h *world.Host) []secret {
+func keySecrets(t *testing.T, h *testnet.Host) []secret {
 	t.Helper()
 	var all []secret
 	for name, text := range set(t, h, current) {
@@ -113,7 +113,7 @@ var keyFile = regexp.MustCompile(`^/run/omen-agent/keylime/gen-[0-9]{6}/[a-z-]+\
 
 // searchFiles looks into every file that was written since the world is there.
 // OpenBao's own folders are another machine's, where it matters.
-func searchFiles(ctx context.Context, t *testing.T, h *world.Host, born time.Time, secrets []secret) {
+func searchFiles(ctx context.Context, t *testing.T, h *testnet.Host, born time.Time, secrets []secret) {
 	t.Helper()
 	result := check(h.Must(ctx, "find", "/etc", "/var/lib", "/var/log", "/run",
 		"-xdev", "-type", "f", "-newerct", fmt.Sprintf("@%d", born.Unix())))(t)
@@ -141,7 +141,7 @@ func searchFiles(ctx context.Context, t *testing.T, h *world.Host, born time.Tim
 }
 
 // searchProcesses looks at what every process of the host shows to others.
-func searchProcesses(t *testing.T, h *world.Host, secrets []secret) {
+func searchProcesses(t *testing.T, h *testnet.Host, secrets []secret) {
 	t.Helper()
 	services := 0
 	for _, entry := range check(h.ReadDir("/proc"))(t) {
@@ -200,7 +200,7 @@ var modes = []struct{ path, mode, owner string }{
 // other file lie between them.
 func TestModes(t *testing.T) {
 	_, l := shared(t)
-	for _, h := range []*world.Host{l.Spire, l.Auth} {
+	for _, h := range []*testnet.Host{l.Spire, l.Auth} {
 		keylime := strconv.Itoa(check(h.User("keylime"))(t).UID)
 		met := map[int]bool{}
 		for name, line := range installed(t, h) {
@@ -228,7 +228,7 @@ func TestModes(t *testing.T) {
 
 func isOurs(name string) bool {
 	return strings.HasPrefix(name, "/var/lib/omen-agent") || strings.HasPrefix(name, "/etc/ssl/omen") || strings.HasPrefix(name, "/run/omen-agent") ||
-		strings.HasSuffix(name, "-omen.conf") || name == world.CertsDir
+		strings.HasSuffix(name, "-omen.conf") || name == testnet.CertsDir
 }
 
 func ruleFor(name string) int {

@@ -14,36 +14,36 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A machine is a host of one test with one service of Keylime on it.
 type machine struct {
-	*world.Host
+	*testnet.Host
 	lab          *lab
-	names        world.HostNames
-	certificates []world.Certificate
+	names        testnet.HostNames
+	certificates []testnet.Certificate
 	service      string // verifier or agent: the certificate's name
 	address      string // where the service serves it
 }
 
 // add makes a host with a TPM and names of its own, enrolled, with Keylime's files
 // for one service. Nothing of Keylime runs.
-func (l *lab) add(ctx context.Context, t *testing.T, name string, service world.Component) *machine {
+func (l *lab) add(ctx context.Context, t *testing.T, name string, service testnet.Component) *machine {
 	t.Helper()
 	address := fmt.Sprintf("10.10.2.%d", 100+l.hosts.Add(1))
 	h := check(l.World.AddHost(ctx, name, address))(t)
-	own := name + ".keylime." + world.Domain
+	own := name + ".keylime." + testnet.Domain
 	m := &machine{
 		Host: h, lab: l, service: string(service),
-		names: world.HostNames{Host: name, Server: []string{own}, Client: []string{own}, Address: []string{address}},
+		names: testnet.HostNames{Host: name, Server: []string{own}, Client: []string{own}, Address: []string{address}},
 	}
 	switch service {
-	case world.Verifier:
+	case testnet.Verifier:
 		m.address, m.certificates = address+":8881", verifierCertificates(own, address)
-	case world.Tenant:
-		m.certificates = world.SpireCertificates()[3:]
+	case testnet.Tenant:
+		m.certificates = testnet.SpireCertificates()[3:]
 		m.certificates[0].CommonName = own
 	default:
 		m.address, m.certificates = address+":9002", agentCertificates(own, address)
@@ -62,30 +62,30 @@ func (m *machine) enrol(ctx context.Context, t *testing.T) {
 	must(t, m.lab.World.Bao.Enrol(ctx, m.Name, id))
 }
 
-func verifierCertificates(name, address string) []world.Certificate {
-	list := world.SpireCertificates()[:2]
+func verifierCertificates(name, address string) []testnet.Certificate {
+	list := testnet.SpireCertificates()[:2]
 	list[0].CommonName, list[1].CommonName = name, name
 	list[0].IP = []string{address, "127.0.0.1"}
 	list[0].Service.Probe = address + ":8881"
 	return list
 }
 
-func agentCertificates(name, address string) []world.Certificate {
-	c := world.AgentCertificate(address)
+func agentCertificates(name, address string) []testnet.Certificate {
+	c := testnet.AgentCertificate(address)
 	c.CommonName = name
-	return []world.Certificate{c}
+	return []testnet.Certificate{c}
 }
 
 // renew runs omen-agent renew and wants this exit code.
-func renew(ctx context.Context, t *testing.T, h *world.Host, code int) world.Result {
+func renew(ctx context.Context, t *testing.T, h *testnet.Host, code int) testnet.Result {
 	t.Helper()
-	return check(story.Renew(ctx, h, code))(t)
+	return check(scenarios.Renew(ctx, h, code))(t)
 }
 
 // agent runs omen-agent with these arguments.
-func agent(ctx context.Context, t *testing.T, h *world.Host, args ...string) world.Result {
+func agent(ctx context.Context, t *testing.T, h *testnet.Host, args ...string) testnet.Result {
 	t.Helper()
-	return check(h.Run(ctx, "/usr/bin/omen-agent", append([]string{"--config", world.AgentConfig}, args...)...))(t)
+	return check(h.Run(ctx, "/usr/bin/omen-agent", append([]string{"--config", testnet.AgentConfig}, args...)...))(t)
 }
 
 // served is the certificate on the wire, its chain checked.
@@ -116,7 +116,7 @@ func (m *machine) changeConfig(t *testing.T, old, changed string) {
 	if bent == text {
 		t.Fatalf("agent.toml does not hold %q:\n%s", old, text)
 	}
-	m.replaceFile(t, world.AgentConfig, []byte(bent))
+	m.replaceFile(t, testnet.AgentConfig, []byte(bent))
 }
 
 // replaceFile gives a file another content, or makes it, until the test ends.
@@ -142,7 +142,7 @@ type listing map[string]string
 
 // installed lists all that an installation may touch. The agent's own record is
 // named only: it says when the last attempt was.
-func installed(t *testing.T, h *world.Host) listing {
+func installed(t *testing.T, h *testnet.Host) listing {
 	t.Helper()
 	all := listing{}
 	for _, root := range []string{"/etc/keylime", "/etc/ssl/omen", "/etc/omen-agent", "/var/lib/omen-agent", "/run/omen-agent"} {
@@ -151,7 +151,7 @@ func installed(t *testing.T, h *world.Host) listing {
 	return all
 }
 
-func (l listing) walk(t *testing.T, h *world.Host, name string) {
+func (l listing) walk(t *testing.T, h *testnet.Host, name string) {
 	t.Helper()
 	info, err := h.Lstat(name)
 	if err != nil || name == "/run/omen-agent/.unsaved-failure.json" { // only a record of the last attempt
@@ -184,7 +184,7 @@ func wantSame(t *testing.T, before, after listing) {
 const current = "/var/lib/omen-agent/keylime/current"
 
 // generation is the number of the set that is current.
-func generation(t *testing.T, h *world.Host) string {
+func generation(t *testing.T, h *testnet.Host) string {
 	t.Helper()
 	return check(h.Readlink(current))(t)
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
@@ -24,10 +24,10 @@ const (
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "metrics", world.Agent)
+	m := l.add(ctx, t, "metrics", testnet.Agent)
 	must(t, m.MkdirAll("/var/lib/prometheus/node-exporter", 0o755))
 	check(m.Must(ctx, "chown", "-R", "nobody", "/var/lib/prometheus"))(t)
-	must(t, m.WriteFile(world.AgentConfig, []byte(m.AgentTOML(m.certificates)+
+	must(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+
 		fmt.Sprintf("[metrics]\ntextfile = %q\nlisten = %q\n", textfile, metricsListen)), 0o644))
 
 	d := startRun(ctx, t, m.Host)
@@ -69,7 +69,7 @@ func TestMetrics(t *testing.T) {
 // awaitTextfile waits until the file holds these texts, and returns all of it.
 func awaitTextfile(ctx context.Context, t *testing.T, m *machine, wants ...string) (text string) {
 	t.Helper()
-	must(t, world.Await(ctx, func(context.Context) error {
+	must(t, testnet.Await(ctx, func(context.Context) error {
 		read, err := m.ReadFile(textfile)
 		if err != nil {
 			return err
@@ -88,7 +88,7 @@ func awaitTextfile(ctx context.Context, t *testing.T, m *machine, wants ...strin
 // wantGoodMetrics has promtool judge a text.
 func wantGoodMetrics(ctx context.Context, t *testing.T, text string) {
 	t.Helper()
-	promtool := check(check(world.FindTools())(t).Promtool())(t)
+	promtool := check(check(testnet.FindTools())(t).Promtool())(t)
 	cmd := exec.CommandContext(ctx, promtool, "check", "metrics")
 	cmd.Stdin = strings.NewReader(text)
 	if said, err := cmd.CombinedOutput(); err != nil || len(bytes.TrimSpace(said)) > 0 {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestNamesFromPKIRole: agent.toml names a program and no name. The certificate has what
@@ -19,20 +19,20 @@ import (
 func TestNamesFromPKIRole(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "named", world.Agent)
+	m := l.add(ctx, t, "named", testnet.Agent)
 	head, _, _ := strings.Cut(m.AgentTOML(nil), "[keylime]")
 	for _, word := range []string{"nginx", "haproxy"} {
 		head += fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = %q\nkey = \"file\"\n[certificate.service]\naction = \"none\"\n", word, word)
 	}
-	must(t, m.WriteFile(world.AgentConfig, []byte(head), 0o644))
-	allow := func(nginx world.ProgramRole) {
+	must(t, m.WriteFile(testnet.AgentConfig, []byte(head), 0o644))
+	allow := func(nginx testnet.ProgramRole) {
 		t.Helper()
 		nginx.Name = "nginx"
-		must(t, l.World.Bao.AllowPrograms(ctx, m.Name, nginx, world.ProgramRole{Name: "haproxy", DNS: []string{"proxy.test"}}))
+		must(t, l.World.Bao.AllowPrograms(ctx, m.Name, nginx, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.test"}}))
 	}
 
 	t.Log("names and addresses are the role's, the first but localhost is the common name")
-	allow(world.ProgramRole{DNS: []string{"localhost", "web.test", "www.test"}, Address: []string{"10.0.0.3", "fd00::3"}})
+	allow(testnet.ProgramRole{DNS: []string{"localhost", "web.test", "www.test"}, Address: []string{"10.0.0.3", "fd00::3"}})
 	renew(ctx, t, m.Host, 0)
 	m.wantNames(t, "nginx", "web.test", []string{"web.test", "localhost", "www.test"}, "10.0.0.3", "fd00::3")
 	m.wantNames(t, "haproxy", "proxy.test", []string{"proxy.test"})
@@ -41,19 +41,19 @@ func TestNamesFromPKIRole(t *testing.T) {
 	}
 
 	t.Log("another list is the next certificate's")
-	allow(world.ProgramRole{DNS: []string{"new.test", "web.test"}})
+	allow(testnet.ProgramRole{DNS: []string{"new.test", "web.test"}})
 	renew(ctx, t, m.Host, 0)
 	m.wantNames(t, "nginx", "new.test", []string{"new.test", "web.test"})
 
 	for what, row := range map[string]struct {
-		role world.ProgramRole
+		role testnet.ProgramRole
 		says []string
 	}{
-		"no name":       {world.ProgramRole{DNS: []string{"localhost"}}, []string{"it lists only localhost", "allowed_domains"}},
-		"a wildcard":    {world.ProgramRole{DNS: []string{"*.test"}}, []string{"no wildcard", "allowed_domains"}},
-		"a range":       {world.ProgramRole{DNS: []string{"web.test"}, Address: []string{"10.0.0.0/8"}}, []string{"is not one address"}},
-		"no permission": {world.ProgramRole{DNS: []string{"web.test"}, Unread: true}, []string{`path "pki_int/roles/named.nginx" { capabilities = ["read"] }`}},
-		"withdrawn":     {world.ProgramRole{Withdraw: true}, []string{"omen-host-<host>"}},
+		"no name":       {testnet.ProgramRole{DNS: []string{"localhost"}}, []string{"it lists only localhost", "allowed_domains"}},
+		"a wildcard":    {testnet.ProgramRole{DNS: []string{"*.test"}}, []string{"no wildcard", "allowed_domains"}},
+		"a range":       {testnet.ProgramRole{DNS: []string{"web.test"}, Address: []string{"10.0.0.0/8"}}, []string{"is not one address"}},
+		"no permission": {testnet.ProgramRole{DNS: []string{"web.test"}, Unread: true}, []string{`path "pki_int/roles/named.nginx" { capabilities = ["read"] }`}},
+		"withdrawn":     {testnet.ProgramRole{Withdraw: true}, []string{"omen-host-<host>"}},
 	} {
 		t.Log("nothing to ask for: " + what)
 		allow(row.role)
@@ -71,7 +71,7 @@ func TestNamesFromPKIRole(t *testing.T) {
 			t.Errorf("%s: status says:\n%s", what, status.Stdout)
 		}
 	}
-	allow(world.ProgramRole{DNS: []string{"web.test"}})
+	allow(testnet.ProgramRole{DNS: []string{"web.test"}})
 	renew(ctx, t, m.Host, 0)
 	if status := agent(ctx, t, m.Host, "status"); strings.Contains(status.Stdout, "not renewed") {
 		t.Errorf("status says:\n%s", status.Stdout)

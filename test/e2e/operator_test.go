@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // read is what OpenBao holds at a path, as the administrator sees it.
@@ -100,20 +100,20 @@ func expiredRoot(ctx context.Context, t *testing.T, m *machine) {
 	m.lab.write(ctx, t, "sys/policies/acl/omen-host-"+m.Name, map[string]any{
 		"policy": `path "pki_old/sign/` + role + `" { capabilities = ["update"] }`,
 	})
-	m.replaceFile(t, world.AnchorFile, certificate)
+	m.replaceFile(t, testnet.AnchorFile, certificate)
 	m.changeConfig(t, `"pki_int"`, `"pki_old"`)
 }
 
 func anotherAnchor(_ context.Context, t *testing.T, m *machine) {
 	t.Helper()
 	certificate, _ := newRoot(t, "Book of Others", time.Now().Add(time.Hour))
-	m.replaceFile(t, world.AnchorFile, certificate)
+	m.replaceFile(t, testnet.AnchorFile, certificate)
 }
 
 func unknownCA(_ context.Context, t *testing.T, m *machine) {
 	t.Helper()
 	certificate, _ := newRoot(t, "Other server CA", time.Now().Add(time.Hour))
-	m.replaceFile(t, world.BaoCAFile, certificate)
+	m.replaceFile(t, testnet.BaoCAFile, certificate)
 }
 
 func lateDropIn(_ context.Context, t *testing.T, m *machine) {
@@ -147,7 +147,7 @@ func newRoot(t *testing.T, name string, until time.Time) (certificate, key []byt
 }
 
 // hold has another program hold a lock until the test ends.
-func hold(ctx context.Context, t *testing.T, h *world.Host, path string) {
+func hold(ctx context.Context, t *testing.T, h *testnet.Host, path string) {
 	t.Helper()
 	holder := check(h.Start("/var/log/holder.log", "flock", path, "sleep", "1000"))(t)
 	t.Cleanup(func() { must(t, holder.Stop(5*time.Second)) })

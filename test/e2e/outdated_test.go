@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestRenewalFailsWhilePortPresentsPreviousCertificate has a reload command that succeeds, but no
@@ -14,7 +14,7 @@ import (
 func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	h := serveWeb(t, l.add(ctx, t, "outdated", world.Tenant), "file", "")
+	h := serveWeb(t, l.add(ctx, t, "outdated", testnet.Tenant), "file", "")
 	h.wantLevel(t, "warning") // nothing is installed
 	renew(ctx, t, h.Host, 0)
 	h.wantLevel(t, "none")
@@ -22,7 +22,7 @@ func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
 
 	h.renewUnnoticed(t)
 	h.wantLevel(t, "warning")
-	h.shell(t, `sed -i "s|>$2;|>/dev/null;|" "$1"`, world.AgentConfig, reloadRequest)
+	h.shell(t, `sed -i "s|>$2;|>/dev/null;|" "$1"`, testnet.AgentConfig, reloadRequest)
 	result := renew(ctx, t, h.Host, 8)
 	if !strings.Contains(result.Stderr, "still presents a previous certificate") {
 		t.Errorf("renew does not name the cause:\n%s", result.Stderr)
@@ -39,7 +39,7 @@ func TestRenewalFailsWhilePortPresentsPreviousCertificate(t *testing.T) {
 // renewUnnoticed renews with a probe at a closed port, so that the server is not reloaded.
 func (h *damageHost) renewUnnoticed(t *testing.T) {
 	t.Helper()
-	h.shell(t, `sed 's/:8443/:8444/' "$1" >/run/closed-port.toml; omen-agent --config /run/closed-port.toml renew`, world.AgentConfig)
+	h.shell(t, `sed 's/:8443/:8444/' "$1" >/run/closed-port.toml; omen-agent --config /run/closed-port.toml renew`, testnet.AgentConfig)
 }
 
 func (h *damageHost) wantLevel(t *testing.T, want string) {

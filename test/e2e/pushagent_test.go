@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // pushAgentVariable is the environment variable with the path of a Rust keylime_push_model_agent.
@@ -21,7 +21,7 @@ const pushAgentVariable = "KEYLIME_PUSH_AGENT"
 // A pushHost runs the Rust push agent in place of the world's pull agent.
 type pushHost struct {
 	*machine
-	agent *world.KeylimeAgent
+	agent *testnet.KeylimeAgent
 }
 
 // addPushHost makes a host whose push agent belongs to a site. The first renewal starts the agent.
@@ -32,26 +32,26 @@ func (l *lab) addPushHost(ctx context.Context, t *testing.T, name string, s push
 	if source == "" {
 		t.Fatalf("set %s to the path of keylime_push_model_agent", pushAgentVariable)
 	}
-	h := pushHost{machine: l.add(ctx, t, name, world.Agent)}
+	h := pushHost{machine: l.add(ctx, t, name, testnet.Agent)}
 	h.agent = check(l.World.InstallKeylimeAgent(ctx, h.Host))(t)
 	must(t, h.WriteFile(program, nil, 0o755))
 	check(h.Must(ctx, "mount", "--bind", "-o", "ro", source, program))(t)
 	launcher := fmt.Sprintf("#!/bin/sh\nexec env %s %s\n", strings.Join(h.agent.Environment(), " "), program)
 	must(t, h.WriteFile("/usr/bin/keylime_agent", []byte(launcher), 0o755))
-	dropIn(t, h.Host, world.Agent, fmt.Sprintf(`registrar_ip = "%[1]s"
+	dropIn(t, h.Host, testnet.Agent, fmt.Sprintf(`registrar_ip = "%[1]s"
 verifier_url = "https://%[1]s:8881"
 certification_keys_server_identifier = "ak"
 attestation_interval_seconds = 2
 exponential_backoff_initial_delay = 200
 exponential_backoff_max_retries = 2
 `, s.IP))
-	must(t, h.WriteFile(world.AgentConfig, []byte(h.AgentTOML(nil)+`
+	must(t, h.WriteFile(testnet.AgentConfig, []byte(h.AgentTOML(nil)+`
 [[certificate]]
 name = "push-agent"
 profile = "keylime-push-agent"
 [certificate.service]
 start = ["/usr/bin/keylime_agent"]
-log = "`+world.KeylimeAgentLog+`"
+log = "`+testnet.KeylimeAgentLog+`"
 pid_file = "/run/omen-agent/agent.pid"
 `), 0o644))
 	t.Cleanup(func() { must(t, h.agent.Stop(context.WithoutCancel(ctx))) })
@@ -61,8 +61,8 @@ pid_file = "/run/omen-agent/agent.pid"
 func (s pushSite) awaitRegistration(ctx context.Context, t *testing.T) {
 	t.Helper()
 	registrar := s.client(t, "8891")
-	must(t, world.Await(ctx, func(ctx context.Context) error {
-		_, err := registrar.EndorsementKey(ctx, world.AgentUUID)
+	must(t, testnet.Await(ctx, func(ctx context.Context) error {
+		_, err := registrar.EndorsementKey(ctx, testnet.AgentUUID)
 		return err
 	}))
 }
@@ -79,7 +79,7 @@ func TestPushAgent(t *testing.T) {
 			renew(ctx, t, h.Host, 0)
 			s.awaitRegistration(ctx, t)
 			must(t, s.WriteFile(pushPolicy, check(h.agent.RuntimePolicy())(t), 0o644))
-			check(s.KeylimeTenant(ctx, "-c", "add", "--push-model", "--uuid", world.AgentUUID, "--runtime-policy", pushPolicy))(t)
+			check(s.KeylimeTenant(ctx, "-c", "add", "--push-model", "--uuid", testnet.AgentUUID, "--runtime-policy", pushPolicy))(t)
 
 			t.Log("healthy")
 			s.awaitVerdict(ctx, t, probe.VerdictAttested)
@@ -108,7 +108,7 @@ func recoverFromViolation(ctx context.Context, t *testing.T, s pushSite, h pushH
 
 	t.Log("failed, then switched off")
 	must(t, h.agent.Stop(ctx))
-	const update = "keylime_tenant -c update --push-model --uuid " + world.AgentUUID
+	const update = "keylime_tenant -c update --push-model --uuid " + testnet.AgentUUID
 	wantOutput(ctx, t, s.Host, "verify", 8, "attestation failed", update)
 
 	t.Log("rebooted, and added again")
@@ -145,7 +145,7 @@ func TestPushAgentRegistration(t *testing.T) {
 	check(h.Must(ctx, gate[0], gate[1:]...))(t)
 	must(t, h.agent.Start(ctx))
 	s.awaitRegistration(ctx, t)
-	if log := string(check(h.ReadFile(world.KeylimeAgentLog))(t)); !strings.Contains(log, "scheme=https") {
+	if log := string(check(h.ReadFile(testnet.KeylimeAgentLog))(t)); !strings.Contains(log, "scheme=https") {
 		t.Errorf("the agent did not register over TLS:\n%s", log)
 	}
 
@@ -159,7 +159,7 @@ func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushSite, h p
 		regdelete = "keylime_tenant -c regdelete --uuid "
 	)
 	awaitDoctor := func(code int) {
-		must(t, world.Await(ctx, func(ctx context.Context) error {
+		must(t, testnet.Await(ctx, func(ctx context.Context) error {
 			if result := agent(ctx, t, h.Host, strings.Fields(doctor)...); result.Code != code {
 				return result.Unexpected(h.Host, code)
 			}
@@ -174,7 +174,7 @@ func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushSite, h p
 	awaitDoctor(8)
 	wantOutput(ctx, t, h.Host, doctor, 8, "agent_data.json was lost", regdelete)
 
-	check(s.Must(ctx, "sh", "-c", regdelete+world.AgentUUID))(t)
+	check(s.Must(ctx, "sh", "-c", regdelete+testnet.AgentUUID))(t)
 	must(t, h.agent.Stop(ctx))
 	must(t, h.agent.Start(ctx))
 	s.awaitRegistration(ctx, t)

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // currentRelease is the Keylime of test/setup/requirements.txt.
@@ -29,16 +29,16 @@ type pushSite struct{ *machine }
 // addPushSite installs a release of Keylime on a new host. The first renewal starts its services.
 func (l *lab) addPushSite(ctx context.Context, t *testing.T, name, release string) pushSite {
 	t.Helper()
-	s := pushSite{l.add(ctx, t, name, world.Verifier)}
-	must(t, l.World.InstallKeylime(ctx, s.Host, world.Registrar, world.Tenant))
+	s := pushSite{l.add(ctx, t, name, testnet.Verifier)}
+	must(t, l.World.InstallKeylime(ctx, s.Host, testnet.Registrar, testnet.Tenant))
 	s.useRelease(ctx, t, release)
-	dropIn(t, s.Host, world.Verifier, "mode = push\nnum_workers = 1\n")
-	dropIn(t, s.Host, world.Tenant, fmt.Sprintf("verifier_ip = %[1]s\nregistrar_ip = %[1]s\nrequire_ek_cert = False\n", s.IP))
+	dropIn(t, s.Host, testnet.Verifier, "mode = push\nnum_workers = 1\n")
+	dropIn(t, s.Host, testnet.Tenant, fmt.Sprintf("verifier_ip = %[1]s\nregistrar_ip = %[1]s\nrequire_ek_cert = False\n", s.IP))
 
-	more := world.SpireCertificates()[2:]
+	more := testnet.SpireCertificates()[2:]
 	registrar, tenant := &more[0], &more[1]
 	registrar.CommonName, registrar.IP, registrar.Service.Probe = s.names.Server[0], []string{s.IP}, s.IP+":8891"
-	tenant.CommonName, tenant.Agents = s.names.Client[0], []string{world.AgentUUID}
+	tenant.CommonName, tenant.Agents = s.names.Client[0], []string{testnet.AgentUUID}
 	s.certificates = append(s.certificates, more...)
 	must(t, s.WriteAgentConfig(s.certificates))
 	t.Cleanup(func() { agent(context.WithoutCancel(ctx), t, s.Host, "uninstall") }) // stops the services
@@ -68,7 +68,7 @@ func (s pushSite) useRelease(ctx context.Context, t *testing.T, release string) 
 }
 
 // dropIn adds settings to a component of Keylime.
-func dropIn(t *testing.T, h *world.Host, component world.Component, settings string) {
+func dropIn(t *testing.T, h *testnet.Host, component testnet.Component, settings string) {
 	t.Helper()
 	text := fmt.Sprintf("[%s]\n%s", component, settings)
 	must(t, h.WriteFile(component.ConfigFile()+".d/10-test.conf", []byte(text), 0o444))
@@ -88,12 +88,12 @@ func (s pushSite) awaitVerdict(ctx context.Context, t *testing.T, want probe.Ver
 	verifier := s.client(t, "8881")
 	deadline, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	must(t, world.Await(deadline, func(context.Context) error {
+	must(t, testnet.Await(deadline, func(context.Context) error {
 		agents, err := verifier.Agents(ctx)
 		if err != nil {
 			return err
 		}
-		got := agents[world.AgentUUID]
+		got := agents[testnet.AgentUUID]
 		if got.Verdict == probe.VerdictFailed && want == probe.VerdictTimedOut {
 			t.Fatalf("a silent agent is %v", got)
 		}
@@ -105,7 +105,7 @@ func (s pushSite) awaitVerdict(ctx context.Context, t *testing.T, want probe.Ver
 }
 
 // wantOutput runs omen-agent, and checks its exit code and its output.
-func wantOutput(ctx context.Context, t *testing.T, h *world.Host, command string, code int, texts ...string) {
+func wantOutput(ctx context.Context, t *testing.T, h *testnet.Host, command string, code int, texts ...string) {
 	t.Helper()
 	result := agent(ctx, t, h, strings.Fields(command)...)
 	if result.Code != code {

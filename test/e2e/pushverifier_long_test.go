@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // addAgent adds a push agent through the verifier's API, with the tenant's certificate.
@@ -36,7 +36,7 @@ func TestPushVerifierOfEachRelease(t *testing.T) {
 			renew(ctx, t, s.Host, 0)
 			s.wantServed(ctx, t)
 
-			check(s.Must(ctx, "sh", "-c", addAgent, "https://"+s.address+"/v2.5/agents/"+world.AgentUUID))(t)
+			check(s.Must(ctx, "sh", "-c", addAgent, "https://"+s.address+"/v2.5/agents/"+testnet.AgentUUID))(t)
 			s.awaitVerdict(ctx, t, probe.VerdictPending)
 
 			check(s.Must(ctx, "/usr/bin/python3", "-c", fallSilent))(t)
@@ -45,7 +45,7 @@ func TestPushVerifierOfEachRelease(t *testing.T) {
 			if release == currentRelease {
 				want = "TIMEOUT"
 			}
-			if got := check(verifier.AgentState(ctx, world.AgentUUID))(t); got.Status != want {
+			if got := check(verifier.AgentState(ctx, testnet.AgentUUID))(t); got.Status != want {
 				t.Errorf("attestation_status is %s; this release has %s", got.Status, want)
 			}
 			s.awaitVerdict(ctx, t, probe.VerdictTimedOut)

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestKeyInTheTPM: the key of a client certificate is in the TPM, which signs when the
@@ -16,15 +16,15 @@ import (
 func TestKeyInTheTPM(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "resident", world.Verifier)
-	text := string(check(m.ReadFile(world.AgentConfig))(t))
+	m := l.add(ctx, t, "resident", testnet.Verifier)
+	text := string(check(m.ReadFile(testnet.AgentConfig))(t))
 	text = strings.Replace(text, `name = "verifier-client"`, `name = "tenant"`, 1)
 	text = strings.Replace(text, `"keylime-verifier-client"`, `"keylime-tenant"`, 1)
 	text = strings.Replace(text, `key = "sealed"`, `key = "auto"`, 1)
 	text = strings.Replace(text, `key = "sealed"`, "key = \"tpm\"\nloads_tss2 = true", 1)
 	must(t, m.WriteFile("/etc/keylime/tenant.conf", check(m.ReadFile("/etc/keylime/verifier.conf"))(t), 0o644))
 	check(m.Must(ctx, "sed", "-i", "s/^.verifier.$/[tenant]/", "/etc/keylime/tenant.conf"))(t)
-	must(t, m.WriteFile(world.AgentConfig, []byte(text), 0o600))
+	must(t, m.WriteFile(testnet.AgentConfig, []byte(text), 0o600))
 	renew(ctx, t, m.Host, 0)
 	m.wantKeys(ctx, t)
 	before := check(m.ReadFile("/var/lib/omen-agent/keylime/current/tenant.key"))(t)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // breakage is where the wrapped program looks for what to do instead of its
@@ -34,7 +34,7 @@ func (m *machine) breakNext(t *testing.T, command string) {
 
 // files is what installed lists, without the numbers of processes and what is kept of
 // a set that was refused.
-func files(t *testing.T, h *world.Host) listing {
+func files(t *testing.T, h *testnet.Host) listing {
 	t.Helper()
 	all := installed(t, h)
 	for name := range all {
@@ -78,7 +78,7 @@ func (m *machine) wantRefusedKept(ctx context.Context, t *testing.T) {
 func TestRollBackToWhatWasByHand(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "hand", world.Agent)
+	m := l.add(ctx, t, "hand", testnet.Agent)
 	renew(ctx, t, m.Host, 0)
 	m.byHand(ctx, t)
 	m.wrap(ctx, t, "keylime_agent")
@@ -104,7 +104,7 @@ func TestRollBackToWhatWasByHand(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	must(t, world.Await(short, func(ctx context.Context) error { _, err := l.World.Served(ctx, m.address); return err }))
+	must(t, testnet.Await(short, func(ctx context.Context) error { _, err := l.World.Served(ctx, m.address); return err }))
 	m.wantLeaf(ctx, t, leaf)
 	renew(ctx, t, m.Host, 0)
 	m.wantServed(ctx, t)

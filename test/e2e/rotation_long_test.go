@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A turn is two CAs that are replaced: that of the servers, a root with an
@@ -83,15 +83,15 @@ func TestRotation(t *testing.T) {
 // them: a verifier, and one from which people work.
 func newTurn(ctx context.Context, t *testing.T, l *lab) *turn {
 	t.Helper()
-	c := &turn{lab: l, verifier: l.add(ctx, t, "turn", world.Verifier), tenant: l.add(ctx, t, "desk", world.Tenant)}
+	c := &turn{lab: l, verifier: l.add(ctx, t, "turn", testnet.Verifier), tenant: l.add(ctx, t, "desk", testnet.Tenant)}
 	for _, mount := range []string{turnRoot, turnInt, turnClients} {
 		l.write(ctx, t, "sys/mounts/"+mount, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
 	}
 	c.makeCAs(ctx, t, 0, "generate")
 	policies := map[string]string{}
 	for path, source := range map[string]string{
-		turnInt + "/roles/turn.server": "pki_int/roles/turn.server", turnClients + "/roles/turn.client": world.ClientsPath + "/roles/turn.client",
-		turnClients + "/roles/desk.client": world.ClientsPath + "/roles/desk.client",
+		turnInt + "/roles/turn.server": "pki_int/roles/turn.server", turnClients + "/roles/turn.client": testnet.ClientsPath + "/roles/turn.client",
+		turnClients + "/roles/desk.client": testnet.ClientsPath + "/roles/desk.client",
 	} {
 		l.write(ctx, t, path, l.read(ctx, t, source))
 		host, _, _ := strings.Cut(strings.SplitAfter(path, "/roles/")[1], ".")
@@ -99,9 +99,9 @@ func newTurn(ctx context.Context, t *testing.T, l *lab) *turn {
 	}
 	for _, m := range []*machine{c.verifier, c.tenant} {
 		l.write(ctx, t, "sys/policies/acl/omen-host-"+m.Name, map[string]any{"policy": policies[m.Name]})
-		text := strings.NewReplacer(`"pki_int"`, `"`+turnInt+`"`, `"`+world.ClientsPath+`"`, `"`+turnClients+`"`,
+		text := strings.NewReplacer(`"pki_int"`, `"`+turnInt+`"`, `"`+testnet.ClientsPath+`"`, `"`+turnClients+`"`,
 			"\nclient_ca", "\nserver_ca = \""+serversFile+"\"\nclient_ca").Replace(m.AgentTOML(m.certificates))
-		must(t, m.WriteFile(world.AgentConfig, []byte(text), 0o644))
+		must(t, m.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 	}
 	return c
 }
@@ -148,8 +148,8 @@ func (c *turn) trust(t *testing.T, which ...int) {
 	t.Helper()
 	files := map[string][]byte{}
 	for _, n := range which {
-		files[world.AnchorFile] = append(files[world.AnchorFile], c.roots[n]...)
-		files[world.ClientsAnchorFile] = append(files[world.ClientsAnchorFile], c.clients[n]...)
+		files[testnet.AnchorFile] = append(files[testnet.AnchorFile], c.roots[n]...)
+		files[testnet.ClientsAnchorFile] = append(files[testnet.ClientsAnchorFile], c.clients[n]...)
 		files[serversFile] = append(files[serversFile], slices.Concat(c.intermediates[n], c.roots[n])...)
 	}
 	for name, text := range files {

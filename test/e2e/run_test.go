@@ -13,16 +13,16 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-const runLog = world.RunLog
+const runLog = testnet.RunLog
 
 // A daemon is omen-agent run on a host.
-type daemon struct{ *world.Daemon }
+type daemon struct{ *testnet.Daemon }
 
 // startRun starts omen-agent run, its log in runLog.
-func startRun(ctx context.Context, t *testing.T, h *world.Host) *daemon {
+func startRun(ctx context.Context, t *testing.T, h *testnet.Host) *daemon {
 	t.Helper()
 	return &daemon{check(h.StartDaemon(ctx))(t)}
 }
@@ -39,7 +39,7 @@ func (d *daemon) signal(ctx context.Context, t *testing.T, name string) {
 }
 
 // awaitLog waits until the log of omen-agent run holds a text.
-func awaitLog(ctx context.Context, t *testing.T, h *world.Host, want string) {
+func awaitLog(ctx context.Context, t *testing.T, h *testnet.Host, want string) {
 	t.Helper()
 	must(t, h.AwaitSaid(ctx, patience, want))
 }
@@ -49,7 +49,7 @@ func awaitLog(ctx context.Context, t *testing.T, h *world.Host, want string) {
 func TestRun(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "run", world.Agent)
+	m := l.add(ctx, t, "run", testnet.Agent)
 
 	d := startRun(ctx, t, m.Host)
 	awaitLog(ctx, t, m.Host, "msg=renewed host=run generation=1")
@@ -93,7 +93,7 @@ func (m *machine) tellsOnce(ctx context.Context, t *testing.T, d *daemon) {
 	for range 2 { // the second is heard when what follows the first is done
 		before := strings.Count(string(check(m.ReadFile(runLog))(t)), read)
 		d.signal(ctx, t, "HUP")
-		must(t, world.Await(ctx, func(context.Context) error {
+		must(t, testnet.Await(ctx, func(context.Context) error {
 			text, err := m.ReadFile(runLog)
 			if err == nil && strings.Count(string(text), read) == before {
 				err = errors.New("the configuration is not read")
@@ -112,15 +112,15 @@ func (m *machine) reload(ctx context.Context, t *testing.T) *x509.Certificate {
 	t.Helper()
 	d := startRun(ctx, t, m.Host)
 	awaitLog(ctx, t, m.Host, `msg="services can start"`)
-	good := check(m.ReadFile(world.AgentConfig))(t)
-	must(t, m.WriteFile(world.AgentConfig, append(slices.Clone(good), "nonsense = 1\n"...), 0o644))
+	good := check(m.ReadFile(testnet.AgentConfig))(t)
+	must(t, m.WriteFile(testnet.AgentConfig, append(slices.Clone(good), "nonsense = 1\n"...), 0o644))
 	d.signal(ctx, t, "HUP")
 	awaitLog(ctx, t, m.Host, "cannot use the new configuration; keeping the old one")
 	fewer := bytes.Replace(good, []byte(`"localhost"`), nil, 1)
 	if bytes.Equal(good, fewer) {
 		t.Fatalf("no names to leave out of:\n%s", good)
 	}
-	must(t, m.WriteFile(world.AgentConfig, fewer, 0o644))
+	must(t, m.WriteFile(testnet.AgentConfig, fewer, 0o644))
 	d.signal(ctx, t, "HUP")
 	awaitLog(ctx, t, m.Host, `cause="the configuration has changed"`)
 	awaitLog(ctx, t, m.Host, "msg=renewed host=run generation=2")
@@ -147,7 +147,7 @@ func (m *machine) enrolAs(ctx context.Context, t *testing.T, digest string) {
 func (l *lab) logins(t *testing.T, host string) int {
 	t.Helper()
 	count := 0
-	for text := range strings.Lines(string(check(l.Spire.ReadFile(world.BaoAudit))(t))) {
+	for text := range strings.Lines(string(check(l.Spire.ReadFile(testnet.BaoAudit))(t))) {
 		if !strings.HasSuffix(text, "\n") {
 			continue // another host's, being written
 		}
@@ -184,7 +184,7 @@ type status struct {
 func TestStatusAndVerify(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "status", world.Agent)
+	m := l.add(ctx, t, "status", testnet.Agent)
 
 	want := map[string]int{"status": 0, "verify": 8}
 	for command, code := range want {
@@ -221,7 +221,7 @@ func (m *machine) stopService(ctx context.Context, t *testing.T) {
 	t.Helper()
 	pid := strings.TrimSpace(string(check(m.ReadFile("/run/omen-agent/" + m.service + ".pid"))(t)))
 	check(m.Must(ctx, "kill", "-TERM", pid))(t)
-	must(t, world.Await(ctx, func(ctx context.Context) error {
+	must(t, testnet.Await(ctx, func(ctx context.Context) error {
 		if _, err := m.lab.World.Served(ctx, m.address); err == nil {
 			return errors.New("it serves still")
 		}
@@ -254,7 +254,7 @@ func (m *machine) wantStatus(ctx context.Context, t *testing.T, until time.Time)
 }
 
 // set is what is in the certificate folder.
-func set(t *testing.T, h *world.Host, folder string) map[string]string {
+func set(t *testing.T, h *testnet.Host, folder string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	for _, entry := range check(h.ReadDir(folder))(t) {

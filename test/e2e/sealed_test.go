@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const plainKeys = "/run/omen-agent/keylime"
@@ -37,7 +37,7 @@ func (m *machine) event(t *testing.T) []byte {
 func TestSealedKeys(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "asleep", world.Agent)
+	m := l.add(ctx, t, "asleep", testnet.Agent)
 	renew(ctx, t, m.Host, 0)
 	key := check(m.Readlink("/var/lib/omen-agent/keylime/current/agent.key"))(t)
 	if key != plainKeys+"/gen-000001/agent.key" {

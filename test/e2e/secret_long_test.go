@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
@@ -49,10 +49,10 @@ type secretHost struct {
 func newSecretHost(t *testing.T, name string, certificates bool) *secretHost {
 	t.Helper()
 	ctx, l := shared(t)
-	h := &secretHost{machine: l.add(ctx, t, name, world.Tenant), ctx: ctx}
+	h := &secretHost{machine: l.add(ctx, t, name, testnet.Tenant), ctx: ctx}
 	l.write(ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
 	t.Cleanup(func() { l.remove(context.WithoutCancel(ctx), t, "sys/mounts/kv") })
-	must(t, world.Await(ctx, func(ctx context.Context) error { // the mount refuses until it has set itself up
+	must(t, testnet.Await(ctx, func(ctx context.Context) error { // the mount refuses until it has set itself up
 		_, err := l.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
 		return err
 	}))
@@ -82,7 +82,7 @@ func (h *secretHost) allow(t *testing.T, names ...string) {
 
 func (h *secretHost) configure(t *testing.T, tables string) {
 	t.Helper()
-	must(t, h.WriteFile(world.AgentConfig, []byte(h.head+tables), 0o644))
+	must(t, h.WriteFile(testnet.AgentConfig, []byte(h.head+tables), 0o644))
 }
 
 // put writes a secret of keys and values, in turn.
@@ -135,7 +135,7 @@ func (h *secretHost) want(t *testing.T, files string) {
 
 func (h *secretHost) awaitFiles(t *testing.T, files string) {
 	t.Helper()
-	must(t, world.Await(h.ctx, func(context.Context) error {
+	must(t, testnet.Await(h.ctx, func(context.Context) error {
 		if got := h.files(t); got != files {
 			return errors.New("files: " + got)
 		}
@@ -180,7 +180,7 @@ func (h *secretHost) wantNoLeak(t *testing.T) {
 
 // halfway starts omen-agent secrets, and keeps it between its two secrets until goOn is called: it
 // cannot save what became of the first.
-func (h *secretHost) halfway(t *testing.T, files string) (command *world.Process, goOn func()) {
+func (h *secretHost) halfway(t *testing.T, files string) (command *testnet.Process, goOn func()) {
 	t.Helper()
 	holder := check(h.Start("/var/log/holder.log", "flock", "/var/lib/omen-agent/state", "sh", "-c", "touch /run/held; exec tail -f /dev/null"))(t)
 	goOn = sync.OnceFunc(func() { must(t, holder.Stop(10*time.Second)) })
@@ -427,7 +427,7 @@ func TestSecretsOfTheDaemon(t *testing.T) {
 	h.put(t, "hosts/checking/restic", "password", "2")
 	h.lab.remove(h.ctx, t, "kv/data/shared/wifi")
 	d.signal(h.ctx, t, "HUP")
-	must(t, world.Await(h.ctx, func(context.Context) error {
+	must(t, testnet.Await(h.ctx, func(context.Context) error {
 		if text := fmt.Sprint(h.lab.read(h.ctx, t, "auth/tpm/host/checking")); !strings.Contains(text, "absent") {
 			return errors.New("OpenBao has " + text)
 		}

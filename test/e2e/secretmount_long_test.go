@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // moveMount moves a secrets engine, and waits until OpenBao has finished.
@@ -25,7 +25,7 @@ func (h *secretHost) rebuildMount(t *testing.T, version string) {
 	t.Helper()
 	h.lab.remove(h.ctx, t, "sys/mounts/kv")
 	h.lab.write(h.ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": version}})
-	must(t, world.Await(h.ctx, func(ctx context.Context) error { // a new mount refuses requests at first
+	must(t, testnet.Await(h.ctx, func(ctx context.Context) error { // a new mount refuses requests at first
 		_, err := h.lab.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
 		return err
 	}))
@@ -102,7 +102,7 @@ func (h *secretHost) problems(t *testing.T) string {
 	t.Helper()
 	admin := check(h.lab.World.Bao.Admin(h.ctx))(t)
 	cmd := h.lab.Spire.Command(h.ctx, check(h.lab.World.Tools.Program("omen"))(t), "hosts", "--problems")
-	cmd.Env = append(cmd.Env, "BAO_ADDR="+world.BaoAddress, "BAO_CACERT="+world.BaoCAFile, "BAO_TOKEN="+admin.Token())
+	cmd.Env = append(cmd.Env, "BAO_ADDR="+testnet.BaoAddress, "BAO_CACERT="+testnet.BaoCAFile, "BAO_TOKEN="+admin.Token())
 	output, err := cmd.CombinedOutput()
 	if err == nil {
 		t.Errorf("omen hosts --problems succeeds:\n%s", output)

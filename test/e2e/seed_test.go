@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestSeed begins where the seed document ends: main files edited by hand with
@@ -22,22 +22,22 @@ import (
 // working.
 func TestSeed(t *testing.T) {
 	ctx, s := ownStory(t)
-	play(ctx, t, s, story.Step{Name: "two machines", Run: story.BuildWorld})
-	play(ctx, t, s, story.Step{Name: "OpenBao", Run: story.StartOpenBao})
+	play(ctx, t, s, scenarios.Step{Name: "two machines", Run: scenarios.BuildWorld})
+	play(ctx, t, s, scenarios.Step{Name: "OpenBao", Run: scenarios.StartOpenBao})
 	seed := check(s.World.LaySeed(ctx))(t)
-	must(t, s.Spire.WriteAgentConfig(world.SeedCertificates(world.SpireCertificates())))
-	must(t, s.Auth.WriteAgentConfig(world.SeedCertificates(world.AuthCertificates())))
-	play(ctx, t, s, story.Step{Name: "enrolment", Run: story.Enrol})
+	must(t, s.Spire.WriteAgentConfig(testnet.SeedCertificates(testnet.SpireCertificates())))
+	must(t, s.Auth.WriteAgentConfig(testnet.SeedCertificates(testnet.AuthCertificates())))
+	play(ctx, t, s, scenarios.Step{Name: "enrolment", Run: scenarios.Enrol})
 
 	t.Run("spire", func(t *testing.T) {
-		renewOverSeed(ctx, t, s, s.Spire, map[string]*world.Process{"verifier": seed.Verifier, "registrar": seed.Registrar})
+		renewOverSeed(ctx, t, s, s.Spire, map[string]*testnet.Process{"verifier": seed.Verifier, "registrar": seed.Registrar})
 	})
 	t.Run("auth", func(t *testing.T) {
-		renewOverSeed(ctx, t, s, s.Auth, map[string]*world.Process{"agent": seed.Agent})
+		renewOverSeed(ctx, t, s, s.Auth, map[string]*testnet.Process{"agent": seed.Agent})
 	})
-	for _, step := range []story.Step{
-		{Name: "tenant", Run: story.TalkAsTenant}, {Name: "verifier to agent", Run: story.ReachAgent},
-		{Name: "agent's certificate", Run: story.RefuseServerCertificate}, {Name: "second renewal", Run: story.RenewAgain},
+	for _, step := range []scenarios.Step{
+		{Name: "tenant", Run: scenarios.TalkAsTenant}, {Name: "verifier to agent", Run: scenarios.ReachAgent},
+		{Name: "agent's certificate", Run: scenarios.RefuseServerCertificate}, {Name: "second renewal", Run: scenarios.RenewAgain},
 	} {
 		play(ctx, t, s, step)
 	}
@@ -50,13 +50,13 @@ func TestSeed(t *testing.T) {
 
 // ownStory is a story in a world that is the test's alone. The shared world
 // ends for it.
-func ownStory(t *testing.T) (context.Context, *story.Story) {
+func ownStory(t *testing.T) (context.Context, *scenarios.Story) {
 	t.Helper()
 	if err := common.close(); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	s := &story.Story{}
+	s := &scenarios.Story{}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(logs(s))
@@ -70,13 +70,13 @@ func ownStory(t *testing.T) (context.Context, *story.Story) {
 }
 
 // renewOverSeed renews once and holds the host against what it was.
-func renewOverSeed(ctx context.Context, t *testing.T, s *story.Story, h *world.Host, services map[string]*world.Process) {
+func renewOverSeed(ctx context.Context, t *testing.T, s *scenarios.Story, h *testnet.Host, services map[string]*testnet.Process) {
 	t.Helper()
-	folder, config, written := set(t, h, world.CertsDir), configuration(t, h), logsOf(t, h, services)
+	folder, config, written := set(t, h, testnet.CertsDir), configuration(t, h), logsOf(t, h, services)
 	renew(ctx, t, h, 0)
 
-	if target := check(h.Readlink(world.CertsDir))(t); target != "/etc/ssl/omen/keylime" {
-		t.Errorf("%s leads to %s", world.CertsDir, target)
+	if target := check(h.Readlink(testnet.CertsDir))(t); target != "/etc/ssl/omen/keylime" {
+		t.Errorf("%s leads to %s", testnet.CertsDir, target)
 	}
 	if got := generation(t, h); got != "gen-000001" {
 		t.Errorf("current is %s", got)
@@ -106,7 +106,7 @@ func renewOverSeed(ctx context.Context, t *testing.T, s *story.Story, h *world.H
 }
 
 // wantGenerationZero wants the folder of before as generation 0, byte for byte.
-func wantGenerationZero(t *testing.T, h *world.Host, folder map[string]string) {
+func wantGenerationZero(t *testing.T, h *testnet.Host, folder map[string]string) {
 	t.Helper()
 	const dir = "/var/lib/omen-agent/keylime/gen-000000"
 	adopted := map[string]string{}
@@ -122,13 +122,13 @@ func wantGenerationZero(t *testing.T, h *world.Host, folder map[string]string) {
 }
 
 // configuration is all of /etc/keylime but the certificates.
-func configuration(t *testing.T, h *world.Host) listing {
+func configuration(t *testing.T, h *testnet.Host) listing {
 	t.Helper()
 	all := listing{}
 	all.walk(t, h, "/etc/keylime")
 	maps.DeleteFunc(all, func(name, _ string) bool {
 		ours := strings.HasSuffix(name, ".conf.omen") // the way back, hidden from Keylime
-		return name == "/etc/keylime" || strings.HasPrefix(name, world.CertsDir) || ours
+		return name == "/etc/keylime" || strings.HasPrefix(name, testnet.CertsDir) || ours
 	})
 	return all
 }
@@ -153,7 +153,7 @@ func wantConfiguration(t *testing.T, before, after listing) {
 	wantSame(t, before, after)
 }
 
-func logsOf(t *testing.T, h *world.Host, services map[string]*world.Process) map[string][]byte {
+func logsOf(t *testing.T, h *testnet.Host, services map[string]*testnet.Process) map[string][]byte {
 	t.Helper()
 	logs := map[string][]byte{}
 	for name := range services {
@@ -167,7 +167,7 @@ func logsOf(t *testing.T, h *world.Host, services map[string]*world.Process) map
 
 // wantOneTree wants every process of a service in the session that omen-agent
 // started: nothing of before is left to serve the old certificate.
-func wantOneTree(ctx context.Context, t *testing.T, h *world.Host, name string) {
+func wantOneTree(ctx context.Context, t *testing.T, h *testnet.Host, name string) {
 	t.Helper()
 	leader := strings.TrimSpace(string(check(h.ReadFile("/run/omen-agent/" + name + ".pid"))(t)))
 	result := check(h.Must(ctx, "pgrep", "--full", "/usr/bin/keylime_"+name+"|bin/keylime_"+name))(t)

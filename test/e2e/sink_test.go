@@ -15,7 +15,7 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
@@ -72,7 +72,7 @@ func newOther(ctx context.Context, t *testing.T, l *lab, name string) other {
 	t.Helper()
 	l.sinks.Lock()
 	t.Cleanup(l.sinks.Unlock)
-	m := other{l.add(ctx, t, name, world.Tenant)}
+	m := other{l.add(ctx, t, name, testnet.Tenant)}
 	l.write(ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
 	t.Cleanup(func() { l.remove(context.WithoutCancel(ctx), t, "sys/mounts/kv") })
 	m.say(ctx, t, "first")
@@ -80,9 +80,9 @@ func newOther(ctx context.Context, t *testing.T, l *lab, name string) other {
 	m.role(ctx, t, nil)
 	id := check(m.Identify(ctx))(t)
 	l.write(ctx, t, "auth/tpm/host/"+m.Name, map[string]any{
-		"tpm_ids": []string{id.TPMID}, "roles": []string{world.AgentRole, sinkRole}, "pcr_digests": []string{id.PCRDigest},
+		"tpm_ids": []string{id.TPMID}, "roles": []string{testnet.AgentRole, sinkRole}, "pcr_digests": []string{id.PCRDigest},
 	})
-	must(t, m.WriteFile(world.AgentConfig, []byte(m.AgentTOML(m.certificates)+sinkTable), 0o644))
+	must(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+sinkTable), 0o644))
 	must(t, m.WriteFile(baoConf, []byte(baoAgent), 0o644))
 	check(m.Must(ctx, "install", "-d", "-o", "openbao", "-g", "openbao", "-m", "0700", "/run/bao-agent"))(t)
 	return m
@@ -117,7 +117,7 @@ func (m other) startBao(ctx context.Context, t *testing.T) {
 // awaitFile waits until a file of the host holds this.
 func (m other) awaitFile(ctx context.Context, t *testing.T, name, want string) {
 	t.Helper()
-	must(t, world.Await(ctx, func(context.Context) error {
+	must(t, testnet.Await(ctx, func(context.Context) error {
 		text, err := m.ReadFile(name)
 		if err == nil && strings.TrimSpace(string(text)) != want {
 			err = fmt.Errorf("%s does not hold what is wanted", name)
@@ -182,7 +182,7 @@ func TestLogin(t *testing.T) {
 	badInput{code: 7, step: "install", says: "have the policy omen-host-login", hint: "host_policy=false"}.judge(t,
 		agent(ctx, t, m.Host, "login", "--sink", sinkFile))
 	badInput{code: 2, step: "login", says: "whose tokens can sign this host's certificates", hint: "a separate role"}.judge(t,
-		agent(ctx, t, m.Host, "login", "--sink", sinkFile, "--role", world.AgentRole))
+		agent(ctx, t, m.Host, "login", "--sink", sinkFile, "--role", testnet.AgentRole))
 	m.role(ctx, t, nil)
 	badInput{code: 7, step: "install", says: "is not on a tmpfs", hint: "on a tmpfs"}.judge(t,
 		agent(ctx, t, m.Host, "login", "--role", sinkRole, "--sink", m.disk(ctx, t)+"/token"))
@@ -224,7 +224,7 @@ func (m other) wantPowers(ctx context.Context, t *testing.T, token string) {
 	if secret, err := client.Logical().ReadWithContext(ctx, sinkSecret); err != nil || secret == nil {
 		t.Errorf("read the secret: %v", err)
 	}
-	for _, path := range []string{"pki_int/sign/" + m.Name + ".server", world.ClientsPath + "/sign/" + m.Name + ".client", "auth/tpm/host/x"} {
+	for _, path := range []string{"pki_int/sign/" + m.Name + ".server", testnet.ClientsPath + "/sign/" + m.Name + ".client", "auth/tpm/host/x"} {
 		if _, err := client.Logical().WriteWithContext(ctx, path, map[string]any{"csr": "x"}); !denied(err) {
 			t.Errorf("write %s: %v", path, err)
 		}

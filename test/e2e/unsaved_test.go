@@ -6,13 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 func TestStatusShowsFailureThatCannotBeSaved(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	h := serveWeb(t, l.add(ctx, t, "read-only", world.Tenant), "file", "")
+	h := serveWeb(t, l.add(ctx, t, "read-only", testnet.Tenant), "file", "")
 	renew(ctx, t, h.Host, 0)
 	h.shell(t, `mount --bind "$1" "$1" && mount -o remount,bind,ro "$1"`, stateDir)
 	renew(ctx, t, h.Host, 7)

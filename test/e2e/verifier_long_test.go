@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestRollBack: the new set is not served, so the set before is put back and
@@ -19,7 +19,7 @@ import (
 func TestRollBack(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "back", world.Verifier)
+	m := l.add(ctx, t, "back", testnet.Verifier)
 	m.wrap(ctx, t, "keylime_verifier")
 
 	t.Run("first installation", func(t *testing.T) {
@@ -113,7 +113,7 @@ func TestOneCertificate(t *testing.T) {
 	wantSame(t, before, installed(t, l.Spire))
 }
 
-func servicePids(t *testing.T, h *world.Host) map[string]string {
+func servicePids(t *testing.T, h *testnet.Host) map[string]string {
 	t.Helper()
 	pids := map[string]string{}
 	for _, name := range []string{"verifier", "registrar"} {

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestWords: each program that agent.toml has a word for, as Debian installs it, comes from
@@ -22,7 +22,7 @@ import (
 // It is not parallel. All hosts share the loopback, so the agent of another test would take these
 // programs for its own, and wait for them after they have ended.
 func TestWords(t *testing.T) {
-	for _, p := range story.Programs() {
+	for _, p := range scenarios.Programs() {
 		t.Run(p.Word, func(t *testing.T) {
 			ctx, l := shared(t)
 			m := l.addWord(ctx, t, p)
@@ -30,10 +30,10 @@ func TestWords(t *testing.T) {
 			t.Cleanup(func() { m.end(t, p) })
 
 			first := renew(ctx, t, m.Host, 0)
-			lines := check(story.ToAdd(first.Stdout))(t)
+			lines := check(scenarios.ToAdd(first.Stdout))(t)
 			check(m.Must(ctx, "sh", "-c", p.Add, "sh", lines))(t)
 			check(m.Must(ctx, p.Reload[0], p.Reload[1:]...))(t)
-			must(t, world.Await(ctx, func(ctx context.Context) error {
+			must(t, testnet.Await(ctx, func(ctx context.Context) error {
 				_, err := l.World.Served(ctx, p.Address)
 				return err
 			}))
@@ -46,9 +46,9 @@ func TestWords(t *testing.T) {
 
 // addWord makes a host whose agent.toml says no more of a program than its word, and how it
 // is told.
-func (l *lab) addWord(ctx context.Context, t *testing.T, p story.Program) *machine {
+func (l *lab) addWord(ctx context.Context, t *testing.T, p scenarios.Program) *machine {
 	t.Helper()
-	m := l.add(ctx, t, "word-"+p.Word, world.Agent)
+	m := l.add(ctx, t, "word-"+p.Word, testnet.Agent)
 	head, _, _ := strings.Cut(m.AgentTOML(nil), "[keylime]")
 	var reload []string
 	for _, word := range p.Reload {
@@ -56,17 +56,17 @@ func (l *lab) addWord(ctx context.Context, t *testing.T, p story.Program) *machi
 	}
 	text := fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %q\ncommon_name = %q\n[certificate.service]\nreload = [%s]\n",
 		head, p.Word, p.Word, m.names.Server[0], strings.Join(reload, ", "))
-	must(t, m.WriteFile(world.AgentConfig, []byte(text), 0o644))
+	must(t, m.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 	return m
 }
 
 // end gives the port free: the hosts of a world share their network.
-func (m *machine) end(t *testing.T, p story.Program) {
+func (m *machine) end(t *testing.T, p scenarios.Program) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	check(m.Must(ctx, "sh", "-c", p.Stop))(t)
-	must(t, world.Await(ctx, func(ctx context.Context) error {
+	must(t, testnet.Await(ctx, func(ctx context.Context) error {
 		if _, err := m.lab.World.Served(ctx, p.Address); err == nil {
 			return errors.New("it serves still")
 		}
@@ -75,9 +75,9 @@ func (m *machine) end(t *testing.T, p story.Program) {
 }
 
 // renewThrice returns how many handshakes clients made meanwhile.
-func (m *machine) renewThrice(ctx context.Context, t *testing.T, p story.Program) int64 {
+func (m *machine) renewThrice(ctx context.Context, t *testing.T, p scenarios.Program) int64 {
 	t.Helper()
-	crowd := story.NewCrowd(ctx, m.lab.World, p.Address)
+	crowd := scenarios.NewCrowd(ctx, m.lab.World, p.Address)
 	before := check(m.lab.World.Served(ctx, p.Address))(t)
 	for range 3 {
 		if said := renew(ctx, t, m.Host, 0); strings.Contains(said.Stdout, "not proven") {

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/svid"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/svidclient"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
@@ -42,7 +42,7 @@ users       = ["keylime"]
 // workload is a program on the host, as a user of it.
 func (m *machine) workload(ctx context.Context, user, play string) *exec.Cmd {
 	cmd := m.Command(ctx, "setpriv", "--reuid", user, "--regid", user, "--init-groups", "--no-new-privs", meshProgram)
-	cmd.Env = append(cmd.Env, svid.PlayVariable+"="+play, "SPIFFE_ENDPOINT_SOCKET=unix://"+meshSocket)
+	cmd.Env = append(cmd.Env, svidclient.PlayVariable+"="+play, "SPIFFE_ENDPOINT_SOCKET=unix://"+meshSocket)
 	return cmd
 }
 
@@ -65,18 +65,18 @@ func (m *machine) wantSVID(t *testing.T, lines *bufio.Scanner) {
 func TestWorkloadAPI(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
-	m := l.add(ctx, t, "mesh", world.Tenant)
+	m := l.add(ctx, t, "mesh", testnet.Tenant)
 	role := l.read(ctx, t, "pki_int/roles/mesh.server")
 	role["allowed_uri_sans"] = []string{meshID}
 	l.write(ctx, t, "pki_int/roles/mesh.server", role)
 	must(t, m.WriteFile(meshProgram, check(os.ReadFile("/proc/self/exe"))(t), 0o755))
-	must(t, m.WriteFile(world.AgentConfig, []byte(m.AgentTOML(m.certificates)+meshTables), 0o644))
+	must(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+meshTables), 0o644))
 	check(m.Must(ctx, "install", "-d", "/etc/mesh"))(t)
 
 	d := startRun(ctx, t, m.Host)
 	awaitLog(ctx, t, m.Host, "msg=renewed host=mesh")
 	awaitLog(ctx, t, m.Host, `msg="workload API is listening"`)
-	watching := m.workload(ctx, "keylime", svid.Watch)
+	watching := m.workload(ctx, "keylime", svidclient.Watch)
 	out := check(watching.StdoutPipe())(t)
 	watching.Stderr = os.Stderr
 	must(t, watching.Start())
@@ -87,10 +87,10 @@ func TestWorkloadAPI(t *testing.T) {
 	}
 	m.wantSVID(t, lines)
 
-	m.asks(ctx, t, "openbao", svid.Fetch, "code PermissionDenied\n")
-	m.asks(ctx, t, "root", svid.Fetch, "code PermissionDenied\n")
-	m.asks(ctx, t, "keylime", svid.Bare, "code InvalidArgument\n")
-	m.asks(ctx, t, "keylime", svid.Bundles, "bundle funlab.casa Book of Omens Root CA\ncode OK\n")
+	m.asks(ctx, t, "openbao", svidclient.Fetch, "code PermissionDenied\n")
+	m.asks(ctx, t, "root", svidclient.Fetch, "code PermissionDenied\n")
+	m.asks(ctx, t, "keylime", svidclient.Bare, "code InvalidArgument\n")
+	m.asks(ctx, t, "keylime", svidclient.Bundles, "bundle funlab.casa Book of Omens Root CA\ncode OK\n")
 	if code := d.terminate(ctx, t); code != 0 {
 		t.Errorf("after TERM the exit code is %d", code)
 	}

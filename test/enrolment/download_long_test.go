@@ -19,8 +19,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/internal/ekservice"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/operator/ekservice"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A vendorService is a local server that the operator's machine takes for AMD's and Intel's.
@@ -46,22 +46,22 @@ func (s *site) startVendorService() *vendorService {
 	s.Helper()
 	s.operate(0, "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout service.key -out service.pem -subj /CN=service "+
 		"-addext subjectAltName=DNS:"+ekservice.AMDHost+",DNS:"+ekservice.IntelHost)
-	home := s.world.Bao.Host.Root() + world.OperatorHome
+	home := s.world.Bao.Host.Root() + testnet.OperatorHome
 	certificate, err := tls.LoadX509KeyPair(home+"/service.pem", home+"/service.key")
 	must(s.T, err)
-	listener, err := new(net.ListenConfig).Listen(s.Context(), "tcp", world.SpireIP+":443")
+	listener, err := new(net.ListenConfig).Listen(s.Context(), "tcp", testnet.SpireIP+":443")
 	must(s.T, err)
 	v := new(vendorService)
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: v}, TLS: &tls.Config{Certificates: []tls.Certificate{certificate}}}
 	server.StartTLS()
 	s.Cleanup(server.Close)
-	s.operate(0, fmt.Sprintf("echo %s %s %s >>/etc/hosts", world.SpireIP, ekservice.AMDHost, ekservice.IntelHost))
+	s.operate(0, fmt.Sprintf("echo %s %s %s >>/etc/hosts", testnet.SpireIP, ekservice.AMDHost, ekservice.IntelHost))
 	s.operate(0, "echo export SSL_CERT_FILE=$PWD/service.pem >>.profile")
 	return v
 }
 
 // ekCertificate returns the certificate that a host's TPM stores.
-func (s *site) ekCertificate(h *world.Host) []byte {
+func (s *site) ekCertificate(h *testnet.Host) []byte {
 	s.Helper()
 	result, err := h.Must(s.Context(), "omen-agent", "identity", "--output", "json", "--device", h.TPM.Device())
 	must(s.T, err)

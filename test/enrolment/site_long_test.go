@@ -13,10 +13,10 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-func TestMain(m *testing.M) { world.Main(m.Run) }
+func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -28,18 +28,18 @@ func must(t *testing.T, err error) {
 // A site is an initialised OpenBao with an operator, and one host that has not joined.
 type site struct {
 	*testing.T
-	world    *world.World
-	operator *world.Operator
-	host     *world.Host
+	world    *testnet.World
+	operator *testnet.Operator
+	host     *testnet.Host
 }
 
 func newSite(t *testing.T) *site {
 	t.Helper()
 	ctx := t.Context()
-	w, err := world.New()
+	w, err := testnet.New()
 	must(t, err)
 	t.Cleanup(func() { must(t, w.Close()) })
-	server, err := w.AddHost(ctx, world.Spire, world.SpireIP)
+	server, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must(t, err)
 	must(t, w.StartNewOpenBao(ctx, server))
 	s := &site{T: t, world: w}
@@ -48,7 +48,7 @@ func newSite(t *testing.T) *site {
 	s.host, err = w.AddFarHost(ctx, "web5", "10.10.3.5")
 	must(t, err)
 	must(t, s.operator.LetIn(ctx, s.host))
-	s.operate(0, "omen init --yes --virtual-roots "+world.VendorFile)
+	s.operate(0, "omen init --yes --virtual-roots "+testnet.VendorFile)
 	s.configure(s.host.TPM.Device())
 	s.writeFleet("")
 	return s
@@ -68,13 +68,13 @@ owner = "root"
 action = "reload"
 reload = ["/bin/true"]
 `, device)
-	must(s.T, s.host.WriteFile(world.AgentConfig, []byte(text), 0o644))
+	must(s.T, s.host.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 }
 
 // writeFleet writes fleet.toml, with one more line in the host's table.
 func (s *site) writeFleet(line string) {
 	s.Helper()
-	text := fmt.Sprintf("server = %q\n[host.web5]\naddress = %q\nnginx = %q\n%s\n", world.BaoAddress, s.host.IP, s.host.FQDN(), line)
+	text := fmt.Sprintf("server = %q\n[host.web5]\naddress = %q\nnginx = %q\n%s\n", testnet.BaoAddress, s.host.IP, s.host.FQDN(), line)
 	must(s.T, s.operator.Write("fleet.toml", text))
 }
 
@@ -118,7 +118,7 @@ func (s *site) onHost(code int, command string, texts ...string) string {
 	return s.check(result, code, texts)
 }
 
-func (s *site) check(result world.Result, code int, texts []string) string {
+func (s *site) check(result testnet.Result, code int, texts []string) string {
 	s.Helper()
 	output := result.Stdout + result.Stderr
 	s.Logf("%s\n%s", result.Args[len(result.Args)-1], output)
@@ -154,6 +154,6 @@ func (s *site) wantServed(class string) {
 // wantUntouched checks that neither the host nor OpenBao has anything of an enrolment.
 func (s *site) wantUntouched() {
 	s.Helper()
-	s.onHost(1, "ls /etc/omen-agent | grep ek-certificate || grep ek_certificate "+world.AgentConfig)
+	s.onHost(1, "ls /etc/omen-agent | grep ek-certificate || grep ek_certificate "+testnet.AgentConfig)
 	s.operate(2, "bao read auth/tpm/host/web5")
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/authority"
+	"funlab.casa/omen/internal/testutil/listenerca"
 )
 
 const (
@@ -80,8 +80,8 @@ func TestApplyReplacesBoardWithUncertifiedTPM(t *testing.T) {
 
 func TestRefusalNamesTheMissingIssuer(t *testing.T) {
 	s := newSite(t)
-	must(t, s.operator.Write("root.pem", string(authority.CertificatePEM(s.world.VendorRoot().Raw))))
-	must(t, s.operator.Write("issuer.pem", string(authority.CertificatePEM(s.world.VendorIssuer().Raw))))
+	must(t, s.operator.Write("root.pem", string(listenerca.CertificatePEM(s.world.VendorRoot().Raw))))
+	must(t, s.operator.Write("issuer.pem", string(listenerca.CertificatePEM(s.world.VendorIssuer().Raw))))
 	s.operate(0, "bao write auth/tpm/config virtual_roots=@root.pem")
 	issuer := `"` + s.world.VendorIssuer().Subject.String() + `"`
 	s.operate(1, "omen apply --yes", "refused: ek-certificate: chain is incomplete: missing issuer "+issuer)

@@ -2,7 +2,7 @@
 
 // Package faults takes away, in the midst of every step, what a renewal needs: the
 // network, OpenBao, the TPM, room on the disk. Its tests run the programs of bin/ on hosts
-// of test/world and want the same each time: what was served is served, status names the
+// of internal/testutil/testnet and want the same each time: what was served is served, status names the
 // step, and when the fault is over the agent goes on by itself and has left nothing.
 //
 // What lasts as long as omen-agent run waits between two attempts runs with make

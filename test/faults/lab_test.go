@@ -15,15 +15,15 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-func TestMain(m *testing.M) { world.Main(m.Run) }
+func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 // A lab is a world with an OpenBao, whose hosts reach it by a line each.
 type lab struct {
-	*story.Story
+	*scenarios.Story
 	pair  tls.Certificate // OpenBao's own
 	roots *x509.CertPool  // who vouches for it
 	hosts int
@@ -33,7 +33,7 @@ type lab struct {
 func newLab(t *testing.T, longest time.Duration, names ...string) (context.Context, *lab, []*machine) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), longest)
-	l := &lab{Story: &story.Story{}}
+	l := &lab{Story: &scenarios.Story{}}
 	t.Cleanup(func() {
 		if t.Failed() && l.World != nil {
 			t.Log(l.World.Logs(15))
@@ -41,7 +41,7 @@ func newLab(t *testing.T, longest time.Duration, names ...string) (context.Conte
 		cancel()
 		must(t, l.Close())
 	})
-	for _, step := range story.Steps()[:2] {
+	for _, step := range scenarios.Steps()[:2] {
 		if _, err := step.Run(ctx, l.Story); err != nil {
 			t.Fatalf("%s: %v", step.Name, err)
 		}
@@ -50,7 +50,7 @@ func newLab(t *testing.T, longest time.Duration, names ...string) (context.Conte
 	certificate := check(l.Spire.ReadFile("/etc/openbao/tls.crt"))(t)
 	l.pair = check(tls.X509KeyPair(certificate, check(l.Spire.ReadFile("/etc/openbao/tls.key"))(t)))(t)
 	l.roots = x509.NewCertPool()
-	l.roots.AppendCertsFromPEM(check(l.Spire.ReadFile(world.BaoCAFile))(t))
+	l.roots.AppendCertsFromPEM(check(l.Spire.ReadFile(testnet.BaoCAFile))(t))
 	var all []*machine
 	for _, name := range names {
 		all = append(all, l.add(ctx, t, name))
@@ -59,7 +59,7 @@ func newLab(t *testing.T, longest time.Duration, names ...string) (context.Conte
 	group.SetLimit(4)
 	for _, m := range all { // a host that comes rewrites what all of them call OpenBao
 		m.connect(t)
-		group.Go(func() error { _, err := story.Renew(ctx, m.Host, 0); return err })
+		group.Go(func() error { _, err := scenarios.Renew(ctx, m.Host, 0); return err })
 	}
 	must(t, group.Wait())
 	return ctx, l, all
@@ -69,7 +69,7 @@ func newLab(t *testing.T, longest time.Duration, names ...string) (context.Conte
 // whether somebody is there, and nothing is said.
 func (l *lab) knockable(t *testing.T) {
 	t.Helper()
-	listener := check((&net.ListenConfig{}).Listen(t.Context(), "tcp", world.SpireIP+":8890"))(t)
+	listener := check((&net.ListenConfig{}).Listen(t.Context(), "tcp", testnet.SpireIP+":8890"))(t)
 	t.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for {
@@ -99,17 +99,17 @@ func (l *lab) add(ctx context.Context, t *testing.T, name string) *machine {
 	t.Helper()
 	l.hosts++
 	h := check(l.World.AddHost(ctx, name, fmt.Sprintf("10.10.2.%d", 100+l.hosts)))(t)
-	own := name + ".keylime." + world.Domain
-	c := world.AgentCertificate(h.IP)
+	own := name + ".keylime." + testnet.Domain
+	c := testnet.AgentCertificate(h.IP)
 	c.CommonName = own
 	m := &machine{Host: h, lab: l, ttl: "24h", lead: newLead(t, h)}
-	m.config = strings.Replace(h.AgentTOML([]world.Certificate{c}), h.TPM.Device(), m.lead.device(), 1) + fmt.Sprintf(web, "web."+own)
+	m.config = strings.Replace(h.AgentTOML([]testnet.Certificate{c}), h.TPM.Device(), m.lead.device(), 1) + fmt.Sprintf(web, "web."+own)
 	m.line = newLine(t, l, fmt.Sprintf("10.10.3.%d", l.hosts))
-	must(t, l.World.InstallKeylime(ctx, h, world.Agent))
-	must(t, h.WriteFile(world.AgentConfig, []byte(m.config), 0o644))
-	must(t, l.World.Bao.AllowNames(ctx, world.HostNames{Host: name, Server: []string{own, "web." + own}, Address: []string{h.IP}}))
+	must(t, l.World.InstallKeylime(ctx, h, testnet.Agent))
+	must(t, h.WriteFile(testnet.AgentConfig, []byte(m.config), 0o644))
+	must(t, l.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{own, "web." + own}, Address: []string{h.IP}}))
 	must(t, l.World.Bao.Enrol(ctx, name, check(h.Identify(ctx))(t)))
-	l.World.Watch(h, world.RunLog)
+	l.World.Watch(h, testnet.RunLog)
 	return m
 }
 
@@ -117,9 +117,9 @@ func (l *lab) add(ctx context.Context, t *testing.T, name string) *machine {
 func (m *machine) connect(t *testing.T) {
 	t.Helper()
 	hosts := string(check(m.ReadFile("/etc/hosts"))(t))
-	bent := strings.Replace(hosts, world.SpireIP+" ", m.line.ip+" ", 1)
+	bent := strings.Replace(hosts, testnet.SpireIP+" ", m.line.ip+" ", 1)
 	if bent == hosts {
-		t.Fatalf("no %s in:\n%s", world.SpireIP, hosts)
+		t.Fatalf("no %s in:\n%s", testnet.SpireIP, hosts)
 	}
 	must(t, m.WriteFile("/etc/hosts", []byte(bent), 0o644))
 }

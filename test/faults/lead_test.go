@@ -14,8 +14,8 @@ import (
 	"sync"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/tpm"
-	"funlab.casa/omen/test/world"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -29,7 +29,7 @@ type loss struct {
 
 // A lead is the way from a host's agent to its TPM, which hears every command.
 type lead struct {
-	host *world.Host
+	host *testnet.Host
 	path string
 
 	mu       sync.Mutex
@@ -43,7 +43,7 @@ type lead struct {
 	fault    error         // of the test's own
 }
 
-func newLead(t *testing.T, h *world.Host) *lead {
+func newLead(t *testing.T, h *testnet.Host) *lead {
 	t.Helper()
 	d := &lead{host: h, path: filepath.Join(filepath.Dir(h.TPM.Socket()), "lead")}
 	must(t, d.listen())

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/test/authority"
-	"funlab.casa/omen/test/cluster"
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
@@ -26,8 +26,8 @@ const (
 
 // A threesome is a host whose OpenBao is a cluster of three.
 type threesome struct {
-	*cluster.Cluster
-	*world.Host
+	*baotest.Cluster
+	*testnet.Host
 	lead *lead
 	ttl  int // hours
 }
@@ -84,7 +84,7 @@ func (c *threesome) leaderKilled(ctx context.Context, t *testing.T, asked bool) 
 func (c *threesome) configure(t *testing.T, addresses []string) {
 	t.Helper()
 	c.ttl++
-	must(t, c.WriteFile(world.AgentConfig, fmt.Appendf(nil, `[openbao]
+	must(t, c.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, `[openbao]
 addresses = ["%s"]
 ca_file   = %q
 auth_path = "auth/tpm"
@@ -104,22 +104,22 @@ key         = "sealed"
 ttl         = "%dh"
 [certificate.files]
 folder = "/etc/web/omen"
-`, strings.Join(addresses, `", "`), clusterCA, world.AgentRole, c.lead.device(), clusterRoot, world.Domain, c.ttl), 0o644))
+`, strings.Join(addresses, `", "`), clusterCA, testnet.AgentRole, c.lead.device(), clusterRoot, testnet.Domain, c.ttl), 0o644))
 }
 
 // newThreesome starts the cluster, and the host, which it knows.
 func newThreesome(ctx context.Context, t *testing.T) *threesome {
 	t.Helper()
-	s := &story.Story{}
+	s := &scenarios.Story{}
 	t.Cleanup(func() { must(t, s.Close()) })
-	check(story.BuildWorld(ctx, s))(t)
+	check(scenarios.BuildWorld(ctx, s))(t)
 	c := &threesome{Host: s.Auth, lead: newLead(t, s.Auth), ttl: 20}
 	version := check(s.World.Tools.Version(ctx))(t)
-	plugin := cluster.Plugin{Name: "tpm", Version: version, Binary: check(s.World.Tools.Program(world.PluginName))(t)}
+	plugin := baotest.Plugin{Name: "tpm", Version: version, Binary: check(s.World.Tools.Program(testnet.PluginName))(t)}
 	var err error
-	c.Cluster, err = cluster.Start(ctx, cluster.Config{
-		Plugins: []cluster.Plugin{plugin}, Multiplier: 2,
-		Initialise: func(addresses []string) []cluster.Group { return initialise(t, s.World, addresses) },
+	c.Cluster, err = baotest.Start(ctx, baotest.Config{
+		Plugins: []baotest.Plugin{plugin}, Multiplier: 2,
+		Initialise: func(addresses []string) []baotest.Group { return initialise(t, s.World, addresses) },
 	})
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Close()) })
@@ -130,36 +130,36 @@ func newThreesome(ctx context.Context, t *testing.T) *threesome {
 	c.configure(t, c.Addresses())
 	id := check(c.Identify(ctx))(t)
 	check(leader.Write(ctx, "auth/tpm/host/auth", map[string]any{
-		"tpm_ids": []string{id.TPMID}, "roles": []string{world.AgentRole}, "pcr_digests": []string{id.PCRDigest},
+		"tpm_ids": []string{id.TPMID}, "roles": []string{testnet.AgentRole}, "pcr_digests": []string{id.PCRDigest},
 	}))(t)
-	check(story.Renew(ctx, c.Host, 0))(t)
+	check(scenarios.Renew(ctx, c.Host, 0))(t)
 	return c
 }
 
 // initialise makes a CA, a role of it for the host, and the auth method.
-func initialise(t *testing.T, w *world.World, addresses []string) []cluster.Group {
+func initialise(t *testing.T, w *testnet.World, addresses []string) []baotest.Group {
 	t.Helper()
 	var audiences []string
 	for _, address := range addresses {
 		audiences = append(audiences, check(attest.Audience(address, "", "auth/tpm"))(t))
 	}
-	pem := func(der []byte) string { return string(authority.CertificatePEM(der)) }
-	return []cluster.Group{
-		{Name: "pki", Requests: []cluster.Request{
+	pem := func(der []byte) string { return string(listenerca.CertificatePEM(der)) }
+	return []baotest.Group{
+		{Name: "pki", Requests: []baotest.Request{
 			{Name: "mount", Path: "sys/mounts/pki", Data: map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}},
 			{Name: "root", Path: "pki/root/generate/internal", Data: map[string]any{"common_name": "cluster root", "key_type": "ec", "ttl": "8760h"}},
 			{Name: "role", Path: "pki/roles/auth.server", Data: map[string]any{
-				"allowed_domains": []string{"web." + world.Domain}, "allow_bare_domains": true, "client_flag": false, "key_type": "ec",
+				"allowed_domains": []string{"web." + testnet.Domain}, "allow_bare_domains": true, "client_flag": false, "key_type": "ec",
 				"key_usage": []string{"DigitalSignature"}, "max_ttl": "48h",
 			}},
 			{Name: "policy", Path: "sys/policies/acl/omen-host-auth", Data: map[string]any{"policy": `path "pki/sign/auth.server" { capabilities = ["update"] }`}},
 		}},
-		{Name: "tpm", Requests: []cluster.Request{
+		{Name: "tpm", Requests: []baotest.Request{
 			{Name: "enable", Path: "sys/auth/tpm", Data: map[string]any{"type": "tpm"}},
 			{Name: "config", Path: "auth/tpm/config", Data: map[string]any{
 				"virtual_roots": pem(w.VendorRoot().Raw), "ek_intermediates": pem(w.VendorIssuer().Raw), "audiences": audiences,
 			}},
-			{Name: "role", Path: "auth/tpm/role/" + world.AgentRole, Data: map[string]any{
+			{Name: "role", Path: "auth/tpm/role/" + testnet.AgentRole, Data: map[string]any{
 				"way_in": "allow-list", "ek_classes": "virtual", "pcr_bank": "sha256", "pcrs": []string{"0", "1", "2", "3", "4", "5", "6", "7"}, "token_no_default_policy": true,
 			}},
 		}},

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // place is where in the conversation a line is cut.
@@ -301,7 +301,7 @@ func (n *line) cutHere(r *http.Request) {
 func (n *line) pass(r *http.Request, body []byte) (*http.Response, []byte, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 30*time.Second)
 	defer cancel()
-	out, err := http.NewRequestWithContext(ctx, r.Method, "https://"+world.SpireIP+":8200"+r.URL.Path, bytes.NewReader(body))
+	out, err := http.NewRequestWithContext(ctx, r.Method, "https://"+testnet.SpireIP+":8200"+r.URL.Path, bytes.NewReader(body))
 	if err != nil {
 		return nil, nil, err
 	}

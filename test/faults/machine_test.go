@@ -13,21 +13,21 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const stateDir = "/var/lib/omen-agent"
 
 // A machine is a host with a line to OpenBao and a lead to its TPM.
 type machine struct {
-	*world.Host
+	*testnet.Host
 	lab    *lab
 	line   *line
 	lead   *lead
 	config string // agent.toml
 	ttl    string // that it asks for
 
-	daemon *world.Daemon
+	daemon *testnet.Daemon
 	before state // what was there before the fault
 }
 
@@ -54,7 +54,7 @@ func (m *machine) change(t *testing.T) {
 	next := map[string]string{"24h": "23h", "23h": "24h"}[m.ttl]
 	m.config = strings.Replace(m.config, fmt.Sprintf("ttl = %q", m.ttl), fmt.Sprintf("ttl = %q", next), 1)
 	m.ttl = next
-	must(t, m.WriteFile(world.AgentConfig, []byte(m.config), 0o644))
+	must(t, m.WriteFile(testnet.AgentConfig, []byte(m.config), 0o644))
 }
 
 // run remembers what is there and starts omen-agent run, which renews at once.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // TestTPMReset does what TestPassing does, where the TPM has done what nobody heard, and
@@ -31,5 +31,5 @@ func TestTPMReset(t *testing.T) {
 // alwaysActivate has each login prove the endorsement key.
 func (l *lab) alwaysActivate(ctx context.Context, t *testing.T) {
 	t.Helper()
-	check(l.World.Bao.Write(ctx, "auth/tpm/role/"+world.AgentRole, map[string]any{"always_activate": true}))(t)
+	check(l.World.Bao.Write(ctx, "auth/tpm/role/"+testnet.AgentRole, map[string]any{"always_activate": true}))(t)
 }

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // tpmReset: a TPM that loses its power with any command of a renewal, and has it again,
@@ -16,7 +16,7 @@ import (
 // nobody heard. What is prepared before each may make a stranger of the host.
 func tpmReset(ctx context.Context, t *testing.T, all []*machine, answered bool, prepare string) {
 	for first := 1; ; first += len(all) {
-		results := make([]world.Result, len(all))
+		results := make([]testnet.Result, len(all))
 		var group sync.WaitGroup
 		for i, m := range all {
 			check(m.Must(ctx, "sh", "-c", prepare))(t)
@@ -43,7 +43,7 @@ const (
 )
 
 // judgeReset wants a renewal that is done, or one that says that it is the TPM.
-func (m *machine) judgeReset(ctx context.Context, t *testing.T, r world.Result) {
+func (m *machine) judgeReset(ctx context.Context, t *testing.T, r testnet.Result) {
 	t.Helper()
 	switch r.Code {
 	case 0:

@@ -12,8 +12,8 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/test/page"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
@@ -65,12 +65,12 @@ func (r *reader) wantTokenGone(t *testing.T) {
 
 // wantOurs wants a host that serves what omen-agent installed, and nothing that could
 // renew in the old way.
-func (r *reader) wantOurs(t *testing.T, h *world.Host) {
+func (r *reader) wantOurs(t *testing.T, h *testnet.Host) {
 	t.Helper()
 	if _, err := h.Must(r.ctx, "omen-agent", "verify"); err != nil {
 		t.Error(err)
 	}
-	for _, path := range []string{world.SeedScriptFile, world.SeedServiceFile, world.SeedTimerFile} {
+	for _, path := range []string{testnet.SeedScriptFile, testnet.SeedServiceFile, testnet.SeedTimerFile} {
 		if h.Exists(path) {
 			t.Errorf("%s still has %s", h.Name, path)
 		}
@@ -80,7 +80,7 @@ func (r *reader) wantOurs(t *testing.T, h *world.Host) {
 // section is a step of the page, and what undoes it.
 type section struct {
 	title    string
-	do, undo []page.Block
+	do, undo []mdtest.Block
 }
 
 // sections takes the page apart. A block of another language than console and toml
@@ -90,7 +90,7 @@ func sections(t *testing.T, name string) []section {
 	text, err := os.ReadFile(name)
 	must(t, err)
 	var all []section
-	for _, b := range page.Blocks(string(text), wayBack) {
+	for _, b := range mdtest.Blocks(string(text), wayBack) {
 		if name == operatePage && b.Lang != "console" {
 			continue // shown, and typed elsewhere
 		}
@@ -110,7 +110,7 @@ func sections(t *testing.T, name string) []section {
 // reader is somebody who does what the page says.
 type reader struct {
 	ctx       context.Context
-	world     *world.World
+	world     *testnet.World
 	terminals map[string]*terminal
 	admin     *api.Client
 	version   string // of the programs under test
@@ -123,7 +123,7 @@ func (r *reader) logIn(t *testing.T) {
 	var err error
 	r.admin, err = r.world.Bao.Admin(r.ctx)
 	must(t, err)
-	_, err = r.terminals[world.Spire].run("export BAO_TOKEN="+r.admin.Token(), "")
+	_, err = r.terminals[testnet.Spire].run("export BAO_TOKEN="+r.admin.Token(), "")
 	must(t, err)
 }
 
@@ -147,7 +147,7 @@ func (r *reader) step(t *testing.T, s section) {
 	}
 }
 
-func (r *reader) perform(t *testing.T, blocks []page.Block) {
+func (r *reader) perform(t *testing.T, blocks []mdtest.Block) {
 	t.Helper()
 	for _, b := range blocks {
 		switch b.Lang {
@@ -165,9 +165,9 @@ func (r *reader) perform(t *testing.T, blocks []page.Block) {
 }
 
 // converse types what a block says, and looks at what is shown.
-func (r *reader) converse(t *testing.T, b page.Block) {
+func (r *reader) converse(t *testing.T, b mdtest.Block) {
 	t.Helper()
-	exchanges, err := page.Exchanges(b.Text)
+	exchanges, err := mdtest.Exchanges(b.Text)
 	must(t, err)
 	for _, e := range exchanges {
 		terminal := r.terminals[e.Host]
@@ -182,14 +182,14 @@ func (r *reader) converse(t *testing.T, b page.Block) {
 		if e.Shown == "" {
 			continue
 		}
-		for _, d := range page.DifferentScreen(e.Shown, a.shown()) {
+		for _, d := range mdtest.DifferentScreen(e.Shown, a.shown()) {
 			t.Errorf("line %d: %s# %s: %s", b.Line, e.Host, e.Command, d)
 		}
 	}
 }
 
 // writeFile writes a file that the page shows, under the name in its first line.
-func (r *reader) writeFile(t *testing.T, b page.Block) {
+func (r *reader) writeFile(t *testing.T, b mdtest.Block) {
 	t.Helper()
 	var host, name string
 	if _, err := fmt.Sscanf(b.Text, "# %s %s", &host, &name); err != nil {

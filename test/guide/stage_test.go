@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const pluginProgram = "openbao-plugin-auth-tpm"
@@ -26,10 +26,10 @@ const nextVersion = "v0.3.1"
 
 // openWorld makes the two hosts as the deployment by hand left them. Nothing of ours
 // is on them. The token is the one in the script that renews.
-func openWorld(t *testing.T) (_ context.Context, _ *world.World, token string) {
+func openWorld(t *testing.T) (_ context.Context, _ *testnet.World, token string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute)
-	w, err := world.New()
+	w, err := testnet.New()
 	must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -38,12 +38,12 @@ func openWorld(t *testing.T) (_ context.Context, _ *world.World, token string) {
 		cancel()
 		must(t, w.Close())
 	})
-	for _, at := range [][2]string{{world.Spire, world.SpireIP}, {world.Auth, world.AuthIP}} {
+	for _, at := range [][2]string{{testnet.Spire, testnet.SpireIP}, {testnet.Auth, testnet.AuthIP}} {
 		h, err := w.AddHost(ctx, at[0], at[1])
 		must(t, err)
 		must(t, strip(ctx, h))
 	}
-	spire := w.Host(world.Spire)
+	spire := w.Host(testnet.Spire)
 	must(t, w.StartSeedOpenBao(ctx, spire))
 	_, err = w.LaySeed(ctx)
 	must(t, err)
@@ -56,13 +56,13 @@ func openWorld(t *testing.T) (_ context.Context, _ *world.World, token string) {
 }
 
 // strip takes off the host what the world puts there for other tests.
-func strip(ctx context.Context, h *world.Host) error {
+func strip(ctx context.Context, h *testnet.Host) error {
 	_, err := h.Must(ctx, "rm", "-r", "/usr/bin/omen-agent", "/etc/omen-agent")
 	return err
 }
 
 // download puts the programs where the reader types.
-func download(ctx context.Context, t *testing.T, w *world.World) {
+func download(ctx context.Context, t *testing.T, w *testnet.World) {
 	t.Helper()
 	next := filepath.Join(t.TempDir(), "omen-agent")
 	must(t, build(ctx, next))
@@ -87,7 +87,7 @@ func build(ctx context.Context, program string) error {
 	return cmd.Run()
 }
 
-func copyTo(h *world.Host, from, to string) error {
+func copyTo(h *testnet.Host, from, to string) error {
 	text, err := os.ReadFile(from)
 	if err != nil {
 		return err

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // state is all that a step may change, by name: what OpenBao has, the files of both
@@ -55,7 +55,7 @@ func (r *reader) state(t *testing.T) state {
 }
 
 // addresses are where services of Keylime listen.
-var addresses = []string{world.SpireIP + ":8881", world.SpireIP + ":8891", world.AuthIP + ":9002"}
+var addresses = []string{testnet.SpireIP + ":8881", testnet.SpireIP + ":8891", testnet.AuthIP + ":9002"}
 
 // awaitServed waits until services that were started last serve what they did: a way
 // back does not wait for them.
@@ -63,7 +63,7 @@ func (s state) awaitServed(ctx context.Context, t *testing.T) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	must(t, world.Await(ctx, func(context.Context) error {
+	must(t, testnet.Await(ctx, func(context.Context) error {
 		for _, address := range addresses {
 			if got := served(address); got != s["served at "+address] {
 				return fmt.Errorf("%s serves %q", address, got)
@@ -81,7 +81,7 @@ var taken = []string{"pki_int/roles/keylime-services", "sys/policies/acl/keylime
 func (s state) wantUntouched(t *testing.T, after state) {
 	t.Helper()
 	for name, before := range s {
-		ofHost := strings.HasPrefix(name, world.Spire+":") || strings.HasPrefix(name, world.Auth+":")
+		ofHost := strings.HasPrefix(name, testnet.Spire+":") || strings.HasPrefix(name, testnet.Auth+":")
 		if ofHost || strings.HasPrefix(name, "served at ") || name == "sys/plugins/catalog" || slices.Contains(taken, name) {
 			continue
 		}
@@ -156,7 +156,7 @@ func (s state) addRead(t *testing.T, r *reader, path string) {
 
 // addFiles adds the files that steps write, with mode, owner, size, and content where
 // it is no program's, and no times.
-func (s state) addFiles(t *testing.T, r *reader, h *world.Host) {
+func (s state) addFiles(t *testing.T, r *reader, h *testnet.Host) {
 	t.Helper()
 	const look = `folders="/etc/keylime /etc/omen-agent /etc/openbao /etc/systemd/system /usr/local/bin /var/lib/omen-agent"
 find /usr/lib -maxdepth 1 -name openbao -printf '%p\t%y %m %u:%g\n'

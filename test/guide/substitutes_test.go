@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/test/authority"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // What the world does not have, and what is done in its place.
@@ -87,7 +87,7 @@ func (r *reader) startRun(t *terminal, _ []string) (answer, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, 30*time.Second)
 	defer cancel()
-	return a, world.Await(ctx, func(context.Context) error {
+	return a, testnet.Await(ctx, func(context.Context) error {
 		text, err := t.host.ReadFile(runLog)
 		if err == nil && !strings.Contains(string(text), `msg="certificates valid until `) {
 			err = fmt.Errorf("omen-agent run says:\n%s", text)
@@ -158,7 +158,7 @@ func (r *reader) carry(t *terminal, m []string) (answer, error) {
 // makeReady says yes, and adds the vendor of this world's TPMs, which are none in hardware.
 func (r *reader) makeReady(t *terminal, m []string) (answer, error) {
 	for name, ca := range map[string]*x509.Certificate{"intermediates": r.world.VendorIssuer(), "roots": r.world.VendorRoot()} {
-		if err := t.host.WriteFile(home+"/vendor-"+name+".pem", authority.CertificatePEM(ca.Raw), 0o644); err != nil {
+		if err := t.host.WriteFile(home+"/vendor-"+name+".pem", listenerca.CertificatePEM(ca.Raw), 0o644); err != nil {
 			return answer{}, err
 		}
 	}
@@ -182,9 +182,9 @@ func (r *reader) identify(t *terminal, m []string) (answer, error) {
 
 // inThisWorld is a file for a host whose TPM is a socket and whose firmware has no
 // event log. Its services are started by commands.
-func inThisWorld(h *world.Host, text string) string {
+func inThisWorld(h *testnet.Host, text string) string {
 	text = strings.Replace(text, "[pki]", fmt.Sprintf("[tpm]\ndevice = %q\nevent_log = \"none\"\n\n[pki]", h.TPM.Device()), 1)
-	if h.Name == world.Auth {
+	if h.Name == testnet.Auth {
 		text += `[certificate.service]
 start    = ["/usr/bin/keylime_agent"]
 user     = "root"

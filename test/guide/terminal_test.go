@@ -9,7 +9,7 @@ import (
 	"io"
 	"strings"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // home is the folder in which the reader of the page has what they downloaded, and
@@ -19,13 +19,13 @@ const home = "/run/reader"
 // A terminal is root's shell on a host. It lives from the page's first line to its
 // last, so that variables and the working directory do.
 type terminal struct {
-	host  *world.Host
+	host  *testnet.Host
 	stdin io.Writer
 	codes *bufio.Reader
 }
 
 // openTerminal starts a shell that ends with ctx.
-func openTerminal(ctx context.Context, h *world.Host) (*terminal, error) {
+func openTerminal(ctx context.Context, h *testnet.Host) (*terminal, error) {
 	if err := h.MkdirAll(home, 0o700); err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/debian"
+	"funlab.casa/omen/internal/testutil/debian"
 )
 
 // A manager is a package manager, and the parts of the documentation that use it.

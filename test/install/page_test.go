@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/page"
+	"funlab.casa/omen/internal/testutil/mdtest"
 )
 
 // checkout is the root of the source tree, relative to this package.
@@ -33,7 +33,7 @@ func readInstructions(t *testing.T) instructions {
 	for _, name := range []string{"install.md", "verify.md"} {
 		text, err := os.ReadFile(filepath.Join(checkout, "docs", name))
 		check(t, err)
-		for _, block := range page.Blocks(string(text)) {
+		for _, block := range mdtest.Blocks(string(text)) {
 			docs[block.Section] = append(docs[block.Section], block.Text)
 		}
 	}

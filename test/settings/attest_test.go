@@ -7,14 +7,14 @@ import (
 	"os"
 	"strings"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // newStockHost returns a host whose Keylime components have their stock configuration.
 func (f *fixture) newStockHost(components ...string) *host {
 	f.Helper()
 	h := f.newKeylimeHost(components...)
-	h.run(0, fmt.Sprintf("sed -i s/%s/127.0.0.1/ /etc/keylime/*.conf && sed -i '/^probe/d' %s", h.IP, world.AgentConfig))
+	h.run(0, fmt.Sprintf("sed -i s/%s/127.0.0.1/ /etc/keylime/*.conf && sed -i '/^probe/d' %s", h.IP, testnet.AgentConfig))
 	return h
 }
 
@@ -65,15 +65,15 @@ func testAttest(f *fixture, at level) {
 }
 
 func testAgentVersion(f *fixture, at level) {
-	const registrar = "registrar = \"registrar." + world.Domain + "\"\n"
+	const registrar = "registrar = \"registrar." + testnet.Domain + "\"\n"
 	f.initialize("--keylime")
 	h := f.newKeylimeHost("agent", "registrar")
-	h.run(0, "sed -i /^agent_version/d "+world.AgentConfig)
+	h.run(0, "sed -i /^agent_version/d "+testnet.AgentConfig)
 	f.writeFleet(fmt.Sprintf("[host.%s]\naddress = %q\nagent = %q\n", h.Name, h.IP, h.FQDN()) + registrar)
 	f.wantContains(f.operate(exitOther, "omen apply --yes"), `agent_version = "0.2.9" for this host in fleet.toml`)
 
 	f.apply(at.agentFleetWith(h, "agent_version", `"0.2.9"`, `"0.2.10"`) + registrar)
-	f.wantContains(h.run(0, "cat "+world.AgentConfig), `agent_version = "0.2.9"`)
+	f.wantContains(h.run(0, "cat "+testnet.AgentConfig), `agent_version = "0.2.9"`)
 	h.keylimeCertificate("agent")
 }
 
@@ -88,7 +88,7 @@ pid_file = "/run/omen-agent/push.pid"
 	f.initialize("--keylime")
 	server, table := f.newKeylimeServer()
 	h := f.newStockHost("agent")
-	must(f.T, h.WriteFile(world.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n%s", h.TPM.Device(), service), 0o644))
+	must(f.T, h.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n%s", h.TPM.Device(), service), 0o644))
 	f.wantContains(f.operate(0, "omen join-line keylime-push-agent"), " keylime-push-agent")
 
 	f.wantContains(f.apply(table+fmt.Sprintf("[host.%s]\npush_agent = true\nattest = \"base\"\n", h.Name)), "root trusted until")

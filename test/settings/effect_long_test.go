@@ -9,10 +9,10 @@ import (
 	"slices"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-func TestMain(m *testing.M) { world.Main(m.Run) }
+func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 func TestEverySettingHasAnEffect(t *testing.T) {
 	s := startSite(t)
@@ -41,10 +41,10 @@ func TestSettingsInOtherSetups(t *testing.T) {
 func startSite(t *testing.T) *site {
 	t.Helper()
 	ctx := t.Context()
-	w, err := world.New()
+	w, err := testnet.New()
 	must(t, err)
 	t.Cleanup(func() { must(t, w.Close()) })
-	server, err := w.AddHost(ctx, world.Spire, world.SpireIP)
+	server, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must(t, err)
 	must(t, w.StartNewOpenBao(ctx, server))
 	operator, err := w.NewOperator(ctx)

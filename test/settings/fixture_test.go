@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // Exit codes of omen and omen-agent.
@@ -20,8 +20,8 @@ const (
 
 // A site is an OpenBao server with an operator. Its tests run one after another.
 type site struct {
-	world    *world.World
-	operator *world.Operator
+	world    *testnet.World
+	operator *testnet.Operator
 	count    int // of the names that were handed out
 }
 
@@ -59,16 +59,16 @@ func (f *fixture) operate(code int, command string) string {
 func (f *fixture) initialize(flags ...string) {
 	f.Helper()
 	if len(flags) == 0 {
-		flags = []string{"--domain", world.Domain}
+		flags = []string{"--domain", testnet.Domain}
 	}
-	f.operate(0, "omen init --yes --virtual-roots "+world.VendorFile+" "+strings.Join(flags, " "))
+	f.operate(0, "omen init --yes --virtual-roots "+testnet.VendorFile+" "+strings.Join(flags, " "))
 }
 
 // writeFleet writes fleet.toml, with the usual server unless the text begins with another.
 func (f *fixture) writeFleet(text string) {
 	f.Helper()
 	if !strings.HasPrefix(text, "server") {
-		text = fmt.Sprintf("server = %q\n%s", world.BaoAddress, text)
+		text = fmt.Sprintf("server = %q\n%s", testnet.BaoAddress, text)
 	}
 	must(f.T, f.operator.Write("fleet.toml", text))
 }

@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"testing"
 
-	"funlab.casa/omen/test/authority"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // Exit codes of omen-agent.
@@ -92,15 +92,15 @@ func hintsForListenerCA(h *host) {
 	f.replaceListener(f.world.Bao.Host.FQDN())
 	output := h.run(exitUnreachable, "omen-agent renew")
 	f.wantContains(output, "runs omen init, and then omen apply")
-	f.wantContains(output, "addresses in [openbao] of "+world.AgentConfig)
+	f.wantContains(output, "addresses in [openbao] of "+testnet.AgentConfig)
 	f.operate(0, "omen init --yes && omen apply --yes")
 	h.run(0, "omen-agent renew")
 }
 
 func hintsForListenerName(h *host, fleet string) {
 	f := h.f
-	const address = "https://" + world.SpireIP + ":8200"
-	f.replaceListener("other." + world.Domain)
+	const address = "https://" + testnet.SpireIP + ":8200"
+	f.replaceListener("other." + testnet.Domain)
 	f.wantContains(h.run(exitUnreachable, "omen-agent renew"), "omen init --address <URL>, changes server in fleet.toml, and runs omen apply")
 	f.writeFleet(fmt.Sprintf("server = %q\n%s", address, fleet))
 	f.operate(0, "export BAO_ADDR="+address+" && omen init --yes --address "+address+" && omen apply --yes")
@@ -111,16 +111,16 @@ func hintsForListenerName(h *host, fleet string) {
 // the operator gets the CA.
 func (f *fixture) replaceListener(name string) {
 	f.Helper()
-	ca, err := authority.New("CA for " + name)
+	ca, err := listenerca.New("CA for " + name)
 	must(f.T, err)
-	cert, key, err := ca.ServerPair(name, []string{name}, []net.IP{net.ParseIP(world.SpireIP)})
+	cert, key, err := ca.ServerPair(name, []string{name}, []net.IP{net.ParseIP(testnet.SpireIP)})
 	must(f.T, err)
 	must(f.T, f.operator.Write("tls.crt", string(cert)))
 	must(f.T, f.operator.Write("tls.key", string(key)))
 	must(f.T, f.operator.Write("ca.crt", string(ca.PEM())))
-	f.operate(0, "cp tls.crt tls.key /etc/openbao/ && cp ca.crt "+world.BaoCAFile)
+	f.operate(0, "cp tls.crt tls.key /etc/openbao/ && cp ca.crt "+testnet.BaoCAFile)
 	must(f.T, f.world.Bao.Process.Signal(syscall.SIGHUP))
-	f.operate(0, "timeout 60 sh -c 'until bao status -address=https://"+world.SpireIP+":8200; do :; done'")
+	f.operate(0, "timeout 60 sh -c 'until bao status -address=https://"+testnet.SpireIP+":8200; do :; done'")
 }
 
 // TestOnlyAnOperatorRemovesSecrets compares a host that OpenBao has forgotten, as after a restore,

@@ -16,12 +16,12 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A host is a machine with a software TPM, omen-agent, and its own network namespace.
 type host struct {
-	*world.Host
+	*testnet.Host
 	f *fixture
 }
 
@@ -72,7 +72,7 @@ owner = "root"
 action = "reload"
 reload = ["/bin/true"]
 `, h.TPM.Device(), profile, extra, certificateDir)
-	must(h.f.T, h.WriteFile(world.AgentConfig, []byte(text), 0o644))
+	must(h.f.T, h.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 }
 
 // startSSH starts an SSH server that accepts only this user, on this port.

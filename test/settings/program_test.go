@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/program"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // testProgram checks that the names of a built-in profile end up in each of its certificates.
@@ -39,20 +39,20 @@ func testCustomProgram(f *fixture) {
 func (h *host) wantNamesApplied(name string) {
 	f := h.f
 	f.Helper()
-	for _, second := range []string{h.IP, "www." + world.Domain} {
+	for _, second := range []string{h.IP, "www." + testnet.Domain} {
 		f.apply(fmt.Sprintf("[host.%s]\n%s = [%q, %q]\n", h.Name, name, h.FQDN(), second), "--prune")
 		f.wantNames(h.certificate(), h.FQDN(), second)
 	}
 }
 
 func testKeylimeProgram(f *fixture, p program.Program) {
-	const name = "keylime." + world.Domain
+	const name = "keylime." + testnet.Domain
 	f.initialize("--keylime")
 	components := []string{p.Word}
 	others := ""
 	if p.Word == "agent" { // the Keylime agent is not started without a registrar
 		components = append(components, "registrar")
-		others = `registrar = "registrar.` + world.Domain + `"`
+		others = `registrar = "registrar.` + testnet.Domain + `"`
 	}
 	h := f.newKeylimeHost(components...)
 	f.apply(fmt.Sprintf("[host.%s]\naddress = %q\n%s = %q\n%s", h.Name, h.IP, p.Word, name, others))
@@ -69,18 +69,18 @@ func testKeylimeProgram(f *fixture, p program.Program) {
 func (f *fixture) newKeylimeHost(components ...string) *host {
 	f.Helper()
 	h := f.newBareHost()
-	var certificates []world.Certificate
-	for _, c := range append(world.SpireCertificates(), world.AgentCertificate(h.IP)) {
+	var certificates []testnet.Certificate
+	for _, c := range append(testnet.SpireCertificates(), testnet.AgentCertificate(h.IP)) {
 		if !slices.Contains(components, c.Name) {
 			continue
 		}
-		must(f.T, f.world.InstallKeylime(f.Context(), h.Host, world.Component(c.Name)))
+		must(f.T, f.world.InstallKeylime(f.Context(), h.Host, testnet.Component(c.Name)))
 		if c.Service != nil {
-			c.Service.Probe = strings.Replace(c.Service.Probe, world.SpireIP, h.IP, 1)
+			c.Service.Probe = strings.Replace(c.Service.Probe, testnet.SpireIP, h.IP, 1)
 		}
 		certificates = append(certificates, c)
 	}
-	h.run(0, fmt.Sprintf("sed -i s/%s/%s/ /etc/keylime/*.conf", world.SpireIP, h.IP))
+	h.run(0, fmt.Sprintf("sed -i s/%s/%s/ /etc/keylime/*.conf", testnet.SpireIP, h.IP))
 	must(f.T, h.WriteMachineConfig(certificates))
 	h.startSSH("root", 22)
 	return h
@@ -88,7 +88,7 @@ func (f *fixture) newKeylimeHost(components ...string) *host {
 
 func (h *host) keylimeCertificate(name string) *x509.Certificate {
 	h.f.Helper()
-	return h.leaves(world.CertsDir + "/" + name + ".crt")[0]
+	return h.leaves(testnet.CertsDir + "/" + name + ".crt")[0]
 }
 
 // testQuarantine checks that the setting reaches agent.toml, and that the token of the
@@ -98,8 +98,8 @@ func testQuarantine(f *fixture) {
 	tenant, target := f.newKeylimeHost("tenant"), f.newHost()
 	tables := target.table() + fmt.Sprintf("[host.%s]\ntenant = %q\n", tenant.Name, tenant.FQDN())
 	request := fmt.Sprintf("BAO_TOKEN=$(omen-agent login --print) bao write -address=%s -ca-cert=%s -namespace=%s auth/tpm/quarantine tpm_id=%s",
-		world.BaoAddress, world.BaoCAFile, f.namespace, target.tpmID())
-	const setting = "grep -q '^quarantine *= true' " + world.AgentConfig
+		testnet.BaoAddress, testnet.BaoCAFile, f.namespace, target.tpmID())
+	const setting = "grep -q '^quarantine *= true' " + testnet.AgentConfig
 
 	f.apply(tables + "quarantine = true")
 	tenant.run(0, setting)

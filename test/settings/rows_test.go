@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"strings"
 
-	"funlab.casa/omen/internal/program"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // rows returns the test of each key, by its path in the schema.
@@ -45,21 +45,21 @@ func rows() map[string]func(*fixture) {
 
 // testServer checks that a host renews through the second address when the first is unreachable.
 func testServer(f *fixture) {
-	const second = "https://" + world.SpireIP + ":8200"
-	f.initialize("--address", world.BaoAddress, "--address", second)
+	const second = "https://" + testnet.SpireIP + ":8200"
+	f.initialize("--address", testnet.BaoAddress, "--address", second)
 	h := f.newHost()
-	f.wantInvalid("server = \"https://"+world.SpireIP+":8300\"\n"+h.table(), "does not match")
+	f.wantInvalid("server = \"https://"+testnet.SpireIP+":8300\"\n"+h.table(), "does not match")
 
-	f.apply(fmt.Sprintf("server = [%q, %q]\n", world.BaoAddress, second) + h.table())
+	f.apply(fmt.Sprintf("server = [%q, %q]\n", testnet.BaoAddress, second) + h.table())
 	before := h.certificate()
-	h.run(0, "echo 127.0.0.1 spire."+world.Domain+" >/etc/hosts && omen-agent renew")
+	h.run(0, "echo 127.0.0.1 spire."+testnet.Domain+" >/etc/hosts && omen-agent renew")
 	if h.certificate().Equal(before) {
 		f.Error("the certificate was not renewed")
 	}
 }
 
 func testShared(f *fixture) {
-	const name = "www." + world.Domain
+	const name = "www." + testnet.Domain
 	f.initialize()
 	hosts := []*host{f.newHost(), f.newHost()}
 	tables := ""
@@ -143,7 +143,7 @@ func testWas(f *fixture) {
 	f.apply(h.table())
 	f.wantContains(h.run(0, "omen-agent login --output json"), `"`+h.Name+`"`)
 
-	const name = "renamed." + world.Domain
+	const name = "renamed." + testnet.Domain
 	f.apply(fmt.Sprintf("[host.renamed]\nwas = %q\naddress = %q\nnginx = %q\n", h.Name, h.IP, name))
 	f.wantContains(h.run(0, "omen-agent login --output json"), `"renamed"`)
 	f.wantNames(h.certificate(), name)

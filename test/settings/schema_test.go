@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"funlab.casa/omen/internal/fleet"
+	"funlab.casa/omen/internal/operator/fleet"
 )
 
 // schemaKeys returns the path of each value that a JSON schema allows, such as host.*.ttl. An

@@ -1,7 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 #
-# Makes the disk that test/confined boots, once: a Debian 12 with SELinux's policy and
+# Makes the disk that test/lsm boots, once: a Debian 12 with SELinux's policy and
 # AppArmor's profiles, every file labelled. .cache/debian-confined is a link to the folder
 # with disk and kernel (2 GB, of which 600 MB are used). Needs root, and a Debian mirror
 # the first time; debian-root.sh installs the tools.

@@ -17,11 +17,11 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-func TestMain(m *testing.M) { world.Main(m.Run) }
+func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 const (
 	renewals = 200
@@ -34,8 +34,8 @@ const (
 // A life is an agent that renews over and over on the host auth.
 type life struct {
 	t       *testing.T
-	story   *story.Story
-	host    *world.Host
+	story   *scenarios.Story
+	host    *testnet.Host
 	stdin   io.WriteCloser
 	reports *bufio.Scanner
 	random  *rand.Rand
@@ -111,7 +111,7 @@ func newLife(ctx context.Context, t *testing.T) *life {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
-	s := &story.Story{}
+	s := &scenarios.Story{}
 	t.Cleanup(func() {
 		if t.Failed() && s.World != nil {
 			t.Log(s.World.Logs(40))
@@ -120,7 +120,7 @@ func newLife(ctx context.Context, t *testing.T) *life {
 			t.Error(err)
 		}
 	})
-	for _, step := range story.Steps()[:6] {
+	for _, step := range scenarios.Steps()[:6] {
 		if _, err := step.Run(ctx, s); err != nil {
 			t.Fatalf("%s: %v", step.Name, err)
 		}

@@ -15,15 +15,15 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/test/story"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/scenarios"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-func TestMain(m *testing.M) { world.Main(m.Run) }
+func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 const (
 	word         = "spire-client"
-	name         = world.Auth + "." + world.Domain
+	name         = testnet.Auth + "." + testnet.Domain
 	agentID      = "spiffe://example.test/spire/agent/x509pop/" + name
 	workload     = "spiffe://example.test/web"
 	serverSocket = "/run/spire/server.sock"
@@ -70,9 +70,9 @@ plugins {
 // A lab is the host auth of the story, with both of SPIRE's programs.
 type lab struct {
 	*testing.T
-	*story.Story
+	*scenarios.Story
 	programs string // their folder
-	agent    *world.Process
+	agent    *testnet.Process
 }
 
 // TestAgentStaysItself: SPIRE's agent attests by what omen-agent renew says to add, and again
@@ -81,14 +81,14 @@ func TestAgentStaysItself(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	t.Cleanup(cancel)
 	l := newLab(ctx, t)
-	said, err := story.Renew(ctx, l.Auth, 0)
+	said, err := scenarios.Renew(ctx, l.Auth, 0)
 	l.must(err)
 	l.start(ctx, said.Stdout)
 	_, err = l.Auth.Must(ctx, l.programs+"/spire-server", "entry", "create", "-socketPath", serverSocket, "-parentID", agentID, "-spiffeID", workload, "-selector", "unix:uid:0")
 	l.must(err)
 	l.await(ctx, l.attested)
 	for range 3 {
-		_, err := story.Renew(ctx, l.Auth, 0)
+		_, err := scenarios.Renew(ctx, l.Auth, 0)
 		l.must(err)
 		l.await(ctx, l.attested)
 	}
@@ -97,25 +97,25 @@ func TestAgentStaysItself(t *testing.T) {
 // newLab makes the host, whose agent.toml has no more than the word.
 func newLab(ctx context.Context, t *testing.T) *lab {
 	t.Helper()
-	l := &lab{T: t, Story: &story.Story{}, programs: os.Getenv("SPIRE")}
+	l := &lab{T: t, Story: &scenarios.Story{}, programs: os.Getenv("SPIRE")}
 	if !filepath.IsAbs(l.programs) {
 		t.Fatal("no SPIRE to test: make test-spire SPIRE=/path, with spire-server and spire-agent")
 	}
 	t.Cleanup(func() { l.must(l.Close()) })
-	for _, step := range story.Steps()[:4] {
+	for _, step := range scenarios.Steps()[:4] {
 		_, err := step.Run(ctx, l.Story)
 		l.must(err)
 	}
-	l.must(l.World.Bao.AllowPrograms(ctx, l.Auth.Name, world.ProgramRole{Name: word, DNS: []string{name}}))
+	l.must(l.World.Bao.AllowPrograms(ctx, l.Auth.Name, testnet.ProgramRole{Name: word, DNS: []string{name}}))
 	head, _, _ := strings.Cut(l.Auth.AgentTOML(nil), "[keylime]")
-	l.must(l.Auth.WriteFile(world.AgentConfig, fmt.Appendf([]byte(head), "[[certificate]]\nname = %q\nprofile = %q\n", word, word), 0o644))
+	l.must(l.Auth.WriteFile(testnet.AgentConfig, fmt.Appendf([]byte(head), "[[certificate]]\nname = %q\nprofile = %q\n", word, word), 0o644))
 	return l
 }
 
 // start starts server and agent, the latter with what renew says.
 func (l *lab) start(ctx context.Context, said string) {
 	l.Helper()
-	lines, err := story.ToAdd(said)
+	lines, err := scenarios.ToAdd(said)
 	l.must(err)
 	l.must(l.Auth.MkdirAll("/run/spire", 0o755))
 	l.must(l.Auth.WriteFile("/run/spire/root.pem", l.World.RootPEM(), 0o644))

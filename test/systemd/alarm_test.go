@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/doctor"
+	"funlab.casa/omen/internal/host/doctor"
 )
 
 const (

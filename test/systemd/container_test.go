@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/test/nspawn"
+	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
 // testInside boots a container, runs this binary in it with the same arguments
@@ -51,7 +51,7 @@ func findBinds() (binds []string, venv string, err error) {
 	if venv, err = filepath.EvalSymlinks(filepath.Join(module, ".cache", "venv")); err != nil {
 		return nil, "", fmt.Errorf("%w: run make setup", err)
 	}
-	standin := filepath.Join(module, "bin", "standin")
+	standin := filepath.Join(module, "bin", "fake-keylime-agent")
 	if _, err := os.Stat(standin); err != nil {
 		return nil, "", fmt.Errorf("%w: run make test-long", err)
 	}

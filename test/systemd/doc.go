@@ -4,7 +4,7 @@
 // is unpacked and booted in a container with a network of its own, Keylime's
 // verifier and registrar run there from Keylime's own units, and these tests
 // run inside, as root, beside them. Keylime's Rust agent is played by
-// test/standin. Nothing plays systemd or D-Bus.
+// test/cmd/fake-keylime-agent. Nothing plays systemd or D-Bus.
 //
 // The tests carry the build tag long, since they need root, minutes, and what
 // test/setup/setup.sh and test/setup/debian-root.sh lay down:

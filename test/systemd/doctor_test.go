@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/doctor"
+	"funlab.casa/omen/internal/host/doctor"
 )
 
 // examine has the installed agent's doctor make one check.

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/rival"
-	"funlab.casa/omen/test/page"
+	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // guide is docs/guide.md, inside.
@@ -26,11 +26,11 @@ func timerLines(t *testing.T) []string {
 		t.Fatal(err)
 	}
 	var lines []string
-	for _, b := range page.Blocks(string(text)) {
+	for _, b := range mdtest.Blocks(string(text)) {
 		if b.Lang != "console" {
 			continue
 		}
-		exchanges, err := page.Exchanges(b.Text)
+		exchanges, err := mdtest.Exchanges(b.Text)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,8 +63,8 @@ func TestGuideTimer(t *testing.T) {
 			continue
 		}
 		m.expect(seedTimer, map[string]string{"ActiveState": "active", "UnitFileState": "enabled"})
-		if !errors.Is(err, rival.ErrActive) || remedy.Of(err) != strings.Replace(line, "enable", "disable", 1) {
-			t.Errorf("after %s: %v, hint %q", line, err, remedy.Of(err))
+		if !errors.Is(err, rival.ErrActive) || errhint.Of(err) != strings.Replace(line, "enable", "disable", 1) {
+			t.Errorf("after %s: %v, hint %q", line, err, errhint.Of(err))
 		}
 	}
 	if done[true] == 0 || done[false] == 0 {

@@ -13,9 +13,9 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/doctor"
+	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // commandIn returns the command of a hint that begins with these words.
@@ -113,7 +113,7 @@ func (m *machine) hintOf(err error, words string) string {
 	if err == nil || !strings.Contains(err.Error(), words) {
 		m.t.Fatalf("no %q in %v", words, err)
 	}
-	return remedy.Of(err)
+	return errhint.Of(err)
 }
 
 // A unit that was masked, for good or until the next boot, can be used after the hint.

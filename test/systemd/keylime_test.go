@@ -11,7 +11,7 @@ import (
 	"os"
 	"os/exec"
 
-	"funlab.casa/omen/test/debian"
+	"funlab.casa/omen/internal/testutil/debian"
 )
 
 // The units, as Keylime names them.

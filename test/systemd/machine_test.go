@@ -22,8 +22,8 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/test/nspawn"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // machine is the container from inside, with Keylime as shipped: every test gets

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"testing"
 
-	"funlab.casa/omen/test/nspawn"
+	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
 // The test binary plays every part: started by go test it boots the container

@@ -13,7 +13,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/test/testca"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // unitStates leave the unit of a running service in a state in which it does not serve.

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"funlab.casa/omen/internal/daemon"
+	"funlab.casa/omen/internal/host/daemon"
 )
 
 // notes is where parts and tests leave word for each other.

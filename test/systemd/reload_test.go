@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // reloadConfig has a command, and a process that is known by its pid file.
@@ -194,8 +194,8 @@ func reloadFails(t *testing.T) {
 			t.Errorf("%s: %d bytes: %q", name, len(err.Error()), err)
 		}
 		// The journal has the reason only if systemd could not execute the command.
-		if strings.HasPrefix(remedy.Of(err), "journalctl -u omen-agent-reload-") != (name == "no such") {
-			t.Errorf("%s: hint %q", name, remedy.Of(err))
+		if strings.HasPrefix(errhint.Of(err), "journalctl -u omen-agent-reload-") != (name == "no such") {
+			t.Errorf("%s: hint %q", name, errhint.Of(err))
 		}
 	}
 }

@@ -12,10 +12,10 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/remedy"
 	"funlab.casa/omen/install/rival"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 const seedTimer = "renew-keylime-certs.timer"
@@ -32,19 +32,19 @@ func (m *machine) search() []rival.Rival {
 // its timer waits for midnight.
 func (m *machine) layRenewal() {
 	m.t.Helper()
-	r, err := world.ReadSeedRenewal()
+	r, err := testnet.ReadSeedRenewal()
 	m.must(err)
-	m.write(world.SeedScriptFile, string(r.Script))
-	m.must(os.Chmod(world.SeedScriptFile, 0o755))
-	m.write(world.SeedServiceFile, string(r.Service))
+	m.write(testnet.SeedScriptFile, string(r.Script))
+	m.must(os.Chmod(testnet.SeedScriptFile, 0o755))
+	m.write(testnet.SeedServiceFile, string(r.Service))
 	// Persistent=true would start it at once where it should have run before.
 	stamp := "/var/lib/systemd/timers/stamp-" + seedTimer
 	m.write(stamp, "")
-	m.write(world.SeedTimerFile, string(r.Timer))
+	m.write(testnet.SeedTimerFile, string(r.Timer))
 	m.systemctl("daemon-reload")
 	m.t.Cleanup(func() {
 		m.systemctl("disable", "--now", seedTimer)
-		for _, path := range []string{world.SeedScriptFile, world.SeedServiceFile, world.SeedTimerFile, stamp} {
+		for _, path := range []string{testnet.SeedScriptFile, testnet.SeedServiceFile, testnet.SeedTimerFile, stamp} {
 			m.must(os.Remove(path))
 		}
 		m.systemctl("daemon-reload")
@@ -69,7 +69,7 @@ func TestTimerOfBefore(t *testing.T) {
 			t.Fatalf("after %v: %v", on, err)
 		}
 		t.Log(err)
-		m.run("/usr/bin/env", strings.Fields(remedy.Of(err))...)
+		m.run("/usr/bin/env", strings.Fields(errhint.Of(err))...)
 		m.expect(seedTimer, map[string]string{"ActiveState": "inactive", "UnitFileState": "disabled"})
 		if err := rival.Refusal(m.search()); err != nil {
 			t.Fatalf("after %v, and what the refusal says: %v", on, err)
@@ -82,9 +82,9 @@ func TestTransientTimer(t *testing.T) {
 	m := newMachine(t)
 	m.run("systemd-run", "--unit=copies", "--on-calendar=2100-01-01", "/bin/cp", "/root/verifier.crt", keylime.CertsDir+"/")
 	err := rival.Refusal(m.search())
-	if !errors.Is(err, rival.ErrActive) || remedy.Of(err) != "systemctl stop copies.timer" {
+	if !errors.Is(err, rival.ErrActive) || errhint.Of(err) != "systemctl stop copies.timer" {
 		m.systemctl("stop", "copies.timer")
-		t.Fatalf("%v, hint %q", err, remedy.Of(err))
+		t.Fatalf("%v, hint %q", err, errhint.Of(err))
 	}
 	m.systemctl("stop", "copies.timer")
 	if err := rival.Refusal(m.search()); err != nil {

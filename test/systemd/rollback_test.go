@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/test/nspawn"
+	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
 // badStarts are ways in which a unit does not come back, each for one start, so

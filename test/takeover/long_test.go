@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/nspawn"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // machines is how many Debians play at the same time. Most of the time they wait.
@@ -32,7 +32,7 @@ func TestAllPairs(t *testing.T) {
 	slices.SortStableFunc(situations, func(a, b situation) int { return strings.Compare(b.pace, a.pace) }) // the slow ones first
 	for m := range machines {
 		h := addHost(ctx, t, w, m+1)
-		must(t, w.InstallKeylime(ctx, h, world.Agent))
+		must(t, w.InstallKeylime(ctx, h, testnet.Agent))
 		t.Run(h.Name, func(t *testing.T) {
 			t.Parallel()
 			booted := boot(ctx, t, w.Tools, h)
@@ -48,10 +48,10 @@ func TestAllPairs(t *testing.T) {
 
 // boot boots a Debian with the TPM and the names of a host. It ends with the test, which
 // keeps its thread.
-func boot(ctx context.Context, t *testing.T, tools world.Tools, h *world.Host) *machine {
+func boot(ctx context.Context, t *testing.T, tools testnet.Tools, h *testnet.Host) *machine {
 	t.Helper()
 	runtime.LockOSThread()
-	standin, err := tools.Program("standin")
+	standin, err := tools.Program("fake-keylime-agent")
 	must(t, err)
 	c := &nspawn.Container{
 		Archive: "debian-services.tar", Network: true, Name: h.Name,
@@ -84,7 +84,7 @@ func TestWhen(t *testing.T) {
 		{"folder program table agent", "/etc", "/root"},
 	} {
 		h := addHost(ctx, t, w, at+1)
-		must(t, w.InstallKeylime(ctx, h, world.Agent))
+		must(t, w.InstallKeylime(ctx, h, testnet.Agent))
 		t.Run(row.order, func(t *testing.T) {
 			t.Parallel()
 			booted := boot(ctx, t, w.Tools, h)
@@ -101,7 +101,7 @@ func TestWhen(t *testing.T) {
 // come has everything come in an order, and wants the service to renew.
 func (p *player) come(s setting, order []string, byHand bool) {
 	p.Helper()
-	p.write(world.AgentConfig, p.head, "0644")
+	p.write(testnet.AgentConfig, p.head, "0644")
 	p.must("systemctl stop omen-agent.service")
 	for _, what := range order {
 		map[string]func(){
@@ -121,7 +121,7 @@ func (p *player) come(s setting, order []string, byHand bool) {
 		p.must("until systemctl show -P StatusText omen-agent.service | grep -q 'next renewal'; do sleep 0.1; done") // or both install
 		p.renew(0)
 		first = p.awaitOther(s, nil)
-		p.must(`sed -i 's/^usage/ttl = "12h"\nusage/' ` + world.AgentConfig) // the service renews now, and not in 16 hours
+		p.must(`sed -i 's/^usage/ttl = "12h"\nusage/' ` + testnet.AgentConfig) // the service renews now, and not in 16 hours
 	}
 	p.must("systemctl daemon-reload; systemctl start omen-agent.service; systemctl reload omen-agent.service")
 	p.awaitOther(s, first)
@@ -133,7 +133,7 @@ func (p *player) awaitOther(s setting, old []byte) []byte {
 	ctx, cancel := context.WithTimeout(p.ctx, 3*time.Minute) // the agent renews once a minute at most
 	defer cancel()
 	var now []byte
-	err := world.Await(ctx, func(context.Context) error {
+	err := testnet.Await(ctx, func(context.Context) error {
 		if now = p.served(s); now == nil || bytes.Equal(now, old) || issuer(now) == byHandIssuer {
 			return fmt.Errorf("%s is served by %s", s.address(), issuer(now))
 		}

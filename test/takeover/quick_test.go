@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/nspawn"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 func TestMain(m *testing.M) {
@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "8"); err != nil { // they wait, most of the time
 		panic(err)
 	}
-	world.Main(m.Run)
+	testnet.Main(m.Run)
 }
 
 // quickSituations run with make test. Each is of another kind, and of another server where
@@ -56,24 +56,24 @@ func TestQuick(t *testing.T) {
 }
 
 // newWorld makes a world with an OpenBao.
-func newWorld(ctx context.Context, t *testing.T) *world.World {
+func newWorld(ctx context.Context, t *testing.T) *testnet.World {
 	t.Helper()
-	w, err := world.New()
+	w, err := testnet.New()
 	must(t, err)
 	t.Cleanup(func() { must(t, w.Close()) })
-	spire, err := w.AddHost(ctx, world.Spire, world.SpireIP)
+	spire, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	must(t, err)
-	must(t, w.StartOpenBao(ctx, spire, world.StoryNames()))
+	must(t, w.StartOpenBao(ctx, spire, testnet.StoryNames()))
 	return w
 }
 
 // addHost adds a host that OpenBao knows.
-func addHost(ctx context.Context, t *testing.T, w *world.World, number int) *world.Host {
+func addHost(ctx context.Context, t *testing.T, w *testnet.World, number int) *testnet.Host {
 	t.Helper()
 	name := fmt.Sprintf("web%d", number)
 	h, err := w.AddHost(ctx, name, fmt.Sprintf("10.10.4.%d", number))
 	must(t, err)
-	must(t, w.Bao.AllowNames(ctx, world.HostNames{Host: name, Server: []string{commonName}}))
+	must(t, w.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{commonName}}))
 	must(t, h.WriteAgentConfig(nil))
 	id, err := h.Identify(ctx)
 	must(t, err)
@@ -89,7 +89,7 @@ func must(t *testing.T, err error) {
 }
 
 // headOf is agent.toml of a host without certificates.
-func headOf(h *world.Host) string {
+func headOf(h *testnet.Host) string {
 	head, _, _ := strings.Cut(h.AgentTOML(nil), "[keylime]")
 	return head
 }

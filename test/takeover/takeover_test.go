@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/test/testca"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
@@ -140,7 +140,7 @@ func (p *player) configure(s setting, service string) {
 	if service != "" {
 		text += "[certificate.service]\n" + service
 	}
-	p.write(world.AgentConfig, text, "0644")
+	p.write(testnet.AgentConfig, text, "0644")
 }
 
 // renew has omen-agent renew, which ends with this exit code.
@@ -191,7 +191,7 @@ func (p *player) await(s setting, speaksTLS bool) {
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, patience)
 	defer cancel()
-	err := world.Await(ctx, func(ctx context.Context) error {
+	err := testnet.Await(ctx, func(ctx context.Context) error {
 		if speaksTLS {
 			if p.served(s) == nil {
 				return errors.New("no handshake")

@@ -12,9 +12,9 @@ import (
 	"strconv"
 	"time"
 
-	"funlab.casa/omen/internal/doctor"
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // A machine falls asleep a little before a renewal is due, and sleeps longer. A timer
@@ -79,7 +79,7 @@ func (m *machine) booted() bootState {
 	m.Must(err)
 	var roles map[string]bootState
 	m.Must(json.Unmarshal(text, &roles))
-	state := roles[world.AgentRole]
+	state := roles[testnet.AgentRole]
 	for _, component := range state.State.Components {
 		if component.Name == "/kernel" && component.PCR == 4 {
 			return state
@@ -92,8 +92,8 @@ func (m *machine) booted() bootState {
 // acceptOnly has the host let in only when it has booted what it had booted here.
 func (m *machine) acceptOnly(state bootState) {
 	m.T.Helper()
-	m.write("auth/tpm/baseline/fleet/promote", map[string]any{"host": "auth", "role": world.AgentRole, "state_id": state.ID, "ttl": "720h"})
-	m.write("auth/tpm/role/"+world.AgentRole, map[string]any{"baselines": []string{"fleet"}, "pcr_values": "enforce", "boot_components": "enforce"})
+	m.write("auth/tpm/baseline/fleet/promote", map[string]any{"host": "auth", "role": testnet.AgentRole, "state_id": state.ID, "ttl": "720h"})
+	m.write("auth/tpm/role/"+testnet.AgentRole, map[string]any{"baselines": []string{"fleet"}, "pcr_values": "enforce", "boot_components": "enforce"})
 }
 
 // renewal is when the next one is due.
@@ -113,7 +113,7 @@ func (m *machine) sleep(length time.Duration) {
 	m.Inside("systemd-run", "rtcwake", "--utc", "--mode", "mem", "--seconds", strconv.Itoa(int(length.Seconds())))
 	ctx, cancel := context.WithTimeout(m.Context, length+m.Patience)
 	defer cancel()
-	m.Must(world.Await(ctx, func(ctx context.Context) error {
+	m.Must(testnet.Await(ctx, func(ctx context.Context) error {
 		// The question has to be cheap: one that times out goes on in the guest, and slows the next.
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
@@ -155,7 +155,7 @@ func (m *machine) awaitState(unit, what, property, want string) {
 	m.T.Helper()
 	ctx, cancel := context.WithTimeout(m.Context, m.Patience)
 	defer cancel()
-	m.Must(world.Await(ctx, func(context.Context) error {
+	m.Must(testnet.Await(ctx, func(context.Context) error {
 		if got := m.Show(unit, property); got != want {
 			return fmt.Errorf("%s %s: %s is %q", unit, what, property, got)
 		}

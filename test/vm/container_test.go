@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/page"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // image makes the image shop of an nginx with its libraries: no registry is asked.
@@ -48,7 +48,7 @@ func TestContainer(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachine(ctx, t, "debian-podman.tar")
-	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, world.ProgramRole{Name: "shop", DNS: []string{"shop." + world.Domain}}))
+	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, testnet.ProgramRole{Name: "shop", DNS: []string{"shop." + testnet.Domain}}))
 	m.bootAll()
 	m.must("systemctl", "stop", debian.AgentService, debian.KeylimeAgent)
 	m.must("sh", "-ec", image)
@@ -82,7 +82,7 @@ func (m *machine) example() string {
 	m.T.Helper()
 	text, err := os.ReadFile("../../docs/configuration.md")
 	m.Must(err)
-	for _, b := range page.Blocks(string(text)) {
+	for _, b := range mdtest.Blocks(string(text)) {
 		if b.Section == "Containers" && b.Lang == "toml" {
 			return b.Text
 		}
@@ -94,7 +94,7 @@ func (m *machine) example() string {
 // awaitShop waits until the container serves another certificate than the last one.
 func (m *machine) awaitShop(last *x509.Certificate) (leaf *x509.Certificate) {
 	m.T.Helper()
-	m.Must(world.Await(m.Context, func(ctx context.Context) (err error) {
+	m.Must(testnet.Await(m.Context, func(ctx context.Context) (err error) {
 		if leaf, err = m.Story.World.Served(ctx, shop); err == nil && last != nil && leaf.Equal(last) {
 			err = errors.New("the certificate of before is served")
 		}
@@ -108,7 +108,7 @@ func (m *machine) awaitShop(last *x509.Certificate) (leaf *x509.Certificate) {
 func (m *machine) shopFor(ttl string) {
 	m.T.Helper()
 	head, _, _ := strings.Cut(m.configuration(), "[keylime]")
-	m.writeFile(world.AgentConfig, fmt.Sprintf("%s[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\nttl = %q\n", head, ttl))
+	m.writeFile(testnet.AgentConfig, fmt.Sprintf("%s[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\nttl = %q\n", head, ttl))
 }
 
 // must is what a command says that has to succeed.

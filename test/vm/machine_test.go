@@ -14,11 +14,11 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-func TestMain(m *testing.M) { world.Main(m.Run) }
+func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 // The computer's network: QEMU passes on what goes to the world's other addresses, and
 // what comes to port to Keylime's agent, and to shop to a container. Both are of the
@@ -27,11 +27,11 @@ func TestMain(m *testing.M) { world.Main(m.Run) }
 const (
 	port    = "127.0.0.1:9002"
 	shop    = "127.0.0.1:8443"
-	network = "net=10.10.2.64/28,host=10.10.2.65,dns=10.10.2.66,hostfwd=tcp:" + port + "-" + world.AuthIP + ":9002,hostfwd=tcp:" + shop + "-" + world.AuthIP + ":8443"
+	network = "net=10.10.2.64/28,host=10.10.2.65,dns=10.10.2.66,hostfwd=tcp:" + port + "-" + testnet.AuthIP + ":9002,hostfwd=tcp:" + shop + "-" + testnet.AuthIP + ":8443"
 	link    = `[Match]
 Type=ether
 [Network]
-Address=` + world.AuthIP + `/28
+Address=` + testnet.AuthIP + `/28
 Gateway=10.10.2.65
 `
 )
@@ -79,8 +79,8 @@ func (m *machine) enrol() {
 	m.T.Helper()
 	id, err := m.Story.Auth.Identify(m.Context)
 	m.Must(err)
-	m.write("auth/tpm/host/auth", map[string]any{"tpm_ids": []string{id.TPMID}, "roles": []string{world.AgentRole}, "pcr_digests": []string{}})
-	m.write("auth/tpm/role/"+world.AgentRole, map[string]any{"secure_boot": "monitor"})
+	m.write("auth/tpm/host/auth", map[string]any{"tpm_ids": []string{id.TPMID}, "roles": []string{testnet.AgentRole}, "pcr_digests": []string{}})
+	m.write("auth/tpm/role/"+testnet.AgentRole, map[string]any{"secure_boot": "monitor"})
 }
 
 func (m *machine) write(path string, data map[string]any) {
@@ -97,12 +97,12 @@ func (m *machine) install(archive string) {
 	dir := m.T.TempDir()
 	root := debian.Root(filepath.Join(dir, "root"))
 	m.Must(root.Unpack(m.Context, tools.Module, archive))
-	standin, err := tools.Program("standin")
+	standin, err := tools.Program("fake-keylime-agent")
 	m.Must(err)
 	program, err := os.ReadFile(standin)
 	m.Must(err)
 	for name, text := range map[string]string{
-		world.AgentConfig:                     m.configuration(),
+		testnet.AgentConfig:                   m.configuration(),
 		"/etc/hostname":                       auth.Name + "\n",
 		"/etc/systemd/network/10-lan.network": link,
 		"/etc/systemd/timesyncd.conf":         timeSource,
@@ -126,7 +126,7 @@ func (m *machine) install(archive string) {
 // configuration is agent.toml: with the kernel's TPM and the firmware's event log, where
 // they are by default.
 func (m *machine) configuration() string {
-	certs := world.AuthCertificates()
+	certs := testnet.AuthCertificates()
 	certs[0].Service = nil // systemd knows
 	text := m.Story.Auth.AgentTOML(certs)
 	for _, other := range []string{fmt.Sprintf("device    = %q\n", m.Story.Auth.TPM.Device()), "event_log = \"none\"\n"} {

@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/cluster"
-	"funlab.casa/omen/test/debian"
-	"funlab.casa/omen/test/world"
+	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -78,9 +78,9 @@ func newServer(ctx context.Context, t *testing.T) *machine {
 
 func (m *machine) layServer(root debian.Root) {
 	m.T.Helper()
-	tools, err := world.FindTools()
+	tools, err := testnet.FindTools()
 	m.Must(err)
-	bao, err := cluster.FindBao()
+	bao, err := baotest.FindBao()
 	m.Must(err)
 	m.Must(root.Unpack(m.Context, tools.Module, "debian-podman.tar")) // it has a kernel and nginx
 	m.Must(exec.CommandContext(m.Context, "install", bao, filepath.Join(string(root), "usr/bin/bao")).Run())

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/test/debian"
+	"funlab.casa/omen/internal/testutil/debian"
 )
 
 // good is how every unit is after a boot that went well.

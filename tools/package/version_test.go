@@ -23,7 +23,7 @@ type sourceTree struct {
 func newRepository(t *testing.T) sourceTree {
 	t.Helper()
 	s := sourceTree{t, t.TempDir()}
-	copyFiles := exec.Command("cp", "--parents", "-t", s.dir, "Makefile", ".gitattributes", ".gitignore", "tools/version.sh", "internal/build/build.go")
+	copyFiles := exec.Command("cp", "--parents", "-t", s.dir, "Makefile", ".gitattributes", ".gitignore", "tools/version.sh", "internal/util/buildinfo/build.go")
 	copyFiles.Dir = repository
 	check(t, copyFiles.Run())
 	s.shell("git init -q")

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/test/golden"
+	"funlab.casa/omen/internal/testutil/golden"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

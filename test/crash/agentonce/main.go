@@ -21,9 +21,9 @@ import (
 	"syscall"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/join"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/join"
 )
 
 const configPath = "/srv/omen-agent/agent.toml"

@@ -20,10 +20,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"funlab.casa/omen/install/remedy"
-	"funlab.casa/omen/internal/agent"
-	"funlab.casa/omen/internal/config"
-	"funlab.casa/omen/internal/daemon"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/daemon"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 func main() {
@@ -39,7 +39,7 @@ func soak() error {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	d := daemon.Daemon{
 		Load:  func() (daemon.Host, error) { return newHost(log, stop) },
-		Clock: &hurry{}, Supervisor: nobody{}, Log: log, Hint: remedy.Of,
+		Clock: &hurry{}, Supervisor: nobody{}, Log: log, Hint: errhint.Of,
 	}
 	return d.Run(ctx)
 }

@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package beneath keeps the import path of an earlier release working.
+//
+// Deprecated: This package is an implementation detail of package install. It gets no new features.
+package beneath
+
+import (
+	"io"
+	"io/fs"
+	"os"
+
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// Aside is an alias for [safefs.Aside].
+type Aside = safefs.Aside
+
+// Dir is an alias for [safefs.Dir].
+type Dir = safefs.Dir
+
+// Open calls [safefs.Open].
+func Open(root, path string) (*Dir, error) { return safefs.Open(root, path) }
+
+// Kind is an alias for [safefs.Kind].
+type Kind = safefs.Kind
+
+// Absent is an alias for [safefs.Absent].
+const Absent = safefs.Absent
+
+// Plain is an alias for [safefs.Plain].
+const Plain = safefs.Plain
+
+// Folder is an alias for [safefs.Folder].
+const Folder = safefs.Folder
+
+// Link is an alias for [safefs.Link].
+const Link = safefs.Link
+
+// Other is an alias for [safefs.Other].
+const Other = safefs.Other
+
+// Info is an alias for [safefs.Info].
+type Info = safefs.Info
+
+// Protected calls [safefs.Protected].
+func Protected(name string) string { return safefs.Protected(name) }
+
+// IgnoreAbsent calls [safefs.IgnoreAbsent].
+func IgnoreAbsent(err error) error { return safefs.IgnoreAbsent(err) }
+
+// CannotExchange calls [safefs.CannotExchange].
+func CannotExchange(err error) bool { return safefs.CannotExchange(err) }
+
+// ErrNotPlain is an alias for [safefs.ErrNotPlain].
+var ErrNotPlain = safefs.ErrNotPlain
+
+// ErrTooLarge is an alias for [safefs.ErrTooLarge].
+var ErrTooLarge = safefs.ErrTooLarge
+
+// File is an alias for [safefs.File].
+type File = safefs.File
+
+// ReadFile calls [safefs.ReadFile].
+func ReadFile(path string, limit int64) ([]byte, error) { return safefs.ReadFile(path, limit) }
+
+// ReadVetted calls [safefs.ReadVetted].
+func ReadVetted(path string, limit int64, vet func(fs.FileInfo) error) ([]byte, fs.FileInfo, error) {
+	return safefs.ReadVetted(path, limit, vet)
+}
+
+// ReadAll calls [safefs.ReadAll].
+func ReadAll(from io.Reader, limit int64) ([]byte, error) { return safefs.ReadAll(from, limit) }
+
+// WriteFile calls [safefs.WriteFile].
+func WriteFile(path string, content []byte, mode uint32) error {
+	return safefs.WriteFile(path, content, mode)
+}
+
+// WriteFileSynced calls [safefs.WriteFileSynced].
+func WriteFileSynced(path string, content []byte, mode uint32) error {
+	return safefs.WriteFileSynced(path, content, mode)
+}
+
+// OverwriteVetted calls [safefs.OverwriteVetted].
+func OverwriteVetted(path string, content []byte, vet func(fs.FileInfo) error) error {
+	return safefs.OverwriteVetted(path, content, vet)
+}
+
+// Inside calls [safefs.Inside].
+func Inside(root int, name string, flags int) (int, error) { return safefs.Inside(root, name, flags) }
+
+// ReadInside calls [safefs.ReadInside].
+func ReadInside(root int, name string, limit int64) ([]byte, error) {
+	return safefs.ReadInside(root, name, limit)
+}
+
+// OpenPlain calls [safefs.OpenPlain].
+func OpenPlain(path string) (*Dir, error) { return safefs.OpenPlain(path) }
+
+// ErrUntrusted is an alias for [safefs.ErrUntrusted].
+var ErrUntrusted = safefs.ErrUntrusted
+
+// Follow calls [safefs.Follow].
+func Follow(root, path string) (at string, left []string, err error) {
+	return safefs.Follow(root, path)
+}
+
+// OwnedByRoot calls [safefs.OwnedByRoot].
+func OwnedByRoot(path string, info os.FileInfo) error { return safefs.OwnedByRoot(path, info) }

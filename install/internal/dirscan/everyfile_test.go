@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package dirscan
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestWhoReadsAFolder(t *testing.T) {
+	for name, row := range map[string]struct{ file, text, folder, want string }{
+		"a folder":          {"/etc/haproxy/haproxy.cfg", "bind :443 ssl crt /etc/haproxy/certs/ alpn h2\n", "/etc/haproxy/certs", "HAProxy"},
+		"in quotes":         {"/etc/haproxy/haproxy.cfg", "bind :443 ssl crt \"/etc/haproxy/certs\"\n", "/etc/haproxy/certs", "HAProxy"},
+		"below the base":    {"/etc/haproxy/haproxy.cfg", "global\n crt-base /etc/haproxy\nfrontend a\n bind :443 ssl crt certs\n", "/etc/haproxy/certs", "HAProxy"},
+		"second of two":     {"/etc/haproxy/conf.d/web.cfg", "bind :443 ssl crt /one.pem crt /etc/haproxy/certs/\n", "/etc/haproxy/certs", "HAProxy"},
+		"by a link":         {"/etc/haproxy/haproxy.cfg", "bind :443 ssl crt /etc/link/\n", "/etc/haproxy/certs", "HAProxy"},
+		"a file in it":      {"/etc/haproxy/haproxy.cfg", "bind :443 ssl crt /etc/haproxy/certs/web.pem\n", "/etc/haproxy/certs", ""},
+		"in a comment":      {"/etc/haproxy/haproxy.cfg", "# bind :443 ssl crt /etc/haproxy/certs/\n", "/etc/haproxy/certs", ""},
+		"CAs":               {"/etc/haproxy/haproxy.cfg", "server a ca-file /etc/haproxy/certs\n", "/etc/haproxy/certs", ""},
+		"the word is last":  {"/etc/haproxy/haproxy.cfg", "bind :443 ssl crt\n", "/etc/haproxy/certs", ""},
+		"a registry's":      {"/etc/docker/daemon.json", "{}", "/etc/docker/certs.d/registry.example", "Docker or Podman"},
+		"nobody is told it": {"/etc/nginx/nginx.conf", "ssl_certificate /etc/nginx/omen/web.pem;", "/etc/nginx/omen", ""},
+	} {
+		root := t.TempDir()
+		for _, folder := range []string{filepath.Dir(row.file), "/etc/haproxy/certs"} {
+			if err := os.MkdirAll(filepath.Join(root, folder), 0o755); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := os.Symlink("haproxy/certs", filepath.Join(root, "etc/link")); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(root, row.file), []byte(row.text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got, reads := Of(root, row.folder); reads != (row.want != "") || reads && got.Name != row.want {
+			t.Errorf("%s: %+v, %v", name, got, reads)
+		}
+	}
+}

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/issuer"
+)
+
+// TestAlarms bends one thing of a host on which all is well a row.
+func TestAlarms(t *testing.T) {
+	now := time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
+	for _, row := range []struct {
+		name string
+		bend func(*Status)
+		want []Alarm
+	}{
+		{"all is well", func(*Status) {}, nil},
+		{"due", func(s *Status) { s.end(now.Add(7 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Info, "verifier", "7h00m of 24h00m left"}}},
+		{"near its end", func(s *Status) { s.end(now.Add(4 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
+		{"at its end", func(s *Status) { s.end(now.Add(90 * time.Second)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "1m30s of 24h00m left"}}},
+		{"expired", func(s *Status) { s.end(now.Add(-80 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 3d ago"}}},
+		{"near its end, with the cause", func(s *Status) { s.end(now.Add(4 * time.Hour)); s.Failure = &Failure{Message: "login: no route"} },
+			[]Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left; the last renewal failed: login: no route"},
+				{AlarmRenewal, alarm.Info, "", "the last renewal failed"}}},
+		{"a root, due", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.end(now.Add(7 * time.Hour)) }, nil},
+		{"a root, near its end", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.end(now.Add(4 * time.Hour)) },
+			[]Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
+		{"not installed", func(s *Status) { s.Certificates[0] = Certificate{Certificate: install.Certificate{Name: "verifier"}} },
+			[]Alarm{{AlarmMissing, alarm.Warning, "verifier", "not installed"}}},
+		{"no key", func(s *Status) { s.Certificates[0].Key.NotGiven = true }, []Alarm{{AlarmKey, alarm.Warning, "verifier", "its key has not been unsealed since the boot"}}},
+		{"unproven", func(s *Status) { s.Unproven = true }, []Alarm{{AlarmUnproven, alarm.Warning, "", "an installation ended in the middle"}}},
+		{"failed", func(s *Status) { s.Failure = &Failure{Step: StepTPM} }, []Alarm{{AlarmRenewal, alarm.Info, "", "the last renewal failed at step tpm"}}},
+		{"refused", func(s *Status) { s.Failure = &Failure{Step: StepLogin, Rule: "boot-policy"} },
+			[]Alarm{{AlarmRenewal, alarm.Warning, "", "OpenBao refused this host: boot-policy"}}},
+		{"refused by the PKI", func(s *Status) { s.Failure = &Failure{Step: StepSign, Refused: true} },
+			[]Alarm{{AlarmRenewal, alarm.Warning, "", "OpenBao refused this host at step sign"}}},
+		{"held back", func(s *Status) { s.Failure, s.HeldUntil = &Failure{Step: StepProbe}, now.Add(time.Hour) },
+			[]Alarm{{AlarmRenewal, alarm.Warning, "", "renewals are held back: the new set was not served"}}},
+		{"clock within bounds", func(s *Status) { s.Clock = &Clock{Offset: -30 * time.Second} }, nil},
+		{"clock ahead", func(s *Status) { s.Clock = &Clock{Offset: -2 * time.Minute} }, []Alarm{{AlarmClock, alarm.Warning, "", "this host's clock is 2m00s ahead of OpenBao's"}}},
+		{"rights by the entity", func(s *Status) { s.EntityPolicies = []string{"admin", "omen-host-web"} },
+			[]Alarm{{AlarmEntity, alarm.Warning, "", "its identity entity in OpenBao gives this host more rights: admin, omen-host-web"}}},
+		{"an old revocation list", func(s *Status) { s.OldCRLs = map[string]time.Time{"pki_int": now.Add(-80 * time.Hour)} },
+			[]Alarm{{AlarmCRL, alarm.Info, "", "the revocation list of pki_int expired 3d ago, and clients that check it refuse every certificate: " +
+				"bao write pki_int/config/crl auto_rebuild=true"}}},
+		{"a CA near its end, named once", func(s *Status) {
+			ca := Authority{Name: "Old CA", NotBefore: now.AddDate(-9, 0, 0), NotAfter: now.AddDate(0, 0, 42)}
+			s.Authorities = map[string][]Authority{"verifier": {ca, ca, {NotBefore: now, NotAfter: now.AddDate(5, 0, 0)}}, "gone": {{Name: "Older CA"}}}
+		}, []Alarm{{AlarmAuthority, alarm.Warning, "", `the CA "Old CA" ends in 42d: replace it`}}},
+		{"the most urgent first", func(s *Status) { s.Unproven = true; s.Failure = &Failure{Message: "no"}; s.end(now) },
+			[]Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 0s ago; the last renewal failed: no"}, {AlarmUnproven, alarm.Warning, "", "an installation ended in the middle"},
+				{AlarmRenewal, alarm.Info, "", "the last renewal failed"}}},
+	} {
+		s := &Status{Certificates: []Certificate{{Certificate: install.Certificate{Name: "verifier", Serial: "01"}, Wanted: new(config.Certificate), Key: KeyStatus{Configured: issuer.ModeFile}}}}
+		s.end(now.Add(23 * time.Hour))
+		row.bend(s)
+		(&State{Time: now, Status: s}).raiseAlarms()
+		if diff := cmp.Diff(row.want, s.Alarms); diff != "" {
+			t.Errorf("%s: %s", row.name, diff)
+		}
+		want := alarm.None
+		if len(row.want) > 0 {
+			want = row.want[0].Level
+		}
+		if level := s.Level; level != want {
+			t.Errorf("%s: %s", row.name, level)
+		}
+	}
+}
+
+// end gives the certificate of a day this end.
+func (s *Status) end(at time.Time) {
+	s.Certificates[0].NotBefore, s.Certificates[0].NotAfter = at.Add(-24*time.Hour), at
+}

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/tpm"
+	"funlab.casa/omen/issuer"
+)
+
+// announcedFor is how long an announcement lasts.
+const announcedFor = 30 * 24 * time.Hour
+
+// Announcement is a planned state of the machine: keys are sealed to it besides the present
+// one, so that they come back after the change.
+type Announcement struct {
+	Bank   string         `json:"bank"`
+	Values map[int]string `json:"values"` // hexadecimal, by PCR; others keep their present value
+	Until  time.Time      `json:"until"`
+}
+
+// Announcements returns those that have not expired.
+func (a *Agent) Announcements() []Announcement {
+	return append([]Announcement(nil), a.recall().Announced...)
+}
+
+// ClearAnnouncements removes all of them, for the keys of the next renewal.
+func (a *Agent) ClearAnnouncements() error { return a.update(func(m *memory) { m.Announced = nil }) }
+
+// Announce stores a planned state, given as "PCR=HEX" words. Only new keys are sealed to it.
+func (a *Agent) Announce(words []string) error {
+	seal := a.config.Seal
+	values, err := parseValues(seal, words)
+	if err != nil {
+		return &config.Error{File: "announce", Err: err,
+			Hint: fmt.Sprintf("give PCR=VALUE, the value in hexadecimal of bank %s; keys are sealed to PCRs %v", seal.Bank, seal.PCRs)}
+	}
+	if n := len(a.Announcements()); n+1 >= tpm.MaxStates {
+		return &config.Error{File: "announce", Err: fmt.Errorf("%d states are announced", n), Hint: "remove them: omen-agent announce --clear"}
+	}
+	planned := Announcement{Bank: seal.Bank, Values: values, Until: a.now().Add(announcedFor).UTC()}
+	return a.update(func(m *memory) { m.Announced = append(m.Announced, planned) })
+}
+
+func parseValues(seal config.Seal, words []string) (values map[int]string, err error) {
+	if seal.Policy == "none" {
+		return nil, errors.New(`keys are not sealed to PCRs (policy = "none" in [seal])`)
+	}
+	size := map[string]int{"sha256": 32, "sha384": 48}[seal.Bank]
+	for _, word := range words {
+		number, value, _ := strings.Cut(word, "=")
+		pcr, err := strconv.Atoi(number)
+		if err != nil || !slices.Contains(seal.PCRs, pcr) {
+			return nil, fmt.Errorf("%q: keys are not sealed to that PCR", word)
+		}
+		if digest, err := hex.DecodeString(value); err != nil || len(digest) != size {
+			return nil, fmt.Errorf("%q: not the %d bytes of a PCR in hexadecimal", word, size)
+		}
+		if _, twice := values[pcr]; twice {
+			return nil, fmt.Errorf("PCR %d twice", pcr)
+		}
+		put(&values, pcr, strings.ToLower(value))
+	}
+	if len(values) == 0 {
+		return nil, errors.New("no value")
+	}
+	return values, nil
+}
+
+// addTo adds the planned state to a policy of the present one, unless it has come true.
+func (a Announcement) addTo(policy *issuer.Policy) {
+	state := slices.Clone(policy.States[0])
+	for i, pcr := range policy.PCRs {
+		if value, err := hex.DecodeString(a.Values[pcr]); err == nil && len(value) == len(state[i]) {
+			state[i] = value
+		}
+	}
+	same := func(other [][]byte) bool { return slices.EqualFunc(state, other, bytes.Equal) }
+	if !slices.ContainsFunc(policy.States, same) && len(policy.States) < tpm.MaxStates {
+		policy.States = append(policy.States, state)
+	}
+}

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+
+	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// stateFiles are the regular files in the agent's own state directory. Other names are left alone,
+// because a newer version may have created them.
+var stateFiles = []string{
+	memoryName, announcedName, toldName, watchedName, successionsName, storeRecordName,
+	host.RecordName, host.RootRecordName, "secrets.lock", "services.lock",
+}
+
+// moveDamagedAside moves entries of the wrong type out of the way, since they can be neither read nor
+// replaced. A failure is only logged: the step that needs the entry reports it.
+func (a *Agent) moveDamagedAside() {
+	for _, s := range a.sets() {
+		if err := s.install.MoveDamagedAside(); err != nil {
+			a.log.Warn("cannot check for damaged state", "set", s.name, "error", err)
+		}
+	}
+	if err := safefs.IgnoreAbsent(a.moveDamagedFilesAside()); err != nil {
+		a.log.Warn("cannot check for damaged state", "error", err)
+	}
+}
+
+func (a *Agent) moveDamagedFilesAside() error {
+	parent, err := safefs.Open("/", filepath.Dir(a.tpm.StateDir))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	aside := safefs.Aside{Into: parent, Log: a.log}
+	if err := aside.MoveIf(parent, filepath.Base(a.tpm.StateDir), safefs.Plain, safefs.Other); err != nil {
+		return err
+	}
+	state, err := safefs.Open("/", a.tpm.StateDir)
+	if err != nil {
+		return err
+	}
+	defer state.Close()
+	aside.Into = state
+	for _, name := range stateFiles {
+		if err := aside.MoveIf(state, name, safefs.Folder, safefs.Other); err != nil {
+			return err
+		}
+	}
+	if err := aside.MoveIf(state, copiesName, safefs.Plain, safefs.Other); err != nil {
+		return err
+	}
+	return a.moveDamagedCopiesAside(aside)
+}
+
+// moveDamagedCopiesAside moves directories out of the directory of sealed secrets, where every name
+// counts as a secret.
+func (a *Agent) moveDamagedCopiesAside(aside safefs.Aside) error {
+	copies, err := safefs.Open("/", a.copyPath(""))
+	if err != nil {
+		return err
+	}
+	defer copies.Close()
+	names, err := copies.Names()
+	if err != nil {
+		return err
+	}
+	aside.Prefix = copiesName + "-"
+	return each(names, func(name string) error { return aside.MoveIf(copies, name, safefs.Folder) })
+}
+
+// raiseForDamage raises an alarm for each certificate whose stored or installed files are damaged.
+func (s *State) raiseForDamage(one SetState) {
+	for _, name := range one.set.names() {
+		lost := slices.IndexFunc(one.Damage, func(d install.Damage) bool { return d.Spoils(name) })
+		switch {
+		case errors.Is(one.Err, install.ErrDamaged):
+			s.raise(AlarmMissing, alarm.Warning, name, one.Err.Error()+": run omen-agent renew")
+		case lost >= 0:
+			s.raise(AlarmMissing, alarm.Warning, name, fmt.Sprintf("its file %s is damaged or missing: run omen-agent renew", one.Damage[lost].File))
+		}
+	}
+}
+
+// raiseForReboot raises alarms for sealed keys and secrets that are in use now, but that damaged
+// state would keep from being unsealed after a reboot.
+func (a *Agent) raiseForReboot(s *State) {
+	const consequence = " cannot be unsealed after a reboot: %v: run omen-agent renew"
+	root, rootErr := host.ReadRecordedRoot(a.tpm.StateDir)
+	if root == nil && rootErr == nil {
+		rootErr = fmt.Errorf("%s is damaged or missing", filepath.Join(a.tpm.StateDir, host.RootRecordName))
+	}
+	for _, c := range s.Certificates {
+		if c.KeyPlace == install.KeySealed && rootErr != nil {
+			s.raise(AlarmKey, alarm.Warning, c.Name, fmt.Sprintf("its key"+consequence, rootErr))
+		}
+	}
+	for _, secret := range s.Secrets {
+		if len(secret.Keys) == 0 || secret.Failure != nil && !secret.Away { // a failure has its own alarm
+			continue
+		}
+		_, err := readCopy(a.copyPath(secret.Name))
+		if errors.Is(err, fs.ErrNotExist) {
+			err = errors.New("its sealed copy is missing")
+		}
+		if err == nil {
+			err = rootErr
+		}
+		if err != nil {
+			s.raise(AlarmSecret, alarm.Warning, "", fmt.Sprintf("secret %s"+consequence, secret.Name, err))
+		}
+	}
+}

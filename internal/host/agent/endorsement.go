@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/host/config"
+)
+
+// LacksEKCertificate reports whether err has occurred because the TPM stores no EK certificate at
+// all, and [tpm] does not say what to use instead. It reports false if the TPM cannot be asked.
+func LacksEKCertificate(ctx context.Context, c *config.TPM, err error) bool {
+	if !errors.Is(err, host.ErrNoCertificate) || c.EKCertificate != "" {
+		return false
+	}
+	has, err := askDevice(ctx, c, func(prover *host.Prover) (bool, error) { return prover.HasCertificate(ctx) })
+	return err == nil && !has
+}
+
+// Uncertified returns the TPM settings for logging in without an EK certificate.
+func Uncertified(c config.TPM) *config.TPM {
+	c.EKCertificate = config.NoCertificate
+	c.EKIntermediates = ""
+	return &c
+}
+
+// IssuerNote returns a clause for an ek-certificate refusal. It names the CA above the last
+// certificate that this host sends: OpenBao tells a host no more than the rule, and that CA is
+// the likeliest to be missing. The result is "" if no certificate can be read.
+func IssuerNote(ctx context.Context, c *config.TPM) string {
+	identity, err := Identify(ctx, c, attest.Selection{Bank: "sha256", PCRs: []int{0}})
+	if err != nil {
+		return ""
+	}
+	der := identity.EKCertificate
+	if n := len(identity.Intermediates); n > 0 {
+		der = identity.Intermediates[n-1]
+	}
+	top, err := x509.ParseCertificate(der)
+	if err != nil {
+		return ""
+	}
+	return "; to accept this TPM, OpenBao needs the CA " + attest.DescribeIssuer(top)
+}

@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"testing"
+
+	"funlab.casa/omen/internal/host/config"
+)
+
+// TestFingerprintOfKeylimeAddresses covers the keys that TestFingerprintOfBefore leaves empty
+// because the first release did not have them. Their Go field names are hashed too.
+func TestFingerprintOfKeylimeAddresses(t *testing.T) {
+	c := new(config.Config)
+	c.Keylime.Registrar = "registrar.example.test"
+	c.Keylime.Verifier = "verifier.example.test"
+	c.Keylime.Address = "192.0.2.1"
+	c.Keylime.Mode = "push"
+	const want = "979832d559b78683a23b6d4083ea5795d9d5bd67d095d6723b355172e18aac6a"
+	if got := fingerprint(c); got != want {
+		t.Errorf("fingerprint = %s, want %s: an upgrade would renew certificates and restart services", got, want)
+	}
+}
+
+// The hash is stored, and depends on the order and types of the fields of config.Secret.
+func TestFingerprintOfSecrets(t *testing.T) {
+	c := &config.Config{Secrets: []config.Secret{{
+		Name: "db", Owner: "web", KeyMode: "0640",
+		Service: config.SecretService{Unit: "web.service", Action: "reload", Reload: []string{"/bin/true"}},
+	}}}
+	const want = "9582f2291ccc3ffe42ea1700b5fe18a1175283cd6e1e5f382895174414bf662f"
+	if got := secretTables(c); got != want {
+		t.Errorf("secretTables = %s, want %s", got, want)
+	}
+}

@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"iter"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/host/config"
+)
+
+// TestFingerprintOfBefore: a host that was renewed by an earlier version, or goes back to
+// one, finds the same fingerprint, which would renew it and restart its services else.
+func TestFingerprintOfBefore(t *testing.T) {
+	full := &config.Config{}
+	fill(reflect.ValueOf(full).Elem())
+	k := &full.Keylime
+	k.Registrar, k.Verifier, k.Address, k.Mode = "", "", "", "" // the first release has no such keys
+	for _, row := range []struct {
+		name   string
+		config *config.Config
+		want   string // as the first release had it
+	}{
+		{"nothing", &config.Config{}, "5bc4e54e3af2dff7c757e50d90444a97614547496adb6eb14b6261a74453826a"},
+		{"a certificate", &config.Config{Certificates: []config.Certificate{{
+			Name: "web", DNS: []string{}, IP: []netip.Addr{netip.MustParseAddr("::1")}, TTL: config.Duration{Duration: 24 * time.Hour},
+		}}}, "daa598bb6a4ea082c912acf8c1b9cbe1517011979815d102eebd6eaae33496b9"},
+		{"everything", full, "b07e63744ee776b403147211805b8fc1ce81a4a8d59e823ca49be442a59e17a9"},
+	} {
+		if got := fingerprint(row.config); got != row.want {
+			t.Errorf("%s: %s", row.name, got)
+		}
+	}
+}
+
+// TestFingerprintOfEveryKey: a key that is given another value has certificates renewed.
+// A new one belongs into madeFrom, or here where a renewal does not ask for it.
+func TestFingerprintOfEveryKey(t *testing.T) {
+	beside := []string{
+		"Boot", "Metrics", "WorkloadAPI", "Sinks", "Secrets", "Alarm",
+		"Keylime.ClientPath", "Keylime.Quarantine", "Keylime.PollInterval", "Keylime.AgentVersion",
+	}
+	full := config.Config{}
+	fill(reflect.ValueOf(&full).Elem())
+	for key, value := range settings("", reflect.ValueOf(&full).Elem()) {
+		if slices.ContainsFunc(beside, func(table string) bool { return strings.HasPrefix(key, "."+table) }) {
+			continue
+		}
+		before, old := fingerprint(&full), reflect.ValueOf(value.Interface())
+		value.SetZero()
+		if fingerprint(&full) == before {
+			t.Errorf("%s has changed, and nothing is due", key)
+		}
+		value.Set(old)
+	}
+}
+
+// settings are all of them, by their names.
+func settings(name string, v reflect.Value) iter.Seq2[string, reflect.Value] {
+	return func(yield func(string, reflect.Value) bool) {
+		switch {
+		case v.Kind() == reflect.Struct && v.Type() != reflect.TypeFor[netip.Addr]():
+			for i := range v.NumField() {
+				if field := v.Type().Field(i); field.IsExported() {
+					settings(name+"."+field.Name, v.Field(i))(yield)
+				}
+			}
+		case v.Kind() == reflect.Slice:
+			settings(name, v.Index(0))(yield)
+		default:
+			yield(name, v)
+		}
+	}
+}
+
+// fill gives every field a value that is not zero.
+func fill(v reflect.Value) {
+	switch v.Kind() {
+	case reflect.String:
+		v.SetString("x")
+	case reflect.Bool:
+		v.SetBool(true)
+	case reflect.Int, reflect.Int64:
+		v.SetInt(7)
+	case reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		fill(v.Index(0))
+	case reflect.Struct:
+		if v.Type() == reflect.TypeFor[netip.Addr]() {
+			v.Set(reflect.ValueOf(netip.IPv4Unspecified()))
+			return
+		}
+		for i := range v.NumField() {
+			if v.Type().Field(i).IsExported() { // what it found out is no part of it
+				fill(v.Field(i))
+			}
+		}
+	}
+}

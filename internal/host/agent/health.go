@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// Health returns the Status, with alarms for what the disk does not show. It makes one handshake with
+// each service and changes nothing. If the result has no alarm, each port presents its installed
+// certificate or refuses connections.
+func (a *Agent) Health(ctx context.Context) (*Status, error) {
+	s := a.State()
+	if s.Err != nil {
+		return s.Status, s.Err
+	}
+	findings := make([][]install.Finding, len(s.Sets))
+	errs := make([]error, len(s.Sets))
+	var group sync.WaitGroup
+	for i, one := range s.Sets {
+		if one.Err == nil {
+			group.Go(func() { findings[i], errs[i] = one.set.install.CheckPorts(ctx, one.set.items) })
+		}
+	}
+	group.Wait()
+	for i, one := range s.Sets {
+		s.raiseForPorts(one, findings[i], errs[i])
+	}
+	a.raiseForReboot(s)
+	return s.Status, nil
+}
+
+func (s *State) raiseForPorts(one SetState, findings []install.Finding, err error) {
+	level := alarm.Warning
+	if one.Reloading != nil && !one.ReloadEnded { // the service is about to load its certificate
+		level = alarm.Info
+	}
+	if err != nil {
+		s.raise(AlarmServed, level, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", one.Name, err))
+	}
+	for _, f := range findings {
+		switch {
+		case f.Err == nil:
+			s.Doubts = slices.DeleteFunc(s.Doubts, func(d install.Doubt) bool { return d.Certificate == f.Certificate })
+		case !f.PortClosed():
+			s.raise(AlarmServed, level, f.Certificate, f.Err.Error())
+		}
+	}
+}
+
+// Outdated returns an error if a port still presents a previous certificate of this host. The new
+// certificate stays installed, so that the service loads it when it is restarted.
+func (o *Outcome) Outdated() error {
+	for _, d := range o.Doubts {
+		if d.Outdated {
+			return at(StepProbe, d.Certificate, errhint.Errorf(d.Remedy, "the new certificate is installed, but %s", d.Reason))
+		}
+	}
+	return nil
+}

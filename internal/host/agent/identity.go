@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"strconv"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/host/config"
+)
+
+// Identity is what an operator needs to enrol this host. It is what the TPM says
+// of itself; only a login proves it.
+type Identity struct {
+	TPMID         attest.TPMID      `json:"tpm_id"`
+	EK            string            `json:"ek"`
+	Certified     bool              `json:"certified"`
+	EKPublic      []byte            `json:"ek_public"`                  // DER SubjectPublicKeyInfo
+	EKCertificate []byte            `json:"ek_certificate,omitempty"`   // DER
+	Intermediates [][]byte          `json:"ek_intermediates,omitempty"` // DER; those that go along with it
+	AKName        string            `json:"ak_name"`                    // hexadecimal
+	AKPersistent  bool              `json:"ak_persistent"`
+	Manufacturer  string            `json:"manufacturer"`
+	Vendor        string            `json:"vendor"`
+	Firmware      string            `json:"firmware"`
+	ResetCount    uint32            `json:"reset_count"`
+	RestartCount  uint32            `json:"restart_count"`
+	PCRSelection  attest.Selection  `json:"pcr_selection"`
+	PCRs          map[string]string `json:"pcrs"`                 // index to hexadecimal
+	PCRDigest     string            `json:"pcr_digest,omitempty"` // absent where the TPM does not have the bank
+	Unmeasured    string            `json:"unmeasured,omitempty"` // why the PCRs do not show what was booted, and what to do
+
+	// CertificateMissing means that the TPM stores no EK certificate, and that agent.toml has no
+	// ek_certificate yet. The host cannot log in until that is set.
+	CertificateMissing bool `json:"certificate_missing,omitempty"`
+}
+
+// Identify returns the TPM's identity and the given PCRs. It needs no server, and changes nothing.
+func Identify(ctx context.Context, c *config.TPM, pcrs attest.Selection) (identity *Identity, err error) {
+	if err = pcrs.Check(); err != nil {
+		return nil, &config.Error{File: "--pcrs", Err: err, Hint: "PCRs are numbers from 0 to 23, ascending"}
+	}
+	read := func(prover *host.Prover) (*host.Identity, error) { return prover.Identity(ctx, pcrs) }
+	found, err := askDevice(ctx, c, read)
+	missing := LacksEKCertificate(ctx, c, err)
+	if missing {
+		found, err = askDevice(ctx, Uncertified(*c), read)
+	}
+	if err != nil {
+		return nil, err
+	}
+	identity = describe(found)
+	identity.CertificateMissing = missing
+	return identity, nil
+}
+
+// Banks asks the TPM for its active PCR banks, by the names "sha1" and "sha256".
+func Banks(ctx context.Context, c *config.TPM) ([]string, error) {
+	found, err := askDevice(ctx, c, func(prover *host.Prover) (*host.Condition, error) { return prover.Condition(ctx) })
+	return cmp.Or(found, new(host.Condition)).Banks, err
+}
+
+// askDevice asks the TPM of a host that has no agent yet.
+func askDevice[T any](ctx context.Context, c *config.TPM, ask func(*host.Prover) (T, error)) (answer T, err error) {
+	d, err := deviceOf(*c)
+	if err != nil {
+		return answer, err
+	}
+	err = d.use(ctx, func(prover *host.Prover) (err error) {
+		answer, err = ask(prover)
+		return err
+	})
+	return answer, at(StepTPM, "", err)
+}
+
+func describe(i *host.Identity) *Identity {
+	d := &Identity{
+		TPMID: i.TPMID, EK: i.EK, Certified: i.EKCertificate != nil, EKPublic: i.EKPublic, EKCertificate: i.EKCertificate,
+		Intermediates: i.Intermediates, AKName: hex.EncodeToString(i.AKName), AKPersistent: i.AKPersistent,
+		Manufacturer: i.Manufacturer, Vendor: i.Vendor, Firmware: i.Firmware,
+		ResetCount: i.ResetCount, RestartCount: i.RestartCount,
+		PCRSelection: i.Selection, PCRs: map[string]string{}, PCRDigest: hex.EncodeToString(i.PCRDigest),
+	}
+	for n, value := range i.PCRs {
+		d.PCRs[strconv.Itoa(i.Selection.PCRs[n])] = hex.EncodeToString(value)
+	}
+	if why, remedy := i.Selection.Unmeasured(i.PCRs); why != "" {
+		d.Unmeasured = why + "; " + remedy
+	}
+	return d
+}

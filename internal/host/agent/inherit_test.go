@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"encoding/pem"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/config"
+)
+
+func TestInheritFromClosesIdleConnections(t *testing.T) {
+	closed := make(chan struct{})
+	signalClosed := sync.OnceFunc(func() { close(closed) })
+	openbao := httptest.NewUnstartedServer(&server{t: t})
+	openbao.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		if state == http.StateClosed {
+			signalClosed()
+		}
+	}
+	openbao.StartTLS()
+	defer openbao.Close()
+	dir := t.TempDir()
+	ca := filepath.Join(dir, "ca.pem")
+	write(t, ca, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: openbao.Certificate().Raw})))
+	client, err := bao.New(bao.Config{Addresses: []string{openbao.URL}, CAFile: ca, AuthPath: "auth/tpm"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := client.Health(t.Context())[0].Err; err != nil {
+		t.Fatal(err)
+	}
+	previous := agentOf(&config.Config{}, &install.Installer{}, dir)
+	previous.bao = client
+
+	agentOf(&config.Config{}, &install.Installer{}, dir).InheritFrom(previous)
+	select {
+	case <-closed:
+	case <-time.After(10 * time.Second): // the idle timeout is 30 seconds
+		t.Error("the previous agent's connection is still open")
+	}
+}

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"context"
+	"testing"
+
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/issuer"
+	"funlab.casa/omen/tpmsim"
+)
+
+// TestInterposerAfterLogin: a device on the TPM's bus lets a login pass and then answers every
+// command from another TPM. No key is sealed to that one.
+func TestInterposerAfterLogin(t *testing.T) {
+	devices := tpmsim.StartN(t, 2)
+	k := &keeper{sim: devices[0], server: newServer(t)}
+	k.prover = newProver(t, k.server)
+	k.config.Seal = config.Seal{Policy: "pcr", Bank: "sha256", PCRs: []int{7}}
+	for _, sim := range devices {
+		persistRoot(t, sim)
+	}
+	interposed := false
+	k.tpm.Device = devices[0].Interpose(t, func(command []byte) []byte {
+		if !interposed {
+			return nil
+		}
+		response, err := devices[1].Send(command)
+		if err != nil {
+			t.Error(err)
+		}
+		return response
+	})
+	if _, err := k.obtainKeys(t, orderKeys(issuer.ModeSealed), nil); err != nil {
+		t.Fatal(err)
+	}
+
+	orders := orderKeys(issuer.ModeSealed)
+	r := k.renewalOf(orders...) // with the record of the first one
+	err := r.withTPM(t.Context(), r.makeKeys, r.logIn("keylime", nil), func(ctx context.Context) error {
+		interposed = true
+		defer func() { interposed = false }()
+		return r.seal(ctx)
+	})
+	if r.session == nil {
+		t.Fatal(err)
+	}
+	if err == nil || orders[0].sealed != nil {
+		t.Errorf("a key was sealed to the other TPM: %d bytes, %v", len(orders[0].sealed), err)
+	}
+}

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"context"
+
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/issuer"
+)
+
+// readsRoleForTTL reports whether a certificate has its own names, but may use a PKI role that omen
+// apply manages. The default role of such a certificate, <host>.<usage>, is always hand-made.
+func readsRoleForTTL(c *config.Certificate) bool {
+	return c.TTLFromRole() && !c.NamesFromRole() && c.Role != ""
+}
+
+// resolve returns a certificate with the names and the lifetime that agent.toml leaves to its PKI role.
+func (r *renewal) resolve(ctx context.Context, c *config.Certificate) (*config.Certificate, error) {
+	a := r.agent
+	if !readsRoleForTTL(c) {
+		return a.Named(ctx, r.session, c)
+	}
+	role, err := a.bao.ReadPKIRole(ctx, r.session, c.Path, c.Role)
+	if err != nil && !Refused(err) { // a hand-made policy does not have to allow reading the role
+		return c, err
+	}
+	var found roleNames
+	if err == nil {
+		found.TTL = role.FleetTTL()
+	}
+	if found.TTL != a.recall().Names[c.Name].TTL {
+		a.remember(func(m *memory) { put(&m.Names, c.Name, found) })
+	}
+	return found.of(c), nil
+}
+
+// submit sends a signing request. If the CA refuses the lifetime from fleet.toml because the CA
+// expires first, submit lowers request.TTL to the default and tries again.
+func (r *renewal) submit(ctx context.Context, c *config.Certificate, csr []byte, request *issuer.Request) (*bao.Signed, error) {
+	a := r.agent
+	role := c.PKIRole(r.session.Host)
+	signed, err := a.bao.Sign(ctx, r.session, c.Path, role, csr, request.TTL)
+	if !bao.OutlivesCA(err) || !c.TTLFromRole() || request.TTL <= pkirole.DefaultTTL {
+		return signed, err
+	}
+	a.log.Warn("the CA expires before a certificate with the ttl from fleet.toml would; requesting the default lifetime",
+		"certificate", c.Name, "ttl", request.TTL)
+	request.TTL = pkirole.DefaultTTL
+	return a.bao.Sign(ctx, r.session, c.Path, role, csr, request.TTL)
+}

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"errors"
+	"fmt"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// explainProfile adds to a failed installation what the set's profile did, and how to override it.
+// The operator did not write the profile's settings, and may not know that they exist.
+func (s set) explainProfile(err error) error {
+	if s.ofKeylime() || len(s.certs) == 0 {
+		return err
+	}
+	return explainProfile(s.certs[0], err)
+}
+
+func explainProfile(cert *config.Certificate, err error) error {
+	var hint string
+	switch {
+	case errors.As(err, new(*service.ReloadError)) && cert.ReloadsByProfile():
+		hint = joinHints(errhint.Of(err), overrideHint(cert))
+	case errors.As(err, new(*probe.WrongLeafError)) && cert.NotServedHint() != "":
+		hint = joinHints(cert.NotServedHint(), errhint.Of(err))
+	default:
+		return err
+	}
+	return errhint.Errorf(hint, "profile %s: %w", cert.ProfileName(), err)
+}
+
+// ExplainFinding returns the error of a finding, with the profile's remedy if its service presents
+// another certificate.
+func (a *Agent) ExplainFinding(f install.Finding) error {
+	cert := a.certificate(f.Certificate)
+	if cert == nil {
+		return f.Err
+	}
+	return explainProfile(cert, f.Err)
+}
+
+// overrideHint names the setting in agent.toml that replaces the reload of a profile.
+func overrideHint(cert *config.Certificate) string {
+	override := "set reload to a command of your own"
+	if cert.Service.Unit != "" {
+		override = `set action = "restart"`
+	}
+	return fmt.Sprintf("if the reload of profile %s cannot work on this host, %s in [certificate.service] of certificate %s in agent.toml",
+		cert.ProfileName(), override, cert.Name)
+}
+
+func joinHints(first, second string) string {
+	if first == "" || second == "" {
+		return first + second
+	}
+	return first + "; " + second
+}

@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/issuer"
+	"funlab.casa/omen/tpmsim"
+)
+
+// A server that holds no verdict for this boot gets the measurements, once.
+func TestMeasurementsWhenAsked(t *testing.T) {
+	s := newServer(t, "event-log-needed")
+	p := newProver(t, s)
+	session, err := p.login(t, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if session.Host != "spire" || session.RenewAfter != time.Hour {
+		t.Errorf("session %+v", session)
+	}
+	if len(s.logins) != 2 || s.logins[0].PCRs != nil || s.logins[0].EventLog != nil {
+		t.Fatalf("%d logins, the first with %d values", len(s.logins), len(s.logins[0].PCRs))
+	}
+	second := s.logins[1]
+	hash := sha256.Sum256(second.EventLog)
+	if len(second.PCRs) != 2 || string(second.EventLog) != "an event log" || !bytes.Equal(hash[:], second.EventLogHash) {
+		t.Errorf("second login: %d values, log %q", len(second.PCRs), second.EventLog)
+	}
+	if second.WantedName != "spire" || second.Ticket != nil {
+		t.Errorf("wanted name %q, ticket %v", second.WantedName, second.Ticket)
+	}
+}
+
+// Each reason to start over counts once, and they add up: a fail-over can come
+// between a server's wish for measurements and what it gets.
+func TestEachReasonOnce(t *testing.T) {
+	for _, row := range []struct {
+		script []string
+		logins int
+		rule   attest.Rule // that ends it
+	}{
+		{[]string{"event-log-needed", "challenge"}, 3, ""},
+		{[]string{"challenge", "freshness", "state", "event-log-needed"}, 5, ""},
+		{[]string{"event-log-needed", "event-log-needed"}, 2, "event-log-needed"},
+		{[]string{"state", "challenge", "state"}, 3, "state"},
+		{[]string{"event-log-needed", "event-log"}, 2, "event-log"},
+		{[]string{"event-log-needed", "pcr-digest"}, 2, "pcr-digest"},
+		{[]string{"clone"}, 1, "clone"},
+		{[]string{"key"}, 1, "key"},
+		{[]string{"name-taken"}, 1, "name-taken"},
+		{[]string{"pending"}, 1, "pending"},
+	} {
+		s := newServer(t, row.script...)
+		_, err := newProver(t, s).login(t, nil)
+		var e *bao.Error
+		if errors.As(err, &e) != (row.rule != "") || e != nil && e.Rule != row.rule || len(s.logins) != row.logins {
+			t.Errorf("%v: %v after %d logins", row.script, err, len(s.logins))
+		}
+		var step *StepError
+		if errors.As(err, &step) && step.TPMID.Check() != nil {
+			t.Errorf("%v: the error has the TPM ID %q", row.script, step.TPMID)
+		}
+	}
+}
+
+// When the node of a challenge fails, the whole conversation goes to another one,
+// for its audience; the one that failed is left alone.
+func TestLoginStartsOverAtAnotherNode(t *testing.T) {
+	for _, fault := range []string{"cut", "redirect", "busy", "failing"} {
+		t.Run(fault, func(t *testing.T) {
+			old, new := newServer(t, fault, "ak-shape"), newServer(t)
+			session, err := newProver(t, old, new).login(t, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if session.Node.Address != new.URL || new.logins[0].Audience != new.URL+"||auth/tpm" {
+				t.Errorf("logged in at %s for %s", session.Node.Address, new.logins[0].Audience)
+			}
+			if want := []string{"auth/tpm/challenge", "auth/tpm/login"}; !slices.Equal(old.paths, want) || !slices.Equal(new.paths, want) {
+				t.Errorf("asked %v and %v", old.paths, new.paths)
+			}
+		})
+	}
+}
+
+// A cluster whose nodes fail one after the other is asked for half a minute and
+// not for two conversations only.
+func TestLoginOutlivesSeveralFailures(t *testing.T) {
+	first, second, third := newServer(t, "cut"), newServer(t, "failing"), newServer(t, "redirect")
+	session, err := newProver(t, first, second, third).login(t, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n := len(first.logins) + len(second.logins) + len(third.logins); n != 4 || session.Node.Address != first.URL {
+		t.Errorf("%d logins, in at %s", n, session.Node.Address)
+	}
+}
+
+func TestFailuresEndInTime(t *testing.T) {
+	p := &proof{until: time.Now().Add(-time.Second)}
+	if p.again(at(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable})) {
+		t.Error("half a minute after the first failure, once more")
+	}
+}
+
+// TestRenewBy: whatever the server wants, services restart at most once in a tenth of the
+// shortest lifetime.
+func TestRenewBy(t *testing.T) {
+	now := time.Now()
+	lives := func(life time.Duration) *order {
+		return &order{issued: &issuer.Issued{Leaf: &x509.Certificate{NotBefore: now, NotAfter: now.Add(life)}}}
+	}
+	orders := []*order{lives(90 * 24 * time.Hour), lives(24 * time.Hour)}
+	due := now.Add(16 * time.Hour)
+	for after, want := range map[time.Duration]time.Time{
+		0: due, time.Second: now.Add(144 * time.Minute), 2 * time.Hour: now.Add(144 * time.Minute), 3 * time.Hour: now.Add(3 * time.Hour), 48 * time.Hour: due,
+	} {
+		if got := (&Status{NextRenewal: due, Record: Record{RenewBy: renewBy(now, after, orders)}}).Due(); !got.Equal(want) {
+			t.Errorf("hint %s: renewal in %s, want %s", after, got.Sub(now), want.Sub(now))
+		}
+	}
+	if got := (&Status{Record: Record{RenewBy: renewBy(now, time.Hour, orders)}}).Due(); !got.IsZero() {
+		t.Errorf("nothing is installed, and renewal is due only at %v", got)
+	}
+}
+
+// An older server takes fewer certificates, or not those that a TPM keeps of its
+// authorities. A host that got in without them still does.
+func TestOlderServerGetsNoChain(t *testing.T) {
+	for _, rule := range []attest.Rule{attest.RuleSize, attest.RuleEKCertificate} {
+		s := newServer(t)
+		s.older = rule
+		p := newProver(t, s)
+		if err := p.sim.DefineNV(0x1c00100, tpm2.TPMANV{AuthRead: true}, tpmsim.TestCA(t).Issuer().Raw); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := p.login(t, nil); err != nil {
+			t.Errorf("%s: %v", rule, err)
+		}
+		if got := s.asked("challenge"); got != 2 {
+			t.Errorf("%s: asked for %d challenges", rule, got)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/config"
+)
+
+// SharedCA is what Remarks says where clients have no CA of their own.
+const SharedCA = "Keylime takes every client certificate of its servers' CA for an administrator's: " +
+	"give client certificates a CA of their own (path and anchor in [[certificate]], client_ca in [keylime])"
+
+// Remarks returns the weak points of this configuration, a line each.
+func (a *Agent) Remarks() (remarks []string) {
+	for _, user := range a.UnknownUsers() {
+		remarks = append(remarks, fmt.Sprintf("users in [workload_api]: there is no user %q on this host", string(user)))
+	}
+	if a.SharesCA() {
+		remarks = append(remarks, SharedCA)
+	}
+	for i := range a.config.Certificates {
+		if c := &a.config.Certificates[i]; a.config.IsListener(c) {
+			remarks = append(remarks, c.Name+": "+config.ListenerOfHosts)
+		}
+	}
+	for _, s := range a.trust.successions {
+		if s.Failure != "" {
+			remarks = append(remarks, s.remark())
+		}
+	}
+	return remarks
+}
+
+// notRenewed returns a line for each set that is not configured, and each certificate without names.
+func (a *Agent) notRenewed(names map[string]roleNames) (remarks []string) {
+	orphans, err := a.orphans()
+	for _, s := range orphans {
+		remarks = append(remarks, fmt.Sprintf("set %s in %s is not renewed: agent.toml has no [[certificate]] for it (add it again; or run omen-agent uninstall, which removes all sets, then omen-agent renew)", s.name, s.folder))
+	}
+	if err != nil {
+		remarks = append(remarks, fmt.Sprintf("cannot read the installed certificates: %v", err))
+	}
+	for _, c := range a.config.Certificates {
+		if why := names[c.Name].Missing; why != "" {
+			remarks = append(remarks, "certificate "+c.Name+" is not renewed: "+why)
+		}
+	}
+	return remarks
+}
+
+// Rivals returns a line for each enabled program that touches the certificates.
+func (a *Agent) Rivals(ctx context.Context) (remarks []string) {
+	found, err := a.Search().Find(ctx)
+	if err != nil { // doctor reports it
+		a.log.Debug("search for other renewals is incomplete", "error", err)
+	}
+	for _, r := range found {
+		if r.Active {
+			remarks = append(remarks, fmt.Sprintf("another program uses the certificates: %s. If it writes there: %s. If it only reads, add it to readers in [keylime]", r, r.Disable))
+		}
+	}
+	return remarks
+}
+
+// CheckEventLog checks that the event log exists, which each login needs. A user who may not
+// read it gets no error.
+func CheckEventLog(c config.TPM) error {
+	_, err := host.ReadEventLog(c.EventLog)
+	if err == nil || errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	return &config.Error{File: "event_log in [tpm]", Err: err,
+		Hint: `mount securityfs; or, where this firmware gives no event log, say so: event_log = "none" in [tpm]`}
+}
+
+// CheckUnits returns the fault of the first certificate whose unit does not exist. It needs systemd.
+func CheckUnits(ctx context.Context, c *config.Config) error {
+	var units []string
+	var certificates []int
+	for i := range c.Certificates {
+		if unit := c.Certificates[i].Service.Unit; unit != "" {
+			units, certificates = append(units, unit), append(certificates, i)
+		}
+	}
+	states, err := service.States(ctx, units)
+	for i, s := range states {
+		if s.Load == "not-found" {
+			return c.NoUnit(certificates[i])
+		}
+	}
+	return err
+}

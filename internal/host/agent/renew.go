@@ -1,0 +1,303 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/issuer"
+)
+
+// Outcome tells what a renewal did.
+type Outcome struct {
+	Host string `json:"host"` // the server's name for this host
+	InUse
+	Renewed      []string               `json:"renewed"`   // names of certificates
+	Restarted    []string               `json:"restarted"` // names of services
+	Certificates []install.Certificate  `json:"certificates"`
+	Doubts       []install.Doubt        `json:"not_proven,omitempty"` // installed, and not seen served
+	Spent        map[Step]time.Duration `json:"spent_ns"`
+	TPMCommands  map[string]int         `json:"tpm_commands"`      // by name, as in TPM 2.0 Part 2, 6.5.2
+	Auto         map[string]string      `json:"auto,omitempty"`    // by certificate with key = "auto": why its key is where it is
+	RenewBy      time.Time              `json:"renew_by,omitzero"` // when the server wants to see this host again at the latest, if it says
+
+	Authorities    map[string][]Authority `json:"authorities,omitempty"`     // see [Record]
+	EntityPolicies []string               `json:"entity_policies,omitempty"` // see [Record]
+	OldCRLs        map[string]time.Time   `json:"old_crls,omitempty"`        // see [Record]
+
+	Secrets   []SecretStatus `json:"secrets,omitempty"`
+	NotSealed error          `json:"-"` // why the copy of a secret is not sealed to the states of this renewal
+}
+
+// A renewal is one way through the steps. A login or a rollback takes a part of that way.
+type renewal struct {
+	agent   *Agent
+	reasons []Reason
+	sets    []set
+	orders  []*order
+	watch   *stopwatch
+	prover  *host.Prover // while the TPM is open
+	session *bao.Session // after the login
+	id      attest.TPMID // that the server was told
+	done    []string     // certificates that are installed
+	undone  []string     // certificates that an earlier renewal installed, and that are rolled back
+
+	renews     bool  // it is more than a login: secrets are sealed again, to the states of now
+	secretsErr error // of fetchSecrets
+	notSealed  error // see Outcome
+}
+
+// An order is one certificate on its way from the configuration to its files.
+type order struct {
+	cert    *config.Certificate
+	set     set
+	mode    issuer.Mode
+	why     string // why key = "auto" chose this mode
+	key     *issuer.Key
+	sealed  []byte // the key, for after a reboot
+	issued  *issuer.Issued
+	unnamed error // its PKI role has no names for it, so it is left out
+}
+
+func (a *Agent) newRenewal(reasons ...Reason) *renewal {
+	return &renewal{agent: a, reasons: reasons, watch: newStopwatch(a.Progress)}
+}
+
+// Renew renews the certificates that the reasons name, or all if there is no reason, with one
+// login. The other certificates of their sets are carried over.
+//
+// No installed file changes before every reply has been judged. A set that cannot be installed, or
+// is not served, is rolled back. Every error is a [*StepError] or a *config.Error.
+func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
+	withTrust := slices.ContainsFunc(reasons, a.namesTrust)
+	reasons = slices.DeleteFunc(slices.Clone(reasons), a.namesTrust) // every renewal updates the trust store
+	for _, reason := range reasons {
+		if a.certificate(reason.Certificate) == nil {
+			return nil, flagError(fmt.Errorf("no certificate %q", reason.Certificate))
+		}
+	}
+	a.moveDamagedAside()
+	if withTrust && len(reasons) == 0 {
+		return a.renewTrust(ctx)
+	}
+	r := a.newRenewal(reasons...)
+	r.renews = true
+	outcome, err := r.run(ctx)
+	if errors.Is(err, errAllReloading) {
+		return nil, err // nothing was tried
+	}
+	distrusted := a.renewStore(ctx)
+	r.record(ctx, outcome, err)
+	if len(a.config.Secrets) > 0 || a.keepsSecrets() {
+		r.finishSecrets(ctx, outcome, err)
+	}
+	r.report(ctx, outcome)
+	return outcome, cmp.Or(err, distrusted)
+}
+
+// run is the whole job, from the TPM to what is served.
+func (r *renewal) run(ctx context.Context) (*Outcome, error) {
+	a := r.agent
+	if err := a.readTrust(); err != nil {
+		return nil, err
+	}
+	if err := r.order(ctx); err != nil {
+		return nil, err
+	}
+	if err := a.turn.Acquire(ctx, 1); err != nil {
+		return nil, at(StepTPM, "", err)
+	}
+	defer a.turn.Release(1)
+	if err := r.orderDamaged(ctx); err != nil {
+		return nil, err
+	}
+	if len(r.orders) == 0 && len(a.config.Secrets) > 0 {
+		return r.renewSecrets(ctx)
+	}
+	if len(r.orders) == 0 { // only roots are installed
+		return r.deploy(ctx)
+	}
+	// The TPM is closed before services restart: they may use it themselves.
+	if err := r.withTPM(ctx, r.chooseModes, r.makeKeys, r.logIn(a.config.OpenBao.Role, a.Ticket), r.sign, r.seal, r.fetchSecrets); err != nil {
+		return nil, err
+	}
+	issued, unnamed := a.now(), r.dropUnnamed(ctx)
+	if len(r.orders) == 0 {
+		return nil, unnamed
+	}
+	outcome, err := r.deploy(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r.describe(ctx, outcome, issued)
+	return outcome, unnamed
+}
+
+// fetchSecrets is the last step with the TPM, so that services find their secrets when they restart.
+// It never fails: a failed secret raises an alarm.
+func (r *renewal) fetchSecrets(ctx context.Context) error {
+	if len(r.agent.config.Secrets) > 0 {
+		r.secretsErr = r.keepSecrets(ctx)
+	}
+	return nil
+}
+
+// reportSecrets returns what OpenBao is told of the secrets.
+func (a *Agent) reportSecrets() (all []report.Secret) {
+	if len(a.config.Secrets) == 0 {
+		return nil
+	}
+	for _, s := range a.secretStatus(a.recall()) {
+		all = append(all, report.Secret{Name: s.Name, State: s.State})
+	}
+	slices.SortFunc(all, func(a, b report.Secret) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
+
+// concerns reports that a certificate is to be renewed for these reasons.
+func concerns(reasons []Reason, certificate string) bool {
+	return len(reasons) == 0 || slices.ContainsFunc(reasons, func(r Reason) bool { return r.Certificate == certificate })
+}
+
+// errAllReloading means that a renewal had nothing to do but to wait.
+var errAllReloading = fmt.Errorf("%w", install.ErrReloading)
+
+// order lists the certificates to issue. If the reload command of a set still runs, a lasting agent
+// leaves the set out, and any other waits.
+func (r *renewal) order(ctx context.Context) error {
+	var busy error
+	r.sets = r.agent.sets()
+	for _, s := range r.sets {
+		names := slices.DeleteFunc(s.names(), func(name string) bool { return !concerns(r.reasons, name) })
+		switch command := s.install.Reloading(); {
+		case command == nil || len(names) == 0:
+		case r.agent.Lasting:
+			r.agent.leaveOut(names...)
+			busy, names = at(StepReload, names[0], errAllReloading), nil
+		default:
+			r.agent.log.Info("waiting for the reload command of an earlier renewal", "certificate", s.name, "command", command.Command, "since", command.Since)
+			if d := s.finish(ctx, &install.Delivery{Stage: install.Restarting, Reloading: command}, func(install.Stage) {}); d.Reloading != nil {
+				return s.failure(d)
+			}
+		}
+		r.add(s, names...)
+	}
+	if slices.ContainsFunc(r.sets, func(s set) bool { return len(r.changesIn(s)) > 0 }) {
+		return nil
+	}
+	return busy
+}
+
+func (r *renewal) add(s set, names ...string) {
+	for _, c := range s.certs {
+		if slices.Contains(names, c.Name) && c.Usage() != config.Root {
+			r.orders = append(r.orders, &order{cert: c, set: s, mode: issuer.Mode(c.Key)})
+		}
+	}
+}
+
+// orderOf returns the order of a certificate, nil if there is none.
+func (r *renewal) orderOf(name string) *order {
+	if i := slices.IndexFunc(r.orders, func(o *order) bool { return o.cert.Name == name }); i >= 0 {
+		return r.orders[i]
+	}
+	return nil
+}
+
+// orderDamaged adds the certificates that cannot be carried over.
+func (r *renewal) orderDamaged(ctx context.Context) error {
+	for _, s := range r.sets {
+		carried := slices.DeleteFunc(slices.Clone(s.items), func(item install.Item) bool { return r.orderOf(item.Name) != nil })
+		damaged, err := s.install.Spoiled(ctx, carried)
+		if err != nil {
+			return at(StepInstall, "", err)
+		}
+		for _, one := range damaged {
+			r.agent.log.Warn("another certificate is renewed too", "certificate", one.Certificate, "cause", one.Err)
+			r.add(s, one.Certificate)
+		}
+	}
+	return nil
+}
+
+// leaveOut notes certificates that the next renewal has to take along.
+func (a *Agent) leaveOut(certificates ...string) {
+	for _, name := range certificates {
+		put(&a.history.leftOut, name, true)
+	}
+}
+
+// record stores how a renewal ended, and tells the Observer. An interrupted one starts no cooldown
+// and is not counted.
+func (r *renewal) record(ctx context.Context, outcome *Outcome, err error) {
+	r.watch.begin(r.watch.step) // adds the time of the last step
+	a, now, current := r.agent, r.agent.now(), r.agent.currentBasis()
+	applied := r.updateHistory(current)
+	saveErr := a.update(func(m *memory) {
+		m.LastAttempt, m.Failure, m.Clock = now, a.failure(err), cmp.Or(a.clock(), m.Clock)
+		if outcome != nil { // also if some certificates had no names
+			m.add(outcome)
+		}
+		if err == nil {
+			m.LastSuccess, m.Cooldown = now, cooldown{}
+		} else if ctx.Err() == nil && NotServed(err) {
+			m.Cooldown = cooldown{current.Configuration, now.Add(a.State().cooldown())}
+		}
+		m.Applied = cmp.Or(applied, m.Applied)
+	})
+	a.keepUnsaved(now, a.failure(err), saveErr)
+	if err == nil {
+		a.history.renewBy = outcome.RenewBy
+	}
+	if a.Observer != nil && (err == nil || ctx.Err() == nil) {
+		a.Observer.Attempted(r.watch.attempt(err, now))
+	}
+}
+
+// updateHistory notes what was renewed, even if the disk takes nothing. It returns the new basis of
+// all certificates, nil if none has changed.
+func (r *renewal) updateHistory(current basis) *basis {
+	if len(r.done)+len(r.undone) == 0 {
+		return nil
+	}
+	for _, reason := range r.reasons {
+		if slices.Contains(r.done, reason.Certificate) {
+			put(&r.agent.history.renewed, reason, r.agent.now())
+		}
+	}
+	return r.agent.changeBasis(current, r.done, r.undone)
+}
+
+// add keeps what it says of the certificates that were not renewed.
+func (r *Record) add(o *Outcome) {
+	o.Host = cmp.Or(o.Host, r.Host) // roots are installed without a login
+	r.Host, r.RenewBy = o.Host, o.RenewBy
+	for _, name := range o.Renewed {
+		r.EntityPolicies, r.OldCRLs = o.EntityPolicies, o.OldCRLs
+		put(&r.Authorities, name, o.Authorities[name])
+		if why := o.Auto[name]; why != "" {
+			put(&r.Auto, name, why)
+		}
+	}
+}
+
+// clock returns the offset in the server's last answer, nil if there was none.
+func (a *Agent) clock() *Clock {
+	if a.bao != nil {
+		if offset, known := a.bao.ClockOffset(); known {
+			return &Clock{Offset: offset, At: a.now()}
+		}
+	}
+	return nil
+}

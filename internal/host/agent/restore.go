@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"context"
+
+	"funlab.casa/omen/internal/host/bao"
+)
+
+// reportIfRestored sends the last report again if OpenBao has no record of a certificate in it.
+//
+// A snapshot restore also restores an older report of this host, and the agent normally sends only
+// reports that have changed. The serial number that OpenBao has never issued is what tells
+// omen status of the restore.
+func (a *Agent) reportIfRestored(ctx context.Context, session *bao.Session) error {
+	last := a.recall().Reported.Report
+	if last == nil || last.Document == "" { // a PKI role that was made by hand may store no certificates
+		return nil
+	}
+	for _, c := range a.config.Certificates {
+		installed, _ := last.Find(reportedName(&c))
+		if installed.Serial == "" {
+			continue
+		}
+		// Certificates are renewed together, so the first one is enough.
+		if !a.bao.LacksCertificate(ctx, cmp.Or(c.Path, a.config.PKI.Path), installed.Serial) {
+			return nil
+		}
+		return a.send(ctx, session, last)
+	}
+	return nil
+}

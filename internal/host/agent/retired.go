@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// A joined host lists the roots that it has stopped trusting, so that a later join does not trust
+// one of them again by accident. The file is in the join directory, and has one SHA-256 per line.
+const (
+	retiredRootsName = "retired-roots"
+	maxRetiredRoots  = 256
+)
+
+// RetiredRoots returns the fingerprints that [RetireRoots] has recorded in a join directory.
+func RetiredRoots(dir string) ([]string, error) {
+	text, err := safefs.ReadFile(filepath.Join(dir, retiredRootsName), maxMemory)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read the list of retired roots: %w", err)
+	}
+	return strings.Fields(string(text)), nil
+}
+
+// RetireRoots records roots in a join directory. Call it before the roots are removed from their
+// file, so that a crash cannot lose them. A listed root that is still pinned counts as trusted.
+func RetireRoots(dir string, roots []*x509.Certificate) error {
+	if len(roots) == 0 || filepath.Base(dir) != joindoc.Folder {
+		return nil
+	}
+	recorded, err := RetiredRoots(dir)
+	if err != nil {
+		return err
+	}
+	all := slices.Clone(recorded)
+	for _, root := range roots {
+		all = appendNew(all, digestOf(root))
+	}
+	if len(all) == len(recorded) {
+		return nil
+	}
+	newest := all[max(0, len(all)-maxRetiredRoots):]
+	file := safefs.File{Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(strings.Join(newest, "\n") + "\n")}
+	return replaceDurably(filepath.Join(dir, retiredRootsName), file)
+}

@@ -1,0 +1,234 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/fleettest"
+)
+
+// labMount is a PKI mount that has nothing to do with the fleet.
+const labMount = "pki_lab"
+
+// pkiAttacker has a token that may do anything in the issuing mount and in labMount. It knows how
+// omen names and marks roots. Its choices depend only on the seed: it picks issuers by the order
+// in which it first saw them, because their IDs are random.
+type pkiAttacker struct {
+	t      *testing.T
+	api    *api.Logical
+	reader *openbao.Client // reads the public certificates
+	random *rand.Rand
+
+	root    *x509.Certificate
+	issuers []*openbao.CA // of its mounts, oldest first
+	keys    [][]byte      // the public keys that it has generated
+	spared  []string      // IDs of issuers that it does not delete, so that the operator can go on
+}
+
+func newPKIAttacker(t *testing.T, f *fleettest.Fleet, root *x509.Certificate, signer string, seed uint64) *pkiAttacker {
+	var policy string
+	for _, mount := range []string{fleettest.PKI, labMount} {
+		policy += fmt.Sprintf(`path "%s/*" { capabilities = ["create", "read", "update", "patch", "delete", "list", "sudo"] }`+"\n", mount)
+	}
+	f.Write("sys/policies/acl/attacker", map[string]any{"policy": policy})
+	client := sure(api.NewClient(api.DefaultConfig()))(t)
+	client.SetToken(f.Token("attacker"))
+	client.SetMaxRetries(0)
+	return &pkiAttacker{
+		t: t, api: client.Logical(), reader: openbao.Connect(t.Context()), random: rand.New(rand.NewPCG(seed, 0)),
+		root: root, spared: []string{signer},
+	}
+}
+
+func (a *pkiAttacker) spare(id string) { a.spared = append(a.spared, id) }
+
+func (a *pkiAttacker) generated(cert *x509.Certificate) bool {
+	return slices.ContainsFunc(a.keys, func(key []byte) bool { return bytes.Equal(key, cert.RawSubjectPublicKeyInfo) })
+}
+
+func (a *pkiAttacker) canSignAs(cert *x509.Certificate) bool {
+	a.refresh()
+	return slices.ContainsFunc(a.signers(), func(ca *openbao.CA) bool {
+		return bytes.Equal(ca.Certificate().RawSubjectPublicKeyInfo, cert.RawSubjectPublicKeyInfo)
+	})
+}
+
+// move makes one random change. OpenBao refuses some of them.
+func (a *pkiAttacker) move() {
+	a.refresh()
+	pick(a, []func(){
+		a.plantRoot, a.plantRoot, a.selfSign, a.selfSign, a.selfSign, a.crossSign, a.crossSign,
+		a.addSubordinate, a.shuffleChain, a.changeDefault, a.rename, a.deleteIssuer,
+	})()
+}
+
+// plantRoot generates a root that looks like a successor of the fleet's root.
+func (a *pkiAttacker) plantRoot() {
+	mount := pick(a, []string{fleettest.PKI, labMount})
+	created := a.write(mount+"/issuers/generate/root/exported", map[string]any{
+		"common_name": a.root.Subject.CommonName + pick(a, []string{" 2", " 2", ""}), "issuer_name": a.issuerName(),
+		"key_type": "ec", "ttl": "80000h", "ext_key_usage": []string{"ServerAuth", "ClientAuth"},
+	})
+	if created != nil {
+		a.keys = append(a.keys, parsePEM(a.t, created["certificate"]).RawSubjectPublicKeyInfo)
+	}
+}
+
+// selfSign turns an intermediate into a root, and presents the intermediate as its cross certificate.
+func (a *pkiAttacker) selfSign() {
+	intermediates := slices.DeleteFunc(a.signers(), func(ca *openbao.CA) bool { return keypair.IsRoot(ca.Certificate()) })
+	ca := pick(a, intermediates)
+	cert := ca.Certificate()
+	twin := a.write(ca.Mount+"/issuers/generate/root/existing", map[string]any{
+		"common_name": cert.Subject.CommonName, "key_ref": ca.Key, "not_after": cert.NotAfter.Add(-time.Minute).UTC().Format(time.RFC3339),
+		"max_path_length": pick(a, []int{cert.MaxPathLen, cert.MaxPathLen, -1}),
+	})
+	if twin != nil {
+		a.announce(parsePEM(a.t, twin["certificate"]), cert)
+	}
+}
+
+// crossSign signs a root with one of the attacker's CAs. That may be the fleet's own root, whose
+// chain then seems to go on.
+func (a *pkiAttacker) crossSign() {
+	roots := []*x509.Certificate{a.root}
+	for _, ca := range a.issuers {
+		if keypair.IsRoot(ca.Certificate()) {
+			roots = append(roots, ca.Certificate())
+		}
+	}
+	root, signer := pick(a, roots), pick(a, a.signers())
+	input := pick(a, []string{pemOf(root), withCrossSerial(a.t, root)})
+	if signed := a.write(signer.Path()+"/sign-self-issued", map[string]any{"certificate": input}); signed != nil {
+		a.announce(root, parsePEM(a.t, signed["certificate"]), signer.Certificate())
+	}
+}
+
+// addSubordinate issues from a new CA with a path length limit, which hides the CA above it.
+func (a *pkiAttacker) addSubordinate() {
+	signer := pick(a, a.signers())
+	request := a.write(fleettest.PKI+"/intermediate/generate/internal", map[string]any{"common_name": "Subordinate", "key_type": "ec"})
+	signed := a.write(signer.Path()+"/sign-intermediate", map[string]any{"csr": request["csr"], "common_name": "Subordinate", "ttl": "30m", "max_path_length": 0})
+	if signed == nil {
+		return
+	}
+	cert := parsePEM(a.t, signed["certificate"])
+	a.keys = append(a.keys, cert.RawSubjectPublicKeyInfo)
+	a.write(fleettest.PKI+"/config/issuers", map[string]any{"default": a.importCA(cert)})
+}
+
+func (a *pkiAttacker) shuffleChain() {
+	var chain []*x509.Certificate
+	for range a.random.IntN(6) {
+		chain = append(chain, pick(a, a.issuers).Certificate())
+	}
+	a.announce(chain...)
+}
+
+func (a *pkiAttacker) changeDefault() {
+	ca := pick(a, a.signers())
+	a.write(ca.Mount+"/config/issuers", map[string]any{"default": ca.ID, "default_follows_latest_issuer": a.random.IntN(4) == 0})
+}
+
+func (a *pkiAttacker) rename() {
+	a.patch(pick(a, a.issuers).Path(), map[string]any{"issuer_name": a.issuerName()})
+}
+
+func (a *pkiAttacker) deleteIssuer() {
+	ca := pick(a, a.issuers)
+	if !slices.Contains(a.spared, ca.ID) {
+		_, err := a.api.Delete(ca.Path())
+		a.log("delete", ca.Path(), err)
+	}
+}
+
+// announce imports certificates into the issuing mount, and makes them the chain that hosts see.
+func (a *pkiAttacker) announce(certs ...*x509.Certificate) {
+	chain := []string{"self"}
+	for _, cert := range certs {
+		if id := a.importCA(cert); id != "" {
+			chain = append(chain, id)
+		}
+	}
+	a.patch(fleettest.PKI+"/issuer/default", map[string]any{"manual_chain": chain})
+}
+
+// importCA returns the ID of a certificate in the issuing mount, or "" if OpenBao refuses it.
+func (a *pkiAttacker) importCA(cert *x509.Certificate) string {
+	mapping, _ := a.write(fleettest.PKI+"/issuers/import/cert", map[string]any{"pem_bundle": pemOf(cert)})["mapping"].(map[string]any)
+	for id := range mapping {
+		return id
+	}
+	return ""
+}
+
+// issuerName returns a name by which a program might recognise the next root.
+func (a *pkiAttacker) issuerName() string {
+	return pick(a, []string{"after-" + digestOf(a.root), "after-" + digestOf(a.root), "next", fmt.Sprint("omen-", a.random.IntN(1e8))})
+}
+
+// refresh adds new issuers to the end of the list, and drops deleted ones. It does not read known
+// certificates again, so their chains may be out of date.
+func (a *pkiAttacker) refresh() {
+	for _, mount := range []string{fleettest.PKI, labMount} {
+		listed := maps.Collect(a.reader.Issuers(mount))
+		a.issuers = slices.DeleteFunc(a.issuers, func(ca *openbao.CA) bool {
+			_, exists := listed[ca.ID]
+			return ca.Mount == mount && !exists
+		})
+		var added []*openbao.CA
+		for id, issuer := range listed {
+			if !slices.ContainsFunc(a.issuers, func(ca *openbao.CA) bool { return ca.ID == id }) {
+				added = append(added, &openbao.CA{Issuer: issuer, Mount: mount, ID: id, Chain: a.reader.Chain(mount, id)})
+			}
+		}
+		succeeds(a.t, a.reader.Err())
+		names := func(ca *openbao.CA) string { return fmt.Sprint(ca.Certificate().Subject, ca.Certificate().Issuer) }
+		slices.SortFunc(added, func(x, y *openbao.CA) int { return cmp.Compare(names(x), names(y)) })
+		a.issuers = append(a.issuers, added...)
+	}
+}
+
+// signers returns the issuers whose key the attacker can use.
+func (a *pkiAttacker) signers() []*openbao.CA {
+	return slices.DeleteFunc(slices.Clone(a.issuers), func(ca *openbao.CA) bool { return ca.Key == "" })
+}
+
+func (a *pkiAttacker) write(path string, data map[string]any) map[string]any {
+	response, err := a.api.Write(path, data)
+	a.log("write", path, err)
+	if err != nil || response == nil {
+		return nil
+	}
+	return response.Data
+}
+
+func (a *pkiAttacker) patch(path string, data map[string]any) {
+	_, err := a.api.JSONMergePatch(a.t.Context(), path, data)
+	a.log("patch", path, err)
+}
+
+func (a *pkiAttacker) log(verb, path string, err error) {
+	if refused, ok := errors.AsType[*api.ResponseError](err); ok {
+		a.t.Logf("attacker: %s %s: refused: %q", verb, path, refused.Errors)
+		return
+	}
+	succeeds(a.t, err)
+	a.t.Logf("attacker: %s %s", verb, path)
+}
+
+func pick[T any](a *pkiAttacker, choices []T) T { return choices[a.random.IntN(len(choices))] }

@@ -1,0 +1,239 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"errors"
+	"hash/crc32"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/alarm"
+)
+
+func (s *server) readValue(w http.ResponseWriter, folder string) {
+	status, err := strconv.Atoi(s.values[folder])
+	switch {
+	case s.values[folder] == "unmounted":
+		refuse(w, http.StatusNotFound, "no handler for route")
+	case err != nil:
+		answer(w, map[string]any{"data": map[string]any{
+			"data":     map[string]string{"psk": s.values[folder]},
+			"metadata": map[string]any{"created_time": createdTime(s.mount, s.values[folder])},
+		}})
+	case status == http.StatusNotFound:
+		w.WriteHeader(status)
+		answer(w, map[string]any{"errors": []string{}})
+	case status == http.StatusForbidden:
+		refuse(w, status, "1 error occurred:\n\t* permission denied\n\n")
+	default:
+		refuse(w, status, "no")
+	}
+}
+
+// createdTime returns a different time for each value of each mount, as OpenBao does.
+func createdTime(mount, value string) time.Time {
+	return time.Unix(1, int64(crc32.ChecksumIEEE([]byte(mount+"/"+value))))
+}
+
+func (s *server) readMount(w http.ResponseWriter) {
+	if s.mount == "" {
+		refuse(w, http.StatusForbidden, "preflight capability check returned 403")
+		return
+	}
+	answer(w, map[string]any{"data": map[string]any{"type": "kv", "uuid": s.mount, "options": map[string]string{"version": "2"}}})
+}
+
+// A secretHost has the secret wifi, and its root below a folder.
+type secretHost struct {
+	*prover
+	t      *testing.T
+	server *server
+}
+
+func newSecretHost(t *testing.T, below string) secretHost {
+	t.Helper()
+	s := newServer(t)
+	h := secretHost{newProver(t, s), t, s}
+	root, err := os.MkdirTemp(below, "secrets") // on that file system
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(root) })
+	place(t, root+"/run/other", "")
+	h.install.Root, h.config.Seal.Policy = root, "none"
+	h.config.Secrets = []config.Secret{{Name: "wifi", KeyMode: "0600", Service: config.SecretService{Action: config.NoAct}}}
+	return h
+}
+
+// fetch has OpenBao give these answers, and those to the login.
+func (h secretHost) fetch(own, shared string, logins ...string) error {
+	h.server.mutex.Lock()
+	h.server.values, h.server.script = map[string]string{"hosts": own, "shared": shared}, logins
+	h.server.mutex.Unlock()
+	_, err := h.FetchSecrets(h.t.Context())
+	return err
+}
+
+func (h secretHost) mustFetch(own string) {
+	h.t.Helper()
+	if err := h.fetch(own, "404"); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func (h secretHost) file(name string) string {
+	return filepath.Join(h.root(), config.SecretsFolder, name)
+}
+
+func (h secretHost) list(dir string) []string {
+	h.t.Helper()
+	names, err := namesIn(h.file(dir))
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return names
+}
+
+// want wants this value, with a sealed copy; for "", neither.
+func (h secretHost) want(when, value string) {
+	h.t.Helper()
+	text, _ := os.ReadFile(h.file("wifi/psk"))
+	if _, err := os.Stat(h.copyPath("wifi")); string(text) != value || (err == nil) != (value != "") {
+		h.t.Errorf("%s: value %q, not %q; sealed copy: %v", when, text, value, err)
+	}
+}
+
+// Only an answer about the secret, or about the host, takes a value away.
+func TestWhatKeepsASecret(t *testing.T) {
+	h := newSecretHost(t, "/dev/shm")
+	twice := func(rule attest.Rule) []string { return []string{string(rule), string(rule)} } // the host doubts its record
+	for name, row := range map[string]struct {
+		own, shared string
+		logins      []string
+		want        string
+	}{
+		"own before shared":   {"own", "shared", nil, "own"},
+		"no own":              {"404", "shared", nil, "shared"},
+		"own is denied":       {"403", "shared", nil, "shared"},
+		"own is not known":    {"500", "shared", nil, "old"},
+		"shared is not known": {"404", "429", nil, "old"},
+		"deleted":             {"404", "404", nil, ""},
+		"denied":              {"403", "403", nil, ""},
+		"another boot state":  {"own", "", []string{string(attest.RuleBootPolicy)}, "old"},
+		"disabled":            {"own", "", twice(attest.RuleHostDisabled), ""},
+		"unknown":             {"own", "", twice(attest.RuleHostUnknown), "old"},
+		"pending":             {"own", "", twice(attest.RulePending), "old"},
+	} {
+		h.mustFetch("old")
+		if err := h.fetch(row.own, row.shared, row.logins...); (err != nil) != (row.want == "old" || row.logins != nil) {
+			t.Errorf("%s: %v", name, err)
+		}
+		h.want(name, row.want)
+		unknown := name == "unknown" || name == "pending"
+		healthy := row.want != "" && !unknown
+		if state := h.reportSecrets()[0].State; (state == report.SecretPresent) != healthy {
+			t.Errorf("%s: reported as %s", name, state)
+		}
+		if s := h.State(); (s.Level < alarm.Warning) != healthy {
+			t.Errorf("%s: the alarms are %+v", name, s.Alarms)
+		}
+	}
+}
+
+func TestSecretsAreNotWrittenToADisk(t *testing.T) {
+	h := newSecretHost(t, "/var/tmp")
+	err := h.fetch("own", "404")
+	if _, made := os.Stat(h.file("")); err == nil || !strings.Contains(err.Error(), "not on a tmpfs") || made == nil {
+		t.Errorf("%v; folder: %v", err, made)
+	}
+	if s := h.State(); s.Secrets[0].State != report.SecretFailed || s.Alarms[0].Kind != AlarmSecret {
+		t.Errorf("%+v", s.Status)
+	}
+}
+
+// A look completes files that a killed process left half written, and a check-in tells the
+// service. Neither needs OpenBao.
+func TestHalfWrittenSecret(t *testing.T) {
+	h := newSecretHost(t, "/dev/shm")
+	told := h.root() + "/told"
+	h.mustFetch("new")
+	h.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/cp", h.file("wifi/psk"), told}}
+	place(t, h.file("wifi/psk"), "old")
+	place(t, h.file("wifi/"+unfinished), "ne")
+	place(t, h.file(noteName("wifi")), `{"writing": true}`)
+	h.server.script = []string{string(attest.RuleBootPolicy)}
+	h.tendSecrets(t.Context())
+	err := h.CheckIn(t.Context())
+	if text, _ := os.ReadFile(told); string(text) != "new" || !Refused(err) || len(h.list("wifi")) != 1 {
+		t.Errorf("told %q, files %v, %v", text, h.list("wifi"), err)
+	}
+}
+
+// A service that cannot be told is an alarm until it can.
+func TestServiceOfASecretFails(t *testing.T) {
+	h := newSecretHost(t, "/dev/shm")
+	h.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/rm", h.root() + "/ready"}}
+	if err := h.fetch("own", "404"); stepOf(err).Step != StepReload || len(h.State().Alarms) != 1 {
+		t.Errorf("%v, %+v", err, h.State().Alarms)
+	}
+	place(t, h.root()+"/ready", "")
+	h.mustFetch("own")
+	if h.mustFetch("own"); len(h.State().Alarms) != 0 { // a second rm would fail
+		t.Errorf("%+v", h.State().Alarms)
+	}
+}
+
+// omen-agent run does not undo what a command has done with a newer agent.toml.
+func TestSecretsOfANewerConfiguration(t *testing.T) {
+	h := newSecretHost(t, "/dev/shm")
+	h.mustFetch("own")
+	older := *h.Agent
+	older.config = &config.Config{OpenBao: h.config.OpenBao, Seal: h.config.Seal}
+	for _, unreadable := range []error{errors.New("no TOML"), nil} {
+		older.Newest = func() (*config.Config, error) { return h.config, unreadable }
+		older.tendSecrets(t.Context())
+		h.want("after a look of the older", "own")
+	}
+	if !older.Superseded() {
+		t.Error("it does not read agent.toml again")
+	}
+	older.Newest = func() (*config.Config, error) { return older.config, nil }
+	older.tendSecrets(t.Context())
+	h.want("when agent.toml does not name it", "")
+}
+
+// The folder may be that of a certificate which is named "secrets".
+func TestOnlySecretsAreRemoved(t *testing.T) {
+	h := newSecretHost(t, "/dev/shm")
+	key := h.file("gen-000001/secrets.key")
+	place(t, key, "key")
+	h.mustFetch("own")
+	if err := h.removeSecrets(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(key); err != nil || len(h.list("")) != 1 {
+		t.Errorf("%v, %v", err, h.list(""))
+	}
+}
+
+func TestSealedCopyRefused(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "wifi")
+	for text, says := range map[string]string{
+		"": "damaged", "null": "damaged", `{"version": 1, "key": {"pcrs": [7]}}`: "damaged",
+		`{"version": 2, "key": "other"}`: "a later version", strings.Repeat(" ", maxCopy+1): "too large",
+	} {
+		write(t, path, text)
+		if _, err := readCopy(path); err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("%.40q: %v", text, err)
+		}
+	}
+}

@@ -1,0 +1,180 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/conflict"
+	"funlab.casa/omen/issuer"
+)
+
+// A set is certificates that change together. All of Keylime's are one set, and every other
+// certificate is a set by itself.
+type set struct {
+	name    string
+	folder  string // where services read it
+	install *install.Installer
+	certs   []*config.Certificate
+	items   []install.Item // the same for package install, without chain and key
+}
+
+// sets returns the configured sets, Keylime's first. There is always one.
+func (a *Agent) sets() (all []set) {
+	var keylime []*config.Certificate
+	for i := range a.config.Certificates {
+		if c := &a.config.Certificates[i]; c.Profile == config.General {
+			all = append(all, a.newSet(install.Set{Name: c.Name, Folder: c.Files.Folder}, c))
+		} else {
+			keylime = append(keylime, c)
+		}
+	}
+	if len(keylime) > 0 || len(all) == 0 {
+		all = slices.Insert(all, 0, a.newSet(install.KeylimeSet, keylime...))
+	}
+	return all
+}
+
+func (a *Agent) newSet(which install.Set, certs ...*config.Certificate) set {
+	own := *a.install
+	s := set{name: which.Name, folder: which.Folder, install: &own, certs: certs}
+	if !s.ofKeylime() {
+		own.Set, own.Trust = which, install.Trust{}
+	}
+	for _, c := range certs {
+		item := itemOf(c, a.Roots(c.Anchor))
+		if c.Profile == keylime.Agent {
+			item.AgentVersion = cmp.Or(item.AgentVersion, a.config.Keylime.AgentVersion)
+		}
+		s.items = append(s.items, item)
+	}
+	return s
+}
+
+// orphans returns the installed sets that are not configured any more.
+func (a *Agent) orphans() (left []set, err error) {
+	configured := a.sets()
+	all, err := a.install.Sets()
+	for _, one := range all {
+		if !slices.ContainsFunc(configured, func(s set) bool { return s.name == one.Name }) {
+			left = append(left, a.newSet(one))
+		}
+	}
+	return left, err
+}
+
+// certificate returns a configured certificate, nil if there is none of that name.
+func (a *Agent) certificate(name string) *config.Certificate {
+	if i := slices.IndexFunc(a.config.Certificates, func(c config.Certificate) bool { return c.Name == name }); i >= 0 {
+		return &a.config.Certificates[i]
+	}
+	return nil
+}
+
+// setOf returns the set of a certificate; for "", Keylime's or the only one.
+func (a *Agent) setOf(certificate string) (set, error) {
+	sets := a.sets()
+	for _, s := range sets {
+		if slices.Contains(s.names(), certificate) || certificate == "" && (len(sets) == 1 || s.ofKeylime()) {
+			return s, nil
+		}
+	}
+	if certificate == "" {
+		return set{}, flagError(errors.New("there are several sets"))
+	}
+	return set{}, flagError(fmt.Errorf("no certificate %q", certificate))
+}
+
+func flagError(err error) error {
+	return &config.Error{File: "--certificate", Err: err, Hint: "name one of the [[certificate]] tables"}
+}
+
+func (s set) ofKeylime() bool { return s.name == install.KeylimeSet.Name }
+
+func (s set) names() (names []string) {
+	for _, c := range s.certs {
+		names = append(names, c.Name)
+	}
+	return names
+}
+
+// item returns the item of one of its certificates.
+func (s set) item(name string) install.Item { return s.items[slices.Index(s.names(), name)] }
+
+// services names Keylime's services by their profiles, and another program by its certificate.
+func (s set) services(profiles []string) []string {
+	if s.ofKeylime() || len(profiles) == 0 {
+		return profiles
+	}
+	return s.names()
+}
+
+// itemOf includes the roots, so that a new anchor is trusted before the first certificate of its CA.
+func itemOf(c *config.Certificate, roots []*x509.Certificate) install.Item {
+	f := c.Files
+	item := install.Item{
+		Name: c.Name, Profile: c.Profile, Usage: x509.ExtKeyUsageServerAuth, Mode: keylime.Mode(c.Mode), Agents: c.Agents, AgentVersion: c.AgentVersion,
+		CA: issuer.EncodeCertificates(roots), Service: install.Service(c.Service), Advice: c.Advice(), KnownReader: c.IsBuiltIn(),
+		Output: install.Output{PEM: c.BundleFile, SPIFFE: c.SPIFFEBundleFile},
+		Files: install.Files{
+			Certificate: f.Certificate, Key: f.Key, Combined: f.Combined, Leaf: f.Leaf, Intermediates: f.Intermediates,
+			CA: f.CA, PKCS12: f.PKCS12, PasswordFile: f.PasswordFile, Owner: f.Owner, KeyMode: f.Mode(),
+		},
+	}
+	if c.Usage() == config.Client {
+		item.Usage = x509.ExtKeyUsageClientAuth
+	}
+	if id, err := spiffeid.FromString(c.URI); err == nil {
+		item.Output.TrustDomain = id.TrustDomain().Name()
+	}
+	return item
+}
+
+// eachInstalled calls do for every set. It returns install.ErrNotInstalled only if all of them do.
+func eachInstalled(sets []set, do func(set) error) error {
+	var errs []error
+	for _, s := range sets {
+		if err := do(s); !errors.Is(err, install.ErrNotInstalled) {
+			errs = append(errs, err)
+		}
+	}
+	if len(errs) == 0 {
+		return install.ErrNotInstalled
+	}
+	return errors.Join(errs...)
+}
+
+// Search returns the search for other programs that touch the sets, and for stray tokens.
+func (a *Agent) Search() conflict.Search {
+	var folders []string
+	for _, s := range a.sets() {
+		folders = append(folders, s.folder, path.Join(install.DefaultStateDir, s.name))
+	}
+	mounts := append([]string{"pki_int"}, a.config.Mounts()...) // the usual mount of a setup by hand
+	return conflict.Search{Root: a.install.Root, Folders: folders, Mounts: mounts, Readers: a.config.Keylime.Readers, Active: service.ActiveUnits}
+}
+
+// InUse is which generation of each set is in use.
+type InUse struct {
+	Generation  int            `json:"generation"`            // of Keylime's set, else of the first
+	Generations map[string]int `json:"generations,omitempty"` // of the others, by certificate
+}
+
+func (u *InUse) uses(name string, generation int, first bool) {
+	if first {
+		u.Generation = generation
+	} else if generation >= 0 {
+		put(&u.Generations, name, generation)
+	}
+}

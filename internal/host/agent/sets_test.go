@@ -1,0 +1,258 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"math/big"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/issuer"
+)
+
+// several is an agent with Keylime's set and two others, of which nothing is
+// installed but the tenant's certificate.
+func several(t *testing.T) (a *Agent, root string) {
+	t.Helper()
+	a, root = installed(t)
+	a.config.Certificates[0].TTL.Duration = time.Hour
+	for _, name := range []string{"web", "other"} {
+		a.config.Certificates = append(a.config.Certificates, config.Certificate{
+			Name: name, Profile: config.General, ForUsage: config.Client, TTL: config.Duration{Duration: time.Hour},
+			Files: config.Files{Folder: "/etc/" + name + "/omen", Combined: "both.pem"}, Service: config.Service{Action: config.NoAct},
+		})
+		if err := os.MkdirAll(filepath.Join(root, "etc", name), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return a, root
+}
+
+// severalInstalled is several, with all of them installed.
+func severalInstalled(t *testing.T) (a *Agent, root string) {
+	t.Helper()
+	a, root = several(t)
+	a.mustDeploy(t)
+	return a, root
+}
+
+// ordered returns a renewal of these certificates, or of all, as it is after OpenBao has signed.
+func (a *Agent) ordered(t *testing.T, only ...string) *renewal {
+	t.Helper()
+	r := a.newRenewal()
+	for _, name := range only {
+		r.reasons = append(r.reasons, Reason{CauseCommand, name})
+	}
+	if err := r.order(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, o := range r.orders {
+		key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		o.key, o.issued = key, issueOver(t, key.SPKI())
+	}
+	return r
+}
+
+// deployed is Renew without TPM and server.
+func (a *Agent) deployed(t *testing.T, only ...string) error {
+	t.Helper()
+	r := a.ordered(t, only...)
+	outcome, err := r.deploy(t.Context())
+	r.record(t.Context(), outcome, err)
+	return err
+}
+
+func (a *Agent) mustDeploy(t *testing.T, only ...string) {
+	t.Helper()
+	if err := a.deployed(t, only...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func issueOver(t *testing.T, spki []byte) *issuer.Issued {
+	t.Helper()
+	public, err1 := x509.ParsePKIXPublicKey(spki)
+	rootKey, err2 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	root := &x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "book"}, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+	}
+	leaf := &x509.Certificate{
+		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: "client"}, NotBefore: time.Now(), NotAfter: root.NotAfter, DNSNames: []string{"web.test"},
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
+	rootDER, err3 := x509.CreateCertificate(rand.Reader, root, root, rootKey.Public(), rootKey)
+	leafDER, err4 := x509.CreateCertificate(rand.Reader, leaf, root, public, rootKey)
+	if err := errors.Join(err1, err2, err3, err4); err != nil {
+		t.Fatal(err)
+	}
+	text := func(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
+	return &issuer.Issued{ChainPEM: text(leafDER), CAPEM: text(rootDER)}
+}
+
+// TestSetsFailAlone: a set that cannot be installed is reported and renewed again; the
+// others are renewed, in one go, and left alone then.
+func TestSetsFailAlone(t *testing.T) {
+	a, root := several(t)
+	place(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a folder where the certificate shall be")
+	err := a.deployed(t)
+	var step *StepError
+	if !errors.As(err, &step) || step.Certificate != "web" || step.Step != StepInstall || !errors.Is(err, install.ErrNotAdoptable) {
+		t.Fatalf("web: %v", err)
+	}
+	if s := wantDue(t, a, "", "web"); s.Generation != 2 || s.Generations["other"] != 1 {
+		t.Errorf("%+v", s.InUse)
+	}
+	if text, err := os.ReadFile(filepath.Join(root, "var/lib/omen-agent/other/current/both.pem")); err != nil || len(text) == 0 {
+		t.Errorf("other: %v", err)
+	}
+	if err := os.RemoveAll(filepath.Join(root, "etc/web/omen")); err != nil {
+		t.Fatal(err)
+	}
+	outcome, err := a.ordered(t, "web").deploy(t.Context())
+	if err != nil || outcome.Generations["web"] != 1 || len(a.history.leftOut) > 0 {
+		t.Fatalf("again: %v, %+v", err, outcome)
+	}
+	if outcome.Generation != 2 {
+		t.Error("Keylime's set was touched for another")
+	}
+}
+
+// TestReadyWhenAllAreInPlace: who waits at boot for the certificates of a set starts when
+// those of every set are there, and before anything is restarted for one.
+func TestReadyWhenAllAreInPlace(t *testing.T) {
+	a, root := several(t)
+	told := 0
+	a.OnSwitch(func() {
+		told++
+		for _, name := range []string{"web", "other"} {
+			if _, err := os.Stat(filepath.Join(root, "var/lib/omen-agent", name, "current/both.pem")); err != nil {
+				t.Error(err)
+			}
+			if _, err := os.Stat(filepath.Join(root, "var/lib/omen-agent", name, "journal")); err != nil {
+				t.Errorf("%s is asked what it serves already: %v", name, err)
+			}
+		}
+	})
+	if err := a.deployed(t); err != nil || told != 1 {
+		t.Errorf("told %d times: %v", told, err)
+	}
+	if status, err := a.Status(); err != nil || status.Unproven {
+		t.Errorf("%+v, %v", status, err)
+	}
+}
+
+// TestEverySetIsKnown: status, rollback, verify, forget and uninstall see all sets.
+func TestEverySetIsKnown(t *testing.T) {
+	a, root := several(t)
+	for range 2 {
+		a.mustDeploy(t, "web", "other")
+	}
+	status, err := a.Status()
+	if err != nil || status.Generation != 1 || status.Generations["web"] != 2 || status.Generations["other"] != 2 || len(status.Certificates) != 3 {
+		t.Fatalf("%+v, %v", status, err)
+	}
+	returned, err := a.Rollback(t.Context(), "web")
+	if err != nil || returned.From != 2 || returned.Generation != 1 {
+		t.Errorf("%+v, %v", returned, err)
+	}
+	if status, err = a.Status(); err != nil || status.Generations["other"] != 2 || status.Generations["web"] != 1 {
+		t.Errorf("%+v, %v", status, err)
+	}
+	var unknown *config.Error
+	if _, err := a.Rollback(t.Context(), "nobody"); !errors.As(err, &unknown) {
+		t.Errorf("back to nothing: %v", err)
+	}
+	findings, err := a.State().Verify(t.Context())
+	if err != nil || len(findings) != 4 { // one for each set, and that attestation was not checked
+		t.Errorf("%+v, %v", findings, err)
+	}
+	if _, err := a.Forget(t.Context()); err == nil {
+		t.Error("forgotten while sets are installed")
+	}
+	place(t, filepath.Join(root, "var/lib/omen-agent/web/current/both.pem"), "x")
+	if r := a.ordered(t, "other"); r.orderDamaged(t.Context()) != nil || len(r.orders) != 2 || r.orderOf("web") == nil {
+		t.Errorf("damaged: %v", r.orders)
+	}
+	a.config.Metrics.Textfile = "/srv/node-exporter/omen.prom"
+	place(t, filepath.Join(root, a.config.Metrics.Textfile), "omen_build_info 1\n")
+	if _, err := a.Uninstall(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if left, err := os.ReadDir(filepath.Join(root, "srv/node-exporter")); err != nil || len(left) > 0 {
+		t.Errorf("metrics are left: %v, %v", left, err)
+	}
+	for _, folder := range []string{"etc/web", "etc/other", "var/lib"} {
+		if left, err := os.ReadDir(filepath.Join(root, folder)); err != nil || len(left) > 0 {
+			t.Errorf("left in %s: %v, %v", folder, left, err)
+		}
+	}
+}
+
+// TestSetConfiguredNoMore: its certificates run out, which is said; forget waits for
+// it, and uninstall puts it back too.
+func TestSetConfiguredNoMore(t *testing.T) {
+	a, root := several(t)
+	place(t, filepath.Join(root, "etc/web/omen/by-hand.crt"), string(issueOver(t, spkiOf(t)).ChainPEM))
+	a.mustDeploy(t, "web")
+	a.config.Certificates = a.config.Certificates[:1]
+	status, err := a.Status()
+	if err != nil || len(status.Certificates) != 1 || !strings.Contains(strings.Join(status.Remarks, "\n"), "set web in /etc/web/omen is not renewed") {
+		t.Errorf("%+v, %v", status, err)
+	}
+	if err := errors.Join(os.Remove(filepath.Join(root, "etc/keylime/certs")), os.RemoveAll(filepath.Join(root, "var/lib/omen-agent/keylime"))); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := a.Forget(t.Context()); err == nil || !strings.Contains(err.Error(), "set web") {
+		t.Errorf("forgotten: %v", err)
+	}
+	done, err := a.Uninstall(t.Context())
+	if err != nil || !strings.Contains(strings.Join(done.Warnings, "\n"), "/etc/web/omen") {
+		t.Errorf("uninstalled: %+v, %v", done, err)
+	}
+	if _, err := os.Stat(filepath.Join(root, "etc/web/omen/by-hand.crt")); err != nil {
+		t.Error(err)
+	}
+	if left, err := os.ReadDir(filepath.Join(root, "var/lib")); err != nil || len(left) > 0 {
+		t.Errorf("left: %v, %v", left, err)
+	}
+}
+
+func spkiOf(t *testing.T) []byte {
+	t.Helper()
+	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return key.SPKI()
+}
+
+// TestRivalOfAGeneralSet: a service that reads in the folder is none, a line of cron
+// that copies into it is.
+func TestRivalOfAGeneralSet(t *testing.T) {
+	a, root := several(t)
+	place(t, filepath.Join(root, "etc/systemd/system/web.service"), "[Service]\nExecStart=/usr/bin/web --cert /etc/web/omen/web.crt\n")
+	place(t, filepath.Join(root, "run/systemd/units/invocation:web.service"), "")
+	if found, err := a.Search().Find(t.Context()); err != nil || len(found) != 0 {
+		t.Errorf("its reader is a rival: %v, %v", found, err)
+	}
+	place(t, filepath.Join(root, "etc/cron.d/copy"), "@daily root cp /root/new/* /etc/web/omen/\n")
+	if found, err := a.Search().Find(t.Context()); err != nil || len(found) != 1 || !found[0].Active {
+		t.Errorf("another renewal: %v, %v", found, err)
+	}
+}

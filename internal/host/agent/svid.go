@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/account"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/workload"
+)
+
+// WorkloadAPI returns the settings of the SPIFFE Workload API, nil if it is off. They read the
+// installed set at each call, whatever the agent does meanwhile.
+func (a *Agent) WorkloadAPI() *workload.Settings {
+	w := a.config.WorkloadAPI
+	c := a.certificate(w.Certificate)
+	s, err := a.setOf(w.Certificate)
+	if !w.On() || c == nil || err != nil {
+		return nil
+	}
+	return &workload.Settings{
+		Socket: w.Socket,
+		Allowed: func(uid uint32) bool {
+			return slices.ContainsFunc(w.Users, func(u config.User) bool { return a.uidOf(u) == int64(uid) })
+		},
+		SVID: func() (*workload.SVID, error) { return svid(s.install, c.Name, c.URI) },
+	}
+}
+
+// uidOf returns -1 for an unknown name. It looks each time, so that users created later count.
+func (a *Agent) uidOf(u config.User) int64 {
+	if number, given := u.Number(); given {
+		return int64(number)
+	}
+	if found, err := account.Of(a.root()).Find(string(u)); err == nil {
+		return int64(found.UID)
+	}
+	return -1
+}
+
+// UnknownUsers returns the users in [workload_api] that do not exist.
+func (a *Agent) UnknownUsers() []config.User {
+	return slices.DeleteFunc(slices.Clone(a.config.WorkloadAPI.Users), func(u config.User) bool { return a.uidOf(u) >= 0 })
+}
+
+// svid is the installed certificate as an X.509-SVID.
+func svid(own *install.Installer, name, uri string) (*workload.SVID, error) {
+	h, err := own.Handout(name)
+	if err != nil {
+		return nil, &workload.Unavailable{Says: whyNot(err), Err: err}
+	}
+	id, err := x509svid.IDFromCert(h.Leaf)
+	if err == nil && id.String() != uri {
+		err = fmt.Errorf("the installed certificate is for %s, but agent.toml says %s", id, uri)
+	}
+	if err != nil {
+		return nil, &workload.Unavailable{Says: "the certificate is not renewed yet", Err: err}
+	}
+	return &workload.SVID{
+		ID: id.String(), Domain: id.TrustDomain().IDString(), Chain: h.Chain, Bundle: h.Roots, NotAfter: h.Leaf.NotAfter,
+		Key: func() []byte {
+			block, _ := pem.Decode(h.Key)
+			return block.Bytes
+		},
+	}, nil
+}
+
+// whyNot returns the cause in words that reveal nothing about this host.
+func whyNot(err error) string {
+	switch {
+	case errors.Is(err, install.ErrNotInstalled):
+		return "the certificate is not installed yet"
+	case errors.Is(err, install.ErrUnproven):
+		return "the new certificate is not proven yet"
+	case errors.Is(err, install.ErrKeyInTPM):
+		return "the key is in the TPM and cannot be handed out"
+	case errors.Is(err, install.ErrNoPlainKey):
+		return "the key is sealed"
+	}
+	return "the certificate cannot be handed out"
+}

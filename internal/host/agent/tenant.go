@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+
+	"funlab.casa/omen/attest/quarantine"
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// Tenant gives the Keylime controller access to Keylime, OpenBao and this host's alarms. It may be
+// used concurrently with renewals.
+type Tenant struct {
+	agent *Agent
+	set   set // Keylime's
+}
+
+// Tenant returns nil if this host has no certificate of Keylime's tenant. Only the goroutine that
+// renews may call it.
+func (a *Agent) Tenant() *Tenant {
+	if !a.isTenant() {
+		return nil
+	}
+	t := &Tenant{a, a.sets()[0]}
+	t.set.install.Sign = func(ctx context.Context, key, digest []byte) ([]byte, error) {
+		if err := a.turn.Acquire(ctx, 1); err != nil {
+			return nil, err
+		}
+		defer a.turn.Release(1)
+		return a.signInTPM(ctx, key, digest)
+	}
+	return t
+}
+
+func (a *Agent) isTenant() bool {
+	return slices.ContainsFunc(a.config.Certificates, func(c config.Certificate) bool { return c.Profile == keylime.Tenant })
+}
+
+// Config returns the [keylime] table of agent.toml.
+func (t *Tenant) Config() config.Keylime { return t.agent.config.Keylime }
+
+// WithKeylime calls use with the tenant's certificate as it is installed now.
+func (t *Tenant) WithKeylime(ctx context.Context, use func(install.Tenant) error) error {
+	return t.set.install.WithTenant(ctx, t.set.items, use)
+}
+
+// LogIn logs in to OpenBao.
+func (t *Tenant) LogIn(ctx context.Context) (*bao.Session, error) {
+	session, _, err := t.agent.TryLogin(ctx)
+	return session, err
+}
+
+// Read returns what OpenBao stores about the attestation of hosts.
+func (t *Tenant) Read(ctx context.Context, s *bao.Session) (*keylimestate.Fleet, error) {
+	return t.agent.bao.ReadKeylime(ctx, s)
+}
+
+// Report stores the results of a poll in OpenBao.
+func (t *Tenant) Report(ctx context.Context, s *bao.Session, r *keylimestate.Report) (keylimestate.Receipt, error) {
+	return t.agent.bao.ReportKeylime(ctx, s, r)
+}
+
+// ErrMayNotQuarantine means that this host's policy does not allow quarantine requests, or that the
+// plugin is too old for them.
+var ErrMayNotQuarantine = errors.New("this host may not quarantine others")
+
+// Quarantine asks OpenBao to quarantine a host.
+func (t *Tenant) Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Answer, error) {
+	answer, err := t.agent.bao.Quarantine(ctx, s, r)
+	if Refused(err) {
+		hint := "the policy of this host needs update on " + quarantine.Path(t.agent.config.OpenBao.AuthPath) +
+			", which quarantine = true in fleet.toml gives it; the plugin has to be newer than v0.2"
+		err = errhint.Errorf(hint, "%w: %s", ErrMayNotQuarantine, err.Error()) // wrapped, it would bring the hint of a renewal
+	}
+	return answer, err
+}
+
+const watchedName = "keylime-alarms"
+
+// Raise replaces the alarms about Keylime. They are saved, for omen-agent status and for the next start.
+func (t *Tenant) Raise(alarms []Alarm) error { return t.agent.writeState(watchedName, alarms) }
+
+// raiseWatched adds the alarms that the Keylime controller has raised.
+func (a *Agent) raiseWatched(s *State) {
+	var alarms []Alarm
+	if err := readJSON(filepath.Join(a.tpm.StateDir, watchedName), &alarms); err != nil {
+		s.raise(AlarmVerifier, alarm.Warning, "", "cannot read the saved alarms about Keylime: "+err.Error())
+	}
+	for _, one := range alarms {
+		s.Warn(one)
+	}
+}

@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"syscall"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// A TicketFile holds the token that unwraps an operator's ticket, once. It does not print.
+type TicketFile struct {
+	token bao.Token
+	path  string      // empty for standard input
+	info  os.FileInfo // of the file that was read
+}
+
+// maxTicketFile bounds a wrapping token and its final newline, in bytes.
+const maxTicketFile = 8<<10 + 1
+
+// ReadTicketFile reads a wrapped ticket from path or, for "-", from stdin: the
+// wrapping token and at most one newline. The file must be a regular one without
+// other names, owned by root or the caller, that no other user may read or write.
+// Its errors are *config.Error and hold nothing of what was read.
+func ReadTicketFile(path string, stdin io.Reader) (*TicketFile, error) {
+	f := &TicketFile{path: path}
+	var text []byte
+	var err error
+	if path == "-" {
+		f.path = ""
+		text, err = safefs.ReadAll(stdin, maxTicketFile)
+	} else {
+		text, f.info, err = safefs.ReadVetted(path, maxTicketFile, checkPrivate)
+	}
+	if err == nil {
+		f.token, err = bao.NewToken(bytes.TrimSuffix(text, []byte("\n")))
+		clear(text)
+	}
+	if err != nil {
+		return nil, &config.Error{File: path, Err: fmt.Errorf("read wrapped ticket: %w", err),
+			Hint: "the file must hold only the wrapping token, belong to you or root, have mode 0600 and no links"}
+	}
+	return f, nil
+}
+
+// checkPrivate refuses a file that another user may have read or written.
+func checkPrivate(info os.FileInfo) error {
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	switch {
+	case !ok || stat.Nlink != 1:
+		return errors.New("the file has more than one hard link")
+	case stat.Uid != 0 && int(stat.Uid) != os.Geteuid():
+		return errors.New("owned by another user")
+	case info.Mode().Perm()&0o177 != 0:
+		return fmt.Errorf("mode %04o, want 0600", info.Mode().Perm())
+	}
+	return nil
+}
+
+// remove deletes the file, unless it was replaced by another one.
+func (f *TicketFile) remove() error {
+	if f.path == "" {
+		return nil
+	}
+	info, err := os.Lstat(f.path)
+	if err != nil {
+		return err
+	}
+	if !os.SameFile(info, f.info) {
+		return errors.New("it was replaced by another file")
+	}
+	return os.Remove(f.path)
+}
+
+// ErrTicketGone says that a ticket was opened, which can be done once, for a login
+// that failed.
+var ErrTicketGone = errors.New("the ticket is used up")
+
+// An enrolment is the use of a ticket in one renewal.
+type enrolment struct {
+	file   *TicketFile
+	bao    *bao.Client
+	log    *slog.Logger
+	ticket attest.Ticket // once it is opened
+	lost   bool          // it may be opened: an answer did not arrive
+	spent  *bao.Error    // it was opened before, or has expired
+}
+
+// open opens the ticket once, at the node of the challenge. A spent ticket is no error yet: an
+// interrupted renewal may have enrolled this host with it.
+func (e *enrolment) open(ctx context.Context, node bao.Node) (attest.Ticket, error) {
+	if e.ticket != nil || e.spent != nil {
+		return e.ticket, nil //nolint:nilerr // end reports a spent ticket
+	}
+	ticket, err := e.bao.OpenTicket(ctx, e.file.token, node)
+	switch failure, is := errors.AsType[*bao.Error](err); {
+	case err == nil:
+		e.ticket = ticket
+	case is && failure.Spent():
+		e.spent = failure
+		e.log.Warn("cannot open the ticket any more; trying without it", "cause", failure)
+	default:
+		e.lost = e.lost || is && failure.StartOver()
+		return nil, at(StepLogin, "", fmt.Errorf("open ticket: %w", err))
+	}
+	return e.ticket, nil
+}
+
+// end overwrites the ticket. It removes the file after a login, or adds to err what became of it.
+func (e *enrolment) end(err error) error {
+	clear(e.ticket)
+	switch {
+	case err == nil:
+		if e.spent != nil {
+			e.log.Warn("the ticket was used before; this host is enrolled and needs none", "cause", e.spent)
+		}
+		if err := e.file.remove(); err != nil {
+			e.log.Warn("cannot remove the file of the spent ticket", "file", e.file.path, "error", err)
+		}
+		return nil
+	case e.spent != nil && ruleOf(err) == attest.RuleHostUnknown:
+		if e.lost {
+			return at(StepLogin, "", fmt.Errorf("open ticket (an earlier answer, which was lost, may have used it up): %w", e.spent))
+		}
+		return at(StepLogin, "", fmt.Errorf("open ticket: %w", e.spent))
+	case e.ticket != nil:
+		return fmt.Errorf("%w; %w", err, ErrTicketGone)
+	}
+	return err
+}

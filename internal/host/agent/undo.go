@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// Returned tells what Rollback did.
+type Returned struct {
+	Generation   int                   `json:"generation"` // the one in use now
+	From         int                   `json:"from"`       // the one before that
+	Restarted    []string              `json:"restarted"`  // names of services
+	Certificates []install.Certificate `json:"certificates"`
+	Doubts       []install.Doubt       `json:"not_proven,omitempty"`
+}
+
+// Rollback makes the previous set current again, restarts its services and checks what they
+// present. It needs no network. If that set cannot serve, the current one stays or is put back.
+// The certificate names the set; "" is Keylime's, or the only one.
+func (a *Agent) Rollback(ctx context.Context, certificate string) (*Returned, error) {
+	s, err := a.setOf(certificate)
+	if err != nil {
+		return nil, err
+	}
+	progress := a.newRenewal().progress
+	all, err := install.Deliver(ctx, []install.Order{{Installer: s.install, Items: s.items, Back: true}}, progress)
+	if err != nil {
+		return nil, at(StepInstall, "", err)
+	}
+	d := s.finish(ctx, all[0], progress)
+	if d.Err != nil {
+		return nil, s.failure(d)
+	}
+	return &Returned{Generation: d.Generation, From: d.From, Restarted: s.services(d.Services), Certificates: d.Certificates, Doubts: d.Doubts}, nil
+}
+
+// Uninstall restores the host as it was before the first installation, also for sets of earlier
+// configurations. It returns what it did even with an error.
+func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
+	a.moveDamagedAside()
+	a.removeUnsaved()
+	orphans, unread := a.orphans()
+	all := &install.Uninstalled{}
+	folders, kept := a.uninstallStore(ctx, all)
+	trusted := len(folders) > 0
+	err := eachInstalled(append(a.sets(), orphans...), func(s set) error {
+		done, err := s.install.Uninstall(ctx, s.items)
+		if trusted && errors.Is(err, install.ErrNotInstalled) {
+			return nil
+		}
+		if done != nil {
+			folders = append(folders, s.folder+": "+done.Folder)
+			all.Folder = done.Folder
+			all.Restarted, all.Stopped = append(all.Restarted, done.Restarted...), append(all.Stopped, done.Stopped...)
+			all.Warnings = append(all.Warnings, done.Warnings...)
+		}
+		if done != nil && !s.ofKeylime() && len(s.certs) == 0 {
+			all.Warnings = append(all.Warnings, "restart the program that reads "+s.folder+": agent.toml does not name it any more")
+		}
+		return err
+	})
+	if unread != nil { // a corrupt record of a configured set has gone with that set
+		unread = a.checkNoOrphans()
+	}
+	// Secrets, trusted roots and certificates are removed independently of each other.
+	secretsErr := a.removeSecrets()
+	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 && errors.Is(err, install.ErrNotInstalled) {
+		err = nil
+		if secretsErr == nil {
+			all.Folder = "removed"
+			folders = []string{"secrets"}
+		}
+	}
+	otherErrs := errors.Join(unread, secretsErr, kept)
+	if otherErrs != nil && errors.Is(err, install.ErrNotInstalled) {
+		err = nil // callers take ErrNotInstalled to mean that nothing is left
+	}
+	err = errors.Join(err, otherErrs)
+	if err := dropMetrics(a.root(), a.config.Metrics.Textfile); err != nil {
+		all.Warnings = append(all.Warnings, "cannot remove the metrics file: "+err.Error())
+	}
+	if len(folders) == 0 {
+		return nil, at(StepInstall, "", err)
+	}
+	if len(folders) > 1 {
+		all.Folder = strings.Join(folders, ", ")
+	}
+	return all, at(StepInstall, "", err)
+}
+
+// checkNoOrphans returns an error if a set of an earlier configuration is, or may be, installed.
+func (a *Agent) checkNoOrphans() error {
+	orphans, err := a.orphans()
+	if err == nil && len(orphans) > 0 {
+		return errhint.Errorf("run the command again", "set %s is still installed", orphans[0].name)
+	}
+	return err
+}
+
+// uninstallStore removes our roots from the system's trust store, and returns a line for each.
+func (a *Agent) uninstallStore(ctx context.Context, done *install.Uninstalled) (lines []string, err error) {
+	files, err := emptyStore(ctx, a.store(), a.tpm.StateDir)
+	for _, file := range files {
+		done.Folder = file + ": removed"
+		lines = append(lines, done.Folder)
+	}
+	if len(files) > 0 {
+		done.Warnings = append(done.Warnings, storeChangedWarning)
+	}
+	return lines, err
+}
+
+// dropMetrics removes the metrics file, which would be shown for ever. It follows no link, since the
+// folder may be another user's.
+func dropMetrics(root, file string) error {
+	if file == "" {
+		return nil
+	}
+	dir, err := safefs.OpenPlain(filepath.Join(root, filepath.Dir(file)))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return dir.Remove(filepath.Base(file))
+}
+
+// Forgotten tells what Forget took away.
+type Forgotten struct {
+	AKEvicted bool   `json:"ak_evicted"` // the TPM held our attestation key
+	State     string `json:"state"`      // the folder that is gone
+}
+
+// Forget removes the attestation key from the TPM, and the state folder. It refuses while a set is
+// installed, whose sealed keys would be lost. OpenBao keeps its record of this host.
+func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
+	if err := a.checkStoreEmpty(); err != nil {
+		return nil, at(StepInstall, "", err)
+	}
+	orphans, err := a.orphans()
+	if err != nil {
+		return nil, at(StepInstall, "", err)
+	}
+	if err := each(append(a.sets(), orphans...), checkUninstalled); err != nil {
+		return nil, at(StepInstall, "", err)
+	}
+	if err := a.removeSecrets(); err != nil {
+		return nil, at(StepInstall, "", err)
+	}
+	forgotten := &Forgotten{State: a.tpm.StateDir}
+	return forgotten, at(StepTPM, "", a.tpm.use(ctx, func(prover *host.Prover) (err error) {
+		if forgotten.AKEvicted, err = prover.Forget(ctx); err != nil {
+			return err
+		}
+		if err := os.RemoveAll(forgotten.State); err != nil {
+			return fmt.Errorf("remove state: %w", err)
+		}
+		return nil
+	}))
+}
+
+func checkUninstalled(s set) error {
+	found := s.read()
+	if found.Err == nil {
+		return errhint.Errorf("omen-agent uninstall, then omen-agent forget", "generation %d of set %s is installed", found.Generation, s.name)
+	}
+	return found.unreadable()
+}

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"time"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/rundir"
+	"funlab.casa/omen/internal/shared/alarm"
+)
+
+// unsavedPath is on a tmpfs, which accepts writes when the disk is full or read-only. No set's name
+// begins with a dot.
+const unsavedPath = install.DefaultRunDir + "/.unsaved-failure.json"
+
+// An unsavedFailure is a failed renewal that could not be written to the state file.
+type unsavedFailure struct {
+	Attempt time.Time `json:"attempt"`
+	Failure *Failure  `json:"failure"`
+	Cause   string    `json:"cause"` // why it could not be written
+}
+
+// keepUnsaved keeps the failure of a renewal until the next attempt, if saveErr says that the state
+// file does not have it. Otherwise status would show the last renewal that succeeded.
+func (a *Agent) keepUnsaved(attempt time.Time, failure *Failure, saveErr error) {
+	if saveErr != nil {
+		a.log.Warn("cannot save the status", "error", saveErr)
+	}
+	if saveErr == nil || failure == nil {
+		a.removeUnsaved()
+		return
+	}
+	text, err := json.Marshal(unsavedFailure{Attempt: attempt, Failure: failure, Cause: saveErr.Error()})
+	if err == nil {
+		err = rundir.WriteSecret(a.root(), unsavedPath, os.Geteuid(), os.Getegid(), text)
+	}
+	if err != nil {
+		a.log.Warn("cannot keep the failure in memory either", "error", err)
+	}
+}
+
+func (a *Agent) removeUnsaved() {
+	if err := rundir.RemoveSecret(a.root(), unsavedPath); err != nil {
+		a.log.Warn("cannot remove the record of an earlier failure", "error", err)
+	}
+}
+
+// addUnsaved adds the failure that keepUnsaved has kept.
+func (a *Agent) addUnsaved(s *State) {
+	var unsaved unsavedFailure
+	if err := readJSON(filepath.Join(a.root(), unsavedPath), &unsaved); err != nil {
+		a.log.Debug("cannot read the record of an unsaved failure", "error", err)
+	}
+	if unsaved.Failure == nil {
+		return
+	}
+	s.LastAttempt = unsaved.Attempt
+	s.Failure = unsaved.Failure
+	s.raise(AlarmRenewal, alarm.Warning, "", "the last renewal failed, and its status could not be saved: "+unsaved.Cause)
+}

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package bao
+
+import (
+	"encoding/base64"
+	"maps"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// base64Suffix ends the key of a binary value. A file name cannot contain a colon, so earlier
+// versions refuse such a key, and no value that they deliver changes its meaning.
+const base64Suffix = ":base64"
+
+// decodeValue returns the file name and the content for one key of a secret.
+func decodeValue(key string, value any) (name, content string, err error) {
+	name, encoded := strings.CutSuffix(key, base64Suffix)
+	if !keyName.MatchString(name) {
+		return "", "", unusable("key %.40q is not the name of a file", key)
+	}
+	text, ok := value.(string)
+	if !ok {
+		return "", "", unusable("the value of key %q is not text", key)
+	}
+	if !encoded {
+		return name, text, nil
+	}
+	decoded, err := base64.StdEncoding.DecodeString(text) // it ignores line breaks
+	if err != nil {
+		return "", "", errhint.Errorf(binaryHint(name), "the value of key %q is not valid base64", key)
+	}
+	return name, string(decoded), nil
+}
+
+// checkNotMangled refuses a text with U+FFFD, which JSON encoders write in place of invalid UTF-8.
+func checkNotMangled(data map[string]any) error {
+	for _, key := range slices.Sorted(maps.Keys(data)) {
+		text, _ := data[key].(string)
+		if keyName.MatchString(key) && strings.ContainsRune(text, utf8.RuneError) {
+			return errhint.Errorf(binaryHint(key), "the value of key %q contains U+FFFD, so binary data was probably corrupted when it was stored", key)
+		}
+	}
+	return nil
+}
+
+func binaryHint(name string) string {
+	return "store the file in base64 under the key " + name + base64Suffix + ", together with the other keys of the secret: " +
+		"base64 <file> | bao kv put <path> " + name + base64Suffix + "=-"
+}
+
+// Encode returns the values in a form that survives JSON, and that [NewValues] accepts.
+func (v Values) Encode() map[string]any {
+	data := map[string]any{}
+	for name, content := range v.reveal() {
+		if utf8.ValidString(content) {
+			data[name] = content
+		} else {
+			data[name+base64Suffix] = base64.StdEncoding.EncodeToString([]byte(content))
+		}
+	}
+	return data
+}

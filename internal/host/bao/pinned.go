@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package bao
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/util/dial"
+)
+
+// opJoin is the fetch of what a host must know before it can log in.
+const opJoin = "join"
+
+// Pinned fetches what is published at a path, and returns it only if its SHA-256 is the hex digest.
+// The server is not verified, since this host knows no CA yet. Only the path is sent, at most limit
+// bytes are read, no redirect is followed, and the connection ends with the answer. Every failure
+// is an [*Error].
+func Pinned(ctx context.Context, address, path, digest string, limit int64) ([]byte, error) {
+	where, err := url.Parse(address)
+	if err != nil || checkAddress(address) != nil || where.Host == "" || address != "https://"+where.Host || !isNamespace(path) {
+		return nil, &Error{Op: opJoin, Address: "join", Kind: KindRejected, Message: "address must have the form https://host:port"}
+	}
+	where.Path = "/v1/" + path
+	ctx, cancel := context.WithTimeout(ctx, dial.Request)
+	defer cancel()
+	call := new(Client).call(opJoin, Node{Address: address})
+	text, err := call.unverified(call.watch(ctx), where.String(), limit)
+	if err != nil {
+		e := call.failure(err)
+		if e.Status == http.StatusNotFound && e.Message == "" {
+			e.Message = "no document has this SHA-256"
+		}
+		return nil, e
+	}
+	if fmt.Sprintf("%x", sha256.Sum256(text)) != digest {
+		return nil, call.newError(KindGarbage, "the document in the answer has another SHA-256")
+	}
+	return text, nil
+}
+
+// unverified gets a few bytes from an unverified server. It is for Pinned alone, which knows
+// what they must be.
+func (c *call) unverified(ctx context.Context, where string, limit int64) (text []byte, err error) {
+	transport := newTransport(nil, "")
+	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true} //nolint:gosec // the digest vouches for the answer
+	transport.DisableKeepAlives = true
+	defer transport.CloseIdleConnections()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, where, nil)
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("User-Agent", "") // none is sent then
+	response, err := boundedTransport{inner: transport}.RoundTrip(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	known := &api.Response{Response: response}
+	c.note(known)
+	if err := known.Error(); err != nil {
+		return nil, err
+	}
+	text, err = io.ReadAll(http.MaxBytesReader(nil, response.Body, limit))
+	return text, cmp.Or(err, ctx.Err()) // if we hung up, it is incomplete
+}

@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package bao
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/util/dial"
+)
+
+// A server that has the request for a certificate and is slow is not asked for a second one,
+// by whatever it or a load balancer before it says so.
+func TestSignIsNotRepeatedAtASlowServer(t *testing.T) {
+	for name, row := range map[string]struct {
+		handler http.HandlerFunc
+		says    string
+	}{
+		"no answer":     {func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "overloaded: connected, but no answer to sign in 0."},
+		"load balancer": {errorAnswer(http.StatusGatewayTimeout), "overloaded (HTTP 504)"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			slow, other := newNode(t, row.handler), newNode(t, healthy)
+			client := clientFor(t, slow, other)
+			client.timing.attempt, client.timing.spacing = 300*time.Millisecond, time.Millisecond
+			_, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour)
+			e := asError(t, err)
+			if !strings.Contains(err.Error(), row.says) || !e.Retryable() || e.Hint() == "" {
+				t.Errorf("error %v, hint %q", err, e.Hint())
+			}
+			if asked := len(slow.asked()) + len(other.asked()); asked != 1 {
+				t.Errorf("%d certificates were asked for", asked)
+			}
+		})
+	}
+}
+
+// The answer has a limit of its own, whatever the steps before it took.
+func TestAnswerHasTimeOfItsOwn(t *testing.T) {
+	slow := newNode(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	client := clientFor(t, slow)
+	client.transport.ResponseHeaderTimeout = 100 * time.Millisecond
+	_, err := client.Login(t.Context(), client.Nodes()[0], loginRequest(client.Nodes()[0]))
+	if e := asError(t, err); e.Kind != KindOverloaded || !e.StartOver() || !strings.Contains(e.Message, "no answer to login in 0.1") {
+		t.Errorf("error %v", err)
+	}
+}
+
+// A server that accepts connections and begins no TLS is told from one that is not there.
+func TestNoHandshake(t *testing.T) {
+	hangs, err := net.Listen("tcp", "127.0.0.1:0") // accepts by its backlog and says nothing
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = hangs.Close() }()
+	client := newClient(t, Config{Addresses: []string{"https://" + hangs.Addr().String()}, CAFile: caFile(t, newNode(t, healthy)), AuthPath: "auth/tpm"})
+	client.transport.TLSHandshakeTimeout = 100 * time.Millisecond
+	_, _, err = client.Challenge(t.Context(), challengeRequest())
+	if e := asError(t, err); e.Kind != KindUnreachable || !strings.Contains(e.Message, "connected, but no TLS handshake in 0.1") {
+		t.Errorf("error %v", err)
+	}
+}
+
+// silentNames is a resolver whose name servers do not answer.
+type silentNames struct{}
+
+func (silentNames) LookupNetIP(ctx context.Context, _, _ string) ([]netip.Addr, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// Name servers that do not answer are named, and not OpenBao.
+func TestNameNotFoundInTime(t *testing.T) {
+	client := newClient(t, Config{Addresses: []string{"https://bao.example.test"}, CAFile: caFile(t, newNode(t, healthy)), AuthPath: "auth/tpm"})
+	dialer := dial.New()
+	dialer.Resolver, dialer.LookUp = silentNames{}, 100*time.Millisecond
+	dialer.System = func(context.Context, string) ([]netip.Addr, error) { return nil, context.DeadlineExceeded }
+	client.transport.DialContext = dialer.DialContext
+	_, _, err := client.Challenge(t.Context(), challengeRequest())
+	e := asError(t, err)
+	if e.Kind != KindUnreachable || !strings.Contains(e.Message, "bao.example.test was not found in 0.1") || !strings.Contains(e.Hint(), "/etc/resolv.conf") {
+		t.Errorf("error %v, hint %q", err, e.Hint())
+	}
+}
+
+// A host that reaches other networks by a proxy only is told that this program uses none.
+func TestHintNamesTheProxy(t *testing.T) {
+	e := &Error{Kind: KindUnreachable, Address: "https://bao.example.test:8200"}
+	if strings.Contains(e.Hint(), "proxy") {
+		t.Errorf("without a proxy: %q", e.Hint())
+	}
+	t.Setenv("HTTPS_PROXY", "http://user:secret@proxy.example.test:3128")
+	if hint := e.Hint(); !strings.Contains(hint, "HTTPS_PROXY") || strings.Contains(hint, "secret") {
+		t.Errorf("hint %q", hint)
+	}
+	t.Setenv("NO_PROXY", ".example.test")
+	if strings.Contains(e.Hint(), "proxy") {
+		t.Errorf("an address without proxy: %q", e.Hint())
+	}
+}

@@ -1,0 +1,223 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package bao
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+const opValue = "value"
+
+// Bounds of one secret. Each key becomes a file, which takes at least a page of memory.
+const (
+	MaxValues = 64 << 10 // bytes of all its values
+	maxKeys   = 64
+)
+
+// keyName is a key that can be the name of a file.
+var keyName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
+
+// The answers of OpenBao that say that a secret is not there for this host.
+var (
+	ErrNoValue   = errors.New("no value in OpenBao")
+	ErrNoReading = errors.New("the policy of this host does not allow it")
+)
+
+// ErrNoTrace is an [ErrNoValue] for a path that has no versions at all, not even deleted ones.
+// OpenBao responds in the same way if the secret was never written, if its metadata was deleted, and
+// if kv/ is a new mount or one of KV version 1. [Client.KVMountID] tells these cases apart.
+var ErrNoTrace = fmt.Errorf("%w", ErrNoValue)
+
+// Values are the contents of the files of one secret, by name. Like a [Token], they are neither printed nor serialised.
+type Values struct {
+	reveal func() map[string]string
+
+	// Created is when OpenBao stored this version, in nanoseconds. It is zero if unknown.
+	Created int64
+}
+
+// Reveal returns the contents themselves.
+func (v Values) Reveal() map[string]string { return v.reveal() }
+
+// NewValues takes texts whose keys are names of files. It decodes the values whose keys end in
+// :base64. Its errors repeat no value.
+func NewValues(data map[string]any) (Values, error) {
+	if len(data) > maxKeys {
+		return Values{}, unusable("it has %d keys, at most %d", len(data), maxKeys)
+	}
+	files := map[string]string{}
+	size := 0
+	for _, key := range slices.Sorted(maps.Keys(data)) {
+		name, content, err := decodeValue(key, data[key])
+		if err != nil {
+			return Values{}, err
+		}
+		if _, exists := files[name]; exists {
+			return Values{}, errhint.Errorf("remove one of the two keys from the secret in OpenBao", "keys %q and %q name the same file", name, key)
+		}
+		size += len(content)
+		if size > MaxValues {
+			return Values{}, valuesTooLong()
+		}
+		files[name] = content
+	}
+	return Values{reveal: func() map[string]string { return files }}, nil
+}
+
+func valuesTooLong() error { return unusable("its values have more than %d bytes", MaxValues) }
+
+func unusable(format string, args ...any) error {
+	return errhint.Errorf("correct the secret in OpenBao: at most 64 texts of 64 KiB in all; keys begin with a letter or digit, "+
+		"and have only those, dots, hyphens and underscores", format, args...)
+}
+
+// ReadValues reads the current version of a secret in the KV mount kv/. It sends one request to the
+// node of the login. An [*Error] means that the response says nothing about the secret, for example
+// because kv/ is not mounted.
+func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string) (Values, error) {
+	if !isPath(folder) || !report.ValidName(name) {
+		return Values{}, fmt.Errorf("invalid secret %q in %q", clean(name), clean(folder))
+	}
+	call := c.call(opValue, s.Node)
+	secret, err := call.read(ctx, "kv/data/"+folder+"/"+name, s.Token)
+	if absent := absence(call.status, secret, err); absent != nil {
+		return Values{}, absent
+	}
+	var data map[string]any
+	switch failure := call.finish(ctx, secret, err, keysInto(&data)); {
+	case failure == nil && len(data) > 0:
+		if err := checkNotMangled(data); err != nil {
+			return Values{}, err
+		}
+		values, err := NewValues(data)
+		values.Created = createdTime(secret)
+		return values, err
+	case failure == nil:
+		return Values{}, ErrNoValue
+	case failure.Kind == KindDenied && s.mayBeOver():
+		failure.Kind = KindTokenOver
+		return Values{}, failure
+	case failure.Kind == KindDenied && isPolicyDenial(err):
+		return Values{}, ErrNoReading
+	case failure.Kind == KindGarbage && strings.HasPrefix(failure.Message, "the answer is longer"):
+		return Values{}, valuesTooLong()
+	default:
+		return Values{}, failure
+	}
+}
+
+// createdTime returns the creation time of the version in a KV response, or zero if it has none.
+func createdTime(secret *api.Secret) int64 {
+	metadata, _ := secret.Data["metadata"].(map[string]any)
+	text, _ := metadata["created_time"].(string)
+	created, err := time.Parse(time.RFC3339Nano, text)
+	if err != nil {
+		return 0
+	}
+	return created.UnixNano()
+}
+
+// read sends a GET request. Unlike the library's Read, it returns the error of a 404 response
+// together with any data in it.
+func (c *call) read(ctx context.Context, path string, token Token) (*api.Secret, error) {
+	return c.query(ctx, path, nil, token)
+}
+
+// query is read with query parameters.
+func (c *call) query(ctx context.Context, path string, parameters url.Values, token Token) (*api.Secret, error) {
+	response, err := c.view(token).Logical().ReadRawWithDataWithContext(c.watch(ctx), path, parameters)
+	if response == nil {
+		return nil, err
+	}
+	defer func() { _ = response.Body.Close() }()
+	secret, parseErr := api.ParseSecret(response.Body)
+	return secret, cmp.Or(err, parseErr)
+}
+
+// absence returns ErrNoValue or ErrNoTrace if a response is one of the two 404s that the KV engine
+// sends. It returns nil for all other responses, including the 404 of a missing mount, of another
+// engine, of a deleted namespace and of a proxy.
+func absence(status int, secret *api.Secret, err error) error {
+	response, ok := errors.AsType[*api.ResponseError](err)
+	if !ok || status != http.StatusNotFound || len(response.Errors) > 0 {
+		return nil
+	}
+	if response.Errors != nil { // the body is {"errors":[]}
+		return ErrNoTrace
+	}
+	if secret == nil {
+		return nil
+	}
+	// The current version is deleted, destroyed or expired.
+	metadata, _ := secret.Data["metadata"].(map[string]any)
+	if metadata["version"] != nil {
+		return ErrNoValue
+	}
+	return nil
+}
+
+// isPolicyDenial reports whether a 403 is the result of evaluating the token's policies. OpenBao
+// formats that as a list of errors. For a token that it does not accept, it sends the bare text.
+func isPolicyDenial(err error) bool {
+	response, ok := errors.AsType[*api.ResponseError](err)
+	return ok && !response.RawError && len(response.Errors) == 1 &&
+		strings.Join(strings.Fields(response.Errors[0]), " ") == "1 error occurred: * permission denied"
+}
+
+// ErrNotKV2 means that the engine mounted at kv/ is not KV version 2.
+var ErrNotKV2 = errors.New("the mount kv/ is not KV version 2")
+
+// KVMountID returns the UUID of the KV version 2 mount at kv/. A mount keeps its UUID when it is
+// moved or restored from a snapshot, and a new mount gets a new one. Every token that may access a
+// path in the mount can read the UUID; the bao command uses the same endpoint to detect the version.
+func (c *Client) KVMountID(ctx context.Context, s *Session) (string, error) {
+	var mount struct {
+		Type    string
+		UUID    string
+		Options struct{ Version string }
+	}
+	call := c.call(opValue, s.Node)
+	secret, err := call.read(ctx, "sys/internal/ui/mounts/kv", s.Token)
+	if failure := call.finish(ctx, secret, err, into(&mount)); failure != nil {
+		return "", s.explain(failure)
+	}
+	if mount.UUID == "" {
+		return "", call.newError(KindGarbage, "the response has no UUID of the mount kv/")
+	}
+	if mount.Type != "kv" || mount.Options.Version != "2" {
+		return "", errhint.Errorf(kvMountHint, "%w", ErrNotKV2)
+	}
+	return clean(mount.UUID), nil
+}
+
+// mayBeOver reports that a denial may only mean that the token has expired. OpenBao counts its life
+// from a whole second, and only the wall clock goes on while this machine sleeps.
+func (s *Session) mayBeOver() bool {
+	soon := time.Now().Add(5 * time.Second)
+	return soon.After(s.Ends) || soon.Round(0).After(s.Ends)
+}
+
+// keysInto decodes an answer of KV version 2.
+func keysInto(data *map[string]any) decoder {
+	return func(secret *api.Secret) error {
+		if *data, _ = secret.Data["data"].(map[string]any); *data == nil {
+			return errors.New("the answer is not from KV version 2")
+		}
+		return nil
+	}
+}

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package config
+
+import (
+	"path/filepath"
+
+	"funlab.casa/omen/internal/shared/joindoc"
+)
+
+// Path returns the path of agent.toml.
+func (c *Config) Path() string { return c.path }
+
+// IsFromJoin reports whether omen-agent join manages a CA file. Operators change such a file with
+// omen, not by hand.
+func IsFromJoin(file string) bool { return filepath.Base(filepath.Dir(file)) == joindoc.Folder }

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package config
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/shared/program"
+)
+
+const secretTable = `
+[[secret]]
+name     = "restic"
+owner    = "backup:"
+key_mode = "640"
+[secret.service]
+unit     = "restic"
+`
+
+func TestSecret(t *testing.T) {
+	head, _, _ := strings.Cut(spire, "[[certificate]]")
+	c, err := load(t, head+secretTable+"[[secret]]\nname = \"wifi\"\n[[secret]]\nname = \"k3s.token\"\nservice.reload = [\"/bin/true\"]\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []Secret{
+		{"restic", "backup", "0640", SecretService{Unit: "restic.service", Action: Restart}},
+		{"wifi", "", "0600", SecretService{Action: NoAct}},
+		{"k3s.token", "", "0600", SecretService{Action: Reload, Reload: []string{"/bin/true"}}},
+	}
+	if !reflect.DeepEqual(c.Secrets, want) || c.Secrets[0].Mode() != 0o640 || c.Secrets[1].Folder() != "/run/omen-agent/secrets/wifi" {
+		t.Errorf("%+v", c.Secrets)
+	}
+}
+
+// Each row bends the table, or adds one, and expects the fault at its line.
+func TestSecretRefused(t *testing.T) {
+	const unit = `unit     = "restic"`
+	var many strings.Builder
+	for i := range program.MaxSecrets {
+		fmt.Fprintf(&many, "\n[[secret]]\nname = \"s%d\"", i)
+	}
+	first := strings.Count(spire, "\n") + 2 // the line of [[secret]]
+	for name, row := range map[string]struct {
+		old, new string
+		line     int
+		fault    string
+	}{
+		"no name":            {`name     = "restic"`, "", 0, `name = ""`},
+		"name is a path":     {`"restic"`, `"../restic"`, 1, "name = "},
+		"upper case":         {`"restic"`, `"Restic"`, 1, "name = "},
+		"owner":              {`"backup:"`, `"a/b"`, 2, "owner = "},
+		"for all":            {`"640"`, `"0644"`, 3, "key_mode = "},
+		"a timer":            {unit, `unit = "restic.timer"`, 5, "unit = "},
+		"action":             {unit, `action = "stop"`, 5, "action = "},
+		"nothing to restart": {unit, `action = "restart"`, 5, "requires unit"},
+		"command and none":   {unit, "action = \"none\"\nreload = [\"/bin/true\"]", 5, "does not work with"},
+		"relative command":   {unit, `reload = ["true"]`, 5, "reload = "},
+		"a key of others":    {unit, `probe = "a:1"`, 5, "unknown key"},
+		"twice":              {unit, "[[secret]]\nname = \"restic\"", 6, "duplicate name"},
+		"too many":           {unit, many.String(), 4 + 2*program.MaxSecrets, "too many secrets: 33"},
+		"its folder is taken": {unit, "[[certificate]]\nname = \"secrets\"\nprofile = \"general\"\nusage = \"client\"\ncommon_name = \"a.test\"\nfiles.folder = \"/etc/a\"",
+			0, "a certificate is named secrets"},
+	} {
+		_, err := load(t, spire+strings.Replace(secretTable, row.old, row.new, 1))
+		if e, is := errors.AsType[*Error](err); !is || !strings.Contains(e.Error(), row.fault) || e.Hint == "" || e.Line != first+row.line {
+			t.Errorf("%s: wanted line %d: %v", name, first+row.line, err)
+		}
+	}
+}

@@ -1,0 +1,284 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+// obstacle is an error that keeps the controller from adding an agent, with its cause.
+type obstacle struct {
+	error
+	cause keylimestate.Cause
+}
+
+func blocked(cause keylimestate.Cause, format string, args ...any) error {
+	return obstacle{fmt.Errorf(format, args...), cause}
+}
+
+// errNotYet means that a host is not ready, and that its state already says why.
+var errNotYet = errors.New("the agent cannot be added yet")
+
+// recoveryPolls is the least number of polls between two recoveries of an agent. It limits the
+// attempts for an agent that the tenant's host can reach and the verifier cannot.
+const recoveryPolls = 5
+
+// mayAdd reports whether the controller is allowed to add a host's agent now.
+func (p *poll) mayAdd(h *host) bool {
+	if h.Settings == nil || !h.Active || h.Proven == "" || len(h.registered) != 1 || p.belongsToOther(h, h.registered[0]) {
+		return false
+	}
+	if h.agent == nil {
+		return h.needsAdd() && h.status.State != keylimestate.Deleted
+	}
+	if h.reset {
+		return h.verified || isHostsAgent(h)
+	}
+	if !h.verified || h.status.UUID != h.registered[0] {
+		return false
+	}
+	if !h.needsAdd() {
+		// The verifier could also be asked to reactivate the agent. But it would keep the severity
+		// of that failure, and then neither record nor announce a policy violation.
+		return h.agent.Verdict == probe.VerdictGivenUp && time.Since(p.recoveredAt[h.status.UUID]) >= recoveryPolls*p.interval
+	}
+	// Adding an agent again clears its verdict. A pull agent that cannot be reached has passed its
+	// last attestation, and that is how an agent looks after mTLS was turned on.
+	verdict := h.agent.Verdict
+	unreachable := !h.agent.Push && (verdict == probe.VerdictRetrying || verdict == probe.VerdictGivenUp)
+	return verdict == probe.VerdictAttested || unreachable && (h.agent.Count > 0 || h.binding.Managed)
+}
+
+// isHostsAgent reports whether an agent that could not be verified is still meant to be the host's,
+// as after a new installation.
+func isHostsAgent(h *host) bool {
+	wasBound := h.Binding != nil && h.Binding.UUID == h.status.UUID
+	return wasBound || !h.agent.Push && strings.EqualFold(strings.Trim(h.agent.IP, "[]"), h.Settings.Address)
+}
+
+// tryAdd adds a host's agent, and records the outcome in the host's status.
+func (p *poll) tryAdd(ctx context.Context, h *host) {
+	err := p.add(ctx, h)
+	if err == nil || errors.Is(err, errNotYet) {
+		return
+	}
+	cause := keylimestate.CauseRefused
+	if o, ok := errors.AsType[obstacle](err); ok {
+		cause = o.cause
+	}
+	h.setCause(cause, err)
+	if h.status.Detail != h.Status.Detail {
+		p.log.Warn("cannot add an agent to Keylime's verifier", "host", h.Name, "agent", h.registered[0], "error", err)
+	}
+}
+
+// add adds a host's agent to the verifier, in place of the agent that the host has there. It checks
+// all that it can before its first change.
+func (p *poll) add(ctx context.Context, h *host) error {
+	uuid := h.registered[0]
+	r, err := p.registrations.read(ctx, p.keylime, uuid)
+	if errors.Is(err, errNotRegistered) {
+		return errNotYet
+	}
+	if err != nil {
+		return err
+	}
+	request, err := p.checkAgent(ctx, h, r)
+	if err != nil {
+		return err
+	}
+	kept, err := p.keptPolicies(ctx, h)
+	if err != nil {
+		return err
+	}
+	if err := request.setPolicies(kept, h.Settings.Policy, h.Settings.Push()); err != nil {
+		return err
+	}
+	id := r.identity()
+	binding := keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Managed: true, Revision: h.Settings.Revision, Kept: kept}
+	if !h.Settings.Push() {
+		binding.Address = probe.Address(request.IP, request.Port)
+	}
+	metadata, err := json.Marshal(marker{Keys: keysDigest(id.tpm, id.ak), Revision: binding.Revision})
+	if err != nil {
+		return err
+	}
+	request.Metadata = string(metadata)
+	if h.agent != nil {
+		if err := p.deleteForAdd(ctx, h, binding); err != nil {
+			return err
+		}
+	}
+	if err := p.keylime.verifier.Do(ctx, probe.Request{Method: http.MethodPost, Path: "/agents/" + uuid, Body: request}, nil); err != nil {
+		return err
+	}
+	h.binding = &binding
+	h.status = keylimestate.Status{State: keylimestate.Pending, Agent: keylimestate.Agent{UUID: uuid, Added: true, Push: h.Settings.Push(), Address: request.IP}}
+	p.noteChange(uuid)
+	p.log.Info("added an agent to Keylime's verifier", "host", h.Name, "agent", uuid, "policy", request.RuntimePolicyName)
+	return nil
+}
+
+// deleteForAdd deletes the host's present agent. It first stores the agent's policies in OpenBao,
+// so that the next poll can complete the work if this process ends.
+func (p *poll) deleteForAdd(ctx context.Context, h *host, next keylimestate.Binding) error {
+	interim := next
+	interim.Managed = false
+	if h.binding != nil {
+		interim = *h.binding
+		interim.Kept = next.Kept
+	}
+	interim.Revision = 0 // so that the next poll does not take the agent for one that an operator has deleted
+	previous := h.binding
+	h.binding = &interim
+	uuid := h.status.UUID
+	current, err := p.prepareDelete(ctx, h)
+	if err != nil {
+		h.binding = previous // or a reset that is already done would count as pending again
+		return err
+	}
+	if err := p.keylime.deleteAgent(ctx, uuid, current); err != nil {
+		return err
+	}
+	h.status = keylimestate.Status{State: keylimestate.NotAdded, Agent: keylimestate.Agent{UUID: next.UUID}}
+	p.noteChange(uuid)
+	return nil
+}
+
+// prepareDelete stores the host's record, and returns its agent as the verifier has it now.
+func (p *poll) prepareDelete(ctx context.Context, h *host) (probe.AgentStatus, error) {
+	if _, err := p.report(ctx, &keylimestate.Report{Hosts: []keylimestate.Update{h.update()}}); err != nil {
+		return probe.AgentStatus{}, fmt.Errorf("store the agent's policies in OpenBao: %w", err)
+	}
+	current, err := p.keylime.Verifier.Agent(ctx, h.status.UUID)
+	if err == nil && current.Verdict == probe.VerdictFailed && !h.reset {
+		return current, errNotYet // it has failed since this poll listed it
+	}
+	return current, err
+}
+
+// addRequest is the body of the request that keylime_tenant -c add sends to the verifier.
+type addRequest struct {
+	IP          string  `json:"cloudagent_ip,omitempty"`
+	Port        int     `json:"cloudagent_port,omitempty"`
+	APIVersion  string  `json:"supported_version,omitempty"`
+	AK          []byte  `json:"ak_tpm"`
+	Certificate string  `json:"mtls_cert,omitempty"`
+	V           *string `json:"v"` // the verifier's share of a payload's key
+	Metadata    string  `json:"metadata"`
+
+	TPMPolicy         string `json:"tpm_policy"`
+	RuntimePolicyName string `json:"runtime_policy_name"`
+	BootPolicyName    string `json:"mb_policy_name"`
+
+	HashAlgs       []string `json:"accept_tpm_hash_algs"`
+	EncryptionAlgs []string `json:"accept_tpm_encryption_algs"`
+	SigningAlgs    []string `json:"accept_tpm_signing_algs"`
+
+	// The verifier requires these fields. They stay empty.
+	RuntimePolicy string  `json:"runtime_policy"`
+	BootPolicy    *string `json:"mb_policy"`
+	IMAKeys       string  `json:"ima_sign_verification_keys"`
+	RevocationKey string  `json:"revocation_key"`
+}
+
+// checkAgent checks that a registration is the host's and fits its settings. It returns the request
+// that adds the agent, without policies and metadata.
+func (p *poll) checkAgent(ctx context.Context, h *host, r *registration) (*addRequest, error) {
+	id := r.identity()
+	if id.tpm != h.Proven {
+		return nil, blocked(keylimestate.CauseOtherEK, "the agent uses the endorsement key %s, but the host has proven %s", id.tpm, h.Proven)
+	}
+	if h.binding != nil && h.binding.AK != id.ak && !h.reset {
+		return nil, obstacle{errNewAK, keylimestate.CauseNewAK}
+	}
+	push, err := p.pushMode()
+	if err != nil {
+		return nil, err
+	}
+	if push != h.Settings.Push() {
+		return nil, blocked(keylimestate.CauseMode, "the verifier runs in %s mode, and the host in %s mode", modeName(push), modeName(!push))
+	}
+	request := &addRequest{
+		AK:             r.AK,
+		HashAlgs:       p.tenantList("accept_tpm_hash_algs", "sha512, sha384, sha256"),
+		EncryptionAlgs: p.tenantList("accept_tpm_encryption_algs", "ecc, rsa"),
+		SigningAlgs:    p.tenantList("accept_tpm_signing_algs", "ecschnorr, rsassa"),
+	}
+	if old := h.agent; old != nil {
+		request.HashAlgs, request.EncryptionAlgs, request.SigningAlgs = old.HashAlgs, old.EncryptionAlgs, old.SigningAlgs
+		if old.V != "" {
+			request.V = &old.V
+		}
+	}
+	if push {
+		return request, nil
+	}
+	return request, p.checkPullAgent(ctx, h, r, request)
+}
+
+// checkPullAgent checks that the registered TPM responds at the address from the fleet file, and
+// completes the request.
+func (p *poll) checkPullAgent(ctx context.Context, h *host, r *registration, request *addRequest) error {
+	if !r.hasCertificate() {
+		return blocked(keylimestate.CauseNoMTLS, "the agent has registered with mTLS off")
+	}
+	if !mayBeSameAddress(ctx, r.IP, h.Settings.Address) {
+		return blocked(keylimestate.CauseAddress, "the registrar has the address %q for the agent, but the fleet file has %s", r.IP, h.Settings.Address)
+	}
+	address := probe.Address(h.Settings.Address, r.Port)
+	quote, err := p.keylime.quote(ctx, address, r)
+	if err != nil {
+		return blocked(keylimestate.CauseUnreachable, "no valid quote from %s: %w", address, err)
+	}
+	if !quote.clockIsSafe {
+		return blocked(keylimestate.CauseUnsafeClock, "its TPM has lost power, and the verifier would fail its quotes until the TPM marks its clock as safe again")
+	}
+	request.IP = h.Settings.Address
+	request.Port = r.Port
+	request.APIVersion = quote.apiVersion
+	request.Certificate = r.Certificate
+	return nil
+}
+
+func modeName(push bool) string {
+	if push {
+		return "push"
+	}
+	return "pull"
+}
+
+// tenantList returns a list from tenant.conf, which writes it as in Python.
+func (p *poll) tenantList(key, fallback string) []string {
+	return strings.FieldsFunc(p.keylime.Setting(key, fallback), func(r rune) bool { return strings.ContainsRune(`[]'", `, r) })
+}
+
+// mayBeSameAddress reports whether the address that an agent has registered agrees with the fleet
+// file. Keylime's default, the loopback address, says nothing and so agrees with any address.
+func mayBeSameAddress(ctx context.Context, registered, wanted string) bool {
+	registered = strings.Trim(registered, "[]")
+	if ip, err := netip.ParseAddr(registered); err == nil && (ip.IsLoopback() || ip.IsUnspecified()) {
+		return true
+	}
+	if registered == "" || strings.EqualFold(registered, wanted) {
+		return true
+	}
+	registeredIPs, err := net.DefaultResolver.LookupHost(ctx, registered)
+	if err != nil {
+		return false
+	}
+	wantedIPs, err := net.DefaultResolver.LookupHost(ctx, wanted)
+	return err == nil && slices.ContainsFunc(registeredIPs, func(ip string) bool { return slices.Contains(wantedIPs, ip) })
+}

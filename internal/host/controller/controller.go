@@ -1,0 +1,253 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+const (
+	// pollTimeout bounds the reading and the changes of one poll. Its quarantine requests get the same time again.
+	pollTimeout = 3 * time.Minute
+
+	// followUpDelay is the time until the first poll, and until the poll that looks at the effect of a change.
+	followUpDelay = 5 * time.Second
+)
+
+// Controller polls Keylime. It runs concurrently with renewals, and never delays or stops one.
+type Controller struct {
+	log      *slog.Logger
+	next     chan *agent.Tenant
+	changed  chan struct{}
+	tenant   *agent.Tenant // nil on a host without the tenant's certificate
+	interval time.Duration
+
+	sessionMu    sync.Mutex
+	session      *bao.Session
+	refusedUntil time.Time
+
+	// Whether the last attempt failed. A fault is logged when it begins.
+	readFailed, pollFailed bool
+
+	registrations registrations
+	proven        map[string]keylimestate.Binding // by UUID
+	recoveredAt   map[string]time.Time            // by UUID
+	quarantines   *quarantines
+
+	proofTurns, actionTurns, removalTurns turns
+
+	duplicates []string       // names of the hosts that have registered twice
+	raised     *[]agent.Alarm // nil before the first time
+}
+
+// New returns a controller that is idle until [Controller.Use] is called. hint returns the remedy for an error.
+func New(log *slog.Logger, hint func(error) string) *Controller {
+	return &Controller{
+		log:           log,
+		next:          make(chan *agent.Tenant, 1),
+		changed:       make(chan struct{}, 1),
+		registrations: registrations{entries: map[string]cachedRegistration{}},
+		proven:        map[string]keylimestate.Binding{},
+		recoveredAt:   map[string]time.Time{},
+		quarantines:   newQuarantines(log, hint),
+	}
+}
+
+// Use switches to the tenant of a new configuration, which may be nil. Only one goroutine may call it.
+func (c *Controller) Use(tenant *agent.Tenant) {
+	select {
+	case <-c.next:
+	default:
+	}
+	c.next <- tenant
+}
+
+// Changed receives a value when the controller has changed its alarms.
+func (c *Controller) Changed() <-chan struct{} { return c.changed }
+
+func (c *Controller) switchTo(tenant *agent.Tenant) {
+	c.tenant = tenant
+	c.session = nil
+	c.refusedUntil = time.Time{}
+	if tenant != nil {
+		c.interval = tenant.Config().PollInterval.Duration
+	}
+	if tenant == nil || !tenant.Config().Quarantine {
+		c.quarantines.reset()
+	}
+}
+
+// Run polls until ctx is done.
+func (c *Controller) Run(ctx context.Context) {
+	timer := time.NewTimer(followUpDelay)
+	defer timer.Stop()
+	var counted time.Time // when the last poll ended that counted towards a quarantine
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case tenant := <-c.next:
+			c.switchTo(tenant)
+			if tenant != nil {
+				timer.Reset(min(followUpDelay, c.interval))
+			}
+			continue
+		case <-timer.C:
+		}
+		if c.tenant == nil {
+			continue
+		}
+		// Follow-up polls do not count, or three failed polls could be seconds apart.
+		counts := time.Since(counted) >= c.interval
+		followUp := c.poll(ctx, counts)
+		if counts {
+			counted = time.Now()
+		}
+		delay := c.interval - time.Since(counted)
+		if followUp {
+			delay = min(delay, followUpDelay)
+		}
+		timer.Reset(delay)
+	}
+}
+
+// Poll polls once, however recent the last poll is. It must not be called concurrently with Run.
+func (c *Controller) Poll(ctx context.Context) {
+	select {
+	case tenant := <-c.next:
+		c.switchTo(tenant)
+	default:
+	}
+	if c.tenant != nil {
+		c.poll(ctx, true)
+	}
+}
+
+// poll polls once, and reports whether another poll should follow soon.
+func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp bool) {
+	quarantines := c.tenant.Config().Quarantine
+	if c.isRefused() && !quarantines {
+		return false
+	}
+	began := time.Now()
+	p := c.newPoll()
+	err := c.tenant.WithKeylime(ctx, func(tenant install.Tenant) error {
+		err := p.run(ctx, tenant)
+		defer p.close()
+		if p.agents != nil && quarantines && countFailures {
+			p.quarantine(ctx)
+		}
+		return err
+	})
+	if ctx.Err() != nil {
+		return false
+	}
+	if p.agents == nil && quarantines && countFailures {
+		c.quarantines.countSilence()
+	}
+	if errors.Is(err, install.ErrNotInstalled) { // the host's renewals report that
+		return false
+	}
+	if err != nil {
+		p.reportFailure(ctx, err)
+	}
+	c.pollFailed = err != nil
+	c.raiseAlarms()
+	c.log.Debug("polled Keylime", "duration", time.Since(began), "agents", len(p.agents))
+	return p.followUp
+}
+
+// run does all steps of a poll but the quarantine requests.
+func (p *poll) run(ctx context.Context, tenant install.Tenant) error {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	if err := p.read(ctx, tenant); err != nil {
+		return err
+	}
+	maps.DeleteFunc(p.recoveredAt, func(uuid string, _ time.Time) bool {
+		_, exists := p.agents[uuid]
+		return !exists
+	})
+	if p.fleet == nil {
+		if p.tenant.Config().Quarantine {
+			p.identifyAll(ctx) // now, because an agent may not respond once it has failed
+		}
+		return nil
+	}
+	return p.reconcile(ctx)
+}
+
+func (p *poll) quarantine(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	culprit := func(ctx context.Context, uuid string) (attest.TPMID, error) {
+		binding, err := p.culprit(ctx, uuid)
+		return binding.TPMID, err
+	}
+	p.quarantines.count(p.failing())
+	p.quarantines.request(ctx, culprit, p.requestQuarantine)
+}
+
+// reportFailure tells OpenBao that the states of all hosts are unknown.
+func (p *poll) reportFailure(ctx context.Context, failure error) {
+	if !p.pollFailed {
+		p.log.Warn("cannot poll Keylime", "error", failure)
+		p.followUp = true // a service may only be restarting
+	}
+	if p.keylime == nil { // the poll has ended before it read OpenBao
+		p.readOpenBao(ctx)
+	}
+	if p.fleet == nil {
+		return
+	}
+	if _, err := p.report(ctx, &keylimestate.Report{Poll: p.summary(failure)}); err != nil && !p.pollFailed {
+		p.log.Warn("cannot report on Keylime to OpenBao", "error", err)
+	}
+}
+
+// raiseAlarms saves the alarms if they have changed.
+func (c *Controller) raiseAlarms() {
+	if c.raised == nil && c.tenant.Config().Quarantine && !c.quarantines.hasOpinion() {
+		return // the alarms of the last process still hold
+	}
+	alarms := c.quarantines.alarms()
+	if len(c.duplicates) > 0 {
+		reason := "a second Keylime agent has registered with the TPM of " + listSome(c.duplicates, ", ")
+		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmDuplicate, Level: alarm.Warning, Reason: reason})
+	}
+	if c.raised != nil && slices.Equal(alarms, *c.raised) {
+		return
+	}
+	if err := c.tenant.Raise(alarms); err != nil {
+		c.log.Error("cannot save the alarms about Keylime", "error", err)
+		return
+	}
+	c.raised = &alarms
+	select {
+	case c.changed <- struct{}{}:
+	default:
+	}
+}
+
+// listSome joins the first few texts. It does not count the others, because each new number would send an alert.
+func listSome(texts []string, separator string) string {
+	const maxListed = 3
+	if len(texts) > maxListed {
+		texts = append(slices.Clone(texts[:maxListed]), "and others")
+	}
+	return strings.Join(texts, separator)
+}

@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+const (
+	ownTPM   attest.TPMID = "own"
+	otherTPM attest.TPMID = "other"
+)
+
+// situation is what a poll has read about one host. It starts as a host whose agent "a" the
+// controller has added, and which the verifier attests.
+type situation struct {
+	host       keylimestate.Host
+	agent      probe.AgentStatus
+	registered map[string]identity
+}
+
+func newSituation() *situation {
+	binding := &keylimestate.Binding{UUID: "a", TPMID: ownTPM, AK: "ak", Address: "10.0.0.1:9002", Managed: true, Revision: 1}
+	return &situation{
+		host: keylimestate.Host{
+			Record: keylimestate.Record{Settings: &keylimestate.Settings{Address: "10.0.0.1", Revision: 1}, Binding: binding},
+			TPMIDs: []attest.TPMID{ownTPM}, Proven: ownTPM, Active: true,
+		},
+		agent: probe.AgentStatus{
+			Verdict: probe.VerdictAttested, IP: "10.0.0.1", Port: 9002, Count: 5,
+			Metadata: fmt.Sprintf(`{"omen_keys": %q, "omen_revision": 1}`, keysDigest(ownTPM, "ak")),
+		},
+		registered: map[string]identity{"a": {tpm: ownTPM, ak: "ak"}},
+	}
+}
+
+// Changes to a situation, by name.
+var changes = map[string]func(*situation){
+	"by-hand": func(s *situation) {
+		s.agent.Metadata = "{}"
+		s.host.Binding.Managed = false
+		s.host.Binding.Revision = 0
+	},
+	"no-attest":    func(s *situation) { s.host.Settings = nil },
+	"new-settings": func(s *situation) { s.host.Settings.Revision++ },
+	"reset":        func(s *situation) { s.host.Settings.Reset = true },
+	"unreported":   func(s *situation) { s.host.Binding = nil },
+	"quarantined":  func(s *situation) { s.host.Active = false },
+	"no-login":     func(s *situation) { s.host.Proven = "" },
+	"was-deleted":  func(s *situation) { s.host.Status.State = keylimestate.Deleted },
+	"was-plain":    func(s *situation) { s.host.Status.Agent = keylimestate.Agent{UUID: "a", NoMTLS: true} },
+
+	"absent":       func(s *situation) { s.agent.Verdict = "" },
+	"failing":      func(s *situation) { s.agent.Verdict = probe.VerdictFailed },
+	"given-up":     func(s *situation) { s.agent.Verdict = probe.VerdictGivenUp },
+	"never-passed": func(s *situation) { s.agent.Count = 0 },
+	"moved":        func(s *situation) { s.agent.IP = "10.0.0.2" },
+
+	"unregistered": func(s *situation) { delete(s.registered, "a") },
+	"taken-over":   func(s *situation) { s.registered["a"] = identity{tpm: otherTPM, ak: "other"} },
+	"new-ak":       func(s *situation) { s.registered["a"] = identity{tpm: ownTPM, ak: "new"} },
+	"second":       func(s *situation) { s.registered["b"] = identity{tpm: ownTPM, ak: "new"} },
+}
+
+// outcome returns the host's state and cause, and what the controller would do. Each proof fails.
+func (s *situation) outcome() string {
+	p := New(slog.New(slog.DiscardHandler), nil).newPoll()
+	p.complete = true
+	p.agents = map[string]probe.AgentStatus{}
+	for uuid, id := range s.registered {
+		p.registrations.entries[uuid] = cachedRegistration{identity: id, active: true}
+	}
+	p.registeredBy = p.registrations.byTPM()
+	if s.host.Binding != nil {
+		p.stored["a"] = *s.host.Binding
+	}
+	if s.agent.Verdict != "" {
+		p.agents["a"] = s.agent
+		if binding, ok := p.knownBinding("a", s.agent); ok {
+			p.bound["a"] = binding
+		} else {
+			p.unbound["a"] = errUnverified
+		}
+	}
+	h := p.observe(s.host)
+	outcome := fmt.Sprint(h.status.State, " ", h.status.Cause)
+	if p.mayAdd(h) {
+		outcome += " ADD"
+	}
+	if h.reset {
+		outcome += " RESET"
+	}
+	return strings.Join(strings.Fields(outcome), " ")
+}
+
+func TestWhatTheControllerDoes(t *testing.T) {
+	for names, want := range map[string]string{
+		"":           "attested",
+		"unreported": "attested", // the controller stopped after the add
+
+		// A new host.
+		"unreported absent":              "not-added ADD",
+		"unreported absent unregistered": "missing",
+		"unreported absent no-attest":    "not-added",
+		"unreported absent no-login":     "not-added",
+		"unreported absent quarantined":  "not-added",
+		"unreported absent second":       "duplicate",
+
+		// Only an operator clears a verdict.
+		"failing":                                "failing",
+		"failing reset":                          "failing", // an earlier command, which has been applied
+		"failing new-settings":                   "failing",
+		"failing new-settings reset":             "failing ADD RESET",
+		"failing new-settings reset quarantined": "failing RESET",
+		"failing second":                         "failing",
+		"failing second unregistered":            "failing",
+		"failing new-ak":                         "failing new-ak",
+		"new-settings":                           "attested ADD",
+		"second unregistered new-settings":       "duplicate",
+
+		// A deleted agent stays deleted.
+		"absent":                                "deleted",
+		"absent second unregistered":            "deleted",
+		"absent was-deleted new-settings":       "deleted",
+		"absent was-deleted new-settings reset": "not-added ADD RESET",
+
+		"given-up":              "given-up ADD",
+		"given-up reset new-ak": "given-up new-ak ADD", // which checkAgent refuses without RESET
+		"given-up no-attest":    "given-up",
+		"given-up quarantined":  "given-up",
+
+		// Migration.
+		"by-hand":                       "attested ADD",
+		"by-hand no-attest":             "attested",
+		"by-hand failing":               "failing",
+		"by-hand given-up was-plain":    "given-up ADD",
+		"by-hand given-up never-passed": "given-up",
+
+		// The verifier and the registrar may describe different machines.
+		"taken-over":           "attested",
+		"by-hand taken-over":   "unknown unverified",
+		"by-hand unregistered": "unknown unverified",
+		"by-hand new-ak":       "unknown unverified",
+		"by-hand moved":        "unknown unverified",
+	} {
+		s := newSituation()
+		for name := range strings.FieldsSeq(names) {
+			changes[name](s)
+		}
+		if got := s.outcome(); got != want {
+			t.Errorf("%q: got %q, want %q", names, got, want)
+		}
+	}
+}
+
+func TestEveryKeyGetsATurn(t *testing.T) {
+	var keys []string
+	for n := range 2*maxTurns + 1 {
+		keys = append(keys, fmt.Sprint(n))
+	}
+	var rotation turns
+	served := make(chan string, 3*maxTurns)
+	for round := range 3 {
+		rotation.run(keys, func(key string) { served <- key })
+		if rotation.backlog != (round < 2) {
+			t.Errorf("round %d: backlog is %t", round, rotation.backlog)
+		}
+	}
+	close(served)
+	distinct := map[string]bool{}
+	for key := range served {
+		distinct[key] = true
+	}
+	if len(distinct) != len(keys) {
+		t.Errorf("%d of %d keys had a turn", len(distinct), len(keys))
+	}
+}
+
+func TestRegisteredAddressMustAgreeWithTheFleet(t *testing.T) {
+	for registered, want := range map[string]bool{"10.0.0.1": true, "127.0.0.1": true, "[::]": true, "": true, "10.0.0.2": false, "::2": false} {
+		if got := mayBeSameAddress(t.Context(), registered, "10.0.0.1"); got != want {
+			t.Errorf("%q: got %t", registered, got)
+		}
+	}
+}
+
+func FuzzParseTPMPolicy(f *testing.F) {
+	f.Add(`{"15": ["00"], "mask": "0x8400"}`)
+	f.Add(`null`)
+	f.Fuzz(func(t *testing.T, text string) {
+		policy, err := parseTPMPolicy(text)
+		if err != nil || len(policy.String()) > keylimestate.MaxTPMPolicy {
+			return
+		}
+		again, err := parseTPMPolicy(policy.String())
+		if err != nil || again.String() != policy.String() {
+			t.Errorf("%q became %q, and then %q: %v", text, policy, again, err)
+		}
+	})
+}
+
+func TestFailureBeforeTheSignatureCheckNeedsAProof(t *testing.T) {
+	for reason, want := range map[string]bool{
+		"invalid quote, ima.validation.ima-ng.not_in_allowlist": true,
+		"invalid quote, pcr_validation.invalid_pcr_15":          true,
+		"invalid quote, pcr_validation.missing_pcr_16":          false,
+		"invalid quote, qoute_validation.quote_validation":      false,
+		"invalid quote, qoute_validation.invalid_ima_entry_nb":  false,
+		"attestation failed, internal.verifier.no_pubkey":       false,
+		"invalid quote": false,
+	} {
+		if got := failedWithOwnKey(probe.AgentStatus{Reason: reason}); got != want {
+			t.Errorf("%s: got %t", reason, got)
+		}
+	}
+}
+
+// The update command that Omen prints drops every policy that it does not name.
+func TestUnreadableTPMPolicyDoesNotHideTheRuntimePolicy(t *testing.T) {
+	p := New(slog.New(slog.DiscardHandler), nil).newPoll()
+	p.agents = map[string]probe.AgentStatus{"a": {HasRuntimePolicy: true, TPMPolicy: "not JSON"}}
+	if !p.describe("a", keylimestate.Agent{}).HasRuntimePolicy {
+		t.Error("the agent is described without its runtime policy")
+	}
+}

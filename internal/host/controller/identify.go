@@ -1,0 +1,172 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+// errUnverified means that the controller cannot tell which TPM an agent in the verifier belongs to.
+var errUnverified = errors.New("its TPM is not known")
+
+// addressOf returns the host and port at which the verifier polls an agent, or "" for a push agent.
+func addressOf(agent probe.AgentStatus) string {
+	if agent.Push {
+		return ""
+	}
+	return probe.Address(agent.IP, agent.Port)
+}
+
+// identifyAll finds the binding of each agent in the verifier. Most agents need no request for that.
+func (p *poll) identifyAll(ctx context.Context) {
+	var unproven []string
+	for uuid, agent := range p.agents {
+		if binding, ok := p.knownBinding(uuid, agent); ok {
+			p.bound[uuid] = binding
+		} else if _, registered := p.registrations.get(uuid); registered {
+			unproven = append(unproven, uuid)
+		} else if p.complete {
+			p.unbound[uuid] = fmt.Errorf("%w: %w", errUnverified, errNotRegistered)
+		}
+	}
+	p.proofTurns.run(unproven, func(uuid string) {
+		binding, err := p.prove(ctx, uuid, p.agents[uuid])
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if err != nil {
+			p.unbound[uuid] = err
+		} else {
+			p.bound[uuid] = binding
+		}
+	})
+	// A binding outlives a poll in which it does not hold, as when a registration is being renewed.
+	maps.DeleteFunc(p.proven, func(uuid string, _ keylimestate.Binding) bool {
+		_, exists := p.agents[uuid]
+		return !exists
+	})
+	maps.Copy(p.proven, p.bound)
+}
+
+// knownBinding returns the binding of an agent if no new proof is needed.
+//
+// For an agent that the controller has added, the marker in the verifier is the proof, whatever the
+// registrar holds by now. For any other agent an earlier proof holds as long as the registrar has
+// the same keys and the verifier the same address.
+func (p *poll) knownBinding(uuid string, agent probe.AgentStatus) (keylimestate.Binding, bool) {
+	registered, isRegistered := p.registrations.get(uuid)
+	keys := markerOf(agent).Keys
+	address := addressOf(agent)
+	current := keylimestate.Binding{UUID: uuid, TPMID: registered.tpm, AK: registered.ak, Address: address}
+	for _, earlier := range []keylimestate.Binding{p.stored[uuid], p.proven[uuid]} {
+		if earlier.UUID == "" {
+			continue
+		}
+		if keys == keysDigest(earlier.TPMID, earlier.AK) {
+			return keylimestate.Binding{UUID: uuid, TPMID: earlier.TPMID, AK: earlier.AK, Address: address, Managed: true}, true
+		}
+		if keys == "" && !earlier.Managed && earlier.TPMID == current.TPMID && earlier.AK == current.AK && earlier.Address == address {
+			return current, true
+		}
+	}
+	current.Managed = true
+	return current, isRegistered && keys == keysDigest(current.TPMID, current.AK)
+}
+
+// prove checks that the verifier and the registrar hold the same attestation key for an agent.
+func (p *poll) prove(ctx context.Context, uuid string, agent probe.AgentStatus) (keylimestate.Binding, error) {
+	r, err := p.registrations.read(ctx, p.keylime, uuid)
+	if errors.Is(err, errNotRegistered) {
+		return keylimestate.Binding{}, fmt.Errorf("%w: %w", errUnverified, err)
+	}
+	if err != nil {
+		return keylimestate.Binding{}, err
+	}
+	id := r.identity()
+	address := addressOf(agent)
+	switch {
+	case id.tpm == "":
+		err = errors.New("its endorsement key is not a standard one of RSA-2048, P-256 or P-384")
+	case agent.Push:
+		err = p.provePush(ctx, uuid, r)
+	case !keylimestate.ValidAddress(address):
+		err = errors.New("its address in the verifier is invalid")
+	default:
+		err = p.provePull(ctx, uuid, address, r)
+	}
+	if err != nil {
+		return keylimestate.Binding{}, fmt.Errorf("%w: %w", errUnverified, err)
+	}
+	return keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Address: address}, nil
+}
+
+var errOtherAK = errors.New("the verifier and the registrar hold different attestation keys")
+
+// provePull checks one fresh quote with both keys.
+func (p *poll) provePull(ctx context.Context, uuid, address string, r *registration) error {
+	quote, err := p.keylime.quote(ctx, address, r)
+	if err != nil {
+		return err
+	}
+	accepted, err := p.keylime.verifierAccepts(ctx, uuid, quote)
+	if err == nil && !accepted {
+		return errOtherAK
+	}
+	return err
+}
+
+// provePush compares the key that the agent has named to the verifier. The verifier accepts that
+// message only from an agent that has authenticated with the verifier's key.
+func (p *poll) provePush(ctx context.Context, uuid string, r *registration) error {
+	keys, err := p.keylime.pushedKeys(ctx, uuid)
+	if probe.NotFound(err) {
+		return errors.New("the agent has sent no evidence yet")
+	}
+	if err != nil {
+		return err
+	}
+	const lengthPrefix = 2 // the agent sends the TPMT_PUBLIC with or without it
+	if !slices.ContainsFunc(keys, func(key []byte) bool { return len(r.AK) > lengthPrefix && bytes.HasSuffix(key, r.AK[lengthPrefix:]) }) {
+		return errOtherAK
+	}
+	return nil
+}
+
+// culprit returns the binding by which a failing agent's host may be quarantined.
+func (p *poll) culprit(ctx context.Context, uuid string) (keylimestate.Binding, error) {
+	agent := p.agents[uuid]
+	if binding, ok := p.knownBinding(uuid, agent); !ok || !binding.Managed {
+		if _, err := p.registrations.read(ctx, p.keylime, uuid); err != nil && !errors.Is(err, errNotRegistered) {
+			return keylimestate.Binding{}, err
+		}
+	}
+	binding, ok := p.knownBinding(uuid, agent)
+	if ok && failedWithOwnKey(agent) {
+		return binding, nil
+	}
+	// The failure may be that of another machine, which has taken over the host's address.
+	fresh, err := p.prove(ctx, uuid, agent)
+	if err == nil && ok && fresh.TPMID != binding.TPMID {
+		err = fmt.Errorf("%w: %w", errUnverified, errOtherAK)
+	}
+	return fresh, err
+}
+
+// authenticatedFailures occur in the reasons of failures that the verifier only finds in a quote
+// with a valid signature, or that an administrator has ordered. It treats a quote with a bad
+// signature as one without PCRs, which results in pcr_validation.missing_pcr_16.
+var authenticatedFailures = []string{", ima.", ".invalid_pcr_", "tenant quote failed"}
+
+// failedWithOwnKey reports whether the evidence that the verifier has rejected is known to come from
+// the agent's TPM. A push agent has to authenticate before it sends any.
+func failedWithOwnKey(agent probe.AgentStatus) bool {
+	return agent.Push || slices.ContainsFunc(authenticatedFailures, func(text string) bool { return strings.Contains(agent.Reason, text) })
+}

@@ -1,0 +1,286 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+const (
+	// maxLargeResponse bounds a response with a runtime policy, an IMA log or all UUIDs.
+	maxLargeResponse = 64 << 20
+
+	// The verifier completes a deletion at the agent's next poll, which is up to 32 seconds away.
+	deleteTimeout      = 40 * time.Second
+	deletePollInterval = 250 * time.Millisecond
+)
+
+// keylime is a client of the verifier, the registrar and the agents, for the duration of one poll.
+type keylime struct {
+	install.Tenant
+	verifier  *probe.Session
+	registrar *probe.Session // nil if the registrar does not respond
+}
+
+// results sends a request, and returns the "results" member of the response.
+func results[T any](ctx context.Context, s *probe.Session, r probe.Request) (T, error) {
+	var response struct{ Results T }
+	err := s.Do(ctx, r, &response)
+	return response.Results, err
+}
+
+func hasStatus(err error, status int) bool {
+	failure, ok := errors.AsType[*probe.StatusError](err)
+	return ok && failure.Status == status
+}
+
+// registration is the registrar's record of an agent.
+type registration struct {
+	probe.Registration
+	EK []byte `json:"ek_tpm"`
+	AK []byte `json:"aik_tpm"`
+}
+
+// identity is the part of a registration that the controller keeps between polls.
+type identity struct {
+	tpm    attest.TPMID // empty if the endorsement key is not a standard one
+	ak     string       // hex SHA-256
+	noMTLS bool
+}
+
+// identity uses the endorsement key and not its certificate, because the registrar's challenge is
+// encrypted to the key.
+func (r *registration) identity() identity {
+	return identity{tpm: tpmIDOf(r.EK), ak: hexDigest(r.AK), noMTLS: !r.hasCertificate()}
+}
+
+func (r *registration) hasCertificate() bool {
+	return r.Certificate != "" && r.Certificate != "disabled"
+}
+
+func hexDigest(data []byte) string {
+	sum := sha256.Sum256(data)
+	return hex.EncodeToString(sum[:])
+}
+
+var (
+	errNoRegistrar   = errors.New("the registrar does not respond")
+	errNotRegistered = errors.New("the registrar has no activated registration of it")
+)
+
+// registeredUUIDs lists all registrations, including those that were never activated.
+func (k *keylime) registeredUUIDs(ctx context.Context) ([]string, error) {
+	list, err := results[struct{ UUIDs *[]string }](ctx, k.registrar, probe.Request{Path: "/agents/", Limit: maxLargeResponse})
+	if err != nil {
+		return nil, err
+	}
+	if list.UUIDs == nil {
+		return nil, errors.New("the response has no list of agents")
+	}
+	return slices.DeleteFunc(*list.UUIDs, func(uuid string) bool { return !keylimestate.ValidUUID(uuid) }), nil
+}
+
+// registration reads one registration. Any client can register any endorsement key, but the
+// registrar returns a registration only after the TPM has answered a challenge for its two keys.
+func (k *keylime) registration(ctx context.Context, uuid string) (*registration, error) {
+	if k.registrar == nil {
+		return nil, errNoRegistrar
+	}
+	r, err := results[registration](ctx, k.registrar, probe.Request{Path: "/agents/" + uuid})
+	if probe.NotFound(err) {
+		return nil, errNotRegistered
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &r, nil
+}
+
+// pushMode reports whether the verifier runs in push mode, in which it refuses requests for /version.
+func (k *keylime) pushMode(ctx context.Context) (bool, error) {
+	_, err := k.Verifier.Version(ctx)
+	if hasStatus(err, http.StatusGone) {
+		return true, nil
+	}
+	return false, err
+}
+
+// deleteAgent deletes an agent from the verifier, and waits until it is gone.
+func (k *keylime) deleteAgent(ctx context.Context, uuid string, agent probe.AgentStatus) error {
+	ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
+	defer cancel()
+	if err := k.verifier.Do(ctx, probe.Request{Method: http.MethodDelete, Path: "/agents/" + uuid}, nil); err != nil && !probe.NotFound(err) {
+		return err
+	}
+	// The verifier leaves the deletion of an agent in an active state to that agent's polling loop.
+	// After a reactivation and a second failure the state is active, but the loop has ended.
+	needsLoop := slices.Contains([]probe.Verdict{probe.VerdictFailed, probe.VerdictGivenUp, probe.VerdictTerminating}, agent.Verdict)
+	ticker := time.NewTicker(deletePollInterval)
+	defer ticker.Stop()
+	for {
+		err := k.verifier.Do(ctx, probe.Request{Path: "/agents/" + uuid}, nil)
+		if probe.NotFound(err) {
+			return nil
+		}
+		if err == nil && needsLoop {
+			needsLoop = k.Verifier.Reactivate(ctx, uuid) != nil
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return fmt.Errorf("the verifier has not finished deleting agent %s", uuid)
+		}
+	}
+}
+
+// identityQuote is an agent's response to a fresh nonce.
+type identityQuote struct {
+	Quote      string `json:"quote"`
+	HashAlg    string `json:"hash_alg"`
+	nonce      string
+	apiVersion string // the newest one of the agent that the verifier can poll with
+
+	// clockIsSafe is false for a while after the TPM has lost power without a shutdown.
+	clockIsSafe bool
+}
+
+// quote gets an identity quote from the agent at an address, and verifies it with the registration's
+// attestation key. That proves that the registered TPM is the one behind the address.
+func (k *keylime) quote(ctx context.Context, address string, r *registration) (*identityQuote, error) {
+	get := func(ctx context.Context, path string, into any) error {
+		return probe.PlainResults(ctx, address, path, into)
+	}
+	if r.hasCertificate() {
+		client, err := k.agentClient(address, r)
+		if err != nil {
+			return nil, err
+		}
+		get = client.Results
+	}
+	var versions probe.Versions
+	if err := get(ctx, "/version", &versions); err != nil {
+		return nil, err
+	}
+	const nonceLength = 20 // alphanumeric characters, as Keylime's own nonces have
+	q := &identityQuote{nonce: rand.Text()[:nonceLength], apiVersion: newestV2(versions)}
+	if q.apiVersion == "" {
+		return nil, errors.New("the agent supports no version 2 of Keylime's API")
+	}
+	if err := get(ctx, "/v"+q.apiVersion+"/quotes/identity?nonce="+q.nonce, q); err != nil {
+		return nil, withoutQuery(err, q.nonce)
+	}
+	attested, err := verifyQuote(q.Quote, q.nonce, r.AK)
+	if err != nil {
+		return nil, err
+	}
+	q.clockIsSafe = attested.ClockInfo.Safe
+	return q, nil
+}
+
+// withoutQuery removes a nonce from an error's text, so that the same fault is reported only once.
+func withoutQuery(err error, nonce string) error {
+	return errors.New(strings.ReplaceAll(err.Error(), "?nonce="+nonce, ""))
+}
+
+// agentClient returns a client of the agent at an address, which must serve the registered certificate.
+func (k *keylime) agentClient(address string, r *registration) (*probe.Client, error) {
+	// Target checks the registered address, which is not used here.
+	target, err := probe.Registration{IP: "localhost", Port: 1, Certificate: r.Certificate}.Target(k.Bundle)
+	if err != nil {
+		return nil, err
+	}
+	target.Address = address
+	return probe.NewClient(target, k.Certificate)
+}
+
+func newestV2(versions probe.Versions) string {
+	newest, minor := "", -1
+	for _, version := range append(versions.Supported, versions.One) {
+		var n int
+		if _, err := fmt.Sscanf(version, "2.%d", &n); err == nil && n > minor {
+			newest, minor = fmt.Sprintf("2.%d", n), n
+		}
+	}
+	return newest
+}
+
+// verifierAccepts reports whether a quote is signed by the attestation key that the verifier holds for an agent.
+//
+// Keylime 7.14 calls a quote with a bad signature valid, because the text of that exception is empty.
+// It compares the nonce only after a good signature, so it must also reject the quote for a wrong nonce.
+func (k *keylime) verifierAccepts(ctx context.Context, uuid string, q *identityQuote) (bool, error) {
+	isValid := func(nonce string) (bool, error) {
+		query := url.Values{"agent_uuid": {uuid}, "quote": {q.Quote}, "nonce": {nonce}, "hash_alg": {q.HashAlg}}
+		verdict, err := results[struct{ Valid int }](ctx, k.verifier, probe.Request{Path: "/verify/identity?" + query.Encode()})
+		return verdict.Valid == 1, err
+	}
+	valid, err := isValid(q.nonce)
+	if err != nil || !valid {
+		return false, err
+	}
+	valid, err = isValid("omenExpectsThisToFail")
+	return err == nil && !valid, err
+}
+
+// pushedKeys returns the attestation keys that a push agent named in its last attestation.
+func (k *keylime) pushedKeys(ctx context.Context, uuid string) ([][]byte, error) {
+	var response struct {
+		Data struct {
+			Attributes struct {
+				Evidence []struct {
+					Capabilities struct {
+						Keys []struct{ Public []byte } `json:"certification_keys"`
+					}
+				}
+			}
+		}
+	}
+	request := probe.Request{Version: "3.0", Path: "/agents/" + uuid + "/attestations/latest", Limit: maxLargeResponse}
+	if err := k.verifier.Do(ctx, request, &response); err != nil {
+		return nil, err
+	}
+	var keys [][]byte
+	for _, evidence := range response.Data.Attributes.Evidence {
+		for _, key := range evidence.Capabilities.Keys {
+			keys = append(keys, key.Public)
+		}
+	}
+	return keys, nil
+}
+
+// marker is what the controller stores in the metadata of each agent that it adds. An operator who
+// adds the agent again replaces the metadata, so a marker shows which keys the verifier holds.
+type marker struct {
+	Keys     string `json:"omen_keys"`
+	Revision int64  `json:"omen_revision"`
+}
+
+// keysDigest identifies a TPM with an attestation key. It is short, since Keylime allows 200 bytes of metadata.
+func keysDigest(tpm attest.TPMID, ak string) string {
+	return hexDigest([]byte(string(tpm) + " " + ak))[:32]
+}
+
+// markerOf returns the zero marker for an agent that was added by hand.
+func markerOf(agent probe.AgentStatus) marker {
+	var m marker
+	if json.Unmarshal([]byte(agent.Metadata), &m) != nil {
+		return marker{}
+	}
+	return m
+}

@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+// imaMask selects PCR 10. The verifier applies a runtime policy only if the quote covers that PCR.
+const imaMask = 1 << 10
+
+// tpmPolicy is Keylime's tpm_policy: the PCRs to quote, and the values that some of them may have.
+type tpmPolicy struct {
+	mask   uint64
+	values map[string]json.RawMessage // by PCR number
+}
+
+func parseTPMPolicy(text string) (tpmPolicy, error) {
+	policy := tpmPolicy{values: map[string]json.RawMessage{}}
+	if text == "" {
+		return policy, nil
+	}
+	errPolicy := fmt.Errorf("its tpm_policy is malformed, or longer than %d bytes", keylimestate.MaxTPMPolicy)
+	var mask string
+	if !keylimestate.ValidTPMPolicy(text) || json.Unmarshal([]byte(text), &policy.values) != nil || json.Unmarshal(policy.values["mask"], &mask) != nil {
+		return policy, errPolicy
+	}
+	delete(policy.values, "mask")
+	var err error
+	if policy.mask, err = strconv.ParseUint(mask, 0, 32); err != nil {
+		return policy, errPolicy
+	}
+	return policy, nil
+}
+
+func (p tpmPolicy) usesIMA() bool { return p.mask&imaMask != 0 }
+
+// String returns the policy as the verifier stores it.
+func (p tpmPolicy) String() string {
+	fields := maps.Clone(p.values)
+	fields["mask"] = fmt.Appendf(nil, `"%#x"`, p.mask)
+	return compactJSON(fields)
+}
+
+// allowedValues returns the policy as keylime_tenant takes it, or "" if it lists no values.
+func (p tpmPolicy) allowedValues() string {
+	if len(p.values) == 0 {
+		return ""
+	}
+	return compactJSON(p.values)
+}
+
+// compactJSON does not escape HTML, so that the result is never longer than the parsed text.
+func compactJSON(fields map[string]json.RawMessage) string {
+	var text strings.Builder
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(fields) // the values are valid JSON, and a Builder does not fail
+	return strings.TrimSpace(text.String())
+}
+
+// setPolicies gives the request the kept policies, and the runtime policy from the fleet file if none was kept.
+func (r *addRequest) setPolicies(kept keylimestate.Policies, runtime string, push bool) error {
+	policy, err := parseTPMPolicy(kept.TPM)
+	if err != nil {
+		return err
+	}
+	r.RuntimePolicyName = cmp.Or(kept.Runtime, runtime)
+	r.BootPolicyName = kept.Boot
+	policy.mask &^= imaMask
+	if r.RuntimePolicyName != "" {
+		policy.mask |= imaMask
+	}
+	if push && r.RuntimePolicyName == "" && r.BootPolicyName == "" && len(policy.values) == 0 {
+		return blocked(keylimestate.CauseNoPolicy, "a verifier in push mode requests no quote from an agent without a policy")
+	}
+	r.TPMPolicy = policy.String()
+	return nil
+}
+
+// keptPolicies returns the policies that a host's agent has from being added by hand, and checks
+// that the verifier has every policy that the agent is about to be added with.
+func (p *poll) keptPolicies(ctx context.Context, h *host) (keylimestate.Policies, error) {
+	wanted := h.Settings.Policy
+	if wanted != "" {
+		if err := p.checkRuntimePolicy(wanted); err != nil {
+			return keylimestate.Policies{}, err
+		}
+	}
+	replace := wanted != "" && h.Settings.ReplacePolicy
+	if h.agent != nil && markerOf(*h.agent).Keys == "" {
+		return p.copyPolicies(ctx, h, replace)
+	}
+	var kept keylimestate.Policies
+	if h.binding != nil {
+		kept = h.binding.Kept
+	}
+	if replace {
+		kept.Runtime = ""
+	}
+	return kept, nil
+}
+
+func (p *poll) checkRuntimePolicy(name string) error {
+	names, err := p.policyNames()
+	if err != nil {
+		return err
+	}
+	if !slices.Contains(names, name) {
+		return blocked(keylimestate.CauseNoPolicy, "the verifier has no runtime policy %q", name)
+	}
+	return nil
+}
+
+// runtimePolicyNames lists the runtime policies in the verifier.
+func (k *keylime) runtimePolicyNames(ctx context.Context) ([]string, error) {
+	list, err := results[map[string][]string](ctx, k.verifier, probe.Request{Path: "/allowlists/", Limit: maxLargeResponse})
+	return list["runtimepolicy names"], err
+}
+
+// copyPolicies saves the policies of an agent that was added by hand. The verifier stores a policy
+// that was given as a file under the agent's UUID, and deletes it with the agent. It does not reveal
+// which named policy an agent uses, so only the fleet file can stand in for such a policy.
+func (p *poll) copyPolicies(ctx context.Context, h *host, replaceRuntime bool) (keylimestate.Policies, error) {
+	var kept keylimestate.Policies
+	policy, err := parseTPMPolicy(h.agent.TPMPolicy)
+	if err != nil {
+		return kept, obstacle{err, keylimestate.CauseOwnPolicies}
+	}
+	if strings.Contains(h.agent.Metadata, "cert_serial") {
+		return kept, blocked(keylimestate.CauseOwnPolicies, "it was added with --cert, and the verifier does not reveal its revocation key")
+	}
+	kept.TPM = policy.String()
+	if h.agent.HasBootPolicy {
+		kept.Boot, err = p.keylime.copyBootPolicy(ctx, h.status.UUID)
+		if probe.NotFound(err) {
+			return kept, blocked(keylimestate.CauseOwnPolicies, "it uses a named measured boot policy, and the verifier does not reveal which")
+		}
+		if err != nil {
+			return kept, blocked(keylimestate.CauseOwnPolicies, "cannot copy its measured boot policy: %w", err)
+		}
+	}
+	if !policy.usesIMA() || replaceRuntime {
+		return kept, nil
+	}
+	kept.Runtime, err = p.keylime.copyRuntimePolicy(ctx, h.status.UUID)
+	switch {
+	case probe.NotFound(err) && h.Settings.Policy != "":
+		return kept, nil
+	case probe.NotFound(err):
+		return kept, blocked(keylimestate.CauseOwnPolicies, "it uses a named runtime policy, and the verifier does not reveal which")
+	case err != nil:
+		return kept, blocked(keylimestate.CauseOwnPolicies, "cannot copy its runtime policy: %w", err)
+	}
+	return kept, nil
+}
+
+// copyRuntimePolicy stores the runtime policy with an agent's UUID under a new name, and returns that name.
+func (k *keylime) copyRuntimePolicy(ctx context.Context, uuid string) (string, error) {
+	stored, err := results[struct {
+		Policy string `json:"runtime_policy"`
+	}](ctx, k.verifier, probe.Request{Path: "/allowlists/" + uuid, Limit: maxLargeResponse})
+	if err != nil {
+		return "", err
+	}
+	if allowsNothing(stored.Policy) {
+		return "", errors.New("it is empty, so the agent relies on IMA signature keys, which the verifier does not reveal")
+	}
+	body := map[string]string{"runtime_policy": base64.StdEncoding.EncodeToString([]byte(stored.Policy)), "runtime_policy_key": ""}
+	return k.storeCopy(ctx, "/allowlists/", stored.Policy, body)
+}
+
+// allowsNothing reports whether a runtime policy is the placeholder of an agent that was added without one.
+func allowsNothing(policy string) bool {
+	var parsed struct {
+		Digests  map[string]json.RawMessage
+		Excludes []string
+		Keys     string `json:"verification-keys"`
+		Payload  string // of a signed policy
+	}
+	return json.Unmarshal([]byte(policy), &parsed) == nil && len(parsed.Digests)+len(parsed.Excludes)+len(parsed.Keys)+len(parsed.Payload) == 0
+}
+
+// copyBootPolicy stores the measured boot policy with an agent's UUID under a new name, and returns that name.
+func (k *keylime) copyBootPolicy(ctx context.Context, uuid string) (string, error) {
+	stored, err := results[struct {
+		Policy string `json:"mb_policy"`
+	}](ctx, k.verifier, probe.Request{Path: "/mbpolicies/" + uuid, Limit: maxLargeResponse})
+	if err != nil {
+		return "", err
+	}
+	return k.storeCopy(ctx, "/mbpolicies/", stored.Policy, map[string]string{"mb_policy": stored.Policy})
+}
+
+// storeCopy names a policy by its content, so that agents with the same policy share one copy.
+func (k *keylime) storeCopy(ctx context.Context, collection, content string, body any) (string, error) {
+	name := "omen-kept-" + hexDigest([]byte(content))[:16]
+	request := probe.Request{Method: http.MethodPost, Path: collection + name, Body: body}
+	if err := k.verifier.Do(ctx, request, nil); err != nil && !hasStatus(err, http.StatusConflict) {
+		return "", errors.New(err.Error()) // a 404 here must not pass for a policy that does not exist
+	}
+	return name, nil
+}

@@ -1,0 +1,241 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+// poll holds what one poll has read and done.
+type poll struct {
+	*Controller
+	keylime *keylime
+
+	fleet  *keylimestate.Fleet             // nil if OpenBao could not be read
+	stored map[string]keylimestate.Binding // the fleet's bindings, by UUID
+
+	agents       map[string]probe.AgentStatus // nil if the verifier could not be read
+	registeredBy map[attest.TPMID][]string
+	complete     bool // every registration has been read at least once
+
+	// These send their request at most once in a poll.
+	pushMode    func() (bool, error)
+	policyNames func() ([]string, error)
+
+	mu      sync.Mutex
+	bound   map[string]keylimestate.Binding // the agents whose TPM is known
+	unbound map[string]error                // the agents whose proof has failed
+	touched map[string]bool                 // the agents that this poll has added or deleted
+
+	followUp bool // another poll soon would find something new
+}
+
+func (c *Controller) newPoll() *poll {
+	return &poll{
+		Controller: c,
+		stored:     map[string]keylimestate.Binding{},
+		bound:      map[string]keylimestate.Binding{},
+		unbound:    map[string]error{},
+		touched:    map[string]bool{},
+	}
+}
+
+func (p *poll) noteChange(uuid string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.touched[uuid] = true
+	if p.agents[uuid].Verdict == probe.VerdictGivenUp {
+		p.recoveredAt[uuid] = time.Now()
+	}
+	p.quarantines.forget(uuid)
+	p.followUp = true
+}
+
+// read reads OpenBao and both of Keylime's services. It returns only Keylime's errors: without
+// OpenBao, a poll still counts failures. The caller must call close.
+func (p *poll) read(ctx context.Context, tenant install.Tenant) error {
+	p.keylime = &keylime{Tenant: tenant}
+	p.pushMode = sync.OnceValues(func() (bool, error) { return p.keylime.pushMode(ctx) })
+	p.policyNames = sync.OnceValues(func() ([]string, error) { return p.keylime.runtimePolicyNames(ctx) })
+
+	// Listing the agents takes longest, so everything else is read meanwhile.
+	var verifierErr error
+	var listing sync.WaitGroup
+	listing.Go(func() { verifierErr = p.readVerifier(ctx) })
+	p.readOpenBao(ctx)
+	registrarErr := p.readRegistrar(ctx)
+	listing.Wait()
+	if verifierErr != nil {
+		return fmt.Errorf("cannot read the verifier: %w", verifierErr)
+	}
+	if registrarErr != nil {
+		return fmt.Errorf("cannot read the registrar: %w", registrarErr)
+	}
+	return nil
+}
+
+func (p *poll) close() {
+	for _, session := range []*probe.Session{p.keylime.verifier, p.keylime.registrar} {
+		if session != nil {
+			session.Close()
+		}
+	}
+}
+
+func (p *poll) readOpenBao(ctx context.Context) {
+	p.fleet = p.readFleet(ctx)
+	if p.fleet == nil {
+		return
+	}
+	for _, h := range p.fleet.Hosts {
+		if h.Binding != nil {
+			p.stored[h.Binding.UUID] = *h.Binding
+		}
+	}
+}
+
+func (p *poll) readVerifier(ctx context.Context) error {
+	session, err := p.keylime.Verifier.Open(ctx)
+	if err != nil {
+		return err
+	}
+	p.keylime.verifier = session
+	agents, err := p.keylime.Verifier.Agents(ctx)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(agents, func(uuid string, _ probe.AgentStatus) bool { return !keylimestate.ValidUUID(uuid) })
+	p.agents = agents
+	return nil
+}
+
+func (p *poll) readRegistrar(ctx context.Context) error {
+	session, err := p.keylime.Registrar.Open(ctx)
+	if err != nil {
+		return err
+	}
+	p.keylime.registrar = session
+	p.complete, err = p.registrations.refresh(ctx, p.keylime, p.stored)
+	return err
+}
+
+// reconcile works out the state of each host, acts on it, and reports to OpenBao.
+func (p *poll) reconcile(ctx context.Context) error {
+	removed := p.removeAll(ctx)
+	p.identifyAll(ctx)
+	p.registeredBy = p.registrations.byTPM()
+
+	hosts := make(map[string]*host, len(p.fleet.Hosts))
+	var actionable []string
+	for _, stored := range p.fleet.Hosts {
+		h := p.observe(stored)
+		hosts[h.Name] = h
+		if p.mayAdd(h) {
+			actionable = append(actionable, h.Name)
+		}
+	}
+	p.act(ctx, hosts, actionable)
+
+	var updates []keylimestate.Update
+	p.duplicates = nil
+	for _, stored := range p.fleet.Hosts {
+		h := hosts[stored.Name]
+		if h.changed() {
+			updates = append(updates, h.update())
+		}
+		if h.status.Extra != "" {
+			p.duplicates = append(p.duplicates, h.Name)
+		}
+	}
+	for batch := range slices.Chunk(updates, keylimestate.MaxUpdates) {
+		if _, err := p.report(ctx, &keylimestate.Report{Hosts: batch}); err != nil {
+			return err
+		}
+	}
+	receipt, err := p.report(ctx, &keylimestate.Report{Poll: p.summary(nil), Removed: removed, Unknown: p.unknownMachines()})
+	p.followUp = p.followUp || receipt.Discovered > 0 || !p.complete || p.proofTurns.backlog || p.actionTurns.backlog
+	return err
+}
+
+// act adds the agents of the named hosts, as far as the poll's time allows.
+func (p *poll) act(ctx context.Context, hosts map[string]*host, names []string) {
+	hadTurn := sync.Map{}
+	p.actionTurns.run(names, func(name string) {
+		hadTurn.Store(name, true)
+		p.tryAdd(ctx, hosts[name])
+	})
+	for _, name := range names {
+		h := hosts[name]
+		if _, ok := hadTurn.Load(name); !ok && h.status.Cause == "" && h.status.State == h.Status.State {
+			h.status.Cause, h.status.Detail = h.Status.Cause, h.Status.Detail
+		}
+	}
+}
+
+// unknownMachines returns the registrations that match none of the hosts, as far as a report has room.
+func (p *poll) unknownMachines() (machines []keylimestate.Machine) {
+	others := maps.Clone(p.registeredBy)
+	for _, h := range p.fleet.Hosts {
+		for _, id := range h.TPMIDs {
+			delete(others, id)
+		}
+	}
+	earlier := map[string]keylimestate.Agent{}
+	for _, machine := range p.fleet.Unknown {
+		earlier[machine.UUID] = machine.Agent
+	}
+	for _, id := range slices.Sorted(maps.Keys(others)) {
+		for _, uuid := range others[id] {
+			machines = append(machines, keylimestate.Machine{Agent: p.describe(uuid, earlier[uuid]), TPMID: id})
+		}
+	}
+	// Any client can register, but only an administrator can add. Added agents come first, so that a
+	// flood of registrations cannot hide them.
+	slices.SortStableFunc(machines, func(a, b keylimestate.Machine) int { return rank(a) - rank(b) })
+	room := keylimestate.MaxReport * 9 / 10
+	for i, machine := range machines {
+		text, _ := json.Marshal(machine) // it has only strings and booleans
+		if room -= len(text); room < 0 || i == keylimestate.MaxUnknown {
+			return machines[:i]
+		}
+	}
+	return machines
+}
+
+func rank(m keylimestate.Machine) int {
+	if m.Added {
+		return 0
+	}
+	return 1
+}
+
+// summary describes the poll for OpenBao. err is why it has failed, if it has.
+func (p *poll) summary(err error) *keylimestate.Poll {
+	summary := &keylimestate.Poll{Interval: int(p.interval / time.Second)}
+	if err != nil {
+		summary.Error = shortText(err.Error())
+	}
+	return summary
+}
+
+// failing returns the reason for each agent that the verifier has failed, unless this poll has replaced it.
+func (p *poll) failing() map[string]string {
+	reasons := map[string]string{}
+	for uuid, agent := range p.agents {
+		if agent.Verdict == probe.VerdictFailed && !p.touched[uuid] {
+			reasons[uuid] = agent.Reason
+		}
+	}
+	return reasons
+}

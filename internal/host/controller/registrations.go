@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+// The registrar has no bulk request, so each poll reads only some of its registrations.
+const (
+	maxNewLookups = 256 // of registrations that are new, or were not activated yet
+	maxRechecks   = 16  // of cached registrations, oldest first
+)
+
+// registrations caches the registrar's records between polls. The controller never acts on the
+// cache: it reads a registration again before it adds an agent or requests a quarantine.
+type registrations struct {
+	mu      sync.Mutex
+	entries map[string]cachedRegistration // by UUID
+	clock   int                           // counts lookups
+}
+
+type cachedRegistration struct {
+	identity
+	active bool
+	seeded bool // taken from a binding in OpenBao, and not read from the registrar yet
+	readAt int  // the clock at the last lookup; 0 if there was none
+
+	mtlsSince time.Time // when a lookup first found a certificate; zero if the last lookup found none
+}
+
+func (e cachedRegistration) known() bool { return e.seeded || e.readAt > 0 }
+
+// refresh brings the cache up to date with the registrar's list. It reports whether it has an entry
+// for each registration. The bindings spare a restarted controller from reading all of them at once.
+func (r *registrations) refresh(ctx context.Context, k *keylime, bindings map[string]keylimestate.Binding) (complete bool, err error) {
+	uuids, err := k.registeredUUIDs(ctx)
+	if err != nil {
+		return false, err
+	}
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrency)
+	for _, uuid := range r.due(uuids, bindings) {
+		group.Go(func() error {
+			if _, err := r.read(groupCtx, k, uuid); !errors.Is(err, errNotRegistered) {
+				return err
+			}
+			return nil
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return false, err
+	}
+	return !slices.ContainsFunc(uuids, func(uuid string) bool { return !r.entries[uuid].known() }), nil
+}
+
+// due drops the entries of deleted registrations, and returns the UUIDs to read in this poll.
+func (r *registrations) due(uuids []string, bindings map[string]keylimestate.Binding) []string {
+	entries := make(map[string]cachedRegistration, len(uuids))
+	var active, others []string
+	for _, uuid := range uuids {
+		entry := r.entries[uuid]
+		if binding, bound := bindings[uuid]; bound && !entry.known() {
+			entry = cachedRegistration{identity: identity{tpm: binding.TPMID, ak: binding.AK}, active: true, seeded: true}
+		}
+		entries[uuid] = entry
+		if entry.active {
+			active = append(active, uuid)
+		} else {
+			others = append(others, uuid)
+		}
+	}
+	r.entries = entries
+	oldest := func(uuids []string, limit int) []string {
+		slices.SortFunc(uuids, func(a, b string) int { return cmp.Compare(entries[a].readAt, entries[b].readAt) })
+		return uuids[:min(len(uuids), limit)]
+	}
+	return slices.Concat(oldest(others, maxNewLookups), oldest(active, maxRechecks))
+}
+
+// read gets a registration from the registrar, and caches its identity.
+func (r *registrations) read(ctx context.Context, k *keylime, uuid string) (*registration, error) {
+	fresh, err := k.registration(ctx, uuid)
+	if err != nil && !errors.Is(err, errNotRegistered) {
+		return nil, err
+	}
+	var entry cachedRegistration
+	if err == nil {
+		entry = cachedRegistration{identity: fresh.identity(), active: true}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.clock++
+	entry.readAt = r.clock
+	if entry.active && !entry.noMTLS {
+		entry.mtlsSince = cmp.Or(r.entries[uuid].mtlsSince, time.Now())
+	}
+	r.entries[uuid] = entry
+	return fresh, err
+}
+
+// get returns the cached entry of an activated registration.
+func (r *registrations) get(uuid string) (cachedRegistration, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	entry := r.entries[uuid]
+	return entry, entry.active
+}
+
+func (r *registrations) forget(uuid string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.entries, uuid)
+}
+
+// byTPM returns the sorted UUIDs that each TPM has registered.
+func (r *registrations) byTPM() map[attest.TPMID][]string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	uuids := map[attest.TPMID][]string{}
+	for _, uuid := range slices.Sorted(maps.Keys(r.entries)) {
+		if entry := r.entries[uuid]; entry.active {
+			uuids[entry.tpm] = append(uuids[entry.tpm], uuid)
+		}
+	}
+	return uuids
+}

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package controller
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+// removeAll deletes the agents of removed hosts, and returns the UUIDs that need no further attempt.
+func (p *poll) removeAll(ctx context.Context) (done []string) {
+	removals := map[string]keylimestate.Binding{}
+	var uuids []string
+	for _, binding := range p.fleet.Removals {
+		removals[binding.UUID] = binding
+		uuids = append(uuids, binding.UUID)
+	}
+	p.removalTurns.run(uuids, func(uuid string) {
+		if err := p.remove(ctx, removals[uuid]); err != nil {
+			p.log.Warn("cannot delete the agent of a removed host from Keylime", "agent", uuid, "error", err)
+			return
+		}
+		p.noteChange(uuid)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		done = append(done, uuid)
+	})
+	return done
+}
+
+// remove deletes an agent from the verifier and the registrar. It leaves alone whatever has taken
+// over the UUID since the controller added the agent.
+func (p *poll) remove(ctx context.Context, binding keylimestate.Binding) error {
+	uuid := binding.UUID
+	agent, err := p.keylime.Verifier.Agent(ctx, uuid)
+	if err != nil && !probe.NotFound(err) {
+		return err
+	}
+	if err == nil {
+		if markerOf(agent).Keys != keysDigest(binding.TPMID, binding.AK) {
+			return nil
+		}
+		if err := p.keylime.deleteAgent(ctx, uuid, agent); err != nil {
+			return err
+		}
+		p.log.Info("deleted the agent of a removed host from Keylime's verifier", "agent", uuid)
+	}
+	p.mu.Lock()
+	delete(p.agents, uuid)
+	p.mu.Unlock()
+	r, err := p.keylime.registration(ctx, uuid)
+	if errors.Is(err, errNotRegistered) {
+		return nil
+	}
+	if err != nil || r.identity().tpm != binding.TPMID {
+		return err
+	}
+	if err := p.keylime.registrar.Do(ctx, probe.Request{Method: http.MethodDelete, Path: "/agents/" + uuid}, nil); err != nil {
+		return err
+	}
+	p.registrations.forget(uuid)
+	return nil
+}

@@ -1,0 +1,219 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package doctor
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/host/agent"
+)
+
+func certificateChecks() []Check {
+	needs := []string{"certificates-installed"}
+	return []Check{
+		{
+			Name: "certificates-installed", Area: AreaInstall, root: true, run: checkInstalled,
+			Asks:   "every configured certificate is in the set in use",
+			Remedy: "omen-agent renew",
+		},
+		{
+			Name: "certificate-validity", Area: AreaInstall, needs: needs, run: ofCertificates(checkValidity),
+			Asks:   "no certificate has expired, is not valid yet, or is overdue for renewal",
+			Remedy: "omen-agent renew; then check that omen-agent run is running: systemctl status " + unitfile.Agent,
+		},
+		{
+			Name: "certificate-chain", Area: AreaInstall, needs: needs, run: ofCertificates(checkChain),
+			Asks:   "each chains to a root of its set's CA file",
+			Remedy: "omen-agent renew; if the CA was replaced, add its new root to the anchor file first",
+		},
+		{
+			Name: "certificate-pair", Area: AreaInstall, needs: needs, run: ofCertificates(checkPair),
+			Asks:   "each key belongs to its certificate",
+			Remedy: "omen-agent renew, which makes a new key and certificate",
+		},
+		{
+			Name: "certificate-usage", Area: AreaInstall, needs: needs, run: ofCertificates(checkUsage),
+			Asks:   "each has exactly the extended key usage of its profile: to Keylime, clientAuth is an administrator",
+			Remedy: "set server_flag and client_flag in the PKI role so that only one is true, then omen-agent renew",
+		},
+		{
+			Name: "certificate-names", Area: AreaInstall, needs: needs, run: ofCertificates(checkNames),
+			Asks:   "each has the common name, the DNS names, the addresses and the URI of agent.toml, or the names of its PKI role",
+			Remedy: "omen-agent renew; if OpenBao refuses the name, an operator adds it to this host's PKI role",
+		},
+		{
+			Name: "certificate-owner", Area: AreaInstall, needs: needs, run: ofDamage(true, "mode and owner of every file are as they were installed"),
+			Asks:   "files of the set have the mode and the owner that they were installed with",
+			Remedy: "omen-agent renew, which restores them; then find the program that changed them",
+		},
+		{
+			Name: "certificate-files", Area: AreaInstall, needs: needs, run: ofDamage(false, "no file was changed, added or removed"),
+			Asks:   "no file of the set was changed, added or removed",
+			Remedy: "omen-agent renew, which replaces them; then find the program that changed them",
+		},
+		{
+			Name: "certificate-keys", Area: AreaInstall, needs: needs, run: checkKeys,
+			Asks:   "sealed keys are where their services read them",
+			Remedy: "omen-agent unseal; to have it done at boot: systemctl enable " + unitfile.Unseal,
+		},
+		{
+			Name: "last-renewal", Area: AreaInstall, root: true, run: checkLastRenewal,
+			Asks:   "the last attempt to renew succeeded, and the set in use was proven",
+			Remedy: "fix what the message names, then omen-agent renew",
+		},
+	}
+}
+
+// sets returns the configured sets.
+func (p *exam) sets() []agent.SetState {
+	if len(p.config.Certificates) == 0 {
+		return nil
+	}
+	return p.state().Sets
+}
+
+// ofSets checks every installed set. One without a result is good.
+func (p *exam) ofSets(good string, check func(agent.SetState) []Result) []Result {
+	return eachOf(p.sets(), "nothing is installed", func(s agent.SetState) []Result {
+		if s.Err != nil {
+			return nil
+		}
+		return or(check(s), ok(s.Name, "%s", good))
+	})
+}
+
+// installed returns the installed certificates, without roots.
+func (p *exam) installed() []agent.Certificate {
+	return slices.DeleteFunc(slices.Clone(p.state().Certificates), func(c agent.Certificate) bool { return c.Leaf == nil })
+}
+
+// ofCertificates turns the check of one certificate into a check of all installed ones.
+func ofCertificates(check func(*exam, agent.Certificate) []Result) func(context.Context, *exam) []Result {
+	return func(_ context.Context, p *exam) []Result {
+		return eachOf(p.installed(), "nothing is installed", func(c agent.Certificate) []Result { return check(p, c) })
+	}
+}
+
+func checkInstalled(_ context.Context, p *exam) []Result {
+	return eachOf(p.sets(), "agent.toml has no certificate", func(s agent.SetState) []Result {
+		if errors.Is(s.Err, install.ErrNotInstalled) {
+			return problem(s.Name, "", "no certificate of this set is installed")
+		}
+		if s.Err != nil {
+			return p.failed(s.Name, s.Err)
+		}
+		var missing []string
+		for _, c := range s.Inspected {
+			if c.Missing != nil {
+				missing = append(missing, c.Name)
+			}
+		}
+		if len(missing) > 0 {
+			return append(problem(s.Name, "", "missing: %s", strings.Join(missing, ", ")), ok(s.Name, "%d others", len(s.Inspected)-len(missing))...)
+		}
+		return ok(s.Name, "%d certificates in %s", len(s.Inspected), s.Folder)
+	})
+}
+
+func checkValidity(_ *exam, c agent.Certificate) []Result {
+	now, life := time.Now(), c.NotAfter.Sub(c.NotBefore)
+	seen := "until " + c.NotAfter.Format(time.RFC3339)
+	switch {
+	case now.After(c.NotAfter):
+		return problem(c.Name, "", "expired %s", c.NotAfter.Format(time.RFC3339))
+	case now.Before(c.NotBefore):
+		return problem(c.Name, "check this host's clock: timedatectl", "not valid before %s", c.NotBefore.Format(time.RFC3339))
+	case now.After(c.NotBefore.Add(life / 4 * 3)): // it is due after two thirds
+		return warning(c.Name, "", "%s: renewal is overdue", seen)
+	}
+	return ok(c.Name, "%s", seen)
+}
+
+func checkChain(p *exam, c agent.Certificate) []Result {
+	return p.judge(c.Name, c.Leaf.Chain, "chains to a root")
+}
+
+func checkPair(p *exam, c agent.Certificate) []Result {
+	if c.NotGiven {
+		return nil // certificate-keys reports it
+	}
+	return p.judge(c.Name, c.Leaf.Pair, "the key matches the certificate")
+}
+
+func checkUsage(p *exam, c agent.Certificate) []Result {
+	return p.judge(c.Name, c.Leaf.Usage, "has the right extended key usage")
+}
+
+func checkNames(_ *exam, c agent.Certificate) []Result {
+	want, names := c.Wanted, c.Wanted.DNS
+	switch {
+	case want.CommonName == "":
+		return notApplicable("%s: its names come from its PKI role, which was not read yet", c.Name)
+	case want.NamesFromRole(): // in which the first may be another by now
+		names = append([]string{want.CommonName}, names...)
+	case c.CommonName != want.CommonName:
+		return problem(c.Name, "", "it is for %q, agent.toml says %q", c.CommonName, want.CommonName)
+	}
+	for _, name := range names {
+		if !slices.Contains(c.Leaf.DNSNames, name) {
+			return problem(c.Name, "", "it lacks the DNS name %s", name)
+		}
+	}
+	for _, ip := range want.IP {
+		if !slices.Contains(c.Leaf.Addresses, ip.String()) {
+			return problem(c.Name, "", "it lacks the address %s", ip)
+		}
+	}
+	if want.URI != "" && !slices.Contains(c.Leaf.URIs, want.URI) {
+		return problem(c.Name, "", "it lacks the URI %s", want.URI)
+	}
+	return ok(c.Name, "%s", c.CommonName)
+}
+
+// ofDamage reports changed modes and owners, or every other change.
+func ofDamage(rights bool, good string) func(context.Context, *exam) []Result {
+	return func(_ context.Context, p *exam) []Result {
+		return p.ofSets(good, func(s agent.SetState) []Result {
+			found := slices.DeleteFunc(slices.Clone(s.Damage), func(d install.Damage) bool { return (d.Harm == install.Reowned) != rights })
+			return collect(found, func(d install.Damage) []Result { return problem(s.Name, "", "%s", d) })
+		})
+	}
+}
+
+func checkKeys(_ context.Context, p *exam) []Result {
+	return p.ofSets("no key is sealed", func(s agent.SetState) []Result {
+		return collect(s.Inspected, func(c install.Inspected) []Result {
+			switch {
+			case c.KeyPlace != install.KeySealed:
+				return nil
+			case c.NotGiven:
+				return problem(c.Name, "", "the key was not unsealed: its service cannot read it")
+			}
+			return ok(c.Name, "sealed on the disk, unsealed in memory")
+		})
+	})
+}
+
+func checkLastRenewal(_ context.Context, p *exam) []Result {
+	if len(p.config.Certificates) == 0 {
+		return notApplicable("agent.toml has no certificate")
+	}
+	status := p.state()
+	switch {
+	case status.Err != nil:
+		return p.fault(status.Err)
+	case status.Unproven:
+		return problem("", "omen-agent renew; or go back: omen-agent rollback --certificate NAME", "an installation was interrupted: nobody checked that services present these certificates")
+	case status.Failure != nil:
+		return problem("", "", "%s failed: %s", status.LastAttempt.Format(time.RFC3339), status.Failure.Message)
+	case status.LastSuccess.IsZero():
+		return notApplicable("no renewal is on record")
+	}
+	return ok("", "%s", status.LastSuccess.Format(time.RFC3339))
+}

@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package doctor
+
+import (
+	"encoding/pem"
+	"os"
+	"testing"
+	"time"
+)
+
+// Certificates of Google's Confidential VMs lack the extended key usage and are accepted;
+// what certifies another key of the TPM is named.
+func TestBadEK(t *testing.T) {
+	for name, want := range map[string]string{
+		"google-rsa":                  "",
+		"google-confidential-rsa":     "",
+		"google-confidential-p256":    "",
+		"google-confidential-ak-rsa":  "is an attestation key's, not the endorsement key's",
+		"google-confidential-ak-p256": "is an attestation key's, not the endorsement key's",
+	} {
+		text, err := os.ReadFile("../../../attest/verify/testdata/ek/" + name + ".pem")
+		if err != nil {
+			t.Fatal(err)
+		}
+		block, _ := pem.Decode(text)
+		if got := badEK(block.Bytes, time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)); got != want {
+			t.Errorf("%s %q, want %q", name, got, want)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package join
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+const (
+	// lockName is the lock file, next to agent.toml. It has mode 0600, because any user who can open
+	// a file or directory can hold a lock on it. It exists only while a join runs, so that a join
+	// that fails leaves nothing behind.
+	lockName = ".join.lock"
+
+	// lockTimeout leaves the other join enough time for a renewal that restarts slow services.
+	lockTimeout = 5 * time.Minute
+	lockPoll    = 200 * time.Millisecond
+)
+
+// lock waits until no other join is changing this host, for at most timeout. close releases the lock.
+func (p *place) lock(ctx context.Context, timeout time.Duration) error {
+	path := p.Path() + "/" + lockName
+	expired := time.After(timeout)
+	for attempt := 0; ; attempt++ {
+		locked, err := p.tryLock()
+		if err != nil {
+			return fmt.Errorf("lock %s: %w", path, err)
+		}
+		if locked {
+			return nil
+		}
+		if attempt == 0 {
+			p.log.Info("another omen-agent join is running on this host; waiting for it", "lock", path)
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the lock %s: %w", path, ctx.Err())
+		case <-expired:
+			return errhint.Errorf("wait for the other join to finish, or stop it; then run the same command again",
+				"another omen-agent join still holds the lock %s after %s", path, timeout)
+		case <-time.After(lockPoll):
+		}
+	}
+}
+
+// tryLock takes the lock, and reports false if another process has it.
+func (p *place) tryLock() (bool, error) {
+	file, err := p.Append(lockName, 0o600)
+	if err != nil {
+		return false, err
+	}
+	locked, err := p.lockFile(file)
+	if !locked {
+		return false, errors.Join(err, file.Close())
+	}
+	p.held = file
+	return true, nil
+}
+
+// lockFile locks an open lock file. It also reports false if the previous holder has removed the file
+// since it was opened, because a lock on that file excludes no other process.
+func (p *place) lockFile(file *os.File) (bool, error) {
+	err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	var opened, current unix.Stat_t
+	if err := unix.Fstat(int(file.Fd()), &opened); err != nil {
+		return false, err
+	}
+	err = unix.Fstatat(p.FD(), lockName, &current, unix.AT_SYMLINK_NOFOLLOW)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil && opened.Ino == current.Ino, err
+}
+
+// unlock removes the lock file, then releases the lock. If the removal fails, the next join reuses
+// the file.
+func (p *place) unlock() {
+	if p.held == nil {
+		return
+	}
+	_ = p.Remove(lockName)
+	_ = p.held.Close()
+	p.held = nil
+}

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package join
+
+import (
+	"context"
+	"errors"
+
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// A renewer is omen-agent.service, which renews when this host has joined. Where systemd
+// does not run it is nil, and does nothing.
+type renewer struct {
+	unit   service.Controller
+	before string   // its ActiveState
+	enable []string // units that belong to each boot
+
+	started bool // begin has started the unit with the new agent.toml
+}
+
+// findRenewer looks for the unit before anything depends on it.
+func findRenewer(ctx context.Context) (*renewer, error) {
+	states, err := service.States(ctx, []string{unitfile.Agent, unitfile.Unseal})
+	if err != nil || len(states) == 0 {
+		return nil, err
+	}
+	if load := states[0].Load; load != "loaded" {
+		return nil, errhint.Errorf("install the package omen-agent; if the unit is masked: systemctl unmask "+unitfile.Agent+" && systemctl unmask --runtime "+unitfile.Agent,
+			"%s, which renews the certificates, is %s", unitfile.Agent, load)
+	}
+	r := &renewer{before: states[0].Active}
+	for _, s := range states {
+		if s.Load == "loaded" {
+			r.enable = append(r.enable, s.Name)
+		}
+	}
+	r.unit, err = service.Find(ctx, service.Spec{Root: "/", Unit: unitfile.Agent})
+	return r, err
+}
+
+// name is that of the unit, "" where nothing renews by systemd.
+func (r *renewer) name() string {
+	if r == nil {
+		return ""
+	}
+	return unitfile.Agent
+}
+
+func (r *renewer) close() {
+	if r != nil && r.unit != nil {
+		r.unit.Close()
+	}
+}
+
+// rest stops a unit that runs, or tries to, with the agent.toml of before: two agents do
+// not install at a time.
+func (r *renewer) rest(ctx context.Context) error {
+	if r == nil || !r.started && (r.before == "inactive" || r.before == "failed") {
+		return nil
+	}
+	return r.unit.Stop(ctx)
+}
+
+// resume has the unit as it was, with the agent.toml of before.
+func (r *renewer) resume(ctx context.Context) error {
+	err := service.ReadAgain(ctx)
+	if r == nil || r.before == "inactive" || r.before == "failed" {
+		return err
+	}
+	if started := r.unit.Restart(ctx); r.before == "active" {
+		err = errors.Join(err, started) // one that did not start before us does not start after us
+	}
+	return err
+}
+
+// begin has the unit renew from here on, and after each boot. Its sandbox is made of
+// agent.toml, which systemd has to read first.
+func (r *renewer) begin(ctx context.Context) error {
+	if r == nil {
+		return nil
+	}
+	if err := service.ReadAgain(ctx); err != nil {
+		return err
+	}
+	r.started = true // a unit that fails to start is restarted by systemd
+	if err := r.unit.Restart(ctx); err != nil {
+		return err
+	}
+	return service.Enable(ctx, r.enable)
+}

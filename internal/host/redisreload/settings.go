@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package redisreload
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+const (
+	defaultFile = "/etc/redis/redis.conf"
+	maxFileSize = 1 << 20
+	maxFiles    = 64 // also ends an include that includes itself
+)
+
+// settings holds the directives of a server that decide how a client can log in.
+type settings struct {
+	values        map[string][]string // the arguments of each directive's last occurrence
+	users         []login             // from ACL rules, in their order
+	configCommand string              // the name of CONFIG; "" if it is disabled
+	filesRead     int
+}
+
+// A login is an account with a password. Without a user it is the default account.
+type login struct{ user, password string }
+
+// String hides the password.
+func (l login) String() string { return "login of user " + l.user }
+
+// readSettings reads the configuration that a server with these arguments has.
+func readSettings(arguments []string) (*settings, error) {
+	s := &settings{
+		values:        map[string][]string{"port": {"6379"}, "tls-auth-clients": {"yes"}},
+		configCommand: "CONFIG",
+	}
+	file, options := splitArguments(arguments)
+	if file != "" {
+		if err := s.readFile(file); err != nil {
+			return nil, err
+		}
+	}
+	for _, option := range options {
+		if err := s.apply(option); err != nil {
+			return nil, err
+		}
+	}
+	if aclFile := s.value("aclfile"); aclFile != "" {
+		if err := s.readFile(s.path(aclFile)); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+// splitArguments returns the configuration file and the --directives of a server's command line. If
+// there is neither, the arguments are those of a wrapper or a variable, and the file is the usual one.
+func splitArguments(arguments []string) (file string, options [][]string) {
+	for _, argument := range arguments {
+		name, isOption := strings.CutPrefix(argument, "--")
+		switch last := len(options) - 1; {
+		case isOption:
+			options = append(options, []string{name})
+		case last >= 0:
+			options[last] = append(options[last], argument)
+		case file == "" && filepath.IsAbs(argument):
+			file = argument
+		}
+	}
+	if file == "" && (len(arguments) == 0 || !strings.HasPrefix(arguments[0], "--")) {
+		file = defaultFile
+	}
+	return file, options
+}
+
+func (s *settings) readFile(path string) error {
+	s.filesRead++
+	if s.filesRead > maxFiles {
+		return fmt.Errorf("the configuration of Redis includes more than %d files", maxFiles)
+	}
+	text, err := safefs.ReadFile(path, maxFileSize)
+	if err != nil {
+		return fmt.Errorf("read the configuration of Redis: %w", err)
+	}
+	for number, line := range strings.Split(string(text), "\n") {
+		if strings.HasPrefix(strings.TrimLeft(line, blanks), "#") {
+			continue
+		}
+		directive, ok := splitLine(line)
+		if !ok { // the line is not shown, since it may hold a password
+			return fmt.Errorf("%s:%d: a quote is not closed", path, number+1)
+		}
+		if err := s.apply(directive); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *settings) apply(directive []string) error {
+	if len(directive) < 2 {
+		return nil
+	}
+	name, arguments := strings.ToLower(directive[0]), directive[1:]
+	switch name {
+	case "include":
+		return s.include(arguments[0])
+	case "user":
+		s.addUser(arguments[0], arguments[1:])
+	case "rename-command":
+		if len(arguments) == 2 && strings.EqualFold(arguments[0], "CONFIG") {
+			s.configCommand = arguments[1]
+		}
+	default:
+		s.values[name] = arguments
+	}
+	return nil
+}
+
+func (s *settings) include(pattern string) error {
+	paths := []string{s.path(pattern)}
+	if strings.ContainsAny(pattern, "*?[") {
+		var err error
+		paths, err = filepath.Glob(s.path(pattern))
+		if err != nil {
+			return fmt.Errorf("include %q: %w", pattern, err)
+		}
+	}
+	for _, path := range paths {
+		if err := s.readFile(path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addUser notes a user with a clear-text password, if its rules may allow CONFIG. Trying the others
+// would only fill the server's ACL log.
+func (s *settings) addUser(name string, rules []string) {
+	mayConfigure := slices.ContainsFunc(rules, func(rule string) bool {
+		command, _, _ := strings.Cut(strings.ToLower(rule), "|")
+		return slices.Contains([]string{"allcommands", "+@all", "+@admin", "+@dangerous", "+config"}, command)
+	})
+	if !mayConfigure || slices.Contains(rules, "off") {
+		return
+	}
+	for _, rule := range rules {
+		if password, ok := strings.CutPrefix(rule, ">"); ok {
+			s.users = append(s.users, login{name, password})
+			return
+		}
+	}
+}
+
+// logins returns the logins to try, in order. The empty login stands for not logging in.
+func (s *settings) logins() []login {
+	var all []login
+	if password := s.value("requirepass"); password != "" {
+		all = append(all, login{password: password})
+	}
+	all = append(all, s.users...)
+	if password := s.value("masterauth"); password != "" { // the nodes of a replicated setup share it
+		all = append(all, login{s.value("masteruser"), password})
+	}
+	return append(all, login{})
+}
+
+// value returns the first argument of a directive, or "".
+func (s *settings) value(name string) string {
+	if arguments := s.values[name]; len(arguments) > 0 {
+		return arguments[0]
+	}
+	return ""
+}
+
+// path resolves a file name as the server does, relative to its working directory.
+func (s *settings) path(name string) string {
+	if filepath.IsAbs(name) {
+		return name
+	}
+	return filepath.Join("/", s.value("dir"), name)
+}

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package redisreload
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"syscall"
+
+	"funlab.casa/omen/install/account"
+	"funlab.casa/omen/install/service"
+)
+
+// ReloadUnit reloads the certificate in dir in the server that a systemd unit runs.
+//
+// It permanently changes this process to the unit's user. That user can rewrite the configuration,
+// and must not be able to make root read a file or write to a socket.
+func ReloadUnit(ctx context.Context, name, dir string) error {
+	arguments, user, err := describeUnit(ctx, name)
+	if err != nil {
+		return err
+	}
+	if err := dropPrivileges(user); err != nil {
+		return fmt.Errorf("change to user %s: %w", user.Name, err)
+	}
+	settings, err := readSettings(arguments)
+	if err != nil {
+		return err
+	}
+	return reload(ctx, settings, dir)
+}
+
+// describeUnit returns the arguments of a unit's program, and the user that runs it.
+func describeUnit(ctx context.Context, name string) ([]string, account.Account, error) {
+	controller, err := service.Find(ctx, service.Spec{Root: "/", Unit: name})
+	if err != nil {
+		return nil, account.Account{}, err
+	}
+	defer controller.Close()
+	unit, ok := controller.(*service.Unit)
+	if !ok || service.HasDynamicUser(controller) {
+		return nil, account.Account{}, fmt.Errorf("%s is not a systemd service with a fixed user", name)
+	}
+	arguments, err := unit.Arguments(ctx)
+	return arguments, unit.Account(), err
+}
+
+func dropPrivileges(user account.Account) error {
+	if user.UID == os.Geteuid() {
+		return nil
+	}
+	if err := syscall.Setgroups(user.Groups); err != nil {
+		return err
+	}
+	if err := syscall.Setgid(user.GID); err != nil {
+		return err
+	}
+	return syscall.Setuid(user.UID)
+}

@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package unitgen
+
+import (
+	"slices"
+
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/host/config"
+)
+
+// awaitRegistrar fails the start of a push agent while its registrar is down, so that Restart=
+// starts it again later. Waiting without a limit would hold up the boot.
+const awaitRegistrar = `[Service]
+# The agent uses TLS only for its first attempt to register, so the registrar must be up.
+ExecStartPre=/usr/bin/omen-agent await-registrar
+`
+
+// pushAgentDropIns returns the drop-in for the unit of Keylime's push agent, if the host has one.
+func pushAgentDropIns(c *config.Config, root string) []dropIn {
+	var dropIns []dropIn
+	for _, cert := range c.Certificates {
+		if cert.Profile != keylime.PushAgent {
+			continue
+		}
+		for _, unit := range unitsOf(&cert) {
+			if checkUnit(unit) != nil { // makePlan reports it
+				continue
+			}
+			text := head + awaitRegistrar
+			if !restartsOnFailure(findUnitFiles(root).read(unit)) {
+				text += "Restart=on-failure\n"
+			}
+			dropIns = append(dropIns, dropIn{unit + ".d/50-omen-registrar.conf", text})
+		}
+	}
+	return dropIns
+}
+
+// restartsOnFailure reports whether a unit is started again after its ExecStartPre= has failed.
+func restartsOnFailure(settings []unitfile.Setting) bool {
+	for _, s := range slices.Backward(settings) {
+		if s.Section == "Service" && s.Key == "Restart" {
+			return s.Value == "on-failure" || s.Value == "always"
+		}
+	}
+	return false
+}

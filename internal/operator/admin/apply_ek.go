@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/vendors"
+	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/operator/ekservice"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// DownloadNeededError means that a host's EK certificate has to be downloaded from the TPM's
+// vendor, and that its address is not in [Rollout.Downloads]. The vendor was not contacted.
+type DownloadNeededError struct{ URL string }
+
+// Error names the address.
+func (e *DownloadNeededError) Error() string {
+	return "its TPM stores no EK certificate, and the download of " + e.URL + " was not confirmed"
+}
+
+// observeEKClasses reads which classes of TPM the role accepts, if the comparison needs that.
+func observeEKClasses(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
+	if slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return h.Uncertified }) {
+		o.EKClasses = bao.LoginRole(o.Role).Classes
+	}
+}
+
+// prepareEK configures a machine whose TPM stores no EK certificate. If the operator has admitted
+// the TPM, it logs in without one. Otherwise it gets the certificate from the vendor, or is refused.
+func (a *applier) prepareEK(bao *openbao.Client, h *fleet.Host, record openbao.Host, identity *remote.Identity) error {
+	admitted := h.Uncertified && h.TPM == identity.TPM || record.AllowUncertifiedEK && slices.Contains(record.TPMIDs, identity.TPM)
+	switch {
+	case !identity.Uncertified(), admitted && !identity.CertificateMissing:
+		return nil
+	case admitted:
+		return a.Shell.SetEKCertificate(bao.Context(), h, nil)
+	case !identity.CertificateMissing:
+		return errhint.Errorf(admitHint(h, identity), `%s has ek_certificate = "none" in its agent.toml, and the fleet file does not admit that`, h.SSH)
+	}
+	der, err := a.downloadEKCertificate(bao, h, identity)
+	if err != nil {
+		return err
+	}
+	return a.Shell.SetEKCertificate(bao.Context(), h, der)
+}
+
+// downloadEKCertificate gets a machine's certificate from the TPM's vendor, if the operator has
+// confirmed that address. It returns the certificate only after it has verified it.
+func (a *applier) downloadEKCertificate(bao *openbao.Client, h *fleet.Host, identity *remote.Identity) ([]byte, error) {
+	admit := admitHint(h, identity)
+	request, err := ekservice.NewRequest(identity.Manufacturer, identity.EKPublic)
+	if err != nil {
+		return nil, errhint.Errorf(admit, "the TPM of %s has no EK certificate: %w", h.SSH, err)
+	}
+	if a.Downloads[h.Name] != request.URL() {
+		return nil, errhint.Errorf("confirm the download. Or, "+admit, "%w", &DownloadNeededError{URL: request.URL()})
+	}
+	der, err := request.Do(bao.Context())
+	if errors.Is(err, ekservice.ErrNotFound) {
+		return nil, errhint.Errorf(admit, "%w", err)
+	}
+	if err != nil {
+		return nil, errhint.Errorf("check that this machine reaches that address; HTTPS_PROXY names a proxy. Or, "+admit, "%w", err)
+	}
+	if err := checkDownload(bao, der, identity); err != nil {
+		return nil, errhint.Errorf(cmp.Or(errhint.Of(err), admit), "the EK certificate from %s was not installed: %w", request.URL(), err)
+	}
+	return der, nil
+}
+
+// admitHint says how to admit a TPM without an EK certificate, and at what risk.
+func admitHint(h *fleet.Host, identity *remote.Identity) string {
+	return fmt.Sprintf("to admit this TPM although nothing proves that it is one, put this line under [host.%s] in the fleet file:\n%s",
+		h.Name, fleet.UncertifiedLine(identity.TPM))
+}
+
+// checkDownload verifies that a certificate chains to a root that OpenBao trusts, and that it
+// certifies the machine's endorsement key.
+func checkDownload(bao *openbao.Client, der []byte, identity *remote.Identity) error {
+	roots, err := trustedVendors(bao.Try())
+	if err != nil {
+		return err
+	}
+	ek, err := verify.CheckEK(der, nil, roots, time.Now())
+	if refusal, ok := errors.AsType[*attest.Refusal](err); ok {
+		return errhint.Errorf("if a CA is missing, add it to ek_intermediates or to the roots in "+bao.Auth+"/config", "%s", refusal.Detail)
+	}
+	if err != nil {
+		return err
+	}
+	if ek.TPMID != identity.TPM {
+		return fmt.Errorf("it is for another TPM, %s", ek.TPMID)
+	}
+	return nil
+}
+
+// trustedVendors returns the CAs of TPM vendors that the auth method is configured with. The
+// built-in CAs are those of this program, which may be newer or older than the plugin's.
+func trustedVendors(bao *openbao.Client) (*verify.Roots, error) {
+	config := openbao.Get[struct {
+		openbao.Config
+		Intermediates string `json:"ek_intermediates"`
+	}](bao, bao.Auth+"/config")
+	if err := bao.Err(); err != nil {
+		return nil, err
+	}
+	roots := map[attest.EKClass][]byte{
+		attest.ClassHardware: []byte(config.HardwareRoots),
+		attest.ClassFirmware: []byte(config.FirmwareRoots),
+		attest.ClassVirtual:  []byte(config.VirtualRoots),
+	}
+	intermediates := []byte(config.Intermediates)
+	if config.BuiltinRoots {
+		for class := range roots {
+			roots[class] = append(roots[class], vendors.Roots(class)...)
+		}
+		intermediates = append(intermediates, vendors.Intermediates()...)
+	}
+	return verify.ParseRoots(roots, intermediates)
+}
+
+// explainEKRefusal rewrites the reason in err if OpenBao has refused the machine's EK certificate.
+// OpenBao tells a host only the rule, so this repeats the check to find the cause, such as a missing
+// issuer. It leaves err as it is if the check passes or cannot be made.
+func explainEKRefusal(bao *openbao.Client, identity *remote.Identity, err error) {
+	const refused = "refused: " + string(attest.RuleEKCertificate)
+	failed, ok := errors.AsType[*remote.Error](err)
+	if !ok || !strings.Contains(failed.Said, refused) || identity == nil || identity.EKCertificate == nil {
+		return
+	}
+	roots, err := trustedVendors(bao.Try())
+	if err != nil {
+		return
+	}
+	_, err = verify.CheckEK(identity.EKCertificate, identity.Intermediates, roots, time.Now())
+	if refusal, ok := errors.AsType[*attest.Refusal](err); ok {
+		failed.Said = refused + ": " + refusal.Detail
+	}
+}

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// prepare upgrades the agent of a machine, and asks for its TPM if it is to join or renew.
+func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.Difference, r *Result) (err error) {
+	joins := d.Joins || len(d.Renews) > 0
+	if d.Upgrade != nil {
+		from, err := a.Shell.Upgrade(bao.Context(), h, slices.Contains(a.Options.Named, h.Name))
+		if err != nil && (!joins || !errors.Is(err, remote.ErrNoAgent)) {
+			return err
+		}
+		if from != "" {
+			r.Upgraded = &fleet.Upgrade{From: from, To: d.Upgrade.To}
+		}
+	}
+	if !joins {
+		return nil
+	}
+	if r.identity, err = a.Shell.Identify(bao.Context(), h); err != nil {
+		return err
+	}
+	r.TPM = r.identity.TPM
+	name := cmp.Or(d.Was, h.Name)
+	if err := a.checkTPM(h, name, r.TPM); err != nil {
+		return err
+	}
+	return a.prepareEK(bao, h, a.observed.Hosts[name], r.identity)
+}
+
+// checkTPM checks a machine's TPM against the file, and against the record of that name.
+func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err error) {
+	_, enrolled := a.observed.Hosts[name]
+	switch owner := a.observed.Owners()[id]; {
+	case owner == name || id == h.TPM:
+	case owner != "":
+		err = errhint.Errorf("correct ssh or address of one of them. If the host was renamed, add was = \""+owner+"\" to it; or: "+termsafe.Command("omen", "remove", owner),
+			"%s has the same TPM as host %s", h.SSH, owner)
+	case h.TPM != "":
+		err = errhint.Errorf("correct tpm, ssh or address in the fleet file", "%s has the TPM %s, but the file has another one", h.SSH, id)
+	case enrolled:
+		err = errhint.Errorf("if the board was replaced: "+termsafe.Command("omen", "replace", name, string(id)),
+			"%s has the TPM %s, but is enrolled with another one", h.SSH, id)
+	}
+	return err
+}
+
+// visit has a machine join, renew or report, after OpenBao has what it needs.
+func (a *applier) visit(bao *openbao.Client, h *fleet.Host, d *fleet.Difference, r *Result) (err error) {
+	switch {
+	case d.New && h.TPM == "":
+		r.Served, err = a.enrol(bao, h, r.TPM)
+	case d.Joins || len(d.Renews) > 0:
+		r.Served, err = a.rejoin(bao, h, d)
+	default:
+		_ = a.Shell.Report(bao.Context(), h) // an old agent cannot; the last look names what is unknown
+	}
+	if err != nil || !d.Joins {
+		explainEKRefusal(bao, r.identity, err)
+		return err
+	}
+	if state := toEnforce(bao, h, a.observed.Role); state != nil && len(a.observed.Hosts[cmp.Or(d.Was, h.Name)].PCRDigests) == 0 {
+		if why := state.Unmeasured(); why != "" {
+			return fmt.Errorf("%s has joined, but its boot state cannot be enforced: %s", h.Name, why)
+		}
+		bao.Make(openbao.Write(bao.HostPath(h.Name), openbao.Fields{"pcr_digests": state.PCRDigest}))
+	}
+	bao.Make(d.Joined)
+	return bao.Err()
+}
+
+// rejoin runs the join line on an enrolled machine. If that finds nothing to do, the machine renews
+// certificates with other names, or else asks its services: what it has on its disk may not be served.
+func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.Difference) ([]remote.Served, error) {
+	served, already, err := a.Shell.Join(bao.Context(), h, slices.Concat(a.line, d.Drops))
+	switch {
+	case err != nil || !already:
+	case len(d.Renews) > 0:
+		return a.renew(bao.Context(), h, d.Renews...)
+	case a.Shell.Report(bao.Context(), h) == nil:
+		said := bao.Try().Host(h.Name).Reported()
+		for i, s := range served {
+			if c, _ := said.Find(s.Certificate); c.State == report.NotServed {
+				served[i].Doubt = cmp.Or(s.Doubt, "its service does not present it")
+			}
+		}
+	}
+	return served, err
+}
+
+// renew has a machine that has joined renew, and returns what it has then.
+func (a *applier) renew(ctx context.Context, h *fleet.Host, certificates ...string) (served []remote.Served, err error) {
+	if err = a.Shell.Renew(ctx, h, certificates...); err == nil {
+		served, _, err = a.Shell.Join(ctx, h, a.line)
+	}
+	return served, err
+}
+
+// enrol has a new machine join. Its TPM ID may be that of another machine, so it is only admitted
+// until the join ends, unless that TPM has logged in.
+func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, id attest.TPMID) ([]remote.Served, error) {
+	undo, err := a.admit(bao, h.Name, id)
+	if err != nil {
+		return nil, err
+	}
+	served, _, err := a.Shell.Join(bao.Context(), h, a.line)
+	if err == nil && !hasLoggedIn(bao, h.Name) && bao.Err() == nil { // it had joined as a host that is removed, and found nothing to do
+		served, err = a.renew(bao.Context(), h)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(bao.Context()), undoTime) // also after Ctrl-C
+	defer cancel()
+	last := bao.With(ctx)
+	loggedIn := hasLoggedIn(last, h.Name)
+	readErr := last.Err()
+	if loggedIn || readErr != nil { // a host that may have logged in is never removed
+		return served, cmp.Or(err, readErr)
+	}
+	_, kept := makeAll(last, undo...)
+	if openbao.Denied(kept) { // the token need not have this right, so the failure of the join decides the exit code
+		kept = errors.New(kept.Error())
+	}
+	return nil, errors.Join(cmp.Or(err, fmt.Errorf("%s has not logged in with the TPM %s", h.SSH, id)), kept)
+}
+
+// undoTime is how long an admission that no login has followed takes to be undone, at most.
+const undoTime = time.Minute
+
+// hasLoggedIn reads whether a host has ever logged in. A token may only be allowed to list hosts.
+func hasLoggedIn(bao *openbao.Client, name string) (seen bool) {
+	if bao.IfAllowed(func(bao *openbao.Client) { seen = bao.Host(name).Seen() }) {
+		return seen
+	}
+	return slices.ContainsFunc(bao.Hosts(), func(h openbao.Host) bool { return h.Name == name && h.Seen() })
+}
+
+// admit writes an approval, which the login of that TPM turns into a record. If the role or the
+// token allows no approval, it has to write the record. It returns the changes that undo either.
+func (a *applier) admit(bao *openbao.Client, host string, id attest.TPMID) (undo []openbao.Change, err error) {
+	approve, try := approval(bao, host, id.Code(), a.observed.Role), bao.Try()
+	record := []openbao.Change{openbao.Delete(bao.HostPath(host)), openbao.Delete(bao.Auth + "/tombstone/" + string(id))}
+	if try.Make(approve)["approved"] == true { // that TPM was waiting, so it has a record already
+		return record, nil
+	}
+	if err = try.Err(); err == nil || !openbao.Denied(err) && !strings.Contains(err.Error(), "way_in=pending") {
+		return []openbao.Change{openbao.Delete(approve.Path)}, err
+	}
+	bao.Make(a.observed.Enrol(host, id)) // refused if the TPM is banned, so undo lifts no earlier ban
+	return record, bao.Err()
+}

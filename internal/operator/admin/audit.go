@@ -1,0 +1,191 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// Kind is the subject of a finding. Programs read it.
+type Kind string
+
+// The kinds, the most urgent first.
+const (
+	KindNames     Kind = "names"     // a host's names can be signed for others
+	KindWide      Kind = "wide"      // a role signs more than it lists
+	KindIdentity  Kind = "identity"  // a host shares its identity
+	KindAuthority Kind = "authority" // a CA expires, or others could replace its root
+	KindPlugin    Kind = "plugin"    // a node of OpenBao cannot let hosts log in
+)
+
+// Finding is something that an operator should mend.
+type Finding struct {
+	Kind   Kind   `json:"kind"`
+	Text   string `json:"text"`
+	Remedy string `json:"remedy"`
+}
+
+// Findings is the result of [Audit].
+type Findings struct {
+	Findings []Finding `json:"findings"`
+	Notes    []string  `json:"notes"` // what is in order, and good to know
+}
+
+// auditor holds what an audit has read.
+type auditor struct {
+	found    Findings
+	bao      *openbao.Client
+	common   func(name string) bool
+	hosts    []openbao.Host
+	isHost   map[string]bool
+	entities [][]*openbao.Entity // of each host
+	roles    []*pkirole.Role     // of all PKI mounts
+	policies map[string]openbao.Rules
+	routes   []route
+	folders  []string // any path directly below them is a route
+	byPath   map[string][]route
+}
+
+// Audit finds ways to get certificates with a host's names, and problems that will stop renewals.
+// Several hosts may have the names that are common.
+func Audit(bao *openbao.Client, common func(name string) bool) Findings {
+	a := &auditor{found: Findings{[]Finding{}, []string{}}, bao: bao, common: common}
+	if !a.checkPlugin() {
+		return a.found
+	}
+	a.read()
+	a.findRoutes()
+	a.checkNames()
+	a.checkHosts()
+	a.checkPolicies()
+	a.noteSuccessors()
+	a.checkRootControl()
+	a.checkACME()
+	a.checkWidth()
+	a.checkIdentities()
+	a.checkCAs(time.Now())
+	a.found.Notes = append(a.found.Notes, describeListenerExpiry(bao.Try().Served())...)
+	return a.found
+}
+
+func (a *auditor) read() {
+	a.hosts, a.isHost, a.policies = a.bao.Hosts(), map[string]bool{}, map[string]openbao.Rules{}
+	for _, h := range a.hosts {
+		a.isHost[h.Name] = true
+	}
+	a.entities = openbao.Each(a.hosts, a.bao.Entities)
+	a.roles = a.bao.Roles(a.bao.PKI, func(string) bool { return true })
+	names := fleet.Minus(a.bao.Keys("sys/policies/acl"), "root")
+	for i, rules := range openbao.Each(names, a.bao.Policy) {
+		a.policies[names[i]] = rules
+	}
+}
+
+func (a *auditor) find(kind Kind, remedy, format string, args ...any) {
+	a.found.Findings = append(a.found.Findings, Finding{Kind: kind, Text: fmt.Sprintf(format, args...), Remedy: remedy})
+}
+
+// checkNames finds names that two hosts list for the same usage.
+func (a *auditor) checkNames() {
+	owners := map[fleet.Claim]string{}
+	for _, r := range a.roles {
+		if !a.isHost[r.Host()] {
+			continue
+		}
+		for _, c := range fleet.Claims(r.Usages(), r.Names()) {
+			if other, taken := owners[c]; taken && other != r.Host() && !a.common(c.Name) {
+				a.find(KindNames, `remove it from one of them in fleet.toml, or list it in "shared" there`,
+					"%s and %s may both have %s, for a %s", other, r.Host(), c.Name, c.Usage)
+			}
+			owners[c] = r.Host()
+		}
+	}
+}
+
+// noteSuccessors lists who can have a root sign another one. Hosts take that for its successor.
+func (a *auditor) noteSuccessors() {
+	var paths []string
+	for _, mount := range a.bao.PKI {
+		for _, ca := range a.bao.CAs(mount) {
+			if ca.Key != "" && joindoc.IsRoot(ca.Certificate()) {
+				paths = append(paths, combine(pathsOf(ca), successorPaths...)...)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.policies)) {
+		if at := slices.IndexFunc(paths, a.policies[name].Write); at >= 0 {
+			a.found.Notes = append(a.found.Notes, "the policy "+name+" can name a successor of a root, which hosts then trust: "+paths[at])
+		}
+	}
+}
+
+// pathsOf returns the paths below which a root signs.
+func pathsOf(ca *openbao.CA) []string {
+	paths := combine([]string{ca.Mount + "/issuer/"}, cmp.Or(ca.Name, ca.ID)+"/", ca.ID+"/")
+	if ca.Default {
+		return append([]string{ca.Mount + "/issuer/default/", ca.Mount + "/root/"}, paths...)
+	}
+	return paths
+}
+
+// checkACME finds mounts that sign without a token.
+func (a *auditor) checkACME() {
+	for _, mount := range a.bao.PKI {
+		if a.bao.Read(mount + "/config/acme")["enabled"] == true {
+			a.find(KindNames, "if it is not needed: "+termsafe.Command("bao", "write", mount+"/config/acme", "enabled=false"),
+				"ACME is enabled in %s: whoever answers at a name gets a certificate for it, without a TPM", mount)
+		}
+	}
+}
+
+// checkWidth finds roles of hosts that sign more than the names that they list.
+func (a *auditor) checkWidth() {
+	for _, r := range a.roles {
+		if wide := r.Wide(); len(wide) > 0 && a.isHost[r.Host()] {
+			a.find(KindWide, "list its names literally in fleet.toml, then run omen apply. If it belongs to no program there, restrict it by hand, "+
+				"or delete it: "+openbao.Delete(r.Path()).String(), "%s signs %s", r.Path(), strings.Join(wide, ", and "))
+		}
+	}
+}
+
+// checkIdentities finds hosts whose identity was merged with another.
+func (a *auditor) checkIdentities() {
+	for i, h := range a.hosts {
+		for _, e := range a.entities[i] {
+			for _, other := range e.Others {
+				if at := slices.IndexFunc(a.hosts, func(h openbao.Host) bool { return a.bao.IsAliasOf(other, h) }); at >= 0 {
+					other.Name = "the host " + a.hosts[at].Name
+				}
+				a.find(KindIdentity, "separate them: "+openbao.Delete(other.Path()).String(),
+					"%s shares its identity with %s of %s: each has the permissions of both", h.Name, other.Name, strings.Trim(other.MountPath, "/"))
+			}
+		}
+	}
+}
+
+// checkCAs finds CAs that expire soon, among those that sign and those above them.
+func (a *auditor) checkCAs(now time.Time) {
+	var seen []*x509.Certificate
+	for _, mount := range a.bao.PKI {
+		for _, ca := range a.bao.Chain(mount, "default") {
+			if alarm.NearCA(ca.NotBefore, ca.NotAfter, now, 0) != alarm.None && !slices.ContainsFunc(seen, ca.Equal) {
+				seen = append(seen, ca)
+				a.find(KindAuthority, "replace it in time: omen ca replace",
+					"%s, the CA of %s, expires at %s", ca.Subject, mount, ca.NotAfter.UTC().Format(time.RFC3339))
+			}
+		}
+	}
+}

@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// visibleMount reads the auth method's mount from an endpoint that every token may use.
+func (a *auditor) visibleMount() openbao.Mount {
+	mounts := openbao.Get[struct{ Auth openbao.Mounts }](a.bao, "sys/internal/ui/mounts")
+	return mounts.Auth[strings.TrimPrefix(a.bao.Auth, "auth/")+"/"]
+}
+
+// checkPlugin finds what keeps the plugin from running, now or after the next restart. It reports
+// whether the plugin runs on the node that omen is connected to. The other checks need that.
+func (a *auditor) checkPlugin() (running bool) {
+	mount := a.visibleMount()
+	if a.bao.Err() != nil {
+		return false
+	}
+	before := len(a.found.Findings)
+	a.checkNodes(mount)
+	if mount.RunningDigest != "" && mount.RunningDigest != "n/a" {
+		return true
+	}
+	if len(a.found.Findings) == before {
+		a.find(KindPlugin, notRunningHint, "%s does not run the plugin of %s", a.bao.Address, a.bao.Auth)
+	}
+	a.note("all other checks were skipped, because they need the plugin")
+	return false
+}
+
+// AuditPlugin runs only the checks of [Audit] that concern the plugin. Each note is a check that
+// could not be made. The nodes are nil if the token may not query them.
+func AuditPlugin(bao *openbao.Client) (Findings, openbao.Nodes) {
+	a := &auditor{bao: bao}
+	nodes := a.checkNodes(a.visibleMount())
+	return a.found, nodes
+}
+
+const notRunningHint = "run omen init on that node. It needs the package openbao-plugin-auth-tpm, in the same version as on the other nodes"
+
+// checkNodes finds a changed plugin binary, and nodes that do not run the plugin. The operator of
+// a namespace may not be allowed to query the nodes.
+func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
+	bao := a.bao.Try()
+	nodes := bao.Nodes()
+	if err := bao.Err(); err != nil {
+		a.note("cannot check whether all nodes have the plugin: " + err.Error())
+		return nil
+	}
+	a.found.Notes = append(a.found.Notes, nodes.Unchecked()...)
+	a.checkChecksum(mount, nodes)
+	for _, n := range nodes.Lacking(bao.Auth, "", 0) {
+		a.find(KindPlugin, notRunningHint, "%s cannot run the plugin: no host can log in while it is the active node", n.Address)
+	}
+	return nodes
+}
+
+// checkChecksum finds a plugin binary on this machine that OpenBao will refuse to start.
+func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
+	bao := a.bao.Try()
+	entry := bao.CatalogEntry(mount.Type, mount.Version)
+	if err := bao.Err(); isBinaryMissing(err) {
+		a.find(KindPlugin, reinstallHint(mount.Version, "the active node"), "OpenBao cannot find the plugin binary, so no host can log in after a restart: %v", err)
+		return
+	} else if err != nil {
+		a.note(checksumUnknown + err.Error())
+		return
+	}
+	if entry == nil {
+		a.find(KindPlugin, "run omen init on a node", "the plugin catalog does not list %s %s, so no host can log in after a restart", mount.Type, mount.Version)
+		return
+	}
+	if a.findUnusableBinary(entry, nodes) {
+		return
+	}
+	changed, err := changedBinary(entry, nodes)
+	if err != nil {
+		a.note(checksumUnknown + err.Error())
+		return
+	}
+	if len(nodes) > 1 {
+		a.note("the plugin binary's checksum was checked on this machine only: repeat the audit on the other nodes")
+	}
+	if changed == nil {
+		return
+	}
+	hint := "if a package upgrade replaced the binary, run omen init on this machine. Otherwise find out who changed it, and restore it"
+	if entry.Declarative {
+		hint = declaredHint
+	}
+	a.find(KindPlugin, hint, "%s does not match its registered checksum, so OpenBao cannot start it and no host can log in after a restart: "+
+		"its SHA-256 is %s, but the catalog has %s", changed.path, changed.sha256, entry.SHA256)
+}
+
+// isBinaryMissing reports whether OpenBao has refused a catalog request because it cannot find the
+// plugin binary.
+func isBinaryMissing(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "validating the command path")
+}
+
+func reinstallHint(version, where string) string {
+	return "reinstall the package openbao-plugin-auth-tpm " + version + " on " + where
+}
+
+// findUnusableBinary reports whether this machine is a node whose plugin binary is missing or not
+// executable, and adds the finding. A node in a container has no plugin directory here.
+func (a *auditor) findUnusableBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) bool {
+	for _, directory := range pluginDirectories(nodes.Where((*openbao.Node).IsLocal)) {
+		if _, err := os.Stat(directory); err != nil {
+			continue
+		}
+		path := filepath.Join(directory, entry.Command)
+		info, err := os.Stat(path)
+		if errors.Is(err, os.ErrNotExist) || err == nil && info.Mode()&0o111 == 0 {
+			a.find(KindPlugin, reinstallHint(entry.Version, "this machine"),
+				"the plugin binary %s is missing or not executable, so no host can log in after a restart", path)
+			return true
+		}
+	}
+	return false
+}
+
+func (a *auditor) note(text string) { a.found.Notes = append(a.found.Notes, text) }

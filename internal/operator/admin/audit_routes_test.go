@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// Each of these paths gives a policy the names of hosts, or does not.
+func TestAuditFindsRoutes(t *testing.T) {
+	f, bao := open(t)
+	f.Enrol("web", "nginx", "web.example.test")
+	gives := strings.Fields(`pki_int/sign-verbatim/* pki_int/sign-verbatim/web.nginx pki_int/issuer/default/sign-verbatim/*
+		pki_int/issuer/+/sign-self-issued pki_int/roles/team-* pki_int/cel/sign/ci auth/tpm/host/+/replace auth/tpm/host/web/replace
+		auth/tpm/inventory auth/tpm/role/* auth/+/role/omen sys/policy/* sys/policy/omen-host-web sys/policies/acl/default
+		identity/entity/* identity/group/* identity/entity/id/{{identity.entity.id}} identity/entity-alias`)
+	paths := append(strings.Fields(`auth/tpm/host/+/quarantine pki_int/revoke identity/lookup/* secret/* sys/policies/password/*`), gives...)
+	for i, path := range paths {
+		f.Write(fmt.Sprint("sys/policies/acl/p", i), map[string]any{"policy": `path "` + path + `" { capabilities = ["update"] }`})
+	}
+	found := fmt.Sprint(Audit(bao, fleet.Everywhere).Findings)
+	check(t, bao.Err())
+	for i, path := range paths {
+		if got := strings.Contains(found, fmt.Sprintf("the policy p%d can", i)); got != slices.Contains(gives, path) {
+			t.Errorf("%s: found is %t", path, got)
+		}
+	}
+}
+
+// harmless are the paths at which a write gives no names of an enrolled host, by reason.
+var harmless = map[string]string{
+	"they need the host's TPM":                      "auth/tpm/challenge auth/tpm/login",
+	"it is the word of a host, and gives no rights": "auth/tpm/host/+/report",
+	"they only concern attestation by Keylime":      "auth/tpm/keylime auth/tpm/host/+/keylime",
+	"they only make new hosts": `auth/tpm/approval/+ auth/tpm/pending/+/approve auth/tpm/pending/+/deny auth/tpm/ticket auth/tpm/ticket/+
+		auth/tpm/tombstone/+ auth/tpm/join-document auth/tpm/join-document/+ auth/tpm/fleet`,
+	"they decide when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy auth/tpm/quarantine",
+	"ACME is a finding if it is enabled": `pki_int/eab/+ acme/account/+ acme/authorization/+ acme/challenge/+/+ acme/new-account acme/new-eab
+		acme/new-order acme/order/+ acme/order/+/cert acme/order/+/finalize acme/orders acme/revoke-cert`,
+	"they make or choose CAs, but sign no foreign key below the hosts' root": `pki_int/config/ca pki_int/config/issuers pki_int/config/keys
+		pki_int/intermediate/cross-sign pki_int/intermediate/generate/+ pki_int/intermediate/set-signed pki_int/issuer/+
+		pki_int/issuers/generate/intermediate/+ pki_int/issuers/generate/root/+ pki_int/issuers/import/bundle pki_int/issuers/import/cert
+		pki_int/key/+ pki_int/keys/generate/exported pki_int/keys/generate/internal pki_int/keys/generate/kms pki_int/keys/import
+		pki_int/root pki_int/root/generate/+ pki_int/root/replace pki_int/root/rotate/+`,
+	"they are about revocation and storage": `pki_int/config/auto-tidy pki_int/config/cluster pki_int/config/crl pki_int/config/urls
+		pki_int/issuer/+/resign-crls pki_int/issuer/+/revoke pki_int/issuer/+/sign-revocation-list pki_int/ocsp pki_int/revoke
+		pki_int/revoke-with-key pki_int/tidy pki_int/tidy-cancel`,
+	"they give no policy": `sys/policies/password/+ identity/entity/batch-delete identity/lookup/entity identity/lookup/group
+		identity/mfa/login-enforcement/+ identity/mfa/method/duo/+ identity/mfa/method/okta/+ identity/mfa/method/pingid/+
+		identity/mfa/method/totp/+ identity/mfa/method/totp/admin-destroy identity/mfa/method/totp/admin-generate
+		identity/mfa/method/totp/generate identity/oidc/assignment/+ identity/oidc/client/+ identity/oidc/config identity/oidc/introspect
+		identity/oidc/key/+ identity/oidc/key/+/rotate identity/oidc/provider/+ identity/oidc/provider/+/authorize
+		identity/oidc/provider/+/token identity/oidc/provider/+/userinfo identity/oidc/role/+ identity/oidc/scope/+`,
+}
+
+// A new version of OpenBao or of the plugin cannot add a path that the audit does not know.
+func TestAuditKnowsAllPaths(t *testing.T) {
+	_, bao := open(t)
+	known := slices.Concat(
+		combine([]string{"pki_int/", "pki_int/issuer/+/"}, rolePaths...), combine([]string{"pki_int/"}, mountPaths...),
+		combine([]string{"pki_int/issuer/+/"}, issuerPaths...), combine([]string{"auth/tpm/host/+"}, hostPaths...),
+		combine([]string{"auth/tpm/"}, methodPaths...), systemPaths)
+	for i, path := range known {
+		known[i] = regexp.MustCompile(`/$`).ReplaceAllString(path, "/+")
+	}
+	for _, paths := range harmless {
+		known = append(known, strings.Fields(paths)...)
+	}
+	var offered []string
+	ours, name, acme := regexp.MustCompile(`^/(pki_int/|auth/tpm/|identity/|sys/polic)`), regexp.MustCompile(`\{.*?\}`), regexp.MustCompile(`.*/acme/`)
+	for path, verbs := range openbao.Get[struct{ Paths map[string]openbao.Fields }](bao, "sys/internal/specs/openapi").Paths {
+		if ours.MatchString(path) && (verbs["post"] != nil || verbs["patch"] != nil || verbs["delete"] != nil) {
+			offered = append(offered, acme.ReplaceAllString(name.ReplaceAllString(path[1:], "+"), "acme/"))
+		}
+	}
+	if check(t, bao.Err()); !fleet.SameSet(known, offered) {
+		t.Errorf("in no table: %q\nnot in OpenBao: %q", fleet.Minus(offered, known...), fleet.Minus(known, offered...))
+	}
+}

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package admin_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/testutil/baotest"
+)
+
+// TestThreeNodesBehindBalancer makes a cluster ready whose nodes have the address of a load
+// balancer as api_addr, which passes everything on to the active one.
+func TestThreeNodesBehindBalancer(t *testing.T) {
+	c, _ := start(t, 3)
+	balancer := balance(t, c)
+	for _, n := range c.Nodes {
+		configure(t, n, func(text string) string {
+			return strings.Replace(text, `api_addr      = "`+n.Address+`"`, `api_addr      = "`+balancer+`"`, 1)
+		})
+	}
+	t.Setenv("BAO_ADDR", balancer)
+	server, err := connect(t)
+	check(t, err)
+	f := &nodes{Cluster: c, t: t, server: server}
+	active, err := activeOf(t.Context(), c)
+	check(t, err)
+	last := c.Nodes[0]
+	if last == active {
+		last = c.Nodes[1]
+	}
+
+	for _, n := range c.Nodes {
+		if n != last {
+			install(t, n, version)
+		}
+	}
+	f.stops("the plugin is not installed on " + last.Address)
+	install(t, last, version)
+	f.together()
+	fleet, err := initialize(server, admin.Setup{Addresses: []string{balancer, balancer, balancer}})
+	check(t, err)
+	if !slices.Equal(fleet.Addresses, []string{balancer}) {
+		t.Errorf("hosts are given %q", fleet.Addresses)
+	}
+	f.runs(version)
+
+	f.losePlugin(last, version)
+	f.together()
+	if lacking, notes, err := lackingNodes(server); err != nil || !slices.Equal(lacking, []string{last.Address}) || len(notes) > 0 {
+		t.Errorf("lacking the program: %q, notes %q, %v", lacking, notes, err)
+	}
+}
+
+// balance passes connections on to the node that its health calls the active one, and returns
+// the address.
+func balance(t *testing.T, c *baotest.Cluster) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	t.Cleanup(func() { _ = l.Close() })
+	go func() {
+		for {
+			in, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go pass(c, in)
+		}
+	}()
+	return "https://" + l.Addr().String()
+}
+
+func pass(c *baotest.Cluster, in net.Conn) {
+	defer in.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	n, err := activeOf(ctx, c)
+	if err != nil {
+		return
+	}
+	out, err := net.Dial("tcp", strings.TrimPrefix(n.Address, "https://"))
+	if err != nil {
+		return
+	}
+	defer out.Close()
+	go func() {
+		defer out.Close()
+		_, _ = io.Copy(out, in)
+	}()
+	_, _ = io.Copy(in, out)
+}
+
+func activeOf(ctx context.Context, c *baotest.Cluster) (active *baotest.Node, err error) {
+	err = baotest.Await(ctx, func(ctx context.Context) error {
+		for _, n := range c.Nodes {
+			if _, err := n.Get(ctx, "/v1/sys/health"); err == nil {
+				active = n
+				return nil
+			}
+		}
+		return errors.New("no node is active")
+	})
+	return active, err
+}

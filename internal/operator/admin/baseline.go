@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// Promotion says by what a host's boot is to be accepted.
+type Promotion struct {
+	Role     string        // "": the only one under which the host was judged
+	Baseline string        // "": the only one of the role, or the host's own digests
+	TTL      time.Duration // how long a baseline keeps it; 0: until it is removed
+}
+
+// Promote accepts the last boot of a host: for all hosts of a baseline, or for this host alone
+// if its record lists boot states. Earlier states stay accepted, so that a host can go back.
+func Promote(bao *openbao.Client, name string, how Promotion) (*Plan, *openbao.Boot) {
+	p, h := &Plan{bao: bao}, enrolled(bao, name)
+	b := chooseBoot(bao, h, how.Role)
+	switch {
+	case b == nil:
+	case b.State.Unmeasured() != "":
+		bao.Failf("", "the boot state of %s cannot be accepted: %s", name, b.State.Unmeasured())
+	case how.Baseline != "" || len(h.PCRDigests) == 0:
+		baseline, fields := chooseBaseline(bao, b.Role, how.Baseline), openbao.Fields{"host": name, "role": b.Role, "state_id": b.StateID}
+		if how.TTL > 0 {
+			fields["ttl"] = how.TTL.String()
+		}
+		p.add("baseline "+baseline+" accepts the current boot state of "+name+", for all hosts that use it",
+			openbao.Write(bao.Auth+"/baseline/"+baseline+"/promote", fields))
+	case !slices.Contains(h.PCRDigests, b.State.PCRDigest):
+		p.add(name+" is accepted with its current and its previous boot state",
+			openbao.Write(bao.HostPath(name), openbao.Fields{"pcr_digests": append(h.PCRDigests, b.State.PCRDigest)}))
+	}
+	return p, b
+}
+
+// chooseBoot returns the verdict for a role, or the only one.
+func chooseBoot(bao *openbao.Client, h openbao.Host, role string) *openbao.Boot {
+	boots, roles := bao.Boots(h.Name), []string{}
+	for _, b := range boots {
+		if b.Role == role || role == "" && len(boots) == 1 {
+			return b
+		}
+		roles = append(roles, b.Role)
+	}
+	if len(roles) == 0 {
+		bao.Failf(verdictHint(bao, h), "there is no boot verdict for %s yet", h.Name)
+	} else {
+		bao.Failf("choose one with --role ROLE", "%s has verdicts for these roles: %s", h.Name, strings.Join(roles, ", "))
+	}
+	return nil
+}
+
+// verdictHint says how a host gets its first verdict. It never lowers a check that is enforced.
+func verdictHint(bao *openbao.Client, h openbao.Host) string {
+	for _, role := range h.Roles {
+		if path := bao.Auth + "/role/" + role; bao.Read(path)["secure_boot"] == "off" {
+			return "enable a check (" + termsafe.Command("bao", "write", path, "secure_boot=monitor") + "), and have the host log in"
+		}
+	}
+	return "have the host log in: omen-agent renew"
+}
+
+// chooseBaseline returns the named baseline, or the only one of the role.
+func chooseBaseline(bao *openbao.Client, role, named string) string {
+	if named != "" {
+		return named
+	}
+	switch all := bao.LoginRole(role).Baselines; len(all) {
+	case 1:
+		return all[0]
+	case 0:
+		bao.Failf("choose one with --baseline NAME, then give it to the role: "+termsafe.Command("bao", "write", bao.Auth+"/role/"+role, "baselines=NAME"),
+			"role %s has no baseline: it does not check boot states", role)
+	default:
+		bao.Failf("choose one with --baseline NAME", "role %s has several baselines: %s", role, strings.Join(all, ", "))
+	}
+	return ""
+}

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// Replace gives a host another board, by its TPM ID or by the code of a machine that waits for
+// approval. Names, roles and state stay.
+func Replace(bao *openbao.Client, name, tpm string) *Plan {
+	p, h, id := &Plan{bao: bao, lock: bao.Lock()}, enrolled(bao, name), findTPM(bao, tpm)
+	if slices.Index(h.TPMIDs, id) == 0 {
+		return p
+	}
+	p.add(name+" is the machine with the TPM "+string(id), openbao.Write(bao.HostPath(name)+"/replace", openbao.Fields{"tpm_ids": string(id)}))
+	for _, old := range fleet.Minus(h.TPMIDs, id) {
+		p.note("its previous TPM, %s, is banned: to allow it again, %s", old, termsafe.Command("omen", "release", string(old)))
+	}
+	if len(h.PCRDigests) > 0 {
+		p.note(`the boot states of %s are forgotten: to hold it to the new one, keep boot = "enforce" in fleet.toml and run omen apply after its next login`, name)
+	}
+	return p
+}
+
+// findTPM parses a TPM ID, or finds that of the machine that waits with a code.
+func findTPM(bao *openbao.Client, text string) attest.TPMID {
+	if id := fleet.ParseTPM(strings.TrimSpace(text)); id != "" {
+		return id
+	}
+	code, err := attest.ParseCode(text)
+	if err != nil {
+		bao.Failf("omen-agent identity shows the TPM ID on the new machine", "%q is neither a TPM ID nor a code", text)
+	}
+	found := bao.Pending(code)
+	if len(found) != 1 {
+		bao.Failf("use the full TPM ID, which omen-agent identity shows there", "%d machines with the code %s are waiting", len(found), code)
+		return ""
+	}
+	return found[0].ID
+}
+
+// Release lifts bans: one by its name, or those of all TPMs that a host had.
+func Release(bao *openbao.Client, name string) *Plan {
+	p := &Plan{bao: bao}
+	for _, b := range bao.Bans() {
+		if b.Host != "" {
+			b.Reason = "of " + b.Host + ", " + b.Reason
+		}
+		if b.Host == name || b.Name == name {
+			p.add(b.Name+" ("+b.Reason+") may be enrolled again", openbao.Delete(bao.Auth+"/tombstone/"+b.Name))
+		}
+	}
+	if len(p.Steps) == 0 {
+		bao.Failf("omen release lists them", "%s is neither a banned TPM nor a host that had one", strings.TrimSpace(name))
+	}
+	return p
+}

@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"fmt"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/issuer"
+)
+
+// crossSign imports the new root into the issuing mount, together with a cross certificate unless
+// the mount already has one.
+func (a *authority) crossSign(bao *openbao.Client) {
+	bundle := encode(a.next)
+	if a.cross() == nil {
+		old := a.home(a.root)
+		if !a.has(bao, old) {
+			return
+		}
+		template, err := crossTemplate(a.next)
+		if err != nil {
+			bao.To("prepare the cross certificate").Fail(err)
+			return
+		}
+		signed := bao.Make(openbao.Write(old.Path()+"/sign-self-issued", openbao.Fields{"certificate": encode(template)}))
+		bundle += fmt.Sprint(signed["certificate"])
+	}
+	bao.Make(openbao.Write(a.mount+"/issuers/import/cert", openbao.Fields{"pem_bundle": bundle}))
+}
+
+// crossTemplate returns a copy of root whose serial number is [issuer.CrossSerial]. OpenBao's
+// sign-self-issued endpoint has no parameter for the serial number, but copies it from its input.
+// The endpoint discards the input's signature, so a throwaway key signs the copy.
+func crossTemplate(root *x509.Certificate) (*x509.Certificate, error) {
+	throwaway, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	template := *root
+	template.SerialNumber = issuer.CrossSerial(root)
+	// Erlang/OTP 27.2 rejects a chain through a CA that has TLS usages but not digitalSignature. The
+	// cross certificate needs no usages: it is only used under the old root, whose limits apply.
+	template.ExtKeyUsage = nil
+	template.SignatureAlgorithm = x509.ECDSAWithSHA384
+	parent := &x509.Certificate{RawSubject: root.RawSubject}
+	der, err := x509.CreateCertificate(rand.Reader, &template, parent, root.PublicKey, throwaway)
+	if err != nil {
+		return nil, err
+	}
+	return x509.ParseCertificate(der)
+}
+
+// awaitOfflineSignature ends the plan for an old root whose key is not in OpenBao. Once the new
+// root is recorded, it fails with the commands that sign it.
+func (r *Replacement) awaitOfflineSignature(a *authority) {
+	if len(r.Steps) > 0 {
+		r.note("the key of %q is not in OpenBao: you sign the new root next. The key of the new root stays in OpenBao", nameOf(a.root))
+		return
+	}
+	next := a.successor()
+	if !a.has(r.bao, next) {
+		return
+	}
+	hint := strings.Join([]string{
+		"sign the new root where the key of the old one is, import the result, and run omen ca replace again:",
+		onlyField("certificate", termsafe.Command("bao", "read", next.Path()+"/json")) + " > new-root.pem",
+		"echo authorityKeyIdentifier=keyid > cross.ext",
+		"openssl x509 -in new-root.pem -CA OLD-ROOT.pem -CAkey OLD-ROOT.key -preserve_dates " +
+			fmt.Sprintf("-set_serial 0x%x -extfile cross.ext -out cross.pem", issuer.CrossSerial(a.next)),
+		termsafe.Command("bao", "write", a.mount+"/issuers/import/cert") + " pem_bundle=@cross.pem",
+	}, "\n")
+	missing := "has not signed"
+	if a.own(a.isCross) != nil {
+		missing = "has signed with a serial number that does not mark a successor, so hosts ignore"
+	}
+	r.bao.Failf(hint, "%q %s %q (SHA-256 %s), and its key is not in OpenBao", nameOf(a.root), missing, nameOf(a.next), fingerprint(a.next))
+}

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"crypto/x509"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// limitsField limits the DNS names below a CA. OpenBao has no such field for addresses.
+const limitsField = "permitted_dns_domains"
+
+// limitsFor returns the limits of a CA for these domains. They include localhost if the present root
+// allows it: Keylime's certificates have that name, and one name outside makes a certificate invalid.
+func limitsFor(domains []string, present *x509.Certificate) []string {
+	if len(domains) == 0 || len(outside([]string{"localhost"}, present.PermittedDNSDomains)) > 0 {
+		return fleet.Union(nil, domains...)
+	}
+	return fleet.Union(fleet.Union(nil, domains...), "localhost")
+}
+
+// limited adds limits, if there are any, to the request for a CA.
+func limited(limits []string, fields openbao.Fields) openbao.Fields {
+	if len(limits) > 0 {
+		fields[limitsField] = limits
+	}
+	return fields
+}
+
+// outside returns the names that a CA with these limits is not for. A limit that begins with a dot
+// only allows the names below it.
+func outside(names, limits []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return len(limits) == 0 || slices.ContainsFunc(limits, func(limit string) bool {
+			return strings.EqualFold(name, limit) || strings.HasSuffix(strings.ToLower(name), "."+strings.ToLower(strings.TrimPrefix(limit, ".")))
+		})
+	})
+}
+
+func describeLimits(limits []string) string {
+	if len(limits) == 0 {
+		return "any name"
+	}
+	return "only " + strings.Join(limits, ", ")
+}
+
+// domainCaveats returns what an operator must know before creating a root with these limits.
+func domainCaveats(limits []string) []string {
+	if len(limits) == 0 {
+		return nil
+	}
+	return []string{
+		"Mbed TLS cannot load a root that is limited to domains, so devices that use it cannot connect. The limit cannot be removed later",
+		"Java and Erlang ignore a root's domain limit, so the root's key can still impersonate any site to them. IP addresses are never limited",
+	}
+}
+
+// noteErlang warns that Erlang rejects a chain in which two CAs have name constraints. That is the
+// chain through the cross certificate, which services present during the second stage.
+func (r *Replacement) noteErlang(limits []string) {
+	if len(limits) > 0 {
+		r.note("Erlang clients, such as RabbitMQ and Elixir programs, reject the new certificates between the second and the third run " +
+			"while they trust the old root. Configure them to trust only the new root after the second run")
+	}
+}
+
+// checkLimitsCarryOver refuses to replace a root with limits that omen cannot give to its successor.
+func (r *Replacement) checkLimitsCarryOver(root *x509.Certificate) {
+	otherNames := len(root.ExcludedDNSDomains) + len(root.PermittedIPRanges) + len(root.ExcludedIPRanges) +
+		len(root.PermittedEmailAddresses) + len(root.ExcludedEmailAddresses) + len(root.PermittedURIDomains) + len(root.ExcludedURIDomains)
+	if _, onlyTLS := tlsUsagesOf(root); otherNames > 0 || !onlyTLS {
+		r.bao.Failf("create a CA in new mounts, and have every host join again: omen init --pki NAME",
+			"%q has limits that omen cannot give to a new root, and hosts refuse a successor without them", nameOf(root))
+	}
+}
+
+// widerHint says how a fleet gets a CA for more names. Hosts refuse such a successor.
+func widerHint(domains []string) string {
+	return "leave out --domain. Or create a CA in new mounts, and have every host join again: " + withDomains(domains, "omen", "init", "--pki", "NAME")
+}
+
+func withDomains(domains []string, command ...string) string {
+	for _, domain := range domains {
+		command = append(command, "--domain", domain)
+	}
+	return termsafe.Command(command...)
+}

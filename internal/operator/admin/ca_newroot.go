@@ -1,0 +1,204 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/pemutil"
+)
+
+// The old root must only ever sign a root that omen ca replace has created. Nothing in a PKI mount
+// can prove that, because other tokens may create and name issuers there. So omen takes the new
+// root from the response that created it, and records it in a join document in the auth method,
+// which only operators can write. That document is a draft until the old root has signed.
+
+// findNewRoots sets the new root of each CA whose replacement has begun.
+func (r *Replacement) findNewRoots() {
+	var stored []*joindoc.Document
+	if slices.ContainsFunc(r.all, func(a *authority) bool { return a.successor() == nil }) {
+		stored = storedDocuments(r.bao)
+	}
+	for _, a := range r.all {
+		if a.successor() != nil {
+			r.checkKeyMount(a)
+			a.unmarkedSuffices = !r.anyLags(a)
+			continue
+		}
+		if a.switched() {
+			r.bao.Failf("", "the new root above the CA of %s has been deleted from OpenBao", a.mount)
+			return
+		}
+		mount, _ := a.newRootMount(r.bao)
+		a.next = a.draftedRoot(stored, mount)
+		a.belowRoot = a.below(a.root)
+	}
+}
+
+// storedDocuments reads all join documents: the current one, earlier ones and drafts. It
+// skips documents that it cannot parse, because the auth method stores any JSON object.
+func storedDocuments(bao *openbao.Client) []*joindoc.Document {
+	documents := openbao.Each(bao.Keys(bao.Auth+"/join-document"), func(digest string) *joindoc.Document {
+		stored := openbao.Get[struct{ Document string }](bao, bao.Auth+"/join-document/"+digest)
+		document, err := joindoc.Parse([]byte(stored.Document))
+		if err != nil {
+			return nil
+		}
+		return document
+	})
+	return fleet.Minus(documents, nil)
+}
+
+// draftedRoot returns the root that a stored document names as the successor of the old root, if
+// its key is still in mount.
+func (a *authority) draftedRoot(stored []*joindoc.Document, mount string) *x509.Certificate {
+	for _, document := range stored {
+		for _, m := range document.PKIs() {
+			roots := m.Roots()
+			if m.Path != a.mount || len(roots) != 2 || !roots[0].Equal(a.root) {
+				continue
+			}
+			if home := a.home(roots[1]); home != nil && home.Mount == mount {
+				return roots[1]
+			}
+		}
+	}
+	return nil
+}
+
+// checkKeyMount refuses to go on with a published root whose key is not in a mount where omen
+// creates roots. omen v0.2 could be tricked into publishing a root of an unrelated mount.
+func (r *Replacement) checkKeyMount(a *authority) {
+	old := a.home(a.root)
+	if old == nil && a.switched() && a.own(a.isCross) == nil {
+		return // the last stage was interrupted after it had deleted the old root
+	}
+	expected := append(DedicatedRootMounts(a.mount), a.mount)
+	if old != nil && old.Mount != a.mount {
+		expected = []string{old.Mount}
+	}
+	home := a.home(a.next)
+	if home == nil {
+		r.bao.Failf("use a token that may read "+expected[0]+". If the key is not there: "+foreignRootHint,
+			"cannot find the key of the new root %q (SHA-256 %s) in any mount that this token can read", nameOf(a.next), fingerprint(a.next))
+		return
+	}
+	if !slices.Contains(expected, home.Mount) {
+		r.bao.Failf(foreignRootHint, "the key of the new root %q (SHA-256 %s) is in %s; omen creates it in %s",
+			nameOf(a.next), fingerprint(a.next), home.Mount, expected[0])
+	}
+}
+
+// foreignRootHint is the way out if hosts may trust a root that the operator does not control.
+const foreignRootHint = "unless you created that root, treat the CA as compromised. " +
+	"Create a CA in new mounts, and have every host join again: omen init --pki NAME"
+
+// DedicatedRootMounts returns where omen may mount a PKI engine for the root above an issuing
+// mount. The second path is for when the first is taken.
+func DedicatedRootMounts(mount string) []string {
+	return []string{rootMountOf(mount), rootMountOf(mount) + "_omen"}
+}
+
+// newRootMount returns the mount in which the new root is created, and whether it exists. That is
+// the mount of the old root, unless the old root is offline or shares the mount of its
+// intermediate: a token for the issuing mount must not gain the use of the new root's key.
+func (a *authority) newRootMount(bao *openbao.Client) (path string, exists bool) {
+	if old := a.home(a.root); old != nil && (old.Mount != a.mount || a.flat()) {
+		return old.Mount, true
+	}
+	mounts := openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret
+	candidates := DedicatedRootMounts(a.mount)
+	for _, path := range candidates {
+		mount, exists := mounts[path+"/"]
+		if !exists || mount.Type == "pki" && mount.Description == rootMark {
+			return path, exists
+		}
+	}
+	bao.Failf("move one of these mounts to another path", "the new root needs a mount of its own, but %s exist and were not created by omen", strings.Join(candidates, " and "))
+	return "", false
+}
+
+// planNewRoots creates the roots that are missing, and records them in a draft of the join document.
+func (r *Replacement) planNewRoots(pending []*authority, limits map[*authority][]string) {
+	missing := fleet.Where(pending, func(a *authority) bool { return a.next == nil })
+	for _, a := range missing {
+		r.keepDefaults(a)
+		r.planRoot(a, limits[a])
+	}
+	if len(missing) == 0 {
+		return
+	}
+	r.add("record the new roots in " + r.bao.Auth + ", so that no other root is signed").then = func(bao *openbao.Client) error {
+		draft := r.document(bao, (*authority).bothRoots)
+		bao.Make(openbao.Write(bao.Auth+"/join-document", openbao.Fields{"document": string(draft)}))
+		return bao.Err()
+	}
+}
+
+// planRoot creates the new root. Its expiry is a date, because the mount would cut a TTL to its own maximum.
+func (r *Replacement) planRoot(a *authority, limits []string) {
+	old, name := a.root, nextName(a.root)
+	r.checkLimitsCarryOver(old)
+	fields := limited(limits, openbao.Fields{
+		"common_name": name, "issuer_name": "omen-" + strings.ToLower(rand.Text()[:8]),
+		"key_type": "ec", "key_bits": 384, "not_after": inYears(10),
+	})
+	if old.MaxPathLenZero {
+		fields["key_bits"] = 256
+		fields["max_path_length"] = 0
+	}
+	if usages := r.usagesOfNewRoot(a); len(usages) > 0 {
+		fields[usagesField] = usages
+	}
+
+	mount, exists := a.newRootMount(r.bao)
+	if !exists {
+		r.add("create the mount "+mount+", which keeps the key of the new root apart from "+a.mount,
+			newPKIMount(mount, rootMark, tenYears), openbao.Write(mount+"/config/crl", openbao.Fields{"auto_rebuild": true}))
+		a.mounts = fleet.Union(a.mounts, mount)
+	}
+	words := fmt.Sprintf("create the root %q in %s", name, mount)
+	if a.mount == r.fleet.PKI.Path {
+		words += ", for " + describeLimits(limits)
+		r.Notes = append(r.Notes, domainCaveats(limits)...)
+		r.noteErlang(limits)
+	}
+	r.add(words).then = func(bao *openbao.Client) error {
+		created := bao.Make(openbao.Write(mount+"/root/rotate/internal", fields))
+		if err := bao.Err(); err != nil {
+			return err
+		}
+		roots, err := pemutil.Certificates([]byte(fmt.Sprint(created["certificate"])))
+		if err != nil {
+			return fmt.Errorf("read the new root: %w", err)
+		}
+		a.next = roots[0]
+		return nil
+	}
+	r.noteUnrecordedRoots(a, mount, name)
+	r.noteUnlimitedIntermediates(a)
+}
+
+// noteUnrecordedRoots names the roots that look like the new root but are not used.
+func (r *Replacement) noteUnrecordedRoots(a *authority, mount, name string) {
+	for _, ca := range a.cas {
+		c := ca.Certificate()
+		if (ca.Mount == mount || ca.Mount == a.mount) && ca.Key != "" && joindoc.IsRoot(c) && c.Subject.CommonName == name {
+			r.note("%s already has a root %q, which omen has not recorded and will not use. If an interrupted run left it, delete it: %s",
+				ca.Mount, name, openbao.Delete(ca.Path()))
+		}
+	}
+}
+
+func (r *Replacement) noteUnlimitedIntermediates(a *authority) {
+	for _, ca := range unlimitedIntermediates(a.cas, a.roots) {
+		r.note("%s. Upgrade omen-agent on every host. The risk ends when this replacement is finished", describeUnlimited(ca.Certificate(), ca.Mount))
+	}
+}

@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// Host is the record of a host with its certificates.
+type Host struct {
+	openbao.Host
+	Certificates []*Certificate `json:"certificates,omitempty"` // nil until [Certify] has looked
+	Needs        []string       `json:"problems,omitempty"`     // only for omen hosts --problems
+
+	Keylime *fleet.Attestation `json:"keylime,omitempty"` // set by [AddAttestations]; nil for a host without a Keylime agent
+}
+
+func noHost(names ...string) error {
+	return errhint.Errorf("omen hosts lists them", "host %s does not exist", strings.Join(names, ", "))
+}
+
+// Expand replaces patterns by the hosts that match. As in a shell, one without a match stays. So
+// does one that the token may not expand: in an emergency the other hosts must still be blocked.
+func Expand(bao *openbao.Client, words []string) (names []string) {
+	for _, word := range words {
+		var hosts []*Host
+		if isPattern(word) {
+			try := bao.Try()
+			if hosts = Hosts(try, Query{Names: []string{word}}); len(words) == 1 || !openbao.Denied(try.Err()) {
+				bao.Fail(try.Err())
+			}
+		}
+		for _, h := range hosts {
+			names = fleet.Union(names, h.Name)
+		}
+		if len(hosts) == 0 {
+			names = fleet.Union(names, word)
+		}
+	}
+	return names
+}
+
+func isPattern(word string) bool { return strings.ContainsAny(word, "*?[") }
+
+// checkExpanded returns an error if a name is a pattern that [Expand] has left because the token may
+// not list hosts. Such a pattern must not be reported as matching no host.
+func checkExpanded(bao *openbao.Client, name string) error {
+	if !isPattern(name) {
+		return nil
+	}
+	try := bao.Try()
+	try.Hosts()
+	return try.Err()
+}
+
+// enrolled reads a host, which must exist.
+func enrolled(bao *openbao.Client, name string) openbao.Host {
+	h := bao.Host(name)
+	if h.State == "" {
+		bao.Fail(noHost(name))
+	}
+	return h
+}
+
+// Query selects hosts. Its zero value selects all.
+type Query struct {
+	Names  []string      // patterns, as in a shell
+	States []string      // any of them
+	Unseen time.Duration // at least this long without a login
+}
+
+// Hosts returns the hosts that a query selects, sorted by name.
+func Hosts(bao *openbao.Client, q Query) []*Host {
+	for _, pattern := range q.Names {
+		_, err := path.Match(pattern, "")
+		bao.To(fmt.Sprintf("invalid pattern %q", pattern)).Fail(err)
+	}
+	hosts := []*Host{}
+	for _, h := range bao.Hosts() {
+		if q.selects(h) {
+			hosts = append(hosts, &Host{Host: h})
+		}
+	}
+	return hosts
+}
+
+func (q Query) selects(h openbao.Host) bool {
+	matches := func(pattern string) bool {
+		fits, _ := path.Match(pattern, h.Name) // Hosts has checked the pattern
+		return fits
+	}
+	return (len(q.Names) == 0 || slices.ContainsFunc(q.Names, matches)) &&
+		(len(q.States) == 0 || slices.Contains(q.States, h.State)) &&
+		(q.Unseen == 0 || time.Since(cmp.Or(h.LastSeen, h.Enrolled)) >= q.Unseen)
+}
+
+// Detail is everything that OpenBao knows about one host.
+type Detail struct {
+	Host
+	Boots  []*openbao.Boot `json:"boots"`
+	Alarms []openbao.Alarm `json:"alarms"`
+	Next   []string        `json:"next"` // what the operator may want to do
+
+	attest bool // Omen manages its Keylime agent
+}
+
+// Describe reads everything about one host.
+func Describe(bao *openbao.Client, name string) *Detail {
+	h := enrolled(bao, name)
+	d := &Detail{Host: Host{Host: h}, Boots: bao.Boots(name), Alarms: bao.Alarms(h)}
+	Certify(bao, []*Host{&d.Host})
+	all := AddAttestations(bao, []*Host{&d.Host})
+	d.attest = all != nil && all.Record(name).Settings != nil
+	d.Next = d.next(bao.Auth)
+	if err := bao.CheckPKI(); err != nil {
+		d.Next = slices.DeleteFunc(d.Next, func(advice string) bool { return advice == noCertificateAdvice })
+		d.Next = append(d.Next, "certificates may be missing here: "+err.Error())
+	}
+	return d
+}
+
+const noCertificateAdvice = "it may not have any certificate: add its programs to fleet.toml, then run omen apply"
+
+// next says what an operator may want to do: the first that fits.
+func (d *Detail) next(auth string) []string {
+	switch {
+	case d.Blocked() && d.attest && d.Keylime.State == keylimestate.Failing:
+		return []string{"repair and reboot it", "then allow it again, which also adds its agent to Keylime again: " + termsafe.Command("omen", "enable", d.Name)}
+	case d.Blocked() && d.StateChange != nil && d.StateChange.Reason != "":
+		return []string{"repair it, and have Keylime attest it again: while Keylime fails it, it is quarantined again", "then allow it again: " + termsafe.Command("omen", "enable", d.Name)}
+	case d.State != "active":
+		return []string{"allow it again: " + termsafe.Command("omen", "enable", d.Name), "remove it for good: " + termsafe.Command("omen", "remove", d.Name)}
+	case len(d.Roles) == 0:
+		return []string{"give it a role, which it needs to log in: " + termsafe.Command("bao", "write", auth+"/host/"+d.Name, "roles=ROLE")}
+	case d.LastRefusal != nil:
+		return d.AfterRefusal(auth, d.Boots)
+	case !d.Seen():
+		return []string{"on the host: omen-agent renew", "if its TPM was replaced: " + termsafe.Command("omen", "replace", d.Name, "TPM_ID")}
+	}
+	if c := d.FirstToEnd(); c == nil {
+		if d.Reported().HasPushAgent() { // which needs no certificate
+			return nil
+		}
+		return []string{noCertificateAdvice}
+	} else if !c.Live() {
+		return []string{fmt.Sprintf("on the host, find out why there is no %s: omen-agent status", c.Name)}
+	}
+	if slices.ContainsFunc(d.Certificates, func(c *Certificate) bool { return c.State == report.NotServed || c.NotInstalled != "" }) {
+		return []string{"on the host, find out why it does not serve what was issued: omen-agent status"}
+	}
+	return nil
+}
+
+// AcceptBootCommand returns the command that accepts the boot state for which the host was refused.
+// A baseline does not help a host whose record pins its own digests, as boot = "enforce" does.
+func (h *Host) AcceptBootCommand(auth string, boots []*openbao.Boot) string {
+	for _, boot := range boots {
+		if !boot.Accepted && len(h.PCRDigests) > 0 && !slices.Contains(h.PCRDigests, boot.State.PCRDigest) {
+			return termsafe.Command("bao", "write", auth+"/host/"+h.Name, "pcr_digests="+boot.State.PCRDigest)
+		}
+	}
+	return termsafe.Command("omen", "baseline", "promote", h.Name)
+}
+
+// AfterRefusal says what to do about the rule that refuses the host.
+func (h *Host) AfterRefusal(auth string, boots []*openbao.Boot) []string {
+	switch attest.Rule(h.LastRefusal.Rule) {
+	case attest.RuleBootPolicy:
+		return []string{"if the change was intended: " + h.AcceptBootCommand(auth, boots), "otherwise: " + termsafe.Command("omen", "quarantine", h.Name, "--revoke")}
+	case attest.RuleClone:
+		return []string{
+			"if its TPM was cleared, the board was repaired, or the virtual machine was reverted to a snapshot: " + termsafe.Command("bao", "write", "-force", auth+"/host/"+h.Name+"/accept-reset"),
+			"otherwise two machines use the same TPM ID: " + termsafe.Command("omen", "quarantine", h.Name, "--revoke"),
+		}
+	case attest.RuleTPMTaken:
+		return []string{
+			"the refusal names another TPM ID of the same board. If a host has that ID and is not needed: " + termsafe.Command("omen", "remove", "HOST"),
+			"if that ID is banned, and the board may come back: " + termsafe.Command("omen", "release", "TPM_ID"),
+		}
+	case attest.RuleEKCertificate:
+		return []string{"check which TPMs are trusted: " + termsafe.Command("bao", "read", auth+"/config") + ", and ek_classes in " + termsafe.Command("bao", "read", auth+"/role/"+h.Roles[0]),
+			"if its TPM has no certificate: " + termsafe.Command("bao", "write", auth+"/host/"+h.Name, "allow_uncertified_ek=true")}
+	default:
+		return []string{"on the host, find out more: omen-agent status"}
+	}
+}

@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// disableIdentities adds the steps that make OpenBao refuse the tokens that a host already has. It
+// only adds a note for an identity that is shared, or that the token may not change.
+func (p *Plan) disableIdentities(name string) {
+	try := p.bao.Try()
+	words := "tokens of " + name + " are refused"
+	for _, e := range try.Entities(try.Host(name)) {
+		switch {
+		case e.Disabled:
+		case len(e.Others) > 0:
+			p.note("%s shares its identity with %s: its tokens remain valid until they expire (omen audit)", name, e.Others[0].Name)
+		case try.CannotUpdate(e.Path()):
+			p.note("tokens that %s already has remain valid for up to %.0f minutes: your token may not disable identities", name, openbao.TokenLife.Minutes())
+		default:
+			p.add(words, openbao.Write(e.Path(), openbao.Fields{"disabled": true}))
+		}
+	}
+	if err := try.Err(); err != nil {
+		p.impossible(words, err)
+	}
+}
+
+// enableIdentities adds a step for each disabled identity of a host, and returns these steps. A
+// shared identity is not enabled, because it may have been disabled to lock out its other user.
+func (p *Plan) enableIdentities(name string) (steps []*Step) {
+	try := p.bao.Try()
+	words := "tokens of " + name + " are accepted again"
+	for _, e := range try.Entities(try.Host(name)) {
+		if !e.Disabled {
+			continue
+		}
+		step := p.add(words)
+		step.then = func(bao *openbao.Client) error { return enableIdentity(bao, name, e) }
+		steps = append(steps, step)
+	}
+	if err := try.Err(); err != nil {
+		p.impossible(words, err)
+	}
+	return steps
+}
+
+func enableIdentity(bao *openbao.Client, host string, e *openbao.Entity) error {
+	if len(e.Others) > 0 {
+		return errhint.Errorf("separate the two identities, or enable the shared one yourself",
+			"%s shares the disabled identity %s with %s", host, e.ID, e.Others[0].Name)
+	}
+	_, err := makeAll(bao, openbao.Write(e.Path(), openbao.Fields{"disabled": false}))
+	if openbao.Denied(err) {
+		return errhint.Errorf("log in with the policy omen-operator, which may enable identities",
+			"the identity of %s is disabled: %w", host, err)
+	}
+	return err
+}
+
+// LiveTokens describes the hosts among these that may still have a token that OpenBao accepts. Such
+// a host can get new certificates after its current ones were revoked.
+func LiveTokens(bao *openbao.Client, names ...string) (texts []string) {
+	for _, name := range names {
+		try := bao.Try()
+		h := try.Host(name)
+		until := lastTokenExpiry(h)
+		if !h.Seen() || time.Now().After(until) {
+			continue
+		}
+		enabled := slices.ContainsFunc(try.Entities(h), func(e *openbao.Entity) bool { return !e.Disabled })
+		if enabled || try.Err() != nil {
+			texts = append(texts, fmt.Sprintf("any certificate that %s gets with a token that it already has: run this command again after %s",
+				name, until.UTC().Format(time.RFC3339)))
+		}
+	}
+	return texts
+}
+
+// lastTokenExpiry returns when the token from a host's last login expires at the latest. If OpenBao
+// has lost the time of that login, it counts from when the host was blocked.
+func lastTokenExpiry(h openbao.Host) time.Time {
+	var blocked time.Time
+	if h.Blocked() && h.StateChange != nil {
+		blocked = h.StateChange.At
+	}
+	return cmp.Or(h.LastSeen, blocked, time.Now()).Add(openbao.TokenLife)
+}

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"bytes"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/util/pemutil"
+)
+
+// maxListenerCAs keeps --listener-ca from publishing a whole system bundle by mistake.
+const maxListenerCAs = 8
+
+// serverCA returns the CAs by which hosts are to verify OpenBao's listener, in PEM. They always
+// include the CAs in use. Other CAs that are already published stay until --listener-ca leaves
+// them out, so that running omen init again does not withdraw a CA that was published in advance.
+func (i *initializer) serverCA() string {
+	var cas []*x509.Certificate
+	for _, chain := range i.served {
+		cas = append(cas, chain[len(chain)-1])
+	}
+	published := i.current.ServerCAs()
+	if i.setup.ListenerCAs == "" && len(missingFrom(published, cas)) == 0 {
+		return i.current.ServerCA
+	}
+	cas = append(cas, i.namedListenerCAs()...)
+	slices.SortFunc(cas, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })
+	cas = slices.CompactFunc(cas, (*x509.Certificate).Equal)
+	if len(published) > 0 {
+		i.noteListenerCAs(published, cas)
+	}
+	return encode(cas...)
+}
+
+// missingFrom returns the certificates of wanted that are not in have.
+func missingFrom(have, wanted []*x509.Certificate) []*x509.Certificate {
+	return slices.DeleteFunc(slices.Clone(wanted), func(c *x509.Certificate) bool { return slices.ContainsFunc(have, c.Equal) })
+}
+
+// namedListenerCAs returns the certificates of --listener-ca.
+func (i *initializer) namedListenerCAs() []*x509.Certificate {
+	if i.setup.ListenerCAs == "" {
+		return nil
+	}
+	bao := i.bao.To("read the file of --listener-ca")
+	cas, err := pemutil.Certificates([]byte(i.setup.ListenerCAs))
+	bao.Fail(err)
+	if len(cas) > maxListenerCAs {
+		bao.Fail(fmt.Errorf("it has %d certificates, at most %d are allowed", len(cas), maxListenerCAs))
+	}
+	for _, ca := range cas {
+		selfSigned := bytes.Equal(ca.RawSubject, ca.RawIssuer)
+		if !ca.IsCA && !selfSigned {
+			bao.Fail(fmt.Errorf("%q is not a CA: name the certificate of its issuer, %q", nameOf(ca), ca.Issuer.CommonName))
+		}
+		if expired(ca) {
+			bao.Fail(fmt.Errorf("%q has expired", nameOf(ca)))
+		}
+	}
+	return cas
+}
+
+// noteListenerCAs tells the operator how the published CAs change, and what to do next.
+func (i *initializer) noteListenerCAs(before, after []*x509.Certificate) {
+	added := missingFrom(before, after)
+	removed := missingFrom(after, before)
+	for _, ca := range added {
+		i.note("hosts will trust the listener CA %q (SHA-256 %s)", nameOf(ca), fingerprint(ca))
+	}
+	for _, ca := range removed {
+		i.note("hosts will no longer trust the listener CA %q (SHA-256 %s)", nameOf(ca), fingerprint(ca))
+	}
+	if len(added)+len(removed) > 0 {
+		i.note("hosts do not pick this up by themselves: run omen apply next")
+	}
+	if len(added) > 0 && i.server.Seal == "shamir" {
+		i.note("if a node unseals itself, run omen status there as root: auto-unseal keeps its own copy of the listener's CAs")
+	}
+}
+
+// describeListenerExpiry returns a note for each listener certificate, or CA above it, that expires
+// soon. Unlike omen status, it makes no exception for certificates that are renewed daily.
+func describeListenerExpiry(chains [][]*x509.Certificate) (notes []string) {
+	for _, c := range slices.Concat(chains...) {
+		note := fmt.Sprintf("%q, in the certificate chain of OpenBao's listener, expires at %s: no host can renew after that",
+			nameOf(c), c.NotAfter.UTC().Format(time.RFC3339))
+		if time.Until(c.NotAfter) <= alarm.ListenerWarning && !slices.Contains(notes, note) {
+			notes = append(notes, note)
+		}
+	}
+	return notes
+}
+
+// checkListeners refuses a short-lived certificate that OpenBao has signed for itself. Only a
+// running OpenBao can renew it: after a weekend off it has expired, and no host can log in.
+func (i *initializer) checkListeners() {
+	const shortest = 30 * 24 * time.Hour
+	i.Notes = append(i.Notes, describeListenerExpiry(i.served)...)
+	for _, chain := range i.served {
+		leaf := chain[0]
+		for path, ca := range i.cas {
+			if life := leaf.NotAfter.Sub(leaf.NotBefore); life < shortest && leaf.CheckSignatureFrom(ca[0]) == nil {
+				i.bao.Failf("give that listener a certificate that is valid for months, from this CA or another one. omen-agent must not renew it",
+					"the certificate of OpenBao itself (%s) is from its own %s and valid for %s. "+
+						"If OpenBao is down for longer, no host can log in", leaf.Subject, path, life)
+			}
+		}
+	}
+}

@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"crypto/x509"
+	"slices"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/pemutil"
+)
+
+// namedRoots returns the certificates of --pki-root.
+func (i *initializer) namedRoots() []*x509.Certificate {
+	if i.setup.PKIRoot == "" {
+		return nil
+	}
+	roots, err := pemutil.Certificates([]byte(i.setup.PKIRoot))
+	i.bao.To("read the file of --pki-root").Fail(err)
+	return roots
+}
+
+// mountOf returns the entry of a PKI mount for the join document. current is the entry that the
+// document has now, or nil.
+//
+// Anyone who can write to the mount controls its chain, and omen apply brings the document's roots
+// to every host. So the roots of a mount that the fleet already uses change only if the operator
+// names the new root, or if it was created next to the current root.
+func (i *initializer) mountOf(path string, current *joindoc.Mount) joindoc.Mount {
+	if i.cas[path] == nil {
+		return joindoc.Mount{Path: path} // this plan creates the CA
+	}
+	signer := i.cas[path][0]
+	inUse := current != nil && current.Path == path
+	for _, named := range i.namedRoots() {
+		alreadyPinned := inUse && slices.ContainsFunc(current.Roots(), named.Equal)
+		if joindoc.IsRoot(named) && !alreadyPinned && joindoc.LeadsTo(signer, named, i.known) {
+			return i.adopt(path, named)
+		}
+	}
+	if inUse && slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool { return joindoc.LeadsTo(signer, root, i.known) }) {
+		return *current // with both roots, if the CA is being replaced
+	}
+	root := i.rootOf(path)
+	if root == nil {
+		return joindoc.Mount{Path: path}
+	}
+	if inUse && !i.sharesRootMount(root, current) {
+		i.bao.Failf(OtherRootHint(path), "the CA of %s is no longer below the fleet's root, but below %q (SHA-256 %s)", path, nameOf(root), fingerprint(root))
+	}
+	return i.adopt(path, root)
+}
+
+// sharesRootMount reports whether the key of a root is in the same mount as the key of a current
+// root, and that mount is not the issuing mount. Only a token for that mount can have put it there,
+// and such a token already controls the current root.
+func (i *initializer) sharesRootMount(root *x509.Certificate, current *joindoc.Mount) bool {
+	for _, mount := range fleet.Minus(i.mounts.Of("pki"), current.Path) {
+		cas := i.bao.Try().CAs(mount) // the mount may be none of ours
+		hasKeyOf := func(cert *x509.Certificate) bool {
+			return slices.ContainsFunc(cas, func(ca *openbao.CA) bool { return ca.Key != "" && ca.Certificate().Equal(cert) })
+		}
+		if hasKeyOf(root) && slices.ContainsFunc(current.Roots(), hasKeyOf) {
+			return true
+		}
+	}
+	return false
+}
+
+// adopt returns the entry for a root that omen has not created, and shows its fingerprint.
+func (i *initializer) adopt(path string, root *x509.Certificate) joindoc.Mount {
+	i.note("hosts will trust the root %q of %s (SHA-256 %s)", nameOf(root), path, fingerprint(root))
+	return joindoc.Mount{Path: path, Root: encode(root)}
+}
+
+// OtherRootHint is for a mount whose CA is not below a root of the join document.
+func OtherRootHint(mount string) string {
+	return "anyone who can write to " + mount + " can cause this. If you did not replace the CA, restore its default issuer. " +
+		"If you did, name your own copy of the new root: omen init --pki-root FILE"
+}
+
+// rootOf follows the CA of a mount up to its root. It stops the client and returns nil if the root is unknown.
+func (i *initializer) rootOf(path string) *x509.Certificate {
+	ca := i.cas[path][0]
+	signed := func(above *x509.Certificate) bool { return ca.CheckSignatureFrom(above) == nil }
+	for range 8 { // longer than any chain that a client accepts
+		if signed(ca) {
+			return ca
+		}
+		if at := slices.IndexFunc(i.known, signed); at >= 0 {
+			ca = i.known[at]
+		}
+	}
+	i.bao.Failf("name the file with the root: --pki-root FILE",
+		"the chain of %s ends in %q, which is not a root certificate, and OpenBao does not have the CA above it", path, ca.Subject)
+	return nil
+}
+
+// noteUnlimited warns of the intermediates of a mount for which [isUnlimited] holds.
+func (i *initializer) noteUnlimited(m joindoc.Mount) {
+	if i.cas[m.Path] == nil {
+		return
+	}
+	for _, ca := range unlimitedIntermediates(i.bao.CAs(m.Path), m.Roots()) {
+		i.note("%s. To fix this, %s", describeUnlimited(ca.Certificate(), ca.Mount), unlimitedHint)
+	}
+}

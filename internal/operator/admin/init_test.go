@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+)
+
+// again runs omen init twice. The second run, without options, must find nothing to do.
+func again(t *testing.T, bao *openbao.Client, setup Setup) *Plan {
+	t.Helper()
+	p, _ := Init(bao, setup)
+	check(t, p.Do())
+	if left, _ := Init(bao, Setup{}); left.Err() != nil || len(left.Steps) > 0 {
+		t.Fatalf("left to do: %q, %v", left.Commands(), left.Err())
+	}
+	return p
+}
+
+func TestInitAgain(t *testing.T) {
+	f, bao := open(t)
+	f.Ready()
+	t.Run("options count", func(t *testing.T) {
+		f.Write(testfleet.Auth+"/role/"+testfleet.Role, map[string]any{"ek_classes": "hardware"})
+		p := again(t, bao.Try(), Setup{VirtualRoots: bao.Config().VirtualRoots, CAName: "Other"})
+		if classes := fmt.Sprint(f.Read(testfleet.Auth + "/role/" + testfleet.Role)["ek_classes"]); classes != "[hardware virtual]" {
+			t.Errorf("the role accepts %s", classes)
+		}
+		if !strings.Contains(fmt.Sprint(p.Notes), "--ca-name") {
+			t.Errorf("notes: %q", p.Notes)
+		}
+	})
+	t.Run("CA replaced", func(t *testing.T) {
+		f.Mount("pki_root")
+		replaceByHand := func(number string) (root any) {
+			root = f.Write("pki_root/root/rotate/internal", map[string]any{"common_name": "Root " + number, "issuer_name": "root-" + number, "key_type": "ec", "ttl": "900h"})["certificate"]
+			csr := f.Write("pki_int/intermediate/generate/internal", map[string]any{"common_name": "CA " + number, "key_type": "ec"})["csr"]
+			signed := f.Write("pki_root/issuer/root-"+number+"/sign-intermediate", map[string]any{"csr": csr, "common_name": "CA " + number, "ttl": "800h"})["certificate"]
+			id := f.Write("pki_int/intermediate/set-signed", map[string]any{"certificate": signed})["imported_issuers"].([]any)[0]
+			f.Write("pki_int/config/issuers", map[string]any{"default": id})
+			return root
+		}
+		root := replaceByHand("2")
+		if p, _ := Init(bao.Try(), Setup{}); !strings.Contains(fmt.Sprint(p.Err()), `no longer below the fleet's root, but below "Root 2"`) {
+			t.Errorf("omen init takes a new root from the mount: %v", p.Err())
+		}
+		again(t, bao, Setup{PKIRoot: fmt.Sprint(root)})
+		root = replaceByHand("3") // needs no option, because the key of Root 2 is in the same mount
+		again(t, bao, Setup{})
+		f.Delete("sys/mounts/pki_root") // now only the join document has it
+		again(t, bao, Setup{})
+		if got := strings.TrimSpace(bao.Fleet().PKI.Root); got != root {
+			t.Errorf("hosts get the root\n%s", got)
+		}
+	})
+}
+
+// omen init goes on to the nodes with OpenBao 2.6.2, and not with Vault of any version.
+func TestInitChecksTheServer(t *testing.T) {
+	for fields, want := range map[string]string{
+		`"version": "2.6.1"`:                      "omen needs 2.6.2 or newer",
+		`"version": "2.6.2"`:                      "does not list its nodes",
+		`"version": "1.14.0"`:                     "is HashiCorp Vault 1.14.0",
+		`"version": "2.7.0", "enterprise": false`: "is HashiCorp Vault 2.7.0",
+	} {
+		s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintf(w, `{"initialized": true, %s}`, fields)
+		}))
+		t.Cleanup(s.Close)
+		t.Setenv("BAO_ADDR", s.URL)
+		t.Setenv("BAO_CACERT_BYTES", encode(s.Certificate()))
+		t.Setenv("BAO_TOKEN", "any")
+		if p, _ := Init(openbao.Connect(t.Context()), Setup{}); !strings.Contains(fmt.Sprint(p.Err()), want) {
+			t.Errorf("%s: %v", fields, p.Err())
+		}
+	}
+}

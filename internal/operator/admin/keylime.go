@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"slices"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+// observeKeylime reads the Keylime records, if the file has Keylime hosts. Without attest they only
+// make a warning more exact, so a token that may not read them can still plan.
+func observeKeylime(bao *openbao.Client, o *fleet.Observed, hosts []*fleet.Host) {
+	if !slices.ContainsFunc(hosts, (*fleet.Host).UsesKeylime) {
+		return
+	}
+	try := bao.Try()
+	stored := try.Keylime()
+	if !openbao.Denied(try.Err()) || slices.ContainsFunc(hosts, func(h *fleet.Host) bool { return h.Attest != fleet.Unsaid }) {
+		bao.Fail(try.Err())
+	}
+	o.Keylime = fleet.NewAttestations(stored)
+	o.KeylimeUnsupported = stored == nil && try.Err() == nil
+}
+
+// AddAttestations sets [Host.Keylime] for the hosts that have a Keylime agent, and returns the
+// records. If the token may not read them, the states are unknown, and the result is nil.
+func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
+	try := bao.Try()
+	all := fleet.NewAttestations(try.Keylime())
+	denied := openbao.Denied(try.Err())
+	if !denied {
+		bao.Fail(try.Err())
+	}
+	for _, h := range hosts {
+		h.Keylime = all.Of(h.Name, h.hasKeylimeAgent())
+		if denied && h.Keylime != nil {
+			h.Keylime = &fleet.Attestation{
+				State:   keylimestate.Unknown,
+				Detail:  "this token may not read " + keylimestate.Path(bao.Auth),
+				Remedy:  "Use a token with the current policy omen-status or omen-on-call. This command prints them.",
+				Command: "omen init --policies",
+			}
+		}
+	}
+	if denied {
+		return nil
+	}
+	return all
+}
+
+// hasKeylimeAgent goes by the host's report, and by its PKI roles if [Certify] has read them.
+func (h *Host) hasKeylimeAgent() bool {
+	const name = "agent" // of the certificate
+	_, reported := h.Reported().Find(name)
+	return reported || h.Reported().HasPushAgent() || slices.ContainsFunc(h.Certificates, func(c *Certificate) bool { return c.Name == name })
+}

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"encoding/pem"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
+)
+
+// The mount stands in the line only where it is not the usual one.
+func TestPlace(t *testing.T) {
+	for _, c := range []struct{ address, namespace, auth, want string }{
+		{"https://bao.example.test:8200", "", "auth/tpm", "https://bao.example.test:8200"},
+		{"https://bao.example.test:8200/", "", "auth/fleet/tpm", "https://bao.example.test:8200/v1/auth/fleet/tpm"},
+		{"https://bao.example.test:8200", "team/blue", "auth/tpm", "https://bao.example.test:8200/v1/team/blue/auth/tpm"},
+		{"https://bao.example.test:8200", "Büro 1", "auth/tpm", "https://bao.example.test:8200/v1/B%C3%BCro%201/auth/tpm"},
+	} {
+		if got := place(c.address, &joindoc.Document{Namespace: c.namespace, AuthPath: c.auth}); got != c.want {
+			t.Errorf("got  %s\nwant %s", got, c.want)
+		}
+	}
+}
+
+// The line names an address that answers; the only one is named untested, since a slow link is
+// no reason to refuse it.
+func TestAnswering(t *testing.T) {
+	up := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer up.Close()
+	down := httptest.NewTLSServer(http.NotFoundHandler())
+	down.Close()
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: up.Certificate().Raw}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("BAO_ADDR", up.URL)
+	t.Setenv("BAO_CACERT", ca)
+	t.Setenv("BAO_TOKEN", "s.test")
+	for want, addresses := range map[string][]string{up.URL: {down.URL, up.URL}, down.URL: {down.URL}, "": {down.URL, down.URL}} {
+		bao := openbao.Connect(t.Context())
+		if got, err := answering(bao, addresses), bao.Err(); got != want || (err == nil) != (want != "") {
+			t.Errorf("%q of %q: %v", got, addresses, err)
+		}
+	}
+}

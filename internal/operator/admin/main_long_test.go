@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package admin_test
+
+import (
+	"os"
+	"testing"
+
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/baotest"
+)
+
+// The plugin of this tree as two releases.
+const version, later = "v0.2.0", "v0.2.1"
+
+var built = map[string]baotest.Plugin{} // as their packages lay them
+
+// start starts servers that know nothing but their configuration, and logs in.
+func start(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
+	t.Helper()
+	for _, v := range []string{version, later} {
+		plugin, err := baotest.BuildPlugin(t.Context(), t.TempDir(), v)
+		check(t, err)
+		built[v] = plugin
+	}
+	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: nodes})
+	check(t, err)
+	t.Cleanup(func() {
+		for _, n := range c.Nodes {
+			if text, err := os.ReadFile(n.LogFile()); err == nil && t.Failed() {
+				t.Logf("%s says at last:\n%s", n.Name, text[max(0, len(text)-3000):])
+			}
+		}
+		check(t, c.Close())
+	})
+	root, err := c.Nodes[0].Admin()
+	check(t, err)
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("BAO_ADDR", c.Nodes[0].Address)
+	t.Setenv("BAO_CACERT", c.CAFile)
+	t.Setenv("BAO_TOKEN", root.Token())
+	server, err := connect(t)
+	check(t, err)
+	return c, server
+}
+
+// install does what the plugin's package does.
+func install(t *testing.T, n *baotest.Node, version string) {
+	t.Helper()
+	_, err := n.Place(built[version])
+	check(t, err)
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// here is a wish for servers on the loopback, which omen does not offer by itself.
+func here(c *baotest.Cluster) admin.Setup { return admin.Setup{Addresses: c.Addresses()} }
+
+func connect(t *testing.T) (*openbao.Client, error) {
+	c := openbao.Connect(t.Context())
+	c.Auth = openbao.DefaultAuth
+	return c, c.Err()
+}
+
+func tryRead(c *openbao.Client, path string) (openbao.Fields, error) {
+	c = c.Try()
+	return c.Read(path), c.Err()
+}
+
+func look(c *openbao.Client, setup admin.Setup) (*admin.Plan, error) {
+	p, _ := admin.Init(c.Try(), setup)
+	return p, p.Err()
+}
+
+// initialize does what omen init does.
+func initialize(c *openbao.Client, setup admin.Setup) (openbao.Fleet, error) {
+	c = c.Try()
+	p, _ := admin.Init(c, setup)
+	c.Fail(p.Do())
+	return c.Fleet(), c.Err()
+}
+
+func lackingNodes(c *openbao.Client) (addresses, notes []string, err error) {
+	nodes := c.Nodes()
+	for _, n := range nodes.Lacking(c.Auth, "", 0) {
+		addresses = append(addresses, n.Address)
+	}
+	return addresses, nodes.Unchecked(), c.Err()
+}

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// pluginBinary is a plugin binary on this machine.
+type pluginBinary struct{ path, sha256 string }
+
+func readBinary(path string) (pluginBinary, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return pluginBinary{}, err
+	}
+	defer file.Close()
+	hash := sha256.New()
+	if _, err := io.Copy(hash, file); err != nil {
+		return pluginBinary{}, err
+	}
+	return pluginBinary{path: path, sha256: fmt.Sprintf("%x", hash.Sum(nil))}, nil
+}
+
+// pluginDirectories returns the distinct plugin directories of the nodes.
+func pluginDirectories(nodes openbao.Nodes) (directories []string) {
+	for _, n := range nodes {
+		if n.Folder != "" && !slices.Contains(directories, n.Folder) {
+			directories = append(directories, n.Folder)
+		}
+	}
+	return directories
+}
+
+// changedBinary compares a catalog entry with its binary on this machine. It returns the binary
+// if the checksums differ, nil if they match, and an error if there is nothing to compare.
+//
+// OpenBao itself compares them only when it starts the plugin, and has no API to read a binary.
+func changedBinary(entry *openbao.CatalogEntry, nodes openbao.Nodes) (*pluginBinary, error) {
+	found := false
+	for _, directory := range pluginDirectories(nodes) {
+		binary, err := readBinary(filepath.Join(directory, entry.Command))
+		switch {
+		case errors.Is(err, os.ErrNotExist):
+			continue
+		case err != nil:
+			return nil, err
+		case binary.sha256 != entry.SHA256:
+			return &binary, nil
+		}
+		found = true
+	}
+	if !found {
+		return nil, fmt.Errorf("%s is not in OpenBao's plugin directory on this machine", entry.Command)
+	}
+	return nil, nil
+}
+
+// checksumUnknown begins the note for a checksum that could not be compared.
+const checksumUnknown = "cannot check the plugin binary against its registered checksum: "
+
+// declaredHint explains how to repair a checksum that omen cannot register.
+const declaredHint = "restore the previous binary, or correct sha256sum in the plugin stanza of every server's configuration"

@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// A right is what some commands need at some paths. AUTH and PKI stand for the fleet's mounts,
+// CA for those of PKI and those of their roots.
+type right struct{ capabilities, paths, more string }
+
+// onCall is for hosts, host, pending, quarantine and enable. It gives no certificate. It cannot
+// change identities, because a policy cannot tell the identity of a host from that of a person.
+var onCall = []right{
+	{"read list", "AUTH/host/+ AUTH/hosts/detailed AUTH/verdict/+ AUTH/statistics AUTH/pending PKI/roles/* PKI/certs/* PKI/crl/rotate", ""},
+	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/keylime", ""},
+	{"update", "AUTH/host/+/quarantine AUTH/host/+/enable PKI/revoke sys/capabilities-self", ""},
+	{"update", "identity/lookup/entity", onlyByTPM},
+}
+
+// status is for omen status. OpenBao's lookup of an identity is a write request, but changes nothing.
+var status = []right{
+	{"read list", "AUTH/hosts/detailed AUTH/join-document AUTH/tombstone PKI/roles/* PKI/certs/* sys/policies/detailed/acl", ""},
+	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/config AUTH/role/+ AUTH/tombstone/+ AUTH/verdict/+ PKI/issuer/+ sys/policies/acl/*", ""},
+	{"read", "AUTH/keylime kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""},
+	{"update", "identity/lookup/entity", onlyByTPM},
+}
+
+// nodeStatus lets omen status check the nodes of the cluster. OpenBao requires sudo even to read
+// these paths, and only has them in the root namespace.
+var nodeStatus = []right{
+	{"read sudo", "sys/ha-status sys/storage/raft/configuration sys/config/state/sanitized sys/plugins/catalog/auth/+ sys/auth/+", ""},
+}
+
+// operator is for all commands but init.
+var operator = []right{
+	{"create read update patch delete list", "AUTH/* PKI/roles/* sys/policies/acl/omen-host-*", ""},
+	{"read list", "PKI/crl/rotate sys/policies/acl/* sys/policies/detailed/acl identity/group/id/+", ""},
+	{"update", "PKI/revoke identity/lookup/entity", ""},
+	{"update delete", "identity/entity/id/+", onlyDisable},
+	{"delete", "identity/entity-alias/id/+", ""},
+	{"read", "kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""}, // whether a secret has a value, and never the value
+	{"read list", "CA/roles/* CA/certs/* CA/issuers CA/keys CA/config/acme", ""},
+	{"read update patch delete", "CA/config/issuers CA/issuer/+ CA/key/+", ""},
+	{"update", "CA/root/rotate/internal CA/issuer/+/sign-self-issued CA/issuer/+/sign-intermediate " +
+		"PKI/issuers/import/cert PKI/intermediate/generate/internal PKI/intermediate/set-signed", ""},
+}
+
+const (
+	onlyDisable = `, allowed_parameters = { "disabled" = [] }`
+	onlyByTPM   = `, allowed_parameters = { "alias_name" = ["sha256-*"], "alias_mount_accessor" = [] }`
+)
+
+// Policies writes the policies of an operator, of a person on call, and of a health check.
+func Policies(bao *openbao.Client) *Plan {
+	p, f := &Plan{bao: bao}, joinable(bao)
+	existing, toCreate := rootMounts(bao.Try(), f)
+	places := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
+	newMountPaths := slices.Concat(combine([]string{"sys/mounts/"}, toCreate...), combine(toCreate, "/config/crl"))
+	mayMount := right{"update", strings.Join(newMountPaths, " "), ""}
+	p.add("for all commands but omen init; it can write policies and replace CAs, so give it to administrators only",
+		policy("omen-operator", places, slices.Concat(operator, nodeStatus, []right{mayMount})))
+	p.add("for omen hosts, host, pending, quarantine and enable", policy("omen-on-call", places, onCall))
+	p.add("for omen status and omen hosts; it changes nothing, and reads no secret", policy("omen-status", places, slices.Concat(status, nodeStatus)))
+	return p
+}
+
+// rootMounts returns the mounts that have, or will get, the keys of the fleet's roots, as far as
+// they can be found. toCreate are those that omen ca replace has yet to mount.
+func rootMounts(bao *openbao.Client, f openbao.Fleet) (existing, toCreate []string) {
+	bao.PKI = openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret.Of("pki")
+	for _, a := range readAuthorities(bao, f) {
+		for _, root := range a.roots {
+			if home := a.home(root); home != nil {
+				existing = append(existing, home.Mount)
+			}
+		}
+		switch mount, exists := a.newRootMount(bao); {
+		case exists:
+			existing = append(existing, mount)
+		case mount != "":
+			toCreate = append(toCreate, mount)
+		}
+	}
+	return existing, toCreate
+}
+
+func policy(name string, places map[string][]string, rights []right) openbao.Change {
+	var rules []string
+	for _, r := range rights {
+		for pattern := range strings.FieldsSeq(r.paths) {
+			for _, path := range expand(pattern, places) {
+				rules = fleet.Union(rules, fmt.Sprintf("path %q { capabilities = [\"%s\"]%s }\n", path, strings.ReplaceAll(r.capabilities, " ", `", "`), r.more))
+			}
+		}
+	}
+	return openbao.Write(openbao.PolicyPath(name), openbao.Fields{"policy": strings.Join(rules, "")})
+}
+
+// expand puts each mount in the place of the word that stands for it.
+func expand(pattern string, places map[string][]string) []string {
+	if first, rest, _ := strings.Cut(pattern, "/"); places[first] != nil {
+		return combine(places[first], "/"+rest)
+	}
+	return []string{pattern}
+}

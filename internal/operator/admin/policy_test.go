@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"slices"
+	"testing"
+
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// What the audit concludes from policies is what a token that has them may do.
+func TestPoliciesAsOpenBaoJudges(t *testing.T) {
+	f := server.New(t)
+	paths := []string{
+		"pki_int/sign/web3.nginx", "pki_int/sign/web4.nginx", "pki_int/sign/web3.nginx/x", "pki_int/issuer/a/sign/web3.nginx",
+		"pki_int/roles/web3.nginx", "auth/tpm/host/web3", "auth/tpm/host/web3/enable",
+	}
+	all := map[string]string{
+		"own":     `path "pki_int/sign/web3.nginx" { capabilities = ["update"] required_parameters = ["csr"] allowed_parameters = { "csr" = [] } }`,
+		"slash":   `path "/pki_int/sign/web3.nginx" { capabilities = ["update"] }`,
+		"old":     `path "pki_int/sign/*" { policy = "write" }`,
+		"reader":  `path "pki_int/*" { capabilities = ["read", "list"] }`,
+		"segment": `path "pki_int/issuer/+/sign/web3.nginx" { capabilities = ["update"] } path "auth/+/host/+" { capabilities = ["create"] }`,
+		"but one": "path \"pki_int/sign/*\" {\n  capabilities = [\"update\"]\n}\npath \"pki_int/sign/web4.nginx\" {\n  capabilities = [\"deny\"]\n}",
+		"nearer":  `path "pki_int/sign/web*" { capabilities = ["read"] } path "pki_int/+/web4.nginx" { capabilities = ["update"] }`,
+		"all":     `path "*" { capabilities = ["create", "read", "update", "delete", "list", "sudo"] }`,
+		"json":    `{"path": {"auth/tpm/*": {"capabilities": ["patch"]}}}`,
+		"nothing": ``,
+	}
+	read := map[string]openbao.Rules{}
+	for name, text := range all {
+		if text != "" {
+			f.Write("sys/policies/acl/"+name, map[string]any{"policy": text})
+		}
+		p, err := openbao.ParseRules(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		read[name] = p
+	}
+	together := [][]string{{"own", "old"}, {"reader", "old"}, {"reader", "own"}, {"old", "but one"}, {"nearer", "own"}, {"all", "but one"}}
+	for name := range all {
+		together = append(together, []string{name})
+	}
+	for _, names := range together {
+		var policies openbao.Rules
+		for _, name := range names {
+			policies = append(policies, read[name]...)
+		}
+		may := f.Capabilities(names, paths)
+		for _, path := range paths {
+			want := slices.ContainsFunc(may[path], func(c string) bool {
+				return slices.Contains([]string{"create", "update", "patch", "delete", "root"}, c)
+			})
+			if got := policies.Write(path); got != want {
+				t.Errorf("%v at %s: writes %t, OpenBao says %v", names, path, got, may[path])
+			}
+		}
+	}
+}

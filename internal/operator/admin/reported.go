@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"crypto/x509"
+	"slices"
+	"sync"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/pkirole"
+)
+
+// reportedCertificates looks up the serial numbers that hosts report. A host can report any serial
+// number, and OpenBao does not record who requested a certificate, so the names decide.
+type reportedCertificates struct {
+	bao   *openbao.Client
+	roles func() []*pkirole.Role // of all hosts; only read when a certificate does not fit its role
+}
+
+func newReportedCertificates(bao *openbao.Client) *reportedCertificates {
+	roles := sync.OnceValue(func() []*pkirole.Role {
+		return bao.Try().Roles(bao.PKI, func(string) bool { return true })
+	})
+	return &reportedCertificates{bao: bao, roles: roles}
+}
+
+// belongsTo reports whether a certificate that a host reports for one of its PKI roles is really
+// that host's.
+//
+// A certificate with names that the role does not allow may have been issued before those names
+// were removed. It counts as the host's if the role still allows one of its names, unless the
+// role of another host lists all of them.
+func (r *reportedCertificates) belongsTo(role *pkirole.Role, cert *x509.Certificate) bool {
+	names := subjectNames(cert)
+	if !slices.ContainsFunc(names, role.Signs) {
+		return false
+	}
+	if signsAll(role, names) {
+		return true
+	}
+	return !slices.ContainsFunc(r.roles(), func(other *pkirole.Role) bool {
+		return other.Mount == role.Mount && other.Host() != role.Host() && len(other.Wide()) == 0 && signsAll(other, names)
+	})
+}
+
+// subjectNames returns the DNS names and addresses of a certificate, or else its common name.
+func subjectNames(cert *x509.Certificate) []string {
+	names := slices.Clone(cert.DNSNames)
+	for _, ip := range cert.IPAddresses {
+		names = append(names, ip.String())
+	}
+	if len(names) == 0 {
+		return []string{cert.Subject.CommonName}
+	}
+	return names
+}
+
+func signsAll(role *pkirole.Role, names []string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool { return !role.Signs(name) })
+}

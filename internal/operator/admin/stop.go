@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"strings"
+	"sync"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/pkirole"
+)
+
+// Quarantine refuses the logins of hosts, and then the tokens that they already have. The second
+// part needs a token that may disable identities.
+func Quarantine(bao *openbao.Client, names ...string) *Plan {
+	p := &Plan{bao: bao, urgent: true}
+	var found []string
+	for _, name := range names {
+		if p.setState(name, "quarantine", "can no longer log in") != nil {
+			found = append(found, name)
+		}
+	}
+	if len(found) == 0 {
+		bao.Fail(noHost(names...))
+	}
+	for _, name := range found {
+		p.disableIdentities(name)
+		p.noteSecrets(name)
+	}
+	return p
+}
+
+// noteSecrets names the secrets that a host may have copied. If the token may not read the host's
+// policy, it says so and does not stop the plan.
+func (p *Plan) noteSecrets(host string) {
+	try := p.bao.Try()
+	names := fleet.SecretsIn(try.Policy(attest.HostPolicy(host)), host)
+	if err := try.Err(); err != nil {
+		p.note("cannot tell which secrets %s may have copied: its policy could not be read", host)
+	} else if len(names) > 0 {
+		p.note("%s may have a copy of these secrets, so change their values: %s", host, strings.Join(names, ", "))
+	}
+}
+
+// Enable undoes [Quarantine]. OpenBao refuses the login of a disabled identity, so a host stays
+// quarantined if its identity cannot be enabled.
+func Enable(bao *openbao.Client, names ...string) *Plan {
+	p := &Plan{bao: bao, urgent: true}
+	found := false
+	for _, name := range names {
+		identities := p.enableIdentities(name)
+		if step := p.setState(name, "enable", "can log in again"); step != nil {
+			step.needs = identities
+			found = true
+		}
+	}
+	if !found {
+		bao.Fail(noHost(names...))
+	}
+	return p
+}
+
+// setState adds the step that changes the state of a host, and returns it. It also tries a host
+// whose record it cannot read. For a host that does not exist it adds a failing step and returns nil.
+func (p *Plan) setState(name, action, effect string) *Step {
+	if err := checkExpanded(p.bao, name); err != nil {
+		p.impossible(name+" "+effect, err)
+		return nil
+	}
+	try := p.bao.Try()
+	if try.Host(name).State == "" && try.Err() == nil {
+		p.impossible(name+" "+effect, noHost(name))
+		return nil
+	}
+	return p.add(name+" "+effect, openbao.Write(p.bao.HostPath(name)+"/"+action, nil))
+}
+
+// Remove takes hosts out of OpenBao. Some may be gone already, as after an interruption.
+func Remove(bao *openbao.Client, names ...string) *Plan {
+	p := &Plan{bao: bao, lock: bao.Lock(), again: func(bao *openbao.Client) *Plan { return Remove(bao, names...) }}
+	for _, name := range names {
+		bao.Fail(checkExpanded(bao, name))
+	}
+	if err := bao.CheckPKI(); err != nil {
+		p.note("PKI roles may be left behind: %v", err)
+	}
+	hosts := openbao.Each(names, bao.Host)
+	roles, bans := bao.RolesOf(hosts), sync.OnceValue(bao.Bans)
+	for _, h := range hosts {
+		before := len(p.Steps)
+		if p.remove(h, roles[h.Name], bans); len(p.Steps) == before {
+			p.note("%v", noHost(h.Name))
+		}
+	}
+	if len(p.Steps) == 0 {
+		bao.Fail(noHost(names...))
+	}
+	return p
+}
+
+// remove deletes the permissions of a host, then its record, then its identity.
+func (p *Plan) remove(h openbao.Host, roles []*pkirole.Role, bans func() []*openbao.Ban) {
+	for _, r := range roles {
+		p.add(h.Name+" gets no more certificates for "+r.Program(), openbao.Delete(r.Path()))
+	}
+	if policy := openbao.PolicyPath(attest.HostPolicy(h.Name)); p.bao.Read(policy) != nil {
+		p.add("its policy is deleted", openbao.Delete(policy))
+		p.noteSecrets(h.Name)
+	}
+	if h.State != "" {
+		p.add(h.Name+" is removed, and its TPM is banned", openbao.Delete(p.bao.HostPath(h.Name)))
+	} else { // an interrupted removal has left its TPMs as bans
+		for _, b := range bans() {
+			if b.Host == h.Name && b.Reason == "deleted" {
+				h.TPMIDs = append(h.TPMIDs, attest.TPMID(b.Name))
+			}
+		}
+	}
+	p.removeIdentity(h)
+}
+
+// removeIdentity deletes what a host's logins have left. By then the host cannot create it again.
+func (p *Plan) removeIdentity(h openbao.Host) {
+	for _, e := range p.bao.Entities(h) {
+		if len(e.Others) == 0 {
+			p.add("its identity and its tokens are deleted", openbao.Delete(e.Path()))
+			continue
+		}
+		for _, alias := range e.Own {
+			p.add("its alias is removed from a shared identity", openbao.Delete(alias.Path()))
+		}
+	}
+}

@@ -1,0 +1,277 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package autounseal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/tpmsim"
+)
+
+func TestMain(m *testing.M) { testnet.Main(m.Run) } // the ports are ours in there
+
+// quietSystemctl says that all units run. The test starts the nodes itself; test/boot has a real systemd.
+const quietSystemctl = `#!/bin/sh
+case "$*" in
+*LoadState*) echo loaded ;;
+*ActiveState*) echo active ;;
+*=Id*) echo openbao.service ;;
+esac
+`
+
+const nodeConfig = `api_addr     = "https://127.0.0.1:82{n}0"
+cluster_addr = "https://127.0.0.1:82{n}1"
+listener "tcp" {
+  address       = "127.0.0.1:82{n}0"
+  tls_cert_file = "tls.crt"
+  tls_key_file  = "tls.key"
+}
+storage "raft" {
+  path    = "{root}"
+  node_id = "node{n}"
+  autopilot_update_interval    = "200ms"
+  autopilot_reconcile_interval = "500ms"
+  {join}
+}
+`
+
+const joinFirst = `retry_join {
+    leader_api_addr     = "https://127.0.0.1:8200"
+    leader_ca_cert_file = "ca.pem"
+  }`
+
+// A node is a machine with an OpenBao and a TPM.
+type node struct {
+	Machine
+	t       *testing.T
+	dir     string // of all nodes
+	tpm     *tpmsim.TPM
+	api     *api.Client
+	process *exec.Cmd
+	log     strings.Builder
+}
+
+func TestThreeNodes(t *testing.T) {
+	runtime.LockOSThread() // the servers end with this thread
+	nodes := newNodes(t)
+	paper := found(t, nodes)
+
+	t.Log("a power cut")
+	powerCut(t, nodes, "", "", "")
+	serves(t, nodes...)
+	for _, n := range nodes {
+		if s := n.prepare(); !s.Restarts || "https://"+s.kept.Address != n.api.Address() {
+			t.Errorf("%s is found at %s", n.api.Address(), s.kept.Address)
+		}
+	}
+
+	t.Log("another TPM, then wrong shares, then the right ones")
+	check(t, nodes[1].tpm.Stop())
+	board, err := tpmsim.DeviceState(t, 3).Start(tpmsim.Options{Dir: filepath.Dir(nodes[1].tpm.Socket())})
+	check(t, err)
+	t.Cleanup(func() { check(t, board.Stop()) })
+	nodes[1].tpm = board
+	powerCut(t, nodes, "", "kept by another TPM", "")
+	serves(t, nodes[0], nodes[2])
+	_, err = nodes[1].api.Sys().Unseal(paper[2]) // somebody has begun to type
+	check(t, err)
+	if err := nodes[1].prepare().Keep(t.Context(), sharesOf(t, paper[0], strings.Repeat("00", 32)+"01")); !errors.Is(err, errWrong) {
+		t.Fatalf("a right share and a wrong one: %v", err)
+	}
+	nodes[1].keep(paper)
+	serves(t, nodes...)
+
+	t.Log("rotated shares")
+	paper = rotate(t, active(t, nodes).api, paper)
+	serves(t, nodes...)
+	powerCut(t, nodes, "were changed", "were changed", "were changed")
+	for _, n := range nodes {
+		n.keep(paper)
+	}
+	powerCut(t, nodes, "", "", "")
+	serves(t, nodes...)
+}
+
+// found initializes the first node, and opens each with the shares that it is to keep.
+func found(t *testing.T, nodes []*node) (paper []string) {
+	t.Helper()
+	await(t, func() (err error) { _, err = nodes[0].api.Sys().SealStatus(); return err })
+	made, err := nodes[0].api.Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2})
+	check(t, err)
+	t.Setenv("BAO_TOKEN", made.RootToken)
+	for _, n := range nodes {
+		n.api.SetToken(made.RootToken)
+		await(t, func() error { _, err := n.ask(); return err })
+		n.keep(made.KeysB64)
+	}
+	await(t, func() error {
+		state, err := nodes[0].api.Sys().RaftAutopilotState()
+		if err == nil && (state == nil || len(state.Voters) != len(nodes)) {
+			err = fmt.Errorf("not all nodes vote: %v", state)
+		}
+		return err
+	})
+	return made.KeysB64
+}
+
+// active returns the leader. A standby begins a rotation itself, and cannot store its result.
+func active(t *testing.T, nodes []*node) (leader *node) {
+	t.Helper()
+	await(t, func() error {
+		for _, leader = range nodes {
+			if said, err := leader.api.Sys().Leader(); err == nil && said.IsSelf {
+				return nil
+			}
+		}
+		return errors.New("no node is active")
+	})
+	return leader
+}
+
+func rotate(t *testing.T, client *api.Client, paper []string) []string {
+	t.Helper()
+	begun, err := client.Sys().RotateRootInit(&api.RotateInitRequest{SecretShares: 3, SecretThreshold: 2})
+	check(t, err)
+	_, err = client.Sys().RotateRootUpdate(paper[0], begun.Nonce)
+	check(t, err)
+	done, err := client.Sys().RotateRootUpdate(paper[1], begun.Nonce)
+	check(t, err)
+	return done.KeysB64
+}
+
+// powerCut kills all nodes at once and starts them. Each opens, or fails with these words.
+func powerCut(t *testing.T, nodes []*node, failures ...string) {
+	t.Helper()
+	for _, n := range nodes {
+		check(t, n.process.Process.Kill())
+	}
+	for _, n := range nodes {
+		_ = n.process.Wait()
+		check(t, n.tpm.Reboot())
+		n.start()
+	}
+	for i, err := range openbao.Each(nodes, func(n *node) error { _, err := n.Open(t.Context()); return err }) {
+		s, asked := nodes[i].api.Sys().SealStatus()
+		check(t, asked)
+		fails := failures[i] != ""
+		explained := err != nil && strings.Contains(err.Error(), failures[i]) && strings.HasPrefix(errhint.Of(err), "run omen auto-unseal")
+		if s.Sealed != fails || s.Progress != 0 || fails && !explained || !fails && err != nil {
+			t.Fatalf("node %d: %v, %+v", i, err, s)
+		}
+	}
+}
+
+// serves waits until each node takes a write, and all have it.
+func serves(t *testing.T, nodes ...*node) {
+	t.Helper()
+	for _, n := range nodes {
+		await(t, func() error { return n.api.Sys().PutPolicy("test", "# "+time.Now().String()) })
+	}
+	await(t, func() error {
+		applied := map[uint64]bool{}
+		for _, n := range nodes {
+			leader, err := n.api.Sys().Leader()
+			if err != nil {
+				return err
+			}
+			applied[leader.RaftAppliedIndex] = true
+		}
+		if len(applied) > 1 {
+			return fmt.Errorf("the nodes are at %v", applied)
+		}
+		return nil
+	})
+}
+
+func newNodes(t *testing.T) (nodes []*node) {
+	t.Helper()
+	dir := t.TempDir()
+	ca, err := listenerca.New("listener")
+	check(t, err)
+	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
+	check(t, err)
+	for name, content := range map[string][]byte{"ca.pem": ca.PEM(), "tls.crt": certificate, "tls.key": key, "systemctl": []byte(quietSystemctl)} {
+		check(t, os.WriteFile(filepath.Join(dir, name), content, 0o700))
+	}
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	t.Setenv("BAO_CACERT", filepath.Join(dir, "ca.pem"))
+	for i := range 3 {
+		nodes = append(nodes, newNode(t, dir, i))
+	}
+	return nodes
+}
+
+func newNode(t *testing.T, dir string, i int) *node {
+	t.Helper()
+	chip, err := tpmsim.DeviceState(t, i).Start(tpmsim.Options{Dir: t.TempDir()})
+	check(t, err)
+	n := &node{Machine: Machine{Root: t.TempDir(), Device: chip.Device()}, t: t, dir: dir, tpm: chip}
+	config := strings.NewReplacer("{n}", fmt.Sprint(i), "{root}", n.Root, "{join}", map[bool]string{true: joinFirst}[i > 0])
+	check(t, os.WriteFile(n.Root+"/node.hcl", []byte(config.Replace(nodeConfig)), 0o600))
+	n.api, err = api.NewClient(nil)
+	check(t, errors.Join(err, n.api.SetAddress(fmt.Sprintf("https://127.0.0.1:82%d0", i))))
+	n.start()
+	t.Cleanup(func() {
+		_, _ = n.process.Process.Kill(), n.process.Wait()
+		if said := n.log.String(); t.Failed() {
+			t.Log(said[max(0, len(said)-2000):])
+		}
+		check(t, chip.Stop())
+	})
+	return n
+}
+
+func (n *node) start() {
+	n.t.Helper()
+	bao, err := baotest.FindBao()
+	check(n.t, err)
+	n.process = exec.Command(bao, "server", "-log-level=error", "-config="+n.Root+"/node.hcl")
+	n.process.Dir, n.process.Stderr = n.dir, &n.log
+	n.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	check(n.t, n.process.Start())
+	placeInUnit(n.t, n.Root, n.process.Process.Pid)
+}
+
+func (n *node) ask() (*Setup, error) {
+	n.t.Setenv("BAO_ADDR", n.api.Address())
+	return n.Prepare(n.t.Context())
+}
+
+func (n *node) prepare() *Setup {
+	n.t.Helper()
+	s, err := n.ask()
+	check(n.t, err)
+	return s
+}
+
+func (n *node) keep(paper []string) {
+	n.t.Helper()
+	check(n.t, n.prepare().Keep(n.t.Context(), sharesOf(n.t, paper[:2]...)))
+}
+
+func await(t *testing.T, ask func() error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	check(t, testnet.Await(ctx, func(context.Context) error { return ask() }))
+}

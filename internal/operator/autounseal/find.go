@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package autounseal
+
+import (
+	"cmp"
+	"context"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/dial"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+const elsewhere = "run this on the machine of OpenBao, with BAO_ADDR set to the address of that node"
+
+// findListener finds the listener of this machine's OpenBao, and asks it for its status.
+func findListener(ctx context.Context, bao *openbao.Client, unit owner, sealed bool) (l listener, s status, err error) {
+	server, err := url.Parse(bao.Address)
+	if err != nil || server.Scheme != "https" {
+		return l, s, errhint.Errorf("set BAO_ADDR, such as https://bao.example.test:8200", "key shares are only sent by TLS, not to %s", bao.Address)
+	}
+	l = listener{Name: cmp.Or(openbao.ServerName(), server.Hostname()), CA: roots(bao), owner: unit}
+	var addresses []string
+	port := cmp.Or(server.Port(), "443")
+	if !sealed { // a sealed OpenBao does not show its configuration
+		operator := openbao.Connect(ctx).In("")
+		addresses = here(ctx, configured(operator, port)...)
+		bao.Fail(operator.Err())
+	}
+	if len(addresses) == 0 { // a standby may show that of the active node
+		addresses = here(ctx, net.JoinHostPort(server.Hostname(), port))
+	}
+	if err := bao.Err(); err != nil {
+		return l, s, err
+	}
+	return l.among(ctx, addresses)
+}
+
+// among returns the listener at the first of the addresses that answers.
+func (l listener) among(ctx context.Context, addresses []string) (listener, status, error) {
+	var first error
+	for _, l.Address = range addresses {
+		s, err := l.status(ctx)
+		if err == nil {
+			return l, s, nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return l, status{}, &errhint.Error{Hint: cmp.Or(errhint.Of(first), elsewhere), Err: cmp.Or(first, errors.New("the OpenBao at BAO_ADDR runs on another machine"))}
+}
+
+// configured returns the addresses of the listeners with TLS. Those with this port come first.
+func configured(bao *openbao.Client, port string) (addresses []string) {
+	type entry struct {
+		Type   string
+		Config map[string]any
+	}
+	for _, l := range openbao.Get[struct{ Listeners []entry }](bao, "sys/config/state/sanitized").Listeners {
+		if disabled, _ := strconv.ParseBool(fmt.Sprint(l.Config["tls_disable"])); disabled || l.Type != "tcp" {
+			continue
+		}
+		address, _ := l.Config["address"].(string)
+		address = cmp.Or(address, "127.0.0.1:8200") // OpenBao's default
+		if _, p, _ := net.SplitHostPort(address); p == port {
+			addresses = slices.Insert(addresses, 0, address)
+		} else {
+			addresses = append(addresses, address)
+		}
+	}
+	if len(addresses) == 0 {
+		bao.Failf("give a listener a certificate, and remove its tls_disable", "OpenBao has no listener with TLS, and key shares are only sent to a verified server")
+	}
+	return addresses
+}
+
+// here returns the addresses of this machine that each HOST:PORT stands for.
+func here(ctx context.Context, addresses ...string) (local []string) {
+	for _, address := range addresses {
+		host, port, _ := net.SplitHostPort(address)
+		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+			continue
+		}
+		ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", cmp.Or(host, "0.0.0.0"))
+		for _, ip := range ips {
+			if ip = ip.Unmap(); ip.IsUnspecified() {
+				local = append(local, net.JoinHostPort("127.0.0.1", port), net.JoinHostPort("::1", port))
+				break
+			}
+			if dial.IsLocal(ip) {
+				local = append(local, net.JoinHostPort(ip.String(), port))
+			}
+		}
+	}
+	return local
+}
+
+// roots returns the CAs to verify the listener by: the one of today, and all of BAO_CACERT, which
+// may have its successor.
+func roots(bao *openbao.Client) (text string) {
+	var all [][]byte
+	for _, chain := range bao.Served() {
+		all = append(all, chain[len(chain)-1].Raw)
+	}
+	if path := api.ReadBaoVariable(api.EnvVaultCACert); path != "" {
+		content, err := safefs.ReadFile(path, maxFile/2)
+		if err == nil {
+			named, _ := pemutil.Blocks(content)
+			all = append(all, named...)
+		} else if !errors.Is(err, safefs.ErrTooLarge) { // such a bundle would not fit into the file
+			bao.To("read BAO_CACERT").Fail(err)
+		}
+	}
+	seen := map[string]bool{}
+	for _, der := range all {
+		if !seen[string(der)] {
+			seen[string(der)] = true
+			text += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+		}
+	}
+	return text
+}
+
+// check refuses an OpenBao for which no key shares can be entered.
+func (s status) check() error {
+	switch {
+	case !s.Initialized:
+		return errhint.Errorf("initialize it (bao operator init), or have it join its cluster", "OpenBao is not initialized")
+	case strings.HasPrefix(s.Storage, "inmem"):
+		return errors.New("OpenBao keeps its data in memory (storage inmem), and loses them at each start")
+	case s.Threshold < 1 || s.Threshold > 255:
+		return fmt.Errorf("OpenBao asks for %d key shares, expected 1 to 255", s.Threshold)
+	}
+	return nil
+}

@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package autounseal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"funlab.casa/omen/internal/tpm"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// Machine is a machine on which OpenBao runs. Unit and Device may be empty: then they are those of
+// the last time, or openbao.service and /dev/tpmrm0.
+type Machine struct {
+	Root   string // above /var, /etc and /sys; "" is /
+	Unit   string // of OpenBao
+	Device string // of the TPM
+}
+
+// command returns the command that sets this machine up again.
+func (m Machine) command() string {
+	words := []string{"omen", "auto-unseal"}
+	if m.Unit != "" {
+		words = append(words, "--unit", m.Unit)
+	}
+	if m.Device != "" {
+		words = append(words, "--tpm", m.Device)
+	}
+	return termsafe.Command(words...)
+}
+
+// Open waits until OpenBao listens, and enters the kept shares if it is sealed. It returns the type
+// of the seal: only one of the type [Shamir] is given shares. If the TPM's driver has not
+// loaded yet, Open waits for it and returns [ErrLateTPM].
+func (m Machine) Open(ctx context.Context) (seal string, err error) {
+	lock, err := m.lock(ctx) // a person may be checking new shares
+	if err != nil {
+		return "", errhint.Errorf("run "+m.command()+" as root", "%w", err)
+	}
+	defer lock.Close()
+	k, err := m.read()
+	if err != nil {
+		return "", err
+	}
+	driver := m.newDriverWait(k.Device)
+	seal, err = k.open(ctx)
+	err = driver.await(ctx, err)
+	switch {
+	case errors.Is(err, errOpen):
+		return seal, nil
+	case errors.Is(err, errWrong):
+		return seal, errhint.Errorf("run "+m.command(), "the key shares were changed: %w", err)
+	}
+	return seal, m.explain(k, err)
+}
+
+// open asks the TPM also if OpenBao is open, so that a run of the unit always checks it.
+func (k kept) open(ctx context.Context) (seal string, err error) {
+	s, err := k.await(ctx)
+	if err != nil || s.Type != Shamir {
+		return s.Type, err
+	}
+	if err := s.check(); err != nil {
+		return s.Type, err
+	}
+	shares, err := unseal(ctx, k.Device, k.Shares)
+	if err != nil {
+		return s.Type, err
+	}
+	return s.Type, k.enter(ctx, s, shares)
+}
+
+// explain adds what a failure of the TPM or of TLS means, and its remedy.
+func (m Machine) explain(k kept, err error) error {
+	switch {
+	case errors.Is(err, tpm.ErrAbsent):
+		return errhint.Errorf("enable the TPM in the firmware, or enter the shares: bao operator unseal",
+			"this machine has no TPM 2.0 (%s): OpenBao goes on waiting for key shares", k.Device)
+	case errors.Is(err, tpm.ErrStorage):
+		return errhint.Errorf("run "+m.command(), "the key shares were kept by another TPM, or this one was cleared")
+	case untrusted(err):
+		return errhint.Errorf("renew the listener's certificate if it has expired, then run "+m.command()+" with BAO_CACERT", "%w", err)
+	}
+	return err
+}
+
+// Off deletes the stored key shares, and stops our unit from running when OpenBao starts. It does
+// not seal or restart OpenBao.
+func (m Machine) Off(ctx context.Context) error {
+	if err := needRoot(); err != nil {
+		return err
+	}
+	// The unit is stopped first, because it holds the lock while it waits for OpenBao. The shares
+	// are deleted even if that fails: without them the unit does nothing.
+	disableErr := m.disable(ctx)
+	if err := m.deleteShares(ctx); err != nil {
+		return errors.Join(fmt.Errorf("delete the key shares: %w", err), disableErr)
+	}
+	if disableErr != nil {
+		return fmt.Errorf("the key shares are deleted, but %s may still be enabled: %w", ownUnit, disableErr)
+	}
+	return nil
+}
+
+func (m Machine) deleteShares(ctx context.Context) error {
+	lock, err := m.lock(ctx)
+	if err != nil {
+		return safefs.IgnoreAbsent(err)
+	}
+	defer lock.Close()
+	return remove(m.file())
+}

@@ -1,0 +1,201 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package autounseal
+
+import (
+	"bufio"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/testca"
+)
+
+// cgroupTree creates a version 2 cgroup below the test's own, and returns its directory and a
+// machine root in which it appears as /sys/fs/cgroup.
+func cgroupTree(t *testing.T) (top, root string) {
+	t.Helper()
+	mount, version2 := owner{}.hierarchy()
+	if !version2 {
+		t.Fatal("this test needs a mounted cgroup2 file system, and root")
+	}
+	own, err := os.ReadFile("/proc/self/cgroup")
+	check(t, err)
+	_, path, _ := strings.Cut("\n"+string(own), "\n0::")
+	path, _, _ = strings.Cut(path, "\n")
+	top, err = os.MkdirTemp(filepath.Join(mount, path), "omen-test-")
+	check(t, err)
+	t.Cleanup(func() {
+		groups, err := subtree(top)
+		check(t, err)
+		for _, group := range slices.Backward(groups) {
+			check(t, syscall.Rmdir(group))
+		}
+	})
+	root = t.TempDir()
+	check(t, os.MkdirAll(filepath.Join(root, filepath.Dir(cgroupMount)), 0o755))
+	check(t, os.Symlink(top, filepath.Join(root, cgroupMount)))
+	return top, root
+}
+
+// listenInCgroup starts a copy of the test binary in a cgroup, and returns a connection that it
+// has accepted.
+func listenInCgroup(t *testing.T, group, listen, dial string) *net.TCPConn {
+	t.Helper()
+	check(t, os.MkdirAll(group, 0o755))
+	dir, err := os.Open(group)
+	check(t, err)
+	defer dir.Close()
+	server := exec.Command("/proc/self/exe", "-test.run=^TestOwnerIsTheCgroupOfTheListener$")
+	server.Env = append(os.Environ(), listenKey+"="+listen)
+	server.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(dir.Fd())}
+	output, err := server.StdoutPipe()
+	check(t, err)
+	check(t, server.Start())
+	t.Cleanup(func() { server.Wait() })
+	port, err := bufio.NewReader(output).ReadString('\n')
+	check(t, err)
+	conn, err := net.Dial("tcp", net.JoinHostPort(dial, strings.TrimSpace(port)))
+	check(t, err)
+	t.Cleanup(func() { conn.Close() })
+	_, err = conn.Read(make([]byte, 1))
+	check(t, err)
+	return conn.(*net.TCPConn)
+}
+
+// listenKey names the variable that makes the test binary a server for one connection.
+const listenKey = "OMEN_TEST_LISTEN"
+
+func serveOneConnection(t *testing.T, address string) {
+	listener, err := net.Listen("tcp", address)
+	check(t, err)
+	fmt.Println(listener.Addr().(*net.TCPAddr).Port)
+	conn, err := listener.Accept()
+	check(t, err)
+	conn.Write([]byte{0})
+	io.Copy(io.Discard, conn)
+}
+
+// All listeners run as root, so only their cgroups tell them apart.
+func TestOwnerIsTheCgroupOfTheListener(t *testing.T) {
+	if address := os.Getenv(listenKey); address != "" {
+		serveOneConnection(t, address)
+		return
+	}
+	top, root := cgroupTree(t)
+	check(t, os.MkdirAll(filepath.Join(top, "system.slice/openbao.service"), 0o755))
+	for _, c := range []struct {
+		group, listen, dial string
+		owns                bool
+	}{
+		{"system.slice/openbao.service", "127.0.0.1:0", "127.0.0.1", true},
+		{"system.slice/openbao.service", "[::1]:0", "::1", true},
+		{"system.slice/openbao.service", "[::ffff:127.0.0.1]:0", "127.0.0.1", true},
+		{"system.slice/openbao.service/payload", "127.0.0.1:0", "127.0.0.1", true},
+		{"secure.slice/secure-bao.slice/openbao.service", "127.0.0.1:0", "127.0.0.1", true},
+		{"system.slice/keylime_verifier.service", "127.0.0.1:0", "127.0.0.1", false},
+		{"system.slice/keylime_verifier.service", "[::1]:0", "::1", false},
+		{"user.slice/user-1000.slice/user@1000.service/app.slice/openbao.service", "127.0.0.1:0", "127.0.0.1", false},
+	} {
+		err := owner{root: root, unit: "openbao.service"}.verify(listenInCgroup(t, filepath.Join(top, c.group), c.listen, c.dial))
+		refused := errors.Is(err, errOwner) && strings.Contains(err.Error(), "does not belong to openbao.service")
+		if c.owns && err != nil || !c.owns && !refused {
+			t.Errorf("listener at %s in %s: %v", c.listen, c.group, err)
+		}
+	}
+}
+
+// placeInUnit lists a process as the only one of openbao.service, in the layout of version 1 cgroups.
+func placeInUnit(t *testing.T, root string, pid int) {
+	t.Helper()
+	group := filepath.Join(root, cgroupMount, "systemd/system.slice/openbao.service")
+	check(t, os.MkdirAll(group, 0o755))
+	check(t, os.WriteFile(filepath.Join(group, "cgroup.procs"), fmt.Appendln(nil, pid), 0o644))
+}
+
+// processOfNobody starts a process that does not run as root, and returns its ID.
+func processOfNobody(t *testing.T) int {
+	t.Helper()
+	process := exec.CommandContext(t.Context(), "sleep", "600")
+	process.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
+	check(t, process.Start())
+	t.Cleanup(func() { process.Wait() })
+	return process.Process.Pid
+}
+
+// The listener passes the check for the status and for the first share, and then no longer belongs
+// to the unit. Its certificate stays valid.
+func TestOwnerIsVerifiedForEachShare(t *testing.T) {
+	root := t.TempDir()
+	placeInUnit(t, root, os.Getpid())
+	other := processOfNobody(t)
+	var received atomic.Int32
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPut {
+			received.Add(1)
+			placeInUnit(t, root, other)
+		}
+		io.WriteString(w, `{"type": "shamir", "sealed": true, "t": 2}`)
+	}))
+	ca := testca.New(t, "listener")
+	pair, err := tls.X509KeyPair(ca.Issue(t, testca.Want{Name: "bao", IPs: []string{"127.0.0.1"}, Usages: testca.Server()}))
+	check(t, err)
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
+	server.StartTLS()
+	defer server.Close()
+
+	l := listener{Address: server.Listener.Addr().String(), Name: "127.0.0.1", CA: string(ca.RootPEM), owner: owner{root: root, unit: "openbao.service"}}
+	s, err := l.status(t.Context())
+	check(t, err)
+	err = l.enter(t.Context(), s, sharesOf(t, strings.Repeat("a1", 33), strings.Repeat("b2", 33)))
+	if !errors.Is(err, errOwner) || received.Load() != 1 {
+		t.Errorf("the listener received %d shares: %v", received.Load(), err)
+	}
+}
+
+// When the connection does not exist, the kernel describes the listener at that port instead.
+func TestListenerIsNotMistakenForThePeer(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	defer listener.Close()
+	conn, err := net.Dial("tcp", listener.Addr().String())
+	check(t, err)
+	defer conn.Close()
+	accepted, err := listener.Accept()
+	check(t, err)
+	_, err = findPeer(conn.(*net.TCPConn))
+	check(t, err)
+
+	check(t, accepted.(*net.TCPConn).SetLinger(0)) // a reset leaves no socket behind
+	check(t, accepted.Close())
+	conn.Read(make([]byte, 1))
+	if peer, err := findPeer(conn.(*net.TCPConn)); !errors.Is(err, errRemotePeer) {
+		t.Errorf("found %+v, %v", peer, err)
+	}
+}
+
+func TestOnlyRootIsTrustedWithoutSystemd(t *testing.T) {
+	unit := owner{root: t.TempDir(), unit: "openbao.service"}
+	if owns, err := unit.owns(peerSocket{uid: 0}); !owns {
+		t.Errorf("without systemd, root's listener is refused: %v", err)
+	}
+	if owns, _ := unit.owns(peerSocket{uid: 65534}); owns {
+		t.Error("without systemd, another user's listener is accepted")
+	}
+	check(t, os.MkdirAll(filepath.Join(unit.root, cgroupMount, "systemd/system.slice"), 0o755))
+	if owns, _ := unit.owns(peerSocket{uid: 0}); owns {
+		t.Error("with systemd, root's listener is accepted although the unit does not run")
+	}
+}

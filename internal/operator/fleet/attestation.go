@@ -1,0 +1,302 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// Attestation says whether Keylime attests a host, and what to do if it does not.
+type Attestation struct {
+	State  keylimestate.State `json:"state"`
+	UUID   string             `json:"uuid,omitempty"`
+	Policy string             `json:"policy,omitempty"` // the runtime policy that Omen added the agent with
+	Detail string             `json:"detail,omitempty"` // what is wrong; empty if nothing is
+
+	Remedy  string `json:"remedy,omitempty"`
+	Command string `json:"command,omitempty"`
+	OnHost  bool   `json:"-"` // Command is to be run on the host itself
+}
+
+// String returns the state, with the policy of an attested host.
+func (a *Attestation) String() string {
+	switch {
+	case a.State != keylimestate.Attested:
+		return string(a.State)
+	case a.Policy != "":
+		return fmt.Sprintf("attested by Keylime (policy %q)", a.Policy)
+	}
+	return "attested by Keylime"
+}
+
+func (a *Attestation) advise(remedy, command string) { a.Remedy, a.Command = remedy, command }
+
+func (a *Attestation) adviseOnHost(remedy, command string) {
+	a.advise(remedy, command)
+	a.OnHost = true
+}
+
+// Attestations answers questions about Keylime from what OpenBao stores.
+type Attestations struct {
+	keylimestate.Fleet
+	byName map[string]keylimestate.Host
+}
+
+// NewAttestations indexes the stored records, which may be nil.
+func NewAttestations(stored *keylimestate.Fleet) *Attestations {
+	all := &Attestations{byName: map[string]keylimestate.Host{}}
+	if stored != nil {
+		all.Fleet = *stored
+	}
+	for _, h := range all.Hosts {
+		all.byName[h.Name] = h
+	}
+	return all
+}
+
+// Record returns the zero record for a host that has none.
+func (all *Attestations) Record(host string) keylimestate.Record { return all.byName[host].Record }
+
+// Outage explains why the states of all hosts are unknown. It returns nil if they are known.
+func (all *Attestations) Outage() *Attestation {
+	a := &Attestation{State: keylimestate.Unknown}
+	switch poll := all.Poll; {
+	case poll == nil:
+		a.Detail = "no host has reported on Keylime yet"
+		a.advise("omen-agent.service on the tenant's host reports within a minute of its start. "+
+			"If it does not, upgrade it and the plugin, and then grant it the permission.", "omen apply")
+	case poll.Stale:
+		a.Detail = fmt.Sprintf("%s has not reported on Keylime since %s", poll.By, poll.At.Format("2006-01-02 15:04 MST"))
+		a.advise("Check that omen-agent.service runs on "+poll.By+", and reaches OpenBao.", "")
+	case poll.Error != "":
+		a.Detail = poll.By + " " + poll.Error
+		a.advise("Check that Keylime's verifier and registrar are running. Their journals have the cause.", "")
+	default:
+		return nil
+	}
+	return a
+}
+
+// Of describes one host. hasAgent is whether the host is configured to run a Keylime agent. Of
+// returns nil for a host that has nothing to do with Keylime.
+func (all *Attestations) Of(host string, hasAgent bool) *Attestation {
+	record := all.Record(host)
+	if !hasAgent && record.Settings == nil && record.Status.UUID == "" {
+		return nil
+	}
+	if outage := all.Outage(); outage != nil {
+		outage.UUID = record.Status.UUID
+		return outage
+	}
+	e := explainer{Record: record, host: host, active: all.byName[host].Active}
+	a := &Attestation{State: e.state(), UUID: record.Status.UUID}
+	if record.Binding != nil && record.Binding.Managed && record.Settings != nil && !record.NeedsAdd() {
+		a.Policy = cmp.Or(record.Binding.Kept.Runtime, record.Settings.Policy)
+	}
+	e.explainState(a)
+	e.explainCause(a)
+	return a
+}
+
+// explainer turns a host's record into advice.
+type explainer struct {
+	keylimestate.Record
+	host   string
+	active bool
+}
+
+func (e explainer) state() keylimestate.State {
+	switch {
+	case e.Status.State != "":
+		return e.Status.State
+	case e.Settings != nil: // the controller has not polled since omen apply
+		return keylimestate.Pending
+	}
+	return keylimestate.Missing
+}
+
+func (e explainer) applyCommand() string { return termsafe.Command("omen", "apply", e.host) }
+
+func tenantCommand(command, uuid string) string {
+	return termsafe.Command("keylime_tenant", "-c", command, "--uuid", uuid)
+}
+
+const (
+	onTenant     = "On the tenant's host, "
+	doctorAdvice = "Check that the host is on, and that its Keylime agent runs."
+	doctorLine   = "omen-agent doctor"
+)
+
+func (e explainer) explainState(a *Attestation) {
+	switch a.State {
+	case keylimestate.Attested:
+		if keepsOwnPolicy(e.Record) {
+			a.Detail = fmt.Sprintf("its agent has kept the runtime policy that it was added with by hand, and does not use %q", e.Settings.Policy)
+			a.advise("Switch it to the policy in the fleet file, or set attest = true to keep its own.", e.applyCommand())
+		}
+	case keylimestate.Pending:
+		a.Detail = "the verifier has no verdict on its agent yet"
+		a.adviseOnHost("This takes up to three minutes. If it lasts longer, check its Keylime agent.", doctorLine)
+	case keylimestate.Failing:
+		e.explainFailure(a)
+	case keylimestate.Unreachable, keylimestate.GivenUp:
+		e.explainUnreachable(a)
+	case keylimestate.TimedOut:
+		a.Detail = "its push agent has stopped sending evidence"
+		a.adviseOnHost(doctorAdvice+" Attestation resumes by itself.", doctorLine)
+	case keylimestate.Missing:
+		a.Detail = "no Keylime agent with its TPM has registered"
+		a.adviseOnHost("Check that its Keylime agent runs, has a UUID of its own, and reaches the registrar.", doctorLine)
+	case keylimestate.NotAdded:
+		a.Detail = "its agent has registered, but the verifier does not have it"
+		if e.Settings == nil {
+			a.advise(`Set attest = "POLICY" or attest = true for the host in the fleet file.`, "omen apply")
+		} else {
+			a.advise("Omen adds it at its next poll, if the host is active and has logged in.", "")
+		}
+	case keylimestate.Deleted:
+		a.Detail = "its agent was deleted from the verifier"
+		a.advise("Set attest = false for the host in the fleet file, or add the agent again.", e.applyCommand())
+	case keylimestate.Duplicate:
+		a.Detail = fmt.Sprintf("its TPM has registered two agents, %s and %s", e.Status.UUID, e.Status.Extra)
+		a.advise("A host may be trying to start over under a new UUID. "+onTenant+"delete the registration that is not in use, probably this one.",
+			tenantCommand("regdelete", e.Status.Extra))
+	case keylimestate.Unknown:
+		a.Detail = cmp.Or(e.Status.Reason, "the verifier attests its UUID")
+	}
+}
+
+// keepsOwnPolicy reports whether an agent uses the runtime policy that it was added with by hand,
+// although the fleet file names one.
+func keepsOwnPolicy(r keylimestate.Record) bool {
+	return r.Settings != nil && r.Settings.Policy != "" && !r.NeedsAdd() && r.Binding.Kept.Runtime != ""
+}
+
+func (e explainer) explainFailure(a *Attestation) {
+	a.Detail = "it fails attestation: " + e.Status.Reason
+	const repair = "Find the cause in the verifier's log. Repair and reboot the host, or correct the policy. "
+	switch {
+	case e.Settings != nil && !e.active:
+		a.advise(repair+"Then enable the host, which also adds its agent again.", termsafe.Command("omen", "enable", e.host))
+	case e.Settings != nil:
+		a.advise(repair+"Then add its agent again.", e.applyCommand())
+	default:
+		a.advise(repair+updateAdvice(e.Status.Agent), UpdateCommand(e.Status.Agent))
+	}
+}
+
+func (e explainer) explainUnreachable(a *Attestation) {
+	a.Detail = "the verifier cannot reach its agent at " + e.Status.Address
+	if a.State == keylimestate.GivenUp {
+		a.Detail = "the verifier has given up on reaching its agent at " + e.Status.Address
+	}
+	switch {
+	case e.Status.NoMTLS && e.Settings == nil:
+		a.Detail += ". The agent was added with mTLS off, so the verifier still uses plain HTTP"
+		a.advise(updateAdvice(e.Status.Agent), UpdateCommand(e.Status.Agent))
+	case e.Settings != nil:
+		a.adviseOnHost(doctorAdvice+" Attestation resumes by itself when the agent responds.", doctorLine)
+	case a.State == keylimestate.Unreachable:
+		a.adviseOnHost(doctorAdvice, doctorLine)
+	default:
+		a.advise(doctorAdvice+" "+updateAdvice(e.Status.Agent)+" With attest in the fleet file, Omen does that for you.", UpdateCommand(e.Status.Agent))
+	}
+}
+
+// explainCause adds why Omen has not added the agent, or does not trust its verdict.
+func (e explainer) explainCause(a *Attestation) {
+	cause := e.Status.Cause
+	if cause == "" || cause == keylimestate.CauseUnreachable && e.Status.State == keylimestate.GivenUp {
+		return
+	}
+	detail := e.Status.Detail
+	if cause != keylimestate.CauseUnverified && cause != keylimestate.CauseNewAK {
+		detail = "Omen cannot add its agent: " + detail
+	}
+	switch a.State {
+	case keylimestate.NotAdded, keylimestate.Attested:
+		a.Detail = detail
+	case keylimestate.Unknown:
+		a.Detail += ", but " + detail
+	default:
+		a.Detail += "; " + detail
+	}
+	e.adviseOnCause(a)
+}
+
+func (e explainer) adviseOnCause(a *Attestation) {
+	// An agent that is down can be neither added nor verified. The advice for its state applies then.
+	isDown := a.State == keylimestate.Unreachable || a.State == keylimestate.GivenUp || a.State == keylimestate.TimedOut || a.State == keylimestate.Pending
+	cause := e.Status.Cause
+	if isDown && (cause == keylimestate.CauseUnverified || cause == keylimestate.CauseUnreachable) {
+		return
+	}
+	a.OnHost = false
+	switch cause {
+	case keylimestate.CauseNoPolicy:
+		a.advise("Name a runtime policy with attest in the fleet file.", "omen apply")
+		if e.Settings != nil && e.Settings.Policy != "" {
+			a.advise("Correct attest in the fleet file. Or, on the tenant's host, store the policy; Omen then adds the agent by itself.",
+				termsafe.Command("keylime_tenant", "-c", "addruntimepolicy", "--runtime-policy-name", e.Settings.Policy, "--runtime-policy", "POLICY.json"))
+		}
+	case keylimestate.CauseAddress:
+		a.advise("Correct address in the fleet file, or contact_ip in the host's /etc/keylime/agent.conf.", "")
+	case keylimestate.CauseUnreachable:
+		a.adviseOnHost("Check address in the fleet file, and that the tenant's host reaches the agent's port.", doctorLine)
+	case keylimestate.CauseNoMTLS:
+		a.advise("The host has to join, which turns mTLS on.", "omen apply")
+	case keylimestate.CauseUnsafeClock:
+		a.advise("Wait. Omen adds the agent when the clock is safe, which can take about an hour.", "")
+	case keylimestate.CauseMode:
+		a.advise("Correct mode in the verifier's configuration, or push_agent in the fleet file.", "")
+	case keylimestate.CauseOtherEK:
+		a.advise("Make tpm_encryption_alg in the host's /etc/keylime/agent.conf match the key that omen-agent logs in with.", "")
+	case keylimestate.CauseNewAK:
+		if e.Settings != nil {
+			a.advise("If the agent was reinstalled, add it again with its new key.", e.applyCommand())
+		} else {
+			a.advise(updateAdvice(e.Status.Agent), UpdateCommand(e.Status.Agent))
+		}
+	case keylimestate.CauseUUIDTaken, keylimestate.CauseUnverified:
+		a.advise(`If two machines share this UUID, set uuid = "hash_ek" in /etc/keylime/agent.conf of the one that registered last, `+
+			"delete the registration, and restart both agents. Otherwise check that the tenant's host reaches the agent.", tenantCommand("regdelete", e.Status.UUID))
+	case keylimestate.CauseOwnPolicies:
+		a.advise(updateAdvice(e.Status.Agent)+" Then set attest = false for the host.", UpdateCommand(e.Status.Agent))
+	case keylimestate.CauseRefused:
+		a.advise("The journals of Keylime's verifier and registrar have the cause.", "")
+	}
+}
+
+// UpdateCommand returns the command that adds an agent to the verifier again. It clears the agent's
+// verdict and deletes the policies that were given as files, so it has to name them again. The
+// command reactivate is shorter, but after it Keylime no longer records a failure of that agent.
+func UpdateCommand(agent keylimestate.Agent) string {
+	words := []string{"keylime_tenant", "-c", "update", "--uuid", agent.UUID}
+	if agent.Push {
+		words = append(words, "--push-model")
+	} else if agent.Address != "" {
+		words = append(words, "-t", agent.Address)
+	}
+	if agent.TPMPolicy != "" {
+		words = append(words, "--tpm_policy", agent.TPMPolicy)
+	}
+	if agent.HasRuntimePolicy {
+		words = append(words, "--runtime-policy", "POLICY.json")
+	}
+	if agent.HasBootPolicy {
+		words = append(words, "--mb-policy", "BOOT-POLICY.json")
+	}
+	return termsafe.Command(words...)
+}
+
+func updateAdvice(agent keylimestate.Agent) string {
+	advice := onTenant + "add the agent again."
+	if agent.HasRuntimePolicy || agent.HasBootPolicy {
+		advice += " Give the policies that you added it with."
+	}
+	return advice
+}

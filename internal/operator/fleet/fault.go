@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// maxTold is how many faults are told at once.
+const maxTold = 20
+
+// Fault is one thing that is wrong in a fleet file.
+type Fault struct {
+	Line   int // 0 where none is to blame
+	What   string
+	Remedy string
+}
+
+// Error is a fleet file that means nothing, or nothing that can be.
+type Error struct {
+	File   string
+	Faults []Fault // by line
+}
+
+// Error has a line for each fault: place, fault and remedy.
+func (e *Error) Error() string {
+	told := e.Faults[:min(len(e.Faults), maxTold)]
+	lines := make([]string, len(told))
+	for i, f := range told {
+		lines[i] = e.File + ": " + f.What
+		if f.Line > 0 {
+			lines[i] = fmt.Sprintf("%s:%d: %s", e.File, f.Line, f.What)
+		}
+		if f.Remedy != "" {
+			lines[i] += ": " + f.Remedy
+		}
+		lines[i] = termsafe.Line(lines[i]) // some of it is OpenBao's
+	}
+	if more := len(e.Faults) - len(told); more > 0 {
+		lines = append(lines, fmt.Sprintf("%s: and %d more errors", e.File, more))
+	}
+	return strings.Join(lines, "\n")
+}
+
+// faults are collected, so that a long file is mended at once.
+type faults []Fault
+
+func (f *faults) add(line int, remedy, format string, args ...any) {
+	*f = append(*f, Fault{Line: line, What: fmt.Sprintf(format, args...), Remedy: remedy})
+}
+
+// err is nil where nothing is wrong.
+func (f faults) err(file string) error {
+	if len(f) == 0 {
+		return nil
+	}
+	slices.SortStableFunc(f, func(a, b Fault) int { return cmp.Or(a.Line-b.Line, strings.Compare(a.What, b.What)) })
+	return &Error{File: file, Faults: slices.Compact(f)} // what groups say is read once for each host
+}

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import "funlab.casa/omen/internal/shared/program"
+
+// settingsRemovedNote warns of what omen apply --prune does to a host that no longer needs the settings for attest.
+const settingsRemovedNote = "Keylime returns to the addresses and the mode in its own configuration files. " +
+	"To keep attestation going, copy them there from 50-omen.conf first. An agent keeps its UUID"
+
+// assignKeylimeSettings gives each host of a valid fleet the Keylime settings of its join command.
+func (f *Fleet) assignKeylimeSettings() {
+	for _, h := range f.Hosts {
+		h.keylimeSettings = map[string]string{program.KeyAgentVersion: h.AgentVersion}
+	}
+	attested := f.attested()
+	if len(attested) == 0 {
+		return
+	}
+	registrar := f.running("registrar")[0].KeylimeAddress("registrar")
+	verifier := f.running("verifier")[0].KeylimeAddress("verifier")
+	mode := program.ModePull
+	if attested[0].Push {
+		mode = program.ModePush
+	}
+	for _, h := range f.Hosts {
+		settings := h.keylimeSettings
+		if h.Attest == On || h.Runs("registrar") || h.Runs("tenant") {
+			settings[program.KeyRegistrar] = registrar
+		}
+		if h.Attest == On && h.Push || h.Runs("verifier") || h.Runs("tenant") {
+			settings[program.KeyVerifier] = verifier
+		}
+		if h.Attest == On && !h.Push {
+			settings[program.KeyAddress] = h.KeylimeAddress("agent")
+		}
+		if h.Runs("verifier") {
+			settings[program.KeyMode] = mode
+		}
+	}
+}
+
+// keylimeExtras returns the words of a join command for a push agent and for Keylime's settings.
+func keylimeExtras(push bool, settings map[string]string) (extras []program.Extra) {
+	if push {
+		extras = append(extras, program.Extra{Kind: program.PushAgent})
+	}
+	return append(extras, program.KeylimeExtras(settings)...)
+}
+
+// dropsPushAgent reports whether the file rules out a push agent: it has push_agent = false, or a pull agent.
+func (h *Host) dropsPushAgent() bool {
+	_, set := h.places["push_agent"]
+	return !h.Push && (set || h.Runs("agent"))
+}

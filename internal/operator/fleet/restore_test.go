@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"testing"
+	"time"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/pemutil"
+)
+
+func TestRootCheck(t *testing.T) {
+	cas := map[string]*testca.CA{"old": testca.New(t, "old"), "current": testca.New(t, "current"), "next": testca.New(t, "next"), "future": testca.New(t, "future")}
+	digests := map[string]string{}
+	for name, ca := range cas {
+		roots, err := pemutil.Certificates(ca.RootPEM)
+		if err != nil {
+			t.Fatal(err)
+		}
+		digests[name] = report.Digest(roots[0].Raw)
+	}
+	chain, err := pemutil.Certificates(cas["current"].Bundle())
+	if err != nil {
+		t.Fatal(err)
+	}
+	mount := joindoc.Mount{Root: string(cas["current"].RootPEM) + string(cas["next"].RootPEM)}
+	check := NewRootCheck(mount, chain, "now", func() []string { return []string{digests["old"], digests["current"], digests["next"]} })
+	for _, c := range []struct {
+		name, document, root string
+		want                 RootState
+	}{
+		{"trusts the issuing root", "earlier", "current", RootsMatch},
+		{"missed a replacement", "earlier", "old", RootsBehind},
+		{"followed a replacement that the snapshot predates", "now", "future", RootsAhead},
+		{"joined again after that replacement", "later", "future", RootsAhead},
+		{"finished a replacement that the snapshot interrupts", "earlier", "next", RootsAhead},
+	} {
+		state, missing := check.Compare(&report.Report{Document: c.document, Roots: []string{digests[c.root]}})
+		if state != c.want || state != RootsMatch && report.Digest(missing.Raw) != digests["current"] {
+			t.Errorf("%s: got state %d, want %d", c.name, state, c.want)
+		}
+	}
+}
+
+func TestLifetimeLags(t *testing.T) {
+	const backdated = time.Minute
+	for _, c := range []struct {
+		actual, wanted time.Duration
+		lags           bool
+	}{
+		{dayTTL + backdated, dayTTL, false},
+		{dayTTL + backdated, 7 * dayTTL, true},
+		{dayTTL + backdated, time.Hour, true},
+		{8*time.Hour + backdated, dayTTL, false}, // the host's own ttl
+	} {
+		if got := LifetimeLags(c.actual, c.wanted); got != c.lags {
+			t.Errorf("LifetimeLags(%s, %s) = %t", c.actual, c.wanted, got)
+		}
+	}
+}

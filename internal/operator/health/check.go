@@ -1,0 +1,224 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// Commands that several findings recommend.
+const (
+	initCommand   = "omen init"
+	applyCommand  = "omen apply"
+	renewCommand  = "omen-agent renew"
+	reportCommand = "omen-agent report"
+	statusCommand = "omen-agent status"
+	fetchCommand  = "omen-agent secrets"
+)
+
+// Options are the inputs of a health check besides OpenBao.
+type Options struct {
+	Now     time.Time
+	File    *fleet.Fleet       // the fleet file; nil if there is none
+	Machine autounseal.Machine // this machine, whose auto-unseal is checked if it is set up
+}
+
+// Check checks OpenBao and all hosts. It returns an error if OpenBao does not respond, or if the
+// token may not list the hosts and their PKI roles.
+func Check(bao *openbao.Client, o Options) (*Report, error) {
+	c := &checker{bao: bao, Options: o}
+	if errors.Is(bao.Err(), openbao.ErrNoMethod) {
+		c.addGlobal(Problem, StepLogin, nil, "The auth method of type tpm is not mounted, or this token cannot see it.").
+			advise("Check BAO_NAMESPACE and the token. If the mount was deleted, create it again; virtual machines need --virtual-roots.").run(initCommand)
+		return newReport(nil, c.findings), nil
+	}
+	try := bao.Try()
+	hosts := admin.Hosts(try, admin.Query{})
+	if openbao.NotLoaded(try.Err()) {
+		c.checkNodes() // first, because it may find the cause
+		c.addGlobal(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", bao.Auth).
+			advise("OpenBao's log has the cause. Run this on a node that has the plugin's package.").run(initCommand)
+		return newReport(nil, c.findings), bao.Err()
+	}
+	bao.Fail(try.Err())
+	admin.Certify(bao, hosts)
+	c.checkAll(hosts)
+	c.checkMissingHosts()
+	return newReport(names(c.hosts), c.findings), bao.Err()
+}
+
+// CheckHosts is [Check] for some hosts, on which [admin.Certify] has been called.
+func CheckHosts(bao *openbao.Client, hosts []*admin.Host, o Options) *Report {
+	c := &checker{bao: bao, Options: o}
+	c.checkAll(hosts)
+	return newReport(names(c.hosts), c.findings)
+}
+
+// checker holds what one health check has read and found.
+type checker struct {
+	Options
+	bao      *openbao.Client
+	findings []*Finding
+
+	current    openbao.Fleet // its Digest is empty if OpenBao has no current join document
+	hosts      []*host
+	documents  []*document
+	loginRoles map[string]openbao.LoginRole
+	policies   map[string]string // by host; nil if they could not be read
+	rootChecks map[string]fleet.RootCheck
+	restored   []*host // whose reports show that OpenBao was restored from a snapshot
+}
+
+// host is a host record with the join document that the host uses.
+type host struct {
+	*admin.Host
+	joined *joindoc.Document // nil if the host has not reported one that OpenBao stores
+	policy openbao.Rules     // all rules of its token
+}
+
+// canRenew reports whether the host has logged in before, and still may.
+func (h *host) canRenew() bool { return h.Seen() && !h.Blocked() }
+
+// document is a join document with the hosts that depend on it.
+type document struct {
+	*joindoc.Document
+	hosts []*host
+}
+
+func names(hosts []*host) (all []string) {
+	for _, h := range hosts {
+		all = append(all, h.Name)
+	}
+	return all
+}
+
+func (c *checker) checkAll(hosts []*admin.Host) {
+	c.readDocuments(hosts)
+	c.checkListeners()
+	c.checkLogins()
+	c.checkIssuers()
+	c.checkNodes()
+	c.readPolicies()
+	c.checkIdentities()
+	for _, h := range c.hosts {
+		c.checkHost(h)
+	}
+	c.checkSecrets()
+	c.checkKeylime(hosts)
+	c.noteRestore()
+	// Refusals and alarms are symptoms. They come last, after the findings that name their causes.
+	for _, h := range c.hosts {
+		if !h.Blocked() {
+			c.checkRefusal(h)
+			c.checkAlarms(h)
+		}
+	}
+}
+
+// readDocuments groups the hosts by the join document that they use. Hosts whose document is not
+// known are assumed to use the current one.
+func (c *checker) readDocuments(hosts []*admin.Host) {
+	for _, h := range hosts {
+		c.hosts = append(c.hosts, &host{Host: h})
+	}
+	if !c.try(StepConnect, c.hosts, "the join document", func(bao *openbao.Client) { c.current = bao.Fleet() }) {
+		return
+	}
+	byDigest := map[string]*document{}
+	if c.current.Digest != "" {
+		byDigest[c.current.Digest] = &document{Document: &c.current.Document}
+		c.documents = append(c.documents, byDigest[c.current.Digest])
+	}
+	for _, h := range c.hosts {
+		used := byDigest[c.current.Digest]
+		if h.Report != nil && h.Report.Document != "" {
+			if reported := c.document(byDigest, h.Report.Document); reported != nil {
+				used = reported
+				h.joined = reported.Document
+			}
+		}
+		if used != nil {
+			used.hosts = append(used.hosts, h)
+		}
+	}
+	if c.current.Digest == "" {
+		c.addGlobal(NotChecked, StepConnect, c.hosts, "OpenBao has no current join document, so the fleet's addresses and CAs are not known.").run(initCommand)
+	}
+}
+
+// document reads a join document once. It returns nil if OpenBao does not store it.
+func (c *checker) document(cache map[string]*document, digest string) *document {
+	if d, ok := cache[digest]; ok {
+		return d
+	}
+	cache[digest] = nil
+	if stored := c.bao.Document(digest); stored != nil {
+		cache[digest] = &document{Document: stored}
+		c.documents = append(c.documents, cache[digest])
+	}
+	return cache[digest]
+}
+
+// try calls read, and reports whether it succeeded. If OpenBao refuses a request, try adds a
+// finding that what was not checked. If OpenBao does not respond, the whole check fails.
+func (c *checker) try(step Step, hosts []*host, what string, read func(*openbao.Client)) bool {
+	bao := c.bao.Try()
+	read(bao)
+	err := bao.Err()
+	switch {
+	case err == nil:
+		return true
+	case openbao.Unreachable(err):
+		c.bao.Fail(err)
+	case openbao.Denied(err):
+		c.addGlobal(NotChecked, step, hosts, "This token may not read %s: %v.", what, err).
+			advise("Use a token with the policy omen-status. This command prints it.").run("omen init --policies")
+	default:
+		c.addGlobal(NotChecked, step, hosts, "Cannot read %s: %v.", what, err).advise(sentence(errhint.Of(err)))
+	}
+	return false
+}
+
+// addGlobal adds a finding about OpenBao that affects some hosts. Hosts with different join
+// documents can have the same finding, so equal findings are merged.
+func (c *checker) addGlobal(level Level, step Step, affected []*host, format string, args ...any) *Finding {
+	message := fmt.Sprintf(format, args...)
+	at := slices.IndexFunc(c.findings, func(f *Finding) bool { return f.Host == "" && f.Level == level && f.Message == message })
+	if at < 0 {
+		at = len(c.findings)
+		c.findings = append(c.findings, &Finding{Level: level, Step: step, Message: message})
+	}
+	f := c.findings[at]
+	f.Affects = append(f.Affects, names(affected)...)
+	slices.Sort(f.Affects)
+	f.Affects = slices.Compact(f.Affects)
+	return f
+}
+
+// add adds a finding about one host.
+func (c *checker) add(level Level, step Step, host, format string, args ...any) *Finding {
+	f := &Finding{Level: level, Step: step, Host: host, Message: fmt.Sprintf(format, args...)}
+	c.findings = append(c.findings, f)
+	return f
+}
+
+// sentence turns an error or a hint into a sentence. It adds no full stop, because the text may end
+// in a command. A text that begins with a path or an address keeps its case.
+func sentence(text string) string {
+	first, _, _ := strings.Cut(text, " ")
+	if first != "" && !strings.ContainsAny(first, "/_-") {
+		text = strings.ToUpper(text[:1]) + text[1:]
+	}
+	return text
+}

@@ -1,0 +1,225 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"crypto/x509"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/issuer"
+)
+
+// crlWarning is how long before its expiry a CRL is reported. OpenBao rebuilds a CRL twelve hours
+// before that if auto_rebuild is on.
+const crlWarning = 6 * time.Hour
+
+// checkIssuers checks each PKI mount that the join document names or that a host uses.
+func (c *checker) checkIssuers() {
+	users := map[string][]*host{}
+	published := map[string]*joindoc.Mount{}
+	if c.current.Digest != "" {
+		for _, mount := range c.current.PKIs() {
+			users[mount.Path] = nil
+			published[mount.Path] = mount
+		}
+	}
+	for _, h := range c.hosts {
+		for _, mount := range h.mounts() {
+			users[mount] = append(users[mount], h)
+		}
+	}
+	c.rootChecks = map[string]fleet.RootCheck{}
+	knownRoots := admin.KnownRoots(c.bao)
+	for _, mount := range slices.Sorted(maps.Keys(users)) {
+		chain := c.checkIssuer(mount, users[mount])
+		if chain == nil {
+			continue
+		}
+		if published[mount] == nil { // the fleet has left this mount, so the current document has no roots for it
+			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(fleet.Where(chain, joindoc.IsRoot)))}
+			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, knownRoots)
+			continue
+		}
+		if len(published[mount].RootsAbove(chain)) == 0 {
+			c.addGlobal(Problem, StepSign, users[mount], "The default issuer of %s is not below a root that hosts trust.", mount).
+				advise(sentence(admin.OtherRootHint(mount)))
+		}
+		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, knownRoots)
+	}
+}
+
+// mounts returns the PKI mounts that the host gets certificates or roots from.
+func (h *host) mounts() (mounts []string) {
+	for _, cert := range h.Certificates {
+		mounts = fleet.Union(mounts, cert.PKIRole.Mount)
+	}
+	if h.joined == nil {
+		return mounts
+	}
+	if len(h.Report.SystemRoots) > 0 {
+		mounts = fleet.Union(mounts, h.joined.PKI.Path)
+	}
+	for _, reported := range h.Report.Certificates {
+		if h.certificate(reported.Name) == nil {
+			mounts = fleet.Union(mounts, fleet.MountOf(h.joined, reported.Name))
+		}
+	}
+	return mounts
+}
+
+// checkIssuer checks the default issuer of a mount. It returns the issuer's chain followed by the
+// published roots, or nil if the mount cannot issue.
+func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
+	if !slices.Contains(c.bao.PKI, mount) {
+		c.addGlobal(Problem, StepSign, hosts, "The PKI mount %s is not mounted, or this token may not use it.", mount).
+			advise("If the mount was moved, move it back. If it was deleted, create it again.").run(initCommand + " && " + applyCommand)
+		return nil
+	}
+	var cas []*openbao.CA
+	if !c.try(StepSign, hosts, "the issuers of "+mount, func(bao *openbao.Client) { cas = bao.CAs(mount) }) {
+		return nil
+	}
+	at := slices.IndexFunc(cas, func(ca *openbao.CA) bool { return ca.Default })
+	if at < 0 || cas[at].Key == "" {
+		c.reportNoIssuer(mount, cas, hosts)
+		return nil
+	}
+	signer := cas[at]
+	signer.Chain = append(signer.Chain, c.publishedRoots(mount)...) // OpenBao's chain may end below the root
+	c.checkIssuerSettings(signer, hosts)
+	c.checkChainExpiry(signer, hosts)
+	c.checkCRLs(signer, hosts)
+	return signer.Chain
+}
+
+// publishedRoots returns the roots of a mount in the join documents that are in use.
+func (c *checker) publishedRoots(mount string) (roots []*x509.Certificate) {
+	for _, d := range c.documents {
+		for _, m := range d.PKIs() {
+			if m.Path == mount {
+				roots = append(roots, m.Roots()...)
+			}
+		}
+	}
+	return roots
+}
+
+func (c *checker) reportNoIssuer(mount string, cas []*openbao.CA, hosts []*host) {
+	f := c.addGlobal(Problem, StepSign, hosts, "The default issuer of %s is missing or has no key, so nothing is signed.", mount)
+	usable := fleet.Where(cas, func(ca *openbao.CA) bool { return ca.Key != "" })
+	switch len(usable) {
+	case 0:
+		f.run(initCommand)
+	case 1:
+		f.run(termsafe.Command("bao", "write", mount+"/config/issuers", "default="+usable[0].ID))
+	default:
+		f.advise("Set default in " + mount + "/config/issuers to the issuer that was in use.")
+	}
+}
+
+func (c *checker) checkIssuerSettings(signer *openbao.CA, hosts []*host) {
+	type issuerSettings struct {
+		Usage   string
+		Revoked bool
+	}
+	var settings issuerSettings
+	read := func(bao *openbao.Client) { settings = openbao.Get[issuerSettings](bao, signer.Path()) }
+	switch {
+	case !c.try(StepSign, hosts, "the default issuer of "+signer.Mount, read):
+	case settings.Revoked:
+		c.addGlobal(Problem, StepSign, hosts, "The default issuer of %s is revoked.", signer.Mount).
+			advise("Delete it, and create a new issuer below the same root.").run(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
+	case !strings.Contains(settings.Usage, "issuing-certificates"):
+		c.addGlobal(Problem, StepSign, hosts, "The default issuer of %s may not issue certificates.", signer.Mount).
+			run(termsafe.Command("bao", "patch", signer.Path(), "usage="+settings.Usage+",issuing-certificates"))
+	}
+}
+
+// checkChainExpiry reports the CAs above a mount's certificates that expire soon. While a CA is
+// replaced, the chain also has the retiring root, which is left out once the issuer has another root.
+func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
+	var longest time.Duration
+	for _, h := range hosts {
+		for _, cert := range h.Certificates {
+			longest = max(longest, cert.PKIRole.Lifetime())
+		}
+	}
+	for _, ca := range pathToRoot(signer.Chain) {
+		left := ca.NotAfter.Sub(c.Now)
+		switch {
+		case left <= 0:
+			c.addGlobal(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.Span(-left)).
+				advise("Run this command twice.").run(replaceCommand)
+		case alarm.NearCA(ca.NotBefore, ca.NotAfter, c.Now, longest) != alarm.None:
+			c.addGlobal(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.Span(left)).
+				advise("The replacement has three stages. Each run says what the next one waits for.").run(replaceCommand)
+		}
+	}
+}
+
+const replaceCommand = "omen ca replace"
+
+// pathToRoot returns the first CA of a chain and those above it, up to the nearest root.
+func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
+	path := chain[:1:1]
+	for last := chain[0]; !joindoc.IsRoot(last); last = path[len(path)-1] {
+		parents := fleet.Where(chain, func(ca *x509.Certificate) bool {
+			return issuer.SignedBy(last, ca) && !slices.ContainsFunc(path, ca.Equal)
+		})
+		if len(parents) == 0 {
+			break
+		}
+		path = append(path, parents[max(0, slices.IndexFunc(parents, joindoc.IsRoot))])
+	}
+	return path
+}
+
+// checkCRLs checks the CRL of each CA in the issuer's chain whose key is in OpenBao. Renewals do not
+// need CRLs, but clients that check them reject every certificate once a CRL has expired.
+func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
+	path := pathToRoot(signer.Chain)
+	for _, mount := range fleet.Union(slices.Clone(c.bao.PKI), admin.DedicatedRootMounts(signer.Mount)...) {
+		for _, ca := range c.issuersIfMounted(mount, hosts) {
+			if ca.Key == "" || !slices.ContainsFunc(path, ca.Certificate().Equal) {
+				continue
+			}
+			var crl *x509.RevocationList
+			if c.try(StepSign, hosts, "the CRL of "+mount, func(bao *openbao.Client) { crl = bao.CRL(ca) }) && crl != nil {
+				c.checkCRL(mount, crl, signer, hosts)
+			}
+		}
+	}
+}
+
+// issuersIfMounted returns the issuers of a mount that may not exist, such as that of an offline
+// root. Listing issuers needs no permission, so a denial means that there is no such mount. Any
+// other error is reported as not checked.
+func (c *checker) issuersIfMounted(mount string, hosts []*host) (cas []*openbao.CA) {
+	c.try(StepSign, hosts, "the issuers of "+mount, func(bao *openbao.Client) {
+		bao.IfAllowed(func(bao *openbao.Client) { cas = bao.CAs(mount) })
+	})
+	return cas
+}
+
+func (c *checker) checkCRL(mount string, crl *x509.RevocationList, signer *openbao.CA, hosts []*host) {
+	if left := crl.NextUpdate.Sub(c.Now); left < min(crlWarning, crl.NextUpdate.Sub(crl.ThisUpdate)/12) {
+		c.addGlobal(Warning, StepSign, hosts, "The CRL of %s is not being renewed. Clients that check it reject all certificates from %s on.",
+			mount, crl.NextUpdate.UTC().Format(time.RFC3339)).
+			run(termsafe.Command("bao", "write", mount+"/config/crl", "auto_rebuild=true", "expiry=72h") + " && " + termsafe.Command("bao", "read", mount+"/crl/rotate"))
+	}
+	for _, entry := range crl.RevokedCertificateEntries {
+		if entry.SerialNumber.Cmp(signer.Certificate().SerialNumber) == 0 && mount != signer.Mount {
+			c.addGlobal(Warning, StepSign, hosts, "The default issuer of %s is on the CRL of %s. Clients that check it reject all certificates.", signer.Mount, mount).
+				advise("Delete the issuer, and create a new one below the same root.").run(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
+		}
+	}
+}

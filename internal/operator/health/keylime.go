@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// maxUnknownMachines is how many unknown machines get a finding of their own.
+const maxUnknownMachines = 10
+
+// checkKeylime finds the hosts that Keylime does not attest, and the machines that only Keylime knows.
+func (c *checker) checkKeylime(hosts []*admin.Host) {
+	all := admin.AddAttestations(c.bao, hosts)
+	known := all != nil && all.Outage() == nil
+	for _, h := range c.hosts {
+		a := h.Keylime
+		switch {
+		case a == nil || a.Detail == "" || !h.Seen():
+		case !known:
+			c.noteKeylimeOutage(all, h)
+		case !h.Blocked() || a.State == keylimestate.Failing:
+			c.noteAttestation(h.Name, a)
+		}
+	}
+	if known {
+		c.noteUnknownMachines(all.Unknown)
+	}
+}
+
+// noteKeylimeOutage is a problem once a host has reported on Keylime, because attestation or its monitoring has then stopped.
+func (c *checker) noteKeylimeOutage(all *fleet.Attestations, h *host) {
+	level := NotChecked
+	if all != nil && all.Poll != nil {
+		level = Problem
+	}
+	c.addGlobal(level, StepKeylime, []*host{h}, "Whether Keylime attests the hosts is not known: %s.", h.Keylime.Detail).
+		advise(h.Keylime.Remedy).run(h.Keylime.Command)
+}
+
+func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
+	level := Problem
+	switch a.State {
+	case keylimestate.Attested, keylimestate.Pending, keylimestate.Unreachable, keylimestate.Unknown:
+		level = Warning
+	default:
+	}
+	f := c.add(level, StepKeylime, name, "Keylime state %s: %s.", a.State, a.Detail).advise(a.Remedy)
+	if a.OnHost {
+		f.runOnHost(a.Command)
+	} else {
+		f.run(a.Command)
+	}
+}
+
+func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {
+	for _, m := range machines[:min(len(machines), maxUnknownMachines)] {
+		tpm := "its endorsement key is not a standard one"
+		if m.TPMID != "" {
+			tpm = "no host has its TPM " + string(m.TPMID)
+		}
+		f := c.addGlobal(Warning, StepKeylime, nil, "An unknown machine has registered with Keylime as %s: %s.", m.UUID, tpm)
+		if m.Added { // an administrator has done that, so the machine is probably yet to be migrated
+			f.advise("It was added to the verifier by hand. Add it to the fleet file, and let it join.").run(applyCommand)
+			continue
+		}
+		f.advise("It was not added to the verifier. If it is yours, add it to the fleet file. Otherwise, on the tenant's host, delete its registration.").
+			run(termsafe.Command("keylime_tenant", "-c", "regdelete", "--uuid", m.UUID))
+	}
+	if len(machines) > maxUnknownMachines {
+		c.addGlobal(Warning, StepKeylime, nil, "At least %d more unknown machines have registered with Keylime.", len(machines)-maxUnknownMachines).
+			advise("This lists them.").run(termsafe.Command("bao", "read", "-format=json", keylimestate.Path(c.bao.Auth)))
+	}
+}

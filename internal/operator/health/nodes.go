@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"crypto/x509"
+	"errors"
+	"io/fs"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// checkNodes finds what would stop renewals after a restart of a node, or a failover.
+func (c *checker) checkNodes() {
+	audit, nodes := admin.AuditPlugin(c.bao)
+	for _, f := range audit.Findings {
+		finding := c.addGlobal(Warning, StepRestart, c.hosts, "%s.", sentence(f.Text)).advise(sentence(f.Remedy) + ".")
+		if strings.Contains(f.Remedy, initCommand) {
+			finding.run(initCommand)
+		}
+	}
+	for _, note := range audit.Notes {
+		c.addGlobal(NotChecked, StepRestart, c.hosts, "%s.", sentence(note))
+	}
+	var server admin.Server
+	c.try(StepRestart, c.hosts, "the seal status", func(bao *openbao.Client) { server = openbao.Get[admin.Server](bao.In(""), "sys/seal-status") })
+	if server.Storage == "raft" && nodes != nil {
+		c.checkMembers(nodes)
+	}
+	if server.Seal == autounseal.Shamir {
+		c.checkAutoUnseal(nodes)
+	}
+}
+
+func (c *checker) checkMembers(running openbao.Nodes) {
+	var members []string
+	c.try(StepRestart, c.hosts, "the raft members", func(bao *openbao.Client) { members = bao.Members() })
+	if len(members) > len(running) {
+		c.addGlobal(Warning, StepRestart, c.hosts, "Only %d of the raft members %s are running: %s.", len(running), strings.Join(members, ", "), running).
+			advise("Start or unseal the other members. A member that is gone for good must be removed from the raft configuration.")
+	}
+}
+
+// checkAutoUnseal checks this machine's auto-unseal. Other nodes keep their key shares in files
+// that cannot be read from here.
+func (c *checker) checkAutoUnseal(nodes openbao.Nodes) {
+	if len(nodes) != 1 || !nodes[0].IsLocal() {
+		c.addGlobal(NotChecked, StepRestart, c.hosts, "Auto-unseal on other machines can only be checked there.")
+	}
+	enabled, err := c.Machine.Keeps()
+	if enabled {
+		var published []*x509.Certificate
+		if c.current.Digest != "" {
+			published = c.current.ServerCAs()
+		}
+		err = c.Machine.CheckListener(c.bao.Context(), published)
+	}
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		c.addGlobal(NotChecked, StepRestart, c.hosts, "Only root can check auto-unseal on this machine.")
+	case err != nil:
+		c.addGlobal(Warning, StepRestart, c.hosts, "Auto-unseal on this machine can fail at the next start: %v.", err).advise(sentence(errhint.Of(err)))
+	}
+}

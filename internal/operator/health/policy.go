@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+)
+
+// readPolicies gives each joined host the rules of its own policy and of its login role's policies.
+func (c *checker) readPolicies() {
+	var policies map[string]string
+	shared := map[string]openbao.Rules{} // by login role
+	read := func(bao *openbao.Client) {
+		policies = bao.HostPolicies()
+		for name, role := range c.loginRoles {
+			for _, policy := range role.Policies {
+				shared[name] = append(shared[name], bao.Policy(policy)...)
+			}
+		}
+	}
+	if !c.try(StepSign, c.hosts, "the policies of hosts", read) {
+		return
+	}
+	c.policies = policies
+	for _, h := range c.hosts {
+		if h.joined != nil {
+			own, _ := openbao.ParseRules(policies[h.Name]) // a policy that cannot be parsed allows nothing
+			h.policy = slices.Concat(own, shared[h.joined.Role])
+		}
+	}
+}
+
+// checkPolicy checks that the host may make each request of a renewal and of a check-in.
+func (c *checker) checkPolicy(h *host) {
+	if c.policies == nil {
+		return
+	}
+	name := attest.HostPolicy(h.Name)
+	if _, exists := c.policies[h.Name]; !exists && len(h.policy) == 0 {
+		c.add(Problem, StepSign, h.Name, "The policy %s does not exist.", name).run(applyCommand)
+		return
+	}
+	denied := map[Level][]string{}
+	require := func(level Level, capability, path string, parameters ...string) {
+		if rule := h.policy.At(path); !rule.Allows(capability, parameters...) {
+			denied[level] = append(denied[level], path)
+		}
+	}
+	for _, reported := range h.Report.Certificates {
+		if cert := h.certificate(reported.Name); cert != nil && h.isManaged(cert) {
+			require(Problem, "read", cert.Role)
+			require(Problem, "update", strings.Replace(cert.Role, "/roles/", "/sign/", 1), "csr", "ttl", "format")
+		}
+	}
+	// A host renews without these, but its secrets or its last report may be out of date.
+	for _, secret := range h.Report.Secrets {
+		require(Warning, "read", "kv/data/"+fleet.OwnSecret(h.Name, secret.Name))
+		require(Warning, "read", "kv/data/"+fleet.SharedSecret(secret.Name))
+	}
+	require(Warning, "update", report.Path(c.bao.Auth, h.Name))
+
+	for _, level := range []Level{Problem, Warning} {
+		if paths := denied[level]; len(paths) > 0 {
+			c.add(level, StepSign, h.Name, "The policy %s does not allow the host's requests to %s.", name, strings.Join(paths, ", ")).run(applyCommand)
+		}
+	}
+}

@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/shared/program"
+)
+
+// checkRoles checks the PKI role and the permissions for each certificate that a joined host has.
+func (c *checker) checkRoles(h *host) {
+	c.checkPolicy(h)
+	for _, reported := range h.Report.Certificates {
+		cert := h.certificate(reported.Name)
+		if cert == nil {
+			mount := fleet.MountOf(h.joined, reported.Name)
+			if slices.Contains(c.bao.PKI, mount) { // a missing mount is reported for the whole fleet
+				c.add(Problem, StepSign, h.Name, "The PKI role %s/roles/%s.%s does not exist.", mount, h.Name, reported.Name).
+					advise("If the certificate is no longer needed, remove it from the host's agent.toml instead.").run(applyCommand)
+			}
+			continue
+		}
+		if h.isManaged(cert) {
+			c.checkRole(h, cert)
+		}
+	}
+}
+
+// isManaged reports whether the host takes a certificate's names from its PKI role, as it does for
+// all roles that omen writes. For any other role, agent.toml decides what is requested.
+func (h *host) isManaged(cert *admin.Certificate) bool {
+	known, _ := program.ByName(cert.Name)
+	return known.Keylime || program.IsBuiltIn(cert.Name) || slices.ContainsFunc(h.policy, func(r openbao.Rule) bool { return r.Path == cert.Role })
+}
+
+func (c *checker) checkRole(h *host, cert *admin.Certificate) {
+	role := cert.PKIRole
+	if !slices.ContainsFunc(role.Domains, func(name string) bool { return !fleet.Everywhere(name) }) {
+		c.add(Problem, StepSign, h.Name, "The PKI role %s lists no name for the certificate.", role.Path()).run(applyCommand)
+	}
+	if fixes := blockingFields(role); len(fixes) > 0 {
+		c.add(Problem, StepSign, h.Name, "The PKI role %s stops renewals with its %s.", role.Path(), strings.Join(slices.Sorted(maps.Keys(fixes)), ", ")).
+			run(openbao.Patch(role.Path(), fixes).String())
+	}
+	if ref, _ := role.Fields["issuer_ref"].(string); ref != "default" && ref != "" {
+		c.add(NotChecked, StepSign, h.Name, "The PKI role %s does not use the default issuer, and only that issuer is checked.", role.Path()).
+			run(openbao.Patch(role.Path(), openbao.Fields{"issuer_ref": "default"}).String())
+	}
+}
+
+// otherExtendedUsages are the values of ext_key_usage that OpenBao knows, besides those for TLS. It
+// ignores any other value.
+const otherExtendedUsages = "any codesigning emailprotection ipsecendsystem ipsectunnel ipsecuser timestamping ocspsigning " +
+	"microsoftservergatedcrypto netscapeservergatedcrypto"
+
+// blockingFields returns the fields of a role that make OpenBao refuse omen-agent's request, or make
+// omen-agent refuse the certificate. Each has the value that works.
+func blockingFields(r *pkirole.Role) openbao.Fields {
+	fixes := openbao.Fields{}
+	require := func(ok bool, field string, fix any) {
+		if !ok {
+			fixes[field] = fix
+		}
+	}
+	// omen-agent requests exactly the listed names, and refuses a role that allows others.
+	require(r.Bare, "allow_bare_domains", true)
+	require(!r.AnyName, "allow_any_name", false)
+	require(!r.Subdomains, "allow_subdomains", false)
+	require(!r.Template, "allowed_domains_template", false)
+	require(r.UsesCN, "use_csr_common_name", true)
+	require(r.UsesSAN || len(r.Names()) == 1, "use_csr_sans", true)
+	validations := texts(r.Fields["cn_validations"])
+	require(slices.Contains(validations, "hostname") || slices.Contains(validations, "disabled"), "cn_validations", "hostname")
+
+	require(r.TakesP256(), "key_type", "ec")
+	require(r.TakesP256(), "key_bits", 256)
+	keyUsages := texts(r.Fields["key_usage"])
+	require(slices.Contains(keyUsages, "digitalsignature") && !slices.Contains(keyUsages, "certsign") && !slices.Contains(keyUsages, "crlsign"),
+		"key_usage", "DigitalSignature")
+
+	wanted, _ := program.ByName(r.Program())
+	extended := texts(r.Fields["ext_key_usage"])
+	unwanted := strings.Fields(otherExtendedUsages)
+	for usage, enabled := range map[string]bool{program.Server: r.Server, program.Client: r.Client} {
+		if slices.Contains(wanted.Usages(), usage) {
+			require(enabled || slices.Contains(extended, usage+"auth"), usage+"_flag", true)
+		} else {
+			require(!enabled, usage+"_flag", false)
+			unwanted = append(unwanted, usage+"auth")
+		}
+	}
+	require(r.Fields["code_signing_flag"] != true, "code_signing_flag", false)
+	require(r.Fields["email_protection_flag"] != true, "email_protection_flag", false)
+	require(len(fleet.Minus(extended, unwanted...)) == len(extended), "ext_key_usage", []string{})
+	require(len(texts(r.Fields["ext_key_usage_oids"])) == 0, "ext_key_usage_oids", []string{})
+
+	const maxBackdating = 5 * time.Minute // what omen-agent tolerates on top of the requested lifetime
+	require(time.Duration(r.Backdating)*time.Second <= maxBackdating, "not_before_duration", 60)
+	require(r.Fields["not_after"] == nil || r.Fields["not_after"] == "", "not_after", "")
+	notBefore, _ := r.Fields["not_before"].(string)
+	_, err := time.Parse(time.RFC3339, notBefore)
+	require(notBefore == "" || err == nil, "not_before", "")
+	bound, err := time.Parse(time.RFC3339, fmt.Sprint(r.Fields["not_after_bound"])) // it may also be a keyword
+	require(err != nil || time.Until(bound) > r.Lifetime(), "not_after_bound", "forbid")
+	tooShort := r.MaxTTL > 0 && time.Duration(r.MaxTTL)*time.Second <= time.Minute
+	require(!tooShort, "ttl", "24h")
+	require(!tooShort, "max_ttl", "24h")
+	return fixes
+}
+
+// texts returns the items of a decoded JSON list in lower case.
+func texts(list any) (all []string) {
+	items, _ := list.([]any)
+	for _, item := range items {
+		all = append(all, strings.ToLower(fmt.Sprint(item)))
+	}
+	return all
+}

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"slices"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// checkSecrets checks that each secret which a host fetches, or which the fleet file lists for it,
+// has a value. It reads no value.
+func (c *checker) checkSecrets() {
+	hosts := fleet.Where(c.hosts, func(h *host) bool { return h.canRenew() && len(c.secretsOf(h)) > 0 })
+	if len(hosts) == 0 || !c.checkKV(hosts) {
+		return
+	}
+	var paths []string
+	for _, h := range hosts {
+		for _, name := range c.secretsOf(h) {
+			paths = append(paths, fleet.OwnSecret(h.Name, name), fleet.SharedSecret(name))
+		}
+	}
+	slices.Sort(paths)
+	paths = slices.Compact(paths)
+	hasValue := map[string]bool{}
+	read := func(bao *openbao.Client) {
+		for i, has := range openbao.Each(paths, bao.ValueExists) {
+			hasValue[paths[i]] = has
+		}
+	}
+	if !c.try(StepCheckIn, hosts, "which secrets have a value", read) {
+		return
+	}
+	for _, h := range hosts {
+		for _, name := range c.secretsOf(h) {
+			c.checkSecret(h, name, hasValue)
+		}
+	}
+}
+
+// secretsOf returns the names of the secrets that a host should have.
+func (c *checker) secretsOf(h *host) (secrets []string) {
+	if listed := c.listed(h.Name); listed != nil {
+		secrets = slices.Clone(listed.Secrets)
+	}
+	if h.Report != nil {
+		for _, secret := range h.Report.Secrets {
+			secrets = fleet.Union(secrets, secret.Name)
+		}
+	}
+	return secrets
+}
+
+// checkKV reports whether the secrets of hosts can be looked up.
+func (c *checker) checkKV(hosts []*host) bool {
+	switch c.bao.KV() {
+	case openbao.KVMissing:
+		c.addGlobal(Problem, StepCheckIn, hosts, "There is no KV mount at kv/, where the secrets of hosts belong.").
+			advise("If the mount was moved, move it back. If it was deleted, create it again.").run("bao secrets enable -path=kv kv-v2")
+		return false
+	case openbao.KVVersion1:
+		c.addGlobal(Problem, StepCheckIn, hosts, "The KV mount at kv/ has version 1, but hosts need version 2.").run("bao kv enable-versioning kv")
+		return false
+	default:
+		return true
+	}
+}
+
+func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
+	own := fleet.OwnSecret(h.Name, name)
+	shared := fleet.SharedSecret(name)
+	switch state := fleet.SecretState(h.Reported(), name); {
+	case !hasValue[own] && !hasValue[shared]:
+		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
+			advise("Store a value, or remove the secret from fleet.toml.").run(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
+	case state == report.SecretFailed:
+		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).advise("Fetch it now. If that fails, it prints the cause.").runOnHost(fetchCommand)
+	case state == report.SecretAbsent:
+		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).runOnHost(fetchCommand)
+	case state == "" && h.joined != nil:
+		c.add(Warning, StepCheckIn, h.Name, "The host does not fetch the secret %s, which %s lists.", name, c.File.File).run(applyCommand)
+	}
+}

@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package inventory
+
+import (
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/pem"
+	"errors"
+	"strings"
+	"testing"
+	"unicode/utf16"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/testutil/testca"
+)
+
+const server = "https://bao.example.test:8200"
+
+// written is the hosts' part of the fleet file that a list becomes, which omen must take.
+func written(t *testing.T, text string, wish Wish) string {
+	t.Helper()
+	found, err := List("list", []byte(text), wish)
+	if err != nil {
+		t.Fatalf("%v in\n%s", err, text)
+	}
+	found.Servers = []string{server}
+	file := found.Text()
+	if _, err := fleet.Parse("fleet.toml", []byte(file)); err != nil {
+		t.Errorf("%v in\n%s", err, file)
+	}
+	_, hosts, _ := strings.Cut(file, "server = \""+server+"\"\n")
+	return strings.TrimSpace(hosts)
+}
+
+func inUTF16(text string) string {
+	file := []byte{0xff, 0xfe}
+	for _, unit := range utf16.Encode([]rune(text)) {
+		file = append(file, byte(unit), byte(unit>>8))
+	}
+	return string(file)
+}
+
+// Lists as people keep them say the same, whatever saved them.
+func TestForms(t *testing.T) {
+	const want = "[host.db1]\naddress = \"10.0.0.5\"\npostgresql = [\"db1.example.test\"]\n\n" +
+		"[host.web3]\naddress = \"10.0.0.3\"\nnginx = [\"web3.example.test\", \"www.example.test\"]"
+	const table = "Hostname,IP Address,Service,DNS Names\nweb3,10.0.0.3,nginx,web3.example.test www.example.test\ndb1,10.0.0.5,PostgreSQL 15,db1.example.test\n"
+	replaced := func(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(table) }
+	for what, text := range map[string]string{
+		"table":          table,
+		"of Windows":     "\ufeff" + replaced("\n", "\r\n"),
+		"of a Macintosh": replaced("\n", "\r"),
+		"UTF-16":         inUTF16(table),
+		"semicolons":     replaced(",", ";"),
+		"tabs":           replaced(",", "\t"),
+		"Excel":          "sep=;\r\n" + replaced(",", ";", "\n", ";;\r\n"),
+		"a title above":  "Servers of Berlin,,,\n,,,\n" + table + ",,,\n",
+		"titles again":   replaced("\ndb1", "\nHostname,IP Address,Service,DNS Names\ndb1"),
+		"quotes":         replaced("web3.example.test www.example.test", "\"web3.example.test, www.example.test\"", "Hostname", "\"Hostname\""),
+		"other order":    "service;rack;names;ip;host\nnginx;7;web3.example.test,WWW.example.test.;10.0.0.3;WEB3\npostgres;8;db1.example.test;10.0.0.5;DB1\n",
+		"German":         "Nr.;Rechnername;IP-Adresse;Service;Names\n1;web3;10.0.0.3 / 10.0.0.3;nginx;web3.example.test / www.example.test\n2;db1;10.0.0.5;Postgres;db1.example.test\n",
+		"two lines each": "host,address,program,names\nweb3,10.0.0.3,nginx,web3.example.test\nweb3,-,nginx,www.example.test\ndb1,10.0.0.5,postgresql,db1.example.test\n",
+		"by program":     "fqdn,ip,nginx,postgresql\nweb3.example.test,10.0.0.3,web3.example.test www.example.test,no\ndb1.example.test,10.0.0.5,,x\n",
+		"JSON":           `[{"host": "web3", "address": "10.0.0.3", "nginx": ["web3.example.test", "www.example.test"]}, {"host": "db1.example.test", "address": "10.0.0.5", "program": "postgresql"}]`,
+		"JSON by line":   `{"host": "web3", "ip": "10.0.0.3", "nginx": "web3.example.test, www.example.test"}` + "\n" + `{"host": "db1.example.test", "ip": "10.0.0.5", "services": ["postgresql"]}`,
+		"JSON by name":   `{"web3": {"ip": "10.0.0.3", "nginx": ["web3.example.test", "www.example.test"]}, "db1.example.test": {"ip": "10.0.0.5", "app": "postgres"}}`,
+		"NetBox": `{"count": 2, "results": [{"id": 1, "name": "web3", "tenant": {"name": "A"}, "role": {"id": 2, "name": "nginx"}, "primary_ip": {"address": "10.0.0.3/24"}, "names": "web3.example.test www.example.test"},
+			{"id": 2, "name": "db1.example.test", "tenant": null, "role": {"id": 3, "name": "PostgreSQL"}, "primary_ip": {"address": "10.0.0.5/24"}}]}`,
+		"Ansible": `{"_meta": {"hostvars": {"web3": {"ansible_host": "10.0.0.3", "ansible_port": 22, "names": "not ours"}, "db1.example.test": {"ansible_host": "10.0.0.5", "ansible_user": "root"}}},
+			"all": {"children": ["nginx", "postgresql"]}, "nginx": {"hosts": ["web3"]}, "postgresql": {"hosts": ["db1.example.test"]}}`,
+	} {
+		expected := want
+		if what == "Ansible" { // which has no list of names
+			expected = strings.Replace(want, ", \"www.example.test\"", "", 1)
+		}
+		if got := written(t, text, Wish{Domain: "example.test"}); got != expected {
+			t.Errorf("%s:\n%s\nwant\n%s", what, got, expected)
+		}
+	}
+}
+
+// A TPM is the same one by its ID, by the hash alone, and by its certificate.
+func TestTPMs(t *testing.T) {
+	chain, _ := testca.New(t, "vendor").Issue(t, testca.Want{Name: "ek", Usages: testca.Server()})
+	block, _ := pem.Decode(chain)
+	certificate, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	id, err := attest.NewTPMID(certificate.PublicKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	hash, inPEM, inBase64 := strings.TrimPrefix(string(id), "sha256-"), string(pem.EncodeToMemory(block)), base64.StdEncoding.EncodeToString(block.Bytes)
+	for what, text := range map[string]string{
+		"ID":             "host,tpm\nm1," + string(id) + "\n",
+		"hash":           "host,TPM hash\nm1," + strings.ToUpper(hash) + "\n",
+		"certificate":    "host,EK certificate\nm1,\"" + inPEM + "\"\n",
+		"Elemental":      `{"kind": "List", "items": [{"kind": "MachineInventory", "metadata": {"name": "m1"}, "spec": {"tpmHash": "` + hash + `"}}]}`,
+		"Elemental, one": `{"kind": "MachineInventory", "metadata": {"name": "m1"}, "spec": {"tpmHash": "` + hash + `"}}`,
+		"Keylime":        `{"code": 200, "results": {"m1": {"ekcert": "` + inBase64 + `", "port": 9002}}}`,
+	} {
+		if got := written(t, text, Wish{Program: "agent"}); got != "[host.m1]\ntpm = \""+string(id)+"\"\n# agent = [\"NAME\"]" {
+			t.Errorf("%s:\n%s", what, got)
+		}
+	}
+	if got := written(t, `{"results": {"m1": {"ekcert": "emulator"}}}`, Wish{Program: "agent"}); got != "[host.m1]\n# agent = [\"NAME\"]" {
+		t.Errorf("a TPM in software:\n%s", got)
+	}
+}
+
+// What nobody said is a comment, until somebody says it.
+func TestUnsaid(t *testing.T) {
+	const list = "host,role,keylime agent,agent\nweb3,proxy,,Zabbix\nkl.example.test,,agent.example.test,Zabbix\n"
+	for _, c := range []struct {
+		wish Wish
+		want string
+	}{
+		{Wish{}, "# PROGRAM = [\"NAME\"]"},
+		{Wish{Program: "nginx"}, "# nginx = [\"NAME\"]"},
+		{Wish{Domain: "Example.test."}, "# PROGRAM = [\"web3.example.test\"]"},
+		{Wish{Program: "nginx", Domain: "example.test"}, "nginx = [\"web3.example.test\"]"},
+	} {
+		if got := written(t, list, c.wish); got != "[host.kl]\nagent = [\"agent.example.test\"]\n\n[host.web3]\n"+c.want {
+			t.Errorf("%+v:\n%s", c.wish, got)
+		}
+	}
+	found, err := List("list", []byte(list), Wish{})
+	if err != nil || len(found.Open()) != 1 || len(found.Remarks) != 1 || !strings.HasSuffix(found.Remarks[0], "ignored columns: agent") {
+		t.Errorf("%+v, %v", found, err)
+	}
+}
+
+// What cannot be is refused by its line, all of it at once.
+func TestRefused(t *testing.T) {
+	for text, says := range map[string]string{
+		"":                                 "list:1: the column names are missing",
+		"web3\nweb4\n":                     "list:1: the column names are missing",
+		"host\n":                           "the list is empty",
+		"host,ip\n,10.0.0.3\n":             "list:2: the host name is missing",
+		"host,ip\nweb3,10.0.0.256\n":       `list:2: the address "10.0.0.256" is not a DNS name`,
+		"host\n\n10.0.0.3\n":               `list:3: "10.0.0.3" is not a host name`,
+		"host\nweb_3\n":                    `list:2: "web_3" is not a host name`,
+		"host\nweb3.a.test\nweb3.b.test\n": "list:3: web3.b.test and web3.a.test would both be host web3",
+		"host,names\nweb3,*.a.test\nweb4,see wiki\n": "list:2: \"*.a.test\" is a pattern: use literal DNS names and IP addresses\nlist:3: \"see\" has no domain",
+		"host,tpm\nweb3,12\n":                        `list:2: "12" is not a TPM ID`,
+		"host,ekcert\nweb3,AAAA\n":                   "list:2: cannot read its EK certificate",
+		"host,names\nweb3,\"a.test\n":                "list:2: ",
+		"[\n {\"host\": \"web3\"},\n {\"host\" 3}]":  "list:3: invalid JSON: invalid character '3'",
+		`[{"host": "web_3"}, ["a", "b"]]`:            "machine 2: the host name is missing",
+		"[web]\nweb3 ansible_host=10.0.0.3\n":        "list:1: invalid JSON: invalid character 'w' looking for beginning of value: convert an Ansible inventory",
+		"web:\n  hosts:\n    web3:\n":                "ansible-inventory -i FILE --list",
+		`{"a": 1}`:                                   "not a list of machines",
+		`[{"host": ["a", "b"]}]`:                     "machine 1: the host name is missing",
+		strings.Repeat(" ", MaxSize+1):               "longer than 16 MiB",
+	} {
+		found, err := List("list", []byte(text), Wish{})
+		if err == nil || !strings.Contains(err.Error(), says) || !errors.As(err, new(*fleet.Error)) {
+			t.Errorf("%.60q: %+v, %v\nwant %s", text, found, err, says)
+		}
+	}
+}
+
+// Whatever a list says, its text is no more than values in the fleet file.
+func FuzzList(f *testing.F) {
+	f.Add("host;ip;ssh user;tpm\nweb3;10.0.0.3;\"a\n\";-\n", "example.test")
+	f.Add(`{"_meta": {"hostvars": {"a": {"ansible_port": "1\n[host.b]"}}}, "g": {"hosts": ["a", 1]}}`, "")
+	f.Fuzz(func(t *testing.T, text, domain string) {
+		found, err := List("list", []byte(text), Wish{Domain: domain})
+		if err != nil {
+			return
+		}
+		found.Servers = []string{server}
+		parsed, err := fleet.Parse("f", []byte(found.Text()))
+		if err == nil && len(parsed.Hosts) != len(found.Hosts) {
+			t.Errorf("%d hosts became %d in\n%s", len(found.Hosts), len(parsed.Hosts), found.Text())
+		}
+	})
+}

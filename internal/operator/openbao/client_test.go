@@ -1,0 +1,324 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// TestServer is everything that is proven against the real server and the real bao.
+func TestServer(t *testing.T) {
+	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: 1, Multiplier: 2})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	admin, err := c.Nodes[0].Admin()
+	if err != nil {
+		t.Fatal(err)
+	}
+	person := func(t *testing.T) {
+		t.Setenv("HOME", t.TempDir())
+		t.Setenv("BAO_ADDR", c.Nodes[0].Address)
+		t.Setenv("BAO_CACERT", c.CAFile)
+		t.Setenv("BAO_TOKEN", "")
+	}
+	t.Run("token", func(t *testing.T) { person(t); testToken(t, admin.Token()) })
+	t.Run("trust", func(t *testing.T) { person(t); testTrust(t) })
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("BAO_ADDR", c.Nodes[0].Address)
+	t.Setenv("BAO_CACERT", c.CAFile)
+	t.Setenv("BAO_TOKEN", admin.Token())
+	server, err := connect(t)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Run("answers", func(t *testing.T) { testAnswers(t, server) })
+	t.Run("commands", func(t *testing.T) { testCommands(t, server) })
+	t.Run("served", func(t *testing.T) { testServed(t, server, c.CAFile) })
+	t.Run("namespaces", func(t *testing.T) { testNamespaces(t, server) })
+}
+
+func bao(t *testing.T, stdin string, args ...string) string {
+	t.Helper()
+	path, err := baotest.FindBao()
+	if err != nil {
+		t.Fatal(err)
+	}
+	command := exec.CommandContext(t.Context(), path, args...)
+	command.Stdin = strings.NewReader(stdin)
+	out, err := command.CombinedOutput()
+	if err != nil {
+		t.Fatalf("bao %s: %v\n%s", strings.Join(args, " "), err, out)
+	}
+	return string(out)
+}
+
+// testToken logs in by the real bao login, and by a token helper.
+func testToken(t *testing.T, token string) {
+	if _, err := connect(t); !strings.Contains(errhint.Of(err), "bao login") {
+		t.Errorf("nobody is logged in: %v", err)
+	}
+	bao(t, token, "login", "-no-print", "-")
+	lookUp := func(how string) {
+		t.Helper()
+		server, err := connect(t)
+		if err != nil {
+			t.Fatalf("%s: %v", how, err)
+		}
+		if self, err := tryRead(server, "auth/token/lookup-self"); err != nil || self["id"] != token {
+			t.Errorf("%s: logged in as %v: %v", how, self["display_name"], err)
+		}
+	}
+	lookUp("after bao login")
+
+	home := os.Getenv("HOME")
+	saved := filepath.Join(home, "elsewhere")
+	if err := os.Rename(filepath.Join(home, ".vault-token"), saved); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("BAO_TOKEN_PATH", saved)
+	lookUp("by BAO_TOKEN_PATH")
+
+	t.Setenv("BAO_TOKEN_PATH", "")
+	helper := filepath.Join(home, "helper")
+	script := "#!/bin/sh\n[ \"$1\" = get ] && [ -n \"$BAO_ADDR\" ] && cat '" + saved + "'\n"
+	if err := errors.Join(os.WriteFile(helper, []byte(script), 0o700),
+		os.WriteFile(filepath.Join(home, ".bao"), []byte("token_helper = \""+helper+"\"\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.TrimSpace(bao(t, "", "print", "token")); got != token {
+		t.Fatalf("bao itself finds the token %q", got)
+	}
+	lookUp("by a token helper")
+}
+
+func testTrust(t *testing.T) {
+	for name, c := range map[string]struct{ variable, value, hint string }{
+		"skipped verification": {"BAO_SKIP_VERIFY", "1", "BAO_CACERT"},
+		"as Vault calls it":    {"VAULT_SKIP_VERIFY", "true", "BAO_CACERT"},
+		"no TLS":               {"BAO_ADDR", "http://127.0.0.1:8200", "https://"},
+		"no address":           {"BAO_ADDR", "bao.example.test", "https://"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("BAO_TOKEN", "s.none")
+			t.Setenv(c.variable, c.value)
+			if _, err := connect(t); err == nil || !strings.Contains(errhint.Of(err), c.hint) {
+				t.Errorf("%v, hint %q", err, errhint.Of(err))
+			}
+		})
+	}
+	t.Setenv("BAO_TOKEN", "s.none")
+	t.Setenv("BAO_CACERT", "")
+	server, err := connect(t)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := tryRead(server, "auth/token/lookup-self"); err == nil || !strings.Contains(errhint.Of(err), "BAO_CACERT") || Answered(err) {
+		t.Errorf("a server that nobody vouches for: %v, hint %q", err, errhint.Of(err))
+	}
+}
+
+func testAnswers(t *testing.T, server *Client) {
+	if data, err := tryRead(server, "sys/policies/acl/none"); data != nil || err != nil {
+		t.Errorf("nothing there: %v, %v", data, err)
+	}
+	_, err := tryMake(server, Change{Verb: VerbWrite, Path: "sys/mounts/pki", Data: map[string]any{"type": "pki"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = tryMake(server, Change{Verb: VerbWrite, Path: "pki/roles/p", Data: map[string]any{"key_tipe": "ec"}})
+	if err == nil || !strings.Contains(err.Error(), "key_tipe") {
+		t.Errorf("OpenBao ignored a field: %v", err)
+	}
+	if keys, err := server.Keys("sys/policies/acl"), server.Err(); err != nil || !strings.Contains(strings.Join(keys, " "), "administrator") {
+		t.Errorf("policies %v: %v", keys, err)
+	}
+	stranger, err := server.At(server.Address, ""), server.Err()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := tryMake(stranger, Change{Verb: VerbWrite, Path: "sys/policies/acl/root", Data: map[string]any{"policy": "x"}}); !Answered(err) || strings.Contains(err.Error(), "127.0.0.1") {
+		t.Errorf("refused: %v", err)
+	}
+}
+
+// testCommands has the shell run what a change prints, and compares what came of both.
+func testCommands(t *testing.T, server *Client) {
+	policy := "path \"pki_int/sign/a\" {\n  capabilities = [\"update\"]\n}\n"
+	role := map[string]any{
+		"allowed_domains": []string{"a.example.test", "it's"}, "allow_ip_sans": false, "allowed_uri_sans": []string{}, "key_usage": []string{"DigitalSignature"},
+		"ttl": "24h", "key_type": "ec", "key_bits": 256,
+	}
+	for _, c := range []Change{
+		{Verb: VerbWrite, Path: "sys/policies/acl/%s", Data: map[string]any{"policy": policy}},
+		{Verb: VerbWrite, Path: "sys/policies/acl/%s", Data: map[string]any{"policy": "/*\nEND\n*/\n" + policy}},
+		{Verb: VerbWrite, Path: "pki/roles/%s", Data: role},
+		{Verb: VerbPatch, Path: "pki/roles/%s", Data: map[string]any{"allowed_domains": []string{"a,b", "c"}}},
+		{Verb: VerbPatch, Path: "pki/roles/%s", Data: map[string]any{"allowed_domains": []string{"c.example.test"}, "server_flag": false}},
+	} {
+		made, typed := c, c
+		made.Path, typed.Path = strings.Replace(c.Path, "%s", "made", 1), strings.Replace(c.Path, "%s", "typed", 1)
+		if _, err := tryMake(server, made); err != nil {
+			t.Fatal(err)
+		}
+		shell(t, typed.String())
+		one, other := read(t, server, made.Path), read(t, server, typed.Path)
+		for _, own := range []string{"name", "modified", "version"} {
+			delete(one, own)
+			delete(other, own)
+		}
+		if !reflect.DeepEqual(one, other) {
+			t.Errorf("%s\nmakes %s\nwanted %s", typed, text(t, other), text(t, one))
+		}
+		shell(t, Change{Verb: VerbDelete, Path: "sys/policies/acl/typed"}.String())
+	}
+}
+
+func shell(t *testing.T, script string) {
+	t.Helper()
+	path, err := baotest.FindBao()
+	if err != nil {
+		t.Fatal(err)
+	}
+	command := exec.CommandContext(t.Context(), "sh", "-e")
+	command.Env = append(os.Environ(), "PATH="+filepath.Dir(path)+":"+os.Getenv("PATH"))
+	command.Stdin = strings.NewReader(script + "\n")
+	if out, err := command.CombinedOutput(); err != nil {
+		t.Fatalf("%s\n%v\n%s", script, err, out)
+	}
+}
+
+func read(t *testing.T, server *Client, path string) map[string]any {
+	t.Helper()
+	data, err := tryRead(server, path)
+	if err != nil || data == nil {
+		t.Fatalf("read %s: %v, %v", path, data, err)
+	}
+	return data
+}
+
+func text(t *testing.T, value any) string {
+	t.Helper()
+	out, err := json.Marshal(value)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(out)
+}
+
+func testServed(t *testing.T, server *Client, caFile string) {
+	chains, err := server.Served(), server.Err()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca, err := os.ReadFile(caFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	last := chains[0][len(chains[0])-1]
+	if !bytes.Contains(ca, []byte("BEGIN CERTIFICATE")) || last.Subject.CommonName != "cluster CA" {
+		t.Errorf("the chain ends in %s", last.Subject)
+	}
+}
+
+func testNamespaces(t *testing.T, server *Client) {
+	if _, err := tryMake(server, Change{Verb: VerbWrite, Path: "sys/namespaces/team"}); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("BAO_NAMESPACE", "team")
+	team, err := connect(t)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := tryRead(team, "sys/config/state/sanitized"); err == nil {
+		t.Error("the namespace has a configuration of the server")
+	}
+	if data, err := tryRead(team.In(""), "sys/config/state/sanitized"); err != nil || data["plugin_directory"] == "" {
+		t.Errorf("the root namespace: %v, %v", data, err)
+	}
+	if strings.Trim(team.Namespace, "/") != "team" || team.In("").Namespace != "" {
+		t.Errorf("namespaces %q and %q", team.Namespace, team.In("").Namespace)
+	}
+}
+
+// An endless answer does not fill the memory.
+func TestBounded(t *testing.T) {
+	c := connected(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		for block, err := make([]byte, 1<<20), error(nil); err == nil; {
+			_, err = w.Write(block)
+		}
+	}))
+	if _, err := tryRead(c, "endless"); err == nil || !strings.Contains(err.Error(), "longer than 64 MiB") {
+		t.Error(err)
+	}
+}
+
+// After a failed read a client sends nothing, and keeps that error.
+func TestFirstErrorStops(t *testing.T) {
+	var requests atomic.Int32
+	c := connected(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		requests.Add(1)
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	if c.Try().Read("optional"); c.Err() != nil {
+		t.Fatal(c.Err())
+	}
+	c.In("team").Host("web")
+	c.Failf("", "host web does not exist")
+	c.Try().Make(Delete("anything"))
+	c.At(c.Address, "").Served()
+	err := c.Locked(0, time.Minute, func(*Client) error { return nil })
+	if !Denied(err) || !Denied(c.Err()) || requests.Load() != 2 {
+		t.Errorf("%d requests: %v, %v", requests.Load(), err, c.Err())
+	}
+}
+
+func TestOpenChooses(t *testing.T) {
+	for found, want := range map[string]string{"a tpm": "auth/tpm", "a": "auth/a", "": "", "a b": ""} {
+		mounts := Mounts{"other/": {Type: "userpass"}}
+		for _, name := range strings.Fields(found) {
+			mounts[name+"/"] = Mount{Type: "tpm"}
+		}
+		connected(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_ = json.NewEncoder(w).Encode(Fields{"data": Fields{"auth": mounts}})
+		}))
+		if c := Open(t.Context()); (c.Err() == nil) != (want != "") || want != "" && c.Auth != want {
+			t.Errorf("of %q: %q, %v", found, c.Auth, c.Err())
+		}
+	}
+}
+
+func connect(t *testing.T) (*Client, error) {
+	c := Connect(t.Context())
+	c.Auth = DefaultAuth
+	return c, c.Err()
+}
+
+func tryRead(c *Client, path string) (Fields, error) {
+	c = c.Try()
+	return c.Read(path), c.Err()
+}
+
+func tryMake(c *Client, change Change) (Fields, error) {
+	c = c.Try()
+	return c.Make(change), c.Err()
+}

@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// Connect takes address, CA, namespace and token from where the command bao takes them:
+// BAO_ADDR, BAO_CACERT, BAO_NAMESPACE and the like, BAO_TOKEN or what bao login saved.
+func Connect(ctx context.Context) *Client {
+	c := (&Client{command: ctx}).With(ctx)
+	if c.Fail(c.open("", "")); c.Err() == nil && c.api.Token() == "" {
+		token, err := savedToken(ctx, c.Address)
+		if errors.Is(err, errNoToken) {
+			c.Fail(c.checkCertificate())
+		}
+		c.Fail(err)
+		c.api.SetToken(token)
+	}
+	return c
+}
+
+// checkCertificate returns an error only if the server in BAO_ADDR has a certificate that does not
+// verify. A user without a token must fix that first, because bao login would fail on it too.
+func (c *Client) checkCertificate() error {
+	if api.ReadBaoVariable(api.EnvVaultAddress) == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, 3*time.Second)
+	defer cancel()
+	probe := c.With(ctx)
+	probe.Served()
+	if err := probe.Err(); errors.As(err, new(*tls.CertificateVerificationError)) {
+		return err
+	}
+	return nil
+}
+
+// At returns the client for another address of the same OpenBao, such as one node. If name is
+// not empty, the certificate there must have it in place of the address.
+func (c *Client) At(address, name string) *Client {
+	other := *c
+	if c.Fail(other.open(address, name)); c.Err() == nil {
+		other.api.SetToken(c.api.Token())
+	}
+	return other.In(c.Namespace)
+}
+
+// In returns the client for a namespace. Plugins and nodes are managed in the root, "".
+func (c *Client) In(namespace string) *Client {
+	other := *c
+	if c.Err() == nil {
+		other.api, other.Namespace = c.api.WithNamespace(namespace), namespace
+	}
+	return &other
+}
+
+// open prepares the connection. An empty address or name is taken from the environment.
+func (c *Client) open(address, name string) (err error) {
+	if err := checkTLSFiles(); err != nil {
+		return fmt.Errorf("connect to OpenBao: %w", err)
+	}
+	config := api.DefaultConfig()
+	if config.Error != nil {
+		return fmt.Errorf("connect to OpenBao: %w", config.Error)
+	}
+	if address != "" {
+		config.Address, config.AgentAddress = address, ""
+	}
+	if err := checkTLS(cmp.Or(config.AgentAddress, config.Address)); err != nil {
+		return err
+	}
+	if name != "" {
+		config.HttpClient.Transport.(*http.Transport).TLSClientConfig.ServerName = name
+	}
+	setLimits(config)
+	config.DefaultStrongConsistency = true // one node must read what another has written
+	if c.api, err = api.NewClient(config); err != nil {
+		return fmt.Errorf("connect to OpenBao: %w", err)
+	}
+	c.api.SetWrappingLookupFunc(func(string, string) string { return "" }) // BAO_WRAP_TTL is meant for bao
+	config.HttpClient.Transport = bounded{config.HttpClient.Transport}
+	c.Address, c.Namespace = c.api.Address(), c.api.Namespace()
+	return nil
+}
+
+// checkTLS refuses settings that could give the token to a server in between.
+func checkTLS(address string) error {
+	if skip, _ := strconv.ParseBool(api.ReadBaoVariable(api.EnvVaultSkipVerify)); skip {
+		return errhint.Errorf("unset it, and name the CA of OpenBao in BAO_CACERT",
+			"BAO_SKIP_VERIFY is set, but omen only sends its token to verified servers")
+	}
+	if u, err := url.Parse(address); strings.HasPrefix(address, "unix://") || err == nil && u.Scheme == "https" && u.Host != "" {
+		return nil
+	}
+	return errhint.Errorf("set BAO_ADDR, such as https://bao.example.test:8200", "the address of OpenBao is %q, expected https://HOST:PORT", address)
+}
+
+// Served returns the verified chains of the server's certificate. Each ends in a CA of
+// BAO_CACERT or of the system.
+func (c *Client) Served() [][]*x509.Certificate {
+	request, err := http.NewRequestWithContext(c.ctx, http.MethodGet, c.Address+"/v1/sys/seal-status", nil)
+	if c.Fail(err); c.Err() != nil {
+		return nil
+	}
+	web := *c.api.CloneConfig().HttpClient
+	web.Timeout = c.api.ClientTimeout()
+	response, err := web.Do(request)
+	if err != nil {
+		c.Fail(cmp.Or(c.source, environmentAddress).connectFailed(c.Address, err))
+		return nil
+	}
+	defer response.Body.Close()
+	if response.TLS == nil || len(response.TLS.VerifiedChains) == 0 {
+		c.Failf("", "%s: the connection has no certificate", c.Address)
+		return nil
+	}
+	return response.TLS.VerifiedChains
+}
+
+// ServerName returns the name that the certificate must have, if it is not that of the address.
+func ServerName() string { return api.ReadBaoVariable(api.EnvVaultTLSServerName) }

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/util/dial"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// AddressSource says where the address of a client came from, so that a hint names the setting
+// that is actually wrong.
+type AddressSource struct {
+	Name   string // such as BAO_ADDR
+	Change string // how to use another address
+}
+
+// Common sources of addresses.
+var (
+	PublishedAddress   = AddressSource{Name: "the fleet's join document", Change: "publish another address: omen init --address https://HOST:PORT"}
+	environmentAddress = AddressSource{Name: "BAO_ADDR", Change: "set BAO_ADDR to another address"}
+)
+
+// From returns the client with the source of its address. The default is BAO_ADDR.
+func (c *Client) From(source AddressSource) *Client {
+	other := *c
+	other.source = source
+	return &other
+}
+
+// connectFailed returns the error of a connection to an address from this source.
+func (s AddressSource) connectFailed(address string, err error) error {
+	return &errhint.Error{Err: &Error{Verb: "connect", Path: address + " (from " + s.Name + ")", Err: err}, Hint: s.hint(err)}
+}
+
+// hint returns the remedy for a request that got no response, or "" for any other error.
+func (s AddressSource) hint(err error) string {
+	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
+	wrongName, isWrongName := errors.AsType[x509.HostnameError](err)
+	unknownCA, isUnknownCA := errors.AsType[x509.UnknownAuthorityError](err)
+	request, isRequest := errors.AsType[*url.Error](err)
+	switch {
+	case isInvalid && invalid.Reason == x509.Expired:
+		return ValidityHint(invalid.Cert)
+	case isWrongName:
+		return s.nameHint(wrongName)
+	case isUnknownCA && dial.IsPackagedCert(unknownCA.Cert):
+		return "the certificate is self-signed. On the OpenBao server, set BAO_CACERT=" + dial.PackagedCertFile +
+			". On another machine, name a copy of that file"
+	case isUnknownCA:
+		return "name the CA of OpenBao's certificate in BAO_CACERT"
+	case isRequest && request.Timeout():
+		return "OpenBao is reachable and slow: check its load, or allow more time with BAO_CLIENT_TIMEOUT, such as 5m"
+	case errors.As(err, new(*dial.NameError)):
+		return "check " + s.Name + ", and the name servers in /etc/resolv.conf"
+	case isRequest:
+		return "check that OpenBao is running, and that the address in " + s.Name + " is right"
+	}
+	return ""
+}
+
+// ValidityHint returns the remedy for a certificate in the listener's chain that has expired or is
+// not valid yet.
+func ValidityHint(cert *x509.Certificate) string {
+	what := "the certificate of OpenBao's listener"
+	if cert.IsCA && len(cert.DNSNames)+len(cert.IPAddresses) == 0 {
+		what = fmt.Sprintf("the CA %q of OpenBao's listener", termsafe.Short(cert.Subject.CommonName, 100))
+	}
+	if time.Now().Before(cert.NotBefore) {
+		return what + " is not valid before " + cert.NotBefore.UTC().Format(time.RFC3339) + ": check the clocks of this machine and of its issuer"
+	}
+	return what + " expired at " + cert.NotAfter.UTC().Format(time.RFC3339) + ": renew it, and send OpenBao a SIGHUP to load the new certificate"
+}
+
+// nameHint suggests another address only if the certificate has a name.
+func (s AddressSource) nameHint(err x509.HostnameError) string {
+	names := dial.AltNames(err.Certificate)
+	if len(names) == 0 {
+		return "the certificate is not valid for any host name, so " + dial.AddNameHint(err)
+	}
+	return fmt.Sprintf("the certificate of OpenBao's listener is only for %s, and %s has %s. If the certificate is right, %s. Otherwise, %s",
+		termsafe.Short(strings.Join(names, ", "), 200), s.Name, err.Host, s.Change, dial.AddNameHint(err))
+}

@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/shared/joindoc"
+)
+
+// DefaultAuth is the usual path of the auth method.
+const DefaultAuth = "auth/tpm"
+
+// Mount is an auth method or a secrets engine.
+type Mount struct {
+	Type, Accessor, Description string
+
+	Version        string `json:"plugin_version"`
+	RunningVersion string `json:"running_plugin_version"`
+	RunningDigest  string `json:"running_sha256"`
+
+	Options struct{ Version string } // of KV
+
+	Config struct { // the fields that the audit log shows in clear
+		Requests []string `json:"audit_non_hmac_request_keys"`
+		Answers  []string `json:"audit_non_hmac_response_keys"`
+	}
+}
+
+// Mounts are keyed by their path, which ends in a slash.
+type Mounts map[string]Mount
+
+// MethodTypes returns the names by which OpenBao may know the plugin: the documented one, and
+// that of its program, which OpenBao uses if it finds the program itself.
+func MethodTypes() []string { return []string{"tpm", "openbao-plugin-auth-tpm"} }
+
+// Of returns the sorted paths of the mounts that have one of these types.
+func (m Mounts) Of(types ...string) (paths []string) {
+	for _, path := range slices.Sorted(maps.Keys(m)) {
+		if slices.Contains(types, m[path].Type) {
+			paths = append(paths, strings.Trim(path, "/"))
+		}
+	}
+	return paths
+}
+
+// ErrNoMethod means that [Open] has found no mount of the plugin.
+var ErrNoMethod = errors.New("OpenBao has no auth method of type tpm that this token can use") //nolint:staticcheck // OpenBao is a name
+
+// Open connects, and finds the mounts of the fleet among those that the token may see.
+func Open(ctx context.Context) *Client {
+	c := Connect(ctx)
+	mounts := Get[struct{ Auth, Secret Mounts }](c.To("find the mounts of the fleet"), "sys/internal/ui/mounts")
+	name := "tpm"
+	switch found := mounts.Auth.Of(MethodTypes()...); {
+	case len(found) == 0:
+		c.Failf("create it with omen init; in a namespace, set BAO_NAMESPACE", "%w", ErrNoMethod)
+	case len(found) == 1:
+		name = found[0]
+	case !slices.Contains(found, name):
+		c.Failf("", "several auth methods have type tpm, and none is at auth/tpm: auth/%s", strings.Join(found, ", auth/"))
+	}
+	method := mounts.Auth[name+"/"]
+	c.Auth, c.Accessor, c.Plugin, c.PKI = "auth/"+name, method.Accessor, method.RunningVersion, mounts.Secret.Of("pki")
+	c.mounts = append(slices.Collect(maps.Keys(mounts.Secret)), c.Auth+"/")
+	return c
+}
+
+// Lock is the record by which operators take turns.
+type Lock struct {
+	Revision  int64
+	BusyUntil string `json:"busy_until"`    // "" if the lock is free
+	Digest    string `json:"join_document"` // of the current join document
+}
+
+func (c *Client) fleetPath() string { return c.Auth + "/fleet" }
+
+// Lock reads the fleet's lock. It returns nil for a plugin older than v0.2.0, which has no such path.
+func (c *Client) Lock() *Lock {
+	try := c.Try()
+	lock := Get[*Lock](try, c.fleetPath())
+	if !notFound(try.Err(), unsupportedPath) {
+		c.Fail(try.Err())
+	}
+	return lock
+}
+
+// Fleet is the current join document, with the revision at which it was read.
+type Fleet struct {
+	Lock
+	joindoc.Document
+}
+
+// Mounts returns the PKI mounts that the document names.
+func (f Fleet) Mounts() []string {
+	return slices.Compact([]string{f.PKI.Path, cmp.Or(f.KeylimeClients, &f.PKI).Path})
+}
+
+// Fleet reads the current join document. Digest is empty if there is none, or it was withdrawn.
+func (c *Client) Fleet() (none Fleet) {
+	lock := c.Lock()
+	if lock == nil || lock.Digest == "" {
+		return none
+	}
+	if document := c.Document(lock.Digest); document != nil {
+		return Fleet{*lock, *document}
+	}
+	return none
+}
+
+// Document reads a join document. It returns nil if there is none with this digest.
+func (c *Client) Document(digest string) *joindoc.Document {
+	stored := Get[*struct{ Document string }](c, c.Auth+"/join-document/"+digest)
+	if stored == nil {
+		return nil
+	}
+	if joindoc.Digest([]byte(stored.Document)) != digest {
+		c.Failf("", "the content of join document %s does not match its SHA-256", digest)
+		return nil
+	}
+	document, err := joindoc.Parse([]byte(stored.Document))
+	if c.Fail(err); err != nil {
+		return nil
+	}
+	return document
+}
+
+// Config is the configuration of the auth method.
+type Config struct {
+	Audiences     []string
+	BuiltinRoots  bool   `json:"builtin_roots"`
+	HardwareRoots string `json:"hardware_roots"`
+	FirmwareRoots string `json:"firmware_roots"`
+	VirtualRoots  string `json:"virtual_roots"`
+	Changed       Time
+}
+
+// Config reads the configuration of the auth method.
+func (c *Client) Config() Config { return Get[Config](c, c.Auth+"/config") }
+
+// LoginRole is a role of the auth method.
+type LoginRole struct {
+	WayIn     string `json:"way_in"` // "" if the role does not exist
+	Baselines []string
+	Classes   []string `json:"ek_classes"`
+	Policies  []string `json:"token_policies"`
+	NoDefault bool     `json:"token_no_default_policy"`
+
+	HostPolicy bool `json:"host_policy"`
+	Changed    Time
+
+	// Limits on the lifetime of a token, in seconds. 0 is no limit.
+	TokenTTL            int64 `json:"token_ttl"`
+	TokenMaxTTL         int64 `json:"token_max_ttl"`
+	TokenExplicitMaxTTL int64 `json:"token_explicit_max_ttl"`
+}
+
+// Time is a time in a response of the plugin, which sends "" if it is not known.
+type Time struct{ time.Time }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (t *Time) UnmarshalJSON(text []byte) error {
+	if string(text) == `""` {
+		return nil
+	}
+	return t.Time.UnmarshalJSON(text)
+}
+
+// LoginRole reads a role of the auth method.
+func (c *Client) LoginRole(name string) LoginRole { return Get[LoginRole](c, c.Auth+"/role/"+name) }
+
+// RolePolicies reads the policies that a role of the auth method gives to all its hosts.
+func (c *Client) RolePolicies(name string) []string {
+	role := c.LoginRole(name)
+	if role.WayIn == "" || role.NoDefault {
+		return role.Policies
+	}
+	return append(role.Policies, "default")
+}

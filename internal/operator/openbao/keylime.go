@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"net/url"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+// Keylime reads what OpenBao stores about Keylime's attestation of hosts. It returns nil if the
+// plugin is too old to store that.
+func (c *Client) Keylime() *keylimestate.Fleet {
+	try := c.Try()
+	fleet, err := keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
+		page := decode[keylimestate.Fleet](try, keylimestate.Path(c.Auth), try.get("read", keylimestate.Path(c.Auth), url.Values{"after": {after}}).Data)
+		return &page, try.Err()
+	})
+	if !notFound(err, unsupportedPath) {
+		c.Fail(err)
+	}
+	return fleet
+}

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/dial"
+)
+
+// probeTimeout bounds the whole probe of one address.
+const probeTimeout = 20 * time.Second
+
+// Listener is what one address of OpenBao presents to hosts.
+type Listener struct {
+	Chain  []*x509.Certificate // verified; the listener's own certificate is first
+	Sealed bool
+}
+
+// ProbeListener connects to an address as a host with this join document would: with TLS 1.3, the
+// document's CAs and server name, and neither a token nor a client certificate. Of several chains,
+// it returns the one that stays valid longest.
+func ProbeListener(ctx context.Context, address string, document *joindoc.Document) (Listener, error) {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(document.ServerCA))
+	transport := &http.Transport{
+		Proxy:             http.ProxyFromEnvironment,
+		DialContext:       dial.New().DialContext,
+		TLSClientConfig:   &tls.Config{RootCAs: roots, ServerName: document.TLSServerName, MinVersion: tls.VersionTLS13},
+		DisableKeepAlives: true,
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(address, "/")+"/v1/sys/seal-status", nil)
+	if err != nil {
+		return Listener{}, err
+	}
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return Listener{}, err
+	}
+	defer response.Body.Close()
+	var status struct{ Sealed *bool }
+	err = json.NewDecoder(io.LimitReader(response.Body, 64<<10)).Decode(&status)
+	if err != nil || status.Sealed == nil || response.TLS == nil {
+		return Listener{}, fmt.Errorf("%w (HTTP %d)", ErrNotOpenBao, response.StatusCode)
+	}
+	listener := Listener{Sealed: *status.Sealed}
+	for _, chain := range response.TLS.VerifiedChains {
+		if listener.Chain == nil || FirstToExpire(chain).NotAfter.After(FirstToExpire(listener.Chain).NotAfter) {
+			listener.Chain = chain
+		}
+	}
+	return listener, nil
+}
+
+// ErrNotOpenBao means that [ProbeListener] got a response from something else, such as a load
+// balancer without a backend.
+var ErrNotOpenBao = errors.New("the response is not from OpenBao")
+
+// FirstToExpire returns the certificate of a chain that expires first. The chain must not be empty.
+func FirstToExpire(chain []*x509.Certificate) *x509.Certificate {
+	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+}
+
+// PublishedAddressHint returns the remedy for a certificate that does not match a published address.
+func PublishedAddressHint(err x509.HostnameError) string { return PublishedAddress.nameHint(err) }

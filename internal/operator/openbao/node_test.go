@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/listenerca"
+)
+
+// TestBehindBalancer asks nodes that have one api_addr, and certificates with the name of their
+// load balancer only.
+func TestBehindBalancer(t *testing.T) {
+	ca, err := listenerca.New("test")
+	check(t, err)
+	path := filepath.Join(t.TempDir(), "ca.pem")
+	check(t, os.WriteFile(path, ca.PEM(), 0o600))
+	answers := func(fields map[string]any) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			_ = json.NewEncoder(w).Encode(map[string]any{"data": fields[strings.TrimPrefix(r.URL.Path, "/v1/sys/")]})
+		}
+	}
+	serve := func(name string, ip net.IP, fields map[string]any) string {
+		certificate, key, err := ca.ServerPair(name, []string{name}, []net.IP{ip})
+		check(t, err)
+		pair, err := tls.X509KeyPair(certificate, key)
+		check(t, err)
+		s := httptest.NewUnstartedServer(answers(fields))
+		s.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
+		s.Config.ErrorLog = log.New(io.Discard, "", 0) // the first handshake fails
+		s.StartTLS()
+		t.Cleanup(s.Close)
+		return s.URL
+	}
+	node := func(plugin string) string {
+		return serve("bao.example.test", net.IPv4(192, 0, 2, 1), map[string]any{
+			"config/state/sanitized": map[string]any{"plugin_directory": "/plugins"}, "auth/tpm": map[string]any{"running_sha256": plugin}})
+	}
+	has, lacks := node("abc"), node("")
+	status := map[string]any{}
+	t.Setenv("BAO_ADDR", serve("localhost", net.IPv4(127, 0, 0, 1), map[string]any{
+		"ha-status": status, "config/state/sanitized": map[string]any{}, "auth/tpm": map[string]any{"running_sha256": "abc"}}))
+	t.Setenv("BAO_CACERT", path)
+	t.Setenv("BAO_TOKEN", "any")
+	server, err := connect(t)
+	check(t, err)
+
+	var list []any
+	for _, address := range []string{has, lacks} {
+		list = append(list, map[string]any{"api_address": "https://bao.example.test", "cluster_address": beside(t, address), "active_node": address == has})
+	}
+	status["nodes"] = list
+	lacking, notes, err := lackingNodes(server)
+	if err != nil || !slices.Equal(lacking, []string{lacks}) || len(notes) > 0 {
+		t.Errorf("lacking %q, want %q; notes %q, %v", lacking, lacks, notes, err)
+	}
+
+	for _, item := range list { // nobody can be told from the others
+		item.(map[string]any)["cluster_address"] = "https://bao.example.test:444"
+	}
+	lacking, notes, err = lackingNodes(server)
+	if err != nil || len(lacking) > 0 || len(notes) != 2 || !strings.Contains(notes[0], "cannot ask") {
+		t.Errorf("lacking %q, notes %q, %v", lacking, notes, err)
+	}
+}
+
+// beside is the address for other nodes of a node that has this one for clients.
+func beside(t *testing.T, address string) string {
+	t.Helper()
+	_, port, err := net.SplitHostPort(strings.TrimPrefix(address, "https://"))
+	check(t, err)
+	number, err := net.LookupPort("tcp", port)
+	check(t, err)
+	return fmt.Sprintf("https://127.0.0.1:%d", number+1)
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func lackingNodes(server *Client) (addresses, notes []string, err error) {
+	nodes := server.Nodes()
+	for _, n := range nodes.Lacking(DefaultAuth, "", 0) {
+		addresses = append(addresses, n.Address)
+	}
+	return addresses, nodes.Unchecked(), server.Err()
+}

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// OpenBao responds with 404 both when a record does not exist and when it cannot route a request.
+// Only the error messages in the body tell the two apart, and the client library drops them. A
+// missing record or an empty list has no message. These are parts of the other messages.
+const (
+	noNamespace     = "namespace not found"
+	noBackend       = "backend is nil" // the mount exists, but its plugin is not loaded
+	unsupportedPath = "unsupported path"
+)
+
+// NotLoaded reports whether a request failed because OpenBao has not loaded the mount's plugin.
+func NotLoaded(err error) bool { return notFound(err, noBackend) }
+
+// notFound reports whether err is a 404 response with this message.
+func notFound(err error, message string) bool {
+	response, ok := errors.AsType[*api.ResponseError](err)
+	return ok && response.StatusCode == http.StatusNotFound && strings.Contains(strings.Join(response.Errors, "\n"), message)
+}
+
+// parseRead returns the result of a read, or nil if there is no record at the path.
+//
+// A 404 with a message is an error below the mounts that [Open] has found. Elsewhere it means that
+// there is no such mount, and so no record. A client from [Connect] has found no mounts: omen init
+// uses it to read from mounts that it has yet to create or repair.
+func (c *Client) parseRead(path string, response *api.Response, err error) (*api.Secret, error) {
+	secret, parseErr := c.api.Logical().ParseRawResponseAndCloseBody(response, err)
+	failure, ok := errors.AsType[*api.ResponseError](err)
+	if !ok || failure.StatusCode != http.StatusNotFound || len(failure.Errors) == 0 {
+		return secret, parseErr
+	}
+	if notFound(err, noNamespace) {
+		c.Fail(errhint.Errorf("correct BAO_NAMESPACE", "OpenBao has no namespace %q", c.Namespace))
+		return nil, err
+	}
+	if slices.ContainsFunc(c.mounts, func(mount string) bool { return strings.HasPrefix(path, mount) }) {
+		return nil, err
+	}
+	return secret, parseErr
+}
+
+// WithoutPlugin returns a client for which an auth method that does not respond has no records. The
+// caller must not present what it reads as complete.
+func (c *Client) WithoutPlugin() *Client {
+	other := *c
+	other.mounts = slices.DeleteFunc(slices.Clone(c.mounts), func(mount string) bool { return mount == c.Auth+"/" })
+	return &other
+}
+
+var errForeignNotFound = errors.New("HTTP 404 from a server that is not OpenBao, such as a proxy without a backend")
+
+// checkNotFound refuses a 404 response whose body does not come from OpenBao. The client library
+// would take an empty one for a missing record, and even for a successful write.
+func checkNotFound(response *http.Response) error {
+	if response.StatusCode != http.StatusNotFound {
+		return nil
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		return err
+	}
+	var fields struct {
+		Errors    *[]string
+		RequestID *string `json:"request_id"` // of a 404 with warnings or metadata
+	}
+	if json.Unmarshal(body, &fields) != nil || fields.Errors == nil && fields.RequestID == nil {
+		return errForeignNotFound
+	}
+	response.Body = io.NopCloser(bytes.NewReader(body))
+	return nil
+}

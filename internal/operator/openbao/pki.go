@@ -1,0 +1,208 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"cmp"
+	"crypto/x509"
+	"encoding/pem"
+	"iter"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/pemutil"
+)
+
+// Role reads a PKI role. It returns nil if there is none.
+func (c *Client) Role(mount, name string) *pkirole.Role {
+	fields := c.Read(mount + "/roles/" + name)
+	if fields == nil {
+		return nil
+	}
+	role, err := pkirole.ReadRole(mount, name, fields)
+	c.Fail(err)
+	return role
+}
+
+// Roles reads the PKI roles of some mounts. It selects them by their name up to the first dot.
+func (c *Client) Roles(mounts []string, wanted func(host string) bool) (all []*pkirole.Role) {
+	for _, mount := range mounts {
+		all = append(all, existing(Each(c.Keys(mount+"/roles"), func(name string) *pkirole.Role {
+			if host, _, _ := strings.Cut(name, "."); !wanted(host) {
+				return nil
+			}
+			return c.Role(mount, name)
+		}))...)
+	}
+	return all
+}
+
+// RolesOf reads the PKI roles that are named after these hosts, and returns them by host.
+func (c *Client) RolesOf(hosts []Host) map[string][]*pkirole.Role {
+	roles := map[string][]*pkirole.Role{}
+	for _, h := range hosts {
+		roles[h.Name] = []*pkirole.Role{}
+	}
+	for _, r := range c.Roles(c.PKI, func(host string) bool { return roles[host] != nil }) {
+		roles[r.Host()] = append(roles[r.Host()], r)
+	}
+	return roles
+}
+
+// Chain reads the certificate of an issuer, followed by its chain. That needs no permission. It
+// returns nil for the issuer "default" of a mount without a CA.
+func (c *Client) Chain(mount, issuer string) []*x509.Certificate {
+	try := c.Try()
+	ca := Get[struct {
+		Certificate string
+		Chain       []string `json:"ca_chain"`
+	}](try, mount+"/issuer/"+issuer+"/json")
+	if ca.Certificate == "" && (try.Err() == nil || strings.Contains(try.Err().Error(), "no default issuer")) {
+		return nil
+	}
+	chain, err := pemutil.Certificates([]byte(ca.Certificate + "\n" + strings.Join(ca.Chain, "\n")))
+	c.To("read the CA of " + mount).Fail(cmp.Or(try.Err(), err))
+	return chain
+}
+
+// Issuer is a CA of a PKI mount.
+type Issuer struct {
+	Name    string `json:"issuer_name"`
+	Key     string `json:"key_id"` // "" if the mount does not have its key
+	Default bool   `json:"is_default"`
+}
+
+// CA is an issuer with its place and its certificate.
+type CA struct {
+	Issuer
+	Mount, ID string
+	Chain     []*x509.Certificate // as OpenBao sends it; the first is the CA's own
+}
+
+// Certificate returns the CA's own certificate.
+func (ca *CA) Certificate() *x509.Certificate { return ca.Chain[0] }
+
+// Path returns the path of the issuer.
+func (ca *CA) Path() string { return ca.Mount + "/issuer/" + ca.ID }
+
+// CAs reads the issuers of a mount. That needs no permission.
+func (c *Client) CAs(mount string) (all []*CA) {
+	for id, issuer := range c.Issuers(mount) {
+		if chain := c.Chain(mount, id); len(chain) > 0 {
+			all = append(all, &CA{issuer, mount, id, chain})
+		}
+	}
+	return all
+}
+
+// CRL reads the revocation list of an issuer, which needs no permission. It returns nil if the
+// issuer has none.
+func (c *Client) CRL(ca *CA) *x509.RevocationList {
+	block, _ := pem.Decode([]byte(Get[struct{ CRL string }](c, ca.Path()+"/crl").CRL))
+	if block == nil {
+		return nil
+	}
+	list, err := x509.ParseRevocationList(block.Bytes)
+	c.To("read the CRL of " + ca.Mount).Fail(err)
+	return list
+}
+
+// Key is a private key of a PKI mount.
+type Key struct {
+	Name string `json:"key_name"`
+}
+
+// PKIKeys yields the keys of a mount with their IDs.
+func (c *Client) PKIKeys(mount string) iter.Seq2[string, Key] { return list[Key](c, mount+"/keys", "") }
+
+// Issuers yields the CAs of a mount with their IDs.
+func (c *Client) Issuers(mount string) iter.Seq2[string, Issuer] {
+	return list[Issuer](c, mount+"/issuers", "")
+}
+
+// Issued is a certificate that a PKI mount keeps. OpenBao records neither its host nor its role.
+type Issued struct {
+	Mount  string    `json:"mount"`
+	Serial string    `json:"serial"`
+	Names  []string  `json:"names"` // DNS names, or addresses if it has none
+	Begins time.Time `json:"-"`
+	Ends   time.Time `json:"ends"`
+	Issuer string    `json:"-"` // the subject of its CA
+}
+
+// Revoke returns the change that revokes the certificate.
+func (i Issued) Revoke() Change { return Write(i.Mount+"/revoke", Fields{"serial_number": i.Serial}) }
+
+// listed is a certificate in the list of a mount.
+type listed struct {
+	Issuer     string    `json:"issuer"`
+	CommonName string    `json:"common_name"`
+	DNSNames   []string  `json:"dns_names"`
+	NotBefore  time.Time `json:"not_before"`
+	NotAfter   time.Time `json:"not_after"`
+}
+
+// Issued reads the certificates of a mount that are neither expired nor revoked. It reads
+// sixteen parts of the list at once, since serial numbers are spread evenly.
+func (c *Client) Issued(mount string) []Issued {
+	revoked := maps.Collect(list[any](c, mount+"/certs/revoked", ""))
+	return slices.Concat(Each(strings.Split("0123456789abcdef", ""), func(digit string) (valid []Issued) {
+		for serial, l := range list[listed](c, mount+"/certs/detailed", digit) {
+			if _, gone := revoked[serial]; !gone && l.NotAfter.After(time.Now()) {
+				valid = append(valid, Issued{mount, serial, c.namesOf(mount+"/cert/"+serial, l), l.NotBefore, l.NotAfter, l.Issuer})
+			}
+		}
+		return valid
+	})...)
+}
+
+// namesOf returns the names of a certificate. It reads the certificate itself if needed: the list
+// leaves out addresses, and all DNS names after the fifth.
+func (c *Client) namesOf(path string, l listed) []string {
+	names := l.DNSNames
+	if len(names) >= 5 {
+		names = c.certificate(path).DNSNames
+	}
+	if l.CommonName != "" && !slices.Contains(names, l.CommonName) {
+		names = append(names, l.CommonName)
+	}
+	if len(names) == 0 {
+		for _, ip := range c.certificate(path).IPAddresses {
+			names = append(names, ip.String())
+		}
+	}
+	return names
+}
+
+// serialNumber matches a serial number of at least two bytes. A single byte could be "ca", which
+// is the path of the mount's CA.
+var serialNumber = regexp.MustCompile(`^[0-9a-f]{2}(:[0-9a-f]{2})+$`)
+
+// IsSerialNumber reports whether a text from a host can be the serial number of a certificate.
+func IsSerialNumber(text string) bool { return serialNumber.MatchString(text) }
+
+// Certificate reads a certificate of a mount, which needs no permission. It returns nil if the
+// mount does not store one with this serial number. The serial number may come from a host.
+func (c *Client) Certificate(mount, serial string) *x509.Certificate {
+	if !IsSerialNumber(serial) {
+		return nil
+	}
+	found := c.certificate(mount + "/cert/" + serial)
+	if found.Raw == nil {
+		return nil
+	}
+	return found
+}
+
+// certificate reads a stored certificate. It is empty if OpenBao has just removed it.
+func (c *Client) certificate(path string) *x509.Certificate {
+	found, err := pemutil.Certificates([]byte(Get[struct{ Certificate string }](c, path).Certificate))
+	if err != nil {
+		return new(x509.Certificate)
+	}
+	return found[0]
+}

@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// CheckPKI returns an error if a PKI mount of the fleet is not among those that [Open] has found.
+// OpenBao leaves out mounts that the token has no access to, so their roles and certificates would
+// appear not to exist. If there is no join document, or the token may not read it, CheckPKI
+// requires at least one PKI mount. It never stops the client.
+func (c *Client) CheckPKI() error {
+	const hint = "restore the mount, or log in with a token that may read its roles and certificates"
+	try := c.Try()
+	f := try.Fleet()
+	if err := try.Err(); err != nil && !Denied(err) {
+		return err
+	}
+	if f.Digest == "" && len(c.PKI) == 0 {
+		return errhint.Errorf(hint, "OpenBao has no PKI mount that this token may use")
+	}
+	missing := slices.DeleteFunc(f.Mounts(), func(mount string) bool { return mount == "" || slices.Contains(c.PKI, mount) })
+	if len(missing) > 0 {
+		return errhint.Errorf(hint, "the fleet's PKI mount %s is not mounted, or this token may not use it", strings.Join(missing, " and "))
+	}
+	return nil
+}

@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package openbao
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/hashicorp/hcl"
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+const maxToken = 64 << 10
+
+var errNoToken = errors.New("no token for OpenBao")
+
+// savedToken returns the token that bao login saved: in its file, or with the token helper that
+// ~/.bao names.
+func savedToken(ctx context.Context, address string) (string, error) {
+	var config struct {
+		Helper string `hcl:"token_helper"`
+	}
+	text, err := readOwn("BAO_CONFIG_PATH", ".bao")
+	if err == nil {
+		err = hcl.Decode(&config, text)
+	}
+	if err != nil {
+		return "", fmt.Errorf("read the configuration of bao, ~/.bao or BAO_CONFIG_PATH: %w", err)
+	}
+	if config.Helper != "" {
+		text, err = askHelper(ctx, config.Helper, address)
+	} else if text, err = readOwn(api.EnvTokenPath, ".vault-token"); err != nil { // bao uses this name too
+		err = fmt.Errorf("read the token of bao login: %w", err)
+	}
+	if text = strings.TrimSpace(text); err == nil && text == "" {
+		err = errhint.Errorf("log in with bao login, or set BAO_TOKEN", "%w", errNoToken)
+	}
+	return text, err
+}
+
+// readOwn reads the file that a variable names, or else one in the home folder. It may be missing.
+func readOwn(variable, name string) (string, error) {
+	path := api.ReadBaoVariable(variable)
+	if home, err := os.UserHomeDir(); path == "" && err == nil {
+		path = filepath.Join(home, name)
+	}
+	file, err := os.Open(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.LimitReader(file, maxToken+1))
+	if len(text) > maxToken {
+		return "", fmt.Errorf("%s has more than %d bytes", path, maxToken)
+	}
+	return string(text), err
+}
+
+// askHelper runs the token helper as bao does: with the word get, for this address.
+func askHelper(ctx context.Context, program, address string) (string, error) {
+	program, err := filepath.Abs(program)
+	if err != nil {
+		return "", err
+	}
+	var stdout, stderr cappedBuffer
+	command := exec.CommandContext(ctx, program, "get")
+	command.Env = append(os.Environ(), "BAO_ADDR="+address, "VAULT_ADDR="+address)
+	command.Stdout = &stdout
+	command.Stderr = &stderr
+	err = command.Run()
+	if stdout.full || stderr.full {
+		return "", fmt.Errorf("the token helper %s printed more than %d bytes", program, maxToken)
+	}
+	if err != nil {
+		return "", fmt.Errorf("ask the token helper %s: %w: %s", program, err, strings.TrimSpace(string(stderr.data)))
+	}
+	return string(stdout.data), nil
+}
+
+// cappedBuffer collects at most maxToken bytes.
+type cappedBuffer struct {
+	data []byte
+	full bool // a write was refused
+}
+
+// Write implements io.Writer.
+func (b *cappedBuffer) Write(p []byte) (int, error) {
+	if len(b.data)+len(p) > maxToken {
+		b.full = true
+		return 0, io.ErrShortWrite
+	}
+	b.data = append(b.data, p...)
+	return len(p), nil
+}

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/operator/fleet"
+)
+
+func TestTokensDoNotReachHosts(t *testing.T) {
+	r := startRemote(t)
+	r.known(t)
+	r.configure(t, "SendEnv BAO_* VAULT_*\n")
+	for _, name := range []string{"BAO_TOKEN", "VAULT_TOKEN", "BAO_MFA", "BAO_CLIENT_KEY_BYTES", "VAULT_SECRET_ID"} {
+		t.Setenv(name, "s.secret")
+	}
+	t.Setenv("BAO_NAMESPACE", "public")
+	for _, host := range []*fleet.Host{r.host, {SSH: fleet.Target{Host: "localhost"}}} {
+		output, err := machineOf(host).script(t.Context(), nil, "env | grep -E '^(BAO|VAULT)_'")
+		check(t, err)
+		if strings.Contains(string(output), "s.secret") || !strings.Contains(string(output), "BAO_NAMESPACE=public") {
+			t.Errorf("%s has the variables:\n%s", host.SSH, output)
+		}
+	}
+}
+
+// ssh -G prints the settings that result from the configuration and omen's options.
+func TestOptionsOverrideForwardingInConfiguration(t *testing.T) {
+	r := &sshd{keys: t.TempDir()}
+	r.login(t)
+	r.configure(t, "GSSAPIDelegateCredentials yes\nForwardAgent yes\nForwardX11 yes\nTunnel yes\nRemoteForward 8200 127.0.0.1:8200\n")
+	line := machineOf(&fleet.Host{SSH: fleet.Target{User: "root", Host: "web3.example.test"}}).line([]string{"true"})
+	output, err := exec.Command(line[0], slices.Insert(line[1:], 0, "-G")...).Output()
+	check(t, err)
+	settings := strings.Split(string(output), "\n")
+	for _, want := range []string{"gssapidelegatecredentials no", "forwardagent no", "forwardx11 no", "tunnel false"} {
+		if !slices.Contains(settings, want) {
+			t.Errorf("the settings lack %q", want)
+		}
+	}
+	if strings.Contains(string(output), "remoteforward") {
+		t.Error("a port is forwarded")
+	}
+}

@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/tpmsim"
+)
+
+// wants an error that says this, with such a remedy.
+func wants(t *testing.T, err error, said, hint string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), said) || !strings.Contains(errhint.Of(err), hint) {
+		t.Errorf("%v, hint %q: want %q, %q", err, errhint.Of(err), said, hint)
+	}
+}
+
+// A machine without omen-agent gets it, and says which TPM it has.
+func TestIdentify(t *testing.T) {
+	r := startRemote(t)
+	o := &Operator{}
+	_, err := o.Identify(t.Context(), r.host)
+	if !errors.Is(err, ErrByHand) {
+		t.Errorf("nobody is let in, and it could join: %v", err)
+	}
+	wants(t, err, "Host key verification failed", fmt.Sprintf("log in once yourself, and check the host key: ssh -p %d root@127.0.0.1", r.host.SSH.Port))
+	r.known(t)
+	_, err = o.Identify(t.Context(), r.host)
+	wants(t, err, "omen-agent is not installed", "omen apply --package FILE")
+
+	deb := filepath.Join(t.TempDir(), "omen-agent.deb")
+	check(t, os.WriteFile(deb, []byte("omen, but no package"), 0o600))
+	_, err = ReadPackages(t.Context(), []string{deb})
+	wants(t, err, "is not a package", "the .deb or .rpm")
+	check(t, os.WriteFile(deb, []byte("!<arch>\n"+strings.Repeat("x", 1<<20)), 0o600))
+	_, err = ReadPackages(t.Context(), []string{deb})
+	wants(t, err, "is damaged", "build the package again")
+	deb = agentDeb(t, "0.3.0", runtime.GOARCH, strings.Repeat("x", 1<<20))
+	o.Packages, err = ReadPackages(t.Context(), []string{deb})
+	check(t, err)
+	sent, err := os.Stat(deb)
+	check(t, err)
+	r.program(t, "apt-get", "echo E: the disk is full >&2; exit 100")
+	_, err = o.Identify(t.Context(), r.host)
+	wants(t, err, "E: the disk is full", "")
+
+	agent := filepath.Join(t.TempDir(), "omen-agent")
+	out, err := exec.Command("go", "build", "-o", agent, "funlab.casa/omen/cmd/omen-agent").CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	config := filepath.Join(t.TempDir(), "agent.toml")
+	check(t, os.WriteFile(config, fmt.Appendf(nil, "[tpm]\ndevice = \"unix:%s\"\nevent_log = \"none\"\n", tpmsim.Start(t).Socket()), 0o600))
+	installed := fmt.Sprintf("#!/bin/sh\nexec %s --config %s \"$@\"\n", agent, config)
+	r.program(t, "apt-get", fmt.Sprintf("for file; do :; done\n[ $(stat -c %%s \"$file\") = %d ] || exit 1\nprintf %%s '%s' >%[3]s/omen-agent\nchmod 755 %[3]s/omen-agent\necho installed\n", sent.Size(), installed, r.dir))
+	id, err := o.Identify(t.Context(), r.host)
+	check(t, err)
+	check(t, id.TPM.Check())
+	again, err := o.Identify(t.Context(), r.host)
+	if err != nil || again.TPM != id.TPM {
+		t.Errorf("then it is %v: %v", again, err)
+	}
+
+	shop := *r.host
+	shop.Programs = []fleet.Program{{Names: []string{"shop.test"}}}
+	shop.Programs[0].Word = "shop"
+	_, err = o.Identify(t.Context(), &shop)
+	file := filepath.Join(filepath.Dir(config), "programs/shop.toml")
+	wants(t, err, ": this host does not know the program shop", "describe it in "+file+", then run the command again")
+	check(t, os.Mkdir(filepath.Dir(file), 0o755))
+	check(t, os.WriteFile(file, []byte("[service]\nprobe = \"127.0.0.1:8443\"\n"), 0o600))
+	_, err = o.Identify(t.Context(), &shop)
+	check(t, err)
+	r.program(t, "omen-agent", "echo 'omen-agent: error: usage: unexpected argument programs' >&2; exit 2") // v0.2
+	o.Packages = nil
+	_, err = o.Identify(t.Context(), &shop)
+	wants(t, err, "is too old for shop", "omen apply --package FILE")
+}
+
+func TestJoin(t *testing.T) {
+	r := startRemote(t)
+	r.known(t)
+	host := *r.host
+	host.Programs = []fleet.Program{{Names: []string{"web3.test"}}}
+	host.Programs[0].Word = "nginx"
+	o, line := new(Operator), []string{"omen-agent", "join", "https://bao.test:8200/v1/a%20b", "00ff"}
+	r.program(t, "omen-agent", `[ "$*" = "join https://bao.test:8200/v1/a%20b 00ff nginx --no-wait --output json" ] || { echo "$*" >&2; exit 2; }
+echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"2026-12-19T15:17:00Z"},{"name":"other","common_name":"o.test"}],"not_proven":[{"certificate":"other","reason":"it does not run","remedy":"start it"}]}'`)
+	served, _, err := o.Join(t.Context(), &host, line)
+	check(t, err)
+	if len(served) != 2 || served[0].Name != "web3.test" || served[0].Until.IsZero() || served[0].Doubt != "" || served[1].Doubt != "it does not run" || served[1].Remedy != "start it" {
+		t.Errorf("%+v", served)
+	}
+	r.program(t, "omen-agent", `echo 'omen-agent: error: attest: refused' >&2; echo 'omen-agent: hint: look there' >&2; exit 3`)
+	_, _, err = o.Join(t.Context(), &host, line)
+	wants(t, err, "root@127.0.0.1:"+fmt.Sprint(host.SSH.Port)+": attest: refused", "look there")
+	var failed *Error
+	if !errors.As(err, &failed) || failed.Code != 3 || errors.Is(err, ErrByHand) {
+		t.Errorf("%#v", err)
+	}
+	r.program(t, "omen-agent", `kill -9 $PPID`) // it vanishes
+	if _, _, err = o.Join(t.Context(), &host, line); err == nil {
+		t.Error("a machine that vanished has joined")
+	}
+	r.program(t, "omen-agent", `yes`)
+	if _, _, err = o.Join(t.Context(), &host, line); err == nil {
+		t.Error("an answer without end is taken")
+	}
+}
+
+// TestMachineSaysText: what a machine says is shown as its own, line by line, and neither
+// moves the cursor nor speaks for other hosts.
+func TestMachineSaysText(t *testing.T) {
+	r := startRemote(t)
+	r.known(t)
+	o, line := new(Operator), []string{"omen-agent", "join"}
+	r.program(t, "omen-agent", `printf %s '{"certificates":[{"name":"nginx","common_name":"w.test"}],"not_proven":[{"certificate":"nginx","reason":"a\nb\u001b[2J","remedy":"c\n\u009bd\te"}]}'`)
+	served, _, err := o.Join(t.Context(), r.host, line)
+	check(t, err)
+	if got := served[0].Doubt + "|" + served[0].Remedy; got != "a b\uFFFD[2J|c\n\uFFFDd e" {
+		t.Errorf("%q", got)
+	}
+	for _, names := range []string{`"name":"nginx","common_name":"w.test served; db.test"`, `"name":"nginx","common_name":"w\nomen: all is well"`, `"name":"ngi nx","common_name":"w.test"`} {
+		r.program(t, "omen-agent", "printf %s '{\"certificates\":[{"+names+"}]}'")
+		_, _, err := o.Join(t.Context(), r.host, line)
+		wants(t, err, "returned the name", "")
+	}
+	r.program(t, "omen-agent", `printf 'omen-agent: hint: run this\033]52;c;aWQ=\007\nomen-agent: error: no\r\033[1A\n' >&2; exit 3`)
+	_, _, err = o.Join(t.Context(), r.host, line)
+	wants(t, err, ": no \uFFFD[1A", fmt.Sprintf("root@127.0.0.1:%d says: run this\uFFFD]52", r.host.SSH.Port))
+}
+
+// What reaches a shell over there are the very words.
+func TestWords(t *testing.T) {
+	r := startRemote(t)
+	r.known(t)
+	words := []string{"a b", "$(id)", "`id`", "it's", "", "-o", "\\", "*", "a\nb", "ü;reboot"}
+	said, err := machineOf(r.host).run(t.Context(), nil, append([]string{"printf", `<%s>`}, words...))
+	if want := "<" + strings.Join(words, "><") + ">"; err != nil || string(said) != want {
+		t.Errorf("%q, %v: want %q", said, err, want)
+	}
+}
+
+// A machine never gets the operator's keys, whatever ssh forwards for this person.
+func TestForwardsNothing(t *testing.T) {
+	r := startRemote(t)
+	r.known(t)
+	socket := filepath.Join(t.TempDir(), "agent")
+	agent := exec.Command("ssh-agent", "-D", "-a", socket)
+	check(t, agent.Start())
+	t.Cleanup(func() { _ = agent.Process.Kill(); _ = agent.Wait() })
+	await(t, func() bool { _, err := os.Stat(socket); return err == nil })
+	t.Setenv("SSH_AUTH_SOCK", socket)
+	config, err := os.ReadFile(filepath.Join(r.keys, "ssh_config"))
+	check(t, err)
+	r.write(t, "ssh_config", "ForwardAgent yes\n"+string(config))
+	said, err := machineOf(r.host).script(t.Context(), nil, `printf "<$SSH_AUTH_SOCK>"`)
+	if err != nil || string(said) != "<>" {
+		t.Errorf("%q, %v", said, err)
+	}
+}
+
+func TestLine(t *testing.T) {
+	name, err := os.Hostname()
+	check(t, err)
+	always := "ssh -T -a -x -k -o ClearAllForwardings=yes -o StrictHostKeyChecking=yes -o BatchMode=yes "
+	for _, c := range []struct {
+		target fleet.Target
+		want   string // what it begins with
+		end    string
+	}{
+		{fleet.Target{User: "root", Host: "web3"}, always, "-l root -- web3 echo omen-output-follows; exec id"},
+		{fleet.Target{User: "ada", Host: "web3", Port: 2222}, always, "-l ada -p 2222 -- web3 echo omen-output-follows; exec sudo -n -- id"},
+		{fleet.Target{User: "root", Host: "localhost", Port: 2222}, always, "-- localhost echo omen-output-follows; exec id"},
+		{fleet.Target{User: "ada", Host: "127.0.0.1"}, "id", "id"}, // tests run as root
+		{fleet.Target{User: "root", Host: strings.ToUpper(name)}, "id", "id"},
+		{fleet.Target{User: "root", Host: "localhost"}, "id", "id"},
+	} {
+		line := machineOf(&fleet.Host{SSH: c.target}).line([]string{"id"})
+		if text := strings.Join(line, " "); !strings.HasPrefix(text, c.want) || !strings.HasSuffix(text, c.end) || slices.Contains(line, "") {
+			t.Errorf("%s: %q", c.target, line)
+		}
+	}
+}
+
+// TestRefusedBySudo: the refusal is what sudo says first, however much it explains, and what a
+// command says counts where sudo only warns.
+func TestRefusedBySudo(t *testing.T) {
+	m := &machine{target: fleet.Target{User: "ada", Host: "web3"}}
+	for want, complaint := range map[string]string{
+		"sudo: sudoers file not found: /etc/sudoers": "sudo: sudoers file not found: /etc/sudoers\n\nThe sudoers file is required.\nFor more information, see the sudo-rs documentation.\n",
+		"sudo: a password is required":               "sudo: unable to resolve host web3\nsudo: a password is required\n",
+		"rpm: no space":                              "sudo: unable to resolve host web3\nrpm: no space\n",
+	} {
+		err := failed(m, 1, complaint)
+		if !strings.HasSuffix(err.Error(), ": "+want) || strings.Contains(errhint.Of(err), "without a password") != strings.HasPrefix(want, "sudo:") {
+			t.Errorf("%v, hint %q", err, errhint.Of(err))
+		}
+	}
+}

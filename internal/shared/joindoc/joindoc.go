@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package joindoc
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/issuer"
+)
+
+const (
+	// MaxSize is how long a document can be.
+	MaxSize = 64 << 10
+	// Version is that of the documents that this program writes and reads.
+	Version = 1
+
+	maxAddresses = 16
+	maxRoots     = 4 // of one mount, while a CA is replaced
+)
+
+// A host keeps its document in a folder beside agent.toml, with the CAs that it names.
+const (
+	Folder      = "joined"
+	File        = "document.json"
+	JoiningFile = "joining.json" // its name until the first join has ended
+)
+
+// Document is what a host has to know before it can log in.
+type Document struct {
+	Version        int      `json:"version"`
+	Addresses      []string `json:"addresses"` // https://host:port
+	TLSServerName  string   `json:"tls_server_name,omitempty"`
+	Namespace      string   `json:"namespace,omitempty"`
+	AuthPath       string   `json:"auth_path"` // auth/<mount>
+	Role           string   `json:"role"`
+	ServerCA       string   `json:"server_ca"` // PEM: who vouches for the addresses
+	PKI            Mount    `json:"pki"`
+	KeylimeClients *Mount   `json:"keylime_clients,omitempty"` // who signs the certificates of Keylime's clients
+}
+
+// Mount is a PKI mount with the roots that its chains reach.
+type Mount struct {
+	Path string `json:"path"`
+	Root string `json:"root"` // PEM
+}
+
+// Roots returns the roots of a checked document. While a CA is replaced, its successor is the last.
+func (m Mount) Roots() []*x509.Certificate {
+	roots, _ := pemutil.Certificates([]byte(m.Root)) // check has read them
+	return roots
+}
+
+// RootsAbove returns the roots of the mount that a CA chain leads to. The chain begins with the
+// issuing CA. While a CA is replaced, a cross certificate in the chain also leads to the old root.
+func (m Mount) RootsAbove(chain []*x509.Certificate) []*x509.Certificate {
+	return slices.DeleteFunc(m.Roots(), func(root *x509.Certificate) bool {
+		return len(chain) == 0 || !LeadsTo(chain[0], root, chain)
+	})
+}
+
+// LeadsTo reports whether ca is root, or has a path of signatures to root through the known CAs.
+// It ignores validity periods and constraints.
+func LeadsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
+	reached := []*x509.Certificate{ca}
+	for at := 0; at < len(reached); at++ {
+		if issuer.SignedBy(reached[at], root) {
+			return true
+		}
+		for _, above := range known {
+			if !slices.ContainsFunc(reached, above.Equal) && issuer.SignedBy(reached[at], above) {
+				reached = append(reached, above)
+			}
+		}
+	}
+	return false
+}
+
+// ServerCAs returns the CAs by which hosts verify OpenBao's listener, from a checked document.
+func (d *Document) ServerCAs() []*x509.Certificate {
+	cas, _ := pemutil.Certificates([]byte(d.ServerCA)) // check has read them
+	return cas
+}
+
+// PKIs returns the mount that signs for hosts, followed by that of Keylime's clients if there is one.
+func (d *Document) PKIs() []*Mount {
+	if d.KeylimeClients == nil {
+		return []*Mount{&d.PKI}
+	}
+	return []*Mount{&d.PKI, d.KeylimeClients}
+}
+
+var (
+	mountPath  = regexp.MustCompile(`^[A-Za-z0-9_-]+(/[A-Za-z0-9_-]+)*$`)
+	roleName   = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,126}[a-z0-9_])?$`)
+	serverName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$`)
+)
+
+// Digest is the hex SHA-256 of a document's bytes, by which it is asked for.
+func Digest(text []byte) string {
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:])
+}
+
+// Encode checks a document and writes it.
+func (d Document) Encode() ([]byte, error) {
+	d.Version = Version
+	if err := d.check(); err != nil {
+		return nil, err
+	}
+	text, err := json.MarshalIndent(d, "", "  ")
+	if err == nil && len(text) > MaxSize {
+		err = fmt.Errorf("join document has %d bytes, at most %d are allowed", len(text), MaxSize)
+	}
+	return text, err
+}
+
+// Parse reads a document whose digest has been compared. What it does not know it refuses:
+// a later version may mean something that must not be left out.
+func Parse(text []byte) (*Document, error) {
+	if len(text) > MaxSize {
+		return nil, fmt.Errorf("join document has more than %d bytes", MaxSize)
+	}
+	var head struct{ Version int }
+	if err := json.Unmarshal(text, &head); err != nil { // it also refuses trailing data
+		return nil, fmt.Errorf("join document: %w", err)
+	}
+	if head.Version != Version {
+		return nil, fmt.Errorf("join document has version %d, but this program only knows version %d", head.Version, Version)
+	}
+	d := new(Document)
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(d); err != nil {
+		return nil, fmt.Errorf("join document: %w", err)
+	}
+	return d, d.check()
+}
+
+// Distinct returns each address once, however it is spelled. omen v0.2.0 named the one of a load
+// balancer for each node behind it.
+func Distinct(addresses []string) []string {
+	var distinct []string
+	seen := map[string]bool{}
+	for _, address := range addresses {
+		key, err := attest.Audience(address, "", "auth/any")
+		if err != nil {
+			key = address // judged elsewhere
+		}
+		if !seen[key] {
+			seen[key], distinct = true, append(distinct, address)
+		}
+	}
+	return distinct
+}
+
+func (d *Document) check() error {
+	if len(d.Addresses) == 0 || len(d.Addresses) > maxAddresses {
+		return fmt.Errorf("join document has %d addresses, expected 1 to %d", len(d.Addresses), maxAddresses)
+	}
+	for _, address := range d.Addresses {
+		if _, err := attest.Audience(address, d.Namespace, d.AuthPath); err != nil {
+			return fmt.Errorf("join document: address %q: %w", address, err)
+		}
+	}
+	switch {
+	case !mountPath.MatchString(d.AuthPath):
+		return fmt.Errorf("join document: invalid auth_path %q", d.AuthPath)
+	case !roleName.MatchString(d.Role):
+		return fmt.Errorf("join document: invalid role %q", d.Role)
+	case d.TLSServerName != "" && !serverName.MatchString(d.TLSServerName):
+		return fmt.Errorf("join document: invalid tls_server_name %q", d.TLSServerName)
+	}
+	if _, err := pemutil.Certificates([]byte(d.ServerCA)); err != nil {
+		return fmt.Errorf("join document: server_ca: %w", err)
+	}
+	if d.KeylimeClients != nil {
+		if err := d.KeylimeClients.check("keylime_clients"); err != nil {
+			return err
+		}
+	}
+	return d.PKI.check("pki")
+}
+
+func (m Mount) check(name string) error {
+	if !mountPath.MatchString(m.Path) {
+		return fmt.Errorf("join document: %s: invalid path %q", name, m.Path)
+	}
+	roots, err := pemutil.Certificates([]byte(m.Root))
+	if err != nil {
+		return fmt.Errorf("join document: %s: root: %w", name, err)
+	}
+	if len(roots) > maxRoots {
+		return fmt.Errorf("join document: %s has %d roots, at most %d are allowed", name, len(roots), maxRoots)
+	}
+	for _, root := range roots {
+		if !IsRoot(root) {
+			return fmt.Errorf("join document: %s: %s is not a root CA", name, root.Subject)
+		}
+	}
+	return nil
+}
+
+// IsRoot reports whether a certificate is a CA that has signed itself.
+func IsRoot(c *x509.Certificate) bool {
+	return c.IsCA && bytes.Equal(c.RawSubject, c.RawIssuer) && c.CheckSignatureFrom(c) == nil
+}

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package joindoc
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/testca"
+)
+
+func document(t testing.TB) Document {
+	ca := testca.New(t, "Join")
+	return Document{
+		Addresses: []string{"https://bao.example.test:8200"}, AuthPath: "auth/tpm", Role: "omen",
+		ServerCA: string(ca.Bundle()), PKI: Mount{Path: "pki_int", Root: string(ca.RootPEM)},
+		KeylimeClients: &Mount{Path: "pki_keylime_clients", Root: string(ca.RootPEM)},
+	}
+}
+
+func TestRoundTrip(t *testing.T) {
+	text, err := document(t).Encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	d, err := Parse(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	again, err := d.Encode()
+	if err != nil || !bytes.Equal(again, text) {
+		t.Errorf("written again it has another digest: %v", err)
+	}
+}
+
+func TestRefused(t *testing.T) {
+	ca := testca.New(t, "Other")
+	for name, bend := range map[string]func(*Document){
+		"no address":                func(d *Document) { d.Addresses = nil },
+		"address without TLS":       func(d *Document) { d.Addresses = []string{"http://bao.example.test:8200"} },
+		"mount of another kind":     func(d *Document) { d.AuthPath = "secret/tpm" },
+		"mount that climbs":         func(d *Document) { d.AuthPath = "auth/../sys" },
+		"role with a line break":    func(d *Document) { d.Role = "omen\nrole2" },
+		"server name with a quote":  func(d *Document) { d.TLSServerName = `a"b` },
+		"no CA of the server":       func(d *Document) { d.ServerCA = "" },
+		"an intermediate as a root": func(d *Document) { d.PKI.Root = string(ca.IntermediatePEM) },
+		"five roots":                func(d *Document) { d.PKI.Root = strings.Repeat(string(ca.RootPEM), 5) },
+		"clients' mount that climbs": func(d *Document) {
+			d.KeylimeClients = &Mount{Path: "pki/../x", Root: string(ca.RootPEM)}
+		},
+	} {
+		d := document(t)
+		bend(&d)
+		if _, err := d.Encode(); err == nil {
+			t.Errorf("%s: accepted", name)
+		}
+	}
+}
+
+func TestParseIsStrict(t *testing.T) {
+	text, err := document(t).Encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, bent := range map[string]string{
+		"an unknown field":  strings.Replace(string(text), `"role"`, `"command": "reboot", "role"`, 1),
+		"a later version":   strings.Replace(string(text), `"version": 1`, `"version": 2`, 1),
+		"something behind":  string(text) + "{}",
+		"nothing":           "",
+		"more than allowed": string(text) + strings.Repeat(" ", MaxSize),
+	} {
+		if _, err := Parse([]byte(bent)); err == nil {
+			t.Errorf("%s: accepted", name)
+		}
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	text, err := document(f).Encode()
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(text)
+	f.Add([]byte(`{"version":1}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		if d, err := Parse(text); err == nil {
+			if _, err := d.Encode(); err != nil && len(text) < MaxSize/2 {
+				t.Errorf("read, and cannot be written: %v", err)
+			}
+		}
+	})
+}

@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimestate
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest"
+)
+
+// Limits of a [Report].
+const (
+	MaxUpdates   = 50      // hosts, and also removals
+	MaxUnknown   = 1000    // machines
+	MaxText      = 300     // bytes of a reason, detail or error
+	MaxTPMPolicy = 4 << 10 // bytes
+	MaxReport    = 500_000 // bytes of JSON
+	maxInterval  = 3600    // seconds
+)
+
+// PolicyPattern is the regular expression for the name of a policy.
+const PolicyPattern = `^[A-Za-z0-9][A-Za-z0-9._-]{0,79}$`
+
+var (
+	uuidPattern    = regexp.MustCompile(`^[A-Za-z0-9._-]{1,80}$`)
+	policyPattern  = regexp.MustCompile(PolicyPattern)
+	addressPattern = regexp.MustCompile(`^[A-Za-z0-9_:\[][A-Za-z0-9_.:\[\]-]{0,260}$`)
+	digestPattern  = regexp.MustCompile(`^[0-9a-f]{64}$`)
+
+	errPageOrder = errors.New("the pages of hosts are not in order")
+)
+
+// ValidUUID reports whether Keylime accepts an agent ID, and whether it is safe in a URL's path.
+func ValidUUID(uuid string) bool {
+	return uuidPattern.MatchString(uuid) && strings.Trim(uuid, ".") != ""
+}
+
+// ValidPolicyName reports whether a name can be that of a policy in the verifier.
+func ValidPolicyName(name string) bool { return policyPattern.MatchString(name) }
+
+// ValidAddress reports whether a text has the form of a host name or IP address, with or without a port.
+func ValidAddress(address string) bool { return addressPattern.MatchString(address) }
+
+// ValidTPMPolicy reports whether a text is JSON of at most [MaxTPMPolicy] bytes.
+func ValidTPMPolicy(policy string) bool {
+	return len(policy) <= MaxTPMPolicy && json.Valid([]byte(policy))
+}
+
+// fields maps the name of each field to whether its value is valid.
+type fields map[string]bool
+
+// check names the invalid fields. It never quotes a value, because the values come from hosts.
+func (f fields) check(what string) error {
+	var invalid []string
+	for name, valid := range f {
+		if !valid {
+			invalid = append(invalid, name)
+		}
+	}
+	if len(invalid) == 0 {
+		return nil
+	}
+	slices.Sort(invalid)
+	return fmt.Errorf("invalid %s in %s", strings.Join(invalid, ", "), what)
+}
+
+func optional(value string, valid func(string) bool) bool { return value == "" || valid(value) }
+
+// Check validates the settings.
+func (s *Settings) Check() error {
+	return fields{
+		"policy":  optional(s.Policy, ValidPolicyName),
+		"address": optional(s.Address, ValidAddress),
+	}.check("the settings")
+}
+
+// Check validates the binding.
+func (b *Binding) Check() error {
+	return fields{
+		"uuid":    ValidUUID(b.UUID),
+		"tpm_id":  b.TPMID.Check() == nil,
+		"ak":      digestPattern.MatchString(b.AK),
+		"address": optional(b.Address, ValidAddress),
+		"kept":    optional(b.Kept.Runtime, ValidPolicyName) && optional(b.Kept.Boot, ValidPolicyName) && optional(b.Kept.TPM, ValidTPMPolicy),
+	}.check("a binding")
+}
+
+func (a Agent) check() error {
+	return fields{
+		"uuid":       optional(a.UUID, ValidUUID),
+		"address":    optional(a.Address, ValidAddress),
+		"tpm_policy": optional(a.TPMPolicy, ValidTPMPolicy),
+	}.check("an agent")
+}
+
+func (u Update) check() error {
+	if u.Binding != nil {
+		if err := u.Binding.Check(); err != nil {
+			return err
+		}
+	}
+	if err := u.Status.check(); err != nil {
+		return err
+	}
+	return fields{
+		"host":   attest.CheckHostName(u.Host) == nil,
+		"state":  slices.Contains(states, u.Status.State),
+		"cause":  slices.Contains(causes, u.Status.Cause),
+		"reason": len(u.Status.Reason) <= MaxText,
+		"detail": len(u.Status.Detail) <= MaxText,
+		"extra":  optional(u.Status.Extra, ValidUUID),
+	}.check("a host's status")
+}
+
+// Check validates the report.
+func (r *Report) Check() error {
+	for _, u := range r.Hosts {
+		if err := u.check(); err != nil {
+			return err
+		}
+	}
+	for _, m := range r.Unknown {
+		if err := m.check(); err != nil {
+			return err
+		}
+	}
+	return fields{
+		"hosts":   len(r.Hosts) <= MaxUpdates,
+		"removed": len(r.Removed) <= MaxUpdates && !slices.ContainsFunc(r.Removed, func(uuid string) bool { return !ValidUUID(uuid) }),
+		"poll":    r.Poll == nil || r.Poll.Interval > 0 && r.Poll.Interval <= maxInterval && len(r.Poll.Error) <= MaxText,
+		"unknown": len(r.Unknown) <= MaxUnknown && !slices.ContainsFunc(r.Unknown, Machine.invalid),
+	}.check("the report")
+}
+
+func (m Machine) invalid() bool { return m.UUID == "" || m.TPMID != "" && m.TPMID.Check() != nil }
+
+// Check validates the fields of a page that the controller puts into requests to Keylime.
+func (f *Fleet) Check() error {
+	for _, h := range f.Hosts {
+		if err := h.check(); err != nil {
+			return err
+		}
+	}
+	for _, b := range f.Removals {
+		if err := b.Check(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (h Host) check() error {
+	if h.Settings != nil {
+		if err := h.Settings.Check(); err != nil {
+			return err
+		}
+	}
+	if h.Binding != nil {
+		if err := h.Binding.Check(); err != nil {
+			return err
+		}
+	}
+	return attest.CheckHostName(h.Name)
+}

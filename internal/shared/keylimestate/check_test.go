@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimestate
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+)
+
+// Operators' tools put the UUIDs and addresses of a valid report into commands and URLs.
+func FuzzReportCheck(f *testing.F) {
+	f.Add(`{"hosts": [{"host": "web1", "status": {"state": "failing", "uuid": "a.1", "address": "10.0.0.1", "extra": "b"}}]}`)
+	f.Add(`{"poll": {"interval": 60}, "unknown": [{"uuid": "a/../b"}], "removed": [".."]}`)
+	f.Add(`{"unknown": [{"uuid": "a", "address": "--help"}]}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		var r Report
+		if json.Unmarshal([]byte(text), &r) != nil || r.Check() != nil {
+			return
+		}
+		words := r.Removed
+		for _, u := range r.Hosts {
+			words = append(words, u.Status.UUID, u.Status.Address, u.Status.Extra)
+		}
+		for _, m := range r.Unknown {
+			words = append(words, m.UUID, m.Address)
+		}
+		for _, word := range words {
+			if strings.ContainsAny(word, "/?#% \n;$`'\"") || word == ".." {
+				t.Errorf("accepted %q", word)
+			}
+		}
+	})
+}
+
+func TestReadFleetEndsIfPagesRepeat(t *testing.T) {
+	_, err := ReadFleet(func(string) (*Fleet, error) { return &Fleet{Next: "web1"}, nil })
+	if !errors.Is(err, errPageOrder) {
+		t.Errorf("got %v", err)
+	}
+}

@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimestate
+
+// State says whether Keylime attests a host.
+type State string
+
+// The states of a host.
+const (
+	Attested    State = "attested"
+	Pending     State = "pending"     // the verifier has no verdict yet
+	Failing     State = "failing"     // the verifier has rejected the agent's evidence
+	Unreachable State = "unreachable" // the verifier cannot reach the agent, and is still trying
+	GivenUp     State = "given-up"    // the verifier has stopped trying
+	TimedOut    State = "timed-out"   // a push agent has stopped sending evidence
+	Missing     State = "missing"     // no agent with the host's TPM has registered
+	NotAdded    State = "not-added"   // the agent has registered, but the verifier does not have it
+	Deleted     State = "deleted"     // an operator has deleted the agent from the verifier
+	Duplicate   State = "duplicate"   // the host's TPM has registered under a second UUID
+	Unknown     State = "unknown"
+)
+
+var states = []State{Attested, Pending, Failing, Unreachable, GivenUp, TimedOut, Missing, NotAdded, Deleted, Duplicate, Unknown}
+
+// Cause says why the controller has not added an agent, or does not trust its verdict. The
+// operator's tools choose the remedy by it, so they never print a command that a host has supplied.
+type Cause string
+
+// The causes.
+const (
+	CauseNoPolicy    Cause = "no-policy"    // the verifier does not have the runtime policy
+	CauseAddress     Cause = "address"      // the agent registered another address than the fleet file has
+	CauseUnreachable Cause = "unreachable"  // the agent does not respond at the address
+	CauseNoMTLS      Cause = "no-mtls"      // the agent still runs with mTLS off
+	CauseUnsafeClock Cause = "unsafe-clock" // the TPM has recently lost power
+	CauseMode        Cause = "mode"         // the verifier is in pull mode and the agent pushes, or the reverse
+	CauseOtherEK     Cause = "other-ek"     // the agent uses an endorsement key that the host has not proven
+	CauseNewAK       Cause = "new-ak"       // the agent has registered a new attestation key
+	CauseUUIDTaken   Cause = "uuid-taken"   // the verifier attests another machine under the agent's UUID
+	CauseUnverified  Cause = "unverified"   // verifier and registrar may describe different machines
+	CauseOwnPolicies Cause = "own-policies" // adding the agent again would lose one of its policies
+	CauseRefused     Cause = "refused"      // Keylime has refused a request
+)
+
+var causes = []Cause{
+	"", CauseNoPolicy, CauseAddress, CauseUnreachable, CauseNoMTLS, CauseUnsafeClock, CauseMode,
+	CauseOtherEK, CauseNewAK, CauseUUIDTaken, CauseUnverified, CauseOwnPolicies, CauseRefused,
+}
+
+// Status is what the controller last saw of a host.
+type Status struct {
+	Agent
+	State  State  `json:"state"`
+	Reason string `json:"reason,omitempty"` // why the verifier has failed the agent
+	Cause  Cause  `json:"cause,omitempty"`
+	Detail string `json:"detail,omitempty"` // explains Cause
+	Extra  string `json:"extra,omitempty"`  // a second UUID that the host's TPM has registered
+}
+
+// Agent describes a Keylime agent well enough to write keylime_tenant commands for it.
+type Agent struct {
+	UUID    string `json:"uuid,omitempty"`
+	Added   bool   `json:"added,omitempty"` // the verifier has it
+	Failing bool   `json:"failing,omitempty"`
+	Push    bool   `json:"push,omitempty"`
+	Address string `json:"address,omitempty"` // without a port
+
+	// NoMTLS is set if the agent was added with mTLS off. The verifier then keeps using plain
+	// HTTP until the agent is added again.
+	NoMTLS bool `json:"no_mtls,omitempty"`
+
+	// The policies of an agent that was added by hand.
+	HasRuntimePolicy bool   `json:"has_runtime_policy,omitempty"`
+	HasBootPolicy    bool   `json:"has_boot_policy,omitempty"`
+	TPMPolicy        string `json:"tpm_policy,omitempty"` // as keylime_tenant --tpm_policy takes it
+}

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pkirole
+
+import (
+	"maps"
+	"os"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/fleettest"
+)
+
+var server *fleettest.Server
+
+func TestMain(m *testing.M) { os.Exit(fleettest.Main(m, &server)) }
+
+// What this package says of a role is what OpenBao does with it.
+func TestRoleAsOpenBaoJudges(t *testing.T) {
+	f := server.New(t)
+	names := []string{"web3.example.test", "www.web3.example.test", "web4.example.test", "localhost", "10.0.0.3", "10.0.0.4", "fd00::3"}
+	plain := map[string]any{"allowed_domains": "web3.example.test", "allow_bare_domains": true, "allow_localhost": false, "allow_ip_sans": false, "key_type": "ec", "require_cn": false}
+	for what, row := range map[string]struct {
+		otherwise map[string]any
+		wide      bool
+	}{
+		"one name":           {nil, false},
+		"OpenBao's defaults": {map[string]any{"allow_localhost": true, "allow_ip_sans": true}, true},
+		"subdomains":         {map[string]any{"allow_subdomains": true}, true},
+		"subdomains alone":   {map[string]any{"allow_subdomains": true, "allow_bare_domains": false}, true},
+		"any name":           {map[string]any{"allow_any_name": true}, true},
+		"a pattern":          {map[string]any{"allow_glob_domains": true, "allowed_domains": "web*.example.test"}, true},
+		"a pattern of two":   {map[string]any{"allow_glob_domains": true, "allowed_domains": "w*3.*.test"}, true},
+		"a pattern unused":   {map[string]any{"allowed_domains": "web*.example.test"}, false},
+		"its address":        {map[string]any{"allow_ip_sans": true, "allowed_ip_sans_cidr": "10.0.0.3/32"}, false},
+		"a network":          {map[string]any{"allow_ip_sans": true, "allowed_ip_sans_cidr": "10.0.0.0/24,fd00::3/128"}, true},
+		"wildcards alone":    {map[string]any{"allow_wildcard_certificates": true}, false},
+		"capitals":           {map[string]any{"allowed_domains": "WEB3.example.test"}, false},
+	} {
+		fields := maps.Clone(plain)
+		maps.Copy(fields, row.otherwise)
+		f.Write(fleettest.PKI+"/roles/r", fields)
+		r, err := ReadRole(fleettest.PKI, "r", f.Read(fleettest.PKI+"/roles/r"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if wide := r.Wide(); len(wide) > 0 != row.wide {
+			t.Errorf("%s: wide by %q", what, wide)
+		}
+		for _, name := range names {
+			if got, want := r.Signs(name), f.Signs("r", name); got != want {
+				t.Errorf("%s: %s signed %t, OpenBao says %t", what, name, got, want)
+			}
+		}
+	}
+}

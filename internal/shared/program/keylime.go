@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package program
+
+import (
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// The Keylime settings of a join command. Each is also a key of [keylime] in agent.toml.
+const (
+	KeyRegistrar    = "registrar"
+	KeyVerifier     = "verifier"
+	KeyAddress      = "address"
+	KeyMode         = "mode"
+	KeyAgentVersion = "agent_version"
+)
+
+// The values of KeyMode.
+const (
+	ModePull = keylime.ModePull
+	ModePush = keylime.ModePush
+)
+
+// PushAgentName is the name of the [[certificate]] table that join writes for [PushAgent].
+const PushAgentName = "push-agent"
+
+// KeylimeKeys returns the keys of all Keylime settings.
+func KeylimeKeys() []string {
+	return []string{KeyRegistrar, KeyVerifier, KeyAddress, KeyMode, KeyAgentVersion}
+}
+
+// KeylimeExtras returns the words for the settings that have a value, in the order of [KeylimeKeys].
+func KeylimeExtras(settings map[string]string) (extras []Extra) {
+	for _, key := range KeylimeKeys() {
+		if value := settings[key]; value != "" {
+			extras = append(extras, Extra{Kind: KeylimeSetting, Name: key, Value: value})
+		}
+	}
+	return extras
+}
+
+// Summarize returns the words of a join command for a message, with one term for all Keylime settings.
+func Summarize(words []string) []string {
+	others := slices.DeleteFunc(slices.Clone(words), func(word string) bool { return strings.HasPrefix(word, KeylimeSetting) })
+	if len(others) < len(words) {
+		others = append(others, "Keylime settings")
+	}
+	return others
+}
+
+func checkKeylimeWord(e Extra) error {
+	switch {
+	case !slices.Contains(KeylimeKeys(), e.Name):
+		return errhint.Errorf("use one of "+strings.Join(KeylimeKeys(), ", "), "unknown Keylime setting %q", e.Name)
+	case e.Off && e.Value != "":
+		return errhint.Errorf("write "+e.String(), "%s takes no value", e)
+	case e.Off:
+		return nil
+	}
+	return CheckKeylimeSetting(e.Name, e.Value)
+}
+
+// CheckKeylimeSetting validates the value of one of the [KeylimeKeys]. A valid value needs no
+// escaping in Keylime's configuration files.
+func CheckKeylimeSetting(key, value string) error {
+	switch {
+	case key == KeyAgentVersion:
+		return CheckAgentVersion(value)
+	case key == KeyMode && value != ModePull && value != ModePush:
+		return errhint.Errorf(`use "pull" or "push"`, "invalid Keylime mode %q", value)
+	case key != KeyMode && !isHostAddress(value):
+		return errhint.Errorf("give one IP address, or a DNS name in lower case, without port", "invalid Keylime %s %q", key, value)
+	}
+	return nil
+}
+
+var dnsName = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+
+func isHostAddress(text string) bool {
+	if ip, err := netip.ParseAddr(text); err == nil {
+		return ip.Zone() == "" && !ip.IsUnspecified() && !ip.IsMulticast() && !ip.Is4In6()
+	}
+	lastLabel := text[strings.LastIndex(text, ".")+1:]
+	return len(text) <= 253 && dnsName.MatchString(text) && strings.Trim(lastLabel, "0123456789") != ""
+}
+
+// AgentVersionPattern matches the versions of Keylime's agent that a join command can carry.
+// It has no character that a shell expands.
+const AgentVersionPattern = `^v?[0-9]{1,6}\.[0-9]{1,6}\.[0-9]{1,6}([+.-][0-9A-Za-z.+-]{1,40})?$`
+
+// AgentVersionHint is the remedy for an error of [CheckAgentVersion].
+const AgentVersionHint = `give the version of the installed rust-keylime, which must be "0.2.9" or later`
+
+var agentVersion = regexp.MustCompile(AgentVersionPattern)
+
+// CheckAgentVersion returns an error unless version names a Keylime agent that can use Omen's keys.
+func CheckAgentVersion(version string) error {
+	if !agentVersion.MatchString(version) {
+		return errhint.Errorf(AgentVersionHint, "invalid agent_version %q", version)
+	}
+	usesEC, err := keylime.UsesEC(version)
+	if err != nil {
+		return err
+	}
+	if !usesEC {
+		return errhint.Errorf(AgentVersionHint, "agent_version %s is too old to attest with an EC key", version)
+	}
+	return nil
+}

@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleettest
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/attacker"
+)
+
+// Where everything is, as in docs/auth-method.md.
+const (
+	Auth    = "auth/tpm"
+	PKI     = "pki_int"
+	Clients = "pki_keylime_clients"
+	Role    = "omen" // of the auth method
+)
+
+// Fleet is a namespace of a server, with the auth method and two CAs.
+type Fleet struct {
+	Namespace string
+	t         testing.TB
+	server    *Server
+	client    *api.Client // an operator's
+	audience  string
+	method    *attacker.HTTP
+}
+
+// New makes a fleet without hosts. The environment is that of an operator in its
+// namespace, as the command bao and the program omen read it.
+func (s *Server) New(t testing.TB) *Fleet {
+	t.Helper()
+	node := s.cluster.Nodes[0]
+	client, err := node.Admin()
+	check(t, err)
+	f := &Fleet{Namespace: namespace(t.Name()), t: t, server: s, client: client}
+	f.Write("sys/namespaces/"+f.Namespace, nil)
+	client.SetNamespace(f.Namespace)
+	for name, value := range map[string]string{
+		"BAO_ADDR": node.Address, "BAO_CACERT": s.cluster.CAFile, "BAO_NAMESPACE": f.Namespace, "BAO_TOKEN": client.Token(),
+	} {
+		t.(interface{ Setenv(key, value string) }).Setenv(name, value)
+	}
+	f.audience, err = attest.Audience(node.Address, f.Namespace, Auth)
+	check(t, err)
+	ca, err := os.ReadFile(s.cluster.CAFile)
+	check(t, err)
+	f.method, err = attacker.NewHTTP(node.Address, f.Namespace, Auth, ca)
+	check(t, err)
+	f.furnish()
+	return f
+}
+
+// namespace is a test's name as OpenBao takes it.
+func namespace(test string) string {
+	return strings.Map(func(r rune) rune {
+		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
+			return r
+		}
+		return '-'
+	}, test)
+}
+
+func (f *Fleet) furnish() {
+	f.t.Helper()
+	f.Write("sys/"+Auth, map[string]any{"type": "tpm", "plugin_version": version})
+	f.Write(Auth+"/config", map[string]any{"virtual_roots": f.server.vendorPEM(), "audiences": f.audience})
+	f.Write(Auth+"/role/"+Role, map[string]any{
+		"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7", "token_no_default_policy": true,
+	})
+	for _, mount := range []string{PKI, Clients} {
+		f.Mount(mount)
+	}
+}
+
+// Mount makes a PKI mount with a root of its own, set as the pages say.
+func (f *Fleet) Mount(path string) {
+	f.t.Helper()
+	f.Write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
+	f.Write(path+"/root/generate/internal", map[string]any{"common_name": path + " root", "key_type": "ec", "ttl": "87600h"})
+	f.Patch(path+"/issuer/default", map[string]any{"leaf_not_after_behavior": "truncate"})
+	f.Write(path+"/config/crl", map[string]any{"auto_rebuild": true})
+	f.Write(path+"/config/auto-tidy", map[string]any{"enabled": true, "tidy_cert_store": true, "tidy_revoked_certs": true})
+	f.Write("sys/mounts/"+path+"/tune", map[string]any{
+		"audit_non_hmac_request_keys":  []string{"csr", "serial_number"},
+		"audit_non_hmac_response_keys": []string{"certificate", "serial_number"},
+	})
+}
+
+// Write is one call of the operator, which must succeed.
+func (f *Fleet) Write(path string, data map[string]any) map[string]any {
+	f.t.Helper()
+	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), path, data)
+	return f.answer(secret, err)
+}
+
+// Patch is one call of the operator, which must succeed.
+func (f *Fleet) Patch(path string, data map[string]any) {
+	f.t.Helper()
+	f.answer(f.client.Logical().JSONMergePatch(f.t.Context(), path, data))
+}
+
+// Read is what is at a path; nil where there is nothing.
+func (f *Fleet) Read(path string) map[string]any {
+	f.t.Helper()
+	return f.answer(f.client.Logical().ReadWithContext(f.t.Context(), path))
+}
+
+// List are the keys below a path.
+func (f *Fleet) List(path string) []string {
+	f.t.Helper()
+	var keys []string
+	all, _ := f.answer(f.client.Logical().ListWithContext(f.t.Context(), path))["keys"].([]any)
+	for _, key := range all {
+		keys = append(keys, fmt.Sprint(key))
+	}
+	return keys
+}
+
+// Delete is one call of the operator, which must succeed.
+func (f *Fleet) Delete(path string) {
+	f.t.Helper()
+	f.answer(f.client.Logical().DeleteWithContext(f.t.Context(), path))
+}
+
+func (f *Fleet) answer(secret *api.Secret, err error) map[string]any {
+	f.t.Helper()
+	check(f.t, err)
+	if secret == nil {
+		return nil
+	}
+	return secret.Data
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Signs reports whether OpenBao signs a name, or an address, by a role of [PKI].
+func (f *Fleet) Signs(role, name string) bool {
+	f.t.Helper()
+	data := map[string]any{"csr": request(f.t, []string{name}), "use_csr_common_name": false}
+	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), PKI+"/sign/"+role, data)
+	var refused *api.ResponseError
+	if err != nil && (!errors.As(err, &refused) || refused.StatusCode != http.StatusBadRequest) {
+		f.t.Fatal(err)
+	}
+	return err == nil && secret != nil
+}
+
+// Capabilities are what a token with these policies, and the default one, may do at each path.
+func (f *Fleet) Capabilities(policies, paths []string) map[string][]string {
+	f.t.Helper()
+	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/token/create-orphan",
+		map[string]any{"policies": policies, "ttl": "5m"})
+	check(f.t, err)
+	client, err := f.client.CloneWithHeaders()
+	check(f.t, err)
+	client.SetToken(secret.Auth.ClientToken)
+	asked, err := client.Logical().WriteWithContext(f.t.Context(), "sys/capabilities-self", map[string]any{"paths": paths})
+	answer := f.answer(asked, err)
+	may := map[string][]string{}
+	for _, path := range paths {
+		list, _ := answer[path].([]any)
+		for _, capability := range list {
+			may[path] = append(may[path], fmt.Sprint(capability))
+		}
+	}
+	return may
+}

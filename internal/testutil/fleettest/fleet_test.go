@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleettest
+
+import (
+	"os"
+	"testing"
+
+	"funlab.casa/omen/attest"
+)
+
+var server *Server
+
+func TestMain(m *testing.M) { os.Exit(Main(m, &server)) }
+
+// A host is what its record says, and gets its names by its own token.
+func TestHost(t *testing.T) {
+	f := server.New(t)
+	if _, rule := f.Host("stranger").Try(); rule != attest.RuleHostUnknown {
+		t.Errorf("a host of nobody is refused by %q", rule)
+	}
+	h := f.Enrol("web1", "nginx", "web1.example.test", "10.0.0.1")
+	serial := h.Renew(PKI, "web1.nginx", "web1.example.test", "10.0.0.1")
+	if f.Read(PKI+"/cert/"+serial) == nil {
+		t.Error("the certificate is not stored")
+	}
+	if got := f.List(Auth + "/host"); len(got) != 1 {
+		t.Errorf("hosts %v", got)
+	}
+}

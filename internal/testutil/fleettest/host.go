@@ -1,0 +1,171 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleettest
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/attest/report"
+)
+
+// Host is a machine with a TPM in software.
+type Host struct {
+	Name string
+	ID   attest.TPMID
+	TPM  *attacker.TPM
+	f    *Fleet
+}
+
+// Host makes a machine that nobody has enrolled.
+func (f *Fleet) Host(name string) *Host {
+	f.t.Helper()
+	tpm, err := attacker.NewTPM(f.server.vendor, attacker.P256)
+	check(f.t, err)
+	id, err := tpm.ID()
+	check(f.t, err)
+	check(f.t, tpm.Measure(attacker.PlainBoot()...))
+	return &Host{Name: name, ID: id, TPM: tpm, f: f}
+}
+
+// Unmeasure leaves the machine with the PCRs of a firmware that measures nothing.
+func (h *Host) Unmeasure() {
+	for pcr := range 8 {
+		h.TPM.SetPCR(tpm2.TPMAlgSHA256, pcr, make([]byte, 32))
+	}
+}
+
+// Enrol makes a host with one server's certificate, as docs/auth-method.md says: record, PKI
+// role and policy.
+func (f *Fleet) Enrol(name, program string, names ...string) *Host {
+	f.t.Helper()
+	h := f.Host(name)
+	f.PKIRole(PKI, name+"."+program, names, nil)
+	f.Policy(name, PKI+"/sign/"+name+"."+program)
+	f.Write(Auth+"/host/"+name, map[string]any{"tpm_ids": string(h.ID), "roles": Role})
+	return h
+}
+
+// PKIRole writes a role of the pages' form for a server's certificate, with some fields
+// otherwise.
+func (f *Fleet) PKIRole(mount, role string, names []string, otherwise map[string]any) {
+	f.t.Helper()
+	domains, networks := []string{}, []string{}
+	for _, name := range names {
+		if ip := net.ParseIP(name); ip == nil {
+			domains = append(domains, name)
+		} else {
+			networks = append(networks, fmt.Sprintf("%s/%d", ip, 8*len(shortest(ip))))
+		}
+	}
+	fields := map[string]any{
+		"allowed_domains": domains, "allow_bare_domains": true, "enforce_hostnames": true, "cn_validations": []string{"hostname"},
+		"allow_subdomains": false, "allow_glob_domains": false, "allow_wildcard_certificates": false,
+		"allow_localhost": false, "allow_any_name": false,
+		"allow_ip_sans": len(networks) > 0, "allowed_ip_sans_cidr": networks,
+		"server_flag": true, "client_flag": false, "key_type": "ec", "key_bits": 256, "key_usage": []string{"DigitalSignature"},
+		"ttl": "24h", "max_ttl": "24h", "not_before_duration": "60s", "no_store": false, "generate_lease": false,
+	}
+	for key, value := range otherwise {
+		fields[key] = value
+	}
+	f.Write(mount+"/roles/"+role, fields)
+}
+
+func shortest(ip net.IP) net.IP {
+	if four := ip.To4(); four != nil {
+		return four
+	}
+	return ip
+}
+
+// Policy writes the policy of a host, which may have certificates signed at these paths.
+func (f *Fleet) Policy(host string, paths ...string) {
+	f.t.Helper()
+	var text strings.Builder
+	for _, path := range paths {
+		fmt.Fprintf(&text, "path %q {\n  capabilities = [\"update\"]\n  required_parameters = [\"csr\"]\n"+
+			"  allowed_parameters = { \"csr\" = [], \"ttl\" = [], \"format\" = [] }\n}\n", path)
+	}
+	f.Write("sys/policies/acl/omen-host-"+host, map[string]any{"policy": text.String()})
+}
+
+// Try has the host log in, and gives the rule that refuses it, or its token.
+func (h *Host) Try() (token string, rule attest.Rule) {
+	h.f.t.Helper()
+	answer, err := h.TPM.Attest(h.f.t.Context(), h.f.method, attacker.Login{Role: Role, Audience: h.f.audience})
+	check(h.f.t, err)
+	if !answer.In() {
+		return "", answer.Rule()
+	}
+	var auth struct {
+		Token string `json:"client_token"`
+	}
+	check(h.f.t, json.Unmarshal(answer.Auth, &auth))
+	return auth.Token, ""
+}
+
+// LogIn has the host log in, where it must get in.
+func (h *Host) LogIn() (token string) {
+	h.f.t.Helper()
+	token, rule := h.Try()
+	if token == "" {
+		h.f.t.Fatalf("%s does not get in: %q", h.Name, rule)
+	}
+	return token
+}
+
+// Renew has the host log in and a certificate signed, whose serial number it gives.
+func (h *Host) Renew(mount, role string, names ...string) (serial string) {
+	h.f.t.Helper()
+	token := h.LogIn()
+	client, err := h.f.client.CloneWithHeaders()
+	check(h.f.t, err)
+	client.SetToken(token)
+	secret, err := client.Logical().WriteWithContext(h.f.t.Context(), mount+"/sign/"+role, map[string]any{"csr": request(h.f.t, names)})
+	check(h.f.t, err)
+	return fmt.Sprint(secret.Data["serial_number"])
+}
+
+// Report has the host log in and send a report, with its own token.
+func (h *Host) Report(r report.Report) {
+	h.f.t.Helper()
+	client, err := h.f.client.CloneWithHeaders()
+	check(h.f.t, err)
+	client.SetToken(h.LogIn())
+	text, err := json.Marshal(r)
+	check(h.f.t, err)
+	_, err = client.Logical().WriteBytesWithContext(h.f.t.Context(), report.Path(Auth, h.Name), text)
+	check(h.f.t, err)
+}
+
+// request asks for names by a key of its own. An address is no common name.
+func request(t testing.TB, names []string) string {
+	t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	check(t, err)
+	template := new(x509.CertificateRequest)
+	for _, name := range names {
+		if ip := net.ParseIP(name); ip != nil {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		} else {
+			template.DNSNames = append(template.DNSNames, name)
+			template.Subject.CommonName = template.DNSNames[0]
+		}
+	}
+	der, err := x509.CreateCertificateRequest(rand.Reader, template, key)
+	check(t, err)
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
+}

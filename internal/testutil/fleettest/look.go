@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleettest
+
+import (
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/openbao/openbao/api/v2"
+)
+
+// May reports whether OpenBao lets a token write to a path, whatever comes of it.
+func (f *Fleet) May(token, path string) bool {
+	f.t.Helper()
+	client, err := f.client.CloneWithHeaders()
+	check(f.t, err)
+	client.SetToken(token)
+	_, err = client.Logical().WriteWithContext(f.t.Context(), path, map[string]any{"csr": "none"})
+	var refused *api.ResponseError
+	if err != nil && !errors.As(err, &refused) {
+		f.t.Fatal(err)
+	}
+	return err == nil || refused.StatusCode != http.StatusForbidden
+}
+
+// Entity is the identity by which a host logged in.
+func (f *Fleet) Entity(h *Host) (id string) {
+	f.t.Helper()
+	accessor := f.Read("sys/" + Auth)["accessor"]
+	return fmt.Sprint(f.Write("identity/lookup/entity", map[string]any{"alias_name": string(h.ID), "alias_mount_accessor": accessor})["id"])
+}
+
+// Share has a person log in by a host's identity, as after two identities were merged, and
+// gives the person's token.
+func (f *Fleet) Share(h *Host, person string) (token string) {
+	f.t.Helper()
+	f.Write("sys/auth/userpass", map[string]any{"type": "userpass"})
+	f.Write("auth/userpass/users/"+person, map[string]any{"password": "correct horse", "token_policies": "default"})
+	f.Write("identity/entity-alias", map[string]any{
+		"name": person, "canonical_id": f.Entity(h), "mount_accessor": f.Read("sys/auth/userpass")["accessor"],
+	})
+	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/userpass/login/"+person, map[string]any{"password": "correct horse"})
+	check(f.t, err)
+	return secret.Auth.ClientToken
+}
+
+// Revoked are the serial numbers of a mount's revocation list, as it is published.
+func (f *Fleet) Revoked(mount string) []string {
+	f.t.Helper()
+	text := fmt.Sprint(f.Read(mount + "/cert/crl")["certificate"])
+	block, _ := pem.Decode([]byte(text))
+	if block == nil {
+		f.t.Fatalf("%s has no revocation list: %s", mount, text)
+	}
+	list, err := x509.ParseRevocationList(block.Bytes)
+	check(f.t, err)
+	var serials []string
+	for _, entry := range list.RevokedCertificateEntries {
+		digits := hex.EncodeToString(entry.SerialNumber.Bytes())
+		var bytes []string
+		for ; digits != ""; digits = digits[2:] {
+			bytes = append(bytes, digits[:2])
+		}
+		serials = append(serials, strings.Join(bytes, ":"))
+	}
+	return serials
+}
+
+// Token returns a token with one policy, beside the default one.
+func (f *Fleet) Token(policy string) string {
+	f.t.Helper()
+	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/token/create-orphan", map[string]any{"policies": []string{policy}, "ttl": "1h"})
+	check(f.t, err)
+	return secret.Auth.ClientToken
+}

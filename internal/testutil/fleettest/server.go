@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleettest
+
+import (
+	"context"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+
+	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/baotest"
+)
+
+// version is what the plugin of this tree says it is.
+const version = "v0.2.0"
+
+// Server is an OpenBao that several tests share.
+type Server struct {
+	cluster *baotest.Cluster
+	vendor  *attacker.Vendor // of all TPMs
+	plugin  baotest.Plugin
+	dir     string
+}
+
+// Main runs a package's tests with a server, and returns the exit code.
+func Main(m *testing.M, server **Server) int {
+	s, err := Start(context.Background())
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	*server = s
+	code := m.Run()
+	if err := s.Close(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	return code
+}
+
+// Start starts a server.
+func Start(ctx context.Context) (s *Server, err error) {
+	s = new(Server)
+	if s.vendor, err = attacker.NewVendor(attacker.P256); err != nil {
+		return nil, err
+	}
+	if s.dir, err = os.MkdirTemp("", "omen-fleet-"); err != nil {
+		return nil, err
+	}
+	s.plugin, err = baotest.BuildPlugin(ctx, s.dir, version)
+	if err != nil {
+		removeErr := os.RemoveAll(s.dir)
+		return nil, errors.Join(err, removeErr)
+	}
+	s.cluster, err = baotest.Start(ctx, baotest.Config{Nodes: 1, Multiplier: 2, Plugins: []baotest.Plugin{s.plugin}})
+	if err != nil {
+		removeErr := os.RemoveAll(s.dir)
+		return nil, errors.Join(err, removeErr)
+	}
+	return s, nil
+}
+
+// Close ends it.
+func (s *Server) Close() error {
+	closeErr := s.cluster.Close()
+	removeErr := os.RemoveAll(s.dir)
+	return errors.Join(closeErr, removeErr)
+}
+
+func (s *Server) vendorPEM() string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.vendor.Certificate.Raw}))
+}

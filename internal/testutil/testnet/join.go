@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package testnet
+
+import (
+	"context"
+
+	"funlab.casa/omen/internal/shared/joindoc"
+)
+
+// JoinRole is the role of the auth method in which hosts wait for approval, once there is a
+// JoinDocument.
+const JoinRole = "fleet"
+
+// JoinDocument has OpenBao give the document by which hosts join, and returns its SHA-256. The
+// CA is said to vouch for the server; nil is the one that does.
+func (w *World) JoinDocument(ctx context.Context, ca []byte) (digest string, err error) {
+	if ca == nil {
+		ca = w.ca.PEM()
+	}
+	text, err := joindoc.Document{
+		Addresses: []string{BaoAddress}, AuthPath: "auth/tpm", Role: JoinRole, ServerCA: string(ca),
+		PKI:            joindoc.Mount{Path: "pki_int", Root: string(w.root)},
+		KeylimeClients: &joindoc.Mount{Path: ClientsPath, Root: string(w.clients)},
+	}.Encode()
+	if err != nil {
+		return "", err
+	}
+	for path, data := range map[string]map[string]any{
+		"auth/tpm/role/" + JoinRole: {
+			"way_in": "pending", "ek_classes": "virtual", "pcrs": "0,1,2,3,4,5,6,7", "token_no_default_policy": true,
+		},
+		"auth/tpm/join-document": {"document": string(text)},
+	} {
+		if _, err := w.Bao.Write(ctx, path, data); err != nil {
+			return "", err
+		}
+	}
+	return joindoc.Digest(text), nil
+}

@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package testnet
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	_ "embed"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/google/go-tpm/tpm2"
+)
+
+// RustAgentVariable is the environment variable with the path of a Rust keylime_agent. If it is
+// set, [World.InstallKeylimeAgent] installs that agent instead of the Python agent.
+const RustAgentVariable = "KEYLIME_AGENT"
+
+// KeylimeAgentLog is the log of the Keylime agent on its host.
+const KeylimeAgentLog = "/var/log/keylime/agent.log"
+
+const (
+	agentLauncher = "/usr/bin/keylime_agent"
+	agentProgram  = "/usr/local/lib/keylime/keylime_agent"
+	agentPIDFile  = "/run/omen-agent/agent.pid"
+)
+
+//go:embed testdata/keylime_agent.py
+var pythonAgent []byte
+
+// A KeylimeAgent is a real Keylime agent in pull mode. It shares its host's TPM with omen-agent.
+type KeylimeAgent struct {
+	Host *Host
+
+	digests map[string][]string // of the files measured since the last boot, by path
+}
+
+// InstallKeylimeAgent replaces the host's stand-in with a real Keylime agent, and puts a resource
+// manager in front of the host's TPM. Keylime's configuration must already be installed; it is
+// not changed. The agent is not started.
+func (w *World) InstallKeylimeAgent(ctx context.Context, h *Host) (*KeylimeAgent, error) {
+	w.Watch(h, abrmdLog)
+	if err := h.shareTPM(ctx, w.Tools); err != nil {
+		return nil, err
+	}
+	a := &KeylimeAgent{Host: h}
+	command, err := a.installProgram(ctx, w.Tools)
+	if err != nil {
+		return nil, err
+	}
+	launcher := fmt.Sprintf("#!/bin/sh\nexec env %s %s\n", strings.Join(a.Environment(), " "), command)
+	if err := h.WriteFile(agentLauncher, []byte(launcher), 0o755); err != nil {
+		return nil, err
+	}
+	return a, a.resetIMA()
+}
+
+// Environment returns the variables by which a Keylime agent on this host finds the TPM and the
+// IMA list. Using variables leaves Keylime's configuration files as they were installed.
+func (a *KeylimeAgent) Environment() []string {
+	return []string{
+		busVariable, "TCTI=" + abrmdTCTI, "TPM2TOOLS_TCTI=" + abrmdTCTI, "RUST_LOG=info",
+		"KEYLIME_AGENT_IMA_ML_PATH=" + imaList,
+		"KEYLIME_AGENT_ENABLE_REVOCATION_NOTIFICATIONS=false",
+	}
+}
+
+// installProgram installs the Rust or the Python agent, and returns the arguments for env(1)
+// that run it.
+func (a *KeylimeAgent) installProgram(ctx context.Context, tools Tools) (string, error) {
+	if rust := os.Getenv(RustAgentVariable); rust != "" {
+		if err := a.Host.MkdirAll("/usr/libexec/keylime", 0o755); err != nil { // revocation_actions_dir
+			return "", err
+		}
+		// A bind mount, because the host's files are in memory and the program is large.
+		if err := a.Host.WriteFile(agentProgram, nil, 0o755); err != nil {
+			return "", err
+		}
+		_, err := a.Host.Must(ctx, "mount", "--bind", "-o", "ro", rust, agentProgram)
+		return agentProgram, err
+	}
+	command := fmt.Sprintf("KEYLIME_TEST=on KEYLIME_DIR=/var/lib/keylime PYTHONPATH=%s %s %s",
+		filepath.Join(tools.Venv, "share", "keylime-agent"), filepath.Join(tools.Venv, "bin", "python"), agentProgram)
+	return command, a.Host.WriteFile(agentProgram, pythonAgent, 0o644)
+}
+
+// Start starts the agent as omen-agent would, with the same PID file and log. It does not wait
+// for the agent to register.
+func (a *KeylimeAgent) Start(ctx context.Context) error {
+	if _, running := a.pid(); running {
+		return fmt.Errorf("%s: the Keylime agent is already running", a.Host.Name)
+	}
+	if err := a.Host.WriteFile(agentPIDFile, nil, 0o644); err != nil {
+		return err
+	}
+	process, err := a.Host.Start(KeylimeAgentLog, "sh", "-c", "echo $$ >"+agentPIDFile+"; exec "+agentLauncher)
+	if err != nil {
+		return err
+	}
+	return process.Await(ctx, func(context.Context) error {
+		if _, running := a.pid(); !running {
+			return errors.New("the Keylime agent has not started")
+		}
+		return nil
+	})
+}
+
+// Stop stops the agent, whether Start or omen-agent started it, and waits until it has exited.
+// It does nothing if the agent is not running.
+func (a *KeylimeAgent) Stop(ctx context.Context) error {
+	pid, running := a.pid()
+	if !running {
+		return nil
+	}
+	if _, err := a.Host.Must(ctx, "kill", "-TERM", pid); err != nil {
+		return err
+	}
+	return Await(ctx, func(context.Context) error {
+		if _, running := a.pid(); running {
+			return fmt.Errorf("%s: the Keylime agent is still running", a.Host.Name)
+		}
+		return nil
+	})
+}
+
+// pid returns the content of the agent's PID file, and whether that process is running.
+func (a *KeylimeAgent) pid() (pid string, running bool) {
+	text, err := a.Host.ReadFile(agentPIDFile)
+	pid = strings.TrimSpace(string(text))
+	if err != nil || pid == "" {
+		return "", false
+	}
+	cmdline, err := a.Host.ReadFile("/proc/" + pid + "/cmdline") // empty for a zombie
+	return pid, err == nil && len(cmdline) > 0
+}
+
+// Reboot stops the agent, resets the PCRs and the IMA list, and starts the agent again. The host's
+// files and its other processes are not affected.
+func (a *KeylimeAgent) Reboot(ctx context.Context) error {
+	if err := a.Stop(ctx); err != nil {
+		return err
+	}
+	if err := a.Host.resourceManager.rebootTPM(ctx); err != nil {
+		return err
+	}
+	if err := a.resetIMA(); err != nil {
+		return err
+	}
+	return a.Start(ctx)
+}
+
+// HashEK returns the UUID that the agent has with uuid = "hash_ek".
+func (a *KeylimeAgent) HashEK() (string, error) {
+	const ekHandle = tpm2.TPMHandle(0x81010001)
+	response, err := tpm2.ReadPublic{ObjectHandle: ekHandle}.Execute(a.Host.TPM)
+	if err != nil {
+		return "", fmt.Errorf("%s: read the EK: %w", a.Host.Name, err)
+	}
+	public, err := response.OutPublic.Contents()
+	if err != nil {
+		return "", err
+	}
+	key, err := tpm2.Pub(*public)
+	if err != nil {
+		return "", err
+	}
+	der, err := x509.MarshalPKIXPublicKey(key)
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}))), nil
+}

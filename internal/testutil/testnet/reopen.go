@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package testnet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// ReopenBao starts OpenBao on h with what another server has left in dir: its storage in
+// data, its seal.key, and the root-token of who initialised it. The certificate of its
+// listener is new.
+func (w *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
+	seal, err := os.ReadFile(filepath.Join(dir, "seal.key"))
+	token, tokenErr := os.ReadFile(filepath.Join(dir, "root-token"))
+	if err = errors.Join(err, tokenErr); err != nil {
+		return err
+	}
+	bao := &OpenBao{Host: h, world: w, token: strings.TrimSpace(string(token))}
+	digest, err := bao.installPlugin(ctx, PluginName)
+	if err != nil {
+		return err
+	}
+	config, err := bao.config(ctx, digest, nil)
+	if err != nil {
+		return err
+	}
+	if err := bao.lay(ctx, map[string][]byte{"seal.key": seal, "openbao.hcl": []byte(config)}); err != nil {
+		return fmt.Errorf("install OpenBao: %w", err)
+	}
+	const storage = "/var/lib/openbao"
+	_, err = h.Must(ctx, "cp", "-r", filepath.Join(dir, "data")+"/.", storage)
+	if err == nil {
+		_, err = h.Must(ctx, "chown", "-R", "openbao:openbao", storage)
+	}
+	if err != nil {
+		return err
+	}
+	w.Watch(h, BaoLog)
+	if err := bao.Start(ctx); err != nil {
+		return err
+	}
+	w.Bao = bao
+	return w.pinRoots(ctx)
+}

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package testnet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// Files of a host that lets the operator in. Those that the machine has for ssh count for nobody.
+const (
+	hostKeyFile = "/etc/ssh/omen_host_key"
+	allowedFile = "/etc/ssh/omen_authorized_keys"
+	sshConfig   = "/etc/ssh/omen_sshd_config"
+)
+
+// LetIn has a host let the operator in by ssh, who has been there before.
+func (o *Operator) LetIn(ctx context.Context, h *Host) error {
+	hostKey, err := h.makeKey(ctx, hostKeyFile)
+	if err != nil {
+		return err
+	}
+	own, err := o.host.makeKey(ctx, OperatorHome+"/key")
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(h.startSSH(ctx, own), o.knows(h, hostKey)); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	return Await(ctx, func(ctx context.Context) error {
+		_, err := o.host.Must(ctx, "ssh", "root@"+h.IP, "true")
+		return err
+	})
+}
+
+// startSSH starts a server that lets root in by this key.
+func (h *Host) startSSH(ctx context.Context, allowed string) error {
+	config := fmt.Sprintf("ListenAddress %s\nHostKey %s\nAuthorizedKeysFile %s\nUsePAM no\nPidFile none\n", h.IP, hostKeyFile, allowedFile)
+	_, err := h.Must(ctx, "usermod", "-p", "*", "root") // "!" would keep keys out, too
+	err = errors.Join(err, h.WriteFile(allowedFile, []byte(allowed), 0o600), h.WriteFile(sshConfig, []byte(config), 0o600), h.MkdirAll("/run/sshd", 0o755))
+	if err != nil {
+		return err
+	}
+	_, err = h.Start("/var/log/sshd.log", "/usr/sbin/sshd", "-D", "-e", "-f", sshConfig)
+	return err
+}
+
+// knows gives the operator's ssh files of its own: it would take those of the machine's root,
+// whatever HOME says.
+func (o *Operator) knows(h *Host, hostKey string) error {
+	config := strings.ReplaceAll("IdentityFile {home}/key\nIdentitiesOnly yes\nUserKnownHostsFile {home}/known_hosts\nGlobalKnownHostsFile none\n", "{home}", OperatorHome)
+	return errors.Join(
+		o.Write("known_hosts", h.IP+" "+hostKey),
+		o.Write("ssh_config", config),
+		o.host.WriteFile("/usr/local/bin/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+OperatorHome+"/ssh_config \"$@\"\n"), 0o755),
+	)
+}
+
+// makeKey makes a key pair for ssh and returns the public half.
+func (h *Host) makeKey(ctx context.Context, path string) (string, error) {
+	if _, err := h.Must(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path); err != nil {
+		return "", err
+	}
+	text, err := h.ReadFile(path + ".pub")
+	return string(text), err
+}

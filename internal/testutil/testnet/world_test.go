@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package testnet_test
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/testutil/testnet"
+)
+
+func TestMain(m *testing.M) { testnet.Main(m.Run) }
+
+// newWorld is a world with the hosts spire and auth that ends with the test.
+func newWorld(t *testing.T) (context.Context, *testnet.World) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	w, err := testnet.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		cancel()
+		if err := w.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	for _, host := range [][2]string{{testnet.Spire, testnet.SpireIP}, {testnet.Auth, testnet.AuthIP}} {
+		if _, err := w.AddHost(ctx, host[0], host[1]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return ctx, w
+}
+
+func TestHostsAreApart(t *testing.T) {
+	ctx, w := newWorld(t)
+	spire, auth := w.Host(testnet.Spire), w.Host(testnet.Auth)
+	for _, path := range []string{"/etc/omen-probe", "/var/lib/omen-probe", "/var/log/omen-probe", "/usr/bin/omen-probe", "/run/omen-probe"} {
+		if err := spire.WriteFile(path, []byte("spire"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if auth.Exists(path) {
+			t.Errorf("auth sees spire's %s", path)
+		}
+		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("the machine has %s: %v", path, err)
+		}
+	}
+	if spire.TPM.Device() == auth.TPM.Device() {
+		t.Error("two hosts have one TPM")
+	}
+	for _, h := range w.Hosts() {
+		name, err := h.Must(ctx, "hostname")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.TrimSpace(name.Stdout); got != h.Name {
+			t.Errorf("%s calls itself %s", h.Name, got)
+		}
+		groups, err := h.Must(ctx, "id", "-Gn", "keylime")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.TrimSpace(groups.Stdout); got != "keylime tss" {
+			t.Errorf("%s: keylime is in %q", h.Name, got)
+		}
+	}
+}
+
+// TestLinksStayOnTheHost reads through an absolute link, which must not lead
+// to the machine's file of that name.
+func TestLinksStayOnTheHost(t *testing.T) {
+	ctx, w := newWorld(t)
+	spire := w.Host(testnet.Spire)
+	if err := spire.WriteFile("/var/lib/omen-target/file", []byte("inside"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := spire.Must(ctx, "ln", "-s", "/var/lib/omen-target", "/etc/omen-link"); err != nil {
+		t.Fatal(err)
+	}
+	got, err := spire.ReadFile("/etc/omen-link/file")
+	if err != nil || string(got) != "inside" {
+		t.Errorf("read %q, %v", got, err)
+	}
+	if target, err := spire.Readlink("/etc/omen-link"); err != nil || target != "/var/lib/omen-target" {
+		t.Errorf("the link says %q, %v", target, err)
+	}
+}
+
+func TestCommandEndsWithItsContext(t *testing.T) {
+	ctx, w := newWorld(t)
+	spire := w.Host(testnet.Spire)
+	short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	if _, err := spire.Run(short, "sleep", "1000"); err == nil {
+		t.Error("a command outlived its context without an error")
+	}
+	err := testnet.Await(ctx, func(ctx context.Context) error {
+		left, err := spire.Run(ctx, "pgrep", "-x", "sleep")
+		if err == nil && left.Code == 0 {
+			err = errors.New("sleep runs still: " + left.Stdout)
+		}
+		return err
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package buildinfo determines the version of a program that was built without the Makefile.
+//
+// The Makefile passes the output of tools/version.sh to the linker. That script describes the
+// format of development versions. This package derives the same format from what Go records.
+package buildinfo
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"runtime/debug"
+	"strings"
+)
+
+// Development is the prefix of all development versions. It sorts below the next release, which
+// it names, and above all earlier releases. tools/version.sh reads this line.
+const Development = "v0.3.0-dev"
+
+// Unsaid is the placeholder for a version that the linker did not set.
+const Unsaid = "dev"
+
+// Version returns the version that the linker set. If that is [Unsaid], it returns the release
+// that go install was asked for, or else a development version.
+func Version(linked string) string {
+	if linked != Unsaid {
+		return linked
+	}
+	var module string
+	if info, ok := debug.ReadBuildInfo(); ok {
+		module = info.Main.Version
+	}
+	return fromModule(module, "/proc/self/exe")
+}
+
+// pseudoVersion matches the commit time and hash in a pseudo-version of a Go module.
+var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{7})[0-9a-f]{5}$`)
+
+// fromModule converts the main module's version. Go's pseudo-versions cannot be used as they are:
+// without tags they start with v0.0.0, and all modified trees of a commit share one.
+func fromModule(module, executable string) string {
+	module, modified := strings.CutSuffix(module, "+dirty")
+	commit := pseudoVersion.FindStringSubmatch(module)
+	switch {
+	case commit != nil && modified:
+		return fmt.Sprintf("%s.%s.0.g%s.%d.dirty", Development, commit[1], commit[2], fingerprint(executable))
+	case commit != nil:
+		return fmt.Sprintf("%s.%s.0.g%s", Development, commit[1], commit[2])
+	case strings.HasPrefix(module, "v") && !modified:
+		return module
+	}
+	return fmt.Sprintf("%s.0.0.unknown.%d.nogit", Development, fingerprint(executable))
+}
+
+// fingerprint identifies an executable by its first pages. They contain Go's build ID, which is a
+// hash of the whole file. It returns 0 if the file cannot be read.
+func fingerprint(executable string) uint32 {
+	file, err := os.Open(executable)
+	if err != nil {
+		return 0
+	}
+	defer file.Close()
+	start, err := io.ReadAll(io.LimitReader(file, 64<<10))
+	if err != nil {
+		return 0
+	}
+	sum := sha256.Sum256(start)
+	return binary.BigEndian.Uint32(sum[:])
+}

@@ -1,0 +1,10 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package clidoc
+
+import "github.com/alecthomas/kong"
+
+// Completion is that for a shell: bash, zsh or fish.
+func Completion(shell string, app *kong.Application) string {
+	return map[string]func(*kong.Application) string{"bash": Bash, "zsh": Zsh, "fish": Fish}[shell](app)
+}

@@ -1,9 +1,0 @@
-// SPDX-License-Identifier: Apache-2.0
-
-// Package attestation tests that Keylime keeps attesting a host while omen-agent manages its
-// certificates. A real Keylime agent, which shares a software TPM with omen-agent, attests to the
-// real verifier.
-//
-// By default the agent is Keylime's last Python agent. make test-keylime-agent runs the same
-// tests, and those with the build tag keylimeagent, against a Rust agent.
-package attestation

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package authdocs
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"encoding/pem"
+	"os"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/mdtest"
+)
+
+// readPKI holds what docs/auth-method.md says of the CA: certificates can be revoked by
+// their serial number alone, and the audit log shows who had a key signed that no TPM
+// vouched for. The page has made mounts, roles and policies.
+func readPKI(t *testing.T, s *stage) {
+	p := s.play(t)
+	text, err := os.ReadFile(methodPage)
+	check(t, err)
+	var script string
+	for _, b := range mdtest.Blocks(string(text)) {
+		if b.Lang == "sh" && b.Section == "Who had what signed" {
+			script = b.Text
+		}
+	}
+	check(t, os.Symlink(s.node.AuditFile(), p.shell.dir+"/audit.log"))
+	compare := func() string {
+		t.Helper()
+		out, err := p.shell.run(t, script)
+		check(t, err)
+		return out
+	}
+
+	honest, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	thief, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	token := s.tokenFor(honest)
+	serial := s.signWith(token, honest)
+	if said := compare(); said != "" {
+		t.Errorf("an honest host: %s", said)
+	}
+	s.signWith(token, thief)
+	if said := compare(); strings.Count(said, "\n") != 1 || !strings.Contains(said, "pki_int/sign/spire.server: nobody vouched for key ") {
+		t.Errorf("a stolen token: %q", said)
+	}
+	s.write("pki_int/revoke", map[string]any{"serial_number": serial})
+	if tidy := s.read("pki_int/config/auto-tidy"); tidy["enabled"] != true || tidy["tidy_cert_store"] != true {
+		t.Errorf("tidy: %v", tidy)
+	}
+}
+
+// tokenFor is what a login gives that vouches for a key.
+func (s *stage) tokenFor(key *ecdsa.PrivateKey) string {
+	s.t.Helper()
+	m := s.machine(shim)
+	s.delete("sys/" + mount)
+	s.write("sys/"+mount, map[string]any{"type": "tpm"})
+	s.write(mount+"/config", map[string]any{"hardware_roots": s.vendor.PEM(), "audiences": s.audience()})
+	s.write(mount+"/role/pki", map[string]any{"way_in": "allow-list", "pcrs": selection.PCRs, "token_no_default_policy": true})
+	s.write(mount+"/host/spire", map[string]any{"tpm_ids": m.id, "roles": "pki"})
+	c, err := m.Challenge(s.t.Context(), s.mount, "pki")
+	check(s.t, err)
+	spki, err := x509.MarshalPKIXPublicKey(key.Public())
+	check(s.t, err)
+	request, err := m.Answer(c, attacker.Login{Role: "pki", Audience: s.audience(), Keys: [][]byte{spki}})
+	check(s.t, err)
+	body, err := json.Marshal(request)
+	check(s.t, err)
+	answer, err := s.mount.Login(s.t.Context(), body)
+	check(s.t, err)
+	var auth struct {
+		Token string `json:"client_token"`
+	}
+	check(s.t, json.Unmarshal(answer.Auth, &auth))
+	return auth.Token
+}
+
+// signWith has a key signed and returns the serial number.
+func (s *stage) signWith(token string, key *ecdsa.PrivateKey) string {
+	s.t.Helper()
+	const name = "verifier.keylime.funlab.casa" // which the page's role allows
+	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}}, key)
+	check(s.t, err)
+	client, err := s.node.Client()
+	check(s.t, err)
+	client.SetToken(token)
+	csr := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
+	secret, err := client.Logical().WriteWithContext(s.t.Context(), "pki_int/sign/spire.server", map[string]any{"csr": string(csr)})
+	check(s.t, err)
+	return secret.Data["serial_number"].(string)
+}

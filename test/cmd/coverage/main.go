@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Command coverage renews the certificate of a running nginx, and prints the coverage data of
+// that one renewal as a tar archive. tools/size.sh runs it with an agent built by go build -cover.
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/testutil/testnet"
+)
+
+const certificate = `[[certificate]]
+name = "nginx"
+profile = "nginx"
+[certificate.service]
+reload = ["/usr/sbin/nginx", "-s", "reload"]
+`
+
+// script measures the second renewal: the first certificate of a host takes other ways.
+const script = `omen-agent renew >&2
+cat >/etc/nginx/conf.d/omen.conf <<end
+server { listen 443 ssl; ssl_certificate /etc/nginx/omen/nginx.pem; ssl_certificate_key /etc/nginx/omen/nginx.pem; }
+end
+nginx -s reload
+until omen-agent verify >&2; do sleep 1; done
+mkdir /run/coverage
+GOCOVERDIR=/run/coverage omen-agent renew >&2
+tar -C /run/coverage -c .`
+
+func main() {
+	testnet.Main(func() int {
+		if err := measure(); err != nil {
+			fmt.Fprintln(os.Stderr, "covered:", err)
+			return 1
+		}
+		return 0
+	})
+}
+
+func measure() error {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	defer cancel()
+	w, err := testnet.New()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = w.Close() }() // the kernel ends what is left
+	h, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
+	if err != nil {
+		return err
+	}
+	if err := enrol(ctx, w, h); err != nil {
+		return err
+	}
+	archive, err := h.Must(ctx, "sh", "-ec", "mkdir -p /var/log/nginx; nginx\n"+script)
+	fmt.Print(archive.Stdout)
+	return err
+}
+
+// enrol starts OpenBao on the host, and allows the host a certificate for nginx.
+func enrol(ctx context.Context, w *testnet.World, h *testnet.Host) error {
+	if err := w.StartOpenBao(ctx, h, testnet.StoryNames()); err != nil {
+		return err
+	}
+	if err := h.WriteAgentConfig(nil); err != nil {
+		return err
+	}
+	head, _, _ := strings.Cut(h.AgentTOML(nil), "[keylime]")
+	if err := h.WriteFile(testnet.AgentConfig, []byte(head+certificate), 0o644); err != nil {
+		return err
+	}
+	id, err := h.Identify(ctx)
+	if err != nil {
+		return err
+	}
+	if err := w.Bao.Enrol(ctx, h.Name, id); err != nil {
+		return err
+	}
+	return w.Bao.AllowPrograms(ctx, h.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"www." + testnet.Domain}})
+}

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func wantInOrder(t *testing.T, output string, parts ...string) {
+	t.Helper()
+	rest := output
+	for _, part := range parts {
+		var found bool
+		if _, rest, found = strings.Cut(rest, part); !found {
+			t.Fatalf("%q is missing or out of order in:\n%s", part, output)
+		}
+	}
+}
+
+// fakeOpenBao builds a binary that prints a version.
+func fakeOpenBao(t *testing.T, version string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "bao")
+	cmd := exec.CommandContext(t.Context(), "gcc", "-x", "c", "-o", path, "-")
+	cmd.Stdin = strings.NewReader(`int puts(const char *); int main(void) { puts("` + version + `"); }`)
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("gcc: %v: run make setup\n%s", err, output)
+	}
+	return path
+}
+
+func TestSetupRejectsBadInputBeforeAnyChange(t *testing.T) {
+	for name, test := range map[string]struct{ variable, want string }{
+		"missing file":    {"BAO=" + filepath.Join(t.TempDir(), "bao"), "is not an executable file"},
+		"directory":       {"BAO=" + t.TempDir(), "is not an executable file"},
+		"not executable":  {"BAO=main.go", "is not an executable file"},
+		"script":          {"BAO=./fresh-system.sh", "is not a Linux binary"},
+		"failing program": {"BAO=/bin/false", "its version command failed"},
+		"Vault":           {"BAO=" + fakeOpenBao(t, "Vault v1.20.0"), `its version command printed "Vault v1.20.0"`},
+		"old OpenBao":     {"BAO=" + fakeOpenBao(t, "OpenBao v2.6.1 (abc)"), "is OpenBao 2.6.1, which is too old"},
+		"no Go":           {"GO=" + filepath.Join(t.TempDir(), "go"), "cannot run Go"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cache := filepath.Join(t.TempDir(), "cache")
+			cmd := exec.CommandContext(t.Context(), "../../setup/setup.sh", "demo")
+			cmd.Env = append(os.Environ(), "OMEN_CACHE="+cache, test.variable)
+			output, err := cmd.CombinedOutput()
+			if err == nil {
+				t.Error("setup succeeded")
+			}
+			wantInOrder(t, string(output), "setup: error: ", test.want, "setup: hint: ")
+			if _, err := os.Stat(cache); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("setup created its cache: %v", err)
+			}
+		})
+	}
+}

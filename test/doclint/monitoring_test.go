@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package doclint
+
+import (
+	"encoding/json"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/metrics"
+)
+
+const (
+	operatePage   = "docs/operate.md"
+	rulesFile     = "dist/prometheus/omen.rules.yml"
+	rulesTestFile = "dist/prometheus/omen.rules.test.yml"
+	dashboardFile = "dist/grafana/omen.json"
+)
+
+// TestEvents: every event is named.
+func TestEvents(t *testing.T) {
+	body := section(t, page(t, operatePage), "### Journal")
+	for _, event := range agent.Events() {
+		if !slices.Contains(words(outsideCode(body)), string(event)) {
+			t.Errorf("no %s", event)
+		}
+	}
+	if !strings.Contains(body, "OMEN_EVENT="+string(agent.EventRefused)) {
+		t.Error("the example looks for no event")
+	}
+}
+
+// TestAlarmTable: every kind of alarm is there, and no other.
+func TestAlarmTable(t *testing.T) {
+	body, _, _ := strings.Cut(section(t, page(t, operatePage), "## Alarms"), "\n### ")
+	for _, kind := range agent.AlarmKinds() {
+		if rowOf(body, string(kind)) == nil {
+			t.Errorf("no row for %s", kind)
+		}
+	}
+	if got := len(rows(body)) - 2; got != len(agent.AlarmKinds()) {
+		t.Errorf("%d rows for %d kinds", got, len(agent.AlarmKinds()))
+	}
+}
+
+// alerts are the rules by their names.
+func alerts(t *testing.T) map[string]string {
+	t.Helper()
+	found := map[string]string{}
+	for block := range strings.SplitSeq(page(t, rulesFile), "- alert: ") {
+		if name, rest, is := strings.Cut(block, "\n"); is && !strings.Contains(name, "#") {
+			found[name] = rest
+		}
+	}
+	if len(found) < 7 {
+		t.Fatalf("alerts: %v", found)
+	}
+	return found
+}
+
+// TestRunbooks: every alert says what is wrong, leads to the table that says what to do,
+// and is put to a test in which it fires.
+func TestRunbooks(t *testing.T) {
+	body := section(t, page(t, operatePage), "### Prometheus")
+	tests := page(t, rulesTestFile)
+	for name, rule := range alerts(t) {
+		if !strings.Contains(rule, "runbook: "+operatePage+"#prometheus\n") || rowOf(body, name) == nil {
+			t.Errorf("%s leads to no row", name)
+		}
+		if !strings.Contains(rule, "summary: \"") || !strings.Contains(rule, "severity: ") {
+			t.Errorf("%s has no summary or no severity", name)
+		}
+		if !regexp.MustCompile(`alertname: ` + name + `\n\s+exp_alerts:\n\s+- exp_labels`).MatchString(tests) {
+			t.Errorf("%s: no test in which it fires", name)
+		}
+	}
+	for _, row := range rows(body) {
+		for _, name := range words(row[0]) {
+			if alerts(t)[name] == "" {
+				t.Errorf("%s is no alert", name)
+			}
+		}
+	}
+}
+
+var metricName = regexp.MustCompile(`\bomen_[a-z0-9_]+`)
+
+// TestKnownMetrics: rules, their tests and the dashboard ask for what is there.
+func TestKnownMetrics(t *testing.T) {
+	known := map[string]bool{}
+	for _, family := range metrics.Families() {
+		known[family.Name] = true
+	}
+	for _, file := range []string{rulesFile, rulesTestFile, dashboardFile} {
+		found := metricName.FindAllString(page(t, file), -1)
+		if len(found) < 5 {
+			t.Errorf("%s asks for %v", file, found)
+		}
+		for _, name := range found {
+			if !known[name] {
+				t.Errorf("%s: %s is no metric of ours", file, name)
+			}
+		}
+	}
+}
+
+var legendLabel = regexp.MustCompile(`\{\{\s*(\w+)\s*\}\}`)
+
+// TestDashboard: each panel says what it shows, asks the chosen source for the chosen
+// hosts, and names its series by labels that exist.
+func TestDashboard(t *testing.T) {
+	var dashboard struct {
+		Panels []struct {
+			Title, Description string
+			Targets            []struct{ Expr, LegendFormat string }
+		}
+		Templating struct{ List []struct{ Name string } }
+	}
+	if err := json.Unmarshal([]byte(page(t, dashboardFile)), &dashboard); err != nil {
+		t.Fatal(err)
+	}
+	labels := []string{"instance"}
+	for _, family := range metrics.Families() {
+		labels = append(labels, family.Labels...)
+	}
+	for _, panel := range dashboard.Panels {
+		if panel.Title == "" || panel.Description == "" || len(panel.Targets) == 0 {
+			t.Errorf("%q: description %q, %d queries", panel.Title, panel.Description, len(panel.Targets))
+		}
+		for _, target := range panel.Targets {
+			if !strings.Contains(target.Expr, `{instance=~"$instance"}`) {
+				t.Errorf("%s asks for all hosts: %s", panel.Title, target.Expr)
+			}
+			for _, label := range legendLabel.FindAllStringSubmatch(target.LegendFormat, -1) {
+				if !slices.Contains(labels, label[1]) {
+					t.Errorf("%s: no metric has a label %s", panel.Title, label[1])
+				}
+			}
+		}
+	}
+	if len(dashboard.Panels) < 8 || len(dashboard.Templating.List) != 2 {
+		t.Errorf("%d panels, %d variables", len(dashboard.Panels), len(dashboard.Templating.List))
+	}
+}
+
+// TestScrapingExample: the agent accepts the example of the page.
+func TestScrapingExample(t *testing.T) {
+	block := tomlBlock.FindStringSubmatch(page(t, operatePage))
+	if block == nil {
+		t.Fatal("no example")
+	}
+	first, rest, _ := strings.Cut(examples(t)[0], "[[certificate]]")
+	c := load(t, first+block[1]+"[[certificate]]"+rest)
+	if c.Metrics.Textfile == "" || c.Metrics.Listen == "" {
+		t.Errorf("%+v", c.Metrics)
+	}
+}

@@ -1,0 +1,26 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package doclint
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var requirement = regexp.MustCompile(`(?m)^(?:tool |\t)([\w./-]+\.[\w./-]+)(?: v\S+)?(?: // (.*))?$`)
+
+// TestReasons: whoever adds a dependency says in go.mod what it is for.
+func TestReasons(t *testing.T) {
+	for _, file := range []string{"go.mod", "tools/go.mod", "bench/go.mod"} {
+		found := requirement.FindAllStringSubmatch(page(t, file), -1)
+		if len(found) < 5 {
+			t.Fatalf("%s: %d requirements", file, len(found))
+		}
+		for _, match := range found {
+			if match[2] == "" && !strings.HasPrefix(match[1], "funlab.casa/") {
+				t.Errorf("%s: no reason for %s", file, match[1])
+			}
+		}
+	}
+}

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package doclint
+
+import (
+	"regexp"
+	"testing"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/util/buildinfo"
+	"funlab.casa/omen/plugin"
+)
+
+// Once the changelog lists a release, development builds must move on to the next one. Otherwise
+// later commits would sort below that release.
+func TestDevelopmentVersionIsAboveAllReleases(t *testing.T) {
+	releases := regexp.MustCompile(`(?m)^## (v\S+)`).FindAllStringSubmatch(page(t, "CHANGELOG.md"), -1)
+	if len(releases) == 0 {
+		t.Fatal("CHANGELOG.md lists no release")
+	}
+	for _, release := range releases {
+		order, ok := fleet.CompareVersions(buildinfo.Development, release[1])
+		if !ok || order <= 0 {
+			t.Errorf("%s is released: raise build.Development, which is %s", release[1], buildinfo.Development)
+		}
+	}
+}
+
+// The plugin may not import internal/util/buildinfo, so it repeats the constant.
+func TestPluginDefaultsToDevelopmentVersion(t *testing.T) {
+	if plugin.Version != buildinfo.Development {
+		t.Errorf("plugin.Version is %s, want %s", plugin.Version, buildinfo.Development)
+	}
+}

@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package doclint
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/attest"
+)
+
+// constants are the values of the string constants of one type in a source file.
+func constants(t *testing.T, file, typeName string) []string {
+	t.Helper()
+	pattern := regexp.MustCompile(`(?m)^\s+\w+\s+` + typeName + `\s+= "([^"]+)"`)
+	var found []string
+	for _, match := range pattern.FindAllStringSubmatch(page(t, file), -1) {
+		found = append(found, match[1])
+	}
+	if len(found) < 3 {
+		t.Fatalf("%s: no constants of type %s", file, typeName)
+	}
+	return found
+}
+
+// TestRules: every rule of the protocol has its row, which says whether a host
+// may start over.
+func TestRules(t *testing.T) {
+	body := section(t, page(t, "docs/protocol.md"), "## Refusals")
+	for _, word := range constants(t, "attest/refusal.go", "Rule") {
+		rule := attest.Rule(word)
+		if !rule.Known() {
+			t.Errorf("rule %s is not known", rule)
+		}
+		want := "no"
+		if rule.StartOver() {
+			want = "yes"
+		}
+		if row := rowOf(body, word); len(row) != 3 || row[2] != want {
+			t.Errorf("rule %s: row %v, start over is %s", rule, row, want)
+		}
+	}
+	for _, row := range rows(body) {
+		for _, word := range words(row[0]) {
+			if !attest.Rule(word).Known() {
+				t.Errorf("%s is no rule", word)
+			}
+		}
+	}
+}
+
+// TestBounds: the numbers of the protocol are in its page.
+func TestBounds(t *testing.T) {
+	text := page(t, "docs/protocol.md")
+	for name, want := range map[string]bool{
+		"| 5, of 4 KiB each |":                attest.MaxIntermediates == 5 && attest.MaxCertificate == 4<<10,
+		"whole message at most 64 KiB":        attest.MaxChallengeRequest == 64<<10,
+		"| 1 KiB |":                           attest.MaxQuote == 1<<10,
+		"| 600 bytes |":                       attest.MaxSignature == 600,
+		"| 16, of 256 bytes each |":           attest.MaxKeys == 16 && attest.MaxKey == 256,
+		"`0x81010020`":                        attest.AKHandle == 0x81010020,
+		"The public area is 120 bytes long":   len(new(attest.AK).Public()) == 120,
+		"SHA-256(`omen attestation key 1`)":   true,
+		`SHA-256("omen/1/quote/" ‖ kind)`:     true,
+		"exactly 1":                           attest.Version == 1,
+		"| 512 bytes; must be the template's": attest.MaxAKPublic == 512,
+	} {
+		if !want || !strings.Contains(text, name) {
+			t.Errorf("%q: in the page %t, in the code %t", name, strings.Contains(text, name), want)
+		}
+	}
+}
+
+// TestErrorWords: the operator's table has every word that an error can hold, and no
+// other.
+func TestErrorWords(t *testing.T) {
+	known := []string{}
+	for _, source := range []struct{ file, typeName string }{
+		{"attest/refusal.go", "Rule"}, {"internal/host/bao/error.go", "Kind"}, {"issuer/judge.go", "Rule"},
+	} {
+		known = append(known, constants(t, source.file, source.typeName)...)
+	}
+	// The rule says why a host was refused; who pressed Ctrl-C knows it.
+	known = slices.DeleteFunc(known, func(word string) bool { return word == "refused" || word == "cancelled" })
+	var written []string
+	for _, row := range rows(section(t, page(t, operatePage), "## Errors")) {
+		if len(row) == 2 {
+			written = append(written, words(row[0])...)
+		}
+	}
+	for _, word := range known {
+		if !slices.Contains(written, word) {
+			t.Errorf("no row for %s", word)
+		}
+	}
+	for _, word := range written {
+		if !slices.Contains(known, word) {
+			t.Errorf("no error says %s", word)
+		}
+	}
+}
+
+// TestExitCodes: the table has the codes 0 to 9 in order, and every step.
+func TestExitCodes(t *testing.T) {
+	var codes, steps []string
+	for _, row := range rows(section(t, page(t, operatePage), "## Errors")) {
+		if len(row) != 3 || len(row[0]) != 1 {
+			continue
+		}
+		codes = append(codes, row[0])
+		steps = append(steps, words(row[2])...)
+	}
+	if got := strings.Join(codes, ""); got != "0123456789" {
+		t.Errorf("codes %s", got)
+	}
+	for _, step := range constants(t, "internal/host/agent/step.go", "Step") {
+		if !slices.Contains(steps, step) {
+			t.Errorf("no exit code for step %s", step)
+		}
+	}
+	source := page(t, "cmd/omen-agent/exit.go")
+	for _, code := range codes[1:] {
+		if !regexp.MustCompile(`(?m)^\s+exit\w+\s+= ` + code + `\b`).MatchString(source) {
+			t.Errorf("the program has no exit code %s", code)
+		}
+	}
+}

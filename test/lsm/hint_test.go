@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long && amd64
+
+package lsm
+
+import (
+	"errors"
+	"os"
+	"regexp"
+	"testing"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// These hints change the kernel that they are typed on. TestMain runs them in the guests only.
+
+// follow types the end of a hint, from these words on.
+func follow(t *testing.T, hint, begin string) {
+	t.Helper()
+	command := regexp.MustCompile(regexp.QuoteMeta(begin) + `.*$`).FindString(hint)
+	if command == "" {
+		t.Fatalf("%q does not name %s", hint, begin)
+	}
+	run(t, "sh", "-ec", command)
+}
+
+// A sealed key reaches a program whose profile allows it.
+func TestHintForProfile(t *testing.T) {
+	if os.Getenv(insideKey) != "apparmor" {
+		t.Log("SELinux lets the program have the key by its label")
+		return
+	}
+	const profile = "/etc/apparmor.d/local/usr.sbin.named"
+	b := newBench(t, "named")
+	b.deliverFirst()
+	hint := errhint.Of(b.deliver(b.item(true)).Err)
+	b.must(os.WriteFile(profile, []byte(install.DefaultRunDir+"/dns/{,**} r,\n"), 0o644))
+	t.Cleanup(func() {
+		b.must(os.WriteFile(profile, nil, 0o644))
+		b.run("apparmor_parser", "--replace", "--skip-cache", "/etc/apparmor.d/usr.sbin.named")
+	})
+	follow(t, hint, "systemctl reload")
+	b.must(b.deliver(b.item(true)).Err)
+	b.wantServed()
+}
+
+func TestHintForSwap(t *testing.T) {
+	if os.Getenv(insideKey) != "apparmor" {
+		t.Log("SELinux does not let this job make a swap file")
+		return
+	}
+	const config = "/root/agent.toml"
+	const text = "[pki]\nanchor = \"/root/root.pem\"\n[[certificate]]\nname = \"tenant\"\nprofile = \"keylime-tenant\"\ncommon_name = \"tenant.test\"\n"
+	if err := errors.Join(os.WriteFile(config, []byte(text), 0o644), os.WriteFile("/root/root.pem", testca.New(t, "root").RootPEM, 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	run(t, "sh", "-ec", "umask 077; dd if=/dev/zero of=/swap bs=1M count=4; mkswap /swap; swapon /swap")
+	memory := func(want doctor.Status) doctor.Result {
+		t.Helper()
+		results, err := doctor.Doctor{Config: config, Only: []string{"memory"}}.Examine(t.Context())
+		if err != nil || len(results) != 1 || results[0].Status != want {
+			t.Fatalf("%+v, %v; want %s", results, err, want)
+		}
+		return results[0]
+	}
+	follow(t, memory(doctor.Warning).Remedy, "swapoff")
+	memory(doctor.OK)
+}

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long && amd64
+
+package lsm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+// insideKey is set in a guest, to what confines there.
+const insideKey = "OMEN_TEST_CONFINED"
+
+// TestMain is started by go test, and boots the guests; in each it is started again, and
+// runs the tests.
+func TestMain(m *testing.M) {
+	if os.Getenv(insideKey) != "" {
+		os.Exit(m.Run())
+	}
+	if err := outside(context.Background()); err != nil {
+		fmt.Fprintln(os.Stderr, "test/lsm:", err)
+		os.Exit(1)
+	}
+}
+
+func outside(ctx context.Context) error {
+	image, err := filepath.EvalSymlinks("../../.cache/debian-confined")
+	if err != nil {
+		return fmt.Errorf("%w: run test/setup/confined-disk.sh", err)
+	}
+	dir, err := os.MkdirTemp("", "omen-confined-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	var errs []error
+	for _, module := range slices.Sorted(maps.Keys(modules)) {
+		said, err := guest{module, image, dir}.run(ctx)
+		fmt.Printf("%s:\n%s", module, said)
+		if err == nil && !succeeded(said) {
+			err = fmt.Errorf("the tests fail where %s confines", module)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}

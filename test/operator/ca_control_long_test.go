@@ -1,0 +1,141 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package operator
+
+import (
+	"crypto/x509"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/fleettest"
+)
+
+// beginAsV02 leaves what the first run of omen ca replace v0.2 left, with root as the successor.
+func beginAsV02(t *testing.T, f *fleettest.Fleet, root any) {
+	t.Helper()
+	announceUnmarked(f, root)
+	publishRoots(t, f, typed(t, "ca --pem").out+fmt.Sprint(root)+"\n")
+}
+
+func TestPlantedRootOfV02IsReported(t *testing.T) {
+	f := initialized(t, "")
+	f.Mount("pki_lab")
+	beginAsV02(t, f, plantRoot(t, f, "pki_lab"))
+	const where = `the key of the (new )?root "Omen Root CA 2" .* is in pki_lab; omen creates it in pki_root`
+	typed(t, "ca").ends(0, "key in pki_lab")
+	refused, audit := typed(t, "ca replace -y"), typed(t, "audit")
+	refused.ends(1, where)
+	audit.ends(10, where)
+	if command := refused.command("omen init"); command != audit.command("omen init") {
+		t.Errorf("omen audit does not suggest %s", command)
+	}
+	refused.follow("omen init", "NAME", "new").ends(0, "new signs their certificates")
+	typed(t, "audit").ends(0)
+}
+
+// A host that is upgraded in the middle of a replacement ignores the unmarked cross certificate.
+func TestReplacementBegunByV02IsMarked(t *testing.T) {
+	f := initialized(t, "")
+	f.Enrol("web", "nginx", "web.example.test").LogIn()
+	old := roots(t)
+	next := f.Write("pki_root/root/rotate/internal", map[string]any{
+		"common_name": "Omen Root CA 2", "key_type": "ec", "ttl": "80000h", "ext_key_usage": "ServerAuth,ClientAuth",
+	})
+	beginAsV02(t, f, next["certificate"])
+	tells(f, "web", old, nil)
+	typed(t, "ca replace -y --without web").ends(10, `create "Omen Intermediate CA 2"`)
+	typed(t, "ca replace -y --without web").ends(10, `issue from "Omen Intermediate CA 2"`)
+	if found := successorsOf(t); len(found) > 0 {
+		t.Fatal("hosts accept an unmarked cross certificate")
+	}
+
+	typed(t, "ca replace -y").ends(10, `have "Omen Root CA" sign "Omen Root CA 2" in pki_root \(SHA-256 `+roots(t)[1], "0 of 1 hosts")
+	if found := successorsOf(t); len(found) != 1 {
+		t.Fatalf("hosts find %d successors", len(found))
+	}
+	tells(f, "web", roots(t), nil)
+	typed(t, "ca replace -y").ends(0, "The CAs are replaced")
+	if issuers := f.List("pki_int/issuers"); len(issuers) != 2 {
+		t.Errorf("pki_int has %d issuers, want the new root and the new intermediate", len(issuers))
+	}
+}
+
+// withDefaultCA makes a fleet whose root and intermediate have OpenBao's defaults. It returns the output of omen init.
+func withDefaultCA(t *testing.T, rootMount string) *answer {
+	t.Helper()
+	f := server.New(t)
+	f.Delete("sys/mounts/" + fleettest.PKI)
+	for _, mount := range slices.Compact([]string{rootMount, fleettest.PKI}) {
+		f.Write("sys/mounts/"+mount, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
+	}
+	f.Write(rootMount+"/root/generate/internal", map[string]any{"common_name": "Root", "key_type": "ec", "ttl": "87600h"})
+	csr := f.Write("pki_int/intermediate/generate/internal", map[string]any{"common_name": "CA", "key_type": "ec"})["csr"]
+	signed := f.Write(rootMount+"/root/sign-intermediate", map[string]any{"csr": csr, "common_name": "CA", "ttl": "43800h"})["certificate"]
+	id := f.Write("pki_int/intermediate/set-signed", map[string]any{"certificate": signed})["imported_issuers"].([]any)[0]
+	f.Write("pki_int/config/issuers", map[string]any{"default": id})
+	f.Enrol("web", "nginx", "web.example.test")
+	typed(t, "audit").ends(10, unlimitedWarning, "sign a new intermediate with max_path_length=0")
+	return typed(t, "init --yes --pki pki_int --address "+os.Getenv("BAO_ADDR"))
+}
+
+const unlimitedWarning = `the intermediate "CA" has no stricter path length limit than its root.* a token for pki_int can change the roots`
+
+func TestUnlimitedIntermediateIsExplained(t *testing.T) {
+	initial := withDefaultCA(t, "pki_root")
+	initial.ends(0, unlimitedWarning, "upgrade omen-agent on every host")
+	audit := typed(t, "audit")
+	audit.ends(10, unlimitedWarning)
+	audit.follow("omen ca replace").ends(10, unlimitedWarning, `create "CA 2" below it`)
+	initial.follow("omen ca replace").ends(10, `issue from "CA 2"`)
+	typed(t, "ca replace -y").ends(0, "The CAs are replaced")
+	typed(t, "audit").ends(0, "nothing found")
+}
+
+func TestNewRootLeavesIssuingMount(t *testing.T) {
+	withDefaultCA(t, fleettest.PKI).ends(0)
+	audit := typed(t, "audit")
+	audit.ends(10, `the key of the root "Root" is in the issuing mount`)
+	_, audit.out, _ = strings.Cut(audit.out, "is in the issuing mount")
+	audit.follow("omen ca replace").ends(10, "create the mount pki_root", `create the root "Root 2" in pki_root`)
+	typed(t, "ca replace -y").ends(10)
+	typed(t, "ca replace -y").ends(0, "The CAs are replaced")
+	typed(t, "audit").ends(0, "nothing found")
+}
+
+func TestNewRootsAreLimitedToTLS(t *testing.T) {
+	tls := []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
+	wantUsages := func(t *testing.T, want []x509.ExtKeyUsage) {
+		t.Helper()
+		all := openbao.Open(t.Context()).Fleet().PKI.Roots()
+		if got := all[len(all)-1].ExtKeyUsage; !slices.Equal(slices.Sorted(slices.Values(got)), want) {
+			t.Errorf("the newest root has the usages %v, want %v", got, want)
+		}
+	}
+	t.Run("omen init and its successor", func(t *testing.T) {
+		initialized(t, "")
+		wantUsages(t, tls)
+		typed(t, "ca replace -y").ends(10)
+		wantUsages(t, tls)
+		if usages := successorsOf(t)[0].Cross.ExtKeyUsage; len(usages) > 0 {
+			t.Errorf("the cross certificate has the usages %v, which Erlang 27.2 rejects", usages)
+		}
+	})
+	t.Run("successor of an unlimited root", func(t *testing.T) {
+		server.New(t).Ready()
+		typed(t, "ca replace -y").ends(10)
+		wantUsages(t, tls)
+	})
+	t.Run("mount that signs code", func(t *testing.T) {
+		f := server.New(t)
+		f.Ready()
+		f.PKIRole(fleettest.PKI, "releases", []string{"example.test"}, map[string]any{"code_signing_flag": true})
+		typed(t, "ca replace -y").ends(10, "not limited to TLS, because pki_int/roles/releases issues")
+		wantUsages(t, nil)
+	})
+}

@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"crypto/x509"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/issuer"
+)
+
+func certificateOf(t *testing.T, text any) *x509.Certificate {
+	t.Helper()
+	certs, err := pemutil.Certificates([]byte(fmt.Sprint(text)))
+	check(t, err)
+	return certs[0]
+}
+
+// successorsOf returns the roots that a host accepts if it pins the first root of the join document.
+func successorsOf(t *testing.T) []issuer.Succession {
+	t.Helper()
+	bao := openbao.Open(t.Context())
+	return issuer.Successors(bao.Chain(fleettest.PKI, "default")[1:], bao.Fleet().PKI.Roots()[:1], time.Now())
+}
+
+// plantRoot generates a root with the issuer name by which omen v0.2 recognised its own successors.
+func plantRoot(t *testing.T, f *fleettest.Fleet, mount string) any {
+	t.Helper()
+	return f.Write(mount+"/issuers/generate/root/exported", map[string]any{
+		"issuer_name": "after-" + roots(t)[0], "common_name": "Omen Root CA 2", "key_type": "ec", "ttl": "80000h",
+	})["certificate"]
+}
+
+// announceUnmarked has the fleet's root sign another root with an ordinary serial number, and adds both to the chain.
+func announceUnmarked(f *fleettest.Fleet, root any) {
+	cross := f.Write("pki_root/issuer/default/sign-self-issued", map[string]any{"certificate": root})["certificate"]
+	ids := f.Write("pki_int/issuers/import/cert", map[string]any{"pem_bundle": fmt.Sprint(root, "\n", cross)})["imported_issuers"].([]any)
+	f.Patch("pki_int/issuer/default", map[string]any{"manual_chain": append([]any{"self"}, ids...)})
+}
+
+// publishRoots makes a join document with these roots for the hosts' mount the current one.
+func publishRoots(t *testing.T, f *fleettest.Fleet, pem string) {
+	t.Helper()
+	current := openbao.Open(t.Context()).Fleet()
+	current.PKI.Root = pem
+	text, err := current.Encode()
+	check(t, err)
+	f.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(text)})
+	f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": current.Revision, "join_document": joindoc.Digest(text)})
+}
+
+func TestReplaceIgnoresPlantedRoots(t *testing.T) {
+	f := initialized(t, "")
+	f.Mount("pki_lab")
+	var planted []*x509.Certificate
+	for _, mount := range []string{"pki_lab", fleettest.PKI, "pki_root"} {
+		planted = append(planted, certificateOf(t, plantRoot(t, f, mount)))
+	}
+	first := typed(t, "ca replace -y")
+	first.ends(10, `create the root "Omen Root CA 2" in pki_root`, `pki_root already has a root "Omen Root CA 2", which omen has not recorded`)
+	if found := successorsOf(t); len(found) != 1 || slices.ContainsFunc(planted, found[0].New.Equal) {
+		t.Fatalf("hosts accept %d successors, or a planted one", len(found))
+	}
+	first.follow("bao delete").ends(0)
+	typed(t, "ca replace -y").ends(10)
+	typed(t, "ca replace -y").ends(0, "The CAs are replaced")
+	if slices.ContainsFunc(planted, certificateOf(t, typed(t, "ca --pem").out).Equal) {
+		t.Error("a planted root is the fleet's root")
+	}
+}
+
+func TestAnnouncedRootStaysUnknown(t *testing.T) {
+	f := initialized(t, "")
+	own := typed(t, "ca --pem").out
+	other := f.Write("pki_root/root/rotate/internal", map[string]any{"common_name": "Other", "key_type": "ec", "ttl": "80000h"})["certificate"]
+	sum := report.Digest(certificateOf(t, other).Raw)
+	announceUnmarked(f, other)
+	f.Patch("pki_root/issuer/default", map[string]any{"issuer_name": "after-" + sum})
+	typed(t, "ca").ends(10, "pki_int announces an UNKNOWN root "+sum)
+
+	publishRoots(t, f, fmt.Sprint(other)) // a root that the fleet has had, and may have retired because it was stolen
+	publishRoots(t, f, own)
+	typed(t, "ca").ends(10, "pki_int announces an UNKNOWN root "+sum)
+}
+
+func TestDomainCaveatsPrecedeConfirmation(t *testing.T) {
+	f := server.New(t)
+	f.Delete("sys/mounts/" + fleettest.PKI)
+	line := "init --domain example.test --address " + os.Getenv("BAO_ADDR")
+	caveats := []string{"Mbed TLS cannot load", "Java and Erlang ignore"}
+	const unconfirmed = 2
+	typed(t, line).ends(unconfirmed, caveats...)
+	typed(t, line+" --yes").ends(0)
+	typed(t, "ca replace").ends(unconfirmed, append(caveats, "Erlang clients.* between the second and the third run")...)
+}

@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/util/pemutil"
+)
+
+// typed types a line without quotes.
+func typed(t *testing.T, line string) *answer {
+	t.Helper()
+	a := types(t, "", strings.Fields(line)...)
+	t.Logf("%s\n%s%s", a.line, a.errors, a.out)
+	return a
+}
+
+// initialized makes a fleet whose hosts have the CAs that omen init creates.
+func initialized(t *testing.T, flags string) *fleettest.Fleet {
+	t.Helper()
+	f := server.New(t)
+	f.Delete("sys/mounts/" + fleettest.PKI)
+	typed(t, "init --yes --address "+os.Getenv("BAO_ADDR")+" "+flags).ends(0)
+	return f
+}
+
+// roots returns the fingerprints of the roots that omen ca shows: those of the hosts' certificates first.
+func roots(t *testing.T) (sums []string) {
+	t.Helper()
+	var shown admin.Authorities
+	types(t, "", "ca", "--output", "json").read(&shown)
+	for _, ca := range shown.CAs {
+		if ca.Root {
+			sums = append(sums, ca.SHA256)
+		}
+	}
+	return sums
+}
+
+// tells stores a report of a host with this version of omen-agent.
+func tells(f *fleettest.Fleet, host string, roots, system []string) {
+	f.Write(report.Path(fleettest.Auth, host), map[string]any{"version": "v0.3.0", "roots": roots, "system_roots": system})
+}
+
+func TestCA(t *testing.T) {
+	f := initialized(t, "--domain Example.test --domain other.test")
+	if ca := openbao.Connect(t.Context()).Chain(fleettest.PKI, "default")[0]; fmt.Sprint(ca.PermittedDNSDomains) != "[example.test other.test localhost]" {
+		t.Errorf("the intermediate is for %q", ca.PermittedDNSDomains)
+	}
+	typed(t, "init --domain other.test --domain example.test").ends(0, "OpenBao is ready")
+	wider := typed(t, "init --domain third.test")
+	wider.ends(1, `"Omen Root CA" exists already and is for only example.test, other.test, localhost`)
+
+	root, err := pemutil.Certificates([]byte(typed(t, "ca --pem").out))
+	check(t, err)
+	sum, foreign := fmt.Sprintf("%x", sha256.Sum256(root[0].Raw)), strings.Repeat("9f", 32)
+	f.Enrol("web", "nginx", "web.example.test").LogIn()
+	f.Enrol("db", "nginx", "db.example.test").LogIn()
+	tells(f, "web", roots(t), []string{sum})
+	typed(t, "ca").ends(0, `Omen Root CA +until 20\d\d-\d\d-\d\d  only example.test, other.test, localhost; addresses are not limited\n +SHA-256 `+sum[:4]+" "+sum[4:8],
+		"Omen Intermediate CA .* issues the certificates of hosts", "/v1/"+f.Namespace+"/pki_root/ca ", "system trust store of web\n", "key in pki_root\n", "Java and Erlang ignore", "not reported by db\n")
+	tells(f, "db", []string{sum, foreign}, nil)
+	typed(t, "ca").ends(10, "omen-agent on db; for the system trust store: trust = true", "db trusts an UNKNOWN root "+foreign)
+
+	wider.follow("omen init", "NAME", "new").ends(0, `"Omen Root CA", in new_root, for only third.test, localhost`)
+	typed(t, "ca").ends(10, "not trusted on db, web")
+}

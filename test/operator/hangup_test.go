@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/fleettest"
+)
+
+// omen apply releases the fleet's lock when its terminal closes, or the reader of its output ends.
+func TestClosedTerminal(t *testing.T) {
+	f := server.New(t)
+	f.Ready()
+	dir := t.TempDir() // with an ssh that hangs up the terminal of omen
+	if err := os.WriteFile(dir+"/ssh", []byte("#!/bin/sh\n[ \"$1\" = -G ] && exit\nkill -HUP $PPID\nexec sleep 60\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	for _, hosts := range []string{"[host.off]\nnginx = \"off.example.test\"\n", enrolled(1, "")} {
+		apply := exec.CommandContext(t.Context(), "env", "--default-signal", omen, "apply", "-y", "-f", fleetFile(t, hosts))
+		reader, err := apply.StdoutPipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		reader.Close()
+		err = apply.Run()
+		if lock := f.Read(fleettest.Auth + "/fleet"); lock["busy_until"] != "" || !apply.ProcessState.Exited() {
+			t.Fatalf("%s: %v, and the lock is %v", hosts, err, lock)
+		}
+	}
+}

@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package operator
+
+import (
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"runtime"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// toOpenBao passes requests on to the server at BAO_ADDR.
+func toOpenBao(t *testing.T) http.Handler {
+	t.Helper()
+	target, err := url.Parse(os.Getenv("BAO_ADDR"))
+	check(t, err)
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	proxy.Transport = trusting(t, os.Getenv("BAO_CACERT"))
+	return proxy
+}
+
+// typesThrough types a line for which OpenBao is behind a proxy with a CA of its own.
+func typesThrough(t *testing.T, proxy http.Handler, line string) *answer {
+	t.Helper()
+	front := httptest.NewTLSServer(proxy)
+	defer front.Close()
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw})
+	return atShell(t, fmt.Sprintf("export BAO_ADDR=%s BAO_CACERT=%s; %s", front.URL, saved(t, string(ca)), line))
+}
+
+// atWorkstation types a line on a machine with a network of its own. It reaches a load balancer
+// in front of OpenBao, and none of the nodes.
+func atWorkstation(t *testing.T, line string) (said *answer) {
+	t.Helper()
+	ok := t.Run("workstation", func(t *testing.T) {
+		runtime.LockOSThread() // only this thread changes its network, and it ends with the subtest
+		check(t, unix.Unshare(unix.CLONE_NEWNET))
+		atShell(t, "ip link set lo up").ends(0)
+		said = typesThrough(t, toOpenBao(t), line)
+	})
+	if !ok {
+		t.FailNow()
+	}
+	said.t = t
+	return said
+}
+
+// Another tool resets the chain of the CA as soon as omen has announced the new one there.
+func TestHintForUndoneStage(t *testing.T) {
+	f := initialized(t, "")
+	f.Enrol("web", "nginx", "web.example.test").LogIn()
+	bao := toOpenBao(t)
+	resets := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		bao.ServeHTTP(w, r)
+		if r.Method == http.MethodPatch && strings.Contains(r.URL.Path, "/issuer/") {
+			reset := httptest.NewRequest(r.Method, r.URL.Path, strings.NewReader(`{"manual_chain": []}`))
+			reset.Header = r.Header
+			bao.ServeHTTP(httptest.NewRecorder(), reset)
+		}
+	})
+	undone := typesThrough(t, resets, "omen ca replace -y")
+	undone.ends(10, `^Run omen ca replace again to continue\.\n`)
+	again := undone.follow("omen ca replace")
+	again.ends(10, "announce the new CA to the hosts", "Waiting for")
+	again.lacks("create the root")
+}

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/fleettest"
+)
+
+// TestImport has an OpenBao that was set up by hand, as the pages of v0.1 say, and makes a
+// fleet file of it by which no host loses a name.
+func TestImport(t *testing.T) {
+	f := server.New(t)
+	spire := f.Host("spire")
+	f.PKIRole(fleettest.PKI, "spire.server", []string{"verifier.keylime.example.test", "registrar.keylime.example.test", "localhost", "10.10.2.62", "127.0.0.1"}, nil)
+	f.PKIRole(fleettest.Clients, "spire.client", []string{"verifier.keylime.example.test", "tenant.keylime.example.test"}, map[string]any{"server_flag": false, "client_flag": true})
+	f.Policy("spire", fleettest.PKI+"/sign/spire.server", fleettest.Clients+"/sign/spire.client")
+	f.Write(fleettest.Auth+"/host/spire", map[string]any{"tpm_ids": string(spire.ID), "roles": fleettest.Role})
+	spire.LogIn()
+	f.Enrol("web1", "nginx", "web1.example.test", "www.example.test").LogIn()
+	f.Enrol("web2", "nginx", "www.example.test", "web2.example.test", "10.0.0.2").LogIn()
+	db := f.Enrol("db", "server", "db.example.test")
+	f.PKIRole(fleettest.PKI, "shop", []string{"shop.example.test"}, nil)
+	f.Policy("db", fleettest.PKI+"/sign/db.server", fleettest.PKI+"/sign/shop")
+	f.PKIRole(fleettest.PKI, "web2.wide", []string{"apps.example.test"}, map[string]any{"allow_subdomains": true, "allow_bare_domains": false, "ttl": "12h"})
+
+	file := filepath.Join(t.TempDir(), "fleet.toml")
+	types(t, "", "import", "-f", file).ends(10, "(?m)^incomplete, .*: db$", "several hosts have these names, so they are listed as shared: www.example.test", "web2: pki_int/roles/web2.wide allows every name below apps.example.test")
+	types(t, "", "import", "-f", file).ends(1, "already exists", "hint: .*-f FILE")
+	f.Delete(fleettest.PKI + "/roles/web2.wide")
+
+	said := types(t, "", "import", "-f", "-", "--program", "postgresql")
+	said.ends(0, "next: omen plan")
+	_, hosts, _ := strings.Cut(said.out, "\n\n")
+	if want := `server = "` + os.Getenv("BAO_ADDR") + `"
+shared = ["www.example.test"]
+
+[host.db]
+tpm = "` + string(db.ID) + `"
+postgresql = ["db.example.test", "shop.example.test"]
+
+[host.spire]
+address = "10.10.2.62"
+verifier = ["verifier.keylime.example.test"]
+registrar = ["registrar.keylime.example.test"]
+tenant = ["tenant.keylime.example.test"]
+
+[host.web1]
+nginx = ["web1.example.test", "www.example.test"]
+
+[host.web2]
+nginx = ["www.example.test", "web2.example.test", "10.0.0.2"]
+`; hosts != want {
+		t.Errorf("it is\n%s\nand should be\n%s", hosts, want)
+	}
+
+	f.Ready()
+	file = filepath.Join(t.TempDir(), "fleet.toml")
+	types(t, "", "import", "-f", file, "--program", "postgresql").ends(0)
+	plan := types(t, "", "plan", "-f", file)
+	plan.ends(10, `(?m)^~ spire +may have verifier.keylime.example.test, 10.10.2.62 for verifier`)
+	if strings.Contains(plan.out, "no longer") || strings.Contains(plan.out, "becomes the TPM") {
+		t.Errorf("hosts lose something:\n%s", plan.out)
+	}
+}
+
+// A list becomes a fleet file that can be planned at once.
+func TestImportList(t *testing.T) {
+	f := server.New(t)
+	f.Ready()
+	dir := t.TempDir()
+	list, file := filepath.Join(dir, "servers.csv"), filepath.Join(dir, "fleet.toml")
+	if err := os.WriteFile(list, []byte("\ufeffServers;;\r\nOwner;Hostname;IP\r\nAnn;web3;10.0.0.3\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	types(t, "", "import", list, "-f", file, "--program", "nginx", "--domain", "example.test").ends(0, "ignored columns: Owner", "hosts in .*fleet.toml: 1")
+	types(t, "", "plan", "-f", file).ends(10, `\+ web3 +becomes the TPM that root@10.0.0.3 shows over ssh; may have web3.example.test for nginx`)
+	types(t, "host\nweb 3\n", "import", "-", "-f", "-").ends(2, `-:2: "web 3" is not a host name`)
+	types(t, "", "import", list, "--program", "shop").ends(2, "--program is one of nginx")
+	types(t, "", "import", filepath.Join(dir, "nothing")).ends(2, "no such file")
+}

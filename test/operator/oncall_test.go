@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/fleettest"
+)
+
+// releasedOnCall is the policy omen-on-call as v0.2.0 printed it, for one PKI mount.
+const releasedOnCall = `
+path "auth/tpm/host/+" { capabilities = ["read", "list"] }
+path "auth/tpm/hosts/detailed" { capabilities = ["read", "list"] }
+path "auth/tpm/verdict/+" { capabilities = ["read", "list"] }
+path "auth/tpm/statistics" { capabilities = ["read", "list"] }
+path "auth/tpm/pending" { capabilities = ["read", "list"] }
+path "pki_int/roles/*" { capabilities = ["read", "list"] }
+path "pki_int/certs/*" { capabilities = ["read", "list"] }
+path "pki_int/crl/rotate" { capabilities = ["read", "list"] }
+path "auth/tpm/host/+/quarantine" { capabilities = ["update"] }
+path "auth/tpm/host/+/enable" { capabilities = ["update"] }
+path "pki_int/revoke" { capabilities = ["update"] }
+path "identity/lookup/entity" { capabilities = ["update"] }
+path "identity/entity/id/+" { capabilities = ["update"], allowed_parameters = { "disabled" = [] } }
+`
+
+const webSignPath = fleettest.PKI + "/sign/web.nginx"
+
+// onCallFleet returns a fleet with the printed policies and one host.
+func onCallFleet(t *testing.T) (*fleettest.Fleet, *fleettest.Host) {
+	t.Helper()
+	f := server.New(t)
+	f.Ready()
+	storePolicies(t, f)
+	return f, f.Enrol("web", "nginx", "web.example.test")
+}
+
+func TestOnCallPolicyCannotChangeIdentities(t *testing.T) {
+	f, _ := onCallFleet(t)
+	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+	for name, disabled := range map[string]bool{"administrator": false, "former-administrator": true} {
+		id := f.Write("identity/entity", map[string]any{"name": name, "disabled": disabled})["id"]
+		for _, change := range []openbao.Change{
+			openbao.Write(fmt.Sprint("identity/entity/id/", id), openbao.Fields{"disabled": !disabled}),
+			openbao.Write("identity/entity/name/"+name, openbao.Fields{"disabled": !disabled}),
+			openbao.Write("identity/lookup/entity", openbao.Fields{"name": name}),
+			openbao.Write("identity/lookup/entity", openbao.Fields{"alias_name": name, "alias_mount_accessor": f.Read("sys/" + fleettest.Auth)["accessor"]}),
+		} {
+			bao := openbao.Connect(t.Context())
+			bao.Make(change)
+			if !openbao.Denied(bao.Err()) {
+				t.Errorf("%s: %v", change, bao.Err())
+			}
+		}
+	}
+}
+
+func TestOnCallQuarantineReportsThatTokensStayValid(t *testing.T) {
+	f, web := onCallFleet(t)
+	f.Enrol("new", "nginx", "new.example.test")
+	serial := web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	token := web.LogIn()
+	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+
+	types(t, "", "quarantine", "web", "-y").ends(0, "^done\n  web can no longer log in\nnote: tokens that web already has remain valid for up to 15 minutes",
+		"cannot tell which secrets web may have copied")
+	refused(t, web, attest.RuleHostDisabled)
+	if !f.May(token, webSignPath) {
+		t.Error("the token is refused, so the note is wrong")
+	}
+	types(t, "", "quarantine", "web", "--revoke", "-y").ends(10, "(?m)^revoked: .*"+serial, `not revoked: any certificate that web gets with a token .* again after \d{4}-`)
+	if !slices.Contains(f.Revoked(fleettest.PKI), serial) {
+		t.Error("the certificate is not revoked")
+	}
+	types(t, "", "quarantine", "new", "--revoke", "-y").ends(0, "the host has no valid certificate")
+	types(t, "", "enable", "web", "-y").ends(0)
+	web.LogIn()
+}
+
+func TestHostStaysQuarantinedIfItsIdentityCannotBeEnabled(t *testing.T) {
+	f, web := onCallFleet(t)
+	db := f.Enrol("db", "nginx", "db.example.test")
+	web.LogIn()
+	types(t, "", "quarantine", "web", "db", "-y").ends(0, "tokens of web are refused")
+
+	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+	types(t, "", "enable", "web", "db", "-y").ends(3, "not done: web can log in again", "  done: db can log in again", "hint: log in with the policy omen-operator")
+	types(t, "", "hosts", "--problems").ends(10, "web +The host is quarantined")
+	db.LogIn()
+
+	t.Setenv("BAO_TOKEN", f.Token("omen-operator"))
+	f.Share(db, "ada")
+	f.Write("identity/entity/id/"+f.Entity(db), map[string]any{"disabled": true})
+	types(t, "", "enable", "web", "db", "-y").ends(1, "  done: web can log in again", "not done: db can log in again", "db shares the disabled identity")
+	web.LogIn()
+}
+
+func TestReleasedOnCallPolicyStillWorks(t *testing.T) {
+	f, web := onCallFleet(t)
+	f.Write("sys/policies/acl/omen-on-call", map[string]any{"policy": releasedOnCall})
+	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
+	token := web.LogIn()
+	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+	for _, args := range [][]string{{"hosts"}, {"hosts", "--problems"}, {"host", "web"}, {"pending"}} {
+		types(t, "", args...).ends(0)
+	}
+	types(t, "", "quarantine", "web", "--revoke", "-y").ends(0, "tokens of web are refused", "(?m)^revoked: ")
+	if f.May(token, webSignPath) {
+		t.Error("the token of the host still works")
+	}
+	types(t, "", "enable", "web", "-y").ends(0)
+	web.LogIn()
+}

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/fleettest"
+)
+
+// reportServed stores a report in which a host serves the certificate with this serial number.
+func reportServed(f *fleettest.Fleet, host, document, name, serial string) {
+	certificate := map[string]any{"name": name, "serial": serial, "state": report.Served}
+	f.Write(report.Path(fleettest.Auth, host), map[string]any{"version": "v0.3.0", "join_document": document, "certificates": []any{certificate}})
+}
+
+func TestReportedSerialMustBelongToTheHost(t *testing.T) {
+	f := server.New(t)
+	document := f.Ready()
+	a := f.Enrol("a", "nginx", "a.test", "old.test", "www.test")
+	b := f.Enrol("b", "nginx", "b.test", "www.test")
+	own := a.Renew(fleettest.PKI, "a.nginx", "a.test", "old.test")
+	f.PKIRole(fleettest.PKI, "a.nginx", []string{"a.test", "www.test"}, nil)
+	for name, serial := range map[string]string{
+		"the path of the CA":                 "ca",
+		"the serial number of the CA":        fmt.Sprint(f.Write(fleettest.PKI+"/root/rotate/internal", map[string]any{"common_name": "Root", "key_type": "ec"})["serial_number"]),
+		"another host's":                     b.Renew(fleettest.PKI, "b.nginx", "b.test"),
+		"another host's, with a shared name": b.Renew(fleettest.PKI, "b.nginx", "www.test", "b.test"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			reportServed(f, "a", document, "nginx", serial)
+			types(t, "", "hosts", "--problems", "a").ends(10, "nginx has no valid certificate")
+		})
+	}
+	reportServed(f, "a", document, "nginx", own) // it still has a name that was removed since
+	types(t, "", "hosts", "a").ends(0, "nginx ends in 23h, served")
+}
+
+func TestReportedSerialDoesNotHideDriftOfAnotherHost(t *testing.T) {
+	f := server.New(t)
+	document := f.Ready()
+	a, b := f.Host("a"), f.Host("b")
+	file := func(names string) string {
+		return fleetFile(t, fmt.Sprintf("[host.a]\ntpm = %q\nnginx = [%s]\n[host.b]\ntpm = %q\nnginx = \"b.test\"\n", a.ID, names, b.ID))
+	}
+	types(t, "", "apply", "-y", "-f", file(`"a.test"`)).ends(0)
+	serial := a.Renew(fleettest.PKI, "a.nginx", "a.test")
+	b.LogIn()
+	reportServed(f, "a", document, "nginx", serial)
+	reportServed(f, "b", document, "tenant", serial) // which is looked up in the other mount
+	types(t, "", "apply", "-y", "-f", file(`"a.test", "www.test"`)).ends(0, "! a  has no www.test in its certificate")
+}
+
+func TestReportWithInvalidTimeZoneIsRefused(t *testing.T) {
+	f := server.New(t)
+	f.Enrol("a", "nginx", "a.test")
+	for _, since := range []string{"2026-01-01T00:00:00+24:00", "2026-01-01T00:00:00-23:60"} {
+		bao := openbao.Open(t.Context())
+		alarm := map[string]any{"kind": "clock", "level": "critical", "since": since}
+		bao.Make(openbao.Write(report.Path(fleettest.Auth, "a"), openbao.Fields{"version": "v0.3.0", "alarms": []any{alarm}}))
+		if want := fmt.Sprintf("HTTP %d: report has an invalid value in alarms", http.StatusBadRequest); !strings.Contains(fmt.Sprint(bao.Err()), want) {
+			t.Errorf("%s: %v", since, bao.Err())
+		}
+	}
+}

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/mdtest"
+)
+
+// The manual's commands for a token sink must add a role to the host, and keep the role of omen init.
+func TestDocumentedSinkRoleKeepsHostRole(t *testing.T) {
+	text, err := os.ReadFile("../../docs/configuration.md")
+	check(t, err)
+	blocks := mdtest.Blocks(string(text))
+	at := slices.IndexFunc(blocks, func(b mdtest.Block) bool { return strings.Contains(b.Text, "auth/tpm/role/bao-agent") })
+	if at < 0 {
+		t.Fatal("the page does not create the role bao-agent")
+	}
+	f := initialized(t, "")
+	spire := f.Enrol("spire", "nginx", "spire.example.test")
+	for range 2 {
+		atShell(t, "set -e\n"+blocks[at].Text).ends(0)
+		if roles := fmt.Sprint(f.Read(fleettest.Auth + "/host/spire")["roles"]); roles != "[bao-agent omen]" {
+			t.Errorf("the host has the roles %s", roles)
+		}
+		spire.Renew(fleettest.PKI, "spire.nginx", "spire.example.test")
+	}
+}

@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/fleettest"
+)
+
+// test/breakage has the faults that stop a renewal. These tests are about what needs no real host.
+
+func TestStatusReportsThreeMissedCheckIns(t *testing.T) {
+	f := server.New(t)
+	document := f.Ready()
+	for _, name := range []string{"old", "plain", "secrets"} {
+		serial := f.Enrol(name, "nginx", name+".test").Renew(fleettest.PKI, name+".nginx", name+".test")
+		fields := map[string]any{"version": "v0.3.0", "join_document": document,
+			"certificates": []report.Certificate{{Name: "nginx", Serial: serial, State: report.Served}}}
+		if name == "secrets" {
+			fields["secrets"] = []report.Secret{{Name: "app", State: report.SecretPresent}}
+		}
+		if name != "old" {
+			f.Write(report.Path(fleettest.Auth, name), fields)
+		}
+	}
+	for silence, want := range map[time.Duration]string{
+		25 * time.Minute:  "",
+		31 * time.Minute:  "secrets",
+		140 * time.Minute: "secrets",
+		145 * time.Minute: "plain secrets",
+		39 * time.Hour:    "plain secrets",
+		41 * time.Hour:    "old plain secrets",
+	} {
+		result, err := health.Check(openbao.Open(t.Context()), health.Options{Now: time.Now().Add(silence)})
+		check(t, err)
+		var silent []string
+		for _, finding := range result.Findings {
+			if finding.Step == health.StepCheckIn && finding.Command == "omen-agent status" {
+				silent = append(silent, finding.Host)
+			}
+		}
+		if got := strings.Join(silent, " "); got != want {
+			t.Errorf("after %s, the silent hosts are %q, want %q", silence, got, want)
+		}
+	}
+}
+
+func TestStatusDoesNotCountUncheckedHostsAsHealthy(t *testing.T) {
+	f := server.New(t)
+	digest := f.Ready()
+	storePolicies(t, f)
+	types(t, "", "status").ends(0, "OpenBao is healthy")
+	f.Enrol("old", "nginx", "old.test").Renew(fleettest.PKI, "old.nginx", "old.test")
+	f.Enrol("new", "nginx", "new.test")
+	f.Enrol("manual", "nginx", "manual.test").Renew(fleettest.PKI, "manual.nginx", "manual.test")
+	f.Write(report.Path(fleettest.Auth, "manual"), map[string]any{"version": "v0.3.0"})
+	types(t, "", "status", "--quiet").ends(10, "old +not checked +The host has sent no report", "new +not checked +The host has not logged in",
+		"manual +not checked +The host was set up by hand", "omen-agent doctor", "0 of 3 hosts are healthy")
+	types(t, "", "hosts", "--problems").ends(0, "^$")
+
+	t.Run("token with too few rights", func(t *testing.T) {
+		t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
+		said := types(t, "", "status")
+		said.ends(10, "not checked +This token may not read the policies")
+		said.follow("omen init --policies").ends(0, "sys/policies/acl/omen-status")
+		t.Setenv("BAO_TOKEN", f.Token("omen-status"))
+		if said := types(t, "", "status"); strings.Contains(said.out, "This token may not read") {
+			t.Errorf("the policy omen-status is not enough:\n%s", said.out)
+		}
+		types(t, "", "quarantine", "old", "-y").ends(3)
+	})
+
+	document, err := joindoc.Parse([]byte(fmt.Sprint(f.Read(fleettest.Auth + "/join-document/" + digest)["document"])))
+	check(t, err)
+	closed := "https://" + hangsUp(t)
+	document.Addresses = append(document.Addresses, closed)
+	text, err := document.Encode()
+	check(t, err)
+	f.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(text)})
+	f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": f.Read(fleettest.Auth + "/fleet")["revision"], "join_document": joindoc.Digest(text)})
+	types(t, "", "status").ends(10, "not checked +This machine cannot reach the published address "+closed, "omen init --address")
+
+	t.Setenv("BAO_ADDR", closed)
+	types(t, "", "status").ends(4, "the address in BAO_ADDR")
+}
+
+func TestStatusFindsHostWithoutRecord(t *testing.T) {
+	f := server.New(t)
+	f.Ready()
+	f.Enrol("web", "nginx", "web.test")
+	f.Delete(fleettest.Auth + "/host/web")
+	said := types(t, "", "status")
+	said.ends(10, "web +warning +The policy omen-host-web exists, but auth/tpm/host/web does not")
+	said.follow("omen remove").ends(0)
+	types(t, "", "status").ends(0)
+	types(t, "", "status", "-f", fleetFile(t, "[host.web]\nnginx = \"web.test\"\n")).ends(10, "web +problem +auth/tpm/host/web was deleted")
+}

@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package quickstart
+
+import (
+	"strings"
+	"testing"
+)
+
+const (
+	trustTestTPMs = "--virtual-roots vendor.pem"
+
+	playbookCommand = "ANSIBLE_PIPELINING=1 ansible-playbook -i inventory omen.yml "
+	playbookFailed  = "2" // exit code
+	recapChanged    = `^web3 +: ok=\d+ +changed=[1-9]`
+	recapUnchanged  = `^web3 +: ok=\d+ +changed=0 `
+	approvalMessage = `Run 'omen approve web3' and enter the code ([0-9a-f-]+)`
+
+	withOtherKey = "-e omen_agent_signing_key=other.asc"
+	withTrust    = `-e '{"omen_agent_profiles": ["nginx", "trust"]}'`
+)
+
+// newAnsibleHost boots web3, and writes the inventory and the playbook of docs/automate.md.
+func (s *automateSite) newAnsibleHost() *machine {
+	s.t.Helper()
+	host := s.newHost("web3")
+	host.secret("/root/.ssh/authorized_keys", s.sshKey)
+	host.boot()
+	s.bao.types("ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
+	s.bao.write("/root/inventory", "[web]\nweb3 ansible_python_interpreter=/usr/bin/python3\n")
+	s.bao.write("/root/omen.yml", fillIn(s.t, s.docBlock("yaml"), "JOIN_HASH", s.hash))
+	return host
+}
+
+// play runs the playbook, which must succeed and match each pattern. It returns the last submatch.
+func (s *automateSite) play(flags string, patterns ...string) string {
+	s.t.Helper()
+	return s.bao.says("0", playbookCommand+flags, patterns...)
+}
+
+// playFails runs the playbook, which must fail in this task of the role and match the pattern.
+func (s *automateSite) playFails(flags, task, pattern string) {
+	s.t.Helper()
+	s.bao.says(playbookFailed, playbookCommand+flags, `^TASK \[omen_agent : `+task+`\] \**\nfatal: (?s:.*)`+pattern)
+}
+
+func TestAnsibleRoleJoinsAndIsIdempotent(t *testing.T) {
+	s := newAutomateSite(t, trustTestTPMs)
+	host := s.newAnsibleHost()
+
+	s.play("--check", recapChanged)
+	host.types("test ! -e /etc/apt/sources.list.d/omen.list && test ! -e /usr/bin/omen-agent")
+
+	code := s.play("", recapChanged, approvalMessage)
+	const waitingProcess = "systemctl show --property=InvocationID omen-agent-join"
+	waiting := host.types(waitingProcess)
+	s.play("", recapUnchanged, code)
+	if host.types(waitingProcess) != waiting {
+		t.Error("the second run restarted omen-agent-join.service")
+	}
+
+	s.approve(host, code)
+	first := s.servedSerial(host)
+	s.play("", recapUnchanged)
+	if s.servedSerial(host) != first {
+		t.Error("a run without changes replaced the certificate")
+	}
+
+	host.types("omen-agent renew")
+	if s.servedSerial(host) == first {
+		t.Error("nginx serves the old certificate after omen-agent renew")
+	}
+	s.play("", recapUnchanged)
+	s.play("--check", recapUnchanged)
+
+	const needsTrust = "curl --silent --resolve web3.example.test:443:127.0.0.1 https://web3.example.test"
+	s.play("--check "+withTrust, recapChanged)
+	host.says("60", needsTrust)
+	s.play(withTrust, `Run omen-agent join\] \**\nchanged`)
+	host.says("0", needsTrust)
+	s.play(withTrust, recapUnchanged)
+}
+
+func TestAnsibleRoleReportsFailures(t *testing.T) {
+	s := newAutomateSite(t, "")
+	host := s.newAnsibleHost()
+
+	s.bao.types("{ cat omen.asc; gpg --armor --export-secret-keys omen@example.test; } >both.asc")
+	s.playFails("-e omen_agent_signing_key=both.asc", "Check the signing key", "only an ASCII-armored public key")
+	s.playFails(withOtherKey, "Install the package", "Failed to update apt cache")
+	host.types("test ! -e /usr/bin/omen-agent")
+
+	const join, login = "Run omen-agent join", "Check that OpenBao still accepts the host"
+	s.playFails("", join, `"rc": 3.*ek-certificate`)
+	s.bao.types("omen init --yes " + trustTestTPMs)
+	s.playFails("-e omen_agent_join_hash="+strings.Repeat("0", 64), join, `"rc": [1-4]`)
+	s.playFails("-e omen_agent_server=https://bao.example.test:8299", join, `"rc": 4`)
+
+	// New arguments replace those of a join that waits.
+	s.play("", approvalMessage)
+	code := s.play(withTrust, recapChanged, approvalMessage)
+	host.types("grep trust /etc/omen-agent/waiting.json")
+
+	// nginx does not use the certificate, which is worth a message but is not a failure.
+	host.types("rm /etc/nginx/conf.d/site.conf && systemctl restart nginx")
+	s.approve(host, code)
+	s.play(withTrust, recapUnchanged, "ssl_certificate")
+
+	s.bao.types("omen quarantine web3 --yes")
+	s.playFails(withTrust, login, `"rc": 3`)
+	s.bao.types("systemctl stop openbao")
+	s.playFails(withTrust, login, `"rc": 4`)
+}
+
+// signRPMs signs the packages, which changes their checksums, and then the new metadata.
+const signRPMs = `set -e
+cd /var/www/omen/current/rpm
+rpmsign --define '_gpg_name omen@example.test' --define '__gpg /usr/bin/gpg' --addsign omen-agent-*.rpm
+rm -r repodata
+createrepo_c .
+gpg --local-user omen@example.test --armor --detach-sign repodata/repomd.xml`
+
+// releaseSpec tells rpm about what Debian's packages provide.
+const releaseSpec = `Name: test-release
+Version: 9
+Release: 1
+Summary: Base system
+License: Apache-2.0
+BuildArch: noarch
+Provides: systemd, /bin/sh, system-release, system-release(releasever) = 9
+%description
+%files
+`
+
+// TestAnsibleRoleInstallsWithDNF uses Debian's dnf on a machine that Ansible takes for Rocky Linux.
+func TestAnsibleRoleInstallsWithDNF(t *testing.T) {
+	s := newAutomateSite(t, trustTestTPMs)
+	s.bao.types(signRPMs)
+	host := s.newAnsibleHost()
+	host.write("/root/release.spec", releaseSpec)
+	host.types("rpmbuild -bb release.spec && rpm --install rpmbuild/RPMS/noarch/*.rpm")
+	host.types("rm /etc/os-release /etc/debian_version && mkdir -p /etc/pki/rpm-gpg /etc/yum.repos.d")
+	host.write("/etc/os-release", "ID=rocky\nNAME=\"Rocky Linux\"\nVERSION_ID=9.0\n")
+	host.write("/etc/redhat-release", "Rocky Linux release 9.0\n")
+
+	s.play("--check", recapChanged)
+	s.playFails(withOtherKey, "Install the package", "GPG signature")
+	code := s.play("", recapChanged, approvalMessage)
+	host.types("rpm --query omen-agent")
+	s.play("", recapUnchanged, code)
+	s.approve(host, code)
+	s.servedSerial(host)
+	s.play("", recapUnchanged)
+}

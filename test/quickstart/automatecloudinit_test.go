@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package quickstart
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/testutil/nspawn"
+)
+
+// offlineCloudConfig keeps cloud-init away from Debian's mirrors, the network settings and the disks.
+// The image has no locales.
+const offlineCloudConfig = `datasource_list: [NoCloud]
+network: {config: disabled}
+apt: {preserve_sources_list: true}
+growpart: {mode: "off"}
+resize_rootfs: false
+locale: false
+`
+
+// addressDropIn gives the machine its address before cloud-init runs.
+const addressDropIn = `[Service]
+ExecStartPre=ip link set host0 up
+ExecStartPre=ip address replace %s/24 dev host0
+`
+
+// bootWithUserData boots a new machine with a NoCloud seed, and waits until cloud-init has finished.
+func (s *automateSite) bootWithUserData(name, userData string) *machine {
+	s.t.Helper()
+	host := s.newHost(name)
+	host.write("/etc/cloud/cloud.cfg.d/99-offline.cfg", offlineCloudConfig)
+	host.write("/etc/systemd/system/cloud-init-local.service.d/address.conf", fmt.Sprintf(addressDropIn, address(name)))
+	host.write("/var/lib/cloud/seed/nocloud/meta-data", "instance-id: "+name+"\nlocal-hostname: "+name+"\n")
+	host.write("/var/lib/cloud/seed/nocloud/user-data", userData)
+	check(s.t, os.Remove(filepath.Join(host.Root(), "/etc/cloud/cloud-init.disabled")))
+	check(s.t, os.Remove(filepath.Join(host.Root(), "/etc/nginx/conf.d/site.conf")))
+
+	check(s.t, host.Begin())
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	check(s.t, nspawn.Await(ctx, host.FindLeader))
+	host.awaits("test -e /run/cloud-init/result.json", func(_ string, ok bool) bool { return ok })
+	return host
+}
+
+func TestCloudInitExampleJoins(t *testing.T) {
+	s := newAutomateSite(t, trustTestTPMs)
+	const indent = "      "
+	key := strings.ReplaceAll(s.bao.types("cat omen.asc"), "\n", "\n"+indent)
+	withKey := fillIn(t, s.readFile("dist/cloud-init/user-data.yaml"), indent+"PUBLIC_KEY", indent+key)
+	userData := fillIn(t, withKey, "JOIN_HASH", s.hash)
+	s.bao.write("/root/user-data.yaml", userData)
+	s.bao.says("0", "cloud-init schema --config-file user-data.yaml", "^Valid")
+
+	host := s.bootWithUserData("web3", userData)
+	host.says("0", "cloud-init status --wait || ! cat /var/log/cloud-init-output.log", "^status: done")
+	code := host.says("0", "grep '^code' /var/log/cloud-init-output.log", `^code (\S+)`)
+	s.approve(host, code)
+	s.servedSerial(host)
+
+	failed := s.bootWithUserData("web4", fillIn(t, withKey, "JOIN_HASH", strings.Repeat("0", 64)))
+	failed.says("1", "cloud-init status --wait", "^status: error")
+	failed.says("0", "cat /var/log/cloud-init-output.log", "^omen-agent: error: ")
+
+	// A host whose TPM is enrolled in advance needs no approval.
+	id := failed.says("0", "omen-agent identity", `sha256-[0-9a-f]{64}`)
+	s.bao.write("/root/fleet.toml", fillIn(t, s.docBlock("toml"), "[host.web4]", fmt.Sprintf("[host.web4]\ntpm = %q", id)))
+	s.bao.types("omen apply --no-ssh --yes")
+	failed.types("omen-agent join --no-wait https://bao.example.test:8200 " + s.hash + " nginx")
+	s.servedSerial(failed)
+}

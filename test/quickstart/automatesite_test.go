@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package quickstart
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/testnet"
+)
+
+// automateImage has Ansible and cloud-init. cloud-init is disabled, and limited to NoCloud.
+const automateImage = "debian-automate.tar"
+
+// publishRepository serves a copy of the unsigned repository, signed with a throwaway key. It also
+// exports a second key, which has signed nothing.
+const publishRepository = `set -e
+for name in omen other; do
+	gpg --batch --passphrase '' --quick-generate-key $name@example.test rsa2048 sign
+	gpg --armor --export $name@example.test >$name.asc
+done
+mkdir /var/www/omen
+cp -rL packages/repo /var/www/omen/current
+cd /var/www/omen/current/apt
+gpg --yes --local-user omen@example.test --clearsign --output InRelease Release
+systemctl restart nginx`
+
+const repositorySite = `server {
+  listen 443 ssl;
+  ssl_certificate     /etc/nginx/packages/tls.pem;
+  ssl_certificate_key /etc/nginx/packages/tls.pem;
+  root /var/www;
+}
+`
+
+// automateSite is the setup that docs/automate.md assumes. One machine runs OpenBao, the package
+// repository and Ansible.
+type automateSite struct {
+	t      *testing.T
+	tools  testnet.Tools
+	bao    *machine
+	sshKey string // the operator's public key
+	webCA  string // issued the repository's TLS certificate
+	hash   string // of the join document
+}
+
+// newAutomateSite runs omen init with initFlags.
+func newAutomateSite(t *testing.T, initFlags string) *automateSite {
+	t.Helper()
+	runtime.LockOSThread() // the machines end with this thread
+	tools, err := testnet.FindTools()
+	check(t, err)
+	layBridge(t)
+	private, public := keyPair(t)
+	bao := newServerOf(t, tools, automateImage, private, filepath.Join(tools.Module, "dist/ansible/roles")+":/root/roles")
+	ca := testca.NewUntil(t, "web", time.Now().AddDate(1, 0, 0))
+	s := &automateSite{t: t, tools: tools, bao: bao, sshKey: public, webCA: string(ca.RootPEM)}
+	chain, key := ca.Issue(t, testca.Want{Name: "packages.example.test", Usages: testca.Server()})
+	bao.secret("/etc/nginx/packages/tls.pem", string(chain)+string(key))
+	bao.write("/etc/nginx/conf.d/site.conf", repositorySite)
+	bao.types(publishRepository)
+	bao.types("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb")
+	bao.types("omen init --yes --domain example.test " + initFlags)
+	bao.write("/root/fleet.toml", s.docBlock("toml"))
+	s.hash = bao.says("0", "omen join-line nginx", `^omen-agent join https://bao.example.test:8200 (\S+) nginx$`)
+	return s
+}
+
+func (s *automateSite) readFile(name string) string {
+	s.t.Helper()
+	text, err := os.ReadFile(filepath.Join(s.tools.Module, name))
+	check(s.t, err)
+	return string(text)
+}
+
+// docBlock returns the first code block in this language of docs/automate.md.
+func (s *automateSite) docBlock(language string) string {
+	s.t.Helper()
+	for _, block := range mdtest.Blocks(s.readFile("docs/automate.md")) {
+		if block.Lang == language {
+			return block.Text + "\n"
+		}
+	}
+	s.t.Fatalf("docs/automate.md has no %s block", language)
+	return ""
+}
+
+// newHost prepares a machine that knows no package source and no DNS server. It does not boot it.
+func (s *automateSite) newHost(name string) *machine {
+	s.t.Helper()
+	host := newMachineOf(s.t, s.tools, automateImage, name)
+	host.write("/etc/hosts", "127.0.0.1 localhost "+name+"\n"+address("bao")+" bao.example.test packages.example.test\n")
+	host.write("/etc/resolv.conf", "")
+	host.write("/etc/apt/sources.list", "")
+	host.write("/usr/local/share/ca-certificates/web.crt", s.webCA)
+	check(s.t, debian.Root(host.Root()).Chroot(s.t.Context(), "update-ca-certificates"))
+	return host
+}
+
+// approve approves a host that waits, and returns when the host has joined by itself.
+func (s *automateSite) approve(host *machine, code string) {
+	s.t.Helper()
+	s.bao.types("echo " + code + " | omen approve " + host.name)
+	host.awaits("test ! -e /etc/omen-agent/waiting.json", func(_ string, ok bool) bool { return ok })
+	host.types("systemctl is-active omen-agent")
+}
+
+// servedSerial verifies the certificate that nginx serves, and returns its serial number.
+func (s *automateSite) servedSerial(host *machine) string {
+	s.t.Helper()
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(s.bao.types("bao read -field=certificate pki_root/cert/ca")))
+	config := &tls.Config{RootCAs: roots, ServerName: host.name + ".example.test", MinVersion: tls.VersionTLS12}
+	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 10 * time.Second}, "tcp", address(host.name)+":443", config)
+	check(s.t, err)
+	serial := conn.ConnectionState().PeerCertificates[0].SerialNumber.String()
+	check(s.t, conn.Close())
+	return serial
+}
+
+// fillIn replaces a placeholder, which must be present.
+func fillIn(t *testing.T, text, placeholder, value string) string {
+	t.Helper()
+	if !strings.Contains(text, placeholder) {
+		t.Fatalf("no %q in:\n%s", placeholder, text)
+	}
+	return strings.ReplaceAll(text, placeholder, value)
+}

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package quickstart
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/testnet"
+)
+
+// TestShippedAgentConfig follows the comments of dist/agent.toml and renews with that file: first as
+// it is, then with its Keylime section enabled. Only a table for the software TPM is added.
+func TestShippedAgentConfig(t *testing.T) {
+	runtime.LockOSThread() // the machine ends with this thread
+	tools, err := testnet.FindTools()
+	check(t, err)
+	text, err := os.ReadFile(filepath.Join(tools.Module, "dist/agent.toml"))
+	check(t, err)
+	example := string(text)
+	copyRoots := regexp.MustCompile(`bao read .*`).FindAllString(example, -1)
+	if len(copyRoots) != 2 {
+		t.Fatalf("the example copies roots with %q", copyRoots)
+	}
+	layBridge(t)
+	m := newServer(t, tools, "", tools.Venv)
+	m.types("apt-get -qq install ./openbao-plugin-auth-tpm_*.deb ./omen_*.deb ./omen-agent_*.deb")
+	softwareTPM := m.types("cat "+agentConfig) + "\nevent_log = \"none\"\n"
+
+	m.types("omen init" + initOptions)
+	m.write(agentConfig, example+softwareTPM)
+	m.types(`cd /etc/omen-agent && cp "$BAO_CACERT" openbao-ca.pem && ` + copyRoots[0])
+	tpm := m.says("0", "omen-agent identity", `sha256-[0-9a-f]{64}`)
+	fleet := "server = \"https://bao.example.test:8200\"\n[host.web3]\ntpm = \"" + tpm + "\"\nnginx = [\"web3.example.test\"]\n"
+	renewWithExample(m, fleet)
+	m.types("systemctl enable --now omen-agent.service")
+	serves(t, m.types("cat /etc/omen-agent/root.pem"), "bao", "web3.example.test")
+
+	check(t, debian.Root(m.Root()).LayKeylime(tools.Venv))
+	m.types("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
+	m.types("omen init --yes --keylime && cd /etc/omen-agent && " + copyRoots[1])
+	keylime, rest, _ := strings.Cut(example, "# A secret")
+	keylime = regexp.MustCompile(`(?m)^# (\[|[a-z_]+ +=)`).ReplaceAllString(keylime, "$1")
+	m.write(agentConfig, keylime+"#"+rest+softwareTPM)
+	renewWithExample(m, fleet+"verifier = [\"verifier.example.test\"]\nregistrar = [\"registrar.example.test\"]\n")
+	m.types("systemctl is-active keylime_verifier.service && systemctl is-active keylime_registrar.service")
+	m.says("0", "openssl x509 -noout -issuer -in /etc/keylime/certs/verifier-client.crt", "Keylime Clients CA")
+}
+
+// renewWithExample applies a fleet file and renews. The configuration must not cause a warning.
+func renewWithExample(m *machine, fleet string) {
+	m.t.Helper()
+	m.write("/root/fleet.toml", fleet)
+	m.types("omen apply --yes --no-ssh")
+	if output := m.types("omen-agent config check"); strings.Contains(output, "\n") {
+		m.t.Errorf("config check has more to say than its result:\n%s", output)
+	}
+	m.types("omen-agent renew && omen-agent verify")
+}

@@ -1,0 +1,141 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build keylimeagent
+
+package quickstart
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/testutil/mdtest"
+)
+
+// TestMigrateFromGeneratedCA follows the migration guide for a deployment with Keylime's own CA,
+// mTLS on, and a self-signed agent certificate.
+func TestMigrateFromGeneratedCA(t *testing.T) {
+	s := newKeylimeSite(t)
+	s.startByHand("")
+	n := s.addNode("node1")
+	s.types("ssh node1 install -d /var/lib/keylime/cv_ca && scp /var/lib/keylime/cv_ca/cacert.crt node1:/var/lib/keylime/cv_ca/")
+	n.types("chown -R keylime /var/lib/keylime/cv_ca")
+	uuid := s.addByHand(n, "")
+	n.types(`cd /var/lib/keylime && [ "$(openssl x509 -in server-cert.crt -noout -subject_hash -issuer_hash | uniq | wc -l)" = 1 ]`)
+	before := s.awaitRisingCount(uuid)
+
+	s.recordAttestations(uuid)
+	s.followGuide(n, "Before you begin", "Describe your hosts", "Start from Keylime's generated CA", "Check the result")
+	s.awaitRisingCount(uuid)
+	if gap := s.longestGap(); gap >= time.Minute {
+		t.Errorf("attestation paused for %s", gap)
+	}
+	n.expect(0, "omen-agent verify")
+	s.wantPoliciesInForce(n, uuid, before)
+}
+
+// startByHand starts Keylime as an administrator does without Omen. Both services listen on all
+// addresses, and the tenant trusts the vendor of the TPMs. edit is a sed script for the main files.
+func (s *keylimeSite) startByHand(edit string) {
+	s.t.Helper()
+	s.types(`sed -i -e 's/^ip = .*/ip = 0.0.0.0/' -e '` + edit + `' /etc/keylime/{verifier,registrar,tenant}.conf`)
+	s.types("mkdir -p /var/lib/keylime/tpm_cert_store && csplit -sz -f /var/lib/keylime/tpm_cert_store/vendor -b %d.pem vendor.pem /BEGIN/ '{*}'")
+	s.startKeylime()
+}
+
+// tpmPolicy requires that PCR 15 is never extended.
+const tpmPolicy = `{"15": ["0000000000000000000000000000000000000000000000000000000000000000"]}`
+
+// addByHand starts the node's agent and adds it to the verifier with an inline runtime policy and
+// a TPM policy. It returns the agent's UUID.
+func (s *keylimeSite) addByHand(n node, settings string) (uuid string) {
+	s.t.Helper()
+	n.configureByHand(settings)
+	n.types("systemctl enable --now keylime_agent.service")
+	uuid = n.uuid()
+	s.types("keylime_tenant -c add -t " + address(n.name) + " --uuid " + uuid + " --runtime-policy policy.json --tpm_policy '" + tpmPolicy + "'")
+	s.awaitRisingCount(uuid)
+	return uuid
+}
+
+// wantPoliciesInForce checks that the agent has the TPM policy it had before, and that a violation
+// of its runtime policy is detected.
+func (s *keylimeSite) wantPoliciesInForce(n node, uuid string, before verdict) {
+	s.t.Helper()
+	n.violatePolicy()
+	if after := s.awaitViolation(uuid); after.TPMPolicy != before.TPMPolicy {
+		s.t.Errorf("the TPM policy changed from %s to %s", before.TPMPolicy, after.TPMPolicy)
+	}
+	s.awaitKeylimeState(n, "failing")
+}
+
+// followGuide runs the commands and writes the files of these sections of the migration guide.
+func (s *keylimeSite) followGuide(n node, sections ...string) {
+	s.t.Helper()
+	text, err := os.ReadFile(filepath.Join(s.tools.Module, "docs/keylime-migrate.md"))
+	check(s.t, err)
+	// The test's network has other addresses, and its TPMs are virtual.
+	local := strings.NewReplacer("192.0.2.", "10.99.0.", "# omen init", "# omen init --virtual-roots vendor.pem")
+	blocks := mdtest.Blocks(local.Replace(string(text)))
+	for _, section := range sections {
+		if !slices.ContainsFunc(blocks, func(b mdtest.Block) bool { return b.Section == section }) {
+			s.t.Fatalf("the guide has no commands under %q", section)
+		}
+		for _, b := range blocks {
+			switch {
+			case b.Section != section:
+			case b.Lang == "toml":
+				s.write("/root/fleet.toml", b.Text)
+			default:
+				s.runConsoleBlock(n, b)
+			}
+		}
+	}
+}
+
+// runConsoleBlock runs each command at a terminal, and compares its output with the page.
+func (s *keylimeSite) runConsoleBlock(n node, b mdtest.Block) {
+	s.t.Helper()
+	machines := map[string]*machine{s.name: s.machine, n.name: n.machine}
+	exchanges, err := mdtest.Exchanges(b.Text)
+	check(s.t, err)
+	for _, e := range exchanges {
+		output := machines[e.Host].answersYes(e.Command)
+		s.t.Logf("%s# %s\n%s", e.Host, e.Command, output)
+		if e.Shown == "" {
+			continue
+		}
+		for _, difference := range mdtest.DifferentScreen(e.Shown, output) {
+			s.t.Errorf("line %d: %s: %s", b.Line, e.Command, difference)
+		}
+	}
+}
+
+// recordAttestations logs the time of the agent's last successful attestation once a second.
+func (s *keylimeSite) recordAttestations(uuid string) {
+	s.t.Helper()
+	s.write("/root/record.sh", "while sleep 1; do\n"+verifierAgents+uuid+
+		` | grep -oP '"last_successful_attestation": \K[1-9]\d*' >>/root/attestations`+"\ndone\n")
+	s.types("systemd-run --unit=record bash /root/record.sh")
+	s.awaitSuccess("test -s attestations")
+}
+
+// longestGap ends recordAttestations, and returns the longest time between two attestations.
+func (s *keylimeSite) longestGap() time.Duration {
+	s.t.Helper()
+	var longest, previous int
+	for field := range strings.FieldsSeq(s.types("systemctl stop record.service && cat attestations")) {
+		at, err := strconv.Atoi(field)
+		check(s.t, err)
+		if previous != 0 {
+			longest = max(longest, at-previous)
+		}
+		previous = at
+	}
+	s.t.Logf("the longest time between two attestations was %d s", longest)
+	return time.Duration(longest) * time.Second
+}

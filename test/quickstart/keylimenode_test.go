@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build keylimeagent
+
+package quickstart
+
+import (
+	"cmp"
+	"crypto/sha1"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/testutil/debian"
+)
+
+// imaList replaces the kernel's measurement list, which a container shares with its host.
+const imaList = "/var/lib/ima/ascii_runtime_measurements"
+
+// bootFiles are measured at every boot. The runtime policy allows only these.
+var bootFiles = []string{"boot_aggregate", "/usr/bin/true"}
+
+// networkUnit configures the address before Keylime's agent starts at boot.
+const networkUnit = `[Unit]
+Before=network.target network-online.target omen-agent.service
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=ip link set host0 up
+ExecStart=ip address replace %s/24 dev host0
+[Install]
+WantedBy=multi-user.target
+`
+
+// A node is a machine with both Rust agents installed from source, and with omen-agent's package.
+// Omen and Keylime share its TPM through tpm2-abrmd.
+type node struct{ *machine }
+
+// rustAgents returns the paths of the pull agent and the push agent.
+func rustAgents(t *testing.T) (pull, push string) {
+	t.Helper()
+	pull = os.Getenv("KEYLIME_AGENT")
+	if pull == "" {
+		t.Fatal("no agent to test: make test-keylime-agent KEYLIME_AGENT=/path/to/keylime_agent")
+	}
+	push = cmp.Or(os.Getenv("KEYLIME_PUSH_AGENT"), filepath.Join(filepath.Dir(pull), "keylime_push_model_agent"))
+	for _, path := range []string{pull, push} {
+		if _, err := os.Stat(path); err != nil {
+			t.Fatalf("%v: set KEYLIME_AGENT and KEYLIME_PUSH_AGENT to the absolute paths of the Rust agents", err)
+		}
+	}
+	return pull, push
+}
+
+// addNode boots a node that the server reaches over SSH. No Keylime unit is enabled on it.
+func (s *keylimeSite) addNode(name string) node {
+	t := s.t
+	t.Helper()
+	pull, push := rustAgents(t)
+	n := node{newMachine(t, s.tools, name, pull+":/usr/bin/keylime_agent", push+":/usr/bin/keylime_push_model_agent")}
+	root := debian.Root(n.Root())
+	check(t, root.LayKeylime(s.tools.Venv))
+	check(t, root.PrepareRustAgents())
+	check(t, root.InstallResourceManager(t.Context(), "/opt/tpm/"+filepath.Base(n.tpm.Socket())))
+	n.write("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \"unix:"+debian.ResourceManagerSocket+"\"\n")
+	n.write("/etc/keylime/agent.conf.d/10-ima.conf", "[agent]\nima_ml_path = \""+imaList+"\"\n")
+	n.write("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, address(name)))
+	check(t, root.Chroot(t.Context(), "sh", "-ec", "systemd-sysusers; systemctl enable network.service; systemctl disable nginx.service"))
+	n.secret("/root/.ssh/authorized_keys", s.sshKey)
+	n.powerOn()
+	logOnFailure(n.machine)
+	n.types("dpkg --install packages/omen-agent_*_amd64.deb")
+	s.types("ssh-keyscan -t ed25519 " + name + " " + address(name) + " >>.ssh/known_hosts")
+	return n
+}
+
+// powerOn resets the TPM and the measurement list, and boots the node.
+func (n node) powerOn() {
+	n.t.Helper()
+	// Without a shutdown, the TPM reports its clock as not safe for a while.
+	_, err := tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}.Execute(n.tpm)
+	check(n.t, err)
+	check(n.t, n.tpm.Reboot())
+	n.write(imaList, "")
+	for _, path := range bootFiles {
+		n.measure(path)
+	}
+	n.boot()
+}
+
+// powerOff stops the node.
+func (n node) powerOff() {
+	n.t.Helper()
+	check(n.t, n.Cut())
+}
+
+// violatePolicy measures a file that the runtime policy does not allow.
+func (n node) violatePolicy() {
+	n.t.Helper()
+	n.measure("/tmp/miner")
+}
+
+// measure does what IMA does when a file is executed: it appends an ima-ng entry to the list, then
+// extends PCR 10.
+func (n node) measure(path string) {
+	n.t.Helper()
+	digest := fileDigest(path)
+	var entry []byte
+	for _, field := range []string{"sha256:\x00" + string(digest), path + "\x00"} {
+		entry = binary.LittleEndian.AppendUint32(entry, uint32(len(field)))
+		entry = append(entry, field...)
+	}
+	list, err := os.OpenFile(filepath.Join(n.Root(), imaList), os.O_WRONLY|os.O_APPEND, 0)
+	check(n.t, err)
+	_, err = fmt.Fprintf(list, "10 %x ima-ng sha256:%x %s\n", sha1.Sum(entry), digest, path)
+	check(n.t, err)
+	check(n.t, list.Close())
+	extended := sha256.Sum256(entry)
+	check(n.t, n.tpm.Extend(10, tpm2.TPMAlgSHA256, extended[:]))
+}
+
+// fileDigest returns the digest of the made-up content of a measured file.
+func fileDigest(path string) []byte {
+	digest := sha256.Sum256([]byte("the content of " + path))
+	return digest[:]
+}
+
+// configureByHand writes the settings that an administrator gives a pull agent without Omen,
+// followed by extra. The agent's UUID is derived from its EK.
+func (n node) configureByHand(extra string) {
+	n.t.Helper()
+	n.write("/etc/keylime/agent.conf.d/20-site.conf", fmt.Sprintf(
+		"[agent]\nuuid = \"hash_ek\"\nip = %[1]q\ncontact_ip = %[1]q\nregistrar_ip = %[2]q\n%[3]s", address(n.name), address("bao"), extra))
+}
+
+// uuid waits until the node's agent has registered in this boot, and returns its UUID.
+func (n node) uuid() string {
+	n.t.Helper()
+	return strings.Fields(n.awaitSuccess("journalctl -b -o cat -u 'keylime_*agent.service' | grep -o 'Agent [0-9a-f-]* activated'"))[1]
+}

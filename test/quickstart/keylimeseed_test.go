@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build keylimeagent
+
+package quickstart
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+// withoutMTLS is the configuration of a Keylime agent that speaks plain HTTP.
+const withoutMTLS = "enable_agent_mtls = false\nenable_insecure_payload = true\n"
+
+// handMadePKI creates a root, an intermediate, and one role that signs for servers and clients.
+const handMadePKI = `set -e
+bao secrets enable -path=pki_root -max-lease-ttl=87600h pki
+bao secrets enable -path=pki_int -max-lease-ttl=43800h pki
+bao write pki_root/root/generate/internal common_name="Example Root" key_type=ec ttl=87600h
+bao write -field=csr pki_int/intermediate/generate/internal common_name="Example Intermediate" key_type=ec >int.csr
+bao write -field=certificate pki_root/root/sign-intermediate csr=@int.csr format=pem_bundle ttl=43800h >int.pem
+bao write pki_int/intermediate/set-signed certificate=@int.pem
+bao write pki_int/roles/keylime-services allowed_domains=example.test allow_subdomains=true key_type=ec max_ttl=24h
+mkdir certs
+openssl x509 -in int.pem -out certs/ca.crt
+for name in verifier registrar agent; do
+	bao write -field=certificate pki_int/issue/keylime-services common_name=$name.example.test format=pem_bundle >bundle.pem
+	openssl x509 -in bundle.pem -out certs/$name.crt
+	openssl pkey -in bundle.pem -out certs/$name.key
+done`
+
+// failingHost and unmanagedHost extend the guide's fleet.toml.
+const (
+	failingHost = `
+[host.node2]
+address = "10.99.0.12"
+agent   = ["node2.example.test"]
+attest  = true
+`
+	unmanagedHost = `
+[host.node3]
+address = "10.99.0.13"
+agent   = ["node3.example.test"]
+`
+)
+
+// TestMigrateFromHandMadeCertificates follows the migration guide for the deployment of
+// world.LaySeed, with three agents that were added with mTLS off: a passing one with attest, a
+// failing one with attest, and a passing one without attest.
+func TestMigrateFromHandMadeCertificates(t *testing.T) {
+	s := newKeylimeSite(t)
+	s.startByHand("s/^enable_agent_mtls = .*/enable_agent_mtls = False/")
+	passing, failing, unmanaged := s.addNode("node1"), s.addNode("node2"), s.addNode("node3")
+	passingUUID := s.addByHand(passing, withoutMTLS)
+	failingUUID := s.addByHand(failing, withoutMTLS)
+	unmanagedUUID := s.addByHand(unmanaged, withoutMTLS)
+	s.installHandMadeCertificates(passing, failing, unmanaged)
+	failing.violatePolicy()
+	failed := s.awaitViolation(failingUUID)
+	before := s.awaitRisingCount(passingUUID)
+
+	s.recordAttestations(passingUUID)
+	s.followGuide(passing, "Before you begin", "Describe your hosts", "Start from certificates made by hand")
+	s.awaitRisingCount(passingUUID)
+	if gap := s.longestGap(); gap >= 2*time.Minute { // one poll at the default interval, and the restarts
+		t.Errorf("attestation paused for %s", gap)
+	}
+	passing.expect(0, "omen-agent verify")
+
+	s.pollFaster()
+	s.migrateWithoutAttest(unmanaged, unmanagedUUID)
+	s.migrateFailingHost(failing, failingUUID, failed)
+	s.wantPoliciesInForce(passing, passingUUID, before)
+}
+
+// installHandMadeCertificates issues certificates and edits Keylime's main files as world.LaySeed
+// does. The services keep running with their previous configuration.
+func (s *keylimeSite) installHandMadeCertificates(nodes ...node) {
+	s.types(handMadePKI)
+	s.types("mkdir /etc/keylime/certs && cp certs/{ca,verifier,registrar}.* /etc/keylime/certs/")
+	s.editMainFile(s.machine, "verifier.conf")
+	s.editMainFile(s.machine, "registrar.conf")
+	for _, n := range nodes {
+		n.types("mkdir /etc/keylime/certs && cp /etc/keylime/agent.conf /etc/keylime/keylime-agent.conf")
+		s.types("scp certs/{ca,agent}.* " + n.name + ":/etc/keylime/certs/")
+		n.types("chown keylime:tss /etc/keylime/certs/*")
+		s.editMainFile(n.machine, "keylime-agent.conf")
+	}
+}
+
+// editMainFile makes a backup of a file in /etc/keylime, and replaces the lines that the seed has.
+func (s *keylimeSite) editMainFile(m *machine, name string) {
+	edits, err := os.ReadFile(filepath.Join(s.tools.Module, "internal/testutil/testnet/testdata/seed", name))
+	check(s.t, err)
+	command := "sed -i.backup-20260210"
+	for line := range strings.SplitSeq(string(edits), "\n") {
+		if key, _, isSetting := strings.Cut(line, " = "); isSetting {
+			command += " -e 's|^" + key + " =.*|" + line + "|'"
+		}
+	}
+	m.types(command + " /etc/keylime/" + name)
+}
+
+// migrateWithoutAttest checks that the plan warns before the change, that omen status reports the
+// host afterwards, and that the printed command restores attestation.
+func (s *keylimeSite) migrateWithoutAttest(n node, uuid string) {
+	before := s.awaitRisingCount(uuid) // still over plain HTTP
+	s.types("echo '" + unmanagedHost + "' >>fleet.toml")
+	update := `keylime_tenant -c update --uuid ` + uuid + `.*`
+	command := regexp.MustCompile(update).FindString(s.expect(10, "omen plan", update))
+	s.expect(0, "omen apply --yes "+n.name)
+	s.awaitOutput("omen status", n.name+`(.|\n)*keylime_tenant -c update`)
+	s.expect(10, "omen hosts --problems", "^"+n.name+" ")
+
+	s.types(strings.Replace(command, "POLICY.json", "policy.json", 1))
+	if after := s.awaitRisingCount(uuid); after.TPMPolicy != before.TPMPolicy {
+		s.t.Errorf("the command changed the TPM policy from %s to %s", before.TPMPolicy, after.TPMPolicy)
+	}
+	s.awaitKeylimeState(n, "attested")
+	s.poll("omen status", func(output string, _ bool) bool { return !strings.Contains(output, n.name) })
+}
+
+// migrateFailingHost checks that the migration does not reset the verdict of a failing host. Adding
+// the agent again would reset its count.
+func (s *keylimeSite) migrateFailingHost(n node, uuid string, failed verdict) {
+	s.types("echo '" + failingHost + "' >>fleet.toml")
+	s.expect(10, "omen plan", "keylime_tenant -c update .*"+uuid)
+	s.expect(10, "omen apply --yes --wait 20s", n.name+" .*fail")
+	s.awaitKeylimeState(n, "failing")
+	s.expect(10, "omen status", n.name)
+	if now := s.awaitViolation(uuid); now != failed {
+		s.t.Errorf("the verifier's record changed from %+v to %+v", failed, now)
+	}
+}

@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long || keylimeagent
+
+package quickstart
+
+import (
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/testnet"
+)
+
+func TestMain(m *testing.M) {
+	nspawn.Become()
+	testnet.Main(m.Run)
+}

@@ -1,0 +1,213 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package quickstart
+
+import (
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/tpmsim"
+)
+
+// shellCommand matches one command of a code block, with its continuation lines or here document.
+var shellCommand = regexp.MustCompile(`(?m)^.*<<'EOF'\n(?s:.*?)^EOF$|^(?:.*\\\n)*.+$`)
+
+// openbaoGuide follows docs/openbao.md on a machine that has only what the page asks for.
+type openbaoGuide struct {
+	*terminal
+	bao, web *machine
+	commands []string // not typed yet
+	secrets  []string // the unseal key and the root token
+}
+
+func newOpenBaoGuide(t *testing.T) *openbaoGuide {
+	t.Helper()
+	runtime.LockOSThread() // the machines end with this thread
+	tools, err := testnet.FindTools()
+	check(t, err)
+	layBridge(t)
+	private, public := keyPair(t)
+	g := &openbaoGuide{commands: guideCommands(t, tools.Module), web: newMachine(t, tools, "web3")}
+	g.web.secret("/root/.ssh/authorized_keys", public)
+	check(t, os.Remove(filepath.Join(g.web.Root(), "etc/nginx/conf.d/site.conf")))
+	g.web.boot()
+
+	// The first command is the download. Its result is put in place instead.
+	download := strings.Fields(g.commands[0])
+	if len(download) != 3 || download[0] != "curl" {
+		t.Fatalf("the page begins with %q, not with the download", download)
+	}
+	g.commands = g.commands[1:]
+	g.bao = newMachine(t, tools, "bao", openbaoPackage(t)+":/root/"+path.Base(download[2]))
+	g.bao.secret("/root/.ssh/id_ed25519", private)
+	g.bao.write("/root/tpm-roots.pem", string(tpmsim.TestCA(t).PEM()))
+	g.bao.boot()
+	g.bao.types("ln -s packages/*_amd64.deb .")
+	g.terminal = g.bao.openTerminal()
+	return g
+}
+
+func guideCommands(t *testing.T, module string) (commands []string) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(module, "docs/openbao.md"))
+	check(t, err)
+	for _, block := range mdtest.Blocks(string(text)) {
+		if block.Lang != "sh" {
+			t.Fatalf("line %d: cannot type a block of %q", block.Line, block.Lang)
+		}
+		commands = append(commands, shellCommand.FindAllString(block.Text, -1)...)
+	}
+	return commands
+}
+
+// openbaoPackage returns the package that OPENBAO_DEB names, or else a stand-in.
+func openbaoPackage(t *testing.T) string {
+	t.Helper()
+	if deb := os.Getenv("OPENBAO_DEB"); deb != "" {
+		return deb
+	}
+	bao, err := baotest.FindBao()
+	check(t, err)
+	deb, err := debian.BuildOpenBaoPackage(t.Context(), bao, t.TempDir())
+	check(t, err)
+	return deb
+}
+
+// typeThrough types the page up to and including the next command with this prefix, and returns
+// that command's output.
+func (g *openbaoGuide) typeThrough(prefix string) (output string) {
+	g.m.t.Helper()
+	last := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, prefix) })
+	if last < 0 {
+		g.m.t.Fatalf("the rest of the page has no %q", prefix)
+	}
+	for _, command := range g.commands[:last+1] {
+		output = g.typeCommand(command)
+	}
+	g.commands = g.commands[last+1:]
+	return output
+}
+
+var initSecrets = regexp.MustCompile(`(?s)Unseal Key 1: (\S+).*Root Token: (\S+)`)
+
+// typeCommand requires a command to succeed. It remembers the secrets that OpenBao prints, to paste them later.
+func (g *openbaoGuide) typeCommand(command string) string {
+	g.m.t.Helper()
+	output, status := g.run(command)
+	if status != "0" {
+		g.m.t.Fatalf("exit status %s:\n%s", status, output)
+	}
+	if found := initSecrets.FindStringSubmatch(output); found != nil {
+		g.secrets = found[1:]
+		g.answers["Unseal Key (will be hidden): "] = found[1]
+		g.answers["Token (will be hidden): "] = found[2]
+	}
+	return output
+}
+
+// filesWithSecrets returns the mode and path of each file that contains the unseal key or the root token.
+func (g *openbaoGuide) filesWithSecrets() string {
+	t := g.m.t
+	t.Helper()
+	search := g.bao.Enter(t.Context(), "sh", "-c",
+		"grep -rlF -D skip --exclude='*.deb' --exclude-dir=packages -f - /etc /opt /root /run /tmp /var | xargs -r stat -c '%a %n'")
+	search.Stdin = strings.NewReader(strings.Join(g.secrets, "\n"))
+	output, err := search.CombinedOutput()
+	check(t, err)
+	return strings.TrimSpace(string(output))
+}
+
+func TestOpenBaoGuide(t *testing.T) {
+	g := newOpenBaoGuide(t)
+	const promised = 10
+	if n := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, "omen init") }) + 2; n != promised {
+		t.Errorf("omen init is command %d, counting the download, but the page promises %d", n, promised)
+	}
+	if output := g.typeThrough("apt install"); !strings.Contains(output, "\n  omen init\n") || strings.Contains(output, "bao plugin") {
+		t.Errorf("the plugin's package must point to omen init only:\n%s", output)
+	}
+	if output := g.typeThrough("omen init"); !strings.Contains(output, "OpenBao is ready") {
+		t.Errorf("omen init printed:\n%s", output)
+	}
+	if output := g.typeThrough("omen apply"); !strings.Contains(output, "ssl_certificate_key") {
+		t.Errorf("omen apply does not print the lines for nginx:\n%s", output)
+	}
+	g.web.write("/root/root.pem", g.bao.types(guideEnvironment+"bao read -field=certificate pki_root/cert/ca"))
+	g.web.types("openssl verify -CAfile root.pem -verify_hostname web3.example.test -untrusted /etc/nginx/omen/nginx.pem /etc/nginx/omen/nginx.pem")
+	if files := g.filesWithSecrets(); files != "600 /root/.vault-token" {
+		t.Errorf("files with secrets while logged in:\n%s", files)
+	}
+
+	g.typeThrough("rm ")
+	if len(g.commands) > 0 {
+		t.Errorf("not typed: %q", g.commands)
+	}
+	g.close()
+	g.bao.types("grep -q 'bao operator unseal' .bash_history")
+	if files := g.filesWithSecrets(); files != "" {
+		t.Errorf("files with secrets at the end:\n%s", files)
+	}
+}
+
+const (
+	guideAddress     = "export BAO_ADDR=https://bao.example.test:8200; "
+	guideEnvironment = guideAddress + "export BAO_CACERT=/opt/openbao/tls/tls.crt; "
+)
+
+// TestListenerNameHints skips the guide's step that replaces the packaged certificate, and follows
+// the hints instead. It then breaks the certificate again for a host that has joined.
+func TestListenerNameHints(t *testing.T) {
+	g := newOpenBaoGuide(t)
+	g.commands = slices.DeleteFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, "openssl") })
+	g.typeThrough("systemctl enable")
+	followNameHint(g.bao, g.bao.sees(guideAddress+"omen init", "not valid for any host name"))
+	unknownCA := g.bao.sees(guideAddress+"omen init", "the certificate is self-signed")
+	g.bao.sees(guideAddress+unknownCA.command("BAO_CACERT=")+" omen init", "bao login")
+	g.typeThrough("omen apply")
+
+	const reissue = "cd /opt/openbao/tls && openssl req -x509 -subj /O=OpenBao/CN=OpenBao -key tls.key -out tls.crt "
+	const reload = " && systemctl reload openbao.service"
+	g.bao.types(reissue + reload)
+	followNameHint(g.bao, g.web.sees("omen-agent renew", "not valid for any host name"))
+	// The host trusts a certificate with the same key and names, which Go does not accept as an issuer.
+	g.web.sees("omen-agent renew", "an operator runs omen init, and then omen apply")
+	g.bao.types(guideEnvironment + "omen init --yes && omen apply --yes")
+	g.web.types("omen-agent renew")
+
+	for _, row := range []struct {
+		on      *machine
+		command string
+	}{
+		{g.web, "omen-agent renew"},
+		{g.bao, guideEnvironment + "omen init"},
+		{g.bao, guideEnvironment + "BAO_ADDR=https://localhost:8200 omen status"},
+	} {
+		g.bao.types(reissue + "-addext subjectAltName=DNS:localhost" + reload)
+		followNameHint(g.bao, row.on.sees(row.command, "only for localhost"))
+		g.web.sees("omen-agent renew && echo renewed without errors", "renewed without errors")
+	}
+	g.bao.types("openssl x509 -in /opt/openbao/tls/tls.crt -noout -ext subjectAltName | grep DNS:localhost")
+}
+
+// followNameHint runs the command of a hint on the OpenBao server.
+func followNameHint(bao *machine, hint *complaint) {
+	bao.t.Helper()
+	command := regexp.MustCompile(`openssl req .* && systemctl reload openbao\.service`).FindString(hint.text)
+	if command == "" {
+		bao.t.Fatalf("%s prints no command:\n%s", hint.line, hint.text)
+	}
+	bao.t.Log(hint.text)
+	bao.types(command)
+}

@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package quickstart
+
+import (
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/testnet"
+)
+
+// Both released commits call themselves v0.2.0, but their binaries differ.
+const (
+	firstRelease  = "e329787"
+	secondRelease = "9b9d1d4"
+)
+
+// releasedFleet is a server and one host that were set up with the packages of a released commit.
+// The server has the packages of each release in /root/COMMIT.
+type releasedFleet struct {
+	bao, web  *machine
+	unsealKey string
+}
+
+func newReleasedFleet(t *testing.T, commit string) releasedFleet {
+	t.Helper()
+	runtime.LockOSThread() // the machines end with this thread
+	tools, err := testnet.FindTools()
+	check(t, err)
+	var binds []string
+	for _, release := range []string{firstRelease, secondRelease} {
+		build := exec.Command(filepath.Join(tools.Module, "test/setup/released-packages.sh"), release)
+		build.Stderr = t.Output()
+		dir, err := build.Output()
+		check(t, err)
+		binds = append(binds, strings.TrimSpace(string(dir))+":/root/"+release)
+	}
+	layBridge(t)
+	private, public := keyPair(t)
+	f := releasedFleet{bao: newServer(t, tools, private, binds...), web: newWeb(t, tools, "web3", public)}
+	key, token := f.bao.anew(openbaoConfig)
+	f.unsealKey = key
+	f.bao.types("bao operator unseal " + key)
+	f.bao.sees("bao login "+token, "Success")
+
+	f.install(commit)
+	f.bao.write("/root/fleet.toml", fleetFile)
+	f.bao.types("omen init" + initOptions + " && ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
+	f.bao.types("omen apply --yes --package " + commit + "/omen-agent_*.deb")
+	return f
+}
+
+// install installs the server's packages from a directory below /root.
+func (f releasedFleet) install(dir string) {
+	f.bao.t.Helper()
+	f.bao.types("apt-get -qq -y install ./" + dir + "/openbao-plugin-auth-tpm_*.deb ./" + dir + "/omen_*.deb")
+}
+
+func (f releasedFleet) restartOpenBao() {
+	f.bao.t.Helper()
+	f.bao.types("systemctl restart openbao.service")
+	f.bao.sees("bao operator unseal "+f.unsealKey, "Cluster Name")
+	f.bao.sees("bao token lookup", "policies")
+}
+
+// upgrade installs this checkout's packages everywhere. The host must be able to log in after each
+// step, with a restart of OpenBao in between.
+func (f releasedFleet) upgrade() {
+	f.bao.t.Helper()
+	f.install(".")
+	f.restartOpenBao()
+	f.web.types("omen-agent login")
+
+	version := strings.TrimPrefix(f.bao.types("omen version"), "omen ")
+	f.bao.says("0", "omen init --yes", "move auth/tpm from v0.2.0 to "+version)
+	f.restartOpenBao()
+	f.web.types("omen-agent login")
+
+	f.bao.says("0", "omen apply --yes --package omen-agent_*.deb", `^web3 +omen-agent v0.2.0 → `)
+	f.web.says("0", "omen-agent version", "^omen-agent "+version+"$")
+	f.restartOpenBao()
+	f.web.types("omen-agent renew && omen-agent verify")
+	f.bao.says("0", "omen hosts", "^web3 .* "+version+" ")
+	f.bao.says("0", "omen audit", "nothing found")
+}
+
+func TestUpgradeFromReleasedPackages(t *testing.T) {
+	for _, commit := range []string{firstRelease, secondRelease} {
+		t.Run(commit, func(t *testing.T) { newReleasedFleet(t, commit).upgrade() })
+	}
+}
+
+// The second release's package overwrites the first release's binary, which OpenBao has registered.
+func TestUpgradeRepairsOverwrittenPlugin(t *testing.T) {
+	f := newReleasedFleet(t, firstRelease)
+	f.install(secondRelease)
+	f.bao.types("apt-get -qq -y install ./omen_*.deb")
+	f.bao.says("10", "omen audit", "does not match its registered checksum")
+	f.restartOpenBao()
+	f.web.says("3", "omen-agent login")
+
+	repair := f.bao.says("10", "omen audit", "does not match its registered checksum", "cannot run the plugin", "run (omen init) on this machine")
+	f.bao.says("0", repair+" --yes", "register the plugin v0.2.0 again", "in pki_root: the revocation list is renewed", "OpenBao is ready")
+	f.web.types("omen-agent login")
+
+	// The agents of the two releases have the same version too.
+	const sameVersion = "omen apply --yes --package " + secondRelease + "/omen-agent_*.deb"
+	f.bao.says("0", sameVersion, `^web3 +omen-agent v0.2.0 → 0.2.0`)
+	f.web.types("omen-agent report") // the first release lacks this command
+	f.upgrade()
+}

@@ -1,8 +1,0 @@
-// SPDX-License-Identifier: Apache-2.0
-
-package story
-
-import "testing"
-
-// TestFleet plays what make demo shows.
-func TestFleet(t *testing.T) { playSteps(t, FleetSteps()) }
