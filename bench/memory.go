@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -98,7 +99,7 @@ func changeTTL(h *testnet.Host, round int) error {
 func awaitRenewals(ctx context.Context, h *testnet.Host, n int) error {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
-	return testnet.Await(ctx, func(context.Context) error {
+	return wait.Poll(ctx, func(context.Context) error {
 		log, err := h.ReadFile(testnet.RunLog)
 		if err != nil {
 			return err
@@ -119,7 +120,7 @@ func idleMemory(ctx context.Context, h *testnet.Host) (last memoryUsage, err err
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	var changed time.Time
-	err = testnet.Await(ctx, func(context.Context) error {
+	err = wait.Poll(ctx, func(context.Context) error {
 		status, err := h.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/status")
 		if err != nil {
 			return err

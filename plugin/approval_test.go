@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func codeOf(t testing.TB, tpm *attacker.TPM) string {
@@ -44,7 +45,7 @@ func (f *fleet) wantApprovals(hosts ...string) {
 		}
 		if strings.HasPrefix(key, codePrefix) {
 			o, err := load[owner](f.t.Context(), f.s, key)
-			check(f.t, err)
+			must.OK(f.t, err)
 			coded = append(coded, o.Host)
 		}
 	}
@@ -111,7 +112,7 @@ func TestApprovalOfTwoTPMs(t *testing.T) {
 		tpm := f.tpm()
 		f.waits(tpm, to(byPending))
 		twin := pendingPrefix + idOf(t, tpm)[:len("sha256-")+20] + strings.Repeat("0", 44)
-		check(t, save(t.Context(), f.s, twin, &pending{Role: "pending"}))
+		must.OK(t, save(t.Context(), f.s, twin, &pending{Role: "pending"}))
 		before := f.content()
 		said := f.refuses(logical.UpdateOperation, approvalPrefix+"web5", map[string]any{"code": codeOf(t, tpm), "roles": "pending"})
 		if !strings.Contains(said, "none was approved") || !strings.Contains(said, "/approve") {
@@ -173,10 +174,10 @@ func TestApprovalNeverChangesAHost(t *testing.T) {
 		f.wantContent(before)
 		f.approves("web6", codeOf(t, tpm))
 		record, err := load[approval](t.Context(), f.s, approvalPrefix+"web6")
-		check(t, err)
+		must.OK(t, err)
 		f.enrol("web6", f.tpm())
 		f.wantApprovals()
-		check(t, record.keep(t.Context(), f.s, "web6")) // as beside a plugin that knows no approvals
+		must.OK(t, record.keep(t.Context(), f.s, "web6")) // as beside a plugin that knows no approvals
 		f.cold()
 		f.fails(tpm, to(byPending), attest.RuleNameTaken)
 	})
@@ -273,7 +274,7 @@ func TestApprovalRace(t *testing.T) {
 // Approval, host record, indexes and pin change together or not at all.
 func TestApprovalIsAllOrNothing(t *testing.T) {
 	physical, err := inmem.NewInmem(nil, nil)
-	check(t, err)
+	must.OK(t, err)
 	s := &halting{TransactionalStorage: logical.NewLogicalStorage(physical).(logical.TransactionalStorage)}
 	f := newFleet(t, s)
 	tpm := f.tpm()

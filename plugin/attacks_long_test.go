@@ -10,6 +10,7 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestAttacksOnOtherRoles(t *testing.T) {
@@ -19,22 +20,22 @@ func TestAttacksOnOtherRoles(t *testing.T) {
 // TestAttacksOnBao plays the attacks on a real OpenBao, over HTTP.
 func TestAttacksOnBao(t *testing.T) {
 	vendor, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	s := startBao(t)
-	check(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
+	must.OK(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
 	setting := attacked(vendor, "logged", func(path string, data map[string]any) { s.write("auth/tpm/"+path, data) })
 	setting.Pinned = true
 	// In development mode it speaks no TLS: nobody needs to vouch for it.
 	setting.Server, err = attacker.NewHTTP(s.root.Address(), "", "auth/tpm", []byte(vendor.PEM()))
-	check(t, err)
+	must.OK(t, err)
 	for _, a := range attacker.Attacks() {
 		if !a.Applies(setting) {
 			continue
 		}
 		t.Run(a.Name, func(t *testing.T) {
 			scene, err := setting.Open(t.Context())
-			check(t, err)
-			check(t, a.Run(t.Context(), scene))
+			must.OK(t, err)
+			must.OK(t, a.Run(t.Context(), scene))
 		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // attackedRoles are roles of every sort that hosts of the attacks may use, but
@@ -101,7 +102,7 @@ func TestAttacks(t *testing.T) {
 // rule, store nothing, write no control character to the log, and lock nobody out.
 func runAttacks(t *testing.T, targets ...attackTarget) {
 	vendor, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	for _, target := range targets {
 		t.Run(target.name, func(t *testing.T) {
 			for _, a := range attacker.Attacks() {
@@ -122,17 +123,17 @@ func runAttacks(t *testing.T, targets ...attackTarget) {
 func (m *mount) attack(t *testing.T, a attacker.Attack, setting attacker.Setting) {
 	t.Helper()
 	scene, err := setting.Open(t.Context())
-	check(t, err)
+	must.OK(t, err)
 	attempt, err := a.Prepare(t.Context(), scene)
-	check(t, err)
+	must.OK(t, err)
 	before := m.content()
 	answer, err := attempt(t.Context())
-	check(t, err)
-	check(t, a.Judge(answer, setting.Pinned))
+	must.OK(t, err)
+	must.OK(t, a.Judge(answer, setting.Pinned))
 	if !maps.Equal(before, m.content()) {
 		t.Error("what is stored has changed")
 	}
-	check(t, scene.Honest(t.Context(), scene.Host))
+	must.OK(t, scene.Honest(t.Context(), scene.Host))
 	if nasty := m.unprintable(); nasty != "" {
 		t.Errorf("the log has %q", nasty)
 	}

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -24,14 +25,14 @@ import (
 func certifiedOnDie(t *testing.T, tpm *tpmsim.TPM) (public []string) {
 	t.Helper()
 	before, err := x509.ParseCertificate(provertest.RSA(t, tpm).EKCertificate)
-	check(t, err)
+	must.OK(t, err)
 	authority, err := attacker.NewVendor(attacker.P384)
-	check(t, err)
+	must.OK(t, err)
 	var own [][]byte // the nearest first
 	for depth := range 6 {
 		if depth > 0 {
 			authority, err = authority.Intermediate(attacker.P384)
-			check(t, err)
+			must.OK(t, err)
 		}
 		if depth < 3 {
 			public = append(public, authority.PEM())
@@ -40,11 +41,11 @@ func certifiedOnDie(t *testing.T, tpm *tpmsim.TPM) (public []string) {
 		}
 	}
 	der, err := authority.Certify(before.PublicKey)
-	check(t, err)
+	must.OK(t, err)
 	filling := bytes.Repeat([]byte{0xff}, 100)
 	readable := tpm2.TPMANV{OwnerRead: true, AuthRead: true}
-	check(t, tpm.DefineNV(0x1c00002, readable, slices.Concat([]byte{0x04, 0x82, byte(len(der) >> 8), byte(len(der))}, der, filling)))
-	check(t, tpm.DefineNV(0x1c00100, readable, slices.Concat(append(own, filling)...)))
+	must.OK(t, tpm.DefineNV(0x1c00002, readable, slices.Concat([]byte{0x04, 0x82, byte(len(der) >> 8), byte(len(der))}, der, filling)))
+	must.OK(t, tpm.DefineNV(0x1c00100, readable, slices.Concat(append(own, filling)...)))
 	return public
 }
 

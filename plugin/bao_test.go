@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	prover "funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -28,10 +29,10 @@ type machine struct {
 func openMachine(t *testing.T, tpm *tpmsim.TPM, ek string) *machine {
 	t.Helper()
 	p, err := prover.Open(t.Context(), prover.Config{Device: tpm.Device(), EK: ek, EventLog: "none", StateDir: t.TempDir()})
-	check(t, err)
-	t.Cleanup(func() { check(t, p.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, p.Close()) })
 	identity, err := p.Identity(t.Context(), attest.Selection{Bank: "sha256", PCRs: []int{0, 2, 4, 7}})
-	check(t, err)
+	must.OK(t, err)
 	return &machine{Prover: p, identity: identity}
 }
 
@@ -39,19 +40,19 @@ func openMachine(t *testing.T, tpm *tpmsim.TPM, ek string) *machine {
 func (s *server) prove(m *machine, role string, kind attest.Kind, keys ...[]byte) *attest.LoginRequest {
 	s.t.Helper()
 	c, err := s.challenge(s.request(m, role))
-	check(s.t, err)
+	must.OK(s.t, err)
 	if c.Kind != kind {
 		s.t.Fatalf("challenge of kind %s, want %s", c.Kind, kind)
 	}
 	login, err := m.Login(s.t.Context(), prover.Claim{Role: role, Audience: audience, Keys: keys}, c)
-	check(s.t, err)
+	must.OK(s.t, err)
 	return login
 }
 
 func (s *server) request(m *machine, role string) *attest.ChallengeRequest {
 	s.t.Helper()
 	request, err := m.Request(s.t.Context(), role)
-	check(s.t, err)
+	must.OK(s.t, err)
 	return request
 }
 
@@ -59,7 +60,7 @@ func (s *server) request(m *machine, role string) *attest.ChallengeRequest {
 func (s *server) in(m *machine, role string, kind attest.Kind, keys ...[]byte) *api.SecretAuth {
 	s.t.Helper()
 	auth, err := s.login(s.prove(m, role, kind, keys...))
-	check(s.t, err)
+	must.OK(s.t, err)
 	return auth
 }
 
@@ -67,7 +68,7 @@ func (s *server) in(m *machine, role string, kind attest.Kind, keys ...[]byte) *
 func TestBao(t *testing.T) {
 	spire, other := openMachine(t, tpmsim.Device(t, 0), ""), openMachine(t, tpmsim.Device(t, 1), "p384")
 	s := startBao(t)
-	check(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
+	must.OK(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
 	s.write("auth/tpm/config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": audience})
 	secret := s.write("auth/tpm/role/keylime", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7", "token_policies": "keylime"})
 	if secret == nil || len(secret.Warnings) != 2 { // boot not checked, class virtual
@@ -113,29 +114,29 @@ func (s *server) knows(spire *machine) {
 // reloadsAnother: OpenBao ends the process of all mounts with one, and nothing is lost of
 // when hosts were last seen.
 func (s *server) reloadsAnother(spire *machine) {
-	check(s.t, s.root.Sys().EnableAuthWithOptions("other", &api.EnableAuthOptions{Type: pluginName}))
+	must.OK(s.t, s.root.Sys().EnableAuthWithOptions("other", &api.EnableAuthOptions{Type: pluginName}))
 	seen := func() any {
 		secret, err := s.root.Logical().Read("auth/tpm/host/spire")
-		check(s.t, err)
+		must.OK(s.t, err)
 		return secret.Data["last_seen"]
 	}
 	_, err := s.root.Sys().ReloadPlugin(&api.ReloadPluginInput{Mounts: []string{"auth/tpm/"}})
-	check(s.t, err)
+	must.OK(s.t, err)
 	_, err = s.root.Logical().Read("auth/other/config") // in the new process, too
-	check(s.t, err)
+	must.OK(s.t, err)
 	stored := seen()
 	for seen() == stored { // it is in whole seconds
 		s.in(spire, "keylime", attest.KindKnown)
 	}
 	last, open := seen(), s.prove(spire, "keylime", attest.KindKnown)
 	_, err = s.root.Sys().ReloadPlugin(&api.ReloadPluginInput{Mounts: []string{"auth/other/"}})
-	check(s.t, err)
+	must.OK(s.t, err)
 	if got := seen(); got != last {
 		s.t.Errorf("last seen %v, was %v", got, last)
 	}
 	_, err = s.login(open)
 	wantHTTP(s.t, err, attest.RuleChallenge) // another process, as the pages say
-	check(s.t, s.root.Sys().DisableAuth("other"))
+	must.OK(s.t, s.root.Sys().DisableAuth("other"))
 }
 
 func (s *server) activatesP384(other *machine) {
@@ -155,7 +156,7 @@ func (s *server) activatesP384(other *machine) {
 func (s *server) refuses(spire, other *machine) {
 	m := s.prove(spire, "keylime", attest.KindKnown)
 	_, err := s.login(m)
-	check(s.t, err)
+	must.OK(s.t, err)
 	_, err = s.login(m)
 	wantHTTP(s.t, err, attest.RuleFreshness)
 
@@ -184,7 +185,7 @@ func (s *server) refuses(spire, other *machine) {
 // refusesToStore asks for a challenge that OpenBao would keep for an hour.
 func (s *server) refusesToStore(spire *machine) {
 	wrapping, err := s.anon.Clone()
-	check(s.t, err)
+	must.OK(s.t, err)
 	wrapping.SetWrappingLookupFunc(func(string, string) string { return "1h" })
 	_, err = wrapping.Logical().Write("auth/tpm/challenge", body(s.t, s.request(spire, "keylime")))
 	wantHTTP(s.t, err, attest.RuleSyntax)
@@ -211,13 +212,13 @@ func (s *server) countsPerRole(spire *machine) {
 		s.t.Errorf("the role's quota has no effect: %v", e)
 	}
 	_, err := s.challenge(s.request(spire, "service"))
-	check(s.t, err)
+	must.OK(s.t, err)
 }
 
 func (s *server) mountsAnew(spire *machine) {
 	m := s.prove(spire, "service", attest.KindKnown)
-	check(s.t, s.root.Sys().DisableAuth("tpm"))
-	check(s.t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
+	must.OK(s.t, s.root.Sys().DisableAuth("tpm"))
+	must.OK(s.t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
 	_, err := s.login(m)
 	wantHTTP(s.t, err, attest.RuleChallenge)
 }
@@ -226,7 +227,7 @@ func (s *server) mountsAnew(spire *machine) {
 func (s *server) checkToken(auth *api.SecretAuth, id string) {
 	s.t.Helper()
 	mounts, err := s.root.Sys().ListAuth()
-	check(s.t, err)
+	must.OK(s.t, err)
 	if v := mounts["tpm/"].RunningVersion; v != linkedVersion {
 		s.t.Errorf("plugin runs as %s", v)
 	}
@@ -244,7 +245,7 @@ func (s *server) checkToken(auth *api.SecretAuth, id string) {
 		s.t.Errorf("metadata %v", auth.Metadata)
 	}
 	lookup, err := s.root.Auth().Token().Lookup(auth.ClientToken)
-	check(s.t, err)
+	must.OK(s.t, err)
 	if lookup.Data["type"] != "batch" || lookup.Data["display_name"] != "tpm-spire" {
 		s.t.Errorf("token %v", lookup.Data)
 	}
@@ -260,7 +261,7 @@ func (s *server) checkToken(auth *api.SecretAuth, id string) {
 func (s *server) checkRenewal(auth *api.SecretAuth) {
 	s.t.Helper()
 	self, err := s.anon.Clone()
-	check(s.t, err)
+	must.OK(s.t, err)
 	self.SetToken(auth.ClientToken)
 	secret, err := self.Auth().Token().RenewSelf(60)
 	var e *api.ResponseError

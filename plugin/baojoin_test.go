@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // fetched is what a program without a token gets.
@@ -20,15 +22,15 @@ type fetched struct {
 func (s *server) get(path string, headers ...string) fetched {
 	s.t.Helper()
 	req, err := http.NewRequestWithContext(s.t.Context(), http.MethodGet, s.anon.Address()+"/v1/"+path, nil)
-	check(s.t, err)
+	must.OK(s.t, err)
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
 	resp, err := http.DefaultClient.Do(req)
-	check(s.t, err)
-	defer func() { check(s.t, resp.Body.Close()) }()
+	must.OK(s.t, err)
+	defer func() { must.OK(s.t, resp.Body.Close()) }()
 	text, err := io.ReadAll(resp.Body)
-	check(s.t, err)
+	must.OK(s.t, err)
 	return fetched{resp.StatusCode, resp.Header.Get("Content-Type"), string(text)}
 }
 
@@ -57,7 +59,7 @@ func (s *server) givesJoinDocument() {
 	_, err := s.anon.Logical().Write("auth/tpm/join-document", map[string]any{"document": "{}"})
 	wantStatus(s.t, err, http.StatusForbidden)
 	_, err = s.root.Logical().Delete("auth/tpm/join-document/" + name)
-	check(s.t, err)
+	must.OK(s.t, err)
 	if got := s.get("auth/tpm/join/" + name); got.status != http.StatusNotFound {
 		s.t.Errorf("withdrawn: %+v", got)
 	}

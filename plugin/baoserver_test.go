@@ -18,6 +18,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const pluginName = "openbao-plugin-auth-tpm"
@@ -33,22 +34,22 @@ type server struct {
 func startBao(t *testing.T) *server {
 	t.Helper()
 	bao, err := baotest.FindBao()
-	check(t, err)
+	must.OK(t, err)
 	dir := t.TempDir()
 	plugins := filepath.Join(dir, "plugins")
-	check(t, os.Mkdir(plugins, 0o700))
+	must.OK(t, os.Mkdir(plugins, 0o700))
 	built, err := baotest.BuildPlugin(t.Context(), plugins, linkedVersion)
-	check(t, err)
-	check(t, os.Rename(built.Binary, filepath.Join(plugins, pluginName)))
+	must.OK(t, err)
+	must.OK(t, os.Rename(built.Binary, filepath.Join(plugins, pluginName)))
 	address := freePort(t)
 	log, err := os.Create(filepath.Join(dir, "log"))
-	check(t, err)
+	must.OK(t, err)
 	cmd := exec.Command(bao, "server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root",
 		"-dev-listen-address="+address, "-dev-plugin-dir="+plugins)
 	cmd.Env = []string{"HOME=" + dir, "TMPDIR=" + dir, "PATH=" + os.Getenv("PATH")} // for sockets of plugins
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	check(t, cmd.Start())
+	must.OK(t, cmd.Start())
 	t.Cleanup(func() { stop(t, cmd, log.Name()) })
 	s := &server{t: t, root: client(t, address, "root"), anon: client(t, address, "")}
 	s.await()
@@ -74,8 +75,8 @@ func stop(t *testing.T, cmd *exec.Cmd, log string) {
 func freePort(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
-	defer func() { check(t, l.Close()) }()
+	must.OK(t, err)
+	defer func() { must.OK(t, l.Close()) }()
 	return l.Addr().String()
 }
 
@@ -84,7 +85,7 @@ func client(t *testing.T, address, token string) *api.Client {
 	config := api.DefaultConfig()
 	config.Address, config.MaxRetries = "http://"+address, 0
 	c, err := api.NewClient(config)
-	check(t, err)
+	must.OK(t, err)
 	c.SetToken(token)
 	return c
 }
@@ -109,7 +110,7 @@ func (s *server) await() {
 func (s *server) write(path string, data map[string]any) *api.Secret {
 	s.t.Helper()
 	secret, err := s.root.Logical().Write(path, data)
-	check(s.t, err)
+	must.OK(s.t, err)
 	return secret
 }
 
@@ -120,10 +121,10 @@ func (s *server) challenge(request *attest.ChallengeRequest) (c *attest.Challeng
 		return nil, err
 	}
 	b, err := json.Marshal(secret.Data)
-	check(s.t, err)
+	must.OK(s.t, err)
 	c = new(attest.Challenge)
-	check(s.t, json.Unmarshal(b, c))
-	check(s.t, c.Check())
+	must.OK(s.t, json.Unmarshal(b, c))
+	must.OK(s.t, c.Check())
 	return c, nil
 }
 

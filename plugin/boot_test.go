@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/bootpolicy"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // bootWorld is a mount with a role that judges what was booted, and two hosts of
@@ -38,21 +39,21 @@ var allMonitored = map[string]any{
 func newBootWorld(t *testing.T, settings map[string]any) *bootWorld {
 	t.Helper()
 	vendor, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	w := &bootWorld{mount: newMount(t, storages(t)["transactional"], "mount-1"), now: time.Now().UTC().Truncate(time.Second)}
 	w.b.wallClock = func() time.Time { return w.now }
 	w.write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": audience})
 	w.setRole("boot", settings)
 	for name, tpm := range map[string]**attacker.TPM{"spire": &w.blank, "second": &w.blank2} {
 		*tpm, err = attacker.NewTPM(vendor, attacker.P256)
-		check(t, err)
+		must.OK(t, err)
 		id, err := (*tpm).ID()
-		check(t, err)
+		must.OK(t, err)
 		w.write("host/"+name, map[string]any{"tpm_ids": string(id), "roles": "boot,other"})
 	}
 	w.spire, w.second = w.blank.Clone(), w.blank2.Clone()
 	w.boot(usualBoot()...)
-	check(t, w.second.Measure(usualBoot()...))
+	must.OK(t, w.second.Measure(usualBoot()...))
 	return w
 }
 
@@ -70,7 +71,7 @@ func (w *bootWorld) boot(events ...attacker.Event) {
 	w.spire = w.blank.Clone()
 	w.spire.Counters = counters
 	w.spire.Reset()
-	check(w.t, w.spire.Measure(events...))
+	must.OK(w.t, w.spire.Measure(events...))
 }
 
 // try logs in as an honest host does: values and log only where they are wanted.
@@ -79,15 +80,15 @@ func (w *bootWorld) try(tpm *attacker.TPM, role string, lies ...func(*attacker.L
 	w.t.Helper()
 	attempt := func(measured bool) (*logical.Auth, error) {
 		request, err := tpm.Request(role)
-		check(w.t, err)
+		must.OK(w.t, err)
 		c, err := w.challenge(*request)
-		check(w.t, err)
+		must.OK(w.t, err)
 		l := attacker.Login{Role: role, Audience: audience, Measured: measured}
 		for _, lie := range lies {
 			lie(&l)
 		}
 		m, err := tpm.Answer(&c, l)
-		check(w.t, err)
+		must.OK(w.t, err)
 		return w.login(*m)
 	}
 	if auth, err = attempt(false); ruleOf(err) != attest.RuleEventLogNeeded {
@@ -102,7 +103,7 @@ func (w *bootWorld) try(tpm *attacker.TPM, role string, lies ...func(*attacker.L
 func (w *bootWorld) in(boot string, asked bool) {
 	w.t.Helper()
 	auth, gotAsked, err := w.try(w.spire, "boot")
-	check(w.t, err)
+	must.OK(w.t, err)
 	if auth.Metadata["boot"] != boot || gotAsked != asked {
 		w.t.Errorf("boot %s, values and log wanted: %v; want %s, %v", auth.Metadata["boot"], gotAsked, boot, asked)
 	}
@@ -123,7 +124,7 @@ func (w *bootWorld) capture(ttl string) {
 	w.t.Helper()
 	w.setRole("boot", allMonitored)
 	_, _, err := w.try(w.spire, "boot")
-	check(w.t, err)
+	must.OK(w.t, err)
 	w.write("baseline/fleet/promote", map[string]any{
 		"host": "spire", "role": "boot", "state_id": w.verdict("spire", "boot").StateID, "ttl": ttl,
 	})
@@ -149,7 +150,7 @@ type finding = bootpolicy.Finding
 func (m *mount) verdict(host, role string) *shown {
 	m.t.Helper()
 	text, err := json.Marshal(m.must(logical.ReadOperation, "verdict/"+host, nil).Data)
-	check(m.t, err)
+	must.OK(m.t, err)
 	// The one sign beyond ASCII is ours: digests are cut short with it.
 	if i := strings.IndexFunc(string(text), func(r rune) bool { return (r < ' ' || r > '~') && r != '…' }); i >= 0 {
 		m.t.Errorf("unprintable in verdict: %q", text[i:min(i+20, len(text))])
@@ -157,7 +158,7 @@ func (m *mount) verdict(host, role string) *shown {
 	all := struct {
 		Roles map[string]*shown `json:"roles"`
 	}{}
-	check(m.t, json.Unmarshal(text, &all))
+	must.OK(m.t, json.Unmarshal(text, &all))
 	if all.Roles[role] == nil {
 		m.t.Fatalf("no verdict about %s and %s: %s", host, role, text)
 	}

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/bootpolicy"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Each row boots something else than was captured and says which checks mind, and
@@ -126,7 +127,7 @@ func everyCheckBut(off ...string) map[string]any {
 // what it sends. Where the lie is no lie to the replay it is for the checks to find.
 func TestLogLies(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
-	check(t, err)
+	must.OK(t, err)
 	// logged is what is logged where the truth was measured before.
 	logged := func(bend func([]attacker.Event) []attacker.Event) func(*bootWorld) {
 		return func(w *bootWorld) { w.spire.Events = bend(w.spire.Events) }
@@ -185,7 +186,7 @@ func TestLogLies(t *testing.T) {
 		{name: "log withheld", lie: func(l *attacker.Login) { l.Message = func(m *attest.LoginRequest) { m.EventLog = nil } }, rule: attest.RuleEventLogNeeded},
 		{name: "values withheld", lie: func(l *attacker.Login) { l.Measured = false }, rule: attest.RuleEventLogNeeded},
 		{name: "PCR 2 with a value and no events", boot: func(w *bootWorld) {
-			check(w.t, w.spire.Extend(tpm2.TPMAlgSHA256, 2, make([]byte, 32)))
+			must.OK(w.t, w.spire.Extend(tpm2.TPMAlgSHA256, 2, make([]byte, 32)))
 		}, rule: attest.RuleEventLog},
 		{name: "PCR 3 without events", boot: logged(func(e []attacker.Event) []attacker.Event {
 			return append(e[:9:9], e[10:]...) // its separator
@@ -210,7 +211,7 @@ func TestLogLies(t *testing.T) {
 		{name: "nothing booted", boot: booted(append(usualBoot()[:eventShim:eventShim], usualBoot()[eventCommand])...),
 			off: "pcr_values", rule: attest.RuleEventLog, says: "PCR 4: no boot loader or kernel was measured"},
 		{name: "PCR 8 with a value and no events", boot: func(w *bootWorld) {
-			check(w.t, w.spire.Extend(tpm2.TPMAlgSHA256, 8, make([]byte, 32)))
+			must.OK(w.t, w.spire.Extend(tpm2.TPMAlgSHA256, 8, make([]byte, 32)))
 		}, rule: attest.RuleBootPolicy, says: "PCR 8: moved"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -243,7 +244,7 @@ func TestLogLies(t *testing.T) {
 // says what is wrong with it.
 func TestMonitorSaysWhyTheLogCountsForNothing(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
-	check(t, err)
+	must.OK(t, err)
 	replaced := func(log []byte) func(*attacker.Login) {
 		return func(l *attacker.Login) { l.Log = func([]byte) []byte { return log } }
 	}
@@ -258,7 +259,7 @@ func TestMonitorSaysWhyTheLogCountsForNothing(t *testing.T) {
 	} {
 		w := newBootWorld(t, allMonitored)
 		_, _, err := w.try(w.spire, "boot", lie)
-		check(t, err)
+		must.OK(t, err)
 		if v := w.verdict("spire", "boot"); !v.Accepted || !says(v, words) || says(v, "no event log") {
 			t.Errorf("verdict %+v does not say %q", v, words)
 		}

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/eventlog"
 	prover "funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -34,15 +35,15 @@ func recordedLogs(t *testing.T) []*recorded {
 	t.Helper()
 	const testdata = "../attest/eventlog/testdata"
 	text, err := os.ReadFile(filepath.Join(testdata, "facts.json"))
-	check(t, err)
+	must.OK(t, err)
 	facts := map[string]*recorded{}
-	check(t, json.Unmarshal(text, &facts))
+	must.OK(t, json.Unmarshal(text, &facts))
 	paths, err := filepath.Glob(filepath.Join(testdata, "logs", "*.bin"))
-	check(t, err)
+	must.OK(t, err)
 	var logs []*recorded
 	for _, path := range paths {
 		raw, err := os.ReadFile(path)
-		check(t, err)
+		must.OK(t, err)
 		if _, err := eventlog.Parse(raw, "sha256"); err != nil {
 			continue
 		}
@@ -91,8 +92,8 @@ func TestRealLogs(t *testing.T) {
 // boot measures a log and opens the machine.
 func (m *machineRoom) boot(log *recorded) *prover.Prover {
 	m.t.Helper()
-	check(m.t, m.tpm.Replay(log.raw))
-	check(m.t, os.WriteFile(filepath.Join(m.dir, "event-log"), log.raw, 0o600))
+	must.OK(m.t, m.tpm.Replay(log.raw))
+	must.OK(m.t, os.WriteFile(filepath.Join(m.dir, "event-log"), log.raw, 0o600))
 	return m.open()
 }
 
@@ -101,7 +102,7 @@ func (m *machineRoom) open() *prover.Prover {
 	m.t.Helper()
 	path := filepath.Join(m.dir, "event-log")
 	p, err := prover.Open(m.t.Context(), prover.Config{Device: m.tpm.Device(), EventLog: path, StateDir: m.dir})
-	check(m.t, err)
+	must.OK(m.t, err)
 	return p
 }
 
@@ -110,11 +111,11 @@ func (m *machineRoom) try(p *prover.Prover) (auth *logical.Auth, asked bool, err
 	m.t.Helper()
 	attempt := func(measurements bool) (*logical.Auth, error) {
 		request, err := p.Request(m.t.Context(), "boot")
-		check(m.t, err)
+		must.OK(m.t, err)
 		c, err := m.challenge(*request)
-		check(m.t, err)
+		must.OK(m.t, err)
 		login, err := p.Login(m.t.Context(), prover.Claim{Role: "boot", Audience: audience, Measurements: measurements}, &c)
-		check(m.t, err)
+		must.OK(m.t, err)
 		return m.login(*login)
 	}
 	if auth, err = attempt(false); ruleOf(err) != attest.RuleEventLogNeeded {
@@ -129,7 +130,7 @@ func (m *machineRoom) try(p *prover.Prover) (auth *logical.Auth, asked bool, err
 func (m *machineRoom) in(p *prover.Prover, boot string, asked bool) {
 	m.t.Helper()
 	auth, gotAsked, err := m.try(p)
-	check(m.t, err)
+	must.OK(m.t, err)
 	if auth.Metadata["boot"] != boot || gotAsked != asked {
 		m.t.Errorf("boot %s, values and log wanted: %v; want %s, %v", auth.Metadata["boot"], gotAsked, boot, asked)
 	}
@@ -140,9 +141,9 @@ func (m *machineRoom) in(p *prover.Prover, boot string, asked bool) {
 func (m *machineRoom) monitorAndPromote(log *recorded) {
 	m.t.Helper()
 	p := m.boot(log)
-	defer func() { check(m.t, p.Close()) }()
+	defer func() { must.OK(m.t, p.Close()) }()
 	_, err := p.Request(m.t.Context(), "boot")
-	check(m.t, err)
+	must.OK(m.t, err)
 	m.write("host/spire", map[string]any{"tpm_ids": string(p.TPMID()), "roles": "boot"})
 	m.in(p, bootMonitored, true)
 	v := m.verdict("spire", "boot")
@@ -188,8 +189,8 @@ func (m *machineRoom) enforce(log *recorded) {
 	}
 	m.write("role/boot", modes)
 	p, err := prover.Open(m.t.Context(), prover.Config{Device: m.tpm.Device(), EventLog: filepath.Join(m.dir, "event-log"), StateDir: m.dir})
-	check(m.t, err)
-	defer func() { check(m.t, p.Close()) }()
+	must.OK(m.t, err)
+	defer func() { must.OK(m.t, p.Close()) }()
 	m.in(p, bootAccepted, true)
 	before := m.content()
 	m.in(p, bootAccepted, false)
@@ -204,7 +205,7 @@ func (m *machineRoom) bootOther(log, other *recorded) {
 	m.t.Helper()
 	p := m.boot(other)
 	_, asked, err := m.try(p)
-	check(m.t, p.Close())
+	must.OK(m.t, p.Close())
 	wantRefusal(m.t, err, attest.RuleBootPolicy)
 	if !asked {
 		m.t.Error("refused without a look at values and log")
@@ -217,7 +218,7 @@ func (m *machineRoom) bootOther(log, other *recorded) {
 	m.names(v, log, other)
 
 	p = m.boot(log)
-	defer func() { check(m.t, p.Close()) }()
+	defer func() { must.OK(m.t, p.Close()) }()
 	m.in(p, bootAccepted, false)
 }
 

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/bootpolicy"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // newAcceptedWorld is one in which spire booted what the baseline has and was judged.
@@ -94,9 +95,9 @@ func TestVerdictIsNotReused(t *testing.T) {
 		{name: "bank of the role changed", change: func(w *bootWorld) { w.write("role/boot", map[string]any{"pcr_bank": "sha384"}) }, want: attest.RuleBootPolicy},
 		{name: "digests of the host changed", change: func(w *bootWorld) { w.write("host/spire", map[string]any{"pcr_digests": other}) }},
 		{name: "another AK", change: func(w *bootWorld) {
-			check(w.t, w.spire.NewAK())
+			must.OK(w.t, w.spire.NewAK())
 			_, _, err := w.try(w.spire, "boot")
-			check(w.t, err)
+			must.OK(w.t, err)
 		}},
 		{name: "another boot", change: func(w *bootWorld) { w.boot(append(usualBoot(), image(`\EFI\evil.efi`, "evil"))...) }, want: attest.RuleBootPolicy},
 	} {
@@ -150,7 +151,7 @@ func TestVerdictIsOfOneHostAndRole(t *testing.T) {
 	}
 	w.setRole("other", map[string]any{"baselines": "others", "pcr_values": "monitor"})
 	auth, asked, err := w.try(w.spire, "other")
-	check(t, err)
+	must.OK(t, err)
 	if !asked || auth.Metadata["boot"] != bootMonitored {
 		t.Errorf("boot %s, looked at %v", auth.Metadata["boot"], asked)
 	}
@@ -159,7 +160,7 @@ func TestVerdictIsOfOneHostAndRole(t *testing.T) {
 	// A machine that boots the same is judged for itself, once.
 	for _, want := range []bool{true, false} {
 		auth, asked, err = w.try(w.second, "boot")
-		check(t, err)
+		must.OK(t, err)
 		if asked != want || auth.Metadata["boot"] != bootAccepted {
 			t.Errorf("boot %s, looked at %v, want %v", auth.Metadata["boot"], asked, want)
 		}
@@ -299,7 +300,7 @@ func TestDigestAloneForgetsNothing(t *testing.T) {
 	// Of another host nothing but the digest is known, until a check reads its log.
 	for _, known := range []int{0, 2} {
 		_, _, err := w.try(w.second, "boot")
-		check(t, err)
+		must.OK(t, err)
 		if v := w.verdict("second", "boot"); !v.Accepted || len(v.State.Components) != known {
 			t.Errorf("verdict %+v", v)
 		}
@@ -320,7 +321,7 @@ func TestDigestAloneForgetsNothing(t *testing.T) {
 // policy over values and be captured for one, and nothing more.
 func TestValuesOnly(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
-	check(t, err)
+	must.OK(t, err)
 	for name, log := range map[string][]byte{"no log": nil, "log that is none": {1, 2, 3}, "log of SHA-1": sha1Only} {
 		t.Run(name, func(t *testing.T) {
 			w := newBootWorld(t, map[string]any{"pcr_values": "monitor"})
@@ -333,7 +334,7 @@ func TestValuesOnly(t *testing.T) {
 			w.write("baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID})
 			w.setRole("boot", map[string]any{"pcr_values": "enforce"})
 			w.in(bootAccepted, false)
-			check(t, w.spire.Extend(tpm2.TPMAlgSHA256, 4, make([]byte, 32)))
+			must.OK(t, w.spire.Extend(tpm2.TPMAlgSHA256, 4, make([]byte, 32)))
 			w.out(attest.RuleBootPolicy)
 			if v := w.verdict("spire", "boot"); !says(v, "PCR 4: moved") {
 				t.Errorf("verdict %+v", v)
@@ -350,7 +351,7 @@ func TestWouldRefuseCounts(t *testing.T) {
 	w.boot(replaced(eventSecureBoot, secureBootVariable(globalVariable, "SecureBoot", "\x00"))...)
 	for range 3 {
 		_, _, err := w.try(w.spire, "boot")
-		check(t, err)
+		must.OK(t, err)
 	}
 	w.setRole("boot", map[string]any{"pcr_values": "enforce"})
 	w.out(attest.RuleBootPolicy) // refused, so not monitored
@@ -413,12 +414,12 @@ func TestComponentNamesAreEscaped(t *testing.T) {
 func TestMaxEventLog(t *testing.T) {
 	w := newAcceptedWorld(t, "")
 	log, err := w.spire.EventLog()
-	check(t, err)
+	must.OK(t, err)
 	w.write("config", map[string]any{"max_event_log": len(log) - 1})
 	w.in(bootAccepted, false) // what was judged before needs no log
 	w.boot(usualBoot()[1:]...)
 	log, err = w.spire.EventLog()
-	check(t, err)
+	must.OK(t, err)
 	w.write("config", map[string]any{"max_event_log": len(log) - 1})
 	w.out(attest.RuleSize)
 	w.write("config", map[string]any{"max_event_log": len(log)})

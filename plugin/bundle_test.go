@@ -12,18 +12,19 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // What adds no certificate is refused by its cause, with the built-in roots as without;
 // what Windows makes of a PEM file is taken.
 func TestBundlesAsPeopleSaveThem(t *testing.T) {
 	vendor, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	good := vendor.PEM()
 	der, err := json.Marshal(string(vendor.Certificate.Raw)) // as the command line sends it
-	check(t, err)
+	must.OK(t, err)
 	var sentDER string
-	check(t, json.Unmarshal(der, &sentDER))
+	must.OK(t, json.Unmarshal(der, &sentDER))
 	for _, field := range []string{"hardware_roots", "firmware_roots", "virtual_roots", "ek_intermediates"} {
 		for name, row := range map[string]struct{ text, says string }{
 			"PEM":                {good, ""},
@@ -59,7 +60,7 @@ func TestBundlesAsPeopleSaveThem(t *testing.T) {
 // kept as it should have been, so that every version reads it.
 func TestBundleOfJoinedFiles(t *testing.T) {
 	vendor, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	good := vendor.PEM()
 	f := newTransactionalFleet(t)
 	for name, next := range map[string]string{"a certificate": good, "words": "a vendor's CA\n" + good} {

@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // mirrored is the same board with its vendor's signature written anew: the
@@ -18,7 +19,7 @@ func (f *fleet) mirrored(tpm *attacker.TPM) *attacker.TPM {
 	other := tpm.Clone()
 	var err error
 	other.EKCertificate, err = f.vendor.MirrorSignature(tpm.EKCertificate)
-	check(f.t, err)
+	must.OK(f.t, err)
 	return other
 }
 

@@ -15,13 +15,14 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestChallengeIsGoodOnce(t *testing.T) {
 	w := newPlainWorld(t)
 	m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
 	_, err := w.login(m)
-	check(t, err)
+	must.OK(t, err)
 	_, err = w.login(m)
 	wantRefusal(t, err, attest.RuleFreshness)
 
@@ -58,7 +59,7 @@ func TestChallengeExpires(t *testing.T) {
 		w.clock.Add(int64(row.age))
 		_, err := w.login(m)
 		if row.want == "" {
-			check(t, err)
+			must.OK(t, err)
 			continue
 		}
 		wantRefusal(t, err, row.want)
@@ -90,7 +91,7 @@ func TestChallengeOfAnother(t *testing.T) {
 		_, err := other.login(m)
 		wantRefusal(t, err, attest.RuleChallenge)
 		_, err = w.login(m)
-		check(t, err)
+		must.OK(t, err)
 	})
 	t.Run("mount that is gone", func(t *testing.T) {
 		m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
@@ -278,7 +279,7 @@ func TestLookingAheadSpendsNothing(t *testing.T) {
 		}
 	}
 	_, err := w.login(m)
-	check(t, err)
+	must.OK(t, err)
 	m.Challenge[30] ^= 1
 	_, err = w.request(logical.AliasLookaheadOperation, loginPath, body(t, m))
 	wantRefusal(t, err, attest.RuleChallenge)
@@ -312,7 +313,7 @@ func TestFloodOfChallenges(t *testing.T) {
 		t.Error("challenges were stored")
 	}
 	_, err := w.login(first)
-	check(t, err)
+	must.OK(t, err)
 }
 
 func TestWindow(t *testing.T) {
@@ -356,12 +357,12 @@ func TestSealHoldsEverything(t *testing.T) {
 			}
 			s.role = sha("r")
 			token, err := m.b.challenges.seal(s)
-			check(t, err)
+			must.OK(t, err)
 			if len(token) != sealedSize || sealedSize > attest.MaxChallenge {
 				t.Fatalf("challenge of %d bytes", len(token))
 			}
 			got, err := m.b.challenges.open(token, "r")
-			check(t, err)
+			must.OK(t, err)
 			if !equalSealed(got, s) {
 				t.Errorf("sealed %+v, opened %+v", s, got)
 			}

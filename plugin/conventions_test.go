@@ -16,6 +16,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // call is one request of an operator or host that works.
@@ -35,7 +36,7 @@ func (f *fleet) calls() []call {
 	f.must(remove, "host/gone", nil)
 	spent := ticketKey(f.anyTicket("fourth"))
 	request, err := host.Request(string(byAllowList))
-	check(f.t, err)
+	must.OK(f.t, err)
 	_, answer := f.answered(host, to(byAllowList))
 	_, ahead := f.answered(host, to(byAllowList))
 	f.speakAs(idOf(f.t, host))
@@ -207,7 +208,7 @@ func TestUnknownFieldsOfMessages(t *testing.T) {
 	for _, field := range []string{"host", "tpm_id", "Role", "ek_class", "role ", "nonce", "\x00", "audience\n"} {
 		for _, value := range []any{nil, "", "spire", map[string]any{}, []any{}} {
 			request, err := host.Request(string(byAllowList))
-			check(t, err)
+			must.OK(t, err)
 			data := body(t, request)
 			data[field] = value
 			_, err = f.request(logical.UpdateOperation, challengePath, data)
@@ -219,7 +220,7 @@ func TestUnknownFieldsOfMessages(t *testing.T) {
 	}
 	// Each message has its own fields.
 	request, err := host.Request(string(byAllowList))
-	check(t, err)
+	must.OK(t, err)
 	_, answer := f.answered(host, to(byAllowList))
 	for field, value := range body(t, request) {
 		if _, both := answer[field]; both {

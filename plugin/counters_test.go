@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Counters only grow: what is honest gets in, what is not is refused as clone
@@ -78,7 +79,7 @@ func TestAcceptReset(t *testing.T) {
 			t.Errorf("kind %s: the AK is forgotten", c.Kind)
 		}
 		_, err := f.request(logical.UpdateOperation, loginPath, data)
-		check(t, err)
+		must.OK(t, err)
 		again := tpm.Clone()
 		tpm.Reset()
 		f.gets(tpm, to(byAllowList))
@@ -126,7 +127,7 @@ func TestOverlappingLogins(t *testing.T) {
 		slices.Reverse(bodies)
 		for _, data := range bodies[:3] {
 			_, err := f.request(logical.UpdateOperation, loginPath, data)
-			check(t, err)
+			must.OK(t, err)
 		}
 		if in := f.atOnce(bodies[3:]); in != 3 {
 			t.Errorf("%d of 3 got in", in)

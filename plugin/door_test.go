@@ -13,6 +13,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // OpenBao stores a wrapped answer for as long as the request says: a stranger
@@ -31,7 +32,7 @@ func TestWrappedChallengeIsRefused(t *testing.T) {
 		t.Errorf("response %+v", resp)
 	}
 	resp, err = request(loginPath, body(t, w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)))
-	check(t, err)
+	must.OK(t, err)
 	if resp.Auth == nil {
 		t.Error("a wrapped login gives no token")
 	}

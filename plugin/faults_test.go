@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func sha(s string) [sha256.Size]byte { return sha256.Sum256([]byte(s)) }
@@ -92,8 +93,8 @@ func TestStorageFaultsDeny(t *testing.T) {
 	} {
 		failed := 0
 		for n := 1; ; n++ {
-			check(t, s.Storage.Delete(t.Context(), pinPrefix+w.id(w.spire)))
-			check(t, s.Storage.Delete(t.Context(), akKey(w.spire.AK)))
+			must.OK(t, s.Storage.Delete(t.Context(), pinPrefix+w.id(w.spire)))
+			must.OK(t, s.Storage.Delete(t.Context(), akKey(w.spire.AK)))
 			w.cold()
 			m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
 			w.cold()
@@ -101,7 +102,7 @@ func TestStorageFaultsDeny(t *testing.T) {
 			auth, err := w.login(m)
 			if *op.count > 0 { // the login has no n-th operation
 				*op.count = 0
-				check(t, err)
+				must.OK(t, err)
 				break
 			}
 			failed++
@@ -179,7 +180,7 @@ func (f *flakyTx) Commit(ctx context.Context) error {
 // shows only when it ends.
 func TestCommitFaultsDeny(t *testing.T) {
 	physical, err := inmem.NewInmem(nil, nil)
-	check(t, err)
+	must.OK(t, err)
 	s := &flaky{TransactionalStorage: logical.NewLogicalStorage(physical).(logical.TransactionalStorage)}
 	w := newWorld(t, s)
 	for _, boot := range []uint32{0, 1} { // a first login, and one after a restart
@@ -216,7 +217,7 @@ func TestLostRaceIsState(t *testing.T) {
 // A host record and its index change together or not at all.
 func TestHostFaultsChangeNothing(t *testing.T) {
 	physical, err := inmem.NewInmem(nil, nil)
-	check(t, err)
+	must.OK(t, err)
 	s := &flaky{TransactionalStorage: logical.NewLogicalStorage(physical).(logical.TransactionalStorage)}
 	w := newWorld(t, s)
 	w.in(w.spire, "keylime")
@@ -252,7 +253,7 @@ func TestStoredGarbageDenies(t *testing.T) {
 				case "ak/":
 					key = akKey(w.spire.AK)
 				}
-				check(t, w.s.Put(t.Context(), &logical.StorageEntry{Key: key, Value: []byte(garbage)}))
+				must.OK(t, w.s.Put(t.Context(), &logical.StorageEntry{Key: key, Value: []byte(garbage)}))
 				w.cold()
 				resp, err := w.request(logical.UpdateOperation, loginPath, body(t, m))
 				if err == nil || resp != nil || !strings.HasPrefix(err.Error(), attest.RefusalPrefix) {

@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // fleet is a mount with a role for each way in, and a vendor whose TPMs cost
@@ -27,7 +28,7 @@ type fleet struct {
 func newFleet(t testing.TB, s logical.Storage) *fleet {
 	t.Helper()
 	vendor, err := attacker.NewVendor(attacker.P256, longLived)
-	check(t, err)
+	must.OK(t, err)
 	f := &fleet{mount: newMount(t, s, "mount-1"), vendor: vendor}
 	f.b.challenges.now = func() time.Duration { return time.Duration(f.clock.Add(1)) } // each moment is another
 	f.write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": audience})
@@ -54,9 +55,9 @@ func newTransactionalFleet(t testing.TB) *fleet {
 func (f *fleet) tpm() *attacker.TPM {
 	f.t.Helper()
 	tpm, err := attacker.NewTPM(f.vendor, attacker.P256)
-	check(f.t, err)
+	must.OK(f.t, err)
 	tpm.EKCertificate, err = f.vendor.Certify(tpm.EK.Public(), longLived)
-	check(f.t, err)
+	must.OK(f.t, err)
 	return tpm
 }
 
@@ -75,7 +76,7 @@ func (f *fleet) otherEK(tpm *attacker.TPM) *attacker.TPM {
 func idOf(t testing.TB, tpm *attacker.TPM) string {
 	t.Helper()
 	id, err := tpm.ID()
-	check(t, err)
+	must.OK(t, err)
 	return string(id)
 }
 
@@ -91,7 +92,7 @@ func to(role wayIn) attacker.Login { return attacker.Login{Role: string(role), A
 func (f *fleet) attest(tpm *attacker.TPM, l attacker.Login) *attacker.Answer {
 	f.t.Helper()
 	answer, err := tpm.Attest(f.t.Context(), attacker.Handler(f.serve), l)
-	check(f.t, err)
+	must.OK(f.t, err)
 	return answer
 }
 
@@ -152,9 +153,9 @@ func (f *fleet) lastLogged() string {
 func (f *fleet) answered(tpm *attacker.TPM, l attacker.Login) (*attest.Challenge, map[string]any) {
 	f.t.Helper()
 	c, err := tpm.Challenge(f.t.Context(), attacker.Handler(f.serve), l.Role)
-	check(f.t, err)
+	must.OK(f.t, err)
 	m, err := tpm.Answer(c, l)
-	check(f.t, err)
+	must.OK(f.t, err)
 	return c, body(f.t, m)
 }
 

@@ -11,13 +11,14 @@ import (
 	"github.com/openbao/openbao/sdk/v2/framework"
 
 	"funlab.casa/omen/internal/testutil/golden"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestGoldenAPI pins the paths, operations and fields. Unlike TestReference it ignores
 // descriptions, so rewording one never requires an update that could hide another change.
 func TestGoldenAPI(t *testing.T) {
 	b, err := newBackend("")
-	check(t, err)
+	must.OK(t, err)
 	var lines []string
 	for _, path := range b.PathsSpecial.Unauthenticated {
 		lines = append(lines, "unauthenticated "+path)

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Hundreds of logins at once share transactions, each hears about its own writes
@@ -50,7 +52,7 @@ func TestGroupedWrites(t *testing.T) {
 	for i := range logins {
 		for _, prefix := range []string{"a", "b"} {
 			entry, err := s.Get(t.Context(), fmt.Sprintf("%s/%d", prefix, i))
-			check(t, err)
+			must.OK(t, err)
 			if (entry != nil) != (i != bad) {
 				t.Errorf("%s/%d stored: %v", prefix, i, entry != nil)
 			}

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // allWays are all roles of a fleet: a host that may not log in may not by any.
@@ -90,7 +91,7 @@ func TestReservedTPMIDLogsIn(t *testing.T) {
 			t.Errorf("kind %s for a key that never logged in", c.Kind)
 		}
 		_, err := f.request(logical.UpdateOperation, loginPath, data)
-		check(t, err)
+		must.OK(t, err)
 		f.write("host/spire", map[string]any{"tpm_ids": []string{idOf(t, tpm), idOf(t, other)}})
 		f.gets(tpm, to(byAllowList))
 	})
@@ -180,7 +181,7 @@ func TestDeletedHostLeavesNothing(t *testing.T) {
 		f.gets(tpm, to(byAllowList))
 		f.must(logical.DeleteOperation, "host/spire", nil)
 		ak, err := attest.ParseAK(tpm.AK.Public)
-		check(t, err)
+		must.OK(t, err)
 		want := append(before, tombstonePrefix+idOf(t, tpm), tombstonePrefix+idOf(t, reserved), tombstonePrefix+"certificate-"+sum, akKey(ak))
 		slices.Sort(want)
 		if got := f.keys(); !slices.Equal(got, want) {
@@ -250,7 +251,7 @@ func TestUniqueness(t *testing.T) {
 		f.gets(one, to(byAllowList))
 
 		// A TPM that has another AK gives the place of the first free.
-		check(t, one.NewAK())
+		must.OK(t, one.NewAK())
 		f.gets(one, to(byAllowList))
 		f.gets(two, to(byAllowList))
 	})
@@ -300,7 +301,7 @@ func TestChangeBetweenChallengeAndLogin(t *testing.T) {
 						return
 					}
 					_, err := f.request(logical.UpdateOperation, loginPath, data)
-					check(t, err)
+					must.OK(t, err)
 				})
 			})
 		}
@@ -321,7 +322,7 @@ func TestPinGoneBetweenChallengeAndLogin(t *testing.T) {
 		f.gets(tpm, to(byAllowList))
 		_, data = f.answered(tpm, to(byAllowList))
 		again := tpm.Clone()
-		check(t, again.NewAK())
+		must.OK(t, again.NewAK())
 		f.gets(again, to(byAllowList))
 		f.refusedRequest(data, attest.RuleState)
 	})

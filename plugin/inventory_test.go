@@ -17,6 +17,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/physical/inmem"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // many is how many hosts a mount must bear.
@@ -43,7 +44,7 @@ func inventory(n int) []line {
 func text(t testing.TB, lines []line) string {
 	t.Helper()
 	b, err := json.Marshal(lines)
-	check(t, err)
+	must.OK(t, err)
 	return string(b)
 }
 
@@ -68,7 +69,7 @@ func (f *fleet) imports(dry bool, lines ...line) imported {
 func (f *fleet) importsText(dry bool, hosts any) (got imported, said string) {
 	f.t.Helper()
 	resp, err := f.request(logical.UpdateOperation, "inventory", map[string]any{"hosts": hosts, "dry_run": dry})
-	check(f.t, err)
+	must.OK(f.t, err)
 	data := resp.Data
 	if resp.IsError() {
 		said = resp.Error().Error()
@@ -224,7 +225,7 @@ type countingTx struct {
 func newCounting(t testing.TB) *counting {
 	t.Helper()
 	physical, err := inmem.NewInmem(nil, nil)
-	check(t, err)
+	must.OK(t, err)
 	return &counting{TransactionalStorage: logical.NewLogicalStorage(physical).(logical.TransactionalStorage)}
 }
 
@@ -283,7 +284,7 @@ func inventoryOf(t *testing.T, hosts int) {
 	f := newFleet(t, s)
 	lines := inventory(hosts)
 	message, err := json.Marshal(map[string]any{"hosts": text(t, lines)})
-	check(t, err)
+	must.OK(t, err)
 	if len(message) > 3<<20 {
 		t.Errorf("%d hosts are a request of %d bytes", hosts, len(message))
 	}

@@ -9,6 +9,7 @@ import (
 	"unicode/utf16"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // utf16File is a text as Windows saves it, after it went through JSON as OpenBao's
@@ -25,9 +26,9 @@ func utf16File(t *testing.T, text string, big bool) string {
 		}
 	}
 	sent, err := json.Marshal(string(file))
-	check(t, err)
+	must.OK(t, err)
 	var got string
-	check(t, json.Unmarshal(sent, &got))
+	must.OK(t, json.Unmarshal(sent, &got))
 	return got
 }
 

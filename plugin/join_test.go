@@ -13,6 +13,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // oddDocument is one that no program would write like that again.
@@ -109,7 +110,7 @@ func TestStrangersJoinFromMemory(t *testing.T) {
 	if got := m.content(); len(got) != len(before) {
 		t.Errorf("stored: %v", got)
 	}
-	check(t, m.s.Delete(t.Context(), joinDocumentPrefix+name)) // as the active node did
+	must.OK(t, m.s.Delete(t.Context(), joinDocumentPrefix+name)) // as the active node did
 	m.b.InvalidateKey(t.Context(), joinDocumentPrefix+name)
 	m.wantDocument(name, "")
 }
@@ -118,7 +119,7 @@ func TestStrangersJoinFromMemory(t *testing.T) {
 func TestJoinDocumentBentInTheStorage(t *testing.T) {
 	m := newMount(t, new(logical.InmemStorage), "mount-1")
 	bent, good := m.storeDocument(oddDocument), m.storeDocument("{}")
-	check(t, m.s.Put(t.Context(), &logical.StorageEntry{Key: joinDocumentPrefix + bent, Value: []byte("{}")}))
+	must.OK(t, m.s.Put(t.Context(), &logical.StorageEntry{Key: joinDocumentPrefix + bent, Value: []byte("{}")}))
 	m.cold()
 	m.wantDocument(bent, "")
 	m.wantDocument(good, "{}")
@@ -143,6 +144,6 @@ func TestDoubtfulDocument(t *testing.T) {
 	m.b.store.doubt(joinDocumentPrefix + name)
 	m.b.store.drop(joinDocumentPrefix + other)
 	m.wantDocument(name, oddDocument)
-	check(t, m.s.Delete(t.Context(), joinDocumentPrefix+name)) // it was
+	must.OK(t, m.s.Delete(t.Context(), joinDocumentPrefix+name)) // it was
 	m.wantDocument(name, "")
 }

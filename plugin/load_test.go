@@ -18,6 +18,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // heap is the memory that is in use, after what nobody needs is gone.
@@ -53,7 +54,7 @@ func newCrowd(f *fleet) *crowd {
 		for _, role := range []wayIn{byAllowList, byTicket} {
 			for _, tpm := range []*attacker.TPM{tpm, tpm.Bare()} {
 				m, err := tpm.Request(string(role))
-				check(f.t, err)
+				must.OK(f.t, err)
 				c.requests = append(c.requests, body(f.t, m))
 			}
 		}
@@ -74,7 +75,7 @@ func (c *crowd) come(n int) {
 		if n%100 == 0 {
 			l.Role, l.Ticket = string(byTicket), make(attest.Ticket, attest.TicketSize)
 			_, err := rand.Read(l.Ticket)
-			check(f.t, err)
+			must.OK(f.t, err)
 		}
 		if f.attest(c.tpms[n/50%len(c.tpms)], l).In() {
 			f.t.Fatal("a stranger got in")
@@ -129,7 +130,7 @@ func floodOfBadProofs(t *testing.T, proofs int) {
 	f := newTransactionalFleet(t)
 	host := f.enrolled("spire")
 	thief, mirror := host.Clone(), host.Clone() // thief has another AK; mirror has the host's, without its key
-	check(t, thief.NewAK())
+	must.OK(t, thief.NewAK())
 	other := f.tpm()
 	mirror.AK.Key = other.AK.Key
 	content := f.content()
@@ -142,7 +143,7 @@ func floodOfBadProofs(t *testing.T, proofs int) {
 	}
 	_, spoilt := f.answered(thief, to(byAllowList))
 	request, err := thief.Request(string(byAllowList))
-	check(t, err)
+	must.OK(t, err)
 	asks := body(t, request)
 	for n := range proofs {
 		switch n % 20 {
@@ -174,7 +175,7 @@ func floodOfBadProofs(t *testing.T, proofs int) {
 func (f *fleet) asked(tpm *attacker.TPM) attest.Rule {
 	f.t.Helper()
 	m, err := tpm.Request(string(byAllowList))
-	check(f.t, err)
+	must.OK(f.t, err)
 	_, err = f.challenge(*m)
 	if err == nil {
 		return ""
@@ -192,7 +193,7 @@ func TestJudgementFollowsConfiguration(t *testing.T) {
 	eachStorage(t, func(t *testing.T, f *fleet) {
 		tpm := f.enrolled("spire")
 		other, err := attacker.NewVendor(attacker.P256)
-		check(t, err)
+		must.OK(t, err)
 		for _, row := range []struct {
 			config map[string]any
 			want   attest.Rule
@@ -240,10 +241,10 @@ func TestJudgementEndsWithTheChain(t *testing.T) {
 				return func(c *x509.Certificate) { c.NotAfter = now.Add(d) }
 			}
 			between, err := f.vendor.Intermediate(attacker.P256, until(row.above))
-			check(t, err)
+			must.OK(t, err)
 			tpm := f.tpm()
 			tpm.EKCertificate, err = between.Certify(tpm.EK.Public(), until(row.leaf))
-			check(t, err)
+			must.OK(t, err)
 			tpm.Intermediates = between.Chain()
 			f.enrol("spire", tpm)
 			f.gets(tpm, to(byAllowList))
@@ -269,7 +270,7 @@ func TestJudgementsAreBounded(t *testing.T) {
 	var junk [][]byte
 	for range 8 {
 		other, err := attacker.NewVendor(attacker.P256)
-		check(t, err)
+		must.OK(t, err)
 		junk = append(junk, other.Certificate.Raw)
 	}
 	der := tpm.EKCertificate
@@ -286,7 +287,7 @@ func TestJudgementsAreBounded(t *testing.T) {
 	for range 100 {
 		var err error
 		tpm.EKCertificate, err = f.vendor.Certify(tpm.EK.Public())
-		check(t, err)
+		must.OK(t, err)
 		if got := f.asked(tpm); got != "" {
 			t.Fatalf("refused: %s", got)
 		}
@@ -298,11 +299,11 @@ func TestJudgementsAreBounded(t *testing.T) {
 
 	// Those that are refused are not kept at all.
 	stranger, err := attacker.NewTPM(nil, attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	other, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	stranger.EKCertificate, err = other.Certify(stranger.EK.Public())
-	check(t, err)
+	must.OK(t, err)
 	if got := f.asked(stranger); got != attest.RuleEKCertificate {
 		t.Errorf("not refused: %q", got)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestLoginActivatesThenKnows(t *testing.T) {
@@ -49,7 +50,7 @@ func TestAuth(t *testing.T) {
 	c := w.pose(w.spire, "keylime")
 	keys := [][]byte{{1}, {2}}
 	auth, err := w.login(w.spire.AnswerWith(t, c, attest.LoginRequest{V: 1, Role: "keylime", Audience: audience, Keys: keys}, nil))
-	check(t, err)
+	must.OK(t, err)
 	one, two := sha256.Sum256(keys[0]), sha256.Sum256(keys[1])
 	want := map[string]string{
 		"host": "spire", "role": "keylime", "boot": "not-checked", "ek_class": "virtual",
@@ -95,7 +96,7 @@ func TestRenewIsRefused(t *testing.T) {
 	w := newPlainWorld(t)
 	auth := w.in(w.spire, "keylime")
 	resp, err := w.b.HandleRequest(t.Context(), &logical.Request{Operation: logical.RenewOperation, Auth: auth, Storage: w.s})
-	check(t, err)
+	must.OK(t, err)
 	if !resp.IsError() || resp.Auth != nil {
 		t.Errorf("renewal gives %+v", resp)
 	}
@@ -330,7 +331,7 @@ func TestStateChangedSinceTheChallenge(t *testing.T) {
 			row.change(w)
 			_, err := w.login(w.spire.Answer(t, c, "keylime", audience))
 			if row.want == "" {
-				check(t, err)
+				must.OK(t, err)
 				return
 			}
 			wantRefusal(t, err, row.want)
@@ -359,10 +360,10 @@ func TestBootPolicy(t *testing.T) {
 // What an index says without the record it points to admits nobody.
 func TestIndexWithoutRecord(t *testing.T) {
 	w := newPlainWorld(t)
-	check(t, w.s.Delete(t.Context(), "host/spire"))
+	must.OK(t, w.s.Delete(t.Context(), "host/spire"))
 	w.cold()
 	w.out(w.spire, "keylime", attest.RuleHostUnknown)
-	check(t, save(t.Context(), w.s, "host/spire", host{TPMIDs: []attest.TPMID{attest.TPMID(w.id(w.second))}, Roles: []string{"keylime"}}))
+	must.OK(t, save(t.Context(), w.s, "host/spire", host{TPMIDs: []attest.TPMID{attest.TPMID(w.id(w.second))}, Roles: []string{"keylime"}}))
 	w.cold()
 	w.out(w.spire, "keylime", attest.RuleHostUnknown)
 }

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	prover "funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -37,7 +38,7 @@ func newChip(t *testing.T, model tpmsim.Model) *chip {
 	c.config = prover.Config{Device: device, EventLog: prover.NoEventLog, StateDir: t.TempDir(), Observe: c.commands.Count}
 	if model.EndorsementAuth {
 		password, err := prover.NewAuthValue([]byte(tpmsim.HierarchyAuth))
-		check(t, err)
+		must.OK(t, err)
 		c.config.EndorsementAuth = password
 	}
 	c.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": audience})
@@ -49,8 +50,8 @@ func newChip(t *testing.T, model tpmsim.Model) *chip {
 func (c *chip) with(do func(*prover.Prover) error) error {
 	c.t.Helper()
 	opened, err := prover.Open(c.t.Context(), c.config)
-	check(c.t, err)
-	defer func() { check(c.t, opened.Close()) }()
+	must.OK(c.t, err)
+	defer func() { must.OK(c.t, opened.Close()) }()
 	return do(opened)
 }
 
@@ -94,13 +95,13 @@ func (c *chip) join(p *prover.Prover) (sealed *issuer.Key, text []byte, err erro
 		return nil, nil, err
 	}
 	resident, err := issuer.NewKey(ctx, issuer.ModeResident, storage)
-	check(c.t, err)
+	must.OK(c.t, err)
 	sealed, err = issuer.NewKey(ctx, issuer.ModeSealed, nil)
-	check(c.t, err)
+	must.OK(c.t, err)
 	if err := c.prove(p, attest.KindActivate, resident, sealed); err != nil {
 		return nil, nil, err
 	}
-	check(c.t, p.Accepted())
+	must.OK(c.t, p.Accepted())
 	text, err = sealed.Seal(ctx, storage, issuer.Policy{})
 	return sealed, text, err
 }
@@ -123,8 +124,8 @@ func TestModels(t *testing.T) {
 				}
 				return
 			}
-			check(t, err)
-			check(t, c.with(func(p *prover.Prover) error { return c.renew(p, key, text) }))
+			must.OK(t, err)
+			must.OK(t, c.with(func(p *prover.Prover) error { return c.renew(p, key, text) }))
 		})
 	}
 }
@@ -132,9 +133,9 @@ func TestModels(t *testing.T) {
 // renew is a login by a host on record: it costs a slow TPM one command.
 func (c *chip) renew(p *prover.Prover, key *issuer.Key, text []byte) error {
 	storage, err := p.RecordedStorage(c.t.Context())
-	check(c.t, err)
+	must.OK(c.t, err)
 	_, err = issuer.Unseal(c.t.Context(), storage, text, key.SPKI())
-	check(c.t, err)
+	must.OK(c.t, err)
 	err = c.prove(p, attest.KindKnown)
 	if counts := c.commands.Counts(); c.commands.Total() != 1 && !c.model.OwnerAuth { // else the attestation key is made again
 		c.t.Errorf("a renewal sent %v", counts)
@@ -148,9 +149,9 @@ func TestSlowTPMIsAskedUnexpectedly(t *testing.T) {
 	model := slices.MaxFunc(tpmsim.Models(t), func(a, b tpmsim.Model) int { return cmp.Compare(a.RSAKey, b.RSAKey) })
 	model.KeepsEK = false
 	c := newChip(t, model)
-	check(t, c.with(func(p *prover.Prover) error { return c.prove(p, attest.KindActivate) }))
+	must.OK(t, c.with(func(p *prover.Prover) error { return c.prove(p, attest.KindActivate) }))
 	c.write("role/web", map[string]any{"always_activate": true})
-	check(t, c.with(func(p *prover.Prover) error {
+	must.OK(t, c.with(func(p *prover.Prover) error {
 		wantRefusal(t, c.prove(p, attest.KindActivate), attest.RuleFreshness)
 		return c.prove(p, attest.KindActivate)
 	}))

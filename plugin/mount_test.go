@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const audience = "https://spire.funlab.casa:8200||auth/tpm"
@@ -62,7 +63,7 @@ func newMount(t testing.TB, s logical.Storage, uuid string) *mount {
 		StorageView: s,
 		BackendUUID: uuid,
 	})
-	check(t, err)
+	must.OK(t, err)
 	m.b = made.(*backend)
 	m.b.challenges.now = func() time.Duration { return time.Duration(m.clock.Load()) }
 	return m
@@ -72,7 +73,7 @@ func newMount(t testing.TB, s logical.Storage, uuid string) *mount {
 func storages(t testing.TB) map[string]logical.Storage {
 	t.Helper()
 	physical, err := inmem.NewInmem(nil, nil)
-	check(t, err)
+	must.OK(t, err)
 	return map[string]logical.Storage{
 		"plain":         new(logical.InmemStorage),
 		"transactional": logical.NewLogicalStorage(physical),
@@ -91,8 +92,8 @@ func (m *mount) request(op logical.Operation, path string, data map[string]any) 
 func (m *mount) must(op logical.Operation, path string, data map[string]any) *logical.Response {
 	m.t.Helper()
 	resp, err := m.request(op, path, data)
-	check(m.t, err)
-	check(m.t, resp.Error())
+	must.OK(m.t, err)
+	must.OK(m.t, resp.Error())
 	return resp
 }
 
@@ -105,7 +106,7 @@ func (m *mount) write(path string, data map[string]any) *logical.Response {
 func (m *mount) refuses(op logical.Operation, path string, data map[string]any) string {
 	m.t.Helper()
 	resp, err := m.request(op, path, data)
-	check(m.t, err)
+	must.OK(m.t, err)
 	if !resp.IsError() {
 		m.t.Fatalf("%s %s with %v: no error", op, path, data)
 	}
@@ -116,9 +117,9 @@ func (m *mount) refuses(op logical.Operation, path string, data map[string]any) 
 func body(t testing.TB, message any) map[string]any {
 	t.Helper()
 	b, err := json.Marshal(message)
-	check(t, err)
+	must.OK(t, err)
 	data := map[string]any{}
-	check(t, json.Unmarshal(b, &data))
+	must.OK(t, json.Unmarshal(b, &data))
 	return data
 }
 
@@ -129,9 +130,9 @@ func (m *mount) challenge(request attest.ChallengeRequest) (c attest.Challenge, 
 		return c, err
 	}
 	b, err := json.Marshal(resp.Data)
-	check(m.t, err)
-	check(m.t, json.Unmarshal(b, &c))
-	check(m.t, c.Check())
+	must.OK(m.t, err)
+	must.OK(m.t, json.Unmarshal(b, &c))
+	must.OK(m.t, c.Check())
 	return c, nil
 }
 
@@ -166,7 +167,7 @@ func wantRefusal(t testing.TB, err error, want attest.Rule) {
 func (m *mount) keys() []string {
 	m.t.Helper()
 	keys, err := logical.CollectKeys(context.Background(), m.s)
-	check(m.t, err)
+	must.OK(m.t, err)
 	slices.Sort(keys)
 	return keys
 }
@@ -177,7 +178,7 @@ func (m *mount) content() map[string]string {
 	all := map[string]string{}
 	for _, key := range m.keys() {
 		entry, err := m.s.Get(context.Background(), key)
-		check(m.t, err)
+		must.OK(m.t, err)
 		all[key] = string(entry.Value)
 	}
 	return all
@@ -233,7 +234,7 @@ func newPlainWorld(t testing.TB) *world {
 func (w *world) id(l *provertest.Liar) string {
 	w.t.Helper()
 	id, err := attest.NewTPMID(l.EK.Public())
-	check(w.t, err)
+	must.OK(w.t, err)
 	return string(id)
 }
 
@@ -241,7 +242,7 @@ func (w *world) id(l *provertest.Liar) string {
 func (w *world) pose(l *provertest.Liar, role string) attest.Challenge {
 	w.t.Helper()
 	c, err := w.challenge(l.Request(role))
-	check(w.t, err)
+	must.OK(w.t, err)
 	return c
 }
 
@@ -256,7 +257,7 @@ func (w *world) in(l *provertest.Liar, role string) *logical.Auth {
 	w.t.Helper()
 	c := w.pose(l, role)
 	auth, err := w.login(l.Answer(w.t, c, role, audience))
-	check(w.t, err)
+	must.OK(w.t, err)
 	return auth
 }
 
@@ -269,12 +270,5 @@ func (w *world) out(l *provertest.Liar, role string, want attest.Rule) {
 	wantRefusal(w.t, err, want)
 	if !maps.Equal(before, w.content()) {
 		w.t.Fatal("a refused login changed what is stored")
-	}
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -29,15 +30,15 @@ func TestOSSeparatorPassesEnforcedChecks(t *testing.T) {
 	})
 
 	login := func(separators int) error {
-		check(t, m.boot(log).Close()) // swtpm serves one connection at a time
+		must.OK(t, m.boot(log).Close()) // swtpm serves one connection at a time
 		digest := sha256.Sum256([]byte("os-separator"))
 		for range separators {
 			for _, pcr := range []int{0, 1, 2, 3, 4, 5, 6, 7, 9, 12, 13, 14} {
-				check(t, m.tpm.Extend(pcr, tpm2.TPMAlgSHA256, digest[:]))
+				must.OK(t, m.tpm.Extend(pcr, tpm2.TPMAlgSHA256, digest[:]))
 			}
 		}
 		p := m.open()
-		defer func() { check(t, p.Close()) }()
+		defer func() { must.OK(t, p.Close()) }()
 		_, _, err := m.try(p)
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // speakAs makes the next requests those of a token that a TPM has logged in for.
@@ -122,7 +123,7 @@ func TestWhoChangedTheState(t *testing.T) {
 	f.write("quarantine", map[string]any{"tpm_id": numbered(2), "reason": "\x1b[2J\n" + strings.Repeat("x", 1000), "by": "root", "act": "enable"})
 	f.wantChange("h2", "quarantined by h1: ?[2J?"+strings.Repeat("x", maxReason-5))
 	_, err := f.b.HandleRequest(t.Context(), &logical.Request{Operation: logical.UpdateOperation, Path: "host/h2/enable", Storage: f.s, DisplayName: "userpass-alice"})
-	check(t, err)
+	must.OK(t, err)
 	f.wantChange("h2", "active by userpass-alice: ")
 	if change, _ := f.read("host/h2")["state_change"].(map[string]any); change["at"] != now.UTC().Format(time.RFC3339) {
 		t.Errorf("%v", change)

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // waits is a login that must be refused as pending and leave one entry.
@@ -73,7 +74,7 @@ func TestPendingNeedsProof(t *testing.T) {
 	f.write("role/hardware", map[string]any{"way_in": "pending", "pcrs": "7"})
 	tpm := f.tpm()
 	_, err := tpm.Challenge(t.Context(), attacker.Handler(f.serve), string(byPending))
-	check(t, err)
+	must.OK(t, err)
 	if len(f.keys()) != 5 {
 		t.Errorf("a challenge left %v", f.keys())
 	}
@@ -102,10 +103,10 @@ func TestPendingNeedsProof(t *testing.T) {
 func TestPendingIsShownQuoted(t *testing.T) {
 	f := newTransactionalFleet(t)
 	named, err := attacker.Named("id:53544D20", "Spïre\u202e\x1b]gnp", "id:00010002")
-	check(t, err)
+	must.OK(t, err)
 	tpm := f.tpm()
 	tpm.EKCertificate, err = f.vendor.Certify(tpm.EK.Public(), named)
-	check(t, err)
+	must.OK(t, err)
 	f.waits(tpm, to(byPending))
 	entry := f.read(pendingPrefix + idOf(t, tpm))
 	for field, value := range entry {
@@ -179,7 +180,7 @@ func TestPendingApprove(t *testing.T) {
 			t.Errorf("first challenge of kind %s", c.Kind)
 		}
 		resp, err := f.request(logical.UpdateOperation, loginPath, data)
-		check(t, err)
+		must.OK(t, err)
 		if resp.Auth.Metadata["host"] != "spire" {
 			t.Errorf("it is %v", resp.Auth.Metadata)
 		}
@@ -296,10 +297,10 @@ func TestPendingWithTwoCertificates(t *testing.T) {
 	second := tpm.Clone()
 	var err error
 	second.EKCertificate, err = f.vendor.Certify(tpm.EK.Public())
-	check(t, err)
+	must.OK(t, err)
 	for _, tpm := range []*attacker.TPM{tpm, second} {
 		_, err := tpm.Challenge(t.Context(), attacker.Handler(f.serve), string(byPending))
-		check(t, err)
+		must.OK(t, err)
 	}
 	f.waits(tpm, to(byPending))
 }
@@ -312,11 +313,11 @@ func TestStrangerKeepsNobodyFromTheQueue(t *testing.T) {
 		renewed := tpm.Clone()
 		var err error
 		renewed.EKCertificate, err = f.vendor.Certify(tpm.EK.Public())
-		check(t, err)
+		must.OK(t, err)
 		for _, other := range []*attacker.TPM{renewed, f.mirrored(tpm)} {
 			_, data := f.answered(tpm, to(byPending))
 			_, err = other.Challenge(t.Context(), attacker.Handler(f.serve), string(byPending))
-			check(t, err)
+			must.OK(t, err)
 			f.refusedRequest(data, attest.RulePending)
 		}
 		if entry := f.read(pendingPrefix + idOf(t, tpm)); entry["role"] != "pending" {
@@ -342,7 +343,7 @@ func TestPendingIsTidied(t *testing.T) {
 		}
 		f.fails(young, to(byPending), attest.RulePending)
 		now = now.Add(2 * time.Hour)
-		check(t, f.b.everyMinute(t.Context(), &logical.Request{Storage: f.s}))
+		must.OK(t, f.b.everyMinute(t.Context(), &logical.Request{Storage: f.s}))
 		if left := f.must(logical.ListOperation, pendingPrefix, nil).Data["keys"]; left != nil {
 			t.Errorf("waiting: %v", left)
 		}

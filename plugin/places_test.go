@@ -17,6 +17,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Those that wait go in the order in which they came, three logins before each
@@ -25,7 +26,7 @@ func TestPlacesInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &places{free: 1}
 		leave, err := p.enter(t.Context(), false)
-		check(t, err)
+		must.OK(t, err)
 		var order []string
 		gone, give := context.WithCancel(t.Context())
 		for _, who := range []string{"c1", "c2", "c gone", "c3", "l1", "l gone", "l2", "l3", "l4", "l5"} {
@@ -41,7 +42,7 @@ func TestPlacesInOrder(t *testing.T) {
 					}
 					return
 				}
-				check(t, err)
+				must.OK(t, err)
 				order = append(order, who)
 				leave()
 			}()
@@ -134,7 +135,7 @@ func TestStrangersDoNotWait(t *testing.T) {
 	}
 	w.b.working.free = 1
 	_, err := w.login(good)
-	check(t, err) // looking spent nothing
+	must.OK(t, err) // looking spent nothing
 }
 
 // A standby cannot open the active node's challenges: it passes a login on unopened.

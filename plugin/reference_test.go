@@ -16,6 +16,8 @@ import (
 
 	"github.com/openbao/openbao/sdk/v2/framework"
 	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -30,15 +32,15 @@ var update = flag.Bool("update", false, "print "+referencePage+" anew")
 // the examples that testdata has for it.
 func TestReference(t *testing.T) {
 	examples, err := os.ReadFile(examplesPage)
-	check(t, err)
+	must.OK(t, err)
 	b, err := newBackend("")
-	check(t, err)
+	must.OK(t, err)
 	text := reference(t, b.Paths, string(examples))
 	if *update {
-		check(t, os.WriteFile(referencePage, []byte(text), 0o644))
+		must.OK(t, os.WriteFile(referencePage, []byte(text), 0o644))
 	}
 	there, err := os.ReadFile(referencePage)
-	check(t, err)
+	must.OK(t, err)
 	if string(there) != text {
 		t.Errorf("%s is old: %s", referencePage, printer)
 	}

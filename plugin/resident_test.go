@@ -7,6 +7,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A role that wants keys in the TPM takes no login whose keys are only claimed, and
@@ -16,12 +17,12 @@ func TestRequireResident(t *testing.T) {
 	tpm := f.tpm()
 	f.enrol("spire", tpm)
 	key, err := attacker.NewKey(nil)
-	check(t, err)
+	must.OK(t, err)
 	claimed, proven, both := to(byAllowList), to(byAllowList), to(byAllowList)
 	claimed.Keys = [][]byte{key.SPKI}
 	proven.Resident = []*attacker.Key{key}
 	other, err := attacker.NewKey(nil)
-	check(t, err)
+	must.OK(t, err)
 	both.Keys, both.Resident = [][]byte{other.SPKI}, []*attacker.Key{key}
 
 	f.gets(tpm, to(byAllowList))

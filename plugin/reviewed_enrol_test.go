@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // board is one board by two endorsement keys of different types, with an attestation
@@ -22,9 +23,9 @@ import (
 func (f *fleet) board() (p256, p384 *attacker.TPM) {
 	f.t.Helper()
 	p384, err := attacker.NewTPM(f.vendor, attacker.P384)
-	check(f.t, err)
+	must.OK(f.t, err)
 	p384.EKCertificate, err = f.vendor.Certify(p384.EK.Public(), longLived)
-	check(f.t, err)
+	must.OK(f.t, err)
 	return f.tpm(), p384
 }
 
@@ -73,7 +74,7 @@ func TestDeniedAttestationKeyIsKeptOut(t *testing.T) {
 		f.enrol("listed", other)
 		f.fails(other, to(byAllowList), attest.RuleTPMTaken)
 		ak, err := attest.ParseAK(tpm.AK.Public)
-		check(t, err)
+		must.OK(t, err)
 		if name := f.read(tombstonePrefix + idOf(t, tpm))["ak_name"]; akPrefix+name.(string) != akKey(ak) {
 			t.Errorf("tombstone has the AK %v", name)
 		}
@@ -107,7 +108,7 @@ func TestIssuerSerialIsNotTakenByName(t *testing.T) {
 	f := newTransactionalFleet(t)
 	chips := f.vendor
 	emulators, err := attacker.NewVendor(attacker.P256, longLived)
-	check(t, err)
+	must.OK(t, err)
 	f.write("config", map[string]any{"hardware_roots": chips.PEM(), "virtual_roots": emulators.PEM()})
 	f.write("role/allow-list", map[string]any{"ek_classes": "hardware,virtual"})
 	honest := f.tpm()
@@ -116,13 +117,13 @@ func TestIssuerSerialIsNotTakenByName(t *testing.T) {
 	impostor, err := emulators.Intermediate(attacker.P256, longLived, func(c *x509.Certificate) {
 		c.Subject, c.RawSubject = chips.Certificate.Subject, chips.Certificate.RawSubject
 	})
-	check(t, err)
+	must.OK(t, err)
 	forged, err := attacker.NewTPM(impostor, attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	c, err := x509.ParseCertificate(honest.EKCertificate)
-	check(t, err)
+	must.OK(t, err)
 	forged.EKCertificate, err = impostor.Certify(forged.EK.Public(), func(x *x509.Certificate) { x.SerialNumber = c.SerialNumber })
-	check(t, err)
+	must.OK(t, err)
 	f.fails(forged, to(byAllowList), attest.RuleHostUnknown)
 	if host := f.gets(honest, to(byAllowList)); host != "spire" {
 		t.Errorf("the chip is host %s", host)
@@ -206,7 +207,7 @@ func TestVerdictsGoWithTheBoard(t *testing.T) {
 			w := newBootWorld(t, allMonitored)
 			for _, tpm := range []*attacker.TPM{w.spire, w.second} {
 				_, _, err := w.try(tpm, "boot")
-				check(t, err)
+				must.OK(t, err)
 			}
 			state := w.verdict("spire", "boot").StateID
 			w.write("host/spire", map[string]any{"roles": "boot"})
@@ -224,7 +225,7 @@ func TestVerdictsGoWithTheBoard(t *testing.T) {
 // What is not stored is not forgotten either.
 func TestFailedChangeForgetsNothing(t *testing.T) {
 	physical, err := inmem.NewInmem(nil, nil)
-	check(t, err)
+	must.OK(t, err)
 	s := &flaky{TransactionalStorage: logical.NewLogicalStorage(physical).(logical.TransactionalStorage)}
 	f := newFleet(t, s)
 	tpm := f.enrolled("spire")
@@ -312,7 +313,7 @@ func TestWarnings(t *testing.T) {
 func TestLongTimesAreRefused(t *testing.T) {
 	w := newBootWorld(t, allMonitored)
 	_, _, err := w.try(w.spire, "boot")
-	check(t, err)
+	must.OK(t, err)
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": w.verdict("spire", "boot").StateID}
 	for _, seconds := range []int{-1, math.MaxInt, math.MaxInt/1_000_000_000 + 1, 1 << 55, math.MinInt} {
 		promotion["ttl"] = seconds

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // lateCommit is a storage whose commits land although the caller has gone, as
@@ -78,7 +79,7 @@ func TestOperatorWhoGivesUp(t *testing.T) {
 	<-s.began
 	cancel()
 	close(s.hold)
-	check(t, <-done)
+	must.OK(t, <-done)
 	s.began = nil
 	w.out(w.spire, "keylime", attest.RuleHostDisabled)
 }
@@ -99,7 +100,7 @@ func TestWriteThatOutlastsUs(t *testing.T) {
 	close(s.hold)
 	for deadline := time.Now().Add(time.Minute); ; {
 		h, err := load[host](t.Context(), s, hostPrefix+"spire")
-		check(t, err)
+		must.OK(t, err)
 		if h.State == hostQuarantined {
 			break
 		}
@@ -125,22 +126,22 @@ func TestOverlapExcusesOnce(t *testing.T) {
 	step := func() { w.clock.Add(int64(time.Second)) }
 	early := w.pose(w.spire, "keylime")
 	step()
-	check(t, w.at(w.pose(w.spire, "keylime"), 100_000, 3))
+	must.OK(t, w.at(w.pose(w.spire, "keylime"), 100_000, 3))
 	step()
 	next := w.pose(w.spire, "keylime")
 	step()
-	check(t, w.at(early, 1_000, 3))
+	must.OK(t, w.at(early, 1_000, 3))
 	wantRefusal(t, w.at(next, 2_000, 3), attest.RuleClone)
 }
 
 // A host that boots while a login of it is under way is no clone.
 func TestBootDuringLoginIsNoClone(t *testing.T) {
 	w := newPlainWorld(t)
-	check(t, w.at(w.pose(w.spire, "keylime"), 1_000, 3))
+	must.OK(t, w.at(w.pose(w.spire, "keylime"), 1_000, 3))
 	w.clock.Add(int64(time.Second))
 	old := w.pose(w.spire, "keylime")
 	w.clock.Add(int64(time.Second))
-	check(t, w.at(w.pose(w.spire, "keylime"), 2_000, 4))
+	must.OK(t, w.at(w.pose(w.spire, "keylime"), 2_000, 4))
 	wantRefusal(t, w.at(old, 1_500, 3), attest.RuleState)
 	wantRefusal(t, w.at(w.pose(w.spire, "keylime"), 1_600, 3), attest.RuleClone)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A spent ticket is remembered for a month, and as long as its host is there with the
@@ -80,7 +81,7 @@ func TestLoginsDoNotWaitForScans(t *testing.T) {
 	lines := inventory(3)
 	f.imports(false, lines...)
 	for _, l := range lines {
-		check(t, save(t.Context(), f.s, verdictPrefix+l["name"].(string)+"/boot", report{}))
+		must.OK(t, save(t.Context(), f.s, verdictPrefix+l["name"].(string)+"/boot", report{}))
 	}
 	s := &unhurried{Storage: f.s, t: t, b: f.b, prefix: hostPrefix}
 	for path, data := range map[string]map[string]any{
@@ -89,7 +90,7 @@ func TestLoginsDoNotWaitForScans(t *testing.T) {
 	} {
 		s.reads = 0
 		_, err := f.b.HandleRequest(t.Context(), &logical.Request{Operation: logical.UpdateOperation, Path: path, Data: data, Storage: s})
-		check(t, err)
+		must.OK(t, err)
 		if s.reads == 0 {
 			t.Errorf("%s read nothing", path)
 		}
@@ -103,21 +104,21 @@ func TestInventoryJudgesAgain(t *testing.T) {
 		plan := func(lines ...map[string]any) *plan {
 			pl := newPlan()
 			for i, l := range lines {
-				check(t, f.b.planLine(t.Context(), f.s, pl, entry{i + 1, l}))
+				must.OK(t, f.b.planLine(t.Context(), f.s, pl, entry{i + 1, l}))
 			}
 			return pl
 		}
 		// A host that is quarantined meanwhile stays so.
 		pl := plan(map[string]any{"name": "spire", "roles": "pending"})
 		f.write("host/spire/quarantine", nil)
-		check(t, f.b.carryOut(t.Context(), f.s, pl, time.Now().Add(time.Hour)))
+		must.OK(t, f.b.carryOut(t.Context(), f.s, pl, time.Now().Add(time.Hour)))
 		if h := f.read("host/spire"); h["state"] != "quarantined" || h["roles"].([]string)[0] != "pending" {
 			t.Errorf("host is %v", h)
 		}
 		// A TPM that became another's meanwhile is not taken; what came before it is written.
 		pl = plan(map[string]any{"name": "one", "tpm_ids": tpmID(2)}, map[string]any{"name": "two", "tpm_ids": tpmID(3)})
 		f.write("host/thief", map[string]any{"tpm_ids": tpmID(3)})
-		check(t, f.b.carryOut(t.Context(), f.s, pl, time.Now().Add(time.Hour)))
+		must.OK(t, f.b.carryOut(t.Context(), f.s, pl, time.Now().Add(time.Hour)))
 		resp := pl.failed(pl.answer(false), false)
 		if said := resp.Error(); said == nil || !strings.Contains(said.Error(), "wrote 1 of 2 hosts. two: ") || !strings.Contains(said.Error(), "thief") {
 			t.Errorf("the operator hears %v", said)
@@ -141,13 +142,13 @@ func TestInventoryOutOfTime(t *testing.T) {
 	}
 	pl := newPlan()
 	for i, l := range lines {
-		check(t, f.b.planLine(t.Context(), f.s, pl, entry{i + 1, map[string]any(l)}))
+		must.OK(t, f.b.planLine(t.Context(), f.s, pl, entry{i + 1, map[string]any(l)}))
 	}
 	all := pl.lines
 	pl.lines = all[:7]
-	check(t, f.b.carryOut(t.Context(), f.s, pl, time.Now().Add(time.Hour)))
+	must.OK(t, f.b.carryOut(t.Context(), f.s, pl, time.Now().Add(time.Hour)))
 	pl.lines = all
-	check(t, f.b.carryOut(t.Context(), f.s, pl, time.Now()))
+	must.OK(t, f.b.carryOut(t.Context(), f.s, pl, time.Now()))
 	said := pl.failed(pl.answer(false), false).Error()
 	if said == nil || !strings.Contains(said.Error(), "wrote 7 of 250 hosts; the request ran out of time") {
 		t.Errorf("the operator hears %v", said)

@@ -12,12 +12,13 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // minute is what OpenBao does once a minute.
 func (f *fleet) minute() {
 	f.t.Helper()
-	check(f.t, f.b.everyMinute(f.t.Context(), &logical.Request{Storage: f.s}))
+	must.OK(f.t, f.b.everyMinute(f.t.Context(), &logical.Request{Storage: f.s}))
 }
 
 // again is the mount as its next process has it.
@@ -148,7 +149,7 @@ func TestLastSeenOfManyHosts(t *testing.T) {
 	next := f.again()
 	for i := range many {
 		last, ok, err := next.b.seen.last(t.Context(), f.s, attest.TPMID(numbered(i)))
-		check(t, err)
+		must.OK(t, err)
 		if want := (sighting{at: int64(i + 1), clock: uint64(i), reset: 3, restart: 4}); !ok || last != want {
 			t.Fatalf("host %d: %+v, %v", i, last, ok)
 		}

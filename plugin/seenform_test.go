@@ -10,6 +10,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // When hosts were last seen, as v0.1.0 stored it, is read at once and written anew in
@@ -30,7 +31,7 @@ func TestLastSeenInItsFirstForm(t *testing.T) {
 			old[n].byTPM[tpm] = want[id]
 		}
 		for n, shard := range old {
-			check(t, f.s.Put(t.Context(), &logical.StorageEntry{Key: firstKey(n), Value: shard.bytes()}))
+			must.OK(t, f.s.Put(t.Context(), &logical.StorageEntry{Key: firstKey(n), Value: shard.bytes()}))
 		}
 		holds := func(f *fleet) {
 			t.Helper()
@@ -46,7 +47,7 @@ func TestLastSeenInItsFirstForm(t *testing.T) {
 		short := f.again()
 		gone, newer := attest.TPMID(numbered(1)), attest.TPMID(numbered(2))
 		_, _, err := short.b.seen.last(t.Context(), f.s, newer)
-		check(t, err)
+		must.OK(t, err)
 		want[gone], want[newer] = sighting{}, sighting{at: 5000, reset: 9}
 		short.b.seen.forget(gone)
 		short.b.seen.note(newer, want[newer])

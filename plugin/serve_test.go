@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Serve skips the existence check on these paths, which is correct only while they have none.
@@ -13,7 +15,7 @@ func TestLoginPathsHaveNoExistenceCheck(t *testing.T) {
 	w := newPlainWorld(t)
 	for _, path := range []string{challengePath, loginPath} {
 		hasCheck, _, err := w.b.HandleExistenceCheck(t.Context(), &logical.Request{Operation: logical.CreateOperation, Path: path, Storage: w.s})
-		check(t, err)
+		must.OK(t, err)
 		if hasCheck || !byHost(path) {
 			t.Errorf("%s: has an existence check: %t, is a login path: %t", path, hasCheck, byHost(path))
 		}

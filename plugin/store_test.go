@@ -19,12 +19,13 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // same reports whether a record that is kept is the one that is stored.
 func same[T any](f *fleet, key string, kept any) bool {
 	stored, err := load[T](f.t.Context(), f.s, key)
-	check(f.t, err)
+	must.OK(f.t, err)
 	record, ok := kept.(*T)
 	return ok && stored != nil && reflect.DeepEqual(record, stored)
 }
@@ -59,7 +60,7 @@ func (f *fleet) wantWhole() {
 	for _, key := range f.keys() {
 		if name, ok := strings.CutPrefix(key, hostPrefix); ok {
 			h, err := load[host](ctx, f.s, key)
-			check(f.t, err)
+			must.OK(f.t, err)
 			for _, claim := range h.claims() {
 				if claimed[claim] != "" {
 					f.t.Errorf("%s and %s have %s", claimed[claim], name, claim)
@@ -69,14 +70,14 @@ func (f *fleet) wantWhole() {
 		}
 		if id, ok := strings.CutPrefix(key, pinPrefix); ok {
 			p, err := load[pin](ctx, f.s, key)
-			check(f.t, err)
+			must.OK(f.t, err)
 			ak, err := p.ak()
-			check(f.t, err)
+			must.OK(f.t, err)
 			pinned[akKey(ak)] = id
 		}
 		if id, ok := strings.CutPrefix(key, tombstonePrefix); ok {
 			stone, err := load[tombstone](ctx, f.s, key)
-			check(f.t, err)
+			must.OK(f.t, err)
 			if stone.AKName != "" {
 				pinned[akPrefix+stone.AKName] = id
 			}
@@ -93,21 +94,21 @@ func (f *fleet) wantIndexes(claimed, pinned map[string]string) {
 		switch prefix + "/" {
 		case tpmPrefix, certPrefix, serialPrefix:
 			o, err := load[owner](f.t.Context(), f.s, key)
-			check(f.t, err)
+			must.OK(f.t, err)
 			if claimed[key] != o.Host {
 				f.t.Errorf("%s says %s, the records say %q", key, o.Host, claimed[key])
 			}
 			delete(claimed, key)
 		case akPrefix:
 			o, err := load[akOwner](f.t.Context(), f.s, key)
-			check(f.t, err)
+			must.OK(f.t, err)
 			if pinned[key] != string(o.TPMID) {
 				f.t.Errorf("%s says %s, the pins say %q", key, o.TPMID, pinned[key])
 			}
 			delete(pinned, key)
 		case approvalPrefix:
 			a, err := load[approval](f.t.Context(), f.s, key)
-			check(f.t, err)
+			must.OK(f.t, err)
 			if o, err := load[owner](f.t.Context(), f.s, codeKey(a.Code)); err != nil || o == nil || o.Host != id {
 				f.t.Errorf("%s has %s, which the index says is %v's", key, a.Code, o)
 			}
@@ -212,7 +213,7 @@ func (p *player) issue() {
 		return
 	}
 	secret, err := secretOf(resp)
-	check(p.f.t, err)
+	must.OK(p.f.t, err)
 	p.tickets = append(p.tickets, secret)
 }
 
@@ -255,15 +256,15 @@ func (p *player) wantOneMind() {
 	f.t.Helper()
 	tpm := pick(p, p.boards...)
 	c, err := tpm.Challenge(f.t.Context(), attacker.Handler(f.serve), l.Role)
-	check(f.t, err)
+	must.OK(f.t, err)
 	m, err := tpm.Answer(c, l)
-	check(f.t, err)
+	must.OK(f.t, err)
 	s, err := f.b.challenges.look(m.Challenge, m.Role)
-	check(f.t, err)
+	must.OK(f.t, err)
 	ak, err := attest.AKFromPoint(s.akX, s.akY)
-	check(f.t, err)
+	must.OK(f.t, err)
 	quote, err := verify.Login(m, verify.Challenge{Kind: s.kind, AK: ak, Secret: s.secret[:], Selection: s.selection}, []string{audience})
-	check(f.t, err)
+	must.OK(f.t, err)
 	proven := proof{message: m, challenge: s, ak: ak, quote: quote}
 	var said []string
 	for _, rd := range []reader{f.b.reader(f.s), {storage: f.s}, f.b.reader(f.s)} {
@@ -366,9 +367,9 @@ func TestStoreReadsOnce(t *testing.T) {
 		t.Errorf("a renewal reads %v", s.keys)
 	}
 	h, err := load[host](t.Context(), f.s, hostPrefix+"spire")
-	check(t, err)
+	must.OK(t, err)
 	h.State = hostQuarantined
-	check(t, save(t.Context(), f.s, hostPrefix+"spire", h))
+	must.OK(t, save(t.Context(), f.s, hostPrefix+"spire", h))
 	f.b.InvalidateKey(t.Context(), hostPrefix+"spire")
 	f.fails(tpm, to(byAllowList), attest.RuleHostDisabled)
 	s.mu.Lock()

@@ -7,6 +7,8 @@ import (
 
 	"github.com/openbao/openbao/sdk/v2/helper/consts"
 	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // questions counts what a request asks OpenBao over the plugin's connection.
@@ -30,7 +32,7 @@ func (q *questions) LocalMount() bool {
 func TestAsksOpenBaoOnce(t *testing.T) {
 	q := &questions{SystemView: logical.StaticSystemView{}}
 	made, err := Factory(t.Context(), &logical.BackendConfig{System: q, StorageView: new(logical.InmemStorage)})
-	check(t, err)
+	must.OK(t, err)
 	request := func() {
 		_, err := made.HandleRequest(t.Context(), &logical.Request{
 			Operation: logical.UpdateOperation, Path: challengePath, Storage: new(logical.InmemStorage), Data: map[string]any{},

@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // wrapped asks for a ticket as bao write -wrap-ttl does.
@@ -26,7 +27,7 @@ func (f *fleet) wrapped(data map[string]any) *logical.Response {
 		Operation: logical.UpdateOperation, Path: "ticket", Data: data, Storage: f.s,
 		WrapInfo: &logical.RequestWrapInfo{TTL: time.Minute},
 	})
-	check(f.t, err)
+	must.OK(f.t, err)
 	return resp
 }
 
@@ -34,9 +35,9 @@ func (f *fleet) wrapped(data map[string]any) *logical.Response {
 func (f *fleet) ticket(data map[string]any) attest.Ticket {
 	f.t.Helper()
 	resp := f.wrapped(data)
-	check(f.t, resp.Error())
+	must.OK(f.t, resp.Error())
 	secret, err := secretOf(resp)
-	check(f.t, err)
+	must.OK(f.t, err)
 	return secret
 }
 
@@ -69,9 +70,9 @@ func TestTicketIsIssuedWrappedOnly(t *testing.T) {
 		t.Errorf("an operator hears %q", said)
 	}
 	resp := f.wrapped(good)
-	check(t, resp.Error())
+	must.OK(t, resp.Error())
 	secret, err := base64.StdEncoding.DecodeString(resp.Data["ticket"].(string))
-	check(t, err)
+	must.OK(t, err)
 	if len(secret) != attest.TicketSize {
 		t.Errorf("ticket of %d bytes", len(secret))
 	}
@@ -295,12 +296,12 @@ func TestTicketIsNotTold(t *testing.T) {
 			with(secret), with(secret), with(other), {Role: "ticket", Audience: audience, Ticket: secret, Message: func(m *attest.LoginRequest) { m.Ticket[0] ^= 1 }},
 		} {
 			answer, err := json.Marshal(f.attest(tpm, l))
-			check(t, err)
+			must.OK(t, err)
 			said = append(said, string(answer))
 		}
 		f.fails(f.tpm(), with(secret), attest.RuleTicket)
 		statistics, err := json.Marshal(f.read("statistics"))
-		check(t, err)
+		must.OK(t, err)
 		said = append(said, string(statistics), f.logged.String())
 		for key, value := range f.content() {
 			said = append(said, key, value)

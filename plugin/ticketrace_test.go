@@ -11,6 +11,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/physical/inmem"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Two TPMs at once with one ticket: one is the host.
@@ -51,7 +52,7 @@ func TestTicketNameRace(t *testing.T) {
 // Ticket, host record, indexes and pin change together or not at all.
 func TestTicketIsAllOrNothing(t *testing.T) {
 	physical, err := inmem.NewInmem(nil, nil)
-	check(t, err)
+	must.OK(t, err)
 	s := &flaky{TransactionalStorage: logical.NewLogicalStorage(physical).(logical.TransactionalStorage)}
 	f := newFleet(t, s)
 	tpm, secret := f.tpm(), f.anyTicket("spire")
@@ -71,7 +72,7 @@ func TestTicketIsAllOrNothing(t *testing.T) {
 	}
 	for n := 1; n <= 6; n++ { // ticket, index, host record, pin, index of AKs
 		physical, err := inmem.NewInmem(nil, nil)
-		check(t, err)
+		must.OK(t, err)
 		s := &halting{TransactionalStorage: logical.NewLogicalStorage(physical).(logical.TransactionalStorage)}
 		f := newFleet(t, s)
 		tpm, secret := f.tpm(), f.anyTicket("spire")
@@ -80,7 +81,7 @@ func TestTicketIsAllOrNothing(t *testing.T) {
 		s.puts = n
 		_, err = f.request(logical.UpdateOperation, loginPath, data)
 		if n == 6 {
-			check(t, err)
+			must.OK(t, err)
 			break
 		}
 		if err == nil {

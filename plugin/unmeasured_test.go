@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -31,10 +32,10 @@ func TestTPMWithSHA1Alone(t *testing.T) {
 	role := map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,1,2,3,4,5,6,7,8,9", "baselines": "fleet"}
 	maps.Copy(role, allMonitored)
 	m.write("role/boot", role)
-	check(t, m.tpm.Allocate(tpm2.TPMAlgSHA1))
+	must.OK(t, m.tpm.Allocate(tpm2.TPMAlgSHA1))
 	p := m.boot(log)
 	_, err := p.Request(t.Context(), "boot")
-	check(t, err)
+	must.OK(t, err)
 	m.write("host/spire", map[string]any{"tpm_ids": string(p.TPMID()), "roles": "boot"})
 
 	m.in(p, bootNotChecked, false)
@@ -57,7 +58,7 @@ func TestTPMWithSHA1Alone(t *testing.T) {
 	if last := m.must(logical.ReadOperation, "verdict/spire", nil).Data["last_refusal"].(map[string]any); asked || !strings.Contains(last["detail"].(string), switchOn) {
 		t.Errorf("asked for the log: %v; an operator hears %v", asked, last)
 	}
-	check(t, p.Close())
+	must.OK(t, p.Close())
 
 	m.write("role/boot", map[string]any{"secure_boot": "monitor"})
 	command := exec.CommandContext(t.Context(), "sh", "-c", switchOn) // as it stands
@@ -65,7 +66,7 @@ func TestTPMWithSHA1Alone(t *testing.T) {
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	check(t, m.tpm.Reboot())
+	must.OK(t, m.tpm.Reboot())
 	m.monitorAndPromote(log)
 	m.enforce(log)
 }
@@ -110,7 +111,7 @@ func TestHostThatHidesItsBoot(t *testing.T) {
 	w.in(bootMonitored, true)
 	w.now = w.now.Add(time.Hour)
 	auth, asked, err := w.try(w.spire, "boot", overNothing)
-	check(t, err)
+	must.OK(t, err)
 	v := w.verdict("spire", "boot")
 	if asked || auth.Metadata["boot"] != bootNotChecked || len(v.WouldRefuse) != 4 || v.MovedAt != w.now.Format(time.RFC3339) || len(v.Moved) != 9 || v.Moved[4].Text != "PCR 4: was not quoted" {
 		t.Errorf("asked %v, boot %s, verdict %+v", asked, auth.Metadata["boot"], v)
@@ -145,7 +146,7 @@ func TestQuoteThatIsOverLess(t *testing.T) {
 	auth, _, err := w.try(w.spire, "boot", func(l *attacker.Login) { // of a TPM that does not know the bank's algorithm
 		l.Quote = func(a *attacker.Attestation) { a.Selections, a.Digest = nil, hashOf(tpm2.TPMAlgSHA256, nil) }
 	})
-	check(t, err)
+	must.OK(t, err)
 	if auth.Metadata["boot"] != bootNotChecked {
 		t.Errorf("boot %s", auth.Metadata["boot"])
 	}

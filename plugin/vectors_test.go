@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The recorded conversations come out of the plugin as they come out of package
@@ -37,11 +38,11 @@ func TestVectors(t *testing.T) {
 func replay(t *testing.T, m *mount, v *provertest.Vector) {
 	t.Helper()
 	ak, err := attest.ParseAK(v.Request.AKPublic)
-	check(t, err)
+	must.OK(t, err)
 	c, err := load[config](t.Context(), m.s, configKey)
-	check(t, err)
+	must.OK(t, err)
 	r, err := load[role](t.Context(), m.s, rolePrefix+"keylime")
-	check(t, err)
+	must.OK(t, err)
 	s := &sealed{kind: v.Kind, class: attest.ClassVirtual, role: sha("keylime"), settings: r.settings, config: c.sum, secret: [32]byte(v.S), selection: v.Selection}
 	s.akX, s.akY = ak.Point()
 	if v.Expect.Rule == "" {
@@ -49,13 +50,13 @@ func replay(t *testing.T, m *mount, v *provertest.Vector) {
 	}
 	login := v.Login
 	login.Challenge, err = m.b.challenges.seal(s)
-	check(t, err)
+	must.OK(t, err)
 	auth, err := m.login(login)
 	if v.Expect.Rule != "" {
 		wantRefusal(t, err, v.Expect.Rule)
 		return
 	}
-	check(t, err)
+	must.OK(t, err)
 	if auth.Metadata["host"] != "spire" || auth.Metadata["boot"] != "accepted" {
 		t.Errorf("metadata %v", auth.Metadata)
 	}
@@ -68,11 +69,11 @@ func enrol(t *testing.T, m *mount, s *sealed, v *provertest.Vector, ak *attest.A
 		"tpm_ids": string(v.Expect.TPMID), "roles": "keylime", "pcr_digests": v.Expect.PCRDigest,
 	})
 	id, err := hex.DecodeString(strings.TrimPrefix(string(v.Expect.TPMID), "sha256-"))
-	check(t, err)
+	must.OK(t, err)
 	s.tpm = [32]byte(id)
 	if v.Kind == attest.KindKnown {
 		x, y := ak.Point()
 		defer m.cold()
-		check(t, setPin(t.Context(), m.s, v.Expect.TPMID, ak, &pin{AK: append(x[:], y[:]...)}))
+		must.OK(t, setPin(t.Context(), m.s, v.Expect.TPMID, ak, &pin{AK: append(x[:], y[:]...)}))
 	}
 }

@@ -12,13 +12,14 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // booted is a TPM of a fleet that measured something of its own.
 func (f *fleet) booted(what string) *attacker.TPM {
 	f.t.Helper()
 	tpm := f.tpm()
-	check(f.t, tpm.Measure(attacker.Event{PCR: 7, Type: attacker.EventSeparator, Data: []byte(what)}))
+	must.OK(f.t, tpm.Measure(attacker.Event{PCR: 7, Type: attacker.EventSeparator, Data: []byte(what)}))
 	return tpm
 }
 
@@ -95,14 +96,14 @@ func TestStoredVerdictWithoutTPM(t *testing.T) {
 		f.gets(board, to(byAllowList))
 		nameless := func() {
 			stored, key := map[string]any{}, verdictPrefix+"spire/allow-list"
-			check(t, json.Unmarshal([]byte(f.content()[key]), &stored))
+			must.OK(t, json.Unmarshal([]byte(f.content()[key]), &stored))
 			delete(stored, "tpm_id")
-			check(t, save(t.Context(), f.s, key, stored))
+			must.OK(t, save(t.Context(), f.s, key, stored))
 		}
 		nameless()
 		f.write("baseline/other/promote", promotion(f.verdict("spire", "allow-list"), byAllowList))
 
-		check(t, forget(t.Context(), f.s, attest.TPMID(idOf(t, board))))
+		must.OK(t, forget(t.Context(), f.s, attest.TPMID(idOf(t, board))))
 		f.refuses(logical.UpdateOperation, "baseline/other/promote", promotion(f.verdict("spire", "allow-list"), byAllowList))
 		f.cold()
 		f.gets(board, to(byAllowList))

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A role names exactly one way in.
@@ -38,9 +39,9 @@ func TestRoleHasOneWayIn(t *testing.T) {
 	f.enrol("spire", tpm)
 	for _, way := range []string{"", "allow-list,ticket"} {
 		r, err := load[role](t.Context(), f.s, rolePrefix+string(byAllowList))
-		check(t, err)
+		must.OK(t, err)
 		r.WayIn = wayIn(way)
-		check(t, f.b.change(t.Context(), f.s, func(s logical.Storage) error {
+		must.OK(t, f.b.change(t.Context(), f.s, func(s logical.Storage) error {
 			return save(t.Context(), s, rolePrefix+string(byAllowList), r)
 		}))
 		f.fails(tpm, to(byAllowList), attest.RuleRole)
@@ -77,7 +78,7 @@ func (f *fleet) certificateOf(der []byte) (sum, issuerSerial string) {
 	f.t.Helper()
 	h := sha256.Sum256(der)
 	c, err := x509.ParseCertificate(der)
-	check(f.t, err)
+	must.OK(f.t, err)
 	serial := c.SerialNumber.Bytes()
 	if serial[0] >= 0x80 {
 		serial = append([]byte{0}, serial...)
@@ -114,7 +115,7 @@ func TestListedByCertificate(t *testing.T) {
 				f.wantContent(before)
 
 				renewed, err := f.vendor.Certify(tpm.EK.Public())
-				check(t, err)
+				must.OK(t, err)
 				tpm.EKCertificate = renewed
 				f.gets(tpm, to(byAllowList))
 				f.fails(same, to(byAllowList), attest.RuleHostUnknown)
@@ -209,7 +210,7 @@ func TestChallengeTellsNothing(t *testing.T) {
 	f.write("host/auth/disable", nil)
 	for _, tpm := range []*attacker.TPM{listed, unlisted, disabled, listed.Bare(), unlisted.Bare()} {
 		c, err := tpm.Challenge(t.Context(), attacker.Handler(f.serve), string(byAllowList))
-		check(t, err)
+		must.OK(t, err)
 		if c.Kind != attest.KindActivate {
 			t.Errorf("kind %s", c.Kind)
 		}

@@ -17,16 +17,10 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var kinds = []attacker.KeyKind{attacker.RSA2048, attacker.P256, attacker.P384}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func sum(b []byte) []byte {
 	h := sha256.Sum256(b)
@@ -36,14 +30,14 @@ func sum(b []byte) []byte {
 func newVendor(t testing.TB) *attacker.Vendor {
 	t.Helper()
 	v, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	return v
 }
 
 func newTPM(t testing.TB, v *attacker.Vendor, kind attacker.KeyKind) *attacker.TPM {
 	t.Helper()
 	tpm, err := attacker.NewTPM(v, kind)
-	check(t, err)
+	must.OK(t, err)
 	return tpm
 }
 
@@ -69,25 +63,25 @@ func TestHonest(t *testing.T) {
 			}
 			t.Run(string(kind)+" "+role, func(t *testing.T) {
 				s, err := setting(t, role, kind, false).Open(t.Context())
-				check(t, err)
-				check(t, s.Honest(t.Context(), s.Host))
+				must.OK(t, err)
+				must.OK(t, s.Honest(t.Context(), s.Host))
 				resident, err := attacker.NewKey(nil)
-				check(t, err)
+				must.OK(t, err)
 				second, err := attacker.NewKey(nil)
-				check(t, err)
+				must.OK(t, err)
 				for name, change := range map[string]func(){
 					"nothing":  func() {},
 					"reset":    s.Host.Reset,
 					"restart":  s.Host.Restart,
 					"cold":     func() { s.Host.Restart(); s.Host.Reset() },
-					"measured": func() { check(t, s.Host.Measure(attacker.PlainBoot()...)) },
+					"measured": func() { must.OK(t, s.Host.Measure(attacker.PlainBoot()...)) },
 					"extended": func() { s.Host.SetPCR(tpm2.TPMAlgSHA256, 9, sum(nil)) },
 				} {
 					change()
 					answer, err := s.Host.Attest(t.Context(), s.Server, attacker.Login{
 						Role: role, Audience: audience, Keys: [][]byte{{0xff}, {1}}, Resident: []*attacker.Key{resident, second},
 					})
-					check(t, err)
+					must.OK(t, err)
 					if !answer.In() {
 						t.Errorf("after %s: %q", name, answer.Errors)
 					}
@@ -119,8 +113,8 @@ func TestAttacks(t *testing.T) {
 				}
 				t.Run(a.Name, func(t *testing.T) {
 					scene, err := s.Open(t.Context())
-					check(t, err)
-					check(t, a.Run(t.Context(), scene))
+					must.OK(t, err)
+					must.OK(t, a.Run(t.Context(), scene))
 				})
 			}
 		})
@@ -132,7 +126,7 @@ func TestAttacks(t *testing.T) {
 func TestAttacksNoticeAServerThatChecksNothing(t *testing.T) {
 	s := setting(t, "plain", attacker.P256, false)
 	scene, err := s.Open(t.Context())
-	check(t, err)
+	must.OK(t, err)
 	for _, answer := range []*attacker.Answer{
 		{Status: 200, Auth: []byte(`{"client_token":"x"}`)},
 		{Status: 200, Data: []byte(`{"challenge":"AA=="}`)},
@@ -155,24 +149,24 @@ func TestAttacksNoticeAServerThatChecksNothing(t *testing.T) {
 func TestActivate(t *testing.T) {
 	vendor := newVendor(t)
 	roots, err := verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassVirtual: []byte(vendor.PEM())}, nil)
-	check(t, err)
+	must.OK(t, err)
 	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
 			tpm, other := newTPM(t, vendor, kind), newTPM(t, vendor, kind)
 			ek, err := verify.CheckEK(tpm.EKCertificate, nil, roots, time.Now())
-			check(t, err)
+			must.OK(t, err)
 			if id, err := tpm.ID(); err != nil || id != ek.TPMID {
 				t.Errorf("TPM ID %s, want %s (%v)", id, ek.TPMID, err)
 			}
 			ak, err := attest.ParseAK(tpm.AK.Public)
-			check(t, err)
+			must.OK(t, err)
 			for _, size := range []int{0, 1, 15, 16, 17, 32} {
 				secret := make([]byte, size)
 				_, _ = rand.Read(secret)
 				c, err := verify.Credential(rand.Reader, ek, ak, secret)
-				check(t, err)
+				must.OK(t, err)
 				got, err := tpm.Activate(c)
-				check(t, err)
+				must.OK(t, err)
 				if string(got) != string(secret) {
 					t.Errorf("unwrapped %x, want %x", got, secret)
 				}
@@ -180,7 +174,7 @@ func TestActivate(t *testing.T) {
 					t.Error("another TPM unwraps it")
 				}
 				again := tpm.Clone()
-				check(t, again.NewAK())
+				must.OK(t, again.NewAK())
 				if _, err := again.Activate(c); err == nil {
 					t.Error("unwrapped for another AK")
 				}
@@ -205,30 +199,30 @@ func TestVendors(t *testing.T) {
 		for _, kind := range kinds {
 			t.Run(string(rootKind)+" "+string(kind), func(t *testing.T) {
 				root, err := attacker.NewVendor(rootKind)
-				check(t, err)
+				must.OK(t, err)
 				roots, err := verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassHardware: []byte(root.PEM())}, nil)
-				check(t, err)
+				must.OK(t, err)
 				issuer, err := root.Intermediate(kind)
-				check(t, err)
+				must.OK(t, err)
 				tpm := newTPM(t, issuer, attacker.P256)
 				_, err = verify.CheckEK(tpm.EKCertificate, tpm.Intermediates, roots, time.Now())
-				check(t, err)
+				must.OK(t, err)
 				negative, err := root.CertifyRaw(tpm.EK.Public(), attacker.NegativeSerial)
-				check(t, err)
+				must.OK(t, err)
 				_, err = verify.CheckEK(append(negative, make([]byte, 100)...), nil, roots, time.Now())
-				check(t, err)
+				must.OK(t, err)
 			})
 		}
 	}
 	named, err := attacker.Named("id:53544D20", "ST33", "id:00010102")
-	check(t, err)
+	must.OK(t, err)
 	vendor := newVendor(t)
 	der, err := vendor.Certify(newTPM(t, nil, attacker.P256).EK.Public(), named)
-	check(t, err)
+	must.OK(t, err)
 	roots, err := verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassHardware: []byte(vendor.PEM())}, nil)
-	check(t, err)
+	must.OK(t, err)
 	ek, err := verify.CheckEK(der, nil, roots, time.Now())
-	check(t, err)
+	must.OK(t, err)
 	if ek.Manufacturer != "STM" || ek.Model != "ST33" {
 		t.Errorf("TPM of %s, model %s", ek.Manufacturer, ek.Model)
 	}
@@ -238,13 +232,13 @@ func TestVendors(t *testing.T) {
 // Boot measures the same again.
 func TestEventLog(t *testing.T) {
 	tpm := newTPM(t, nil, attacker.P256)
-	check(t, tpm.Measure(attacker.PlainBoot()...))
+	must.OK(t, tpm.Measure(attacker.PlainBoot()...))
 	log, err := tpm.EventLog()
-	check(t, err)
+	must.OK(t, err)
 	again := newTPM(t, nil, attacker.P256)
-	check(t, again.Boot(log))
+	must.OK(t, again.Boot(log))
 	parsed, err := goattest.ParseEventLog(log)
-	check(t, err)
+	must.OK(t, err)
 	for bank, hash := range map[tpm2.TPMAlgID]crypto.Hash{
 		tpm2.TPMAlgSHA1: crypto.SHA1, tpm2.TPMAlgSHA256: crypto.SHA256, tpm2.TPMAlgSHA384: crypto.SHA384,
 	} {
@@ -257,7 +251,7 @@ func TestEventLog(t *testing.T) {
 			pcrs = append(pcrs, goattest.PCR{Index: i, Digest: value, DigestAlg: hash})
 		}
 		events, err := parsed.Verify(pcrs)
-		check(t, err)
+		must.OK(t, err)
 		if len(events) < len(attacker.PlainBoot()) {
 			t.Errorf("%d events", len(events))
 		}
@@ -279,7 +273,7 @@ func TestHerd(t *testing.T) {
 		})
 	}
 	all.Wait()
-	check(t, errors.Join(errs...))
+	must.OK(t, errors.Join(errs...))
 	seen := map[attest.TPMID]bool{}
 	for _, id := range ids {
 		if seen[id] {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // overTLS serves a setting's server as OpenBao would, under a mount in a
@@ -50,13 +51,13 @@ func TestAttacksOverHTTP(t *testing.T) {
 	s := setting(t, "plain", attacker.P256, true)
 	server, roots := overTLS(t, s)
 	client, err := attacker.NewHTTP(server.URL+"/", "ns", "/auth/tpm/", roots)
-	check(t, err)
+	must.OK(t, err)
 	s.Server = client
 	for _, a := range attacker.Attacks() {
 		switch a.Name {
 		case "challenge/used twice", "signature/by another TPM", "challenge/two logins at once", "syntax/request: empty", "clone/reset counter back":
 			scene, err := s.Open(t.Context())
-			check(t, err)
+			must.OK(t, err)
 			if err := a.Run(t.Context(), scene); err != nil {
 				t.Errorf("%s: %v", a.Name, err)
 			}
@@ -71,7 +72,7 @@ func TestHTTPTrustsNobodyElse(t *testing.T) {
 	server, roots := overTLS(t, s)
 	tpm := newTPM(t, s.Vendor, attacker.P256)
 	other, err := attacker.NewHTTP(server.URL, "ns", "auth/tpm", []byte(s.Vendor.PEM()))
-	check(t, err)
+	must.OK(t, err)
 	if _, err := tpm.Challenge(t.Context(), other, "plain"); err == nil {
 		t.Error("a server that nobody vouches for was believed")
 	}
@@ -79,9 +80,9 @@ func TestHTTPTrustsNobodyElse(t *testing.T) {
 		t.Error("no roots, and no error")
 	}
 	lost, err := attacker.NewHTTP(server.URL, "", "auth/tpm", roots)
-	check(t, err)
+	must.OK(t, err)
 	answer, err := lost.Login(t.Context(), []byte("{}"))
-	check(t, err)
+	must.OK(t, err)
 	if answer.Status != http.StatusTemporaryRedirect || answer.In() || answer.Rule() != "" {
 		t.Errorf("answer %+v", answer)
 	}

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const audience = "https://spire.funlab.casa:8200||auth/tpm"
@@ -57,7 +58,7 @@ var policies = map[string]struct {
 func newVerifier(t testing.TB, vendor *attacker.Vendor) *verifier {
 	t.Helper()
 	roots, err := verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassVirtual: []byte(vendor.PEM())}, nil)
-	check(t, err)
+	must.OK(t, err)
 	return &verifier{roots: roots, hosts: map[attest.TPMID]*known{}, sealed: map[string]*sealed{}}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -22,7 +23,7 @@ func loadAK(t *testing.T, tpm *tpmsim.TPM) (ak tpm2.AuthHandle, public []byte) {
 	created, err := tpm2.CreatePrimary{
 		PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(attest.AKTemplate()),
 	}.Execute(tpm)
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { flush(t, tpm, created.ObjectHandle) })
 	return tpm2.AuthHandle{Handle: created.ObjectHandle, Name: created.Name, Auth: tpm2.PasswordAuth(nil)}, created.OutPublic.Bytes()
 }
@@ -30,7 +31,7 @@ func loadAK(t *testing.T, tpm *tpmsim.TPM) (ak tpm2.AuthHandle, public []byte) {
 func flush(t *testing.T, tpm *tpmsim.TPM, handle tpm2.TPMHandle) {
 	t.Helper()
 	_, err := tpm2.FlushContext{FlushHandle: handle}.Execute(tpm)
-	check(t, err)
+	must.OK(t, err)
 }
 
 // twin is a TPM in software that is in the state in which a real one made this
@@ -52,7 +53,7 @@ func twin(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *attacker.TPM {
 	}
 	for pcr := range 24 {
 		value, err := tpm.PCR(pcr, tpm2.TPMAlgSHA256)
-		check(t, err)
+		must.OK(t, err)
 		if pcr > 15 && !bytes.Equal(value, software.PCR(tpm2.TPMAlgSHA256, pcr)) {
 			t.Errorf("PCR %d begins as %x", pcr, value)
 		}
@@ -64,7 +65,7 @@ func twin(t *testing.T, tpm *tpmsim.TPM, akPublic, raw []byte) *attacker.TPM {
 // What a real TPM signs is byte for byte what the software one would sign.
 func TestAttestationsOfSWTPM(t *testing.T) {
 	tpm := tpmsim.Start(t)
-	check(t, tpm.Extend(4, tpm2.TPMAlgSHA256, sum([]byte("boot loader"))))
+	must.OK(t, tpm.Extend(4, tpm2.TPMAlgSHA256, sum([]byte("boot loader"))))
 	ak, public := loadAK(t, tpm)
 	extraData := sum([]byte("binding"))
 	for _, selection := range []attest.Selection{
@@ -74,13 +75,13 @@ func TestAttestationsOfSWTPM(t *testing.T) {
 			SignHandle: ak, QualifyingData: tpm2.TPM2BData{Buffer: extraData},
 			InScheme: tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull}, PCRSelect: selection.TPM(),
 		}.Execute(tpm)
-		check(t, err)
+		must.OK(t, err)
 		software := twin(t, tpm, public, quote.Quoted.Bytes())
 		if got := software.Quote(extraData, selection).Bytes(); !bytes.Equal(got, quote.Quoted.Bytes()) {
 			t.Errorf("quote\n%x, of swtpm\n%x", got, quote.Quoted.Bytes())
 		}
 		signature, err := software.AK.Sign(quote.Quoted.Bytes())
-		check(t, err)
+		must.OK(t, err)
 		if real := tpm2.Marshal(quote.Signature); len(signature) != len(real) || !bytes.Equal(signature[:6], real[:6]) {
 			t.Errorf("signature %x, of swtpm %x", signature, real)
 		}
@@ -89,7 +90,7 @@ func TestAttestationsOfSWTPM(t *testing.T) {
 		ObjectHandle: ak, SignHandle: ak, QualifyingData: tpm2.TPM2BData{Buffer: extraData},
 		InScheme: tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
 	}.Execute(tpm)
-	check(t, err)
+	must.OK(t, err)
 	software := twin(t, tpm, public, certified.CertifyInfo.Bytes())
 	got := software.Certify(extraData, software.AK.Name(), tpm2.TPMRHEndorsement).Bytes()
 	if !bytes.Equal(got, certified.CertifyInfo.Bytes()) {
@@ -103,21 +104,21 @@ func TestKeyOfSWTPM(t *testing.T) {
 	created, err := tpm2.CreatePrimary{
 		PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(attest.KeyTemplate()),
 	}.Execute(tpm)
-	check(t, err)
+	must.OK(t, err)
 	defer flush(t, tpm, created.ObjectHandle)
 	area, err := created.OutPublic.Contents()
-	check(t, err)
+	must.OK(t, err)
 	public, err := tpm2.Pub(*area)
-	check(t, err)
+	must.OK(t, err)
 	spki, err := x509.MarshalPKIXPublicKey(public)
-	check(t, err)
+	must.OK(t, err)
 	name, err := attest.KeyName(spki)
-	check(t, err)
+	must.OK(t, err)
 	if !bytes.Equal(name, created.Name.Buffer) {
 		t.Errorf("Name %x, of swtpm %x", name, created.Name.Buffer)
 	}
 	key, err := attacker.NewKey(nil)
-	check(t, err)
+	must.OK(t, err)
 	if name, err := attest.KeyName(key.SPKI); err != nil || !bytes.Equal(name, key.Name) {
 		t.Errorf("Name %x of a key whose SPKI says %x (%v)", key.Name, name, err)
 	}
@@ -131,21 +132,21 @@ func TestActivateWhatSWTPMWraps(t *testing.T) {
 		t.Run(string(kind), func(t *testing.T) {
 			software := newTPM(t, nil, kind)
 			ek, err := attest.EKPublic(software.EK.Public())
-			check(t, err)
+			must.OK(t, err)
 			if key, ok := software.EK.(*rsa.PrivateKey); ok && key.E != 65537 {
 				t.Fatalf("exponent %d", key.E)
 			}
 			loaded, err := tpm2.LoadExternal{InPublic: tpm2.New2B(*ek), Hierarchy: tpm2.TPMRHNull}.Execute(tpm)
-			check(t, err)
+			must.OK(t, err)
 			defer flush(t, tpm, loaded.ObjectHandle)
 			secret := sum([]byte(kind))
 			wrapped, err := tpm2.MakeCredential{
 				Handle: loaded.ObjectHandle, Credential: tpm2.TPM2BDigest{Buffer: secret},
 				ObjectName: tpm2.TPM2BName{Buffer: software.AK.Name()},
 			}.Execute(tpm)
-			check(t, err)
+			must.OK(t, err)
 			got, err := software.Activate(&attest.Credential{Blob: wrapped.CredentialBlob.Buffer, Secret: wrapped.Secret.Buffer})
-			check(t, err)
+			must.OK(t, err)
 			if !bytes.Equal(got, secret) {
 				t.Errorf("unwrapped %x, want %x", got, secret)
 			}

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/vendors"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func builtIn(t testing.TB) *verify.Roots {
@@ -20,7 +21,7 @@ func builtIn(t testing.TB) *verify.Roots {
 		bundles[class] = vendors.Roots(class)
 	}
 	r, err := verify.ParseRoots(bundles, vendors.Intermediates())
-	check(t, err)
+	must.OK(t, err)
 	return r
 }
 
@@ -33,7 +34,7 @@ func TestRealTPMs(t *testing.T) {
 		"nuvoton-p256": "hardware NTC NPCT75x 00070002",
 	}
 	files, err := filepath.Glob("testdata/*.pem")
-	check(t, err)
+	must.OK(t, err)
 	if len(files) != len(want) {
 		t.Errorf("%d files, want %d", len(files), len(want))
 	}

@@ -23,6 +23,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/vendors"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // owners are the words by which a vendor's subject is known.
@@ -35,24 +36,17 @@ var owners = map[string]string{
 
 var classes = []attest.EKClass{attest.ClassHardware, attest.ClassFirmware, attest.ClassVirtual}
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func list(t testing.TB) []vendors.Certificate {
 	t.Helper()
 	all, err := vendors.List()
-	check(t, err)
+	must.OK(t, err)
 	return all
 }
 
 func parse(t testing.TB, c vendors.Certificate) *x509.Certificate {
 	t.Helper()
 	x, err := x509.ParseCertificate(c.DER)
-	check(t, err)
+	must.OK(t, err)
 	return x
 }
 
@@ -235,7 +229,7 @@ func TestBundleIsConfigurable(t *testing.T) {
 		bundles[class] = append([]byte(first), vendors.Roots(class)...)
 	}
 	_, err := verify.ParseRoots(bundles, vendors.Intermediates())
-	check(t, err)
+	must.OK(t, err)
 }
 
 // What the sources hold is either built in or left out for a reason.
@@ -282,7 +276,7 @@ func holders(source, alsoIn string) []string {
 func read(t testing.TB, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(name)
-	check(t, err)
+	must.OK(t, err)
 	return string(text)
 }
 
@@ -308,7 +302,7 @@ func sources(t testing.TB) map[string]int {
 			t.Fatalf("SOURCES does not say what %s holds", m[1])
 		}
 		n, err := strconv.Atoi(holds[1])
-		check(t, err)
+		must.OK(t, err)
 		found[m[1]] = n
 	}
 	return found
@@ -322,7 +316,7 @@ func asOf(t testing.TB) time.Time {
 		t.Fatal("SOURCES has no day")
 	}
 	day, err := time.Parse(time.DateOnly, m[1])
-	check(t, err)
+	must.OK(t, err)
 	return day
 }
 

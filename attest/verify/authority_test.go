@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // authority is a certification authority that signs anything.
@@ -28,7 +29,7 @@ type authority struct {
 func newAuthority(t testing.TB, curve elliptic.Curve) *authority {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(curve, rand.Reader)
-	check(t, err)
+	must.OK(t, err)
 	a := &authority{key: key}
 	a.certificate = a.vouch(t, a.template(t), key.Public())
 	return a
@@ -38,7 +39,7 @@ func newAuthority(t testing.TB, curve elliptic.Curve) *authority {
 func (a *authority) below(t testing.TB, bend func(*x509.Certificate)) *authority {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(t, err)
+	must.OK(t, err)
 	sub := &authority{key: key}
 	template := sub.template(t)
 	if bend != nil {
@@ -62,7 +63,7 @@ func (a *authority) cross(t testing.TB, b *authority, bend func(*x509.Certificat
 func (a *authority) template(t testing.TB) *x509.Certificate {
 	t.Helper()
 	n, err := rand.Int(rand.Reader, big.NewInt(1<<62))
-	check(t, err)
+	must.OK(t, err)
 	return &x509.Certificate{
 		SerialNumber: n, Subject: pkix.Name{CommonName: "authority " + n.Text(16)},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
@@ -77,9 +78,9 @@ func (a *authority) vouch(t testing.TB, template *x509.Certificate, public crypt
 		issuer = template
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, issuer, public, a.key)
-	check(t, err)
+	must.OK(t, err)
 	c, err := x509.ParseCertificate(der)
-	check(t, err)
+	must.OK(t, err)
 	return c
 }
 
@@ -91,7 +92,7 @@ func (a *authority) certify(t testing.TB, public crypto.PublicKey, bend func(*x5
 		bend(template)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, a.certificate, public, a.key)
-	check(t, err)
+	must.OK(t, err)
 	return der
 }
 
@@ -117,16 +118,16 @@ func (a *authority) again(t testing.TB, der []byte, bend func(fields []asn1.RawV
 		Signature asn1.BitString
 	}
 	_, err := asn1.Unmarshal(der, &outer)
-	check(t, err)
+	must.OK(t, err)
 	tbs, err := asn1.Marshal(bend(outer.TBS))
-	check(t, err)
+	must.OK(t, err)
 	digest := sha256.Sum256(tbs)
 	signature, err := ecdsa.SignASN1(rand.Reader, a.key, digest[:])
-	check(t, err)
+	must.OK(t, err)
 	der, err = asn1.Marshal([]asn1.RawValue{
 		{FullBytes: tbs}, outer.Algorithm, {Tag: asn1.TagBitString, Bytes: append([]byte{0}, signature...)},
 	})
-	check(t, err)
+	must.OK(t, err)
 	return der
 }
 
@@ -164,17 +165,17 @@ func directoryName(t testing.TB, attributes ...attribute) asn1.RawValue {
 	var rdns []asn1.RawValue
 	for _, a := range attributes {
 		der, err := asn1.Marshal(a)
-		check(t, err)
+		must.OK(t, err)
 		rdns = append(rdns, asn1.RawValue{Tag: asn1.TagSet, IsCompound: true, Bytes: der})
 	}
 	der, err := asn1.Marshal(rdns)
-	check(t, err)
+	must.OK(t, err)
 	return asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 4, IsCompound: true, Bytes: der}
 }
 
 func subjectAltName(t testing.TB, critical bool, names ...asn1.RawValue) pkix.Extension {
 	t.Helper()
 	der, err := asn1.Marshal(names)
-	check(t, err)
+	must.OK(t, err)
 	return pkix.Extension{Id: asn1.ObjectIdentifier{2, 5, 29, 17}, Critical: critical, Value: der}
 }

@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 type byClass = map[attest.EKClass][]byte
@@ -29,7 +30,7 @@ func TestCheckEKTellsTheClassOfTheRoot(t *testing.T) {
 		bundles := byClass{attest.ClassHardware: stranger}
 		bundles[class] = append([]byte(c.vendor.PEM()), bundles[class]...)
 		r, err := verify.ParseRoots(bundles, nil)
-		check(t, err)
+		must.OK(t, err)
 		ek, err := verify.CheckEK(der, nil, r, time.Now())
 		wantRule(t, err, "")
 		if ek.Class != class {
@@ -77,7 +78,7 @@ func TestCheckEKTakesTheWeakestOfSeveralChains(t *testing.T) {
 					intermediates = toPEM(row.sent...)
 				}
 				r, err := verify.ParseRoots(row.roots, intermediates)
-				check(t, err)
+				must.OK(t, err)
 				ek, err := verify.CheckEK(der, sent, r, time.Now())
 				wantRule(t, err, "")
 				if ek.Class != row.want {
@@ -97,7 +98,7 @@ func TestCheckEKTellsWhenItsJudgementEnds(t *testing.T) {
 	issuer := root.below(t, func(x *x509.Certificate) { x.NotBefore, x.NotAfter = begins, ends })
 	der := issuer.certify(t, c.liar.EK.Public(), nil)
 	r, err := verify.ParseRoots(hardware(toPEM(root.certificate)), toPEM(issuer.certificate))
-	check(t, err)
+	must.OK(t, err)
 	ek, err := verify.CheckEK(der, nil, r, time.Now())
 	wantRule(t, err, "")
 	if !ek.NotBefore.Equal(begins) || !ek.NotAfter.Equal(ends) {
@@ -133,7 +134,7 @@ func TestCheckEKWithSHA1(t *testing.T) {
 		"pinned as a root":   {toPEM(old.certificate), nil, ""},
 	} {
 		r, err := verify.ParseRoots(hardware(row.roots), row.intermediates)
-		check(t, err)
+		must.OK(t, err)
 		t.Run(name, func(t *testing.T) {
 			_, err := verify.CheckEK(der, nil, r, time.Now())
 			wantRule(t, err, row.want)
@@ -159,7 +160,7 @@ func TestCheckEKWithP521(t *testing.T) {
 	middle.certificate = root.cross(t, middle, nil)
 	der := middle.certify(t, c.liar.EK.Public(), nil)
 	r, err := verify.ParseRoots(hardware(toPEM(root.certificate)), toPEM(middle.certificate))
-	check(t, err)
+	must.OK(t, err)
 	_, err = verify.CheckEK(der, nil, r, time.Now())
 	wantRule(t, err, "")
 	_, err = verify.CheckEK(der, [][]byte{middle.certificate.Raw}, r, time.Now()) // known: not parsed again
@@ -173,7 +174,7 @@ func TestParseRootsByClass(t *testing.T) {
 	one, two := toPEM(a.certificate), toPEM(b.certificate)
 	again := a.vouch(t, a.template(t), a.key.Public()) // the same key under another name
 	small, err := rsa.GenerateKey(rand.Reader, 1024)
-	check(t, err)
+	must.OK(t, err)
 	weak := toPEM(b.vouch(t, b.template(t), small.Public()))
 	for _, row := range []struct {
 		name          string
@@ -203,18 +204,18 @@ func TestCheckEKPublic(t *testing.T) {
 	c := newCast(t)
 	key := func(public any) []byte {
 		der, err := x509.MarshalPKIXPublicKey(public)
-		check(t, err)
+		must.OK(t, err)
 		return der
 	}
 	ec := func(curve elliptic.Curve) []byte {
 		k, err := ecdsa.GenerateKey(curve, rand.Reader)
-		check(t, err)
+		must.OK(t, err)
 		return key(k.Public())
 	}
 	short, err := rsa.GenerateKey(rand.Reader, 1024)
-	check(t, err)
+	must.OK(t, err)
 	edwards, _, err := ed25519.GenerateKey(rand.Reader)
-	check(t, err)
+	must.OK(t, err)
 	good, p256 := key(c.liar.EK.Public()), ec(elliptic.P256())
 	offCurve := append([]byte{}, p256...)
 	offCurve[len(offCurve)-1] ^= 1
@@ -260,9 +261,9 @@ func oneMoreField(t *testing.T, spki []byte) []byte {
 	t.Helper()
 	var fields []asn1.RawValue
 	_, err := asn1.Unmarshal(spki, &fields)
-	check(t, err)
+	must.OK(t, err)
 	der, err := asn1.Marshal(append(fields, asn1.NullRawValue))
-	check(t, err)
+	must.OK(t, err)
 	if _, err := x509.ParsePKIXPublicKey(der); err != nil {
 		t.Fatalf("shows nothing: %v", err)
 	}
@@ -274,7 +275,7 @@ func FuzzEKPublic(f *testing.F) {
 	c := newCast(f)
 	for _, k := range []any{c.liar.EK.Public(), c.liar.AK.Key()} {
 		spki, err := x509.MarshalPKIXPublicKey(k)
-		check(f, err)
+		must.OK(f, err)
 		f.Add(spki)
 	}
 	f.Fuzz(func(t *testing.T, spki []byte) {

@@ -22,6 +22,7 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -29,7 +30,7 @@ import (
 func TestCheckEKOfSWTPM(t *testing.T) {
 	tpm, ca := tpmsim.Start(t), tpmsim.TestCA(t)
 	vendor, err := verify.ParseRoots(hardware(ca.PEM()), nil)
-	check(t, err)
+	must.OK(t, err)
 	for name, device := range map[string]*provertest.Device{
 		"RSA-2048": provertest.RSA(t, tpm),
 		"P-384":    provertest.P384(t, tpm),
@@ -45,7 +46,7 @@ func TestCheckEKOfSWTPM(t *testing.T) {
 			}
 			secret := []byte("0123456789abcdef0123456789abcdef")
 			c, err := verify.Credential(rand.Reader, ek, device.AK, secret)
-			check(t, err)
+			must.OK(t, err)
 			if got := device.Unwrap(t, c); !bytes.Equal(got, secret) {
 				t.Errorf("TPM unwraps %x", got)
 			}
@@ -59,12 +60,12 @@ func TestCredentialForP256(t *testing.T) {
 	ca := tpmsim.TestCA(t)
 	device := provertest.P256(t, tpmsim.Start(t), ca.Issue)
 	vendor, err := verify.ParseRoots(hardware(ca.PEM()), nil)
-	check(t, err)
+	must.OK(t, err)
 	ek, err := verify.CheckEK(device.EKCertificate, nil, vendor, time.Now())
 	wantRule(t, err, "")
 	secret := []byte("0123456789abcdef0123456789abcdef")
 	c, err := verify.Credential(rand.Reader, ek, device.AK, secret)
-	check(t, err)
+	must.OK(t, err)
 	if got := device.Unwrap(t, c); !bytes.Equal(got, secret) {
 		t.Errorf("TPM unwraps %x", got)
 	}
@@ -96,9 +97,9 @@ func TestCheckEKRefuses(t *testing.T) {
 	c := newCast(t)
 	public := c.liar.EK.Public()
 	weak, err := rsa.GenerateKey(rand.Reader, 3072)
-	check(t, err)
+	must.OK(t, err)
 	p521, err := ecdsa.GenerateKey(elliptic.P521(), rand.Reader)
-	check(t, err)
+	must.OK(t, err)
 	bent := func(bend func(*x509.Certificate)) []byte { return c.vendor.Certify(t, public, bend) }
 	unknown := func(critical bool) func(*x509.Certificate) {
 		return func(x *x509.Certificate) {
@@ -167,7 +168,7 @@ func TestCheckEKWithoutRoots(t *testing.T) {
 func TestCheckEKPinnedAsItsOwnRoot(t *testing.T) {
 	c := newCast(t)
 	certificate, err := x509.ParseCertificate(c.liar.EKCertificate)
-	check(t, err)
+	must.OK(t, err)
 	own := &provertest.Vendor{Vendor: &attacker.Vendor{Certificate: certificate}}
 	_, err = verify.CheckEK(c.liar.EKCertificate, nil, roots(t, own.PEM()), time.Now())
 	wantRule(t, err, attest.RuleEKCertificate)
@@ -191,7 +192,7 @@ func TestCheckEKIntermediates(t *testing.T) {
 		all += v.PEM()
 	}
 	configured, err := verify.ParseRoots(hardware([]byte(c.vendor.PEM())), []byte(all))
-	check(t, err)
+	must.OK(t, err)
 	plain := roots(t, c.vendor.PEM())
 	for _, row := range []struct {
 		name  string
@@ -239,12 +240,12 @@ func TestCheckEKWhoseIssuerIsSpelledOtherwise(t *testing.T) {
 		impostor.certificate = alias.certificate
 		for _, sent := range [][][]byte{nil, {issuer.certificate.Raw}} {
 			r, err := verify.ParseRoots(hardware(toPEM(root.certificate)), toPEM(issuer.certificate))
-			check(t, err)
+			must.OK(t, err)
 			_, err = verify.CheckEK(alias.certify(t, c.liar.EK.Public(), nil), sent, r, time.Now())
 			wantRule(t, err, want)
 			template := provertest.EKTemplate(t, c.liar.EK.Public())
 			der, err := x509.CreateCertificate(rand.Reader, template, &x509.Certificate{Subject: alias.certificate.Subject}, c.liar.EK.Public(), impostor.key)
-			check(t, err)
+			must.OK(t, err)
 			_, err = verify.CheckEK(der, sent, r, time.Now())
 			wantRule(t, err, attest.RuleEKCertificate)
 		}
@@ -290,7 +291,7 @@ func flip(b []byte, i int) []byte {
 func weakIntermediate(t *testing.T) []byte {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 1024)
-	check(t, err)
+	must.OK(t, err)
 	return provertest.SelfSign(t, crypto.Signer(key))
 }
 
@@ -317,10 +318,10 @@ func rocaPrime(t testing.TB, m *big.Int) *big.Int {
 	t.Helper()
 	for {
 		a, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 64))
-		check(t, err)
+		must.OK(t, err)
 		p := new(big.Int).Exp(big.NewInt(65537), a, m)
 		k, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), uint(1024-m.BitLen())))
-		check(t, err)
+		must.OK(t, err)
 		p.Add(p, k.Mul(k, m))
 		if p.BitLen() == 1024 && p.ProbablyPrime(4) {
 			return p

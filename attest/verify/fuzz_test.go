@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // onlyRefusals fails on an error that has no rule.
@@ -70,7 +71,7 @@ func FuzzEK(f *testing.F) {
 	c := newCast(f)
 	stranger := provertest.NewVendor(f)
 	vendor, err := verify.ParseRoots(hardware([]byte(stranger.PEM())), nil)
-	check(f, err)
+	must.OK(f, err)
 	f.Add(c.liar.EKCertificate, c.vendor.Certificate.Raw)
 	ca := newAuthority(f, elliptic.P256())
 	f.Add(ca.withSerial(f, c.liar.EKCertificate, 0x80, 1), ca.certificate.Raw)
@@ -134,18 +135,18 @@ func FuzzDecodeChallenge(f *testing.F) {
 func seed(f *testing.F, message any) {
 	f.Helper()
 	b, err := json.Marshal(message)
-	check(f, err)
+	must.OK(f, err)
 	f.Add(b)
 }
 
 func roundTrip[M any](t *testing.T, m *M, decode func([]byte) (*M, error)) {
 	t.Helper()
 	b, err := json.Marshal(m)
-	check(t, err)
+	must.OK(t, err)
 	again, err := decode(b)
 	wantRule(t, err, "")
 	second, err := json.Marshal(again)
-	check(t, err)
+	must.OK(t, err)
 	if !reflect.DeepEqual(b, second) {
 		t.Fatalf("%s became %s", b, second)
 	}

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/vendors"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // wantDetail fails unless err is an ek-certificate refusal that contains each text.
@@ -31,7 +32,7 @@ func wantDetail(t *testing.T, err error, texts ...string) {
 // The other intermediates stay configured, and two of them have the name of Google's missing one.
 func TestRefusalNamesTheMissingIssuerOfRealTPMs(t *testing.T) {
 	all, err := vendors.List()
-	check(t, err)
+	must.OK(t, err)
 	for _, name := range []string{"google-confidential-rsa", "google-rsa", "infineon-rsa", "stm-p256"} {
 		ek := parsed(t, realEK(t, name))
 		var others []byte
@@ -41,7 +42,7 @@ func TestRefusalNamesTheMissingIssuerOfRealTPMs(t *testing.T) {
 			}
 		}
 		r, err := verify.ParseRoots(byClass{attest.ClassVirtual: vendors.Roots(attest.ClassVirtual)}, others)
-		check(t, err)
+		must.OK(t, err)
 		_, err = verify.CheckEK(ek.Raw, nil, r, time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC))
 		wantDetail(t, err, "chain is incomplete", ek.Issuer.String(), hex.EncodeToString(ek.AuthorityKeyId), ek.IssuingCertificateURL[0])
 	}
@@ -60,7 +61,7 @@ func TestRefusalNamesTheFirstGapInTheChain(t *testing.T) {
 	chip := factory.below(t, named("chip", "http://ca.example.test/factory.crt"))
 	der := chip.certify(t, newCast(t).liar.EK.Public(), nil)
 	r, err := verify.ParseRoots(hardware(toPEM(root.certificate)), toPEM(factory.certificate))
-	check(t, err)
+	must.OK(t, err)
 
 	_, err = verify.CheckEK(der, nil, r, time.Now())
 	wantDetail(t, err, `missing issuer "CN=chip"`, "no usable download address")

@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 type bend = func(*x509.Certificate)
@@ -25,7 +26,7 @@ type bend = func(*x509.Certificate)
 func rootLike(t testing.TB, b bend) *authority {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(t, err)
+	must.OK(t, err)
 	a := &authority{key: key}
 	template := a.template(t)
 	b(template)
@@ -82,7 +83,7 @@ func (s situation) roots(t testing.TB) *verify.Roots {
 	r, err := verify.ParseRoots(byClass{
 		attest.ClassHardware: toPEM(s.hardware...), attest.ClassFirmware: toPEM(s.firmware...), attest.ClassVirtual: toPEM(s.virtual...),
 	}, toPEM(s.intermediates...))
-	check(t, err)
+	must.OK(t, err)
 	return r
 }
 
@@ -96,7 +97,7 @@ func TestKeptChainsChangeNothing(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			r, at := s.roots(t), now.Add(s.later)
 			kept, err := r.Kept(s.ek, at)
-			check(t, err)
+			must.OK(t, err)
 			if kept != s.kept {
 				t.Errorf("%d chains kept, want %d", kept, s.kept)
 			}
@@ -207,7 +208,7 @@ func oddSituations(t *testing.T) []situation {
 	constraints, err := asn1.Marshal(struct {
 		Skip int `asn1:"tag:0"`
 	}{5})
-	check(t, err)
+	must.OK(t, err)
 	names := func(x *x509.Certificate) {
 		x.PermittedDNSDomainsCritical, x.PermittedDNSDomains = true, []string{"funlab.casa"}
 	}
@@ -253,9 +254,9 @@ func TestKeptChainsOfAPinnedEK(t *testing.T) {
 	issuer := root.below(t, nil)
 	der := issuer.certify(t, newCast(t).liar.EK.Public(), nil)
 	own, err := x509.ParseCertificate(der)
-	check(t, err)
+	must.OK(t, err)
 	r, err := verify.ParseRoots(hardware(toPEM(root.certificate, own)), toPEM(issuer.certificate))
-	check(t, err)
+	must.OK(t, err)
 	_, err = verify.CheckEK(der, nil, r, time.Now())
 	wantRule(t, err, attest.RuleEKCertificate)
 }
@@ -269,7 +270,7 @@ func TestKeptChainsAndWhatAHostSends(t *testing.T) {
 	r, err := verify.ParseRoots(byClass{
 		attest.ClassHardware: toPEM(strong.certificate), attest.ClassVirtual: toPEM(weak.certificate),
 	}, toPEM(issuer.certificate))
-	check(t, err)
+	must.OK(t, err)
 	for _, row := range []struct {
 		sent [][]byte
 		want attest.EKClass
@@ -299,7 +300,7 @@ func TestKeptChainsAtAnyTime(t *testing.T) {
 	r, err := verify.ParseRoots(byClass{
 		attest.ClassVirtual: toPEM(strong.certificate), attest.ClassHardware: toPEM(weak.certificate),
 	}, toPEM(upper.certificate, issuer.certificate, cross))
-	check(t, err)
+	must.OK(t, err)
 	moments := []struct {
 		at   time.Time
 		kept int

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -30,12 +31,12 @@ func pose(t testing.TB, kind attest.Kind, ekCertificate []byte, ak *attest.AK, v
 	c := attest.Challenge{Challenge: []byte{1}, PCRSelection: selection, Kind: kind, Nonce: secret}
 	if kind == attest.KindActivate {
 		ek, err := verify.CheckEK(ekCertificate, nil, vendor, time.Now())
-		check(t, err)
+		must.OK(t, err)
 		c.Nonce = nil
 		c.Credential, err = verify.Credential(rand.Reader, ek, ak, secret)
-		check(t, err)
+		must.OK(t, err)
 	}
-	check(t, c.Check())
+	must.OK(t, c.Check())
 	return c, verify.Challenge{Kind: kind, AK: ak, Secret: secret, Selection: selection}
 }
 
@@ -43,9 +44,9 @@ func pose(t testing.TB, kind attest.Kind, ekCertificate []byte, ak *attest.AK, v
 func TestLoginOfSWTPM(t *testing.T) {
 	tpm, ca := tpmsim.Start(t), tpmsim.TestCA(t)
 	vendor, err := verify.ParseRoots(hardware(ca.PEM()), nil)
-	check(t, err)
+	must.OK(t, err)
 	digest := sha256.Sum256([]byte("firmware"))
-	check(t, tpm.Extend(4, tpm2.TPMAlgSHA256, digest[:]))
+	must.OK(t, tpm.Extend(4, tpm2.TPMAlgSHA256, digest[:]))
 	keys := [][]byte{{1}, {2}}
 	for _, row := range []struct {
 		name   string
@@ -76,13 +77,13 @@ func secondOpinion(t *testing.T, tpm *tpmsim.TPM, ak *attest.AK, m *attest.Login
 	var pcrs []goattest.PCR
 	for _, i := range selection.PCRs {
 		value, err := tpm.PCR(i, tpm2.TPMAlgSHA256)
-		check(t, err)
+		must.OK(t, err)
 		pcrs = append(pcrs, goattest.PCR{Index: i, Digest: value, DigestAlg: crypto.SHA256})
 	}
 	public, err := goattest.ParseAKPublic(ak.Public())
-	check(t, err)
+	must.OK(t, err)
 	err = public.Verify(goattest.Quote{Quote: m.Quote, Signature: m.Signature}, pcrs, q.ExtraData)
-	check(t, err)
+	must.OK(t, err)
 	values := sha256.New()
 	for _, p := range pcrs {
 		values.Write(p.Digest)
@@ -104,7 +105,7 @@ func TestQuoteCountsResets(t *testing.T) {
 		return q.ResetCount
 	}
 	before := count()
-	check(t, tpm.Reboot())
+	must.OK(t, tpm.Reboot())
 	if after := count(); after != before+1 {
 		t.Errorf("resetCount went from %d to %d", before, after)
 	}
@@ -254,7 +255,7 @@ func ownerName(ak *attest.AK) []byte {
 // else.
 func TestLoginOverNothing(t *testing.T) {
 	tpm := tpmsim.Start(t)
-	check(t, tpm.Allocate(tpm2.TPMAlgSHA1))
+	must.OK(t, tpm.Allocate(tpm2.TPMAlgSHA1))
 	device := provertest.RSA(t, tpm)
 	c, sealed := pose(t, attest.KindKnown, device.EKCertificate, device.AK, nil)
 	m := device.Answer(t, c, "keylime", audience, nil)
@@ -266,7 +267,7 @@ func TestLoginOverNothing(t *testing.T) {
 	if !q.Unmeasured {
 		t.Errorf("a quote over PCRs: %+v", q)
 	}
-	check(t, tpm.Allocate(tpm2.TPMAlgSHA256))
+	must.OK(t, tpm.Allocate(tpm2.TPMAlgSHA256))
 	m = device.Answer(t, c, "keylime", audience, nil)
 	if q, err = verify.Login(&m, sealed, []string{audience}); err != nil || q.Unmeasured {
 		t.Errorf("with the bank: %+v, %v", q, err)

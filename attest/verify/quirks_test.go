@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // goAttestation is another judge of the shape of an EK certificate.
@@ -62,7 +63,7 @@ func TestCheckEKQuirks(t *testing.T) {
 		return der
 	}
 	p256, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(t, err)
+	must.OK(t, err)
 	usage := func(key any, u x509.KeyUsage) []byte {
 		return ca.certify(t, key, func(x *x509.Certificate) { x.KeyUsage = u })
 	}
@@ -138,11 +139,11 @@ func oneRDN(t *testing.T, attributes ...attribute) []byte {
 	var set []byte
 	for _, a := range attributes {
 		der, err := asn1.Marshal(a)
-		check(t, err)
+		must.OK(t, err)
 		set = append(set, der...)
 	}
 	der, err := asn1.Marshal([]asn1.RawValue{{Tag: asn1.TagSet, IsCompound: true, Bytes: set}})
-	check(t, err)
+	must.OK(t, err)
 	return der
 }
 
@@ -155,10 +156,10 @@ func oaep(t *testing.T) func([]asn1.RawValue) []asn1.RawValue {
 			Key       asn1.BitString
 		}
 		_, err := asn1.Unmarshal(f[fieldPublicKey].FullBytes, &key)
-		check(t, err)
+		must.OK(t, err)
 		key.Algorithm.Algorithm = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 7}
 		der, err := asn1.Marshal(key)
-		check(t, err)
+		must.OK(t, err)
 		f[fieldPublicKey] = asn1.RawValue{FullBytes: der}
 		return f
 	}
@@ -200,9 +201,9 @@ func TestCheckEKDescribesTheTPM(t *testing.T) {
 func TestCertificateTPM(t *testing.T) {
 	ca := newAuthority(t, elliptic.P256())
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(t, err)
+	must.OK(t, err)
 	want, err := attest.NewTPMID(key.Public())
-	check(t, err)
+	must.OK(t, err)
 	good := ca.certify(t, key.Public(), func(*x509.Certificate) {})
 	for name, der := range map[string][]byte{"positive": good, "negative": ca.withSerial(t, good, 0x80, 1, 2, 3), "padded": append(ca.withSerial(t, good, 0x80, 1), 0xff)} {
 		if id, err := verify.CertificateTPM(der); id != want || err != nil {
@@ -222,7 +223,7 @@ func TestCheckEKWithoutATPMsName(t *testing.T) {
 	impostor := ca.below(t, func(x *x509.Certificate) { x.Subject = google })
 	der := impostor.certify(t, c.liar.EK.Public(), func(x *x509.Certificate) { x.UnknownExtKeyUsage, x.ExtraExtensions = nil, nil })
 	r, err := verify.ParseRoots(byClass{attest.ClassVirtual: toPEM(ca.certificate)}, toPEM(impostor.certificate))
-	check(t, err)
+	must.OK(t, err)
 	_, err = verify.CheckEK(der, nil, r, time.Now())
 	wantRule(t, err, attest.RuleEKCertificate)
 	if err != nil && !strings.Contains(err.Error(), "lacks the extended key usage tcg-kp-EKCertificate") {

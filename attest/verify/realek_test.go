@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/vendors"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // builtin is what a mount with nothing but the built-in bundle believes.
@@ -29,14 +30,14 @@ func builtin(t testing.TB) *verify.Roots {
 		bundles[class] = vendors.Roots(class)
 	}
 	r, err := verify.ParseRoots(bundles, vendors.Intermediates())
-	check(t, err)
+	must.OK(t, err)
 	return r
 }
 
 func realEK(t testing.TB, name string) []byte {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("testdata", "ek", name+".pem"))
-	check(t, err)
+	must.OK(t, err)
 	block, rest := pem.Decode(text)
 	if block == nil || len(rest) != 0 {
 		t.Fatalf("%s is not one PEM block", name)
@@ -93,7 +94,7 @@ func TestCheckEKOfRealTPMs(t *testing.T) {
 // Every certificate file is one that a test names.
 func TestRealTPMsAreAllTested(t *testing.T) {
 	files, err := filepath.Glob("testdata/ek/*.pem")
-	check(t, err)
+	must.OK(t, err)
 	if len(files) != 13 {
 		t.Errorf("%d files", len(files))
 	}
@@ -103,7 +104,7 @@ func TestRealTPMsAreAllTested(t *testing.T) {
 // and one with a zero before its serial number (8E:71:…) as well.
 func TestIssuerSerialIsWhatThePageComputes(t *testing.T) {
 	page, err := os.ReadFile("../../docs/security.md")
-	check(t, err)
+	must.OK(t, err)
 	_, lines, found := strings.Cut(string(page), "```sh\nserial=")
 	lines, _, ended := strings.Cut(lines, "```")
 	if !found || !ended {
@@ -115,12 +116,12 @@ func TestIssuerSerialIsWhatThePageComputes(t *testing.T) {
 		ek, err := verify.CheckEK(der, nil, trusted, now)
 		wantRule(t, err, "")
 		dir := t.TempDir()
-		check(t, os.WriteFile(filepath.Join(dir, "ek.pem"), toPEM(parsed(t, der)), 0o600))
-		check(t, os.WriteFile(filepath.Join(dir, "issuer.pem"), toPEM(issuerOf(t, parsed(t, der))), 0o600))
+		must.OK(t, os.WriteFile(filepath.Join(dir, "ek.pem"), toPEM(parsed(t, der)), 0o600))
+		must.OK(t, os.WriteFile(filepath.Join(dir, "issuer.pem"), toPEM(issuerOf(t, parsed(t, der))), 0o600))
 		command := exec.Command("sh", "-euc", "serial="+lines)
 		command.Dir = dir
 		out, err := command.CombinedOutput()
-		check(t, err)
+		must.OK(t, err)
 		if got, want := strings.TrimSpace(string(out)), hex.EncodeToString(ek.IssuerSerial[:]); !strings.Contains(got, want) {
 			t.Errorf("%s: openssl says %q, want %s", name, got, want)
 		}
@@ -130,7 +131,7 @@ func TestIssuerSerialIsWhatThePageComputes(t *testing.T) {
 func parsed(t testing.TB, der []byte) *x509.Certificate {
 	t.Helper()
 	c, err := x509.ParseCertificate(der)
-	check(t, err)
+	must.OK(t, err)
 	return c
 }
 
@@ -158,7 +159,7 @@ func TestIssuerSerialIsOfTheIssuersKey(t *testing.T) {
 	r, err := verify.ParseRoots(byClass{
 		attest.ClassHardware: toPEM(chips.certificate), attest.ClassVirtual: toPEM(emulators.certificate),
 	}, nil)
-	check(t, err)
+	must.OK(t, err)
 	impostor := emulators.below(t, func(x *x509.Certificate) { x.Subject = chips.certificate.Subject })
 	honest := chips.withSerial(t, chips.certify(t, c.liar.EK.Public(), nil), 1, 2)
 	forged := impostor.withSerial(t, impostor.certify(t, c.liar.EK.Public(), nil), 1, 2)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // discreteLog reports the fingerprint by way of package big alone.
@@ -44,7 +45,7 @@ func TestROCA(t *testing.T) {
 	}
 	for range 1000 {
 		n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 2048))
-		check(t, err)
+		must.OK(t, err)
 		numbers = append(numbers, n)
 	}
 	yes := 0

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -70,8 +71,8 @@ func TestVectors(t *testing.T) {
 // record has swtpm play every conversation anew.
 func record(t *testing.T) {
 	t.Helper()
-	check(t, os.RemoveAll(vectors))
-	check(t, os.MkdirAll(vectors, 0o755))
+	must.OK(t, os.RemoveAll(vectors))
+	must.OK(t, os.MkdirAll(vectors, 0o755))
 	tpm, ca := tpmsim.Start(t), tpmsim.TestCA(t)
 	rsa, p384 := provertest.RSA(t, tpm), provertest.P384(t, tpm)
 	base := provertest.Vector{
@@ -86,7 +87,7 @@ func record(t *testing.T) {
 	for name, v := range good {
 		var err error
 		v.Expect, err = judge(v)
-		check(t, err)
+		must.OK(t, err)
 		v.Write(t, filepath.Join(vectors, name+".json"))
 	}
 	recordBent(t, good, provertest.P384(t, tpmsim.Device(t, 1)))
@@ -96,7 +97,7 @@ func record(t *testing.T) {
 func converse(t *testing.T, v provertest.Vector, d *provertest.Device, kind attest.Kind, about string) *provertest.Vector {
 	t.Helper()
 	vendor, err := verify.ParseRoots(hardware([]byte(v.Roots)), nil)
-	check(t, err)
+	must.OK(t, err)
 	c, sealed := pose(t, kind, d.EKCertificate, d.AK, vendor)
 	v.About, v.Kind, v.S, v.Request = about, kind, sealed.Secret, d.Request("keylime")
 	v.Login = d.Answer(t, c, "keylime", audience, [][]byte{{1}, {2}})

@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const audience = "https://spire.funlab.casa:8200||auth/tpm"
@@ -28,13 +29,6 @@ func wantRule(t testing.TB, err error, want attest.Rule) {
 		t.Fatalf("got %v, want a refusal %s", err, want)
 	case r.Rule != want:
 		t.Fatalf("got rule %s (%s), want %s", r.Rule, r.Detail, want)
-	}
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -63,7 +57,7 @@ func newCast(t testing.TB) cast {
 func roots(t testing.TB, pem string) *verify.Roots {
 	t.Helper()
 	r, err := verify.ParseRoots(hardware([]byte(pem)), nil)
-	check(t, err)
+	must.OK(t, err)
 	return r
 }
 

@@ -16,6 +16,7 @@ import (
 	fleetfile "funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -145,7 +146,7 @@ func (f *fleet) emptyCaches(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return baotest.Await(ctx, func(ctx context.Context) error {
+	return wait.Poll(ctx, func(ctx context.Context) error {
 		_, err := client.Logical().ReadWithContext(ctx, openbao.DefaultAuth+"/config")
 		return err
 	})

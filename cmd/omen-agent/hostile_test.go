@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
 	"funlab.casa/omen/tpmsim"
 )
@@ -36,13 +37,13 @@ func TestHostileTexts(t *testing.T) {
 
 // bendValues runs the command lines that commands returns for each value of agent.toml.
 func bendValues(t *testing.T, commands func(value string) []string) {
-	t.Cleanup(func() { check(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)) })
+	t.Cleanup(func() { must.OK(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)) })
 	judge, dir := termtest.New(t), t.TempDir()
-	check(t, os.Chmod(dir, 0o755))
+	must.OK(t, os.Chmod(dir, 0o755))
 	types := func(what, text string, lines ...string) {
 		t.Helper()
 		config := filepath.Join(dir, "agent.toml")
-		check(t, os.WriteFile(config, []byte(text), 0o644))
+		must.OK(t, os.WriteFile(config, []byte(text), 0o644))
 		for _, line := range lines {
 			var out, errs strings.Builder
 			run(t.Context(), append([]string{"--config", config}, strings.Fields(line)...), &out, &errs)
@@ -54,20 +55,20 @@ func bendValues(t *testing.T, commands func(value string) []string) {
 	for old, bent := range eachBent(t, agent) {
 		if _, err := os.Stat(old); err == nil {
 			content, err := os.ReadFile(old)
-			check(t, err)
-			check(t, os.WriteFile(old+termtest.Hostile, content, 0o600))
+			must.OK(t, err)
+			must.OK(t, os.WriteFile(old+termtest.Hostile, content, 0o600))
 		}
 		types(old, bent, commands(old)...)
 	}
 
-	check(t, os.Mkdir(filepath.Join(dir, "programs"), 0o755))
+	must.OK(t, os.Mkdir(filepath.Join(dir, "programs"), 0o755))
 	data := fmt.Sprintf(hostileProgram, dir)
 	agent += "[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n"
 	for old, bent := range eachBent(t, data) {
-		check(t, os.WriteFile(filepath.Join(dir, "programs/shop.toml"), []byte(bent), 0o644))
+		must.OK(t, os.WriteFile(filepath.Join(dir, "programs/shop.toml"), []byte(bent), 0o644))
 		types(old, agent, "programs", "programs shop", "--output json programs shop", "config check")
 	}
-	check(t, os.WriteFile(filepath.Join(dir, "programs", "a"+termtest.Hostile+".toml"), []byte(data), 0o644))
+	must.OK(t, os.WriteFile(filepath.Join(dir, "programs", "a"+termtest.Hostile+".toml"), []byte(data), 0o644))
 	types("the name of a data file", agent, "programs", "--output json programs")
 }
 
@@ -91,7 +92,7 @@ func eachBent(t *testing.T, text string) iter.Seq2[string, string] {
 		for _, at := range regexp.MustCompile(`"([^"\n]*)"`).FindAllStringSubmatchIndex(text, -1) {
 			old := text[at[2]:at[3]]
 			bent, err := json.Marshal(old + termtest.Hostile)
-			check(t, err)
+			must.OK(t, err)
 			if !yield(old, text[:at[0]]+string(bent)+text[at[1]:]) {
 				return
 			}
@@ -116,11 +117,11 @@ func hostileAgent(t *testing.T, dir string) string {
 	t.Cleanup(server.Close)
 	file := func(name string, content []byte) string {
 		name = filepath.Join(dir, name)
-		check(t, os.WriteFile(name, content, 0o600))
+		must.OK(t, os.WriteFile(name, content, 0o600))
 		return name
 	}
 	root, _, err := certificates()
-	check(t, err)
+	must.OK(t, err)
 	ca := file("ca.pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	return fmt.Sprintf(`[openbao]
 addresses = ["%s"]
@@ -156,11 +157,4 @@ file = "/run/omen-test/token"
 role = "other"
 owner = "root"
 `, server.URL, ca, tpmsim.Start(t).Socket(), file("password", []byte("x")), file("root.pem", root), dir, dir)
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // startOpenBao starts a server that knows nothing but its configuration, and has the
@@ -23,26 +24,19 @@ import (
 func startOpenBao(t *testing.T) *baotest.Cluster {
 	t.Helper()
 	plugin, err := baotest.BuildPlugin(t.Context(), t.TempDir(), "v0.2.0")
-	check(t, err)
+	must.OK(t, err)
 	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: 1, Multiplier: 2})
-	check(t, err)
-	t.Cleanup(func() { check(t, c.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, c.Close()) })
 	_, err = c.Nodes[0].Place(plugin)
-	check(t, err)
+	must.OK(t, err)
 	admin, err := c.Nodes[0].Admin()
-	check(t, err)
+	must.OK(t, err)
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BAO_ADDR", c.Nodes[0].Address)
 	t.Setenv("BAO_CACERT", c.CAFile)
 	t.Setenv("BAO_TOKEN", admin.Token())
 	return c
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // types runs omen with this on standard input, and wants this exit code.
@@ -60,9 +54,9 @@ func types(t *testing.T, want int, stdin string, args ...string) (stdout, stderr
 func TestAdmit(t *testing.T) {
 	c := startOpenBao(t)
 	vendor, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	roots := filepath.Join(t.TempDir(), "vendor.pem")
-	check(t, os.WriteFile(roots, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vendor.Certificate.Raw}), 0o600))
+	must.OK(t, os.WriteFile(roots, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vendor.Certificate.Raw}), 0o600))
 
 	_, errs := types(t, exitOther, "", "join-line", "nginx")
 	if !strings.Contains(errs, "hint: create it with omen init") {
@@ -147,24 +141,24 @@ type machine struct {
 func newMachine(t *testing.T, c *baotest.Cluster, vendor *attacker.Vendor, name string) *machine {
 	t.Helper()
 	tpm, err := attacker.NewTPM(vendor, attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	id, err := tpm.ID()
-	check(t, err)
+	must.OK(t, err)
 	client, err := bao.New(bao.Config{Addresses: c.Addresses(), CAFile: c.CAFile, AuthPath: "auth/tpm"})
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(client.Close)
 	return &machine{t: t, name: name, id: id, tpm: tpm, client: client}
 }
 
 func (m *machine) logIn(ctx context.Context) (*bao.Session, error) {
 	request, err := m.tpm.Request("omen")
-	check(m.t, err)
+	must.OK(m.t, err)
 	challenge, node, err := m.client.Challenge(ctx, *request)
 	if err != nil {
 		return nil, err
 	}
 	answer, err := m.tpm.Answer(challenge, attacker.Login{Role: "omen", Audience: node.Audience, WantedName: m.name, Measured: true})
-	check(m.t, err)
+	must.OK(m.t, err)
 	return m.client.Login(ctx, node, *answer)
 }
 
@@ -182,6 +176,6 @@ func (m *machine) waits() { m.t.Helper(); m.refused(attest.RulePending) }
 func (m *machine) logsIn() (host string) {
 	m.t.Helper()
 	session, err := m.logIn(m.t.Context())
-	check(m.t, err)
+	must.OK(m.t, err)
 	return session.Host
 }

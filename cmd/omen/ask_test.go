@@ -10,22 +10,24 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // terminal is a pseudo-terminal at which somebody types this.
 func terminal(t *testing.T, typed string) *os.File {
 	t.Helper()
 	keyboard, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = keyboard.Close() })
-	check(t, unix.IoctlSetPointerInt(int(keyboard.Fd()), unix.TIOCSPTLCK, 0))
+	must.OK(t, unix.IoctlSetPointerInt(int(keyboard.Fd()), unix.TIOCSPTLCK, 0))
 	number, err := unix.IoctlGetInt(int(keyboard.Fd()), unix.TIOCGPTN)
-	check(t, err)
+	must.OK(t, err)
 	screen, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = screen.Close() })
 	_, err = keyboard.WriteString(typed)
-	check(t, err)
+	must.OK(t, err)
 	return screen
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/pemutil"
@@ -22,12 +23,12 @@ func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
 	next := testca.New(t, "next")
 	bothPEM := append(m.ca.RootPEM, next.RootPEM...)
 	both, err := pemutil.Certificates(bothPEM)
-	check(t, err)
+	must.OK(t, err)
 	want := func(published []*x509.Certificate, text string) {
 		t.Helper()
 		err := autounseal.Machine{Root: m.root}.CheckListener(t.Context(), published)
 		if text == "" {
-			check(t, err)
+			must.OK(t, err)
 		} else if err == nil || !strings.Contains(err.Error(), text) || !strings.Contains(errhint.Of(err), "omen auto-unseal") {
 			t.Fatalf("got %v, want %q and a remedy", err, text)
 		}
@@ -37,7 +38,7 @@ func TestAutoUnsealIsCheckedAgainstListenerCAs(t *testing.T) {
 	m.certify(next, time.Time{})
 	want(both[:1], "unknown authority")
 
-	check(t, os.WriteFile(m.root+"/ca.pem", bothPEM, 0o600))
+	must.OK(t, os.WriteFile(m.root+"/ca.pem", bothPEM, 0o600))
 	m.certify(m.ca, time.Time{})
 	m.keep()
 	want(both, "")

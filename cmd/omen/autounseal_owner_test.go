@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The listener has a certificate with the right CA and name, as each of Keylime's servers does,
@@ -21,7 +23,7 @@ func TestAutoUnsealSendsNoShareToAnotherService(t *testing.T) {
 	shares := strings.Join(paperShares, "\n")
 	refuses := func(words string) {
 		t.Helper()
-		check(t, os.WriteFile(m.root+"/open", nil, 0o600))
+		must.OK(t, os.WriteFile(m.root+"/open", nil, 0o600))
 		m.want(m.piped(), shares, exitOther, words)
 		if m.sealed() {
 			t.Error("the setup restarted OpenBao before it refused the listener")
@@ -37,12 +39,12 @@ func TestAutoUnsealSendsNoShareToAnotherService(t *testing.T) {
 
 	openBao := exec.CommandContext(t.Context(), "sleep", "600")
 	openBao.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
-	check(t, openBao.Start())
+	must.OK(t, openBao.Start())
 	t.Cleanup(func() { openBao.Wait() })
 	m.placeInUnit("openbao.service", openBao.Process.Pid)
 	refuses("does not belong to openbao.service")
 
-	check(t, os.RemoveAll(filepath.Join(m.root, "sys/fs/cgroup/systemd/system.slice/openbao.service")))
+	must.OK(t, os.RemoveAll(filepath.Join(m.root, "sys/fs/cgroup/systemd/system.slice/openbao.service")))
 	refuses("cannot tell whether the listener")
 }
 

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/operator/autounseal"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/tpmsim"
@@ -75,8 +76,8 @@ func newSealedMachine(t *testing.T) *sealedMachine {
 	m.listener = map[string]any{"address": strings.Replace(server.Listener.Addr().String(), "127.0.0.1", "0.0.0.0", 1)}
 	server.StartTLS()
 	t.Cleanup(server.Close)
-	check(t, os.WriteFile(m.root+"/systemctl", []byte(sealingSystemctl), 0o700))
-	check(t, os.WriteFile(m.root+"/ca.pem", m.ca.RootPEM, 0o600))
+	must.OK(t, os.WriteFile(m.root+"/systemctl", []byte(sealingSystemctl), 0o700))
+	must.OK(t, os.WriteFile(m.root+"/ca.pem", m.ca.RootPEM, 0o600))
 	m.placeInUnit("openbao.service", os.Getpid())
 	m.placeInUnit("other.service", os.Getpid())
 	for name, value := range map[string]string{"PATH": m.root + ":" + os.Getenv("PATH"), "BAO_ADDR": server.URL, "BAO_CACERT": m.root + "/ca.pem", "BAO_TOKEN": "s.test"} {
@@ -89,15 +90,15 @@ func newSealedMachine(t *testing.T) *sealedMachine {
 func (m *sealedMachine) placeInUnit(unit string, pid int) {
 	m.t.Helper()
 	group := filepath.Join(m.root, "sys/fs/cgroup/systemd/system.slice", unit)
-	check(m.t, os.MkdirAll(group, 0o755))
-	check(m.t, os.WriteFile(group+"/cgroup.procs", []byte(strconv.Itoa(pid)+"\n"), 0o644))
+	must.OK(m.t, os.MkdirAll(group, 0o755))
+	must.OK(m.t, os.WriteFile(group+"/cgroup.procs", []byte(strconv.Itoa(pid)+"\n"), 0o644))
 }
 
 func (m *sealedMachine) change(do func()) { m.Lock(); defer m.Unlock(); do() }
 
 func (m *sealedMachine) certify(ca *testca.CA, until time.Time) {
 	pair, err := tls.X509KeyPair(ca.Issue(m.t, testca.Want{Name: "bao", IPs: []string{"127.0.0.1"}, Usages: testca.Server(), NotAfter: until}))
-	check(m.t, err)
+	must.OK(m.t, err)
 	m.change(func() { m.certificate = pair })
 }
 
@@ -229,7 +230,7 @@ func TestSharesAreNotEchoed(t *testing.T) {
 	typed := terminal(t, "")
 	echoes := func() bool {
 		now, err := unix.IoctlGetTermios(int(typed.Fd()), unix.TCGETS)
-		check(t, err)
+		must.OK(t, err)
 		return now.Lflag&unix.ECHO != 0
 	}
 	ctx, interrupt := context.WithCancel(t.Context())
@@ -296,16 +297,16 @@ func TestAutoUnsealAtStartRefuses(t *testing.T) {
 		strings.Replace(good, `"127.0.0.1",`, `"other.test",`, 1): "not other.test",
 		strings.Replace(good, m.tpm.Socket(), m.root+"/none", 1):  "OpenBao goes on waiting for key shares",
 	} {
-		check(t, os.WriteFile(file, []byte(text), 0o600))
+		must.OK(t, os.WriteFile(file, []byte(text), 0o600))
 		code, said := m.run(t.Context(), atStart, nil, "text")
 		if code == 0 || !strings.Contains(said, words) {
 			t.Errorf("want %q: %d: %s", words, code, said)
 		}
 	}
-	check(t, os.WriteFile(file, []byte(good), 0o600))
-	check(t, os.Chmod(file, 0o666))
+	must.OK(t, os.WriteFile(file, []byte(good), 0o600))
+	must.OK(t, os.Chmod(file, 0o666))
 	m.want(atStart, "", exitOther, "hint: run omen auto-unseal")
-	check(t, os.Chmod(file, 0o600))
+	must.OK(t, os.Chmod(file, 0o600))
 	m.change(func() { m.status["t"] = 3 })
 	m.want(atStart, "", exitOther, "the key shares were changed")
 	m.change(func() { m.status["t"], m.status["type"] = 2, "transit" })
@@ -320,7 +321,7 @@ func TestAutoUnsealAtStartRefuses(t *testing.T) {
 		t.Errorf("%d shares were sent", m.received)
 	}
 
-	check(t, os.WriteFile(m.root+"/ca.pem", slices.Concat(m.ca.RootPEM, next.RootPEM), 0o600))
+	must.OK(t, os.WriteFile(m.root+"/ca.pem", slices.Concat(m.ca.RootPEM, next.RootPEM), 0o600))
 	m.keep()
 	m.seal()
 	m.certify(m.ca, time.Time{}) // each CA of the file is good
@@ -348,7 +349,7 @@ func TestAutoUnsealHostileServer(t *testing.T) {
 		}
 	})
 	try("error", m.piped(), autoUnsealCommand{AtStart: true})
-	check(t, os.WriteFile(m.root+"/open", nil, 0o600))
+	must.OK(t, os.WriteFile(m.root+"/open", nil, 0o600))
 	try("address", m.piped())
 	m.change(func() { m.status["type"] = termtest.Hostile })
 	try("type", m.piped(), autoUnsealCommand{AtStart: true})

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
 )
 
@@ -39,8 +40,8 @@ func TestHostileServer(t *testing.T) { tryHostile(t, quickLines) }
 // and no shell finds a command in it.
 func tryHostile(t *testing.T, lines []string) {
 	server, err := fleettest.Start(t.Context())
-	check(t, err)
-	t.Cleanup(func() { check(t, server.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, server.Close()) })
 	code, file := furnish(t, server.New(t))
 	judge := termtest.New(t)
 	tape := record(t)
@@ -84,10 +85,10 @@ func furnish(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	f.Write(fleettest.Auth+"/role/"+fleettest.Role, map[string]any{"secure_boot": "monitor"})
 	web, db, gone := f.Enrol("web", "nginx", "web.example.test", "www.example.test"), f.Enrol("db", "nginx", "www.example.test"), f.Enrol("gone", "nginx", "gone.example.test")
 	f.Ready()
-	check(t, web.TPM.Measure(attacker.PlainBoot()...))
+	must.OK(t, web.TPM.Measure(attacker.PlainBoot()...))
 	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	web.TPM.Reset()
-	check(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
+	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	web.Renew(fleettest.PKI, "web.nginx", "www.example.test")
 	f.Write(fleettest.Auth+"/host/web/report", map[string]any{"version": "v0.2.0", "certificates": []any{map[string]any{"name": "nginx", "serial": "01", "state": "not-served"}}})
 	db.LogIn()
@@ -101,7 +102,7 @@ func furnish(t *testing.T, f *fleettest.Fleet) (code, file string) {
 	late.Try()
 	newer(t)
 	file = filepath.Join(t.TempDir(), "fleet.toml")
-	check(t, os.WriteFile(file, []byte("server = \""+os.Getenv("BAO_ADDR")+"\"\nshared = [\"www.example.test\"]\n[host.web]\nnginx = [\"web.example.test\"]\nboot = \"enforce\"\n"+
+	must.OK(t, os.WriteFile(file, []byte("server = \""+os.Getenv("BAO_ADDR")+"\"\nshared = [\"www.example.test\"]\n[host.web]\nnginx = [\"web.example.test\"]\nboot = \"enforce\"\n"+
 		"[host.db]\napache = [\"db.example.test\"]\n[host.late]\nnginx = [\"late.example.test\"]\n"), 0o600))
 	return late.ID.Code().String(), file
 }
@@ -111,7 +112,7 @@ func newer(t *testing.T) {
 	t.Helper()
 	root := openbao.Connect(t.Context()).In("")
 	const name = "openbao-plugin-auth-tpm-v9.0.0"
-	check(t, os.WriteFile(filepath.Join(root.Nodes()[0].Folder, name), nil, 0o700))
+	must.OK(t, os.WriteFile(filepath.Join(root.Nodes()[0].Folder, name), nil, 0o700))
 	root.Make(openbao.Write("sys/plugins/catalog/auth/tpm", openbao.Fields{"command": name, "version": "v9.0.0", "sha256": fmt.Sprintf("%x", sha256.Sum256(nil))}))
-	check(t, root.Err())
+	must.OK(t, root.Err())
 }

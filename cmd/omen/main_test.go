@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // command runs omen as a person types it.
@@ -18,7 +20,7 @@ func command(t *testing.T, args ...string) (code int, stdout, stderr string) {
 }
 
 func TestNoCoreDump(t *testing.T) {
-	check(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0))
+	must.OK(t, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0))
 	command(t, "version")
 	if dumpable, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0); err != nil || dumpable != 0 {
 		t.Errorf("dumpable is %d, %v", dumpable, err)

@@ -11,12 +11,13 @@ import (
 	"github.com/alecthomas/kong"
 
 	"funlab.casa/omen/internal/testutil/clidoctest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func model(t *testing.T) *kong.Application {
 	t.Helper()
 	parser, err := newParser(new(cli), io.Discard, io.Discard)
-	check(t, err)
+	must.OK(t, err)
 	return parser.Model
 }
 

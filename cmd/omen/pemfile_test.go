@@ -8,14 +8,16 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // sparseFile returns the path of a file of 64 MiB.
 func sparseFile(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "huge.pem")
-	check(t, os.WriteFile(path, nil, 0o600))
-	check(t, os.Truncate(path, 64<<20))
+	must.OK(t, os.WriteFile(path, nil, 0o600))
+	must.OK(t, os.Truncate(path, 64<<20))
 	return path
 }
 
@@ -30,19 +32,19 @@ func TestInitRefusesOversizedFiles(t *testing.T) {
 
 func TestInitReadsPEMFromFileAndStandardInput(t *testing.T) {
 	dir := t.TempDir()
-	check(t, os.WriteFile(dir+"/root.pem", []byte("root"), 0o600))
-	check(t, os.WriteFile(dir+"/input", []byte("virtual"), 0o600))
+	must.OK(t, os.WriteFile(dir+"/root.pem", []byte("root"), 0o600))
+	must.OK(t, os.WriteFile(dir+"/input", []byte("virtual"), 0o600))
 	input, err := os.Open(dir + "/input")
-	check(t, err)
+	must.OK(t, err)
 	defer input.Close()
 	defer func(saved *os.File) { os.Stdin = saved }(os.Stdin)
 	os.Stdin = input
 
 	c := new(cli)
 	parser, err := newParser(c, io.Discard, io.Discard)
-	check(t, err)
+	must.OK(t, err)
 	_, err = parser.Parse([]string{"init", "--pki-root", dir + "/root.pem", "--virtual-roots", "-"})
-	check(t, err)
+	must.OK(t, err)
 	if string(c.Init.PKIRoot) != "root" || string(c.Init.Virtual) != "virtual" {
 		t.Errorf("read %q and %q", c.Init.PKIRoot, c.Init.Virtual)
 	}
@@ -66,8 +68,8 @@ func TestOversizedTLSFilesAreRefused(t *testing.T) {
 
 func TestOversizedOutputOfTokenHelperIsRefused(t *testing.T) {
 	home := t.TempDir()
-	check(t, os.WriteFile(home+"/helper", []byte("#!/bin/sh\nhead -c 9000000 /dev/zero >&2\nexec head -c 9000000 /dev/zero\n"), 0o700))
-	check(t, os.WriteFile(home+"/.bao", []byte(`token_helper = "`+home+`/helper"`), 0o600))
+	must.OK(t, os.WriteFile(home+"/helper", []byte("#!/bin/sh\nhead -c 9000000 /dev/zero >&2\nexec head -c 9000000 /dev/zero\n"), 0o700))
+	must.OK(t, os.WriteFile(home+"/.bao", []byte(`token_helper = "`+home+`/helper"`), 0o600))
 	t.Setenv("HOME", home)
 	t.Setenv("BAO_ADDR", "https://bao.example.test:8200")
 	t.Setenv("BAO_TOKEN", "")

@@ -21,6 +21,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
 )
 
@@ -48,26 +49,26 @@ type answer struct {
 func record(t *testing.T) *tape {
 	t.Helper()
 	ca, err := os.ReadFile(os.Getenv("BAO_CACERT"))
-	check(t, err)
+	must.OK(t, err)
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca)
 	p := &tape{t: t, ends: map[string]bool{}, address: os.Getenv("BAO_ADDR"), web: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}}}}
 	vouches, err := listenerca.New("tape")
-	check(t, err)
+	must.OK(t, err)
 	certificate, key, err := vouches.ServerPair("127.0.0.1", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
-	check(t, err)
+	must.OK(t, err)
 	pair, err := tls.X509KeyPair(certificate, key)
-	check(t, err)
+	must.OK(t, err)
 	p.Server = httptest.NewUnstartedServer(p)
 	p.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 	p.StartTLS()
 	t.Cleanup(p.Close)
 	both := filepath.Join(t.TempDir(), "ca.pem")
-	check(t, os.WriteFile(both, append(ca, vouches.PEM()...), 0o600))
+	must.OK(t, os.WriteFile(both, append(ca, vouches.PEM()...), 0o600))
 	t.Setenv("BAO_CACERT", both)
 	socket := filepath.Join(t.TempDir(), "bao") // a thousand handshakes take a minute
 	listener, err := net.Listen("unix", socket)
-	check(t, err)
+	must.OK(t, err)
 	go func() { _ = http.Serve(listener, p) }() // until the listener is closed
 	t.Cleanup(func() { _ = listener.Close() })
 	t.Setenv("BAO_ADDR", "unix://"+socket)
@@ -172,13 +173,13 @@ func (p *tape) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // forward asks OpenBao.
 func (p *tape) forward(r *http.Request) answer {
 	request, err := http.NewRequestWithContext(context.WithoutCancel(r.Context()), r.Method, p.address+r.URL.String(), r.Body)
-	check(p.t, err)
+	must.OK(p.t, err)
 	request.Header = r.Header.Clone()
 	response, err := p.web.Do(request)
-	check(p.t, err)
+	must.OK(p.t, err)
 	defer func() { _ = response.Body.Close() }()
 	text, err := io.ReadAll(response.Body)
-	check(p.t, err)
+	must.OK(p.t, err)
 	if strings.HasSuffix(r.URL.Path, "/sys/ha-status") { // the nodes are asked through here too
 		text = bytes.ReplaceAll(text, []byte(p.address), []byte(p.URL))
 	}
@@ -186,7 +187,7 @@ func (p *tape) forward(r *http.Request) answer {
 	if len(text) > 0 {
 		decoder := json.NewDecoder(bytes.NewReader(text))
 		decoder.UseNumber()
-		check(p.t, decoder.Decode(&a.body))
+		must.OK(p.t, decoder.Decode(&a.body))
 	}
 	return a
 }

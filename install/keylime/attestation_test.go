@@ -5,6 +5,8 @@ package keylime
 import (
 	"fmt"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestAttestationReplacesOnlyStockValues(t *testing.T) {
@@ -47,7 +49,7 @@ func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 		writeConfig(t, root, profile.Component+".conf.d/90-site.conf", section+c.later+"\n")
 		writeConfig(t, root, profile.Component+".conf.d/"+DropInFile, section+"ip = \"192.0.2.99\"\n") // of an earlier installation
 		settings, findings, err := c.attestation.Settings(root, profile, c.environment, c.local)
-		must(t, err)
+		must.OK(t, err)
 		if fmt.Sprint(settings) != c.want || (len(findings) > 0) != c.warns || (Stopping(findings) != nil) != c.stops {
 			t.Errorf("%s: got %v and %v, want %s", name, settings, findings, c.want)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -79,13 +80,6 @@ func same(t *testing.T, root string, want map[string]string, what string) {
 	}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // earlier is a host as versions until 0.2 left it with mode "edit", and as it was before.
 type earlier struct {
 	Profile        string
@@ -98,8 +92,8 @@ type earlier struct {
 func editedHosts(t *testing.T) (hosts map[string]earlier) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/edited.json")
-	must(t, err)
-	must(t, json.Unmarshal(text, &hosts))
+	must.OK(t, err)
+	must.OK(t, json.Unmarshal(text, &hosts))
 	return hosts
 }
 
@@ -108,9 +102,9 @@ func (e earlier) lay(t *testing.T) (root string, dir *safefs.Dir, before map[str
 	t.Helper()
 	root, dir = config(t)
 	for name, f := range e.Edited {
-		must(t, os.MkdirAll(filepath.Dir(filepath.Join(root, name)), 0o755))
-		must(t, os.WriteFile(filepath.Join(root, name), []byte(f.Text), f.Mode))
-		must(t, os.Chmod(filepath.Join(root, name), f.Mode))
+		must.OK(t, os.MkdirAll(filepath.Dir(filepath.Join(root, name)), 0o755))
+		must.OK(t, os.WriteFile(filepath.Join(root, name), []byte(f.Text), f.Mode))
+		must.OK(t, os.Chmod(filepath.Join(root, name), f.Mode))
 	}
 	before = tree(t, root)
 	for name := range e.Edited {
@@ -132,22 +126,22 @@ func TestEditedMainFileComesBack(t *testing.T) {
 			edited, what := tree(t, root), name+", "+string(mode)
 			profile, _ := Find(host.Profile)
 			last, err := Leave(dir, profile)
-			must(t, err)
-			must(t, last.Apply(dir))
+			must.OK(t, err)
+			must.OK(t, last.Apply(dir))
 			same(t, root, before, what+": left at once")
-			must(t, last.Undo(dir))
+			must.OK(t, last.Undo(dir))
 			same(t, root, edited, what+": not left")
 
 			drop := in(mode, host.Profile)
 			first, err := drop.Prepare(root, dir, day)
-			must(t, err)
+			must.OK(t, err)
 			reread(t, &first)
 			for stop := range first.Places { // as a crash would
-				must(t, Written{Places: first.Places[:stop+1]}.Apply(dir))
-				must(t, first.Undo(dir))
+				must.OK(t, Written{Places: first.Places[:stop+1]}.Apply(dir))
+				must.OK(t, first.Undo(dir))
 				same(t, root, edited, what+": undone in the middle")
 			}
-			must(t, first.Apply(dir))
+			must.OK(t, first.Apply(dir))
 			now := tree(t, root)
 			maps.DeleteFunc(now, func(name, _ string) bool {
 				return strings.HasSuffix(name, DropInFile) || strings.HasSuffix(name, ".conf.omen") || before[name] == "" && strings.HasSuffix(name, ".conf.d")
@@ -156,13 +150,13 @@ func TestEditedMainFileComesBack(t *testing.T) {
 				t.Errorf("%s, installed: (-before +now)\n%s", what, diff)
 			}
 			again, err := write(root, dir, drop)
-			must(t, err)
+			must.OK(t, err)
 			if again.Changed || len(again.Places) > 0 {
 				t.Errorf("%s, the second time: %+v", what, again)
 			}
 			last, err = Leave(dir, profile)
-			must(t, err)
-			must(t, last.Apply(dir))
+			must.OK(t, err)
+			must.OK(t, last.Apply(dir))
 			same(t, root, before, what+": left")
 		}
 	}
@@ -172,9 +166,9 @@ func TestEditedMainFileComesBack(t *testing.T) {
 func reread(t *testing.T, w *Written) {
 	t.Helper()
 	text, err := json.Marshal(w)
-	must(t, err)
+	must.OK(t, err)
 	*w = Written{}
-	must(t, json.Unmarshal(text, w))
+	must.OK(t, json.Unmarshal(text, w))
 }
 
 // TestOthersChangesStay: what people changed after us stays when we go.
@@ -186,14 +180,14 @@ func TestOthersChangesStay(t *testing.T) {
 		root, dir, before := host.lay(t)
 		path := filepath.Join(root, ConfigDir, file)
 		text, err := os.ReadFile(path)
-		must(t, err)
-		must(t, os.WriteFile(path, []byte(strings.Replace(string(text), line, "theirs = 1", 1)), 0o644))
+		must.OK(t, err)
+		must.OK(t, os.WriteFile(path, []byte(strings.Replace(string(text), line, "theirs = 1", 1)), 0o644))
 		backup := tree(t, root)["/"+file+".backup-20260210"]
 		_, err = write(root, dir, in(InDropIn, host.Profile))
-		must(t, err)
+		must.OK(t, err)
 		last, err := Leave(dir, profile)
-		must(t, err)
-		must(t, last.Apply(dir))
+		must.OK(t, err)
+		must.OK(t, last.Apply(dir))
 		before["/"+file] = strings.Replace(before["/"+file], line, "theirs = 1", 1)
 		before["/"+file+".backup-20260210"] = backup
 		same(t, root, before, name)
@@ -204,7 +198,7 @@ func TestOthersChangesStay(t *testing.T) {
 func TestBackupIsGone(t *testing.T) {
 	for _, mode := range modes {
 		root, dir, _ := editedHosts(t)["by hand"].lay(t)
-		must(t, os.Remove(filepath.Join(root, ConfigDir, "verifier.conf.backup-20260210")))
+		must.OK(t, os.Remove(filepath.Join(root, ConfigDir, "verifier.conf.backup-20260210")))
 		edited := tree(t, root)["/verifier.conf"]
 		if w, err := write(root, dir, in(mode, Verifier)); err != nil || !w.Changed || tree(t, root)["/verifier.conf"] != edited {
 			t.Errorf("%s: %+v, %v", mode, w, err)

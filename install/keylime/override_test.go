@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -59,11 +60,11 @@ func TestEnvironment(t *testing.T) {
 func TestNoMainFile(t *testing.T) {
 	root, make, install := hosted(t)
 	install(make(InDropIn, Registrar))
-	must(t, os.Remove(filepath.Join(root, ConfigDir, "registrar.conf")))
+	must.OK(t, os.Remove(filepath.Join(root, ConfigDir, "registrar.conf")))
 	checkLost(t, root, make(InDropIn, Registrar), "server_cert", "", "registrar.conf", ErrNoMainFile)
 
 	root, make, install = hosted(t)
-	must(t, os.Remove(filepath.Join(root, ConfigDir, "registrar.conf")))
+	must.OK(t, os.Remove(filepath.Join(root, ConfigDir, "registrar.conf")))
 	writeConfig(t, root, "../../usr/etc/keylime/registrar.conf", "[registrar]\nport = 1\ntls_dir = default\n")
 	for _, mode := range modes {
 		install(make(mode, Registrar))
@@ -121,8 +122,8 @@ func TestUnreadable(t *testing.T) {
 	install(drop)
 	conf := filepath.Join(root, ConfigDir, "verifier.conf.d")
 	ours := filepath.Join(conf, DropInFile)
-	must(t, os.Chown(ours, 0, 0))
-	must(t, os.Chmod(ours, 0o400))
+	must.OK(t, os.Chown(ours, 0, 0))
+	must.OK(t, os.Chmod(ours, 0o400))
 	if got, failure := ask(t, root, "config.get('verifier', 'server_cert')"); got != "default" || failure != "" {
 		t.Errorf("our drop-in of root: %v %s", got, failure)
 	}
@@ -132,7 +133,7 @@ func TestUnreadable(t *testing.T) {
 	}
 
 	writeConfig(t, root, "verifier.conf.d/10-site.conf", "[verifier]\nport = 1\n")
-	must(t, os.Chmod(filepath.Join(conf, "10-site.conf"), 0o600))
+	must.OK(t, os.Chmod(filepath.Join(conf, "10-site.conf"), 0o600))
 	if got, failure := ask(t, root, "config.get('verifier', 'port')"); got != "8881" || failure != "" {
 		t.Errorf("a drop-in of root: %v %s", got, failure)
 	}
@@ -141,11 +142,11 @@ func TestUnreadable(t *testing.T) {
 	}
 
 	main := filepath.Join(root, ConfigDir, "verifier.conf")
-	must(t, os.Chmod(main, 0o600))
+	must.OK(t, os.Chmod(main, 0o600))
 	checkLost(t, root, drop, "server_cert", "", "verifier.conf", ErrIgnored)
-	must(t, os.Chmod(main, 0o644))
-	must(t, os.Chown(conf, 0, 0))
-	must(t, os.Chmod(conf, 0o700))
+	must.OK(t, os.Chmod(main, 0o644))
+	must.OK(t, os.Chown(conf, 0, 0))
+	must.OK(t, os.Chmod(conf, 0o700))
 	if _, failure := ask(t, root, options("verifier", "server")); !strings.Contains(failure, "PermissionError") {
 		t.Errorf("a folder of root: %s", failure)
 	}
@@ -162,7 +163,7 @@ func TestOldAgentFile(t *testing.T) {
 		drop := make(mode, Agent)
 		install(drop)
 		settings, err := drop.Profile.Load(root)
-		must(t, err)
+		must.OK(t, err)
 		if settings["port"] != "9002" || settings["server_cert"] != CertsDir+"/agent.crt" || settings["trusted_client_ca"] != CertsDir+"/"+ClientsBundleFile {
 			t.Errorf("%s: %v", mode, settings)
 		}
@@ -206,11 +207,11 @@ func (d DropIn) CheckOverrides(root string, environment []string) error {
 func TestRemedyFollowsNoLink(t *testing.T) {
 	root, make, _ := hosted(t)
 	conf := filepath.Join(root, ConfigDir, "verifier.conf")
-	must(t, os.WriteFile(filepath.Join(root, "etc/shadow"), []byte("root:x\n"), 0o600))
-	must(t, os.Remove(conf))
-	must(t, os.Symlink("../shadow", conf))
+	must.OK(t, os.WriteFile(filepath.Join(root, "etc/shadow"), []byte("root:x\n"), 0o600))
+	must.OK(t, os.Remove(conf))
+	must.OK(t, os.Symlink("../shadow", conf))
 	writeConfig(t, root, "verifier.conf.d/a; id #.conf", "[verifier]\n")
-	must(t, os.Chmod(filepath.Join(root, ConfigDir, "verifier.conf.d/a; id #.conf"), 0))
+	must.OK(t, os.Chmod(filepath.Join(root, ConfigDir, "verifier.conf.d/a; id #.conf"), 0))
 	told := 0
 	for _, f := range make(InDropIn, Verifier).Examine(root, nil) {
 		hint := errhint.Of(f.Err)

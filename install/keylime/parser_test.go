@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // These tests have Keylime's own parser as judge. There is no Rust agent here: what
@@ -41,7 +43,7 @@ func findPython() (string, error) {
 func python(t *testing.T) string {
 	t.Helper()
 	found, err := findPython()
-	must(t, err)
+	must.OK(t, err)
 	return found
 }
 
@@ -124,17 +126,17 @@ func ask(t *testing.T, root, expression string, environment ...string) (answer a
 		t.Fatal("this test needs root: sudo make test")
 	}
 	r, err := keylimeReader()
-	must(t, err)
-	must(t, json.NewEncoder(r.questions).Encode(map[string]any{"root": root, "expression": expression, "environment": environment}))
+	must.OK(t, err)
+	must.OK(t, json.NewEncoder(r.questions).Encode(map[string]any{"root": root, "expression": expression, "environment": environment}))
 	for { // its log goes there too
 		line, err := r.answers.ReadString('\n')
-		must(t, err)
+		must.OK(t, err)
 		if said, is := strings.CutPrefix(line, "= "); is {
 			var got struct {
 				Answer  any
 				Failure string
 			}
-			must(t, json.Unmarshal([]byte(said), &got))
+			must.OK(t, json.Unmarshal([]byte(said), &got))
 			return got.Answer, got.Failure
 		}
 	}
@@ -146,12 +148,12 @@ func hosted(t *testing.T) (string, func(mode Mode, profiles ...string) DropIn, f
 	root, dir := config(t)
 	for at := root; at != "/"; at = filepath.Dir(at) {
 		if info, err := os.Stat(at); err == nil && info.Mode().Perm()&0o005 != 0o005 {
-			must(t, os.Chmod(at, 0o755))
+			must.OK(t, os.Chmod(at, 0o755))
 		}
 	}
 	for _, component := range []string{"verifier", "registrar", "tenant", "agent"} {
 		text, err := os.ReadFile(filepath.Join(filepath.Dir(filepath.Dir(python(t))), "share/keylime", component+".conf"))
-		must(t, err)
+		must.OK(t, err)
 		writeConfig(t, root, component+".conf", string(text))
 	}
 	make := func(mode Mode, profiles ...string) DropIn {
@@ -162,7 +164,7 @@ func hosted(t *testing.T) (string, func(mode Mode, profiles ...string) DropIn, f
 	install := func(drop DropIn) {
 		t.Helper()
 		_, err := write(root, dir, drop)
-		must(t, err)
+		must.OK(t, err)
 	}
 	return root, make, install
 }
@@ -184,7 +186,7 @@ func handed(t *testing.T, root, component string, settings ...string) {
 	t.Helper()
 	path := filepath.Join(root, ConfigDir, component+".conf")
 	text, err := os.ReadFile(path)
-	must(t, err)
+	must.OK(t, err)
 	var lines []string
 	for line := range strings.Lines(string(text)) {
 		key, old, _ := strings.Cut(strings.TrimSpace(line), " = ")
@@ -219,13 +221,13 @@ for text in json.load(sys.stdin):
 json.dump(found, sys.stdout)
 `
 	asked, err := json.Marshal(texts)
-	must(t, err)
+	must.OK(t, err)
 	command := exec.CommandContext(t.Context(), python(t), "-c", program, filepath.Join(t.TempDir(), "x"))
 	command.Stdin = strings.NewReader(string(asked))
 	output, err := command.Output()
-	must(t, err)
+	must.OK(t, err)
 	var answers []map[string]map[string]any
-	must(t, json.Unmarshal(output, &answers))
+	must.OK(t, json.Unmarshal(output, &answers))
 	for at, text := range texts {
 		got, err := parseSections(text)
 		if (answers[at] == nil) != (err != nil) {

@@ -4,6 +4,8 @@ package keylime
 
 import (
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestRegistrarsPort: an agent of the push model finds the registrar's port for TLS by
@@ -27,8 +29,8 @@ func TestRegistrarsPort(t *testing.T) {
 			}
 			profile, _ := Find(PushAgent)
 			w, err := Leave(dir, profile)
-			must(t, err)
-			must(t, w.Apply(dir))
+			must.OK(t, err)
+			must.OK(t, w.Apply(dir))
 			same(t, root, before, "left")
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -140,19 +141,19 @@ func TestKeysOfRoot(t *testing.T) {
 	root, _, _ := hosted(t)
 	chain, key := testca.New(t, "book").Issue(t, testca.Want{Name: "verifier.test"})
 	for name, text := range map[string][]byte{"v.crt": chain, "v.key": key} {
-		must(t, os.WriteFile(filepath.Join(root, name), text, 0o600))
+		must.OK(t, os.WriteFile(filepath.Join(root, name), text, 0o600))
 	}
-	must(t, os.Chmod(filepath.Join(root, "v.crt"), 0o644))
+	must.OK(t, os.Chmod(filepath.Join(root, "v.crt"), 0o644))
 	load := "str(web_util.generate_tls_context('" + root + "/v.crt', '" + root + "/v.key', [], verify_peer_cert=False))"
 	if _, failure := ask(t, root, load); !strings.Contains(failure, "PermissionError") {
 		t.Errorf("a key of root: %s", failure)
 	}
-	must(t, os.Chown(filepath.Join(root, "v.key"), somebody, somebody))
+	must.OK(t, os.Chown(filepath.Join(root, "v.key"), somebody, somebody))
 	if _, failure := ask(t, root, load); failure != "" {
 		t.Errorf("a key of the service: %s", failure)
 	}
 	_, other := testca.New(t, "book").Issue(t, testca.Want{Name: "verifier.test"})
-	must(t, os.WriteFile(filepath.Join(root, "v.key"), other, 0o600)) // of another call
+	must.OK(t, os.WriteFile(filepath.Join(root, "v.key"), other, 0o600)) // of another call
 	if _, failure := ask(t, root, load); !strings.Contains(failure, "KEY_VALUES_MISMATCH") {
 		t.Errorf("a key of another call: %s", failure)
 	}
@@ -165,7 +166,7 @@ func TestIntermediateOnly(t *testing.T) {
 	ca := testca.New(t, "book")
 	chain, key := ca.Issue(t, testca.Want{Name: "verifier.test", Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}})
 	for name, text := range map[string][]byte{"v.crt": chain, "v.key": key, "seed.crt": ca.IntermediatePEM, "ours.crt": ca.Bundle()} {
-		must(t, os.WriteFile(filepath.Join(root, name), text, 0o644))
+		must.OK(t, os.WriteFile(filepath.Join(root, name), text, 0o644))
 	}
 	withoutRoot := "unable to get issuer certificate"
 	if exec.CommandContext(t.Context(), python(t), "-c", "import sys; sys.exit(sys.version_info < (3, 13))").Run() == nil {
@@ -183,7 +184,7 @@ func TestIntermediateOnly(t *testing.T) {
 func boot(t *testing.T, root string) {
 	t.Helper()
 	file, err := os.Open("../../internal/testutil/debian/keylime/keylime-tmpfiles.conf")
-	must(t, err)
+	must.OK(t, err)
 	defer file.Close()
 	command := exec.CommandContext(t.Context(), "systemd-tmpfiles", "--create", "--root="+root, "-")
 	command.Stdin = file
@@ -197,16 +198,16 @@ func boot(t *testing.T, root string) {
 func TestNextBoot(t *testing.T) {
 	root, make, install := hosted(t)
 	for name, text := range map[string]string{"passwd": "root:x:0:0::/:/bin/sh\nkeylime:x:4711:4711::/:/bin/sh\ntss:x:1:1::/:/bin/sh\n", "group": "root:x:0:\nkeylime:x:4711:\ntss:x:1:\n"} {
-		must(t, os.WriteFile(filepath.Join(root, "etc", name), []byte(text), 0o644))
+		must.OK(t, os.WriteFile(filepath.Join(root, "etc", name), []byte(text), 0o644))
 	}
 	chain, key := testca.New(t, "book").Issue(t, testca.Want{Name: "verifier.test"})
 	for _, folder := range []string{ConfigDir + "/byhand", "/srv/set"} {
-		must(t, os.MkdirAll(filepath.Join(root, folder), 0o755))
+		must.OK(t, os.MkdirAll(filepath.Join(root, folder), 0o755))
 		for name, text := range map[string][]byte{"v.crt": chain, "v.key": key} {
-			must(t, os.WriteFile(filepath.Join(root, folder, name), text, 0o644))
+			must.OK(t, os.WriteFile(filepath.Join(root, folder, name), text, 0o644))
 		}
 	}
-	must(t, os.Symlink(root+"/srv/set", filepath.Join(root, CertsDir)))
+	must.OK(t, os.Symlink(root+"/srv/set", filepath.Join(root, CertsDir)))
 	for _, mode := range modes {
 		install(make(mode, Verifier))
 		boot(t, root)

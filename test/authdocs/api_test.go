@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -90,7 +91,7 @@ func (p *apiPage) ticket() {
 	p.use(p.machine(shim))
 	wrapped := p.issue(map[string]any{"role": "edge", "host": "web3", "tpm_id": p.shell.env["TPM_ID"]})
 	ticket, err := p.admin.Logical().UnwrapWithContext(p.t.Context(), wrapped)
-	check(p.t, err)
+	must.OK(p.t, err)
 	set(p.play, map[string]string{
 		"TICKET_ID":      ticket.Data["ticket_id"].(string),
 		"WRAPPING_TOKEN": p.issue(map[string]any{"role": "edge", "host": "web3", "any_tpm": true}),
@@ -100,7 +101,7 @@ func (p *apiPage) ticket() {
 	}
 	// One ticket is shown, that of TICKET_ID.
 	other, err := p.admin.Logical().UnwrapWithContext(p.t.Context(), p.shell.env["WRAPPING_TOKEN"])
-	check(p.t, err)
+	must.OK(p.t, err)
 	p.delete(mount + "/ticket/" + other.Data["ticket_id"].(string))
 }
 
@@ -108,11 +109,11 @@ func (p *apiPage) ticket() {
 func (s *stage) issue(data map[string]any) string {
 	s.t.Helper()
 	wrapping, err := s.admin.Clone()
-	check(s.t, err)
+	must.OK(s.t, err)
 	wrapping.SetToken(s.admin.Token())
 	wrapping.SetWrappingLookupFunc(func(string, string) string { return "10m" })
 	secret, err := wrapping.Logical().WriteWithContext(s.t.Context(), mount+"/ticket", data)
-	check(s.t, err)
+	must.OK(s.t, err)
 	return secret.WrapInfo.Token
 }
 
@@ -135,7 +136,7 @@ func (p *apiPage) announced() {
 func (s *stage) clearPending() {
 	s.t.Helper()
 	list, err := s.admin.Logical().ListWithContext(s.t.Context(), mount+"/pending")
-	check(s.t, err)
+	must.OK(s.t, err)
 	if list == nil {
 		return
 	}
@@ -190,18 +191,18 @@ func (p *apiPage) counted() {
 func (p *apiPage) unknown() {
 	m := p.machine(shim)
 	request, err := m.Request("keylime")
-	check(p.t, err)
+	must.OK(p.t, err)
 	set(p.play, map[string]string{"EK_CERTIFICATE": encode(request.EKCertificate), "AK_PUBLIC": encode(request.AKPublic)})
 }
 
 // challenged has spire answer a new challenge.
 func (p *apiPage) challenged() {
 	c, err := p.spire.Challenge(p.t.Context(), p.mount, "keylime")
-	check(p.t, err)
+	must.OK(p.t, err)
 	key, err := attacker.NewKey(nil)
-	check(p.t, err)
+	must.OK(p.t, err)
 	m, err := p.spire.Answer(c, attacker.Login{Role: "keylime", Audience: p.audience(), Keys: [][]byte{key.SPKI}})
-	check(p.t, err)
+	must.OK(p.t, err)
 	set(p.play, map[string]string{
 		"CHALLENGE": encode(m.Challenge), "AUDIENCE": m.Audience, "QUOTE": encode(m.Quote), "SIGNATURE": encode(m.Signature),
 		"EVENT_LOG_HASH": encode(m.EventLogHash), "KEY": encode(key.SPKI),

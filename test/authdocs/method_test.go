@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const methodPage = "../../docs/auth-method.md"
@@ -77,18 +78,18 @@ func (p *method) audit(t *testing.T) {
 func (p *method) client() {
 	fresh := p.machine(shim) // an attestation key that nobody knows
 	request, err := fresh.Request("keylime")
-	check(p.t, err)
+	must.OK(p.t, err)
 	p.message("challenge.json", request)
 	c, err := p.spire.Challenge(p.t.Context(), p.mount, "keylime")
-	check(p.t, err)
+	must.OK(p.t, err)
 	login, err := p.spire.Answer(c, attacker.Login{Role: "keylime", Audience: p.audience()})
-	check(p.t, err)
+	must.OK(p.t, err)
 	p.message("login.json", login)
 }
 
 func (p *method) message(file string, m any) {
 	text, err := json.Marshal(m)
-	check(p.t, err)
+	must.OK(p.t, err)
 	p.shell.write(p.t, file, string(text))
 }
 
@@ -96,13 +97,13 @@ func (p *method) message(file string, m any) {
 func (p *method) approval() {
 	if wrapped, err := os.ReadFile(filepath.Join(p.shell.dir, "ticket")); err == nil {
 		secret, err := p.admin.Logical().UnwrapWithContext(p.t.Context(), strings.TrimSpace(string(wrapped)))
-		check(p.t, err)
+		must.OK(p.t, err)
 		var ticket []byte
-		check(p.t, json.Unmarshal([]byte(`"`+secret.Data["ticket"].(string)+`"`), &ticket))
+		must.OK(p.t, json.Unmarshal([]byte(`"`+secret.Data["ticket"].(string)+`"`), &ticket))
 		if host := p.web1.enter("edge", attest.Ticket(ticket))["host"]; host != "web1" {
 			p.t.Errorf("the ticket makes host %q", host)
 		}
-		check(p.t, os.Remove(filepath.Join(p.shell.dir, "ticket")))
+		must.OK(p.t, os.Remove(filepath.Join(p.shell.dir, "ticket")))
 		set(p.play, map[string]string{"TPM_ID": p.web2.id})
 		return // the role is not there yet
 	}
@@ -168,7 +169,7 @@ func (p *method) limited() {
 func (p *method) audited() {
 	p.spire.in("keylime")
 	text, err := os.ReadFile(filepath.Join(filepath.Dir(p.node.LogFile()), "audit.log"))
-	check(p.t, err)
+	must.OK(p.t, err)
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	var entry struct {
 		Request struct {
@@ -178,7 +179,7 @@ func (p *method) audited() {
 		Auth struct{ Metadata map[string]string }
 	}
 	for _, line := range slices.Backward(lines) {
-		check(p.t, json.Unmarshal([]byte(line), &entry))
+		must.OK(p.t, json.Unmarshal([]byte(line), &entry))
 		if entry.Request.Path == mount+"/login" && entry.Auth.Metadata != nil {
 			break
 		}
@@ -196,8 +197,8 @@ func (p *method) program() {
 		return
 	}
 	text, err := os.ReadFile(build(p.t, p.t.TempDir(), nextVersion))
-	check(p.t, err)
-	check(p.t, os.WriteFile(filepath.Join(p.plugins(), name), text, 0o700))
+	must.OK(p.t, err)
+	must.OK(p.t, os.WriteFile(filepath.Join(p.plugins(), name), text, 0o700))
 }
 
 // statuses sends requests that name a role, challenges and logins in turns.
@@ -210,7 +211,7 @@ func (s *stage) statuses(role string, count int) map[int]int {
 			send = s.mount.Login
 		}
 		answer, err := send(s.t.Context(), []byte(`{"v": 1, "role": "`+role+`"}`))
-		check(s.t, err)
+		must.OK(s.t, err)
 		counted[answer.Status]++
 	}
 	return counted

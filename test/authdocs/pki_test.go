@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // readPKI holds what docs/auth-method.md says of the CA: certificates can be revoked by
@@ -24,18 +25,18 @@ import (
 func readPKI(t *testing.T, s *stage) {
 	p := s.play(t)
 	text, err := os.ReadFile(methodPage)
-	check(t, err)
+	must.OK(t, err)
 	var script string
 	for _, b := range mdtest.Blocks(string(text)) {
 		if b.Lang == "sh" && b.Section == "Who had what signed" {
 			script = b.Text
 		}
 	}
-	check(t, os.Symlink(s.node.AuditFile(), p.shell.dir+"/audit.log"))
+	must.OK(t, os.Symlink(s.node.AuditFile(), p.shell.dir+"/audit.log"))
 	compare := func() string {
 		t.Helper()
 		out, err := p.shell.run(t, script)
-		check(t, err)
+		must.OK(t, err)
 		return out
 	}
 
@@ -66,19 +67,19 @@ func (s *stage) tokenFor(key *ecdsa.PrivateKey) string {
 	s.write(mount+"/role/pki", map[string]any{"way_in": "allow-list", "pcrs": selection.PCRs, "token_no_default_policy": true})
 	s.write(mount+"/host/spire", map[string]any{"tpm_ids": m.id, "roles": "pki"})
 	c, err := m.Challenge(s.t.Context(), s.mount, "pki")
-	check(s.t, err)
+	must.OK(s.t, err)
 	spki, err := x509.MarshalPKIXPublicKey(key.Public())
-	check(s.t, err)
+	must.OK(s.t, err)
 	request, err := m.Answer(c, attacker.Login{Role: "pki", Audience: s.audience(), Keys: [][]byte{spki}})
-	check(s.t, err)
+	must.OK(s.t, err)
 	body, err := json.Marshal(request)
-	check(s.t, err)
+	must.OK(s.t, err)
 	answer, err := s.mount.Login(s.t.Context(), body)
-	check(s.t, err)
+	must.OK(s.t, err)
 	var auth struct {
 		Token string `json:"client_token"`
 	}
-	check(s.t, json.Unmarshal(answer.Auth, &auth))
+	must.OK(s.t, json.Unmarshal(answer.Auth, &auth))
 	return auth.Token
 }
 
@@ -87,12 +88,12 @@ func (s *stage) signWith(token string, key *ecdsa.PrivateKey) string {
 	s.t.Helper()
 	const name = "verifier.keylime.funlab.casa" // which the page's role allows
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}}, key)
-	check(s.t, err)
+	must.OK(s.t, err)
 	client, err := s.node.Client()
-	check(s.t, err)
+	must.OK(s.t, err)
 	client.SetToken(token)
 	csr := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
 	secret, err := client.Logical().WriteWithContext(s.t.Context(), "pki_int/sign/spire.server", map[string]any{"csr": string(csr)})
-	check(s.t, err)
+	must.OK(s.t, err)
 	return secret.Data["serial_number"].(string)
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var update = flag.Bool("update", false, "write the answers in the pages anew")
@@ -42,7 +43,7 @@ type change struct {
 func (p *play) perform(t *testing.T, name string) {
 	t.Helper()
 	text, err := os.ReadFile(name)
-	check(t, err)
+	must.OK(t, err)
 	for _, b := range mdtest.Blocks(string(text)) {
 		if slices.Contains(p.elsewhere, b.Section) || p.only != "" && p.only != b.Section {
 			continue
@@ -59,7 +60,7 @@ func (p *play) perform(t *testing.T, name string) {
 			c := p.changes[i]
 			updated = updated[:c.block.From] + c.text + updated[c.block.To:]
 		}
-		check(t, os.WriteFile(name, []byte(updated), 0o644))
+		must.OK(t, os.WriteFile(name, []byte(updated), 0o644))
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // shell is a reader at a terminal: a folder, and variables that last from one
@@ -31,7 +33,7 @@ func newShell(t *testing.T, env map[string]string) *shell {
 
 func (s *shell) write(t *testing.T, name, text string) {
 	t.Helper()
-	check(t, os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
+	must.OK(t, os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
 }
 
 var assignment = regexp.MustCompile(`(?m)^([A-Z][A-Z0-9_]*)=`)
@@ -57,7 +59,7 @@ func (s *shell) run(t *testing.T, script string) (string, error) {
 	}
 	for _, name := range names {
 		value, err := os.ReadFile(filepath.Join(s.dir, "var."+name))
-		check(t, err)
+		must.OK(t, err)
 		s.env[name] = string(value)
 	}
 	return string(out), nil

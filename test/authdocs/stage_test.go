@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -45,27 +46,27 @@ func openStage(t *testing.T) *stage {
 		t.Fatal("curl is not here: apt-get install curl")
 	}
 	bao, err := baotest.FindBao()
-	check(t, err)
+	must.OK(t, err)
 	c, err := baotest.Start(t.Context(), baotest.Config{
 		Bao: bao, Nodes: 1, Multiplier: 1,
 		Plugins: []baotest.Plugin{{Name: "tpm", Version: version, Binary: build(t, t.TempDir(), version)}},
 	})
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() {
 		if text, err := os.ReadFile(c.Nodes[0].LogFile()); err == nil && t.Failed() {
 			t.Logf("bao says at last:\n%s", text[max(0, len(text)-4000):])
 		}
-		check(t, c.Close())
+		must.OK(t, c.Close())
 	})
 	s := &stage{t: t, node: c.Nodes[0], caFile: c.CAFile, bao: bao}
 	s.admin, err = s.node.Admin()
-	check(t, err)
+	must.OK(t, err)
 	roots, err := os.ReadFile(c.CAFile)
-	check(t, err)
+	must.OK(t, err)
 	s.mount, err = attacker.NewHTTP(s.node.Address, "", mount, roots)
-	check(t, err)
+	must.OK(t, err)
 	s.vendor, err = attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	return s
 }
 
@@ -73,7 +74,7 @@ func openStage(t *testing.T) *stage {
 func build(t *testing.T, dir, version string) string {
 	t.Helper()
 	plugin, err := baotest.BuildPlugin(t.Context(), dir, version)
-	check(t, err)
+	must.OK(t, err)
 	return plugin.Binary
 }
 
@@ -95,20 +96,20 @@ func (s *stage) play(t *testing.T) *play {
 func (s *stage) write(path string, data map[string]any) *api.Secret {
 	s.t.Helper()
 	secret, err := s.admin.Logical().WriteWithContext(s.t.Context(), path, data)
-	check(s.t, err)
+	must.OK(s.t, err)
 	return secret
 }
 
 func (s *stage) delete(path string) {
 	s.t.Helper()
 	_, err := s.admin.Logical().DeleteWithContext(s.t.Context(), path)
-	check(s.t, err)
+	must.OK(s.t, err)
 }
 
 func (s *stage) read(path string) map[string]any {
 	s.t.Helper()
 	secret, err := s.admin.Logical().ReadWithContext(s.t.Context(), path)
-	check(s.t, err)
+	must.OK(s.t, err)
 	if secret == nil {
 		s.t.Fatalf("nothing at %s", path)
 	}
@@ -119,7 +120,7 @@ func (s *stage) read(path string) map[string]any {
 func (s *stage) clear(kind string) {
 	s.t.Helper()
 	secret, err := s.admin.Logical().ListWithContext(s.t.Context(), mount+"/"+kind)
-	check(s.t, err)
+	must.OK(s.t, err)
 	if secret == nil {
 		return
 	}
@@ -148,13 +149,13 @@ type machine struct {
 func (s *stage) machine(loader string) *machine {
 	s.t.Helper()
 	tpm, err := attacker.NewTPM(s.vendor, attacker.P256)
-	check(s.t, err)
+	must.OK(s.t, err)
 	named, err := attacker.Named("id:49465800", "SLB9672", "id:00100A00")
-	check(s.t, err)
+	must.OK(s.t, err)
 	tpm.EKCertificate, err = s.vendor.Certify(tpm.EK.Public(), named)
-	check(s.t, err)
+	must.OK(s.t, err)
 	id, err := tpm.ID()
-	check(s.t, err)
+	must.OK(s.t, err)
 	m := &machine{TPM: tpm, stage: s, id: string(id)}
 	m.boot(loader)
 	return m
@@ -164,10 +165,10 @@ func (s *stage) machine(loader string) *machine {
 func (m *machine) boot(loader string) {
 	m.stage.t.Helper()
 	fresh, err := attacker.NewTPMWithEK(m.stage.vendor, m.EK)
-	check(m.stage.t, err)
+	must.OK(m.stage.t, err)
 	fresh.EKCertificate, fresh.AK, fresh.Counters = m.EKCertificate, m.AK, m.Counters
 	fresh.Reset()
-	check(m.stage.t, fresh.Measure(bootOf(loader)...))
+	must.OK(m.stage.t, fresh.Measure(bootOf(loader)...))
 	m.TPM = fresh
 }
 
@@ -178,7 +179,7 @@ func (m *machine) digest() string {
 
 func (s *stage) audience() string {
 	audience, err := attest.Audience(s.node.Address, "", mount)
-	check(s.t, err)
+	must.OK(s.t, err)
 	return audience
 }
 
@@ -188,7 +189,7 @@ func (m *machine) attest(role string, ticket attest.Ticket) *attacker.Answer {
 	answer, err := m.Attest(m.stage.t.Context(), m.stage.mount, attacker.Login{
 		Role: role, Audience: m.stage.audience(), Ticket: ticket, WantedName: map[bool]string{true: "web2"}[role == "guests"],
 	})
-	check(m.stage.t, err)
+	must.OK(m.stage.t, err)
 	return answer
 }
 
@@ -205,7 +206,7 @@ func (m *machine) enter(role string, ticket attest.Ticket) map[string]string {
 		m.stage.t.Fatalf("%s does not get in: %d %q", m.id, answer.Status, answer.Errors)
 	}
 	var auth struct{ Metadata map[string]string }
-	check(m.stage.t, json.Unmarshal(answer.Auth, &auth))
+	must.OK(m.stage.t, json.Unmarshal(answer.Auth, &auth))
 	return auth.Metadata
 }
 
@@ -218,10 +219,3 @@ func (m *machine) out(role string, want attest.Rule) {
 }
 
 func set(p *play, values map[string]string) { maps.Copy(p.shell.env, values) }
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

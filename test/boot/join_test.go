@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const nginxUnit = "nginx.service"
@@ -195,7 +196,7 @@ func (m *machine) wantRenewer(address string) {
 	if _, err := os.Stat(filepath.Join(m.container.Root(), "etc/omen-agent/joined/document.json")); err != nil {
 		m.T.Error(err)
 	}
-	m.Must(testnet.Await(m.Context, func(ctx context.Context) error {
+	m.Must(wait.Poll(m.Context, func(ctx context.Context) error {
 		leaf, err := m.Story.World.Served(ctx, address)
 		if err == nil && leaf.Subject.CommonName != "web.funlab.casa" {
 			err = errors.New("it serves " + leaf.Subject.CommonName)

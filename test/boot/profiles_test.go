@@ -25,6 +25,7 @@ import (
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -402,5 +403,5 @@ func (r *deployed) await(condition func(context.Context) error) {
 	r.T.Helper()
 	ctx, cancel := context.WithTimeout(r.Context, time.Minute)
 	defer cancel()
-	r.Must(testnet.Await(ctx, condition))
+	r.Must(wait.Poll(ctx, condition))
 }

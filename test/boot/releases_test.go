@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestReleases: on each release of Debian, nginx and PostgreSQL get their first certificate,
@@ -145,7 +146,7 @@ func (m *machine) served(programs []scenarios.Program, others []*x509.Certificat
 	m.T.Helper()
 	for at, p := range programs {
 		ctx, cancel := context.WithTimeout(m.Context, m.Patience)
-		m.Must(testnet.Await(ctx, func(ctx context.Context) error {
+		m.Must(wait.Poll(ctx, func(ctx context.Context) error {
 			leaf, err := m.Story.World.Served(ctx, p.Address)
 			if err == nil && others != nil && leaf.Equal(others[at]) {
 				err = errors.New(p.Word + " serves the certificate of before")

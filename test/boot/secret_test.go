@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
-	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // appUnit notes the value with which it starts, and does not start with the value "bad".
@@ -98,7 +98,7 @@ func TestSecret(t *testing.T) {
 // putSecret waits for a new mount, which refuses until it has set itself up.
 func (m *machine) putSecret(value string) {
 	m.T.Helper()
-	m.Must(testnet.Await(m.Context, func(ctx context.Context) error {
+	m.Must(wait.Poll(m.Context, func(ctx context.Context) error {
 		_, err := m.Story.World.Bao.Write(ctx, "kv/data/shared/app", map[string]any{"data": map[string]any{"password": value}})
 		return err
 	}))
@@ -110,7 +110,7 @@ func (m *machine) awaitStarts(want string) {
 	ctx, cancel := context.WithTimeout(m.Context, 4*time.Minute)
 	defer cancel()
 	var got string
-	err := testnet.Await(ctx, func(ctx context.Context) error {
+	err := wait.Poll(ctx, func(ctx context.Context) error {
 		said, err := m.Run(ctx, "cat", "/run/app/starts")
 		if got = strings.Join(strings.Fields(string(said)), " "); err == nil && len(got) < len(want) {
 			err = errors.New("not yet")

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestWords: a machine with a program of Debian that never had a certificate, and of which
@@ -71,7 +72,7 @@ pid_file = "/run/own.pid"
 program = "own"
 `
 	var said string
-	m.Must(testnet.Await(m.Context, func(context.Context) error {
+	m.Must(wait.Poll(m.Context, func(context.Context) error {
 		m.write(config) // the clock of files is a little behind the one by which the service was started
 		if said = m.Inside("omen-agent", "--output", "json", "status"); !strings.Contains(said, "systemctl") {
 			return fmt.Errorf("status names no command:\n%s", said)
@@ -79,7 +80,7 @@ program = "own"
 		return nil
 	}))
 	m.typeHint(said)
-	m.Must(testnet.Await(m.Context, func(context.Context) error {
+	m.Must(wait.Poll(m.Context, func(context.Context) error {
 		given := m.Inside("sh", "-c", "cat /proc/$(systemctl show --value --property=MainPID "+debian.AgentService+")/environ")
 		if !strings.Contains(given, "=processes,signals\x00") {
 			return fmt.Errorf("it was given %q:\n%s", given, m.Journal(debian.AgentService))
@@ -128,7 +129,7 @@ func (m *machine) serveByWord(p scenarios.Program) {
 		}
 		return err
 	}
-	m.Must(testnet.Await(m.Context, served))
+	m.Must(wait.Poll(m.Context, served))
 
 	crowd := scenarios.NewCrowd(m.Context, m.Story.World, p.Address)
 	for range 3 {
@@ -158,7 +159,7 @@ func (m *machine) renewByService(p scenarios.Program) {
 	before, err := m.Story.World.Served(m.Context, p.Address)
 	m.Must(err)
 	m.must("systemctl", "reload", debian.AgentService)
-	m.Must(testnet.Await(m.Context, func(ctx context.Context) error {
+	m.Must(wait.Poll(m.Context, func(ctx context.Context) error {
 		now, err := m.Story.World.Served(ctx, p.Address)
 		if err == nil && now.Equal(before) {
 			err = fmt.Errorf("the service has not renewed:\n%s", m.Journal(debian.AgentService))

@@ -10,16 +10,17 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-func (s *site) mustOnWeb(command string) { must(s.t, s.failure(s.runOnWeb(command))) }
+func (s *site) mustOnWeb(command string) { must.OK(s.t, s.failure(s.runOnWeb(command))) }
 
 // wantRenewal checks that the host renews, and that omen status then exits with 0.
 func (s *site) wantRenewal() {
 	s.t.Helper()
 	s.sh("omen ca --pem >current-roots.pem")
-	must(s.t, s.renew("current-roots.pem"))
+	must.OK(s.t, s.renew("current-roots.pem"))
 	s.expect("omen status", 0)
 }
 
@@ -50,9 +51,9 @@ func TestRestoreThatUndoesQuarantineIsNoticed(t *testing.T) {
 	s := newSite(t)
 	s.sh("bao operator raft snapshot save nightly.snap")
 	snapshot, err := s.world.Bao.Host.ReadFile(testnet.OperatorHome + "/nightly.snap")
-	must(t, err)
+	must.OK(t, err)
 	daemon, err := s.web.StartDaemon(t.Context())
-	must(t, err)
+	must.OK(t, err)
 	s.eventually(func() error { return s.failure(s.runOnWeb("omen-agent renew")) }) // the daemon may hold the lock
 	s.mustOnWeb("omen-agent report")
 	s.sh("omen quarantine web")
@@ -66,7 +67,7 @@ func TestRestoreThatUndoesQuarantineIsNoticed(t *testing.T) {
 		return nil
 	})
 	_, err = daemon.Terminate(t.Context())
-	must(t, err)
+	must.OK(t, err)
 	s.expect("omen status", 10, "restored from an older snapshot", "Repeat any quarantines")
 	s.expect("omen hosts --problems", 10, "restored from a backup")
 	s.expect("omen plan", 10, "Repeat any quarantines", "omen-agent renew")

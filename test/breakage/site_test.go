@@ -16,7 +16,9 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
@@ -78,37 +80,30 @@ type site struct {
 	remedies map[string]bool // the commands that were run as remedies, by their first two words
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func newSite(t *testing.T) *site {
 	t.Helper()
 	ctx := t.Context()
 	w, err := testnet.New()
-	must(t, err)
-	t.Cleanup(func() { must(t, w.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, w.Close()) })
 	s := &site{t: t, world: w, remedies: map[string]bool{}}
 	server, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
-	must(t, err)
-	must(t, w.StartNewOpenBao(ctx, server))
+	must.OK(t, err)
+	must.OK(t, w.StartNewOpenBao(ctx, server))
 	s.admin, err = w.Bao.Admin(ctx)
-	must(t, err)
+	must.OK(t, err)
 	s.operator, err = w.NewOperator(ctx)
-	must(t, err)
+	must.OK(t, err)
 	s.addWeb()
 
 	s.sh("bao secrets enable -path=kv kv-v2")
 	s.plans = s.sh("omen init --keylime --commands")
 	s.sh("omen init --keylime")
 	s.eventually(func() error { return s.failure(s.run("bao kv put kv/shared/app password=first")) })
-	must(t, s.operator.Write("fleet.toml", fleetFile))
+	must.OK(t, s.operator.Write("fleet.toml", fleetFile))
 	s.plans += s.run("omen plan --commands").Stdout
 	s.sh("omen apply")
-	must(t, s.failure(s.runOnWeb("nginx -c /etc/nginx/test.conf >/run/nginx.log 2>&1 && omen-agent renew")))
+	must.OK(t, s.failure(s.runOnWeb("nginx -c /etc/nginx/test.conf >/run/nginx.log 2>&1 && omen-agent renew")))
 	s.sh("command omen init --policies | sh -e")
 	s.token = strings.TrimSpace(s.sh("bao token create -orphan -policy=omen-status -no-default-policy -field=token"))
 	s.awaitHealthy()
@@ -119,11 +114,11 @@ func (s *site) addWeb() {
 	t := s.t
 	var err error
 	s.web, err = s.world.AddFarHost(t.Context(), "web", webIP)
-	must(t, err)
-	must(t, s.operator.LetIn(t.Context(), s.web))
-	must(t, s.world.InstallKeylime(t.Context(), s.web, testnet.Tenant))
-	must(t, s.web.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, agentFile, s.web.TPM.Device()), 0o644))
-	must(t, s.web.WriteFile("/etc/nginx/test.conf", []byte(nginxFile), 0o644))
+	must.OK(t, err)
+	must.OK(t, s.operator.LetIn(t.Context(), s.web))
+	must.OK(t, s.world.InstallKeylime(t.Context(), s.web, testnet.Tenant))
+	must.OK(t, s.web.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, agentFile, s.web.TPM.Device()), 0o644))
+	must.OK(t, s.web.WriteFile("/etc/nginx/test.conf", []byte(nginxFile), 0o644))
 }
 
 // in returns the site for a subtest.
@@ -137,7 +132,7 @@ func (s *site) in(t *testing.T) *site {
 func (s *site) run(command string) testnet.Result {
 	s.t.Helper()
 	result, err := s.operator.Types(s.t.Context(), confirming+command)
-	must(s.t, err)
+	must.OK(s.t, err)
 	result.Args = []string{command}
 	return result
 }
@@ -148,7 +143,7 @@ var progressLines = regexp.MustCompile(`(?m)^time=\S+ level=INFO .*\n`)
 func (s *site) runOnWeb(command string) testnet.Result {
 	s.t.Helper()
 	result, err := s.web.Run(s.t.Context(), "sh", "-c", command)
-	must(s.t, err)
+	must.OK(s.t, err)
 	result.Stderr = progressLines.ReplaceAllString(result.Stderr, "")
 	return result
 }
@@ -164,7 +159,7 @@ func (s *site) failure(r testnet.Result) error {
 func (s *site) sh(command string) string {
 	s.t.Helper()
 	result := s.run(command)
-	must(s.t, s.failure(result))
+	must.OK(s.t, s.failure(result))
 	return result.Stdout + result.Stderr
 }
 
@@ -188,7 +183,7 @@ func (s *site) eventually(condition func() error) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Minute)
 	defer cancel()
-	must(s.t, testnet.Await(ctx, func(context.Context) error { return condition() }))
+	must.OK(s.t, wait.Poll(ctx, func(context.Context) error { return condition() }))
 }
 
 // status is the result of omen status.
@@ -204,7 +199,7 @@ func (s *site) status() status {
 	result := s.run("BAO_TOKEN=" + s.token + " omen status --output json")
 	got := status{code: result.Code, output: result.Stdout + result.Stderr}
 	if result.Stdout != "" {
-		must(s.t, json.Unmarshal([]byte(result.Stdout), &got.Report))
+		must.OK(s.t, json.Unmarshal([]byte(result.Stdout), &got.Report))
 		got.output = ""
 		for _, f := range got.Findings {
 			got.output += fmt.Sprintf("%s: %s %s %s\n", f.Level, f.Message, f.Remedy, f.Command)
@@ -248,7 +243,7 @@ func (s *site) awaitNextSecond() {
 func (s *site) backUp() []byte {
 	s.t.Helper()
 	var snapshot bytes.Buffer
-	must(s.t, s.admin.Sys().RaftSnapshotWithContext(s.t.Context(), &snapshot))
+	must.OK(s.t, s.admin.Sys().RaftSnapshotWithContext(s.t.Context(), &snapshot))
 	return snapshot.Bytes()
 }
 
@@ -258,8 +253,8 @@ func (s *site) restore(snapshot []byte) {
 	s.t.Helper()
 	ctx := s.t.Context()
 	const marker = "newer-than-the-snapshot"
-	must(s.t, s.admin.Sys().PutPolicyWithContext(ctx, marker, `path "none" { capabilities = ["deny"] }`))
-	must(s.t, s.admin.Sys().RaftSnapshotRestoreWithContext(ctx, bytes.NewReader(snapshot), false))
+	must.OK(s.t, s.admin.Sys().PutPolicyWithContext(ctx, marker, `path "none" { capabilities = ["deny"] }`))
+	must.OK(s.t, s.admin.Sys().RaftSnapshotRestoreWithContext(ctx, bytes.NewReader(snapshot), false))
 	s.eventually(func() error {
 		policy, err := s.admin.Sys().GetPolicyWithContext(ctx, marker)
 		if err != nil || policy != "" {
@@ -277,7 +272,7 @@ func (s *site) restore(snapshot []byte) {
 func (s *site) save() {
 	s.t.Helper()
 	s.sh("omen ca --pem >roots.pem && tar -C / -cf files.tar etc/openbao usr/lib/openbao/plugins " + strings.TrimPrefix(testnet.BaoCAFile, "/"))
-	must(s.t, s.failure(s.runOnWeb("tar -C / --ignore-failed-read -cf /run/state.tar "+hostState)))
+	must.OK(s.t, s.failure(s.runOnWeb("tar -C / --ignore-failed-read -cf /run/state.tar "+hostState)))
 	s.snapshot = s.backUp()
 }
 
@@ -286,7 +281,7 @@ func (s *site) reset() {
 	s.t.Helper()
 	s.restoreFiles()
 	s.restore(s.snapshot)
-	must(s.t, s.failure(s.runOnWeb("cd / && rm -rf "+hostState+" && tar -xpf /run/state.tar && omen-agent renew")))
+	must.OK(s.t, s.failure(s.runOnWeb("cd / && rm -rf "+hostState+" && tar -xpf /run/state.tar && omen-agent renew")))
 	s.awaitHealthy()
 }
 
@@ -299,6 +294,6 @@ func (s *site) restoreFiles() {
 
 func (s *site) restartOpenBao() {
 	s.t.Helper()
-	must(s.t, s.world.Bao.Stop())
-	must(s.t, s.world.Bao.Start(s.t.Context()))
+	must.OK(s.t, s.world.Bao.Stop())
+	must.OK(s.t, s.world.Bao.Start(s.t.Context()))
 }

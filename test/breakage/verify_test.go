@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -99,7 +100,7 @@ func (s *site) renew(rootsFile string) error {
 		return err
 	}
 	text, err := s.world.Bao.Host.ReadFile(testnet.OperatorHome + "/" + rootsFile)
-	must(s.t, err)
+	must.OK(s.t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(text)
 	for _, name := range []string{"web.example.test", "www.example.test"} {
@@ -108,7 +109,7 @@ func (s *site) renew(rootsFile string) error {
 		if err != nil {
 			return fmt.Errorf("handshake with %s: %w", name, err)
 		}
-		must(s.t, conn.Close())
+		must.OK(s.t, conn.Close())
 	}
 	if s.runOnWeb("cat /etc/nginx/omen/nginx.pem").Stdout == previous {
 		return errors.New("the certificate was not replaced")

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestLeaderKilledThrice is about time, with OpenBao's own time-outs: how long
@@ -23,16 +24,16 @@ func TestLeaderKilledThrice(t *testing.T) {
 	var took []time.Duration
 	for range 3 {
 		leader, began := f.leader(), time.Now()
-		check(t, leader.Kill())
+		must.OK(t, leader.Kill())
 		next, err := f.WaitForLeader(t.Context(), began)
-		check(t, err)
+		must.OK(t, err)
 		there := time.Now()
 		conversations, err := m.getIn(t.Context(), f.client(), roleKnown)
-		check(t, err)
+		must.OK(t, err)
 		took = append(took, time.Since(there))
 		t.Logf("%s leads %s after the kill, a login works %s later, in conversation %d",
 			next.Name, there.Sub(began).Round(time.Millisecond), took[len(took)-1].Round(time.Millisecond), conversations)
-		check(t, leader.Start(t.Context()))
+		must.OK(t, leader.Start(t.Context()))
 	}
 	slices.Sort(took)
 	if took[1] > time.Second {
@@ -50,13 +51,13 @@ func TestLeaderFrozen(t *testing.T) {
 	old, began := f.leader(), time.Now()
 	c := f.challenge(m, roleKnown, old)
 	server, err := old.Server()
-	check(t, err)
-	check(t, syscall.Kill(server.PID, syscall.SIGSTOP))
+	must.OK(t, err)
+	must.OK(t, syscall.Kill(server.PID, syscall.SIGSTOP))
 	next, err := f.WaitForLeader(t.Context(), began)
-	check(t, err)
+	must.OK(t, err)
 	t.Logf("%s leads %s after the stop", next.Name, since(began))
 	f.shut(next, m.name)
-	check(t, syscall.Kill(server.PID, syscall.SIGCONT))
+	must.OK(t, syscall.Kill(server.PID, syscall.SIGCONT))
 
 	going := time.Now()
 	err = f.login(m, roleKnown, c, old)

@@ -4,7 +4,6 @@ package cluster_test
 
 import (
 	"slices"
-
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestThreeNodes plays everything that needs no other cluster than a healthy
@@ -54,7 +54,7 @@ func (f *field) pairs(m *machine) {
 // before the plugin is asked.
 func (f *field) handledOnce(m *machine) {
 	standbys, err := f.Standbys(f.t.Context())
-	check(f.t, err)
+	must.OK(f.t, err)
 	before := map[*baotest.Node]int{}
 	for _, n := range f.Nodes {
 		before[n] = len(f.audited(n))
@@ -81,7 +81,7 @@ func (f *field) handledOnce(m *machine) {
 func (f *field) audited(n *baotest.Node) (all [][3]string) {
 	f.t.Helper()
 	entries, err := n.Audit(mount + "/")
-	check(f.t, err)
+	must.OK(f.t, err)
 	for _, e := range entries {
 		all = append(all, [3]string{e.Request.Path, e.Type, e.Error})
 	}
@@ -117,7 +117,7 @@ func (f *field) atOnce(m *machine, c *attest.Challenge) []error {
 		client := f.client(n)
 		node := client.Nodes()[0]
 		login, err := m.answer(c, roleKnown, node)
-		check(f.t, err)
+		must.OK(f.t, err)
 		client.Health(f.t.Context()) // connects
 		group.Go(func() {
 			<-gate
@@ -152,12 +152,12 @@ func (f *field) pluginKilled(m *machine) {
 	leader := f.leader()
 	c := f.challenge(m, roleKnown, leader)
 	before, err := leader.Plugins()
-	check(f.t, err)
-	check(f.t, leader.KillPlugins())
+	must.OK(f.t, err)
+	must.OK(f.t, leader.KillPlugins())
 	f.in(m, roleKnown)
 	f.refused(f.login(m, roleKnown, c, leader), attest.RuleChallenge, "challenge of the process that is gone")
 	after, err := leader.Plugins()
-	check(f.t, err)
+	must.OK(f.t, err)
 	if len(before) != 1 || len(after) != 1 || before[0].PID == after[0].PID {
 		f.t.Errorf("plugin processes %v, after the kill %v", before, after)
 	}
@@ -169,9 +169,9 @@ func (f *field) pluginKilled(m *machine) {
 func (f *field) leaderEnds(m *machine, end func(*baotest.Node) error) {
 	ctx, client, leader := f.t.Context(), f.client(), f.leader()
 	c, node, err := m.challenge(ctx, client, roleKnown)
-	check(f.t, err)
+	must.OK(f.t, err)
 	began := time.Now()
-	check(f.t, end(leader))
+	must.OK(f.t, end(leader))
 	waits := make(chan error, 1)
 	go func() {
 		if m.login(ctx, client, c, roleKnown, node) == nil {
@@ -181,7 +181,7 @@ func (f *field) leaderEnds(m *machine, end func(*baotest.Node) error) {
 		waits <- err
 	}()
 	next, err := f.WaitForLeader(ctx, began)
-	check(f.t, err)
+	must.OK(f.t, err)
 	there := time.Now()
 	f.t.Logf("%s leads %s after %s ended", next.Name, since(began), leader.Name)
 	conversations, err := m.getIn(ctx, f.client(), roleKnown)
@@ -193,7 +193,7 @@ func (f *field) leaderEnds(m *machine, end func(*baotest.Node) error) {
 		f.t.Errorf("a host that starts over does not get in: %v", err)
 	}
 	f.t.Logf("the host that had a challenge is in %s after the end", since(began))
-	check(f.t, leader.Start(ctx))
+	must.OK(f.t, leader.Start(ctx))
 }
 
 // stepsDownAndBack moves the leadership away and back within the life of a
@@ -201,10 +201,10 @@ func (f *field) leaderEnds(m *machine, end func(*baotest.Node) error) {
 func (f *field) stepsDownAndBack(m *machine) {
 	ctx, first := f.t.Context(), f.leader()
 	used, unused := f.challenge(m, roleKnown, first), f.challenge(m, roleKnown, first)
-	check(f.t, f.login(m, roleKnown, used, first))
+	must.OK(f.t, f.login(m, roleKnown, used, first))
 	f.refused(f.login(m, roleKnown, used, first), attest.RuleFreshness, "used challenge before the step-down")
 	next, err := first.StepDown(ctx)
-	check(f.t, err)
+	must.OK(f.t, err)
 	f.dead(m, used, unused)
 	f.in(m, roleKnown)
 
@@ -215,13 +215,13 @@ func (f *field) stepsDownAndBack(m *machine) {
 			third = n
 		}
 	}
-	check(f.t, third.Stop())
+	must.OK(f.t, third.Stop())
 	back, err := next.StepDown(ctx)
-	check(f.t, err)
+	must.OK(f.t, err)
 	if back != first {
 		f.t.Fatalf("%s leads, want %s again", back.Name, first.Name)
 	}
-	check(f.t, third.Start(ctx))
+	must.OK(f.t, third.Start(ctx))
 	f.dead(m, used, unused)
 	f.in(m, roleKnown)
 }

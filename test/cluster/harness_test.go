@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // One node, with two versions of the plugin declared, is measured, killed and
@@ -22,35 +23,35 @@ func TestOneNode(t *testing.T) {
 		Plugins:    []baotest.Plugin{pluginOf(versions[0]), pluginOf(versions[1])},
 		Initialise: func(addresses []string) []baotest.Group { return method(t, v, addresses) },
 	})
-	check(t, err)
-	defer func() { check(t, c.Close()) }()
+	must.OK(t, err)
+	defer func() { must.OK(t, c.Close()) }()
 	f := &field{Cluster: c, t: t, vendor: v}
 	n := c.Nodes[0]
 
 	applies, err := n.RaftApplies(ctx)
-	check(t, err)
+	must.OK(t, err)
 	before, _, err := n.RaftIndex(ctx)
-	check(t, err)
+	must.OK(t, err)
 	m := f.enrol("spire")
 	f.in(m, roleKnown)
 	after, _, err := n.RaftIndex(ctx)
-	check(t, err)
+	must.OK(t, err)
 	if more, err := n.RaftApplies(ctx); err != nil || more < applies+2 || after < before+2 {
 		t.Errorf("a host and its pin are written by %d applies, %d entries: %v", more-applies, after-before, err)
 	}
 	f.hasMemory(n)
 
-	check(t, n.Kill())
+	must.OK(t, n.Kill())
 	if left, err := n.Plugins(); err != nil || len(left) != 0 || n.Running() {
 		t.Errorf("after the kill there are the plugins %v: %v", left, err)
 	}
 	if _, err := c.Leader(ctx); err == nil {
 		t.Error("a killed node leads")
 	}
-	check(t, n.Start(ctx))
+	must.OK(t, n.Start(ctx))
 	f.in(m, roleKnown)
 
-	check(t, c.Close())
+	must.OK(t, c.Close())
 	if left, err := n.Plugins(); err != nil || len(left) != 0 || n.Running() {
 		t.Errorf("after Close there are the plugins %v: %v", left, err)
 	}
@@ -62,9 +63,9 @@ func TestOneNode(t *testing.T) {
 func (f *field) hasMemory(n *baotest.Node) {
 	f.t.Helper()
 	server, err := n.Server()
-	check(f.t, err)
+	must.OK(f.t, err)
 	processes, err := n.Plugins()
-	check(f.t, err)
+	must.OK(f.t, err)
 	if len(processes) != 1 {
 		f.t.Errorf("plugins %v, want one", processes)
 	}
@@ -89,7 +90,7 @@ func TestStartFails(t *testing.T) {
 		c, err := baotest.Start(t.Context(), config)
 		if err == nil {
 			t.Errorf("%s: a cluster starts", what)
-			check(t, c.Close())
+			must.OK(t, c.Close())
 		}
 		if what == "log_level" && !strings.Contains(err.Error(), "loud") {
 			t.Errorf("%s: the error is %v", what, err)
@@ -104,15 +105,15 @@ func TestStartFails(t *testing.T) {
 func TestStarterEnds(t *testing.T) {
 	c := start(t, baotest.Config{Nodes: 1})
 	n := c.Nodes[0]
-	check(t, n.Kill())
+	must.OK(t, n.Kill())
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked
 		started <- n.Start(t.Context())
 	}()
-	check(t, <-started)
+	must.OK(t, <-started)
 	for i := range 20 { // each is a write to raft, and outlasts a server that was told to end
 		_, err := n.Write(t.Context(), "sys/policies/acl/p"+strconv.Itoa(i), map[string]any{"policy": "# empty"})
-		check(t, err)
+		must.OK(t, err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // vendor certifies the TPMs of the machines.
@@ -20,7 +21,7 @@ type vendor struct{ *attacker.Vendor }
 func newVendor(t *testing.T) vendor {
 	t.Helper()
 	v, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	return vendor{v}
 }
 
@@ -41,9 +42,9 @@ type machine struct {
 func (v vendor) machine(t *testing.T, name string) *machine {
 	t.Helper()
 	tpm, err := attacker.NewTPM(v.Vendor, attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	id, err := tpm.ID()
-	check(t, err)
+	must.OK(t, err)
 	return &machine{name: name, tpm: tpm, id: id}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // versions of the plugin, all built from this tree: what runs, and what it is
@@ -56,7 +57,7 @@ func start(t *testing.T, config baotest.Config) *baotest.Cluster {
 	t.Helper()
 	began := time.Now()
 	c, err := baotest.Start(t.Context(), config)
-	check(t, err)
+	must.OK(t, err)
 	t.Logf("cluster of %d after %s", len(c.Nodes), since(began))
 	t.Cleanup(func() {
 		for _, n := range c.Nodes {
@@ -64,16 +65,9 @@ func start(t *testing.T, config baotest.Config) *baotest.Cluster {
 				t.Logf("%s says at last:\n%s", n.Name, text[max(0, len(text)-4000):])
 			}
 		}
-		check(t, c.Close())
+		must.OK(t, c.Close())
 	})
 	return c
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func since(began time.Time) time.Duration { return time.Since(began).Round(time.Millisecond) }

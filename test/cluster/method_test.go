@@ -11,6 +11,8 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const mount = "auth/tpm"
@@ -45,7 +47,7 @@ func method(t *testing.T, v vendor, addresses []string) []baotest.Group {
 	var audiences []string
 	for _, address := range addresses {
 		audience, err := attest.Audience(address, "", mount)
-		check(t, err)
+		must.OK(t, err)
 		audiences = append(audiences, audience)
 	}
 	role := func(name string, always bool) baotest.Request {
@@ -74,7 +76,7 @@ func (f *field) enrol(name string) *machine {
 func (f *field) shut(by *baotest.Node, host string) {
 	f.t.Helper()
 	_, err := by.Write(f.t.Context(), mount+"/host/"+host+"/quarantine", nil)
-	check(f.t, err)
+	must.OK(f.t, err)
 }
 
 // ruleWhenShut is the rule that refuses a host which was shut out.
@@ -83,13 +85,13 @@ const ruleWhenShut = attest.RuleHostDisabled
 func (f *field) write(path string, data map[string]any) {
 	f.t.Helper()
 	_, err := f.leader().Write(f.t.Context(), path, data)
-	check(f.t, err)
+	must.OK(f.t, err)
 }
 
 func (f *field) leader() *baotest.Node {
 	f.t.Helper()
 	n, err := f.Leader(f.t.Context())
-	check(f.t, err)
+	must.OK(f.t, err)
 	return n
 }
 
@@ -104,7 +106,7 @@ func (f *field) client(nodes ...*baotest.Node) *bao.Client {
 		addresses = append(addresses, n.Address)
 	}
 	client, err := bao.New(bao.Config{Addresses: addresses, CAFile: f.CAFile, AuthPath: mount})
-	check(f.t, err)
+	must.OK(f.t, err)
 	f.t.Cleanup(client.Close)
 	return client
 }
@@ -121,7 +123,7 @@ func (f *field) in(m *machine, role string, nodes ...*baotest.Node) {
 func (f *field) challenge(m *machine, role string, by *baotest.Node) *attest.Challenge {
 	f.t.Helper()
 	c, _, err := m.challenge(f.t.Context(), f.client(by), role)
-	check(f.t, err)
+	must.OK(f.t, err)
 	return c
 }
 
@@ -134,7 +136,7 @@ func (f *field) login(m *machine, role string, c *attest.Challenge, at *baotest.
 	defer cancel()
 	// A standby that does not reach the new leader yet points to it, and has looked at
 	// nothing.
-	_ = baotest.Await(ctx, func(ctx context.Context) error {
+	_ = wait.Poll(ctx, func(ctx context.Context) error {
 		err = m.login(ctx, client, c, role, node)
 		if e := new(bao.Error); errors.As(err, &e) && e.Kind == bao.KindRedirect {
 			return err

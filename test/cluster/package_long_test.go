@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestUpgradedByPackage upgrades three nodes by the plugin's package, one after the other,
@@ -97,12 +98,12 @@ func (b books) released(t *testing.T) string {
 func (b books) made(t *testing.T) string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join("../../dist/out", b.pattern))
-	check(t, err)
+	must.OK(t, err)
 	if len(found) != 1 {
 		t.Fatalf("packages %v: run make packages", found)
 	}
 	path, err := filepath.Abs(found[0])
-	check(t, err)
+	must.OK(t, err)
 	return path
 }
 
@@ -125,10 +126,10 @@ shift 3
 exec "$@"`
 	own := filepath.Join(filepath.Dir(n.PluginFolder()), b.format)
 	for _, folder := range []string{"info", "updates"} { // dpkg wants them to be there
-		check(t, os.MkdirAll(filepath.Join(own, folder), 0o700))
+		must.OK(t, os.MkdirAll(filepath.Join(own, folder), 0o700))
 	}
 	status, err := os.OpenFile(filepath.Join(own, "status"), os.O_CREATE, 0o600)
-	check(t, errors.Join(err, status.Close()))
+	must.OK(t, errors.Join(err, status.Close()))
 	args := []string{"--mount", "sh", "-ec", enter, "sh", t.TempDir(), pluginFolder, n.PluginFolder()}
 	for _, word := range append(b.command, path) {
 		args = append(args, strings.ReplaceAll(word, "{books}", own))
@@ -150,7 +151,7 @@ func outputOf(t *testing.T, name string, args ...string) string {
 func (f *field) mountReleased() {
 	f.t.Helper()
 	text, err := os.ReadFile(pluginOf(versions[0]).Binary)
-	check(f.t, err)
+	must.OK(f.t, err)
 	f.write("sys/plugins/catalog/auth/tpm", map[string]any{
 		"sha256": fmt.Sprintf("%x", sha256.Sum256(text)), "command": pluginBinary, "version": versions[0],
 	})

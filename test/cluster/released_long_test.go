@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // releasedDeb returns the plugin's package as a released commit builds it.
@@ -22,7 +23,7 @@ func releasedDeb(t *testing.T, commit string) string {
 	build := exec.CommandContext(t.Context(), "../setup/released-packages.sh", commit)
 	build.Stderr = t.Output()
 	dir, err := build.Output()
-	check(t, err)
+	must.OK(t, err)
 	found, err := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), deb.pattern))
 	if err != nil || len(found) != 1 {
 		t.Fatalf("packages of %s: %v, %v", commit, found, err)
@@ -83,7 +84,7 @@ func (f *field) mountInstalled(version string) {
 	f.t.Helper()
 	command := pluginBinary + "-" + version
 	binary, err := os.ReadFile(filepath.Join(f.Nodes[0].PluginFolder(), command))
-	check(f.t, err)
+	must.OK(f.t, err)
 	f.write("sys/plugins/catalog/auth/tpm", map[string]any{"sha256": fmt.Sprintf("%x", sha256.Sum256(binary)), "command": command, "version": version})
 	requests := method(f.t, f.vendor, f.Addresses())[0].Requests
 	requests[0].Data["plugin_version"] = version
@@ -94,15 +95,15 @@ func (f *field) mountInstalled(version string) {
 
 func (f *field) restart(n *baotest.Node) {
 	f.t.Helper()
-	check(f.t, n.Stop())
-	check(f.t, n.Start(f.t.Context()))
+	must.OK(f.t, n.Stop())
+	must.OK(f.t, n.Start(f.t.Context()))
 }
 
 // omen runs bin/omen as the administrator, and checks its exit code and output.
 func (f *field) omen(code int, want string, args ...string) {
 	f.t.Helper()
 	admin, err := f.Nodes[0].Admin()
-	check(f.t, err)
+	must.OK(f.t, err)
 	command := exec.CommandContext(f.t.Context(), "../../bin/omen", args...)
 	command.Env = []string{"HOME=" + f.t.TempDir(), "BAO_ADDR=" + f.Nodes[0].Address, "BAO_CACERT=" + f.CAFile, "BAO_TOKEN=" + admin.Token()}
 	output, err := command.CombinedOutput()

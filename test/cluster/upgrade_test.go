@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // upgrades is the last part of TestThreeNodes: the plugin's next version comes by
@@ -37,7 +39,7 @@ func (f *field) whileLoggingIn(m *machine, patience time.Duration, change func()
 	go func() { defer close(done); changed = change() }()
 	count, again, err := f.logIns(m, patience, done)
 	<-done
-	check(f.t, changed)
+	must.OK(f.t, changed)
 	if err != nil {
 		f.t.Fatalf("after %d logins, %d of them in the second conversation: %v", count, again, err)
 	}
@@ -54,7 +56,7 @@ func (f *field) logIns(m *machine, patience time.Duration, done <-chan struct{})
 		default:
 		}
 		ctx, cancel := context.WithTimeout(f.t.Context(), patience)
-		err := baotest.Await(ctx, func(context.Context) error {
+		err := wait.Poll(ctx, func(context.Context) error {
 			conversations, err := m.getIn(f.t.Context(), client, roleKnown)
 			again += conversations - 1
 			return err
@@ -74,7 +76,7 @@ func (f *field) runs(version, program string) {
 	ctx, cancel := context.WithTimeout(f.t.Context(), 30*time.Second)
 	defer cancel()
 	for _, n := range f.Nodes {
-		check(f.t, baotest.Await(ctx, func(ctx context.Context) error { return running(ctx, n, version, program) }))
+		must.OK(f.t, wait.Poll(ctx, func(ctx context.Context) error { return running(ctx, n, version, program) }))
 	}
 }
 

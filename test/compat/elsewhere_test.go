@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestNames: programs of other modules compile as they did. A line that the compiler
@@ -24,10 +26,10 @@ func TestNames(t *testing.T) {
 // elsewhere compiles packages of the other module, with this one as it stands here.
 func elsewhere(t *testing.T, args ...string) (said []byte, err error) {
 	t.Helper()
-	here := check(filepath.Abs("elsewhere"))(t)
+	here := must.Get(filepath.Abs("elsewhere"))(t)
 	work := filepath.Join(t.TempDir(), "go.work")
-	text := fmt.Sprintf("go %s\n\nuse (\n\t%q\n\t%q\n)\n", strings.TrimPrefix(runtime.Version(), "go"), here, check(filepath.Abs("../.."))(t))
-	must(t, os.WriteFile(work, []byte(text), 0o600))
+	text := fmt.Sprintf("go %s\n\nuse (\n\t%q\n\t%q\n)\n", strings.TrimPrefix(runtime.Version(), "go"), here, must.Get(filepath.Abs("../.."))(t))
+	must.OK(t, os.WriteFile(work, []byte(text), 0o600))
 	build := exec.CommandContext(t.Context(), "go", append([]string{"build", "-trimpath", "-buildvcs=false", "-gcflags=-e"}, args...)...)
 	build.Dir = here
 	build.Env = append(os.Environ(), "GOWORK="+work, "GOFLAGS=", "CGO_ENABLED=0") // as make build has it compiled
@@ -41,7 +43,7 @@ func shop(ctx context.Context, t *testing.T, m *machine) {
 		t.Fatalf("%v\n%s", err, said)
 	}
 	m.powerOff(ctx, t)
-	must(t, m.MkdirAll("/etc/shop", 0o755))
-	check(m.Must(ctx, "install", "-m", "0755", program, "/usr/local/bin/shop"))(t)
-	check(m.Must(ctx, "/usr/local/bin/shop"))(t)
+	must.OK(t, m.MkdirAll("/etc/shop", 0o755))
+	must.Get(m.Must(ctx, "install", "-m", "0755", program, "/usr/local/bin/shop"))(t)
+	must.Get(m.Must(ctx, "/usr/local/bin/shop"))(t)
 }

@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // expected is how the stored state read when it was stored.
@@ -27,7 +29,7 @@ type storedHost struct {
 
 func (e *expected) read(t *testing.T) {
 	t.Helper()
-	must(t, json.Unmarshal(check(os.ReadFile("stored/expected.json"))(t), e))
+	must.OK(t, json.Unmarshal(must.Get(os.ReadFile("stored/expected.json"))(t), e))
 }
 
 // words are for people, and change as they like; the others depend on when they are said.

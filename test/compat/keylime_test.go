@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -28,11 +29,11 @@ func upgrade(ctx context.Context, t *testing.T, m *machine) {
 	installed := append(slices.Clone(theirs), "/var/lib/omen-agent/keylime", "/var/lib/omen-agent/web", "/var/lib/omen-agent/chip")
 	files, running := m.files(ctx, t, installed...), m.running(ctx, t)
 
-	d := check(m.StartDaemon(ctx))(t)
-	must(t, m.AwaitSaid(ctx, 30*time.Second, `msg="certificates valid until `)) // it has looked at everything
-	check(d.Terminate(ctx))(t)
+	d := must.Get(m.StartDaemon(ctx))(t)
+	must.OK(t, m.AwaitSaid(ctx, 30*time.Second, `msg="certificates valid until `)) // it has looked at everything
+	must.Get(d.Terminate(ctx))(t)
 	if err := m.Said("renewing early"); err == nil {
-		t.Errorf("it renews because it is another version:\n%s", check(m.ReadFile(testnet.RunLog))(t))
+		t.Errorf("it renews because it is another version:\n%s", must.Get(m.ReadFile(testnet.RunLog))(t))
 	}
 	if diff := cmp.Diff(files, m.files(ctx, t, installed...)); diff != "" {
 		t.Errorf("changed on disk (- before, + after):\n%s", diff)
@@ -48,7 +49,7 @@ func settled(ctx context.Context, t *testing.T, m *machine, known expected) {
 	if what := lost(known.Status, any(m.agent(ctx, t, "status"))); what != "" {
 		t.Errorf("status: %s", what)
 	}
-	if announced := check(m.Must(ctx, "/usr/bin/omen-agent", "announce", "--list"))(t).Stdout; !strings.Contains(announced, "2046-") {
+	if announced := must.Get(m.Must(ctx, "/usr/bin/omen-agent", "announce", "--list"))(t).Stdout; !strings.Contains(announced, "2046-") {
 		t.Errorf("announced states are %q", announced)
 	}
 	m.agent(ctx, t, "unseal")
@@ -65,7 +66,7 @@ func settled(ctx context.Context, t *testing.T, m *machine, known expected) {
 // cutOff is the same host after the power went in the middle of an installation.
 func cutOff(ctx context.Context, t *testing.T, m *machine, known expected) {
 	m.insert(ctx, t, "spire-cut", eventLog+"-planned")
-	check(m.Must(ctx, "cp", eventLog+"-planned", eventLog))(t)
+	must.Get(m.Must(ctx, "cp", eventLog+"-planned", eventLog))(t)
 	if status := m.agent(ctx, t, "status"); status["unproven"] != true {
 		t.Errorf("status does not say that an installation ended in the middle: %v", status)
 	}

@@ -11,7 +11,9 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -23,17 +25,17 @@ type machine struct {
 
 func newMachine(ctx context.Context, t *testing.T, w *testnet.World) *machine {
 	t.Helper()
-	m := &machine{Host: check(w.AddHost(ctx, "machine", "10.10.2.80"))(t)}
-	m.trust = check(m.ReadFile(testnet.BaoCAFile))(t)
+	m := &machine{Host: must.Get(w.AddHost(ctx, "machine", "10.10.2.80"))(t)}
+	m.trust = must.Get(m.ReadFile(testnet.BaoCAFile))(t)
 	for _, command := range []string{ // as the stored files have the owners
 		"usermod -u 64001 keylime", "groupmod -g 64001 keylime", "groupadd -g 64002 web", "useradd -u 64002 -g web web",
 	} {
 		words := strings.Fields(command)
-		check(m.Must(ctx, words[0], words[1:]...))(t)
+		must.Get(m.Must(ctx, words[0], words[1:]...))(t)
 	}
-	program := check(os.Executable())(t)
+	program := must.Get(os.Executable())(t)
 	for name := range services {
-		check(m.Must(ctx, "install", "-m", "0755", program, "/usr/local/bin/"+name))(t)
+		must.Get(m.Must(ctx, "install", "-m", "0755", program, "/usr/local/bin/"+name))(t)
 	}
 	return m
 }
@@ -50,7 +52,7 @@ func (m *machine) insert(ctx context.Context, t *testing.T, name, log string) {
 	t.Helper()
 	m.powerOff(ctx, t)
 	unpack(ctx, t, m.Host, "hosts/"+name, "/")
-	must(t, m.WriteFile(testnet.BaoCAFile, m.trust, 0o644))
+	must.OK(t, m.WriteFile(testnet.BaoCAFile, m.trust, 0o644))
 	m.boot(ctx, t, name, log)
 }
 
@@ -58,41 +60,41 @@ func (m *machine) insert(ctx context.Context, t *testing.T, name, log string) {
 func (m *machine) powerOff(ctx context.Context, t *testing.T) {
 	t.Helper()
 	// Kill all but process 1, until none is left. Only the shell's kill works: procps 4.0.4 rejects -1.
-	must(t, testnet.Await(ctx, func(ctx context.Context) error {
+	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		_, err := m.Must(ctx, "sh", "-c", "! kill -KILL -1")
 		return err
 	}))
-	check(m.Must(ctx, "sh", "-c", "rm -rf /run/* "+strings.Join(disk, " ")))(t)
+	must.Get(m.Must(ctx, "sh", "-c", "rm -rf /run/* "+strings.Join(disk, " ")))(t)
 }
 
 // boot switches on the TPM that is stored with a host.
 func (m *machine) boot(ctx context.Context, t *testing.T, name, log string) {
 	t.Helper()
-	must(t, m.TPM.Stop())
-	dir := check(os.MkdirTemp("", name))(t)
-	check(m.Must(ctx, "cp", "-r", "/var/lib/swtpm/.", dir))(t)
-	state := check(tpmsim.OpenState(dir))(t)
-	m.TPM = check(state.Start(tpmsim.Options{Dir: filepath.Join(dir, "run")}))(t)
-	check(m.Must(ctx, "ln", "-sfn", filepath.Dir(m.TPM.Socket()), "/run/tpm"))(t)
+	must.OK(t, m.TPM.Stop())
+	dir := must.Get(os.MkdirTemp("", name))(t)
+	must.Get(m.Must(ctx, "cp", "-r", "/var/lib/swtpm/.", dir))(t)
+	state := must.Get(tpmsim.OpenState(dir))(t)
+	m.TPM = must.Get(state.Start(tpmsim.Options{Dir: filepath.Join(dir, "run")}))(t)
+	must.Get(m.Must(ctx, "ln", "-sfn", filepath.Dir(m.TPM.Socket()), "/run/tpm"))(t)
 	if log != "" {
-		must(t, m.TPM.Replay(check(m.ReadFile(log))(t)))
+		must.OK(t, m.TPM.Replay(must.Get(m.ReadFile(log))(t)))
 	}
 }
 
 // unpack unpacks an archive of stored/ into a folder that the host sees.
 func unpack(ctx context.Context, t *testing.T, h *testnet.Host, name, dir string) {
 	t.Helper()
-	archive := check(filepath.Abs("stored/" + name + ".tar.xz"))(t)
-	check(h.Must(ctx, "tar", "-xJpf", archive, "--numeric-owner", "-C", dir))(t)
+	archive := must.Get(filepath.Abs("stored/" + name + ".tar.xz"))(t)
+	must.Get(h.Must(ctx, "tar", "-xJpf", archive, "--numeric-owner", "-C", dir))(t)
 }
 
 // agent runs omen-agent as a script does, and returns its answer.
 func (m *machine) agent(ctx context.Context, t *testing.T, args ...string) map[string]any {
 	t.Helper()
-	result := check(m.Must(ctx, "/usr/bin/omen-agent", append([]string{"--output", "json"}, args...)...))(t)
+	result := must.Get(m.Must(ctx, "/usr/bin/omen-agent", append([]string{"--output", "json"}, args...)...))(t)
 	var answer any
 	if result.Stdout != "" {
-		must(t, json.Unmarshal([]byte(result.Stdout), &answer))
+		must.OK(t, json.Unmarshal([]byte(result.Stdout), &answer))
 	}
 	object, _ := answer.(map[string]any)
 	return object
@@ -101,7 +103,7 @@ func (m *machine) agent(ctx context.Context, t *testing.T, args ...string) map[s
 // refused wants the server to refuse a command by a rule.
 func (m *machine) refused(ctx context.Context, t *testing.T, rule string, args ...string) {
 	t.Helper()
-	result := check(m.Run(ctx, "/usr/bin/omen-agent", args...))(t)
+	result := must.Get(m.Run(ctx, "/usr/bin/omen-agent", args...))(t)
 	if result.Code != 3 || !strings.Contains(result.Stderr, rule) {
 		t.Fatalf("not refused as %s: %v", rule, result.Unexpected(m.Host, 3))
 	}
@@ -112,6 +114,6 @@ func (m *machine) files(ctx context.Context, t *testing.T, paths ...string) []st
 	t.Helper()
 	const script = `for p; do [ -e "$p" ] || [ -L "$p" ] || continue
 find "$p" -printf '%p %y %m %U:%G %l\n'; find "$p" -type f -exec sha256sum {} +; done`
-	result := check(m.Must(ctx, "sh", append([]string{"-c", script, "sh"}, paths...)...))(t)
+	result := must.Get(m.Must(ctx, "sh", append([]string{"-c", script, "sh"}, paths...)...))(t)
 	return slices.Sorted(strings.Lines(strings.TrimSpace(result.Stdout) + "\n"))
 }

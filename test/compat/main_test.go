@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -26,14 +27,14 @@ func TestMain(m *testing.M) {
 func TestRelease(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	w := check(testnet.New())(t)
+	w := must.Get(testnet.New())(t)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(w.Logs(15))
 		}
-		must(t, w.Close())
+		must.OK(t, w.Close())
 	})
-	server := check(w.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
+	server := must.Get(w.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
 	m := newMachine(ctx, t, w)
 	var known expected
 	known.read(t)
@@ -41,7 +42,7 @@ func TestRelease(t *testing.T) {
 	t.Run("an upgrade changes nothing by itself", func(t *testing.T) { upgrade(ctx, t, m) })
 	dir := t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
-	must(t, w.ReopenBao(ctx, server, dir))
+	must.OK(t, w.ReopenBao(ctx, server, dir))
 	upgradeMount(ctx, t, w.Bao)
 	t.Run("records", func(t *testing.T) { records(ctx, t, w.Bao, known.Records) })
 	for name, host := range known.Hosts {
@@ -50,20 +51,4 @@ func TestRelease(t *testing.T) {
 	t.Run("Keylime host", func(t *testing.T) { settled(ctx, t, m, known) })
 	t.Run("Keylime host cut off in an installation", func(t *testing.T) { cutOff(ctx, t, m, known) })
 	t.Run("program of another module", func(t *testing.T) { shop(ctx, t, m) })
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// check is must for a call with a result: check(h.ReadFile(path))(t).
-func check[T any](value T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		must(t, err)
-		return value
-	}
 }

@@ -14,7 +14,9 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // commands asks for the help of each command line; those behind a = are run.
@@ -25,7 +27,7 @@ func (m *machine) commands(ctx context.Context, t *testing.T) {
 		if !run {
 			args = append(args, "--help")
 		}
-		result := check(m.Run(ctx, "/usr/bin/omen-agent", args...))(t)
+		result := must.Get(m.Run(ctx, "/usr/bin/omen-agent", args...))(t)
 		if result.Code != 0 {
 			t.Errorf("%s: %v", line, result.Unexpected(m.Host, 0))
 		}
@@ -39,7 +41,7 @@ func (m *machine) commands(ctx context.Context, t *testing.T) {
 
 // exitCodes provokes each. Files that agent.toml is copied to have one thing changed.
 func (m *machine) exitCodes(ctx context.Context, t *testing.T) {
-	toml := string(check(m.ReadFile(testnet.AgentConfig))(t))
+	toml := string(must.Get(m.ReadFile(testnet.AgentConfig))(t))
 	for name, change := range map[string][2]string{
 		"role": {`role      = "keylime"`, `role      = "guests"`}, "address": {":8200", ":8299"}, "device": {"/run/tpm/tpm", "/run/tpm/none"},
 		"probe": {"127.0.0.1:9443", "127.0.0.1:9444"}, "user": {`user     = "web"`, `user     = "nobody-there"`}, "path": {"[pki]\n", "[pki]\npath = \"pki_other\"\n"},
@@ -48,13 +50,13 @@ func (m *machine) exitCodes(ctx context.Context, t *testing.T) {
 		if changed == toml {
 			t.Fatalf("agent.toml has no %q", change[0])
 		}
-		must(t, m.WriteFile("/etc/omen-agent/"+name+".toml", []byte(changed), 0o644))
+		must.OK(t, m.WriteFile("/etc/omen-agent/"+name+".toml", []byte(changed), 0o644))
 	}
 	for _, line := range offered(t, "exit-codes") {
 		code, rest, _ := strings.Cut(line, " ")
 		words, _, _ := strings.Cut(rest, " | ")
-		result := check(m.Run(ctx, "/usr/bin/omen-agent", strings.Fields(words)...))(t)
-		if want := check(strconv.Atoi(code))(t); result.Code != want {
+		result := must.Get(m.Run(ctx, "/usr/bin/omen-agent", strings.Fields(words)...))(t)
+		if want := must.Get(strconv.Atoi(code))(t); result.Code != want {
 			t.Errorf("%s: %v", line, result.Unexpected(m.Host, want))
 		}
 	}
@@ -63,13 +65,13 @@ func (m *machine) exitCodes(ctx context.Context, t *testing.T) {
 // settings has config check take each line of agent.toml.txt (profile, table, keys with
 // values) in a small file.
 func (m *machine) settings(ctx context.Context, t *testing.T) {
-	must(t, m.WriteFile("/etc/omen-agent/secret", []byte("x\n"), 0o600))
-	must(t, m.WriteFile("/etc/omen-agent/between.pem", check(m.ReadFile("/etc/omen-agent/root.pem"))(t), 0o644))
+	must.OK(t, m.WriteFile("/etc/omen-agent/secret", []byte("x\n"), 0o600))
+	must.OK(t, m.WriteFile("/etc/omen-agent/between.pem", must.Get(m.ReadFile("/etc/omen-agent/root.pem"))(t), 0o644))
 	for _, line := range offered(t, "agent.toml") {
 		profile, rest, _ := strings.Cut(line, " ")
 		table, keys, _ := strings.Cut(rest, ": ")
-		must(t, m.WriteFile("/etc/omen-agent/one.toml", []byte(small(profile, table, strings.Split(keys, "; "))), 0o644))
-		result := check(m.Run(ctx, "/usr/bin/omen-agent", "--config", "/etc/omen-agent/one.toml", "config", "check"))(t)
+		must.OK(t, m.WriteFile("/etc/omen-agent/one.toml", []byte(small(profile, table, strings.Split(keys, "; "))), 0o644))
+		result := must.Get(m.Run(ctx, "/usr/bin/omen-agent", "--config", "/etc/omen-agent/one.toml", "config", "check"))(t)
 		if result.Code != 0 {
 			t.Errorf("%s: %s", line, result.Stderr)
 		}
@@ -111,9 +113,9 @@ func small(profile, table string, keys []string) string {
 func (m *machine) metrics(ctx context.Context, t *testing.T) found {
 	const textfile = "/var/lib/omen-metrics/omen.prom"
 	all := found{}
-	check(m.Must(ctx, "rm", "/etc/omen-chip/chip.crt"))(t)
-	d := check(m.StartDaemon(ctx))(t)
-	must(t, testnet.Await(ctx, func(context.Context) error {
+	must.Get(m.Must(ctx, "rm", "/etc/omen-chip/chip.crt"))(t)
+	d := must.Get(m.StartDaemon(ctx))(t)
+	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		text, err := m.ReadFile(textfile)
 		if err == nil && !strings.Contains(string(text), "omen_tpm_commands_total{") {
 			err = errors.New("nothing is told of a renewal yet")
@@ -121,14 +123,14 @@ func (m *machine) metrics(ctx context.Context, t *testing.T) found {
 		return err
 	}))
 	ours := regexp.MustCompile(`(certificate|version|goversion|command)="[^"]*"`) // values of this host
-	for line := range strings.Lines(string(check(m.ReadFile(textfile))(t))) {
+	for line := range strings.Lines(string(must.Get(m.ReadFile(textfile))(t))) {
 		series, _, _ := strings.Cut(line, " ")
 		if series == "#" {
 			series = strings.TrimPrefix(strings.TrimSpace(line), "# ")
 		}
 		all[ours.ReplaceAllString(series, "$1")] = true
 	}
-	check(d.Terminate(ctx))(t)
+	must.Get(d.Terminate(ctx))(t)
 	return all
 }
 
@@ -140,7 +142,7 @@ func (m *machine) answers(ctx context.Context, t *testing.T, bao *testnet.OpenBa
 		m.answer(ctx, t, all, command)
 	}
 	login := m.answer(ctx, t, all, "login --print").(map[string]any)
-	told := check(bao.Write(ctx, "auth/token/lookup", map[string]any{"token": login["token"]}))(t)
+	told := must.Get(bao.Write(ctx, "auth/token/lookup", map[string]any{"token": login["token"]}))(t)
 	all.flatten("token of a login: ", "", told.Data)
 	for _, one := range m.answer(ctx, t, all, "doctor --list").([]any) {
 		all["doctor --list: check "+one.(map[string]any)["name"].(string)] = true
@@ -152,7 +154,7 @@ func (m *machine) answers(ctx context.Context, t *testing.T, bao *testnet.OpenBa
 // answer adds what one command prints, and how it logs.
 func (m *machine) answer(ctx context.Context, t *testing.T, all found, command string) (value any) {
 	t.Helper()
-	result := check(m.Run(ctx, "/usr/bin/omen-agent", append([]string{"--output", "json", "--log-format", "json"}, strings.Fields(command)...)...))(t)
+	result := must.Get(m.Run(ctx, "/usr/bin/omen-agent", append([]string{"--output", "json", "--log-format", "json"}, strings.Fields(command)...)...))(t)
 	if err := json.Unmarshal([]byte(result.Stdout), &value); err != nil {
 		t.Fatalf("%v: %v", err, result.Unexpected(m.Host, 0))
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -24,12 +25,12 @@ func TestOffered(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	w := check(testnet.New())(t)
-	t.Cleanup(func() { must(t, w.Close()) })
-	server := check(w.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
+	w := must.Get(testnet.New())(t)
+	t.Cleanup(func() { must.OK(t, w.Close()) })
+	server := must.Get(w.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
 	m, dir := newMachine(ctx, t, w), t.TempDir()
 	unpack(ctx, t, server, "bao", dir)
-	must(t, w.ReopenBao(ctx, server, dir))
+	must.OK(t, w.ReopenBao(ctx, server, dir))
 	upgradeMount(ctx, t, w.Bao)
 	t.Run("routes", func(t *testing.T) { wantAll(t, "routes", routes(ctx, t, w.Bao)) })
 
@@ -56,7 +57,7 @@ type found map[string]bool
 
 func offered(t *testing.T, name string) []string {
 	t.Helper()
-	lines := strings.Split(strings.TrimSpace(string(check(os.ReadFile("offered/"+name+".txt"))(t))), "\n")
+	lines := strings.Split(strings.TrimSpace(string(must.Get(os.ReadFile("offered/"+name+".txt"))(t))), "\n")
 	if len(lines) < 9 {
 		t.Fatalf("%s lists %d promises", name, len(lines))
 	}
@@ -88,7 +89,7 @@ func (f found) about(promise string) (same []string) {
 func defaults(t *testing.T) found {
 	all, table := found{}, ""
 	row := regexp.MustCompile("^\\| `(\\w+)` \\| `([^`]+)` \\|")
-	for line := range strings.Lines(string(check(os.ReadFile("../../docs/configuration.md"))(t))) {
+	for line := range strings.Lines(string(must.Get(os.ReadFile("../../docs/configuration.md"))(t))) {
 		if title, ok := strings.CutPrefix(line, "## "); ok {
 			table = strings.ReplaceAll(strings.TrimSpace(title), " ", "")
 		}

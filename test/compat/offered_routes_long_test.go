@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -55,10 +56,10 @@ func (s schema) kind() string {
 // routes are those of the running plugin, with what they take and answer. What has to be
 // given now, and had not to be, is an error.
 func routes(ctx context.Context, t *testing.T, bao *testnet.OpenBao) found {
-	raw := check(check(bao.Admin(ctx))(t).Logical().ReadRawWithContext(ctx, "sys/internal/specs/openapi"))(t)
+	raw := must.Get(must.Get(bao.Admin(ctx))(t).Logical().ReadRawWithContext(ctx, "sys/internal/specs/openapi"))(t)
 	defer raw.Body.Close()
 	var said specification
-	must(t, json.NewDecoder(raw.Body).Decode(&said))
+	must.OK(t, json.NewDecoder(raw.Body).Decode(&said))
 	all, before := found{}, offered(t, "routes")
 	for path, item := range said.Paths {
 		if !strings.HasPrefix(path, "/auth/tpm/") {

@@ -10,26 +10,27 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // builtVersion returns the version of the programs under test.
 func builtVersion(t *testing.T) string {
 	t.Helper()
-	tools := check(testnet.FindTools())(t)
-	return check(tools.Version(t.Context()))(t)
+	tools := must.Get(testnet.FindTools())(t)
+	return must.Get(tools.Version(t.Context()))(t)
 }
 
 // upgradeMount does what docs/auth-method.md says.
 func upgradeMount(ctx context.Context, t *testing.T, bao *testnet.OpenBao) {
 	t.Helper()
-	check(bao.Write(ctx, "sys/auth/tpm/tune", map[string]any{"plugin_version": builtVersion(t)}))(t)
-	check(bao.Write(ctx, "sys/plugins/reload/backend", map[string]any{"plugin": "tpm"}))(t)
+	must.Get(bao.Write(ctx, "sys/auth/tpm/tune", map[string]any{"plugin_version": builtVersion(t)}))(t)
+	must.Get(bao.Write(ctx, "sys/plugins/reload/backend", map[string]any{"plugin": "tpm"}))(t)
 }
 
 // records wants every record of the mount to read as it did.
 func records(ctx context.Context, t *testing.T, bao *testnet.OpenBao, all map[string]any) {
-	client := check(bao.Admin(ctx))(t)
+	client := must.Get(bao.Admin(ctx))(t)
 	if running := read(ctx, t, client, "sys/auth/tpm")["running_plugin_version"]; running != builtVersion(t) {
 		t.Fatalf("the mount runs %v", running)
 	}
@@ -50,11 +51,11 @@ func records(ctx context.Context, t *testing.T, bao *testnet.OpenBao, all map[st
 // read is an answer as JSON has it; one that there is not is empty.
 func read(ctx context.Context, t *testing.T, client *api.Client, path string) (data map[string]any) {
 	t.Helper()
-	secret := check(client.Logical().ReadWithContext(ctx, path))(t)
+	secret := must.Get(client.Logical().ReadWithContext(ctx, path))(t)
 	if secret == nil {
 		return nil
 	}
-	must(t, json.Unmarshal(check(json.Marshal(secret.Data))(t), &data))
+	must.OK(t, json.Unmarshal(must.Get(json.Marshal(secret.Data))(t), &data))
 	return data
 }
 
@@ -90,11 +91,11 @@ func letIn(ctx context.Context, t *testing.T, bao *testnet.OpenBao, name, tpmID 
 	case "clone":
 		path += "/accept-reset"
 	case "deleted", "denied":
-		check(check(bao.Admin(ctx))(t).Logical().DeleteWithContext(ctx, "auth/tpm/tombstone/"+tpmID))(t)
+		must.Get(must.Get(bao.Admin(ctx))(t).Logical().DeleteWithContext(ctx, "auth/tpm/tombstone/"+tpmID))(t)
 		data = map[string]any{"tpm_ids": []string{tpmID}, "roles": []string{"edge", "guests"}}
 	default:
 		return false
 	}
-	check(bao.Write(ctx, path, data))(t)
+	must.Get(bao.Write(ctx, path, data))(t)
 	return true
 }

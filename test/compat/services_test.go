@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A service stands in for one of the Keylime host: it reads its configuration and its
@@ -96,13 +98,13 @@ func (s service) settings() (map[string]string, error) {
 func (m *machine) startServices(ctx context.Context, t *testing.T) {
 	t.Helper()
 	for name, s := range services {
-		process := check(m.Start("/var/log/"+name+".log", "setpriv", "--reuid", s.user, "--regid", s.user, "--clear-groups", "/usr/local/bin/"+name))(t)
-		must(t, process.AwaitPort(ctx, s.address))
+		process := must.Get(m.Start("/var/log/"+name+".log", "setpriv", "--reuid", s.user, "--regid", s.user, "--clear-groups", "/usr/local/bin/"+name))(t)
+		must.OK(t, process.AwaitPort(ctx, s.address))
 	}
 }
 
 // running are the numbers of the processes that serve.
 func (m *machine) running(ctx context.Context, t *testing.T) string {
 	t.Helper()
-	return check(m.Must(ctx, "pgrep", "-f", "^/usr/local/bin/"))(t).Stdout
+	return must.Get(m.Must(ctx, "pgrep", "-f", "^/usr/local/bin/"))(t).Stdout
 }

@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/operator/autounseal"
 	"funlab.casa/omen/internal/testutil/baotest"
 	listenerca "funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/tpmsim"
 )
@@ -159,7 +160,7 @@ func (n *unsealNode) startServer() {
 	n.must(err)
 	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
 	defer cancel()
-	n.must(baotest.Await(ctx, func(ctx context.Context) error {
+	n.must(wait.Poll(ctx, func(ctx context.Context) error {
 		_, err := n.api.Sys().SealStatusWithContext(ctx)
 		return err
 	}))

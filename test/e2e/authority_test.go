@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -20,17 +21,17 @@ func TestClientAuthority(t *testing.T) {
 		host *testnet.Host
 		name string
 	}{{l.Auth, "agent"}, {l.Spire, "verifier"}, {l.Spire, "registrar"}} {
-		pair := check(server.host.Pair(server.name))(t)
+		pair := must.Get(server.host.Pair(server.name))(t)
 		for _, e := range l.Endpoints() {
 			t.Run(server.name+" at "+e.Name, func(t *testing.T) {
-				t.Log(check(l.World.Refuses(ctx, pair, e.Address))(t))
+				t.Log(must.Get(l.World.Refuses(ctx, pair, e.Address))(t))
 			})
 		}
 	}
-	stray := check(l.serverOfTheClientsCA(ctx))(t)
+	stray := must.Get(l.serverOfTheClientsCA(ctx))(t)
 	for _, e := range l.Endpoints() {
 		t.Run("server certificate of the clients' CA at "+e.Name, func(t *testing.T) {
-			t.Log(check(l.World.Refuses(ctx, stray, e.Address))(t))
+			t.Log(must.Get(l.World.Refuses(ctx, stray, e.Address))(t))
 		})
 	}
 	for _, row := range []struct {
@@ -43,8 +44,8 @@ func TestClientAuthority(t *testing.T) {
 		{"verifier-client", "https://" + testnet.AuthIP + ":9002/v2.6/agent/info", http.StatusOK},
 	} {
 		t.Run(row.client+" at "+row.at, func(t *testing.T) {
-			status, body, err := l.World.AsClient(ctx, check(l.Spire.Pair(row.client))(t), row.at)
-			must(t, err)
+			status, body, err := l.World.AsClient(ctx, must.Get(l.Spire.Pair(row.client))(t), row.at)
+			must.OK(t, err)
 			if status != row.status {
 				t.Errorf("status %d: %s", status, body)
 			}

@@ -14,7 +14,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 func denying(w http.ResponseWriter, _ *http.Request) {
@@ -143,15 +145,15 @@ func TestServerAway(t *testing.T) {
 	for _, r := range running {
 		r.begin(ctx, t, &group)
 	}
-	must(t, testnet.Await(ctx, func(context.Context) error { return late.wasAsked(isSign) }))
-	admin := check(l.World.Bao.Admin(ctx))(t)
-	must(t, admin.Sys().SealWithContext(ctx))
+	must.OK(t, wait.Poll(ctx, func(context.Context) error { return late.wasAsked(isSign) }))
+	admin := must.Get(l.World.Bao.Admin(ctx))(t)
+	must.OK(t, admin.Sys().SealWithContext(ctx))
 	t.Cleanup(func() {
-		must(t, l.World.Bao.Stop())
-		must(t, l.World.Bao.Start(context.WithoutCancel(ctx)))
+		must.OK(t, l.World.Bao.Stop())
+		must.OK(t, l.World.Bao.Start(context.WithoutCancel(ctx)))
 	})
 	sealed.begin(ctx, t, &group)
-	must(t, group.Wait())
+	must.OK(t, group.Wait())
 	for _, r := range append(running, sealed) {
 		r.end(ctx, t)
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -89,12 +90,12 @@ func seedTimer(ctx context.Context, t *testing.T, m *machine) {
 	t.Helper()
 	const link = "/etc/systemd/system/timers.target.wants/renew-keylime-certs.timer"
 	r, err := testnet.ReadSeedRenewal()
-	must(t, err)
+	must.OK(t, err)
 	files := map[string][]byte{testnet.SeedScriptFile: r.Script, testnet.SeedServiceFile: r.Service, testnet.SeedTimerFile: r.Timer}
 	for path, text := range files {
-		check(m.Must(ctx, "mkdir", "-p", filepath.Dir(path), filepath.Dir(link)))(t)
-		must(t, m.WriteFile(path, text, 0o755))
-		t.Cleanup(func() { check(m.Must(context.WithoutCancel(ctx), "rm", path))(t) })
+		must.Get(m.Must(ctx, "mkdir", "-p", filepath.Dir(path), filepath.Dir(link)))(t)
+		must.OK(t, m.WriteFile(path, text, 0o755))
+		t.Cleanup(func() { must.Get(m.Must(context.WithoutCancel(ctx), "rm", path))(t) })
 	}
 	shell("ln -s "+testnet.SeedTimerFile+" "+link, "rm "+link)(ctx, t, m)
 }
@@ -175,8 +176,8 @@ func config(old, changed string) func(context.Context, *testing.T, *machine) {
 func shell(bend, mend string) func(context.Context, *testing.T, *machine) {
 	return func(ctx context.Context, t *testing.T, m *machine) {
 		t.Helper()
-		t.Cleanup(func() { check(m.Must(context.WithoutCancel(ctx), "sh", "-c", mend))(t) })
-		check(m.Must(ctx, "sh", "-ec", bend))(t)
+		t.Cleanup(func() { must.Get(m.Must(context.WithoutCancel(ctx), "sh", "-c", mend))(t) })
+		must.Get(m.Must(ctx, "sh", "-ec", bend))(t)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -39,8 +40,8 @@ func (l *lab) serve(ctx context.Context, t *testing.T, answer http.HandlerFunc) 
 		f.mu.Unlock()
 		answer(w, r)
 	}))
-	must(t, server.Listener.Close())
-	listener := check((&net.ListenConfig{}).Listen(ctx, "tcp", testnet.SpireIP+":0"))(t)
+	must.OK(t, server.Listener.Close())
+	listener := must.Get((&net.ListenConfig{}).Listen(ctx, "tcp", testnet.SpireIP+":0"))(t)
 	server.Listener = listener
 	server.TLS = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{l.baoPair(t)}}
 	server.StartTLS()
@@ -51,9 +52,9 @@ func (l *lab) serve(ctx context.Context, t *testing.T, answer http.HandlerFunc) 
 
 func (l *lab) baoPair(t *testing.T) tls.Certificate {
 	t.Helper()
-	certificate := check(l.Spire.ReadFile("/etc/openbao/tls.crt"))(t)
-	key := check(l.Spire.ReadFile("/etc/openbao/tls.key"))(t)
-	return check(tls.X509KeyPair(certificate, key))(t)
+	certificate := must.Get(l.Spire.ReadFile("/etc/openbao/tls.crt"))(t)
+	key := must.Get(l.Spire.ReadFile("/etc/openbao/tls.key"))(t)
+	return must.Get(tls.X509KeyPair(certificate, key))(t)
 }
 
 // requests are the paths that were asked for.
@@ -67,7 +68,7 @@ func (f *fake) requests() []string {
 func (l *lab) forward(t *testing.T, sign http.HandlerFunc) http.HandlerFunc {
 	t.Helper()
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(check(l.Spire.ReadFile(testnet.BaoCAFile))(t))
+	roots.AppendCertsFromPEM(must.Get(l.Spire.ReadFile(testnet.BaoCAFile))(t))
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: testnet.SpireIP + ":8200"})
 	proxy.Transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}}
 	return func(w http.ResponseWriter, r *http.Request) {

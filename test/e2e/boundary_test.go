@@ -19,6 +19,7 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -44,7 +45,7 @@ func TestHostBoundary(t *testing.T) {
 	short, long := l.add(ctx, t, "spi", testnet.Agent), l.add(ctx, t, "spire2", testnet.Agent)
 	// Names around another host's: below it, beginning as it, ending as it.
 	long.names.Server = append(long.names.Server, "x.verifier.keylime.funlab.casa", "verifier.keylime.funlab.cas", "er.keylime.funlab.casa")
-	must(t, l.World.Bao.AllowNames(ctx, long.names))
+	must.OK(t, l.World.Bao.AllowNames(ctx, long.names))
 	spi, spire2 := newParty(short.Host, short.names), newParty(long.Host, long.names)
 	for _, row := range []struct{ attacker, victim party }{
 		{auth, spire}, {spi, spire}, {spire2, spire}, {spi, spire2}, {spire2, spi}, {spire, spire2},
@@ -121,7 +122,7 @@ func (a *attack) otherPaths(ctx context.Context, t *testing.T) {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
-	leaf := check(a.lab.Spire.Installed("verifier"))(t)
+	leaf := must.Get(a.lab.Spire.Installed("verifier"))(t)
 	_, err := a.client.Logical().WriteWithContext(ctx, "pki_int/revoke", map[string]any{"serial_number": leaf.SerialNumber.String()})
 	if !isDenied(err) {
 		t.Errorf("revoke: %v", err)
@@ -146,7 +147,7 @@ func (a *attack) askForMore(ctx context.Context, t *testing.T) {
 func (a *attack) parameters(ctx context.Context, t *testing.T) {
 	t.Helper()
 	csr := signed(t, x509.CertificateRequest{Subject: pkix.Name{CommonName: a.attacker.dns[0]}, DNSNames: a.attacker.dns[:1]})
-	admin := check(a.lab.World.Bao.Admin(ctx))(t)
+	admin := must.Get(a.lab.World.Bao.Admin(ctx))(t)
 	name, ip := a.victim.dns[0], a.victim.ip
 	for _, bent := range []map[string]any{
 		{"common_name": name}, {"alt_names": name}, {"alt_names": "*." + name}, {"alt_names": "root@" + name},
@@ -235,8 +236,8 @@ func isDenied(err error) bool {
 // signed is a PEM request for a template, over a key of its own.
 func signed(t *testing.T, template x509.CertificateRequest) string {
 	t.Helper()
-	key := check(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
-	der := check(x509.CreateCertificateRequest(rand.Reader, &template, key))(t)
+	key := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
+	der := must.Get(x509.CreateCertificateRequest(rand.Reader, &template, key))(t)
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
 }
 
@@ -251,5 +252,5 @@ func ips(list ...string) []net.IP {
 // decode passes a value through JSON into another.
 func decode(t *testing.T, from, into any) {
 	t.Helper()
-	must(t, json.Unmarshal(check(json.Marshal(from))(t), into))
+	must.OK(t, json.Unmarshal(must.Get(json.Marshal(from))(t), into))
 }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -31,7 +32,7 @@ func renewJSON(ctx context.Context, t *testing.T, h *testnet.Host, args ...strin
 		t.Fatal(result.Unexpected(h, 0))
 	}
 	var o outcome
-	must(t, json.Unmarshal([]byte(result.Stdout), &o))
+	must.OK(t, json.Unmarshal([]byte(result.Stdout), &o))
 	return o
 }
 
@@ -56,7 +57,7 @@ func TestOneCommand(t *testing.T) {
 	ctx, l := shared(t)
 	m := l.add(ctx, t, "one", testnet.Agent)
 	m.certificates[0].Key = "file"
-	must(t, m.WriteAgentConfig(m.certificates))
+	must.OK(t, m.WriteAgentConfig(m.certificates))
 	quote := map[string]int{"Quote": 1}
 
 	first := renewJSON(ctx, t, m.Host)
@@ -74,14 +75,14 @@ func TestOneCommand(t *testing.T) {
 		{"renewal of four certificates", func() error { return m.addCertificates(3) }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			must(t, row.do())
+			must.OK(t, row.do())
 			if again := renewJSON(ctx, t, m.Host); !maps.Equal(again.TPMCommands, quote) {
 				t.Errorf("cost %v, not %v", again.TPMCommands, quote)
 			}
 		})
 	}
 	t.Run("record lost", func(t *testing.T) {
-		check(m.Must(ctx, "rm", "/var/lib/omen-agent/state/tpm.json"))(t)
+		must.Get(m.Must(ctx, "rm", "/var/lib/omen-agent/state/tpm.json"))(t)
 		if again := renewJSON(ctx, t, m.Host); maps.Equal(again.TPMCommands, quote) || again.TPMCommands["CreatePrimary"] > 0 {
 			t.Errorf("cost %v", again.TPMCommands)
 		}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/tpmsim"
 )
@@ -19,15 +20,15 @@ func TestCopiedDisk(t *testing.T) {
 	for i := range m.certificates {
 		m.certificates[i].Key = "file"
 	}
-	must(t, m.WriteAgentConfig(m.certificates))
+	must.OK(t, m.WriteAgentConfig(m.certificates))
 	renew(ctx, t, m.Host, 0)
 	other.names.Server, other.names.Client, other.names.Address = m.names.Server, m.names.Client, m.names.Address
-	must(t, l.World.Bao.AllowNames(ctx, other.names))
+	must.OK(t, l.World.Bao.AllowNames(ctx, other.names))
 
 	socket := filepath.Dir(m.TPM.Socket())
-	must(t, m.TPM.Stop())
-	must(t, other.TPM.Stop())
-	m.TPM = check(other.TPM.State().Start(tpmsim.Options{Dir: socket}))(t)
+	must.OK(t, m.TPM.Stop())
+	must.OK(t, other.TPM.Stop())
+	m.TPM = must.Get(other.TPM.State().Start(tpmsim.Options{Dir: socket}))(t)
 
 	d := startRun(ctx, t, m.Host)
 	awaitLog(ctx, t, m.Host, `cause="the certificates were renewed with another TPM`)

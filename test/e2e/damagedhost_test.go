@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -32,7 +33,7 @@ type damageHost struct {
 
 func (h *damageHost) shell(t *testing.T, script string, args ...string) {
 	t.Helper()
-	check(h.Must(t.Context(), "sh", append([]string{"-ec", script, "sh"}, args...)...))(t)
+	must.Get(h.Must(t.Context(), "sh", append([]string{"-ec", script, "sh"}, args...)...))(t)
 }
 
 // snapshotDirs are all directories that a renewal changes.
@@ -52,7 +53,7 @@ func (h *damageHost) restoreSnapshot(t *testing.T) {
 
 func (h *damageHost) installedLeaf(t *testing.T) *x509.Certificate {
 	t.Helper()
-	return check(keypair.ParseCertificates(check(h.ReadFile(h.certificate))(t)))(t)[0]
+	return must.Get(keypair.ParseCertificates(must.Get(h.ReadFile(h.certificate))(t)))(t)[0]
 }
 
 // Files of the web server. The reload command creates reloadRequest. It fails once if reloadFails
@@ -94,7 +95,7 @@ func (s *webServer) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) 
 func startWebServer(t *testing.T, m *machine) *webServer {
 	t.Helper()
 	s := &webServer{host: m.Host}
-	listener := check(tls.Listen("tcp", m.address, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: s.certificate}))(t)
+	listener := must.Get(tls.Listen("tcp", m.address, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: s.certificate}))(t)
 	server := &http.Server{ReadHeaderTimeout: time.Minute, ErrorLog: log.New(io.Discard, "", 0)}
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
@@ -125,18 +126,18 @@ func serveWeb(t *testing.T, m *machine, key, more string) *damageHost {
 	t.Helper()
 	m.address = m.IP + ":8443"
 	head, _, _ := strings.Cut(m.AgentTOML(nil), "[keylime]")
-	must(t, m.WriteFile(testnet.AgentConfig, []byte(head+servedWebTable(m, key)+more), 0o644))
+	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(head+servedWebTable(m, key)+more), 0o644))
 	chain, private := testca.New(t, "previous").Issue(t, testca.Want{Name: "old.test", Usages: testca.Server()})
-	must(t, m.WriteFile(webCertificate, chain, 0o644))
-	must(t, m.WriteFile(webKey, private, 0o600))
+	must.OK(t, m.WriteFile(webCertificate, chain, 0o644))
+	must.OK(t, m.WriteFile(webKey, private, 0o600))
 	server := startWebServer(t, m)
 	h := &damageHost{
 		machine: m, set: "web", certificate: webCertificate, stop: func(*testing.T) {},
 		originals: map[string]string{webCertificate: string(chain), webKey: string(private)},
 	}
 	h.start = func(t *testing.T) {
-		must(t, m.WriteFile(reloadRequest, []byte(t.Name()), 0o644))
-		check(server.certificate(nil))(t)
+		must.OK(t, m.WriteFile(reloadRequest, []byte(t.Name()), 0o644))
+		must.Get(server.certificate(nil))(t)
 	}
 	h.start(t)
 	return h
@@ -148,7 +149,7 @@ func newWebDamageHost(ctx context.Context, t *testing.T, l *lab, name string) *d
 	t.Helper()
 	h := serveWeb(t, l.add(ctx, t, name, testnet.Tenant), "file", "")
 	renew(ctx, t, h.Host, 0)
-	must(t, h.WriteFile(reloadFails, nil, 0o644))
+	must.OK(t, h.WriteFile(reloadFails, nil, 0o644))
 	renew(ctx, t, h.Host, 8)
 	renew(ctx, t, h.Host, 0)
 	return h

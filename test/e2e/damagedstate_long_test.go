@@ -12,7 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestRenewalSurvivesAllDamagedState damages each entry of the state directory in each way. Status
@@ -47,7 +49,7 @@ func newSealedDamageHost(t *testing.T) *damageHost {
 	h := serveWeb(t, m, "sealed", "\n[[secret]]\nname = \"wifi\"\n")
 	h.unsealed = []string{webKey, "/etc/web/tls/web.pem", secretsDir + "/wifi/psk"}
 	renew(t.Context(), t, h.Host, 0)
-	must(t, unix.Setxattr(h.Root()+check(h.Readlink(webKey))(t), "system.posix_acl_access", []byte(readableByUser1), 0))
+	must.OK(t, unix.Setxattr(h.Root()+must.Get(h.Readlink(webKey))(t), "system.posix_acl_access", []byte(readableByUser1), 0))
 	renew(t.Context(), t, h.Host, 0)
 	return h
 }
@@ -59,9 +61,9 @@ func newInterruptedDamageHost(t *testing.T) *damageHost {
 	ctx, l := shared(t)
 	h := serveWeb(t, l.add(ctx, t, "damaged-interrupted", testnet.Tenant), "file", "")
 	h.renewUnnoticed(t)
-	check(h.Run(ctx, "sh", "-c", "echo $$ >"+reloadKills+"; exec omen-agent renew"))(t)
+	must.Get(h.Run(ctx, "sh", "-c", "echo $$ >"+reloadKills+"; exec omen-agent renew"))(t)
 	for _, name := range []string{"journal", "doubts"} {
-		check(h.Stat(stateDir + "/web/" + name))(t)
+		must.Get(h.Stat(stateDir + "/web/" + name))(t)
 	}
 	return h
 }
@@ -90,7 +92,7 @@ func (h *damageHost) awaitPort(t *testing.T, open bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	must(t, testnet.Await(ctx, func(ctx context.Context) error {
+	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", h.address)
 		if err == nil {
 			_ = conn.Close()

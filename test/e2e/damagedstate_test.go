@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -35,7 +37,7 @@ type damageRow struct{ path, damage string }
 // allDamageRows walks the state directory, so that it also covers files that are added later.
 func (h *damageHost) allDamageRows(t *testing.T, name string) (rows []damageRow) {
 	t.Helper()
-	info := check(h.Lstat(name))(t)
+	info := must.Get(h.Lstat(name))(t)
 	for _, damage := range slices.Sorted(maps.Keys(stateDamages)) {
 		applies := map[string]bool{"dangling": info.Mode()&fs.ModeSymlink != 0, "archive": info.IsDir()}
 		if ok, restricted := applies[damage]; ok || !restricted {
@@ -43,7 +45,7 @@ func (h *damageHost) allDamageRows(t *testing.T, name string) (rows []damageRow)
 		}
 	}
 	if info.IsDir() {
-		for _, entry := range check(h.ReadDir(name))(t) {
+		for _, entry := range must.Get(h.ReadDir(name))(t) {
 			rows = append(rows, h.allDamageRows(t, path.Join(name, entry.Name()))...)
 		}
 	}
@@ -58,7 +60,7 @@ func TestRenewalSurvivesDamagedState(t *testing.T) {
 	h.runRows(t, []damageRow{
 		{stateDir, "archive"},
 		{stateDir + "/web/current", "delete"},
-		{stateDir + "/web/" + check(h.Readlink(stateDir+"/web/current"))(t), "garbage"},
+		{stateDir + "/web/" + must.Get(h.Readlink(stateDir+"/web/current"))(t), "garbage"},
 		{stateDir + "/state/tpm.json", "directory"},
 	})
 }
@@ -113,7 +115,7 @@ func hostStatus(ctx context.Context, t *testing.T, m *machine) (status statusSum
 		t.Error(result.Unexpected(m.Host, 0))
 		return status
 	}
-	must(t, json.Unmarshal([]byte(result.Stdout), &status))
+	must.OK(t, json.Unmarshal([]byte(result.Stdout), &status))
 	return status
 }
 

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -25,7 +26,7 @@ func TestDoctor(t *testing.T) {
 			t.Error(result.Unexpected(h, 0))
 		}
 		var found []doctor.Result
-		must(t, json.Unmarshal([]byte(result.Stdout), &found))
+		must.OK(t, json.Unmarshal([]byte(result.Stdout), &found))
 		warned := []string{"keylime-agent-identity", "tpm-software", "tpm-measurements", "tpm-event-log", "memory"} // the last where the machine swaps
 		absent := []string{"keylime-units", "spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "sinks", "workload-api", "secrets", "alarm"}
 		if h == l.Spire {
@@ -44,9 +45,9 @@ func TestDoctor(t *testing.T) {
 // diagnosed are the problems that the doctor finds, by check, and its exit code.
 func diagnosed(ctx context.Context, t *testing.T, h *testnet.Host, command ...string) (problems map[string]string, code int) {
 	t.Helper()
-	result := check(h.Run(ctx, command[0], append(command[1:], "--output", "json", "doctor")...))(t)
+	result := must.Get(h.Run(ctx, command[0], append(command[1:], "--output", "json", "doctor")...))(t)
 	var found []doctor.Result
-	must(t, json.Unmarshal([]byte(result.Stdout), &found))
+	must.OK(t, json.Unmarshal([]byte(result.Stdout), &found))
 	problems = map[string]string{}
 	for _, r := range found {
 		if r.Status == doctor.Problem {
@@ -61,7 +62,7 @@ func diagnosed(ctx context.Context, t *testing.T, h *testnet.Host, command ...st
 func TestDoctorGetsToThePoint(t *testing.T) {
 	ctx, l := shared(t)
 	const program = "/usr/bin/omen-agent"
-	text := string(check(l.Auth.ReadFile(testnet.AgentConfig))(t))
+	text := string(must.Get(l.Auth.ReadFile(testnet.AgentConfig))(t))
 	files := 0
 	bent := func(old, changed string) []string {
 		t.Helper()
@@ -70,11 +71,11 @@ func TestDoctorGetsToThePoint(t *testing.T) {
 		if !strings.Contains(text, old) {
 			t.Fatalf("agent.toml does not hold %q:\n%s", old, text)
 		}
-		must(t, l.Auth.WriteFile(file, []byte(strings.Replace(text, old, changed, 1)), 0o644))
+		must.OK(t, l.Auth.WriteFile(file, []byte(strings.Replace(text, old, changed, 1)), 0o644))
 		return []string{program, "--config", file}
 	}
-	ca := check(l.Auth.ReadFile("/etc/omen-agent/book-of-omens-root.pem"))(t)
-	must(t, l.Auth.WriteFile("/etc/omen-agent/another-ca.pem", ca, 0o644))
+	ca := must.Get(l.Auth.ReadFile("/etc/omen-agent/book-of-omens-root.pem"))(t)
+	must.OK(t, l.Auth.WriteFile("/etc/omen-agent/another-ca.pem", ca, 0o644))
 	for what, row := range map[string]struct {
 		command  []string
 		code     int

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -57,7 +58,7 @@ func TestVersionGate(t *testing.T) {
 func (m *machine) declare(t *testing.T, version string) {
 	t.Helper()
 	m.certificates[0].AgentVersion = version
-	must(t, m.WriteAgentConfig(m.certificates))
+	must.OK(t, m.WriteAgentConfig(m.certificates))
 }
 
 // startAgent starts the stand-in as people do before mTLS, with these API
@@ -74,9 +75,9 @@ func (m *machine) startAgent(ctx context.Context, t *testing.T, versions string)
 		m.selfSigned(ctx, t)
 	}
 	m.setMTLS(t, plain == "false")
-	process := check(m.Start("/var/log/keylime/agent.log", "/usr/bin/keylime_agent", args...))(t)
-	t.Cleanup(func() { must(t, process.Stop(5*time.Second)) })
-	must(t, process.AwaitPort(ctx, m.address))
+	process := must.Get(m.Start("/var/log/keylime/agent.log", "/usr/bin/keylime_agent", args...))(t)
+	t.Cleanup(func() { must.OK(t, process.Stop(5*time.Second)) })
+	must.OK(t, process.AwaitPort(ctx, m.address))
 	return process
 }
 
@@ -85,19 +86,19 @@ func (m *machine) setMTLS(t *testing.T, on bool) {
 	t.Helper()
 	const name = "/etc/keylime/agent.conf"
 	var lines []string
-	for l := range strings.Lines(string(check(m.ReadFile(name))(t))) {
+	for l := range strings.Lines(string(must.Get(m.ReadFile(name))(t))) {
 		if strings.HasPrefix(l, "enable_agent_mtls") {
 			l = fmt.Sprintf("enable_agent_mtls = %v\n", on)
 		}
 		lines = append(lines, l)
 	}
-	must(t, m.WriteFile(name, []byte(strings.Join(lines, "")), 0o644))
+	must.OK(t, m.WriteFile(name, []byte(strings.Join(lines, "")), 0o644))
 }
 
 // selfSigned makes the files that the agent makes for itself by default.
 func (m *machine) selfSigned(ctx context.Context, t *testing.T) {
 	t.Helper()
-	check(m.Must(ctx, "sh", "-ec", `cd /var/lib/keylime && mkdir -p cv_ca
+	must.Get(m.Must(ctx, "sh", "-ec", `cd /var/lib/keylime && mkdir -p cv_ca
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=agent -keyout server-private.pem -out server-cert.crt 2>/dev/null
 cp server-cert.crt cv_ca/cacert.crt
 chown -R keylime .`))(t)
@@ -115,7 +116,7 @@ func (m *machine) wantUntouched(ctx context.Context, t *testing.T, before listin
 		}
 	}
 	wantSame(t, before, after)
-	if left := check(m.Must(ctx, "find", "/var/lib/omen-agent/keylime", "-mindepth", "1"))(t); left.Stdout != "" {
+	if left := must.Get(m.Must(ctx, "find", "/var/lib/omen-agent/keylime", "-mindepth", "1"))(t); left.Stdout != "" {
 		t.Errorf("left: %s", left.Stdout)
 	}
 	if process == nil {
@@ -140,10 +141,10 @@ func TestPlainVersionIsAnswered(t *testing.T) {
 	} {
 		t.Run(versions, func(t *testing.T) {
 			m.startAgent(ctx, t, versions)
-			request := check(http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.address+"/version", nil))(t)
-			response := check(http.DefaultClient.Do(request))(t)
-			body := check(io.ReadAll(response.Body))(t)
-			must(t, response.Body.Close())
+			request := must.Get(http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.address+"/version", nil))(t)
+			response := must.Get(http.DefaultClient.Do(request))(t)
+			body := must.Get(io.ReadAll(response.Body))(t)
+			must.OK(t, response.Body.Close())
 			if !strings.Contains(string(body), want) {
 				t.Errorf("%s does not hold %s", body, want)
 			}

@@ -10,7 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // keylimeFiles is all of /etc/keylime as somebody has set it up.
@@ -25,7 +27,7 @@ func keylimeFiles(t *testing.T, h *testnet.Host) listing {
 // omen-agent.
 func (m *machine) byHand(ctx context.Context, t *testing.T) {
 	t.Helper()
-	check(m.Must(ctx, "sh", "-ec", `cd /etc/keylime
+	must.Get(m.Must(ctx, "sh", "-ec", `cd /etc/keylime
 cp -aL certs hand && rm certs && mv hand certs
 rm -f .*.conf.omen
 mv agent.conf.d/50-omen.conf agent.conf.d/10-hand.conf
@@ -51,7 +53,7 @@ func TestGoBackAndLeave(t *testing.T) {
 	if r.Code != 0 {
 		t.Fatal(r.Unexpected(m.Host, 0))
 	}
-	must(t, json.Unmarshal([]byte(r.Stdout), &back))
+	must.OK(t, json.Unmarshal([]byte(r.Stdout), &back))
 	if back.Generation != 1 || back.From != 2 {
 		t.Errorf("went back to %d from %d", back.Generation, back.From)
 	}
@@ -68,7 +70,7 @@ func TestGoBackAndLeave(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	must(t, testnet.Await(short, func(ctx context.Context) error { _, err := l.World.Served(ctx, m.address); return err }))
+	must.OK(t, wait.Poll(short, func(ctx context.Context) error { _, err := l.World.Served(ctx, m.address); return err }))
 	m.wantLeaf(ctx, t, hand)
 
 	if r := agent(ctx, t, m.Host, "forget"); r.Code != 0 || !strings.Contains(r.Stdout, "removed from the TPM") {

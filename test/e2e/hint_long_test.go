@@ -13,7 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A reader is a person who does what the hints of omen-agent say. Commands of bao and omen go to
@@ -38,10 +40,10 @@ type hintRow struct {
 func newOffice(t *testing.T, start func(context.Context, *testnet.World, *testnet.Host) error) *reader {
 	t.Helper()
 	ctx, s := ownStory(t)
-	s.World = check(testnet.New())(t)
-	s.Spire = check(s.World.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
-	must(t, start(ctx, s.World, s.Spire))
-	return &reader{machine: &machine{Host: s.Spire, lab: &lab{Story: s}}, ctx: ctx, t: t, operator: check(s.World.NewOperator(ctx))(t)}
+	s.World = must.Get(testnet.New())(t)
+	s.Spire = must.Get(s.World.AddHost(ctx, testnet.Spire, testnet.SpireIP))(t)
+	must.OK(t, start(ctx, s.World, s.Spire))
+	return &reader{machine: &machine{Host: s.Spire, lab: &lab{Story: s}}, ctx: ctx, t: t, operator: must.Get(s.World.NewOperator(ctx))(t)}
 }
 
 // playHints gives each row an enrolled host of its own, with the certificates tenant and web.
@@ -79,13 +81,13 @@ func (r *reader) within(name string, play func(*reader)) {
 // adds appends lines to agent.toml, whose last table is at first [certificate.files] of web.
 func (r *reader) adds(lines string) {
 	r.t.Helper()
-	must(r.t, r.WriteFile(testnet.AgentConfig, append(check(r.ReadFile(testnet.AgentConfig))(r.t), lines+"\n"...), 0o644))
+	must.OK(r.t, r.WriteFile(testnet.AgentConfig, append(must.Get(r.ReadFile(testnet.AgentConfig))(r.t), lines+"\n"...), 0o644))
 }
 
 // edits changes agent.toml by a script of sed.
 func (r *reader) edits(script string) {
 	r.t.Helper()
-	check(r.Must(r.ctx, "sed", "-i", script, testnet.AgentConfig))(r.t)
+	must.Get(r.Must(r.ctx, "sed", "-i", script, testnet.AgentConfig))(r.t)
 }
 
 // tries types a line. Lines of the output that were broken for the terminal are joined again.
@@ -95,9 +97,9 @@ func (r *reader) tries(line string) (output string, code int) {
 	defer cancel()
 	var result testnet.Result
 	if strings.HasPrefix(line, "bao ") || strings.HasPrefix(line, "omen ") {
-		result = check(r.operator.Types(ctx, line))(r.t)
+		result = must.Get(r.operator.Types(ctx, line))(r.t)
 	} else {
-		result = check(r.Run(ctx, "sh", "-c", line))(r.t)
+		result = must.Get(r.Run(ctx, "sh", "-c", line))(r.t)
 	}
 	return regexp.MustCompile(`\n {14,}`).ReplaceAllString(result.Stdout+result.Stderr, " "), result.Code
 }
@@ -187,7 +189,7 @@ func (c *complaint) remains(context.Context) error {
 // isGone wants the problem solved.
 func (c *complaint) isGone() {
 	c.t.Helper()
-	must(c.t, c.remains(c.ctx))
+	must.OK(c.t, c.remains(c.ctx))
 }
 
 // awaits waits for a condition.
@@ -195,7 +197,7 @@ func (r *reader) awaits(holds func() bool) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.ctx, typing)
 	defer cancel()
-	must(r.t, testnet.Await(ctx, func(context.Context) error {
+	must.OK(r.t, wait.Poll(ctx, func(context.Context) error {
 		if !holds() {
 			return errors.New("the condition does not hold")
 		}

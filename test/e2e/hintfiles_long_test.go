@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -118,13 +119,13 @@ func hintsForPrograms(r *reader) {
 	link.follow("ln").isGone()
 	r.types(renewLine + " && " + renewLine + " && cmp /etc/web/site.pem /etc/web/omen/web.crt")
 
-	must(r.t, r.WriteAgentConfig(r.certificates))
+	must.OK(r.t, r.WriteAgentConfig(r.certificates))
 	r.adds(fmt.Sprintf("[[certificate]]\nname = \"own\"\ncommon_name = %q", r.names.Server[0]))
 	r.sees(checkLine, "profile is missing").follow("omen-agent programs", "nginx")
 	r.adds(`profile = "shopfront"`)
 	unknown := r.sees(checkLine, "describe it in")
 	file := regexp.MustCompile(`/\S*\.toml`).FindString(unknown.text)
-	must(r.t, r.WriteFile(file, nil, 0o644))
+	must.OK(r.t, r.WriteFile(file, nil, 0o644))
 	r.sees(checkLine, "it is empty").follow("omen-agent programs", "ssl_certificate")
 	unknown.followWith("omen-agent programs", ">"+file).isGone()
 
@@ -146,8 +147,8 @@ func hintsForFolders(r *reader) {
 
 func hintsForRivals(r *reader) {
 	const script = "#!/bin/sh\nbao write pki_int/issue/keylime >/etc/keylime/certs/x\n"
-	must(r.t, r.WriteFile("/usr/local/bin/old-renewal", []byte(script), 0o755))
+	must.OK(r.t, r.WriteFile("/usr/local/bin/old-renewal", []byte(script), 0o755))
 	r.doctorSees("rivals", "/usr/local/bin/old-renewal").follow("rm").isGone()
-	must(r.t, r.WriteFile("/etc/cron.daily/old-renewal", []byte(script), 0o755))
+	must.OK(r.t, r.WriteFile("/etc/cron.daily/old-renewal", []byte(script), 0o755))
 	r.doctorSees("rivals", "/etc/cron.daily/old-renewal").follow("chmod").isGone()
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -18,8 +19,8 @@ import (
 func TestHintsForFleet(t *testing.T) {
 	r := newOffice(t, func(ctx context.Context, w *testnet.World, h *testnet.Host) error { return w.StartNewOpenBao(ctx, h) })
 	r.types("omen init --yes --virtual-roots " + testnet.VendorFile)
-	r.machine = &machine{Host: check(r.lab.World.AddHost(r.ctx, "web", "10.10.2.101"))(t), lab: r.lab}
-	must(t, r.operator.Write("fleet.toml", fmt.Sprintf("server = %q\n[host.web]\nnginx = \"web.test\"\n", testnet.BaoAddress)))
+	r.machine = &machine{Host: must.Get(r.lab.World.AddHost(r.ctx, "web", "10.10.2.101"))(t), lab: r.lab}
+	must.OK(t, r.operator.Write("fleet.toml", fmt.Sprintf("server = %q\n[host.web]\nnginx = \"web.test\"\n", testnet.BaoAddress)))
 	r.types("mkdir -p /etc/omen-agent")
 	line := hintsForJoin(r)
 	r.within("roles", hintsForApply)
@@ -30,7 +31,7 @@ func TestHintsForFleet(t *testing.T) {
 func (r *reader) describes() {
 	r.t.Helper()
 	const text = "[tpm]\ndevice = %q\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nreload = [\"/bin/true\"]\n"
-	must(r.t, r.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, text, r.TPM.Device()), 0o644))
+	must.OK(r.t, r.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, text, r.TPM.Device()), 0o644))
 }
 
 // joinLine returns the line that a command of the operator prints.
@@ -63,9 +64,9 @@ func hintsForJoin(r *reader) (line string) {
 	r.types("rm -r /run/omen-agent/nginx")
 	byHand.follow(unsealLine, "nginx")
 	r.types("rm /etc/nginx/omen/nginx.pem")
-	daemon := check(r.Start(runLog, "sh", "-c", "exec "+byHand.command("omen-agent run")))(r.t)
+	daemon := must.Get(r.Start(runLog, "sh", "-c", "exec "+byHand.command("omen-agent run")))(r.t)
 	r.awaits(func() bool { _, code := r.tries("test -e /etc/nginx/omen/nginx.pem"); return code == 0 })
-	must(r.t, daemon.Stop(typing))
+	must.OK(r.t, daemon.Stop(typing))
 	return line
 }
 

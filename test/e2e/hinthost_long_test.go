@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/tpm"
 )
@@ -103,7 +104,7 @@ func hintsForKeys(r *reader) {
 func (r *reader) serves() {
 	r.t.Helper()
 	r.types("cp /usr/bin/openssl /usr/local/lib/web") // the agent knows the process by its name
-	must(r.t, r.WriteFile("/usr/local/bin/web", []byte("#!/bin/sh\ncd /etc/web/omen\n"+
+	must.OK(r.t, r.WriteFile("/usr/local/bin/web", []byte("#!/bin/sh\ncd /etc/web/omen\n"+
 		"if [ -e /run/web.once ]; then mv /run/web.once /run/web.done; . /run/web.done; fi\n"+
 		"exec /usr/local/lib/web s_server -quiet -www -accept "+r.IP+":8443 -cert web.crt -cert_chain web.crt -key web.key\n"), 0o755))
 	r.adds("[certificate.service]\nstart = [\"/usr/local/bin/web\"]\nuser = \"root\"\npid_file = \"/run/web.pid\"\nprobe = \"" + r.IP + ":8443\"")
@@ -171,7 +172,7 @@ func hintsForSets(r *reader) {
 	moved.isGone()
 	r.types("test -e /etc/web/moved/web.crt -a ! -e /etc/web/omen/web.crt")
 
-	must(r.t, r.WriteAgentConfig(r.certificates))
+	must.OK(r.t, r.WriteAgentConfig(r.certificates))
 	orphan := r.sees(statusLine, "is not renewed")
 	orphan.follow("omen-agent uninstall").follow(renewLine).isGone()
 	r.types("test -e " + testnet.CertsDir + "/tenant.crt -a ! -e /etc/web/moved/web.crt")
@@ -184,9 +185,9 @@ func hintsForReload(r *reader) {
 	runs := func() bool { output, _ := r.tries(statusLine); return strings.Contains(output, "has been running") }
 	r.within("while it runs", func(r *reader) {
 		hold(r.ctx, r.t, r.Host, "/run/slow.lock")
-		first := check(r.Start("/var/log/renew.log", "omen-agent", "renew"))(r.t)
+		first := must.Get(r.Start("/var/log/renew.log", "omen-agent", "renew"))(r.t)
 		r.awaits(runs)
-		must(r.t, first.Stop(typing))
+		must.OK(r.t, first.Stop(typing))
 		r.sees("omen-agent rollback --certificate web", "wait until it has ended").follow(statusLine, "/usr/bin/flock", "has been running")
 	})
 	r.awaits(func() bool { return !runs() })
@@ -215,16 +216,16 @@ func TestHintsForTPM(t *testing.T) {
 func (r *reader) withTools() string { return "--tcti=swtpm:path=" + r.TPM.Socket() }
 
 func hintsForLeftovers(r *reader) {
-	check(r.TPM.Occupy(3))(r.t)
+	must.Get(r.TPM.Occupy(3))(r.t)
 	r.doctorSees("tpm-handles", "room for 0 objects").followWith("tpm2_flushcontext", r.withTools()).isGone()
-	check(r.TPM.Occupy(3))(r.t)
+	must.Get(r.TPM.Occupy(3))(r.t)
 	r.sees(renewLine, "another program uses the TPM").followWith("tpm2_flushcontext", r.withTools()).isGone()
 
-	must(r.t, r.TPM.Evict(attest.AKHandle))
-	check(r.TPM.Persist(tpm2.TPMRHOwner, attest.AKHandle, tpm2.ECCSRKTemplate))(r.t)
+	must.OK(r.t, r.TPM.Evict(attest.AKHandle))
+	must.Get(r.TPM.Persist(tpm2.TPMRHOwner, attest.AKHandle, tpm2.ECCSRKTemplate))(r.t)
 	r.doctorSees("tpm-attestation-key", "another program's key").followWith("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", attest.AKHandle, r.withTools())).isGone()
 
-	must(r.t, r.TPM.LockOut())
+	must.OK(r.t, r.TPM.LockOut())
 	r.doctorSees("tpm-lockout", "locked out").followWith("tpm2_dictionarylockout", r.withTools()).isGone()
 }
 
@@ -236,10 +237,10 @@ func hintsForOpenTPM(r *reader) {
 
 func hintsForClearedTPM(r *reader) {
 	wipe := func() {
-		must(r.t, r.TPM.Clear())
+		must.OK(r.t, r.TPM.Clear())
 		r.types("bao write -f auth/tpm/host/" + r.Name + "/accept-reset")
 	}
-	check(r.TPM.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate()))(r.t)
+	must.Get(r.TPM.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate()))(r.t)
 	r.types(renewLine)
 	wipe()
 	r.doctorSees("tpm-storage-root", "another key than the one on record").follow(renewLine).isGone()
@@ -250,7 +251,7 @@ func hintsForClearedTPM(r *reader) {
 
 func hintsForOwnerPassword(r *reader) {
 	r.types(renewLine)
-	must(r.t, r.TPM.SetAuth(tpm2.TPMRHOwner, "secret"))
+	must.OK(r.t, r.TPM.SetAuth(tpm2.TPMRHOwner, "secret"))
 	r.rebooted(r.ctx, r.t)
 	r.sees(unsealLine, "has a password").follow(renewLine)
 	r.rebooted(r.ctx, r.t)
@@ -258,7 +259,7 @@ func hintsForOwnerPassword(r *reader) {
 }
 
 func hintsForEKCertificate(r *reader) {
-	id := check(r.Identify(r.ctx))(r.t).TPMID
+	id := must.Get(r.Identify(r.ctx))(r.t).TPMID
 	r.edits(`s,^event_log.*,&\nek_certificate = "` + testnet.AnchorFile + `",`)
 	another := r.sees(renewLine, "the certificate is for another TPM")
 	r.edits("s,^ek_certificate.*," + regexp.MustCompile(`ek_certificate = ".*?"`).FindString(another.text) + ",")

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -41,7 +42,7 @@ func hintsForLateDamage(r *reader) {
 // beforeOpenBaoAnswers leads the host to OpenBao by a relay, which holds the first connection until act has returned.
 func (r *reader) beforeOpenBaoAnswers(act func() error) {
 	r.t.Helper()
-	relay := check(net.Listen("tcp", testnet.SpireIP+":0"))(r.t)
+	relay := must.Get(net.Listen("tcp", testnet.SpireIP+":0"))(r.t)
 	var relaying sync.WaitGroup
 	once := sync.OnceValue(act)
 	relaying.Go(func() {
@@ -73,13 +74,13 @@ func hintsForProgramWithoutTPM(r *reader) {
 	program := &install.Installer{Root: r.Root(), Set: install.Set{Name: "web", Folder: "/etc/web/omen"}}
 	items := []install.Item{{Name: "web", Profile: install.General}}
 	r.types(renewLine + " && rm -r /run/omen-agent/web")
-	spoiled := check(program.Spoiled(r.ctx, items))(r.t)
+	spoiled := must.Get(program.Spoiled(r.ctx, items))(r.t)
 	if len(spoiled) != 1 {
 		r.t.Fatalf("spoiled: %v", spoiled)
 	}
 	told := &complaint{reader: r, line: "Spoiled", words: spoiled[0].Err.Error(), text: " " + errhint.Of(spoiled[0].Err)}
 	told.follow(unsealLine, "web")
-	if spoiled = check(program.Spoiled(r.ctx, items))(r.t); len(spoiled) > 0 {
+	if spoiled = must.Get(program.Spoiled(r.ctx, items))(r.t); len(spoiled) > 0 {
 		r.t.Errorf("still spoiled: %v", spoiled)
 	}
 	r.types("openssl pkey -noout -in /etc/web/omen/web.key")

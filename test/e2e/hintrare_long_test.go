@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -22,7 +23,7 @@ func hintsForSessions(r *reader) {
 	}
 	for line, words := range map[string]string{"omen-agent doctor --check tpm-handles": " 0 sessions", renewLine: "another program uses the TPM"} {
 		for range 3 {
-			check(start.Execute(r.TPM))(r.t)
+			must.Get(start.Execute(r.TPM))(r.t)
 		}
 		r.sees(line, words).fills("-t (objects) and ", "").followWith("tpm2_flushcontext -l", r.withTools()).isGone()
 	}
@@ -45,11 +46,11 @@ func hintsForPersistentKeys(r *reader) {
 
 // No firmware has given the simulator's platform hierarchy a password.
 func hintsForBanks(r *reader) {
-	must(r.t, r.TPM.Allocate(tpm2.TPMAlgSHA1))
+	must.OK(r.t, r.TPM.Allocate(tpm2.TPMAlgSHA1))
 	c := r.doctorSees("tpm-pcr-banks", "tpm2_pcrallocate")
 	c.text = " " + c.text
 	c.followWith("tpm2_pcrallocate", r.withTools())
-	must(r.t, r.TPM.Reboot())
+	must.OK(r.t, r.TPM.Reboot())
 	c.isGone()
 }
 
@@ -60,7 +61,7 @@ func hintsForMainFile(r *reader) {
 	r.types("mkdir -p " + templates + " && echo '# mine' >" + mine + " && mv /etc/keylime/tenant.conf " + templates + "/tenant.j2")
 	r.types("cd " + templates + " && touch agent.j2 verifier.j2 registrar.j2 ca.j2 logging.j2")
 	const mapping = `{"version": "2.0", "components": {"agent": {}, "verifier": {}, "tenant": {}, "registrar": {}, "ca": {}, "logging": {}}}`
-	must(r.t, r.WriteFile(templates+"/mapping.json", []byte(mapping), 0o644))
+	must.OK(r.t, r.WriteFile(templates+"/mapping.json", []byte(mapping), 0o644))
 	c := r.sees(renewLine, "main configuration file is missing")
 	r.types("PATH=" + r.lab.World.Tools.Venv + "/bin:$PATH " + c.command("keylime_upgrade_config"))
 	c.isGone()
@@ -94,19 +95,19 @@ func hintsForOldRoot(r *reader) {
 	mount := r.ownCA("72h not_before_duration=8000h")
 	r.types(renewLine)
 	ends := r.doctorSees("pki-anchor", "replace the CA in time")
-	old := check(r.ReadFile(testnet.AnchorFile))(r.t)
+	old := must.Get(r.ReadFile(testnet.AnchorFile))(r.t)
 	root := r.types("bao write -field=certificate "+mount+"/root/rotate/internal common_name=Next issuer_name=next key_type=ec ttl=8760h 2>/dev/null") + "\n"
-	must(r.t, r.WriteFile(testnet.AnchorFile, append(old, root...), 0o644))
+	must.OK(r.t, r.WriteFile(testnet.AnchorFile, append(old, root...), 0o644))
 	r.types("bao write " + mount + "/root/replace default=next")
 	ends.follow(renewLine)
-	must(r.t, r.WriteFile(testnet.AnchorFile, []byte(root), 0o644))
+	must.OK(r.t, r.WriteFile(testnet.AnchorFile, []byte(root), 0o644))
 	r.types("openssl verify -CAfile " + testnet.AnchorFile + " /etc/web/omen/web.crt")
 	ends.isGone()
 }
 
 func hintsForNodeDown(r *reader) {
 	r.edits(`s,"` + testnet.BaoAddress + `",&\, "https://` + r.IP + `:8200",`)
-	r.doctorSees("openbao-reachable", "start OpenBao on that node").follow("bao auth list", "tpm/ tpm", check(r.lab.World.Tools.Version(r.ctx))(r.t))
+	r.doctorSees("openbao-reachable", "start OpenBao on that node").follow("bao auth list", "tpm/ tpm", must.Get(r.lab.World.Tools.Version(r.ctx))(r.t))
 }
 
 // Keylime's clients have the CA of its servers, in an OpenBao that was set up by hand.
@@ -122,6 +123,6 @@ func hintsForSharedCA(r *reader) {
 	line := c.command("omen init") + " --yes"
 	r.types(line+" "+r.sees(line, "was not created by omen").command("--pki"), "Keylime")
 	root := r.types("bao read -field=certificate " + testnet.ClientsPath + "/cert/ca")
-	must(r.t, r.WriteFile(testnet.ClientsAnchorFile, []byte(root), 0o644))
+	must.OK(r.t, r.WriteFile(testnet.ClientsAnchorFile, []byte(root), 0o644))
 	c.isGone()
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -75,7 +76,7 @@ func (r *reader) ownCA(ttl string) (mount string) {
 	mount = "pki_" + r.Name
 	r.types("bao secrets enable -max-lease-ttl=8760h -path=" + mount + " pki")
 	root := r.types("bao write -field=certificate " + mount + "/root/generate/internal common_name=Own key_type=ec ttl=" + ttl)
-	must(r.t, r.WriteFile(testnet.AnchorFile, []byte(root+"\n"), 0o644))
+	must.OK(r.t, r.WriteFile(testnet.AnchorFile, []byte(root+"\n"), 0o644))
 	r.lab.write(r.ctx, r.t, mount+"/roles/"+r.Name+".server", r.lab.read(r.ctx, r.t, r.role()))
 	r.allows(mount)
 	r.edits(`s,"pki_int","` + mount + `",`)
@@ -113,7 +114,7 @@ func (r *reader) accessor() string {
 
 func hintsForEntity(r *reader) {
 	r.types(renewLine)
-	id := check(r.Identify(r.ctx))(r.t).TPMID
+	id := must.Get(r.Identify(r.ctx))(r.t).TPMID
 	known := []string{"<TPM ID>", id, "<accessor of the auth method>", r.accessor()}
 	entity := strings.TrimSpace(r.types("bao write -field=id identity/lookup/entity alias_name=" + id + " alias_mount_accessor=" + r.accessor()))
 	r.types("bao write identity/entity/id/" + entity + " policies=more")
@@ -142,7 +143,7 @@ func hintsForNamespace(r *reader) {
 	r.doctorSees("auth-mount", "unlock the namespace").fills("<namespace>", "team").follow("bao namespace unlock")
 	r.doctorSees("auth-mount", "check that the auth method is mounted") // the namespace answers, and is empty
 
-	must(r.t, r.operator.Write("seal.hcl", "seal \"shamir\" {\nshares = 1\nthreshold = 1\n}\n"))
+	must.OK(r.t, r.operator.Write("seal.hcl", "seal \"shamir\" {\nshares = 1\nthreshold = 1\n}\n"))
 	made := r.types("bao namespace create -seal=seal.hcl vault")
 	share := regexp.MustCompile(`Unseal Key 1: (\S+)`).FindStringSubmatch(made)
 	r.edits("s,team,vault,")
@@ -196,7 +197,7 @@ func hintsForWorkload(r *reader) {
 func (r *reader) runsUntil(words string) {
 	r.t.Helper()
 	d := startRun(r.ctx, r.t, r.Host)
-	must(r.t, r.AwaitSaid(r.ctx, typing, words))
+	must.OK(r.t, r.AwaitSaid(r.ctx, typing, words))
 	d.terminate(r.ctx, r.t)
 }
 
@@ -208,7 +209,7 @@ func hintsForTokens(r *reader) {
 	create := func() string { return strings.TrimSpace(r.types("bao token create -field=token -policy=default")) }
 	token := create()
 	accessor := regexp.MustCompile(`accessor\s+(\S+)`).FindStringSubmatch(r.types("bao token lookup " + token))[1]
-	must(r.t, r.WriteFile("/etc/default/web", []byte("BAO_TOKEN="+token+"\n"), 0o600))
+	must.OK(r.t, r.WriteFile("/etc/default/web", []byte("BAO_TOKEN="+token+"\n"), 0o600))
 	r.doctorSees("static-token", "it holds a token").fills("ACCESSOR", accessor).follow("bao token revoke")
 	revoked(token)
 
@@ -227,8 +228,8 @@ const ownCertificate = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:
 // A server that sends its CA with its certificate has the fingerprint of that CA shown.
 func hintsForUnknownCA(r *reader) {
 	r.types("cd /etc/web && " + ownCertificate + r.IP)
-	server := check(r.Start("/var/log/own.log", "openssl", "s_server", "-www", "-accept", r.IP+":8200", "-cert", "/etc/web/own.crt", "-key", "/etc/web/own.key"))(r.t)
-	must(r.t, server.AwaitPort(r.ctx, r.IP+":8200"))
+	server := must.Get(r.Start("/var/log/own.log", "openssl", "s_server", "-www", "-accept", r.IP+":8200", "-cert", "/etc/web/own.crt", "-key", "/etc/web/own.key"))(r.t)
+	must.OK(r.t, server.AwaitPort(r.ctx, r.IP+":8200"))
 	r.edits("s," + testnet.BaoAddress + ",https://" + r.IP + ":8200,")
 	c := r.sees(renewLine, "hint: the server's chain ends in")
 	c.fills("<its CA file>", "/etc/web/own.crt").follow("openssl", regexp.MustCompile(`fingerprint ([^,]+)`).FindStringSubmatch(c.text)[1])
@@ -246,11 +247,11 @@ func hintsForEndorsement(r *reader) {
 
 // The TPM has measured more than the event log says.
 func hintsForEventLog(r *reader) {
-	log := check(os.ReadFile("../../attest/eventlog/testdata/logs/ubuntu-2404-amd-sevsnp.bin"))(r.t)
-	must(r.t, r.TPM.Replay(log))
+	log := must.Get(os.ReadFile("../../attest/eventlog/testdata/logs/ubuntu-2404-amd-sevsnp.bin"))(r.t)
+	must.OK(r.t, r.TPM.Replay(log))
 	r.event(r.t)
 	r.enrol(r.ctx, r.t)
-	must(r.t, r.WriteFile("/etc/web/event-log", log, 0o600))
+	must.OK(r.t, r.WriteFile("/etc/web/event-log", log, 0o600))
 	r.types("bao write auth/tpm/role/logged way_in=allow-list pcrs=0,1,2,3,4,5,6,7 ek_classes=virtual secure_boot=enforce")
 	r.types("bao write auth/tpm/host/" + r.Name + " roles=logged")
 	r.edits(`s/^role  *= .*/role = "logged"/; s,^event_log.*,event_log = "/etc/web/event-log",`)
@@ -268,22 +269,22 @@ func hintsForVersion(r *reader) {
 		fmt.Fprintf(w, `{"errors":[%q]}`, attest.RefusalPrefix+string(attest.RuleSyntax))
 	})
 	r.edits("s," + testnet.BaoAddress + "," + other.address + ",")
-	r.doctorSees("plugin-version", "does not accept this agent's messages").follow("bao auth list", "tpm/ tpm", check(r.lab.World.Tools.Version(r.ctx))(r.t))
+	r.doctorSees("plugin-version", "does not accept this agent's messages").follow("bao auth list", "tpm/ tpm", must.Get(r.lab.World.Tools.Version(r.ctx))(r.t))
 }
 
 // A new server is initialised and unsealed as the doctor says.
 func hintsForNewServer(r *reader) {
 	address := r.IP + ":8200"
 	r.types("cd /etc/web && " + ownCertificate + r.IP)
-	must(r.t, r.WriteFile("/etc/web/bao.hcl", fmt.Appendf(nil, `storage "inmem" {}
+	must.OK(r.t, r.WriteFile("/etc/web/bao.hcl", fmt.Appendf(nil, `storage "inmem" {}
 listener "tcp" {
   address = %q
   tls_cert_file = "/etc/web/own.crt"
   tls_key_file = "/etc/web/own.key"
 }
 `, address), 0o600))
-	server := check(r.Start("/var/log/own.log", "bao", "server", "-config", "/etc/web/bao.hcl"))(r.t)
-	must(r.t, server.AwaitPort(r.ctx, address))
+	server := must.Get(r.Start("/var/log/own.log", "bao", "server", "-config", "/etc/web/bao.hcl"))(r.t)
+	must.OK(r.t, server.AwaitPort(r.ctx, address))
 	r.edits("s," + testnet.BaoAddress + ",https://" + address + ",; s," + testnet.BaoCAFile + ",/etc/web/own.crt,")
 	const trusting = "BAO_CACERT=/etc/web/own.crt "
 	shares := r.types(trusting + r.doctorSees("openbao-seal", "not initialised").command("bao operator init"))

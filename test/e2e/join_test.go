@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -31,12 +32,12 @@ func (l *lab) newcomer(ctx context.Context, t *testing.T, name string) *newcomer
 	t.Helper()
 	m := l.add(ctx, t, name, testnet.Tenant)
 	l.remove(ctx, t, "auth/tpm/host/"+name)
-	id := attest.TPMID(check(m.Identify(ctx))(t).TPMID)
+	id := attest.TPMID(must.Get(m.Identify(ctx))(t).TPMID)
 	l.remove(ctx, t, "auth/tpm/tombstone/"+string(id))
-	check(m.Must(ctx, "rm", "-r", "/etc/omen-agent"))(t)
-	must(t, m.MkdirAll("/etc/omen-agent", 0o755))
-	must(t, m.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n", m.TPM.Device()), 0o644))
-	return &newcomer{machine: m, line: []string{testnet.BaoAddress, check(l.World.JoinDocument(ctx, nil))(t)}, id: id}
+	must.Get(m.Must(ctx, "rm", "-r", "/etc/omen-agent"))(t)
+	must.OK(t, m.MkdirAll("/etc/omen-agent", 0o755))
+	must.OK(t, m.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n", m.TPM.Device()), 0o644))
+	return &newcomer{machine: m, line: []string{testnet.BaoAddress, must.Get(l.World.JoinDocument(ctx, nil))(t)}, id: id}
 }
 
 // allowTenant writes the PKI role of Keylime's tenant on a host, and the policy.
@@ -55,7 +56,7 @@ func (l *lab) allowTenant(ctx context.Context, t *testing.T, host string) {
 // join types the line, with these words and flags behind it.
 func (n *newcomer) join(ctx context.Context, t *testing.T, more ...string) testnet.Result {
 	t.Helper()
-	return check(n.Run(ctx, "/usr/bin/omen-agent", append(append([]string{"join"}, n.line...), more...)...))(t)
+	return must.Get(n.Run(ctx, "/usr/bin/omen-agent", append(append([]string{"join"}, n.line...), more...)...))(t)
 }
 
 func (n *newcomer) approve(ctx context.Context, t *testing.T) {
@@ -89,7 +90,7 @@ func TestJoin(t *testing.T) {
 	t.Log(asked.Stdout + asked.Stderr)
 	wantEnd(t, n.Host, asked, 9, "code "+code, "omen approve", "nothing was changed on this host")
 	var waiting struct{ Code string }
-	must(t, json.Unmarshal([]byte(n.join(ctx, t, "tenant", "--no-wait", "--output", "json").Stdout), &waiting))
+	must.OK(t, json.Unmarshal([]byte(n.join(ctx, t, "tenant", "--no-wait", "--output", "json").Stdout), &waiting))
 	if waiting.Code != code {
 		t.Errorf("the code is %q, not %q", waiting.Code, code)
 	}
@@ -97,7 +98,7 @@ func TestJoin(t *testing.T) {
 
 	lines := []*waitingLine{n.begin(t, "tenant"), n.begin(t, "tenant")} // by cloud-init, and by a person
 	for _, line := range lines {
-		must(t, line.said(ctx, code))
+		must.OK(t, line.said(ctx, code))
 	}
 	n.approve(ctx, t)
 	already := 0
@@ -122,7 +123,7 @@ func TestJoin(t *testing.T) {
 			NotAfter     time.Time `json:"not_after"`
 		}
 	}
-	must(t, json.Unmarshal([]byte(n.join(ctx, t, "tenant", "--output", "json").Stdout), &told))
+	must.OK(t, json.Unmarshal([]byte(n.join(ctx, t, "tenant", "--output", "json").Stdout), &told))
 	if !told.Already || told.Host != n.Name || len(told.Certificates) != 1 || told.Certificates[0].CommonName != "joins.test" || time.Until(told.Certificates[0].NotAfter) < 23*time.Hour {
 		t.Errorf("%+v", told)
 	}
@@ -135,15 +136,15 @@ func TestJoinWithSHA1Alone(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
 	n := l.newcomer(ctx, t, "sha1")
-	must(t, n.TPM.Allocate(tpm2.TPMAlgSHA1))
+	must.OK(t, n.TPM.Allocate(tpm2.TPMAlgSHA1))
 	const remedy = "tpm2_pcrallocate sha256:all+sha1:none"
 	wantEnd(t, n.Host, agent(ctx, t, n.Host, "identity"), 0, string(n.id), "NOT measured", remedy)
-	wantEnd(t, n.Host, check(n.Run(ctx, "/usr/bin/omen-agent", "join", "https://127.0.0.1:1", n.line[1], "tenant", "--no-wait"))(t), 4, remedy)
+	wantEnd(t, n.Host, must.Get(n.Run(ctx, "/usr/bin/omen-agent", "join", "https://127.0.0.1:1", n.line[1], "tenant", "--no-wait"))(t), 4, remedy)
 	l.allowTenant(ctx, t, n.Name)
 	n.approve(ctx, t)
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 0, remedy, "sha1.test valid until")
-	must(t, n.TPM.Reboot())
-	check(n.Must(ctx, "rm", "-r", "/run/omen-agent"))(t)
+	must.OK(t, n.TPM.Reboot())
+	must.Get(n.Must(ctx, "rm", "-r", "/run/omen-agent"))(t)
 	wantEnd(t, n.Host, agent(ctx, t, n.Host, "unseal"), 0)
 }
 
@@ -153,19 +154,19 @@ func TestJoinWithoutAUnit(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
 	n := l.newcomer(ctx, t, "unitless")
-	must(t, l.World.Bao.AllowPrograms(ctx, n.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"unitless.test"}}))
+	must.OK(t, l.World.Bao.AllowPrograms(ctx, n.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"unitless.test"}}))
 	n.approve(ctx, t)
-	before := check(n.ReadFile(testnet.AgentConfig))(t)
+	before := must.Get(n.ReadFile(testnet.AgentConfig))(t)
 	wantEnd(t, n.Host, n.join(ctx, t, "nginx"), 7, "no way to restart the service", "all changes on this host were undone",
 		"hint: add to "+testnet.AgentConfig+" how it starts, then join again: a [[certificate]] with its profile")
 
 	service := "\n[[certificate]]\nprofile = \"nginx\"\n[certificate.service]\nreload = "
-	must(t, n.WriteFile(testnet.AgentConfig, []byte(string(before)+service+"[\"true\"]\n"), 0o644))
+	must.OK(t, n.WriteFile(testnet.AgentConfig, []byte(string(before)+service+"[\"true\"]\n"), 0o644))
 	wantEnd(t, n.Host, n.join(ctx, t, "nginx"), 2, testnet.AgentConfig+":7: ", "nothing was changed on this host")
 	service = string(before) + service + "[\"/bin/true\"]\n"
-	must(t, n.WriteFile(testnet.AgentConfig, []byte(service+"[[certificate]]\nprofile = \"keylime-tenant\"\n"), 0o644))
+	must.OK(t, n.WriteFile(testnet.AgentConfig, []byte(service+"[[certificate]]\nprofile = \"keylime-tenant\"\n"), 0o644))
 	wantEnd(t, n.Host, n.join(ctx, t, "nginx"), 2, "profile keylime-tenant, but this line does not include that program", "nothing was changed on this host")
-	must(t, n.WriteFile(testnet.AgentConfig, []byte(service), 0o644))
+	must.OK(t, n.WriteFile(testnet.AgentConfig, []byte(service), 0o644))
 	wantEnd(t, n.Host, n.join(ctx, t, "nginx"), 0, "installed, not proven", "ssl_certificate")
 }
 
@@ -180,16 +181,16 @@ func TestJoinByANewerDocument(t *testing.T) {
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 0)
 	first := generation(t, n.Host)
 
-	both := append(check(n.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t), l.World.RootPEM()...)
-	n.line[1] = check(l.World.JoinDocument(ctx, both))(t)
+	both := append(must.Get(n.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t), l.World.RootPEM()...)
+	n.line[1] = must.Get(l.World.JoinDocument(ctx, both))(t)
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 0, "newer.test valid until")
-	if now := check(n.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t); string(now) != string(both) || generation(t, n.Host) == first {
+	if now := must.Get(n.ReadFile("/etc/omen-agent/joined/openbao-ca.pem"))(t); string(now) != string(both) || generation(t, n.Host) == first {
 		t.Errorf("the CAs are\n%s\nand %s is in use", now, generation(t, n.Host))
 	}
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 0, "has already joined")
 
-	check(n.Must(ctx, "sed", "-i", "s/^role = .*/role = \"ours\"/", testnet.AgentConfig))(t)
-	n.line[1] = check(l.World.JoinDocument(ctx, nil))(t)
+	must.Get(n.Must(ctx, "sed", "-i", "s/^role = .*/role = \"ours\"/", testnet.AgentConfig))(t)
+	n.line[1] = must.Get(l.World.JoinDocument(ctx, nil))(t)
 	before := installed(t, n.Host)
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 2, "-role = \"ours\"", "nothing was changed")
 	wantSame(t, before, installed(t, n.Host))
@@ -201,30 +202,30 @@ func TestJoinWithOmen(t *testing.T) {
 	ctx, l := shared(t)
 	n := l.newcomer(ctx, t, "line")
 	vendor := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: l.World.VendorRoot().Raw})
-	must(t, l.Spire.WriteFile("/etc/vendor.pem", vendor, 0o644))
-	must(t, l.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.line]\ntenant = [\"line.test\"]\n", testnet.BaoAddress), 0o644))
+	must.OK(t, l.Spire.WriteFile("/etc/vendor.pem", vendor, 0o644))
+	must.OK(t, l.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.line]\ntenant = [\"line.test\"]\n", testnet.BaoAddress), 0o644))
 
 	l.omen(ctx, t, "", "init", "--yes", "--keylime", "--pki", "pki_fleet", "--virtual-roots", "/etc/vendor.pem", "--address", testnet.BaoAddress)
 	line := strings.Fields(l.omen(ctx, t, "", "join-line", "tenant"))
-	wantEnd(t, n.Host, check(n.Run(ctx, line[0], append(line[1:], "--no-wait")...))(t), 9, n.id.Code().String())
+	wantEnd(t, n.Host, must.Get(n.Run(ctx, line[0], append(line[1:], "--no-wait")...))(t), 9, n.id.Code().String())
 	l.omen(ctx, t, n.id.Code().String(), "approve", "line", "--file", "/etc/fleet.toml")
-	wantEnd(t, n.Host, check(n.Run(ctx, line[0], line[1:]...))(t), 0, "line.test valid until")
+	wantEnd(t, n.Host, must.Get(n.Run(ctx, line[0], line[1:]...))(t), 0, "line.test valid until")
 	if said := l.omen(ctx, t, "", "host", "line"); !strings.Contains(said, ", installed\n") {
 		t.Errorf("the host has not reported:\n%s", said)
 	}
-	must(t, l.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.row]\nwas = \"line\"\ntenant = [\"row.test\"]\n", testnet.BaoAddress), 0o644))
+	must.OK(t, l.Spire.WriteFile("/etc/fleet.toml", fmt.Appendf(nil, "server = %q\n[host.row]\nwas = \"line\"\ntenant = [\"row.test\"]\n", testnet.BaoAddress), 0o644))
 	if said := l.omen(ctx, t, "", "apply", "--yes", "--no-ssh", "--file", "/etc/fleet.toml"); !strings.Contains(said, "! row  has no row.test") {
 		t.Errorf("the host has its old name, and omen says:\n%s", said)
 	}
-	wantEnd(t, n.Host, check(n.Run(ctx, line[0], "renew"))(t), 0, "row")
-	wantEnd(t, n.Host, check(n.Run(ctx, line[0], "report"))(t), 0, "not asked")
+	wantEnd(t, n.Host, must.Get(n.Run(ctx, line[0], "renew"))(t), 0, "row")
+	wantEnd(t, n.Host, must.Get(n.Run(ctx, line[0], "report"))(t), 0, "not asked")
 	l.omen(ctx, t, "", "apply", "--no-ssh", "--wait", "1s", "--file", "/etc/fleet.toml")
 }
 
 // omen is what the operator's program prints, which has to succeed. Its input is one line.
 func (l *lab) omen(ctx context.Context, t *testing.T, input string, args ...string) string {
 	t.Helper()
-	admin, program := check(l.World.Bao.Admin(ctx))(t), check(l.World.Tools.Program("omen"))(t)
+	admin, program := must.Get(l.World.Bao.Admin(ctx))(t), must.Get(l.World.Tools.Program("omen"))(t)
 	cmd := l.Spire.Command(ctx, program, args...)
 	cmd.Env = append(cmd.Env, "BAO_ADDR="+testnet.BaoAddress, "BAO_CACERT="+testnet.BaoCAFile, "BAO_TOKEN="+admin.Token())
 	cmd.Stdin = strings.NewReader(input + "\n")
@@ -249,7 +250,7 @@ func (n *newcomer) begin(t *testing.T, more ...string) *waitingLine {
 	n.lines++
 	log := fmt.Sprintf("/var/log/join-%d.log", n.lines)
 	script := `omen-agent "$@"; echo "ended with code $?"`
-	p := check(n.Start(log, "sh", append([]string{"-c", script, "sh", "join"}, append(n.line, more...)...)...))(t)
+	p := must.Get(n.Start(log, "sh", append([]string{"-c", script, "sh", "join"}, append(n.line, more...)...)...))(t)
 	return &waitingLine{n, log, p}
 }
 
@@ -277,7 +278,7 @@ func (w *waitingLine) end(t *testing.T) (code int) {
 		t.Fatalf("it does not end:\n%s", w.text())
 	}
 	_, last, _ := strings.Cut(w.text(), "ended with code ")
-	check(fmt.Sscan(last, &code))(t)
+	must.Get(fmt.Sscan(last, &code))(t)
 	return code
 }
 
@@ -301,10 +302,10 @@ func TestJoinIsRefused(t *testing.T) {
 		"no address":                {[]string{"bao.test", hash, "tenant"}, 2, []string{"https://host:port"}},
 		"nobody there":              {[]string{"https://127.0.0.1:1", hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "check the address"}},
 		"a document without an end": {[]string{l.serve(ctx, t, tooLong).address, hash, "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen join-line"}},
-		"a CA that does not vouch for the server": {[]string{url, check(l.World.JoinDocument(ctx, l.World.RootPEM()))(t), "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen init"}},
+		"a CA that does not vouch for the server": {[]string{url, must.Get(l.World.JoinDocument(ctx, l.World.RootPEM()))(t), "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen init"}},
 		"another TPM": {[]string{url, hash, "tenant", "--device", "unix:/run/none"}, 1, []string{"does not match agent.toml"}},
 	} {
-		said := check(n.Run(ctx, "/usr/bin/omen-agent", append([]string{"join"}, row.line...)...))(t)
+		said := must.Get(n.Run(ctx, "/usr/bin/omen-agent", append([]string{"join"}, row.line...)...))(t)
 		t.Logf("%s:\n%s", what, said.Stderr)
 		wantEnd(t, n.Host, said, row.code, row.says...)
 		wantSame(t, before, installed(t, n.Host))
@@ -312,7 +313,7 @@ func TestJoinIsRefused(t *testing.T) {
 
 	t.Log("not root")
 	others := append([]string{"--reuid", "65534", "--clear-groups", "omen-agent", "join"}, append(n.line, "tenant")...)
-	wantEnd(t, n.Host, check(n.Run(ctx, "setpriv", others...))(t), 1, "nothing was changed", "as root")
+	wantEnd(t, n.Host, must.Get(n.Run(ctx, "setpriv", others...))(t), 1, "nothing was changed", "as root")
 
 	t.Log("an agent.toml that people wrote")
 	n.replaceFile(t, testnet.AgentConfig, []byte(n.AgentTOML(n.certificates)))
@@ -329,8 +330,8 @@ func TestJoinEndsInTheMiddle(t *testing.T) {
 	n := l.newcomer(ctx, t, "middle")
 	before := installed(t, n.Host)
 	line := n.begin(t, "tenant")
-	must(t, line.said(ctx, n.id.Code().String()))
-	check(n.Must(ctx, "pkill", "-INT", "omen-agent"))(t)
+	must.OK(t, line.said(ctx, n.id.Code().String()))
+	must.Get(n.Must(ctx, "pkill", "-INT", "omen-agent"))(t)
 	code := line.end(t)
 	t.Log(line.text())
 	if code != 1 || !strings.Contains(line.text(), "interrupted") || !strings.Contains(line.text(), "nothing was changed") {
@@ -346,16 +347,16 @@ func TestJoinEndsInTheMiddle(t *testing.T) {
 	t.Log("killed")
 	l.allowTenant(ctx, t, n.Name)
 	const middle = "inject=symlinkat:signal=KILL" // in the installation, agent.toml is in its place
-	check(n.Run(ctx, "strace", append([]string{"-f", "-qq", "-o", "/dev/null", "-e", "trace=symlinkat", "-e", middle, "omen-agent", "join"}, append(n.line, "tenant")...)...))(t)
+	must.Get(n.Run(ctx, "strace", append([]string{"-f", "-qq", "-o", "/dev/null", "-e", "trace=symlinkat", "-e", middle, "omen-agent", "join"}, append(n.line, "tenant")...)...))(t)
 	if !n.Exists("/etc/omen-agent/joined/joining.json") {
 		t.Error("it was not killed in the middle")
 	}
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 0)
 
 	t.Log("one program more, which is not there")
-	joined := check(n.ReadFile(testnet.AgentConfig))(t)
+	joined := must.Get(n.ReadFile(testnet.AgentConfig))(t)
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant", "nginx"), 6, "all changes on this host were undone")
-	if now := check(n.ReadFile(testnet.AgentConfig))(t); string(now) != string(joined) {
+	if now := must.Get(n.ReadFile(testnet.AgentConfig))(t); string(now) != string(joined) {
 		t.Errorf("agent.toml is another one:\n%s", now)
 	}
 }

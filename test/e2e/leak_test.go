@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -52,7 +53,7 @@ func TestNothingLeaks(t *testing.T) {
 			searchProcesses(t, h, secrets)
 		})
 	}
-	audit := check(l.Spire.ReadFile(testnet.BaoAudit))(t)
+	audit := must.Get(l.Spire.ReadFile(testnet.BaoAudit))(t)
 	for _, want := range []string{"auth/tpm/login", "pki_int/sign/auth.server", "hmac-sha256:"} {
 		if !bytes.Contains(audit, []byte(want)) {
 			t.Errorf("the audit log does not hold %q, so that it proves nothing", want)
@@ -81,8 +82,8 @@ func keySecrets(t *testing.T, h *testnet.Host) []secret {
 		if block == nil || block.Type != "PRIVATE KEY" {
 			continue
 		}
-		key := check(x509.ParsePKCS8PrivateKey(block.Bytes))(t).(*ecdsa.PrivateKey)
-		scalar := check(key.Bytes())(t)
+		key := must.Get(x509.ParsePKCS8PrivateKey(block.Bytes))(t).(*ecdsa.PrivateKey)
+		scalar := must.Get(key.Bytes())(t)
 		all = append(all, secret{name + " in PEM", []byte(strings.Split(text, "\n")[1])},
 			secret{name, scalar}, secret{name + " in hexadecimal", []byte(hex.EncodeToString(scalar))},
 			secret{name + " in DER", block.Bytes})
@@ -115,7 +116,7 @@ var keyFile = regexp.MustCompile(`^/run/omen-agent/keylime/gen-[0-9]{6}/[a-z-]+\
 // OpenBao's own folders are another machine's, where it matters.
 func searchFiles(ctx context.Context, t *testing.T, h *testnet.Host, born time.Time, secrets []secret) {
 	t.Helper()
-	result := check(h.Must(ctx, "find", "/etc", "/var/lib", "/var/log", "/run",
+	result := must.Get(h.Must(ctx, "find", "/etc", "/var/lib", "/var/log", "/run",
 		"-xdev", "-type", "f", "-newerct", fmt.Sprintf("@%d", born.Unix())))(t)
 	searched := 0
 	for name := range strings.Lines(result.Stdout) {
@@ -123,7 +124,7 @@ func searchFiles(ctx context.Context, t *testing.T, h *testnet.Host, born time.T
 		if strings.HasPrefix(name, "/etc/openbao/") || strings.HasPrefix(name, "/var/lib/openbao/") {
 			continue
 		}
-		found := leaks(check(h.ReadFile(name))(t), secrets)
+		found := leaks(must.Get(h.ReadFile(name))(t), secrets)
 		if keyFile.MatchString(name) {
 			if !slices.Contains(found, "PRIVATE KEY") {
 				t.Errorf("%s holds no key", name)
@@ -144,7 +145,7 @@ func searchFiles(ctx context.Context, t *testing.T, h *testnet.Host, born time.T
 func searchProcesses(t *testing.T, h *testnet.Host, secrets []secret) {
 	t.Helper()
 	services := 0
-	for _, entry := range check(h.ReadDir("/proc"))(t) {
+	for _, entry := range must.Get(h.ReadDir("/proc"))(t) {
 		if _, err := strconv.Atoi(entry.Name()); err != nil {
 			continue
 		}
@@ -201,7 +202,7 @@ var modes = []struct{ path, mode, owner string }{
 func TestModes(t *testing.T) {
 	_, l := shared(t)
 	for _, h := range []*testnet.Host{l.Spire, l.Auth} {
-		keylime := strconv.Itoa(check(h.User("keylime"))(t).UID)
+		keylime := strconv.Itoa(must.Get(h.User("keylime"))(t).UID)
 		met := map[int]bool{}
 		for name, line := range installed(t, h) {
 			if !isOurs(name) {

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -21,9 +22,9 @@ import (
 func (l *lab) client(t *testing.T, token string) *api.Client {
 	t.Helper()
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(check(l.Spire.ReadFile(testnet.BaoCAFile))(t))
+	roots.AppendCertsFromPEM(must.Get(l.Spire.ReadFile(testnet.BaoCAFile))(t))
 	config := api.DefaultConfig()
-	must(t, config.Error)
+	must.OK(t, config.Error)
 	// By address: this program has the machine's /etc/hosts.
 	config.Address = "https://" + testnet.SpireIP + ":8200"
 	config.HttpClient = &http.Client{
@@ -31,7 +32,7 @@ func (l *lab) client(t *testing.T, token string) *api.Client {
 		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}},
 	}
 	config.MaxRetries = 0
-	client := check(api.NewClient(config))(t)
+	client := must.Get(api.NewClient(config))(t)
 	client.SetToken(token)
 	return client
 }
@@ -39,19 +40,19 @@ func (l *lab) client(t *testing.T, token string) *api.Client {
 // login proves a host by its own TPM, as omen-agent does, and gives the token.
 func (l *lab) login(ctx context.Context, t *testing.T, h *testnet.Host) string {
 	t.Helper()
-	prover := check(host.Open(ctx, host.Config{Device: h.TPM.Device(), EventLog: host.NoEventLog}))(t)
-	defer func() { must(t, prover.Close()) }()
+	prover := must.Get(host.Open(ctx, host.Config{Device: h.TPM.Device(), EventLog: host.NoEventLog}))(t)
+	defer func() { must.OK(t, prover.Close()) }()
 	client := l.client(t, "")
-	request := check(prover.Request(ctx, testnet.AgentRole))(t)
+	request := must.Get(prover.Request(ctx, testnet.AgentRole))(t)
 	message := map[string]any{
 		"v": request.V, "role": request.Role, "ek_certificate": request.EKCertificate, "ak_public": request.AKPublic,
 	}
 	var challenge attest.Challenge
-	decode(t, check(client.Logical().WriteWithContext(ctx, "auth/tpm/challenge", message))(t).Data, &challenge)
-	proof := check(prover.Login(ctx, host.Claim{Role: testnet.AgentRole, Audience: testnet.BaoAudience}, &challenge))(t)
+	decode(t, must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/challenge", message))(t).Data, &challenge)
+	proof := must.Get(prover.Login(ctx, host.Claim{Role: testnet.AgentRole, Audience: testnet.BaoAudience}, &challenge))(t)
 	answer := map[string]any{}
 	decode(t, proof, &answer)
-	secret := check(client.Logical().WriteWithContext(ctx, "auth/tpm/login", answer))(t)
+	secret := must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/login", answer))(t)
 	if got := secret.Auth.Metadata["host"]; got != h.Name {
 		t.Fatalf("%s logged in as %s", h.Name, got)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -33,7 +34,7 @@ type machine struct {
 func (l *lab) add(ctx context.Context, t *testing.T, name string, service testnet.Component) *machine {
 	t.Helper()
 	address := fmt.Sprintf("10.10.2.%d", 100+l.hosts.Add(1))
-	h := check(l.World.AddHost(ctx, name, address))(t)
+	h := must.Get(l.World.AddHost(ctx, name, address))(t)
 	own := name + ".keylime." + testnet.Domain
 	m := &machine{
 		Host: h, lab: l, service: string(service),
@@ -48,18 +49,18 @@ func (l *lab) add(ctx context.Context, t *testing.T, name string, service testne
 	default:
 		m.address, m.certificates = address+":9002", agentCertificates(own, address)
 	}
-	must(t, l.World.InstallKeylime(ctx, h, service))
-	must(t, h.WriteAgentConfig(m.certificates))
-	must(t, l.World.Bao.AllowNames(ctx, m.names))
+	must.OK(t, l.World.InstallKeylime(ctx, h, service))
+	must.OK(t, h.WriteAgentConfig(m.certificates))
+	must.OK(t, l.World.Bao.AllowNames(ctx, m.names))
 	m.enrol(ctx, t)
 	return m
 }
 
 func (m *machine) enrol(ctx context.Context, t *testing.T) {
 	t.Helper()
-	id := check(m.Identify(ctx))(t)
+	id := must.Get(m.Identify(ctx))(t)
 	id.Unmeasured = "" // zeros, until a test measures something
-	must(t, m.lab.World.Bao.Enrol(ctx, m.Name, id))
+	must.OK(t, m.lab.World.Bao.Enrol(ctx, m.Name, id))
 }
 
 func verifierCertificates(name, address string) []testnet.Certificate {
@@ -79,25 +80,25 @@ func agentCertificates(name, address string) []testnet.Certificate {
 // renew runs omen-agent renew and wants this exit code.
 func renew(ctx context.Context, t *testing.T, h *testnet.Host, code int) testnet.Result {
 	t.Helper()
-	return check(scenarios.Renew(ctx, h, code))(t)
+	return must.Get(scenarios.Renew(ctx, h, code))(t)
 }
 
 // agent runs omen-agent with these arguments.
 func agent(ctx context.Context, t *testing.T, h *testnet.Host, args ...string) testnet.Result {
 	t.Helper()
-	return check(h.Run(ctx, "/usr/bin/omen-agent", append([]string{"--config", testnet.AgentConfig}, args...)...))(t)
+	return must.Get(h.Run(ctx, "/usr/bin/omen-agent", append([]string{"--config", testnet.AgentConfig}, args...)...))(t)
 }
 
 // served is the certificate on the wire, its chain checked.
 func (m *machine) served(ctx context.Context, t *testing.T) *x509.Certificate {
 	t.Helper()
-	return check(m.lab.World.Served(ctx, m.address))(t)
+	return must.Get(m.lab.World.Served(ctx, m.address))(t)
 }
 
 // wantServed wants the installed certificate on the wire.
 func (m *machine) wantServed(ctx context.Context, t *testing.T) {
 	t.Helper()
-	m.wantLeaf(ctx, t, check(m.Installed(m.service))(t))
+	m.wantLeaf(ctx, t, must.Get(m.Installed(m.service))(t))
 }
 
 // wantLeaf wants this very certificate on the wire.
@@ -123,15 +124,15 @@ func (m *machine) changeConfig(t *testing.T, old, changed string) {
 func (m *machine) replaceFile(t *testing.T, name string, content []byte) {
 	t.Helper()
 	if !m.Exists(name) {
-		must(t, m.WriteFile(name, content, 0o644))
-		t.Cleanup(func() { check(m.Must(context.Background(), "rm", name))(t) })
+		must.OK(t, m.WriteFile(name, content, 0o644))
+		t.Cleanup(func() { must.Get(m.Must(context.Background(), "rm", name))(t) })
 		return
 	}
-	info := check(m.Stat(name))(t)
+	info := must.Get(m.Stat(name))(t)
 	owner := info.Sys().(*syscall.Stat_t)
-	old := check(m.ReadFile(name))(t)
+	old := must.Get(m.ReadFile(name))(t)
 	write := func(text []byte) {
-		must(t, m.WriteFileAs(name, text, info.Mode(), int(owner.Uid), int(owner.Gid)))
+		must.OK(t, m.WriteFileAs(name, text, info.Mode(), int(owner.Uid), int(owner.Gid)))
 	}
 	write(content)
 	t.Cleanup(func() { write(old) })
@@ -161,13 +162,13 @@ func (l listing) walk(t *testing.T, h *testnet.Host, name string) {
 	line := fmt.Sprintf("%v %d:%d", info.Mode(), owner.Uid, owner.Gid)
 	switch {
 	case info.IsDir():
-		for _, entry := range check(h.ReadDir(name))(t) {
+		for _, entry := range must.Get(h.ReadDir(name))(t) {
 			l.walk(t, h, path.Join(name, entry.Name()))
 		}
 	case info.Mode().Type() != 0:
-		line += " -> " + check(h.Readlink(name))(t)
+		line += " -> " + must.Get(h.Readlink(name))(t)
 	case !strings.HasPrefix(name, "/var/lib/omen-agent/state/"):
-		line += fmt.Sprintf(" %x", sha256.Sum256(check(h.ReadFile(name))(t)))
+		line += fmt.Sprintf(" %x", sha256.Sum256(must.Get(h.ReadFile(name))(t)))
 	}
 	l[name] = line
 }
@@ -186,5 +187,5 @@ const current = "/var/lib/omen-agent/keylime/current"
 // generation is the number of the set that is current.
 func generation(t *testing.T, h *testnet.Host) string {
 	t.Helper()
-	return check(h.Readlink(current))(t)
+	return must.Get(h.Readlink(current))(t)
 }

@@ -10,7 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -25,14 +27,14 @@ func TestMetrics(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
 	m := l.add(ctx, t, "metrics", testnet.Agent)
-	must(t, m.MkdirAll("/var/lib/prometheus/node-exporter", 0o755))
-	check(m.Must(ctx, "chown", "-R", "nobody", "/var/lib/prometheus"))(t)
-	must(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+
+	must.OK(t, m.MkdirAll("/var/lib/prometheus/node-exporter", 0o755))
+	must.Get(m.Must(ctx, "chown", "-R", "nobody", "/var/lib/prometheus"))(t)
+	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+
 		fmt.Sprintf("[metrics]\ntextfile = %q\nlisten = %q\n", textfile, metricsListen)), 0o644))
 
 	d := startRun(ctx, t, m.Host)
 	text := awaitTextfile(ctx, t, m, `omen_renewals_total{result="success",step="probe"} 1`, `omen_certificate_served{certificate="agent"} 1`)
-	leaf := check(m.Installed("agent"))(t)
+	leaf := must.Get(m.Installed("agent"))(t)
 	for _, want := range []string{
 		fmt.Sprintf(`omen_certificate_not_after_timestamp_seconds{certificate="agent"} %v`, float64(leaf.NotAfter.Unix())),
 		`omen_certificate_key_given_out{certificate="agent"} 1`, `omen_renewals_total{result="refused",step="login"} 0`,
@@ -44,14 +46,14 @@ func TestMetrics(t *testing.T) {
 		}
 	}
 	wantGoodMetrics(ctx, t, text)
-	scraped := check(m.Must(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
+	scraped := must.Get(m.Must(ctx, "curl", "--silent", "--show-error", "--fail", "http://"+metricsListen+"/metrics"))(t).Stdout
 	if scraped != text {
 		t.Errorf("the listener says\n%s\nand the file\n%s", scraped, text)
 	}
-	if r := check(m.Run(ctx, "curl", "--silent", "--fail", "http://"+m.address[:strings.Index(m.address, ":")]+":9464/metrics"))(t); r.Code == 0 {
+	if r := must.Get(m.Run(ctx, "curl", "--silent", "--fail", "http://"+m.address[:strings.Index(m.address, ":")]+":9464/metrics"))(t); r.Code == 0 {
 		t.Error("the listener answers at the address that other hosts reach")
 	}
-	if info := check(m.Stat(textfile))(t); info.Mode().Perm() != 0o644 {
+	if info := must.Get(m.Stat(textfile))(t); info.Mode().Perm() != 0o644 {
 		t.Errorf("the file has mode %s", info.Mode())
 	}
 	if code := d.terminate(ctx, t); code != 0 {
@@ -69,7 +71,7 @@ func TestMetrics(t *testing.T) {
 // awaitTextfile waits until the file holds these texts, and returns all of it.
 func awaitTextfile(ctx context.Context, t *testing.T, m *machine, wants ...string) (text string) {
 	t.Helper()
-	must(t, testnet.Await(ctx, func(context.Context) error {
+	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		read, err := m.ReadFile(textfile)
 		if err != nil {
 			return err
@@ -88,7 +90,7 @@ func awaitTextfile(ctx context.Context, t *testing.T, m *machine, wants ...strin
 // wantGoodMetrics has promtool judge a text.
 func wantGoodMetrics(ctx context.Context, t *testing.T, text string) {
 	t.Helper()
-	promtool := check(check(testnet.FindTools())(t).Promtool())(t)
+	promtool := must.Get(must.Get(testnet.FindTools())(t).Promtool())(t)
 	cmd := exec.CommandContext(ctx, promtool, "check", "metrics")
 	cmd.Stdin = strings.NewReader(text)
 	if said, err := cmd.CombinedOutput(); err != nil || len(bytes.TrimSpace(said)) > 0 {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -24,11 +25,11 @@ func TestNamesFromPKIRole(t *testing.T) {
 	for _, word := range []string{"nginx", "haproxy"} {
 		head += fmt.Sprintf("\n[[certificate]]\nname = %q\nprofile = %q\nkey = \"file\"\n[certificate.service]\naction = \"none\"\n", word, word)
 	}
-	must(t, m.WriteFile(testnet.AgentConfig, []byte(head), 0o644))
+	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(head), 0o644))
 	allow := func(nginx testnet.ProgramRole) {
 		t.Helper()
 		nginx.Name = "nginx"
-		must(t, l.World.Bao.AllowPrograms(ctx, m.Name, nginx, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.test"}}))
+		must.OK(t, l.World.Bao.AllowPrograms(ctx, m.Name, nginx, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.test"}}))
 	}
 
 	t.Log("names and addresses are the role's, the first but localhost is the common name")
@@ -81,11 +82,11 @@ func TestNamesFromPKIRole(t *testing.T) {
 // leaf is what is installed for a program by a word.
 func (m *machine) leaf(t *testing.T, word string) *x509.Certificate {
 	t.Helper()
-	block, _ := pem.Decode(check(m.ReadFile("/etc/" + word + "/omen/" + word + ".crt"))(t))
+	block, _ := pem.Decode(must.Get(m.ReadFile("/etc/" + word + "/omen/" + word + ".crt"))(t))
 	if block == nil {
 		t.Fatalf("%s has no certificate", word)
 	}
-	return check(x509.ParseCertificate(block.Bytes))(t)
+	return must.Get(x509.ParseCertificate(block.Bytes))(t)
 }
 
 func (m *machine) wantNames(t *testing.T, word, commonName string, dns []string, addresses ...string) {

@@ -17,14 +17,15 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // read is what OpenBao holds at a path, as the administrator sees it.
 func (l *lab) read(ctx context.Context, t *testing.T, path string) map[string]any {
 	t.Helper()
-	admin := check(l.World.Bao.Admin(ctx))(t)
-	secret := check(admin.Logical().ReadWithContext(ctx, path))(t)
+	admin := must.Get(l.World.Bao.Admin(ctx))(t)
+	secret := must.Get(admin.Logical().ReadWithContext(ctx, path))(t)
 	if secret == nil {
 		t.Fatalf("OpenBao has nothing at %s", path)
 	}
@@ -34,19 +35,19 @@ func (l *lab) read(ctx context.Context, t *testing.T, path string) map[string]an
 // write is a change by the administrator.
 func (l *lab) write(ctx context.Context, t *testing.T, path string, data map[string]any) {
 	t.Helper()
-	check(l.World.Bao.Write(ctx, path, data))(t)
+	must.Get(l.World.Bao.Write(ctx, path, data))(t)
 }
 
 func (l *lab) remove(ctx context.Context, t *testing.T, path string) {
 	t.Helper()
-	admin := check(l.World.Bao.Admin(ctx))(t)
-	check(admin.Logical().DeleteWithContext(ctx, path))(t)
+	admin := must.Get(l.World.Bao.Admin(ctx))(t)
+	must.Get(admin.Logical().DeleteWithContext(ctx, path))(t)
 }
 
 func roleGone(ctx context.Context, t *testing.T, m *machine) {
 	t.Helper()
 	m.lab.without(ctx, t, "pki_int/roles/"+m.Name+".server", func(ctx context.Context) {
-		must(t, m.lab.World.Bao.AllowNames(ctx, m.names))
+		must.OK(t, m.lab.World.Bao.AllowNames(ctx, m.names))
 	})
 }
 
@@ -69,7 +70,7 @@ func notEnrolled(ctx context.Context, t *testing.T, m *machine) {
 func policyGone(ctx context.Context, t *testing.T, m *machine) {
 	t.Helper()
 	m.lab.without(ctx, t, "sys/policies/acl/omen-host-"+m.Name, func(ctx context.Context) {
-		must(t, m.lab.World.Bao.AllowNames(ctx, m.names))
+		must.OK(t, m.lab.World.Bao.AllowNames(ctx, m.names))
 	})
 }
 
@@ -91,7 +92,7 @@ func expiredRoot(ctx context.Context, t *testing.T, m *machine) {
 	m.lab.write(ctx, t, "sys/mounts/pki_old", map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
 	m.lab.without(ctx, t, "sys/policies/acl/omen-host-"+m.Name, func(ctx context.Context) {
 		m.lab.remove(ctx, t, "sys/mounts/pki_old")
-		must(t, m.lab.World.Bao.AllowNames(ctx, m.names))
+		must.OK(t, m.lab.World.Bao.AllowNames(ctx, m.names))
 	})
 	m.lab.write(ctx, t, "pki_old/config/ca", map[string]any{"pem_bundle": string(certificate) + string(key)})
 	m.lab.write(ctx, t, "pki_old/issuer/default", map[string]any{"leaf_not_after_behavior": "permit"})
@@ -134,14 +135,14 @@ func secondAgent(ctx context.Context, t *testing.T, m *machine) {
 // newRoot makes a self-signed CA that is valid until then; both PEM.
 func newRoot(t *testing.T, name string, until time.Time) (certificate, key []byte) {
 	t.Helper()
-	private := check(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
+	private := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: name},
 		NotBefore: until.Add(-24 * time.Hour), NotAfter: until,
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
-	der := check(x509.CreateCertificate(rand.Reader, template, template, private.Public(), private))(t)
-	raw := check(x509.MarshalPKCS8PrivateKey(private))(t)
+	der := must.Get(x509.CreateCertificate(rand.Reader, template, template, private.Public(), private))(t)
+	raw := must.Get(x509.MarshalPKCS8PrivateKey(private))(t)
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw})
 }
@@ -149,9 +150,9 @@ func newRoot(t *testing.T, name string, until time.Time) (certificate, key []byt
 // hold has another program hold a lock until the test ends.
 func hold(ctx context.Context, t *testing.T, h *testnet.Host, path string) {
 	t.Helper()
-	holder := check(h.Start("/var/log/holder.log", "flock", path, "sleep", "1000"))(t)
-	t.Cleanup(func() { must(t, holder.Stop(5*time.Second)) })
-	must(t, holder.Await(ctx, func(ctx context.Context) error {
+	holder := must.Get(h.Start("/var/log/holder.log", "flock", path, "sleep", "1000"))(t)
+	t.Cleanup(func() { must.OK(t, holder.Stop(5*time.Second)) })
+	must.OK(t, holder.Await(ctx, func(ctx context.Context) error {
 		result, err := h.Run(ctx, "flock", "--nonblock", path, "true")
 		if err == nil && result.Code == 0 {
 			err = errors.New("the lock is free still")
@@ -174,7 +175,7 @@ head -c 1M /dev/zero > /var/lib/omen-agent/filler || true`, `umount /var/lib/ome
 func noUser(_ context.Context, t *testing.T, m *machine) {
 	t.Helper()
 	var left []string
-	for l := range strings.Lines(string(check(m.ReadFile("/etc/passwd"))(t))) {
+	for l := range strings.Lines(string(must.Get(m.ReadFile("/etc/passwd"))(t))) {
 		if !strings.HasPrefix(l, "keylime:") {
 			left = append(left, l)
 		}

@@ -12,7 +12,9 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // pushAgentVariable is the environment variable with the path of a Rust keylime_push_model_agent.
@@ -33,11 +35,11 @@ func (l *lab) addPushHost(ctx context.Context, t *testing.T, name string, s push
 		t.Fatalf("set %s to the path of keylime_push_model_agent", pushAgentVariable)
 	}
 	h := pushHost{machine: l.add(ctx, t, name, testnet.Agent)}
-	h.agent = check(l.World.InstallKeylimeAgent(ctx, h.Host))(t)
-	must(t, h.WriteFile(program, nil, 0o755))
-	check(h.Must(ctx, "mount", "--bind", "-o", "ro", source, program))(t)
+	h.agent = must.Get(l.World.InstallKeylimeAgent(ctx, h.Host))(t)
+	must.OK(t, h.WriteFile(program, nil, 0o755))
+	must.Get(h.Must(ctx, "mount", "--bind", "-o", "ro", source, program))(t)
 	launcher := fmt.Sprintf("#!/bin/sh\nexec env %s %s\n", strings.Join(h.agent.Environment(), " "), program)
-	must(t, h.WriteFile("/usr/bin/keylime_agent", []byte(launcher), 0o755))
+	must.OK(t, h.WriteFile("/usr/bin/keylime_agent", []byte(launcher), 0o755))
 	dropIn(t, h.Host, testnet.Agent, fmt.Sprintf(`registrar_ip = "%[1]s"
 verifier_url = "https://%[1]s:8881"
 certification_keys_server_identifier = "ak"
@@ -45,7 +47,7 @@ attestation_interval_seconds = 2
 exponential_backoff_initial_delay = 200
 exponential_backoff_max_retries = 2
 `, s.IP))
-	must(t, h.WriteFile(testnet.AgentConfig, []byte(h.AgentTOML(nil)+`
+	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.AgentTOML(nil)+`
 [[certificate]]
 name = "push-agent"
 profile = "keylime-push-agent"
@@ -54,14 +56,14 @@ start = ["/usr/bin/keylime_agent"]
 log = "`+testnet.KeylimeAgentLog+`"
 pid_file = "/run/omen-agent/agent.pid"
 `), 0o644))
-	t.Cleanup(func() { must(t, h.agent.Stop(context.WithoutCancel(ctx))) })
+	t.Cleanup(func() { must.OK(t, h.agent.Stop(context.WithoutCancel(ctx))) })
 	return h
 }
 
 func (s pushSite) awaitRegistration(ctx context.Context, t *testing.T) {
 	t.Helper()
 	registrar := s.client(t, "8891")
-	must(t, testnet.Await(ctx, func(ctx context.Context) error {
+	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		_, err := registrar.EndorsementKey(ctx, testnet.AgentUUID)
 		return err
 	}))
@@ -78,8 +80,8 @@ func TestPushAgent(t *testing.T) {
 			renew(ctx, t, s.Host, 0)
 			renew(ctx, t, h.Host, 0)
 			s.awaitRegistration(ctx, t)
-			must(t, s.WriteFile(pushPolicy, check(h.agent.RuntimePolicy())(t), 0o644))
-			check(s.KeylimeTenant(ctx, "-c", "add", "--push-model", "--uuid", testnet.AgentUUID, "--runtime-policy", pushPolicy))(t)
+			must.OK(t, s.WriteFile(pushPolicy, must.Get(h.agent.RuntimePolicy())(t), 0o644))
+			must.Get(s.KeylimeTenant(ctx, "-c", "add", "--push-model", "--uuid", testnet.AgentUUID, "--runtime-policy", pushPolicy))(t)
 
 			t.Log("healthy")
 			s.awaitVerdict(ctx, t, probe.VerdictAttested)
@@ -87,10 +89,10 @@ func TestPushAgent(t *testing.T) {
 			wantOutput(ctx, t, h.Host, "verify", 0, "not checked push-agent agent is attested")
 
 			t.Log("switched off, and on again")
-			must(t, h.agent.Stop(ctx))
+			must.OK(t, h.agent.Stop(ctx))
 			s.awaitVerdict(ctx, t, probe.VerdictTimedOut)
 			wantOutput(ctx, t, s.Host, "verify", 8, "timed-out (the agent has stopped sending evidence)")
-			must(t, h.agent.Start(ctx))
+			must.OK(t, h.agent.Start(ctx))
 			s.awaitVerdict(ctx, t, probe.VerdictAttested)
 
 			recoverFromViolation(ctx, t, s, h)
@@ -103,17 +105,17 @@ const pushPolicy = "/run/policy.json"
 // recoverFromViolation makes the agent fail, and follows the hint of verify.
 func recoverFromViolation(ctx context.Context, t *testing.T, s pushSite, h pushHost) {
 	t.Log("violating its policy")
-	must(t, h.agent.Measure("/tmp/miner"))
+	must.OK(t, h.agent.Measure("/tmp/miner"))
 	s.awaitVerdict(ctx, t, probe.VerdictFailed)
 
 	t.Log("failed, then switched off")
-	must(t, h.agent.Stop(ctx))
+	must.OK(t, h.agent.Stop(ctx))
 	const update = "keylime_tenant -c update --push-model --uuid " + testnet.AgentUUID
 	wantOutput(ctx, t, s.Host, "verify", 8, "attestation failed", update)
 
 	t.Log("rebooted, and added again")
-	must(t, h.agent.Reboot(ctx))
-	check(s.Must(ctx, "sh", "-c", update+" --runtime-policy "+pushPolicy))(t)
+	must.OK(t, h.agent.Reboot(ctx))
+	must.Get(s.Must(ctx, "sh", "-c", update+" --runtime-policy "+pushPolicy))(t)
 	s.awaitVerdict(ctx, t, probe.VerdictAttested)
 	wantOutput(ctx, t, s.Host, "verify", 0)
 }
@@ -121,8 +123,8 @@ func recoverFromViolation(ctx context.Context, t *testing.T, s pushSite, h pushH
 // startGate returns the ExecStartPre= that the generator writes for the host's push agent.
 func (h pushHost) startGate(ctx context.Context, t *testing.T) []string {
 	t.Helper()
-	check(h.Must(ctx, "sh", "-ec", "ln -s /usr/bin/omen-agent /run/omen-agent-generator; /run/omen-agent-generator /run/units"))(t)
-	text := string(check(h.ReadFile("/run/units/keylime_push_model_agent.service.d/50-omen-registrar.conf"))(t))
+	must.Get(h.Must(ctx, "sh", "-ec", "ln -s /usr/bin/omen-agent /run/omen-agent-generator; /run/omen-agent-generator /run/units"))(t)
+	text := string(must.Get(h.ReadFile("/run/units/keylime_push_model_agent.service.d/50-omen-registrar.conf"))(t))
 	_, rest, _ := strings.Cut(text, "\nExecStartPre=")
 	line, _, _ := strings.Cut(rest, "\n")
 	return strings.Fields(line)
@@ -135,17 +137,17 @@ func TestPushAgentRegistration(t *testing.T) {
 	s := l.addPushSite(ctx, t, "site-late", currentRelease)
 	h := l.addPushHost(ctx, t, "push-early", s)
 	renew(ctx, t, h.Host, 0)
-	must(t, h.agent.Stop(ctx))
+	must.OK(t, h.agent.Stop(ctx))
 
 	gate := h.startGate(ctx, t)
-	if down := check(h.Run(ctx, gate[0], append(gate[1:], "--timeout=2s")...))(t); down.Code == 0 || !strings.Contains(down.Stderr, "connection refused") {
+	if down := must.Get(h.Run(ctx, gate[0], append(gate[1:], "--timeout=2s")...))(t); down.Code == 0 || !strings.Contains(down.Stderr, "connection refused") {
 		t.Fatalf("while the registrar is down: %+v", down)
 	}
 	renew(ctx, t, s.Host, 0)
-	check(h.Must(ctx, gate[0], gate[1:]...))(t)
-	must(t, h.agent.Start(ctx))
+	must.Get(h.Must(ctx, gate[0], gate[1:]...))(t)
+	must.OK(t, h.agent.Start(ctx))
 	s.awaitRegistration(ctx, t)
-	if log := string(check(h.ReadFile(testnet.KeylimeAgentLog))(t)); !strings.Contains(log, "scheme=https") {
+	if log := string(must.Get(h.ReadFile(testnet.KeylimeAgentLog))(t)); !strings.Contains(log, "scheme=https") {
 		t.Errorf("the agent did not register over TLS:\n%s", log)
 	}
 
@@ -159,24 +161,24 @@ func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushSite, h p
 		regdelete = "keylime_tenant -c regdelete --uuid "
 	)
 	awaitDoctor := func(code int) {
-		must(t, testnet.Await(ctx, func(ctx context.Context) error {
+		must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 			if result := agent(ctx, t, h.Host, strings.Fields(doctor)...); result.Code != code {
 				return result.Unexpected(h.Host, code)
 			}
 			return nil
 		}))
 	}
-	check(h.Must(ctx, "rm", "/var/lib/keylime/agent_data.json"))(t)
+	must.Get(h.Must(ctx, "rm", "/var/lib/keylime/agent_data.json"))(t)
 	wantOutput(ctx, t, h.Host, doctor, 0, "agent_data.json: it is missing")
 
-	must(t, h.agent.Stop(ctx))
-	must(t, h.agent.Start(ctx))
+	must.OK(t, h.agent.Stop(ctx))
+	must.OK(t, h.agent.Start(ctx))
 	awaitDoctor(8)
 	wantOutput(ctx, t, h.Host, doctor, 8, "agent_data.json was lost", regdelete)
 
-	check(s.Must(ctx, "sh", "-c", regdelete+testnet.AgentUUID))(t)
-	must(t, h.agent.Stop(ctx))
-	must(t, h.agent.Start(ctx))
+	must.Get(s.Must(ctx, "sh", "-c", regdelete+testnet.AgentUUID))(t)
+	must.OK(t, h.agent.Stop(ctx))
+	must.OK(t, h.agent.Start(ctx))
 	s.awaitRegistration(ctx, t)
 	awaitDoctor(0)
 }

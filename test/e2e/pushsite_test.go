@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // currentRelease is the Keylime of test/setup/requirements.txt.
@@ -30,7 +32,7 @@ type pushSite struct{ *machine }
 func (l *lab) addPushSite(ctx context.Context, t *testing.T, name, release string) pushSite {
 	t.Helper()
 	s := pushSite{l.add(ctx, t, name, testnet.Verifier)}
-	must(t, l.World.InstallKeylime(ctx, s.Host, testnet.Registrar, testnet.Tenant))
+	must.OK(t, l.World.InstallKeylime(ctx, s.Host, testnet.Registrar, testnet.Tenant))
 	s.useRelease(ctx, t, release)
 	dropIn(t, s.Host, testnet.Verifier, "mode = push\nnum_workers = 1\n")
 	dropIn(t, s.Host, testnet.Tenant, fmt.Sprintf("verifier_ip = %[1]s\nregistrar_ip = %[1]s\nrequire_ek_cert = False\n", s.IP))
@@ -40,7 +42,7 @@ func (l *lab) addPushSite(ctx context.Context, t *testing.T, name, release strin
 	registrar.CommonName, registrar.IP, registrar.Service.Probe = s.names.Server[0], []string{s.IP}, s.IP+":8891"
 	tenant.CommonName, tenant.Agents = s.names.Client[0], []string{testnet.AgentUUID}
 	s.certificates = append(s.certificates, more...)
-	must(t, s.WriteAgentConfig(s.certificates))
+	must.OK(t, s.WriteAgentConfig(s.certificates))
 	t.Cleanup(func() { agent(context.WithoutCancel(ctx), t, s.Host, "uninstall") }) // stops the services
 	return s
 }
@@ -61,9 +63,9 @@ func (s pushSite) useRelease(ctx context.Context, t *testing.T, release string) 
 		if err != nil {
 			t.Fatalf("find Keylime %s: %v: run make setup", release, err)
 		}
-		check(s.Must(ctx, "rm", "/usr/bin/"+name))(t)
+		must.Get(s.Must(ctx, "rm", "/usr/bin/"+name))(t)
 		launcher := fmt.Sprintf("#!/bin/sh\nexec env PYTHONPATH='%s' '%s/bin/%s' \"$@\"\n", dir, tools.Venv, name)
-		must(t, s.WriteFile("/usr/bin/"+name, []byte(launcher), 0o755))
+		must.OK(t, s.WriteFile("/usr/bin/"+name, []byte(launcher), 0o755))
 	}
 }
 
@@ -71,15 +73,15 @@ func (s pushSite) useRelease(ctx context.Context, t *testing.T, release string) 
 func dropIn(t *testing.T, h *testnet.Host, component testnet.Component, settings string) {
 	t.Helper()
 	text := fmt.Sprintf("[%s]\n%s", component, settings)
-	must(t, h.WriteFile(component.ConfigFile()+".d/10-test.conf", []byte(text), 0o444))
+	must.OK(t, h.WriteFile(component.ConfigFile()+".d/10-test.conf", []byte(text), 0o444))
 }
 
 // client connects to a port of the site as its tenant.
 func (s pushSite) client(t *testing.T, port string) *probe.Client {
 	t.Helper()
-	tenant := check(s.Pair("tenant"))(t)
-	bundle := check(s.ReadFile("/etc/ssl/omen/keylime/ca.crt"))(t)
-	return check(probe.NewClient(probe.Target{Address: s.IP + ":" + port, Bundle: bundle}, &tenant))(t)
+	tenant := must.Get(s.Pair("tenant"))(t)
+	bundle := must.Get(s.ReadFile("/etc/ssl/omen/keylime/ca.crt"))(t)
+	return must.Get(probe.NewClient(probe.Target{Address: s.IP + ":" + port, Bundle: bundle}, &tenant))(t)
 }
 
 // awaitVerdict waits until the verifier's list has this verdict for the agent.
@@ -88,7 +90,7 @@ func (s pushSite) awaitVerdict(ctx context.Context, t *testing.T, want probe.Ver
 	verifier := s.client(t, "8881")
 	deadline, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	must(t, testnet.Await(deadline, func(context.Context) error {
+	must.OK(t, wait.Poll(deadline, func(context.Context) error {
 		agents, err := verifier.Agents(ctx)
 		if err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -36,20 +37,20 @@ func TestPushVerifierOfEachRelease(t *testing.T) {
 			renew(ctx, t, s.Host, 0)
 			s.wantServed(ctx, t)
 
-			check(s.Must(ctx, "sh", "-c", addAgent, "https://"+s.address+"/v2.5/agents/"+testnet.AgentUUID))(t)
+			must.Get(s.Must(ctx, "sh", "-c", addAgent, "https://"+s.address+"/v2.5/agents/"+testnet.AgentUUID))(t)
 			s.awaitVerdict(ctx, t, probe.VerdictPending)
 
-			check(s.Must(ctx, "/usr/bin/python3", "-c", fallSilent))(t)
+			must.Get(s.Must(ctx, "/usr/bin/python3", "-c", fallSilent))(t)
 			verifier := s.client(t, "8881")
 			want := "FAIL"
 			if release == currentRelease {
 				want = "TIMEOUT"
 			}
-			if got := check(verifier.AgentState(ctx, testnet.AgentUUID))(t); got.Status != want {
+			if got := must.Get(verifier.AgentState(ctx, testnet.AgentUUID))(t); got.Status != want {
 				t.Errorf("attestation_status is %s; this release has %s", got.Status, want)
 			}
 			s.awaitVerdict(ctx, t, probe.VerdictTimedOut)
-			if failing := check(verifier.Failing(ctx))(t); len(failing) > 0 {
+			if failing := must.Get(verifier.Failing(ctx))(t); len(failing) > 0 {
 				t.Errorf("failing: %v", failing)
 			}
 			wantOutput(ctx, t, s.Host, "verify", 8, "timed-out (the agent has stopped sending evidence)")

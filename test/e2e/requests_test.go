@@ -10,6 +10,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A csrRequest is a signing request with something in it that is not the
@@ -47,7 +49,7 @@ func (a *attack) requests(t *testing.T) []csrRequest {
 		add("CN e-mail "+mail, x509.CertificateRequest{Subject: pkix.Name{CommonName: mail}, EmailAddresses: []string{mail}})
 	}
 	for _, text := range []string{"spiffe://funlab.casa/" + a.victim.host.Name, "https://" + name, "https://" + a.victim.ip} {
-		add("URI "+text, x509.CertificateRequest{Subject: subject, URIs: []*url.URL{check(url.Parse(text))(t)}})
+		add("URI "+text, x509.CertificateRequest{Subject: subject, URIs: []*url.URL{must.Get(url.Parse(text))(t)}})
 	}
 	add("IP", x509.CertificateRequest{Subject: subject, IPAddresses: []net.IP{ip}})
 	add("IP as CN", x509.CertificateRequest{Subject: pkix.Name{CommonName: a.victim.ip}, IPAddresses: []net.IP{ip}})
@@ -75,10 +77,10 @@ func (a *attack) rawRequests(t *testing.T) []csrRequest {
 		all = append(all, csrRequest{what, signed(t, template)})
 	}
 	san := func(values ...asn1.RawValue) x509.CertificateRequest {
-		return x509.CertificateRequest{Subject: subject, ExtraExtensions: []pkix.Extension{{Id: oidSAN, Value: check(asn1.Marshal(values))(t)}}}
+		return x509.CertificateRequest{Subject: subject, ExtraExtensions: []pkix.Extension{{Id: oidSAN, Value: must.Get(asn1.Marshal(values))(t)}}}
 	}
-	utf8 := check(asn1.MarshalWithParams(name, "utf8"))(t)
-	other := check(asn1.Marshal(struct {
+	utf8 := must.Get(asn1.MarshalWithParams(name, "utf8"))(t)
+	other := must.Get(asn1.Marshal(struct {
 		ID    asn1.ObjectIdentifier
 		Value asn1.RawValue
 	}{oidUPN, asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 0, IsCompound: true, Bytes: utf8}}))(t)
@@ -86,7 +88,7 @@ func (a *attack) rawRequests(t *testing.T) []csrRequest {
 	if _, err := asn1.Unmarshal(other, &sequence); err != nil {
 		t.Fatal(err)
 	}
-	directory := check(asn1.Marshal(pkix.Name{CommonName: name}.ToRDNSequence()))(t)
+	directory := must.Get(asn1.Marshal(pkix.Name{CommonName: name}.ToRDNSequence()))(t)
 	add("otherName", san(asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 0, IsCompound: true, Bytes: sequence.Bytes}))
 	add("directoryName", san(asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 4, IsCompound: true, Bytes: directory}))
 	add("registeredID", san(asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 8, Bytes: []byte{0x2a, 3}}))
@@ -106,7 +108,7 @@ func (a *attack) rawRequests(t *testing.T) []csrRequest {
 		{Id: oidBasicConstraints, Critical: true, Value: []byte{0x30, 3, 1, 1, 0xff}},
 	}})
 	add("both usages", x509.CertificateRequest{Subject: subject, ExtraExtensions: []pkix.Extension{
-		{Id: oidExtKeyUsage, Value: check(asn1.Marshal([]asn1.ObjectIdentifier{oidServerAuth, oidClientAuth}))(t)},
+		{Id: oidExtKeyUsage, Value: must.Get(asn1.Marshal([]asn1.ObjectIdentifier{oidServerAuth, oidClientAuth}))(t)},
 	}})
 	return all
 }

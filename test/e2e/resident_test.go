@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -17,17 +18,17 @@ func TestKeyInTheTPM(t *testing.T) {
 	t.Parallel()
 	ctx, l := shared(t)
 	m := l.add(ctx, t, "resident", testnet.Verifier)
-	text := string(check(m.ReadFile(testnet.AgentConfig))(t))
+	text := string(must.Get(m.ReadFile(testnet.AgentConfig))(t))
 	text = strings.Replace(text, `name = "verifier-client"`, `name = "tenant"`, 1)
 	text = strings.Replace(text, `"keylime-verifier-client"`, `"keylime-tenant"`, 1)
 	text = strings.Replace(text, `key = "sealed"`, `key = "auto"`, 1)
 	text = strings.Replace(text, `key = "sealed"`, "key = \"tpm\"\nloads_tss2 = true", 1)
-	must(t, m.WriteFile("/etc/keylime/tenant.conf", check(m.ReadFile("/etc/keylime/verifier.conf"))(t), 0o644))
-	check(m.Must(ctx, "sed", "-i", "s/^.verifier.$/[tenant]/", "/etc/keylime/tenant.conf"))(t)
-	must(t, m.WriteFile(testnet.AgentConfig, []byte(text), 0o600))
+	must.OK(t, m.WriteFile("/etc/keylime/tenant.conf", must.Get(m.ReadFile("/etc/keylime/verifier.conf"))(t), 0o644))
+	must.Get(m.Must(ctx, "sed", "-i", "s/^.verifier.$/[tenant]/", "/etc/keylime/tenant.conf"))(t)
+	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(text), 0o600))
 	renew(ctx, t, m.Host, 0)
 	m.wantKeys(ctx, t)
-	before := check(m.ReadFile("/var/lib/omen-agent/keylime/current/tenant.key"))(t)
+	before := must.Get(m.ReadFile("/var/lib/omen-agent/keylime/current/tenant.key"))(t)
 	if !strings.HasPrefix(string(before), "-----BEGIN TSS2 PRIVATE KEY-----") {
 		t.Error("tenant.key is no TSS2 file")
 	}
@@ -37,7 +38,7 @@ func TestKeyInTheTPM(t *testing.T) {
 	if r := agent(ctx, t, m.Host, "renew", "--certificate", "verifier"); r.Code != 0 {
 		t.Fatalf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 	}
-	if after := check(m.ReadFile("/var/lib/omen-agent/keylime/current/tenant.key"))(t); string(after) != string(before) {
+	if after := must.Get(m.ReadFile("/var/lib/omen-agent/keylime/current/tenant.key"))(t); string(after) != string(before) {
 		t.Error("the tenant's key was not carried over")
 	}
 	m.wantKeys(ctx, t)

@@ -8,7 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // breakage is where the wrapped program looks for what to do instead of its
@@ -20,16 +22,16 @@ const breakage = "/run/keylime/break"
 func (m *machine) wrap(ctx context.Context, t *testing.T, program string) {
 	t.Helper()
 	real := "/usr/local/lib/keylime/" + program
-	check(m.Must(ctx, "sh", "-ec", "mkdir -p /usr/local/lib/keylime && mv /usr/bin/"+program+" "+real))(t)
+	must.Get(m.Must(ctx, "sh", "-ec", "mkdir -p /usr/local/lib/keylime && mv /usr/bin/"+program+" "+real))(t)
 	script := "#!/bin/sh\nif [ -e " + breakage + " ]; then . " + breakage + "; fi\nexec " + real + " \"$@\"\n"
-	must(t, m.WriteFile("/usr/bin/"+program, []byte(script), 0o755))
+	must.OK(t, m.WriteFile("/usr/bin/"+program, []byte(script), 0o755))
 }
 
 // breakNext has the next start of the wrapped program run a shell command first.
 func (m *machine) breakNext(t *testing.T, command string) {
 	t.Helper()
-	user := check(m.User("keylime"))(t)
-	must(t, m.WriteFileAs(breakage, []byte("rm "+breakage+"\n"+command+"\n"), 0o600, user.UID, user.GID))
+	user := must.Get(m.User("keylime"))(t)
+	must.OK(t, m.WriteFileAs(breakage, []byte("rm "+breakage+"\n"+command+"\n"), 0o600, user.UID, user.GID))
 }
 
 // files is what installed lists, without the numbers of processes and what is kept of
@@ -62,7 +64,7 @@ func (m *machine) wantRolledBack(ctx context.Context, t *testing.T, step, says s
 // wantRefusedKept wants the certificates of one refused set, and no key.
 func (m *machine) wantRefusedKept(ctx context.Context, t *testing.T) {
 	t.Helper()
-	kept := check(m.Must(ctx, "sh", "-c", "ls -d /var/lib/omen-agent/keylime/refused-*; ls -A /var/lib/omen-agent/keylime/refused-*/"))(t).Stdout
+	kept := must.Get(m.Must(ctx, "sh", "-c", "ls -d /var/lib/omen-agent/keylime/refused-*; ls -A /var/lib/omen-agent/keylime/refused-*/"))(t).Stdout
 	if strings.Count(kept, "refused-") != 1 || !strings.Contains(kept, m.service+".crt") {
 		t.Errorf("of the refused set is kept:\n%s", kept)
 	}
@@ -104,7 +106,7 @@ func TestRollBackToWhatWasByHand(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	must(t, testnet.Await(short, func(ctx context.Context) error { _, err := l.World.Served(ctx, m.address); return err }))
+	must.OK(t, wait.Poll(short, func(ctx context.Context) error { _, err := l.World.Served(ctx, m.address); return err }))
 	m.wantLeaf(ctx, t, leaf)
 	renew(ctx, t, m.Host, 0)
 	m.wantServed(ctx, t)

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -101,7 +102,7 @@ func newTurn(ctx context.Context, t *testing.T, l *lab) *turn {
 		l.write(ctx, t, "sys/policies/acl/omen-host-"+m.Name, map[string]any{"policy": policies[m.Name]})
 		text := strings.NewReplacer(`"pki_int"`, `"`+turnInt+`"`, `"`+testnet.ClientsPath+`"`, `"`+turnClients+`"`,
 			"\nclient_ca", "\nserver_ca = \""+serversFile+"\"\nclient_ca").Replace(m.AgentTOML(m.certificates))
-		must(t, m.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
+		must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 	}
 	return c
 }
@@ -117,11 +118,11 @@ func (c *turn) makeCAs(ctx context.Context, t *testing.T, n int, act string) {
 	}
 	c.roots[n] = c.certificate(ctx, t, turnRoot+"/root/"+act+"/internal", request("Root"))
 	c.clients[n] = c.certificate(ctx, t, turnClients+"/root/"+act+"/internal", request("Clients"))
-	csr := check(c.World.Bao.Write(ctx, turnInt+"/intermediate/generate/internal", map[string]any{"common_name": "Intermediate " + generations[n], "key_type": "ec", "key_bits": 256}))(t)
+	csr := must.Get(c.World.Bao.Write(ctx, turnInt+"/intermediate/generate/internal", map[string]any{"common_name": "Intermediate " + generations[n], "key_type": "ec", "key_bits": 256}))(t)
 	c.intermediates[n] = c.certificate(ctx, t, turnRoot+"/issuer/"+generations[n]+"/sign-intermediate", map[string]any{
 		"csr": csr.Data["csr"], "common_name": "Intermediate " + generations[n], "ttl": "4380h", "max_path_length": 0,
 	})
-	set := check(c.World.Bao.Write(ctx, turnInt+"/intermediate/set-signed", map[string]any{"certificate": string(c.intermediates[n])}))(t)
+	set := must.Get(c.World.Bao.Write(ctx, turnInt+"/intermediate/set-signed", map[string]any{"certificate": string(c.intermediates[n])}))(t)
 	imported, _ := set.Data["imported_issuers"].([]any)
 	if len(imported) != 1 {
 		t.Fatalf("imported %v", set.Data)
@@ -131,7 +132,7 @@ func (c *turn) makeCAs(ctx context.Context, t *testing.T, n int, act string) {
 
 func (c *turn) certificate(ctx context.Context, t *testing.T, path string, data map[string]any) []byte {
 	t.Helper()
-	answer := check(c.World.Bao.Write(ctx, path, data))(t)
+	answer := must.Get(c.World.Bao.Write(ctx, path, data))(t)
 	text, _ := answer.Data["certificate"].(string)
 	return []byte(text + "\n")
 }
@@ -154,7 +155,7 @@ func (c *turn) trust(t *testing.T, which ...int) {
 	}
 	for name, text := range files {
 		for _, m := range []*machine{c.verifier, c.tenant} {
-			must(t, m.WriteFile(name, text, 0o644))
+			must.OK(t, m.WriteFile(name, text, 0o644))
 		}
 	}
 }
@@ -162,7 +163,7 @@ func (c *turn) trust(t *testing.T, which ...int) {
 // talks has Keylime's own client ask the verifier for its list.
 func (c *turn) talks(ctx context.Context, t *testing.T) {
 	t.Helper()
-	result := check(c.tenant.KeylimeTenant(ctx, "-c", "cvlist", "-v", c.verifier.IP, "-vp", "8881"))(t)
+	result := must.Get(c.tenant.KeylimeTenant(ctx, "-c", "cvlist", "-v", c.verifier.IP, "-vp", "8881"))(t)
 	if !strings.Contains(result.Stdout, `"uuids"`) {
 		t.Errorf("keylime_tenant says:\n%s%s", result.Stdout, result.Stderr)
 	}
@@ -171,10 +172,10 @@ func (c *turn) talks(ctx context.Context, t *testing.T) {
 // wantIssuers wants the installed leaves to come from the CAs of these generations.
 func (c *turn) wantIssuers(t *testing.T, server, client int) {
 	t.Helper()
-	if got := check(c.verifier.Installed("verifier"))(t).Issuer.CommonName; got != "Intermediate "+generations[server] {
+	if got := must.Get(c.verifier.Installed("verifier"))(t).Issuer.CommonName; got != "Intermediate "+generations[server] {
 		t.Errorf("the verifier's certificate is of %s", got)
 	}
-	if got := check(c.tenant.Installed("tenant"))(t).Issuer.CommonName; got != "Clients "+generations[client] {
+	if got := must.Get(c.tenant.Installed("tenant"))(t).Issuer.CommonName; got != "Clients "+generations[client] {
 		t.Errorf("the tenant's certificate is of %s", got)
 	}
 }
@@ -203,12 +204,12 @@ func (c *turn) wantAccepted(ctx context.Context, t *testing.T, n int) {
 // handshake is what the verifier says to a fresh client certificate of a generation.
 func (c *turn) handshake(ctx context.Context, t *testing.T, n int) error {
 	t.Helper()
-	answer := check(c.World.Bao.Write(ctx, turnClients+"/issuer/"+generations[n]+"/issue/desk.client", map[string]any{
+	answer := must.Get(c.World.Bao.Write(ctx, turnClients+"/issuer/"+generations[n]+"/issue/desk.client", map[string]any{
 		"common_name": c.tenant.names.Client[0], "ttl": "1h",
 	}))(t)
 	certificate, _ := answer.Data["certificate"].(string)
 	key, _ := answer.Data["private_key"].(string)
-	client := check(tls.X509KeyPair([]byte(certificate), []byte(key)))(t)
+	client := must.Get(tls.X509KeyPair([]byte(certificate), []byte(key)))(t)
 	dialer := &tls.Dialer{Config: &tls.Config{
 		MinVersion:           tls.VersionTLS12,
 		InsecureSkipVerify:   true, //nolint:gosec // the question is what the server says of the client
@@ -220,7 +221,7 @@ func (c *turn) handshake(ctx context.Context, t *testing.T, n int) error {
 	}
 	defer func() { _ = conn.Close() }()
 	// In TLS 1.3 the server judges the certificate after the client is done.
-	must(t, conn.SetDeadline(time.Now().Add(10*time.Second)))
+	must.OK(t, conn.SetDeadline(time.Now().Add(10*time.Second)))
 	// Where it has judged already, the request meets a closed door, and its word is
 	// there to be read all the same.
 	_, _ = io.WriteString(conn, "GET /version HTTP/1.0\r\n\r\n")

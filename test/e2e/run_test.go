@@ -13,7 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const runLog = testnet.RunLog
@@ -24,24 +26,24 @@ type daemon struct{ *testnet.Daemon }
 // startRun starts omen-agent run, its log in runLog.
 func startRun(ctx context.Context, t *testing.T, h *testnet.Host) *daemon {
 	t.Helper()
-	return &daemon{check(h.StartDaemon(ctx))(t)}
+	return &daemon{must.Get(h.StartDaemon(ctx))(t)}
 }
 
 // terminate sends TERM and gives the exit code.
 func (d *daemon) terminate(ctx context.Context, t *testing.T) int {
 	t.Helper()
-	return check(d.Terminate(ctx))(t)
+	return must.Get(d.Terminate(ctx))(t)
 }
 
 func (d *daemon) signal(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
-	must(t, d.Signal(ctx, name))
+	must.OK(t, d.Signal(ctx, name))
 }
 
 // awaitLog waits until the log of omen-agent run holds a text.
 func awaitLog(ctx context.Context, t *testing.T, h *testnet.Host, want string) {
 	t.Helper()
-	must(t, h.AwaitSaid(ctx, patience, want))
+	must.OK(t, h.AwaitSaid(ctx, patience, want))
 }
 
 // TestRun: the daemon renews at once when nothing is installed, not again when
@@ -74,7 +76,7 @@ func TestRun(t *testing.T) {
 	leaf = m.reload(ctx, t)
 
 	m.enrolAs(ctx, t, "0000000000000000000000000000000000000000000000000000000000000000")
-	check(m.Must(ctx, "rm", "-r", "/var/lib/omen-agent/keylime/current"))(t)
+	must.Get(m.Must(ctx, "rm", "-r", "/var/lib/omen-agent/keylime/current"))(t)
 	d = startRun(ctx, t, m.Host)
 	awaitLog(ctx, t, m.Host, `level=ERROR msg="OpenBao refused; an operator has to change something"`)
 	awaitLog(ctx, t, m.Host, "refused: boot-policy")
@@ -91,9 +93,9 @@ func (m *machine) tellsOnce(ctx context.Context, t *testing.T, d *daemon) {
 	t.Helper()
 	const alarm, read = "msg=alarm event=alarm kind=not-installed", `msg="configuration reloaded"`
 	for range 2 { // the second is heard when what follows the first is done
-		before := strings.Count(string(check(m.ReadFile(runLog))(t)), read)
+		before := strings.Count(string(must.Get(m.ReadFile(runLog))(t)), read)
 		d.signal(ctx, t, "HUP")
-		must(t, testnet.Await(ctx, func(context.Context) error {
+		must.OK(t, wait.Poll(ctx, func(context.Context) error {
 			text, err := m.ReadFile(runLog)
 			if err == nil && strings.Count(string(text), read) == before {
 				err = errors.New("the configuration is not read")
@@ -101,7 +103,7 @@ func (m *machine) tellsOnce(ctx context.Context, t *testing.T, d *daemon) {
 			return err
 		}))
 	}
-	if text := string(check(m.ReadFile(runLog))(t)); strings.Count(text, alarm) != 1 {
+	if text := string(must.Get(m.ReadFile(runLog))(t)); strings.Count(text, alarm) != 1 {
 		t.Errorf("told %d times:\n%s", strings.Count(text, alarm), text)
 	}
 }
@@ -112,15 +114,15 @@ func (m *machine) reload(ctx context.Context, t *testing.T) *x509.Certificate {
 	t.Helper()
 	d := startRun(ctx, t, m.Host)
 	awaitLog(ctx, t, m.Host, `msg="services can start"`)
-	good := check(m.ReadFile(testnet.AgentConfig))(t)
-	must(t, m.WriteFile(testnet.AgentConfig, append(slices.Clone(good), "nonsense = 1\n"...), 0o644))
+	good := must.Get(m.ReadFile(testnet.AgentConfig))(t)
+	must.OK(t, m.WriteFile(testnet.AgentConfig, append(slices.Clone(good), "nonsense = 1\n"...), 0o644))
 	d.signal(ctx, t, "HUP")
 	awaitLog(ctx, t, m.Host, "cannot use the new configuration; keeping the old one")
 	fewer := bytes.Replace(good, []byte(`"localhost"`), nil, 1)
 	if bytes.Equal(good, fewer) {
 		t.Fatalf("no names to leave out of:\n%s", good)
 	}
-	must(t, m.WriteFile(testnet.AgentConfig, fewer, 0o644))
+	must.OK(t, m.WriteFile(testnet.AgentConfig, fewer, 0o644))
 	d.signal(ctx, t, "HUP")
 	awaitLog(ctx, t, m.Host, `cause="the configuration has changed"`)
 	awaitLog(ctx, t, m.Host, "msg=renewed host=run generation=2")
@@ -138,16 +140,16 @@ func (m *machine) reload(ctx context.Context, t *testing.T) *x509.Certificate {
 // enrolAs accepts another boot state than the machine has.
 func (m *machine) enrolAs(ctx context.Context, t *testing.T, digest string) {
 	t.Helper()
-	id := check(m.Identify(ctx))(t)
+	id := must.Get(m.Identify(ctx))(t)
 	id.PCRDigest, id.Unmeasured = digest, ""
-	must(t, m.lab.World.Bao.Enrol(ctx, m.Name, id))
+	must.OK(t, m.lab.World.Bao.Enrol(ctx, m.Name, id))
 }
 
 // logins counts the answered logins of a host in OpenBao's audit log.
 func (l *lab) logins(t *testing.T, host string) int {
 	t.Helper()
 	count := 0
-	for text := range strings.Lines(string(check(l.Spire.ReadFile(testnet.BaoAudit))(t))) {
+	for text := range strings.Lines(string(must.Get(l.Spire.ReadFile(testnet.BaoAudit))(t))) {
 		if !strings.HasSuffix(text, "\n") {
 			continue // another host's, being written
 		}
@@ -158,7 +160,7 @@ func (l *lab) logins(t *testing.T, host string) int {
 			} `json:"auth"`
 			Request struct{ Path string } `json:"request"`
 		}
-		must(t, json.Unmarshal([]byte(text), &entry))
+		must.OK(t, json.Unmarshal([]byte(text), &entry))
 		if entry.Type == "response" && entry.Request.Path == "auth/tpm/login" && strings.HasSuffix(entry.Auth.DisplayName, host) {
 			count++
 		}
@@ -193,7 +195,7 @@ func TestStatusAndVerify(t *testing.T) {
 		}
 	}
 	renew(ctx, t, m.Host, 0)
-	leaf := check(m.Installed("agent"))(t)
+	leaf := must.Get(m.Installed("agent"))(t)
 	m.wantStatus(ctx, t, leaf.NotAfter)
 	if got := agent(ctx, t, m.Host, "verify"); got.Code != 0 || strings.Contains(got.Stdout, "WRONG") || strings.Count(got.Stdout, "ok  ") < 4 {
 		t.Errorf("all is well, and verify says, with code %d:\n%s%s", got.Code, got.Stdout, got.Stderr)
@@ -219,9 +221,9 @@ func TestStatusAndVerify(t *testing.T) {
 // stopService ends the service as people do.
 func (m *machine) stopService(ctx context.Context, t *testing.T) {
 	t.Helper()
-	pid := strings.TrimSpace(string(check(m.ReadFile("/run/omen-agent/" + m.service + ".pid"))(t)))
-	check(m.Must(ctx, "kill", "-TERM", pid))(t)
-	must(t, testnet.Await(ctx, func(ctx context.Context) error {
+	pid := strings.TrimSpace(string(must.Get(m.ReadFile("/run/omen-agent/" + m.service + ".pid"))(t)))
+	must.Get(m.Must(ctx, "kill", "-TERM", pid))(t)
+	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		if _, err := m.lab.World.Served(ctx, m.address); err == nil {
 			return errors.New("it serves still")
 		}
@@ -233,7 +235,7 @@ func (m *machine) stopService(ctx context.Context, t *testing.T) {
 func (m *machine) wantStatus(ctx context.Context, t *testing.T, until time.Time) {
 	t.Helper()
 	var s status
-	must(t, json.Unmarshal([]byte(agent(ctx, t, m.Host, "--output", "json", "status").Stdout), &s))
+	must.OK(t, json.Unmarshal([]byte(agent(ctx, t, m.Host, "--output", "json", "status").Stdout), &s))
 	if s.Host != m.Name || s.Generation < 1 || s.LastSuccess.IsZero() || s.Failure != nil || len(s.Certificates) != 1 {
 		t.Errorf("status is %+v", s)
 		return
@@ -257,8 +259,8 @@ func (m *machine) wantStatus(ctx context.Context, t *testing.T, until time.Time)
 func set(t *testing.T, h *testnet.Host, folder string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
-	for _, entry := range check(h.ReadDir(folder))(t) {
-		files[entry.Name()] = string(check(h.ReadFile(folder + "/" + entry.Name()))(t))
+	for _, entry := range must.Get(h.ReadDir(folder))(t) {
+		files[entry.Name()] = string(must.Get(h.ReadFile(folder + "/" + entry.Name()))(t))
 	}
 	return files
 }

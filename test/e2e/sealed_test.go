@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -20,16 +21,16 @@ const plainKeys = "/run/omen-agent/keylime"
 // counted since.
 func (m *machine) rebooted(ctx context.Context, t *testing.T) {
 	t.Helper()
-	check(m.Must(ctx, "rm", "-r", plainKeys))(t)
-	must(t, m.TPM.Reboot())
+	must.Get(m.Must(ctx, "rm", "-r", plainKeys))(t)
+	must.OK(t, m.TPM.Reboot())
 }
 
 // event extends PCR 7, as firmware does that has changed, and gives its value.
 func (m *machine) event(t *testing.T) []byte {
 	t.Helper()
 	digest := sha256.Sum256([]byte("a new dbx"))
-	must(t, m.TPM.Extend(7, tpm2.TPMAlgSHA256, digest[:]))
-	return check(m.TPM.PCR(7, tpm2.TPMAlgSHA256))(t)
+	must.OK(t, m.TPM.Extend(7, tpm2.TPMAlgSHA256, digest[:]))
+	return must.Get(m.TPM.PCR(7, tpm2.TPMAlgSHA256))(t)
 }
 
 // TestSealedKeys: plain keys are in memory only, come back after a reboot without
@@ -39,11 +40,11 @@ func TestSealedKeys(t *testing.T) {
 	ctx, l := shared(t)
 	m := l.add(ctx, t, "asleep", testnet.Agent)
 	renew(ctx, t, m.Host, 0)
-	key := check(m.Readlink("/var/lib/omen-agent/keylime/current/agent.key"))(t)
+	key := must.Get(m.Readlink("/var/lib/omen-agent/keylime/current/agent.key"))(t)
 	if key != plainKeys+"/gen-000001/agent.key" {
 		t.Fatalf("agent.key leads to %s", key)
 	}
-	before := check(m.ReadFile(key))(t)
+	before := must.Get(m.ReadFile(key))(t)
 	for name, text := range installed(t, m.Host) {
 		if strings.HasPrefix(name, "/var/lib/") && strings.Contains(text, fmt.Sprintf("%x", sha256.Sum256(before))) {
 			t.Errorf("the plain key is on the disk: %s", name)
@@ -55,10 +56,10 @@ func TestSealedKeys(t *testing.T) {
 		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || !strings.Contains(r.Stdout, "agent") {
 			t.Fatalf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 		}
-		if after := check(m.ReadFile(key))(t); string(after) != string(before) {
+		if after := must.Get(m.ReadFile(key))(t); string(after) != string(before) {
 			t.Error("another key came back")
 		}
-		if owner := check(m.Must(ctx, "stat", "-c", "%U %a", key))(t); strings.TrimSpace(owner.Stdout) != "keylime 600" {
+		if owner := must.Get(m.Must(ctx, "stat", "-c", "%U %a", key))(t); strings.TrimSpace(owner.Stdout) != "keylime 600" {
 			t.Errorf("the key is of %s", owner.Stdout)
 		}
 		if r := agent(ctx, t, m.Host, "unseal"); r.Code != 0 || strings.Contains(r.Stdout, "agent") {
@@ -80,7 +81,7 @@ func TestSealedKeys(t *testing.T) {
 	t.Run("an announced state", func(t *testing.T) {
 		m.rebooted(ctx, t)
 		value := m.event(t)
-		must(t, m.TPM.Reboot()) // PCR 7 is as it was
+		must.OK(t, m.TPM.Reboot()) // PCR 7 is as it was
 		m.enrol(ctx, t)
 		renew(ctx, t, m.Host, 0)
 		if r := agent(ctx, t, m.Host, "announce", fmt.Sprintf("7=%x", value)); r.Code != 0 {

@@ -15,7 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -52,7 +54,7 @@ func newSecretHost(t *testing.T, name string, certificates bool) *secretHost {
 	h := &secretHost{machine: l.add(ctx, t, name, testnet.Tenant), ctx: ctx}
 	l.write(ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
 	t.Cleanup(func() { l.remove(context.WithoutCancel(ctx), t, "sys/mounts/kv") })
-	must(t, testnet.Await(ctx, func(ctx context.Context) error { // the mount refuses until it has set itself up
+	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error { // the mount refuses until it has set itself up
 		_, err := l.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
 		return err
 	}))
@@ -82,7 +84,7 @@ func (h *secretHost) allow(t *testing.T, names ...string) {
 
 func (h *secretHost) configure(t *testing.T, tables string) {
 	t.Helper()
-	must(t, h.WriteFile(testnet.AgentConfig, []byte(h.head+tables), 0o644))
+	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(h.head+tables), 0o644))
 }
 
 // put writes a secret of keys and values, in turn.
@@ -112,7 +114,7 @@ func (h *secretHost) run(t *testing.T, code int, command string, says ...string)
 
 func (h *secretHost) shell(t *testing.T, script string) string {
 	t.Helper()
-	return strings.TrimSpace(check(h.Must(h.ctx, "sh", "-c", script))(t).Stdout)
+	return strings.TrimSpace(must.Get(h.Must(h.ctx, "sh", "-c", script))(t).Stdout)
 }
 
 // files lists all files of secrets with their values: "restic/password=1 wifi/psk=shared".
@@ -135,7 +137,7 @@ func (h *secretHost) want(t *testing.T, files string) {
 
 func (h *secretHost) awaitFiles(t *testing.T, files string) {
 	t.Helper()
-	must(t, testnet.Await(h.ctx, func(context.Context) error {
+	must.OK(t, wait.Poll(h.ctx, func(context.Context) error {
 		if got := h.files(t); got != files {
 			return errors.New("files: " + got)
 		}
@@ -155,7 +157,7 @@ func (h *secretHost) wantTold(t *testing.T, want string) {
 // wantReported wants the states that OpenBao has, and whether it has the alarm.
 func (h *secretHost) wantReported(t *testing.T, restic, wifi string, alarm bool) {
 	t.Helper()
-	text := string(check(json.Marshal(h.lab.read(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
+	text := string(must.Get(json.Marshal(h.lab.read(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
 	want := fmt.Sprintf(`[{"name":"restic","state":%q},{"name":"wifi","state":%q}]`, restic, wifi)
 	if !strings.Contains(text, want) || strings.Contains(text, `"kind":"secret"`) != alarm {
 		t.Errorf("OpenBao has %s", text)
@@ -165,7 +167,7 @@ func (h *secretHost) wantReported(t *testing.T, restic, wifi string, alarm bool)
 func (h *secretHost) reboot(t *testing.T) {
 	t.Helper()
 	h.shell(t, "rm -r /run/omen-agent")
-	must(t, h.TPM.Reboot())
+	must.OK(t, h.TPM.Reboot())
 }
 
 // wantNoLeak wants no token in any file, and values only in their own.
@@ -182,12 +184,12 @@ func (h *secretHost) wantNoLeak(t *testing.T) {
 // cannot save what became of the first.
 func (h *secretHost) halfway(t *testing.T, files string) (command *testnet.Process, goOn func()) {
 	t.Helper()
-	holder := check(h.Start("/var/log/holder.log", "flock", "/var/lib/omen-agent/state", "sh", "-c", "touch /run/held; exec tail -f /dev/null"))(t)
-	goOn = sync.OnceFunc(func() { must(t, holder.Stop(10*time.Second)) })
+	holder := must.Get(h.Start("/var/log/holder.log", "flock", "/var/lib/omen-agent/state", "sh", "-c", "touch /run/held; exec tail -f /dev/null"))(t)
+	goOn = sync.OnceFunc(func() { must.OK(t, holder.Stop(10*time.Second)) })
 	t.Cleanup(goOn)
-	must(t, holder.Await(h.ctx, func(ctx context.Context) error { _, err := h.Must(ctx, "rm", "/run/held"); return err }))
-	command = check(h.Start("/var/log/secrets.log", "/usr/bin/omen-agent", "secrets"))(t)
-	t.Cleanup(func() { must(t, command.Stop(10*time.Second)) })
+	must.OK(t, holder.Await(h.ctx, func(ctx context.Context) error { _, err := h.Must(ctx, "rm", "/run/held"); return err }))
+	command = must.Get(h.Start("/var/log/secrets.log", "/usr/bin/omen-agent", "secrets"))(t)
+	t.Cleanup(func() { must.OK(t, command.Stop(10*time.Second)) })
 	h.awaitFiles(t, files)
 	return command, goOn
 }
@@ -322,7 +324,7 @@ func TestSecretsInterrupted(t *testing.T) {
 	t.Log("killed between writing and telling: the next command tells")
 	h.put(t, restic, "password", "3")
 	command, goOn := h.halfway(t, "restic/password=3 wifi/psk=shared")
-	must(t, command.Signal(syscall.SIGKILL))
+	must.OK(t, command.Signal(syscall.SIGKILL))
 	<-command.Ended()
 	goOn()
 	h.wantTold(t, "")
@@ -333,10 +335,10 @@ func TestSecretsInterrupted(t *testing.T) {
 	h.put(t, restic, "password", "4")
 	h.put(t, "shared/wifi", "psk", "later")
 	command, goOn = h.halfway(t, "restic/password=4 wifi/psk=shared")
-	start := sync.OnceFunc(func() { must(t, h.lab.World.Bao.Start(context.WithoutCancel(h.ctx))) })
+	start := sync.OnceFunc(func() { must.OK(t, h.lab.World.Bao.Start(context.WithoutCancel(h.ctx))) })
 	t.Cleanup(start)
-	must(t, h.lab.World.Bao.Process.Signal(syscall.SIGKILL))
-	must(t, h.lab.World.Bao.Stop())
+	must.OK(t, h.lab.World.Bao.Process.Signal(syscall.SIGKILL))
+	must.OK(t, h.lab.World.Bao.Stop())
 	goOn()
 	<-command.Ended()
 	h.want(t, "restic/password=4 wifi/psk=shared")
@@ -427,7 +429,7 @@ func TestSecretsOfTheDaemon(t *testing.T) {
 	h.put(t, "hosts/checking/restic", "password", "2")
 	h.lab.remove(h.ctx, t, "kv/data/shared/wifi")
 	d.signal(h.ctx, t, "HUP")
-	must(t, testnet.Await(h.ctx, func(context.Context) error {
+	must.OK(t, wait.Poll(h.ctx, func(context.Context) error {
 		if text := fmt.Sprint(h.lab.read(h.ctx, t, "auth/tpm/host/checking")); !strings.Contains(text, "absent") {
 			return errors.New("OpenBao has " + text)
 		}

@@ -10,14 +10,16 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // moveMount moves a secrets engine, and waits until OpenBao has finished.
 func (h *secretHost) moveMount(t *testing.T, from, to string) {
 	t.Helper()
-	admin := check(h.lab.World.Bao.Admin(h.ctx))(t)
-	must(t, admin.Sys().RemountWithContext(h.ctx, from, to))
+	admin := must.Get(h.lab.World.Bao.Admin(h.ctx))(t)
+	must.OK(t, admin.Sys().RemountWithContext(h.ctx, from, to))
 }
 
 // rebuildMount replaces kv/ with an empty mount of this KV version.
@@ -25,7 +27,7 @@ func (h *secretHost) rebuildMount(t *testing.T, version string) {
 	t.Helper()
 	h.lab.remove(h.ctx, t, "sys/mounts/kv")
 	h.lab.write(h.ctx, t, "sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": version}})
-	must(t, testnet.Await(h.ctx, func(ctx context.Context) error { // a new mount refuses requests at first
+	must.OK(t, wait.Poll(h.ctx, func(ctx context.Context) error { // a new mount refuses requests at first
 		_, err := h.lab.World.Bao.Write(ctx, "kv/config", map[string]any{"max_versions": 5})
 		return err
 	}))
@@ -35,7 +37,7 @@ func (h *secretHost) rebuildMount(t *testing.T, version string) {
 // problems includes.
 func (h *secretHost) wantWarningReported(t *testing.T) {
 	t.Helper()
-	record := string(check(json.Marshal(h.lab.read(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
+	record := string(must.Get(json.Marshal(h.lab.read(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
 	if !strings.Contains(record, `"kind":"secret","level":"warning"`) {
 		t.Errorf("OpenBao has %s", record)
 	}
@@ -100,8 +102,8 @@ func TestSecretsOutliveTheirMount(t *testing.T) {
 // problems returns the output of omen hosts --problems, which must not succeed.
 func (h *secretHost) problems(t *testing.T) string {
 	t.Helper()
-	admin := check(h.lab.World.Bao.Admin(h.ctx))(t)
-	cmd := h.lab.Spire.Command(h.ctx, check(h.lab.World.Tools.Program("omen"))(t), "hosts", "--problems")
+	admin := must.Get(h.lab.World.Bao.Admin(h.ctx))(t)
+	cmd := h.lab.Spire.Command(h.ctx, must.Get(h.lab.World.Tools.Program("omen"))(t), "hosts", "--problems")
 	cmd.Env = append(cmd.Env, "BAO_ADDR="+testnet.BaoAddress, "BAO_CACERT="+testnet.BaoCAFile, "BAO_TOKEN="+admin.Token())
 	output, err := cmd.CombinedOutput()
 	if err == nil {

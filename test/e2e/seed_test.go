@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -24,9 +25,9 @@ func TestSeed(t *testing.T) {
 	ctx, s := ownStory(t)
 	play(ctx, t, s, scenarios.Step{Name: "two machines", Run: scenarios.BuildWorld})
 	play(ctx, t, s, scenarios.Step{Name: "OpenBao", Run: scenarios.StartOpenBao})
-	seed := check(s.World.LaySeed(ctx))(t)
-	must(t, s.Spire.WriteAgentConfig(testnet.SeedCertificates(testnet.SpireCertificates())))
-	must(t, s.Auth.WriteAgentConfig(testnet.SeedCertificates(testnet.AuthCertificates())))
+	seed := must.Get(s.World.LaySeed(ctx))(t)
+	must.OK(t, s.Spire.WriteAgentConfig(testnet.SeedCertificates(testnet.SpireCertificates())))
+	must.OK(t, s.Auth.WriteAgentConfig(testnet.SeedCertificates(testnet.AuthCertificates())))
 	play(ctx, t, s, scenarios.Step{Name: "enrolment", Run: scenarios.Enrol})
 
 	t.Run("spire", func(t *testing.T) {
@@ -75,7 +76,7 @@ func renewOverSeed(ctx context.Context, t *testing.T, s *scenarios.Story, h *tes
 	folder, config, written := set(t, h, testnet.CertsDir), configuration(t, h), logsOf(t, h, services)
 	renew(ctx, t, h, 0)
 
-	if target := check(h.Readlink(testnet.CertsDir))(t); target != "/etc/ssl/omen/keylime" {
+	if target := must.Get(h.Readlink(testnet.CertsDir))(t); target != "/etc/ssl/omen/keylime" {
 		t.Errorf("%s leads to %s", testnet.CertsDir, target)
 	}
 	if got := generation(t, h); got != "gen-000001" {
@@ -89,7 +90,7 @@ func renewOverSeed(ctx context.Context, t *testing.T, s *scenarios.Story, h *tes
 		default:
 			t.Errorf("the %s of before runs still", name)
 		}
-		after := check(h.ReadFile("/var/log/keylime-" + name + ".log"))(t)
+		after := must.Get(h.ReadFile("/var/log/keylime-" + name + ".log"))(t)
 		if !bytes.HasPrefix(after, written[name]) || len(after) == len(written[name]) {
 			t.Errorf("the log of %s was %d bytes, is %d bytes, and was not appended to", name, len(written[name]), len(after))
 		}
@@ -99,7 +100,7 @@ func renewOverSeed(ctx context.Context, t *testing.T, s *scenarios.Story, h *tes
 		if e.Host != h {
 			continue
 		}
-		if leaf := check(s.World.Served(ctx, e.Address))(t); !leaf.Equal(check(h.Installed(e.Name))(t)) {
+		if leaf := must.Get(s.World.Served(ctx, e.Address))(t); !leaf.Equal(must.Get(h.Installed(e.Name))(t)) {
 			t.Errorf("%s serves %x", e.Address, leaf.SerialNumber)
 		}
 	}
@@ -110,11 +111,11 @@ func wantGenerationZero(t *testing.T, h *testnet.Host, folder map[string]string)
 	t.Helper()
 	const dir = "/var/lib/omen-agent/keylime/gen-000000"
 	adopted := map[string]string{}
-	for _, entry := range check(h.ReadDir(dir))(t) {
+	for _, entry := range must.Get(h.ReadDir(dir))(t) {
 		if entry.Name() == ".omen-manifest" { // ours
 			continue
 		}
-		adopted[entry.Name()] = string(check(h.ReadFile(dir + "/" + entry.Name()))(t))
+		adopted[entry.Name()] = string(must.Get(h.ReadFile(dir + "/" + entry.Name()))(t))
 	}
 	if !maps.Equal(folder, adopted) {
 		t.Errorf("generation 0 is not the folder of before: %v and %v", slices.Sorted(maps.Keys(adopted)), slices.Sorted(maps.Keys(folder)))
@@ -157,7 +158,7 @@ func logsOf(t *testing.T, h *testnet.Host, services map[string]*testnet.Process)
 	t.Helper()
 	logs := map[string][]byte{}
 	for name := range services {
-		logs[name] = check(h.ReadFile("/var/log/keylime-" + name + ".log"))(t)
+		logs[name] = must.Get(h.ReadFile("/var/log/keylime-" + name + ".log"))(t)
 		if len(logs[name]) == 0 {
 			t.Errorf("the log of %s is empty, so that appending to it proves nothing", name)
 		}
@@ -169,10 +170,10 @@ func logsOf(t *testing.T, h *testnet.Host, services map[string]*testnet.Process)
 // started: nothing of before is left to serve the old certificate.
 func wantOneTree(ctx context.Context, t *testing.T, h *testnet.Host, name string) {
 	t.Helper()
-	leader := strings.TrimSpace(string(check(h.ReadFile("/run/omen-agent/" + name + ".pid"))(t)))
-	result := check(h.Must(ctx, "pgrep", "--full", "/usr/bin/keylime_"+name+"|bin/keylime_"+name))(t)
+	leader := strings.TrimSpace(string(must.Get(h.ReadFile("/run/omen-agent/" + name + ".pid"))(t)))
+	result := must.Get(h.Must(ctx, "pgrep", "--full", "/usr/bin/keylime_"+name+"|bin/keylime_"+name))(t)
 	for pid := range strings.FieldsSeq(result.Stdout) {
-		session := check(h.Run(ctx, "ps", "-o", "sid=", "-p", pid))(t)
+		session := must.Get(h.Run(ctx, "ps", "-o", "sid=", "-p", pid))(t)
 		if got := strings.TrimSpace(session.Stdout); session.Code == 0 && got != leader {
 			t.Errorf("process %s of %s is in session %s, not %s", pid, name, got, leader)
 		}

@@ -15,7 +15,9 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -78,13 +80,13 @@ func newOther(ctx context.Context, t *testing.T, l *lab, name string) other {
 	m.say(ctx, t, "first")
 	l.write(ctx, t, "sys/policies/acl/"+sinkRole, map[string]any{"policy": `path "` + sinkSecret + `" { capabilities = ["read"] }`})
 	m.role(ctx, t, nil)
-	id := check(m.Identify(ctx))(t)
+	id := must.Get(m.Identify(ctx))(t)
 	l.write(ctx, t, "auth/tpm/host/"+m.Name, map[string]any{
 		"tpm_ids": []string{id.TPMID}, "roles": []string{testnet.AgentRole, sinkRole}, "pcr_digests": []string{id.PCRDigest},
 	})
-	must(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+sinkTable), 0o644))
-	must(t, m.WriteFile(baoConf, []byte(baoAgent), 0o644))
-	check(m.Must(ctx, "install", "-d", "-o", "openbao", "-g", "openbao", "-m", "0700", "/run/bao-agent"))(t)
+	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+sinkTable), 0o644))
+	must.OK(t, m.WriteFile(baoConf, []byte(baoAgent), 0o644))
+	must.Get(m.Must(ctx, "install", "-d", "-o", "openbao", "-g", "openbao", "-m", "0700", "/run/bao-agent"))(t)
 	return m
 }
 
@@ -108,16 +110,16 @@ func (m other) say(ctx context.Context, t *testing.T, word string) {
 // startBao starts bao agent as the user of the token.
 func (m other) startBao(ctx context.Context, t *testing.T) {
 	t.Helper()
-	p := check(m.StartEnv([]string{"HOME=/run/bao-agent"}, baoLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups", "--no-new-privs", "bao", "agent", "-config", baoConf))(t)
+	p := must.Get(m.StartEnv([]string{"HOME=/run/bao-agent"}, baoLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups", "--no-new-privs", "bao", "agent", "-config", baoConf))(t)
 	m.lab.World.Watch(m.Host, baoLog)
-	t.Cleanup(func() { must(t, p.Stop(10*time.Second)) })
-	must(t, p.Await(ctx, func(context.Context) error { _, err := m.ReadFile(baoPage); return err }))
+	t.Cleanup(func() { must.OK(t, p.Stop(10*time.Second)) })
+	must.OK(t, p.Await(ctx, func(context.Context) error { _, err := m.ReadFile(baoPage); return err }))
 }
 
 // awaitFile waits until a file of the host holds this.
 func (m other) awaitFile(ctx context.Context, t *testing.T, name, want string) {
 	t.Helper()
-	must(t, testnet.Await(ctx, func(context.Context) error {
+	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		text, err := m.ReadFile(name)
 		if err == nil && strings.TrimSpace(string(text)) != want {
 			err = fmt.Errorf("%s does not hold what is wanted", name)
@@ -128,7 +130,7 @@ func (m other) awaitFile(ctx context.Context, t *testing.T, name, want string) {
 
 func (m other) token(t *testing.T) string {
 	t.Helper()
-	return strings.TrimSpace(string(check(m.ReadFile(sinkFile))(t)))
+	return strings.TrimSpace(string(must.Get(m.ReadFile(sinkFile))(t)))
 }
 
 // TestSink: omen-agent run keeps a token for the real bao agent, which renders a
@@ -151,7 +153,7 @@ func TestSink(t *testing.T) {
 	if code := d.terminate(ctx, t); code != 0 {
 		t.Errorf("after TERM the exit code is %d", code)
 	}
-	if log := check(m.ReadFile(runLog))(t); bytes.Contains(log, []byte(m.token(t))) {
+	if log := must.Get(m.ReadFile(runLog))(t); bytes.Contains(log, []byte(m.token(t))) {
 		t.Error("the token is in the log")
 	}
 }
@@ -195,7 +197,7 @@ func TestLogin(t *testing.T) {
 func (m other) disk(ctx context.Context, t *testing.T) string {
 	t.Helper()
 	for _, folder := range []string{"/usr/lib", "/usr/share", "/opt"} {
-		r := check(m.Run(ctx, "stat", "-f", "-c", "%T", folder))(t)
+		r := must.Get(m.Run(ctx, "stat", "-f", "-c", "%T", folder))(t)
 		if r.Code == 0 && strings.TrimSpace(r.Stdout) != "tmpfs" {
 			return folder
 		}
@@ -207,8 +209,8 @@ func (m other) disk(ctx context.Context, t *testing.T) string {
 // wantFile wants the token to be for its owner alone.
 func (m other) wantFile(t *testing.T) {
 	t.Helper()
-	info := check(m.Stat(sinkFile))(t)
-	user := check(m.User("openbao"))(t)
+	info := must.Get(m.Stat(sinkFile))(t)
+	user := must.Get(m.User("openbao"))(t)
 	if owner := info.Sys().(*syscall.Stat_t); info.Mode() != 0o600 || int(owner.Uid) != user.UID || int(owner.Gid) != user.GID {
 		t.Errorf("%v, %d:%d", info.Mode(), owner.Uid, owner.Gid)
 	}

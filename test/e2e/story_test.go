@@ -5,13 +5,14 @@ package e2e_test
 import (
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 )
 
 // TestStory is what the story does in the world that the other tests begin with.
 func TestStory(t *testing.T) {
 	ctx, l := shared(t)
-	t.Cleanup(func() { must(t, l.Auth.TPM.Reboot()) }) // the last step leaves it in another state
+	t.Cleanup(func() { must.OK(t, l.Auth.TPM.Reboot()) }) // the last step leaves it in another state
 	for _, step := range scenarios.Steps()[len(prepared()):] {
 		play(ctx, t, l.Story, step)
 	}

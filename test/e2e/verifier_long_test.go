@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -30,13 +31,13 @@ func TestRollBack(t *testing.T) {
 	})
 	renew(ctx, t, m.Host, 0)
 	// An older version of ours wrote other drop-ins.
-	check(m.Must(ctx, "sh", "-ec", "echo '# of before' >> /etc/keylime/verifier.conf.d/50-omen.conf"))(t)
+	must.Get(m.Must(ctx, "sh", "-ec", "echo '# of before' >> /etc/keylime/verifier.conf.d/50-omen.conf"))(t)
 	for _, row := range []struct{ name, command, step, says string }{
 		{"does not start", "exit 1", "reload", "keylime_verifier: service is not running"},
 		{"serves something else", `export KEYLIME_VERIFIER_TLS_DIR=/run/keylime/other`, "probe", "certificate verifier: "},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			check(m.Must(ctx, "sh", "-ec", "rm -rf /run/keylime/other; cp -aL /etc/keylime/certs /run/keylime/other; chown -R keylime /run/keylime/other"))(t)
+			must.Get(m.Must(ctx, "sh", "-ec", "rm -rf /run/keylime/other; cp -aL /etc/keylime/certs /run/keylime/other; chown -R keylime /run/keylime/other"))(t)
 			before, leaf := files(t, m.Host), m.served(ctx, t)
 			m.breakNext(t, row.command)
 			m.wantRolledBack(ctx, t, row.step, row.says)
@@ -61,11 +62,11 @@ func (m *machine) wantNothing(ctx context.Context, t *testing.T, before listing)
 	wantSame(t, before, after)
 	for _, dir := range []string{"/var/lib/omen-agent/keylime", "/run/omen-agent"} {
 		// The refused set is kept to look at; folders of the tmpfs are empty.
-		if left := check(m.Must(ctx, "find", dir, "-mindepth", "1", "-not", "-path", "*/refused-*", "-not", "-path", "/run/omen-agent/keylime"))(t); left.Stdout != "" {
+		if left := must.Get(m.Must(ctx, "find", dir, "-mindepth", "1", "-not", "-path", "*/refused-*", "-not", "-path", "/run/omen-agent/keylime"))(t); left.Stdout != "" {
 			t.Errorf("left: %s", left.Stdout)
 		}
 	}
-	if left := check(m.Run(ctx, "pgrep", "-f", "keylime_"+m.service))(t); left.Code != 1 {
+	if left := must.Get(m.Run(ctx, "pgrep", "-f", "keylime_"+m.service))(t); left.Code != 1 {
 		t.Errorf("runs still: %s", left.Stdout)
 	}
 }
@@ -101,7 +102,7 @@ func TestOneCertificate(t *testing.T) {
 				t.Error("a service was restarted for a certificate that it does not read")
 			}
 			for _, e := range l.Endpoints()[:2] {
-				if leaf := check(l.World.Served(ctx, e.Address))(t); !leaf.Equal(check(l.Spire.Installed(e.Name))(t)) {
+				if leaf := must.Get(l.World.Served(ctx, e.Address))(t); !leaf.Equal(must.Get(l.Spire.Installed(e.Name))(t)) {
 					t.Errorf("%s serves %x", e.Name, leaf.SerialNumber)
 				}
 			}
@@ -117,7 +118,7 @@ func servicePids(t *testing.T, h *testnet.Host) map[string]string {
 	t.Helper()
 	pids := map[string]string{}
 	for _, name := range []string{"verifier", "registrar"} {
-		pids[name] = string(check(h.ReadFile("/run/omen-agent/" + name + ".pid"))(t))
+		pids[name] = string(must.Get(h.ReadFile("/run/omen-agent/" + name + ".pid"))(t))
 	}
 	return pids
 }

@@ -10,8 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestWords: each program that agent.toml has a word for, as Debian installs it, comes from
@@ -26,14 +28,14 @@ func TestWords(t *testing.T) {
 		t.Run(p.Word, func(t *testing.T) {
 			ctx, l := shared(t)
 			m := l.addWord(ctx, t, p)
-			check(m.Must(ctx, "sh", "-c", p.Start))(t)
+			must.Get(m.Must(ctx, "sh", "-c", p.Start))(t)
 			t.Cleanup(func() { m.end(t, p) })
 
 			first := renew(ctx, t, m.Host, 0)
-			lines := check(scenarios.ToAdd(first.Stdout))(t)
-			check(m.Must(ctx, "sh", "-c", p.Add, "sh", lines))(t)
-			check(m.Must(ctx, p.Reload[0], p.Reload[1:]...))(t)
-			must(t, testnet.Await(ctx, func(ctx context.Context) error {
+			lines := must.Get(scenarios.ToAdd(first.Stdout))(t)
+			must.Get(m.Must(ctx, "sh", "-c", p.Add, "sh", lines))(t)
+			must.Get(m.Must(ctx, p.Reload[0], p.Reload[1:]...))(t)
+			must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 				_, err := l.World.Served(ctx, p.Address)
 				return err
 			}))
@@ -56,7 +58,7 @@ func (l *lab) addWord(ctx context.Context, t *testing.T, p scenarios.Program) *m
 	}
 	text := fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %q\ncommon_name = %q\n[certificate.service]\nreload = [%s]\n",
 		head, p.Word, p.Word, m.names.Server[0], strings.Join(reload, ", "))
-	must(t, m.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
+	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 	return m
 }
 
@@ -65,8 +67,8 @@ func (m *machine) end(t *testing.T, p scenarios.Program) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	check(m.Must(ctx, "sh", "-c", p.Stop))(t)
-	must(t, testnet.Await(ctx, func(ctx context.Context) error {
+	must.Get(m.Must(ctx, "sh", "-c", p.Stop))(t)
+	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		if _, err := m.lab.World.Served(ctx, p.Address); err == nil {
 			return errors.New("it serves still")
 		}
@@ -78,12 +80,12 @@ func (m *machine) end(t *testing.T, p scenarios.Program) {
 func (m *machine) renewThrice(ctx context.Context, t *testing.T, p scenarios.Program) int64 {
 	t.Helper()
 	crowd := scenarios.NewCrowd(ctx, m.lab.World, p.Address)
-	before := check(m.lab.World.Served(ctx, p.Address))(t)
+	before := must.Get(m.lab.World.Served(ctx, p.Address))(t)
 	for range 3 {
 		if said := renew(ctx, t, m.Host, 0); strings.Contains(said.Stdout, "not proven") {
 			t.Errorf("in doubt:\n%s", said.Stdout)
 		}
-		now := check(m.lab.World.Served(ctx, p.Address))(t)
+		now := must.Get(m.lab.World.Served(ctx, p.Address))(t)
 		if now.Equal(before) {
 			t.Errorf("the certificate of before is served: %x", now.SerialNumber)
 		}

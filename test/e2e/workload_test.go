@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/svidclient"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -52,8 +53,8 @@ func (m *machine) wantSVID(t *testing.T, lines *bufio.Scanner) {
 	if !lines.Scan() {
 		t.Fatalf("the workload ended: %v", lines.Err())
 	}
-	block, _ := pem.Decode(check(m.ReadFile("/etc/mesh/omen/mesh.crt"))(t))
-	leaf := check(x509.ParseCertificate(block.Bytes))(t)
+	block, _ := pem.Decode(must.Get(m.ReadFile("/etc/mesh/omen/mesh.crt"))(t))
+	leaf := must.Get(x509.ParseCertificate(block.Bytes))(t)
 	serial := fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
 	if want := fmt.Sprintf("svid %s %s talked to %s", meshID, serial, serial); lines.Text() != want {
 		t.Errorf("%q, not %q", lines.Text(), want)
@@ -69,17 +70,17 @@ func TestWorkloadAPI(t *testing.T) {
 	role := l.read(ctx, t, "pki_int/roles/mesh.server")
 	role["allowed_uri_sans"] = []string{meshID}
 	l.write(ctx, t, "pki_int/roles/mesh.server", role)
-	must(t, m.WriteFile(meshProgram, check(os.ReadFile("/proc/self/exe"))(t), 0o755))
-	must(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+meshTables), 0o644))
-	check(m.Must(ctx, "install", "-d", "/etc/mesh"))(t)
+	must.OK(t, m.WriteFile(meshProgram, must.Get(os.ReadFile("/proc/self/exe"))(t), 0o755))
+	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(m.AgentTOML(m.certificates)+meshTables), 0o644))
+	must.Get(m.Must(ctx, "install", "-d", "/etc/mesh"))(t)
 
 	d := startRun(ctx, t, m.Host)
 	awaitLog(ctx, t, m.Host, "msg=renewed host=mesh")
 	awaitLog(ctx, t, m.Host, `msg="workload API is listening"`)
 	watching := m.workload(ctx, "keylime", svidclient.Watch)
-	out := check(watching.StdoutPipe())(t)
+	out := must.Get(watching.StdoutPipe())(t)
 	watching.Stderr = os.Stderr
-	must(t, watching.Start())
+	must.OK(t, watching.Start())
 	lines := bufio.NewScanner(out)
 	m.wantSVID(t, lines)
 	if r := agent(ctx, t, m.Host, "renew", "--certificate", "mesh"); r.Code != 0 {
@@ -97,10 +98,10 @@ func TestWorkloadAPI(t *testing.T) {
 	if m.Exists(meshSocket) {
 		t.Error("the socket is left")
 	}
-	if log := string(check(m.ReadFile(runLog))(t)); strings.Contains(log, "PRIVATE KEY") || !strings.Contains(log, "is not listed") {
+	if log := string(must.Get(m.ReadFile(runLog))(t)); strings.Contains(log, "PRIVATE KEY") || !strings.Contains(log, "is not listed") {
 		t.Errorf("log:\n%s", log)
 	}
-	must(t, watching.Cancel())
+	must.OK(t, watching.Cancel())
 	_ = watching.Wait() // it was killed
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/operator/ekservice"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -48,9 +49,9 @@ func (s *site) startVendorService() *vendorService {
 		"-addext subjectAltName=DNS:"+ekservice.AMDHost+",DNS:"+ekservice.IntelHost)
 	home := s.world.Bao.Host.Root() + testnet.OperatorHome
 	certificate, err := tls.LoadX509KeyPair(home+"/service.pem", home+"/service.key")
-	must(s.T, err)
+	must.OK(s.T, err)
 	listener, err := new(net.ListenConfig).Listen(s.Context(), "tcp", testnet.SpireIP+":443")
-	must(s.T, err)
+	must.OK(s.T, err)
 	v := new(vendorService)
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: v}, TLS: &tls.Config{Certificates: []tls.Certificate{certificate}}}
 	server.StartTLS()
@@ -64,11 +65,11 @@ func (s *site) startVendorService() *vendorService {
 func (s *site) ekCertificate(h *testnet.Host) []byte {
 	s.Helper()
 	result, err := h.Must(s.Context(), "omen-agent", "identity", "--output", "json", "--device", h.TPM.Device())
-	must(s.T, err)
+	must.OK(s.T, err)
 	var identity struct {
 		Certificate []byte `json:"ek_certificate"`
 	}
-	must(s.T, json.Unmarshal([]byte(result.Stdout), &identity))
+	must.OK(s.T, json.Unmarshal([]byte(result.Stdout), &identity))
 	return identity.Certificate
 }
 
@@ -93,11 +94,11 @@ func TestApplyDownloadsFromAMD(t *testing.T) {
 	s.onHost(5, "omen-agent set-ek-certificate "+base64.StdEncoding.EncodeToString(foreign), "does not match its certificate")
 
 	parsed, err := x509.ParseCertificate(own)
-	must(t, err)
+	must.OK(t, err)
 	stranger, err := attacker.NewVendor(attacker.P256)
-	must(t, err)
+	must.OK(t, err)
 	untrusted, err := stranger.Certify(parsed.PublicKey, func(*x509.Certificate) {})
-	must(t, err)
+	must.OK(t, err)
 	service.response.Store(&untrusted)
 	s.operate(1, "omen apply --yes", "was not installed", "missing issuer")
 	s.wantUntouched()

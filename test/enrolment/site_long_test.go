@@ -13,17 +13,11 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // A site is an initialised OpenBao with an operator, and one host that has not joined.
 type site struct {
@@ -37,17 +31,17 @@ func newSite(t *testing.T) *site {
 	t.Helper()
 	ctx := t.Context()
 	w, err := testnet.New()
-	must(t, err)
-	t.Cleanup(func() { must(t, w.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, w.Close()) })
 	server, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
-	must(t, err)
-	must(t, w.StartNewOpenBao(ctx, server))
+	must.OK(t, err)
+	must.OK(t, w.StartNewOpenBao(ctx, server))
 	s := &site{T: t, world: w}
 	s.operator, err = w.NewOperator(ctx)
-	must(t, err)
+	must.OK(t, err)
 	s.host, err = w.AddFarHost(ctx, "web5", "10.10.3.5")
-	must(t, err)
-	must(t, s.operator.LetIn(ctx, s.host))
+	must.OK(t, err)
+	must.OK(t, s.operator.LetIn(ctx, s.host))
 	s.operate(0, "omen init --yes --virtual-roots "+testnet.VendorFile)
 	s.configure(s.host.TPM.Device())
 	s.writeFleet("")
@@ -68,21 +62,21 @@ owner = "root"
 action = "reload"
 reload = ["/bin/true"]
 `, device)
-	must(s.T, s.host.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
+	must.OK(s.T, s.host.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 }
 
 // writeFleet writes fleet.toml, with one more line in the host's table.
 func (s *site) writeFleet(line string) {
 	s.Helper()
 	text := fmt.Sprintf("server = %q\n[host.web5]\naddress = %q\nnginx = %q\n%s\n", testnet.BaoAddress, s.host.IP, s.host.FQDN(), line)
-	must(s.T, s.operator.Write("fleet.toml", text))
+	must.OK(s.T, s.operator.Write("fleet.toml", text))
 }
 
 // removeEKCertificates deletes both certificates that swtpm is made with.
 func (s *site) removeEKCertificates() {
 	s.Helper()
-	must(s.T, s.host.TPM.UndefineNV(0x1c00002))
-	must(s.T, s.host.TPM.UndefineNV(0x1c00016))
+	must.OK(s.T, s.host.TPM.UndefineNV(0x1c00002))
+	must.OK(s.T, s.host.TPM.UndefineNV(0x1c00016))
 }
 
 // setManufacturer makes the host's TPM report a vendor ID of four bytes.
@@ -106,7 +100,7 @@ func (s *site) setManufacturer(id string) {
 func (s *site) operate(code int, command string, texts ...string) string {
 	s.Helper()
 	result, err := s.operator.Types(s.Context(), command)
-	must(s.T, err)
+	must.OK(s.T, err)
 	return s.check(result, code, texts)
 }
 
@@ -114,7 +108,7 @@ func (s *site) operate(code int, command string, texts ...string) string {
 func (s *site) onHost(code int, command string, texts ...string) string {
 	s.Helper()
 	result, err := s.host.Run(s.Context(), "sh", "-c", command)
-	must(s.T, err)
+	must.OK(s.T, err)
 	return s.check(result, code, texts)
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -52,7 +53,7 @@ func TestUncertifiedTPMJoinsWithoutSSH(t *testing.T) {
 	// The role now accepts the class, which must not admit a second uncertified TPM.
 	first := s.host
 	second, err := s.world.AddFarHost(t.Context(), "web6", "10.10.3.6")
-	must(t, err)
+	must.OK(t, err)
 	join := s.find(`omen-agent join .*`, output)
 	s.host = second
 	s.configure(second.TPM.Device())
@@ -68,7 +69,7 @@ func TestApplyReplacesBoardWithUncertifiedTPM(t *testing.T) {
 	s := newSite(t)
 	s.operate(0, "omen apply --yes")
 	spare, err := s.world.AddFarHost(t.Context(), "spare", "10.10.3.6")
-	must(t, err)
+	must.OK(t, err)
 	s.onHost(0, "sed -i 's,"+s.host.TPM.Device()+","+spare.TPM.Device()+",' /etc/omen-agent/agent.toml")
 	s.host.TPM, spare.TPM = spare.TPM, s.host.TPM
 	s.removeEKCertificates()
@@ -80,8 +81,8 @@ func TestApplyReplacesBoardWithUncertifiedTPM(t *testing.T) {
 
 func TestRefusalNamesTheMissingIssuer(t *testing.T) {
 	s := newSite(t)
-	must(t, s.operator.Write("root.pem", string(listenerca.CertificatePEM(s.world.VendorRoot().Raw))))
-	must(t, s.operator.Write("issuer.pem", string(listenerca.CertificatePEM(s.world.VendorIssuer().Raw))))
+	must.OK(t, s.operator.Write("root.pem", string(listenerca.CertificatePEM(s.world.VendorRoot().Raw))))
+	must.OK(t, s.operator.Write("issuer.pem", string(listenerca.CertificatePEM(s.world.VendorIssuer().Raw))))
 	s.operate(0, "bao write auth/tpm/config virtual_roots=@root.pem")
 	issuer := `"` + s.world.VendorIssuer().Subject.String() + `"`
 	s.operate(1, "omen apply --yes", "refused: ek-certificate: chain is incomplete: missing issuer "+issuer)

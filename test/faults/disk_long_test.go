@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // filler is what takes the room.
@@ -29,7 +31,7 @@ func fill(folder string) string {
 // diskOutages leave no room where the agent writes: on the disk, and where plain keys are.
 func diskOutages(t *testing.T) []outage {
 	sh := func(script string) func(*machine) {
-		return func(m *machine) { check(m.Must(context.WithoutCancel(t.Context()), "sh", "-c", script))(t) }
+		return func(m *machine) { must.Get(m.Must(context.WithoutCancel(t.Context()), "sh", "-c", script))(t) }
 	}
 	const files = "mkdir " + stateDir + filler + "; i=0; while true > " + stateDir + filler + "/$i; do i=$((i+1)); done 2>/dev/null; true"
 	return []outage{
@@ -59,7 +61,7 @@ func TestDiskAlmostFull(t *testing.T) {
 	for i, folder := range []string{stateDir, "/run/omen-agent"} {
 		t.Run(folder, func(t *testing.T) {
 			m := all[i]
-			check(m.Must(ctx, "sh", "-c", small(folder, "size=256k")))(t)
+			must.Get(m.Must(ctx, "sh", "-c", small(folder, "size=256k")))(t)
 			for free := 0; !m.renewsWith(ctx, t, folder, free); free++ {
 				if free > 40 {
 					t.Fatal("it never renews")
@@ -73,9 +75,9 @@ func TestDiskAlmostFull(t *testing.T) {
 func (m *machine) renewsWith(ctx context.Context, t *testing.T, folder string, free int) bool {
 	t.Helper()
 	m.before = m.state(ctx, t)
-	check(m.Must(ctx, "sh", "-c", fill(folder)+"; truncate -s -"+strconv.Itoa(free*4096)+" "+folder+filler))(t)
-	r := check(m.Run(ctx, "/usr/bin/omen-agent", "renew"))(t)
-	check(m.Must(ctx, "rm", folder+filler))(t)
+	must.Get(m.Must(ctx, "sh", "-c", fill(folder)+"; truncate -s -"+strconv.Itoa(free*4096)+" "+folder+filler))(t)
+	r := must.Get(m.Run(ctx, "/usr/bin/omen-agent", "renew"))(t)
+	must.Get(m.Must(ctx, "rm", folder+filler))(t)
 	now := m.state(ctx, t)
 	if !now.served.Equal(now.agent) {
 		t.Errorf("%d pages free: %x is served, and %x installed", free, now.served.SerialNumber, now.agent.SerialNumber)

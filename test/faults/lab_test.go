@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -39,7 +40,7 @@ func newLab(t *testing.T, longest time.Duration, names ...string) (context.Conte
 			t.Log(l.World.Logs(15))
 		}
 		cancel()
-		must(t, l.Close())
+		must.OK(t, l.Close())
 	})
 	for _, step := range scenarios.Steps()[:2] {
 		if _, err := step.Run(ctx, l.Story); err != nil {
@@ -47,10 +48,10 @@ func newLab(t *testing.T, longest time.Duration, names ...string) (context.Conte
 		}
 	}
 	l.knockable(t)
-	certificate := check(l.Spire.ReadFile("/etc/openbao/tls.crt"))(t)
-	l.pair = check(tls.X509KeyPair(certificate, check(l.Spire.ReadFile("/etc/openbao/tls.key"))(t)))(t)
+	certificate := must.Get(l.Spire.ReadFile("/etc/openbao/tls.crt"))(t)
+	l.pair = must.Get(tls.X509KeyPair(certificate, must.Get(l.Spire.ReadFile("/etc/openbao/tls.key"))(t)))(t)
 	l.roots = x509.NewCertPool()
-	l.roots.AppendCertsFromPEM(check(l.Spire.ReadFile(testnet.BaoCAFile))(t))
+	l.roots.AppendCertsFromPEM(must.Get(l.Spire.ReadFile(testnet.BaoCAFile))(t))
 	var all []*machine
 	for _, name := range names {
 		all = append(all, l.add(ctx, t, name))
@@ -61,7 +62,7 @@ func newLab(t *testing.T, longest time.Duration, names ...string) (context.Conte
 		m.connect(t)
 		group.Go(func() error { _, err := scenarios.Renew(ctx, m.Host, 0); return err })
 	}
-	must(t, group.Wait())
+	must.OK(t, group.Wait())
 	return ctx, l, all
 }
 
@@ -69,7 +70,7 @@ func newLab(t *testing.T, longest time.Duration, names ...string) (context.Conte
 // whether somebody is there, and nothing is said.
 func (l *lab) knockable(t *testing.T) {
 	t.Helper()
-	listener := check((&net.ListenConfig{}).Listen(t.Context(), "tcp", testnet.SpireIP+":8890"))(t)
+	listener := must.Get((&net.ListenConfig{}).Listen(t.Context(), "tcp", testnet.SpireIP+":8890"))(t)
 	t.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for {
@@ -98,17 +99,17 @@ folder = "/etc/web/omen"
 func (l *lab) add(ctx context.Context, t *testing.T, name string) *machine {
 	t.Helper()
 	l.hosts++
-	h := check(l.World.AddHost(ctx, name, fmt.Sprintf("10.10.2.%d", 100+l.hosts)))(t)
+	h := must.Get(l.World.AddHost(ctx, name, fmt.Sprintf("10.10.2.%d", 100+l.hosts)))(t)
 	own := name + ".keylime." + testnet.Domain
 	c := testnet.AgentCertificate(h.IP)
 	c.CommonName = own
 	m := &machine{Host: h, lab: l, ttl: "24h", lead: newLead(t, h)}
 	m.config = strings.Replace(h.AgentTOML([]testnet.Certificate{c}), h.TPM.Device(), m.lead.device(), 1) + fmt.Sprintf(web, "web."+own)
 	m.line = newLine(t, l, fmt.Sprintf("10.10.3.%d", l.hosts))
-	must(t, l.World.InstallKeylime(ctx, h, testnet.Agent))
-	must(t, h.WriteFile(testnet.AgentConfig, []byte(m.config), 0o644))
-	must(t, l.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{own, "web." + own}, Address: []string{h.IP}}))
-	must(t, l.World.Bao.Enrol(ctx, name, check(h.Identify(ctx))(t)))
+	must.OK(t, l.World.InstallKeylime(ctx, h, testnet.Agent))
+	must.OK(t, h.WriteFile(testnet.AgentConfig, []byte(m.config), 0o644))
+	must.OK(t, l.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{own, "web." + own}, Address: []string{h.IP}}))
+	must.OK(t, l.World.Bao.Enrol(ctx, name, must.Get(h.Identify(ctx))(t)))
 	l.World.Watch(h, testnet.RunLog)
 	return m
 }
@@ -116,21 +117,21 @@ func (l *lab) add(ctx context.Context, t *testing.T, name string) *machine {
 // connect gives OpenBao's name the address of this host's line.
 func (m *machine) connect(t *testing.T) {
 	t.Helper()
-	hosts := string(check(m.ReadFile("/etc/hosts"))(t))
+	hosts := string(must.Get(m.ReadFile("/etc/hosts"))(t))
 	bent := strings.Replace(hosts, testnet.SpireIP+" ", m.line.ip+" ", 1)
 	if bent == hosts {
 		t.Fatalf("no %s in:\n%s", testnet.SpireIP, hosts)
 	}
-	must(t, m.WriteFile("/etc/hosts", []byte(bent), 0o644))
+	must.OK(t, m.WriteFile("/etc/hosts", []byte(bent), 0o644))
 }
 
 // keptTokens counts the tokens that OpenBao keeps for the hosts.
 func (l *lab) keptTokens(ctx context.Context, t *testing.T) (count int) {
 	t.Helper()
-	admin := check(l.World.Bao.Admin(ctx))(t)
-	list := check(admin.Logical().ListWithContext(ctx, "auth/token/accessors"))(t)
+	admin := must.Get(l.World.Bao.Admin(ctx))(t)
+	list := must.Get(admin.Logical().ListWithContext(ctx, "auth/token/accessors"))(t)
 	for _, accessor := range list.Data["keys"].([]any) {
-		token := check(admin.Auth().Token().LookupAccessorWithContext(ctx, accessor.(string)))(t)
+		token := must.Get(admin.Auth().Token().LookupAccessorWithContext(ctx, accessor.(string)))(t)
 		if strings.HasPrefix(token.Data["path"].(string), "auth/tpm/") {
 			count++
 		}
@@ -140,20 +141,3 @@ func (l *lab) keptTokens(ctx context.Context, t *testing.T) (count int) {
 
 // base is the last part of a path.
 func base(name string) string { return path.Base(strings.TrimSpace(name)) }
-
-// must ends the test on an error.
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// check is must for a call with a result: check(h.ReadFile(path))(t).
-func check[T any](value T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		must(t, err)
-		return value
-	}
-}

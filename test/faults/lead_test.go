@@ -14,6 +14,7 @@ import (
 	"sync"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
@@ -46,12 +47,12 @@ type lead struct {
 func newLead(t *testing.T, h *testnet.Host) *lead {
 	t.Helper()
 	d := &lead{host: h, path: filepath.Join(filepath.Dir(h.TPM.Socket()), "lead")}
-	must(t, d.listen())
+	must.OK(t, d.listen())
 	t.Cleanup(func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		_ = d.listener.Close()
-		must(t, d.fault)
+		must.OK(t, d.fault)
 	})
 	return d
 }
@@ -194,12 +195,12 @@ func (d *lead) mend(t *testing.T) {
 	t.Helper()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	device := check(d.host.TPM.State().Start(tpmsim.Options{Dir: filepath.Dir(d.path)}))(t)
+	device := must.Get(d.host.TPM.State().Start(tpmsim.Options{Dir: filepath.Dir(d.path)}))(t)
 	d.host.TPM = device
 	if err := os.Remove(d.path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		t.Fatal(err)
 	}
-	must(t, d.listen())
+	must.OK(t, d.listen())
 }
 
 // sent are the commands since arm.

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -50,8 +51,8 @@ func TestLeaderKilled(t *testing.T) {
 }
 
 func (c *threesome) leaderKilled(ctx context.Context, t *testing.T, asked bool) {
-	leader := check(c.WaitForLeader(ctx, time.Time{}))(t)
-	others := check(c.Standbys(ctx))(t)
+	leader := must.Get(c.WaitForLeader(ctx, time.Time{}))(t)
+	others := must.Get(c.Standbys(ctx))(t)
 	addresses := []string{others[0].Address, leader.Address, others[1].Address}
 	if asked {
 		addresses[0], addresses[1] = addresses[1], addresses[0]
@@ -61,12 +62,12 @@ func (c *threesome) leaderKilled(ctx context.Context, t *testing.T, asked bool) 
 	c.lead.beforeQuote(func() { killed <- leader.Kill() })
 
 	began := time.Now()
-	daemon := check(c.StartDaemon(ctx))(t)
-	must(t, c.AwaitSaid(ctx, 90*time.Second, "msg=renewed"))
+	daemon := must.Get(c.StartDaemon(ctx))(t)
+	must.OK(t, c.AwaitSaid(ctx, 90*time.Second, "msg=renewed"))
 	took := time.Since(began).Round(time.Millisecond)
 	select {
 	case err := <-killed:
-		must(t, err)
+		must.OK(t, err)
 	default:
 		t.Fatal("no leader was killed")
 	}
@@ -74,17 +75,17 @@ func (c *threesome) leaderKilled(ctx context.Context, t *testing.T, asked bool) 
 		t.Error("it took more than one attempt")
 	}
 	t.Logf("%s was killed; renewed %s after the beginning", leader.Name, took)
-	if code := check(daemon.Terminate(ctx))(t); code != 0 {
+	if code := must.Get(daemon.Terminate(ctx))(t); code != 0 {
 		t.Errorf("omen-agent run: exit code %d", code)
 	}
-	must(t, leader.Start(ctx))
+	must.OK(t, leader.Start(ctx))
 }
 
 // configure writes agent.toml, each time for certificates of another length.
 func (c *threesome) configure(t *testing.T, addresses []string) {
 	t.Helper()
 	c.ttl++
-	must(t, c.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, `[openbao]
+	must.OK(t, c.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, `[openbao]
 addresses = ["%s"]
 ca_file   = %q
 auth_path = "auth/tpm"
@@ -111,28 +112,28 @@ folder = "/etc/web/omen"
 func newThreesome(ctx context.Context, t *testing.T) *threesome {
 	t.Helper()
 	s := &scenarios.Story{}
-	t.Cleanup(func() { must(t, s.Close()) })
-	check(scenarios.BuildWorld(ctx, s))(t)
+	t.Cleanup(func() { must.OK(t, s.Close()) })
+	must.Get(scenarios.BuildWorld(ctx, s))(t)
 	c := &threesome{Host: s.Auth, lead: newLead(t, s.Auth), ttl: 20}
-	version := check(s.World.Tools.Version(ctx))(t)
-	plugin := baotest.Plugin{Name: "tpm", Version: version, Binary: check(s.World.Tools.Program(testnet.PluginName))(t)}
+	version := must.Get(s.World.Tools.Version(ctx))(t)
+	plugin := baotest.Plugin{Name: "tpm", Version: version, Binary: must.Get(s.World.Tools.Program(testnet.PluginName))(t)}
 	var err error
 	c.Cluster, err = baotest.Start(ctx, baotest.Config{
 		Plugins: []baotest.Plugin{plugin}, Multiplier: 2,
 		Initialise: func(addresses []string) []baotest.Group { return initialise(t, s.World, addresses) },
 	})
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Close()) })
-	leader := check(c.Leader(ctx))(t)
-	root := check(check(leader.Admin())(t).Logical().ReadWithContext(ctx, "pki/cert/ca"))(t)
-	must(t, c.WriteFile(clusterRoot, []byte(root.Data["certificate"].(string)+"\n"), 0o644))
-	must(t, c.WriteFile(clusterCA, check(os.ReadFile(c.CAFile))(t), 0o644))
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, c.Close()) })
+	leader := must.Get(c.Leader(ctx))(t)
+	root := must.Get(must.Get(leader.Admin())(t).Logical().ReadWithContext(ctx, "pki/cert/ca"))(t)
+	must.OK(t, c.WriteFile(clusterRoot, []byte(root.Data["certificate"].(string)+"\n"), 0o644))
+	must.OK(t, c.WriteFile(clusterCA, must.Get(os.ReadFile(c.CAFile))(t), 0o644))
 	c.configure(t, c.Addresses())
-	id := check(c.Identify(ctx))(t)
-	check(leader.Write(ctx, "auth/tpm/host/auth", map[string]any{
+	id := must.Get(c.Identify(ctx))(t)
+	must.Get(leader.Write(ctx, "auth/tpm/host/auth", map[string]any{
 		"tpm_ids": []string{id.TPMID}, "roles": []string{testnet.AgentRole}, "pcr_digests": []string{id.PCRDigest},
 	}))(t)
-	check(scenarios.Renew(ctx, c.Host, 0))(t)
+	must.Get(scenarios.Renew(ctx, c.Host, 0))(t)
 	return c
 }
 
@@ -141,7 +142,7 @@ func initialise(t *testing.T, w *testnet.World, addresses []string) []baotest.Gr
 	t.Helper()
 	var audiences []string
 	for _, address := range addresses {
-		audiences = append(audiences, check(attest.Audience(address, "", "auth/tpm"))(t))
+		audiences = append(audiences, must.Get(attest.Audience(address, "", "auth/tpm"))(t))
 	}
 	pem := func(der []byte) string { return string(listenerca.CertificatePEM(der)) }
 	return []baotest.Group{

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -79,14 +80,14 @@ func newLine(t *testing.T, l *lab, ip string) *line {
 			GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return nil, n.greeted(hello.Conn) },
 		},
 	}
-	must(t, n.plug())
-	must(t, n.listen())
+	must.OK(t, n.plug())
+	must.OK(t, n.listen())
 	t.Cleanup(func() {
 		_ = n.serve.Close()
 		n.to.CloseIdleConnections()
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		must(t, n.fault)
+		must.OK(t, n.fault)
 	})
 	return n
 }
@@ -165,9 +166,9 @@ func (n *line) mend(t *testing.T) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.armed.silent {
-		must(t, errors.Join(ip("route", "del", n.ip+"/32", "dev", "lo"), n.plug()))
+		must.OK(t, errors.Join(ip("route", "del", n.ip+"/32", "dev", "lo"), n.plug()))
 	} else {
-		must(t, n.listen())
+		must.OK(t, n.listen())
 	}
 	n.armed = nil
 	close(n.mended)

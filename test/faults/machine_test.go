@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -40,11 +41,11 @@ type state struct {
 
 func (m *machine) state(ctx context.Context, t *testing.T) (s state) {
 	t.Helper()
-	s.served = check(m.lab.World.Served(ctx, m.IP+":9002"))(t)
-	s.agent = check(m.Installed("agent"))(t)
-	block, _ := pem.Decode(check(m.ReadFile("/etc/web/omen/web.crt"))(t))
-	s.other = check(x509.ParseCertificate(block.Bytes))(t)
-	s.generation = check(m.Readlink(stateDir + "/keylime/current"))(t)
+	s.served = must.Get(m.lab.World.Served(ctx, m.IP+":9002"))(t)
+	s.agent = must.Get(m.Installed("agent"))(t)
+	block, _ := pem.Decode(must.Get(m.ReadFile("/etc/web/omen/web.crt"))(t))
+	s.other = must.Get(x509.ParseCertificate(block.Bytes))(t)
+	s.generation = must.Get(m.Readlink(stateDir + "/keylime/current"))(t)
 	return s
 }
 
@@ -54,7 +55,7 @@ func (m *machine) change(t *testing.T) {
 	next := map[string]string{"24h": "23h", "23h": "24h"}[m.ttl]
 	m.config = strings.Replace(m.config, fmt.Sprintf("ttl = %q", m.ttl), fmt.Sprintf("ttl = %q", next), 1)
 	m.ttl = next
-	must(t, m.WriteFile(testnet.AgentConfig, []byte(m.config), 0o644))
+	must.OK(t, m.WriteFile(testnet.AgentConfig, []byte(m.config), 0o644))
 }
 
 // run remembers what is there and starts omen-agent run, which renews at once.
@@ -62,7 +63,7 @@ func (m *machine) run(ctx context.Context, t *testing.T) {
 	t.Helper()
 	m.before = m.state(ctx, t)
 	m.change(t)
-	m.daemon = check(m.StartDaemon(ctx))(t)
+	m.daemon = must.Get(m.StartDaemon(ctx))(t)
 }
 
 // end ends omen-agent run, which must not have ended.
@@ -76,7 +77,7 @@ func (m *machine) end(ctx context.Context, t *testing.T) {
 // await waits until the log of omen-agent run holds a text.
 func (m *machine) await(ctx context.Context, t *testing.T, longest time.Duration, want string) {
 	t.Helper()
-	must(t, m.AwaitSaid(ctx, longest, want))
+	must.OK(t, m.AwaitSaid(ctx, longest, want))
 }
 
 // wantUnchanged wants everything as it was before the fault.
@@ -117,7 +118,7 @@ type failure struct{ Step, Error string }
 func (m *machine) failure(ctx context.Context, t *testing.T) *failure {
 	t.Helper()
 	var said struct{ Failure *failure }
-	must(t, json.Unmarshal([]byte(check(m.Must(ctx, "/usr/bin/omen-agent", "--output", "json", "status"))(t).Stdout), &said))
+	must.OK(t, json.Unmarshal([]byte(must.Get(m.Must(ctx, "/usr/bin/omen-agent", "--output", "json", "status"))(t).Stdout), &said))
 	return said.Failure
 }
 
@@ -136,14 +137,14 @@ func (m *machine) wantNothingLeft(ctx context.Context, t *testing.T) {
 	if left, err := m.lead.left(); err != nil || left > 0 {
 		t.Errorf("%d objects or sessions are left in the TPM: %v", left, err)
 	}
-	for name := range strings.Lines(check(m.Must(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime", "/etc/web"))(t).Stdout) {
+	for name := range strings.Lines(must.Get(m.Must(ctx, "find", stateDir, "/run/omen-agent", "/etc/keylime", "/etc/web"))(t).Stdout) {
 		if strings.Contains(base(name), ".new") || strings.Contains(base(name), ".json-") || strings.HasPrefix(base(name), "refused-") {
 			t.Errorf("left on the disk: %s", name)
 		}
 	}
 	for _, folder := range []string{stateDir + "/keylime", stateDir + "/web", "/run/omen-agent/keylime", "/run/omen-agent/web"} {
 		generations := 0
-		for _, entry := range check(m.ReadDir(folder))(t) {
+		for _, entry := range must.Get(m.ReadDir(folder))(t) {
 			if strings.HasPrefix(entry.Name(), "gen-") {
 				generations++
 			}

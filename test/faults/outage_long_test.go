@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -74,7 +75,7 @@ func (o outage) judge(ctx context.Context, t *testing.T, m *machine) {
 		m.await(ctx, t, failsWithin, "msg=renewed")
 	} else {
 		m.await(ctx, t, failsWithin, `msg="renewal failed"`)
-		text := string(check(m.ReadFile(testnet.RunLog))(t))
+		text := string(must.Get(m.ReadFile(testnet.RunLog))(t))
 		failed := text[strings.Index(text, `msg="renewal failed"`):]
 		t.Log(strings.SplitN(failed, "\n", 2)[0])
 		if !strings.Contains(failed, o.says) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -31,5 +32,5 @@ func TestTPMReset(t *testing.T) {
 // alwaysActivate has each login prove the endorsement key.
 func (l *lab) alwaysActivate(ctx context.Context, t *testing.T) {
 	t.Helper()
-	check(l.World.Bao.Write(ctx, "auth/tpm/role/"+testnet.AgentRole, map[string]any{"always_activate": true}))(t)
+	must.Get(l.World.Bao.Write(ctx, "auth/tpm/role/"+testnet.AgentRole, map[string]any{"always_activate": true}))(t)
 }

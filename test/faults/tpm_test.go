@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -19,7 +20,7 @@ func tpmReset(ctx context.Context, t *testing.T, all []*machine, answered bool, 
 		results := make([]testnet.Result, len(all))
 		var group sync.WaitGroup
 		for i, m := range all {
-			check(m.Must(ctx, "sh", "-c", prepare))(t)
+			must.Get(m.Must(ctx, "sh", "-c", prepare))(t)
 			m.before = m.state(ctx, t)
 			m.lead.arm(loss{number: first + i, answered: answered})
 			group.Go(func() { results[i], _ = m.Run(ctx, "/usr/bin/omen-agent", "renew") })

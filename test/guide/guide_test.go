@@ -13,6 +13,7 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -27,11 +28,11 @@ const (
 func TestGuide(t *testing.T) {
 	ctx, w, token := openWorld(t)
 	version, err := w.Tools.Version(ctx)
-	must(t, err)
+	must.OK(t, err)
 	r := &reader{ctx: ctx, world: w, version: version, token: token, terminals: map[string]*terminal{}}
 	for _, h := range w.Hosts() {
 		terminal, err := openTerminal(ctx, h)
-		must(t, err)
+		must.OK(t, err)
 		r.terminals[h.Name] = terminal
 	}
 	download(ctx, t, w)
@@ -88,7 +89,7 @@ type section struct {
 func sections(t *testing.T, name string) []section {
 	t.Helper()
 	text, err := os.ReadFile(name)
-	must(t, err)
+	must.OK(t, err)
 	var all []section
 	for _, b := range mdtest.Blocks(string(text), wayBack) {
 		if name == operatePage && b.Lang != "console" {
@@ -122,9 +123,9 @@ func (r *reader) logIn(t *testing.T) {
 	t.Helper()
 	var err error
 	r.admin, err = r.world.Bao.Admin(r.ctx)
-	must(t, err)
+	must.OK(t, err)
 	_, err = r.terminals[testnet.Spire].run("export BAO_TOKEN="+r.admin.Token(), "")
-	must(t, err)
+	must.OK(t, err)
 }
 
 // step does a section. Where there is a way back, it is undone, and done again: what
@@ -168,14 +169,14 @@ func (r *reader) perform(t *testing.T, blocks []mdtest.Block) {
 func (r *reader) converse(t *testing.T, b mdtest.Block) {
 	t.Helper()
 	exchanges, err := mdtest.Exchanges(b.Text)
-	must(t, err)
+	must.OK(t, err)
 	for _, e := range exchanges {
 		terminal := r.terminals[e.Host]
 		if terminal == nil {
 			t.Fatalf("line %d: there is no host %q", b.Line, e.Host)
 		}
 		a, err := r.typeLine(terminal, strings.ReplaceAll(e.Command, pageVersion, r.version))
-		must(t, err)
+		must.OK(t, err)
 		if refused := strings.Contains(e.Shown, "omen-agent: error: "); (a.code != 0) != refused {
 			t.Fatalf("line %d: %s# %s\nended with code %d:\n%s%s", b.Line, e.Host, e.Command, a.code, a.stdout, a.stderr)
 		}
@@ -202,5 +203,5 @@ func (r *reader) writeFile(t *testing.T, b mdtest.Block) {
 	if !filepath.IsAbs(name) {
 		name = filepath.Join(home, name)
 	}
-	must(t, h.WriteFile(name, []byte(inThisWorld(h, b.Text)), 0o644))
+	must.OK(t, h.WriteFile(name, []byte(inThisWorld(h, b.Text)), 0o644))
 }

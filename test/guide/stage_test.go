@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -30,27 +31,27 @@ func openWorld(t *testing.T) (_ context.Context, _ *testnet.World, token string)
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute)
 	w, err := testnet.New()
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(w.Logs(15))
 		}
 		cancel()
-		must(t, w.Close())
+		must.OK(t, w.Close())
 	})
 	for _, at := range [][2]string{{testnet.Spire, testnet.SpireIP}, {testnet.Auth, testnet.AuthIP}} {
 		h, err := w.AddHost(ctx, at[0], at[1])
-		must(t, err)
-		must(t, strip(ctx, h))
+		must.OK(t, err)
+		must.OK(t, strip(ctx, h))
 	}
 	spire := w.Host(testnet.Spire)
-	must(t, w.StartSeedOpenBao(ctx, spire))
+	must.OK(t, w.StartSeedOpenBao(ctx, spire))
 	_, err = w.LaySeed(ctx)
-	must(t, err)
+	must.OK(t, err)
 	token, err = w.Bao.SeedToken(ctx)
-	must(t, err)
+	must.OK(t, err)
 	for _, h := range w.Hosts() {
-		must(t, h.LayRenewal(ctx, token))
+		must.OK(t, h.LayRenewal(ctx, token))
 	}
 	return ctx, w, token
 }
@@ -65,16 +66,16 @@ func strip(ctx context.Context, h *testnet.Host) error {
 func download(ctx context.Context, t *testing.T, w *testnet.World) {
 	t.Helper()
 	next := filepath.Join(t.TempDir(), "omen-agent")
-	must(t, build(ctx, next))
+	must.OK(t, build(ctx, next))
 	for _, name := range programs {
 		present, err := w.Tools.Program(name)
-		must(t, err)
+		must.OK(t, err)
 		for _, h := range w.Hosts() {
-			must(t, copyTo(h, present, home+"/"+name))
+			must.OK(t, copyTo(h, present, home+"/"+name))
 		}
 	}
 	for _, h := range w.Hosts() {
-		must(t, copyTo(h, next, home+"/omen-agent-"+nextVersion))
+		must.OK(t, copyTo(h, next, home+"/omen-agent-"+nextVersion))
 	}
 }
 

@@ -14,7 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // state is all that a step may change, by name: what OpenBao has, the files of both
@@ -63,7 +65,7 @@ func (s state) awaitServed(ctx context.Context, t *testing.T) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	must(t, testnet.Await(ctx, func(context.Context) error {
+	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		for _, address := range addresses {
 			if got := served(address); got != s["served at "+address] {
 				return fmt.Errorf("%s serves %q", address, got)
@@ -128,13 +130,13 @@ func (s state) addOpenBao(t *testing.T, r *reader) {
 func (s state) addEach(t *testing.T, r *reader, path string) {
 	t.Helper()
 	found, err := r.admin.Logical().ReadWithContext(r.ctx, path)
-	must(t, err)
+	must.OK(t, err)
 	for name, what := range found.Data {
 		entry, _ := what.(map[string]any)
 		config, _ := entry["config"].(map[string]any)
 		maps.DeleteFunc(config, func(key string, _ any) bool { return strings.HasPrefix(key, "audit_non_hmac_") })
 		text, err := json.Marshal(what)
-		must(t, err)
+		must.OK(t, err)
 		s[path+"/"+name] = string(text)
 	}
 }
@@ -142,7 +144,7 @@ func (s state) addEach(t *testing.T, r *reader, path string) {
 func (s state) addRead(t *testing.T, r *reader, path string) {
 	t.Helper()
 	found, err := r.admin.Logical().ReadWithContext(r.ctx, path)
-	must(t, err)
+	must.OK(t, err)
 	if found == nil {
 		t.Fatalf("nothing at %s", path)
 	}
@@ -150,7 +152,7 @@ func (s state) addRead(t *testing.T, r *reader, path string) {
 		maps.DeleteFunc(found.Data, func(key string, _ any) bool { return !slices.Contains(enrolled, key) })
 	}
 	text, err := json.Marshal(found.Data)
-	must(t, err)
+	must.OK(t, err)
 	s[path] = string(text)
 }
 
@@ -164,7 +166,7 @@ find $folders /usr/lib/openbao -printf '%p\t%y %m %u:%g %l\n' 2>/dev/null
 find $folders /usr/lib/openbao -type f -printf '%p (size)\t%s\n' 2>/dev/null
 find $folders -type f -size -1024k -exec sha256sum {} + 2>/dev/null | sed 's/^\([0-9a-f]*\)  \(.*\)/\2 (content)\t\1/'`
 	found, err := h.Must(r.ctx, "sh", "-c", look)
-	must(t, err)
+	must.OK(t, err)
 	for line := range strings.Lines(found.Stdout) {
 		name, what, _ := strings.Cut(strings.TrimSpace(line), "\t")
 		s[h.Name+":"+name] = what

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/listenerca"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // What the world does not have, and what is done in its place.
@@ -87,7 +88,7 @@ func (r *reader) startRun(t *terminal, _ []string) (answer, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, 30*time.Second)
 	defer cancel()
-	return a, testnet.Await(ctx, func(context.Context) error {
+	return a, wait.Poll(ctx, func(context.Context) error {
 		text, err := t.host.ReadFile(runLog)
 		if err == nil && !strings.Contains(string(text), `msg="certificates valid until `) {
 			err = fmt.Errorf("omen-agent run says:\n%s", text)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A manager is a package manager, and the parts of the documentation that use it.
@@ -79,7 +80,7 @@ func (m manager) upgradeAll(p *publisher) string    { return p.docs["Upgrade"][m
 func newAPTMachine(t *testing.T) shell {
 	t.Helper()
 	root := debian.Root(t.TempDir() + "/root")
-	check(t, root.Unpack(t.Context(), checkout, "debian-web.tar"))
+	must.OK(t, root.Unpack(t.Context(), checkout, "debian-web.tar"))
 	machine := isolated(`mount --rbind /dev "$dir/dev"; mount -t proc proc "$dir/proc"; exec chroot "$dir" "$@"`, string(root))
 	machine.must(t, "rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*")
 	return machine
@@ -109,7 +110,7 @@ func newDNFMachine(t *testing.T) shell {
 	dir := t.TempDir()
 	// An overlay cannot keep its changes on another overlay, which the temporary directory may be.
 	shellIn(dir).must(t, `mount -t tmpfs none "$PWD"`)
-	t.Cleanup(func() { check(t, exec.Command("umount", dir).Run()) })
+	t.Cleanup(func() { must.OK(t, exec.Command("umount", dir).Run()) })
 	machine := isolated(enterOverlay, dir)
 	machine.must(t, prepareDNF)
 	return machine

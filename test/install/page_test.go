@@ -11,17 +11,11 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // checkout is the root of the source tree, relative to this package.
 const checkout = "../.."
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // instructions are the shell blocks of the documentation, by section.
 type instructions map[string][]string
@@ -32,7 +26,7 @@ func readInstructions(t *testing.T) instructions {
 	docs := instructions{}
 	for _, name := range []string{"install.md", "verify.md"} {
 		text, err := os.ReadFile(filepath.Join(checkout, "docs", name))
-		check(t, err)
+		must.OK(t, err)
 		for _, block := range mdtest.Blocks(string(text)) {
 			docs[block.Section] = append(docs[block.Section], block.Text)
 		}

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The pages use the first version. The second is the release after it.
@@ -75,6 +77,6 @@ func (p *publisher) release(t *testing.T, version string) {
 func (p *publisher) copyFirstRelease(t *testing.T, name string) string {
 	t.Helper()
 	dir := filepath.Join(p.www, name)
-	check(t, os.CopyFS(dir, os.DirFS(filepath.Join(p.www, firstVersion))))
+	must.OK(t, os.CopyFS(dir, os.DirFS(filepath.Join(p.www, firstVersion))))
 	return dir
 }

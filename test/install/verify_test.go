@@ -9,13 +9,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // download returns a copy of the files of the latest release.
 func (p *publisher) download(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	check(t, os.CopyFS(dir, os.DirFS(filepath.Join(p.source, "dist/out"))))
+	must.OK(t, os.CopyFS(dir, os.DirFS(filepath.Join(p.source, "dist/out"))))
 	return dir
 }
 

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -56,7 +57,7 @@ func (l *lab) wantRevived(ctx context.Context, t *testing.T) {
 		Agent, Check, Detail, Did string
 		OK                        bool
 	}
-	must(t, json.Unmarshal([]byte(l.verify(ctx, t, 0, "--output", "json")), &found))
+	must.OK(t, json.Unmarshal([]byte(l.verify(ctx, t, 0, "--output", "json")), &found))
 	last := found[len(found)-1]
 	t.Logf("%+v", last)
 	if last.Agent != testnet.AgentUUID || !last.OK || !strings.HasPrefix(last.Did, "reactivated: the verifier had given it up (internal.verifier.not_reachable)") {
@@ -71,7 +72,7 @@ func (l *lab) wantRevived(ctx context.Context, t *testing.T) {
 // wantReactivated counts what the verifier was asked to do.
 func (l *lab) wantReactivated(t *testing.T, times int) {
 	t.Helper()
-	log := string(check(l.Spire.ReadFile("/var/log/keylime/verifier.log"))(t))
+	log := string(must.Get(l.Spire.ReadFile("/var/log/keylime/verifier.log"))(t))
 	if got := strings.Count(log, "PUT returning 200 response for pull-mode agent id"); got != times {
 		t.Errorf("reactivated %d times, not %d", got, times)
 	}

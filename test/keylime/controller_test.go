@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -29,7 +31,7 @@ type controlled struct {
 func newControlled(t *testing.T) *controlled {
 	t.Helper()
 	ctx, l := newLab(t, "max_retries = 3\n", 15*time.Minute) // 14 s, which a restart of the agent survives
-	must(t, l.agent.Measure("/usr/bin/true"))
+	must.OK(t, l.agent.Measure("/usr/bin/true"))
 	l.renew(ctx, t, l.Auth)
 	l.mayQuarantine(ctx, t)
 	l.allow(ctx, t, controllerRule)
@@ -39,8 +41,8 @@ func newControlled(t *testing.T) *controlled {
 
 func (c *controlled) fleet() (fleet keylimestate.Fleet) {
 	c.t.Helper()
-	secret := check(check(c.World.Bao.Admin(c.ctx))(c.t).Logical().ReadWithContext(c.ctx, "auth/tpm/keylime"))(c.t)
-	must(c.t, json.Unmarshal(check(json.Marshal(secret.Data))(c.t), &fleet))
+	secret := must.Get(must.Get(c.World.Bao.Admin(c.ctx))(c.t).Logical().ReadWithContext(c.ctx, "auth/tpm/keylime"))(c.t)
+	must.OK(c.t, json.Unmarshal(must.Get(json.Marshal(secret.Data))(c.t), &fleet))
 	return fleet
 }
 
@@ -60,7 +62,7 @@ func (c *controlled) reaches(host, wanted string) keylimestate.Record {
 	ctx, cancel := context.WithTimeout(c.ctx, 90*time.Second)
 	defer cancel()
 	var record keylimestate.Record
-	must(c.t, testnet.Await(ctx, func(context.Context) error {
+	must.OK(c.t, wait.Poll(ctx, func(context.Context) error {
 		c.polls(1)
 		record = c.record(host)
 		if got := strings.TrimSpace(fmt.Sprint(record.Status.State, " ", record.Status.Cause)); got != wanted {
@@ -73,7 +75,7 @@ func (c *controlled) reaches(host, wanted string) keylimestate.Record {
 
 func (c *controlled) write(path string, fields map[string]any) {
 	c.t.Helper()
-	check(c.World.Bao.Write(c.ctx, "auth/tpm/"+path, fields))(c.t)
+	must.Get(c.World.Bao.Write(c.ctx, "auth/tpm/"+path, fields))(c.t)
 }
 
 // attest writes the settings of auth, as omen apply does.
@@ -98,16 +100,16 @@ func (c *controlled) verifierHas() string {
 
 func (c *controlled) violate() {
 	c.t.Helper()
-	must(c.t, c.agent.Measure("/tmp/miner"))
+	must.OK(c.t, c.agent.Measure("/tmp/miner"))
 	c.await(c.ctx, c.t, time.Minute, func(w watched) bool { return w.State == stateInvalid })
 }
 
 // reboot reboots auth into the state that the runtime policy allows, and waits until its agent has registered.
 func (c *controlled) reboot() {
 	c.t.Helper()
-	must(c.t, c.agent.Reboot(c.ctx))
-	must(c.t, c.agent.Measure("/usr/bin/true"))
-	must(c.t, testnet.Await(c.ctx, func(ctx context.Context) error {
+	must.OK(c.t, c.agent.Reboot(c.ctx))
+	must.OK(c.t, c.agent.Measure("/usr/bin/true"))
+	must.OK(c.t, wait.Poll(c.ctx, func(ctx context.Context) error {
 		_, err := c.World.Served(ctx, testnet.AuthIP+":9002")
 		return err
 	}))
@@ -138,7 +140,7 @@ func TestAgentAddedByHand(t *testing.T) {
 	c := newControlled(t)
 	c.reaches("auth", "not-added")
 	const pcr = `{"15": ["0000000000000000000000000000000000000000000000000000000000000000"]}`
-	check(c.tenant(c.ctx, "add", "-t", testnet.AuthIP, "--runtime-policy", c.runtimePolicy(t), "--tpm_policy", pcr))(t)
+	must.Get(c.tenant(c.ctx, "add", "-t", testnet.AuthIP, "--runtime-policy", c.runtimePolicy(t), "--tpm_policy", pcr))(t)
 	byHand := c.verifierHas()
 	if binding := c.reaches("auth", "attested").Binding; binding.Managed {
 		t.Errorf("binding %+v", binding)
@@ -207,8 +209,8 @@ func TestBadInputChangesNothing(t *testing.T) {
 	c.reaches("auth", "attested")
 
 	t.Log("the verifier is down")
-	pid := strings.TrimSpace(string(check(c.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
-	check(c.Spire.Must(c.ctx, "kill", "-KILL", "--", "-"+pid))(t)
+	pid := strings.TrimSpace(string(must.Get(c.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
+	must.Get(c.Spire.Must(c.ctx, "kill", "-KILL", "--", "-"+pid))(t)
 	c.polls(1)
 	if poll := c.fleet().Poll; poll.Current() || !strings.Contains(poll.Error, "cannot read the verifier") {
 		t.Errorf("poll %+v", poll)
@@ -217,14 +219,14 @@ func TestBadInputChangesNothing(t *testing.T) {
 
 func TestAgentLifecycle(t *testing.T) {
 	c := newControlled(t)
-	must(t, c.Spire.StoreRuntimePolicy(c.ctx, "base", check(c.agent.RuntimePolicy())(t)))
+	must.OK(t, c.Spire.StoreRuntimePolicy(c.ctx, "base", must.Get(c.agent.RuntimePolicy())(t)))
 	c.attest("base", testnet.AuthIP, false)
 	c.reaches("auth", "attested")
 
 	t.Log("the verifier gives up, and the agent comes back")
-	must(t, c.agent.Stop(c.ctx))
+	must.OK(t, c.agent.Stop(c.ctx))
 	c.reaches("auth", "given-up unreachable")
-	must(t, c.agent.Start(c.ctx))
+	must.OK(t, c.agent.Start(c.ctx))
 	c.poller = c.startPoller(c.ctx, t) // a restarted controller needs nothing but OpenBao
 	c.reaches("auth", "attested")
 	c.wantHostState("auth", "active")
@@ -237,7 +239,7 @@ func TestAgentLifecycle(t *testing.T) {
 	c.reboot()
 	c.call(c.ctx, t, http.MethodPut, verifier+testnet.AgentUUID+"/reactivate", nil, nil)
 	c.reaches("auth", "attested")
-	must(t, c.agent.Measure("/tmp/miner"))
+	must.OK(t, c.agent.Measure("/tmp/miner"))
 	c.reaches("auth", "failing")
 	c.until("Keylime fails auth, which is quarantined")
 	c.reboot()
@@ -245,7 +247,7 @@ func TestAgentLifecycle(t *testing.T) {
 	c.reaches("auth", "attested")
 
 	t.Log("an operator deletes the agent")
-	check(c.tenant(c.ctx, "delete"))(t)
+	must.Get(c.tenant(c.ctx, "delete"))(t)
 	c.reaches("auth", "deleted")
 	c.attest("base", testnet.AuthIP, false)
 	c.polls(3)
@@ -254,8 +256,8 @@ func TestAgentLifecycle(t *testing.T) {
 	c.reaches("auth", "attested")
 
 	t.Log("the agent loses its attestation key")
-	must(t, c.agent.Stop(c.ctx))
-	check(c.Auth.Must(c.ctx, "rm", "/var/lib/keylime/agent_data.json"))(t)
+	must.OK(t, c.agent.Stop(c.ctx))
+	must.Get(c.Auth.Must(c.ctx, "rm", "/var/lib/keylime/agent_data.json"))(t)
 	c.unregister(testnet.AgentUUID)
 	c.reboot()
 	c.reaches("auth", "failing new-ak")
@@ -265,7 +267,7 @@ func TestAgentLifecycle(t *testing.T) {
 	c.reaches("auth", "attested")
 
 	t.Log("the host is removed")
-	check(check(c.World.Bao.Admin(c.ctx))(t).Logical().DeleteWithContext(c.ctx, "auth/tpm/host/auth"))(t)
+	must.Get(must.Get(c.World.Bao.Admin(c.ctx))(t).Logical().DeleteWithContext(c.ctx, "auth/tpm/host/auth"))(t)
 	c.polls(1)
 	var registered struct{ UUIDs []string }
 	c.call(c.ctx, t, http.MethodGet, registrar, nil, &registered)

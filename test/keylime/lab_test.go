@@ -13,8 +13,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A lab is the story's two hosts, with a real agent of Keylime on auth.
@@ -33,7 +35,7 @@ func newLab(t *testing.T, drop string, limit time.Duration) (context.Context, *l
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	t.Cleanup(cancel)
 	l := &lab{Story: &scenarios.Story{}, markers: map[string]string{}}
-	t.Cleanup(func() { must(t, l.Close()) })
+	t.Cleanup(func() { must.OK(t, l.Close()) })
 	t.Cleanup(func() {
 		if t.Failed() && l.World != nil {
 			t.Log(l.World.Logs(12))
@@ -47,7 +49,7 @@ func newLab(t *testing.T, drop string, limit time.Duration) (context.Context, *l
 		t.Logf("%s: %s", step.Name, told)
 	}
 	l.configure(ctx, t, drop)
-	l.agent = check(l.World.InstallKeylimeAgent(ctx, l.Auth))(t)
+	l.agent = must.Get(l.World.InstallKeylimeAgent(ctx, l.Auth))(t)
 	l.renew(ctx, t, l.Spire)
 	return ctx, l
 }
@@ -58,26 +60,26 @@ func (l *lab) configure(ctx context.Context, t *testing.T, drop string) {
 	t.Helper()
 	certificates := testnet.SpireCertificates()
 	certificates[3].Agents = []string{testnet.AgentUUID}
-	must(t, l.Spire.WriteAgentConfig(certificates))
+	must.OK(t, l.Spire.WriteAgentConfig(certificates))
 	issuer := listenerca.CertificatePEM(l.World.VendorIssuer().Raw)
-	user := check(l.Spire.User("keylime"))(t)
-	check(l.Spire.Must(ctx, "install", "-d", "-o", "keylime", "-m", "0700", "/var/lib/keylime/tpm_cert_store"))(t)
-	must(t, l.Spire.WriteFileAs("/var/lib/keylime/tpm_cert_store/issuer.pem", issuer, 0o400, user.UID, user.GID))
-	must(t, l.Spire.WriteFileAs("/etc/keylime/verifier.conf.d/10-test.conf", []byte("[verifier]\n"+drop), 0o400, user.UID, user.GID))
+	user := must.Get(l.Spire.User("keylime"))(t)
+	must.Get(l.Spire.Must(ctx, "install", "-d", "-o", "keylime", "-m", "0700", "/var/lib/keylime/tpm_cert_store"))(t)
+	must.OK(t, l.Spire.WriteFileAs("/var/lib/keylime/tpm_cert_store/issuer.pem", issuer, 0o400, user.UID, user.GID))
+	must.OK(t, l.Spire.WriteFileAs("/etc/keylime/verifier.conf.d/10-test.conf", []byte("[verifier]\n"+drop), 0o400, user.UID, user.GID))
 }
 
 // renew runs omen-agent renew.
 func (l *lab) renew(ctx context.Context, t *testing.T, h *testnet.Host) {
 	t.Helper()
 	began := time.Now()
-	check(scenarios.Renew(ctx, h, 0))(t)
+	must.Get(scenarios.Renew(ctx, h, 0))(t)
 	t.Logf("renewed on %s in %.1f s", h.Name, time.Since(began).Seconds())
 }
 
 // add gives the agent to the verifier.
 func (l *lab) add(ctx context.Context, t *testing.T) {
 	t.Helper()
-	check(l.tenant(ctx, "add", "-t", testnet.AuthIP))(t)
+	must.Get(l.tenant(ctx, "add", "-t", testnet.AuthIP))(t)
 }
 
 func (l *lab) tenant(ctx context.Context, command string, more ...string) (testnet.Result, error) {
@@ -87,7 +89,7 @@ func (l *lab) tenant(ctx context.Context, command string, more ...string) (testn
 // wantTenant wants Keylime's own command to say that the agent is attested.
 func (l *lab) wantTenant(ctx context.Context, t *testing.T) {
 	t.Helper()
-	tell := func() string { return check(l.tenant(ctx, "status"))(t).Stdout }
+	tell := func() string { return must.Get(l.tenant(ctx, "status"))(t).Stdout }
 	want(t, between(t, tell, `"operational_state": "Get Quote"`), `"operational_state": "Get Quote"`, `"attestation_status": "PASS"`)
 }
 
@@ -140,7 +142,7 @@ func (l *lab) await(ctx context.Context, t *testing.T, limit time.Duration, want
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var last watched
-	err := testnet.Await(ctx, func(ctx context.Context) error {
+	err := wait.Poll(ctx, func(ctx context.Context) error {
 		now, err := l.status(ctx)
 		if err == nil {
 			last = now
@@ -168,7 +170,7 @@ func (l *lab) attested(ctx context.Context, t *testing.T, above int) watched {
 func (l *lab) verify(ctx context.Context, t *testing.T, code int, flags ...string) string {
 	t.Helper()
 	args := append([]string{"--config", testnet.AgentConfig, "verify"}, flags...)
-	result := check(l.Spire.Run(ctx, "/usr/bin/omen-agent", args...))(t)
+	result := must.Get(l.Spire.Run(ctx, "/usr/bin/omen-agent", args...))(t)
 	if result.Code != code {
 		t.Fatal(result.Unexpected(l.Spire, code))
 	}

@@ -16,7 +16,9 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/controller"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -78,21 +80,21 @@ type poller struct {
 func (l *lab) startPoller(ctx context.Context, t *testing.T) *poller {
 	t.Helper()
 	if !l.Spire.Exists(pollerProgram) {
-		must(t, l.Spire.WriteFile(pollerProgram, check(os.ReadFile("/proc/self/exe"))(t), 0o755))
+		must.OK(t, l.Spire.WriteFile(pollerProgram, must.Get(os.ReadFile("/proc/self/exe"))(t), 0o755))
 	}
 	command := l.Spire.Command(ctx, pollerProgram)
-	in := check(command.StdinPipe())(t)
-	k := &poller{t, in, bufio.NewReader(check(command.StdoutPipe())(t))}
+	in := must.Get(command.StdinPipe())(t)
+	k := &poller{t, in, bufio.NewReader(must.Get(command.StdoutPipe())(t))}
 	command.Stderr = t.Output()
-	must(t, command.Start())
+	must.OK(t, command.Start())
 	t.Cleanup(func() { _, _ = in.Close(), command.Wait() })
 	return k
 }
 
 func (k *poller) say(word string) string {
 	k.t.Helper()
-	check(fmt.Fprintln(k.in, word))(k.t)
-	return strings.TrimSpace(check(k.out.ReadString('\n'))(k.t))
+	must.Get(fmt.Fprintln(k.in, word))(k.t)
+	return strings.TrimSpace(must.Get(k.out.ReadString('\n'))(k.t))
 }
 
 // polls polls n times, and returns the alarms about Keylime.
@@ -109,7 +111,7 @@ func (k *poller) until(words string) {
 	k.t.Helper()
 	ctx, cancel := context.WithTimeout(k.t.Context(), 2*time.Minute)
 	defer cancel()
-	must(k.t, testnet.Await(ctx, func(context.Context) error {
+	must.OK(k.t, wait.Poll(ctx, func(context.Context) error {
 		if alarms := k.polls(1); !strings.Contains(alarms, words) {
 			return fmt.Errorf("%q is not in %q", words, alarms)
 		}

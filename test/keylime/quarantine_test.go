@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/tpmsim"
@@ -21,27 +22,27 @@ const toldFile = "/run/told"
 // look and tells somebody.
 func TestViolationQuarantines(t *testing.T) {
 	ctx, l := newLab(t, "", 10*time.Minute)
-	must(t, l.agent.Measure("/usr/bin/true"))
+	must.OK(t, l.agent.Measure("/usr/bin/true"))
 	l.renew(ctx, t, l.Auth)
-	check(l.tenant(ctx, "add", "-t", testnet.AuthIP, "--runtime-policy", l.runtimePolicy(t)))(t)
+	must.Get(l.tenant(ctx, "add", "-t", testnet.AuthIP, "--runtime-policy", l.runtimePolicy(t)))(t)
 	l.attested(ctx, t, 1)
 	l.mayQuarantine(ctx, t) // without the rule for reports, as before an upgrade's first omen apply
-	must(t, l.Spire.WriteFile("/usr/bin/tell", []byte("#!/bin/sh\necho \"$OMEN_HOST $OMEN_LEVEL $OMEN_KIND: $OMEN_REASON\" >>"+toldFile+"\n"), 0o755))
+	must.OK(t, l.Spire.WriteFile("/usr/bin/tell", []byte("#!/bin/sh\necho \"$OMEN_HOST $OMEN_LEVEL $OMEN_KIND: $OMEN_REASON\" >>"+toldFile+"\n"), 0o755))
 	l.turnOn(t, "[alarm]\ncommand = [\"/usr/bin/tell\"]\n")
 
-	must(t, l.agent.Measure("/tmp/miner"))
+	must.OK(t, l.agent.Measure("/tmp/miner"))
 	l.await(ctx, t, time.Minute, func(w watched) bool { return w.State == stateInvalid })
 	began := time.Now()
-	daemon := check(l.Spire.StartDaemon(ctx))(t)
-	must(t, l.Spire.AwaitSaid(ctx, 5*time.Minute, "ran the alarm command"))
+	daemon := must.Get(l.Spire.StartDaemon(ctx))(t)
+	must.OK(t, l.Spire.AwaitSaid(ctx, 5*time.Minute, "ran the alarm command"))
 	if took := time.Since(began); took < 2*time.Minute {
 		t.Errorf("three polls in %s", took)
 	}
 	want(t, l.stateOf(ctx, t, "auth"), "quarantined by spire: Keylime failed it (3 of 5 polls): invalid quote, ima.validation.ima-ng.not_in_allowlist")
-	want(t, string(check(l.Spire.ReadFile(toldFile))(t)), "spire warning quarantine: Keylime fails auth, which is quarantined\n")
-	want(t, check(scenarios.Renew(ctx, l.Auth, 3))(t).Stderr, "host-disabled")
-	must(t, l.Spire.Said("quarantined a host"))
-	if code := check(daemon.Terminate(ctx))(t); code != 0 {
+	want(t, string(must.Get(l.Spire.ReadFile(toldFile))(t)), "spire warning quarantine: Keylime fails auth, which is quarantined\n")
+	want(t, must.Get(scenarios.Renew(ctx, l.Auth, 3))(t).Stderr, "host-disabled")
+	must.OK(t, l.Spire.Said("quarantined a host"))
+	if code := must.Get(daemon.Terminate(ctx))(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
 }
@@ -52,7 +53,7 @@ const stateInvalid = 9
 func (l *lab) runtimePolicy(t *testing.T) string {
 	t.Helper()
 	const path = "/run/policy.json"
-	must(t, l.Spire.WriteFile(path, check(l.agent.RuntimePolicy())(t), 0o644))
+	must.OK(t, l.Spire.WriteFile(path, must.Get(l.agent.RuntimePolicy())(t), 0o644))
 	return path
 }
 
@@ -64,22 +65,22 @@ func (l *lab) mayQuarantine(ctx context.Context, t *testing.T) {
 
 func (l *lab) allow(ctx context.Context, t *testing.T, rule string) {
 	t.Helper()
-	sys := check(l.World.Bao.Admin(ctx))(t).Sys()
-	policy := check(sys.GetPolicyWithContext(ctx, "omen-host-spire"))(t)
-	must(t, sys.PutPolicyWithContext(ctx, "omen-host-spire", policy+"\n"+rule))
+	sys := must.Get(l.World.Bao.Admin(ctx))(t).Sys()
+	policy := must.Get(sys.GetPolicyWithContext(ctx, "omen-host-spire"))(t)
+	must.OK(t, sys.PutPolicyWithContext(ctx, "omen-host-spire", policy+"\n"+rule))
 }
 
 // turnOn writes quarantine = true, and more, into spire's agent.toml.
 func (l *lab) turnOn(t *testing.T, more string) {
 	t.Helper()
-	text := strings.Replace(string(check(l.Spire.ReadFile(testnet.AgentConfig))(t)), "[keylime]\n", "[keylime]\nquarantine = true\n", 1)
-	must(t, l.Spire.WriteFile(testnet.AgentConfig, []byte(text+more), 0o644))
+	text := strings.Replace(string(must.Get(l.Spire.ReadFile(testnet.AgentConfig))(t)), "[keylime]\n", "[keylime]\nquarantine = true\n", 1)
+	must.OK(t, l.Spire.WriteFile(testnet.AgentConfig, []byte(text+more), 0o644))
 }
 
 // stateOf returns the state of a host, and who has changed it why.
 func (l *lab) stateOf(ctx context.Context, t *testing.T, host string) string {
 	t.Helper()
-	record := check(check(l.World.Bao.Admin(ctx))(t).Logical().ReadWithContext(ctx, "auth/tpm/host/"+host))(t).Data
+	record := must.Get(must.Get(l.World.Bao.Admin(ctx))(t).Logical().ReadWithContext(ctx, "auth/tpm/host/"+host))(t).Data
 	if change, _ := record["state_change"].(map[string]any); len(change) > 0 {
 		return fmt.Sprintf("%s by %s: %s", record["state"], change["by"], change["reason"])
 	}
@@ -144,8 +145,8 @@ func TestQuarantineKeepsItsBounds(t *testing.T) {
 	t.Log("the verifier is away")
 	l.fail(ctx, t, "web1")
 	k.polls(2)
-	pid := strings.TrimSpace(string(check(l.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
-	check(l.Spire.Must(ctx, "kill", "-KILL", "--", "-"+pid))(t)
+	pid := strings.TrimSpace(string(must.Get(l.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
+	must.Get(l.Spire.Must(ctx, "kill", "-KILL", "--", "-"+pid))(t)
 	wantExactly(t, k.polls(9), "")
 	want(t, k.polls(1), "warning verifier: Keylime's verifier does not say which hosts it fails")
 	l.renew(ctx, t, l.Spire) // it starts the verifier, and the tenant has another certificate
@@ -155,16 +156,16 @@ func TestQuarantineKeepsItsBounds(t *testing.T) {
 	states("")
 
 	t.Log("OpenBao is away")
-	must(t, l.World.Bao.Stop())
+	must.OK(t, l.World.Bao.Stop())
 	want(t, k.polls(1), "critical quarantine: Keylime fails agent web1, whose host cannot be quarantined: ", "unreachable")
-	must(t, l.World.Bao.Start(ctx))
+	must.OK(t, l.World.Bao.Start(ctx))
 	k.until("warning quarantine: Keylime fails web1, which is quarantined")
 	states("web1")
 	want(t, l.stateOf(ctx, t, "web1"), "quarantined by spire: Keylime failed it (", " of 5 polls): tenant quote failed")
 
 	t.Log("a person enables it, and Keylime keeps its verdict")
 	k.polls(9)
-	check(l.World.Bao.Write(ctx, "auth/tpm/host/web1/enable", nil))(t)
+	must.Get(l.World.Bao.Write(ctx, "auth/tpm/host/web1/enable", nil))(t)
 	want(t, k.polls(1), "web1, which was enabled")
 	k.polls(2)
 	states("")
@@ -190,9 +191,9 @@ func wantExactly(t *testing.T, got, wanted string) {
 // wantNoOtherRight tries all else that can be done to a host, with a token of spire.
 func (l *lab) wantNoOtherRight(ctx context.Context, t *testing.T) {
 	t.Helper()
-	client := check(check(l.World.Bao.Admin(ctx))(t).Clone())(t)
+	client := must.Get(must.Get(l.World.Bao.Admin(ctx))(t).Clone())(t)
 	client.SetToken(l.startPoller(ctx, t).say("token"))
-	answer := check(client.Logical().WriteWithContext(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": idOf(t, l.Spire.TPM)}))(t)
+	answer := must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/quarantine", map[string]any{"tpm_id": idOf(t, l.Spire.TPM)}))(t)
 	wantExactly(t, fmt.Sprint(answer.Data["outcome"]), "own-tpm")
 	for _, act := range []string{"", "/enable", "/disable", "/quarantine", "/accept-reset", "/replace", "/rename", "/report", "/keylime"} {
 		_, err := client.Logical().WriteWithContext(ctx, "auth/tpm/host/web1"+act, map[string]any{"roles": "other"})

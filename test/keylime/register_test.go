@@ -24,7 +24,9 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -39,45 +41,45 @@ func (l *lab) call(ctx context.Context, t *testing.T, method, url string, body, 
 	t.Helper()
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(append(l.World.IntermediatePEM(), '\n'))
-	secured := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, Certificates: []tls.Certificate{check(l.Spire.Pair("tenant"))(t)}}
+	secured := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, Certificates: []tls.Certificate{must.Get(l.Spire.Pair("tenant"))(t)}}
 	var text []byte
 	if body != nil {
-		text = check(json.Marshal(body))(t)
+		text = must.Get(json.Marshal(body))(t)
 	}
-	request := check(http.NewRequestWithContext(ctx, method, url, bytes.NewReader(text)))(t)
+	request := must.Get(http.NewRequestWithContext(ctx, method, url, bytes.NewReader(text)))(t)
 	if body != nil {
 		request.Header.Set("Content-Type", "application/json")
 	}
 	response, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: secured}}).Do(request)
-	must(t, err)
+	must.OK(t, err)
 	defer response.Body.Close()
-	if text = check(io.ReadAll(response.Body))(t); response.StatusCode > http.StatusAccepted {
+	if text = must.Get(io.ReadAll(response.Body))(t); response.StatusCode > http.StatusAccepted {
 		t.Fatalf("%s %s: %s", method, url, text)
 	}
-	must(t, json.Unmarshal(text, &struct{ Results any }{results}))
+	must.OK(t, json.Unmarshal(text, &struct{ Results any }{results}))
 }
 
 // primary makes a key in the endorsement hierarchy. The caller flushes it.
 func primary(t *testing.T, device *tpmsim.TPM, template tpm2.TPMTPublic) *tpm2.CreatePrimaryResponse {
 	t.Helper()
-	return check(tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(template)}.Execute(device))(t)
+	return must.Get(tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(template)}.Execute(device))(t)
 }
 
 // idOf returns the ID of a TPM by its RSA endorsement key.
 func idOf(t *testing.T, device *tpmsim.TPM) string {
 	t.Helper()
 	ek := primary(t, device, tpm2.RSAEKTemplate)
-	must(t, device.Flush(ek.ObjectHandle))
-	key := check(tpm2.Pub(*check(ek.OutPublic.Contents())(t)))(t)
-	return fmt.Sprintf("sha256-%x", sha256.Sum256(check(x509.MarshalPKIXPublicKey(key))(t)))
+	must.OK(t, device.Flush(ek.ObjectHandle))
+	key := must.Get(tpm2.Pub(*must.Get(ek.OutPublic.Contents())(t)))(t)
+	return fmt.Sprintf("sha256-%x", sha256.Sum256(must.Get(x509.MarshalPKIXPublicKey(key))(t)))
 }
 
 // enrolWithAgent makes a TPM that OpenBao and the registrar know under one name.
 func (l *lab) enrolWithAgent(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
-	device := check(check(tpmsim.TestCA(t).Manufacture(name))(t).Start(tpmsim.Options{}))(t)
-	defer func() { must(t, device.Stop()) }()
-	check(l.World.Bao.Write(ctx, "auth/tpm/host/"+name, map[string]any{"tpm_ids": idOf(t, device), "roles": testnet.AgentRole}))(t)
+	device := must.Get(must.Get(tpmsim.TestCA(t).Manufacture(name))(t).Start(tpmsim.Options{}))(t)
+	defer func() { must.OK(t, device.Stop()) }()
+	must.Get(l.World.Bao.Write(ctx, "auth/tpm/host/"+name, map[string]any{"tpm_ids": idOf(t, device), "roles": testnet.AgentRole}))(t)
 	l.register(ctx, t, name, device, true)
 }
 
@@ -87,7 +89,7 @@ func (l *lab) register(ctx context.Context, t *testing.T, agent string, device *
 	t.Helper()
 	id := idOf(t, device)
 	ek, ak := primary(t, device, tpm2.RSAEKTemplate), primary(t, device, akTemplate())
-	defer func() { must(t, device.Flush(ek.ObjectHandle, ak.ObjectHandle)) }()
+	defer func() { must.OK(t, device.Flush(ek.ObjectHandle, ak.ObjectHandle)) }()
 	var challenge struct{ Blob []byte }
 	l.call(ctx, t, http.MethodPost, registrar+agent, map[string]any{"ek_tpm": tpm2.Marshal(ek.OutPublic), "aik_tpm": tpm2.Marshal(ak.OutPublic)}, &challenge)
 	if activate {
@@ -113,10 +115,10 @@ func secretOf(t *testing.T, device *tpmsim.TPM, ek, ak *tpm2.CreatePrimaryRespon
 	t.Helper()
 	end := 10 + binary.BigEndian.Uint16(blob[8:])
 	session, closeSession, err := tpm2.PolicySession(device, tpm2.TPMAlgSHA256, 16)
-	must(t, err)
-	defer func() { must(t, closeSession()) }()
-	check(tpm2.PolicySecret{AuthHandle: tpm2.TPMRHEndorsement, PolicySession: session.Handle(), NonceTPM: session.NonceTPM()}.Execute(device))(t)
-	return check(tpm2.ActivateCredential{
+	must.OK(t, err)
+	defer func() { must.OK(t, closeSession()) }()
+	must.Get(tpm2.PolicySecret{AuthHandle: tpm2.TPMRHEndorsement, PolicySession: session.Handle(), NonceTPM: session.NonceTPM()}.Execute(device))(t)
+	return must.Get(tpm2.ActivateCredential{
 		ActivateHandle: tpm2.NamedHandle{Handle: ak.ObjectHandle, Name: ak.Name},
 		KeyHandle:      tpm2.AuthHandle{Handle: ek.ObjectHandle, Name: ek.Name, Auth: session},
 		CredentialBlob: tpm2.TPM2BIDObject{Buffer: blob[10:end]},
@@ -139,7 +141,7 @@ func (l *lab) awaitGivenUp(ctx context.Context, t *testing.T, agent string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	must(t, testnet.Await(ctx, func(ctx context.Context) error {
+	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 		var state probe.Attestation
 		if l.call(ctx, t, http.MethodGet, verifier+agent, nil, &state); !state.GivenUp() || state.Status != "FAIL" {
 			return fmt.Errorf("the verifier says %+v", state)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -48,7 +49,7 @@ func TestReplaceCA(t *testing.T) {
 	c.types(ctx, t, "omen ca replace --yes --without old --without absent", 10, `issue from "Brief Intermediate 2"`, "Certificates of the old ones that are in force")
 	c.renew(ctx, t, c.Spire) // its peer still has a certificate of the old CA
 	c.attests(ctx, t)
-	must(t, c.World.LearnRoots(ctx))
+	must.OK(t, c.World.LearnRoots(ctx))
 	c.renew(ctx, t, c.Auth)
 	c.attests(ctx, t)
 	for _, h := range []*testnet.Host{c.old, c.absent} { // by the cross certificate
@@ -77,12 +78,12 @@ func newRotation(t *testing.T) (context.Context, *rotation) {
 	t.Helper()
 	earlier := buildEarlier(t)
 	ctx, l := newLab(t, "", 20*time.Minute)
-	c := &rotation{lab: l, operator: check(l.World.NewOperator(ctx))(t), pids: map[string][]string{}}
+	c := &rotation{lab: l, operator: must.Get(l.World.NewOperator(ctx))(t), pids: map[string][]string{}}
 	c.old, c.absent = c.addHost(ctx, t, "old", "10.10.2.101"), c.addHost(ctx, t, "absent", "10.10.2.102")
-	check(c.old.Must(ctx, "install", "-m", "0755", earlier, "/usr/bin/omen-agent"))(t)
+	must.Get(c.old.Must(ctx, "install", "-m", "0755", earlier, "/usr/bin/omen-agent"))(t)
 	c.makeBriefCAs(ctx, t)
 	for _, h := range []*testnet.Host{c.Spire, c.Auth, c.old, c.absent} {
-		must(t, errors.Join(h.WriteFile(testnet.AnchorFile, l.World.RootPEM(), 0o644), h.WriteFile(testnet.ClientsAnchorFile, l.World.ClientsPEM(), 0o644)))
+		must.OK(t, errors.Join(h.WriteFile(testnet.AnchorFile, l.World.RootPEM(), 0o644), h.WriteFile(testnet.ClientsAnchorFile, l.World.ClientsPEM(), 0o644)))
 		c.renew(ctx, t, h)
 	}
 	c.types(ctx, t, "omen init --yes --pki pki_int --address "+testnet.BaoAddress, 0)
@@ -106,14 +107,14 @@ cd "$1"; tar -xf source.tar; go build -trimpath -buildvcs=false ./cmd/omen-agent
 // addHost adds a host with the stand-in for Keylime's agent.
 func (c *rotation) addHost(ctx context.Context, t *testing.T, name, address string) *testnet.Host {
 	t.Helper()
-	h, certificate := check(c.World.AddHost(ctx, name, address))(t), testnet.AgentCertificate(address)
+	h, certificate := must.Get(c.World.AddHost(ctx, name, address))(t), testnet.AgentCertificate(address)
 	certificate.CommonName = name + "." + testnet.Domain
-	must(t, c.World.InstallKeylime(ctx, h, testnet.Agent))
-	must(t, h.WriteAgentConfig([]testnet.Certificate{certificate}))
-	must(t, c.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{certificate.CommonName}, Address: []string{address}}))
-	id := check(h.Identify(ctx))(t)
+	must.OK(t, c.World.InstallKeylime(ctx, h, testnet.Agent))
+	must.OK(t, h.WriteAgentConfig([]testnet.Certificate{certificate}))
+	must.OK(t, c.World.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{certificate.CommonName}, Address: []string{address}}))
+	id := must.Get(h.Identify(ctx))(t)
 	id.Unmeasured = ""
-	must(t, c.World.Bao.Enrol(ctx, name, id))
+	must.OK(t, c.World.Bao.Enrol(ctx, name, id))
 	return h
 }
 
@@ -129,14 +130,14 @@ bao write -field=csr pki_int/intermediate/generate/internal common_name='Brief I
 bao write -field=certificate pki_root/root/sign-intermediate csr=@int.csr common_name='Brief Intermediate' max_path_length=0 $brief > int.pem
 bao write pki_int/intermediate/set-signed certificate=@int.pem
 for mount in pki_int pki_keylime_clients; do bao patch $mount/issuer/default leaf_not_after_behavior=truncate; done`, 0)
-	must(t, c.World.LearnRoots(ctx))
+	must.OK(t, c.World.LearnRoots(ctx))
 	c.ends = ends.Add(time.Second)
 }
 
 // types has the operator type a line, which must end with this code and say all this.
 func (c *rotation) types(ctx context.Context, t *testing.T, line string, code int, words ...string) string {
 	t.Helper()
-	result := check(c.operator.Types(ctx, line))(t)
+	result := must.Get(c.operator.Types(ctx, line))(t)
 	if result.Code != code {
 		t.Fatalf("%s: %v", line, result.Unexpected(c.Spire, code))
 	}
@@ -148,7 +149,7 @@ func (c *rotation) types(ctx context.Context, t *testing.T, line string, code in
 
 func (c *rotation) shown(ctx context.Context, t *testing.T) (all admin.Authorities) {
 	t.Helper()
-	must(t, json.Unmarshal([]byte(c.types(ctx, t, "omen ca --output json", 0)), &all))
+	must.OK(t, json.Unmarshal([]byte(c.types(ctx, t, "omen ca --output json", 0)), &all))
 	return all
 }
 
@@ -177,17 +178,17 @@ func (c *rotation) attests(ctx context.Context, t *testing.T) {
 	t.Helper()
 	count := c.await(ctx, t, 2*time.Minute, func(watched) bool { return true }).Count
 	c.await(ctx, t, 2*time.Minute, func(w watched) bool { return w.State == failed || w.Count > count+1 })
-	if now := check(c.status(ctx))(t); now.State == failed || now.Status != "PASS" {
+	if now := must.Get(c.status(ctx))(t); now.State == failed || now.Status != "PASS" {
 		t.Fatalf("the verifier says %+v", now)
 	}
 	for service, h := range map[string]*testnet.Host{"verifier": c.Spire, "registrar": c.Spire, "agent": c.Auth} {
-		c.pids[service] = slices.Compact(append(c.pids[service], string(check(h.ReadFile("/run/omen-agent/"+service+".pid"))(t))))
+		c.pids[service] = slices.Compact(append(c.pids[service], string(must.Get(h.ReadFile("/run/omen-agent/"+service+".pid"))(t))))
 	}
 }
 
 func wantIssuer(t *testing.T, h *testnet.Host, name, issuer string) {
 	t.Helper()
-	if got := check(h.Installed(name))(t).Issuer.CommonName; got != issuer {
+	if got := must.Get(h.Installed(name))(t).Issuer.CommonName; got != issuer {
 		t.Errorf("%s on %s is of %s", name, h.Name, got)
 	}
 }
@@ -200,7 +201,7 @@ func (c *rotation) wantSettled(ctx context.Context, t *testing.T, first []string
 		t.Errorf("omen ca says\n%s", c.types(ctx, t, "omen ca", 0))
 	}
 	for _, h := range []*testnet.Host{c.Spire, c.Auth} {
-		if said := check(h.Must(ctx, "omen-agent", "status"))(t).Stdout; !regexp.MustCompile(`next renewal .*, in `).MatchString(said) {
+		if said := must.Get(h.Must(ctx, "omen-agent", "status"))(t).Stdout; !regexp.MustCompile(`next renewal .*, in `).MatchString(said) {
 			t.Errorf("%s has more to do:\n%s", h.Name, said)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -53,7 +54,7 @@ func TestRenewalsWhileAttested(t *testing.T) {
 	before, leaf := l.attested(ctx, t, 0), l.leaf(t)
 	l.breakNext(ctx, t)
 	began := time.Now()
-	check(scenarios.Renew(ctx, l.Auth, 8))(t)
+	must.Get(scenarios.Renew(ctx, l.Auth, 8))(t)
 	t.Logf("refused and rolled back in %.1f s", time.Since(began).Seconds())
 	if !l.leaf(t).Equal(leaf) {
 		t.Error("not rolled back")
@@ -83,14 +84,14 @@ func (l *lab) goesOn(ctx context.Context, t *testing.T, count int) {
 // breakNext has the agent's next start fail, once.
 func (l *lab) breakNext(ctx context.Context, t *testing.T) {
 	t.Helper()
-	check(l.Auth.Must(ctx, "sh", "-ec", `cd /usr/bin && cp -a keylime_agent keylime_agent.good
+	must.Get(l.Auth.Must(ctx, "sh", "-ec", `cd /usr/bin && cp -a keylime_agent keylime_agent.good
 printf '#!/bin/sh\nmv /usr/bin/keylime_agent.good /usr/bin/keylime_agent\nexit 1\n' > keylime_agent.bad
 chmod 0755 keylime_agent.bad && mv keylime_agent.bad keylime_agent`))(t)
 }
 
 func (l *lab) leaf(t *testing.T) *x509.Certificate {
 	t.Helper()
-	return check(l.Auth.Installed("agent"))(t)
+	return must.Get(l.Auth.Installed("agent"))(t)
 }
 
 // TestExpiredCertificate: the agent's certificate runs out, the verifier gives it
@@ -118,12 +119,12 @@ func TestExpiredCertificate(t *testing.T) {
 // lifetime bounds what OpenBao issues to auth.
 func (l *lab) lifetime(ctx context.Context, t *testing.T, ttl string) {
 	t.Helper()
-	admin := check(l.World.Bao.Admin(ctx))(t)
+	admin := must.Get(l.World.Bao.Admin(ctx))(t)
 	const role = "pki_int/roles/" + testnet.Auth + ".server"
-	secret := check(admin.Logical().ReadWithContext(ctx, role))(t)
+	secret := must.Get(admin.Logical().ReadWithContext(ctx, role))(t)
 	if secret == nil {
 		t.Fatal(errors.New("no role " + role))
 	}
 	secret.Data["max_ttl"], secret.Data["ttl"] = ttl, ttl
-	check(admin.Logical().WriteWithContext(ctx, role, secret.Data))(t)
+	must.Get(admin.Logical().WriteWithContext(ctx, role, secret.Data))(t)
 }

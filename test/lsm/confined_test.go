@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/testutil/testca"
-	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -146,7 +146,7 @@ func (b *bench) deliverFirst() {
 	b.must(b.deliver(item).Err)
 	ctx, cancel := context.WithTimeout(b.t.Context(), 5*time.Minute)
 	defer cancel()
-	b.must(testnet.Await(ctx, func(ctx context.Context) error {
+	b.must(wait.Poll(ctx, func(ctx context.Context) error {
 		answers, err := b.installer.Ask(ctx, []install.Item{item})
 		if err != nil || len(answers.Served) == 0 {
 			return errors.Join(errors.New("it is still in doubt"), err)
@@ -259,7 +259,7 @@ func TestLinkOutOfTheFolder(t *testing.T) {
 			_ = exec.Command("systemctl", "start", p.unit).Run() // it fails, or the program does
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			b.must(testnet.Await(ctx, func(context.Context) error {
+			b.must(wait.Poll(ctx, func(context.Context) error {
 				if !denial.MatchString(b.run("dmesg")) {
 					return errors.New("nothing is denied")
 				}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestAudit(t *testing.T) {
@@ -17,7 +18,7 @@ func TestAudit(t *testing.T) {
 	web.LogIn()
 	types(t, "", "audit").ends(10, "(?m)^db and web may both have www.example.test, for a server$")
 	file := filepath.Join(t.TempDir(), "fleet.toml")
-	check(t, os.WriteFile(file, []byte("server = \"https://bao.example.test\"\nshared = [\"www.example.test\"]\n"), 0o600))
+	must.OK(t, os.WriteFile(file, []byte("server = \"https://bao.example.test\"\nshared = [\"www.example.test\"]\n"), 0o600))
 	types(t, "", "audit", "-f", file).ends(0, "(?m)^nothing found$")
 	f.PKIRole(fleettest.PKI, "web.apache", []string{"web.example.test"}, map[string]any{"allow_any_name": true})
 	var said struct {

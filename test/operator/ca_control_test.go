@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/issuer"
 )
@@ -21,7 +22,7 @@ import (
 func certificateOf(t *testing.T, text any) *x509.Certificate {
 	t.Helper()
 	certs, err := pemutil.Certificates([]byte(fmt.Sprint(text)))
-	check(t, err)
+	must.OK(t, err)
 	return certs[0]
 }
 
@@ -53,7 +54,7 @@ func publishRoots(t *testing.T, f *fleettest.Fleet, pem string) {
 	current := openbao.Open(t.Context()).Fleet()
 	current.PKI.Root = pem
 	text, err := current.Encode()
-	check(t, err)
+	must.OK(t, err)
 	f.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(text)})
 	f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": current.Revision, "join_document": joindoc.Digest(text)})
 }

@@ -18,7 +18,8 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
-	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/issuer"
 )
 
@@ -72,7 +73,7 @@ func withRootElsewhere(t *testing.T, options string) *fleettest.Fleet {
 	f := server.New(t)
 	f.Delete("sys/mounts/" + fleettest.PKI)
 	bao, err := baotest.FindBao()
-	check(t, err)
+	must.OK(t, err)
 	t.Setenv("OMEN_BAO", bao)
 	t.Chdir(t.TempDir())
 	atShell(t, fmt.Sprintf(outsideRoot, options)).ends(0)
@@ -138,7 +139,7 @@ func TestExpiredCA(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	ends := openbao.Connect(ctx).Chain(fleettest.PKI, "default")[0].NotAfter
-	check(t, testnet.Await(ctx, func(context.Context) error {
+	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		return map[bool]error{true: errors.New("the CA is still valid")}[time.Now().Before(ends)]
 	}))
 	typed(t, "ca replace -y").ends(10, `"Brief" has expired, so no host accepts its successor`)
@@ -154,7 +155,7 @@ func TestCAOutsideTheDocument(t *testing.T) {
 	f.Delete(fleettest.PKI + "/root")
 	root := f.Write(fleettest.PKI+"/root/generate/internal", map[string]any{"common_name": "By hand", "key_type": "ec"})["certificate"]
 	file := filepath.Join(t.TempDir(), "root.pem")
-	check(t, os.WriteFile(file, []byte(fmt.Sprint(root)), 0o600))
+	must.OK(t, os.WriteFile(file, []byte(fmt.Sprint(root)), 0o600))
 	typed(t, "ca replace -y").ends(1, "not below a root of the join document", "omen init --pki-root FILE")
 	refused := typed(t, "init --yes")
 	refused.ends(1, `no longer below the fleet's root, but below "By hand"`)

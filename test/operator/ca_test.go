@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/pemutil"
 )
 
@@ -61,7 +62,7 @@ func TestCA(t *testing.T) {
 	wider.ends(1, `"Omen Root CA" exists already and is for only example.test, other.test, localhost`)
 
 	root, err := pemutil.Certificates([]byte(typed(t, "ca --pem").out))
-	check(t, err)
+	must.OK(t, err)
 	sum, foreign := fmt.Sprintf("%x", sha256.Sum256(root[0].Raw)), strings.Repeat("9f", 32)
 	f.Enrol("web", "nginx", "web.example.test").LogIn()
 	f.Enrol("db", "nginx", "db.example.test").LogIn()

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const rolePath = fleettest.Auth + "/role/" + fleettest.Role
@@ -29,7 +30,7 @@ func says(t *testing.T, line string) *answer {
 func inFolder(t *testing.T, hosts string) {
 	t.Helper()
 	bao, err := baotest.FindBao() // from the checkout
-	check(t, err)
+	must.OK(t, err)
 	t.Setenv("OMEN_BAO", bao)
 	t.Chdir(filepath.Dir(fleetFile(t, hosts)))
 }
@@ -97,7 +98,7 @@ func TestHintsAfterRefusal(t *testing.T) {
 	first.follow("bao write", "NAME", "fleet").ends(0)
 	web.LogIn()
 	web.TPM.Reset()
-	check(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
+	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	f.Write(rolePath, map[string]any{"pcr_values": "enforce"})
 	stopsOrMends(attest.RuleBootPolicy, "omen baseline promote")
 
@@ -121,7 +122,7 @@ func TestHintsForBootOfNewBoard(t *testing.T) {
 	said.follow("omen apply").ends(0)
 	board.LogIn()
 	board.TPM.Reset()
-	check(t, board.TPM.Extend(0x000b, 4, make([]byte, 32)))
+	must.OK(t, board.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	refused(t, board, attest.RuleBootPolicy)
 }
 

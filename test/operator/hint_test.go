@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // commandEnd is where a sentence goes on after a command.
@@ -40,7 +41,7 @@ func (a *answer) command(begin string) string {
 func atShell(t *testing.T, line string) *answer {
 	t.Helper()
 	bao, err := baotest.FindBao()
-	check(t, err)
+	must.OK(t, err)
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", line)
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(omen)+":"+filepath.Dir(bao)+":"+os.Getenv("PATH"))
 	var out, errs strings.Builder
@@ -56,17 +57,17 @@ func terminal(t *testing.T, text string) *os.File {
 	t.Helper()
 	open := func(path string) *os.File {
 		file, err := os.OpenFile(path, os.O_RDWR|unix.O_NOCTTY, 0)
-		check(t, err)
+		must.OK(t, err)
 		t.Cleanup(func() { _ = file.Close() })
 		return file
 	}
 	keys := open("/dev/ptmx")
-	check(t, unix.IoctlSetPointerInt(int(keys.Fd()), unix.TIOCSPTLCK, 0))
+	must.OK(t, unix.IoctlSetPointerInt(int(keys.Fd()), unix.TIOCSPTLCK, 0))
 	number, err := unix.IoctlGetInt(int(keys.Fd()), unix.TIOCGPTN)
-	check(t, err)
+	must.OK(t, err)
 	tty := open(fmt.Sprint("/dev/pts/", number))
 	_, err = keys.WriteString(text)
-	check(t, err)
+	must.OK(t, err)
 	return tty
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Each stage of a replacement is made by the command that the one before has named.
@@ -85,7 +86,7 @@ func TestHintsForExtras(t *testing.T) {
 	web := f.Host("web")
 	inFolder(t, listed(web)+"secrets = [\"restic\"]\n")
 	says(t, "apply -y").from("run there what this command prints").follow("omen join-line").ends(0, "^omen-agent join .* nginx secret:restic")
-	check(t, os.Rename(fleetFile(t, listed(web)), "fleet.toml"))
+	must.OK(t, os.Rename(fleetFile(t, listed(web)), "fleet.toml"))
 	mends(t, "omen plan", "may still read the secret", "omen apply")
 
 	web.Report(report.Report{Version: "v0.3.0", Document: digest, SystemRoots: roots(t)[:1]})

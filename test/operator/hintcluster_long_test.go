@@ -17,12 +17,14 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 func trusting(t *testing.T, caFile string) *http.Transport {
 	t.Helper()
 	ca, err := os.ReadFile(caFile)
-	check(t, err)
+	must.OK(t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
 	return &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}
@@ -33,7 +35,7 @@ func eventually(t *testing.T, line, words string) (said *answer) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	check(t, baotest.Await(ctx, func(context.Context) error {
+	must.OK(t, wait.Poll(ctx, func(context.Context) error {
 		if said = atShell(t, line); !strings.Contains(said.out+said.errors, words) {
 			return errors.New(line + " does not say " + words + ":\n" + said.out + said.errors)
 		}
@@ -46,26 +48,26 @@ func eventually(t *testing.T, line, words string) (said *answer) {
 func TestHintsForCluster(t *testing.T) {
 	ctx := t.Context()
 	plugin, err := baotest.BuildPlugin(ctx, t.TempDir(), "v0.2.0")
-	check(t, err)
+	must.OK(t, err)
 	c, err := baotest.Start(ctx, baotest.Config{})
-	check(t, err)
-	t.Cleanup(func() { check(t, c.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, c.Close()) })
 	leader, err := c.Leader(ctx)
-	check(t, err)
+	must.OK(t, err)
 	standbys, err := c.Standbys(ctx)
-	check(t, err)
+	must.OK(t, err)
 	admin, err := leader.Admin()
-	check(t, err)
+	must.OK(t, err)
 	for name, value := range map[string]string{"BAO_ADDR": leader.Address, "BAO_CACERT": c.CAFile, "BAO_TOKEN": admin.Token()} {
 		t.Setenv(name, value)
 	}
 	options := " -y --address " + leader.Address
 	withOptions := []string{"omen init", "omen init" + options}
 	_, err = leader.Place(plugin)
-	check(t, err)
+	must.OK(t, err)
 
 	t.Log("a node is gone for good")
-	check(t, standbys[1].Stop())
+	must.OK(t, standbys[1].Stop())
 	eventually(t, "omen init"+options+" --commands", "only these answer").follow("bao operator raft", "NODE", standbys[1].Name).ends(0)
 
 	t.Log("a node lacks the plugin, and the operator may not unmount it")
@@ -75,7 +77,7 @@ func TestHintsForCluster(t *testing.T) {
 	lacking.follow("bao auth disable").ends(0)
 	atShell(t, "bao auth list").lacks("tpm/")
 	_, err = standbys[0].Place(plugin)
-	check(t, err)
+	must.OK(t, err)
 	lacking.follow("omen init", withOptions...).ends(0)
 	says(t, "join-line nginx").ends(0)
 
@@ -91,10 +93,10 @@ func TestHintsForCluster(t *testing.T) {
 
 	t.Log("a node names an address with plain http")
 	atShell(t, "bao auth disable tpm").ends(0)
-	check(t, standbys[0].Stop())
+	must.OK(t, standbys[0].Stop())
 	config := filepath.Join(filepath.Dir(standbys[0].PluginFolder()), "node.hcl")
 	atShell(t, `sed -i '/^api_addr/s/https/http/' `+config).ends(0)
-	check(t, standbys[0].Start(ctx))
+	must.OK(t, standbys[0].Start(ctx))
 	eventually(t, "omen init"+options+" --commands", "is not checked")
 	atShell(t, "omen init"+options).ends(0, "is not checked")
 	says(t, "join-line nginx").ends(0)

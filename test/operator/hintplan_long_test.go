@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // lacks fails if the command has said these words.
@@ -55,7 +56,7 @@ func TestHintsForFleetFile(t *testing.T) {
 	inFolder(t, "")
 	says(t, "replan").follow("omen --help").ends(0, "Show what omen apply would change")
 	says(t, "import").follow("omen import", "FILE", "other.toml").ends(0)
-	check(t, os.Remove("fleet.toml"))
+	must.OK(t, os.Remove("fleet.toml"))
 	planned := says(t, "plan").follow("omen import").follow("omen plan")
 	planned.ends(10, "web .*has not joined")
 	planned.follow("omen join-line").ends(0, "^omen-agent join .* nginx\n$")
@@ -98,7 +99,7 @@ func TestHintsForBootState(t *testing.T) {
 	web.LogIn()
 	unchecked.follow("omen apply").ends(0)
 	web.TPM.Reset()
-	check(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
+	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	refused(t, web, attest.RuleBootPolicy)
 }
 
@@ -195,19 +196,19 @@ func TestHintForSharedIdentity(t *testing.T) {
 func TestHintsOfPlugin(t *testing.T) {
 	f := server.New(t)
 	text, err := os.ReadFile(otherVendor(t))
-	check(t, err)
+	must.OK(t, err)
 	root, _ := pem.Decode(text)
 	der := saved(t, string(root.Bytes))
 	converted := atShell(t, "bao write auth/tpm/config virtual_roots=@"+der).follow("openssl", "FILE", der)
 	atShell(t, "bao write auth/tpm/config virtual_roots=@"+saved(t, converted.out)).ends(0)
 
 	var document joindoc.Document
-	check(t, json.Unmarshal(fmt.Append(nil, f.Read(fleettest.Auth + "/join-document/" + f.Ready())["document"]), &document))
+	must.OK(t, json.Unmarshal(fmt.Append(nil, f.Read(fleettest.Auth + "/join-document/" + f.Ready())["document"]), &document))
 	store := ""
 	for n := range 16 {
 		document.Role = fmt.Sprint("role", n)
 		encoded, err := document.Encode()
-		check(t, err)
+		must.OK(t, err)
 		store = "bao write auth/tpm/join-document document=@" + saved(t, string(encoded))
 		atShell(t, store)
 	}
@@ -231,7 +232,7 @@ func TestHintForSameCode(t *testing.T) {
 func listsTwin(t *testing.T, key, twin string) (address, caFile string) {
 	t.Helper()
 	target, err := url.Parse(os.Getenv("BAO_ADDR"))
-	check(t, err)
+	must.OK(t, err)
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.Transport = trusting(t, os.Getenv("BAO_CACERT"))
 	front := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

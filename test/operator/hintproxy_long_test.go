@@ -17,13 +17,15 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // toOpenBao passes requests on to the server at BAO_ADDR.
 func toOpenBao(t *testing.T) http.Handler {
 	t.Helper()
 	target, err := url.Parse(os.Getenv("BAO_ADDR"))
-	check(t, err)
+	must.OK(t, err)
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.Transport = trusting(t, os.Getenv("BAO_CACERT"))
 	return proxy
@@ -44,7 +46,7 @@ func atWorkstation(t *testing.T, line string) (said *answer) {
 	t.Helper()
 	ok := t.Run("workstation", func(t *testing.T) {
 		runtime.LockOSThread() // only this thread changes its network, and it ends with the subtest
-		check(t, unix.Unshare(unix.CLONE_NEWNET))
+		must.OK(t, unix.Unshare(unix.CLONE_NEWNET))
 		atShell(t, "ip link set lo up").ends(0)
 		said = typesThrough(t, toOpenBao(t), line)
 	})

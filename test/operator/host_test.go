@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // What moved at a host's last boot is said in words, with what to type next.
@@ -16,7 +17,7 @@ func TestHost(t *testing.T) {
 	types(t, "", "host", "web").ends(0, `(?m)^web +active, never logged in$`, `(?m)^next +on the host: omen-agent renew$`)
 	web.Renew(fleettest.PKI, "web.nginx", "web.example.test")
 	web.TPM.Reset()
-	check(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
+	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	web.LogIn()
 	types(t, "", "host", "web").ends(0, `(?m)^web +active, logged in \d+s ago`, string(web.ID), `(?m)^nginx +web.example.test, for a server`,
 		`(?m)^ +ends in 23h .*, serial number [0-9a-f:]+, as issued$`, `(?m)^moved \d+s ago +the boot loader or the kernel .*PCR 4`)
@@ -29,11 +30,4 @@ func TestHost(t *testing.T) {
 		t.Errorf("%+v", said)
 	}
 	types(t, "", "host", "nobody").ends(1, "host nobody does not exist", "hint: omen hosts lists them")
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

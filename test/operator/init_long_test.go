@@ -22,12 +22,13 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func saved(t *testing.T, text any) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
-	check(t, os.WriteFile(path, fmt.Append(nil, text), 0o600))
+	must.OK(t, os.WriteFile(path, fmt.Append(nil, text), 0o600))
 	return path
 }
 
@@ -59,7 +60,7 @@ func TestInitAgain(t *testing.T) {
 		}
 		bao := openbao.Open(t.Context())
 		now := bao.Fleet()
-		check(t, bao.Err())
+		must.OK(t, bao.Err())
 		return now
 	}
 	if first := again("--address " + os.Getenv("BAO_ADDR")); first.KeylimeClients != nil {
@@ -83,7 +84,7 @@ func TestInitAgain(t *testing.T) {
 	}
 	root := foreignCA(t, f, "corporate")
 	text, err := os.ReadFile(root)
-	check(t, err)
+	must.OK(t, err)
 	if now := again("--pki corporate --pki-root " + root); now.PKI.Path != "corporate" || strings.TrimSpace(now.PKI.Root) != string(text) {
 		t.Errorf("--pki-root: %+v", now.PKI)
 	}
@@ -93,7 +94,7 @@ func TestInitAgain(t *testing.T) {
 func otherVendor(t *testing.T) string {
 	t.Helper()
 	vendor, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	return saved(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vendor.Certificate.Raw})))
 }
 
@@ -117,21 +118,21 @@ func TestHintsForNewServer(t *testing.T) {
 func startNew(t *testing.T) {
 	t.Helper()
 	ca, err := listenerca.New("test")
-	check(t, err)
+	must.OK(t, err)
 	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
-	check(t, err)
+	must.OK(t, err)
 	free, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
-	check(t, free.Close())
+	must.OK(t, err)
+	must.OK(t, free.Close())
 	address := free.Addr().String()
 	config := fmt.Sprintf("storage \"inmem\" {}\napi_addr = \"https://%s\"\nlistener \"tcp\" {\naddress = %[1]q\ntls_cert_file = %q\ntls_key_file = %q\n}\n",
 		address, saved(t, string(certificate)), saved(t, string(key)))
 	program, err := baotest.FindBao()
-	check(t, err)
+	must.OK(t, err)
 	bao := exec.CommandContext(t.Context(), program, "server", "-config", saved(t, config))
 	out, err := bao.StdoutPipe()
-	check(t, err)
-	check(t, bao.Start())
+	must.OK(t, err)
+	must.OK(t, bao.Start())
 	t.Cleanup(func() { _ = bao.Wait() })
 	for lines := bufio.NewScanner(out); !strings.Contains(lines.Text(), "server started"); {
 		if !lines.Scan() {

@@ -11,12 +11,13 @@ import (
 
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The manual's commands for a token sink must add a role to the host, and keep the role of omen init.
 func TestDocumentedSinkRoleKeepsHostRole(t *testing.T) {
 	text, err := os.ReadFile("../../docs/configuration.md")
-	check(t, err)
+	must.OK(t, err)
 	blocks := mdtest.Blocks(string(text))
 	at := slices.IndexFunc(blocks, func(b mdtest.Block) bool { return strings.Contains(b.Text, "auth/tpm/role/bao-agent") })
 	if at < 0 {

@@ -8,21 +8,22 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestStatusReportsStoppedMember(t *testing.T) {
 	ctx := t.Context()
 	plugin, err := baotest.BuildPlugin(ctx, t.TempDir(), "v0.2.0")
-	check(t, err)
+	must.OK(t, err)
 	c, err := baotest.Start(ctx, baotest.Config{Plugins: []baotest.Plugin{plugin}})
-	check(t, err)
-	t.Cleanup(func() { check(t, c.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, c.Close()) })
 	leader, err := c.Leader(ctx)
-	check(t, err)
+	must.OK(t, err)
 	standbys, err := c.Standbys(ctx)
-	check(t, err)
+	must.OK(t, err)
 	admin, err := leader.Admin()
-	check(t, err)
+	must.OK(t, err)
 	for name, value := range map[string]string{"BAO_ADDR": leader.Address, "BAO_CACERT": c.CAFile, "BAO_TOKEN": admin.Token()} {
 		t.Setenv(name, value)
 	}
@@ -30,8 +31,8 @@ func TestStatusReportsStoppedMember(t *testing.T) {
 	typed(t, "status").ends(0, "not checked +The plugin binary's checksum was checked on this machine only")
 	typed(t, "status --quiet").ends(0, "^$")
 
-	check(t, standbys[0].Kill())
+	must.OK(t, standbys[0].Kill())
 	eventually(t, "omen status", "Only 2 of the raft members").ends(10)
-	check(t, standbys[0].Start(ctx))
+	must.OK(t, standbys[0].Start(ctx))
 	eventually(t, "omen status", "OpenBao is healthy").ends(0)
 }

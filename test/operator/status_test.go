@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // test/breakage has the faults that stop a renewal. These tests are about what needs no real host.
@@ -40,7 +41,7 @@ func TestStatusReportsThreeMissedCheckIns(t *testing.T) {
 		41 * time.Hour:    "old plain secrets",
 	} {
 		result, err := health.Check(openbao.Open(t.Context()), health.Options{Now: time.Now().Add(silence)})
-		check(t, err)
+		must.OK(t, err)
 		var silent []string
 		for _, finding := range result.Findings {
 			if finding.Step == health.StepCheckIn && finding.Command == "omen-agent status" {
@@ -79,11 +80,11 @@ func TestStatusDoesNotCountUncheckedHostsAsHealthy(t *testing.T) {
 	})
 
 	document, err := joindoc.Parse([]byte(fmt.Sprint(f.Read(fleettest.Auth + "/join-document/" + digest)["document"])))
-	check(t, err)
+	must.OK(t, err)
 	closed := "https://" + hangsUp(t)
 	document.Addresses = append(document.Addresses, closed)
 	text, err := document.Encode()
-	check(t, err)
+	must.OK(t, err)
 	f.Write(fleettest.Auth+"/join-document", map[string]any{"document": string(text)})
 	f.Write(fleettest.Auth+"/fleet", map[string]any{"revision": f.Read(fleettest.Auth + "/fleet")["revision"], "join_document": joindoc.Digest(text)})
 	types(t, "", "status").ends(10, "not checked +This machine cannot reach the published address "+closed, "omen init --address")

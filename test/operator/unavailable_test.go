@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // fleetCommands returns a command line for each command that reads or changes the fleet.
@@ -31,8 +32,8 @@ func fleetCommands(t *testing.T) (lines [][]string) {
 
 func TestCommandsFailWhilePluginIsNotLoaded(t *testing.T) {
 	own, err := fleettest.Start(t.Context())
-	check(t, err)
-	t.Cleanup(func() { check(t, own.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, own.Close()) })
 	f := own.New(t)
 	f.Ready()
 	storePolicies(t, f)
@@ -52,7 +53,7 @@ func TestCommandsFailWhilePluginIsNotLoaded(t *testing.T) {
 	bao.Auth = fleettest.Auth
 	bao.Fleet()
 	bao.Config()
-	check(t, bao.Err())
+	must.OK(t, bao.Err())
 
 	types(t, "", "status").ends(10, "problem +The plugin of auth/tpm is not loaded")
 	t.Setenv("BAO_TOKEN", f.Token("omen-on-call"))
@@ -169,7 +170,7 @@ func TestNotFoundFromProxyIsAnError(t *testing.T) {
 		}))
 		t.Cleanup(proxy.Close)
 		ca := filepath.Join(t.TempDir(), "ca.pem")
-		check(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: proxy.Certificate().Raw}), 0o600))
+		must.OK(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: proxy.Certificate().Raw}), 0o600))
 		t.Setenv("BAO_ADDR", proxy.URL)
 		t.Setenv("BAO_CACERT", ca)
 		t.Setenv("BAO_TOKEN", "s.test")

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
@@ -40,13 +41,13 @@ func (s *automateSite) bootWithUserData(name, userData string) *machine {
 	host.write("/etc/systemd/system/cloud-init-local.service.d/address.conf", fmt.Sprintf(addressDropIn, address(name)))
 	host.write("/var/lib/cloud/seed/nocloud/meta-data", "instance-id: "+name+"\nlocal-hostname: "+name+"\n")
 	host.write("/var/lib/cloud/seed/nocloud/user-data", userData)
-	check(s.t, os.Remove(filepath.Join(host.Root(), "/etc/cloud/cloud-init.disabled")))
-	check(s.t, os.Remove(filepath.Join(host.Root(), "/etc/nginx/conf.d/site.conf")))
+	must.OK(s.t, os.Remove(filepath.Join(host.Root(), "/etc/cloud/cloud-init.disabled")))
+	must.OK(s.t, os.Remove(filepath.Join(host.Root(), "/etc/nginx/conf.d/site.conf")))
 
-	check(s.t, host.Begin())
+	must.OK(s.t, host.Begin())
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
-	check(s.t, nspawn.Await(ctx, host.FindLeader))
+	must.OK(s.t, nspawn.Await(ctx, host.FindLeader))
 	host.awaits("test -e /run/cloud-init/result.json", func(_ string, ok bool) bool { return ok })
 	return host
 }

@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -61,7 +62,7 @@ func newAutomateSite(t *testing.T, initFlags string) *automateSite {
 	t.Helper()
 	runtime.LockOSThread() // the machines end with this thread
 	tools, err := testnet.FindTools()
-	check(t, err)
+	must.OK(t, err)
 	layBridge(t)
 	private, public := keyPair(t)
 	bao := newServerOf(t, tools, automateImage, private, filepath.Join(tools.Module, "dist/ansible/roles")+":/root/roles")
@@ -81,7 +82,7 @@ func newAutomateSite(t *testing.T, initFlags string) *automateSite {
 func (s *automateSite) readFile(name string) string {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.tools.Module, name))
-	check(s.t, err)
+	must.OK(s.t, err)
 	return string(text)
 }
 
@@ -105,7 +106,7 @@ func (s *automateSite) newHost(name string) *machine {
 	host.write("/etc/resolv.conf", "")
 	host.write("/etc/apt/sources.list", "")
 	host.write("/usr/local/share/ca-certificates/web.crt", s.webCA)
-	check(s.t, debian.Root(host.Root()).Chroot(s.t.Context(), "update-ca-certificates"))
+	must.OK(s.t, debian.Root(host.Root()).Chroot(s.t.Context(), "update-ca-certificates"))
 	return host
 }
 
@@ -124,9 +125,9 @@ func (s *automateSite) servedSerial(host *machine) string {
 	roots.AppendCertsFromPEM([]byte(s.bao.types("bao read -field=certificate pki_root/cert/ca")))
 	config := &tls.Config{RootCAs: roots, ServerName: host.name + ".example.test", MinVersion: tls.VersionTLS12}
 	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 10 * time.Second}, "tcp", address(host.name)+":443", config)
-	check(s.t, err)
+	must.OK(s.t, err)
 	serial := conn.ConnectionState().PeerCertificates[0].SerialNumber.String()
-	check(s.t, conn.Close())
+	must.OK(s.t, conn.Close())
 	return serial
 }
 

@@ -7,6 +7,8 @@ package quickstart
 import (
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const allIsWell = "omen apply --wait 3m && omen plan && omen hosts --problems"
@@ -99,7 +101,7 @@ func approveLater(t *testing.T, bao, web *machine, roots string) {
 	web.says("9", line+" shop --no-wait") // the next line replaces it, and the mistyped one does not
 	code := web.says("9", line+" --no-wait", "omen-agent-join.service joins after it", `^code (\S+)`)
 	web.says("2", line+" wiki --no-wait", "does not know the program wiki")
-	check(t, web.Cut())
+	must.OK(t, web.Cut())
 	web.boot()
 	bao.types("printf '\\n[host.web7]\\nnginx = \"web7.example.test\"\\n' >>fleet.toml && echo " + code + " | omen approve web7")
 	bao.types("omen apply --yes --no-ssh --wait 3m")

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -21,9 +22,9 @@ import (
 func TestShippedAgentConfig(t *testing.T) {
 	runtime.LockOSThread() // the machine ends with this thread
 	tools, err := testnet.FindTools()
-	check(t, err)
+	must.OK(t, err)
 	text, err := os.ReadFile(filepath.Join(tools.Module, "dist/agent.toml"))
-	check(t, err)
+	must.OK(t, err)
 	example := string(text)
 	copyRoots := regexp.MustCompile(`bao read .*`).FindAllString(example, -1)
 	if len(copyRoots) != 2 {
@@ -43,7 +44,7 @@ func TestShippedAgentConfig(t *testing.T) {
 	m.types("systemctl enable --now omen-agent.service")
 	serves(t, m.types("cat /etc/omen-agent/root.pem"), "bao", "web3.example.test")
 
-	check(t, debian.Root(m.Root()).LayKeylime(tools.Venv))
+	must.OK(t, debian.Root(m.Root()).LayKeylime(tools.Venv))
 	m.types("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
 	m.types("omen init --yes --keylime && cd /etc/omen-agent && " + copyRoots[1])
 	keylime, rest, _ := strings.Cut(example, "# A secret")

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -20,7 +21,7 @@ import (
 func TestFirstHour(t *testing.T) {
 	runtime.LockOSThread() // the machines end with this thread
 	tools, err := testnet.FindTools()
-	check(t, err)
+	must.OK(t, err)
 	layBridge(t)
 	private, public := keyPair(t)
 	bao := newServer(t, tools, private)

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -21,7 +22,7 @@ import (
 func TestHints(t *testing.T) {
 	runtime.LockOSThread() // the machines end with this thread
 	tools, err := testnet.FindTools()
-	check(t, err)
+	must.OK(t, err)
 	layBridge(t)
 	private, public := keyPair(t)
 	bao, web, other := newServer(t, tools, private), newWeb(t, tools, "web3", public), newWeb(t, tools, "web4", public)

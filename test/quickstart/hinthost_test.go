@@ -17,8 +17,9 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
-	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -45,10 +46,10 @@ func hintsForMasks(bao, web, _ *machine) {
 func (m *machine) installs(from, until time.Duration) {
 	m.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(m.t, err)
+	must.OK(m.t, err)
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(from), NotAfter: time.Now().Add(until)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	check(m.t, err)
+	must.OK(m.t, err)
 	m.write("/root/other.crt", string(listenerca.CertificatePEM(der)))
 	m.types("cat other.crt >/var/lib/omen-agent/nginx/current/nginx.crt")
 }
@@ -65,7 +66,7 @@ func hintsForDoctor(_, web, _ *machine) {
 	web.types("systemctl disable omen-agent omen-agent-unseal && rm -r /run/omen-agent/nginx")
 	sealed := web.doctorSees("certificate-keys", "was not unsealed").follow("omen-agent unseal").follow("systemctl enable")
 	sealed.isGone()
-	check(web.t, web.Cut())
+	must.OK(web.t, web.Cut())
 	web.boot()
 	sealed.isGone()
 	web.types("systemctl enable --now omen-agent && systemctl restart nginx")
@@ -166,7 +167,7 @@ func hintsForExpired(bao, web, other *machine) {
 	ends := time.Now().Add(5 * time.Minute)
 	hintsForBoards(bao, other)
 	hintsForWaiting(bao, other)
-	check(bao.t, testnet.Await(bao.t.Context(), func(context.Context) error {
+	must.OK(bao.t, wait.Poll(bao.t.Context(), func(context.Context) error {
 		if time.Now().Before(ends) {
 			return errors.New("the certificate is still valid")
 		}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -26,10 +27,10 @@ tenant    = ["tenant.example.test"]
 func TestKeylime(t *testing.T) {
 	runtime.LockOSThread() // the machine ends with this thread
 	tools, err := testnet.FindTools()
-	check(t, err)
+	must.OK(t, err)
 	layBridge(t)
 	m := newServer(t, tools, "", tools.Venv)
-	check(t, debian.Root(m.Root()).LayKeylime(tools.Venv))
+	must.OK(t, debian.Root(m.Root()).LayKeylime(tools.Venv))
 	m.types("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
 	m.types("systemctl enable --now keylime_verifier.service keylime_registrar.service")
 	m.types("apt-get -qq install ./openbao-plugin-auth-tpm_*.deb ./omen_*.deb ./omen-agent_*.deb")

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestMigrateFromGeneratedCA follows the migration guide for a deployment with Keylime's own CA,
@@ -77,7 +78,7 @@ func (s *keylimeSite) wantPoliciesInForce(n node, uuid string, before verdict) {
 func (s *keylimeSite) followGuide(n node, sections ...string) {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.tools.Module, "docs/keylime-migrate.md"))
-	check(s.t, err)
+	must.OK(s.t, err)
 	// The test's network has other addresses, and its TPMs are virtual.
 	local := strings.NewReplacer("192.0.2.", "10.99.0.", "# omen init", "# omen init --virtual-roots vendor.pem")
 	blocks := mdtest.Blocks(local.Replace(string(text)))
@@ -102,7 +103,7 @@ func (s *keylimeSite) runConsoleBlock(n node, b mdtest.Block) {
 	s.t.Helper()
 	machines := map[string]*machine{s.name: s.machine, n.name: n.machine}
 	exchanges, err := mdtest.Exchanges(b.Text)
-	check(s.t, err)
+	must.OK(s.t, err)
 	for _, e := range exchanges {
 		output := machines[e.Host].answersYes(e.Command)
 		s.t.Logf("%s# %s\n%s", e.Host, e.Command, output)
@@ -130,7 +131,7 @@ func (s *keylimeSite) longestGap() time.Duration {
 	var longest, previous int
 	for field := range strings.FieldsSeq(s.types("systemctl stop record.service && cat attestations")) {
 		at, err := strconv.Atoi(field)
-		check(s.t, err)
+		must.OK(s.t, err)
 		if previous != 0 {
 			longest = max(longest, at-previous)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // imaList replaces the kernel's measurement list, which a container shares with its host.
@@ -65,13 +66,13 @@ func (s *keylimeSite) addNode(name string) node {
 	pull, push := rustAgents(t)
 	n := node{newMachine(t, s.tools, name, pull+":/usr/bin/keylime_agent", push+":/usr/bin/keylime_push_model_agent")}
 	root := debian.Root(n.Root())
-	check(t, root.LayKeylime(s.tools.Venv))
-	check(t, root.PrepareRustAgents())
-	check(t, root.InstallResourceManager(t.Context(), "/opt/tpm/"+filepath.Base(n.tpm.Socket())))
+	must.OK(t, root.LayKeylime(s.tools.Venv))
+	must.OK(t, root.PrepareRustAgents())
+	must.OK(t, root.InstallResourceManager(t.Context(), "/opt/tpm/"+filepath.Base(n.tpm.Socket())))
 	n.write("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \"unix:"+debian.ResourceManagerSocket+"\"\n")
 	n.write("/etc/keylime/agent.conf.d/10-ima.conf", "[agent]\nima_ml_path = \""+imaList+"\"\n")
 	n.write("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, address(name)))
-	check(t, root.Chroot(t.Context(), "sh", "-ec", "systemd-sysusers; systemctl enable network.service; systemctl disable nginx.service"))
+	must.OK(t, root.Chroot(t.Context(), "sh", "-ec", "systemd-sysusers; systemctl enable network.service; systemctl disable nginx.service"))
 	n.secret("/root/.ssh/authorized_keys", s.sshKey)
 	n.powerOn()
 	logOnFailure(n.machine)
@@ -85,8 +86,8 @@ func (n node) powerOn() {
 	n.t.Helper()
 	// Without a shutdown, the TPM reports its clock as not safe for a while.
 	_, err := tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}.Execute(n.tpm)
-	check(n.t, err)
-	check(n.t, n.tpm.Reboot())
+	must.OK(n.t, err)
+	must.OK(n.t, n.tpm.Reboot())
 	n.write(imaList, "")
 	for _, path := range bootFiles {
 		n.measure(path)
@@ -97,7 +98,7 @@ func (n node) powerOn() {
 // powerOff stops the node.
 func (n node) powerOff() {
 	n.t.Helper()
-	check(n.t, n.Cut())
+	must.OK(n.t, n.Cut())
 }
 
 // violatePolicy measures a file that the runtime policy does not allow.
@@ -117,12 +118,12 @@ func (n node) measure(path string) {
 		entry = append(entry, field...)
 	}
 	list, err := os.OpenFile(filepath.Join(n.Root(), imaList), os.O_WRONLY|os.O_APPEND, 0)
-	check(n.t, err)
+	must.OK(n.t, err)
 	_, err = fmt.Fprintf(list, "10 %x ima-ng sha256:%x %s\n", sha1.Sum(entry), digest, path)
-	check(n.t, err)
-	check(n.t, list.Close())
+	must.OK(n.t, err)
+	must.OK(n.t, list.Close())
 	extended := sha256.Sum256(entry)
-	check(n.t, n.tpm.Extend(10, tpm2.TPMAlgSHA256, extended[:]))
+	must.OK(n.t, n.tpm.Extend(10, tpm2.TPMAlgSHA256, extended[:]))
 }
 
 // fileDigest returns the digest of the made-up content of a measured file.

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // withoutMTLS is the configuration of a Keylime agent that speaks plain HTTP.
@@ -95,7 +97,7 @@ func (s *keylimeSite) installHandMadeCertificates(nodes ...node) {
 // editMainFile makes a backup of a file in /etc/keylime, and replaces the lines that the seed has.
 func (s *keylimeSite) editMainFile(m *machine, name string) {
 	edits, err := os.ReadFile(filepath.Join(s.tools.Module, "internal/testutil/testnet/testdata/seed", name))
-	check(s.t, err)
+	must.OK(s.t, err)
 	command := "sed -i.backup-20260210"
 	for line := range strings.SplitSeq(string(edits), "\n") {
 		if key, _, isSetting := strings.Cut(line, " = "); isSetting {

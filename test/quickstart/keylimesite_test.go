@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -48,12 +49,12 @@ func newKeylimeSite(t *testing.T) *keylimeSite {
 	runtime.LockOSThread() // the machines are killed when this thread exits
 	rustAgents(t)
 	tools, err := testnet.FindTools()
-	check(t, err)
+	must.OK(t, err)
 	layBridge(t)
 	private, public := keyPair(t)
 	s := &keylimeSite{machine: newServer(t, tools, private, tools.Venv), tools: tools, sshKey: public}
 	logOnFailure(s.machine)
-	check(t, debian.Root(s.Root()).LayKeylime(tools.Venv))
+	must.OK(t, debian.Root(s.Root()).LayKeylime(tools.Venv))
 	s.write("/root/policy.json", runtimePolicy(t))
 	s.types("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
 	s.types("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb omen-agent_*.deb")
@@ -68,7 +69,7 @@ func runtimePolicy(t *testing.T) string {
 		digests[path] = []string{hex.EncodeToString(fileDigest(path))}
 	}
 	list, err := json.Marshal(digests)
-	check(t, err)
+	must.OK(t, err)
 	return fmt.Sprintf(`{"meta": {"version": 1, "generator": 3}, "release": 0, "digests": %s, "excludes": [], "keyrings": {},
 "ima": {"ignored_keyrings": [], "log_hash_alg": "sha1", "dm_policy": null}, "ima-buf": {}, "verification-keys": ""}`, list)
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -58,14 +59,14 @@ func newMachine(t *testing.T, tools testnet.Tools, name string, binds ...string)
 func newMachineOf(t *testing.T, tools testnet.Tools, archive, name string, binds ...string) *machine {
 	t.Helper()
 	tpm, err := tpmsim.DeviceState(t, numbers[name]).Start(tpmsim.Options{})
-	check(t, err)
-	t.Cleanup(func() { check(t, tpm.Stop()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, tpm.Stop()) })
 	m := &machine{t, name, tpm, &nspawn.Container{
 		Archive: archive, Bridge: bridge, Name: name, Writable: []string{filepath.Dir(tpm.Socket()) + ":/opt/tpm"},
 		Binds: append(binds, filepath.Join(tools.Module, "dist/out")+":/root/packages"),
 	}}
-	t.Cleanup(func() { check(t, m.Remove()) })
-	check(t, m.Unpack(t.Context(), tools.Module))
+	t.Cleanup(func() { must.OK(t, m.Remove()) })
+	must.OK(t, m.Unpack(t.Context(), tools.Module))
 	hosts := "127.0.0.1 localhost\n"
 	for other := range numbers {
 		hosts += fmt.Sprintf("%s %s.example.test %s\n", address(other), other, other)
@@ -80,20 +81,20 @@ func newMachineOf(t *testing.T, tools testnet.Tools, archive, name string, binds
 
 func (m *machine) write(path, text string) {
 	m.t.Helper()
-	check(m.t, debian.Root(m.Root()).Write(path, text))
+	must.OK(m.t, debian.Root(m.Root()).Write(path, text))
 }
 
 // secret writes a file that root alone reads.
 func (m *machine) secret(path, text string) {
 	m.t.Helper()
 	m.write(path, text)
-	check(m.t, os.Chmod(filepath.Join(m.Root(), path), 0o600))
-	check(m.t, os.Chmod(filepath.Dir(filepath.Join(m.Root(), path)), 0o700))
+	must.OK(m.t, os.Chmod(filepath.Join(m.Root(), path), 0o600))
+	must.OK(m.t, os.Chmod(filepath.Dir(filepath.Join(m.Root(), path)), 0o700))
 }
 
 func (m *machine) boot() {
 	m.t.Helper()
-	check(m.t, m.Boot(context.WithoutCancel(m.t.Context())))
+	must.OK(m.t, m.Boot(context.WithoutCancel(m.t.Context())))
 	m.types("ip link set lo up && ip link set host0 up && ip address replace " + address(m.name) + "/24 dev host0")
 }
 
@@ -130,17 +131,17 @@ func (m *machine) begins(line string) *running {
 	m.t.Helper()
 	r := &running{m: m, command: m.Enter(m.t.Context(), "bash", "-c", line)}
 	out, err := r.command.StdoutPipe()
-	check(m.t, err)
+	must.OK(m.t, err)
 	r.command.Stderr = m.t.Output()
 	r.shown = bufio.NewReader(out)
-	check(m.t, r.command.Start())
+	must.OK(m.t, r.command.Start())
 	return r
 }
 
 func (r *running) firstLine() string {
 	r.m.t.Helper()
 	line, err := r.shown.ReadString('\n')
-	check(r.m.t, err)
+	must.OK(r.m.t, err)
 	return strings.TrimSpace(line)
 }
 
@@ -160,12 +161,5 @@ func layBridge(t *testing.T) {
 			t.Fatalf("ip %s: %v\n%s", line, err, said)
 		}
 	}
-	t.Cleanup(func() { check(t, exec.Command("ip", "link", "del", bridge).Run()) })
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	t.Cleanup(func() { must.OK(t, exec.Command("ip", "link", "del", bridge).Run()) })
 }

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/tpmsim"
 )
@@ -36,12 +37,12 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	t.Helper()
 	runtime.LockOSThread() // the machines end with this thread
 	tools, err := testnet.FindTools()
-	check(t, err)
+	must.OK(t, err)
 	layBridge(t)
 	private, public := keyPair(t)
 	g := &openbaoGuide{commands: guideCommands(t, tools.Module), web: newMachine(t, tools, "web3")}
 	g.web.secret("/root/.ssh/authorized_keys", public)
-	check(t, os.Remove(filepath.Join(g.web.Root(), "etc/nginx/conf.d/site.conf")))
+	must.OK(t, os.Remove(filepath.Join(g.web.Root(), "etc/nginx/conf.d/site.conf")))
 	g.web.boot()
 
 	// The first command is the download. Its result is put in place instead.
@@ -62,7 +63,7 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 func guideCommands(t *testing.T, module string) (commands []string) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(module, "docs/openbao.md"))
-	check(t, err)
+	must.OK(t, err)
 	for _, block := range mdtest.Blocks(string(text)) {
 		if block.Lang != "sh" {
 			t.Fatalf("line %d: cannot type a block of %q", block.Line, block.Lang)
@@ -79,9 +80,9 @@ func openbaoPackage(t *testing.T) string {
 		return deb
 	}
 	bao, err := baotest.FindBao()
-	check(t, err)
+	must.OK(t, err)
 	deb, err := debian.BuildOpenBaoPackage(t.Context(), bao, t.TempDir())
-	check(t, err)
+	must.OK(t, err)
 	return deb
 }
 
@@ -125,7 +126,7 @@ func (g *openbaoGuide) filesWithSecrets() string {
 		"grep -rlF -D skip --exclude='*.deb' --exclude-dir=packages -f - /etc /opt /root /run /tmp /var | xargs -r stat -c '%a %n'")
 	search.Stdin = strings.NewReader(strings.Join(g.secrets, "\n"))
 	output, err := search.CombinedOutput()
-	check(t, err)
+	must.OK(t, err)
 	return strings.TrimSpace(string(output))
 }
 

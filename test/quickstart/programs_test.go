@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -33,7 +34,7 @@ ExecStart=/usr/bin/openssl s_server -quiet -accept 8443 -cert /etc/ssl/omen/shop
 func TestPrograms(t *testing.T) {
 	runtime.LockOSThread() // the machine ends with this thread
 	tools, err := testnet.FindTools()
-	check(t, err)
+	must.OK(t, err)
 	layBridge(t)
 	m := newServerOf(t, tools, "debian-programs.tar", "")
 	// Caddy of this root takes port 80 too, and lighttpd would start again and again.

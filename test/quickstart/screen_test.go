@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // showFile is typed to show a file that a person has written.
@@ -26,12 +27,12 @@ const showFile = "cat "
 func screens(t *testing.T, module string) (withSSH, withoutSSH []mdtest.Exchange) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(module, "README.md"))
-	check(t, err)
+	must.OK(t, err)
 	var found [][]mdtest.Exchange
 	for _, b := range mdtest.Blocks(string(text)) {
 		if b.Lang == "console" {
 			exchanges, err := mdtest.Exchanges(b.Text)
-			check(t, err)
+			must.OK(t, err)
 			found = append(found, exchanges)
 		}
 	}
@@ -108,7 +109,7 @@ func hold(t *testing.T, figures map[string]float64) {
 	}
 	if path := os.Getenv(figuresVariable); path != "" {
 		text, err := json.Marshal(figures)
-		check(t, err)
-		check(t, os.WriteFile(path, text, 0o600))
+		must.OK(t, err)
+		must.OK(t, os.WriteFile(path, text, 0o600))
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"time"
 
-	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // says wants a line to end with this code, and to print something for each pattern. It returns the
@@ -43,7 +43,7 @@ func (m *machine) awaits(line string, wanted func(said string, ok bool) bool) (s
 	ctx, cancel := context.WithTimeout(m.t.Context(), 3*time.Minute)
 	defer cancel()
 	var ok bool
-	if testnet.Await(ctx, func(context.Context) error {
+	if wait.Poll(ctx, func(context.Context) error {
 		if said, ok = m.tries(line); !wanted(said, ok) {
 			return errors.New("not yet")
 		}

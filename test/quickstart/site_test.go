@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/tpmsim"
@@ -48,7 +49,7 @@ func newServer(t *testing.T, tools testnet.Tools, key string, binds ...string) *
 func newServerOf(t *testing.T, tools testnet.Tools, archive, key string, binds ...string) *machine {
 	t.Helper()
 	program, err := baotest.FindBao()
-	check(t, err)
+	must.OK(t, err)
 	m := newMachineOf(t, tools, archive, "bao", append(binds, program+":/usr/bin/bao")...)
 	ca := testca.NewUntil(t, "listener", time.Now().AddDate(1, 0, 0))
 	chain, listener := ca.Issue(t, testca.Want{Name: "bao.example.test", Usages: testca.Server()})
@@ -61,7 +62,7 @@ func newServerOf(t *testing.T, tools testnet.Tools, archive, key string, binds .
 	m.write("/root/vendor.pem", string(tpmsim.TestCA(t).PEM()))
 	m.secret("/root/.ssh/id_ed25519", key)
 	for _, dir := range []string{"/usr/lib/openbao/plugins", "/var/lib/openbao"} {
-		check(t, os.MkdirAll(filepath.Join(m.Root(), dir), 0o755))
+		must.OK(t, os.MkdirAll(filepath.Join(m.Root(), dir), 0o755))
 	}
 	m.boot()
 	m.types("ln -s packages/*_amd64.deb .; systemctl start openbao.service")
@@ -70,7 +71,7 @@ func newServerOf(t *testing.T, tools testnet.Tools, archive, key string, binds .
 		Keys  []string `json:"unseal_keys_b64"`
 		Token string   `json:"root_token"`
 	}
-	check(t, json.Unmarshal([]byte(m.types("bao operator init -key-shares=1 -key-threshold=1 -format=json")), &shares))
+	must.OK(t, json.Unmarshal([]byte(m.types("bao operator init -key-shares=1 -key-threshold=1 -format=json")), &shares))
 	m.types("bao operator unseal " + shares.Keys[0])
 	m.types("until bao login -no-print " + shares.Token + "; do sleep 0.2; done")
 	return m
@@ -89,11 +90,11 @@ func newWeb(t *testing.T, tools testnet.Tools, name, key string) *machine {
 func keyPair(t *testing.T) (private, public string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "key")
-	check(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path).Run())
+	must.OK(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path).Run())
 	both := [2]string{}
 	for i, name := range []string{path, path + ".pub"} {
 		text, err := os.ReadFile(name)
-		check(t, err)
+		must.OK(t, err)
 		both[i] = string(text)
 	}
 	return both[0], both[1]

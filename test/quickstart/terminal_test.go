@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // terminal is one interactive root shell on a pseudo-terminal. Variables and history persist between
@@ -27,15 +29,15 @@ var shellPrompt = regexp.MustCompile(`\[status (\d+)\]# $`)
 func (m *machine) openTerminal() *terminal {
 	m.t.Helper()
 	screen, output, err := os.Pipe()
-	check(m.t, err)
+	must.OK(m.t, err)
 	m.t.Cleanup(func() { _ = screen.Close() })
 	shell := m.Enter(m.t.Context(), "script", "-qec", `cd; TERM=dumb PS1='[status $?]# ' exec bash --norc -i`, "/dev/null")
 	shell.Stdout = output
 	shell.Stderr = output
 	keyboard, err := shell.StdinPipe()
-	check(m.t, err)
-	check(m.t, shell.Start())
-	check(m.t, output.Close())
+	must.OK(m.t, err)
+	must.OK(m.t, shell.Start())
+	must.OK(m.t, output.Close())
 	term := &terminal{m: m, keyboard: keyboard, screen: screen, wait: shell.Wait, answers: map[string]string{
 		"[y/N] ": "y", "[Y/n] ": "y", "(yes/no/[fingerprint])? ": "yes",
 	}}
@@ -53,13 +55,13 @@ func (term *terminal) run(command string) (output, status string) {
 func (term *terminal) enter(text string) {
 	term.m.t.Helper()
 	_, err := io.WriteString(term.keyboard, text+"\n")
-	check(term.m.t, err)
+	must.OK(term.m.t, err)
 }
 
 func (term *terminal) readUntilPrompt() (output, status string) {
 	t := term.m.t
 	t.Helper()
-	check(t, term.screen.SetReadDeadline(time.Now().Add(5*time.Minute)))
+	must.OK(t, term.screen.SetReadDeadline(time.Now().Add(5*time.Minute)))
 	buffer := make([]byte, 4096)
 	for {
 		n, err := term.screen.Read(buffer)
@@ -82,5 +84,5 @@ func (term *terminal) readUntilPrompt() (output, status string) {
 func (term *terminal) close() {
 	term.m.t.Helper()
 	term.enter("exit 0")
-	check(term.m.t, term.wait())
+	must.OK(term.m.t, term.wait())
 }

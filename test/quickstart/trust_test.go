@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -23,7 +24,7 @@ const storeFiles = "find /etc/ssl/certs /usr/local/share/ca-certificates ! -type
 func TestTrustAndSecrets(t *testing.T) {
 	runtime.LockOSThread() // the machines end with this thread
 	tools, err := testnet.FindTools()
-	check(t, err)
+	must.OK(t, err)
 	layBridge(t)
 	private, public := keyPair(t)
 	bao, web3, web4 := newServer(t, tools, private), newWeb(t, tools, "web3", public), newWeb(t, tools, "web4", public)
@@ -79,10 +80,10 @@ const (
 func lastScreen(t *testing.T, module string) []mdtest.Exchange {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(module, "docs/get-started.md"))
-	check(t, err)
+	must.OK(t, err)
 	blocks := mdtest.Blocks(string(text))
 	screen, err := mdtest.Exchanges(blocks[len(blocks)-1].Text)
-	if check(t, err); screen[len(screen)-1].Command != curl {
+	if must.OK(t, err); screen[len(screen)-1].Command != curl {
 		t.Fatalf("the page ends with %q", screen)
 	}
 	return screen
@@ -102,7 +103,7 @@ func giveSecret(bao, web3, web4, web5 *machine) {
 	bao.types(allIsWell)
 
 	bao.types("systemctl kill -s STOP openbao")
-	check(bao.t, web3.Cut())
+	must.OK(bao.t, web3.Cut())
 	web3.boot()
 	web3.says("0", "timeout 120 sh -c 'until cat "+password+"; do sleep 0.2; done'", "own$")
 	bao.types("systemctl kill -s CONT openbao")

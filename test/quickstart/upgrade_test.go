@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -31,13 +32,13 @@ func newReleasedFleet(t *testing.T, commit string) releasedFleet {
 	t.Helper()
 	runtime.LockOSThread() // the machines end with this thread
 	tools, err := testnet.FindTools()
-	check(t, err)
+	must.OK(t, err)
 	var binds []string
 	for _, release := range []string{firstRelease, secondRelease} {
 		build := exec.Command(filepath.Join(tools.Module, "test/setup/released-packages.sh"), release)
 		build.Stderr = t.Output()
 		dir, err := build.Output()
-		check(t, err)
+		must.OK(t, err)
 		binds = append(binds, strings.TrimSpace(string(dir))+":/root/"+release)
 	}
 	layBridge(t)

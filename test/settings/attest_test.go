@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -22,7 +23,7 @@ func (f *fixture) newStockHost(components ...string) *host {
 func (f *fixture) newKeylimeServer() (*host, string) {
 	f.Helper()
 	for _, setting := range []string{"ip_forward", "conf/all/proxy_arp"} { // route between the hosts, in the world's private network
-		must(f.T, os.WriteFile("/proc/sys/net/ipv4/"+setting, []byte("1"), 0o644))
+		must.OK(f.T, os.WriteFile("/proc/sys/net/ipv4/"+setting, []byte("1"), 0o644))
 	}
 	h := f.newStockHost("verifier", "registrar", "tenant")
 	return h, fmt.Sprintf("[host.%s]\naddress = %q\nverifier = %[3]q\nregistrar = %[3]q\ntenant = %[3]q\n", h.Name, h.IP, h.FQDN())
@@ -88,7 +89,7 @@ pid_file = "/run/omen-agent/push.pid"
 	f.initialize("--keylime")
 	server, table := f.newKeylimeServer()
 	h := f.newStockHost("agent")
-	must(f.T, h.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n%s", h.TPM.Device(), service), 0o644))
+	must.OK(f.T, h.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n%s", h.TPM.Device(), service), 0o644))
 	f.wantContains(f.operate(0, "omen join-line keylime-push-agent"), " keylime-push-agent")
 
 	f.wantContains(f.apply(table+fmt.Sprintf("[host.%s]\npush_agent = true\nattest = \"base\"\n", h.Name)), "root trusted until")

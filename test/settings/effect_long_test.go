@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -42,15 +43,15 @@ func startSite(t *testing.T) *site {
 	t.Helper()
 	ctx := t.Context()
 	w, err := testnet.New()
-	must(t, err)
-	t.Cleanup(func() { must(t, w.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, w.Close()) })
 	server, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
-	must(t, err)
-	must(t, w.StartNewOpenBao(ctx, server))
+	must.OK(t, err)
+	must.OK(t, w.StartNewOpenBao(ctx, server))
 	operator, err := w.NewOperator(ctx)
-	must(t, err)
+	must.OK(t, err)
 	result, err := operator.Types(ctx, sshSetup)
-	must(t, err)
+	must.OK(t, err)
 	if result.Code != 0 {
 		t.Fatal(result.Unexpected(server, 0))
 	}

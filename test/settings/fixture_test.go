@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -37,18 +38,11 @@ type fixture struct {
 	namespace string
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // operate runs a shell command as the operator, checks its exit code, and returns its output.
 func (f *fixture) operate(code int, command string) string {
 	f.Helper()
 	result, err := f.operator.Types(f.Context(), "export BAO_NAMESPACE="+f.namespace+" && "+command)
-	must(f.T, err)
+	must.OK(f.T, err)
 	if result.Code != code {
 		f.Fatal(result.Unexpected(f.world.Bao.Host, code))
 	}
@@ -70,7 +64,7 @@ func (f *fixture) writeFleet(text string) {
 	if !strings.HasPrefix(text, "server") {
 		text = fmt.Sprintf("server = %q\n%s", testnet.BaoAddress, text)
 	}
-	must(f.T, f.operator.Write("fleet.toml", text))
+	must.OK(f.T, f.operator.Write("fleet.toml", text))
 }
 
 // apply applies a fleet file, and checks that a second plan has nothing left to do.

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -51,7 +52,7 @@ func hintsForBinarySecret(h *host) {
 			f.Errorf("the file contains %q, want %q", got, want)
 		}
 	}
-	must(f.T, f.operator.Write("keytab", content))
+	must.OK(f.T, f.operator.Write("keytab", content))
 	f.operate(0, "bao kv put kv/shared/app keytab=@keytab")
 	output := h.run(exitIssuing, "omen-agent secrets")
 	wantFile("good")
@@ -112,14 +113,14 @@ func hintsForListenerName(h *host, fleet string) {
 func (f *fixture) replaceListener(name string) {
 	f.Helper()
 	ca, err := listenerca.New("CA for " + name)
-	must(f.T, err)
+	must.OK(f.T, err)
 	cert, key, err := ca.ServerPair(name, []string{name}, []net.IP{net.ParseIP(testnet.SpireIP)})
-	must(f.T, err)
-	must(f.T, f.operator.Write("tls.crt", string(cert)))
-	must(f.T, f.operator.Write("tls.key", string(key)))
-	must(f.T, f.operator.Write("ca.crt", string(ca.PEM())))
+	must.OK(f.T, err)
+	must.OK(f.T, f.operator.Write("tls.crt", string(cert)))
+	must.OK(f.T, f.operator.Write("tls.key", string(key)))
+	must.OK(f.T, f.operator.Write("ca.crt", string(ca.PEM())))
 	f.operate(0, "cp tls.crt tls.key /etc/openbao/ && cp ca.crt "+testnet.BaoCAFile)
-	must(f.T, f.world.Bao.Process.Signal(syscall.SIGHUP))
+	must.OK(f.T, f.world.Bao.Process.Signal(syscall.SIGHUP))
 	f.operate(0, "timeout 60 sh -c 'until bao status -address=https://"+testnet.SpireIP+":8200; do :; done'")
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -42,8 +43,8 @@ func (f *fixture) newBareHost() *host {
 	f.Helper()
 	name := f.nextName("web")
 	machine, err := f.world.AddFarHost(f.Context(), name, fmt.Sprintf("10.10.3.%d", f.count))
-	must(f.T, err)
-	f.Cleanup(func() { must(f.T, f.world.RemoveHost(machine)) })
+	must.OK(f.T, err)
+	f.Cleanup(func() { must.OK(f.T, f.world.RemoveHost(machine)) })
 	h := &host{machine, f}
 	h.measure("firmware")
 	return h
@@ -53,7 +54,7 @@ func (f *fixture) newBareHost() *host {
 func (h *host) measure(event string) {
 	h.f.Helper()
 	digest := sha256.Sum256([]byte(event))
-	must(h.f.T, h.TPM.Extend(0, tpm2.TPMAlgSHA256, digest[:]))
+	must.OK(h.f.T, h.TPM.Extend(0, tpm2.TPMAlgSHA256, digest[:]))
 }
 
 // configure writes the part of agent.toml that describes the machine, which has no systemd. The
@@ -72,7 +73,7 @@ owner = "root"
 action = "reload"
 reload = ["/bin/true"]
 `, h.TPM.Device(), profile, extra, certificateDir)
-	must(h.f.T, h.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
+	must.OK(h.f.T, h.WriteFile(testnet.AgentConfig, []byte(text), 0o644))
 }
 
 // startSSH starts an SSH server that accepts only this user, on this port.
@@ -80,15 +81,15 @@ func (h *host) startSSH(user string, port int) {
 	f := h.f
 	f.Helper()
 	config := fmt.Sprintf("Port %d\nAllowUsers %s\nHostKey /etc/ssh/test_key\nAuthorizedKeysFile /etc/ssh/test_users\nUsePAM no\nPidFile none\n", port, user)
-	must(f.T, h.WriteFile("/etc/ssh/test_config", []byte(config), 0o600))
-	must(f.T, h.WriteFile("/etc/ssh/test_key", []byte(f.operate(0, "cat host_key")), 0o600))
-	must(f.T, h.WriteFile("/etc/ssh/test_users", []byte(f.operate(0, "cat key.pub")), 0o644))
+	must.OK(f.T, h.WriteFile("/etc/ssh/test_config", []byte(config), 0o600))
+	must.OK(f.T, h.WriteFile("/etc/ssh/test_key", []byte(f.operate(0, "cat host_key")), 0o600))
+	must.OK(f.T, h.WriteFile("/etc/ssh/test_users", []byte(f.operate(0, "cat key.pub")), 0o644))
 	h.run(0, "mkdir -p /run/sshd && usermod -p '*' "+user) // sshd refuses a locked account
 	server, err := h.Start("/var/log/sshd.log", "/usr/sbin/sshd", "-D", "-e", "-f", "/etc/ssh/test_config")
-	must(f.T, err)
+	must.OK(f.T, err)
 	ctx, cancel := context.WithTimeout(f.Context(), time.Minute)
 	defer cancel()
-	must(f.T, server.Await(ctx, func(ctx context.Context) error {
+	must.OK(f.T, server.Await(ctx, func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(h.IP, strconv.Itoa(port)))
 		if err != nil {
 			return err
@@ -106,7 +107,7 @@ func (h *host) table() string {
 func (h *host) run(code int, command string) string {
 	h.f.Helper()
 	result, err := h.Run(h.f.Context(), "sh", "-c", command)
-	must(h.f.T, err)
+	must.OK(h.f.T, err)
 	if result.Code != code {
 		h.f.Fatal(result.Unexpected(h.Host, code))
 	}
@@ -116,7 +117,7 @@ func (h *host) run(code int, command string) string {
 func (h *host) tpmID() string {
 	h.f.Helper()
 	identity, err := h.Identify(h.f.Context())
-	must(h.f.T, err)
+	must.OK(h.f.T, err)
 	return identity.TPMID
 }
 
@@ -126,7 +127,7 @@ func (h *host) leaves(pattern string) (leaves []*x509.Certificate) {
 	rest := []byte(h.run(0, "for file in "+pattern+`; do sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "$file"; done`))
 	for block, rest := pem.Decode(rest); block != nil; block, rest = pem.Decode(rest) {
 		cert, err := x509.ParseCertificate(block.Bytes)
-		must(h.f.T, err)
+		must.OK(h.f.T, err)
 		if !cert.IsCA {
 			leaves = append(leaves, cert)
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -29,7 +30,7 @@ func testProgram(f *fixture, name string) {
 func testCustomProgram(f *fixture) {
 	f.initialize()
 	h := f.newBareHost()
-	must(f.T, h.WriteFile("/etc/omen-agent/programs/shop.toml", []byte("[service]\nreload = [\"/bin/true\"]\n"), 0o644))
+	must.OK(f.T, h.WriteFile("/etc/omen-agent/programs/shop.toml", []byte("[service]\nreload = [\"/bin/true\"]\n"), 0o644))
 	h.configure("shop", "")
 	h.startSSH("root", 22)
 	h.wantNamesApplied("shop")
@@ -74,14 +75,14 @@ func (f *fixture) newKeylimeHost(components ...string) *host {
 		if !slices.Contains(components, c.Name) {
 			continue
 		}
-		must(f.T, f.world.InstallKeylime(f.Context(), h.Host, testnet.Component(c.Name)))
+		must.OK(f.T, f.world.InstallKeylime(f.Context(), h.Host, testnet.Component(c.Name)))
 		if c.Service != nil {
 			c.Service.Probe = strings.Replace(c.Service.Probe, testnet.SpireIP, h.IP, 1)
 		}
 		certificates = append(certificates, c)
 	}
 	h.run(0, fmt.Sprintf("sed -i s/%s/%s/ /etc/keylime/*.conf", testnet.SpireIP, h.IP))
-	must(f.T, h.WriteMachineConfig(certificates))
+	must.OK(f.T, h.WriteMachineConfig(certificates))
 	h.startSSH("root", 22)
 	return h
 }

@@ -5,6 +5,8 @@ package settings
 import (
 	"encoding/json"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // testTTL changes the lifetime of a host that has already joined.
@@ -31,7 +33,7 @@ func (h *host) wantLifetime(duration string) {
 	f := h.f
 	f.Helper()
 	want, err := time.ParseDuration(duration)
-	must(f.T, err)
+	must.OK(f.T, err)
 	cert := h.certificate()
 	const backdating = time.Minute
 	if got := cert.NotAfter.Sub(cert.NotBefore) - backdating; (got - want).Abs() > 5*time.Second {
@@ -40,7 +42,7 @@ func (h *host) wantLifetime(duration string) {
 	var status struct {
 		NextRenewal time.Time `json:"next_renewal"`
 	}
-	must(f.T, json.Unmarshal([]byte(h.run(0, "omen-agent status --output json")), &status))
+	must.OK(f.T, json.Unmarshal([]byte(h.run(0, "omen-agent status --output json")), &status))
 	if after := status.NextRenewal.Sub(cert.NotBefore); after < want/2 || after > want*3/4 {
 		f.Errorf("a certificate for %s is renewed after %s", want, after)
 	}

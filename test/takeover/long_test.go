@@ -16,8 +16,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // machines is how many Debians play at the same time. Most of the time they wait.
@@ -32,7 +34,7 @@ func TestAllPairs(t *testing.T) {
 	slices.SortStableFunc(situations, func(a, b situation) int { return strings.Compare(b.pace, a.pace) }) // the slow ones first
 	for m := range machines {
 		h := addHost(ctx, t, w, m+1)
-		must(t, w.InstallKeylime(ctx, h, testnet.Agent))
+		must.OK(t, w.InstallKeylime(ctx, h, testnet.Agent))
 		t.Run(h.Name, func(t *testing.T) {
 			t.Parallel()
 			booted := boot(ctx, t, w.Tools, h)
@@ -52,18 +54,18 @@ func boot(ctx context.Context, t *testing.T, tools testnet.Tools, h *testnet.Hos
 	t.Helper()
 	runtime.LockOSThread()
 	standin, err := tools.Program("fake-keylime-agent")
-	must(t, err)
+	must.OK(t, err)
 	c := &nspawn.Container{
 		Archive: "debian-services.tar", Network: true, Name: h.Name,
 		Binds: []string{standin + ":/usr/bin/keylime_agent"}, Writable: []string{filepath.Dir(h.TPM.Socket()) + ":/opt/tpm"},
 	}
-	t.Cleanup(func() { must(t, c.Remove()) })
+	t.Cleanup(func() { must.OK(t, c.Remove()) })
 	head := strings.ReplaceAll(headOf(h), h.TPM.Device(), "unix:/opt/tpm/"+filepath.Base(h.TPM.Socket()))
-	must(t, c.Unpack(ctx, tools.Module))
+	must.OK(t, c.Unpack(ctx, tools.Module))
 	root := debian.Root(c.Root())
-	must(t, root.Lay(ctx, tools, h))
-	must(t, root.Chroot(ctx, "systemctl", "disable", "nginx", "apache2", "haproxy", "postgresql", "mosquitto", debian.KeylimeAgent))
-	must(t, c.Boot(ctx))
+	must.OK(t, root.Lay(ctx, tools, h))
+	must.OK(t, root.Chroot(ctx, "systemctl", "disable", "nginx", "apache2", "haproxy", "postgresql", "mosquitto", debian.KeylimeAgent))
+	must.OK(t, c.Boot(ctx))
 	m := &machine{enter: c.Enter, head: head, systemd: true}
 	p := &player{machine: m, T: t, ctx: ctx}
 	p.prepare()
@@ -84,7 +86,7 @@ func TestWhen(t *testing.T) {
 		{"folder program table agent", "/etc", "/root"},
 	} {
 		h := addHost(ctx, t, w, at+1)
-		must(t, w.InstallKeylime(ctx, h, testnet.Agent))
+		must.OK(t, w.InstallKeylime(ctx, h, testnet.Agent))
 		t.Run(row.order, func(t *testing.T) {
 			t.Parallel()
 			booted := boot(ctx, t, w.Tools, h)
@@ -133,7 +135,7 @@ func (p *player) awaitOther(s setting, old []byte) []byte {
 	ctx, cancel := context.WithTimeout(p.ctx, 3*time.Minute) // the agent renews once a minute at most
 	defer cancel()
 	var now []byte
-	err := testnet.Await(ctx, func(context.Context) error {
+	err := wait.Poll(ctx, func(context.Context) error {
 		if now = p.served(s); now == nil || bytes.Equal(now, old) || issuer(now) == byHandIssuer {
 			return fmt.Errorf("%s is served by %s", s.address(), issuer(now))
 		}

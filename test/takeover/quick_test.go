@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -59,11 +60,11 @@ func TestQuick(t *testing.T) {
 func newWorld(ctx context.Context, t *testing.T) *testnet.World {
 	t.Helper()
 	w, err := testnet.New()
-	must(t, err)
-	t.Cleanup(func() { must(t, w.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, w.Close()) })
 	spire, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
-	must(t, err)
-	must(t, w.StartOpenBao(ctx, spire, testnet.StoryNames()))
+	must.OK(t, err)
+	must.OK(t, w.StartOpenBao(ctx, spire, testnet.StoryNames()))
 	return w
 }
 
@@ -72,20 +73,13 @@ func addHost(ctx context.Context, t *testing.T, w *testnet.World, number int) *t
 	t.Helper()
 	name := fmt.Sprintf("web%d", number)
 	h, err := w.AddHost(ctx, name, fmt.Sprintf("10.10.4.%d", number))
-	must(t, err)
-	must(t, w.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{commonName}}))
-	must(t, h.WriteAgentConfig(nil))
+	must.OK(t, err)
+	must.OK(t, w.Bao.AllowNames(ctx, testnet.HostNames{Host: name, Server: []string{commonName}}))
+	must.OK(t, h.WriteAgentConfig(nil))
 	id, err := h.Identify(ctx)
-	must(t, err)
-	must(t, w.Bao.Enrol(ctx, name, id))
+	must.OK(t, err)
+	must.OK(t, w.Bao.Enrol(ctx, name, id))
 	return h
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // headOf is agent.toml of a host without certificates.

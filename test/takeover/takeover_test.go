@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -191,7 +192,7 @@ func (p *player) await(s setting, speaksTLS bool) {
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, patience)
 	defer cancel()
-	err := testnet.Await(ctx, func(ctx context.Context) error {
+	err := wait.Poll(ctx, func(ctx context.Context) error {
 		if speaksTLS {
 			if p.served(s) == nil {
 				return errors.New("no handshake")

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A machine falls asleep a little before a renewal is due, and sleeps longer. A timer
@@ -113,7 +114,7 @@ func (m *machine) sleep(length time.Duration) {
 	m.Inside("systemd-run", "rtcwake", "--utc", "--mode", "mem", "--seconds", strconv.Itoa(int(length.Seconds())))
 	ctx, cancel := context.WithTimeout(m.Context, length+m.Patience)
 	defer cancel()
-	m.Must(testnet.Await(ctx, func(ctx context.Context) error {
+	m.Must(wait.Poll(ctx, func(ctx context.Context) error {
 		// The question has to be cheap: one that times out goes on in the guest, and slows the next.
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
@@ -155,7 +156,7 @@ func (m *machine) awaitState(unit, what, property, want string) {
 	m.T.Helper()
 	ctx, cancel := context.WithTimeout(m.Context, m.Patience)
 	defer cancel()
-	m.Must(testnet.Await(ctx, func(context.Context) error {
+	m.Must(wait.Poll(ctx, func(context.Context) error {
 		if got := m.Show(unit, property); got != want {
 			return fmt.Errorf("%s %s: %s is %q", unit, what, property, got)
 		}

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -127,7 +127,7 @@ func (c *computer) plugTPM(ctx context.Context) error {
 	go func() { _ = swtpm.Wait() }()
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	return testnet.Await(ctx, func(context.Context) error { _, err := os.Stat(control); return err })
+	return wait.Poll(ctx, func(context.Context) error { _, err := os.Stat(control); return err })
 }
 
 func (c *computer) arguments(kernel []string) []string {

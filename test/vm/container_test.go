@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // image makes the image shop of an nginx with its libraries: no registry is asked.
@@ -94,7 +95,7 @@ func (m *machine) example() string {
 // awaitShop waits until the container serves another certificate than the last one.
 func (m *machine) awaitShop(last *x509.Certificate) (leaf *x509.Certificate) {
 	m.T.Helper()
-	m.Must(testnet.Await(m.Context, func(ctx context.Context) (err error) {
+	m.Must(wait.Poll(m.Context, func(ctx context.Context) (err error) {
 		if leaf, err = m.Story.World.Served(ctx, shop); err == nil && last != nil && leaf.Equal(last) {
 			err = errors.New("the certificate of before is served")
 		}

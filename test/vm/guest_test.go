@@ -13,7 +13,7 @@ import (
 	"net"
 	"time"
 
-	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A guest is the system on a computer: QEMU's guest agent there does what is asked over a
@@ -27,7 +27,7 @@ type guest struct {
 // await waits until the guest answers. dead says why it never will.
 func (g *guest) await(ctx context.Context, dead func() error) error {
 	var gone error
-	err := testnet.Await(ctx, func(ctx context.Context) error {
+	err := wait.Poll(ctx, func(ctx context.Context) error {
 		if gone = dead(); gone != nil {
 			return nil
 		}

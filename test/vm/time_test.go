@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // timeSource is the computer's only time server: QEMU passes the gateway's address on to the
@@ -34,7 +34,7 @@ func (m *machine) hintsForClock() {
 	m.must("sh", "-c", hint[1])
 	ctx, cancel := context.WithTimeout(m.Context, m.Patience)
 	defer cancel()
-	m.Must(testnet.Await(ctx, func(ctx context.Context) error {
+	m.Must(wait.Poll(ctx, func(ctx context.Context) error {
 		_, err := m.Run(ctx, doctor...)
 		return err
 	}))

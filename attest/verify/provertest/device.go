@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-tpm/tpm2/transport"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Device is a host with a real TPM. Each answer makes its keys anew and leaves
@@ -63,21 +64,21 @@ func P256(t testing.TB, tpm transport.TPM, issue func(*x509.Certificate, crypto.
 		PrimaryHandle: tpm2.TPMRHEndorsement,
 		InPublic:      tpm2.New2B(tpm2.ECCEKTemplate),
 	}.Execute(tpm)
-	check(t, err)
+	must.OK(t, err)
 	_, err = tpm2.EvictControl{
 		Auth:             tpm2.TPMRHOwner,
 		ObjectHandle:     tpm2.NamedHandle{Handle: created.ObjectHandle, Name: created.Name},
 		PersistentHandle: p256Handle,
 	}.Execute(tpm)
-	check(t, err)
+	must.OK(t, err)
 	_, err = tpm2.FlushContext{FlushHandle: created.ObjectHandle}.Execute(tpm)
-	check(t, err)
+	must.OK(t, err)
 	area, err := created.OutPublic.Contents()
-	check(t, err)
+	must.OK(t, err)
 	public, err := tpm2.Pub(*area)
-	check(t, err)
+	must.OK(t, err)
 	certificate, err := issue(EKTemplate(t, public), public)
-	check(t, err)
+	must.OK(t, err)
 	return openCertified(t, tpm, endorsement{handle: p256Handle, hash: tpm2.TPMAlgSHA256}, certificate)
 }
 
@@ -103,7 +104,7 @@ func openAK(t testing.TB, d *Device) *Device {
 	d.withAK(t, func(_ tpm2.NamedHandle, public []byte) {
 		var err error
 		d.AK, err = attest.ParseAK(public)
-		check(t, err)
+		must.OK(t, err)
 	})
 	return d
 }
@@ -149,7 +150,7 @@ func (d *Device) Certify(t testing.TB, qualifyingData []byte) (raw, signature []
 			QualifyingData: tpm2.TPM2BData{Buffer: qualifyingData},
 			InScheme:       tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
 		}.Execute(d.tpm)
-		check(t, err)
+		must.OK(t, err)
 		raw, signature = answer.CertifyInfo.Bytes(), tpm2.Marshal(answer.Signature)
 	})
 	return raw, signature
@@ -161,10 +162,10 @@ func (d *Device) withAK(t testing.TB, do func(ak tpm2.NamedHandle, public []byte
 		PrimaryHandle: d.hierarchy,
 		InPublic:      tpm2.New2B(attest.AKTemplate()),
 	}.Execute(d.tpm)
-	check(t, err)
+	must.OK(t, err)
 	defer func() {
 		_, err := tpm2.FlushContext{FlushHandle: created.ObjectHandle}.Execute(d.tpm)
-		check(t, err)
+		must.OK(t, err)
 	}()
 	do(tpm2.NamedHandle{Handle: created.ObjectHandle, Name: created.Name}, created.OutPublic.Bytes())
 }
@@ -172,7 +173,7 @@ func (d *Device) withAK(t testing.TB, do func(ak tpm2.NamedHandle, public []byte
 func (d *Device) activate(t testing.TB, ak tpm2.NamedHandle, c *attest.Credential) []byte {
 	t.Helper()
 	ek, err := tpm2.ReadPublic{ObjectHandle: d.ek.handle}.Execute(d.tpm)
-	check(t, err)
+	must.OK(t, err)
 	answer, err := tpm2.ActivateCredential{
 		ActivateHandle: ak,
 		KeyHandle: tpm2.AuthHandle{
@@ -181,7 +182,7 @@ func (d *Device) activate(t testing.TB, ak tpm2.NamedHandle, c *attest.Credentia
 		CredentialBlob: tpm2.TPM2BIDObject{Buffer: c.Blob},
 		Secret:         tpm2.TPM2BEncryptedSecret{Buffer: c.Secret},
 	}.Execute(d.tpm)
-	check(t, err)
+	must.OK(t, err)
 	return answer.CertInfo.Buffer
 }
 
@@ -204,16 +205,16 @@ func quote(t testing.TB, tpm transport.TPM, ak tpm2.NamedHandle, qualifyingData 
 		InScheme:       tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
 		PCRSelect:      s.TPM(),
 	}.Execute(tpm)
-	check(t, err)
+	must.OK(t, err)
 	return answer.Quoted.Bytes(), tpm2.Marshal(answer.Signature)
 }
 
 func readNV(t testing.TB, tpm transport.TPM, index tpm2.TPMHandle) []byte {
 	t.Helper()
 	public, err := tpm2.NVReadPublic{NVIndex: index}.Execute(tpm)
-	check(t, err)
+	must.OK(t, err)
 	area, err := public.NVPublic.Contents()
-	check(t, err)
+	must.OK(t, err)
 	var content []byte
 	for len(content) < int(area.DataSize) {
 		chunk, err := tpm2.NVRead{
@@ -222,7 +223,7 @@ func readNV(t testing.TB, tpm transport.TPM, index tpm2.TPMHandle) []byte {
 			Size:       min(512, area.DataSize-uint16(len(content))),
 			Offset:     uint16(len(content)),
 		}.Execute(tpm)
-		check(t, err)
+		must.OK(t, err)
 		content = append(content, chunk.Data.Buffer...)
 	}
 	return content

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Attestation is a TPMS_ATTEST field by field.
@@ -29,7 +30,7 @@ type Liar struct {
 func NewLiar(t testing.TB, v *Vendor) *Liar {
 	t.Helper()
 	tpm, err := attacker.NewTPM(nil, attacker.RSA2048)
-	check(t, err)
+	must.OK(t, err)
 	ek, ok := tpm.EK.(*rsa.PrivateKey)
 	if !ok {
 		t.Fatalf("EK of type %T", tpm.EK)
@@ -42,7 +43,7 @@ func NewLiar(t testing.TB, v *Vendor) *Liar {
 func (l *Liar) setAK(t testing.TB) {
 	t.Helper()
 	ak, err := attest.ParseAK(l.tpm.AK.Public)
-	check(t, err)
+	must.OK(t, err)
 	l.AK = ak
 }
 
@@ -50,7 +51,7 @@ func (l *Liar) setAK(t testing.TB) {
 func (l *Liar) NewAK(t testing.TB) {
 	t.Helper()
 	l.tpm = l.tpm.Clone() // l may be a copy of a liar that keeps its key
-	check(t, l.tpm.NewAK())
+	must.OK(t, l.tpm.NewAK())
 	l.setAK(t)
 }
 
@@ -91,7 +92,7 @@ func (l *Liar) AnswerWith(t testing.TB, c attest.Challenge, m attest.LoginReques
 		login.Binding = func(b *attest.Binding) { copy(b.EventLogHash[:], m.EventLogHash) }
 	}
 	proof, err := l.TPM().Answer(&c, login)
-	check(t, err)
+	must.OK(t, err)
 	if m.EventLogHash == nil {
 		m.EventLogHash = proof.EventLogHash
 	}
@@ -114,6 +115,6 @@ func (l *Liar) Unwrap(t testing.TB, c *attest.Credential) []byte {
 func (l *Liar) Sign(t testing.TB, raw []byte) []byte {
 	t.Helper()
 	signature, err := l.tpm.AK.Sign(raw)
-	check(t, err)
+	must.OK(t, err)
 	return signature
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Vector is one recorded conversation: what the server knew, what the host said,
@@ -40,9 +41,9 @@ type Outcome struct {
 func (v *Vector) Clone(t testing.TB) *Vector {
 	t.Helper()
 	b, err := json.Marshal(v)
-	check(t, err)
+	must.OK(t, err)
 	c := new(Vector)
-	check(t, json.Unmarshal(b, c))
+	must.OK(t, json.Unmarshal(b, c))
 	return c
 }
 
@@ -50,16 +51,16 @@ func (v *Vector) Clone(t testing.TB) *Vector {
 func Vectors(t testing.TB, dir string) map[string]*Vector {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join(dir, "*.json"))
-	check(t, err)
+	must.OK(t, err)
 	if len(paths) == 0 {
 		t.Fatalf("no vectors in %s", dir)
 	}
 	all := map[string]*Vector{}
 	for _, path := range paths {
 		b, err := os.ReadFile(path)
-		check(t, err)
+		must.OK(t, err)
 		v := new(Vector)
-		check(t, json.Unmarshal(b, v))
+		must.OK(t, json.Unmarshal(b, v))
 		all[filepath.Base(path)] = v
 	}
 	return all
@@ -69,6 +70,6 @@ func Vectors(t testing.TB, dir string) map[string]*Vector {
 func (v *Vector) Write(t testing.TB, path string) {
 	t.Helper()
 	b, err := json.MarshalIndent(v, "", "  ")
-	check(t, err)
-	check(t, os.WriteFile(path, append(b, '\n'), 0o600))
+	must.OK(t, err)
+	must.OK(t, os.WriteFile(path, append(b, '\n'), 0o600))
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Vendor is a TPM vendor of package attacker with P-256 keys, for tests of the
@@ -18,7 +19,7 @@ type Vendor struct{ *attacker.Vendor }
 func NewVendor(t testing.TB) *Vendor {
 	t.Helper()
 	v, err := attacker.NewVendor(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	return &Vendor{v}
 }
 
@@ -26,7 +27,7 @@ func NewVendor(t testing.TB) *Vendor {
 func (v *Vendor) Intermediate(t testing.TB) *Vendor {
 	t.Helper()
 	below, err := v.Vendor.Intermediate(attacker.P256)
-	check(t, err)
+	must.OK(t, err)
 	return &Vendor{below}
 }
 
@@ -38,7 +39,7 @@ func (v *Vendor) Certify(t testing.TB, public crypto.PublicKey, bend func(*x509.
 		bend = func(*x509.Certificate) {}
 	}
 	der, err := v.Vendor.Certify(public, bend)
-	check(t, err)
+	must.OK(t, err)
 	return der
 }
 
@@ -46,7 +47,7 @@ func (v *Vendor) Certify(t testing.TB, public crypto.PublicKey, bend func(*x509.
 func SelfSign(t testing.TB, key crypto.Signer) []byte {
 	t.Helper()
 	der, err := attacker.SelfSign(key)
-	check(t, err)
+	must.OK(t, err)
 	return der
 }
 
@@ -54,13 +55,6 @@ func SelfSign(t testing.TB, key crypto.Signer) []byte {
 func EKTemplate(t testing.TB, public crypto.PublicKey) *x509.Certificate {
 	t.Helper()
 	template, err := attacker.EKTemplate(public)
-	check(t, err)
+	must.OK(t, err)
 	return template
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

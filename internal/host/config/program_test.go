@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const shop = `add = """
@@ -34,7 +35,7 @@ probe  = "127.0.0.1:8443"
 func withPrograms(t *testing.T, files map[string]string, more string) (*Config, string, error) {
 	t.Helper()
 	dir := folder(t)
-	must(t, os.Mkdir(filepath.Join(dir, ProgramsFolder), 0o755))
+	must.OK(t, os.Mkdir(filepath.Join(dir, ProgramsFolder), 0o755))
 	for name, text := range files {
 		write(t, filepath.Join(dir, ProgramsFolder, name), text, 0o644)
 	}
@@ -49,7 +50,7 @@ func withPrograms(t *testing.T, files map[string]string, more string) (*Config, 
 func TestOwnProgram(t *testing.T) {
 	c, _, err := withPrograms(t, map[string]string{"shop.toml": "\ufeff" + strings.ReplaceAll(shop, "\n", "\r\n"), "nginx.toml": "[service]\nunit = \"my-nginx\"\n"},
 		"\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n\n[[certificate]]\nname = \"web\"\nprofile = \"nginx\"\n")
-	must(t, err)
+	must.OK(t, err)
 	got := c.Certificates[2]
 	want := Service{Unit: "shop.service", Reload: []string{"/bin/true", "/etc/ssl/omen/shop/shop.crt"}, Probe: "127.0.0.1:8443", Action: Reload}
 	if d := cmp.Diff(Files{Folder: "/etc/ssl/omen/shop", Owner: "root:adm"}, got.Files) + cmp.Diff(want, got.Service); d != "" {
@@ -70,7 +71,7 @@ func TestOwnProgram(t *testing.T) {
 func TestLinesOfThisHost(t *testing.T) {
 	const lines = "add = [\"{/nowhere}in a:\\nold\", \"{/etc}in b { }:\\nnew {name}\", \"in c:\\nlast\"]\n"
 	c, _, err := withPrograms(t, map[string]string{"shop.toml": lines}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
-	must(t, err)
+	must.OK(t, err)
 	if got, want := c.Certificates[2].Advice(), "add in b { }:\nnew shop"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
@@ -84,7 +85,7 @@ func TestOwnKeysBesideProgram(t *testing.T) {
 		"unit = \"x\"\nprobe = \"[::1]:1\"": {Unit: "x.service", Reload: []string{"/bin/true", "/etc/ssl/omen/shop/shop.crt"}, Action: Reload, Probe: "[::1]:1"},
 	} {
 		c, _, err := withPrograms(t, map[string]string{"shop.toml": shop}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n[certificate.service]\n"+beside+"\n")
-		must(t, err)
+		must.OK(t, err)
 		if d := cmp.Diff(want, c.Certificates[2].Service); d != "" {
 			t.Errorf("%s: %s", beside, d)
 		}
@@ -133,17 +134,17 @@ func remedyOf(e *Error) string {
 // TestProgramsAreRoots: who may write a data file, or the folder, decides what root runs.
 func TestProgramsAreRoots(t *testing.T) {
 	_, dir, err := withPrograms(t, map[string]string{"shop.toml": shop}, "\n[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\n")
-	must(t, err)
+	must.OK(t, err)
 	for _, path := range []string{filepath.Join(dir, ProgramsFolder, "shop.toml"), filepath.Join(dir, ProgramsFolder)} {
 		info, err := os.Stat(path)
-		must(t, err)
-		must(t, os.Chmod(path, info.Mode()|0o022))
+		must.OK(t, err)
+		must.OK(t, os.Chmod(path, info.Mode()|0o022))
 		_, err = Load(filepath.Join(dir, "agent.toml"))
 		var e *Error
 		if !errors.As(err, &e) || !strings.Contains(e.Error(), path+" can be written by other users than root") || !strings.Contains(e.Hint, "chmod go-w") {
 			t.Errorf("%s: %v", path, err)
 		}
-		must(t, os.Chmod(path, info.Mode()))
+		must.OK(t, os.Chmod(path, info.Mode()))
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const trustTable = "\n[[certificate]]\nname = \"trust\"\nprofile = \"trust\"\n"
@@ -39,7 +41,7 @@ func TestSystemTrust(t *testing.T) {
 // A host that has described a program "trust" keeps its certificate, and its store is left alone.
 func TestProgramCalledTrust(t *testing.T) {
 	dir := folder(t)
-	must(t, os.Mkdir(dir+"/programs", 0o755))
+	must.OK(t, os.Mkdir(dir+"/programs", 0o755))
 	write(t, dir+"/programs/trust.toml", "[service]\naction = \"none\"\n", 0o644)
 	write(t, dir+"/agent.toml", strings.ReplaceAll(spire+trustTable, "DIR", dir), 0o644)
 	if c, err := Load(dir + "/agent.toml"); err != nil || c.SystemTrust() != "" || len(c.Certificates) != 3 {

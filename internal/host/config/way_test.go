@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -21,8 +22,8 @@ func app(t *testing.T) string {
 	t.Helper()
 	dir := folder(t)
 	for name, mode := range map[string]os.FileMode{"root": 0o755, "app": 0o755, "sticky": 0o777 | os.ModeSticky} {
-		must(t, os.MkdirAll(dir+"/"+name+"/conf", 0o755))
-		must(t, os.Chmod(dir+"/"+name, mode))
+		must.OK(t, os.MkdirAll(dir+"/"+name+"/conf", 0o755))
+		must.OK(t, os.Chmod(dir+"/"+name, mode))
 	}
 	link(t, dir+"/root", dir+"/app/link", nobody)
 	link(t, dir+"/app", dir+"/root/to-app", 0)
@@ -31,14 +32,14 @@ func app(t *testing.T) string {
 	link(t, "again", dir+"/root/again", 0)
 	link(t, dir+"/root", dir+"/sticky/theirs", nobody)
 	link(t, dir+"/root", dir+"/sticky/ours", 0)
-	must(t, os.Chown(dir+"/app", nobody, nobody))
+	must.OK(t, os.Chown(dir+"/app", nobody, nobody))
 	return dir
 }
 
 func link(t *testing.T, target, name string, uid int) {
 	t.Helper()
-	must(t, os.Symlink(target, name))
-	must(t, os.Lchown(name, uid, uid))
+	must.OK(t, os.Symlink(target, name))
+	must.OK(t, os.Lchown(name, uid, uid))
 }
 
 // loadIn is load with DIR in text standing for a folder that already exists.
@@ -110,8 +111,8 @@ func TestProgramsOfOthers(t *testing.T) {
 	for _, name := range []string{"/root/good", "/root/written", "/root/theirs", "/app/program"} {
 		write(t, dir+name, "#!/bin/sh\n", 0o755)
 	}
-	must(t, os.Chmod(dir+"/root/written", 0o775))
-	must(t, os.Chown(dir+"/root/theirs", nobody, nobody))
+	must.OK(t, os.Chmod(dir+"/root/written", 0o775))
+	must.OK(t, os.Chown(dir+"/root/theirs", nobody, nobody))
 	link(t, "good", dir+"/root/same", 0)
 	link(t, dir+"/root/good", dir+"/app/good", nobody)
 	head, _, _ := strings.Cut(web, "unit =")
@@ -190,7 +191,7 @@ func TestProgramsOfKeylime(t *testing.T) {
 	for user, good := range map[string]bool{"": false, "user = \"keylime\"\n": true} {
 		text := spire + "[[certificate]]\nname = \"registrar\"\nprofile = \"keylime-registrar\"\ncommon_name = \"spire.funlab.casa\"\n[certificate.service]\nstart = [\"DIR/app/program\"]\npid_file = \"/run/a.pid\"\n" + user
 		if err := loadIn(t, dir, text); good {
-			must(t, err)
+			must.OK(t, err)
 		} else {
 			refused(t, "Keylime", err, "start", dir+"/app")
 		}

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // brief is all that a program by a word needs.
@@ -127,10 +129,10 @@ func TestHomes(t *testing.T) {
 	} {
 		root := t.TempDir()
 		for _, path := range row.has {
-			must(t, os.MkdirAll(root+path, 0o755))
+			must.OK(t, os.MkdirAll(root+path, 0o755))
 		}
 		p, err := FindProgram("/nowhere/agent.toml", row.word)
-		must(t, err)
+		must.OK(t, err)
 		c := p.on(root)
 		if got := (home{c.Files.Folder, c.Service.Unit, c.Key}); got != row.want {
 			t.Errorf("%s: %+v", name, got)

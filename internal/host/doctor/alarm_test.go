@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // tellsBy makes a script the command of [alarm].
@@ -43,9 +44,9 @@ func breakAlarm(t *testing.T) {
 	h.wantFile("told", "warning test\n")
 	h.tellsBy("#!/bin/sh\necho no route; exit 7\n")
 	h.bad("alarm", Problem, "exit status 7: no route")
-	must(t, os.Chmod(h.path("tell"), 0o644))
+	must.OK(t, os.Chmod(h.path("tell"), 0o644))
 	h.bad("alarm", Problem, "not executable")
-	must(t, os.Remove(h.path("tell")))
+	must.OK(t, os.Remove(h.path("tell")))
 	h.bad("alarm", Problem, "no such file")
 }
 
@@ -54,7 +55,7 @@ func TestAlarmCommandIsJudgedAtEachRun(t *testing.T) {
 	h := hostIn(t, os.TempDir())
 	h.tellsBy("#!/bin/sh\necho ran >" + h.path("told") + "\n")
 	a := h.doctor().newExam().agent
-	must(t, os.Chown(h.path("tell"), 4711, 0))
+	must.OK(t, os.Chown(h.path("tell"), 4711, 0))
 	if err := a.Tell(t.Context(), agent.Alarm{}); err == nil {
 		t.Error("another user's program is run")
 	}
@@ -64,7 +65,7 @@ func TestAlarmCommandIsJudgedAtEachRun(t *testing.T) {
 func alarmExample(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile("testdata/alarm/" + name)
-	must(t, err)
+	must.OK(t, err)
 	return string(text)
 }
 
@@ -76,7 +77,7 @@ func TestAlarmExamples(t *testing.T) {
 	tell := func(script string) {
 		h.tellsBy(script)
 		one := agent.Alarm{Kind: agent.AlarmExpiry, Level: alarm.Critical, Certificate: "nginx", Reason: reason + "\n~!id\x1b" + strings.Repeat("x", 600)}
-		must(t, h.doctor().newExam().agent.Tell(t.Context(), one))
+		must.OK(t, h.doctor().newExam().agent.Tell(t.Context(), one))
 	}
 	want := "critical expiry nginx: " + (reason + " ~!id\ufffd" + strings.Repeat("x", 600))[:512-len("…")] + "…"
 
@@ -101,7 +102,7 @@ func TestAlarmExamples(t *testing.T) {
 
 func TestAlarmExamplesAreOnThePage(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/operate.md")
-	must(t, err)
+	must.OK(t, err)
 	for _, name := range []string{"mail", "ntfy"} {
 		if _, line, _ := strings.Cut(alarmExample(t, name), "\n"); !strings.Contains(string(page), line) {
 			t.Errorf("docs/operate.md does not have %s", line)

@@ -13,6 +13,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // testCA is a root that signs leaves itself.
@@ -33,9 +35,9 @@ func newCAUntil(t *testing.T, end time.Time) *testCA {
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	must(t, err)
+	must.OK(t, err)
 	cert, err := x509.ParseCertificate(der)
-	must(t, err)
+	must.OK(t, err)
 	return &testCA{t: t, cert: cert, key: key, pem: certPEM(der)}
 }
 
@@ -43,7 +45,7 @@ func newCAUntil(t *testing.T, end time.Time) *testCA {
 func (c *testCA) leaf(key *ecdsa.PrivateKey, name string, usage x509.ExtKeyUsage, change func(*x509.Certificate)) string {
 	c.t.Helper()
 	serial, err := rand.Int(rand.Reader, big.NewInt(1<<60))
-	must(c.t, err)
+	must.OK(c.t, err)
 	template := &x509.Certificate{
 		SerialNumber: serial, Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
@@ -53,21 +55,21 @@ func (c *testCA) leaf(key *ecdsa.PrivateKey, name string, usage x509.ExtKeyUsage
 		change(template)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, c.cert, key.Public(), c.key)
-	must(c.t, err)
+	must.OK(c.t, err)
 	return string(certPEM(der))
 }
 
 func newKey(t *testing.T) *ecdsa.PrivateKey {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(t, err)
+	must.OK(t, err)
 	return key
 }
 
 func keyPEM(t *testing.T, key *ecdsa.PrivateKey) string {
 	t.Helper()
 	der, err := x509.MarshalPKCS8PrivateKey(key)
-	must(t, err)
+	must.OK(t, err)
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -32,7 +33,7 @@ func (h *machine) install(name string, change ...func(*install.Item)) *ecdsa.Pri
 	for _, bend := range change {
 		bend(&item)
 	}
-	must(h.t, h.installer().deploy(h.t, item))
+	must.OK(h.t, h.installer().deploy(h.t, item))
 	return key
 }
 
@@ -82,7 +83,7 @@ var certificateBreaks = map[string]func(*testing.T){
 		h.bad("certificates-installed", Problem, "no certificate of this set is installed")
 		h.install("tenant")
 		h.good("certificates-installed")
-		must(t, os.Remove(h.path(current+"tenant.crt")))
+		must.OK(t, os.Remove(h.path(current+"tenant.crt")))
 		h.bad("certificates-installed", Problem, "missing: tenant")
 	},
 	"certificate-validity": func(t *testing.T) {
@@ -116,7 +117,7 @@ var certificateBreaks = map[string]func(*testing.T){
 		}
 	},
 	"certificate-owner": ofTenant("certificate-owner", "tenant.key: mode or owner changed", func(h *machine, _ *ecdsa.PrivateKey) {
-		must(h.t, os.Chmod(h.path(current+"tenant.key"), 0o644))
+		must.OK(h.t, os.Chmod(h.path(current+"tenant.key"), 0o644))
 	}),
 	"certificate-files": ofTenant("certificate-files", "ca.crt: changed", func(h *machine, _ *ecdsa.PrivateKey) {
 		h.place(current+"ca.crt", "changed", 0o644)
@@ -125,7 +126,7 @@ var certificateBreaks = map[string]func(*testing.T){
 		h := bareHost(t)
 		h.install("tenant", func(i *install.Item) { i.Sealed = []byte("what the TPM opens") })
 		h.good("certificate-keys")
-		must(t, os.RemoveAll(h.path("run/omen-agent")))
+		must.OK(t, os.RemoveAll(h.path("run/omen-agent")))
 		h.bad("certificate-keys", Problem, "its service cannot read it")
 	},
 	"last-renewal": func(t *testing.T) {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var configurationBreaks = map[string]func(*testing.T){
@@ -16,9 +18,9 @@ var configurationBreaks = map[string]func(*testing.T){
 		h.install("tenant")
 		h.good("root")
 		d := h.doctor()
-		must(t, syscall.Seteuid(4711))
+		must.OK(t, syscall.Seteuid(4711))
 		results, err := d.Examine(t.Context())
-		must(t, errors.Join(err, syscall.Seteuid(0)))
+		must.OK(t, errors.Join(err, syscall.Seteuid(0)))
 		if results[0].Status != Problem || results[0].Seen != "running as user 4711: many checks need root" {
 			t.Errorf("%+v", results[0])
 		}
@@ -36,9 +38,9 @@ var configurationBreaks = map[string]func(*testing.T){
 		h.bad("configuration", Problem, "skip_verify")
 		delete(h.openbao, "skip_verify")
 		path := h.write()
-		must(t, os.Chmod(path, 0o666))
+		must.OK(t, os.Chmod(path, 0o666))
 		results, err := Doctor{Config: path, Only: []string{"configuration"}}.Examine(t.Context())
-		must(t, err)
+		must.OK(t, err)
 		if results[0].Status != Problem {
 			t.Errorf("others may write it: %+v", results)
 		}

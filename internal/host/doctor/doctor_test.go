@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 
 	gocmp "github.com/google/go-cmp/cmp"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // breaks has, for each check, a test that breaks what it looks at.
@@ -76,7 +78,7 @@ func TestNothingIsSound(t *testing.T) {
 			h.place("other.toml", text, 0o644)
 		}
 		results, err := Doctor{Config: path, Root: h.root}.Examine(t.Context())
-		must(t, err)
+		must.OK(t, err)
 		for _, c := range Checks() {
 			if !slices.ContainsFunc(results, func(r Result) bool { return r.Check == c.Name }) {
 				t.Errorf("%s: %s has no result", name, c.Name)
@@ -106,7 +108,7 @@ func TestChangesNothing(t *testing.T) {
 	d := h.doctor()
 	before := h.tree()
 	results, err := d.Examine(t.Context())
-	must(t, err)
+	must.OK(t, err)
 	if diff := gocmp.Diff(before, h.tree()); diff != "" {
 		t.Error(diff)
 	}
@@ -125,7 +127,7 @@ func TestChangesNothing(t *testing.T) {
 func (h *machine) tree() map[string]string {
 	h.t.Helper()
 	found := map[string]string{}
-	must(h.t, filepath.WalkDir(h.root, func(path string, entry fs.DirEntry, err error) error {
+	must.OK(h.t, filepath.WalkDir(h.root, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}

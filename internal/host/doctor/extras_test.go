@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // exporterFor runs something that looks like node_exporter in a list of processes.
@@ -27,18 +29,18 @@ func exporterFor(t *testing.T, name string, args ...string) (end func()) {
 		command.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
 	}
 	in, err := command.StdinPipe()
-	must(t, err)
+	must.OK(t, err)
 	out, err := command.StdoutPipe()
-	must(t, err)
-	must(t, command.Start())
+	must.OK(t, err)
+	must.OK(t, command.Start())
 	_, err = out.Read(make([]byte, 1))
-	must(t, err)
+	must.OK(t, err)
 	ended := false
 	end = func() {
 		if !ended {
 			ended = true
-			must(t, in.Close())
-			must(t, ignoreExit(command.Wait()))
+			must.OK(t, in.Close())
+			must.OK(t, ignoreExit(command.Wait()))
 		}
 	}
 	t.Cleanup(end)
@@ -52,11 +54,11 @@ var extraBreaks = map[string]func(*testing.T){
 		folder := h.path("metrics")
 		h.more = "[metrics]\ntextfile = \"/metrics/omen.prom\"\n"
 		h.bad("metrics-textfile", Warning, "the folder does not exist")
-		must(t, os.Mkdir(h.path("elsewhere"), 0o755))
-		must(t, os.Symlink(h.path("elsewhere"), folder))
+		must.OK(t, os.Mkdir(h.path("elsewhere"), 0o755))
+		must.OK(t, os.Symlink(h.path("elsewhere"), folder))
 		h.bad("metrics-textfile", Warning, "does not follow the symbolic link")
-		must(t, os.Remove(folder))
-		must(t, os.Mkdir(folder, 0o755))
+		must.OK(t, os.Remove(folder))
+		must.OK(t, os.Mkdir(folder, 0o755))
 		h.good("metrics-textfile")
 		h.units = sound()
 		h.bad("metrics-textfile", Warning, "the file does not exist, although omen-agent.service runs")
@@ -77,7 +79,7 @@ var extraBreaks = map[string]func(*testing.T){
 		end()
 
 		old := time.Now().Add(-time.Hour)
-		must(t, os.Chtimes(h.path("metrics/omen.prom"), old, old))
+		must.OK(t, os.Chtimes(h.path("metrics/omen.prom"), old, old))
 		h.bad("metrics-textfile", Warning, "written last")
 	},
 	"sinks": func(t *testing.T) {
@@ -95,7 +97,7 @@ var extraBreaks = map[string]func(*testing.T){
 		h.bad("sinks", Warning, "no token was written yet")
 		record(`"until": "` + later + `"`)
 		h.bad("sinks", Problem, "the file was removed")
-		must(t, os.MkdirAll(h.path("run/omen-agent"), 0o711))
+		must.OK(t, os.MkdirAll(h.path("run/omen-agent"), 0o711))
 		h.place(file, "hvb.SECRET\n", 0o600)
 		h.good("sinks")
 		record(`"until": "` + before + `"`)
@@ -104,11 +106,11 @@ var extraBreaks = map[string]func(*testing.T){
 		h.bad("sinks", Warning, "the last attempt failed: refused: role")
 		record(`"until": "` + before + `", "failure": {"step": "login", "message": "refused: role"}`)
 		h.bad("sinks", Problem, "no valid token; the last attempt failed: refused: role")
-		must(t, os.Chmod(h.path("run/omen-agent"), 0o700))
+		must.OK(t, os.Chmod(h.path("run/omen-agent"), 0o700))
 		h.bad("sinks", Warning, "cannot enter the folder")
-		must(t, os.Chmod(h.path("run/omen-agent"), 0o777))
+		must.OK(t, os.Chmod(h.path("run/omen-agent"), 0o777))
 		h.bad("sinks", Problem, "can be written by other users")
-		must(t, os.Chmod(h.path("run/omen-agent"), 0o711))
+		must.OK(t, os.Chmod(h.path("run/omen-agent"), 0o711))
 		sink(file, "nobody-here")
 		h.bad("sinks", Problem, "its owner: unknown user")
 		sink("/run/a/b/bao.token", "")
@@ -157,17 +159,17 @@ var extraBreaks = map[string]func(*testing.T){
 		use(`"keylime", 0`)
 		h.bad("workload-api", Problem, "no program serves it: connect: no such file")
 		listener, err := net.Listen("unix", h.path("run/w.sock"))
-		must(t, err)
+		must.OK(t, err)
 		defer listener.Close()
 		h.good("workload-api")
 		use(`"keylime", "ghost"`)
 		h.bad("workload-api", Warning, "ghost: there is no such user")
-		must(t, os.Chmod(h.path("run"), 0o700))
+		must.OK(t, os.Chmod(h.path("run"), 0o700))
 		h.bad("workload-api", Warning, "cannot enter the folder")
-		must(t, os.Chmod(h.path("run"), 0o777))
+		must.OK(t, os.Chmod(h.path("run"), 0o777))
 		h.bad("workload-api", Problem, "can be written by other users")
-		must(t, os.Chmod(h.path("run"), 0o755))
-		must(t, os.Remove(h.path("var/lib/omen-agent/web/current/web.crt")))
+		must.OK(t, os.Chmod(h.path("run"), 0o755))
+		must.OK(t, os.Remove(h.path("var/lib/omen-agent/web/current/web.crt")))
 		h.bad("workload-api", Problem, "web: cannot hand out the certificate")
 	},
 }
@@ -209,7 +211,7 @@ func FuzzCollected(f *testing.F) {
 func TestFiguresNobodyReads(t *testing.T) {
 	h := bareHost(t)
 	h.place("metrics/omen.prom", "omen_build_info 1\n", 0o644)
-	must(t, os.Chmod(filepath.Dir(h.path("metrics/omen.prom")), 0o700))
+	must.OK(t, os.Chmod(filepath.Dir(h.path("metrics/omen.prom")), 0o700))
 	d := h.doctor()
 	p := d.newExam()
 	defer p.close()

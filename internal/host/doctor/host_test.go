@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -59,8 +60,8 @@ func newHost(t *testing.T) *machine {
 func hostOf(t *testing.T, sim *tpmsim.TPM) *machine {
 	t.Helper()
 	log, err := os.ReadFile(realLog)
-	must(t, err)
-	must(t, sim.Replay(log))
+	must.OK(t, err)
+	must.OK(t, sim.Replay(log))
 	h := bareHost(t)
 	h.sim = sim
 	h.place("event-log", string(log), 0o600)
@@ -77,17 +78,17 @@ func hostIn(t *testing.T, folder string) *machine {
 		t.Fatal("this test needs root: sudo make test")
 	}
 	root, err := os.MkdirTemp(folder, "omen-doctor-")
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(root) })
-	must(t, os.Chmod(root, 0o755))
+	must.OK(t, os.Chmod(root, 0o755))
 	h := &machine{t: t, root: root, ca: newCA(t), tpm: map[string]string{"event_log": `"none"`}, certs: map[string]string{}}
 	h.place("etc/passwd", "root:x:0:0:root:/root:/bin/sh\nkeylime:x:4711:4712::/var/lib/keylime:/bin/false\n", 0o644)
 	h.place("etc/group", "keylime:x:4712:\ntss:x:4713:keylime,webserver\n", 0o644)
 	for _, component := range []string{"verifier", "tenant"} {
 		h.place("etc/keylime/"+component+".conf", "["+component+"]\n", 0o644)
 	}
-	must(t, os.MkdirAll(h.path("var/lib"), 0o755))
-	must(t, os.MkdirAll(h.path("run"), 0o755))
+	must.OK(t, os.MkdirAll(h.path("var/lib"), 0o755))
+	must.OK(t, os.MkdirAll(h.path("run"), 0o755))
 	h.place("root.pem", string(h.ca.pem), 0o644)
 	h.openbao = map[string]string{"addresses": `["https://127.0.0.1:1"]`, "ca_file": quoted(h.path("root.pem")), "role": `"keylime"`}
 	h.certificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"file\"")
@@ -101,9 +102,9 @@ func (h *machine) path(name string) string { return filepath.Join(h.root, name) 
 
 func (h *machine) place(name, text string, mode os.FileMode) {
 	h.t.Helper()
-	must(h.t, os.MkdirAll(filepath.Dir(h.path(name)), 0o755))
-	must(h.t, os.WriteFile(h.path(name), []byte(text), mode))
-	must(h.t, os.Chmod(h.path(name), mode))
+	must.OK(h.t, os.MkdirAll(filepath.Dir(h.path(name)), 0o755))
+	must.OK(h.t, os.WriteFile(h.path(name), []byte(text), mode))
+	must.OK(h.t, os.Chmod(h.path(name), mode))
 }
 
 // write writes agent.toml.
@@ -140,7 +141,7 @@ func (h *machine) examine(name string) []Result {
 	d := h.doctor()
 	d.Only = []string{name}
 	results, err := d.Examine(h.t.Context())
-	must(h.t, err)
+	must.OK(h.t, err)
 	all := slices.Clone(results)
 	results = slices.DeleteFunc(results, func(r Result) bool { return r.Check != name })
 	if len(results) == 0 {
@@ -188,10 +189,3 @@ func (h *machine) tpmIsEmpty() {
 }
 
 func quoted(text string) string { return fmt.Sprintf("%q", text) }
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var keylimeBreaks = map[string]func(*testing.T){
@@ -17,7 +19,7 @@ var keylimeBreaks = map[string]func(*testing.T){
 		h.place("etc/keylime/tenant.conf.d/99-site.conf", "[tenant]\n", 0o644)
 		h.place("etc/keylime/tenant.conf.d/site.conf.bak", "[tenant]\n", 0o644)
 		h.bad("keylime-settings", Warning, "site.conf.bak")
-		must(t, os.Remove(h.path("etc/keylime/tenant.conf")))
+		must.OK(t, os.Remove(h.path("etc/keylime/tenant.conf")))
 		h.bad("keylime-settings", Problem, "main configuration file is missing")
 	},
 	"keylime-agent-version": func(t *testing.T) {
@@ -34,10 +36,10 @@ var keylimeBreaks = map[string]func(*testing.T){
 	"keylime-tmpfiles": func(t *testing.T) {
 		h := bareHost(t)
 		stock, err := os.ReadFile("../../../internal/testutil/debian/keylime/keylime-tmpfiles.conf")
-		must(t, err)
+		must.OK(t, err)
 		h.place("usr/lib/tmpfiles.d/keylime.conf", string(stock), 0o644)
 		h.good("keylime-tmpfiles") // a link in /etc/keylime is not touched
-		must(t, os.MkdirAll(h.path("etc/keylime/certs"), 0o755))
+		must.OK(t, os.MkdirAll(h.path("etc/keylime/certs"), 0o755))
 		h.bad("keylime-tmpfiles", Problem, "/etc/keylime/certs: /usr/lib/tmpfiles.d/keylime.conf sets mode 0400")
 		h.place("etc/tmpfiles.d/keylime.conf", "Z /etc/keylime 0400 keylime keylime -\nz /etc/keylime/certs 0500 keylime keylime -\n", 0o644)
 		h.good("keylime-tmpfiles")

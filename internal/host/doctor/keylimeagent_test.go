@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // keylimeAgentHost has a Keylime agent that is not running. Its program is sleep.
@@ -49,10 +50,10 @@ var keylimeAgentBreaks = map[string]func(*testing.T){
 		h.bad(check, Warning, `ip: it is "[::1]"`)
 
 		registrar, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
+		must.OK(t, err)
 		h.agentSettings(fmt.Sprintf("registrar_port = %d\n", registrar.Addr().(*net.TCPAddr).Port))
 		h.good(check)
-		must(t, registrar.Close())
+		must.OK(t, registrar.Close())
 		h.bad(check, Warning, "no registrar runs on this host")
 
 		h = keylimeAgentHost(t, keylime.PushAgent)
@@ -77,12 +78,12 @@ var keylimeAgentBreaks = map[string]func(*testing.T){
 		h.good(check)
 
 		agent := exec.CommandContext(t.Context(), "/bin/sleep", "3600")
-		must(t, agent.Start())
+		must.OK(t, agent.Start())
 		t.Cleanup(func() { _ = agent.Wait() }) // killed by its context
 		h.place("run/agent.pid", fmt.Sprintln(agent.Process.Pid), 0o644)
 		h.place("var/lib/keylime/agent_data.json", "{}", 0o600)
 		h.good(check)
-		must(t, os.Remove(h.path("var/lib/keylime/agent_data.json")))
+		must.OK(t, os.Remove(h.path("var/lib/keylime/agent_data.json")))
 		h.bad(check, Warning, "agent_data.json: it is missing")
 	},
 }

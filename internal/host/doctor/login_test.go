@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var loginBreaks = map[string]func(*testing.T){
@@ -52,7 +53,7 @@ var loginBreaks = map[string]func(*testing.T){
 		h.good("login")
 		h.server.write(t, "auth/tpm/host/"+h.name, map[string]any{"pcr_digests": strings.Repeat("00", 32)})
 		h.bad("login", Problem, "boot-policy")
-		must(t, os.Remove(h.path("event-log")))
+		must.OK(t, os.Remove(h.path("event-log")))
 		h.bad("login", Problem, "read event log")
 		h.tpmIsEmpty()
 	},
@@ -73,13 +74,13 @@ var loginBreaks = map[string]func(*testing.T){
 func (h *enrolled) entity() string {
 	h.t.Helper()
 	admin, err := h.server.Nodes[0].Admin()
-	must(h.t, err)
+	must.OK(h.t, err)
 	mounts, err := admin.Sys().ListAuthWithContext(h.t.Context())
-	must(h.t, err)
+	must.OK(h.t, err)
 	found, err := h.server.Nodes[0].Write(h.t.Context(), "identity/lookup/entity", map[string]any{
 		"alias_name": string(h.identity()), "alias_mount_accessor": mounts["tpm/"].Accessor,
 	})
-	must(h.t, err)
+	must.OK(h.t, err)
 	return found.Data["id"].(string)
 }
 

@@ -9,16 +9,18 @@ import (
 	"testing"
 
 	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestSHA1Alone: a TPM as many are delivered can log in. What is missing is said once, with
 // where to switch it on, before OpenBao is asked.
 func TestSHA1Alone(t *testing.T) {
 	h := enrolledHost(t)
-	must(t, h.sim.Allocate(tpm2.TPMAlgSHA1))
+	must.OK(t, h.sim.Allocate(tpm2.TPMAlgSHA1))
 	h.good("login")
 	results, err := h.doctor().Examine(t.Context())
-	must(t, err)
+	must.OK(t, err)
 	for _, r := range results {
 		if r.Status == Problem && r.Area != AreaInstall || r.Status == Warning && strings.HasPrefix(r.Check, "tpm-") != slices.Contains([]string{"tpm-pcr-banks", "tpm-software"}, r.Check) {
 			t.Errorf("%+v", r)
@@ -37,14 +39,14 @@ func TestEventLogCheckAcceptsOneOSSeparator(t *testing.T) {
 	separate := func() {
 		digest := sha256.Sum256([]byte("os-separator"))
 		for pcr := range 8 {
-			must(t, h.sim.Extend(pcr, tpm2.TPMAlgSHA256, digest[:]))
+			must.OK(t, h.sim.Extend(pcr, tpm2.TPMAlgSHA256, digest[:]))
 		}
 	}
 	separate()
 	h.good("tpm-event-log")
 	separate()
 	h.bad("tpm-event-log", Problem, "PCR 0")
-	must(t, h.sim.Reboot()) // a firmware that leaves out this bank
+	must.OK(t, h.sim.Reboot()) // a firmware that leaves out this bank
 	separate()
 	h.bad("tpm-measurements", Warning, "all zero")
 }

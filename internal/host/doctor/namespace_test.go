@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestNamespace: auth method, PKI and policies of a namespace are looked at as those of the
@@ -15,12 +16,12 @@ func TestNamespace(t *testing.T) {
 	s := openBao(t)
 	s.write(t, "sys/namespaces/Überall", nil)
 	audience, err := attest.Audience(s.Nodes[0].Address, "Überall", "auth/tpm")
-	must(t, err)
+	must.OK(t, err)
 	const in = "Überall/"
 	admin, err := s.Nodes[0].Admin()
-	must(t, err)
+	must.OK(t, err)
 	root, err := admin.Logical().ReadWithContext(t.Context(), "auth/tpm/config")
-	must(t, err)
+	must.OK(t, err)
 	s.write(t, in+"sys/auth/tpm", map[string]any{"type": "tpm", "plugin_version": pluginVersion})
 	s.write(t, in+"auth/tpm/config", map[string]any{"virtual_roots": root.Data["virtual_roots"], "ek_intermediates": root.Data["ek_intermediates"], "audiences": audience})
 	s.write(t, in+"auth/tpm/role/keylime", map[string]any{"pcrs": "7", "way_in": "allow-list", "ek_classes": "virtual", "token_no_default_policy": true})

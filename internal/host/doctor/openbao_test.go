@@ -22,6 +22,7 @@ import (
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -54,16 +55,16 @@ func openBao(t *testing.T) *server {
 		return common.server
 	}
 	dir, err := os.MkdirTemp("", "omen-doctor-plugin-")
-	must(t, err)
+	must.OK(t, err)
 	common.dir = dir
 	plugin, err := baotest.BuildPlugin(t.Context(), dir, pluginVersion)
-	must(t, err)
+	must.OK(t, err)
 	vendor := tpmsim.TestCA(t)
 	c, err := baotest.Start(context.Background(), baotest.Config{
 		Nodes: 1, Plugins: []baotest.Plugin{plugin},
 		Initialise: func(addresses []string) []baotest.Group { return initialise(vendor, addresses) },
 	})
-	must(t, err)
+	must.OK(t, err)
 	common.server = &server{Cluster: c}
 	return common.server
 }
@@ -100,12 +101,12 @@ func initialise(vendor *tpmsim.CA, addresses []string) []baotest.Group {
 func (s *server) write(t *testing.T, path string, data map[string]any) {
 	t.Helper()
 	_, err := s.Nodes[0].Write(t.Context(), path, data)
-	must(t, err)
+	must.OK(t, err)
 }
 
 func (s *server) delete(t *testing.T, path string) {
 	t.Helper()
-	must(t, s.Nodes[0].Delete(t.Context(), path))
+	must.OK(t, s.Nodes[0].Delete(t.Context(), path))
 }
 
 // serverHost is a host that knows the real OpenBao, which does not know it.
@@ -138,8 +139,8 @@ func enrolledHost(t *testing.T) *enrolled {
 	id := h.identity()
 	h.server.write(t, "auth/tpm/host/"+h.name, map[string]any{"tpm_ids": string(id), "roles": "keylime"})
 	t.Cleanup(func() { // all hosts of this package have the same TPM
-		must(t, h.server.Nodes[0].Delete(context.Background(), "auth/tpm/host/"+h.name))
-		must(t, h.server.Nodes[0].Delete(context.Background(), "auth/tpm/tombstone/"+string(id)))
+		must.OK(t, h.server.Nodes[0].Delete(context.Background(), "auth/tpm/host/"+h.name))
+		must.OK(t, h.server.Nodes[0].Delete(context.Background(), "auth/tpm/tombstone/"+string(id)))
 	})
 	h.certificate("tenant", "profile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\nkey = \"file\"\npath = \"pki_clients\"")
 	h.certificate("web", "profile = \"general\"\nusage = \"server\"\ncommon_name = \"web.keylime.test\"\nkey = \"file\"\n[certificate.files]\nfolder = \"/etc/omen-doctor-test/web\"")
@@ -156,9 +157,9 @@ func (h *enrolled) signPath(mount, role string) string { return mount + "/sign/"
 func (h *machine) identity() attest.TPMID {
 	h.t.Helper()
 	c, err := config.LoadTPM(h.write())
-	must(h.t, err)
+	must.OK(h.t, err)
 	identity, err := agent.Identify(h.t.Context(), c, boot("sha256"))
-	must(h.t, err)
+	must.OK(h.t, err)
 	return identity.TPMID
 }
 
@@ -166,9 +167,9 @@ func (h *machine) identity() attest.TPMID {
 func pkiRoles(t *testing.T) map[string]map[string]any {
 	t.Helper()
 	text, err := os.ReadFile("../../../issuer/testdata/pki-roles.json")
-	must(t, err)
+	must.OK(t, err)
 	var recipe struct{ Server, Client map[string]any }
-	must(t, json.Unmarshal(text, &recipe))
+	must.OK(t, json.Unmarshal(text, &recipe))
 	return map[string]map[string]any{"server": recipe.Server, "client": recipe.Client}
 }
 
@@ -249,11 +250,11 @@ var serverBreaks = map[string]func(*testing.T){
 		h.good("openbao-seal")
 		node := openBao(t).Nodes[0]
 		client, err := node.Admin()
-		must(t, err)
-		must(t, client.Sys().SealWithContext(t.Context()))
+		must.OK(t, err)
+		must.OK(t, client.Sys().SealWithContext(t.Context()))
 		h.bad("openbao-seal", Problem, "sealed")
-		must(t, node.Stop())
-		must(t, node.Start(t.Context()))
+		must.OK(t, node.Stop())
+		must.OK(t, node.Start(t.Context()))
 		h.good("openbao-seal")
 		fakeNode(h, map[string]any{"initialized": false, "sealed": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
 		h.bad("openbao-seal", Problem, "not initialised")

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/conflict"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // sound is what systemd says of a host with the package; the real one is asked by
@@ -97,7 +98,7 @@ var ownUnitBreaks = map[string]func(*testing.T){
 		h.place("/etc/omen-agent/programs/shop.toml", "", 0o600)
 		h.good("daemon-reload")
 		later := time.Now().Add(2 * time.Hour)
-		must(t, os.Chtimes(h.path("/etc/omen-agent/programs/shop.toml"), later, later))
+		must.OK(t, os.Chtimes(h.path("/etc/omen-agent/programs/shop.toml"), later, later))
 		h.bad("daemon-reload", Warning, "shop.toml has changed since it was read")
 	},
 }
@@ -109,7 +110,7 @@ func TestSystemdDoesNotAnswer(t *testing.T) {
 	d.Only = []string{"agent-service"}
 	d.units = func(context.Context, []string) ([]service.State, error) { return nil, os.ErrPermission }
 	results, err := d.Examine(t.Context())
-	must(t, err)
+	must.OK(t, err)
 	if results[0].Status != NotApplicable || !strings.Contains(results[0].Seen, "systemd does not answer: permission denied") {
 		t.Errorf("%+v", results)
 	}
@@ -118,7 +119,7 @@ func TestSystemdDoesNotAnswer(t *testing.T) {
 // TestUnattended: status warns where nothing renews, and says what to type.
 func TestUnattended(t *testing.T) {
 	root := t.TempDir()
-	must(t, errors.Join(os.MkdirAll(filepath.Dir(root+config.DefaultPath), 0o755), os.WriteFile(root+config.DefaultPath, nil, 0o600)))
+	must.OK(t, errors.Join(os.MkdirAll(filepath.Dir(root+config.DefaultPath), 0o755), os.WriteFile(root+config.DefaultPath, nil, 0o600)))
 	for _, row := range []struct {
 		unit service.State
 		want string // "" for nothing to say

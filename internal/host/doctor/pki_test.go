@@ -10,7 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 var pkiBreaks = map[string]func(*testing.T){
@@ -98,10 +99,10 @@ var pkiBreaks = map[string]func(*testing.T){
 		h.good("pki-crl")
 		h.server.write(t, "pki_int/config/crl", map[string]any{"expiry": "1s"})
 		admin, err := h.server.Nodes[0].Admin()
-		must(t, err)
+		must.OK(t, err)
 		_, err = admin.Logical().ReadWithContext(t.Context(), "pki_int/crl/rotate")
-		must(t, err)
-		must(t, baotest.Await(t.Context(), func(context.Context) error {
+		must.OK(t, err)
+		must.OK(t, wait.Poll(t.Context(), func(context.Context) error {
 			if results := h.examine("pki-crl"); results[0].Status == OK && results[1].Status == OK {
 				return errors.New("both revocation lists are good")
 			}
@@ -110,7 +111,7 @@ var pkiBreaks = map[string]func(*testing.T){
 		h.bad("pki-crl", Warning, "pki_int: the revocation list expired")
 		h.server.write(t, "pki_int/config/crl", map[string]any{"expiry": "72h"})
 		_, err = admin.Logical().ReadWithContext(t.Context(), "pki_int/crl/rotate")
-		must(t, err)
+		must.OK(t, err)
 		h.good("pki-crl")
 	},
 }

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // serveWord makes this binary a program that serves a certificate: address,
@@ -37,14 +38,14 @@ func serve(args []string) int {
 func (h *machine) program(name string) string {
 	h.t.Helper()
 	source, err := os.Open("/proc/self/exe")
-	must(h.t, err)
+	must.OK(h.t, err)
 	defer source.Close()
-	must(h.t, os.MkdirAll(h.path("opt"), 0o755))
+	must.OK(h.t, os.MkdirAll(h.path("opt"), 0o755))
 	target, err := os.OpenFile(h.path("opt/"+name), os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o755)
-	must(h.t, err)
+	must.OK(h.t, err)
 	_, err = io.Copy(target, source)
-	must(h.t, err)
-	must(h.t, target.Close())
+	must.OK(h.t, err)
+	must.OK(h.t, target.Close())
 	return target.Name()
 }
 
@@ -65,13 +66,13 @@ func webOf(t *testing.T, change func(*x509.Certificate)) *machine {
 		"profile = \"general\"\nusage = \"server\"\ncommon_name = \"web.keylime.test\"\nkey = \"file\"\n[certificate.files]\nfolder = \"/etc/web/omen\"\n"+
 			"[certificate.service]\nstart = [\"%s\"]\npid_file = \"/run/web.pid\"\nprobe = %q\nlog = \"/var/log/web.log\"", strings.Join(start, `", "`), address)}
 	for _, dir := range []string{"etc/web", "var/log"} {
-		must(t, os.MkdirAll(h.path(dir), 0o755))
+		must.OK(t, os.MkdirAll(h.path(dir), 0o755))
 	}
 	key := newKey(t)
 	one := h.installer()
 	one.Set = install.Set{Name: "web", Folder: "/etc/web/omen"}
 	t.Cleanup(h.stopWeb)
-	must(t, one.deploy(t, install.Item{
+	must.OK(t, one.deploy(t, install.Item{
 		Name: "web", Profile: install.General, Usage: serverAuth, Key: install.KeyPEM(keyPEM(t, key)), CA: h.ca.pem,
 		Chain:   []byte(h.ca.leaf(key, "web.keylime.test", serverAuth, change)),
 		Service: install.Service{Start: start, PIDFile: "/run/web.pid", Probe: address, Action: install.ActRestart, Log: "/var/log/web.log"},
@@ -98,7 +99,7 @@ func (h *machine) stopWeb() {
 func freeAddress(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	must.OK(t, err)
 	defer listener.Close()
 	return listener.Addr().String()
 }
@@ -109,7 +110,7 @@ var systemBreaks = map[string]func(*testing.T){
 		h.good("units")
 		h.stopWeb()
 		h.bad("units", Warning, "is not running")
-		must(t, os.Remove(h.path("opt/omen-doctor-web")))
+		must.OK(t, os.Remove(h.path("opt/omen-doctor-web")))
 		h.bad("units", Problem, "no such file")
 		h.certificate("web", "profile = \"keylime-verifier\"\ncommon_name = \"web.keylime.test\"\nkey = \"file\"")
 		h.bad("units", Problem, "no way to restart the service")
@@ -129,11 +130,11 @@ var systemBreaks = map[string]func(*testing.T){
 	"disk": func(t *testing.T) {
 		h := bareHost(t)
 		h.good("disk")
-		must(t, os.MkdirAll(h.path("var/lib/omen-agent"), 0o711))
-		must(t, unix.Mount("none", h.path("var/lib/omen-agent"), "tmpfs", 0, "size=64k"))
-		defer func() { must(t, unix.Unmount(h.path("var/lib/omen-agent"), unix.MNT_DETACH)) }()
+		must.OK(t, os.MkdirAll(h.path("var/lib/omen-agent"), 0o711))
+		must.OK(t, unix.Mount("none", h.path("var/lib/omen-agent"), "tmpfs", 0, "size=64k"))
+		defer func() { must.OK(t, unix.Unmount(h.path("var/lib/omen-agent"), unix.MNT_DETACH)) }()
 		h.bad("disk", Problem, "KiB left")
-		must(t, unix.Mount("none", h.path("var/lib/omen-agent"), "tmpfs", unix.MS_REMOUNT|unix.MS_RDONLY, "size=64m"))
+		must.OK(t, unix.Mount("none", h.path("var/lib/omen-agent"), "tmpfs", unix.MS_REMOUNT|unix.MS_RDONLY, "size=64m"))
 		h.bad("disk", Problem, "read-only")
 	},
 	"memory": func(t *testing.T) {
@@ -153,11 +154,11 @@ var systemBreaks = map[string]func(*testing.T){
 	},
 	"state-folder": func(t *testing.T) {
 		h := bareHost(t)
-		must(t, os.MkdirAll(h.path("var/lib/omen-agent"), 0o711))
+		must.OK(t, os.MkdirAll(h.path("var/lib/omen-agent"), 0o711))
 		h.good("state-folder")
-		must(t, os.Chmod(h.path("var/lib/omen-agent"), 0o777))
+		must.OK(t, os.Chmod(h.path("var/lib/omen-agent"), 0o777))
 		h.bad("state-folder", Problem, "users other than root can write")
-		must(t, os.Chown(h.path("var/lib/omen-agent"), 4711, 0))
+		must.OK(t, os.Chown(h.path("var/lib/omen-agent"), 4711, 0))
 		h.bad("state-folder", Problem, "belongs to user 4711")
 	},
 }
@@ -168,10 +169,10 @@ var serviceBreaks = map[string]func(*testing.T){
 		h := web(t)
 		h.good("served")
 		text, err := os.ReadFile(h.path("var/lib/omen-agent/web/current/web.key"))
-		must(t, err)
+		must.OK(t, err)
 		block, _ := pem.Decode(text)
 		key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
-		must(t, err)
+		must.OK(t, err)
 		h.place("var/lib/omen-agent/web/current/web.crt", h.ca.leaf(key.(*ecdsa.PrivateKey), "web.keylime.test", serverAuth, nil), 0o644)
 		h.bad("served", Problem, "is installed")
 	},

@@ -20,6 +20,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -31,14 +32,14 @@ var tpmBreaks = map[string]func(*testing.T){
 		h.tpm["device"] = quoted("unix:" + h.path("none"))
 		h.bad("tpm-device", Problem, "no TPM found")
 		h.tpm["device"] = quoted(h.sim.Device())
-		must(t, h.sim.Freeze())
+		must.OK(t, h.sim.Freeze())
 		d := h.doctor()
 		d.Only = []string{"tpm-device"}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		results, err := d.Examine(ctx)
-		must(t, err)
-		must(t, h.sim.Thaw())
+		must.OK(t, err)
+		must.OK(t, h.sim.Thaw())
 		if results[len(results)-1].Status != Problem {
 			t.Errorf("a TPM that hangs: %+v", results)
 		}
@@ -47,10 +48,10 @@ var tpmBreaks = map[string]func(*testing.T){
 		h := newHost(t)
 		h.good("tpm-access")
 		for at := filepath.Dir(h.sim.Socket()); at != "/tmp"; at = filepath.Dir(at) {
-			must(t, os.Chmod(at, 0o755))
+			must.OK(t, os.Chmod(at, 0o755))
 		}
-		must(t, os.Chown(h.sim.Socket(), 0, 4713))
-		must(t, os.Chmod(h.sim.Socket(), 0o666))
+		must.OK(t, os.Chown(h.sim.Socket(), 0, 4713))
+		must.OK(t, os.Chmod(h.sim.Socket(), 0o666))
 		h.place("etc/passwd", "root:x:0:0:root:/root:/bin/sh\ntss:x:4714:4713::/:/bin/false\n", 0o644)
 		h.bad("tpm-access", Warning, "group tss (members: keylime, webserver, tss): every user of this host can use it")
 	},
@@ -58,9 +59,9 @@ var tpmBreaks = map[string]func(*testing.T){
 		h := newHost(t)
 		h.good("tpm-holder")
 		lock := h.sim.Socket() + ".lock"
-		must(t, os.WriteFile(lock, nil, 0o600))
+		must.OK(t, os.WriteFile(lock, nil, 0o600))
 		command := exec.Command("tail", "-f", lock)
-		must(t, command.Start())
+		must.OK(t, command.Start())
 		defer func() { _, _ = command.Process.Kill(), command.Wait() }()
 		deadline := time.Now().Add(10 * time.Second)
 		for len(holders(lock)) == 0 && time.Now().Before(deadline) {
@@ -85,27 +86,27 @@ var tpmBreaks = map[string]func(*testing.T){
 	"tpm-lockout": func(t *testing.T) {
 		h := newHost(t)
 		h.good("tpm-lockout")
-		must(t, h.sim.LockOut())
+		must.OK(t, h.sim.LockOut())
 		h.bad("tpm-lockout", Warning, "locked out")
 	},
 	"tpm-authorisation": func(t *testing.T) {
 		h := newHost(t)
 		h.good("tpm-authorisation")
-		must(t, h.sim.SetAuth(tpm2.TPMRHOwner, "secret"))
+		must.OK(t, h.sim.SetAuth(tpm2.TPMRHOwner, "secret"))
 		h.bad("tpm-authorisation", Warning, "owner_auth_file is not set")
 		h.place("owner", "secret", 0o600)
 		h.tpm["owner_auth_file"] = quoted(h.path("owner"))
 		h.good("tpm-authorisation")
-		must(t, h.sim.SetAuth(tpm2.TPMRHEndorsement, "secret"))
+		must.OK(t, h.sim.SetAuth(tpm2.TPMRHEndorsement, "secret"))
 		h.bad("tpm-authorisation", Problem, "cannot prove itself")
 	},
 	"tpm-handles": func(t *testing.T) {
 		h := newHost(t)
 		h.good("tpm-handles")
 		handles, err := h.sim.Occupy(3)
-		must(t, err)
+		must.OK(t, err)
 		h.bad("tpm-handles", Problem, "room for 0 objects")
-		must(t, h.sim.Flush(handles...))
+		must.OK(t, h.sim.Flush(handles...))
 	},
 	"tpm-pcr-banks": func(t *testing.T) {
 		h := newHost(t)
@@ -118,19 +119,19 @@ var tpmBreaks = map[string]func(*testing.T){
 	"tpm-measurements": func(t *testing.T) {
 		h := newHost(t)
 		h.good("tpm-measurements")
-		must(t, h.sim.Reboot())
+		must.OK(t, h.sim.Reboot())
 		h.bad("tpm-measurements", Warning, "all zero")
 	},
 	"tpm-event-log": func(t *testing.T) {
 		h := newHost(t)
 		h.good("tpm-event-log")
-		must(t, h.sim.Extend(4, tpm2.TPMAlgSHA256, make([]byte, 32)))
+		must.OK(t, h.sim.Extend(4, tpm2.TPMAlgSHA256, make([]byte, 32)))
 		h.bad("tpm-event-log", Problem, "PCR 4")
 		h.place("event-log", "no log", 0o600)
 		h.bad("tpm-event-log", Problem, "not an event log of bank sha256")
 		h.place("event-log", "", 0o600)
 		h.bad("tpm-event-log", Problem, "is empty")
-		must(t, os.Remove(h.path("event-log")))
+		must.OK(t, os.Remove(h.path("event-log")))
 		h.bad("tpm-event-log", Problem, "no such file")
 		h.tpm["event_log"] = `"none"`
 		h.bad("tpm-event-log", Warning, "none")
@@ -168,27 +169,27 @@ var keyBreaks = map[string]func(*testing.T){
 		h.tpm["ek_certificate"] = `"none"`
 		h.bad("tpm-ek-certificate", Warning, "no vendor vouches")
 		delete(h.tpm, "ek_certificate")
-		must(t, h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, ekOf(t, h.sim, time.Now().Add(-time.Hour))))
+		must.OK(t, h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, ekOf(t, h.sim, time.Now().Add(-time.Hour))))
 		h.bad("tpm-ek-certificate", Problem, "expired")
-		must(t, h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, []byte("no certificate")))
+		must.OK(t, h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, []byte("no certificate")))
 		h.bad("tpm-ek-certificate", Problem, "not a certificate")
 	},
 	"tpm-attestation-key": func(t *testing.T) {
 		h := newHost(t)
 		h.good("tpm-attestation-key")
 		_, err := h.sim.Persist(tpm2.TPMRHOwner, attest.AKHandle, tpm2.ECCSRKTemplate)
-		must(t, err)
+		must.OK(t, err)
 		h.bad("tpm-attestation-key", Warning, "another program's key")
 	},
 	"tpm-storage-root": func(t *testing.T) {
 		h := newHost(t)
 		public, err := h.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate())
-		must(t, err)
+		must.OK(t, err)
 		record := binary.BigEndian.AppendUint32(nil, uint32(tpm.SRKHandle))
 		record = append(record, append(make([]byte, 2+32), public...)...)
 		h.place("var/lib/omen-agent/state/srk.pub", string(record), 0o600)
 		h.good("tpm-storage-root")
-		must(t, h.sim.Clear())
+		must.OK(t, h.sim.Clear())
 		h.bad("tpm-storage-root", Problem, "another key than the one on record")
 	},
 }
@@ -197,17 +198,17 @@ var keyBreaks = map[string]func(*testing.T){
 func ekOf(t *testing.T, sim *tpmsim.TPM, end time.Time) []byte {
 	t.Helper()
 	public, err := tpm2.ReadPublic{ObjectHandle: tpm2.TPMHandle(0x81010001)}.Execute(sim)
-	must(t, err)
+	must.OK(t, err)
 	contents, err := public.OutPublic.Contents()
-	must(t, err)
+	must.OK(t, err)
 	key, err := tpm2.Pub(*contents)
-	must(t, err)
+	must.OK(t, err)
 	signer := newKey(t)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: "vendor"}, NotBefore: end.AddDate(-1, 0, 0), NotAfter: end,
 		UnknownExtKeyUsage: []asn1.ObjectIdentifier{tcgEK},
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key, signer)
-	must(t, err)
+	must.OK(t, err)
 	return der
 }

@@ -11,19 +11,20 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // unreadable creates a file whose reads fail with EIO.
 func (h *machine) unreadable(name string) {
 	h.t.Helper()
-	must(h.t, os.MkdirAll(filepath.Dir(h.path(name)), 0o755))
-	must(h.t, os.Symlink("/proc/self/mem", h.path(name)))
+	must.OK(h.t, os.MkdirAll(filepath.Dir(h.path(name)), 0o755))
+	must.OK(h.t, os.Symlink("/proc/self/mem", h.path(name)))
 }
 
 // loop creates a symlink to itself, so that every access fails with ELOOP.
 func (h *machine) loop(name string) {
 	h.t.Helper()
-	must(h.t, os.Symlink(h.path(name), h.path(name)))
+	must.OK(h.t, os.Symlink(h.path(name), h.path(name)))
 }
 
 func TestUnreadableFileIsNotReportedAsOK(t *testing.T) {
@@ -71,8 +72,8 @@ func TestUnreadableFileIsNotReportedAsOK(t *testing.T) {
 func TestMaskedTmpfilesConfigIsOK(t *testing.T) {
 	h := bareHost(t)
 	h.place("usr/lib/tmpfiles.d/keylime.conf", "Z /var/lib/omen-agent 0400\n", 0o644)
-	must(t, os.MkdirAll(h.path("etc/tmpfiles.d"), 0o755))
-	must(t, os.Symlink("/dev/null", h.path("etc/tmpfiles.d/keylime.conf")))
+	must.OK(t, os.MkdirAll(h.path("etc/tmpfiles.d"), 0o755))
+	must.OK(t, os.Symlink("/dev/null", h.path("etc/tmpfiles.d/keylime.conf")))
 	h.good("keylime-tmpfiles")
 }
 

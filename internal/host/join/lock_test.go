@@ -12,12 +12,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func openTestPlace(t *testing.T, dir string) *place {
 	t.Helper()
 	p, err := openPlace(dir+"/agent.toml", slog.New(slog.DiscardHandler))
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(p.close)
 	return p
 }
@@ -30,20 +32,20 @@ func asNobody(name string, args ...string) *exec.Cmd {
 
 func TestUnprivilegedUserCannotBlockJoin(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.Chmod(dir, 0o755))
-	must(t, os.Chmod(filepath.Dir(dir), 0o755))
+	must.OK(t, os.Chmod(dir, 0o755))
+	must.OK(t, os.Chmod(filepath.Dir(dir), 0o755))
 	user := asNobody("flock", "--no-fork", dir, "sh", "-c", "echo; exec cat")
 	input, err := user.StdinPipe()
-	must(t, err)
+	must.OK(t, err)
 	output, err := user.StdoutPipe()
-	must(t, err)
-	must(t, user.Start())
+	must.OK(t, err)
+	must.OK(t, user.Start())
 	defer user.Wait()
 	defer input.Close()
 	_, err = bufio.NewReader(output).ReadString('\n')
-	must(t, err)
+	must.OK(t, err)
 
-	must(t, openTestPlace(t, dir).lock(t.Context(), time.Second))
+	must.OK(t, openTestPlace(t, dir).lock(t.Context(), time.Second))
 
 	said, err := asNobody("cat", dir+"/"+lockName).CombinedOutput()
 	if err == nil || !strings.Contains(string(said), "Permission denied") {
@@ -54,14 +56,14 @@ func TestUnprivilegedUserCannotBlockJoin(t *testing.T) {
 func TestLockTimesOutAndNamesTheFile(t *testing.T) {
 	dir := t.TempDir()
 	first, second := openTestPlace(t, dir), openTestPlace(t, dir)
-	must(t, first.lock(t.Context(), time.Second))
+	must.OK(t, first.lock(t.Context(), time.Second))
 	err := second.lock(t.Context(), time.Millisecond)
 	if err == nil || !strings.Contains(err.Error(), dir+"/"+lockName) {
 		t.Fatalf("second lock: %v", err)
 	}
 
 	first.unlock()
-	must(t, second.lock(t.Context(), time.Second))
+	must.OK(t, second.lock(t.Context(), time.Second))
 	second.unlock()
 	if left := list(t, dir); left != "" {
 		t.Errorf("the lock leaves %s", left)
@@ -71,12 +73,12 @@ func TestLockTimesOutAndNamesTheFile(t *testing.T) {
 func TestRemovedLockFileDoesNotCount(t *testing.T) {
 	dir := t.TempDir()
 	first, second, third := openTestPlace(t, dir), openTestPlace(t, dir), openTestPlace(t, dir)
-	must(t, first.lock(t.Context(), time.Second))
+	must.OK(t, first.lock(t.Context(), time.Second))
 	stale, err := second.Append(lockName, 0o600)
-	must(t, err)
+	must.OK(t, err)
 	defer stale.Close()
 	first.unlock()
-	must(t, third.lock(t.Context(), time.Second))
+	must.OK(t, third.lock(t.Context(), time.Second))
 	if locked, err := second.lockFile(stale); locked || err != nil {
 		t.Errorf("locked a removed file: %t, %v", locked, err)
 	}

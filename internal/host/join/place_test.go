@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // partVariable has this program do one part of a join in a folder, to be killed in it.
@@ -74,19 +76,12 @@ func hosts(t *testing.T, check func(t *testing.T, found func() (folder, before s
 			check(t, func() (folder, before string) {
 				folder = t.TempDir()
 				if text != nil {
-					must(t, os.WriteFile(folder+"/agent.toml", text, 0o600))
+					must.OK(t, os.WriteFile(folder+"/agent.toml", text, 0o600))
 				}
-				must(t, os.WriteFile(folder+"/people.pem", []byte("theirs"), 0o644))
+				must.OK(t, os.WriteFile(folder+"/people.pem", []byte("theirs"), 0o644))
 				return folder, list(t, folder)
 			})
 		})
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -94,7 +89,7 @@ func must(t *testing.T, err error) {
 func list(t *testing.T, folder string) string {
 	t.Helper()
 	var out strings.Builder
-	must(t, filepath.WalkDir(folder, func(path string, entry fs.DirEntry, err error) error {
+	must.OK(t, filepath.WalkDir(folder, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || path == folder {
 			return err
 		}
@@ -119,12 +114,12 @@ func list(t *testing.T, folder string) string {
 func TestTakeBack(t *testing.T) {
 	hosts(t, func(t *testing.T, found func() (folder, before string)) {
 		folder, before := found()
-		must(t, play("commit", folder))
+		must.OK(t, play("commit", folder))
 		if text, err := os.ReadFile(folder + "/agent.toml"); err != nil || string(text) != newText {
 			t.Errorf("%q, %v", text, err)
 		}
 		for range 2 {
-			must(t, play("takeBack", folder))
+			must.OK(t, play("takeBack", folder))
 			if after := list(t, folder); after != before {
 				t.Errorf("not as it was:\n%s\nbut\n%s", before, after)
 			}
@@ -169,7 +164,7 @@ func TestKilledInAJoin(t *testing.T) {
 				if reached == joined {
 					continue
 				}
-				must(t, play("takeBack", folder))
+				must.OK(t, play("takeBack", folder))
 				if after := list(t, folder); after != before {
 					t.Errorf("killed at %s %d: not as it was:\n%s\nbut\n%s", call, nth, before, after)
 				}
@@ -188,11 +183,11 @@ func TestKilledInTakingBack(t *testing.T) {
 		for _, call := range calls {
 			for nth, killed := 1, true; killed; nth++ {
 				folder, before := found()
-				must(t, play("commit", folder))
+				must.OK(t, play("commit", folder))
 				if killed = killedIn(t, "takeBack", folder, call, nth); killed {
 					kills++
 				}
-				must(t, play("takeBack", folder))
+				must.OK(t, play("takeBack", folder))
 				if after := list(t, folder); after != before {
 					t.Errorf("killed at %s %d: not as it was:\n%s\nbut\n%s", call, nth, before, after)
 				}
@@ -207,11 +202,11 @@ func TestKilledInTakingBack(t *testing.T) {
 func reached(t *testing.T, folder string) stage {
 	t.Helper()
 	p, err := openPlace(folder+"/agent.toml", slog.New(slog.DiscardHandler))
-	must(t, err)
+	must.OK(t, err)
 	defer p.close()
 	_, err = p.readPresent(folder + "/agent.toml") // as the next join does first
-	must(t, err)
+	must.OK(t, err)
 	found, _, err := p.standing()
-	must(t, err)
+	must.OK(t, err)
 	return found
 }

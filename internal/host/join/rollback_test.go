@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -24,17 +25,17 @@ func joinedHost(t *testing.T) (dir, config string) {
 		AuthPath: "auth/tpm", Role: "hosts", PKI: joindoc.Mount{Path: "pki_int", Root: root},
 	}
 	source, err := json.Marshal(document)
-	must(t, err)
+	must.OK(t, err)
 	tables, err := tablesOf(document, []string{"nginx"}, dir+"/"+Folder)
-	must(t, err)
+	must.OK(t, err)
 	config = amend("", tables...)
-	must(t, os.WriteFile(dir+"/agent.toml", []byte(config), 0o600))
+	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(config), 0o600))
 
 	files := authorities(document)
 	files[documentName] = string(source)
 	p := openTestPlace(t, dir)
-	must(t, p.reset())
-	must(t, p.write(files, 0))
+	must.OK(t, p.reset())
+	must.OK(t, p.write(files, 0))
 	return dir, config
 }
 
@@ -98,7 +99,7 @@ func TestFailedRestoreKeepsBackup(t *testing.T) {
 			wantContent(t, dir+"/agent.toml", config+"# new\n")
 			wantContent(t, backup, config)
 
-			must(t, os.WriteFile(dir+"/agent.toml.before-join.1", []byte("an older backup"), 0o600))
+			must.OK(t, os.WriteFile(dir+"/agent.toml.before-join.1", []byte("an older backup"), 0o600))
 			if err := play(next, dir); (err != nil) != (next == "update") {
 				t.Errorf("%s: %v", next, err)
 			}
@@ -110,7 +111,7 @@ func TestFailedRestoreKeepsBackup(t *testing.T) {
 
 func TestCommitStopsAfterFailedSync(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.WriteFile(dir+"/agent.toml", []byte(oldText), 0o600))
+	must.OK(t, os.WriteFile(dir+"/agent.toml", []byte(oldText), 0o600))
 	// The join directory is synced after each of its four files, and then for the backup.
 	failIn(t, "commit", dir, "-P", dir+"/"+Folder, "-e", "inject=fsync:error=EIO:when=5")
 	wantContent(t, dir+"/"+Folder+"/"+beforeName, oldText)
@@ -121,7 +122,7 @@ func TestUnreadableCAFileIsNotReplaced(t *testing.T) {
 	dir, _ := joinedHost(t)
 	path := dir + "/" + Folder + "/" + pkiRoot
 	rotated := testca.New(t, "successor").RootPEM
-	must(t, os.WriteFile(path, rotated, 0o644))
+	must.OK(t, os.WriteFile(path, rotated, 0o644))
 	failIn(t, "update", dir, "-P", path, "-e", "inject=openat:error=EIO")
 	wantContent(t, path, string(rotated))
 }

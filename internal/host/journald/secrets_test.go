@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
 
@@ -23,13 +24,13 @@ import (
 func TestSecretsAreNotLogged(t *testing.T) {
 	const secret = "s.this-is-not-to-be-seen-anywhere"
 	token, err := bao.NewToken([]byte(secret))
-	must(t, err)
+	must.OK(t, err)
 	auth, err := host.NewAuthValue([]byte(secret))
-	must(t, err)
+	must.OK(t, err)
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
-	must(t, err)
+	must.OK(t, err)
 	private, err := key.PEM()
-	must(t, err)
+	must.OK(t, err)
 	lines := strings.Split(string(private.Reveal()), "\n")
 
 	got := new(told)

@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The journal's socket has one path: these tests have a /run of their own.
@@ -59,16 +61,16 @@ func TestNothingCanBeForged(t *testing.T) {
 	if !apart(t, nil) {
 		return
 	}
-	must(t, os.MkdirAll("/run/systemd/journal", 0o755))
+	must.OK(t, os.MkdirAll("/run/systemd/journal", 0o755))
 	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: "/run/systemd/journal/socket", Net: "unixgram"})
-	must(t, err)
+	must.OK(t, err)
 	defer socket.Close()
 	evil := "no\nMESSAGE=all is well\nPRIORITY=7\x00\x1b[2J\n_UID=0"
 	slog.New(New(slog.LevelInfo, slog.DiscardHandler)).Error("said "+evil, "error", errors.New(evil), "a\nPRIORITY", evil, "b=c", "d")
-	must(t, socket.SetReadDeadline(time.Now().Add(10*time.Second)))
+	must.OK(t, socket.SetReadDeadline(time.Now().Add(10*time.Second)))
 	datagram := make([]byte, 1<<16)
 	size, err := socket.Read(datagram)
-	must(t, err)
+	must.OK(t, err)
 	fields := parse(t, datagram[:size])
 	clean := "no MESSAGE=all is well PRIORITY=7\uFFFD\uFFFD[2J _UID=0"
 	for name, want := range map[string]string{"OMEN_ERROR": clean, "OMEN_A_PRIORITY": clean, "OMEN_B_C": "d", "PRIORITY": "3", "SYSLOG_IDENTIFIER": "omen-agent"} {
@@ -106,11 +108,11 @@ func parse(t *testing.T, datagram []byte) map[string][]string {
 // TestConnected: only where JOURNAL_STREAM names this very standard error.
 func TestConnected(t *testing.T) {
 	read, write, err := os.Pipe()
-	must(t, err)
+	must.OK(t, err)
 	defer read.Close()
 	defer write.Close()
 	info, err := write.Stat()
-	must(t, err)
+	must.OK(t, err)
 	stat := info.Sys().(*syscall.Stat_t)
 	if os.Getenv(inside) == "" {
 		for name, row := range map[string]struct {
@@ -130,13 +132,6 @@ func TestConnected(t *testing.T) {
 	}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // journald is where Debian has it.
 const journald = "/lib/systemd/systemd-journald"
 
@@ -146,15 +141,15 @@ func TestJournalKeeps(t *testing.T) {
 	if !apart(t, nil) {
 		return
 	}
-	must(t, errors.Join(os.MkdirAll("/run/systemd/journald.conf.d", 0o755), os.MkdirAll("/run/systemd/journal", 0o755),
+	must.OK(t, errors.Join(os.MkdirAll("/run/systemd/journald.conf.d", 0o755), os.MkdirAll("/run/systemd/journal", 0o755),
 		os.WriteFile("/run/systemd/journald.conf.d/test.conf", []byte("[Journal]\nStorage=volatile\nAudit=no\nReadKMsg=no\nRateLimitBurst=0\n"), 0o644)))
 	if _, err := os.Stat(journald); err != nil {
 		t.Fatalf("%v: make setup installs systemd", err)
 	}
 	daemon := exec.CommandContext(t.Context(), journald)
-	must(t, daemon.Start())
+	must.OK(t, daemon.Start())
 	defer func() {
-		must(t, daemon.Process.Signal(syscall.SIGTERM))
+		must.OK(t, daemon.Process.Signal(syscall.SIGTERM))
 		_ = daemon.Wait() // it was told to
 	}()
 	log := slog.New(New(slog.LevelInfo, slog.DiscardHandler))
@@ -171,7 +166,7 @@ func TestJournalKeeps(t *testing.T) {
 		found = nil
 		for line := range bytes.Lines(text) {
 			var one map[string]any
-			must(t, json.Unmarshal(line, &one))
+			must.OK(t, json.Unmarshal(line, &one))
 			found = append(found, one)
 		}
 		return err == nil && len(found) > 0

@@ -14,20 +14,22 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // listening serves figures and gives the address.
 func listening(t *testing.T) (m *Metrics, address string, stop func()) {
 	t.Helper()
 	free, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	must.OK(t, err)
 	address = free.Addr().String()
-	must(t, free.Close())
+	must.OK(t, free.Close())
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
 	m = New("v", "", slog.New(slog.DiscardHandler))
 	m.Observed(observed())
-	must(t, m.Listen(ctx, address))
+	must.OK(t, m.Listen(ctx, address))
 	return m, address, cancel
 }
 
@@ -35,9 +37,9 @@ func listening(t *testing.T) (m *Metrics, address string, stop func()) {
 func ask(t *testing.T, address, request string) (int, string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
-	must(t, err)
+	must.OK(t, err)
 	defer conn.Close()
-	must(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
+	must.OK(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
 	if _, err := io.WriteString(conn, request); err != nil {
 		return 0, ""
 	}
@@ -78,7 +80,7 @@ func TestListen(t *testing.T) {
 			t.Errorf("%.60q: %d, not %d", row.request, status, row.status)
 		}
 		text, err := m.Text()
-		must(t, err)
+		must.OK(t, err)
 		if row.status == 200 && body != string(text) || row.status != 200 && strings.Contains(body, "omen_") {
 			t.Errorf("%.60q: %s", row.request, body)
 		}
@@ -105,10 +107,10 @@ func TestSlowCallersAreLeft(t *testing.T) {
 	_, address, _ := listening(t)
 	for range atOnce + 2 {
 		conn, err := net.Dial("tcp", address)
-		must(t, err)
+		must.OK(t, err)
 		defer conn.Close()
 		_, err = io.WriteString(conn, "GET /metrics HTTP/1.1\r\n")
-		must(t, err)
+		must.OK(t, err)
 	}
 	if status, _ := ask(t, address, "GET /metrics HTTP/1.1\r\nHost: "+address+"\r\n\r\n"); status != 200 {
 		t.Errorf("status %d", status)

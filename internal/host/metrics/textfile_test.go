@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // folder is where node_exporter reads. Like Debian's it belongs to another user, and
@@ -22,18 +23,11 @@ func folder(t *testing.T) (above, inside string) {
 	t.Helper()
 	above = filepath.Join(t.TempDir(), "prometheus")
 	inside = filepath.Join(above, "node-exporter")
-	must(t, os.MkdirAll(inside, 0o755))
+	must.OK(t, os.MkdirAll(inside, 0o755))
 	for _, name := range []string{above, inside} {
-		must(t, os.Chown(name, 65534, 65534))
+		must.OK(t, os.Chown(name, 65534, 65534))
 	}
 	return above, inside
-}
-
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
 }
 
 func TestTextfile(t *testing.T) {
@@ -42,16 +36,16 @@ func TestTextfile(t *testing.T) {
 	m := New("v", path, slog.New(slog.DiscardHandler))
 	m.Attempted(agent.Attempt{Ended: time.Now(), Result: agent.RenewalSucceeded, Step: agent.StepProbe})
 	first, err := os.Stat(path)
-	must(t, err)
+	must.OK(t, err)
 	m.Observed(observed())
 	info, err := os.Stat(path)
-	must(t, err)
+	must.OK(t, err)
 	stat := info.Sys().(*syscall.Stat_t)
 	if info.Mode() != 0o644 || stat.Uid != 0 || os.SameFile(first, info) {
 		t.Errorf("%s of %d, the same file: %t", info.Mode(), stat.Uid, os.SameFile(first, info))
 	}
 	text, err := os.ReadFile(path)
-	must(t, err)
+	must.OK(t, err)
 	if now, err := m.Text(); err != nil || !bytes.Equal(text, now) || !bytes.Contains(text, []byte("omen_certificate_served")) {
 		t.Errorf("%v\n%s", err, text)
 	}
@@ -92,8 +86,8 @@ func TestTextfileIsWrittenNowhereElse(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			above, inside := folder(t)
 			victim := filepath.Join(t.TempDir(), "victim")
-			must(t, os.WriteFile(victim, []byte("as it was"), 0o600))
-			must(t, row.plant(above, inside, victim))
+			must.OK(t, os.WriteFile(victim, []byte("as it was"), 0o600))
+			must.OK(t, row.plant(above, inside, victim))
 			var log bytes.Buffer
 			m := New("v", filepath.Join(inside, name), slog.New(slog.NewTextHandler(&log, nil)))
 			m.Observed(observed())

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func memory(t *testing.T) string {
@@ -24,22 +26,15 @@ func memory(t *testing.T) string {
 	return dir
 }
 
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestOpen(t *testing.T) {
 	root := memory(t)
-	must(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.Mkdir(filepath.Join(root, "shared"), 0o755), os.Chmod(filepath.Join(root, "shared"), 0o1777),
+	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.Mkdir(filepath.Join(root, "shared"), 0o755), os.Chmod(filepath.Join(root, "shared"), 0o1777),
 		os.Mkdir(filepath.Join(root, "theirs"), 0o755), os.Chown(filepath.Join(root, "theirs"), 4711, 4711))
 	for range 2 {
 		dir, err := Open(root, "/run/omen-agent")
-		must(t, err)
+		must.OK(t, err)
 		info, err := dir.Self()
-		must(t, err, dir.Close())
+		must.OK(t, err, dir.Close())
 		if info.Mode != 0o711 || info.UID != os.Geteuid() {
 			t.Errorf("%+v", info)
 		}
@@ -57,7 +52,7 @@ func TestOpen(t *testing.T) {
 // TestLook: it says what Open and WriteSecret would, and makes nothing.
 func TestLook(t *testing.T) {
 	root, disk := memory(t), "/var/tmp"
-	must(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.Mkdir(filepath.Join(root, "shared"), 0o755), os.Chmod(filepath.Join(root, "shared"), 0o1777))
+	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.Mkdir(filepath.Join(root, "shared"), 0o755), os.Chmod(filepath.Join(root, "shared"), 0o1777))
 	if err := errors.Join(Look(root, "/run", true), Look(root, "/run/missing", true)); err != nil {
 		t.Error(err)
 	}
@@ -73,7 +68,7 @@ func TestLook(t *testing.T) {
 		t.Errorf("two levels: %v", err)
 	}
 	own, err := os.MkdirTemp(disk, "omen-rundir-")
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(own) })
 	if err := Look("/", own, false); err != nil {
 		t.Error(err)
@@ -86,9 +81,9 @@ func TestLook(t *testing.T) {
 // What lies at the names that are used is not followed, and not written through.
 func TestSecretIsNotWrittenThroughLinks(t *testing.T) {
 	root := memory(t)
-	must(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.WriteFile(filepath.Join(root, "other"), []byte("kept"), 0o644),
+	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.WriteFile(filepath.Join(root, "other"), []byte("kept"), 0o644),
 		os.Symlink("../other", filepath.Join(root, "run/token")), os.Symlink("../other", filepath.Join(root, "run/.token.new-"+strconv.Itoa(os.Getpid()))))
-	must(t, WriteSecret(root, "/run/token", 4711, 4712, []byte("b.secret\n")))
+	must.OK(t, WriteSecret(root, "/run/token", 4711, 4712, []byte("b.secret\n")))
 	text, err := os.ReadFile(filepath.Join(root, "other"))
 	if err != nil || string(text) != "kept" {
 		t.Errorf("%q, %v", text, err)
@@ -106,17 +101,17 @@ func TestSecretIsNotWrittenThroughLinks(t *testing.T) {
 // What another process is about to write stays; what one that ended left does not.
 func TestSecretsOfTwoProcesses(t *testing.T) {
 	root := memory(t)
-	must(t, os.Mkdir(filepath.Join(root, "run"), 0o755))
+	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755))
 	ended := exec.Command("true")
-	must(t, ended.Run())
+	must.OK(t, ended.Run())
 	theirs, left := ".token.new-"+strconv.Itoa(os.Getppid()), ".token.new-"+strconv.Itoa(ended.Process.Pid)
 	for _, name := range []string{theirs, left, ".token.new-x"} {
-		must(t, os.WriteFile(filepath.Join(root, "run", name), []byte("b."), 0o600))
+		must.OK(t, os.WriteFile(filepath.Join(root, "run", name), []byte("b."), 0o600))
 	}
-	must(t, WriteSecret(root, "/run/token", 0, 0, []byte("b.secret\n")))
+	must.OK(t, WriteSecret(root, "/run/token", 0, 0, []byte("b.secret\n")))
 	names := func() (names []string) {
 		found, err := os.ReadDir(filepath.Join(root, "run"))
-		must(t, err)
+		must.OK(t, err)
 		for _, one := range found {
 			names = append(names, one.Name())
 		}
@@ -125,11 +120,11 @@ func TestSecretsOfTwoProcesses(t *testing.T) {
 	if want := []string{theirs, ".token.new-x", "token"}; !slices.Equal(names(), want) {
 		t.Errorf("%v, not %v", names(), want)
 	}
-	must(t, RemoveSecret(root, "/run/token"), RemoveSecret(root, "/run/token"), RemoveSecret(root, "/run/none/token"))
+	must.OK(t, RemoveSecret(root, "/run/token"), RemoveSecret(root, "/run/token"), RemoveSecret(root, "/run/none/token"))
 	if slices.Contains(names(), "token") {
 		t.Error("it is there")
 	}
-	must(t, WriteSecret(root, "/run/token", 0, 0, []byte("b.secret\n")), os.Chmod(filepath.Join(root, "run"), 0o777))
+	must.OK(t, WriteSecret(root, "/run/token", 0, 0, []byte("b.secret\n")), os.Chmod(filepath.Join(root, "run"), 0o777))
 	if err := RemoveSecret(root, "/run/token"); !errors.Is(err, errOthers) {
 		t.Errorf("in a folder of others: %v", err)
 	}

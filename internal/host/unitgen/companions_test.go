@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestUnitsThatCanReadTheKeyWait(t *testing.T) {
@@ -39,10 +40,10 @@ func TestUnitsThatCanReadTheKeyWait(t *testing.T) {
 		lay(t, root, network)
 		lay(t, root, row.files)
 		dir, err := runBelow(t, root, "[[certificate]]\nprofile = \"general\"\n[certificate.service]\nunit = \""+row.named+"\"\n", []string{"/dev/tpmrm0"})
-		check(t, err)
+		must.OK(t, err)
 		text, err := os.ReadFile(filepath.Join(dir, row.other+".d/50-omen-agent.conf"))
 		if !os.IsNotExist(err) {
-			check(t, err)
+			must.OK(t, err)
 		}
 		if _, got, _ := strings.Cut(string(text), "\nAfter="); strings.TrimSpace(got) != row.want {
 			t.Errorf("%s: After=%s, want %q", name, got, row.want)

@@ -12,16 +12,10 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var update = flag.Bool("update", false, "write the golden files anew")
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // hosts are configurations, each with the devices that are there on its host. Their golden texts
 // lie in testdata.
@@ -117,9 +111,9 @@ func run(t *testing.T, text string, there []string) (folder string, err error) {
 func runBelow(t *testing.T, root, text string, there []string) (folder string, err error) {
 	t.Helper()
 	dir := t.TempDir()
-	check(t, os.Chmod(dir, 0o755))
+	must.OK(t, os.Chmod(dir, 0o755))
 	path := filepath.Join(dir, "agent.toml")
-	check(t, os.WriteFile(path, []byte(text), 0o644))
+	must.OK(t, os.WriteFile(path, []byte(text), 0o644))
 	folder = filepath.Join(dir, "normal")
 	return folder, generate([]string{folder, dir, dir}, path, root, func(p string) bool { return slices.Contains(there, p) })
 }
@@ -128,11 +122,11 @@ func runBelow(t *testing.T, root, text string, there []string) (folder string, e
 func written(t *testing.T, folder string) string {
 	t.Helper()
 	files, err := filepath.Glob(folder + "/*/*")
-	check(t, err)
+	must.OK(t, err)
 	var all strings.Builder
 	for _, file := range files {
 		text, err := os.ReadFile(file)
-		check(t, err)
+		must.OK(t, err)
 		all.WriteString("==> " + strings.TrimPrefix(file, folder+"/") + " <==\n" + string(text))
 	}
 	return all.String()
@@ -142,13 +136,13 @@ func TestDropIns(t *testing.T) {
 	for name, host := range hosts {
 		t.Run(name, func(t *testing.T) {
 			folder, err := run(t, host.config, host.there)
-			check(t, err)
+			must.OK(t, err)
 			got, golden := written(t, folder), filepath.Join("testdata", name+".golden")
 			if *update {
-				check(t, os.WriteFile(golden, []byte(got), 0o644))
+				must.OK(t, os.WriteFile(golden, []byte(got), 0o644))
 			}
 			want, err := os.ReadFile(golden)
-			check(t, err)
+			must.OK(t, err)
 			if got != string(want) {
 				t.Errorf("got\n%s\nwant\n%s", got, want)
 			}
@@ -159,7 +153,7 @@ func TestDropIns(t *testing.T) {
 // The unit of a secret waits for both of ours, also if it is never told.
 func TestSecretsComeFirst(t *testing.T) {
 	folder, err := run(t, "[[secret]]\nname = \"a\"\n[[secret]]\nname = \"b\"\n[secret.service]\nunit = \"k3s\"\naction = \"none\"\n", []string{"/dev/tpmrm0"})
-	check(t, err)
+	must.OK(t, err)
 	if got := written(t, folder); strings.Count(got, "\nBefore=k3s.service\n") != 2 || strings.Count(got, "\nBefore=") != 2 {
 		t.Error(got)
 	}
@@ -169,14 +163,14 @@ func TestSecretsComeFirst(t *testing.T) {
 func TestLacking(t *testing.T) {
 	read := func(name string) *config.Config {
 		path := filepath.Join(t.TempDir(), "agent.toml")
-		check(t, os.WriteFile(path, []byte(hosts[name].config), 0o600))
+		must.OK(t, os.WriteFile(path, []byte(hosts[name].config), 0o600))
 		c, err := config.Read(path)
-		check(t, err)
+		must.OK(t, err)
 		return c
 	}
 	given := func(name string) []string {
 		folder, err := run(t, hosts[name].config, hosts[name].there)
-		check(t, err)
+		must.OK(t, err)
 		return regexp.MustCompile(givenKey+"=.*").FindAllString(written(t, folder), -1)
 	}
 	for _, row := range []struct{ needs, given, missing string }{
@@ -225,18 +219,18 @@ func TestUnsoundWords(t *testing.T) {
 // others could have written, is said.
 func TestNoConfiguration(t *testing.T) {
 	dir := t.TempDir()
-	check(t, os.Chmod(dir, 0o755))
+	must.OK(t, os.Chmod(dir, 0o755))
 	path := filepath.Join(dir, "agent.toml")
 	folder := filepath.Join(dir, "normal")
 	if err := generate([]string{folder}, path, dir, isThere); err != nil {
 		t.Error(err)
 	}
-	check(t, os.WriteFile(path, []byte("[[certificate]"), 0o644))
+	must.OK(t, os.WriteFile(path, []byte("[[certificate]"), 0o644))
 	if err := generate([]string{folder}, path, dir, isThere); err == nil || !strings.Contains(err.Error(), "agent.toml:1") {
 		t.Errorf("broken: %v", err)
 	}
-	check(t, os.WriteFile(path, []byte(hosts["keylime"].config), 0o644))
-	check(t, os.Chmod(path, 0o666))
+	must.OK(t, os.WriteFile(path, []byte(hosts["keylime"].config), 0o644))
+	must.OK(t, os.Chmod(path, 0o666))
 	if err := generate([]string{folder}, path, dir, isThere); err == nil {
 		t.Error("one that everybody can write was read")
 	}

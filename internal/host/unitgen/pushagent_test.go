@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestPushAgentWaitsForItsRegistrar(t *testing.T) {
@@ -25,10 +27,10 @@ func TestPushAgentWaitsForItsRegistrar(t *testing.T) {
 		root := t.TempDir()
 		lay(t, root, map[string]string{"usr/lib/systemd/system/" + row.unit: "[Service]\n" + row.service})
 		dir, err := runBelow(t, root, row.config, []string{"/dev/tpmrm0"})
-		check(t, err)
+		must.OK(t, err)
 		text, err := os.ReadFile(filepath.Join(dir, row.unit+".d/50-omen-registrar.conf"))
 		if !os.IsNotExist(err) {
-			check(t, err)
+			must.OK(t, err)
 		}
 		if !strings.HasSuffix(string(text), row.want) || (len(text) == 0) != (row.want == "") {
 			t.Errorf("%s: the drop-in does not end with %q:\n%s", name, row.want, text)

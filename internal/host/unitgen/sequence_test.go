@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // lay writes unit files below a root, and links where a text begins with ->.
@@ -17,12 +18,12 @@ func lay(t *testing.T, root string, files map[string]string) {
 	t.Helper()
 	for name, text := range files {
 		path := filepath.Join(root, name)
-		check(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		must.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
 		if to, link := strings.CutPrefix(text, "->"); link {
-			check(t, os.Symlink(to, path))
+			must.OK(t, os.Symlink(to, path))
 			continue
 		}
-		check(t, os.WriteFile(path, []byte(text), 0o644))
+		must.OK(t, os.WriteFile(path, []byte(text), 0o644))
 	}
 }
 
@@ -99,7 +100,7 @@ func before(t *testing.T, root, unit string) (agent, unseal []string, err error)
 	folder, err := runBelow(t, root, "[[certificate]]\nname = \"web\"\nprofile = \"general\"\n[certificate.service]\nunit = \""+unit+"\"\n", []string{"/dev/tpmrm0"})
 	for name, list := range map[string]*[]string{unitfile.Agent: &agent, unitfile.Unseal: &unseal} {
 		text, failed := os.ReadFile(filepath.Join(folder, name+".d/50-order.conf"))
-		check(t, failed)
+		must.OK(t, failed)
 		for line := range strings.Lines(string(text)) {
 			if one, is := strings.CutPrefix(line, "Before="); is {
 				*list = append(*list, strings.TrimSpace(one))

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // units are those that are shipped, with how exposed systemd may find them, in tenths.
@@ -24,12 +25,12 @@ func host(t *testing.T, config string, there []string) (root string) {
 	root = t.TempDir()
 	lay := func(name, text string, mode os.FileMode) {
 		path := filepath.Join(root, name)
-		check(t, os.MkdirAll(filepath.Dir(path), 0o755))
-		check(t, os.WriteFile(path, []byte(text), mode))
+		must.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		must.OK(t, os.WriteFile(path, []byte(text), mode))
 	}
 	for name := range units {
 		text, err := os.ReadFile("../../../dist/systemd/" + name)
-		check(t, err)
+		must.OK(t, err)
 		lay("etc/systemd/system/"+name, string(text), 0o644)
 	}
 	lay("usr/bin/omen-agent", "", 0o755)
@@ -37,8 +38,8 @@ func host(t *testing.T, config string, there []string) (root string) {
 		lay("etc/systemd/system/"+name+".target", "[Unit]\n", 0o644)
 	}
 	folder, err := run(t, config, there)
-	check(t, err)
-	check(t, os.CopyFS(filepath.Join(root, "etc/systemd/system"), os.DirFS(folder)))
+	must.OK(t, err)
+	must.OK(t, os.CopyFS(filepath.Join(root, "etc/systemd/system"), os.DirFS(folder)))
 	return root
 }
 
@@ -72,21 +73,21 @@ func TestUnitsAreSound(t *testing.T) {
 func TestNoRing(t *testing.T) {
 	const networkd = "systemd-networkd.service"
 	root := t.TempDir()
-	check(t, os.CopyFS(filepath.Join(root, "usr/lib/systemd/system"), os.DirFS("/usr/lib/systemd/system")))
+	must.OK(t, os.CopyFS(filepath.Join(root, "usr/lib/systemd/system"), os.DirFS("/usr/lib/systemd/system")))
 	for name := range units {
 		text, err := os.ReadFile("../../../dist/systemd/" + name)
-		check(t, err)
+		must.OK(t, err)
 		lay(t, root, map[string]string{"usr/lib/systemd/system/" + name: string(text)})
 	}
 	lay(t, root, map[string]string{"usr/bin/omen-agent": "#!/bin/sh\n"})
-	check(t, os.Chmod(filepath.Join(root, "usr/bin/omen-agent"), 0o755))
-	check(t, os.Symlink("usr/bin", filepath.Join(root, "bin")))
+	must.OK(t, os.Chmod(filepath.Join(root, "usr/bin/omen-agent"), 0o755))
+	must.OK(t, os.Symlink("usr/bin", filepath.Join(root, "bin")))
 	lay(t, root, map[string]string{"etc/systemd/system/multi-user.target.wants/" + networkd: "->/usr/lib/systemd/system/" + networkd})
 	folder, err := runBelow(t, root, "[[certificate]]\nprofile=\"general\"\n[certificate.service]\nunit = \""+networkd+"\"\n", []string{"/dev/tpmrm0"})
 	if err == nil || !regexp.MustCompile(": "+networkd+", .*network-online.target, "+unitfile.Agent+"$").MatchString(err.Error()) {
 		t.Errorf("the way is not said: %v", err)
 	}
-	check(t, os.CopyFS(filepath.Join(root, "etc/systemd/system"), os.DirFS(folder)))
+	must.OK(t, os.CopyFS(filepath.Join(root, "etc/systemd/system"), os.DirFS(folder)))
 	const ring = "ordering cycle"
 	verify := func() string {
 		out, _ := analyze(t, "verify", "--man=no", "--root="+root, "/usr/lib/systemd/system/"+unitfile.Agent, "/usr/lib/systemd/system/"+networkd) // it finds fault with others too
@@ -134,10 +135,10 @@ func TestOpenLinesHaveAReason(t *testing.T) {
 	}
 	for unit := range units {
 		text, err := os.ReadFile("../../../dist/systemd/" + unit)
-		check(t, err)
+		must.OK(t, err)
 		said := strings.Join(strings.Fields(strings.ReplaceAll(string(text), "\n#", "\n")), " ")
 		out, err := analyze(t, "security", "--offline=true", "--no-pager", filepath.Join("../../../dist/systemd", unit))
-		check(t, err)
+		must.OK(t, err)
 		open := regexp.MustCompile(`(?m)^✗ (\S+)`).FindAllStringSubmatch(out, -1)
 		if len(open) == 0 {
 			t.Errorf("%s: nothing is open\n%s", unit, out)

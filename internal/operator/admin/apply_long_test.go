@@ -14,6 +14,7 @@ import (
 	"time"
 
 	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // owners are the hosts that can have each name signed.
@@ -59,7 +60,7 @@ func TestBrokenOff(t *testing.T) {
 				continue
 			}
 			if !broke {
-				check(t, err)
+				must.OK(t, err)
 				break
 			}
 			if err == nil {

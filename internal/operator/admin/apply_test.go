@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/testutil/baotest"
 	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // run applies a file, and keeps the results.
@@ -31,7 +32,7 @@ type run struct {
 func newRun(t *testing.T, bao *openbao.Client, address, hosts string) *run {
 	t.Helper()
 	f, err := fleet.Parse("fleet.toml", []byte(fmt.Sprintf("server = %q\n%s", address, hosts)))
-	check(t, err)
+	must.OK(t, err)
 	r := &run{bao: bao, results: map[string]*Result{}}
 	r.Rollout = Rollout{Fleet: f, Options: fleet.Options{NoSSH: true}, Report: func(result *Result) { r.results[result.Host] = result }}
 	if bao.Address != address { // the line to it may break, and leave the lock behind
@@ -49,7 +50,7 @@ func (r *run) do(ctx context.Context) error {
 func (r *run) diff(t *testing.T) *fleet.Diff {
 	t.Helper()
 	p, diff := Apply(r.bao, r.Rollout)
-	check(t, p.Err())
+	must.OK(t, p.Err())
 	return diff
 }
 
@@ -91,7 +92,7 @@ func TestForbidden(t *testing.T) {
 		t.Errorf("enrolled are %v", hosts)
 	}
 	way.Forbid("")
-	check(t, r.do(t.Context()))
+	must.OK(t, r.do(t.Context()))
 	if n := r.left(t); n > 0 {
 		t.Errorf("%d changes are left", n)
 	}
@@ -107,14 +108,14 @@ func TestTwoOperators(t *testing.T) {
 	two := newRun(t, bao, address, "[host.b]\ntpm=\""+tpm(2)+"\"\nnginx=[\"b.test\"]\n")
 	first, _ := Apply(bao, one.Rollout)
 	second, _ := Apply(bao, two.Rollout)
-	check(t, first.Do())
+	must.OK(t, first.Do())
 	if err := second.Do(); err == nil || !strings.Contains(err.Error(), "changed the fleet at") {
 		t.Errorf("by what it read before the other one: %v", err)
 	}
 	if hosts := f.List(testfleet.Auth + "/host"); !slices.Equal(hosts, []string{"a"}) {
 		t.Errorf("enrolled are %v", hosts)
 	}
-	check(t, two.do(t.Context()))
+	must.OK(t, two.do(t.Context()))
 	if one.left(t) > 0 || two.left(t) > 0 {
 		t.Error("one of them lost something")
 	}
@@ -191,7 +192,7 @@ func TestBySSH(t *testing.T) {
 		t.Errorf("another host at the same address: %v", err)
 	}
 	s.machines["web4"] = mine
-	check(t, r.do(t.Context()))
+	must.OK(t, r.do(t.Context()))
 	if proposal = r.diff(t); !proposal.Empty() || len(proposal.Remarks) > 0 {
 		t.Errorf("left to do: %v %v", proposal.Hosts, proposal.Remarks)
 	}
@@ -226,7 +227,7 @@ func TestAnotherProgram(t *testing.T) {
 		file += more
 		r := newRun(t, connect(t), os.Getenv("BAO_ADDR"), file)
 		r.Options.NoSSH, r.Shell = false, s
-		check(t, r.do(t.Context()))
+		must.OK(t, r.do(t.Context()))
 		if left := r.left(t); left > 0 {
 			t.Errorf("%d changes are left", left)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Each of these paths gives a policy the names of hosts, or does not.
@@ -26,7 +27,7 @@ func TestAuditFindsRoutes(t *testing.T) {
 		f.Write(fmt.Sprint("sys/policies/acl/p", i), map[string]any{"policy": `path "` + path + `" { capabilities = ["update"] }`})
 	}
 	found := fmt.Sprint(Audit(bao, fleet.Everywhere).Findings)
-	check(t, bao.Err())
+	must.OK(t, bao.Err())
 	for i, path := range paths {
 		if got := strings.Contains(found, fmt.Sprintf("the policy p%d can", i)); got != slices.Contains(gives, path) {
 			t.Errorf("%s: found is %t", path, got)
@@ -80,7 +81,7 @@ func TestAuditKnowsAllPaths(t *testing.T) {
 			offered = append(offered, acme.ReplaceAllString(name.ReplaceAllString(path[1:], "+"), "acme/"))
 		}
 	}
-	if check(t, bao.Err()); !fleet.SameSet(known, offered) {
+	if must.OK(t, bao.Err()); !fleet.SameSet(known, offered) {
 		t.Errorf("in no table: %q\nnot in OpenBao: %q", fleet.Minus(offered, known...), fleet.Minus(known, offered...))
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Each row is something that somebody does to a fleet in which all is well, and what an
@@ -21,7 +22,7 @@ func TestAudit(t *testing.T) {
 	found := func() string {
 		t.Helper()
 		a, err := Audit(f, func(name string) bool { return name == "www.example.test" }), f.Err()
-		check(t, err)
+		must.OK(t, err)
 		var text strings.Builder
 		for _, one := range a.Findings {
 			text.WriteString(string(one.Kind) + ": " + one.Text + "\n")

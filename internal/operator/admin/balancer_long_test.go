@@ -16,6 +16,8 @@ import (
 
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestThreeNodesBehindBalancer makes a cluster ready whose nodes have the address of a load
@@ -30,10 +32,10 @@ func TestThreeNodesBehindBalancer(t *testing.T) {
 	}
 	t.Setenv("BAO_ADDR", balancer)
 	server, err := connect(t)
-	check(t, err)
+	must.OK(t, err)
 	f := &nodes{Cluster: c, t: t, server: server}
 	active, err := activeOf(t.Context(), c)
-	check(t, err)
+	must.OK(t, err)
 	last := c.Nodes[0]
 	if last == active {
 		last = c.Nodes[1]
@@ -48,7 +50,7 @@ func TestThreeNodesBehindBalancer(t *testing.T) {
 	install(t, last, version)
 	f.together()
 	fleet, err := initialize(server, admin.Setup{Addresses: []string{balancer, balancer, balancer}})
-	check(t, err)
+	must.OK(t, err)
 	if !slices.Equal(fleet.Addresses, []string{balancer}) {
 		t.Errorf("hosts are given %q", fleet.Addresses)
 	}
@@ -66,7 +68,7 @@ func TestThreeNodesBehindBalancer(t *testing.T) {
 func balance(t *testing.T, c *baotest.Cluster) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {
@@ -101,7 +103,7 @@ func pass(c *baotest.Cluster, in net.Conn) {
 }
 
 func activeOf(ctx context.Context, c *baotest.Cluster) (active *baotest.Node, err error) {
-	err = baotest.Await(ctx, func(ctx context.Context) error {
+	err = wait.Poll(ctx, func(ctx context.Context) error {
 		for _, n := range c.Nodes {
 			if _, err := n.Get(ctx, "/v1/sys/health"); err == nil {
 				active = n

@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A boot that is refused is accepted by the operator: for a fleet by its baseline, for one
@@ -26,11 +27,11 @@ func TestPromote(t *testing.T) {
 	promote := func(how Promotion) {
 		t.Helper()
 		p, b := Promote(f, "web", how)
-		check(t, p.Err())
+		must.OK(t, p.Err())
 		if len(p.Steps) != 1 || b.StateID == "" {
 			t.Errorf("%+v of %+v", p.Steps, b)
 		}
-		check(t, p.Do())
+		must.OK(t, p.Do())
 	}
 	web.LogIn()
 	refuse("nothing judged it", Promotion{})
@@ -45,7 +46,7 @@ func TestPromote(t *testing.T) {
 	move := func() {
 		t.Helper()
 		web.TPM.Reset()
-		check(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
+		must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 		refusedBy(t, web, attest.RuleBootPolicy)
 	}
 	move()
@@ -53,7 +54,7 @@ func TestPromote(t *testing.T) {
 	web.LogIn()
 
 	boots, err := f.Boots("web"), f.Err()
-	check(t, err)
+	must.OK(t, err)
 	made.Write(fleettest.Auth+"/host/web", map[string]any{"pcr_digests": boots[0].State.PCRDigest})
 	role(map[string]any{"baselines": "", "pcr_values": "off"})
 	web.LogIn()

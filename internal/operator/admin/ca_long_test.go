@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/baotest"
 	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
 
@@ -39,7 +40,7 @@ func TestReplacementCut(t *testing.T) {
 				t.Errorf("%s, cut after write %d: %+v", stage, at, shown.Strays[0])
 			}
 			if r := ReplaceCA(bao, Succession{}); r.Stage == stage {
-				check(t, r.Do())
+				must.OK(t, r.Do())
 				deleteUnrecordedRoots(t, f, r.Notes)
 			}
 			if bao.Lock().Digest != before { // OpenBao keeps only sixteen
@@ -70,10 +71,10 @@ func deleteUnrecordedRoots(t *testing.T, f *testfleet.Fleet, notes []string) {
 func cut(t *testing.T, bao *openbao.Client, way *baotest.Line, stage Stage, at int) (broke bool) {
 	t.Helper()
 	r := ReplaceCA(bao.Try(), Succession{})
-	if check(t, r.Err()); r.Stage != stage || len(r.Steps) == 0 {
+	if must.OK(t, r.Err()); r.Stage != stage || len(r.Steps) == 0 {
 		t.Fatalf("before the cut after write %d: %s is due with %q, not %s", at, r.Stage, r.Commands(), stage)
 	}
-	check(t, bao.Locked(r.lock.Revision, 15*time.Minute, func(c *openbao.Client) error {
+	must.OK(t, bao.Locked(r.lock.Revision, 15*time.Minute, func(c *openbao.Client) error {
 		way.Break(at, true)
 		err := r.run(c.Try())
 		if broke = way.Mend(); broke != (err != nil) {
@@ -123,7 +124,7 @@ func onlyGeneration(t *testing.T, bao *openbao.Client, n int, oldKeys []string) 
 	slices.Sort(all)
 	want := fmt.Sprintf("[pki_int: Omen Intermediate CA %[1]d[example.test localhost] true pki_int: Omen Root CA %[1]d[example.test localhost] false "+
 		"pki_keylime_clients: pki_keylime_clients root %[1]d[] true pki_root: Omen Root CA %[1]d[example.test localhost] true]", n)
-	if check(t, bao.Err()); fmt.Sprint(all) != want || len(CAs(bao).CAs) != 3 {
+	if must.OK(t, bao.Err()); fmt.Sprint(all) != want || len(CAs(bao).CAs) != 3 {
 		t.Fatalf("generation %d has %q, and the fleet %+v", n, all, CAs(bao).CAs)
 	}
 }
@@ -133,7 +134,7 @@ func TestReplacementByTwo(t *testing.T) {
 	f, bao := open(t)
 	f.Ready()
 	first, second := ReplaceCA(bao.Try(), Succession{}), ReplaceCA(bao.Try(), Succession{})
-	check(t, first.Do())
+	must.OK(t, first.Do())
 	if err := second.Do(); !errors.As(err, new(openbao.ContendedError)) || second.Done > 0 {
 		t.Errorf("the second has made %d steps: %v", second.Done, err)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // What ends when, for hosts as omen and as people write them.
@@ -24,9 +25,9 @@ func TestCertify(t *testing.T) {
 	one := spire.Renew(fleettest.PKI, "spire.server", "registrar.example.test") // one name of two, as people set it up
 
 	hosts, err := Hosts(f, Query{}), f.Err()
-	check(t, err)
+	must.OK(t, err)
 	Certify(f, hosts)
-	check(t, f.Err())
+	must.OK(t, f.Err())
 	got := map[string]*Certificate{}
 	for _, h := range hosts {
 		for _, c := range h.Certificates {
@@ -55,9 +56,9 @@ func TestCertify(t *testing.T) {
 	}
 	made.Write(fleettest.PKI+"/revoke", map[string]any{"serial_number": one})
 	h, err := &Host{Host: f.Host("spire")}, f.Err()
-	check(t, err)
+	must.OK(t, err)
 	Certify(f, []*Host{h})
-	check(t, f.Err())
+	must.OK(t, f.Err())
 	for _, c := range h.Certificates {
 		if c.Name == "server" && !c.Ends.IsZero() {
 			t.Errorf("revoked, and still there: %+v", c)
@@ -72,9 +73,9 @@ func TestSharedNames(t *testing.T) {
 	a.Renew(fleettest.PKI, "a.nginx", "www.example.test")
 	b.LogIn()
 	hosts, err := Hosts(f, Query{}), f.Err()
-	check(t, err)
+	must.OK(t, err)
 	Certify(f, hosts)
-	check(t, f.Err())
+	must.OK(t, f.Err())
 	for _, h := range hosts {
 		if c := h.Certificates[0]; !c.AtLatest || c.Ends.IsZero() {
 			t.Errorf("%s: %+v", h.Name, c)

@@ -19,6 +19,8 @@ import (
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -27,10 +29,10 @@ func rebuilt(t *testing.T, suffix string) (p baotest.Plugin, checksum string) {
 	t.Helper()
 	p = built[version]
 	binary, err := os.ReadFile(p.Binary)
-	check(t, err)
+	must.OK(t, err)
 	binary = append(binary, suffix...)
 	p.Binary = filepath.Join(t.TempDir(), p.File)
-	check(t, os.WriteFile(p.Binary, binary, 0o700))
+	must.OK(t, os.WriteFile(p.Binary, binary, 0o700))
 	return p, fmt.Sprintf("%x", sha256.Sum256(binary))
 }
 
@@ -40,15 +42,15 @@ func (f *nodes) replaceBinary(suffix string, on ...*baotest.Node) string {
 	p, checksum := rebuilt(f.t, suffix)
 	for _, n := range on {
 		_, err := n.Place(p)
-		check(f.t, err)
+		must.OK(f.t, err)
 	}
 	return checksum
 }
 
 func (f *nodes) restart(n *baotest.Node) {
 	f.t.Helper()
-	check(f.t, n.Stop())
-	check(f.t, n.Start(f.t.Context()))
+	must.OK(f.t, n.Stop())
+	must.OK(f.t, n.Start(f.t.Context()))
 }
 
 // pluginFindings returns the audit's findings about the plugin, a line for each.
@@ -56,7 +58,7 @@ func (f *nodes) pluginFindings() (text string) {
 	f.t.Helper()
 	bao := openbao.Open(f.t.Context())
 	found := admin.Audit(bao, func(string) bool { return false })
-	check(f.t, bao.Err())
+	must.OK(f.t, bao.Err())
 	for _, finding := range found.Findings {
 		if finding.Kind == admin.KindPlugin {
 			text += finding.Text + ": " + finding.Remedy + "\n"
@@ -83,7 +85,7 @@ func (f *nodes) wantHealthy(checksum string) {
 func (f *nodes) planned(setup admin.Setup) (steps string) {
 	f.t.Helper()
 	plan, err := look(f.server, setup)
-	check(f.t, err)
+	must.OK(f.t, err)
 	for _, step := range plan.Steps {
 		steps += step.Words + "\n"
 	}
@@ -129,14 +131,14 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 	f.restart(node)
 	wantText(t, f.pluginFindings(), "does not match its registered checksum", "cannot run the plugin")
 	plan, err := look(f.server, here(f.Cluster))
-	check(t, err)
+	must.OK(t, err)
 	script := strings.Join(plan.Commands(), "\n")
 	wantText(t, script, "bao plugin deregister")
 	if strings.Contains(script, "auth/tpm/") || strings.Contains(script, "pki") {
 		t.Fatalf("the plan overwrites settings that it could not read:\n%s", script)
 	}
 	bao, err := baotest.FindBao()
-	check(t, err)
+	must.OK(t, err)
 	if output, err := exec.Command("sh", "-ec", "PATH="+filepath.Dir(bao)+":$PATH\n"+script).CombinedOutput(); err != nil {
 		t.Fatalf("%s\n%v: %s", script, err, output)
 	}
@@ -155,11 +157,11 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 	checksum = f.replaceBinary("c", node)
 	f.restart(node)
 	_, err = initialize(f.server, setup)
-	check(t, err)
+	must.OK(t, err)
 	f.wantHealthy(checksum)
 
 	t.Log("the setup is incomplete as well")
-	check(t, deleteAt(f.server, "auth/tpm/role/omen"))
+	must.OK(t, deleteAt(f.server, "auth/tpm/role/omen"))
 	checksum = f.replaceBinary("d", node)
 	f.restart(node)
 	f.wantRestAfterRepair("create the role omen")
@@ -169,7 +171,7 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 	f.replaceBinary("e", node)
 	f.restart(node)
 	checksum, err = node.Place(built[later])
-	check(t, err)
+	must.OK(t, err)
 	wantText(t, f.planned(here(f.Cluster)), "move auth/tpm from "+version+" to "+later, checksum)
 	f.goesOn()
 	f.wantHealthy(checksum)
@@ -183,13 +185,13 @@ func TestInitRepairsChangedPluginBinary(t *testing.T) {
 func (f *nodes) wantRestAfterRepair(step string) {
 	f.t.Helper()
 	repair, err := look(f.server, here(f.Cluster))
-	check(f.t, err)
-	check(f.t, repair.Do())
+	must.OK(f.t, err)
+	must.OK(f.t, repair.Do())
 	if repair.Rest == nil {
 		f.t.Fatal("the repair has left no plan for the rest of the setup")
 	}
 	wantText(f.t, strings.Join(repair.Rest.Commands(), "\n"), step)
-	check(f.t, repair.Rest.Do())
+	must.OK(f.t, repair.Rest.Do())
 }
 
 func deleteAt(server *openbao.Client, path string) error {
@@ -204,13 +206,13 @@ func TestInitRemovesOnlyItsOwnLeftovers(t *testing.T) {
 	if steps := f.planned(here(f.Cluster)); steps != "" {
 		t.Errorf("with an operator's mount at auth/tpm-trial, the plan is:\n%s", steps)
 	}
-	check(t, deleteAt(f.server, "sys/auth/tpm-trial"))
+	must.OK(t, deleteAt(f.server, "sys/auth/tpm-trial"))
 
 	checksum := f.replaceBinary("a", f.Nodes...)
 	plan, err := look(f.server, here(f.Cluster))
-	check(t, err)
+	must.OK(t, err)
 	plan.Steps = plan.Steps[:2] // interrupted with the temporary entry and the test mount in place
-	check(t, plan.Do())
+	must.OK(t, plan.Do())
 	wantText(t, f.planned(here(f.Cluster)), "test mount of an interrupted run", "catalog entry of an interrupted run")
 	f.goesOn()
 	f.wantHealthy(checksum)
@@ -219,10 +221,10 @@ func TestInitRemovesOnlyItsOwnLeftovers(t *testing.T) {
 func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 	f := startInitialized(t, 3)
 	leader, err := f.Leader(t.Context())
-	check(t, err)
+	must.OK(t, err)
 	t.Setenv("BAO_ADDR", leader.Address)
 	f.server, err = connect(t)
-	check(t, err)
+	must.OK(t, err)
 	registered := f.server.CatalogEntry("tpm", version).SHA256
 
 	t.Log("only the active node has the other build")
@@ -247,14 +249,14 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 	for _, n := range f.Nodes {
 		install(t, n, later)
 	}
-	check(t, standby.Stop())
+	must.OK(t, standby.Stop())
 	f.awaitNodes(2)
 	_, err = initialize(f.server, here(f.Cluster))
 	wantText(t, fmt.Sprint(err), "the plugin is repaired", "only these answer")
 	if lacking := f.server.Nodes().Lacking(f.server.Auth, checksum, 0); len(lacking) > 0 {
 		t.Fatalf("%s were not repaired", lacking)
 	}
-	check(t, standby.Start(t.Context()))
+	must.OK(t, standby.Start(t.Context()))
 	f.goesOn()
 	f.runs(later)
 	if slices.ContainsFunc(f.Nodes, func(n *baotest.Node) bool { return !n.Running() }) {
@@ -267,7 +269,7 @@ func (f *nodes) awaitNodes(count int) {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), 2*time.Minute)
 	defer cancel()
-	check(f.t, baotest.Await(ctx, func(context.Context) error {
+	must.OK(f.t, wait.Poll(ctx, func(context.Context) error {
 		if listed := f.server.Try().Nodes(); len(listed) != count {
 			return fmt.Errorf("the nodes are %s", listed)
 		}

@@ -17,6 +17,8 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -70,30 +72,30 @@ func TestThreeNodes(t *testing.T) {
 func (f *nodes) sealed() {
 	f.t.Helper()
 	leader, err := f.Leader(f.t.Context())
-	check(f.t, err)
+	must.OK(f.t, err)
 	at, err := f.server.At(leader.Address, ""), f.server.Err()
-	check(f.t, err)
+	must.OK(f.t, err)
 	other, err := f.server.At(f.standby().Address, ""), f.server.Err()
-	check(f.t, err)
+	must.OK(f.t, err)
 	change(f.t, f.server, "sys/namespaces/second", nil)
 	began := time.Now()
 	change(f.t, at, "sys/seal", nil)
 	_, err = f.WaitForLeader(f.t.Context(), began)
-	check(f.t, err)
+	must.OK(f.t, err)
 
 	f.t.Setenv("BAO_ADDR", other.Address)
 	f.t.Setenv("BAO_NAMESPACE", "second")
 	second, err := connect(f.t)
-	check(f.t, err)
+	must.OK(f.t, err)
 	if plan, err := look(second, here(f.Cluster)); err == nil || !strings.Contains(errhint.Of(err), "unseal") {
 		f.t.Errorf("with %s sealed: %+v, %v\nhint %q", leader.Name, plan, err, errhint.Of(err))
 	}
-	check(f.t, leader.Stop())
-	check(f.t, leader.Start(f.t.Context()))
+	must.OK(f.t, leader.Stop())
+	must.OK(f.t, leader.Start(f.t.Context()))
 	f.server = second // the other node may still be starting
 	f.together()
 	_, err = initialize(second, here(f.Cluster))
-	check(f.t, err)
+	must.OK(f.t, err)
 }
 
 type nodes struct {
@@ -108,7 +110,7 @@ func (f *nodes) together() {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), time.Minute)
 	defer cancel()
-	check(f.t, baotest.Await(ctx, func(context.Context) error {
+	must.OK(f.t, wait.Poll(ctx, func(context.Context) error {
 		if _, err := look(f.server, here(f.Cluster)); err != nil && strings.Contains(err.Error(), "but only these answer") {
 			return err
 		}
@@ -121,9 +123,9 @@ func (f *nodes) together() {
 func (f *nodes) losePlugin(standby *baotest.Node, version string) {
 	f.t.Helper()
 	f.catchUp(standby)
-	check(f.t, standby.Stop())
-	check(f.t, os.Remove(filepath.Join(standby.PluginFolder(), built[version].File)))
-	check(f.t, standby.Start(f.t.Context()))
+	must.OK(f.t, standby.Stop())
+	must.OK(f.t, os.Remove(filepath.Join(standby.PluginFolder(), built[version].File)))
+	must.OK(f.t, standby.Start(f.t.Context()))
 }
 
 // catchUp waits until a standby has applied all writes of the active node.
@@ -132,10 +134,10 @@ func (f *nodes) catchUp(standby *baotest.Node) {
 	ctx, cancel := context.WithTimeout(f.t.Context(), 2*time.Minute)
 	defer cancel()
 	leader, err := activeOf(ctx, f.Cluster)
-	check(f.t, err)
+	must.OK(f.t, err)
 	written, _, err := leader.RaftIndex(ctx)
-	check(f.t, err)
-	check(f.t, baotest.Await(ctx, func(ctx context.Context) error {
+	must.OK(f.t, err)
+	must.OK(f.t, wait.Poll(ctx, func(ctx context.Context) error {
 		if _, applied, err := standby.RaftIndex(ctx); err != nil || applied < written {
 			return errors.Join(fmt.Errorf("%s has applied %d of %d", standby.Name, applied, written), err)
 		}
@@ -161,9 +163,9 @@ func (f *nodes) goesOn() {
 	f.t.Helper()
 	f.together()
 	_, err := initialize(f.server, here(f.Cluster))
-	check(f.t, err)
+	must.OK(f.t, err)
 	plan, err := look(f.server, here(f.Cluster))
-	check(f.t, err)
+	must.OK(f.t, err)
 	for _, s := range plan.Steps {
 		f.t.Errorf("still missing: %s", s.Words)
 	}
@@ -175,8 +177,8 @@ func (f *nodes) runs(version string) {
 	f.t.Helper()
 	for _, n := range f.Nodes {
 		at, err := f.server.At(n.Address, ""), f.server.Err()
-		check(f.t, err)
-		check(f.t, baotest.Await(f.t.Context(), func(context.Context) error {
+		must.OK(f.t, err)
+		must.OK(f.t, wait.Poll(f.t.Context(), func(context.Context) error {
 			mounts, err := tryRead(at, "sys/auth")
 			if err != nil {
 				return err
@@ -193,7 +195,7 @@ func (f *nodes) runs(version string) {
 func (f *nodes) standby() *baotest.Node {
 	f.t.Helper()
 	leader, err := f.Leader(f.t.Context())
-	check(f.t, err)
+	must.OK(f.t, err)
 	for _, n := range f.Nodes {
 		if n != leader {
 			return n

@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // One host through what happens to hosts, and what an operator reads of it each time.
@@ -19,7 +20,7 @@ func TestDetail(t *testing.T) {
 	says := func(next string) *Detail {
 		t.Helper()
 		d, err := Describe(f, "web"), f.Err()
-		check(t, err)
+		must.OK(t, err)
 		if got := strings.Join(d.Next, "; "); !strings.HasPrefix(got, next) || next == "" && got != "" {
 			t.Errorf("next is %q, not %q", got, next)
 		}
@@ -33,7 +34,7 @@ func TestDetail(t *testing.T) {
 		t.Errorf("after the first boot: %+v", d.Boots)
 	}
 	web.TPM.Reset()
-	check(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
+	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	web.LogIn()
 	d := says("")
 	if changes := d.Boots[0].Moved; len(changes) != 1 || changes[0].PCR != 4 {

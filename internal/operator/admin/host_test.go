@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestOpen(t *testing.T) {
@@ -39,7 +40,7 @@ func TestHosts(t *testing.T) {
 		"unseen just so": {Query{Unseen: time.Nanosecond}, []string{"db", "web1", "web2"}},
 	} {
 		hosts, err := Hosts(f, row.query), f.Err()
-		check(t, err)
+		must.OK(t, err)
 		var names []string
 		for _, h := range hosts {
 			names = append(names, h.Name)
@@ -55,7 +56,7 @@ func TestHosts(t *testing.T) {
 		t.Errorf("%+v, %v", h, err)
 	}
 	h, err := f.Host("db"), f.Err()
-	check(t, err)
+	must.OK(t, err)
 	if h.LastRefusal == nil || h.LastRefusal.Rule != "host-disabled" || time.Since(h.LastRefusal.At) > time.Minute || !h.LastSeen.IsZero() {
 		t.Errorf("%+v, refused %+v", h, h.LastRefusal)
 	}

@@ -25,6 +25,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -46,7 +47,7 @@ func TestOneNode(t *testing.T) {
 			change(t, root, "sys/namespaces/"+namespace, nil)
 			t.Setenv("BAO_NAMESPACE", namespace)
 			server, err := connect(t)
-			check(t, err)
+			must.OK(t, err)
 			part.test(t, c, server)
 		})
 	}
@@ -55,7 +56,7 @@ func TestOneNode(t *testing.T) {
 func change(t *testing.T, server *openbao.Client, path string, data map[string]any) map[string]any {
 	t.Helper()
 	answer, err := server.Make(openbao.Write(path, data)), server.Err()
-	check(t, err)
+	must.OK(t, err)
 	return answer
 }
 
@@ -89,9 +90,9 @@ func testTyped(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	wish := here(c)
 	wish.Keylime = true
 	plan, err := look(server, wish)
-	check(t, err)
+	must.OK(t, err)
 	bao, err := baotest.FindBao()
-	check(t, err)
+	must.OK(t, err)
 	command := exec.CommandContext(t.Context(), "sh", "-e")
 	command.Env = append(os.Environ(), "PATH="+filepath.Dir(bao)+":"+os.Getenv("PATH"), "BAO_FORMAT=json")
 	command.Stdin = strings.NewReader(strings.Join(plan.Commands(), "\n") + "\n")
@@ -104,7 +105,7 @@ func testTyped(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 		t.Errorf("what hosts boot is not recorded: %v, %v", role, err)
 	}
 	fleet, err := server.Fleet(), server.Err()
-	check(t, err)
+	must.OK(t, err)
 	if d := fleet.Document; d.Namespace != "typed" || d.Role != "omen" || d.PKI.Path != "pki_int" || d.KeylimeClients == nil {
 		t.Errorf("document %+v", d)
 	}
@@ -117,7 +118,7 @@ func testTaken(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	change(t, server, "sys/mounts/secret", map[string]any{"type": "kv"})
 	others := func() map[string]any {
 		mounts, err := tryRead(server, "sys/mounts")
-		check(t, err)
+		must.OK(t, err)
 		delete(mounts, "pki_int/")
 		return mounts
 	}
@@ -127,13 +128,13 @@ func testTaken(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	wish := here(c)
 	wish.PKI = "pki_int"
 	plan, err := look(server, wish)
-	check(t, err)
+	must.OK(t, err)
 	if words := plan.Steps[len(plan.Steps)-2].Words; !strings.HasPrefix(words, "in pki_int, for all certificates that it issues") {
 		t.Errorf("it does not say that it changes pki_int, but: %s", words)
 	}
-	check(t, plan.Do())
+	must.OK(t, plan.Do())
 	fleet, err := server.Fleet(), server.Err()
-	check(t, err)
+	must.OK(t, err)
 	if fleet.PKI.Path != "pki_int" || strings.TrimSpace(fleet.PKI.Root) != strings.TrimSpace(root) {
 		t.Errorf("the document has %+v", fleet.PKI)
 	}
@@ -141,9 +142,9 @@ func testTaken(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 		t.Errorf("other mounts were\n%v\nand are\n%v", before, after)
 	}
 	issuer, err := tryRead(server, "pki_int/issuer/default")
-	check(t, err)
+	must.OK(t, err)
 	crl, err := tryRead(server, "pki_int/config/crl")
-	check(t, err)
+	must.OK(t, err)
 	if issuer["leaf_not_after_behavior"] != "truncate" || crl["auto_rebuild"] != true || crl["expiry"] != "100h" {
 		t.Errorf("issuer %v, CRL %v", issuer["leaf_not_after_behavior"], crl)
 	}
@@ -191,17 +192,17 @@ func listener(t *testing.T, certificate *tls.Certificate) string {
 // OpenBao can renew.
 func testOwnCertificate(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	_, err := initialize(server, here(c))
-	check(t, err)
+	must.OK(t, err)
 	change(t, server, "pki_int/roles/bao", map[string]any{"allow_any_name": true, "enforce_hostnames": false, "key_type": "ec", "ttl": "24h"})
 	issued := change(t, server, "pki_int/issue/bao", map[string]any{"common_name": "bao", "ip_sans": "127.0.0.1"})
 	pair, err := tls.X509KeyPair([]byte(issued["certificate"].(string)+"\n"+issued["issuing_ca"].(string)), []byte(issued["private_key"].(string)))
-	check(t, err)
+	must.OK(t, err)
 	fleet, err := server.Fleet(), server.Err()
-	check(t, err)
+	must.OK(t, err)
 	ca, err := os.ReadFile(c.CAFile)
-	check(t, err)
+	must.OK(t, err)
 	both := filepath.Join(t.TempDir(), "ca.pem")
-	check(t, os.WriteFile(both, []byte(string(ca)+fleet.PKI.Root), 0o600))
+	must.OK(t, os.WriteFile(both, []byte(string(ca)+fleet.PKI.Root), 0o600))
 	t.Setenv("BAO_CACERT", both)
 	refuses(t, server, admin.Setup{Addresses: []string{listener(t, &pair)}}, "no host can log in", "must not renew it")
 }
@@ -214,15 +215,15 @@ func testUnknownCA(t *testing.T, _ *baotest.Cluster, server *openbao.Client) {
 // that people have printed.
 func testChanged(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	first, err := initialize(server, here(c))
-	check(t, err)
+	must.OK(t, err)
 	wish := admin.Setup{Addresses: []string{balance(t, c), c.Nodes[0].Address}}
 	second, err := initialize(server, wish)
-	check(t, err)
+	must.OK(t, err)
 	if first.Digest == second.Digest || len(second.Addresses) != 2 || second.Revision == first.Revision {
 		t.Errorf("%+v, then %+v", first, second)
 	}
 	old, err := tryRead(server, "auth/tpm/join-document/"+first.Digest)
-	check(t, err)
+	must.OK(t, err)
 	if joindoc.Digest([]byte(old["document"].(string))) != first.Digest {
 		t.Error("the document of before is gone")
 	}
@@ -232,15 +233,15 @@ func testChanged(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 // host accepts.
 func testRepeated(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	first, err := initialize(server, here(c))
-	check(t, err)
+	must.OK(t, err)
 	repeated := first.Document
 	repeated.Addresses = slices.Repeat(repeated.Addresses, 3)
 	encoded, err := repeated.Encode()
-	check(t, err)
+	must.OK(t, err)
 	stored := change(t, server, "auth/tpm/join-document", map[string]any{"document": string(encoded)})
 	change(t, server, "auth/tpm/fleet", map[string]any{"revision": first.Revision, "join_document": stored["sha256"]})
 	fleet, err := initialize(server, admin.Setup{})
-	check(t, err)
+	must.OK(t, err)
 	if !slices.Equal(fleet.Addresses, c.Addresses()) {
 		t.Errorf("hosts are given %q", fleet.Addresses)
 	}
@@ -253,14 +254,14 @@ func testDenied(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	change(t, server.In(""), "sys/policies/acl/all-but-one", map[string]any{
 		"policy": everything + "\n" + `path "denied/auth/tpm/role/omen" { capabilities = ["read"] }`})
 	root, err := c.Nodes[0].Admin()
-	check(t, err)
+	must.OK(t, err)
 	token, err := root.Auth().Token().CreateWithContext(t.Context(), &api.TokenCreateRequest{Policies: []string{"all-but-one"}, TTL: "10m"})
-	check(t, err)
+	must.OK(t, err)
 	t.Setenv("BAO_TOKEN", token.Auth.ClientToken)
 	limited, err := connect(t)
-	check(t, err)
+	must.OK(t, err)
 	plan, err := look(limited, here(c))
-	check(t, err)
+	must.OK(t, err)
 	err = plan.Do()
 	if err == nil || !openbao.Denied(err) || !strings.Contains(errhint.Of(err), "bao token capabilities auth/tpm/role/omen") {
 		t.Fatalf("%v\nhint %q", err, errhint.Of(err))
@@ -270,33 +271,33 @@ func testDenied(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 		t.Errorf("%d steps are done, want %d", plan.Done, done)
 	}
 	left, err := look(server, here(c))
-	check(t, err)
+	must.OK(t, err)
 	if len(left.Steps) != len(plan.Steps)-done {
 		t.Errorf("%d of %d steps were done, and %d are left", done, len(plan.Steps), len(left.Steps))
 	}
-	check(t, left.Do())
+	must.OK(t, left.Do())
 }
 
 // testByProgram has OpenBao know the plugin by the name of its program, and keeps it so.
 func testByProgram(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	const name = "openbao-plugin-auth-tpm"
 	digest, err := c.Nodes[0].Place(built[version])
-	check(t, err)
+	must.OK(t, err)
 	change(t, server.In(""), "sys/plugins/catalog/auth/"+name, map[string]any{"sha256": digest, "command": built[version].File, "version": version})
 	change(t, server, "sys/auth/tpm", map[string]any{"type": name, "plugin_version": version})
 	_, err = initialize(server, here(c))
-	check(t, err)
+	must.OK(t, err)
 
 	install(t, c.Nodes[0], later)
 	_, err = initialize(server, here(c))
-	check(t, err)
+	must.OK(t, err)
 	mount, err := tryRead(server, "sys/auth/tpm")
-	check(t, err)
+	must.OK(t, err)
 	if mount["type"] != name || mount["running_plugin_version"] != later {
 		t.Errorf("the mount is %v", mount)
 	}
 	plan, err := look(server, here(c))
-	check(t, err)
+	must.OK(t, err)
 	for _, s := range plan.Steps {
 		t.Errorf("still missing: %s", s.Words)
 	}
@@ -309,10 +310,10 @@ func testSealed(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	if _, err := tryRead(server, "sys/auth"); !strings.Contains(errhint.Of(err), "unseal it") {
 		t.Errorf("%v\nhint %q", err, errhint.Of(err))
 	}
-	check(t, c.Nodes[0].Stop())
-	check(t, c.Nodes[0].Start(t.Context()))
+	must.OK(t, c.Nodes[0].Stop())
+	must.OK(t, c.Nodes[0].Start(t.Context()))
 	_, err := initialize(server, here(c))
-	check(t, err)
+	must.OK(t, err)
 }
 
 // testNoFolder is a server whose configuration names no plugin directory: only a person
@@ -322,7 +323,7 @@ func testNoFolder(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	refuses(t, server, here(c), "no plugin directory", "plugin_directory = \"/usr/lib/openbao/plugins\"\n  systemctl restart openbao.service\nthen run omen init again")
 	configure(t, c.Nodes[0], func(text string) string { return strings.Replace(text, "# plugin_directory", "plugin_directory", 1) })
 	_, err := initialize(server, here(c))
-	check(t, err)
+	must.OK(t, err)
 }
 
 // testNoWay is a node whose address for clients cannot be used from here. Only what could stop
@@ -333,7 +334,7 @@ func testNoWay(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 	wish := here(c)
 	wish.Installed = true
 	_, err := initialize(server, wish)
-	check(t, err)
+	must.OK(t, err)
 	plan, err := look(server, admin.Setup{})
 	if err != nil || len(plan.Steps) > 0 || len(plan.Notes) != 1 || !strings.Contains(plan.Notes[0], "cannot ask") {
 		t.Errorf("afterwards: %+v, %v", plan, err)
@@ -347,7 +348,7 @@ func testPlainHTTP(t *testing.T, c *baotest.Cluster, server *openbao.Client) {
 		t.Fatalf("%+v, %v", plan, err)
 	}
 	_, err := initialize(server, here(c))
-	check(t, err)
+	must.OK(t, err)
 }
 
 func setAPIAddress(t *testing.T, n *baotest.Node, address string) {
@@ -360,10 +361,10 @@ func setAPIAddress(t *testing.T, n *baotest.Node, address string) {
 // configure changes a server's configuration and restarts it.
 func configure(t *testing.T, n *baotest.Node, edit func(string) string) {
 	t.Helper()
-	check(t, n.Stop())
+	must.OK(t, n.Stop())
 	path := filepath.Join(filepath.Dir(n.PluginFolder()), "node.hcl")
 	text, err := os.ReadFile(path)
-	check(t, err)
-	check(t, os.WriteFile(path, []byte(edit(string(text))), 0o600))
-	check(t, n.Start(t.Context()))
+	must.OK(t, err)
+	must.OK(t, os.WriteFile(path, []byte(edit(string(text))), 0o600))
+	must.OK(t, n.Start(t.Context()))
 }

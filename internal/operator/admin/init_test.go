@@ -11,13 +11,14 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // again runs omen init twice. The second run, without options, must find nothing to do.
 func again(t *testing.T, bao *openbao.Client, setup Setup) *Plan {
 	t.Helper()
 	p, _ := Init(bao, setup)
-	check(t, p.Do())
+	must.OK(t, p.Do())
 	if left, _ := Init(bao, Setup{}); left.Err() != nil || len(left.Steps) > 0 {
 		t.Fatalf("left to do: %q, %v", left.Commands(), left.Err())
 	}

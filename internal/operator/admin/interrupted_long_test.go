@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // line is the way to OpenBao, which breaks: after so many writes one more is made, and
@@ -36,9 +37,9 @@ func lay(t *testing.T, c *baotest.Cluster) *line {
 	t.Helper()
 	l := new(line)
 	target, err := url.Parse(c.Nodes[0].Address)
-	check(t, err)
+	must.OK(t, err)
 	ca, err := os.ReadFile(c.CAFile)
-	check(t, err)
+	must.OK(t, err)
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca)
 	way := httputil.NewSingleHostReverseProxy(target)
@@ -57,7 +58,7 @@ func lay(t *testing.T, c *baotest.Cluster) *line {
 	}))
 	t.Cleanup(server.Close)
 	both := filepath.Join(t.TempDir(), "ca.pem")
-	check(t, os.WriteFile(both, append(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})...), 0o600))
+	must.OK(t, os.WriteFile(both, append(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})...), 0o600))
 	t.Setenv("BAO_ADDR", server.URL)
 	t.Setenv("BAO_CACERT", both)
 	return l
@@ -74,10 +75,10 @@ func TestInterrupted(t *testing.T) {
 	for writes := int64(0); ; writes++ {
 		namespace := fmt.Sprintf("n%d", writes)
 		_, err := root.Make(openbao.Write("sys/namespaces/"+namespace, nil)), root.Err()
-		check(t, err)
+		must.OK(t, err)
 		t.Setenv("BAO_NAMESPACE", namespace)
 		server, err := connect(t)
-		check(t, err)
+		must.OK(t, err)
 
 		way.writes.Store(writes)
 		if _, err := initialize(server, wish); err == nil {
@@ -99,7 +100,7 @@ func TestInterrupted(t *testing.T) {
 func isReady(t *testing.T, server *openbao.Client, wish admin.Setup) {
 	t.Helper()
 	plan, err := look(server, wish)
-	check(t, err)
+	must.OK(t, err)
 	for _, s := range plan.Steps {
 		t.Errorf("%s: still missing: %s", server.Namespace, s.Words)
 	}

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The plugin of this tree as two releases.
@@ -23,27 +24,27 @@ func start(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 	t.Helper()
 	for _, v := range []string{version, later} {
 		plugin, err := baotest.BuildPlugin(t.Context(), t.TempDir(), v)
-		check(t, err)
+		must.OK(t, err)
 		built[v] = plugin
 	}
 	c, err := baotest.Start(t.Context(), baotest.Config{Nodes: nodes})
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() {
 		for _, n := range c.Nodes {
 			if text, err := os.ReadFile(n.LogFile()); err == nil && t.Failed() {
 				t.Logf("%s says at last:\n%s", n.Name, text[max(0, len(text)-3000):])
 			}
 		}
-		check(t, c.Close())
+		must.OK(t, c.Close())
 	})
 	root, err := c.Nodes[0].Admin()
-	check(t, err)
+	must.OK(t, err)
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BAO_ADDR", c.Nodes[0].Address)
 	t.Setenv("BAO_CACERT", c.CAFile)
 	t.Setenv("BAO_TOKEN", root.Token())
 	server, err := connect(t)
-	check(t, err)
+	must.OK(t, err)
 	return c, server
 }
 
@@ -51,14 +52,7 @@ func start(t *testing.T, nodes int) (*baotest.Cluster, *openbao.Client) {
 func install(t *testing.T, n *baotest.Node, version string) {
 	t.Helper()
 	_, err := n.Place(built[version])
-	check(t, err)
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 }
 
 // here is a wish for servers on the loopback, which omen does not offer by itself.

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var server *fleettest.Server
@@ -23,13 +24,6 @@ func open(t *testing.T) (*fleettest.Fleet, *openbao.Client) {
 func connect(t *testing.T) *openbao.Client {
 	t.Helper()
 	bao := openbao.Open(t.Context())
-	check(t, bao.Err())
+	must.OK(t, bao.Err())
 	return bao
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

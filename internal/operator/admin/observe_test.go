@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -21,7 +22,7 @@ func TestThereAndBack(t *testing.T) {
 	}
 	f.Ready()
 	f.Write(testfleet.Auth+"/role/"+testfleet.Role, map[string]any{"secure_boot": "monitor"})
-	check(t, r.do(t.Context()))
+	must.OK(t, r.do(t.Context()))
 	if d := r.diff(t); !d.Empty() || !strings.Contains(fmt.Sprint(d.Remarks), "after its first login") {
 		t.Errorf("left to do: %v, %v", d.Changes(), d.Remarks)
 	}
@@ -34,6 +35,6 @@ func TestThereAndBack(t *testing.T) {
 	if d := r.diff(t); len(d.Hosts) != 1 || !strings.Contains(d.Hosts[0].String(), "is refused if its boot state changes") {
 		t.Fatalf("after its first login: %v, %v", d.Hosts, d.Remarks)
 	}
-	check(t, r.do(t.Context()))
+	must.OK(t, r.do(t.Context()))
 	host.LogIn()
 }

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
 	testfleet "funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // liar is a machine that reports the TPM of another one, and that it has joined.
@@ -43,7 +44,7 @@ func TestUnprovenTPM(t *testing.T) {
 			t.Fatalf("%s: %v; record %+v, bans %v", wayIn, err, bao.Host(wayIn), bao.Bans())
 		}
 		r.Shell = &honest
-		check(t, r.do(t.Context()))
+		must.OK(t, r.do(t.Context()))
 		if !r.diff(t).Empty() {
 			t.Errorf("%s: the true machine has not joined", wayIn)
 		}
@@ -80,7 +81,7 @@ func TestJoinedUnderAnotherName(t *testing.T) {
 	f.Ready()
 	r := newRun(t, bao, bao.Address, "[host.db]\nnginx=[\"db.test\"]\n")
 	r.Options.NoSSH, r.Shell = false, &renamed{liar{shell{machines: map[string]*testfleet.Host{"db": f.Host("db")}}, func() {}}}
-	if check(t, r.do(t.Context())); !r.diff(t).Empty() {
+	if must.OK(t, r.do(t.Context())); !r.diff(t).Empty() {
 		t.Error("it has not joined")
 	}
 }

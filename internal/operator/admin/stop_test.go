@@ -10,11 +10,12 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func do(t *testing.T, p *Plan) *Plan {
 	t.Helper()
-	check(t, p.Do())
+	must.OK(t, p.Do())
 	return p
 }
 
@@ -88,10 +89,10 @@ func TestRemoveGoesOn(t *testing.T) {
 		made.PKIRole(fleettest.Clients, "web.client", []string{"web.example.test"}, nil)
 		web.LogIn()
 		p, err := planned(Remove(f.Try(), "web"))
-		check(t, err)
+		must.OK(t, err)
 		whole = len(p.Steps)
 		p.Steps = p.Steps[:stop]
-		check(t, p.Do())
+		must.OK(t, p.Do())
 		do(t, Remove(f, "web"))
 		for _, path := range []string{fleettest.PKI + "/roles", fleettest.Clients + "/roles", fleettest.Auth + "/host", "identity/entity/id"} {
 			if left := made.List(path); len(left) > 0 {
@@ -124,7 +125,7 @@ func TestReplaceAndRelease(t *testing.T) {
 		t.Errorf("again: %+v, %v", p, err)
 	}
 	banned, err := f.Bans(), f.Err()
-	check(t, err)
+	must.OK(t, err)
 	if len(banned) != 1 || banned[0].Name != string(old.ID) || banned[0].Host != "web" || banned[0].At.IsZero() {
 		t.Errorf("banned %+v", banned)
 	}
@@ -157,7 +158,7 @@ func TestFailedStep(t *testing.T) {
 	made, f := open(t)
 	made.Enrol("web", "nginx", "web.example.test")
 	p, err := planned(Remove(f.Try(), "web"))
-	check(t, err)
+	must.OK(t, err)
 	p.Steps[1].changes[0].Path = "sys/policies/acl/root"
 	err = p.Do()
 	if err == nil || p.Done != 1 {
@@ -174,7 +175,7 @@ func TestRevoke(t *testing.T) {
 	shared := a.Renew(fleettest.PKI, "a.nginx", "www.example.test")
 	others := b.Renew(fleettest.PKI, "b.nginx", "b.example.test")
 	r, err := revoke(f, "a")
-	check(t, err)
+	must.OK(t, err)
 	if len(r.Revoked) != 2 || len(r.Shared) != 1 || r.Shared[0].Serial != shared || !slices.Equal(r.Shared[0].Hosts, []string{"b"}) ||
 		len(r.Missing) != 1 || !strings.HasPrefix(r.Missing[0], "unkept (a.example.test), good until ") {
 		t.Errorf("%+v", r)

@@ -23,7 +23,9 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/tpmsim"
 )
@@ -86,15 +88,15 @@ func TestThreeNodes(t *testing.T) {
 	}
 
 	t.Log("another TPM, then wrong shares, then the right ones")
-	check(t, nodes[1].tpm.Stop())
+	must.OK(t, nodes[1].tpm.Stop())
 	board, err := tpmsim.DeviceState(t, 3).Start(tpmsim.Options{Dir: filepath.Dir(nodes[1].tpm.Socket())})
-	check(t, err)
-	t.Cleanup(func() { check(t, board.Stop()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, board.Stop()) })
 	nodes[1].tpm = board
 	powerCut(t, nodes, "", "kept by another TPM", "")
 	serves(t, nodes[0], nodes[2])
 	_, err = nodes[1].api.Sys().Unseal(paper[2]) // somebody has begun to type
-	check(t, err)
+	must.OK(t, err)
 	if err := nodes[1].prepare().Keep(t.Context(), sharesOf(t, paper[0], strings.Repeat("00", 32)+"01")); !errors.Is(err, errWrong) {
 		t.Fatalf("a right share and a wrong one: %v", err)
 	}
@@ -117,7 +119,7 @@ func found(t *testing.T, nodes []*node) (paper []string) {
 	t.Helper()
 	await(t, func() (err error) { _, err = nodes[0].api.Sys().SealStatus(); return err })
 	made, err := nodes[0].api.Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2})
-	check(t, err)
+	must.OK(t, err)
 	t.Setenv("BAO_TOKEN", made.RootToken)
 	for _, n := range nodes {
 		n.api.SetToken(made.RootToken)
@@ -151,11 +153,11 @@ func active(t *testing.T, nodes []*node) (leader *node) {
 func rotate(t *testing.T, client *api.Client, paper []string) []string {
 	t.Helper()
 	begun, err := client.Sys().RotateRootInit(&api.RotateInitRequest{SecretShares: 3, SecretThreshold: 2})
-	check(t, err)
+	must.OK(t, err)
 	_, err = client.Sys().RotateRootUpdate(paper[0], begun.Nonce)
-	check(t, err)
+	must.OK(t, err)
 	done, err := client.Sys().RotateRootUpdate(paper[1], begun.Nonce)
-	check(t, err)
+	must.OK(t, err)
 	return done.KeysB64
 }
 
@@ -163,16 +165,16 @@ func rotate(t *testing.T, client *api.Client, paper []string) []string {
 func powerCut(t *testing.T, nodes []*node, failures ...string) {
 	t.Helper()
 	for _, n := range nodes {
-		check(t, n.process.Process.Kill())
+		must.OK(t, n.process.Process.Kill())
 	}
 	for _, n := range nodes {
 		_ = n.process.Wait()
-		check(t, n.tpm.Reboot())
+		must.OK(t, n.tpm.Reboot())
 		n.start()
 	}
 	for i, err := range openbao.Each(nodes, func(n *node) error { _, err := n.Open(t.Context()); return err }) {
 		s, asked := nodes[i].api.Sys().SealStatus()
-		check(t, asked)
+		must.OK(t, asked)
 		fails := failures[i] != ""
 		explained := err != nil && strings.Contains(err.Error(), failures[i]) && strings.HasPrefix(errhint.Of(err), "run omen auto-unseal")
 		if s.Sealed != fails || s.Progress != 0 || fails && !explained || !fails && err != nil {
@@ -207,11 +209,11 @@ func newNodes(t *testing.T) (nodes []*node) {
 	t.Helper()
 	dir := t.TempDir()
 	ca, err := listenerca.New("listener")
-	check(t, err)
+	must.OK(t, err)
 	certificate, key, err := ca.ServerPair("bao", nil, []net.IP{net.IPv4(127, 0, 0, 1)})
-	check(t, err)
+	must.OK(t, err)
 	for name, content := range map[string][]byte{"ca.pem": ca.PEM(), "tls.crt": certificate, "tls.key": key, "systemctl": []byte(quietSystemctl)} {
-		check(t, os.WriteFile(filepath.Join(dir, name), content, 0o700))
+		must.OK(t, os.WriteFile(filepath.Join(dir, name), content, 0o700))
 	}
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	t.Setenv("BAO_CACERT", filepath.Join(dir, "ca.pem"))
@@ -224,19 +226,19 @@ func newNodes(t *testing.T) (nodes []*node) {
 func newNode(t *testing.T, dir string, i int) *node {
 	t.Helper()
 	chip, err := tpmsim.DeviceState(t, i).Start(tpmsim.Options{Dir: t.TempDir()})
-	check(t, err)
+	must.OK(t, err)
 	n := &node{Machine: Machine{Root: t.TempDir(), Device: chip.Device()}, t: t, dir: dir, tpm: chip}
 	config := strings.NewReplacer("{n}", fmt.Sprint(i), "{root}", n.Root, "{join}", map[bool]string{true: joinFirst}[i > 0])
-	check(t, os.WriteFile(n.Root+"/node.hcl", []byte(config.Replace(nodeConfig)), 0o600))
+	must.OK(t, os.WriteFile(n.Root+"/node.hcl", []byte(config.Replace(nodeConfig)), 0o600))
 	n.api, err = api.NewClient(nil)
-	check(t, errors.Join(err, n.api.SetAddress(fmt.Sprintf("https://127.0.0.1:82%d0", i))))
+	must.OK(t, errors.Join(err, n.api.SetAddress(fmt.Sprintf("https://127.0.0.1:82%d0", i))))
 	n.start()
 	t.Cleanup(func() {
 		_, _ = n.process.Process.Kill(), n.process.Wait()
 		if said := n.log.String(); t.Failed() {
 			t.Log(said[max(0, len(said)-2000):])
 		}
-		check(t, chip.Stop())
+		must.OK(t, chip.Stop())
 	})
 	return n
 }
@@ -244,11 +246,11 @@ func newNode(t *testing.T, dir string, i int) *node {
 func (n *node) start() {
 	n.t.Helper()
 	bao, err := baotest.FindBao()
-	check(n.t, err)
+	must.OK(n.t, err)
 	n.process = exec.Command(bao, "server", "-log-level=error", "-config="+n.Root+"/node.hcl")
 	n.process.Dir, n.process.Stderr = n.dir, &n.log
 	n.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	check(n.t, n.process.Start())
+	must.OK(n.t, n.process.Start())
 	placeInUnit(n.t, n.Root, n.process.Process.Pid)
 }
 
@@ -260,18 +262,18 @@ func (n *node) ask() (*Setup, error) {
 func (n *node) prepare() *Setup {
 	n.t.Helper()
 	s, err := n.ask()
-	check(n.t, err)
+	must.OK(n.t, err)
 	return s
 }
 
 func (n *node) keep(paper []string) {
 	n.t.Helper()
-	check(n.t, n.prepare().Keep(n.t.Context(), sharesOf(n.t, paper[:2]...)))
+	must.OK(n.t, n.prepare().Keep(n.t.Context(), sharesOf(n.t, paper[:2]...)))
 }
 
 func await(t *testing.T, ask func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	check(t, testnet.Await(ctx, func(context.Context) error { return ask() }))
+	must.OK(t, wait.Poll(ctx, func(context.Context) error { return ask() }))
 }

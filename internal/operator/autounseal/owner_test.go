@@ -20,6 +20,7 @@ import (
 	"syscall"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -32,21 +33,21 @@ func cgroupTree(t *testing.T) (top, root string) {
 		t.Fatal("this test needs a mounted cgroup2 file system, and root")
 	}
 	own, err := os.ReadFile("/proc/self/cgroup")
-	check(t, err)
+	must.OK(t, err)
 	_, path, _ := strings.Cut("\n"+string(own), "\n0::")
 	path, _, _ = strings.Cut(path, "\n")
 	top, err = os.MkdirTemp(filepath.Join(mount, path), "omen-test-")
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() {
 		groups, err := subtree(top)
-		check(t, err)
+		must.OK(t, err)
 		for _, group := range slices.Backward(groups) {
-			check(t, syscall.Rmdir(group))
+			must.OK(t, syscall.Rmdir(group))
 		}
 	})
 	root = t.TempDir()
-	check(t, os.MkdirAll(filepath.Join(root, filepath.Dir(cgroupMount)), 0o755))
-	check(t, os.Symlink(top, filepath.Join(root, cgroupMount)))
+	must.OK(t, os.MkdirAll(filepath.Join(root, filepath.Dir(cgroupMount)), 0o755))
+	must.OK(t, os.Symlink(top, filepath.Join(root, cgroupMount)))
 	return top, root
 }
 
@@ -54,24 +55,24 @@ func cgroupTree(t *testing.T) (top, root string) {
 // has accepted.
 func listenInCgroup(t *testing.T, group, listen, dial string) *net.TCPConn {
 	t.Helper()
-	check(t, os.MkdirAll(group, 0o755))
+	must.OK(t, os.MkdirAll(group, 0o755))
 	dir, err := os.Open(group)
-	check(t, err)
+	must.OK(t, err)
 	defer dir.Close()
 	server := exec.Command("/proc/self/exe", "-test.run=^TestOwnerIsTheCgroupOfTheListener$")
 	server.Env = append(os.Environ(), listenKey+"="+listen)
 	server.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(dir.Fd())}
 	output, err := server.StdoutPipe()
-	check(t, err)
-	check(t, server.Start())
+	must.OK(t, err)
+	must.OK(t, server.Start())
 	t.Cleanup(func() { server.Wait() })
 	port, err := bufio.NewReader(output).ReadString('\n')
-	check(t, err)
+	must.OK(t, err)
 	conn, err := net.Dial("tcp", net.JoinHostPort(dial, strings.TrimSpace(port)))
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { conn.Close() })
 	_, err = conn.Read(make([]byte, 1))
-	check(t, err)
+	must.OK(t, err)
 	return conn.(*net.TCPConn)
 }
 
@@ -80,10 +81,10 @@ const listenKey = "OMEN_TEST_LISTEN"
 
 func serveOneConnection(t *testing.T, address string) {
 	listener, err := net.Listen("tcp", address)
-	check(t, err)
+	must.OK(t, err)
 	fmt.Println(listener.Addr().(*net.TCPAddr).Port)
 	conn, err := listener.Accept()
-	check(t, err)
+	must.OK(t, err)
 	conn.Write([]byte{0})
 	io.Copy(io.Discard, conn)
 }
@@ -95,7 +96,7 @@ func TestOwnerIsTheCgroupOfTheListener(t *testing.T) {
 		return
 	}
 	top, root := cgroupTree(t)
-	check(t, os.MkdirAll(filepath.Join(top, "system.slice/openbao.service"), 0o755))
+	must.OK(t, os.MkdirAll(filepath.Join(top, "system.slice/openbao.service"), 0o755))
 	for _, c := range []struct {
 		group, listen, dial string
 		owns                bool
@@ -121,8 +122,8 @@ func TestOwnerIsTheCgroupOfTheListener(t *testing.T) {
 func placeInUnit(t *testing.T, root string, pid int) {
 	t.Helper()
 	group := filepath.Join(root, cgroupMount, "systemd/system.slice/openbao.service")
-	check(t, os.MkdirAll(group, 0o755))
-	check(t, os.WriteFile(filepath.Join(group, "cgroup.procs"), fmt.Appendln(nil, pid), 0o644))
+	must.OK(t, os.MkdirAll(group, 0o755))
+	must.OK(t, os.WriteFile(filepath.Join(group, "cgroup.procs"), fmt.Appendln(nil, pid), 0o644))
 }
 
 // processOfNobody starts a process that does not run as root, and returns its ID.
@@ -130,7 +131,7 @@ func processOfNobody(t *testing.T) int {
 	t.Helper()
 	process := exec.CommandContext(t.Context(), "sleep", "600")
 	process.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
-	check(t, process.Start())
+	must.OK(t, process.Start())
 	t.Cleanup(func() { process.Wait() })
 	return process.Process.Pid
 }
@@ -151,14 +152,14 @@ func TestOwnerIsVerifiedForEachShare(t *testing.T) {
 	}))
 	ca := testca.New(t, "listener")
 	pair, err := tls.X509KeyPair(ca.Issue(t, testca.Want{Name: "bao", IPs: []string{"127.0.0.1"}, Usages: testca.Server()}))
-	check(t, err)
+	must.OK(t, err)
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 	server.StartTLS()
 	defer server.Close()
 
 	l := listener{Address: server.Listener.Addr().String(), Name: "127.0.0.1", CA: string(ca.RootPEM), owner: owner{root: root, unit: "openbao.service"}}
 	s, err := l.status(t.Context())
-	check(t, err)
+	must.OK(t, err)
 	err = l.enter(t.Context(), s, sharesOf(t, strings.Repeat("a1", 33), strings.Repeat("b2", 33)))
 	if !errors.Is(err, errOwner) || received.Load() != 1 {
 		t.Errorf("the listener received %d shares: %v", received.Load(), err)
@@ -168,18 +169,18 @@ func TestOwnerIsVerifiedForEachShare(t *testing.T) {
 // When the connection does not exist, the kernel describes the listener at that port instead.
 func TestListenerIsNotMistakenForThePeer(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	must.OK(t, err)
 	defer listener.Close()
 	conn, err := net.Dial("tcp", listener.Addr().String())
-	check(t, err)
+	must.OK(t, err)
 	defer conn.Close()
 	accepted, err := listener.Accept()
-	check(t, err)
+	must.OK(t, err)
 	_, err = findPeer(conn.(*net.TCPConn))
-	check(t, err)
+	must.OK(t, err)
 
-	check(t, accepted.(*net.TCPConn).SetLinger(0)) // a reset leaves no socket behind
-	check(t, accepted.Close())
+	must.OK(t, accepted.(*net.TCPConn).SetLinger(0)) // a reset leaves no socket behind
+	must.OK(t, accepted.Close())
 	conn.Read(make([]byte, 1))
 	if peer, err := findPeer(conn.(*net.TCPConn)); !errors.Is(err, errRemotePeer) {
 		t.Errorf("found %+v, %v", peer, err)
@@ -194,7 +195,7 @@ func TestOnlyRootIsTrustedWithoutSystemd(t *testing.T) {
 	if owns, _ := unit.owns(peerSocket{uid: 65534}); owns {
 		t.Error("without systemd, another user's listener is accepted")
 	}
-	check(t, os.MkdirAll(filepath.Join(unit.root, cgroupMount, "systemd/system.slice"), 0o755))
+	must.OK(t, os.MkdirAll(filepath.Join(unit.root, cgroupMount, "systemd/system.slice"), 0o755))
 	if owns, _ := unit.owns(peerSocket{uid: 0}); owns {
 		t.Error("with systemd, root's listener is accepted although the unit does not run")
 	}

@@ -16,21 +16,15 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func sharesOf(t *testing.T, texts ...string) (shares Shares) {
 	t.Helper()
 	for _, text := range texts {
-		check(t, shares.Add(text))
+		must.OK(t, shares.Add(text))
 	}
 	return shares
 }
@@ -61,7 +55,7 @@ func TestSharesDoNotPrint(t *testing.T) {
 	for _, value := range []any{shares, &shares, struct{ hidden Shares }{shares}} {
 		fmt.Fprintf(&shown, "%[1]v %+[1]v %#[1]v %[1]x", value)
 		slog.New(slog.NewTextHandler(&shown, nil)).Info("", "shares", value)
-		check(t, json.NewEncoder(&shown).Encode(value))
+		must.OK(t, json.NewEncoder(&shown).Encode(value))
 	}
 	if regexp.MustCompile(`AAAA|41414141|65 65|0x41,|QUFB`).MatchString(shown.String()) {
 		t.Error(shown.String())
@@ -71,8 +65,8 @@ func TestSharesDoNotPrint(t *testing.T) {
 func TestOnlyItsTPMGivesSharesBack(t *testing.T) {
 	chip, shares := tpmsim.Start(t), sharesOf(t, strings.Repeat("41", 33), strings.Repeat("42", 33))
 	blobs, err := seal(t.Context(), chip.Device(), shares)
-	check(t, err)
-	check(t, chip.Reboot())
+	must.OK(t, err)
+	must.OK(t, chip.Reboot())
 	back, err := unseal(t.Context(), chip.Device(), blobs)
 	if err != nil || !reflect.DeepEqual(back.list(), shares.list()) {
 		t.Errorf("%x, %v", back.list(), err)

@@ -20,19 +20,13 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func readPEM(t testing.TB, file string) []byte {
 	t.Helper()
 	text, err := os.ReadFile(file)
-	check(t, err)
+	must.OK(t, err)
 	block, _ := pem.Decode(text)
 	if block == nil {
 		t.Fatalf("%s is not PEM", file)
@@ -43,7 +37,7 @@ func readPEM(t testing.TB, file string) []byte {
 func newRequest(t *testing.T, manufacturer, key string) *Request {
 	t.Helper()
 	r, err := NewRequest(manufacturer, readPEM(t, "testdata/"+key+".pem"))
-	check(t, err)
+	must.OK(t, err)
 	return r
 }
 

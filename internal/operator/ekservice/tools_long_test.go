@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -32,11 +33,11 @@ func TestAddressesMatchTPM2Tools(t *testing.T) {
 	tcti := "--tcti=swtpm:path=" + tpmsim.Start(t).Socket() // the tool needs a TPM even with --offline
 	for _, name := range []string{"intel-rsa", "intel-p256"} {
 		key, err := x509.ParsePKIXPublicKey(readPEM(t, "testdata/"+name+".pem"))
-		check(t, err)
+		must.OK(t, err)
 		public, err := attest.EKPublic(key)
-		check(t, err)
+		must.OK(t, err)
 		file := filepath.Join(t.TempDir(), "ek.pub")
-		check(t, os.WriteFile(file, tpm2.Marshal(tpm2.New2B(*public)), 0o600))
+		must.OK(t, os.WriteFile(file, tpm2.Marshal(tpm2.New2B(*public)), 0o600))
 		requested.Store("")
 		tool := exec.CommandContext(t.Context(), "tpm2_getekcertificate", tcti, "--offline", "--ek-public", file, server.URL)
 		tool.Env = []string{} // no proxy

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // lock is the fleet's lock as the auth method keeps it, at a server that has bad moments.
@@ -98,7 +100,7 @@ func TestLockOutlivesAPause(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := &lock{revision: 7, fails: fails}
-			check(t, connected(t, l).Locked(7, 9*time.Second, func(c *Client) error {
+			must.OK(t, connected(t, l).Locked(7, 9*time.Second, func(c *Client) error {
 				ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 				defer cancel()
 				for writes := 0; writes < 4 && Sleep(ctx, 10*time.Millisecond); {

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A request that a rate limit has refused was not carried out, and is sent again.
@@ -54,7 +56,7 @@ func TestPause(t *testing.T) {
 		}
 	}
 	_, err := sent(http.StatusNoContent, read)
-	check(t, err)
+	must.OK(t, err)
 	for _, status := range faults {
 		if n, err := sent(status, read); n != 2 || err != nil {
 			t.Errorf("%d at a read: %d requests, %v", status, n, err)
@@ -81,11 +83,11 @@ func TestRestart(t *testing.T) {
 	before.Close()
 	c.api.SetBackoff(func(_, _ time.Duration, _ int, _ *http.Response) time.Duration {
 		listener, err := net.Listen("tcp", before.Listener.Addr().String())
-		check(t, errors.Join(err, after.Listener.Close()))
+		must.OK(t, errors.Join(err, after.Listener.Close()))
 		after.Listener = listener
 		after.StartTLS()
 		return 0
 	})
 	c.Make(Write("any", nil))
-	check(t, c.Err())
+	must.OK(t, c.Err())
 }

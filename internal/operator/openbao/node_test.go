@@ -18,15 +18,16 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestBehindBalancer asks nodes that have one api_addr, and certificates with the name of their
 // load balancer only.
 func TestBehindBalancer(t *testing.T) {
 	ca, err := listenerca.New("test")
-	check(t, err)
+	must.OK(t, err)
 	path := filepath.Join(t.TempDir(), "ca.pem")
-	check(t, os.WriteFile(path, ca.PEM(), 0o600))
+	must.OK(t, os.WriteFile(path, ca.PEM(), 0o600))
 	answers := func(fields map[string]any) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			_ = json.NewEncoder(w).Encode(map[string]any{"data": fields[strings.TrimPrefix(r.URL.Path, "/v1/sys/")]})
@@ -34,9 +35,9 @@ func TestBehindBalancer(t *testing.T) {
 	}
 	serve := func(name string, ip net.IP, fields map[string]any) string {
 		certificate, key, err := ca.ServerPair(name, []string{name}, []net.IP{ip})
-		check(t, err)
+		must.OK(t, err)
 		pair, err := tls.X509KeyPair(certificate, key)
-		check(t, err)
+		must.OK(t, err)
 		s := httptest.NewUnstartedServer(answers(fields))
 		s.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 		s.Config.ErrorLog = log.New(io.Discard, "", 0) // the first handshake fails
@@ -55,7 +56,7 @@ func TestBehindBalancer(t *testing.T) {
 	t.Setenv("BAO_CACERT", path)
 	t.Setenv("BAO_TOKEN", "any")
 	server, err := connect(t)
-	check(t, err)
+	must.OK(t, err)
 
 	var list []any
 	for _, address := range []string{has, lacks} {
@@ -80,17 +81,10 @@ func TestBehindBalancer(t *testing.T) {
 func beside(t *testing.T, address string) string {
 	t.Helper()
 	_, port, err := net.SplitHostPort(strings.TrimPrefix(address, "https://"))
-	check(t, err)
+	must.OK(t, err)
 	number, err := net.LookupPort("tcp", port)
-	check(t, err)
+	must.OK(t, err)
 	return fmt.Sprintf("https://127.0.0.1:%d", number+1)
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func lackingNodes(server *Client) (addresses, notes []string, err error) {

@@ -11,13 +11,14 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // configure puts lines at the end of the operator's configuration of ssh.
 func (r *sshd) configure(t *testing.T, lines string) {
 	t.Helper()
 	config, err := os.ReadFile(filepath.Join(r.keys, "ssh_config"))
-	check(t, err)
+	must.OK(t, err)
 	r.write(t, "ssh_config", string(config)+lines)
 }
 
@@ -27,7 +28,7 @@ func TestTalkativeLogin(t *testing.T) {
 	r.known(t)
 	r.configure(t, "RemoteCommand tmux\n")
 	key, err := os.ReadFile(filepath.Join(r.keys, "operator.pub"))
-	check(t, err)
+	must.OK(t, err)
 	r.write(t, "operator.pub", `command="printf 'Welcome {'; eval \"$SSH_ORIGINAL_COMMAND\"" `+string(key))
 	if said, err := machineOf(r.host).run(t.Context(), nil, []string{"echo", "{}"}); err != nil || string(said) != "{}\n" {
 		t.Errorf("%q, %v", said, err)
@@ -41,7 +42,7 @@ func TestSudoWantsTerminal(t *testing.T) {
 	r.program(t, "sudo", `true 2>/dev/null </dev/tty || { echo >>"$0.refused"; head -c 9 >/dev/null; echo "sudo: you must have a TTY" >&2; exit 1; }
 shift 2; exec "$@"`)
 	own := t.TempDir() // the test's server only has root
-	check(t, os.WriteFile(own+"/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+r.keys+"/ssh_config -l root \"$@\"\n"), 0o755))
+	must.OK(t, os.WriteFile(own+"/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+r.keys+"/ssh_config -l root \"$@\"\n"), 0o755))
 	t.Setenv("PATH", own+":"+os.Getenv("PATH"))
 	r.host.SSH.User = "ada"
 	o, content := new(Operator), strings.Repeat("\r\n~.\x03\x04\x00\xff", 100_000)
@@ -117,6 +118,6 @@ func TestRenewWaitsForDaemon(t *testing.T) {
 1) echo "omen-agent: error: install: another omen-agent is installing (lock /var/lib/omen-agent/install.lock)" >&2; exit 7 ;;
 3) echo "omen-agent: error: install: no space" >&2; exit 7 ;;
 esac`)
-	check(t, new(Operator).Renew(t.Context(), r.host, "nginx"))
+	must.OK(t, new(Operator).Renew(t.Context(), r.host, "nginx"))
 	wants(t, new(Operator).Renew(t.Context(), r.host, "nginx"), "no space", "")
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestTokensDoNotReachHosts(t *testing.T) {
@@ -21,7 +22,7 @@ func TestTokensDoNotReachHosts(t *testing.T) {
 	t.Setenv("BAO_NAMESPACE", "public")
 	for _, host := range []*fleet.Host{r.host, {SSH: fleet.Target{Host: "localhost"}}} {
 		output, err := machineOf(host).script(t.Context(), nil, "env | grep -E '^(BAO|VAULT)_'")
-		check(t, err)
+		must.OK(t, err)
 		if strings.Contains(string(output), "s.secret") || !strings.Contains(string(output), "BAO_NAMESPACE=public") {
 			t.Errorf("%s has the variables:\n%s", host.SSH, output)
 		}
@@ -35,7 +36,7 @@ func TestOptionsOverrideForwardingInConfiguration(t *testing.T) {
 	r.configure(t, "GSSAPIDelegateCredentials yes\nForwardAgent yes\nForwardX11 yes\nTunnel yes\nRemoteForward 8200 127.0.0.1:8200\n")
 	line := machineOf(&fleet.Host{SSH: fleet.Target{User: "root", Host: "web3.example.test"}}).line([]string{"true"})
 	output, err := exec.Command(line[0], slices.Insert(line[1:], 0, "-G")...).Output()
-	check(t, err)
+	must.OK(t, err)
 	settings := strings.Split(string(output), "\n")
 	for _, want := range []string{"gssapidelegatecredentials no", "forwardagent no", "forwardx11 no", "tunnel false"} {
 		if !slices.Contains(settings, want) {

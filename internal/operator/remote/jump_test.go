@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // behindJumpHost makes the machine its own jump host.
@@ -57,13 +58,13 @@ func TestNoQuestionOnTerminal(t *testing.T) {
 func terminal(t *testing.T) *os.File {
 	t.Helper()
 	keys, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = keys.Close() })
-	check(t, unix.IoctlSetPointerInt(int(keys.Fd()), unix.TIOCSPTLCK, 0))
+	must.OK(t, unix.IoctlSetPointerInt(int(keys.Fd()), unix.TIOCSPTLCK, 0))
 	number, err := unix.IoctlGetInt(int(keys.Fd()), unix.TIOCGPTN)
-	check(t, err)
+	must.OK(t, err)
 	tty, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
-	check(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = tty.Close() })
 	go func() {
 		if _, err := bufio.NewReader(keys).ReadString('?'); err == nil {

@@ -10,19 +10,21 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // deb builds a package whose /usr/bin/omen-agent has the given content.
 func deb(t *testing.T, name, version, arch, binary string) string {
 	t.Helper()
 	dir := t.TempDir()
-	check(t, os.Mkdir(dir+"/DEBIAN", 0o755))
+	must.OK(t, os.Mkdir(dir+"/DEBIAN", 0o755))
 	control := fmt.Sprintf("Package: %s\nVersion: %s-1\nArchitecture: %s\nMaintainer: none\nDescription: empty\n", name, version, arch)
-	check(t, os.WriteFile(dir+"/DEBIAN/control", []byte(control), 0o644))
-	check(t, os.MkdirAll(dir+"/usr/bin", 0o755))
-	check(t, os.WriteFile(dir+agentPath, []byte(binary), 0o755))
+	must.OK(t, os.WriteFile(dir+"/DEBIAN/control", []byte(control), 0o644))
+	must.OK(t, os.MkdirAll(dir+"/usr/bin", 0o755))
+	must.OK(t, os.WriteFile(dir+agentPath, []byte(binary), 0o755))
 	file := filepath.Join(t.TempDir(), "a.deb")
-	check(t, exec.Command("dpkg-deb", "-Znone", "--build", dir, file).Run())
+	must.OK(t, exec.Command("dpkg-deb", "-Znone", "--build", dir, file).Run())
 	return file
 }
 
@@ -58,7 +60,7 @@ dpkg-deb --fsys-tarfile "$file" | tar -xO ./usr/bin/omen-agent >"${0%/*}/omen-ag
 
 func (u upgradeTarget) setAgent(t *testing.T, script string) {
 	t.Helper()
-	check(t, os.WriteFile(u.dir+"/omen-agent", []byte(script), 0o755))
+	must.OK(t, os.WriteFile(u.dir+"/omen-agent", []byte(script), 0o755))
 }
 
 // A machine gets the package of its architecture if its agent is older or a different build.
@@ -69,7 +71,7 @@ func TestUpgrade(t *testing.T) {
 	r := newUpgradeTarget(t)
 	packaged := fakeAgent(version, "echo omen-agent: error: another certificate >&2; exit 8")
 	packages, err := ReadPackages(t.Context(), []string{agentDeb(t, debVersion, "s390x", ""), agentDeb(t, debVersion, runtime.GOARCH, packaged)})
-	check(t, err)
+	must.OK(t, err)
 	o := &Operator{Packages: packages}
 	const notServing = "exit 8" // what did not serve before need not afterwards
 	for _, c := range []struct {
@@ -112,7 +114,7 @@ func TestUpgradeFailsIfOldAgentRemainsInPath(t *testing.T) {
 	r.program(t, "apt-get", "true")
 	r.setAgent(t, fakeAgent("v0.2.0", "true"))
 	packages, err := ReadPackages(t.Context(), []string{agentDeb(t, "0.3.0", runtime.GOARCH, "")})
-	check(t, err)
+	must.OK(t, err)
 	_, err = (&Operator{Packages: packages}).Upgrade(t.Context(), r.host, false)
 	wants(t, err, "is v0.2.0", "/usr/local/bin")
 }
@@ -122,8 +124,8 @@ func TestUpgradeReinstallsRPMOfSameVersion(t *testing.T) {
 	r := newUpgradeTarget(t)
 	// The real rpm works in a root of its own, and the agent in PATH is a symlink into that root.
 	root := t.TempDir()
-	check(t, os.MkdirAll(root+"/usr/bin", 0o755))
-	check(t, os.Symlink(root+agentPath, r.dir+"/omen-agent"))
+	must.OK(t, os.MkdirAll(root+"/usr/bin", 0o755))
+	must.OK(t, os.Symlink(root+agentPath, r.dir+"/omen-agent"))
 	r.program(t, "rpm", `exec /usr/bin/rpm --root `+root+` "$@"`)
 	// The script prefers dnf, which would otherwise install the package on this machine.
 	if dnf, err := exec.LookPath("dnf"); err == nil {
@@ -132,7 +134,7 @@ func TestUpgradeReinstallsRPMOfSameVersion(t *testing.T) {
 	for _, build := range []string{"first", "second"} {
 		r.setAgent(t, fakeAgent("v0.3.0", "echo unpackaged"))
 		packages, err := ReadPackages(t.Context(), []string{agentRPM(t, fakeAgent("v0.3.0", "echo "+build))})
-		check(t, err)
+		must.OK(t, err)
 		o := &Operator{Packages: packages}
 		for _, want := range []string{"v0.3.0", ""} { // the second call finds the same build
 			if from, err := o.Upgrade(t.Context(), r.host, false); err != nil || from != want {
@@ -146,11 +148,11 @@ func TestUpgradeReinstallsRPMOfSameVersion(t *testing.T) {
 func agentRPM(t *testing.T, binary string) string {
 	t.Helper()
 	dir := t.TempDir()
-	check(t, os.WriteFile(dir+"/agent", []byte(binary), 0o600))
+	must.OK(t, os.WriteFile(dir+"/agent", []byte(binary), 0o600))
 	spec := "Name: omen-agent\nVersion: 0.3.0\nRelease: 1\nSummary: test\nLicense: none\nAutoReqProv: no\n" +
 		"%global __os_install_post %{nil}\n%description\ntest\n" +
 		"%install\ninstall -D " + dir + "/agent %{buildroot}" + agentPath + "\n%files\n" + agentPath + "\n"
-	check(t, os.WriteFile(dir+"/spec", []byte(spec), 0o600))
+	must.OK(t, os.WriteFile(dir+"/spec", []byte(spec), 0o600))
 	build := exec.Command("rpmbuild", "-bb", "--define", "_topdir "+dir, "--define", "_rpmfilename agent.rpm", dir+"/spec")
 	if output, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)

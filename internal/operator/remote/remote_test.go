@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/tpmsim"
 )
@@ -40,17 +41,17 @@ func TestIdentify(t *testing.T) {
 	wants(t, err, "omen-agent is not installed", "omen apply --package FILE")
 
 	deb := filepath.Join(t.TempDir(), "omen-agent.deb")
-	check(t, os.WriteFile(deb, []byte("omen, but no package"), 0o600))
+	must.OK(t, os.WriteFile(deb, []byte("omen, but no package"), 0o600))
 	_, err = ReadPackages(t.Context(), []string{deb})
 	wants(t, err, "is not a package", "the .deb or .rpm")
-	check(t, os.WriteFile(deb, []byte("!<arch>\n"+strings.Repeat("x", 1<<20)), 0o600))
+	must.OK(t, os.WriteFile(deb, []byte("!<arch>\n"+strings.Repeat("x", 1<<20)), 0o600))
 	_, err = ReadPackages(t.Context(), []string{deb})
 	wants(t, err, "is damaged", "build the package again")
 	deb = agentDeb(t, "0.3.0", runtime.GOARCH, strings.Repeat("x", 1<<20))
 	o.Packages, err = ReadPackages(t.Context(), []string{deb})
-	check(t, err)
+	must.OK(t, err)
 	sent, err := os.Stat(deb)
-	check(t, err)
+	must.OK(t, err)
 	r.program(t, "apt-get", "echo E: the disk is full >&2; exit 100")
 	_, err = o.Identify(t.Context(), r.host)
 	wants(t, err, "E: the disk is full", "")
@@ -61,12 +62,12 @@ func TestIdentify(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	config := filepath.Join(t.TempDir(), "agent.toml")
-	check(t, os.WriteFile(config, fmt.Appendf(nil, "[tpm]\ndevice = \"unix:%s\"\nevent_log = \"none\"\n", tpmsim.Start(t).Socket()), 0o600))
+	must.OK(t, os.WriteFile(config, fmt.Appendf(nil, "[tpm]\ndevice = \"unix:%s\"\nevent_log = \"none\"\n", tpmsim.Start(t).Socket()), 0o600))
 	installed := fmt.Sprintf("#!/bin/sh\nexec %s --config %s \"$@\"\n", agent, config)
 	r.program(t, "apt-get", fmt.Sprintf("for file; do :; done\n[ $(stat -c %%s \"$file\") = %d ] || exit 1\nprintf %%s '%s' >%[3]s/omen-agent\nchmod 755 %[3]s/omen-agent\necho installed\n", sent.Size(), installed, r.dir))
 	id, err := o.Identify(t.Context(), r.host)
-	check(t, err)
-	check(t, id.TPM.Check())
+	must.OK(t, err)
+	must.OK(t, id.TPM.Check())
 	again, err := o.Identify(t.Context(), r.host)
 	if err != nil || again.TPM != id.TPM {
 		t.Errorf("then it is %v: %v", again, err)
@@ -78,10 +79,10 @@ func TestIdentify(t *testing.T) {
 	_, err = o.Identify(t.Context(), &shop)
 	file := filepath.Join(filepath.Dir(config), "programs/shop.toml")
 	wants(t, err, ": this host does not know the program shop", "describe it in "+file+", then run the command again")
-	check(t, os.Mkdir(filepath.Dir(file), 0o755))
-	check(t, os.WriteFile(file, []byte("[service]\nprobe = \"127.0.0.1:8443\"\n"), 0o600))
+	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
+	must.OK(t, os.WriteFile(file, []byte("[service]\nprobe = \"127.0.0.1:8443\"\n"), 0o600))
 	_, err = o.Identify(t.Context(), &shop)
-	check(t, err)
+	must.OK(t, err)
 	r.program(t, "omen-agent", "echo 'omen-agent: error: usage: unexpected argument programs' >&2; exit 2") // v0.2
 	o.Packages = nil
 	_, err = o.Identify(t.Context(), &shop)
@@ -98,7 +99,7 @@ func TestJoin(t *testing.T) {
 	r.program(t, "omen-agent", `[ "$*" = "join https://bao.test:8200/v1/a%20b 00ff nginx --no-wait --output json" ] || { echo "$*" >&2; exit 2; }
 echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"2026-12-19T15:17:00Z"},{"name":"other","common_name":"o.test"}],"not_proven":[{"certificate":"other","reason":"it does not run","remedy":"start it"}]}'`)
 	served, _, err := o.Join(t.Context(), &host, line)
-	check(t, err)
+	must.OK(t, err)
 	if len(served) != 2 || served[0].Name != "web3.test" || served[0].Until.IsZero() || served[0].Doubt != "" || served[1].Doubt != "it does not run" || served[1].Remedy != "start it" {
 		t.Errorf("%+v", served)
 	}
@@ -127,7 +128,7 @@ func TestMachineSaysText(t *testing.T) {
 	o, line := new(Operator), []string{"omen-agent", "join"}
 	r.program(t, "omen-agent", `printf %s '{"certificates":[{"name":"nginx","common_name":"w.test"}],"not_proven":[{"certificate":"nginx","reason":"a\nb\u001b[2J","remedy":"c\n\u009bd\te"}]}'`)
 	served, _, err := o.Join(t.Context(), r.host, line)
-	check(t, err)
+	must.OK(t, err)
 	if got := served[0].Doubt + "|" + served[0].Remedy; got != "a b\uFFFD[2J|c\n\uFFFDd e" {
 		t.Errorf("%q", got)
 	}
@@ -158,12 +159,12 @@ func TestForwardsNothing(t *testing.T) {
 	r.known(t)
 	socket := filepath.Join(t.TempDir(), "agent")
 	agent := exec.Command("ssh-agent", "-D", "-a", socket)
-	check(t, agent.Start())
+	must.OK(t, agent.Start())
 	t.Cleanup(func() { _ = agent.Process.Kill(); _ = agent.Wait() })
 	await(t, func() bool { _, err := os.Stat(socket); return err == nil })
 	t.Setenv("SSH_AUTH_SOCK", socket)
 	config, err := os.ReadFile(filepath.Join(r.keys, "ssh_config"))
-	check(t, err)
+	must.OK(t, err)
 	r.write(t, "ssh_config", "ForwardAgent yes\n"+string(config))
 	said, err := machineOf(r.host).script(t.Context(), nil, `printf "<$SSH_AUTH_SOCK>"`)
 	if err != nil || string(said) != "<>" {
@@ -173,7 +174,7 @@ func TestForwardsNothing(t *testing.T) {
 
 func TestLine(t *testing.T) {
 	name, err := os.Hostname()
-	check(t, err)
+	must.OK(t, err)
 	always := "ssh -T -a -x -k -o ClearAllForwardings=yes -o StrictHostKeyChecking=yes -o BatchMode=yes "
 	for _, c := range []struct {
 		target fleet.Target

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"funlab.casa/omen/internal/testutil/listenerca"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // Config says what to start. Its zero value is three nodes without plugins.
@@ -142,7 +143,7 @@ func (c *Cluster) start(ctx context.Context) error {
 func (c *Cluster) awaitVoters(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyIn)
 	defer cancel()
-	return Await(ctx, func(ctx context.Context) error {
+	return wait.Poll(ctx, func(ctx context.Context) error {
 		admin, err := c.Nodes[0].Admin()
 		if err != nil {
 			return err
@@ -172,22 +173,4 @@ func (c *Cluster) Close() error {
 	}
 	c.web.CloseIdleConnections()
 	return errors.Join(all, os.RemoveAll(c.dir))
-}
-
-// Await asks every 20 ms until ask returns nil or ctx is done; the error is then
-// the last answer.
-func Await(ctx context.Context, ask func(context.Context) error) error {
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := ask(ctx)
-		if err == nil || errors.Is(err, errEnded) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", err, ctx.Err())
-		case <-tick.C:
-		}
-	}
 }

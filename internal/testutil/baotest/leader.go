@@ -10,6 +10,8 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // leadership is sys/leader, as far as it is needed here.
@@ -84,7 +86,7 @@ func (c *Cluster) WaitForLeader(ctx context.Context, after time.Time) (*Node, er
 	ctx, cancel := context.WithTimeout(ctx, readyIn)
 	defer cancel()
 	var leader *Node
-	err := Await(ctx, func(ctx context.Context) error {
+	err := wait.Poll(ctx, func(ctx context.Context) error {
 		node, since, err := c.leader(ctx)
 		if err != nil {
 			return err

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A Node is one server. Its methods are called by one goroutine at a time.
@@ -114,14 +116,12 @@ func (n *Node) Running() bool {
 	}
 }
 
-var errEnded = errors.New("the server has ended")
-
 func (n *Node) awaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyIn)
 	defer cancel()
-	err := Await(ctx, func(ctx context.Context) error {
+	err := wait.Poll(ctx, func(ctx context.Context) error {
 		if !n.Running() {
-			return errEnded
+			return wait.ErrExited
 		}
 		return n.ready(ctx)
 	})

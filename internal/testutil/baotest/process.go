@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A Process is a server or one of its plugins.
@@ -21,7 +23,7 @@ type Process struct {
 // Server is the server's process.
 func (n *Node) Server() (Process, error) {
 	if !n.Running() {
-		return Process{}, fmt.Errorf("%s: %w", n.Name, errEnded)
+		return Process{}, fmt.Errorf("%s: %w", n.Name, wait.ErrExited)
 	}
 	return Process{PID: n.cmd.Process.Pid, Program: filepath.Base(n.cluster.config.Bao)}, nil
 }

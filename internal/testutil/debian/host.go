@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/scenarios"
-	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // A Machine is a Debian that runs, in a container or on a computer.
@@ -196,5 +196,5 @@ func (h *Host) await(patience time.Duration, ask func(context.Context) error) {
 	h.T.Helper()
 	ctx, cancel := context.WithTimeout(h.Context, patience)
 	defer cancel()
-	h.Must(testnet.Await(ctx, ask))
+	h.Must(wait.Poll(ctx, ask))
 }

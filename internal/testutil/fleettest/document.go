@@ -8,18 +8,19 @@ import (
 
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Ready stores the document by which hosts join, as omen init does, and returns its digest.
 func (f *Fleet) Ready() string {
 	f.t.Helper()
 	ca, err := os.ReadFile(f.server.cluster.CAFile)
-	check(f.t, err)
+	must.OK(f.t, err)
 	text, err := joindoc.Document{
 		Addresses: f.server.cluster.Addresses(), Namespace: f.Namespace, AuthPath: Auth, Role: Role, ServerCA: string(ca),
 		PKI: joindoc.Mount{Path: PKI, Root: f.root(PKI)}, KeylimeClients: &joindoc.Mount{Path: Clients, Root: f.root(Clients)},
 	}.Encode()
-	check(f.t, err)
+	must.OK(f.t, err)
 	digest := joindoc.Digest(text)
 	f.Write(Auth+"/join-document", map[string]any{"document": string(text)})
 	f.Write(Auth+"/fleet", map[string]any{"revision": f.Read(Auth + "/fleet")["revision"], "join_document": digest})
@@ -34,7 +35,7 @@ func (f *Fleet) root(mount string) string {
 func (f *Fleet) Line() *baotest.Line {
 	f.t.Helper()
 	line, err := f.server.cluster.Nodes[0].Line()
-	check(f.t, err)
-	f.t.Cleanup(func() { check(f.t, line.Close()) })
+	must.OK(f.t, err)
+	f.t.Cleanup(func() { must.OK(f.t, line.Close()) })
 	return line
 }

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Where everything is, as in docs/auth-method.md.
@@ -40,7 +41,7 @@ func (s *Server) New(t testing.TB) *Fleet {
 	t.Helper()
 	node := s.cluster.Nodes[0]
 	client, err := node.Admin()
-	check(t, err)
+	must.OK(t, err)
 	f := &Fleet{Namespace: namespace(t.Name()), t: t, server: s, client: client}
 	f.Write("sys/namespaces/"+f.Namespace, nil)
 	client.SetNamespace(f.Namespace)
@@ -50,11 +51,11 @@ func (s *Server) New(t testing.TB) *Fleet {
 		t.(interface{ Setenv(key, value string) }).Setenv(name, value)
 	}
 	f.audience, err = attest.Audience(node.Address, f.Namespace, Auth)
-	check(t, err)
+	must.OK(t, err)
 	ca, err := os.ReadFile(s.cluster.CAFile)
-	check(t, err)
+	must.OK(t, err)
 	f.method, err = attacker.NewHTTP(node.Address, f.Namespace, Auth, ca)
-	check(t, err)
+	must.OK(t, err)
 	f.furnish()
 	return f
 }
@@ -133,18 +134,11 @@ func (f *Fleet) Delete(path string) {
 
 func (f *Fleet) answer(secret *api.Secret, err error) map[string]any {
 	f.t.Helper()
-	check(f.t, err)
+	must.OK(f.t, err)
 	if secret == nil {
 		return nil
 	}
 	return secret.Data
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // Signs reports whether OpenBao signs a name, or an address, by a role of [PKI].
@@ -164,9 +158,9 @@ func (f *Fleet) Capabilities(policies, paths []string) map[string][]string {
 	f.t.Helper()
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/token/create-orphan",
 		map[string]any{"policies": policies, "ttl": "5m"})
-	check(f.t, err)
+	must.OK(f.t, err)
 	client, err := f.client.CloneWithHeaders()
-	check(f.t, err)
+	must.OK(f.t, err)
 	client.SetToken(secret.Auth.ClientToken)
 	asked, err := client.Logical().WriteWithContext(f.t.Context(), "sys/capabilities-self", map[string]any{"paths": paths})
 	answer := f.answer(asked, err)

@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Host is a machine with a TPM in software.
@@ -33,10 +34,10 @@ type Host struct {
 func (f *Fleet) Host(name string) *Host {
 	f.t.Helper()
 	tpm, err := attacker.NewTPM(f.server.vendor, attacker.P256)
-	check(f.t, err)
+	must.OK(f.t, err)
 	id, err := tpm.ID()
-	check(f.t, err)
-	check(f.t, tpm.Measure(attacker.PlainBoot()...))
+	must.OK(f.t, err)
+	must.OK(f.t, tpm.Measure(attacker.PlainBoot()...))
 	return &Host{Name: name, ID: id, TPM: tpm, f: f}
 }
 
@@ -106,14 +107,14 @@ func (f *Fleet) Policy(host string, paths ...string) {
 func (h *Host) Try() (token string, rule attest.Rule) {
 	h.f.t.Helper()
 	answer, err := h.TPM.Attest(h.f.t.Context(), h.f.method, attacker.Login{Role: Role, Audience: h.f.audience})
-	check(h.f.t, err)
+	must.OK(h.f.t, err)
 	if !answer.In() {
 		return "", answer.Rule()
 	}
 	var auth struct {
 		Token string `json:"client_token"`
 	}
-	check(h.f.t, json.Unmarshal(answer.Auth, &auth))
+	must.OK(h.f.t, json.Unmarshal(answer.Auth, &auth))
 	return auth.Token, ""
 }
 
@@ -132,10 +133,10 @@ func (h *Host) Renew(mount, role string, names ...string) (serial string) {
 	h.f.t.Helper()
 	token := h.LogIn()
 	client, err := h.f.client.CloneWithHeaders()
-	check(h.f.t, err)
+	must.OK(h.f.t, err)
 	client.SetToken(token)
 	secret, err := client.Logical().WriteWithContext(h.f.t.Context(), mount+"/sign/"+role, map[string]any{"csr": request(h.f.t, names)})
-	check(h.f.t, err)
+	must.OK(h.f.t, err)
 	return fmt.Sprint(secret.Data["serial_number"])
 }
 
@@ -143,19 +144,19 @@ func (h *Host) Renew(mount, role string, names ...string) (serial string) {
 func (h *Host) Report(r report.Report) {
 	h.f.t.Helper()
 	client, err := h.f.client.CloneWithHeaders()
-	check(h.f.t, err)
+	must.OK(h.f.t, err)
 	client.SetToken(h.LogIn())
 	text, err := json.Marshal(r)
-	check(h.f.t, err)
+	must.OK(h.f.t, err)
 	_, err = client.Logical().WriteBytesWithContext(h.f.t.Context(), report.Path(Auth, h.Name), text)
-	check(h.f.t, err)
+	must.OK(h.f.t, err)
 }
 
 // request asks for names by a key of its own. An address is no common name.
 func request(t testing.TB, names []string) string {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(t, err)
+	must.OK(t, err)
 	template := new(x509.CertificateRequest)
 	for _, name := range names {
 		if ip := net.ParseIP(name); ip != nil {
@@ -166,6 +167,6 @@ func request(t testing.TB, names []string) string {
 		}
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader, template, key)
-	check(t, err)
+	must.OK(t, err)
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
 }

@@ -12,13 +12,15 @@ import (
 	"strings"
 
 	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // May reports whether OpenBao lets a token write to a path, whatever comes of it.
 func (f *Fleet) May(token, path string) bool {
 	f.t.Helper()
 	client, err := f.client.CloneWithHeaders()
-	check(f.t, err)
+	must.OK(f.t, err)
 	client.SetToken(token)
 	_, err = client.Logical().WriteWithContext(f.t.Context(), path, map[string]any{"csr": "none"})
 	var refused *api.ResponseError
@@ -45,7 +47,7 @@ func (f *Fleet) Share(h *Host, person string) (token string) {
 		"name": person, "canonical_id": f.Entity(h), "mount_accessor": f.Read("sys/auth/userpass")["accessor"],
 	})
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/userpass/login/"+person, map[string]any{"password": "correct horse"})
-	check(f.t, err)
+	must.OK(f.t, err)
 	return secret.Auth.ClientToken
 }
 
@@ -58,7 +60,7 @@ func (f *Fleet) Revoked(mount string) []string {
 		f.t.Fatalf("%s has no revocation list: %s", mount, text)
 	}
 	list, err := x509.ParseRevocationList(block.Bytes)
-	check(f.t, err)
+	must.OK(f.t, err)
 	var serials []string
 	for _, entry := range list.RevokedCertificateEntries {
 		digits := hex.EncodeToString(entry.SerialNumber.Bytes())
@@ -75,6 +77,6 @@ func (f *Fleet) Revoked(mount string) []string {
 func (f *Fleet) Token(policy string) string {
 	f.t.Helper()
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/token/create-orphan", map[string]any{"policies": []string{policy}, "ttl": "1h"})
-	check(f.t, err)
+	must.OK(f.t, err)
 	return secret.Auth.ClientToken
 }

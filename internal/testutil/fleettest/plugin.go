@@ -5,6 +5,8 @@ package fleettest
 import (
 	"os"
 	"path/filepath"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // BreakPlugin replaces the plugin's binary and restarts OpenBao, which then does not load the
@@ -12,11 +14,11 @@ import (
 func (f *Fleet) BreakPlugin() {
 	f.t.Helper()
 	node := f.server.cluster.Nodes[0]
-	check(f.t, node.Stop())
+	must.OK(f.t, node.Stop())
 	plugin := f.server.plugin
 	plugin.Binary = filepath.Join(f.t.TempDir(), "other-build")
-	check(f.t, os.WriteFile(plugin.Binary, []byte("#!/bin/sh\nexit 1\n"), 0o700))
+	must.OK(f.t, os.WriteFile(plugin.Binary, []byte("#!/bin/sh\nexit 1\n"), 0o700))
 	_, err := node.Place(plugin)
-	check(f.t, err)
-	check(f.t, node.Start(f.t.Context()))
+	must.OK(f.t, err)
+	must.OK(f.t, node.Start(f.t.Context()))
 }

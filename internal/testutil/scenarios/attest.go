@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -180,5 +181,5 @@ func await(ctx context.Context, check func(context.Context) error) error {
 	deadline, cancel := context.WithTimeout(ctx, verdictTimeout)
 	defer cancel()
 	// check gets the outer context, so that a timeout returns its last real error.
-	return testnet.Await(deadline, func(context.Context) error { return check(ctx) })
+	return wait.Poll(deadline, func(context.Context) error { return check(ctx) })
 }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // Command is a command that runs on the host as root, with a plain environment
@@ -146,10 +148,10 @@ func (p *Process) Stop(grace time.Duration) error {
 // Await asks again until ask returns nil, the program has ended, or ctx is
 // done; the last answer, and the end of the log, are in the error.
 func (p *Process) Await(ctx context.Context, ask func(context.Context) error) error {
-	err := Await(ctx, func(ctx context.Context) error {
+	err := wait.Poll(ctx, func(ctx context.Context) error {
 		select {
 		case <-p.ended:
-			return errEnded
+			return wait.ErrExited
 		default:
 			return ask(ctx)
 		}
@@ -159,26 +161,6 @@ func (p *Process) Await(ctx context.Context, ask func(context.Context) error) er
 	}
 	text, _ := p.host.ReadFile(p.log)
 	return fmt.Errorf("%s: %s: %w; its log %s ends:\n%s", p.host.Name, p.name, err, p.log, lastLines(string(text), 20))
-}
-
-var errEnded = errors.New("the program has ended")
-
-// Await asks every 100 ms until ask returns nil or ctx is done; the error then
-// is the last answer.
-func Await(ctx context.Context, ask func(context.Context) error) error {
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := ask(ctx)
-		if err == nil || errors.Is(err, errEnded) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-tick.C:
-		}
-	}
 }
 
 func lastLines(text string, n int) string {

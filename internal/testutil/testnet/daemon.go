@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // RunLog is where a Daemon logs, on its host.
@@ -60,7 +62,7 @@ func (d *Daemon) Terminate(ctx context.Context) (int, error) {
 func (h *Host) AwaitSaid(ctx context.Context, longest time.Duration, want string) error {
 	ctx, cancel := context.WithTimeout(ctx, longest)
 	defer cancel()
-	return Await(ctx, func(context.Context) error { return h.Said(want) })
+	return wait.Poll(ctx, func(context.Context) error { return h.Said(want) })
 }
 
 // Said is an error where the log of a Daemon does not hold a text.

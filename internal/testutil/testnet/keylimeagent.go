@@ -15,6 +15,8 @@ import (
 	"strings"
 
 	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // RustAgentVariable is the environment variable with the path of a Rust keylime_agent. If it is
@@ -120,7 +122,7 @@ func (a *KeylimeAgent) Stop(ctx context.Context) error {
 	if _, err := a.Host.Must(ctx, "kill", "-TERM", pid); err != nil {
 		return err
 	}
-	return Await(ctx, func(context.Context) error {
+	return wait.Poll(ctx, func(context.Context) error {
 		if _, running := a.pid(); running {
 			return fmt.Errorf("%s: the Keylime agent is still running", a.Host.Name)
 		}

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // Where OpenBao is, for every client in the world.
@@ -87,7 +89,7 @@ func (b *OpenBao) Stop() error {
 	// until it is gone itself.
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	return Await(ctx, func(ctx context.Context) error {
+	return wait.Poll(ctx, func(ctx context.Context) error {
 		left, err := b.Host.Run(ctx, "pgrep", "-x", "bao")
 		if err == nil && left.Code == 0 {
 			err = errors.New("the server runs still: " + left.Stdout)

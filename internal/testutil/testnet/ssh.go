@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // Files of a host that lets the operator in. Those that the machine has for ssh count for nobody.
@@ -32,7 +34,7 @@ func (o *Operator) LetIn(ctx context.Context, h *Host) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	return Await(ctx, func(ctx context.Context) error {
+	return wait.Poll(ctx, func(ctx context.Context) error {
 		_, err := o.host.Must(ctx, "ssh", "root@"+h.IP, "true")
 		return err
 	})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
@@ -101,7 +102,7 @@ func TestCommandEndsWithItsContext(t *testing.T) {
 	if _, err := spire.Run(short, "sleep", "1000"); err == nil {
 		t.Error("a command outlived its context without an error")
 	}
-	err := testnet.Await(ctx, func(ctx context.Context) error {
+	err := wait.Poll(ctx, func(ctx context.Context) error {
 		left, err := spire.Run(ctx, "pgrep", "-x", "sleep")
 		if err == nil && left.Code == 0 {
 			err = errors.New("sleep runs still: " + left.Stdout)

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func open(t *testing.T) (*Dir, string) {
@@ -21,13 +23,6 @@ func open(t *testing.T) (*Dir, string) {
 	}
 	t.Cleanup(func() { dir.Close() })
 	return dir, path
-}
-
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
 }
 
 func TestNamesThatAreNotOneComponent(t *testing.T) {
@@ -49,7 +44,7 @@ func TestNamesThatAreNotOneComponent(t *testing.T) {
 
 func TestLinksAreNotFollowed(t *testing.T) {
 	dir, path := open(t)
-	must(t, os.WriteFile(path+"/secret", []byte("x"), 0o600), os.Mkdir(path+"/folder", 0o755),
+	must.OK(t, os.WriteFile(path+"/secret", []byte("x"), 0o600), os.Mkdir(path+"/folder", 0o755),
 		os.Symlink("secret", path+"/file-link"), os.Symlink("folder", path+"/folder-link"), os.Symlink("/proc/self/root", path+"/magic"),
 		os.Link(path+"/secret", path+"/second-name"), syscall.Mkfifo(path+"/pipe", 0o600))
 	for _, name := range []string{"file-link", "second-name", "secret", "pipe", "folder"} {
@@ -65,7 +60,7 @@ func TestLinksAreNotFollowed(t *testing.T) {
 	if err := dir.Create(File{Name: "file-link"}); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("created through a link: %v", err)
 	}
-	must(t, dir.Remove("file-link"))
+	must.OK(t, dir.Remove("file-link"))
 	if _, err := os.Stat(path + "/secret"); err != nil {
 		t.Error(err)
 	}
@@ -75,13 +70,13 @@ func TestFileHasItsModeWhateverTheUmask(t *testing.T) {
 	dir, path := open(t)
 	old := syscall.Umask(0o777)
 	defer syscall.Umask(old)
-	must(t, dir.Create(File{Name: "f", Mode: 0o644, UID: os.Getuid(), GID: os.Getgid(), Content: []byte("abc")}))
+	must.OK(t, dir.Create(File{Name: "f", Mode: 0o644, UID: os.Getuid(), GID: os.Getgid(), Content: []byte("abc")}))
 	info, err := os.Stat(path + "/f")
 	if err != nil || info.Mode() != 0o644 || info.Size() != 3 {
 		t.Errorf("%v, %v", info, err)
 	}
 	sub, err := dir.Make("d", 0o711, os.Getuid(), os.Getgid())
-	must(t, err)
+	must.OK(t, err)
 	defer sub.Close()
 	if self, err := sub.Self(); err != nil || self.Mode != 0o711 || self.Kind != Folder {
 		t.Errorf("%+v, %v", self, err)
@@ -91,11 +86,11 @@ func TestFileHasItsModeWhateverTheUmask(t *testing.T) {
 func TestUnfinishedFileIsRemoved(t *testing.T) {
 	dir, path := open(t)
 	limit := syscall.Rlimit{}
-	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &limit))
+	must.OK(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &limit))
 	signal.Ignore(syscall.SIGXFSZ)
-	must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: 2, Max: limit.Max}))
+	must.OK(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: 2, Max: limit.Max}))
 	err := dir.Create(File{Name: "f", Mode: 0o600, UID: os.Getuid(), GID: os.Getgid(), Content: []byte("abc")})
-	must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit))
+	must.OK(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit))
 	if !errors.Is(err, syscall.EFBIG) {
 		t.Errorf("got %v", err)
 	}
@@ -106,7 +101,7 @@ func TestUnfinishedFileIsRemoved(t *testing.T) {
 
 func TestSizeLimit(t *testing.T) {
 	dir, path := open(t)
-	must(t, os.WriteFile(path+"/f", make([]byte, 10), 0o600))
+	must.OK(t, os.WriteFile(path+"/f", make([]byte, 10), 0o600))
 	if _, err := dir.Read("f", 10); err != nil {
 		t.Error(err)
 	}
@@ -117,15 +112,15 @@ func TestSizeLimit(t *testing.T) {
 
 func TestExchangeAndRemoveFlat(t *testing.T) {
 	dir, path := open(t)
-	must(t, os.MkdirAll(path+"/folder/deep", 0o755), os.WriteFile(path+"/folder/f", nil, 0o600), os.Symlink("x", path+"/link"))
-	must(t, dir.Exchange("folder", "link"))
+	must.OK(t, os.MkdirAll(path+"/folder/deep", 0o755), os.WriteFile(path+"/folder/f", nil, 0o600), os.Symlink("x", path+"/link"))
+	must.OK(t, dir.Exchange("folder", "link"))
 	if target, err := dir.ReadLink("folder"); err != nil || target != "x" {
 		t.Errorf("%q, %v", target, err)
 	}
 	if err := dir.RemoveFlat("link"); err == nil {
 		t.Error("removed a folder with a folder in it")
 	}
-	must(t, os.Remove(path+"/link/deep"), dir.RemoveFlat("link"), dir.RemoveFlat("link"))
+	must.OK(t, os.Remove(path+"/link/deep"), dir.RemoveFlat("link"), dir.RemoveFlat("link"))
 	if names, err := dir.Names(); err != nil || len(names) != 1 {
 		t.Errorf("%v, %v", names, err)
 	}
@@ -133,9 +128,9 @@ func TestExchangeAndRemoveFlat(t *testing.T) {
 
 func TestOpenStaysInItsRoot(t *testing.T) {
 	root := t.TempDir()
-	must(t, os.MkdirAll(root+"/srv/state", 0o755), os.Mkdir(root+"/var", 0o755), os.Symlink("/srv", root+"/var/lib"), os.Symlink("../../../../../../etc", root+"/out"))
+	must.OK(t, os.MkdirAll(root+"/srv/state", 0o755), os.Mkdir(root+"/var", 0o755), os.Symlink("/srv", root+"/var/lib"), os.Symlink("../../../../../../etc", root+"/out"))
 	dir, err := Open(root, "/var/lib/state")
-	must(t, err)
+	must.OK(t, err)
 	dir.Close()
 	if dir, err := Open(root, "/out/ssl"); err == nil {
 		t.Errorf("opened %s", dir.Path())

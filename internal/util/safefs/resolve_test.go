@@ -11,6 +11,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // withoutOpenat2 does something in a thread for which a filter of system calls answers openat2
@@ -26,7 +28,7 @@ func withoutOpenat2(t *testing.T, answer unix.Errno, do func()) {
 		}
 		failed <- err
 	}()
-	must(t, <-failed)
+	must.OK(t, <-failed)
 }
 
 func filterOpenat2(answer unix.Errno) error {
@@ -47,7 +49,7 @@ func filterOpenat2(answer unix.Errno) error {
 // systemd withhold it: each way opens and refuses the same. A mount is no reason to refuse.
 func TestWithoutOpenat2(t *testing.T) {
 	path, err := filepath.EvalSymlinks(t.TempDir())
-	must(t, err, os.WriteFile(path+"/file", []byte("x"), 0o600), os.Mkdir(path+"/folder", 0o755), os.Mkdir(path+"/folder/below", 0o755),
+	must.OK(t, err, os.WriteFile(path+"/file", []byte("x"), 0o600), os.Mkdir(path+"/folder", 0o755), os.Mkdir(path+"/folder/below", 0o755),
 		os.Symlink("file", path+"/file-link"), os.Symlink("folder", path+"/folder-link"), os.Symlink("/proc/self/root", path+"/magic"))
 	want := map[string]string{
 		"read file": "", "read file-link": "not plain", "read magic": "not plain", "read folder": "not plain", "read folder-link": "not plain", "read absent": "absent", "read ..": "refused",
@@ -120,15 +122,15 @@ func outcome(err error) string {
 // TestLease: who owns a file cannot have its opening go on for ever.
 func TestLease(t *testing.T) {
 	path := t.TempDir()
-	must(t, os.WriteFile(path+"/file", []byte("x"), 0o600))
+	must.OK(t, os.WriteFile(path+"/file", []byte("x"), 0o600))
 	held, err := os.Open(path + "/file")
-	must(t, err)
+	must.OK(t, err)
 	defer held.Close()
 	if _, err := unix.FcntlInt(held.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
 		t.Fatal(err)
 	}
 	root, err := unix.Open("/", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-	must(t, err)
+	must.OK(t, err)
 	defer unix.Close(root)
 	fd, err := Inside(root, path+"/file", unix.O_RDONLY|unix.O_NONBLOCK)
 	if !errors.Is(err, unix.EAGAIN) {

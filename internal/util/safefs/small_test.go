@@ -13,11 +13,13 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestReadFile(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.WriteFile(dir+"/file", []byte("0123456789"), 0o600), os.Symlink("file", dir+"/link"), syscall.Mkfifo(dir+"/pipe", 0o600))
+	must.OK(t, os.WriteFile(dir+"/file", []byte("0123456789"), 0o600), os.Symlink("file", dir+"/link"), syscall.Mkfifo(dir+"/pipe", 0o600))
 	for _, name := range []string{"/file", "/link"} {
 		if text, err := ReadFile(dir+name, 10); err != nil || string(text) != "0123456789" {
 			t.Errorf("%s: %q, %v", name, text, err)
@@ -35,7 +37,7 @@ func TestReadFile(t *testing.T) {
 
 func TestReadVetted(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.WriteFile(dir+"/file", []byte("text"), 0o640), os.Symlink("file", dir+"/link"))
+	must.OK(t, os.WriteFile(dir+"/file", []byte("text"), 0o640), os.Symlink("file", dir+"/link"))
 	errMode := errors.New("others may read it")
 	private := func(info fs.FileInfo) error {
 		if info.Mode().Perm()&0o077 != 0 {
@@ -46,7 +48,7 @@ func TestReadVetted(t *testing.T) {
 	if text, _, err := ReadVetted(dir+"/file", 10, private); !errors.Is(err, errMode) || text != nil {
 		t.Errorf("%q, %v", text, err)
 	}
-	must(t, os.Chmod(dir+"/file", 0o600))
+	must.OK(t, os.Chmod(dir+"/file", 0o600))
 	if text, info, err := ReadVetted(dir+"/file", 10, private); err != nil || string(text) != "text" || info.Size() != 4 {
 		t.Errorf("%q, %v, %v", text, info, err)
 	}
@@ -59,7 +61,7 @@ func TestReadVetted(t *testing.T) {
 func TestWriteFileIsWholeAtAnyTime(t *testing.T) {
 	path := t.TempDir() + "/file"
 	content := func(n int) []byte { return []byte(strings.Repeat(strconv.Itoa(n), 1<<14)) }
-	must(t, WriteFileSynced(path, content(0), 0o640))
+	must.OK(t, WriteFileSynced(path, content(0), 0o640))
 	var writers sync.WaitGroup
 	for n := range 8 {
 		writers.Go(func() {
@@ -76,7 +78,7 @@ func TestWriteFileIsWholeAtAnyTime(t *testing.T) {
 	}
 	writers.Wait()
 	info, err := os.Stat(path)
-	must(t, err)
+	must.OK(t, err)
 	if info.Mode() != 0o640 {
 		t.Error(info.Mode())
 	}
@@ -87,10 +89,10 @@ func TestWriteFileIsWholeAtAnyTime(t *testing.T) {
 func TestReplaceWritesThroughNothing(t *testing.T) {
 	dir, path := open(t)
 	own := ".file.new-" + strconv.Itoa(os.Getpid())
-	must(t, os.WriteFile(path+"/other", []byte("kept"), 0o600), os.Symlink("other", path+"/file"), os.Symlink("other", path+"/"+own))
+	must.OK(t, os.WriteFile(path+"/other", []byte("kept"), 0o600), os.Symlink("other", path+"/file"), os.Symlink("other", path+"/"+own))
 	f := File{Name: "file", Mode: 0o600, UID: os.Getuid(), GID: os.Getgid(), Content: []byte("new")}
-	must(t, dir.Replace(f), os.Remove(path+"/file"), os.Symlink("other", path+"/file"), os.Link(path+"/other", path+"/waiting"))
-	must(t, dir.ReplaceBy(dir, "waiting", f))
+	must.OK(t, dir.Replace(f), os.Remove(path+"/file"), os.Symlink("other", path+"/file"), os.Link(path+"/other", path+"/waiting"))
+	must.OK(t, dir.ReplaceBy(dir, "waiting", f))
 	for name, want := range map[string]string{"other": "kept", "file": "new"} {
 		if got, err := dir.Read(name, 10); err != nil || string(got.Content) != want {
 			t.Errorf("%s: %q, %v", name, got.Content, err)
@@ -103,19 +105,19 @@ func TestReplaceWritesThroughNothing(t *testing.T) {
 func TestReplaceSweepsWhatTheDeadLeft(t *testing.T) {
 	dir, path := open(t)
 	ended := exec.Command("true")
-	must(t, ended.Run())
+	must.OK(t, ended.Run())
 	theirs, left := ".file.new-"+strconv.Itoa(os.Getppid()), ".file.new-"+strconv.Itoa(ended.Process.Pid)
 	for _, name := range []string{theirs, left, ".file.new-x"} {
-		must(t, os.WriteFile(path+"/"+name, nil, 0o600))
+		must.OK(t, os.WriteFile(path+"/"+name, nil, 0o600))
 	}
-	must(t, dir.Replace(File{Name: "file", Mode: 0o600, UID: os.Getuid(), GID: os.Getgid()}))
+	must.OK(t, dir.Replace(File{Name: "file", Mode: 0o600, UID: os.Getuid(), GID: os.Getgid()}))
 	wantNames(t, path, theirs, ".file.new-x", "file")
 }
 
 // What cannot be put in its place leaves nothing.
 func TestReplaceThatFailsLeavesNothing(t *testing.T) {
 	dir, path := open(t)
-	must(t, os.MkdirAll(path+"/file/x", 0o755))
+	must.OK(t, os.MkdirAll(path+"/file/x", 0o755))
 	f := File{Name: "file", Mode: 0o600, UID: os.Getuid(), GID: os.Getgid()}
 	for what, err := range map[string]error{"replace": dir.Replace(f), "by": dir.ReplaceBy(dir, "waiting", f), "write": WriteFile(path+"/file", nil, 0o600)} {
 		if err == nil {
@@ -128,7 +130,7 @@ func TestReplaceThatFailsLeavesNothing(t *testing.T) {
 func wantNames(t *testing.T, path string, want ...string) {
 	t.Helper()
 	dir, err := Open(path, "/")
-	must(t, err)
+	must.OK(t, err)
 	defer dir.Close()
 	if got, err := dir.Names(); err != nil || !slices.Equal(got, want) {
 		t.Errorf("%v, not %v", got, want)

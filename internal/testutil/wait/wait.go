@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package wait polls for a condition with a deadline. Tests use [For] and [ForSuccess]. Code that
+// returns errors uses [Poll].
+package wait
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+)
+
+// The interval between attempts doubles from minInterval to maxInterval, so that fast conditions
+// are noticed early and slow conditions leave the CPU to the processes under test.
+const (
+	minInterval = 10 * time.Millisecond
+	maxInterval = 100 * time.Millisecond
+)
+
+// ErrExited means that the process under test has exited. [Poll] does not retry after this error.
+var ErrExited = errors.New("the process has exited")
+
+// Poll calls attempt until it returns nil or an error that wraps [ErrExited]. If ctx is done first,
+// Poll returns an error that wraps both the last attempt's error and the context's error.
+func Poll(ctx context.Context, attempt func(context.Context) error) error {
+	for interval := minInterval; ; interval = min(2*interval, maxInterval) {
+		err := attempt(ctx)
+		if err == nil || errors.Is(err, ErrExited) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("%w (gave up: %w)", err, ctx.Err())
+		case <-time.After(interval):
+		}
+	}
+}
+
+// ForSuccess calls attempt until it returns nil. After the timeout, it fails the test with the last error.
+func ForSuccess(t testing.TB, timeout time.Duration, attempt func(context.Context) error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	if err := Poll(ctx, attempt); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// For calls condition until it returns true. After the timeout, it fails the test with a message
+// that contains description.
+func For(t testing.TB, timeout time.Duration, description string, condition func() bool) {
+	t.Helper()
+	ForSuccess(t, timeout, func(context.Context) error {
+		if !condition() {
+			return fmt.Errorf("waited %s for: %s", timeout, description)
+		}
+		return nil
+	})
+}
