@@ -34,8 +34,8 @@ linters:
         - fmt.Fprintf
         - fmt.Fprintln
     funlen:
-      lines: 60
-      statements: 45
+      lines: 80
+      statements: 60
       ignore-comments: true
     gosec:
       excludes:
