@@ -137,7 +137,8 @@ var always = []section{
 	{
 		"A herd after a power cut",
 		"All hosts log in to three nodes at the same moment, after a reboot. Each host has a TPM in memory and its own instance of the agent's client, and was enrolled beforehand. " +
-			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. Each herd runs once.\n\n" +
+			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. Each herd runs once. " +
+			"A challenge and a request each time out after 60 seconds. If the servers need longer than that for the whole herd, some challenges expire while the login waits. The server refuses those logins, and the hosts retry.\n\n" +
 			"The seconds do not carry over to another machine. They depend on the speed and number of its cores, which the three nodes and all hosts share here, " +
 			"on the disk's sync time, because each boot is a raft write, and on the key type of the listener's certificate (P-256 here). They grow linearly with the number of hosts. " +
 			"A real TPM adds its own time to each host, but not to the queue. Signing certificates is not included.",

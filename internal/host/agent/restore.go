@@ -25,10 +25,12 @@ func (a *Agent) reportIfRestored(ctx context.Context, session *bao.Session) erro
 			continue
 		}
 		// Certificates are renewed together, so the first one is enough.
-		if !a.bao.LacksCertificate(ctx, cmp.Or(c.Path, a.config.PKI.Path), installed.Serial) {
-			return nil
+		stored, err := a.bao.HasCertificate(ctx, cmp.Or(c.Path, a.config.PKI.Path), installed.Serial)
+		if err == nil && !stored {
+			return a.send(ctx, session, last)
 		}
-		return a.send(ctx, session, last)
+		// After an error, the next check-in repeats the lookup.
+		return nil
 	}
 	return nil
 }

@@ -8,10 +8,11 @@ import (
 	"net/http"
 )
 
-// LacksCertificate reports whether a PKI mount is known to have no record of a certificate. It
-// needs no token. It returns false if OpenBao cannot be asked.
-func (c *Client) LacksCertificate(ctx context.Context, mount, serial string) bool {
+// HasCertificate reports whether a PKI mount has a record of a certificate. It needs no token.
+func (c *Client) HasCertificate(ctx context.Context, mount, serial string) (bool, error) {
 	_, err := c.published(ctx, mount, "cert/"+serial)
-	failure, ok := errors.AsType[*Error](err)
-	return ok && failure.Status == http.StatusNotFound
+	if failure, ok := errors.AsType[*Error](err); ok && failure.Status == http.StatusNotFound {
+		return false, nil
+	}
+	return err == nil, err
 }
