@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -16,7 +17,7 @@ type secretsCommand struct{}
 // Run fetches the secrets, and prints how each stands, also after an error.
 func (*secretsCommand) Run(j *job, a *agent.Agent) error {
 	all, failed := a.FetchSecrets(j.ctx)
-	showErr := show(j, append([]agent.SecretStatus{}, all...), func(w io.Writer, all []agent.SecretStatus) {
+	showErr := show(j, append([]secrets.Status{}, all...), func(w io.Writer, all []secrets.Status) {
 		if len(all) == 0 {
 			termsafe.Fprintf(w, "%s has no [[secret]]\n", j.cli.Config)
 		}
@@ -28,7 +29,7 @@ func (*secretsCommand) Run(j *job, a *agent.Agent) error {
 }
 
 // secretText names the files of a secret, or says why there are none.
-func secretText(s agent.SecretStatus) string {
+func secretText(s secrets.Status) string {
 	files := s.Folder + ": " + strings.Join(s.Keys, ", ")
 	switch {
 	case len(s.Keys) == 0 && s.Failure != nil:
@@ -42,7 +43,7 @@ func secretText(s agent.SecretStatus) string {
 }
 
 // secretsText prints the secrets for status. Their failures are among the alarms.
-func secretsText(p page, all []agent.SecretStatus) {
+func secretsText(p page, all []secrets.Status) {
 	for _, s := range all {
 		p.row("secret", s.Name+": "+secretText(s))
 		if s.Path != "" {

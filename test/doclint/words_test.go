@@ -115,7 +115,7 @@ func TestExitCodes(t *testing.T) {
 	if got := strings.Join(codes, ""); got != "0123456789" {
 		t.Errorf("codes %s", got)
 	}
-	for _, step := range constants(t, "internal/host/agent/step.go", "Step") {
+	for _, step := range constants(t, "internal/host/step/step.go", "Step") {
 		if !slices.Contains(steps, step) {
 			t.Errorf("no exit code for step %s", step)
 		}

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/issuer"
@@ -50,7 +51,7 @@ type Agent struct {
 	// processes find the TPM busy, or the kernel shares it.
 	turn *semaphore.Weighted
 
-	secretVersions map[string]secretVersion // by name; guarded by turn
+	secretVersions secrets.VersionCache // by name; guarded by turn
 }
 
 // New returns the agent of a checked configuration. It reads the files that the configuration
@@ -124,7 +125,7 @@ func (a *Agent) Superseded() bool {
 		return true
 	}
 	newest, last := fingerprint(c), a.recall().Applied
-	return a.secretsSuperseded() || newest != fingerprint(a.config) && last != nil && (last.Configuration == newest || last.Part == newest)
+	return a.secrets().Superseded() || newest != fingerprint(a.config) && last != nil && (last.Configuration == newest || last.Part == newest)
 }
 
 // OnSwitch has act called whenever new sets are in place, before any service restarts.

@@ -4,17 +4,17 @@ package agent
 
 import (
 	"errors"
-	"fmt"
 	"testing"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/tpmsim"
 )
 
 func refusal(op string, rule attest.Rule) error {
-	return at(StepLogin, "", &bao.Error{Op: op, Kind: bao.KindRefused, Status: rule.Status(), Rule: rule})
+	return step.Wrap(StepLogin, "", &bao.Error{Op: op, Kind: bao.KindRefused, Status: rule.Status(), Rule: rule})
 }
 
 // A conversation is begun again once, and only where that can help.
@@ -42,13 +42,13 @@ func TestStartOver(t *testing.T) {
 	}{
 		{"challenge spent", refusal("login", attest.RuleFreshness), true, true},
 		{"role changed", refusal("login", attest.RuleState), true, true},
-		{"leader lost", at(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable}), true, true},
-		{"TPM has other keys", at(StepTPM, "", host.ErrStartOver), true, true},
+		{"leader lost", step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable}), true, true},
+		{"TPM has other keys", step.Wrap(StepTPM, "", host.ErrStartOver), true, true},
 		{"EK certificate refused", refusal("challenge", attest.RuleEKCertificate), false, true},
 		{"host unknown", refusal("login", attest.RuleHostUnknown), false, true},
 		{"boot refused", refusal("login", attest.RuleBootPolicy), false, false},
-		{"denied", at(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindDenied}), false, false},
-		{"TPM gone", at(StepTPM, "", host.ErrNoAnswer), false, false},
+		{"denied", step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindDenied}), false, false},
+		{"TPM gone", step.Wrap(StepTPM, "", host.ErrNoAnswer), false, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if got := (&proof{prover: fresh}).again(row.err); got != row.fresh {
@@ -65,28 +65,16 @@ func TestStartOver(t *testing.T) {
 
 func TestFinalRefusals(t *testing.T) {
 	for err, want := range map[error]bool{
-		refusal("login", attest.RuleHostUnknown):                                      true,
-		refusal("login", attest.RuleFreshness):                                        false,
-		at(StepSign, "x", &bao.Error{Op: "sign", Kind: bao.KindDenied}):               true,
-		at(StepChallenge, "", &bao.Error{Op: "challenge", Kind: bao.KindSealed}):      false,
-		at(StepProbe, "", errors.New("not served")):                                   false,
-		at(StepChallenge, "", &bao.Error{Op: "challenge", Kind: bao.KindUnknownCA}):   true,
-		at(StepChallenge, "", &bao.Error{Op: "challenge", Kind: bao.KindUnreachable}): false,
+		refusal("login", attest.RuleHostUnknown):                                             true,
+		refusal("login", attest.RuleFreshness):                                               false,
+		step.Wrap(StepSign, "x", &bao.Error{Op: "sign", Kind: bao.KindDenied}):               true,
+		step.Wrap(StepChallenge, "", &bao.Error{Op: "challenge", Kind: bao.KindSealed}):      false,
+		step.Wrap(StepProbe, "", errors.New("not served")):                                   false,
+		step.Wrap(StepChallenge, "", &bao.Error{Op: "challenge", Kind: bao.KindUnknownCA}):   true,
+		step.Wrap(StepChallenge, "", &bao.Error{Op: "challenge", Kind: bao.KindUnreachable}): false,
 	} {
 		if got := Refused(err); got != want {
 			t.Errorf("%v: %v", err, got)
 		}
-	}
-}
-
-func TestStepErrorKeepsItsFirstStep(t *testing.T) {
-	cause := errors.New("cause")
-	err := at(StepInstall, "", fmt.Errorf("around: %w", at(StepSign, "verifier", cause)))
-	var step *StepError
-	if !errors.As(err, &step) || step.Step != StepSign || !errors.Is(err, cause) {
-		t.Errorf("%v", err)
-	}
-	if at(StepTPM, "", nil) != nil {
-		t.Error("a nil error became one")
 	}
 }

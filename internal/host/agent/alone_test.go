@@ -25,8 +25,8 @@ func TestRenewBesideOthers(t *testing.T) {
 	c := &config.Config{TPM: config.TPM{Device: "unix:" + root + "/no-tpm"}, Certificates: []config.Certificate{{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int"}}}
 	a := agentOf(c, &install.Installer{Root: root}, filepath.Join(t.TempDir(), "state"))
 	_, err := a.Renew(t.Context(), nil)
-	var step *StepError
-	if !errors.As(err, &step) || step.Step == StepInstall {
+	var stepErr *StepError
+	if !errors.As(err, &stepErr) || stepErr.Step == StepInstall {
 		t.Fatalf("got %v", err)
 	}
 	if said := a.Rivals(t.Context()); len(said) != 1 || !strings.Contains(said[0], "/etc/cron.d/backup:1 names /etc/keylime/certs") {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/host/step"
 )
 
 // lookedReport is the report of one look.
@@ -49,7 +50,7 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 	err := a.followCAs(ctx) // first: a host whose login is refused follows too
 	r, refused := a.logInForSecrets(ctx)
 	if refused != nil {
-		_ = a.tellServices(ctx) // of what was unsealed late, or written before a crash
+		_ = a.secrets().ReloadServices(ctx) // of what was unsealed late, or written before a crash
 		return errors.Join(refused, err)
 	}
 	session := r.session
@@ -58,10 +59,10 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 	}
 	for _, c := range a.config.Certificates {
 		_, failed := a.Named(ctx, session, &c)
-		failed = at(StepSign, c.Name, failed)
+		failed = step.Wrap(StepSign, c.Name, failed)
 		err = errors.Join(err, failed)
 	}
-	_ = a.tellServices(ctx) // its failures are logged, and are alarms
+	_ = a.secrets().ReloadServices(ctx) // its failures are logged, and are alarms
 	if news := a.nextReport(); news != nil {
 		if failed := a.sendNews(ctx, session, news); !errors.Is(failed, errNoReports) {
 			err = errors.Join(err, failed)
@@ -95,5 +96,5 @@ func (a *Agent) Report(ctx context.Context) (*report.Report, error) {
 		return nil, err
 	}
 	r := a.reportOf(s)
-	return r, at(StepLogin, "", a.send(ctx, session, r))
+	return r, step.Wrap(StepLogin, "", a.send(ctx, session, r))
 }

@@ -5,12 +5,12 @@ package agent
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"slices"
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -19,7 +19,7 @@ import (
 // because a newer version may have created them.
 var stateFiles = []string{
 	memoryName, announcedName, toldName, watchedName, successionsName, storeRecordName,
-	host.RecordName, host.RootRecordName, "secrets.lock", "services.lock",
+	host.RecordName, host.RootRecordName, secrets.LockFile, secrets.ServicesLockFile,
 }
 
 // moveDamagedAside moves entries of the wrong type out of the way, since they can be neither read nor
@@ -56,7 +56,7 @@ func (a *Agent) moveDamagedFilesAside() error {
 			return err
 		}
 	}
-	if err := aside.MoveIf(state, copiesName, safefs.Plain, safefs.Other); err != nil {
+	if err := aside.MoveIf(state, secrets.CopiesDir, safefs.Plain, safefs.Other); err != nil {
 		return err
 	}
 	return a.moveDamagedCopiesAside(aside)
@@ -65,7 +65,7 @@ func (a *Agent) moveDamagedFilesAside() error {
 // moveDamagedCopiesAside moves directories out of the directory of sealed secrets, where every name
 // counts as a secret.
 func (a *Agent) moveDamagedCopiesAside(aside safefs.Aside) error {
-	copies, err := safefs.Open("/", a.copyPath(""))
+	copies, err := safefs.Open("/", filepath.Join(a.tpm.StateDir, secrets.CopiesDir))
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (a *Agent) moveDamagedCopiesAside(aside safefs.Aside) error {
 	if err != nil {
 		return err
 	}
-	aside.Prefix = copiesName + "-"
+	aside.Prefix = secrets.CopiesDir + "-"
 	return each(names, func(name string) error { return aside.MoveIf(copies, name, safefs.Folder) })
 }
 
@@ -105,13 +105,10 @@ func (a *Agent) raiseForReboot(s *State) {
 		}
 	}
 	for _, secret := range s.Secrets {
-		if len(secret.Keys) == 0 || secret.Failure != nil && !secret.Away { // a failure has its own alarm
+		if len(secret.Keys) == 0 || secret.Failure != nil && !secret.Transient { // a failure has its own alarm
 			continue
 		}
-		_, err := readCopy(a.copyPath(secret.Name))
-		if errors.Is(err, fs.ErrNotExist) {
-			err = errors.New("its sealed copy is missing")
-		}
+		err := a.secrets().CheckCopy(secret.Name)
 		if err == nil {
 			err = rootErr
 		}

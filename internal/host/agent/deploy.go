@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/issuer"
 )
@@ -37,7 +38,7 @@ func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
 	}
 	outcome := &Outcome{InUse: InUse{Generation: -1}, Spent: r.watch.spent, TPMCommands: r.watch.commands}
 	deliveries, err := install.Deliver(ctx, orders, r.progress)
-	err = at(StepInstall, "", err)
+	err = step.Wrap(StepInstall, "", err)
 	for i, d := range deliveries {
 		if !r.agent.Lasting {
 			d = sets[i].finish(ctx, d, r.progress)
@@ -73,7 +74,7 @@ func (r *renewal) filled(s set) ([]install.Item, error) {
 		if o := r.orderOf(items[i].Name); o != nil {
 			key, err := o.key.PEM()
 			if err != nil {
-				return nil, at(StepKey, o.cert.Name, err)
+				return nil, step.Wrap(StepKey, o.cert.Name, err)
 			}
 			items[i].Chain, items[i].Key, items[i].CA, items[i].Sealed = r.agent.chainOf(o), key.Reveal(), o.issued.CAPEM, o.sealed
 			items[i].Judged = o.issued.Vouches

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/step"
 )
 
 // Event names a line of the log that operators look for. In the journal each has
@@ -69,7 +70,7 @@ type Attempt struct {
 }
 
 func (w *stopwatch) attempt(err error, now time.Time) Attempt {
-	return Attempt{Ended: now, Result: result(err), Step: cmp.Or(stepOf(err).Step, w.step), Rule: ruleOf(err), Spent: w.spent, Commands: w.commands}
+	return Attempt{Ended: now, Result: result(err), Step: cmp.Or(step.ErrorOf(err).Step, w.step), Rule: step.RuleOf(err), Spent: w.spent, Commands: w.commands}
 }
 
 func result(err error) Result {
@@ -77,7 +78,7 @@ func result(err error) Result {
 	switch {
 	case err == nil:
 		return RenewalSucceeded
-	case stepOf(err).RolledBack:
+	case step.ErrorOf(err).RolledBack:
 		return RenewalRolledBack
 	case Unnamed(err), errors.As(err, &server) && (server.Kind == bao.KindRefused || server.Kind == bao.KindDenied || server.Kind == bao.KindRejected):
 		return RenewalRefused

@@ -21,15 +21,3 @@ func TestFingerprintOfKeylimeAddresses(t *testing.T) {
 		t.Errorf("fingerprint = %s, want %s: an upgrade would renew certificates and restart services", got, want)
 	}
 }
-
-// The hash is stored, and depends on the order and types of the fields of config.Secret.
-func TestFingerprintOfSecrets(t *testing.T) {
-	c := &config.Config{Secrets: []config.Secret{{
-		Name: "db", Owner: "web", KeyMode: "0640",
-		Service: config.SecretService{Unit: "web.service", Action: "reload", Reload: []string{"/bin/true"}},
-	}}}
-	const want = "9582f2291ccc3ffe42ea1700b5fe18a1175283cd6e1e5f382895174414bf662f"
-	if got := secretTables(c); got != want {
-		t.Errorf("secretTables = %s, want %s", got, want)
-	}
-}

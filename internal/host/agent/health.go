@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -60,7 +61,7 @@ func (s *State) raiseForPorts(one SetState, findings []install.Finding, err erro
 func (o *Outcome) Outdated() error {
 	for _, d := range o.Doubts {
 		if d.Outdated {
-			return at(StepProbe, d.Certificate, errhint.Errorf(d.Remedy, "the new certificate is installed, but %s", d.Reason))
+			return step.Wrap(StepProbe, d.Certificate, errhint.Errorf(d.Remedy, "the new certificate is installed, but %s", d.Reason))
 		}
 	}
 	return nil

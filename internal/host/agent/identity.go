@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/step"
 )
 
 // Identity is what an operator needs to enrol this host. It is what the TPM says
@@ -74,7 +75,7 @@ func askDevice[T any](ctx context.Context, c *config.TPM, ask func(*host.Prover)
 		answer, err = ask(prover)
 		return err
 	})
-	return answer, at(StepTPM, "", err)
+	return answer, step.Wrap(StepTPM, "", err)
 }
 
 func describe(i *host.Identity) *Identity {

@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/host/step"
 )
 
 // PrepareKeylime returns an error if Keylime's own configuration defeats the attestation settings in
@@ -16,7 +17,7 @@ func (a *Agent) PrepareKeylime(ctx context.Context) error {
 		return nil
 	}
 	a.install.StartAttestation = true
-	return at(StepInstall, "", s.install.CheckAttestation(ctx, s.items))
+	return step.Wrap(StepInstall, "", s.install.CheckAttestation(ctx, s.items))
 }
 
 // EnableKeylime enables the units of the services that the attestation settings are for.

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/issuer"
 )
 
@@ -23,7 +24,7 @@ func (r *renewal) chooseModes(ctx context.Context) error {
 		}
 		switch cannot := r.tryProtection(ctx, o); {
 		case ctx.Err() != nil || temporary(cannot) || errors.Is(cannot, host.ErrStorage):
-			return at(StepTPM, o.cert.Name, cmp.Or(cannot, ctx.Err()))
+			return step.Wrap(StepTPM, o.cert.Name, cmp.Or(cannot, ctx.Err()))
 		case cannot != nil:
 			o.mode, o.why = issuer.ModeFile, fmt.Sprintf("the TPM cannot protect it: %v", cannot)
 			r.agent.log.Warn("the key is kept in a file", "certificate", o.cert.Name, "cause", cannot)
@@ -62,7 +63,7 @@ func (r *renewal) makeKeys(ctx context.Context) error {
 		var storage issuer.Storage // nil: the key needs none
 		if o.mode == issuer.ModeResident {
 			if storage, err = r.prover.Storage(ctx); err != nil {
-				return at(StepTPM, o.cert.Name, err)
+				return step.Wrap(StepTPM, o.cert.Name, err)
 			}
 		}
 		o.key, err = issuer.NewKey(ctx, o.mode, storage)
@@ -88,7 +89,7 @@ func (r *renewal) seal(ctx context.Context) error {
 func (r *renewal) sealKeys(ctx context.Context, orders []*order, policy issuer.Policy) error {
 	storage, err := r.prover.Storage(ctx)
 	if err != nil {
-		return at(StepTPM, orders[0].cert.Name, err)
+		return step.Wrap(StepTPM, orders[0].cert.Name, err)
 	}
 	if len(orders) > 1 { // for a single key, a batch costs one more command
 		storage.BeginBatch()
@@ -97,7 +98,7 @@ func (r *renewal) sealKeys(ctx context.Context, orders []*order, policy issuer.P
 		o.sealed, err = o.key.Seal(ctx, storage, policy)
 		return o.keyError(err)
 	})
-	endErr := at(StepTPM, "", storage.EndBatch(ctx))
+	endErr := step.Wrap(StepTPM, "", storage.EndBatch(ctx))
 	if sealErr != nil {
 		return sealErr
 	}
@@ -142,13 +143,13 @@ func (r *renewal) retryWithNewRoot(ctx context.Context, do func() error) error {
 
 func (r *renewal) forgetRoot(ctx context.Context, cause error) error {
 	r.agent.log.Warn("the TPM has another storage root than before: it was cleared or replaced", "cause", cause)
-	return at(StepTPM, "", r.prover.DoubtStorage(ctx))
+	return step.Wrap(StepTPM, "", r.prover.DoubtStorage(ctx))
 }
 
 // keyError tells a TPM that fails from a key that cannot be made.
 func (o *order) keyError(err error) error {
 	if isAny(err, host.ErrBusy, host.ErrNoAnswer, host.ErrAuth, host.ErrPCRMoved) {
-		return at(StepTPM, o.cert.Name, err)
+		return step.Wrap(StepTPM, o.cert.Name, err)
 	}
-	return at(StepKey, o.cert.Name, err)
+	return step.Wrap(StepKey, o.cert.Name, err)
 }

@@ -300,8 +300,8 @@ func TestStepOfTheTrouble(t *testing.T) {
 			k := newKeeper(t)
 			row.prepare(k, t)
 			_, err := k.obtainKeys(t, orderKeys(row.mode), nil)
-			var step *StepError
-			if !errors.As(err, &step) || step.Step != row.step || step.Certificate != row.certificate || row.cause != nil && !errors.Is(err, row.cause) {
+			var stepErr *StepError
+			if !errors.As(err, &stepErr) || stepErr.Step != row.step || stepErr.Certificate != row.certificate || row.cause != nil && !errors.Is(err, row.cause) {
 				t.Errorf("error is %v", err)
 			}
 		})

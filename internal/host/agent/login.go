@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/issuer"
 )
 
@@ -46,7 +47,7 @@ func (a *Agent) login(ctx context.Context, role string, orders ...*order) (*bao.
 // login logs in outside a renewal, and then takes more steps with the TPM.
 func (r *renewal) login(ctx context.Context, role string, more ...func(context.Context) error) error {
 	if err := r.agent.turn.Acquire(ctx, 1); err != nil {
-		return at(StepTPM, "", err)
+		return step.Wrap(StepTPM, "", err)
 	}
 	defer r.agent.turn.Release(1)
 	return r.withTPM(ctx, append([]func(context.Context) error{r.makeKeys, r.logIn(role, nil)}, more...)...)

@@ -25,7 +25,7 @@ func (a *Agent) Look(ctx context.Context) (*State, error) {
 		a.log.Warn("cannot compare the CAs", "error", err)
 	}
 	a.moveDamagedAside()
-	a.tendSecrets(ctx)
+	a.reconcileSecrets(ctx)
 	s := a.repair(ctx)
 	a.askServices(ctx, s)
 	current, stored := a.currentBasis(), s.memory.Applied

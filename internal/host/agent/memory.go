@@ -12,11 +12,12 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -24,11 +25,8 @@ import (
 const (
 	// memoryName is the file in the state folder. Earlier releases read the Record in it.
 	memoryName = "status.json"
-	// copiesName is the folder with the sealed copies of secrets. omen-agent-unseal.service knows it.
-	copiesName = "secrets"
 	// memoryVersion changes when a key changes its meaning, not when one is added.
 	memoryVersion = 1
-	maxMemory     = 4 << 20 // bytes
 )
 
 // memory is what the agent remembers on the disk. Its loss stops no renewal and causes none. The
@@ -43,8 +41,7 @@ type memory struct {
 	Sinks     map[string]SinkStatus `json:"sinks,omitempty"` // by file
 	Reported  reported              `json:"reported,omitzero"`
 
-	Secrets      map[string]secretRecord `json:"secrets,omitempty"`       // by name
-	SecretTables string                  `json:"secret_tables,omitempty"` // that were used last; see secretTables
+	secrets.State
 
 	oldFiles   []string // of earlier releases, found beside it
 	unreadable error    // why a state file could not be read; it must not be replaced then
@@ -74,8 +71,8 @@ const (
 // one that cannot be read, but the result then says so in its field unreadable.
 func (a *Agent) recall() *memory {
 	m := new(memory)
-	names, listErr := namesIn(a.tpm.StateDir)
-	err := readJSON(filepath.Join(a.tpm.StateDir, memoryName), m)
+	names, listErr := statedir.List(a.tpm.StateDir)
+	err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, memoryName), m)
 	if m.Version > memoryVersion {
 		m, err = new(memory), fmt.Errorf("written by a later version, in form %d", m.Version)
 	}
@@ -88,40 +85,17 @@ func (a *Agent) recall() *memory {
 	if err := errors.Join(errs...); err != nil {
 		a.log.Warn("cannot read the saved status", "error", err)
 	}
-	if i := slices.IndexFunc(errs, isUnreadable); i >= 0 {
+	if i := slices.IndexFunc(errs, statedir.IsUnreadable); i >= 0 {
 		m.unreadable = errs[i]
 	}
 	m.Announced = slices.DeleteFunc(m.Announced, func(one Announcement) bool { return a.now().After(one.Until) })
 	return m
 }
 
-// isUnreadable reports whether the kernel refused to read a file. Unlike a damaged file, such a file
-// may be intact.
-func isUnreadable(err error) bool { return errors.As(err, new(syscall.Errno)) }
-
-// keepsSecrets reports that this host has fetched secrets, by any configuration, and has not removed them all.
-func (a *Agent) keepsSecrets() bool {
-	return mayExist(filepath.Join(a.tpm.StateDir, copiesName))
-}
-
-// readJSON leaves into as it is if the file is absent or damaged.
-func readJSON[T any](path string, into *T) error {
-	text, err := safefs.ReadFile(path, maxMemory)
-	if err != nil {
-		return safefs.IgnoreAbsent(err)
-	}
-	var value T
-	if err := json.Unmarshal(text, &value); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	*into = value
-	return nil
-}
-
 // update changes the state file under a lock on the state directory, so that no process or goroutine
 // undoes another's change. Readers need no lock, because the file is replaced atomically.
 func (a *Agent) update(change func(*memory)) error {
-	lock, err := a.lockState(context.Background(), ".")
+	lock, err := statedir.Lock(context.Background(), a.tpm.StateDir, ".")
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,8 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/host/step"
 )
 
 func remembering(folder string) *Agent {
@@ -78,7 +80,7 @@ func TestDowngrade(t *testing.T) {
 	var status map[string]any
 	var announced []Announcement
 	err := errors.Join(a.Announce([]string{"7=" + strings.Repeat("ab", 32)}),
-		readJSON(filepath.Join(a.tpm.StateDir, "status.json"), &status), readJSON(filepath.Join(a.tpm.StateDir, "announced.json"), &announced))
+		statedir.ReadJSON(filepath.Join(a.tpm.StateDir, "status.json"), &status), statedir.ReadJSON(filepath.Join(a.tpm.StateDir, "announced.json"), &announced))
 	if err != nil || status["version"] != 1.0 || status["host"] != "spire" || len(announced) != 1 {
 		t.Errorf("%v, %v, %v", status, announced, err)
 	}
@@ -134,7 +136,7 @@ func TestRecord(t *testing.T) {
 // TestCooldown: it begins when a set was not served, outlives the process, and is for one configuration.
 func TestCooldown(t *testing.T) {
 	a := remembering(t.TempDir())
-	failed := func(step Step) error { return at(step, "", errors.New("no")) }
+	failed := func(s Step) error { return step.Wrap(s, "", errors.New("no")) }
 	ended, stop := context.WithCancel(t.Context())
 	stop()
 	for i, row := range []struct {

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -23,16 +24,16 @@ func (m *memory) readOld(folder, name string) (err error) {
 	path := filepath.Join(folder, name)
 	switch certificate, hasNames := strings.CutPrefix(name, "names-"); {
 	case name == announcedName:
-		err = readJSON(path, &m.Announced)
+		err = statedir.ReadJSON(path, &m.Announced)
 	case name == "applied.json":
-		err = readJSON(path, &m.Applied)
+		err = statedir.ReadJSON(path, &m.Applied)
 	case name == "refused.json":
-		err = readJSON(path, &m.Cooldown)
+		err = statedir.ReadJSON(path, &m.Cooldown)
 	case name == "sinks.json":
-		err = readJSON(path, &m.Sinks)
+		err = statedir.ReadJSON(path, &m.Sinks)
 	case hasNames:
 		var names *roleNames
-		if err = readJSON(path, &names); names != nil {
+		if err = statedir.ReadJSON(path, &names); names != nil {
 			put(&m.Names, strings.TrimSuffix(certificate, ".json"), *names)
 		}
 	default:
@@ -63,7 +64,7 @@ func (m *memory) writeAnnounced(folder string) error {
 		return err
 	}
 	path := filepath.Join(folder, announcedName)
-	if old, _ := safefs.ReadFile(path, maxMemory); bytes.Equal(old, text) {
+	if old, _ := safefs.ReadFile(path, statedir.MaxFileSize); bytes.Equal(old, text) {
 		return nil
 	}
 	return safefs.WriteFileSynced(path, text, 0o600)

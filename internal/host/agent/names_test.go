@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/issuer"
@@ -193,8 +194,8 @@ func TestMoreNames(t *testing.T) {
 
 // TestUnnamedIsNotAll: what was not served is told first, whatever had no names beside it.
 func TestUnnamedIsNotAll(t *testing.T) {
-	unnamed := at(StepSign, "a", errUnnamed)
-	if !Unnamed(unnamed) || Unnamed(errors.Join(at(StepProbe, "b", errors.New("not served")), unnamed)) {
+	unnamed := step.Wrap(StepSign, "a", errUnnamed)
+	if !Unnamed(unnamed) || Unnamed(errors.Join(step.Wrap(StepProbe, "b", errors.New("not served")), unnamed)) {
 		t.Error("taken for another")
 	}
 }

@@ -30,6 +30,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/journald"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -49,7 +50,7 @@ func (h *heard) Observed(s State) { h.states = append(h.states, s) }
 func TestResults(t *testing.T) {
 	for want, err := range map[Result]error{
 		RenewalSucceeded:  nil,
-		RenewalFailed:     at(StepTPM, "", host.ErrNoAnswer),
+		RenewalFailed:     step.Wrap(StepTPM, "", host.ErrNoAnswer),
 		RenewalRefused:    refusal("login", attest.RuleBootPolicy),
 		RenewalRolledBack: &StepError{Step: StepProbe, Err: errors.New("not served"), RolledBack: true},
 	} {
@@ -60,7 +61,7 @@ func TestResults(t *testing.T) {
 	for kind, want := range map[bao.Kind]Result{
 		bao.KindDenied: RenewalRefused, bao.KindRejected: RenewalRefused, bao.KindUnreachable: RenewalFailed, bao.KindSealed: RenewalFailed, bao.KindUnknownCA: RenewalFailed,
 	} {
-		err := at(StepSign, "x", &bao.Error{Op: "sign", Kind: kind})
+		err := step.Wrap(StepSign, "x", &bao.Error{Op: "sign", Kind: kind})
 		if got := result(err); got != want {
 			t.Errorf("%s: %s", kind, got)
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/config"
@@ -55,7 +56,8 @@ func TestRunningAgentIsSupersededWhenTheUnitMoves(t *testing.T) {
 		place(t, filepath.Join(dir, config.ProgramsFolder, "db.toml"), "[service]\nunit = \"db@{"+dir+"/clusters/*}.service\"\n")
 		place(t, filepath.Join(dir, "clusters/old"), "")
 		newest := func() (*config.Config, error) { return draft(t, filepath.Join(dir, "agent.toml"), "db", more), nil }
-		a := &Agent{config: draft(t, filepath.Join(dir, "agent.toml"), "db", more), Newest: newest, tpm: device{StateDir: dir}}
+		a := agentOf(draft(t, filepath.Join(dir, "agent.toml"), "db", more), &install.Installer{}, dir)
+		a.Newest = newest
 		if a.Superseded() {
 			t.Errorf("%q: superseded before the cluster was renamed", more)
 		}

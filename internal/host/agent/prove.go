@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/step"
 )
 
 // A proof logs in with one quote that vouches for this host and its keys. It takes one or more
@@ -38,10 +39,10 @@ func (r *renewal) logIn(role string, ticket *TicketFile) func(context.Context) e
 			err = p.enrolment.end(err)
 		}
 		if err == nil {
-			err = at(StepTPM, "", r.prover.Accepted())
+			err = step.Wrap(StepTPM, "", r.prover.Accepted())
 		}
 		r.id = r.prover.TPMID()
-		stepOf(err).TPMID = r.id
+		step.ErrorOf(err).TPMID = r.id
 		return err
 	}
 }
@@ -65,25 +66,25 @@ func (r *renewal) converse(ctx context.Context, p *proof) error {
 	r.watch.begin(StepTPM)
 	request, err := r.prover.Request(ctx, p.claim.Role)
 	if err != nil {
-		return at(StepTPM, "", err)
+		return step.Wrap(StepTPM, "", err)
 	}
 	r.watch.begin(StepChallenge)
 	challenge, node, err := r.agent.bao.Challenge(ctx, *request)
 	if err != nil {
-		return at(StepChallenge, "", err)
+		return step.Wrap(StepChallenge, "", err)
 	}
 	r.watch.begin(StepTPM)
 	login, err := r.prover.Login(ctx, p.claimAt(node, r.orders), challenge)
 	if err != nil {
-		return at(StepTPM, "", err)
+		return step.Wrap(StepTPM, "", err)
 	}
 	r.watch.begin(StepLogin)
-	if r.session, err = r.agent.bao.Login(ctx, node, *login); ruleOf(err) == attest.RulePCRSelection {
+	if r.session, err = r.agent.bao.Login(ctx, node, *login); step.RuleOf(err) == attest.RulePCRSelection {
 		if cause := host.Unmeasured(login, challenge.PCRSelection); cause != nil { // only the host knows that
 			err = fmt.Errorf("%w: %w", err, cause)
 		}
 	}
-	return at(StepLogin, "", err)
+	return step.Wrap(StepLogin, "", err)
 }
 
 // claimAt returns the claim for one node, with the keys of the orders.

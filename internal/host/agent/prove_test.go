@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
 )
@@ -68,9 +69,9 @@ func TestEachReasonOnce(t *testing.T) {
 		if errors.As(err, &e) != (row.rule != "") || e != nil && e.Rule != row.rule || len(s.logins) != row.logins {
 			t.Errorf("%v: %v after %d logins", row.script, err, len(s.logins))
 		}
-		var step *StepError
-		if errors.As(err, &step) && step.TPMID.Check() != nil {
-			t.Errorf("%v: the error has the TPM ID %q", row.script, step.TPMID)
+		var stepErr *StepError
+		if errors.As(err, &stepErr) && stepErr.TPMID.Check() != nil {
+			t.Errorf("%v: the error has the TPM ID %q", row.script, stepErr.TPMID)
 		}
 	}
 }
@@ -110,7 +111,7 @@ func TestLoginOutlivesSeveralFailures(t *testing.T) {
 
 func TestFailuresEndInTime(t *testing.T) {
 	p := &proof{until: time.Now().Add(-time.Second)}
-	if p.again(at(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable})) {
+	if p.again(step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable})) {
 		t.Error("half a minute after the first failure, once more")
 	}
 }

@@ -12,10 +12,11 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/issuer"
 )
 
@@ -36,8 +37,8 @@ type Outcome struct {
 	EntityPolicies []string               `json:"entity_policies,omitempty"` // see [Record]
 	OldCRLs        map[string]time.Time   `json:"old_crls,omitempty"`        // see [Record]
 
-	Secrets   []SecretStatus `json:"secrets,omitempty"`
-	NotSealed error          `json:"-"` // why the copy of a secret is not sealed to the states of this renewal
+	Secrets   []secrets.Status `json:"secrets,omitempty"`
+	NotSealed error            `json:"-"` // why the copy of a secret is not sealed to the states of this renewal
 }
 
 // A renewal is one way through the steps. A login or a rollback takes a part of that way.
@@ -99,7 +100,7 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 	}
 	distrusted := a.renewStore(ctx)
 	r.record(ctx, outcome, err)
-	if len(a.config.Secrets) > 0 || a.keepsSecrets() {
+	if len(a.config.Secrets) > 0 || a.secrets().InUse() {
 		r.finishSecrets(ctx, outcome, err)
 	}
 	r.report(ctx, outcome)
@@ -116,7 +117,7 @@ func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 		return nil, err
 	}
 	if err := a.turn.Acquire(ctx, 1); err != nil {
-		return nil, at(StepTPM, "", err)
+		return nil, step.Wrap(StepTPM, "", err)
 	}
 	defer a.turn.Release(1)
 	if err := r.orderDamaged(ctx); err != nil {
@@ -144,27 +145,6 @@ func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 	return outcome, unnamed
 }
 
-// fetchSecrets is the last step with the TPM, so that services find their secrets when they restart.
-// It never fails: a failed secret raises an alarm.
-func (r *renewal) fetchSecrets(ctx context.Context) error {
-	if len(r.agent.config.Secrets) > 0 {
-		r.secretsErr = r.keepSecrets(ctx)
-	}
-	return nil
-}
-
-// reportSecrets returns what OpenBao is told of the secrets.
-func (a *Agent) reportSecrets() (all []report.Secret) {
-	if len(a.config.Secrets) == 0 {
-		return nil
-	}
-	for _, s := range a.secretStatus(a.recall()) {
-		all = append(all, report.Secret{Name: s.Name, State: s.State})
-	}
-	slices.SortFunc(all, func(a, b report.Secret) int { return cmp.Compare(a.Name, b.Name) })
-	return all
-}
-
 // concerns reports that a certificate is to be renewed for these reasons.
 func concerns(reasons []Reason, certificate string) bool {
 	return len(reasons) == 0 || slices.ContainsFunc(reasons, func(r Reason) bool { return r.Certificate == certificate })
@@ -184,7 +164,7 @@ func (r *renewal) order(ctx context.Context) error {
 		case command == nil || len(names) == 0:
 		case r.agent.Lasting:
 			r.agent.leaveOut(names...)
-			busy, names = at(StepReload, names[0], errAllReloading), nil
+			busy, names = step.Wrap(StepReload, names[0], errAllReloading), nil
 		default:
 			r.agent.log.Info("waiting for the reload command of an earlier renewal", "certificate", s.name, "command", command.Command, "since", command.Since)
 			if d := s.finish(ctx, &install.Delivery{Stage: install.Restarting, Reloading: command}, func(install.Stage) {}); d.Reloading != nil {
@@ -221,7 +201,7 @@ func (r *renewal) orderDamaged(ctx context.Context) error {
 		carried := slices.DeleteFunc(slices.Clone(s.items), func(item install.Item) bool { return r.orderOf(item.Name) != nil })
 		damaged, err := s.install.Spoiled(ctx, carried)
 		if err != nil {
-			return at(StepInstall, "", err)
+			return step.Wrap(StepInstall, "", err)
 		}
 		for _, one := range damaged {
 			r.agent.log.Warn("another certificate is renewed too", "certificate", one.Certificate, "cause", one.Err)

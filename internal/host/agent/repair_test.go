@@ -149,8 +149,8 @@ func TestRollbackAndUninstall(t *testing.T) {
 		t.Errorf("left: %v, %v", left, err)
 	}
 	_, err = a.Uninstall(t.Context())
-	var step *StepError
-	if !errors.Is(err, install.ErrNotInstalled) || !errors.As(err, &step) || step.Step != StepInstall {
+	var stepErr *StepError
+	if !errors.Is(err, install.ErrNotInstalled) || !errors.As(err, &stepErr) || stepErr.Step != StepInstall {
 		t.Errorf("again: %v", err)
 	}
 }

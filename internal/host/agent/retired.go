@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -25,7 +26,7 @@ const (
 
 // RetiredRoots returns the fingerprints that [RetireRoots] has recorded in a join directory.
 func RetiredRoots(dir string) ([]string, error) {
-	text, err := safefs.ReadFile(filepath.Join(dir, retiredRootsName), maxMemory)
+	text, err := safefs.ReadFile(filepath.Join(dir, retiredRootsName), statedir.MaxFileSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the list of retired roots: %w", err)
 	}
@@ -51,5 +52,5 @@ func RetireRoots(dir string, roots []*x509.Certificate) error {
 	}
 	newest := all[max(0, len(all)-maxRetiredRoots):]
 	file := safefs.File{Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(strings.Join(newest, "\n") + "\n")}
-	return replaceDurably(filepath.Join(dir, retiredRootsName), file)
+	return statedir.ReplaceDurably(filepath.Join(dir, retiredRootsName), file)
 }

@@ -16,6 +16,9 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
@@ -96,7 +99,7 @@ func (h secretHost) file(name string) string {
 
 func (h secretHost) list(dir string) []string {
 	h.t.Helper()
-	names, err := namesIn(h.file(dir))
+	names, err := statedir.List(h.file(dir))
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -107,7 +110,7 @@ func (h secretHost) list(dir string) []string {
 func (h secretHost) want(when, value string) {
 	h.t.Helper()
 	text, _ := os.ReadFile(h.file("wifi/psk"))
-	if _, err := os.Stat(h.copyPath("wifi")); string(text) != value || (err == nil) != (value != "") {
+	if _, err := os.Stat(filepath.Join(h.tpm.StateDir, secrets.CopiesDir, "wifi")); string(text) != value || (err == nil) != (value != "") {
 		h.t.Errorf("%s: value %q, not %q; sealed copy: %v", when, text, value, err)
 	}
 }
@@ -168,10 +171,10 @@ func TestHalfWrittenSecret(t *testing.T) {
 	h.mustFetch("new")
 	h.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/cp", h.file("wifi/psk"), told}}
 	place(t, h.file("wifi/psk"), "old")
-	place(t, h.file("wifi/"+unfinished), "ne")
-	place(t, h.file(noteName("wifi")), `{"writing": true}`)
+	place(t, h.file("wifi/.new"), "ne")
+	place(t, h.file(".wifi.json"), `{"writing": true}`)
 	h.server.script = []string{string(attest.RuleBootPolicy)}
-	h.tendSecrets(t.Context())
+	h.reconcileSecrets(t.Context())
 	err := h.CheckIn(t.Context())
 	if text, _ := os.ReadFile(told); string(text) != "new" || !Refused(err) || len(h.list("wifi")) != 1 {
 		t.Errorf("told %q, files %v, %v", text, h.list("wifi"), err)
@@ -182,7 +185,7 @@ func TestHalfWrittenSecret(t *testing.T) {
 func TestServiceOfASecretFails(t *testing.T) {
 	h := newSecretHost(t, "/dev/shm")
 	h.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/rm", h.root() + "/ready"}}
-	if err := h.fetch("own", "404"); stepOf(err).Step != StepReload || len(h.State().Alarms) != 1 {
+	if err := h.fetch("own", "404"); step.ErrorOf(err).Step != StepReload || len(h.State().Alarms) != 1 {
 		t.Errorf("%v, %+v", err, h.State().Alarms)
 	}
 	place(t, h.root()+"/ready", "")
@@ -200,14 +203,14 @@ func TestSecretsOfANewerConfiguration(t *testing.T) {
 	older.config = &config.Config{OpenBao: h.config.OpenBao, Seal: h.config.Seal}
 	for _, unreadable := range []error{errors.New("no TOML"), nil} {
 		older.Newest = func() (*config.Config, error) { return h.config, unreadable }
-		older.tendSecrets(t.Context())
+		older.reconcileSecrets(t.Context())
 		h.want("after a look of the older", "own")
 	}
 	if !older.Superseded() {
 		t.Error("it does not read agent.toml again")
 	}
 	older.Newest = func() (*config.Config, error) { return older.config, nil }
-	older.tendSecrets(t.Context())
+	older.reconcileSecrets(t.Context())
 	h.want("when agent.toml does not name it", "")
 }
 
@@ -217,23 +220,10 @@ func TestOnlySecretsAreRemoved(t *testing.T) {
 	key := h.file("gen-000001/secrets.key")
 	place(t, key, "key")
 	h.mustFetch("own")
-	if err := h.removeSecrets(); err != nil {
+	if err := h.secrets().RemoveAll(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(key); err != nil || len(h.list("")) != 1 {
 		t.Errorf("%v, %v", err, h.list(""))
-	}
-}
-
-func TestSealedCopyRefused(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "wifi")
-	for text, says := range map[string]string{
-		"": "damaged", "null": "damaged", `{"version": 1, "key": {"pcrs": [7]}}`: "damaged",
-		`{"version": 2, "key": "other"}`: "a later version", strings.Repeat(" ", maxCopy+1): "too large",
-	} {
-		write(t, path, text)
-		if _, err := readCopy(path); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%.40q: %v", text, err)
-		}
 	}
 }

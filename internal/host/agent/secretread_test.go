@@ -103,7 +103,7 @@ func TestUnlistableSecretsAreNotReportedAsRemoved(t *testing.T) {
 	h := newSecretHost(t, "/dev/shm")
 	place(t, h.root()+"/run/omen-agent/other", "")
 	makeUnreadable(t, h.file(""))
-	if err := h.removeSecrets(); err == nil {
+	if err := h.secrets().RemoveAll(); err == nil {
 		t.Error("no error")
 	}
 }

@@ -111,8 +111,8 @@ func TestSetsFailAlone(t *testing.T) {
 	a, root := several(t)
 	place(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a folder where the certificate shall be")
 	err := a.deployed(t)
-	var step *StepError
-	if !errors.As(err, &step) || step.Certificate != "web" || step.Step != StepInstall || !errors.Is(err, install.ErrNotAdoptable) {
+	var stepErr *StepError
+	if !errors.As(err, &stepErr) || stepErr.Certificate != "web" || stepErr.Step != StepInstall || !errors.Is(err, install.ErrNotAdoptable) {
 		t.Fatalf("web: %v", err)
 	}
 	if s := wantDue(t, a, "", "web"); s.Generation != 2 || s.Generations["other"] != 1 {

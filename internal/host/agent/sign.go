@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/issuer"
 )
 
@@ -69,7 +70,7 @@ func (r *renewal) judge(s *signing) (err error) {
 	if err != nil && config.IsFromJoin(o.cert.Anchor) {
 		err = FleetRootsError{err}
 	}
-	return at(StepCheck, o.cert.Name, err)
+	return step.Wrap(StepCheck, o.cert.Name, err)
 }
 
 // FleetRootsError marks a reply that failed verification against roots from the join document.
@@ -84,18 +85,18 @@ func (r *renewal) signOne(ctx context.Context, o *order) (*signing, error) {
 	r.watch.begin(StepSign)
 	c, err := r.resolve(ctx, o.cert)
 	if err != nil {
-		return nil, at(StepSign, c.Name, err)
+		return nil, step.Wrap(StepSign, c.Name, err)
 	}
 	r.watch.begin(StepKey)
 	request := issuer.Request{Name: c.Name, CommonName: c.CommonName, DNS: c.DNS, IP: c.IP, URI: c.URI, Usage: usages[c.Usage()], TTL: c.TTL.Duration}
 	csr, err := o.key.CSR(request)
 	if err != nil {
-		return nil, at(StepKey, c.Name, err)
+		return nil, step.Wrap(StepKey, c.Name, err)
 	}
 	r.watch.begin(StepSign)
 	signed, err := r.submit(ctx, c, csr, &request)
 	if err != nil {
-		return nil, at(StepSign, c.Name, err)
+		return nil, step.Wrap(StepSign, c.Name, err)
 	}
 	return &signing{o, request, issuer.Reply{Certificate: signed.Certificate, IssuingCA: signed.IssuingCA, CAChain: signed.CAChain}}, nil
 }

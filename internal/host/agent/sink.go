@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/rundir"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -55,7 +56,7 @@ func (a *Agent) Fill(ctx context.Context, sink config.Sink) (filled *Filled, err
 	began := a.now()
 	session, err := a.Login(ctx, sink.Role)
 	if err == nil {
-		err = at(StepInstall, "", a.writeToken(session, sink))
+		err = step.Wrap(StepInstall, "", a.writeToken(session, sink))
 	}
 	if err == nil {
 		filled = &Filled{Host: session.Host, Role: sink.Role, File: sink.File, TTL: session.TTL, Until: began.Add(session.TTL).UTC()}

@@ -135,8 +135,8 @@ func TestSinkThatIsNotFilled(t *testing.T) {
 			p, sink := sinkOf(t, s, row.file)
 			p.config.Sinks[0].Owner, sink.Owner = row.owner, row.owner
 			_, err := p.Fill(t.Context(), sink)
-			var step *StepError
-			if !errors.As(err, &step) || step.Step != row.step || row.want != nil && !errors.Is(err, row.want) || !strings.Contains(err.Error(), row.says) {
+			var stepErr *StepError
+			if !errors.As(err, &stepErr) || stepErr.Step != row.step || row.want != nil && !errors.Is(err, row.want) || !strings.Contains(err.Error(), row.says) {
 				t.Errorf("%v", err)
 			}
 			if !strings.Contains(errhint.Of(err), row.hint) {

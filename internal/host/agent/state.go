@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/issuer"
 )
 
@@ -125,7 +126,7 @@ func (s SetState) unreadable() error {
 	if errors.Is(s.Err, install.ErrNotInstalled) {
 		return nil
 	}
-	return at(StepInstall, "", s.Err)
+	return step.Wrap(StepInstall, "", s.Err)
 }
 
 func (s *State) addSet(one SetState) {
@@ -238,11 +239,11 @@ func (s *State) Verify(ctx context.Context) (findings []install.Finding, err err
 	all := slices.Concat(findings, stored)
 	for _, f := range findings {
 		if f.Err != nil && f.Agent != "" {
-			return all, at(StepProbe, f.Certificate, fmt.Errorf("check of Keylime agent %s failed: %s: %w", f.Agent, f.Check, f.Err))
+			return all, step.Wrap(StepProbe, f.Certificate, fmt.Errorf("check of Keylime agent %s failed: %s: %w", f.Agent, f.Check, f.Err))
 		}
 		if f.Err != nil {
-			return all, at(StepProbe, f.Certificate, fmt.Errorf("a service does not present what is installed: %s: %w", f.Check, f.Err))
+			return all, step.Wrap(StepProbe, f.Certificate, fmt.Errorf("a service does not present what is installed: %s: %w", f.Check, f.Err))
 		}
 	}
-	return all, each(stored, func(f install.Finding) error { return at(StepProbe, f.Certificate, f.Err) })
+	return all, each(stored, func(f install.Finding) error { return step.Wrap(StepProbe, f.Certificate, f.Err) })
 }

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
@@ -31,7 +32,7 @@ type Status struct {
 	NoTPMKeys    []Reader         `json:"cannot_use_tpm_keys,omitempty"`
 	Remarks      []string         `json:"remarks,omitempty"` // see [Agent.Remarks]
 	Sinks        []SinkStatus     `json:"sinks,omitempty"`
-	Secrets      []SecretStatus   `json:"secrets,omitempty"`
+	Secrets      []secrets.Status `json:"secrets,omitempty"`
 }
 
 // Record describes the last renewals. It is only shown: no certificate is renewed by it.
@@ -47,16 +48,6 @@ type Record struct {
 	EntityPolicies []string               `json:"entity_policies,omitempty"` // rights that this host has beside the auth method's
 	OldCRLs        map[string]time.Time   `json:"old_crls,omitempty"`        // by PKI mount: when its revocation list expired, at the last success
 	Clock          *Clock                 `json:"clock,omitempty"`           // as the server's last answer showed it
-}
-
-// Failure is why the last attempt ended.
-type Failure struct {
-	Step       Step   `json:"step"`
-	Rule       string `json:"rule,omitempty"`    // of the auth method's refusal
-	Refused    bool   `json:"refused,omitempty"` // by the server, by a rule or not
-	Message    string `json:"message"`
-	Remedy     string `json:"remedy,omitempty"`
-	RolledBack bool   `json:"rolled_back"`
 }
 
 // Clock is how far the server's clock is from this host's.

@@ -4,87 +4,39 @@ package agent
 
 import (
 	"errors"
-	"fmt"
-	"log/slog"
 	"slices"
 	"time"
 
-	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/step"
 )
 
-// Step is one of the steps of a renewal. The same words stand in errors, logs,
-// status and documentation.
-type Step string
+// These types are defined in package step, so that the agent's components can use them too.
+type (
+	// Step is one step of a renewal.
+	Step = step.Step
+	// StepError is an error that records at which step a renewal failed.
+	StepError = step.Error
+	// Failure is the JSON form of an error.
+	Failure = step.Failure
+)
 
-// The steps, in their order.
+// The steps of a renewal, in order.
 const (
-	StepTPM       Step = "tpm"
-	StepKey       Step = "key"
-	StepChallenge Step = "challenge"
-	StepLogin     Step = "login"
-	StepSign      Step = "sign"
-	StepCheck     Step = "check"
-	StepInstall   Step = "install"
-	StepReload    Step = "reload"
-	StepProbe     Step = "probe"
+	StepTPM       = step.TPM
+	StepKey       = step.Key
+	StepChallenge = step.Challenge
+	StepLogin     = step.Login
+	StepSign      = step.Sign
+	StepCheck     = step.Check
+	StepInstall   = step.Install
+	StepReload    = step.Reload
+	StepProbe     = step.Probe
 )
 
-// Steps lists the steps in their order.
+// Steps returns all steps of a renewal, in order.
 func Steps() []Step {
 	return []Step{StepTPM, StepKey, StepChallenge, StepLogin, StepSign, StepCheck, StepInstall, StepReload, StepProbe}
-}
-
-// StepError says at which step a renewal ended and what serves now.
-type StepError struct {
-	Step        Step
-	Certificate string // its name, where the step concerns one
-	Err         error
-	RolledBack  bool         // the set that served before is in place and served again
-	TPMID       attest.TPMID // this host's, where the server was told
-}
-
-// Error names the step, the certificate and the cause.
-func (e *StepError) Error() string {
-	where := string(e.Step)
-	if e.Certificate != "" {
-		where += " " + e.Certificate
-	}
-	if e.RolledBack {
-		return fmt.Sprintf("%s: %v (rolled back to the previous certificates)", where, e.Err)
-	}
-	return fmt.Sprintf("%s: %v", where, e.Err)
-}
-
-// Unwrap gives the cause.
-func (e *StepError) Unwrap() error { return e.Err }
-
-// LogAttrs returns the fields of this error for the journal.
-func (e *StepError) LogAttrs() []slog.Attr {
-	attrs := []slog.Attr{slog.String("step", string(e.Step)), slog.Bool("rolled_back", e.RolledBack)}
-	if e.Certificate != "" {
-		attrs = append(attrs, slog.String("certificate", e.Certificate))
-	}
-	if rule := ruleOf(e.Err); rule != "" {
-		attrs = append(attrs, slog.String("rule", string(rule)))
-	}
-	return attrs
-}
-
-// stepOf returns the first StepError in err, or an empty one.
-func stepOf(err error) *StepError {
-	if step, ok := errors.AsType[*StepError](err); ok {
-		return step
-	}
-	return new(StepError)
-}
-
-// ruleOf returns the rule by which the auth method refused, or "".
-func ruleOf(err error) attest.Rule {
-	if server, ok := errors.AsType[*bao.Error](err); ok {
-		return server.Rule
-	}
-	return ""
 }
 
 // Refused reports a final no of the server, which only an operator can change.
@@ -95,20 +47,11 @@ func Refused(err error) bool {
 
 // NotServed reports that an installation failed at or after its restarts.
 func NotServed(err error) bool {
-	return stepOf(err).Step == StepReload || stepOf(err).Step == StepProbe
+	return step.ErrorOf(err).Step == StepReload || step.ErrorOf(err).Step == StepProbe
 }
 
 func isAny(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
-}
-
-// at wraps err with its step; a nil err stays nil, and an error that knows its
-// step keeps it.
-func at(step Step, certificate string, err error) error {
-	if err == nil || errors.As(err, new(*StepError)) {
-		return err
-	}
-	return &StepError{Step: step, Certificate: certificate, Err: err}
 }
 
 // each calls do for every element, until one fails.
@@ -127,7 +70,7 @@ func (a *Agent) failure(err error) *Failure {
 		return nil
 	}
 	return &Failure{
-		Step: stepOf(err).Step, RolledBack: stepOf(err).RolledBack, Rule: string(ruleOf(err)),
+		Step: step.ErrorOf(err).Step, RolledBack: step.ErrorOf(err).RolledBack, Rule: string(step.RuleOf(err)),
 		Message: err.Error(), Remedy: a.Hint(err), Refused: result(err) == RenewalRefused,
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/issuer"
 )
@@ -181,10 +182,10 @@ func (f *follower) save() error {
 		return safefs.IgnoreAbsent(os.Remove(path))
 	}
 	text, err := json.MarshalIndent(f.all, "", "  ")
-	if old, _ := safefs.ReadFile(path, maxMemory); err != nil || slices.Equal(old, text) { // one that cannot be read is replaced
+	if old, _ := safefs.ReadFile(path, statedir.MaxFileSize); err != nil || slices.Equal(old, text) { // one that cannot be read is replaced
 		return err
 	}
-	return replaceDurably(path, safefs.File{Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: text})
+	return statedir.ReplaceDurably(path, safefs.File{Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: text})
 }
 
 // with returns the CAs of the file with a successor. The order stays, since some read only the first root.
@@ -229,19 +230,5 @@ func (file rootFile) write(before, after []*x509.Certificate) error {
 		return err
 	}
 	owner := info.Sys().(*syscall.Stat_t)
-	return replaceDurably(file.path, safefs.File{Mode: uint32(info.Mode().Perm()), UID: int(owner.Uid), GID: int(owner.Gid), Content: text})
-}
-
-// replaceDurably replaces a file in one step, and waits for the disk.
-func replaceDurably(path string, file safefs.File) error {
-	dir, err := safefs.Open("/", filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	file.Name = filepath.Base(path)
-	if err := dir.Replace(file); err != nil {
-		return err
-	}
-	return dir.Sync()
+	return statedir.ReplaceDurably(file.path, safefs.File{Mode: uint32(info.Mode().Perm()), UID: int(owner.Uid), GID: int(owner.Gid), Content: text})
 }

@@ -16,6 +16,8 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/install/truststore"
+	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
@@ -48,7 +50,7 @@ type storeRecord struct {
 func readStoreRecord(stateDir string) *storeRecord {
 	r := new(storeRecord)
 	path := filepath.Join(stateDir, storeRecordName)
-	if err := readJSON(path, r); isUnreadable(err) { // a corrupt record is replaced
+	if err := statedir.ReadJSON(path, r); statedir.IsUnreadable(err) { // a corrupt record is replaced
 		r.readErr = err
 	}
 	r.path = path
@@ -79,7 +81,7 @@ func (r *storeRecord) Note(pending []string) error {
 	if err := os.MkdirAll(filepath.Dir(r.path), 0o700); err != nil {
 		return err
 	}
-	return replaceDurably(r.path, safefs.File{Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: text})
+	return statedir.ReplaceDurably(r.path, safefs.File{Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: text})
 }
 
 // apply leaves these roots of ours in the store, and records how that has ended.
@@ -145,7 +147,7 @@ func (a *Agent) keepStore(ctx context.Context) error {
 	if after := a.systemRoots(); err == nil && !slices.EqualFunc(before, after, func(a, b SystemRoot) bool { return a.SHA256 == b.SHA256 }) {
 		a.log.Info("the system's trust store is updated", "roots", len(after), "note", program.TrustChangeNote)
 	}
-	return at(StepInstall, program.Trust, cmp.Or(err, refused))
+	return step.Wrap(StepInstall, program.Trust, cmp.Or(err, refused))
 }
 
 // systemRoots returns our roots in the store, but for those that its bundles may not have yet.
@@ -243,7 +245,7 @@ func emptyStore(ctx context.Context, store truststore.Store, stateDir string) (f
 		files = append(files, store.File(root))
 	}
 	record := readStoreRecord(stateDir)
-	if !mayExist(record.path) && rootsErr == nil && len(files) == 0 {
+	if !statedir.MayExist(record.path) && rootsErr == nil && len(files) == 0 {
 		return nil, nil // the store was never used
 	}
 	if err := record.apply(ctx, store, "", nil); err != nil {

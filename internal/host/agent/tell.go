@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -64,7 +65,7 @@ type ToldAlarm struct {
 
 // Told returns what KeepTold has stored.
 func (a *Agent) Told() (told Told) {
-	if err := readJSON(filepath.Join(a.tpm.StateDir, toldName), &told); err != nil {
+	if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, toldName), &told); err != nil {
 		a.log.Warn("cannot read which alarms were told", "error", err)
 	}
 	return told

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
@@ -93,7 +94,7 @@ func (t *Tenant) Raise(alarms []Alarm) error { return t.agent.writeState(watched
 // raiseWatched adds the alarms that the Keylime controller has raised.
 func (a *Agent) raiseWatched(s *State) {
 	var alarms []Alarm
-	if err := readJSON(filepath.Join(a.tpm.StateDir, watchedName), &alarms); err != nil {
+	if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, watchedName), &alarms); err != nil {
 		s.raise(AlarmVerifier, alarm.Warning, "", "cannot read the saved alarms about Keylime: "+err.Error())
 	}
 	for _, one := range alarms {

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -111,7 +112,7 @@ func (e *enrolment) open(ctx context.Context, node bao.Node) (attest.Ticket, err
 		e.log.Warn("cannot open the ticket any more; trying without it", "cause", failure)
 	default:
 		e.lost = e.lost || is && failure.StartOver()
-		return nil, at(StepLogin, "", fmt.Errorf("open ticket: %w", err))
+		return nil, step.Wrap(StepLogin, "", fmt.Errorf("open ticket: %w", err))
 	}
 	return e.ticket, nil
 }
@@ -128,11 +129,11 @@ func (e *enrolment) end(err error) error {
 			e.log.Warn("cannot remove the file of the spent ticket", "file", e.file.path, "error", err)
 		}
 		return nil
-	case e.spent != nil && ruleOf(err) == attest.RuleHostUnknown:
+	case e.spent != nil && step.RuleOf(err) == attest.RuleHostUnknown:
 		if e.lost {
-			return at(StepLogin, "", fmt.Errorf("open ticket (an earlier answer, which was lost, may have used it up): %w", e.spent))
+			return step.Wrap(StepLogin, "", fmt.Errorf("open ticket (an earlier answer, which was lost, may have used it up): %w", e.spent))
 		}
-		return at(StepLogin, "", fmt.Errorf("open ticket: %w", e.spent))
+		return step.Wrap(StepLogin, "", fmt.Errorf("open ticket: %w", e.spent))
 	case e.ticket != nil:
 		return fmt.Errorf("%w; %w", err, ErrTicketGone)
 	}

@@ -73,9 +73,9 @@ func TestTicketOfALogin(t *testing.T) {
 			if errors.As(err, &e) && (e.Rule != row.rule || e.Spent() != row.spent) || errors.Is(err, ErrTicketGone) != row.gone {
 				t.Errorf("error %v: rule %q, spent %t", err, e.Rule, e.Spent())
 			}
-			var step *StepError
-			if errors.As(err, &step) && step.Step != StepLogin {
-				t.Errorf("step %s", step.Step)
+			var stepErr *StepError
+			if errors.As(err, &stepErr) && stepErr.Step != StepLogin {
+				t.Errorf("step %s", stepErr.Step)
 			}
 			if isThere(path) != row.kept {
 				t.Errorf("the file is there: %t", isThere(path))

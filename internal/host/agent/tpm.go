@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/issuer"
 )
@@ -36,7 +37,7 @@ func (r *renewal) withTPM(ctx context.Context, steps ...func(context.Context) er
 	r.watch.begin(StepTPM)
 	counted := r.agent.tpm
 	counted.Observe = func(command string) { r.watch.commands[command]++ }
-	return at(StepTPM, "", counted.use(ctx, func(prover *host.Prover) error {
+	return step.Wrap(StepTPM, "", counted.use(ctx, func(prover *host.Prover) error {
 		r.prover = prover
 		return each(steps, func(step func(context.Context) error) error { return step(ctx) })
 	}))

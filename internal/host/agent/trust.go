@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/issuer"
 )
 
@@ -173,8 +174,8 @@ func (a *Agent) successions() []*succession {
 // I/O error is returned, because the record may still be intact.
 func (a *Agent) readSuccessions() ([]*succession, error) {
 	var all []*succession
-	err := readJSON(filepath.Join(a.tpm.StateDir, successionsName), &all)
-	if isUnreadable(err) {
+	err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, successionsName), &all)
+	if statedir.IsUnreadable(err) {
 		return nil, err
 	}
 	if err != nil {
@@ -245,7 +246,7 @@ const storeRecordName = "system-store"
 
 // usesStore reports that this host adds roots to the system's trust store, or has yet to remove them.
 func (a *Agent) usesStore() bool {
-	return mayExist(filepath.Join(a.tpm.StateDir, storeRecordName)) || a.config.SystemTrust() != ""
+	return statedir.MayExist(filepath.Join(a.tpm.StateDir, storeRecordName)) || a.config.SystemTrust() != ""
 }
 
 // renewStore follows a renewal, and cannot stop it. A command gets the error. The daemon has an

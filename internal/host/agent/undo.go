@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -37,7 +38,7 @@ func (a *Agent) Rollback(ctx context.Context, certificate string) (*Returned, er
 	progress := a.newRenewal().progress
 	all, err := install.Deliver(ctx, []install.Order{{Installer: s.install, Items: s.items, Back: true}}, progress)
 	if err != nil {
-		return nil, at(StepInstall, "", err)
+		return nil, step.Wrap(StepInstall, "", err)
 	}
 	d := s.finish(ctx, all[0], progress)
 	if d.Err != nil {
@@ -75,7 +76,7 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		unread = a.checkNoOrphans()
 	}
 	// Secrets, trusted roots and certificates are removed independently of each other.
-	secretsErr := a.removeSecrets()
+	secretsErr := a.secrets().RemoveAll()
 	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 && errors.Is(err, install.ErrNotInstalled) {
 		err = nil
 		if secretsErr == nil {
@@ -92,12 +93,12 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		all.Warnings = append(all.Warnings, "cannot remove the metrics file: "+err.Error())
 	}
 	if len(folders) == 0 {
-		return nil, at(StepInstall, "", err)
+		return nil, step.Wrap(StepInstall, "", err)
 	}
 	if len(folders) > 1 {
 		all.Folder = strings.Join(folders, ", ")
 	}
-	return all, at(StepInstall, "", err)
+	return all, step.Wrap(StepInstall, "", err)
 }
 
 // checkNoOrphans returns an error if a set of an earlier configuration is, or may be, installed.
@@ -149,20 +150,20 @@ type Forgotten struct {
 // installed, whose sealed keys would be lost. OpenBao keeps its record of this host.
 func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
 	if err := a.checkStoreEmpty(); err != nil {
-		return nil, at(StepInstall, "", err)
+		return nil, step.Wrap(StepInstall, "", err)
 	}
 	orphans, err := a.orphans()
 	if err != nil {
-		return nil, at(StepInstall, "", err)
+		return nil, step.Wrap(StepInstall, "", err)
 	}
 	if err := each(append(a.sets(), orphans...), checkUninstalled); err != nil {
-		return nil, at(StepInstall, "", err)
+		return nil, step.Wrap(StepInstall, "", err)
 	}
-	if err := a.removeSecrets(); err != nil {
-		return nil, at(StepInstall, "", err)
+	if err := a.secrets().RemoveAll(); err != nil {
+		return nil, step.Wrap(StepInstall, "", err)
 	}
 	forgotten := &Forgotten{State: a.tpm.StateDir}
-	return forgotten, at(StepTPM, "", a.tpm.use(ctx, func(prover *host.Prover) (err error) {
+	return forgotten, step.Wrap(StepTPM, "", a.tpm.use(ctx, func(prover *host.Prover) (err error) {
 		if forgotten.AKEvicted, err = prover.Forget(ctx); err != nil {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/rundir"
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
@@ -52,7 +53,7 @@ func (a *Agent) removeUnsaved() {
 // addUnsaved adds the failure that keepUnsaved has kept.
 func (a *Agent) addUnsaved(s *State) {
 	var unsaved unsavedFailure
-	if err := readJSON(filepath.Join(a.root(), unsavedPath), &unsaved); err != nil {
+	if err := statedir.ReadJSON(filepath.Join(a.root(), unsavedPath), &unsaved); err != nil {
 		a.log.Debug("cannot read the record of an unsaved failure", "error", err)
 	}
 	if unsaved.Failure == nil {

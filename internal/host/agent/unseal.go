@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/issuer"
 )
 
@@ -21,17 +22,17 @@ func (a *Agent) Unseal(ctx context.Context) (names []string, err error) {
 		return nil, nil
 	}
 	if err := a.turn.Acquire(ctx, 1); err != nil {
-		return nil, at(StepTPM, "", err)
+		return nil, step.Wrap(StepTPM, "", err)
 	}
 	defer a.turn.Release(1)
 	err = a.tpm.use(ctx, func(prover *host.Prover) error {
-		return at(StepKey, "", eachInstalled(a.sets(), func(s set) error {
+		return step.Wrap(StepKey, "", eachInstalled(a.sets(), func(s set) error {
 			opened, err := s.install.Unseal(ctx, opener(prover))
 			names = append(names, opened...)
 			return err
 		}))
 	})
-	return names, at(StepTPM, "", err)
+	return names, step.Wrap(StepTPM, "", err)
 }
 
 // unsealOne unseals a key that is carried over, or rolled back to.

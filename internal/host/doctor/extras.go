@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/rundir"
+	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -109,12 +110,12 @@ func checkSecrets(_ context.Context, p *exam) []Result {
 			return problem(s.Name, "mount a tmpfs on "+path.Dir(config.SecretsFolder), "%v", err)
 		}
 		all := p.state().Secrets
-		return secretFiles(all[slices.IndexFunc(all, func(one agent.SecretStatus) bool { return one.Name == s.Name })])
+		return secretFiles(all[slices.IndexFunc(all, func(one secrets.Status) bool { return one.Name == s.Name })])
 	})
 }
 
 // secretFiles judges what is on record of a secret. No value is read.
-func secretFiles(s agent.SecretStatus) []Result {
+func secretFiles(s secrets.Status) []Result {
 	switch failures := s.Failures(); {
 	case s.State == report.SecretFailed:
 		return problem(s.Name, failures[len(failures)-1].Remedy, "%s", failures[len(failures)-1].Message)

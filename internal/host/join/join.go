@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
@@ -39,7 +40,7 @@ type Joined struct {
 	Host         string                `json:"host"`    // the server's name for this host
 	Certificates []install.Certificate `json:"certificates"`
 	Doubts       []install.Doubt       `json:"not_proven,omitempty"` // installed, but not verified as served
-	Secrets      []agent.SecretStatus  `json:"secrets,omitempty"`
+	Secrets      []secrets.Status      `json:"secrets,omitempty"`
 	SystemRoots  []agent.SystemRoot    `json:"system_roots,omitempty"`
 	Renewer      string                `json:"renewer,omitempty"` // the unit that renews from here on; "": something else has to
 

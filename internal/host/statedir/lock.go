@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package agent
+package statedir
 
 import (
 	"context"
@@ -14,36 +14,26 @@ import (
 )
 
 const (
-	lockTimeout = time.Minute
-	lockPoll    = 5 * time.Millisecond
+	lockTimeout      = time.Minute
+	lockPollInterval = 5 * time.Millisecond
 )
 
 var errLockTimeout = fmt.Errorf("another omen-agent process has held it for %s", lockTimeout)
 
-// withLock calls do while it holds the lock file name in the state directory.
-func (a *Agent) withLock(ctx context.Context, name string, do func() error) error {
-	lock, err := a.lockState(ctx, name)
-	if err != nil {
-		return at(StepInstall, "", err)
-	}
-	defer func() { _ = lock.Close() }() // the lock ends with its descriptor
-	return do()
-}
-
-// lockState locks a file in the state directory, or the directory itself if name is ".". It waits
-// for at most lockTimeout.
-func (a *Agent) lockState(ctx context.Context, name string) (*flock.Flock, error) {
-	if err := makePrivateDir(a.tpm.StateDir); err != nil {
+// Lock takes an exclusive flock on the named file in dir, or on dir itself if name is ".". It
+// creates dir and the file if necessary, and waits for at most a minute.
+func Lock(ctx context.Context, dir, name string) (*flock.Flock, error) {
+	if err := makePrivateDir(dir); err != nil {
 		return nil, err
 	}
 	flags := os.O_RDONLY | os.O_CREATE
 	if name == "." {
 		flags = os.O_RDONLY
 	}
-	lock := flock.New(filepath.Join(a.tpm.StateDir, name), flock.SetFlag(flags), flock.SetPermissions(0o600))
+	lock := flock.New(filepath.Join(dir, name), flock.SetFlag(flags), flock.SetPermissions(0o600))
 	ctx, cancel := context.WithTimeoutCause(ctx, lockTimeout, errLockTimeout)
 	defer cancel()
-	_, err := lock.TryLockContext(ctx, lockPoll)
+	_, err := lock.TryLockContext(ctx, lockPollInterval)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = context.Cause(ctx)
 	}

@@ -1,0 +1,281 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/tpm"
+)
+
+// secrets returns the manager of this agent's secrets.
+func (a *Agent) secrets() *secrets.Manager {
+	return &secrets.Manager{
+		Agent: secretsAdapter{a}, Config: a.config, LoadConfig: a.Newest,
+		Root: a.root(), StateDir: a.tpm.StateDir, Now: a.now, Log: a.log,
+	}
+}
+
+// secretsAdapter implements secrets.Agent.
+type secretsAdapter struct{ agent *Agent }
+
+// LoadState implements secrets.Agent.
+func (s secretsAdapter) LoadState() secrets.State { return s.agent.recall().State }
+
+// UpdateState implements secrets.Agent.
+func (s secretsAdapter) UpdateState(update func(*secrets.State)) {
+	s.agent.remember(func(m *memory) { update(&m.State) })
+}
+
+// DescribeFailure implements secrets.Agent.
+func (s secretsAdapter) DescribeFailure(err error) *Failure { return s.agent.failure(err) }
+
+// LockTPM implements secrets.Agent.
+func (s secretsAdapter) LockTPM(ctx context.Context) (unlock func(), err error) {
+	lock := s.agent.turn
+	if err := lock.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	return func() { lock.Release(1) }, nil
+}
+
+// secretUnsealer implements secrets.Unsealer with an open TPM.
+type secretUnsealer struct{ prover *host.Prover }
+
+// Unseal implements secrets.Unsealer.
+func (u secretUnsealer) Unseal(ctx context.Context, blob tpm.Blob, policy tpm.SealPolicy) ([]byte, error) {
+	storage, err := u.prover.RecordedStorage(ctx)
+	if err != nil {
+		return nil, err
+	}
+	key, err := storage.Unseal(ctx, blob, policy)
+	if err != nil {
+		return nil, explainMoved(ctx, u.prover, policy, err)
+	}
+	return key, nil
+}
+
+// secretSealer implements secrets.TPM during a renewal or login.
+type secretSealer struct {
+	secretUnsealer
+	renewal *renewal
+}
+
+// Seal implements secrets.TPM. It uses the same PCR policy as for the keys of certificates.
+func (s secretSealer) Seal(ctx context.Context, key []byte) (blob tpm.Blob, policy tpm.SealPolicy, err error) {
+	policy, err = s.renewal.policy(ctx)
+	if err != nil {
+		return blob, policy, err
+	}
+	err = s.renewal.retryWithNewRoot(ctx, func() error {
+		storage, err := s.prover.Storage(ctx)
+		if err != nil {
+			return err
+		}
+		blob, err = storage.Seal(ctx, key, policy)
+		return err
+	})
+	if err != nil {
+		return blob, policy, err
+	}
+	// The AK that has just logged in may have certified a new SRK, which must now be recorded.
+	return blob, policy, s.prover.Accepted()
+}
+
+// FetchSecrets logs in, updates the files of all secrets, reloads their services, and reports any
+// change to OpenBao. The failure of one secret does not stop the others.
+func (a *Agent) FetchSecrets(ctx context.Context) ([]secrets.Status, error) {
+	if len(a.config.Secrets) == 0 {
+		return nil, step.Wrap(StepInstall, "", a.secrets().RemoveUnconfigured(ctx))
+	}
+	r, err := a.logInForSecrets(ctx)
+	// Reload even if the login has failed, because an earlier process may have changed files.
+	reloadErr := a.secrets().ReloadServices(ctx)
+	err = errors.Join(err, r.secretsErr, reloadErr)
+	if last := a.recall().Reported.Report; last != nil && r.session != nil {
+		if sendErr := a.sendNews(ctx, r.session, a.withSecrets(last)); sendErr != nil {
+			a.log.Debug("cannot send the report", "error", sendErr)
+		}
+	}
+	return a.secretStatuses(), err
+}
+
+func (a *Agent) secretStatuses() []secrets.Status { return a.secrets().Status(a.recall().State) }
+
+// logInForSecrets logs in between renewals, and fetches the secrets. It returns only the login's
+// error, and leaves the errors of secrets in the returned renewal.
+func (a *Agent) logInForSecrets(ctx context.Context) (*renewal, error) {
+	r := &renewal{agent: a, orders: a.throwAway(), watch: newStopwatch(nil)}
+	err := r.login(ctx, a.config.OpenBao.Role, r.fetchSecrets)
+	a.secrets().HandleLoginError(err)
+	return r, err
+}
+
+// fetchSecrets updates the secrets while the TPM is still open, and before any service restarts. It
+// always returns nil, because a failed secret raises an alarm and must not fail the renewal.
+func (r *renewal) fetchSecrets(ctx context.Context) error {
+	a := r.agent
+	if len(a.config.Secrets) == 0 {
+		return nil
+	}
+	result := a.secrets().Sync(ctx, secrets.Login{
+		Client:   a.bao,
+		Session:  r.session,
+		TPM:      secretSealer{secretUnsealer{r.prover}, r},
+		Versions: &a.secretVersions,
+		Reseal:   r.renews,
+	})
+	r.secretsErr = result.Err
+	r.notSealed = result.ResealErr
+	return nil
+}
+
+// renewSecrets performs a renewal that has secrets to fetch but no certificate to sign. If the host
+// also installs roots, it installs them even when the login fails.
+func (r *renewal) renewSecrets(ctx context.Context) (*Outcome, error) {
+	a := r.agent
+	if err := r.withTPM(ctx, r.logIn(a.config.OpenBao.Role, a.Ticket), r.fetchSecrets); err != nil {
+		if len(a.config.Certificates) == 0 && !a.usesStore() {
+			return nil, err
+		}
+		a.secrets().HandleLoginError(err)
+		a.log.Warn("cannot fetch secrets", "error", err)
+		r.notSealed = err
+	}
+	outcome, err := r.deploy(ctx)
+	if err == nil && r.session != nil {
+		outcome.Host = r.session.Host
+	}
+	return outcome, err
+}
+
+// finishSecrets completes the handling of secrets at the end of a renewal.
+//
+// It reloads services last, so that a service that the renewal has restarted is not restarted again.
+// After a failed renewal, the daemon leaves the reloads to its next check-in, because the services
+// may still be waiting for the daemon to become ready.
+func (r *renewal) finishSecrets(ctx context.Context, outcome *Outcome, renewErr error) {
+	a := r.agent
+	a.secrets().HandleLoginError(renewErr)
+	a.removeUnconfiguredSecrets(ctx)
+	if renewErr == nil {
+		a.switched()
+	}
+	if renewErr == nil || !a.Lasting {
+		_ = a.secrets().ReloadServices(ctx) // failures are logged and raised as alarms
+	}
+	if outcome != nil {
+		outcome.Secrets = a.secretStatuses()
+		outcome.NotSealed = r.notSealed
+	}
+}
+
+func (a *Agent) removeUnconfiguredSecrets(ctx context.Context) {
+	if err := a.secrets().RemoveUnconfigured(ctx); err != nil && ctx.Err() == nil {
+		a.log.Warn("cannot remove secrets that are not configured any more", "error", err)
+	}
+}
+
+// UnsealSecrets restores the files of secrets from their sealed copies, as is needed after a reboot.
+// It returns the names of the restored secrets. It does not use the network or reload any service.
+func (a *Agent) UnsealSecrets(ctx context.Context) ([]string, error) {
+	return a.restoreSecrets(ctx, false)
+}
+
+// restoreSecrets calls secrets.Manager.Restore with an open TPM. It does not open the TPM if no file
+// is missing.
+func (a *Agent) restoreSecrets(ctx context.Context, servicesStarted bool) (names []string, err error) {
+	if !a.secrets().NeedsRestore() {
+		return nil, nil
+	}
+	if err := a.turn.Acquire(ctx, 1); err != nil {
+		return nil, step.Wrap(StepTPM, "", err)
+	}
+	defer a.turn.Release(1)
+	err = a.tpm.use(ctx, func(prover *host.Prover) (err error) {
+		names, err = a.secrets().Restore(ctx, secretUnsealer{prover}, servicesStarted)
+		return err
+	})
+	return names, step.Wrap(StepTPM, "", err)
+}
+
+// reconcileSecrets removes secrets that are no longer configured, and restores missing files. If a
+// sealed copy cannot be unsealed, it fetches the secrets from OpenBao before services start. It tries
+// that only once per process.
+func (a *Agent) reconcileSecrets(ctx context.Context) {
+	a.removeUnconfiguredSecrets(ctx)
+	names, err := a.restoreSecrets(ctx, true)
+	if len(names) > 0 {
+		a.log.Info("secrets unsealed", "secrets", names)
+	}
+	if err == nil || a.history.askedForSecrets {
+		return
+	}
+	a.history.askedForSecrets = true
+	a.log.Warn("cannot unseal secrets; fetching them from OpenBao", "error", err)
+	if _, err := a.logInForSecrets(ctx); err != nil {
+		a.log.Warn("cannot fetch secrets", "error", err)
+	}
+}
+
+// addSecrets adds the status of the secrets to s, and raises an alarm for each secret that has failed
+// or has no files. A running service may still hold the value of a deleted secret, but will fail at
+// its next start.
+func (a *Agent) addSecrets(s *State) {
+	s.Secrets = a.secrets().Status(s.memory.State)
+	for _, secret := range s.Secrets {
+		for _, failure := range secret.Failures() {
+			level := alarm.Warning
+			if failure == secret.Failure && secret.Transient && (len(secret.Keys) > 0 || secret.Missing != "") {
+				level = alarm.Info
+			}
+			s.raise(AlarmSecret, level, "", failure.Message)
+		}
+		switch {
+		case secret.Refused:
+			s.raise(AlarmSecret, alarm.Warning, "", "secrets are removed: "+secret.Missing)
+		case secret.Sealed || secret.Missing != "":
+			s.raise(AlarmSecret, alarm.Warning, "", "secret "+secret.Name+": "+secret.Absence())
+		case len(secret.Keys) == 0 && secret.Failure == nil:
+			s.raise(AlarmSecret, alarm.Info, "", "secret "+secret.Name+": "+secret.Absence())
+		}
+	}
+}
+
+// reportSecrets returns the secrets' section of the report to OpenBao.
+func (a *Agent) reportSecrets() (entries []report.Secret) {
+	if len(a.config.Secrets) == 0 {
+		return nil
+	}
+	for _, s := range a.secretStatuses() {
+		entries = append(entries, report.Secret{Name: s.Name, State: s.State})
+	}
+	slices.SortFunc(entries, func(a, b report.Secret) int { return cmp.Compare(a.Name, b.Name) })
+	return entries
+}
+
+// withSecrets returns a copy of an earlier report, with the current state and alarm of the secrets.
+func (a *Agent) withSecrets(earlier *report.Report) *report.Report {
+	s := &State{Time: a.now(), Status: &Status{}, memory: a.recall()}
+	a.addSecrets(s)
+	r := *earlier
+	r.Secrets = a.reportSecrets()
+	if old, _ := r.Alarm(string(AlarmSecret)); old.Level == s.Level.String() || old.Level == "" && s.Level == alarm.None {
+		return &r
+	}
+	r.Alarms = slices.DeleteFunc(slices.Clone(r.Alarms), func(entry report.Alarm) bool { return entry.Kind == string(AlarmSecret) })
+	if s.Level != alarm.None {
+		r.Alarms = append(r.Alarms, report.Alarm{Kind: string(AlarmSecret), Level: s.Level.String(), Since: a.since(s, AlarmSecret)})
+	} else if len(r.Alarms) == 0 {
+		r.Alarms = nil // a stored report has nil here, and reflect.DeepEqual must match
+	}
+	return &r
+}

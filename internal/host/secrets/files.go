@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package secrets
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/rundir"
+	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// tempFileName is the name of a file while it is being written. It cannot collide with the name of a
+// secret or a key, because those never begin with a dot.
+const tempFileName = ".new"
+
+// A secretValue is the value of a configured secret, together with the owner of its files.
+type secretValue struct {
+	*config.Secret
+	values   bao.Values
+	uid, gid int
+}
+
+// openParentDir opens the directory that contains all secrets, and creates it if necessary.
+func (m *Manager) openParentDir() (*safefs.Dir, error) {
+	runDir := path.Dir(config.SecretsFolder)
+	dir, err := rundir.Open(m.Root, runDir)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	err = rundir.Look(m.Root, config.SecretsFolder, true)
+	if errors.Is(err, rundir.ErrNotMemory) {
+		return nil, errhint.Errorf("mount a tmpfs on "+runDir+": secrets are never written to a disk", "%s is %w", config.SecretsFolder, rundir.ErrNotMemory)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return rundir.Open(m.Root, config.SecretsFolder)
+}
+
+// openSecretDir opens the directory of a secret, and creates it if necessary. The directory is owned
+// by root, and the group of the secret's owner may list it.
+func (m *Manager) openSecretDir(value secretValue) (*safefs.Dir, error) {
+	const mode = 0o751
+	parent, err := m.openParentDir()
+	if err != nil {
+		return nil, err
+	}
+	defer parent.Close()
+	_, hasProgress, err := m.readProgress(value.Name)
+	if err != nil {
+		return nil, err
+	}
+	if !hasProgress {
+		// Create the progress file first, because removal uses it to find the directory.
+		if err := m.updateProgress(value.Name, func(p *progress) { p.Writing = true }); err != nil {
+			return nil, err
+		}
+	}
+	dir, err := parent.Make(value.Name, mode, os.Geteuid(), value.gid)
+	if !errors.Is(err, fs.ErrExist) {
+		return dir, err
+	}
+	if dir, err = parent.Sub(value.Name); err != nil {
+		return nil, err
+	}
+	if err := dir.Chown(mode, os.Geteuid(), value.gid); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	return dir, nil
+}
+
+// writeFiles updates the files of a secret to match value. If scheduleReload is set, a change of
+// content schedules a reload of the service, and a change of only the owner or mode schedules a
+// start of the service in case it has failed.
+func (m *Manager) writeFiles(value secretValue, copyDigest string, scheduleReload bool) error {
+	dir, err := m.openSecretDir(value)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	toWrite, toRemove, contentChanged, err := diffFiles(dir, value)
+	if err == nil && contentChanged {
+		err = m.updateProgress(value.Name, func(p *progress) { p.Writing = true })
+	}
+	if err != nil {
+		return err
+	}
+	for _, file := range toWrite {
+		if err := dir.ReplaceBy(dir, tempFileName, file); err != nil {
+			return err
+		}
+	}
+	for _, name := range toRemove {
+		if err := dir.Remove(name); err != nil {
+			return err
+		}
+	}
+	if contentChanged {
+		m.Log.Info("secret written", "secret", value.Name, "folder", value.Folder())
+	}
+	return m.updateProgress(value.Name, func(p *progress) {
+		wantReload := scheduleReload && value.Service.Action != config.NoAct
+		switch {
+		case wantReload && p.Writing:
+			p.PendingSince = service.Now()
+			p.AccessOnly = false
+		case wantReload && len(toWrite) > 0 && p.PendingSince == 0 && value.Service.Unit != "":
+			p.PendingSince = service.Now()
+			p.AccessOnly = true
+		}
+		p.CopyDigest = copyDigest
+		p.Writing = false
+		p.Removed = false
+	})
+}
+
+// diffFiles returns the files to write and to remove, and whether that changes any content. A file
+// with the wrong owner or mode is replaced too, so that a process that still has the old file open
+// cannot read later values.
+func diffFiles(dir *safefs.Dir, value secretValue) (toWrite []safefs.File, toRemove []string, contentChanged bool, err error) {
+	values := value.values.Reveal()
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		want := safefs.File{Name: key, Mode: value.Mode(), UID: value.uid, GID: value.gid, Content: []byte(values[key])}
+		old, err := dir.Read(key, bao.MaxValues)
+		differs := err != nil || !bytes.Equal(old.Content, want.Content)
+		if differs {
+			contentChanged = true
+		}
+		if differs || old.Mode != want.Mode || old.UID != want.UID || old.GID != want.GID {
+			toWrite = append(toWrite, want)
+		}
+	}
+	toRemove, err = dir.Names()
+	toRemove = slices.DeleteFunc(toRemove, func(name string) bool {
+		_, wanted := values[name]
+		return wanted
+	})
+	return toWrite, toRemove, contentChanged || len(toRemove) > 0, err
+}
+
+// listFiles returns the names of a secret's files. If the directory cannot be listed, the secret
+// counts as not delivered.
+func (m *Manager) listFiles(secret *config.Secret) []string {
+	names, _ := statedir.List(filepath.Join(m.Root, secret.Folder()))
+	return slices.DeleteFunc(names, func(name string) bool { return name == tempFileName })
+}

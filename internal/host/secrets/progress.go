@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package secrets
+
+import (
+	"encoding/json"
+	"os"
+	"path"
+	"path/filepath"
+
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/rundir"
+	"funlab.casa/omen/internal/host/statedir"
+)
+
+// progress records how far the delivery of a secret has come since the boot, so that another process
+// can continue after this process is killed. It is stored on the tmpfs next to the secret's
+// directory, and only root can read it.
+type progress struct {
+	CopyDigest string `json:"sealed,omitempty"`  // result of Manager.copyDigest
+	Writing    bool   `json:"writing,omitempty"` // whether the files may mix an old and a new value
+
+	// PendingSince is the time at which the files changed. It is reset to zero once the service has
+	// picked up the change.
+	PendingSince service.Moment `json:"untold,omitempty"`
+
+	// ReloadStartedFor is the value that PendingSince had when a reload command was last started.
+	ReloadStartedFor service.Moment `json:"begun,omitempty"`
+
+	// Removed means that the removal of the secret failed partway, so its sealed copy must not be used.
+	Removed bool `json:"gone,omitempty"`
+
+	// AccessOnly means that the pending change affects only the owner or mode of the files. Such a
+	// change matters only to a service that has failed.
+	AccessOnly bool `json:"access_only,omitempty"`
+}
+
+func progressFileName(name string) string { return "." + name + ".json" }
+
+func (m *Manager) progressPath(name string) string {
+	return filepath.Join(m.Root, config.SecretsFolder, progressFileName(name))
+}
+
+// readProgress reads the progress file of a secret. A corrupt file counts as missing, but an
+// unreadable file is an error.
+func (m *Manager) readProgress(name string) (p progress, exists bool, err error) {
+	var stored *progress
+	err = statedir.ReadJSON(m.progressPath(name), &stored)
+	if statedir.IsUnreadable(err) {
+		return progress{}, false, err
+	}
+	if stored == nil {
+		return progress{}, false, nil
+	}
+	return *stored, true, nil
+}
+
+// updateProgress changes the progress file of a secret. The caller must hold the lock.
+func (m *Manager) updateProgress(name string, update func(*progress)) error {
+	old, exists, err := m.readProgress(name)
+	if err != nil {
+		return err
+	}
+	updated := old
+	update(&updated)
+	if exists && updated == old {
+		return nil
+	}
+	data, err := json.Marshal(updated)
+	if err != nil {
+		return err
+	}
+	return rundir.WriteSecret(m.Root, path.Join(config.SecretsFolder, progressFileName(name)), os.Geteuid(), os.Getegid(), data)
+}

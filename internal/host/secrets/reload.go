@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package secrets
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+const (
+	// settleTime is how long a unit must keep running with a new value. systemd considers most
+	// services started before they have read any file.
+	settleTime = time.Second
+
+	// reloadTimeout limits the wait for a service, because renewals are blocked in the meantime. The
+	// reload or restart itself continues after the timeout.
+	reloadTimeout = 2 * time.Minute
+)
+
+// errStarting means that a reload is postponed because the service is still starting. The service
+// may be waiting for this process.
+var errStarting = errors.New("the service is starting")
+
+// ReloadServices reloads or restarts the services whose secrets have changed, including changes made
+// by an earlier process. The next call retries any service that fails.
+func (m *Manager) ReloadServices(ctx context.Context) (err error) {
+	for _, secret := range m.Config.Secrets {
+		reloadErr := m.reloadService(ctx, &secret)
+		if errors.Is(reloadErr, errStarting) || ctx.Err() != nil {
+			continue
+		}
+		reloadErr = wrapSecretError(secret.Name, step.Wrap(step.Reload, "", reloadErr))
+		m.saveServiceFailure(secret.Name, m.describeFailure(reloadErr))
+		err = errors.Join(err, reloadErr)
+	}
+	return err
+}
+
+func (m *Manager) reloadService(ctx context.Context, secret *config.Secret) error {
+	if secret.Service.Action == config.NoAct {
+		return nil
+	}
+	p, _, err := m.readProgress(secret.Name)
+	if err != nil || p.PendingSince == 0 {
+		return err
+	}
+	svc, err := service.Find(ctx, service.Spec{Root: m.Root, Unit: secret.Service.Unit, Reload: service.Reload{Command: secret.Service.Reload}, Masked: true})
+	if errors.Is(err, service.ErrNotFound) {
+		return errhint.Errorf("correct unit in [secret.service]; without systemd, set only reload there", "unit %s: %w", secret.Service.Unit, service.ErrNotFound)
+	}
+	if err != nil {
+		return err
+	}
+	defer svc.Close()
+
+	// Check the status before taking any lock, because the unit's ExecStartPre= may run
+	// omen-agent secrets.
+	if _, err := serviceStatus(ctx, svc); err != nil {
+		return err
+	}
+	// Block renewals, which would mistake the restart for a failure of the service.
+	unlock, err := m.Agent.LockTPM(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	// Cancel the context from a timer, because package service ignores deadlines.
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timer := time.AfterFunc(reloadTimeout, func() { cancel(fmt.Errorf("not finished after %s", reloadTimeout)) })
+	defer timer.Stop()
+	return m.withLock(ctx, ServicesLockFile, func() error { return m.reloadIfPending(ctx, secret, svc) })
+}
+
+// serviceStatus returns the status of a service. It returns errStarting if the service is starting,
+// because the service may or may not have read its files yet.
+func serviceStatus(ctx context.Context, svc service.Controller) (service.Status, error) {
+	status, err := service.StatusOf(ctx, svc)
+	if status.Activity == service.Starting {
+		return status, errStarting
+	}
+	return status, err
+}
+
+// reloadIfPending reloads a service unless another process has already done so, and then clears the
+// pending change. A newer change that arrives in the meantime stays pending.
+func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, svc service.Controller) error {
+	p, _, err := m.readProgress(secret.Name)
+	if err != nil || p.PendingSince == 0 || p.Writing {
+		return err
+	}
+	needed, err := m.needsReload(ctx, secret, svc, p)
+	if err == nil && needed {
+		err = m.runServiceAction(ctx, secret, svc, p)
+	}
+	if err != nil {
+		return err
+	}
+	return m.updateIfPending(ctx, secret.Name, p.PendingSince, func(p *progress) {
+		p.PendingSince = 0
+		p.ReloadStartedFor = 0
+	})
+}
+
+// updateIfPending updates the progress file of a secret, unless its pending change is no longer the
+// change from the given time.
+func (m *Manager) updateIfPending(ctx context.Context, name string, since service.Moment, update func(*progress)) error {
+	return m.withSecretsLock(ctx, func() error {
+		p, _, err := m.readProgress(name)
+		if err != nil || p.PendingSince != since {
+			return err
+		}
+		return m.updateProgress(name, update)
+	})
+}
+
+// needsReload reports whether a service must be reloaded or restarted for the pending change. A
+// stopped service needs no reload, and neither does a service that started after the change. A failed
+// service is started if it is enabled, or if an earlier value made it fail.
+func (m *Manager) needsReload(ctx context.Context, secret *config.Secret, svc service.Controller, p progress) (bool, error) {
+	status, err := serviceStatus(ctx, svc)
+	switch {
+	case err != nil || status.Activity == service.Stopped:
+		return false, err
+	case status.Activity == service.Failed:
+		return status.Enabled || m.Agent.LoadState().Secrets[secret.Name].Service != nil, nil
+	case p.AccessOnly:
+		return false, nil
+	}
+	started, err := svc.Started(ctx, p.PendingSince)
+	return !started, err
+}
+
+// runServiceAction reloads or restarts a service as configured, and checks that it keeps running.
+func (m *Manager) runServiceAction(ctx context.Context, secret *config.Secret, svc service.Controller, p progress) (err error) {
+	if secret.Service.Action == config.Reload {
+		err = m.reload(ctx, secret, svc, p)
+	} else {
+		err = svc.Restart(ctx)
+	}
+	if err == nil && secret.Service.Unit != "" {
+		err = checkStillRunning(ctx, svc)
+	}
+	if err == nil {
+		m.Log.Info("service told of a new secret", "secret", secret.Name, "service", svc.Name(), "action", secret.Service.Action)
+	}
+	return err
+}
+
+// reload reloads a service. It first waits for any reload command that was started for an older
+// value, because package service would mistake that command's exit for the end of this reload.
+func (m *Manager) reload(ctx context.Context, secret *config.Secret, svc service.Controller, p progress) error {
+	command := service.Reload{Command: secret.Service.Reload}
+	if p.ReloadStartedFor != 0 && p.ReloadStartedFor != p.PendingSince {
+		if err := command.Await(ctx, m.Root, settleTime); err != nil {
+			return err
+		}
+		_ = command.Outcome(ctx, m.Root) // discard the result for the older value
+	}
+	if err := m.updateIfPending(ctx, secret.Name, p.PendingSince, func(p *progress) { p.ReloadStartedFor = p.PendingSince }); err != nil {
+		return err
+	}
+	return svc.Reload(ctx, command)
+}
+
+// checkStillRunning returns an error if a unit fails or restarts right after its reload.
+func checkStillRunning(ctx context.Context, svc service.Controller) error {
+	select {
+	case <-time.After(settleTime):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	status, err := service.StatusOf(ctx, svc)
+	if err != nil || status.Activity != service.Failed && status.Activity != service.Starting {
+		return err
+	}
+	if err := svc.Alive(ctx); err != nil {
+		return fmt.Errorf("with the new value: %w", err)
+	}
+	return nil
+}
