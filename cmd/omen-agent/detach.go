@@ -10,7 +10,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/truststore"
-	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -26,7 +26,7 @@ func (*detachCommand) Run(j *job) error {
 
 // distrust takes our roots out of the system's trust store: nothing would do that when they are replaced.
 func distrust(j *job) error {
-	files, err := agent.EmptyStore(j.ctx, truststore.Store{Run: runHere})
+	files, err := systemtrust.ClearDefault(j.ctx, truststore.Store{Run: runHere})
 	for _, file := range files {
 		termsafe.Fprintf(j.stdout, "omen-agent: %s is removed from the system's trust store.\n", file)
 	}

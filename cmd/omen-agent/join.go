@@ -9,8 +9,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/join"
+	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -90,7 +90,7 @@ func joinedText(w io.Writer, done *join.Joined) {
 	if len(done.SystemRoots) > 0 {
 		termsafe.Fprintf(w, "\tnote: %s\n", program.TrustReachNote)
 	}
-	if slices.ContainsFunc(done.SystemRoots, func(root agent.SystemRoot) bool { return len(root.Domains) > 0 }) {
+	if slices.ContainsFunc(done.SystemRoots, func(root systemtrust.Root) bool { return len(root.Domains) > 0 }) {
 		termsafe.Fprintf(w, "\tnote: %s\n", program.TrustLimitNote)
 	}
 	for _, s := range done.Secrets {

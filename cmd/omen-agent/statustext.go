@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
@@ -89,7 +90,7 @@ func certificateText(p page, c agent.Certificate, now time.Time) {
 
 // authoritiesText names the CAs behind the certificates, each once.
 func authoritiesText(p page, s *agent.Status, now time.Time) {
-	var told []agent.Authority
+	var told []trust.Authority
 	for _, c := range s.Certificates {
 		for _, ca := range s.Authorities[c.Name] {
 			if !slices.Contains(told, ca) {

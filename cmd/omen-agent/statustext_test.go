@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
@@ -39,9 +40,9 @@ func certificate(name, service string, until time.Time) agent.Certificate {
 func hosts() map[string]*agent.Status {
 	well := &agent.Status{Record: agent.Record{Host: "spire", LastSuccess: noon.Add(-2 * time.Hour), LastAttempt: noon.Add(-2 * time.Hour),
 		Clock: &agent.Clock{Offset: time.Second, At: noon}}, NextRenewal: noon.Add(14 * time.Hour)}
-	root := agent.Authority{Name: "Book of Omens Root CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(9, 0, 0)}
-	issuing := agent.Authority{Name: "Book of Omens Intermediate CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(4, 0, 0)}
-	well.Authorities = map[string][]agent.Authority{"verifier": {issuing, root}, "tenant": {issuing, root}}
+	root := trust.Authority{Name: "Book of Omens Root CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(9, 0, 0)}
+	issuing := trust.Authority{Name: "Book of Omens Intermediate CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(4, 0, 0)}
+	well.Authorities = map[string][]trust.Authority{"verifier": {issuing, root}, "tenant": {issuing, root}}
 	well.Generation = 12
 	well.Certificates = []agent.Certificate{
 		certificate("verifier", "keylime_verifier.service", noon.Add(22*time.Hour)), certificate("tenant", "/usr/bin/keylime_tenant", noon.Add(22*time.Hour)),

@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/metrics"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -112,7 +113,7 @@ func TestMetricsAreWellNamed(t *testing.T) {
 	now := time.Now()
 	s := &agent.Status{Record: agent.Record{LastAttempt: now, LastSuccess: now, Clock: &agent.Clock{}}, NextRenewal: now}
 	s.Certificates = []agent.Certificate{{Certificate: install.Certificate{Name: "verifier", Serial: "01", NotAfter: now}}}
-	s.Authorities = map[string][]agent.Authority{"verifier": {{Name: "CA", NotAfter: now}}}
+	s.Authorities = map[string][]trust.Authority{"verifier": {{Name: "CA", NotAfter: now}}}
 	m.Observed(agent.State{Time: now, Status: s, Served: map[string]bool{"verifier": true}, TPM: new(host.Condition)})
 	m.Attempted(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Spent: map[agent.Step]time.Duration{agent.StepTPM: 1}, Commands: map[string]int{"Quote": 1}})
 	text, err := m.Text()

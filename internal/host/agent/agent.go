@@ -3,7 +3,6 @@
 package agent
 
 import (
-	"errors"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -17,9 +16,9 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
-	"funlab.casa/omen/issuer"
 )
 
 // maxFile bounds the small files that the configuration names, in bytes.
@@ -40,7 +39,7 @@ type Agent struct {
 	tpm      device
 	bao      *bao.Client        // nil if [openbao] cannot be used
 	install  *install.Installer // of Keylime's set
-	trust    trust              // as it was read last
+	trust    trust.Snapshot     // as it was read last
 	history  history
 	looked   *atomic.Pointer[lookedReport] // of the last look that found the services settled
 	switched func()                        // see OnSwitch
@@ -78,7 +77,7 @@ func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, faults 
 	a.install.Attestation = c.Keylime.Attestation()
 	a.install.Sign, a.install.Open = a.signInTPM, a.unsealOne
 	// The three tables are independent, and a diagnosis lists the faults of all of them.
-	trustErr := a.readTrust()
+	trustErr := a.loadTrust()
 	connectErr := a.connect()
 	return a, slices.DeleteFunc([]error{err, trustErr, connectErr}, func(err error) bool { return err == nil })
 }
@@ -151,9 +150,6 @@ func load[T any](into *T, file string, parse func([]byte) (T, error), hint strin
 	text, err := safefs.ReadFile(file, maxFile)
 	if err == nil {
 		*into, err = parse(text)
-	}
-	if judged, is := errors.AsType[*issuer.JudgementError](err); is { // its text is about a reply
-		err = errors.New(judged.Detail)
 	}
 	if err != nil {
 		return &config.Error{File: file, Err: err, Hint: hint}

@@ -96,7 +96,7 @@ func (s *State) raiseAlarms() {
 	}
 	for _, c := range s.Certificates {
 		for _, ca := range s.Authorities[c.Name] {
-			s.raise(AlarmAuthority, alarm.NearCA(ca.NotBefore, ca.NotAfter, s.Time, c.Wanted.TTL.Duration), "", ca.Ends(s.Time)+": replace it")
+			s.raise(AlarmAuthority, alarm.NearCA(ca.NotBefore, ca.NotAfter, s.Time, c.Wanted.TTL.Duration), "", ca.DescribeExpiry(s.Time)+": replace it")
 		}
 	}
 }
@@ -136,15 +136,6 @@ func (s *State) raiseFor(c Certificate) {
 	if c.Key.NotGiven {
 		s.raise(AlarmKey, alarm.Warning, c.Name, "its key has not been unsealed since the boot")
 	}
-}
-
-// Ends says when the CA expires.
-func (c Authority) Ends(now time.Time) string {
-	left := c.NotAfter.Sub(now)
-	if left <= 0 {
-		return fmt.Sprintf("the CA %q expired %s ago", c.Name, alarm.Span(-left))
-	}
-	return fmt.Sprintf("the CA %q ends in %s", c.Name, alarm.Span(left))
 }
 
 // Left says how much of its life a certificate has left.

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/issuer"
 )
@@ -52,8 +53,8 @@ func TestAlarms(t *testing.T) {
 			[]Alarm{{AlarmCRL, alarm.Info, "", "the revocation list of pki_int expired 3d ago, and clients that check it refuse every certificate: " +
 				"bao write pki_int/config/crl auto_rebuild=true"}}},
 		{"a CA near its end, named once", func(s *Status) {
-			ca := Authority{Name: "Old CA", NotBefore: now.AddDate(-9, 0, 0), NotAfter: now.AddDate(0, 0, 42)}
-			s.Authorities = map[string][]Authority{"verifier": {ca, ca, {NotBefore: now, NotAfter: now.AddDate(5, 0, 0)}}, "gone": {{Name: "Older CA"}}}
+			ca := trust.Authority{Name: "Old CA", NotBefore: now.AddDate(-9, 0, 0), NotAfter: now.AddDate(0, 0, 42)}
+			s.Authorities = map[string][]trust.Authority{"verifier": {ca, ca, {NotBefore: now, NotAfter: now.AddDate(5, 0, 0)}}, "gone": {{Name: "Older CA"}}}
 		}, []Alarm{{AlarmAuthority, alarm.Warning, "", `the CA "Old CA" ends in 42d: replace it`}}},
 		{"the most urgent first", func(s *Status) { s.Unproven = true; s.Failure = &Failure{Message: "no"}; s.end(now) },
 			[]Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 0s ago; the last renewal failed: no"}, {AlarmUnproven, alarm.Warning, "", "an installation ended in the middle"},

@@ -47,7 +47,7 @@ func (a *Agent) HasSecrets() bool { return len(a.config.Secrets) > 0 }
 // roles, which the next look compares with what is installed. It sends the report of the last look
 // if that is new. A failed secret raises an alarm and returns no error.
 func (a *Agent) CheckIn(ctx context.Context) error {
-	err := a.followCAs(ctx) // first: a host whose login is refused follows too
+	err := a.trustTracker().Poll(ctx) // first: a host whose login is refused follows too
 	r, refused := a.logInForSecrets(ctx)
 	if refused != nil {
 		_ = a.secrets().ReloadServices(ctx) // of what was unsealed late, or written before a crash

@@ -11,6 +11,8 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/host/systemtrust"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -18,7 +20,7 @@ import (
 // stateFiles are the regular files in the agent's own state directory. Other names are left alone,
 // because a newer version may have created them.
 var stateFiles = []string{
-	memoryName, announcedName, toldName, watchedName, successionsName, storeRecordName,
+	memoryName, announcedName, toldName, watchedName, trust.RotationsFile, systemtrust.RecordFile,
 	host.RecordName, host.RootRecordName, secrets.LockFile, secrets.ServicesLockFile,
 }
 

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/issuer"
 )
@@ -23,7 +24,7 @@ import (
 // fails is rolled back alone.
 func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
 	if len(r.orders) == 0 { // no reply has shown a chain
-		if err := r.follow(ctx, chains{}); err != nil {
+		if err := r.followRotation(ctx, trust.Chains{}); err != nil {
 			return nil, err
 		}
 	}
@@ -86,9 +87,9 @@ func (r *renewal) filled(s set) ([]install.Item, error) {
 // chainOf returns the chain that a service presents: see crossLasts.
 func (a *Agent) chainOf(o *order) []byte {
 	pushedTo := o.cert.Profile == keylime.Verifier || o.cert.Profile == keylime.Registrar
-	for _, s := range a.trust.successions {
-		if pushedTo && s.File == o.cert.Anchor && s.bridges(o.issued, a.now()) {
-			return slices.Concat(o.issued.ChainPEM, issuer.EncodeCertificates([]*x509.Certificate{s.Cross.Certificate}))
+	if pushedTo {
+		if cross := a.trust.CrossCertificate(o.cert.Anchor, o.issued, a.now()); cross != nil {
+			return slices.Concat(o.issued.ChainPEM, issuer.EncodeCertificates([]*x509.Certificate{cross}))
 		}
 	}
 	return o.issued.ChainPEM

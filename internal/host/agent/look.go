@@ -21,7 +21,7 @@ import (
 // next renewal. It logs new alarms and tells the Observer. A silent service costs it some seconds.
 // The State is valid even with an error: a set that cannot be read counts as not installed.
 func (a *Agent) Look(ctx context.Context) (*State, error) {
-	if err := a.readTrust(); err != nil {
+	if err := a.loadTrust(); err != nil {
 		a.log.Warn("cannot compare the CAs", "error", err)
 	}
 	a.moveDamagedAside()

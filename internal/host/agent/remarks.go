@@ -30,12 +30,7 @@ func (a *Agent) Remarks() (remarks []string) {
 			remarks = append(remarks, c.Name+": "+config.ListenerOfHosts)
 		}
 	}
-	for _, s := range a.trust.successions {
-		if s.Failure != "" {
-			remarks = append(remarks, s.remark())
-		}
-	}
-	return remarks
+	return append(remarks, a.trust.Warnings()...)
 }
 
 // notRenewed returns a line for each set that is not configured, and each certificate without names.

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/issuer"
 )
 
@@ -33,9 +34,9 @@ type Outcome struct {
 	Auto         map[string]string      `json:"auto,omitempty"`    // by certificate with key = "auto": why its key is where it is
 	RenewBy      time.Time              `json:"renew_by,omitzero"` // when the server wants to see this host again at the latest, if it says
 
-	Authorities    map[string][]Authority `json:"authorities,omitempty"`     // see [Record]
-	EntityPolicies []string               `json:"entity_policies,omitempty"` // see [Record]
-	OldCRLs        map[string]time.Time   `json:"old_crls,omitempty"`        // see [Record]
+	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // see [Record]
+	EntityPolicies []string                     `json:"entity_policies,omitempty"` // see [Record]
+	OldCRLs        map[string]time.Time         `json:"old_crls,omitempty"`        // see [Record]
 
 	Secrets   []secrets.Status `json:"secrets,omitempty"`
 	NotSealed error            `json:"-"` // why the copy of a secret is not sealed to the states of this renewal
@@ -81,8 +82,8 @@ func (a *Agent) newRenewal(reasons ...Reason) *renewal {
 // No installed file changes before every reply has been judged. A set that cannot be installed, or
 // is not served, is rolled back. Every error is a [*StepError] or a *config.Error.
 func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
-	withTrust := slices.ContainsFunc(reasons, a.namesTrust)
-	reasons = slices.DeleteFunc(slices.Clone(reasons), a.namesTrust) // every renewal updates the trust store
+	withTrust := slices.ContainsFunc(reasons, a.targetsSystemTrust)
+	reasons = slices.DeleteFunc(slices.Clone(reasons), a.targetsSystemTrust) // every renewal updates the trust store
 	for _, reason := range reasons {
 		if a.certificate(reason.Certificate) == nil {
 			return nil, flagError(fmt.Errorf("no certificate %q", reason.Certificate))
@@ -90,7 +91,7 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 	}
 	a.moveDamagedAside()
 	if withTrust && len(reasons) == 0 {
-		return a.renewTrust(ctx)
+		return a.renewSystemTrust(ctx)
 	}
 	r := a.newRenewal(reasons...)
 	r.renews = true
@@ -98,7 +99,7 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 	if errors.Is(err, errAllReloading) {
 		return nil, err // nothing was tried
 	}
-	distrusted := a.renewStore(ctx)
+	distrusted := a.syncSystemTrust(ctx)
 	r.record(ctx, outcome, err)
 	if len(a.config.Secrets) > 0 || a.secrets().InUse() {
 		r.finishSecrets(ctx, outcome, err)
@@ -110,7 +111,7 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 // run is the whole job, from the TPM to what is served.
 func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 	a := r.agent
-	if err := a.readTrust(); err != nil {
+	if err := a.loadTrust(); err != nil {
 		return nil, err
 	}
 	if err := r.order(ctx); err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/host/trust"
 )
 
 func TestRenewTrustUpdatesOnlyTheTrustStore(t *testing.T) {
@@ -26,7 +27,7 @@ func TestRenewTrustUpdatesOnlyTheTrustStore(t *testing.T) {
 	_, err := h.Renew(t.Context(), reasons)
 	succeeds(t, err)
 	s := h.State()
-	if len(s.SystemRoots) != 1 || s.SystemRoots[0].SHA256 != digestOf(d.roots[0]) {
+	if len(s.SystemRoots) != 1 || s.SystemRoots[0].SHA256 != trust.Digest(d.roots[0]) {
 		t.Errorf("the trust store has %+v", s.SystemRoots)
 	}
 	if s.Failure == nil {

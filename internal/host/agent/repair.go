@@ -13,8 +13,8 @@ import (
 // repair restores what needs no new certificate, and returns the State after that. It reads
 // again only if the first State showed something to do.
 func (a *Agent) repair(ctx context.Context) *State {
-	if a.usesStore() {
-		_ = a.keepStore(ctx) // its failure is an alarm
+	if a.systemTrust().InUse() {
+		_ = a.systemTrust().Sync(ctx) // its failure is an alarm
 	}
 	var keyless []string
 	s, damaged := a.repairSets(ctx)

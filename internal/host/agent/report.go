@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
@@ -82,7 +83,7 @@ func (a *Agent) reportRoots(ctx context.Context) {
 func (r *renewal) stateAfter(o *Outcome) *State {
 	a := r.agent
 	hasOtherAlarms := a.HasSecrets() || a.config.Keylime.Quarantine
-	if o == nil || a.Lasting || a.usesStore() || hasOtherAlarms || len(o.Renewed) < len(a.config.Certificates) {
+	if o == nil || a.Lasting || a.systemTrust().InUse() || hasOtherAlarms || len(o.Renewed) < len(a.config.Certificates) {
 		return a.State()
 	}
 	s := &State{Status: &Status{Doubts: o.Doubts}, memory: a.recall()}
@@ -108,7 +109,7 @@ func (a *Agent) reportOf(s *State) *report.Report {
 	}
 	slices.SortFunc(r.Certificates, func(a, b report.Certificate) int { return cmp.Compare(a.Name, b.Name) })
 	r.Roots = digestsOf(a.installedRoots(s))
-	r.TrustsAnyName = s.store != nil && s.store.profile == program.TrustAnyName
+	r.TrustsAnyName = s.store != nil && s.store.Profile == program.TrustAnyName
 	for _, root := range s.SystemRoots {
 		r.SystemRoots = append(r.SystemRoots, root.SHA256)
 	}
@@ -127,15 +128,11 @@ func (a *Agent) installedRoots(s *State) []*x509.Certificate {
 	var all, lacking []*x509.Certificate
 	for _, one := range s.Sets {
 		if all = append(all, one.Roots...); one.Err == nil {
-			lacking = append(lacking, without(a.wantedRoots(one.set), one.Roots)...)
+			lacking = append(lacking, trust.Without(a.wantedRoots(one.set), one.Roots)...)
 		}
 	}
-	for _, one := range a.trust.successions {
-		if one.Failure != "" {
-			lacking = append(lacking, one.New.Certificate)
-		}
-	}
-	return without(all, lacking)
+	lacking = append(lacking, a.trust.BlockedRoots()...)
+	return trust.Without(all, lacking)
 }
 
 // wantedRoots returns the roots that a renewal writes into the files of a set.
@@ -144,21 +141,15 @@ func (a *Agent) wantedRoots(s set) (roots []*x509.Certificate) {
 		roots = append(roots, a.Roots(c.Anchor)...)
 	}
 	if s.ofKeylime() {
-		roots = append(roots, a.trust.beside...)
+		roots = append(roots, a.trust.KeylimeRoots()...)
 	}
 	return roots
 }
 
-func without(all, some []*x509.Certificate) []*x509.Certificate {
-	return slices.DeleteFunc(slices.Clone(all), func(c *x509.Certificate) bool { return slices.ContainsFunc(some, c.Equal) })
-}
-
-func digestOf(cert *x509.Certificate) string { return report.Digest(cert.Raw) }
-
 // digestsOf returns the digests of certificates, sorted and each once.
 func digestsOf(all []*x509.Certificate) (digests []string) {
 	for _, cert := range all {
-		digests = appendNew(digests, digestOf(cert))
+		digests = appendNew(digests, trust.Digest(cert))
 	}
 	slices.Sort(digests)
 	return digests

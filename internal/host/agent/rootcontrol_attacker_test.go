@@ -17,6 +17,7 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
@@ -178,7 +179,7 @@ func (a *pkiAttacker) importCA(cert *x509.Certificate) string {
 
 // issuerName returns a name by which a program might recognise the next root.
 func (a *pkiAttacker) issuerName() string {
-	return pick(a, []string{"after-" + digestOf(a.root), "after-" + digestOf(a.root), "next", fmt.Sprint("omen-", a.random.IntN(1e8))})
+	return pick(a, []string{"after-" + trust.Digest(a.root), "after-" + trust.Digest(a.root), "next", fmt.Sprint("omen-", a.random.IntN(1e8))})
 }
 
 // refresh adds new issuers to the end of the list, and drops deleted ones. It does not read known

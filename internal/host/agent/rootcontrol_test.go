@@ -206,7 +206,7 @@ func (c *rootControl) pinned() []*x509.Certificate {
 // checkHost lets the host check in, and verifies that the attacker controls none of its roots.
 func (c *rootControl) checkHost() {
 	c.t.Helper()
-	succeeds(c.t, c.host.followCAs(c.t.Context()))
+	succeeds(c.t, c.host.trustTracker().Poll(c.t.Context()))
 	for _, root := range c.pinned() {
 		if !root.Equal(c.root) {
 			c.requireOutOfReach("the host pins", root)

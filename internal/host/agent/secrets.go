@@ -143,7 +143,7 @@ func (r *renewal) fetchSecrets(ctx context.Context) error {
 func (r *renewal) renewSecrets(ctx context.Context) (*Outcome, error) {
 	a := r.agent
 	if err := r.withTPM(ctx, r.logIn(a.config.OpenBao.Role, a.Ticket), r.fetchSecrets); err != nil {
-		if len(a.config.Certificates) == 0 && !a.usesStore() {
+		if len(a.config.Certificates) == 0 && !a.systemTrust().InUse() {
 			return nil, err
 		}
 		a.secrets().HandleLoginError(err)

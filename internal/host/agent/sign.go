@@ -5,7 +5,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
 	"errors"
 	"math"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/issuer"
 )
 
@@ -44,15 +44,15 @@ func (r *renewal) sign(ctx context.Context) error {
 		return err
 	}
 	r.watch.begin(StepCheck)
-	if err := r.follow(ctx, chainsOf(all)); err != nil {
+	if err := r.followRotation(ctx, chainsOf(all)); err != nil {
 		return err
 	}
 	return cmp.Or(each(all, r.judge), err) // the first certificate's error comes first
 }
 
 // chainsOf returns what the replies show of their mounts. Two PKI roles may have different issuers.
-func chainsOf(all []*signing) chains {
-	seen := chains{}
+func chainsOf(all []*signing) trust.Chains {
+	seen := trust.Chains{}
 	for _, s := range all {
 		cas, _ := s.reply.Authorities() // judge says what is wrong with it
 		for _, ca := range cas {
@@ -136,7 +136,7 @@ func (r *renewal) describe(ctx context.Context, o *Outcome, issued time.Time) {
 			put(&o.Auto, name, one.why)
 		}
 		for _, ca := range one.issued.Authorities {
-			put(&o.Authorities, name, append(o.Authorities[name], AuthorityOf(ca)))
+			put(&o.Authorities, name, append(o.Authorities[name], trust.AuthorityOf(ca)))
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, publishedTimeout)
@@ -159,16 +159,4 @@ func renewBy(now time.Time, after time.Duration, orders []*order) time.Time {
 		shortest = min(shortest, o.issued.Leaf.NotAfter.Sub(o.issued.Leaf.NotBefore))
 	}
 	return now.Add(max(after, shortest/10, time.Minute))
-}
-
-// An Authority is a CA that certificates of this host rest on.
-type Authority struct {
-	Name      string    `json:"name"` // its common name, or all of its subject
-	NotBefore time.Time `json:"not_before"`
-	NotAfter  time.Time `json:"not_after"`
-}
-
-// AuthorityOf describes a CA.
-func AuthorityOf(cert *x509.Certificate) Authority {
-	return Authority{Name: cmp.Or(cert.Subject.CommonName, cert.Subject.String()), NotBefore: cert.NotBefore, NotAfter: cert.NotAfter}
 }

@@ -17,6 +17,8 @@ import (
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/host/systemtrust"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/issuer"
 )
 
@@ -36,7 +38,7 @@ type State struct {
 
 	memory  *memory
 	history history
-	store   *storeState // nil on a host that leaves the system's trust store alone
+	store   *systemtrust.Status // nil on a host that leaves the system's trust store alone
 }
 
 // SetState is what the disk says about one set.
@@ -90,8 +92,8 @@ func (a *Agent) State() *State {
 		s.HeldUntil = m.Cooldown.Until
 	}
 	s.NoTPMKeys, s.Remarks = withoutTPMKeys(a.config.Certificates), append(a.Remarks(), a.notRenewed(names)...)
-	if a.usesStore() {
-		a.addStore(s)
+	if a.systemTrust().InUse() {
+		a.addSystemTrust(s)
 	}
 	if m.Reported.Refused != "" {
 		s.Remarks = append(s.Remarks, m.Reported.Refused)
@@ -195,7 +197,7 @@ func (s *State) addAuthorities(name string, roots []*x509.Certificate) {
 		put(&s.Authorities, name, known)
 	} else if len(roots) > 0 {
 		longest := slices.MaxFunc(roots, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-		put(&s.Authorities, name, []Authority{AuthorityOf(longest)})
+		put(&s.Authorities, name, []trust.Authority{trust.AuthorityOf(longest)})
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/host/systemtrust"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
@@ -17,22 +19,22 @@ import (
 // Status is what is installed on this host and what the last renewals did.
 type Status struct {
 	Record
-	InUse                         // -1: it is not installed
-	Unproven     bool             `json:"unproven,omitempty"` // its installation ended in the middle: a renewal is due
-	Damage       []install.Damage `json:"damage,omitempty"`   // installed files that another program has changed
-	Certificates []Certificate    `json:"certificates"`
-	SystemRoots  []SystemRoot     `json:"system_roots,omitempty"`
-	Doubts       []install.Doubt  `json:"not_proven,omitempty"` // installed, and not seen served
-	Down         []string         `json:"down,omitempty"`       // services that did not come back when a set was taken back
-	Reloading    []Reloading      `json:"reloading,omitempty"`
-	NextRenewal  time.Time        `json:"next_renewal,omitzero"` // zero: now
-	HeldUntil    time.Time        `json:"held_until,omitzero"`   // no renewal by the clock before it: a new set was not served
-	Level        alarm.Level      `json:"level"`                 // of the most urgent alarm
-	Alarms       []Alarm          `json:"alarms,omitempty"`      // the most urgent first
-	NoTPMKeys    []Reader         `json:"cannot_use_tpm_keys,omitempty"`
-	Remarks      []string         `json:"remarks,omitempty"` // see [Agent.Remarks]
-	Sinks        []SinkStatus     `json:"sinks,omitempty"`
-	Secrets      []secrets.Status `json:"secrets,omitempty"`
+	InUse                           // -1: it is not installed
+	Unproven     bool               `json:"unproven,omitempty"` // its installation ended in the middle: a renewal is due
+	Damage       []install.Damage   `json:"damage,omitempty"`   // installed files that another program has changed
+	Certificates []Certificate      `json:"certificates"`
+	SystemRoots  []systemtrust.Root `json:"system_roots,omitempty"`
+	Doubts       []install.Doubt    `json:"not_proven,omitempty"` // installed, and not seen served
+	Down         []string           `json:"down,omitempty"`       // services that did not come back when a set was taken back
+	Reloading    []Reloading        `json:"reloading,omitempty"`
+	NextRenewal  time.Time          `json:"next_renewal,omitzero"` // zero: now
+	HeldUntil    time.Time          `json:"held_until,omitzero"`   // no renewal by the clock before it: a new set was not served
+	Level        alarm.Level        `json:"level"`                 // of the most urgent alarm
+	Alarms       []Alarm            `json:"alarms,omitempty"`      // the most urgent first
+	NoTPMKeys    []Reader           `json:"cannot_use_tpm_keys,omitempty"`
+	Remarks      []string           `json:"remarks,omitempty"` // see [Agent.Remarks]
+	Sinks        []SinkStatus       `json:"sinks,omitempty"`
+	Secrets      []secrets.Status   `json:"secrets,omitempty"`
 }
 
 // Record describes the last renewals. It is only shown: no certificate is renewed by it.
@@ -44,10 +46,10 @@ type Record struct {
 	Auto        map[string]string `json:"auto,omitempty"`    // see [Outcome]; of the last renewal of each certificate
 	Failure     *Failure          `json:"failure,omitempty"` // of the last attempt
 
-	Authorities    map[string][]Authority `json:"authorities,omitempty"`     // by certificate: its issuer first, its root last
-	EntityPolicies []string               `json:"entity_policies,omitempty"` // rights that this host has beside the auth method's
-	OldCRLs        map[string]time.Time   `json:"old_crls,omitempty"`        // by PKI mount: when its revocation list expired, at the last success
-	Clock          *Clock                 `json:"clock,omitempty"`           // as the server's last answer showed it
+	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // by certificate: its issuer first, its root last
+	EntityPolicies []string                     `json:"entity_policies,omitempty"` // rights that this host has beside the auth method's
+	OldCRLs        map[string]time.Time         `json:"old_crls,omitempty"`        // by PKI mount: when its revocation list expired, at the last success
+	Clock          *Clock                       `json:"clock,omitempty"`           // as the server's last answer showed it
 }
 
 // Clock is how far the server's clock is from this host's.

@@ -92,7 +92,7 @@ func TestSuccessorsOfOpenBao(t *testing.T) {
 	}
 	step := func(changed bool, before []*x509.Certificate, after ...*x509.Certificate) {
 		t.Helper()
-		succeeds(t, h.followCAs(t.Context()))
+		succeeds(t, h.trustTracker().Poll(t.Context()))
 		h.looks(changed, before...)
 		h.renew()
 		h.looks(false, after...)

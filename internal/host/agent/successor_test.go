@@ -20,6 +20,7 @@ import (
 
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/issuer"
 )
 
@@ -70,14 +71,14 @@ func (h *heir) pin(name string, cas ...*x509.Certificate) string {
 func (h *heir) renew(only ...string) {
 	t := h.t
 	t.Helper()
-	succeeds(t, h.readTrust())
+	succeeds(t, h.loadTrust())
 	r := h.ordered(t, only...)
 	var all []*signing
 	for _, o := range r.orders {
 		request := issuer.Request{Name: o.cert.Name, CommonName: "web.example.test", Usage: issuer.ClientAuth, TTL: time.Hour}
 		all = append(all, &signing{o, request, h.sign(o.cert, o.key, request)})
 	}
-	succeeds(t, r.follow(t.Context(), chainsOf(all)))
+	succeeds(t, r.followRotation(t.Context(), chainsOf(all)))
 	succeeds(t, each(all, r.judge))
 	sure(r.deploy(t.Context()))(t)
 }
@@ -106,7 +107,7 @@ func (h *heir) has(file, want string) {
 // looks wants a look to find that the CAs have changed or not, and to report these roots.
 func (h *heir) looks(changed bool, roots ...*x509.Certificate) {
 	h.t.Helper()
-	succeeds(h.t, h.readTrust())
+	succeeds(h.t, h.loadTrust())
 	s := h.State()
 	for _, c := range s.Certificates {
 		if c.otherTrust != changed || c.Leaf.Chain != nil {
@@ -123,7 +124,7 @@ type dynasty struct {
 	roots, intermediates [2]*x509.Certificate
 	cross, clients       *x509.Certificate
 	keys                 map[*x509.Certificate]*ecdsa.PrivateKey
-	shown                chains
+	shown                trust.Chains
 }
 
 func newDynasty(t *testing.T) (*dynasty, *heir) {
@@ -139,7 +140,7 @@ func newDynasty(t *testing.T) (*dynasty, *heir) {
 	marked := *d.roots[1]
 	marked.SerialNumber = issuer.CrossSerial(d.roots[1])
 	d.cross = d.issue(t, &marked, d.roots[0], marked.PublicKey)
-	d.shown = chains{"pki_clients": {d.clients}, "pki_int": {d.intermediates[0], d.roots[0]}}
+	d.shown = trust.Chains{"pki_clients": {d.clients}, "pki_int": {d.intermediates[0], d.roots[0]}}
 	h := newHeir(t, d.roots[0], d.clients)
 	h.sign = func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply {
 		leaf := d.issue(t, &x509.Certificate{
@@ -162,13 +163,15 @@ func (d *dynasty) issue(t *testing.T, template, by *x509.Certificate, key any) *
 	return sure(x509.ParseCertificate(sure(x509.CreateCertificate(rand.Reader, template, by, key, d.keys[by]))(t)))(t)
 }
 
-func (d *dynasty) announce() chains {
+func (d *dynasty) announce() trust.Chains {
 	return d.show(d.intermediates[0], d.intermediates[1], d.roots[1], d.cross)
 }
-func (d *dynasty) change() chains { return d.show(d.intermediates[1], d.roots[1], d.cross, d.roots[0]) }
-func (d *dynasty) finish() chains { return d.show(d.intermediates[1], d.roots[1]) }
+func (d *dynasty) change() trust.Chains {
+	return d.show(d.intermediates[1], d.roots[1], d.cross, d.roots[0])
+}
+func (d *dynasty) finish() trust.Chains { return d.show(d.intermediates[1], d.roots[1]) }
 
-func (d *dynasty) show(chain ...*x509.Certificate) chains {
+func (d *dynasty) show(chain ...*x509.Certificate) trust.Chains {
 	d.shown["pki_int"] = chain
 	return d.shown
 }
@@ -185,7 +188,7 @@ func TestOldRootStays(t *testing.T) {
 		"a stranger issues":    {"R1 R2", func(d *dynasty, _ *heir) { d.show(d.clients, d.roots[1]) }},
 		"no answer":            {"R1 R2", func(d *dynasty, _ *heir) { delete(d.shown, "pki_int") }},
 		"it is ca_file too":    {"R1 R2", func(_ *dynasty, h *heir) { h.config.OpenBao.CAFile = h.config.PKI.Anchor }},
-		"record is damaged":    {"R1 R2", func(_ *dynasty, h *heir) { place(t, filepath.Join(h.tpm.StateDir, successionsName), `[null,{}]`) }},
+		"record is damaged":    {"R1 R2", func(_ *dynasty, h *heir) { place(t, filepath.Join(h.tpm.StateDir, trust.RotationsFile), `[null,{}]`) }},
 		"pinned for others":    {"C1 R2", func(d *dynasty, h *heir) { h.pin("root.pem", d.roots[0], d.clients, d.roots[1]) }},
 		"another mount uses it": {"R1 R2", func(d *dynasty, h *heir) {
 			h.config.Certificates = append(h.config.Certificates, config.Certificate{Name: "db", Profile: config.General, Path: "pki_db", Anchor: h.config.PKI.Anchor})
@@ -204,7 +207,7 @@ func TestOldRootStays(t *testing.T) {
 			h.has("web/omen/web.crt", "web.example.test I2 cross")
 			d.finish()
 			row.bend(d, h)
-			succeeds(t, h.follow(d.shown))
+			succeeds(t, h.trustTracker().Follow(d.shown))
 			h.has("omen-agent/root.pem", row.want)
 		})
 	}
@@ -217,7 +220,7 @@ func TestSelfSignedIntermediateIsIgnored(t *testing.T) {
 	h.log = slog.New(slog.NewTextHandler(&logged, nil))
 	intermediate := d.intermediates[0]
 	twin := d.issue(t, intermediate, intermediate, intermediate.PublicKey)
-	succeeds(t, h.follow(d.show(intermediate, twin)))
+	succeeds(t, h.trustTracker().Follow(d.show(intermediate, twin)))
 	h.has("omen-agent/root.pem", "R1")
 	if !strings.Contains(logged.String(), "ignoring an announced root") {
 		t.Errorf("the log has no warning: %s", &logged)
@@ -226,18 +229,18 @@ func TestSelfSignedIntermediateIsIgnored(t *testing.T) {
 
 func TestUnreadableSuccessionRecordIsKept(t *testing.T) {
 	d, h := newDynasty(t)
-	succeeds(t, h.follow(d.change()))
+	succeeds(t, h.trustTracker().Follow(d.change()))
 	h.renew()
-	record := filepath.Join(h.tpm.StateDir, successionsName)
+	record := filepath.Join(h.tpm.StateDir, trust.RotationsFile)
 	succeeds(t, os.Rename(record, record+".away"))
-	succeeds(t, os.Symlink(successionsName, record)) // opening it fails with ELOOP
-	if err := h.follow(d.finish()); !errors.Is(err, syscall.ELOOP) {
+	succeeds(t, os.Symlink(trust.RotationsFile, record)) // opening it fails with ELOOP
+	if err := h.trustTracker().Follow(d.finish()); !errors.Is(err, syscall.ELOOP) {
 		t.Errorf("follow returned %v, want the read error", err)
 	}
 	sure(os.Lstat(record))(t)
 
 	succeeds(t, os.Rename(record+".away", record))
-	succeeds(t, h.follow(d.finish()))
+	succeeds(t, h.trustTracker().Follow(d.finish()))
 	h.has("omen-agent/root.pem", "R2")
 }
 
@@ -262,9 +265,6 @@ func TestSuccessorCannotBeAdded(t *testing.T) {
 	if mode := sure(os.Stat(h.config.PKI.Anchor))(t).Mode(); mode != 0o640 || len(h.Remarks()) > 0 {
 		t.Errorf("mode %s, remarks %q", mode, h.Remarks())
 	}
-	if err := (rootFile{path: "/usr/local/share/ca-certificates/absent/omen.crt"}).write(full[:1], full); err == nil || !strings.Contains(err.Error(), "trust store") {
-		t.Errorf("a file of the system's store: %v", err)
-	}
 }
 
 // A verifier knows both intermediates while agents may have either, and its chain suits an agent that
@@ -273,10 +273,10 @@ func TestSuccessorAndVerifier(t *testing.T) {
 	d, h := newDynasty(t)
 	h.config.Keylime.ServerCA = ""
 	server := config.Certificate{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int", Anchor: h.config.PKI.Anchor}
-	want := func(shown chains, trusted, chain string) {
+	want := func(shown trust.Chains, trusted, chain string) {
 		t.Helper()
-		succeeds(t, h.follow(shown))
-		succeeds(t, h.readTrust())
+		succeeds(t, h.trustTracker().Follow(shown))
+		succeeds(t, h.loadTrust())
 		more := h.chainOf(&order{cert: &server, issued: &issuer.Issued{Authorities: d.roots[1:]}})
 		for text, want := range map[*[]byte]string{&h.install.Trust.Servers: trusted, &more: chain} {
 			if got := namesOf(sure(keypair.ParseCertificates(*text))(t)); got != want {
@@ -288,9 +288,9 @@ func TestSuccessorAndVerifier(t *testing.T) {
 	want(d.announce(), "I1 I2", "cross")
 	want(d.change(), "I1 I2", "cross")
 	want(d.finish(), "", "cross")
-	h.now = func() time.Time { return time.Now().Add(crossLasts + time.Minute) }
+	h.now = func() time.Time { return time.Now().Add(trust.CrossCertificateGrace + time.Minute) }
 	want(d.finish(), "", "")
-	if left := h.successions(); len(left) > 0 {
-		t.Errorf("%d successions are left", len(left))
+	if h.trust.Rotating() {
+		t.Error("the rotation is still recorded")
 	}
 }

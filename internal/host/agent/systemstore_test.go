@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -30,7 +31,7 @@ func (h *heir) trusting(profile string) *config.Config {
 // stores wants a look to leave these roots in the store, with an alarm that has this text or none.
 func (h *heir) stores(alarm string, roots ...*x509.Certificate) {
 	h.t.Helper()
-	succeeds(h.t, h.readTrust())
+	succeeds(h.t, h.loadTrust())
 	s := h.repair(h.t.Context())
 	if got := h.reportOf(s).SystemRoots; !slices.Equal(got, digestsOf(roots)) {
 		h.t.Errorf("the store has %+v, not %q", s.SystemRoots, namesOf(roots))
@@ -76,7 +77,7 @@ func TestSystemStore(t *testing.T) {
 	h.stores("", d.roots[0]) // a daemon that was not reloaded
 	h.config, h.Newest = h.trusting("trust"), nil
 	h.stores("can then pose as any website")
-	if err := h.renewStore(t.Context()); !strings.Contains(errhint.Of(err), "omen ca replace --domain NAME") {
+	if err := h.syncSystemTrust(t.Context()); !strings.Contains(errhint.Of(err), "omen ca replace --domain NAME") {
 		t.Errorf("a command is told: %v", err)
 	}
 
@@ -87,7 +88,7 @@ func TestSystemStore(t *testing.T) {
 	h.renew()
 	h.stores("", limited)
 	h.config = without
-	if h.stores(""); h.usesStore() {
+	if h.stores(""); h.systemTrust().InUse() {
 		t.Error("the record is left")
 	}
 }
@@ -102,11 +103,11 @@ func TestUnreadableStoreRecordIsNoAllClear(t *testing.T) {
 	h.config = h.trusting("trust-any-name")
 	h.stores("", d.roots[0])
 
-	record := filepath.Join(h.tpm.StateDir, storeRecordName)
+	record := filepath.Join(h.tpm.StateDir, systemtrust.RecordFile)
 	succeeds(t, os.Remove(record))
-	succeeds(t, os.Symlink(storeRecordName, record)) // opening it fails with ELOOP
+	succeeds(t, os.Symlink(systemtrust.RecordFile, record)) // opening it fails with ELOOP
 	h.stores("cannot check the system trust store", d.roots[0])
-	if removed, err := emptyStore(t.Context(), h.store(), h.tpm.StateDir); err == nil || len(removed) > 0 {
+	if removed, err := h.systemTrust().Clear(t.Context()); err == nil || len(removed) > 0 {
 		t.Errorf("emptyStore reports %q as removed: %v", removed, err)
 	}
 	if _, err := h.Forget(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot check") {

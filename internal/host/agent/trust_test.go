@@ -67,7 +67,7 @@ func reader(t *testing.T, c config.Config, files map[string][]*x509.Certificate)
 		c.Certificates[i].Anchor = in(c.Certificates[i].Anchor)
 	}
 	a := agentOf(&c, &install.Installer{}, "")
-	return a, a.readTrust()
+	return a, a.loadTrust()
 }
 
 func verifier(anchor string) config.Certificate {
@@ -76,32 +76,6 @@ func verifier(anchor string) config.Certificate {
 
 func tenant(anchor string) config.Certificate {
 	return config.Certificate{Name: "tenant", Profile: "keylime-tenant", Anchor: anchor}
-}
-
-// TestBothUsagesAndKeylime: a certificate with both usages comes from no CA of which
-// Keylime takes clients for administrators.
-func TestBothUsagesAndKeylime(t *testing.T) {
-	book, _ := newCA(t, "book", nil, nil)
-	clients, _ := newCA(t, "clients", nil, nil)
-	files := map[string][]*x509.Certificate{"book.pem": {book}, "clients.pem": {clients}}
-	svid := config.Certificate{Name: "svid", Profile: config.General, ForUsage: config.Both, Anchor: "book.pem"}
-	for name, row := range map[string]struct {
-		beside []config.Certificate
-		client string
-		good   bool
-	}{
-		"no Keylime here":           {nil, "", true},
-		"clients apart":             {[]config.Certificate{verifier("book.pem")}, "clients.pem", true},
-		"one CA for all":            {[]config.Certificate{verifier("book.pem")}, "", false},
-		"the tenant's CA":           {[]config.Certificate{tenant("book.pem")}, "clients.pem", false},
-		"the CA of client_ca":       {nil, "book.pem", false},
-		"the tenant's is another's": {[]config.Certificate{verifier("book.pem"), tenant("clients.pem")}, "", true},
-	} {
-		_, err := reader(t, config.Config{Keylime: config.Keylime{ClientCA: row.client}, Certificates: append([]config.Certificate{svid}, row.beside...)}, files)
-		if (err == nil) != row.good {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
 }
 
 // Who shares a CA with Keylime's servers is told so, by what the files hold.
@@ -214,10 +188,10 @@ func TestTrustIsReadAgain(t *testing.T) {
 		if err := os.WriteFile(file, row.text, 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if err := a.readTrust(); (err != nil) != (string(row.text) == "half") {
+		if err := a.loadTrust(); (err != nil) != (string(row.text) == "half") {
 			t.Error(err)
 		}
-		if got := a.trust.roots[file]; len(got) != row.roots || !got[row.roots-1].Equal(next) {
+		if got := a.Roots(file); len(got) != row.roots || !got[row.roots-1].Equal(next) {
 			t.Errorf("%d roots of %q", len(got), row.text)
 		}
 	}

@@ -112,7 +112,7 @@ func (a *Agent) checkNoOrphans() error {
 
 // uninstallStore removes our roots from the system's trust store, and returns a line for each.
 func (a *Agent) uninstallStore(ctx context.Context, done *install.Uninstalled) (lines []string, err error) {
-	files, err := emptyStore(ctx, a.store(), a.tpm.StateDir)
+	files, err := a.systemTrust().Clear(ctx)
 	for _, file := range files {
 		done.Folder = file + ": removed"
 		lines = append(lines, done.Folder)
@@ -149,7 +149,7 @@ type Forgotten struct {
 // Forget removes the attestation key from the TPM, and the state folder. It refuses while a set is
 // installed, whose sealed keys would be lost. OpenBao keeps its record of this host.
 func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
-	if err := a.checkStoreEmpty(); err != nil {
+	if err := a.systemTrust().CheckEmpty(); err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
 	orphans, err := a.orphans()

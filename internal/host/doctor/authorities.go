@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -20,7 +21,7 @@ var urgency = map[alarm.Level]Status{alarm.None: OK, alarm.Warning: Warning, ala
 // judgeCA says when a CA ends that issues certificates of this lifetime.
 func judgeCA(about string, cert *x509.Certificate, lifetime time.Duration) []Result {
 	now := time.Now()
-	return result(urgency[alarm.NearCA(cert.NotBefore, cert.NotAfter, now, lifetime)], about, "", "%s, %s", agent.AuthorityOf(cert).Ends(now), cert.NotAfter.Format(time.DateOnly))
+	return result(urgency[alarm.NearCA(cert.NotBefore, cert.NotAfter, now, lifetime)], about, "", "%s, %s", trust.AuthorityOf(cert).DescribeExpiry(now), cert.NotAfter.Format(time.DateOnly))
 }
 
 func checkAnchors(_ context.Context, p *exam) []Result {

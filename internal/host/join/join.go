@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
@@ -41,7 +42,7 @@ type Joined struct {
 	Certificates []install.Certificate `json:"certificates"`
 	Doubts       []install.Doubt       `json:"not_proven,omitempty"` // installed, but not verified as served
 	Secrets      []secrets.Status      `json:"secrets,omitempty"`
-	SystemRoots  []agent.SystemRoot    `json:"system_roots,omitempty"`
+	SystemRoots  []systemtrust.Root    `json:"system_roots,omitempty"`
 	Renewer      string                `json:"renewer,omitempty"` // the unit that renews from here on; "": something else has to
 
 	incomplete bool // a certificate is missing, or its installation is not proven

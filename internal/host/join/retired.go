@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/pemutil"
@@ -84,7 +84,7 @@ func (j *Join) checkRoots(h *found, p *plan) error {
 	if err != nil {
 		return err
 	}
-	retired, err := agent.RetiredRoots(h.place.folder())
+	retired, err := trust.RetiredRoots(h.place.folder())
 	if err != nil {
 		return err
 	}
@@ -113,5 +113,5 @@ func (h *found) retireRoots(p *plan) error {
 	if err != nil {
 		return err
 	}
-	return agent.RetireRoots(h.place.folder(), except(slices.Concat(history.pinned, history.joined), rootsOf(p.document)))
+	return trust.RetireRoots(h.place.folder(), except(slices.Concat(history.pinned, history.joined), rootsOf(p.document)))
 }

@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
@@ -34,7 +35,7 @@ func observed() agent.State {
 		{Certificate: install.Certificate{Name: "tenant", Serial: "02", NotBefore: noon, NotAfter: noon.Add(24 * time.Hour), NotGiven: true}, Key: agent.KeyStatus{NotGiven: true}},
 		{Certificate: install.Certificate{Name: "absent"}},
 	}
-	s.Authorities = map[string][]agent.Authority{"verifier": {{Name: "CA", NotAfter: noon.Add(time.Hour)}, {Name: "Root", NotAfter: noon.Add(2 * time.Hour)}}}
+	s.Authorities = map[string][]trust.Authority{"verifier": {{Name: "CA", NotAfter: noon.Add(time.Hour)}, {Name: "Root", NotAfter: noon.Add(2 * time.Hour)}}}
 	s.Alarms = []agent.Alarm{{Kind: agent.AlarmServed, Level: alarm.Warning, Certificate: "verifier"}, {Kind: agent.AlarmServed, Level: alarm.Info}}
 	return agent.State{
 		Time: noon, Status: s, Served: map[string]bool{"verifier": false}, TPM: &host.Condition{FailedTries: 3, MaxTries: 31},

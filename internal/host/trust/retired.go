@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package agent
+package trust
 
 import (
 	"crypto/x509"
@@ -20,17 +20,17 @@ import (
 // A joined host lists the roots that it has stopped trusting, so that a later join does not trust
 // one of them again by accident. The file is in the join directory, and has one SHA-256 per line.
 const (
-	retiredRootsName = "retired-roots"
+	retiredRootsFile = "retired-roots"
 	maxRetiredRoots  = 256
 )
 
 // RetiredRoots returns the fingerprints that [RetireRoots] has recorded in a join directory.
 func RetiredRoots(dir string) ([]string, error) {
-	text, err := safefs.ReadFile(filepath.Join(dir, retiredRootsName), statedir.MaxFileSize)
+	data, err := safefs.ReadFile(filepath.Join(dir, retiredRootsFile), statedir.MaxFileSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the list of retired roots: %w", err)
 	}
-	return strings.Fields(string(text)), nil
+	return strings.Fields(string(data)), nil
 }
 
 // RetireRoots records roots in a join directory. Call it before the roots are removed from their
@@ -43,14 +43,16 @@ func RetireRoots(dir string, roots []*x509.Certificate) error {
 	if err != nil {
 		return err
 	}
-	all := slices.Clone(recorded)
+	digests := slices.Clone(recorded)
 	for _, root := range roots {
-		all = appendNew(all, digestOf(root))
+		if digest := Digest(root); !slices.Contains(digests, digest) {
+			digests = append(digests, digest)
+		}
 	}
-	if len(all) == len(recorded) {
+	if len(digests) == len(recorded) {
 		return nil
 	}
-	newest := all[max(0, len(all)-maxRetiredRoots):]
+	newest := digests[max(0, len(digests)-maxRetiredRoots):]
 	file := safefs.File{Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(strings.Join(newest, "\n") + "\n")}
-	return statedir.ReplaceDurably(filepath.Join(dir, retiredRootsName), file)
+	return statedir.ReplaceDurably(filepath.Join(dir, retiredRootsFile), file)
 }

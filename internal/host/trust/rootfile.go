@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package trust
+
+import (
+	"cmp"
+	"crypto/x509"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/issuer"
+)
+
+// A rootFile is a file of pinned roots, together with the PKI mounts that may announce new roots for it.
+type rootFile struct {
+	path   string
+	mounts []string
+	bundle bool // whether the file may also contain intermediates
+}
+
+// rootFiles returns the files that anchor, client_ca and server_ca name, without duplicates.
+func rootFiles(c *config.Config) (files []rootFile) {
+	add := func(path string, bundle bool, mounts ...string) {
+		i := slices.IndexFunc(files, func(f rootFile) bool { return f.path == path })
+		if i < 0 {
+			i = len(files)
+			files = append(files, rootFile{path: path, bundle: bundle})
+		}
+		for _, mount := range mounts {
+			if !slices.Contains(files[i].mounts, mount) {
+				files[i].mounts = append(files[i].mounts, mount)
+			}
+		}
+	}
+	keylimeMounts := map[string][]string{} // keyed by usage
+	for _, cert := range c.Certificates {
+		add(cert.Anchor, false, cmp.Or(cert.Path, c.PKI.Path))
+		if cert.Profile != config.General {
+			keylimeMounts[cert.Usage()] = append(keylimeMounts[cert.Usage()], cert.Path)
+		}
+	}
+	add(c.PKI.Anchor, false, c.PKI.Path)
+	if len(keylimeMounts[config.Client]) == 0 {
+		keylimeMounts[config.Client] = []string{c.Keylime.ClientPath}
+	}
+	add(c.Keylime.ClientCA, false, append(keylimeMounts[config.Client], c.PKI.Path)...) // clients may share the servers' CA
+	add(c.Keylime.ServerCA, true, append(keylimeMounts[config.Server], c.PKI.Path)...)
+	return slices.DeleteFunc(files, func(f rootFile) bool { return f.path == "" })
+}
+
+// appendNewCAs appends the new root of a rotation to cas, and for a bundle also the new root's
+// intermediates. It preserves the existing order, because some programs read only the first root.
+func (f rootFile) appendNewCAs(cas []*x509.Certificate, r *rotation) []*x509.Certificate {
+	added := []*x509.Certificate{r.New.Certificate}
+	for _, ca := range r.Intermediates {
+		if f.bundle && !r.dependsOnOld(ca.Certificate) {
+			added = append(added, ca.Certificate)
+		}
+	}
+	return append(cas, Without(added, cas)...)
+}
+
+func (f rootFile) parse(data []byte) ([]*x509.Certificate, error) {
+	if f.bundle {
+		return parseBundle(data)
+	}
+	return issuer.ParseAnchors(data)
+}
+
+// systemStoreDirs are the directories of the system trust store. A rotation never writes to them,
+// because only the trust profile may add a root to that store.
+var systemStoreDirs = []string{
+	"/etc/ssl/certs/", "/etc/pki/ca-trust/", "/etc/pki/trust/", "/usr/share/pki/", "/usr/share/ca-certificates/", "/usr/local/share/ca-certificates/",
+}
+
+// write replaces the file with after, unless after equals before. It preserves the owner and mode.
+func (f rootFile) write(before, after []*x509.Certificate) error {
+	data := issuer.EncodeCertificates(after)
+	_, parseErr := f.parse(data)
+	switch {
+	case slices.EqualFunc(before, after, (*x509.Certificate).Equal):
+		return nil
+	case parseErr != nil:
+		return errors.New("it would have too many certificates: remove those that are not in use")
+	case slices.ContainsFunc(systemStoreDirs, func(dir string) bool { return strings.HasPrefix(f.path, dir) }):
+		return errors.New("it is part of the system's trust store")
+	}
+	info, err := os.Stat(f.path)
+	if err != nil {
+		return err
+	}
+	if err := RetireRoots(filepath.Dir(f.path), rootsAmong(Without(before, after))); err != nil {
+		return err
+	}
+	stat := info.Sys().(*syscall.Stat_t)
+	return statedir.ReplaceDurably(f.path, safefs.File{Mode: uint32(info.Mode().Perm()), UID: int(stat.Uid), GID: int(stat.Gid), Content: data})
+}

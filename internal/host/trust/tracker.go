@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package trust
+
+import (
+	"crypto/x509"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/issuer"
+)
+
+// A Tracker reads the CA files of one configuration, and updates them during CA rotations. It keeps
+// its state on disk, so several goroutines and processes can use trackers for the same files.
+type Tracker struct {
+	Agent    Agent
+	Config   *config.Config
+	Client   *bao.Client // nil if OpenBao is not configured
+	StateDir string
+	Now      func() time.Time
+	Log      *slog.Logger
+}
+
+// Agent is the part of the agent that a [Tracker] depends on.
+type Agent interface {
+	// WithStateLock calls fn while holding the lock on the state directory.
+	WithStateLock(fn func()) error
+	// MayHaveInstalled reports whether match returns true for any certificate in an installed chain
+	// that uses anchorFile. It also returns true if the installed certificates cannot be read.
+	MayHaveInstalled(anchorFile string, match func(*x509.Certificate) bool) bool
+}
+
+// Follow adds the new roots that chains announce to the CA files, and removes the old roots that are
+// no longer needed. A CA file that cannot be written is not an error: it appears in
+// [Snapshot.Warnings].
+func (t *Tracker) Follow(chains Chains) error {
+	var errs []error
+	// Take the lock, because a manual renewal may update the same files.
+	lockErr := t.Agent.WithStateLock(func() {
+		rotations, err := t.readRotations()
+		if err != nil {
+			errs = append(errs, err)
+			return
+		}
+		u := &updater{tracker: t, chains: chains, rotations: rotations}
+		for _, file := range rootFiles(t.Config) { // the files are independent of each other
+			errs = append(errs, u.updateFile(file))
+		}
+	})
+	return errors.Join(append(errs, lockErr)...)
+}
+
+// An updater holds the state of one call to [Tracker.Follow].
+type updater struct {
+	tracker   *Tracker
+	chains    Chains
+	rotations []*rotation
+}
+
+// updateFile applies the rotations to one CA file. It saves a new rotation before it changes the
+// file, so that the old root can still be identified after a power failure.
+func (u *updater) updateFile(file rootFile) error {
+	before, err := readCAs(file.path, file.parse, "")
+	if err != nil {
+		return err
+	}
+	announced := u.recordAnnounced(file, before)
+	if err := u.tracker.saveRotations(u.rotations); err != nil {
+		return err
+	}
+	after := slices.Clone(before)
+	for _, r := range announced {
+		after = file.appendNewCAs(after, r)
+	}
+	for _, r := range u.rotationsOf(file) {
+		if u.canRemoveOldRoot(file, r, after) {
+			after = slices.DeleteFunc(after, r.signedByOld)
+		}
+	}
+	u.warnAboutIgnoredRoots(file, after)
+	writeErr := file.write(before, after)
+	u.updateRotations(file, announced, before, after, writeErr)
+	return u.tracker.saveRotations(u.rotations)
+}
+
+func (u *updater) rotationsOf(file rootFile) []*rotation {
+	return slices.DeleteFunc(slices.Clone(u.rotations), func(r *rotation) bool { return r.File != file.path })
+}
+
+// recordAnnounced returns the rotations that the mounts of a file currently announce, and adds those
+// that are new to u.rotations.
+func (u *updater) recordAnnounced(file rootFile, cas []*x509.Certificate) (announced []*rotation) {
+	for _, mount := range file.mounts {
+		for _, next := range issuer.Successors(u.chains[mount], rootsAmong(cas), u.tracker.Now()) {
+			i := slices.IndexFunc(u.rotations, func(r *rotation) bool {
+				return r.File == file.path && r.Old.Equal(next.Old) && r.New.Equal(next.New)
+			})
+			if i < 0 {
+				i = len(u.rotations)
+				u.rotations = append(u.rotations, &rotation{File: file.path, Mount: mount, Old: storedCA{next.Old}, New: storedCA{next.New}, Cross: storedCA{next.Cross}})
+			}
+			u.rotations[i].addIntermediates(u.chains[mount])
+			announced = append(announced, u.rotations[i])
+		}
+	}
+	return announced
+}
+
+// warnAboutIgnoredRoots logs each root that a mount presents with a cross certificate from a pinned
+// root, but that is not a valid successor.
+func (u *updater) warnAboutIgnoredRoots(file rootFile, pinned []*x509.Certificate) {
+	for _, mount := range file.mounts {
+		for _, root := range rootsAmong(u.chains[mount]) {
+			crossSigned := slices.ContainsFunc(u.chains[mount], func(cross *x509.Certificate) bool {
+				return issuer.Announces([]*x509.Certificate{root, cross}) &&
+					slices.ContainsFunc(pinned, func(old *x509.Certificate) bool { return issuer.SignedBy(cross, old) })
+			})
+			if crossSigned && !slices.ContainsFunc(pinned, root.Equal) {
+				u.tracker.Log.Warn("ignoring an announced root: no pinned root has signed it as its successor",
+					"file", file.path, "mount", mount, "new", root.Subject.String(), "sha256", Digest(root))
+			}
+		}
+	}
+}
+
+// canRemoveOldRoot reports whether the old root of an unfinished rotation can be removed from a
+// file. All of these conditions must hold:
+//
+//   - The new root is pinned, and the announcing mount issues from it.
+//   - Every mount of the file has responded, and no chain contains anything that the old root signed.
+//   - The file is not also ca_file, because OpenBao's TLS certificate may depend on the old root.
+//   - No installed certificate depends on the old root.
+func (u *updater) canRemoveOldRoot(file rootFile, r *rotation, cas []*x509.Certificate) bool {
+	mayUseOld := func(mount string) bool {
+		chain, responded := u.chains[mount]
+		return !responded || slices.ContainsFunc(chain, r.signedByOld)
+	}
+	return r.Finished.IsZero() &&
+		slices.ContainsFunc(cas, r.New.Equal) && r.chainsToNew(u.chains[r.Mount]) &&
+		!slices.ContainsFunc(file.mounts, mayUseOld) &&
+		file.path != u.tracker.Config.OpenBao.CAFile &&
+		!u.tracker.Agent.MayHaveInstalled(r.File, r.dependsOnOld)
+}
+
+// updateRotations records the result of writing a file in its rotations. It drops a rotation that
+// the mount has withdrawn before the new root was pinned, or whose grace period has passed.
+func (u *updater) updateRotations(file rootFile, announced []*rotation, before, after []*x509.Certificate, writeErr error) {
+	now := u.tracker.Now
+	for _, r := range u.rotationsOf(file) {
+		u.recordWriteResult(r, before, after, writeErr)
+		if writeErr == nil && r.Finished.IsZero() && !slices.ContainsFunc(after, r.Old.Equal) {
+			r.Finished = now()
+		}
+		_, responded := u.chains[r.Mount]
+		withdrawn := responded && !slices.Contains(announced, r) && !slices.ContainsFunc(after, r.New.Equal)
+		if withdrawn || !r.Finished.IsZero() && now().Sub(r.Finished) > CrossCertificateGrace {
+			u.rotations = slices.DeleteFunc(u.rotations, func(candidate *rotation) bool { return candidate == r })
+		}
+	}
+}
+
+// recordWriteResult sets or clears r.Failure, and logs what has changed.
+func (u *updater) recordWriteResult(r *rotation, before, after []*x509.Certificate, writeErr error) {
+	changed := func(root storedCA) bool {
+		return slices.ContainsFunc(before, root.Equal) != slices.ContainsFunc(after, root.Equal)
+	}
+	log := u.tracker.Log.With("file", r.File, "old", r.Old.Subject.String(), "new", r.New.Subject.String())
+	failedBefore := r.Failure != ""
+	r.Failure = ""
+	switch {
+	case writeErr != nil:
+		r.Failure = writeErr.Error()
+		if !failedBefore {
+			u.tracker.Log.Warn(r.warning())
+		}
+	case changed(r.New):
+		log.Info("a root has named a successor, which is trusted from now on", "sha256", Digest(r.New.Certificate))
+	case changed(r.Old):
+		log.Info("a root has been replaced, and is not trusted any more")
+	}
+}
