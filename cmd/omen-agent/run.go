@@ -100,7 +100,11 @@ func (p *process) useOptional(a *agent.Agent) {
 		teller = a
 	}
 	p.alarms.Use(teller)
-	p.keylime.Use(a.Tenant())
+	var tenant controller.Tenant
+	if t := a.Tenant(); t != nil { // a nil pointer would make a non-nil interface
+		tenant = t
+	}
+	p.keylime.Use(tenant)
 }
 
 // observer returns the metrics that [metrics] asks for, or nil. A listener that fails is only logged.

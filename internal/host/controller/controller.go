@@ -13,9 +13,11 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
@@ -28,12 +30,31 @@ const (
 	followUpDelay = 5 * time.Second
 )
 
+// Tenant gives the controller access to Keylime, OpenBao and this host's alarms. It is implemented
+// by *agent.Tenant.
+type Tenant interface {
+	// Config returns the [keylime] table of agent.toml.
+	Config() config.Keylime
+	// WithKeylime calls fn with the tenant certificate that is currently installed.
+	WithKeylime(ctx context.Context, fn func(install.Tenant) error) error
+	// LogIn logs in to OpenBao.
+	LogIn(ctx context.Context) (*bao.Session, error)
+	// Read returns what OpenBao stores about the attestation of hosts.
+	Read(ctx context.Context, s *bao.Session) (*keylimestate.Fleet, error)
+	// Report stores the results of a poll in OpenBao.
+	Report(ctx context.Context, s *bao.Session, r *keylimestate.Report) (keylimestate.Receipt, error)
+	// Quarantine requests that OpenBao quarantine a host.
+	Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Answer, error)
+	// Raise replaces this host's alarms about Keylime.
+	Raise(alarms []agent.Alarm) error
+}
+
 // Controller polls Keylime. It runs concurrently with renewals, and never delays or stops one.
 type Controller struct {
 	log      *slog.Logger
-	next     chan *agent.Tenant
+	next     chan Tenant
 	changed  chan struct{}
-	tenant   *agent.Tenant // nil on a host without the tenant's certificate
+	tenant   Tenant // nil on a host without the tenant's certificate
 	interval time.Duration
 
 	sessionMu    sync.Mutex
@@ -58,7 +79,7 @@ type Controller struct {
 func New(log *slog.Logger, hint func(error) string) *Controller {
 	return &Controller{
 		log:           log,
-		next:          make(chan *agent.Tenant, 1),
+		next:          make(chan Tenant, 1),
 		changed:       make(chan struct{}, 1),
 		registrations: registrations{entries: map[string]cachedRegistration{}},
 		proven:        map[string]keylimestate.Binding{},
@@ -68,7 +89,7 @@ func New(log *slog.Logger, hint func(error) string) *Controller {
 }
 
 // Use switches to the tenant of a new configuration, which may be nil. Only one goroutine may call it.
-func (c *Controller) Use(tenant *agent.Tenant) {
+func (c *Controller) Use(tenant Tenant) {
 	select {
 	case <-c.next:
 	default:
@@ -79,7 +100,7 @@ func (c *Controller) Use(tenant *agent.Tenant) {
 // Changed receives a value when the controller has changed its alarms.
 func (c *Controller) Changed() <-chan struct{} { return c.changed }
 
-func (c *Controller) switchTo(tenant *agent.Tenant) {
+func (c *Controller) switchTo(tenant Tenant) {
 	c.tenant = tenant
 	c.session = nil
 	c.refusedUntil = time.Time{}
