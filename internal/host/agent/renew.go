@@ -130,20 +130,41 @@ func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 	if len(r.orders) == 0 { // only roots are installed
 		return r.deploy(ctx)
 	}
-	// The TPM is closed before services restart: they may use it themselves.
-	if err := r.withTPM(ctx, r.chooseModes, r.makeKeys, r.logIn(a.config.OpenBao.Role, a.Ticket), r.sign, r.seal, r.fetchSecrets); err != nil {
+	if err := r.obtainCertificates(ctx); err != nil {
 		return nil, err
 	}
-	issued, unnamed := a.now(), r.dropUnnamed(ctx)
+	return r.installAndVerify(ctx)
+}
+
+// obtainCertificates performs the steps that need the TPM. It closes the TPM before it returns,
+// because the services that restart next may use the TPM themselves.
+func (r *renewal) obtainCertificates(ctx context.Context) error {
+	a := r.agent
+	return r.withTPM(ctx,
+		r.chooseModes,
+		r.makeKeys,                               // before the login, because the quote binds the keys
+		r.logIn(a.config.OpenBao.Role, a.Ticket), // attests the host and gets a token
+		r.sign,
+		r.seal,
+		r.fetchSecrets,
+	)
+}
+
+// installAndVerify installs the issued certificates, reloads their services, and verifies what the
+// services present. If some certificates were skipped because their PKI roles list no names, it returns
+// both an outcome and an error.
+func (r *renewal) installAndVerify(ctx context.Context) (*Outcome, error) {
+	issuedAt := r.agent.now()
+	noNamesErr := r.dropUnnamed(ctx)
 	if len(r.orders) == 0 {
-		return nil, unnamed
+		return nil, noNamesErr
 	}
 	outcome, err := r.deploy(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r.describe(ctx, outcome, issued)
-	return outcome, unnamed
+	r.describe(ctx, outcome, issuedAt)
+	return outcome, noNamesErr
 }
 
 // concerns reports that a certificate is to be renewed for these reasons.
