@@ -6,18 +6,16 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"strings"
 	"sync"
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/proxy"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -67,16 +65,14 @@ func (f *fake) requests() []string {
 // forward hands everything but the sign calls on to OpenBao.
 func (l *lab) forward(t *testing.T, sign http.HandlerFunc) http.HandlerFunc {
 	t.Helper()
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(must.Get(l.Spire.ReadFile(testnet.BaoCAFile))(t))
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: testnet.SpireIP + ":8200"})
-	proxy.Transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}}
+	caPEM := must.Get(l.Spire.ReadFile(testnet.BaoCAFile))(t)
+	bao := must.Get(proxy.Forward("https://"+testnet.SpireIP+":8200", caPEM))(t)
 	return func(w http.ResponseWriter, r *http.Request) {
 		if isSign(r.URL.Path) {
 			sign(w, r)
 			return
 		}
-		proxy.ServeHTTP(w, r)
+		bao.ServeHTTP(w, r)
 	}
 }
 

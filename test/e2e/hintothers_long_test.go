@@ -5,7 +5,7 @@
 package e2e_test
 
 import (
-	"io"
+	"context"
 	"net"
 	"strings"
 	"sync"
@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/proxy"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -43,30 +44,17 @@ func hintsForLateDamage(r *reader) {
 func (r *reader) beforeOpenBaoAnswers(act func() error) {
 	r.t.Helper()
 	relay := must.Get(net.Listen("tcp", testnet.SpireIP+":0"))(r.t)
-	var relaying sync.WaitGroup
 	once := sync.OnceValue(act)
-	relaying.Go(func() {
-		for host, err := relay.Accept(); err == nil; host, err = relay.Accept() {
-			if err := once(); err != nil {
-				r.t.Error(err)
-			}
-			go passOn(host, testnet.SpireIP+":8200")
+	proxy.Relay(r.t, relay, func(context.Context) (string, error) {
+		if err := once(); err != nil {
+			r.t.Error(err)
 		}
+		return testnet.SpireIP + ":8200", nil
 	})
-	r.t.Cleanup(func() { relay.Close(); relaying.Wait() })
 	_, port, _ := net.SplitHostPort(relay.Addr().String())
 	address := strings.Replace(testnet.BaoAddress, "8200", port, 1)
 	r.types("bao write auth/tpm/config 'audiences=" + testnet.BaoAddress + "||auth/tpm," + address + "||auth/tpm'")
 	r.changeConfig(r.t, testnet.BaoAddress, address)
-}
-
-// passOn joins a connection to a server, until one of them hangs up.
-func passOn(client net.Conn, address string) {
-	defer client.Close()
-	if server, err := net.Dial("tcp", address); err == nil {
-		go func() { io.Copy(server, client); server.Close() }()
-		io.Copy(client, server)
-	}
 }
 
 // A Go program that cannot unseal keys looks at the host's files after a boot.

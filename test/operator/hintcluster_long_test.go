@@ -6,11 +6,7 @@ package operator
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
-	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,15 +16,6 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
 )
-
-func trusting(t *testing.T, caFile string) *http.Transport {
-	t.Helper()
-	ca, err := os.ReadFile(caFile)
-	must.OK(t, err)
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(ca)
-	return &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}
-}
 
 // eventually types a line until it says these words: OpenBao learns of its nodes within seconds.
 func eventually(t *testing.T, line, words string) (said *answer) {

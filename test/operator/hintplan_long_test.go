@@ -11,8 +11,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"os"
 	"strings"
 	"testing"
@@ -21,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/proxy"
 )
 
 // lacks fails if the command has said these words.
@@ -231,17 +230,13 @@ func TestHintForSameCode(t *testing.T) {
 // listsTwin starts a proxy to OpenBao that adds a key to each list that ends with another.
 func listsTwin(t *testing.T, key, twin string) (address, caFile string) {
 	t.Helper()
-	target, err := url.Parse(os.Getenv("BAO_ADDR"))
-	must.OK(t, err)
-	proxy := httputil.NewSingleHostReverseProxy(target)
-	proxy.Transport = trusting(t, os.Getenv("BAO_CACERT"))
-	front := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	bao := toOpenBao(t)
+	front := proxy.ServeTLS(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		got := httptest.NewRecorder()
 		r.Header.Del("Accept-Encoding")
-		proxy.ServeHTTP(got, r)
+		bao.ServeHTTP(got, r)
 		w.WriteHeader(got.Code)
 		_, _ = w.Write(bytes.Replace(got.Body.Bytes(), fmt.Appendf(nil, "%q]", key), fmt.Appendf(nil, "%q,%q]", key, twin), 1))
 	}))
-	t.Cleanup(front.Close)
-	return front.URL, saved(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw})))
+	return front.URL, front.CAFile
 }

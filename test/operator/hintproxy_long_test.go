@@ -5,12 +5,9 @@
 package operator
 
 import (
-	"encoding/pem"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"os"
 	"runtime"
 	"strings"
@@ -19,25 +16,22 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/proxy"
 )
 
 // toOpenBao passes requests on to the server at BAO_ADDR.
 func toOpenBao(t *testing.T) http.Handler {
 	t.Helper()
-	target, err := url.Parse(os.Getenv("BAO_ADDR"))
-	must.OK(t, err)
-	proxy := httputil.NewSingleHostReverseProxy(target)
-	proxy.Transport = trusting(t, os.Getenv("BAO_CACERT"))
-	return proxy
+	caPEM := must.Get(os.ReadFile(os.Getenv("BAO_CACERT")))(t)
+	return must.Get(proxy.Forward(os.Getenv("BAO_ADDR"), caPEM))(t)
 }
 
 // typesThrough types a line for which OpenBao is behind a proxy with a CA of its own.
-func typesThrough(t *testing.T, proxy http.Handler, line string) *answer {
+func typesThrough(t *testing.T, handler http.Handler, line string) *answer {
 	t.Helper()
-	front := httptest.NewTLSServer(proxy)
+	front := proxy.ServeTLS(t, handler)
 	defer front.Close()
-	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw})
-	return atShell(t, fmt.Sprintf("export BAO_ADDR=%s BAO_CACERT=%s; %s", front.URL, saved(t, string(ca)), line))
+	return atShell(t, fmt.Sprintf("export BAO_ADDR=%s BAO_CACERT=%s; %s", front.URL, front.CAFile, line))
 }
 
 // atWorkstation types a line on a machine with a network of its own. It reaches a load balancer

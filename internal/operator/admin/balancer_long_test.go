@@ -7,7 +7,6 @@ package admin_test
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/proxy"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -69,37 +69,16 @@ func balance(t *testing.T, c *baotest.Cluster) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
-	t.Cleanup(func() { _ = l.Close() })
-	go func() {
-		for {
-			in, err := l.Accept()
-			if err != nil {
-				return
-			}
-			go pass(c, in)
+	proxy.Relay(t, l, func(ctx context.Context) (string, error) {
+		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		active, err := activeOf(ctx, c)
+		if err != nil {
+			return "", err
 		}
-	}()
+		return strings.TrimPrefix(active.Address, "https://"), nil
+	})
 	return "https://" + l.Addr().String()
-}
-
-func pass(c *baotest.Cluster, in net.Conn) {
-	defer in.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	n, err := activeOf(ctx, c)
-	if err != nil {
-		return
-	}
-	out, err := net.Dial("tcp", strings.TrimPrefix(n.Address, "https://"))
-	if err != nil {
-		return
-	}
-	defer out.Close()
-	go func() {
-		defer out.Close()
-		_, _ = io.Copy(out, in)
-	}()
-	_, _ = io.Copy(in, out)
 }
 
 func activeOf(ctx context.Context, c *baotest.Cluster) (active *baotest.Node, err error) {
