@@ -174,7 +174,7 @@ func measureFileKeys(ctx context.Context, f map[string]float64, h *testnet.Host)
 }
 
 func renew(ctx context.Context, h *testnet.Host) (*agent.Outcome, error) {
-	r, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", testnet.AgentConfig, "--output", "json", "renew")
+	r, err := h.MustRunAgent(ctx, "--config", testnet.AgentConfig, "--output", "json", "renew")
 	if err != nil {
 		return nil, err
 	}

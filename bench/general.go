@@ -99,7 +99,7 @@ func measureGeneral(ctx context.Context, f map[string]float64, h *testnet.Host) 
 }
 
 func renewOne(ctx context.Context, h *testnet.Host, certificate string) error {
-	_, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", testnet.AgentConfig, "renew", "--certificate", certificate)
+	_, err := h.MustRunAgent(ctx, "--config", testnet.AgentConfig, "renew", "--certificate", certificate)
 	return err
 }
 

@@ -57,7 +57,7 @@ func restarts(ctx context.Context, h *testnet.Host) (map[string]float64, error) 
 }
 
 func (s keylimeService) renew(ctx context.Context, h *testnet.Host) error {
-	_, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", testnet.AgentConfig, "renew", "--certificate", s.certificate)
+	_, err := h.MustRunAgent(ctx, "--config", testnet.AgentConfig, "renew", "--certificate", s.certificate)
 	return err
 }
 

@@ -78,7 +78,7 @@ func unsealAsAtBoot(ctx context.Context, h *testnet.Host, n int) error {
 	if _, err := h.Must(ctx, "rm", "-r", path.Join(generation.RunDir, "keylime")); err != nil {
 		return err
 	}
-	r, err := h.Must(ctx, "/usr/bin/omen-agent", "--output", "json", "unseal")
+	r, err := h.MustRunAgent(ctx, "--output", "json", "unseal")
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func (m *machine) trustOnArchLayout() {
 		{"", "! " + verify},
 	} {
 		m.write(certificate + step.table)
-		if output := m.must("omen-agent", "renew"); !strings.Contains(output, program.TrustChangeNote) {
+		if output := m.MustRun("omen-agent", "renew"); !strings.Contains(output, program.TrustChangeNote) {
 			m.T.Errorf("renew does not mention a restart:\n%s", output)
 		}
 		m.script(step.check, testnet.AnchorFile)

@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/tpmsim"
@@ -25,7 +26,7 @@ const (
 	autoUnseal = "omen-auto-unseal.service"
 	keptShares = "/var/lib/omen/auto-unseal.json"
 	// softwareTPM opens the unit's sandbox for a socket. test/vm has it as it is shipped.
-	softwareTPM = "[Service]\nRestrictAddressFamilies=AF_UNIX\nReadWritePaths=" + tpmFolder + "\n"
+	softwareTPM = "[Service]\nRestrictAddressFamilies=AF_UNIX\nReadWritePaths=" + nspawn.TPMDir + "\n"
 	wrongShares = "for x in 1 2; do printf '%064d0%d\\n' $x $x; done | "
 	rightShares = "grep Key /root/paper | "
 	byHand      = "for key in $(head -2 /root/paper | cut -d: -f2); do bao operator unseal $key; done"
@@ -71,7 +72,7 @@ func (s *baoServer) begin() {
 	said := s.fails(wrongShares+"omen auto-unseal --yes --unit secrets --tpm "+s.device(), "these key shares do not open OpenBao", "OpenBao is sealed")
 	said = s.fails(rightShares+hinted(said, "enter them again: ")+" --yes", "OpenBao is open, but will not open itself")
 	s.eventually("journalctl" + hinted(said, "read why: journalctl") + " | grep 'TPM'") // the sandbox hides the socket
-	s.Must(debian.Root(s.container.Root()).Write("/usr/local/lib/systemd/system/"+autoUnseal+".d/test.conf", softwareTPM))
+	must.OK(s.T, s.container.RootFS().Write("/usr/local/lib/systemd/system/"+autoUnseal+".d/test.conf", softwareTPM))
 	s.eventually("bao token lookup")
 	s.says(rightShares+"omen --output json auto-unseal --yes", `"restarted": true`)
 	s.wantOpen()
@@ -107,9 +108,9 @@ func (s *baoServer) doesNotStart() {
 
 func (s *baoServer) starts() {
 	s.T.Log("a power cut")
-	s.Must(s.container.Cut())
-	s.Must(s.tpm.Reboot())
-	s.Must(s.container.Boot(s.Context))
+	must.OK(s.T, s.container.Cut())
+	must.OK(s.T, s.tpm.Reboot())
+	must.OK(s.T, s.container.Boot(s.Context))
 	s.wantOpen()
 	for _, line := range []string{
 		"systemctl restart secrets",
@@ -174,7 +175,7 @@ func (s *baoServer) rotation() {
 	s.mend("the key shares were changed")
 
 	s.T.Log("a cleared TPM")
-	s.Must(s.tpm.Clear())
+	must.OK(s.T, s.tpm.Clear())
 	s.restart()
 	s.mend("the key shares were kept by another TPM")
 }
@@ -215,29 +216,29 @@ func newBaoServer(t *testing.T) *baoServer {
 	t.Helper()
 	s := &baoServer{Host: &debian.Host{T: t, Context: context.WithoutCancel(t.Context()), Patience: 3 * time.Minute}, tpm: tpmsim.Start(t)}
 	tools, err := testnet.FindTools()
-	s.Must(err)
+	must.OK(s.T, err)
 	bao, err := baotest.FindBao()
-	s.Must(err)
+	must.OK(s.T, err)
 	s.container = &nspawn.Container{
 		Binds:    []string{bao + ":/usr/bin/bao", filepath.Join(tools.Module, "dist/out") + ":/root/packages"},
-		Writable: []string{filepath.Dir(s.tpm.Socket()) + ":" + tpmFolder},
+		Writable: []string{nspawn.TPMBind(s.tpm)},
 	}
 	s.Machine = s.container
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(s.Inside("journalctl", "--no-pager", "-b", "-n", "60", "-u", autoUnseal, "-u", "secrets"))
 		}
-		s.Must(s.container.Remove())
+		must.OK(s.T, s.container.Remove())
 	})
-	s.Must(s.container.Unpack(s.Context, tools.Module))
-	root := debian.Root(s.container.Root())
-	s.Must(root.LayOpenBao(s.Context, "secrets.service", s.Patience))
-	s.Must(root.InstallPackage(s.Context, tools, "omen"))
-	s.Must(s.container.Boot(s.Context))
+	must.OK(s.T, s.container.Unpack(s.Context, tools.Module))
+	root := s.container.RootFS()
+	must.OK(s.T, root.LayOpenBao(s.Context, "secrets.service", s.Patience))
+	must.OK(s.T, root.InstallPackage(s.Context, tools, "omen"))
+	must.OK(s.T, s.container.Boot(s.Context))
 	return s
 }
 
-func (s *baoServer) device() string { return "unix:" + tpmFolder + "/" + filepath.Base(s.tpm.Socket()) }
+func (s *baoServer) device() string { return nspawn.TPMDevice(s.tpm) }
 
 // hinted is the rest of the line that has these words.
 func hinted(said, words string) string {
@@ -257,7 +258,7 @@ func (s *baoServer) shell(line string) (string, error) {
 func (s *baoServer) types(line string) string {
 	s.T.Helper()
 	said, err := s.shell(line)
-	s.Must(err)
+	must.OK(s.T, err)
 	return said
 }
 

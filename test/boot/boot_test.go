@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
@@ -36,7 +37,7 @@ func TestBoot(t *testing.T) {
 	m.Await(debian.AgentService, "new certificates are installed")
 
 	t.Log("a reboot, OpenBao away: sealed keys come back, nobody waits")
-	m.Must(m.Story.World.Bao.Stop())
+	must.OK(m.T, m.Story.World.Bao.Stop())
 	m.powerCycle()
 	m.Expect(good)
 	if m.Held() > 10*time.Second {
@@ -63,7 +64,7 @@ func TestBoot(t *testing.T) {
 	m.wantSaid("status", "challenge")
 
 	t.Log("a reboot with a renewal due, OpenBao there: it comes first")
-	m.Must(m.Story.World.Bao.Start(ctx))
+	must.OK(m.T, m.Story.World.Bao.Start(ctx))
 	m.powerCycle()
 	m.Await(debian.AgentService, "new certificates are installed")
 	second := m.WantServed()
@@ -80,11 +81,11 @@ func TestBoot(t *testing.T) {
 	}
 
 	t.Log("a power cut in the middle of a renewal, OpenBao away: the set of before is whole when its service starts")
-	m.Must(m.Story.World.Bao.Stop())
-	m.Must(m.container.Cut())
+	must.OK(m.T, m.Story.World.Bao.Stop())
+	must.OK(m.T, m.container.Cut())
 	m.tear()
-	m.Must(m.Story.Auth.TPM.Reboot())
-	m.Must(m.container.Boot(ctx))
+	must.OK(m.T, m.Story.Auth.TPM.Reboot())
+	must.OK(m.T, m.container.Boot(ctx))
 	m.Expect(good)
 	if again := m.WantServed(); again.Equal(second) {
 		t.Error("the set that was cut short is served")
@@ -93,14 +94,14 @@ func TestBoot(t *testing.T) {
 	m.WantUnsealedOffline()
 
 	t.Log("a boot without certificates, OpenBao away: no longer than configured")
-	m.Must(m.container.Cut())
+	must.OK(m.T, m.container.Cut())
 	for _, folder := range []string{filepath.Join(m.container.Root(), "var/lib/omen-agent/keylime"), m.laidDir()} {
-		m.Must(os.RemoveAll(folder))
+		must.OK(m.T, os.RemoveAll(folder))
 	}
 	m.configure("[boot]\nhold = \"20s\"\n")
-	m.Must(m.Story.Auth.TPM.Reboot())
-	m.Must(m.container.Begin())
-	m.Must(nspawn.Await(ctx, m.container.FindLeader))
+	must.OK(m.T, m.Story.Auth.TPM.Reboot())
+	must.OK(m.T, m.container.Begin())
+	must.OK(m.T, nspawn.Await(ctx, m.container.FindLeader))
 	m.Await(debian.AgentService, "[boot] hold has elapsed")
 	if m.Held() < 20*time.Second || m.Held() > 40*time.Second {
 		t.Errorf("held for %s", m.Held())

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -53,7 +54,7 @@ func TestEarlyClock(t *testing.T) {
 		t.Error("the service does not wait")
 	}
 	m.Await(debian.AgentService, "certificates are installed")
-	m.Must(nspawn.Await(ctx, m.runs))
+	must.OK(m.T, nspawn.Await(ctx, m.runs))
 	if began := m.began(debian.KeylimeAgent); began.Before(comes) || began.After(comes.Add(15*time.Second)) {
 		t.Errorf("the service started %s after the time had come", began.Sub(comes))
 	}
@@ -87,13 +88,13 @@ func TestEarlyClock(t *testing.T) {
 func (m *machine) bootEarly() time.Time {
 	m.T.Helper()
 	like := m.Installed()
-	m.Must(m.container.Cut())
-	m.Must(m.Story.Auth.TPM.Reboot())
+	must.OK(m.T, m.container.Cut())
+	must.OK(m.T, m.Story.Auth.TPM.Reboot())
 	comes := time.Now().Add(beforehand).Truncate(time.Second)
 	certificate, key := m.issuedFrom(comes, like)
 	m.replace(certificate, key)
-	m.Must(m.container.Begin())
-	m.Must(nspawn.Await(m.Context, m.container.FindLeader))
+	must.OK(m.T, m.container.Begin())
+	must.OK(m.T, nspawn.Await(m.Context, m.container.FindLeader))
 	return comes
 }
 
@@ -109,16 +110,16 @@ func (m *machine) issuedFrom(from time.Time, like *x509.Certificate) (certificat
 		"allow_any_name": true, "server_flag": true, "client_flag": false, "key_type": "ec", "key_bits": 256,
 		"key_usage": []string{"DigitalSignature"}, "not_before_bound": "permit",
 	})
-	m.Must(err)
+	must.OK(m.T, err)
 	answer, err := m.Story.World.Bao.Write(m.Context, "pki_int/issue/early", map[string]any{
 		"common_name": like.Subject.CommonName, "alt_names": strings.Join(like.DNSNames, ","), "ip_sans": strings.Join(addresses, ","),
 		"not_before": from.UTC().Format(time.RFC3339), "ttl": "24h", "private_key_format": "pkcs8",
 	})
-	m.Must(err)
+	must.OK(m.T, err)
 	certificate, key = []byte(answer.Data["certificate"].(string)+"\n"), []byte(answer.Data["private_key"].(string)+"\n")
 	block, _ := pem.Decode(certificate)
 	leaf, err := x509.ParseCertificate(block.Bytes)
-	m.Must(err)
+	must.OK(m.T, err)
 	if !leaf.NotBefore.Equal(from) {
 		m.T.Fatalf("OpenBao signs from %s, not from %s", leaf.NotBefore, from)
 	}
@@ -131,26 +132,26 @@ func (m *machine) replace(leaf, key []byte) {
 	m.T.Helper()
 	sets := filepath.Join(m.container.Root(), "var/lib/omen-agent/keylime")
 	current, err := os.Readlink(filepath.Join(sets, "current"))
-	m.Must(err)
+	must.OK(m.T, err)
 	chain, err := os.ReadFile(filepath.Join(sets, current, "agent.crt"))
-	m.Must(err)
+	must.OK(m.T, err)
 	_, others := pem.Decode(chain)
 	list := filepath.Join(sets, current, ".omen-manifest")
 	manifest, err := os.ReadFile(list)
-	m.Must(err)
+	must.OK(m.T, err)
 	for name, content := range map[string][]byte{"agent.crt": append(leaf, others...), "agent.key": key} {
 		file := filepath.Join(sets, current, name)
 		before, err := os.ReadFile(file)
-		m.Must(err)
+		must.OK(m.T, err)
 		if !bytes.Contains(manifest, hash(before)) {
 			m.T.Fatalf("the manifest does not have %s:\n%s", name, manifest)
 		}
 		manifest = bytes.Replace(manifest, hash(before), hash(content), 1)
 		for _, file := range []string{file, filepath.Join(m.laidDir(), name)} {
-			m.Must(os.WriteFile(file, content, 0o600)) // owner and mode stay
+			must.OK(m.T, os.WriteFile(file, content, 0o600)) // owner and mode stay
 		}
 	}
-	m.Must(os.WriteFile(list, manifest, 0o600))
+	must.OK(m.T, os.WriteFile(list, manifest, 0o600))
 }
 
 func hash(content []byte) []byte {
@@ -162,7 +163,7 @@ func hash(content []byte) []byte {
 func (m *machine) logins() int {
 	m.T.Helper()
 	text, err := m.Story.World.Bao.Host.ReadFile(testnet.BaoAudit)
-	m.Must(err)
+	must.OK(m.T, err)
 	return strings.Count(string(text), `"path":"auth/tpm/login"`)
 }
 
@@ -171,7 +172,7 @@ func (m *machine) began(unit string) time.Time {
 	m.T.Helper()
 	text := m.Inside("systemctl", "show", "--timestamp=unix", "--value", "--property=ExecMainStartTimestamp", unit)
 	seconds, err := strconv.ParseInt(strings.TrimPrefix(text, "@"), 10, 64)
-	m.Must(err)
+	must.OK(m.T, err)
 	return time.Unix(seconds, 0)
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
@@ -41,14 +42,14 @@ func TestJoin(t *testing.T) {
 	if said := m.Inside(append(line, "nginx")...); !strings.Contains(said, "all changes on this host were undone") || strings.Contains(m.Inside("ls", "/etc/omen-agent"), "joined") {
 		t.Errorf("without a PKI role it says\n%s", said)
 	}
-	m.Must(m.Story.World.Bao.AllowPrograms(ctx, "auth",
+	must.OK(m.T, m.Story.World.Bao.AllowPrograms(ctx, "auth",
 		testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}, testnet.ProgramRole{Name: "haproxy", DNS: []string{"proxy.funlab.casa"}}))
-	said := m.must(append(line, "nginx")...)
+	said := m.MustRun(append(line, "nginx")...)
 	lines, err := scenarios.ToAdd(said)
-	m.Must(err)
+	must.OK(m.T, err)
 	nginx := scenarios.Programs()[0]
-	m.must("sh", "-c", nginx.Add, "sh", lines)
-	m.must("systemctl", "reload", nginxUnit)
+	m.MustRun("sh", "-c", nginx.Add, "sh", lines)
+	m.MustRun("systemctl", "reload", nginxUnit)
 	m.wantRenewer(nginx.Address)
 
 	t.Log("the same line does nothing")
@@ -58,17 +59,17 @@ func TestJoin(t *testing.T) {
 		Renewer      string
 		Certificates []struct{ Name string }
 	}
-	m.Must(json.Unmarshal([]byte(m.must(append(line, "nginx", "--output", "json")...)), &told))
+	must.OK(m.T, json.Unmarshal([]byte(m.MustRun(append(line, "nginx", "--output", "json")...)), &told))
 	if !told.Already || told.Renewer != debian.AgentService || len(told.Certificates) != 1 || m.Show(debian.AgentService, "InvocationID") != started {
 		t.Errorf("%+v, and the unit was started again", told)
 	}
 
 	t.Log("one word more")
-	m.must("systemctl", "start", "haproxy.service")
-	if said := m.must(append(line, "nginx", "haproxy")...); !strings.Contains(said, "haproxy") {
+	m.MustRun("systemctl", "start", "haproxy.service")
+	if said := m.MustRun(append(line, "nginx", "haproxy")...); !strings.Contains(said, "haproxy") {
 		t.Errorf("it says\n%s", said)
 	}
-	m.must("test", "-s", "/etc/haproxy/omen/haproxy.pem")
+	m.MustRun("test", "-s", "/etc/haproxy/omen/haproxy.pem")
 	if said := m.Journal(debian.AgentService); strings.Contains(said, "renewing") {
 		t.Errorf("the service renews what is new:\n%s", said)
 	}
@@ -93,45 +94,45 @@ func TestJoinWithAWordOfItsOwn(t *testing.T) {
 	m, line := newcomer(ctx, t)
 	line = append(line, "nginx", "shop")
 	ask := []string{"omen-agent", "programs", "--output", "json"}
-	m.Must(m.root().Chroot(ctx, append(ask, "redis")...)) // without systemd, no unit is missing
+	must.OK(m.T, m.container.RootFS().Chroot(ctx, append(ask, "redis")...)) // without systemd, no unit is missing
 	m.powerCycle()
 	code := m.forget()
 
 	m.wantExit(2, line, "this host does not know the program shop", "hint: describe it in "+file, "nothing was changed on this host")
-	m.must("sh", "-ec", `omen-agent programs nginx > $0; sed -i 's/"nginx.service"/"shop.service"/; s/:443"/:8443"/; /^folder/d' $0`, file)
+	m.MustRun("sh", "-ec", `omen-agent programs nginx > $0; sed -i 's/"nginx.service"/"shop.service"/; s/:443"/:8443"/; /^folder/d' $0`, file)
 	place := file + ":" + m.Inside("sed", "-n", "/^unit/=", file)
 	m.wantExit(2, line, place+noUnit, remedy, "nothing was changed on this host")
 	m.wantExit(2, append(ask, "shop"), place+noUnit, remedy)
 	m.wantExit(2, append(ask, "redis"), testnet.AgentConfig+": unit redis", remedy)
-	m.must("omen-agent", "programs", "redis") // an example needs no unit
-	m.must(ask...)                            // nor does the list
+	m.MustRun("omen-agent", "programs", "redis") // an example needs no unit
+	m.MustRun(ask...)                            // nor does the list
 	admin, err := m.Story.World.Bao.Admin(ctx)
-	m.Must(err)
+	must.OK(m.T, err)
 	if waiting, err := admin.Logical().ListWithContext(ctx, "auth/tpm/pending"); err != nil || waiting != nil {
 		t.Errorf("OpenBao has heard of the machine: %v, %v", waiting, err)
 	}
 
-	m.Must(m.root().Write("/etc/systemd/system/shop.service", shopUnit))
-	m.must("systemctl", "daemon-reload")
+	must.OK(m.T, m.container.RootFS().Write("/etc/systemd/system/shop.service", shopUnit))
+	m.MustRun("systemctl", "daemon-reload")
 	m.wantExit(9, append(line, "--no-wait"), code)
 	m.operator("auth/tpm/approval/auth", map[string]any{"code": code, "roles": testnet.JoinRole})
-	m.Must(m.Story.World.Bao.AllowPrograms(ctx, "auth",
+	must.OK(m.T, m.Story.World.Bao.AllowPrograms(ctx, "auth",
 		testnet.ProgramRole{Name: "nginx", DNS: []string{"files.funlab.casa"}}, testnet.ProgramRole{Name: "shop", DNS: []string{"web.funlab.casa"}}))
-	if said := m.must(line...); !strings.Contains(said, "/etc/nginx/omen/nginx.pem") {
+	if said := m.MustRun(line...); !strings.Contains(said, "/etc/nginx/omen/nginx.pem") {
 		t.Errorf("no line for nginx:\n%s", said)
 	}
 	m.wantRenewer("127.0.0.1:8443")
 
 	t.Log("the unit is removed")
-	m.must("sh", "-ec", "systemctl stop shop.service $0; rm /etc/systemd/system/shop.service; systemctl daemon-reload", debian.AgentService)
-	before := m.must("cat", "/etc/ssl/omen/shop/shop.crt")
+	m.MustRun("sh", "-ec", "systemctl stop shop.service $0; rm /etc/systemd/system/shop.service; systemctl daemon-reload", debian.AgentService)
+	before := m.MustRun("cat", "/etc/ssl/omen/shop/shop.crt")
 	m.wantExit(7, []string{"omen-agent", "renew"}, place+noUnit, remedy)
-	if m.must("cat", "/etc/ssl/omen/shop/shop.crt") != before {
+	if m.MustRun("cat", "/etc/ssl/omen/shop/shop.crt") != before {
 		t.Error("the certificate was replaced")
 	}
 	t.Log("agent.toml names another unit than the data file")
-	m.must("sh", "-ec", `printf '[[certificate]]\nprofile = "redis"\n[certificate.service]\nunit = "nginx.service"\n' >>$0`, testnet.AgentConfig)
-	m.must(append(ask, "redis")...)
+	m.MustRun("sh", "-ec", `printf '[[certificate]]\nprofile = "redis"\n[certificate.service]\nunit = "nginx.service"\n' >>$0`, testnet.AgentConfig)
+	m.MustRun(append(ask, "redis")...)
 }
 
 // wantExit wants a command to end with a code, and to say some texts.
@@ -153,13 +154,13 @@ func newcomer(ctx context.Context, t *testing.T) (*machine, []string) {
 	t.Helper()
 	m := newMachineOf(ctx, t, "debian-services.tar")
 	for _, p := range scenarios.Programs() {
-		m.Must(m.root().Chroot(ctx, "systemctl", "disable", p.Unit))
+		must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "disable", p.Unit))
 	}
-	m.Must(m.root().Chroot(ctx, "systemctl", "enable", nginxUnit))
-	m.Must(m.root().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent, "postgresql.service"))
+	must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "enable", nginxUnit))
+	must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent, "postgresql.service"))
 	m.write("[tpm]\ndevice = \"" + m.Story.Auth.TPM.Device() + "\"\n")
 	digest, err := m.Story.World.JoinDocument(ctx, nil)
-	m.Must(err)
+	must.OK(m.T, err)
 	return m, []string{"omen-agent", "--log-level=error", "join", testnet.BaoAddress, digest}
 }
 
@@ -169,12 +170,12 @@ func (m *machine) forget() string {
 	var identity struct {
 		ID attest.TPMID `json:"tpm_id"`
 	}
-	m.Must(json.Unmarshal([]byte(m.must("omen-agent", "identity", "--output", "json")), &identity))
+	must.OK(m.T, json.Unmarshal([]byte(m.MustRun("omen-agent", "identity", "--output", "json")), &identity))
 	admin, err := m.Story.World.Bao.Admin(m.Context)
-	m.Must(err)
+	must.OK(m.T, err)
 	for _, path := range []string{"host/auth", "tombstone/" + string(identity.ID)} {
 		_, err := admin.Logical().DeleteWithContext(m.Context, "auth/tpm/"+path)
-		m.Must(err)
+		must.OK(m.T, err)
 	}
 	return identity.ID.Code().String()
 }
@@ -183,7 +184,7 @@ func (m *machine) forget() string {
 func (m *machine) operator(path string, data map[string]any) {
 	m.T.Helper()
 	_, err := m.Story.World.Bao.Write(m.Context, path, data)
-	m.Must(err)
+	must.OK(m.T, err)
 }
 
 // wantRenewer wants the service to run, now and after the next boot, and the program to serve.
@@ -196,7 +197,7 @@ func (m *machine) wantRenewer(address string) {
 	if _, err := os.Stat(filepath.Join(m.container.Root(), "etc/omen-agent/joined/document.json")); err != nil {
 		m.T.Error(err)
 	}
-	m.Must(wait.Poll(m.Context, func(ctx context.Context) error {
+	must.OK(m.T, wait.Poll(m.Context, func(ctx context.Context) error {
 		leaf, err := m.Story.World.Served(ctx, address)
 		if err == nil && leaf.Subject.CommonName != "web.funlab.casa" {
 			err = errors.New("it serves " + leaf.Subject.CommonName)

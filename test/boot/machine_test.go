@@ -6,13 +6,13 @@ package boot_test
 
 import (
 	"context"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -21,8 +21,6 @@ func TestMain(m *testing.M) {
 	nspawn.Become()
 	testnet.Main(m.Run)
 }
-
-const tpmFolder = "/opt/tpm" // of the software TPM's socket, inside
 
 // A machine is the host auth of the story, which boots: Debian, systemd, the package of
 // omen-agent, Keylime's own unit for its agent, and a TPM that keeps its state.
@@ -59,19 +57,17 @@ func (m *machine) install(archive string) {
 	m.T.Helper()
 	tools, auth := m.Story.World.Tools, m.Story.Auth
 	standin, err := tools.Program("fake-keylime-agent")
-	m.Must(err)
+	must.OK(m.T, err)
 	m.container = &nspawn.Container{
 		Archive: archive, Network: true, Binds: []string{standin + ":/usr/bin/keylime_agent"},
-		Writable: []string{filepath.Dir(auth.TPM.Socket()) + ":" + tpmFolder},
+		Writable: []string{nspawn.TPMBind(auth.TPM)},
 	}
 	m.Machine = m.container
-	m.Must(m.container.Unpack(m.Context, tools.Module))
+	must.OK(m.T, m.container.Unpack(m.Context, tools.Module))
 	m.certs[0].Service = nil // systemd knows
 	m.configure("")
-	m.Must(m.root().Lay(m.Context, tools, auth))
+	must.OK(m.T, m.container.RootFS().Lay(m.Context, tools, auth))
 }
-
-func (m *machine) root() debian.Root { return debian.Root(m.container.Root()) }
 
 // configure writes agent.toml, with more lines at its beginning.
 func (m *machine) configure(more string) {
@@ -82,15 +78,15 @@ func (m *machine) configure(more string) {
 // write writes agent.toml, with the TPM where it is inside.
 func (m *machine) write(text string) {
 	m.T.Helper()
-	text = strings.ReplaceAll(text, m.Story.Auth.TPM.Device(), "unix:"+tpmFolder+"/"+filepath.Base(m.Story.Auth.TPM.Socket()))
-	m.Must(m.root().Write(testnet.AgentConfig, text))
+	text = strings.ReplaceAll(text, m.Story.Auth.TPM.Device(), nspawn.TPMDevice(m.Story.Auth.TPM))
+	must.OK(m.T, m.container.RootFS().Write(testnet.AgentConfig, text))
 }
 
 // powerCycle cuts the power and gives it back, to the TPM too; it returns when the boot
 // is done.
 func (m *machine) powerCycle() {
 	m.T.Helper()
-	m.Must(m.container.Cut())
-	m.Must(m.Story.Auth.TPM.Reboot())
-	m.Must(m.container.Boot(m.Context))
+	must.OK(m.T, m.container.Cut())
+	must.OK(m.T, m.Story.Auth.TPM.Reboot())
+	must.OK(m.T, m.container.Boot(m.Context))
 }

@@ -4,7 +4,10 @@
 
 package boot_test
 
-import "funlab.casa/omen/internal/testutil/baotest"
+import (
+	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
+)
 
 const openbaoUnit = `[Service]
 Type=notify
@@ -24,9 +27,9 @@ listener "tcp" {
 func (m *machine) installOpenBao() {
 	m.T.Helper()
 	program, err := baotest.FindBao()
-	m.Must(err)
+	must.OK(m.T, err)
 	m.container.Binds = append(m.container.Binds, program+":/usr/bin/bao")
-	m.Must(m.root().Write("/etc/systemd/system/openbao.service", openbaoUnit))
-	m.Must(m.root().Write("/etc/openbao/openbao.hcl", openbaoConfig))
-	m.Must(m.root().Chroot(m.Context, "useradd", "--system", "openbao"))
+	must.OK(m.T, m.container.RootFS().Write("/etc/systemd/system/openbao.service", openbaoUnit))
+	must.OK(m.T, m.container.RootFS().Write("/etc/openbao/openbao.hcl", openbaoConfig))
+	must.OK(m.T, m.container.RootFS().Chroot(m.Context, "useradd", "--system", "openbao"))
 }

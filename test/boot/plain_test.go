@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -21,28 +22,28 @@ func TestWithoutSystemd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachineOf(ctx, t, "debian-services.tar")
-	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}))
+	must.OK(m.T, m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}))
 	m.container.Init = "/etc/rc"
-	m.Must(m.root().Write("/etc/rc", "#!/bin/sh\n"+atBoot(t)+"touch /run/booted\ntail -f /dev/null\n"))
-	m.Must(os.Chmod(m.container.Root()+"/etc/rc", 0o755))
+	must.OK(m.T, m.container.RootFS().Write("/etc/rc", "#!/bin/sh\n"+atBoot(t)+"touch /run/booted\ntail -f /dev/null\n"))
+	must.OK(m.T, os.Chmod(m.container.Root()+"/etc/rc", 0o755))
 	head, _, _ := strings.Cut(m.Story.Auth.AgentTOML(nil), "[keylime]")
 	m.write(head + "\n[[certificate]]\nname = \"nginx\"\nprofile = \"nginx\"\n[certificate.service]\nreload = [\"/usr/sbin/nginx\", \"-s\", \"reload\"]\n")
 
 	m.powerCycle()
 	nginx := scenarios.Programs()[0]
-	m.must("sh", "-c", "until grep -q 'new certificates are installed' /var/log/omen-agent.log; do sleep 0.2; done")
-	lines, err := scenarios.ToAdd(m.must("omen-agent", "renew"))
-	m.Must(err)
-	m.must("sh", "-c", nginx.Add, "sh", lines)
-	m.must("nginx", "-s", "reload")
+	m.MustRun("sh", "-c", "until grep -q 'new certificates are installed' /var/log/omen-agent.log; do sleep 0.2; done")
+	lines, err := scenarios.ToAdd(m.MustRun("omen-agent", "renew"))
+	must.OK(m.T, err)
+	m.MustRun("sh", "-c", nginx.Add, "sh", lines)
+	m.MustRun("nginx", "-s", "reload")
 	first := m.served([]scenarios.Program{nginx}, nil)
 
-	m.Must(m.Story.World.Bao.Stop())
+	must.OK(m.T, m.Story.World.Bao.Stop())
 	m.powerCycle()
 	if again := m.served([]scenarios.Program{nginx}, nil); !again[0].Equal(first[0]) {
 		t.Error("another certificate is served")
 	}
-	m.must("test", "-L", "/etc/nginx/omen/nginx.pem")
+	m.MustRun("test", "-L", "/etc/nginx/omen/nginx.pem")
 }
 
 // atBoot is what the page has such hosts do.

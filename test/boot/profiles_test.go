@@ -23,6 +23,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
@@ -96,7 +97,7 @@ func TestProfilesAsDeployed(t *testing.T) {
 			m.bootForProfiles()
 			for _, row := range rows {
 				if archive := archiveOf(release, row.profile); archive != m.container.Archive {
-					m.Must(m.container.Remove())
+					must.OK(m.T, m.container.Remove())
 					m.install(archive)
 					m.bootForProfiles()
 				}
@@ -127,18 +128,18 @@ func (m *machine) allowProfiles() {
 	for _, row := range profileTests {
 		roles = append(roles, testnet.ProgramRole{Name: row.profile, DNS: []string{row.profile + "." + testnet.Domain}})
 	}
-	m.Must(m.Story.World.Bao.AllowPrograms(m.Context, m.Story.Auth.Name, roles...))
+	must.OK(m.T, m.Story.World.Bao.AllowPrograms(m.Context, m.Story.Auth.Name, roles...))
 }
 
 // bootForProfiles boots the machine with no service enabled, and saves /etc for resetMachine.
 func (m *machine) bootForProfiles() {
 	m.T.Helper()
 	agent, err := m.Story.World.Tools.Program("omen-agent") // as built, so that a changed profile needs no package
-	m.Must(err)
+	must.OK(m.T, err)
 	m.container.Binds = append(m.container.Binds, agent+":/usr/bin/omen-agent")
 	m.installOpenBao()
-	m.Must(os.Remove(filepath.Join(m.container.Root(), testnet.AgentConfig)))
-	m.Must(m.root().Chroot(m.Context, "sh", "-c", offline+"\nrm -rf /etc/systemd/system/*.wants"))
+	must.OK(m.T, os.Remove(filepath.Join(m.container.Root(), testnet.AgentConfig)))
+	must.OK(m.T, m.container.RootFS().Chroot(m.Context, "sh", "-c", offline+"\nrm -rf /etc/systemd/system/*.wants"))
 	m.powerCycle()
 	m.script(`find /etc | sort >/root/etc.list; tar -C / -cf /root/etc.tar --exclude etc/machine-id etc`)
 }
@@ -163,7 +164,7 @@ func (m *machine) script(text string, arguments ...string) {
 	m.T.Helper()
 	if text != "" {
 		const variables = "PG=$(ls /usr/lib/postgresql 2>/dev/null) || true\n"
-		m.must(append([]string{"sh", "-ec", variables + text, "sh"}, arguments...)...)
+		m.MustRun(append([]string{"sh", "-ec", variables + text, "sh"}, arguments...)...)
 	}
 }
 
@@ -188,7 +189,7 @@ func (m *machine) runDeployment(row profileTest, d deployment) {
 		m.script(`! test -e "/lib/systemd/system/$1@.service"`, unitStem(r.resolved.Unit))
 	}
 	r.writeConfig("")
-	m.must("systemctl", "daemon-reload")
+	m.MustRun("systemctl", "daemon-reload")
 	if slices.Contains(d.covers, earlierCert) {
 		r.replaceEarlierCertificate()
 	} else {
@@ -252,10 +253,10 @@ func (r *deployed) followCommand(output string) {
 }
 
 func (r *deployed) installFirstCertificate() {
-	r.must("systemctl", "start", r.resolved.Unit)
+	r.MustRun("systemctl", "start", r.resolved.Unit)
 	output := r.renew()
 	lines, err := scenarios.ToAdd(output)
-	r.Must(err)
+	must.OK(r.T, err)
 	r.addLines(lines)
 	r.followCommand(output)
 }
@@ -267,7 +268,7 @@ func (r *deployed) replaceEarlierCertificate() {
 	r.writeSelfSigned(dir)
 	_, lines, _ := strings.Cut(r.resolved.Add, "\n")
 	r.addLines(strings.ReplaceAll(lines, r.resolved.Folder, dir))
-	r.must("systemctl", "restart", r.resolved.Unit)
+	r.MustRun("systemctl", "restart", r.resolved.Unit)
 	servesEarlier := func(ctx context.Context) error {
 		_, err := r.Story.World.Served(ctx, r.resolved.Probe)
 		if !errors.As(err, new(x509.UnknownAuthorityError)) {
@@ -293,27 +294,27 @@ func (r *deployed) replaceEarlierCertificate() {
 // writeSelfSigned writes an RSA certificate under the names that the agent uses.
 func (r *deployed) writeSelfSigned(dir string) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
-	r.Must(err)
+	must.OK(r.T, err)
 	name := r.profile + "." + testnet.Domain
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, DNSNames: []string{name},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	r.Must(err)
+	must.OK(r.T, err)
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
-	r.Must(err)
+	must.OK(r.T, err)
 	certPEM := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	keyPEM := string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
 	for file, text := range map[string]string{r.profile + ".crt": certPEM, r.profile + ".key": keyPEM, r.profile + ".pem": keyPEM + certPEM, "ca.crt": certPEM} {
-		r.Must(r.root().Write(dir+"/"+file, text))
+		must.OK(r.T, r.container.RootFS().Write(dir+"/"+file, text))
 	}
 }
 
 // renew runs a renewal that must succeed, and returns its output.
 func (r *deployed) renew() string {
 	r.T.Helper()
-	output := r.must("omen-agent", "renew")
+	output := r.MustRun("omen-agent", "renew")
 	if strings.Contains(output, secretWord) {
 		r.T.Errorf("renew prints a password:\n%s", output)
 	}
@@ -360,7 +361,7 @@ func (r *deployed) renewTwice() {
 	second := r.awaitInstalled()
 
 	r.writeConfig(`ttl = "12h"`) // a changed configuration makes the service renew at once
-	r.must("systemctl", "start", debian.AgentService)
+	r.MustRun("systemctl", "start", debian.AgentService)
 	filter := "_SYSTEMD_INVOCATION_ID=" + r.Show(debian.AgentService, "InvocationID")
 	r.await(func(context.Context) error {
 		if journal := r.Inside("journalctl", "-o", "cat", filter); !strings.Contains("\n"+journal, "\nrenewed") {
@@ -381,12 +382,12 @@ func (r *deployed) renewTwice() {
 // awaitInstalled waits until the program presents the installed certificate, and returns it.
 func (r *deployed) awaitInstalled() *x509.Certificate {
 	r.T.Helper()
-	block, _ := pem.Decode([]byte(r.must("cat", r.resolved.Folder+"/"+r.profile+".crt")))
+	block, _ := pem.Decode([]byte(r.MustRun("cat", r.resolved.Folder+"/"+r.profile+".crt")))
 	if block == nil {
 		r.T.Fatal("no certificate is installed")
 	}
 	installed, err := x509.ParseCertificate(block.Bytes)
-	r.Must(err)
+	must.OK(r.T, err)
 	for _, address := range strings.Fields(r.resolved.Probe + " " + r.alsoServes) {
 		r.await(func(ctx context.Context) error {
 			served, err := r.Story.World.Served(ctx, address)
@@ -403,5 +404,5 @@ func (r *deployed) await(condition func(context.Context) error) {
 	r.T.Helper()
 	ctx, cancel := context.WithTimeout(r.Context, time.Minute)
 	defer cancel()
-	r.Must(wait.Poll(ctx, condition))
+	must.OK(r.T, wait.Poll(ctx, condition))
 }

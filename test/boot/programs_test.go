@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -52,7 +53,7 @@ func TestPrograms(t *testing.T) {
 	t.Cleanup(cancel)
 	m := newMachineOf(ctx, t, "debian-programs.tar")
 	m.installOpenBao()
-	m.Must(m.root().Chroot(ctx, "sh", "-c", offline))
+	must.OK(m.T, m.container.RootFS().Chroot(ctx, "sh", "-c", offline))
 	m.play(t, programs...)
 }
 
@@ -67,15 +68,15 @@ func TestExim(t *testing.T) {
 func (m *machine) play(t *testing.T, programs ...played) {
 	t.Helper()
 	agent, err := m.Story.World.Tools.Program("omen-agent") // as built, so that another data file needs no package
-	m.Must(err)
+	must.OK(m.T, err)
 	m.container.Binds = append(m.container.Binds, agent+":/usr/bin/omen-agent")
 	var roles []testnet.ProgramRole
 	for _, p := range programs {
 		roles = append(roles, testnet.ProgramRole{Name: p.word, DNS: []string{p.word + "." + testnet.Domain}})
 	}
-	m.Must(m.Story.World.Bao.AllowPrograms(m.Context, m.Story.Auth.Name, roles...))
-	m.Must(os.Remove(filepath.Join(m.container.Root(), testnet.AgentConfig)))
-	m.Must(m.root().Chroot(m.Context, "sh", "-c", "rm -rf /etc/systemd/system/*.wants; systemctl enable "+debian.AgentService+" "+debian.UnsealService))
+	must.OK(m.T, m.Story.World.Bao.AllowPrograms(m.Context, m.Story.Auth.Name, roles...))
+	must.OK(m.T, os.Remove(filepath.Join(m.container.Root(), testnet.AgentConfig)))
+	must.OK(m.T, m.container.RootFS().Chroot(m.Context, "sh", "-c", "rm -rf /etc/systemd/system/*.wants; systemctl enable "+debian.AgentService+" "+debian.UnsealService))
 	m.powerCycle()
 	for _, p := range programs {
 		t.Run(p.word, func(t *testing.T) {
@@ -109,6 +110,6 @@ type known struct{ Unit, Folder, Probe, Action, Add string }
 func (m *machine) known(word string) known {
 	m.T.Helper()
 	var words []known
-	m.Must(json.Unmarshal([]byte(m.must("omen-agent", "--output", "json", "programs", word)), &words))
+	must.OK(m.T, json.Unmarshal([]byte(m.MustRun("omen-agent", "--output", "json", "programs", word)), &words))
 	return words[0]
 }

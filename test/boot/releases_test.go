@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
@@ -33,10 +34,10 @@ func TestReleases(t *testing.T) {
 	} {
 		if m == nil {
 			m = newMachineOf(ctx, t, release.archive)
-			m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name,
+			must.OK(m.T, m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name,
 				testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}, testnet.ProgramRole{Name: "postgresql", DNS: []string{"db.funlab.casa"}}))
 		} else {
-			m.Must(m.container.Remove())
+			must.OK(m.T, m.container.Remove())
 			m.install(release.archive)
 		}
 		t.Run(release.name, func(inner *testing.T) {
@@ -60,7 +61,7 @@ func nginxAndPostgreSQL(version string) (found []scenarios.Program) {
 
 func (m *machine) playRelease(postgres string) {
 	programs := nginxAndPostgreSQL(postgres)
-	m.Must(m.root().Chroot(m.Context, "sh", "-c",
+	must.OK(m.T, m.container.RootFS().Chroot(m.Context, "sh", "-c",
 		"cd /etc/systemd/system/multi-user.target.wants && rm -f apache2.service haproxy.service keylime_agent.service omen-agent.service"))
 	config, _, _ := strings.Cut(m.Story.Auth.AgentTOML(nil), "[keylime]")
 	for _, p := range programs {
@@ -69,28 +70,28 @@ func (m *machine) playRelease(postgres string) {
 	m.write(config)
 	m.powerCycle()
 	for _, p := range programs {
-		lines, err := scenarios.ToAdd(m.must("omen-agent", "renew", "--certificate", p.Word))
-		m.Must(err)
-		m.must("sh", "-c", p.Add, "sh", lines)
-		m.must("systemctl", "reload", p.Unit)
+		lines, err := scenarios.ToAdd(m.MustRun("omen-agent", "renew", "--certificate", p.Word))
+		must.OK(m.T, err)
+		m.MustRun("sh", "-c", p.Add, "sh", lines)
+		m.MustRun("systemctl", "reload", p.Unit)
 	}
-	m.must("omen-agent", "renew")
+	m.MustRun("omen-agent", "renew")
 	first := m.served(programs, nil)
 
 	m.T.Log("renewed by the service, in its sandbox")
 	m.write(strings.ReplaceAll(config, "profile =", "ttl = \"12h\"\nprofile ="))
-	m.must("systemctl", "daemon-reload")
-	m.must("systemctl", "enable", "--now", debian.AgentService)
+	m.MustRun("systemctl", "daemon-reload")
+	m.MustRun("systemctl", "enable", "--now", debian.AgentService)
 	second := m.served(programs, first)
 	m.Await(debian.AgentService, "; next renewal at ")
-	if said := m.must("omen-agent", "status"); strings.Fields(said)[1] != "OK" {
+	if said := m.MustRun("omen-agent", "status"); strings.Fields(said)[1] != "OK" {
 		m.T.Errorf("status says\n%s", said)
 	}
 	m.wantSound(programs)
 
 	m.T.Log("rolled back")
-	m.must("systemctl", "stop", debian.AgentService)
-	m.must("omen-agent", "rollback", "--certificate", "nginx")
+	m.MustRun("systemctl", "stop", debian.AgentService)
+	m.MustRun("omen-agent", "rollback", "--certificate", "nginx")
 	if back := m.served(programs, nil); !back[0].Equal(first[0]) || !back[1].Equal(second[1]) {
 		m.T.Error("other certificates are served after a rollback")
 	}
@@ -98,28 +99,28 @@ func (m *machine) playRelease(postgres string) {
 	m.T.Log("rebooted with sealed keys")
 	m.powerCycle()
 	m.wantServing(programs, debian.AgentService, debian.UnsealService)
-	m.must("test", "-L", "/etc/nginx/omen/nginx.pem")
+	m.MustRun("test", "-L", "/etc/nginx/omen/nginx.pem")
 	m.wantSound(programs)
 
 	m.T.Log("rebooted without the package")
-	if said := m.must("dpkg", "--remove", "omen-agent"); !strings.Contains(said, "nothing renews them any more") {
+	if said := m.MustRun("dpkg", "--remove", "omen-agent"); !strings.Contains(said, "nothing renews them any more") {
 		m.T.Errorf("the removal says\n%s", said)
 	}
 	m.powerCycle()
 	m.wantServing(programs)
 
 	m.T.Log("installed again, and uninstalled")
-	m.must("dpkg", "--install", "/root/omen-agent.deb")
-	m.must("systemctl", "stop", debian.AgentService)
-	m.must("omen-agent", "uninstall")
-	m.must("sh", "-c", "! ls -d /etc/nginx/omen /etc/ssl/postgresql /run/omen-agent/* 2>/dev/null")
+	m.MustRun("dpkg", "--install", "/root/omen-agent.deb")
+	m.MustRun("systemctl", "stop", debian.AgentService)
+	m.MustRun("omen-agent", "uninstall")
+	m.MustRun("sh", "-c", "! ls -d /etc/nginx/omen /etc/ssl/postgresql /run/omen-agent/* 2>/dev/null")
 }
 
 // wantSound wants verify and doctor to see each certificate served, and to find no problem.
 func (m *machine) wantSound(programs []scenarios.Program) {
 	m.T.Helper()
 	for _, command := range [][]string{{"omen-agent", "verify"}, {"omen-agent", "doctor", "--all"}} {
-		said := m.must(command...)
+		said := m.MustRun(command...)
 		if strings.Count(said, "installed certificate is served") != len(programs) {
 			m.T.Errorf("%s says\n%s", command, said)
 		}
@@ -146,7 +147,7 @@ func (m *machine) served(programs []scenarios.Program, others []*x509.Certificat
 	m.T.Helper()
 	for at, p := range programs {
 		ctx, cancel := context.WithTimeout(m.Context, m.Patience)
-		m.Must(wait.Poll(ctx, func(ctx context.Context) error {
+		must.OK(m.T, wait.Poll(ctx, func(ctx context.Context) error {
 			leaf, err := m.Story.World.Served(ctx, p.Address)
 			if err == nil && others != nil && leaf.Equal(others[at]) {
 				err = errors.New(p.Word + " serves the certificate of before")

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -41,9 +42,9 @@ func TestSecret(t *testing.T) {
 	m := newMachine(ctx, t)
 	head, _, _ := strings.Cut(m.Story.Auth.AgentTOML(nil), "[keylime]")
 	m.write(head + appSecret)
-	m.Must(m.root().Write("/etc/systemd/system/app.service", appUnit))
-	m.Must(m.root().Chroot(ctx, "systemctl", "enable", "app.service"))
-	m.Must(m.root().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent))
+	must.OK(m.T, m.container.RootFS().Write("/etc/systemd/system/app.service", appUnit))
+	must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "enable", "app.service"))
+	must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent))
 	m.operator("sys/policies/acl/omen-host-auth", map[string]any{"policy": `path "kv/data/shared/app" { capabilities = ["read"] }`})
 	m.operator("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
 	m.putSecret("1")
@@ -54,51 +55,51 @@ func TestSecret(t *testing.T) {
 	m.awaitStarts("1")
 
 	t.Log("a reboot, OpenBao away")
-	m.Must(m.Story.World.Bao.Stop())
+	must.OK(m.T, m.Story.World.Bao.Stop())
 	m.powerCycle()
 	m.Expect(map[string]string{debian.AgentService: "active success", debian.UnsealService: "active success"})
 	m.awaitStarts("1")
 	if said := m.Journal(debian.UnsealService); !strings.Contains(said, "secret written") {
 		t.Errorf("the unit without a network has not written it:\n%s", said)
 	}
-	m.Must(m.Story.World.Bao.Start(ctx))
+	must.OK(m.T, m.Story.World.Bao.Start(ctx))
 
 	t.Log("the agent's service finds a new value, in its sandbox")
 	m.putSecret("2")
-	m.must("systemctl", "reload", debian.AgentService) // brings the next check-in within two minutes
+	m.MustRun("systemctl", "reload", debian.AgentService) // brings the next check-in within two minutes
 	m.awaitStarts("1 2")
-	m.must(secrets...)
-	m.must("systemctl", "stop", debian.AgentService)
+	m.MustRun(secrets...)
+	m.MustRun("systemctl", "stop", debian.AgentService)
 
 	t.Log("a value with which the service does not start, and the one before it again")
 	m.putSecret("bad")
 	m.wantExit(8, secrets, "secret app:", "journalctl -u app.service")
-	if said := m.must("journalctl", "-u", "app.service"); !strings.Contains(said, "Failed") {
+	if said := m.MustRun("journalctl", "-u", "app.service"); !strings.Contains(said, "Failed") {
 		t.Errorf("the journal has no failure:\n%s", said)
 	}
 	m.wantSaid("status", "FAILED")
 	m.putSecret("2")
-	m.must(secrets...)
+	m.MustRun(secrets...)
 	m.awaitStarts("1 2 bad 2")
 
 	t.Log("a stopped service stays stopped")
-	m.must("systemctl", "stop", "app.service")
+	m.MustRun("systemctl", "stop", "app.service")
 	m.putSecret("3")
-	m.must(secrets...)
+	m.MustRun(secrets...)
 	m.Expect(map[string]string{"app.service": "inactive success"})
 
 	t.Log("a service that fetches its own secret does not wait for itself")
 	m.putSecret("4")
-	m.must("sh", "-c", `printf '[Service]\nExecStartPre=+/usr/bin/omen-agent secrets\n' >>/etc/systemd/system/app.service; systemctl daemon-reload`)
-	m.must("systemctl", "start", "app.service")
-	m.must(secrets...)
+	m.MustRun("sh", "-c", `printf '[Service]\nExecStartPre=+/usr/bin/omen-agent secrets\n' >>/etc/systemd/system/app.service; systemctl daemon-reload`)
+	m.MustRun("systemctl", "start", "app.service")
+	m.MustRun(secrets...)
 	m.awaitStarts("1 2 bad 2 4")
 }
 
 // putSecret waits for a new mount, which refuses until it has set itself up.
 func (m *machine) putSecret(value string) {
 	m.T.Helper()
-	m.Must(wait.Poll(m.Context, func(ctx context.Context) error {
+	must.OK(m.T, wait.Poll(m.Context, func(ctx context.Context) error {
 		_, err := m.Story.World.Bao.Write(ctx, "kv/data/shared/app", map[string]any{"data": map[string]any{"password": value}})
 		return err
 	}))

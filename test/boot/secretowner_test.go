@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const passwordFile = "/run/omen-agent/secrets/app/password"
@@ -25,9 +26,9 @@ func TestSecretReachesItsReader(t *testing.T) {
 	head, _, _ := strings.Cut(m.Story.Auth.AgentTOML(nil), "[keylime]")
 	setOwner := func(line string) { m.write(head + strings.Replace(appSecret, `owner = "daemon"`, line, 1)) }
 	setOwner("")
-	m.Must(m.root().Write("/etc/systemd/system/app.service", appUnit))
-	m.Must(m.root().Chroot(ctx, "systemctl", "enable", "app.service"))
-	m.Must(m.root().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent))
+	must.OK(m.T, m.container.RootFS().Write("/etc/systemd/system/app.service", appUnit))
+	must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "enable", "app.service"))
+	must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent))
 	m.operator("sys/policies/acl/omen-host-auth", map[string]any{"policy": `path "kv/data/shared/app" { capabilities = ["read"] }`})
 	m.operator("sys/mounts/kv", map[string]any{"type": "kv", "options": map[string]any{"version": "2"}})
 	m.putSecret("1")
@@ -36,11 +37,11 @@ func TestSecretReachesItsReader(t *testing.T) {
 	t.Log("without owner, the unit's user reads the secret, also after a reboot without OpenBao")
 	m.powerCycle()
 	m.awaitStarts("1")
-	m.Must(m.Story.World.Bao.Stop())
+	must.OK(m.T, m.Story.World.Bao.Stop())
 	m.powerCycle()
 	m.awaitStarts("1")
-	m.Must(m.Story.World.Bao.Start(ctx))
-	m.must("systemctl", "stop", debian.AgentService)
+	must.OK(m.T, m.Story.World.Bao.Start(ctx))
+	m.MustRun("systemctl", "stop", debian.AgentService)
 
 	t.Log("a wrong owner is reported, and does not restart a running service")
 	setOwner(`owner = "root"`)
@@ -49,12 +50,12 @@ func TestSecretReachesItsReader(t *testing.T) {
 	m.awaitStarts("1")
 
 	t.Log("the right owner starts the service, which has failed in the meantime")
-	m.must("sh", "-c", "systemctl restart app.service; timeout 60 sh -c 'until systemctl -q is-failed app.service; do :; done'")
+	m.MustRun("sh", "-c", "systemctl restart app.service; timeout 60 sh -c 'until systemctl -q is-failed app.service; do :; done'")
 	setOwner(`owner = "daemon"`)
-	m.must(secrets...)
+	m.MustRun(secrets...)
 	m.awaitStarts("1 none 1")
 
-	m.must("systemctl", "stop", "app.service")
+	m.MustRun("systemctl", "stop", "app.service")
 	for _, row := range []struct{ settings, ownerLine, wantOwner, wantHint string }{
 		{settings: "User=daemon\nEnvironmentFile=-" + passwordFile, wantOwner: "root"},
 		{settings: "User=daemon\nLoadCredential=password:" + passwordFile, wantOwner: "root"},
@@ -66,13 +67,13 @@ func TestSecretReachesItsReader(t *testing.T) {
 		t.Log(row.settings, row.ownerLine)
 		setOwner(row.ownerLine)
 		unit := fmt.Sprintf("[Service]\nExecStart=/bin/true\n%s\n", row.settings)
-		m.must("sh", "-c", `echo "$0" >/etc/systemd/system/app.service && systemctl daemon-reload`, unit)
+		m.MustRun("sh", "-c", `echo "$0" >/etc/systemd/system/app.service && systemctl daemon-reload`, unit)
 		if row.wantHint == "" {
-			m.must(secrets...)
+			m.MustRun(secrets...)
 		} else {
 			m.wantExit(7, secrets, row.wantHint)
 		}
-		if owner := strings.TrimSpace(m.must("stat", "-c", "%U", passwordFile)); owner != row.wantOwner {
+		if owner := strings.TrimSpace(m.MustRun("stat", "-c", "%U", passwordFile)); owner != row.wantOwner {
 			t.Errorf("the owner is %s, want %s", owner, row.wantOwner)
 		}
 	}

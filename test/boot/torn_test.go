@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // laidDir is where Keylime's certificates lie, inside.
@@ -24,7 +25,7 @@ func (m *machine) tear() {
 	m.T.Helper()
 	sets := filepath.Join(m.container.Root(), "var/lib/omen-agent", keylime.SetName)
 	all, err := filepath.Glob(filepath.Join(sets, "gen-*"))
-	m.Must(err)
+	must.OK(m.T, err)
 	slices.Sort(all)
 	if len(all) < 2 {
 		m.T.Fatalf("there is no set before: %v", all)
@@ -32,16 +33,16 @@ func (m *machine) tear() {
 	var numbers [2]int
 	for at, set := range all[len(all)-2:] {
 		_, err := fmt.Sscanf(filepath.Base(set), "gen-%d", &numbers[at])
-		m.Must(err)
+		must.OK(m.T, err)
 	}
 	before := generation.NameOf(numbers[0])
 	current := filepath.Join(sets, generation.CurrentName)
-	m.Must(os.Remove(current))
-	m.Must(os.Symlink(before, current))
+	must.OK(m.T, os.Remove(current))
+	must.OK(m.T, os.Symlink(before, current))
 	journal := fmt.Sprintf(`{"version":%d,"from":%d,"to":%d,"adopted":%d,"services":["%s"]}`,
 		record.JournalVersion, numbers[0], numbers[1], record.None, keylime.Agent)
-	m.Must(os.WriteFile(filepath.Join(sets, record.JournalName), []byte(journal), 0o600))
+	must.OK(m.T, os.WriteFile(filepath.Join(sets, record.JournalName), []byte(journal), 0o600))
 	chain, err := os.ReadFile(filepath.Join(sets, before, "agent.crt"))
-	m.Must(err)
-	m.Must(os.WriteFile(filepath.Join(m.laidDir(), "agent.crt"), chain, 0o644)) // owner and mode stay
+	must.OK(m.T, err)
+	must.OK(m.T, os.WriteFile(filepath.Join(m.laidDir(), "agent.crt"), chain, 0o644)) // owner and mode stay
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
@@ -34,11 +35,11 @@ func TestWords(t *testing.T) {
 	var roles []testnet.ProgramRole
 	for _, p := range scenarios.Programs() {
 		roles = append(roles, testnet.ProgramRole{Name: p.Word, DNS: []string{p.Word + "." + testnet.Domain}})
-		m.Must(m.root().Chroot(ctx, "systemctl", "disable", p.Unit))
+		must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "disable", p.Unit))
 	}
-	m.Must(m.root().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent, "postgresql.service"))
-	m.Must(os.Remove(filepath.Join(m.container.Root(), testnet.AgentConfig)))
-	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, roles...))
+	must.OK(m.T, m.container.RootFS().Chroot(ctx, "systemctl", "disable", debian.KeylimeAgent, "postgresql.service"))
+	must.OK(m.T, os.Remove(filepath.Join(m.container.Root(), testnet.AgentConfig)))
+	must.OK(m.T, m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, roles...))
 	m.powerCycle()
 	for _, p := range scenarios.Programs() {
 		t.Run(p.Word, func(t *testing.T) {
@@ -56,7 +57,7 @@ func TestWords(t *testing.T) {
 // type makes the agent another process, which has it.
 func (m *machine) needMore() {
 	m.T.Helper()
-	m.must("systemctl", "start", debian.AgentService)
+	m.MustRun("systemctl", "start", debian.AgentService)
 	head, _, _ := strings.Cut(m.Story.Auth.AgentTOML(nil), "[keylime]")
 	config := head + `
 [[certificate]]
@@ -72,7 +73,7 @@ pid_file = "/run/own.pid"
 program = "own"
 `
 	var said string
-	m.Must(wait.Poll(m.Context, func(context.Context) error {
+	must.OK(m.T, wait.Poll(m.Context, func(context.Context) error {
 		m.write(config) // the clock of files is a little behind the one by which the service was started
 		if said = m.Inside("omen-agent", "--output", "json", "status"); !strings.Contains(said, "systemctl") {
 			return fmt.Errorf("status names no command:\n%s", said)
@@ -80,7 +81,7 @@ program = "own"
 		return nil
 	}))
 	m.typeHint(said)
-	m.Must(wait.Poll(m.Context, func(context.Context) error {
+	must.OK(m.T, wait.Poll(m.Context, func(context.Context) error {
 		given := m.Inside("sh", "-c", "cat /proc/$(systemctl show --value --property=MainPID "+debian.AgentService+")/environ")
 		if !strings.Contains(given, "=processes,signals\x00") {
 			return fmt.Errorf("it was given %q:\n%s", given, m.Journal(debian.AgentService))
@@ -102,7 +103,7 @@ func (m *machine) typeTold(said, form string) {
 	if command == "" {
 		m.T.Fatalf("it names no command:\n%s", said)
 	}
-	m.must("sh", "-ec", command)
+	m.MustRun("sh", "-ec", command)
 }
 
 func (m *machine) serveByWord(p scenarios.Program) {
@@ -110,16 +111,16 @@ func (m *machine) serveByWord(p scenarios.Program) {
 	head, _, _ := strings.Cut(m.Story.Auth.AgentTOML(nil), "[keylime]")
 	config := fmt.Sprintf("%s\n[[certificate]]\nname = %q\nprofile = %q\n", head, p.Word, p.Word)
 	m.write(config)
-	m.must("systemctl", "start", p.Unit)
+	m.MustRun("systemctl", "start", p.Unit)
 	ports := m.ports()
 
-	said := m.must("omen-agent", "renew")
+	said := m.MustRun("omen-agent", "renew")
 	m.typeHint(said)
 	known := m.known(p.Word)
 	if known.Add != "" {
 		lines, err := scenarios.ToAdd(said)
-		m.Must(err)
-		m.must("sh", "-ec", p.Add, "sh", lines)
+		must.OK(m.T, err)
+		m.MustRun("sh", "-ec", p.Add, "sh", lines)
 		m.typeTold(said, `systemctl re(?:load|start) \S+\.service`)
 	}
 	served := func(ctx context.Context) error {
@@ -129,52 +130,42 @@ func (m *machine) serveByWord(p scenarios.Program) {
 		}
 		return err
 	}
-	m.Must(wait.Poll(m.Context, served))
+	must.OK(m.T, wait.Poll(m.Context, served))
 
 	crowd := scenarios.NewCrowd(m.Context, m.Story.World, p.Address)
 	for range 3 {
-		if said := m.must("omen-agent", "renew"); strings.Contains(said, "not proven") {
+		if said := m.MustRun("omen-agent", "renew"); strings.Contains(said, "not proven") {
 			m.T.Errorf("in doubt:\n%s", said)
 		}
 	}
-	m.must("sh", "-ec", `cp -a "$0" "$0.kept"; rm -r "$0"; mv "$0.kept" "$0"`, filepath.Dir(known.Folder))
+	m.MustRun("sh", "-ec", `cp -a "$0" "$0.kept"; rm -r "$0"; mv "$0.kept" "$0"`, filepath.Dir(known.Folder))
 	m.write(config + "ttl = \"12h\"\n")
 	m.renewByService(p)
 	if hands, err := crowd.Leave(); err != nil && !p.Refusals || hands < 20 {
 		m.T.Errorf("%d handshakes, and one was refused: %v", hands, err)
 	}
-	m.must("sh", "-ec", `systemctl stop $(systemctl show --value --property=TriggeredBy "$0") "$0"`, p.Unit)
+	m.MustRun("sh", "-ec", `systemctl stop $(systemctl show --value --property=TriggeredBy "$0") "$0"`, p.Unit)
 }
 
 // ports returns the TCP ports that programs of the machine listen on, in hexadecimal, apart for IPv4
 // and IPv6.
 func (m *machine) ports() []string {
 	m.T.Helper()
-	return strings.Fields(m.must("sh", "-c", `awk '$4 == "0A" { sub(/.*:/, "", $2); print FILENAME ":" $2 }' /proc/net/tcp /proc/net/tcp6 | sort -u`))
+	return strings.Fields(m.MustRun("sh", "-c", `awk '$4 == "0A" { sub(/.*:/, "", $2); print FILENAME ":" $2 }' /proc/net/tcp /proc/net/tcp6 | sort -u`))
 }
 
 // renewByService has the agent's unit find another configuration than was renewed for.
 func (m *machine) renewByService(p scenarios.Program) {
 	m.T.Helper()
 	before, err := m.Story.World.Served(m.Context, p.Address)
-	m.Must(err)
-	m.must("systemctl", "reload", debian.AgentService)
-	m.Must(wait.Poll(m.Context, func(ctx context.Context) error {
+	must.OK(m.T, err)
+	m.MustRun("systemctl", "reload", debian.AgentService)
+	must.OK(m.T, wait.Poll(m.Context, func(ctx context.Context) error {
 		now, err := m.Story.World.Served(ctx, p.Address)
 		if err == nil && now.Equal(before) {
 			err = fmt.Errorf("the service has not renewed:\n%s", m.Journal(debian.AgentService))
 		}
 		return err
 	}))
-	m.must("systemctl", "stop", debian.AgentService)
-}
-
-// must is what a command says that has to succeed.
-func (m *machine) must(arguments ...string) string {
-	m.T.Helper()
-	said, err := m.Run(m.Context, arguments...)
-	if err != nil {
-		m.T.Fatalf("%v: %v\n%s", arguments, err, said)
-	}
-	return string(said)
+	m.MustRun("systemctl", "stop", debian.AgentService)
 }

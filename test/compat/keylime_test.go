@@ -49,7 +49,7 @@ func settled(ctx context.Context, t *testing.T, m *machine, known expected) {
 	if what := lost(known.Status, any(m.agent(ctx, t, "status"))); what != "" {
 		t.Errorf("status: %s", what)
 	}
-	if announced := must.Get(m.Must(ctx, "/usr/bin/omen-agent", "announce", "--list"))(t).Stdout; !strings.Contains(announced, "2046-") {
+	if announced := must.Get(m.MustRunAgent(ctx, "announce", "--list"))(t).Stdout; !strings.Contains(announced, "2046-") {
 		t.Errorf("announced states are %q", announced)
 	}
 	m.agent(ctx, t, "unseal")

@@ -91,7 +91,7 @@ func unpack(ctx context.Context, t *testing.T, h *testnet.Host, name, dir string
 // agent runs omen-agent as a script does, and returns its answer.
 func (m *machine) agent(ctx context.Context, t *testing.T, args ...string) map[string]any {
 	t.Helper()
-	result := must.Get(m.Must(ctx, "/usr/bin/omen-agent", append([]string{"--output", "json"}, args...)...))(t)
+	result := must.Get(m.MustRunAgent(ctx, append([]string{"--output", "json"}, args...)...))(t)
 	var answer any
 	if result.Stdout != "" {
 		must.OK(t, json.Unmarshal([]byte(result.Stdout), &answer))
@@ -103,7 +103,7 @@ func (m *machine) agent(ctx context.Context, t *testing.T, args ...string) map[s
 // refused wants the server to refuse a command by a rule.
 func (m *machine) refused(ctx context.Context, t *testing.T, rule string, args ...string) {
 	t.Helper()
-	result := must.Get(m.Run(ctx, "/usr/bin/omen-agent", args...))(t)
+	result := must.Get(m.RunAgent(ctx, args...))(t)
 	if result.Code != 3 || !strings.Contains(result.Stderr, rule) {
 		t.Fatalf("not refused as %s: %v", rule, result.Unexpected(m.Host, 3))
 	}

@@ -27,7 +27,7 @@ func (m *machine) commands(ctx context.Context, t *testing.T) {
 		if !run {
 			args = append(args, "--help")
 		}
-		result := must.Get(m.Run(ctx, "/usr/bin/omen-agent", args...))(t)
+		result := must.Get(m.RunAgent(ctx, args...))(t)
 		if result.Code != 0 {
 			t.Errorf("%s: %v", line, result.Unexpected(m.Host, 0))
 		}
@@ -55,7 +55,7 @@ func (m *machine) exitCodes(ctx context.Context, t *testing.T) {
 	for _, line := range offered(t, "exit-codes") {
 		code, rest, _ := strings.Cut(line, " ")
 		words, _, _ := strings.Cut(rest, " | ")
-		result := must.Get(m.Run(ctx, "/usr/bin/omen-agent", strings.Fields(words)...))(t)
+		result := must.Get(m.RunAgent(ctx, strings.Fields(words)...))(t)
 		if want := must.Get(strconv.Atoi(code))(t); result.Code != want {
 			t.Errorf("%s: %v", line, result.Unexpected(m.Host, want))
 		}
@@ -71,7 +71,7 @@ func (m *machine) settings(ctx context.Context, t *testing.T) {
 		profile, rest, _ := strings.Cut(line, " ")
 		table, keys, _ := strings.Cut(rest, ": ")
 		must.OK(t, m.WriteFile("/etc/omen-agent/one.toml", []byte(small(profile, table, strings.Split(keys, "; "))), 0o644))
-		result := must.Get(m.Run(ctx, "/usr/bin/omen-agent", "--config", "/etc/omen-agent/one.toml", "config", "check"))(t)
+		result := must.Get(m.RunAgent(ctx, "--config", "/etc/omen-agent/one.toml", "config", "check"))(t)
 		if result.Code != 0 {
 			t.Errorf("%s: %s", line, result.Stderr)
 		}
@@ -154,7 +154,7 @@ func (m *machine) answers(ctx context.Context, t *testing.T, bao *testnet.OpenBa
 // answer adds what one command prints, and how it logs.
 func (m *machine) answer(ctx context.Context, t *testing.T, all found, command string) (value any) {
 	t.Helper()
-	result := must.Get(m.Run(ctx, "/usr/bin/omen-agent", append([]string{"--output", "json", "--log-format", "json"}, strings.Fields(command)...)...))(t)
+	result := must.Get(m.RunAgent(ctx, append([]string{"--output", "json", "--log-format", "json"}, strings.Fields(command)...)...))(t)
 	if err := json.Unmarshal([]byte(result.Stdout), &value); err != nil {
 		t.Fatalf("%v: %v", err, result.Unexpected(m.Host, 0))
 	}

@@ -98,7 +98,7 @@ func (s *slow) begin(ctx context.Context, t *testing.T, group *errgroup.Group) {
 	t.Helper()
 	s.files, s.leaf = installed(t, s.machine.Host), s.machine.served(ctx, t)
 	group.Go(func() (err error) {
-		s.result, err = s.machine.Run(ctx, "/usr/bin/omen-agent", "renew")
+		s.result, err = s.machine.RunAgent(ctx, "renew")
 		return err
 	})
 }

@@ -56,7 +56,7 @@ func (l *lab) allowTenant(ctx context.Context, t *testing.T, host string) {
 // join types the line, with these words and flags behind it.
 func (n *newcomer) join(ctx context.Context, t *testing.T, more ...string) testnet.Result {
 	t.Helper()
-	return must.Get(n.Run(ctx, "/usr/bin/omen-agent", append(append([]string{"join"}, n.line...), more...)...))(t)
+	return must.Get(n.RunAgent(ctx, append(append([]string{"join"}, n.line...), more...)...))(t)
 }
 
 func (n *newcomer) approve(ctx context.Context, t *testing.T) {
@@ -139,7 +139,7 @@ func TestJoinWithSHA1Alone(t *testing.T) {
 	must.OK(t, n.TPM.Allocate(tpm2.TPMAlgSHA1))
 	const remedy = "tpm2_pcrallocate sha256:all+sha1:none"
 	wantEnd(t, n.Host, agent(ctx, t, n.Host, "identity"), 0, string(n.id), "NOT measured", remedy)
-	wantEnd(t, n.Host, must.Get(n.Run(ctx, "/usr/bin/omen-agent", "join", "https://127.0.0.1:1", n.line[1], "tenant", "--no-wait"))(t), 4, remedy)
+	wantEnd(t, n.Host, must.Get(n.RunAgent(ctx, "join", "https://127.0.0.1:1", n.line[1], "tenant", "--no-wait"))(t), 4, remedy)
 	l.allowTenant(ctx, t, n.Name)
 	n.approve(ctx, t)
 	wantEnd(t, n.Host, n.join(ctx, t, "tenant"), 0, remedy, "sha1.test valid until")
@@ -305,7 +305,7 @@ func TestJoinIsRefused(t *testing.T) {
 		"a CA that does not vouch for the server": {[]string{url, must.Get(l.World.JoinDocument(ctx, l.World.RootPEM()))(t), "tenant", "--no-wait"}, 4, []string{"nothing was changed", "omen init"}},
 		"another TPM": {[]string{url, hash, "tenant", "--device", "unix:/run/none"}, 1, []string{"does not match agent.toml"}},
 	} {
-		said := must.Get(n.Run(ctx, "/usr/bin/omen-agent", append([]string{"join"}, row.line...)...))(t)
+		said := must.Get(n.RunAgent(ctx, append([]string{"join"}, row.line...)...))(t)
 		t.Logf("%s:\n%s", what, said.Stderr)
 		wantEnd(t, n.Host, said, row.code, row.says...)
 		wantSame(t, before, installed(t, n.Host))

@@ -86,7 +86,7 @@ func renew(ctx context.Context, t *testing.T, h *testnet.Host, code int) testnet
 // agent runs omen-agent with these arguments.
 func agent(ctx context.Context, t *testing.T, h *testnet.Host, args ...string) testnet.Result {
 	t.Helper()
-	return must.Get(h.Run(ctx, "/usr/bin/omen-agent", append([]string{"--config", testnet.AgentConfig}, args...)...))(t)
+	return must.Get(h.RunAgent(ctx, append([]string{"--config", testnet.AgentConfig}, args...)...))(t)
 }
 
 // served is the certificate on the wire, its chain checked.

@@ -76,7 +76,7 @@ func (m *machine) renewsWith(ctx context.Context, t *testing.T, folder string, f
 	t.Helper()
 	m.before = m.state(ctx, t)
 	must.Get(m.Must(ctx, "sh", "-c", fill(folder)+"; truncate -s -"+strconv.Itoa(free*4096)+" "+folder+filler))(t)
-	r := must.Get(m.Run(ctx, "/usr/bin/omen-agent", "renew"))(t)
+	r := must.Get(m.RunAgent(ctx, "renew"))(t)
 	must.Get(m.Must(ctx, "rm", folder+filler))(t)
 	now := m.state(ctx, t)
 	if !now.served.Equal(now.agent) {

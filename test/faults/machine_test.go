@@ -118,7 +118,7 @@ type failure struct{ Step, Error string }
 func (m *machine) failure(ctx context.Context, t *testing.T) *failure {
 	t.Helper()
 	var said struct{ Failure *failure }
-	must.OK(t, json.Unmarshal([]byte(must.Get(m.Must(ctx, "/usr/bin/omen-agent", "--output", "json", "status"))(t).Stdout), &said))
+	must.OK(t, json.Unmarshal([]byte(must.Get(m.MustRunAgent(ctx, "--output", "json", "status"))(t).Stdout), &said))
 	return said.Failure
 }
 

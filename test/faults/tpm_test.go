@@ -23,7 +23,7 @@ func tpmReset(ctx context.Context, t *testing.T, all []*machine, answered bool, 
 			must.Get(m.Must(ctx, "sh", "-c", prepare))(t)
 			m.before = m.state(ctx, t)
 			m.lead.arm(loss{number: first + i, answered: answered})
-			group.Go(func() { results[i], _ = m.Run(ctx, "/usr/bin/omen-agent", "renew") })
+			group.Go(func() { results[i], _ = m.RunAgent(ctx, "renew") })
 		}
 		group.Wait()
 		for i, m := range all {

@@ -170,7 +170,7 @@ func (l *lab) attested(ctx context.Context, t *testing.T, above int) watched {
 func (l *lab) verify(ctx context.Context, t *testing.T, code int, flags ...string) string {
 	t.Helper()
 	args := append([]string{"--config", testnet.AgentConfig, "verify"}, flags...)
-	result := must.Get(l.Spire.Run(ctx, "/usr/bin/omen-agent", args...))(t)
+	result := must.Get(l.Spire.RunAgent(ctx, args...))(t)
 	if result.Code != code {
 		t.Fatal(result.Unexpected(l.Spire, code))
 	}

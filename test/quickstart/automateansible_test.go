@@ -29,8 +29,8 @@ func (s *automateSite) newAnsibleHost() *machine {
 	host.secret("/root/.ssh/authorized_keys", s.sshKey)
 	host.boot()
 	s.bao.types("ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
-	s.bao.write("/root/inventory", "[web]\nweb3 ansible_python_interpreter=/usr/bin/python3\n")
-	s.bao.write("/root/omen.yml", fillIn(s.t, s.docBlock("yaml"), "JOIN_HASH", s.hash))
+	s.bao.WriteFile("/root/inventory", "[web]\nweb3 ansible_python_interpreter=/usr/bin/python3\n")
+	s.bao.WriteFile("/root/omen.yml", fillIn(s.t, s.docBlock("yaml"), "JOIN_HASH", s.hash))
 	return host
 }
 
@@ -139,11 +139,11 @@ func TestAnsibleRoleInstallsWithDNF(t *testing.T) {
 	s := newAutomateSite(t, trustTestTPMs)
 	s.bao.types(signRPMs)
 	host := s.newAnsibleHost()
-	host.write("/root/release.spec", releaseSpec)
+	host.WriteFile("/root/release.spec", releaseSpec)
 	host.types("rpmbuild -bb release.spec && rpm --install rpmbuild/RPMS/noarch/*.rpm")
 	host.types("rm /etc/os-release /etc/debian_version && mkdir -p /etc/pki/rpm-gpg /etc/yum.repos.d")
-	host.write("/etc/os-release", "ID=rocky\nNAME=\"Rocky Linux\"\nVERSION_ID=9.0\n")
-	host.write("/etc/redhat-release", "Rocky Linux release 9.0\n")
+	host.WriteFile("/etc/os-release", "ID=rocky\nNAME=\"Rocky Linux\"\nVERSION_ID=9.0\n")
+	host.WriteFile("/etc/redhat-release", "Rocky Linux release 9.0\n")
 
 	s.play("--check", recapChanged)
 	s.playFails(withOtherKey, "Install the package", "GPG signature")

@@ -37,10 +37,10 @@ ExecStartPre=ip address replace %s/24 dev host0
 func (s *automateSite) bootWithUserData(name, userData string) *machine {
 	s.t.Helper()
 	host := s.newHost(name)
-	host.write("/etc/cloud/cloud.cfg.d/99-offline.cfg", offlineCloudConfig)
-	host.write("/etc/systemd/system/cloud-init-local.service.d/address.conf", fmt.Sprintf(addressDropIn, address(name)))
-	host.write("/var/lib/cloud/seed/nocloud/meta-data", "instance-id: "+name+"\nlocal-hostname: "+name+"\n")
-	host.write("/var/lib/cloud/seed/nocloud/user-data", userData)
+	host.WriteFile("/etc/cloud/cloud.cfg.d/99-offline.cfg", offlineCloudConfig)
+	host.WriteFile("/etc/systemd/system/cloud-init-local.service.d/address.conf", fmt.Sprintf(addressDropIn, address(name)))
+	host.WriteFile("/var/lib/cloud/seed/nocloud/meta-data", "instance-id: "+name+"\nlocal-hostname: "+name+"\n")
+	host.WriteFile("/var/lib/cloud/seed/nocloud/user-data", userData)
 	must.OK(s.t, os.Remove(filepath.Join(host.Root(), "/etc/cloud/cloud-init.disabled")))
 	must.OK(s.t, os.Remove(filepath.Join(host.Root(), "/etc/nginx/conf.d/site.conf")))
 
@@ -58,7 +58,7 @@ func TestCloudInitExampleJoins(t *testing.T) {
 	key := strings.ReplaceAll(s.bao.types("cat omen.asc"), "\n", "\n"+indent)
 	withKey := fillIn(t, s.readFile("dist/cloud-init/user-data.yaml"), indent+"PUBLIC_KEY", indent+key)
 	userData := fillIn(t, withKey, "JOIN_HASH", s.hash)
-	s.bao.write("/root/user-data.yaml", userData)
+	s.bao.WriteFile("/root/user-data.yaml", userData)
 	s.bao.says("0", "cloud-init schema --config-file user-data.yaml", "^Valid")
 
 	host := s.bootWithUserData("web3", userData)
@@ -73,7 +73,7 @@ func TestCloudInitExampleJoins(t *testing.T) {
 
 	// A host whose TPM is enrolled in advance needs no approval.
 	id := failed.says("0", "omen-agent identity", `sha256-[0-9a-f]{64}`)
-	s.bao.write("/root/fleet.toml", fillIn(t, s.docBlock("toml"), "[host.web4]", fmt.Sprintf("[host.web4]\ntpm = %q", id)))
+	s.bao.WriteFile("/root/fleet.toml", fillIn(t, s.docBlock("toml"), "[host.web4]", fmt.Sprintf("[host.web4]\ntpm = %q", id)))
 	s.bao.types("omen apply --no-ssh --yes")
 	failed.types("omen-agent join --no-wait https://bao.example.test:8200 " + s.hash + " nginx")
 	s.servedSerial(failed)

@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
@@ -70,11 +69,11 @@ func newAutomateSite(t *testing.T, initFlags string) *automateSite {
 	s := &automateSite{t: t, tools: tools, bao: bao, sshKey: public, webCA: string(ca.RootPEM)}
 	chain, key := ca.Issue(t, testca.Want{Name: "packages.example.test", Usages: testca.Server()})
 	bao.secret("/etc/nginx/packages/tls.pem", string(chain)+string(key))
-	bao.write("/etc/nginx/conf.d/site.conf", repositorySite)
+	bao.WriteFile("/etc/nginx/conf.d/site.conf", repositorySite)
 	bao.types(publishRepository)
 	bao.types("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb")
 	bao.types("omen init --yes --domain example.test " + initFlags)
-	bao.write("/root/fleet.toml", s.docBlock("toml"))
+	bao.WriteFile("/root/fleet.toml", s.docBlock("toml"))
 	s.hash = bao.says("0", "omen join-line nginx", `^omen-agent join https://bao.example.test:8200 (\S+) nginx$`)
 	return s
 }
@@ -102,11 +101,11 @@ func (s *automateSite) docBlock(language string) string {
 func (s *automateSite) newHost(name string) *machine {
 	s.t.Helper()
 	host := newMachineOf(s.t, s.tools, automateImage, name)
-	host.write("/etc/hosts", "127.0.0.1 localhost "+name+"\n"+address("bao")+" bao.example.test packages.example.test\n")
-	host.write("/etc/resolv.conf", "")
-	host.write("/etc/apt/sources.list", "")
-	host.write("/usr/local/share/ca-certificates/web.crt", s.webCA)
-	must.OK(s.t, debian.Root(host.Root()).Chroot(s.t.Context(), "update-ca-certificates"))
+	host.WriteFile("/etc/hosts", "127.0.0.1 localhost "+name+"\n"+address("bao")+" bao.example.test packages.example.test\n")
+	host.WriteFile("/etc/resolv.conf", "")
+	host.WriteFile("/etc/apt/sources.list", "")
+	host.WriteFile("/usr/local/share/ca-certificates/web.crt", s.webCA)
+	must.OK(s.t, host.RootFS().Chroot(s.t.Context(), "update-ca-certificates"))
 	return host
 }
 

@@ -27,15 +27,15 @@ probe = "127.0.0.1:8443"
 // addProgram gives a program to a host that ssh reaches, and to one that it does not.
 func addProgram(bao, web4, web5 *machine) {
 	bao.t.Helper()
-	web4.write("/etc/omen-agent/programs/shop.toml", shopProgram)
-	web5.write("/etc/omen-agent/programs/shop.toml", shopProgram)
+	web4.WriteFile("/etc/omen-agent/programs/shop.toml", shopProgram)
+	web5.WriteFile("/etc/omen-agent/programs/shop.toml", shopProgram)
 	bao.types(`sed -i -E 's/^\[host.(web[45])\]/&\nshop = "shop.\1.example.test"/' fleet.toml`)
 	line := bao.says("10", "omen apply --yes --wait 1s", `^web4 .* shop +the host says: add in a second server`, `! web4  does not serve its certificate for shop`,
 		`after 1s: web4, web5$`, `! web5  has no certificate for shop: run there: (omen-agent join .*)$`)
 	web5.types(line)
 	bao.says("10", "omen hosts --problems", `^web4 +The certificate for shop is not served\.`, `^web5 +The certificate for shop is not served\.`)
 	for _, web := range []*machine{web4, web5} {
-		web.write("/etc/nginx/conf.d/shop.conf", strings.NewReplacer("443", "8443", "/etc/nginx/omen/nginx.pem", "/etc/ssl/omen/shop/shop.pem").Replace(site))
+		web.WriteFile("/etc/nginx/conf.d/shop.conf", strings.NewReplacer("443", "8443", "/etc/nginx/omen/nginx.pem", "/etc/ssl/omen/shop/shop.pem").Replace(site))
 		web.types("systemctl restart nginx")
 	}
 	web4.says("0", "omen-agent report", `^shop +served`)
@@ -96,7 +96,7 @@ func upgrade(bao *machine) {
 func approveLater(t *testing.T, bao, web *machine, roots string) {
 	t.Helper()
 	web.types("apt-get -qq install ./packages/omen-agent_*_amd64.deb")
-	web.write("/etc/omen-agent/programs/shop.toml", shopProgram)
+	web.WriteFile("/etc/omen-agent/programs/shop.toml", shopProgram)
 	line := bao.types("omen join-line nginx")
 	web.says("9", line+" shop --no-wait") // the next line replaces it, and the mistyped one does not
 	code := web.says("9", line+" --no-wait", "omen-agent-join.service joins after it", `^code (\S+)`)

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -36,7 +35,7 @@ func TestShippedAgentConfig(t *testing.T) {
 	softwareTPM := m.types("cat "+agentConfig) + "\nevent_log = \"none\"\n"
 
 	m.types("omen init" + initOptions)
-	m.write(agentConfig, example+softwareTPM)
+	m.WriteFile(agentConfig, example+softwareTPM)
 	m.types(`cd /etc/omen-agent && cp "$BAO_CACERT" openbao-ca.pem && ` + copyRoots[0])
 	tpm := m.says("0", "omen-agent identity", `sha256-[0-9a-f]{64}`)
 	fleet := "server = \"https://bao.example.test:8200\"\n[host.web3]\ntpm = \"" + tpm + "\"\nnginx = [\"web3.example.test\"]\n"
@@ -44,12 +43,12 @@ func TestShippedAgentConfig(t *testing.T) {
 	m.types("systemctl enable --now omen-agent.service")
 	serves(t, m.types("cat /etc/omen-agent/root.pem"), "bao", "web3.example.test")
 
-	must.OK(t, debian.Root(m.Root()).LayKeylime(tools.Venv))
+	must.OK(t, m.RootFS().LayKeylime(tools.Venv))
 	m.types("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
 	m.types("omen init --yes --keylime && cd /etc/omen-agent && " + copyRoots[1])
 	keylime, rest, _ := strings.Cut(example, "# A secret")
 	keylime = regexp.MustCompile(`(?m)^# (\[|[a-z_]+ +=)`).ReplaceAllString(keylime, "$1")
-	m.write(agentConfig, keylime+"#"+rest+softwareTPM)
+	m.WriteFile(agentConfig, keylime+"#"+rest+softwareTPM)
 	renewWithExample(m, fleet+"verifier = [\"verifier.example.test\"]\nregistrar = [\"registrar.example.test\"]\n")
 	m.types("systemctl is-active keylime_verifier.service && systemctl is-active keylime_registrar.service")
 	m.says("0", "openssl x509 -noout -issuer -in /etc/keylime/certs/verifier-client.crt", "Keylime Clients CA")
@@ -58,7 +57,7 @@ func TestShippedAgentConfig(t *testing.T) {
 // renewWithExample applies a fleet file and renews. The configuration must not cause a warning.
 func renewWithExample(m *machine, fleet string) {
 	m.t.Helper()
-	m.write("/root/fleet.toml", fleet)
+	m.WriteFile("/root/fleet.toml", fleet)
 	m.types("omen apply --yes --no-ssh")
 	if output := m.types("omen-agent config check"); strings.Contains(output, "\n") {
 		m.t.Errorf("config check has more to say than its result:\n%s", output)

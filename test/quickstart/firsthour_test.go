@@ -79,7 +79,7 @@ func playHour(bao *machine, screen []mdtest.Exchange) (file string) {
 	for _, e := range screen {
 		if name, isFile := strings.CutPrefix(e.Command, showFile); isFile {
 			file = e.Shown
-			bao.write("/root/"+name, file+"\n")
+			bao.WriteFile("/root/"+name, file+"\n")
 			continue
 		}
 		// A machine's own TPM needs no other vendor than those that the plugin knows.

@@ -89,7 +89,7 @@ func (c *complaint) isGone() {
 // anew gives the machine an empty OpenBao with this configuration, and returns what bao operator init says.
 func (m *machine) anew(config string) (key, token string) {
 	m.t.Helper()
-	m.write("/etc/openbao/openbao.hcl", config)
+	m.WriteFile("/etc/openbao/openbao.hcl", config)
 	m.types("systemctl stop openbao.service && rm -rf /var/lib/openbao/* && systemctl start openbao.service")
 	m.sees("bao status", "Initialized")
 	shares := "-key-shares=1 -key-threshold=1"
@@ -140,7 +140,7 @@ func (m *machine) answers(text string) {
 }
 
 func hintsForSSH(bao, web, _ *machine) {
-	bao.write("/root/fleet.toml", fleetFile+"ssh_user = \"ada\"\n")
+	bao.WriteFile("/root/fleet.toml", fleetFile+"ssh_user = \"ada\"\n")
 	web.types("useradd -m ada && echo ada:secret | chpasswd && systemctl stop ssh")
 	away := bao.sees(applyLine, "Connection refused")
 	bao.sees(away.command("ssh "), "Connection refused")
@@ -208,20 +208,20 @@ func hintsForIdentity(bao, web, _ *machine) {
 		{"host,tpm\na," + id + "\nb," + id + "\n", list, "check both machines"},
 		{"host,ekcert\na,typo\n", list, "use PEM or base64"},
 	} {
-		bao.write("/root/given", row.file)
+		bao.WriteFile("/root/given", row.file)
 		web.sees(bao.sees(row.line, row.words).command("omen-agent identity"), id)
 	}
 }
 
 // A host gets the name that the file has for it.
 func hintsForNames(bao, web, _ *machine) {
-	bao.write("/root/fleet.toml", strings.Replace(fleetFile, `"web3.example.test"`, `["web3.example.test", "www.example.test"]`, 1))
+	bao.WriteFile("/root/fleet.toml", strings.Replace(fleetFile, `"web3.example.test"`, `["web3.example.test", "www.example.test"]`, 1))
 	later := bao.sees("omen apply --yes --no-ssh", "done in OpenBao")
 	lacks := bao.sees("omen plan --no-ssh", "has no www.example.test")
 	web.types(later.command("omen-agent renew") + " && " + lacks.command("omen-agent renew"))
 	lacks.isGone()
 
-	bao.write("/root/fleet.toml", fleetFile)
+	bao.WriteFile("/root/fleet.toml", fleetFile)
 	keeps := bao.sees("omen apply --yes --no-ssh --prune; omen plan --no-ssh", "still has www.example.test")
 	web.types(keeps.command("omen-agent renew"))
 	keeps.isGone()
@@ -253,13 +253,13 @@ func hintsForNotServed(bao, web, _ *machine) {
 }
 
 func hintsForSecret(bao, web, _ *machine) {
-	bao.write("/root/fleet.toml", fleetFile+"secrets = [\"wifi\"]\n")
+	bao.WriteFile("/root/fleet.toml", fleetFile+"secrets = [\"wifi\"]\n")
 	bao.types("bao secrets enable -path=kv kv-v2")
 	bao.sees("bao kv put kv/shared/wifi password=good", "created_time")
 	bao.types("omen apply --yes && bao kv put kv/shared/wifi /=bad")
 	web.tries("omen-agent secrets; omen-agent report")
 	web.sees(bao.sees("omen plan", "cannot use the secret").command("omen-agent status"), "wifi: FAILED")
-	bao.write("/root/fleet.toml", fleetFile)
+	bao.WriteFile("/root/fleet.toml", fleetFile)
 	bao.types("omen apply --yes --prune")
 }
 
@@ -299,8 +299,8 @@ func hintsForPackages(bao, web, other *machine) {
 	// The agent of v0.2 has no command programs.
 	bao.types(relabelled + `0.1.9 'printf "#!/bin/sh\nexit 2\n" >$1/usr/bin/omen-agent' && ssh-keyscan web4 >>.ssh/known_hosts && scp -q 0.1.9.deb web4:`)
 	other.types("dpkg -i 0.1.9.deb")
-	other.write("/etc/omen-agent/programs/shop.toml", shopProgram)
-	bao.write("/root/fleet.toml", fleetFile+"[host.web4]\nshop = \"web4.example.test\"\n")
+	other.WriteFile("/etc/omen-agent/programs/shop.toml", shopProgram)
+	bao.WriteFile("/root/fleet.toml", fleetFile+"[host.web4]\nshop = \"web4.example.test\"\n")
 	old := bao.sees("omen apply --yes", "is too old for shop")
 	bao.sees(strings.Replace(old.command("omen apply"), "FILE", "9.9.9.deb --yes", 1), "web4.example.test")
 	other.types("test -s /etc/ssl/omen/shop/shop.pem")
@@ -309,7 +309,7 @@ func hintsForPackages(bao, web, other *machine) {
 // The file has one machine under two names, and then another machine under an old name.
 func hintsForBoards(bao, other *machine) {
 	const renamed = "[host.db]\naddress = \"web4\"\nshop = \"db.example.test\"\n"
-	bao.write("/root/fleet.toml", fleetFile+renamed)
+	bao.WriteFile("/root/fleet.toml", fleetFile+renamed)
 	bao.types(bao.sees("omen apply --yes", "has the same TPM as host web4").command("omen remove") + " --yes")
 	bao.types(bao.sees("omen apply --yes", "if this board may come back").command("omen release") + " --yes")
 

@@ -50,7 +50,7 @@ func (m *machine) installs(from, until time.Duration) {
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(from), NotAfter: time.Now().Add(until)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	must.OK(m.t, err)
-	m.write("/root/other.crt", string(listenerca.CertificatePEM(der)))
+	m.WriteFile("/root/other.crt", string(listenerca.CertificatePEM(der)))
 	m.types("cat other.crt >/var/lib/omen-agent/nginx/current/nginx.crt")
 }
 
@@ -78,7 +78,7 @@ func hintsForDoctor(_, web, _ *machine) {
 // with plays a part while agent.toml has more tables, of which the running agent knows nothing.
 func (m *machine) with(tables string, play func()) {
 	m.t.Helper()
-	m.write("/root/tables", tables)
+	m.WriteFile("/root/tables", tables)
 	m.types("cp " + agentConfig + " plain.toml && cat tables >>" + agentConfig)
 	play()
 	m.types("cat plain.toml >" + agentConfig + " && systemctl daemon-reload && systemctl reset-failed && systemctl restart omen-agent")
@@ -129,9 +129,9 @@ func hintsForFullRun(_, web, _ *machine) {
 }
 
 func hintsForRivals(_, web, _ *machine) {
-	web.write("/usr/local/bin/old-renewal", "#!/bin/sh\nbao write pki_int/issue/web >/etc/nginx/omen/nginx.pem\n")
-	web.write("/etc/systemd/system/old.service", "[Service]\nExecStart=/usr/local/bin/old-renewal\n")
-	web.write("/etc/systemd/system/old.timer", "[Timer]\nOnActiveSec=1d\n[Install]\nWantedBy=timers.target\n")
+	web.WriteFile("/usr/local/bin/old-renewal", "#!/bin/sh\nbao write pki_int/issue/web >/etc/nginx/omen/nginx.pem\n")
+	web.WriteFile("/etc/systemd/system/old.service", "[Service]\nExecStart=/usr/local/bin/old-renewal\n")
+	web.WriteFile("/etc/systemd/system/old.timer", "[Timer]\nOnActiveSec=1d\n[Install]\nWantedBy=timers.target\n")
 	web.types("chmod +x /usr/local/bin/old-renewal && systemctl enable --now old.timer")
 	web.doctorSees("rivals", "old.timer").follow("systemctl disable").doctorSees("rivals", "old.timer: disabled")
 	web.types("rm /etc/systemd/system/old.* && systemctl daemon-reload && systemd-run --unit once --on-active=1d /usr/local/bin/old-renewal")
@@ -146,9 +146,9 @@ func hintsForWaiting(bao, other *machine) {
 	line := bao.types("omen join-line shop")
 	ca := testca.New(bao.t, "second")
 	chain, key := ca.Issue(bao.t, testca.Want{Name: "bao.example.test", Usages: testca.Server()})
-	bao.write("/etc/openbao/tls.crt", string(chain))
-	bao.write("/etc/openbao/tls.key", string(key))
-	bao.write("/etc/openbao-ca.pem", string(ca.RootPEM))
+	bao.WriteFile("/etc/openbao/tls.crt", string(chain))
+	bao.WriteFile("/etc/openbao/tls.key", string(key))
+	bao.WriteFile("/etc/openbao-ca.pem", string(ca.RootPEM))
 	bao.sees("systemctl restart openbao.service; timeout 60 sh -c 'until omen hosts; do sleep 0.2; done'", "web3")
 
 	outdated := other.sees(line+" --no-wait", "has no CA for the server's certificate")

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -30,14 +29,14 @@ func TestKeylime(t *testing.T) {
 	must.OK(t, err)
 	layBridge(t)
 	m := newServer(t, tools, "", tools.Venv)
-	must.OK(t, debian.Root(m.Root()).LayKeylime(tools.Venv))
+	must.OK(t, m.RootFS().LayKeylime(tools.Venv))
 	m.types("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
 	m.types("systemctl enable --now keylime_verifier.service keylime_registrar.service")
 	m.types("apt-get -qq install ./openbao-plugin-auth-tpm_*.deb ./omen_*.deb ./omen-agent_*.deb")
 
 	shows(t, "OpenBao is ready: hosts reach it at https://bao.example.test:8200, and pki_int signs their certificates.",
 		m.answersYes("omen init --virtual-roots vendor.pem"))
-	m.write("/root/fleet.toml", keylimeFleet)
+	m.WriteFile("/root/fleet.toml", keylimeFleet)
 	shows(t, "+ bao  becomes the TPM of this machine; may have verifier.example.test for verifier; may have verifier.example.test for verifier-client; may have registrar.example.test for registrar; may have tenant.example.test for tenant", m.types("omen plan; [ $? = 10 ]"))
 	said := m.types("omen apply --yes")
 	for _, name := range []string{"verifier.example.test served until", "registrar.example.test served until", "tenant.example.test for a client until"} {

@@ -90,7 +90,7 @@ func (s *keylimeSite) followGuide(n node, sections ...string) {
 			switch {
 			case b.Section != section:
 			case b.Lang == "toml":
-				s.write("/root/fleet.toml", b.Text)
+				s.WriteFile("/root/fleet.toml", b.Text)
 			default:
 				s.runConsoleBlock(n, b)
 			}
@@ -119,7 +119,7 @@ func (s *keylimeSite) runConsoleBlock(n node, b mdtest.Block) {
 // recordAttestations logs the time of the agent's last successful attestation once a second.
 func (s *keylimeSite) recordAttestations(uuid string) {
 	s.t.Helper()
-	s.write("/root/record.sh", "while sleep 1; do\n"+verifierAgents+uuid+
+	s.WriteFile("/root/record.sh", "while sleep 1; do\n"+verifierAgents+uuid+
 		` | grep -oP '"last_successful_attestation": \K[1-9]\d*' >>/root/attestations`+"\ndone\n")
 	s.types("systemd-run --unit=record bash /root/record.sh")
 	s.awaitSuccess("test -s attestations")

@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
 // imaList replaces the kernel's measurement list, which a container shares with its host.
@@ -65,13 +66,13 @@ func (s *keylimeSite) addNode(name string) node {
 	t.Helper()
 	pull, push := rustAgents(t)
 	n := node{newMachine(t, s.tools, name, pull+":/usr/bin/keylime_agent", push+":/usr/bin/keylime_push_model_agent")}
-	root := debian.Root(n.Root())
+	root := n.RootFS()
 	must.OK(t, root.LayKeylime(s.tools.Venv))
 	must.OK(t, root.PrepareRustAgents())
-	must.OK(t, root.InstallResourceManager(t.Context(), "/opt/tpm/"+filepath.Base(n.tpm.Socket())))
-	n.write("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \"unix:"+debian.ResourceManagerSocket+"\"\n")
-	n.write("/etc/keylime/agent.conf.d/10-ima.conf", "[agent]\nima_ml_path = \""+imaList+"\"\n")
-	n.write("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, address(name)))
+	must.OK(t, root.InstallResourceManager(t.Context(), nspawn.TPMSocket(n.tpm)))
+	n.WriteFile("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \"unix:"+debian.ResourceManagerSocket+"\"\n")
+	n.WriteFile("/etc/keylime/agent.conf.d/10-ima.conf", "[agent]\nima_ml_path = \""+imaList+"\"\n")
+	n.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, address(name)))
 	must.OK(t, root.Chroot(t.Context(), "sh", "-ec", "systemd-sysusers; systemctl enable network.service; systemctl disable nginx.service"))
 	n.secret("/root/.ssh/authorized_keys", s.sshKey)
 	n.powerOn()
@@ -88,7 +89,7 @@ func (n node) powerOn() {
 	_, err := tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}.Execute(n.tpm)
 	must.OK(n.t, err)
 	must.OK(n.t, n.tpm.Reboot())
-	n.write(imaList, "")
+	n.WriteFile(imaList, "")
 	for _, path := range bootFiles {
 		n.measure(path)
 	}
@@ -136,7 +137,7 @@ func fileDigest(path string) []byte {
 // followed by extra. The agent's UUID is derived from its EK.
 func (n node) configureByHand(extra string) {
 	n.t.Helper()
-	n.write("/etc/keylime/agent.conf.d/20-site.conf", fmt.Sprintf(
+	n.WriteFile("/etc/keylime/agent.conf.d/20-site.conf", fmt.Sprintf(
 		"[agent]\nuuid = \"hash_ek\"\nip = %[1]q\ncontact_ip = %[1]q\nregistrar_ip = %[2]q\n%[3]s", address(n.name), address("bao"), extra))
 }
 

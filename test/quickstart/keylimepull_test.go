@@ -33,7 +33,7 @@ func TestPullAgentIsAttested(t *testing.T) {
 func (s *keylimeSite) attestFreshHosts(n node, fleet string) (uuid string) {
 	s.pollFaster()
 	s.types("omen init --yes --virtual-roots vendor.pem")
-	s.write("/root/fleet.toml", fleet)
+	s.WriteFile("/root/fleet.toml", fleet)
 	s.expect(10, "omen apply --yes --wait 30s", `node1 .* the verifier has no runtime policy "base"`,
 		"keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy POLICY.json")
 	s.expect(0, verifierAgents, `"uuids": \[\]`)
@@ -55,7 +55,7 @@ func (s *keylimeSite) attestFreshHosts(n node, fleet string) (uuid string) {
 // renewBothHosts checks that attestation continues, and that the agent is not added again. The
 // verifier's restart also shortens its retries from 62 to 14 seconds, for surviveOutage.
 func (s *keylimeSite) renewBothHosts(n node, uuid string) {
-	s.write("/etc/keylime/verifier.conf.d/10-retries.conf", "[verifier]\nmax_retries = 3\n")
+	s.WriteFile("/etc/keylime/verifier.conf.d/10-retries.conf", "[verifier]\nmax_retries = 3\n")
 	for _, m := range []*machine{n.machine, s.machine} {
 		before := s.awaitRisingCount(uuid)
 		m.types("omen-agent renew")
@@ -124,7 +124,7 @@ func (s *keylimeSite) reportUnknownMachine() {
 
 // removeHost checks that omen remove deletes the agent from the verifier and the registrar.
 func (s *keylimeSite) removeHost(n node, uuid string) {
-	s.write("/root/fleet.toml", serverFleet)
+	s.WriteFile("/root/fleet.toml", serverFleet)
 	s.expect(0, "omen remove --yes "+n.name)
 	s.awaitOutput(verifierAgents+uuid, `"code": 404`)
 	s.awaitOutput(registrarAgents+uuid, `"code": 404`)

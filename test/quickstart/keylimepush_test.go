@@ -42,8 +42,8 @@ func (s *keylimeSite) addPushAgentByHand(n node, uuid string) {
 // shortenPushRetries shortens the pause after a failed start from 120 seconds, and the pause after
 // a failed attestation from 60. Faster attempts would exceed the verifier's limit on new sessions.
 func (n node) shortenPushRetries() {
-	n.write("/etc/keylime/agent.conf.d/10-retries.conf", "[agent]\nattestation_interval_seconds = 20\n")
-	n.write("/etc/systemd/system/"+debian.KeylimePushAgent+".d/retries.conf", "[Service]\nRestartSec=10s\n")
+	n.WriteFile("/etc/keylime/agent.conf.d/10-retries.conf", "[agent]\nattestation_interval_seconds = 20\n")
+	n.WriteFile("/etc/systemd/system/"+debian.KeylimePushAgent+".d/retries.conf", "[Service]\nRestartSec=10s\n")
 	n.types("systemctl daemon-reload")
 }
 

@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -54,8 +53,8 @@ func newKeylimeSite(t *testing.T) *keylimeSite {
 	private, public := keyPair(t)
 	s := &keylimeSite{machine: newServer(t, tools, private, tools.Venv), tools: tools, sshKey: public}
 	logOnFailure(s.machine)
-	must.OK(t, debian.Root(s.Root()).LayKeylime(tools.Venv))
-	s.write("/root/policy.json", runtimePolicy(t))
+	must.OK(t, s.RootFS().LayKeylime(tools.Venv))
+	s.WriteFile("/root/policy.json", runtimePolicy(t))
 	s.types("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
 	s.types("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb omen-agent_*.deb")
 	return s

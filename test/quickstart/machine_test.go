@@ -17,7 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -38,7 +37,7 @@ type machine struct {
 	t    *testing.T
 	name string
 	tpm  *tpmsim.TPM
-	*nspawn.Container
+	*nspawn.Fixture
 }
 
 const site = `server {
@@ -61,33 +60,26 @@ func newMachineOf(t *testing.T, tools testnet.Tools, archive, name string, binds
 	tpm, err := tpmsim.DeviceState(t, numbers[name]).Start(tpmsim.Options{})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, tpm.Stop()) })
-	m := &machine{t, name, tpm, &nspawn.Container{
-		Archive: archive, Bridge: bridge, Name: name, Writable: []string{filepath.Dir(tpm.Socket()) + ":/opt/tpm"},
+	m := &machine{t, name, tpm, nspawn.NewFixture(t.Context(), t, tools.Module, &nspawn.Container{
+		Archive: archive, Bridge: bridge, Name: name, Writable: []string{nspawn.TPMBind(tpm)},
 		Binds: append(binds, filepath.Join(tools.Module, "dist/out")+":/root/packages"),
-	}}
-	t.Cleanup(func() { must.OK(t, m.Remove()) })
-	must.OK(t, m.Unpack(t.Context(), tools.Module))
+	})}
 	hosts := "127.0.0.1 localhost\n"
 	for other := range numbers {
 		hosts += fmt.Sprintf("%s %s.example.test %s\n", address(other), other, other)
 	}
-	m.write("/etc/hosts", hosts)
-	m.write("/etc/hostname", name+"\n")
-	m.write("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \"unix:/opt/tpm/"+filepath.Base(tpm.Socket())+"\"\n")
-	m.write("/etc/nginx/conf.d/site.conf", site)
-	m.write("/root/.profile", "")
+	m.WriteFile("/etc/hosts", hosts)
+	m.WriteFile("/etc/hostname", name+"\n")
+	m.WriteFile("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \""+nspawn.TPMDevice(tpm)+"\"\n")
+	m.WriteFile("/etc/nginx/conf.d/site.conf", site)
+	m.WriteFile("/root/.profile", "")
 	return m
-}
-
-func (m *machine) write(path, text string) {
-	m.t.Helper()
-	must.OK(m.t, debian.Root(m.Root()).Write(path, text))
 }
 
 // secret writes a file that root alone reads.
 func (m *machine) secret(path, text string) {
 	m.t.Helper()
-	m.write(path, text)
+	m.WriteFile(path, text)
 	must.OK(m.t, os.Chmod(filepath.Join(m.Root(), path), 0o600))
 	must.OK(m.t, os.Chmod(filepath.Dir(filepath.Join(m.Root(), path)), 0o700))
 }

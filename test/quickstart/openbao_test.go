@@ -53,7 +53,7 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	g.commands = g.commands[1:]
 	g.bao = newMachine(t, tools, "bao", openbaoPackage(t)+":/root/"+path.Base(download[2]))
 	g.bao.secret("/root/.ssh/id_ed25519", private)
-	g.bao.write("/root/tpm-roots.pem", string(tpmsim.TestCA(t).PEM()))
+	g.bao.WriteFile("/root/tpm-roots.pem", string(tpmsim.TestCA(t).PEM()))
 	g.bao.boot()
 	g.bao.types("ln -s packages/*_amd64.deb .")
 	g.terminal = g.bao.openTerminal()
@@ -145,7 +145,7 @@ func TestOpenBaoGuide(t *testing.T) {
 	if output := g.typeThrough("omen apply"); !strings.Contains(output, "ssl_certificate_key") {
 		t.Errorf("omen apply does not print the lines for nginx:\n%s", output)
 	}
-	g.web.write("/root/root.pem", g.bao.types(guideEnvironment+"bao read -field=certificate pki_root/cert/ca"))
+	g.web.WriteFile("/root/root.pem", g.bao.types(guideEnvironment+"bao read -field=certificate pki_root/cert/ca"))
 	g.web.types("openssl verify -CAfile root.pem -verify_hostname web3.example.test -untrusted /etc/nginx/omen/nginx.pem /etc/nginx/omen/nginx.pem")
 	if files := g.filesWithSecrets(); files != "600 /root/.vault-token" {
 		t.Errorf("files with secrets while logged in:\n%s", files)

@@ -43,14 +43,14 @@ func TestPrograms(t *testing.T) {
 	m.types("dpkg --install packages/*_amd64.deb")
 	m.answersYes("omen init --virtual-roots vendor.pem")
 
-	m.write("/root/fleet.toml", programsFleet)
+	m.WriteFile("/root/fleet.toml", programsFleet)
 	said := m.types("omen apply --yes")
 	shows(t, "bao  sha256-fb29aaf4…  mosquitto  the host says: add in a new file /etc/mosquitto/conf.d/omen.conf, then systemctl restart mosquitto.service, since a reload adds no listener:", said)
 	if !strings.Contains(said, "  certfile /etc/ssl/omen/mosquitto/mosquitto.crt\n") {
 		t.Errorf("no line to copy:\n%s", said)
 	}
 
-	m.write("/root/fleet.toml", programsFleet+morePrograms)
+	m.WriteFile("/root/fleet.toml", programsFleet+morePrograms)
 	shows(t, "bao: this machine: this host does not know the program shop\n"+
 		"  hint: this machine says: describe it in /etc/omen-agent/programs/shop.toml, then run the command again. omen-agent programs nginx prints an example",
 		m.types("omen apply --yes 2>&1; [ $? = 1 ]"))
@@ -70,7 +70,7 @@ func TestPrograms(t *testing.T) {
 		m.types("omen apply --yes 2>&1; [ $? = 1 ]"))
 	wantNoRole("the host does not have the unit")
 
-	m.write("/etc/systemd/system/shop.service", shopUnit)
+	m.WriteFile("/etc/systemd/system/shop.service", shopUnit)
 	m.types("systemctl daemon-reload")
 	shows(t, "~ bao  joins again, and is this machine; may have shop.example.test for shop; may have bao.example.test for spire-client", m.types("omen plan; [ $? = 10 ]"))
 	said = m.types("omen apply --yes")

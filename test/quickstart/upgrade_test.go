@@ -50,7 +50,7 @@ func newReleasedFleet(t *testing.T, commit string) releasedFleet {
 	f.bao.sees("bao login "+token, "Success")
 
 	f.install(commit)
-	f.bao.write("/root/fleet.toml", fleetFile)
+	f.bao.WriteFile("/root/fleet.toml", fleetFile)
 	f.bao.types("omen init" + initOptions + " && ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
 	f.bao.types("omen apply --yes --package " + commit + "/omen-agent_*.deb")
 	return f

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -42,10 +43,10 @@ common_name = "tenant.keylime.test"
 func (m *machine) tellsBy(script string) {
 	m.t.Helper()
 	m.write(tellProgram, "#!/bin/sh\n"+script)
-	m.must(os.Chmod(tellProgram, 0o755))
+	must.OK(m.t, os.Chmod(tellProgram, 0o755))
 	m.t.Cleanup(func() {
-		m.must(os.RemoveAll(tellProgram))
-		m.must(os.RemoveAll(toldFile))
+		must.OK(m.t, os.RemoveAll(tellProgram))
+		must.OK(m.t, os.RemoveAll(toldFile))
 	})
 }
 
@@ -61,7 +62,7 @@ func TestAlarmReachesSomebody(t *testing.T) {
 	m := newMachine(t)
 	m.installPackage()
 	m.write("/etc/omen-agent/root.pem", string(m.ca.RootPEM))
-	t.Cleanup(func() { m.must(os.Remove("/etc/omen-agent/root.pem")) })
+	t.Cleanup(func() { must.OK(m.t, os.Remove("/etc/omen-agent/root.pem")) })
 	m.tellsBy(`echo "$1|$OMEN_HOST|$OMEN_LEVEL|$OMEN_KIND|$OMEN_CERTIFICATE|$OMEN_REASON|$NOTIFY_SOCKET|$(cat /proc/self/cgroup)" >>` + toldFile)
 	m.write(configFile, alarmConfig)
 	m.systemctl("daemon-reload")
@@ -71,7 +72,7 @@ func TestAlarmReachesSomebody(t *testing.T) {
 		return strings.Contains(m.run("journalctl", "--no-pager", "_SYSTEMD_INVOCATION_ID="+m.show(agentService, "InvocationID")), "ran the alarm command")
 	})
 	host, err := os.Hostname()
-	m.must(err)
+	must.OK(m.t, err)
 	told := read(t, toldFile)
 	if !strings.HasPrefix(told, "$HOME %n|"+host+`|critical|ca||the CA "Book of Omens root" ends in `) || !strings.Contains(told, ": replace it||") ||
 		!strings.Contains(told, "/system.slice/omen-agent-alarm-") {

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // examine has the installed agent's doctor make one check.
@@ -57,7 +58,7 @@ func TestDoctorOfUnits(t *testing.T) {
 	m := newMachine(t)
 	m.installPackage()
 	m.write("/etc/omen-agent/root.pem", string(m.ca.RootPEM))
-	t.Cleanup(func() { m.must(os.Remove("/etc/omen-agent/root.pem")) })
+	t.Cleanup(func() { must.OK(m.t, os.Remove("/etc/omen-agent/root.pem")) })
 	m.write(configFile, "[pki]\nanchor = \"/etc/omen-agent/root.pem\"\n[[certificate]]\nname = \"tenant\"\nprofile = \"keylime-tenant\"\ncommon_name = \"tenant.keylime.test\"\n")
 	m.dropIn(agentService, lasting)
 	t.Cleanup(func() { m.systemctl("stop", agentService) })
@@ -70,7 +71,7 @@ func TestDoctorOfUnits(t *testing.T) {
 	m.pasted(m.diagnosed("agent-service", doctor.Warning, "it is disabled, and nothing else runs omen-agent renew"))
 	m.diagnosed("agent-service", doctor.OK, "enabled, and active since")
 	m.systemctl("disable", "--now", agentService)
-	m.must(os.RemoveAll("/etc/systemd/system/" + agentService + ".d"))
+	must.OK(m.t, os.RemoveAll("/etc/systemd/system/"+agentService+".d"))
 	m.systemctl("mask", agentService)
 	remedy := m.diagnosed("agent-service", doctor.Warning, "it is masked")
 	m.systemctl("unmask", agentService)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // closed is a file with which people keep a unit from being started.
@@ -24,7 +25,7 @@ var held = map[string]struct {
 }{
 	"by a condition": {
 		func(m *machine) { m.write(closed, "") },
-		func(m *machine) { m.must(os.Remove(closed)) },
+		func(m *machine) { must.OK(m.t, os.Remove(closed)) },
 		"ConditionPathExists=!" + closed,
 	},
 	"by a setting": {
@@ -110,9 +111,9 @@ func TestStoppedDuringItsRestart(t *testing.T) {
 	m.play(webUnit, serving(webFiles, "Environment="+slowKey+"=6s\n"))
 	m.proven(install.ActRestart)
 	stop := exec.Command("/bin/sh", "-c", "until systemctl show "+webUnit+" | grep -q ActiveState=deactivating; do :; done; exec systemctl stop "+webUnit)
-	m.must(stop.Start())
+	must.OK(m.t, stop.Start())
 	m.doubted(install.ActRestart, webUnit+" is not running")
-	m.must(stop.Wait())
+	must.OK(m.t, stop.Wait())
 	m.expect(webUnit, map[string]string{"ActiveState": "inactive", "Job": ""})
 }
 
@@ -158,7 +159,7 @@ func TestIdleBehindItsSocket(t *testing.T) {
 	m.proven(install.ActRestart)
 	m.systemctl("stop", webUnit)
 	m.write("/run/systemd/system/"+socket, "[Socket]\nListenStream="+webAddress+"\n")
-	t.Cleanup(func() { m.systemctl("stop", socket); m.must(os.Remove("/run/systemd/system/" + socket)) })
+	t.Cleanup(func() { m.systemctl("stop", socket); must.OK(m.t, os.Remove("/run/systemd/system/"+socket)) })
 	m.systemctl("daemon-reload")
 	m.systemctl("start", socket)
 	m.doubted(install.ActRestart, webUnit+" is not running")
@@ -179,9 +180,9 @@ func TestStartedSince(t *testing.T) {
 			m.systemctl("start", webUnit)
 		}
 		_, err := m.installer.Served(t.Context(), []install.Item{item})
-		m.must(err)
+		must.OK(m.t, err)
 		set, err := m.installer.Current()
-		m.must(err)
+		must.OK(m.t, err)
 		if len(set.Doubts) == 0 != start {
 			t.Errorf("started %v, doubts %v", start, set.Doubts)
 		}

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -48,7 +49,7 @@ func withAgent(t *testing.T, tables string) *machine {
 	m := newMachine(t)
 	m.installPackage()
 	m.write("/etc/omen-agent/root.pem", string(m.ca.RootPEM))
-	t.Cleanup(func() { m.must(os.Remove("/etc/omen-agent/root.pem")) })
+	t.Cleanup(func() { must.OK(m.t, os.Remove("/etc/omen-agent/root.pem")) })
 	m.write(configFile, "[pki]\nanchor = \"/etc/omen-agent/root.pem\"\n[[certificate]]\nname = \"tenant\"\nprofile = \"keylime-tenant\"\n"+
 		"common_name = \"tenant.keylime.test\"\n"+tables)
 	t.Cleanup(func() { m.systemctl("stop", agentService, unsealService) })

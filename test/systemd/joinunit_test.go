@@ -7,6 +7,8 @@ package systemd
 import (
 	"os"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // No package enables the unit of a waiting join. Removal stops and disables it.
@@ -32,6 +34,6 @@ func TestJoinUnitOfPackages(t *testing.T) {
 		if _, err := os.Lstat(link); err == nil {
 			t.Errorf("%s leaves %s", p.program, link)
 		}
-		m.must(os.RemoveAll(running))
+		must.OK(m.t, os.RemoveAll(running))
 	}
 }

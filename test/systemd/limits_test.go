@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // play makes a unit of the test's own. It is gone after the test.
@@ -25,11 +26,11 @@ func (m *machine) play(unit, text string) service.Controller {
 	m.systemctl("daemon-reload")
 	m.t.Cleanup(func() {
 		m.systemctl("stop", unit)
-		m.must(os.Remove(path))
+		must.OK(m.t, os.Remove(path))
 		m.systemctl("daemon-reload")
 	})
 	s, err := service.Find(m.t.Context(), service.Spec{Root: "/", Unit: unit})
-	m.must(err)
+	must.OK(m.t, err)
 	m.t.Cleanup(s.Close)
 	return s
 }
@@ -60,7 +61,7 @@ TimeoutStopSec=2min
 	m.systemctl("start", "omen-slow.service")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	m.must(s.Restart(ctx))
+	must.OK(m.t, s.Restart(ctx))
 	if _, err := os.Stat(notes + "/ended"); err != nil {
 		t.Errorf("it was killed: %v", err)
 	}
@@ -90,11 +91,11 @@ func TestOneshotThatRemains(t *testing.T) {
 	m := newMachine(t)
 	s := m.play("omen-once.service", "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/true\n")
 	m.isNow(s, service.Stopped)
-	m.must(s.Restart(t.Context()))
-	m.must(s.Alive(t.Context()))
+	must.OK(m.t, s.Restart(t.Context()))
+	must.OK(m.t, s.Alive(t.Context()))
 	m.isNow(s, service.Running)
 	before := service.Now()
-	m.must(s.Restart(t.Context()))
+	must.OK(m.t, s.Restart(t.Context()))
 	if started, err := s.Started(t.Context(), before); err != nil || !started {
 		t.Errorf("started again: %t, %v", started, err)
 	}
@@ -141,8 +142,8 @@ func TestConditionsThatDoNotHoldAnyMore(t *testing.T) {
 	holds()
 	m.write(notes+"/100% closed", "")
 	holds("ConditionPathExists=!" + notes + "/100% closed")
-	m.must(os.Remove(notes + "/100% closed"))
-	m.must(os.Remove(notes + "/needed"))
+	must.OK(m.t, os.Remove(notes+"/100% closed"))
+	must.OK(m.t, os.Remove(notes+"/needed"))
 	holds("AssertPathExists=" + notes + "/needed")
 	m.systemctl("stop", "omen-conditions.service")
 	holds() // it may be that a renewal makes them hold
@@ -155,11 +156,11 @@ func TestConditionsThatDoNotHoldAnyMore(t *testing.T) {
 func TestDynamicUser(t *testing.T) {
 	m := newMachine(t)
 	m.write(notes+"/key", "secret")
-	m.must(os.Chmod(notes+"/key", 0o600))
+	must.OK(m.t, os.Chmod(notes+"/key", 0o600))
 	const unit = "omen-dynamic.service"
 	find := func() service.Controller {
 		s, err := service.Find(t.Context(), service.Spec{Root: "/", Unit: unit})
-		m.must(err)
+		must.OK(m.t, err)
 		t.Cleanup(s.Close)
 		return s
 	}
@@ -176,7 +177,7 @@ func TestDynamicUser(t *testing.T) {
 	if want := fmt.Sprintf("Uid:\t%d\t", s.Account().UID); s.Account().UID == 0 || !strings.Contains(status, want) {
 		t.Errorf("it runs as %+v, and not %q", s.Account(), want)
 	}
-	m.must(s.Startable(t.Context(), []string{notes + "/key"}))
+	must.OK(m.t, s.Startable(t.Context(), []string{notes + "/key"}))
 	if err := s.Startable(t.Context(), []string{notes + "/other"}); !errors.Is(err, service.ErrCannotStart) {
 		t.Errorf("what it cannot see: %v", err)
 	}

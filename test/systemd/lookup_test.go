@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestUnitsAreFound looks every unit up as install does.
@@ -34,7 +35,7 @@ func TestUnitsAreFound(t *testing.T) {
 func (m *machine) find(spec service.Spec) service.Controller {
 	m.t.Helper()
 	found, err := service.Find(m.t.Context(), spec)
-	m.must(err)
+	must.OK(m.t, err)
 	m.t.Cleanup(found.Close)
 	return found
 }

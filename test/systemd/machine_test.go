@@ -22,6 +22,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testca"
 )
@@ -73,9 +74,9 @@ func (m *machine) clean() {
 	}
 	for _, pattern := range ours {
 		found, err := filepath.Glob(pattern)
-		m.must(err)
+		must.OK(m.t, err)
 		for _, path := range found {
-			m.must(os.RemoveAll(path))
+			must.OK(m.t, os.RemoveAll(path))
 		}
 	}
 	// Before our time the agent speaks plain HTTP; the real one would make itself
@@ -85,17 +86,10 @@ func (m *machine) clean() {
 	m.systemctl("reset-failed")
 }
 
-func (m *machine) must(err error) {
-	m.t.Helper()
-	if err != nil {
-		m.t.Fatal(err)
-	}
-}
-
 func (m *machine) write(path, text string) {
 	m.t.Helper()
-	m.must(os.MkdirAll(filepath.Dir(path), 0o755))
-	m.must(os.WriteFile(path, []byte(text), 0o644))
+	must.OK(m.t, os.MkdirAll(filepath.Dir(path), 0o755))
+	must.OK(m.t, os.WriteFile(path, []byte(text), 0o644))
 }
 
 // dropIn adds settings to a unit.
@@ -145,7 +139,7 @@ func (m *machine) listens(unit string) {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), 30*time.Second)
 	defer cancel()
-	m.must(probe.Ready(ctx, address(unit), nil))
+	must.OK(m.t, probe.Ready(ctx, address(unit), nil))
 }
 
 func address(unit string) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[unit])) }
@@ -219,7 +213,7 @@ func (m *machine) renew(items ...install.Item) outcome {
 	if err != nil {
 		result.back = change.RollBack(ctx)
 	}
-	m.must(change.Close())
+	must.OK(m.t, change.Close())
 	return result
 }
 
@@ -235,7 +229,7 @@ func (m *machine) renewed(items ...install.Item) {
 func (m *machine) served(unit string) string {
 	m.t.Helper()
 	conn, err := tls.Dial("tcp", address(unit), &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: pool(m.ca), ServerName: "127.0.0.1"})
-	m.must(err)
+	must.OK(m.t, err)
 	defer conn.Close()
 	return probe.Serial(conn.ConnectionState().PeerCertificates[0])
 }
@@ -243,7 +237,7 @@ func (m *machine) served(unit string) string {
 func (m *machine) installed(name string) string {
 	m.t.Helper()
 	set, err := m.installer.Current()
-	m.must(err)
+	must.OK(m.t, err)
 	for _, certificate := range set.Certificates {
 		if certificate.Name == name {
 			return certificate.Serial

@@ -8,6 +8,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestRestartWhileTheAgentStarts: a service that is ordered after the agent's unit is
@@ -19,7 +21,7 @@ func TestRestartWhileTheAgentStarts(t *testing.T) {
 	m.write(unit, "[Unit]\nBefore="+registrarUnit+"\n[Service]\nType=oneshot\nExecStart=/bin/sleep 300\n")
 	t.Cleanup(func() {
 		m.systemctl("stop", agentService)
-		m.must(os.Remove(unit))
+		must.OK(m.t, os.Remove(unit))
 		m.systemctl("daemon-reload")
 	})
 	m.systemctl("daemon-reload")

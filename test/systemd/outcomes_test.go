@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The program of the tests below is a unit of a person's own, with a certificate of
@@ -52,7 +53,7 @@ func (m *machine) deliver(action string) *install.Delivery {
 	m.t.Helper()
 	order := install.Order{Installer: m.installer, Items: []install.Item{m.webItem(action)}}
 	all, err := install.Deliver(m.t.Context(), []install.Order{order}, func(install.Stage) {})
-	m.must(err)
+	must.OK(m.t, err)
 	return all[0]
 }
 
@@ -72,7 +73,7 @@ func (m *machine) doubted(action string, words ...string) {
 		m.t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
 	}
 	set, err := m.installer.Current()
-	m.must(err)
+	must.OK(m.t, err)
 	if len(set.Doubts) != 1 || set.Unproven {
 		m.t.Fatalf("%+v", set)
 	}
@@ -89,9 +90,9 @@ func (m *machine) undoubted(action string) {
 	m.t.Helper()
 	m.servesWeb()
 	findings, err := m.installer.Served(m.t.Context(), []install.Item{m.webItem(action)})
-	m.must(err)
+	must.OK(m.t, err)
 	set, err := m.installer.Current()
-	m.must(err)
+	must.OK(m.t, err)
 	if len(findings) != 1 || findings[0].Err != nil || len(set.Doubts) > 0 {
 		m.t.Errorf("found %+v, doubts %v", findings, set.Doubts)
 	}
@@ -194,7 +195,7 @@ func TestServiceThatDoesNotComeBack(t *testing.T) {
 	m.raiseFlag()
 	m.proven(install.ActRestart)
 	serial := m.installed("web")
-	m.must(os.Remove(flag))
+	must.OK(m.t, os.Remove(flag))
 	began := time.Now()
 	if d := m.deliver(install.ActRestart); d.Err == nil || d.RolledBack || !strings.Contains(d.Err.Error(), webUnit+" did not come back") {
 		t.Fatalf("%v, rolled back %v", d.Err, d.RolledBack)
@@ -203,7 +204,7 @@ func TestServiceThatDoesNotComeBack(t *testing.T) {
 		t.Errorf("it is known after %s", took)
 	}
 	set, err := m.installer.Current()
-	m.must(err)
+	must.OK(m.t, err)
 	if len(set.Down) != 1 || m.installed("web") != serial {
 		t.Errorf("%+v", set)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -31,7 +32,7 @@ var unitStates = map[string]func(m *machine){
 func (m *machine) listenOutside(pair *tls.Certificate) {
 	m.t.Helper()
 	listener, err := net.Listen("tcp", webAddress)
-	m.must(err)
+	must.OK(m.t, err)
 	m.t.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
@@ -46,14 +47,14 @@ func (m *machine) listenOutside(pair *tls.Certificate) {
 func (m *machine) serveInstalledOutside() {
 	m.t.Helper()
 	pair, err := tls.LoadX509KeyPair(webFolder+"/web.crt", webFolder+"/web.key")
-	m.must(err)
+	must.OK(m.t, err)
 	m.listenOutside(&pair)
 }
 
 func (m *machine) serveForeignOutside() {
 	m.t.Helper()
 	pair, err := tls.X509KeyPair(testca.New(m.t, "foreign").Issue(m.t, testca.Want{Name: "other.test", Usages: testca.Server()}))
-	m.must(err)
+	must.OK(m.t, err)
 	m.listenOutside(&pair)
 }
 
@@ -97,12 +98,12 @@ func (m *machine) wantPortAlarm(want bool) {
 	m.t.Helper()
 	items := []install.Item{m.webItem(install.ActReload)}
 	findings, err := m.installer.CheckPorts(m.t.Context(), items)
-	m.must(err)
+	must.OK(m.t, err)
 	if len(findings) != 1 || findings[0].Err == nil || findings[0].PortClosed() == want {
 		m.t.Errorf("status finds %+v", findings)
 	}
 	answers, err := m.installer.Ask(m.t.Context(), items)
-	m.must(err)
+	must.OK(m.t, err)
 	if (len(answers.Unverified) == 1) != want {
 		m.t.Errorf("the daemon finds %+v", answers)
 	}

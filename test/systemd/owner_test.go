@@ -15,13 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // keyRights describes the key that the program reads.
 func (m *machine) keyRights() string {
 	m.t.Helper()
 	info, err := os.Stat(webFolder + "/web.key")
-	m.must(err)
+	must.OK(m.t, err)
 	stat := info.Sys().(*syscall.Stat_t)
 	return fmt.Sprintf("%d:%d %o", stat.Uid, stat.Gid, info.Mode().Perm())
 }
@@ -36,7 +37,7 @@ func (m *machine) allow(name string) {
 		text = binary.LittleEndian.AppendUint16(text, uint16(e[1]))
 		text = binary.LittleEndian.AppendUint32(text, e[2])
 	}
-	m.must(unix.Setxattr(name, "system.posix_acl_access", text, 0))
+	must.OK(m.t, unix.Setxattr(name, "system.posix_acl_access", text, 0))
 }
 
 // TestServiceThatBecomesAnotherUser: a unit without User= starts as root, becomes its own user and

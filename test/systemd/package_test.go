@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // packageFile is the agent's package, inside.
@@ -36,7 +38,7 @@ func (m *machine) installPackage() {
 func (m *machine) purgePackage() {
 	m.t.Helper()
 	for _, path := range []string{configFile, "/etc/systemd/system/" + agentService + ".d", "/etc/systemd/system/" + unsealService + ".d"} {
-		m.must(os.RemoveAll(path))
+		must.OK(m.t, os.RemoveAll(path))
 	}
 	m.run("dpkg", "--purge", "omen-agent")
 }
@@ -56,7 +58,7 @@ func (m *machine) packaged() []string {
 			found[path] = true
 			return err
 		})
-		m.must(err)
+		must.OK(m.t, err)
 	}
 	return slices.Sorted(maps.Keys(found))
 }
@@ -82,7 +84,7 @@ func TestPackage(t *testing.T) {
 	if state := m.show(agentService, "LoadState"); state != "not-found" {
 		t.Errorf("after removal the unit is %s", state)
 	}
-	m.must(os.Remove(configFile))
+	must.OK(m.t, os.Remove(configFile))
 	m.run("dpkg", "--purge", "omen-agent")
 	if after := m.packaged(); !slices.Equal(before, after) {
 		t.Errorf("left: %v; gone: %v", without(after, before), without(before, after))
@@ -149,7 +151,7 @@ unit = "a.service\nExecStart=/bin/true"
 		})
 	}
 	later := time.Now().Add(time.Minute)
-	m.must(os.Chtimes(configFile, later, later))
+	must.OK(m.t, os.Chtimes(configFile, later, later))
 	m.expect(agentService, map[string]string{"NeedDaemonReload": "yes"})
 	m.write(configFile, "[[certificate]\n") // does not keep the system from reading units
 	m.systemctl("daemon-reload")

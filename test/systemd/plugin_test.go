@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The package of OpenBao's plugin, in both formats, and where it lays the program.
@@ -22,7 +24,7 @@ const (
 // its configuration names stays, and the program that a mount may run.
 func TestPluginRemoved(t *testing.T) {
 	m := newMachine(t)
-	t.Cleanup(func() { m.must(os.RemoveAll("/usr/lib/openbao")) })
+	t.Cleanup(func() { must.OK(m.t, os.RemoveAll("/usr/lib/openbao")) })
 	for _, commands := range []string{
 		"dpkg --install FILE.deb; dpkg --remove NAME; dpkg --purge NAME",
 		"dpkg --install FILE.deb; dpkg --purge NAME",
@@ -35,7 +37,7 @@ func TestPluginRemoved(t *testing.T) {
 			t.Errorf("%s: left %v, %v\n%s", commands, programs, err, said)
 		}
 		for _, program := range programs {
-			m.must(os.Remove(program))
+			must.OK(m.t, os.Remove(program))
 		}
 	}
 	m.run("sh", "-ec", "dpkg --install "+pluginFile+".deb; dpkg --remove "+pluginPackage+"; rm "+pluginFolder+"/openbao*; dpkg --purge "+pluginPackage)

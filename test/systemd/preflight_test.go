@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // barred are ways in which the registrar, which runs, could not come back. Each has a
@@ -48,16 +49,16 @@ var barred = map[string]struct {
 	"a program for root only": {
 		func(m *machine) {
 			m.write("/usr/local/bin/keylime_registrar", "#!/bin/sh\n")
-			m.must(os.Chmod("/usr/local/bin/keylime_registrar", 0o700))
-			m.t.Cleanup(func() { m.must(os.Remove("/usr/local/bin/keylime_registrar")) })
+			must.OK(m.t, os.Chmod("/usr/local/bin/keylime_registrar", 0o700))
+			m.t.Cleanup(func() { must.OK(m.t, os.Remove("/usr/local/bin/keylime_registrar")) })
 			m.dropIn(registrarUnit, "[Service]\nExecStart=\nExecStart=/usr/local/bin/keylime_registrar\n")
 		},
 		service.ErrCannotStart, "as user keylime: permission denied",
 	},
 	"a folder on the way": {
 		func(m *machine) {
-			m.must(os.Chmod("/etc/ssl", 0o700))
-			m.t.Cleanup(func() { m.must(os.Chmod("/etc/ssl", 0o755)) })
+			must.OK(m.t, os.Chmod("/etc/ssl", 0o700))
+			m.t.Cleanup(func() { must.OK(m.t, os.Chmod("/etc/ssl", 0o755)) })
 		},
 		install.ErrUnreadable, "/etc/keylime/certs/registrar.key as user keylime: permission denied",
 	},
@@ -115,8 +116,8 @@ func TestUnitBehindItsSet(t *testing.T) {
 	m := newMachine(t)
 	m.renewed(m.knownAgent())
 	change, err := m.installer.Install(t.Context(), []install.Item{m.knownAgent()})
-	m.must(err)
-	m.must(change.Close()) // the agent was ended before the restart
+	must.OK(m.t, err)
+	must.OK(m.t, change.Close()) // the agent was ended before the restart
 	for _, want := range [][]string{{"agent"}, nil} {
 		behind, err := m.installer.Behind(t.Context(), []install.Item{m.knownAgent()})
 		if err != nil || !slices.Equal(behind, want) {
@@ -143,16 +144,16 @@ func TestStrangerAtThePortOfAStoppedUnit(t *testing.T) {
 		return other, found[0].Err
 	}
 	change, err := m.installer.Install(t.Context(), []install.Item{m.knownAgent()})
-	m.must(err)
-	m.must(change.Close()) // the agent was ended before the restart
+	must.OK(m.t, err)
+	must.OK(m.t, change.Close()) // the agent was ended before the restart
 	if other, err := wrong(); other == nil {
 		t.Errorf("the service runs with another set: %v", err)
 	}
 	m.systemctl("stop", agentUnit)
 	listener, err := net.Listen("tcp", address(agentUnit))
-	m.must(err)
+	must.OK(m.t, err)
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
-	m.must(server.Listener.Close())
+	must.OK(m.t, server.Listener.Close())
 	server.Listener, server.Config.ErrorLog = listener, log.New(io.Discard, "", 0)
 	server.StartTLS()
 	defer server.Close()
@@ -203,7 +204,7 @@ func TestReload(t *testing.T) {
 	m.write("/run/systemd/system/"+reloading, "[Service]\nExecStart="+part("witnessing")+"\n"+reload)
 	t.Cleanup(func() {
 		m.systemctl("stop", reloading)
-		m.must(os.Remove("/run/systemd/system/" + reloading))
+		must.OK(m.t, os.Remove("/run/systemd/system/"+reloading))
 		m.systemctl("daemon-reload")
 	})
 	m.systemctl("daemon-reload")
@@ -212,22 +213,22 @@ func TestReload(t *testing.T) {
 
 	found := m.find(service.Spec{Root: "/", Unit: reloading})
 	id := m.show(reloading, "InvocationID")
-	m.must(found.Reload(t.Context(), service.Reload{}))
+	must.OK(m.t, found.Reload(t.Context(), service.Reload{}))
 	m.await("HUP has come", func() bool { text, err := os.ReadFile(witnessed); return err == nil && string(text) == "hangup\n" })
 	if m.show(reloading, "InvocationID") != id {
 		t.Error("it was restarted")
 	}
-	m.must(found.Reload(t.Context(), service.Reload{Command: []string{"/usr/bin/systemctl", "kill", "--signal=USR1", reloading}}))
+	must.OK(m.t, found.Reload(t.Context(), service.Reload{Command: []string{"/usr/bin/systemctl", "kill", "--signal=USR1", reloading}}))
 	m.await("USR1 has come", func() bool {
 		text, err := os.ReadFile(witnessed)
 		return err == nil && strings.HasSuffix(string(text), "user defined signal 1\n")
 	})
 
-	m.must(os.Remove(witnessed))
+	must.OK(m.t, os.Remove(witnessed))
 	m.dropIn(agentUnit, "[Service]\nExecStartPost="+part("witness")+"\n"+reload)
 	m.start(agentUnit)
 	id = m.show(agentUnit, "InvocationID")
-	m.must(m.find(service.Spec{Root: "/", Unit: agentUnit}).Reload(t.Context(), service.Reload{}))
+	must.OK(m.t, m.find(service.Spec{Root: "/", Unit: agentUnit}).Reload(t.Context(), service.Reload{}))
 	if m.show(agentUnit, "InvocationID") == id {
 		t.Error("the agent was not restarted")
 	}

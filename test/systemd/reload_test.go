@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -67,7 +68,7 @@ func TestReloadOutsideSandbox(t *testing.T) {
 	m.runs(agentService, t.Name())
 	m.expect(agentService, map[string]string{"ProtectSystem": "yes", "NoNewPrivileges": "yes", "PrivateDevices": "yes", "ProtectProc": "default"})
 	text, err := os.ReadFile(pids)
-	m.must(err)
+	must.OK(m.t, err)
 	all := strings.Fields(string(text))
 	if len(all) != 2 || !alive(all[0]) || !alive(all[1]) {
 		t.Errorf("what the command left running has ended: %v", all)
@@ -83,13 +84,13 @@ func (m *machine) layReloads() {
 	made := []string{"/srv/reload", "/etc/omen-reloaded", "/usr/omen-reloaded", "/srv/omen-reloaded"}
 	m.t.Cleanup(func() {
 		for _, path := range made {
-			m.must(os.RemoveAll(path))
+			must.OK(m.t, os.RemoveAll(path))
 		}
 	})
 	for name, text := range reloads {
 		path := filepath.Join("/srv/reload", name)
 		m.write(path, text)
-		m.must(os.Chmod(path, 0o755))
+		must.OK(m.t, os.Chmod(path, 0o755))
 	}
 }
 
@@ -101,7 +102,7 @@ func (m *machine) playTold() {
 	m.run("systemd-run", "--unit="+unit, "--uid=nobody", "/bin/bash", "-c", "exec -a 'web: master' sleep 1000")
 	m.t.Cleanup(func() {
 		m.systemctl("stop", unit)
-		m.must(os.RemoveAll(toldPID))
+		must.OK(m.t, os.RemoveAll(toldPID))
 	})
 	pid := m.show(unit, "MainPID")
 	m.await("it runs", func() bool {

@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 var allUnits = []string{verifierUnit, registrarUnit, agentUnit}
@@ -63,9 +64,9 @@ func TestUnitsServeWhatIsInstalled(t *testing.T) {
 func (m *machine) ownedByKeylime(path string) {
 	m.t.Helper()
 	info, err := os.Stat(path)
-	m.must(err)
+	must.OK(m.t, err)
 	owner, err := user.Lookup("keylime")
-	m.must(err)
+	must.OK(m.t, err)
 	if uid := strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Uid)); uid != owner.Uid || info.Mode().Perm() != 0o600 {
 		m.t.Errorf("%s: user %s, mode %o", path, uid, info.Mode().Perm())
 	}
@@ -85,7 +86,7 @@ func (m *machine) replacedWhole(old []string) {
 		}
 	}
 	signals, err := os.ReadFile(witnessed)
-	m.must(err)
+	must.OK(m.t, err)
 	if string(signals) != "terminated\n" {
 		m.t.Errorf("signals in the verifier's group: %q", signals)
 	}
@@ -100,7 +101,7 @@ func (m *machine) inOrder(units ...string) {
 	var last int64
 	for _, unit := range units {
 		since, err := strconv.ParseInt(m.show(unit, "ActiveEnterTimestampMonotonic"), 10, 64)
-		m.must(err)
+		must.OK(m.t, err)
 		if since <= last {
 			m.t.Errorf("%s became active at %d, the one before it at %d", unit, since, last)
 		}

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/rival"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -24,7 +25,7 @@ const seedTimer = "renew-keylime-certs.timer"
 func (m *machine) search() []rival.Rival {
 	m.t.Helper()
 	found, err := rival.Search{Folders: []string{keylime.CertsDir}, Mounts: []string{"pki_int"}, Active: service.ActiveUnits}.Find(m.t.Context())
-	m.must(err)
+	must.OK(m.t, err)
 	return found
 }
 
@@ -33,9 +34,9 @@ func (m *machine) search() []rival.Rival {
 func (m *machine) layRenewal() {
 	m.t.Helper()
 	r, err := testnet.ReadSeedRenewal()
-	m.must(err)
+	must.OK(m.t, err)
 	m.write(testnet.SeedScriptFile, string(r.Script))
-	m.must(os.Chmod(testnet.SeedScriptFile, 0o755))
+	must.OK(m.t, os.Chmod(testnet.SeedScriptFile, 0o755))
 	m.write(testnet.SeedServiceFile, string(r.Service))
 	// Persistent=true would start it at once where it should have run before.
 	stamp := "/var/lib/systemd/timers/stamp-" + seedTimer
@@ -45,7 +46,7 @@ func (m *machine) layRenewal() {
 	m.t.Cleanup(func() {
 		m.systemctl("disable", "--now", seedTimer)
 		for _, path := range []string{testnet.SeedScriptFile, testnet.SeedServiceFile, testnet.SeedTimerFile, stamp} {
-			m.must(os.Remove(path))
+			must.OK(m.t, os.Remove(path))
 		}
 		m.systemctl("daemon-reload")
 	})
@@ -101,7 +102,7 @@ func TestOwnUnitsAreNoRivals(t *testing.T) {
 	} {
 		path := filepath.Join("/etc/systemd/system", name)
 		m.write(path, text)
-		t.Cleanup(func() { m.must(os.Remove(path)) })
+		t.Cleanup(func() { must.OK(m.t, os.Remove(path)) })
 	}
 	m.systemctl("daemon-reload")
 	m.systemctl("enable", "--now", "omen-renew.timer")

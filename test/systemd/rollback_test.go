@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 )
 
@@ -149,7 +150,7 @@ func (m *machine) startInVain(unit string) {
 	m.systemctl("start", "--no-block", unit)
 	ctx, cancel := context.WithTimeout(m.t.Context(), 10*time.Second)
 	defer cancel()
-	m.must(nspawn.Await(ctx, func() error {
+	must.OK(m.t, nspawn.Await(ctx, func() error {
 		if state := m.show(unit, "SubState"); state != "auto-restart" {
 			return errors.New(unit + " is " + state)
 		}
@@ -184,7 +185,7 @@ func TestRollBackAfterTheEnd(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	change, err := m.installer.Install(ctx, []install.Item{m.agentItem()})
-	m.must(err)
+	must.OK(m.t, err)
 	timer := time.AfterFunc(time.Second, cancel)
 	defer timer.Stop()
 	if err := change.Reload(ctx); !errors.Is(err, context.Canceled) {
@@ -193,7 +194,7 @@ func TestRollBackAfterTheEnd(t *testing.T) {
 	if err := change.RollBack(ctx); err != nil {
 		t.Errorf("the way back failed: %v", err)
 	}
-	m.must(change.Close())
+	must.OK(m.t, change.Close())
 	m.expect(agentUnit, map[string]string{"ActiveState": "active", "SubState": "running"})
 	if m.served(agentUnit) != serial {
 		t.Error("the old certificate is not back")

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // rpmFile is the agent's package of the other format, inside.
@@ -20,8 +22,8 @@ const rpmFile = "/opt/omen/omen-agent.rpm"
 func TestRPM(t *testing.T) {
 	const preset, running = "/etc/systemd/system-preset/10-test.preset", "/run/systemd/system/" + agentService + ".d"
 	m := newMachine(t)
-	m.must(os.MkdirAll("/etc/systemd/system-preset", 0o755))
-	t.Cleanup(func() { m.must(os.RemoveAll("/etc/systemd/system-preset")) })
+	must.OK(m.t, os.MkdirAll("/etc/systemd/system-preset", 0o755))
+	t.Cleanup(func() { must.OK(m.t, os.RemoveAll("/etc/systemd/system-preset")) })
 	m.run("rpm", "--query", "--all") // makes its books
 	before := m.packaged()
 	for word, state := range map[string]string{"enable": "enabled", "disable": "disabled"} {
@@ -40,10 +42,10 @@ func TestRPM(t *testing.T) {
 		if state := m.show(agentService, "ActiveState"); state != "inactive" {
 			t.Errorf("%s: after removal the unit is %s", word, state)
 		}
-		m.must(os.RemoveAll(running))
+		must.OK(m.t, os.RemoveAll(running))
 		m.systemctl("daemon-reload")
 		m.expect(agentService, map[string]string{"LoadState": "not-found"})
-		m.must(os.Remove(preset))
+		must.OK(m.t, os.Remove(preset))
 		left := slices.DeleteFunc(without(m.packaged(), before), func(path string) bool { return !strings.Contains(path, "omen") })
 		if len(left) > 0 { // beside folders that distributions have, and Debian not
 			t.Errorf("%s: left %v", word, left)

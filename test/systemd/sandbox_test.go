@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
@@ -107,13 +108,13 @@ func TestAgentSandbox(t *testing.T) {
 	}
 	for path, user := range keys {
 		found, err := filepath.Glob(path)
-		m.must(err)
+		must.OK(m.t, err)
 		if len(found) != 1 {
 			t.Errorf("%s: %v", path, found)
 			continue
 		}
 		info, err := os.Stat(found[0])
-		m.must(err)
+		must.OK(m.t, err)
 		if stat, ok := info.Sys().(*syscall.Stat_t); !ok || stat.Uid != user || info.Mode().Perm() != 0o600 {
 			t.Errorf("%s: %v", found[0], info.Sys())
 		}
@@ -125,11 +126,11 @@ func (m *machine) layPlaces() {
 	m.t.Helper()
 	for _, place := range places {
 		_, before := os.Stat(place)
-		m.must(os.MkdirAll(place, 0o755))
+		must.OK(m.t, os.MkdirAll(place, 0o755))
 		m.t.Cleanup(func() {
-			m.must(os.RemoveAll(place + "/" + placeSet))
+			must.OK(m.t, os.RemoveAll(place+"/"+placeSet))
 			if before != nil {
-				m.must(os.RemoveAll(place))
+				must.OK(m.t, os.RemoveAll(place))
 			}
 		})
 	}
@@ -142,8 +143,8 @@ func (m *machine) restorePlaces() {
 	m.await("the first certificates are there", func() bool { _, err := os.Stat(firstDone); return err == nil })
 	for _, folder := range []string{"/data", "/srv/web server", "/opt/" + placeSet, "/usr/local/etc"} {
 		m.run("cp", "-a", folder, folder+".kept")
-		m.must(os.RemoveAll(folder))
-		m.must(os.Rename(folder+".kept", folder))
+		must.OK(m.t, os.RemoveAll(folder))
+		must.OK(m.t, os.Rename(folder+".kept", folder))
 	}
 	m.run("mount", "-t", "tmpfs", "disk", late)
 	m.t.Cleanup(func() { m.run("umount", late) })
@@ -157,7 +158,7 @@ func (m *machine) layDevice() {
 	m.run("mount", "--bind", "/dev/null", tpmNode)
 	m.t.Cleanup(func() {
 		m.run("umount", tpmNode)
-		m.must(os.Remove(tpmNode))
+		must.OK(m.t, os.Remove(tpmNode))
 	})
 }
 
@@ -166,7 +167,7 @@ const tpmNode = "/dev/tpmrm0"
 func (m *machine) uid(name string) uint32 {
 	m.t.Helper()
 	info, err := os.Stat("/var/lib/" + name)
-	m.must(err)
+	must.OK(m.t, err)
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		m.t.Fatal("no owner")
@@ -255,9 +256,9 @@ func TestUnsealSandbox(t *testing.T) {
 	m.renewed(sealedBy(m.item("registrar", keylime.Registrar)))
 	m.allow(keylime.CertsDir + "/registrar.key")
 	_, err := m.installer.Repair() // as omen-agent run does every ten minutes
-	m.must(err)
+	must.OK(m.t, err)
 	m.systemctl("stop", registrarUnit)
-	m.must(os.RemoveAll(install.DefaultRunDir)) // as a reboot does
+	must.OK(m.t, os.RemoveAll(install.DefaultRunDir)) // as a reboot does
 	m.layPlaces()
 	m.runs(unsealService, t.Name())
 	m.start(registrarUnit)
@@ -268,7 +269,7 @@ func TestUnsealSandbox(t *testing.T) {
 		t.Errorf("%v, %v", info, err)
 	}
 	key, err := filepath.EvalSymlinks(keylime.CertsDir + "/registrar.key") // others may not pass /etc/keylime
-	m.must(err)
+	must.OK(m.t, err)
 	m.run("setpriv", "--reuid=daemon", "--regid=daemon", "--clear-groups", "cat", key)
 }
 

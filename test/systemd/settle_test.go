@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // lateUnit handles the signal of its reload a moment after its start, as lighttpd does.
@@ -26,9 +27,9 @@ func TestReloadAfterStart(t *testing.T) {
 	m.systemctl("start", unit)
 	t.Cleanup(func() { m.systemctl("stop", unit) })
 	s, err := service.Find(t.Context(), service.Spec{Root: "/", Unit: unit})
-	m.must(err)
+	must.OK(m.t, err)
 	defer s.Close()
-	m.must(s.Reload(t.Context(), service.Reload{}))
+	must.OK(m.t, s.Reload(t.Context(), service.Reload{}))
 	m.await("the service is reloaded", func() bool { _, err := os.Stat(notes + "/heard"); return err == nil })
 	m.expect(unit, map[string]string{"ActiveState": "active", "NRestarts": "0"})
 }

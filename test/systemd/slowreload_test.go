@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // restartStack is between a stop and a start until the test lets it go on.
@@ -35,7 +36,7 @@ func TestReloadOutlivesTheAgent(t *testing.T) {
 	m := newMachine(t)
 	m.installPackage()
 	m.write(how.Command[0], restartStack)
-	m.must(os.Chmod(how.Command[0], 0o755))
+	must.OK(m.t, os.Chmod(how.Command[0], 0o755))
 	m.write(configFile, strings.ReplaceAll(reloadConfig, "/srv/reload/leaves", how.Command[0]))
 	m.begins(agentService, t.Name())
 	m.await("the command runs", func() bool { text, err := os.ReadFile(pids); return err == nil && len(text) > 0 })
@@ -67,9 +68,9 @@ func TestSlowReloadWithCredentials(t *testing.T) {
 	items[0].Files.Owner = "root"
 	items[0].Service.Reload = []string{"/bin/sh", "-c", "until [ -e " + flag + " ]; do sleep 0.1; done; systemctl restart " + webUnit}
 	all, err := install.Deliver(t.Context(), []install.Order{{Installer: m.installer, Items: items}}, func(install.Stage) {})
-	m.must(err)
+	must.OK(m.t, err)
 	m.raiseFlag()
-	m.must(errors.Join(all[0].Err, m.installer.AwaitReload(t.Context(), items)))
+	must.OK(m.t, errors.Join(all[0].Err, m.installer.AwaitReload(t.Context(), items)))
 	if d, err := m.installer.Resume(t.Context(), items, func(install.Stage) {}); err != nil || d == nil || d.Err != nil {
 		t.Fatalf("%+v, %v", d, err)
 	}

@@ -9,19 +9,20 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // A service with a start command gets a unit of its own, which ends with it.
 func TestStartedCommandHasAScope(t *testing.T) {
 	m := newMachine(t)
 	s, err := service.Find(t.Context(), service.Spec{Root: "/", Start: []string{"/usr/bin/sleep", "1000"}, User: "nobody", PIDFile: "/run/omen-started.pid"})
-	m.must(err)
+	must.OK(m.t, err)
 	defer s.Close()
-	m.must(s.Restart(t.Context()))
+	must.OK(m.t, s.Restart(t.Context()))
 	if group := m.run("sh", "-c", "cat /proc/$(cat /run/omen-started.pid)/cgroup"); !strings.Contains(group, "/omen-agent-start-") {
 		t.Errorf("it runs in %s", group)
 	}
-	m.must(s.Stop(t.Context()))
+	must.OK(m.t, s.Stop(t.Context()))
 	m.await("no scope is left", func() bool {
 		return m.run("systemctl", "list-units", "--all", "--plain", "--no-legend", "omen-agent-start-*") == ""
 	})

@@ -8,7 +8,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -55,14 +54,12 @@ func boot(ctx context.Context, t *testing.T, tools testnet.Tools, h *testnet.Hos
 	runtime.LockOSThread()
 	standin, err := tools.Program("fake-keylime-agent")
 	must.OK(t, err)
-	c := &nspawn.Container{
+	c := nspawn.NewFixture(ctx, t, tools.Module, &nspawn.Container{
 		Archive: "debian-services.tar", Network: true, Name: h.Name,
-		Binds: []string{standin + ":/usr/bin/keylime_agent"}, Writable: []string{filepath.Dir(h.TPM.Socket()) + ":/opt/tpm"},
-	}
-	t.Cleanup(func() { must.OK(t, c.Remove()) })
-	head := strings.ReplaceAll(headOf(h), h.TPM.Device(), "unix:/opt/tpm/"+filepath.Base(h.TPM.Socket()))
-	must.OK(t, c.Unpack(ctx, tools.Module))
-	root := debian.Root(c.Root())
+		Binds: []string{standin + ":/usr/bin/keylime_agent"}, Writable: []string{nspawn.TPMBind(h.TPM)},
+	})
+	head := strings.ReplaceAll(headOf(h), h.TPM.Device(), nspawn.TPMDevice(h.TPM))
+	root := c.RootFS()
 	must.OK(t, root.Lay(ctx, tools, h))
 	must.OK(t, root.Chroot(ctx, "systemctl", "disable", "nginx", "apache2", "haproxy", "postgresql", "mosquitto", debian.KeylimeAgent))
 	must.OK(t, c.Boot(ctx))

@@ -22,7 +22,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/issuer"
 )
@@ -33,20 +33,8 @@ func TestMain(m *testing.M) {
 }
 
 type machine struct {
-	*nspawn.Container
+	*nspawn.Fixture
 	t *testing.T
-}
-
-func (m machine) must(err error) {
-	m.t.Helper()
-	if err != nil {
-		m.t.Fatal(err)
-	}
-}
-
-func (m machine) write(path, text string) {
-	m.t.Helper()
-	m.must(debian.Root(m.Root()).Write(path, text))
 }
 
 // says wants a line of the shell to succeed, and to print these texts.
@@ -114,16 +102,16 @@ func (m machine) issue(template *x509.Certificate, key *ecdsa.PrivateKey, parent
 	var err error
 	if key == nil {
 		key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-		m.must(err)
+		must.OK(m.t, err)
 		template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(10, 0, 0)
 	}
 	if parent.key == nil {
 		parent = authority{template, key}
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent.cert, key.Public(), parent.key)
-	m.must(err)
+	must.OK(m.t, err)
 	cert, err := x509.ParseCertificate(der)
-	m.must(err)
+	must.OK(m.t, err)
 	return authority{cert, key}
 }
 
@@ -135,9 +123,9 @@ func (m machine) site(name string, domains ...string) authority {
 	}, nil, authority{})
 	leaf := m.issue(&x509.Certificate{Subject: pkix.Name{CommonName: name + ".example.test"}, DNSNames: []string{name + ".example.test"}}, nil, root)
 	key, err := x509.MarshalPKCS8PrivateKey(leaf.key)
-	m.must(err)
-	m.write("/srv/"+name+".pem", leaf.String()+string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
-	m.write("/etc/nginx/conf.d/"+name+".conf", fmt.Sprintf(
+	must.OK(m.t, err)
+	m.WriteFile("/srv/"+name+".pem", leaf.String()+string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
+	m.WriteFile("/etc/nginx/conf.d/"+name+".conf", fmt.Sprintf(
 		"server { listen 127.0.0.1:443 ssl; server_name %[1]s.example.test; root /srv/www; ssl_certificate /srv/%[1]s.pem; ssl_certificate_key /srv/%[1]s.pem; }\n", name))
 	return root
 }
@@ -148,15 +136,12 @@ func refuses(site string) string { return curl(site) + "; test $? = 60" }
 
 func newMachine(t *testing.T) machine {
 	t.Helper()
-	module, err := filepath.Abs("../..")
-	m := machine{&nspawn.Container{Archive: "debian-java.tar", Binds: []string{
+	module := must.Get(filepath.Abs("../.."))(t)
+	m := machine{nspawn.NewFixture(t.Context(), t, module, &nspawn.Container{Archive: "debian-java.tar", Binds: []string{
 		module + "/bin/omen-agent:/usr/bin/omen-agent", module + "/dist/systemd/omen-agent.service:/etc/systemd/system/omen-agent.service",
-	}}, t}
-	m.must(err)
-	t.Cleanup(func() { m.must(m.Remove()) })
-	m.must(m.Unpack(t.Context(), module))
-	m.write("/etc/hosts", "127.0.0.1 localhost old.example.test new.example.test any.example.test\n")
-	m.write("/srv/www/index.html", "")
+	}}), t}
+	m.WriteFile("/etc/hosts", "127.0.0.1 localhost old.example.test new.example.test any.example.test\n")
+	m.WriteFile("/srv/www/index.html", "")
 	return m
 }
 
@@ -167,10 +152,10 @@ func TestTrustStore(t *testing.T) {
 	const chain, toml, anchor = "/srv/www/v1/pki_int/ca_chain", "/etc/omen-agent/agent.toml", "/etc/omen-agent/root.pem"
 	old, next, unlimited := m.site("old", "example.test"), m.site("new", "example.test"), m.site("any")
 	for _, path := range []string{chain, anchor, "/etc/omen-agent/openbao.pem"} {
-		m.write(path, old.String())
+		m.WriteFile(path, old.String())
 	}
-	m.write(toml, configuration+table("trust"))
-	m.must(m.Boot(context.WithoutCancel(t.Context())))
+	m.WriteFile(toml, configuration+table("trust"))
+	must.OK(m.t, m.Boot(context.WithoutCancel(t.Context())))
 	before := m.store()
 	asBefore := func(after string) {
 		t.Helper()
@@ -194,24 +179,24 @@ func TestTrustStore(t *testing.T) {
 
 	cross := *next.cert
 	cross.SerialNumber = issuer.CrossSerial(next.cert)
-	m.write(chain, old.String()+next.String()+m.issue(&cross, next.key, old).String())
+	m.WriteFile(chain, old.String()+next.String()+m.issue(&cross, next.key, old).String())
 	m.says("rm /var/lib/omen-agent/state/status.json && systemctl start omen-agent") // its first renewal, in the sandbox
 	m.awaits(curl("new") + " && " + curl("old") + " && omen-agent verify")
 	m.says("journalctl -o cat -u omen-agent", "has named a successor")
-	m.write(chain, next.String())
+	m.WriteFile(chain, next.String())
 	m.says("omen-agent renew && " + curl("new") + " && " + refuses("old") + " && test $(" + java + " | grep -c omen-) = 1")
 
-	m.write(toml, configuration+client)
+	m.WriteFile(toml, configuration+client)
 	m.says("systemctl reload omen-agent")
 	m.awaits("test ! -e /var/lib/omen-agent/state/system-store")
 	asBefore("agent.toml has lost the word")
 	m.says("systemctl stop omen-agent")
 
-	m.write(anchor, unlimited.String())
-	m.write(toml, configuration+table("trust"))
+	m.WriteFile(anchor, unlimited.String())
+	m.WriteFile(toml, configuration+table("trust"))
 	m.says("! omen-agent renew", "can then pose as any website", "omen ca replace --domain NAME", "trust-any-name")
 	asBefore("a refusal")
-	m.write(toml, configuration+table("trust-any-name"))
+	m.WriteFile(toml, configuration+table("trust-any-name"))
 	m.says("omen-agent renew && " + curl("any"))
 	m.says("rm "+toml+" && omen-agent detach", "is removed from the system's trust store")
 	asBefore("the removal of the package")

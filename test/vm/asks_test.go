@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
 )
@@ -39,7 +40,7 @@ func (m *machine) wantReadyFirst() {
 func (m *machine) wantHealth() {
 	m.T.Helper()
 	var results []doctor.Result
-	m.Must(json.Unmarshal([]byte(m.Inside("omen-agent", "--output", "json", "doctor")), &results))
+	must.OK(m.T, json.Unmarshal([]byte(m.Inside("omen-agent", "--output", "json", "doctor")), &results))
 	var remarks, good []string
 	for _, r := range results {
 		if r.Check == "keylime-agent-identity" { // the stand-in has the stock UUID, and no agent_data.json
@@ -73,13 +74,13 @@ type bootState struct {
 func (m *machine) booted() bootState {
 	m.T.Helper()
 	client, err := m.Story.World.Bao.Admin(m.Context)
-	m.Must(err)
+	must.OK(m.T, err)
 	secret, err := client.Logical().ReadWithContext(m.Context, "auth/tpm/verdict/auth")
-	m.Must(err)
+	must.OK(m.T, err)
 	text, err := json.Marshal(secret.Data["roles"])
-	m.Must(err)
+	must.OK(m.T, err)
 	var roles map[string]bootState
-	m.Must(json.Unmarshal(text, &roles))
+	must.OK(m.T, json.Unmarshal(text, &roles))
 	state := roles[testnet.AgentRole]
 	for _, component := range state.State.Components {
 		if component.Name == "/kernel" && component.PCR == 4 {
@@ -103,7 +104,7 @@ func (m *machine) renewal() time.Time {
 	var status struct {
 		Next time.Time `json:"next_renewal"`
 	}
-	m.Must(json.Unmarshal([]byte(m.Inside("omen-agent", "--output", "json", "status")), &status))
+	must.OK(m.T, json.Unmarshal([]byte(m.Inside("omen-agent", "--output", "json", "status")), &status))
 	return status.Next
 }
 
@@ -114,7 +115,7 @@ func (m *machine) sleep(length time.Duration) {
 	m.Inside("systemd-run", "rtcwake", "--utc", "--mode", "mem", "--seconds", strconv.Itoa(int(length.Seconds())))
 	ctx, cancel := context.WithTimeout(m.Context, length+m.Patience)
 	defer cancel()
-	m.Must(wait.Poll(ctx, func(ctx context.Context) error {
+	must.OK(m.T, wait.Poll(ctx, func(ctx context.Context) error {
 		// The question has to be cheap: one that times out goes on in the guest, and slows the next.
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
@@ -156,7 +157,7 @@ func (m *machine) awaitState(unit, what, property, want string) {
 	m.T.Helper()
 	ctx, cancel := context.WithTimeout(m.Context, m.Patience)
 	defer cancel()
-	m.Must(wait.Poll(ctx, func(context.Context) error {
+	must.OK(m.T, wait.Poll(ctx, func(context.Context) error {
 		if got := m.Show(unit, property); got != want {
 			return fmt.Errorf("%s %s: %s is %q", unit, what, property, got)
 		}

@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
 )
@@ -49,30 +50,30 @@ func TestContainer(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
 	m := newMachine(ctx, t, "debian-podman.tar")
-	m.Must(m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, testnet.ProgramRole{Name: "shop", DNS: []string{"shop." + testnet.Domain}}))
+	must.OK(m.T, m.Story.World.Bao.AllowPrograms(ctx, m.Story.Auth.Name, testnet.ProgramRole{Name: "shop", DNS: []string{"shop." + testnet.Domain}}))
 	m.bootAll()
-	m.must("systemctl", "stop", debian.AgentService, debian.KeylimeAgent)
-	m.must("sh", "-ec", image)
+	m.MustRun("systemctl", "stop", debian.AgentService, debian.KeylimeAgent)
+	m.MustRun("sh", "-ec", image)
 
 	t.Log("a command tells it")
 	data := m.example()
 	m.writeFile(shopFile, data)
 	m.shopFor("24h")
-	m.must("omen-agent", "renew")
-	m.must("sh", "-ec", "docker run --detach --name shop --network host --volume /etc/ssl/omen/shop:/certs:ro localhost/shop "+serve)
+	m.MustRun("omen-agent", "renew")
+	m.MustRun("sh", "-ec", "docker run --detach --name shop --network host --volume /etc/ssl/omen/shop:/certs:ro localhost/shop "+serve)
 	first := m.awaitShop(nil)
 	m.shopFor("12h")
-	m.must("systemctl", "start", debian.AgentService)
+	m.MustRun("systemctl", "start", debian.AgentService)
 	second := m.awaitShop(first)
 
 	t.Log("its unit tells it")
-	m.must("docker", "rm", "--force", "shop")
+	m.MustRun("docker", "rm", "--force", "shop")
 	m.writeFile("/etc/containers/systemd/shop.container", quadlet)
 	m.writeFile(shopFile, regexp.MustCompile("reload = .*").ReplaceAllString(data, `unit = "shop.service"`))
-	m.must("systemctl", "daemon-reload")
-	m.must("systemctl", "start", "shop.service")
+	m.MustRun("systemctl", "daemon-reload")
+	m.MustRun("systemctl", "start", "shop.service")
 	m.shopFor("24h")
-	m.must("systemctl", "reload", debian.AgentService)
+	m.MustRun("systemctl", "reload", debian.AgentService)
 	m.awaitShop(second)
 }
 
@@ -82,7 +83,7 @@ const shopFile = "/etc/omen-agent/programs/shop.toml"
 func (m *machine) example() string {
 	m.T.Helper()
 	text, err := os.ReadFile("../../docs/configuration.md")
-	m.Must(err)
+	must.OK(m.T, err)
 	for _, b := range mdtest.Blocks(string(text)) {
 		if b.Section == "Containers" && b.Lang == "toml" {
 			return b.Text
@@ -95,7 +96,7 @@ func (m *machine) example() string {
 // awaitShop waits until the container serves another certificate than the last one.
 func (m *machine) awaitShop(last *x509.Certificate) (leaf *x509.Certificate) {
 	m.T.Helper()
-	m.Must(wait.Poll(m.Context, func(ctx context.Context) (err error) {
+	must.OK(m.T, wait.Poll(m.Context, func(ctx context.Context) (err error) {
 		if leaf, err = m.Story.World.Served(ctx, shop); err == nil && last != nil && leaf.Equal(last) {
 			err = errors.New("the certificate of before is served")
 		}
@@ -112,17 +113,7 @@ func (m *machine) shopFor(ttl string) {
 	m.writeFile(testnet.AgentConfig, fmt.Sprintf("%s[[certificate]]\nname = \"shop\"\nprofile = \"shop\"\nttl = %q\n", head, ttl))
 }
 
-// must is what a command says that has to succeed.
-func (m *machine) must(arguments ...string) string {
-	m.T.Helper()
-	said, err := m.Run(m.Context, arguments...)
-	if err != nil {
-		m.T.Fatalf("%v: %v", arguments, err)
-	}
-	return string(said)
-}
-
 func (m *machine) writeFile(path, text string) {
 	m.T.Helper()
-	m.must("sh", "-ec", `mkdir -p "$(dirname "$0")"; printf %s "$1" >"$0"`, path, text)
+	m.MustRun("sh", "-ec", `mkdir -p "$(dirname "$0")"; printf %s "$1" >"$0"`, path, text)
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -78,7 +79,7 @@ func newMachine(ctx context.Context, t *testing.T, archive string) *machine {
 func (m *machine) enrol() {
 	m.T.Helper()
 	id, err := m.Story.Auth.Identify(m.Context)
-	m.Must(err)
+	must.OK(m.T, err)
 	m.write("auth/tpm/host/auth", map[string]any{"tpm_ids": []string{id.TPMID}, "roles": []string{testnet.AgentRole}, "pcr_digests": []string{}})
 	m.write("auth/tpm/role/"+testnet.AgentRole, map[string]any{"secure_boot": "monitor"})
 }
@@ -86,7 +87,7 @@ func (m *machine) enrol() {
 func (m *machine) write(path string, data map[string]any) {
 	m.T.Helper()
 	_, err := m.Story.World.Bao.Write(m.Context, path, data)
-	m.Must(err)
+	must.OK(m.T, err)
 }
 
 // install makes a computer with everything that packages bring, and what an operator
@@ -96,11 +97,11 @@ func (m *machine) install(archive string) {
 	tools, auth := m.Story.World.Tools, m.Story.Auth
 	dir := m.T.TempDir()
 	root := debian.Root(filepath.Join(dir, "root"))
-	m.Must(root.Unpack(m.Context, tools.Module, archive))
+	must.OK(m.T, root.Unpack(m.Context, tools.Module, archive))
 	standin, err := tools.Program("fake-keylime-agent")
-	m.Must(err)
+	must.OK(m.T, err)
 	program, err := os.ReadFile(standin)
-	m.Must(err)
+	must.OK(m.T, err)
 	for name, text := range map[string]string{
 		testnet.AgentConfig:                   m.configuration(),
 		"/etc/hostname":                       auth.Name + "\n",
@@ -110,17 +111,17 @@ func (m *machine) install(archive string) {
 		"/usr/local/sbin/late-tpm":            late,
 		impatient:                             "[Unit]\nJobRunningTimeoutSec=5s\n",
 	} {
-		m.Must(root.Write(name, text))
+		must.OK(m.T, root.Write(name, text))
 	}
-	m.Must(root.Chroot(m.Context, "chmod", "0755", "/usr/bin/keylime_agent", "/usr/local/sbin/late-tpm"))
-	m.Must(root.Chroot(m.Context, "systemctl", "enable", "systemd-networkd.service"))
-	m.Must(root.Chroot(m.Context, "rm", "-f", "/etc/systemd/system/sysinit.target.wants/systemd-timesyncd.service")) // tests set the clock
-	m.Must(root.Lay(m.Context, tools, auth))
-	m.Must(auth.TPM.Stop())
+	must.OK(m.T, root.Chroot(m.Context, "chmod", "0755", "/usr/bin/keylime_agent", "/usr/local/sbin/late-tpm"))
+	must.OK(m.T, root.Chroot(m.Context, "systemctl", "enable", "systemd-networkd.service"))
+	must.OK(m.T, root.Chroot(m.Context, "rm", "-f", "/etc/systemd/system/sysinit.target.wants/systemd-timesyncd.service")) // tests set the clock
+	must.OK(m.T, root.Lay(m.Context, tools, auth))
+	must.OK(m.T, auth.TPM.Stop())
 	m.computer, err = newComputer(m.Context, dir, string(root), auth.TPM.State(), network)
-	m.Must(err)
+	must.OK(m.T, err)
 	m.Machine = m.computer
-	m.Must(os.RemoveAll(string(root)))
+	must.OK(m.T, os.RemoveAll(string(root)))
 }
 
 // configuration is agent.toml: with the kernel's TPM and the firmware's event log, where
@@ -142,7 +143,7 @@ func (m *machine) configuration() string {
 func (m *machine) boot(process1 string) {
 	m.T.Helper()
 	began := time.Now()
-	m.Must(m.computer.boot(m.Context, process1))
+	must.OK(m.T, m.computer.boot(m.Context, process1))
 	m.T.Logf("answers after %.0f s (emulated: %v)", time.Since(began).Seconds(), m.computer.emulated)
 }
 
@@ -173,7 +174,7 @@ func (m *machine) wantBooted() {
 func (m *machine) shutDown() {
 	m.T.Helper()
 	m.Inside("systemctl", "reboot")
-	m.Must(m.computer.awaitOff())
+	must.OK(m.T, m.computer.awaitOff())
 }
 
 // setClock sets the machine's clock; that of the rest of the world, and the one that

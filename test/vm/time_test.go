@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -31,10 +32,10 @@ func (m *machine) hintsForClock() {
 	if hint == nil {
 		m.T.Fatalf("doctor says: %s", said)
 	}
-	m.must("sh", "-c", hint[1])
+	m.MustRun("sh", "-c", hint[1])
 	ctx, cancel := context.WithTimeout(m.Context, m.Patience)
 	defer cancel()
-	m.Must(wait.Poll(ctx, func(ctx context.Context) error {
+	must.OK(m.T, wait.Poll(ctx, func(ctx context.Context) error {
 		_, err := m.Run(ctx, doctor...)
 		return err
 	}))

@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/tpmsim"
 )
@@ -47,9 +48,9 @@ func TestPowerCut(t *testing.T) {
 	roots.AppendCertsFromPEM([]byte(m.types("bao read -field=certificate pki_root/cert/ca; rm .*-token; sync")))
 	first := m.awaitWebsite(roots, time.Now())
 
-	m.Must(m.computer.cut())
+	must.OK(m.T, m.computer.cut())
 	later := time.Now().Add(outage)
-	m.Must(m.computer.boot(ctx, systemd, fmt.Sprintf("systemd.clock_usec=%d", later.UnixMicro())))
+	must.OK(m.T, m.computer.boot(ctx, systemd, fmt.Sprintf("systemd.clock_usec=%d", later.UnixMicro())))
 	second := m.awaitWebsite(roots, first.NotAfter.Add(time.Hour))
 	t.Logf("valid until %s, then until %s", first.NotAfter, second.NotAfter)
 	m.Expect(map[string]string{"omen-auto-unseal.service": "active success", debian.AgentService: "active success"})
@@ -64,45 +65,45 @@ func newServer(ctx context.Context, t *testing.T) *machine {
 	m.layServer(root)
 	var err error
 	m.computer, err = newComputer(ctx, dir, string(root), tpmsim.DeviceState(t, 0), "restrict=on,hostfwd=tcp:"+website+"-:443")
-	m.Must(err)
+	must.OK(m.T, err)
 	m.Machine, m.computer.slower = m.computer, slow // OpenBao starts beside the guest agent
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(m.Inside("journalctl", "--no-pager", "-b", "-n", "150", "-o", "short-monotonic", "-u", "omen*", "-u", "openbao", "-u", "nginx"))
 		}
-		m.Must(m.computer.cut())
+		must.OK(m.T, m.computer.cut())
 	})
-	m.Must(os.RemoveAll(string(root)))
+	must.OK(m.T, os.RemoveAll(string(root)))
 	return m
 }
 
 func (m *machine) layServer(root debian.Root) {
 	m.T.Helper()
 	tools, err := testnet.FindTools()
-	m.Must(err)
+	must.OK(m.T, err)
 	bao, err := baotest.FindBao()
-	m.Must(err)
-	m.Must(root.Unpack(m.Context, tools.Module, "debian-podman.tar")) // it has a kernel and nginx
-	m.Must(exec.CommandContext(m.Context, "install", bao, filepath.Join(string(root), "usr/bin/bao")).Run())
-	m.Must(root.LayOpenBao(m.Context, "openbao.service", slow))
+	must.OK(m.T, err)
+	must.OK(m.T, root.Unpack(m.Context, tools.Module, "debian-podman.tar")) // it has a kernel and nginx
+	must.OK(m.T, exec.CommandContext(m.Context, "install", bao, filepath.Join(string(root), "usr/bin/bao")).Run())
+	must.OK(m.T, root.LayOpenBao(m.Context, "openbao.service", slow))
 	for name, text := range map[string]string{
 		"/etc/systemd/network/10-lan.network": websiteLink, "/etc/nginx/conf.d/site.conf": websiteConf,
 		"/root/vendor.pem": string(tpmsim.TestCA(m.T).PEM()),
 		"/root/fleet.toml": "server = \"https://bao.example.test:8200\"\n[host.bao]\nnginx = \"bao.example.test\"\n",
 	} {
-		m.Must(root.Write(name, text))
+		must.OK(m.T, root.Write(name, text))
 	}
 	for _, name := range []string{"omen", "omen-agent", "openbao-plugin-auth-tpm"} {
-		m.Must(root.InstallPackage(m.Context, tools, name))
+		must.OK(m.T, root.InstallPackage(m.Context, tools, name))
 	}
-	m.Must(root.Chroot(m.Context, "systemctl", "enable", "systemd-networkd.service"))
+	must.OK(m.T, root.Chroot(m.Context, "systemctl", "enable", "systemd-networkd.service"))
 }
 
 // types is what a shell says of a line that root types, which has to succeed.
 func (m *machine) types(line string) string {
 	m.T.Helper()
 	began := time.Now()
-	said := m.must("timeout", fmt.Sprint(slow.Seconds()), "sh", "-ec", debian.OpenBaoProfile+" BAO_CLIENT_TIMEOUT=10m; cd; "+line)
+	said := m.MustRun("timeout", fmt.Sprint(slow.Seconds()), "sh", "-ec", debian.OpenBaoProfile+" BAO_CLIENT_TIMEOUT=10m; cd; "+line)
 	m.T.Logf("%.0f s: %s", time.Since(began).Seconds(), line)
 	return said
 }

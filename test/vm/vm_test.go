@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // good is how every unit is after a boot that went well.
@@ -32,7 +33,7 @@ func TestComputer(t *testing.T) {
 	m.acceptOnly(m.booted())
 
 	t.Log("a reboot, OpenBao away: sealed keys come back")
-	m.Must(m.Story.World.Bao.Stop())
+	must.OK(m.T, m.Story.World.Bao.Stop())
 	m.shutDown()
 	m.bootAll()
 	m.Expect(good)
@@ -44,7 +45,7 @@ func TestComputer(t *testing.T) {
 	m.wantReadyFirst()
 
 	t.Log("a sleep past the time of the renewal: it comes with the waking")
-	m.Must(m.Story.World.Bao.Start(ctx))
+	must.OK(m.T, m.Story.World.Bao.Start(ctx))
 	m.setClock(m.renewal().Add(-left))
 	m.sleep(asleep)
 	second := m.AwaitAnother(first, soon)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/wait"
 )
@@ -46,8 +47,8 @@ func NewHost(ctx context.Context, t *testing.T, port string, patience time.Durat
 			t.Log(h.Words())
 			t.Log(s.World.Logs(20))
 		}
-		h.Must(remove())
-		h.Must(s.Close())
+		must.OK(h.T, remove())
+		must.OK(h.T, s.Close())
 	})
 	for _, step := range scenarios.Steps()[:5] {
 		if _, err := step.Run(ctx, s); err != nil {
@@ -57,12 +58,15 @@ func NewHost(ctx context.Context, t *testing.T, port string, patience time.Durat
 	return h
 }
 
-// Must ends the test on an error.
-func (h *Host) Must(err error) {
+// MustRun runs a command on the host and returns its combined output. It fails the test if the
+// command fails.
+func (h *Host) MustRun(arguments ...string) string {
 	h.T.Helper()
+	output, err := h.Run(h.Context, arguments...)
 	if err != nil {
-		h.T.Fatal(err)
+		h.T.Fatalf("%v: %v\n%s", arguments, err, output)
 	}
+	return string(output)
 }
 
 // Inside is what a command says inside.
@@ -106,7 +110,7 @@ func (h *Host) Words() string {
 func (h *Host) Moment(unit, property string) time.Duration {
 	h.T.Helper()
 	number, err := strconv.ParseInt(h.Show(unit, property), 10, 64)
-	h.Must(err)
+	must.OK(h.T, err)
 	return time.Duration(number) * time.Microsecond
 }
 
@@ -151,7 +155,7 @@ func (h *Host) Installed() *x509.Certificate {
 		h.T.Fatalf("no certificate is installed: %s", text)
 	}
 	leaf, err := x509.ParseCertificate(block.Bytes)
-	h.Must(err)
+	must.OK(h.T, err)
 	return leaf
 }
 
@@ -196,5 +200,5 @@ func (h *Host) await(patience time.Duration, ask func(context.Context) error) {
 	h.T.Helper()
 	ctx, cancel := context.WithTimeout(h.Context, patience)
 	defer cancel()
-	h.Must(wait.Poll(ctx, ask))
+	must.OK(h.T, wait.Poll(ctx, ask))
 }

@@ -16,8 +16,6 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"funlab.casa/omen/internal/testutil/debian"
 )
 
 // bootTime is how long a container may take to be up.
@@ -47,7 +45,7 @@ func (c *Container) Unpack(ctx context.Context, module string) (err error) {
 	if c.dir, err = os.MkdirTemp("", "omen-systemd-"); err != nil {
 		return err
 	}
-	return debian.Root(c.Root()).Unpack(ctx, module, cmp.Or(c.Archive, "debian-root.tar"))
+	return c.RootFS().Unpack(ctx, module, cmp.Or(c.Archive, "debian-root.tar"))
 }
 
 // Root is where its files are.

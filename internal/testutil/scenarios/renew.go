@@ -31,7 +31,7 @@ func (s *Story) Endpoints() []Endpoint {
 
 // Renew runs omen-agent renew on a host and wants this exit code.
 func Renew(ctx context.Context, h *testnet.Host, wanted int) (testnet.Result, error) {
-	result, err := h.Run(ctx, "/usr/bin/omen-agent", "--config", testnet.AgentConfig, "renew")
+	result, err := h.RunAgent(ctx, "--config", testnet.AgentConfig, "renew")
 	if err == nil && result.Code != wanted {
 		err = result.Unexpected(h, wanted)
 	}

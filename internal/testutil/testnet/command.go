@@ -72,6 +72,16 @@ func (h *Host) Must(ctx context.Context, program string, args ...string) (Result
 	return result, err
 }
 
+// RunAgent runs omen-agent on the host, like [Host.Run].
+func (h *Host) RunAgent(ctx context.Context, args ...string) (Result, error) {
+	return h.Run(ctx, omenAgentPath, args...)
+}
+
+// MustRunAgent runs omen-agent on the host, like [Host.MustRun].
+func (h *Host) MustRunAgent(ctx context.Context, args ...string) (Result, error) {
+	return h.Must(ctx, omenAgentPath, args...)
+}
+
 // Unexpected is the error that a command ended with another code than wanted.
 func (r Result) Unexpected(h *Host, wanted int) error {
 	output := lastLines(strings.TrimSpace(r.Stdout+"\n"+r.Stderr), 20)

@@ -116,7 +116,7 @@ type Identity struct {
 
 // Identify asks the agent of the host who it is.
 func (h *Host) Identify(ctx context.Context) (Identity, error) {
-	result, err := h.Must(ctx, "/usr/bin/omen-agent", "--config", AgentConfig, "--output", "json", "identity")
+	result, err := h.MustRunAgent(ctx, "--config", AgentConfig, "--output", "json", "identity")
 	if err != nil {
 		return Identity{}, err
 	}

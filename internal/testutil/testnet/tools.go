@@ -19,9 +19,11 @@ type Tools struct {
 	Venv   string // what `make setup` makes; links resolved
 }
 
+const omenAgentPath = "/usr/bin/omen-agent"
+
 // The programs of the module, as they are called in Bin and on a host.
 var programs = map[string]string{
-	"omen-agent":         "/usr/bin/omen-agent",
+	"omen-agent":         omenAgentPath,
 	"fake-keylime-agent": "/usr/bin/keylime_agent",
 }
 
