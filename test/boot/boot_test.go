@@ -15,7 +15,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // good is how every unit is after a boot that went well.
@@ -101,7 +101,7 @@ func TestBoot(t *testing.T) {
 	m.configure("[boot]\nhold = \"20s\"\n")
 	must.OK(m.T, m.Story.Auth.TPM.Reboot())
 	must.OK(m.T, m.container.Begin())
-	must.OK(m.T, nspawn.Await(ctx, m.container.FindLeader))
+	must.OK(m.T, wait.Poll(ctx, func(context.Context) error { return m.container.FindLeader() }))
 	m.Await(debian.AgentService, "[boot] hold has elapsed")
 	if m.Held() < 20*time.Second || m.Held() > 40*time.Second {
 		t.Errorf("held for %s", m.Held())

@@ -21,8 +21,8 @@ import (
 
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // beforehand is how long the clock of a boot shows a time before the installed certificate
@@ -54,7 +54,7 @@ func TestEarlyClock(t *testing.T) {
 		t.Error("the service does not wait")
 	}
 	m.Await(debian.AgentService, "certificates are installed")
-	must.OK(m.T, nspawn.Await(ctx, m.runs))
+	must.OK(m.T, wait.Poll(ctx, func(context.Context) error { return m.runs() }))
 	if began := m.began(debian.KeylimeAgent); began.Before(comes) || began.After(comes.Add(15*time.Second)) {
 		t.Errorf("the service started %s after the time had come", began.Sub(comes))
 	}
@@ -94,7 +94,7 @@ func (m *machine) bootEarly() time.Time {
 	certificate, key := m.issuedFrom(comes, like)
 	m.replace(certificate, key)
 	must.OK(m.T, m.container.Begin())
-	must.OK(m.T, nspawn.Await(m.Context, m.container.FindLeader))
+	must.OK(m.T, wait.Poll(m.Context, func(context.Context) error { return m.container.FindLeader() }))
 	return comes
 }
 

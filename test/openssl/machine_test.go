@@ -21,6 +21,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -51,7 +52,7 @@ func newMachine(t *testing.T, usage issuer.Usage, prepare func(*testing.T, *tpms
 	}
 	broker := m.command(t, "tpm2-abrmd", "--allow-root", "--session", "--tcti=swtpm:path="+sim.Socket())
 	start(t, broker)
-	await(t, "tpm2-abrmd on its bus", func() bool {
+	wait.For(t, patience, "tpm2-abrmd on its bus", func() bool {
 		out, err := m.command(t, "dbus-send", "--session", "--print-reply", "--dest=org.freedesktop.DBus", "/org/freedesktop/DBus",
 			"org.freedesktop.DBus.NameHasOwner", "string:com.intel.tss2.Tabrmd").Output()
 		return err == nil && strings.Contains(string(out), "boolean true")
@@ -208,20 +209,6 @@ func startServer(t *testing.T, command *exec.Cmd) (address string) {
 	}
 	t.Fatalf("%s ended before it listened: %v", filepath.Base(command.Path), lines.Err())
 	return ""
-}
-
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !done(); {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not there after %s", what, patience)
-		}
-		select {
-		case <-t.Context().Done():
-			t.Fatal(t.Context().Err())
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
 }
 
 // portOf makes an address of this machine out of what a server said.

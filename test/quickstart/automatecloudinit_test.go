@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // offlineCloudConfig keeps cloud-init away from Debian's mirrors, the network settings and the disks.
@@ -47,7 +47,7 @@ func (s *automateSite) bootWithUserData(name, userData string) *machine {
 	must.OK(s.t, host.Begin())
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
-	must.OK(s.t, nspawn.Await(ctx, host.FindLeader))
+	must.OK(s.t, wait.Poll(ctx, func(context.Context) error { return host.FindLeader() }))
 	host.awaits("test -e /run/cloud-init/result.json", func(_ string, ok bool) bool { return ok })
 	return host
 }

@@ -8,7 +8,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"io/fs"
 	"net"
 	"os"
@@ -23,8 +22,8 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // machine is the container from inside, with Keylime as shipped: every test gets
@@ -274,15 +273,5 @@ func (m *machine) tree() map[string]string {
 // await waits for a condition.
 func (m *machine) await(what string, holds func() bool) {
 	m.t.Helper()
-	ctx, cancel := context.WithTimeout(m.t.Context(), 20*time.Second)
-	defer cancel()
-	err := nspawn.Await(ctx, func() error {
-		if !holds() {
-			return errors.New("not yet")
-		}
-		return nil
-	})
-	if err != nil {
-		m.t.Fatalf("%s: %v", what, err)
-	}
+	wait.For(m.t, 20*time.Second, what, holds)
 }

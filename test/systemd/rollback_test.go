@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // badStarts are ways in which a unit does not come back, each for one start, so
@@ -150,7 +150,7 @@ func (m *machine) startInVain(unit string) {
 	m.systemctl("start", "--no-block", unit)
 	ctx, cancel := context.WithTimeout(m.t.Context(), 10*time.Second)
 	defer cancel()
-	must.OK(m.t, nspawn.Await(ctx, func() error {
+	must.OK(m.t, wait.Poll(ctx, func(context.Context) error {
 		if state := m.show(unit, "SubState"); state != "auto-restart" {
 			return errors.New(unit + " is " + state)
 		}

@@ -24,6 +24,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/issuer"
 )
 
@@ -58,7 +59,7 @@ func (m machine) awaits(line string) {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), 5*time.Minute)
 	defer cancel()
-	_ = nspawn.Await(ctx, func() error { _, err := m.Run(ctx, "sh", "-c", line); return err }) // says tells more
+	_ = wait.Poll(ctx, func(context.Context) error { _, err := m.Run(ctx, "sh", "-c", line); return err }) // says tells more
 	m.says(line)
 }
 

@@ -3,6 +3,7 @@
 package baotest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -109,12 +110,12 @@ func (s pluginProcesses) end(pid int) error {
 	if err := process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("kill plugin %d: %w", pid, err)
 	}
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); <-tick.C {
-		if _, there := s.program(pid); !there {
-			return nil
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	return wait.Poll(ctx, func(context.Context) error {
+		if _, running := s.program(pid); running {
+			return fmt.Errorf("kill plugin %d: it is still running", pid)
 		}
-	}
-	return fmt.Errorf("kill plugin %d: it does not end", pid)
+		return nil
+	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/clidoc"
 )
 
@@ -93,9 +94,7 @@ var shells = map[string][]string{
 func Offered(t *testing.T, shell string, app *kong.Application, lines []string) map[string][]string {
 	t.Helper()
 	script, err := scripts.ReadFile("complete." + shell)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	args := append(slices.Clone(shells[shell]), laid(t, "script", string(script)), laid(t, "_"+app.Name, clidoc.Completion(shell, app)), app.Name)
 	command := exec.CommandContext(t.Context(), args[0], args[1:]...)
 	command.Env = append(os.Environ(), "HOME="+t.TempDir(), "LC_ALL=C.UTF-8", "TERM=dumb")
@@ -120,8 +119,6 @@ func Offered(t *testing.T, shell string, app *kong.Application, lines []string) 
 func laid(t *testing.T, name, text string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(file, []byte(text), 0o600))
 	return file
 }

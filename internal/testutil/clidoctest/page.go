@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/alecthomas/kong"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // Page wants every command and flag of a program to be in its page, and two programs that
@@ -30,9 +32,7 @@ func Page(t *testing.T, app *kong.Application, page string) string {
 		}
 	})
 	file := filepath.Join(t.TempDir(), app.Name+".1")
-	if err := os.WriteFile(file, []byte(page), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(file, []byte(page), 0o600))
 	judged(t, "mandoc", "-T", "lint", "-W", "style", file)
 	judged(t, "man", "--warnings", "-E", "UTF-8", "-l", "-Tutf8", "-Z", file)
 	return plain

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const updateCommand = "go test ./cmd/omen ./cmd/omen-agent ./plugin ./test/compat/formats -run TestGolden -update"
@@ -21,14 +23,10 @@ func Check(t *testing.T, name, got string, update bool) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
 	if update {
-		if err := os.WriteFile(path, []byte(got), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(path, []byte(got), 0o600))
 	}
 	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got, "\n")); diff != "" {
 		t.Errorf("%s differs (-want +got):\n%s\nA removed or changed line can break users. If the change is compatible, run:\n%s",
 			path, diff, updateCommand)

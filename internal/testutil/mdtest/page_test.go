@@ -5,6 +5,8 @@ package mdtest
 import (
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestDifferences: a sample stands for its like, and for nothing else.
@@ -35,13 +37,9 @@ func TestDifferences(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			sample, err := Parse(c.sample)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			answer, err := Parse(c.answer)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			if d := Differences(sample, answer); (len(d) == 0) != c.alike {
 				t.Errorf("%s stands for %s: %t, %v", c.sample, c.answer, !c.alike, d)
 			}

@@ -5,6 +5,8 @@ package mdtest
 import (
 	"slices"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestExchanges: what is typed goes on after a backslash and to the end of a here
@@ -12,9 +14,7 @@ import (
 func TestExchanges(t *testing.T) {
 	const text = "spire# one \\\n    two\nshown\n\nmore\nauth# cat > f <<'E'\n{ \\\nspire# no prompt\nE\nspire# three\n"
 	found, err := Exchanges(text)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	want := []Exchange{
 		{"spire", "one \\\n    two", "shown\n\nmore"},
 		{"auth", "cat > f <<'E'\n{ \\\nspire# no prompt\nE", ""},

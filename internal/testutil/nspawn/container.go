@@ -16,6 +16,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // bootTime is how long a container may take to be up.
@@ -64,7 +66,7 @@ func (c *Container) Boot(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, bootTime)
 	defer cancel()
-	if err := Await(ctx, func() error { return c.up(ctx) }); err != nil {
+	if err := wait.Poll(ctx, c.up); err != nil {
 		return fmt.Errorf("boot: %w\n%s", err, c.output.Bytes())
 	}
 	return nil
@@ -173,21 +175,4 @@ func (c *Container) Remove() error {
 		err = errors.Join(err, os.RemoveAll(c.dir))
 	}
 	return err
-}
-
-// Await asks until there is no error, or ctx ends.
-func Await(ctx context.Context, ask func() error) error {
-	ticker := time.NewTicker(100 * time.Millisecond)
-	defer ticker.Stop()
-	for {
-		err := ask()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", ctx.Err(), err)
-		case <-ticker.C:
-		}
-	}
 }

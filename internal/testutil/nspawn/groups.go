@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // makeGroups makes a control group for the container in each hierarchy that a
@@ -71,7 +73,7 @@ func (c *Container) removeGroups() error {
 	defer cancel()
 	var errs []error
 	for _, group := range c.groups {
-		errs = append(errs, Await(ctx, func() error { return removeGroup(group) }))
+		errs = append(errs, wait.Poll(ctx, func(context.Context) error { return removeGroup(group) }))
 	}
 	c.groups = nil
 	return errors.Join(errs...)

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const inside = "OMEN_TEST_CELL"
@@ -77,12 +79,8 @@ func Loopback(t testing.TB) { Run(t, "ip", "link", "set", "lo", "up") }
 
 func prepare(t *testing.T) {
 	t.Helper()
-	if err := syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Mount("proc", "/proc", "proc", 0, ""); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""))
+	must.OK(t, syscall.Mount("proc", "/proc", "proc", 0, ""))
 	Loopback(t)
 }
 
@@ -121,9 +119,7 @@ func Cover(t *testing.T, dir, scratch string) {
 	t.Helper()
 	upper, work := scratch+"/upper", scratch+"/work"
 	for _, folder := range []string{upper, work} {
-		if err := os.MkdirAll(folder, 0o755); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.MkdirAll(folder, 0o755))
 	}
 	Mount(t, "overlay", dir, "overlay", 0, "lowerdir="+dir+",upperdir="+upper+",workdir="+work)
 }

@@ -18,6 +18,8 @@ import (
 	"net/url"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // CA is a root with one intermediate below it.
@@ -44,9 +46,7 @@ func NewUntil(t testing.TB, name string, notAfter time.Time) *CA {
 	rootDER := sign(t, root, root, rootKey.Public(), rootKey)
 	intermediateDER := sign(t, intermediate, root, key.Public(), rootKey)
 	parsed, err := x509.ParseCertificate(intermediateDER)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return &CA{RootPEM: certPEM(rootDER), IntermediatePEM: certPEM(intermediateDER), intermediate: parsed, key: key}
 }
 
@@ -57,9 +57,7 @@ func NewSmall(t testing.TB, name string) *CA {
 	root := authority(name)
 	der := sign(t, root, root, key.Public(), key)
 	parsed, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return &CA{RootPEM: certPEM(der), intermediate: parsed, key: key}
 }
 
@@ -83,9 +81,7 @@ func (c *CA) Issue(t testing.TB, want Want) (chain, key []byte) {
 		want.Key = newKey(t)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(want.Key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return c.IssueOver(t, want, want.Key.Public()), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 }
 
@@ -103,9 +99,7 @@ func (c *CA) IssueOver(t testing.TB, want Want, public crypto.PublicKey) (chain 
 	}
 	if want.URI != "" {
 		uri, err := url.Parse(want.URI)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		template.URIs = []*url.URL{uri}
 	}
 	for _, ip := range want.IPs {
@@ -124,9 +118,7 @@ func Client() []x509.ExtKeyUsage { return []x509.ExtKeyUsage{x509.ExtKeyUsageCli
 func RSA(t testing.TB) crypto.Signer {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return key
 }
 
@@ -141,27 +133,21 @@ func authority(name string) *x509.Certificate {
 func sign(t testing.TB, template, parent *x509.Certificate, public crypto.PublicKey, key crypto.Signer) []byte {
 	t.Helper()
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return der
 }
 
 func newKey(t testing.TB) crypto.Signer {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return key
 }
 
 func serial(t testing.TB) *big.Int {
 	t.Helper()
 	number, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return number
 }
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -55,9 +56,7 @@ func TestSeed(t *testing.T) {
 func checkSeedOwners(ctx context.Context, t *testing.T, h *testnet.Host, owner, names string) {
 	t.Helper()
 	entries, err := h.ReadDir(testnet.CertsDir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if len(entries) != len(strings.Fields(names)) {
 		t.Errorf("%s has %v, not %s", h.Name, entries, names)
 	}
@@ -81,13 +80,9 @@ func checkSeedOwners(ctx context.Context, t *testing.T, h *testnet.Host, owner, 
 func checkPlainVersion(ctx context.Context, t *testing.T) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+testnet.AuthIP+":9002/version", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer func() { _ = response.Body.Close() }()
 	var answer struct {
 		Results struct {
@@ -95,9 +90,7 @@ func checkPlainVersion(ctx context.Context, t *testing.T) {
 			Versions []string `json:"supported_versions"`
 		} `json:"results"`
 	}
-	if err := json.NewDecoder(response.Body).Decode(&answer); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, json.NewDecoder(response.Body).Decode(&answer))
 	if answer.Results.Version != "2.6" || len(answer.Results.Versions) != 6 {
 		t.Errorf("the agent claims %+v", answer.Results)
 	}

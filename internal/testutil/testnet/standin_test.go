@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -17,31 +18,17 @@ import (
 func TestStandInReadsAsItsUser(t *testing.T) {
 	ctx, w := newWorld(t)
 	auth := w.Host(testnet.Auth)
-	if err := w.InstallKeylime(ctx, auth, testnet.Agent); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, w.InstallKeylime(ctx, auth, testnet.Agent))
 	command := "cd /var/lib/keylime && mkdir cv_ca && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes" +
 		" -subj /CN=x -keyout server-private.pem -out server-cert.crt && cp server-cert.crt cv_ca/cacert.crt && chmod 0600 server-private.pem"
-	if _, err := auth.Must(ctx, "sh", "-c", command); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(auth.Must(ctx, "sh", "-c", command))(t)
 	wantStandInError(ctx, t, auth, "permission denied")
-	if _, err := auth.Must(ctx, "chown", "keylime", "/var/lib/keylime/server-private.pem"); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(auth.Must(ctx, "chown", "keylime", "/var/lib/keylime/server-private.pem"))(t)
 	process, err := auth.Start("/var/log/keylime/agent.log", "/usr/bin/keylime_agent")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := process.AwaitPort(ctx, net.JoinHostPort(testnet.AuthIP, "9002")); err != nil {
-		t.Fatal(err)
-	}
-	if err := process.Stop(5 * time.Second); err != nil {
-		t.Fatal(err)
-	}
-	if err := auth.WriteFile("/etc/keylime/agent.conf.d/.50-omen.conf.tmp", []byte("[agent\n"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
+	must.OK(t, process.AwaitPort(ctx, net.JoinHostPort(testnet.AuthIP, "9002")))
+	must.OK(t, process.Stop(5*time.Second))
+	must.OK(t, auth.WriteFile("/etc/keylime/agent.conf.d/.50-omen.conf.tmp", []byte("[agent\n"), 0o644))
 	wantStandInError(ctx, t, auth, ".50-omen.conf.tmp")
 }
 
@@ -50,9 +37,7 @@ func wantStandInError(ctx context.Context, t *testing.T, h *testnet.Host, want s
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	result, err := h.Run(ctx, "/usr/bin/keylime_agent")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if result.Code != 1 || !strings.Contains(result.Stderr, want) || !strings.Contains(result.Stderr, "stands in") {
 		t.Errorf("the stand-in ended with %d, without %q:\n%s", result.Code, want, result.Stderr)
 	}

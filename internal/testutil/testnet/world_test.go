@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
 )
@@ -22,9 +23,7 @@ func newWorld(t *testing.T) (context.Context, *testnet.World) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	w, err := testnet.New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() {
 		cancel()
 		if err := w.Close(); err != nil {
@@ -32,9 +31,7 @@ func newWorld(t *testing.T) (context.Context, *testnet.World) {
 		}
 	})
 	for _, host := range [][2]string{{testnet.Spire, testnet.SpireIP}, {testnet.Auth, testnet.AuthIP}} {
-		if _, err := w.AddHost(ctx, host[0], host[1]); err != nil {
-			t.Fatal(err)
-		}
+		must.Get(w.AddHost(ctx, host[0], host[1]))(t)
 	}
 	return ctx, w
 }
@@ -43,9 +40,7 @@ func TestHostsAreApart(t *testing.T) {
 	ctx, w := newWorld(t)
 	spire, auth := w.Host(testnet.Spire), w.Host(testnet.Auth)
 	for _, path := range []string{"/etc/omen-probe", "/var/lib/omen-probe", "/var/log/omen-probe", "/usr/bin/omen-probe", "/run/omen-probe"} {
-		if err := spire.WriteFile(path, []byte("spire"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, spire.WriteFile(path, []byte("spire"), 0o600))
 		if auth.Exists(path) {
 			t.Errorf("auth sees spire's %s", path)
 		}
@@ -58,16 +53,12 @@ func TestHostsAreApart(t *testing.T) {
 	}
 	for _, h := range w.Hosts() {
 		name, err := h.Must(ctx, "hostname")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if got := strings.TrimSpace(name.Stdout); got != h.Name {
 			t.Errorf("%s calls itself %s", h.Name, got)
 		}
 		groups, err := h.Must(ctx, "id", "-Gn", "keylime")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if got := strings.TrimSpace(groups.Stdout); got != "keylime tss" {
 			t.Errorf("%s: keylime is in %q", h.Name, got)
 		}
@@ -79,12 +70,8 @@ func TestHostsAreApart(t *testing.T) {
 func TestLinksStayOnTheHost(t *testing.T) {
 	ctx, w := newWorld(t)
 	spire := w.Host(testnet.Spire)
-	if err := spire.WriteFile("/var/lib/omen-target/file", []byte("inside"), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := spire.Must(ctx, "ln", "-s", "/var/lib/omen-target", "/etc/omen-link"); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, spire.WriteFile("/var/lib/omen-target/file", []byte("inside"), 0o644))
+	must.Get(spire.Must(ctx, "ln", "-s", "/var/lib/omen-target", "/etc/omen-link"))(t)
 	got, err := spire.ReadFile("/etc/omen-link/file")
 	if err != nil || string(got) != "inside" {
 		t.Errorf("read %q, %v", got, err)

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -55,9 +56,7 @@ func (c *TPM) Key() (text []byte) {
 		text = private.Reveal()
 		return err
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	must.OK(c.t, err)
 	return text
 }
 

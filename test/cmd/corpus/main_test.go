@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/vendors"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // corpus is a folder of the shape that this command reads, of files of this module.
@@ -24,23 +25,16 @@ func (c corpus) add(folder, file string, content []byte, expected string) {
 	text, err := os.ReadFile(list)
 	if err != nil {
 		text = []byte("file\texpected\n")
-		c.must(os.MkdirAll(filepath.Dir(list), 0o700))
+		must.OK(c.t, os.MkdirAll(filepath.Dir(list), 0o700))
 	}
-	c.must(os.WriteFile(list, append(text, file+"\t"+expected+"\n"...), 0o600))
-	c.must(os.WriteFile(filepath.Join(c.dir, folder, file), content, 0o600))
-}
-
-func (c corpus) must(err error) {
-	c.t.Helper()
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	must.OK(c.t, os.WriteFile(list, append(text, file+"\t"+expected+"\n"...), 0o600))
+	must.OK(c.t, os.WriteFile(filepath.Join(c.dir, folder, file), content, 0o600))
 }
 
 func (c corpus) read(path string) []byte {
 	c.t.Helper()
 	content, err := os.ReadFile(filepath.Join("attest", path))
-	c.must(err)
+	must.OK(c.t, err)
 	if block, _ := pem.Decode(content); block != nil {
 		return block.Bytes
 	}
@@ -51,7 +45,7 @@ func (c corpus) wants(differences int, lines ...string) {
 	c.t.Helper()
 	var out strings.Builder
 	got, err := compare(c.dir, &out)
-	c.must(err)
+	must.OK(c.t, err)
 	if got != differences || strings.Count(out.String(), "\n") != len(lines) {
 		c.t.Errorf("%d differences, want %d:\n%s", got, differences, out.String())
 	}
@@ -68,7 +62,7 @@ func TestCompare(t *testing.T) {
 	rhel, ubuntu := c.read("eventlog/testdata/logs/rhel8-uefi.bin"), c.read("eventlog/testdata/logs/ubuntu-2104-no-secure-boot.bin")
 	ek := append(c.read("vendors/testdata/intel-rsa.pem"), 0xff, 0xff)
 	list, err := vendors.List()
-	c.must(err)
+	must.OK(c.t, err)
 	c.add("logs", "host--rhel8.bin", rhel, "Secure Boot on")
 	c.add("logs", "host--ubuntu.bin", ubuntu, "Secure Boot off; against rhel8: PCR 7: moved: Secure Boot is off, was on")
 	c.add("logs", "host--again.bin", rhel, "enforce and monitor both say: PCR 4: 5 events do not replay")

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -26,13 +27,9 @@ type freshSystem struct {
 func newFreshSystem(t *testing.T, archive string) freshSystem {
 	t.Helper()
 	tools, err := testnet.FindTools()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	s := freshSystem{t: t, tools: tools, root: filepath.Join(t.TempDir(), "root")}
-	if err := debian.Root(s.root).Unpack(t.Context(), tools.Module, archive); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, debian.Root(s.root).Unpack(t.Context(), tools.Module, archive))
 	s.prepare(`mkdir "$ROOT/src" &&
 		tar -c --anchored --exclude ./.git --exclude ./.cache --exclude ./bin --exclude ./dist/out . | tar -x -C "$ROOT/src"`)
 	return s
@@ -89,9 +86,7 @@ func (s freshSystem) runDemo(arguments string) {
 func testOnlyPackages(t *testing.T) []string {
 	t.Helper()
 	list, err := os.ReadFile("../../setup/packages-test.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	var names []string
 	for line := range strings.Lines(string(list)) {
 		if name, _, _ := strings.Cut(line, " "); name != "#" {
@@ -119,9 +114,7 @@ func TestDemoOnFreshDebian13(t *testing.T) {
 func TestDemoOnFreshDebian12WithOwnOpenBao(t *testing.T) {
 	s := newFreshSystem(t, "debian-12-fresh.tar")
 	bao, err := s.tools.Bao()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	// The server's user cannot read this file, and its name is not bao.
 	s.prepare(`install -m 0700 "$1" "$ROOT/root/my-openbao"`, bao)
 	s.runDemo("BAO=/root/my-openbao")

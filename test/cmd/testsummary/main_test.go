@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // summary is what sum says of a package's tests, with more arguments of go test.
@@ -19,9 +21,7 @@ func summary(t *testing.T, tests string, more ...string) (said string, passed bo
 	for name, text := range map[string]string{
 		"go.mod": "module example.test\n", "a_test.go": "package a\n\nimport (\"os\"; \"testing\")\n\nvar _, _ = os.Exit, testing.Short\n" + tests,
 	} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	cmd := exec.CommandContext(t.Context(), "go", append([]string{"test", "-json"}, more...)...)
 	cmd.Dir = dir
