@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxFile bounds the small files that the configuration names, in bytes.
-const maxFile = 64 << 10
+// maxConfigFileSize bounds the small files that the configuration names, in bytes.
+const maxConfigFileSize = 64 << 10
 
 // Agent does the job of one host. One goroutine looks and renews. Others may log in, check
 // in, fill sinks and serve the Workload API meanwhile.
@@ -35,20 +35,20 @@ type Agent struct {
 	Lasting  bool                           // renewals do not wait for slow reload commands: a later Look finishes them
 	Newest   func() (*config.Config, error) // reads the current configuration; may be nil
 
-	config   *config.Config
-	tpm      device
-	bao      *bao.Client        // nil if [openbao] cannot be used
-	install  *install.Installer // of Keylime's set
-	trust    trust.Snapshot     // as it was read last
-	history  history
-	looked   *atomic.Pointer[lookedReport] // of the last look that found the services settled
-	switched func()                        // see OnSwitch
-	now      func() time.Time
-	log      *slog.Logger
+	config        *config.Config
+	tpm           tpmDevice
+	bao           *bao.Client        // nil if [openbao] cannot be used
+	installer     *install.Installer // of Keylime's set
+	trust         trust.Snapshot     // as it was read last
+	history       history
+	pendingReport *atomic.Pointer[pendingReport] // of the last look that found the services settled
+	onSwitch      func()                         // see OnSwitch
+	now           func() time.Time
+	log           *slog.Logger
 
-	// turn lets one goroutine use the TPM: a renewal, until its keys are served, or a login. Other
+	// tpmLock lets one goroutine use the TPM: a renewal, until its keys are served, or a login. Other
 	// processes find the TPM busy, or the kernel shares it.
-	turn *semaphore.Weighted
+	tpmLock *semaphore.Weighted
 
 	secretVersions secrets.VersionCache // by name; guarded by turn
 }
@@ -56,9 +56,9 @@ type Agent struct {
 // New returns the agent of a checked configuration. It reads the files that the configuration
 // names, and uses neither TPM nor network. Its errors are *config.Error.
 func New(c *config.Config, log *slog.Logger) (*Agent, error) {
-	a, faults := Examine(c, "", log)
-	if len(faults) > 0 {
-		return nil, faults[0]
+	a, errs := Examine(c, "", log)
+	if len(errs) > 0 {
+		return nil, errs[0]
 	}
 	a.tpm.LookOnly, a.tpm.Log = false, log // without a record, the TPM's warnings would repeat
 	return a, nil
@@ -67,15 +67,15 @@ func New(c *config.Config, log *slog.Logger) (*Agent, error) {
 // Examine returns an agent that stores nothing, in the TPM or on the disk. The configuration may
 // be incomplete (config.Sound). The host's files are below root; "" is "/". The faults are those
 // of the files that the configuration names.
-func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, faults []error) {
-	tpm, err := deviceOf(c.TPM)
+func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, errs []error) {
+	tpm, err := newTPMDevice(c.TPM)
 	tpm.StateDir, tpm.LookOnly = filepath.Join(root, install.DefaultStateDir, "state"), true
 	a = &Agent{
-		Hint: errhint.Of, config: c, tpm: tpm, install: &install.Installer{Root: root, Log: log},
-		switched: func() {}, now: time.Now, log: log, turn: semaphore.NewWeighted(1), looked: new(atomic.Pointer[lookedReport]),
+		Hint: errhint.Of, config: c, tpm: tpm, installer: &install.Installer{Root: root, Log: log},
+		onSwitch: func() {}, now: time.Now, log: log, tpmLock: semaphore.NewWeighted(1), pendingReport: new(atomic.Pointer[pendingReport]),
 	}
-	a.install.Attestation = c.Keylime.Attestation()
-	a.install.Sign, a.install.Open = a.signInTPM, a.unsealOne
+	a.installer.Attestation = c.Keylime.Attestation()
+	a.installer.Sign, a.installer.Open = a.signInTPM, a.unsealKey
 	// The three tables are independent, and a diagnosis lists the faults of all of them.
 	trustErr := a.loadTrust()
 	connectErr := a.connect()
@@ -104,9 +104,9 @@ func (a *Agent) InheritFrom(previous *Agent) {
 	if previous.bao != nil {
 		previous.bao.Close() // its idle connections would keep their buffers until they time out
 	}
-	a.turn, a.history = previous.turn, previous.history
+	a.tpmLock, a.history = previous.tpmLock, previous.history
 	if a.history.stored.Part != fingerprint(a.config) { // else it knows which part is renewed
-		a.history.basis = nil
+		a.history.applied = nil
 	}
 }
 
@@ -123,12 +123,12 @@ func (a *Agent) Superseded() bool {
 	if a.config.UnitsMoved() {
 		return true
 	}
-	newest, last := fingerprint(c), a.recall().Applied
-	return a.secrets().Superseded() || newest != fingerprint(a.config) && last != nil && (last.Configuration == newest || last.Part == newest)
+	current, applied := fingerprint(c), a.loadState().Applied
+	return a.secrets().Superseded() || current != fingerprint(a.config) && applied != nil && (applied.Configuration == current || applied.Part == current)
 }
 
 // OnSwitch has act called whenever new sets are in place, before any service restarts.
-func (a *Agent) OnSwitch(act func()) { a.switched = act }
+func (a *Agent) OnSwitch(fn func()) { a.onSwitch = fn }
 
 // Config returns the configuration.
 func (a *Agent) Config() *config.Config { return a.config }
@@ -140,16 +140,16 @@ func (a *Agent) TPM() host.Config { return host.Config(a.tpm) }
 func (a *Agent) OpenBao() *bao.Client { return a.bao }
 
 // root returns the folder that the host's files are below.
-func (a *Agent) root() string { return filepath.Join("/", a.install.Root) }
+func (a *Agent) root() string { return filepath.Join("/", a.installer.Root) }
 
-// load reads and parses a file that the configuration names. It does nothing for "".
-func load[T any](into *T, file string, parse func([]byte) (T, error), hint string) error {
+// loadFile reads and parses a file that the configuration names. It does nothing for "".
+func loadFile[T any](dst *T, file string, parse func([]byte) (T, error), hint string) error {
 	if file == "" {
 		return nil
 	}
-	text, err := safefs.ReadFile(file, maxFile)
+	data, err := safefs.ReadFile(file, maxConfigFileSize)
 	if err == nil {
-		*into, err = parse(text)
+		*dst, err = parse(data)
 	}
 	if err != nil {
 		return &config.Error{File: file, Err: err, Hint: hint}

@@ -13,12 +13,12 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-func refusal(op string, rule attest.Rule) error {
+func loginRejection(op string, rule attest.Rule) error {
 	return step.Wrap(StepLogin, "", &bao.Error{Op: op, Kind: bao.KindRefused, Status: rule.Status(), Rule: rule})
 }
 
 // A conversation is begun again once, and only where that can help.
-func TestStartOver(t *testing.T) {
+func TestShouldRetryLogin(t *testing.T) {
 	device := tpmsim.Start(t)
 	state := t.TempDir()
 	open := func() *host.Prover {
@@ -35,38 +35,38 @@ func TestStartOver(t *testing.T) {
 	if err := fresh.Close(); err != nil {
 		t.Fatal(err)
 	}
-	for _, row := range []struct {
-		name          string
-		err           error
-		fresh, record bool
+	for _, tc := range []struct {
+		name                  string
+		err                   error
+		fresh, wantWithRecord bool
 	}{
-		{"challenge spent", refusal("login", attest.RuleFreshness), true, true},
-		{"role changed", refusal("login", attest.RuleState), true, true},
+		{"challenge spent", loginRejection("login", attest.RuleFreshness), true, true},
+		{"role changed", loginRejection("login", attest.RuleState), true, true},
 		{"leader lost", step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable}), true, true},
 		{"TPM has other keys", step.Wrap(StepTPM, "", host.ErrStartOver), true, true},
-		{"EK certificate refused", refusal("challenge", attest.RuleEKCertificate), false, true},
-		{"host unknown", refusal("login", attest.RuleHostUnknown), false, true},
-		{"boot refused", refusal("login", attest.RuleBootPolicy), false, false},
+		{"EK certificate refused", loginRejection("challenge", attest.RuleEKCertificate), false, true},
+		{"host unknown", loginRejection("login", attest.RuleHostUnknown), false, true},
+		{"boot refused", loginRejection("login", attest.RuleBootPolicy), false, false},
 		{"denied", step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindDenied}), false, false},
 		{"TPM gone", step.Wrap(StepTPM, "", host.ErrNoAnswer), false, false},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			if got := (&proof{prover: fresh}).again(row.err); got != row.fresh {
+		t.Run(tc.name, func(t *testing.T) {
+			if got := (&loginAttempt{prover: fresh}).shouldRetry(tc.err); got != tc.fresh {
 				t.Errorf("after asking the TPM: %v", got)
 			}
 			recorded := open()
 			defer recorded.Close()
-			if got := (&proof{prover: recorded}).again(row.err); got != row.record {
+			if got := (&loginAttempt{prover: recorded}).shouldRetry(tc.err); got != tc.wantWithRecord {
 				t.Errorf("from the record: %v", got)
 			}
 		})
 	}
 }
 
-func TestFinalRefusals(t *testing.T) {
+func TestOnlyFinalErrorsCountAsRejections(t *testing.T) {
 	for err, want := range map[error]bool{
-		refusal("login", attest.RuleHostUnknown):                                             true,
-		refusal("login", attest.RuleFreshness):                                               false,
+		loginRejection("login", attest.RuleHostUnknown):                                      true,
+		loginRejection("login", attest.RuleFreshness):                                        false,
 		step.Wrap(StepSign, "x", &bao.Error{Op: "sign", Kind: bao.KindDenied}):               true,
 		step.Wrap(StepChallenge, "", &bao.Error{Op: "challenge", Kind: bao.KindSealed}):      false,
 		step.Wrap(StepProbe, "", errors.New("not served")):                                   false,

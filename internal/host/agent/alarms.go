@@ -59,19 +59,19 @@ type Alarm struct {
 
 // raiseAlarms raises those that follow from the disk.
 func (s *State) raiseAlarms() {
-	if s.memory != nil && s.memory.unreadable != nil {
-		s.raise(AlarmRenewal, alarm.Warning, "", "cannot read the saved status, so failures may be missing here: "+s.memory.unreadable.Error())
+	if s.saved != nil && s.saved.readErr != nil {
+		s.raise(AlarmRenewal, alarm.Warning, "", "cannot read the saved status, so failures may be missing here: "+s.saved.readErr.Error())
 	}
-	for _, one := range s.Sets {
-		s.raiseForDamage(one)
+	for _, entry := range s.Sets {
+		s.raiseDamageAlarms(entry)
 	}
 	for _, c := range s.Certificates {
-		s.raiseFor(c)
+		s.raiseCertificateAlarms(c)
 	}
-	for _, one := range s.Sets {
-		for _, name := range one.set.names() {
-			if one.NoFolder {
-				s.raise(AlarmMissing, alarm.Warning, name, "its folder "+one.Folder+" is missing: mount or restore it, or run omen-agent renew")
+	for _, entry := range s.Sets {
+		for _, name := range entry.set.names() {
+			if entry.NoFolder {
+				s.raise(AlarmMissing, alarm.Warning, name, "its folder "+entry.Folder+" is missing: mount or restore it, or run omen-agent renew")
 			}
 		}
 	}
@@ -120,7 +120,7 @@ func (s *State) raise(kind AlarmKind, level alarm.Level, certificate, reason str
 	s.Warn(Alarm{kind, level, certificate, reason})
 }
 
-func (s *State) raiseFor(c Certificate) {
+func (s *State) raiseCertificateAlarms(c Certificate) {
 	if c.Serial == "" {
 		s.raise(AlarmMissing, alarm.Warning, c.Name, "not installed")
 		return
@@ -140,11 +140,11 @@ func (s *State) raiseFor(c Certificate) {
 
 // Left says how much of its life a certificate has left.
 func (c Certificate) Left(now time.Time) string {
-	left := c.NotAfter.Sub(now)
-	if left <= 0 {
-		return "expired " + alarm.Span(-left) + " ago"
+	remaining := c.NotAfter.Sub(now)
+	if remaining <= 0 {
+		return "expired " + alarm.Span(-remaining) + " ago"
 	}
-	return fmt.Sprintf("%s of %s left", alarm.Span(left), alarm.Span(c.NotAfter.Sub(c.NotBefore)))
+	return fmt.Sprintf("%s of %s left", alarm.Span(remaining), alarm.Span(c.NotAfter.Sub(c.NotBefore)))
 }
 
 // renewalAlarm is a warning if the failure needs an operator, or has restarted services in vain.
@@ -170,23 +170,23 @@ type alarmKey struct {
 }
 
 // logAlarms logs the alarms that are new, more urgent than before, or over.
-func (a *Agent) logAlarms(all []Alarm) {
-	now := map[alarmKey]alarm.Level{}
-	for _, one := range all {
-		key := alarmKey{one.Kind, one.Certificate}
-		now[key] = max(now[key], one.Level)
-		if one.Level > a.history.alarmed[key] {
-			a.log.Log(context.Background(), levels[one.Level], "alarm", "event", EventAlarm, "kind", string(one.Kind),
-				"level", one.Level, "certificate", one.Certificate, "reason", one.Reason)
+func (a *Agent) logAlarms(alarms []Alarm) {
+	current := map[alarmKey]alarm.Level{}
+	for _, entry := range alarms {
+		key := alarmKey{entry.Kind, entry.Certificate}
+		current[key] = max(current[key], entry.Level)
+		if entry.Level > a.history.loggedAlarms[key] {
+			a.log.Log(context.Background(), logLevels[entry.Level], "alarm", "event", EventAlarm, "kind", string(entry.Kind),
+				"level", entry.Level, "certificate", entry.Certificate, "reason", entry.Reason)
 		}
 	}
-	for key := range a.history.alarmed {
-		if now[key] == alarm.None {
+	for key := range a.history.loggedAlarms {
+		if current[key] == alarm.None {
 			a.log.Info("an alarm is over", "event", EventAlarmOver, "kind", string(key.kind), "certificate", key.certificate)
 		}
 	}
-	a.history.alarmed = now
+	a.history.loggedAlarms = current
 }
 
-// levels are those of the log, by the level of an alarm.
-var levels = map[alarm.Level]slog.Level{alarm.Info: slog.LevelInfo, alarm.Warning: slog.LevelWarn, alarm.Critical: slog.LevelError}
+// logLevels are those of the log, by the level of an alarm.
+var logLevels = map[alarm.Level]slog.Level{alarm.Info: slog.LevelInfo, alarm.Warning: slog.LevelWarn, alarm.Critical: slog.LevelError}

@@ -15,24 +15,24 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// TestAlarms bends one thing of a host on which all is well a row.
-func TestAlarms(t *testing.T) {
+// TestRaiseAlarms bends one thing of a host on which all is well a row.
+func TestRaiseAlarms(t *testing.T) {
 	now := time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
-	for _, row := range []struct {
-		name string
-		bend func(*Status)
-		want []Alarm
+	for _, tc := range []struct {
+		name   string
+		mutate func(*Status)
+		want   []Alarm
 	}{
 		{"all is well", func(*Status) {}, nil},
-		{"due", func(s *Status) { s.end(now.Add(7 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Info, "verifier", "7h00m of 24h00m left"}}},
-		{"near its end", func(s *Status) { s.end(now.Add(4 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
-		{"at its end", func(s *Status) { s.end(now.Add(90 * time.Second)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "1m30s of 24h00m left"}}},
-		{"expired", func(s *Status) { s.end(now.Add(-80 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 3d ago"}}},
-		{"near its end, with the cause", func(s *Status) { s.end(now.Add(4 * time.Hour)); s.Failure = &Failure{Message: "login: no route"} },
+		{"due", func(s *Status) { s.setExpiry(now.Add(7 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Info, "verifier", "7h00m of 24h00m left"}}},
+		{"near its end", func(s *Status) { s.setExpiry(now.Add(4 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
+		{"at its end", func(s *Status) { s.setExpiry(now.Add(90 * time.Second)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "1m30s of 24h00m left"}}},
+		{"expired", func(s *Status) { s.setExpiry(now.Add(-80 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 3d ago"}}},
+		{"near its end, with the cause", func(s *Status) { s.setExpiry(now.Add(4 * time.Hour)); s.Failure = &Failure{Message: "login: no route"} },
 			[]Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left; the last renewal failed: login: no route"},
 				{AlarmRenewal, alarm.Info, "", "the last renewal failed"}}},
-		{"a root, due", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.end(now.Add(7 * time.Hour)) }, nil},
-		{"a root, near its end", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.end(now.Add(4 * time.Hour)) },
+		{"a root, due", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.setExpiry(now.Add(7 * time.Hour)) }, nil},
+		{"a root, near its end", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.setExpiry(now.Add(4 * time.Hour)) },
 			[]Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
 		{"not installed", func(s *Status) { s.Certificates[0] = Certificate{Certificate: install.Certificate{Name: "verifier"}} },
 			[]Alarm{{AlarmMissing, alarm.Warning, "verifier", "not installed"}}},
@@ -56,28 +56,28 @@ func TestAlarms(t *testing.T) {
 			ca := trust.Authority{Name: "Old CA", NotBefore: now.AddDate(-9, 0, 0), NotAfter: now.AddDate(0, 0, 42)}
 			s.Authorities = map[string][]trust.Authority{"verifier": {ca, ca, {NotBefore: now, NotAfter: now.AddDate(5, 0, 0)}}, "gone": {{Name: "Older CA"}}}
 		}, []Alarm{{AlarmAuthority, alarm.Warning, "", `the CA "Old CA" ends in 42d: replace it`}}},
-		{"the most urgent first", func(s *Status) { s.Unproven = true; s.Failure = &Failure{Message: "no"}; s.end(now) },
+		{"the most urgent first", func(s *Status) { s.Unproven = true; s.Failure = &Failure{Message: "no"}; s.setExpiry(now) },
 			[]Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 0s ago; the last renewal failed: no"}, {AlarmUnproven, alarm.Warning, "", "an installation ended in the middle"},
 				{AlarmRenewal, alarm.Info, "", "the last renewal failed"}}},
 	} {
 		s := &Status{Certificates: []Certificate{{Certificate: install.Certificate{Name: "verifier", Serial: "01"}, Wanted: new(config.Certificate), Key: KeyStatus{Configured: issuer.ModeFile}}}}
-		s.end(now.Add(23 * time.Hour))
-		row.bend(s)
+		s.setExpiry(now.Add(23 * time.Hour))
+		tc.mutate(s)
 		(&State{Time: now, Status: s}).raiseAlarms()
-		if diff := cmp.Diff(row.want, s.Alarms); diff != "" {
-			t.Errorf("%s: %s", row.name, diff)
+		if diff := cmp.Diff(tc.want, s.Alarms); diff != "" {
+			t.Errorf("%s: %s", tc.name, diff)
 		}
 		want := alarm.None
-		if len(row.want) > 0 {
-			want = row.want[0].Level
+		if len(tc.want) > 0 {
+			want = tc.want[0].Level
 		}
 		if level := s.Level; level != want {
-			t.Errorf("%s: %s", row.name, level)
+			t.Errorf("%s: %s", tc.name, level)
 		}
 	}
 }
 
-// end gives the certificate of a day this end.
-func (s *Status) end(at time.Time) {
+// setExpiry gives the certificate of a day this end.
+func (s *Status) setExpiry(at time.Time) {
 	s.Certificates[0].NotBefore, s.Certificates[0].NotAfter = at.Add(-24*time.Hour), at
 }

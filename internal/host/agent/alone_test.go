@@ -15,25 +15,25 @@ import (
 
 // What else touches the certificates stops no renewal: it fails of the TPM, which is not
 // there, and status names the line. Once a person says that it only reads, nothing does.
-func TestRenewBesideOthers(t *testing.T) {
+func TestConflictingJobWarnsButDoesNotBlockRenewal(t *testing.T) {
 	root := t.TempDir()
-	line := filepath.Join(root, "etc", "cron.d", "backup")
-	if err := errors.Join(os.MkdirAll(filepath.Dir(line), 0o755),
-		os.WriteFile(line, []byte("@daily root tar cf /backup/certs.tar /etc/keylime/certs\n"), 0o644)); err != nil {
+	cronFile := filepath.Join(root, "etc", "cron.d", "backup")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(cronFile), 0o755),
+		os.WriteFile(cronFile, []byte("@daily root tar cf /backup/certs.tar /etc/keylime/certs\n"), 0o644)); err != nil {
 		t.Fatal(err)
 	}
 	c := &config.Config{TPM: config.TPM{Device: "unix:" + root + "/no-tpm"}, Certificates: []config.Certificate{{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int"}}}
-	a := agentOf(c, &install.Installer{Root: root}, filepath.Join(t.TempDir(), "state"))
+	a := newTestAgent(c, &install.Installer{Root: root}, filepath.Join(t.TempDir(), "state"))
 	_, err := a.Renew(t.Context(), nil)
 	var stepErr *StepError
 	if !errors.As(err, &stepErr) || stepErr.Step == StepInstall {
 		t.Fatalf("got %v", err)
 	}
-	if said := a.Rivals(t.Context()); len(said) != 1 || !strings.Contains(said[0], "/etc/cron.d/backup:1 names /etc/keylime/certs") {
-		t.Errorf("status says %q", said)
+	if warnings := a.Rivals(t.Context()); len(warnings) != 1 || !strings.Contains(warnings[0], "/etc/cron.d/backup:1 names /etc/keylime/certs") {
+		t.Errorf("status says %q", warnings)
 	}
 	c.Keylime.Readers = []string{"/etc/cron.d/backup"}
-	if said := a.Rivals(t.Context()); len(said) != 0 {
-		t.Errorf("a reader is told: %q", said)
+	if warnings := a.Rivals(t.Context()); len(warnings) != 0 {
+		t.Errorf("a reader is told: %q", warnings)
 	}
 }

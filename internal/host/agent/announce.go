@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// announcedFor is how long an announcement lasts.
-const announcedFor = 30 * 24 * time.Hour
+// announcementTTL is how long an announcement lasts.
+const announcementTTL = 30 * 24 * time.Hour
 
 // Announcement is a planned state of the machine: keys are sealed to it besides the present
 // one, so that they come back after the change.
@@ -30,16 +30,18 @@ type Announcement struct {
 
 // Announcements returns those that have not expired.
 func (a *Agent) Announcements() []Announcement {
-	return append([]Announcement(nil), a.recall().Announced...)
+	return append([]Announcement(nil), a.loadState().Announced...)
 }
 
 // ClearAnnouncements removes all of them, for the keys of the next renewal.
-func (a *Agent) ClearAnnouncements() error { return a.update(func(m *memory) { m.Announced = nil }) }
+func (a *Agent) ClearAnnouncements() error {
+	return a.updateState(func(saved *stateFile) { saved.Announced = nil })
+}
 
 // Announce stores a planned state, given as "PCR=HEX" words. Only new keys are sealed to it.
-func (a *Agent) Announce(words []string) error {
+func (a *Agent) Announce(args []string) error {
 	seal := a.config.Seal
-	values, err := parseValues(seal, words)
+	values, err := parsePCRValues(seal, args)
 	if err != nil {
 		return &config.Error{File: "announce", Err: err,
 			Hint: fmt.Sprintf("give PCR=VALUE, the value in hexadecimal of bank %s; keys are sealed to PCRs %v", seal.Bank, seal.PCRs)}
@@ -47,28 +49,28 @@ func (a *Agent) Announce(words []string) error {
 	if n := len(a.Announcements()); n+1 >= tpm.MaxStates {
 		return &config.Error{File: "announce", Err: fmt.Errorf("%d states are announced", n), Hint: "remove them: omen-agent announce --clear"}
 	}
-	planned := Announcement{Bank: seal.Bank, Values: values, Until: a.now().Add(announcedFor).UTC()}
-	return a.update(func(m *memory) { m.Announced = append(m.Announced, planned) })
+	announcement := Announcement{Bank: seal.Bank, Values: values, Until: a.now().Add(announcementTTL).UTC()}
+	return a.updateState(func(saved *stateFile) { saved.Announced = append(saved.Announced, announcement) })
 }
 
-func parseValues(seal config.Seal, words []string) (values map[int]string, err error) {
+func parsePCRValues(seal config.Seal, args []string) (values map[int]string, err error) {
 	if seal.Policy == "none" {
 		return nil, errors.New(`keys are not sealed to PCRs (policy = "none" in [seal])`)
 	}
 	size := map[string]int{"sha256": 32, "sha384": 48}[seal.Bank]
-	for _, word := range words {
-		number, value, _ := strings.Cut(word, "=")
+	for _, arg := range args {
+		number, value, _ := strings.Cut(arg, "=")
 		pcr, err := strconv.Atoi(number)
 		if err != nil || !slices.Contains(seal.PCRs, pcr) {
-			return nil, fmt.Errorf("%q: keys are not sealed to that PCR", word)
+			return nil, fmt.Errorf("%q: keys are not sealed to that PCR", arg)
 		}
 		if digest, err := hex.DecodeString(value); err != nil || len(digest) != size {
-			return nil, fmt.Errorf("%q: not the %d bytes of a PCR in hexadecimal", word, size)
+			return nil, fmt.Errorf("%q: not the %d bytes of a PCR in hexadecimal", arg, size)
 		}
-		if _, twice := values[pcr]; twice {
+		if _, duplicate := values[pcr]; duplicate {
 			return nil, fmt.Errorf("PCR %d twice", pcr)
 		}
-		put(&values, pcr, strings.ToLower(value))
+		setKey(&values, pcr, strings.ToLower(value))
 	}
 	if len(values) == 0 {
 		return nil, errors.New("no value")
@@ -84,7 +86,7 @@ func (a Announcement) addTo(policy *issuer.Policy) {
 			state[i] = value
 		}
 	}
-	same := func(other [][]byte) bool { return slices.EqualFunc(state, other, bytes.Equal) }
+	same := func(candidate [][]byte) bool { return slices.EqualFunc(state, candidate, bytes.Equal) }
 	if !slices.ContainsFunc(policy.States, same) && len(policy.States) < tpm.MaxStates {
 		policy.States = append(policy.States, state)
 	}

@@ -13,28 +13,28 @@ import (
 	"funlab.casa/omen/internal/host/step"
 )
 
-// lookedReport is the report of one look.
-type lookedReport struct {
+// pendingReport is the report of one look.
+type pendingReport struct {
 	*report.Report
-	at time.Time
+	createdAt time.Time
 }
 
-// noteReport keeps the report of a look for the next check-in. Services that start or reload get
+// queueReport keeps the report of a look for the next check-in. Services that start or reload get
 // their time first: after a power cut, a fleet would report twice for nothing.
-func (a *Agent) noteReport(s *State) {
+func (a *Agent) queueReport(s *State) {
 	if a.Version == "" || s.Soon {
 		return
 	}
-	r, last := a.reportOf(s), s.memory.Reported
-	a.looked.Store(&lookedReport{r, s.Time})
+	r, last := a.buildReport(s), s.saved.Reported
+	a.pendingReport.Store(&pendingReport{r, s.Time})
 	s.News = last.Refused == "" && !reflect.DeepEqual(r, last.Report)
 }
 
 // LastLogin returns when this host last renewed or read its names, zero if it never has.
 func (a *Agent) LastLogin() time.Time {
-	m := a.recall()
-	last := m.LastSuccess
-	for _, names := range a.roleNames(m) {
+	saved := a.loadState()
+	last := saved.LastSuccess
+	for _, names := range a.cachedRoleNames(saved) {
 		last = latest(last, names.Read)
 	}
 	return last
@@ -48,28 +48,28 @@ func (a *Agent) HasSecrets() bool { return len(a.config.Secrets) > 0 }
 // if that is new. A failed secret raises an alarm and returns no error.
 func (a *Agent) CheckIn(ctx context.Context) error {
 	err := a.trustTracker().Poll(ctx) // first: a host whose login is refused follows too
-	r, refused := a.logInForSecrets(ctx)
-	if refused != nil {
+	r, loginErr := a.logInForSecrets(ctx)
+	if loginErr != nil {
 		_ = a.secrets().ReloadServices(ctx) // of what was unsealed late, or written before a crash
-		return errors.Join(refused, err)
+		return errors.Join(loginErr, err)
 	}
 	session := r.session
-	if a.recall().Host != session.Host { // it was renamed
-		a.remember(func(m *memory) { m.Host = session.Host })
+	if a.loadState().Host != session.Host { // it was renamed
+		a.updateStateOrWarn(func(saved *stateFile) { saved.Host = session.Host })
 	}
 	for _, c := range a.config.Certificates {
-		_, failed := a.Named(ctx, session, &c)
-		failed = step.Wrap(StepSign, c.Name, failed)
-		err = errors.Join(err, failed)
+		_, stepErr := a.Named(ctx, session, &c)
+		stepErr = step.Wrap(StepSign, c.Name, stepErr)
+		err = errors.Join(err, stepErr)
 	}
 	_ = a.secrets().ReloadServices(ctx) // its failures are logged, and are alarms
-	if news := a.nextReport(); news != nil {
-		if failed := a.sendNews(ctx, session, news); !errors.Is(failed, errNoReports) {
-			err = errors.Join(err, failed)
+	if next := a.nextReport(); next != nil {
+		if stepErr := a.sendReportIfChanged(ctx, session, next); !errors.Is(stepErr, errReportsUnsupported) {
+			err = errors.Join(err, stepErr)
 		}
 	}
-	if failed := a.reportIfRestored(ctx, session); !errors.Is(failed, errNoReports) {
-		err = errors.Join(err, failed)
+	if stepErr := a.reportIfRestored(ctx, session); !errors.Is(stepErr, errReportsUnsupported) {
+		err = errors.Join(err, stepErr)
 	}
 	return err
 }
@@ -77,11 +77,11 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 // nextReport returns the report of the last look, nil if a renewal knew better. The secrets are
 // reported as they are now.
 func (a *Agent) nextReport() (r *report.Report) {
-	m := a.recall()
-	if last := a.looked.Load(); last != nil && !m.LastAttempt.After(last.at) {
+	saved := a.loadState()
+	if last := a.pendingReport.Load(); last != nil && !saved.LastAttempt.After(last.createdAt) {
 		r = last.Report
 	}
-	if r := cmp.Or(r, m.Reported.Report); r != nil && a.HasSecrets() {
+	if r := cmp.Or(r, saved.Reported.Report); r != nil && a.HasSecrets() {
 		return a.withSecrets(r)
 	}
 	return r
@@ -90,11 +90,11 @@ func (a *Agent) nextReport() (r *report.Report) {
 // Report asks the services, logs in, and sends the report, even if OpenBao should have it.
 func (a *Agent) Report(ctx context.Context) (*report.Report, error) {
 	s := a.State()
-	a.askServices(ctx, s)
+	a.probeServices(ctx, s)
 	session, _, err := a.TryLogin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r := a.reportOf(s)
-	return r, step.Wrap(StepLogin, "", a.send(ctx, session, r))
+	r := a.buildReport(s)
+	return r, step.Wrap(StepLogin, "", a.sendReport(ctx, session, r))
 }

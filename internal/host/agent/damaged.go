@@ -17,18 +17,18 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// stateFiles are the regular files in the agent's own state directory. Other names are left alone,
+// stateDirFiles are the regular files in the agent's own state directory. Other names are left alone,
 // because a newer version may have created them.
-var stateFiles = []string{
-	memoryName, announcedName, toldName, watchedName, trust.RotationsFile, systemtrust.RecordFile,
+var stateDirFiles = []string{
+	stateFileName, announcementsFileName, notificationLogFileName, keylimeAlarmsFileName, trust.RotationsFile, systemtrust.RecordFile,
 	host.RecordName, host.RootRecordName, secrets.LockFile, secrets.ServicesLockFile,
 }
 
-// moveDamagedAside moves entries of the wrong type out of the way, since they can be neither read nor
+// moveDamagedStateAside moves entries of the wrong type out of the way, since they can be neither read nor
 // replaced. A failure is only logged: the step that needs the entry reports it.
-func (a *Agent) moveDamagedAside() {
+func (a *Agent) moveDamagedStateAside() {
 	for _, s := range a.sets() {
-		if err := s.install.MoveDamagedAside(); err != nil {
+		if err := s.installer.MoveDamagedAside(); err != nil {
 			a.log.Warn("cannot check for damaged state", "set", s.name, "error", err)
 		}
 	}
@@ -53,7 +53,7 @@ func (a *Agent) moveDamagedFilesAside() error {
 	}
 	defer state.Close()
 	aside.Into = state
-	for _, name := range stateFiles {
+	for _, name := range stateDirFiles {
 		if err := aside.MoveIf(state, name, safefs.Folder, safefs.Other); err != nil {
 			return err
 		}
@@ -77,25 +77,25 @@ func (a *Agent) moveDamagedCopiesAside(aside safefs.Aside) error {
 		return err
 	}
 	aside.Prefix = secrets.CopiesDir + "-"
-	return each(names, func(name string) error { return aside.MoveIf(copies, name, safefs.Folder) })
+	return forEach(names, func(name string) error { return aside.MoveIf(copies, name, safefs.Folder) })
 }
 
-// raiseForDamage raises an alarm for each certificate whose stored or installed files are damaged.
-func (s *State) raiseForDamage(one SetState) {
-	for _, name := range one.set.names() {
-		lost := slices.IndexFunc(one.Damage, func(d install.Damage) bool { return d.Spoils(name) })
+// raiseDamageAlarms raises an alarm for each certificate whose stored or installed files are damaged.
+func (s *State) raiseDamageAlarms(setState SetState) {
+	for _, name := range setState.set.names() {
+		i := slices.IndexFunc(setState.Damage, func(d install.Damage) bool { return d.Spoils(name) })
 		switch {
-		case errors.Is(one.Err, install.ErrDamaged):
-			s.raise(AlarmMissing, alarm.Warning, name, one.Err.Error()+": run omen-agent renew")
-		case lost >= 0:
-			s.raise(AlarmMissing, alarm.Warning, name, fmt.Sprintf("its file %s is damaged or missing: run omen-agent renew", one.Damage[lost].File))
+		case errors.Is(setState.Err, install.ErrDamaged):
+			s.raise(AlarmMissing, alarm.Warning, name, setState.Err.Error()+": run omen-agent renew")
+		case i >= 0:
+			s.raise(AlarmMissing, alarm.Warning, name, fmt.Sprintf("its file %s is damaged or missing: run omen-agent renew", setState.Damage[i].File))
 		}
 	}
 }
 
-// raiseForReboot raises alarms for sealed keys and secrets that are in use now, but that damaged
+// raiseRebootAlarms raises alarms for sealed keys and secrets that are in use now, but that damaged
 // state would keep from being unsealed after a reboot.
-func (a *Agent) raiseForReboot(s *State) {
+func (a *Agent) raiseRebootAlarms(s *State) {
 	const consequence = " cannot be unsealed after a reboot: %v: run omen-agent renew"
 	root, rootErr := host.ReadRecordedRoot(a.tpm.StateDir)
 	if root == nil && rootErr == nil {

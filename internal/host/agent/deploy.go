@@ -28,38 +28,38 @@ func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
 			return nil, err
 		}
 	}
-	sets := slices.DeleteFunc(slices.Clone(r.sets), func(s set) bool { return len(r.changesIn(s)) == 0 })
+	sets := slices.DeleteFunc(slices.Clone(r.sets), func(s certSet) bool { return len(r.changedCertificates(s)) == 0 })
 	var orders []install.Order
 	for _, s := range sets {
-		items, err := r.filled(s)
+		items, err := r.installItems(s)
 		if err != nil {
 			return nil, err
 		}
-		orders = append(orders, install.Order{Installer: s.install, Items: items})
+		orders = append(orders, install.Order{Installer: s.installer, Items: items})
 	}
-	outcome := &Outcome{InUse: InUse{Generation: -1}, Spent: r.watch.spent, TPMCommands: r.watch.commands}
-	deliveries, err := install.Deliver(ctx, orders, r.progress)
+	outcome := &Outcome{InUse: InUse{Generation: -1}, Spent: r.stopwatch.durations, TPMCommands: r.stopwatch.commands}
+	deliveries, err := install.Deliver(ctx, orders, r.onInstallStage)
 	err = step.Wrap(StepInstall, "", err)
 	for i, d := range deliveries {
 		if !r.agent.Lasting {
-			d = sets[i].finish(ctx, d, r.progress)
+			d = sets[i].awaitDelivery(ctx, d, r.onInstallStage)
 		}
-		err = joinFailures(err, r.delivered(sets[i], d, outcome))
+		err = joinFailures(err, r.recordDelivery(sets[i], d, outcome))
 	}
 	if err != nil {
-		if len(r.done) > 0 {
-			r.agent.log.Warn("some sets are renewed, others are not", "not renewed", slices.Sorted(maps.Keys(r.agent.history.leftOut)))
+		if len(r.installed) > 0 {
+			r.agent.log.Warn("some sets are renewed, others are not", "not renewed", slices.Sorted(maps.Keys(r.agent.history.needsRetry)))
 		}
 		return nil, err
 	}
 	if outcome.Generation < 0 { // the first set did not change
-		outcome.Generation = set{install: r.sets[0].install}.read().Generation // without items, nothing is judged
+		outcome.Generation = certSet{installer: r.sets[0].installer}.readState().Generation // without items, nothing is judged
 	}
 	return outcome, nil
 }
 
-// changesIn returns the certificates of a set that are ordered, and its roots, which need no order.
-func (r *renewal) changesIn(s set) (names []string) {
+// changedCertificates returns the certificates of a set that are ordered, and its roots, which need no order.
+func (r *renewal) changedCertificates(s certSet) (names []string) {
 	for _, c := range s.certs {
 		if c.Usage() == config.Root || r.orderOf(c.Name) != nil {
 			names = append(names, c.Name)
@@ -68,8 +68,8 @@ func (r *renewal) changesIn(s set) (names []string) {
 	return names
 }
 
-// filled returns the items of a set with what was issued. An item without bytes is carried over.
-func (r *renewal) filled(s set) ([]install.Item, error) {
+// installItems returns the items of a set with what was issued. An item without bytes is carried over.
+func (r *renewal) installItems(s certSet) ([]install.Item, error) {
 	items := slices.Clone(s.items)
 	for i := range items {
 		if o := r.orderOf(items[i].Name); o != nil {
@@ -77,17 +77,17 @@ func (r *renewal) filled(s set) ([]install.Item, error) {
 			if err != nil {
 				return nil, step.Wrap(StepKey, o.cert.Name, err)
 			}
-			items[i].Chain, items[i].Key, items[i].CA, items[i].Sealed = r.agent.chainOf(o), key.Reveal(), o.issued.CAPEM, o.sealed
+			items[i].Chain, items[i].Key, items[i].CA, items[i].Sealed = r.agent.chainToInstall(o), key.Reveal(), o.issued.CAPEM, o.sealedKey
 			items[i].Judged = o.issued.Vouches
 		}
 	}
 	return items, nil
 }
 
-// chainOf returns the chain that a service presents: see crossLasts.
-func (a *Agent) chainOf(o *order) []byte {
-	pushedTo := o.cert.Profile == keylime.Verifier || o.cert.Profile == keylime.Registrar
-	if pushedTo {
+// chainToInstall returns the chain that a service presents: see crossLasts.
+func (a *Agent) chainToInstall(o *order) []byte {
+	servesPushAgents := o.cert.Profile == keylime.Verifier || o.cert.Profile == keylime.Registrar
+	if servesPushAgents {
 		if cross := a.trust.CrossCertificate(o.cert.Anchor, o.issued, a.now()); cross != nil {
 			return slices.Concat(o.issued.ChainPEM, issuer.EncodeCertificates([]*x509.Certificate{cross}))
 		}
@@ -95,34 +95,34 @@ func (a *Agent) chainOf(o *order) []byte {
 	return o.issued.ChainPEM
 }
 
-func (r *renewal) progress(stage install.Stage) {
+func (r *renewal) onInstallStage(stage install.Stage) {
 	if stage == install.Switched {
-		r.agent.switched()
+		r.agent.onSwitch()
 	} else {
-		r.watch.begin(Step(stage))
+		r.stopwatch.begin(Step(stage))
 	}
 }
 
-// delivered notes what became of a set.
-func (r *renewal) delivered(s set, d *install.Delivery, o *Outcome) error {
+// recordDelivery notes what became of a set.
+func (r *renewal) recordDelivery(s certSet, d *install.Delivery, o *Outcome) error {
 	if d.Err != nil {
-		r.agent.leaveOut(s.names()...)
-		return s.failure(d)
+		r.agent.markForRetry(s.names()...)
+		return s.deliveryError(d)
 	}
-	for _, name := range r.changesIn(s) {
-		delete(r.agent.history.leftOut, name)
-		r.done = append(r.done, name)
+	for _, name := range r.changedCertificates(s) {
+		delete(r.agent.history.needsRetry, name)
+		r.installed = append(r.installed, name)
 	}
-	o.uses(s.name, d.Generation, s.name == r.sets[0].name)
-	o.Restarted = append(o.Restarted, s.services(d.Services)...)
+	o.setGeneration(s.name, d.Generation, s.name == r.sets[0].name)
+	o.Restarted = append(o.Restarted, s.serviceNames(d.Services)...)
 	o.Certificates, o.Doubts = append(o.Certificates, d.Certificates...), append(o.Doubts, d.Doubts...)
 	return nil
 }
 
-// failure returns the error of a set that was not installed, or not served.
-func (s set) failure(d *install.Delivery) error {
+// deliveryError returns the error of a set that was not installed, or not served.
+func (s certSet) deliveryError(d *install.Delivery) error {
 	err := &StepError{Step: Step(d.Stage), Err: s.explainProfile(d.Err), RolledBack: d.RolledBack}
-	if !s.ofKeylime() {
+	if !s.isKeylime() {
 		err.Certificate = s.name
 	}
 	return err
@@ -136,14 +136,14 @@ func joinFailures(earlier, next error) error {
 	return errors.Join(earlier, next)
 }
 
-// finish waits for the reload command of a delivery, and until this process or the agent's service
+// awaitDelivery waits for the reload command of a delivery, and until this process or the agent's service
 // has finished the installation.
-func (s set) finish(ctx context.Context, d *install.Delivery, tell func(install.Stage)) *install.Delivery {
+func (s certSet) awaitDelivery(ctx context.Context, d *install.Delivery, onStage func(install.Stage)) *install.Delivery {
 	for d.Reloading != nil {
-		err := s.install.AwaitReload(ctx, s.items)
+		err := s.installer.AwaitReload(ctx, s.items)
 		var next *install.Delivery
 		if err == nil {
-			next, err = s.install.Resume(ctx, s.items, tell)
+			next, err = s.installer.Resume(ctx, s.items, onStage)
 		}
 		switch {
 		case errors.Is(err, install.ErrBusy) && ctx.Err() == nil:
@@ -154,7 +154,7 @@ func (s set) finish(ctx context.Context, d *install.Delivery, tell func(install.
 			d.Err = errors.Join(d.Err, err)
 			return d
 		case next == nil:
-			return s.finishedElsewhere(d)
+			return s.readDeliveryResult(d)
 		case next.RolledBack:
 			next.Err = cmp.Or(next.Err, d.Err) // why it was rolled back
 		}
@@ -163,12 +163,12 @@ func (s set) finish(ctx context.Context, d *install.Delivery, tell func(install.
 	return d
 }
 
-// finishedElsewhere reads how another process has finished a delivery.
-func (s set) finishedElsewhere(d *install.Delivery) *install.Delivery {
-	now := s.read()
-	d.Reloading, d.Certificates, d.Doubts = nil, now.Certificates, now.Doubts
-	if now.Err != nil || d.Err != nil || now.Generation != d.Generation {
-		d.RolledBack = now.Err == nil
+// readDeliveryResult reads how another process has finished a delivery.
+func (s certSet) readDeliveryResult(d *install.Delivery) *install.Delivery {
+	current := s.readState()
+	d.Reloading, d.Certificates, d.Doubts = nil, current.Certificates, current.Doubts
+	if current.Err != nil || d.Err != nil || current.Generation != d.Generation {
+		d.RolledBack = current.Err == nil
 		if d.Err == nil {
 			d.Err = errhint.Errorf("omen-agent status", "omen-agent.service has rolled it back")
 		}

@@ -13,26 +13,26 @@ type Cause string
 
 // The causes of an early renewal.
 const (
-	causeTPM           Cause = "the certificates were renewed with another TPM: the disk was copied, or the board was replaced"
-	causeDamaged       Cause = "installed files are damaged"
-	causeConfiguration Cause = "the configuration has changed"
-	causeTrust         Cause = "the CAs have changed"
-	causeStale         Cause = "services run with older certificates than the installed ones"
-	causeNames         Cause = "the PKI role has more names than the certificate"
-	causeStranger      Cause = "a service presents another certificate than the installed one"
+	causeTPMChanged       Cause = "the certificates were renewed with another TPM: the disk was copied, or the board was replaced"
+	causeDamaged          Cause = "installed files are damaged"
+	causeConfigChanged    Cause = "the configuration has changed"
+	causeTrustChanged     Cause = "the CAs have changed"
+	causeStaleService     Cause = "services run with older certificates than the installed ones"
+	causeNewNames         Cause = "the PKI role has more names than the certificate"
+	causeWrongCertificate Cause = "a service presents another certificate than the installed one"
 )
 
 // The regular causes.
 const (
-	CauseCommand  Cause = "a command asks for it"
-	causeTime     Cause = "its time has come, or it is not installed"
-	causeUnproven Cause = "its installation was interrupted"
-	causeServer   Cause = "the server asks for a login"
-	causeTogether Cause = "it shares the login of the others"
+	CauseCommand       Cause = "a command asks for it"
+	causeSchedule      Cause = "its time has come, or it is not installed"
+	causeInterrupted   Cause = "its installation was interrupted"
+	causeServerRequest Cause = "the server asks for a login"
+	causeSharedLogin   Cause = "it shares the login of the others"
 )
 
-func (c Cause) early() bool {
-	return !slices.Contains([]Cause{CauseCommand, causeTime, causeUnproven, causeServer, causeTogether}, c)
+func (c Cause) isEarly() bool {
+	return !slices.Contains([]Cause{CauseCommand, causeSchedule, causeInterrupted, causeServerRequest, causeSharedLogin}, c)
 }
 
 // A Reason is a certificate to renew, and why.
@@ -47,72 +47,72 @@ type Plan struct {
 	Reasons []Reason
 }
 
-// wanted is what the certificates of a host should be made from.
-type wanted struct {
-	configuration string               // its fingerprint
-	ak            string               // of the present TPM; "" if it cannot be asked
-	names         map[string]roleNames // by certificate
+// desiredState is what the certificates of a host should be made from.
+type desiredState struct {
+	configFingerprint string               // its fingerprint
+	akName            string               // of the present TPM; "" if it cannot be asked
+	names             map[string]roleNames // by certificate
 }
 
 // How long a reason waits.
 const (
-	repeatAfter = time.Hour       // if a renewal did not end it: each one restarts services
-	settleTime  = 2 * time.Minute // for a service to present its certificate: at boot it starts after us
-	reloadTime  = time.Minute     // for a reload command, again and again
+	minRepeatInterval     = time.Hour       // if a renewal did not end it: each one restarts services
+	settleTime            = 2 * time.Minute // for a service to present its certificate: at boot it starts after us
+	reloadRecheckInterval = time.Minute     // for a reload command, again and again
 )
 
-// due returns when the next renewal is due, and its reasons. It is pure.
-func due(w wanted, s *State, now time.Time) (next Plan) {
+// planRenewal returns when the next renewal is due, and its reasons. It is pure.
+func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 	if len(s.Certificates) == 0 { // the host has only secrets
 		return Plan{At: s.NextRenewal}
 	}
 	h := s.history
-	retry := slices.ContainsFunc(s.Certificates, func(c Certificate) bool { return h.leftOut[c.Name] })
+	retrying := slices.ContainsFunc(s.Certificates, func(c Certificate) bool { return h.needsRetry[c.Name] })
 	for _, c := range s.Certificates {
-		earliest, from := latest(now, s.HeldUntil), h.basis[c.Name]
+		earliest, applied := latest(now, s.HeldUntil), h.applied[c.Name]
 		if c.reloading || c.installing {
-			earliest = latest(earliest, now.Add(reloadTime))
+			earliest = latest(earliest, now.Add(reloadRecheckInterval))
 		}
-		again := func(cause Cause) time.Time { return h.renewed[Reason{cause, c.Name}].Add(repeatAfter) }
+		repeatAt := func(cause Cause) time.Time { return h.lastRenewed[Reason{cause, c.Name}].Add(minRepeatInterval) }
 		for _, rule := range []struct {
 			cause   Cause
 			applies bool
 			at      time.Time
 		}{
-			{causeTPM, from.AK != "" && w.ak != "" && from.AK != w.ak, again(causeTPM)},
-			{causeDamaged, c.damaged, again(causeDamaged)},
-			{causeConfiguration, from.Configuration != w.configuration, now},
-			{causeTrust, c.otherTrust, again(causeTrust)},
-			{causeStale, c.stale, again(causeStale)},
-			{causeNames, w.names[c.Name].exceed(c.Leaf), again(causeNames)},
-			{causeStranger, c.stranger, latest(again(causeStranger), h.unserved[c.Name].Add(settleTime))},
-			{causeUnproven, c.unproven, now},
-			{causeServer, !h.renewBy.IsZero() && (!retry || h.leftOut[c.Name]), h.renewBy},
-			{causeTime, true, s.regularRenewal(c)},
+			{causeTPMChanged, applied.AK != "" && desired.akName != "" && applied.AK != desired.akName, repeatAt(causeTPMChanged)},
+			{causeDamaged, c.damaged, repeatAt(causeDamaged)},
+			{causeConfigChanged, applied.Configuration != desired.configFingerprint, now},
+			{causeTrustChanged, c.trustChanged, repeatAt(causeTrustChanged)},
+			{causeStaleService, c.serviceStale, repeatAt(causeStaleService)},
+			{causeNewNames, desired.names[c.Name].anyMissingFrom(c.Leaf), repeatAt(causeNewNames)},
+			{causeWrongCertificate, c.wrongCertServed, latest(repeatAt(causeWrongCertificate), h.unservedSince[c.Name].Add(settleTime))},
+			{causeInterrupted, c.interrupted, now},
+			{causeServerRequest, !h.renewBy.IsZero() && (!retrying || h.needsRetry[c.Name]), h.renewBy},
+			{causeSchedule, true, s.scheduledRenewal(c)},
 		} {
 			if rule.applies {
-				next.consider(Reason{rule.cause, c.Name}, latest(rule.at, earliest))
+				next.addIfEarliest(Reason{rule.cause, c.Name}, latest(rule.at, earliest))
 			}
 		}
 	}
-	return next.withOthers(s)
+	return next.withSharedLogin(s)
 }
 
-// regularRenewal returns when a certificate is due by its age. If this host's clock is far ahead, even
+// scheduledRenewal returns when a certificate is due by its age. If this host's clock is far ahead, even
 // a new certificate looks due. It is then renewed once an hour, or when it is due by OpenBao's clock.
-func (s *State) regularRenewal(c Certificate) time.Time {
+func (s *State) scheduledRenewal(c Certificate) time.Time {
 	if !s.Clock.Wrong() || s.Clock.Offset > 0 {
 		return c.RenewAt
 	}
-	byServer := c.RenewAt.Add(-s.Clock.Offset)
-	if hourly := s.LastSuccess.Add(repeatAfter); hourly.Before(byServer) {
+	byServerClock := c.RenewAt.Add(-s.Clock.Offset)
+	if hourly := s.LastSuccess.Add(minRepeatInterval); hourly.Before(byServerClock) {
 		return latest(c.RenewAt, hourly)
 	}
-	return byServer
+	return byServerClock
 }
 
-// consider keeps the reasons that are due first.
-func (p *Plan) consider(r Reason, at time.Time) {
+// addIfEarliest keeps the reasons that are due first.
+func (p *Plan) addIfEarliest(r Reason, at time.Time) {
 	if p.Reasons == nil || at.Before(p.At) {
 		*p = Plan{At: at}
 	}
@@ -121,16 +121,16 @@ func (p *Plan) consider(r Reason, at time.Time) {
 	}
 }
 
-// withOthers adds the certificates that share the login. A regular renewal takes all. An early or
+// withSharedLogin adds the certificates that share the login. A regular renewal takes all. An early or
 // repeated one only takes those that were left out, so that it restarts no other service.
-func (p Plan) withOthers(s *State) Plan {
+func (p Plan) withSharedLogin(s *State) Plan {
 	_, early := p.Early()
 	regular := slices.ContainsFunc(p.Reasons, func(r Reason) bool {
-		return !slices.Contains(early, r.Certificate) && !s.history.leftOut[r.Certificate]
+		return !slices.Contains(early, r.Certificate) && !s.history.needsRetry[r.Certificate]
 	})
 	for _, c := range s.Certificates {
-		if (regular || s.history.leftOut[c.Name]) && !concerns(p.Reasons, c.Name) {
-			p.Reasons = append(p.Reasons, Reason{causeTogether, c.Name})
+		if (regular || s.history.needsRetry[c.Name]) && !includesCertificate(p.Reasons, c.Name) {
+			p.Reasons = append(p.Reasons, Reason{causeSharedLogin, c.Name})
 		}
 	}
 	return p
@@ -139,7 +139,7 @@ func (p Plan) withOthers(s *State) Plan {
 // Early returns the certificates that are renewed before their time, and the first cause of that.
 func (p Plan) Early() (first Cause, certificates []string) {
 	for _, r := range p.Reasons {
-		if r.Cause.early() {
+		if r.Cause.isEarly() {
 			first, certificates = cmp.Or(first, r.Cause), append(certificates, r.Certificate)
 		}
 	}

@@ -18,8 +18,8 @@ func LacksEKCertificate(ctx context.Context, c *config.TPM, err error) bool {
 	if !errors.Is(err, host.ErrNoCertificate) || c.EKCertificate != "" {
 		return false
 	}
-	has, err := askDevice(ctx, c, func(prover *host.Prover) (bool, error) { return prover.HasCertificate(ctx) })
-	return err == nil && !has
+	hasCert, err := queryTPM(ctx, c, func(prover *host.Prover) (bool, error) { return prover.HasCertificate(ctx) })
+	return err == nil && !hasCert
 }
 
 // Uncertified returns the TPM settings for logging in without an EK certificate.

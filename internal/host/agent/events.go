@@ -70,17 +70,17 @@ type Attempt struct {
 }
 
 func (w *stopwatch) attempt(err error, now time.Time) Attempt {
-	return Attempt{Ended: now, Result: result(err), Step: cmp.Or(step.ErrorOf(err).Step, w.step), Rule: step.RuleOf(err), Spent: w.spent, Commands: w.commands}
+	return Attempt{Ended: now, Result: resultOf(err), Step: cmp.Or(step.ErrorOf(err).Step, w.step), Rule: step.RuleOf(err), Spent: w.durations, Commands: w.commands}
 }
 
-func result(err error) Result {
-	var server *bao.Error
+func resultOf(err error) Result {
+	var baoErr *bao.Error
 	switch {
 	case err == nil:
 		return RenewalSucceeded
 	case step.ErrorOf(err).RolledBack:
 		return RenewalRolledBack
-	case Unnamed(err), errors.As(err, &server) && (server.Kind == bao.KindRefused || server.Kind == bao.KindDenied || server.Kind == bao.KindRejected):
+	case Unnamed(err), errors.As(err, &baoErr) && (baoErr.Kind == bao.KindRefused || baoErr.Kind == bao.KindDenied || baoErr.Kind == bao.KindRejected):
 		return RenewalRefused
 	}
 	return RenewalFailed

@@ -8,9 +8,9 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// TestFingerprintOfKeylimeAddresses covers the keys that TestFingerprintOfBefore leaves empty
+// TestFingerprintOfKeylimeAddressesIsStable covers the keys that TestFingerprintMatchesFirstRelease leaves empty
 // because the first release did not have them. Their Go field names are hashed too.
-func TestFingerprintOfKeylimeAddresses(t *testing.T) {
+func TestFingerprintOfKeylimeAddressesIsStable(t *testing.T) {
 	c := new(config.Config)
 	c.Keylime.Registrar = "registrar.example.test"
 	c.Keylime.Verifier = "verifier.example.test"

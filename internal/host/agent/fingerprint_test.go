@@ -14,14 +14,14 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// TestFingerprintOfBefore: a host that was renewed by an earlier version, or goes back to
+// TestFingerprintMatchesFirstRelease: a host that was renewed by an earlier version, or goes back to
 // one, finds the same fingerprint, which would renew it and restart its services else.
-func TestFingerprintOfBefore(t *testing.T) {
+func TestFingerprintMatchesFirstRelease(t *testing.T) {
 	full := &config.Config{}
-	fill(reflect.ValueOf(full).Elem())
+	fillNonZero(reflect.ValueOf(full).Elem())
 	k := &full.Keylime
 	k.Registrar, k.Verifier, k.Address, k.Mode = "", "", "", "" // the first release has no such keys
-	for _, row := range []struct {
+	for _, tc := range []struct {
 		name   string
 		config *config.Config
 		want   string // as the first release had it
@@ -32,23 +32,23 @@ func TestFingerprintOfBefore(t *testing.T) {
 		}}}, "daa598bb6a4ea082c912acf8c1b9cbe1517011979815d102eebd6eaae33496b9"},
 		{"everything", full, "b07e63744ee776b403147211805b8fc1ce81a4a8d59e823ca49be442a59e17a9"},
 	} {
-		if got := fingerprint(row.config); got != row.want {
-			t.Errorf("%s: %s", row.name, got)
+		if got := fingerprint(tc.config); got != tc.want {
+			t.Errorf("%s: %s", tc.name, got)
 		}
 	}
 }
 
-// TestFingerprintOfEveryKey: a key that is given another value has certificates renewed.
-// A new one belongs into madeFrom, or here where a renewal does not ask for it.
-func TestFingerprintOfEveryKey(t *testing.T) {
-	beside := []string{
+// TestFingerprintCoversEveryConfigKey: a key that is given another value has certificates renewed.
+// A new one belongs into fingerprintInput, or here where a renewal does not ask for it.
+func TestFingerprintCoversEveryConfigKey(t *testing.T) {
+	excluded := []string{
 		"Boot", "Metrics", "WorkloadAPI", "Sinks", "Secrets", "Alarm",
 		"Keylime.ClientPath", "Keylime.Quarantine", "Keylime.PollInterval", "Keylime.AgentVersion",
 	}
 	full := config.Config{}
-	fill(reflect.ValueOf(&full).Elem())
-	for key, value := range settings("", reflect.ValueOf(&full).Elem()) {
-		if slices.ContainsFunc(beside, func(table string) bool { return strings.HasPrefix(key, "."+table) }) {
+	fillNonZero(reflect.ValueOf(&full).Elem())
+	for key, value := range leafFields("", reflect.ValueOf(&full).Elem()) {
+		if slices.ContainsFunc(excluded, func(table string) bool { return strings.HasPrefix(key, "."+table) }) {
 			continue
 		}
 		before, old := fingerprint(&full), reflect.ValueOf(value.Interface())
@@ -60,26 +60,26 @@ func TestFingerprintOfEveryKey(t *testing.T) {
 	}
 }
 
-// settings are all of them, by their names.
-func settings(name string, v reflect.Value) iter.Seq2[string, reflect.Value] {
+// leafFields are all of them, by their names.
+func leafFields(name string, v reflect.Value) iter.Seq2[string, reflect.Value] {
 	return func(yield func(string, reflect.Value) bool) {
 		switch {
 		case v.Kind() == reflect.Struct && v.Type() != reflect.TypeFor[netip.Addr]():
 			for i := range v.NumField() {
 				if field := v.Type().Field(i); field.IsExported() {
-					settings(name+"."+field.Name, v.Field(i))(yield)
+					leafFields(name+"."+field.Name, v.Field(i))(yield)
 				}
 			}
 		case v.Kind() == reflect.Slice:
-			settings(name, v.Index(0))(yield)
+			leafFields(name, v.Index(0))(yield)
 		default:
 			yield(name, v)
 		}
 	}
 }
 
-// fill gives every field a value that is not zero.
-func fill(v reflect.Value) {
+// fillNonZero gives every field a value that is not zero.
+func fillNonZero(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.String:
 		v.SetString("x")
@@ -89,7 +89,7 @@ func fill(v reflect.Value) {
 		v.SetInt(7)
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
-		fill(v.Index(0))
+		fillNonZero(v.Index(0))
 	case reflect.Struct:
 		if v.Type() == reflect.TypeFor[netip.Addr]() {
 			v.Set(reflect.ValueOf(netip.IPv4Unspecified()))
@@ -97,7 +97,7 @@ func fill(v reflect.Value) {
 		}
 		for i := range v.NumField() {
 			if v.Type().Field(i).IsExported() { // what it found out is no part of it
-				fill(v.Field(i))
+				fillNonZero(v.Field(i))
 			}
 		}
 	}

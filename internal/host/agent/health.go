@@ -25,26 +25,26 @@ func (a *Agent) Health(ctx context.Context) (*Status, error) {
 	findings := make([][]install.Finding, len(s.Sets))
 	errs := make([]error, len(s.Sets))
 	var group sync.WaitGroup
-	for i, one := range s.Sets {
-		if one.Err == nil {
-			group.Go(func() { findings[i], errs[i] = one.set.install.CheckPorts(ctx, one.set.items) })
+	for i, setState := range s.Sets {
+		if setState.Err == nil {
+			group.Go(func() { findings[i], errs[i] = setState.set.installer.CheckPorts(ctx, setState.set.items) })
 		}
 	}
 	group.Wait()
-	for i, one := range s.Sets {
-		s.raiseForPorts(one, findings[i], errs[i])
+	for i, setState := range s.Sets {
+		s.raiseProbeAlarms(setState, findings[i], errs[i])
 	}
-	a.raiseForReboot(s)
+	a.raiseRebootAlarms(s)
 	return s.Status, nil
 }
 
-func (s *State) raiseForPorts(one SetState, findings []install.Finding, err error) {
+func (s *State) raiseProbeAlarms(setState SetState, findings []install.Finding, err error) {
 	level := alarm.Warning
-	if one.Reloading != nil && !one.ReloadEnded { // the service is about to load its certificate
+	if setState.Reloading != nil && !setState.ReloadEnded { // the service is about to load its certificate
 		level = alarm.Info
 	}
 	if err != nil {
-		s.raise(AlarmServed, level, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", one.Name, err))
+		s.raise(AlarmServed, level, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", setState.Name, err))
 	}
 	for _, f := range findings {
 		switch {

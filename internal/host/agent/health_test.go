@@ -22,9 +22,9 @@ func TestUnverifiedCertificateRaisesAlarmUnlessPortIsClosed(t *testing.T) {
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
 	defer server.Close()
-	a, _ := several(t)
+	a, _ := newAgentWithThreeSets(t)
 	a.certificate("web").Service.Probe = server.Listener.Addr().String()
-	a.mustDeploy(t)
+	a.mustRenewOffline(t)
 	for _, open := range []bool{true, false} {
 		if !open {
 			server.Close()
@@ -34,8 +34,8 @@ func TestUnverifiedCertificateRaisesAlarmUnlessPortIsClosed(t *testing.T) {
 			t.Errorf("port open %v: status has alarms %v, doubts %v, error %v", open, status.Alarms, status.Doubts, err)
 		}
 		a.now = time.Now
-		look(t, a)
-		a.now = in(settleTime + time.Second)
+		mustReconcile(t, a)
+		a.now = clockAheadBy(settleTime + time.Second)
 		s := wantDue(t, a, "") // a renewal would not help
 		if hasAlarm(s.Status, AlarmServed) != open {
 			t.Errorf("port open %v: the daemon has alarms %v", open, s.Alarms)

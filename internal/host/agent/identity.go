@@ -46,39 +46,39 @@ func Identify(ctx context.Context, c *config.TPM, pcrs attest.Selection) (identi
 		return nil, &config.Error{File: "--pcrs", Err: err, Hint: "PCRs are numbers from 0 to 23, ascending"}
 	}
 	read := func(prover *host.Prover) (*host.Identity, error) { return prover.Identity(ctx, pcrs) }
-	found, err := askDevice(ctx, c, read)
+	info, err := queryTPM(ctx, c, read)
 	missing := LacksEKCertificate(ctx, c, err)
 	if missing {
-		found, err = askDevice(ctx, Uncertified(*c), read)
+		info, err = queryTPM(ctx, Uncertified(*c), read)
 	}
 	if err != nil {
 		return nil, err
 	}
-	identity = describe(found)
+	identity = newIdentity(info)
 	identity.CertificateMissing = missing
 	return identity, nil
 }
 
 // Banks asks the TPM for its active PCR banks, by the names "sha1" and "sha256".
 func Banks(ctx context.Context, c *config.TPM) ([]string, error) {
-	found, err := askDevice(ctx, c, func(prover *host.Prover) (*host.Condition, error) { return prover.Condition(ctx) })
-	return cmp.Or(found, new(host.Condition)).Banks, err
+	info, err := queryTPM(ctx, c, func(prover *host.Prover) (*host.Condition, error) { return prover.Condition(ctx) })
+	return cmp.Or(info, new(host.Condition)).Banks, err
 }
 
-// askDevice asks the TPM of a host that has no agent yet.
-func askDevice[T any](ctx context.Context, c *config.TPM, ask func(*host.Prover) (T, error)) (answer T, err error) {
-	d, err := deviceOf(*c)
+// queryTPM asks the TPM of a host that has no agent yet.
+func queryTPM[T any](ctx context.Context, c *config.TPM, query func(*host.Prover) (T, error)) (result T, err error) {
+	d, err := newTPMDevice(*c)
 	if err != nil {
-		return answer, err
+		return result, err
 	}
-	err = d.use(ctx, func(prover *host.Prover) (err error) {
-		answer, err = ask(prover)
+	err = d.withProver(ctx, func(prover *host.Prover) (err error) {
+		result, err = query(prover)
 		return err
 	})
-	return answer, step.Wrap(StepTPM, "", err)
+	return result, step.Wrap(StepTPM, "", err)
 }
 
-func describe(i *host.Identity) *Identity {
+func newIdentity(i *host.Identity) *Identity {
 	d := &Identity{
 		TPMID: i.TPMID, EK: i.EK, Certified: i.EKCertificate != nil, EKPublic: i.EKPublic, EKCertificate: i.EKCertificate,
 		Intermediates: i.Intermediates, AKName: hex.EncodeToString(i.AKName), AKPersistent: i.AKPersistent,
@@ -89,8 +89,8 @@ func describe(i *host.Identity) *Identity {
 	for n, value := range i.PCRs {
 		d.PCRs[strconv.Itoa(i.Selection.PCRs[n])] = hex.EncodeToString(value)
 	}
-	if why, remedy := i.Selection.Unmeasured(i.PCRs); why != "" {
-		d.Unmeasured = why + "; " + remedy
+	if reason, hint := i.Selection.Unmeasured(i.PCRs); reason != "" {
+		d.Unmeasured = reason + "; " + hint
 	}
 	return d
 }

@@ -20,7 +20,7 @@ import (
 func TestInheritFromClosesIdleConnections(t *testing.T) {
 	closed := make(chan struct{})
 	signalClosed := sync.OnceFunc(func() { close(closed) })
-	openbao := httptest.NewUnstartedServer(&server{t: t})
+	openbao := httptest.NewUnstartedServer(&fakeBao{t: t})
 	openbao.Config.ConnState = func(_ net.Conn, state http.ConnState) {
 		if state == http.StateClosed {
 			signalClosed()
@@ -30,7 +30,7 @@ func TestInheritFromClosesIdleConnections(t *testing.T) {
 	defer openbao.Close()
 	dir := t.TempDir()
 	ca := filepath.Join(dir, "ca.pem")
-	write(t, ca, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: openbao.Certificate().Raw})))
+	writePrivateFile(t, ca, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: openbao.Certificate().Raw})))
 	client, err := bao.New(bao.Config{Addresses: []string{openbao.URL}, CAFile: ca, AuthPath: "auth/tpm"})
 	if err != nil {
 		t.Fatal(err)
@@ -38,10 +38,10 @@ func TestInheritFromClosesIdleConnections(t *testing.T) {
 	if err := client.Health(t.Context())[0].Err; err != nil {
 		t.Fatal(err)
 	}
-	previous := agentOf(&config.Config{}, &install.Installer{}, dir)
+	previous := newTestAgent(&config.Config{}, &install.Installer{}, dir)
 	previous.bao = client
 
-	agentOf(&config.Config{}, &install.Installer{}, dir).InheritFrom(previous)
+	newTestAgent(&config.Config{}, &install.Installer{}, dir).InheritFrom(previous)
 	select {
 	case <-closed:
 	case <-time.After(10 * time.Second): // the idle timeout is 30 seconds

@@ -11,15 +11,15 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// TestInterposerAfterLogin: a device on the TPM's bus lets a login pass and then answers every
+// TestKeyIsNotSealedToTPMInterposedAfterLogin: a device on the TPM's bus lets a login pass and then answers every
 // command from another TPM. No key is sealed to that one.
-func TestInterposerAfterLogin(t *testing.T) {
+func TestKeyIsNotSealedToTPMInterposedAfterLogin(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
-	k := &keeper{sim: devices[0], server: newServer(t)}
-	k.prover = newProver(t, k.server)
+	k := &keyFixture{sim: devices[0], server: newFakeBao(t)}
+	k.loginFixture = newLoginFixture(t, k.server)
 	k.config.Seal = config.Seal{Policy: "pcr", Bank: "sha256", PCRs: []int{7}}
 	for _, sim := range devices {
-		persistRoot(t, sim)
+		persistSRK(t, sim)
 	}
 	interposed := false
 	k.tpm.Device = devices[0].Interpose(t, func(command []byte) []byte {
@@ -32,21 +32,21 @@ func TestInterposerAfterLogin(t *testing.T) {
 		}
 		return response
 	})
-	if _, err := k.obtainKeys(t, orderKeys(issuer.ModeSealed), nil); err != nil {
+	if _, err := k.obtainKeys(t, newOrders(issuer.ModeSealed), nil); err != nil {
 		t.Fatal(err)
 	}
 
-	orders := orderKeys(issuer.ModeSealed)
-	r := k.renewalOf(orders...) // with the record of the first one
-	err := r.withTPM(t.Context(), r.makeKeys, r.logIn("keylime", nil), func(ctx context.Context) error {
+	orders := newOrders(issuer.ModeSealed)
+	r := k.newRenewalWithOrders(orders...) // with the record of the first one
+	err := r.withTPM(t.Context(), r.generateKeys, r.attestAndLogIn("keylime", nil), func(ctx context.Context) error {
 		interposed = true
 		defer func() { interposed = false }()
-		return r.seal(ctx)
+		return r.sealKeys(ctx)
 	})
 	if r.session == nil {
 		t.Fatal(err)
 	}
-	if err == nil || orders[0].sealed != nil {
-		t.Errorf("a key was sealed to the other TPM: %d bytes, %v", len(orders[0].sealed), err)
+	if err == nil || orders[0].sealedKey != nil {
+		t.Errorf("a key was sealed to the other TPM: %d bytes, %v", len(orders[0].sealedKey), err)
 	}
 }

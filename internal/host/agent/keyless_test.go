@@ -14,24 +14,24 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// sealedHost is an agent whose tenant's key is sealed to PCR 7 and installed, and the
+// newAgentWithSealedKey is an agent whose tenant's key is sealed to PCR 7 and installed, and the
 // file that the key is read from.
-func sealedHost(t *testing.T) (a *Agent, k *keeper, plain string) {
+func newAgentWithSealedKey(t *testing.T) (a *Agent, k *keyFixture, keyFile string) {
 	t.Helper()
-	a, root := installed(t)
+	a, root := newAgentWithTenant(t)
 	if err := os.Mkdir(filepath.Join(root, "run"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	k = newKeeper(t)
+	k = newKeyFixture(t)
 	a.tpm, a.config.Seal = k.tpm, k.config.Seal
 	a.config.Certificates[0].TTL.Duration = time.Hour
-	r := a.ordered(t)
+	r := a.newSignedRenewal(t)
 	orders := r.orders
 	orders[0].mode = issuer.ModeSealed
 	if _, err := k.obtainKeys(t, orders, nil); err != nil {
 		t.Fatal(err)
 	}
-	orders[0].issued = issueOver(t, orders[0].key.SPKI())
+	orders[0].issued = issueFor(t, orders[0].key.SPKI())
 	if _, err := r.deploy(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -40,30 +40,30 @@ func sealedHost(t *testing.T) (a *Agent, k *keeper, plain string) {
 
 // A key that is not where its service reads it is put back without a renewal, be it
 // that a reboot took it, that somebody emptied it, or that the TPM was in use before.
-func TestKeysThatAreGoneComeBack(t *testing.T) {
-	a, k, plain := sealedHost(t)
-	before, err := os.ReadFile(plain)
+func TestReconcileRestoresMissingSealedKey(t *testing.T) {
+	a, k, keyFile := newAgentWithSealedKey(t)
+	want, err := os.ReadFile(keyFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	back := func(what string) {
+	wantRestored := func(when string) {
 		t.Helper()
 		if wantDue(t, a, "").Soon {
-			t.Errorf("%s: nothing was done", what)
+			t.Errorf("%s: nothing was done", when)
 		}
-		if now, err := os.ReadFile(plain); err != nil || !slices.Equal(now, before) {
-			t.Errorf("%s: the key is not back: %v", what, err)
+		if got, err := os.ReadFile(keyFile); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: the key is not back: %v", when, err)
 		}
 	}
-	if err := os.RemoveAll(filepath.Dir(filepath.Dir(plain))); err != nil {
+	if err := os.RemoveAll(filepath.Dir(filepath.Dir(keyFile))); err != nil {
 		t.Fatal(err)
 	}
-	back("the folder is gone")
-	if err := os.Truncate(plain, 0); err != nil {
+	wantRestored("the folder is gone")
+	if err := os.Truncate(keyFile, 0); err != nil {
 		t.Fatal(err)
 	}
-	back("emptied")
-	if err := os.Remove(plain); err != nil {
+	wantRestored("emptied")
+	if err := os.Remove(keyFile); err != nil {
 		t.Fatal(err)
 	}
 	a.tpm.Device = "unix:" + filepath.Join(t.TempDir(), "tpm")
@@ -71,25 +71,25 @@ func TestKeysThatAreGoneComeBack(t *testing.T) {
 		t.Error("a TPM that is not there yet is not tried again soon")
 	}
 	a.tpm = k.tpm
-	back("the TPM is there now")
+	wantRestored("the TPM is there now")
 }
 
 // A key that is lost is renewed, and no other certificate with it.
-func TestLostKeyIsRenewedAlone(t *testing.T) {
-	a, k, plain := sealedHost(t)
+func TestLostKeyRenewsOnlyItsCertificate(t *testing.T) {
+	a, k, keyFile := newAgentWithSealedKey(t)
 	if err := k.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)); err != nil {
 		t.Fatal(err)
 	}
 	wantDue(t, a, "") // the key is unsealed already
-	if err := os.Remove(plain); err != nil {
+	if err := os.Remove(keyFile); err != nil {
 		t.Fatal(err)
 	}
 	wantDue(t, a, causeDamaged, "tenant")
 }
 
 // What somebody did to one set is no reason to renew the others.
-func TestSpoiledSetIsRenewedAlone(t *testing.T) {
-	a, root := severalInstalled(t)
-	place(t, filepath.Join(root, "var/lib/omen-agent/web/current/ca.crt"), "x")
+func TestDamagedSetDoesNotRenewOtherSets(t *testing.T) {
+	a, root := newAgentWithInstalledSets(t)
+	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/web/current/ca.crt"), "x")
 	wantDue(t, a, causeDamaged, "web")
 }

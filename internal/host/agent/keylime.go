@@ -12,25 +12,25 @@ import (
 // PrepareKeylime returns an error if Keylime's own configuration defeats the attestation settings in
 // agent.toml. Otherwise, this agent's renewals start the services that those settings are for.
 func (a *Agent) PrepareKeylime(ctx context.Context) error {
-	s, ok := a.attestedSet()
+	s, ok := a.attestationSet()
 	if !ok {
 		return nil
 	}
-	a.install.StartAttestation = true
-	return step.Wrap(StepInstall, "", s.install.CheckAttestation(ctx, s.items))
+	a.installer.StartAttestation = true
+	return step.Wrap(StepInstall, "", s.installer.CheckAttestation(ctx, s.items))
 }
 
 // EnableKeylime enables the units of the services that the attestation settings are for.
 func (a *Agent) EnableKeylime(ctx context.Context) error {
-	s, ok := a.attestedSet()
+	s, ok := a.attestationSet()
 	if !ok {
 		return nil
 	}
-	return s.install.EnableAttestation(ctx, s.items)
+	return s.installer.EnableAttestation(ctx, s.items)
 }
 
-// attestedSet returns Keylime's set, and whether the host has that set and attestation settings.
-func (a *Agent) attestedSet() (set, bool) {
-	first := a.sets()[0]
-	return first, first.ofKeylime() && a.install.Attestation != keylime.Attestation{}
+// attestationSet returns Keylime's set, and whether the host has that set and attestation settings.
+func (a *Agent) attestationSet() (certSet, bool) {
+	keylimeSet := a.sets()[0]
+	return keylimeSet, keylimeSet.isKeylime() && a.installer.Attestation != keylime.Attestation{}
 }

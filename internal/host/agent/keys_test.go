@@ -19,25 +19,25 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A keeper is an agent with a TPM of its own and a server that lets it in: all that
+// A keyFixture is an agent with a TPM of its own and a server that lets it in: all that
 // keys need.
-type keeper struct {
-	*prover
+type keyFixture struct {
+	*loginFixture
 	sim    *tpmsim.TPM
-	server *server
+	server *fakeBao
 }
 
-func newKeeper(t *testing.T, script ...string) *keeper {
+func newKeyFixture(t *testing.T, script ...string) *keyFixture {
 	t.Helper()
-	k := &keeper{sim: tpmsim.Start(t), server: newServer(t, script...)}
-	k.prover = newProver(t, k.server)
+	k := &keyFixture{sim: tpmsim.Start(t), server: newFakeBao(t, script...)}
+	k.loginFixture = newLoginFixture(t, k.server)
 	k.tpm.Device = k.sim.Device()
 	k.config.Seal = config.Seal{Policy: "pcr", Bank: "sha256", PCRs: []int{7}}
 	return k
 }
 
-// orderKeys is an order for each mode.
-func orderKeys(modes ...issuer.Mode) (orders []*order) {
+// newOrders is an order for each mode.
+func newOrders(modes ...issuer.Mode) (orders []*order) {
 	for _, mode := range modes {
 		orders = append(orders, &order{cert: &config.Certificate{Name: "for-" + string(mode)}, mode: mode})
 	}
@@ -46,41 +46,41 @@ func orderKeys(modes ...issuer.Mode) (orders []*order) {
 
 // obtainKeys is what a renewal does with its keys. between is done when they are
 // made.
-func (k *keeper) obtainKeys(t *testing.T, orders []*order, between func()) (commands map[string]int, err error) {
+func (k *keyFixture) obtainKeys(t *testing.T, orders []*order, afterKeyGeneration func()) (commands map[string]int, err error) {
 	t.Helper()
-	r := k.renewalOf(orders...)
+	r := k.newRenewalWithOrders(orders...)
 	pause := func(context.Context) error {
-		if between != nil {
-			between()
+		if afterKeyGeneration != nil {
+			afterKeyGeneration()
 		}
 		return nil
 	}
-	return r.watch.commands, r.withTPM(t.Context(), r.makeKeys, pause, r.logIn("keylime", nil), func(ctx context.Context) error {
+	return r.stopwatch.commands, r.withTPM(t.Context(), r.generateKeys, pause, r.attestAndLogIn("keylime", nil), func(ctx context.Context) error {
 		request := issuer.Request{Name: "agent", CommonName: "agent.keylime.funlab.casa", Usage: issuer.ServerAuth, TTL: time.Hour}
 		for _, o := range orders {
 			if _, err := o.key.CSR(request); err != nil {
 				return err
 			}
 		}
-		return r.seal(ctx)
+		return r.sealKeys(ctx)
 	})
 }
 
-// unsealOne gives a key back as at boot.
-func (k *keeper) unsealOne(t *testing.T, o *order) error {
+// unsealOrder gives a key back as at boot.
+func (k *keyFixture) unsealOrder(t *testing.T, o *order) error {
 	t.Helper()
-	opened, err := host.Open(t.Context(), k.TPM())
+	prover, err := host.Open(t.Context(), k.TPM())
 	if err != nil {
 		t.Fatal(err)
 	}
-	storage, err := opened.RecordedStorage(t.Context())
+	storage, err := prover.RecordedStorage(t.Context())
 	if err == nil {
-		_, err = issuer.Unseal(t.Context(), storage, o.sealed, o.key.SPKI())
+		_, err = issuer.Unseal(t.Context(), storage, o.sealedKey, o.key.SPKI())
 	}
-	return errors.Join(explainState(t.Context(), opened, o.sealed, err), opened.Close())
+	return errors.Join(explainUnsealError(t.Context(), prover, o.sealedKey, err), prover.Close())
 }
 
-func persistRoot(t *testing.T, sim *tpmsim.TPM) {
+func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.ECCSRKTemplate); err != nil {
 		t.Fatal(err)
@@ -89,10 +89,10 @@ func persistRoot(t *testing.T, sim *tpmsim.TPM) {
 
 // Certificates of all modes in one renewal: those in the TPM are certified, those that
 // are sealed come back, and the PCRs that they are sealed to are read once for all.
-func TestKeysOfAllModes(t *testing.T) {
-	k := newKeeper(t)
-	persistRoot(t, k.sim)
-	orders := orderKeys(issuer.ModeSealed, issuer.ModeResident, issuer.ModeFile, issuer.ModeSealed, issuer.ModeSealed)
+func TestRenewalSupportsMixedKeyModes(t *testing.T) {
+	k := newKeyFixture(t)
+	persistSRK(t, k.sim)
+	orders := newOrders(issuer.ModeSealed, issuer.ModeResident, issuer.ModeFile, issuer.ModeSealed, issuer.ModeSealed)
 	for range 2 { // the second time with a record
 		commands, err := k.obtainKeys(t, orders, nil)
 		if err != nil {
@@ -116,10 +116,10 @@ func TestKeysOfAllModes(t *testing.T) {
 		}
 	}
 	for _, o := range orders {
-		if (len(o.sealed) > 0) != (o.mode == issuer.ModeSealed) {
-			t.Errorf("%s: sealed in %d bytes", o.cert.Name, len(o.sealed))
+		if (len(o.sealedKey) > 0) != (o.mode == issuer.ModeSealed) {
+			t.Errorf("%s: sealed in %d bytes", o.cert.Name, len(o.sealedKey))
 		} else if o.mode == issuer.ModeSealed {
-			if err := k.unsealOne(t, o); err != nil {
+			if err := k.unsealOrder(t, o); err != nil {
 				t.Error(err)
 			}
 		}
@@ -127,12 +127,12 @@ func TestKeysOfAllModes(t *testing.T) {
 }
 
 // What a renewal costs the TPM with one key in it, or sealed, and what with none.
-func TestCostOfARenewal(t *testing.T) {
+func TestTPMCommandCountPerKeyMode(t *testing.T) {
 	for mode, want := range map[issuer.Mode]int{issuer.ModeResident: 5, issuer.ModeSealed: 4, issuer.ModeFile: 1} {
-		k := newKeeper(t)
-		persistRoot(t, k.sim)
+		k := newKeyFixture(t)
+		persistSRK(t, k.sim)
 		for i := range 2 {
-			commands, err := k.obtainKeys(t, orderKeys(mode), nil)
+			commands, err := k.obtainKeys(t, newOrders(mode), nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -149,23 +149,23 @@ func TestCostOfARenewal(t *testing.T) {
 
 // A renewal goes on under the storage root that the TPM has now, with a warning; what
 // was sealed under the one before stays closed.
-func TestRenewalUnderAnotherRoot(t *testing.T) {
-	clear := func(t *testing.T, k *keeper) {
+func TestRenewalContinuesAfterSRKChanges(t *testing.T) {
+	clearTPM := func(t *testing.T, k *keyFixture) {
 		t.Helper()
 		if err := k.sim.Clear(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for name, change := range map[string]func(*testing.T, *keeper){
-		"cleared": clear,
-		"another owner's": func(t *testing.T, k *keeper) {
+	for name, mutate := range map[string]func(*testing.T, *keyFixture){
+		"cleared": clearTPM,
+		"another owner's": func(t *testing.T, k *keyFixture) {
 			t.Helper()
-			clear(t, k)
-			persistRoot(t, k.sim)
+			clearTPM(t, k)
+			persistSRK(t, k.sim)
 		},
-		"RSA": func(t *testing.T, k *keeper) {
+		"RSA": func(t *testing.T, k *keyFixture) {
 			t.Helper()
-			clear(t, k)
+			clearTPM(t, k)
 			if _, err := k.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.RSASRKTemplate); err != nil {
 				t.Fatal(err)
 			}
@@ -173,24 +173,24 @@ func TestRenewalUnderAnotherRoot(t *testing.T) {
 	} {
 		for _, modes := range [][]issuer.Mode{{issuer.ModeSealed}, {issuer.ModeResident}, {issuer.ModeResident, issuer.ModeSealed}} {
 			t.Run(name, func(t *testing.T) {
-				k := newKeeper(t)
-				persistRoot(t, k.sim)
-				old, fresh := orderKeys(issuer.ModeSealed), orderKeys(modes...)
+				k := newKeyFixture(t)
+				persistSRK(t, k.sim)
+				old, fresh := newOrders(issuer.ModeSealed), newOrders(modes...)
 				if _, err := k.obtainKeys(t, old, nil); err != nil {
 					t.Fatal(err)
 				}
-				change(t, k)
-				if err := k.unsealOne(t, old[0]); !errors.Is(err, host.ErrStorage) {
+				mutate(t, k)
+				if err := k.unsealOrder(t, old[0]); !errors.Is(err, host.ErrStorage) {
 					t.Errorf("unseal: %v", err)
 				}
 				if _, err := k.obtainKeys(t, fresh, nil); err != nil {
 					t.Fatalf("%v: %v", modes, err)
 				}
-				if !strings.Contains(k.logged.String(), "another storage root than before") {
-					t.Errorf("%v: nobody is warned: %s", modes, k.logged.String())
+				if !strings.Contains(k.logOutput.String(), "another storage root than before") {
+					t.Errorf("%v: nobody is warned: %s", modes, k.logOutput.String())
 				}
-				checkFresh(t, k, fresh)
-				if err := k.unsealOne(t, old[0]); !errors.Is(err, host.ErrStorage) {
+				checkKeysUsable(t, k, fresh)
+				if err := k.unsealOrder(t, old[0]); !errors.Is(err, host.ErrStorage) {
 					t.Errorf("unseal what is lost: %v", err)
 				}
 			})
@@ -198,71 +198,71 @@ func TestRenewalUnderAnotherRoot(t *testing.T) {
 	}
 }
 
-// checkFresh uses the keys of a renewal from their files, as the host does afterwards.
-func checkFresh(t *testing.T, k *keeper, orders []*order) {
+// checkKeysUsable uses the keys of a renewal from their files, as the host does afterwards.
+func checkKeysUsable(t *testing.T, k *keyFixture, orders []*order) {
 	t.Helper()
 	for _, o := range orders {
 		if o.mode == issuer.ModeSealed {
-			if err := k.unsealOne(t, o); err != nil {
+			if err := k.unsealOrder(t, o); err != nil {
 				t.Error(err)
 			}
 			continue
 		}
-		text, err := o.key.PEM()
+		keyPEM, err := o.key.PEM()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := k.signInTPM(t.Context(), text.Reveal(), make([]byte, 32)); err != nil {
+		if _, err := k.signInTPM(t.Context(), keyPEM.Reveal(), make([]byte, 32)); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
 // A TPM that is cleared between the making of the keys and the login.
-func TestClearedInARenewal(t *testing.T) {
-	k := newKeeper(t)
-	persistRoot(t, k.sim)
-	if _, err := k.obtainKeys(t, orderKeys(issuer.ModeSealed), nil); err != nil {
+func TestRenewalSurvivesTPMClearBeforeLogin(t *testing.T) {
+	k := newKeyFixture(t)
+	persistSRK(t, k.sim)
+	if _, err := k.obtainKeys(t, newOrders(issuer.ModeSealed), nil); err != nil {
 		t.Fatal(err)
 	}
 	device := k.tpm.Device
-	clear := false
+	clearNext := false
 	k.tpm.Device = k.sim.Interpose(t, func([]byte) []byte {
-		if clear {
-			clear = false
+		if clearNext {
+			clearNext = false
 			if err := k.sim.Clear(); err != nil {
 				t.Error(err)
 			}
 		}
 		return nil
 	})
-	orders := orderKeys(issuer.ModeSealed)
-	if _, err := k.obtainKeys(t, orders, func() { clear = true }); err != nil {
+	orders := newOrders(issuer.ModeSealed)
+	if _, err := k.obtainKeys(t, orders, func() { clearNext = true }); err != nil {
 		t.Fatal(err)
 	}
 	k.tpm.Device = device
-	checkFresh(t, k, orders)
+	checkKeysUsable(t, k, orders)
 }
 
 // A machine in another state is told which PCR it is.
-func TestUnsealInAnotherState(t *testing.T) {
-	k := newKeeper(t)
-	orders := orderKeys(issuer.ModeSealed)
+func TestUnsealErrorNamesChangedPCR(t *testing.T) {
+	k := newKeyFixture(t)
+	orders := newOrders(issuer.ModeSealed)
 	if _, err := k.obtainKeys(t, orders, nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := k.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)); err != nil {
 		t.Fatal(err)
 	}
-	if err := k.unsealOne(t, orders[0]); !errors.Is(err, host.ErrState) || !strings.Contains(err.Error(), "PCR [7] changed") {
+	if err := k.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrState) || !strings.Contains(err.Error(), "PCR [7] changed") {
 		t.Errorf("error is %v", err)
 	}
 }
 
 // An error says whether it was the TPM that failed, or the key, and whose key it was.
-func TestStepOfTheTrouble(t *testing.T) {
-	full := func(command string) func(*keeper, *testing.T) {
-		return func(k *keeper, t *testing.T) {
+func TestKeyErrorsNameStepAndCertificate(t *testing.T) {
+	failWithNoMemory := func(command string) func(*keyFixture, *testing.T) {
+		return func(k *keyFixture, t *testing.T) {
 			t.Helper()
 			k.tpm.Device = k.sim.Interpose(t, func(raw []byte) []byte {
 				if tpm.CommandName(raw) == command {
@@ -272,43 +272,43 @@ func TestStepOfTheTrouble(t *testing.T) {
 			})
 		}
 	}
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		mode        issuer.Mode
-		prepare     func(*keeper, *testing.T)
+		prepare     func(*keyFixture, *testing.T)
 		step        Step
 		certificate string
 		cause       error
 	}{
-		"no slot for a key": {issuer.ModeResident, full("CreateLoaded"), StepTPM, "for-tpm", host.ErrBusy},
-		"no slot to seal":   {issuer.ModeSealed, full("Create"), StepTPM, "for-sealed", host.ErrBusy},
-		"no slot to quote":  {issuer.ModeFile, full("Quote"), StepTPM, "", host.ErrBusy},
-		"owner's password is another": {issuer.ModeResident, func(k *keeper, t *testing.T) {
+		"no slot for a key": {issuer.ModeResident, failWithNoMemory("CreateLoaded"), StepTPM, "for-tpm", host.ErrBusy},
+		"no slot to seal":   {issuer.ModeSealed, failWithNoMemory("Create"), StepTPM, "for-sealed", host.ErrBusy},
+		"no slot to quote":  {issuer.ModeFile, failWithNoMemory("Quote"), StepTPM, "", host.ErrBusy},
+		"owner's password is another": {issuer.ModeResident, func(k *keyFixture, t *testing.T) {
 			t.Helper()
-			k.ownerPassword(t)
+			k.setOwnerPassword(t)
 			var err error
 			if k.tpm.OwnerAuth, err = host.NewAuthValue([]byte("passwort")); err != nil {
 				t.Fatal(err)
 			}
 		}, StepTPM, "for-tpm", host.ErrAuth},
-		"no such bank": {issuer.ModeSealed, func(k *keeper, t *testing.T) {
+		"no such bank": {issuer.ModeSealed, func(k *keyFixture, t *testing.T) {
 			t.Helper()
 			k.config.Seal.Bank = "sha384"
 		}, StepTPM, "", nil},
-		"a mode that is none": {issuer.ModeAuto, func(*keeper, *testing.T) {}, StepKey, "for-auto", nil},
+		"a mode that is none": {issuer.ModeAuto, func(*keyFixture, *testing.T) {}, StepKey, "for-auto", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			k := newKeeper(t)
-			row.prepare(k, t)
-			_, err := k.obtainKeys(t, orderKeys(row.mode), nil)
+			k := newKeyFixture(t)
+			tc.prepare(k, t)
+			_, err := k.obtainKeys(t, newOrders(tc.mode), nil)
 			var stepErr *StepError
-			if !errors.As(err, &stepErr) || stepErr.Step != row.step || stepErr.Certificate != row.certificate || row.cause != nil && !errors.Is(err, row.cause) {
+			if !errors.As(err, &stepErr) || stepErr.Step != tc.step || stepErr.Certificate != tc.certificate || tc.cause != nil && !errors.Is(err, tc.cause) {
 				t.Errorf("error is %v", err)
 			}
 		})
 	}
 }
 
-func (k *keeper) ownerPassword(t *testing.T) {
+func (k *keyFixture) setOwnerPassword(t *testing.T) {
 	t.Helper()
 	if err := k.sim.SetAuth(tpm2.TPMRHOwner, "password"); err != nil {
 		t.Fatal(err)
@@ -318,20 +318,20 @@ func (k *keeper) ownerPassword(t *testing.T) {
 // Somebody gave the owner hierarchy a password, there is no storage root in the TPM,
 // and no file tells the password: keys are made and come back after a reboot all the
 // same, by whatever keeps them.
-func TestKeysWithoutTheOwnersPassword(t *testing.T) {
+func TestKeysWorkWithoutOwnerPassword(t *testing.T) {
 	for _, mode := range []issuer.Mode{issuer.ModeSealed, issuer.ModeResident} {
 		t.Run(string(mode), func(t *testing.T) {
-			k := newKeeper(t)
-			k.ownerPassword(t)
-			orders := orderKeys(mode)
+			k := newKeyFixture(t)
+			k.setOwnerPassword(t)
+			orders := newOrders(mode)
 			if _, err := k.obtainKeys(t, orders, nil); err != nil {
 				t.Fatal(err)
 			}
 			if err := k.sim.Reboot(); err != nil {
 				t.Fatal(err)
 			}
-			checkFresh(t, k, orders)
-			if _, err := k.obtainKeys(t, orderKeys(mode), nil); err != nil {
+			checkKeysUsable(t, k, orders)
+			if _, err := k.obtainKeys(t, newOrders(mode), nil); err != nil {
 				t.Errorf("the next renewal: %v", err)
 			}
 		})
@@ -340,49 +340,49 @@ func TestKeysWithoutTheOwnersPassword(t *testing.T) {
 
 // The password came after the first keys: they are out of reach, and the next renewal
 // makes new ones.
-func TestOwnersPasswordComesLater(t *testing.T) {
-	k := newKeeper(t)
-	orders := orderKeys(issuer.ModeSealed)
+func TestRenewalReplacesKeysAfterOwnerPasswordIsSet(t *testing.T) {
+	k := newKeyFixture(t)
+	orders := newOrders(issuer.ModeSealed)
 	if _, err := k.obtainKeys(t, orders, nil); err != nil {
 		t.Fatal(err)
 	}
-	k.ownerPassword(t)
-	if err := k.unsealOne(t, orders[0]); !errors.Is(err, host.ErrAuth) {
+	k.setOwnerPassword(t)
+	if err := k.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrAuth) {
 		t.Errorf("error is %v", err)
 	}
-	orders = orderKeys(issuer.ModeSealed)
+	orders = newOrders(issuer.ModeSealed)
 	if _, err := k.obtainKeys(t, orders, nil); err != nil {
 		t.Fatal(err)
 	}
-	checkFresh(t, k, orders)
+	checkKeysUsable(t, k, orders)
 }
 
 // A host without record cannot know whom to ask for its keys.
-func TestUnsealWithoutRecord(t *testing.T) {
-	k := newKeeper(t)
-	orders := orderKeys(issuer.ModeSealed)
+func TestUnsealFailsWithoutTPMRecord(t *testing.T) {
+	k := newKeyFixture(t)
+	orders := newOrders(issuer.ModeSealed)
 	if _, err := k.obtainKeys(t, orders, nil); err != nil {
 		t.Fatal(err)
 	}
 	k.tpm.StateDir = t.TempDir()
-	if err := k.unsealOne(t, orders[0]); !errors.Is(err, host.ErrNoRecord) {
+	if err := k.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrNoRecord) {
 		t.Errorf("error is %v", err)
 	}
 }
 
 // A renewal whose context ends while keys are made makes none anew.
-func TestKeysOfAnEndedContext(t *testing.T) {
-	k := newKeeper(t)
-	opened, err := host.Open(t.Context(), k.TPM())
+func TestGenerateKeysStopsWhenContextIsCanceled(t *testing.T) {
+	k := newKeyFixture(t)
+	prover, err := host.Open(t.Context(), k.TPM())
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := (&renewal{agent: k.Agent, prover: opened, orders: orderKeys(issuer.ModeResident)}).makeKeys(ctx); !errors.Is(err, context.Canceled) {
+	if err := (&renewal{agent: k.Agent, prover: prover, orders: newOrders(issuer.ModeResident)}).generateKeys(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("error is %v", err)
 	}
-	if err := opened.Close(); err != nil {
+	if err := prover.Close(); err != nil {
 		t.Error(err)
 	}
 }

@@ -17,8 +17,8 @@ func readsRoleForTTL(c *config.Certificate) bool {
 	return c.TTLFromRole() && !c.NamesFromRole() && c.Role != ""
 }
 
-// resolve returns a certificate with the names and the lifetime that agent.toml leaves to its PKI role.
-func (r *renewal) resolve(ctx context.Context, c *config.Certificate) (*config.Certificate, error) {
+// resolveFromRole returns a certificate with the names and the lifetime that agent.toml leaves to its PKI role.
+func (r *renewal) resolveFromRole(ctx context.Context, c *config.Certificate) (*config.Certificate, error) {
 	a := r.agent
 	if !readsRoleForTTL(c) {
 		return a.Named(ctx, r.session, c)
@@ -27,19 +27,19 @@ func (r *renewal) resolve(ctx context.Context, c *config.Certificate) (*config.C
 	if err != nil && !Refused(err) { // a hand-made policy does not have to allow reading the role
 		return c, err
 	}
-	var found roleNames
+	var fromRole roleNames
 	if err == nil {
-		found.TTL = role.FleetTTL()
+		fromRole.TTL = role.FleetTTL()
 	}
-	if found.TTL != a.recall().Names[c.Name].TTL {
-		a.remember(func(m *memory) { put(&m.Names, c.Name, found) })
+	if fromRole.TTL != a.loadState().Names[c.Name].TTL {
+		a.updateStateOrWarn(func(saved *stateFile) { setKey(&saved.Names, c.Name, fromRole) })
 	}
-	return found.of(c), nil
+	return fromRole.applyTo(c), nil
 }
 
-// submit sends a signing request. If the CA refuses the lifetime from fleet.toml because the CA
+// submitCSR sends a signing request. If the CA refuses the lifetime from fleet.toml because the CA
 // expires first, submit lowers request.TTL to the default and tries again.
-func (r *renewal) submit(ctx context.Context, c *config.Certificate, csr []byte, request *issuer.Request) (*bao.Signed, error) {
+func (r *renewal) submitCSR(ctx context.Context, c *config.Certificate, csr []byte, request *issuer.Request) (*bao.Signed, error) {
 	a := r.agent
 	role := c.PKIRole(r.session.Host)
 	signed, err := a.bao.Sign(ctx, r.session, c.Path, role, csr, request.TTL)

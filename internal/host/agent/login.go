@@ -23,32 +23,32 @@ func (a *Agent) Login(ctx context.Context, role string) (*bao.Session, error) {
 // TryLogin logs in as a renewal does, but has nothing signed. If keys are kept in the TPM, it
 // names one that is thrown away. The TPM ID is that of the request, "" if none was made.
 func (a *Agent) TryLogin(ctx context.Context) (*bao.Session, attest.TPMID, error) {
-	return a.login(ctx, a.config.OpenBao.Role, a.throwAway()...)
+	return a.login(ctx, a.config.OpenBao.Role, a.throwawayOrders()...)
 }
 
-// throwAway returns the order for that key, if one is needed.
-func (a *Agent) throwAway() []*order {
-	if slices.ContainsFunc(a.config.Certificates, keptInTPM) {
+// throwawayOrders returns the order for that key, if one is needed.
+func (a *Agent) throwawayOrders() []*order {
+	if slices.ContainsFunc(a.config.Certificates, usesResidentKey) {
 		return []*order{{cert: &config.Certificate{Name: "throw-away"}, mode: issuer.ModeResident}}
 	}
 	return nil
 }
 
-func keptInTPM(c config.Certificate) bool {
+func usesResidentKey(c config.Certificate) bool {
 	return c.Key == string(issuer.ModeResident) || c.Key == string(issuer.ModeAuto) && c.NoTPMKey() == ""
 }
 
 func (a *Agent) login(ctx context.Context, role string, orders ...*order) (*bao.Session, attest.TPMID, error) {
-	r := &renewal{agent: a, orders: orders, watch: newStopwatch(nil)}
-	err := r.login(ctx, role)
-	return r.session, r.id, err
+	r := &renewal{agent: a, orders: orders, stopwatch: newStopwatch(nil)}
+	err := r.loginOnly(ctx, role)
+	return r.session, r.tpmID, err
 }
 
-// login logs in outside a renewal, and then takes more steps with the TPM.
-func (r *renewal) login(ctx context.Context, role string, more ...func(context.Context) error) error {
-	if err := r.agent.turn.Acquire(ctx, 1); err != nil {
+// loginOnly logs in outside a renewal, and then takes more steps with the TPM.
+func (r *renewal) loginOnly(ctx context.Context, role string, extraSteps ...func(context.Context) error) error {
+	if err := r.agent.tpmLock.Acquire(ctx, 1); err != nil {
 		return step.Wrap(StepTPM, "", err)
 	}
-	defer r.agent.turn.Release(1)
-	return r.withTPM(ctx, append([]func(context.Context) error{r.makeKeys, r.logIn(role, nil)}, more...)...)
+	defer r.agent.tpmLock.Release(1)
+	return r.withTPM(ctx, append([]func(context.Context) error{r.generateKeys, r.attestAndLogIn(role, nil)}, extraSteps...)...)
 }

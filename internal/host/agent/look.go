@@ -24,21 +24,21 @@ func (a *Agent) Look(ctx context.Context) (*State, error) {
 	if err := a.loadTrust(); err != nil {
 		a.log.Warn("cannot compare the CAs", "error", err)
 	}
-	a.moveDamagedAside()
+	a.moveDamagedStateAside()
 	a.reconcileSecrets(ctx)
 	s := a.repair(ctx)
-	a.askServices(ctx, s)
-	current, stored := a.currentBasis(), s.memory.Applied
-	w := wanted{configuration: current.Configuration, ak: a.askTPM(ctx, s), names: a.roleNames(s.memory)}
-	if a.loadBasis(s.memory, current); stored == nil || *stored != a.history.stored {
-		a.remember(func(m *memory) { a.loadBasis(m, current) })
+	a.probeServices(ctx, s)
+	current, stored := a.currentAppliedConfig(), s.saved.Applied
+	desired := desiredState{configFingerprint: current.Configuration, akName: a.inspectTPM(ctx, s), names: a.cachedRoleNames(s.saved)}
+	if a.loadAppliedConfig(s.saved, current); stored == nil || *stored != a.history.stored {
+		a.updateStateOrWarn(func(saved *stateFile) { a.loadAppliedConfig(saved, current) })
 	}
-	a.history.forgetEnded(w, s)
+	a.history.forgetResolvedCauses(desired, s)
 	s.history = a.history
-	s.Next = due(w, s, a.now())
+	s.Next = planRenewal(desired, s, a.now())
 	if ctx.Err() == nil { // else services had no time to answer
 		a.logAlarms(s.Alarms)
-		a.noteReport(s)
+		a.queueReport(s)
 		if a.Observer != nil {
 			a.Observer.Observed(*s)
 		}
@@ -46,49 +46,49 @@ func (a *Agent) Look(ctx context.Context) (*State, error) {
 	return s, s.Err
 }
 
-// forgetEnded lets CAs and names change twice within the hour, if they were right in between.
-func (h *history) forgetEnded(w wanted, s *State) {
+// forgetResolvedCauses lets CAs and names change twice within the hour, if they were right in between.
+func (h *history) forgetResolvedCauses(desired desiredState, s *State) {
 	for _, c := range s.Certificates {
-		if !c.otherTrust {
-			delete(h.renewed, Reason{causeTrust, c.Name})
+		if !c.trustChanged {
+			delete(h.lastRenewed, Reason{causeTrustChanged, c.Name})
 		}
-		if !w.names[c.Name].exceed(c.Leaf) {
-			delete(h.renewed, Reason{causeNames, c.Name})
+		if !desired.names[c.Name].anyMissingFrom(c.Leaf) {
+			delete(h.lastRenewed, Reason{causeNewNames, c.Name})
 		}
 	}
 }
 
-// askServices makes a handshake with each service that is not being reloaded.
-func (a *Agent) askServices(ctx context.Context, s *State) {
-	before := a.history.unserved
-	a.history.unserved = nil
-	for _, one := range s.Sets {
-		if one.TrustErr != nil {
-			a.log.Warn("cannot compare the CAs", "set", one.Name, "error", one.TrustErr)
+// probeServices makes a handshake with each service that is not being reloaded.
+func (a *Agent) probeServices(ctx context.Context, s *State) {
+	previous := a.history.unservedSince
+	a.history.unservedSince = nil
+	for _, setState := range s.Sets {
+		if setState.TrustErr != nil {
+			a.log.Warn("cannot compare the CAs", "set", setState.Name, "error", setState.TrustErr)
 		}
-		if one.Reloading != nil {
+		if setState.Reloading != nil {
 			s.Soon = true
 			continue
 		}
-		answers, err := one.set.install.Ask(ctx, one.set.items)
+		results, err := setState.set.installer.Ask(ctx, setState.set.items)
 		if err != nil {
-			s.raise(AlarmServed, alarm.Warning, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", one.Name, err))
+			s.raise(AlarmServed, alarm.Warning, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", setState.Name, err))
 		}
-		s.mark(answers.Stale, func(c *Certificate) { c.stale = true })
-		for _, f := range answers.Served { // only these: a renewal cannot help a service that the last one left in doubt
-			s.mark([]string{f.Certificate}, func(c *Certificate) { c.stranger = errors.As(f.Err, new(*probe.WrongLeafError)) })
+		s.updateCertificates(results.Stale, func(c *Certificate) { c.serviceStale = true })
+		for _, f := range results.Served { // only these: a renewal cannot help a service that the last one left in doubt
+			s.updateCertificates([]string{f.Certificate}, func(c *Certificate) { c.wrongCertServed = errors.As(f.Err, new(*probe.WrongLeafError)) })
 		}
-		for _, f := range slices.Concat(answers.Served, answers.Unverified) {
-			if put(&s.Served, f.Certificate, f.Err == nil); f.Err != nil {
-				put(&a.history.unserved, f.Certificate, cmp.Or(before[f.Certificate], s.Time))
-				s.notServed(f, a.history.unserved[f.Certificate])
+		for _, f := range slices.Concat(results.Served, results.Unverified) {
+			if setKey(&s.Served, f.Certificate, f.Err == nil); f.Err != nil {
+				setKey(&a.history.unservedSince, f.Certificate, cmp.Or(previous[f.Certificate], s.Time))
+				s.handleProbeFailure(f, a.history.unservedSince[f.Certificate])
 			}
 		}
 	}
 }
 
-// notServed raises an alarm once a service has had its time.
-func (s *State) notServed(f install.Finding, since time.Time) {
+// handleProbeFailure raises an alarm once a service has had its time.
+func (s *State) handleProbeFailure(f install.Finding, since time.Time) {
 	if s.Time.Sub(since) < settleTime {
 		s.Soon = true
 	} else {
@@ -96,27 +96,27 @@ func (s *State) notServed(f install.Finding, since time.Time) {
 	}
 }
 
-// mark changes the certificates with these names.
-func (s *State) mark(names []string, change func(*Certificate)) {
+// updateCertificates changes the certificates with these names.
+func (s *State) updateCertificates(names []string, update func(*Certificate)) {
 	for i, c := range s.Certificates {
 		if slices.Contains(names, c.Name) {
-			change(&s.Certificates[i])
+			update(&s.Certificates[i])
 		}
 	}
 }
 
-// askTPM returns the Name of the attestation key, "" if the TPM is in use or fails. A renewal
+// inspectTPM returns the Name of the attestation key, "" if the TPM is in use or fails. A renewal
 // reports such a failure.
-func (a *Agent) askTPM(ctx context.Context, s *State) (ak string) {
-	if !a.turn.TryAcquire(1) {
+func (a *Agent) inspectTPM(ctx context.Context, s *State) (ak string) {
+	if !a.tpmLock.TryAcquire(1) {
 		return ""
 	}
-	defer a.turn.Release(1)
-	err := a.tpm.use(ctx, func(prover *host.Prover) (err error) {
+	defer a.tpmLock.Release(1)
+	err := a.tpm.withProver(ctx, func(prover *host.Prover) (err error) {
 		s.TPM, err = prover.Condition(ctx)
-		name, failed := prover.AKName(ctx)
+		name, nameErr := prover.AKName(ctx)
 		ak = hex.EncodeToString(name)
-		return errors.Join(err, failed)
+		return errors.Join(err, nameErr)
 	})
 	if err != nil {
 		s.TPM = nil

@@ -15,23 +15,23 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// restarted returns another process's agent for the same host, with this role in its configuration.
-func restarted(a *Agent, role string) *Agent {
+// restartedAgent returns another process's agent for the same host, with this role in its configuration.
+func restartedAgent(a *Agent, role string) *Agent {
 	c := *a.config
 	c.OpenBao.Role = role
-	return agentOf(&c, a.install, a.tpm.StateDir)
+	return newTestAgent(&c, a.installer, a.tpm.StateDir)
 }
 
 // wantDue looks, and expects these certificates to be due now, for this early cause.
 func wantDue(t *testing.T, a *Agent, cause Cause, certificates ...string) *State {
 	t.Helper()
-	s := look(t, a)
+	s := mustReconcile(t, a)
 	var got Cause
 	var names []string
 	if !s.Next.At.After(a.now()) {
 		got, _ = s.Next.Early()
 		for _, r := range s.Next.Reasons {
-			names = appendNew(names, r.Certificate)
+			names = appendUnique(names, r.Certificate)
 		}
 	}
 	if got != cause || !slices.Equal(names, certificates) {
@@ -40,124 +40,124 @@ func wantDue(t *testing.T, a *Agent, cause Cause, certificates ...string) *State
 	return s
 }
 
-// TestReconfigured: a running agent does not undo a renewal by hand from another configuration.
-func TestReconfigured(t *testing.T) {
-	running, _ := severalInstalled(t)
-	byHand := restarted(running, "b")
-	running.Newest = func() (*config.Config, error) { return byHand.config, nil }
+// TestDaemonDoesNotUndoManualRenewalWithNewerConfig: a running agent does not undo a renewal by hand from another configuration.
+func TestDaemonDoesNotUndoManualRenewalWithNewerConfig(t *testing.T) {
+	running, _ := newAgentWithInstalledSets(t)
+	manual := restartedAgent(running, "b")
+	running.Newest = func() (*config.Config, error) { return manual.config, nil }
 	if wantDue(t, running, ""); running.Superseded() {
 		t.Error("superseded before any renewal")
 	}
-	reloaded := restarted(running, "b")
-	wantDue(t, reloaded, causeConfiguration, "tenant", "web", "other")
+	reloaded := restartedAgent(running, "b")
+	wantDue(t, reloaded, causeConfigChanged, "tenant", "web", "other")
 	for _, only := range [][]string{{"web"}, nil} {
-		byHand.mustDeploy(t, only...)
+		manual.mustRenewOffline(t, only...)
 		if wantDue(t, running, ""); !running.Superseded() {
 			t.Errorf("not superseded by a renewal of %v", only)
 		}
 	}
 	wantDue(t, reloaded, "")
-	back := restarted(running, "")
-	back.InheritFrom(running)
-	wantDue(t, back, causeConfiguration, "tenant", "web", "other")
+	reverted := restartedAgent(running, "")
+	reverted.InheritFrom(running)
+	wantDue(t, reverted, causeConfigChanged, "tenant", "web", "other")
 }
 
-// TestReconfiguredInPart: only the set that failed is tried again, also after a reload. To go back
+// TestConfigChangeRetriesOnlyFailedSet: only the set that failed is tried again, also after a reload. To go back
 // is a change too.
-func TestReconfiguredInPart(t *testing.T) {
-	old, root := several(t)
-	look(t, old)
-	place(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a folder where the certificate shall be")
-	a := restarted(old, "b")
-	if err := a.deployed(t); err == nil {
+func TestConfigChangeRetriesOnlyFailedSet(t *testing.T) {
+	old, root := newAgentWithThreeSets(t)
+	mustReconcile(t, old)
+	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a folder where the certificate shall be")
+	a := restartedAgent(old, "b")
+	if err := a.renewOffline(t); err == nil {
 		t.Fatal("web is installed")
 	}
-	wantDue(t, a, causeConfiguration, "web")
-	same, back := restarted(a, "b"), restarted(a, "")
+	wantDue(t, a, causeConfigChanged, "web")
+	same, reverted := restartedAgent(a, "b"), restartedAgent(a, "")
 	same.InheritFrom(a)
-	wantDue(t, same, causeConfiguration, "web")
-	back.InheritFrom(a)
-	wantDue(t, back, causeConfiguration, "tenant", "web", "other")
+	wantDue(t, same, causeConfigChanged, "web")
+	reverted.InheritFrom(a)
+	wantDue(t, reverted, causeConfigChanged, "tenant", "web", "other")
 }
 
-// TestMemoryThatCannotBeWritten: a new configuration is renewed for once all the same.
-func TestMemoryThatCannotBeWritten(t *testing.T) {
-	old, _ := severalInstalled(t)
-	a := restarted(old, "b")
-	place(t, filepath.Join(a.tpm.StateDir, fmt.Sprintf(".%s.new-%d/x", memoryName, os.Getpid())), "in the way")
-	wantDue(t, a, causeConfiguration, "tenant", "web", "other")
-	a.mustDeploy(t)
+// TestConfigChangeRenewsOnceIfStateFileIsUnwritable: a new configuration is renewed for once all the same.
+func TestConfigChangeRenewsOnceIfStateFileIsUnwritable(t *testing.T) {
+	old, _ := newAgentWithInstalledSets(t)
+	a := restartedAgent(old, "b")
+	writeFileAndDirs(t, filepath.Join(a.tpm.StateDir, fmt.Sprintf(".%s.new-%d/x", stateFileName, os.Getpid())), "in the way")
+	wantDue(t, a, causeConfigChanged, "tenant", "web", "other")
+	a.mustRenewOffline(t)
 	wantDue(t, a, "")
-	wantDue(t, restarted(a, "b"), causeConfiguration, "tenant", "web", "other")
+	wantDue(t, restartedAgent(a, "b"), causeConfigChanged, "tenant", "web", "other")
 }
 
-// TestReplaced: each certificate is due beside another TPM until it is renewed with that one. The
+// TestReplacedTPMMakesCertificatesDue: each certificate is due beside another TPM until it is renewed with that one. The
 // first release did not store the TPM.
-func TestReplaced(t *testing.T) {
-	machines := tpmsim.StartN(t, 2)
-	a, _ := severalInstalled(t)
+func TestReplacedTPMMakesCertificatesDue(t *testing.T) {
+	tpms := tpmsim.StartN(t, 2)
+	a, _ := newAgentWithInstalledSets(t)
 	logIn := func() {
 		os.Remove(filepath.Join(a.tpm.StateDir, host.RecordName))
-		if err := a.tpm.use(t.Context(), func(prover *host.Prover) error {
+		if err := a.tpm.withProver(t.Context(), func(prover *host.Prover) error {
 			_, err := prover.Request(t.Context(), "keylime")
 			return err
 		}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	a.tpm.Device, a.tpm.EventLog = machines[0].Device(), host.NoEventLog
+	a.tpm.Device, a.tpm.EventLog = tpms[0].Device(), host.NoEventLog
 	logIn()
-	write(t, filepath.Join(a.tpm.StateDir, "applied.json"), `{"configuration":"`+fingerprint(a.config)+`"}`)
+	writePrivateFile(t, filepath.Join(a.tpm.StateDir, "applied.json"), `{"configuration":"`+fingerprint(a.config)+`"}`)
 	wantDue(t, a, "")
-	a.tpm.Device = machines[1].Device()
+	a.tpm.Device = tpms[1].Device()
 	logIn()
-	wantDue(t, a, causeTPM, "tenant", "web", "other")
-	a.mustDeploy(t, "web")
-	wantDue(t, a, causeTPM, "tenant", "other")
-	a.mustDeploy(t, "tenant", "other")
+	wantDue(t, a, causeTPMChanged, "tenant", "web", "other")
+	a.mustRenewOffline(t, "web")
+	wantDue(t, a, causeTPMChanged, "tenant", "other")
+	a.mustRenewOffline(t, "tenant", "other")
 	a.history = history{}
 	wantDue(t, a, "")
 }
 
-// TestUnreadableSet: it is tried again alone, and the others keep their alarms and metrics.
-func TestUnreadableSet(t *testing.T) {
-	for _, folder := range []string{"etc/web/omen", "var/lib/omen-agent/web"} {
-		a, root := severalInstalled(t)
-		told := new(heard)
-		a.Observer = told
-		if err := os.RemoveAll(filepath.Join(root, folder)); err != nil {
+// TestUnreadableSetDoesNotAffectOtherSets: it is tried again alone, and the others keep their alarms and metrics.
+func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
+	for _, dir := range []string{"etc/web/omen", "var/lib/omen-agent/web"} {
+		a, root := newAgentWithInstalledSets(t)
+		observer := new(recordingObserver)
+		a.Observer = observer
+		if err := os.RemoveAll(filepath.Join(root, dir)); err != nil {
 			t.Fatal(err)
 		}
-		place(t, filepath.Join(root, folder+".moved"), "not a folder")
-		succeeds(t, os.Symlink(filepath.Base(folder)+".moved", filepath.Join(root, folder))) // a file would be moved aside
-		if err := a.deployed(t); err == nil {
-			t.Fatalf("%s: web is installed", folder)
+		writeFileAndDirs(t, filepath.Join(root, dir+".moved"), "not a folder")
+		succeeds(t, os.Symlink(filepath.Base(dir)+".moved", filepath.Join(root, dir))) // a file would be moved aside
+		if err := a.renewOffline(t); err == nil {
+			t.Fatalf("%s: web is installed", dir)
 		}
 		s, err := a.Look(t.Context())
-		if err == nil || len(told.states) != 1 {
-			t.Fatalf("%s: observed %d times: %v", folder, len(told.states), err)
+		if err == nil || len(observer.states) != 1 {
+			t.Fatalf("%s: observed %d times: %v", dir, len(observer.states), err)
 		}
-		if !slices.Equal(s.Next.Reasons, []Reason{{causeTime, "web"}}) || s.Next.At.After(a.now()) || len(s.Alarms) == 0 {
-			t.Errorf("%s: %+v, %+v", folder, s.Next, s.Alarms)
+		if !slices.Equal(s.Next.Reasons, []Reason{{causeSchedule, "web"}}) || s.Next.At.After(a.now()) || len(s.Alarms) == 0 {
+			t.Errorf("%s: %+v, %+v", dir, s.Next, s.Alarms)
 		}
-		a.now = in(time.Hour)
-		if s, _ = a.Look(t.Context()); !concerns(s.Next.Reasons, "other") {
-			t.Errorf("%s: the others never become due: %+v", folder, s.Next)
+		a.now = clockAheadBy(time.Hour)
+		if s, _ = a.Look(t.Context()); !includesCertificate(s.Next.Reasons, "other") {
+			t.Errorf("%s: the others never become due: %+v", dir, s.Next)
 		}
 	}
 }
 
-// TestMissingFolder: it raises an alarm and causes no renewal. The next renewal brings it back.
-func TestMissingFolder(t *testing.T) {
-	a, root := severalInstalled(t)
+// TestMissingDirectoryRaisesAlarmWithoutRenewal: it raises an alarm and causes no renewal. The next renewal brings it back.
+func TestMissingDirectoryRaisesAlarmWithoutRenewal(t *testing.T) {
+	a, root := newAgentWithInstalledSets(t)
 	if err := os.RemoveAll(filepath.Join(root, "etc/web")); err != nil {
 		t.Fatal(err)
 	}
-	missing := func(a Alarm) bool { return a.Kind == AlarmMissing && a.Certificate == "web" }
-	if s, err := a.Look(t.Context()); err != nil || !slices.ContainsFunc(s.Alarms, missing) || !s.Next.At.After(a.now()) {
+	isMissingAlarm := func(a Alarm) bool { return a.Kind == AlarmMissing && a.Certificate == "web" }
+	if s, err := a.Look(t.Context()); err != nil || !slices.ContainsFunc(s.Alarms, isMissingAlarm) || !s.Next.At.After(a.now()) {
 		t.Errorf("%+v, %+v, %v", s.Alarms, s.Next, err)
 	}
-	if err := a.deployed(t); err != nil || slices.ContainsFunc(a.State().Alarms, missing) {
+	if err := a.renewOffline(t); err != nil || slices.ContainsFunc(a.State().Alarms, isMissingAlarm) {
 		t.Errorf("after a renewal: %+v, %v", a.State().Alarms, err)
 	}
 }

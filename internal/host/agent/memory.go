@@ -23,32 +23,32 @@ import (
 )
 
 const (
-	// memoryName is the file in the state folder. Earlier releases read the Record in it.
-	memoryName = "status.json"
-	// memoryVersion changes when a key changes its meaning, not when one is added.
-	memoryVersion = 1
+	// stateFileName is the file in the state folder. Earlier releases read the Record in it.
+	stateFileName = "status.json"
+	// stateFileVersion changes when a key changes its meaning, not when one is added.
+	stateFileVersion = 1
 )
 
-// memory is what the agent remembers on the disk. Its loss stops no renewal and causes none. The
+// stateFile is what the agent remembers on the disk. Its loss stops no renewal and causes none. The
 // record of the TPM is not part of it: sealed keys depend on that, and package host keeps it.
-type memory struct {
+type stateFile struct {
 	Version int `json:"version"`
 	Record
-	Applied   *basis                `json:"applied,omitempty"`
+	Applied   *appliedConfig        `json:"applied,omitempty"`
 	Cooldown  cooldown              `json:"cooldown,omitzero"`
 	Announced []Announcement        `json:"announced,omitempty"`
 	Names     map[string]roleNames  `json:"names,omitempty"` // by certificate
 	Sinks     map[string]SinkStatus `json:"sinks,omitempty"` // by file
-	Reported  reported              `json:"reported,omitzero"`
+	Reported  lastReport            `json:"reported,omitzero"`
 
 	secrets.State
 
-	oldFiles   []string // of earlier releases, found beside it
-	unreadable error    // why a state file could not be read; it must not be replaced then
+	legacyFiles []string // of earlier releases, found beside it
+	readErr     error    // why a state file could not be read; it must not be replaced then
 }
 
-// basis is what certificates were made from.
-type basis struct {
+// appliedConfig is what certificates were made from.
+type appliedConfig struct {
 	Configuration string `json:"configuration"`  // a fingerprint; "" if the certificates differ in it
 	Part          string `json:"part,omitempty"` // then, the fingerprint of the last renewal
 	AK            string `json:"ak,omitempty"`   // Name of the attestation key, hexadecimal; "" is unknown
@@ -67,132 +67,132 @@ const (
 	maxCooldown = time.Hour
 )
 
-// recall reads the state files. A file that is damaged, or of a later version, counts as lost. So does
+// loadState reads the state files. A file that is damaged, or of a later version, counts as lost. So does
 // one that cannot be read, but the result then says so in its field unreadable.
-func (a *Agent) recall() *memory {
-	m := new(memory)
+func (a *Agent) loadState() *stateFile {
+	saved := new(stateFile)
 	names, listErr := statedir.List(a.tpm.StateDir)
-	err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, memoryName), m)
-	if m.Version > memoryVersion {
-		m, err = new(memory), fmt.Errorf("written by a later version, in form %d", m.Version)
+	err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, stateFileName), saved)
+	if saved.Version > stateFileVersion {
+		saved, err = new(stateFile), fmt.Errorf("written by a later version, in form %d", saved.Version)
 	}
 	errs := []error{err, listErr}
 	for _, name := range names {
-		if name != memoryName && name != host.RecordName && filepath.Ext(name) == ".json" {
-			errs = append(errs, m.readOld(a.tpm.StateDir, name))
+		if name != stateFileName && name != host.RecordName && filepath.Ext(name) == ".json" {
+			errs = append(errs, saved.readLegacyFile(a.tpm.StateDir, name))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
 		a.log.Warn("cannot read the saved status", "error", err)
 	}
 	if i := slices.IndexFunc(errs, statedir.IsUnreadable); i >= 0 {
-		m.unreadable = errs[i]
+		saved.readErr = errs[i]
 	}
-	m.Announced = slices.DeleteFunc(m.Announced, func(one Announcement) bool { return a.now().After(one.Until) })
-	return m
+	saved.Announced = slices.DeleteFunc(saved.Announced, func(announcement Announcement) bool { return a.now().After(announcement.Until) })
+	return saved
 }
 
-// update changes the state file under a lock on the state directory, so that no process or goroutine
+// updateState changes the state file under a lock on the state directory, so that no process or goroutine
 // undoes another's change. Readers need no lock, because the file is replaced atomically.
-func (a *Agent) update(change func(*memory)) error {
+func (a *Agent) updateState(update func(*stateFile)) error {
 	lock, err := statedir.Lock(context.Background(), a.tpm.StateDir, ".")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = lock.Close() }() // the lock ends with its descriptor
-	m := a.recall()
-	if m.unreadable != nil {
-		return m.unreadable
+	saved := a.loadState()
+	if saved.readErr != nil {
+		return saved.readErr
 	}
-	change(m)
-	return m.write(a.tpm.StateDir)
+	update(saved)
+	return saved.write(a.tpm.StateDir)
 }
 
-// remember is update for changes whose loss is only worth a warning.
-func (a *Agent) remember(change func(*memory)) {
-	if err := a.update(change); err != nil {
+// updateStateOrWarn is update for changes whose loss is only worth a warning.
+func (a *Agent) updateStateOrWarn(update func(*stateFile)) {
+	if err := a.updateState(update); err != nil {
 		a.log.Warn("cannot save the status", "error", err)
 	}
 }
 
-func (m *memory) write(folder string) error {
-	m.Version = memoryVersion
-	text, err := json.MarshalIndent(m, "", "  ")
+func (f *stateFile) write(dir string) error {
+	f.Version = stateFileVersion
+	data, err := json.MarshalIndent(f, "", "  ")
 	if err == nil {
-		err = safefs.WriteFile(filepath.Join(folder, memoryName), append(text, '\n'), 0o600)
+		err = safefs.WriteFile(filepath.Join(dir, stateFileName), append(data, '\n'), 0o600)
 	}
-	if err != nil || len(m.oldFiles)+len(m.Announced) == 0 {
+	if err != nil || len(f.legacyFiles)+len(f.Announced) == 0 {
 		return err
 	}
-	return m.replaceOld(folder)
+	return f.removeLegacyFiles(dir)
 }
 
 // history is what a process remembers from one look or renewal to the next.
 type history struct {
-	stored   basis                    // of all certificates, as the disk had it last
-	basis    map[string]basis         // by certificate
-	leftOut  map[string]bool          // certificates that their last renewal did not install
-	renewed  map[Reason]time.Time     // when a certificate was last renewed for a cause
-	renewBy  time.Time                // when the server wants the next login; zero if it did not say
-	unserved map[string]time.Time     // since when no service presents a certificate
-	alarmed  map[alarmKey]alarm.Level // what was logged
+	stored        appliedConfig            // of all certificates, as the disk had it last
+	applied       map[string]appliedConfig // by certificate
+	needsRetry    map[string]bool          // certificates that their last renewal did not install
+	lastRenewed   map[Reason]time.Time     // when a certificate was last renewed for a cause
+	renewBy       time.Time                // when the server wants the next login; zero if it did not say
+	unservedSince map[string]time.Time     // since when no service presents a certificate
+	loggedAlarms  map[alarmKey]alarm.Level // what was logged
 
-	askedForSecrets bool // a look has logged in, since their sealed copies stayed shut
+	secretsRefetched bool // a look has logged in, since their sealed copies stayed shut
 }
 
-// put sets a key of a map that may be nil.
-func put[K comparable, V any](in *map[K]V, key K, value V) {
-	if *in == nil {
-		*in = map[K]V{}
+// setKey sets a key of a map that may be nil.
+func setKey[K comparable, V any](m *map[K]V, key K, value V) {
+	if *m == nil {
+		*m = map[K]V{}
 	}
-	(*in)[key] = value
+	(*m)[key] = value
 }
 
-// currentBasis returns this configuration, with the TPM that logged in last.
-func (a *Agent) currentBasis() basis {
-	return basis{Configuration: fingerprint(a.config), AK: hex.EncodeToString(host.RecordedAK(a.tpm.StateDir))}
+// currentAppliedConfig returns this configuration, with the TPM that logged in last.
+func (a *Agent) currentAppliedConfig() appliedConfig {
+	return appliedConfig{Configuration: fingerprint(a.config), AK: hex.EncodeToString(host.RecordedAK(a.tpm.StateDir))}
 }
 
-// loadBasis learns from the disk what each certificate was made from. Without a record all count
+// loadAppliedConfig learns from the disk what each certificate was made from. Without a record all count
 // as current. A renewal by hand from another agent.toml is ignored, so that it is not undone.
-func (a *Agent) loadBasis(m *memory, current basis) {
-	h, stored := &a.history, *cmp.Or(m.Applied, &current)
+func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
+	h, stored := &a.history, *cmp.Or(saved.Applied, &current)
 	stored.AK = cmp.Or(stored.AK, current.AK) // the first release did not store it
-	byHand := stored != h.stored && stored.Configuration == current.Configuration
+	renewedManually := stored != h.stored && stored.Configuration == current.Configuration
 	for _, c := range a.config.Certificates {
-		if _, known := h.basis[c.Name]; !known || byHand {
-			put(&h.basis, c.Name, stored)
+		if _, known := h.applied[c.Name]; !known || renewedManually {
+			setKey(&h.applied, c.Name, stored)
 		}
 	}
-	h.stored, m.Applied = stored, &stored
+	h.stored, saved.Applied = stored, &stored
 }
 
-// changeBasis notes which certificates are current now, and which were rolled back to an unknown
+// updateAppliedConfig notes which certificates are current now, and which were rolled back to an unknown
 // configuration. It returns what all have in common, for the disk.
-func (a *Agent) changeBasis(current basis, done, undone []string) *basis {
-	a.loadBasis(a.recall(), current)
-	h, common := &a.history, current
+func (a *Agent) updateAppliedConfig(current appliedConfig, installed, rolledBack []string) *appliedConfig {
+	a.loadAppliedConfig(a.loadState(), current)
+	h, shared := &a.history, current
 	for _, c := range a.config.Certificates {
-		if slices.Contains(done, c.Name) {
-			h.basis[c.Name] = current
-		} else if slices.Contains(undone, c.Name) {
-			h.basis[c.Name] = basis{AK: h.stored.AK}
+		if slices.Contains(installed, c.Name) {
+			h.applied[c.Name] = current
+		} else if slices.Contains(rolledBack, c.Name) {
+			h.applied[c.Name] = appliedConfig{AK: h.stored.AK}
 		}
-		if h.basis[c.Name].Configuration != current.Configuration {
-			common.Configuration, common.Part = "", current.Configuration
+		if h.applied[c.Name].Configuration != current.Configuration {
+			shared.Configuration, shared.Part = "", current.Configuration
 		}
-		if h.basis[c.Name].AK != current.AK {
-			common.AK = h.stored.AK
+		if h.applied[c.Name].AK != current.AK {
+			shared.AK = h.stored.AK
 		}
 	}
-	return &common
+	return &shared
 }
 
-// madeFrom is the part of a configuration that a renewal depends on. A host whose stored hash of it
+// fingerprintInput is the part of a configuration that a renewal depends on. A host whose stored hash of it
 // differs renews and restarts its services. So names and order must stay, whatever happens to the
 // types of package config. A new key needs json:",omitzero", and must be zero where it is not
 // configured: then neither an upgrade nor a downgrade renews anything.
-type madeFrom struct {
+type fingerprintInput struct {
 	OpenBao struct {
 		Addresses                                                    []string
 		CAFile, AuthPath, Role, Namespace, TLSServerName, WantedName string
@@ -211,10 +211,10 @@ type madeFrom struct {
 
 		Registrar, Verifier, Address, Mode string `json:",omitzero"`
 	}
-	Certificates []madeCertificate
+	Certificates []fingerprintCertificate
 }
 
-type madeCertificate struct {
+type fingerprintCertificate struct {
 	Name, Profile, ForUsage, CommonName string
 	DNS, IP                             []string
 	URI, Key                            string
@@ -237,18 +237,18 @@ type madeCertificate struct {
 	}
 }
 
-// fingerprint returns the SHA-256 of a configuration's madeFrom.
+// fingerprint returns the SHA-256 of a configuration's fingerprintInput.
 func fingerprint(c *config.Config) string {
-	var m madeFrom
-	text, err := json.Marshal(c.ForFingerprint())
+	var m fingerprintInput
+	data, err := json.Marshal(c.ForFingerprint())
 	if err == nil {
-		err = json.Unmarshal(text, &m)
+		err = json.Unmarshal(data, &m)
 	}
 	if err == nil {
-		text, err = json.Marshal([]any{m.OpenBao, m.TPM, m.Seal, m.PKI, m.Keylime, m.Certificates})
+		data, err = json.Marshal([]any{m.OpenBao, m.TPM, m.Seal, m.PKI, m.Keylime, m.Certificates})
 	}
 	if err != nil { // impossible for values from TOML
 		return "unknown"
 	}
-	return fmt.Sprintf("%x", sha256.Sum256(text))
+	return fmt.Sprintf("%x", sha256.Sum256(data))
 }

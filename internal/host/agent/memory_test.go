@@ -23,12 +23,12 @@ import (
 	"funlab.casa/omen/internal/host/step"
 )
 
-func remembering(folder string) *Agent {
-	return agentOf(&config.Config{Seal: config.Seal{Bank: "sha256", PCRs: []int{7}}}, &install.Installer{Root: folder}, filepath.Join(folder, "state"))
+func newStateAgent(dir string) *Agent {
+	return newTestAgent(&config.Config{Seal: config.Seal{Bank: "sha256", PCRs: []int{7}}}, &install.Installer{Root: dir}, filepath.Join(dir, "state"))
 }
 
-// wantFiles expects these files in the state folder, and that only root can read them.
-func wantFiles(t *testing.T, a *Agent, want ...string) {
+// wantStateFiles expects these files in the state folder, and that only root can read them.
+func wantStateFiles(t *testing.T, a *Agent, want ...string) {
 	t.Helper()
 	entries, err := os.ReadDir(a.tpm.StateDir)
 	var names []string
@@ -43,12 +43,12 @@ func wantFiles(t *testing.T, a *Agent, want ...string) {
 	}
 }
 
-// TestOldFiles: what v0.1 and v0.2 stored reads the same before and after it is moved.
-func TestOldFiles(t *testing.T) {
+// TestLegacyStateFilesAreMigrated: what v0.1 and v0.2 stored reads the same before and after it is moved.
+func TestLegacyStateFilesAreMigrated(t *testing.T) {
 	for _, version := range []string{"", `"version":1,`} {
-		a := remembering(t.TempDir())
-		a.remember(func(m *memory) { m.Applied = &basis{Configuration: "before a downgrade"} })
-		for name, text := range map[string]string{
+		a := newStateAgent(t.TempDir())
+		a.updateStateOrWarn(func(saved *stateFile) { saved.Applied = &appliedConfig{Configuration: "before a downgrade"} })
+		for name, content := range map[string]string{
 			"status.json":    `{%s"host":"spire"}`,
 			"applied.json":   `{%s"configuration":"ab","ak":"cd"}`,
 			"refused.json":   `{%s"configuration":"ab","until":"2100-01-01T00:00:00Z","failure":{"step":"probe"}}`,
@@ -59,24 +59,24 @@ func TestOldFiles(t *testing.T) {
 			"other.json":     `%s`,
 			host.RecordName:  `%s`,
 		} {
-			write(t, filepath.Join(a.tpm.StateDir, name), fmt.Sprintf(text, version))
+			writePrivateFile(t, filepath.Join(a.tpm.StateDir, name), fmt.Sprintf(content, version))
 		}
 		for range 2 {
-			m := a.recall()
-			if m.Host != "spire" || *m.Applied != (basis{Configuration: "ab", AK: "cd"}) || m.Cooldown.Until.Year() != 2100 || len(m.Announced) != 1 ||
-				m.Announced[0].Values[7] != "ef" || m.Sinks["/run/app"].Role != "app" || len(m.Names) != 1 || m.Names["web"].DNS[0] != "web.test" {
-				t.Errorf("%+v", m)
+			saved := a.loadState()
+			if saved.Host != "spire" || *saved.Applied != (appliedConfig{Configuration: "ab", AK: "cd"}) || saved.Cooldown.Until.Year() != 2100 || len(saved.Announced) != 1 ||
+				saved.Announced[0].Values[7] != "ef" || saved.Sinks["/run/app"].Role != "app" || len(saved.Names) != 1 || saved.Names["web"].DNS[0] != "web.test" {
+				t.Errorf("%+v", saved)
 			}
-			a.remember(func(*memory) {})
+			a.updateStateOrWarn(func(*stateFile) {})
 		}
-		wantFiles(t, a, announcedName, "other.json", memoryName, host.RecordName)
+		wantStateFiles(t, a, announcementsFileName, "other.json", stateFileName, host.RecordName)
 	}
 }
 
-// TestDowngrade: earlier releases find the record and the announcements in their form.
-func TestDowngrade(t *testing.T) {
-	a := remembering(t.TempDir())
-	a.newRenewal().record(t.Context(), &Outcome{Host: "spire"}, nil)
+// TestStateFilesStayReadableByEarlierReleases: earlier releases find the record and the announcements in their form.
+func TestStateFilesStayReadableByEarlierReleases(t *testing.T) {
+	a := newStateAgent(t.TempDir())
+	a.newRenewal().recordResult(t.Context(), &Outcome{Host: "spire"}, nil)
 	var status map[string]any
 	var announced []Announcement
 	err := errors.Join(a.Announce([]string{"7=" + strings.Repeat("ab", 32)}),
@@ -84,80 +84,82 @@ func TestDowngrade(t *testing.T) {
 	if err != nil || status["version"] != 1.0 || status["host"] != "spire" || len(announced) != 1 {
 		t.Errorf("%v, %v, %v", status, announced, err)
 	}
-	write(t, filepath.Join(a.tpm.StateDir, memoryName), "")
+	writePrivateFile(t, filepath.Join(a.tpm.StateDir, stateFileName), "")
 	if len(a.Announcements()) != 1 {
 		t.Error("the announcement is lost with the memory")
 	}
 	if err := a.ClearAnnouncements(); err != nil || a.Announcements() != nil {
 		t.Errorf("%v, %v", a.Announcements(), err)
 	}
-	wantFiles(t, a, memoryName)
+	wantStateFiles(t, a, stateFileName)
 }
 
-// TestLostMemory: it causes no renewal, and the next look writes a new one.
-func TestLostMemory(t *testing.T) {
-	a, _ := severalInstalled(t)
-	for _, text := range []string{"", "{half", "null", `{"applied":{"configuration":7}}`, `{"version":2,"applied":{"configuration":"ab"}}`} {
-		write(t, filepath.Join(a.tpm.StateDir, memoryName), text)
-		wantDue(t, restarted(a, ""), "")
-		if m := a.recall(); m.Applied == nil || m.Applied.Configuration != fingerprint(a.config) {
-			t.Errorf("%q: %+v", text, m)
+// TestCorruptStateFileCausesNoRenewal: it causes no renewal, and the next look writes a new one.
+func TestCorruptStateFileCausesNoRenewal(t *testing.T) {
+	a, _ := newAgentWithInstalledSets(t)
+	for _, content := range []string{"", "{half", "null", `{"applied":{"configuration":7}}`, `{"version":2,"applied":{"configuration":"ab"}}`} {
+		writePrivateFile(t, filepath.Join(a.tpm.StateDir, stateFileName), content)
+		wantDue(t, restartedAgent(a, ""), "")
+		if saved := a.loadState(); saved.Applied == nil || saved.Applied.Configuration != fingerprint(a.config) {
+			t.Errorf("%q: %+v", content, saved)
 		}
 	}
 }
 
-// TestConcurrentUpdates: each update takes the kernel's lock by a descriptor of its own, as
+// TestConcurrentStateUpdatesAreNotLost: each update takes the kernel's lock by a descriptor of its own, as
 // another process would.
-func TestConcurrentUpdates(t *testing.T) {
-	folder := t.TempDir()
-	var all sync.WaitGroup
+func TestConcurrentStateUpdatesAreNotLost(t *testing.T) {
+	dir := t.TempDir()
+	var wg sync.WaitGroup
 	for i := range 20 {
-		all.Go(func() { remembering(folder).remember(func(m *memory) { put(&m.Auto, strconv.Itoa(i), "x") }) })
+		wg.Go(func() {
+			newStateAgent(dir).updateStateOrWarn(func(saved *stateFile) { setKey(&saved.Auto, strconv.Itoa(i), "x") })
+		})
 	}
-	all.Wait()
-	if kept := remembering(folder).recall().Auto; len(kept) != 20 {
-		t.Errorf("kept %v", kept)
+	wg.Wait()
+	if got := newStateAgent(dir).loadState().Auto; len(got) != 20 {
+		t.Errorf("kept %v", got)
 	}
-	wantFiles(t, remembering(folder), memoryName)
+	wantStateFiles(t, newStateAgent(dir), stateFileName)
 }
 
-// TestRecord: neither a failure nor the renewal of another certificate erases what is known.
-func TestRecord(t *testing.T) {
-	a := remembering(t.TempDir())
+// TestRecordResultPreservesEarlierResults: neither a failure nor the renewal of another certificate erases what is known.
+func TestRecordResultPreservesEarlierResults(t *testing.T) {
+	a := newStateAgent(t.TempDir())
 	for _, name := range []string{"a", "b"} {
-		a.newRenewal().record(t.Context(), &Outcome{Host: "spire", Renewed: []string{name}, Auto: map[string]string{name: "why"}}, nil)
+		a.newRenewal().recordResult(t.Context(), &Outcome{Host: "spire", Renewed: []string{name}, Auto: map[string]string{name: "why"}}, nil)
 	}
-	a.newRenewal().record(t.Context(), nil, refusal("login", attest.RuleBootPolicy))
-	if m := a.recall(); m.Host != "spire" || m.LastSuccess.IsZero() || len(m.Auto) != 2 || m.Failure.Step != StepLogin || m.Failure.Rule != "boot-policy" {
-		t.Errorf("%+v", m)
+	a.newRenewal().recordResult(t.Context(), nil, loginRejection("login", attest.RuleBootPolicy))
+	if saved := a.loadState(); saved.Host != "spire" || saved.LastSuccess.IsZero() || len(saved.Auto) != 2 || saved.Failure.Step != StepLogin || saved.Failure.Rule != "boot-policy" {
+		t.Errorf("%+v", saved)
 	}
 }
 
-// TestCooldown: it begins when a set was not served, outlives the process, and is for one configuration.
-func TestCooldown(t *testing.T) {
-	a := remembering(t.TempDir())
-	failed := func(s Step) error { return step.Wrap(s, "", errors.New("no")) }
-	ended, stop := context.WithCancel(t.Context())
-	stop()
-	for i, row := range []struct {
-		ctx  context.Context
-		err  error
-		held bool
+// TestCooldownStartsAfterReloadOrProbeFailure: it begins when a set was not served, outlives the process, and is for one configuration.
+func TestCooldownStartsAfterReloadOrProbeFailure(t *testing.T) {
+	a := newStateAgent(t.TempDir())
+	failureAt := func(s Step) error { return step.Wrap(s, "", errors.New("no")) }
+	canceledCtx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for i, tc := range []struct {
+		ctx          context.Context
+		err          error
+		wantCooldown bool
 	}{
-		{t.Context(), failed(StepLogin), false},
-		{t.Context(), failed(StepInstall), false},
-		{t.Context(), joinFailures(failed(StepInstall), failed(StepProbe)), true},
+		{t.Context(), failureAt(StepLogin), false},
+		{t.Context(), failureAt(StepInstall), false},
+		{t.Context(), joinFailures(failureAt(StepInstall), failureAt(StepProbe)), true},
 		{t.Context(), nil, false},
-		{ended, failed(StepProbe), false},
-		{t.Context(), failed(StepReload), true},
-		{t.Context(), failed(StepLogin), true},
+		{canceledCtx, failureAt(StepProbe), false},
+		{t.Context(), failureAt(StepReload), true},
+		{t.Context(), failureAt(StepLogin), true},
 	} {
-		a.newRenewal().record(row.ctx, &Outcome{}, row.err)
-		if until := restarted(a, "").State().HeldUntil; time.Until(until) > maxCooldown/2 != row.held || !restarted(a, "another").State().HeldUntil.IsZero() {
+		a.newRenewal().recordResult(tc.ctx, &Outcome{}, tc.err)
+		if until := restartedAgent(a, "").State().HeldUntil; time.Until(until) > maxCooldown/2 != tc.wantCooldown || !restartedAgent(a, "another").State().HeldUntil.IsZero() {
 			t.Errorf("row %d: held until %v", i, until)
 		}
 	}
-	if a.now = in(-24 * time.Hour); !a.State().HeldUntil.IsZero() {
+	if a.now = clockAheadBy(-24 * time.Hour); !a.State().HeldUntil.IsZero() {
 		t.Error("a cooldown of a day counts")
 	}
 }
@@ -174,12 +176,12 @@ func makeUnreadable(t *testing.T, path string) {
 }
 
 func TestUnreadableStateFileIsKeptAndRaisesAlarm(t *testing.T) {
-	for _, name := range []string{memoryName, announcedName} {
-		a := remembering(t.TempDir())
-		a.remember(func(m *memory) { m.Host = "spire" })
+	for _, name := range []string{stateFileName, announcementsFileName} {
+		a := newStateAgent(t.TempDir())
+		a.updateStateOrWarn(func(saved *stateFile) { saved.Host = "spire" })
 		path := filepath.Join(a.tpm.StateDir, name)
 		makeUnreadable(t, path)
-		if err := a.update(func(*memory) {}); err == nil {
+		if err := a.updateState(func(*stateFile) {}); err == nil {
 			t.Errorf("%s: the update succeeded", name)
 		}
 		if _, err := os.Readlink(path); err != nil {
@@ -192,13 +194,13 @@ func TestUnreadableStateFileIsKeptAndRaisesAlarm(t *testing.T) {
 }
 
 func TestUnreadableKeylimeAlarmsRaiseAlarm(t *testing.T) {
-	a := remembering(t.TempDir())
+	a := newStateAgent(t.TempDir())
 	if err := (&Tenant{agent: a}).Raise(nil); err != nil {
 		t.Fatal(err)
 	}
-	makeUnreadable(t, filepath.Join(a.tpm.StateDir, watchedName))
+	makeUnreadable(t, filepath.Join(a.tpm.StateDir, keylimeAlarmsFileName))
 	state := State{Status: new(Status)}
-	a.raiseWatched(&state)
+	a.raiseKeylimeAlarms(&state)
 	if alarms := state.Alarms; len(alarms) != 1 || alarms[0].Kind != AlarmVerifier {
 		t.Errorf("alarms %v", alarms)
 	}

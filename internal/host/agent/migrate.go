@@ -17,55 +17,55 @@ import (
 // Releases up to v0.2 have a file for each part of the memory. The first update removes them. So
 // a file that exists is the newest word on its part, also after a downgrade and another upgrade.
 
-const announcedName = "announced.json"
+const announcementsFileName = "announced.json"
 
-// readOld reads one of those files, and ignores any other.
-func (m *memory) readOld(folder, name string) (err error) {
-	path := filepath.Join(folder, name)
+// readLegacyFile reads one of those files, and ignores any other.
+func (f *stateFile) readLegacyFile(dir, name string) (err error) {
+	path := filepath.Join(dir, name)
 	switch certificate, hasNames := strings.CutPrefix(name, "names-"); {
-	case name == announcedName:
-		err = statedir.ReadJSON(path, &m.Announced)
+	case name == announcementsFileName:
+		err = statedir.ReadJSON(path, &f.Announced)
 	case name == "applied.json":
-		err = statedir.ReadJSON(path, &m.Applied)
+		err = statedir.ReadJSON(path, &f.Applied)
 	case name == "refused.json":
-		err = statedir.ReadJSON(path, &m.Cooldown)
+		err = statedir.ReadJSON(path, &f.Cooldown)
 	case name == "sinks.json":
-		err = statedir.ReadJSON(path, &m.Sinks)
+		err = statedir.ReadJSON(path, &f.Sinks)
 	case hasNames:
 		var names *roleNames
 		if err = statedir.ReadJSON(path, &names); names != nil {
-			put(&m.Names, strings.TrimSuffix(certificate, ".json"), *names)
+			setKey(&f.Names, strings.TrimSuffix(certificate, ".json"), *names)
 		}
 	default:
 		return nil
 	}
-	m.oldFiles = append(m.oldFiles, name)
+	f.legacyFiles = append(f.legacyFiles, name)
 	return err
 }
 
-// replaceOld removes the old files. Announcements keep a copy in their old file while they last,
+// removeLegacyFiles removes the old files. Announcements keep a copy in their old file while they last,
 // because they are the only part that a host cannot recover after a downgrade or a power cut.
-func (m *memory) replaceOld(folder string) error {
+func (f *stateFile) removeLegacyFiles(dir string) error {
 	var errs []error // the files are independent of each other
-	for _, name := range m.oldFiles {
-		if name != announcedName || len(m.Announced) == 0 {
-			errs = append(errs, os.Remove(filepath.Join(folder, name)))
+	for _, name := range f.legacyFiles {
+		if name != announcementsFileName || len(f.Announced) == 0 {
+			errs = append(errs, os.Remove(filepath.Join(dir, name)))
 		}
 	}
-	if len(m.Announced) > 0 {
-		errs = append(errs, m.writeAnnounced(folder))
+	if len(f.Announced) > 0 {
+		errs = append(errs, f.writeAnnouncements(dir))
 	}
 	return errors.Join(errs...)
 }
 
-func (m *memory) writeAnnounced(folder string) error {
-	text, err := json.Marshal(m.Announced)
+func (f *stateFile) writeAnnouncements(dir string) error {
+	data, err := json.Marshal(f.Announced)
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(folder, announcedName)
-	if old, _ := safefs.ReadFile(path, statedir.MaxFileSize); bytes.Equal(old, text) {
+	path := filepath.Join(dir, announcementsFileName)
+	if old, _ := safefs.ReadFile(path, statedir.MaxFileSize); bytes.Equal(old, data) {
 		return nil
 	}
-	return safefs.WriteFileSynced(path, text, 0o600)
+	return safefs.WriteFileSynced(path, data, 0o600)
 }

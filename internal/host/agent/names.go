@@ -31,11 +31,11 @@ type roleNames struct {
 	TTL time.Duration `json:"ttl,omitempty"` // from fleet.toml; 0 if the role does not pass one on
 }
 
-// errUnnamed marks a PKI role without names for a certificate. The installed certificate stays.
-var errUnnamed = errors.New("gives no names for the certificate")
+// errNoNames marks a PKI role without names for a certificate. The installed certificate stays.
+var errNoNames = errors.New("gives no names for the certificate")
 
 // Unnamed reports that a certificate had no names, and that no set was rolled back.
-func Unnamed(err error) bool { return errors.Is(err, errUnnamed) && !NotServed(err) }
+func Unnamed(err error) bool { return errors.Is(err, errNoNames) && !NotServed(err) }
 
 // Named returns a certificate with the names that its PKI role has now, and remembers them. It
 // returns c itself if that has its own names, and with an error.
@@ -47,88 +47,88 @@ func (a *Agent) Named(ctx context.Context, session *bao.Session, c *config.Certi
 	if err != nil && !Refused(err) {
 		return c, err
 	}
-	var found roleNames
+	var cached roleNames
 	if err == nil {
-		found, err = literal(role)
-		found.TTL = role.FleetTTL()
+		cached, err = literalNames(role)
+		cached.TTL = role.FleetTTL()
 	}
-	found.Role, found.Read = c.Path+"/roles/"+c.PKIRole(session.Host), a.now()
+	cached.Role, cached.Read = c.Path+"/roles/"+c.PKIRole(session.Host), a.now()
 	if err != nil {
-		err = fmt.Errorf("PKI role %s %w: %w", found.Role, errUnnamed, err)
-		old := a.recall().Names[c.Name]
-		found.DNS, found.IP, found.Missing = old.DNS, old.IP, err.Error()
-		found.TTL = old.TTL
+		err = fmt.Errorf("PKI role %s %w: %w", cached.Role, errNoNames, err)
+		old := a.loadState().Names[c.Name]
+		cached.DNS, cached.IP, cached.Missing = old.DNS, old.IP, err.Error()
+		cached.TTL = old.TTL
 	}
 	if !a.tpm.LookOnly {
-		a.remember(func(m *memory) { put(&m.Names, c.Name, found) })
+		a.updateStateOrWarn(func(saved *stateFile) { setKey(&saved.Names, c.Name, cached) })
 	}
 	if err != nil {
 		return c, err
 	}
-	return found.of(c), nil
+	return cached.applyTo(c), nil
 }
 
-// literal returns the names and addresses that a PKI role lists. A role that allows more than it
+// literalNames returns the names and addresses that a PKI role lists. A role that allows more than it
 // lists does not say which names are this host's.
-func literal(r *pkirole.Role) (found roleNames, err error) {
+func literalNames(r *pkirole.Role) (cached roleNames, err error) {
 	switch {
 	case r.AnyName:
-		return found, unlisted("it allows any name (allow_any_name)")
+		return cached, roleNamesError("it allows any name (allow_any_name)")
 	case r.Subdomains:
-		return found, unlisted("it allows every name below those that it lists (allow_subdomains)")
+		return cached, roleNamesError("it allows every name below those that it lists (allow_subdomains)")
 	case r.Template:
-		return found, unlisted("its names are templates (allowed_domains_template)")
+		return cached, roleNamesError("its names are templates (allowed_domains_template)")
 	case len(r.Domains)+len(r.Networks) > issuer.MaxNames:
-		return found, unlisted("%d names and addresses, at most %d", len(r.Domains)+len(r.Networks), issuer.MaxNames)
+		return cached, roleNamesError("%d names and addresses, at most %d", len(r.Domains)+len(r.Networks), issuer.MaxNames)
 	case r.Addresses:
 		for _, text := range r.Networks {
-			one, err := netip.ParsePrefix(text)
-			if err != nil || !one.IsSingleIP() {
-				return found, unlisted("%.50q is not one address", text)
+			prefix, err := netip.ParsePrefix(text)
+			if err != nil || !prefix.IsSingleIP() {
+				return cached, roleNamesError("%.50q is not one address", text)
 			}
-			found.IP = appendNew(found.IP, one.Addr().Unmap())
+			cached.IP = appendUnique(cached.IP, prefix.Addr().Unmap())
 		}
 	}
 	for _, name := range r.Domains {
-		found.DNS = appendNew(found.DNS, strings.ToLower(name))
+		cached.DNS = appendUnique(cached.DNS, strings.ToLower(name))
 	}
-	err = found.arrange(r.Bare)
-	return found, err
+	err = cached.chooseCommonName(r.Bare)
+	return cached, err
 }
 
-// appendNew appends a value unless the list has it.
-func appendNew[T comparable](list []T, value T) []T {
+// appendUnique appends a value unless the list has it.
+func appendUnique[T comparable](list []T, value T) []T {
 	if slices.Contains(list, value) {
 		return list
 	}
 	return append(list, value)
 }
 
-// unlisted returns the error of a role that does not list names, with its remedy.
-func unlisted(format string, args ...any) error {
+// roleNamesError returns the error of a role that does not list names, with its remedy.
+func roleNamesError(format string, args ...any) error {
 	return errhint.Errorf("list each name and address of the host in allowed_domains and allowed_ip_sans_cidr, with allow_bare_domains=true; or give common_name in agent.toml", format, args...)
 }
 
-// arrange puts the common name first: a name that is not every host's, and short enough.
-func (n *roleNames) arrange(signed bool) error {
-	at := slices.IndexFunc(n.DNS, func(name string) bool { return name != "localhost" && len(name) <= 64 })
+// chooseCommonName puts the common name first: a name that is not every host's, and short enough.
+func (n *roleNames) chooseCommonName(allowsBareDomains bool) error {
+	i := slices.IndexFunc(n.DNS, func(name string) bool { return name != "localhost" && len(name) <= 64 })
 	switch {
-	case at < 0:
-		return unlisted("it lists only localhost, or only names of more than 64 characters")
-	case !signed:
-		return unlisted("it does not sign the names that it lists (allow_bare_domains)")
+	case i < 0:
+		return roleNamesError("it lists only localhost, or only names of more than 64 characters")
+	case !allowsBareDomains:
+		return roleNamesError("it does not sign the names that it lists (allow_bare_domains)")
 	}
-	first := n.DNS[at]
-	n.DNS = slices.Insert(slices.Delete(n.DNS, at, at+1), 0, first)
-	asked := issuer.Request{Name: "role", CommonName: first, DNS: n.DNS, IP: n.IP, Usage: issuer.ServerAuth, TTL: issuer.MinTTL}
-	if err := asked.Check(); err != nil {
-		return unlisted("%w", errors.Unwrap(err))
+	first := n.DNS[i]
+	n.DNS = slices.Insert(slices.Delete(n.DNS, i, i+1), 0, first)
+	request := issuer.Request{Name: "role", CommonName: first, DNS: n.DNS, IP: n.IP, Usage: issuer.ServerAuth, TTL: issuer.MinTTL}
+	if err := request.Check(); err != nil {
+		return roleNamesError("%w", errors.Unwrap(err))
 	}
 	return nil
 }
 
-// of returns the certificate with this lifetime and these names, if there are any.
-func (n roleNames) of(c *config.Certificate) *config.Certificate {
+// applyTo returns the certificate with this lifetime and these names, if there are any.
+func (n roleNames) applyTo(c *config.Certificate) *config.Certificate {
 	c = c.WithFleetTTL(n.TTL)
 	if len(n.DNS) == 0 {
 		return c
@@ -136,9 +136,9 @@ func (n roleNames) of(c *config.Certificate) *config.Certificate {
 	return c.Named(n.DNS[0], n.DNS[1:], n.IP)
 }
 
-// exceed reports that an installed certificate lacks one of the names. A name that the role has
+// anyMissingFrom reports that an installed certificate lacks one of the names. A name that the role has
 // lost stays until the regular renewal.
-func (n roleNames) exceed(leaf *install.Inspected) bool {
+func (n roleNames) anyMissingFrom(leaf *install.Inspected) bool {
 	if leaf == nil || n.Missing != "" {
 		return false
 	}
@@ -146,16 +146,16 @@ func (n roleNames) exceed(leaf *install.Inspected) bool {
 		slices.ContainsFunc(n.IP, func(ip netip.Addr) bool { return !slices.Contains(leaf.Addresses, ip.String()) })
 }
 
-// roleNames returns the remembered names of the certificates that have none of their own. For the
+// cachedRoleNames returns the remembered names of the certificates that have none of their own. For the
 // others it returns only the lifetime.
-func (a *Agent) roleNames(m *memory) (names map[string]roleNames) {
+func (a *Agent) cachedRoleNames(saved *stateFile) (names map[string]roleNames) {
 	for _, c := range a.config.Certificates {
-		found, known := m.Names[c.Name]
+		cached, known := saved.Names[c.Name]
 		switch {
 		case known && c.NamesFromRole():
-			put(&names, c.Name, found)
+			setKey(&names, c.Name, cached)
 		case known && readsRoleForTTL(&c):
-			put(&names, c.Name, roleNames{TTL: found.TTL})
+			setKey(&names, c.Name, roleNames{TTL: cached.TTL})
 		}
 	}
 	return names

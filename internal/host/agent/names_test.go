@@ -25,8 +25,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// many are names of one letter more than the last.
-func many(n int) string {
+// quotedNames are names of one letter more than the last.
+func quotedNames(n int) string {
 	all := make([]string, n)
 	for i := range all {
 		all[i] = fmt.Sprintf(`"a%d.test"`, i)
@@ -37,56 +37,56 @@ func many(n int) string {
 // TestLiteralNames: what a role lists is asked for, and of a role that allows more than it
 // lists nothing is.
 func TestLiteralNames(t *testing.T) {
-	for text, want := range map[string]string{
+	for roleJSON, want := range map[string]string{
 		`"allowed_domains":["localhost","Web.test","www.test","web.test"]`:                                                               "web.test localhost www.test",
 		`"allowed_domains":["web.test"],"allow_ip_sans":true,"allowed_ip_sans_cidr":["10.0.0.3/32","fd00::3/128","::ffff:10.0.0.3/128"]`: "web.test 10.0.0.3 fd00::3",
 		`"allowed_domains":["web.test"],"allow_ip_sans":false,"allowed_ip_sans_cidr":["10.0.0.3/32"]`:                                    "web.test",
 		`"allowed_domains":["` + strings.Repeat("a", 63) + `.test","web.test"]`:                                                          "web.test " + strings.Repeat("a", 63) + ".test",
-		`"allowed_domains":[` + many(100) + `]`:                                                                                          strings.ReplaceAll(strings.ReplaceAll(many(100), `"`, ""), ",", " "),
-		`"allowed_domains":[` + many(101) + `]`:                                                                                          "!101 names and addresses, at most 100",
-		`"allowed_domains":[]`:                                                                                                           "!lists only localhost",
-		`"allowed_domains":["localhost"]`:                                                                                                "!lists only localhost",
-		`"allowed_domains":["` + strings.Repeat("a", 63) + `.test"]`:                                                                     "!more than 64",
-		`"allowed_domains":["web.test","*.test"]`:                                                                                        "!no wildcard",
-		`"allowed_domains":["web*.test"]`:                                                                                                "!no wildcard",
-		`"allowed_domains":["web.test\n"]`:                                                                                               "!is not a host name",
-		`"allowed_domains":["10.0.0.3"]`:                                                                                                 "!looks like an IP address",
-		`"allowed_domains":["{{identity.entity.name}}.test"]`:                                                                            "!is not a host name",
-		`"allowed_domains":["web.test"],"allowed_domains_template":true`:                                                                 "!templates",
-		`"allowed_domains":["web.test"],"allow_subdomains":true`:                                                                         "!allow_subdomains",
-		`"allowed_domains":["web.test"],"allow_any_name":true`:                                                                           "!allow_any_name",
-		`"allowed_domains":["web.test"],"allow_bare_domains":false`:                                                                      "!allow_bare_domains",
-		`"allowed_domains":["web.test"],"allow_ip_sans":true,"allowed_ip_sans_cidr":["10.0.0.0/8"]`:                                      `!"10.0.0.0/8" is not one address`,
-		`"allowed_domains":["web.test"],"allow_ip_sans":true,"allowed_ip_sans_cidr":["0.0.0.0/32"]`:                                      "!not the address of a host",
-		`"allowed_domains":["web.test"],"allow_ip_sans":true,"allowed_ip_sans_cidr":["x"]`:                                               "!is not one address",
+		`"allowed_domains":[` + quotedNames(100) + `]`:                                                                                   strings.ReplaceAll(strings.ReplaceAll(quotedNames(100), `"`, ""), ",", " "),
+		`"allowed_domains":[` + quotedNames(101) + `]`:                                                                                   "!101 names and addresses, at most 100",
+		`"allowed_domains":[]`:                                                                      "!lists only localhost",
+		`"allowed_domains":["localhost"]`:                                                           "!lists only localhost",
+		`"allowed_domains":["` + strings.Repeat("a", 63) + `.test"]`:                                "!more than 64",
+		`"allowed_domains":["web.test","*.test"]`:                                                   "!no wildcard",
+		`"allowed_domains":["web*.test"]`:                                                           "!no wildcard",
+		`"allowed_domains":["web.test\n"]`:                                                          "!is not a host name",
+		`"allowed_domains":["10.0.0.3"]`:                                                            "!looks like an IP address",
+		`"allowed_domains":["{{identity.entity.name}}.test"]`:                                       "!is not a host name",
+		`"allowed_domains":["web.test"],"allowed_domains_template":true`:                            "!templates",
+		`"allowed_domains":["web.test"],"allow_subdomains":true`:                                    "!allow_subdomains",
+		`"allowed_domains":["web.test"],"allow_any_name":true`:                                      "!allow_any_name",
+		`"allowed_domains":["web.test"],"allow_bare_domains":false`:                                 "!allow_bare_domains",
+		`"allowed_domains":["web.test"],"allow_ip_sans":true,"allowed_ip_sans_cidr":["10.0.0.0/8"]`: `!"10.0.0.0/8" is not one address`,
+		`"allowed_domains":["web.test"],"allow_ip_sans":true,"allowed_ip_sans_cidr":["0.0.0.0/32"]`: "!not the address of a host",
+		`"allowed_domains":["web.test"],"allow_ip_sans":true,"allowed_ip_sans_cidr":["x"]`:          "!is not one address",
 	} {
 		var role pkirole.Role
-		if err := json.Unmarshal([]byte(`{"allow_bare_domains":true,`+text+`}`), &role); err != nil {
+		if err := json.Unmarshal([]byte(`{"allow_bare_domains":true,`+roleJSON+`}`), &role); err != nil {
 			t.Fatal(err)
 		}
-		found, err := literal(&role)
-		if fault, wrong := strings.CutPrefix(want, "!"); wrong {
-			if err == nil || !strings.Contains(err.Error(), fault) || !strings.Contains(errhint.Of(err), "common_name") {
-				t.Errorf("%.100s: %v (%s), want %s", text, err, errhint.Of(err), fault)
+		names, err := literalNames(&role)
+		if wantErr, wantFailure := strings.CutPrefix(want, "!"); wantFailure {
+			if err == nil || !strings.Contains(err.Error(), wantErr) || !strings.Contains(errhint.Of(err), "common_name") {
+				t.Errorf("%.100s: %v (%s), want %s", roleJSON, err, errhint.Of(err), wantErr)
 			}
 			continue
 		}
 		if err != nil {
-			t.Errorf("%.100s: %v", text, err)
+			t.Errorf("%.100s: %v", roleJSON, err)
 			continue
 		}
-		got := slices.Clone(found.DNS)
-		for _, ip := range found.IP {
+		got := slices.Clone(names.DNS)
+		for _, ip := range names.IP {
 			got = append(got, ip.String())
 		}
 		if diff := cmp.Diff(want, strings.Join(got, " ")); diff != "" {
-			t.Errorf("%.100s: %s", text, diff)
+			t.Errorf("%.100s: %s", roleJSON, diff)
 		}
 	}
 }
 
-// byWord reads a configuration that names a program, and no name.
-func byWord(t *testing.T) *config.Certificate {
+// nginxProfileCert reads a configuration that names a program, and no name.
+func nginxProfileCert(t *testing.T) *config.Certificate {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "agent.toml")
 	if err := os.WriteFile(path, []byte("[[certificate]]\nname = \"nginx\"\nprofile = \"nginx\"\nkey = \"file\"\n[certificate.service]\naction = \"none\"\n"), 0o600); err != nil {
@@ -99,17 +99,17 @@ func byWord(t *testing.T) *config.Certificate {
 	return &c.Certificates[0]
 }
 
-// TestReadNames: one login over no key, one signature of the TPM, and the names are kept. A
+// TestCheckInCachesRoleNames: one login over no key, one signature of the TPM, and the names are kept. A
 // role that says nothing leaves those of before, and says why.
-func TestReadNames(t *testing.T) {
-	s := newServer(t)
-	p := newProver(t, s)
-	p.install = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
-	p.config.Certificates = []config.Certificate{*byWord(t)}
+func TestCheckInCachesRoleNames(t *testing.T) {
+	s := newFakeBao(t)
+	p := newLoginFixture(t, s)
+	p.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
+	p.config.Certificates = []config.Certificate{*nginxProfileCert(t)}
 	if _, err := p.login(t, nil); err != nil { // makes the keys of the TPM
 		t.Fatal(err)
 	}
-	before := s.asked("login")
+	before := s.countRequests("login")
 	if !p.LastLogin().IsZero() || p.State().Certificates[0].Wanted.CommonName != "" {
 		t.Errorf("read at %s: %+v", p.LastLogin(), p.State().Certificates[0].Wanted)
 	}
@@ -120,30 +120,30 @@ func TestReadNames(t *testing.T) {
 	if got := p.State().Certificates[0].Wanted; got.CommonName != "web.test" || !slices.Equal(got.DNS, []string{"localhost"}) || time.Since(p.LastLogin()) > time.Minute {
 		t.Errorf("read at %s: %+v", p.LastLogin(), got)
 	}
-	if n := s.asked("login") - before; n != 1 || len(s.logins[len(s.logins)-1].Keys) != 0 {
+	if n := s.countRequests("login") - before; n != 1 || len(s.logins[len(s.logins)-1].Keys) != 0 {
 		t.Errorf("%d logins, the last over %d keys", n, len(s.logins[len(s.logins)-1].Keys))
 	}
-	if remarks := p.State().Remarks; len(remarks) != 0 {
-		t.Errorf("%q", remarks)
+	if warnings := p.State().Remarks; len(warnings) != 0 {
+		t.Errorf("%q", warnings)
 	}
-	for role, words := range map[string]string{"": "permission denied", `{"allow_any_name":true}`: "allow_any_name"} {
+	for role, wantErr := range map[string]string{"": "permission denied", `{"allow_any_name":true}`: "allow_any_name"} {
 		s.role = role
 		err := p.CheckIn(t.Context())
-		if !Unnamed(err) || !Refused(err) || result(err) != RenewalRefused || !strings.Contains(err.Error(), words) {
-			t.Errorf("%v, want one about %s", err, words)
+		if !Unnamed(err) || !Refused(err) || resultOf(err) != RenewalRefused || !strings.Contains(err.Error(), wantErr) {
+			t.Errorf("%v, want one about %s", err, wantErr)
 		}
-		if got := p.State().Certificates[0].Wanted; got.CommonName != "web.test" || len(p.State().Remarks) != 1 || !strings.Contains(p.State().Remarks[0], words) {
+		if got := p.State().Certificates[0].Wanted; got.CommonName != "web.test" || len(p.State().Remarks) != 1 || !strings.Contains(p.State().Remarks[0], wantErr) {
 			t.Errorf("%q, names of %+v", p.State().Remarks, got)
 		}
 	}
 }
 
-// TestRoleIsReadOnceMore: a name that goes between the reading and the signing costs one more
+// TestSigningRereadsRoleOnceIfNameIsRejected: a name that goes between the reading and the signing costs one more
 // of each, and no renewal that never ends.
-func TestRoleIsReadOnceMore(t *testing.T) {
-	s := newServer(t)
-	p := newProver(t, s)
-	p.install = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
+func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
+	s := newFakeBao(t)
+	p := newLoginFixture(t, s)
+	p.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
 	session, err := p.login(t, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -152,49 +152,51 @@ func TestRoleIsReadOnceMore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := byWord(t)
+	c := nginxProfileCert(t)
 	c.TTL.Duration = time.Hour
 	o := &order{cert: c, key: key}
 	s.role = `{"allowed_domains":["web.test","gone.test"],"allow_bare_domains":true}`
-	r := p.renewalOf(o)
+	r := p.newRenewalWithOrders(o)
 	r.session = session
-	err = r.sign(t.Context())
-	if !bao.NotAllowed(err) || s.asked("roles/spire.nginx") != 2 || s.asked("sign/spire.nginx") != 2 {
+	err = r.signCertificates(t.Context())
+	if !bao.NotAllowed(err) || s.countRequests("roles/spire.nginx") != 2 || s.countRequests("sign/spire.nginx") != 2 {
 		t.Errorf("%v after %v", err, s.paths)
 	}
 	s.role = ""
-	if err := r.sign(t.Context()); err != nil || !Unnamed(o.unnamed) {
-		t.Errorf("a role that is gone meanwhile: %v, %v", err, o.unnamed)
+	if err := r.signCertificates(t.Context()); err != nil || !Unnamed(o.noNamesErr) {
+		t.Errorf("a role that is gone meanwhile: %v, %v", err, o.noNamesErr)
 	}
 }
 
-// TestMoreNames: a renewal that did not bring a name is not repeated, but names may change twice
+// TestNewRoleNameTriggersOneRenewal: a renewal that did not bring a name is not repeated, but names may change twice
 // within the hour.
-func TestMoreNames(t *testing.T) {
-	a, root := several(t)
-	c := *byWord(t)
+func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
+	a, root := newAgentWithThreeSets(t)
+	c := *nginxProfileCert(t)
 	c.ForUsage, c.TTL.Duration, a.log = config.Client, time.Hour, slog.New(slog.DiscardHandler)
 	a.config.Certificates = []config.Certificate{c}
 	if err := os.MkdirAll(filepath.Join(root, "etc/nginx"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	a.mustDeploy(t) // for web.test
-	role := func(names ...string) { a.remember(func(m *memory) { put(&m.Names, c.Name, roleNames{DNS: names}) }) }
+	a.mustRenewOffline(t) // for web.test
+	role := func(names ...string) {
+		a.updateStateOrWarn(func(m *stateFile) { setKey(&m.Names, c.Name, roleNames{DNS: names}) })
+	}
 	for range 2 {
 		role("web.test")
 		wantDue(t, a, "")
 		role("web.test", "new.test")
-		r := a.ordered(t)
-		r.reasons = wantDue(t, a, causeNames, c.Name).Next.Reasons
+		r := a.newSignedRenewal(t)
+		r.reasons = wantDue(t, a, causeNewNames, c.Name).Next.Reasons
 		outcome, err := r.deploy(t.Context())
-		r.record(t.Context(), outcome, err)
+		r.recordResult(t.Context(), outcome, err)
 		wantDue(t, a, "")
 	}
 }
 
-// TestUnnamedIsNotAll: what was not served is told first, whatever had no names beside it.
-func TestUnnamedIsNotAll(t *testing.T) {
-	unnamed := step.Wrap(StepSign, "a", errUnnamed)
+// TestProbeFailureTakesPrecedenceOverMissingNames: what was not served is told first, whatever had no names beside it.
+func TestProbeFailureTakesPrecedenceOverMissingNames(t *testing.T) {
+	unnamed := step.Wrap(StepSign, "a", errNoNames)
 	if !Unnamed(unnamed) || Unnamed(errors.Join(step.Wrap(StepProbe, "b", errors.New("not served")), unnamed)) {
 		t.Error("taken for another")
 	}

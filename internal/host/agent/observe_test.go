@@ -35,26 +35,26 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// heard is an Observer that keeps what it hears.
-type heard struct {
+// recordingObserver is an Observer that keeps what it hears.
+type recordingObserver struct {
 	attempts []Attempt
 	states   []State
 }
 
 // Attempted is of Observer.
-func (h *heard) Attempted(a Attempt) { h.attempts = append(h.attempts, a) }
+func (h *recordingObserver) Attempted(a Attempt) { h.attempts = append(h.attempts, a) }
 
 // Observed is of Observer.
-func (h *heard) Observed(s State) { h.states = append(h.states, s) }
+func (h *recordingObserver) Observed(s State) { h.states = append(h.states, s) }
 
-func TestResults(t *testing.T) {
+func TestResultOfClassifiesErrors(t *testing.T) {
 	for want, err := range map[Result]error{
 		RenewalSucceeded:  nil,
 		RenewalFailed:     step.Wrap(StepTPM, "", host.ErrNoAnswer),
-		RenewalRefused:    refusal("login", attest.RuleBootPolicy),
+		RenewalRefused:    loginRejection("login", attest.RuleBootPolicy),
 		RenewalRolledBack: &StepError{Step: StepProbe, Err: errors.New("not served"), RolledBack: true},
 	} {
-		if got := result(err); got != want {
+		if got := resultOf(err); got != want {
 			t.Errorf("%v: %s", err, got)
 		}
 	}
@@ -62,22 +62,22 @@ func TestResults(t *testing.T) {
 		bao.KindDenied: RenewalRefused, bao.KindRejected: RenewalRefused, bao.KindUnreachable: RenewalFailed, bao.KindSealed: RenewalFailed, bao.KindUnknownCA: RenewalFailed,
 	} {
 		err := step.Wrap(StepSign, "x", &bao.Error{Op: "sign", Kind: kind})
-		if got := result(err); got != want {
+		if got := resultOf(err); got != want {
 			t.Errorf("%s: %s", kind, got)
 		}
-		if kept := (&Agent{Hint: errhint.Of}).failure(err); kept.Refused != (want == RenewalRefused) {
-			t.Errorf("%s: %+v", kind, kept)
+		if failure := (&Agent{Hint: errhint.Of}).describeFailure(err); failure.Refused != (want == RenewalRefused) {
+			t.Errorf("%s: %+v", kind, failure)
 		}
 	}
 }
 
-// refusedHost is an agent with a TPM whose OpenBao refuses it once by each of these
+// newAgentWithLoginRules is an agent with a TPM whose OpenBao refuses it once by each of these
 // rules, and which has one certificate to renew.
-func refusedHost(t *testing.T, rules ...string) *prover {
+func newAgentWithLoginRules(t *testing.T, rules ...string) *loginFixture {
 	t.Helper()
-	p := newProver(t, newServer(t, rules...))
+	p := newLoginFixture(t, newFakeBao(t, rules...))
 	root := t.TempDir()
-	p.install = &install.Installer{Root: root, StateDir: "/state"}
+	p.installer = &install.Installer{Root: root, StateDir: "/state"}
 	p.config.Certificates = []config.Certificate{{
 		Name: "web", Profile: config.General, ForUsage: config.Client, Key: "file", CommonName: "web.funlab.casa", Path: "pki_int", TTL: config.Duration{Duration: time.Hour},
 		Files: config.Files{Folder: "/etc/web/omen"}, Service: config.Service{Action: config.NoAct},
@@ -85,21 +85,21 @@ func refusedHost(t *testing.T, rules ...string) *prover {
 	return p
 }
 
-// TestAttemptIsTold makes a real renewal that the server refuses: the observer hears
+// TestObserverReceivesRejectedAttempt makes a real renewal that the server refuses: the observer hears
 // at which step it ended, by which rule, and what it cost; the steps are told as
 // they begin.
-func TestAttemptIsTold(t *testing.T) {
-	p := refusedHost(t, "boot-policy")
-	var told heard
+func TestObserverReceivesRejectedAttempt(t *testing.T) {
+	p := newAgentWithLoginRules(t, "boot-policy")
+	var observer recordingObserver
 	var steps []Step
-	p.Observer, p.Progress = &told, func(s Step) { steps = append(steps, s) }
+	p.Observer, p.Progress = &observer, func(s Step) { steps = append(steps, s) }
 	if _, err := p.Renew(t.Context(), nil); !Refused(err) {
 		t.Fatal(err)
 	}
-	if len(told.attempts) != 1 {
-		t.Fatalf("%+v", told.attempts)
+	if len(observer.attempts) != 1 {
+		t.Fatalf("%+v", observer.attempts)
 	}
-	got := told.attempts[0]
+	got := observer.attempts[0]
 	if got.Result != RenewalRefused || got.Step != StepLogin || got.Rule != attest.RuleBootPolicy || got.Ended.IsZero() || got.Commands["Quote"] != 1 {
 		t.Errorf("%+v", got)
 	}
@@ -110,16 +110,16 @@ func TestAttemptIsTold(t *testing.T) {
 		t.Errorf("spent: %v", got.Spent)
 	}
 
-	stopped, stop := context.WithCancel(t.Context())
-	stop()
-	if _, err := p.Renew(stopped, nil); err == nil || len(told.attempts) != 1 {
-		t.Errorf("what was stopped is counted: %v, %+v", err, told.attempts)
+	canceledCtx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := p.Renew(canceledCtx, nil); err == nil || len(observer.attempts) != 1 {
+		t.Errorf("what was stopped is counted: %v, %+v", err, observer.attempts)
 	}
 }
 
-// TestFailureKeepsItsRemedy: status tells what to do, also another process's.
-func TestFailureKeepsItsRemedy(t *testing.T) {
-	p := refusedHost(t, "boot-policy")
+// TestStatusShowsHintOfLastFailure: status tells what to do, also another process's.
+func TestStatusShowsHintOfLastFailure(t *testing.T) {
+	p := newAgentWithLoginRules(t, "boot-policy")
 	p.Hint = func(error) string { return "ask somebody" }
 	if _, err := p.Renew(t.Context(), nil); err == nil {
 		t.Fatal("not refused")
@@ -133,89 +133,89 @@ func TestFailureKeepsItsRemedy(t *testing.T) {
 	}
 }
 
-// TestNothingSecretInTheJournal makes renewals that fail and looks for the token and
+// TestJournalContainsNoTokensOrKeys makes renewals that fail and looks for the token and
 // for keys in what the journal is told at level debug.
-func TestNothingSecretInTheJournal(t *testing.T) {
-	p := refusedHost(t, "boot-policy", "", "host-unknown", "cut")
-	var text bytes.Buffer
+func TestJournalContainsNoTokensOrKeys(t *testing.T) {
+	p := newAgentWithLoginRules(t, "boot-policy", "", "host-unknown", "cut")
+	var logOutput bytes.Buffer
 	send := func(message string, _ systemd.Priority, fields map[string]string) error {
-		fmt.Fprintln(&text, message, fields)
+		fmt.Fprintln(&logOutput, message, fields)
 		return nil
 	}
 	p.log = slog.New(journald.NewTo(send, slog.LevelDebug, slog.DiscardHandler))
-	p.install.Log = p.log
+	p.installer.Log = p.log
 	for range 4 {
 		if _, err := p.Renew(t.Context(), nil); err != nil {
 			p.log.Error("renewal failed", "error", err, "agent", p.Agent, "config", p.config)
 		}
 	}
 	for _, want := range []string{"OMEN_RULE:boot-policy", "OMEN_RULE:host-unknown", "OMEN_STEP:login", "OMEN_STEP:sign"} {
-		if !strings.Contains(text.String(), want) {
-			t.Errorf("no %s in %s", want, text.String())
+		if !strings.Contains(logOutput.String(), want) {
+			t.Errorf("no %s in %s", want, logOutput.String())
 		}
 	}
 	for _, secret := range []string{"b.token", "PRIVATE KEY"} {
-		if strings.Contains(text.String(), secret) {
-			t.Errorf("%q is in the log:\n%s", secret, text.String())
+		if strings.Contains(logOutput.String(), secret) {
+			t.Errorf("%q is in the log:\n%s", secret, logOutput.String())
 		}
 	}
 }
 
-// servingHost is an agent of one general certificate, installed, that a program here
+// newAgentWithProbe is an agent of one general certificate, installed, that a program here
 // is said to serve at address.
-func servingHost(t *testing.T, address string) (*prover, *heard, *bytes.Buffer) {
+func newAgentWithProbe(t *testing.T, address string) (*loginFixture, *recordingObserver, *bytes.Buffer) {
 	t.Helper()
-	p := refusedHost(t)
+	p := newAgentWithLoginRules(t)
 	p.config.Certificates[0].Service.Probe = address
-	if err := os.MkdirAll(filepath.Join(p.install.Root, "etc/web"), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(p.installer.Root, "etc/web"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	s := p.sets()[0]
-	items, err := p.ordered(t).filled(s)
+	items, err := p.newSignedRenewal(t).installItems(s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	change, err := s.install.Install(t.Context(), items)
+	change, err := s.installer.Install(t.Context(), items)
 	if err == nil {
 		err = change.Close()
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	told, text := new(heard), new(bytes.Buffer)
-	p.Observer, p.log = told, slog.New(slog.NewTextHandler(text, nil))
-	return p, told, text
+	observer, logOutput := new(recordingObserver), new(bytes.Buffer)
+	p.Observer, p.log = observer, slog.New(slog.NewTextHandler(logOutput, nil))
+	return p, observer, logOutput
 }
 
-// TestObserve: what is not served is told and logged once, and what is over too.
-func TestObserve(t *testing.T) {
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes a connection and says nothing of TLS
+// TestProbeAlarmIsLoggedOnceAndCleared: what is not served is told and logged once, and what is over too.
+func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0") // takes a connection and says nothing of TLS
 	if err != nil {
 		t.Fatal(err)
 	}
 	go func() {
-		for conn, err := silent.Accept(); err == nil; conn, err = silent.Accept() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
 			conn.Close()
 		}
 	}()
-	defer silent.Close()
-	p, told, text := servingHost(t, silent.Addr().String())
+	defer listener.Close()
+	p, observer, logOutput := newAgentWithProbe(t, listener.Addr().String())
 	for range 2 { // one look soon after the other
-		found := look(t, p.Agent)
-		if strings.Contains(text.String(), "kind=served") || told.states[0].Served["web"] || !found.Soon {
-			t.Errorf("at first: %+v, %+v\n%s", found, told.states[0].Served, text)
+		state := mustReconcile(t, p.Agent)
+		if strings.Contains(logOutput.String(), "kind=served") || observer.states[0].Served["web"] || !state.Soon {
+			t.Errorf("at first: %+v, %+v\n%s", state, observer.states[0].Served, logOutput)
 		}
 	}
-	p.now = in(settleTime)
+	p.now = clockAheadBy(settleTime)
 	for range 2 {
-		if found := look(t, p.Agent); found.Soon {
-			t.Errorf("told, and looked at again soon: %+v", found)
+		if state := mustReconcile(t, p.Agent); state.Soon {
+			t.Errorf("told, and looked at again soon: %+v", state)
 		}
 	}
-	if len(told.states) != 4 {
-		t.Fatalf("%d states are told:\n%s", len(told.states), text)
+	if len(observer.states) != 4 {
+		t.Fatalf("%d states are told:\n%s", len(observer.states), logOutput)
 	}
-	got := told.states[2]
+	got := observer.states[2]
 	if diff := cmp.Diff(map[string]bool{"web": false}, got.Served); diff != "" {
 		t.Error(diff)
 	}
@@ -225,88 +225,88 @@ func TestObserve(t *testing.T) {
 	if got.Level != alarm.Warning || !slices.ContainsFunc(got.Alarms, func(a Alarm) bool { return a.Kind == AlarmServed && a.Certificate == "web" }) {
 		t.Errorf("alarms: %+v", got.Alarms)
 	}
-	if n := strings.Count(text.String(), "event=alarm kind=served level=warning certificate=web"); n != 1 {
-		t.Errorf("logged %d times:\n%s", n, text)
+	if n := strings.Count(logOutput.String(), "event=alarm kind=served level=warning certificate=web"); n != 1 {
+		t.Errorf("logged %d times:\n%s", n, logOutput)
 	}
 	next := *p.Agent // of a configuration in which nobody is asked any more
 	next.config, next.history = &config.Config{Certificates: slices.Clone(p.config.Certificates)}, history{}
 	next.config.Certificates[0].Service.Probe = ""
 	next.InheritFrom(p.Agent)
-	look(t, &next)
-	if !strings.Contains(text.String(), `msg="an alarm is over" event=alarm-over kind=served certificate=web`) || len(told.states[4].Served) != 0 {
-		t.Errorf("%s", text)
+	mustReconcile(t, &next)
+	if !strings.Contains(logOutput.String(), `msg="an alarm is over" event=alarm-over kind=served certificate=web`) || len(observer.states[4].Served) != 0 {
+		t.Errorf("%s", logOutput)
 	}
 }
 
-// TestServiceThatCannotBeAsked: nobody knows what is served, which is an alarm.
-func TestServiceThatCannotBeAsked(t *testing.T) {
-	here, err := net.Listen("tcp", "127.0.0.1:0")
+// TestUnprobeableServiceRaisesAlarm: nobody knows what is served, which is an alarm.
+func TestUnprobeableServiceRaisesAlarm(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer here.Close()
-	p, told, text := servingHost(t, here.Addr().String())
-	p.config.Certificates[0].Service = config.Service{Action: "restart", Start: []string{"/bin/sleep", "60"}, Probe: here.Addr().String()}
-	look(t, p.Agent)
-	if all := told.states[0].Alarms; !slices.ContainsFunc(all, func(one Alarm) bool {
-		return one.Kind == AlarmServed && strings.Contains(one.Reason, "cannot ask what the services of set web serve")
+	defer listener.Close()
+	p, observer, logOutput := newAgentWithProbe(t, listener.Addr().String())
+	p.config.Certificates[0].Service = config.Service{Action: "restart", Start: []string{"/bin/sleep", "60"}, Probe: listener.Addr().String()}
+	mustReconcile(t, p.Agent)
+	if alarms := observer.states[0].Alarms; !slices.ContainsFunc(alarms, func(entry Alarm) bool {
+		return entry.Kind == AlarmServed && strings.Contains(entry.Reason, "cannot ask what the services of set web serve")
 	}) {
-		t.Errorf("%+v\n%s", all, text)
+		t.Errorf("%+v\n%s", alarms, logOutput)
 	}
 }
 
-// look is a look that must succeed.
-func look(t *testing.T, a *Agent) *State {
+// mustReconcile is a look that must succeed.
+func mustReconcile(t *testing.T, a *Agent) *State {
 	t.Helper()
-	found, err := a.Look(t.Context())
+	state, err := a.Look(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return found
+	return state
 }
 
-// in is a clock that is so much ahead.
-func in(ahead time.Duration) func() time.Time {
+// clockAheadBy is a clock that is so much ahead.
+func clockAheadBy(ahead time.Duration) func() time.Time {
 	return func() time.Time { return time.Now().Add(ahead) }
 }
 
-// TestObserveWithoutTPM: a TPM that cannot be asked is no reason not to look.
-func TestObserveWithoutTPM(t *testing.T) {
-	p, told, _ := servingHost(t, "")
+// TestReconcileSucceedsWithoutTPM: a TPM that cannot be asked is no reason not to look.
+func TestReconcileSucceedsWithoutTPM(t *testing.T) {
+	p, observer, _ := newAgentWithProbe(t, "")
 	p.tpm.Device = "unix:" + filepath.Join(t.TempDir(), "absent")
-	look(t, p.Agent)
-	if len(told.states) != 1 || told.states[0].TPM != nil {
-		t.Errorf("%+v", told.states)
+	mustReconcile(t, p.Agent)
+	if len(observer.states) != 1 || observer.states[0].TPM != nil {
+		t.Errorf("%+v", observer.states)
 	}
-	stopped, stop := context.WithCancel(t.Context())
-	stop()
-	if _, err := p.Look(stopped); err != nil || len(told.states) != 1 {
+	canceledCtx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := p.Look(canceledCtx); err != nil || len(observer.states) != 1 {
 		t.Errorf("what was cut short is told: %v", err)
 	}
 }
 
-// TestWrongClockIsAskedAgain: a clock that was wrong is asked about until it is right,
+// TestOnlySkewedClockIsRechecked: a clock that was wrong is asked about until it is right,
 // a good one never.
-func TestWrongClockIsAskedAgain(t *testing.T) {
-	p, told, _ := servingHost(t, "")
-	for _, row := range []struct {
-		offset time.Duration
-		asked  bool
+func TestOnlySkewedClockIsRechecked(t *testing.T) {
+	p, observer, _ := newAgentWithProbe(t, "")
+	for _, tc := range []struct {
+		offset    time.Duration
+		rechecked bool
 	}{{time.Second, false}, {-time.Hour, true}} {
-		p.remember(func(m *memory) { m.Record = Record{Host: "spire", Clock: &Clock{Offset: row.offset}} })
-		look(t, p.Agent)
-		clock := told.states[len(told.states)-1].Clock
-		if asked := clock.Offset != row.offset; asked != row.asked || clock.Wrong() {
-			t.Errorf("%s: %+v", row.offset, clock)
+		p.updateStateOrWarn(func(m *stateFile) { m.Record = Record{Host: "spire", Clock: &Clock{Offset: tc.offset}} })
+		mustReconcile(t, p.Agent)
+		clock := observer.states[len(observer.states)-1].Clock
+		if rechecked := clock.Offset != tc.offset; rechecked != tc.rechecked || clock.Wrong() {
+			t.Errorf("%s: %+v", tc.offset, clock)
 		}
 	}
-	if r := p.recall(); r.Host != "spire" {
+	if r := p.loadState(); r.Host != "spire" {
 		t.Errorf("the record lost the rest: %+v", r)
 	}
 }
 
-// TestEventsHaveIDs: each its own, as systemd wants them.
-func TestEventsHaveIDs(t *testing.T) {
+// TestEventsHaveUniqueMessageIDs: each its own, as systemd wants them.
+func TestEventsHaveUniqueMessageIDs(t *testing.T) {
 	seen := map[string]Event{}
 	for _, event := range Events() {
 		id := event.MessageID()
@@ -320,40 +320,40 @@ func TestEventsHaveIDs(t *testing.T) {
 	}
 }
 
-// TestStrangerIsRenewedFor: a service that goes on serving something else has to restart;
+// TestWrongCertificateTriggersRenewalButClosedPortDoesNot: a service that goes on serving something else has to restart;
 // one that does not serve at all may have been stopped.
-func TestStrangerIsRenewedFor(t *testing.T) {
-	stranger := httptest.NewUnstartedServer(http.NotFoundHandler())
-	stranger.Config.ErrorLog = log.New(io.Discard, "", 0)
-	stranger.StartTLS()
-	defer stranger.Close()
+func TestWrongCertificateTriggersRenewalButClosedPortDoesNot(t *testing.T) {
+	wrongServer := httptest.NewUnstartedServer(http.NotFoundHandler())
+	wrongServer.Config.ErrorLog = log.New(io.Discard, "", 0)
+	wrongServer.StartTLS()
+	defer wrongServer.Close()
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	closed.Close()
-	for address, want := range map[string]Cause{stranger.Listener.Addr().String(): causeStranger, closed.Addr().String(): ""} {
-		p, _, _ := servingHost(t, address)
-		os.Remove(filepath.Join(p.install.Root, "state/web/journal")) // as if it had been proven
+	for address, want := range map[string]Cause{wrongServer.Listener.Addr().String(): causeWrongCertificate, closed.Addr().String(): ""} {
+		p, _, _ := newAgentWithProbe(t, address)
+		os.Remove(filepath.Join(p.installer.Root, "state/web/journal")) // as if it had been proven
 		wantDue(t, p.Agent, "")
-		p.now = in(settleTime)
-		next := look(t, p.Agent).Next
+		p.now = clockAheadBy(settleTime)
+		next := mustReconcile(t, p.Agent).Next
 		if cause, _ := next.Early(); cause != want || next.At.After(p.now()) != (want == "") {
 			t.Errorf("%s: %+v", address, next)
 		}
 	}
 }
 
-// TestStrangerConcernsItsSetAlone: no other set is restarted for it.
-func TestStrangerConcernsItsSetAlone(t *testing.T) {
-	stranger := httptest.NewUnstartedServer(http.NotFoundHandler())
-	stranger.Config.ErrorLog = log.New(io.Discard, "", 0)
-	stranger.StartTLS()
-	defer stranger.Close()
-	a, _ := severalInstalled(t)
-	a.config.Certificates[1].Service.Probe = stranger.Listener.Addr().String()
-	a.remember(func(m *memory) { m.Applied = nil }) // as if it had always been configured
+// TestWrongCertificateRenewsOnlyItsSet: no other set is restarted for it.
+func TestWrongCertificateRenewsOnlyItsSet(t *testing.T) {
+	wrongServer := httptest.NewUnstartedServer(http.NotFoundHandler())
+	wrongServer.Config.ErrorLog = log.New(io.Discard, "", 0)
+	wrongServer.StartTLS()
+	defer wrongServer.Close()
+	a, _ := newAgentWithInstalledSets(t)
+	a.config.Certificates[1].Service.Probe = wrongServer.Listener.Addr().String()
+	a.updateStateOrWarn(func(m *stateFile) { m.Applied = nil }) // as if it had always been configured
 	wantDue(t, a, "")
-	a.now = in(settleTime)
-	wantDue(t, a, causeStranger, "web")
+	a.now = clockAheadBy(settleTime)
+	wantDue(t, a, causeWrongCertificate, "web")
 }

@@ -17,10 +17,10 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// draft returns a configuration with one certificate of a profile, and more lines below it.
-func draft(t *testing.T, agentFile, profile, more string) *config.Config {
+// draftConfig returns a configuration with one certificate of a profile, and more lines below it.
+func draftConfig(t *testing.T, agentFile, profile, extraTOML string) *config.Config {
 	t.Helper()
-	c, err := config.Draft(agentFile, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n%s", profile, more))
+	c, err := config.Draft(agentFile, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n%s", profile, extraTOML))
 	succeeds(t, err)
 	return c
 }
@@ -36,44 +36,46 @@ func TestBuiltInProfilesKeepTheirFingerprint(t *testing.T) {
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		succeeds(t, err)
-		place(t, filepath.Join(dir, config.ProgramsFolder, filepath.Base(file)), string(text))
+		writeFileAndDirs(t, filepath.Join(dir, config.ProgramsFolder, filepath.Base(file)), string(text))
 		profile := strings.TrimSuffix(filepath.Base(file), ".toml")
-		for _, more := range []string{
+		for _, extraTOML := range []string{
 			"", "key = \"auto\"", "[certificate.files]\nfolder = \"/srv/tls\"",
 			"[certificate.service]\nunit = \"other\"", "[certificate.service]\nreload = [\"/bin/true\"]",
 		} {
-			released := draft(t, filepath.Join(dir, "agent.toml"), profile, more)
-			if fingerprint(draft(t, "/nowhere/agent.toml", profile, more)) != fingerprint(released) {
-				t.Errorf("profile %s with %q has a new fingerprint", profile, more)
+			released := draftConfig(t, filepath.Join(dir, "agent.toml"), profile, extraTOML)
+			if fingerprint(draftConfig(t, "/nowhere/agent.toml", profile, extraTOML)) != fingerprint(released) {
+				t.Errorf("profile %s with %q has a new fingerprint", profile, extraTOML)
 			}
 		}
 	}
 }
 
-func TestRunningAgentIsSupersededWhenTheUnitMoves(t *testing.T) {
-	for more, want := range map[string]bool{"": true, "[certificate.service]\nunit = \"db@old\"": false} {
+func TestAgentIsSupersededWhenProfileUnitIsRenamed(t *testing.T) {
+	for extraTOML, want := range map[string]bool{"": true, "[certificate.service]\nunit = \"db@old\"": false} {
 		dir := t.TempDir()
-		place(t, filepath.Join(dir, config.ProgramsFolder, "db.toml"), "[service]\nunit = \"db@{"+dir+"/clusters/*}.service\"\n")
-		place(t, filepath.Join(dir, "clusters/old"), "")
-		newest := func() (*config.Config, error) { return draft(t, filepath.Join(dir, "agent.toml"), "db", more), nil }
-		a := agentOf(draft(t, filepath.Join(dir, "agent.toml"), "db", more), &install.Installer{}, dir)
-		a.Newest = newest
+		writeFileAndDirs(t, filepath.Join(dir, config.ProgramsFolder, "db.toml"), "[service]\nunit = \"db@{"+dir+"/clusters/*}.service\"\n")
+		writeFileAndDirs(t, filepath.Join(dir, "clusters/old"), "")
+		loadConfig := func() (*config.Config, error) {
+			return draftConfig(t, filepath.Join(dir, "agent.toml"), "db", extraTOML), nil
+		}
+		a := newTestAgent(draftConfig(t, filepath.Join(dir, "agent.toml"), "db", extraTOML), &install.Installer{}, dir)
+		a.Newest = loadConfig
 		if a.Superseded() {
-			t.Errorf("%q: superseded before the cluster was renamed", more)
+			t.Errorf("%q: superseded before the cluster was renamed", extraTOML)
 		}
 		succeeds(t, os.Rename(filepath.Join(dir, "clusters/old"), filepath.Join(dir, "clusters/new")))
 		if got := a.Superseded(); got != want {
-			t.Errorf("%q: superseded is %t after the cluster was renamed", more, got)
+			t.Errorf("%q: superseded is %t after the cluster was renamed", extraTOML, got)
 		}
 	}
 }
 
 func TestFailureNamesTheProfileOnlyIfItIsResponsible(t *testing.T) {
 	reloadErr := &service.ReloadError{Err: errors.New("exit status 1")}
-	for _, row := range []struct {
-		profile, more string
-		err           error
-		wantHint      string // "" if the error must stay as it is
+	for _, tc := range []struct {
+		profile, extraTOML string
+		err                error
+		wantHint           string // "" if the error must stay as it is
 	}{
 		{"redis", "", reloadErr, `set action = "restart" in [certificate.service] of certificate redis`},
 		{"redis", "[certificate.service]\nreload = [\"/bin/false\"]", reloadErr, ""},
@@ -81,10 +83,10 @@ func TestFailureNamesTheProfileOnlyIfItIsResponsible(t *testing.T) {
 		{"caddy", "", new(probe.WrongLeafError), "--force"},
 		{"cockpit", "", new(probe.WrongLeafError), "sort after cockpit.crt"},
 	} {
-		err := explainProfile(&draft(t, "/nowhere/agent.toml", row.profile, row.more).Certificates[0], row.err)
+		err := explainProfile(&draftConfig(t, "/nowhere/agent.toml", tc.profile, tc.extraTOML).Certificates[0], tc.err)
 		hint := errhint.Of(err)
-		if !errors.Is(err, row.err) || !strings.Contains(hint, row.wantHint) || (hint == "") != (row.wantHint == "") {
-			t.Errorf("%s with %q: hint %q, want %q", row.profile, row.more, hint, row.wantHint)
+		if !errors.Is(err, tc.err) || !strings.Contains(hint, tc.wantHint) || (hint == "") != (tc.wantHint == "") {
+			t.Errorf("%s with %q: hint %q, want %q", tc.profile, tc.extraTOML, hint, tc.wantHint)
 		}
 	}
 }

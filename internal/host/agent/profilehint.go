@@ -15,8 +15,8 @@ import (
 
 // explainProfile adds to a failed installation what the set's profile did, and how to override it.
 // The operator did not write the profile's settings, and may not know that they exist.
-func (s set) explainProfile(err error) error {
-	if s.ofKeylime() || len(s.certs) == 0 {
+func (s certSet) explainProfile(err error) error {
+	if s.isKeylime() || len(s.certs) == 0 {
 		return err
 	}
 	return explainProfile(s.certs[0], err)

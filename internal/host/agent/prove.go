@@ -14,71 +14,71 @@ import (
 	"funlab.casa/omen/internal/host/step"
 )
 
-// A proof logs in with one quote that vouches for this host and its keys. It takes one or more
-// conversations about the same claim, see [proof.again].
-type proof struct {
-	prover    *host.Prover
-	claim     host.Claim
-	enrolment *enrolment           // nil without a ticket
-	said      map[attest.Rule]bool // reasons for which it has started over
-	until     time.Time            // when it gives up on servers that do not answer; zero before the first
+// A loginAttempt logs in with one quote that vouches for this host and its keys. It takes one or more
+// conversations about the same claim, see [proof.shouldRetry].
+type loginAttempt struct {
+	prover       *host.Prover
+	claim        host.Claim
+	enrolment    *enrolment           // nil without a ticket
+	retriedRules map[attest.Rule]bool // reasons for which it has started over
+	deadline     time.Time            // when it gives up on servers that do not answer; zero before the first
 }
 
-// logIn returns the step that logs in with a role of the auth method. The ticket may be nil.
-func (r *renewal) logIn(role string, ticket *TicketFile) func(context.Context) error {
+// attestAndLogIn returns the step that logs in with a role of the auth method. The ticket may be nil.
+func (r *renewal) attestAndLogIn(role string, ticket *TicketFile) func(context.Context) error {
 	return func(ctx context.Context) error {
-		p := &proof{prover: r.prover, claim: host.Claim{Role: role, WantedName: r.agent.config.OpenBao.WantedName}}
+		attempt := &loginAttempt{prover: r.prover, claim: host.Claim{Role: role, WantedName: r.agent.config.OpenBao.WantedName}}
 		if ticket != nil {
-			p.enrolment = &enrolment{file: ticket, bao: r.agent.bao, log: r.agent.log}
+			attempt.enrolment = &enrolment{file: ticket, bao: r.agent.bao, log: r.agent.log}
 		}
-		err := r.converse(ctx, p)
-		for err != nil && ctx.Err() == nil && p.again(err) {
-			err = r.startOver(ctx, p, err)
+		err := r.runLoginExchange(ctx, attempt)
+		for err != nil && ctx.Err() == nil && attempt.shouldRetry(err) {
+			err = r.restartLogin(ctx, attempt, err)
 		}
 		if ticket != nil {
-			err = p.enrolment.end(err)
+			err = attempt.enrolment.finish(err)
 		}
 		if err == nil {
 			err = step.Wrap(StepTPM, "", r.prover.Accepted())
 		}
-		r.id = r.prover.TPMID()
-		step.ErrorOf(err).TPMID = r.id
+		r.tpmID = r.prover.TPMID()
+		step.ErrorOf(err).TPMID = r.tpmID
 		return err
 	}
 }
 
-// startOver makes new keys first if they are under another storage root than the one on record.
-func (r *renewal) startOver(ctx context.Context, p *proof, cause error) error {
+// restartLogin makes new keys first if they are under another storage root than the one on record.
+func (r *renewal) restartLogin(ctx context.Context, attempt *loginAttempt, cause error) error {
 	r.agent.log.Info("starting over", "cause", cause)
 	if errors.Is(cause, host.ErrStorage) {
-		if err := r.forgetRoot(ctx, cause); err != nil {
+		if err := r.invalidateSRK(ctx, cause); err != nil {
 			return err
 		}
-		if err := r.makeKeys(ctx); err != nil {
+		if err := r.generateKeys(ctx); err != nil {
 			return err
 		}
 	}
-	return r.converse(ctx, p)
+	return r.runLoginExchange(ctx, attempt)
 }
 
-// converse makes the two round trips of the protocol.
-func (r *renewal) converse(ctx context.Context, p *proof) error {
-	r.watch.begin(StepTPM)
-	request, err := r.prover.Request(ctx, p.claim.Role)
+// runLoginExchange makes the two round trips of the protocol.
+func (r *renewal) runLoginExchange(ctx context.Context, attempt *loginAttempt) error {
+	r.stopwatch.begin(StepTPM)
+	request, err := r.prover.Request(ctx, attempt.claim.Role)
 	if err != nil {
 		return step.Wrap(StepTPM, "", err)
 	}
-	r.watch.begin(StepChallenge)
+	r.stopwatch.begin(StepChallenge)
 	challenge, node, err := r.agent.bao.Challenge(ctx, *request)
 	if err != nil {
 		return step.Wrap(StepChallenge, "", err)
 	}
-	r.watch.begin(StepTPM)
-	login, err := r.prover.Login(ctx, p.claimAt(node, r.orders), challenge)
+	r.stopwatch.begin(StepTPM)
+	login, err := r.prover.Login(ctx, attempt.claimFor(node, r.orders), challenge)
 	if err != nil {
 		return step.Wrap(StepTPM, "", err)
 	}
-	r.watch.begin(StepLogin)
+	r.stopwatch.begin(StepLogin)
 	if r.session, err = r.agent.bao.Login(ctx, node, *login); step.RuleOf(err) == attest.RulePCRSelection {
 		if cause := host.Unmeasured(login, challenge.PCRSelection); cause != nil { // only the host knows that
 			err = fmt.Errorf("%w: %w", err, cause)
@@ -87,26 +87,26 @@ func (r *renewal) converse(ctx context.Context, p *proof) error {
 	return step.Wrap(StepLogin, "", err)
 }
 
-// claimAt returns the claim for one node, with the keys of the orders.
-func (p *proof) claimAt(node bao.Node, orders []*order) host.Claim {
-	claim := p.claim
+// claimFor returns the claim for one node, with the keys of the orders.
+func (attempt *loginAttempt) claimFor(node bao.Node, orders []*order) host.Claim {
+	claim := attempt.claim
 	claim.Audience = node.Audience
-	if p.enrolment != nil {
-		claim.Ticket = func(ctx context.Context) (attest.Ticket, error) { return p.enrolment.open(ctx, node) }
+	if attempt.enrolment != nil {
+		claim.Ticket = func(ctx context.Context) (attest.Ticket, error) { return attempt.enrolment.unwrapTicket(ctx, node) }
 	}
 	for _, o := range orders {
 		claim.Keys = append(claim.Keys, o.key.SPKI())
 		if blob := o.key.Resident(); blob != nil {
-			put(&claim.Resident, string(o.key.SPKI()), *blob)
+			setKey(&claim.Resident, string(o.key.SPKI()), *blob)
 		}
 	}
 	return claim
 }
 
-// patience is how long a login is retried while nodes fail. One request tries its addresses as long.
-const patience = 30 * time.Second
+// loginRetryTimeout is how long a login is retried while nodes fail. One request tries its addresses as long.
+const loginRetryTimeout = 30 * time.Second
 
-// again decides whether one more conversation, from the challenge on, can help:
+// shouldRetry decides whether one more conversation, from the challenge on, can help:
 //
 //   - the server asked for it; for each reason once
 //   - the node that made the challenge cannot be had any more, and with it the
@@ -114,43 +114,43 @@ const patience = 30 * time.Second
 //   - what was said about the TPM came from a record that may be wrong
 //   - the keys are not where that record says; once
 //   - an older server may take no certificates that the TPM sends along; once
-func (p *proof) again(err error) bool {
-	var e *bao.Error
+func (attempt *loginAttempt) shouldRetry(err error) bool {
+	var baoErr *bao.Error
 	switch {
 	case errors.Is(err, host.ErrStartOver):
-		return p.once("")
+		return attempt.firstRetryFor("")
 	case errors.Is(err, host.ErrStorage):
-		return p.once(attest.RuleKey)
-	case !errors.As(err, &e):
+		return attempt.firstRetryFor(attest.RuleKey)
+	case !errors.As(err, &baoErr):
 		return false
-	case e.Kind == bao.KindRefused && e.StartOver():
-		p.claim.Measurements = p.claim.Measurements || e.Rule == attest.RuleEventLogNeeded
-		return p.once(e.Rule)
-	case e.StartOver():
-		if p.until.IsZero() {
-			p.until = time.Now().Add(patience)
+	case baoErr.Kind == bao.KindRefused && baoErr.StartOver():
+		attempt.claim.Measurements = attempt.claim.Measurements || baoErr.Rule == attest.RuleEventLogNeeded
+		return attempt.firstRetryFor(baoErr.Rule)
+	case baoErr.StartOver():
+		if attempt.deadline.IsZero() {
+			attempt.deadline = time.Now().Add(loginRetryTimeout)
 		}
-		return time.Now().Before(p.until)
+		return time.Now().Before(attempt.deadline)
 	default:
-		return aboutKeys[e.Rule] && p.prover.Doubt() || aboutChain[e.Rule] && p.prover.LeaveOutChain()
+		return staleRecordRules[baoErr.Rule] && attempt.prover.Doubt() || ekChainRules[baoErr.Rule] && attempt.prover.LeaveOutChain()
 	}
 }
 
-// once reports whether this reason is a new one.
-func (p *proof) once(rule attest.Rule) bool {
-	first := !p.said[rule]
-	put(&p.said, rule, true)
+// firstRetryFor reports whether this reason is a new one.
+func (attempt *loginAttempt) firstRetryFor(rule attest.Rule) bool {
+	first := !attempt.retriedRules[rule]
+	setKey(&attempt.retriedRules, rule, true)
 	return first
 }
 
-// aboutKeys are the rules that a stale record of the TPM's keys can break.
-var aboutKeys = map[attest.Rule]bool{
+// staleRecordRules are the rules that a stale record of the TPM's keys can break.
+var staleRecordRules = map[attest.Rule]bool{
 	attest.RuleEKCertificate: true, attest.RuleEKWeak: true, attest.RuleEKAK: true,
 	attest.RuleAKShape: true, attest.RuleAKHierarchy: true, attest.RuleSignature: true,
 	attest.RuleHostUnknown: true, attest.RuleTPMTaken: true, attest.RulePending: true,
 	attest.RuleHostDisabled: true,
 }
 
-// aboutChain are the rules by which a server can refuse the certificates that a TPM
+// ekChainRules are the rules by which a server can refuse the certificates that a TPM
 // keeps of its authorities.
-var aboutChain = map[attest.Rule]bool{attest.RuleSize: true, attest.RuleEKCertificate: true}
+var ekChainRules = map[attest.Rule]bool{attest.RuleSize: true, attest.RuleEKCertificate: true}

@@ -21,9 +21,9 @@ import (
 )
 
 // A server that holds no verdict for this boot gets the measurements, once.
-func TestMeasurementsWhenAsked(t *testing.T) {
-	s := newServer(t, "event-log-needed")
-	p := newProver(t, s)
+func TestLoginSendsEventLogOnRequest(t *testing.T) {
+	s := newFakeBao(t, "event-log-needed")
+	p := newLoginFixture(t, s)
 	session, err := p.login(t, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -46,8 +46,8 @@ func TestMeasurementsWhenAsked(t *testing.T) {
 
 // Each reason to start over counts once, and they add up: a fail-over can come
 // between a server's wish for measurements and what it gets.
-func TestEachReasonOnce(t *testing.T) {
-	for _, row := range []struct {
+func TestLoginRetriesOncePerRule(t *testing.T) {
+	for _, tc := range []struct {
 		script []string
 		logins int
 		rule   attest.Rule // that ends it
@@ -63,34 +63,34 @@ func TestEachReasonOnce(t *testing.T) {
 		{[]string{"name-taken"}, 1, "name-taken"},
 		{[]string{"pending"}, 1, "pending"},
 	} {
-		s := newServer(t, row.script...)
-		_, err := newProver(t, s).login(t, nil)
-		var e *bao.Error
-		if errors.As(err, &e) != (row.rule != "") || e != nil && e.Rule != row.rule || len(s.logins) != row.logins {
-			t.Errorf("%v: %v after %d logins", row.script, err, len(s.logins))
+		s := newFakeBao(t, tc.script...)
+		_, err := newLoginFixture(t, s).login(t, nil)
+		var baoErr *bao.Error
+		if errors.As(err, &baoErr) != (tc.rule != "") || baoErr != nil && baoErr.Rule != tc.rule || len(s.logins) != tc.logins {
+			t.Errorf("%v: %v after %d logins", tc.script, err, len(s.logins))
 		}
 		var stepErr *StepError
 		if errors.As(err, &stepErr) && stepErr.TPMID.Check() != nil {
-			t.Errorf("%v: the error has the TPM ID %q", row.script, stepErr.TPMID)
+			t.Errorf("%v: the error has the TPM ID %q", tc.script, stepErr.TPMID)
 		}
 	}
 }
 
 // When the node of a challenge fails, the whole conversation goes to another one,
 // for its audience; the one that failed is left alone.
-func TestLoginStartsOverAtAnotherNode(t *testing.T) {
+func TestLoginFailsOverToAnotherNode(t *testing.T) {
 	for _, fault := range []string{"cut", "redirect", "busy", "failing"} {
 		t.Run(fault, func(t *testing.T) {
-			old, new := newServer(t, fault, "ak-shape"), newServer(t)
-			session, err := newProver(t, old, new).login(t, nil)
+			failing, healthy := newFakeBao(t, fault, "ak-shape"), newFakeBao(t)
+			session, err := newLoginFixture(t, failing, healthy).login(t, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if session.Node.Address != new.URL || new.logins[0].Audience != new.URL+"||auth/tpm" {
-				t.Errorf("logged in at %s for %s", session.Node.Address, new.logins[0].Audience)
+			if session.Node.Address != healthy.URL || healthy.logins[0].Audience != healthy.URL+"||auth/tpm" {
+				t.Errorf("logged in at %s for %s", session.Node.Address, healthy.logins[0].Audience)
 			}
-			if want := []string{"auth/tpm/challenge", "auth/tpm/login"}; !slices.Equal(old.paths, want) || !slices.Equal(new.paths, want) {
-				t.Errorf("asked %v and %v", old.paths, new.paths)
+			if want := []string{"auth/tpm/challenge", "auth/tpm/login"}; !slices.Equal(failing.paths, want) || !slices.Equal(healthy.paths, want) {
+				t.Errorf("asked %v and %v", failing.paths, healthy.paths)
 			}
 		})
 	}
@@ -98,9 +98,9 @@ func TestLoginStartsOverAtAnotherNode(t *testing.T) {
 
 // A cluster whose nodes fail one after the other is asked for half a minute and
 // not for two conversations only.
-func TestLoginOutlivesSeveralFailures(t *testing.T) {
-	first, second, third := newServer(t, "cut"), newServer(t, "failing"), newServer(t, "redirect")
-	session, err := newProver(t, first, second, third).login(t, nil)
+func TestLoginSurvivesSeveralNodeFailures(t *testing.T) {
+	first, second, third := newFakeBao(t, "cut"), newFakeBao(t, "failing"), newFakeBao(t, "redirect")
+	session, err := newLoginFixture(t, first, second, third).login(t, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,21 +109,21 @@ func TestLoginOutlivesSeveralFailures(t *testing.T) {
 	}
 }
 
-func TestFailuresEndInTime(t *testing.T) {
-	p := &proof{until: time.Now().Add(-time.Second)}
-	if p.again(step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable})) {
+func TestLoginStopsRetryingAfterDeadline(t *testing.T) {
+	p := &loginAttempt{deadline: time.Now().Add(-time.Second)}
+	if p.shouldRetry(step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable})) {
 		t.Error("half a minute after the first failure, once more")
 	}
 }
 
-// TestRenewBy: whatever the server wants, services restart at most once in a tenth of the
+// TestRenewByLimitsRenewalFrequency: whatever the server wants, services restart at most once in a tenth of the
 // shortest lifetime.
-func TestRenewBy(t *testing.T) {
+func TestRenewByLimitsRenewalFrequency(t *testing.T) {
 	now := time.Now()
-	lives := func(life time.Duration) *order {
-		return &order{issued: &issuer.Issued{Leaf: &x509.Certificate{NotBefore: now, NotAfter: now.Add(life)}}}
+	orderWithLifetime := func(lifetime time.Duration) *order {
+		return &order{issued: &issuer.Issued{Leaf: &x509.Certificate{NotBefore: now, NotAfter: now.Add(lifetime)}}}
 	}
-	orders := []*order{lives(90 * 24 * time.Hour), lives(24 * time.Hour)}
+	orders := []*order{orderWithLifetime(90 * 24 * time.Hour), orderWithLifetime(24 * time.Hour)}
 	due := now.Add(16 * time.Hour)
 	for after, want := range map[time.Duration]time.Time{
 		0: due, time.Second: now.Add(144 * time.Minute), 2 * time.Hour: now.Add(144 * time.Minute), 3 * time.Hour: now.Add(3 * time.Hour), 48 * time.Hour: due,
@@ -139,18 +139,18 @@ func TestRenewBy(t *testing.T) {
 
 // An older server takes fewer certificates, or not those that a TPM keeps of its
 // authorities. A host that got in without them still does.
-func TestOlderServerGetsNoChain(t *testing.T) {
+func TestLoginRetriesWithoutEKChainForOlderServer(t *testing.T) {
 	for _, rule := range []attest.Rule{attest.RuleSize, attest.RuleEKCertificate} {
-		s := newServer(t)
-		s.older = rule
-		p := newProver(t, s)
+		s := newFakeBao(t)
+		s.rejectIntermediates = rule
+		p := newLoginFixture(t, s)
 		if err := p.sim.DefineNV(0x1c00100, tpm2.TPMANV{AuthRead: true}, tpmsim.TestCA(t).Issuer().Raw); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := p.login(t, nil); err != nil {
 			t.Errorf("%s: %v", rule, err)
 		}
-		if got := s.asked("challenge"); got != 2 {
+		if got := s.countRequests("challenge"); got != 2 {
 			t.Errorf("%s: asked for %d challenges", rule, got)
 		}
 	}

@@ -18,50 +18,50 @@ const SharedCA = "Keylime takes every client certificate of its servers' CA for 
 	"give client certificates a CA of their own (path and anchor in [[certificate]], client_ca in [keylime])"
 
 // Remarks returns the weak points of this configuration, a line each.
-func (a *Agent) Remarks() (remarks []string) {
+func (a *Agent) Remarks() (warnings []string) {
 	for _, user := range a.UnknownUsers() {
-		remarks = append(remarks, fmt.Sprintf("users in [workload_api]: there is no user %q on this host", string(user)))
+		warnings = append(warnings, fmt.Sprintf("users in [workload_api]: there is no user %q on this host", string(user)))
 	}
 	if a.SharesCA() {
-		remarks = append(remarks, SharedCA)
+		warnings = append(warnings, SharedCA)
 	}
 	for i := range a.config.Certificates {
 		if c := &a.config.Certificates[i]; a.config.IsListener(c) {
-			remarks = append(remarks, c.Name+": "+config.ListenerOfHosts)
+			warnings = append(warnings, c.Name+": "+config.ListenerOfHosts)
 		}
 	}
-	return append(remarks, a.trust.Warnings()...)
+	return append(warnings, a.trust.Warnings()...)
 }
 
-// notRenewed returns a line for each set that is not configured, and each certificate without names.
-func (a *Agent) notRenewed(names map[string]roleNames) (remarks []string) {
-	orphans, err := a.orphans()
+// notRenewedWarnings returns a line for each set that is not configured, and each certificate without names.
+func (a *Agent) notRenewedWarnings(names map[string]roleNames) (warnings []string) {
+	orphans, err := a.orphanedSets()
 	for _, s := range orphans {
-		remarks = append(remarks, fmt.Sprintf("set %s in %s is not renewed: agent.toml has no [[certificate]] for it (add it again; or run omen-agent uninstall, which removes all sets, then omen-agent renew)", s.name, s.folder))
+		warnings = append(warnings, fmt.Sprintf("set %s in %s is not renewed: agent.toml has no [[certificate]] for it (add it again; or run omen-agent uninstall, which removes all sets, then omen-agent renew)", s.name, s.dir))
 	}
 	if err != nil {
-		remarks = append(remarks, fmt.Sprintf("cannot read the installed certificates: %v", err))
+		warnings = append(warnings, fmt.Sprintf("cannot read the installed certificates: %v", err))
 	}
 	for _, c := range a.config.Certificates {
-		if why := names[c.Name].Missing; why != "" {
-			remarks = append(remarks, "certificate "+c.Name+" is not renewed: "+why)
+		if reason := names[c.Name].Missing; reason != "" {
+			warnings = append(warnings, "certificate "+c.Name+" is not renewed: "+reason)
 		}
 	}
-	return remarks
+	return warnings
 }
 
 // Rivals returns a line for each enabled program that touches the certificates.
-func (a *Agent) Rivals(ctx context.Context) (remarks []string) {
-	found, err := a.Search().Find(ctx)
+func (a *Agent) Rivals(ctx context.Context) (warnings []string) {
+	jobs, err := a.Search().Find(ctx)
 	if err != nil { // doctor reports it
 		a.log.Debug("search for other renewals is incomplete", "error", err)
 	}
-	for _, r := range found {
+	for _, r := range jobs {
 		if r.Active {
-			remarks = append(remarks, fmt.Sprintf("another program uses the certificates: %s. If it writes there: %s. If it only reads, add it to readers in [keylime]", r, r.Disable))
+			warnings = append(warnings, fmt.Sprintf("another program uses the certificates: %s. If it writes there: %s. If it only reads, add it to readers in [keylime]", r, r.Disable))
 		}
 	}
-	return remarks
+	return warnings
 }
 
 // CheckEventLog checks that the event log exists, which each login needs. A user who may not

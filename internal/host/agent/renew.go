@@ -44,36 +44,36 @@ type Outcome struct {
 
 // A renewal is one way through the steps. A login or a rollback takes a part of that way.
 type renewal struct {
-	agent   *Agent
-	reasons []Reason
-	sets    []set
-	orders  []*order
-	watch   *stopwatch
-	prover  *host.Prover // while the TPM is open
-	session *bao.Session // after the login
-	id      attest.TPMID // that the server was told
-	done    []string     // certificates that are installed
-	undone  []string     // certificates that an earlier renewal installed, and that are rolled back
+	agent      *Agent
+	reasons    []Reason
+	sets       []certSet
+	orders     []*order
+	stopwatch  *stopwatch
+	prover     *host.Prover // while the TPM is open
+	session    *bao.Session // after the login
+	tpmID      attest.TPMID // that the server was told
+	installed  []string     // certificates that are installed
+	rolledBack []string     // certificates that an earlier renewal installed, and that are rolled back
 
-	renews     bool  // it is more than a login: secrets are sealed again, to the states of now
-	secretsErr error // of fetchSecrets
-	notSealed  error // see Outcome
+	resealSecrets bool  // it is more than a login: secrets are sealed again, to the states of now
+	secretsErr    error // of fetchSecrets
+	resealErr     error // see Outcome
 }
 
 // An order is one certificate on its way from the configuration to its files.
 type order struct {
-	cert    *config.Certificate
-	set     set
-	mode    issuer.Mode
-	why     string // why key = "auto" chose this mode
-	key     *issuer.Key
-	sealed  []byte // the key, for after a reboot
-	issued  *issuer.Issued
-	unnamed error // its PKI role has no names for it, so it is left out
+	cert       *config.Certificate
+	set        certSet
+	mode       issuer.Mode
+	modeReason string // modeReason key = "auto" chose this mode
+	key        *issuer.Key
+	sealedKey  []byte // the key, for after a reboot
+	issued     *issuer.Issued
+	noNamesErr error // its PKI role has no names for it, so it is left out
 }
 
 func (a *Agent) newRenewal(reasons ...Reason) *renewal {
-	return &renewal{agent: a, reasons: reasons, watch: newStopwatch(a.Progress)}
+	return &renewal{agent: a, reasons: reasons, stopwatch: newStopwatch(a.Progress)}
 }
 
 // Renew renews the certificates that the reasons name, or all if there is no reason, with one
@@ -86,26 +86,26 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 	reasons = slices.DeleteFunc(slices.Clone(reasons), a.targetsSystemTrust) // every renewal updates the trust store
 	for _, reason := range reasons {
 		if a.certificate(reason.Certificate) == nil {
-			return nil, flagError(fmt.Errorf("no certificate %q", reason.Certificate))
+			return nil, certificateFlagError(fmt.Errorf("no certificate %q", reason.Certificate))
 		}
 	}
-	a.moveDamagedAside()
+	a.moveDamagedStateAside()
 	if withTrust && len(reasons) == 0 {
 		return a.renewSystemTrust(ctx)
 	}
 	r := a.newRenewal(reasons...)
-	r.renews = true
+	r.resealSecrets = true
 	outcome, err := r.run(ctx)
 	if errors.Is(err, errAllReloading) {
 		return nil, err // nothing was tried
 	}
-	distrusted := a.syncSystemTrust(ctx)
-	r.record(ctx, outcome, err)
+	trustErr := a.syncSystemTrust(ctx)
+	r.recordResult(ctx, outcome, err)
 	if len(a.config.Secrets) > 0 || a.secrets().InUse() {
 		r.finishSecrets(ctx, outcome, err)
 	}
-	r.report(ctx, outcome)
-	return outcome, cmp.Or(err, distrusted)
+	r.reportOutcome(ctx, outcome)
+	return outcome, cmp.Or(err, trustErr)
 }
 
 // run is the whole job, from the TPM to what is served.
@@ -114,13 +114,13 @@ func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 	if err := a.loadTrust(); err != nil {
 		return nil, err
 	}
-	if err := r.order(ctx); err != nil {
+	if err := r.createOrders(ctx); err != nil {
 		return nil, err
 	}
-	if err := a.turn.Acquire(ctx, 1); err != nil {
+	if err := a.tpmLock.Acquire(ctx, 1); err != nil {
 		return nil, step.Wrap(StepTPM, "", err)
 	}
-	defer a.turn.Release(1)
+	defer a.tpmLock.Release(1)
 	if err := r.orderDamaged(ctx); err != nil {
 		return nil, err
 	}
@@ -141,11 +141,11 @@ func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 func (r *renewal) obtainCertificates(ctx context.Context) error {
 	a := r.agent
 	return r.withTPM(ctx,
-		r.chooseModes,
-		r.makeKeys,                               // before the login, because the quote binds the keys
-		r.logIn(a.config.OpenBao.Role, a.Ticket), // attests the host and gets a token
-		r.sign,
-		r.seal,
+		r.chooseKeyModes,
+		r.generateKeys, // before the login, because the quote binds the keys
+		r.attestAndLogIn(a.config.OpenBao.Role, a.Ticket), // attests the host and gets a token
+		r.signCertificates,
+		r.sealKeys,
 		r.fetchSecrets,
 	)
 }
@@ -155,7 +155,7 @@ func (r *renewal) obtainCertificates(ctx context.Context) error {
 // both an outcome and an error.
 func (r *renewal) installAndVerify(ctx context.Context) (*Outcome, error) {
 	issuedAt := r.agent.now()
-	noNamesErr := r.dropUnnamed(ctx)
+	noNamesErr := r.dropOrdersWithoutNames(ctx)
 	if len(r.orders) == 0 {
 		return nil, noNamesErr
 	}
@@ -163,45 +163,45 @@ func (r *renewal) installAndVerify(ctx context.Context) (*Outcome, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.describe(ctx, outcome, issuedAt)
+	r.completeOutcome(ctx, outcome, issuedAt)
 	return outcome, noNamesErr
 }
 
-// concerns reports that a certificate is to be renewed for these reasons.
-func concerns(reasons []Reason, certificate string) bool {
+// includesCertificate reports that a certificate is to be renewed for these reasons.
+func includesCertificate(reasons []Reason, certificate string) bool {
 	return len(reasons) == 0 || slices.ContainsFunc(reasons, func(r Reason) bool { return r.Certificate == certificate })
 }
 
 // errAllReloading means that a renewal had nothing to do but to wait.
 var errAllReloading = fmt.Errorf("%w", install.ErrReloading)
 
-// order lists the certificates to issue. If the reload command of a set still runs, a lasting agent
+// createOrders lists the certificates to issue. If the reload command of a set still runs, a lasting agent
 // leaves the set out, and any other waits.
-func (r *renewal) order(ctx context.Context) error {
-	var busy error
+func (r *renewal) createOrders(ctx context.Context) error {
+	var busyErr error
 	r.sets = r.agent.sets()
 	for _, s := range r.sets {
-		names := slices.DeleteFunc(s.names(), func(name string) bool { return !concerns(r.reasons, name) })
-		switch command := s.install.Reloading(); {
+		names := slices.DeleteFunc(s.names(), func(name string) bool { return !includesCertificate(r.reasons, name) })
+		switch command := s.installer.Reloading(); {
 		case command == nil || len(names) == 0:
 		case r.agent.Lasting:
-			r.agent.leaveOut(names...)
-			busy, names = step.Wrap(StepReload, names[0], errAllReloading), nil
+			r.agent.markForRetry(names...)
+			busyErr, names = step.Wrap(StepReload, names[0], errAllReloading), nil
 		default:
 			r.agent.log.Info("waiting for the reload command of an earlier renewal", "certificate", s.name, "command", command.Command, "since", command.Since)
-			if d := s.finish(ctx, &install.Delivery{Stage: install.Restarting, Reloading: command}, func(install.Stage) {}); d.Reloading != nil {
-				return s.failure(d)
+			if d := s.awaitDelivery(ctx, &install.Delivery{Stage: install.Restarting, Reloading: command}, func(install.Stage) {}); d.Reloading != nil {
+				return s.deliveryError(d)
 			}
 		}
-		r.add(s, names...)
+		r.addOrders(s, names...)
 	}
-	if slices.ContainsFunc(r.sets, func(s set) bool { return len(r.changesIn(s)) > 0 }) {
+	if slices.ContainsFunc(r.sets, func(s certSet) bool { return len(r.changedCertificates(s)) > 0 }) {
 		return nil
 	}
-	return busy
+	return busyErr
 }
 
-func (r *renewal) add(s set, names ...string) {
+func (r *renewal) addOrders(s certSet, names ...string) {
 	for _, c := range s.certs {
 		if slices.Contains(names, c.Name) && c.Usage() != config.Root {
 			r.orders = append(r.orders, &order{cert: c, set: s, mode: issuer.Mode(c.Key)})
@@ -221,81 +221,81 @@ func (r *renewal) orderOf(name string) *order {
 func (r *renewal) orderDamaged(ctx context.Context) error {
 	for _, s := range r.sets {
 		carried := slices.DeleteFunc(slices.Clone(s.items), func(item install.Item) bool { return r.orderOf(item.Name) != nil })
-		damaged, err := s.install.Spoiled(ctx, carried)
+		damaged, err := s.installer.Spoiled(ctx, carried)
 		if err != nil {
 			return step.Wrap(StepInstall, "", err)
 		}
-		for _, one := range damaged {
-			r.agent.log.Warn("another certificate is renewed too", "certificate", one.Certificate, "cause", one.Err)
-			r.add(s, one.Certificate)
+		for _, damage := range damaged {
+			r.agent.log.Warn("another certificate is renewed too", "certificate", damage.Certificate, "cause", damage.Err)
+			r.addOrders(s, damage.Certificate)
 		}
 	}
 	return nil
 }
 
-// leaveOut notes certificates that the next renewal has to take along.
-func (a *Agent) leaveOut(certificates ...string) {
+// markForRetry notes certificates that the next renewal has to take along.
+func (a *Agent) markForRetry(certificates ...string) {
 	for _, name := range certificates {
-		put(&a.history.leftOut, name, true)
+		setKey(&a.history.needsRetry, name, true)
 	}
 }
 
-// record stores how a renewal ended, and tells the Observer. An interrupted one starts no cooldown
+// recordResult stores how a renewal ended, and tells the Observer. An interrupted one starts no cooldown
 // and is not counted.
-func (r *renewal) record(ctx context.Context, outcome *Outcome, err error) {
-	r.watch.begin(r.watch.step) // adds the time of the last step
-	a, now, current := r.agent, r.agent.now(), r.agent.currentBasis()
+func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error) {
+	r.stopwatch.begin(r.stopwatch.step) // adds the time of the last step
+	a, now, current := r.agent, r.agent.now(), r.agent.currentAppliedConfig()
 	applied := r.updateHistory(current)
-	saveErr := a.update(func(m *memory) {
-		m.LastAttempt, m.Failure, m.Clock = now, a.failure(err), cmp.Or(a.clock(), m.Clock)
+	saveErr := a.updateState(func(saved *stateFile) {
+		saved.LastAttempt, saved.Failure, saved.Clock = now, a.describeFailure(err), cmp.Or(a.clockOffset(), saved.Clock)
 		if outcome != nil { // also if some certificates had no names
-			m.add(outcome)
+			saved.addOutcome(outcome)
 		}
 		if err == nil {
-			m.LastSuccess, m.Cooldown = now, cooldown{}
+			saved.LastSuccess, saved.Cooldown = now, cooldown{}
 		} else if ctx.Err() == nil && NotServed(err) {
-			m.Cooldown = cooldown{current.Configuration, now.Add(a.State().cooldown())}
+			saved.Cooldown = cooldown{current.Configuration, now.Add(a.State().cooldownDuration())}
 		}
-		m.Applied = cmp.Or(applied, m.Applied)
+		saved.Applied = cmp.Or(applied, saved.Applied)
 	})
-	a.keepUnsaved(now, a.failure(err), saveErr)
+	a.stashUnsavedFailure(now, a.describeFailure(err), saveErr)
 	if err == nil {
 		a.history.renewBy = outcome.RenewBy
 	}
 	if a.Observer != nil && (err == nil || ctx.Err() == nil) {
-		a.Observer.Attempted(r.watch.attempt(err, now))
+		a.Observer.Attempted(r.stopwatch.attempt(err, now))
 	}
 }
 
 // updateHistory notes what was renewed, even if the disk takes nothing. It returns the new basis of
 // all certificates, nil if none has changed.
-func (r *renewal) updateHistory(current basis) *basis {
-	if len(r.done)+len(r.undone) == 0 {
+func (r *renewal) updateHistory(current appliedConfig) *appliedConfig {
+	if len(r.installed)+len(r.rolledBack) == 0 {
 		return nil
 	}
 	for _, reason := range r.reasons {
-		if slices.Contains(r.done, reason.Certificate) {
-			put(&r.agent.history.renewed, reason, r.agent.now())
+		if slices.Contains(r.installed, reason.Certificate) {
+			setKey(&r.agent.history.lastRenewed, reason, r.agent.now())
 		}
 	}
-	return r.agent.changeBasis(current, r.done, r.undone)
+	return r.agent.updateAppliedConfig(current, r.installed, r.rolledBack)
 }
 
-// add keeps what it says of the certificates that were not renewed.
-func (r *Record) add(o *Outcome) {
+// addOutcome keeps what it says of the certificates that were not renewed.
+func (r *Record) addOutcome(o *Outcome) {
 	o.Host = cmp.Or(o.Host, r.Host) // roots are installed without a login
 	r.Host, r.RenewBy = o.Host, o.RenewBy
 	for _, name := range o.Renewed {
 		r.EntityPolicies, r.OldCRLs = o.EntityPolicies, o.OldCRLs
-		put(&r.Authorities, name, o.Authorities[name])
-		if why := o.Auto[name]; why != "" {
-			put(&r.Auto, name, why)
+		setKey(&r.Authorities, name, o.Authorities[name])
+		if reason := o.Auto[name]; reason != "" {
+			setKey(&r.Auto, name, reason)
 		}
 	}
 }
 
-// clock returns the offset in the server's last answer, nil if there was none.
-func (a *Agent) clock() *Clock {
+// clockOffset returns the offset in the server's last answer, nil if there was none.
+func (a *Agent) clockOffset() *Clock {
 	if a.bao != nil {
 		if offset, known := a.bao.ClockOffset(); known {
 			return &Clock{Offset: offset, At: a.now()}

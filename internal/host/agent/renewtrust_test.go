@@ -12,22 +12,22 @@ import (
 )
 
 func TestRenewTrustUpdatesOnlyTheTrustStore(t *testing.T) {
-	d, h := newDynasty(t)
+	pki, h := newFakePKI(t)
 	reasons := []Reason{{CauseCommand, "trust"}}
 	if _, err := h.Renew(t.Context(), reasons); err == nil {
 		t.Error("a table that is not configured was accepted")
 	}
 	command := filepath.Join(h.root(), "usr/sbin/update-ca-certificates")
-	place(t, command, "#!/bin/sh\n")
+	writeFileAndDirs(t, command, "#!/bin/sh\n")
 	succeeds(t, os.Chmod(command, 0o755))
-	place(t, filepath.Join(h.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
-	h.config = h.trusting("trust-any-name")
-	h.newRenewal().record(t.Context(), nil, refusal("login", attest.RuleBootPolicy))
+	writeFileAndDirs(t, filepath.Join(h.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
+	h.config = h.configWithTrustProfile("trust-any-name")
+	h.newRenewal().recordResult(t.Context(), nil, loginRejection("login", attest.RuleBootPolicy))
 
 	_, err := h.Renew(t.Context(), reasons)
 	succeeds(t, err)
 	s := h.State()
-	if len(s.SystemRoots) != 1 || s.SystemRoots[0].SHA256 != trust.Digest(d.roots[0]) {
+	if len(s.SystemRoots) != 1 || s.SystemRoots[0].SHA256 != trust.Digest(pki.roots[0]) {
 		t.Errorf("the trust store has %+v", s.SystemRoots)
 	}
 	if s.Failure == nil {

@@ -23,22 +23,22 @@ func (a *Agent) repair(ctx context.Context) *State {
 			return s
 		}
 	}
-	soon := false
-	for _, one := range s.Sets {
-		soon = len(one.Down) > 0 && !a.restartDown(ctx, one.set) || soon
-		keyless = append(keyless, slices.DeleteFunc(one.set.names(), func(name string) bool { return !one.Keyless(name) })...)
+	recheckSoon := false
+	for _, setState := range s.Sets {
+		recheckSoon = len(setState.Down) > 0 && !a.restartDown(ctx, setState.set) || recheckSoon
+		keyless = append(keyless, slices.DeleteFunc(setState.set.names(), func(name string) bool { return !setState.Keyless(name) })...)
 	}
 	if len(keyless) > 0 {
-		lost, later := a.restoreKeys(ctx)
-		if soon = soon || later; lost {
+		lost, retryLater := a.restoreKeys(ctx)
+		if recheckSoon = recheckSoon || retryLater; lost {
 			damaged = append(damaged, keyless...)
 		}
 	}
 	if s.Clock.Wrong() && a.recheckClock(ctx) || len(keyless)+len(s.Down) > 0 {
 		s = a.State()
 	}
-	s.Soon = soon
-	s.mark(damaged, func(c *Certificate) { c.damaged = true })
+	s.Soon = recheckSoon
+	s.updateCertificates(damaged, func(c *Certificate) { c.damaged = true })
 	return s
 }
 
@@ -46,14 +46,14 @@ func (a *Agent) repair(ctx context.Context) *State {
 // that another process is running, such as a join, looks like an interrupted one. If that process holds
 // the lock, the State postpones all renewals and asks for another look soon.
 func (a *Agent) stateUnlessInstalling() *State {
-	lock, err := a.install.Lock()
+	lock, err := a.installer.Lock()
 	s := a.State()
 	if err == nil {
 		_ = lock.Close() // the lock ends with its descriptor
 	}
 	if errors.Is(err, install.ErrBusy) { // a renewal reports any other error
 		s.Soon = true
-		s.Alarms = slices.DeleteFunc(s.Alarms, func(one Alarm) bool { return one.Kind == AlarmUnproven })
+		s.Alarms = slices.DeleteFunc(s.Alarms, func(setState Alarm) bool { return setState.Kind == AlarmUnproven })
 		for i := range s.Certificates {
 			s.Certificates[i].installing = true
 		}
@@ -65,12 +65,12 @@ func (a *Agent) stateUnlessInstalling() *State {
 // State after that, and the certificates that stay damaged.
 func (a *Agent) repairSets(ctx context.Context) (_ *State, damaged []string) {
 	s, changed := a.State(), false
-	for _, one := range s.Sets {
-		if one.Reloading != nil {
-			a.finishReload(ctx, one.set)
+	for _, setState := range s.Sets {
+		if setState.Reloading != nil {
+			a.finishReload(ctx, setState.set)
 		}
-		if one.Reloading != nil || one.NeedsRepair || one.unreadable() != nil {
-			damaged, changed = append(damaged, a.repairFiles(one.set)...), true
+		if setState.Reloading != nil || setState.NeedsRepair || setState.readError() != nil {
+			damaged, changed = append(damaged, a.repairFiles(setState.set)...), true
 		}
 	}
 	if changed {
@@ -80,31 +80,31 @@ func (a *Agent) repairSets(ctx context.Context) (_ *State, damaged []string) {
 }
 
 // finishReload finishes an installation whose reload command has ended since the last look.
-func (a *Agent) finishReload(ctx context.Context, s set) {
-	switch d, err := s.install.Resume(ctx, s.items, func(install.Stage) {}); {
+func (a *Agent) finishReload(ctx context.Context, s certSet) {
+	switch d, err := s.installer.Resume(ctx, s.items, func(install.Stage) {}); {
 	case err != nil:
 		a.log.Warn("cannot finish an installation yet", "certificate", s.name, "error", err)
 	case d == nil, d.Err == nil && d.Reloading != nil:
 	case d.Err != nil:
-		err := s.failure(d)
+		err := s.deliveryError(d)
 		a.log.Error("renewal failed", "certificate", s.name, "error", err, "remedy", a.Hint(err), "event", EventNotServed)
-		a.leaveOut(s.names()...)
-		(&renewal{agent: a, watch: newStopwatch(nil), undone: s.names()}).record(ctx, nil, err)
+		a.markForRetry(s.names()...)
+		(&renewal{agent: a, stopwatch: newStopwatch(nil), rolledBack: s.names()}).recordResult(ctx, nil, err)
 	case d.RolledBack:
 		a.log.Info("the service runs again with the certificate before", "certificate", s.name)
 	default:
 		a.log.Info("the reload command has ended, and the certificate is proven", "certificate", s.name)
-		a.remember(func(m *memory) {
-			if f := m.Failure; f != nil && f.Step == StepReload && !f.RolledBack { // its renewal did not wait
-				m.LastAttempt, m.LastSuccess, m.Failure = a.now(), a.now(), nil
+		a.updateStateOrWarn(func(saved *stateFile) {
+			if f := saved.Failure; f != nil && f.Step == StepReload && !f.RolledBack { // its renewal did not wait
+				saved.LastAttempt, saved.LastSuccess, saved.Failure = a.now(), a.now(), nil
 			}
 		})
 	}
 }
 
 // repairFiles restores modes and owners, and returns the certificates with other damage.
-func (a *Agent) repairFiles(s set) (damaged []string) {
-	damage, err := s.install.Repair()
+func (a *Agent) repairFiles(s certSet) (damaged []string) {
+	damage, err := s.installer.Repair()
 	if err != nil {
 		if !errors.Is(err, install.ErrBusy) {
 			a.log.Warn("cannot check the installed files", "set", s.name, "error", err)
@@ -119,8 +119,8 @@ func (a *Agent) repairFiles(s set) (damaged []string) {
 }
 
 // restartDown starts the services that a rollback left down, and reports that all of them run.
-func (a *Agent) restartDown(ctx context.Context, s set) bool {
-	errs := s.install.Revive(ctx, s.items)
+func (a *Agent) restartDown(ctx context.Context, s certSet) bool {
+	errs := s.installer.Revive(ctx, s.items)
 	for _, err := range errs {
 		a.log.Error("a service is down; trying again soon", "set", s.name, "error", err)
 	}
@@ -128,7 +128,7 @@ func (a *Agent) restartDown(ctx context.Context, s set) bool {
 }
 
 // restoreKeys unseals keys. If the TPM or a set is busy they are not lost, and a login would not help.
-func (a *Agent) restoreKeys(ctx context.Context) (lost, later bool) {
+func (a *Agent) restoreKeys(ctx context.Context) (lost, retryLater bool) {
 	names, err := a.Unseal(ctx)
 	if len(names) > 0 {
 		a.log.Info("keys unsealed", "certificates", names)
@@ -136,7 +136,7 @@ func (a *Agent) restoreKeys(ctx context.Context) (lost, later bool) {
 	switch {
 	case err == nil || errors.Is(err, install.ErrNotInstalled):
 		return false, false
-	case temporary(err) || errors.Is(err, install.ErrBusy):
+	case isTransientTPMError(err) || errors.Is(err, install.ErrBusy):
 		a.log.Warn("cannot unseal keys yet", "error", err)
 		return false, true
 	}
@@ -149,7 +149,7 @@ func (a *Agent) restoreKeys(ctx context.Context) (lost, later bool) {
 func (a *Agent) recheckClock(ctx context.Context) bool {
 	for _, node := range a.bao.Health(ctx) {
 		if node.Err == nil {
-			a.remember(func(m *memory) { m.Clock = &Clock{Offset: node.ClockOffset, At: a.now()} })
+			a.updateStateOrWarn(func(saved *stateFile) { saved.Clock = &Clock{Offset: node.ClockOffset, At: a.now()} })
 			return true
 		}
 	}

@@ -22,9 +22,9 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// installed is an agent on a host of its own, with tenant and agent certificates of
+// newAgentWithTenant is an agent on a host of its own, with tenant and agent certificates of
 // which the tenant's is installed. Nothing of it has a service.
-func installed(t *testing.T) (a *Agent, root string) {
+func newAgentWithTenant(t *testing.T) (a *Agent, root string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Fatal("this test needs root: sudo make test")
@@ -38,25 +38,25 @@ func installed(t *testing.T) (a *Agent, root string) {
 		"etc/passwd": "root:x:0:0:root:/root:/bin/sh\n", "etc/group": "root:x:0:\n",
 		"etc/keylime/tenant.conf": "[tenant]\n",
 	} {
-		place(t, filepath.Join(root, name), text)
+		writeFileAndDirs(t, filepath.Join(root, name), text)
 	}
 	if err := os.MkdirAll(filepath.Join(root, "var/lib"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	a = agentOf(&config.Config{Certificates: []config.Certificate{{Name: "tenant", Profile: "keylime-tenant"}}},
+	a = newTestAgent(&config.Config{Certificates: []config.Certificate{{Name: "tenant", Profile: "keylime-tenant"}}},
 		&install.Installer{Root: root}, filepath.Join(root, "state"))
 	installTenant(t, a)
 	return a, root
 }
 
-// agentOf is an agent without server and without the files that a configuration names.
-func agentOf(c *config.Config, i *install.Installer, state string) *Agent {
+// newTestAgent is an agent without server and without the files that a configuration names.
+func newTestAgent(c *config.Config, i *install.Installer, state string) *Agent {
 	a, _ := Examine(new(config.Config), "", slog.New(slog.DiscardHandler))
-	a.config, a.install, a.tpm = c, i, device{Device: "unix:" + filepath.Join(state, "no-tpm"), StateDir: state}
+	a.config, a.installer, a.tpm = c, i, tpmDevice{Device: "unix:" + filepath.Join(state, "no-tpm"), StateDir: state}
 	return a
 }
 
-func place(t *testing.T, path, text string) {
+func writeFileAndDirs(t *testing.T, path, text string) {
 	t.Helper()
 	err := os.MkdirAll(filepath.Dir(path), 0o755)
 	if err = errors.Join(err, os.WriteFile(path, []byte(text), 0o644)); err != nil {
@@ -68,7 +68,7 @@ func place(t *testing.T, path, text string) {
 func installTenant(t *testing.T, a *Agent) {
 	t.Helper()
 	chain, key, root := issueClient(t)
-	change, err := a.install.Install(t.Context(), []install.Item{{Name: "tenant", Profile: "keylime-tenant", Chain: chain, Key: key, CA: root}})
+	change, err := a.installer.Install(t.Context(), []install.Item{{Name: "tenant", Profile: "keylime-tenant", Chain: chain, Key: key, CA: root}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,8 +100,8 @@ func issueClient(t *testing.T) (chain, key, root []byte) {
 	return text("CERTIFICATE", leafDER), text("PRIVATE KEY", keyDER), text("CERTIFICATE", rootDER)
 }
 
-func TestChangedCertificateIsDue(t *testing.T) {
-	a, root := installed(t)
+func TestModifiedCertificateFileIsRenewed(t *testing.T) {
+	a, root := newAgentWithTenant(t)
 	if len(a.repairFiles(a.sets()[0])) > 0 {
 		t.Fatal("nothing was changed")
 	}
@@ -115,8 +115,8 @@ func TestChangedCertificateIsDue(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode() != 0o644 {
 		t.Errorf("not mended: %v, %v", info, err)
 	}
-	place(t, path, "x")
-	if status, err := a.install.Current(); err != nil || len(status.Damage) != 1 {
+	writeFileAndDirs(t, path, "x")
+	if status, err := a.installer.Current(); err != nil || len(status.Damage) != 1 {
 		t.Errorf("%+v, %v", status, err)
 	}
 	if names := a.repairFiles(a.sets()[0]); !slices.Equal(names, []string{"tenant"}) {
@@ -131,22 +131,22 @@ func TestChangedCertificateIsDue(t *testing.T) {
 }
 
 func TestRollbackAndUninstall(t *testing.T) {
-	a, root := installed(t)
-	first := serial(t, a)
+	a, root := newAgentWithTenant(t)
+	first := tenantSerial(t, a)
 	if _, err := a.Rollback(t.Context(), ""); !errors.Is(err, install.ErrNoReturn) {
 		t.Fatalf("nothing before: %v", err)
 	}
 	installTenant(t, a)
-	returned, err := a.Rollback(t.Context(), "")
-	if err != nil || returned.Generation != 1 || returned.From != 2 || serial(t, a) != first {
-		t.Fatalf("%+v, %v", returned, err)
+	result, err := a.Rollback(t.Context(), "")
+	if err != nil || result.Generation != 1 || result.From != 2 || tenantSerial(t, a) != first {
+		t.Fatalf("%+v, %v", result, err)
 	}
-	done, err := a.Uninstall(t.Context())
-	if err != nil || done.Folder != "nothing" {
-		t.Fatalf("%+v, %v", done, err)
+	uninstalled, err := a.Uninstall(t.Context())
+	if err != nil || uninstalled.Folder != "nothing" {
+		t.Fatalf("%+v, %v", uninstalled, err)
 	}
-	if left, err := os.ReadDir(filepath.Join(root, "etc/keylime")); err != nil || len(left) != 1 {
-		t.Errorf("left: %v, %v", left, err)
+	if entries, err := os.ReadDir(filepath.Join(root, "etc/keylime")); err != nil || len(entries) != 1 {
+		t.Errorf("left: %v, %v", entries, err)
 	}
 	_, err = a.Uninstall(t.Context())
 	var stepErr *StepError
@@ -155,12 +155,12 @@ func TestRollbackAndUninstall(t *testing.T) {
 	}
 }
 
-func serial(t *testing.T, a *Agent) string {
+func tenantSerial(t *testing.T, a *Agent) string {
 	t.Helper()
-	current, err := a.install.Current()
+	current, err := a.installer.Current()
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := slices.IndexFunc(current.Certificates, func(c install.Certificate) bool { return c.Name == "tenant" })
-	return current.Certificates[at].Serial
+	i := slices.IndexFunc(current.Certificates, func(c install.Certificate) bool { return c.Name == "tenant" })
+	return current.Certificates[i].Serial
 }

@@ -25,8 +25,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// reported is the last report that OpenBao has stored.
-type reported struct {
+// lastReport is the last report that OpenBao has stored.
+type lastReport struct {
 	Host    string         `json:"host,omitempty"`
 	Report  *report.Report `json:"report,omitempty"`
 	Refused string         `json:"refused,omitempty"` // why it did not take the next one
@@ -38,9 +38,9 @@ const reportTimeout = 10 * time.Second
 // rootsReportTimeout also covers a login, for which a slow TPM may have to create its EK.
 const rootsReportTimeout = time.Minute
 
-// report tells OpenBao how a renewal has ended, if its token still lives. Otherwise, and after an
+// reportOutcome tells OpenBao how a renewal has ended, if its token still lives. Otherwise, and after an
 // error, the next check-in does.
-func (r *renewal) report(ctx context.Context, outcome *Outcome) {
+func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	a := r.agent
 	if a.Version != "" && r.session == nil && outcome != nil && a.config.HasPushAgent() && !a.Lasting {
 		a.reportRoots(ctx)
@@ -51,18 +51,18 @@ func (r *renewal) report(ctx context.Context, outcome *Outcome) {
 	}
 	s := r.stateAfter(outcome)
 	for _, c := range s.Certificates { // the renewal has just asked its services, and no others
-		last, _ := s.memory.Reported.Report.Find(reportedName(c.Wanted))
+		last, _ := s.saved.Reported.Report.Find(reportedName(c.Wanted))
 		switch {
-		case s.inDoubt(c) || c.reloading:
-		case slices.Contains(r.done, c.Name) && canBeAsked(c.Wanted):
-			put(&s.Served, c.Name, true)
+		case s.isUnverified(c) || c.reloading:
+		case slices.Contains(r.installed, c.Name) && canProbe(c.Wanted):
+			setKey(&s.Served, c.Name, true)
 		case last.Serial == c.Serial && last.State != report.NotAsked:
-			put(&s.Served, c.Name, last.State == report.Served)
+			setKey(&s.Served, c.Name, last.State == report.Served)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	if err := a.sendNews(ctx, r.session, a.reportOf(s)); err != nil {
+	if err := a.sendReportIfChanged(ctx, r.session, a.buildReport(s)); err != nil {
 		a.log.Debug("cannot send the report", "error", err)
 	}
 }
@@ -86,9 +86,9 @@ func (r *renewal) stateAfter(o *Outcome) *State {
 	if o == nil || a.Lasting || a.systemTrust().InUse() || hasOtherAlarms || len(o.Renewed) < len(a.config.Certificates) {
 		return a.State()
 	}
-	s := &State{Status: &Status{Doubts: o.Doubts}, memory: a.recall()}
-	for _, one := range r.sets {
-		s.Sets = append(s.Sets, SetState{State: install.State{Roots: a.wantedRoots(one)}, set: one})
+	s := &State{Status: &Status{Doubts: o.Doubts}, saved: a.loadState()}
+	for _, entry := range r.sets {
+		s.Sets = append(s.Sets, SetState{State: install.State{Roots: a.desiredRoots(entry)}, set: entry})
 	}
 	for _, installed := range o.Certificates {
 		if wanted := a.certificate(installed.Name); wanted != nil {
@@ -98,25 +98,25 @@ func (r *renewal) stateAfter(o *Outcome) *State {
 	return s
 }
 
-// reportOf returns what OpenBao is told of a State.
-func (a *Agent) reportOf(s *State) *report.Report {
-	r := &report.Report{Version: a.Version, Document: a.document(), Secrets: a.reportSecrets(), Quarantines: a.config.Keylime.Quarantine}
+// buildReport returns what OpenBao is told of a State.
+func (a *Agent) buildReport(s *State) *report.Report {
+	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: a.reportSecrets(), Quarantines: a.config.Keylime.Quarantine}
 	r.PushAgent, r.KeylimeSettings = a.config.HasPushAgent(), a.config.Keylime.Settings()
 	for _, c := range s.Certificates {
 		if c.Wanted.Usage() != config.Root {
-			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Wanted), Serial: c.Serial, State: s.served(c)})
+			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Wanted), Serial: c.Serial, State: s.servedState(c)})
 		}
 	}
 	slices.SortFunc(r.Certificates, func(a, b report.Certificate) int { return cmp.Compare(a.Name, b.Name) })
 	r.Roots = digestsOf(a.installedRoots(s))
-	r.TrustsAnyName = s.store != nil && s.store.Profile == program.TrustAnyName
+	r.TrustsAnyName = s.systemTrust != nil && s.systemTrust.Profile == program.TrustAnyName
 	for _, root := range s.SystemRoots {
 		r.SystemRoots = append(r.SystemRoots, root.SHA256)
 	}
-	for _, one := range s.Alarms { // the most urgent first
-		routine := one.Kind == AlarmExpiry && one.Level == alarm.Info // before each renewal
-		if _, listed := r.Alarm(string(one.Kind)); !listed && !routine {
-			r.Alarms = append(r.Alarms, report.Alarm{Kind: string(one.Kind), Level: one.Level.String(), Since: a.since(s, one.Kind)})
+	for _, entry := range s.Alarms { // the most urgent first
+		routine := entry.Kind == AlarmExpiry && entry.Level == alarm.Info // before each renewal
+		if _, listed := r.Alarm(string(entry.Kind)); !listed && !routine {
+			r.Alarms = append(r.Alarms, report.Alarm{Kind: string(entry.Kind), Level: entry.Level.String(), Since: a.alarmSince(s, entry.Kind)})
 		}
 	}
 	return r
@@ -125,102 +125,102 @@ func (a *Agent) reportOf(s *State) *report.Report {
 // installedRoots returns the roots that the installed files trust. It leaves out one that some files
 // still lack: an operator who sees it goes on to issue from it.
 func (a *Agent) installedRoots(s *State) []*x509.Certificate {
-	var all, lacking []*x509.Certificate
-	for _, one := range s.Sets {
-		if all = append(all, one.Roots...); one.Err == nil {
-			lacking = append(lacking, trust.Without(a.wantedRoots(one.set), one.Roots)...)
+	var certs, lacking []*x509.Certificate
+	for _, entry := range s.Sets {
+		if certs = append(certs, entry.Roots...); entry.Err == nil {
+			lacking = append(lacking, trust.Without(a.desiredRoots(entry.set), entry.Roots)...)
 		}
 	}
 	lacking = append(lacking, a.trust.BlockedRoots()...)
-	return trust.Without(all, lacking)
+	return trust.Without(certs, lacking)
 }
 
-// wantedRoots returns the roots that a renewal writes into the files of a set.
-func (a *Agent) wantedRoots(s set) (roots []*x509.Certificate) {
+// desiredRoots returns the roots that a renewal writes into the files of a set.
+func (a *Agent) desiredRoots(s certSet) (roots []*x509.Certificate) {
 	for _, c := range s.certs {
 		roots = append(roots, a.Roots(c.Anchor)...)
 	}
-	if s.ofKeylime() {
+	if s.isKeylime() {
 		roots = append(roots, a.trust.KeylimeRoots()...)
 	}
 	return roots
 }
 
 // digestsOf returns the digests of certificates, sorted and each once.
-func digestsOf(all []*x509.Certificate) (digests []string) {
-	for _, cert := range all {
-		digests = appendNew(digests, trust.Digest(cert))
+func digestsOf(certs []*x509.Certificate) (digests []string) {
+	for _, cert := range certs {
+		digests = appendUnique(digests, trust.Digest(cert))
 	}
 	slices.Sort(digests)
 	return digests
 }
 
-// since returns when an alarm began: earlier reports know, or it begins now.
-func (a *Agent) since(s *State, kind AlarmKind) time.Time {
-	if known, is := s.memory.Reported.Report.Alarm(string(kind)); is {
+// alarmSince returns when an alarm began: earlier reports know, or it begins now.
+func (a *Agent) alarmSince(s *State, kind AlarmKind) time.Time {
+	if known, ok := s.saved.Reported.Report.Alarm(string(kind)); ok {
 		return known.Since
 	}
-	if last := a.looked.Load(); last != nil {
-		if known, is := last.Alarm(string(kind)); is {
+	if last := a.pendingReport.Load(); last != nil {
+		if known, ok := last.Alarm(string(kind)); ok {
 			return known.Since
 		}
 	}
 	return s.Time.UTC().Truncate(time.Second)
 }
 
-// served says whether a certificate is presented, as far as its service has been asked.
-func (s *State) served(c Certificate) report.State {
-	switch presented, asked := s.Served[c.Name]; {
+// servedState says whether a certificate is presented, as far as its service has been asked.
+func (s *State) servedState(c Certificate) report.State {
+	switch presented, probed := s.Served[c.Name]; {
 	case presented && c.Serial != "": // also if the disk had a doubt before that answer
 		return report.Served
-	case asked || c.Serial == "" || s.inDoubt(c):
+	case probed || c.Serial == "" || s.isUnverified(c):
 		return report.NotServed
 	}
 	return report.NotAsked
 }
 
-// inDoubt reports that a service which can be asked has never presented its certificate.
-func (s *State) inDoubt(c Certificate) bool {
-	return canBeAsked(c.Wanted) && slices.ContainsFunc(s.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name })
+// isUnverified reports that a service which can be asked has never presented its certificate.
+func (s *State) isUnverified(c Certificate) bool {
+	return canProbe(c.Wanted) && slices.ContainsFunc(s.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name })
 }
 
-func canBeAsked(c *config.Certificate) bool {
+func canProbe(c *config.Certificate) bool {
 	return c.Usage() != config.Client && (c.Profile != config.General || c.Service.Probe != "")
 }
 
 // reportedName returns the name by which operators know a certificate: the end of its PKI role's.
 func reportedName(c *config.Certificate) string {
-	if known, is := program.ByProfile(c.ProfileName()); is {
+	if known, ok := program.ByProfile(c.ProfileName()); ok {
 		return known.Name
 	}
-	_, ofRole, _ := strings.Cut(c.Role, ".")
-	return strings.ToLower(cmp.Or(ofRole, c.Name))
+	_, roleSuffix, _ := strings.Cut(c.Role, ".")
+	return strings.ToLower(cmp.Or(roleSuffix, c.Name))
 }
 
-// document returns the digest of the document by which this host has joined, "" if it has not.
-func (a *Agent) document() string {
-	folder := filepath.Dir(a.config.OpenBao.CAFile)
+// joinDocumentDigest returns the digest of the document by which this host has joined, "" if it has not.
+func (a *Agent) joinDocumentDigest() string {
+	dir := filepath.Dir(a.config.OpenBao.CAFile)
 	for _, name := range []string{joindoc.File, joindoc.JoiningFile} {
-		if text, err := safefs.ReadFile(filepath.Join(folder, name), joindoc.MaxSize); err == nil && filepath.Base(folder) == joindoc.Folder {
-			return joindoc.Digest(text)
+		if data, err := safefs.ReadFile(filepath.Join(dir, name), joindoc.MaxSize); err == nil && filepath.Base(dir) == joindoc.Folder {
+			return joindoc.Digest(data)
 		}
 	}
 	return ""
 }
 
-// sendNews sends a report unless OpenBao has it.
-func (a *Agent) sendNews(ctx context.Context, session *bao.Session, r *report.Report) error {
-	if reflect.DeepEqual(a.recall().Reported, reported{Host: session.Host, Report: r}) {
+// sendReportIfChanged sends a report unless OpenBao has it.
+func (a *Agent) sendReportIfChanged(ctx context.Context, session *bao.Session, r *report.Report) error {
+	if reflect.DeepEqual(a.loadState().Reported, lastReport{Host: session.Host, Report: r}) {
 		return nil
 	}
-	return a.send(ctx, session, r)
+	return a.sendReport(ctx, session, r)
 }
 
-// errNoReports means that a policy or a plugin does not know reports.
-var errNoReports = errors.New("OpenBao does not take the reports of this host") //nolint:staticcheck // a name
+// errReportsUnsupported means that a policy or a plugin does not know reports.
+var errReportsUnsupported = errors.New("OpenBao does not take the reports of this host") //nolint:staticcheck // a name
 
-// send has OpenBao store a report, and remembers the answer.
-func (a *Agent) send(ctx context.Context, session *bao.Session, r *report.Report) error {
+// sendReport has OpenBao store a report, and remembers the answer.
+func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.Report) error {
 	err := a.bao.Report(ctx, session, r)
 	if Refused(err) && r.PushAgent { // an older plugin rejects the field, but took this host's reports before
 		compatible := *r
@@ -229,13 +229,13 @@ func (a *Agent) send(ctx context.Context, session *bao.Session, r *report.Report
 	}
 	switch {
 	case err == nil:
-		a.remember(func(m *memory) { m.Reported = reported{Host: session.Host, Report: r} })
+		a.updateStateOrWarn(func(saved *stateFile) { saved.Reported = lastReport{Host: session.Host, Report: r} })
 		return nil
 	case !Refused(err):
 		return err
 	default:
 		hint := "omen apply lets its policy update " + report.Path(a.config.OpenBao.AuthPath, session.Host) + ", which needs a plugin newer than v0.2"
-		a.remember(func(m *memory) { m.Reported.Refused = errNoReports.Error() + ": " + hint })
-		return fmt.Errorf("%w: %w", errNoReports, err)
+		a.updateStateOrWarn(func(saved *stateFile) { saved.Reported.Refused = errReportsUnsupported.Error() + ": " + hint })
+		return fmt.Errorf("%w: %w", errReportsUnsupported, err)
 	}
 }

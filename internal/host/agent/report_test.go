@@ -12,30 +12,30 @@ import (
 )
 
 // A report is sent once. One that is refused costs a line in status, and no login before its time.
-func TestReportIsSentWhenItIsNew(t *testing.T) {
-	s := newServer(t)
+func TestReportIsSentOnlyWhenChanged(t *testing.T) {
+	s := newFakeBao(t)
 	s.role = `{"allowed_domains":["web.test"],"allow_bare_domains":true}`
-	p := newProver(t, s)
-	p.install, p.Version = &install.Installer{Root: t.TempDir(), StateDir: "/state"}, "v0.3.0"
-	p.config.Certificates = []config.Certificate{*byWord(t)}
-	step := func(name string, news bool, requests, remarks int) {
+	p := newLoginFixture(t, s)
+	p.installer, p.Version = &install.Installer{Root: t.TempDir(), StateDir: "/state"}, "v0.3.0"
+	p.config.Certificates = []config.Certificate{*nginxProfileCert(t)}
+	checkIn := func(name string, wantChanged bool, wantRequests, wantWarnings int) {
 		t.Helper()
 		state := p.State()
-		p.noteReport(state)
+		p.queueReport(state)
 		err := p.CheckIn(t.Context())
-		if said := p.State().Remarks; err != nil || state.News != news || s.asked("/report") != requests || len(said) != remarks {
-			t.Fatalf("%s: %v, news %t, %d requests, remarks %q", name, err, state.News, s.asked("/report"), said)
+		if warnings := p.State().Remarks; err != nil || state.News != wantChanged || s.countRequests("/report") != wantRequests || len(warnings) != wantWarnings {
+			t.Fatalf("%s: %v, news %t, %d requests, remarks %q", name, err, state.News, s.countRequests("/report"), warnings)
 		}
 	}
-	step("denied", true, 1, 1)
-	if said := p.State().Remarks[0]; !strings.Contains(said, "omen apply lets its policy update") {
-		t.Error(said)
+	checkIn("denied", true, 1, 1)
+	if warnings := p.State().Remarks[0]; !strings.Contains(warnings, "omen apply lets its policy update") {
+		t.Error(warnings)
 	}
 	s.reports = []*report.Report{}
-	step("allowed", false, 2, 0)
-	step("unchanged", false, 2, 0)
+	checkIn("allowed", false, 2, 0)
+	checkIn("unchanged", false, 2, 0)
 	p.Version = "v0.4.0"
-	step("upgraded", true, 3, 0)
+	checkIn("upgraded", true, 3, 0)
 	last := s.reports[1]
 	if nginx, _ := last.Find("nginx"); last.Version != "v0.4.0" || nginx.State != report.NotServed || last.Alarms[0] != s.reports[0].Alarms[0] {
 		t.Errorf("%+v", last)

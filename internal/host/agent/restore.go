@@ -15,7 +15,7 @@ import (
 // reports that have changed. The serial number that OpenBao has never issued is what tells
 // omen status of the restore.
 func (a *Agent) reportIfRestored(ctx context.Context, session *bao.Session) error {
-	last := a.recall().Reported.Report
+	last := a.loadState().Reported.Report
 	if last == nil || last.Document == "" { // a PKI role that was made by hand may store no certificates
 		return nil
 	}
@@ -27,7 +27,7 @@ func (a *Agent) reportIfRestored(ctx context.Context, session *bao.Session) erro
 		// Certificates are renewed together, so the first one is enough.
 		stored, err := a.bao.HasCertificate(ctx, cmp.Or(c.Path, a.config.PKI.Path), installed.Serial)
 		if err == nil && !stored {
-			return a.send(ctx, session, last)
+			return a.sendReport(ctx, session, last)
 		}
 		// After an error, the next check-in repeats the lookup.
 		return nil

@@ -22,10 +22,10 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// labMount is a PKI mount that has nothing to do with the fleet.
-const labMount = "pki_lab"
+// unrelatedMount is a PKI mount that has nothing to do with the fleet.
+const unrelatedMount = "pki_lab"
 
-// pkiAttacker has a token that may do anything in the issuing mount and in labMount. It knows how
+// pkiAttacker has a token that may do anything in the issuing mount and in unrelatedMount. It knows how
 // omen names and marks roots. Its choices depend only on the seed: it picks issuers by the order
 // in which it first saw them, because their IDs are random.
 type pkiAttacker struct {
@@ -34,15 +34,15 @@ type pkiAttacker struct {
 	reader *openbao.Client // reads the public certificates
 	random *rand.Rand
 
-	root    *x509.Certificate
-	issuers []*openbao.CA // of its mounts, oldest first
-	keys    [][]byte      // the public keys that it has generated
-	spared  []string      // IDs of issuers that it does not delete, so that the operator can go on
+	root         *x509.Certificate
+	issuers      []*openbao.CA // of its mounts, oldest first
+	keys         [][]byte      // the public keys that it has generated
+	protectedIDs []string      // IDs of issuers that it does not delete, so that the operator can go on
 }
 
 func newPKIAttacker(t *testing.T, f *fleettest.Fleet, root *x509.Certificate, signer string, seed uint64) *pkiAttacker {
 	var policy string
-	for _, mount := range []string{fleettest.PKI, labMount} {
+	for _, mount := range []string{fleettest.PKI, unrelatedMount} {
 		policy += fmt.Sprintf(`path "%s/*" { capabilities = ["create", "read", "update", "patch", "delete", "list", "sudo"] }`+"\n", mount)
 	}
 	f.Write("sys/policies/acl/attacker", map[string]any{"policy": policy})
@@ -51,13 +51,13 @@ func newPKIAttacker(t *testing.T, f *fleettest.Fleet, root *x509.Certificate, si
 	client.SetMaxRetries(0)
 	return &pkiAttacker{
 		t: t, api: client.Logical(), reader: openbao.Connect(t.Context()), random: rand.New(rand.NewPCG(seed, 0)),
-		root: root, spared: []string{signer},
+		root: root, protectedIDs: []string{signer},
 	}
 }
 
-func (a *pkiAttacker) spare(id string) { a.spared = append(a.spared, id) }
+func (a *pkiAttacker) protect(id string) { a.protectedIDs = append(a.protectedIDs, id) }
 
-func (a *pkiAttacker) generated(cert *x509.Certificate) bool {
+func (a *pkiAttacker) hasGeneratedKey(cert *x509.Certificate) bool {
 	return slices.ContainsFunc(a.keys, func(key []byte) bool { return bytes.Equal(key, cert.RawSubjectPublicKeyInfo) })
 }
 
@@ -68,10 +68,10 @@ func (a *pkiAttacker) canSignAs(cert *x509.Certificate) bool {
 	})
 }
 
-// move makes one random change. OpenBao refuses some of them.
-func (a *pkiAttacker) move() {
+// makeRandomChange makes one random change. OpenBao refuses some of them.
+func (a *pkiAttacker) makeRandomChange() {
 	a.refresh()
-	pick(a, []func(){
+	pickRandom(a, []func(){
 		a.plantRoot, a.plantRoot, a.selfSign, a.selfSign, a.selfSign, a.crossSign, a.crossSign,
 		a.addSubordinate, a.shuffleChain, a.changeDefault, a.rename, a.deleteIssuer,
 	})()
@@ -79,9 +79,9 @@ func (a *pkiAttacker) move() {
 
 // plantRoot generates a root that looks like a successor of the fleet's root.
 func (a *pkiAttacker) plantRoot() {
-	mount := pick(a, []string{fleettest.PKI, labMount})
+	mount := pickRandom(a, []string{fleettest.PKI, unrelatedMount})
 	created := a.write(mount+"/issuers/generate/root/exported", map[string]any{
-		"common_name": a.root.Subject.CommonName + pick(a, []string{" 2", " 2", ""}), "issuer_name": a.issuerName(),
+		"common_name": a.root.Subject.CommonName + pickRandom(a, []string{" 2", " 2", ""}), "issuer_name": a.issuerName(),
 		"key_type": "ec", "ttl": "80000h", "ext_key_usage": []string{"ServerAuth", "ClientAuth"},
 	})
 	if created != nil {
@@ -92,11 +92,11 @@ func (a *pkiAttacker) plantRoot() {
 // selfSign turns an intermediate into a root, and presents the intermediate as its cross certificate.
 func (a *pkiAttacker) selfSign() {
 	intermediates := slices.DeleteFunc(a.signers(), func(ca *openbao.CA) bool { return keypair.IsRoot(ca.Certificate()) })
-	ca := pick(a, intermediates)
+	ca := pickRandom(a, intermediates)
 	cert := ca.Certificate()
 	twin := a.write(ca.Mount+"/issuers/generate/root/existing", map[string]any{
 		"common_name": cert.Subject.CommonName, "key_ref": ca.Key, "not_after": cert.NotAfter.Add(-time.Minute).UTC().Format(time.RFC3339),
-		"max_path_length": pick(a, []int{cert.MaxPathLen, cert.MaxPathLen, -1}),
+		"max_path_length": pickRandom(a, []int{cert.MaxPathLen, cert.MaxPathLen, -1}),
 	})
 	if twin != nil {
 		a.announce(parsePEM(a.t, twin["certificate"]), cert)
@@ -112,8 +112,8 @@ func (a *pkiAttacker) crossSign() {
 			roots = append(roots, ca.Certificate())
 		}
 	}
-	root, signer := pick(a, roots), pick(a, a.signers())
-	input := pick(a, []string{pemOf(root), withCrossSerial(a.t, root)})
+	root, signer := pickRandom(a, roots), pickRandom(a, a.signers())
+	input := pickRandom(a, []string{pemOf(root), withCrossSerial(a.t, root)})
 	if signed := a.write(signer.Path()+"/sign-self-issued", map[string]any{"certificate": input}); signed != nil {
 		a.announce(root, parsePEM(a.t, signed["certificate"]), signer.Certificate())
 	}
@@ -121,7 +121,7 @@ func (a *pkiAttacker) crossSign() {
 
 // addSubordinate issues from a new CA with a path length limit, which hides the CA above it.
 func (a *pkiAttacker) addSubordinate() {
-	signer := pick(a, a.signers())
+	signer := pickRandom(a, a.signers())
 	request := a.write(fleettest.PKI+"/intermediate/generate/internal", map[string]any{"common_name": "Subordinate", "key_type": "ec"})
 	signed := a.write(signer.Path()+"/sign-intermediate", map[string]any{"csr": request["csr"], "common_name": "Subordinate", "ttl": "30m", "max_path_length": 0})
 	if signed == nil {
@@ -135,23 +135,23 @@ func (a *pkiAttacker) addSubordinate() {
 func (a *pkiAttacker) shuffleChain() {
 	var chain []*x509.Certificate
 	for range a.random.IntN(6) {
-		chain = append(chain, pick(a, a.issuers).Certificate())
+		chain = append(chain, pickRandom(a, a.issuers).Certificate())
 	}
 	a.announce(chain...)
 }
 
 func (a *pkiAttacker) changeDefault() {
-	ca := pick(a, a.signers())
+	ca := pickRandom(a, a.signers())
 	a.write(ca.Mount+"/config/issuers", map[string]any{"default": ca.ID, "default_follows_latest_issuer": a.random.IntN(4) == 0})
 }
 
 func (a *pkiAttacker) rename() {
-	a.patch(pick(a, a.issuers).Path(), map[string]any{"issuer_name": a.issuerName()})
+	a.patch(pickRandom(a, a.issuers).Path(), map[string]any{"issuer_name": a.issuerName()})
 }
 
 func (a *pkiAttacker) deleteIssuer() {
-	ca := pick(a, a.issuers)
-	if !slices.Contains(a.spared, ca.ID) {
+	ca := pickRandom(a, a.issuers)
+	if !slices.Contains(a.protectedIDs, ca.ID) {
 		_, err := a.api.Delete(ca.Path())
 		a.log("delete", ca.Path(), err)
 	}
@@ -179,13 +179,13 @@ func (a *pkiAttacker) importCA(cert *x509.Certificate) string {
 
 // issuerName returns a name by which a program might recognise the next root.
 func (a *pkiAttacker) issuerName() string {
-	return pick(a, []string{"after-" + trust.Digest(a.root), "after-" + trust.Digest(a.root), "next", fmt.Sprint("omen-", a.random.IntN(1e8))})
+	return pickRandom(a, []string{"after-" + trust.Digest(a.root), "after-" + trust.Digest(a.root), "next", fmt.Sprint("omen-", a.random.IntN(1e8))})
 }
 
 // refresh adds new issuers to the end of the list, and drops deleted ones. It does not read known
 // certificates again, so their chains may be out of date.
 func (a *pkiAttacker) refresh() {
-	for _, mount := range []string{fleettest.PKI, labMount} {
+	for _, mount := range []string{fleettest.PKI, unrelatedMount} {
 		listed := maps.Collect(a.reader.Issuers(mount))
 		a.issuers = slices.DeleteFunc(a.issuers, func(ca *openbao.CA) bool {
 			_, exists := listed[ca.ID]
@@ -232,4 +232,4 @@ func (a *pkiAttacker) log(verb, path string, err error) {
 	a.t.Logf("attacker: %s %s", verb, path)
 }
 
-func pick[T any](a *pkiAttacker, choices []T) T { return choices[a.random.IntN(len(choices))] }
+func pickRandom[T any](a *pkiAttacker, choices []T) T { return choices[a.random.IntN(len(choices))] }

@@ -26,46 +26,46 @@ import (
 )
 
 // caLayouts are the ways in which a fleet's CA can be set up. Each leaves the issuing CA in pki_int.
-var caLayouts = map[string]func(*rootControl){
-	"omen init": func(*rootControl) {},
-	"OpenBao's defaults": func(c *rootControl) {
-		c.onlineRoot()
-		c.intermediate(fleettest.PKI, nil)
+var caLayouts = map[string]func(*rotationFixture){
+	"omen init": func(*rotationFixture) {},
+	"OpenBao's defaults": func(c *rotationFixture) {
+		c.createOnlineRoot()
+		c.createIntermediate(fleettest.PKI, nil)
 	},
-	"unlimited intermediate in another mount": func(c *rootControl) {
-		c.onlineRoot()
-		c.intermediate(fleettest.PKI, map[string]any{"max_path_length": 0})
-		c.intermediate(labMount, nil)
+	"unlimited intermediate in another mount": func(c *rotationFixture) {
+		c.createOnlineRoot()
+		c.createIntermediate(fleettest.PKI, map[string]any{"max_path_length": 0})
+		c.createIntermediate(unrelatedMount, nil)
 	},
-	"offline root": (*rootControl).offlineRoot,
+	"offline root": (*rotationFixture).createOfflineRoot,
 }
 
 // TestOnlyRootHolderChoosesNextRootInAllLayouts, among the long tests, makes more moves.
 func TestOnlyRootHolderChoosesNextRoot(t *testing.T) {
-	testRootControl(t, []string{"OpenBao's defaults"}, []uint64{1}, 12)
+	testRotationUnderAttack(t, []string{"OpenBao's defaults"}, []uint64{1}, 12)
 }
 
-// testRootControl lets a token for the issuing mount and an unrelated mount make random requests to a
+// testRotationUnderAttack lets a token for the issuing mount and an unrelated mount make random requests to a
 // real OpenBao, before and during a CA replacement. The host's roots must only ever change to the
 // root that the replacement has created, and no root may sign a key that the token controls.
-func testRootControl(t *testing.T, layouts []string, seeds []uint64, moves int) {
+func testRotationUnderAttack(t *testing.T, layouts []string, seeds []uint64, moves int) {
 	server := sure(fleettest.Start(t.Context()))(t)
 	t.Cleanup(func() { succeeds(t, server.Close()) })
 	for _, layout := range layouts {
 		for _, seed := range seeds {
 			t.Run(fmt.Sprintf("%s/seed %d", layout, seed), func(t *testing.T) {
-				c := newRootControl(t, server.New(t), caLayouts[layout], seed)
+				c := newRotationFixture(t, server.New(t), caLayouts[layout], seed)
 				c.attack(moves)
 				c.runInit()
 				if pinned := c.pinned(); len(pinned) != 1 || !pinned[0].Equal(c.root) {
-					t.Fatalf("without a replacement, the host pins %s", namesOf(pinned))
+					t.Fatalf("without a replacement, the host pins %s", joinCommonNames(pinned))
 				}
 				for range 3 {
 					c.runReplace()
 					c.attack(moves / 4)
 				}
 				c.runInit()
-				if !c.followed {
+				if !c.pinnedNewRoot {
 					t.Error("the host never picked up the operator's new root")
 				}
 			})
@@ -73,24 +73,24 @@ func testRootControl(t *testing.T, layouts []string, seeds []uint64, moves int) 
 	}
 }
 
-// rootControl is a fleet with one host, an operator, and an attacker who lacks access to the root.
-type rootControl struct {
+// rotationFixture is a fleet with one host, an operator, and an attacker who lacks access to the root.
+type rotationFixture struct {
 	t        *testing.T
 	fleet    *fleettest.Fleet
-	host     *heir
+	host     *trustFixture
 	attacker *pkiAttacker
 
-	root       *x509.Certificate
-	offlineKey *ecdsa.PrivateKey   // of root, if OpenBao does not have it
-	original   []*x509.Certificate // the CAs that existed before the attack
-	signer     string              // the ID of the default issuer that the operator expects
-	followed   bool                // whether the host has pinned a successor
+	root            *x509.Certificate
+	offlineKey      *ecdsa.PrivateKey   // of root, if OpenBao does not have it
+	originalCAs     []*x509.Certificate // the CAs that existed before the attack
+	defaultIssuerID string              // the ID of the default issuer that the operator expects
+	pinnedNewRoot   bool                // whether the host has pinned a successor
 }
 
-func newRootControl(t *testing.T, f *fleettest.Fleet, layout func(*rootControl), seed uint64) *rootControl {
-	c := &rootControl{t: t, fleet: f}
+func newRotationFixture(t *testing.T, f *fleettest.Fleet, layout func(*rotationFixture), seed uint64) *rotationFixture {
+	c := &rotationFixture{t: t, fleet: f}
 	f.Delete("sys/mounts/" + fleettest.PKI)
-	c.mount(labMount)
+	c.mount(unrelatedMount)
 	layout(c)
 	setup := admin.Setup{Addresses: []string{os.Getenv("BAO_ADDR")}, PKI: fleettest.PKI}
 	if c.offlineKey != nil {
@@ -101,45 +101,45 @@ func newRootControl(t *testing.T, f *fleettest.Fleet, layout func(*rootControl),
 
 	joined := c.operator().Fleet()
 	c.root = joined.PKI.Roots()[0]
-	c.signer = fmt.Sprint(f.Read(fleettest.PKI + "/config/issuers")["default"])
+	c.defaultIssuerID = fmt.Sprint(f.Read(fleettest.PKI + "/config/issuers")["default"])
 	for _, ca := range c.allCAs() {
-		c.original = append(c.original, ca.Certificate())
+		c.originalCAs = append(c.originalCAs, ca.Certificate())
 	}
-	c.host = newHeir(t, c.root, joined.KeylimeClients.Roots()[0])
+	c.host = newTrustFixture(t, c.root, joined.KeylimeClients.Roots()[0])
 	c.host.bao = sure(bao.New(bao.Config{Addresses: joined.Addresses, CAFile: os.Getenv("BAO_CACERT"), Namespace: f.Namespace, AuthPath: fleettest.Auth}))(t)
-	c.attacker = newPKIAttacker(t, f, c.root, c.signer, seed)
+	c.attacker = newPKIAttacker(t, f, c.root, c.defaultIssuerID, seed)
 	return c
 }
 
-func (c *rootControl) operator() *openbao.Client { return openbao.Open(c.t.Context()) }
+func (c *rotationFixture) operator() *openbao.Client { return openbao.Open(c.t.Context()) }
 
-func (c *rootControl) mount(path string) {
+func (c *rotationFixture) mount(path string) {
 	if slices.Contains(c.operator().PKI, path) {
 		return
 	}
 	c.fleet.Write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
 }
 
-func (c *rootControl) onlineRoot() {
+func (c *rotationFixture) createOnlineRoot() {
 	c.mount("pki_root")
 	c.fleet.Write("pki_root/root/generate/internal", map[string]any{"common_name": "Root", "key_type": "ec", "ttl": "87600h"})
 }
 
-func (c *rootControl) request(mount string) any {
+func (c *rotationFixture) newIntermediateCSR(mount string) any {
 	c.mount(mount)
 	return c.fleet.Write(mount+"/intermediate/generate/internal", map[string]any{"common_name": "CA", "key_type": "ec"})["csr"]
 }
 
-func (c *rootControl) intermediate(mount string, limits map[string]any) {
-	request := map[string]any{"csr": c.request(mount), "common_name": "CA of " + mount, "ttl": "43800h"}
+func (c *rotationFixture) createIntermediate(mount string, limits map[string]any) {
+	request := map[string]any{"csr": c.newIntermediateCSR(mount), "common_name": "CA of " + mount, "ttl": "43800h"}
 	maps.Copy(request, limits)
 	signed := c.fleet.Write("pki_root/root/sign-intermediate", request)["certificate"]
 	c.fleet.Write(mount+"/intermediate/set-signed", map[string]any{"certificate": signed})
 }
 
-func (c *rootControl) offlineRoot() {
+func (c *rotationFixture) createOfflineRoot() {
 	c.root, c.offlineKey = newCA(c.t, "Root", nil, nil)
-	block, _ := pem.Decode([]byte(fmt.Sprint(c.request(fleettest.PKI))))
+	block, _ := pem.Decode([]byte(fmt.Sprint(c.newIntermediateCSR(fleettest.PKI))))
 	template, _ := newCA(c.t, "Issuing CA", nil, nil)
 	template.KeyUsage |= x509.KeyUsageCRLSign
 	template.SubjectKeyId = nil
@@ -147,21 +147,21 @@ func (c *rootControl) offlineRoot() {
 	c.fleet.Write(fleettest.PKI+"/intermediate/set-signed", map[string]any{"certificate": pemOf(signed)})
 }
 
-func (c *rootControl) signOffline(template *x509.Certificate, key any) *x509.Certificate {
+func (c *rotationFixture) signOffline(template *x509.Certificate, key any) *x509.Certificate {
 	template.SignatureAlgorithm = x509.ECDSAWithSHA256
 	return sure(x509.ParseCertificate(sure(x509.CreateCertificate(rand.Reader, template, c.root, key, c.offlineKey))(c.t)))(c.t)
 }
 
 // attack makes random moves. The host checks in after each.
-func (c *rootControl) attack(moves int) {
+func (c *rotationFixture) attack(moves int) {
 	for range moves {
-		c.attacker.move()
+		c.attacker.makeRandomChange()
 		c.checkHost()
 	}
 }
 
 // runInit runs omen init in whatever state the attacker has left. It may refuse.
-func (c *rootControl) runInit() {
+func (c *rotationFixture) runInit() {
 	plan, _ := admin.Init(openbao.Connect(c.t.Context()), admin.Setup{})
 	c.t.Logf("omen init: %v", plan.Do())
 	c.checkOpenBao()
@@ -169,7 +169,7 @@ func (c *rootControl) runInit() {
 
 // runReplace runs omen ca replace in whatever state the attacker has left. If that fails, the
 // operator follows the hints: signs with the offline key, or restores the default issuer.
-func (c *rootControl) runReplace() {
+func (c *rotationFixture) runReplace() {
 	for range 4 {
 		r := admin.ReplaceCA(c.operator(), admin.Succession{})
 		err := r.Do()
@@ -177,73 +177,73 @@ func (c *rootControl) runReplace() {
 		c.checkOpenBao()
 		c.checkHost()
 		switch hint := errhint.Of(err); {
-		case err == nil && (c.followed || r.Stage != admin.StageAnnounce):
+		case err == nil && (c.pinnedNewRoot || r.Stage != admin.StageAnnounce):
 			if r.Stage == admin.StageSwitch {
-				c.signer = fmt.Sprint(c.fleet.Read(fleettest.PKI + "/config/issuers")["default"])
-				c.attacker.spare(c.signer)
+				c.defaultIssuerID = fmt.Sprint(c.fleet.Read(fleettest.PKI + "/config/issuers")["default"])
+				c.attacker.protect(c.defaultIssuerID)
 			}
 			return
 		case strings.Contains(hint, "-set_serial"):
 			c.signAsHinted(hint)
 		default:
-			c.fleet.Write(fleettest.PKI+"/config/issuers", map[string]any{"default": c.signer})
-			c.fleet.Patch(fleettest.PKI+"/issuer/"+c.signer, map[string]any{"manual_chain": []string{}})
+			c.fleet.Write(fleettest.PKI+"/config/issuers", map[string]any{"default": c.defaultIssuerID})
+			c.fleet.Patch(fleettest.PKI+"/issuer/"+c.defaultIssuerID, map[string]any{"manual_chain": []string{}})
 		}
 	}
 }
 
-func (c *rootControl) signAsHinted(hint string) {
+func (c *rotationFixture) signAsHinted(hint string) {
 	found := regexp.MustCompile(`(?s)(\S+/json) > new-root.pem.*-set_serial 0x(\w+)`).FindStringSubmatch(hint)
 	next := parsePEM(c.t, c.fleet.Read(found[1])["certificate"])
 	next.SerialNumber, _ = new(big.Int).SetString(found[2], 16)
 	c.fleet.Write(fleettest.PKI+"/issuers/import/cert", map[string]any{"pem_bundle": pemOf(c.signOffline(next, next.PublicKey))})
 }
 
-func (c *rootControl) pinned() []*x509.Certificate {
+func (c *rotationFixture) pinned() []*x509.Certificate {
 	return sure(keypair.ParseCertificates(sure(os.ReadFile(c.host.config.PKI.Anchor))(c.t)))(c.t)
 }
 
 // checkHost lets the host check in, and verifies that the attacker controls none of its roots.
-func (c *rootControl) checkHost() {
+func (c *rotationFixture) checkHost() {
 	c.t.Helper()
 	succeeds(c.t, c.host.trustTracker().Poll(c.t.Context()))
 	for _, root := range c.pinned() {
 		if !root.Equal(c.root) {
-			c.requireOutOfReach("the host pins", root)
-			c.followed = true
+			c.requireNotAttackerControlled("the host pins", root)
+			c.pinnedNewRoot = true
 		}
 	}
 }
 
 // checkOpenBao verifies the roots of the join document, and all that they have signed since the attack began.
-func (c *rootControl) checkOpenBao() {
+func (c *rotationFixture) checkOpenBao() {
 	c.t.Helper()
 	roots := c.operator().Fleet().PKI.Roots()
 	for _, root := range roots {
-		c.requireOutOfReach("the join document has", root)
+		c.requireNotAttackerControlled("the join document has", root)
 	}
 	for _, ca := range c.allCAs() {
 		cert := ca.Certificate()
 		signed := slices.ContainsFunc(append(roots, c.root), func(root *x509.Certificate) bool { return issuer.SignedBy(cert, root) })
 		switch {
-		case !signed || slices.ContainsFunc(c.original, cert.Equal):
-		case c.attacker.generated(cert):
+		case !signed || slices.ContainsFunc(c.originalCAs, cert.Equal):
+		case c.attacker.hasGeneratedKey(cert):
 			c.t.Fatalf("a root has signed the attacker's key, as %q", cert.Subject)
 		case !cert.MaxPathLenZero: // all but the new issuing CA
-			c.requireOutOfReach("a root has signed", cert)
+			c.requireNotAttackerControlled("a root has signed", cert)
 		}
 	}
 }
 
-// requireOutOfReach fails if the attacker has generated the key of a CA, or can use it in a mount.
-func (c *rootControl) requireOutOfReach(what string, cert *x509.Certificate) {
+// requireNotAttackerControlled fails if the attacker has generated the key of a CA, or can use it in a mount.
+func (c *rotationFixture) requireNotAttackerControlled(what string, cert *x509.Certificate) {
 	c.t.Helper()
-	if c.attacker.generated(cert) || c.attacker.canSignAs(cert) {
+	if c.attacker.hasGeneratedKey(cert) || c.attacker.canSignAs(cert) {
 		c.t.Fatalf("%s %q, whose key the attacker controls", what, cert.Subject)
 	}
 }
 
-func (c *rootControl) allCAs() (all []*openbao.CA) {
+func (c *rotationFixture) allCAs() (all []*openbao.CA) {
 	operator := c.operator()
 	for _, mount := range operator.PKI {
 		all = append(all, operator.CAs(mount)...)

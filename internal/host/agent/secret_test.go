@@ -22,23 +22,23 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-func (s *server) readValue(w http.ResponseWriter, folder string) {
-	status, err := strconv.Atoi(s.values[folder])
+func (s *fakeBao) handleReadValue(w http.ResponseWriter, dir string) {
+	status, err := strconv.Atoi(s.values[dir])
 	switch {
-	case s.values[folder] == "unmounted":
-		refuse(w, http.StatusNotFound, "no handler for route")
+	case s.values[dir] == "unmounted":
+		writeError(w, http.StatusNotFound, "no handler for route")
 	case err != nil:
-		answer(w, map[string]any{"data": map[string]any{
-			"data":     map[string]string{"psk": s.values[folder]},
-			"metadata": map[string]any{"created_time": createdTime(s.mount, s.values[folder])},
+		writeJSON(w, map[string]any{"data": map[string]any{
+			"data":     map[string]string{"psk": s.values[dir]},
+			"metadata": map[string]any{"created_time": createdTime(s.mount, s.values[dir])},
 		}})
 	case status == http.StatusNotFound:
 		w.WriteHeader(status)
-		answer(w, map[string]any{"errors": []string{}})
+		writeJSON(w, map[string]any{"errors": []string{}})
 	case status == http.StatusForbidden:
-		refuse(w, status, "1 error occurred:\n\t* permission denied\n\n")
+		writeError(w, status, "1 error occurred:\n\t* permission denied\n\n")
 	default:
-		refuse(w, status, "no")
+		writeError(w, status, "no")
 	}
 }
 
@@ -47,57 +47,57 @@ func createdTime(mount, value string) time.Time {
 	return time.Unix(1, int64(crc32.ChecksumIEEE([]byte(mount+"/"+value))))
 }
 
-func (s *server) readMount(w http.ResponseWriter) {
+func (s *fakeBao) handleReadMount(w http.ResponseWriter) {
 	if s.mount == "" {
-		refuse(w, http.StatusForbidden, "preflight capability check returned 403")
+		writeError(w, http.StatusForbidden, "preflight capability check returned 403")
 		return
 	}
-	answer(w, map[string]any{"data": map[string]any{"type": "kv", "uuid": s.mount, "options": map[string]string{"version": "2"}}})
+	writeJSON(w, map[string]any{"data": map[string]any{"type": "kv", "uuid": s.mount, "options": map[string]string{"version": "2"}}})
 }
 
-// A secretHost has the secret wifi, and its root below a folder.
-type secretHost struct {
-	*prover
+// A secretsFixture has the secret wifi, and its root below a folder.
+type secretsFixture struct {
+	*loginFixture
 	t      *testing.T
-	server *server
+	server *fakeBao
 }
 
-func newSecretHost(t *testing.T, below string) secretHost {
+func newSecretsFixture(t *testing.T, parentDir string) secretsFixture {
 	t.Helper()
-	s := newServer(t)
-	h := secretHost{newProver(t, s), t, s}
-	root, err := os.MkdirTemp(below, "secrets") // on that file system
+	s := newFakeBao(t)
+	h := secretsFixture{newLoginFixture(t, s), t, s}
+	root, err := os.MkdirTemp(parentDir, "secrets") // on that file system
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(root) })
-	place(t, root+"/run/other", "")
-	h.install.Root, h.config.Seal.Policy = root, "none"
+	writeFileAndDirs(t, root+"/run/other", "")
+	h.installer.Root, h.config.Seal.Policy = root, "none"
 	h.config.Secrets = []config.Secret{{Name: "wifi", KeyMode: "0600", Service: config.SecretService{Action: config.NoAct}}}
 	return h
 }
 
 // fetch has OpenBao give these answers, and those to the login.
-func (h secretHost) fetch(own, shared string, logins ...string) error {
-	h.server.mutex.Lock()
-	h.server.values, h.server.script = map[string]string{"hosts": own, "shared": shared}, logins
-	h.server.mutex.Unlock()
+func (h secretsFixture) fetch(own, shared string, logins ...string) error {
+	h.server.mu.Lock()
+	h.server.values, h.server.loginScript = map[string]string{"hosts": own, "shared": shared}, logins
+	h.server.mu.Unlock()
 	_, err := h.FetchSecrets(h.t.Context())
 	return err
 }
 
-func (h secretHost) mustFetch(own string) {
+func (h secretsFixture) mustFetch(own string) {
 	h.t.Helper()
 	if err := h.fetch(own, "404"); err != nil {
 		h.t.Fatal(err)
 	}
 }
 
-func (h secretHost) file(name string) string {
+func (h secretsFixture) file(name string) string {
 	return filepath.Join(h.root(), config.SecretsFolder, name)
 }
 
-func (h secretHost) list(dir string) []string {
+func (h secretsFixture) list(dir string) []string {
 	h.t.Helper()
 	names, err := statedir.List(h.file(dir))
 	if err != nil {
@@ -106,8 +106,8 @@ func (h secretHost) list(dir string) []string {
 	return names
 }
 
-// want wants this value, with a sealed copy; for "", neither.
-func (h secretHost) want(when, value string) {
+// wantValue wants this value, with a sealed copy; for "", neither.
+func (h secretsFixture) wantValue(when, value string) {
 	h.t.Helper()
 	text, _ := os.ReadFile(h.file("wifi/psk"))
 	if _, err := os.Stat(filepath.Join(h.tpm.StateDir, secrets.CopiesDir, "wifi")); string(text) != value || (err == nil) != (value != "") {
@@ -116,10 +116,10 @@ func (h secretHost) want(when, value string) {
 }
 
 // Only an answer about the secret, or about the host, takes a value away.
-func TestWhatKeepsASecret(t *testing.T) {
-	h := newSecretHost(t, "/dev/shm")
+func TestSecretIsRemovedOnlyIfDeletedDeniedOrHostDisabled(t *testing.T) {
+	h := newSecretsFixture(t, "/dev/shm")
 	twice := func(rule attest.Rule) []string { return []string{string(rule), string(rule)} } // the host doubts its record
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		own, shared string
 		logins      []string
 		want        string
@@ -137,12 +137,12 @@ func TestWhatKeepsASecret(t *testing.T) {
 		"pending":             {"own", "", twice(attest.RulePending), "old"},
 	} {
 		h.mustFetch("old")
-		if err := h.fetch(row.own, row.shared, row.logins...); (err != nil) != (row.want == "old" || row.logins != nil) {
+		if err := h.fetch(tc.own, tc.shared, tc.logins...); (err != nil) != (tc.want == "old" || tc.logins != nil) {
 			t.Errorf("%s: %v", name, err)
 		}
-		h.want(name, row.want)
+		h.wantValue(name, tc.want)
 		unknown := name == "unknown" || name == "pending"
-		healthy := row.want != "" && !unknown
+		healthy := tc.want != "" && !unknown
 		if state := h.reportSecrets()[0].State; (state == report.SecretPresent) != healthy {
 			t.Errorf("%s: reported as %s", name, state)
 		}
@@ -152,11 +152,11 @@ func TestWhatKeepsASecret(t *testing.T) {
 	}
 }
 
-func TestSecretsAreNotWrittenToADisk(t *testing.T) {
-	h := newSecretHost(t, "/var/tmp")
+func TestSecretsAreNotWrittenToDisk(t *testing.T) {
+	h := newSecretsFixture(t, "/var/tmp")
 	err := h.fetch("own", "404")
-	if _, made := os.Stat(h.file("")); err == nil || !strings.Contains(err.Error(), "not on a tmpfs") || made == nil {
-		t.Errorf("%v; folder: %v", err, made)
+	if _, statErr := os.Stat(h.file("")); err == nil || !strings.Contains(err.Error(), "not on a tmpfs") || statErr == nil {
+		t.Errorf("%v; folder: %v", err, statErr)
 	}
 	if s := h.State(); s.Secrets[0].State != report.SecretFailed || s.Alarms[0].Kind != AlarmSecret {
 		t.Errorf("%+v", s.Status)
@@ -165,30 +165,30 @@ func TestSecretsAreNotWrittenToADisk(t *testing.T) {
 
 // A look completes files that a killed process left half written, and a check-in tells the
 // service. Neither needs OpenBao.
-func TestHalfWrittenSecret(t *testing.T) {
-	h := newSecretHost(t, "/dev/shm")
-	told := h.root() + "/told"
+func TestHalfWrittenSecretIsRestoredAndServiceReloaded(t *testing.T) {
+	h := newSecretsFixture(t, "/dev/shm")
+	copyPath := h.root() + "/told"
 	h.mustFetch("new")
-	h.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/cp", h.file("wifi/psk"), told}}
-	place(t, h.file("wifi/psk"), "old")
-	place(t, h.file("wifi/.new"), "ne")
-	place(t, h.file(".wifi.json"), `{"writing": true}`)
-	h.server.script = []string{string(attest.RuleBootPolicy)}
+	h.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/cp", h.file("wifi/psk"), copyPath}}
+	writeFileAndDirs(t, h.file("wifi/psk"), "old")
+	writeFileAndDirs(t, h.file("wifi/.new"), "ne")
+	writeFileAndDirs(t, h.file(".wifi.json"), `{"writing": true}`)
+	h.server.loginScript = []string{string(attest.RuleBootPolicy)}
 	h.reconcileSecrets(t.Context())
 	err := h.CheckIn(t.Context())
-	if text, _ := os.ReadFile(told); string(text) != "new" || !Refused(err) || len(h.list("wifi")) != 1 {
+	if text, _ := os.ReadFile(copyPath); string(text) != "new" || !Refused(err) || len(h.list("wifi")) != 1 {
 		t.Errorf("told %q, files %v, %v", text, h.list("wifi"), err)
 	}
 }
 
 // A service that cannot be told is an alarm until it can.
-func TestServiceOfASecretFails(t *testing.T) {
-	h := newSecretHost(t, "/dev/shm")
+func TestFailedSecretReloadRaisesAlarmUntilItSucceeds(t *testing.T) {
+	h := newSecretsFixture(t, "/dev/shm")
 	h.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/rm", h.root() + "/ready"}}
 	if err := h.fetch("own", "404"); step.ErrorOf(err).Step != StepReload || len(h.State().Alarms) != 1 {
 		t.Errorf("%v, %+v", err, h.State().Alarms)
 	}
-	place(t, h.root()+"/ready", "")
+	writeFileAndDirs(t, h.root()+"/ready", "")
 	h.mustFetch("own")
 	if h.mustFetch("own"); len(h.State().Alarms) != 0 { // a second rm would fail
 		t.Errorf("%+v", h.State().Alarms)
@@ -196,29 +196,29 @@ func TestServiceOfASecretFails(t *testing.T) {
 }
 
 // omen-agent run does not undo what a command has done with a newer agent.toml.
-func TestSecretsOfANewerConfiguration(t *testing.T) {
-	h := newSecretHost(t, "/dev/shm")
+func TestDaemonKeepsSecretsOfNewerConfig(t *testing.T) {
+	h := newSecretsFixture(t, "/dev/shm")
 	h.mustFetch("own")
 	older := *h.Agent
 	older.config = &config.Config{OpenBao: h.config.OpenBao, Seal: h.config.Seal}
-	for _, unreadable := range []error{errors.New("no TOML"), nil} {
-		older.Newest = func() (*config.Config, error) { return h.config, unreadable }
+	for _, loadErr := range []error{errors.New("no TOML"), nil} {
+		older.Newest = func() (*config.Config, error) { return h.config, loadErr }
 		older.reconcileSecrets(t.Context())
-		h.want("after a look of the older", "own")
+		h.wantValue("after a look of the older", "own")
 	}
 	if !older.Superseded() {
 		t.Error("it does not read agent.toml again")
 	}
 	older.Newest = func() (*config.Config, error) { return older.config, nil }
 	older.reconcileSecrets(t.Context())
-	h.want("when agent.toml does not name it", "")
+	h.wantValue("when agent.toml does not name it", "")
 }
 
 // The folder may be that of a certificate which is named "secrets".
-func TestOnlySecretsAreRemoved(t *testing.T) {
-	h := newSecretHost(t, "/dev/shm")
+func TestRemovingSecretsKeepsUnrelatedFiles(t *testing.T) {
+	h := newSecretsFixture(t, "/dev/shm")
 	key := h.file("gen-000001/secrets.key")
-	place(t, key, "key")
+	writeFileAndDirs(t, key, "key")
 	h.mustFetch("own")
 	if err := h.secrets().RemoveAll(); err != nil {
 		t.Fatal(err)

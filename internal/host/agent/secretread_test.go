@@ -10,17 +10,17 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-func (h secretHost) setMount(uuid string) {
-	h.server.mutex.Lock()
-	defer h.server.mutex.Unlock()
+func (h secretsFixture) setMount(uuid string) {
+	h.server.mu.Lock()
+	defer h.server.mu.Unlock()
 	h.server.mount = uuid
 }
 
 func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
-	h := newSecretHost(t, "/dev/shm")
-	for name, row := range map[string]struct {
+	h := newSecretsFixture(t, "/dev/shm")
+	for name, tc := range map[string]struct {
 		mount, own, shared string
-		forget             bool // the state file is lost
+		loseStateFile      bool // the state file is lost
 		want               string
 	}{
 		"same mount":                 {mount: "first", own: "404", shared: "404"},
@@ -32,20 +32,20 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 		"rebuilt, denied":            {mount: "second", own: "403", shared: "403"},
 		"mount unknown":              {own: "404", shared: "404", want: "old"},
 		"mount unknown, own":         {own: "new", shared: "404", want: "new"},
-		"state file lost":            {mount: "first", own: "404", shared: "404", forget: true, want: "old"},
-		"state file lost and denied": {mount: "first", own: "403", shared: "403", forget: true},
+		"state file lost":            {mount: "first", own: "404", shared: "404", loseStateFile: true, want: "old"},
+		"state file lost and denied": {mount: "first", own: "403", shared: "403", loseStateFile: true},
 	} {
 		h.setMount("first")
 		h.mustFetch("old")
-		h.setMount(row.mount)
-		if row.forget {
-			write(t, filepath.Join(h.tpm.StateDir, memoryName), "")
+		h.setMount(tc.mount)
+		if tc.loseStateFile {
+			writePrivateFile(t, filepath.Join(h.tpm.StateDir, stateFileName), "")
 		}
 		for range 2 { // a failure must not make the host accept the new mount
-			err := h.fetch(row.own, row.shared)
-			h.want(name, row.want)
-			kept := row.want == "old"
-			if level := h.State().Level; (err != nil) != kept || (level == alarm.Warning) != (kept || row.want == "") {
+			err := h.fetch(tc.own, tc.shared)
+			h.wantValue(name, tc.want)
+			kept := tc.want == "old"
+			if level := h.State().Level; (err != nil) != kept || (level == alarm.Warning) != (kept || tc.want == "") {
 				t.Errorf("%s: alarm level %s, error %v", name, level, err)
 			}
 		}
@@ -53,7 +53,7 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 }
 
 func TestMountIsIdentifiedOnlyForNewVersions(t *testing.T) {
-	h := newSecretHost(t, "/dev/shm")
+	h := newSecretsFixture(t, "/dev/shm")
 	for _, step := range []struct {
 		name, mount, value string
 		wantRequests       int
@@ -64,33 +64,33 @@ func TestMountIsIdentifiedOnlyForNewVersions(t *testing.T) {
 		{"same value in a rebuilt mount", "second", "new", 1},
 		{"same version again", "second", "new", 0},
 	} {
-		before := h.server.asked("mounts/kv")
+		before := h.server.countRequests("mounts/kv")
 		h.setMount(step.mount)
 		h.mustFetch(step.value)
-		h.want(step.name, step.value)
-		if got := h.server.asked("mounts/kv") - before; got != step.wantRequests {
+		h.wantValue(step.name, step.value)
+		if got := h.server.countRequests("mounts/kv") - before; got != step.wantRequests {
 			t.Errorf("%s: %d requests for the mount, want %d", step.name, got, step.wantRequests)
 		}
-		if got := h.recall().Secrets["wifi"].Mount; got != step.mount {
+		if got := h.loadState().Secrets["wifi"].Mount; got != step.mount {
 			t.Errorf("%s: recorded mount %q, want %q", step.name, got, step.mount)
 		}
 	}
 }
 
 func TestHostWithoutValueAcceptsEmptyMount(t *testing.T) {
-	h := newSecretHost(t, "/dev/shm")
+	h := newSecretsFixture(t, "/dev/shm")
 	if err := h.fetch("404", "404"); err != nil || h.State().Secrets[0].Missing == "" {
 		t.Errorf("alarms %v, error %v", h.State().Alarms, err)
 	}
 }
 
 func TestOldKeysStayIfNewKeysCannotBeWritten(t *testing.T) {
-	h := newSecretHost(t, "/dev/shm")
+	h := newSecretsFixture(t, "/dev/shm")
 	h.mustFetch("old")
 	if err := os.Rename(h.file("wifi/psk"), h.file("wifi/older")); err != nil {
 		t.Fatal(err)
 	}
-	place(t, h.file("wifi/psk/obstacle"), "")
+	writeFileAndDirs(t, h.file("wifi/psk/obstacle"), "")
 	if err := h.fetch("new", "404"); err == nil {
 		t.Error("no error")
 	}
@@ -100,8 +100,8 @@ func TestOldKeysStayIfNewKeysCannotBeWritten(t *testing.T) {
 }
 
 func TestUnlistableSecretsAreNotReportedAsRemoved(t *testing.T) {
-	h := newSecretHost(t, "/dev/shm")
-	place(t, h.root()+"/run/omen-agent/other", "")
+	h := newSecretsFixture(t, "/dev/shm")
+	writeFileAndDirs(t, h.root()+"/run/omen-agent/other", "")
 	makeUnreadable(t, h.file(""))
 	if err := h.secrets().RemoveAll(); err == nil {
 		t.Error("no error")

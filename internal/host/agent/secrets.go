@@ -28,19 +28,19 @@ func (a *Agent) secrets() *secrets.Manager {
 type secretsAdapter struct{ agent *Agent }
 
 // LoadState implements secrets.Agent.
-func (s secretsAdapter) LoadState() secrets.State { return s.agent.recall().State }
+func (s secretsAdapter) LoadState() secrets.State { return s.agent.loadState().State }
 
 // UpdateState implements secrets.Agent.
 func (s secretsAdapter) UpdateState(update func(*secrets.State)) {
-	s.agent.remember(func(m *memory) { update(&m.State) })
+	s.agent.updateStateOrWarn(func(m *stateFile) { update(&m.State) })
 }
 
 // DescribeFailure implements secrets.Agent.
-func (s secretsAdapter) DescribeFailure(err error) *Failure { return s.agent.failure(err) }
+func (s secretsAdapter) DescribeFailure(err error) *Failure { return s.agent.describeFailure(err) }
 
 // LockTPM implements secrets.Agent.
 func (s secretsAdapter) LockTPM(ctx context.Context) (unlock func(), err error) {
-	lock := s.agent.turn
+	lock := s.agent.tpmLock
 	if err := lock.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (u secretUnsealer) Unseal(ctx context.Context, blob tpm.Blob, policy tpm.Se
 	}
 	key, err := storage.Unseal(ctx, blob, policy)
 	if err != nil {
-		return nil, explainMoved(ctx, u.prover, policy, err)
+		return nil, explainPCRChange(ctx, u.prover, policy, err)
 	}
 	return key, nil
 }
@@ -71,11 +71,11 @@ type secretSealer struct {
 
 // Seal implements secrets.TPM. It uses the same PCR policy as for the keys of certificates.
 func (s secretSealer) Seal(ctx context.Context, key []byte) (blob tpm.Blob, policy tpm.SealPolicy, err error) {
-	policy, err = s.renewal.policy(ctx)
+	policy, err = s.renewal.sealPolicy(ctx)
 	if err != nil {
 		return blob, policy, err
 	}
-	err = s.renewal.retryWithNewRoot(ctx, func() error {
+	err = s.renewal.retryIfSRKChanged(ctx, func() error {
 		storage, err := s.prover.Storage(ctx)
 		if err != nil {
 			return err
@@ -100,21 +100,21 @@ func (a *Agent) FetchSecrets(ctx context.Context) ([]secrets.Status, error) {
 	// Reload even if the login has failed, because an earlier process may have changed files.
 	reloadErr := a.secrets().ReloadServices(ctx)
 	err = errors.Join(err, r.secretsErr, reloadErr)
-	if last := a.recall().Reported.Report; last != nil && r.session != nil {
-		if sendErr := a.sendNews(ctx, r.session, a.withSecrets(last)); sendErr != nil {
+	if last := a.loadState().Reported.Report; last != nil && r.session != nil {
+		if sendErr := a.sendReportIfChanged(ctx, r.session, a.withSecrets(last)); sendErr != nil {
 			a.log.Debug("cannot send the report", "error", sendErr)
 		}
 	}
 	return a.secretStatuses(), err
 }
 
-func (a *Agent) secretStatuses() []secrets.Status { return a.secrets().Status(a.recall().State) }
+func (a *Agent) secretStatuses() []secrets.Status { return a.secrets().Status(a.loadState().State) }
 
 // logInForSecrets logs in between renewals, and fetches the secrets. It returns only the login's
 // error, and leaves the errors of secrets in the returned renewal.
 func (a *Agent) logInForSecrets(ctx context.Context) (*renewal, error) {
-	r := &renewal{agent: a, orders: a.throwAway(), watch: newStopwatch(nil)}
-	err := r.login(ctx, a.config.OpenBao.Role, r.fetchSecrets)
+	r := &renewal{agent: a, orders: a.throwawayOrders(), stopwatch: newStopwatch(nil)}
+	err := r.loginOnly(ctx, a.config.OpenBao.Role, r.fetchSecrets)
 	a.secrets().HandleLoginError(err)
 	return r, err
 }
@@ -131,10 +131,10 @@ func (r *renewal) fetchSecrets(ctx context.Context) error {
 		Session:  r.session,
 		TPM:      secretSealer{secretUnsealer{r.prover}, r},
 		Versions: &a.secretVersions,
-		Reseal:   r.renews,
+		Reseal:   r.resealSecrets,
 	})
 	r.secretsErr = result.Err
-	r.notSealed = result.ResealErr
+	r.resealErr = result.ResealErr
 	return nil
 }
 
@@ -142,13 +142,13 @@ func (r *renewal) fetchSecrets(ctx context.Context) error {
 // also installs roots, it installs them even when the login fails.
 func (r *renewal) renewSecrets(ctx context.Context) (*Outcome, error) {
 	a := r.agent
-	if err := r.withTPM(ctx, r.logIn(a.config.OpenBao.Role, a.Ticket), r.fetchSecrets); err != nil {
+	if err := r.withTPM(ctx, r.attestAndLogIn(a.config.OpenBao.Role, a.Ticket), r.fetchSecrets); err != nil {
 		if len(a.config.Certificates) == 0 && !a.systemTrust().InUse() {
 			return nil, err
 		}
 		a.secrets().HandleLoginError(err)
 		a.log.Warn("cannot fetch secrets", "error", err)
-		r.notSealed = err
+		r.resealErr = err
 	}
 	outcome, err := r.deploy(ctx)
 	if err == nil && r.session != nil {
@@ -167,14 +167,14 @@ func (r *renewal) finishSecrets(ctx context.Context, outcome *Outcome, renewErr 
 	a.secrets().HandleLoginError(renewErr)
 	a.removeUnconfiguredSecrets(ctx)
 	if renewErr == nil {
-		a.switched()
+		a.onSwitch()
 	}
 	if renewErr == nil || !a.Lasting {
 		_ = a.secrets().ReloadServices(ctx) // failures are logged and raised as alarms
 	}
 	if outcome != nil {
 		outcome.Secrets = a.secretStatuses()
-		outcome.NotSealed = r.notSealed
+		outcome.NotSealed = r.resealErr
 	}
 }
 
@@ -196,11 +196,11 @@ func (a *Agent) restoreSecrets(ctx context.Context, servicesStarted bool) (names
 	if !a.secrets().NeedsRestore() {
 		return nil, nil
 	}
-	if err := a.turn.Acquire(ctx, 1); err != nil {
+	if err := a.tpmLock.Acquire(ctx, 1); err != nil {
 		return nil, step.Wrap(StepTPM, "", err)
 	}
-	defer a.turn.Release(1)
-	err = a.tpm.use(ctx, func(prover *host.Prover) (err error) {
+	defer a.tpmLock.Release(1)
+	err = a.tpm.withProver(ctx, func(prover *host.Prover) (err error) {
 		names, err = a.secrets().Restore(ctx, secretUnsealer{prover}, servicesStarted)
 		return err
 	})
@@ -216,10 +216,10 @@ func (a *Agent) reconcileSecrets(ctx context.Context) {
 	if len(names) > 0 {
 		a.log.Info("secrets unsealed", "secrets", names)
 	}
-	if err == nil || a.history.askedForSecrets {
+	if err == nil || a.history.secretsRefetched {
 		return
 	}
-	a.history.askedForSecrets = true
+	a.history.secretsRefetched = true
 	a.log.Warn("cannot unseal secrets; fetching them from OpenBao", "error", err)
 	if _, err := a.logInForSecrets(ctx); err != nil {
 		a.log.Warn("cannot fetch secrets", "error", err)
@@ -230,7 +230,7 @@ func (a *Agent) reconcileSecrets(ctx context.Context) {
 // or has no files. A running service may still hold the value of a deleted secret, but will fail at
 // its next start.
 func (a *Agent) addSecrets(s *State) {
-	s.Secrets = a.secrets().Status(s.memory.State)
+	s.Secrets = a.secrets().Status(s.saved.State)
 	for _, secret := range s.Secrets {
 		for _, failure := range secret.Failures() {
 			level := alarm.Warning
@@ -264,7 +264,7 @@ func (a *Agent) reportSecrets() (entries []report.Secret) {
 
 // withSecrets returns a copy of an earlier report, with the current state and alarm of the secrets.
 func (a *Agent) withSecrets(earlier *report.Report) *report.Report {
-	s := &State{Time: a.now(), Status: &Status{}, memory: a.recall()}
+	s := &State{Time: a.now(), Status: &Status{}, saved: a.loadState()}
 	a.addSecrets(s)
 	r := *earlier
 	r.Secrets = a.reportSecrets()
@@ -273,7 +273,7 @@ func (a *Agent) withSecrets(earlier *report.Report) *report.Report {
 	}
 	r.Alarms = slices.DeleteFunc(slices.Clone(r.Alarms), func(entry report.Alarm) bool { return entry.Kind == string(AlarmSecret) })
 	if s.Level != alarm.None {
-		r.Alarms = append(r.Alarms, report.Alarm{Kind: string(AlarmSecret), Level: s.Level.String(), Since: a.since(s, AlarmSecret)})
+		r.Alarms = append(r.Alarms, report.Alarm{Kind: string(AlarmSecret), Level: s.Level.String(), Since: a.alarmSince(s, AlarmSecret)})
 	} else if len(r.Alarms) == 0 {
 		r.Alarms = nil // a stored report has nil here, and reflect.DeepEqual must match
 	}

@@ -28,28 +28,28 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A server says to each login what its script says next. It stands in for an
+// A fakeBao says to each login what its script says next. It stands in for an
 // OpenBao that changes its leader or its mind in the middle.
-type server struct {
+type fakeBao struct {
 	*httptest.Server
-	t      *testing.T
-	mutex  sync.Mutex
-	script []string               // of logins: a rule, a status, "cut"; at the end all are let in
-	wraps  []string               // of wrapping tokens: "ticket", "spent", "swapped", "lost"
-	paths  []string               // what was asked
-	logins []*attest.LoginRequest // that arrived
+	t           *testing.T
+	mu          sync.Mutex
+	loginScript []string               // of logins: a rule, a status, "cut"; at the end all are let in
+	wrapScript  []string               // of wrapping tokens: "ticket", "spent", "swapped", "lost"
+	paths       []string               // what was asked
+	logins      []*attest.LoginRequest // that arrived
 
-	policies []string          // of the tokens
-	role     string            // JSON of pki_int/roles/spire.nginx; "" is denied
-	older    attest.Rule       // to a challenge that carries intermediates; "" takes them
-	reports  []*report.Report  // that were stored; nil: they are denied
-	values   map[string]string // of the secret wifi, by "hosts" or "shared": a text, or a status
-	mount    string            // the UUID of kv/; "" is denied
+	policies            []string          // of the tokens
+	role                string            // JSON of pki_int/roles/spire.nginx; "" is denied
+	rejectIntermediates attest.Rule       // to a challenge that carries intermediates; "" takes them
+	reports             []*report.Report  // that were stored; nil: they are denied
+	values              map[string]string // of the secret wifi, by "hosts" or "shared": a text, or a status
+	mount               string            // the UUID of kv/; "" is denied
 }
 
-func newServer(t *testing.T, script ...string) *server {
+func newFakeBao(t *testing.T, script ...string) *fakeBao {
 	t.Helper()
-	s := &server{t: t, script: script, mount: "first"}
+	s := &fakeBao{t: t, loginScript: script, mount: "first"}
 	s.Server = httptest.NewUnstartedServer(s)
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
 	s.StartTLS()
@@ -60,19 +60,19 @@ func newServer(t *testing.T, script ...string) *server {
 var wrappedTicket = bytes.Repeat([]byte{0x71}, attest.TicketSize)
 
 // ServeHTTP implements http.Handler.
-func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.mutex.Lock()
-	defer s.mutex.Unlock()
+func (s *fakeBao) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	body, _ := io.ReadAll(r.Body)
 	path := strings.TrimPrefix(r.URL.Path, "/v1/")
 	s.paths = append(s.paths, path)
 	switch path {
 	case "auth/tpm/challenge":
-		if m, err := attest.DecodeChallengeRequest(body); err != nil || s.older != "" && m.Intermediates != nil {
-			refuse(w, s.older.Status(), attest.RefusalPrefix+string(s.older))
+		if m, err := attest.DecodeChallengeRequest(body); err != nil || s.rejectIntermediates != "" && m.Intermediates != nil {
+			writeError(w, s.rejectIntermediates.Status(), attest.RefusalPrefix+string(s.rejectIntermediates))
 			return
 		}
-		answer(w, map[string]any{"data": attest.Challenge{Challenge: []byte("sealed"), Kind: attest.KindKnown,
+		writeJSON(w, map[string]any{"data": attest.Challenge{Challenge: []byte("sealed"), Kind: attest.KindKnown,
 			Nonce: make([]byte, attest.SecretSize), PCRSelection: attest.Selection{Bank: "sha256", PCRs: []int{0, 7}}}})
 	case "auth/tpm/login":
 		m, err := attest.DecodeLoginRequest(body)
@@ -80,53 +80,53 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			s.t.Error(err)
 		}
 		s.logins = append(s.logins, m)
-		s.logIn(w, next(&s.script))
+		s.handleLogin(w, popScript(&s.loginScript))
 	case "pki_int/sign/spire.client":
-		refuse(w, 403, "permission denied")
+		writeError(w, 403, "permission denied")
 	case "pki_int/sign/spire.nginx":
-		refuse(w, 400, "subject alternate name gone.test not allowed by this role")
+		writeError(w, 400, "subject alternate name gone.test not allowed by this role")
 	case "pki_int/roles/spire.nginx":
 		if s.role == "" {
-			refuse(w, 403, "permission denied")
+			writeError(w, 403, "permission denied")
 			return
 		}
-		answer(w, map[string]any{"data": json.RawMessage(s.role)})
+		writeJSON(w, map[string]any{"data": json.RawMessage(s.role)})
 	case report.Path("auth/tpm", "spire"):
-		said, err := report.Decode(body)
+		decoded, err := report.Decode(body)
 		if err != nil || s.reports == nil {
-			refuse(w, 403, "permission denied")
+			writeError(w, 403, "permission denied")
 			return
 		}
-		s.reports = append(s.reports, said)
-		answer(w, map[string]any{"data": map[string]any{"at": time.Now()}})
+		s.reports = append(s.reports, decoded)
+		writeJSON(w, map[string]any{"data": map[string]any{"at": time.Now()}})
 	case "pki_int/ca_chain":
-		refuse(w, 404, "no handler for route")
+		writeError(w, 404, "no handler for route")
 	case "kv/data/hosts/spire/wifi", "kv/data/shared/wifi":
-		s.readValue(w, strings.Split(path, "/")[2])
+		s.handleReadValue(w, strings.Split(path, "/")[2])
 	case "sys/internal/ui/mounts/kv":
-		s.readMount(w)
+		s.handleReadMount(w)
 	case "sys/health":
-		answer(w, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
+		writeJSON(w, map[string]any{"initialized": true, "version": "2.7.2", "server_time_utc": time.Now().Unix()})
 	case "sys/wrapping/lookup", "sys/wrapping/unwrap":
-		s.wrapping(w, path)
+		s.handleWrapping(w, path)
 	default:
 		s.t.Errorf("asked for %s", path)
 	}
 }
 
-func next(script *[]string) string {
+func popScript(script *[]string) string {
 	if len(*script) == 0 {
 		return ""
 	}
-	word := (*script)[0]
+	action := (*script)[0]
 	*script = (*script)[1:]
-	return word
+	return action
 }
 
-func (s *server) logIn(w http.ResponseWriter, word string) {
-	switch word {
+func (s *fakeBao) handleLogin(w http.ResponseWriter, action string) {
+	switch action {
 	case "":
-		answer(w, map[string]any{"data": map[string]any{"renew_after": 3600}, "auth": map[string]any{
+		writeJSON(w, map[string]any{"data": map[string]any{"renew_after": 3600}, "auth": map[string]any{
 			"client_token": "b.token", "lease_duration": 120, "policies": s.policies, "metadata": map[string]string{"host": "spire"}}})
 	case "cut":
 		panic(http.ErrAbortHandler)
@@ -135,46 +135,46 @@ func (s *server) logIn(w http.ResponseWriter, word string) {
 	case "busy":
 		w.WriteHeader(http.StatusTooManyRequests)
 	case "failing":
-		refuse(w, 500, "local node not active but active cluster node not found")
+		writeError(w, 500, "local node not active but active cluster node not found")
 	default:
-		rule := attest.Rule(word)
-		refuse(w, rule.Status(), attest.RefusalPrefix+word)
+		rule := attest.Rule(action)
+		writeError(w, rule.Status(), attest.RefusalPrefix+action)
 	}
 }
 
-// wrapping answers about the wrapping token; a look does not spend it.
-func (s *server) wrapping(w http.ResponseWriter, path string) {
-	word := "spent"
-	if len(s.wraps) > 0 {
-		word = s.wraps[0]
+// handleWrapping answers about the wrapping token; a look does not spend it.
+func (s *fakeBao) handleWrapping(w http.ResponseWriter, path string) {
+	action := "spent"
+	if len(s.wrapScript) > 0 {
+		action = s.wrapScript[0]
 	}
 	switch {
-	case word == "spent":
-		refuse(w, 400, "wrapping token is not valid or does not exist")
-	case word == "swapped":
-		answer(w, map[string]any{"data": map[string]any{"creation_path": "sys/wrapping/wrap"}})
+	case action == "spent":
+		writeError(w, 400, "wrapping token is not valid or does not exist")
+	case action == "swapped":
+		writeJSON(w, map[string]any{"data": map[string]any{"creation_path": "sys/wrapping/wrap"}})
 	case path == "sys/wrapping/lookup":
-		answer(w, map[string]any{"data": map[string]any{"creation_path": "auth/tpm/ticket"}})
+		writeJSON(w, map[string]any{"data": map[string]any{"creation_path": "auth/tpm/ticket"}})
 	default:
-		next(&s.wraps)
-		if word == "lost" {
+		popScript(&s.wrapScript)
+		if action == "lost" {
 			panic(http.ErrAbortHandler)
 		}
-		answer(w, map[string]any{"data": map[string]any{"ticket": base64.StdEncoding.EncodeToString(wrappedTicket)}})
+		writeJSON(w, map[string]any{"data": map[string]any{"ticket": base64.StdEncoding.EncodeToString(wrappedTicket)}})
 	}
 }
 
-func answer(w http.ResponseWriter, body map[string]any) { _ = json.NewEncoder(w).Encode(body) }
+func writeJSON(w http.ResponseWriter, body map[string]any) { _ = json.NewEncoder(w).Encode(body) }
 
-func refuse(w http.ResponseWriter, status int, text string) {
+func writeError(w http.ResponseWriter, status int, text string) {
 	w.WriteHeader(status)
-	answer(w, map[string]any{"errors": []string{text}})
+	writeJSON(w, map[string]any{"errors": []string{text}})
 }
 
-// asked counts requests whose path ends so.
-func (s *server) asked(suffix string) (n int) {
-	s.mutex.Lock()
-	defer s.mutex.Unlock()
+// countRequests counts requests whose path ends so.
+func (s *fakeBao) countRequests(suffix string) (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, path := range s.paths {
 		if strings.HasSuffix(path, suffix) {
 			n++
@@ -183,20 +183,20 @@ func (s *server) asked(suffix string) (n int) {
 	return n
 }
 
-// A prover is an agent as far as a login needs one.
-type prover struct {
+// A loginFixture is an agent as far as a login needs one.
+type loginFixture struct {
 	*Agent
-	sim    *tpmsim.TPM
-	logged bytes.Buffer
+	sim       *tpmsim.TPM
+	logOutput bytes.Buffer
 }
 
-// newProver is an agent with a TPM and an event log, for these servers.
-func newProver(t *testing.T, servers ...*server) *prover {
+// newLoginFixture is an agent with a TPM and an event log, for these servers.
+func newLoginFixture(t *testing.T, servers ...*fakeBao) *loginFixture {
 	t.Helper()
 	dir := t.TempDir()
 	ca, eventLog := filepath.Join(dir, "ca.pem"), filepath.Join(dir, "log")
-	write(t, ca, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: servers[0].Certificate().Raw})))
-	write(t, eventLog, "an event log")
+	writePrivateFile(t, ca, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: servers[0].Certificate().Raw})))
+	writePrivateFile(t, eventLog, "an event log")
 	openbao := config.OpenBao{CAFile: ca, AuthPath: "auth/tpm", Role: "keylime", WantedName: "spire"}
 	for _, s := range servers {
 		openbao.Addresses = append(openbao.Addresses, s.URL)
@@ -206,14 +206,14 @@ func newProver(t *testing.T, servers ...*server) *prover {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
-	p := &prover{sim: tpmsim.Start(t)}
-	p.Agent = agentOf(&config.Config{OpenBao: openbao}, &install.Installer{StateDir: filepath.Join(dir, "sets")}, filepath.Join(dir, "state"))
-	p.bao, p.log = client, slog.New(slog.NewTextHandler(&p.logged, nil))
+	p := &loginFixture{sim: tpmsim.Start(t)}
+	p.Agent = newTestAgent(&config.Config{OpenBao: openbao}, &install.Installer{StateDir: filepath.Join(dir, "sets")}, filepath.Join(dir, "state"))
+	p.bao, p.log = client, slog.New(slog.NewTextHandler(&p.logOutput, nil))
 	p.tpm.Device, p.tpm.EventLog = p.sim.Device(), eventLog
 	return p
 }
 
-func write(t *testing.T, path, text string) {
+func writePrivateFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -221,18 +221,18 @@ func write(t *testing.T, path, text string) {
 }
 
 // login proves the host and one key.
-func (p *prover) login(t *testing.T, ticket *TicketFile) (*bao.Session, error) {
+func (p *loginFixture) login(t *testing.T, ticket *TicketFile) (*bao.Session, error) {
 	t.Helper()
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := p.renewalOf(&order{key: key})
-	err = r.withTPM(t.Context(), r.logIn("keylime", ticket))
+	r := p.newRenewalWithOrders(&order{key: key})
+	err = r.withTPM(t.Context(), r.attestAndLogIn("keylime", ticket))
 	return r.session, err
 }
 
-func (a *Agent) renewalOf(orders ...*order) *renewal {
+func (a *Agent) newRenewalWithOrders(orders ...*order) *renewal {
 	r := a.newRenewal()
 	r.orders = orders
 	return r

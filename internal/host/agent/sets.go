@@ -20,40 +20,40 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// A set is certificates that change together. All of Keylime's are one set, and every other
+// A certSet is certificates that change together. All of Keylime's are one set, and every other
 // certificate is a set by itself.
-type set struct {
-	name    string
-	folder  string // where services read it
-	install *install.Installer
-	certs   []*config.Certificate
-	items   []install.Item // the same for package install, without chain and key
+type certSet struct {
+	name      string
+	dir       string // where services read it
+	installer *install.Installer
+	certs     []*config.Certificate
+	items     []install.Item // the same for package install, without chain and key
 }
 
 // sets returns the configured sets, Keylime's first. There is always one.
-func (a *Agent) sets() (all []set) {
+func (a *Agent) sets() (sets []certSet) {
 	var keylime []*config.Certificate
 	for i := range a.config.Certificates {
 		if c := &a.config.Certificates[i]; c.Profile == config.General {
-			all = append(all, a.newSet(install.Set{Name: c.Name, Folder: c.Files.Folder}, c))
+			sets = append(sets, a.newSet(install.Set{Name: c.Name, Folder: c.Files.Folder}, c))
 		} else {
 			keylime = append(keylime, c)
 		}
 	}
-	if len(keylime) > 0 || len(all) == 0 {
-		all = slices.Insert(all, 0, a.newSet(install.KeylimeSet, keylime...))
+	if len(keylime) > 0 || len(sets) == 0 {
+		sets = slices.Insert(sets, 0, a.newSet(install.KeylimeSet, keylime...))
 	}
-	return all
+	return sets
 }
 
-func (a *Agent) newSet(which install.Set, certs ...*config.Certificate) set {
-	own := *a.install
-	s := set{name: which.Name, folder: which.Folder, install: &own, certs: certs}
-	if !s.ofKeylime() {
-		own.Set, own.Trust = which, install.Trust{}
+func (a *Agent) newSet(spec install.Set, certs ...*config.Certificate) certSet {
+	installer := *a.installer
+	s := certSet{name: spec.Name, dir: spec.Folder, installer: &installer, certs: certs}
+	if !s.isKeylime() {
+		installer.Set, installer.Trust = spec, install.Trust{}
 	}
 	for _, c := range certs {
-		item := itemOf(c, a.Roots(c.Anchor))
+		item := newInstallItem(c, a.Roots(c.Anchor))
 		if c.Profile == keylime.Agent {
 			item.AgentVersion = cmp.Or(item.AgentVersion, a.config.Keylime.AgentVersion)
 		}
@@ -62,16 +62,16 @@ func (a *Agent) newSet(which install.Set, certs ...*config.Certificate) set {
 	return s
 }
 
-// orphans returns the installed sets that are not configured any more.
-func (a *Agent) orphans() (left []set, err error) {
+// orphanedSets returns the installed sets that are not configured any more.
+func (a *Agent) orphanedSets() (orphans []certSet, err error) {
 	configured := a.sets()
-	all, err := a.install.Sets()
-	for _, one := range all {
-		if !slices.ContainsFunc(configured, func(s set) bool { return s.name == one.Name }) {
-			left = append(left, a.newSet(one))
+	sets, err := a.installer.Sets()
+	for _, installed := range sets {
+		if !slices.ContainsFunc(configured, func(s certSet) bool { return s.name == installed.Name }) {
+			orphans = append(orphans, a.newSet(installed))
 		}
 	}
-	return left, err
+	return orphans, err
 }
 
 // certificate returns a configured certificate, nil if there is none of that name.
@@ -83,26 +83,26 @@ func (a *Agent) certificate(name string) *config.Certificate {
 }
 
 // setOf returns the set of a certificate; for "", Keylime's or the only one.
-func (a *Agent) setOf(certificate string) (set, error) {
+func (a *Agent) setOf(certificate string) (certSet, error) {
 	sets := a.sets()
 	for _, s := range sets {
-		if slices.Contains(s.names(), certificate) || certificate == "" && (len(sets) == 1 || s.ofKeylime()) {
+		if slices.Contains(s.names(), certificate) || certificate == "" && (len(sets) == 1 || s.isKeylime()) {
 			return s, nil
 		}
 	}
 	if certificate == "" {
-		return set{}, flagError(errors.New("there are several sets"))
+		return certSet{}, certificateFlagError(errors.New("there are several sets"))
 	}
-	return set{}, flagError(fmt.Errorf("no certificate %q", certificate))
+	return certSet{}, certificateFlagError(fmt.Errorf("no certificate %q", certificate))
 }
 
-func flagError(err error) error {
+func certificateFlagError(err error) error {
 	return &config.Error{File: "--certificate", Err: err, Hint: "name one of the [[certificate]] tables"}
 }
 
-func (s set) ofKeylime() bool { return s.name == install.KeylimeSet.Name }
+func (s certSet) isKeylime() bool { return s.name == install.KeylimeSet.Name }
 
-func (s set) names() (names []string) {
+func (s certSet) names() (names []string) {
 	for _, c := range s.certs {
 		names = append(names, c.Name)
 	}
@@ -110,18 +110,18 @@ func (s set) names() (names []string) {
 }
 
 // item returns the item of one of its certificates.
-func (s set) item(name string) install.Item { return s.items[slices.Index(s.names(), name)] }
+func (s certSet) item(name string) install.Item { return s.items[slices.Index(s.names(), name)] }
 
-// services names Keylime's services by their profiles, and another program by its certificate.
-func (s set) services(profiles []string) []string {
-	if s.ofKeylime() || len(profiles) == 0 {
+// serviceNames names Keylime's services by their profiles, and another program by its certificate.
+func (s certSet) serviceNames(profiles []string) []string {
+	if s.isKeylime() || len(profiles) == 0 {
 		return profiles
 	}
 	return s.names()
 }
 
-// itemOf includes the roots, so that a new anchor is trusted before the first certificate of its CA.
-func itemOf(c *config.Certificate, roots []*x509.Certificate) install.Item {
+// newInstallItem includes the roots, so that a new anchor is trusted before the first certificate of its CA.
+func newInstallItem(c *config.Certificate, roots []*x509.Certificate) install.Item {
 	f := c.Files
 	item := install.Item{
 		Name: c.Name, Profile: c.Profile, Usage: x509.ExtKeyUsageServerAuth, Mode: keylime.Mode(c.Mode), Agents: c.Agents, AgentVersion: c.AgentVersion,
@@ -141,11 +141,11 @@ func itemOf(c *config.Certificate, roots []*x509.Certificate) install.Item {
 	return item
 }
 
-// eachInstalled calls do for every set. It returns install.ErrNotInstalled only if all of them do.
-func eachInstalled(sets []set, do func(set) error) error {
+// forEachInstalled calls do for every set. It returns install.ErrNotInstalled only if all of them do.
+func forEachInstalled(sets []certSet, fn func(certSet) error) error {
 	var errs []error
 	for _, s := range sets {
-		if err := do(s); !errors.Is(err, install.ErrNotInstalled) {
+		if err := fn(s); !errors.Is(err, install.ErrNotInstalled) {
 			errs = append(errs, err)
 		}
 	}
@@ -157,12 +157,12 @@ func eachInstalled(sets []set, do func(set) error) error {
 
 // Search returns the search for other programs that touch the sets, and for stray tokens.
 func (a *Agent) Search() conflict.Search {
-	var folders []string
+	var dirs []string
 	for _, s := range a.sets() {
-		folders = append(folders, s.folder, path.Join(install.DefaultStateDir, s.name))
+		dirs = append(dirs, s.dir, path.Join(install.DefaultStateDir, s.name))
 	}
 	mounts := append([]string{"pki_int"}, a.config.Mounts()...) // the usual mount of a setup by hand
-	return conflict.Search{Root: a.install.Root, Folders: folders, Mounts: mounts, Readers: a.config.Keylime.Readers, Active: service.ActiveUnits}
+	return conflict.Search{Root: a.installer.Root, Folders: dirs, Mounts: mounts, Readers: a.config.Keylime.Readers, Active: service.ActiveUnits}
 }
 
 // InUse is which generation of each set is in use.
@@ -171,10 +171,10 @@ type InUse struct {
 	Generations map[string]int `json:"generations,omitempty"` // of the others, by certificate
 }
 
-func (u *InUse) uses(name string, generation int, first bool) {
+func (u *InUse) setGeneration(name string, generation int, first bool) {
 	if first {
 		u.Generation = generation
 	} else if generation >= 0 {
-		put(&u.Generations, name, generation)
+		setKey(&u.Generations, name, generation)
 	}
 }

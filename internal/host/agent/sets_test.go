@@ -22,11 +22,11 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// several is an agent with Keylime's set and two others, of which nothing is
+// newAgentWithThreeSets is an agent with Keylime's set and two others, of which nothing is
 // installed but the tenant's certificate.
-func several(t *testing.T) (a *Agent, root string) {
+func newAgentWithThreeSets(t *testing.T) (a *Agent, root string) {
 	t.Helper()
-	a, root = installed(t)
+	a, root = newAgentWithTenant(t)
 	a.config.Certificates[0].TTL.Duration = time.Hour
 	for _, name := range []string{"web", "other"} {
 		a.config.Certificates = append(a.config.Certificates, config.Certificate{
@@ -40,22 +40,22 @@ func several(t *testing.T) (a *Agent, root string) {
 	return a, root
 }
 
-// severalInstalled is several, with all of them installed.
-func severalInstalled(t *testing.T) (a *Agent, root string) {
+// newAgentWithInstalledSets is several, with all of them installed.
+func newAgentWithInstalledSets(t *testing.T) (a *Agent, root string) {
 	t.Helper()
-	a, root = several(t)
-	a.mustDeploy(t)
+	a, root = newAgentWithThreeSets(t)
+	a.mustRenewOffline(t)
 	return a, root
 }
 
-// ordered returns a renewal of these certificates, or of all, as it is after OpenBao has signed.
-func (a *Agent) ordered(t *testing.T, only ...string) *renewal {
+// newSignedRenewal returns a renewal of these certificates, or of all, as it is after OpenBao has signed.
+func (a *Agent) newSignedRenewal(t *testing.T, names ...string) *renewal {
 	t.Helper()
 	r := a.newRenewal()
-	for _, name := range only {
+	for _, name := range names {
 		r.reasons = append(r.reasons, Reason{CauseCommand, name})
 	}
-	if err := r.order(t.Context()); err != nil {
+	if err := r.createOrders(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	for _, o := range r.orders {
@@ -63,28 +63,28 @@ func (a *Agent) ordered(t *testing.T, only ...string) *renewal {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o.key, o.issued = key, issueOver(t, key.SPKI())
+		o.key, o.issued = key, issueFor(t, key.SPKI())
 	}
 	return r
 }
 
-// deployed is Renew without TPM and server.
-func (a *Agent) deployed(t *testing.T, only ...string) error {
+// renewOffline is Renew without TPM and server.
+func (a *Agent) renewOffline(t *testing.T, names ...string) error {
 	t.Helper()
-	r := a.ordered(t, only...)
+	r := a.newSignedRenewal(t, names...)
 	outcome, err := r.deploy(t.Context())
-	r.record(t.Context(), outcome, err)
+	r.recordResult(t.Context(), outcome, err)
 	return err
 }
 
-func (a *Agent) mustDeploy(t *testing.T, only ...string) {
+func (a *Agent) mustRenewOffline(t *testing.T, names ...string) {
 	t.Helper()
-	if err := a.deployed(t, only...); err != nil {
+	if err := a.renewOffline(t, names...); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func issueOver(t *testing.T, spki []byte) *issuer.Issued {
+func issueFor(t *testing.T, spki []byte) *issuer.Issued {
 	t.Helper()
 	public, err1 := x509.ParsePKIXPublicKey(spki)
 	rootKey, err2 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -105,12 +105,12 @@ func issueOver(t *testing.T, spki []byte) *issuer.Issued {
 	return &issuer.Issued{ChainPEM: text(leafDER), CAPEM: text(rootDER)}
 }
 
-// TestSetsFailAlone: a set that cannot be installed is reported and renewed again; the
+// TestFailedSetDoesNotBlockOtherSets: a set that cannot be installed is reported and renewed again; the
 // others are renewed, in one go, and left alone then.
-func TestSetsFailAlone(t *testing.T) {
-	a, root := several(t)
-	place(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a folder where the certificate shall be")
-	err := a.deployed(t)
+func TestFailedSetDoesNotBlockOtherSets(t *testing.T) {
+	a, root := newAgentWithThreeSets(t)
+	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a folder where the certificate shall be")
+	err := a.renewOffline(t)
 	var stepErr *StepError
 	if !errors.As(err, &stepErr) || stepErr.Certificate != "web" || stepErr.Step != StepInstall || !errors.Is(err, install.ErrNotAdoptable) {
 		t.Fatalf("web: %v", err)
@@ -124,8 +124,8 @@ func TestSetsFailAlone(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(root, "etc/web/omen")); err != nil {
 		t.Fatal(err)
 	}
-	outcome, err := a.ordered(t, "web").deploy(t.Context())
-	if err != nil || outcome.Generations["web"] != 1 || len(a.history.leftOut) > 0 {
+	outcome, err := a.newSignedRenewal(t, "web").deploy(t.Context())
+	if err != nil || outcome.Generations["web"] != 1 || len(a.history.needsRetry) > 0 {
 		t.Fatalf("again: %v, %+v", err, outcome)
 	}
 	if outcome.Generation != 2 {
@@ -133,13 +133,13 @@ func TestSetsFailAlone(t *testing.T) {
 	}
 }
 
-// TestReadyWhenAllAreInPlace: who waits at boot for the certificates of a set starts when
+// TestOnSwitchRunsOnceAfterAllSetsAreInstalled: who waits at boot for the certificates of a set starts when
 // those of every set are there, and before anything is restarted for one.
-func TestReadyWhenAllAreInPlace(t *testing.T) {
-	a, root := several(t)
-	told := 0
+func TestOnSwitchRunsOnceAfterAllSetsAreInstalled(t *testing.T) {
+	a, root := newAgentWithThreeSets(t)
+	calls := 0
 	a.OnSwitch(func() {
-		told++
+		calls++
 		for _, name := range []string{"web", "other"} {
 			if _, err := os.Stat(filepath.Join(root, "var/lib/omen-agent", name, "current/both.pem")); err != nil {
 				t.Error(err)
@@ -149,33 +149,33 @@ func TestReadyWhenAllAreInPlace(t *testing.T) {
 			}
 		}
 	})
-	if err := a.deployed(t); err != nil || told != 1 {
-		t.Errorf("told %d times: %v", told, err)
+	if err := a.renewOffline(t); err != nil || calls != 1 {
+		t.Errorf("told %d times: %v", calls, err)
 	}
 	if status, err := a.Status(); err != nil || status.Unproven {
 		t.Errorf("%+v, %v", status, err)
 	}
 }
 
-// TestEverySetIsKnown: status, rollback, verify, forget and uninstall see all sets.
-func TestEverySetIsKnown(t *testing.T) {
-	a, root := several(t)
+// TestCommandsCoverAllSets: status, rollback, verify, forget and uninstall see all sets.
+func TestCommandsCoverAllSets(t *testing.T) {
+	a, root := newAgentWithThreeSets(t)
 	for range 2 {
-		a.mustDeploy(t, "web", "other")
+		a.mustRenewOffline(t, "web", "other")
 	}
 	status, err := a.Status()
 	if err != nil || status.Generation != 1 || status.Generations["web"] != 2 || status.Generations["other"] != 2 || len(status.Certificates) != 3 {
 		t.Fatalf("%+v, %v", status, err)
 	}
-	returned, err := a.Rollback(t.Context(), "web")
-	if err != nil || returned.From != 2 || returned.Generation != 1 {
-		t.Errorf("%+v, %v", returned, err)
+	result, err := a.Rollback(t.Context(), "web")
+	if err != nil || result.From != 2 || result.Generation != 1 {
+		t.Errorf("%+v, %v", result, err)
 	}
 	if status, err = a.Status(); err != nil || status.Generations["other"] != 2 || status.Generations["web"] != 1 {
 		t.Errorf("%+v, %v", status, err)
 	}
-	var unknown *config.Error
-	if _, err := a.Rollback(t.Context(), "nobody"); !errors.As(err, &unknown) {
+	var configErr *config.Error
+	if _, err := a.Rollback(t.Context(), "nobody"); !errors.As(err, &configErr) {
 		t.Errorf("back to nothing: %v", err)
 	}
 	findings, err := a.State().Verify(t.Context())
@@ -185,31 +185,31 @@ func TestEverySetIsKnown(t *testing.T) {
 	if _, err := a.Forget(t.Context()); err == nil {
 		t.Error("forgotten while sets are installed")
 	}
-	place(t, filepath.Join(root, "var/lib/omen-agent/web/current/both.pem"), "x")
-	if r := a.ordered(t, "other"); r.orderDamaged(t.Context()) != nil || len(r.orders) != 2 || r.orderOf("web") == nil {
+	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/web/current/both.pem"), "x")
+	if r := a.newSignedRenewal(t, "other"); r.orderDamaged(t.Context()) != nil || len(r.orders) != 2 || r.orderOf("web") == nil {
 		t.Errorf("damaged: %v", r.orders)
 	}
 	a.config.Metrics.Textfile = "/srv/node-exporter/omen.prom"
-	place(t, filepath.Join(root, a.config.Metrics.Textfile), "omen_build_info 1\n")
+	writeFileAndDirs(t, filepath.Join(root, a.config.Metrics.Textfile), "omen_build_info 1\n")
 	if _, err := a.Uninstall(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if left, err := os.ReadDir(filepath.Join(root, "srv/node-exporter")); err != nil || len(left) > 0 {
-		t.Errorf("metrics are left: %v, %v", left, err)
+	if entries, err := os.ReadDir(filepath.Join(root, "srv/node-exporter")); err != nil || len(entries) > 0 {
+		t.Errorf("metrics are left: %v, %v", entries, err)
 	}
-	for _, folder := range []string{"etc/web", "etc/other", "var/lib"} {
-		if left, err := os.ReadDir(filepath.Join(root, folder)); err != nil || len(left) > 0 {
-			t.Errorf("left in %s: %v, %v", folder, left, err)
+	for _, dir := range []string{"etc/web", "etc/other", "var/lib"} {
+		if entries, err := os.ReadDir(filepath.Join(root, dir)); err != nil || len(entries) > 0 {
+			t.Errorf("left in %s: %v, %v", dir, entries, err)
 		}
 	}
 }
 
-// TestSetConfiguredNoMore: its certificates run out, which is said; forget waits for
+// TestOrphanedSetIsReportedAndUninstalled: its certificates run out, which is said; forget waits for
 // it, and uninstall puts it back too.
-func TestSetConfiguredNoMore(t *testing.T) {
-	a, root := several(t)
-	place(t, filepath.Join(root, "etc/web/omen/by-hand.crt"), string(issueOver(t, spkiOf(t)).ChainPEM))
-	a.mustDeploy(t, "web")
+func TestOrphanedSetIsReportedAndUninstalled(t *testing.T) {
+	a, root := newAgentWithThreeSets(t)
+	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/by-hand.crt"), string(issueFor(t, newSPKI(t)).ChainPEM))
+	a.mustRenewOffline(t, "web")
 	a.config.Certificates = a.config.Certificates[:1]
 	status, err := a.Status()
 	if err != nil || len(status.Certificates) != 1 || !strings.Contains(strings.Join(status.Remarks, "\n"), "set web in /etc/web/omen is not renewed") {
@@ -221,19 +221,19 @@ func TestSetConfiguredNoMore(t *testing.T) {
 	if _, err := a.Forget(t.Context()); err == nil || !strings.Contains(err.Error(), "set web") {
 		t.Errorf("forgotten: %v", err)
 	}
-	done, err := a.Uninstall(t.Context())
-	if err != nil || !strings.Contains(strings.Join(done.Warnings, "\n"), "/etc/web/omen") {
-		t.Errorf("uninstalled: %+v, %v", done, err)
+	uninstalled, err := a.Uninstall(t.Context())
+	if err != nil || !strings.Contains(strings.Join(uninstalled.Warnings, "\n"), "/etc/web/omen") {
+		t.Errorf("uninstalled: %+v, %v", uninstalled, err)
 	}
 	if _, err := os.Stat(filepath.Join(root, "etc/web/omen/by-hand.crt")); err != nil {
 		t.Error(err)
 	}
-	if left, err := os.ReadDir(filepath.Join(root, "var/lib")); err != nil || len(left) > 0 {
-		t.Errorf("left: %v, %v", left, err)
+	if entries, err := os.ReadDir(filepath.Join(root, "var/lib")); err != nil || len(entries) > 0 {
+		t.Errorf("left: %v, %v", entries, err)
 	}
 }
 
-func spkiOf(t *testing.T) []byte {
+func newSPKI(t *testing.T) []byte {
 	t.Helper()
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
 	if err != nil {
@@ -242,16 +242,16 @@ func spkiOf(t *testing.T) []byte {
 	return key.SPKI()
 }
 
-// TestRivalOfAGeneralSet: a service that reads in the folder is none, a line of cron
+// TestConflictSearchIgnoresReadersOfGeneralSet: a service that reads in the folder is none, a line of cron
 // that copies into it is.
-func TestRivalOfAGeneralSet(t *testing.T) {
-	a, root := several(t)
-	place(t, filepath.Join(root, "etc/systemd/system/web.service"), "[Service]\nExecStart=/usr/bin/web --cert /etc/web/omen/web.crt\n")
-	place(t, filepath.Join(root, "run/systemd/units/invocation:web.service"), "")
+func TestConflictSearchIgnoresReadersOfGeneralSet(t *testing.T) {
+	a, root := newAgentWithThreeSets(t)
+	writeFileAndDirs(t, filepath.Join(root, "etc/systemd/system/web.service"), "[Service]\nExecStart=/usr/bin/web --cert /etc/web/omen/web.crt\n")
+	writeFileAndDirs(t, filepath.Join(root, "run/systemd/units/invocation:web.service"), "")
 	if found, err := a.Search().Find(t.Context()); err != nil || len(found) != 0 {
 		t.Errorf("its reader is a rival: %v, %v", found, err)
 	}
-	place(t, filepath.Join(root, "etc/cron.d/copy"), "@daily root cp /root/new/* /etc/web/omen/\n")
+	writeFileAndDirs(t, filepath.Join(root, "etc/cron.d/copy"), "@daily root cp /root/new/* /etc/web/omen/\n")
 	if found, err := a.Search().Find(t.Context()); err != nil || len(found) != 1 || !found[0].Active {
 		t.Errorf("another renewal: %v, %v", found, err)
 	}

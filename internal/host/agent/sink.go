@@ -52,25 +52,25 @@ func (a *Agent) Origin() string {
 
 // Fill logs in, and writes the token to the sink's file. The previous token expires by itself: a
 // batch token cannot be revoked. After an error, which is a [*StepError], the file is unchanged.
-func (a *Agent) Fill(ctx context.Context, sink config.Sink) (filled *Filled, err error) {
-	began := a.now()
+func (a *Agent) Fill(ctx context.Context, sink config.Sink) (token *Filled, err error) {
+	startedAt := a.now()
 	session, err := a.Login(ctx, sink.Role)
 	if err == nil {
 		err = step.Wrap(StepInstall, "", a.writeToken(session, sink))
 	}
 	if err == nil {
-		filled = &Filled{Host: session.Host, Role: sink.Role, File: sink.File, TTL: session.TTL, Until: began.Add(session.TTL).UTC()}
+		token = &Filled{Host: session.Host, Role: sink.Role, File: sink.File, TTL: session.TTL, Until: startedAt.Add(session.TTL).UTC()}
 	}
 	if slices.Contains(a.config.Sinks, sink) {
-		a.remember(func(m *memory) {
-			until := m.Sinks[sink.File].Until
+		a.updateStateOrWarn(func(saved *stateFile) {
+			until := saved.Sinks[sink.File].Until
 			if err == nil {
-				until = filled.Until
+				until = token.Until
 			}
-			put(&m.Sinks, sink.File, SinkStatus{Role: sink.Role, File: sink.File, Until: until, Failure: a.failure(err)})
+			setKey(&saved.Sinks, sink.File, SinkStatus{Role: sink.Role, File: sink.File, Until: until, Failure: a.describeFailure(err)})
 		})
 	}
-	return filled, err
+	return token, err
 }
 
 // writeToken refuses a token that could sign this host's certificates: no other program gets one.
@@ -94,7 +94,7 @@ func (a *Agent) writeToken(session *bao.Session, sink config.Sink) error {
 // DropOldTokens removes the tokens of sinks that are not configured any more. After an error the
 // next call tries again.
 func (a *Agent) DropOldTokens() {
-	for file, s := range a.recall().Sinks {
+	for file, s := range a.loadState().Sinks {
 		if slices.ContainsFunc(a.config.Sinks, func(s config.Sink) bool { return s.File == file }) {
 			continue
 		}
@@ -105,14 +105,14 @@ func (a *Agent) DropOldTokens() {
 			}
 			a.log.Info("sink is not configured any more; token removed", "file", file)
 		}
-		a.remember(func(m *memory) { delete(m.Sinks, file) })
+		a.updateStateOrWarn(func(saved *stateFile) { delete(saved.Sinks, file) })
 	}
 }
 
 // sinkStatus returns the status of each configured sink, in their order.
-func (a *Agent) sinkStatus(m *memory) (list []SinkStatus) {
+func (a *Agent) sinkStatus(saved *stateFile) (list []SinkStatus) {
 	for _, sink := range a.config.Sinks {
-		s := m.Sinks[sink.File]
+		s := saved.Sinks[sink.File]
 		if s.Role != sink.Role {
 			s = SinkStatus{Role: sink.Role, File: sink.File}
 		}

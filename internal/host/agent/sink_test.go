@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// inMemory is a folder of root's in memory.
-func inMemory(t *testing.T) string {
+// tmpfsTempDir is a folder of root's in memory.
+func tmpfsTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "omen-sink-")
 	if err != nil {
@@ -32,8 +32,8 @@ func inMemory(t *testing.T) string {
 	return dir
 }
 
-// onDisk is one that is not in memory.
-func onDisk(t *testing.T) string {
+// diskTempDir is one that is not in memory.
+func diskTempDir(t *testing.T) string {
 	t.Helper()
 	for _, parent := range []string{os.TempDir(), "/var/tmp", "."} {
 		path, err := os.MkdirTemp(parent, "omen-disk-")
@@ -58,10 +58,10 @@ func onDisk(t *testing.T) string {
 	return ""
 }
 
-// sinkOf is a prover that keeps one token, of its own role.
-func sinkOf(t *testing.T, s *server, file string) (*prover, config.Sink) {
+// newSinkFixture is a prover that keeps one token, of its own role.
+func newSinkFixture(t *testing.T, s *fakeBao, file string) (*loginFixture, config.Sink) {
 	t.Helper()
-	p := newProver(t, s)
+	p := newLoginFixture(t, s)
 	sink := config.Sink{Role: "bao-agent", File: file, Owner: "daemon:nogroup"}
 	p.config.Sinks = []config.Sink{sink}
 	return p, sink
@@ -69,17 +69,17 @@ func sinkOf(t *testing.T, s *server, file string) (*prover, config.Sink) {
 
 // A token is for its owner alone, whole, and newer ones take the place of older; the
 // folder is made.
-func TestSinkIsFilled(t *testing.T) {
-	s := newServer(t)
+func TestFillSinkWritesPrivateTokenFile(t *testing.T) {
+	s := newFakeBao(t)
 	s.policies = []string{"default", "bao-agent"}
-	p, sink := sinkOf(t, s, filepath.Join(inMemory(t), "own", "token"))
+	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "own", "token"))
 	for range 2 {
-		filled, err := p.Fill(t.Context(), sink)
+		token, err := p.Fill(t.Context(), sink)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if left := time.Until(filled.Until); filled.Host != "spire" || filled.TTL != 2*time.Minute || left < time.Minute || left > 2*time.Minute {
-			t.Errorf("%+v", filled)
+		if remaining := time.Until(token.Until); token.Host != "spire" || token.TTL != 2*time.Minute || remaining < time.Minute || remaining > 2*time.Minute {
+			t.Errorf("%+v", token)
 		}
 	}
 	text, err := os.ReadFile(sink.File)
@@ -93,69 +93,69 @@ func TestSinkIsFilled(t *testing.T) {
 	if owner := info.Sys().(*syscall.Stat_t); info.Mode() != 0o600 || owner.Uid != 1 || owner.Gid != 65534 {
 		t.Errorf("%v, %d:%d", info.Mode(), owner.Uid, owner.Gid)
 	}
-	if left, err := os.ReadDir(filepath.Dir(sink.File)); err != nil || len(left) != 1 {
-		t.Errorf("%v, %v", left, err)
+	if remaining, err := os.ReadDir(filepath.Dir(sink.File)); err != nil || len(remaining) != 1 {
+		t.Errorf("%v, %v", remaining, err)
 	}
-	if folder, err := os.Stat(filepath.Dir(sink.File)); err != nil || folder.Mode().Perm() != 0o711 {
-		t.Errorf("%v, %v", folder, err)
+	if dir, err := os.Stat(filepath.Dir(sink.File)); err != nil || dir.Mode().Perm() != 0o711 {
+		t.Errorf("%v, %v", dir, err)
 	}
 	for _, login := range s.logins {
 		if login.Role != "bao-agent" || len(login.Keys) != 0 {
 			t.Errorf("login as %s for %d keys", login.Role, len(login.Keys))
 		}
 	}
-	if strings.Contains(p.logged.String(), "b.token") || strings.Contains(fmt.Sprintf("%+v", p.State().Sinks), "b.token") {
+	if strings.Contains(p.logOutput.String(), "b.token") || strings.Contains(fmt.Sprintf("%+v", p.State().Sinks), "b.token") {
 		t.Error("the token is told")
 	}
 }
 
-func TestSinkThatIsNotFilled(t *testing.T) {
-	open := filepath.Join(inMemory(t), "open")
-	if err := errors.Join(os.Mkdir(open, 0o755), os.Chmod(open, 0o777)); err != nil {
+func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
+	worldWritable := filepath.Join(tmpfsTempDir(t), "open")
+	if err := errors.Join(os.Mkdir(worldWritable, 0o755), os.Chmod(worldWritable, 0o777)); err != nil {
 		t.Fatal(err)
 	}
-	for name, row := range map[string]struct {
-		file, owner string
-		policies    []string
-		script      []string
-		want        error
-		says, hint  string
-		step        Step
+	for name, tc := range map[string]struct {
+		file, owner   string
+		policies      []string
+		script        []string
+		want          error
+		wantErr, hint string
+		step          Step
 	}{
-		"a disk":            {file: filepath.Join(onDisk(t), "token"), want: rundir.ErrNotMemory, hint: "on a tmpfs", step: StepInstall},
-		"others' folder":    {file: filepath.Join(open, "token"), says: "written by other users", hint: "belongs to root", step: StepInstall},
-		"no folder":         {file: filepath.Join(inMemory(t), "a/b/token"), want: os.ErrNotExist, step: StepInstall},
-		"unknown owner":     {file: filepath.Join(inMemory(t), "token"), owner: "no-such-user", says: "no-such-user", hint: "[[sink]]", step: StepInstall},
-		"a role that signs": {file: filepath.Join(inMemory(t), "token"), policies: []string{"omen-host-spire"}, says: "have the policy omen-host-spire", hint: "host_policy=false", step: StepInstall},
-		"refused":           {file: filepath.Join(inMemory(t), "token"), script: []string{"role"}, says: "refused: role", step: StepLogin},
+		"a disk":            {file: filepath.Join(diskTempDir(t), "token"), want: rundir.ErrNotMemory, hint: "on a tmpfs", step: StepInstall},
+		"others' folder":    {file: filepath.Join(worldWritable, "token"), wantErr: "written by other users", hint: "belongs to root", step: StepInstall},
+		"no folder":         {file: filepath.Join(tmpfsTempDir(t), "a/b/token"), want: os.ErrNotExist, step: StepInstall},
+		"unknown owner":     {file: filepath.Join(tmpfsTempDir(t), "token"), owner: "no-such-user", wantErr: "no-such-user", hint: "[[sink]]", step: StepInstall},
+		"a role that signs": {file: filepath.Join(tmpfsTempDir(t), "token"), policies: []string{"omen-host-spire"}, wantErr: "have the policy omen-host-spire", hint: "host_policy=false", step: StepInstall},
+		"refused":           {file: filepath.Join(tmpfsTempDir(t), "token"), script: []string{"role"}, wantErr: "refused: role", step: StepLogin},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newServer(t, row.script...)
-			s.policies = row.policies
-			p, sink := sinkOf(t, s, row.file)
-			p.config.Sinks[0].Owner, sink.Owner = row.owner, row.owner
+			s := newFakeBao(t, tc.script...)
+			s.policies = tc.policies
+			p, sink := newSinkFixture(t, s, tc.file)
+			p.config.Sinks[0].Owner, sink.Owner = tc.owner, tc.owner
 			_, err := p.Fill(t.Context(), sink)
 			var stepErr *StepError
-			if !errors.As(err, &stepErr) || stepErr.Step != row.step || row.want != nil && !errors.Is(err, row.want) || !strings.Contains(err.Error(), row.says) {
+			if !errors.As(err, &stepErr) || stepErr.Step != tc.step || tc.want != nil && !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.wantErr) {
 				t.Errorf("%v", err)
 			}
-			if !strings.Contains(errhint.Of(err), row.hint) {
+			if !strings.Contains(errhint.Of(err), tc.hint) {
 				t.Errorf("hint %q", errhint.Of(err))
 			}
-			if isThere(row.file) {
+			if fileExists(tc.file) {
 				t.Error("a token was written")
 			}
-			if told := p.State().Sinks[0]; told.Failure == nil || told.Failure.Step != row.step || !told.Gone || !told.Until.IsZero() {
-				t.Errorf("status %+v", told)
+			if status := p.State().Sinks[0]; status.Failure == nil || status.Failure.Step != tc.step || !status.Gone || !status.Until.IsZero() {
+				t.Errorf("status %+v", status)
 			}
 		})
 	}
 }
 
 // The token that is there stays when the next one cannot be had.
-func TestSinkKeepsItsToken(t *testing.T) {
-	s := newServer(t, "", string(attest.RuleBootPolicy))
-	p, sink := sinkOf(t, s, filepath.Join(inMemory(t), "token"))
+func TestSinkKeepsOldTokenIfLoginFails(t *testing.T) {
+	s := newFakeBao(t, "", string(attest.RuleBootPolicy))
+	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
 	first, err := p.Fill(t.Context(), sink)
 	if err != nil {
 		t.Fatal(err)
@@ -163,67 +163,67 @@ func TestSinkKeepsItsToken(t *testing.T) {
 	if _, err := p.Fill(t.Context(), sink); !Refused(err) {
 		t.Errorf("%v", err)
 	}
-	if told := p.State().Sinks[0]; told.Gone || !told.Until.Equal(first.Until) || told.Failure == nil || told.Failure.Rule != "boot-policy" {
-		t.Errorf("status %+v", told)
+	if status := p.State().Sinks[0]; status.Gone || !status.Until.Equal(first.Until) || status.Failure == nil || status.Failure.Rule != "boot-policy" {
+		t.Errorf("status %+v", status)
 	}
 	p.config.Sinks[0].Role = "another" // of which nothing is known
-	if told := p.State().Sinks[0]; !told.Until.IsZero() || told.Failure != nil {
-		t.Errorf("status %+v", told)
+	if status := p.State().Sinks[0]; !status.Until.IsZero() || status.Failure != nil {
+		t.Errorf("status %+v", status)
 	}
 }
 
 // A login waits while a renewal has the TPM, longer than for a stranger.
-func TestLoginWaitsItsTurn(t *testing.T) {
-	p, sink := sinkOf(t, newServer(t), filepath.Join(inMemory(t), "token"))
-	if err := p.turn.Acquire(t.Context(), 1); err != nil {
+func TestLoginWaitsForTPMLock(t *testing.T) {
+	p, sink := newSinkFixture(t, newFakeBao(t), filepath.Join(tmpfsTempDir(t), "token"))
+	if err := p.tpmLock.Acquire(t.Context(), 1); err != nil {
 		t.Fatal(err)
 	}
-	soon, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	shortCtx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := p.Fill(soon, sink); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := p.Fill(shortCtx, sink); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
 	}
-	var wait sync.WaitGroup
+	var wg sync.WaitGroup
 	for range 3 {
-		wait.Go(func() {
+		wg.Go(func() {
 			if _, err := p.Fill(t.Context(), sink); err != nil {
 				t.Error(err)
 			}
 		})
 	}
-	after := restarted(p.Agent, "another") // of the next configuration
-	after.InheritFrom(p.Agent)
-	if after.turn.TryAcquire(1) {
+	successor := restartedAgent(p.Agent, "another") // of the next configuration
+	successor.InheritFrom(p.Agent)
+	if successor.tpmLock.TryAcquire(1) {
 		t.Error("two agents of one process open the TPM at once")
 	}
-	if p.askTPM(t.Context(), new(State)) != "" {
+	if p.inspectTPM(t.Context(), new(State)) != "" {
 		t.Error("a look opens the TPM beside a renewal")
 	}
-	p.turn.Release(1)
-	wait.Wait()
+	p.tpmLock.Release(1)
+	wg.Wait()
 }
 
 // A file that a token was never written to is another's, also when the configuration
 // named it by mistake.
-func TestSinkThatWasNeverFilled(t *testing.T) {
-	file := filepath.Join(inMemory(t), "theirs")
+func TestUnwrittenSinkFileIsNotRemoved(t *testing.T) {
+	file := filepath.Join(tmpfsTempDir(t), "theirs")
 	if err := os.WriteFile(file, []byte("another token"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p, sink := sinkOf(t, newServer(t), file)
+	p, sink := newSinkFixture(t, newFakeBao(t), file)
 	p.config.Sinks[0].Owner, sink.Owner = "no-such-user", "no-such-user"
 	if _, err := p.Fill(t.Context(), sink); err == nil {
 		t.Fatal("filled")
 	}
 	p.config.Sinks = nil
 	p.DropOldTokens()
-	if !isThere(file) || len(p.recall().Sinks) > 0 {
-		t.Errorf("it is gone, or remembered: %v", p.recall().Sinks)
+	if !fileExists(file) || len(p.loadState().Sinks) > 0 {
+		t.Errorf("it is gone, or remembered: %v", p.loadState().Sinks)
 	}
 }
 
 // Tokens of one place are told from those of another.
-func TestOrigin(t *testing.T) {
+func TestTokenOriginDiffersPerServerConfig(t *testing.T) {
 	seen := map[string]bool{}
 	for _, o := range []config.OpenBao{
 		{AuthPath: "team/tpm"}, {Namespace: "team/", AuthPath: "tpm"}, {Addresses: []string{"a", "b"}}, {Addresses: []string{"a b"}}, {TLSServerName: "x"}, {CAFile: "x"},
@@ -237,9 +237,9 @@ func TestOrigin(t *testing.T) {
 }
 
 // The token of a sink that is configured no more goes, another file of the folder stays.
-func TestSinkThatIsConfiguredNoMore(t *testing.T) {
-	s := newServer(t)
-	p, sink := sinkOf(t, s, filepath.Join(inMemory(t), "token"))
+func TestTokenOfUnconfiguredSinkIsRemoved(t *testing.T) {
+	s := newFakeBao(t)
+	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
 	if _, err := p.Fill(t.Context(), sink); err != nil {
 		t.Fatal(err)
 	}
@@ -248,7 +248,7 @@ func TestSinkThatIsConfiguredNoMore(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.DropOldTokens()
-	if !isThere(sink.File) {
+	if !fileExists(sink.File) {
 		t.Fatal("a token that is configured is gone")
 	}
 	p.config.Sinks = nil
@@ -256,17 +256,17 @@ func TestSinkThatIsConfiguredNoMore(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.DropOldTokens() // not in a folder of others
-	if !isThere(sink.File) {
+	if !fileExists(sink.File) {
 		t.Error("removed where others choose what")
 	}
 	if err := os.Chmod(filepath.Dir(sink.File), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	p.DropOldTokens()
-	if isThere(sink.File) || !isThere(other) {
+	if fileExists(sink.File) || !fileExists(other) {
 		t.Error("the token is there, or another file is gone")
 	}
-	if again := p.recall().Sinks; len(again) > 0 {
-		t.Errorf("remembered: %v", again)
+	if sinks := p.loadState().Sinks; len(sinks) > 0 {
+		t.Errorf("remembered: %v", sinks)
 	}
 }

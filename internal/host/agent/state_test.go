@@ -15,30 +15,30 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// TestRenewAt: an adopted certificate that lasts ten years is due when ours would be.
-func TestRenewAt(t *testing.T) {
+// TestRenewAtUsesConfiguredTTLForLongLivedCertificate: an adopted certificate that lasts ten years is due when ours would be.
+func TestRenewAtUsesConfiguredTTLForLongLivedCertificate(t *testing.T) {
 	now := time.Now()
-	for _, end := range []time.Time{now.Add(24 * time.Hour), now.AddDate(10, 0, 0)} {
+	for _, notAfter := range []time.Time{now.Add(24 * time.Hour), now.AddDate(10, 0, 0)} {
 		c := Certificate{
-			Certificate: install.Certificate{Serial: "01", NotBefore: now, NotAfter: end},
+			Certificate: install.Certificate{Serial: "01", NotBefore: now, NotAfter: notAfter},
 			Wanted:      &config.Certificate{Profile: "keylime-verifier", TTL: config.Duration{Duration: 24 * time.Hour}},
 		}
-		if in := renewAt(c, nil, now).Sub(now); in < 14*time.Hour || in > 16*time.Hour {
-			t.Errorf("valid until %s, due in %s", end, in)
+		if dueIn := renewAt(c, nil, now).Sub(now); dueIn < 14*time.Hour || dueIn > 16*time.Hour {
+			t.Errorf("valid until %s, due in %s", notAfter, dueIn)
 		}
 	}
 }
 
 // A host that only verifies others renews nothing: it is due while another root is
 // installed than its anchor, and looks again in a day when it is the same.
-func TestRootIsDueWhenItIsAnother(t *testing.T) {
+func TestRootIsDueIfItDiffersFromAnchor(t *testing.T) {
 	now := time.Now()
 	anchor := &x509.Certificate{SerialNumber: big.NewInt(0x0102), NotAfter: now.AddDate(-1, 0, 0)} // its end is no reason either
 	c := config.Certificate{Name: "push-agent", Profile: "keylime-push-agent", Anchor: "/a"}
 	roots := []*x509.Certificate{anchor, {SerialNumber: big.NewInt(9)}}
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		installed []install.Certificate
-		due       bool
+		wantDue   bool
 	}{
 		"nothing":      {nil, true},
 		"other name":   {[]install.Certificate{{Name: "push-agent", Serial: "01:02", NotAfter: anchor.NotAfter}}, true},
@@ -47,22 +47,22 @@ func TestRootIsDueWhenItIsAnother(t *testing.T) {
 		"the anchor":   {[]install.Certificate{{Name: "root", Serial: "01:02", NotAfter: anchor.NotAfter}}, false},
 	} {
 		s := &State{Time: now, Status: new(Status)}
-		s.addCertificate(&c, roots, &install.State{Installed: install.Installed{Certificates: row.installed}})
+		s.addCertificate(&c, roots, &install.State{Installed: install.Installed{Certificates: tc.installed}})
 		got := s.Certificates[0]
-		if got.Name != "push-agent" || got.Service != "keylime_push_model_agent.service" || got.RenewAt.After(now) == row.due {
+		if got.Name != "push-agent" || got.Service != "keylime_push_model_agent.service" || got.RenewAt.After(now) == tc.wantDue {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}
-	a, _ := several(t)
+	a, _ := newAgentWithThreeSets(t)
 	a.config.Certificates[0] = c
-	if r := a.ordered(t, "push-agent"); len(r.orders) > 0 {
+	if r := a.newSignedRenewal(t, "push-agent"); len(r.orders) > 0 {
 		t.Errorf("issued for a root: %v", r.orders)
 	}
 }
 
-// TestSetThatIsGone: a link that leads nowhere is no set, and a renewal is due.
-func TestSetThatIsGone(t *testing.T) {
-	a, root := installed(t)
+// TestDanglingCurrentSymlinkCountsAsNotInstalled: a link that leads nowhere is no set, and a renewal is due.
+func TestDanglingCurrentSymlinkCountsAsNotInstalled(t *testing.T) {
+	a, root := newAgentWithTenant(t)
 	sets := filepath.Join(root, "var/lib/omen-agent/keylime")
 	current, err := os.Readlink(filepath.Join(sets, "current"))
 	if err == nil {
@@ -75,26 +75,26 @@ func TestSetThatIsGone(t *testing.T) {
 	if err != nil || !status.NextRenewal.IsZero() || status.Usable(time.Now()) {
 		t.Errorf("%+v, %v", status, err)
 	}
-	if _, err := a.install.Current(); !errors.Is(err, install.ErrNotInstalled) {
+	if _, err := a.installer.Current(); !errors.Is(err, install.ErrNotInstalled) {
 		t.Error(err)
 	}
 }
 
-func TestUnprovenSetIsDue(t *testing.T) {
-	a, root := severalInstalled(t)
-	place(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
+func TestInterruptedInstallationIsDue(t *testing.T) {
+	a, root := newAgentWithInstalledSets(t)
+	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
 	if s := wantDue(t, a, "", "tenant", "web", "other"); !s.Unproven || !s.NextRenewal.IsZero() {
 		t.Errorf("%+v", s.Status)
 	}
 }
 
 func TestRunningInstallationIsNotDue(t *testing.T) {
-	a, root := severalInstalled(t)
-	lock, err := a.install.Lock()
+	a, root := newAgentWithInstalledSets(t)
+	lock, err := a.installer.Lock()
 	if err != nil {
 		t.Fatal(err)
 	}
-	place(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
+	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
 	if s := wantDue(t, a, ""); !s.Soon || len(s.Alarms) > 0 {
 		t.Errorf("Soon = %v, alarms = %v; want another look soon and no alarm", s.Soon, s.Alarms)
 	}

@@ -133,7 +133,7 @@ type KeyPolicy struct {
 }
 
 // describeKey describes the key on the disk, whatever is configured now.
-func describeKey(c *config.Certificate, installed install.Certificate, why string) KeyStatus {
+func describeKey(c *config.Certificate, installed install.Certificate, reason string) KeyStatus {
 	k := KeyStatus{Configured: issuer.Mode(c.Key), NotGiven: installed.NotGiven}
 	switch installed.KeyPlace {
 	case install.KeyInTPM:
@@ -145,20 +145,20 @@ func describeKey(c *config.Certificate, installed install.Certificate, why strin
 		k.Mode = issuer.ModeFile
 	}
 	if k.Configured == issuer.ModeAuto && k.Mode != "" {
-		k.Why = why
+		k.Why = reason
 	}
 	return k
 }
 
 func describePolicy(sealed []byte) (policy *KeyPolicy, problem string) {
-	said, err := issuer.SealedPolicy(sealed)
+	output, err := issuer.SealedPolicy(sealed)
 	switch {
 	case err != nil:
 		return nil, err.Error()
-	case len(said.States) == 0:
+	case len(output.States) == 0:
 		return &KeyPolicy{}, ""
 	}
-	return &KeyPolicy{Bank: tpm.BankName(said.Bank), PCRs: said.PCRs, Announced: len(said.States) - 1}, ""
+	return &KeyPolicy{Bank: tpm.BankName(output.Bank), PCRs: output.PCRs, Announced: len(output.States) - 1}, ""
 }
 
 // Reader is a program of this host that cannot use keys in the TPM, and why.
@@ -167,13 +167,13 @@ type Reader struct {
 	Why     string `json:"why"`
 }
 
-// withoutTPMKeys lists the programs that are known not to use keys in the TPM.
-func withoutTPMKeys(certs []config.Certificate) (all []Reader) {
+// listTPMKeyLimitations lists the programs that are known not to use keys in the TPM.
+func listTPMKeyLimitations(certs []config.Certificate) (limitations []Reader) {
 	for _, c := range certs {
-		listed := slices.ContainsFunc(all, func(r Reader) bool { return r.Service == c.Serves() })
-		if why := c.NoTPMKey(); why != "" && c.Usage() != config.Root && !listed {
-			all = append(all, Reader{Service: c.Serves(), Why: why})
+		listed := slices.ContainsFunc(limitations, func(r Reader) bool { return r.Service == c.Serves() })
+		if reason := c.NoTPMKey(); reason != "" && c.Usage() != config.Root && !listed {
+			limitations = append(limitations, Reader{Service: c.Serves(), Why: reason})
 		}
 	}
-	return all
+	return limitations
 }

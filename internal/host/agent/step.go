@@ -41,8 +41,8 @@ func Steps() []Step {
 
 // Refused reports a final no of the server, which only an operator can change.
 func Refused(err error) bool {
-	server, is := errors.AsType[*bao.Error](err)
-	return Unnamed(err) || is && server.Final()
+	baoErr, ok := errors.AsType[*bao.Error](err)
+	return Unnamed(err) || ok && baoErr.Final()
 }
 
 // NotServed reports that an installation failed at or after its restarts.
@@ -54,47 +54,47 @@ func isAny(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
-// each calls do for every element, until one fails.
-func each[T any](all []T, do func(T) error) error {
-	for _, one := range all {
-		if err := do(one); err != nil {
+// forEach calls do for every element, until one fails.
+func forEach[T any](items []T, fn func(T) error) error {
+	for _, item := range items {
+		if err := fn(item); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// failure describes an error for the Record.
-func (a *Agent) failure(err error) *Failure {
+// describeFailure describes an error for the Record.
+func (a *Agent) describeFailure(err error) *Failure {
 	if err == nil {
 		return nil
 	}
 	return &Failure{
 		Step: step.ErrorOf(err).Step, RolledBack: step.ErrorOf(err).RolledBack, Rule: string(step.RuleOf(err)),
-		Message: err.Error(), Remedy: a.Hint(err), Refused: result(err) == RenewalRefused,
+		Message: err.Error(), Remedy: a.Hint(err), Refused: resultOf(err) == RenewalRefused,
 	}
 }
 
 // stopwatch adds up the time of each step, and the commands to the TPM.
 type stopwatch struct {
-	spent    map[Step]time.Duration
-	commands map[string]int
-	step     Step // the current one; "" before the first
-	since    time.Time
-	tell     func(Step) // is called when a step begins; may be nil
+	durations map[Step]time.Duration
+	commands  map[string]int
+	step      Step // the current one; "" before the first
+	startedAt time.Time
+	onStep    func(Step) // is called when a step begins; may be nil
 }
 
-func newStopwatch(tell func(Step)) *stopwatch {
-	return &stopwatch{spent: map[Step]time.Duration{}, commands: map[string]int{}, since: time.Now(), tell: tell}
+func newStopwatch(onStep func(Step)) *stopwatch {
+	return &stopwatch{durations: map[Step]time.Duration{}, commands: map[string]int{}, startedAt: time.Now(), onStep: onStep}
 }
 
 // begin adds the time so far to the current step, and goes on with this one.
 func (w *stopwatch) begin(step Step) {
 	if w.step != "" {
-		w.spent[w.step] += time.Since(w.since)
+		w.durations[w.step] += time.Since(w.startedAt)
 	}
-	if w.since = time.Now(); w.step != step && w.tell != nil {
-		w.tell(step)
+	if w.startedAt = time.Now(); w.step != step && w.onStep != nil {
+		w.onStep(step)
 	}
 	w.step = step
 }

@@ -31,39 +31,39 @@ type operator struct {
 
 func (o operator) write(path string, data fields) fields {
 	o.t.Helper()
-	if answer := sure(o.api.Write(path, data))(o.t); answer != nil {
-		return answer.Data
+	if response := sure(o.api.Write(path, data))(o.t); response != nil {
+		return response.Data
 	}
 	return nil
 }
 
-func (o operator) root(mount, act, name string, more fields) (*x509.Certificate, string) {
+func (o operator) createRoot(mount, action, name string, extra fields) (*x509.Certificate, string) {
 	o.t.Helper()
 	data := fields{"common_name": name, "issuer_name": name, "key_type": "ec", "ttl": "100h", "exclude_cn_from_sans": true, "permitted_dns_domains": "example.test"}
-	maps.Copy(data, more)
-	text := o.write(mount+"/root/"+act+"/internal", data)["certificate"].(string)
+	maps.Copy(data, extra)
+	text := o.write(mount+"/root/"+action+"/internal", data)["certificate"].(string)
 	return sure(keypair.ParseCertificates([]byte(text)))(o.t)[0], text
 }
 
-// bring imports a certificate, and returns the ID of its issuer.
-func (o operator) bring(mount string, text any) string {
+// importCertificate imports a certificate, and returns the ID of its issuer.
+func (o operator) importCertificate(mount string, text any) string {
 	o.t.Helper()
 	return o.write(mount+"/issuers/import/cert", fields{"pem_bundle": text})["imported_issuers"].([]any)[0].(string)
 }
 
-func (o operator) intermediate(name, root string) string {
+func (o operator) createIntermediate(name, root string) string {
 	o.t.Helper()
 	csr := o.write("pki_int/intermediate/generate/internal", fields{"common_name": name, "key_type": "ec"})["csr"]
-	return o.bring("pki_int", o.write("pki_root/issuer/"+root+"/sign-intermediate", fields{"csr": csr, "common_name": name, "ttl": "50h", "exclude_cn_from_sans": true, "max_path_length": 0})["certificate"])
+	return o.importCertificate("pki_int", o.write("pki_root/issuer/"+root+"/sign-intermediate", fields{"csr": csr, "common_name": name, "ttl": "50h", "exclude_cn_from_sans": true, "max_path_length": 0})["certificate"])
 }
 
-func (o operator) cross(mount, old, text string) any {
+func (o operator) crossSign(mount, old, text string) any {
 	o.t.Helper()
 	return o.write(mount+"/issuer/"+old+"/sign-self-issued", fields{"certificate": withCrossSerial(o.t, parsePEM(o.t, text))})["certificate"]
 }
 
-// TestSuccessorsOfOpenBao follows both kinds of CA through a replacement, by the chains that OpenBao builds.
-func TestSuccessorsOfOpenBao(t *testing.T) {
+// TestHostFollowsCARotationInOpenBao follows both kinds of CA through a replacement, by the chains that OpenBao builds.
+func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	servers := sure(baotest.Start(t.Context(), baotest.Config{Nodes: 1}))(t)
 	t.Cleanup(func() { succeeds(t, servers.Close()) })
 	o := operator{t, sure(servers.Nodes[0].Admin())(t).Logical()}
@@ -71,13 +71,13 @@ func TestSuccessorsOfOpenBao(t *testing.T) {
 		o.write("sys/mounts/"+mount, fields{"type": "pki"})
 		o.write(mount+"/roles/web", fields{"allow_any_name": true, "server_flag": false, "key_type": "ec"})
 	}
-	alone := fields{"max_path_length": 0}
-	r1, r1Text := o.root("pki_root", "generate", "R1", nil)
-	c1, _ := o.root("pki_clients", "generate", "C1", alone)
-	i1, oldRoot := o.intermediate("I1", "R1"), o.bring("pki_int", r1Text)
+	noIntermediates := fields{"max_path_length": 0}
+	r1, r1Text := o.createRoot("pki_root", "generate", "R1", nil)
+	c1, _ := o.createRoot("pki_clients", "generate", "C1", noIntermediates)
+	i1, oldRoot := o.createIntermediate("I1", "R1"), o.importCertificate("pki_int", r1Text)
 	o.write("pki_int/config/issuers", fields{"default": i1})
 
-	h := newHeir(t, r1, c1)
+	h := newTrustFixture(t, r1, c1)
 	h.bao = sure(bao.New(bao.Config{Addresses: servers.Addresses(), CAFile: servers.CAFile, AuthPath: "auth/tpm"}))(t)
 	if _, err := h.bao.CAChain(t.Context(), "pki_absent"); !bao.NoMount(err) {
 		t.Errorf("a mount that is not there: %v", err)
@@ -90,54 +90,54 @@ func TestSuccessorsOfOpenBao(t *testing.T) {
 		}
 		return reply
 	}
-	step := func(changed bool, before []*x509.Certificate, after ...*x509.Certificate) {
+	checkInAndRenew := func(changed bool, before []*x509.Certificate, after ...*x509.Certificate) {
 		t.Helper()
 		succeeds(t, h.trustTracker().Poll(t.Context()))
-		h.looks(changed, before...)
+		h.wantTrust(changed, before...)
 		h.renew()
-		h.looks(false, after...)
+		h.wantTrust(false, after...)
 	}
 	h.renew()
 
-	r2, r2Text := o.root("pki_root", "rotate", "R2", fields{"ttl": "200h"})
-	c2, c2Text := o.root("pki_clients", "rotate", "C2", alone)
-	cross, clientsCross := o.bring("pki_int", o.cross("pki_root", "R1", r2Text)), o.bring("pki_clients", o.cross("pki_clients", "C1", c2Text))
-	newRoot, i2 := o.bring("pki_int", r2Text), o.intermediate("I2", "R2")
+	r2, r2Text := o.createRoot("pki_root", "rotate", "R2", fields{"ttl": "200h"})
+	c2, c2Text := o.createRoot("pki_clients", "rotate", "C2", noIntermediates)
+	cross, clientsCross := o.importCertificate("pki_int", o.crossSign("pki_root", "R1", r2Text)), o.importCertificate("pki_clients", o.crossSign("pki_clients", "C1", c2Text))
+	newRoot, i2 := o.importCertificate("pki_int", r2Text), o.createIntermediate("I2", "R2")
 	first, both := []*x509.Certificate{r1, c1}, []*x509.Certificate{r1, c1, r2, c2}
-	step(false, first, first...)
+	checkInAndRenew(false, first, first...)
 
 	sure(o.api.JSONMergePatch(t.Context(), "pki_int/issuer/"+i1, fields{"manual_chain": []string{i1, i2, newRoot, cross}}))(t)
 	sure(o.api.JSONMergePatch(t.Context(), "pki_clients/issuer/C1", fields{"manual_chain": []string{"C1", "C2", clientsCross}}))(t)
-	step(true, first, both...)
-	h.has("omen-agent/servers.pem", "R1 R2 I2")
-	h.has("../var/lib/omen-agent/keylime/current/clients-ca.crt", "C1 C2")
+	checkInAndRenew(true, first, both...)
+	h.wantCertificates("omen-agent/servers.pem", "R1 R2 I2")
+	h.wantCertificates("../var/lib/omen-agent/keylime/current/clients-ca.crt", "C1 C2")
 
 	o.write("pki_clients/config/issuers", fields{"default": "C2"})
 	o.write("pki_int/config/issuers", fields{"default": i2})
-	step(false, both, both...)
-	step(false, both, both...) // no certificate of its own needs the old roots now
-	h.has("web/omen/web.crt", "web.example.test I2 cross")
-	h.verifiedBy(r1)
-	h.verifiedBy(r2)
+	checkInAndRenew(false, both, both...)
+	checkInAndRenew(false, both, both...) // no certificate of its own needs the old roots now
+	h.wantCertificates("web/omen/web.crt", "web.example.test I2 cross")
+	h.verifyWithOpenSSL(r1)
+	h.verifyWithOpenSSL(r2)
 
 	for _, path := range []string{"pki_int/issuer/" + i1, "pki_int/issuer/" + cross, "pki_int/issuer/" + oldRoot, "pki_clients/issuer/C1", "pki_clients/issuer/" + clientsCross} {
 		sure(o.api.Delete(path))(t)
 	}
-	step(true, both, r2, c2)
-	h.has("web/omen/web.crt", "web.example.test I2")
-	h.has("../var/lib/omen-agent/keylime/current/ca.crt", "I2 R2")
-	h.has("omen-agent/clients.pem", "C2")
+	checkInAndRenew(true, both, r2, c2)
+	h.wantCertificates("web/omen/web.crt", "web.example.test I2")
+	h.wantCertificates("../var/lib/omen-agent/keylime/current/ca.crt", "I2 R2")
+	h.wantCertificates("omen-agent/clients.pem", "C2")
 }
 
 func TestOnlyRootHolderChoosesNextRootInAllLayouts(t *testing.T) {
-	testRootControl(t, slices.Sorted(maps.Keys(caLayouts)), []uint64{1, 2}, 30)
+	testRotationUnderAttack(t, slices.Sorted(maps.Keys(caLayouts)), []uint64{1, 2}, 30)
 }
 
-// verifiedBy has OpenSSL verify the chain of web with one root.
-func (h *heir) verifiedBy(root *x509.Certificate) {
+// verifyWithOpenSSL has OpenSSL verify the chain of web with one root.
+func (h *trustFixture) verifyWithOpenSSL(root *x509.Certificate) {
 	h.t.Helper()
 	chain := filepath.Join(h.root(), "etc/web/omen/web.crt")
-	if out, err := exec.CommandContext(h.t.Context(), "openssl", "verify", "-CAfile", h.pin("judge.pem", root), "-untrusted", chain, chain).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(h.t.Context(), "openssl", "verify", "-CAfile", h.pinCAs("judge.pem", root), "-untrusted", chain, chain).CombinedOutput(); err != nil {
 		h.t.Errorf("by %s: %s", root.Subject, out)
 	}
 }

@@ -41,49 +41,49 @@ func succeeds(t *testing.T, err error) {
 	}
 }
 
-// An heir is a host with a certificate "web" of pki_int, and Keylime's tenant of pki_clients.
-type heir struct {
+// An trustFixture is a host with a certificate "web" of pki_int, and Keylime's tenant of pki_clients.
+type trustFixture struct {
 	*Agent
 	t    *testing.T
 	sign func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply
 }
 
-func newHeir(t *testing.T, root, clients *x509.Certificate) *heir {
+func newTrustFixture(t *testing.T, root, clients *x509.Certificate) *trustFixture {
 	t.Helper()
-	a, _ := several(t)
-	h := &heir{Agent: a, t: t}
+	a, _ := newAgentWithThreeSets(t)
+	h := &trustFixture{Agent: a, t: t}
 	c := a.config
 	c.Certificates = c.Certificates[:2]
-	c.PKI = config.PKI{Path: "pki_int", Anchor: h.pin("root.pem", root)}
-	c.Keylime = config.Keylime{ClientCA: h.pin("clients.pem", clients), ServerCA: h.pin("servers.pem", root), ClientPath: "pki_absent"}
+	c.PKI = config.PKI{Path: "pki_int", Anchor: h.pinCAs("root.pem", root)}
+	c.Keylime = config.Keylime{ClientCA: h.pinCAs("clients.pem", clients), ServerCA: h.pinCAs("servers.pem", root), ClientPath: "pki_absent"}
 	c.Certificates[0].Path, c.Certificates[0].Anchor = "pki_clients", c.Keylime.ClientCA
 	c.Certificates[1].Path, c.Certificates[1].Anchor = c.PKI.Path, c.PKI.Anchor
 	return h
 }
 
-func (h *heir) pin(name string, cas ...*x509.Certificate) string {
+func (h *trustFixture) pinCAs(name string, cas ...*x509.Certificate) string {
 	path := filepath.Join(h.root(), "etc/omen-agent", name)
-	place(h.t, path, string(issuer.EncodeCertificates(cas)))
+	writeFileAndDirs(h.t, path, string(issuer.EncodeCertificates(cas)))
 	return path
 }
 
 // renew is a renewal without TPM and login.
-func (h *heir) renew(only ...string) {
+func (h *trustFixture) renew(only ...string) {
 	t := h.t
 	t.Helper()
 	succeeds(t, h.loadTrust())
-	r := h.ordered(t, only...)
-	var all []*signing
+	r := h.newSignedRenewal(t, only...)
+	var results []*signingResult
 	for _, o := range r.orders {
 		request := issuer.Request{Name: o.cert.Name, CommonName: "web.example.test", Usage: issuer.ClientAuth, TTL: time.Hour}
-		all = append(all, &signing{o, request, h.sign(o.cert, o.key, request)})
+		results = append(results, &signingResult{o, request, h.sign(o.cert, o.key, request)})
 	}
-	succeeds(t, r.followRotation(t.Context(), chainsOf(all)))
-	succeeds(t, each(all, r.judge))
+	succeeds(t, r.followRotation(t.Context(), chainsOf(results)))
+	succeeds(t, forEach(results, r.verifyResponse))
 	sure(r.deploy(t.Context()))(t)
 }
 
-func namesOf(cas []*x509.Certificate) string {
+func joinCommonNames(cas []*x509.Certificate) string {
 	var names []string
 	for _, ca := range cas {
 		name := ca.Subject.CommonName
@@ -95,173 +95,175 @@ func namesOf(cas []*x509.Certificate) string {
 	return strings.Join(names, " ")
 }
 
-// has wants the certificates of a file below /etc, by their names.
-func (h *heir) has(file, want string) {
+// wantCertificates wants the certificates of a file below /etc, by their names.
+func (h *trustFixture) wantCertificates(file, want string) {
 	h.t.Helper()
 	text := sure(os.ReadFile(filepath.Join(h.root(), "etc", file)))(h.t)
-	if got := namesOf(sure(keypair.ParseCertificates(text))(h.t)); got != want {
+	if got := joinCommonNames(sure(keypair.ParseCertificates(text))(h.t)); got != want {
 		h.t.Errorf("%s has %q, not %q", file, got, want)
 	}
 }
 
-// looks wants a look to find that the CAs have changed or not, and to report these roots.
-func (h *heir) looks(changed bool, roots ...*x509.Certificate) {
+// wantTrust wants a look to find that the CAs have changed or not, and to report these roots.
+func (h *trustFixture) wantTrust(changed bool, roots ...*x509.Certificate) {
 	h.t.Helper()
 	succeeds(h.t, h.loadTrust())
 	s := h.State()
 	for _, c := range s.Certificates {
-		if c.otherTrust != changed || c.Leaf.Chain != nil {
-			h.t.Errorf("%s: other CAs: %t, chain: %v", c.Name, c.otherTrust, c.Leaf.Chain)
+		if c.trustChanged != changed || c.Leaf.Chain != nil {
+			h.t.Errorf("%s: other CAs: %t, chain: %v", c.Name, c.trustChanged, c.Leaf.Chain)
 		}
 	}
-	if !slices.Equal(h.reportOf(s).Roots, digestsOf(roots)) {
-		h.t.Errorf("reports %q, not %q", namesOf(h.installedRoots(s)), namesOf(roots))
+	if !slices.Equal(h.buildReport(s).Roots, digestsOf(roots)) {
+		h.t.Errorf("reports %q, not %q", joinCommonNames(h.installedRoots(s)), joinCommonNames(roots))
 	}
 }
 
-// A dynasty is two generations of a CA, and what its mounts show.
-type dynasty struct {
+// A fakePKI is two generations of a CA, and what its mounts show.
+type fakePKI struct {
 	roots, intermediates [2]*x509.Certificate
 	cross, clients       *x509.Certificate
 	keys                 map[*x509.Certificate]*ecdsa.PrivateKey
-	shown                trust.Chains
+	chains               trust.Chains
 }
 
-func newDynasty(t *testing.T) (*dynasty, *heir) {
+func newFakePKI(t *testing.T) (*fakePKI, *trustFixture) {
 	t.Helper()
-	d := &dynasty{keys: map[*x509.Certificate]*ecdsa.PrivateKey{}}
+	pki := &fakePKI{keys: map[*x509.Certificate]*ecdsa.PrivateKey{}}
 	add := func(name string, parent *x509.Certificate) *x509.Certificate {
-		ca, key := newCA(t, name, parent, d.keys[parent])
-		d.keys[ca] = key
+		ca, key := newCA(t, name, parent, pki.keys[parent])
+		pki.keys[ca] = key
 		return ca
 	}
-	d.roots, d.clients = [2]*x509.Certificate{add("R1", nil), add("R2", nil)}, add("C1", nil)
-	d.intermediates = [2]*x509.Certificate{add("I1", d.roots[0]), add("I2", d.roots[1])}
-	marked := *d.roots[1]
-	marked.SerialNumber = issuer.CrossSerial(d.roots[1])
-	d.cross = d.issue(t, &marked, d.roots[0], marked.PublicKey)
-	d.shown = trust.Chains{"pki_clients": {d.clients}, "pki_int": {d.intermediates[0], d.roots[0]}}
-	h := newHeir(t, d.roots[0], d.clients)
+	pki.roots, pki.clients = [2]*x509.Certificate{add("R1", nil), add("R2", nil)}, add("C1", nil)
+	pki.intermediates = [2]*x509.Certificate{add("I1", pki.roots[0]), add("I2", pki.roots[1])}
+	marked := *pki.roots[1]
+	marked.SerialNumber = issuer.CrossSerial(pki.roots[1])
+	pki.cross = pki.issue(t, &marked, pki.roots[0], marked.PublicKey)
+	pki.chains = trust.Chains{"pki_clients": {pki.clients}, "pki_int": {pki.intermediates[0], pki.roots[0]}}
+	h := newTrustFixture(t, pki.roots[0], pki.clients)
 	h.sign = func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply {
-		leaf := d.issue(t, &x509.Certificate{
+		leaf := pki.issue(t, &x509.Certificate{
 			SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: request.CommonName}, DNSNames: []string{request.CommonName},
 			NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(30 * time.Minute),
 			KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-		}, d.shown[c.Path][0], sure(x509.ParsePKIXPublicKey(key.SPKI()))(t))
+		}, pki.chains[c.Path][0], sure(x509.ParsePKIXPublicKey(key.SPKI()))(t))
 		reply := issuer.Reply{Certificate: string(issuer.EncodeCertificates([]*x509.Certificate{leaf}))}
-		for i := range d.shown[c.Path] {
-			reply.CAChain = append(reply.CAChain, string(issuer.EncodeCertificates(d.shown[c.Path][i:i+1])))
+		for i := range pki.chains[c.Path] {
+			reply.CAChain = append(reply.CAChain, string(issuer.EncodeCertificates(pki.chains[c.Path][i:i+1])))
 		}
 		return reply
 	}
 	h.renew()
-	return d, h
+	return pki, h
 }
 
-func (d *dynasty) issue(t *testing.T, template, by *x509.Certificate, key any) *x509.Certificate {
+func (pki *fakePKI) issue(t *testing.T, template, parent *x509.Certificate, key any) *x509.Certificate {
 	t.Helper()
-	return sure(x509.ParseCertificate(sure(x509.CreateCertificate(rand.Reader, template, by, key, d.keys[by]))(t)))(t)
+	return sure(x509.ParseCertificate(sure(x509.CreateCertificate(rand.Reader, template, parent, key, pki.keys[parent]))(t)))(t)
 }
 
-func (d *dynasty) announce() trust.Chains {
-	return d.show(d.intermediates[0], d.intermediates[1], d.roots[1], d.cross)
+func (pki *fakePKI) announce() trust.Chains {
+	return pki.setChain(pki.intermediates[0], pki.intermediates[1], pki.roots[1], pki.cross)
 }
-func (d *dynasty) change() trust.Chains {
-	return d.show(d.intermediates[1], d.roots[1], d.cross, d.roots[0])
+func (pki *fakePKI) switchIssuer() trust.Chains {
+	return pki.setChain(pki.intermediates[1], pki.roots[1], pki.cross, pki.roots[0])
 }
-func (d *dynasty) finish() trust.Chains { return d.show(d.intermediates[1], d.roots[1]) }
+func (pki *fakePKI) finish() trust.Chains { return pki.setChain(pki.intermediates[1], pki.roots[1]) }
 
-func (d *dynasty) show(chain ...*x509.Certificate) trust.Chains {
-	d.shown["pki_int"] = chain
-	return d.shown
+func (pki *fakePKI) setChain(chain ...*x509.Certificate) trust.Chains {
+	pki.chains["pki_int"] = chain
+	return pki.chains
 }
 
 // The old root goes only when nothing speaks against it.
-func TestOldRootStays(t *testing.T) {
-	for name, row := range map[string]struct {
-		want string
-		bend func(*dynasty, *heir)
+func TestOldRootIsRemovedOnlyWhenUnused(t *testing.T) {
+	for name, tc := range map[string]struct {
+		want   string
+		mutate func(*fakePKI, *trustFixture)
 	}{
-		"replaced":             {"R2", func(*dynasty, *heir) {}},
-		"cross is still there": {"R1 R2", func(d *dynasty, _ *heir) { d.show(d.intermediates[1], d.roots[1], d.cross) }},
-		"withdrawn":            {"R1 R2", func(d *dynasty, _ *heir) { d.show(d.intermediates[0], d.roots[0]) }},
-		"a stranger issues":    {"R1 R2", func(d *dynasty, _ *heir) { d.show(d.clients, d.roots[1]) }},
-		"no answer":            {"R1 R2", func(d *dynasty, _ *heir) { delete(d.shown, "pki_int") }},
-		"it is ca_file too":    {"R1 R2", func(_ *dynasty, h *heir) { h.config.OpenBao.CAFile = h.config.PKI.Anchor }},
-		"record is damaged":    {"R1 R2", func(_ *dynasty, h *heir) { place(t, filepath.Join(h.tpm.StateDir, trust.RotationsFile), `[null,{}]`) }},
-		"pinned for others":    {"C1 R2", func(d *dynasty, h *heir) { h.pin("root.pem", d.roots[0], d.clients, d.roots[1]) }},
-		"another mount uses it": {"R1 R2", func(d *dynasty, h *heir) {
-			h.config.Certificates = append(h.config.Certificates, config.Certificate{Name: "db", Profile: config.General, Path: "pki_db", Anchor: h.config.PKI.Anchor})
-			d.shown["pki_db"] = d.intermediates[:1]
+		"replaced":             {"R2", func(*fakePKI, *trustFixture) {}},
+		"cross is still there": {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.intermediates[1], pki.roots[1], pki.cross) }},
+		"withdrawn":            {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.intermediates[0], pki.roots[0]) }},
+		"a stranger issues":    {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.clients, pki.roots[1]) }},
+		"no answer":            {"R1 R2", func(pki *fakePKI, _ *trustFixture) { delete(pki.chains, "pki_int") }},
+		"it is ca_file too":    {"R1 R2", func(_ *fakePKI, h *trustFixture) { h.config.OpenBao.CAFile = h.config.PKI.Anchor }},
+		"record is damaged": {"R1 R2", func(_ *fakePKI, h *trustFixture) {
+			writeFileAndDirs(t, filepath.Join(h.tpm.StateDir, trust.RotationsFile), `[null,{}]`)
 		}},
-		"a certificate needs it": {"R1 R2", func(d *dynasty, h *heir) {
-			d.announce()
+		"pinned for others": {"C1 R2", func(pki *fakePKI, h *trustFixture) { h.pinCAs("root.pem", pki.roots[0], pki.clients, pki.roots[1]) }},
+		"another mount uses it": {"R1 R2", func(pki *fakePKI, h *trustFixture) {
+			h.config.Certificates = append(h.config.Certificates, config.Certificate{Name: "db", Profile: config.General, Path: "pki_db", Anchor: h.config.PKI.Anchor})
+			pki.chains["pki_db"] = pki.intermediates[:1]
+		}},
+		"a certificate needs it": {"R1 R2", func(pki *fakePKI, h *trustFixture) {
+			pki.announce()
 			h.renew("web")
-			d.finish()
+			pki.finish()
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d, h := newDynasty(t)
-			d.change()
+			pki, h := newFakePKI(t)
+			pki.switchIssuer()
 			h.renew("web")
-			h.has("web/omen/web.crt", "web.example.test I2 cross")
-			d.finish()
-			row.bend(d, h)
-			succeeds(t, h.trustTracker().Follow(d.shown))
-			h.has("omen-agent/root.pem", row.want)
+			h.wantCertificates("web/omen/web.crt", "web.example.test I2 cross")
+			pki.finish()
+			tc.mutate(pki, h)
+			succeeds(t, h.trustTracker().Follow(pki.chains))
+			h.wantCertificates("omen-agent/root.pem", tc.want)
 		})
 	}
 }
 
 // The holder of an intermediate's key can self-sign it, and present the intermediate as the cross certificate.
 func TestSelfSignedIntermediateIsIgnored(t *testing.T) {
-	d, h := newDynasty(t)
+	pki, h := newFakePKI(t)
 	var logged strings.Builder
 	h.log = slog.New(slog.NewTextHandler(&logged, nil))
-	intermediate := d.intermediates[0]
-	twin := d.issue(t, intermediate, intermediate, intermediate.PublicKey)
-	succeeds(t, h.trustTracker().Follow(d.show(intermediate, twin)))
-	h.has("omen-agent/root.pem", "R1")
+	intermediate := pki.intermediates[0]
+	twin := pki.issue(t, intermediate, intermediate, intermediate.PublicKey)
+	succeeds(t, h.trustTracker().Follow(pki.setChain(intermediate, twin)))
+	h.wantCertificates("omen-agent/root.pem", "R1")
 	if !strings.Contains(logged.String(), "ignoring an announced root") {
 		t.Errorf("the log has no warning: %s", &logged)
 	}
 }
 
-func TestUnreadableSuccessionRecordIsKept(t *testing.T) {
-	d, h := newDynasty(t)
-	succeeds(t, h.trustTracker().Follow(d.change()))
+func TestUnreadableRotationRecordIsKept(t *testing.T) {
+	pki, h := newFakePKI(t)
+	succeeds(t, h.trustTracker().Follow(pki.switchIssuer()))
 	h.renew()
 	record := filepath.Join(h.tpm.StateDir, trust.RotationsFile)
 	succeeds(t, os.Rename(record, record+".away"))
 	succeeds(t, os.Symlink(trust.RotationsFile, record)) // opening it fails with ELOOP
-	if err := h.trustTracker().Follow(d.finish()); !errors.Is(err, syscall.ELOOP) {
+	if err := h.trustTracker().Follow(pki.finish()); !errors.Is(err, syscall.ELOOP) {
 		t.Errorf("follow returned %v, want the read error", err)
 	}
 	sure(os.Lstat(record))(t)
 
 	succeeds(t, os.Rename(record+".away", record))
-	succeeds(t, h.trustTracker().Follow(d.finish()))
-	h.has("omen-agent/root.pem", "R2")
+	succeeds(t, h.trustTracker().Follow(pki.finish()))
+	h.wantCertificates("omen-agent/root.pem", "R2")
 }
 
 // A file that cannot be written stops no renewal, and the operator is not told that the host is ready.
-func TestSuccessorCannotBeAdded(t *testing.T) {
-	d, h := newDynasty(t)
-	full := []*x509.Certificate{d.roots[0]}
+func TestUnwritableRootFileWarnsWithoutBlockingRenewal(t *testing.T) {
+	pki, h := newFakePKI(t)
+	full := []*x509.Certificate{pki.roots[0]}
 	for _, name := range []string{"A", "B", "C"} {
 		ca, _ := newCA(t, name, nil, nil)
 		full = append(full, ca)
 	}
-	h.pin("root.pem", full...)
-	d.change()
+	h.pinCAs("root.pem", full...)
+	pki.switchIssuer()
 	h.renew()
-	h.looks(false, append(full, d.clients)...)
-	if said := h.Remarks(); len(said) != 1 || !strings.Contains(said[0], `root.pem cannot follow the CA from "R1" to "R2": it would have too many`) {
-		t.Errorf("remarks %q", said)
+	h.wantTrust(false, append(full, pki.clients)...)
+	if warnings := h.Remarks(); len(warnings) != 1 || !strings.Contains(warnings[0], `root.pem cannot follow the CA from "R1" to "R2": it would have too many`) {
+		t.Errorf("remarks %q", warnings)
 	}
-	succeeds(t, os.Chmod(h.pin("root.pem", d.roots[0]), 0o640))
+	succeeds(t, os.Chmod(h.pinCAs("root.pem", pki.roots[0]), 0o640))
 	h.renew()
-	h.looks(false, d.roots[0], d.roots[1], d.clients)
+	h.wantTrust(false, pki.roots[0], pki.roots[1], pki.clients)
 	if mode := sure(os.Stat(h.config.PKI.Anchor))(t).Mode(); mode != 0o640 || len(h.Remarks()) > 0 {
 		t.Errorf("mode %s, remarks %q", mode, h.Remarks())
 	}
@@ -269,27 +271,27 @@ func TestSuccessorCannotBeAdded(t *testing.T) {
 
 // A verifier knows both intermediates while agents may have either, and its chain suits an agent that
 // pushes until that has had its check-in.
-func TestSuccessorAndVerifier(t *testing.T) {
-	d, h := newDynasty(t)
+func TestVerifierSupportsBothRootsDuringRotation(t *testing.T) {
+	pki, h := newFakePKI(t)
 	h.config.Keylime.ServerCA = ""
 	server := config.Certificate{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int", Anchor: h.config.PKI.Anchor}
-	want := func(shown trust.Chains, trusted, chain string) {
+	want := func(chains trust.Chains, trusted, chain string) {
 		t.Helper()
-		succeeds(t, h.trustTracker().Follow(shown))
+		succeeds(t, h.trustTracker().Follow(chains))
 		succeeds(t, h.loadTrust())
-		more := h.chainOf(&order{cert: &server, issued: &issuer.Issued{Authorities: d.roots[1:]}})
-		for text, want := range map[*[]byte]string{&h.install.Trust.Servers: trusted, &more: chain} {
-			if got := namesOf(sure(keypair.ParseCertificates(*text))(t)); got != want {
+		presented := h.chainToInstall(&order{cert: &server, issued: &issuer.Issued{Authorities: pki.roots[1:]}})
+		for text, want := range map[*[]byte]string{&h.installer.Trust.Servers: trusted, &presented: chain} {
+			if got := joinCommonNames(sure(keypair.ParseCertificates(*text))(t)); got != want {
 				t.Errorf("%q, not %q", got, want)
 			}
 		}
 	}
 	h.config.Certificates = []config.Certificate{server}
-	want(d.announce(), "I1 I2", "cross")
-	want(d.change(), "I1 I2", "cross")
-	want(d.finish(), "", "cross")
+	want(pki.announce(), "I1 I2", "cross")
+	want(pki.switchIssuer(), "I1 I2", "cross")
+	want(pki.finish(), "", "cross")
 	h.now = func() time.Time { return time.Now().Add(trust.CrossCertificateGrace + time.Minute) }
-	want(d.finish(), "", "")
+	want(pki.finish(), "", "")
 	if h.trust.Rotating() {
 		t.Error("the rotation is still recorded")
 	}

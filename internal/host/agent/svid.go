@@ -30,17 +30,17 @@ func (a *Agent) WorkloadAPI() *workload.Settings {
 		Allowed: func(uid uint32) bool {
 			return slices.ContainsFunc(w.Users, func(u config.User) bool { return a.uidOf(u) == int64(uid) })
 		},
-		SVID: func() (*workload.SVID, error) { return svid(s.install, c.Name, c.URI) },
+		SVID: func() (*workload.SVID, error) { return loadSVID(s.installer, c.Name, c.URI) },
 	}
 }
 
 // uidOf returns -1 for an unknown name. It looks each time, so that users created later count.
 func (a *Agent) uidOf(u config.User) int64 {
-	if number, given := u.Number(); given {
+	if number, isNumeric := u.Number(); isNumeric {
 		return int64(number)
 	}
-	if found, err := account.Of(a.root()).Find(string(u)); err == nil {
-		return int64(found.UID)
+	if user, err := account.Of(a.root()).Find(string(u)); err == nil {
+		return int64(user.UID)
 	}
 	return -1
 }
@@ -50,13 +50,13 @@ func (a *Agent) UnknownUsers() []config.User {
 	return slices.DeleteFunc(slices.Clone(a.config.WorkloadAPI.Users), func(u config.User) bool { return a.uidOf(u) >= 0 })
 }
 
-// svid is the installed certificate as an X.509-SVID.
-func svid(own *install.Installer, name, uri string) (*workload.SVID, error) {
-	h, err := own.Handout(name)
+// loadSVID is the installed certificate as an X.509-SVID.
+func loadSVID(installer *install.Installer, name, uri string) (*workload.SVID, error) {
+	export, err := installer.Handout(name)
 	if err != nil {
-		return nil, &workload.Unavailable{Says: whyNot(err), Err: err}
+		return nil, &workload.Unavailable{Says: unavailableReason(err), Err: err}
 	}
-	id, err := x509svid.IDFromCert(h.Leaf)
+	id, err := x509svid.IDFromCert(export.Leaf)
 	if err == nil && id.String() != uri {
 		err = fmt.Errorf("the installed certificate is for %s, but agent.toml says %s", id, uri)
 	}
@@ -64,16 +64,16 @@ func svid(own *install.Installer, name, uri string) (*workload.SVID, error) {
 		return nil, &workload.Unavailable{Says: "the certificate is not renewed yet", Err: err}
 	}
 	return &workload.SVID{
-		ID: id.String(), Domain: id.TrustDomain().IDString(), Chain: h.Chain, Bundle: h.Roots, NotAfter: h.Leaf.NotAfter,
+		ID: id.String(), Domain: id.TrustDomain().IDString(), Chain: export.Chain, Bundle: export.Roots, NotAfter: export.Leaf.NotAfter,
 		Key: func() []byte {
-			block, _ := pem.Decode(h.Key)
+			block, _ := pem.Decode(export.Key)
 			return block.Bytes
 		},
 	}, nil
 }
 
-// whyNot returns the cause in words that reveal nothing about this host.
-func whyNot(err error) string {
+// unavailableReason returns the cause in words that reveal nothing about this host.
+func unavailableReason(err error) string {
 	switch {
 	case errors.Is(err, install.ErrNotInstalled):
 		return "the certificate is not installed yet"

@@ -25,8 +25,8 @@ import (
 
 const webID = "spiffe://funlab.casa/web"
 
-// webItem is a certificate with a SPIFFE ID, of a CA of its own.
-func webItem(t *testing.T, id string) install.Item {
+// newWebItem is a certificate with a SPIFFE ID, of a CA of its own.
+func newWebItem(t *testing.T, id string) install.Item {
 	t.Helper()
 	rootKey, err1 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	key, err2 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -50,21 +50,21 @@ func webItem(t *testing.T, id string) install.Item {
 		Chain: text("CERTIFICATE", leafDER), Key: text("PRIVATE KEY", private), CA: text("CERTIFICATE", rootDER)}
 }
 
-// handing is an agent whose certificate "web" is handed out.
-func handing(t *testing.T, users ...config.User) (a *Agent, own *install.Installer) {
+// newWorkloadAgent is an agent whose certificate "web" is handed out.
+func newWorkloadAgent(t *testing.T, users ...config.User) (a *Agent, installer *install.Installer) {
 	t.Helper()
-	a, root := several(t)
-	place(t, filepath.Join(root, "etc/passwd"), "root:x:0:0:root:/root:/bin/sh\nwww:x:4711:4711::/:/bin/false\n")
+	a, root := newAgentWithThreeSets(t)
+	writeFileAndDirs(t, filepath.Join(root, "etc/passwd"), "root:x:0:0:root:/root:/bin/sh\nwww:x:4711:4711::/:/bin/false\n")
 	a.config.Certificates[1].URI = webID
 	a.config.WorkloadAPI = config.WorkloadAPI{Socket: "/run/omen-agent/workload.sock", Certificate: "web", Users: users}
-	return a, a.sets()[1].install
+	return a, a.sets()[1].installer
 }
 
 // installWeb makes an item current; proven or not.
-func installWeb(t *testing.T, own *install.Installer, item install.Item, proven bool) *install.Change {
+func installWeb(t *testing.T, installer *install.Installer, item install.Item, verified bool) *install.Change {
 	t.Helper()
-	change, err := own.Install(t.Context(), []install.Item{item})
-	if err == nil && proven {
+	change, err := installer.Install(t.Context(), []install.Item{item})
+	if err == nil && verified {
 		err = errors.Join(change.Reload(t.Context()), change.Probe(t.Context()), change.Close())
 	}
 	if err != nil {
@@ -73,20 +73,20 @@ func installWeb(t *testing.T, own *install.Installer, item install.Item, proven 
 	return change
 }
 
-func TestWorkloadAPI(t *testing.T) {
-	a, own := handing(t, "www")
+func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
+	a, installer := newWorkloadAgent(t, "www")
 	settings := a.WorkloadAPI()
-	wantNone := func(says string) {
+	wantUnavailable := func(wantErr string) {
 		t.Helper()
 		_, err := settings.SVID()
-		var none *workload.Unavailable
-		if !errors.As(err, &none) || !strings.Contains(none.Says, says) {
-			t.Errorf("%v, %+v", err, none)
+		var unavailable *workload.Unavailable
+		if !errors.As(err, &unavailable) || !strings.Contains(unavailable.Says, wantErr) {
+			t.Errorf("%v, %+v", err, unavailable)
 		}
 	}
-	wantNone("not installed")
-	item := webItem(t, webID)
-	installWeb(t, own, item, true)
+	wantUnavailable("not installed")
+	item := newWebItem(t, webID)
+	installWeb(t, installer, item, true)
 	got, err := settings.SVID()
 	if err != nil {
 		t.Fatal(err)
@@ -98,13 +98,13 @@ func TestWorkloadAPI(t *testing.T) {
 		string(got.Key()) != string(key.Bytes) || len(got.Bundle) != 1 || string(got.Bundle[0]) != string(root.Bytes) || time.Until(got.NotAfter) > time.Hour {
 		t.Errorf("%+v", got)
 	}
-	change := installWeb(t, own, webItem(t, webID), false)
-	wantNone("not proven")
+	change := installWeb(t, installer, newWebItem(t, webID), false)
+	wantUnavailable("not proven")
 	if err := errors.Join(change.RollBack(t.Context()), change.Close()); err != nil {
 		t.Fatal(err)
 	}
-	installWeb(t, own, webItem(t, "spiffe://funlab.casa/other"), true)
-	wantNone("not renewed")
+	installWeb(t, installer, newWebItem(t, "spiffe://funlab.casa/other"), true)
+	wantUnavailable("not renewed")
 
 	a.config.WorkloadAPI = config.WorkloadAPI{}
 	if a.WorkloadAPI() != nil {
@@ -114,18 +114,18 @@ func TestWorkloadAPI(t *testing.T) {
 
 // Who is listed is let in, and nobody else: root neither, and no user for a name that
 // means none.
-func TestWhoIsListed(t *testing.T) {
-	a, _ := handing(t, "www", "998", "ghost")
+func TestWorkloadAPIAllowsOnlyListedUsers(t *testing.T) {
+	a, _ := newWorkloadAgent(t, "www", "998", "ghost")
 	allowed := a.WorkloadAPI().Allowed
 	for uid, want := range map[uint32]bool{4711: true, 998: true, 0: false, 4712: false, 65534: false, 1<<32 - 1: false} {
 		if allowed(uid) != want {
 			t.Errorf("user %d: %t", uid, !want)
 		}
 	}
-	if remarks := a.UnknownUsers(); len(remarks) != 1 || remarks[0] != "ghost" {
-		t.Errorf("%v", remarks)
+	if unknown := a.UnknownUsers(); len(unknown) != 1 || unknown[0] != "ghost" {
+		t.Errorf("%v", unknown)
 	}
-	place(t, filepath.Join(a.root(), "etc/passwd"), "ghost:x:5000:5000::/:/bin/false\n") // made later; www has gone
+	writeFileAndDirs(t, filepath.Join(a.root(), "etc/passwd"), "ghost:x:5000:5000::/:/bin/false\n") // made later; www has gone
 	if !allowed(5000) || allowed(4711) || len(a.UnknownUsers()) != 1 {
 		t.Error("the list is of before")
 	}

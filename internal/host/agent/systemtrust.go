@@ -60,9 +60,9 @@ func (a *Agent) syncSystemTrust(ctx context.Context) error {
 // addSystemTrust adds the managed roots in the system trust store to s, and raises an alarm if they
 // do not match the configuration.
 func (a *Agent) addSystemTrust(s *State) {
-	s.store = a.systemTrust().Inspect()
-	s.SystemRoots = s.store.Roots
-	if err := s.store.Err; err != nil {
+	s.systemTrust = a.systemTrust().Inspect()
+	s.SystemRoots = s.systemTrust.Roots
+	if err := s.systemTrust.Err; err != nil {
 		s.raise(AlarmMissing, alarm.Warning, program.Trust, fmt.Sprintf("%v; %s", err, errhint.Of(err)))
 	}
 }
@@ -70,8 +70,8 @@ func (a *Agent) addSystemTrust(s *State) {
 // VerifyStore checks that the managed roots are in the system's CA bundle. It returns no findings on
 // a host that does not use the system trust store.
 func (s *State) VerifyStore() []install.Finding {
-	if s.store == nil {
+	if s.systemTrust == nil {
 		return nil
 	}
-	return s.store.Verify()
+	return s.systemTrust.Verify()
 }

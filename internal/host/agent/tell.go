@@ -20,9 +20,9 @@ import (
 const AlarmTest AlarmKind = "test"
 
 const (
-	alarmPatience  = 30 * time.Second
-	maxAlarmReason = 512 // bytes
-	toldName       = "told-alarms"
+	alarmCommandTimeout     = 30 * time.Second
+	maxAlarmReasonSize      = 512 // bytes
+	notificationLogFileName = "told-alarms"
 )
 
 // CheckAlarmCommand returns why the command of [alarm] cannot be run. It has to be configured.
@@ -35,17 +35,17 @@ func (a *Agent) CheckAlarmCommand() error {
 }
 
 // Tell runs the command of [alarm] for an alarm, and waits for its end.
-func (a *Agent) Tell(ctx context.Context, one Alarm) error {
+func (a *Agent) Tell(ctx context.Context, alarm Alarm) error {
 	if err := a.CheckAlarmCommand(); err != nil { // the program may have come after agent.toml was read
 		return err
 	}
-	machine, _ := os.Hostname() //nolint:errcheck // then there is no name
-	return service.AlarmCommand{Words: a.config.Alarm.Command, Patience: alarmPatience, Env: []string{
-		"OMEN_HOST=" + termsafe.Line(cmp.Or(a.recall().Host, machine)),
-		"OMEN_LEVEL=" + one.Level.String(),
-		"OMEN_KIND=" + termsafe.Line(string(one.Kind)),
-		"OMEN_CERTIFICATE=" + termsafe.Line(one.Certificate),
-		"OMEN_REASON=" + termsafe.Short(one.Reason, maxAlarmReason),
+	hostname, _ := os.Hostname() //nolint:errcheck // then there is no name
+	return service.AlarmCommand{Words: a.config.Alarm.Command, Patience: alarmCommandTimeout, Env: []string{
+		"OMEN_HOST=" + termsafe.Line(cmp.Or(a.loadState().Host, hostname)),
+		"OMEN_LEVEL=" + alarm.Level.String(),
+		"OMEN_KIND=" + termsafe.Line(string(alarm.Kind)),
+		"OMEN_CERTIFICATE=" + termsafe.Line(alarm.Certificate),
+		"OMEN_REASON=" + termsafe.Short(alarm.Reason, maxAlarmReasonSize),
 	}}.Run(ctx, a.root())
 }
 
@@ -64,28 +64,28 @@ type ToldAlarm struct {
 }
 
 // Told returns what KeepTold has stored.
-func (a *Agent) Told() (told Told) {
-	if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, toldName), &told); err != nil {
+func (a *Agent) Told() (log Told) {
+	if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, notificationLogFileName), &log); err != nil {
 		a.log.Warn("cannot read which alarms were told", "error", err)
 	}
-	return told
+	return log
 }
 
 // KeepTold stores what was told. A failure is only logged: a full disk must not silence an alarm.
-func (a *Agent) KeepTold(told Told) {
-	if err := a.writeState(toldName, told); err != nil {
+func (a *Agent) KeepTold(log Told) {
+	if err := a.writeStateJSON(notificationLogFileName, log); err != nil {
 		a.log.Warn("cannot save which alarms were told", "error", err)
 	}
 }
 
-// writeState replaces a file in the state folder that only one goroutine writes.
-func (a *Agent) writeState(name string, value any) error {
-	text, err := json.Marshal(value)
+// writeStateJSON replaces a file in the state folder that only one goroutine writes.
+func (a *Agent) writeStateJSON(name string, value any) error {
+	data, err := json.Marshal(value)
 	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(a.tpm.StateDir, 0o700); err != nil {
 		return err
 	}
-	return safefs.WriteFile(filepath.Join(a.tpm.StateDir, name), append(text, '\n'), 0o600)
+	return safefs.WriteFile(filepath.Join(a.tpm.StateDir, name), append(data, '\n'), 0o600)
 }

@@ -23,7 +23,7 @@ import (
 // used concurrently with renewals.
 type Tenant struct {
 	agent *Agent
-	set   set // Keylime's
+	set   certSet // Keylime's
 }
 
 // Tenant returns nil if this host has no certificate of Keylime's tenant. Only the goroutine that
@@ -33,11 +33,11 @@ func (a *Agent) Tenant() *Tenant {
 		return nil
 	}
 	t := &Tenant{a, a.sets()[0]}
-	t.set.install.Sign = func(ctx context.Context, key, digest []byte) ([]byte, error) {
-		if err := a.turn.Acquire(ctx, 1); err != nil {
+	t.set.installer.Sign = func(ctx context.Context, key, digest []byte) ([]byte, error) {
+		if err := a.tpmLock.Acquire(ctx, 1); err != nil {
 			return nil, err
 		}
-		defer a.turn.Release(1)
+		defer a.tpmLock.Release(1)
 		return a.signInTPM(ctx, key, digest)
 	}
 	return t
@@ -51,8 +51,8 @@ func (a *Agent) isTenant() bool {
 func (t *Tenant) Config() config.Keylime { return t.agent.config.Keylime }
 
 // WithKeylime calls use with the tenant's certificate as it is installed now.
-func (t *Tenant) WithKeylime(ctx context.Context, use func(install.Tenant) error) error {
-	return t.set.install.WithTenant(ctx, t.set.items, use)
+func (t *Tenant) WithKeylime(ctx context.Context, fn func(install.Tenant) error) error {
+	return t.set.installer.WithTenant(ctx, t.set.items, fn)
 }
 
 // LogIn logs in to OpenBao.
@@ -77,27 +77,29 @@ var ErrMayNotQuarantine = errors.New("this host may not quarantine others")
 
 // Quarantine asks OpenBao to quarantine a host.
 func (t *Tenant) Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Answer, error) {
-	answer, err := t.agent.bao.Quarantine(ctx, s, r)
+	response, err := t.agent.bao.Quarantine(ctx, s, r)
 	if Refused(err) {
 		hint := "the policy of this host needs update on " + quarantine.Path(t.agent.config.OpenBao.AuthPath) +
 			", which quarantine = true in fleet.toml gives it; the plugin has to be newer than v0.2"
 		err = errhint.Errorf(hint, "%w: %s", ErrMayNotQuarantine, err.Error()) // wrapped, it would bring the hint of a renewal
 	}
-	return answer, err
+	return response, err
 }
 
-const watchedName = "keylime-alarms"
+const keylimeAlarmsFileName = "keylime-alarms"
 
 // Raise replaces the alarms about Keylime. They are saved, for omen-agent status and for the next start.
-func (t *Tenant) Raise(alarms []Alarm) error { return t.agent.writeState(watchedName, alarms) }
+func (t *Tenant) Raise(alarms []Alarm) error {
+	return t.agent.writeStateJSON(keylimeAlarmsFileName, alarms)
+}
 
-// raiseWatched adds the alarms that the Keylime controller has raised.
-func (a *Agent) raiseWatched(s *State) {
+// raiseKeylimeAlarms adds the alarms that the Keylime controller has raised.
+func (a *Agent) raiseKeylimeAlarms(s *State) {
 	var alarms []Alarm
-	if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, watchedName), &alarms); err != nil {
+	if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, keylimeAlarmsFileName), &alarms); err != nil {
 		s.raise(AlarmVerifier, alarm.Warning, "", "cannot read the saved alarms about Keylime: "+err.Error())
 	}
-	for _, one := range alarms {
-		s.Warn(one)
+	for _, entry := range alarms {
+		s.Warn(entry)
 	}
 }

@@ -26,8 +26,8 @@ type TicketFile struct {
 	info  os.FileInfo // of the file that was read
 }
 
-// maxTicketFile bounds a wrapping token and its final newline, in bytes.
-const maxTicketFile = 8<<10 + 1
+// maxTicketFileSize bounds a wrapping token and its final newline, in bytes.
+const maxTicketFileSize = 8<<10 + 1
 
 // ReadTicketFile reads a wrapped ticket from path or, for "-", from stdin: the
 // wrapping token and at most one newline. The file must be a regular one without
@@ -35,17 +35,17 @@ const maxTicketFile = 8<<10 + 1
 // Its errors are *config.Error and hold nothing of what was read.
 func ReadTicketFile(path string, stdin io.Reader) (*TicketFile, error) {
 	f := &TicketFile{path: path}
-	var text []byte
+	var data []byte
 	var err error
 	if path == "-" {
 		f.path = ""
-		text, err = safefs.ReadAll(stdin, maxTicketFile)
+		data, err = safefs.ReadAll(stdin, maxTicketFileSize)
 	} else {
-		text, f.info, err = safefs.ReadVetted(path, maxTicketFile, checkPrivate)
+		data, f.info, err = safefs.ReadVetted(path, maxTicketFileSize, checkPrivate)
 	}
 	if err == nil {
-		f.token, err = bao.NewToken(bytes.TrimSuffix(text, []byte("\n")))
-		clear(text)
+		f.token, err = bao.NewToken(bytes.TrimSuffix(data, []byte("\n")))
+		clear(data)
 	}
 	if err != nil {
 		return nil, &config.Error{File: path, Err: fmt.Errorf("read wrapped ticket: %w", err),
@@ -89,51 +89,51 @@ var ErrTicketGone = errors.New("the ticket is used up")
 
 // An enrolment is the use of a ticket in one renewal.
 type enrolment struct {
-	file   *TicketFile
-	bao    *bao.Client
-	log    *slog.Logger
-	ticket attest.Ticket // once it is opened
-	lost   bool          // it may be opened: an answer did not arrive
-	spent  *bao.Error    // it was opened before, or has expired
+	file         *TicketFile
+	bao          *bao.Client
+	log          *slog.Logger
+	ticket       attest.Ticket // once it is opened
+	responseLost bool          // it may be opened: an answer did not arrive
+	consumedErr  *bao.Error    // it was opened before, or has expired
 }
 
-// open opens the ticket once, at the node of the challenge. A spent ticket is no error yet: an
+// unwrapTicket opens the ticket once, at the node of the challenge. A spent ticket is no error yet: an
 // interrupted renewal may have enrolled this host with it.
-func (e *enrolment) open(ctx context.Context, node bao.Node) (attest.Ticket, error) {
-	if e.ticket != nil || e.spent != nil {
+func (e *enrolment) unwrapTicket(ctx context.Context, node bao.Node) (attest.Ticket, error) {
+	if e.ticket != nil || e.consumedErr != nil {
 		return e.ticket, nil //nolint:nilerr // end reports a spent ticket
 	}
 	ticket, err := e.bao.OpenTicket(ctx, e.file.token, node)
-	switch failure, is := errors.AsType[*bao.Error](err); {
+	switch failure, ok := errors.AsType[*bao.Error](err); {
 	case err == nil:
 		e.ticket = ticket
-	case is && failure.Spent():
-		e.spent = failure
+	case ok && failure.Spent():
+		e.consumedErr = failure
 		e.log.Warn("cannot open the ticket any more; trying without it", "cause", failure)
 	default:
-		e.lost = e.lost || is && failure.StartOver()
+		e.responseLost = e.responseLost || ok && failure.StartOver()
 		return nil, step.Wrap(StepLogin, "", fmt.Errorf("open ticket: %w", err))
 	}
 	return e.ticket, nil
 }
 
-// end overwrites the ticket. It removes the file after a login, or adds to err what became of it.
-func (e *enrolment) end(err error) error {
+// finish overwrites the ticket. It removes the file after a login, or adds to err what became of it.
+func (e *enrolment) finish(err error) error {
 	clear(e.ticket)
 	switch {
 	case err == nil:
-		if e.spent != nil {
-			e.log.Warn("the ticket was used before; this host is enrolled and needs none", "cause", e.spent)
+		if e.consumedErr != nil {
+			e.log.Warn("the ticket was used before; this host is enrolled and needs none", "cause", e.consumedErr)
 		}
 		if err := e.file.remove(); err != nil {
 			e.log.Warn("cannot remove the file of the spent ticket", "file", e.file.path, "error", err)
 		}
 		return nil
-	case e.spent != nil && step.RuleOf(err) == attest.RuleHostUnknown:
-		if e.lost {
-			return step.Wrap(StepLogin, "", fmt.Errorf("open ticket (an earlier answer, which was lost, may have used it up): %w", e.spent))
+	case e.consumedErr != nil && step.RuleOf(err) == attest.RuleHostUnknown:
+		if e.responseLost {
+			return step.Wrap(StepLogin, "", fmt.Errorf("open ticket (an earlier answer, which was lost, may have used it up): %w", e.consumedErr))
 		}
-		return step.Wrap(StepLogin, "", fmt.Errorf("open ticket: %w", e.spent))
+		return step.Wrap(StepLogin, "", fmt.Errorf("open ticket: %w", e.consumedErr))
 	case e.ticket != nil:
 		return fmt.Errorf("%w; %w", err, ErrTicketGone)
 	}

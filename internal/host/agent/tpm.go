@@ -19,34 +19,34 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// device says how the TPM of this host is opened.
-type device host.Config
+// tpmDevice says how the TPM of this host is opened.
+type tpmDevice host.Config
 
-// use opens the TPM for the length of do.
-func (d device) use(ctx context.Context, do func(*host.Prover) error) (err error) {
+// withProver opens the TPM for the length of do.
+func (d tpmDevice) withProver(ctx context.Context, fn func(*host.Prover) error) (err error) {
 	prover, err := host.Open(ctx, host.Config(d))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, prover.Close()) }()
-	return do(prover)
+	return fn(prover)
 }
 
 // withTPM runs steps while the TPM is open, until one fails.
 func (r *renewal) withTPM(ctx context.Context, steps ...func(context.Context) error) error {
-	r.watch.begin(StepTPM)
-	counted := r.agent.tpm
-	counted.Observe = func(command string) { r.watch.commands[command]++ }
-	return step.Wrap(StepTPM, "", counted.use(ctx, func(prover *host.Prover) error {
+	r.stopwatch.begin(StepTPM)
+	device := r.agent.tpm
+	device.Observe = func(command string) { r.stopwatch.commands[command]++ }
+	return step.Wrap(StepTPM, "", device.withProver(ctx, func(prover *host.Prover) error {
 		r.prover = prover
-		return each(steps, func(step func(context.Context) error) error { return step(ctx) })
+		return forEach(steps, func(step func(context.Context) error) error { return step(ctx) })
 	}))
 }
 
 // signInTPM signs for a probe. The TPM is open for this one signature only: the service that is
 // asked may need it too.
 func (a *Agent) signInTPM(ctx context.Context, key, digest []byte) (signature []byte, err error) {
-	err = a.tpm.use(ctx, func(prover *host.Prover) error {
+	err = a.tpm.withProver(ctx, func(prover *host.Prover) error {
 		storage, err := prover.Storage(ctx)
 		if err != nil {
 			return err
@@ -60,30 +60,30 @@ func (a *Agent) signInTPM(ctx context.Context, key, digest []byte) (signature []
 	return signature, err
 }
 
-// temporary reports that the TPM failed for a reason that passes or can be corrected.
-func temporary(err error) bool {
+// isTransientTPMError reports that the TPM failed for a reason that passes or can be corrected.
+func isTransientTPMError(err error) bool {
 	return isAny(err, host.ErrAbsent, host.ErrBusy, host.ErrDenied, host.ErrNoAnswer, host.ErrPCRMoved)
 }
 
-// deviceOf reads the files of the [tpm] table.
-func deviceOf(c config.TPM) (device, error) {
+// newTPMDevice reads the files of the [tpm] table.
+func newTPMDevice(c config.TPM) (tpmDevice, error) {
 	const authHint = "the file holds the authorisation value and nothing else, at most 64 bytes"
-	d := device{Device: c.Device, EK: c.EK, EventLog: c.EventLog, Uncertified: c.EKCertificate == config.NoCertificate}
+	d := tpmDevice{Device: c.Device, EK: c.EK, EventLog: c.EventLog, Uncertified: c.EKCertificate == config.NoCertificate}
 	if d.Uncertified {
 		c.EKCertificate = ""
 	}
-	if err := load(&d.OwnerAuth, c.OwnerAuthFile, parseAuthValue, authHint); err != nil {
+	if err := loadFile(&d.OwnerAuth, c.OwnerAuthFile, parseAuthValue, authHint); err != nil {
 		return d, err
 	}
-	if err := load(&d.EndorsementAuth, c.EndorsementAuthFile, parseAuthValue, authHint); err != nil {
+	if err := loadFile(&d.EndorsementAuth, c.EndorsementAuthFile, parseAuthValue, authHint); err != nil {
 		return d, err
 	}
 	const certificateHint = "ek_certificate is one certificate, DER or PEM, as the TPM's vendor delivers it or tpm2_nvread reads it"
-	if err := load(&d.EKCertificate, c.EKCertificate, parseEKCertificate, certificateHint); err != nil {
+	if err := loadFile(&d.EKCertificate, c.EKCertificate, parseEKCertificate, certificateHint); err != nil {
 		return d, err
 	}
 	intermediatesHint := fmt.Sprintf("ek_intermediates is 1 to %d CA certificates as PEM, the issuer of this TPM's first, without the root", attest.MaxIntermediates)
-	if err := load(&d.EKIntermediates, c.EKIntermediates, parseIntermediates, intermediatesHint); err != nil {
+	if err := loadFile(&d.EKIntermediates, c.EKIntermediates, parseIntermediates, intermediatesHint); err != nil {
 		return d, err
 	}
 	if err := (*host.Config)(&d).Check(); err != nil {
@@ -92,23 +92,23 @@ func deviceOf(c config.TPM) (device, error) {
 	return d, nil
 }
 
-func parseAuthValue(text []byte) (host.AuthValue, error) {
-	return host.NewAuthValue(bytes.TrimRight(text, "\n"))
+func parseAuthValue(data []byte) (host.AuthValue, error) {
+	return host.NewAuthValue(bytes.TrimRight(data, "\n"))
 }
 
 // parseEKCertificate returns the DER of one certificate: PEM, DER, or as tpm2_nvread leaves it.
-func parseEKCertificate(text []byte) ([]byte, error) {
-	if strings.Contains(pemutil.Plain(text), "-----BEGIN ") {
-		all, err := pemutil.Blocks(text)
+func parseEKCertificate(data []byte) ([]byte, error) {
+	if strings.Contains(pemutil.Plain(data), "-----BEGIN ") {
+		blocks, err := pemutil.Blocks(data)
 		if err != nil {
 			return nil, err
 		}
-		if len(all) != 1 {
-			return nil, fmt.Errorf("%d certificates", len(all))
+		if len(blocks) != 1 {
+			return nil, fmt.Errorf("%d certificates", len(blocks))
 		}
-		text = all[0]
+		data = blocks[0]
 	}
-	der, rest, err := attest.CutCertificate(text)
+	der, rest, err := attest.CutCertificate(data)
 	if err != nil {
 		return nil, err
 	}
@@ -118,15 +118,15 @@ func parseEKCertificate(text []byte) ([]byte, error) {
 	return der, checkCertificate(der)
 }
 
-func parseIntermediates(text []byte) ([][]byte, error) {
-	all, err := pemutil.Blocks(text)
-	if err == nil && len(all) > attest.MaxIntermediates {
-		err = fmt.Errorf("%d certificates", len(all))
+func parseIntermediates(data []byte) ([][]byte, error) {
+	blocks, err := pemutil.Blocks(data)
+	if err == nil && len(blocks) > attest.MaxIntermediates {
+		err = fmt.Errorf("%d certificates", len(blocks))
 	}
-	if invalid := each(all, checkCertificate); invalid != nil {
-		return all, invalid
+	if invalidErr := forEach(blocks, checkCertificate); invalidErr != nil {
+		return blocks, invalidErr
 	}
-	return all, err
+	return blocks, err
 }
 
 // checkCertificate does not look inside: a vendor's certificate may be odd, and the server judges it.
@@ -134,8 +134,8 @@ func checkCertificate(der []byte) error {
 	if len(der) > attest.MaxCertificate {
 		return fmt.Errorf("a certificate of %d bytes, at most %d", len(der), attest.MaxCertificate)
 	}
-	var whole asn1.RawValue
-	if rest, err := asn1.Unmarshal(der, &whole); err != nil || len(rest) > 0 || whole.Tag != asn1.TagSequence {
+	var value asn1.RawValue
+	if rest, err := asn1.Unmarshal(der, &value); err != nil || len(rest) > 0 || value.Tag != asn1.TagSequence {
 		return errors.New("not one certificate")
 	}
 	return nil

@@ -12,12 +12,12 @@ import (
 )
 
 // An EK certificate comes as its vendor delivers it, or as somebody read it from a TPM.
-func TestReadEKCertificate(t *testing.T) {
+func TestParseEKCertificate(t *testing.T) {
 	der := append([]byte{0x30, 0x82, 0x04, 0x00}, bytes.Repeat([]byte{7}, 0x400)...)
 	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 	wrapped := append([]byte{0x04, 0x82, 0x04, 0x04}, der...)
 	long := append([]byte{0x30, 0x82, 0x10, 0x00}, make([]byte, attest.MaxCertificate)...)
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		file []byte
 		want bool
 	}{
@@ -32,8 +32,8 @@ func TestReadEKCertificate(t *testing.T) {
 		"empty":                     {nil, false},
 		"too long":                  {long, false},
 	} {
-		got, err := parseEKCertificate(row.file)
-		if row.want != (err == nil) || row.want && !bytes.Equal(got, der) {
+		got, err := parseEKCertificate(tc.file)
+		if tc.want != (err == nil) || tc.want && !bytes.Equal(got, der) {
 			t.Errorf("%s: %d bytes, %v", name, len(got), err)
 		}
 	}

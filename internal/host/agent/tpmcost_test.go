@@ -17,38 +17,38 @@ import (
 // With default settings, keys are sealed to PCR 7 and the TPM has no persistent
 // storage root key. The commands are counted at the TPM's socket.
 func TestTPMCommandsWithDefaultSettings(t *testing.T) {
-	k := newKeeper(t)
+	k := newKeyFixture(t)
 	counter := tpmsim.NewCounter(nil)
 	k.tpm.Device = k.sim.Interpose(t, func(command []byte) []byte {
 		counter.Count(tpm.CommandName(command))
 		return nil
 	})
-	if _, err := k.obtainKeys(t, orderKeys(issuer.ModeSealed), nil); err != nil { // records the AK and the storage root key
+	if _, err := k.obtainKeys(t, newOrders(issuer.ModeSealed), nil); err != nil { // records the AK and the storage root key
 		t.Fatal(err)
 	}
-	for _, row := range []struct{ keys, renewal, unsealing int }{{1, 7, 8}, {4, 11, 20}} {
-		orders := orderKeys(slices.Repeat([]issuer.Mode{issuer.ModeSealed}, row.keys)...)
+	for _, tc := range []struct{ keys, renewal, unsealing int }{{1, 7, 8}, {4, 11, 20}} {
+		orders := newOrders(slices.Repeat([]issuer.Mode{issuer.ModeSealed}, tc.keys)...)
 		counter.Reset()
 		if _, err := k.obtainKeys(t, orders, nil); err != nil {
 			t.Fatal(err)
 		}
-		if got := counter.Total(); got != row.renewal {
-			t.Errorf("renewing %d keys took %d commands, want %d: %v", row.keys, got, row.renewal, counter.Counts())
+		if got := counter.Total(); got != tc.renewal {
+			t.Errorf("renewing %d keys took %d commands, want %d: %v", tc.keys, got, tc.renewal, counter.Counts())
 		}
 		counter.Reset()
 		unsealOrders(t, k, orders)
-		if got := counter.Total(); got != row.unsealing {
-			t.Errorf("unsealing %d keys took %d commands, want %d: %v", row.keys, got, row.unsealing, counter.Counts())
+		if got := counter.Total(); got != tc.unsealing {
+			t.Errorf("unsealing %d keys took %d commands, want %d: %v", tc.keys, got, tc.unsealing, counter.Counts())
 		}
 	}
 }
 
 // unsealOrders unseals the keys of orders with the opener that Agent.Unseal uses.
-func unsealOrders(t *testing.T, k *keeper, orders []*order) {
+func unsealOrders(t *testing.T, k *keyFixture, orders []*order) {
 	t.Helper()
-	err := k.tpm.use(t.Context(), func(prover *host.Prover) error {
+	err := k.tpm.withProver(t.Context(), func(prover *host.Prover) error {
 		for _, o := range orders {
-			got, err := opener(prover)(t.Context(), o.sealed, &x509.Certificate{RawSubjectPublicKeyInfo: o.key.SPKI()})
+			got, err := newKeyUnsealer(prover)(t.Context(), o.sealedKey, &x509.Certificate{RawSubjectPublicKeyInfo: o.key.SPKI()})
 			if err != nil {
 				return err
 			}

@@ -22,17 +22,17 @@ type trustAdapter struct{ agent *Agent }
 
 // WithStateLock implements trust.Agent.
 func (t trustAdapter) WithStateLock(fn func()) error {
-	return t.agent.update(func(*memory) { fn() })
+	return t.agent.updateState(func(*stateFile) { fn() })
 }
 
 // MayHaveInstalled implements trust.Agent.
 func (t trustAdapter) MayHaveInstalled(anchorFile string, match func(*x509.Certificate) bool) bool {
 	a := t.agent
 	// Read the sets through a separate Agent, because a renewal may be replacing a.trust and a.install.Trust.
-	detached := &Agent{config: a.config, install: &install.Installer{Root: a.install.Root, StateDir: a.install.StateDir, Log: a.log}}
-	return slices.ContainsFunc(detached.sets(), func(s set) bool {
-		state := s.read()
-		return state.unreadable() != nil || slices.ContainsFunc(state.Inspected, func(leaf install.Inspected) bool {
+	detached := &Agent{config: a.config, installer: &install.Installer{Root: a.installer.Root, StateDir: a.installer.StateDir, Log: a.log}}
+	return slices.ContainsFunc(detached.sets(), func(s certSet) bool {
+		state := s.readState()
+		return state.readError() != nil || slices.ContainsFunc(state.Inspected, func(leaf install.Inspected) bool {
 			return a.certificate(leaf.Name).Anchor == anchorFile && slices.ContainsFunc(leaf.Presented, match)
 		})
 	})
@@ -47,7 +47,7 @@ func (a *Agent) loadTrust() error {
 	}
 	a.trust = snapshot
 	clients, servers := snapshot.KeylimeBundles()
-	a.install.Trust = install.Trust{Clients: clients, Servers: servers}
+	a.installer.Trust = install.Trust{Clients: clients, Servers: servers}
 	return nil
 }
 
@@ -61,7 +61,7 @@ func (a *Agent) Roots(file string) []*x509.Certificate { return a.trust.Roots(fi
 // already installs a newly announced root.
 func (r *renewal) followRotation(ctx context.Context, chains trust.Chains) error {
 	a := r.agent
-	ctx, cancel := context.WithTimeout(ctx, publishedTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pkiFetchTimeout)
 	defer cancel()
 	tracker := a.trustTracker()
 	rotating := tracker.CompleteChains(ctx, &a.trust, chains)

@@ -22,7 +22,7 @@ import (
 )
 
 // newCA makes a CA: self-signed, or below a parent.
-func newCA(t *testing.T, name string, parent *x509.Certificate, by *ecdsa.PrivateKey) (*x509.Certificate, *ecdsa.PrivateKey) {
+func newCA(t *testing.T, name string, parent *x509.Certificate, parentKey *ecdsa.PrivateKey) (*x509.Certificate, *ecdsa.PrivateKey) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -33,9 +33,9 @@ func newCA(t *testing.T, name string, parent *x509.Certificate, by *ecdsa.Privat
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	if parent == nil {
-		parent, by = template, key
+		parent, parentKey = template, key
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), by)
+	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), parentKey)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,9 +46,9 @@ func newCA(t *testing.T, name string, parent *x509.Certificate, by *ecdsa.Privat
 	return cert, key
 }
 
-// reader is an agent that has read the trust of a configuration with files by these
+// newAgentWithCAFiles is an agent that has read the trust of a configuration with files by these
 // names.
-func reader(t *testing.T, c config.Config, files map[string][]*x509.Certificate) (*Agent, error) {
+func newAgentWithCAFiles(t *testing.T, c config.Config, files map[string][]*x509.Certificate) (*Agent, error) {
 	t.Helper()
 	dir := t.TempDir()
 	for name, certificates := range files {
@@ -56,69 +56,69 @@ func reader(t *testing.T, c config.Config, files map[string][]*x509.Certificate)
 			t.Fatal(err)
 		}
 	}
-	in := func(name string) string {
+	resolve := func(name string) string {
 		if name == "" {
 			return ""
 		}
 		return filepath.Join(dir, name)
 	}
-	c.Keylime.ClientCA, c.Keylime.ServerCA = in(c.Keylime.ClientCA), in(c.Keylime.ServerCA)
+	c.Keylime.ClientCA, c.Keylime.ServerCA = resolve(c.Keylime.ClientCA), resolve(c.Keylime.ServerCA)
 	for i := range c.Certificates {
-		c.Certificates[i].Anchor = in(c.Certificates[i].Anchor)
+		c.Certificates[i].Anchor = resolve(c.Certificates[i].Anchor)
 	}
-	a := agentOf(&c, &install.Installer{}, "")
+	a := newTestAgent(&c, &install.Installer{}, "")
 	return a, a.loadTrust()
 }
 
-func verifier(anchor string) config.Certificate {
+func verifierCert(anchor string) config.Certificate {
 	return config.Certificate{Name: "verifier", Profile: "keylime-verifier", Anchor: anchor}
 }
 
-func tenant(anchor string) config.Certificate {
+func tenantCert(anchor string) config.Certificate {
 	return config.Certificate{Name: "tenant", Profile: "keylime-tenant", Anchor: anchor}
 }
 
 // Who shares a CA with Keylime's servers is told so, by what the files hold.
-func TestRemarksOnASharedCA(t *testing.T) {
-	book, _ := newCA(t, "book", nil, nil)
+func TestWarnsIfKeylimeClientsShareServerCA(t *testing.T) {
+	root, _ := newCA(t, "book", nil, nil)
 	next, _ := newCA(t, "next", nil, nil)
 	clients, _ := newCA(t, "clients", nil, nil)
 	files := map[string][]*x509.Certificate{
-		"book.pem": {book}, "same.pem": {book}, "both.pem": {book, next}, "clients.pem": {clients}, "mixed.pem": {clients, next},
+		"book.pem": {root}, "same.pem": {root}, "both.pem": {root, next}, "clients.pem": {clients}, "mixed.pem": {clients, next},
 	}
-	for _, row := range []struct {
+	for _, tc := range []struct {
 		name         string
 		certificates []config.Certificate
 		client       string
-		shared       bool
+		wantShared   bool
 	}{
-		{"one CA for all", []config.Certificate{verifier("book.pem"), tenant("book.pem")}, "", true},
-		{"the same root in another file", []config.Certificate{verifier("book.pem"), tenant("same.pem")}, "", true},
-		{"clients apart", []config.Certificate{verifier("book.pem"), tenant("clients.pem")}, "", false},
-		{"clients apart, and said twice", []config.Certificate{verifier("book.pem"), tenant("clients.pem")}, "clients.pem", false},
-		{"one root of several", []config.Certificate{verifier("both.pem"), tenant("mixed.pem")}, "", true},
-		{"servers alone", []config.Certificate{verifier("book.pem")}, "", true},
-		{"servers, client_ca", []config.Certificate{verifier("book.pem")}, "clients.pem", false},
-		{"servers, the same as client_ca", []config.Certificate{verifier("book.pem")}, "same.pem", true},
-		{"client_ca beside one that is apart", []config.Certificate{verifier("book.pem"), tenant("clients.pem")}, "book.pem", true},
-		{"clients alone", []config.Certificate{tenant("book.pem")}, "", false},
+		{"one CA for all", []config.Certificate{verifierCert("book.pem"), tenantCert("book.pem")}, "", true},
+		{"the same root in another file", []config.Certificate{verifierCert("book.pem"), tenantCert("same.pem")}, "", true},
+		{"clients apart", []config.Certificate{verifierCert("book.pem"), tenantCert("clients.pem")}, "", false},
+		{"clients apart, and said twice", []config.Certificate{verifierCert("book.pem"), tenantCert("clients.pem")}, "clients.pem", false},
+		{"one root of several", []config.Certificate{verifierCert("both.pem"), tenantCert("mixed.pem")}, "", true},
+		{"servers alone", []config.Certificate{verifierCert("book.pem")}, "", true},
+		{"servers, client_ca", []config.Certificate{verifierCert("book.pem")}, "clients.pem", false},
+		{"servers, the same as client_ca", []config.Certificate{verifierCert("book.pem")}, "same.pem", true},
+		{"client_ca beside one that is apart", []config.Certificate{verifierCert("book.pem"), tenantCert("clients.pem")}, "book.pem", true},
+		{"clients alone", []config.Certificate{tenantCert("book.pem")}, "", false},
 	} {
-		a, err := reader(t, config.Config{Keylime: config.Keylime{ClientCA: row.client}, Certificates: row.certificates}, files)
+		a, err := newAgentWithCAFiles(t, config.Config{Keylime: config.Keylime{ClientCA: tc.client}, Certificates: tc.certificates}, files)
 		if err != nil {
-			t.Fatalf("%s: %v", row.name, err)
+			t.Fatalf("%s: %v", tc.name, err)
 		}
-		if got := a.Remarks(); (len(got) == 1) != row.shared || len(got) > 1 {
-			t.Errorf("%s: remarks %q", row.name, got)
+		if got := a.Remarks(); (len(got) == 1) != tc.wantShared || len(got) > 1 {
+			t.Errorf("%s: remarks %q", tc.name, got)
 		}
 	}
 }
 
-func TestFilesThatAreNoCA(t *testing.T) {
+func TestLoadTrustRejectsInvalidCAFiles(t *testing.T) {
 	root, key := newCA(t, "root", nil, nil)
-	below, _ := newCA(t, "below", root, key)
-	files := map[string][]*x509.Certificate{"root.pem": {root}, "below.pem": {below, root}, "alone.pem": {below}, "empty.pem": nil}
-	for _, row := range []struct {
-		anchor, client, server, says string
+	intermediate, _ := newCA(t, "below", root, key)
+	files := map[string][]*x509.Certificate{"root.pem": {root}, "below.pem": {intermediate, root}, "alone.pem": {intermediate}, "empty.pem": nil}
+	for _, tc := range []struct {
+		anchor, client, server, wantErr string
 	}{
 		{"root.pem", "root.pem", "below.pem", ""},
 		{"below.pem", "", "", "the anchor is"},
@@ -129,29 +129,29 @@ func TestFilesThatAreNoCA(t *testing.T) {
 		{"root.pem", "", "alone.pem", "server_ca is"},
 		{"root.pem", "", "absent.pem", "server_ca is"},
 	} {
-		a, err := reader(t, config.Config{
-			Keylime: config.Keylime{ClientCA: row.client, ServerCA: row.server}, Certificates: []config.Certificate{verifier(row.anchor)},
+		a, err := newAgentWithCAFiles(t, config.Config{
+			Keylime: config.Keylime{ClientCA: tc.client, ServerCA: tc.server}, Certificates: []config.Certificate{verifierCert(tc.anchor)},
 		}, files)
-		var fault *config.Error
+		var configErr *config.Error
 		switch {
-		case row.says == "" && (err != nil || len(a.install.Trust.Clients) == 0 || len(a.install.Trust.Servers) <= len(a.install.Trust.Clients)):
-			t.Errorf("%+v: %v, %+v", row, err, a.install.Trust)
-		case row.says != "" && (!errors.As(err, &fault) || !strings.Contains(fault.Hint, row.says)):
-			t.Errorf("%+v: %v", row, err)
+		case tc.wantErr == "" && (err != nil || len(a.installer.Trust.Clients) == 0 || len(a.installer.Trust.Servers) <= len(a.installer.Trust.Clients)):
+			t.Errorf("%+v: %v, %+v", tc, err, a.installer.Trust)
+		case tc.wantErr != "" && (!errors.As(err, &configErr) || !strings.Contains(configErr.Hint, tc.wantErr)):
+			t.Errorf("%+v: %v", tc, err)
 		}
 	}
 }
 
 // Each certificate is judged by its own anchor, and what is carried over brings the
 // roots of now.
-func TestAnchorsAreEachCertificatesOwn(t *testing.T) {
-	book, _ := newCA(t, "book", nil, nil)
+func TestEachCertificateUsesItsOwnAnchor(t *testing.T) {
+	root, _ := newCA(t, "book", nil, nil)
 	next, _ := newCA(t, "next", nil, nil)
 	clients, _ := newCA(t, "clients", nil, nil)
-	files := map[string][]*x509.Certificate{"both.pem": {book, next}, "clients.pem": {clients}}
-	uri := tenant("clients.pem")
+	files := map[string][]*x509.Certificate{"both.pem": {root, next}, "clients.pem": {clients}}
+	uri := tenantCert("clients.pem")
 	uri.URI, uri.SPIFFEBundleFile = "spiffe://funlab.casa/keylime/tenant", "/etc/site/bundle.json"
-	a, err := reader(t, config.Config{Certificates: []config.Certificate{verifier("both.pem"), uri}}, files)
+	a, err := newAgentWithCAFiles(t, config.Config{Certificates: []config.Certificate{verifierCert("both.pem"), uri}}, files)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -169,30 +169,30 @@ func TestAnchorsAreEachCertificatesOwn(t *testing.T) {
 
 // While a CA is replaced the files change below an agent that runs; one that is
 // broken for a moment takes nothing away.
-func TestTrustIsReadAgain(t *testing.T) {
-	book, _ := newCA(t, "book", nil, nil)
+func TestLoadTrustKeepsPreviousRootsOnError(t *testing.T) {
+	root, _ := newCA(t, "book", nil, nil)
 	next, _ := newCA(t, "next", nil, nil)
-	a, err := reader(t, config.Config{Certificates: []config.Certificate{verifier("book.pem")}}, map[string][]*x509.Certificate{"book.pem": {book}})
+	a, err := newAgentWithCAFiles(t, config.Config{Certificates: []config.Certificate{verifierCert("book.pem")}}, map[string][]*x509.Certificate{"book.pem": {root}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	file := a.config.Certificates[0].Anchor
-	for _, row := range []struct {
+	for _, tc := range []struct {
 		text  []byte
 		roots int
 	}{
-		{issuer.EncodeCertificates([]*x509.Certificate{book, next}), 2},
+		{issuer.EncodeCertificates([]*x509.Certificate{root, next}), 2},
 		{[]byte("half"), 2},
 		{issuer.EncodeCertificates([]*x509.Certificate{next}), 1},
 	} {
-		if err := os.WriteFile(file, row.text, 0o644); err != nil {
+		if err := os.WriteFile(file, tc.text, 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if err := a.loadTrust(); (err != nil) != (string(row.text) == "half") {
+		if err := a.loadTrust(); (err != nil) != (string(tc.text) == "half") {
 			t.Error(err)
 		}
-		if got := a.Roots(file); len(got) != row.roots || !got[row.roots-1].Equal(next) {
-			t.Errorf("%d roots of %q", len(got), row.text)
+		if got := a.Roots(file); len(got) != tc.roots || !got[tc.roots-1].Equal(next) {
+			t.Errorf("%d roots of %q", len(got), tc.text)
 		}
 	}
 }

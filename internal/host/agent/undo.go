@@ -35,97 +35,97 @@ func (a *Agent) Rollback(ctx context.Context, certificate string) (*Returned, er
 	if err != nil {
 		return nil, err
 	}
-	progress := a.newRenewal().progress
-	all, err := install.Deliver(ctx, []install.Order{{Installer: s.install, Items: s.items, Back: true}}, progress)
+	progress := a.newRenewal().onInstallStage
+	deliveries, err := install.Deliver(ctx, []install.Order{{Installer: s.installer, Items: s.items, Back: true}}, progress)
 	if err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
-	d := s.finish(ctx, all[0], progress)
+	d := s.awaitDelivery(ctx, deliveries[0], progress)
 	if d.Err != nil {
-		return nil, s.failure(d)
+		return nil, s.deliveryError(d)
 	}
-	return &Returned{Generation: d.Generation, From: d.From, Restarted: s.services(d.Services), Certificates: d.Certificates, Doubts: d.Doubts}, nil
+	return &Returned{Generation: d.Generation, From: d.From, Restarted: s.serviceNames(d.Services), Certificates: d.Certificates, Doubts: d.Doubts}, nil
 }
 
 // Uninstall restores the host as it was before the first installation, also for sets of earlier
 // configurations. It returns what it did even with an error.
 func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
-	a.moveDamagedAside()
-	a.removeUnsaved()
-	orphans, unread := a.orphans()
-	all := &install.Uninstalled{}
-	folders, kept := a.uninstallStore(ctx, all)
-	trusted := len(folders) > 0
-	err := eachInstalled(append(a.sets(), orphans...), func(s set) error {
-		done, err := s.install.Uninstall(ctx, s.items)
-		if trusted && errors.Is(err, install.ErrNotInstalled) {
+	a.moveDamagedStateAside()
+	a.removeUnsavedFailure()
+	orphans, orphansErr := a.orphanedSets()
+	total := &install.Uninstalled{}
+	summaries, storeErr := a.uninstallSystemRoots(ctx, total)
+	removedRoots := len(summaries) > 0
+	err := forEachInstalled(append(a.sets(), orphans...), func(s certSet) error {
+		result, err := s.installer.Uninstall(ctx, s.items)
+		if removedRoots && errors.Is(err, install.ErrNotInstalled) {
 			return nil
 		}
-		if done != nil {
-			folders = append(folders, s.folder+": "+done.Folder)
-			all.Folder = done.Folder
-			all.Restarted, all.Stopped = append(all.Restarted, done.Restarted...), append(all.Stopped, done.Stopped...)
-			all.Warnings = append(all.Warnings, done.Warnings...)
+		if result != nil {
+			summaries = append(summaries, s.dir+": "+result.Folder)
+			total.Folder = result.Folder
+			total.Restarted, total.Stopped = append(total.Restarted, result.Restarted...), append(total.Stopped, result.Stopped...)
+			total.Warnings = append(total.Warnings, result.Warnings...)
 		}
-		if done != nil && !s.ofKeylime() && len(s.certs) == 0 {
-			all.Warnings = append(all.Warnings, "restart the program that reads "+s.folder+": agent.toml does not name it any more")
+		if result != nil && !s.isKeylime() && len(s.certs) == 0 {
+			total.Warnings = append(total.Warnings, "restart the program that reads "+s.dir+": agent.toml does not name it any more")
 		}
 		return err
 	})
-	if unread != nil { // a corrupt record of a configured set has gone with that set
-		unread = a.checkNoOrphans()
+	if orphansErr != nil { // a corrupt record of a configured set has gone with that set
+		orphansErr = a.checkNoOrphans()
 	}
 	// Secrets, trusted roots and certificates are removed independently of each other.
 	secretsErr := a.secrets().RemoveAll()
 	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 && errors.Is(err, install.ErrNotInstalled) {
 		err = nil
 		if secretsErr == nil {
-			all.Folder = "removed"
-			folders = []string{"secrets"}
+			total.Folder = "removed"
+			summaries = []string{"secrets"}
 		}
 	}
-	otherErrs := errors.Join(unread, secretsErr, kept)
+	otherErrs := errors.Join(orphansErr, secretsErr, storeErr)
 	if otherErrs != nil && errors.Is(err, install.ErrNotInstalled) {
 		err = nil // callers take ErrNotInstalled to mean that nothing is left
 	}
 	err = errors.Join(err, otherErrs)
-	if err := dropMetrics(a.root(), a.config.Metrics.Textfile); err != nil {
-		all.Warnings = append(all.Warnings, "cannot remove the metrics file: "+err.Error())
+	if err := removeMetricsFile(a.root(), a.config.Metrics.Textfile); err != nil {
+		total.Warnings = append(total.Warnings, "cannot remove the metrics file: "+err.Error())
 	}
-	if len(folders) == 0 {
+	if len(summaries) == 0 {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
-	if len(folders) > 1 {
-		all.Folder = strings.Join(folders, ", ")
+	if len(summaries) > 1 {
+		total.Folder = strings.Join(summaries, ", ")
 	}
-	return all, step.Wrap(StepInstall, "", err)
+	return total, step.Wrap(StepInstall, "", err)
 }
 
 // checkNoOrphans returns an error if a set of an earlier configuration is, or may be, installed.
 func (a *Agent) checkNoOrphans() error {
-	orphans, err := a.orphans()
+	orphans, err := a.orphanedSets()
 	if err == nil && len(orphans) > 0 {
 		return errhint.Errorf("run the command again", "set %s is still installed", orphans[0].name)
 	}
 	return err
 }
 
-// uninstallStore removes our roots from the system's trust store, and returns a line for each.
-func (a *Agent) uninstallStore(ctx context.Context, done *install.Uninstalled) (lines []string, err error) {
+// uninstallSystemRoots removes our roots from the system's trust store, and returns a line for each.
+func (a *Agent) uninstallSystemRoots(ctx context.Context, result *install.Uninstalled) (lines []string, err error) {
 	files, err := a.systemTrust().Clear(ctx)
 	for _, file := range files {
-		done.Folder = file + ": removed"
-		lines = append(lines, done.Folder)
+		result.Folder = file + ": removed"
+		lines = append(lines, result.Folder)
 	}
 	if len(files) > 0 {
-		done.Warnings = append(done.Warnings, storeChangedWarning)
+		result.Warnings = append(result.Warnings, storeChangedWarning)
 	}
 	return lines, err
 }
 
-// dropMetrics removes the metrics file, which would be shown for ever. It follows no link, since the
+// removeMetricsFile removes the metrics file, which would be shown for ever. It follows no link, since the
 // folder may be another user's.
-func dropMetrics(root, file string) error {
+func removeMetricsFile(root, file string) error {
 	if file == "" {
 		return nil
 	}
@@ -152,18 +152,18 @@ func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
 	if err := a.systemTrust().CheckEmpty(); err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
-	orphans, err := a.orphans()
+	orphans, err := a.orphanedSets()
 	if err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
-	if err := each(append(a.sets(), orphans...), checkUninstalled); err != nil {
+	if err := forEach(append(a.sets(), orphans...), checkUninstalled); err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
 	if err := a.secrets().RemoveAll(); err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
 	forgotten := &Forgotten{State: a.tpm.StateDir}
-	return forgotten, step.Wrap(StepTPM, "", a.tpm.use(ctx, func(prover *host.Prover) (err error) {
+	return forgotten, step.Wrap(StepTPM, "", a.tpm.withProver(ctx, func(prover *host.Prover) (err error) {
 		if forgotten.AKEvicted, err = prover.Forget(ctx); err != nil {
 			return err
 		}
@@ -174,10 +174,10 @@ func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
 	}))
 }
 
-func checkUninstalled(s set) error {
-	found := s.read()
-	if found.Err == nil {
-		return errhint.Errorf("omen-agent uninstall, then omen-agent forget", "generation %d of set %s is installed", found.Generation, s.name)
+func checkUninstalled(s certSet) error {
+	state := s.readState()
+	if state.Err == nil {
+		return errhint.Errorf("omen-agent uninstall, then omen-agent forget", "generation %d of set %s is installed", state.Generation, s.name)
 	}
-	return found.unreadable()
+	return state.readError()
 }

@@ -25,33 +25,33 @@ type unsavedFailure struct {
 	Cause   string    `json:"cause"` // why it could not be written
 }
 
-// keepUnsaved keeps the failure of a renewal until the next attempt, if saveErr says that the state
+// stashUnsavedFailure keeps the failure of a renewal until the next attempt, if saveErr says that the state
 // file does not have it. Otherwise status would show the last renewal that succeeded.
-func (a *Agent) keepUnsaved(attempt time.Time, failure *Failure, saveErr error) {
+func (a *Agent) stashUnsavedFailure(attempt time.Time, failure *Failure, saveErr error) {
 	if saveErr != nil {
 		a.log.Warn("cannot save the status", "error", saveErr)
 	}
 	if saveErr == nil || failure == nil {
-		a.removeUnsaved()
+		a.removeUnsavedFailure()
 		return
 	}
-	text, err := json.Marshal(unsavedFailure{Attempt: attempt, Failure: failure, Cause: saveErr.Error()})
+	data, err := json.Marshal(unsavedFailure{Attempt: attempt, Failure: failure, Cause: saveErr.Error()})
 	if err == nil {
-		err = rundir.WriteSecret(a.root(), unsavedPath, os.Geteuid(), os.Getegid(), text)
+		err = rundir.WriteSecret(a.root(), unsavedPath, os.Geteuid(), os.Getegid(), data)
 	}
 	if err != nil {
 		a.log.Warn("cannot keep the failure in memory either", "error", err)
 	}
 }
 
-func (a *Agent) removeUnsaved() {
+func (a *Agent) removeUnsavedFailure() {
 	if err := rundir.RemoveSecret(a.root(), unsavedPath); err != nil {
 		a.log.Warn("cannot remove the record of an earlier failure", "error", err)
 	}
 }
 
-// addUnsaved adds the failure that keepUnsaved has kept.
-func (a *Agent) addUnsaved(s *State) {
+// addUnsavedFailure adds the failure that stashUnsavedFailure has kept.
+func (a *Agent) addUnsavedFailure(s *State) {
 	var unsaved unsavedFailure
 	if err := statedir.ReadJSON(filepath.Join(a.root(), unsavedPath), &unsaved); err != nil {
 		a.log.Debug("cannot read the record of an unsaved failure", "error", err)
