@@ -21,52 +21,57 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxConfigFileSize bounds the small files that the configuration names, in bytes.
+// maxConfigFileSize is the size limit, in bytes, of the small files that the configuration names.
 const maxConfigFileSize = 64 << 10
 
-// Agent does the job of one host. One goroutine looks and renews. Others may log in, check
-// in, fill sinks and serve the Workload API meanwhile.
+// Agent manages the certificates of one host. Only one goroutine may reconcile and renew. Other
+// goroutines may concurrently log in, check in, fill sinks and serve the Workload API.
 type Agent struct {
-	Version  string                         // of the program; without one the host sends no reports
-	Observer Observer                       // receives attempts and states; may be nil
-	Progress func(Step)                     // is called when a step begins; may be nil
-	Hint     func(error) string             // returns the remedy of an error, for the record
-	Ticket   *TicketFile                    // enrols this host, and is removed after the login; may be nil
-	Lasting  bool                           // renewals do not wait for slow reload commands: a later Look finishes them
-	Newest   func() (*config.Config, error) // reads the current configuration; may be nil
+	Version  string             // program version; if empty, the host sends no reports
+	Observer Observer           // receives renewal attempts and states; may be nil
+	Progress func(Step)         // called when a step begins; may be nil
+	Hint     func(error) string // returns the hint to store with an error
+	Ticket   *TicketFile        // enrolment ticket, removed after the login; may be nil
+	// IsDaemon is set for the long-running agent. Its renewals do not wait for slow reload
+	// commands, because a later reconcile pass finishes them.
+	Lasting bool
+	Newest  func() (*config.Config, error) // reads the current agent.toml; may be nil
 
 	config        *config.Config
 	tpm           tpmDevice
-	bao           *bao.Client        // nil if [openbao] cannot be used
-	installer     *install.Installer // of Keylime's set
-	trust         trust.Snapshot     // as it was read last
+	bao           *bao.Client        // nil if the [openbao] table is unusable
+	installer     *install.Installer // installer for Keylime's certificate set
+	trust         trust.Snapshot     // CA files as last loaded
 	history       history
-	pendingReport *atomic.Pointer[pendingReport] // of the last look that found the services settled
+	pendingReport *atomic.Pointer[pendingReport] // report of the last pass that found all services settled
 	onSwitch      func()                         // see OnSwitch
 	now           func() time.Time
 	log           *slog.Logger
 
-	// tpmLock lets one goroutine use the TPM: a renewal, until its keys are served, or a login. Other
-	// processes find the TPM busy, or the kernel shares it.
+	// tpmLock serializes the use of the TPM within this process. A login holds the lock while it
+	// runs, and a renewal holds it until the services have been verified. Other processes either
+	// find the TPM busy or share it through the kernel's resource manager.
 	tpmLock *semaphore.Weighted
 
-	secretVersions secrets.VersionCache // by name; guarded by turn
+	secretVersions secrets.VersionCache // guarded by tpmLock
 }
 
-// New returns the agent of a checked configuration. It reads the files that the configuration
-// names, and uses neither TPM nor network. Its errors are *config.Error.
+// New returns an agent for a validated configuration. It reads the files that the configuration
+// names, but uses neither the TPM nor the network. Its errors are of type *config.Error.
 func New(c *config.Config, log *slog.Logger) (*Agent, error) {
 	a, errs := Examine(c, "", log)
 	if len(errs) > 0 {
 		return nil, errs[0]
 	}
-	a.tpm.LookOnly, a.tpm.Log = false, log // without a record, the TPM's warnings would repeat
+	// Only this agent logs the TPM's warnings. A read-only agent saves no TPM record, so it would
+	// repeat them.
+	a.tpm.LookOnly, a.tpm.Log = false, log
 	return a, nil
 }
 
-// Examine returns an agent that stores nothing, in the TPM or on the disk. The configuration may
-// be incomplete (config.Sound). The host's files are below root; "" is "/". The faults are those
-// of the files that the configuration names.
+// NewReadOnly returns an agent that stores nothing in the TPM or on disk. The configuration may be
+// incomplete, as returned by config.Sound. The host's files are under root, where "" means "/". The
+// errors describe problems with the files that the configuration names.
 func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, errs []error) {
 	tpm, err := newTPMDevice(c.TPM)
 	tpm.StateDir, tpm.LookOnly = filepath.Join(root, install.DefaultStateDir, "state"), true
@@ -76,7 +81,8 @@ func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, errs []
 	}
 	a.installer.Attestation = c.Keylime.Attestation()
 	a.installer.Sign, a.installer.Open = a.signInTPM, a.unsealKey
-	// The three tables are independent, and a diagnosis lists the faults of all of them.
+	// The TPM, CA and OpenBao settings are independent, and a diagnosis lists the errors of all
+	// three.
 	trustErr := a.loadTrust()
 	connectErr := a.connect()
 	return a, slices.DeleteFunc([]error{err, trustErr, connectErr}, func(err error) bool { return err == nil })
@@ -85,7 +91,7 @@ func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, errs []
 func (a *Agent) connect() error {
 	c := a.config.OpenBao
 	if len(c.Addresses) == 0 || c.CAFile == "" {
-		return nil // package config reports that
+		return nil // package config reports the missing settings
 	}
 	client, err := bao.New(bao.Config{
 		Addresses: c.Addresses, CAFile: c.CAFile, Namespace: c.Namespace, TLSServerName: c.TLSServerName, AuthPath: c.AuthPath,
@@ -98,20 +104,22 @@ func (a *Agent) connect() error {
 	return nil
 }
 
-// InheritFrom continues the work of the previous configuration's agent. Its alarms are not logged
-// again, its renewals are not repeated, and the two do not open the TPM at once.
+// InheritFrom takes over from the agent of the previous configuration. The new agent does not log
+// the same alarms again or repeat renewals, and the two agents never open the TPM at the same time.
 func (a *Agent) InheritFrom(previous *Agent) {
 	if previous.bao != nil {
-		previous.bao.Close() // its idle connections would keep their buffers until they time out
+		previous.bao.Close() // idle connections would hold their buffers until they time out
 	}
 	a.tpmLock, a.history = previous.tpmLock, previous.history
-	if a.history.stored.Part != fingerprint(a.config) { // else it knows which part is renewed
+	// If this configuration is partly applied, keep the history of which certificates it has
+	// renewed.
+	if a.history.stored.Part != fingerprint(a.config) {
 		a.history.applied = nil
 	}
 }
 
-// Superseded reports that the configuration has changed, and that a renewal by hand has used it,
-// or that the unit of a profile has changed.
+// Superseded reports whether this agent's configuration is out of date. That is the case if a
+// manual command has applied a newer agent.toml, or if the systemd unit of a profile has changed.
 func (a *Agent) Superseded() bool {
 	if a.Newest == nil {
 		return false
@@ -127,22 +135,24 @@ func (a *Agent) Superseded() bool {
 	return a.secrets().Superseded() || current != fingerprint(a.config) && applied != nil && (applied.Configuration == current || applied.Part == current)
 }
 
-// OnSwitch has act called whenever new sets are in place, before any service restarts.
+// OnSwitch registers fn to be called whenever new certificate sets are in place, before any service
+// restarts.
 func (a *Agent) OnSwitch(fn func()) { a.onSwitch = fn }
 
-// Config returns the configuration.
+// Config returns the configuration that the agent was created with.
 func (a *Agent) Config() *config.Config { return a.config }
 
-// TPM returns how this agent opens the TPM.
+// TPM returns the settings with which this agent opens the TPM.
 func (a *Agent) TPM() host.Config { return host.Config(a.tpm) }
 
-// OpenBao returns the client of the configured servers, nil if [openbao] cannot be used.
+// OpenBao returns the client for the configured servers, or nil if the [openbao] table is unusable.
 func (a *Agent) OpenBao() *bao.Client { return a.bao }
 
-// root returns the folder that the host's files are below.
+// root returns the root directory of the host's file system, which is "/" outside of tests.
 func (a *Agent) root() string { return filepath.Join("/", a.installer.Root) }
 
-// loadFile reads and parses a file that the configuration names. It does nothing for "".
+// loadFile reads a file that the configuration names, and parses it into dst. It does nothing if
+// file is empty.
 func loadFile[T any](dst *T, file string, parse func([]byte) (T, error), hint string) error {
 	if file == "" {
 		return nil

@@ -17,7 +17,8 @@ func loginRejection(op string, rule attest.Rule) error {
 	return step.Wrap(StepLogin, "", &bao.Error{Op: op, Kind: bao.KindRefused, Status: rule.Status(), Rule: rule})
 }
 
-// A conversation is begun again once, and only where that can help.
+// A login is retried only if a retry can help. Some errors justify a retry only if the request was
+// built from the cached TPM record.
 func TestShouldRetryLogin(t *testing.T) {
 	device := tpmsim.Start(t)
 	state := t.TempDir()
@@ -31,7 +32,7 @@ func TestShouldRetryLogin(t *testing.T) {
 		}
 		return p
 	}
-	fresh := open() // it has just asked the TPM
+	fresh := open() // the first prover queries the TPM, and later provers use its record
 	if err := fresh.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -16,32 +16,32 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// AlarmKind is what an alarm is about, in one word.
+// AlarmKind is the category of an alarm.
 type AlarmKind string
 
 // The kinds of an [Alarm].
 const (
-	AlarmExpiry   AlarmKind = "expiry"        // a certificate is near its end
+	AlarmExpiry   AlarmKind = "expiry"        // a certificate is close to expiry
 	AlarmMissing  AlarmKind = "not-installed" // a certificate is not installed
-	AlarmKey      AlarmKind = "key"           // a sealed key is not given out
-	AlarmUnproven AlarmKind = "unproven"      // an installation ended in the middle
-	AlarmRenewal  AlarmKind = "renewal"       // the last renewal failed, renewals are held back, or nothing renews by itself
+	AlarmKey      AlarmKind = "key"           // a sealed key is not available to its service
+	AlarmUnproven AlarmKind = "unproven"      // an installation was interrupted
+	AlarmRenewal  AlarmKind = "renewal"       // renewals have failed, are in a cooldown, or are not running
 	AlarmServed   AlarmKind = "served"        // a service does not present the installed certificate
-	AlarmClock    AlarmKind = "clock"         // this host's clock and the server's differ
-	AlarmLockout  AlarmKind = "tpm-lockout"   // the TPM refuses authorisations
+	AlarmClock    AlarmKind = "clock"         // this host's clock differs from OpenBao's
+	AlarmLockout  AlarmKind = "tpm-lockout"   // the TPM is in dictionary attack lockout
 
-	AlarmAuthority AlarmKind = "ca"     // a CA behind a certificate is near its end
-	AlarmCRL       AlarmKind = "crl"    // a revocation list has run out
-	AlarmEntity    AlarmKind = "entity" // this host may do more in OpenBao than its role and name give it
+	AlarmAuthority AlarmKind = "ca"     // a CA in a certificate's chain is close to expiry
+	AlarmCRL       AlarmKind = "crl"    // a certificate revocation list has expired
+	AlarmEntity    AlarmKind = "entity" // the host's identity entity grants it extra policies
 
 	AlarmSecret AlarmKind = "secret" // a secret cannot be fetched or used
 
-	AlarmQuarantine AlarmKind = "quarantine"      // Keylime fails a host
-	AlarmVerifier   AlarmKind = "verifier"        // Keylime's verifier does not say which hosts it fails
+	AlarmQuarantine AlarmKind = "quarantine"      // a host is failing Keylime attestation
+	AlarmVerifier   AlarmKind = "verifier"        // Keylime's verifier does not report attestation results
 	AlarmDuplicate  AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent
 )
 
-// AlarmKinds lists all of them.
+// AlarmKinds returns every kind of alarm that the agent can raise.
 func AlarmKinds() []AlarmKind {
 	return []AlarmKind{
 		AlarmExpiry, AlarmMissing, AlarmKey, AlarmUnproven, AlarmRenewal, AlarmServed, AlarmClock, AlarmLockout,
@@ -49,7 +49,7 @@ func AlarmKinds() []AlarmKind {
 	}
 }
 
-// Alarm is something that an operator should look at.
+// Alarm is a condition that needs an operator's attention.
 type Alarm struct {
 	Kind        AlarmKind   `json:"kind"`
 	Level       alarm.Level `json:"level"`
@@ -57,7 +57,7 @@ type Alarm struct {
 	Reason      string      `json:"reason"`
 }
 
-// raiseAlarms raises those that follow from the disk.
+// raiseAlarms raises the alarms that can be derived from the files on disk.
 func (s *State) raiseAlarms() {
 	if s.saved != nil && s.saved.readErr != nil {
 		s.raise(AlarmRenewal, alarm.Warning, "", "cannot read the saved status, so failures may be missing here: "+s.saved.readErr.Error())
@@ -101,13 +101,15 @@ func (s *State) raiseAlarms() {
 	}
 }
 
-// EntityReason is the alarm of a host whose token has policies from its identity entity:
-// an operator gave it some, or merged it with another.
+// EntityReason returns the alarm message for a host whose token has policies from its identity
+// entity. That happens if an operator has attached policies to the entity, or merged it with
+// another entity.
 func EntityReason(policies []string) string {
 	return "its identity entity in OpenBao gives this host more rights: " + strings.Join(policies, ", ")
 }
 
-// Warn adds an alarm, unless it has no level or is there already.
+// AddAlarm adds an alarm and keeps the list sorted by urgency. It ignores duplicates and alarms
+// without a level.
 func (s *Status) Warn(a Alarm) {
 	same := func(b Alarm) bool { return a.Certificate == b.Certificate && a.Reason == b.Reason }
 	if a.Level > alarm.None && !slices.ContainsFunc(s.Alarms, same) {
@@ -125,7 +127,8 @@ func (s *State) raiseCertificateAlarms(c Certificate) {
 		s.raise(AlarmMissing, alarm.Warning, c.Name, "not installed")
 		return
 	}
-	// A root has no key. It reaches the level info years before its end.
+	// Skip the info level for roots, which have no key, because they reach that level years before
+	// they expire.
 	if level := alarm.Near(c.NotBefore, c.NotAfter, s.Time); level > alarm.Info || c.Key.Configured != "" {
 		reason := c.Left(s.Time)
 		if s.Failure != nil && level > alarm.Info {
@@ -138,7 +141,7 @@ func (s *State) raiseCertificateAlarms(c Certificate) {
 	}
 }
 
-// Left says how much of its life a certificate has left.
+// DescribeExpiry returns a message that says how much of the certificate's lifetime is left.
 func (c Certificate) Left(now time.Time) string {
 	remaining := c.NotAfter.Sub(now)
 	if remaining <= 0 {
@@ -147,7 +150,8 @@ func (c Certificate) Left(now time.Time) string {
 	return fmt.Sprintf("%s of %s left", alarm.Span(remaining), alarm.Span(c.NotAfter.Sub(c.NotBefore)))
 }
 
-// renewalAlarm is a warning if the failure needs an operator, or has restarted services in vain.
+// renewalAlarm returns the alarm for a failed renewal. The level is warning if the failure needs an
+// operator or has restarted services without success, and info otherwise.
 func renewalAlarm(s *Status) Alarm {
 	level, reason := alarm.Info, "the last renewal failed"
 	switch {
@@ -163,13 +167,13 @@ func renewalAlarm(s *Status) Alarm {
 	return Alarm{Kind: AlarmRenewal, Level: level, Reason: reason}
 }
 
-// alarmKey identifies an alarm from one look to the next.
+// alarmKey identifies an alarm across reconcile passes.
 type alarmKey struct {
 	kind        AlarmKind
 	certificate string
 }
 
-// logAlarms logs the alarms that are new, more urgent than before, or over.
+// logAlarms logs the alarms that are new, have become more urgent, or have been resolved.
 func (a *Agent) logAlarms(alarms []Alarm) {
 	current := map[alarmKey]alarm.Level{}
 	for _, entry := range alarms {
@@ -188,5 +192,5 @@ func (a *Agent) logAlarms(alarms []Alarm) {
 	a.history.loggedAlarms = current
 }
 
-// logLevels are those of the log, by the level of an alarm.
+// logLevels maps alarm levels to log levels.
 var logLevels = map[alarm.Level]slog.Level{alarm.Info: slog.LevelInfo, alarm.Warning: slog.LevelWarn, alarm.Critical: slog.LevelError}

@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// TestRaiseAlarms bends one thing of a host on which all is well a row.
+// Each case mutates one aspect of a healthy host.
 func TestRaiseAlarms(t *testing.T) {
 	now := time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
 	for _, tc := range []struct {
@@ -77,7 +77,7 @@ func TestRaiseAlarms(t *testing.T) {
 	}
 }
 
-// setExpiry gives the certificate of a day this end.
+// setExpiry makes the first certificate a 24-hour certificate that expires at the given time.
 func (s *Status) setExpiry(at time.Time) {
 	s.Certificates[0].NotBefore, s.Certificates[0].NotAfter = at.Add(-24*time.Hour), at
 }

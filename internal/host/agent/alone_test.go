@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// What else touches the certificates stops no renewal: it fails of the TPM, which is not
-// there, and status names the line. Once a person says that it only reads, nothing does.
+// The renewal must get as far as the missing TPM despite the cron job. The warning about the job
+// disappears once the operator lists the job in readers.
 func TestConflictingJobWarnsButDoesNotBlockRenewal(t *testing.T) {
 	root := t.TempDir()
 	cronFile := filepath.Join(root, "etc", "cron.d", "backup")

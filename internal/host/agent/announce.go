@@ -17,28 +17,30 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// announcementTTL is how long an announcement lasts.
+// announcementTTL is the lifetime of an announcement.
 const announcementTTL = 30 * 24 * time.Hour
 
-// Announcement is a planned state of the machine: keys are sealed to it besides the present
-// one, so that they come back after the change.
+// Announcement is a set of PCR values that the operator expects after a planned change, such as a
+// firmware update. New keys are sealed to these values as well as the current values, so that they
+// can be unsealed after the change.
 type Announcement struct {
 	Bank   string         `json:"bank"`
-	Values map[int]string `json:"values"` // hexadecimal, by PCR; others keep their present value
+	Values map[int]string `json:"values"` // hex values keyed by PCR index; other PCRs keep their current values
 	Until  time.Time      `json:"until"`
 }
 
-// Announcements returns those that have not expired.
+// Announcements returns the announcements that have not expired.
 func (a *Agent) Announcements() []Announcement {
 	return append([]Announcement(nil), a.loadState().Announced...)
 }
 
-// ClearAnnouncements removes all of them, for the keys of the next renewal.
+// ClearAnnouncements removes all announcements. That takes effect for the keys of the next renewal.
 func (a *Agent) ClearAnnouncements() error {
 	return a.updateState(func(saved *stateFile) { saved.Announced = nil })
 }
 
-// Announce stores a planned state, given as "PCR=HEX" words. Only new keys are sealed to it.
+// Announce stores an announcement from arguments of the form "PCR=HEX". It affects only keys that
+// are sealed afterwards.
 func (a *Agent) Announce(args []string) error {
 	seal := a.config.Seal
 	values, err := parsePCRValues(seal, args)
@@ -78,7 +80,8 @@ func parsePCRValues(seal config.Seal, args []string) (values map[int]string, err
 	return values, nil
 }
 
-// addTo adds the planned state to a policy of the present one, unless it has come true.
+// addTo adds the announced state to a policy whose first state is the current state. It does
+// nothing if the policy already contains the announced state or is full.
 func (a Announcement) addTo(policy *issuer.Policy) {
 	state := slices.Clone(policy.States[0])
 	for i, pcr := range policy.PCRs {

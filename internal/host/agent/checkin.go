@@ -13,14 +13,15 @@ import (
 	"funlab.casa/omen/internal/host/step"
 )
 
-// pendingReport is the report of one look.
+// pendingReport is the report that a reconcile pass has prepared for the next check-in.
 type pendingReport struct {
 	*report.Report
 	createdAt time.Time
 }
 
-// queueReport keeps the report of a look for the next check-in. Services that start or reload get
-// their time first: after a power cut, a fleet would report twice for nothing.
+// queueReport prepares the report of a reconcile pass for the next check-in. It waits until
+// services have finished starting or reloading. Otherwise, every host would send two needless
+// reports after a power failure.
 func (a *Agent) queueReport(s *State) {
 	if a.Version == "" || s.Soon {
 		return
@@ -30,7 +31,8 @@ func (a *Agent) queueReport(s *State) {
 	s.News = last.Refused == "" && !reflect.DeepEqual(r, last.Report)
 }
 
-// LastLogin returns when this host last renewed or read its names, zero if it never has.
+// LastLogin returns when this host last renewed its certificates or read their names from OpenBao.
+// It returns the zero time if the host has done neither.
 func (a *Agent) LastLogin() time.Time {
 	saved := a.loadState()
 	last := saved.LastSuccess
@@ -40,21 +42,25 @@ func (a *Agent) LastLogin() time.Time {
 	return last
 }
 
-// HasSecrets reports that agent.toml names secrets.
+// HasSecrets reports whether agent.toml configures any secrets.
 func (a *Agent) HasSecrets() bool { return len(a.config.Secrets) > 0 }
 
-// CheckIn logs in between renewals. It fetches the secrets, and reads the names in the host's PKI
-// roles, which the next look compares with what is installed. It sends the report of the last look
-// if that is new. A failed secret raises an alarm and returns no error.
+// CheckIn logs in between renewals. It fetches the secrets, and reads the names from the host's PKI
+// roles so that the next reconcile pass can compare them with the installed certificates. It also
+// sends the pending report if that has changed. A failed secret raises an alarm but is not returned
+// as an error.
 func (a *Agent) CheckIn(ctx context.Context) error {
-	err := a.trustTracker().Poll(ctx) // first: a host whose login is refused follows too
+	// Poll the CAs before the login, so that even a host whose login is rejected follows a CA
+	// rotation.
+	err := a.trustTracker().Poll(ctx)
 	r, loginErr := a.logInForSecrets(ctx)
 	if loginErr != nil {
-		_ = a.secrets().ReloadServices(ctx) // of what was unsealed late, or written before a crash
+		// Reload the services of secrets that were unsealed late, or written before a crash.
+		_ = a.secrets().ReloadServices(ctx)
 		return errors.Join(loginErr, err)
 	}
 	session := r.session
-	if a.loadState().Host != session.Host { // it was renamed
+	if a.loadState().Host != session.Host { // the host was renamed
 		a.updateStateOrWarn(func(saved *stateFile) { saved.Host = session.Host })
 	}
 	for _, c := range a.config.Certificates {
@@ -62,7 +68,7 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 		stepErr = step.Wrap(StepSign, c.Name, stepErr)
 		err = errors.Join(err, stepErr)
 	}
-	_ = a.secrets().ReloadServices(ctx) // its failures are logged, and are alarms
+	_ = a.secrets().ReloadServices(ctx) // failures are logged and raised as alarms
 	if next := a.nextReport(); next != nil {
 		if stepErr := a.sendReportIfChanged(ctx, session, next); !errors.Is(stepErr, errReportsUnsupported) {
 			err = errors.Join(err, stepErr)
@@ -74,8 +80,9 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 	return err
 }
 
-// nextReport returns the report of the last look, nil if a renewal knew better. The secrets are
-// reported as they are now.
+// nextReport returns the report to send at a check-in, or nil if there is nothing to send. It
+// ignores the pending report if a renewal has happened since then. The secrets in the report are
+// always current.
 func (a *Agent) nextReport() (r *report.Report) {
 	saved := a.loadState()
 	if last := a.pendingReport.Load(); last != nil && !saved.LastAttempt.After(last.createdAt) {
@@ -87,7 +94,7 @@ func (a *Agent) nextReport() (r *report.Report) {
 	return r
 }
 
-// Report asks the services, logs in, and sends the report, even if OpenBao should have it.
+// Report probes the services, logs in, and sends a report even if it has not changed.
 func (a *Agent) Report(ctx context.Context) (*report.Report, error) {
 	s := a.State()
 	a.probeServices(ctx, s)

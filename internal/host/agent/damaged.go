@@ -17,15 +17,16 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// stateDirFiles are the regular files in the agent's own state directory. Other names are left alone,
-// because a newer version may have created them.
+// stateDirFiles lists the regular files in the agent's state directory. The agent does not touch
+// other names, because a newer version may have created them.
 var stateDirFiles = []string{
 	stateFileName, announcementsFileName, notificationLogFileName, keylimeAlarmsFileName, trust.RotationsFile, systemtrust.RecordFile,
 	host.RecordName, host.RootRecordName, secrets.LockFile, secrets.ServicesLockFile,
 }
 
-// moveDamagedStateAside moves entries of the wrong type out of the way, since they can be neither read nor
-// replaced. A failure is only logged: the step that needs the entry reports it.
+// moveDamagedStateAside renames state entries that have the wrong file type, because they can be
+// neither read nor replaced. It only logs a failure, because the step that needs the entry reports
+// the error.
 func (a *Agent) moveDamagedStateAside() {
 	for _, s := range a.sets() {
 		if err := s.installer.MoveDamagedAside(); err != nil {
@@ -64,8 +65,8 @@ func (a *Agent) moveDamagedFilesAside() error {
 	return a.moveDamagedCopiesAside(aside)
 }
 
-// moveDamagedCopiesAside moves directories out of the directory of sealed secrets, where every name
-// counts as a secret.
+// moveDamagedCopiesAside moves subdirectories out of the directory of sealed secrets, where every
+// entry is treated as a secret.
 func (a *Agent) moveDamagedCopiesAside(aside safefs.Aside) error {
 	copies, err := safefs.Open("/", filepath.Join(a.tpm.StateDir, secrets.CopiesDir))
 	if err != nil {
@@ -80,7 +81,8 @@ func (a *Agent) moveDamagedCopiesAside(aside safefs.Aside) error {
 	return forEach(names, func(name string) error { return aside.MoveIf(copies, name, safefs.Folder) })
 }
 
-// raiseDamageAlarms raises an alarm for each certificate whose stored or installed files are damaged.
+// raiseDamageAlarms raises an alarm for each certificate whose stored or installed files are
+// damaged.
 func (s *State) raiseDamageAlarms(setState SetState) {
 	for _, name := range setState.set.names() {
 		i := slices.IndexFunc(setState.Damage, func(d install.Damage) bool { return d.Spoils(name) })
@@ -93,8 +95,8 @@ func (s *State) raiseDamageAlarms(setState SetState) {
 	}
 }
 
-// raiseRebootAlarms raises alarms for sealed keys and secrets that are in use now, but that damaged
-// state would keep from being unsealed after a reboot.
+// raiseRebootAlarms raises alarms for sealed keys and secrets that work now, but could not be
+// unsealed after a reboot because the state directory is damaged.
 func (a *Agent) raiseRebootAlarms(s *State) {
 	const consequence = " cannot be unsealed after a reboot: %v: run omen-agent renew"
 	root, rootErr := host.ReadRecordedRoot(a.tpm.StateDir)
@@ -107,7 +109,7 @@ func (a *Agent) raiseRebootAlarms(s *State) {
 		}
 	}
 	for _, secret := range s.Secrets {
-		if len(secret.Keys) == 0 || secret.Failure != nil && !secret.Transient { // a failure has its own alarm
+		if len(secret.Keys) == 0 || secret.Failure != nil && !secret.Transient { // a failed secret already has an alarm
 			continue
 		}
 		err := a.secrets().CheckCopy(secret.Name)

@@ -20,10 +20,11 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// deploy installs the sets that change, and has their services load and present them. A set that
-// fails is rolled back alone.
+// deploy installs the changed certificate sets, reloads their services, and verifies what the
+// services present. If a set fails, only that set is rolled back.
 func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
-	if len(r.orders) == 0 { // no reply has shown a chain
+	// Nothing was signed, so the CA chains have not been checked for a rotation yet.
+	if len(r.orders) == 0 {
 		if err := r.followRotation(ctx, trust.Chains{}); err != nil {
 			return nil, err
 		}
@@ -53,12 +54,13 @@ func (r *renewal) deploy(ctx context.Context) (*Outcome, error) {
 		return nil, err
 	}
 	if outcome.Generation < 0 { // the first set did not change
-		outcome.Generation = certSet{installer: r.sets[0].installer}.readState().Generation // without items, nothing is judged
+		outcome.Generation = certSet{installer: r.sets[0].installer}.readState().Generation // omit the items to skip their validation
 	}
 	return outcome, nil
 }
 
-// changedCertificates returns the certificates of a set that are ordered, and its roots, which need no order.
+// changedCertificates returns the names in a set that this renewal installs. These are the ordered
+// certificates, plus any roots, which need no order.
 func (r *renewal) changedCertificates(s certSet) (names []string) {
 	for _, c := range s.certs {
 		if c.Usage() == config.Root || r.orderOf(c.Name) != nil {
@@ -68,7 +70,8 @@ func (r *renewal) changedCertificates(s certSet) (names []string) {
 	return names
 }
 
-// installItems returns the items of a set with what was issued. An item without bytes is carried over.
+// installItems returns the items of a set, filled in with the issued certificates and their keys.
+// The installer carries over the current files for any item that stays empty.
 func (r *renewal) installItems(s certSet) ([]install.Item, error) {
 	items := slices.Clone(s.items)
 	for i := range items {
@@ -84,7 +87,8 @@ func (r *renewal) installItems(s certSet) ([]install.Item, error) {
 	return items, nil
 }
 
-// chainToInstall returns the chain that a service presents: see crossLasts.
+// chainToInstall returns the chain that a service should present. During a CA rotation, Keylime's
+// verifier and registrar also present the cross certificate. See trust.CrossCertificateGrace.
 func (a *Agent) chainToInstall(o *order) []byte {
 	servesPushAgents := o.cert.Profile == keylime.Verifier || o.cert.Profile == keylime.Registrar
 	if servesPushAgents {
@@ -103,7 +107,8 @@ func (r *renewal) onInstallStage(stage install.Stage) {
 	}
 }
 
-// recordDelivery notes what became of a set.
+// recordDelivery records the result of installing a set in the renewal and its outcome, and returns
+// the set's error.
 func (r *renewal) recordDelivery(s certSet, d *install.Delivery, o *Outcome) error {
 	if d.Err != nil {
 		r.agent.markForRetry(s.names()...)
@@ -119,7 +124,8 @@ func (r *renewal) recordDelivery(s certSet, d *install.Delivery, o *Outcome) err
 	return nil
 }
 
-// deliveryError returns the error of a set that was not installed, or not served.
+// deliveryError returns the error for a set that could not be installed, or that its service did
+// not present.
 func (s certSet) deliveryError(d *install.Delivery) error {
 	err := &StepError{Step: Step(d.Stage), Err: s.explainProfile(d.Err), RolledBack: d.RolledBack}
 	if !s.isKeylime() {
@@ -128,7 +134,8 @@ func (s certSet) deliveryError(d *install.Delivery) error {
 	return err
 }
 
-// joinFailures puts a set that was not served first. errors.As finds it then, which starts the cooldown.
+// joinFailures joins two errors, and puts a reload or probe failure first. That way errors.As finds
+// that failure, which starts the cooldown.
 func joinFailures(earlier, next error) error {
 	if NotServed(next) && !NotServed(earlier) {
 		return errors.Join(next, earlier)
@@ -136,8 +143,8 @@ func joinFailures(earlier, next error) error {
 	return errors.Join(earlier, next)
 }
 
-// awaitDelivery waits for the reload command of a delivery, and until this process or the agent's service
-// has finished the installation.
+// awaitDelivery waits until the reload command of a delivery has exited, and either this process or
+// the daemon has finished the installation.
 func (s certSet) awaitDelivery(ctx context.Context, d *install.Delivery, onStage func(install.Stage)) *install.Delivery {
 	for d.Reloading != nil {
 		err := s.installer.AwaitReload(ctx, s.items)
@@ -147,7 +154,7 @@ func (s certSet) awaitDelivery(ctx context.Context, d *install.Delivery, onStage
 		}
 		switch {
 		case errors.Is(err, install.ErrBusy) && ctx.Err() == nil:
-			time.Sleep(time.Second) // another process may be finishing it
+			time.Sleep(time.Second) // another process may be finishing the installation
 			continue
 		case err != nil:
 			err = errhint.Errorf("it goes on; when it has ended, omen-agent.service checks the service, or omen-agent renew", "%w", err)
@@ -156,14 +163,14 @@ func (s certSet) awaitDelivery(ctx context.Context, d *install.Delivery, onStage
 		case next == nil:
 			return s.readDeliveryResult(d)
 		case next.RolledBack:
-			next.Err = cmp.Or(next.Err, d.Err) // why it was rolled back
+			next.Err = cmp.Or(next.Err, d.Err) // keep the cause of the rollback
 		}
 		d = next
 	}
 	return d
 }
 
-// readDeliveryResult reads how another process has finished a delivery.
+// readDeliveryResult reads the result of a delivery that another process has finished.
 func (s certSet) readDeliveryResult(d *install.Delivery) *install.Delivery {
 	current := s.readState()
 	d.Reloading, d.Certificates, d.Doubts = nil, current.Certificates, current.Doubts

@@ -1,17 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package agent does the job of a host in three steps, which package daemon repeats:
+// Package agent obtains and renews the certificates of one host.
 //
-//   - state.go reads the [State] of the host. Status, doctor, metrics and alarms show that value.
-//   - due.go compares it with what is wanted, and returns the reasons for the next renewal.
-//   - renew.go takes the reasons. It makes keys (keys.go), logs in (prove.go), has the keys
-//     signed (sign.go) and installs the certificates (deploy.go).
+// Start with [Agent.Renew] in renew.go. A renewal generates keys (keys.go), attests the host with
+// its TPM to get an OpenBao token (attest.go), gets the keys signed (sign.go), and then installs
+// the certificates and verifies that services present them (deploy.go). The keys come first because
+// the TPM quote binds them. No installed file changes until every response from OpenBao has been
+// verified.
 //
-// report.go tells OpenBao what the State is, after a renewal and at each check-in (checkin.go).
+// Package daemon calls [Agent.Reconcile] in a loop. Each pass reads the host's [State] (state.go),
+// repairs what it can without a renewal (repair.go), and plans the next renewal (plan.go). Status
+// output, metrics, alarms and the report to OpenBao (report.go) are all derived from the State.
 //
-// secret.go keeps secrets as files, with the logins of renewals and check-ins. Their sealed copies
-// (secretcopy.go) bring them back after a reboot. A secret never fails a renewal or another secret.
+// Three components have their own packages, which secrets.go, trust.go and systemtrust.go connect
+// to the agent. Package secrets delivers secrets as files, package trust maintains the pinned
+// roots, and package systemtrust updates the system trust store. A failed secret never fails a
+// renewal.
 //
-// No installed file changes before every reply has been judged. The package keeps no token,
-// and the [Record] of past renewals never decides when a certificate is renewed.
+// The agent does not keep its OpenBao token. It schedules renewals from the installed certificates,
+// not from the [Record] of past renewals.
 package agent

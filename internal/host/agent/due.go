@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// A Cause is why a certificate is renewed.
+// A Cause explains why a certificate is renewed.
 type Cause string
 
-// The causes of an early renewal.
+// Causes of an early renewal.
 const (
 	causeTPMChanged       Cause = "the certificates were renewed with another TPM: the disk was copied, or the board was replaced"
 	causeDamaged          Cause = "installed files are damaged"
@@ -22,7 +22,7 @@ const (
 	causeWrongCertificate Cause = "a service presents another certificate than the installed one"
 )
 
-// The regular causes.
+// Causes of a regular renewal.
 const (
 	CauseCommand       Cause = "a command asks for it"
 	causeSchedule      Cause = "its time has come, or it is not installed"
@@ -35,33 +35,38 @@ func (c Cause) isEarly() bool {
 	return !slices.Contains([]Cause{CauseCommand, causeSchedule, causeInterrupted, causeServerRequest, causeSharedLogin}, c)
 }
 
-// A Reason is a certificate to renew, and why.
+// A Reason names a certificate to renew, and the cause.
 type Reason struct {
 	Cause       Cause
 	Certificate string
 }
 
-// A Plan is the next renewal.
+// A Plan holds the time and the reasons of the next renewal.
 type Plan struct {
 	At      time.Time
 	Reasons []Reason
 }
 
-// desiredState is what the certificates of a host should be made from.
+// desiredState holds the inputs that the installed certificates should match.
 type desiredState struct {
-	configFingerprint string               // its fingerprint
-	akName            string               // of the present TPM; "" if it cannot be asked
-	names             map[string]roleNames // by certificate
+	configFingerprint string               // fingerprint of the current configuration
+	akName            string               // name of the current TPM's AK; "" if the TPM is unavailable
+	names             map[string]roleNames // keyed by certificate name
 }
 
-// How long a reason waits.
+// Delays before a cause leads to a renewal.
 const (
-	minRepeatInterval     = time.Hour       // if a renewal did not end it: each one restarts services
-	settleTime            = 2 * time.Minute // for a service to present its certificate: at boot it starts after us
-	reloadRecheckInterval = time.Minute     // for a reload command, again and again
+	// minRepeatInterval applies if a renewal did not resolve its cause, because each renewal
+	// restarts services.
+	minRepeatInterval = time.Hour
+	// settleTime is the time that a service gets to present its certificate. At boot, services start
+	// after the agent.
+	settleTime = 2 * time.Minute
+	// reloadRecheckInterval postpones a renewal for as long as a reload command is running.
+	reloadRecheckInterval = time.Minute
 )
 
-// planRenewal returns when the next renewal is due, and its reasons. It is pure.
+// planRenewal returns the time and the reasons of the next renewal. It is a pure function.
 func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 	if len(s.Certificates) == 0 { // the host has only secrets
 		return Plan{At: s.NextRenewal}
@@ -98,8 +103,10 @@ func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 	return next.withSharedLogin(s)
 }
 
-// scheduledRenewal returns when a certificate is due by its age. If this host's clock is far ahead, even
-// a new certificate looks due. It is then renewed once an hour, or when it is due by OpenBao's clock.
+// scheduledRenewal returns when a certificate is due because of its age.
+//
+// If this host's clock is far ahead, even a new certificate appears to be due. The certificate is
+// then renewed at most once an hour, or when it is due according to OpenBao's clock.
 func (s *State) scheduledRenewal(c Certificate) time.Time {
 	if !s.Clock.Wrong() || s.Clock.Offset > 0 {
 		return c.RenewAt
@@ -111,7 +118,8 @@ func (s *State) scheduledRenewal(c Certificate) time.Time {
 	return byServerClock
 }
 
-// addIfEarliest keeps the reasons that are due first.
+// addIfEarliest adds a reason to the plan unless the plan is due earlier. A reason that is due
+// before the plan replaces all existing reasons.
 func (p *Plan) addIfEarliest(r Reason, at time.Time) {
 	if p.Reasons == nil || at.Before(p.At) {
 		*p = Plan{At: at}
@@ -121,8 +129,9 @@ func (p *Plan) addIfEarliest(r Reason, at time.Time) {
 	}
 }
 
-// withSharedLogin adds the certificates that share the login. A regular renewal takes all. An early or
-// repeated one only takes those that were left out, so that it restarts no other service.
+// withSharedLogin adds the certificates that are renewed with the same login. A regular renewal
+// includes all certificates. An early renewal or a retry adds only the certificates that are
+// waiting for a retry, so that it restarts no other service.
 func (p Plan) withSharedLogin(s *State) Plan {
 	_, early := p.Early()
 	regular := slices.ContainsFunc(p.Reasons, func(r Reason) bool {
@@ -136,7 +145,8 @@ func (p Plan) withSharedLogin(s *State) Plan {
 	return p
 }
 
-// Early returns the certificates that are renewed before their time, and the first cause of that.
+// EarlyRenewals returns the certificates that are renewed ahead of schedule, and the first cause
+// for that.
 func (p Plan) Early() (first Cause, certificates []string) {
 	for _, r := range p.Reasons {
 		if r.Cause.isEarly() {
@@ -146,7 +156,8 @@ func (p Plan) Early() (first Cause, certificates []string) {
 	return first, slices.Compact(certificates)
 }
 
-// latest compares by the wall clock, which goes on while the machine sleeps.
+// latest returns the later of two times. It compares wall clock readings, because the monotonic
+// clock stops while the machine is suspended.
 func latest(a, b time.Time) time.Time {
 	return slices.MaxFunc([]time.Time{a.Round(0), b.Round(0)}, time.Time.Compare)
 }

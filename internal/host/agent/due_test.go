@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/install"
 )
 
-// TestPlanRenewal changes one thing a row, on a host with web due in 10 hours and mail in 11.
+// Each case mutates one aspect of a host on which "web" is due in 10 hours and "mail" in 11 hours.
 func TestPlanRenewal(t *testing.T) {
 	const hour = time.Hour
 	now := time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
@@ -27,7 +27,7 @@ func TestPlanRenewal(t *testing.T) {
 	}
 	type want struct {
 		dueIn     time.Duration
-		web, mail Cause // the first cause of each; "" if it is not renewed
+		web, mail Cause // first cause for each certificate; "" if it is not renewed
 	}
 	regular := want{10 * hour, causeSchedule, causeSharedLogin}
 	for name, tc := range map[string]struct {

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// LacksEKCertificate reports whether err has occurred because the TPM stores no EK certificate at
-// all, and [tpm] does not say what to use instead. It reports false if the TPM cannot be asked.
+// LacksEKCertificate reports whether err occurred because the TPM stores no EK certificate and the
+// [tpm] table configures no alternative. It returns false if the TPM cannot be queried.
 func LacksEKCertificate(ctx context.Context, c *config.TPM, err error) bool {
 	if !errors.Is(err, host.ErrNoCertificate) || c.EKCertificate != "" {
 		return false
@@ -22,16 +22,16 @@ func LacksEKCertificate(ctx context.Context, c *config.TPM, err error) bool {
 	return err == nil && !hasCert
 }
 
-// Uncertified returns the TPM settings for logging in without an EK certificate.
+// WithoutEKCertificate returns the TPM settings for logging in without an EK certificate.
 func Uncertified(c config.TPM) *config.TPM {
 	c.EKCertificate = config.NoCertificate
 	c.EKIntermediates = ""
 	return &c
 }
 
-// IssuerNote returns a clause for an ek-certificate refusal. It names the CA above the last
-// certificate that this host sends: OpenBao tells a host no more than the rule, and that CA is
-// the likeliest to be missing. The result is "" if no certificate can be read.
+// IssuerNote returns a clause to append to an ek-certificate rejection, or "" if no certificate can
+// be read. The clause names the issuer of the last certificate that this host sends. OpenBao
+// reveals only the rule to the host, and that issuer is the CA that OpenBao most likely lacks.
 func IssuerNote(ctx context.Context, c *config.TPM) string {
 	identity, err := Identify(ctx, c, attest.Selection{Bank: "sha256", PCRs: []int{0}})
 	if err != nil {

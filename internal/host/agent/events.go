@@ -14,59 +14,60 @@ import (
 	"funlab.casa/omen/internal/host/step"
 )
 
-// Event names a line of the log that operators look for. In the journal each has
-// a MESSAGE_ID, which does not change when the words do.
+// Event identifies a log message that operators search for. Each event has a MESSAGE_ID in the
+// journal, which stays the same when the wording changes.
 type Event string
 
-// The events.
+// The events that the agent logs.
 const (
-	EventRenewed   Event = "renewed"    // a renewal was made
-	EventFailed    Event = "failed"     // a renewal failed, and is tried again
-	EventRefused   Event = "refused"    // the server refused this host
-	EventNotServed Event = "not-served" // a new set was not served, and was taken back
-	EventAlarm     Event = "alarm"      // something should be looked at
-	EventAlarmOver Event = "alarm-over" // it is well again
+	EventRenewed   Event = "renewed"    // a renewal succeeded
+	EventFailed    Event = "failed"     // a renewal failed and will be retried
+	EventRefused   Event = "refused"    // OpenBao rejected this host
+	EventNotServed Event = "not-served" // a service did not present a new set, which was rolled back
+	EventAlarm     Event = "alarm"      // an alarm was raised
+	EventAlarmOver Event = "alarm-over" // an alarm was resolved
 
-	EventQuarantined Event = "quarantined" // this host has had another one quarantined
+	EventQuarantined Event = "quarantined" // another host was quarantined at this host's request
 )
 
-// messageIDs were drawn at random, once.
+// messageIDs holds randomly generated IDs, which must never change.
 var messageIDs = map[Event]string{
 	EventRenewed: "90142639e1aa35ce450f3766fd54c55b", EventFailed: "f3e599c15579145065e31ed2f816b684", EventRefused: "82228b7f3531d3a3bf53d8ab40e50af7", EventNotServed: "2bb5d7215a6be209f007498f87701323", EventAlarm: "de631386c069bf2078c2974a0b17133c", EventAlarmOver: "d1087c6e94be4e091b4d4b9fcf91ef3d",
 	EventQuarantined: "fdac5f8f44032cac98f917f6f02cf9bd",
 }
 
-// MessageID is the event's MESSAGE_ID in the journal (systemd.journal-fields(7)).
+// MessageID returns the event's MESSAGE_ID in the journal. See systemd.journal-fields(7).
 func (e Event) MessageID() string { return messageIDs[e] }
 
-// Events lists all events.
+// Events returns all events, sorted by name.
 func Events() []Event { return slices.Sorted(maps.Keys(messageIDs)) }
 
-// An Observer receives each attempt and each look's State, one call at a time. It must not block.
+// An Observer receives each renewal attempt and the State of each reconcile pass. The calls are
+// sequential, and must not block.
 type Observer interface {
 	Attempted(Attempt)
 	Observed(State)
 }
 
-// Result is how an attempt ended.
+// Result is the result of a renewal attempt.
 type Result string
 
-// The results.
+// The possible results of a renewal attempt.
 const (
 	RenewalSucceeded  Result = "success"
 	RenewalFailed     Result = "failed"
-	RenewalRefused    Result = "refused"     // by the server
-	RenewalRolledBack Result = "rolled-back" // the set before serves again
+	RenewalRefused    Result = "refused"     // OpenBao rejected a request
+	RenewalRolledBack Result = "rolled-back" // the previous set is in use again
 )
 
-// Attempt is one renewal that has ended.
+// Attempt describes a finished renewal attempt.
 type Attempt struct {
 	Ended    time.Time
 	Result   Result
-	Step     Step        // at which it ended; "" before the first
-	Rule     attest.Rule // of the auth method's refusal, whatever word the server used
+	Step     Step        // last step reached; "" if no step had begun
+	Rule     attest.Rule // rule of the auth method's rejection; may be unknown to this version
 	Spent    map[Step]time.Duration
-	Commands map[string]int // to the TPM, by name
+	Commands map[string]int // TPM command counts, keyed by command name
 }
 
 func (w *stopwatch) attempt(err error, now time.Time) Attempt {

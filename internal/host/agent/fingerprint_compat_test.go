@@ -8,8 +8,8 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// TestFingerprintOfKeylimeAddressesIsStable covers the keys that TestFingerprintMatchesFirstRelease leaves empty
-// because the first release did not have them. Their Go field names are hashed too.
+// TestFingerprintOfKeylimeAddressesIsStable covers the keys that TestFingerprintMatchesFirstRelease
+// leaves empty because the first release did not have them. Their Go field names are hashed too.
 func TestFingerprintOfKeylimeAddressesIsStable(t *testing.T) {
 	c := new(config.Config)
 	c.Keylime.Registrar = "registrar.example.test"

@@ -14,17 +14,17 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// TestFingerprintMatchesFirstRelease: a host that was renewed by an earlier version, or goes back to
-// one, finds the same fingerprint, which would renew it and restart its services else.
+// If the fingerprint changed, an upgrade or a downgrade would renew certificates and restart
+// services.
 func TestFingerprintMatchesFirstRelease(t *testing.T) {
 	full := &config.Config{}
 	fillNonZero(reflect.ValueOf(full).Elem())
 	k := &full.Keylime
-	k.Registrar, k.Verifier, k.Address, k.Mode = "", "", "", "" // the first release has no such keys
+	k.Registrar, k.Verifier, k.Address, k.Mode = "", "", "", "" // the first release did not have these keys
 	for _, tc := range []struct {
 		name   string
 		config *config.Config
-		want   string // as the first release had it
+		want   string // fingerprint computed by the first release
 	}{
 		{"nothing", &config.Config{}, "5bc4e54e3af2dff7c757e50d90444a97614547496adb6eb14b6261a74453826a"},
 		{"a certificate", &config.Config{Certificates: []config.Certificate{{
@@ -38,8 +38,8 @@ func TestFingerprintMatchesFirstRelease(t *testing.T) {
 	}
 }
 
-// TestFingerprintCoversEveryConfigKey: a key that is given another value has certificates renewed.
-// A new one belongs into fingerprintInput, or here where a renewal does not ask for it.
+// Changing any configuration key must change the fingerprint. Add a new key to fingerprintInput, or
+// to the excluded list if the key does not affect certificates.
 func TestFingerprintCoversEveryConfigKey(t *testing.T) {
 	excluded := []string{
 		"Boot", "Metrics", "WorkloadAPI", "Sinks", "Secrets", "Alarm",
@@ -60,7 +60,8 @@ func TestFingerprintCoversEveryConfigKey(t *testing.T) {
 	}
 }
 
-// leafFields are all of them, by their names.
+// leafFields iterates over the exported leaf fields of v, and yields each field with its dotted
+// path.
 func leafFields(name string, v reflect.Value) iter.Seq2[string, reflect.Value] {
 	return func(yield func(string, reflect.Value) bool) {
 		switch {
@@ -78,7 +79,7 @@ func leafFields(name string, v reflect.Value) iter.Seq2[string, reflect.Value] {
 	}
 }
 
-// fillNonZero gives every field a value that is not zero.
+// fillNonZero sets every exported field of v to a nonzero value, recursively.
 func fillNonZero(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.String:
@@ -96,7 +97,7 @@ func fillNonZero(v reflect.Value) {
 			return
 		}
 		for i := range v.NumField() {
-			if v.Type().Field(i).IsExported() { // what it found out is no part of it
+			if v.Type().Field(i).IsExported() { // unexported fields hold derived data, not settings
 				fillNonZero(v.Field(i))
 			}
 		}

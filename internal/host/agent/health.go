@@ -14,9 +14,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Health returns the Status, with alarms for what the disk does not show. It makes one handshake with
-// each service and changes nothing. If the result has no alarm, each port presents its installed
-// certificate or refuses connections.
+// Health returns the Status, plus alarms for problems that are not visible on disk. It performs one
+// TLS handshake with each service, and changes nothing. If the result has no alarm, each port
+// either presents its installed certificate or refuses connections.
 func (a *Agent) Health(ctx context.Context) (*Status, error) {
 	s := a.State()
 	if s.Err != nil {
@@ -56,8 +56,8 @@ func (s *State) raiseProbeAlarms(setState SetState, findings []install.Finding, 
 	}
 }
 
-// Outdated returns an error if a port still presents a previous certificate of this host. The new
-// certificate stays installed, so that the service loads it when it is restarted.
+// CheckOutdated returns an error if a port still presents a previous certificate of this host. The
+// new certificate stays installed, so that the service loads it at its next restart.
 func (o *Outcome) Outdated() error {
 	for _, d := range o.Doubts {
 		if d.Outdated {

@@ -14,16 +14,16 @@ import (
 	"funlab.casa/omen/internal/host/step"
 )
 
-// Identity is what an operator needs to enrol this host. It is what the TPM says
-// of itself; only a login proves it.
+// Identity holds the information that an operator needs to enrol this host. The TPM reports these
+// values about itself, and only a login proves them.
 type Identity struct {
 	TPMID         attest.TPMID      `json:"tpm_id"`
 	EK            string            `json:"ek"`
 	Certified     bool              `json:"certified"`
-	EKPublic      []byte            `json:"ek_public"`                  // DER SubjectPublicKeyInfo
-	EKCertificate []byte            `json:"ek_certificate,omitempty"`   // DER
-	Intermediates [][]byte          `json:"ek_intermediates,omitempty"` // DER; those that go along with it
-	AKName        string            `json:"ak_name"`                    // hexadecimal
+	EKPublic      []byte            `json:"ek_public"`                  // DER-encoded SubjectPublicKeyInfo
+	EKCertificate []byte            `json:"ek_certificate,omitempty"`   // DER-encoded
+	Intermediates [][]byte          `json:"ek_intermediates,omitempty"` // DER-encoded CAs sent with the EK certificate
+	AKName        string            `json:"ak_name"`                    // hex-encoded
 	AKPersistent  bool              `json:"ak_persistent"`
 	Manufacturer  string            `json:"manufacturer"`
 	Vendor        string            `json:"vendor"`
@@ -31,16 +31,17 @@ type Identity struct {
 	ResetCount    uint32            `json:"reset_count"`
 	RestartCount  uint32            `json:"restart_count"`
 	PCRSelection  attest.Selection  `json:"pcr_selection"`
-	PCRs          map[string]string `json:"pcrs"`                 // index to hexadecimal
-	PCRDigest     string            `json:"pcr_digest,omitempty"` // absent where the TPM does not have the bank
-	Unmeasured    string            `json:"unmeasured,omitempty"` // why the PCRs do not show what was booted, and what to do
+	PCRs          map[string]string `json:"pcrs"`                 // hex values keyed by PCR index
+	PCRDigest     string            `json:"pcr_digest,omitempty"` // empty if the TPM lacks the PCR bank
+	Unmeasured    string            `json:"unmeasured,omitempty"` // why the PCRs do not reflect the boot, with a hint
 
 	// CertificateMissing means that the TPM stores no EK certificate, and that agent.toml has no
 	// ek_certificate yet. The host cannot log in until that is set.
 	CertificateMissing bool `json:"certificate_missing,omitempty"`
 }
 
-// Identify returns the TPM's identity and the given PCRs. It needs no server, and changes nothing.
+// Identify returns the TPM's identity and the values of the given PCRs. It does not contact
+// OpenBao, and changes nothing.
 func Identify(ctx context.Context, c *config.TPM, pcrs attest.Selection) (identity *Identity, err error) {
 	if err = pcrs.Check(); err != nil {
 		return nil, &config.Error{File: "--pcrs", Err: err, Hint: "PCRs are numbers from 0 to 23, ascending"}
@@ -59,13 +60,13 @@ func Identify(ctx context.Context, c *config.TPM, pcrs attest.Selection) (identi
 	return identity, nil
 }
 
-// Banks asks the TPM for its active PCR banks, by the names "sha1" and "sha256".
+// Banks returns the names of the TPM's active PCR banks, such as "sha1" and "sha256".
 func Banks(ctx context.Context, c *config.TPM) ([]string, error) {
 	info, err := queryTPM(ctx, c, func(prover *host.Prover) (*host.Condition, error) { return prover.Condition(ctx) })
 	return cmp.Or(info, new(host.Condition)).Banks, err
 }
 
-// queryTPM asks the TPM of a host that has no agent yet.
+// queryTPM opens the TPM and calls query, for commands that run without an Agent.
 func queryTPM[T any](ctx context.Context, c *config.TPM, query func(*host.Prover) (T, error)) (result T, err error) {
 	d, err := newTPMDevice(*c)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// TestKeyIsNotSealedToTPMInterposedAfterLogin: a device on the TPM's bus lets a login pass and then answers every
-// command from another TPM. No key is sealed to that one.
+// An attacker's device on the TPM bus lets the login pass, and then forwards every command to a
+// different TPM.
 func TestKeyIsNotSealedToTPMInterposedAfterLogin(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
 	k := &keyFixture{sim: devices[0], server: newFakeBao(t)}
@@ -37,7 +37,7 @@ func TestKeyIsNotSealedToTPMInterposedAfterLogin(t *testing.T) {
 	}
 
 	orders := newOrders(issuer.ModeSealed)
-	r := k.newRenewalWithOrders(orders...) // with the record of the first one
+	r := k.newRenewalWithOrders(orders...) // uses the TPM record from the first renewal
 	err := r.withTPM(t.Context(), r.generateKeys, r.attestAndLogIn("keylime", nil), func(ctx context.Context) error {
 		interposed = true
 		defer func() { interposed = false }()

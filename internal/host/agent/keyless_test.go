@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// newAgentWithSealedKey is an agent whose tenant's key is sealed to PCR 7 and installed, and the
-// file that the key is read from.
+// newAgentWithSealedKey returns an agent with an installed tenant certificate whose key is sealed
+// to PCR 7. It also returns the path of the unsealed key.
 func newAgentWithSealedKey(t *testing.T) (a *Agent, k *keyFixture, keyFile string) {
 	t.Helper()
 	a, root := newAgentWithTenant(t)
@@ -38,8 +38,8 @@ func newAgentWithSealedKey(t *testing.T) (a *Agent, k *keyFixture, keyFile strin
 	return a, k, filepath.Join(root, "run/omen-agent/keylime/gen-000002/tenant.key")
 }
 
-// A key that is not where its service reads it is put back without a renewal, be it
-// that a reboot took it, that somebody emptied it, or that the TPM was in use before.
+// The agent restores a key without a renewal after a reboot has removed the file, after the file
+// was truncated, and after the TPM was temporarily unavailable.
 func TestReconcileRestoresMissingSealedKey(t *testing.T) {
 	a, k, keyFile := newAgentWithSealedKey(t)
 	want, err := os.ReadFile(keyFile)
@@ -74,20 +74,18 @@ func TestReconcileRestoresMissingSealedKey(t *testing.T) {
 	wantRestored("the TPM is there now")
 }
 
-// A key that is lost is renewed, and no other certificate with it.
 func TestLostKeyRenewsOnlyItsCertificate(t *testing.T) {
 	a, k, keyFile := newAgentWithSealedKey(t)
 	if err := k.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)); err != nil {
 		t.Fatal(err)
 	}
-	wantDue(t, a, "") // the key is unsealed already
+	wantDue(t, a, "") // the unsealed key is still in place
 	if err := os.Remove(keyFile); err != nil {
 		t.Fatal(err)
 	}
 	wantDue(t, a, causeDamaged, "tenant")
 }
 
-// What somebody did to one set is no reason to renew the others.
 func TestDamagedSetDoesNotRenewOtherSets(t *testing.T) {
 	a, root := newAgentWithInstalledSets(t)
 	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/web/current/ca.crt"), "x")

@@ -9,8 +9,9 @@ import (
 	"funlab.casa/omen/internal/host/step"
 )
 
-// PrepareKeylime returns an error if Keylime's own configuration defeats the attestation settings in
-// agent.toml. Otherwise, this agent's renewals start the services that those settings are for.
+// PrepareKeylime returns an error if Keylime's own configuration overrides the attestation settings
+// in agent.toml. It also makes this agent's renewals start the Keylime services that those settings
+// apply to.
 func (a *Agent) PrepareKeylime(ctx context.Context) error {
 	s, ok := a.attestationSet()
 	if !ok {
@@ -20,7 +21,8 @@ func (a *Agent) PrepareKeylime(ctx context.Context) error {
 	return step.Wrap(StepInstall, "", s.installer.CheckAttestation(ctx, s.items))
 }
 
-// EnableKeylime enables the units of the services that the attestation settings are for.
+// EnableKeylime enables the systemd units of the Keylime services that the attestation settings
+// apply to.
 func (a *Agent) EnableKeylime(ctx context.Context) error {
 	s, ok := a.attestationSet()
 	if !ok {
@@ -29,7 +31,8 @@ func (a *Agent) EnableKeylime(ctx context.Context) error {
 	return s.installer.EnableAttestation(ctx, s.items)
 }
 
-// attestationSet returns Keylime's set, and whether the host has that set and attestation settings.
+// attestationSet returns Keylime's certificate set, and whether the host has both that set and
+// attestation settings.
 func (a *Agent) attestationSet() (certSet, bool) {
 	keylimeSet := a.sets()[0]
 	return keylimeSet, keylimeSet.isKeylime() && a.installer.Attestation != keylime.Attestation{}

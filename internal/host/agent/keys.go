@@ -14,8 +14,9 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// chooseKeyModes decides what key = "auto" means for each order: in the TPM if its program can use a
-// key there, else sealed, else a file. A TPM that is only busy makes no key weaker.
+// chooseKeyModes resolves key = "auto" for each order. It prefers a key inside the TPM if the
+// service can use such a key, then a sealed key, and then a plain file. A transient TPM error fails
+// the renewal instead of weakening the key.
 func (r *renewal) chooseKeyModes(ctx context.Context) error {
 	r.stopwatch.begin(StepKey)
 	for _, o := range r.orders {
@@ -37,7 +38,8 @@ func (r *renewal) chooseKeyModes(ctx context.Context) error {
 	return nil
 }
 
-// checkKeyProtection seals one byte, to see whether this host can protect the key of an order.
+// checkKeyProtection tests whether this host can protect the key of an order, by sealing a single
+// byte.
 func (r *renewal) checkKeyProtection(ctx context.Context, o *order) (err error) {
 	var policy issuer.Policy
 	if o.cert.NoTPMKey() != "" {
@@ -57,10 +59,10 @@ func (r *renewal) checkKeyProtection(ctx context.Context, o *order) (err error) 
 	})
 }
 
-// generateKeys makes a fresh key for each order.
+// generateKeys generates a new key for each order.
 func (r *renewal) generateKeys(ctx context.Context) error {
 	return r.forEachOrderWithSRKRetry(ctx, r.orders, func(o *order) (err error) {
-		var storage issuer.Storage // nil: the key needs none
+		var storage issuer.Storage // only keys inside the TPM need storage
 		if o.mode == issuer.ModeResident {
 			if storage, err = r.prover.Storage(ctx); err != nil {
 				return step.Wrap(StepTPM, o.cert.Name, err)
@@ -71,7 +73,7 @@ func (r *renewal) generateKeys(ctx context.Context) error {
 	})
 }
 
-// sealKeys seals the keys that have to come back after a reboot, all to the same states of the machine.
+// sealKeys seals the keys that must be recovered after a reboot. All keys get the same PCR policy.
 func (r *renewal) sealKeys(ctx context.Context) error {
 	r.stopwatch.begin(StepKey)
 	orders := slices.DeleteFunc(slices.Clone(r.orders), func(o *order) bool { return o.mode != issuer.ModeSealed || o.noNamesErr != nil })
@@ -85,13 +87,14 @@ func (r *renewal) sealKeys(ctx context.Context) error {
 	return r.retryIfSRKChanged(ctx, func() error { return r.sealBatch(ctx, orders, policy) })
 }
 
-// sealBatch seals the keys of orders in one TPM session, which has ended when it returns.
+// sealBatch seals the keys of orders in a single TPM session, and ends the session before it
+// returns.
 func (r *renewal) sealBatch(ctx context.Context, orders []*order, policy issuer.Policy) error {
 	storage, err := r.prover.Storage(ctx)
 	if err != nil {
 		return step.Wrap(StepTPM, orders[0].cert.Name, err)
 	}
-	if len(orders) > 1 { // for a single key, a batch costs one more command
+	if len(orders) > 1 { // for a single key, a batch would cost an extra command
 		storage.BeginBatch()
 	}
 	sealErr := forEach(orders, func(o *order) (err error) {
@@ -105,10 +108,12 @@ func (r *renewal) sealBatch(ctx context.Context, orders []*order, policy issuer.
 	if endErr != nil {
 		return endErr
 	}
-	return r.prover.Accepted() // the key that logged in has vouched for a new root
+	// The AK that has just logged in may have certified a new SRK, which must now be recorded.
+	return r.prover.Accepted()
 }
 
-// sealPolicy returns what keys are sealed to: the present state of the machine, and the announced ones.
+// sealPolicy returns the policy for sealing keys. It allows the current PCR values and all
+// announced values.
 func (r *renewal) sealPolicy(ctx context.Context) (issuer.Policy, error) {
 	seal := r.agent.config.Seal
 	if seal.Policy == "none" {
@@ -123,13 +128,14 @@ func (r *renewal) sealPolicy(ctx context.Context) (issuer.Policy, error) {
 	return policy, err
 }
 
-// forEachOrderWithSRKRetry calls do for each order, and starts over like retryIfSRKChanged.
+// forEachOrderWithSRKRetry calls fn for each order. It restarts from the first order if the SRK has
+// changed.
 func (r *renewal) forEachOrderWithSRKRetry(ctx context.Context, orders []*order, fn func(*order) error) error {
 	return r.retryIfSRKChanged(ctx, func() error { return forEach(orders, fn) })
 }
 
-// retryIfSRKChanged calls do, and once more if the TPM has another storage root than before. Keys
-// under the old root are lost, so do must only create new keys.
+// retryIfSRKChanged calls fn, and calls it a second time if the TPM's storage root key (SRK)
+// differs from the recorded SRK. Keys under the old SRK are lost, so fn must only create new keys.
 func (r *renewal) retryIfSRKChanged(ctx context.Context, fn func() error) error {
 	err := fn()
 	if !errors.Is(err, host.ErrStorage) || ctx.Err() != nil {
@@ -146,7 +152,7 @@ func (r *renewal) invalidateSRK(ctx context.Context, cause error) error {
 	return step.Wrap(StepTPM, "", r.prover.DoubtStorage(ctx))
 }
 
-// wrapKeyError tells a TPM that fails from a key that cannot be made.
+// wrapKeyError attributes err to the TPM step if the TPM has failed, and to the key step otherwise.
 func (o *order) wrapKeyError(err error) error {
 	if isAny(err, host.ErrBusy, host.ErrNoAnswer, host.ErrAuth, host.ErrPCRMoved) {
 		return step.Wrap(StepTPM, o.cert.Name, err)

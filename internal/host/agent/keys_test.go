@@ -19,8 +19,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A keyFixture is an agent with a TPM of its own and a server that lets it in: all that
-// keys need.
+// A keyFixture is an agent with its own simulated TPM, and a fake OpenBao that accepts its logins.
 type keyFixture struct {
 	*loginFixture
 	sim    *tpmsim.TPM
@@ -36,7 +35,7 @@ func newKeyFixture(t *testing.T, script ...string) *keyFixture {
 	return k
 }
 
-// newOrders is an order for each mode.
+// newOrders returns one order for each key mode in modes.
 func newOrders(modes ...issuer.Mode) (orders []*order) {
 	for _, mode := range modes {
 		orders = append(orders, &order{cert: &config.Certificate{Name: "for-" + string(mode)}, mode: mode})
@@ -44,8 +43,8 @@ func newOrders(modes ...issuer.Mode) (orders []*order) {
 	return orders
 }
 
-// obtainKeys is what a renewal does with its keys. between is done when they are
-// made.
+// obtainKeys runs the key-related steps of a renewal, and returns the TPM command counts. If
+// afterKeyGeneration is not nil, obtainKeys calls it between generating the keys and logging in.
 func (k *keyFixture) obtainKeys(t *testing.T, orders []*order, afterKeyGeneration func()) (commands map[string]int, err error) {
 	t.Helper()
 	r := k.newRenewalWithOrders(orders...)
@@ -66,7 +65,7 @@ func (k *keyFixture) obtainKeys(t *testing.T, orders []*order, afterKeyGeneratio
 	})
 }
 
-// unsealOrder gives a key back as at boot.
+// unsealOrder unseals the key of an order, as the agent does at boot.
 func (k *keyFixture) unsealOrder(t *testing.T, o *order) error {
 	t.Helper()
 	prover, err := host.Open(t.Context(), k.TPM())
@@ -87,13 +86,13 @@ func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	}
 }
 
-// Certificates of all modes in one renewal: those in the TPM are certified, those that
-// are sealed come back, and the PCRs that they are sealed to are read once for all.
+// In a renewal with all key modes, the login must certify the key inside the TPM, the sealed keys
+// must unseal, and the agent must read the PCRs only once.
 func TestRenewalSupportsMixedKeyModes(t *testing.T) {
 	k := newKeyFixture(t)
 	persistSRK(t, k.sim)
 	orders := newOrders(issuer.ModeSealed, issuer.ModeResident, issuer.ModeFile, issuer.ModeSealed, issuer.ModeSealed)
-	for range 2 { // the second time with a record
+	for range 2 { // the second run uses the cached TPM record
 		commands, err := k.obtainKeys(t, orders, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -126,7 +125,7 @@ func TestRenewalSupportsMixedKeyModes(t *testing.T) {
 	}
 }
 
-// What a renewal costs the TPM with one key in it, or sealed, and what with none.
+// The counts apply to a renewal of one key, once the TPM record is cached.
 func TestTPMCommandCountPerKeyMode(t *testing.T) {
 	for mode, want := range map[issuer.Mode]int{issuer.ModeResident: 5, issuer.ModeSealed: 4, issuer.ModeFile: 1} {
 		k := newKeyFixture(t)
@@ -147,8 +146,8 @@ func TestTPMCommandCountPerKeyMode(t *testing.T) {
 	}
 }
 
-// A renewal goes on under the storage root that the TPM has now, with a warning; what
-// was sealed under the one before stays closed.
+// The renewal logs a warning and uses the new SRK. Keys that were sealed under the old SRK cannot
+// be unsealed.
 func TestRenewalContinuesAfterSRKChanges(t *testing.T) {
 	clearTPM := func(t *testing.T, k *keyFixture) {
 		t.Helper()
@@ -198,7 +197,7 @@ func TestRenewalContinuesAfterSRKChanges(t *testing.T) {
 	}
 }
 
-// checkKeysUsable uses the keys of a renewal from their files, as the host does afterwards.
+// checkKeysUsable checks that the keys of a renewal can be loaded from their stored form and used.
 func checkKeysUsable(t *testing.T, k *keyFixture, orders []*order) {
 	t.Helper()
 	for _, o := range orders {
@@ -218,7 +217,7 @@ func checkKeysUsable(t *testing.T, k *keyFixture, orders []*order) {
 	}
 }
 
-// A TPM that is cleared between the making of the keys and the login.
+// The TPM is cleared between key generation and the login.
 func TestRenewalSurvivesTPMClearBeforeLogin(t *testing.T) {
 	k := newKeyFixture(t)
 	persistSRK(t, k.sim)
@@ -244,7 +243,6 @@ func TestRenewalSurvivesTPMClearBeforeLogin(t *testing.T) {
 	checkKeysUsable(t, k, orders)
 }
 
-// A machine in another state is told which PCR it is.
 func TestUnsealErrorNamesChangedPCR(t *testing.T) {
 	k := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
@@ -259,7 +257,6 @@ func TestUnsealErrorNamesChangedPCR(t *testing.T) {
 	}
 }
 
-// An error says whether it was the TPM that failed, or the key, and whose key it was.
 func TestKeyErrorsNameStepAndCertificate(t *testing.T) {
 	failWithNoMemory := func(command string) func(*keyFixture, *testing.T) {
 		return func(k *keyFixture, t *testing.T) {
@@ -315,9 +312,8 @@ func (k *keyFixture) setOwnerPassword(t *testing.T) {
 	}
 }
 
-// Somebody gave the owner hierarchy a password, there is no storage root in the TPM,
-// and no file tells the password: keys are made and come back after a reboot all the
-// same, by whatever keeps them.
+// The owner hierarchy has a password that the agent does not know, and the TPM has no persistent
+// SRK. Both key modes must still work, including after a reboot.
 func TestKeysWorkWithoutOwnerPassword(t *testing.T) {
 	for _, mode := range []issuer.Mode{issuer.ModeSealed, issuer.ModeResident} {
 		t.Run(string(mode), func(t *testing.T) {
@@ -338,8 +334,8 @@ func TestKeysWorkWithoutOwnerPassword(t *testing.T) {
 	}
 }
 
-// The password came after the first keys: they are out of reach, and the next renewal
-// makes new ones.
+// Setting an owner password makes the existing keys inaccessible, so the next renewal must create
+// new keys.
 func TestRenewalReplacesKeysAfterOwnerPasswordIsSet(t *testing.T) {
 	k := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
@@ -357,7 +353,7 @@ func TestRenewalReplacesKeysAfterOwnerPasswordIsSet(t *testing.T) {
 	checkKeysUsable(t, k, orders)
 }
 
-// A host without record cannot know whom to ask for its keys.
+// Without the TPM record, the agent cannot identify the SRK that its keys are sealed under.
 func TestUnsealFailsWithoutTPMRecord(t *testing.T) {
 	k := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
@@ -370,7 +366,6 @@ func TestUnsealFailsWithoutTPMRecord(t *testing.T) {
 	}
 }
 
-// A renewal whose context ends while keys are made makes none anew.
 func TestGenerateKeysStopsWhenContextIsCanceled(t *testing.T) {
 	k := newKeyFixture(t)
 	prover, err := host.Open(t.Context(), k.TPM())

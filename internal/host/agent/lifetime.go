@@ -11,20 +11,21 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// readsRoleForTTL reports whether a certificate has its own names, but may use a PKI role that omen
-// apply manages. The default role of such a certificate, <host>.<usage>, is always hand-made.
+// readsRoleForTTL reports whether the agent reads a certificate's PKI role only for its TTL. That
+// applies to a certificate that has its own names, but may use a role that omen apply manages. The
+// default role of such a certificate, <host>.<usage>, is always created manually.
 func readsRoleForTTL(c *config.Certificate) bool {
 	return c.TTLFromRole() && !c.NamesFromRole() && c.Role != ""
 }
 
-// resolveFromRole returns a certificate with the names and the lifetime that agent.toml leaves to its PKI role.
+// resolveFromRole returns c with the names and TTL that agent.toml leaves to the PKI role.
 func (r *renewal) resolveFromRole(ctx context.Context, c *config.Certificate) (*config.Certificate, error) {
 	a := r.agent
 	if !readsRoleForTTL(c) {
 		return a.Named(ctx, r.session, c)
 	}
 	role, err := a.bao.ReadPKIRole(ctx, r.session, c.Path, c.Role)
-	if err != nil && !Refused(err) { // a hand-made policy does not have to allow reading the role
+	if err != nil && !Refused(err) { // a manually written policy may deny reading the role
 		return c, err
 	}
 	var fromRole roleNames
@@ -37,8 +38,8 @@ func (r *renewal) resolveFromRole(ctx context.Context, c *config.Certificate) (*
 	return fromRole.applyTo(c), nil
 }
 
-// submitCSR sends a signing request. If the CA refuses the lifetime from fleet.toml because the CA
-// expires first, submit lowers request.TTL to the default and tries again.
+// submitCSR sends a signing request. If OpenBao rejects the TTL from fleet.toml because the CA
+// expires earlier, submitCSR lowers request.TTL to the default and tries again.
 func (r *renewal) submitCSR(ctx context.Context, c *config.Certificate, csr []byte, request *issuer.Request) (*bao.Signed, error) {
 	a := r.agent
 	role := c.PKIRole(r.session.Host)

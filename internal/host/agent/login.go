@@ -13,20 +13,22 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// Login returns a token of a role, for another program. The login names no keys, so that the
-// token has no certificate signed.
+// Login returns a token for the given role, for use by another program. The login binds no keys,
+// because the agent requests no certificate with this token.
 func (a *Agent) Login(ctx context.Context, role string) (*bao.Session, error) {
 	session, _, err := a.login(ctx, role)
 	return session, err
 }
 
-// TryLogin logs in as a renewal does, but has nothing signed. If keys are kept in the TPM, it
-// names one that is thrown away. The TPM ID is that of the request, "" if none was made.
+// TryLogin logs in like a renewal does, but requests no certificate. If the host keeps keys inside
+// the TPM, the login includes a throwaway key. TryLogin also returns the TPM ID that it sent, or ""
+// if it sent no request.
 func (a *Agent) TryLogin(ctx context.Context) (*bao.Session, attest.TPMID, error) {
 	return a.login(ctx, a.config.OpenBao.Role, a.throwawayOrders()...)
 }
 
-// throwawayOrders returns the order for that key, if one is needed.
+// throwawayOrders returns an order for a throwaway key if any certificate keeps its key inside the
+// TPM.
 func (a *Agent) throwawayOrders() []*order {
 	if slices.ContainsFunc(a.config.Certificates, usesResidentKey) {
 		return []*order{{cert: &config.Certificate{Name: "throw-away"}, mode: issuer.ModeResident}}
@@ -44,7 +46,7 @@ func (a *Agent) login(ctx context.Context, role string, orders ...*order) (*bao.
 	return r.session, r.tpmID, err
 }
 
-// loginOnly logs in outside a renewal, and then takes more steps with the TPM.
+// loginOnly logs in outside of a renewal, and then runs extraSteps while the TPM is still open.
 func (r *renewal) loginOnly(ctx context.Context, role string, extraSteps ...func(context.Context) error) error {
 	if err := r.agent.tpmLock.Acquire(ctx, 1); err != nil {
 		return step.Wrap(StepTPM, "", err)

@@ -17,9 +17,12 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// Look repairs what needs no renewal, reads the State, asks the services and the TPM, and plans the
-// next renewal. It logs new alarms and tells the Observer. A silent service costs it some seconds.
-// The State is valid even with an error: a set that cannot be read counts as not installed.
+// Reconcile runs one reconcile pass. It repairs whatever needs no renewal, reads the State, probes
+// the services and the TPM, and plans the next renewal. It logs new alarms and notifies the
+// Observer. An unresponsive service delays the pass by a few seconds.
+//
+// The State is valid even if Reconcile returns an error. A set that cannot be read counts as not
+// installed.
 func (a *Agent) Look(ctx context.Context) (*State, error) {
 	if err := a.loadTrust(); err != nil {
 		a.log.Warn("cannot compare the CAs", "error", err)
@@ -36,7 +39,7 @@ func (a *Agent) Look(ctx context.Context) (*State, error) {
 	a.history.forgetResolvedCauses(desired, s)
 	s.history = a.history
 	s.Next = planRenewal(desired, s, a.now())
-	if ctx.Err() == nil { // else services had no time to answer
+	if ctx.Err() == nil { // after a cancellation, the probe results are unreliable
 		a.logAlarms(s.Alarms)
 		a.queueReport(s)
 		if a.Observer != nil {
@@ -46,7 +49,8 @@ func (a *Agent) Look(ctx context.Context) (*State, error) {
 	return s, s.Err
 }
 
-// forgetResolvedCauses lets CAs and names change twice within the hour, if they were right in between.
+// forgetResolvedCauses lifts the hourly limit on renewals for changed CAs or names once a
+// certificate is up to date again. A second change within the hour is then applied without delay.
 func (h *history) forgetResolvedCauses(desired desiredState, s *State) {
 	for _, c := range s.Certificates {
 		if !c.trustChanged {
@@ -58,7 +62,7 @@ func (h *history) forgetResolvedCauses(desired desiredState, s *State) {
 	}
 }
 
-// probeServices makes a handshake with each service that is not being reloaded.
+// probeServices performs a TLS handshake with each service that is not being reloaded.
 func (a *Agent) probeServices(ctx context.Context, s *State) {
 	previous := a.history.unservedSince
 	a.history.unservedSince = nil
@@ -75,7 +79,9 @@ func (a *Agent) probeServices(ctx context.Context, s *State) {
 			s.raise(AlarmServed, alarm.Warning, "", fmt.Sprintf("cannot ask what the services of set %s serve: %v", setState.Name, err))
 		}
 		s.updateCertificates(results.Stale, func(c *Certificate) { c.serviceStale = true })
-		for _, f := range results.Served { // only these: a renewal cannot help a service that the last one left in doubt
+		// Skip unverified certificates here. The last renewal could not make their services present
+		// them, so another renewal would not help.
+		for _, f := range results.Served {
 			s.updateCertificates([]string{f.Certificate}, func(c *Certificate) { c.wrongCertServed = errors.As(f.Err, new(*probe.WrongLeafError)) })
 		}
 		for _, f := range slices.Concat(results.Served, results.Unverified) {
@@ -87,7 +93,8 @@ func (a *Agent) probeServices(ctx context.Context, s *State) {
 	}
 }
 
-// handleProbeFailure raises an alarm once a service has had its time.
+// handleProbeFailure raises an alarm if a probe has been failing for settleTime. Until then, it
+// requests another pass soon.
 func (s *State) handleProbeFailure(f install.Finding, since time.Time) {
 	if s.Time.Sub(since) < settleTime {
 		s.Soon = true
@@ -96,7 +103,7 @@ func (s *State) handleProbeFailure(f install.Finding, since time.Time) {
 	}
 }
 
-// updateCertificates changes the certificates with these names.
+// updateCertificates calls update on each certificate whose name is in names.
 func (s *State) updateCertificates(names []string, update func(*Certificate)) {
 	for i, c := range s.Certificates {
 		if slices.Contains(names, c.Name) {
@@ -105,8 +112,8 @@ func (s *State) updateCertificates(names []string, update func(*Certificate)) {
 	}
 }
 
-// inspectTPM returns the Name of the attestation key, "" if the TPM is in use or fails. A renewal
-// reports such a failure.
+// inspectTPM adds the TPM's condition to s, and returns the name of the AK. It returns "" if the
+// TPM is in use or fails, and leaves it to the next renewal to report the failure.
 func (a *Agent) inspectTPM(ctx context.Context, s *State) (ak string) {
 	if !a.tpmLock.TryAcquire(1) {
 		return ""

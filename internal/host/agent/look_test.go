@@ -15,14 +15,16 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// restartedAgent returns another process's agent for the same host, with this role in its configuration.
+// restartedAgent simulates a new process on the same host as a, with the given role in its
+// configuration.
 func restartedAgent(a *Agent, role string) *Agent {
 	c := *a.config
 	c.OpenBao.Role = role
 	return newTestAgent(&c, a.installer, a.tpm.StateDir)
 }
 
-// wantDue looks, and expects these certificates to be due now, for this early cause.
+// wantDue runs a reconcile pass, and checks that exactly the given certificates are due now. cause
+// is the expected cause of an early renewal, or "" for a regular renewal.
 func wantDue(t *testing.T, a *Agent, cause Cause, certificates ...string) *State {
 	t.Helper()
 	s := mustReconcile(t, a)
@@ -40,7 +42,6 @@ func wantDue(t *testing.T, a *Agent, cause Cause, certificates ...string) *State
 	return s
 }
 
-// TestDaemonDoesNotUndoManualRenewalWithNewerConfig: a running agent does not undo a renewal by hand from another configuration.
 func TestDaemonDoesNotUndoManualRenewalWithNewerConfig(t *testing.T) {
 	running, _ := newAgentWithInstalledSets(t)
 	manual := restartedAgent(running, "b")
@@ -62,8 +63,8 @@ func TestDaemonDoesNotUndoManualRenewalWithNewerConfig(t *testing.T) {
 	wantDue(t, reverted, causeConfigChanged, "tenant", "web", "other")
 }
 
-// TestConfigChangeRetriesOnlyFailedSet: only the set that failed is tried again, also after a reload. To go back
-// is a change too.
+// Only the failed set is retried, even after a configuration reload. Reverting to the old
+// configuration counts as another change, and renews all sets.
 func TestConfigChangeRetriesOnlyFailedSet(t *testing.T) {
 	old, root := newAgentWithThreeSets(t)
 	mustReconcile(t, old)
@@ -80,7 +81,6 @@ func TestConfigChangeRetriesOnlyFailedSet(t *testing.T) {
 	wantDue(t, reverted, causeConfigChanged, "tenant", "web", "other")
 }
 
-// TestConfigChangeRenewsOnceIfStateFileIsUnwritable: a new configuration is renewed for once all the same.
 func TestConfigChangeRenewsOnceIfStateFileIsUnwritable(t *testing.T) {
 	old, _ := newAgentWithInstalledSets(t)
 	a := restartedAgent(old, "b")
@@ -91,8 +91,8 @@ func TestConfigChangeRenewsOnceIfStateFileIsUnwritable(t *testing.T) {
 	wantDue(t, restartedAgent(a, "b"), causeConfigChanged, "tenant", "web", "other")
 }
 
-// TestReplacedTPMMakesCertificatesDue: each certificate is due beside another TPM until it is renewed with that one. The
-// first release did not store the TPM.
+// Each certificate stays due until it has been renewed with the new TPM. The test starts from a
+// state file of the first release, which did not record the AK.
 func TestReplacedTPMMakesCertificatesDue(t *testing.T) {
 	tpms := tpmsim.StartN(t, 2)
 	a, _ := newAgentWithInstalledSets(t)
@@ -119,7 +119,7 @@ func TestReplacedTPMMakesCertificatesDue(t *testing.T) {
 	wantDue(t, a, "")
 }
 
-// TestUnreadableSetDoesNotAffectOtherSets: it is tried again alone, and the others keep their alarms and metrics.
+// Only the unreadable set is retried, and alarms and metrics keep working for the other sets.
 func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
 	for _, dir := range []string{"etc/web/omen", "var/lib/omen-agent/web"} {
 		a, root := newAgentWithInstalledSets(t)
@@ -129,7 +129,7 @@ func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
 			t.Fatal(err)
 		}
 		writeFileAndDirs(t, filepath.Join(root, dir+".moved"), "not a folder")
-		succeeds(t, os.Symlink(filepath.Base(dir)+".moved", filepath.Join(root, dir))) // a file would be moved aside
+		succeeds(t, os.Symlink(filepath.Base(dir)+".moved", filepath.Join(root, dir))) // use a symlink, because the agent would move a regular file aside
 		if err := a.renewOffline(t); err == nil {
 			t.Fatalf("%s: web is installed", dir)
 		}
@@ -147,7 +147,7 @@ func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
 	}
 }
 
-// TestMissingDirectoryRaisesAlarmWithoutRenewal: it raises an alarm and causes no renewal. The next renewal brings it back.
+// The next regular renewal recreates the directory, and clears the alarm.
 func TestMissingDirectoryRaisesAlarmWithoutRenewal(t *testing.T) {
 	a, root := newAgentWithInstalledSets(t)
 	if err := os.RemoveAll(filepath.Join(root, "etc/web")); err != nil {

@@ -23,52 +23,54 @@ import (
 )
 
 const (
-	// stateFileName is the file in the state folder. Earlier releases read the Record in it.
+	// stateFileName is the name of the state file in the state directory. Earlier releases also
+	// read the Record from this file.
 	stateFileName = "status.json"
-	// stateFileVersion changes when a key changes its meaning, not when one is added.
+	// stateFileVersion increases when a JSON key changes its meaning, but not when a key is added.
 	stateFileVersion = 1
 )
 
-// stateFile is what the agent remembers on the disk. Its loss stops no renewal and causes none. The
-// record of the TPM is not part of it: sealed keys depend on that, and package host keeps it.
+// stateFile is the content of status.json. Losing this file neither prevents nor causes a renewal.
+// The TPM record, on which sealed keys depend, is stored separately by package host.
 type stateFile struct {
 	Version int `json:"version"`
 	Record
 	Applied   *appliedConfig        `json:"applied,omitempty"`
 	Cooldown  cooldown              `json:"cooldown,omitzero"`
 	Announced []Announcement        `json:"announced,omitempty"`
-	Names     map[string]roleNames  `json:"names,omitempty"` // by certificate
-	Sinks     map[string]SinkStatus `json:"sinks,omitempty"` // by file
+	Names     map[string]roleNames  `json:"names,omitempty"` // keyed by certificate name
+	Sinks     map[string]SinkStatus `json:"sinks,omitempty"` // keyed by the path of the token file
 	Reported  lastReport            `json:"reported,omitzero"`
 
 	secrets.State
 
-	legacyFiles []string // of earlier releases, found beside it
-	readErr     error    // why a state file could not be read; it must not be replaced then
+	legacyFiles []string // state files of earlier releases that were found and read
+	readErr     error    // set if a file could not be read; the file must not be replaced then
 }
 
-// appliedConfig is what certificates were made from.
+// appliedConfig identifies the configuration and the TPM that certificates were issued for.
 type appliedConfig struct {
-	Configuration string `json:"configuration"`  // a fingerprint; "" if the certificates differ in it
-	Part          string `json:"part,omitempty"` // then, the fingerprint of the last renewal
-	AK            string `json:"ak,omitempty"`   // Name of the attestation key, hexadecimal; "" is unknown
+	Configuration string `json:"configuration"`  // fingerprint; "" if the certificates do not share a configuration
+	Part          string `json:"part,omitempty"` // fingerprint used by the last renewal, if Configuration is ""
+	AK            string `json:"ak,omitempty"`   // hex-encoded name of the AK; "" if unknown
 }
 
-// A cooldown delays the daemon's renewals after a new set was not served. Each such attempt
-// restarts services twice, and the next one would most likely fail too.
+// A cooldown delays the daemon's renewals after a service has failed to present a new set. Each
+// such attempt restarts services twice, and the next attempt would most likely fail too.
 type cooldown struct {
-	Configuration string    `json:"configuration"` // its fingerprint; another one is not delayed
+	Configuration string    `json:"configuration"` // fingerprint; other configurations are not delayed
 	Until         time.Time `json:"until"`
 }
 
-// Bounds of a cooldown.
+// Limits on the duration of a cooldown.
 const (
 	minCooldown = 2 * time.Minute
 	maxCooldown = time.Hour
 )
 
-// loadState reads the state files. A file that is damaged, or of a later version, counts as lost. So does
-// one that cannot be read, but the result then says so in its field unreadable.
+// loadState reads status.json and any state files of earlier releases. It ignores a file that is
+// corrupt or was written by a later version. It also ignores a file that cannot be read, but then
+// sets readErr in the result.
 func (a *Agent) loadState() *stateFile {
 	saved := new(stateFile)
 	names, listErr := statedir.List(a.tpm.StateDir)
@@ -92,14 +94,15 @@ func (a *Agent) loadState() *stateFile {
 	return saved
 }
 
-// updateState changes the state file under a lock on the state directory, so that no process or goroutine
-// undoes another's change. Readers need no lock, because the file is replaced atomically.
+// updateState changes the state file while holding a lock on the state directory, so that no
+// process or goroutine undoes another's change. Readers need no lock, because the file is replaced
+// atomically.
 func (a *Agent) updateState(update func(*stateFile)) error {
 	lock, err := statedir.Lock(context.Background(), a.tpm.StateDir, ".")
 	if err != nil {
 		return err
 	}
-	defer func() { _ = lock.Close() }() // the lock ends with its descriptor
+	defer func() { _ = lock.Close() }() // closing the descriptor releases the lock
 	saved := a.loadState()
 	if saved.readErr != nil {
 		return saved.readErr
@@ -108,7 +111,7 @@ func (a *Agent) updateState(update func(*stateFile)) error {
 	return saved.write(a.tpm.StateDir)
 }
 
-// updateStateOrWarn is update for changes whose loss is only worth a warning.
+// updateStateOrWarn is like updateState, but logs a failure instead of returning it.
 func (a *Agent) updateStateOrWarn(update func(*stateFile)) {
 	if err := a.updateState(update); err != nil {
 		a.log.Warn("cannot save the status", "error", err)
@@ -127,20 +130,20 @@ func (f *stateFile) write(dir string) error {
 	return f.removeLegacyFiles(dir)
 }
 
-// history is what a process remembers from one look or renewal to the next.
+// history holds the in-memory state that a process keeps between reconcile passes and renewals.
 type history struct {
-	stored        appliedConfig            // of all certificates, as the disk had it last
-	applied       map[string]appliedConfig // by certificate
-	needsRetry    map[string]bool          // certificates that their last renewal did not install
-	lastRenewed   map[Reason]time.Time     // when a certificate was last renewed for a cause
-	renewBy       time.Time                // when the server wants the next login; zero if it did not say
-	unservedSince map[string]time.Time     // since when no service presents a certificate
-	loggedAlarms  map[alarmKey]alarm.Level // what was logged
+	stored        appliedConfig            // value last seen in the state file, for all certificates together
+	applied       map[string]appliedConfig // keyed by certificate name
+	needsRetry    map[string]bool          // certificates that the last renewal failed to install
+	lastRenewed   map[Reason]time.Time     // time of the last renewal for each certificate and cause
+	renewBy       time.Time                // OpenBao's deadline for the next login; zero if there is no deadline
+	unservedSince map[string]time.Time     // first failed probe, keyed by certificate name
+	loggedAlarms  map[alarmKey]alarm.Level // level at which each active alarm was logged
 
-	secretsRefetched bool // a look has logged in, since their sealed copies stayed shut
+	secretsRefetched bool // whether a pass has already logged in because secrets could not be unsealed
 }
 
-// setKey sets a key of a map that may be nil.
+// setKey sets a key in a map, and allocates the map first if it is nil.
 func setKey[K comparable, V any](m *map[K]V, key K, value V) {
 	if *m == nil {
 		*m = map[K]V{}
@@ -148,16 +151,18 @@ func setKey[K comparable, V any](m *map[K]V, key K, value V) {
 	(*m)[key] = value
 }
 
-// currentAppliedConfig returns this configuration, with the TPM that logged in last.
+// currentAppliedConfig returns this configuration's fingerprint, and the AK of the TPM that logged
+// in last.
 func (a *Agent) currentAppliedConfig() appliedConfig {
 	return appliedConfig{Configuration: fingerprint(a.config), AK: hex.EncodeToString(host.RecordedAK(a.tpm.StateDir))}
 }
 
-// loadAppliedConfig learns from the disk what each certificate was made from. Without a record all count
-// as current. A renewal by hand from another agent.toml is ignored, so that it is not undone.
+// loadAppliedConfig determines from the state file which configuration each certificate was issued
+// for. If the file has no record, all certificates count as current. It ignores a manual renewal
+// with a different agent.toml, so that the daemon does not undo that renewal.
 func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 	h, stored := &a.history, *cmp.Or(saved.Applied, &current)
-	stored.AK = cmp.Or(stored.AK, current.AK) // the first release did not store it
+	stored.AK = cmp.Or(stored.AK, current.AK) // the first release did not store the AK
 	renewedManually := stored != h.stored && stored.Configuration == current.Configuration
 	for _, c := range a.config.Certificates {
 		if _, known := h.applied[c.Name]; !known || renewedManually {
@@ -167,8 +172,9 @@ func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 	h.stored, saved.Applied = stored, &stored
 }
 
-// updateAppliedConfig notes which certificates are current now, and which were rolled back to an unknown
-// configuration. It returns what all have in common, for the disk.
+// updateAppliedConfig marks the installed certificates as current, and the rolled-back certificates
+// as belonging to an unknown configuration. It returns a summary of all certificates for the state
+// file.
 func (a *Agent) updateAppliedConfig(current appliedConfig, installed, rolledBack []string) *appliedConfig {
 	a.loadAppliedConfig(a.loadState(), current)
 	h, shared := &a.history, current
@@ -188,10 +194,12 @@ func (a *Agent) updateAppliedConfig(current appliedConfig, installed, rolledBack
 	return &shared
 }
 
-// fingerprintInput is the part of a configuration that a renewal depends on. A host whose stored hash of it
-// differs renews and restarts its services. So names and order must stay, whatever happens to the
-// types of package config. A new key needs json:",omitzero", and must be zero where it is not
-// configured: then neither an upgrade nor a downgrade renews anything.
+// fingerprintInput is the part of a configuration that a renewal depends on. If its hash differs
+// from the stored hash, the host renews its certificates and restarts its services. The field names
+// and their order must therefore never change, even if the types in package config do.
+//
+// A new field needs the tag json:",omitzero", and must be zero unless it is configured. Then
+// neither an upgrade nor a downgrade causes a renewal.
 type fingerprintInput struct {
 	OpenBao struct {
 		Addresses                                                    []string
@@ -237,7 +245,7 @@ type fingerprintCertificate struct {
 	}
 }
 
-// fingerprint returns the SHA-256 of a configuration's fingerprintInput.
+// fingerprint returns the SHA-256 hash of the fingerprintInput of a configuration.
 func fingerprint(c *config.Config) string {
 	var m fingerprintInput
 	data, err := json.Marshal(c.ForFingerprint())
@@ -247,7 +255,7 @@ func fingerprint(c *config.Config) string {
 	if err == nil {
 		data, err = json.Marshal([]any{m.OpenBao, m.TPM, m.Seal, m.PKI, m.Keylime, m.Certificates})
 	}
-	if err != nil { // impossible for values from TOML
+	if err != nil { // cannot happen for values that were decoded from TOML
 		return "unknown"
 	}
 	return fmt.Sprintf("%x", sha256.Sum256(data))

@@ -27,7 +27,8 @@ func newStateAgent(dir string) *Agent {
 	return newTestAgent(&config.Config{Seal: config.Seal{Bank: "sha256", PCRs: []int{7}}}, &install.Installer{Root: dir}, filepath.Join(dir, "state"))
 }
 
-// wantStateFiles expects these files in the state folder, and that only root can read them.
+// wantStateFiles checks that the state directory contains exactly the given files, each with mode
+// 0600.
 func wantStateFiles(t *testing.T, a *Agent, want ...string) {
 	t.Helper()
 	entries, err := os.ReadDir(a.tpm.StateDir)
@@ -43,7 +44,7 @@ func wantStateFiles(t *testing.T, a *Agent, want ...string) {
 	}
 }
 
-// TestLegacyStateFilesAreMigrated: what v0.1 and v0.2 stored reads the same before and after it is moved.
+// The state of v0.1 and v0.2 must load identically before and after its migration to status.json.
 func TestLegacyStateFilesAreMigrated(t *testing.T) {
 	for _, version := range []string{"", `"version":1,`} {
 		a := newStateAgent(t.TempDir())
@@ -73,7 +74,8 @@ func TestLegacyStateFilesAreMigrated(t *testing.T) {
 	}
 }
 
-// TestStateFilesStayReadableByEarlierReleases: earlier releases find the record and the announcements in their form.
+// After a downgrade, an earlier release must find the renewal record and the announcements in its
+// own format.
 func TestStateFilesStayReadableByEarlierReleases(t *testing.T) {
 	a := newStateAgent(t.TempDir())
 	a.newRenewal().recordResult(t.Context(), &Outcome{Host: "spire"}, nil)
@@ -94,7 +96,7 @@ func TestStateFilesStayReadableByEarlierReleases(t *testing.T) {
 	wantStateFiles(t, a, stateFileName)
 }
 
-// TestCorruptStateFileCausesNoRenewal: it causes no renewal, and the next look writes a new one.
+// The next reconcile pass also replaces the corrupt file.
 func TestCorruptStateFileCausesNoRenewal(t *testing.T) {
 	a, _ := newAgentWithInstalledSets(t)
 	for _, content := range []string{"", "{half", "null", `{"applied":{"configuration":7}}`, `{"version":2,"applied":{"configuration":"ab"}}`} {
@@ -106,8 +108,7 @@ func TestCorruptStateFileCausesNoRenewal(t *testing.T) {
 	}
 }
 
-// TestConcurrentStateUpdatesAreNotLost: each update takes the kernel's lock by a descriptor of its own, as
-// another process would.
+// Each update takes the flock through its own file descriptor, as a separate process would.
 func TestConcurrentStateUpdatesAreNotLost(t *testing.T) {
 	dir := t.TempDir()
 	var wg sync.WaitGroup
@@ -123,7 +124,7 @@ func TestConcurrentStateUpdatesAreNotLost(t *testing.T) {
 	wantStateFiles(t, newStateAgent(dir), stateFileName)
 }
 
-// TestRecordResultPreservesEarlierResults: neither a failure nor the renewal of another certificate erases what is known.
+// Neither a failure nor the renewal of a different certificate may erase recorded results.
 func TestRecordResultPreservesEarlierResults(t *testing.T) {
 	a := newStateAgent(t.TempDir())
 	for _, name := range []string{"a", "b"} {
@@ -135,7 +136,8 @@ func TestRecordResultPreservesEarlierResults(t *testing.T) {
 	}
 }
 
-// TestCooldownStartsAfterReloadOrProbeFailure: it begins when a set was not served, outlives the process, and is for one configuration.
+// The cooldown must survive a restart of the agent, and must apply only to the configuration that
+// failed.
 func TestCooldownStartsAfterReloadOrProbeFailure(t *testing.T) {
 	a := newStateAgent(t.TempDir())
 	failureAt := func(s Step) error { return step.Wrap(s, "", errors.New("no")) }

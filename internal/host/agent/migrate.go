@@ -14,12 +14,13 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Releases up to v0.2 have a file for each part of the memory. The first update removes them. So
-// a file that exists is the newest word on its part, also after a downgrade and another upgrade.
+// announcementsFileName is a legacy state file. Releases up to v0.2 store each part of the state in
+// a separate file, and the first update of status.json removes those files. A legacy file that
+// exists therefore takes precedence over status.json, even after a downgrade and another upgrade.
 
 const announcementsFileName = "announced.json"
 
-// readLegacyFile reads one of those files, and ignores any other.
+// readLegacyFile merges a legacy state file into f. It ignores files with other names.
 func (f *stateFile) readLegacyFile(dir, name string) (err error) {
 	path := filepath.Join(dir, name)
 	switch certificate, hasNames := strings.CutPrefix(name, "names-"); {
@@ -43,8 +44,9 @@ func (f *stateFile) readLegacyFile(dir, name string) (err error) {
 	return err
 }
 
-// removeLegacyFiles removes the old files. Announcements keep a copy in their old file while they last,
-// because they are the only part that a host cannot recover after a downgrade or a power cut.
+// removeLegacyFiles removes the legacy state files. While announcements exist, it keeps a copy of
+// them in their legacy file, because they are the only state that a host cannot recover after a
+// downgrade or a power failure.
 func (f *stateFile) removeLegacyFiles(dir string) error {
 	var errs []error // the files are independent of each other
 	for _, name := range f.legacyFiles {

@@ -24,13 +24,13 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// Where a root is in memory, and where it outlives a reboot (FHS 3.0, section 5.15).
+// tmpfsDir is in memory, whereas diskDir survives a reboot (FHS 3.0, section 5.15).
 const (
 	tmpfsDir = "/dev/shm"
 	diskDir  = "/var/tmp"
 )
 
-// newModeAgent is an agent whose /run is below folder.
+// newModeAgent returns an agent whose root directory, including /run, is created under dir.
 func newModeAgent(t *testing.T, device *tpmsim.TPM, dir string, seal config.Seal) *Agent {
 	t.Helper()
 	root, err := os.MkdirTemp(dir, "omen-mode-")
@@ -60,14 +60,13 @@ func setOwnerAuth(t *testing.T, device *tpmsim.TPM) {
 	}
 }
 
-// TestAutoModeChoosesStrongestUsableProtection is the strongest that the host's TPM and the reader can use.
 func TestAutoModeChoosesStrongestUsableProtection(t *testing.T) {
 	pcr7 := config.Seal{Policy: "pcr", Bank: "sha256", PCRs: []int{7}}
 	agentCert := config.Certificate{Name: "agent", Profile: "keylime-agent"}
 	tss2Cert := config.Certificate{Name: "tenant", Profile: "keylime-tenant", LoadsTSS2: true}
 	for name, tc := range map[string]struct {
 		prepare    func(*testing.T, *tpmsim.TPM)
-		dir        string // "" for one in memory
+		dir        string // "" means tmpfsDir
 		seal       config.Seal
 		cert       config.Certificate
 		want       issuer.Mode
@@ -99,7 +98,6 @@ func TestAutoModeChoosesStrongestUsableProtection(t *testing.T) {
 	}
 }
 
-// TestExplicitKeyModeIsNotChanged: a mode that is named is not looked at.
 func TestExplicitKeyModeIsNotChanged(t *testing.T) {
 	a := newModeAgent(t, tpmsim.Start(t), tmpfsDir, config.Seal{Policy: "none"})
 	for _, mode := range []issuer.Mode{issuer.ModeFile, issuer.ModeSealed, issuer.ModeResident} {
@@ -110,8 +108,8 @@ func TestExplicitKeyModeIsNotChanged(t *testing.T) {
 	}
 }
 
-// TestAutoModeDoesNotDowngradeWhenTPMIsBusy: a weaker key is for a TPM that cannot, not
-// for one that does not answer just now.
+// Falling back to a weaker key is acceptable only if the TPM cannot protect the key, not if the TPM
+// is temporarily unavailable.
 func TestAutoModeDoesNotDowngradeWhenTPMIsBusy(t *testing.T) {
 	sim := tpmsim.Start(t)
 	a := newModeAgent(t, sim, tmpfsDir, config.Seal{Policy: "none"})
@@ -141,7 +139,7 @@ func TestAutoModeDoesNotDowngradeWhenTPMIsBusy(t *testing.T) {
 	}
 }
 
-// fakeSealer says that it sealed.
+// fakeSealer is an issuer.Storage that returns a fixed blob instead of sealing.
 type fakeSealer struct{ issuer.Storage }
 
 func (fakeSealer) Seal(context.Context, []byte, tpm.SealPolicy) (tpm.Blob, error) {
@@ -161,7 +159,8 @@ func newSealedKey(t *testing.T, policy issuer.Policy) []byte {
 	return sealed
 }
 
-// TestDescribeKey tells what is on the disk, whatever the configuration says by now.
+// describeKey must describe the installed key even if the configuration has changed since the
+// installation.
 func TestDescribeKey(t *testing.T) {
 	state := func(b byte) [][]byte { return [][]byte{bytes.Repeat([]byte{b}, 32)} }
 	pcr := newSealedKey(t, issuer.Policy{Bank: tpm2.TPMAlgSHA256, PCRs: []int{7}, States: [][][]byte{state(1), state(2), state(3)}})

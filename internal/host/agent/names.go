@@ -19,26 +19,28 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// roleNames are the names that a PKI role has for a certificate. They are remembered, so that
-// status needs no login.
+// roleNames holds the names that a PKI role allows for a certificate. The agent caches them in the
+// state file, so that omen-agent status needs no login.
 type roleNames struct {
 	Role    string       `json:"role"` // path of the PKI role
 	Read    time.Time    `json:"read"`
-	DNS     []string     `json:"dns"` // the common name first
+	DNS     []string     `json:"dns"` // the common name comes first
 	IP      []netip.Addr `json:"ip,omitempty"`
-	Missing string       `json:"missing,omitempty"` // why the last reading gave none; DNS and IP are older then
+	Missing string       `json:"missing,omitempty"` // why the last read found no names; DNS and IP are from an earlier read
 
-	TTL time.Duration `json:"ttl,omitempty"` // from fleet.toml; 0 if the role does not pass one on
+	TTL time.Duration `json:"ttl,omitempty"` // TTL from fleet.toml; 0 if the role does not specify it
 }
 
-// errNoNames marks a PKI role without names for a certificate. The installed certificate stays.
+// errNoNames means that a PKI role lists no usable names for a certificate. The installed
+// certificate stays in place.
 var errNoNames = errors.New("gives no names for the certificate")
 
-// Unnamed reports that a certificate had no names, and that no set was rolled back.
+// IsMissingNames reports whether err means that a PKI role had no names for a certificate. It
+// returns false if a reload or probe has failed too.
 func Unnamed(err error) bool { return errors.Is(err, errNoNames) && !NotServed(err) }
 
-// Named returns a certificate with the names that its PKI role has now, and remembers them. It
-// returns c itself if that has its own names, and with an error.
+// ResolveNames returns a copy of c with the names that its PKI role currently lists, and caches
+// those names. It returns c itself if c has its own names, or if there is an error.
 func (a *Agent) Named(ctx context.Context, session *bao.Session, c *config.Certificate) (*config.Certificate, error) {
 	if !c.NamesFromRole() {
 		return c, nil
@@ -68,8 +70,8 @@ func (a *Agent) Named(ctx context.Context, session *bao.Session, c *config.Certi
 	return cached.applyTo(c), nil
 }
 
-// literalNames returns the names and addresses that a PKI role lists. A role that allows more than it
-// lists does not say which names are this host's.
+// literalNames returns the DNS names and IP addresses that a PKI role lists. It rejects a role that
+// allows more than it lists, because such a role does not show which names belong to this host.
 func literalNames(r *pkirole.Role) (cached roleNames, err error) {
 	switch {
 	case r.AnyName:
@@ -96,7 +98,7 @@ func literalNames(r *pkirole.Role) (cached roleNames, err error) {
 	return cached, err
 }
 
-// appendUnique appends a value unless the list has it.
+// appendUnique appends value to list unless list already contains it.
 func appendUnique[T comparable](list []T, value T) []T {
 	if slices.Contains(list, value) {
 		return list
@@ -104,12 +106,13 @@ func appendUnique[T comparable](list []T, value T) []T {
 	return append(list, value)
 }
 
-// roleNamesError returns the error of a role that does not list names, with its remedy.
+// roleNamesError returns an error, with a hint, for a role that does not list usable names.
 func roleNamesError(format string, args ...any) error {
 	return errhint.Errorf("list each name and address of the host in allowed_domains and allowed_ip_sans_cidr, with allow_bare_domains=true; or give common_name in agent.toml", format, args...)
 }
 
-// chooseCommonName puts the common name first: a name that is not every host's, and short enough.
+// chooseCommonName moves the common name to the front of n.DNS, and validates the names. The common
+// name is the first name that is not localhost and has at most 64 characters.
 func (n *roleNames) chooseCommonName(allowsBareDomains bool) error {
 	i := slices.IndexFunc(n.DNS, func(name string) bool { return name != "localhost" && len(name) <= 64 })
 	switch {
@@ -127,7 +130,7 @@ func (n *roleNames) chooseCommonName(allowsBareDomains bool) error {
 	return nil
 }
 
-// applyTo returns the certificate with this lifetime and these names, if there are any.
+// applyTo returns c with the TTL from n, and with the names from n if n has any.
 func (n roleNames) applyTo(c *config.Certificate) *config.Certificate {
 	c = c.WithFleetTTL(n.TTL)
 	if len(n.DNS) == 0 {
@@ -136,8 +139,8 @@ func (n roleNames) applyTo(c *config.Certificate) *config.Certificate {
 	return c.Named(n.DNS[0], n.DNS[1:], n.IP)
 }
 
-// anyMissingFrom reports that an installed certificate lacks one of the names. A name that the role has
-// lost stays until the regular renewal.
+// anyMissingFrom reports whether an installed certificate lacks any of the names. The opposite case
+// causes no early renewal: a name that was removed from the role stays until the regular renewal.
 func (n roleNames) anyMissingFrom(leaf *install.Inspected) bool {
 	if leaf == nil || n.Missing != "" {
 		return false
@@ -146,8 +149,8 @@ func (n roleNames) anyMissingFrom(leaf *install.Inspected) bool {
 		slices.ContainsFunc(n.IP, func(ip netip.Addr) bool { return !slices.Contains(leaf.Addresses, ip.String()) })
 }
 
-// cachedRoleNames returns the remembered names of the certificates that have none of their own. For the
-// others it returns only the lifetime.
+// cachedRoleNames returns the cached role data, keyed by certificate name. For a certificate that
+// has its own names, the entry contains only the TTL.
 func (a *Agent) cachedRoleNames(saved *stateFile) (names map[string]roleNames) {
 	for _, c := range a.config.Certificates {
 		cached, known := saved.Names[c.Name]

@@ -25,7 +25,7 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// quotedNames are names of one letter more than the last.
+// quotedNames returns n distinct DNS names as a comma-separated list of JSON strings.
 func quotedNames(n int) string {
 	all := make([]string, n)
 	for i := range all {
@@ -34,8 +34,8 @@ func quotedNames(n int) string {
 	return strings.Join(all, ",")
 }
 
-// TestLiteralNames: what a role lists is asked for, and of a role that allows more than it
-// lists nothing is.
+// Each case maps a role to the expected names. A value that starts with "!" is part of the expected
+// error instead.
 func TestLiteralNames(t *testing.T) {
 	for roleJSON, want := range map[string]string{
 		`"allowed_domains":["localhost","Web.test","www.test","web.test"]`:                                                               "web.test localhost www.test",
@@ -85,7 +85,8 @@ func TestLiteralNames(t *testing.T) {
 	}
 }
 
-// nginxProfileCert reads a configuration that names a program, and no name.
+// nginxProfileCert returns a certificate that uses the nginx profile, and takes its names from the
+// PKI role.
 func nginxProfileCert(t *testing.T) *config.Certificate {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "agent.toml")
@@ -99,14 +100,14 @@ func nginxProfileCert(t *testing.T) *config.Certificate {
 	return &c.Certificates[0]
 }
 
-// TestCheckInCachesRoleNames: one login over no key, one signature of the TPM, and the names are kept. A
-// role that says nothing leaves those of before, and says why.
+// A check-in needs one login, which binds no keys. If the role later lists no names, the agent
+// keeps the cached names and adds a warning.
 func TestCheckInCachesRoleNames(t *testing.T) {
 	s := newFakeBao(t)
 	p := newLoginFixture(t, s)
 	p.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
 	p.config.Certificates = []config.Certificate{*nginxProfileCert(t)}
-	if _, err := p.login(t, nil); err != nil { // makes the keys of the TPM
+	if _, err := p.login(t, nil); err != nil { // the first login creates the TPM's keys
 		t.Fatal(err)
 	}
 	before := s.countRequests("login")
@@ -138,8 +139,8 @@ func TestCheckInCachesRoleNames(t *testing.T) {
 	}
 }
 
-// TestSigningRereadsRoleOnceIfNameIsRejected: a name that goes between the reading and the signing costs one more
-// of each, and no renewal that never ends.
+// A name can be removed from the role between reading the role and signing. The agent must retry
+// both requests once, and must not loop.
 func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 	s := newFakeBao(t)
 	p := newLoginFixture(t, s)
@@ -168,8 +169,8 @@ func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 	}
 }
 
-// TestNewRoleNameTriggersOneRenewal: a renewal that did not bring a name is not repeated, but names may change twice
-// within the hour.
+// If a renewal does not add the new name, the agent must not repeat the renewal. A second change of
+// names within the hour must still trigger a renewal.
 func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	c := *nginxProfileCert(t)
@@ -178,7 +179,7 @@ func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(root, "etc/nginx"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	a.mustRenewOffline(t) // for web.test
+	a.mustRenewOffline(t) // the issued certificate contains only web.test
 	role := func(names ...string) {
 		a.updateStateOrWarn(func(m *stateFile) { setKey(&m.Names, c.Name, roleNames{DNS: names}) })
 	}
@@ -194,7 +195,6 @@ func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 	}
 }
 
-// TestProbeFailureTakesPrecedenceOverMissingNames: what was not served is told first, whatever had no names beside it.
 func TestProbeFailureTakesPrecedenceOverMissingNames(t *testing.T) {
 	unnamed := step.Wrap(StepSign, "a", errNoNames)
 	if !Unnamed(unnamed) || Unnamed(errors.Join(step.Wrap(StepProbe, "b", errors.New("not served")), unnamed)) {

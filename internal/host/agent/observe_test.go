@@ -35,16 +35,16 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// recordingObserver is an Observer that keeps what it hears.
+// recordingObserver is an Observer that records all calls.
 type recordingObserver struct {
 	attempts []Attempt
 	states   []State
 }
 
-// Attempted is of Observer.
+// ObserveAttempt implements Observer.
 func (h *recordingObserver) Attempted(a Attempt) { h.attempts = append(h.attempts, a) }
 
-// Observed is of Observer.
+// ObserveState implements Observer.
 func (h *recordingObserver) Observed(s State) { h.states = append(h.states, s) }
 
 func TestResultOfClassifiesErrors(t *testing.T) {
@@ -71,8 +71,8 @@ func TestResultOfClassifiesErrors(t *testing.T) {
 	}
 }
 
-// newAgentWithLoginRules is an agent with a TPM whose OpenBao refuses it once by each of these
-// rules, and which has one certificate to renew.
+// newAgentWithLoginRules returns an agent with a simulated TPM and one certificate to renew. The
+// fake OpenBao rejects one login for each of the given rules.
 func newAgentWithLoginRules(t *testing.T, rules ...string) *loginFixture {
 	t.Helper()
 	p := newLoginFixture(t, newFakeBao(t, rules...))
@@ -85,9 +85,8 @@ func newAgentWithLoginRules(t *testing.T, rules ...string) *loginFixture {
 	return p
 }
 
-// TestObserverReceivesRejectedAttempt makes a real renewal that the server refuses: the observer hears
-// at which step it ended, by which rule, and what it cost; the steps are told as
-// they begin.
+// The Observer must receive the step, the rule and the cost of a rejected renewal, and Progress
+// must be called as each step begins.
 func TestObserverReceivesRejectedAttempt(t *testing.T) {
 	p := newAgentWithLoginRules(t, "boot-policy")
 	var observer recordingObserver
@@ -117,7 +116,7 @@ func TestObserverReceivesRejectedAttempt(t *testing.T) {
 	}
 }
 
-// TestStatusShowsHintOfLastFailure: status tells what to do, also another process's.
+// The hint is stored on disk, so that omen-agent status can show it from another process.
 func TestStatusShowsHintOfLastFailure(t *testing.T) {
 	p := newAgentWithLoginRules(t, "boot-policy")
 	p.Hint = func(error) string { return "ask somebody" }
@@ -133,8 +132,8 @@ func TestStatusShowsHintOfLastFailure(t *testing.T) {
 	}
 }
 
-// TestJournalContainsNoTokensOrKeys makes renewals that fail and looks for the token and
-// for keys in what the journal is told at level debug.
+// The test logs failed renewals at debug level, and searches the journal output for the token and
+// for private keys.
 func TestJournalContainsNoTokensOrKeys(t *testing.T) {
 	p := newAgentWithLoginRules(t, "boot-policy", "", "host-unknown", "cut")
 	var logOutput bytes.Buffer
@@ -161,8 +160,8 @@ func TestJournalContainsNoTokensOrKeys(t *testing.T) {
 	}
 }
 
-// newAgentWithProbe is an agent of one general certificate, installed, that a program here
-// is said to serve at address.
+// newAgentWithProbe returns an agent with one installed certificate whose service is probed at
+// address. It also returns the agent's Observer and log output.
 func newAgentWithProbe(t *testing.T, address string) (*loginFixture, *recordingObserver, *bytes.Buffer) {
 	t.Helper()
 	p := newAgentWithLoginRules(t)
@@ -187,9 +186,8 @@ func newAgentWithProbe(t *testing.T, address string) (*loginFixture, *recordingO
 	return p, observer, logOutput
 }
 
-// TestProbeAlarmIsLoggedOnceAndCleared: what is not served is told and logged once, and what is over too.
 func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0") // takes a connection and says nothing of TLS
+	listener, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections and closes them without a handshake
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -200,7 +198,7 @@ func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 	}()
 	defer listener.Close()
 	p, observer, logOutput := newAgentWithProbe(t, listener.Addr().String())
-	for range 2 { // one look soon after the other
+	for range 2 { // both passes run within settleTime
 		state := mustReconcile(t, p.Agent)
 		if strings.Contains(logOutput.String(), "kind=served") || observer.states[0].Served["web"] || !state.Soon {
 			t.Errorf("at first: %+v, %+v\n%s", state, observer.states[0].Served, logOutput)
@@ -228,7 +226,7 @@ func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 	if n := strings.Count(logOutput.String(), "event=alarm kind=served level=warning certificate=web"); n != 1 {
 		t.Errorf("logged %d times:\n%s", n, logOutput)
 	}
-	next := *p.Agent // of a configuration in which nobody is asked any more
+	next := *p.Agent // switch to a configuration without a probe
 	next.config, next.history = &config.Config{Certificates: slices.Clone(p.config.Certificates)}, history{}
 	next.config.Certificates[0].Service.Probe = ""
 	next.InheritFrom(p.Agent)
@@ -238,7 +236,8 @@ func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 	}
 }
 
-// TestUnprobeableServiceRaisesAlarm: nobody knows what is served, which is an alarm.
+// If the agent cannot probe a service, it does not know what the service presents, which is worth
+// an alarm.
 func TestUnprobeableServiceRaisesAlarm(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -255,7 +254,7 @@ func TestUnprobeableServiceRaisesAlarm(t *testing.T) {
 	}
 }
 
-// mustReconcile is a look that must succeed.
+// mustReconcile runs a reconcile pass, and fails the test on an error.
 func mustReconcile(t *testing.T, a *Agent) *State {
 	t.Helper()
 	state, err := a.Look(t.Context())
@@ -265,12 +264,11 @@ func mustReconcile(t *testing.T, a *Agent) *State {
 	return state
 }
 
-// clockAheadBy is a clock that is so much ahead.
+// clockAheadBy returns a clock that runs ahead of the real time by the given duration.
 func clockAheadBy(ahead time.Duration) func() time.Time {
 	return func() time.Time { return time.Now().Add(ahead) }
 }
 
-// TestReconcileSucceedsWithoutTPM: a TPM that cannot be asked is no reason not to look.
 func TestReconcileSucceedsWithoutTPM(t *testing.T) {
 	p, observer, _ := newAgentWithProbe(t, "")
 	p.tpm.Device = "unix:" + filepath.Join(t.TempDir(), "absent")
@@ -285,8 +283,6 @@ func TestReconcileSucceedsWithoutTPM(t *testing.T) {
 	}
 }
 
-// TestOnlySkewedClockIsRechecked: a clock that was wrong is asked about until it is right,
-// a good one never.
 func TestOnlySkewedClockIsRechecked(t *testing.T) {
 	p, observer, _ := newAgentWithProbe(t, "")
 	for _, tc := range []struct {
@@ -305,7 +301,7 @@ func TestOnlySkewedClockIsRechecked(t *testing.T) {
 	}
 }
 
-// TestEventsHaveUniqueMessageIDs: each its own, as systemd wants them.
+// systemd requires each MESSAGE_ID to be 32 lowercase hex digits.
 func TestEventsHaveUniqueMessageIDs(t *testing.T) {
 	seen := map[string]Event{}
 	for _, event := range Events() {
@@ -320,8 +316,8 @@ func TestEventsHaveUniqueMessageIDs(t *testing.T) {
 	}
 }
 
-// TestWrongCertificateTriggersRenewalButClosedPortDoesNot: a service that goes on serving something else has to restart;
-// one that does not serve at all may have been stopped.
+// A service that keeps presenting the wrong certificate needs a restart. A closed port may just
+// mean that the operator has stopped the service.
 func TestWrongCertificateTriggersRenewalButClosedPortDoesNot(t *testing.T) {
 	wrongServer := httptest.NewUnstartedServer(http.NotFoundHandler())
 	wrongServer.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -334,7 +330,7 @@ func TestWrongCertificateTriggersRenewalButClosedPortDoesNot(t *testing.T) {
 	closed.Close()
 	for address, want := range map[string]Cause{wrongServer.Listener.Addr().String(): causeWrongCertificate, closed.Addr().String(): ""} {
 		p, _, _ := newAgentWithProbe(t, address)
-		os.Remove(filepath.Join(p.installer.Root, "state/web/journal")) // as if it had been proven
+		os.Remove(filepath.Join(p.installer.Root, "state/web/journal")) // make the installation look verified
 		wantDue(t, p.Agent, "")
 		p.now = clockAheadBy(settleTime)
 		next := mustReconcile(t, p.Agent).Next
@@ -344,7 +340,6 @@ func TestWrongCertificateTriggersRenewalButClosedPortDoesNot(t *testing.T) {
 	}
 }
 
-// TestWrongCertificateRenewsOnlyItsSet: no other set is restarted for it.
 func TestWrongCertificateRenewsOnlyItsSet(t *testing.T) {
 	wrongServer := httptest.NewUnstartedServer(http.NotFoundHandler())
 	wrongServer.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -352,7 +347,7 @@ func TestWrongCertificateRenewsOnlyItsSet(t *testing.T) {
 	defer wrongServer.Close()
 	a, _ := newAgentWithInstalledSets(t)
 	a.config.Certificates[1].Service.Probe = wrongServer.Listener.Addr().String()
-	a.updateStateOrWarn(func(m *stateFile) { m.Applied = nil }) // as if it had always been configured
+	a.updateStateOrWarn(func(m *stateFile) { m.Applied = nil }) // pretend that the probe was always configured
 	wantDue(t, a, "")
 	a.now = clockAheadBy(settleTime)
 	wantDue(t, a, causeWrongCertificate, "web")

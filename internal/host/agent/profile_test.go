@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// draftConfig returns a configuration with one certificate of a profile, and more lines below it.
+// draftConfig returns a configuration with one certificate that uses the given profile. It appends
+// extraTOML to the certificate's table.
 func draftConfig(t *testing.T, agentFile, profile, extraTOML string) *config.Config {
 	t.Helper()
 	c, err := config.Draft(agentFile, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n%s", profile, extraTOML))
@@ -26,7 +27,7 @@ func draftConfig(t *testing.T, agentFile, profile, extraTOML string) *config.Con
 }
 
 // An upgrade must not renew anything: each built-in profile must have the fingerprint of the data
-// file that was released. If this fails, extend config.ForFingerprint and leave testdata alone.
+// file that was released. If this fails, extend config.ForFingerprint and do not change testdata.
 func TestBuiltInProfilesKeepTheirFingerprint(t *testing.T) {
 	files, err := filepath.Glob("testdata/released-profiles/*.toml")
 	if err != nil || len(files) == 0 {
@@ -75,7 +76,7 @@ func TestFailureNamesTheProfileOnlyIfItIsResponsible(t *testing.T) {
 	for _, tc := range []struct {
 		profile, extraTOML string
 		err                error
-		wantHint           string // "" if the error must stay as it is
+		wantHint           string // "" if the error must be returned unchanged
 	}{
 		{"redis", "", reloadErr, `set action = "restart" in [certificate.service] of certificate redis`},
 		{"redis", "[certificate.service]\nreload = [\"/bin/false\"]", reloadErr, ""},

@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// explainProfile adds to a failed installation what the set's profile did, and how to override it.
-// The operator did not write the profile's settings, and may not know that they exist.
+// explainProfile adds the set's profile to an installation error, with a hint on how to override
+// the profile. The operator did not write the profile's settings, and may not know that they exist.
 func (s certSet) explainProfile(err error) error {
 	if s.isKeylime() || len(s.certs) == 0 {
 		return err
@@ -35,8 +35,8 @@ func explainProfile(cert *config.Certificate, err error) error {
 	return errhint.Errorf(hint, "profile %s: %w", cert.ProfileName(), err)
 }
 
-// ExplainFinding returns the error of a finding, with the profile's remedy if its service presents
-// another certificate.
+// ExplainFinding returns the error of a finding. If the service presents the wrong certificate, it
+// adds the hint from the certificate's profile.
 func (a *Agent) ExplainFinding(f install.Finding) error {
 	cert := a.certificate(f.Certificate)
 	if cert == nil {
@@ -45,7 +45,8 @@ func (a *Agent) ExplainFinding(f install.Finding) error {
 	return explainProfile(cert, f.Err)
 }
 
-// overrideHint names the setting in agent.toml that replaces the reload of a profile.
+// overrideHint returns a hint that names the setting in agent.toml that replaces a profile's reload
+// command.
 func overrideHint(cert *config.Certificate) string {
 	override := "set reload to a command of your own"
 	if cert.Service.Unit != "" {

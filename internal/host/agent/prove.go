@@ -14,17 +14,18 @@ import (
 	"funlab.casa/omen/internal/host/step"
 )
 
-// A loginAttempt logs in with one quote that vouches for this host and its keys. It takes one or more
-// conversations about the same claim, see [proof.shouldRetry].
+// A loginAttempt logs in with a TPM quote that attests this host and binds its keys. It may repeat
+// the challenge and login requests for the same claim. See [loginAttempt.shouldRetry].
 type loginAttempt struct {
 	prover       *host.Prover
 	claim        host.Claim
 	enrolment    *enrolment           // nil without a ticket
-	retriedRules map[attest.Rule]bool // reasons for which it has started over
-	deadline     time.Time            // when it gives up on servers that do not answer; zero before the first
+	retriedRules map[attest.Rule]bool // rules that have already caused a retry
+	deadline     time.Time            // end of the retries for failing nodes; zero until a node fails
 }
 
-// attestAndLogIn returns the step that logs in with a role of the auth method. The ticket may be nil.
+// attestAndLogIn returns the step that attests this host and gets a token for a role of the auth
+// method. The ticket may be nil.
 func (r *renewal) attestAndLogIn(role string, ticket *TicketFile) func(context.Context) error {
 	return func(ctx context.Context) error {
 		attempt := &loginAttempt{prover: r.prover, claim: host.Claim{Role: role, WantedName: r.agent.config.OpenBao.WantedName}}
@@ -47,7 +48,7 @@ func (r *renewal) attestAndLogIn(role string, ticket *TicketFile) func(context.C
 	}
 }
 
-// restartLogin makes new keys first if they are under another storage root than the one on record.
+// restartLogin repeats the login exchange. If the SRK has changed, it first generates new keys.
 func (r *renewal) restartLogin(ctx context.Context, attempt *loginAttempt, cause error) error {
 	r.agent.log.Info("starting over", "cause", cause)
 	if errors.Is(cause, host.ErrStorage) {
@@ -61,7 +62,7 @@ func (r *renewal) restartLogin(ctx context.Context, attempt *loginAttempt, cause
 	return r.runLoginExchange(ctx, attempt)
 }
 
-// runLoginExchange makes the two round trips of the protocol.
+// runLoginExchange performs the two round trips of the protocol: the challenge and the login.
 func (r *renewal) runLoginExchange(ctx context.Context, attempt *loginAttempt) error {
 	r.stopwatch.begin(StepTPM)
 	request, err := r.prover.Request(ctx, attempt.claim.Role)
@@ -80,14 +81,14 @@ func (r *renewal) runLoginExchange(ctx context.Context, attempt *loginAttempt) e
 	}
 	r.stopwatch.begin(StepLogin)
 	if r.session, err = r.agent.bao.Login(ctx, node, *login); step.RuleOf(err) == attest.RulePCRSelection {
-		if cause := host.Unmeasured(login, challenge.PCRSelection); cause != nil { // only the host knows that
+		if cause := host.Unmeasured(login, challenge.PCRSelection); cause != nil { // only the host can detect this cause
 			err = fmt.Errorf("%w: %w", err, cause)
 		}
 	}
 	return step.Wrap(StepLogin, "", err)
 }
 
-// claimFor returns the claim for one node, with the keys of the orders.
+// claimFor returns the claim to send to a node, including the public keys of the orders.
 func (attempt *loginAttempt) claimFor(node bao.Node, orders []*order) host.Claim {
 	claim := attempt.claim
 	claim.Audience = node.Audience
@@ -103,17 +104,19 @@ func (attempt *loginAttempt) claimFor(node bao.Node, orders []*order) host.Claim
 	return claim
 }
 
-// loginRetryTimeout is how long a login is retried while nodes fail. One request tries its addresses as long.
+// loginRetryTimeout limits the retries of a login while OpenBao nodes fail. A single request tries
+// its addresses for the same time.
 const loginRetryTimeout = 30 * time.Second
 
-// shouldRetry decides whether one more conversation, from the challenge on, can help:
+// shouldRetry reports whether repeating the exchange, starting with a new challenge, can help. It
+// allows a retry in these cases:
 //
-//   - the server asked for it; for each reason once
-//   - the node that made the challenge cannot be had any more, and with it the
-//     process that would take it; for half a minute
-//   - what was said about the TPM came from a record that may be wrong
-//   - the keys are not where that record says; once
-//   - an older server may take no certificates that the TPM sends along; once
+//   - The server has requested a retry. Each rule gets one retry.
+//   - The node that issued the challenge has failed, and no other process can accept that
+//     challenge. Retries continue for loginRetryTimeout.
+//   - The request described the TPM from a cached record that may be stale.
+//   - The SRK differs from the recorded SRK. This gets one retry.
+//   - An older server may have rejected the intermediates that the TPM stores. This gets one retry.
 func (attempt *loginAttempt) shouldRetry(err error) bool {
 	var baoErr *bao.Error
 	switch {
@@ -136,14 +139,15 @@ func (attempt *loginAttempt) shouldRetry(err error) bool {
 	}
 }
 
-// firstRetryFor reports whether this reason is a new one.
+// firstRetryFor records a retry for rule, and reports whether it is the first retry for that rule.
 func (attempt *loginAttempt) firstRetryFor(rule attest.Rule) bool {
 	first := !attempt.retriedRules[rule]
 	setKey(&attempt.retriedRules, rule, true)
 	return first
 }
 
-// staleRecordRules are the rules that a stale record of the TPM's keys can break.
+// staleRecordRules are the rules that a login can violate if the cached record of the TPM's keys is
+// stale.
 var staleRecordRules = map[attest.Rule]bool{
 	attest.RuleEKCertificate: true, attest.RuleEKWeak: true, attest.RuleEKAK: true,
 	attest.RuleAKShape: true, attest.RuleAKHierarchy: true, attest.RuleSignature: true,
@@ -151,6 +155,6 @@ var staleRecordRules = map[attest.Rule]bool{
 	attest.RuleHostDisabled: true,
 }
 
-// ekChainRules are the rules by which a server can refuse the certificates that a TPM
-// keeps of its authorities.
+// ekChainRules are the rules under which a server may reject the EK intermediates that a TPM
+// stores.
 var ekChainRules = map[attest.Rule]bool{attest.RuleSize: true, attest.RuleEKCertificate: true}

@@ -20,7 +20,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A server that holds no verdict for this boot gets the measurements, once.
+// The first login omits the event log. If the server has no verdict for this boot, it requests the
+// log, and the second login includes it.
 func TestLoginSendsEventLogOnRequest(t *testing.T) {
 	s := newFakeBao(t, "event-log-needed")
 	p := newLoginFixture(t, s)
@@ -44,13 +45,13 @@ func TestLoginSendsEventLogOnRequest(t *testing.T) {
 	}
 }
 
-// Each reason to start over counts once, and they add up: a fail-over can come
-// between a server's wish for measurements and what it gets.
+// Each rule allows one retry, and retries for different rules add up. For example, a failover can
+// occur between the server's request for the event log and the login that sends it.
 func TestLoginRetriesOncePerRule(t *testing.T) {
 	for _, tc := range []struct {
 		script []string
 		logins int
-		rule   attest.Rule // that ends it
+		rule   attest.Rule // rule of the final error; "" if the login succeeds
 	}{
 		{[]string{"event-log-needed", "challenge"}, 3, ""},
 		{[]string{"challenge", "freshness", "state", "event-log-needed"}, 5, ""},
@@ -76,8 +77,8 @@ func TestLoginRetriesOncePerRule(t *testing.T) {
 	}
 }
 
-// When the node of a challenge fails, the whole conversation goes to another one,
-// for its audience; the one that failed is left alone.
+// If the node that issued the challenge fails, the agent repeats the whole exchange at another
+// node, with that node's audience. It sends no further request to the failed node.
 func TestLoginFailsOverToAnotherNode(t *testing.T) {
 	for _, fault := range []string{"cut", "redirect", "busy", "failing"} {
 		t.Run(fault, func(t *testing.T) {
@@ -96,8 +97,7 @@ func TestLoginFailsOverToAnotherNode(t *testing.T) {
 	}
 }
 
-// A cluster whose nodes fail one after the other is asked for half a minute and
-// not for two conversations only.
+// Retries after node failures are limited by time, not by the number of attempts.
 func TestLoginSurvivesSeveralNodeFailures(t *testing.T) {
 	first, second, third := newFakeBao(t, "cut"), newFakeBao(t, "failing"), newFakeBao(t, "redirect")
 	session, err := newLoginFixture(t, first, second, third).login(t, nil)
@@ -116,8 +116,8 @@ func TestLoginStopsRetryingAfterDeadline(t *testing.T) {
 	}
 }
 
-// TestRenewByLimitsRenewalFrequency: whatever the server wants, services restart at most once in a tenth of the
-// shortest lifetime.
+// Whatever interval the server requests, services restart at most once per tenth of the shortest
+// certificate lifetime.
 func TestRenewByLimitsRenewalFrequency(t *testing.T) {
 	now := time.Now()
 	orderWithLifetime := func(lifetime time.Duration) *order {
@@ -137,8 +137,8 @@ func TestRenewByLimitsRenewalFrequency(t *testing.T) {
 	}
 }
 
-// An older server takes fewer certificates, or not those that a TPM keeps of its
-// authorities. A host that got in without them still does.
+// An older server accepts fewer certificates, or rejects the intermediates that a TPM stores. A
+// host that could log in without those intermediates must still be able to log in.
 func TestLoginRetriesWithoutEKChainForOlderServer(t *testing.T) {
 	for _, rule := range []attest.Rule{attest.RuleSize, attest.RuleEKCertificate} {
 		s := newFakeBao(t)

@@ -15,7 +15,8 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// blockingReloadScript notes that it runs, and goes on until the test lets it, or makes it fail.
+// blockingReloadScript records each start, and blocks until the test creates the .go-on file. It
+// fails if the .fails file exists.
 const blockingReloadScript = `#!/bin/sh
 echo >>"$0.starts"
 while [ ! -e "$0.go-on" ]; do sleep 0.05; done
@@ -23,7 +24,8 @@ rm "$0.go-on"
 [ ! -e "$0.fails" ]
 `
 
-// newAgentWithSlowReload is several, of which the set web has a reload command that takes its time.
+// newAgentWithSlowReload is like newAgentWithThreeSets, but the set "web" uses blockingReloadScript
+// as its reload command.
 func newAgentWithSlowReload(t *testing.T) (a *Agent, script string) {
 	t.Helper()
 	a, _ = newAgentWithThreeSets(t)
@@ -33,7 +35,7 @@ func newAgentWithSlowReload(t *testing.T) (a *Agent, script string) {
 		t.Fatal(err)
 	}
 	a.config.Certificates[1].Service = config.Service{Action: config.Reload, Reload: []string{script}}
-	a.installer.Outage = time.Second // as half a minute is for a busy agent
+	a.installer.Outage = time.Second // shortened from 30 seconds
 	a.Lasting = true
 	t.Cleanup(func() {
 		for round := 0; a.sets()[1].installer.Reloading() != nil; round++ {
@@ -50,8 +52,8 @@ func newAgentWithSlowReload(t *testing.T) (a *Agent, script string) {
 	return a, script
 }
 
-// TestSlowReloadDoesNotBlockOtherSets: a reload command that needs its time holds up its own set
-// and no other. Status tells of it; when it has ended, the set is proven.
+// The status must show the running reload command, and the set must be verified after the command
+// exits.
 func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
 	if err := a.renewOffline(t); err != nil {
@@ -87,8 +89,8 @@ func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 	}
 }
 
-// TestLateReloadFailureRollsBack: the certificate before is taken back by the same command, and the
-// failure is noted, as of any renewal.
+// The rollback runs the same reload command again, and the agent records the failure like that of
+// any other renewal.
 func TestLateReloadFailureRollsBack(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
 	writeFileAndDirs(t, script+".go-on", "")
@@ -102,7 +104,7 @@ func TestLateReloadFailureRollsBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	web := a.sets()[1]
-	for range 2 { // there and back
+	for range 2 { // once for the failing reload, and once for the rollback
 		writeFileAndDirs(t, script+".go-on", "")
 		if err := web.installer.AwaitReload(t.Context(), web.items); err != nil {
 			t.Fatal(err)
@@ -121,7 +123,8 @@ func TestLateReloadFailureRollsBack(t *testing.T) {
 	}
 }
 
-// TestRenewWaitsForRunningReloadCommand: who renews once is told how it ended; who does not wait ends nothing.
+// A one-shot renewal waits for the reload command. Canceling that renewal leaves the command
+// running, and the next renewal waits for it instead of starting it again.
 func TestRenewWaitsForRunningReloadCommand(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
 	a.Lasting = false
@@ -129,7 +132,7 @@ func TestRenewWaitsForRunningReloadCommand(t *testing.T) {
 	r := a.newSignedRenewal(t)
 	done := make(chan error, 1)
 	go func() { _, err := r.deploy(ctx); done <- err }()
-	for { // the journal names the command before it has started
+	for { // wait for the script itself, because the install journal lists the command before it starts
 		if _, err := os.Stat(script + ".starts"); err == nil {
 			break
 		}

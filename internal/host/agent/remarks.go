@@ -13,11 +13,11 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// SharedCA is what Remarks says where clients have no CA of their own.
+// SharedCAWarning is the warning for a host on which Keylime's clients have no CA of their own.
 const SharedCA = "Keylime takes every client certificate of its servers' CA for an administrator's: " +
 	"give client certificates a CA of their own (path and anchor in [[certificate]], client_ca in [keylime])"
 
-// Remarks returns the weak points of this configuration, a line each.
+// Warnings returns a one-line message for each weakness of this configuration.
 func (a *Agent) Remarks() (warnings []string) {
 	for _, user := range a.UnknownUsers() {
 		warnings = append(warnings, fmt.Sprintf("users in [workload_api]: there is no user %q on this host", string(user)))
@@ -33,7 +33,8 @@ func (a *Agent) Remarks() (warnings []string) {
 	return append(warnings, a.trust.Warnings()...)
 }
 
-// notRenewedWarnings returns a line for each set that is not configured, and each certificate without names.
+// notRenewedWarnings returns a warning for each installed set that is no longer configured, and for
+// each certificate whose PKI role lists no names.
 func (a *Agent) notRenewedWarnings(names map[string]roleNames) (warnings []string) {
 	orphans, err := a.orphanedSets()
 	for _, s := range orphans {
@@ -50,10 +51,10 @@ func (a *Agent) notRenewedWarnings(names map[string]roleNames) (warnings []strin
 	return warnings
 }
 
-// Rivals returns a line for each enabled program that touches the certificates.
+// ConflictingJobs returns a warning for each enabled job that accesses the certificates.
 func (a *Agent) Rivals(ctx context.Context) (warnings []string) {
 	jobs, err := a.Search().Find(ctx)
-	if err != nil { // doctor reports it
+	if err != nil { // omen-agent doctor reports this error
 		a.log.Debug("search for other renewals is incomplete", "error", err)
 	}
 	for _, r := range jobs {
@@ -64,8 +65,8 @@ func (a *Agent) Rivals(ctx context.Context) (warnings []string) {
 	return warnings
 }
 
-// CheckEventLog checks that the event log exists, which each login needs. A user who may not
-// read it gets no error.
+// CheckEventLog checks that the TPM event log exists, because every login needs it. A permission
+// error is ignored, so that unprivileged users can run the check.
 func CheckEventLog(c config.TPM) error {
 	_, err := host.ReadEventLog(c.EventLog)
 	if err == nil || errors.Is(err, fs.ErrPermission) {
@@ -75,7 +76,8 @@ func CheckEventLog(c config.TPM) error {
 		Hint: `mount securityfs; or, where this firmware gives no event log, say so: event_log = "none" in [tpm]`}
 }
 
-// CheckUnits returns the fault of the first certificate whose unit does not exist. It needs systemd.
+// CheckUnits returns an error for the first certificate whose systemd unit does not exist. It
+// requires a running systemd.
 func CheckUnits(ctx context.Context, c *config.Config) error {
 	var units []string
 	var certificates []int

@@ -21,69 +21,71 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// Outcome tells what a renewal did.
+// Outcome describes the result of a renewal.
 type Outcome struct {
-	Host string `json:"host"` // the server's name for this host
+	Host string `json:"host"` // name of this host in OpenBao
 	InUse
-	Renewed      []string               `json:"renewed"`   // names of certificates
-	Restarted    []string               `json:"restarted"` // names of services
+	Renewed      []string               `json:"renewed"`   // certificate names
+	Restarted    []string               `json:"restarted"` // service names
 	Certificates []install.Certificate  `json:"certificates"`
-	Doubts       []install.Doubt        `json:"not_proven,omitempty"` // installed, and not seen served
+	Doubts       []install.Doubt        `json:"not_proven,omitempty"` // installed, but not confirmed by a probe
 	Spent        map[Step]time.Duration `json:"spent_ns"`
-	TPMCommands  map[string]int         `json:"tpm_commands"`      // by name, as in TPM 2.0 Part 2, 6.5.2
-	Auto         map[string]string      `json:"auto,omitempty"`    // by certificate with key = "auto": why its key is where it is
-	RenewBy      time.Time              `json:"renew_by,omitzero"` // when the server wants to see this host again at the latest, if it says
+	TPMCommands  map[string]int         `json:"tpm_commands"`      // counts keyed by command name (TPM 2.0 Part 2, 6.5.2)
+	Auto         map[string]string      `json:"auto,omitempty"`    // why key = "auto" chose its mode, keyed by certificate name
+	RenewBy      time.Time              `json:"renew_by,omitzero"` // OpenBao's deadline for the next login, if any
 
 	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // see [Record]
 	EntityPolicies []string                     `json:"entity_policies,omitempty"` // see [Record]
 	OldCRLs        map[string]time.Time         `json:"old_crls,omitempty"`        // see [Record]
 
 	Secrets   []secrets.Status `json:"secrets,omitempty"`
-	NotSealed error            `json:"-"` // why the copy of a secret is not sealed to the states of this renewal
+	NotSealed error            `json:"-"` // why a secret could not be sealed to this renewal's PCR policy
 }
 
-// A renewal is one way through the steps. A login or a rollback takes a part of that way.
+// A renewal holds the state of one run through the renewal steps. Logins and rollbacks use it too,
+// but run only some of the steps.
 type renewal struct {
 	agent      *Agent
 	reasons    []Reason
 	sets       []certSet
 	orders     []*order
 	stopwatch  *stopwatch
-	prover     *host.Prover // while the TPM is open
-	session    *bao.Session // after the login
-	tpmID      attest.TPMID // that the server was told
-	installed  []string     // certificates that are installed
-	rolledBack []string     // certificates that an earlier renewal installed, and that are rolled back
+	prover     *host.Prover // valid while the TPM is open
+	session    *bao.Session // nil until the login succeeds
+	tpmID      attest.TPMID // TPM ID that was sent to OpenBao
+	installed  []string     // names of the certificates that this renewal has installed
+	rolledBack []string     // names of the certificates from an earlier renewal that were rolled back
 
-	resealSecrets bool  // it is more than a login: secrets are sealed again, to the states of now
-	secretsErr    error // of fetchSecrets
-	resealErr     error // see Outcome
+	resealSecrets bool  // whether to seal unchanged secrets again; false for a plain login
+	secretsErr    error // errors from fetchSecrets
+	resealErr     error // see Outcome.ResealErr
 }
 
-// An order is one certificate on its way from the configuration to its files.
+// An order tracks one certificate through a renewal, from key generation to installation.
 type order struct {
 	cert       *config.Certificate
 	set        certSet
 	mode       issuer.Mode
-	modeReason string // modeReason key = "auto" chose this mode
+	modeReason string // why key = "auto" chose the mode
 	key        *issuer.Key
-	sealedKey  []byte // the key, for after a reboot
+	sealedKey  []byte // TPM-sealed copy of the key, for use after a reboot
 	issued     *issuer.Issued
-	noNamesErr error // its PKI role has no names for it, so it is left out
+	noNamesErr error // set if the PKI role lists no names, in which case the order is dropped
 }
 
 func (a *Agent) newRenewal(reasons ...Reason) *renewal {
 	return &renewal{agent: a, reasons: reasons, stopwatch: newStopwatch(a.Progress)}
 }
 
-// Renew renews the certificates that the reasons name, or all if there is no reason, with one
-// login. The other certificates of their sets are carried over.
+// Renew renews the certificates that reasons name, or all certificates if reasons is empty. It uses
+// a single login, and carries over the other certificates of the affected sets.
 //
-// No installed file changes before every reply has been judged. A set that cannot be installed, or
-// is not served, is rolled back. Every error is a [*StepError] or a *config.Error.
+// No installed file changes until every response from OpenBao has been verified. Renew rolls back a
+// set that cannot be installed, or that its service does not present. Every error is a [*StepError]
+// or a *config.Error.
 func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 	withTrust := slices.ContainsFunc(reasons, a.targetsSystemTrust)
-	reasons = slices.DeleteFunc(slices.Clone(reasons), a.targetsSystemTrust) // every renewal updates the trust store
+	reasons = slices.DeleteFunc(slices.Clone(reasons), a.targetsSystemTrust) // every renewal updates the system trust store
 	for _, reason := range reasons {
 		if a.certificate(reason.Certificate) == nil {
 			return nil, certificateFlagError(fmt.Errorf("no certificate %q", reason.Certificate))
@@ -97,7 +99,7 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 	r.resealSecrets = true
 	outcome, err := r.run(ctx)
 	if errors.Is(err, errAllReloading) {
-		return nil, err // nothing was tried
+		return nil, err // nothing was attempted, so there is nothing to record
 	}
 	trustErr := a.syncSystemTrust(ctx)
 	r.recordResult(ctx, outcome, err)
@@ -108,7 +110,7 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 	return outcome, cmp.Or(err, trustErr)
 }
 
-// run is the whole job, from the TPM to what is served.
+// run decides which certificates to order, obtains them, and then installs and verifies them.
 func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 	a := r.agent
 	if err := a.loadTrust(); err != nil {
@@ -127,7 +129,7 @@ func (r *renewal) run(ctx context.Context) (*Outcome, error) {
 	if len(r.orders) == 0 && len(a.config.Secrets) > 0 {
 		return r.renewSecrets(ctx)
 	}
-	if len(r.orders) == 0 { // only roots are installed
+	if len(r.orders) == 0 { // there are only roots to install
 		return r.deploy(ctx)
 	}
 	if err := r.obtainCertificates(ctx); err != nil {
@@ -167,16 +169,18 @@ func (r *renewal) installAndVerify(ctx context.Context) (*Outcome, error) {
 	return outcome, noNamesErr
 }
 
-// includesCertificate reports that a certificate is to be renewed for these reasons.
+// includesCertificate reports whether reasons call for renewing a certificate. An empty list
+// includes all certificates.
 func includesCertificate(reasons []Reason, certificate string) bool {
 	return len(reasons) == 0 || slices.ContainsFunc(reasons, func(r Reason) bool { return r.Certificate == certificate })
 }
 
-// errAllReloading means that a renewal had nothing to do but to wait.
+// errAllReloading means that every set in a renewal was skipped because its reload command is still
+// running.
 var errAllReloading = fmt.Errorf("%w", install.ErrReloading)
 
-// createOrders lists the certificates to issue. If the reload command of a set still runs, a lasting agent
-// leaves the set out, and any other waits.
+// createOrders creates an order for each certificate to issue. If a set's reload command is still
+// running, the daemon skips that set, and a one-shot command waits for it.
 func (r *renewal) createOrders(ctx context.Context) error {
 	var busyErr error
 	r.sets = r.agent.sets()
@@ -209,7 +213,7 @@ func (r *renewal) addOrders(s certSet, names ...string) {
 	}
 }
 
-// orderOf returns the order of a certificate, nil if there is none.
+// orderOf returns the order for a certificate, or nil if the certificate was not ordered.
 func (r *renewal) orderOf(name string) *order {
 	if i := slices.IndexFunc(r.orders, func(o *order) bool { return o.cert.Name == name }); i >= 0 {
 		return r.orders[i]
@@ -217,7 +221,8 @@ func (r *renewal) orderOf(name string) *order {
 	return nil
 }
 
-// orderDamaged adds the certificates that cannot be carried over.
+// orderDamaged adds orders for certificates that cannot be carried over because their files are
+// damaged.
 func (r *renewal) orderDamaged(ctx context.Context) error {
 	for _, s := range r.sets {
 		carried := slices.DeleteFunc(slices.Clone(s.items), func(item install.Item) bool { return r.orderOf(item.Name) != nil })
@@ -233,22 +238,22 @@ func (r *renewal) orderDamaged(ctx context.Context) error {
 	return nil
 }
 
-// markForRetry notes certificates that the next renewal has to take along.
+// markForRetry marks certificates that the next renewal must include.
 func (a *Agent) markForRetry(certificates ...string) {
 	for _, name := range certificates {
 		setKey(&a.history.needsRetry, name, true)
 	}
 }
 
-// recordResult stores how a renewal ended, and tells the Observer. An interrupted one starts no cooldown
-// and is not counted.
+// recordResult saves the result of a renewal in the state file, and notifies the Observer. A
+// canceled renewal starts no cooldown, and is not passed to the Observer.
 func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error) {
-	r.stopwatch.begin(r.stopwatch.step) // adds the time of the last step
+	r.stopwatch.begin(r.stopwatch.step) // account for the time of the last step
 	a, now, current := r.agent, r.agent.now(), r.agent.currentAppliedConfig()
 	applied := r.updateHistory(current)
 	saveErr := a.updateState(func(saved *stateFile) {
 		saved.LastAttempt, saved.Failure, saved.Clock = now, a.describeFailure(err), cmp.Or(a.clockOffset(), saved.Clock)
-		if outcome != nil { // also if some certificates had no names
+		if outcome != nil { // a failed renewal has an outcome if only some certificates lacked names
 			saved.addOutcome(outcome)
 		}
 		if err == nil {
@@ -267,8 +272,9 @@ func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error)
 	}
 }
 
-// updateHistory notes what was renewed, even if the disk takes nothing. It returns the new basis of
-// all certificates, nil if none has changed.
+// updateHistory records the renewed certificates in memory, which works even if the disk is not
+// writable. It returns the new appliedConfig for the state file, or nil if no certificate has
+// changed.
 func (r *renewal) updateHistory(current appliedConfig) *appliedConfig {
 	if len(r.installed)+len(r.rolledBack) == 0 {
 		return nil
@@ -281,9 +287,10 @@ func (r *renewal) updateHistory(current appliedConfig) *appliedConfig {
 	return r.agent.updateAppliedConfig(current, r.installed, r.rolledBack)
 }
 
-// addOutcome keeps what it says of the certificates that were not renewed.
+// addOutcome merges an outcome into the record. It keeps the entries of certificates that were not
+// renewed.
 func (r *Record) addOutcome(o *Outcome) {
-	o.Host = cmp.Or(o.Host, r.Host) // roots are installed without a login
+	o.Host = cmp.Or(o.Host, r.Host) // a renewal that installs only roots does not log in
 	r.Host, r.RenewBy = o.Host, o.RenewBy
 	for _, name := range o.Renewed {
 		r.EntityPolicies, r.OldCRLs = o.EntityPolicies, o.OldCRLs
@@ -294,7 +301,8 @@ func (r *Record) addOutcome(o *Outcome) {
 	}
 }
 
-// clockOffset returns the offset in the server's last answer, nil if there was none.
+// clockOffset returns the clock offset measured from OpenBao's last response, or nil if there has
+// been no response.
 func (a *Agent) clockOffset() *Clock {
 	if a.bao != nil {
 		if offset, known := a.bao.ClockOffset(); known {

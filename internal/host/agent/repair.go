@@ -10,11 +10,11 @@ import (
 	"funlab.casa/omen/install"
 )
 
-// repair restores what needs no new certificate, and returns the State after that. It reads
-// again only if the first State showed something to do.
+// repair fixes whatever needs no new certificate, and returns the resulting State. It reads the
+// State a second time only if there was something to fix.
 func (a *Agent) repair(ctx context.Context) *State {
 	if a.systemTrust().InUse() {
-		_ = a.systemTrust().Sync(ctx) // its failure is an alarm
+		_ = a.systemTrust().Sync(ctx) // a failure is raised as an alarm
 	}
 	var keyless []string
 	s, damaged := a.repairSets(ctx)
@@ -42,16 +42,17 @@ func (a *Agent) repair(ctx context.Context) *State {
 	return s
 }
 
-// stateUnlessInstalling reads the State under the installation lock. Without the lock, an installation
-// that another process is running, such as a join, looks like an interrupted one. If that process holds
-// the lock, the State postpones all renewals and asks for another look soon.
+// stateUnlessInstalling reads the State under the installation lock. Without the lock, an
+// installation that another process is running, such as a join, would look like an interrupted
+// installation. If another process holds the lock, the returned State postpones all renewals and
+// requests another pass soon.
 func (a *Agent) stateUnlessInstalling() *State {
 	lock, err := a.installer.Lock()
 	s := a.State()
 	if err == nil {
-		_ = lock.Close() // the lock ends with its descriptor
+		_ = lock.Close() // closing the descriptor releases the lock
 	}
-	if errors.Is(err, install.ErrBusy) { // a renewal reports any other error
+	if errors.Is(err, install.ErrBusy) { // the next renewal reports any other error
 		s.Soon = true
 		s.Alarms = slices.DeleteFunc(s.Alarms, func(setState Alarm) bool { return setState.Kind == AlarmUnproven })
 		for i := range s.Certificates {
@@ -61,8 +62,8 @@ func (a *Agent) stateUnlessInstalling() *State {
 	return s
 }
 
-// repairSets finishes installations and repairs files where the State asks for it. It returns the
-// State after that, and the certificates that stay damaged.
+// repairSets finishes pending installations and repairs modified files. It returns the resulting
+// State, and the names of the certificates that are still damaged.
 func (a *Agent) repairSets(ctx context.Context) (_ *State, damaged []string) {
 	s, changed := a.State(), false
 	for _, setState := range s.Sets {
@@ -79,7 +80,8 @@ func (a *Agent) repairSets(ctx context.Context) (_ *State, damaged []string) {
 	return s, damaged
 }
 
-// finishReload finishes an installation whose reload command has ended since the last look.
+// finishReload finishes an installation whose reload command has exited since the last reconcile
+// pass.
 func (a *Agent) finishReload(ctx context.Context, s certSet) {
 	switch d, err := s.installer.Resume(ctx, s.items, func(install.Stage) {}); {
 	case err != nil:
@@ -95,14 +97,15 @@ func (a *Agent) finishReload(ctx context.Context, s certSet) {
 	default:
 		a.log.Info("the reload command has ended, and the certificate is proven", "certificate", s.name)
 		a.updateStateOrWarn(func(saved *stateFile) {
-			if f := saved.Failure; f != nil && f.Step == StepReload && !f.RolledBack { // its renewal did not wait
+			if f := saved.Failure; f != nil && f.Step == StepReload && !f.RolledBack { // the renewal only failed because it stopped waiting
 				saved.LastAttempt, saved.LastSuccess, saved.Failure = a.now(), a.now(), nil
 			}
 		})
 	}
 }
 
-// repairFiles restores modes and owners, and returns the certificates with other damage.
+// repairFiles restores the modes and owners of installed files. It returns the certificates whose
+// files have other damage.
 func (a *Agent) repairFiles(s certSet) (damaged []string) {
 	damage, err := s.installer.Repair()
 	if err != nil {
@@ -118,7 +121,8 @@ func (a *Agent) repairFiles(s certSet) (damaged []string) {
 	return damaged
 }
 
-// restartDown starts the services that a rollback left down, and reports that all of them run.
+// restartDown starts the services that stayed down after a rollback, and reports whether all of
+// them are running.
 func (a *Agent) restartDown(ctx context.Context, s certSet) bool {
 	errs := s.installer.Revive(ctx, s.items)
 	for _, err := range errs {
@@ -127,7 +131,8 @@ func (a *Agent) restartDown(ctx context.Context, s certSet) bool {
 	return len(errs) == 0
 }
 
-// restoreKeys unseals keys. If the TPM or a set is busy they are not lost, and a login would not help.
+// restoreKeys unseals missing keys, and reports whether they are lost or whether to retry later. A
+// busy TPM or set does not count as a loss, because a renewal would not help.
 func (a *Agent) restoreKeys(ctx context.Context) (lost, retryLater bool) {
 	names, err := a.Unseal(ctx)
 	if len(names) > 0 {
@@ -144,8 +149,8 @@ func (a *Agent) restoreKeys(ctx context.Context) (lost, retryLater bool) {
 	return true, false
 }
 
-// recheckClock asks for the server's time, so that the alarm ends before the next renewal. It
-// reports that a server answered.
+// recheckClock requests OpenBao's time, so that a clock alarm can clear before the next renewal. It
+// reports whether any node has responded.
 func (a *Agent) recheckClock(ctx context.Context) bool {
 	for _, node := range a.bao.Health(ctx) {
 		if node.Err == nil {

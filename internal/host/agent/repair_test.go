@@ -22,8 +22,8 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// newAgentWithTenant is an agent on a host of its own, with tenant and agent certificates of
-// which the tenant's is installed. Nothing of it has a service.
+// newAgentWithTenant returns an agent in a temporary root directory, with a Keylime tenant
+// certificate installed. The certificate has no service.
 func newAgentWithTenant(t *testing.T) (a *Agent, root string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -49,7 +49,8 @@ func newAgentWithTenant(t *testing.T) (a *Agent, root string) {
 	return a, root
 }
 
-// newTestAgent is an agent without server and without the files that a configuration names.
+// newTestAgent returns an agent that has no OpenBao client or TPM, and has not read any files that
+// the configuration names.
 func newTestAgent(c *config.Config, i *install.Installer, state string) *Agent {
 	a, _ := Examine(new(config.Config), "", slog.New(slog.DiscardHandler))
 	a.config, a.installer, a.tpm = c, i, tpmDevice{Device: "unix:" + filepath.Join(state, "no-tpm"), StateDir: state}
@@ -64,7 +65,7 @@ func writeFileAndDirs(t *testing.T, path, text string) {
 	}
 }
 
-// installTenant installs a tenant's certificate.
+// installTenant installs a newly issued tenant certificate.
 func installTenant(t *testing.T, a *Agent) {
 	t.Helper()
 	chain, key, root := issueClient(t)
@@ -77,7 +78,8 @@ func installTenant(t *testing.T, a *Agent) {
 	}
 }
 
-// issueClient makes a root and a client certificate of it.
+// issueClient creates a root CA, and a client certificate that the root has signed. All results are
+// PEM-encoded.
 func issueClient(t *testing.T) (chain, key, root []byte) {
 	t.Helper()
 	rootKey, err1 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -25,21 +25,22 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// lastReport is the last report that OpenBao has stored.
+// lastReport is the last report that OpenBao has accepted.
 type lastReport struct {
 	Host    string         `json:"host,omitempty"`
 	Report  *report.Report `json:"report,omitempty"`
-	Refused string         `json:"refused,omitempty"` // why it did not take the next one
+	Refused string         `json:"refused,omitempty"` // why OpenBao rejected a later report
 }
 
-// reportTimeout is how long a finished renewal waits for OpenBao to store the report.
+// reportTimeout limits how long a finished renewal waits for OpenBao to store the report.
 const reportTimeout = 10 * time.Second
 
-// rootsReportTimeout also covers a login, for which a slow TPM may have to create its EK.
+// rootsReportTimeout is longer than reportTimeout because it includes a login, for which a slow TPM
+// may have to create its EK.
 const rootsReportTimeout = time.Minute
 
-// reportOutcome tells OpenBao how a renewal has ended, if its token still lives. Otherwise, and after an
-// error, the next check-in does.
+// reportOutcome reports the result of a renewal to OpenBao, if the renewal's token is still valid.
+// If it is not, or if sending fails, the next check-in sends the report.
 func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	a := r.agent
 	if a.Version != "" && r.session == nil && outcome != nil && a.config.HasPushAgent() && !a.Lasting {
@@ -50,7 +51,9 @@ func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 		return
 	}
 	s := r.stateAfter(outcome)
-	for _, c := range s.Certificates { // the renewal has just asked its services, and no others
+	// The renewal has probed only its own services. For other services, reuse the result from the
+	// last report.
+	for _, c := range s.Certificates {
 		last, _ := s.saved.Reported.Report.Find(reportedName(c.Wanted))
 		switch {
 		case s.isUnverified(c) || c.reloading:
@@ -67,8 +70,8 @@ func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	}
 }
 
-// reportRoots logs in only to report. A push agent's host has no certificate, so its renewal has no
-// session. The daemon leaves this to its next check-in.
+// reportRoots logs in only to send a report. The host of a Keylime push agent has no certificate,
+// so its renewal has no session. The daemon leaves this to its next check-in.
 func (a *Agent) reportRoots(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, rootsReportTimeout)
 	defer cancel()
@@ -77,9 +80,11 @@ func (a *Agent) reportRoots(ctx context.Context) {
 	}
 }
 
-// stateAfter returns the state to report after a renewal. A command that has renewed all certificates
-// knows what is installed without reading the disk. That shortcut has no alarms, so a host with
-// secrets or quarantines does not take it: a renewal does not end their alarms.
+// stateAfter returns the State to report after a renewal.
+//
+// A one-shot command that has renewed all certificates builds the State from the outcome instead of
+// reading the disk. That shortcut produces no alarms. A host with secrets or quarantines therefore
+// does not use it, because a renewal does not resolve their alarms.
 func (r *renewal) stateAfter(o *Outcome) *State {
 	a := r.agent
 	hasOtherAlarms := a.HasSecrets() || a.config.Keylime.Quarantine
@@ -98,7 +103,7 @@ func (r *renewal) stateAfter(o *Outcome) *State {
 	return s
 }
 
-// buildReport returns what OpenBao is told of a State.
+// buildReport converts a State into a report for OpenBao.
 func (a *Agent) buildReport(s *State) *report.Report {
 	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: a.reportSecrets(), Quarantines: a.config.Keylime.Quarantine}
 	r.PushAgent, r.KeylimeSettings = a.config.HasPushAgent(), a.config.Keylime.Settings()
@@ -113,8 +118,8 @@ func (a *Agent) buildReport(s *State) *report.Report {
 	for _, root := range s.SystemRoots {
 		r.SystemRoots = append(r.SystemRoots, root.SHA256)
 	}
-	for _, entry := range s.Alarms { // the most urgent first
-		routine := entry.Kind == AlarmExpiry && entry.Level == alarm.Info // before each renewal
+	for _, entry := range s.Alarms { // sorted by urgency, so the most urgent alarm of each kind wins
+		routine := entry.Kind == AlarmExpiry && entry.Level == alarm.Info // raised before every regular renewal
 		if _, listed := r.Alarm(string(entry.Kind)); !listed && !routine {
 			r.Alarms = append(r.Alarms, report.Alarm{Kind: string(entry.Kind), Level: entry.Level.String(), Since: a.alarmSince(s, entry.Kind)})
 		}
@@ -122,8 +127,8 @@ func (a *Agent) buildReport(s *State) *report.Report {
 	return r
 }
 
-// installedRoots returns the roots that the installed files trust. It leaves out one that some files
-// still lack: an operator who sees it goes on to issue from it.
+// installedRoots returns the roots that the installed files trust. It omits a root that some files
+// still lack, because an operator who sees a root in the report may start issuing from it.
 func (a *Agent) installedRoots(s *State) []*x509.Certificate {
 	var certs, lacking []*x509.Certificate
 	for _, entry := range s.Sets {
@@ -135,7 +140,7 @@ func (a *Agent) installedRoots(s *State) []*x509.Certificate {
 	return trust.Without(certs, lacking)
 }
 
-// desiredRoots returns the roots that a renewal writes into the files of a set.
+// desiredRoots returns the roots that a renewal would write to the files of a set.
 func (a *Agent) desiredRoots(s certSet) (roots []*x509.Certificate) {
 	for _, c := range s.certs {
 		roots = append(roots, a.Roots(c.Anchor)...)
@@ -146,7 +151,7 @@ func (a *Agent) desiredRoots(s certSet) (roots []*x509.Certificate) {
 	return roots
 }
 
-// digestsOf returns the digests of certificates, sorted and each once.
+// digestsOf returns the sorted digests of certs, without duplicates.
 func digestsOf(certs []*x509.Certificate) (digests []string) {
 	for _, cert := range certs {
 		digests = appendUnique(digests, trust.Digest(cert))
@@ -155,7 +160,8 @@ func digestsOf(certs []*x509.Certificate) (digests []string) {
 	return digests
 }
 
-// alarmSince returns when an alarm began: earlier reports know, or it begins now.
+// alarmSince returns when an alarm was first raised. It uses the time from an earlier report if
+// there is such a report, and otherwise the time of s.
 func (a *Agent) alarmSince(s *State, kind AlarmKind) time.Time {
 	if known, ok := s.saved.Reported.Report.Alarm(string(kind)); ok {
 		return known.Since
@@ -168,10 +174,10 @@ func (a *Agent) alarmSince(s *State, kind AlarmKind) time.Time {
 	return s.Time.UTC().Truncate(time.Second)
 }
 
-// servedState says whether a certificate is presented, as far as its service has been asked.
+// servedState returns whether a certificate's service presents it, based on the probe results in s.
 func (s *State) servedState(c Certificate) report.State {
 	switch presented, probed := s.Served[c.Name]; {
-	case presented && c.Serial != "": // also if the disk had a doubt before that answer
+	case presented && c.Serial != "": // a successful probe overrides an unverified mark on disk
 		return report.Served
 	case probed || c.Serial == "" || s.isUnverified(c):
 		return report.NotServed
@@ -179,7 +185,8 @@ func (s *State) servedState(c Certificate) report.State {
 	return report.NotAsked
 }
 
-// isUnverified reports that a service which can be asked has never presented its certificate.
+// isUnverified reports whether a certificate's service can be probed, but has never presented the
+// certificate.
 func (s *State) isUnverified(c Certificate) bool {
 	return canProbe(c.Wanted) && slices.ContainsFunc(s.Doubts, func(d install.Doubt) bool { return d.Certificate == c.Name })
 }
@@ -188,7 +195,8 @@ func canProbe(c *config.Certificate) bool {
 	return c.Usage() != config.Client && (c.Profile != config.General || c.Service.Probe != "")
 }
 
-// reportedName returns the name by which operators know a certificate: the end of its PKI role's.
+// reportedName returns the name under which operators know a certificate, which is the suffix of
+// its PKI role's name.
 func reportedName(c *config.Certificate) string {
 	if known, ok := program.ByProfile(c.ProfileName()); ok {
 		return known.Name
@@ -197,7 +205,8 @@ func reportedName(c *config.Certificate) string {
 	return strings.ToLower(cmp.Or(roleSuffix, c.Name))
 }
 
-// joinDocumentDigest returns the digest of the document by which this host has joined, "" if it has not.
+// joinDocumentDigest returns the digest of the document that this host joined with, or "" if the
+// host did not join with a document.
 func (a *Agent) joinDocumentDigest() string {
 	dir := filepath.Dir(a.config.OpenBao.CAFile)
 	for _, name := range []string{joindoc.File, joindoc.JoiningFile} {
@@ -208,7 +217,7 @@ func (a *Agent) joinDocumentDigest() string {
 	return ""
 }
 
-// sendReportIfChanged sends a report unless OpenBao has it.
+// sendReportIfChanged sends a report unless it equals the last report that OpenBao has accepted.
 func (a *Agent) sendReportIfChanged(ctx context.Context, session *bao.Session, r *report.Report) error {
 	if reflect.DeepEqual(a.loadState().Reported, lastReport{Host: session.Host, Report: r}) {
 		return nil
@@ -216,13 +225,14 @@ func (a *Agent) sendReportIfChanged(ctx context.Context, session *bao.Session, r
 	return a.sendReport(ctx, session, r)
 }
 
-// errReportsUnsupported means that a policy or a plugin does not know reports.
+// errReportsUnsupported means that the host's policy does not allow reports, or that the plugin is
+// too old for them.
 var errReportsUnsupported = errors.New("OpenBao does not take the reports of this host") //nolint:staticcheck // a name
 
-// sendReport has OpenBao store a report, and remembers the answer.
+// sendReport sends a report to OpenBao, and saves the result in the state file.
 func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.Report) error {
 	err := a.bao.Report(ctx, session, r)
-	if Refused(err) && r.PushAgent { // an older plugin rejects the field, but took this host's reports before
+	if Refused(err) && r.PushAgent { // an older plugin rejects this field, but accepts the rest
 		compatible := *r
 		compatible.PushAgent = false
 		err = a.bao.Report(ctx, session, &compatible)

@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// A report is sent once. One that is refused costs a line in status, and no login before its time.
+// A rejected report adds a warning to the status, but does not trigger an early check-in.
 func TestReportIsSentOnlyWhenChanged(t *testing.T) {
 	s := newFakeBao(t)
 	s.role = `{"allowed_domains":["web.test"],"allow_bare_domains":true}`

@@ -9,14 +9,15 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 )
 
-// reportIfRestored sends the last report again if OpenBao has no record of a certificate in it.
+// reportIfRestored sends the last report again if OpenBao has no record of a certificate in that
+// report.
 //
-// A snapshot restore also restores an older report of this host, and the agent normally sends only
-// reports that have changed. The serial number that OpenBao has never issued is what tells
-// omen status of the restore.
+// Restoring an OpenBao snapshot also restores an older report of this host, and the agent normally
+// sends only reports that have changed. The resent report contains a serial number that OpenBao has
+// never issued, which lets omen status detect the restore.
 func (a *Agent) reportIfRestored(ctx context.Context, session *bao.Session) error {
 	last := a.loadState().Reported.Report
-	if last == nil || last.Document == "" { // a PKI role that was made by hand may store no certificates
+	if last == nil || last.Document == "" { // a manually created PKI role may not store certificates
 		return nil
 	}
 	for _, c := range a.config.Certificates {
@@ -24,7 +25,7 @@ func (a *Agent) reportIfRestored(ctx context.Context, session *bao.Session) erro
 		if installed.Serial == "" {
 			continue
 		}
-		// Certificates are renewed together, so the first one is enough.
+		// Certificates are renewed together, so checking the first certificate is enough.
 		stored, err := a.bao.HasCertificate(ctx, cmp.Or(c.Path, a.config.PKI.Path), installed.Serial)
 		if err == nil && !stored {
 			return a.sendReport(ctx, session, last)

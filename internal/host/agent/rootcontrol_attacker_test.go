@@ -22,12 +22,12 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// unrelatedMount is a PKI mount that has nothing to do with the fleet.
+// unrelatedMount is a PKI mount that the fleet does not use.
 const unrelatedMount = "pki_lab"
 
-// pkiAttacker has a token that may do anything in the issuing mount and in unrelatedMount. It knows how
-// omen names and marks roots. Its choices depend only on the seed: it picks issuers by the order
-// in which it first saw them, because their IDs are random.
+// pkiAttacker holds a token with full access to the issuing mount and to unrelatedMount, and knows
+// how omen names and marks roots. Its choices depend only on the seed. It picks issuers by the
+// order in which it first saw them, because their IDs are random.
 type pkiAttacker struct {
 	t      *testing.T
 	api    *api.Logical
@@ -35,9 +35,9 @@ type pkiAttacker struct {
 	random *rand.Rand
 
 	root         *x509.Certificate
-	issuers      []*openbao.CA // of its mounts, oldest first
-	keys         [][]byte      // the public keys that it has generated
-	protectedIDs []string      // IDs of issuers that it does not delete, so that the operator can go on
+	issuers      []*openbao.CA // issuers in the attacker's mounts, oldest first
+	keys         [][]byte      // public keys that the attacker has generated
+	protectedIDs []string      // issuers that are never deleted, so that the operator can continue
 }
 
 func newPKIAttacker(t *testing.T, f *fleettest.Fleet, root *x509.Certificate, signer string, seed uint64) *pkiAttacker {
@@ -68,7 +68,7 @@ func (a *pkiAttacker) canSignAs(cert *x509.Certificate) bool {
 	})
 }
 
-// makeRandomChange makes one random change. OpenBao refuses some of them.
+// makeRandomChange applies one randomly chosen attack. OpenBao rejects some of the requests.
 func (a *pkiAttacker) makeRandomChange() {
 	a.refresh()
 	pickRandom(a, []func(){
@@ -103,8 +103,8 @@ func (a *pkiAttacker) selfSign() {
 	}
 }
 
-// crossSign signs a root with one of the attacker's CAs. That may be the fleet's own root, whose
-// chain then seems to go on.
+// crossSign signs a root with one of the attacker's CAs. The root may be the fleet's own root,
+// whose chain then appears to continue.
 func (a *pkiAttacker) crossSign() {
 	roots := []*x509.Certificate{a.root}
 	for _, ca := range a.issuers {
@@ -119,7 +119,8 @@ func (a *pkiAttacker) crossSign() {
 	}
 }
 
-// addSubordinate issues from a new CA with a path length limit, which hides the CA above it.
+// addSubordinate makes a new CA with a path length limit the default issuer, which hides the CA
+// above it.
 func (a *pkiAttacker) addSubordinate() {
 	signer := pickRandom(a, a.signers())
 	request := a.write(fleettest.PKI+"/intermediate/generate/internal", map[string]any{"common_name": "Subordinate", "key_type": "ec"})
@@ -168,7 +169,8 @@ func (a *pkiAttacker) announce(certs ...*x509.Certificate) {
 	a.patch(fleettest.PKI+"/issuer/default", map[string]any{"manual_chain": chain})
 }
 
-// importCA returns the ID of a certificate in the issuing mount, or "" if OpenBao refuses it.
+// importCA imports a certificate into the issuing mount. It returns the issuer ID, or "" if OpenBao
+// rejects the certificate.
 func (a *pkiAttacker) importCA(cert *x509.Certificate) string {
 	mapping, _ := a.write(fleettest.PKI+"/issuers/import/cert", map[string]any{"pem_bundle": pemOf(cert)})["mapping"].(map[string]any)
 	for id := range mapping {
@@ -177,7 +179,7 @@ func (a *pkiAttacker) importCA(cert *x509.Certificate) string {
 	return ""
 }
 
-// issuerName returns a name by which a program might recognise the next root.
+// issuerName returns a name that a program might mistake for the name of the next root.
 func (a *pkiAttacker) issuerName() string {
 	return pickRandom(a, []string{"after-" + trust.Digest(a.root), "after-" + trust.Digest(a.root), "next", fmt.Sprint("omen-", a.random.IntN(1e8))})
 }
@@ -204,7 +206,7 @@ func (a *pkiAttacker) refresh() {
 	}
 }
 
-// signers returns the issuers whose key the attacker can use.
+// signers returns the issuers whose keys the attacker can use.
 func (a *pkiAttacker) signers() []*openbao.CA {
 	return slices.DeleteFunc(slices.Clone(a.issuers), func(ca *openbao.CA) bool { return ca.Key == "" })
 }

@@ -25,7 +25,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// caLayouts are the ways in which a fleet's CA can be set up. Each leaves the issuing CA in pki_int.
+// caLayouts holds setup functions for different CA hierarchies. In each layout, the issuing CA is
+// in pki_int.
 var caLayouts = map[string]func(*rotationFixture){
 	"omen init": func(*rotationFixture) {},
 	"OpenBao's defaults": func(c *rotationFixture) {
@@ -40,14 +41,14 @@ var caLayouts = map[string]func(*rotationFixture){
 	"offline root": (*rotationFixture).createOfflineRoot,
 }
 
-// TestOnlyRootHolderChoosesNextRootInAllLayouts, among the long tests, makes more moves.
+// The long test TestOnlyRootHolderChoosesNextRootInAllLayouts covers more layouts and more attacks.
 func TestOnlyRootHolderChoosesNextRoot(t *testing.T) {
 	testRotationUnderAttack(t, []string{"OpenBao's defaults"}, []uint64{1}, 12)
 }
 
-// testRotationUnderAttack lets a token for the issuing mount and an unrelated mount make random requests to a
-// real OpenBao, before and during a CA replacement. The host's roots must only ever change to the
-// root that the replacement has created, and no root may sign a key that the token controls.
+// testRotationUnderAttack sends random requests to a real OpenBao before and during a CA rotation,
+// using a token for the issuing mount and an unrelated mount. The host may only ever pin the root
+// that the rotation has created, and no root may sign a key that the token controls.
 func testRotationUnderAttack(t *testing.T, layouts []string, seeds []uint64, moves int) {
 	server := sure(fleettest.Start(t.Context()))(t)
 	t.Cleanup(func() { succeeds(t, server.Close()) })
@@ -73,7 +74,8 @@ func testRotationUnderAttack(t *testing.T, layouts []string, seeds []uint64, mov
 	}
 }
 
-// rotationFixture is a fleet with one host, an operator, and an attacker who lacks access to the root.
+// rotationFixture is a fleet with one host, an operator, and an attacker who has no access to the
+// root's key.
 type rotationFixture struct {
 	t        *testing.T
 	fleet    *fleettest.Fleet
@@ -81,10 +83,10 @@ type rotationFixture struct {
 	attacker *pkiAttacker
 
 	root            *x509.Certificate
-	offlineKey      *ecdsa.PrivateKey   // of root, if OpenBao does not have it
+	offlineKey      *ecdsa.PrivateKey   // key of root, if it is kept outside OpenBao
 	originalCAs     []*x509.Certificate // the CAs that existed before the attack
-	defaultIssuerID string              // the ID of the default issuer that the operator expects
-	pinnedNewRoot   bool                // whether the host has pinned a successor
+	defaultIssuerID string              // default issuer that the operator expects
+	pinnedNewRoot   bool                // whether the host has pinned a new root
 }
 
 func newRotationFixture(t *testing.T, f *fleettest.Fleet, layout func(*rotationFixture), seed uint64) *rotationFixture {
@@ -152,7 +154,7 @@ func (c *rotationFixture) signOffline(template *x509.Certificate, key any) *x509
 	return sure(x509.ParseCertificate(sure(x509.CreateCertificate(rand.Reader, template, c.root, key, c.offlineKey))(c.t)))(c.t)
 }
 
-// attack makes random moves. The host checks in after each.
+// attack makes the given number of random changes. The host checks in after each change.
 func (c *rotationFixture) attack(moves int) {
 	for range moves {
 		c.attacker.makeRandomChange()
@@ -160,7 +162,8 @@ func (c *rotationFixture) attack(moves int) {
 	}
 }
 
-// runInit runs omen init in whatever state the attacker has left. It may refuse.
+// runInit runs omen init against whatever state the attacker has left. The command is allowed to
+// fail.
 func (c *rotationFixture) runInit() {
 	plan, _ := admin.Init(openbao.Connect(c.t.Context()), admin.Setup{})
 	c.t.Logf("omen init: %v", plan.Do())
@@ -203,7 +206,8 @@ func (c *rotationFixture) pinned() []*x509.Certificate {
 	return sure(keypair.ParseCertificates(sure(os.ReadFile(c.host.config.PKI.Anchor))(c.t)))(c.t)
 }
 
-// checkHost lets the host check in, and verifies that the attacker controls none of its roots.
+// checkHost makes the host poll the CAs, and verifies that the attacker controls none of the host's
+// roots.
 func (c *rotationFixture) checkHost() {
 	c.t.Helper()
 	succeeds(c.t, c.host.trustTracker().Poll(c.t.Context()))
@@ -215,7 +219,8 @@ func (c *rotationFixture) checkHost() {
 	}
 }
 
-// checkOpenBao verifies the roots of the join document, and all that they have signed since the attack began.
+// checkOpenBao verifies that the attacker controls neither the roots in the join document nor any
+// CA that those roots have signed since the attack began.
 func (c *rotationFixture) checkOpenBao() {
 	c.t.Helper()
 	roots := c.operator().Fleet().PKI.Roots()
@@ -229,13 +234,14 @@ func (c *rotationFixture) checkOpenBao() {
 		case !signed || slices.ContainsFunc(c.originalCAs, cert.Equal):
 		case c.attacker.hasGeneratedKey(cert):
 			c.t.Fatalf("a root has signed the attacker's key, as %q", cert.Subject)
-		case !cert.MaxPathLenZero: // all but the new issuing CA
+		case !cert.MaxPathLenZero: // skip the new issuing CA, which is in the attacker's mount
 			c.requireNotAttackerControlled("a root has signed", cert)
 		}
 	}
 }
 
-// requireNotAttackerControlled fails if the attacker has generated the key of a CA, or can use it in a mount.
+// requireNotAttackerControlled fails the test if the attacker has generated the key of a CA, or can
+// use that key in a mount.
 func (c *rotationFixture) requireNotAttackerControlled(what string, cert *x509.Certificate) {
 	c.t.Helper()
 	if c.attacker.hasGeneratedKey(cert) || c.attacker.canSignAs(cert) {
@@ -261,7 +267,8 @@ func parsePEM(t *testing.T, text any) *x509.Certificate {
 	return sure(keypair.ParseCertificates([]byte(fmt.Sprint(text))))(t)[0]
 }
 
-// withCrossSerial returns the input for sign-self-issued that yields a cross certificate with the mark.
+// withCrossSerial returns an input for sign-self-issued that yields a cross certificate with the
+// serial number that marks a rotation.
 func withCrossSerial(t *testing.T, root *x509.Certificate) string {
 	t.Helper()
 	_, throwaway := newCA(t, "throwaway", nil, nil)

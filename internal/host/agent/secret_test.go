@@ -55,7 +55,7 @@ func (s *fakeBao) handleReadMount(w http.ResponseWriter) {
 	writeJSON(w, map[string]any{"data": map[string]any{"type": "kv", "uuid": s.mount, "options": map[string]string{"version": "2"}}})
 }
 
-// A secretsFixture has the secret wifi, and its root below a folder.
+// A secretsFixture is an agent with one secret, "wifi", and a temporary root directory.
 type secretsFixture struct {
 	*loginFixture
 	t      *testing.T
@@ -66,7 +66,7 @@ func newSecretsFixture(t *testing.T, parentDir string) secretsFixture {
 	t.Helper()
 	s := newFakeBao(t)
 	h := secretsFixture{newLoginFixture(t, s), t, s}
-	root, err := os.MkdirTemp(parentDir, "secrets") // on that file system
+	root, err := os.MkdirTemp(parentDir, "secrets") // t.TempDir cannot choose the file system
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,8 @@ func newSecretsFixture(t *testing.T, parentDir string) secretsFixture {
 	return h
 }
 
-// fetch has OpenBao give these answers, and those to the login.
+// fetch fetches the secrets after setting the fake OpenBao's responses for the host's own path, the
+// shared path and the logins.
 func (h secretsFixture) fetch(own, shared string, logins ...string) error {
 	h.server.mu.Lock()
 	h.server.values, h.server.loginScript = map[string]string{"hosts": own, "shared": shared}, logins
@@ -106,7 +107,8 @@ func (h secretsFixture) list(dir string) []string {
 	return names
 }
 
-// wantValue wants this value, with a sealed copy; for "", neither.
+// wantValue checks that the secret has the given value and a sealed copy. If value is empty, it
+// checks that neither exists.
 func (h secretsFixture) wantValue(when, value string) {
 	h.t.Helper()
 	text, _ := os.ReadFile(h.file("wifi/psk"))
@@ -115,10 +117,9 @@ func (h secretsFixture) wantValue(when, value string) {
 	}
 }
 
-// Only an answer about the secret, or about the host, takes a value away.
 func TestSecretIsRemovedOnlyIfDeletedDeniedOrHostDisabled(t *testing.T) {
 	h := newSecretsFixture(t, "/dev/shm")
-	twice := func(rule attest.Rule) []string { return []string{string(rule), string(rule)} } // the host doubts its record
+	twice := func(rule attest.Rule) []string { return []string{string(rule), string(rule)} } // the agent retries once with a fresh TPM record
 	for name, tc := range map[string]struct {
 		own, shared string
 		logins      []string
@@ -163,8 +164,8 @@ func TestSecretsAreNotWrittenToDisk(t *testing.T) {
 	}
 }
 
-// A look completes files that a killed process left half written, and a check-in tells the
-// service. Neither needs OpenBao.
+// A reconcile pass completes the files that a killed process has left half written, and the next
+// check-in reloads the service. Neither step needs a successful login.
 func TestHalfWrittenSecretIsRestoredAndServiceReloaded(t *testing.T) {
 	h := newSecretsFixture(t, "/dev/shm")
 	copyPath := h.root() + "/told"
@@ -181,7 +182,6 @@ func TestHalfWrittenSecretIsRestoredAndServiceReloaded(t *testing.T) {
 	}
 }
 
-// A service that cannot be told is an alarm until it can.
 func TestFailedSecretReloadRaisesAlarmUntilItSucceeds(t *testing.T) {
 	h := newSecretsFixture(t, "/dev/shm")
 	h.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/rm", h.root() + "/ready"}}
@@ -190,12 +190,11 @@ func TestFailedSecretReloadRaisesAlarmUntilItSucceeds(t *testing.T) {
 	}
 	writeFileAndDirs(t, h.root()+"/ready", "")
 	h.mustFetch("own")
-	if h.mustFetch("own"); len(h.State().Alarms) != 0 { // a second rm would fail
+	if h.mustFetch("own"); len(h.State().Alarms) != 0 { // a second reload would fail, because the file is gone
 		t.Errorf("%+v", h.State().Alarms)
 	}
 }
 
-// omen-agent run does not undo what a command has done with a newer agent.toml.
 func TestDaemonKeepsSecretsOfNewerConfig(t *testing.T) {
 	h := newSecretsFixture(t, "/dev/shm")
 	h.mustFetch("own")
@@ -214,7 +213,7 @@ func TestDaemonKeepsSecretsOfNewerConfig(t *testing.T) {
 	h.wantValue("when agent.toml does not name it", "")
 }
 
-// The folder may be that of a certificate which is named "secrets".
+// A certificate that is named "secrets" uses the same directory as the secrets.
 func TestRemovingSecretsKeepsUnrelatedFiles(t *testing.T) {
 	h := newSecretsFixture(t, "/dev/shm")
 	key := h.file("gen-000001/secrets.key")

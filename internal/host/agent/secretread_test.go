@@ -20,7 +20,7 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 	h := newSecretsFixture(t, "/dev/shm")
 	for name, tc := range map[string]struct {
 		mount, own, shared string
-		loseStateFile      bool // the state file is lost
+		loseStateFile      bool
 		want               string
 	}{
 		"same mount":                 {mount: "first", own: "404", shared: "404"},

@@ -28,23 +28,23 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A fakeBao says to each login what its script says next. It stands in for an
-// OpenBao that changes its leader or its mind in the middle.
+// A fakeBao is a fake OpenBao server that responds to logins according to a script. It can simulate
+// rejections and leader changes.
 type fakeBao struct {
 	*httptest.Server
 	t           *testing.T
 	mu          sync.Mutex
-	loginScript []string               // of logins: a rule, a status, "cut"; at the end all are let in
-	wrapScript  []string               // of wrapping tokens: "ticket", "spent", "swapped", "lost"
-	paths       []string               // what was asked
-	logins      []*attest.LoginRequest // that arrived
+	loginScript []string               // next login responses (see handleLogin); logins succeed once it is empty
+	wrapScript  []string               // states of wrapping tokens: "ticket", "spent", "swapped" or "lost"
+	paths       []string               // paths of all received requests
+	logins      []*attest.LoginRequest // received login requests
 
-	policies            []string          // of the tokens
-	role                string            // JSON of pki_int/roles/spire.nginx; "" is denied
-	rejectIntermediates attest.Rule       // to a challenge that carries intermediates; "" takes them
-	reports             []*report.Report  // that were stored; nil: they are denied
-	values              map[string]string // of the secret wifi, by "hosts" or "shared": a text, or a status
-	mount               string            // the UUID of kv/; "" is denied
+	policies            []string          // policies of the issued tokens
+	role                string            // JSON of pki_int/roles/spire.nginx; "" denies access
+	rejectIntermediates attest.Rule       // rule for rejecting a challenge request with intermediates; "" accepts them
+	reports             []*report.Report  // received reports; nil denies access
+	values              map[string]string // value or HTTP status for the secret "wifi", keyed by "hosts" or "shared"
+	mount               string            // UUID of kv/; "" denies access
 }
 
 func newFakeBao(t *testing.T, script ...string) *fakeBao {
@@ -142,7 +142,8 @@ func (s *fakeBao) handleLogin(w http.ResponseWriter, action string) {
 	}
 }
 
-// handleWrapping answers about the wrapping token; a look does not spend it.
+// handleWrapping serves lookup and unwrap requests for the wrapping token. A lookup does not
+// consume the token.
 func (s *fakeBao) handleWrapping(w http.ResponseWriter, path string) {
 	action := "spent"
 	if len(s.wrapScript) > 0 {
@@ -171,7 +172,7 @@ func writeError(w http.ResponseWriter, status int, text string) {
 	writeJSON(w, map[string]any{"errors": []string{text}})
 }
 
-// countRequests counts requests whose path ends so.
+// countRequests returns the number of requests whose path ends in suffix.
 func (s *fakeBao) countRequests(suffix string) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,14 +184,15 @@ func (s *fakeBao) countRequests(suffix string) (n int) {
 	return n
 }
 
-// A loginFixture is an agent as far as a login needs one.
+// A loginFixture is an agent with everything that a login needs.
 type loginFixture struct {
 	*Agent
 	sim       *tpmsim.TPM
 	logOutput bytes.Buffer
 }
 
-// newLoginFixture is an agent with a TPM and an event log, for these servers.
+// newLoginFixture returns an agent with a simulated TPM and an event log, which logs in to the
+// given servers.
 func newLoginFixture(t *testing.T, servers ...*fakeBao) *loginFixture {
 	t.Helper()
 	dir := t.TempDir()
@@ -220,7 +222,7 @@ func writePrivateFile(t *testing.T, path, text string) {
 	}
 }
 
-// login proves the host and one key.
+// login attests the host and logs in with one new key.
 func (p *loginFixture) login(t *testing.T, ticket *TicketFile) (*bao.Session, error) {
 	t.Helper()
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)

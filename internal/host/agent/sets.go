@@ -20,17 +20,18 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// A certSet is certificates that change together. All of Keylime's are one set, and every other
-// certificate is a set by itself.
+// A certSet is a group of certificates that are installed together. All of Keylime's certificates
+// form one set, and every other certificate forms its own set.
 type certSet struct {
 	name      string
-	dir       string // where services read it
+	dir       string // live directory, from which services read the files
 	installer *install.Installer
 	certs     []*config.Certificate
-	items     []install.Item // the same for package install, without chain and key
+	items     []install.Item // certs in the form that package install needs, without chains and keys
 }
 
-// sets returns the configured sets, Keylime's first. There is always one.
+// sets returns the configured certificate sets, with Keylime's set first. The result is never
+// empty.
 func (a *Agent) sets() (sets []certSet) {
 	var keylime []*config.Certificate
 	for i := range a.config.Certificates {
@@ -62,7 +63,7 @@ func (a *Agent) newSet(spec install.Set, certs ...*config.Certificate) certSet {
 	return s
 }
 
-// orphanedSets returns the installed sets that are not configured any more.
+// orphanedSets returns the installed sets that are no longer configured.
 func (a *Agent) orphanedSets() (orphans []certSet, err error) {
 	configured := a.sets()
 	sets, err := a.installer.Sets()
@@ -74,7 +75,7 @@ func (a *Agent) orphanedSets() (orphans []certSet, err error) {
 	return orphans, err
 }
 
-// certificate returns a configured certificate, nil if there is none of that name.
+// certificate returns the configured certificate with the given name, or nil if it does not exist.
 func (a *Agent) certificate(name string) *config.Certificate {
 	if i := slices.IndexFunc(a.config.Certificates, func(c config.Certificate) bool { return c.Name == name }); i >= 0 {
 		return &a.config.Certificates[i]
@@ -82,7 +83,8 @@ func (a *Agent) certificate(name string) *config.Certificate {
 	return nil
 }
 
-// setOf returns the set of a certificate; for "", Keylime's or the only one.
+// setOf returns the set that contains a certificate. For an empty name, it returns Keylime's set or
+// the only set.
 func (a *Agent) setOf(certificate string) (certSet, error) {
 	sets := a.sets()
 	for _, s := range sets {
@@ -109,10 +111,11 @@ func (s certSet) names() (names []string) {
 	return names
 }
 
-// item returns the item of one of its certificates.
+// item returns the install item of a certificate, which must be in the set.
 func (s certSet) item(name string) install.Item { return s.items[slices.Index(s.names(), name)] }
 
-// serviceNames names Keylime's services by their profiles, and another program by its certificate.
+// serviceNames returns the names under which services appear in output. Keylime's services are
+// named after their profiles, and any other service is named after its certificate.
 func (s certSet) serviceNames(profiles []string) []string {
 	if s.isKeylime() || len(profiles) == 0 {
 		return profiles
@@ -120,7 +123,8 @@ func (s certSet) serviceNames(profiles []string) []string {
 	return s.names()
 }
 
-// newInstallItem includes the roots, so that a new anchor is trusted before the first certificate of its CA.
+// newInstallItem converts a configured certificate into an install item. The item includes the
+// roots, so that a new root is trusted before the first certificate from that CA is installed.
 func newInstallItem(c *config.Certificate, roots []*x509.Certificate) install.Item {
 	f := c.Files
 	item := install.Item{
@@ -141,7 +145,8 @@ func newInstallItem(c *config.Certificate, roots []*x509.Certificate) install.It
 	return item
 }
 
-// forEachInstalled calls do for every set. It returns install.ErrNotInstalled only if all of them do.
+// forEachInstalled calls fn for every set, and joins the errors. It returns install.ErrNotInstalled
+// only if fn returns that error for every set.
 func forEachInstalled(sets []certSet, fn func(certSet) error) error {
 	var errs []error
 	for _, s := range sets {
@@ -155,20 +160,21 @@ func forEachInstalled(sets []certSet, fn func(certSet) error) error {
 	return errors.Join(errs...)
 }
 
-// Search returns the search for other programs that touch the sets, and for stray tokens.
+// ConflictSearch returns a search for other jobs that access the certificate sets, and for stray
+// tokens.
 func (a *Agent) Search() conflict.Search {
 	var dirs []string
 	for _, s := range a.sets() {
 		dirs = append(dirs, s.dir, path.Join(install.DefaultStateDir, s.name))
 	}
-	mounts := append([]string{"pki_int"}, a.config.Mounts()...) // the usual mount of a setup by hand
+	mounts := append([]string{"pki_int"}, a.config.Mounts()...) // pki_int is the usual mount in manual setups
 	return conflict.Search{Root: a.installer.Root, Folders: dirs, Mounts: mounts, Readers: a.config.Keylime.Readers, Active: service.ActiveUnits}
 }
 
-// InUse is which generation of each set is in use.
+// CurrentGenerations holds the generation of each certificate set that is in use.
 type InUse struct {
-	Generation  int            `json:"generation"`            // of Keylime's set, else of the first
-	Generations map[string]int `json:"generations,omitempty"` // of the others, by certificate
+	Generation  int            `json:"generation"`            // generation of Keylime's set, or else of the first set
+	Generations map[string]int `json:"generations,omitempty"` // generations of the other sets, keyed by certificate name
 }
 
 func (u *InUse) setGeneration(name string, generation int, first bool) {

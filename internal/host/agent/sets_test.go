@@ -22,8 +22,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// newAgentWithThreeSets is an agent with Keylime's set and two others, of which nothing is
-// installed but the tenant's certificate.
+// newAgentWithThreeSets returns an agent with Keylime's set and the sets "web" and "other". Only
+// the tenant certificate in Keylime's set is installed.
 func newAgentWithThreeSets(t *testing.T) (a *Agent, root string) {
 	t.Helper()
 	a, root = newAgentWithTenant(t)
@@ -40,7 +40,7 @@ func newAgentWithThreeSets(t *testing.T) (a *Agent, root string) {
 	return a, root
 }
 
-// newAgentWithInstalledSets is several, with all of them installed.
+// newAgentWithInstalledSets is like newAgentWithThreeSets, but installs all three sets.
 func newAgentWithInstalledSets(t *testing.T) (a *Agent, root string) {
 	t.Helper()
 	a, root = newAgentWithThreeSets(t)
@@ -48,7 +48,8 @@ func newAgentWithInstalledSets(t *testing.T) (a *Agent, root string) {
 	return a, root
 }
 
-// newSignedRenewal returns a renewal of these certificates, or of all, as it is after OpenBao has signed.
+// newSignedRenewal returns a renewal in the state that it has after signing. It covers the named
+// certificates, or all certificates if names is empty.
 func (a *Agent) newSignedRenewal(t *testing.T, names ...string) *renewal {
 	t.Helper()
 	r := a.newRenewal()
@@ -68,7 +69,7 @@ func (a *Agent) newSignedRenewal(t *testing.T, names ...string) *renewal {
 	return r
 }
 
-// renewOffline is Renew without TPM and server.
+// renewOffline is like Renew, but uses neither a TPM nor OpenBao.
 func (a *Agent) renewOffline(t *testing.T, names ...string) error {
 	t.Helper()
 	r := a.newSignedRenewal(t, names...)
@@ -105,8 +106,8 @@ func issueFor(t *testing.T, spki []byte) *issuer.Issued {
 	return &issuer.Issued{ChainPEM: text(leafDER), CAPEM: text(rootDER)}
 }
 
-// TestFailedSetDoesNotBlockOtherSets: a set that cannot be installed is reported and renewed again; the
-// others are renewed, in one go, and left alone then.
+// The failed set is reported and retried. The other sets are renewed in the first attempt, and the
+// retry does not touch them.
 func TestFailedSetDoesNotBlockOtherSets(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a folder where the certificate shall be")
@@ -133,8 +134,8 @@ func TestFailedSetDoesNotBlockOtherSets(t *testing.T) {
 	}
 }
 
-// TestOnSwitchRunsOnceAfterAllSetsAreInstalled: who waits at boot for the certificates of a set starts when
-// those of every set are there, and before anything is restarted for one.
+// Services that wait for certificates at boot are released by the OnSwitch callback. It must run
+// when all sets are in place, and before any service is restarted.
 func TestOnSwitchRunsOnceAfterAllSetsAreInstalled(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	calls := 0
@@ -157,7 +158,7 @@ func TestOnSwitchRunsOnceAfterAllSetsAreInstalled(t *testing.T) {
 	}
 }
 
-// TestCommandsCoverAllSets: status, rollback, verify, forget and uninstall see all sets.
+// Status, Rollback, Verify, Forget and Uninstall must each consider every set.
 func TestCommandsCoverAllSets(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	for range 2 {
@@ -179,7 +180,7 @@ func TestCommandsCoverAllSets(t *testing.T) {
 		t.Errorf("back to nothing: %v", err)
 	}
 	findings, err := a.State().Verify(t.Context())
-	if err != nil || len(findings) != 4 { // one for each set, and that attestation was not checked
+	if err != nil || len(findings) != 4 { // one finding per set, and one for the unchecked attestation
 		t.Errorf("%+v, %v", findings, err)
 	}
 	if _, err := a.Forget(t.Context()); err == nil {
@@ -204,8 +205,8 @@ func TestCommandsCoverAllSets(t *testing.T) {
 	}
 }
 
-// TestOrphanedSetIsReportedAndUninstalled: its certificates run out, which is said; forget waits for
-// it, and uninstall puts it back too.
+// A set that is no longer configured produces a warning and blocks Forget. Uninstall still restores
+// its original files.
 func TestOrphanedSetIsReportedAndUninstalled(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/by-hand.crt"), string(issueFor(t, newSPKI(t)).ChainPEM))
@@ -242,8 +243,8 @@ func newSPKI(t *testing.T) []byte {
 	return key.SPKI()
 }
 
-// TestConflictSearchIgnoresReadersOfGeneralSet: a service that reads in the folder is none, a line of cron
-// that copies into it is.
+// A service that only reads from the directory is not a conflict, but a cron job that copies files
+// into the directory is.
 func TestConflictSearchIgnoresReadersOfGeneralSet(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	writeFileAndDirs(t, filepath.Join(root, "etc/systemd/system/web.service"), "[Service]\nExecStart=/usr/bin/web --cert /etc/web/omen/web.crt\n")

@@ -18,24 +18,25 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// A signingResult is a request with its reply, which is not judged yet.
+// A signingResult pairs a signing request with OpenBao's response, which has not been verified yet.
 type signingResult struct {
 	order    *order
 	request  issuer.Request
 	response issuer.Reply
 }
 
-// signCertificates has the key of each order signed, and judges the replies by the roots that they leave pinned.
+// signCertificates requests a certificate for each order. It then updates the pinned roots from the
+// chains in the responses, and verifies each response against the updated roots.
 func (r *renewal) signCertificates(ctx context.Context) error {
 	var results []*signingResult
 	err := forEach(r.orders, func(o *order) error {
 		s, err := r.requestCertificate(ctx, o)
-		if o.cert.NamesFromRole() && bao.NotAllowed(err) { // the role may have lost a name a moment ago
+		if o.cert.NamesFromRole() && bao.NotAllowed(err) { // a name may have been removed from the role since it was read
 			s, err = r.requestCertificate(ctx, o)
 		}
 		if err == nil {
 			results = append(results, s)
-		} else if Unnamed(err) { // the others go on
+		} else if Unnamed(err) { // continue with the other orders
 			o.noNamesErr, err = err, nil
 		}
 		return err
@@ -47,14 +48,15 @@ func (r *renewal) signCertificates(ctx context.Context) error {
 	if err := r.followRotation(ctx, chainsOf(results)); err != nil {
 		return err
 	}
-	return cmp.Or(forEach(results, r.verifyResponse), err) // the first certificate's error comes first
+	return cmp.Or(forEach(results, r.verifyResponse), err) // prefer the error of the earliest certificate
 }
 
-// chainsOf returns what the replies show of their mounts. Two PKI roles may have different issuers.
+// chainsOf collects the CAs in the responses by mount. It merges the chains, because two PKI roles
+// in the same mount may have different issuers.
 func chainsOf(results []*signingResult) trust.Chains {
 	chains := trust.Chains{}
 	for _, s := range results {
-		cas, _ := s.response.Authorities() // judge says what is wrong with it
+		cas, _ := s.response.Authorities() // verifyResponse reports a malformed chain
 		for _, ca := range cas {
 			if mount := s.order.cert.Path; !slices.ContainsFunc(chains[mount], ca.Equal) {
 				chains[mount] = append(chains[mount], ca)
@@ -73,10 +75,11 @@ func (r *renewal) verifyResponse(s *signingResult) (err error) {
 	return step.Wrap(StepCheck, o.cert.Name, err)
 }
 
-// FleetRootsError marks a reply that failed verification against roots from the join document.
+// FleetRootsError marks a response that failed verification against the roots from the join
+// document.
 type FleetRootsError struct{ error }
 
-// Unwrap returns the cause.
+// Unwrap returns the underlying error.
 func (e FleetRootsError) Unwrap() error { return e.error }
 
 var usages = map[string]issuer.Usage{config.Server: issuer.ServerAuth, config.Client: issuer.ClientAuth, config.Both: issuer.BothAuth}
@@ -101,8 +104,9 @@ func (r *renewal) requestCertificate(ctx context.Context, o *order) (*signingRes
 	return &signingResult{o, request, issuer.Reply{Certificate: signed.Certificate, IssuingCA: signed.IssuingCA, CAChain: signed.CAChain}}, nil
 }
 
-// dropOrdersWithoutNames leaves out the orders without names, and returns their errors. If such a certificate
-// cannot be carried over either, its whole set is left out.
+// dropOrdersWithoutNames removes the orders whose PKI roles list no names, and returns their
+// errors. If such a certificate cannot be carried over either, it removes all orders of the
+// certificate's set.
 func (r *renewal) dropOrdersWithoutNames(ctx context.Context) (err error) {
 	blockedSets := map[string]bool{}
 	for _, o := range r.orders {
@@ -123,10 +127,11 @@ func (r *renewal) dropOrdersWithoutNames(ctx context.Context) (err error) {
 	return err
 }
 
-// pkiFetchTimeout is how long a renewal waits for CA chains, and for revocation lists.
+// pkiFetchTimeout limits how long a renewal waits for CA chains, and again for revocation lists.
 const pkiFetchTimeout = 5 * time.Second
 
-// completeOutcome adds to an outcome what was issued, and by which CAs.
+// completeOutcome adds the issued certificates, their CAs and any expired revocation lists to an
+// outcome.
 func (r *renewal) completeOutcome(ctx context.Context, outcome *Outcome, issuedAt time.Time) {
 	outcome.Host, outcome.EntityPolicies, outcome.RenewBy = r.session.Host, r.session.Entity, renewBy(issuedAt, r.session.RenewAfter, r.orders)
 	for _, o := range r.orders {
@@ -148,8 +153,9 @@ func (r *renewal) completeOutcome(ctx context.Context, outcome *Outcome, issuedA
 	}
 }
 
-// renewBy turns the server's wish into a time, zero if it has none. Each renewal restarts services, so
-// it waits at least a tenth of the shortest lifetime.
+// renewBy converts the renewal interval that OpenBao has requested into a deadline, or returns the
+// zero time if OpenBao has requested no interval. Because each renewal restarts services, the
+// interval is at least a tenth of the shortest certificate lifetime, and at least a minute.
 func renewBy(now time.Time, after time.Duration, orders []*order) time.Time {
 	if after == 0 {
 		return time.Time{}

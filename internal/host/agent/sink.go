@@ -22,36 +22,38 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Filled is a token that was written for another program.
+// SinkToken describes a token that the agent has written for another program.
 type Filled struct {
-	Host  string    `json:"host"` // the server's name for this host
+	Host  string    `json:"host"` // name of this host in OpenBao
 	Role  string    `json:"role"`
 	File  string    `json:"file"`
 	Until time.Time `json:"until"`
 
-	TTL time.Duration `json:"-"` // of the token, from the login on
+	TTL time.Duration `json:"-"` // lifetime of the token, counted from the login
 }
 
-// SinkStatus is a configured sink as it stands.
+// SinkStatus is the current status of a configured sink.
 type SinkStatus struct {
 	Role    string    `json:"role"`
 	File    string    `json:"file"`
-	Until   time.Time `json:"until,omitzero"`    // zero: none was written yet
-	Gone    bool      `json:"gone,omitempty"`    // the file is not there
-	Failure *Failure  `json:"failure,omitempty"` // of the last attempt
+	Until   time.Time `json:"until,omitzero"`    // expiry of the token; zero if no token has been written
+	Gone    bool      `json:"gone,omitempty"`    // whether the token file is missing
+	Failure *Failure  `json:"failure,omitempty"` // failure of the last attempt
 }
 
-// Sinks returns the configured sinks.
+// Sinks returns the [[sink]] tables of the configuration.
 func (a *Agent) Sinks() []config.Sink { return a.config.Sinks }
 
-// Origin identifies where tokens come from: another server or mount gives other tokens.
+// TokenOrigin returns a string that identifies the servers and the auth mount that issue this
+// agent's tokens. A token must be replaced when its origin changes.
 func (a *Agent) Origin() string {
 	c := a.config.OpenBao
 	return fmt.Sprintf("%q", append(slices.Clone(c.Addresses), c.CAFile, c.TLSServerName, c.Namespace, c.AuthPath))
 }
 
-// Fill logs in, and writes the token to the sink's file. The previous token expires by itself: a
-// batch token cannot be revoked. After an error, which is a [*StepError], the file is unchanged.
+// FillSink logs in, and writes the token to the sink's file. It leaves the previous token to
+// expire, because batch tokens cannot be revoked. Any error is a [*StepError], and leaves the file
+// unchanged.
 func (a *Agent) Fill(ctx context.Context, sink config.Sink) (token *Filled, err error) {
 	startedAt := a.now()
 	session, err := a.Login(ctx, sink.Role)
@@ -73,7 +75,8 @@ func (a *Agent) Fill(ctx context.Context, sink config.Sink) (token *Filled, err 
 	return token, err
 }
 
-// writeToken refuses a token that could sign this host's certificates: no other program gets one.
+// writeToken writes a session's token to the sink's file. It rejects a token that could sign this
+// host's certificates, because no other program may have such a token.
 func (a *Agent) writeToken(session *bao.Session, sink config.Sink) error {
 	if slices.Contains(session.Policies, attest.HostPolicy(session.Host)) {
 		return errhint.Errorf(termsafe.Command("bao", "write", "auth/tpm/role/"+sink.Role, "host_policy=false")+": a token for other programs must not sign this host's certificates",
@@ -91,14 +94,14 @@ func (a *Agent) writeToken(session *bao.Session, sink config.Sink) error {
 	return rundir.WriteSecret(a.root(), sink.File, owner.UID, owner.GID, token)
 }
 
-// DropOldTokens removes the tokens of sinks that are not configured any more. After an error the
-// next call tries again.
+// RemoveStaleTokens removes the token files of sinks that are no longer configured. If a removal
+// fails, the next call retries it.
 func (a *Agent) DropOldTokens() {
 	for file, s := range a.loadState().Sinks {
 		if slices.ContainsFunc(a.config.Sinks, func(s config.Sink) bool { return s.File == file }) {
 			continue
 		}
-		if !s.Until.IsZero() { // else we never wrote to it: the file is another program's
+		if !s.Until.IsZero() { // a file that the agent never wrote belongs to another program
 			if err := rundir.RemoveSecret(a.root(), file); err != nil {
 				a.log.Warn("cannot remove the token of a sink that is not configured any more", "file", file, "error", err)
 				continue
@@ -109,7 +112,7 @@ func (a *Agent) DropOldTokens() {
 	}
 }
 
-// sinkStatus returns the status of each configured sink, in their order.
+// sinkStatus returns the status of each configured sink, in the order of agent.toml.
 func (a *Agent) sinkStatus(saved *stateFile) (list []SinkStatus) {
 	for _, sink := range a.config.Sinks {
 		s := saved.Sinks[sink.File]

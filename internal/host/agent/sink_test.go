@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// tmpfsTempDir is a folder of root's in memory.
+// tmpfsTempDir returns a temporary directory on a tmpfs.
 func tmpfsTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "omen-sink-")
@@ -32,7 +32,7 @@ func tmpfsTempDir(t *testing.T) string {
 	return dir
 }
 
-// diskTempDir is one that is not in memory.
+// diskTempDir returns a temporary directory that is not on a tmpfs.
 func diskTempDir(t *testing.T) string {
 	t.Helper()
 	for _, parent := range []string{os.TempDir(), "/var/tmp", "."} {
@@ -58,7 +58,7 @@ func diskTempDir(t *testing.T) string {
 	return ""
 }
 
-// newSinkFixture is a prover that keeps one token, of its own role.
+// newSinkFixture returns an agent with one sink, which has its own role.
 func newSinkFixture(t *testing.T, s *fakeBao, file string) (*loginFixture, config.Sink) {
 	t.Helper()
 	p := newLoginFixture(t, s)
@@ -67,8 +67,8 @@ func newSinkFixture(t *testing.T, s *fakeBao, file string) (*loginFixture, confi
 	return p, sink
 }
 
-// A token is for its owner alone, whole, and newer ones take the place of older; the
-// folder is made.
+// The agent creates the sink's directory, makes the file readable only by its owner, and replaces
+// older tokens without leaving temporary files.
 func TestFillSinkWritesPrivateTokenFile(t *testing.T) {
 	s := newFakeBao(t)
 	s.policies = []string{"default", "bao-agent"}
@@ -152,7 +152,6 @@ func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 	}
 }
 
-// The token that is there stays when the next one cannot be had.
 func TestSinkKeepsOldTokenIfLoginFails(t *testing.T) {
 	s := newFakeBao(t, "", string(attest.RuleBootPolicy))
 	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
@@ -166,13 +165,14 @@ func TestSinkKeepsOldTokenIfLoginFails(t *testing.T) {
 	if status := p.State().Sinks[0]; status.Gone || !status.Until.Equal(first.Until) || status.Failure == nil || status.Failure.Rule != "boot-policy" {
 		t.Errorf("status %+v", status)
 	}
-	p.config.Sinks[0].Role = "another" // of which nothing is known
+	p.config.Sinks[0].Role = "another" // no token has been written for this role
 	if status := p.State().Sinks[0]; !status.Until.IsZero() || status.Failure != nil {
 		t.Errorf("status %+v", status)
 	}
 }
 
-// A login waits while a renewal has the TPM, longer than for a stranger.
+// A login waits for as long as a renewal holds the TPM lock. The agent of a newer configuration
+// shares the lock, and a reconcile pass skips the TPM instead of waiting.
 func TestLoginWaitsForTPMLock(t *testing.T) {
 	p, sink := newSinkFixture(t, newFakeBao(t), filepath.Join(tmpfsTempDir(t), "token"))
 	if err := p.tpmLock.Acquire(t.Context(), 1); err != nil {
@@ -191,7 +191,7 @@ func TestLoginWaitsForTPMLock(t *testing.T) {
 			}
 		})
 	}
-	successor := restartedAgent(p.Agent, "another") // of the next configuration
+	successor := restartedAgent(p.Agent, "another") // agent of the next configuration
 	successor.InheritFrom(p.Agent)
 	if successor.tpmLock.TryAcquire(1) {
 		t.Error("two agents of one process open the TPM at once")
@@ -203,7 +203,7 @@ func TestLoginWaitsForTPMLock(t *testing.T) {
 	wg.Wait()
 }
 
-// A file that a token was never written to is another's, also when the configuration
+// A file that the agent never wrote to belongs to another program, even if the configuration has
 // named it by mistake.
 func TestUnwrittenSinkFileIsNotRemoved(t *testing.T) {
 	file := filepath.Join(tmpfsTempDir(t), "theirs")
@@ -222,7 +222,6 @@ func TestUnwrittenSinkFileIsNotRemoved(t *testing.T) {
 	}
 }
 
-// Tokens of one place are told from those of another.
 func TestTokenOriginDiffersPerServerConfig(t *testing.T) {
 	seen := map[string]bool{}
 	for _, o := range []config.OpenBao{
@@ -236,7 +235,7 @@ func TestTokenOriginDiffersPerServerConfig(t *testing.T) {
 	}
 }
 
-// The token of a sink that is configured no more goes, another file of the folder stays.
+// Other files in the token's directory must be preserved.
 func TestTokenOfUnconfiguredSinkIsRemoved(t *testing.T) {
 	s := newFakeBao(t)
 	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
@@ -255,7 +254,7 @@ func TestTokenOfUnconfiguredSinkIsRemoved(t *testing.T) {
 	if err := os.Chmod(filepath.Dir(sink.File), 0o777); err != nil {
 		t.Fatal(err)
 	}
-	p.DropOldTokens() // not in a folder of others
+	p.DropOldTokens() // must not remove anything from a world-writable directory
 	if !fileExists(sink.File) {
 		t.Error("removed where others choose what")
 	}

@@ -22,57 +22,59 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// State is all that is known about a host at one moment. [Agent.State] reads the first part from
-// the disk, and never waits for a service. [Agent.Look] adds the second.
+// State is everything that the agent knows about a host at one point in time. [Agent.State] fills
+// in the fields up to Err from the disk, and never waits for a service. [Agent.Reconcile] fills in
+// the rest.
 type State struct {
 	Time    time.Time
-	*Status            // what omen-agent status prints
-	Sets    []SetState // Keylime's first
-	Err     error      // of the first set that cannot be read
+	*Status            // the part that omen-agent status prints
+	Sets    []SetState // Keylime's set comes first
+	Err     error      // error of the first set that cannot be read
 
-	Served map[string]bool // whether a certificate's service presents it; absent if none can be asked
-	TPM    *host.Condition // nil if the TPM cannot be asked
+	Served map[string]bool // probe results keyed by certificate name; no entry without a probe
+	TPM    *host.Condition // nil if the TPM is unavailable
 	Next   Plan            // the next renewal
-	Soon   bool            // something has to be looked at again before long
-	News   bool            // OpenBao has another report than this State gives
+	Soon   bool            // whether the next reconcile pass should run soon
+	News   bool            // whether OpenBao's copy of the report is out of date
 
 	saved       *stateFile
 	history     history
-	systemTrust *systemtrust.Status // nil on a host that leaves the system's trust store alone
+	systemTrust *systemtrust.Status // nil on a host that does not use the system trust store
 }
 
-// SetState is what the disk says about one set.
+// SetState is the state of one certificate set on disk.
 type SetState struct {
 	Name, Folder string
 	install.State
-	Err error // install.ErrNotInstalled, or why it cannot be read; Generation is -1 then
+	Err error // install.ErrNotInstalled or a read error; Generation is -1 if Err is set
 
 	set certSet
 }
 
-// Certificate is a configured certificate as it is on the disk. Without a serial it is not installed.
+// Certificate is the state of a configured certificate on disk. Its Serial is empty if it is not
+// installed.
 type Certificate struct {
 	install.Certificate
 	Key     KeyStatus `json:"key"`
 	Profile string    `json:"profile"`
-	Service string    `json:"service"` // what serves it or reads it
+	Service string    `json:"service"` // service that presents or reads the certificate
 	RenewAt time.Time `json:"renew_at,omitzero"`
 
-	Wanted *config.Certificate `json:"-"` // with the names that its PKI role had last
-	Leaf   *install.Inspected  `json:"-"` // nil for a root, and if it is not installed
+	Wanted *config.Certificate `json:"-"` // configuration, with the cached names from the PKI role
+	Leaf   *install.Inspected  `json:"-"` // nil for a root, or if the certificate is not installed
 
-	interrupted, reloading, trustChanged bool // as its set is
+	interrupted, reloading, trustChanged bool // copied from the certificate's set
 	installing                           bool // another process holds the installation lock
-	damaged                              bool // a look could not repair its files or its key
-	serviceStale                         bool // its service has run since before it was installed
-	wrongCertServed                      bool // its service presents another certificate
+	damaged                              bool // the reconcile pass could not repair the files or the key
+	serviceStale                         bool // the service started before the certificate was installed
+	wrongCertServed                      bool // the service presents a different certificate
 }
 
-// State reads the disk once.
+// State reads the host's current state from disk.
 func (a *Agent) State() *State {
 	saved := a.loadState()
 	s := &State{Time: a.now(), Status: &Status{Record: saved.Record, Sinks: a.sinkStatus(saved)}, saved: saved}
-	s.Authorities = nil // only those of configured certificates
+	s.Authorities = nil // rebuilt below for the configured certificates only
 	names := a.cachedRoleNames(saved)
 	for _, setState := range a.sets() {
 		state := setState.readState()
@@ -84,10 +86,13 @@ func (a *Agent) State() *State {
 	if len(s.Certificates) > 0 && !s.Unproven {
 		s.NextRenewal = slices.MinFunc(s.Certificates, func(a, b Certificate) int { return a.RenewAt.Compare(b.RenewAt) }).RenewAt
 	}
-	if len(s.Certificates) == 0 && !s.LastSuccess.IsZero() { // daily: its secrets follow announcements, and its roots their successors
+	// A host without certificates renews daily, so that its secrets pick up announced PCR values
+	// and its roots follow CA rotations.
+	if len(s.Certificates) == 0 && !s.LastSuccess.IsZero() {
 		s.NextRenewal = s.LastSuccess.Add(24 * time.Hour)
 	}
-	// A longer cooldown is not ours, or the clock was set back.
+	// Ignore a cooldown that is longer than maxCooldown. Either the agent did not write it, or the
+	// clock was set back.
 	if remaining := saved.Cooldown.Until.Sub(s.Time); remaining > 0 && remaining <= maxCooldown && saved.Cooldown.Configuration == fingerprint(a.config) {
 		s.HeldUntil = saved.Cooldown.Until
 	}
@@ -109,7 +114,7 @@ func (a *Agent) State() *State {
 	return s
 }
 
-// Status returns that part of the State.
+// Status returns the Status part of the current State.
 func (a *Agent) Status() (*Status, error) {
 	s := a.State()
 	return s.Status, s.Err
@@ -123,7 +128,7 @@ func (s certSet) readState() SetState {
 	return SetState{Name: s.name, Folder: s.dir, State: *state, Err: err, set: s}
 }
 
-// readError returns Err, unless the set is only not installed.
+// readError returns Err, unless Err only means that the set is not installed.
 func (s SetState) readError() error {
 	if errors.Is(s.Err, install.ErrNotInstalled) {
 		return nil
@@ -134,7 +139,7 @@ func (s SetState) readError() error {
 func (s *State) addSet(setState SetState) {
 	s.setGeneration(setState.Name, setState.Generation, len(s.Sets) == 0)
 	s.Sets = append(s.Sets, setState)
-	if s.Err == nil && !errors.Is(setState.Err, install.ErrDamaged) { // damage is an alarm
+	if s.Err == nil && !errors.Is(setState.Err, install.ErrDamaged) { // damage is raised as an alarm instead
 		s.Err = setState.readError()
 	}
 	s.Unproven, s.Damage = s.Unproven || setState.Unproven, append(s.Damage, setState.Damage...)
@@ -162,7 +167,8 @@ func (s *State) addCertificate(want *config.Certificate, roots []*x509.Certifica
 	s.Certificates = append(s.Certificates, c)
 }
 
-// findInstalled returns only the names of a certificate that is not installed.
+// findInstalled returns the installed certificate that matches want. If the certificate is not
+// installed, the result contains only its name and common name.
 func findInstalled(want *config.Certificate, installed *install.State) install.Certificate {
 	name := want.Name
 	if want.Usage() == config.Root {
@@ -177,8 +183,10 @@ func findInstalled(want *config.Certificate, installed *install.State) install.C
 	return install.Certificate{Name: want.Name, CommonName: want.CommonName}
 }
 
-// renewAt returns the regular time of a renewal; zero is at once. A root is due if it is not the
-// first of its anchor. An adopted certificate may last years, but is due when ours would be.
+// renewAt returns the regular renewal time of a certificate. The zero time means immediately.
+//
+// A root is due if it differs from the first root in its anchor file. An adopted certificate may be
+// valid for years, but is due when a certificate with the configured TTL would be.
 func renewAt(c Certificate, roots []*x509.Certificate, now time.Time) time.Time {
 	switch {
 	case c.Serial == "":
@@ -191,7 +199,8 @@ func renewAt(c Certificate, roots []*x509.Certificate, now time.Time) time.Time 
 	return time.Time{}
 }
 
-// addAuthorities takes the CAs of a certificate's last renewal, else the root that lasts longest.
+// addAuthorities adds the CAs that were recorded at a certificate's last renewal. Without such a
+// record, it adds the root that expires last.
 func (s *State) addAuthorities(name string, roots []*x509.Certificate) {
 	if known := s.saved.Authorities[name]; known != nil {
 		setKey(&s.Authorities, name, known)
@@ -201,8 +210,8 @@ func (s *State) addAuthorities(name string, roots []*x509.Certificate) {
 	}
 }
 
-// cooldownDuration returns the length of one that begins now. It leaves a few attempts before a
-// certificate expires.
+// cooldownDuration returns the duration of a cooldown that starts now. The duration leaves time for
+// a few more attempts before the first certificate expires.
 func (s *State) cooldownDuration() time.Duration {
 	if s.FirstEnd().IsZero() {
 		return maxCooldown
@@ -210,23 +219,26 @@ func (s *State) cooldownDuration() time.Duration {
 	return min(max(s.Left(s.Time)/4, minCooldown), maxCooldown)
 }
 
-// Survey looks up the services of the set, and Keylime's settings.
+// Survey examines the services of the set, and Keylime's settings.
 func (s SetState) Survey(ctx context.Context) install.Survey {
 	return s.set.installer.Survey(ctx, s.set.items)
 }
 
-// SurveyAgent examines the Keylime agent of the set. It returns nil if the set has none.
+// SurveyAgent examines the Keylime agent of the set. It returns nil if the set has no Keylime
+// agent.
 func (s SetState) SurveyAgent(ctx context.Context) (*install.AgentSurvey, error) {
 	return s.set.installer.SurveyAgent(ctx, s.set.items)
 }
 
-// Verify puts every question to the services of the set on this host. A look only makes a handshake.
+// Verify runs all checks against the set's services on this host. A reconcile pass, by contrast,
+// only performs a TLS handshake.
 func (s SetState) Verify(ctx context.Context) []install.Finding {
 	return s.set.installer.Verify(ctx, s.set.items)
 }
 
-// Verify verifies all sets, and asks about Keylime's agents on other hosts, which it may reactivate.
-// The findings are complete even with an error, which is a *StepError of step probe.
+// Verify verifies all sets. It also checks the attestation of Keylime agents on other hosts, and
+// may reactivate those agents. The findings are complete even if Verify returns an error, which is
+// a [*StepError] for [StepProbe].
 func (s *State) Verify(ctx context.Context) (findings []install.Finding, err error) {
 	for _, setState := range s.Sets {
 		if len(setState.set.certs) == 0 { // the host has no certificate

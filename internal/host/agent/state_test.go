@@ -15,7 +15,8 @@ import (
 	"funlab.casa/omen/internal/host/config"
 )
 
-// TestRenewAtUsesConfiguredTTLForLongLivedCertificate: an adopted certificate that lasts ten years is due when ours would be.
+// An adopted certificate that is valid for ten years is due when a certificate with the configured
+// TTL would be.
 func TestRenewAtUsesConfiguredTTLForLongLivedCertificate(t *testing.T) {
 	now := time.Now()
 	for _, notAfter := range []time.Time{now.Add(24 * time.Hour), now.AddDate(10, 0, 0)} {
@@ -29,11 +30,11 @@ func TestRenewAtUsesConfiguredTTLForLongLivedCertificate(t *testing.T) {
 	}
 }
 
-// A host that only verifies others renews nothing: it is due while another root is
-// installed than its anchor, and looks again in a day when it is the same.
+// A root is never issued. It is due while the installed root differs from the anchor, and is
+// otherwise checked again after a day.
 func TestRootIsDueIfItDiffersFromAnchor(t *testing.T) {
 	now := time.Now()
-	anchor := &x509.Certificate{SerialNumber: big.NewInt(0x0102), NotAfter: now.AddDate(-1, 0, 0)} // its end is no reason either
+	anchor := &x509.Certificate{SerialNumber: big.NewInt(0x0102), NotAfter: now.AddDate(-1, 0, 0)} // an expired anchor does not make the root due
 	c := config.Certificate{Name: "push-agent", Profile: "keylime-push-agent", Anchor: "/a"}
 	roots := []*x509.Certificate{anchor, {SerialNumber: big.NewInt(9)}}
 	for name, tc := range map[string]struct {
@@ -60,7 +61,6 @@ func TestRootIsDueIfItDiffersFromAnchor(t *testing.T) {
 	}
 }
 
-// TestDanglingCurrentSymlinkCountsAsNotInstalled: a link that leads nowhere is no set, and a renewal is due.
 func TestDanglingCurrentSymlinkCountsAsNotInstalled(t *testing.T) {
 	a, root := newAgentWithTenant(t)
 	sets := filepath.Join(root, "var/lib/omen-agent/keylime")

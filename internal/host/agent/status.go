@@ -16,49 +16,51 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// Status is what is installed on this host and what the last renewals did.
+// Status describes the certificates that are installed on this host, and the results of recent
+// renewals.
 type Status struct {
 	Record
-	InUse                           // -1: it is not installed
-	Unproven     bool               `json:"unproven,omitempty"` // its installation ended in the middle: a renewal is due
+	InUse                           // a generation of -1 means not installed
+	Unproven     bool               `json:"unproven,omitempty"` // whether an installation was interrupted, which makes a renewal due
 	Damage       []install.Damage   `json:"damage,omitempty"`   // installed files that another program has changed
 	Certificates []Certificate      `json:"certificates"`
 	SystemRoots  []systemtrust.Root `json:"system_roots,omitempty"`
-	Doubts       []install.Doubt    `json:"not_proven,omitempty"` // installed, and not seen served
-	Down         []string           `json:"down,omitempty"`       // services that did not come back when a set was taken back
+	Doubts       []install.Doubt    `json:"not_proven,omitempty"` // installed, but not confirmed by a probe
+	Down         []string           `json:"down,omitempty"`       // services that did not start again after a rollback
 	Reloading    []Reloading        `json:"reloading,omitempty"`
-	NextRenewal  time.Time          `json:"next_renewal,omitzero"` // zero: now
-	HeldUntil    time.Time          `json:"held_until,omitzero"`   // no renewal by the clock before it: a new set was not served
-	Level        alarm.Level        `json:"level"`                 // of the most urgent alarm
-	Alarms       []Alarm            `json:"alarms,omitempty"`      // the most urgent first
+	NextRenewal  time.Time          `json:"next_renewal,omitzero"` // zero if a renewal is due now
+	HeldUntil    time.Time          `json:"held_until,omitzero"`   // no scheduled renewal runs before this time
+	Level        alarm.Level        `json:"level"`                 // level of the most urgent alarm
+	Alarms       []Alarm            `json:"alarms,omitempty"`      // sorted by urgency, most urgent first
 	NoTPMKeys    []Reader           `json:"cannot_use_tpm_keys,omitempty"`
-	Remarks      []string           `json:"remarks,omitempty"` // see [Agent.Remarks]
+	Remarks      []string           `json:"remarks,omitempty"` // see [Agent.Warnings]
 	Sinks        []SinkStatus       `json:"sinks,omitempty"`
 	Secrets      []secrets.Status   `json:"secrets,omitempty"`
 }
 
-// Record describes the last renewals. It is only shown: no certificate is renewed by it.
+// Record describes recent renewals. It is informational: the agent does not use it to decide which
+// certificates to renew.
 type Record struct {
 	Host        string            `json:"host,omitempty"`
 	LastAttempt time.Time         `json:"last_attempt,omitzero"`
 	LastSuccess time.Time         `json:"last_success,omitzero"`
-	RenewBy     time.Time         `json:"renew_by,omitzero"` // the server's wish at the last success
-	Auto        map[string]string `json:"auto,omitempty"`    // see [Outcome]; of the last renewal of each certificate
-	Failure     *Failure          `json:"failure,omitempty"` // of the last attempt
+	RenewBy     time.Time         `json:"renew_by,omitzero"` // OpenBao's deadline for the next login
+	Auto        map[string]string `json:"auto,omitempty"`    // see [Outcome]; from each certificate's last renewal
+	Failure     *Failure          `json:"failure,omitempty"` // nil if the last attempt succeeded
 
-	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // by certificate: its issuer first, its root last
-	EntityPolicies []string                     `json:"entity_policies,omitempty"` // rights that this host has beside the auth method's
-	OldCRLs        map[string]time.Time         `json:"old_crls,omitempty"`        // by PKI mount: when its revocation list expired, at the last success
-	Clock          *Clock                       `json:"clock,omitempty"`           // as the server's last answer showed it
+	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // chains from issuer to root, keyed by certificate name
+	EntityPolicies []string                     `json:"entity_policies,omitempty"` // policies that do not come from the auth method
+	OldCRLs        map[string]time.Time         `json:"old_crls,omitempty"`        // expiry times of expired CRLs, keyed by PKI mount
+	Clock          *Clock                       `json:"clock,omitempty"`           // measured from OpenBao's last response
 }
 
-// Clock is how far the server's clock is from this host's.
+// Clock is a measurement of the offset between OpenBao's clock and this host's clock.
 type Clock struct {
-	Offset time.Duration `json:"offset_ns"` // the server's minus ours, to about a second
+	Offset time.Duration `json:"offset_ns"` // OpenBao's time minus this host's time, accurate to about a second
 	At     time.Time     `json:"at"`
 }
 
-// String says which of the two is behind.
+// String describes how far this host's clock is ahead of or behind OpenBao's clock.
 func (c Clock) String() string {
 	if c.Offset < 0 {
 		return "this host's clock is " + alarm.Span(-c.Offset) + " ahead of OpenBao's"
@@ -66,19 +68,20 @@ func (c Clock) String() string {
 	return "this host's clock is " + alarm.Span(c.Offset) + " behind OpenBao's"
 }
 
-// Wrong reports that the clocks differ by more than half of the minute by which certificates are
-// usually dated back. The clock may be nil.
+// IsSkewed reports whether the clocks differ by more than 30 seconds, which is half of the time by
+// which certificates are usually backdated. It returns false if c is nil.
 func (c *Clock) Wrong() bool { return c != nil && c.Offset.Abs() > 30*time.Second }
 
-// Reloading is a reload command that has not ended yet. Its certificate is in place, and is
-// proven, or taken back, when the command has ended.
+// Reloading describes an installation that is waiting for its reload command. The certificate is in
+// place, and is verified or rolled back after the command exits.
 type Reloading struct {
 	Certificate string `json:"certificate"`
 	install.Reloading
-	Ended bool `json:"ended,omitempty"` // and no look has seen that yet
+	Ended bool `json:"ended,omitempty"` // the command has exited, but no reconcile pass has handled that yet
 }
 
-// Due returns the next regular renewal, with the server's wish and the cooldown.
+// Due returns the time of the next regular renewal, taking OpenBao's deadline and any cooldown into
+// account.
 func (s *Status) Due() time.Time {
 	if !s.RenewBy.IsZero() && s.RenewBy.Before(s.NextRenewal) {
 		return latest(s.RenewBy, s.HeldUntil)
@@ -86,14 +89,16 @@ func (s *Status) Due() time.Time {
 	return latest(s.NextRenewal, s.HeldUntil)
 }
 
-// Usable reports that services can start: every certificate is installed and valid, and has its key.
+// Usable reports whether services can start, which requires every certificate to be installed and
+// valid, and its key to be available.
 func (s *Status) Usable(now time.Time) bool {
 	return !slices.ContainsFunc(s.Certificates, func(c Certificate) bool {
 		return c.Serial == "" || c.Key.NotGiven || now.Before(c.NotBefore) || now.After(c.NotAfter)
 	})
 }
 
-// FirstEnd returns when the first certificate expires, zero if none is installed.
+// EarliestExpiry returns when the first certificate expires, or the zero time if no certificate is
+// installed.
 func (s *Status) FirstEnd() (first time.Time) {
 	for _, c := range s.Certificates {
 		if c.Serial != "" && (first.IsZero() || c.NotAfter.Before(first)) {
@@ -103,10 +108,11 @@ func (s *Status) FirstEnd() (first time.Time) {
 	return first
 }
 
-// Left returns how long all installed certificates stay valid.
+// RemainingValidity returns the time until the first installed certificate expires.
 func (s *Status) Left(now time.Time) time.Duration { return max(s.FirstEnd().Sub(now), 0) }
 
-// ValidFrom returns when the newest certificate was issued. A clock that shows less is wrong.
+// ValidFrom returns the start of the newest certificate's validity. A clock that shows an earlier
+// time is wrong.
 func (s *Status) ValidFrom() (from time.Time) {
 	for _, c := range s.Certificates {
 		from = latest(from, c.NotBefore)
@@ -114,25 +120,25 @@ func (s *Status) ValidFrom() (from time.Time) {
 	return from
 }
 
-// KeyStatus says where the key of a certificate is.
+// KeyStatus describes how the key of a certificate is stored.
 type KeyStatus struct {
-	Mode       issuer.Mode `json:"mode,omitempty"` // as it is on the disk; "" where there is none
+	Mode       issuer.Mode `json:"mode,omitempty"` // mode of the installed key; "" if no key is installed
 	Configured issuer.Mode `json:"configured"`
-	Why        string      `json:"why,omitempty"`           // where auto is configured: why it was decided so
-	NotGiven   bool        `json:"not_given_out,omitempty"` // sealed, and not unsealed since the boot
-	Policy     *KeyPolicy  `json:"policy,omitempty"`        // of a sealed key
-	Problem    string      `json:"problem,omitempty"`       // a sealed key that no TPM will open
+	Why        string      `json:"why,omitempty"`           // why key = "auto" chose the mode
+	NotGiven   bool        `json:"not_given_out,omitempty"` // whether the key is sealed and has not been unsealed since the boot
+	Policy     *KeyPolicy  `json:"policy,omitempty"`        // nil unless the key is sealed
+	Problem    string      `json:"problem,omitempty"`       // why no TPM could unseal the key, such as a corrupt file
 }
 
-// KeyPolicy says in which states of the machine a sealed key comes back. Without
-// PCRs it does in any.
+// KeyPolicy describes the PCR states in which a sealed key can be unsealed. If PCRs is empty, the
+// key can be unsealed in any state.
 type KeyPolicy struct {
 	Bank      string `json:"pcr_bank,omitempty"`
 	PCRs      []int  `json:"pcrs,omitempty"`
-	Announced int    `json:"announced_states"` // beside the state of its making
+	Announced int    `json:"announced_states"` // number of allowed states besides the state at sealing time
 }
 
-// describeKey describes the key on the disk, whatever is configured now.
+// describeKey describes the installed key, which may differ from the current configuration.
 func describeKey(c *config.Certificate, installed install.Certificate, reason string) KeyStatus {
 	k := KeyStatus{Configured: issuer.Mode(c.Key), NotGiven: installed.NotGiven}
 	switch installed.KeyPlace {
@@ -161,13 +167,14 @@ func describePolicy(sealed []byte) (policy *KeyPolicy, problem string) {
 	return &KeyPolicy{Bank: tpm.BankName(output.Bank), PCRs: output.PCRs, Announced: len(output.States) - 1}, ""
 }
 
-// Reader is a program of this host that cannot use keys in the TPM, and why.
+// TPMKeyLimitation names a service on this host that cannot use keys inside the TPM, and the
+// reason.
 type Reader struct {
 	Service string `json:"service"`
 	Why     string `json:"why"`
 }
 
-// listTPMKeyLimitations lists the programs that are known not to use keys in the TPM.
+// listTPMKeyLimitations returns the services that are known not to support keys inside the TPM.
 func listTPMKeyLimitations(certs []config.Certificate) (limitations []Reader) {
 	for _, c := range certs {
 		listed := slices.ContainsFunc(limitations, func(r Reader) bool { return r.Service == c.Serves() })

@@ -39,13 +39,15 @@ func Steps() []Step {
 	return []Step{StepTPM, StepKey, StepChallenge, StepLogin, StepSign, StepCheck, StepInstall, StepReload, StepProbe}
 }
 
-// Refused reports a final no of the server, which only an operator can change.
+// IsRejected reports whether err is a permanent rejection by OpenBao, which only an operator can
+// resolve.
 func Refused(err error) bool {
 	baoErr, ok := errors.AsType[*bao.Error](err)
 	return Unnamed(err) || ok && baoErr.Final()
 }
 
-// NotServed reports that an installation failed at or after its restarts.
+// IsNotServed reports whether err means that an installation failed while reloading or probing a
+// service.
 func NotServed(err error) bool {
 	return step.ErrorOf(err).Step == StepReload || step.ErrorOf(err).Step == StepProbe
 }
@@ -54,7 +56,7 @@ func isAny(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
-// forEach calls do for every element, until one fails.
+// forEach calls fn for each item, and stops at the first error.
 func forEach[T any](items []T, fn func(T) error) error {
 	for _, item := range items {
 		if err := fn(item); err != nil {
@@ -64,7 +66,8 @@ func forEach[T any](items []T, fn func(T) error) error {
 	return nil
 }
 
-// describeFailure describes an error for the Record.
+// describeFailure converts err to the form that the state file stores. It returns nil if err is
+// nil.
 func (a *Agent) describeFailure(err error) *Failure {
 	if err == nil {
 		return nil
@@ -75,20 +78,20 @@ func (a *Agent) describeFailure(err error) *Failure {
 	}
 }
 
-// stopwatch adds up the time of each step, and the commands to the TPM.
+// stopwatch measures the time spent in each step, and counts the TPM commands.
 type stopwatch struct {
 	durations map[Step]time.Duration
 	commands  map[string]int
-	step      Step // the current one; "" before the first
+	step      Step // current step; "" before the first step
 	startedAt time.Time
-	onStep    func(Step) // is called when a step begins; may be nil
+	onStep    func(Step) // called when a step begins; may be nil
 }
 
 func newStopwatch(onStep func(Step)) *stopwatch {
 	return &stopwatch{durations: map[Step]time.Duration{}, commands: map[string]int{}, startedAt: time.Now(), onStep: onStep}
 }
 
-// begin adds the time so far to the current step, and goes on with this one.
+// begin adds the elapsed time to the current step, and makes step the current step.
 func (w *stopwatch) begin(step Step) {
 	if w.step != "" {
 		w.durations[w.step] += time.Since(w.startedAt)

@@ -23,7 +23,7 @@ import (
 
 type fields = map[string]any
 
-// An operator replaces CAs in a real OpenBao.
+// An operator performs CA rotations in a real OpenBao.
 type operator struct {
 	t   *testing.T
 	api *api.Logical
@@ -45,7 +45,7 @@ func (o operator) createRoot(mount, action, name string, extra fields) (*x509.Ce
 	return sure(keypair.ParseCertificates([]byte(text)))(o.t)[0], text
 }
 
-// importCertificate imports a certificate, and returns the ID of its issuer.
+// importCertificate imports a certificate into a mount, and returns its issuer ID.
 func (o operator) importCertificate(mount string, text any) string {
 	o.t.Helper()
 	return o.write(mount+"/issuers/import/cert", fields{"pem_bundle": text})["imported_issuers"].([]any)[0].(string)
@@ -62,7 +62,8 @@ func (o operator) crossSign(mount, old, text string) any {
 	return o.write(mount+"/issuer/"+old+"/sign-self-issued", fields{"certificate": withCrossSerial(o.t, parsePEM(o.t, text))})["certificate"]
 }
 
-// TestHostFollowsCARotationInOpenBao follows both kinds of CA through a replacement, by the chains that OpenBao builds.
+// The test rotates a root with an intermediate and a root that issues directly, using the chains
+// that a real OpenBao builds.
 func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	servers := sure(baotest.Start(t.Context(), baotest.Config{Nodes: 1}))(t)
 	t.Cleanup(func() { succeeds(t, servers.Close()) })
@@ -115,7 +116,7 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	o.write("pki_clients/config/issuers", fields{"default": "C2"})
 	o.write("pki_int/config/issuers", fields{"default": i2})
 	checkInAndRenew(false, both, both...)
-	checkInAndRenew(false, both, both...) // no certificate of its own needs the old roots now
+	checkInAndRenew(false, both, both...) // by now, no installed certificate depends on the old roots
 	h.wantCertificates("web/omen/web.crt", "web.example.test I2 cross")
 	h.verifyWithOpenSSL(r1)
 	h.verifyWithOpenSSL(r2)
@@ -133,7 +134,8 @@ func TestOnlyRootHolderChoosesNextRootInAllLayouts(t *testing.T) {
 	testRotationUnderAttack(t, slices.Sorted(maps.Keys(caLayouts)), []uint64{1, 2}, 30)
 }
 
-// verifyWithOpenSSL has OpenSSL verify the chain of web with one root.
+// verifyWithOpenSSL checks that OpenSSL accepts the chain of "web" with root as the only trusted
+// CA.
 func (h *trustFixture) verifyWithOpenSSL(root *x509.Certificate) {
 	h.t.Helper()
 	chain := filepath.Join(h.root(), "etc/web/omen/web.crt")

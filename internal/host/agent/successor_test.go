@@ -41,7 +41,8 @@ func succeeds(t *testing.T, err error) {
 	}
 }
 
-// An trustFixture is a host with a certificate "web" of pki_int, and Keylime's tenant of pki_clients.
+// A trustFixture is an agent with the certificate "web" from pki_int, and a Keylime tenant
+// certificate from pki_clients.
 type trustFixture struct {
 	*Agent
 	t    *testing.T
@@ -67,7 +68,7 @@ func (h *trustFixture) pinCAs(name string, cas ...*x509.Certificate) string {
 	return path
 }
 
-// renew is a renewal without TPM and login.
+// renew runs a renewal without a TPM or a login.
 func (h *trustFixture) renew(only ...string) {
 	t := h.t
 	t.Helper()
@@ -95,7 +96,8 @@ func joinCommonNames(cas []*x509.Certificate) string {
 	return strings.Join(names, " ")
 }
 
-// wantCertificates wants the certificates of a file below /etc, by their names.
+// wantCertificates checks the common names of the certificates in a file, whose path is relative to
+// /etc.
 func (h *trustFixture) wantCertificates(file, want string) {
 	h.t.Helper()
 	text := sure(os.ReadFile(filepath.Join(h.root(), "etc", file)))(h.t)
@@ -104,7 +106,8 @@ func (h *trustFixture) wantCertificates(file, want string) {
 	}
 }
 
-// wantTrust wants a look to find that the CAs have changed or not, and to report these roots.
+// wantTrust checks whether the agent detects a change of CAs, and that its report lists the given
+// roots.
 func (h *trustFixture) wantTrust(changed bool, roots ...*x509.Certificate) {
 	h.t.Helper()
 	succeeds(h.t, h.loadTrust())
@@ -119,7 +122,7 @@ func (h *trustFixture) wantTrust(changed bool, roots ...*x509.Certificate) {
 	}
 }
 
-// A fakePKI is two generations of a CA, and what its mounts show.
+// A fakePKI holds an old and a new CA hierarchy, and the chains that its mounts currently present.
 type fakePKI struct {
 	roots, intermediates [2]*x509.Certificate
 	cross, clients       *x509.Certificate
@@ -176,7 +179,6 @@ func (pki *fakePKI) setChain(chain ...*x509.Certificate) trust.Chains {
 	return pki.chains
 }
 
-// The old root goes only when nothing speaks against it.
 func TestOldRootIsRemovedOnlyWhenUnused(t *testing.T) {
 	for name, tc := range map[string]struct {
 		want   string
@@ -235,7 +237,7 @@ func TestUnreadableRotationRecordIsKept(t *testing.T) {
 	h.renew()
 	record := filepath.Join(h.tpm.StateDir, trust.RotationsFile)
 	succeeds(t, os.Rename(record, record+".away"))
-	succeeds(t, os.Symlink(trust.RotationsFile, record)) // opening it fails with ELOOP
+	succeeds(t, os.Symlink(trust.RotationsFile, record)) // opening the symlink fails with ELOOP
 	if err := h.trustTracker().Follow(pki.finish()); !errors.Is(err, syscall.ELOOP) {
 		t.Errorf("follow returned %v, want the read error", err)
 	}
@@ -246,7 +248,8 @@ func TestUnreadableRotationRecordIsKept(t *testing.T) {
 	h.wantCertificates("omen-agent/root.pem", "R2")
 }
 
-// A file that cannot be written stops no renewal, and the operator is not told that the host is ready.
+// The report must not list the new root either, because the operator would conclude that the host
+// is ready.
 func TestUnwritableRootFileWarnsWithoutBlockingRenewal(t *testing.T) {
 	pki, h := newFakePKI(t)
 	full := []*x509.Certificate{pki.roots[0]}
@@ -269,8 +272,8 @@ func TestUnwritableRootFileWarnsWithoutBlockingRenewal(t *testing.T) {
 	}
 }
 
-// A verifier knows both intermediates while agents may have either, and its chain suits an agent that
-// pushes until that has had its check-in.
+// The verifier trusts both intermediates while Keylime agents may use either intermediate. It
+// presents the cross certificate until push agents have had time to check in.
 func TestVerifierSupportsBothRootsDuringRotation(t *testing.T) {
 	pki, h := newFakePKI(t)
 	h.config.Keylime.ServerCA = ""

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/host/workload"
 )
 
-// WorkloadAPI returns the settings of the SPIFFE Workload API, nil if it is off. They read the
-// installed set at each call, whatever the agent does meanwhile.
+// WorkloadAPI returns the settings for the SPIFFE Workload API, or nil if the API is disabled. The
+// callbacks read the installed set on each call, independently of any running renewal.
 func (a *Agent) WorkloadAPI() *workload.Settings {
 	w := a.config.WorkloadAPI
 	c := a.certificate(w.Certificate)
@@ -34,7 +34,8 @@ func (a *Agent) WorkloadAPI() *workload.Settings {
 	}
 }
 
-// uidOf returns -1 for an unknown name. It looks each time, so that users created later count.
+// uidOf returns the UID of a user, or -1 if the user is unknown. It does not cache the result, so
+// that users who are created later are found.
 func (a *Agent) uidOf(u config.User) int64 {
 	if number, isNumeric := u.Number(); isNumeric {
 		return int64(number)
@@ -45,12 +46,12 @@ func (a *Agent) uidOf(u config.User) int64 {
 	return -1
 }
 
-// UnknownUsers returns the users in [workload_api] that do not exist.
+// UnknownUsers returns the users in the [workload_api] table that do not exist on this host.
 func (a *Agent) UnknownUsers() []config.User {
 	return slices.DeleteFunc(slices.Clone(a.config.WorkloadAPI.Users), func(u config.User) bool { return a.uidOf(u) >= 0 })
 }
 
-// loadSVID is the installed certificate as an X.509-SVID.
+// loadSVID returns the installed certificate as an X.509-SVID.
 func loadSVID(installer *install.Installer, name, uri string) (*workload.SVID, error) {
 	export, err := installer.Handout(name)
 	if err != nil {
@@ -72,7 +73,8 @@ func loadSVID(installer *install.Installer, name, uri string) (*workload.SVID, e
 	}, nil
 }
 
-// unavailableReason returns the cause in words that reveal nothing about this host.
+// unavailableReason returns a message for Workload API clients that reveals no details about this
+// host.
 func unavailableReason(err error) string {
 	switch {
 	case errors.Is(err, install.ErrNotInstalled):

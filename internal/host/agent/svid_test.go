@@ -25,7 +25,8 @@ import (
 
 const webID = "spiffe://funlab.casa/web"
 
-// newWebItem is a certificate with a SPIFFE ID, of a CA of its own.
+// newWebItem returns an install item for a certificate with the given SPIFFE ID, signed by a new
+// CA.
 func newWebItem(t *testing.T, id string) install.Item {
 	t.Helper()
 	rootKey, err1 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -50,7 +51,7 @@ func newWebItem(t *testing.T, id string) install.Item {
 		Chain: text("CERTIFICATE", leafDER), Key: text("PRIVATE KEY", private), CA: text("CERTIFICATE", rootDER)}
 }
 
-// newWorkloadAgent is an agent whose certificate "web" is handed out.
+// newWorkloadAgent returns an agent that serves the certificate "web" through the Workload API.
 func newWorkloadAgent(t *testing.T, users ...config.User) (a *Agent, installer *install.Installer) {
 	t.Helper()
 	a, root := newAgentWithThreeSets(t)
@@ -60,7 +61,7 @@ func newWorkloadAgent(t *testing.T, users ...config.User) (a *Agent, installer *
 	return a, a.sets()[1].installer
 }
 
-// installWeb makes an item current; proven or not.
+// installWeb installs an item. If verified is false, it leaves the installation unfinished.
 func installWeb(t *testing.T, installer *install.Installer, item install.Item, verified bool) *install.Change {
 	t.Helper()
 	change, err := installer.Install(t.Context(), []install.Item{item})
@@ -112,8 +113,7 @@ func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 	}
 }
 
-// Who is listed is let in, and nobody else: root neither, and no user for a name that
-// means none.
+// Root gets no special treatment, and an unknown user name must not match any UID.
 func TestWorkloadAPIAllowsOnlyListedUsers(t *testing.T) {
 	a, _ := newWorkloadAgent(t, "www", "998", "ghost")
 	allowed := a.WorkloadAPI().Allowed
@@ -125,7 +125,7 @@ func TestWorkloadAPIAllowsOnlyListedUsers(t *testing.T) {
 	if unknown := a.UnknownUsers(); len(unknown) != 1 || unknown[0] != "ghost" {
 		t.Errorf("%v", unknown)
 	}
-	writeFileAndDirs(t, filepath.Join(a.root(), "etc/passwd"), "ghost:x:5000:5000::/:/bin/false\n") // made later; www has gone
+	writeFileAndDirs(t, filepath.Join(a.root(), "etc/passwd"), "ghost:x:5000:5000::/:/bin/false\n") // add ghost and remove www
 	if !allowed(5000) || allowed(4711) || len(a.UnknownUsers()) != 1 {
 		t.Error("the list is of before")
 	}

@@ -16,19 +16,21 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// configWithTrustProfile returns the configuration of a host with one more table of this profile, or none.
+// configWithTrustProfile returns the host's configuration with an additional [[certificate]] table
+// for the given trust profile. An empty profile adds no table.
 func (h *trustFixture) configWithTrustProfile(profile string) *config.Config {
 	file, text := filepath.Join(h.t.TempDir(), "agent.toml"), "[openbao]\naddresses = \"https://bao.test\"\nrole = \"r\"\nca_file = \"ROOT\"\n[pki]\nanchor = \"ROOT\"\n"
 	if profile != "" {
 		text += "[[certificate]]\nname = \"trust\"\nprofile = \"" + profile + "\"\n"
 	}
 	writeFileAndDirs(h.t, file, strings.ReplaceAll(text, "ROOT", file))
-	c, _ := config.Sound(file) // it has no certificate yet
+	c, _ := config.Sound(file) // ignore the errors of the incomplete configuration
 	c.OpenBao, c.PKI, c.Keylime, c.Certificates = h.config.OpenBao, h.config.PKI, h.config.Keylime, h.config.Certificates
 	return c
 }
 
-// wantSystemRoots wants a look to leave these roots in the store, with an alarm that has this text or none.
+// wantSystemRoots runs a repair, and checks that the system trust store contains the given roots.
+// It expects an alarm that contains wantAlarm, or no alarm if wantAlarm is empty.
 func (h *trustFixture) wantSystemRoots(wantAlarm string, roots ...*x509.Certificate) {
 	h.t.Helper()
 	succeeds(h.t, h.loadTrust())
@@ -74,7 +76,7 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 
 	newest := h.config
 	h.config, h.Newest = noProfile, func() (*config.Config, error) { return newest, nil }
-	h.wantSystemRoots("", pki.roots[0]) // a daemon that was not reloaded
+	h.wantSystemRoots("", pki.roots[0]) // a daemon with an outdated configuration must keep the root
 	h.config, h.Newest = h.configWithTrustProfile("trust"), nil
 	h.wantSystemRoots("can then pose as any website")
 	if err := h.syncSystemTrust(t.Context()); !strings.Contains(errhint.Of(err), "omen ca replace --domain NAME") {
@@ -93,7 +95,8 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 	}
 }
 
-// The record lists a removed root until the bundle is rebuilt without it.
+// The record lists a removed root until the CA bundle is rebuilt. If the record is unreadable, the
+// bundle may therefore still contain a root.
 func TestUnreadableStoreRecordIsNotTreatedAsEmpty(t *testing.T) {
 	pki, h := newFakePKI(t)
 	command := filepath.Join(h.root(), "usr/sbin/update-ca-certificates")
@@ -105,7 +108,7 @@ func TestUnreadableStoreRecordIsNotTreatedAsEmpty(t *testing.T) {
 
 	record := filepath.Join(h.tpm.StateDir, systemtrust.RecordFile)
 	succeeds(t, os.Remove(record))
-	succeeds(t, os.Symlink(systemtrust.RecordFile, record)) // opening it fails with ELOOP
+	succeeds(t, os.Symlink(systemtrust.RecordFile, record)) // opening the symlink fails with ELOOP
 	h.wantSystemRoots("cannot check the system trust store", pki.roots[0])
 	if removed, err := h.systemTrust().Clear(t.Context()); err == nil || len(removed) > 0 {
 		t.Errorf("emptyStore reports %q as removed: %v", removed, err)

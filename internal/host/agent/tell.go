@@ -16,16 +16,18 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// AlarmTest is the kind that doctor gives to the command of [alarm]. No look raises it.
+// AlarmTest is the kind of alarm with which omen-agent doctor tests the alarm command. A reconcile
+// pass never raises it.
 const AlarmTest AlarmKind = "test"
 
 const (
 	alarmCommandTimeout     = 30 * time.Second
-	maxAlarmReasonSize      = 512 // bytes
+	maxAlarmReasonSize      = 512 // in bytes
 	notificationLogFileName = "told-alarms"
 )
 
-// CheckAlarmCommand returns why the command of [alarm] cannot be run. It has to be configured.
+// CheckAlarmCommand returns an error if the command in the [alarm] table cannot be run safely. The
+// caller must ensure that a command is configured.
 func (a *Agent) CheckAlarmCommand() error {
 	command := service.AlarmCommand{Words: a.config.Alarm.Command}
 	if err := command.Check(); err != nil {
@@ -34,9 +36,9 @@ func (a *Agent) CheckAlarmCommand() error {
 	return a.config.Alarm.Untrusted()
 }
 
-// Tell runs the command of [alarm] for an alarm, and waits for its end.
+// Notify runs the command in the [alarm] table for an alarm, and waits for the command to exit.
 func (a *Agent) Tell(ctx context.Context, alarm Alarm) error {
-	if err := a.CheckAlarmCommand(); err != nil { // the program may have come after agent.toml was read
+	if err := a.CheckAlarmCommand(); err != nil { // the program may have been installed after agent.toml was read
 		return err
 	}
 	hostname, _ := os.Hostname() //nolint:errcheck // then there is no name
@@ -49,21 +51,22 @@ func (a *Agent) Tell(ctx context.Context, alarm Alarm) error {
 	}}.Run(ctx, a.root())
 }
 
-// Told is what the command of [alarm] was run for. It is kept on the disk, so that a restart neither
-// repeats an alarm nor hides its end.
+// NotificationLog records the alarms for which the alarm command has run. It is stored on disk, so
+// that a restart of the agent neither repeats a notification nor skips the notification that an
+// alarm is resolved.
 type Told struct {
 	Last   time.Time   `json:"last"` // when the command was last started
 	Alarms []ToldAlarm `json:"alarms"`
 }
 
-// ToldAlarm is the last run of the command for one alarm.
+// Notification records the last run of the alarm command for one alarm.
 type ToldAlarm struct {
 	Alarm
 	At       time.Time `json:"at"`
-	Failures int       `json:"failures,omitempty"` // in a row
+	Failures int       `json:"failures,omitempty"` // number of consecutive failed runs
 }
 
-// Told returns what KeepTold has stored.
+// LoadNotificationLog returns the log that SaveNotificationLog has stored.
 func (a *Agent) Told() (log Told) {
 	if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, notificationLogFileName), &log); err != nil {
 		a.log.Warn("cannot read which alarms were told", "error", err)
@@ -71,14 +74,16 @@ func (a *Agent) Told() (log Told) {
 	return log
 }
 
-// KeepTold stores what was told. A failure is only logged: a full disk must not silence an alarm.
+// SaveNotificationLog writes the log to the state directory. It only logs a failure, because a full
+// disk must not silence alarms.
 func (a *Agent) KeepTold(log Told) {
 	if err := a.writeStateJSON(notificationLogFileName, log); err != nil {
 		a.log.Warn("cannot save which alarms were told", "error", err)
 	}
 }
 
-// writeStateJSON replaces a file in the state folder that only one goroutine writes.
+// writeStateJSON replaces a JSON file in the state directory. It takes no lock, so only one
+// goroutine may write each file.
 func (a *Agent) writeStateJSON(name string, value any) error {
 	data, err := json.Marshal(value)
 	if err != nil {

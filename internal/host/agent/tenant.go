@@ -19,15 +19,15 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Tenant gives the Keylime controller access to Keylime, OpenBao and this host's alarms. It may be
-// used concurrently with renewals.
+// Tenant implements controller.Tenant. It gives the Keylime controller access to Keylime, OpenBao
+// and this host's alarms, and may be used concurrently with renewals.
 type Tenant struct {
 	agent *Agent
-	set   certSet // Keylime's
+	set   certSet // Keylime's certificate set
 }
 
-// Tenant returns nil if this host has no certificate of Keylime's tenant. Only the goroutine that
-// renews may call it.
+// Tenant returns the Keylime controller's view of this agent, or nil if this host has no Keylime
+// tenant certificate. Only the goroutine that runs renewals may call it.
 func (a *Agent) Tenant() *Tenant {
 	if !a.isTenant() {
 		return nil
@@ -50,12 +50,12 @@ func (a *Agent) isTenant() bool {
 // Config returns the [keylime] table of agent.toml.
 func (t *Tenant) Config() config.Keylime { return t.agent.config.Keylime }
 
-// WithKeylime calls use with the tenant's certificate as it is installed now.
+// WithKeylime calls fn with the tenant certificate that is currently installed.
 func (t *Tenant) WithKeylime(ctx context.Context, fn func(install.Tenant) error) error {
 	return t.set.installer.WithTenant(ctx, t.set.items, fn)
 }
 
-// LogIn logs in to OpenBao.
+// LogIn logs in to OpenBao with the host's role, without requesting a certificate.
 func (t *Tenant) LogIn(ctx context.Context) (*bao.Session, error) {
 	session, _, err := t.agent.TryLogin(ctx)
 	return session, err
@@ -75,25 +75,27 @@ func (t *Tenant) Report(ctx context.Context, s *bao.Session, r *keylimestate.Rep
 // plugin is too old for them.
 var ErrMayNotQuarantine = errors.New("this host may not quarantine others")
 
-// Quarantine asks OpenBao to quarantine a host.
+// Quarantine requests that OpenBao quarantine a host.
 func (t *Tenant) Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Answer, error) {
 	response, err := t.agent.bao.Quarantine(ctx, s, r)
 	if Refused(err) {
 		hint := "the policy of this host needs update on " + quarantine.Path(t.agent.config.OpenBao.AuthPath) +
 			", which quarantine = true in fleet.toml gives it; the plugin has to be newer than v0.2"
-		err = errhint.Errorf(hint, "%w: %s", ErrMayNotQuarantine, err.Error()) // wrapped, it would bring the hint of a renewal
+		// Do not wrap err, because the result would then carry the hint for a failed renewal.
+		err = errhint.Errorf(hint, "%w: %s", ErrMayNotQuarantine, err.Error())
 	}
 	return response, err
 }
 
 const keylimeAlarmsFileName = "keylime-alarms"
 
-// Raise replaces the alarms about Keylime. They are saved, for omen-agent status and for the next start.
+// Raise replaces the alarms about Keylime. It saves them on disk, where omen-agent status and a
+// restarted daemon find them.
 func (t *Tenant) Raise(alarms []Alarm) error {
 	return t.agent.writeStateJSON(keylimeAlarmsFileName, alarms)
 }
 
-// raiseKeylimeAlarms adds the alarms that the Keylime controller has raised.
+// raiseKeylimeAlarms adds the alarms that the Keylime controller has saved.
 func (a *Agent) raiseKeylimeAlarms(s *State) {
 	var alarms []Alarm
 	if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, keylimeAlarmsFileName), &alarms); err != nil {

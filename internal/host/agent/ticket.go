@@ -19,20 +19,23 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A TicketFile holds the token that unwraps an operator's ticket, once. It does not print.
+// A TicketFile holds the single-use wrapping token for an enrolment ticket. Printing a TicketFile
+// does not reveal the token.
 type TicketFile struct {
 	token bao.Token
-	path  string      // empty for standard input
-	info  os.FileInfo // of the file that was read
+	path  string      // empty if the token came from standard input
+	info  os.FileInfo // identifies the file that was read
 }
 
-// maxTicketFileSize bounds a wrapping token and its final newline, in bytes.
+// maxTicketFileSize is the size limit of a wrapping token plus a trailing newline, in bytes.
 const maxTicketFileSize = 8<<10 + 1
 
-// ReadTicketFile reads a wrapped ticket from path or, for "-", from stdin: the
-// wrapping token and at most one newline. The file must be a regular one without
-// other names, owned by root or the caller, that no other user may read or write.
-// Its errors are *config.Error and hold nothing of what was read.
+// ReadTicketFile reads a wrapping token from path, or from stdin if path is "-". The token may be
+// followed by one newline.
+//
+// The file must be a regular file with a single hard link, owned by root or the caller, and
+// inaccessible to other users. Errors are of type *config.Error, and never contain any of the
+// file's content.
 func ReadTicketFile(path string, stdin io.Reader) (*TicketFile, error) {
 	f := &TicketFile{path: path}
 	var data []byte
@@ -54,7 +57,7 @@ func ReadTicketFile(path string, stdin io.Reader) (*TicketFile, error) {
 	return f, nil
 }
 
-// checkPrivate refuses a file that another user may have read or written.
+// checkPrivate rejects a file that another user could have read or written.
 func checkPrivate(info os.FileInfo) error {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	switch {
@@ -68,7 +71,7 @@ func checkPrivate(info os.FileInfo) error {
 	return nil
 }
 
-// remove deletes the file, unless it was replaced by another one.
+// remove deletes the ticket file, unless a different file has replaced it since it was read.
 func (f *TicketFile) remove() error {
 	if f.path == "" {
 		return nil
@@ -83,22 +86,23 @@ func (f *TicketFile) remove() error {
 	return os.Remove(f.path)
 }
 
-// ErrTicketGone says that a ticket was opened, which can be done once, for a login
-// that failed.
+// ErrTicketConsumed means that a login failed after it had unwrapped the ticket. A ticket can be
+// unwrapped only once.
 var ErrTicketGone = errors.New("the ticket is used up")
 
-// An enrolment is the use of a ticket in one renewal.
+// An enrolment tracks the use of a ticket during one renewal.
 type enrolment struct {
 	file         *TicketFile
 	bao          *bao.Client
 	log          *slog.Logger
-	ticket       attest.Ticket // once it is opened
-	responseLost bool          // it may be opened: an answer did not arrive
-	consumedErr  *bao.Error    // it was opened before, or has expired
+	ticket       attest.Ticket // nil until the ticket is unwrapped
+	responseLost bool          // whether an unwrap request may have succeeded without a response
+	consumedErr  *bao.Error    // set if the wrapping token was already used or has expired
 }
 
-// unwrapTicket opens the ticket once, at the node of the challenge. A spent ticket is no error yet: an
-// interrupted renewal may have enrolled this host with it.
+// unwrapTicket unwraps the ticket at the node that issued the challenge, and caches the result. An
+// already consumed ticket is not an error at this point, because an interrupted renewal may have
+// enrolled this host with it.
 func (e *enrolment) unwrapTicket(ctx context.Context, node bao.Node) (attest.Ticket, error) {
 	if e.ticket != nil || e.consumedErr != nil {
 		return e.ticket, nil //nolint:nilerr // end reports a spent ticket
@@ -117,7 +121,8 @@ func (e *enrolment) unwrapTicket(ctx context.Context, node bao.Node) (attest.Tic
 	return e.ticket, nil
 }
 
-// finish overwrites the ticket. It removes the file after a login, or adds to err what became of it.
+// finish zeroes the ticket in memory. After a successful login, it removes the ticket file. After a
+// failed login, it adds the state of the ticket to err.
 func (e *enrolment) finish(err error) error {
 	clear(e.ticket)
 	switch {

@@ -21,7 +21,7 @@ import (
 
 const wrappingToken = "s.the-wrapping-token-of-the-test"
 
-// newTicketFile is one as an operator leaves it.
+// newTicketFile writes a valid ticket file, and returns the parsed file and its path.
 func newTicketFile(t *testing.T) (*TicketFile, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "ticket")
@@ -38,13 +38,13 @@ func fileExists(path string) bool {
 	return err == nil
 }
 
-// TestLoginWithTicket has what an OpenBao can say about a ticket.
+// TestLoginWithTicket covers each response that OpenBao can give to a ticket.
 func TestLoginWithTicket(t *testing.T) {
 	for name, tc := range map[string]struct {
 		wraps, script              []string
-		wantTickets                []bool // which login carried it
-		wantFileKept               bool   // the file
-		wantErr                    string // the error; "" is a success
+		wantTickets                []bool // whether each login carries the ticket
+		wantFileKept               bool
+		wantErr                    string // substring of the expected error; "" if only rule is checked
 		rule                       attest.Rule
 		wantSpent, wantConsumedErr bool
 	}{
@@ -111,7 +111,7 @@ func checkNoTicketLeak(t *testing.T, text string) {
 	}
 }
 
-// A host that cannot log in keeps its ticket whole.
+// A host that fails before it can send the login must keep its ticket unused.
 func TestTicketIsNotUnwrappedIfAttestationFailsLocally(t *testing.T) {
 	s := newFakeBao(t)
 	s.wrapScript = []string{"ticket"}
@@ -141,7 +141,6 @@ func TestTicketIsZeroedAfterUse(t *testing.T) {
 	}
 }
 
-// TestReadTicketFileRejectsUnsafeFiles refuses files that somebody else may have read or written.
 func TestReadTicketFileRejectsUnsafeFiles(t *testing.T) {
 	dir := t.TempDir()
 	good := filepath.Join(dir, "good")
@@ -205,7 +204,6 @@ func TestTicketFromStandardInput(t *testing.T) {
 	}
 }
 
-// A file that lies there by now, and was not read, is not removed.
 func TestReplacedTicketFileIsNotRemoved(t *testing.T) {
 	s := newFakeBao(t)
 	s.wrapScript = []string{"ticket"}

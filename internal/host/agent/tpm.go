@@ -19,10 +19,10 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// tpmDevice says how the TPM of this host is opened.
+// tpmDevice holds the settings for opening this host's TPM.
 type tpmDevice host.Config
 
-// withProver opens the TPM for the length of do.
+// withProver opens the TPM, calls fn, and closes the TPM again.
 func (d tpmDevice) withProver(ctx context.Context, fn func(*host.Prover) error) (err error) {
 	prover, err := host.Open(ctx, host.Config(d))
 	if err != nil {
@@ -32,7 +32,7 @@ func (d tpmDevice) withProver(ctx context.Context, fn func(*host.Prover) error) 
 	return fn(prover)
 }
 
-// withTPM runs steps while the TPM is open, until one fails.
+// withTPM opens the TPM and runs steps in order. It stops at the first error.
 func (r *renewal) withTPM(ctx context.Context, steps ...func(context.Context) error) error {
 	r.stopwatch.begin(StepTPM)
 	device := r.agent.tpm
@@ -43,8 +43,8 @@ func (r *renewal) withTPM(ctx context.Context, steps ...func(context.Context) er
 	}))
 }
 
-// signInTPM signs for a probe. The TPM is open for this one signature only: the service that is
-// asked may need it too.
+// signInTPM signs a digest for a probe, using a key inside the TPM. It opens the TPM for only this
+// signature, because the probed service may need the TPM too.
 func (a *Agent) signInTPM(ctx context.Context, key, digest []byte) (signature []byte, err error) {
 	err = a.tpm.withProver(ctx, func(prover *host.Prover) error {
 		storage, err := prover.Storage(ctx)
@@ -60,12 +60,13 @@ func (a *Agent) signInTPM(ctx context.Context, key, digest []byte) (signature []
 	return signature, err
 }
 
-// isTransientTPMError reports that the TPM failed for a reason that passes or can be corrected.
+// isTransientTPMError reports whether the TPM failed for a reason that is temporary or can be
+// corrected.
 func isTransientTPMError(err error) bool {
 	return isAny(err, host.ErrAbsent, host.ErrBusy, host.ErrDenied, host.ErrNoAnswer, host.ErrPCRMoved)
 }
 
-// newTPMDevice reads the files of the [tpm] table.
+// newTPMDevice validates the [tpm] table, and reads the files that it names.
 func newTPMDevice(c config.TPM) (tpmDevice, error) {
 	const authHint = "the file holds the authorisation value and nothing else, at most 64 bytes"
 	d := tpmDevice{Device: c.Device, EK: c.EK, EventLog: c.EventLog, Uncertified: c.EKCertificate == config.NoCertificate}
@@ -96,7 +97,8 @@ func parseAuthValue(data []byte) (host.AuthValue, error) {
 	return host.NewAuthValue(bytes.TrimRight(data, "\n"))
 }
 
-// parseEKCertificate returns the DER of one certificate: PEM, DER, or as tpm2_nvread leaves it.
+// parseEKCertificate returns the DER encoding of a single certificate. It accepts PEM, DER, and the
+// padded output of tpm2_nvread.
 func parseEKCertificate(data []byte) ([]byte, error) {
 	if strings.Contains(pemutil.Plain(data), "-----BEGIN ") {
 		blocks, err := pemutil.Blocks(data)
@@ -129,7 +131,8 @@ func parseIntermediates(data []byte) ([][]byte, error) {
 	return blocks, err
 }
 
-// checkCertificate does not look inside: a vendor's certificate may be odd, and the server judges it.
+// checkCertificate checks only the size and the outer ASN.1 structure of a certificate. Vendor
+// certificates are often nonstandard, and OpenBao validates them anyway.
 func checkCertificate(der []byte) error {
 	if len(der) > attest.MaxCertificate {
 		return fmt.Errorf("a certificate of %d bytes, at most %d", len(der), attest.MaxCertificate)

@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// An EK certificate comes as its vendor delivers it, or as somebody read it from a TPM.
+// An EK certificate may come from the TPM's vendor, or may have been read from the TPM's NV memory.
 func TestParseEKCertificate(t *testing.T) {
 	der := append([]byte{0x30, 0x82, 0x04, 0x00}, bytes.Repeat([]byte{7}, 0x400)...)
 	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})

@@ -23,7 +23,7 @@ func TestTPMCommandsWithDefaultSettings(t *testing.T) {
 		counter.Count(tpm.CommandName(command))
 		return nil
 	})
-	if _, err := k.obtainKeys(t, newOrders(issuer.ModeSealed), nil); err != nil { // records the AK and the storage root key
+	if _, err := k.obtainKeys(t, newOrders(issuer.ModeSealed), nil); err != nil { // the first run records the AK and the SRK
 		t.Fatal(err)
 	}
 	for _, tc := range []struct{ keys, renewal, unsealing int }{{1, 7, 8}, {4, 11, 20}} {
@@ -43,7 +43,7 @@ func TestTPMCommandsWithDefaultSettings(t *testing.T) {
 	}
 }
 
-// unsealOrders unseals the keys of orders with the opener that Agent.Unseal uses.
+// unsealOrders unseals the keys of orders with the same function that Agent.Unseal uses.
 func unsealOrders(t *testing.T, k *keyFixture, orders []*order) {
 	t.Helper()
 	err := k.tpm.withProver(t.Context(), func(prover *host.Prover) error {

@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// newCA makes a CA: self-signed, or below a parent.
+// newCA creates a CA that is signed by parent, or self-signed if parent is nil.
 func newCA(t *testing.T, name string, parent *x509.Certificate, parentKey *ecdsa.PrivateKey) (*x509.Certificate, *ecdsa.PrivateKey) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -46,8 +46,8 @@ func newCA(t *testing.T, name string, parent *x509.Certificate, parentKey *ecdsa
 	return cert, key
 }
 
-// newAgentWithCAFiles is an agent that has read the trust of a configuration with files by these
-// names.
+// newAgentWithCAFiles writes files to a temporary directory, and returns an agent that has loaded
+// its CAs from them. The paths in c are relative to that directory.
 func newAgentWithCAFiles(t *testing.T, c config.Config, files map[string][]*x509.Certificate) (*Agent, error) {
 	t.Helper()
 	dir := t.TempDir()
@@ -78,7 +78,7 @@ func tenantCert(anchor string) config.Certificate {
 	return config.Certificate{Name: "tenant", Profile: "keylime-tenant", Anchor: anchor}
 }
 
-// Who shares a CA with Keylime's servers is told so, by what the files hold.
+// The warning depends on the roots in the files, not on the file names.
 func TestWarnsIfKeylimeClientsShareServerCA(t *testing.T) {
 	root, _ := newCA(t, "book", nil, nil)
 	next, _ := newCA(t, "next", nil, nil)
@@ -142,8 +142,7 @@ func TestLoadTrustRejectsInvalidCAFiles(t *testing.T) {
 	}
 }
 
-// Each certificate is judged by its own anchor, and what is carried over brings the
-// roots of now.
+// The install items must carry the current roots of each certificate's own anchor file.
 func TestEachCertificateUsesItsOwnAnchor(t *testing.T) {
 	root, _ := newCA(t, "book", nil, nil)
 	next, _ := newCA(t, "next", nil, nil)
@@ -167,8 +166,8 @@ func TestEachCertificateUsesItsOwnAnchor(t *testing.T) {
 	}
 }
 
-// While a CA is replaced the files change below an agent that runs; one that is
-// broken for a moment takes nothing away.
+// CA files change under a running agent during a CA rotation. A file that is briefly invalid must
+// not remove any root.
 func TestLoadTrustKeepsPreviousRootsOnError(t *testing.T) {
 	root, _ := newCA(t, "book", nil, nil)
 	next, _ := newCA(t, "next", nil, nil)

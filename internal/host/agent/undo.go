@@ -18,18 +18,20 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Returned tells what Rollback did.
+// RollbackResult describes the result of [Agent.Rollback].
 type Returned struct {
-	Generation   int                   `json:"generation"` // the one in use now
-	From         int                   `json:"from"`       // the one before that
-	Restarted    []string              `json:"restarted"`  // names of services
+	Generation   int                   `json:"generation"` // generation that is in use now
+	From         int                   `json:"from"`       // generation that was in use before the rollback
+	Restarted    []string              `json:"restarted"`  // service names
 	Certificates []install.Certificate `json:"certificates"`
 	Doubts       []install.Doubt       `json:"not_proven,omitempty"`
 }
 
-// Rollback makes the previous set current again, restarts its services and checks what they
-// present. It needs no network. If that set cannot serve, the current one stays or is put back.
-// The certificate names the set; "" is Keylime's, or the only one.
+// Rollback restores the previous generation of a certificate set, restarts its services, and
+// verifies what they present. It does not contact OpenBao. If the previous generation does not
+// work, the current generation stays in use.
+//
+// The certificate argument selects the set. An empty name selects Keylime's set or the only set.
 func (a *Agent) Rollback(ctx context.Context, certificate string) (*Returned, error) {
 	s, err := a.setOf(certificate)
 	if err != nil {
@@ -47,8 +49,9 @@ func (a *Agent) Rollback(ctx context.Context, certificate string) (*Returned, er
 	return &Returned{Generation: d.Generation, From: d.From, Restarted: s.serviceNames(d.Services), Certificates: d.Certificates, Doubts: d.Doubts}, nil
 }
 
-// Uninstall restores the host as it was before the first installation, also for sets of earlier
-// configurations. It returns what it did even with an error.
+// Uninstall restores the files that the host had before the first installation, including those of
+// sets from earlier configurations. It returns the changes that it has made even if it also returns
+// an error.
 func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	a.moveDamagedStateAside()
 	a.removeUnsavedFailure()
@@ -72,7 +75,8 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		}
 		return err
 	})
-	if orphansErr != nil { // a corrupt record of a configured set has gone with that set
+	// Check again, because uninstalling a configured set also removes its corrupt record.
+	if orphansErr != nil {
 		orphansErr = a.checkNoOrphans()
 	}
 	// Secrets, trusted roots and certificates are removed independently of each other.
@@ -86,7 +90,7 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	}
 	otherErrs := errors.Join(orphansErr, secretsErr, storeErr)
 	if otherErrs != nil && errors.Is(err, install.ErrNotInstalled) {
-		err = nil // callers take ErrNotInstalled to mean that nothing is left
+		err = nil // callers interpret ErrNotInstalled as "nothing is left"
 	}
 	err = errors.Join(err, otherErrs)
 	if err := removeMetricsFile(a.root(), a.config.Metrics.Textfile); err != nil {
@@ -101,7 +105,8 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	return total, step.Wrap(StepInstall, "", err)
 }
 
-// checkNoOrphans returns an error if a set of an earlier configuration is, or may be, installed.
+// checkNoOrphans returns an error if a set from an earlier configuration is installed, or if that
+// cannot be determined.
 func (a *Agent) checkNoOrphans() error {
 	orphans, err := a.orphanedSets()
 	if err == nil && len(orphans) > 0 {
@@ -110,7 +115,8 @@ func (a *Agent) checkNoOrphans() error {
 	return err
 }
 
-// uninstallSystemRoots removes our roots from the system's trust store, and returns a line for each.
+// uninstallSystemRoots removes the managed roots from the system trust store, and returns a line of
+// output for each root.
 func (a *Agent) uninstallSystemRoots(ctx context.Context, result *install.Uninstalled) (lines []string, err error) {
 	files, err := a.systemTrust().Clear(ctx)
 	for _, file := range files {
@@ -123,8 +129,8 @@ func (a *Agent) uninstallSystemRoots(ctx context.Context, result *install.Uninst
 	return lines, err
 }
 
-// removeMetricsFile removes the metrics file, which would be shown for ever. It follows no link, since the
-// folder may be another user's.
+// removeMetricsFile removes the metrics textfile, which would otherwise be exported forever. It
+// does not follow symlinks, because another user may own the directory.
 func removeMetricsFile(root, file string) error {
 	if file == "" {
 		return nil
@@ -140,14 +146,15 @@ func removeMetricsFile(root, file string) error {
 	return dir.Remove(filepath.Base(file))
 }
 
-// Forgotten tells what Forget took away.
+// ForgetResult describes what [Agent.Forget] has removed.
 type Forgotten struct {
-	AKEvicted bool   `json:"ak_evicted"` // the TPM held our attestation key
-	State     string `json:"state"`      // the folder that is gone
+	AKEvicted bool   `json:"ak_evicted"` // whether the AK was evicted from the TPM
+	State     string `json:"state"`      // path of the removed state directory
 }
 
-// Forget removes the attestation key from the TPM, and the state folder. It refuses while a set is
-// installed, whose sealed keys would be lost. OpenBao keeps its record of this host.
+// Forget evicts the AK from the TPM, and removes the state directory. It fails while a certificate
+// set is installed, because the set's sealed keys would be lost. OpenBao keeps its record of this
+// host.
 func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
 	if err := a.systemTrust().CheckEmpty(); err != nil {
 		return nil, step.Wrap(StepInstall, "", err)

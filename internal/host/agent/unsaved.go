@@ -14,19 +14,20 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// unsavedPath is on a tmpfs, which accepts writes when the disk is full or read-only. No set's name
-// begins with a dot.
+// unsavedPath is on a tmpfs, which is writable even when the disk is full or read-only. The name
+// cannot collide with a set, because set names never begin with a dot.
 const unsavedPath = install.DefaultRunDir + "/.unsaved-failure.json"
 
 // An unsavedFailure is a failed renewal that could not be written to the state file.
 type unsavedFailure struct {
 	Attempt time.Time `json:"attempt"`
 	Failure *Failure  `json:"failure"`
-	Cause   string    `json:"cause"` // why it could not be written
+	Cause   string    `json:"cause"` // why the state file could not be written
 }
 
-// stashUnsavedFailure keeps the failure of a renewal until the next attempt, if saveErr says that the state
-// file does not have it. Otherwise status would show the last renewal that succeeded.
+// stashUnsavedFailure stores the failure of a renewal on the tmpfs if saveErr shows that the state
+// file could not be written. Without that, omen-agent status would still show the last successful
+// renewal. The stored failure lasts until the next attempt.
 func (a *Agent) stashUnsavedFailure(attempt time.Time, failure *Failure, saveErr error) {
 	if saveErr != nil {
 		a.log.Warn("cannot save the status", "error", saveErr)
@@ -50,7 +51,8 @@ func (a *Agent) removeUnsavedFailure() {
 	}
 }
 
-// addUnsavedFailure adds the failure that stashUnsavedFailure has kept.
+// addUnsavedFailure adds the failure that stashUnsavedFailure has stored to s, and raises an alarm
+// for it.
 func (a *Agent) addUnsavedFailure(s *State) {
 	var unsaved unsavedFailure
 	if err := statedir.ReadJSON(filepath.Join(a.root(), unsavedPath), &unsaved); err != nil {

@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// Unseal puts the sealed keys where their services read them, as after a reboot. It needs no
-// network. It returns the names of the certificates.
+// Unseal unseals the installed keys and writes them to where their services read them, as is needed
+// after a reboot. It returns the names of the affected certificates, and does not use the network.
 func (a *Agent) Unseal(ctx context.Context) (names []string, err error) {
 	a.moveDamagedStateAside()
 	if len(a.config.Certificates) == 0 && len(a.config.Secrets) > 0 {
@@ -35,7 +35,7 @@ func (a *Agent) Unseal(ctx context.Context) (names []string, err error) {
 	return names, step.Wrap(StepTPM, "", err)
 }
 
-// unsealKey unseals a key that is carried over, or rolled back to.
+// unsealKey unseals the key of a certificate that is being carried over or restored by a rollback.
 func (a *Agent) unsealKey(ctx context.Context, sealed []byte, leaf *x509.Certificate) (key install.KeyPEM, err error) {
 	err = a.tpm.withProver(ctx, func(prover *host.Prover) error {
 		key, err = newKeyUnsealer(prover)(ctx, sealed, leaf)
@@ -44,8 +44,8 @@ func (a *Agent) unsealKey(ctx context.Context, sealed []byte, leaf *x509.Certifi
 	return key, err
 }
 
-// newKeyUnsealer returns a function that unseals keys. All its calls share one TPM session, which ends when
-// prover is closed, so the caller must not wait for the network or a service before that.
+// newKeyUnsealer returns a function that unseals keys. All calls share one TPM session, which ends
+// when prover is closed. The caller must not wait for the network or a service until then.
 func newKeyUnsealer(prover *host.Prover) install.Opener {
 	return func(ctx context.Context, sealed []byte, leaf *x509.Certificate) (install.KeyPEM, error) {
 		storage, err := prover.RecordedStorage(ctx)
@@ -61,7 +61,8 @@ func newKeyUnsealer(prover *host.Prover) install.Opener {
 	}
 }
 
-// explainUnsealError adds to an error which PCRs have changed since the key was sealed.
+// explainUnsealError adds the PCRs that have changed since the key was sealed to cause, if cause is
+// a PCR mismatch.
 func explainUnsealError(ctx context.Context, prover *host.Prover, sealed []byte, cause error) error {
 	if !errors.Is(cause, host.ErrState) {
 		return cause
@@ -73,7 +74,7 @@ func explainUnsealError(ctx context.Context, prover *host.Prover, sealed []byte,
 	return explainPCRChange(ctx, prover, policy, cause)
 }
 
-// explainPCRChange is explainUnsealError for a policy that has been read.
+// explainPCRChange is like explainUnsealError, but takes a policy that is already parsed.
 func explainPCRChange(ctx context.Context, prover *host.Prover, policy issuer.Policy, cause error) error {
 	if !errors.Is(cause, host.ErrState) {
 		return cause

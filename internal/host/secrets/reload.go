@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// settleTime is how long a unit must keep running with a new value. systemd considers most
+	// settleTime is the time that a unit must survive with a new value. systemd considers most
 	// services started before they have read any file.
 	settleTime = time.Second
 

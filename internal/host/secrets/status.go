@@ -26,7 +26,7 @@ type Record struct {
 	Missing string    `json:"missing,omitempty"`    // why this host has no value
 	Refused bool      `json:"refused,omitempty"`    // whether the value is missing because OpenBao rejected the host
 
-	// Failure says why the value could not be read or stored. The host keeps any earlier value.
+	// Failure records why the value could not be read or stored. The host keeps any earlier value.
 	Failure   *step.Failure `json:"failure,omitempty"`
 	Transient bool          `json:"away,omitempty"`            // whether Failure is temporary, such as an outage of OpenBao
 	Service   *step.Failure `json:"service_failure,omitempty"` // why the service could not be reloaded

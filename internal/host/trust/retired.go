@@ -18,7 +18,8 @@ import (
 )
 
 // A joined host lists the roots that it has stopped trusting, so that a later join does not trust
-// one of them again by accident. The file is in the join directory, and has one SHA-256 per line.
+// such a root again by accident. The file is in the join directory, and has one SHA-256 fingerprint
+// per line.
 const (
 	retiredRootsFile = "retired-roots"
 	maxRetiredRoots  = 256
@@ -33,8 +34,9 @@ func RetiredRoots(dir string) ([]string, error) {
 	return strings.Fields(string(data)), nil
 }
 
-// RetireRoots records roots in a join directory. Call it before the roots are removed from their
-// file, so that a crash cannot lose them. A listed root that is still pinned counts as trusted.
+// RetireRoots adds roots to the list of retired roots in a join directory. Call it before removing
+// the roots from their CA file, so that a crash cannot lose them. A listed root that is still
+// pinned remains trusted.
 func RetireRoots(dir string, roots []*x509.Certificate) error {
 	if len(roots) == 0 || filepath.Base(dir) != joindoc.Folder {
 		return nil

@@ -23,9 +23,9 @@ import (
 // the .json extension is reserved for the state files of earlier releases.
 const RotationsFile = "successions"
 
-// CrossCertificateGrace is how long Keylime's servers keep presenting the cross certificate after a
-// rotation has finished. A Keylime push agent trusts only one root, and switches to the new root at
-// its host's next check-in.
+// CrossCertificateGrace is the period after a finished rotation in which Keylime's servers still
+// present the cross certificate. A Keylime push agent trusts only one root, and switches to the new
+// root at its host's next check-in.
 const CrossCertificateGrace = 2 * time.Hour
 
 // A rotation records the replacement of one root in one CA file. A root is removed from a file only
