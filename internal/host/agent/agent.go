@@ -65,7 +65,8 @@ func New(c *config.Config, log *slog.Logger) (*Agent, error) {
 	}
 	// Only this agent logs the TPM's warnings. A read-only agent saves no TPM record, so it would
 	// repeat them.
-	a.tpm.LookOnly, a.tpm.Log = false, log
+	a.tpm.LookOnly = false
+	a.tpm.Log = log
 	return a, nil
 }
 
@@ -74,13 +75,15 @@ func New(c *config.Config, log *slog.Logger) (*Agent, error) {
 // errors describe problems with the files that the configuration names.
 func Examine(c *config.Config, root string, log *slog.Logger) (a *Agent, errs []error) {
 	tpm, err := newTPMDevice(c.TPM)
-	tpm.StateDir, tpm.LookOnly = filepath.Join(root, install.DefaultStateDir, "state"), true
+	tpm.StateDir = filepath.Join(root, install.DefaultStateDir, "state")
+	tpm.LookOnly = true
 	a = &Agent{
 		Hint: errhint.Of, config: c, tpm: tpm, installer: &install.Installer{Root: root, Log: log},
 		onSwitch: func() {}, now: time.Now, log: log, tpmLock: semaphore.NewWeighted(1), pendingReport: new(atomic.Pointer[pendingReport]),
 	}
 	a.installer.Attestation = c.Keylime.Attestation()
-	a.installer.Sign, a.installer.Open = a.signInTPM, a.unsealKey
+	a.installer.Sign = a.signInTPM
+	a.installer.Open = a.unsealKey
 	// The TPM, CA and OpenBao settings are independent, and a diagnosis lists the errors of all
 	// three.
 	trustErr := a.loadTrust()
@@ -110,7 +113,8 @@ func (a *Agent) InheritFrom(previous *Agent) {
 	if previous.bao != nil {
 		previous.bao.Close() // idle connections would hold their buffers until they time out
 	}
-	a.tpmLock, a.history = previous.tpmLock, previous.history
+	a.tpmLock = previous.tpmLock
+	a.history = previous.history
 	// If this configuration is partly applied, keep the history of which certificates it has
 	// renewed.
 	if a.history.stored.Part != fingerprint(a.config) {
@@ -131,7 +135,8 @@ func (a *Agent) Superseded() bool {
 	if a.config.UnitsMoved() {
 		return true
 	}
-	current, applied := fingerprint(c), a.loadState().Applied
+	current := fingerprint(c)
+	applied := a.loadState().Applied
 	return a.secrets().Superseded() || current != fingerprint(a.config) && applied != nil && (applied.Configuration == current || applied.Part == current)
 }
 

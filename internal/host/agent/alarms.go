@@ -113,7 +113,8 @@ func EntityReason(policies []string) string {
 func (s *Status) Warn(a Alarm) {
 	same := func(b Alarm) bool { return a.Certificate == b.Certificate && a.Reason == b.Reason }
 	if a.Level > alarm.None && !slices.ContainsFunc(s.Alarms, same) {
-		s.Alarms, s.Level = append(s.Alarms, a), max(s.Level, a.Level)
+		s.Alarms = append(s.Alarms, a)
+		s.Level = max(s.Level, a.Level)
 		slices.SortStableFunc(s.Alarms, func(a, b Alarm) int { return cmp.Compare(b.Level, a.Level) })
 	}
 }
@@ -153,14 +154,18 @@ func (c Certificate) Left(now time.Time) string {
 // renewalAlarm returns the alarm for a failed renewal. The level is warning if the failure needs an
 // operator or has restarted services without success, and info otherwise.
 func renewalAlarm(s *Status) Alarm {
-	level, reason := alarm.Info, "the last renewal failed"
+	level := alarm.Info
+	reason := "the last renewal failed"
 	switch {
 	case !s.HeldUntil.IsZero():
-		level, reason = alarm.Warning, "renewals are held back: the new set was not served"
+		level = alarm.Warning
+		reason = "renewals are held back: the new set was not served"
 	case s.Failure.Rule != "":
-		level, reason = alarm.Warning, "OpenBao refused this host: "+s.Failure.Rule
+		level = alarm.Warning
+		reason = "OpenBao refused this host: " + s.Failure.Rule
 	case s.Failure.Refused:
-		level, reason = alarm.Warning, "OpenBao refused this host at step "+string(s.Failure.Step)
+		level = alarm.Warning
+		reason = "OpenBao refused this host at step " + string(s.Failure.Step)
 	case s.Failure.Step != "":
 		reason += " at step " + string(s.Failure.Step)
 	}

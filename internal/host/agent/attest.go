@@ -80,7 +80,8 @@ func (r *renewal) runLoginExchange(ctx context.Context, attempt *loginAttempt) e
 		return step.Wrap(StepTPM, "", err)
 	}
 	r.stopwatch.begin(StepLogin)
-	if r.session, err = r.agent.bao.Login(ctx, node, *login); step.RuleOf(err) == attest.RulePCRSelection {
+	r.session, err = r.agent.bao.Login(ctx, node, *login)
+	if step.RuleOf(err) == attest.RulePCRSelection {
 		if cause := host.Unmeasured(login, challenge.PCRSelection); cause != nil { // only the host can detect this cause
 			err = fmt.Errorf("%w: %w", err, cause)
 		}
@@ -135,7 +136,11 @@ func (attempt *loginAttempt) shouldRetry(err error) bool {
 		}
 		return time.Now().Before(attempt.deadline)
 	default:
-		return staleRecordRules[baoErr.Rule] && attempt.prover.Doubt() || ekChainRules[baoErr.Rule] && attempt.prover.LeaveOutChain()
+		// Each of these calls changes what the prover sends next, and reports whether it had any effect.
+		if staleRecordRules[baoErr.Rule] && attempt.prover.Doubt() {
+			return true
+		}
+		return ekChainRules[baoErr.Rule] && attempt.prover.LeaveOutChain()
 	}
 }
 

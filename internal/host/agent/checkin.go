@@ -26,7 +26,8 @@ func (a *Agent) queueReport(s *State) {
 	if a.Version == "" || s.Soon {
 		return
 	}
-	r, last := a.buildReport(s), s.saved.Reported
+	r := a.buildReport(s)
+	last := s.saved.Reported
 	a.pendingReport.Store(&pendingReport{r, s.Time})
 	s.News = last.Refused == "" && !reflect.DeepEqual(r, last.Report)
 }
@@ -64,18 +65,20 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 		a.updateStateOrWarn(func(saved *stateFile) { saved.Host = session.Host })
 	}
 	for _, c := range a.config.Certificates {
-		_, stepErr := a.Named(ctx, session, &c)
-		stepErr = step.Wrap(StepSign, c.Name, stepErr)
-		err = errors.Join(err, stepErr)
+		_, namesErr := a.Named(ctx, session, &c)
+		namesErr = step.Wrap(StepSign, c.Name, namesErr)
+		err = errors.Join(err, namesErr)
 	}
 	_ = a.secrets().ReloadServices(ctx) // failures are logged and raised as alarms
 	if next := a.nextReport(); next != nil {
-		if stepErr := a.sendReportIfChanged(ctx, session, next); !errors.Is(stepErr, errReportsUnsupported) {
-			err = errors.Join(err, stepErr)
+		sendErr := a.sendReportIfChanged(ctx, session, next)
+		if !errors.Is(sendErr, errReportsUnsupported) {
+			err = errors.Join(err, sendErr)
 		}
 	}
-	if stepErr := a.reportIfRestored(ctx, session); !errors.Is(stepErr, errReportsUnsupported) {
-		err = errors.Join(err, stepErr)
+	resendErr := a.reportIfRestored(ctx, session)
+	if !errors.Is(resendErr, errReportsUnsupported) {
+		err = errors.Join(err, resendErr)
 	}
 	return err
 }
@@ -88,8 +91,8 @@ func (a *Agent) nextReport() (r *report.Report) {
 	if last := a.pendingReport.Load(); last != nil && !saved.LastAttempt.After(last.createdAt) {
 		r = last.Report
 	}
-	if r := cmp.Or(r, saved.Reported.Report); r != nil && a.HasSecrets() {
-		return a.withSecrets(r)
+	if base := cmp.Or(r, saved.Reported.Report); base != nil && a.HasSecrets() {
+		return a.withSecrets(base)
 	}
 	return r
 }

@@ -80,7 +80,10 @@ func (r *renewal) installItems(s certSet) ([]install.Item, error) {
 			if err != nil {
 				return nil, step.Wrap(StepKey, o.cert.Name, err)
 			}
-			items[i].Chain, items[i].Key, items[i].CA, items[i].Sealed = r.agent.chainToInstall(o), key.Reveal(), o.issued.CAPEM, o.sealedKey
+			items[i].Chain = r.agent.chainToInstall(o)
+			items[i].Key = key.Reveal()
+			items[i].CA = o.issued.CAPEM
+			items[i].Sealed = o.sealedKey
 			items[i].Judged = o.issued.Vouches
 		}
 	}
@@ -120,7 +123,8 @@ func (r *renewal) recordDelivery(s certSet, d *install.Delivery, o *Outcome) err
 	}
 	o.setGeneration(s.name, d.Generation, s.name == r.sets[0].name)
 	o.Restarted = append(o.Restarted, s.serviceNames(d.Services)...)
-	o.Certificates, o.Doubts = append(o.Certificates, d.Certificates...), append(o.Doubts, d.Doubts...)
+	o.Certificates = append(o.Certificates, d.Certificates...)
+	o.Doubts = append(o.Doubts, d.Doubts...)
 	return nil
 }
 
@@ -173,7 +177,9 @@ func (s certSet) awaitDelivery(ctx context.Context, d *install.Delivery, onStage
 // readDeliveryResult reads the result of a delivery that another process has finished.
 func (s certSet) readDeliveryResult(d *install.Delivery) *install.Delivery {
 	current := s.readState()
-	d.Reloading, d.Certificates, d.Doubts = nil, current.Certificates, current.Doubts
+	d.Reloading = nil
+	d.Certificates = current.Certificates
+	d.Doubts = current.Doubts
 	if current.Err != nil || d.Err != nil || current.Generation != d.Generation {
 		d.RolledBack = current.Err == nil
 		if d.Err == nil {

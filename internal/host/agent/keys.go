@@ -23,16 +23,20 @@ func (r *renewal) chooseKeyModes(ctx context.Context) error {
 		if o.mode != issuer.ModeAuto {
 			continue
 		}
-		switch protectErr := r.checkKeyProtection(ctx, o); {
+		protectErr := r.checkKeyProtection(ctx, o)
+		switch {
 		case ctx.Err() != nil || isTransientTPMError(protectErr) || errors.Is(protectErr, host.ErrStorage):
 			return step.Wrap(StepTPM, o.cert.Name, cmp.Or(protectErr, ctx.Err()))
 		case protectErr != nil:
-			o.mode, o.modeReason = issuer.ModeFile, fmt.Sprintf("the TPM cannot protect it: %v", protectErr)
+			o.mode = issuer.ModeFile
+			o.modeReason = fmt.Sprintf("the TPM cannot protect it: %v", protectErr)
 			r.agent.log.Warn("the key is kept in a file", "certificate", o.cert.Name, "cause", protectErr)
 		case o.cert.NoTPMKey() != "":
-			o.mode, o.modeReason = issuer.ModeSealed, "no key in the TPM: "+o.cert.NoTPMKey()
+			o.mode = issuer.ModeSealed
+			o.modeReason = "no key in the TPM: " + o.cert.NoTPMKey()
 		default:
-			o.mode, o.modeReason = issuer.ModeResident, "loads_tss2 = true: its reader can use a key in the TPM"
+			o.mode = issuer.ModeResident
+			o.modeReason = "loads_tss2 = true: its reader can use a key in the TPM"
 		}
 	}
 	return nil

@@ -23,7 +23,8 @@ const announcementsFileName = "announced.json"
 // readLegacyFile merges a legacy state file into f. It ignores files with other names.
 func (f *stateFile) readLegacyFile(dir, name string) (err error) {
 	path := filepath.Join(dir, name)
-	switch certificate, hasNames := strings.CutPrefix(name, "names-"); {
+	certificate, hasNames := strings.CutPrefix(name, "names-")
+	switch {
 	case name == announcementsFileName:
 		err = statedir.ReadJSON(path, &f.Announced)
 	case name == "applied.json":
@@ -34,7 +35,8 @@ func (f *stateFile) readLegacyFile(dir, name string) (err error) {
 		err = statedir.ReadJSON(path, &f.Sinks)
 	case hasNames:
 		var names *roleNames
-		if err = statedir.ReadJSON(path, &names); names != nil {
+		err = statedir.ReadJSON(path, &names)
+		if names != nil {
 			setKey(&f.Names, strings.TrimSuffix(certificate, ".json"), *names)
 		}
 	default:

@@ -54,11 +54,14 @@ func (a *Agent) Named(ctx context.Context, session *bao.Session, c *config.Certi
 		cached, err = literalNames(role)
 		cached.TTL = role.FleetTTL()
 	}
-	cached.Role, cached.Read = c.Path+"/roles/"+c.PKIRole(session.Host), a.now()
+	cached.Role = c.Path + "/roles/" + c.PKIRole(session.Host)
+	cached.Read = a.now()
 	if err != nil {
 		err = fmt.Errorf("PKI role %s %w: %w", cached.Role, errNoNames, err)
 		old := a.loadState().Names[c.Name]
-		cached.DNS, cached.IP, cached.Missing = old.DNS, old.IP, err.Error()
+		cached.DNS = old.DNS
+		cached.IP = old.IP
+		cached.Missing = err.Error()
 		cached.TTL = old.TTL
 	}
 	if !a.tpm.LookOnly {

@@ -74,7 +74,8 @@ func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 	h := s.history
 	retrying := slices.ContainsFunc(s.Certificates, func(c Certificate) bool { return h.needsRetry[c.Name] })
 	for _, c := range s.Certificates {
-		earliest, applied := latest(now, s.HeldUntil), h.applied[c.Name]
+		earliest := latest(now, s.HeldUntil)
+		applied := h.applied[c.Name]
 		if c.reloading || c.installing {
 			earliest = latest(earliest, now.Add(reloadRecheckInterval))
 		}
@@ -150,7 +151,8 @@ func (p Plan) withSharedLogin(s *State) Plan {
 func (p Plan) Early() (first Cause, certificates []string) {
 	for _, r := range p.Reasons {
 		if r.Cause.isEarly() {
-			first, certificates = cmp.Or(first, r.Cause), append(certificates, r.Certificate)
+			first = cmp.Or(first, r.Cause)
+			certificates = append(certificates, r.Certificate)
 		}
 	}
 	return first, slices.Compact(certificates)

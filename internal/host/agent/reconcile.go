@@ -31,9 +31,11 @@ func (a *Agent) Look(ctx context.Context) (*State, error) {
 	a.reconcileSecrets(ctx)
 	s := a.repair(ctx)
 	a.probeServices(ctx, s)
-	current, stored := a.currentAppliedConfig(), s.saved.Applied
+	current := a.currentAppliedConfig()
+	stored := s.saved.Applied
 	desired := desiredState{configFingerprint: current.Configuration, akName: a.inspectTPM(ctx, s), names: a.cachedRoleNames(s.saved)}
-	if a.loadAppliedConfig(s.saved, current); stored == nil || *stored != a.history.stored {
+	a.loadAppliedConfig(s.saved, current)
+	if stored == nil || *stored != a.history.stored {
 		a.updateStateOrWarn(func(saved *stateFile) { a.loadAppliedConfig(saved, current) })
 	}
 	a.history.forgetResolvedCauses(desired, s)
@@ -85,7 +87,8 @@ func (a *Agent) probeServices(ctx context.Context, s *State) {
 			s.updateCertificates([]string{f.Certificate}, func(c *Certificate) { c.wrongCertServed = errors.As(f.Err, new(*probe.WrongLeafError)) })
 		}
 		for _, f := range slices.Concat(results.Served, results.Unverified) {
-			if setKey(&s.Served, f.Certificate, f.Err == nil); f.Err != nil {
+			setKey(&s.Served, f.Certificate, f.Err == nil)
+			if f.Err != nil {
 				setKey(&a.history.unservedSince, f.Certificate, cmp.Or(previous[f.Certificate], s.Time))
 				s.handleProbeFailure(f, a.history.unservedSince[f.Certificate])
 			}

@@ -186,14 +186,17 @@ func (r *renewal) createOrders(ctx context.Context) error {
 	r.sets = r.agent.sets()
 	for _, s := range r.sets {
 		names := slices.DeleteFunc(s.names(), func(name string) bool { return !includesCertificate(r.reasons, name) })
-		switch command := s.installer.Reloading(); {
+		command := s.installer.Reloading()
+		switch {
 		case command == nil || len(names) == 0:
 		case r.agent.Lasting:
 			r.agent.markForRetry(names...)
-			busyErr, names = step.Wrap(StepReload, names[0], errAllReloading), nil
+			busyErr = step.Wrap(StepReload, names[0], errAllReloading)
+			names = nil
 		default:
 			r.agent.log.Info("waiting for the reload command of an earlier renewal", "certificate", s.name, "command", command.Command, "since", command.Since)
-			if d := s.awaitDelivery(ctx, &install.Delivery{Stage: install.Restarting, Reloading: command}, func(install.Stage) {}); d.Reloading != nil {
+			d := s.awaitDelivery(ctx, &install.Delivery{Stage: install.Restarting, Reloading: command}, func(install.Stage) {})
+			if d.Reloading != nil {
 				return s.deliveryError(d)
 			}
 		}
@@ -249,15 +252,20 @@ func (a *Agent) markForRetry(certificates ...string) {
 // canceled renewal starts no cooldown, and is not passed to the Observer.
 func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error) {
 	r.stopwatch.begin(r.stopwatch.step) // account for the time of the last step
-	a, now, current := r.agent, r.agent.now(), r.agent.currentAppliedConfig()
+	a := r.agent
+	now := r.agent.now()
+	current := r.agent.currentAppliedConfig()
 	applied := r.updateHistory(current)
 	saveErr := a.updateState(func(saved *stateFile) {
-		saved.LastAttempt, saved.Failure, saved.Clock = now, a.describeFailure(err), cmp.Or(a.clockOffset(), saved.Clock)
+		saved.LastAttempt = now
+		saved.Failure = a.describeFailure(err)
+		saved.Clock = cmp.Or(a.clockOffset(), saved.Clock)
 		if outcome != nil { // a failed renewal has an outcome if only some certificates lacked names
 			saved.addOutcome(outcome)
 		}
 		if err == nil {
-			saved.LastSuccess, saved.Cooldown = now, cooldown{}
+			saved.LastSuccess = now
+			saved.Cooldown = cooldown{}
 		} else if ctx.Err() == nil && NotServed(err) {
 			saved.Cooldown = cooldown{current.Configuration, now.Add(a.State().cooldownDuration())}
 		}
@@ -291,9 +299,11 @@ func (r *renewal) updateHistory(current appliedConfig) *appliedConfig {
 // renewed.
 func (r *Record) addOutcome(o *Outcome) {
 	o.Host = cmp.Or(o.Host, r.Host) // a renewal that installs only roots does not log in
-	r.Host, r.RenewBy = o.Host, o.RenewBy
+	r.Host = o.Host
+	r.RenewBy = o.RenewBy
 	for _, name := range o.Renewed {
-		r.EntityPolicies, r.OldCRLs = o.EntityPolicies, o.OldCRLs
+		r.EntityPolicies = o.EntityPolicies
+		r.OldCRLs = o.OldCRLs
 		setKey(&r.Authorities, name, o.Authorities[name])
 		if reason := o.Auto[name]; reason != "" {
 			setKey(&r.Auto, name, reason)

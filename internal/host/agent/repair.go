@@ -19,22 +19,31 @@ func (a *Agent) repair(ctx context.Context) *State {
 	var keyless []string
 	s, damaged := a.repairSets(ctx)
 	if s.Unproven {
-		if s = a.stateUnlessInstalling(); s.Soon {
+		s = a.stateUnlessInstalling()
+		if s.Soon {
 			return s
 		}
 	}
 	recheckSoon := false
 	for _, setState := range s.Sets {
-		recheckSoon = len(setState.Down) > 0 && !a.restartDown(ctx, setState.set) || recheckSoon
+		if len(setState.Down) > 0 {
+			allRunning := a.restartDown(ctx, setState.set)
+			recheckSoon = recheckSoon || !allRunning
+		}
 		keyless = append(keyless, slices.DeleteFunc(setState.set.names(), func(name string) bool { return !setState.Keyless(name) })...)
 	}
 	if len(keyless) > 0 {
 		lost, retryLater := a.restoreKeys(ctx)
-		if recheckSoon = recheckSoon || retryLater; lost {
+		recheckSoon = recheckSoon || retryLater
+		if lost {
 			damaged = append(damaged, keyless...)
 		}
 	}
-	if s.Clock.Wrong() && a.recheckClock(ctx) || len(keyless)+len(s.Down) > 0 {
+	clockUpdated := false
+	if s.Clock.Wrong() {
+		clockUpdated = a.recheckClock(ctx)
+	}
+	if clockUpdated || len(keyless)+len(s.Down) > 0 {
 		s = a.State()
 	}
 	s.Soon = recheckSoon
@@ -65,13 +74,15 @@ func (a *Agent) stateUnlessInstalling() *State {
 // repairSets finishes pending installations and repairs modified files. It returns the resulting
 // State, and the names of the certificates that are still damaged.
 func (a *Agent) repairSets(ctx context.Context) (_ *State, damaged []string) {
-	s, changed := a.State(), false
+	s := a.State()
+	changed := false
 	for _, setState := range s.Sets {
 		if setState.Reloading != nil {
 			a.finishReload(ctx, setState.set)
 		}
 		if setState.Reloading != nil || setState.NeedsRepair || setState.readError() != nil {
-			damaged, changed = append(damaged, a.repairFiles(setState.set)...), true
+			damaged = append(damaged, a.repairFiles(setState.set)...)
+			changed = true
 		}
 	}
 	if changed {
@@ -83,7 +94,8 @@ func (a *Agent) repairSets(ctx context.Context) (_ *State, damaged []string) {
 // finishReload finishes an installation whose reload command has exited since the last reconcile
 // pass.
 func (a *Agent) finishReload(ctx context.Context, s certSet) {
-	switch d, err := s.installer.Resume(ctx, s.items, func(install.Stage) {}); {
+	d, err := s.installer.Resume(ctx, s.items, func(install.Stage) {})
+	switch {
 	case err != nil:
 		a.log.Warn("cannot finish an installation yet", "certificate", s.name, "error", err)
 	case d == nil, d.Err == nil && d.Reloading != nil:
@@ -98,7 +110,9 @@ func (a *Agent) finishReload(ctx context.Context, s certSet) {
 		a.log.Info("the reload command has ended, and the certificate is proven", "certificate", s.name)
 		a.updateStateOrWarn(func(saved *stateFile) {
 			if f := saved.Failure; f != nil && f.Step == StepReload && !f.RolledBack { // the renewal only failed because it stopped waiting
-				saved.LastAttempt, saved.LastSuccess, saved.Failure = a.now(), a.now(), nil
+				saved.LastAttempt = a.now()
+				saved.LastSuccess = a.now()
+				saved.Failure = nil
 			}
 		})
 	}

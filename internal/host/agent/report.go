@@ -106,7 +106,8 @@ func (r *renewal) stateAfter(o *Outcome) *State {
 // buildReport converts a State into a report for OpenBao.
 func (a *Agent) buildReport(s *State) *report.Report {
 	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: a.reportSecrets(), Quarantines: a.config.Keylime.Quarantine}
-	r.PushAgent, r.KeylimeSettings = a.config.HasPushAgent(), a.config.Keylime.Settings()
+	r.PushAgent = a.config.HasPushAgent()
+	r.KeylimeSettings = a.config.Keylime.Settings()
 	for _, c := range s.Certificates {
 		if c.Wanted.Usage() != config.Root {
 			r.Certificates = append(r.Certificates, report.Certificate{Name: reportedName(c.Wanted), Serial: c.Serial, State: s.servedState(c)})
@@ -132,7 +133,8 @@ func (a *Agent) buildReport(s *State) *report.Report {
 func (a *Agent) installedRoots(s *State) []*x509.Certificate {
 	var certs, lacking []*x509.Certificate
 	for _, entry := range s.Sets {
-		if certs = append(certs, entry.Roots...); entry.Err == nil {
+		certs = append(certs, entry.Roots...)
+		if entry.Err == nil {
 			lacking = append(lacking, trust.Without(a.desiredRoots(entry.set), entry.Roots)...)
 		}
 	}
@@ -176,7 +178,8 @@ func (a *Agent) alarmSince(s *State, kind AlarmKind) time.Time {
 
 // servedState returns whether a certificate's service presents it, based on the probe results in s.
 func (s *State) servedState(c Certificate) report.State {
-	switch presented, probed := s.Served[c.Name]; {
+	presented, probed := s.Served[c.Name]
+	switch {
 	case presented && c.Serial != "": // a successful probe overrides an unverified mark on disk
 		return report.Served
 	case probed || c.Serial == "" || s.isUnverified(c):

@@ -51,7 +51,8 @@ func (a *Agent) newSet(spec install.Set, certs ...*config.Certificate) certSet {
 	installer := *a.installer
 	s := certSet{name: spec.Name, dir: spec.Folder, installer: &installer, certs: certs}
 	if !s.isKeylime() {
-		installer.Set, installer.Trust = spec, install.Trust{}
+		installer.Set = spec
+		installer.Trust = install.Trust{}
 	}
 	for _, c := range certs {
 		item := newInstallItem(c, a.Roots(c.Anchor))

@@ -3,7 +3,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -37,7 +36,8 @@ func (r *renewal) signCertificates(ctx context.Context) error {
 		if err == nil {
 			results = append(results, s)
 		} else if Unnamed(err) { // continue with the other orders
-			o.noNamesErr, err = err, nil
+			o.noNamesErr = err
+			err = nil
 		}
 		return err
 	})
@@ -48,7 +48,11 @@ func (r *renewal) signCertificates(ctx context.Context) error {
 	if err := r.followRotation(ctx, chainsOf(results)); err != nil {
 		return err
 	}
-	return cmp.Or(forEach(results, r.verifyResponse), err) // prefer the error of the earliest certificate
+	// A verification error concerns an earlier certificate than err does, so it takes precedence.
+	if verifyErr := forEach(results, r.verifyResponse); verifyErr != nil {
+		return verifyErr
+	}
+	return err
 }
 
 // chainsOf collects the CAs in the responses by mount. It merges the chains, because two PKI roles
@@ -67,7 +71,8 @@ func chainsOf(results []*signingResult) trust.Chains {
 }
 
 func (r *renewal) verifyResponse(s *signingResult) (err error) {
-	a, o := r.agent, s.order
+	a := r.agent
+	o := s.order
 	o.issued, err = issuer.Judge(s.response, s.request, o.key.SPKI(), a.Roots(o.cert.Anchor), a.now())
 	if err != nil && config.IsFromJoin(o.cert.Anchor) {
 		err = FleetRootsError{err}
@@ -133,7 +138,9 @@ const pkiFetchTimeout = 5 * time.Second
 // completeOutcome adds the issued certificates, their CAs and any expired revocation lists to an
 // outcome.
 func (r *renewal) completeOutcome(ctx context.Context, outcome *Outcome, issuedAt time.Time) {
-	outcome.Host, outcome.EntityPolicies, outcome.RenewBy = r.session.Host, r.session.Entity, renewBy(issuedAt, r.session.RenewAfter, r.orders)
+	outcome.Host = r.session.Host
+	outcome.EntityPolicies = r.session.Entity
+	outcome.RenewBy = renewBy(issuedAt, r.session.RenewAfter, r.orders)
 	for _, o := range r.orders {
 		name := o.cert.Name
 		outcome.Renewed = append(outcome.Renewed, name)

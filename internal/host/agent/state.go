@@ -96,7 +96,8 @@ func (a *Agent) State() *State {
 	if remaining := saved.Cooldown.Until.Sub(s.Time); remaining > 0 && remaining <= maxCooldown && saved.Cooldown.Configuration == fingerprint(a.config) {
 		s.HeldUntil = saved.Cooldown.Until
 	}
-	s.NoTPMKeys, s.Remarks = listTPMKeyLimitations(a.config.Certificates), append(a.Remarks(), a.notRenewedWarnings(names)...)
+	s.NoTPMKeys = listTPMKeyLimitations(a.config.Certificates)
+	s.Remarks = append(a.Remarks(), a.notRenewedWarnings(names)...)
 	if a.systemTrust().InUse() {
 		a.addSystemTrust(s)
 	}
@@ -142,8 +143,10 @@ func (s *State) addSet(setState SetState) {
 	if s.Err == nil && !errors.Is(setState.Err, install.ErrDamaged) { // damage is raised as an alarm instead
 		s.Err = setState.readError()
 	}
-	s.Unproven, s.Damage = s.Unproven || setState.Unproven, append(s.Damage, setState.Damage...)
-	s.Doubts, s.Down = append(s.Doubts, setState.Doubts...), append(s.Down, setState.set.serviceNames(setState.Down)...)
+	s.Unproven = s.Unproven || setState.Unproven
+	s.Damage = append(s.Damage, setState.Damage...)
+	s.Doubts = append(s.Doubts, setState.Doubts...)
+	s.Down = append(s.Down, setState.set.serviceNames(setState.Down)...)
 	if setState.Reloading != nil {
 		s.Reloading = append(s.Reloading, Reloading{setState.Name, *setState.Reloading, setState.ReloadEnded})
 	}
@@ -157,7 +160,8 @@ func (s *State) addCertificate(want *config.Certificate, roots []*x509.Certifica
 	if i := slices.IndexFunc(installed.Inspected, func(leaf install.Inspected) bool { return leaf.Name == c.Name && leaf.Missing == nil }); i >= 0 {
 		c.Leaf = &installed.Inspected[i]
 	}
-	if c.RenewAt = renewAt(c, roots, s.Time); c.reloading {
+	c.RenewAt = renewAt(c, roots, s.Time)
+	if c.reloading {
 		c.RenewAt = latest(c.RenewAt, s.Time.Add(reloadRecheckInterval))
 	}
 	if want.Usage() != config.Root {

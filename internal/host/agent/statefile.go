@@ -76,7 +76,8 @@ func (a *Agent) loadState() *stateFile {
 	names, listErr := statedir.List(a.tpm.StateDir)
 	err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, stateFileName), saved)
 	if saved.Version > stateFileVersion {
-		saved, err = new(stateFile), fmt.Errorf("written by a later version, in form %d", saved.Version)
+		err = fmt.Errorf("written by a later version, in form %d", saved.Version)
+		saved = new(stateFile)
 	}
 	errs := []error{err, listErr}
 	for _, name := range names {
@@ -161,7 +162,8 @@ func (a *Agent) currentAppliedConfig() appliedConfig {
 // for. If the file has no record, all certificates count as current. It ignores a manual renewal
 // with a different agent.toml, so that the daemon does not undo that renewal.
 func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
-	h, stored := &a.history, *cmp.Or(saved.Applied, &current)
+	h := &a.history
+	stored := *cmp.Or(saved.Applied, &current)
 	stored.AK = cmp.Or(stored.AK, current.AK) // the first release did not store the AK
 	renewedManually := stored != h.stored && stored.Configuration == current.Configuration
 	for _, c := range a.config.Certificates {
@@ -169,7 +171,8 @@ func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 			setKey(&h.applied, c.Name, stored)
 		}
 	}
-	h.stored, saved.Applied = stored, &stored
+	h.stored = stored
+	saved.Applied = &stored
 }
 
 // updateAppliedConfig marks the installed certificates as current, and the rolled-back certificates
@@ -177,7 +180,8 @@ func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 // file.
 func (a *Agent) updateAppliedConfig(current appliedConfig, installed, rolledBack []string) *appliedConfig {
 	a.loadAppliedConfig(a.loadState(), current)
-	h, shared := &a.history, current
+	h := &a.history
+	shared := current
 	for _, c := range a.config.Certificates {
 		if slices.Contains(installed, c.Name) {
 			h.applied[c.Name] = current
@@ -185,7 +189,8 @@ func (a *Agent) updateAppliedConfig(current appliedConfig, installed, rolledBack
 			h.applied[c.Name] = appliedConfig{AK: h.stored.AK}
 		}
 		if h.applied[c.Name].Configuration != current.Configuration {
-			shared.Configuration, shared.Part = "", current.Configuration
+			shared.Configuration = ""
+			shared.Part = current.Configuration
 		}
 		if h.applied[c.Name].AK != current.AK {
 			shared.AK = h.stored.AK

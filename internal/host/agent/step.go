@@ -96,7 +96,8 @@ func (w *stopwatch) begin(step Step) {
 	if w.step != "" {
 		w.durations[w.step] += time.Since(w.startedAt)
 	}
-	if w.startedAt = time.Now(); w.step != step && w.onStep != nil {
+	w.startedAt = time.Now()
+	if w.step != step && w.onStep != nil {
 		w.onStep(step)
 	}
 	w.step = step

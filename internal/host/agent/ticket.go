@@ -108,7 +108,8 @@ func (e *enrolment) unwrapTicket(ctx context.Context, node bao.Node) (attest.Tic
 		return e.ticket, nil //nolint:nilerr // end reports a spent ticket
 	}
 	ticket, err := e.bao.OpenTicket(ctx, e.file.token, node)
-	switch failure, ok := errors.AsType[*bao.Error](err); {
+	failure, ok := errors.AsType[*bao.Error](err)
+	switch {
 	case err == nil:
 		e.ticket = ticket
 	case ok && failure.Spent():

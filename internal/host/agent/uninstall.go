@@ -67,7 +67,8 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		if result != nil {
 			summaries = append(summaries, s.dir+": "+result.Folder)
 			total.Folder = result.Folder
-			total.Restarted, total.Stopped = append(total.Restarted, result.Restarted...), append(total.Stopped, result.Stopped...)
+			total.Restarted = append(total.Restarted, result.Restarted...)
+			total.Stopped = append(total.Stopped, result.Stopped...)
 			total.Warnings = append(total.Warnings, result.Warnings...)
 		}
 		if result != nil && !s.isKeylime() && len(s.certs) == 0 {

@@ -83,7 +83,8 @@ func CheckUnits(ctx context.Context, c *config.Config) error {
 	var certificates []int
 	for i := range c.Certificates {
 		if unit := c.Certificates[i].Service.Unit; unit != "" {
-			units, certificates = append(units, unit), append(certificates, i)
+			units = append(units, unit)
+			certificates = append(certificates, i)
 		}
 	}
 	states, err := service.States(ctx, units)

@@ -83,7 +83,8 @@ func (r *record) Note(pending []string) error {
 // apply makes roots the only managed roots in the store, and records the result.
 func (r *record) apply(ctx context.Context, backend truststore.Store, profile string, roots []*x509.Certificate) error {
 	r.Profile = profile
-	r.Failure, r.Hint = "", ""
+	r.Failure = ""
+	r.Hint = ""
 	err := backend.Keep(ctx, roots, r)
 	if err != nil {
 		r.Failure = err.Error()
