@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -24,18 +25,12 @@ func TestShouldRetryLogin(t *testing.T) {
 	state := t.TempDir()
 	open := func() *host.Prover {
 		p, err := host.Open(t.Context(), host.Config{Device: "unix:" + device.Socket(), EventLog: "none", StateDir: state})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := p.Request(t.Context(), "keylime"); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
+		must.Get(p.Request(t.Context(), "keylime"))(t)
 		return p
 	}
 	fresh := open() // the first prover queries the TPM, and later provers use its record
-	if err := fresh.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, fresh.Close())
 	for _, tc := range []struct {
 		name                  string
 		err                   error

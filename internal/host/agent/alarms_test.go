@@ -25,19 +25,19 @@ func TestRaiseAlarms(t *testing.T) {
 	}{
 		{"all is well", func(*Status) {}, nil},
 		{"due", func(s *Status) { s.setExpiry(now.Add(7 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Info, "verifier", "7h00m of 24h00m left"}}},
-		{"near its end", func(s *Status) { s.setExpiry(now.Add(4 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
-		{"at its end", func(s *Status) { s.setExpiry(now.Add(90 * time.Second)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "1m30s of 24h00m left"}}},
+		{"near expiry", func(s *Status) { s.setExpiry(now.Add(4 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
+		{"about to expire", func(s *Status) { s.setExpiry(now.Add(90 * time.Second)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "1m30s of 24h00m left"}}},
 		{"expired", func(s *Status) { s.setExpiry(now.Add(-80 * time.Hour)) }, []Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 3d ago"}}},
-		{"near its end, with the cause", func(s *Status) { s.setExpiry(now.Add(4 * time.Hour)); s.Failure = &Failure{Message: "login: no route"} },
+		{"near expiry, with the cause", func(s *Status) { s.setExpiry(now.Add(4 * time.Hour)); s.Failure = &Failure{Message: "login: no route"} },
 			[]Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left; the last renewal failed: login: no route"},
 				{AlarmRenewal, alarm.Info, "", "the last renewal failed"}}},
 		{"a root, due", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.setExpiry(now.Add(7 * time.Hour)) }, nil},
-		{"a root, near its end", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.setExpiry(now.Add(4 * time.Hour)) },
+		{"a root, near expiry", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.setExpiry(now.Add(4 * time.Hour)) },
 			[]Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
 		{"not installed", func(s *Status) { s.Certificates[0] = Certificate{Certificate: install.Certificate{Name: "verifier"}} },
 			[]Alarm{{AlarmMissing, alarm.Warning, "verifier", "not installed"}}},
 		{"no key", func(s *Status) { s.Certificates[0].Key.NotGiven = true }, []Alarm{{AlarmKey, alarm.Warning, "verifier", "its key has not been unsealed since the boot"}}},
-		{"unproven", func(s *Status) { s.Unproven = true }, []Alarm{{AlarmUnproven, alarm.Warning, "", "an installation ended in the middle"}}},
+		{"interrupted", func(s *Status) { s.Unproven = true }, []Alarm{{AlarmUnproven, alarm.Warning, "", "an installation ended in the middle"}}},
 		{"failed", func(s *Status) { s.Failure = &Failure{Step: StepTPM} }, []Alarm{{AlarmRenewal, alarm.Info, "", "the last renewal failed at step tpm"}}},
 		{"refused", func(s *Status) { s.Failure = &Failure{Step: StepLogin, Rule: "boot-policy"} },
 			[]Alarm{{AlarmRenewal, alarm.Warning, "", "OpenBao refused this host: boot-policy"}}},
@@ -47,12 +47,12 @@ func TestRaiseAlarms(t *testing.T) {
 			[]Alarm{{AlarmRenewal, alarm.Warning, "", "renewals are held back: the new set was not served"}}},
 		{"clock within bounds", func(s *Status) { s.Clock = &Clock{Offset: -30 * time.Second} }, nil},
 		{"clock ahead", func(s *Status) { s.Clock = &Clock{Offset: -2 * time.Minute} }, []Alarm{{AlarmClock, alarm.Warning, "", "this host's clock is 2m00s ahead of OpenBao's"}}},
-		{"rights by the entity", func(s *Status) { s.EntityPolicies = []string{"admin", "omen-host-web"} },
+		{"entity policies", func(s *Status) { s.EntityPolicies = []string{"admin", "omen-host-web"} },
 			[]Alarm{{AlarmEntity, alarm.Warning, "", "its identity entity in OpenBao gives this host more rights: admin, omen-host-web"}}},
 		{"an old revocation list", func(s *Status) { s.OldCRLs = map[string]time.Time{"pki_int": now.Add(-80 * time.Hour)} },
 			[]Alarm{{AlarmCRL, alarm.Info, "", "the revocation list of pki_int expired 3d ago, and clients that check it refuse every certificate: " +
 				"bao write pki_int/config/crl auto_rebuild=true"}}},
-		{"a CA near its end, named once", func(s *Status) {
+		{"a CA near expiry, named once", func(s *Status) {
 			ca := trust.Authority{Name: "Old CA", NotBefore: now.AddDate(-9, 0, 0), NotAfter: now.AddDate(0, 0, 42)}
 			s.Authorities = map[string][]trust.Authority{"verifier": {ca, ca, {NotBefore: now, NotAfter: now.AddDate(5, 0, 0)}}, "gone": {{Name: "Older CA"}}}
 		}, []Alarm{{AlarmAuthority, alarm.Warning, "", `the CA "Old CA" ends in 42d: replace it`}}},
@@ -79,5 +79,6 @@ func TestRaiseAlarms(t *testing.T) {
 
 // setExpiry makes the first certificate a 24-hour certificate that expires at the given time.
 func (s *Status) setExpiry(at time.Time) {
-	s.Certificates[0].NotBefore, s.Certificates[0].NotAfter = at.Add(-24*time.Hour), at
+	s.Certificates[0].NotBefore = at.Add(-24 * time.Hour)
+	s.Certificates[0].NotAfter = at
 }

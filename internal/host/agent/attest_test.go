@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
 )
@@ -26,9 +27,7 @@ func TestLoginSendsEventLogOnRequest(t *testing.T) {
 	s := newFakeBao(t, "event-log-needed")
 	p := newLoginFixture(t, s)
 	session, err := p.login(t, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if session.Host != "spire" || session.RenewAfter != time.Hour {
 		t.Errorf("session %+v", session)
 	}
@@ -82,11 +81,10 @@ func TestLoginRetriesOncePerRule(t *testing.T) {
 func TestLoginFailsOverToAnotherNode(t *testing.T) {
 	for _, fault := range []string{"cut", "redirect", "busy", "failing"} {
 		t.Run(fault, func(t *testing.T) {
-			failing, healthy := newFakeBao(t, fault, "ak-shape"), newFakeBao(t)
+			failing := newFakeBao(t, fault, "ak-shape")
+			healthy := newFakeBao(t)
 			session, err := newLoginFixture(t, failing, healthy).login(t, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			if session.Node.Address != healthy.URL || healthy.logins[0].Audience != healthy.URL+"||auth/tpm" {
 				t.Errorf("logged in at %s for %s", session.Node.Address, healthy.logins[0].Audience)
 			}
@@ -99,11 +97,11 @@ func TestLoginFailsOverToAnotherNode(t *testing.T) {
 
 // Retries after node failures are limited by time, not by the number of attempts.
 func TestLoginSurvivesSeveralNodeFailures(t *testing.T) {
-	first, second, third := newFakeBao(t, "cut"), newFakeBao(t, "failing"), newFakeBao(t, "redirect")
+	first := newFakeBao(t, "cut")
+	second := newFakeBao(t, "failing")
+	third := newFakeBao(t, "redirect")
 	session, err := newLoginFixture(t, first, second, third).login(t, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if n := len(first.logins) + len(second.logins) + len(third.logins); n != 4 || session.Node.Address != first.URL {
 		t.Errorf("%d logins, in at %s", n, session.Node.Address)
 	}
@@ -112,7 +110,7 @@ func TestLoginSurvivesSeveralNodeFailures(t *testing.T) {
 func TestLoginStopsRetryingAfterDeadline(t *testing.T) {
 	p := &loginAttempt{deadline: time.Now().Add(-time.Second)}
 	if p.shouldRetry(step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable})) {
-		t.Error("half a minute after the first failure, once more")
+		t.Error("the login is retried after its deadline")
 	}
 }
 
@@ -144,9 +142,7 @@ func TestLoginRetriesWithoutEKChainForOlderServer(t *testing.T) {
 		s := newFakeBao(t)
 		s.rejectIntermediates = rule
 		p := newLoginFixture(t, s)
-		if err := p.sim.DefineNV(0x1c00100, tpm2.TPMANV{AuthRead: true}, tpmsim.TestCA(t).Issuer().Raw); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, p.sim.DefineNV(0x1c00100, tpm2.TPMANV{AuthRead: true}, tpmsim.TestCA(t).Issuer().Raw))
 		if _, err := p.login(t, nil); err != nil {
 			t.Errorf("%s: %v", rule, err)
 		}

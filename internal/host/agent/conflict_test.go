@@ -4,7 +4,6 @@ package agent
 
 import (
 	"errors"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,10 +17,7 @@ import (
 func TestConflictingJobWarnsButDoesNotBlockRenewal(t *testing.T) {
 	root := t.TempDir()
 	cronFile := filepath.Join(root, "etc", "cron.d", "backup")
-	if err := errors.Join(os.MkdirAll(filepath.Dir(cronFile), 0o755),
-		os.WriteFile(cronFile, []byte("@daily root tar cf /backup/certs.tar /etc/keylime/certs\n"), 0o644)); err != nil {
-		t.Fatal(err)
-	}
+	writeFileAndDirs(t, cronFile, "@daily root tar cf /backup/certs.tar /etc/keylime/certs\n")
 	c := &config.Config{TPM: config.TPM{Device: "unix:" + root + "/no-tpm"}, Certificates: []config.Certificate{{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int"}}}
 	a := newTestAgent(c, &install.Installer{Root: root}, filepath.Join(t.TempDir(), "state"))
 	_, err := a.Renew(t.Context(), nil)
@@ -30,10 +26,10 @@ func TestConflictingJobWarnsButDoesNotBlockRenewal(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	if warnings := a.Rivals(t.Context()); len(warnings) != 1 || !strings.Contains(warnings[0], "/etc/cron.d/backup:1 names /etc/keylime/certs") {
-		t.Errorf("status says %q", warnings)
+		t.Errorf("warnings: %q", warnings)
 	}
 	c.Keylime.Readers = []string{"/etc/cron.d/backup"}
 	if warnings := a.Rivals(t.Context()); len(warnings) != 0 {
-		t.Errorf("a reader is told: %q", warnings)
+		t.Errorf("a listed reader causes a warning: %q", warnings)
 	}
 }

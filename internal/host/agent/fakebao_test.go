@@ -24,6 +24,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
 )
@@ -196,7 +197,8 @@ type loginFixture struct {
 func newLoginFixture(t *testing.T, servers ...*fakeBao) *loginFixture {
 	t.Helper()
 	dir := t.TempDir()
-	ca, eventLog := filepath.Join(dir, "ca.pem"), filepath.Join(dir, "log")
+	ca := filepath.Join(dir, "ca.pem")
+	eventLog := filepath.Join(dir, "log")
 	writePrivateFile(t, ca, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: servers[0].Certificate().Raw})))
 	writePrivateFile(t, eventLog, "an event log")
 	openbao := config.OpenBao{CAFile: ca, AuthPath: "auth/tpm", Role: "keylime", WantedName: "spire"}
@@ -204,31 +206,27 @@ func newLoginFixture(t *testing.T, servers ...*fakeBao) *loginFixture {
 		openbao.Addresses = append(openbao.Addresses, s.URL)
 	}
 	client, err := bao.New(bao.Config{Addresses: openbao.Addresses, CAFile: ca, AuthPath: openbao.AuthPath})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(client.Close)
 	p := &loginFixture{sim: tpmsim.Start(t)}
 	p.Agent = newTestAgent(&config.Config{OpenBao: openbao}, &install.Installer{StateDir: filepath.Join(dir, "sets")}, filepath.Join(dir, "state"))
-	p.bao, p.log = client, slog.New(slog.NewTextHandler(&p.logOutput, nil))
-	p.tpm.Device, p.tpm.EventLog = p.sim.Device(), eventLog
+	p.bao = client
+	p.log = slog.New(slog.NewTextHandler(&p.logOutput, nil))
+	p.tpm.Device = p.sim.Device()
+	p.tpm.EventLog = eventLog
 	return p
 }
 
 func writePrivateFile(t *testing.T, path, text string) {
 	t.Helper()
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(path, []byte(text), 0o600))
 }
 
 // login attests the host and logs in with one new key.
 func (p *loginFixture) login(t *testing.T, ticket *TicketFile) (*bao.Session, error) {
 	t.Helper()
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	r := p.newRenewalWithOrders(&order{key: key})
 	err = r.withTPM(t.Context(), r.attestAndLogIn("keylime", ticket))
 	return r.session, err

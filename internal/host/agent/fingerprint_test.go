@@ -20,7 +20,10 @@ func TestFingerprintMatchesFirstRelease(t *testing.T) {
 	full := &config.Config{}
 	fillNonZero(reflect.ValueOf(full).Elem())
 	k := &full.Keylime
-	k.Registrar, k.Verifier, k.Address, k.Mode = "", "", "", "" // the first release did not have these keys
+	k.Registrar = ""
+	k.Verifier = ""
+	k.Address = ""
+	k.Mode = "" // the first release did not have these keys
 	for _, tc := range []struct {
 		name   string
 		config *config.Config
@@ -51,7 +54,8 @@ func TestFingerprintCoversEveryConfigKey(t *testing.T) {
 		if slices.ContainsFunc(excluded, func(table string) bool { return strings.HasPrefix(key, "."+table) }) {
 			continue
 		}
-		before, old := fingerprint(&full), reflect.ValueOf(value.Interface())
+		before := fingerprint(&full)
+		old := reflect.ValueOf(value.Interface())
 		value.SetZero()
 		if fingerprint(&full) == before {
 			t.Errorf("%s has changed, and nothing is due", key)

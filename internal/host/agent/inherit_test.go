@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestInheritFromClosesIdleConnections(t *testing.T) {
@@ -32,12 +33,8 @@ func TestInheritFromClosesIdleConnections(t *testing.T) {
 	ca := filepath.Join(dir, "ca.pem")
 	writePrivateFile(t, ca, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: openbao.Certificate().Raw})))
 	client, err := bao.New(bao.Config{Addresses: []string{openbao.URL}, CAFile: ca, AuthPath: "auth/tpm"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := client.Health(t.Context())[0].Err; err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
+	must.OK(t, client.Health(t.Context())[0].Err)
 	previous := newTestAgent(&config.Config{}, &install.Installer{}, dir)
 	previous.bao = client
 

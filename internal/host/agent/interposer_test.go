@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
 )
@@ -32,9 +33,7 @@ func TestKeyIsNotSealedToTPMInterposedAfterLogin(t *testing.T) {
 		}
 		return response
 	})
-	if _, err := k.obtainKeys(t, newOrders(issuer.ModeSealed), nil); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(k.obtainKeys(t, newOrders(issuer.ModeSealed), nil))(t)
 
 	orders := newOrders(issuer.ModeSealed)
 	r := k.newRenewalWithOrders(orders...) // uses the TPM record from the first renewal

@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -34,15 +35,13 @@ const (
 func newModeAgent(t *testing.T, device *tpmsim.TPM, dir string, seal config.Seal) *Agent {
 	t.Helper()
 	root, err := os.MkdirTemp(dir, "omen-mode-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(root) })
-	if err := errors.Join(os.Chmod(root, 0o755), os.Mkdir(filepath.Join(root, "run"), 0o755)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(root, 0o755))
+	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755))
 	a := newTestAgent(&config.Config{Seal: seal}, &install.Installer{Root: root}, filepath.Join(root, "state"))
-	a.tpm.Device, a.tpm.EventLog = device.Device(), "none"
+	a.tpm.Device = device.Device()
+	a.tpm.EventLog = "none"
 	return a
 }
 
@@ -55,9 +54,7 @@ func chooseKeyMode(t *testing.T, a *Agent, mode issuer.Mode, c config.Certificat
 func setOwnerAuth(t *testing.T, device *tpmsim.TPM) {
 	t.Helper()
 	_, err := tpm2.HierarchyChangeAuth{AuthHandle: tpm2.TPMRHOwner, NewAuth: tpm2.TPM2BAuth{Buffer: []byte("secret")}}.Execute(device)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 }
 
 func TestAutoModeChoosesStrongestUsableProtection(t *testing.T) {
@@ -72,15 +69,15 @@ func TestAutoModeChoosesStrongestUsableProtection(t *testing.T) {
 		want       issuer.Mode
 		wantReason string
 	}{
-		"a Keylime service":           {cert: agentCert, seal: pcr7, want: issuer.ModeSealed, wantReason: "Rust agent"},
-		"any state":                   {cert: agentCert, seal: config.Seal{Policy: "none"}, want: issuer.ModeSealed, wantReason: "Rust agent"},
-		"a reader of TSS2":            {cert: tss2Cert, seal: pcr7, want: issuer.ModeResident, wantReason: "loads_tss2"},
-		"no tmpfs":                    {cert: agentCert, seal: pcr7, dir: diskDir, want: issuer.ModeFile, wantReason: "not a file system in memory"},
-		"a reader of TSS2, no tmpfs":  {cert: tss2Cert, seal: pcr7, dir: diskDir, want: issuer.ModeResident, wantReason: "loads_tss2"},
-		"owner password":              {cert: agentCert, seal: pcr7, prepare: setOwnerAuth, want: issuer.ModeSealed, wantReason: "Rust agent"},
-		"owner password, TSS2":        {cert: tss2Cert, seal: pcr7, prepare: setOwnerAuth, want: issuer.ModeResident, wantReason: "loads_tss2"},
-		"a bank that is not there":    {cert: agentCert, seal: config.Seal{Policy: "pcr", Bank: "sha384", PCRs: []int{7}}, want: issuer.ModeFile, wantReason: "does not have this PCR bank"},
-		"the same, a reader of TSS2 ": {cert: tss2Cert, seal: config.Seal{Policy: "pcr", Bank: "sha384", PCRs: []int{7}}, want: issuer.ModeResident, wantReason: "loads_tss2"},
+		"a Keylime service":          {cert: agentCert, seal: pcr7, want: issuer.ModeSealed, wantReason: "Rust agent"},
+		"any state":                  {cert: agentCert, seal: config.Seal{Policy: "none"}, want: issuer.ModeSealed, wantReason: "Rust agent"},
+		"a reader of TSS2":           {cert: tss2Cert, seal: pcr7, want: issuer.ModeResident, wantReason: "loads_tss2"},
+		"no tmpfs":                   {cert: agentCert, seal: pcr7, dir: diskDir, want: issuer.ModeFile, wantReason: "not a file system in memory"},
+		"a reader of TSS2, no tmpfs": {cert: tss2Cert, seal: pcr7, dir: diskDir, want: issuer.ModeResident, wantReason: "loads_tss2"},
+		"owner password":             {cert: agentCert, seal: pcr7, prepare: setOwnerAuth, want: issuer.ModeSealed, wantReason: "Rust agent"},
+		"owner password, TSS2":       {cert: tss2Cert, seal: pcr7, prepare: setOwnerAuth, want: issuer.ModeResident, wantReason: "loads_tss2"},
+		"a bank that is not there":   {cert: agentCert, seal: config.Seal{Policy: "pcr", Bank: "sha384", PCRs: []int{7}}, want: issuer.ModeFile, wantReason: "does not have this PCR bank"},
+		"missing bank, TSS2 reader":  {cert: tss2Cert, seal: config.Seal{Policy: "pcr", Bank: "sha384", PCRs: []int{7}}, want: issuer.ModeResident, wantReason: "loads_tss2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			device := tpmsim.Start(t)
@@ -88,9 +85,7 @@ func TestAutoModeChoosesStrongestUsableProtection(t *testing.T) {
 				tc.prepare(t, device)
 			}
 			got, err := chooseKeyMode(t, newModeAgent(t, device, cmp.Or(tc.dir, tmpfsDir), tc.seal), issuer.ModeAuto, tc.cert)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			if got.mode != tc.want || !strings.Contains(got.modeReason, tc.wantReason) {
 				t.Errorf("%q because %q, want %q because of %q", got.mode, got.modeReason, tc.want, tc.wantReason)
 			}
@@ -149,13 +144,9 @@ func (fakeSealer) Seal(context.Context, []byte, tpm.SealPolicy) (tpm.Blob, error
 func newSealedKey(t *testing.T, policy issuer.Policy) []byte {
 	t.Helper()
 	key, err := issuer.NewKey(t.Context(), issuer.ModeSealed, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	sealed, err := key.Seal(t.Context(), fakeSealer{}, policy)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return sealed
 }
 
@@ -176,7 +167,7 @@ func TestDescribeKey(t *testing.T) {
 			KeyStatus{Mode: "sealed", Configured: "sealed", Policy: &KeyPolicy{Bank: "sha256", PCRs: []int{7}, Announced: 2}}},
 		"sealed to any state, after a boot": {install.Certificate{KeyPlace: install.KeySealed, Sealed: newSealedKey(t, issuer.Policy{}), NotGiven: true}, "file",
 			KeyStatus{Mode: "sealed", Configured: "file", NotGiven: true, Policy: &KeyPolicy{}}},
-		"spoilt": {install.Certificate{KeyPlace: install.KeySealed, Sealed: []byte("{}")}, "sealed",
+		"corrupt": {install.Certificate{KeyPlace: install.KeySealed, Sealed: []byte("{}")}, "sealed",
 			KeyStatus{Mode: "sealed", Configured: "sealed", Problem: "the sealed key was not written by omen-agent"}},
 	} {
 		if diff := gocmp.Diff(tc.want, describeKey(&config.Certificate{Key: tc.configured}, tc.installed, "because")); diff != "" {

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -69,9 +70,7 @@ func (k *keyFixture) obtainKeys(t *testing.T, orders []*order, afterKeyGeneratio
 func (k *keyFixture) unsealOrder(t *testing.T, o *order) error {
 	t.Helper()
 	prover, err := host.Open(t.Context(), k.TPM())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	storage, err := prover.RecordedStorage(t.Context())
 	if err == nil {
 		_, err = issuer.Unseal(t.Context(), storage, o.sealedKey, o.key.SPKI())
@@ -81,9 +80,7 @@ func (k *keyFixture) unsealOrder(t *testing.T, o *order) error {
 
 func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
-	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.ECCSRKTemplate); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.ECCSRKTemplate))(t)
 }
 
 // In a renewal with all key modes, the login must certify the key inside the TPM, the sealed keys
@@ -94,9 +91,7 @@ func TestRenewalSupportsMixedKeyModes(t *testing.T) {
 	orders := newOrders(issuer.ModeSealed, issuer.ModeResident, issuer.ModeFile, issuer.ModeSealed, issuer.ModeSealed)
 	for range 2 { // the second run uses the cached TPM record
 		commands, err := k.obtainKeys(t, orders, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if commands["PCR_Read"] != 1 || commands["Create"] != 3 || commands["CreateLoaded"] != 1 {
 			t.Errorf("sent %v", commands)
 		}
@@ -132,9 +127,7 @@ func TestTPMCommandCountPerKeyMode(t *testing.T) {
 		persistSRK(t, k.sim)
 		for i := range 2 {
 			commands, err := k.obtainKeys(t, newOrders(mode), nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			total := 0
 			for _, n := range commands {
 				total += n
@@ -151,13 +144,11 @@ func TestTPMCommandCountPerKeyMode(t *testing.T) {
 func TestRenewalContinuesAfterSRKChanges(t *testing.T) {
 	clearTPM := func(t *testing.T, k *keyFixture) {
 		t.Helper()
-		if err := k.sim.Clear(); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, k.sim.Clear())
 	}
 	for name, mutate := range map[string]func(*testing.T, *keyFixture){
 		"cleared": clearTPM,
-		"another owner's": func(t *testing.T, k *keyFixture) {
+		"new persistent SRK": func(t *testing.T, k *keyFixture) {
 			t.Helper()
 			clearTPM(t, k)
 			persistSRK(t, k.sim)
@@ -165,19 +156,16 @@ func TestRenewalContinuesAfterSRKChanges(t *testing.T) {
 		"RSA": func(t *testing.T, k *keyFixture) {
 			t.Helper()
 			clearTPM(t, k)
-			if _, err := k.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.RSASRKTemplate); err != nil {
-				t.Fatal(err)
-			}
+			must.Get(k.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.RSASRKTemplate))(t)
 		},
 	} {
 		for _, modes := range [][]issuer.Mode{{issuer.ModeSealed}, {issuer.ModeResident}, {issuer.ModeResident, issuer.ModeSealed}} {
 			t.Run(name, func(t *testing.T) {
 				k := newKeyFixture(t)
 				persistSRK(t, k.sim)
-				old, fresh := newOrders(issuer.ModeSealed), newOrders(modes...)
-				if _, err := k.obtainKeys(t, old, nil); err != nil {
-					t.Fatal(err)
-				}
+				old := newOrders(issuer.ModeSealed)
+				fresh := newOrders(modes...)
+				must.Get(k.obtainKeys(t, old, nil))(t)
 				mutate(t, k)
 				if err := k.unsealOrder(t, old[0]); !errors.Is(err, host.ErrStorage) {
 					t.Errorf("unseal: %v", err)
@@ -186,7 +174,7 @@ func TestRenewalContinuesAfterSRKChanges(t *testing.T) {
 					t.Fatalf("%v: %v", modes, err)
 				}
 				if !strings.Contains(k.logOutput.String(), "another storage root than before") {
-					t.Errorf("%v: nobody is warned: %s", modes, k.logOutput.String())
+					t.Errorf("%v: no warning was logged: %s", modes, k.logOutput.String())
 				}
 				checkKeysUsable(t, k, fresh)
 				if err := k.unsealOrder(t, old[0]); !errors.Is(err, host.ErrStorage) {
@@ -208,9 +196,7 @@ func checkKeysUsable(t *testing.T, k *keyFixture, orders []*order) {
 			continue
 		}
 		keyPEM, err := o.key.PEM()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if _, err := k.signInTPM(t.Context(), keyPEM.Reveal(), make([]byte, 32)); err != nil {
 			t.Error(err)
 		}
@@ -221,9 +207,7 @@ func checkKeysUsable(t *testing.T, k *keyFixture, orders []*order) {
 func TestRenewalSurvivesTPMClearBeforeLogin(t *testing.T) {
 	k := newKeyFixture(t)
 	persistSRK(t, k.sim)
-	if _, err := k.obtainKeys(t, newOrders(issuer.ModeSealed), nil); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(k.obtainKeys(t, newOrders(issuer.ModeSealed), nil))(t)
 	device := k.tpm.Device
 	clearNext := false
 	k.tpm.Device = k.sim.Interpose(t, func([]byte) []byte {
@@ -236,9 +220,7 @@ func TestRenewalSurvivesTPMClearBeforeLogin(t *testing.T) {
 		return nil
 	})
 	orders := newOrders(issuer.ModeSealed)
-	if _, err := k.obtainKeys(t, orders, func() { clearNext = true }); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(k.obtainKeys(t, orders, func() { clearNext = true }))(t)
 	k.tpm.Device = device
 	checkKeysUsable(t, k, orders)
 }
@@ -246,12 +228,8 @@ func TestRenewalSurvivesTPMClearBeforeLogin(t *testing.T) {
 func TestUnsealErrorNamesChangedPCR(t *testing.T) {
 	k := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
-	if _, err := k.obtainKeys(t, orders, nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := k.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(k.obtainKeys(t, orders, nil))(t)
+	must.OK(t, k.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)))
 	if err := k.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrState) || !strings.Contains(err.Error(), "PCR [7] changed") {
 		t.Errorf("error is %v", err)
 	}
@@ -279,7 +257,7 @@ func TestKeyErrorsNameStepAndCertificate(t *testing.T) {
 		"no slot for a key": {issuer.ModeResident, failWithNoMemory("CreateLoaded"), StepTPM, "for-tpm", host.ErrBusy},
 		"no slot to seal":   {issuer.ModeSealed, failWithNoMemory("Create"), StepTPM, "for-sealed", host.ErrBusy},
 		"no slot to quote":  {issuer.ModeFile, failWithNoMemory("Quote"), StepTPM, "", host.ErrBusy},
-		"owner's password is another": {issuer.ModeResident, func(k *keyFixture, t *testing.T) {
+		"wrong owner password": {issuer.ModeResident, func(k *keyFixture, t *testing.T) {
 			t.Helper()
 			k.setOwnerPassword(t)
 			var err error
@@ -291,7 +269,7 @@ func TestKeyErrorsNameStepAndCertificate(t *testing.T) {
 			t.Helper()
 			k.config.Seal.Bank = "sha384"
 		}, StepTPM, "", nil},
-		"a mode that is none": {issuer.ModeAuto, func(*keyFixture, *testing.T) {}, StepKey, "for-auto", nil},
+		"invalid mode": {issuer.ModeAuto, func(*keyFixture, *testing.T) {}, StepKey, "for-auto", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := newKeyFixture(t)
@@ -307,9 +285,7 @@ func TestKeyErrorsNameStepAndCertificate(t *testing.T) {
 
 func (k *keyFixture) setOwnerPassword(t *testing.T) {
 	t.Helper()
-	if err := k.sim.SetAuth(tpm2.TPMRHOwner, "password"); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, k.sim.SetAuth(tpm2.TPMRHOwner, "password"))
 }
 
 // The owner hierarchy has a password that the agent does not know, and the TPM has no persistent
@@ -320,12 +296,8 @@ func TestKeysWorkWithoutOwnerPassword(t *testing.T) {
 			k := newKeyFixture(t)
 			k.setOwnerPassword(t)
 			orders := newOrders(mode)
-			if _, err := k.obtainKeys(t, orders, nil); err != nil {
-				t.Fatal(err)
-			}
-			if err := k.sim.Reboot(); err != nil {
-				t.Fatal(err)
-			}
+			must.Get(k.obtainKeys(t, orders, nil))(t)
+			must.OK(t, k.sim.Reboot())
 			checkKeysUsable(t, k, orders)
 			if _, err := k.obtainKeys(t, newOrders(mode), nil); err != nil {
 				t.Errorf("the next renewal: %v", err)
@@ -339,17 +311,13 @@ func TestKeysWorkWithoutOwnerPassword(t *testing.T) {
 func TestRenewalReplacesKeysAfterOwnerPasswordIsSet(t *testing.T) {
 	k := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
-	if _, err := k.obtainKeys(t, orders, nil); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(k.obtainKeys(t, orders, nil))(t)
 	k.setOwnerPassword(t)
 	if err := k.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrAuth) {
 		t.Errorf("error is %v", err)
 	}
 	orders = newOrders(issuer.ModeSealed)
-	if _, err := k.obtainKeys(t, orders, nil); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(k.obtainKeys(t, orders, nil))(t)
 	checkKeysUsable(t, k, orders)
 }
 
@@ -357,9 +325,7 @@ func TestRenewalReplacesKeysAfterOwnerPasswordIsSet(t *testing.T) {
 func TestUnsealFailsWithoutTPMRecord(t *testing.T) {
 	k := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
-	if _, err := k.obtainKeys(t, orders, nil); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(k.obtainKeys(t, orders, nil))(t)
 	k.tpm.StateDir = t.TempDir()
 	if err := k.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrNoRecord) {
 		t.Errorf("error is %v", err)
@@ -369,9 +335,7 @@ func TestUnsealFailsWithoutTPMRecord(t *testing.T) {
 func TestGenerateKeysStopsWhenContextIsCanceled(t *testing.T) {
 	k := newKeyFixture(t)
 	prover, err := host.Open(t.Context(), k.TPM())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := (&renewal{agent: k.Agent, prover: prover, orders: newOrders(issuer.ModeResident)}).generateKeys(ctx); !errors.Is(err, context.Canceled) {

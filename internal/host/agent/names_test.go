@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/issuer"
 )
@@ -61,9 +62,7 @@ func TestLiteralNames(t *testing.T) {
 		`"allowed_domains":["web.test"],"allow_ip_sans":true,"allowed_ip_sans_cidr":["x"]`:          "!is not one address",
 	} {
 		var role pkirole.Role
-		if err := json.Unmarshal([]byte(`{"allow_bare_domains":true,`+roleJSON+`}`), &role); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, json.Unmarshal([]byte(`{"allow_bare_domains":true,`+roleJSON+`}`), &role))
 		names, err := literalNames(&role)
 		if wantErr, wantFailure := strings.CutPrefix(want, "!"); wantFailure {
 			if err == nil || !strings.Contains(err.Error(), wantErr) || !strings.Contains(errhint.Of(err), "common_name") {
@@ -90,13 +89,9 @@ func TestLiteralNames(t *testing.T) {
 func nginxProfileCert(t *testing.T) *config.Certificate {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "agent.toml")
-	if err := os.WriteFile(path, []byte("[[certificate]]\nname = \"nginx\"\nprofile = \"nginx\"\nkey = \"file\"\n[certificate.service]\naction = \"none\"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(path, []byte("[[certificate]]\nname = \"nginx\"\nprofile = \"nginx\"\nkey = \"file\"\n[certificate.service]\naction = \"none\"\n"), 0o600))
 	c, err := config.Read(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return &c.Certificates[0]
 }
 
@@ -107,17 +102,13 @@ func TestCheckInCachesRoleNames(t *testing.T) {
 	p := newLoginFixture(t, s)
 	p.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
 	p.config.Certificates = []config.Certificate{*nginxProfileCert(t)}
-	if _, err := p.login(t, nil); err != nil { // the first login creates the TPM's keys
-		t.Fatal(err)
-	}
+	must.Get(p.login(t, nil))(t) // the first login creates the TPM's keys
 	before := s.countRequests("login")
 	if !p.LastLogin().IsZero() || p.State().Certificates[0].Wanted.CommonName != "" {
 		t.Errorf("read at %s: %+v", p.LastLogin(), p.State().Certificates[0].Wanted)
 	}
 	s.role = `{"allowed_domains":["localhost","web.test"],"allow_bare_domains":true}`
-	if err := p.CheckIn(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, p.CheckIn(t.Context()))
 	if got := p.State().Certificates[0].Wanted; got.CommonName != "web.test" || !slices.Equal(got.DNS, []string{"localhost"}) || time.Since(p.LastLogin()) > time.Minute {
 		t.Errorf("read at %s: %+v", p.LastLogin(), got)
 	}
@@ -146,13 +137,9 @@ func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 	p := newLoginFixture(t, s)
 	p.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
 	session, err := p.login(t, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	c := nginxProfileCert(t)
 	c.TTL.Duration = time.Hour
 	o := &order{cert: c, key: key}
@@ -174,11 +161,11 @@ func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	c := *nginxProfileCert(t)
-	c.ForUsage, c.TTL.Duration, a.log = config.Client, time.Hour, slog.New(slog.DiscardHandler)
+	c.ForUsage = config.Client
+	c.TTL.Duration = time.Hour
+	a.log = slog.New(slog.DiscardHandler)
 	a.config.Certificates = []config.Certificate{c}
-	if err := os.MkdirAll(filepath.Join(root, "etc/nginx"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.MkdirAll(filepath.Join(root, "etc/nginx"), 0o755))
 	a.mustRenewOffline(t) // the issued certificate contains only web.test
 	role := func(names ...string) {
 		a.updateStateOrWarn(func(m *stateFile) { setKey(&m.Names, c.Name, roleNames{DNS: names}) })
@@ -198,6 +185,6 @@ func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 func TestProbeFailureTakesPrecedenceOverMissingNames(t *testing.T) {
 	unnamed := step.Wrap(StepSign, "a", errNoNames)
 	if !Unnamed(unnamed) || Unnamed(errors.Join(step.Wrap(StepProbe, "b", errors.New("not served")), unnamed)) {
-		t.Error("taken for another")
+		t.Error("IsMissingNames misclassifies an error")
 	}
 }

@@ -32,6 +32,7 @@ import (
 	"funlab.casa/omen/internal/host/journald"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -91,7 +92,8 @@ func TestObserverReceivesRejectedAttempt(t *testing.T) {
 	p := newAgentWithLoginRules(t, "boot-policy")
 	var observer recordingObserver
 	var steps []Step
-	p.Observer, p.Progress = &observer, func(s Step) { steps = append(steps, s) }
+	p.Observer = &observer
+	p.Progress = func(s Step) { steps = append(steps, s) }
 	if _, err := p.Renew(t.Context(), nil); !Refused(err) {
 		t.Fatal(err)
 	}
@@ -112,19 +114,19 @@ func TestObserverReceivesRejectedAttempt(t *testing.T) {
 	canceledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := p.Renew(canceledCtx, nil); err == nil || len(observer.attempts) != 1 {
-		t.Errorf("what was stopped is counted: %v, %+v", err, observer.attempts)
+		t.Errorf("a canceled renewal was observed: %v, %+v", err, observer.attempts)
 	}
 }
 
 // The hint is stored on disk, so that omen-agent status can show it from another process.
 func TestStatusShowsHintOfLastFailure(t *testing.T) {
 	p := newAgentWithLoginRules(t, "boot-policy")
-	p.Hint = func(error) string { return "ask somebody" }
+	p.Hint = func(error) string { return "contact the operator" }
 	if _, err := p.Renew(t.Context(), nil); err == nil {
 		t.Fatal("not refused")
 	}
 	status, err := p.Status()
-	if err != nil || status.Failure == nil || status.Failure.Remedy != "ask somebody" || status.Failure.Rule != "boot-policy" {
+	if err != nil || status.Failure == nil || status.Failure.Remedy != "contact the operator" || status.Failure.Rule != "boot-policy" {
 		t.Errorf("%+v, %v", status.Failure, err)
 	}
 	if status.Clock == nil || status.Clock.Offset.Abs() > 10*time.Second {
@@ -166,31 +168,25 @@ func newAgentWithProbe(t *testing.T, address string) (*loginFixture, *recordingO
 	t.Helper()
 	p := newAgentWithLoginRules(t)
 	p.config.Certificates[0].Service.Probe = address
-	if err := os.MkdirAll(filepath.Join(p.installer.Root, "etc/web"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.MkdirAll(filepath.Join(p.installer.Root, "etc/web"), 0o755))
 	s := p.sets()[0]
 	items, err := p.newSignedRenewal(t).installItems(s)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	change, err := s.installer.Install(t.Context(), items)
 	if err == nil {
 		err = change.Close()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	observer, logOutput := new(recordingObserver), new(bytes.Buffer)
-	p.Observer, p.log = observer, slog.New(slog.NewTextHandler(logOutput, nil))
+	must.OK(t, err)
+	observer := new(recordingObserver)
+	logOutput := new(bytes.Buffer)
+	p.Observer = observer
+	p.log = slog.New(slog.NewTextHandler(logOutput, nil))
 	return p, observer, logOutput
 }
 
 func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections and closes them without a handshake
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	go func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
 			conn.Close()
@@ -207,11 +203,11 @@ func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 	p.now = clockAheadBy(settleTime)
 	for range 2 {
 		if state := mustReconcile(t, p.Agent); state.Soon {
-			t.Errorf("told, and looked at again soon: %+v", state)
+			t.Errorf("a recheck is still requested after the alarm: %+v", state)
 		}
 	}
 	if len(observer.states) != 4 {
-		t.Fatalf("%d states are told:\n%s", len(observer.states), logOutput)
+		t.Fatalf("%d states were observed:\n%s", len(observer.states), logOutput)
 	}
 	got := observer.states[2]
 	if diff := cmp.Diff(map[string]bool{"web": false}, got.Served); diff != "" {
@@ -227,7 +223,8 @@ func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 		t.Errorf("logged %d times:\n%s", n, logOutput)
 	}
 	next := *p.Agent // switch to a configuration without a probe
-	next.config, next.history = &config.Config{Certificates: slices.Clone(p.config.Certificates)}, history{}
+	next.config = &config.Config{Certificates: slices.Clone(p.config.Certificates)}
+	next.history = history{}
 	next.config.Certificates[0].Service.Probe = ""
 	next.InheritFrom(p.Agent)
 	mustReconcile(t, &next)
@@ -240,9 +237,7 @@ func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 // an alarm.
 func TestUnprobeableServiceRaisesAlarm(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer listener.Close()
 	p, observer, logOutput := newAgentWithProbe(t, listener.Addr().String())
 	p.config.Certificates[0].Service = config.Service{Action: "restart", Start: []string{"/bin/sleep", "60"}, Probe: listener.Addr().String()}
@@ -258,9 +253,7 @@ func TestUnprobeableServiceRaisesAlarm(t *testing.T) {
 func mustReconcile(t *testing.T, a *Agent) *State {
 	t.Helper()
 	state, err := a.Look(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return state
 }
 
@@ -279,7 +272,7 @@ func TestReconcileSucceedsWithoutTPM(t *testing.T) {
 	canceledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := p.Look(canceledCtx); err != nil || len(observer.states) != 1 {
-		t.Errorf("what was cut short is told: %v", err)
+		t.Errorf("a canceled pass was observed: %v", err)
 	}
 }
 
@@ -324,9 +317,7 @@ func TestWrongCertificateTriggersRenewalButClosedPortDoesNot(t *testing.T) {
 	wrongServer.StartTLS()
 	defer wrongServer.Close()
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	closed.Close()
 	for address, want := range map[string]Cause{wrongServer.Listener.Addr().String(): causeWrongCertificate, closed.Addr().String(): ""} {
 		p, _, _ := newAgentWithProbe(t, address)

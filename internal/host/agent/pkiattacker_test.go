@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // unrelatedMount is a PKI mount that the fleet does not use.
@@ -46,7 +47,7 @@ func newPKIAttacker(t *testing.T, f *fleettest.Fleet, root *x509.Certificate, si
 		policy += fmt.Sprintf(`path "%s/*" { capabilities = ["create", "read", "update", "patch", "delete", "list", "sudo"] }`+"\n", mount)
 	}
 	f.Write("sys/policies/acl/attacker", map[string]any{"policy": policy})
-	client := sure(api.NewClient(api.DefaultConfig()))(t)
+	client := must.Get(api.NewClient(api.DefaultConfig()))(t)
 	client.SetToken(f.Token("attacker"))
 	client.SetMaxRetries(0)
 	return &pkiAttacker{
@@ -112,7 +113,8 @@ func (a *pkiAttacker) crossSign() {
 			roots = append(roots, ca.Certificate())
 		}
 	}
-	root, signer := pickRandom(a, roots), pickRandom(a, a.signers())
+	root := pickRandom(a, roots)
+	signer := pickRandom(a, a.signers())
 	input := pickRandom(a, []string{pemOf(root), withCrossSerial(a.t, root)})
 	if signed := a.write(signer.Path()+"/sign-self-issued", map[string]any{"certificate": input}); signed != nil {
 		a.announce(root, parsePEM(a.t, signed["certificate"]), signer.Certificate())
@@ -199,7 +201,7 @@ func (a *pkiAttacker) refresh() {
 				added = append(added, &openbao.CA{Issuer: issuer, Mount: mount, ID: id, Chain: a.reader.Chain(mount, id)})
 			}
 		}
-		succeeds(a.t, a.reader.Err())
+		must.OK(a.t, a.reader.Err())
 		names := func(ca *openbao.CA) string { return fmt.Sprint(ca.Certificate().Subject, ca.Certificate().Issuer) }
 		slices.SortFunc(added, func(x, y *openbao.CA) int { return cmp.Compare(names(x), names(y)) })
 		a.issuers = append(a.issuers, added...)
@@ -230,7 +232,7 @@ func (a *pkiAttacker) log(verb, path string, err error) {
 		a.t.Logf("attacker: %s %s: refused: %q", verb, path, refused.Errors)
 		return
 	}
-	succeeds(a.t, err)
+	must.OK(a.t, err)
 	a.t.Logf("attacker: %s %s", verb, path)
 }
 

@@ -23,7 +23,9 @@ func TestPlanRenewal(t *testing.T) {
 	markForRetry := func(name string) { setKey(&h.needsRetry, name, true) }
 	setRoleNames := func(names roleNames) { setKey(&desired.names, "web", names) }
 	clockAhead := func(by time.Duration, lastSuccess time.Time) {
-		s.Clock, s.LastSuccess, web.RenewAt = &Clock{Offset: -by}, lastSuccess, now.Add(-hour)
+		s.Clock = &Clock{Offset: -by}
+		s.LastSuccess = lastSuccess
+		web.RenewAt = now.Add(-hour)
 	}
 	type want struct {
 		dueIn     time.Duration
@@ -47,50 +49,53 @@ func TestPlanRenewal(t *testing.T) {
 		"the server asks later":   {func() { h.renewBy = now.Add(20 * hour) }, regular},
 		"the record does not ask": {func() { s.RenewBy, s.Failure = now, &Failure{} }, regular},
 
-		"another configuration": {func() { desired.configFingerprint = "new" }, want{0, causeConfigChanged, causeConfigChanged}},
-		"of one certificate":    {func() { h.applied["web"] = appliedConfig{} }, want{0, causeConfigChanged, ""}},
-		"another TPM":           {func() { desired.akName = "new" }, want{0, causeTPMChanged, causeTPMChanged}},
-		"another TPM still":     {func() { h.applied["web"] = appliedConfig{Configuration: "c", AK: "old"}; markRenewed(causeTPMChanged) }, want{hour * 3 / 4, causeTPMChanged, ""}},
-		"the TPM is silent":     {func() { desired.akName = "" }, regular},
-		"no TPM on record":      {func() { h.applied["web"] = appliedConfig{Configuration: "c"} }, regular},
+		"another configuration":       {func() { desired.configFingerprint = "new" }, want{0, causeConfigChanged, causeConfigChanged}},
+		"one certificate is outdated": {func() { h.applied["web"] = appliedConfig{} }, want{0, causeConfigChanged, ""}},
+		"another TPM":                 {func() { desired.akName = "new" }, want{0, causeTPMChanged, causeTPMChanged}},
+		"another TPM still":           {func() { h.applied["web"] = appliedConfig{Configuration: "c", AK: "old"}; markRenewed(causeTPMChanged) }, want{hour * 3 / 4, causeTPMChanged, ""}},
+		"the TPM is unavailable":      {func() { desired.akName = "" }, regular},
+		"no TPM on record":            {func() { h.applied["web"] = appliedConfig{Configuration: "c"} }, regular},
 
 		"damaged":              {func() { web.damaged = true }, want{0, causeDamaged, ""}},
 		"other CAs":            {func() { web.trustChanged = true }, want{0, causeTrustChanged, ""}},
 		"a stale service":      {func() { web.serviceStale = true }, want{0, causeStaleService, ""}},
-		"a stranger":           {func() { web.wrongCertServed = true }, want{0, causeWrongCertificate, ""}},
+		"wrong certificate":    {func() { web.wrongCertServed = true }, want{0, causeWrongCertificate, ""}},
 		"one more name":        {func() { setRoleNames(roleNames{DNS: []string{"a.test", "c.test"}}) }, want{0, causeNewNames, ""}},
 		"one more address":     {func() { setRoleNames(roleNames{IP: []netip.Addr{netip.IPv6Loopback()}}) }, want{0, causeNewNames, ""}},
 		"one name less":        {func() { setRoleNames(roleNames{DNS: []string{"a.test"}}) }, regular},
 		"a role without names": {func() { setRoleNames(roleNames{DNS: []string{"c.test"}, Missing: "denied"}) }, regular},
 
-		"a stranger, just now":  {func() { web.wrongCertServed = true; setKey(&h.unservedSince, "web", now) }, want{settleTime, causeWrongCertificate, ""}},
-		"damaged again":         {func() { web.damaged = true; markRenewed(causeDamaged) }, want{hour * 3 / 4, causeDamaged, ""}},
-		"other CAs still":       {func() { web.trustChanged = true; markRenewed(causeTrustChanged) }, want{hour * 3 / 4, causeTrustChanged, ""}},
-		"stale still":           {func() { web.serviceStale = true; markRenewed(causeStaleService) }, want{hour * 3 / 4, causeStaleService, ""}},
-		"a stranger still":      {func() { web.wrongCertServed = true; markRenewed(causeWrongCertificate) }, want{hour * 3 / 4, causeWrongCertificate, ""}},
-		"more names still":      {func() { setRoleNames(roleNames{DNS: []string{"c.test"}}); markRenewed(causeNewNames) }, want{hour * 3 / 4, causeNewNames, ""}},
-		"another cause since":   {func() { web.damaged = true; markRenewed(causeWrongCertificate) }, want{0, causeDamaged, ""}},
-		"a cooldown":            {func() { web.damaged, s.HeldUntil = true, now.Add(hour) }, want{hour, causeDamaged, ""}},
-		"a reload command":      {func() { web.damaged, web.reloading = true, true }, want{reloadRecheckInterval, causeDamaged, ""}},
-		"which delays no other": {func() { desired.configFingerprint, web.reloading = "new", true }, want{0, "", causeConfigChanged}},
+		"wrong certificate, just now":  {func() { web.wrongCertServed = true; setKey(&h.unservedSince, "web", now) }, want{settleTime, causeWrongCertificate, ""}},
+		"damaged again":                {func() { web.damaged = true; markRenewed(causeDamaged) }, want{hour * 3 / 4, causeDamaged, ""}},
+		"other CAs still":              {func() { web.trustChanged = true; markRenewed(causeTrustChanged) }, want{hour * 3 / 4, causeTrustChanged, ""}},
+		"stale still":                  {func() { web.serviceStale = true; markRenewed(causeStaleService) }, want{hour * 3 / 4, causeStaleService, ""}},
+		"wrong certificate still":      {func() { web.wrongCertServed = true; markRenewed(causeWrongCertificate) }, want{hour * 3 / 4, causeWrongCertificate, ""}},
+		"more names still":             {func() { setRoleNames(roleNames{DNS: []string{"c.test"}}); markRenewed(causeNewNames) }, want{hour * 3 / 4, causeNewNames, ""}},
+		"another cause since":          {func() { web.damaged = true; markRenewed(causeWrongCertificate) }, want{0, causeDamaged, ""}},
+		"a cooldown":                   {func() { web.damaged, s.HeldUntil = true, now.Add(hour) }, want{hour, causeDamaged, ""}},
+		"a reload command":             {func() { web.damaged, web.reloading = true, true }, want{reloadRecheckInterval, causeDamaged, ""}},
+		"a reload delays no other set": {func() { desired.configFingerprint, web.reloading = "new", true }, want{0, "", causeConfigChanged}},
 
-		"damaged and due":           {func() { web.damaged, web.RenewAt = true, now }, want{0, causeDamaged, ""}},
-		"damaged, the other is due": {func() { web.damaged, s.Certificates[1].RenewAt = true, now }, want{0, causeDamaged, causeSchedule}},
-		"a retry is alone":          {func() { web.RenewAt = now; markForRetry("web") }, want{0, causeSchedule, ""}},
-		"also for the server":       {func() { h.renewBy = now; markForRetry("web") }, want{0, causeServerRequest, ""}},
-		"a retry comes along":       {func() { web.damaged = true; markForRetry("mail") }, want{0, causeDamaged, causeSharedLogin}},
-		"and hides nothing":         {func() { web.interrupted = true; markForRetry("mail") }, want{0, causeInterrupted, causeSharedLogin}},
-		"a retry of a removed one":  {func() { h.renewBy = now; markForRetry("gone") }, want{0, causeServerRequest, causeServerRequest}},
+		"damaged and due":                   {func() { web.damaged, web.RenewAt = true, now }, want{0, causeDamaged, ""}},
+		"damaged, the other is due":         {func() { web.damaged, s.Certificates[1].RenewAt = true, now }, want{0, causeDamaged, causeSchedule}},
+		"a retry renews no other set":       {func() { web.RenewAt = now; markForRetry("web") }, want{0, causeSchedule, ""}},
+		"a retry for the server's deadline": {func() { h.renewBy = now; markForRetry("web") }, want{0, causeServerRequest, ""}},
+		"a retry comes along":               {func() { web.damaged = true; markForRetry("mail") }, want{0, causeDamaged, causeSharedLogin}},
+		"a retry hides no other cause":      {func() { web.interrupted = true; markForRetry("mail") }, want{0, causeInterrupted, causeSharedLogin}},
+		"a retry of a removed one":          {func() { h.renewBy = now; markForRetry("gone") }, want{0, causeServerRequest, causeServerRequest}},
 	} {
-		desired, s = desiredState{configFingerprint: "c", akName: "ak"}, &State{Status: new(Status)}
+		desired = desiredState{configFingerprint: "c", akName: "ak"}
+		s = &State{Status: new(Status)}
 		for i, name := range []string{"web", "mail"} {
 			s.Certificates = append(s.Certificates, Certificate{Certificate: install.Certificate{Name: name},
 				RenewAt: now.Add(time.Duration(10+i) * hour), Leaf: &install.Inspected{DNSNames: []string{"a.test", "b.test"}}})
 			setKey(&s.history.applied, name, appliedConfig{Configuration: "c", AK: "ak"})
 		}
-		web, h = &s.Certificates[0], &s.history
+		web = &s.Certificates[0]
+		h = &s.history
 		tc.mutate()
-		next, first := planRenewal(desired, s, now), map[string]Cause{}
+		next := planRenewal(desired, s, now)
+		first := map[string]Cause{}
 		for _, r := range slices.Backward(next.Reasons) {
 			first[r.Certificate] = r.Cause
 		}

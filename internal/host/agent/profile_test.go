@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -22,7 +23,7 @@ import (
 func draftConfig(t *testing.T, agentFile, profile, extraTOML string) *config.Config {
 	t.Helper()
 	c, err := config.Draft(agentFile, fmt.Appendf(nil, "[[certificate]]\nname = %[1]q\nprofile = %[1]q\n%s", profile, extraTOML))
-	succeeds(t, err)
+	must.OK(t, err)
 	return c
 }
 
@@ -36,7 +37,7 @@ func TestBuiltInProfilesKeepTheirFingerprint(t *testing.T) {
 	dir := t.TempDir()
 	for _, file := range files {
 		text, err := os.ReadFile(file)
-		succeeds(t, err)
+		must.OK(t, err)
 		writeFileAndDirs(t, filepath.Join(dir, config.ProgramsFolder, filepath.Base(file)), string(text))
 		profile := strings.TrimSuffix(filepath.Base(file), ".toml")
 		for _, extraTOML := range []string{
@@ -64,7 +65,7 @@ func TestAgentIsSupersededWhenProfileUnitIsRenamed(t *testing.T) {
 		if a.Superseded() {
 			t.Errorf("%q: superseded before the cluster was renamed", extraTOML)
 		}
-		succeeds(t, os.Rename(filepath.Join(dir, "clusters/old"), filepath.Join(dir, "clusters/new")))
+		must.OK(t, os.Rename(filepath.Join(dir, "clusters/old"), filepath.Join(dir, "clusters/new")))
 		if got := a.Superseded(); got != want {
 			t.Errorf("%q: superseded is %t after the cluster was renamed", extraTOML, got)
 		}

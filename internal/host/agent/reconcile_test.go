@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -46,14 +47,16 @@ func TestDaemonDoesNotUndoManualRenewalWithNewerConfig(t *testing.T) {
 	running, _ := newAgentWithInstalledSets(t)
 	manual := restartedAgent(running, "b")
 	running.Newest = func() (*config.Config, error) { return manual.config, nil }
-	if wantDue(t, running, ""); running.Superseded() {
+	wantDue(t, running, "")
+	if running.Superseded() {
 		t.Error("superseded before any renewal")
 	}
 	reloaded := restartedAgent(running, "b")
 	wantDue(t, reloaded, causeConfigChanged, "tenant", "web", "other")
 	for _, only := range [][]string{{"web"}, nil} {
 		manual.mustRenewOffline(t, only...)
-		if wantDue(t, running, ""); !running.Superseded() {
+		wantDue(t, running, "")
+		if !running.Superseded() {
 			t.Errorf("not superseded by a renewal of %v", only)
 		}
 	}
@@ -68,13 +71,14 @@ func TestDaemonDoesNotUndoManualRenewalWithNewerConfig(t *testing.T) {
 func TestConfigChangeRetriesOnlyFailedSet(t *testing.T) {
 	old, root := newAgentWithThreeSets(t)
 	mustReconcile(t, old)
-	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a folder where the certificate shall be")
+	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a directory in place of the certificate")
 	a := restartedAgent(old, "b")
 	if err := a.renewOffline(t); err == nil {
 		t.Fatal("web is installed")
 	}
 	wantDue(t, a, causeConfigChanged, "web")
-	same, reverted := restartedAgent(a, "b"), restartedAgent(a, "")
+	same := restartedAgent(a, "b")
+	reverted := restartedAgent(a, "")
 	same.InheritFrom(a)
 	wantDue(t, same, causeConfigChanged, "web")
 	reverted.InheritFrom(a)
@@ -105,7 +109,8 @@ func TestReplacedTPMMakesCertificatesDue(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	a.tpm.Device, a.tpm.EventLog = tpms[0].Device(), host.NoEventLog
+	a.tpm.Device = tpms[0].Device()
+	a.tpm.EventLog = host.NoEventLog
 	logIn()
 	writePrivateFile(t, filepath.Join(a.tpm.StateDir, "applied.json"), `{"configuration":"`+fingerprint(a.config)+`"}`)
 	wantDue(t, a, "")
@@ -125,11 +130,9 @@ func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
 		a, root := newAgentWithInstalledSets(t)
 		observer := new(recordingObserver)
 		a.Observer = observer
-		if err := os.RemoveAll(filepath.Join(root, dir)); err != nil {
-			t.Fatal(err)
-		}
-		writeFileAndDirs(t, filepath.Join(root, dir+".moved"), "not a folder")
-		succeeds(t, os.Symlink(filepath.Base(dir)+".moved", filepath.Join(root, dir))) // use a symlink, because the agent would move a regular file aside
+		must.OK(t, os.RemoveAll(filepath.Join(root, dir)))
+		writeFileAndDirs(t, filepath.Join(root, dir+".moved"), "not a directory")
+		must.OK(t, os.Symlink(filepath.Base(dir)+".moved", filepath.Join(root, dir))) // use a symlink, because the agent would move a regular file aside
 		if err := a.renewOffline(t); err == nil {
 			t.Fatalf("%s: web is installed", dir)
 		}
@@ -141,7 +144,8 @@ func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
 			t.Errorf("%s: %+v, %+v", dir, s.Next, s.Alarms)
 		}
 		a.now = clockAheadBy(time.Hour)
-		if s, _ = a.Look(t.Context()); !includesCertificate(s.Next.Reasons, "other") {
+		s, _ = a.Look(t.Context())
+		if !includesCertificate(s.Next.Reasons, "other") {
 			t.Errorf("%s: the others never become due: %+v", dir, s.Next)
 		}
 	}
@@ -150,9 +154,7 @@ func TestUnreadableSetDoesNotAffectOtherSets(t *testing.T) {
 // The next regular renewal recreates the directory, and clears the alarm.
 func TestMissingDirectoryRaisesAlarmWithoutRenewal(t *testing.T) {
 	a, root := newAgentWithInstalledSets(t)
-	if err := os.RemoveAll(filepath.Join(root, "etc/web")); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.RemoveAll(filepath.Join(root, "etc/web")))
 	isMissingAlarm := func(a Alarm) bool { return a.Kind == AlarmMissing && a.Certificate == "web" }
 	if s, err := a.Look(t.Context()); err != nil || !slices.ContainsFunc(s.Alarms, isMissingAlarm) || !s.Next.At.After(a.now()) {
 		t.Errorf("%+v, %+v, %v", s.Alarms, s.Next, err)

@@ -13,6 +13,8 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // blockingReloadScript records each start, and blocks until the test creates the .go-on file. It
@@ -31,9 +33,7 @@ func newAgentWithSlowReload(t *testing.T) (a *Agent, script string) {
 	a, _ = newAgentWithThreeSets(t)
 	script = filepath.Join(t.TempDir(), "restart-stack")
 	writeFileAndDirs(t, script, blockingReloadScript)
-	if err := os.Chmod(script, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(script, 0o755))
 	a.config.Certificates[1].Service = config.Service{Action: config.Reload, Reload: []string{script}}
 	a.installer.Outage = time.Second // shortened from 30 seconds
 	a.Lasting = true
@@ -43,9 +43,7 @@ func newAgentWithSlowReload(t *testing.T) (a *Agent, script string) {
 				t.Fatal("the installation does not end")
 			}
 			writeFileAndDirs(t, script+".go-on", "")
-			if err := a.sets()[1].installer.AwaitReload(context.Background(), a.sets()[1].items); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, a.sets()[1].installer.AwaitReload(context.Background(), a.sets()[1].items))
 			a.finishReload(context.Background(), a.sets()[1])
 		}
 	})
@@ -56,9 +54,7 @@ func newAgentWithSlowReload(t *testing.T) (a *Agent, script string) {
 // exits.
 func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
-	if err := a.renewOffline(t); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, a.renewOffline(t))
 	status, err := a.Status()
 	if err != nil || len(status.Reloading) != 1 || status.Reloading[0].Certificate != "web" || status.Reloading[0].Command != script || status.Reloading[0].Ended || status.Unproven || !status.NextRenewal.After(a.now()) {
 		t.Fatalf("%+v, %v", status, err)
@@ -73,16 +69,16 @@ func TestSlowReloadDoesNotBlockOtherSets(t *testing.T) {
 		t.Errorf("meanwhile: %v", err)
 	}
 	if !mustReconcile(t, a).Soon {
-		t.Error("it still runs, and is not looked at again")
+		t.Error("no recheck is requested while the command runs")
 	}
 	writeFileAndDirs(t, script+".go-on", "")
 	web := a.sets()[1]
 	err = web.installer.AwaitReload(t.Context(), web.items)
 	if status, statusErr := a.Status(); statusErr != nil || len(status.Reloading) != 1 || !status.Reloading[0].Ended {
-		t.Errorf("before the next look: %+v, %v", status, statusErr)
+		t.Errorf("before the next pass: %+v, %v", status, statusErr)
 	}
 	if err != nil || mustReconcile(t, a).Soon {
-		t.Errorf("it has ended, and has not: %v", err)
+		t.Errorf("a recheck is still requested after the command has exited: %v", err)
 	}
 	if status, err = a.Status(); err != nil || len(status.Reloading) > 0 || status.Unproven || status.Generations["web"] != 1 {
 		t.Errorf("%+v, %v", status, err)
@@ -95,24 +91,16 @@ func TestLateReloadFailureRollsBack(t *testing.T) {
 	a, script := newAgentWithSlowReload(t)
 	writeFileAndDirs(t, script+".go-on", "")
 	a.Lasting = false
-	if err := a.renewOffline(t); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, a.renewOffline(t))
 	a.Lasting = true
 	writeFileAndDirs(t, script+".fails", "")
-	if err := a.renewOffline(t, "web"); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, a.renewOffline(t, "web"))
 	web := a.sets()[1]
 	for range 2 { // once for the failing reload, and once for the rollback
 		writeFileAndDirs(t, script+".go-on", "")
-		if err := web.installer.AwaitReload(t.Context(), web.items); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, web.installer.AwaitReload(t.Context(), web.items))
 		mustReconcile(t, a)
-		if err := os.RemoveAll(script + ".fails"); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.RemoveAll(script+".fails"))
 	}
 	status, err := a.Status()
 	if err != nil || len(status.Reloading) > 0 || status.Generations["web"] != 1 || status.Failure == nil || status.Failure.Step != StepReload || status.HeldUntil.IsZero() {
@@ -132,16 +120,18 @@ func TestRenewWaitsForRunningReloadCommand(t *testing.T) {
 	r := a.newSignedRenewal(t)
 	done := make(chan error, 1)
 	go func() { _, err := r.deploy(ctx); done <- err }()
-	for { // wait for the script itself, because the install journal lists the command before it starts
-		if _, err := os.Stat(script + ".starts"); err == nil {
-			break
+	// Wait for the script itself, because the install journal lists the command before it starts.
+	wait.For(t, 5*time.Minute, "the reload command to start", func() bool {
+		if fileExists(script + ".starts") {
+			return true
 		}
 		select {
 		case err := <-done:
 			t.Fatalf("the command did not start: %v", err)
-		case <-time.After(10 * time.Millisecond):
+		default:
 		}
-	}
+		return false
+	})
 	cancel()
 	if err := <-done; err == nil || a.sets()[1].installer.Reloading() == nil {
 		t.Errorf("interrupted: %v", err)

@@ -20,6 +20,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // newAgentWithTenant returns an agent in a temporary root directory, with a Keylime tenant
@@ -30,9 +31,7 @@ func newAgentWithTenant(t *testing.T) (a *Agent, root string) {
 		t.Fatal("this test needs root: sudo make test")
 	}
 	root, err := os.MkdirTemp("/dev/shm", "omen-agent-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(root) })
 	for name, text := range map[string]string{
 		"etc/passwd": "root:x:0:0:root:/root:/bin/sh\n", "etc/group": "root:x:0:\n",
@@ -40,9 +39,7 @@ func newAgentWithTenant(t *testing.T) (a *Agent, root string) {
 	} {
 		writeFileAndDirs(t, filepath.Join(root, name), text)
 	}
-	if err := os.MkdirAll(filepath.Join(root, "var/lib"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.MkdirAll(filepath.Join(root, "var/lib"), 0o755))
 	a = newTestAgent(&config.Config{Certificates: []config.Certificate{{Name: "tenant", Profile: "keylime-tenant"}}},
 		&install.Installer{Root: root}, filepath.Join(root, "state"))
 	installTenant(t, a)
@@ -53,16 +50,16 @@ func newAgentWithTenant(t *testing.T) (a *Agent, root string) {
 // the configuration names.
 func newTestAgent(c *config.Config, i *install.Installer, state string) *Agent {
 	a, _ := Examine(new(config.Config), "", slog.New(slog.DiscardHandler))
-	a.config, a.installer, a.tpm = c, i, tpmDevice{Device: "unix:" + filepath.Join(state, "no-tpm"), StateDir: state}
+	a.config = c
+	a.installer = i
+	a.tpm = tpmDevice{Device: "unix:" + filepath.Join(state, "no-tpm"), StateDir: state}
 	return a
 }
 
 func writeFileAndDirs(t *testing.T, path, text string) {
 	t.Helper()
-	err := os.MkdirAll(filepath.Dir(path), 0o755)
-	if err = errors.Join(err, os.WriteFile(path, []byte(text), 0o644)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	must.OK(t, os.WriteFile(path, []byte(text), 0o644))
 }
 
 // installTenant installs a newly issued tenant certificate.
@@ -70,34 +67,29 @@ func installTenant(t *testing.T, a *Agent) {
 	t.Helper()
 	chain, key, root := issueClient(t)
 	change, err := a.installer.Install(t.Context(), []install.Item{{Name: "tenant", Profile: "keylime-tenant", Chain: chain, Key: key, CA: root}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(change.Reload(t.Context()), change.Probe(t.Context()), change.Close()); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
+	must.OK(t, change.Reload(t.Context()))
+	must.OK(t, change.Probe(t.Context()))
+	must.OK(t, change.Close())
 }
 
 // issueClient creates a root CA, and a client certificate that the root has signed. All results are
 // PEM-encoded.
 func issueClient(t *testing.T) (chain, key, root []byte) {
 	t.Helper()
-	rootKey, err1 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	leafKey, err2 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	rootKey := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
+	leafKey := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: "book"}, NotBefore: time.Now().Add(-time.Hour),
 		NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
-	rootDER, err3 := x509.CreateCertificate(rand.Reader, template, template, rootKey.Public(), rootKey)
+	rootDER := must.Get(x509.CreateCertificate(rand.Reader, template, template, rootKey.Public(), rootKey))(t)
 	leaf := &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: "tenant"}, NotBefore: template.NotBefore, NotAfter: template.NotAfter,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
-	leafDER, err4 := x509.CreateCertificate(rand.Reader, leaf, template, leafKey.Public(), rootKey)
-	keyDER, err5 := x509.MarshalPKCS8PrivateKey(leafKey)
-	if err := errors.Join(err1, err2, err3, err4, err5); err != nil {
-		t.Fatal(err)
-	}
+	leafDER := must.Get(x509.CreateCertificate(rand.Reader, leaf, template, leafKey.Public(), rootKey))(t)
+	keyDER := must.Get(x509.MarshalPKCS8PrivateKey(leafKey))(t)
 	text := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
 	return text("CERTIFICATE", leafDER), text("PRIVATE KEY", keyDER), text("CERTIFICATE", rootDER)
 }
@@ -105,17 +97,15 @@ func issueClient(t *testing.T) (chain, key, root []byte) {
 func TestModifiedCertificateFileIsRenewed(t *testing.T) {
 	a, root := newAgentWithTenant(t)
 	if len(a.repairFiles(a.sets()[0])) > 0 {
-		t.Fatal("nothing was changed")
+		t.Fatal("unmodified files count as damaged")
 	}
 	path := filepath.Join(root, "var/lib/omen-agent/keylime/current/tenant.crt")
-	if err := os.Chmod(path, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(path, 0o600))
 	if len(a.repairFiles(a.sets()[0])) > 0 {
-		t.Error("a mode alone is a renewal")
+		t.Error("a changed mode causes a renewal")
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode() != 0o644 {
-		t.Errorf("not mended: %v, %v", info, err)
+		t.Errorf("the mode was not repaired: %v, %v", info, err)
 	}
 	writeFileAndDirs(t, path, "x")
 	if status, err := a.installer.Current(); err != nil || len(status.Damage) != 1 {
@@ -160,9 +150,7 @@ func TestRollbackAndUninstall(t *testing.T) {
 func tenantSerial(t *testing.T, a *Agent) string {
 	t.Helper()
 	current, err := a.installer.Current()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	i := slices.IndexFunc(current.Certificates, func(c install.Certificate) bool { return c.Name == "tenant" })
 	return current.Certificates[i].Serial
 }

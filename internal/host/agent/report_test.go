@@ -16,7 +16,8 @@ func TestReportIsSentOnlyWhenChanged(t *testing.T) {
 	s := newFakeBao(t)
 	s.role = `{"allowed_domains":["web.test"],"allow_bare_domains":true}`
 	p := newLoginFixture(t, s)
-	p.installer, p.Version = &install.Installer{Root: t.TempDir(), StateDir: "/state"}, "v0.3.0"
+	p.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
+	p.Version = "v0.3.0"
 	p.config.Certificates = []config.Certificate{*nginxProfileCert(t)}
 	checkIn := func(name string, wantChanged bool, wantRequests, wantWarnings int) {
 		t.Helper()

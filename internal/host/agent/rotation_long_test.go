@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
 
@@ -31,7 +32,7 @@ type operator struct {
 
 func (o operator) write(path string, data fields) fields {
 	o.t.Helper()
-	if response := sure(o.api.Write(path, data))(o.t); response != nil {
+	if response := must.Get(o.api.Write(path, data))(o.t); response != nil {
 		return response.Data
 	}
 	return nil
@@ -42,7 +43,7 @@ func (o operator) createRoot(mount, action, name string, extra fields) (*x509.Ce
 	data := fields{"common_name": name, "issuer_name": name, "key_type": "ec", "ttl": "100h", "exclude_cn_from_sans": true, "permitted_dns_domains": "example.test"}
 	maps.Copy(data, extra)
 	text := o.write(mount+"/root/"+action+"/internal", data)["certificate"].(string)
-	return sure(keypair.ParseCertificates([]byte(text)))(o.t)[0], text
+	return must.Get(keypair.ParseCertificates([]byte(text)))(o.t)[0], text
 }
 
 // importCertificate imports a certificate into a mount, and returns its issuer ID.
@@ -65,9 +66,9 @@ func (o operator) crossSign(mount, old, text string) any {
 // The test rotates a root with an intermediate and a root that issues directly, using the chains
 // that a real OpenBao builds.
 func TestHostFollowsCARotationInOpenBao(t *testing.T) {
-	servers := sure(baotest.Start(t.Context(), baotest.Config{Nodes: 1}))(t)
-	t.Cleanup(func() { succeeds(t, servers.Close()) })
-	o := operator{t, sure(servers.Nodes[0].Admin())(t).Logical()}
+	servers := must.Get(baotest.Start(t.Context(), baotest.Config{Nodes: 1}))(t)
+	t.Cleanup(func() { must.OK(t, servers.Close()) })
+	o := operator{t, must.Get(servers.Nodes[0].Admin())(t).Logical()}
 	for _, mount := range []string{"pki_root", "pki_int", "pki_clients"} {
 		o.write("sys/mounts/"+mount, fields{"type": "pki"})
 		o.write(mount+"/roles/web", fields{"allow_any_name": true, "server_flag": false, "key_type": "ec"})
@@ -75,16 +76,17 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	noIntermediates := fields{"max_path_length": 0}
 	r1, r1Text := o.createRoot("pki_root", "generate", "R1", nil)
 	c1, _ := o.createRoot("pki_clients", "generate", "C1", noIntermediates)
-	i1, oldRoot := o.createIntermediate("I1", "R1"), o.importCertificate("pki_int", r1Text)
+	i1 := o.createIntermediate("I1", "R1")
+	oldRoot := o.importCertificate("pki_int", r1Text)
 	o.write("pki_int/config/issuers", fields{"default": i1})
 
 	h := newTrustFixture(t, r1, c1)
-	h.bao = sure(bao.New(bao.Config{Addresses: servers.Addresses(), CAFile: servers.CAFile, AuthPath: "auth/tpm"}))(t)
+	h.bao = must.Get(bao.New(bao.Config{Addresses: servers.Addresses(), CAFile: servers.CAFile, AuthPath: "auth/tpm"}))(t)
 	if _, err := h.bao.CAChain(t.Context(), "pki_absent"); !bao.NoMount(err) {
 		t.Errorf("a mount that is not there: %v", err)
 	}
 	h.sign = func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply {
-		data := o.write(c.Path+"/sign/web", fields{"csr": string(sure(key.CSR(request))(t)), "ttl": "1h"})
+		data := o.write(c.Path+"/sign/web", fields{"csr": string(must.Get(key.CSR(request))(t)), "ttl": "1h"})
 		reply := issuer.Reply{Certificate: data["certificate"].(string), IssuingCA: data["issuing_ca"].(string)}
 		for _, text := range data["ca_chain"].([]any) {
 			reply.CAChain = append(reply.CAChain, text.(string))
@@ -93,7 +95,7 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	}
 	checkInAndRenew := func(changed bool, before []*x509.Certificate, after ...*x509.Certificate) {
 		t.Helper()
-		succeeds(t, h.trustTracker().Poll(t.Context()))
+		must.OK(t, h.trustTracker().Poll(t.Context()))
 		h.wantTrust(changed, before...)
 		h.renew()
 		h.wantTrust(false, after...)
@@ -102,13 +104,16 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 
 	r2, r2Text := o.createRoot("pki_root", "rotate", "R2", fields{"ttl": "200h"})
 	c2, c2Text := o.createRoot("pki_clients", "rotate", "C2", noIntermediates)
-	cross, clientsCross := o.importCertificate("pki_int", o.crossSign("pki_root", "R1", r2Text)), o.importCertificate("pki_clients", o.crossSign("pki_clients", "C1", c2Text))
-	newRoot, i2 := o.importCertificate("pki_int", r2Text), o.createIntermediate("I2", "R2")
-	first, both := []*x509.Certificate{r1, c1}, []*x509.Certificate{r1, c1, r2, c2}
+	cross := o.importCertificate("pki_int", o.crossSign("pki_root", "R1", r2Text))
+	clientsCross := o.importCertificate("pki_clients", o.crossSign("pki_clients", "C1", c2Text))
+	newRoot := o.importCertificate("pki_int", r2Text)
+	i2 := o.createIntermediate("I2", "R2")
+	first := []*x509.Certificate{r1, c1}
+	both := []*x509.Certificate{r1, c1, r2, c2}
 	checkInAndRenew(false, first, first...)
 
-	sure(o.api.JSONMergePatch(t.Context(), "pki_int/issuer/"+i1, fields{"manual_chain": []string{i1, i2, newRoot, cross}}))(t)
-	sure(o.api.JSONMergePatch(t.Context(), "pki_clients/issuer/C1", fields{"manual_chain": []string{"C1", "C2", clientsCross}}))(t)
+	must.Get(o.api.JSONMergePatch(t.Context(), "pki_int/issuer/"+i1, fields{"manual_chain": []string{i1, i2, newRoot, cross}}))(t)
+	must.Get(o.api.JSONMergePatch(t.Context(), "pki_clients/issuer/C1", fields{"manual_chain": []string{"C1", "C2", clientsCross}}))(t)
 	checkInAndRenew(true, first, both...)
 	h.wantCertificates("omen-agent/servers.pem", "R1 R2 I2")
 	h.wantCertificates("../var/lib/omen-agent/keylime/current/clients-ca.crt", "C1 C2")
@@ -122,7 +127,7 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	h.verifyWithOpenSSL(r2)
 
 	for _, path := range []string{"pki_int/issuer/" + i1, "pki_int/issuer/" + cross, "pki_int/issuer/" + oldRoot, "pki_clients/issuer/C1", "pki_clients/issuer/" + clientsCross} {
-		sure(o.api.Delete(path))(t)
+		must.Get(o.api.Delete(path))(t)
 	}
 	checkInAndRenew(true, both, r2, c2)
 	h.wantCertificates("web/omen/web.crt", "web.example.test I2")

@@ -21,25 +21,9 @@ import (
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
-
-func sure[T any](value T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return value
-	}
-}
-
-func succeeds(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // A trustFixture is an agent with the certificate "web" from pki_int, and a Keylime tenant
 // certificate from pki_clients.
@@ -57,8 +41,10 @@ func newTrustFixture(t *testing.T, root, clients *x509.Certificate) *trustFixtur
 	c.Certificates = c.Certificates[:2]
 	c.PKI = config.PKI{Path: "pki_int", Anchor: h.pinCAs("root.pem", root)}
 	c.Keylime = config.Keylime{ClientCA: h.pinCAs("clients.pem", clients), ServerCA: h.pinCAs("servers.pem", root), ClientPath: "pki_absent"}
-	c.Certificates[0].Path, c.Certificates[0].Anchor = "pki_clients", c.Keylime.ClientCA
-	c.Certificates[1].Path, c.Certificates[1].Anchor = c.PKI.Path, c.PKI.Anchor
+	c.Certificates[0].Path = "pki_clients"
+	c.Certificates[0].Anchor = c.Keylime.ClientCA
+	c.Certificates[1].Path = c.PKI.Path
+	c.Certificates[1].Anchor = c.PKI.Anchor
 	return h
 }
 
@@ -72,16 +58,16 @@ func (h *trustFixture) pinCAs(name string, cas ...*x509.Certificate) string {
 func (h *trustFixture) renew(only ...string) {
 	t := h.t
 	t.Helper()
-	succeeds(t, h.loadTrust())
+	must.OK(t, h.loadTrust())
 	r := h.newSignedRenewal(t, only...)
 	var results []*signingResult
 	for _, o := range r.orders {
 		request := issuer.Request{Name: o.cert.Name, CommonName: "web.example.test", Usage: issuer.ClientAuth, TTL: time.Hour}
 		results = append(results, &signingResult{o, request, h.sign(o.cert, o.key, request)})
 	}
-	succeeds(t, r.followRotation(t.Context(), chainsOf(results)))
-	succeeds(t, forEach(results, r.verifyResponse))
-	sure(r.deploy(t.Context()))(t)
+	must.OK(t, r.followRotation(t.Context(), chainsOf(results)))
+	must.OK(t, forEach(results, r.verifyResponse))
+	must.Get(r.deploy(t.Context()))(t)
 }
 
 func joinCommonNames(cas []*x509.Certificate) string {
@@ -100,8 +86,8 @@ func joinCommonNames(cas []*x509.Certificate) string {
 // /etc.
 func (h *trustFixture) wantCertificates(file, want string) {
 	h.t.Helper()
-	text := sure(os.ReadFile(filepath.Join(h.root(), "etc", file)))(h.t)
-	if got := joinCommonNames(sure(keypair.ParseCertificates(text))(h.t)); got != want {
+	text := must.Get(os.ReadFile(filepath.Join(h.root(), "etc", file)))(h.t)
+	if got := joinCommonNames(must.Get(keypair.ParseCertificates(text))(h.t)); got != want {
 		h.t.Errorf("%s has %q, not %q", file, got, want)
 	}
 }
@@ -110,7 +96,7 @@ func (h *trustFixture) wantCertificates(file, want string) {
 // roots.
 func (h *trustFixture) wantTrust(changed bool, roots ...*x509.Certificate) {
 	h.t.Helper()
-	succeeds(h.t, h.loadTrust())
+	must.OK(h.t, h.loadTrust())
 	s := h.State()
 	for _, c := range s.Certificates {
 		if c.trustChanged != changed || c.Leaf.Chain != nil {
@@ -138,7 +124,8 @@ func newFakePKI(t *testing.T) (*fakePKI, *trustFixture) {
 		pki.keys[ca] = key
 		return ca
 	}
-	pki.roots, pki.clients = [2]*x509.Certificate{add("R1", nil), add("R2", nil)}, add("C1", nil)
+	pki.roots = [2]*x509.Certificate{add("R1", nil), add("R2", nil)}
+	pki.clients = add("C1", nil)
 	pki.intermediates = [2]*x509.Certificate{add("I1", pki.roots[0]), add("I2", pki.roots[1])}
 	marked := *pki.roots[1]
 	marked.SerialNumber = issuer.CrossSerial(pki.roots[1])
@@ -150,7 +137,7 @@ func newFakePKI(t *testing.T) (*fakePKI, *trustFixture) {
 			SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: request.CommonName}, DNSNames: []string{request.CommonName},
 			NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(30 * time.Minute),
 			KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-		}, pki.chains[c.Path][0], sure(x509.ParsePKIXPublicKey(key.SPKI()))(t))
+		}, pki.chains[c.Path][0], must.Get(x509.ParsePKIXPublicKey(key.SPKI()))(t))
 		reply := issuer.Reply{Certificate: string(issuer.EncodeCertificates([]*x509.Certificate{leaf}))}
 		for i := range pki.chains[c.Path] {
 			reply.CAChain = append(reply.CAChain, string(issuer.EncodeCertificates(pki.chains[c.Path][i:i+1])))
@@ -163,7 +150,7 @@ func newFakePKI(t *testing.T) (*fakePKI, *trustFixture) {
 
 func (pki *fakePKI) issue(t *testing.T, template, parent *x509.Certificate, key any) *x509.Certificate {
 	t.Helper()
-	return sure(x509.ParseCertificate(sure(x509.CreateCertificate(rand.Reader, template, parent, key, pki.keys[parent]))(t)))(t)
+	return must.Get(x509.ParseCertificate(must.Get(x509.CreateCertificate(rand.Reader, template, parent, key, pki.keys[parent]))(t)))(t)
 }
 
 func (pki *fakePKI) announce() trust.Chains {
@@ -184,12 +171,12 @@ func TestOldRootIsRemovedOnlyWhenUnused(t *testing.T) {
 		want   string
 		mutate func(*fakePKI, *trustFixture)
 	}{
-		"replaced":             {"R2", func(*fakePKI, *trustFixture) {}},
-		"cross is still there": {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.intermediates[1], pki.roots[1], pki.cross) }},
-		"withdrawn":            {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.intermediates[0], pki.roots[0]) }},
-		"a stranger issues":    {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.clients, pki.roots[1]) }},
-		"no answer":            {"R1 R2", func(pki *fakePKI, _ *trustFixture) { delete(pki.chains, "pki_int") }},
-		"it is ca_file too":    {"R1 R2", func(_ *fakePKI, h *trustFixture) { h.config.OpenBao.CAFile = h.config.PKI.Anchor }},
+		"replaced":               {"R2", func(*fakePKI, *trustFixture) {}},
+		"cross is still there":   {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.intermediates[1], pki.roots[1], pki.cross) }},
+		"withdrawn":              {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.intermediates[0], pki.roots[0]) }},
+		"an unrelated CA issues": {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.clients, pki.roots[1]) }},
+		"no answer":              {"R1 R2", func(pki *fakePKI, _ *trustFixture) { delete(pki.chains, "pki_int") }},
+		"it is ca_file too":      {"R1 R2", func(_ *fakePKI, h *trustFixture) { h.config.OpenBao.CAFile = h.config.PKI.Anchor }},
 		"record is damaged": {"R1 R2", func(_ *fakePKI, h *trustFixture) {
 			writeFileAndDirs(t, filepath.Join(h.tpm.StateDir, trust.RotationsFile), `[null,{}]`)
 		}},
@@ -211,7 +198,7 @@ func TestOldRootIsRemovedOnlyWhenUnused(t *testing.T) {
 			h.wantCertificates("web/omen/web.crt", "web.example.test I2 cross")
 			pki.finish()
 			tc.mutate(pki, h)
-			succeeds(t, h.trustTracker().Follow(pki.chains))
+			must.OK(t, h.trustTracker().Follow(pki.chains))
 			h.wantCertificates("omen-agent/root.pem", tc.want)
 		})
 	}
@@ -224,7 +211,7 @@ func TestSelfSignedIntermediateIsIgnored(t *testing.T) {
 	h.log = slog.New(slog.NewTextHandler(&logged, nil))
 	intermediate := pki.intermediates[0]
 	twin := pki.issue(t, intermediate, intermediate, intermediate.PublicKey)
-	succeeds(t, h.trustTracker().Follow(pki.setChain(intermediate, twin)))
+	must.OK(t, h.trustTracker().Follow(pki.setChain(intermediate, twin)))
 	h.wantCertificates("omen-agent/root.pem", "R1")
 	if !strings.Contains(logged.String(), "ignoring an announced root") {
 		t.Errorf("the log has no warning: %s", &logged)
@@ -233,18 +220,18 @@ func TestSelfSignedIntermediateIsIgnored(t *testing.T) {
 
 func TestUnreadableRotationRecordIsKept(t *testing.T) {
 	pki, h := newFakePKI(t)
-	succeeds(t, h.trustTracker().Follow(pki.switchIssuer()))
+	must.OK(t, h.trustTracker().Follow(pki.switchIssuer()))
 	h.renew()
 	record := filepath.Join(h.tpm.StateDir, trust.RotationsFile)
-	succeeds(t, os.Rename(record, record+".away"))
-	succeeds(t, os.Symlink(trust.RotationsFile, record)) // opening the symlink fails with ELOOP
+	must.OK(t, os.Rename(record, record+".away"))
+	must.OK(t, os.Symlink(trust.RotationsFile, record)) // opening the symlink fails with ELOOP
 	if err := h.trustTracker().Follow(pki.finish()); !errors.Is(err, syscall.ELOOP) {
 		t.Errorf("follow returned %v, want the read error", err)
 	}
-	sure(os.Lstat(record))(t)
+	must.Get(os.Lstat(record))(t)
 
-	succeeds(t, os.Rename(record+".away", record))
-	succeeds(t, h.trustTracker().Follow(pki.finish()))
+	must.OK(t, os.Rename(record+".away", record))
+	must.OK(t, h.trustTracker().Follow(pki.finish()))
 	h.wantCertificates("omen-agent/root.pem", "R2")
 }
 
@@ -264,10 +251,10 @@ func TestUnwritableRootFileWarnsWithoutBlockingRenewal(t *testing.T) {
 	if warnings := h.Remarks(); len(warnings) != 1 || !strings.Contains(warnings[0], `root.pem cannot follow the CA from "R1" to "R2": it would have too many`) {
 		t.Errorf("remarks %q", warnings)
 	}
-	succeeds(t, os.Chmod(h.pinCAs("root.pem", pki.roots[0]), 0o640))
+	must.OK(t, os.Chmod(h.pinCAs("root.pem", pki.roots[0]), 0o640))
 	h.renew()
 	h.wantTrust(false, pki.roots[0], pki.roots[1], pki.clients)
-	if mode := sure(os.Stat(h.config.PKI.Anchor))(t).Mode(); mode != 0o640 || len(h.Remarks()) > 0 {
+	if mode := must.Get(os.Stat(h.config.PKI.Anchor))(t).Mode(); mode != 0o640 || len(h.Remarks()) > 0 {
 		t.Errorf("mode %s, remarks %q", mode, h.Remarks())
 	}
 }
@@ -280,11 +267,11 @@ func TestVerifierSupportsBothRootsDuringRotation(t *testing.T) {
 	server := config.Certificate{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int", Anchor: h.config.PKI.Anchor}
 	want := func(chains trust.Chains, trusted, chain string) {
 		t.Helper()
-		succeeds(t, h.trustTracker().Follow(chains))
-		succeeds(t, h.loadTrust())
+		must.OK(t, h.trustTracker().Follow(chains))
+		must.OK(t, h.loadTrust())
 		presented := h.chainToInstall(&order{cert: &server, issued: &issuer.Issued{Authorities: pki.roots[1:]}})
 		for text, want := range map[*[]byte]string{&h.installer.Trust.Servers: trusted, &presented: chain} {
-			if got := joinCommonNames(sure(keypair.ParseCertificates(*text))(t)); got != want {
+			if got := joinCommonNames(must.Get(keypair.ParseCertificates(*text))(t)); got != want {
 				t.Errorf("%q, not %q", got, want)
 			}
 		}

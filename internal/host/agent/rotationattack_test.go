@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/issuer"
 )
@@ -50,8 +51,8 @@ func TestOnlyRootHolderChoosesNextRoot(t *testing.T) {
 // using a token for the issuing mount and an unrelated mount. The host may only ever pin the root
 // that the rotation has created, and no root may sign a key that the token controls.
 func testRotationUnderAttack(t *testing.T, layouts []string, seeds []uint64, moves int) {
-	server := sure(fleettest.Start(t.Context()))(t)
-	t.Cleanup(func() { succeeds(t, server.Close()) })
+	server := must.Get(fleettest.Start(t.Context()))(t)
+	t.Cleanup(func() { must.OK(t, server.Close()) })
 	for _, layout := range layouts {
 		for _, seed := range seeds {
 			t.Run(fmt.Sprintf("%s/seed %d", layout, seed), func(t *testing.T) {
@@ -99,7 +100,7 @@ func newRotationFixture(t *testing.T, f *fleettest.Fleet, layout func(*rotationF
 		setup.PKIRoot = pemOf(c.root)
 	}
 	plan, _ := admin.Init(openbao.Connect(t.Context()), setup)
-	succeeds(t, plan.Do())
+	must.OK(t, plan.Do())
 
 	joined := c.operator().Fleet()
 	c.root = joined.PKI.Roots()[0]
@@ -108,7 +109,7 @@ func newRotationFixture(t *testing.T, f *fleettest.Fleet, layout func(*rotationF
 		c.originalCAs = append(c.originalCAs, ca.Certificate())
 	}
 	c.host = newTrustFixture(t, c.root, joined.KeylimeClients.Roots()[0])
-	c.host.bao = sure(bao.New(bao.Config{Addresses: joined.Addresses, CAFile: os.Getenv("BAO_CACERT"), Namespace: f.Namespace, AuthPath: fleettest.Auth}))(t)
+	c.host.bao = must.Get(bao.New(bao.Config{Addresses: joined.Addresses, CAFile: os.Getenv("BAO_CACERT"), Namespace: f.Namespace, AuthPath: fleettest.Auth}))(t)
 	c.attacker = newPKIAttacker(t, f, c.root, c.defaultIssuerID, seed)
 	return c
 }
@@ -145,13 +146,13 @@ func (c *rotationFixture) createOfflineRoot() {
 	template, _ := newCA(c.t, "Issuing CA", nil, nil)
 	template.KeyUsage |= x509.KeyUsageCRLSign
 	template.SubjectKeyId = nil
-	signed := c.signOffline(template, sure(x509.ParseCertificateRequest(block.Bytes))(c.t).PublicKey)
+	signed := c.signOffline(template, must.Get(x509.ParseCertificateRequest(block.Bytes))(c.t).PublicKey)
 	c.fleet.Write(fleettest.PKI+"/intermediate/set-signed", map[string]any{"certificate": pemOf(signed)})
 }
 
 func (c *rotationFixture) signOffline(template *x509.Certificate, key any) *x509.Certificate {
 	template.SignatureAlgorithm = x509.ECDSAWithSHA256
-	return sure(x509.ParseCertificate(sure(x509.CreateCertificate(rand.Reader, template, c.root, key, c.offlineKey))(c.t)))(c.t)
+	return must.Get(x509.ParseCertificate(must.Get(x509.CreateCertificate(rand.Reader, template, c.root, key, c.offlineKey))(c.t)))(c.t)
 }
 
 // attack makes the given number of random changes. The host checks in after each change.
@@ -179,7 +180,8 @@ func (c *rotationFixture) runReplace() {
 		c.t.Logf("omen ca replace, stage %s: %v", r.Stage, err)
 		c.checkOpenBao()
 		c.checkHost()
-		switch hint := errhint.Of(err); {
+		hint := errhint.Of(err)
+		switch {
 		case err == nil && (c.pinnedNewRoot || r.Stage != admin.StageAnnounce):
 			if r.Stage == admin.StageSwitch {
 				c.defaultIssuerID = fmt.Sprint(c.fleet.Read(fleettest.PKI + "/config/issuers")["default"])
@@ -203,14 +205,14 @@ func (c *rotationFixture) signAsHinted(hint string) {
 }
 
 func (c *rotationFixture) pinned() []*x509.Certificate {
-	return sure(keypair.ParseCertificates(sure(os.ReadFile(c.host.config.PKI.Anchor))(c.t)))(c.t)
+	return must.Get(keypair.ParseCertificates(must.Get(os.ReadFile(c.host.config.PKI.Anchor))(c.t)))(c.t)
 }
 
 // checkHost makes the host poll the CAs, and verifies that the attacker controls none of the host's
 // roots.
 func (c *rotationFixture) checkHost() {
 	c.t.Helper()
-	succeeds(c.t, c.host.trustTracker().Poll(c.t.Context()))
+	must.OK(c.t, c.host.trustTracker().Poll(c.t.Context()))
 	for _, root := range c.pinned() {
 		if !root.Equal(c.root) {
 			c.requireNotAttackerControlled("the host pins", root)
@@ -254,7 +256,7 @@ func (c *rotationFixture) allCAs() (all []*openbao.CA) {
 	for _, mount := range operator.PKI {
 		all = append(all, operator.CAs(mount)...)
 	}
-	succeeds(c.t, operator.Err())
+	must.OK(c.t, operator.Err())
 	return all
 }
 
@@ -264,7 +266,7 @@ func pemOf(cert *x509.Certificate) string {
 
 func parsePEM(t *testing.T, text any) *x509.Certificate {
 	t.Helper()
-	return sure(keypair.ParseCertificates([]byte(fmt.Sprint(text))))(t)[0]
+	return must.Get(keypair.ParseCertificates([]byte(fmt.Sprint(text))))(t)[0]
 }
 
 // withCrossSerial returns an input for sign-self-issued that yields a cross certificate with the
@@ -276,5 +278,5 @@ func withCrossSerial(t *testing.T, root *x509.Certificate) string {
 	template.SerialNumber = issuer.CrossSerial(root)
 	template.SignatureAlgorithm = x509.ECDSAWithSHA256
 	parent := &x509.Certificate{RawSubject: root.RawSubject}
-	return pemOf(sure(x509.ParseCertificate(sure(x509.CreateCertificate(rand.Reader, &template, parent, root.PublicKey, throwaway))(t)))(t))
+	return pemOf(must.Get(x509.ParseCertificate(must.Get(x509.CreateCertificate(rand.Reader, &template, parent, root.PublicKey, throwaway))(t)))(t))
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func (h secretsFixture) setMount(uuid string) {
@@ -87,9 +88,7 @@ func TestHostWithoutValueAcceptsEmptyMount(t *testing.T) {
 func TestOldKeysStayIfNewKeysCannotBeWritten(t *testing.T) {
 	h := newSecretsFixture(t, "/dev/shm")
 	h.mustFetch("old")
-	if err := os.Rename(h.file("wifi/psk"), h.file("wifi/older")); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Rename(h.file("wifi/psk"), h.file("wifi/older")))
 	writeFileAndDirs(t, h.file("wifi/psk/obstacle"), "")
 	if err := h.fetch("new", "404"); err == nil {
 		t.Error("no error")

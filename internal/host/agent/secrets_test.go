@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func (s *fakeBao) handleReadValue(w http.ResponseWriter, dir string) {
@@ -67,12 +68,11 @@ func newSecretsFixture(t *testing.T, parentDir string) secretsFixture {
 	s := newFakeBao(t)
 	h := secretsFixture{newLoginFixture(t, s), t, s}
 	root, err := os.MkdirTemp(parentDir, "secrets") // t.TempDir cannot choose the file system
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(root) })
 	writeFileAndDirs(t, root+"/run/other", "")
-	h.installer.Root, h.config.Seal.Policy = root, "none"
+	h.installer.Root = root
+	h.config.Seal.Policy = "none"
 	h.config.Secrets = []config.Secret{{Name: "wifi", KeyMode: "0600", Service: config.SecretService{Action: config.NoAct}}}
 	return h
 }
@@ -81,7 +81,8 @@ func newSecretsFixture(t *testing.T, parentDir string) secretsFixture {
 // shared path and the logins.
 func (h secretsFixture) fetch(own, shared string, logins ...string) error {
 	h.server.mu.Lock()
-	h.server.values, h.server.loginScript = map[string]string{"hosts": own, "shared": shared}, logins
+	h.server.values = map[string]string{"hosts": own, "shared": shared}
+	h.server.loginScript = logins
 	h.server.mu.Unlock()
 	_, err := h.FetchSecrets(h.t.Context())
 	return err
@@ -89,9 +90,7 @@ func (h secretsFixture) fetch(own, shared string, logins ...string) error {
 
 func (h secretsFixture) mustFetch(own string) {
 	h.t.Helper()
-	if err := h.fetch(own, "404"); err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, h.fetch(own, "404"))
 }
 
 func (h secretsFixture) file(name string) string {
@@ -101,9 +100,7 @@ func (h secretsFixture) file(name string) string {
 func (h secretsFixture) list(dir string) []string {
 	h.t.Helper()
 	names, err := statedir.List(h.file(dir))
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, err)
 	return names
 }
 
@@ -178,7 +175,7 @@ func TestHalfWrittenSecretIsRestoredAndServiceReloaded(t *testing.T) {
 	h.reconcileSecrets(t.Context())
 	err := h.CheckIn(t.Context())
 	if text, _ := os.ReadFile(copyPath); string(text) != "new" || !Refused(err) || len(h.list("wifi")) != 1 {
-		t.Errorf("told %q, files %v, %v", text, h.list("wifi"), err)
+		t.Errorf("the service saw %q, files %v, %v", text, h.list("wifi"), err)
 	}
 }
 
@@ -190,7 +187,8 @@ func TestFailedSecretReloadRaisesAlarmUntilItSucceeds(t *testing.T) {
 	}
 	writeFileAndDirs(t, h.root()+"/ready", "")
 	h.mustFetch("own")
-	if h.mustFetch("own"); len(h.State().Alarms) != 0 { // a second reload would fail, because the file is gone
+	h.mustFetch("own")
+	if len(h.State().Alarms) != 0 { // a second reload would fail, because the file is gone
 		t.Errorf("%+v", h.State().Alarms)
 	}
 }
@@ -203,7 +201,7 @@ func TestDaemonKeepsSecretsOfNewerConfig(t *testing.T) {
 	for _, loadErr := range []error{errors.New("no TOML"), nil} {
 		older.Newest = func() (*config.Config, error) { return h.config, loadErr }
 		older.reconcileSecrets(t.Context())
-		h.wantValue("after a look of the older", "own")
+		h.wantValue("after a pass with the older configuration", "own")
 	}
 	if !older.Superseded() {
 		t.Error("it does not read agent.toml again")
@@ -219,9 +217,7 @@ func TestRemovingSecretsKeepsUnrelatedFiles(t *testing.T) {
 	key := h.file("gen-000001/secrets.key")
 	writeFileAndDirs(t, key, "key")
 	h.mustFetch("own")
-	if err := h.secrets().RemoveAll(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, h.secrets().RemoveAll())
 	if _, err := os.Stat(key); err != nil || len(h.list("")) != 1 {
 		t.Errorf("%v, %v", err, h.list(""))
 	}

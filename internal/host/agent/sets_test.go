@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
 
@@ -33,9 +34,7 @@ func newAgentWithThreeSets(t *testing.T) (a *Agent, root string) {
 			Name: name, Profile: config.General, ForUsage: config.Client, TTL: config.Duration{Duration: time.Hour},
 			Files: config.Files{Folder: "/etc/" + name + "/omen", Combined: "both.pem"}, Service: config.Service{Action: config.NoAct},
 		})
-		if err := os.MkdirAll(filepath.Join(root, "etc", name), 0o755); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.MkdirAll(filepath.Join(root, "etc", name), 0o755))
 	}
 	return a, root
 }
@@ -56,15 +55,12 @@ func (a *Agent) newSignedRenewal(t *testing.T, names ...string) *renewal {
 	for _, name := range names {
 		r.reasons = append(r.reasons, Reason{CauseCommand, name})
 	}
-	if err := r.createOrders(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, r.createOrders(t.Context()))
 	for _, o := range r.orders {
 		key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		o.key, o.issued = key, issueFor(t, key.SPKI())
+		must.OK(t, err)
+		o.key = key
+		o.issued = issueFor(t, key.SPKI())
 	}
 	return r
 }
@@ -80,15 +76,13 @@ func (a *Agent) renewOffline(t *testing.T, names ...string) error {
 
 func (a *Agent) mustRenewOffline(t *testing.T, names ...string) {
 	t.Helper()
-	if err := a.renewOffline(t, names...); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, a.renewOffline(t, names...))
 }
 
 func issueFor(t *testing.T, spki []byte) *issuer.Issued {
 	t.Helper()
-	public, err1 := x509.ParsePKIXPublicKey(spki)
-	rootKey, err2 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	public := must.Get(x509.ParsePKIXPublicKey(spki))(t)
+	rootKey := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 	root := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "book"}, NotBefore: time.Now().Add(-time.Hour),
 		NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
@@ -97,11 +91,8 @@ func issueFor(t *testing.T, spki []byte) *issuer.Issued {
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: "client"}, NotBefore: time.Now(), NotAfter: root.NotAfter, DNSNames: []string{"web.test"},
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
-	rootDER, err3 := x509.CreateCertificate(rand.Reader, root, root, rootKey.Public(), rootKey)
-	leafDER, err4 := x509.CreateCertificate(rand.Reader, leaf, root, public, rootKey)
-	if err := errors.Join(err1, err2, err3, err4); err != nil {
-		t.Fatal(err)
-	}
+	rootDER := must.Get(x509.CreateCertificate(rand.Reader, root, root, rootKey.Public(), rootKey))(t)
+	leafDER := must.Get(x509.CreateCertificate(rand.Reader, leaf, root, public, rootKey))(t)
 	text := func(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
 	return &issuer.Issued{ChainPEM: text(leafDER), CAPEM: text(rootDER)}
 }
@@ -110,7 +101,7 @@ func issueFor(t *testing.T, spki []byte) *issuer.Issued {
 // retry does not touch them.
 func TestFailedSetDoesNotBlockOtherSets(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
-	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a folder where the certificate shall be")
+	writeFileAndDirs(t, filepath.Join(root, "etc/web/omen/web.crt/readme"), "a directory in place of the certificate")
 	err := a.renewOffline(t)
 	var stepErr *StepError
 	if !errors.As(err, &stepErr) || stepErr.Certificate != "web" || stepErr.Step != StepInstall || !errors.Is(err, install.ErrNotAdoptable) {
@@ -122,9 +113,7 @@ func TestFailedSetDoesNotBlockOtherSets(t *testing.T) {
 	if text, err := os.ReadFile(filepath.Join(root, "var/lib/omen-agent/other/current/both.pem")); err != nil || len(text) == 0 {
 		t.Errorf("other: %v", err)
 	}
-	if err := os.RemoveAll(filepath.Join(root, "etc/web/omen")); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.RemoveAll(filepath.Join(root, "etc/web/omen")))
 	outcome, err := a.newSignedRenewal(t, "web").deploy(t.Context())
 	if err != nil || outcome.Generations["web"] != 1 || len(a.history.needsRetry) > 0 {
 		t.Fatalf("again: %v, %+v", err, outcome)
@@ -146,12 +135,12 @@ func TestOnSwitchRunsOnceAfterAllSetsAreInstalled(t *testing.T) {
 				t.Error(err)
 			}
 			if _, err := os.Stat(filepath.Join(root, "var/lib/omen-agent", name, "journal")); err != nil {
-				t.Errorf("%s is asked what it serves already: %v", name, err)
+				t.Errorf("%s has already been probed: %v", name, err)
 			}
 		}
 	})
 	if err := a.renewOffline(t); err != nil || calls != 1 {
-		t.Errorf("told %d times: %v", calls, err)
+		t.Errorf("called %d times: %v", calls, err)
 	}
 	if status, err := a.Status(); err != nil || status.Unproven {
 		t.Errorf("%+v, %v", status, err)
@@ -177,7 +166,7 @@ func TestCommandsCoverAllSets(t *testing.T) {
 	}
 	var configErr *config.Error
 	if _, err := a.Rollback(t.Context(), "nobody"); !errors.As(err, &configErr) {
-		t.Errorf("back to nothing: %v", err)
+		t.Errorf("rollback of an unknown certificate: %v", err)
 	}
 	findings, err := a.State().Verify(t.Context())
 	if err != nil || len(findings) != 4 { // one finding per set, and one for the unchecked attestation
@@ -216,9 +205,8 @@ func TestOrphanedSetIsReportedAndUninstalled(t *testing.T) {
 	if err != nil || len(status.Certificates) != 1 || !strings.Contains(strings.Join(status.Remarks, "\n"), "set web in /etc/web/omen is not renewed") {
 		t.Errorf("%+v, %v", status, err)
 	}
-	if err := errors.Join(os.Remove(filepath.Join(root, "etc/keylime/certs")), os.RemoveAll(filepath.Join(root, "var/lib/omen-agent/keylime"))); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Remove(filepath.Join(root, "etc/keylime/certs")))
+	must.OK(t, os.RemoveAll(filepath.Join(root, "var/lib/omen-agent/keylime")))
 	if _, err := a.Forget(t.Context()); err == nil || !strings.Contains(err.Error(), "set web") {
 		t.Errorf("forgotten: %v", err)
 	}
@@ -237,9 +225,7 @@ func TestOrphanedSetIsReportedAndUninstalled(t *testing.T) {
 func newSPKI(t *testing.T) []byte {
 	t.Helper()
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return key.SPKI()
 }
 
@@ -250,7 +236,7 @@ func TestConflictSearchIgnoresReadersOfGeneralSet(t *testing.T) {
 	writeFileAndDirs(t, filepath.Join(root, "etc/systemd/system/web.service"), "[Service]\nExecStart=/usr/bin/web --cert /etc/web/omen/web.crt\n")
 	writeFileAndDirs(t, filepath.Join(root, "run/systemd/units/invocation:web.service"), "")
 	if found, err := a.Search().Find(t.Context()); err != nil || len(found) != 0 {
-		t.Errorf("its reader is a rival: %v, %v", found, err)
+		t.Errorf("a reader counts as a conflict: %v, %v", found, err)
 	}
 	writeFileAndDirs(t, filepath.Join(root, "etc/cron.d/copy"), "@daily root cp /root/new/* /etc/web/omen/\n")
 	if found, err := a.Search().Find(t.Context()); err != nil || len(found) != 1 || !found[0].Active {

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/rundir"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -25,9 +26,7 @@ import (
 func tmpfsTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "omen-sink-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	return dir
 }
@@ -37,24 +36,20 @@ func diskTempDir(t *testing.T) string {
 	t.Helper()
 	for _, parent := range []string{os.TempDir(), "/var/tmp", "."} {
 		path, err := os.MkdirTemp(parent, "omen-disk-")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		t.Cleanup(func() { os.RemoveAll(path) })
 		if path, err = filepath.Abs(path); err != nil {
 			t.Fatal(err)
 		}
 		dir, err := safefs.Open("/", path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		memory, err := dir.InMemory()
 		dir.Close()
 		if err == nil && !memory {
 			return path
 		}
 	}
-	t.Fatal("every folder here is in memory")
+	t.Fatal("all candidate directories are on a tmpfs")
 	return ""
 }
 
@@ -75,9 +70,7 @@ func TestFillSinkWritesPrivateTokenFile(t *testing.T) {
 	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "own", "token"))
 	for range 2 {
 		token, err := p.Fill(t.Context(), sink)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if remaining := time.Until(token.Until); token.Host != "spire" || token.TTL != 2*time.Minute || remaining < time.Minute || remaining > 2*time.Minute {
 			t.Errorf("%+v", token)
 		}
@@ -87,9 +80,7 @@ func TestFillSinkWritesPrivateTokenFile(t *testing.T) {
 		t.Errorf("%q, %v", text, err)
 	}
 	info, err := os.Stat(sink.File)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if owner := info.Sys().(*syscall.Stat_t); info.Mode() != 0o600 || owner.Uid != 1 || owner.Gid != 65534 {
 		t.Errorf("%v, %d:%d", info.Mode(), owner.Uid, owner.Gid)
 	}
@@ -105,15 +96,14 @@ func TestFillSinkWritesPrivateTokenFile(t *testing.T) {
 		}
 	}
 	if strings.Contains(p.logOutput.String(), "b.token") || strings.Contains(fmt.Sprintf("%+v", p.State().Sinks), "b.token") {
-		t.Error("the token is told")
+		t.Error("the token appears in the log or the status")
 	}
 }
 
 func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 	worldWritable := filepath.Join(tmpfsTempDir(t), "open")
-	if err := errors.Join(os.Mkdir(worldWritable, 0o755), os.Chmod(worldWritable, 0o777)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Mkdir(worldWritable, 0o755))
+	must.OK(t, os.Chmod(worldWritable, 0o777))
 	for name, tc := range map[string]struct {
 		file, owner   string
 		policies      []string
@@ -122,18 +112,19 @@ func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 		wantErr, hint string
 		step          Step
 	}{
-		"a disk":            {file: filepath.Join(diskTempDir(t), "token"), want: rundir.ErrNotMemory, hint: "on a tmpfs", step: StepInstall},
-		"others' folder":    {file: filepath.Join(worldWritable, "token"), wantErr: "written by other users", hint: "belongs to root", step: StepInstall},
-		"no folder":         {file: filepath.Join(tmpfsTempDir(t), "a/b/token"), want: os.ErrNotExist, step: StepInstall},
-		"unknown owner":     {file: filepath.Join(tmpfsTempDir(t), "token"), owner: "no-such-user", wantErr: "no-such-user", hint: "[[sink]]", step: StepInstall},
-		"a role that signs": {file: filepath.Join(tmpfsTempDir(t), "token"), policies: []string{"omen-host-spire"}, wantErr: "have the policy omen-host-spire", hint: "host_policy=false", step: StepInstall},
-		"refused":           {file: filepath.Join(tmpfsTempDir(t), "token"), script: []string{"role"}, wantErr: "refused: role", step: StepLogin},
+		"a disk":                   {file: filepath.Join(diskTempDir(t), "token"), want: rundir.ErrNotMemory, hint: "on a tmpfs", step: StepInstall},
+		"world-writable directory": {file: filepath.Join(worldWritable, "token"), wantErr: "written by other users", hint: "belongs to root", step: StepInstall},
+		"missing directory":        {file: filepath.Join(tmpfsTempDir(t), "a/b/token"), want: os.ErrNotExist, step: StepInstall},
+		"unknown owner":            {file: filepath.Join(tmpfsTempDir(t), "token"), owner: "no-such-user", wantErr: "no-such-user", hint: "[[sink]]", step: StepInstall},
+		"a role that signs":        {file: filepath.Join(tmpfsTempDir(t), "token"), policies: []string{"omen-host-spire"}, wantErr: "have the policy omen-host-spire", hint: "host_policy=false", step: StepInstall},
+		"refused":                  {file: filepath.Join(tmpfsTempDir(t), "token"), script: []string{"role"}, wantErr: "refused: role", step: StepLogin},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newFakeBao(t, tc.script...)
 			s.policies = tc.policies
 			p, sink := newSinkFixture(t, s, tc.file)
-			p.config.Sinks[0].Owner, sink.Owner = tc.owner, tc.owner
+			p.config.Sinks[0].Owner = tc.owner
+			sink.Owner = tc.owner
 			_, err := p.Fill(t.Context(), sink)
 			var stepErr *StepError
 			if !errors.As(err, &stepErr) || stepErr.Step != tc.step || tc.want != nil && !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.wantErr) {
@@ -156,9 +147,7 @@ func TestSinkKeepsOldTokenIfLoginFails(t *testing.T) {
 	s := newFakeBao(t, "", string(attest.RuleBootPolicy))
 	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
 	first, err := p.Fill(t.Context(), sink)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if _, err := p.Fill(t.Context(), sink); !Refused(err) {
 		t.Errorf("%v", err)
 	}
@@ -175,9 +164,7 @@ func TestSinkKeepsOldTokenIfLoginFails(t *testing.T) {
 // shares the lock, and a reconcile pass skips the TPM instead of waiting.
 func TestLoginWaitsForTPMLock(t *testing.T) {
 	p, sink := newSinkFixture(t, newFakeBao(t), filepath.Join(tmpfsTempDir(t), "token"))
-	if err := p.tpmLock.Acquire(t.Context(), 1); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, p.tpmLock.Acquire(t.Context(), 1))
 	shortCtx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if _, err := p.Fill(shortCtx, sink); !errors.Is(err, context.DeadlineExceeded) {
@@ -197,7 +184,7 @@ func TestLoginWaitsForTPMLock(t *testing.T) {
 		t.Error("two agents of one process open the TPM at once")
 	}
 	if p.inspectTPM(t.Context(), new(State)) != "" {
-		t.Error("a look opens the TPM beside a renewal")
+		t.Error("a reconcile pass opens the TPM during a renewal")
 	}
 	p.tpmLock.Release(1)
 	wg.Wait()
@@ -207,11 +194,10 @@ func TestLoginWaitsForTPMLock(t *testing.T) {
 // named it by mistake.
 func TestUnwrittenSinkFileIsNotRemoved(t *testing.T) {
 	file := filepath.Join(tmpfsTempDir(t), "theirs")
-	if err := os.WriteFile(file, []byte("another token"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(file, []byte("another token"), 0o600))
 	p, sink := newSinkFixture(t, newFakeBao(t), file)
-	p.config.Sinks[0].Owner, sink.Owner = "no-such-user", "no-such-user"
+	p.config.Sinks[0].Owner = "no-such-user"
+	sink.Owner = "no-such-user"
 	if _, err := p.Fill(t.Context(), sink); err == nil {
 		t.Fatal("filled")
 	}
@@ -239,28 +225,20 @@ func TestTokenOriginDiffersPerServerConfig(t *testing.T) {
 func TestTokenOfUnconfiguredSinkIsRemoved(t *testing.T) {
 	s := newFakeBao(t)
 	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
-	if _, err := p.Fill(t.Context(), sink); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(p.Fill(t.Context(), sink))(t)
 	other := sink.File + ".other"
-	if err := os.WriteFile(other, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(other, nil, 0o600))
 	p.DropOldTokens()
 	if !fileExists(sink.File) {
 		t.Fatal("a token that is configured is gone")
 	}
 	p.config.Sinks = nil
-	if err := os.Chmod(filepath.Dir(sink.File), 0o777); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(filepath.Dir(sink.File), 0o777))
 	p.DropOldTokens() // must not remove anything from a world-writable directory
 	if !fileExists(sink.File) {
-		t.Error("removed where others choose what")
+		t.Error("the token was removed from a world-writable directory")
 	}
-	if err := os.Chmod(filepath.Dir(sink.File), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(filepath.Dir(sink.File), 0o755))
 	p.DropOldTokens()
 	if fileExists(sink.File) || !fileExists(other) {
 		t.Error("the token is there, or another file is gone")

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // An adopted certificate that is valid for ten years is due when a certificate with the configured
@@ -68,9 +69,7 @@ func TestDanglingCurrentSymlinkCountsAsNotInstalled(t *testing.T) {
 	if err == nil {
 		err = os.RemoveAll(filepath.Join(sets, current))
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	status, err := a.Status()
 	if err != nil || !status.NextRenewal.IsZero() || status.Usable(time.Now()) {
 		t.Errorf("%+v, %v", status, err)
@@ -91,15 +90,11 @@ func TestInterruptedInstallationIsDue(t *testing.T) {
 func TestRunningInstallationIsNotDue(t *testing.T) {
 	a, root := newAgentWithInstalledSets(t)
 	lock, err := a.installer.Lock()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	writeFileAndDirs(t, filepath.Join(root, "var/lib/omen-agent/keylime/journal"), "{}")
 	if s := wantDue(t, a, ""); !s.Soon || len(s.Alarms) > 0 {
 		t.Errorf("Soon = %v, alarms = %v; want another look soon and no alarm", s.Soon, s.Alarms)
 	}
-	if err := lock.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, lock.Close())
 	wantDue(t, a, "", "tenant", "web", "other")
 }

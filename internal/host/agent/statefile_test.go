@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func newStateAgent(dir string) *Agent {
@@ -81,14 +82,15 @@ func TestStateFilesStayReadableByEarlierReleases(t *testing.T) {
 	a.newRenewal().recordResult(t.Context(), &Outcome{Host: "spire"}, nil)
 	var status map[string]any
 	var announced []Announcement
-	err := errors.Join(a.Announce([]string{"7=" + strings.Repeat("ab", 32)}),
-		statedir.ReadJSON(filepath.Join(a.tpm.StateDir, "status.json"), &status), statedir.ReadJSON(filepath.Join(a.tpm.StateDir, "announced.json"), &announced))
-	if err != nil || status["version"] != 1.0 || status["host"] != "spire" || len(announced) != 1 {
-		t.Errorf("%v, %v, %v", status, announced, err)
+	must.OK(t, a.Announce([]string{"7=" + strings.Repeat("ab", 32)}))
+	must.OK(t, statedir.ReadJSON(filepath.Join(a.tpm.StateDir, "status.json"), &status))
+	must.OK(t, statedir.ReadJSON(filepath.Join(a.tpm.StateDir, "announced.json"), &announced))
+	if status["version"] != 1.0 || status["host"] != "spire" || len(announced) != 1 {
+		t.Errorf("%v, %v", status, announced)
 	}
 	writePrivateFile(t, filepath.Join(a.tpm.StateDir, stateFileName), "")
 	if len(a.Announcements()) != 1 {
-		t.Error("the announcement is lost with the memory")
+		t.Error("the announcement is lost with status.json")
 	}
 	if err := a.ClearAnnouncements(); err != nil || a.Announcements() != nil {
 		t.Errorf("%v, %v", a.Announcements(), err)
@@ -161,20 +163,17 @@ func TestCooldownStartsAfterReloadOrProbeFailure(t *testing.T) {
 			t.Errorf("row %d: held until %v", i, until)
 		}
 	}
-	if a.now = clockAheadBy(-24 * time.Hour); !a.State().HeldUntil.IsZero() {
-		t.Error("a cooldown of a day counts")
+	a.now = clockAheadBy(-24 * time.Hour)
+	if !a.State().HeldUntil.IsZero() {
+		t.Error("a cooldown of a day is not ignored")
 	}
 }
 
 // makeUnreadable puts a symlink loop at path, which even root cannot open.
 func makeUnreadable(t *testing.T, path string) {
 	t.Helper()
-	if err := os.RemoveAll(path); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(filepath.Base(path), path); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.RemoveAll(path))
+	must.OK(t, os.Symlink(filepath.Base(path), path))
 }
 
 func TestUnreadableStateFileIsKeptAndRaisesAlarm(t *testing.T) {
@@ -197,9 +196,7 @@ func TestUnreadableStateFileIsKeptAndRaisesAlarm(t *testing.T) {
 
 func TestUnreadableKeylimeAlarmsRaiseAlarm(t *testing.T) {
 	a := newStateAgent(t.TempDir())
-	if err := (&Tenant{agent: a}).Raise(nil); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, (&Tenant{agent: a}).Raise(nil))
 	makeUnreadable(t, filepath.Join(a.tpm.StateDir, keylimeAlarmsFileName))
 	state := State{Status: new(Status)}
 	a.raiseKeylimeAlarms(&state)

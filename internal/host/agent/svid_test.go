@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/workload"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const webID = "spiffe://funlab.casa/web"
@@ -29,9 +30,9 @@ const webID = "spiffe://funlab.casa/web"
 // CA.
 func newWebItem(t *testing.T, id string) install.Item {
 	t.Helper()
-	rootKey, err1 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	key, err2 := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	uri, err3 := url.Parse(id)
+	rootKey := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
+	key := must.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
+	uri := must.Get(url.Parse(id))(t)
 	root := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "book"}, NotBefore: time.Now().Add(-time.Hour),
 		NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
@@ -40,12 +41,9 @@ func newWebItem(t *testing.T, id string) install.Item {
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: "web"}, DNSNames: []string{"web"}, NotBefore: root.NotBefore, NotAfter: root.NotAfter,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, URIs: []*url.URL{uri},
 	}
-	rootDER, err4 := x509.CreateCertificate(rand.Reader, root, root, rootKey.Public(), rootKey)
-	leafDER, err5 := x509.CreateCertificate(rand.Reader, leaf, root, key.Public(), rootKey)
-	private, err6 := x509.MarshalPKCS8PrivateKey(key)
-	if err := errors.Join(err1, err2, err3, err4, err5, err6); err != nil {
-		t.Fatal(err)
-	}
+	rootDER := must.Get(x509.CreateCertificate(rand.Reader, root, root, rootKey.Public(), rootKey))(t)
+	leafDER := must.Get(x509.CreateCertificate(rand.Reader, leaf, root, key.Public(), rootKey))(t)
+	private := must.Get(x509.MarshalPKCS8PrivateKey(key))(t)
 	text := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
 	return install.Item{Name: "web", Profile: install.General, Usage: x509.ExtKeyUsageServerAuth,
 		Chain: text("CERTIFICATE", leafDER), Key: text("PRIVATE KEY", private), CA: text("CERTIFICATE", rootDER)}
@@ -64,12 +62,11 @@ func newWorkloadAgent(t *testing.T, users ...config.User) (a *Agent, installer *
 // installWeb installs an item. If verified is false, it leaves the installation unfinished.
 func installWeb(t *testing.T, installer *install.Installer, item install.Item, verified bool) *install.Change {
 	t.Helper()
-	change, err := installer.Install(t.Context(), []install.Item{item})
-	if err == nil && verified {
-		err = errors.Join(change.Reload(t.Context()), change.Probe(t.Context()), change.Close())
-	}
-	if err != nil {
-		t.Fatal(err)
+	change := must.Get(installer.Install(t.Context(), []install.Item{item}))(t)
+	if verified {
+		must.OK(t, change.Reload(t.Context()))
+		must.OK(t, change.Probe(t.Context()))
+		must.OK(t, change.Close())
 	}
 	return change
 }
@@ -89,9 +86,7 @@ func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 	item := newWebItem(t, webID)
 	installWeb(t, installer, item, true)
 	got, err := settings.SVID()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	leaf, _ := pem.Decode(item.Chain)
 	key, _ := pem.Decode(item.Key)
 	root, _ := pem.Decode(item.CA)
@@ -101,9 +96,8 @@ func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 	}
 	change := installWeb(t, installer, newWebItem(t, webID), false)
 	wantUnavailable("not proven")
-	if err := errors.Join(change.RollBack(t.Context()), change.Close()); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, change.RollBack(t.Context()))
+	must.OK(t, change.Close())
 	installWeb(t, installer, newWebItem(t, "spiffe://funlab.casa/other"), true)
 	wantUnavailable("not renewed")
 
@@ -127,12 +121,10 @@ func TestWorkloadAPIAllowsOnlyListedUsers(t *testing.T) {
 	}
 	writeFileAndDirs(t, filepath.Join(a.root(), "etc/passwd"), "ghost:x:5000:5000::/:/bin/false\n") // add ghost and remove www
 	if !allowed(5000) || allowed(4711) || len(a.UnknownUsers()) != 1 {
-		t.Error("the list is of before")
+		t.Error("user lookups are cached")
 	}
-	if err := os.Remove(filepath.Join(a.root(), "etc/passwd")); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Remove(filepath.Join(a.root(), "etc/passwd")))
 	if allowed(0) || allowed(5000) {
-		t.Error("somebody is let in when nobody can be looked up")
+		t.Error("a user is allowed without /etc/passwd")
 	}
 }

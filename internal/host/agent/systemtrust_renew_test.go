@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestRenewTrustUpdatesOnlyTheTrustStore(t *testing.T) {
@@ -19,13 +20,13 @@ func TestRenewTrustUpdatesOnlyTheTrustStore(t *testing.T) {
 	}
 	command := filepath.Join(h.root(), "usr/sbin/update-ca-certificates")
 	writeFileAndDirs(t, command, "#!/bin/sh\n")
-	succeeds(t, os.Chmod(command, 0o755))
+	must.OK(t, os.Chmod(command, 0o755))
 	writeFileAndDirs(t, filepath.Join(h.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
 	h.config = h.configWithTrustProfile("trust-any-name")
 	h.newRenewal().recordResult(t.Context(), nil, loginRejection("login", attest.RuleBootPolicy))
 
 	_, err := h.Renew(t.Context(), reasons)
-	succeeds(t, err)
+	must.OK(t, err)
 	s := h.State()
 	if len(s.SystemRoots) != 1 || s.SystemRoots[0].SHA256 != trust.Digest(pki.roots[0]) {
 		t.Errorf("the trust store has %+v", s.SystemRoots)

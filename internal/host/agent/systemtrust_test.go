@@ -13,19 +13,24 @@ import (
 
 	"funlab.casa/omen/internal/host/config"
 	"funlab.casa/omen/internal/host/systemtrust"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
 // configWithTrustProfile returns the host's configuration with an additional [[certificate]] table
 // for the given trust profile. An empty profile adds no table.
 func (h *trustFixture) configWithTrustProfile(profile string) *config.Config {
-	file, text := filepath.Join(h.t.TempDir(), "agent.toml"), "[openbao]\naddresses = \"https://bao.test\"\nrole = \"r\"\nca_file = \"ROOT\"\n[pki]\nanchor = \"ROOT\"\n"
+	file := filepath.Join(h.t.TempDir(), "agent.toml")
+	text := "[openbao]\naddresses = \"https://bao.test\"\nrole = \"r\"\nca_file = \"ROOT\"\n[pki]\nanchor = \"ROOT\"\n"
 	if profile != "" {
 		text += "[[certificate]]\nname = \"trust\"\nprofile = \"" + profile + "\"\n"
 	}
 	writeFileAndDirs(h.t, file, strings.ReplaceAll(text, "ROOT", file))
 	c, _ := config.Sound(file) // ignore the errors of the incomplete configuration
-	c.OpenBao, c.PKI, c.Keylime, c.Certificates = h.config.OpenBao, h.config.PKI, h.config.Keylime, h.config.Certificates
+	c.OpenBao = h.config.OpenBao
+	c.PKI = h.config.PKI
+	c.Keylime = h.config.Keylime
+	c.Certificates = h.config.Certificates
 	return c
 }
 
@@ -33,7 +38,7 @@ func (h *trustFixture) configWithTrustProfile(profile string) *config.Config {
 // It expects an alarm that contains wantAlarm, or no alarm if wantAlarm is empty.
 func (h *trustFixture) wantSystemRoots(wantAlarm string, roots ...*x509.Certificate) {
 	h.t.Helper()
-	succeeds(h.t, h.loadTrust())
+	must.OK(h.t, h.loadTrust())
 	s := h.repair(h.t.Context())
 	if got := h.buildReport(s).SystemRoots; !slices.Equal(got, digestsOf(roots)) {
 		h.t.Errorf("the store has %+v, not %q", s.SystemRoots, joinCommonNames(roots))
@@ -52,12 +57,12 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 	command := filepath.Join(h.root(), "usr/sbin/update-ca-certificates")
 	script := func(text string) {
 		writeFileAndDirs(t, command, "#!/bin/sh\n"+text)
-		succeeds(t, os.Chmod(command, 0o755))
+		must.OK(t, os.Chmod(command, 0o755))
 	}
 	noProfile := h.configWithTrustProfile("")
 	h.config = h.configWithTrustProfile("trust-any-name")
 	if fingerprint(h.config) != fingerprint(noProfile) {
-		t.Error("the word has services restart")
+		t.Error("the trust profile changes the fingerprint")
 	}
 	h.wantSystemRoots("install the package ca-certificates")
 	writeFileAndDirs(t, filepath.Join(h.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
@@ -75,12 +80,14 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 	}
 
 	newest := h.config
-	h.config, h.Newest = noProfile, func() (*config.Config, error) { return newest, nil }
+	h.config = noProfile
+	h.Newest = func() (*config.Config, error) { return newest, nil }
 	h.wantSystemRoots("", pki.roots[0]) // a daemon with an outdated configuration must keep the root
-	h.config, h.Newest = h.configWithTrustProfile("trust"), nil
+	h.config = h.configWithTrustProfile("trust")
+	h.Newest = nil
 	h.wantSystemRoots("can then pose as any website")
 	if err := h.syncSystemTrust(t.Context()); !strings.Contains(errhint.Of(err), "omen ca replace --domain NAME") {
-		t.Errorf("a command is told: %v", err)
+		t.Errorf("the error lacks the hint: %v", err)
 	}
 
 	template := *pki.roots[1]
@@ -90,7 +97,8 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 	h.renew()
 	h.wantSystemRoots("", limited)
 	h.config = noProfile
-	if h.wantSystemRoots(""); h.systemTrust().InUse() {
+	h.wantSystemRoots("")
+	if h.systemTrust().InUse() {
 		t.Error("the record is left")
 	}
 }
@@ -101,14 +109,14 @@ func TestUnreadableStoreRecordIsNotTreatedAsEmpty(t *testing.T) {
 	pki, h := newFakePKI(t)
 	command := filepath.Join(h.root(), "usr/sbin/update-ca-certificates")
 	writeFileAndDirs(t, command, "#!/bin/sh\n")
-	succeeds(t, os.Chmod(command, 0o755))
+	must.OK(t, os.Chmod(command, 0o755))
 	writeFileAndDirs(t, filepath.Join(h.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
 	h.config = h.configWithTrustProfile("trust-any-name")
 	h.wantSystemRoots("", pki.roots[0])
 
 	record := filepath.Join(h.tpm.StateDir, systemtrust.RecordFile)
-	succeeds(t, os.Remove(record))
-	succeeds(t, os.Symlink(systemtrust.RecordFile, record)) // opening the symlink fails with ELOOP
+	must.OK(t, os.Remove(record))
+	must.OK(t, os.Symlink(systemtrust.RecordFile, record)) // opening the symlink fails with ELOOP
 	h.wantSystemRoots("cannot check the system trust store", pki.roots[0])
 	if removed, err := h.systemTrust().Clear(t.Context()); err == nil || len(removed) > 0 {
 		t.Errorf("emptyStore reports %q as removed: %v", removed, err)

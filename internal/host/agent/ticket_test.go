@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const wrappingToken = "s.the-wrapping-token-of-the-test"
@@ -27,9 +28,7 @@ func newTicketFile(t *testing.T) (*TicketFile, string) {
 	path := filepath.Join(t.TempDir(), "ticket")
 	writePrivateFile(t, path, wrappingToken+"\n")
 	file, err := ReadTicketFile(path, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return file, path
 }
 
@@ -127,9 +126,7 @@ func TestTicketDoesNotPrint(t *testing.T) {
 	file, _ := newTicketFile(t)
 	e := &enrolment{file: file, ticket: wrappedTicket}
 	encoded, err := json.Marshal(struct{ File *TicketFile }{file})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	checkNoTicketLeak(t, fmt.Sprintf("%v %+v %#v %v %v %+v %s", file, file, file, *file, e.ticket, *e.file, e.ticket)+string(encoded))
 }
 
@@ -146,17 +143,17 @@ func TestReadTicketFileRejectsUnsafeFiles(t *testing.T) {
 	good := filepath.Join(dir, "good")
 	pathOf := func(name string) string { return filepath.Join(dir, name) }
 	creators := map[string]func(path string) error{
-		"absent":   func(string) error { return nil },
-		"a folder": func(path string) error { return os.Mkdir(path, 0o700) },
-		"a pipe":   func(path string) error { return syscall.Mkfifo(path, 0o600) },
-		"a link":   func(path string) error { return os.Symlink(good, path) },
-		"two names": func(path string) error {
+		"absent":    func(string) error { return nil },
+		"directory": func(path string) error { return os.Mkdir(path, 0o700) },
+		"a pipe":    func(path string) error { return syscall.Mkfifo(path, 0o600) },
+		"symlink":   func(path string) error { return os.Symlink(good, path) },
+		"hard link": func(path string) error {
 			return errors.Join(os.WriteFile(path, []byte(wrappingToken), 0o600), os.Link(path, path+"2"))
 		},
 		"group may read": func(path string) error { return os.WriteFile(path, []byte(wrappingToken), 0o640) },
 		"all may read":   func(path string) error { return os.WriteFile(path, []byte(wrappingToken), 0o604) },
-		"a program":      func(path string) error { return os.WriteFile(path, []byte(wrappingToken), 0o700) },
-		"of another": func(path string) error {
+		"executable":     func(path string) error { return os.WriteFile(path, []byte(wrappingToken), 0o700) },
+		"other owner": func(path string) error {
 			return errors.Join(os.WriteFile(path, []byte(wrappingToken), 0o600), os.Chown(path, 65534, 65534))
 		},
 		"empty":          func(path string) error { return os.WriteFile(path, nil, 0o600) },
@@ -168,9 +165,7 @@ func TestReadTicketFileRejectsUnsafeFiles(t *testing.T) {
 	}
 	writePrivateFile(t, good, wrappingToken)
 	for name, create := range creators {
-		if err := create(pathOf(name)); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, create(pathOf(name)))
 		_, err := ReadTicketFile(pathOf(name), nil)
 		var configErr *config.Error
 		if !errors.As(err, &configErr) || configErr.File != pathOf(name) || configErr.Hint == "" {
@@ -179,9 +174,7 @@ func TestReadTicketFileRejectsUnsafeFiles(t *testing.T) {
 		checkNoTicketLeak(t, fmt.Sprint(err))
 	}
 	for _, mode := range []os.FileMode{0o600, 0o400} {
-		if err := os.Chmod(good, mode); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.Chmod(good, mode))
 		if _, err := ReadTicketFile(good, nil); err != nil {
 			t.Errorf("mode %o: %v", mode, err)
 		}
@@ -192,15 +185,11 @@ func TestTicketFromStandardInput(t *testing.T) {
 	s := newFakeBao(t)
 	s.wrapScript = []string{"ticket"}
 	file, err := ReadTicketFile("-", strings.NewReader(wrappingToken+"\n"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := newLoginFixture(t, s).login(t, file); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
+	must.Get(newLoginFixture(t, s).login(t, file))(t)
 	checkTickets(t, s, []bool{true})
 	if _, err := ReadTicketFile("-", strings.NewReader(strings.Repeat("x", 9000))); err == nil {
-		t.Error("a long one was read")
+		t.Error("an oversized token was accepted")
 	}
 }
 
@@ -210,12 +199,8 @@ func TestReplacedTicketFileIsNotRemoved(t *testing.T) {
 	p := newLoginFixture(t, s)
 	file, path := newTicketFile(t)
 	writePrivateFile(t, path+".new", "s.another")
-	if err := os.Rename(path+".new", path); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := p.login(t, file); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Rename(path+".new", path))
+	must.Get(p.login(t, file))(t)
 	if !fileExists(path) || !strings.Contains(p.logOutput.String(), "another file") {
 		t.Errorf("the file is there: %t; log %s", fileExists(path), p.logOutput.String())
 	}

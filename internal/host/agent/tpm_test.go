@@ -21,16 +21,16 @@ func TestParseEKCertificate(t *testing.T) {
 		file []byte
 		want bool
 	}{
-		"DER":                       {der, true},
-		"PEM":                       {text, true},
-		"of an NV index, filled up": {append(bytes.Clone(der), bytes.Repeat([]byte{0xff}, 500)...), true},
-		"in an OCTET STRING":        {append(wrapped, make([]byte, 500)...), true},
-		"two":                       {slices.Concat(der, der), false},
-		"two as PEM":                {slices.Concat(text, text), false},
-		"something behind":          {append(bytes.Clone(der), "key"...), false},
-		"cut":                       {der[:500], false},
-		"empty":                     {nil, false},
-		"too long":                  {long, false},
+		"DER":                {der, true},
+		"PEM":                {text, true},
+		"padded NV index":    {append(bytes.Clone(der), bytes.Repeat([]byte{0xff}, 500)...), true},
+		"in an OCTET STRING": {append(wrapped, make([]byte, 500)...), true},
+		"two":                {slices.Concat(der, der), false},
+		"two as PEM":         {slices.Concat(text, text), false},
+		"trailing data":      {append(bytes.Clone(der), "key"...), false},
+		"cut":                {der[:500], false},
+		"empty":              {nil, false},
+		"too long":           {long, false},
 	} {
 		got, err := parseEKCertificate(tc.file)
 		if tc.want != (err == nil) || tc.want && !bytes.Equal(got, der) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 	"funlab.casa/omen/tpmsim"
@@ -23,15 +24,11 @@ func TestTPMCommandsWithDefaultSettings(t *testing.T) {
 		counter.Count(tpm.CommandName(command))
 		return nil
 	})
-	if _, err := k.obtainKeys(t, newOrders(issuer.ModeSealed), nil); err != nil { // the first run records the AK and the SRK
-		t.Fatal(err)
-	}
+	must.Get(k.obtainKeys(t, newOrders(issuer.ModeSealed), nil))(t) // the first run records the AK and the SRK
 	for _, tc := range []struct{ keys, renewal, unsealing int }{{1, 7, 8}, {4, 11, 20}} {
 		orders := newOrders(slices.Repeat([]issuer.Mode{issuer.ModeSealed}, tc.keys)...)
 		counter.Reset()
-		if _, err := k.obtainKeys(t, orders, nil); err != nil {
-			t.Fatal(err)
-		}
+		must.Get(k.obtainKeys(t, orders, nil))(t)
 		if got := counter.Total(); got != tc.renewal {
 			t.Errorf("renewing %d keys took %d commands, want %d: %v", tc.keys, got, tc.renewal, counter.Counts())
 		}
@@ -62,7 +59,5 @@ func unsealOrders(t *testing.T, k *keyFixture, orders []*order) {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 }

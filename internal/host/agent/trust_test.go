@@ -18,6 +18,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/config"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
 
@@ -25,24 +26,19 @@ import (
 func newCA(t *testing.T, name string, parent *x509.Certificate, parentKey *ecdsa.PrivateKey) (*x509.Certificate, *ecdsa.PrivateKey) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	if parent == nil {
-		parent, parentKey = template, key
+		parent = template
+		parentKey = key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), parentKey)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return cert, key
 }
 
@@ -52,9 +48,7 @@ func newAgentWithCAFiles(t *testing.T, c config.Config, files map[string][]*x509
 	t.Helper()
 	dir := t.TempDir()
 	for name, certificates := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), issuer.EncodeCertificates(certificates), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(filepath.Join(dir, name), issuer.EncodeCertificates(certificates), 0o644))
 	}
 	resolve := func(name string) string {
 		if name == "" {
@@ -62,7 +56,8 @@ func newAgentWithCAFiles(t *testing.T, c config.Config, files map[string][]*x509
 		}
 		return filepath.Join(dir, name)
 	}
-	c.Keylime.ClientCA, c.Keylime.ServerCA = resolve(c.Keylime.ClientCA), resolve(c.Keylime.ServerCA)
+	c.Keylime.ClientCA = resolve(c.Keylime.ClientCA)
+	c.Keylime.ServerCA = resolve(c.Keylime.ServerCA)
 	for i := range c.Certificates {
 		c.Certificates[i].Anchor = resolve(c.Certificates[i].Anchor)
 	}
@@ -94,14 +89,14 @@ func TestWarnsIfKeylimeClientsShareServerCA(t *testing.T) {
 	}{
 		{"one CA for all", []config.Certificate{verifierCert("book.pem"), tenantCert("book.pem")}, "", true},
 		{"the same root in another file", []config.Certificate{verifierCert("book.pem"), tenantCert("same.pem")}, "", true},
-		{"clients apart", []config.Certificate{verifierCert("book.pem"), tenantCert("clients.pem")}, "", false},
-		{"clients apart, and said twice", []config.Certificate{verifierCert("book.pem"), tenantCert("clients.pem")}, "clients.pem", false},
+		{"separate client CA", []config.Certificate{verifierCert("book.pem"), tenantCert("clients.pem")}, "", false},
+		{"separate client CA, also in client_ca", []config.Certificate{verifierCert("book.pem"), tenantCert("clients.pem")}, "clients.pem", false},
 		{"one root of several", []config.Certificate{verifierCert("both.pem"), tenantCert("mixed.pem")}, "", true},
-		{"servers alone", []config.Certificate{verifierCert("book.pem")}, "", true},
+		{"only servers", []config.Certificate{verifierCert("book.pem")}, "", true},
 		{"servers, client_ca", []config.Certificate{verifierCert("book.pem")}, "clients.pem", false},
 		{"servers, the same as client_ca", []config.Certificate{verifierCert("book.pem")}, "same.pem", true},
-		{"client_ca beside one that is apart", []config.Certificate{verifierCert("book.pem"), tenantCert("clients.pem")}, "book.pem", true},
-		{"clients alone", []config.Certificate{tenantCert("book.pem")}, "", false},
+		{"shared client_ca, separate tenant CA", []config.Certificate{verifierCert("book.pem"), tenantCert("clients.pem")}, "book.pem", true},
+		{"only clients", []config.Certificate{tenantCert("book.pem")}, "", false},
 	} {
 		a, err := newAgentWithCAFiles(t, config.Config{Keylime: config.Keylime{ClientCA: tc.client}, Certificates: tc.certificates}, files)
 		if err != nil {
@@ -149,11 +144,10 @@ func TestEachCertificateUsesItsOwnAnchor(t *testing.T) {
 	clients, _ := newCA(t, "clients", nil, nil)
 	files := map[string][]*x509.Certificate{"both.pem": {root, next}, "clients.pem": {clients}}
 	uri := tenantCert("clients.pem")
-	uri.URI, uri.SPIFFEBundleFile = "spiffe://funlab.casa/keylime/tenant", "/etc/site/bundle.json"
+	uri.URI = "spiffe://funlab.casa/keylime/tenant"
+	uri.SPIFFEBundleFile = "/etc/site/bundle.json"
 	a, err := newAgentWithCAFiles(t, config.Config{Certificates: []config.Certificate{verifierCert("both.pem"), uri}}, files)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	items := a.sets()[0].items
 	if got, want := string(items[0].CA), string(issuer.EncodeCertificates(files["both.pem"])); got != want {
 		t.Errorf("the verifier's roots:\n%s", got)
@@ -172,9 +166,7 @@ func TestLoadTrustKeepsPreviousRootsOnError(t *testing.T) {
 	root, _ := newCA(t, "book", nil, nil)
 	next, _ := newCA(t, "next", nil, nil)
 	a, err := newAgentWithCAFiles(t, config.Config{Certificates: []config.Certificate{verifierCert("book.pem")}}, map[string][]*x509.Certificate{"book.pem": {root}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	file := a.config.Certificates[0].Anchor
 	for _, tc := range []struct {
 		text  []byte
@@ -184,9 +176,7 @@ func TestLoadTrustKeepsPreviousRootsOnError(t *testing.T) {
 		{[]byte("half"), 2},
 		{issuer.EncodeCertificates([]*x509.Certificate{next}), 1},
 	} {
-		if err := os.WriteFile(file, tc.text, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(file, tc.text, 0o644))
 		if err := a.loadTrust(); (err != nil) != (string(tc.text) == "half") {
 			t.Error(err)
 		}

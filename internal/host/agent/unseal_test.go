@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
 
@@ -19,22 +20,17 @@ import (
 func newAgentWithSealedKey(t *testing.T) (a *Agent, k *keyFixture, keyFile string) {
 	t.Helper()
 	a, root := newAgentWithTenant(t)
-	if err := os.Mkdir(filepath.Join(root, "run"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755))
 	k = newKeyFixture(t)
-	a.tpm, a.config.Seal = k.tpm, k.config.Seal
+	a.tpm = k.tpm
+	a.config.Seal = k.config.Seal
 	a.config.Certificates[0].TTL.Duration = time.Hour
 	r := a.newSignedRenewal(t)
 	orders := r.orders
 	orders[0].mode = issuer.ModeSealed
-	if _, err := k.obtainKeys(t, orders, nil); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(k.obtainKeys(t, orders, nil))(t)
 	orders[0].issued = issueFor(t, orders[0].key.SPKI())
-	if _, err := r.deploy(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must.Get(r.deploy(t.Context()))(t)
 	return a, k, filepath.Join(root, "run/omen-agent/keylime/gen-000002/tenant.key")
 }
 
@@ -43,9 +39,7 @@ func newAgentWithSealedKey(t *testing.T) (a *Agent, k *keyFixture, keyFile strin
 func TestReconcileRestoresMissingSealedKey(t *testing.T) {
 	a, k, keyFile := newAgentWithSealedKey(t)
 	want, err := os.ReadFile(keyFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	wantRestored := func(when string) {
 		t.Helper()
 		if wantDue(t, a, "").Soon {
@@ -55,17 +49,11 @@ func TestReconcileRestoresMissingSealedKey(t *testing.T) {
 			t.Errorf("%s: the key is not back: %v", when, err)
 		}
 	}
-	if err := os.RemoveAll(filepath.Dir(filepath.Dir(keyFile))); err != nil {
-		t.Fatal(err)
-	}
-	wantRestored("the folder is gone")
-	if err := os.Truncate(keyFile, 0); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.RemoveAll(filepath.Dir(filepath.Dir(keyFile))))
+	wantRestored("directory removed")
+	must.OK(t, os.Truncate(keyFile, 0))
 	wantRestored("emptied")
-	if err := os.Remove(keyFile); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Remove(keyFile))
 	a.tpm.Device = "unix:" + filepath.Join(t.TempDir(), "tpm")
 	if !wantDue(t, a, "").Soon {
 		t.Error("a TPM that is not there yet is not tried again soon")
@@ -76,13 +64,9 @@ func TestReconcileRestoresMissingSealedKey(t *testing.T) {
 
 func TestLostKeyRenewsOnlyItsCertificate(t *testing.T) {
 	a, k, keyFile := newAgentWithSealedKey(t)
-	if err := k.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, k.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)))
 	wantDue(t, a, "") // the unsealed key is still in place
-	if err := os.Remove(keyFile); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Remove(keyFile))
 	wantDue(t, a, causeDamaged, "tenant")
 }
 
