@@ -111,8 +111,8 @@ func EntityReason(policies []string) string {
 // AddAlarm adds an alarm and keeps the list sorted by urgency. It ignores duplicates and alarms
 // without a level.
 func (s *Status) Warn(a Alarm) {
-	same := func(b Alarm) bool { return a.Certificate == b.Certificate && a.Reason == b.Reason }
-	if a.Level > alarm.None && !slices.ContainsFunc(s.Alarms, same) {
+	isDuplicate := func(b Alarm) bool { return a.Certificate == b.Certificate && a.Reason == b.Reason }
+	if a.Level > alarm.None && !slices.ContainsFunc(s.Alarms, isDuplicate) {
 		s.Alarms = append(s.Alarms, a)
 		s.Level = max(s.Level, a.Level)
 		slices.SortStableFunc(s.Alarms, func(a, b Alarm) int { return cmp.Compare(b.Level, a.Level) })

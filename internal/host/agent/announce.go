@@ -89,8 +89,8 @@ func (a Announcement) addTo(policy *issuer.Policy) {
 			state[i] = value
 		}
 	}
-	same := func(candidate [][]byte) bool { return slices.EqualFunc(state, candidate, bytes.Equal) }
-	if !slices.ContainsFunc(policy.States, same) && len(policy.States) < tpm.MaxStates {
+	equalsState := func(candidate [][]byte) bool { return slices.EqualFunc(state, candidate, bytes.Equal) }
+	if !slices.ContainsFunc(policy.States, equalsState) && len(policy.States) < tpm.MaxStates {
 		policy.States = append(policy.States, state)
 	}
 }

@@ -49,56 +49,56 @@ func (a *Agent) Named(ctx context.Context, session *bao.Session, c *config.Certi
 	if err != nil && !Refused(err) {
 		return c, err
 	}
-	var cached roleNames
+	var names roleNames
 	if err == nil {
-		cached, err = literalNames(role)
-		cached.TTL = role.FleetTTL()
+		names, err = literalNames(role)
+		names.TTL = role.FleetTTL()
 	}
-	cached.Role = c.Path + "/roles/" + c.PKIRole(session.Host)
-	cached.Read = a.now()
+	names.Role = c.Path + "/roles/" + c.PKIRole(session.Host)
+	names.Read = a.now()
 	if err != nil {
-		err = fmt.Errorf("PKI role %s %w: %w", cached.Role, errNoNames, err)
+		err = fmt.Errorf("PKI role %s %w: %w", names.Role, errNoNames, err)
 		old := a.loadState().Names[c.Name]
-		cached.DNS = old.DNS
-		cached.IP = old.IP
-		cached.Missing = err.Error()
-		cached.TTL = old.TTL
+		names.DNS = old.DNS
+		names.IP = old.IP
+		names.Missing = err.Error()
+		names.TTL = old.TTL
 	}
 	if !a.tpm.LookOnly {
-		a.updateStateOrWarn(func(saved *stateFile) { setKey(&saved.Names, c.Name, cached) })
+		a.updateStateOrWarn(func(saved *stateFile) { setKey(&saved.Names, c.Name, names) })
 	}
 	if err != nil {
 		return c, err
 	}
-	return cached.applyTo(c), nil
+	return names.applyTo(c), nil
 }
 
 // literalNames returns the DNS names and IP addresses that a PKI role lists. It rejects a role that
 // allows more than it lists, because such a role does not show which names belong to this host.
-func literalNames(r *pkirole.Role) (cached roleNames, err error) {
+func literalNames(r *pkirole.Role) (names roleNames, err error) {
 	switch {
 	case r.AnyName:
-		return cached, roleNamesError("it allows any name (allow_any_name)")
+		return names, roleNamesError("it allows any name (allow_any_name)")
 	case r.Subdomains:
-		return cached, roleNamesError("it allows every name below those that it lists (allow_subdomains)")
+		return names, roleNamesError("it allows every name below those that it lists (allow_subdomains)")
 	case r.Template:
-		return cached, roleNamesError("its names are templates (allowed_domains_template)")
+		return names, roleNamesError("its names are templates (allowed_domains_template)")
 	case len(r.Domains)+len(r.Networks) > issuer.MaxNames:
-		return cached, roleNamesError("%d names and addresses, at most %d", len(r.Domains)+len(r.Networks), issuer.MaxNames)
+		return names, roleNamesError("%d names and addresses, at most %d", len(r.Domains)+len(r.Networks), issuer.MaxNames)
 	case r.Addresses:
 		for _, text := range r.Networks {
 			prefix, err := netip.ParsePrefix(text)
 			if err != nil || !prefix.IsSingleIP() {
-				return cached, roleNamesError("%.50q is not one address", text)
+				return names, roleNamesError("%.50q is not one address", text)
 			}
-			cached.IP = appendUnique(cached.IP, prefix.Addr().Unmap())
+			names.IP = appendUnique(names.IP, prefix.Addr().Unmap())
 		}
 	}
 	for _, name := range r.Domains {
-		cached.DNS = appendUnique(cached.DNS, strings.ToLower(name))
+		names.DNS = appendUnique(names.DNS, strings.ToLower(name))
 	}
-	err = cached.chooseCommonName(r.Bare)
-	return cached, err
+	err = names.chooseCommonName(r.Bare)
+	return names, err
 }
 
 // appendUnique appends value to list unless list already contains it.
@@ -156,11 +156,11 @@ func (n roleNames) anyMissingFrom(leaf *install.Inspected) bool {
 // has its own names, the entry contains only the TTL.
 func (a *Agent) cachedRoleNames(saved *stateFile) (names map[string]roleNames) {
 	for _, c := range a.config.Certificates {
-		cached, known := saved.Names[c.Name]
+		cached, ok := saved.Names[c.Name]
 		switch {
-		case known && c.NamesFromRole():
+		case ok && c.NamesFromRole():
 			setKey(&names, c.Name, cached)
-		case known && readsRoleForTTL(&c):
+		case ok && readsRoleForTTL(&c):
 			setKey(&names, c.Name, roleNames{TTL: cached.TTL})
 		}
 	}

@@ -28,11 +28,11 @@ import (
 
 // quotedNames returns n distinct DNS names as a comma-separated list of JSON strings.
 func quotedNames(n int) string {
-	all := make([]string, n)
-	for i := range all {
-		all[i] = fmt.Sprintf(`"a%d.test"`, i)
+	names := make([]string, n)
+	for i := range names {
+		names[i] = fmt.Sprintf(`"a%d.test"`, i)
 	}
-	return strings.Join(all, ",")
+	return strings.Join(names, ",")
 }
 
 // Each case maps a role to the expected names. A value that starts with "!" is part of the expected
@@ -183,8 +183,8 @@ func TestNewRoleNameTriggersOneRenewal(t *testing.T) {
 }
 
 func TestProbeFailureTakesPrecedenceOverMissingNames(t *testing.T) {
-	unnamed := step.Wrap(StepSign, "a", errNoNames)
-	if !Unnamed(unnamed) || Unnamed(errors.Join(step.Wrap(StepProbe, "b", errors.New("not served")), unnamed)) {
+	noNamesErr := step.Wrap(StepSign, "a", errNoNames)
+	if !Unnamed(noNamesErr) || Unnamed(errors.Join(step.Wrap(StepProbe, "b", errors.New("not served")), noNamesErr)) {
 		t.Error("IsMissingNames misclassifies an error")
 	}
 }

@@ -41,7 +41,7 @@ func (a *Agent) Tell(ctx context.Context, alarm Alarm) error {
 	if err := a.CheckAlarmCommand(); err != nil { // the program may have been installed after agent.toml was read
 		return err
 	}
-	hostname, _ := os.Hostname() //nolint:errcheck // then there is no name
+	hostname, _ := os.Hostname() //nolint:errcheck // an empty name is an acceptable fallback
 	return service.AlarmCommand{Words: a.config.Alarm.Command, Patience: alarmCommandTimeout, Env: []string{
 		"OMEN_HOST=" + termsafe.Line(cmp.Or(a.loadState().Host, hostname)),
 		"OMEN_LEVEL=" + alarm.Level.String(),

@@ -135,11 +135,11 @@ func (p *Plan) addIfEarliest(r Reason, at time.Time) {
 // waiting for a retry, so that it restarts no other service.
 func (p Plan) withSharedLogin(s *State) Plan {
 	_, early := p.Early()
-	regular := slices.ContainsFunc(p.Reasons, func(r Reason) bool {
+	hasRegularReason := slices.ContainsFunc(p.Reasons, func(r Reason) bool {
 		return !slices.Contains(early, r.Certificate) && !s.history.needsRetry[r.Certificate]
 	})
 	for _, c := range s.Certificates {
-		if (regular || s.history.needsRetry[c.Name]) && !includesCertificate(p.Reasons, c.Name) {
+		if (hasRegularReason || s.history.needsRetry[c.Name]) && !includesCertificate(p.Reasons, c.Name) {
 			p.Reasons = append(p.Reasons, Reason{causeSharedLogin, c.Name})
 		}
 	}

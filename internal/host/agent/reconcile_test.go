@@ -53,11 +53,11 @@ func TestDaemonDoesNotUndoManualRenewalWithNewerConfig(t *testing.T) {
 	}
 	reloaded := restartedAgent(running, "b")
 	wantDue(t, reloaded, causeConfigChanged, "tenant", "web", "other")
-	for _, only := range [][]string{{"web"}, nil} {
-		manual.mustRenewOffline(t, only...)
+	for _, names := range [][]string{{"web"}, nil} {
+		manual.mustRenewOffline(t, names...)
 		wantDue(t, running, "")
 		if !running.Superseded() {
-			t.Errorf("not superseded by a renewal of %v", only)
+			t.Errorf("not superseded by a renewal of %v", names)
 		}
 	}
 	wantDue(t, reloaded, "")
@@ -77,10 +77,10 @@ func TestConfigChangeRetriesOnlyFailedSet(t *testing.T) {
 		t.Fatal("web is installed")
 	}
 	wantDue(t, a, causeConfigChanged, "web")
-	same := restartedAgent(a, "b")
+	sameConfig := restartedAgent(a, "b")
 	reverted := restartedAgent(a, "")
-	same.InheritFrom(a)
-	wantDue(t, same, causeConfigChanged, "web")
+	sameConfig.InheritFrom(a)
+	wantDue(t, sameConfig, causeConfigChanged, "web")
 	reverted.InheritFrom(a)
 	wantDue(t, reverted, causeConfigChanged, "tenant", "web", "other")
 }

@@ -315,7 +315,7 @@ func (r *Record) addOutcome(o *Outcome) {
 // been no response.
 func (a *Agent) clockOffset() *Clock {
 	if a.bao != nil {
-		if offset, known := a.bao.ClockOffset(); known {
+		if offset, ok := a.bao.ClockOffset(); ok {
 			return &Clock{Offset: offset, At: a.now()}
 		}
 	}

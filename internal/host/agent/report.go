@@ -92,8 +92,8 @@ func (r *renewal) stateAfter(o *Outcome) *State {
 		return a.State()
 	}
 	s := &State{Status: &Status{Doubts: o.Doubts}, saved: a.loadState()}
-	for _, entry := range r.sets {
-		s.Sets = append(s.Sets, SetState{State: install.State{Roots: a.desiredRoots(entry)}, set: entry})
+	for _, set := range r.sets {
+		s.Sets = append(s.Sets, SetState{State: install.State{Roots: a.desiredRoots(set)}, set: set})
 	}
 	for _, installed := range o.Certificates {
 		if wanted := a.certificate(installed.Name); wanted != nil {
@@ -132,10 +132,10 @@ func (a *Agent) buildReport(s *State) *report.Report {
 // still lack, because an operator who sees a root in the report may start issuing from it.
 func (a *Agent) installedRoots(s *State) []*x509.Certificate {
 	var certs, lacking []*x509.Certificate
-	for _, entry := range s.Sets {
-		certs = append(certs, entry.Roots...)
-		if entry.Err == nil {
-			lacking = append(lacking, trust.Without(a.desiredRoots(entry.set), entry.Roots)...)
+	for _, setState := range s.Sets {
+		certs = append(certs, setState.Roots...)
+		if setState.Err == nil {
+			lacking = append(lacking, trust.Without(a.desiredRoots(setState.set), setState.Roots)...)
 		}
 	}
 	lacking = append(lacking, a.trust.BlockedRoots()...)
@@ -165,12 +165,12 @@ func digestsOf(certs []*x509.Certificate) (digests []string) {
 // alarmSince returns when an alarm was first raised. It uses the time from an earlier report if
 // there is such a report, and otherwise the time of s.
 func (a *Agent) alarmSince(s *State, kind AlarmKind) time.Time {
-	if known, ok := s.saved.Reported.Report.Alarm(string(kind)); ok {
-		return known.Since
+	if previous, ok := s.saved.Reported.Report.Alarm(string(kind)); ok {
+		return previous.Since
 	}
 	if last := a.pendingReport.Load(); last != nil {
-		if known, ok := last.Alarm(string(kind)); ok {
-			return known.Since
+		if previous, ok := last.Alarm(string(kind)); ok {
+			return previous.Since
 		}
 	}
 	return s.Time.UTC().Truncate(time.Second)
@@ -201,8 +201,8 @@ func canProbe(c *config.Certificate) bool {
 // reportedName returns the name under which operators know a certificate, which is the suffix of
 // its PKI role's name.
 func reportedName(c *config.Certificate) string {
-	if known, ok := program.ByProfile(c.ProfileName()); ok {
-		return known.Name
+	if profile, ok := program.ByProfile(c.ProfileName()); ok {
+		return profile.Name
 	}
 	_, roleSuffix, _ := strings.Cut(c.Role, ".")
 	return strings.ToLower(cmp.Or(roleSuffix, c.Name))
@@ -230,7 +230,7 @@ func (a *Agent) sendReportIfChanged(ctx context.Context, session *bao.Session, r
 
 // errReportsUnsupported means that the host's policy does not allow reports, or that the plugin is
 // too old for them.
-var errReportsUnsupported = errors.New("OpenBao does not take the reports of this host") //nolint:staticcheck // a name
+var errReportsUnsupported = errors.New("OpenBao does not take the reports of this host") //nolint:staticcheck // OpenBao is a proper name
 
 // sendReport sends a report to OpenBao, and saves the result in the state file.
 func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.Report) error {

@@ -198,9 +198,9 @@ func (c *rotationFixture) runReplace() {
 }
 
 func (c *rotationFixture) signAsHinted(hint string) {
-	found := regexp.MustCompile(`(?s)(\S+/json) > new-root.pem.*-set_serial 0x(\w+)`).FindStringSubmatch(hint)
-	next := parsePEM(c.t, c.fleet.Read(found[1])["certificate"])
-	next.SerialNumber, _ = new(big.Int).SetString(found[2], 16)
+	match := regexp.MustCompile(`(?s)(\S+/json) > new-root.pem.*-set_serial 0x(\w+)`).FindStringSubmatch(hint)
+	next := parsePEM(c.t, c.fleet.Read(match[1])["certificate"])
+	next.SerialNumber, _ = new(big.Int).SetString(match[2], 16)
 	c.fleet.Write(fleettest.PKI+"/issuers/import/cert", map[string]any{"pem_bundle": pemOf(c.signOffline(next, next.PublicKey))})
 }
 
@@ -244,20 +244,20 @@ func (c *rotationFixture) checkOpenBao() {
 
 // requireNotAttackerControlled fails the test if the attacker has generated the key of a CA, or can
 // use that key in a mount.
-func (c *rotationFixture) requireNotAttackerControlled(what string, cert *x509.Certificate) {
+func (c *rotationFixture) requireNotAttackerControlled(description string, cert *x509.Certificate) {
 	c.t.Helper()
 	if c.attacker.hasGeneratedKey(cert) || c.attacker.canSignAs(cert) {
-		c.t.Fatalf("%s %q, whose key the attacker controls", what, cert.Subject)
+		c.t.Fatalf("%s %q, whose key the attacker controls", description, cert.Subject)
 	}
 }
 
-func (c *rotationFixture) allCAs() (all []*openbao.CA) {
+func (c *rotationFixture) allCAs() (cas []*openbao.CA) {
 	operator := c.operator()
 	for _, mount := range operator.PKI {
-		all = append(all, operator.CAs(mount)...)
+		cas = append(cas, operator.CAs(mount)...)
 	}
 	must.OK(c.t, operator.Err())
-	return all
+	return cas
 }
 
 func pemOf(cert *x509.Certificate) string {

@@ -45,8 +45,8 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 		for range 2 { // a failure must not make the host accept the new mount
 			err := h.fetch(tc.own, tc.shared)
 			h.wantValue(name, tc.want)
-			kept := tc.want == "old"
-			if level := h.State().Level; (err != nil) != kept || (level == alarm.Warning) != (kept || tc.want == "") {
+			keptOldValue := tc.want == "old"
+			if level := h.State().Level; (err != nil) != keptOldValue || (level == alarm.Warning) != (keptOldValue || tc.want == "") {
 				t.Errorf("%s: alarm level %s, error %v", name, level, err)
 			}
 		}

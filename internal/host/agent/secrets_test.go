@@ -116,7 +116,7 @@ func (h secretsFixture) wantValue(when, value string) {
 
 func TestSecretIsRemovedOnlyIfDeletedDeniedOrHostDisabled(t *testing.T) {
 	h := newSecretsFixture(t, "/dev/shm")
-	twice := func(rule attest.Rule) []string { return []string{string(rule), string(rule)} } // the agent retries once with a fresh TPM record
+	rejectTwice := func(rule attest.Rule) []string { return []string{string(rule), string(rule)} } // the agent retries once with a fresh TPM record
 	for name, tc := range map[string]struct {
 		own, shared string
 		logins      []string
@@ -130,9 +130,9 @@ func TestSecretIsRemovedOnlyIfDeletedDeniedOrHostDisabled(t *testing.T) {
 		"deleted":             {"404", "404", nil, ""},
 		"denied":              {"403", "403", nil, ""},
 		"another boot state":  {"own", "", []string{string(attest.RuleBootPolicy)}, "old"},
-		"disabled":            {"own", "", twice(attest.RuleHostDisabled), ""},
-		"unknown":             {"own", "", twice(attest.RuleHostUnknown), "old"},
-		"pending":             {"own", "", twice(attest.RulePending), "old"},
+		"disabled":            {"own", "", rejectTwice(attest.RuleHostDisabled), ""},
+		"unknown":             {"own", "", rejectTwice(attest.RuleHostUnknown), "old"},
+		"pending":             {"own", "", rejectTwice(attest.RulePending), "old"},
 	} {
 		h.mustFetch("old")
 		if err := h.fetch(tc.own, tc.shared, tc.logins...); (err != nil) != (tc.want == "old" || tc.logins != nil) {
@@ -196,18 +196,18 @@ func TestFailedSecretReloadRaisesAlarmUntilItSucceeds(t *testing.T) {
 func TestDaemonKeepsSecretsOfNewerConfig(t *testing.T) {
 	h := newSecretsFixture(t, "/dev/shm")
 	h.mustFetch("own")
-	older := *h.Agent
-	older.config = &config.Config{OpenBao: h.config.OpenBao, Seal: h.config.Seal}
+	staleAgent := *h.Agent
+	staleAgent.config = &config.Config{OpenBao: h.config.OpenBao, Seal: h.config.Seal}
 	for _, loadErr := range []error{errors.New("no TOML"), nil} {
-		older.Newest = func() (*config.Config, error) { return h.config, loadErr }
-		older.reconcileSecrets(t.Context())
+		staleAgent.Newest = func() (*config.Config, error) { return h.config, loadErr }
+		staleAgent.reconcileSecrets(t.Context())
 		h.wantValue("after a pass with the older configuration", "own")
 	}
-	if !older.Superseded() {
+	if !staleAgent.Superseded() {
 		t.Error("it does not read agent.toml again")
 	}
-	older.Newest = func() (*config.Config, error) { return older.config, nil }
-	older.reconcileSecrets(t.Context())
+	staleAgent.Newest = func() (*config.Config, error) { return staleAgent.config, nil }
+	staleAgent.reconcileSecrets(t.Context())
 	h.wantValue("when agent.toml does not name it", "")
 }
 

@@ -235,11 +235,11 @@ func TestConflictSearchIgnoresReadersOfGeneralSet(t *testing.T) {
 	a, root := newAgentWithThreeSets(t)
 	writeFileAndDirs(t, filepath.Join(root, "etc/systemd/system/web.service"), "[Service]\nExecStart=/usr/bin/web --cert /etc/web/omen/web.crt\n")
 	writeFileAndDirs(t, filepath.Join(root, "run/systemd/units/invocation:web.service"), "")
-	if found, err := a.Search().Find(t.Context()); err != nil || len(found) != 0 {
-		t.Errorf("a reader counts as a conflict: %v, %v", found, err)
+	if jobs, err := a.Search().Find(t.Context()); err != nil || len(jobs) != 0 {
+		t.Errorf("a reader counts as a conflict: %v, %v", jobs, err)
 	}
 	writeFileAndDirs(t, filepath.Join(root, "etc/cron.d/copy"), "@daily root cp /root/new/* /etc/web/omen/\n")
-	if found, err := a.Search().Find(t.Context()); err != nil || len(found) != 1 || !found[0].Active {
-		t.Errorf("another renewal: %v, %v", found, err)
+	if jobs, err := a.Search().Find(t.Context()); err != nil || len(jobs) != 1 || !jobs[0].Active {
+		t.Errorf("another renewal: %v, %v", jobs, err)
 	}
 }

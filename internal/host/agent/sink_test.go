@@ -43,9 +43,9 @@ func diskTempDir(t *testing.T) string {
 		}
 		dir, err := safefs.Open("/", path)
 		must.OK(t, err)
-		memory, err := dir.InMemory()
+		inMemory, err := dir.InMemory()
 		dir.Close()
-		if err == nil && !memory {
+		if err == nil && !inMemory {
 			return path
 		}
 	}
@@ -226,8 +226,8 @@ func TestTokenOfUnconfiguredSinkIsRemoved(t *testing.T) {
 	s := newFakeBao(t)
 	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
 	must.Get(p.Fill(t.Context(), sink))(t)
-	other := sink.File + ".other"
-	must.OK(t, os.WriteFile(other, nil, 0o600))
+	otherFile := sink.File + ".other"
+	must.OK(t, os.WriteFile(otherFile, nil, 0o600))
 	p.DropOldTokens()
 	if !fileExists(sink.File) {
 		t.Fatal("a token that is configured is gone")
@@ -240,7 +240,7 @@ func TestTokenOfUnconfiguredSinkIsRemoved(t *testing.T) {
 	}
 	must.OK(t, os.Chmod(filepath.Dir(sink.File), 0o755))
 	p.DropOldTokens()
-	if fileExists(sink.File) || !fileExists(other) {
+	if fileExists(sink.File) || !fileExists(otherFile) {
 		t.Error("the token is there, or another file is gone")
 	}
 	if sinks := p.loadState().Sinks; len(sinks) > 0 {

@@ -206,8 +206,8 @@ func renewAt(c Certificate, roots []*x509.Certificate, now time.Time) time.Time 
 // addAuthorities adds the CAs that were recorded at a certificate's last renewal. Without such a
 // record, it adds the root that expires last.
 func (s *State) addAuthorities(name string, roots []*x509.Certificate) {
-	if known := s.saved.Authorities[name]; known != nil {
-		setKey(&s.Authorities, name, known)
+	if recorded := s.saved.Authorities[name]; recorded != nil {
+		setKey(&s.Authorities, name, recorded)
 	} else if len(roots) > 0 {
 		longest := slices.MaxFunc(roots, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 		setKey(&s.Authorities, name, []trust.Authority{trust.AuthorityOf(longest)})
@@ -254,14 +254,14 @@ func (s *State) Verify(ctx context.Context) (findings []install.Finding, err err
 		}
 	}
 	storeFindings := s.VerifyStore()
-	all := slices.Concat(findings, storeFindings)
+	allFindings := slices.Concat(findings, storeFindings)
 	for _, f := range findings {
 		if f.Err != nil && f.Agent != "" {
-			return all, step.Wrap(StepProbe, f.Certificate, fmt.Errorf("check of Keylime agent %s failed: %s: %w", f.Agent, f.Check, f.Err))
+			return allFindings, step.Wrap(StepProbe, f.Certificate, fmt.Errorf("check of Keylime agent %s failed: %s: %w", f.Agent, f.Check, f.Err))
 		}
 		if f.Err != nil {
-			return all, step.Wrap(StepProbe, f.Certificate, fmt.Errorf("a service does not present what is installed: %s: %w", f.Check, f.Err))
+			return allFindings, step.Wrap(StepProbe, f.Certificate, fmt.Errorf("a service does not present what is installed: %s: %w", f.Check, f.Err))
 		}
 	}
-	return all, forEach(storeFindings, func(f install.Finding) error { return step.Wrap(StepProbe, f.Certificate, f.Err) })
+	return allFindings, forEach(storeFindings, func(f install.Finding) error { return step.Wrap(StepProbe, f.Certificate, f.Err) })
 }

@@ -167,7 +167,7 @@ func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 	stored.AK = cmp.Or(stored.AK, current.AK) // the first release did not store the AK
 	renewedManually := stored != h.stored && stored.Configuration == current.Configuration
 	for _, c := range a.config.Certificates {
-		if _, known := h.applied[c.Name]; !known || renewedManually {
+		if _, ok := h.applied[c.Name]; !ok || renewedManually {
 			setKey(&h.applied, c.Name, stored)
 		}
 	}

@@ -105,7 +105,7 @@ type enrolment struct {
 // enrolled this host with it.
 func (e *enrolment) unwrapTicket(ctx context.Context, node bao.Node) (attest.Ticket, error) {
 	if e.ticket != nil || e.consumedErr != nil {
-		return e.ticket, nil //nolint:nilerr // end reports a spent ticket
+		return e.ticket, nil //nolint:nilerr // finish reports a consumed ticket
 	}
 	ticket, err := e.bao.OpenTicket(ctx, e.file.token, node)
 	failure, ok := errors.AsType[*bao.Error](err)

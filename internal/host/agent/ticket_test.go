@@ -140,13 +140,13 @@ func TestTicketIsZeroedAfterUse(t *testing.T) {
 
 func TestReadTicketFileRejectsUnsafeFiles(t *testing.T) {
 	dir := t.TempDir()
-	good := filepath.Join(dir, "good")
+	validFile := filepath.Join(dir, "good")
 	pathOf := func(name string) string { return filepath.Join(dir, name) }
 	creators := map[string]func(path string) error{
 		"absent":    func(string) error { return nil },
 		"directory": func(path string) error { return os.Mkdir(path, 0o700) },
 		"a pipe":    func(path string) error { return syscall.Mkfifo(path, 0o600) },
-		"symlink":   func(path string) error { return os.Symlink(good, path) },
+		"symlink":   func(path string) error { return os.Symlink(validFile, path) },
 		"hard link": func(path string) error {
 			return errors.Join(os.WriteFile(path, []byte(wrappingToken), 0o600), os.Link(path, path+"2"))
 		},
@@ -163,7 +163,7 @@ func TestReadTicketFileRejectsUnsafeFiles(t *testing.T) {
 		"too long":       func(path string) error { return os.WriteFile(path, []byte(strings.Repeat("x", 8<<10+2)), 0o600) },
 		"large":          func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte("x"), 1<<20), 0o600) },
 	}
-	writePrivateFile(t, good, wrappingToken)
+	writePrivateFile(t, validFile, wrappingToken)
 	for name, create := range creators {
 		must.OK(t, create(pathOf(name)))
 		_, err := ReadTicketFile(pathOf(name), nil)
@@ -174,8 +174,8 @@ func TestReadTicketFileRejectsUnsafeFiles(t *testing.T) {
 		checkNoTicketLeak(t, fmt.Sprint(err))
 	}
 	for _, mode := range []os.FileMode{0o600, 0o400} {
-		must.OK(t, os.Chmod(good, mode))
-		if _, err := ReadTicketFile(good, nil); err != nil {
+		must.OK(t, os.Chmod(validFile, mode))
+		if _, err := ReadTicketFile(validFile, nil); err != nil {
 			t.Errorf("mode %o: %v", mode, err)
 		}
 	}

@@ -170,12 +170,12 @@ func (a *Agent) Forget(ctx context.Context) (*Forgotten, error) {
 	if err := a.secrets().RemoveAll(); err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
-	forgotten := &Forgotten{State: a.tpm.StateDir}
-	return forgotten, step.Wrap(StepTPM, "", a.tpm.withProver(ctx, func(prover *host.Prover) (err error) {
-		if forgotten.AKEvicted, err = prover.Forget(ctx); err != nil {
+	result := &Forgotten{State: a.tpm.StateDir}
+	return result, step.Wrap(StepTPM, "", a.tpm.withProver(ctx, func(prover *host.Prover) (err error) {
+		if result.AKEvicted, err = prover.Forget(ctx); err != nil {
 			return err
 		}
-		if err := os.RemoveAll(forgotten.State); err != nil {
+		if err := os.RemoveAll(result.State); err != nil {
 			return fmt.Errorf("remove state: %w", err)
 		}
 		return nil
