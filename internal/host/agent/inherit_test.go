@@ -34,7 +34,9 @@ func TestInheritFromClosesIdleConnections(t *testing.T) {
 	writePrivateFile(t, ca, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: openbao.Certificate().Raw})))
 	client, err := bao.New(bao.Config{Addresses: []string{openbao.URL}, CAFile: ca, AuthPath: "auth/tpm"})
 	must.OK(t, err)
-	must.OK(t, client.Health(t.Context())[0].Err)
+	if err := client.Health(t.Context())[0].Err; err != nil { // must.OK would see a nil *bao.Error as an error
+		t.Fatal(err)
+	}
 	previous := newTestAgent(&config.Config{}, &install.Installer{}, dir)
 	previous.bao = client
 
