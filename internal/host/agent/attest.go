@@ -90,11 +90,11 @@ func (r *renewal) runLoginExchange(ctx context.Context, attempt *loginAttempt) e
 }
 
 // claimFor returns the claim to send to a node, including the public keys of the orders.
-func (attempt *loginAttempt) claimFor(node bao.Node, orders []*order) host.Claim {
-	claim := attempt.claim
+func (l *loginAttempt) claimFor(node bao.Node, orders []*order) host.Claim {
+	claim := l.claim
 	claim.Audience = node.Audience
-	if attempt.enrolment != nil {
-		claim.Ticket = func(ctx context.Context) (attest.Ticket, error) { return attempt.enrolment.unwrapTicket(ctx, node) }
+	if l.enrolment != nil {
+		claim.Ticket = func(ctx context.Context) (attest.Ticket, error) { return l.enrolment.unwrapTicket(ctx, node) }
 	}
 	for _, o := range orders {
 		claim.Keys = append(claim.Keys, o.key.SPKI())
@@ -118,36 +118,36 @@ const loginRetryTimeout = 30 * time.Second
 //   - The request described the TPM from a cached record that may be stale.
 //   - The SRK differs from the recorded SRK. This gets one retry.
 //   - An older server may have rejected the intermediates that the TPM stores. This gets one retry.
-func (attempt *loginAttempt) shouldRetry(err error) bool {
+func (l *loginAttempt) shouldRetry(err error) bool {
 	var baoErr *bao.Error
 	switch {
 	case errors.Is(err, host.ErrStartOver):
-		return attempt.firstRetryFor("")
+		return l.firstRetryFor("")
 	case errors.Is(err, host.ErrStorage):
-		return attempt.firstRetryFor(attest.RuleKey)
+		return l.firstRetryFor(attest.RuleKey)
 	case !errors.As(err, &baoErr):
 		return false
 	case baoErr.Kind == bao.KindRefused && baoErr.StartOver():
-		attempt.claim.Measurements = attempt.claim.Measurements || baoErr.Rule == attest.RuleEventLogNeeded
-		return attempt.firstRetryFor(baoErr.Rule)
+		l.claim.Measurements = l.claim.Measurements || baoErr.Rule == attest.RuleEventLogNeeded
+		return l.firstRetryFor(baoErr.Rule)
 	case baoErr.StartOver():
-		if attempt.deadline.IsZero() {
-			attempt.deadline = time.Now().Add(loginRetryTimeout)
+		if l.deadline.IsZero() {
+			l.deadline = time.Now().Add(loginRetryTimeout)
 		}
-		return time.Now().Before(attempt.deadline)
+		return time.Now().Before(l.deadline)
 	default:
 		// Each of these calls changes what the prover sends next, and reports whether it had any effect.
-		if staleRecordRules[baoErr.Rule] && attempt.prover.Doubt() {
+		if staleRecordRules[baoErr.Rule] && l.prover.Doubt() {
 			return true
 		}
-		return ekChainRules[baoErr.Rule] && attempt.prover.LeaveOutChain()
+		return ekChainRules[baoErr.Rule] && l.prover.LeaveOutChain()
 	}
 }
 
 // firstRetryFor records a retry for rule, and reports whether it is the first retry for that rule.
-func (attempt *loginAttempt) firstRetryFor(rule attest.Rule) bool {
-	first := !attempt.retriedRules[rule]
-	setKey(&attempt.retriedRules, rule, true)
+func (l *loginAttempt) firstRetryFor(rule attest.Rule) bool {
+	first := !l.retriedRules[rule]
+	setKey(&l.retriedRules, rule, true)
 	return first
 }
 

@@ -25,8 +25,8 @@ import (
 // log, and the second login includes it.
 func TestLoginSendsEventLogOnRequest(t *testing.T) {
 	s := newFakeBao(t, "event-log-needed")
-	p := newLoginFixture(t, s)
-	session, err := p.login(t, nil)
+	f := newLoginFixture(t, s)
+	session, err := f.login(t, nil)
 	must.OK(t, err)
 	if session.Host != "spire" || session.RenewAfter != time.Hour {
 		t.Errorf("session %+v", session)
@@ -108,8 +108,8 @@ func TestLoginSurvivesSeveralNodeFailures(t *testing.T) {
 }
 
 func TestLoginStopsRetryingAfterDeadline(t *testing.T) {
-	p := &loginAttempt{deadline: time.Now().Add(-time.Second)}
-	if p.shouldRetry(step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable})) {
+	f := &loginAttempt{deadline: time.Now().Add(-time.Second)}
+	if f.shouldRetry(step.Wrap(StepLogin, "", &bao.Error{Op: "login", Kind: bao.KindUnreachable})) {
 		t.Error("the login is retried after its deadline")
 	}
 }
@@ -141,9 +141,9 @@ func TestLoginRetriesWithoutEKChainForOlderServer(t *testing.T) {
 	for _, rule := range []attest.Rule{attest.RuleSize, attest.RuleEKCertificate} {
 		s := newFakeBao(t)
 		s.rejectIntermediates = rule
-		p := newLoginFixture(t, s)
-		must.OK(t, p.sim.DefineNV(0x1c00100, tpm2.TPMANV{AuthRead: true}, tpmsim.TestCA(t).Issuer().Raw))
-		if _, err := p.login(t, nil); err != nil {
+		f := newLoginFixture(t, s)
+		must.OK(t, f.sim.DefineNV(0x1c00100, tpm2.TPMANV{AuthRead: true}, tpmsim.TestCA(t).Issuer().Raw))
+		if _, err := f.login(t, nil); err != nil {
 			t.Errorf("%s: %v", rule, err)
 		}
 		if got := s.countRequests("challenge"); got != 2 {

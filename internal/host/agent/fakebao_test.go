@@ -208,13 +208,13 @@ func newLoginFixture(t *testing.T, servers ...*fakeBao) *loginFixture {
 	client, err := bao.New(bao.Config{Addresses: openbao.Addresses, CAFile: ca, AuthPath: openbao.AuthPath})
 	must.OK(t, err)
 	t.Cleanup(client.Close)
-	p := &loginFixture{sim: tpmsim.Start(t)}
-	p.Agent = newTestAgent(&config.Config{OpenBao: openbao}, &install.Installer{StateDir: filepath.Join(dir, "sets")}, filepath.Join(dir, "state"))
-	p.bao = client
-	p.log = slog.New(slog.NewTextHandler(&p.logOutput, nil))
-	p.tpm.Device = p.sim.Device()
-	p.tpm.EventLog = eventLog
-	return p
+	f := &loginFixture{sim: tpmsim.Start(t)}
+	f.Agent = newTestAgent(&config.Config{OpenBao: openbao}, &install.Installer{StateDir: filepath.Join(dir, "sets")}, filepath.Join(dir, "state"))
+	f.bao = client
+	f.log = slog.New(slog.NewTextHandler(&f.logOutput, nil))
+	f.tpm.Device = f.sim.Device()
+	f.tpm.EventLog = eventLog
+	return f
 }
 
 func writePrivateFile(t *testing.T, path, text string) {
@@ -223,11 +223,11 @@ func writePrivateFile(t *testing.T, path, text string) {
 }
 
 // login attests the host and logs in with one new key.
-func (p *loginFixture) login(t *testing.T, ticket *TicketFile) (*bao.Session, error) {
+func (f *loginFixture) login(t *testing.T, ticket *TicketFile) (*bao.Session, error) {
 	t.Helper()
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
 	must.OK(t, err)
-	r := p.newRenewalWithOrders(&order{key: key})
+	r := f.newRenewalWithOrders(&order{key: key})
 	err = r.withTPM(t.Context(), r.attestAndLogIn("keylime", ticket))
 	return r.session, err
 }

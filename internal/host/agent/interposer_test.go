@@ -16,14 +16,14 @@ import (
 // different TPM.
 func TestKeyIsNotSealedToTPMInterposedAfterLogin(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
-	k := &keyFixture{sim: devices[0], server: newFakeBao(t)}
-	k.loginFixture = newLoginFixture(t, k.server)
-	k.config.Seal = config.Seal{Policy: "pcr", Bank: "sha256", PCRs: []int{7}}
+	f := &keyFixture{sim: devices[0], server: newFakeBao(t)}
+	f.loginFixture = newLoginFixture(t, f.server)
+	f.config.Seal = config.Seal{Policy: "pcr", Bank: "sha256", PCRs: []int{7}}
 	for _, sim := range devices {
 		persistSRK(t, sim)
 	}
 	interposed := false
-	k.tpm.Device = devices[0].Interpose(t, func(command []byte) []byte {
+	f.tpm.Device = devices[0].Interpose(t, func(command []byte) []byte {
 		if !interposed {
 			return nil
 		}
@@ -33,10 +33,10 @@ func TestKeyIsNotSealedToTPMInterposedAfterLogin(t *testing.T) {
 		}
 		return response
 	})
-	must.Get(k.obtainKeys(t, newOrders(issuer.ModeSealed), nil))(t)
+	must.Get(f.obtainKeys(t, newOrders(issuer.ModeSealed), nil))(t)
 
 	orders := newOrders(issuer.ModeSealed)
-	r := k.newRenewalWithOrders(orders...) // uses the TPM record from the first renewal
+	r := f.newRenewalWithOrders(orders...) // uses the TPM record from the first renewal
 	err := r.withTPM(t.Context(), r.generateKeys, r.attestAndLogIn("keylime", nil), func(ctx context.Context) error {
 		interposed = true
 		defer func() { interposed = false }()

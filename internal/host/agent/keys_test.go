@@ -29,11 +29,11 @@ type keyFixture struct {
 
 func newKeyFixture(t *testing.T, script ...string) *keyFixture {
 	t.Helper()
-	k := &keyFixture{sim: tpmsim.Start(t), server: newFakeBao(t, script...)}
-	k.loginFixture = newLoginFixture(t, k.server)
-	k.tpm.Device = k.sim.Device()
-	k.config.Seal = config.Seal{Policy: "pcr", Bank: "sha256", PCRs: []int{7}}
-	return k
+	f := &keyFixture{sim: tpmsim.Start(t), server: newFakeBao(t, script...)}
+	f.loginFixture = newLoginFixture(t, f.server)
+	f.tpm.Device = f.sim.Device()
+	f.config.Seal = config.Seal{Policy: "pcr", Bank: "sha256", PCRs: []int{7}}
+	return f
 }
 
 // newOrders returns one order for each key mode in modes.
@@ -46,9 +46,9 @@ func newOrders(modes ...issuer.Mode) (orders []*order) {
 
 // obtainKeys runs the key-related steps of a renewal, and returns the TPM command counts. If
 // afterKeyGeneration is not nil, obtainKeys calls it between generating the keys and logging in.
-func (k *keyFixture) obtainKeys(t *testing.T, orders []*order, afterKeyGeneration func()) (commands map[string]int, err error) {
+func (f *keyFixture) obtainKeys(t *testing.T, orders []*order, afterKeyGeneration func()) (commands map[string]int, err error) {
 	t.Helper()
-	r := k.newRenewalWithOrders(orders...)
+	r := f.newRenewalWithOrders(orders...)
 	pause := func(context.Context) error {
 		if afterKeyGeneration != nil {
 			afterKeyGeneration()
@@ -67,9 +67,9 @@ func (k *keyFixture) obtainKeys(t *testing.T, orders []*order, afterKeyGeneratio
 }
 
 // unsealOrder unseals the key of an order, as the agent does at boot.
-func (k *keyFixture) unsealOrder(t *testing.T, o *order) error {
+func (f *keyFixture) unsealOrder(t *testing.T, o *order) error {
 	t.Helper()
-	prover, err := host.Open(t.Context(), k.TPM())
+	prover, err := host.Open(t.Context(), f.TPM())
 	must.OK(t, err)
 	storage, err := prover.RecordedStorage(t.Context())
 	if err == nil {
@@ -86,16 +86,16 @@ func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 // In a renewal with all key modes, the login must certify the key inside the TPM, the sealed keys
 // must unseal, and the agent must read the PCRs only once.
 func TestRenewalSupportsMixedKeyModes(t *testing.T) {
-	k := newKeyFixture(t)
-	persistSRK(t, k.sim)
+	f := newKeyFixture(t)
+	persistSRK(t, f.sim)
 	orders := newOrders(issuer.ModeSealed, issuer.ModeResident, issuer.ModeFile, issuer.ModeSealed, issuer.ModeSealed)
 	for range 2 { // the second run uses the cached TPM record
-		commands, err := k.obtainKeys(t, orders, nil)
+		commands, err := f.obtainKeys(t, orders, nil)
 		must.OK(t, err)
 		if commands["PCR_Read"] != 1 || commands["Create"] != 3 || commands["CreateLoaded"] != 1 {
 			t.Errorf("sent %v", commands)
 		}
-		login := k.server.logins[len(k.server.logins)-1]
+		login := f.server.logins[len(f.server.logins)-1]
 		certified := 0
 		for i, c := range login.Certify {
 			if c != nil {
@@ -113,7 +113,7 @@ func TestRenewalSupportsMixedKeyModes(t *testing.T) {
 		if (len(o.sealedKey) > 0) != (o.mode == issuer.ModeSealed) {
 			t.Errorf("%s: sealed in %d bytes", o.cert.Name, len(o.sealedKey))
 		} else if o.mode == issuer.ModeSealed {
-			if err := k.unsealOrder(t, o); err != nil {
+			if err := f.unsealOrder(t, o); err != nil {
 				t.Error(err)
 			}
 		}
@@ -123,10 +123,10 @@ func TestRenewalSupportsMixedKeyModes(t *testing.T) {
 // The counts apply to a renewal of one key, once the TPM record is cached.
 func TestTPMCommandCountPerKeyMode(t *testing.T) {
 	for mode, want := range map[issuer.Mode]int{issuer.ModeResident: 5, issuer.ModeSealed: 4, issuer.ModeFile: 1} {
-		k := newKeyFixture(t)
-		persistSRK(t, k.sim)
+		f := newKeyFixture(t)
+		persistSRK(t, f.sim)
 		for i := range 2 {
-			commands, err := k.obtainKeys(t, newOrders(mode), nil)
+			commands, err := f.obtainKeys(t, newOrders(mode), nil)
 			must.OK(t, err)
 			total := 0
 			for _, n := range commands {
@@ -142,42 +142,42 @@ func TestTPMCommandCountPerKeyMode(t *testing.T) {
 // The renewal logs a warning and uses the new SRK. Keys that were sealed under the old SRK cannot
 // be unsealed.
 func TestRenewalContinuesAfterSRKChanges(t *testing.T) {
-	clearTPM := func(t *testing.T, k *keyFixture) {
+	clearTPM := func(t *testing.T, f *keyFixture) {
 		t.Helper()
-		must.OK(t, k.sim.Clear())
+		must.OK(t, f.sim.Clear())
 	}
 	for name, mutate := range map[string]func(*testing.T, *keyFixture){
 		"cleared": clearTPM,
-		"new persistent SRK": func(t *testing.T, k *keyFixture) {
+		"new persistent SRK": func(t *testing.T, f *keyFixture) {
 			t.Helper()
-			clearTPM(t, k)
-			persistSRK(t, k.sim)
+			clearTPM(t, f)
+			persistSRK(t, f.sim)
 		},
-		"RSA": func(t *testing.T, k *keyFixture) {
+		"RSA": func(t *testing.T, f *keyFixture) {
 			t.Helper()
-			clearTPM(t, k)
-			must.Get(k.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.RSASRKTemplate))(t)
+			clearTPM(t, f)
+			must.Get(f.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.RSASRKTemplate))(t)
 		},
 	} {
 		for _, modes := range [][]issuer.Mode{{issuer.ModeSealed}, {issuer.ModeResident}, {issuer.ModeResident, issuer.ModeSealed}} {
 			t.Run(name, func(t *testing.T) {
-				k := newKeyFixture(t)
-				persistSRK(t, k.sim)
+				f := newKeyFixture(t)
+				persistSRK(t, f.sim)
 				old := newOrders(issuer.ModeSealed)
 				fresh := newOrders(modes...)
-				must.Get(k.obtainKeys(t, old, nil))(t)
-				mutate(t, k)
-				if err := k.unsealOrder(t, old[0]); !errors.Is(err, host.ErrStorage) {
+				must.Get(f.obtainKeys(t, old, nil))(t)
+				mutate(t, f)
+				if err := f.unsealOrder(t, old[0]); !errors.Is(err, host.ErrStorage) {
 					t.Errorf("unseal: %v", err)
 				}
-				if _, err := k.obtainKeys(t, fresh, nil); err != nil {
+				if _, err := f.obtainKeys(t, fresh, nil); err != nil {
 					t.Fatalf("%v: %v", modes, err)
 				}
-				if !strings.Contains(k.logOutput.String(), "another storage root than before") {
-					t.Errorf("%v: no warning was logged: %s", modes, k.logOutput.String())
+				if !strings.Contains(f.logOutput.String(), "another storage root than before") {
+					t.Errorf("%v: no warning was logged: %s", modes, f.logOutput.String())
 				}
-				checkKeysUsable(t, k, fresh)
-				if err := k.unsealOrder(t, old[0]); !errors.Is(err, host.ErrStorage) {
+				checkKeysUsable(t, f, fresh)
+				if err := f.unsealOrder(t, old[0]); !errors.Is(err, host.ErrStorage) {
 					t.Errorf("unseal what is lost: %v", err)
 				}
 			})
@@ -186,18 +186,18 @@ func TestRenewalContinuesAfterSRKChanges(t *testing.T) {
 }
 
 // checkKeysUsable checks that the keys of a renewal can be loaded from their stored form and used.
-func checkKeysUsable(t *testing.T, k *keyFixture, orders []*order) {
+func checkKeysUsable(t *testing.T, f *keyFixture, orders []*order) {
 	t.Helper()
 	for _, o := range orders {
 		if o.mode == issuer.ModeSealed {
-			if err := k.unsealOrder(t, o); err != nil {
+			if err := f.unsealOrder(t, o); err != nil {
 				t.Error(err)
 			}
 			continue
 		}
 		keyPEM, err := o.key.PEM()
 		must.OK(t, err)
-		if _, err := k.signInTPM(t.Context(), keyPEM.Reveal(), make([]byte, 32)); err != nil {
+		if _, err := f.signInTPM(t.Context(), keyPEM.Reveal(), make([]byte, 32)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -205,41 +205,41 @@ func checkKeysUsable(t *testing.T, k *keyFixture, orders []*order) {
 
 // The TPM is cleared between key generation and the login.
 func TestRenewalSurvivesTPMClearBeforeLogin(t *testing.T) {
-	k := newKeyFixture(t)
-	persistSRK(t, k.sim)
-	must.Get(k.obtainKeys(t, newOrders(issuer.ModeSealed), nil))(t)
-	device := k.tpm.Device
+	f := newKeyFixture(t)
+	persistSRK(t, f.sim)
+	must.Get(f.obtainKeys(t, newOrders(issuer.ModeSealed), nil))(t)
+	device := f.tpm.Device
 	clearNext := false
-	k.tpm.Device = k.sim.Interpose(t, func([]byte) []byte {
+	f.tpm.Device = f.sim.Interpose(t, func([]byte) []byte {
 		if clearNext {
 			clearNext = false
-			if err := k.sim.Clear(); err != nil {
+			if err := f.sim.Clear(); err != nil {
 				t.Error(err)
 			}
 		}
 		return nil
 	})
 	orders := newOrders(issuer.ModeSealed)
-	must.Get(k.obtainKeys(t, orders, func() { clearNext = true }))(t)
-	k.tpm.Device = device
-	checkKeysUsable(t, k, orders)
+	must.Get(f.obtainKeys(t, orders, func() { clearNext = true }))(t)
+	f.tpm.Device = device
+	checkKeysUsable(t, f, orders)
 }
 
 func TestUnsealErrorNamesChangedPCR(t *testing.T) {
-	k := newKeyFixture(t)
+	f := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
-	must.Get(k.obtainKeys(t, orders, nil))(t)
-	must.OK(t, k.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)))
-	if err := k.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrState) || !strings.Contains(err.Error(), "PCR [7] changed") {
+	must.Get(f.obtainKeys(t, orders, nil))(t)
+	must.OK(t, f.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)))
+	if err := f.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrState) || !strings.Contains(err.Error(), "PCR [7] changed") {
 		t.Errorf("error is %v", err)
 	}
 }
 
 func TestKeyErrorsNameStepAndCertificate(t *testing.T) {
 	failWithNoMemory := func(command string) func(*keyFixture, *testing.T) {
-		return func(k *keyFixture, t *testing.T) {
+		return func(f *keyFixture, t *testing.T) {
 			t.Helper()
-			k.tpm.Device = k.sim.Interpose(t, func(raw []byte) []byte {
+			f.tpm.Device = f.sim.Interpose(t, func(raw []byte) []byte {
 				if tpm.CommandName(raw) == command {
 					return tpmsim.Refusal(uint32(tpm2.TPMRCObjectMemory))
 				}
@@ -257,24 +257,24 @@ func TestKeyErrorsNameStepAndCertificate(t *testing.T) {
 		"no slot for a key": {issuer.ModeResident, failWithNoMemory("CreateLoaded"), StepTPM, "for-tpm", host.ErrBusy},
 		"no slot to seal":   {issuer.ModeSealed, failWithNoMemory("Create"), StepTPM, "for-sealed", host.ErrBusy},
 		"no slot to quote":  {issuer.ModeFile, failWithNoMemory("Quote"), StepTPM, "", host.ErrBusy},
-		"wrong owner password": {issuer.ModeResident, func(k *keyFixture, t *testing.T) {
+		"wrong owner password": {issuer.ModeResident, func(f *keyFixture, t *testing.T) {
 			t.Helper()
-			k.setOwnerPassword(t)
+			f.setOwnerPassword(t)
 			var err error
-			if k.tpm.OwnerAuth, err = host.NewAuthValue([]byte("passwort")); err != nil {
+			if f.tpm.OwnerAuth, err = host.NewAuthValue([]byte("passwort")); err != nil {
 				t.Fatal(err)
 			}
 		}, StepTPM, "for-tpm", host.ErrAuth},
-		"no such bank": {issuer.ModeSealed, func(k *keyFixture, t *testing.T) {
+		"no such bank": {issuer.ModeSealed, func(f *keyFixture, t *testing.T) {
 			t.Helper()
-			k.config.Seal.Bank = "sha384"
+			f.config.Seal.Bank = "sha384"
 		}, StepTPM, "", nil},
 		"invalid mode": {issuer.ModeAuto, func(*keyFixture, *testing.T) {}, StepKey, "for-auto", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			k := newKeyFixture(t)
-			tc.prepare(k, t)
-			_, err := k.obtainKeys(t, newOrders(tc.mode), nil)
+			f := newKeyFixture(t)
+			tc.prepare(f, t)
+			_, err := f.obtainKeys(t, newOrders(tc.mode), nil)
 			var stepErr *StepError
 			if !errors.As(err, &stepErr) || stepErr.Step != tc.step || stepErr.Certificate != tc.certificate || tc.cause != nil && !errors.Is(err, tc.cause) {
 				t.Errorf("error is %v", err)
@@ -283,9 +283,9 @@ func TestKeyErrorsNameStepAndCertificate(t *testing.T) {
 	}
 }
 
-func (k *keyFixture) setOwnerPassword(t *testing.T) {
+func (f *keyFixture) setOwnerPassword(t *testing.T) {
 	t.Helper()
-	must.OK(t, k.sim.SetAuth(tpm2.TPMRHOwner, "password"))
+	must.OK(t, f.sim.SetAuth(tpm2.TPMRHOwner, "password"))
 }
 
 // The owner hierarchy has a password that the agent does not know, and the TPM has no persistent
@@ -293,13 +293,13 @@ func (k *keyFixture) setOwnerPassword(t *testing.T) {
 func TestKeysWorkWithoutOwnerPassword(t *testing.T) {
 	for _, mode := range []issuer.Mode{issuer.ModeSealed, issuer.ModeResident} {
 		t.Run(string(mode), func(t *testing.T) {
-			k := newKeyFixture(t)
-			k.setOwnerPassword(t)
+			f := newKeyFixture(t)
+			f.setOwnerPassword(t)
 			orders := newOrders(mode)
-			must.Get(k.obtainKeys(t, orders, nil))(t)
-			must.OK(t, k.sim.Reboot())
-			checkKeysUsable(t, k, orders)
-			if _, err := k.obtainKeys(t, newOrders(mode), nil); err != nil {
+			must.Get(f.obtainKeys(t, orders, nil))(t)
+			must.OK(t, f.sim.Reboot())
+			checkKeysUsable(t, f, orders)
+			if _, err := f.obtainKeys(t, newOrders(mode), nil); err != nil {
 				t.Errorf("the next renewal: %v", err)
 			}
 		})
@@ -309,36 +309,36 @@ func TestKeysWorkWithoutOwnerPassword(t *testing.T) {
 // Setting an owner password makes the existing keys inaccessible, so the next renewal must create
 // new keys.
 func TestRenewalReplacesKeysAfterOwnerPasswordIsSet(t *testing.T) {
-	k := newKeyFixture(t)
+	f := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
-	must.Get(k.obtainKeys(t, orders, nil))(t)
-	k.setOwnerPassword(t)
-	if err := k.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrAuth) {
+	must.Get(f.obtainKeys(t, orders, nil))(t)
+	f.setOwnerPassword(t)
+	if err := f.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrAuth) {
 		t.Errorf("error is %v", err)
 	}
 	orders = newOrders(issuer.ModeSealed)
-	must.Get(k.obtainKeys(t, orders, nil))(t)
-	checkKeysUsable(t, k, orders)
+	must.Get(f.obtainKeys(t, orders, nil))(t)
+	checkKeysUsable(t, f, orders)
 }
 
 // Without the TPM record, the agent cannot identify the SRK that its keys are sealed under.
 func TestUnsealFailsWithoutTPMRecord(t *testing.T) {
-	k := newKeyFixture(t)
+	f := newKeyFixture(t)
 	orders := newOrders(issuer.ModeSealed)
-	must.Get(k.obtainKeys(t, orders, nil))(t)
-	k.tpm.StateDir = t.TempDir()
-	if err := k.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrNoRecord) {
+	must.Get(f.obtainKeys(t, orders, nil))(t)
+	f.tpm.StateDir = t.TempDir()
+	if err := f.unsealOrder(t, orders[0]); !errors.Is(err, host.ErrNoRecord) {
 		t.Errorf("error is %v", err)
 	}
 }
 
 func TestGenerateKeysStopsWhenContextIsCanceled(t *testing.T) {
-	k := newKeyFixture(t)
-	prover, err := host.Open(t.Context(), k.TPM())
+	f := newKeyFixture(t)
+	prover, err := host.Open(t.Context(), f.TPM())
 	must.OK(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := (&renewal{agent: k.Agent, prover: prover, orders: newOrders(issuer.ModeResident)}).generateKeys(ctx); !errors.Is(err, context.Canceled) {
+	if err := (&renewal{agent: f.Agent, prover: prover, orders: newOrders(issuer.ModeResident)}).generateKeys(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("error is %v", err)
 	}
 	if err := prover.Close(); err != nil {

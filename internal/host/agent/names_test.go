@@ -99,33 +99,33 @@ func nginxProfileCert(t *testing.T) *config.Certificate {
 // keeps the cached names and adds a warning.
 func TestCheckInCachesRoleNames(t *testing.T) {
 	s := newFakeBao(t)
-	p := newLoginFixture(t, s)
-	p.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
-	p.config.Certificates = []config.Certificate{*nginxProfileCert(t)}
-	must.Get(p.login(t, nil))(t) // the first login creates the TPM's keys
+	f := newLoginFixture(t, s)
+	f.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
+	f.config.Certificates = []config.Certificate{*nginxProfileCert(t)}
+	must.Get(f.login(t, nil))(t) // the first login creates the TPM's keys
 	before := s.countRequests("login")
-	if !p.LastLogin().IsZero() || p.State().Certificates[0].Wanted.CommonName != "" {
-		t.Errorf("read at %s: %+v", p.LastLogin(), p.State().Certificates[0].Wanted)
+	if !f.LastLogin().IsZero() || f.State().Certificates[0].Wanted.CommonName != "" {
+		t.Errorf("read at %s: %+v", f.LastLogin(), f.State().Certificates[0].Wanted)
 	}
 	s.role = `{"allowed_domains":["localhost","web.test"],"allow_bare_domains":true}`
-	must.OK(t, p.CheckIn(t.Context()))
-	if got := p.State().Certificates[0].Wanted; got.CommonName != "web.test" || !slices.Equal(got.DNS, []string{"localhost"}) || time.Since(p.LastLogin()) > time.Minute {
-		t.Errorf("read at %s: %+v", p.LastLogin(), got)
+	must.OK(t, f.CheckIn(t.Context()))
+	if got := f.State().Certificates[0].Wanted; got.CommonName != "web.test" || !slices.Equal(got.DNS, []string{"localhost"}) || time.Since(f.LastLogin()) > time.Minute {
+		t.Errorf("read at %s: %+v", f.LastLogin(), got)
 	}
 	if n := s.countRequests("login") - before; n != 1 || len(s.logins[len(s.logins)-1].Keys) != 0 {
 		t.Errorf("%d logins, the last over %d keys", n, len(s.logins[len(s.logins)-1].Keys))
 	}
-	if warnings := p.State().Remarks; len(warnings) != 0 {
+	if warnings := f.State().Remarks; len(warnings) != 0 {
 		t.Errorf("%q", warnings)
 	}
 	for role, wantErr := range map[string]string{"": "permission denied", `{"allow_any_name":true}`: "allow_any_name"} {
 		s.role = role
-		err := p.CheckIn(t.Context())
+		err := f.CheckIn(t.Context())
 		if !Unnamed(err) || !Refused(err) || resultOf(err) != RenewalRefused || !strings.Contains(err.Error(), wantErr) {
 			t.Errorf("%v, want one about %s", err, wantErr)
 		}
-		if got := p.State().Certificates[0].Wanted; got.CommonName != "web.test" || len(p.State().Remarks) != 1 || !strings.Contains(p.State().Remarks[0], wantErr) {
-			t.Errorf("%q, names of %+v", p.State().Remarks, got)
+		if got := f.State().Certificates[0].Wanted; got.CommonName != "web.test" || len(f.State().Remarks) != 1 || !strings.Contains(f.State().Remarks[0], wantErr) {
+			t.Errorf("%q, names of %+v", f.State().Remarks, got)
 		}
 	}
 }
@@ -134,9 +134,9 @@ func TestCheckInCachesRoleNames(t *testing.T) {
 // both requests once, and must not loop.
 func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 	s := newFakeBao(t)
-	p := newLoginFixture(t, s)
-	p.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
-	session, err := p.login(t, nil)
+	f := newLoginFixture(t, s)
+	f.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
+	session, err := f.login(t, nil)
 	must.OK(t, err)
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
 	must.OK(t, err)
@@ -144,7 +144,7 @@ func TestSigningRereadsRoleOnceIfNameIsRejected(t *testing.T) {
 	c.TTL.Duration = time.Hour
 	o := &order{cert: c, key: key}
 	s.role = `{"allowed_domains":["web.test","gone.test"],"allow_bare_domains":true}`
-	r := p.newRenewalWithOrders(o)
+	r := f.newRenewalWithOrders(o)
 	r.session = session
 	err = r.signCertificates(t.Context())
 	if !bao.NotAllowed(err) || s.countRequests("roles/spire.nginx") != 2 || s.countRequests("sign/spire.nginx") != 2 {

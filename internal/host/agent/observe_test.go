@@ -76,25 +76,25 @@ func TestResultOfClassifiesErrors(t *testing.T) {
 // fake OpenBao rejects one login for each of the given rules.
 func newAgentWithLoginRules(t *testing.T, rules ...string) *loginFixture {
 	t.Helper()
-	p := newLoginFixture(t, newFakeBao(t, rules...))
+	f := newLoginFixture(t, newFakeBao(t, rules...))
 	root := t.TempDir()
-	p.installer = &install.Installer{Root: root, StateDir: "/state"}
-	p.config.Certificates = []config.Certificate{{
+	f.installer = &install.Installer{Root: root, StateDir: "/state"}
+	f.config.Certificates = []config.Certificate{{
 		Name: "web", Profile: config.General, ForUsage: config.Client, Key: "file", CommonName: "web.funlab.casa", Path: "pki_int", TTL: config.Duration{Duration: time.Hour},
 		Files: config.Files{Folder: "/etc/web/omen"}, Service: config.Service{Action: config.NoAct},
 	}}
-	return p
+	return f
 }
 
 // The Observer must receive the step, the rule and the cost of a rejected renewal, and Progress
 // must be called as each step begins.
 func TestObserverReceivesRejectedAttempt(t *testing.T) {
-	p := newAgentWithLoginRules(t, "boot-policy")
+	f := newAgentWithLoginRules(t, "boot-policy")
 	var observer recordingObserver
 	var steps []Step
-	p.Observer = &observer
-	p.Progress = func(s Step) { steps = append(steps, s) }
-	if _, err := p.Renew(t.Context(), nil); !Refused(err) {
+	f.Observer = &observer
+	f.Progress = func(s Step) { steps = append(steps, s) }
+	if _, err := f.Renew(t.Context(), nil); !Refused(err) {
 		t.Fatal(err)
 	}
 	if len(observer.attempts) != 1 {
@@ -113,19 +113,19 @@ func TestObserverReceivesRejectedAttempt(t *testing.T) {
 
 	canceledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := p.Renew(canceledCtx, nil); err == nil || len(observer.attempts) != 1 {
+	if _, err := f.Renew(canceledCtx, nil); err == nil || len(observer.attempts) != 1 {
 		t.Errorf("a canceled renewal was observed: %v, %+v", err, observer.attempts)
 	}
 }
 
 // The hint is stored on disk, so that omen-agent status can show it from another process.
 func TestStatusShowsHintOfLastFailure(t *testing.T) {
-	p := newAgentWithLoginRules(t, "boot-policy")
-	p.Hint = func(error) string { return "contact the operator" }
-	if _, err := p.Renew(t.Context(), nil); err == nil {
+	f := newAgentWithLoginRules(t, "boot-policy")
+	f.Hint = func(error) string { return "contact the operator" }
+	if _, err := f.Renew(t.Context(), nil); err == nil {
 		t.Fatal("not refused")
 	}
-	status, err := p.Status()
+	status, err := f.Status()
 	if err != nil || status.Failure == nil || status.Failure.Remedy != "contact the operator" || status.Failure.Rule != "boot-policy" {
 		t.Errorf("%+v, %v", status.Failure, err)
 	}
@@ -137,17 +137,17 @@ func TestStatusShowsHintOfLastFailure(t *testing.T) {
 // The test logs failed renewals at debug level, and searches the journal output for the token and
 // for private keys.
 func TestJournalContainsNoTokensOrKeys(t *testing.T) {
-	p := newAgentWithLoginRules(t, "boot-policy", "", "host-unknown", "cut")
+	f := newAgentWithLoginRules(t, "boot-policy", "", "host-unknown", "cut")
 	var logOutput bytes.Buffer
 	send := func(message string, _ systemd.Priority, fields map[string]string) error {
 		fmt.Fprintln(&logOutput, message, fields)
 		return nil
 	}
-	p.log = slog.New(journald.NewTo(send, slog.LevelDebug, slog.DiscardHandler))
-	p.installer.Log = p.log
+	f.log = slog.New(journald.NewTo(send, slog.LevelDebug, slog.DiscardHandler))
+	f.installer.Log = f.log
 	for range 4 {
-		if _, err := p.Renew(t.Context(), nil); err != nil {
-			p.log.Error("renewal failed", "error", err, "agent", p.Agent, "config", p.config)
+		if _, err := f.Renew(t.Context(), nil); err != nil {
+			f.log.Error("renewal failed", "error", err, "agent", f.Agent, "config", f.config)
 		}
 	}
 	for _, want := range []string{"OMEN_RULE:boot-policy", "OMEN_RULE:host-unknown", "OMEN_STEP:login", "OMEN_STEP:sign"} {
@@ -166,11 +166,11 @@ func TestJournalContainsNoTokensOrKeys(t *testing.T) {
 // address. It also returns the agent's Observer and log output.
 func newAgentWithProbe(t *testing.T, address string) (*loginFixture, *recordingObserver, *bytes.Buffer) {
 	t.Helper()
-	p := newAgentWithLoginRules(t)
-	p.config.Certificates[0].Service.Probe = address
-	must.OK(t, os.MkdirAll(filepath.Join(p.installer.Root, "etc/web"), 0o755))
-	s := p.sets()[0]
-	items, err := p.newSignedRenewal(t).installItems(s)
+	f := newAgentWithLoginRules(t)
+	f.config.Certificates[0].Service.Probe = address
+	must.OK(t, os.MkdirAll(filepath.Join(f.installer.Root, "etc/web"), 0o755))
+	s := f.sets()[0]
+	items, err := f.newSignedRenewal(t).installItems(s)
 	must.OK(t, err)
 	change, err := s.installer.Install(t.Context(), items)
 	if err == nil {
@@ -179,9 +179,9 @@ func newAgentWithProbe(t *testing.T, address string) (*loginFixture, *recordingO
 	must.OK(t, err)
 	observer := new(recordingObserver)
 	logOutput := new(bytes.Buffer)
-	p.Observer = observer
-	p.log = slog.New(slog.NewTextHandler(logOutput, nil))
-	return p, observer, logOutput
+	f.Observer = observer
+	f.log = slog.New(slog.NewTextHandler(logOutput, nil))
+	return f, observer, logOutput
 }
 
 func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
@@ -193,16 +193,16 @@ func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 		}
 	}()
 	defer listener.Close()
-	p, observer, logOutput := newAgentWithProbe(t, listener.Addr().String())
+	f, observer, logOutput := newAgentWithProbe(t, listener.Addr().String())
 	for range 2 { // both passes run within settleTime
-		state := mustReconcile(t, p.Agent)
+		state := mustReconcile(t, f.Agent)
 		if strings.Contains(logOutput.String(), "kind=served") || observer.states[0].Served["web"] || !state.Soon {
 			t.Errorf("at first: %+v, %+v\n%s", state, observer.states[0].Served, logOutput)
 		}
 	}
-	p.now = clockAheadBy(settleTime)
+	f.now = clockAheadBy(settleTime)
 	for range 2 {
-		if state := mustReconcile(t, p.Agent); state.Soon {
+		if state := mustReconcile(t, f.Agent); state.Soon {
 			t.Errorf("a recheck is still requested after the alarm: %+v", state)
 		}
 	}
@@ -222,11 +222,11 @@ func TestProbeAlarmIsLoggedOnceAndCleared(t *testing.T) {
 	if n := strings.Count(logOutput.String(), "event=alarm kind=served level=warning certificate=web"); n != 1 {
 		t.Errorf("logged %d times:\n%s", n, logOutput)
 	}
-	next := *p.Agent // switch to a configuration without a probe
-	next.config = &config.Config{Certificates: slices.Clone(p.config.Certificates)}
+	next := *f.Agent // switch to a configuration without a probe
+	next.config = &config.Config{Certificates: slices.Clone(f.config.Certificates)}
 	next.history = history{}
 	next.config.Certificates[0].Service.Probe = ""
-	next.InheritFrom(p.Agent)
+	next.InheritFrom(f.Agent)
 	mustReconcile(t, &next)
 	if !strings.Contains(logOutput.String(), `msg="an alarm is over" event=alarm-over kind=served certificate=web`) || len(observer.states[4].Served) != 0 {
 		t.Errorf("%s", logOutput)
@@ -239,9 +239,9 @@ func TestUnprobeableServiceRaisesAlarm(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
 	defer listener.Close()
-	p, observer, logOutput := newAgentWithProbe(t, listener.Addr().String())
-	p.config.Certificates[0].Service = config.Service{Action: "restart", Start: []string{"/bin/sleep", "60"}, Probe: listener.Addr().String()}
-	mustReconcile(t, p.Agent)
+	f, observer, logOutput := newAgentWithProbe(t, listener.Addr().String())
+	f.config.Certificates[0].Service = config.Service{Action: "restart", Start: []string{"/bin/sleep", "60"}, Probe: listener.Addr().String()}
+	mustReconcile(t, f.Agent)
 	if alarms := observer.states[0].Alarms; !slices.ContainsFunc(alarms, func(entry Alarm) bool {
 		return entry.Kind == AlarmServed && strings.Contains(entry.Reason, "cannot ask what the services of set web serve")
 	}) {
@@ -263,33 +263,33 @@ func clockAheadBy(ahead time.Duration) func() time.Time {
 }
 
 func TestReconcileSucceedsWithoutTPM(t *testing.T) {
-	p, observer, _ := newAgentWithProbe(t, "")
-	p.tpm.Device = "unix:" + filepath.Join(t.TempDir(), "absent")
-	mustReconcile(t, p.Agent)
+	f, observer, _ := newAgentWithProbe(t, "")
+	f.tpm.Device = "unix:" + filepath.Join(t.TempDir(), "absent")
+	mustReconcile(t, f.Agent)
 	if len(observer.states) != 1 || observer.states[0].TPM != nil {
 		t.Errorf("%+v", observer.states)
 	}
 	canceledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := p.Look(canceledCtx); err != nil || len(observer.states) != 1 {
+	if _, err := f.Look(canceledCtx); err != nil || len(observer.states) != 1 {
 		t.Errorf("a canceled pass was observed: %v", err)
 	}
 }
 
 func TestOnlySkewedClockIsRechecked(t *testing.T) {
-	p, observer, _ := newAgentWithProbe(t, "")
+	f, observer, _ := newAgentWithProbe(t, "")
 	for _, tc := range []struct {
 		offset    time.Duration
 		rechecked bool
 	}{{time.Second, false}, {-time.Hour, true}} {
-		p.updateStateOrWarn(func(m *stateFile) { m.Record = Record{Host: "spire", Clock: &Clock{Offset: tc.offset}} })
-		mustReconcile(t, p.Agent)
+		f.updateStateOrWarn(func(m *stateFile) { m.Record = Record{Host: "spire", Clock: &Clock{Offset: tc.offset}} })
+		mustReconcile(t, f.Agent)
 		clock := observer.states[len(observer.states)-1].Clock
 		if rechecked := clock.Offset != tc.offset; rechecked != tc.rechecked || clock.Wrong() {
 			t.Errorf("%s: %+v", tc.offset, clock)
 		}
 	}
-	if r := p.loadState(); r.Host != "spire" {
+	if r := f.loadState(); r.Host != "spire" {
 		t.Errorf("the record lost the rest: %+v", r)
 	}
 }
@@ -320,12 +320,12 @@ func TestWrongCertificateTriggersRenewalButClosedPortDoesNot(t *testing.T) {
 	must.OK(t, err)
 	closed.Close()
 	for address, want := range map[string]Cause{wrongServer.Listener.Addr().String(): causeWrongCertificate, closed.Addr().String(): ""} {
-		p, _, _ := newAgentWithProbe(t, address)
-		os.Remove(filepath.Join(p.installer.Root, "state/web/journal")) // make the installation look verified
-		wantDue(t, p.Agent, "")
-		p.now = clockAheadBy(settleTime)
-		next := mustReconcile(t, p.Agent).Next
-		if cause, _ := next.Early(); cause != want || next.At.After(p.now()) != (want == "") {
+		f, _, _ := newAgentWithProbe(t, address)
+		os.Remove(filepath.Join(f.installer.Root, "state/web/journal")) // make the installation look verified
+		wantDue(t, f.Agent, "")
+		f.now = clockAheadBy(settleTime)
+		next := mustReconcile(t, f.Agent).Next
+		if cause, _ := next.Early(); cause != want || next.At.After(f.now()) != (want == "") {
 			t.Errorf("%s: %+v", address, next)
 		}
 	}

@@ -84,7 +84,7 @@ func (a *Agent) newRenewal(reasons ...Reason) *renewal {
 // set that cannot be installed, or that its service does not present. Every error is a [*StepError]
 // or a *config.Error.
 func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
-	withTrust := slices.ContainsFunc(reasons, a.targetsSystemTrust)
+	includesSystemTrust := slices.ContainsFunc(reasons, a.targetsSystemTrust)
 	reasons = slices.DeleteFunc(slices.Clone(reasons), a.targetsSystemTrust) // every renewal updates the system trust store
 	for _, reason := range reasons {
 		if a.certificate(reason.Certificate) == nil {
@@ -92,7 +92,7 @@ func (a *Agent) Renew(ctx context.Context, reasons []Reason) (*Outcome, error) {
 		}
 	}
 	a.moveDamagedStateAside()
-	if withTrust && len(reasons) == 0 {
+	if includesSystemTrust && len(reasons) == 0 {
 		return a.renewSystemTrust(ctx)
 	}
 	r := a.newRenewal(reasons...)

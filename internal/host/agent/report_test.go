@@ -15,27 +15,27 @@ import (
 func TestReportIsSentOnlyWhenChanged(t *testing.T) {
 	s := newFakeBao(t)
 	s.role = `{"allowed_domains":["web.test"],"allow_bare_domains":true}`
-	p := newLoginFixture(t, s)
-	p.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
-	p.Version = "v0.3.0"
-	p.config.Certificates = []config.Certificate{*nginxProfileCert(t)}
+	f := newLoginFixture(t, s)
+	f.installer = &install.Installer{Root: t.TempDir(), StateDir: "/state"}
+	f.Version = "v0.3.0"
+	f.config.Certificates = []config.Certificate{*nginxProfileCert(t)}
 	checkIn := func(name string, wantChanged bool, wantRequests, wantWarnings int) {
 		t.Helper()
-		state := p.State()
-		p.queueReport(state)
-		err := p.CheckIn(t.Context())
-		if warnings := p.State().Remarks; err != nil || state.News != wantChanged || s.countRequests("/report") != wantRequests || len(warnings) != wantWarnings {
+		state := f.State()
+		f.queueReport(state)
+		err := f.CheckIn(t.Context())
+		if warnings := f.State().Remarks; err != nil || state.News != wantChanged || s.countRequests("/report") != wantRequests || len(warnings) != wantWarnings {
 			t.Fatalf("%s: %v, news %t, %d requests, remarks %q", name, err, state.News, s.countRequests("/report"), warnings)
 		}
 	}
 	checkIn("denied", true, 1, 1)
-	if warnings := p.State().Remarks[0]; !strings.Contains(warnings, "omen apply lets its policy update") {
+	if warnings := f.State().Remarks[0]; !strings.Contains(warnings, "omen apply lets its policy update") {
 		t.Error(warnings)
 	}
 	s.reports = []*report.Report{}
 	checkIn("allowed", false, 2, 0)
 	checkIn("unchanged", false, 2, 0)
-	p.Version = "v0.4.0"
+	f.Version = "v0.4.0"
 	checkIn("upgraded", true, 3, 0)
 	last := s.reports[1]
 	if nginx, _ := last.Find("nginx"); last.Version != "v0.4.0" || nginx.State != report.NotServed || last.Alarms[0] != s.reports[0].Alarms[0] {

@@ -80,12 +80,12 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	oldRoot := o.importCertificate("pki_int", r1Text)
 	o.write("pki_int/config/issuers", fields{"default": i1})
 
-	h := newTrustFixture(t, r1, c1)
-	h.bao = must.Get(bao.New(bao.Config{Addresses: servers.Addresses(), CAFile: servers.CAFile, AuthPath: "auth/tpm"}))(t)
-	if _, err := h.bao.CAChain(t.Context(), "pki_absent"); !bao.NoMount(err) {
+	f := newTrustFixture(t, r1, c1)
+	f.bao = must.Get(bao.New(bao.Config{Addresses: servers.Addresses(), CAFile: servers.CAFile, AuthPath: "auth/tpm"}))(t)
+	if _, err := f.bao.CAChain(t.Context(), "pki_absent"); !bao.NoMount(err) {
 		t.Errorf("a mount that is not there: %v", err)
 	}
-	h.sign = func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply {
+	f.sign = func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply {
 		data := o.write(c.Path+"/sign/web", fields{"csr": string(must.Get(key.CSR(request))(t)), "ttl": "1h"})
 		reply := issuer.Reply{Certificate: data["certificate"].(string), IssuingCA: data["issuing_ca"].(string)}
 		for _, text := range data["ca_chain"].([]any) {
@@ -95,12 +95,12 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	}
 	checkInAndRenew := func(changed bool, before []*x509.Certificate, after ...*x509.Certificate) {
 		t.Helper()
-		must.OK(t, h.trustTracker().Poll(t.Context()))
-		h.wantTrust(changed, before...)
-		h.renew()
-		h.wantTrust(false, after...)
+		must.OK(t, f.trustTracker().Poll(t.Context()))
+		f.wantTrust(changed, before...)
+		f.renew()
+		f.wantTrust(false, after...)
 	}
-	h.renew()
+	f.renew()
 
 	r2, r2Text := o.createRoot("pki_root", "rotate", "R2", fields{"ttl": "200h"})
 	c2, c2Text := o.createRoot("pki_clients", "rotate", "C2", noIntermediates)
@@ -115,24 +115,24 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 	must.Get(o.api.JSONMergePatch(t.Context(), "pki_int/issuer/"+i1, fields{"manual_chain": []string{i1, i2, newRoot, cross}}))(t)
 	must.Get(o.api.JSONMergePatch(t.Context(), "pki_clients/issuer/C1", fields{"manual_chain": []string{"C1", "C2", clientsCross}}))(t)
 	checkInAndRenew(true, first, both...)
-	h.wantCertificates("omen-agent/servers.pem", "R1 R2 I2")
-	h.wantCertificates("../var/lib/omen-agent/keylime/current/clients-ca.crt", "C1 C2")
+	f.wantCertificates("omen-agent/servers.pem", "R1 R2 I2")
+	f.wantCertificates("../var/lib/omen-agent/keylime/current/clients-ca.crt", "C1 C2")
 
 	o.write("pki_clients/config/issuers", fields{"default": "C2"})
 	o.write("pki_int/config/issuers", fields{"default": i2})
 	checkInAndRenew(false, both, both...)
 	checkInAndRenew(false, both, both...) // by now, no installed certificate depends on the old roots
-	h.wantCertificates("web/omen/web.crt", "web.example.test I2 cross")
-	h.verifyWithOpenSSL(r1)
-	h.verifyWithOpenSSL(r2)
+	f.wantCertificates("web/omen/web.crt", "web.example.test I2 cross")
+	f.verifyWithOpenSSL(r1)
+	f.verifyWithOpenSSL(r2)
 
 	for _, path := range []string{"pki_int/issuer/" + i1, "pki_int/issuer/" + cross, "pki_int/issuer/" + oldRoot, "pki_clients/issuer/C1", "pki_clients/issuer/" + clientsCross} {
 		must.Get(o.api.Delete(path))(t)
 	}
 	checkInAndRenew(true, both, r2, c2)
-	h.wantCertificates("web/omen/web.crt", "web.example.test I2")
-	h.wantCertificates("../var/lib/omen-agent/keylime/current/ca.crt", "I2 R2")
-	h.wantCertificates("omen-agent/clients.pem", "C2")
+	f.wantCertificates("web/omen/web.crt", "web.example.test I2")
+	f.wantCertificates("../var/lib/omen-agent/keylime/current/ca.crt", "I2 R2")
+	f.wantCertificates("omen-agent/clients.pem", "C2")
 }
 
 func TestOnlyRootHolderChoosesNextRootInAllLayouts(t *testing.T) {
@@ -141,10 +141,10 @@ func TestOnlyRootHolderChoosesNextRootInAllLayouts(t *testing.T) {
 
 // verifyWithOpenSSL checks that OpenSSL accepts the chain of "web" with root as the only trusted
 // CA.
-func (h *trustFixture) verifyWithOpenSSL(root *x509.Certificate) {
-	h.t.Helper()
-	chain := filepath.Join(h.root(), "etc/web/omen/web.crt")
-	if out, err := exec.CommandContext(h.t.Context(), "openssl", "verify", "-CAfile", h.pinCAs("judge.pem", root), "-untrusted", chain, chain).CombinedOutput(); err != nil {
-		h.t.Errorf("by %s: %s", root.Subject, out)
+func (f *trustFixture) verifyWithOpenSSL(root *x509.Certificate) {
+	f.t.Helper()
+	chain := filepath.Join(f.root(), "etc/web/omen/web.crt")
+	if out, err := exec.CommandContext(f.t.Context(), "openssl", "verify", "-CAfile", f.pinCAs("judge.pem", root), "-untrusted", chain, chain).CombinedOutput(); err != nil {
+		f.t.Errorf("by %s: %s", root.Subject, out)
 	}
 }

@@ -36,34 +36,34 @@ type trustFixture struct {
 func newTrustFixture(t *testing.T, root, clients *x509.Certificate) *trustFixture {
 	t.Helper()
 	a, _ := newAgentWithThreeSets(t)
-	h := &trustFixture{Agent: a, t: t}
+	f := &trustFixture{Agent: a, t: t}
 	c := a.config
 	c.Certificates = c.Certificates[:2]
-	c.PKI = config.PKI{Path: "pki_int", Anchor: h.pinCAs("root.pem", root)}
-	c.Keylime = config.Keylime{ClientCA: h.pinCAs("clients.pem", clients), ServerCA: h.pinCAs("servers.pem", root), ClientPath: "pki_absent"}
+	c.PKI = config.PKI{Path: "pki_int", Anchor: f.pinCAs("root.pem", root)}
+	c.Keylime = config.Keylime{ClientCA: f.pinCAs("clients.pem", clients), ServerCA: f.pinCAs("servers.pem", root), ClientPath: "pki_absent"}
 	c.Certificates[0].Path = "pki_clients"
 	c.Certificates[0].Anchor = c.Keylime.ClientCA
 	c.Certificates[1].Path = c.PKI.Path
 	c.Certificates[1].Anchor = c.PKI.Anchor
-	return h
+	return f
 }
 
-func (h *trustFixture) pinCAs(name string, cas ...*x509.Certificate) string {
-	path := filepath.Join(h.root(), "etc/omen-agent", name)
-	writeFileAndDirs(h.t, path, string(issuer.EncodeCertificates(cas)))
+func (f *trustFixture) pinCAs(name string, cas ...*x509.Certificate) string {
+	path := filepath.Join(f.root(), "etc/omen-agent", name)
+	writeFileAndDirs(f.t, path, string(issuer.EncodeCertificates(cas)))
 	return path
 }
 
 // renew runs a renewal without a TPM or a login.
-func (h *trustFixture) renew(only ...string) {
-	t := h.t
+func (f *trustFixture) renew(only ...string) {
+	t := f.t
 	t.Helper()
-	must.OK(t, h.loadTrust())
-	r := h.newSignedRenewal(t, only...)
+	must.OK(t, f.loadTrust())
+	r := f.newSignedRenewal(t, only...)
 	var results []*signingResult
 	for _, o := range r.orders {
 		request := issuer.Request{Name: o.cert.Name, CommonName: "web.example.test", Usage: issuer.ClientAuth, TTL: time.Hour}
-		results = append(results, &signingResult{o, request, h.sign(o.cert, o.key, request)})
+		results = append(results, &signingResult{o, request, f.sign(o.cert, o.key, request)})
 	}
 	must.OK(t, r.followRotation(t.Context(), chainsOf(results)))
 	must.OK(t, forEach(results, r.verifyResponse))
@@ -84,27 +84,27 @@ func joinCommonNames(cas []*x509.Certificate) string {
 
 // wantCertificates checks the common names of the certificates in a file, whose path is relative to
 // /etc.
-func (h *trustFixture) wantCertificates(file, want string) {
-	h.t.Helper()
-	text := must.Get(os.ReadFile(filepath.Join(h.root(), "etc", file)))(h.t)
-	if got := joinCommonNames(must.Get(keypair.ParseCertificates(text))(h.t)); got != want {
-		h.t.Errorf("%s has %q, not %q", file, got, want)
+func (f *trustFixture) wantCertificates(file, want string) {
+	f.t.Helper()
+	text := must.Get(os.ReadFile(filepath.Join(f.root(), "etc", file)))(f.t)
+	if got := joinCommonNames(must.Get(keypair.ParseCertificates(text))(f.t)); got != want {
+		f.t.Errorf("%s has %q, not %q", file, got, want)
 	}
 }
 
 // wantTrust checks whether the agent detects a change of CAs, and that its report lists the given
 // roots.
-func (h *trustFixture) wantTrust(changed bool, roots ...*x509.Certificate) {
-	h.t.Helper()
-	must.OK(h.t, h.loadTrust())
-	s := h.State()
+func (f *trustFixture) wantTrust(changed bool, roots ...*x509.Certificate) {
+	f.t.Helper()
+	must.OK(f.t, f.loadTrust())
+	s := f.State()
 	for _, c := range s.Certificates {
 		if c.trustChanged != changed || c.Leaf.Chain != nil {
-			h.t.Errorf("%s: other CAs: %t, chain: %v", c.Name, c.trustChanged, c.Leaf.Chain)
+			f.t.Errorf("%s: other CAs: %t, chain: %v", c.Name, c.trustChanged, c.Leaf.Chain)
 		}
 	}
-	if !slices.Equal(h.buildReport(s).Roots, digestsOf(roots)) {
-		h.t.Errorf("reports %q, not %q", joinCommonNames(h.installedRoots(s)), joinCommonNames(roots))
+	if !slices.Equal(f.buildReport(s).Roots, digestsOf(roots)) {
+		f.t.Errorf("reports %q, not %q", joinCommonNames(f.installedRoots(s)), joinCommonNames(roots))
 	}
 }
 
@@ -131,8 +131,8 @@ func newFakePKI(t *testing.T) (*fakePKI, *trustFixture) {
 	marked.SerialNumber = issuer.CrossSerial(pki.roots[1])
 	pki.cross = pki.issue(t, &marked, pki.roots[0], marked.PublicKey)
 	pki.chains = trust.Chains{"pki_clients": {pki.clients}, "pki_int": {pki.intermediates[0], pki.roots[0]}}
-	h := newTrustFixture(t, pki.roots[0], pki.clients)
-	h.sign = func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply {
+	f := newTrustFixture(t, pki.roots[0], pki.clients)
+	f.sign = func(c *config.Certificate, key *issuer.Key, request issuer.Request) issuer.Reply {
 		leaf := pki.issue(t, &x509.Certificate{
 			SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: request.CommonName}, DNSNames: []string{request.CommonName},
 			NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(30 * time.Minute),
@@ -144,8 +144,8 @@ func newFakePKI(t *testing.T) (*fakePKI, *trustFixture) {
 		}
 		return reply
 	}
-	h.renew()
-	return pki, h
+	f.renew()
+	return pki, f
 }
 
 func (pki *fakePKI) issue(t *testing.T, template, parent *x509.Certificate, key any) *x509.Certificate {
@@ -176,113 +176,113 @@ func TestOldRootIsRemovedOnlyWhenUnused(t *testing.T) {
 		"withdrawn":              {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.intermediates[0], pki.roots[0]) }},
 		"an unrelated CA issues": {"R1 R2", func(pki *fakePKI, _ *trustFixture) { pki.setChain(pki.clients, pki.roots[1]) }},
 		"no answer":              {"R1 R2", func(pki *fakePKI, _ *trustFixture) { delete(pki.chains, "pki_int") }},
-		"it is ca_file too":      {"R1 R2", func(_ *fakePKI, h *trustFixture) { h.config.OpenBao.CAFile = h.config.PKI.Anchor }},
-		"record is damaged": {"R1 R2", func(_ *fakePKI, h *trustFixture) {
-			writeFileAndDirs(t, filepath.Join(h.tpm.StateDir, trust.RotationsFile), `[null,{}]`)
+		"it is ca_file too":      {"R1 R2", func(_ *fakePKI, f *trustFixture) { f.config.OpenBao.CAFile = f.config.PKI.Anchor }},
+		"record is damaged": {"R1 R2", func(_ *fakePKI, f *trustFixture) {
+			writeFileAndDirs(t, filepath.Join(f.tpm.StateDir, trust.RotationsFile), `[null,{}]`)
 		}},
-		"pinned for others": {"C1 R2", func(pki *fakePKI, h *trustFixture) { h.pinCAs("root.pem", pki.roots[0], pki.clients, pki.roots[1]) }},
-		"another mount uses it": {"R1 R2", func(pki *fakePKI, h *trustFixture) {
-			h.config.Certificates = append(h.config.Certificates, config.Certificate{Name: "db", Profile: config.General, Path: "pki_db", Anchor: h.config.PKI.Anchor})
+		"pinned for others": {"C1 R2", func(pki *fakePKI, f *trustFixture) { f.pinCAs("root.pem", pki.roots[0], pki.clients, pki.roots[1]) }},
+		"another mount uses it": {"R1 R2", func(pki *fakePKI, f *trustFixture) {
+			f.config.Certificates = append(f.config.Certificates, config.Certificate{Name: "db", Profile: config.General, Path: "pki_db", Anchor: f.config.PKI.Anchor})
 			pki.chains["pki_db"] = pki.intermediates[:1]
 		}},
-		"a certificate needs it": {"R1 R2", func(pki *fakePKI, h *trustFixture) {
+		"a certificate needs it": {"R1 R2", func(pki *fakePKI, f *trustFixture) {
 			pki.announce()
-			h.renew("web")
+			f.renew("web")
 			pki.finish()
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pki, h := newFakePKI(t)
+			pki, f := newFakePKI(t)
 			pki.switchIssuer()
-			h.renew("web")
-			h.wantCertificates("web/omen/web.crt", "web.example.test I2 cross")
+			f.renew("web")
+			f.wantCertificates("web/omen/web.crt", "web.example.test I2 cross")
 			pki.finish()
-			tc.mutate(pki, h)
-			must.OK(t, h.trustTracker().Follow(pki.chains))
-			h.wantCertificates("omen-agent/root.pem", tc.want)
+			tc.mutate(pki, f)
+			must.OK(t, f.trustTracker().Follow(pki.chains))
+			f.wantCertificates("omen-agent/root.pem", tc.want)
 		})
 	}
 }
 
 // The holder of an intermediate's key can self-sign it, and present the intermediate as the cross certificate.
 func TestSelfSignedIntermediateIsIgnored(t *testing.T) {
-	pki, h := newFakePKI(t)
+	pki, f := newFakePKI(t)
 	var logged strings.Builder
-	h.log = slog.New(slog.NewTextHandler(&logged, nil))
+	f.log = slog.New(slog.NewTextHandler(&logged, nil))
 	intermediate := pki.intermediates[0]
 	twin := pki.issue(t, intermediate, intermediate, intermediate.PublicKey)
-	must.OK(t, h.trustTracker().Follow(pki.setChain(intermediate, twin)))
-	h.wantCertificates("omen-agent/root.pem", "R1")
+	must.OK(t, f.trustTracker().Follow(pki.setChain(intermediate, twin)))
+	f.wantCertificates("omen-agent/root.pem", "R1")
 	if !strings.Contains(logged.String(), "ignoring an announced root") {
 		t.Errorf("the log has no warning: %s", &logged)
 	}
 }
 
 func TestUnreadableRotationRecordIsKept(t *testing.T) {
-	pki, h := newFakePKI(t)
-	must.OK(t, h.trustTracker().Follow(pki.switchIssuer()))
-	h.renew()
-	record := filepath.Join(h.tpm.StateDir, trust.RotationsFile)
+	pki, f := newFakePKI(t)
+	must.OK(t, f.trustTracker().Follow(pki.switchIssuer()))
+	f.renew()
+	record := filepath.Join(f.tpm.StateDir, trust.RotationsFile)
 	must.OK(t, os.Rename(record, record+".away"))
 	must.OK(t, os.Symlink(trust.RotationsFile, record)) // opening the symlink fails with ELOOP
-	if err := h.trustTracker().Follow(pki.finish()); !errors.Is(err, syscall.ELOOP) {
+	if err := f.trustTracker().Follow(pki.finish()); !errors.Is(err, syscall.ELOOP) {
 		t.Errorf("follow returned %v, want the read error", err)
 	}
 	must.Get(os.Lstat(record))(t)
 
 	must.OK(t, os.Rename(record+".away", record))
-	must.OK(t, h.trustTracker().Follow(pki.finish()))
-	h.wantCertificates("omen-agent/root.pem", "R2")
+	must.OK(t, f.trustTracker().Follow(pki.finish()))
+	f.wantCertificates("omen-agent/root.pem", "R2")
 }
 
 // The report must not list the new root either, because the operator would conclude that the host
 // is ready.
 func TestUnwritableRootFileWarnsWithoutBlockingRenewal(t *testing.T) {
-	pki, h := newFakePKI(t)
+	pki, f := newFakePKI(t)
 	full := []*x509.Certificate{pki.roots[0]}
 	for _, name := range []string{"A", "B", "C"} {
 		ca, _ := newCA(t, name, nil, nil)
 		full = append(full, ca)
 	}
-	h.pinCAs("root.pem", full...)
+	f.pinCAs("root.pem", full...)
 	pki.switchIssuer()
-	h.renew()
-	h.wantTrust(false, append(full, pki.clients)...)
-	if warnings := h.Remarks(); len(warnings) != 1 || !strings.Contains(warnings[0], `root.pem cannot follow the CA from "R1" to "R2": it would have too many`) {
+	f.renew()
+	f.wantTrust(false, append(full, pki.clients)...)
+	if warnings := f.Remarks(); len(warnings) != 1 || !strings.Contains(warnings[0], `root.pem cannot follow the CA from "R1" to "R2": it would have too many`) {
 		t.Errorf("remarks %q", warnings)
 	}
-	must.OK(t, os.Chmod(h.pinCAs("root.pem", pki.roots[0]), 0o640))
-	h.renew()
-	h.wantTrust(false, pki.roots[0], pki.roots[1], pki.clients)
-	if mode := must.Get(os.Stat(h.config.PKI.Anchor))(t).Mode(); mode != 0o640 || len(h.Remarks()) > 0 {
-		t.Errorf("mode %s, remarks %q", mode, h.Remarks())
+	must.OK(t, os.Chmod(f.pinCAs("root.pem", pki.roots[0]), 0o640))
+	f.renew()
+	f.wantTrust(false, pki.roots[0], pki.roots[1], pki.clients)
+	if mode := must.Get(os.Stat(f.config.PKI.Anchor))(t).Mode(); mode != 0o640 || len(f.Remarks()) > 0 {
+		t.Errorf("mode %s, remarks %q", mode, f.Remarks())
 	}
 }
 
 // The verifier trusts both intermediates while Keylime agents may use either intermediate. It
 // presents the cross certificate until push agents have had time to check in.
 func TestVerifierSupportsBothRootsDuringRotation(t *testing.T) {
-	pki, h := newFakePKI(t)
-	h.config.Keylime.ServerCA = ""
-	server := config.Certificate{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int", Anchor: h.config.PKI.Anchor}
+	pki, f := newFakePKI(t)
+	f.config.Keylime.ServerCA = ""
+	server := config.Certificate{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int", Anchor: f.config.PKI.Anchor}
 	want := func(chains trust.Chains, trusted, chain string) {
 		t.Helper()
-		must.OK(t, h.trustTracker().Follow(chains))
-		must.OK(t, h.loadTrust())
-		presented := h.chainToInstall(&order{cert: &server, issued: &issuer.Issued{Authorities: pki.roots[1:]}})
-		for text, want := range map[*[]byte]string{&h.installer.Trust.Servers: trusted, &presented: chain} {
+		must.OK(t, f.trustTracker().Follow(chains))
+		must.OK(t, f.loadTrust())
+		presented := f.chainToInstall(&order{cert: &server, issued: &issuer.Issued{Authorities: pki.roots[1:]}})
+		for text, want := range map[*[]byte]string{&f.installer.Trust.Servers: trusted, &presented: chain} {
 			if got := joinCommonNames(must.Get(keypair.ParseCertificates(*text))(t)); got != want {
 				t.Errorf("%q, not %q", got, want)
 			}
 		}
 	}
-	h.config.Certificates = []config.Certificate{server}
+	f.config.Certificates = []config.Certificate{server}
 	want(pki.announce(), "I1 I2", "cross")
 	want(pki.switchIssuer(), "I1 I2", "cross")
 	want(pki.finish(), "", "cross")
-	h.now = func() time.Time { return time.Now().Add(trust.CrossCertificateGrace + time.Minute) }
+	f.now = func() time.Time { return time.Now().Add(trust.CrossCertificateGrace + time.Minute) }
 	want(pki.finish(), "", "")
-	if h.trust.Rotating() {
+	if f.trust.Rotating() {
 		t.Error("the rotation is still recorded")
 	}
 }

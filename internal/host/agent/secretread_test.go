@@ -11,14 +11,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func (h secretsFixture) setMount(uuid string) {
-	h.server.mu.Lock()
-	defer h.server.mu.Unlock()
-	h.server.mount = uuid
+func (f secretsFixture) setMount(uuid string) {
+	f.server.mu.Lock()
+	defer f.server.mu.Unlock()
+	f.server.mount = uuid
 }
 
 func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
-	h := newSecretsFixture(t, "/dev/shm")
+	f := newSecretsFixture(t, "/dev/shm")
 	for name, tc := range map[string]struct {
 		mount, own, shared string
 		loseStateFile      bool
@@ -36,17 +36,17 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 		"state file lost":            {mount: "first", own: "404", shared: "404", loseStateFile: true, want: "old"},
 		"state file lost and denied": {mount: "first", own: "403", shared: "403", loseStateFile: true},
 	} {
-		h.setMount("first")
-		h.mustFetch("old")
-		h.setMount(tc.mount)
+		f.setMount("first")
+		f.mustFetch("old")
+		f.setMount(tc.mount)
 		if tc.loseStateFile {
-			writePrivateFile(t, filepath.Join(h.tpm.StateDir, stateFileName), "")
+			writePrivateFile(t, filepath.Join(f.tpm.StateDir, stateFileName), "")
 		}
 		for range 2 { // a failure must not make the host accept the new mount
-			err := h.fetch(tc.own, tc.shared)
-			h.wantValue(name, tc.want)
+			err := f.fetch(tc.own, tc.shared)
+			f.wantValue(name, tc.want)
 			keptOldValue := tc.want == "old"
-			if level := h.State().Level; (err != nil) != keptOldValue || (level == alarm.Warning) != (keptOldValue || tc.want == "") {
+			if level := f.State().Level; (err != nil) != keptOldValue || (level == alarm.Warning) != (keptOldValue || tc.want == "") {
 				t.Errorf("%s: alarm level %s, error %v", name, level, err)
 			}
 		}
@@ -54,7 +54,7 @@ func TestAbsentSecretIsRemovedOnlyOnItsOwnMount(t *testing.T) {
 }
 
 func TestMountIsIdentifiedOnlyForNewVersions(t *testing.T) {
-	h := newSecretsFixture(t, "/dev/shm")
+	f := newSecretsFixture(t, "/dev/shm")
 	for _, step := range []struct {
 		name, mount, value string
 		wantRequests       int
@@ -65,44 +65,44 @@ func TestMountIsIdentifiedOnlyForNewVersions(t *testing.T) {
 		{"same value in a rebuilt mount", "second", "new", 1},
 		{"same version again", "second", "new", 0},
 	} {
-		before := h.server.countRequests("mounts/kv")
-		h.setMount(step.mount)
-		h.mustFetch(step.value)
-		h.wantValue(step.name, step.value)
-		if got := h.server.countRequests("mounts/kv") - before; got != step.wantRequests {
+		before := f.server.countRequests("mounts/kv")
+		f.setMount(step.mount)
+		f.mustFetch(step.value)
+		f.wantValue(step.name, step.value)
+		if got := f.server.countRequests("mounts/kv") - before; got != step.wantRequests {
 			t.Errorf("%s: %d requests for the mount, want %d", step.name, got, step.wantRequests)
 		}
-		if got := h.loadState().Secrets["wifi"].Mount; got != step.mount {
+		if got := f.loadState().Secrets["wifi"].Mount; got != step.mount {
 			t.Errorf("%s: recorded mount %q, want %q", step.name, got, step.mount)
 		}
 	}
 }
 
 func TestHostWithoutValueAcceptsEmptyMount(t *testing.T) {
-	h := newSecretsFixture(t, "/dev/shm")
-	if err := h.fetch("404", "404"); err != nil || h.State().Secrets[0].Missing == "" {
-		t.Errorf("alarms %v, error %v", h.State().Alarms, err)
+	f := newSecretsFixture(t, "/dev/shm")
+	if err := f.fetch("404", "404"); err != nil || f.State().Secrets[0].Missing == "" {
+		t.Errorf("alarms %v, error %v", f.State().Alarms, err)
 	}
 }
 
 func TestOldKeysStayIfNewKeysCannotBeWritten(t *testing.T) {
-	h := newSecretsFixture(t, "/dev/shm")
-	h.mustFetch("old")
-	must.OK(t, os.Rename(h.file("wifi/psk"), h.file("wifi/older")))
-	writeFileAndDirs(t, h.file("wifi/psk/obstacle"), "")
-	if err := h.fetch("new", "404"); err == nil {
+	f := newSecretsFixture(t, "/dev/shm")
+	f.mustFetch("old")
+	must.OK(t, os.Rename(f.file("wifi/psk"), f.file("wifi/older")))
+	writeFileAndDirs(t, f.file("wifi/psk/obstacle"), "")
+	if err := f.fetch("new", "404"); err == nil {
 		t.Error("no error")
 	}
-	if text, err := os.ReadFile(h.file("wifi/older")); string(text) != "old" {
+	if text, err := os.ReadFile(f.file("wifi/older")); string(text) != "old" {
 		t.Errorf("the old key holds %q: %v", text, err)
 	}
 }
 
 func TestUnlistableSecretsAreNotReportedAsRemoved(t *testing.T) {
-	h := newSecretsFixture(t, "/dev/shm")
-	writeFileAndDirs(t, h.root()+"/run/omen-agent/other", "")
-	makeUnreadable(t, h.file(""))
-	if err := h.secrets().RemoveAll(); err == nil {
+	f := newSecretsFixture(t, "/dev/shm")
+	writeFileAndDirs(t, f.root()+"/run/omen-agent/other", "")
+	makeUnreadable(t, f.file(""))
+	if err := f.secrets().RemoveAll(); err == nil {
 		t.Error("no error")
 	}
 }

@@ -66,56 +66,56 @@ type secretsFixture struct {
 func newSecretsFixture(t *testing.T, parentDir string) secretsFixture {
 	t.Helper()
 	s := newFakeBao(t)
-	h := secretsFixture{newLoginFixture(t, s), t, s}
+	f := secretsFixture{newLoginFixture(t, s), t, s}
 	root, err := os.MkdirTemp(parentDir, "secrets") // t.TempDir cannot choose the file system
 	must.OK(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(root) })
 	writeFileAndDirs(t, root+"/run/other", "")
-	h.installer.Root = root
-	h.config.Seal.Policy = "none"
-	h.config.Secrets = []config.Secret{{Name: "wifi", KeyMode: "0600", Service: config.SecretService{Action: config.NoAct}}}
-	return h
+	f.installer.Root = root
+	f.config.Seal.Policy = "none"
+	f.config.Secrets = []config.Secret{{Name: "wifi", KeyMode: "0600", Service: config.SecretService{Action: config.NoAct}}}
+	return f
 }
 
 // fetch fetches the secrets after setting the fake OpenBao's responses for the host's own path, the
 // shared path and the logins.
-func (h secretsFixture) fetch(own, shared string, logins ...string) error {
-	h.server.mu.Lock()
-	h.server.values = map[string]string{"hosts": own, "shared": shared}
-	h.server.loginScript = logins
-	h.server.mu.Unlock()
-	_, err := h.FetchSecrets(h.t.Context())
+func (f secretsFixture) fetch(own, shared string, logins ...string) error {
+	f.server.mu.Lock()
+	f.server.values = map[string]string{"hosts": own, "shared": shared}
+	f.server.loginScript = logins
+	f.server.mu.Unlock()
+	_, err := f.FetchSecrets(f.t.Context())
 	return err
 }
 
-func (h secretsFixture) mustFetch(own string) {
-	h.t.Helper()
-	must.OK(h.t, h.fetch(own, "404"))
+func (f secretsFixture) mustFetch(own string) {
+	f.t.Helper()
+	must.OK(f.t, f.fetch(own, "404"))
 }
 
-func (h secretsFixture) file(name string) string {
-	return filepath.Join(h.root(), config.SecretsFolder, name)
+func (f secretsFixture) file(name string) string {
+	return filepath.Join(f.root(), config.SecretsFolder, name)
 }
 
-func (h secretsFixture) list(dir string) []string {
-	h.t.Helper()
-	names, err := statedir.List(h.file(dir))
-	must.OK(h.t, err)
+func (f secretsFixture) list(dir string) []string {
+	f.t.Helper()
+	names, err := statedir.List(f.file(dir))
+	must.OK(f.t, err)
 	return names
 }
 
 // wantValue checks that the secret has the given value and a sealed copy. If value is empty, it
 // checks that neither exists.
-func (h secretsFixture) wantValue(when, value string) {
-	h.t.Helper()
-	text, _ := os.ReadFile(h.file("wifi/psk"))
-	if _, err := os.Stat(filepath.Join(h.tpm.StateDir, secrets.CopiesDir, "wifi")); string(text) != value || (err == nil) != (value != "") {
-		h.t.Errorf("%s: value %q, not %q; sealed copy: %v", when, text, value, err)
+func (f secretsFixture) wantValue(when, value string) {
+	f.t.Helper()
+	text, _ := os.ReadFile(f.file("wifi/psk"))
+	if _, err := os.Stat(filepath.Join(f.tpm.StateDir, secrets.CopiesDir, "wifi")); string(text) != value || (err == nil) != (value != "") {
+		f.t.Errorf("%s: value %q, not %q; sealed copy: %v", when, text, value, err)
 	}
 }
 
 func TestSecretIsRemovedOnlyIfDeletedDeniedOrHostDisabled(t *testing.T) {
-	h := newSecretsFixture(t, "/dev/shm")
+	f := newSecretsFixture(t, "/dev/shm")
 	rejectTwice := func(rule attest.Rule) []string { return []string{string(rule), string(rule)} } // the agent retries once with a fresh TPM record
 	for name, tc := range map[string]struct {
 		own, shared string
@@ -134,29 +134,29 @@ func TestSecretIsRemovedOnlyIfDeletedDeniedOrHostDisabled(t *testing.T) {
 		"unknown":             {"own", "", rejectTwice(attest.RuleHostUnknown), "old"},
 		"pending":             {"own", "", rejectTwice(attest.RulePending), "old"},
 	} {
-		h.mustFetch("old")
-		if err := h.fetch(tc.own, tc.shared, tc.logins...); (err != nil) != (tc.want == "old" || tc.logins != nil) {
+		f.mustFetch("old")
+		if err := f.fetch(tc.own, tc.shared, tc.logins...); (err != nil) != (tc.want == "old" || tc.logins != nil) {
 			t.Errorf("%s: %v", name, err)
 		}
-		h.wantValue(name, tc.want)
+		f.wantValue(name, tc.want)
 		unknown := name == "unknown" || name == "pending"
 		healthy := tc.want != "" && !unknown
-		if state := h.reportSecrets()[0].State; (state == report.SecretPresent) != healthy {
+		if state := f.reportSecrets()[0].State; (state == report.SecretPresent) != healthy {
 			t.Errorf("%s: reported as %s", name, state)
 		}
-		if s := h.State(); (s.Level < alarm.Warning) != healthy {
+		if s := f.State(); (s.Level < alarm.Warning) != healthy {
 			t.Errorf("%s: the alarms are %+v", name, s.Alarms)
 		}
 	}
 }
 
 func TestSecretsAreNotWrittenToDisk(t *testing.T) {
-	h := newSecretsFixture(t, "/var/tmp")
-	err := h.fetch("own", "404")
-	if _, statErr := os.Stat(h.file("")); err == nil || !strings.Contains(err.Error(), "not on a tmpfs") || statErr == nil {
+	f := newSecretsFixture(t, "/var/tmp")
+	err := f.fetch("own", "404")
+	if _, statErr := os.Stat(f.file("")); err == nil || !strings.Contains(err.Error(), "not on a tmpfs") || statErr == nil {
 		t.Errorf("%v; folder: %v", err, statErr)
 	}
-	if s := h.State(); s.Secrets[0].State != report.SecretFailed || s.Alarms[0].Kind != AlarmSecret {
+	if s := f.State(); s.Secrets[0].State != report.SecretFailed || s.Alarms[0].Kind != AlarmSecret {
 		t.Errorf("%+v", s.Status)
 	}
 }
@@ -164,61 +164,61 @@ func TestSecretsAreNotWrittenToDisk(t *testing.T) {
 // A reconcile pass completes the files that a killed process has left half written, and the next
 // check-in reloads the service. Neither step needs a successful login.
 func TestHalfWrittenSecretIsRestoredAndServiceReloaded(t *testing.T) {
-	h := newSecretsFixture(t, "/dev/shm")
-	copyPath := h.root() + "/told"
-	h.mustFetch("new")
-	h.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/cp", h.file("wifi/psk"), copyPath}}
-	writeFileAndDirs(t, h.file("wifi/psk"), "old")
-	writeFileAndDirs(t, h.file("wifi/.new"), "ne")
-	writeFileAndDirs(t, h.file(".wifi.json"), `{"writing": true}`)
-	h.server.loginScript = []string{string(attest.RuleBootPolicy)}
-	h.reconcileSecrets(t.Context())
-	err := h.CheckIn(t.Context())
-	if text, _ := os.ReadFile(copyPath); string(text) != "new" || !Refused(err) || len(h.list("wifi")) != 1 {
-		t.Errorf("the service saw %q, files %v, %v", text, h.list("wifi"), err)
+	f := newSecretsFixture(t, "/dev/shm")
+	copyPath := f.root() + "/told"
+	f.mustFetch("new")
+	f.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/cp", f.file("wifi/psk"), copyPath}}
+	writeFileAndDirs(t, f.file("wifi/psk"), "old")
+	writeFileAndDirs(t, f.file("wifi/.new"), "ne")
+	writeFileAndDirs(t, f.file(".wifi.json"), `{"writing": true}`)
+	f.server.loginScript = []string{string(attest.RuleBootPolicy)}
+	f.reconcileSecrets(t.Context())
+	err := f.CheckIn(t.Context())
+	if text, _ := os.ReadFile(copyPath); string(text) != "new" || !Refused(err) || len(f.list("wifi")) != 1 {
+		t.Errorf("the service saw %q, files %v, %v", text, f.list("wifi"), err)
 	}
 }
 
 func TestFailedSecretReloadRaisesAlarmUntilItSucceeds(t *testing.T) {
-	h := newSecretsFixture(t, "/dev/shm")
-	h.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/rm", h.root() + "/ready"}}
-	if err := h.fetch("own", "404"); step.ErrorOf(err).Step != StepReload || len(h.State().Alarms) != 1 {
-		t.Errorf("%v, %+v", err, h.State().Alarms)
+	f := newSecretsFixture(t, "/dev/shm")
+	f.config.Secrets[0].Service = config.SecretService{Action: config.Reload, Reload: []string{"/bin/rm", f.root() + "/ready"}}
+	if err := f.fetch("own", "404"); step.ErrorOf(err).Step != StepReload || len(f.State().Alarms) != 1 {
+		t.Errorf("%v, %+v", err, f.State().Alarms)
 	}
-	writeFileAndDirs(t, h.root()+"/ready", "")
-	h.mustFetch("own")
-	h.mustFetch("own")
-	if len(h.State().Alarms) != 0 { // a second reload would fail, because the file is gone
-		t.Errorf("%+v", h.State().Alarms)
+	writeFileAndDirs(t, f.root()+"/ready", "")
+	f.mustFetch("own")
+	f.mustFetch("own")
+	if len(f.State().Alarms) != 0 { // a second reload would fail, because the file is gone
+		t.Errorf("%+v", f.State().Alarms)
 	}
 }
 
 func TestDaemonKeepsSecretsOfNewerConfig(t *testing.T) {
-	h := newSecretsFixture(t, "/dev/shm")
-	h.mustFetch("own")
-	staleAgent := *h.Agent
-	staleAgent.config = &config.Config{OpenBao: h.config.OpenBao, Seal: h.config.Seal}
+	f := newSecretsFixture(t, "/dev/shm")
+	f.mustFetch("own")
+	staleAgent := *f.Agent
+	staleAgent.config = &config.Config{OpenBao: f.config.OpenBao, Seal: f.config.Seal}
 	for _, loadErr := range []error{errors.New("no TOML"), nil} {
-		staleAgent.Newest = func() (*config.Config, error) { return h.config, loadErr }
+		staleAgent.Newest = func() (*config.Config, error) { return f.config, loadErr }
 		staleAgent.reconcileSecrets(t.Context())
-		h.wantValue("after a pass with the older configuration", "own")
+		f.wantValue("after a pass with the older configuration", "own")
 	}
 	if !staleAgent.Superseded() {
 		t.Error("it does not read agent.toml again")
 	}
 	staleAgent.Newest = func() (*config.Config, error) { return staleAgent.config, nil }
 	staleAgent.reconcileSecrets(t.Context())
-	h.wantValue("when agent.toml does not name it", "")
+	f.wantValue("when agent.toml does not name it", "")
 }
 
 // A certificate that is named "secrets" uses the same directory as the secrets.
 func TestRemovingSecretsKeepsUnrelatedFiles(t *testing.T) {
-	h := newSecretsFixture(t, "/dev/shm")
-	key := h.file("gen-000001/secrets.key")
+	f := newSecretsFixture(t, "/dev/shm")
+	key := f.file("gen-000001/secrets.key")
 	writeFileAndDirs(t, key, "key")
-	h.mustFetch("own")
-	must.OK(t, h.secrets().RemoveAll())
-	if _, err := os.Stat(key); err != nil || len(h.list("")) != 1 {
-		t.Errorf("%v, %v", err, h.list(""))
+	f.mustFetch("own")
+	must.OK(t, f.secrets().RemoveAll())
+	if _, err := os.Stat(key); err != nil || len(f.list("")) != 1 {
+		t.Errorf("%v, %v", err, f.list(""))
 	}
 }

@@ -56,10 +56,10 @@ func diskTempDir(t *testing.T) string {
 // newSinkFixture returns an agent with one sink, which has its own role.
 func newSinkFixture(t *testing.T, s *fakeBao, file string) (*loginFixture, config.Sink) {
 	t.Helper()
-	p := newLoginFixture(t, s)
+	f := newLoginFixture(t, s)
 	sink := config.Sink{Role: "bao-agent", File: file, Owner: "daemon:nogroup"}
-	p.config.Sinks = []config.Sink{sink}
-	return p, sink
+	f.config.Sinks = []config.Sink{sink}
+	return f, sink
 }
 
 // The agent creates the sink's directory, makes the file readable only by its owner, and replaces
@@ -67,9 +67,9 @@ func newSinkFixture(t *testing.T, s *fakeBao, file string) (*loginFixture, confi
 func TestFillSinkWritesPrivateTokenFile(t *testing.T) {
 	s := newFakeBao(t)
 	s.policies = []string{"default", "bao-agent"}
-	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "own", "token"))
+	f, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "own", "token"))
 	for range 2 {
-		token, err := p.Fill(t.Context(), sink)
+		token, err := f.Fill(t.Context(), sink)
 		must.OK(t, err)
 		if remaining := time.Until(token.Until); token.Host != "spire" || token.TTL != 2*time.Minute || remaining < time.Minute || remaining > 2*time.Minute {
 			t.Errorf("%+v", token)
@@ -95,7 +95,7 @@ func TestFillSinkWritesPrivateTokenFile(t *testing.T) {
 			t.Errorf("login as %s for %d keys", login.Role, len(login.Keys))
 		}
 	}
-	if strings.Contains(p.logOutput.String(), "b.token") || strings.Contains(fmt.Sprintf("%+v", p.State().Sinks), "b.token") {
+	if strings.Contains(f.logOutput.String(), "b.token") || strings.Contains(fmt.Sprintf("%+v", f.State().Sinks), "b.token") {
 		t.Error("the token appears in the log or the status")
 	}
 }
@@ -122,10 +122,10 @@ func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newFakeBao(t, tc.script...)
 			s.policies = tc.policies
-			p, sink := newSinkFixture(t, s, tc.file)
-			p.config.Sinks[0].Owner = tc.owner
+			f, sink := newSinkFixture(t, s, tc.file)
+			f.config.Sinks[0].Owner = tc.owner
 			sink.Owner = tc.owner
-			_, err := p.Fill(t.Context(), sink)
+			_, err := f.Fill(t.Context(), sink)
 			var stepErr *StepError
 			if !errors.As(err, &stepErr) || stepErr.Step != tc.step || tc.want != nil && !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.wantErr) {
 				t.Errorf("%v", err)
@@ -136,7 +136,7 @@ func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 			if fileExists(tc.file) {
 				t.Error("a token was written")
 			}
-			if status := p.State().Sinks[0]; status.Failure == nil || status.Failure.Step != tc.step || !status.Gone || !status.Until.IsZero() {
+			if status := f.State().Sinks[0]; status.Failure == nil || status.Failure.Step != tc.step || !status.Gone || !status.Until.IsZero() {
 				t.Errorf("status %+v", status)
 			}
 		})
@@ -145,17 +145,17 @@ func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 
 func TestSinkKeepsOldTokenIfLoginFails(t *testing.T) {
 	s := newFakeBao(t, "", string(attest.RuleBootPolicy))
-	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
-	first, err := p.Fill(t.Context(), sink)
+	f, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
+	first, err := f.Fill(t.Context(), sink)
 	must.OK(t, err)
-	if _, err := p.Fill(t.Context(), sink); !Refused(err) {
+	if _, err := f.Fill(t.Context(), sink); !Refused(err) {
 		t.Errorf("%v", err)
 	}
-	if status := p.State().Sinks[0]; status.Gone || !status.Until.Equal(first.Until) || status.Failure == nil || status.Failure.Rule != "boot-policy" {
+	if status := f.State().Sinks[0]; status.Gone || !status.Until.Equal(first.Until) || status.Failure == nil || status.Failure.Rule != "boot-policy" {
 		t.Errorf("status %+v", status)
 	}
-	p.config.Sinks[0].Role = "another" // no token has been written for this role
-	if status := p.State().Sinks[0]; !status.Until.IsZero() || status.Failure != nil {
+	f.config.Sinks[0].Role = "another" // no token has been written for this role
+	if status := f.State().Sinks[0]; !status.Until.IsZero() || status.Failure != nil {
 		t.Errorf("status %+v", status)
 	}
 }
@@ -163,30 +163,30 @@ func TestSinkKeepsOldTokenIfLoginFails(t *testing.T) {
 // A login waits for as long as a renewal holds the TPM lock. The agent of a newer configuration
 // shares the lock, and a reconcile pass skips the TPM instead of waiting.
 func TestLoginWaitsForTPMLock(t *testing.T) {
-	p, sink := newSinkFixture(t, newFakeBao(t), filepath.Join(tmpfsTempDir(t), "token"))
-	must.OK(t, p.tpmLock.Acquire(t.Context(), 1))
+	f, sink := newSinkFixture(t, newFakeBao(t), filepath.Join(tmpfsTempDir(t), "token"))
+	must.OK(t, f.tpmLock.Acquire(t.Context(), 1))
 	shortCtx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := p.Fill(shortCtx, sink); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := f.Fill(shortCtx, sink); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
 	}
 	var wg sync.WaitGroup
 	for range 3 {
 		wg.Go(func() {
-			if _, err := p.Fill(t.Context(), sink); err != nil {
+			if _, err := f.Fill(t.Context(), sink); err != nil {
 				t.Error(err)
 			}
 		})
 	}
-	successor := restartedAgent(p.Agent, "another") // agent of the next configuration
-	successor.InheritFrom(p.Agent)
+	successor := restartedAgent(f.Agent, "another") // agent of the next configuration
+	successor.InheritFrom(f.Agent)
 	if successor.tpmLock.TryAcquire(1) {
 		t.Error("two agents of one process open the TPM at once")
 	}
-	if p.inspectTPM(t.Context(), new(State)) != "" {
+	if f.inspectTPM(t.Context(), new(State)) != "" {
 		t.Error("a reconcile pass opens the TPM during a renewal")
 	}
-	p.tpmLock.Release(1)
+	f.tpmLock.Release(1)
 	wg.Wait()
 }
 
@@ -195,16 +195,16 @@ func TestLoginWaitsForTPMLock(t *testing.T) {
 func TestUnwrittenSinkFileIsNotRemoved(t *testing.T) {
 	file := filepath.Join(tmpfsTempDir(t), "theirs")
 	must.OK(t, os.WriteFile(file, []byte("another token"), 0o600))
-	p, sink := newSinkFixture(t, newFakeBao(t), file)
-	p.config.Sinks[0].Owner = "no-such-user"
+	f, sink := newSinkFixture(t, newFakeBao(t), file)
+	f.config.Sinks[0].Owner = "no-such-user"
 	sink.Owner = "no-such-user"
-	if _, err := p.Fill(t.Context(), sink); err == nil {
+	if _, err := f.Fill(t.Context(), sink); err == nil {
 		t.Fatal("filled")
 	}
-	p.config.Sinks = nil
-	p.DropOldTokens()
-	if !fileExists(file) || len(p.loadState().Sinks) > 0 {
-		t.Errorf("it is gone, or remembered: %v", p.loadState().Sinks)
+	f.config.Sinks = nil
+	f.DropOldTokens()
+	if !fileExists(file) || len(f.loadState().Sinks) > 0 {
+		t.Errorf("it is gone, or remembered: %v", f.loadState().Sinks)
 	}
 }
 
@@ -224,26 +224,26 @@ func TestTokenOriginDiffersPerServerConfig(t *testing.T) {
 // Other files in the token's directory must be preserved.
 func TestTokenOfUnconfiguredSinkIsRemoved(t *testing.T) {
 	s := newFakeBao(t)
-	p, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
-	must.Get(p.Fill(t.Context(), sink))(t)
+	f, sink := newSinkFixture(t, s, filepath.Join(tmpfsTempDir(t), "token"))
+	must.Get(f.Fill(t.Context(), sink))(t)
 	otherFile := sink.File + ".other"
 	must.OK(t, os.WriteFile(otherFile, nil, 0o600))
-	p.DropOldTokens()
+	f.DropOldTokens()
 	if !fileExists(sink.File) {
 		t.Fatal("a token that is configured is gone")
 	}
-	p.config.Sinks = nil
+	f.config.Sinks = nil
 	must.OK(t, os.Chmod(filepath.Dir(sink.File), 0o777))
-	p.DropOldTokens() // must not remove anything from a world-writable directory
+	f.DropOldTokens() // must not remove anything from a world-writable directory
 	if !fileExists(sink.File) {
 		t.Error("the token was removed from a world-writable directory")
 	}
 	must.OK(t, os.Chmod(filepath.Dir(sink.File), 0o755))
-	p.DropOldTokens()
+	f.DropOldTokens()
 	if fileExists(sink.File) || !fileExists(otherFile) {
 		t.Error("the token is there, or another file is gone")
 	}
-	if sinks := p.loadState().Sinks; len(sinks) > 0 {
+	if sinks := f.loadState().Sinks; len(sinks) > 0 {
 		t.Errorf("remembered: %v", sinks)
 	}
 }

@@ -13,21 +13,21 @@ import (
 )
 
 func TestRenewTrustUpdatesOnlyTheTrustStore(t *testing.T) {
-	pki, h := newFakePKI(t)
+	pki, f := newFakePKI(t)
 	reasons := []Reason{{CauseCommand, "trust"}}
-	if _, err := h.Renew(t.Context(), reasons); err == nil {
+	if _, err := f.Renew(t.Context(), reasons); err == nil {
 		t.Error("a table that is not configured was accepted")
 	}
-	command := filepath.Join(h.root(), "usr/sbin/update-ca-certificates")
+	command := filepath.Join(f.root(), "usr/sbin/update-ca-certificates")
 	writeFileAndDirs(t, command, "#!/bin/sh\n")
 	must.OK(t, os.Chmod(command, 0o755))
-	writeFileAndDirs(t, filepath.Join(h.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
-	h.config = h.configWithTrustProfile("trust-any-name")
-	h.newRenewal().recordResult(t.Context(), nil, loginRejection("login", attest.RuleBootPolicy))
+	writeFileAndDirs(t, filepath.Join(f.root(), "usr/local/share/ca-certificates/theirs.crt"), "")
+	f.config = f.configWithTrustProfile("trust-any-name")
+	f.newRenewal().recordResult(t.Context(), nil, loginRejection("login", attest.RuleBootPolicy))
 
-	_, err := h.Renew(t.Context(), reasons)
+	_, err := f.Renew(t.Context(), reasons)
 	must.OK(t, err)
-	s := h.State()
+	s := f.State()
 	if len(s.SystemRoots) != 1 || s.SystemRoots[0].SHA256 != trust.Digest(pki.roots[0]) {
 		t.Errorf("the trust store has %+v", s.SystemRoots)
 	}

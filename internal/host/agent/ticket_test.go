@@ -61,9 +61,9 @@ func TestLoginWithTicket(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newFakeBao(t, tc.script...)
 			s.wrapScript = tc.wraps
-			p := newLoginFixture(t, s)
+			f := newLoginFixture(t, s)
 			file, path := newTicketFile(t)
-			_, err := p.login(t, file)
+			_, err := f.login(t, file)
 			success := tc.wantErr == "" && tc.rule == ""
 			if (err == nil) != success || err != nil && !strings.Contains(err.Error(), tc.wantErr) {
 				t.Fatalf("error %v", err)
@@ -80,7 +80,7 @@ func TestLoginWithTicket(t *testing.T) {
 				t.Errorf("the file is there: %t", fileExists(path))
 			}
 			checkTickets(t, s, tc.wantTickets)
-			checkNoTicketLeak(t, fmt.Sprint(err)+p.logOutput.String())
+			checkNoTicketLeak(t, fmt.Sprint(err)+f.logOutput.String())
 		})
 	}
 }
@@ -114,10 +114,10 @@ func checkNoTicketLeak(t *testing.T, text string) {
 func TestTicketIsNotUnwrappedIfAttestationFailsLocally(t *testing.T) {
 	s := newFakeBao(t)
 	s.wrapScript = []string{"ticket"}
-	p := newLoginFixture(t, s)
-	p.tpm.EventLog = "/nonexistent"
+	f := newLoginFixture(t, s)
+	f.tpm.EventLog = "/nonexistent"
 	file, path := newTicketFile(t)
-	if _, err := p.login(t, file); err == nil || s.countRequests("/lookup") != 0 || s.countRequests("/challenge") != 1 || !fileExists(path) {
+	if _, err := f.login(t, file); err == nil || s.countRequests("/lookup") != 0 || s.countRequests("/challenge") != 1 || !fileExists(path) {
 		t.Errorf("%v; asked %v", err, s.paths)
 	}
 }
@@ -196,12 +196,12 @@ func TestTicketFromStandardInput(t *testing.T) {
 func TestReplacedTicketFileIsNotRemoved(t *testing.T) {
 	s := newFakeBao(t)
 	s.wrapScript = []string{"ticket"}
-	p := newLoginFixture(t, s)
+	f := newLoginFixture(t, s)
 	file, path := newTicketFile(t)
 	writePrivateFile(t, path+".new", "s.another")
 	must.OK(t, os.Rename(path+".new", path))
-	must.Get(p.login(t, file))(t)
-	if !fileExists(path) || !strings.Contains(p.logOutput.String(), "another file") {
-		t.Errorf("the file is there: %t; log %s", fileExists(path), p.logOutput.String())
+	must.Get(f.login(t, file))(t)
+	if !fileExists(path) || !strings.Contains(f.logOutput.String(), "another file") {
+		t.Errorf("the file is there: %t; log %s", fileExists(path), f.logOutput.String())
 	}
 }

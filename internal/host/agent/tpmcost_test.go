@@ -18,22 +18,22 @@ import (
 // With default settings, keys are sealed to PCR 7 and the TPM has no persistent
 // storage root key. The commands are counted at the TPM's socket.
 func TestTPMCommandsWithDefaultSettings(t *testing.T) {
-	k := newKeyFixture(t)
+	f := newKeyFixture(t)
 	counter := tpmsim.NewCounter(nil)
-	k.tpm.Device = k.sim.Interpose(t, func(command []byte) []byte {
+	f.tpm.Device = f.sim.Interpose(t, func(command []byte) []byte {
 		counter.Count(tpm.CommandName(command))
 		return nil
 	})
-	must.Get(k.obtainKeys(t, newOrders(issuer.ModeSealed), nil))(t) // the first run records the AK and the SRK
+	must.Get(f.obtainKeys(t, newOrders(issuer.ModeSealed), nil))(t) // the first run records the AK and the SRK
 	for _, tc := range []struct{ keys, renewal, unsealing int }{{1, 7, 8}, {4, 11, 20}} {
 		orders := newOrders(slices.Repeat([]issuer.Mode{issuer.ModeSealed}, tc.keys)...)
 		counter.Reset()
-		must.Get(k.obtainKeys(t, orders, nil))(t)
+		must.Get(f.obtainKeys(t, orders, nil))(t)
 		if got := counter.Total(); got != tc.renewal {
 			t.Errorf("renewing %d keys took %d commands, want %d: %v", tc.keys, got, tc.renewal, counter.Counts())
 		}
 		counter.Reset()
-		unsealOrders(t, k, orders)
+		unsealOrders(t, f, orders)
 		if got := counter.Total(); got != tc.unsealing {
 			t.Errorf("unsealing %d keys took %d commands, want %d: %v", tc.keys, got, tc.unsealing, counter.Counts())
 		}
@@ -41,9 +41,9 @@ func TestTPMCommandsWithDefaultSettings(t *testing.T) {
 }
 
 // unsealOrders unseals the keys of orders with the same function that Agent.Unseal uses.
-func unsealOrders(t *testing.T, k *keyFixture, orders []*order) {
+func unsealOrders(t *testing.T, f *keyFixture, orders []*order) {
 	t.Helper()
-	err := k.tpm.withProver(t.Context(), func(prover *host.Prover) error {
+	err := f.tpm.withProver(t.Context(), func(prover *host.Prover) error {
 		for _, o := range orders {
 			got, err := newKeyUnsealer(prover)(t.Context(), o.sealedKey, &x509.Certificate{RawSubjectPublicKeyInfo: o.key.SPKI()})
 			if err != nil {

@@ -17,27 +17,27 @@ import (
 
 // newAgentWithSealedKey returns an agent with an installed tenant certificate whose key is sealed
 // to PCR 7. It also returns the path of the unsealed key.
-func newAgentWithSealedKey(t *testing.T) (a *Agent, k *keyFixture, keyFile string) {
+func newAgentWithSealedKey(t *testing.T) (a *Agent, f *keyFixture, keyFile string) {
 	t.Helper()
 	a, root := newAgentWithTenant(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755))
-	k = newKeyFixture(t)
-	a.tpm = k.tpm
-	a.config.Seal = k.config.Seal
+	f = newKeyFixture(t)
+	a.tpm = f.tpm
+	a.config.Seal = f.config.Seal
 	a.config.Certificates[0].TTL.Duration = time.Hour
 	r := a.newSignedRenewal(t)
 	orders := r.orders
 	orders[0].mode = issuer.ModeSealed
-	must.Get(k.obtainKeys(t, orders, nil))(t)
+	must.Get(f.obtainKeys(t, orders, nil))(t)
 	orders[0].issued = issueFor(t, orders[0].key.SPKI())
 	must.Get(r.deploy(t.Context()))(t)
-	return a, k, filepath.Join(root, "run/omen-agent/keylime/gen-000002/tenant.key")
+	return a, f, filepath.Join(root, "run/omen-agent/keylime/gen-000002/tenant.key")
 }
 
 // The agent restores a key without a renewal after a reboot has removed the file, after the file
 // was truncated, and after the TPM was temporarily unavailable.
 func TestReconcileRestoresMissingSealedKey(t *testing.T) {
-	a, k, keyFile := newAgentWithSealedKey(t)
+	a, f, keyFile := newAgentWithSealedKey(t)
 	want, err := os.ReadFile(keyFile)
 	must.OK(t, err)
 	wantRestored := func(when string) {
@@ -58,13 +58,13 @@ func TestReconcileRestoresMissingSealedKey(t *testing.T) {
 	if !wantDue(t, a, "").Soon {
 		t.Error("a TPM that is not there yet is not tried again soon")
 	}
-	a.tpm = k.tpm
+	a.tpm = f.tpm
 	wantRestored("the TPM is there now")
 }
 
 func TestLostKeyRenewsOnlyItsCertificate(t *testing.T) {
-	a, k, keyFile := newAgentWithSealedKey(t)
-	must.OK(t, k.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)))
+	a, f, keyFile := newAgentWithSealedKey(t)
+	must.OK(t, f.sim.Extend(7, tpm2.TPMAlgSHA256, make([]byte, 32)))
 	wantDue(t, a, "") // the unsealed key is still in place
 	must.OK(t, os.Remove(keyFile))
 	wantDue(t, a, causeDamaged, "tenant")
