@@ -39,17 +39,17 @@ func (n *Node) Audit(prefix string) ([]AuditEntry, error) {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }()
-	var found []AuditEntry
-	lines := bufio.NewScanner(file)
-	lines.Buffer(nil, 16<<20)
-	for lines.Scan() {
+	var entries []AuditEntry
+	scanner := bufio.NewScanner(file)
+	scanner.Buffer(nil, 16<<20)
+	for scanner.Scan() {
 		var entry AuditEntry
-		if err := json.Unmarshal(lines.Bytes(), &entry); err != nil {
+		if err := json.Unmarshal(scanner.Bytes(), &entry); err != nil {
 			return nil, fmt.Errorf("%s: audit: %w", n.Name, err)
 		}
 		if strings.HasPrefix(entry.Request.Path, prefix) {
-			found = append(found, entry)
+			entries = append(entries, entry)
 		}
 	}
-	return found, lines.Err()
+	return entries, scanner.Err()
 }

@@ -40,22 +40,22 @@ type Cluster struct {
 	Nodes  []*Node
 	CAFile string // PEM: who vouches for the listeners
 
-	config   Config
-	dir      string
-	ca       *listenerca.Authority
-	web      *http.Client
-	password string // of the administrator
-	token    string // the administrator's, once there is one
+	config        Config
+	dir           string
+	ca            *listenerca.Authority
+	httpClient    *http.Client
+	adminPassword string // of the administrator
+	adminToken    string // the administrator's, once there is one
 }
 
-// readyIn bounds the start of a node or of the whole cluster: a restart of three
+// startTimeout bounds the start of a node or of the whole cluster: a restart of three
 // nodes on a busy machine takes about 25 seconds.
-const readyIn = 90 * time.Second
+const startTimeout = 90 * time.Second
 
 // Start makes a cluster and returns when a leader and every standby answer
 // requests. After an error nothing is left of it.
 func Start(ctx context.Context, config Config) (*Cluster, error) {
-	c, err := prepare(config)
+	c, err := newCluster(config)
 	if err != nil {
 		return nil, fmt.Errorf("prepare cluster: %w", err)
 	}
@@ -65,7 +65,7 @@ func Start(ctx context.Context, config Config) (*Cluster, error) {
 	return c, nil
 }
 
-func prepare(config Config) (*Cluster, error) {
+func newCluster(config Config) (*Cluster, error) {
 	if config.Nodes == 0 {
 		config.Nodes = 3
 	}
@@ -73,20 +73,20 @@ func prepare(config Config) (*Cluster, error) {
 		return nil, fmt.Errorf("a cluster of %d nodes: want 1 or 3", config.Nodes)
 	}
 	if config.Bao == "" {
-		found, err := FindBao()
+		baoPath, err := FindBao()
 		if err != nil {
 			return nil, err
 		}
-		config.Bao = found
+		config.Bao = baoPath
 	}
 	dir, err := os.MkdirTemp(config.Parent, "omen-cluster-")
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{config: config, CAFile: filepath.Join(dir, "ca.pem"), password: rand.Text()}
+	c := &Cluster{config: config, CAFile: filepath.Join(dir, "ca.pem"), adminPassword: rand.Text()}
 	// OpenBao takes no plugin directory with a symbolic link in its path.
 	if c.dir, err = filepath.EvalSymlinks(dir); err == nil {
-		err = c.furnish()
+		err = c.createFiles()
 	}
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
@@ -94,17 +94,17 @@ func prepare(config Config) (*Cluster, error) {
 	return c, nil
 }
 
-// furnish makes the files that all nodes share, and each node's own.
-func (c *Cluster) furnish() (err error) {
+// createFiles makes the files that all nodes share, and each node's own.
+func (c *Cluster) createFiles() (err error) {
 	if c.ca, err = listenerca.New("cluster CA"); err != nil {
 		return err
 	}
-	c.web = webClient(c.ca)
-	seal := make([]byte, 32)
-	_, _ = rand.Read(seal)
+	c.httpClient = newHTTPClient(c.ca)
+	sealKey := make([]byte, 32)
+	_, _ = rand.Read(sealKey)
 	err = errors.Join(
 		os.WriteFile(c.CAFile, c.ca.PEM(), 0o600),
-		os.WriteFile(filepath.Join(c.dir, "seal.key"), seal, 0o600),
+		os.WriteFile(filepath.Join(c.dir, "seal.key"), sealKey, 0o600),
 	)
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (c *Cluster) furnish() (err error) {
 		c.Nodes = append(c.Nodes, newNode(c, i, ports[i]))
 	}
 	for _, n := range c.Nodes {
-		if err := n.furnish(); err != nil {
+		if err := n.createFiles(); err != nil {
 			return fmt.Errorf("%s: %w", n.Name, err)
 		}
 	}
@@ -125,23 +125,23 @@ func (c *Cluster) furnish() (err error) {
 }
 
 func (c *Cluster) start(ctx context.Context) error {
-	group, starting := errgroup.WithContext(ctx)
+	group, groupCtx := errgroup.WithContext(ctx)
 	for _, n := range c.Nodes {
-		group.Go(func() error { return n.Start(starting) })
+		group.Go(func() error { return n.Start(groupCtx) })
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	if err := c.logIn(ctx); err != nil {
+	if err := c.login(ctx); err != nil {
 		return err
 	}
-	return c.awaitVoters(ctx)
+	return c.waitForVoters(ctx)
 }
 
-// awaitVoters waits until every node can become the leader: a new one is watched
+// waitForVoters waits until every node can become the leader: a new one is watched
 // for a while before it may vote.
-func (c *Cluster) awaitVoters(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, readyIn)
+func (c *Cluster) waitForVoters(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	return wait.Poll(ctx, func(ctx context.Context) error {
 		admin, err := c.Nodes[0].Admin()
@@ -158,19 +158,19 @@ func (c *Cluster) awaitVoters(ctx context.Context) error {
 
 // Addresses are the nodes' addresses, https://127.0.0.1:port, in their order.
 func (c *Cluster) Addresses() []string {
-	all := make([]string, len(c.Nodes))
+	addresses := make([]string, len(c.Nodes))
 	for i, n := range c.Nodes {
-		all[i] = n.Address
+		addresses[i] = n.Address
 	}
-	return all
+	return addresses
 }
 
 // Close ends every server and plugin, and removes the cluster's directory.
 func (c *Cluster) Close() error {
-	var all error
+	var errs error
 	for _, n := range c.Nodes {
-		all = errors.Join(all, n.Kill())
+		errs = errors.Join(errs, n.Kill())
 	}
-	c.web.CloseIdleConnections()
-	return errors.Join(all, os.RemoveAll(c.dir))
+	c.httpClient.CloseIdleConnections()
+	return errors.Join(errs, os.RemoveAll(c.dir))
 }

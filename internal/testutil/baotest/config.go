@@ -11,24 +11,24 @@ import (
 
 // writeConfig writes node.hcl.
 func (n *Node) writeConfig() error {
-	text := n.serverConfig()
-	for _, other := range n.cluster.Nodes {
-		if other != n {
-			text = strings.Replace(text, retryMark, n.retryJoin(other)+retryMark, 1)
+	hcl := n.serverConfig()
+	for _, peer := range n.cluster.Nodes {
+		if peer != n {
+			hcl = strings.Replace(hcl, retryJoinMarker, n.retryJoinStanza(peer)+retryJoinMarker, 1)
 		}
 	}
-	text = strings.Replace(text, retryMark, "", 1)
-	text += strings.Join(n.plugins, "")
-	if n.first {
-		text += n.cluster.administrator().render()
-		if initialise := n.cluster.config.Initialise; initialise != nil {
-			for _, g := range initialise(n.cluster.Addresses()) {
-				text += g.render()
+	hcl = strings.Replace(hcl, retryJoinMarker, "", 1)
+	hcl += strings.Join(n.pluginStanzas, "")
+	if n.isFirst {
+		hcl += n.cluster.adminGroup().render()
+		if initGroups := n.cluster.config.Initialise; initGroups != nil {
+			for _, g := range initGroups(n.cluster.Addresses()) {
+				hcl += g.render()
 			}
 		}
 	}
 	// It holds the administrator's password.
-	return os.WriteFile(filepath.Join(n.dir, "node.hcl"), []byte(text), 0o600)
+	return os.WriteFile(filepath.Join(n.dir, "node.hcl"), []byte(hcl), 0o600)
 }
 
 func (n *Node) serverConfig() string {
@@ -41,19 +41,19 @@ func (n *Node) serverConfig() string {
 		multiplier = 5
 	}
 	return strings.NewReplacer("{multiplier}", fmt.Sprint(multiplier), "{name}", n.Name, "{dir}", n.dir, "{seal}", filepath.Join(n.cluster.dir, "seal.key"),
-		"{port}", fmt.Sprint(n.port), "{peer}", fmt.Sprint(n.port+1), "{level}", level).Replace(serverConfig)
+		"{port}", fmt.Sprint(n.port), "{peer}", fmt.Sprint(n.port+1), "{level}", level).Replace(serverConfigTemplate)
 }
 
-func (n *Node) retryJoin(other *Node) string {
+func (n *Node) retryJoinStanza(peer *Node) string {
 	return fmt.Sprintf("  retry_join {\n    leader_api_addr     = %q\n    leader_ca_cert_file = %q\n  }\n",
-		other.Address, n.cluster.CAFile)
+		peer.Address, n.cluster.CAFile)
 }
 
-const retryMark = "  # others\n"
+const retryJoinMarker = "  # others\n"
 
 // The autopilot looks more often than it does by itself, so that new nodes vote
 // soon.
-const serverConfig = `disable_mlock = true
+const serverConfigTemplate = `disable_mlock = true
 log_level     = "{level}"
 api_addr      = "https://127.0.0.1:{port}"
 cluster_addr  = "https://127.0.0.1:{peer}"
@@ -77,7 +77,7 @@ storage "raft" {
   performance_multiplier       = {multiplier}
   autopilot_update_interval    = "200ms"
   autopilot_reconcile_interval = "500ms"
-` + retryMark + `}
+` + retryJoinMarker + `}
 seal "static" {
   current_key_id = "1"
   current_key    = "file://{seal}"

@@ -11,16 +11,16 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// baoVariable names the server's binary.
-const baoVariable = "OMEN_BAO"
+// baoEnv names the server's binary.
+const baoEnv = "OMEN_BAO"
 
 // FindBao returns the path of the OpenBao binary: OMEN_BAO, the one that make setup provided, or
 // the one in PATH.
 func FindBao() (string, error) {
-	if named := os.Getenv(baoVariable); named != "" {
-		return filepath.Abs(named)
+	if fromEnv := os.Getenv(baoEnv); fromEnv != "" {
+		return filepath.Abs(fromEnv)
 	}
-	path, err := providedBao()
+	path, err := cachedBao()
 	if err == nil {
 		return path, nil
 	}
@@ -31,7 +31,7 @@ func FindBao() (string, error) {
 	return filepath.Abs(path)
 }
 
-func providedBao() (string, error) {
+func cachedBao() (string, error) {
 	tools, err := testnet.FindTools()
 	if err != nil {
 		return "", err

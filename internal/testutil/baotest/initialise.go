@@ -24,15 +24,15 @@ type Request struct {
 	Data map[string]any // string, bool, int, []string, or map[string]any of these
 }
 
-// administrator makes a user who can do everything, and has new nodes vote as
+// adminGroup makes a user who can do everything, and has new nodes vote as
 // soon as they are there.
-func (c *Cluster) administrator() Group {
+func (c *Cluster) adminGroup() Group {
 	policy := "path \"*\" {\n  capabilities = [\"create\", \"read\", \"update\", \"patch\", \"delete\", \"list\", \"sudo\"]\n}\n"
 	return Group{"administrator", []Request{
 		{"policy", "sys/policies/acl/administrator", map[string]any{"policy": policy}},
 		{"voters", "sys/storage/raft/autopilot/configuration", map[string]any{"server_stabilization_time": "1s"}},
 		{"enable", "sys/auth/userpass", map[string]any{"type": "userpass"}},
-		{"user", "auth/userpass/users/omen", map[string]any{"password": c.password, "token_policies": []string{"administrator"}}},
+		{"user", "auth/userpass/users/omen", map[string]any{"password": c.adminPassword, "token_policies": []string{"administrator"}}},
 	}}
 }
 

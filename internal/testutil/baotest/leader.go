@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// leadership is sys/leader, as far as it is needed here.
-type leadership struct {
+// leaderStatus is sys/leader, as far as it is needed here.
+type leaderStatus struct {
 	Self    bool      `json:"is_self"`
 	Address string    `json:"leader_address"`
 	Since   time.Time `json:"active_time"` // only from the leader itself
@@ -27,31 +27,31 @@ type leadership struct {
 // Leader is the node that a running node names as the leader and that says of
 // itself that it is active.
 func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
-	leader, _, err := c.leader(ctx)
+	leader, _, err := c.findLeader(ctx)
 	return leader, err
 }
 
-func (c *Cluster) leader(ctx context.Context) (*Node, time.Time, error) {
-	all := errors.New("no leader")
+func (c *Cluster) findLeader(ctx context.Context) (*Node, time.Time, error) {
+	errs := errors.New("no leader")
 	for _, n := range c.Nodes {
 		if !n.Running() {
 			continue
 		}
-		seen, err := n.leadership(ctx)
+		status, err := n.leaderStatus(ctx)
 		if err != nil {
-			all = errors.Join(all, err)
+			errs = errors.Join(errs, err)
 			continue
 		}
-		since, err := c.active(ctx, seen.Address)
+		since, err := c.activeSince(ctx, status.Address)
 		if err == nil {
-			return c.at(seen.Address), since, nil
+			return c.nodeAt(status.Address), since, nil
 		}
-		all = errors.Join(all, fmt.Errorf("%s: %w", n.Name, err))
+		errs = errors.Join(errs, fmt.Errorf("%s: %w", n.Name, err))
 	}
-	return nil, time.Time{}, all
+	return nil, time.Time{}, errs
 }
 
-func (c *Cluster) at(address string) *Node {
+func (c *Cluster) nodeAt(address string) *Node {
 	for _, n := range c.Nodes {
 		if n.Address == address {
 			return n
@@ -60,13 +60,13 @@ func (c *Cluster) at(address string) *Node {
 	return nil
 }
 
-// active asks the node at address whether it is the leader, and since when.
-func (c *Cluster) active(ctx context.Context, address string) (time.Time, error) {
-	n := c.at(address)
+// activeSince asks the node at address whether it is the leader, and since when.
+func (c *Cluster) activeSince(ctx context.Context, address string) (time.Time, error) {
+	n := c.nodeAt(address)
 	if n == nil || !n.Running() {
 		return time.Time{}, fmt.Errorf("names %q as the leader", address)
 	}
-	own, err := n.leadership(ctx)
+	self, err := n.leaderStatus(ctx)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -74,20 +74,20 @@ func (c *Cluster) active(ctx context.Context, address string) (time.Time, error)
 	if err != nil {
 		return time.Time{}, err
 	}
-	if !own.Self || status != http.StatusOK {
+	if !self.Self || status != http.StatusOK {
 		return time.Time{}, fmt.Errorf("%s answers %d and is no leader yet", n.Name, status)
 	}
-	return own.Since, nil
+	return self.Since, nil
 }
 
 // WaitForLeader waits until there is a leader that became one after a moment;
 // the zero time takes any.
 func (c *Cluster) WaitForLeader(ctx context.Context, after time.Time) (*Node, error) {
-	ctx, cancel := context.WithTimeout(ctx, readyIn)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	var leader *Node
 	err := wait.Poll(ctx, func(ctx context.Context) error {
-		node, since, err := c.leader(ctx)
+		node, since, err := c.findLeader(ctx)
 		if err != nil {
 			return err
 		}
@@ -109,13 +109,13 @@ func (c *Cluster) Standbys(ctx context.Context) ([]*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	var rest []*Node
+	var standbys []*Node
 	for _, n := range c.Nodes {
 		if n != leader && n.Running() {
-			rest = append(rest, n)
+			standbys = append(standbys, n)
 		}
 	}
-	return rest, nil
+	return standbys, nil
 }
 
 // StepDown takes the leadership from the node and returns who has it next.
@@ -131,16 +131,16 @@ func (n *Node) StepDown(ctx context.Context) (*Node, error) {
 	return n.cluster.WaitForLeader(ctx, before)
 }
 
-func (n *Node) leadership(ctx context.Context) (leadership, error) {
-	var answer leadership
+func (n *Node) leaderStatus(ctx context.Context) (leaderStatus, error) {
+	var response leaderStatus
 	status, body, err := n.get(ctx, "/v1/sys/leader", "")
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("%s: sys/leader says %d", n.Name, status)
 	}
 	if err == nil {
-		err = json.Unmarshal(body, &answer)
+		err = json.Unmarshal(body, &response)
 	}
-	return answer, err
+	return response, err
 }
 
 // health is the status of sys/health: 200 the leader, 429 a standby, 501 and 503
@@ -161,7 +161,7 @@ func (n *Node) get(ctx context.Context, path, token string) (status int, body []
 	if token != "" {
 		request.Header.Set("X-Vault-Token", token)
 	}
-	response, err := n.cluster.web.Do(request)
+	response, err := n.cluster.httpClient.Do(request)
 	if err != nil {
 		return 0, nil, err
 	}

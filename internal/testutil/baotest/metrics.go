@@ -15,24 +15,24 @@ type Metrics map[string]float64
 
 // Metrics are the node's counters at this moment; gauges are up to 10 s old.
 func (n *Node) Metrics(ctx context.Context) (Metrics, error) {
-	text, err := n.Get(ctx, "/v1/sys/metrics?format=prometheus")
+	body, err := n.Get(ctx, "/v1/sys/metrics?format=prometheus")
 	if err != nil {
 		return nil, err
 	}
-	all := Metrics{}
-	for line := range strings.Lines(string(text)) {
+	metrics := Metrics{}
+	for line := range strings.Lines(string(body)) {
 		line = strings.TrimSpace(line)
-		cut := strings.LastIndexByte(line, ' ')
-		if cut < 0 || strings.HasPrefix(line, "#") {
+		space := strings.LastIndexByte(line, ' ')
+		if space < 0 || strings.HasPrefix(line, "#") {
 			continue
 		}
-		value, err := strconv.ParseFloat(line[cut+1:], 64)
+		value, err := strconv.ParseFloat(line[space+1:], 64)
 		if err != nil {
 			return nil, fmt.Errorf("%s: metric %q: %w", n.Name, line, err)
 		}
-		all[line[:cut]] = value
+		metrics[line[:space]] = value
 	}
-	return all, nil
+	return metrics, nil
 }
 
 // Sum adds up the samples of one name over all labels.
@@ -56,6 +56,6 @@ func (n *Node) RaftApplies(ctx context.Context) (uint64, error) {
 // RaftIndex is the last entry of the raft log that the node has committed and
 // applied; it grows with each write, and a little with each new leader.
 func (n *Node) RaftIndex(ctx context.Context) (committed, applied uint64, err error) {
-	l, err := n.leadership(ctx)
-	return l.Committed, l.Applied, err
+	status, err := n.leaderStatus(ctx)
+	return status.Committed, status.Applied, err
 }

@@ -24,14 +24,14 @@ type Node struct {
 	Name    string // node1
 	Address string // https://127.0.0.1:port
 
-	cluster   *Cluster
-	dir       string
-	port      int // of the listener; the next is the cluster's own
-	first     bool
-	plugins   []string // declarations of the configuration
-	cmd       *exec.Cmd
-	ended     chan struct{} // closed when cmd has ended
-	processes pluginProcesses
+	cluster       *Cluster
+	dir           string
+	port          int // of the listener; the next is the cluster's own
+	isFirst       bool
+	pluginStanzas []string // declarations of the configuration
+	cmd           *exec.Cmd
+	exited        chan struct{} // closed when cmd has ended
+	pluginProcs   pluginTracker
 }
 
 func newNode(c *Cluster, index, port int) *Node {
@@ -39,13 +39,13 @@ func newNode(c *Cluster, index, port int) *Node {
 	dir := filepath.Join(c.dir, name)
 	return &Node{
 		Name: name, Address: fmt.Sprintf("https://127.0.0.1:%d", port),
-		cluster: c, dir: dir, port: port, first: index == 0,
-		processes: pluginProcesses{dir: filepath.Join(dir, "plugins")},
+		cluster: c, dir: dir, port: port, isFirst: index == 0,
+		pluginProcs: pluginTracker{dir: filepath.Join(dir, "plugins")},
 	}
 }
 
-// furnish makes the node's directories, certificate, plugins and configuration.
-func (n *Node) furnish() error {
+// createFiles makes the node's directories, certificate, plugins and configuration.
+func (n *Node) createFiles() error {
 	for _, dir := range []string{"", "data", "plugins", "tmp"} {
 		if err := os.MkdirAll(filepath.Join(n.dir, dir), 0o700); err != nil {
 			return err
@@ -71,32 +71,32 @@ func (n *Node) Start(ctx context.Context) error {
 	if n.Running() {
 		return fmt.Errorf("start %s: runs already", n.Name)
 	}
-	log, err := os.OpenFile(n.LogFile(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	logFile, err := os.OpenFile(n.LogFile(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = log.Close() }()
+	defer func() { _ = logFile.Close() }()
 	cmd := exec.Command(n.cluster.config.Bao, "server", "-config=node.hcl")
 	cmd.Dir = n.dir // the audit file's path is relative: the same on all nodes
 	cmd.Env = []string{"HOME=" + n.dir, "TMPDIR=" + filepath.Join(n.dir, "tmp"), "PATH=" + os.Getenv("PATH"), "LANG=C.UTF-8"}
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout, cmd.Stderr = logFile, logFile
 	// A signal from the terminal is not for it, but it shall not outlive us.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
-	started, ended := make(chan error), make(chan struct{})
-	go run(cmd, started, ended)
+	started, exited := make(chan error), make(chan struct{})
+	go runOnLockedThread(cmd, started, exited)
 	if err := <-started; err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
-	n.cmd, n.ended = cmd, ended
-	return n.awaitReady(ctx)
+	n.cmd, n.exited = cmd, exited
+	return n.waitUntilReady(ctx)
 }
 
-// run keeps the thread that starts a command until the command ends. The kernel sends Pdeathsig
+// runOnLockedThread keeps the thread that starts a command until the command ends. The kernel sends Pdeathsig
 // when that thread ends, and code that reads a file as another user ends the thread that it ran on.
-func run(cmd *exec.Cmd, started chan<- error, ended chan<- struct{}) {
+func runOnLockedThread(cmd *exec.Cmd, started chan<- error, exited chan<- struct{}) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	defer close(ended)
+	defer close(exited)
 	err := cmd.Start()
 	if started <- err; err == nil {
 		_ = cmd.Wait()
@@ -109,21 +109,21 @@ func (n *Node) Running() bool {
 		return false
 	}
 	select {
-	case <-n.ended:
+	case <-n.exited:
 		return false
 	default:
 		return true
 	}
 }
 
-func (n *Node) awaitReady(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, readyIn)
+func (n *Node) waitUntilReady(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	err := wait.Poll(ctx, func(ctx context.Context) error {
 		if !n.Running() {
 			return wait.ErrExited
 		}
-		return n.ready(ctx)
+		return n.checkReady(ctx)
 	})
 	if err == nil {
 		return nil
@@ -132,10 +132,10 @@ func (n *Node) awaitReady(ctx context.Context) error {
 	return fmt.Errorf("%s: %w; its log ends:\n%s", n.Name, err, lastLines(string(text), 20))
 }
 
-// ready is for an unsealed server that passes requests on to the leader, or is
+// checkReady is for an unsealed server that passes requests on to the leader, or is
 // the leader. A token that no node knows is one that OpenBao asks the leader
 // about.
-func (n *Node) ready(ctx context.Context) error {
+func (n *Node) checkReady(ctx context.Context) error {
 	status, err := n.health(ctx)
 	if err != nil {
 		return err
@@ -159,8 +159,8 @@ func (n *Node) Stop() error {
 		return fmt.Errorf("stop %s: %w", n.Name, err)
 	}
 	select {
-	case <-n.ended:
-		return n.processes.kill()
+	case <-n.exited:
+		return n.pluginProcs.killAll()
 	case <-time.After(20 * time.Second):
 		return errors.Join(fmt.Errorf("stop %s: it does not end", n.Name), n.Kill())
 	}
@@ -172,9 +172,9 @@ func (n *Node) Kill() error {
 		if err := n.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 			return fmt.Errorf("kill %s: %w", n.Name, err)
 		}
-		<-n.ended
+		<-n.exited
 	}
-	return n.processes.kill()
+	return n.pluginProcs.killAll()
 }
 
 // LogFile is where the server and its plugins write to.

@@ -10,9 +10,9 @@ import (
 	"github.com/openbao/openbao/api/v2"
 )
 
-// logIn logs the administrator in, for all nodes: the token is in the storage
+// login logs the administrator in, for all nodes: the token is in the storage
 // that they share.
-func (c *Cluster) logIn(ctx context.Context) error {
+func (c *Cluster) login(ctx context.Context) error {
 	leader, err := c.WaitForLeader(ctx, time.Time{})
 	if err != nil {
 		return err
@@ -21,11 +21,11 @@ func (c *Cluster) logIn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	secret, err := client.Logical().WriteWithContext(ctx, "auth/userpass/login/omen", map[string]any{"password": c.password})
+	secret, err := client.Logical().WriteWithContext(ctx, "auth/userpass/login/omen", map[string]any{"password": c.adminPassword})
 	if err != nil {
 		return fmt.Errorf("log in as administrator: %w", err)
 	}
-	c.token = secret.Auth.ClientToken
+	c.adminToken = secret.Auth.ClientToken
 	return nil
 }
 
@@ -36,7 +36,7 @@ func (n *Node) Client() (*api.Client, error) {
 	if config.Error != nil {
 		return nil, config.Error
 	}
-	config.Address, config.HttpClient = n.Address, n.cluster.web
+	config.Address, config.HttpClient = n.Address, n.cluster.httpClient
 	config.DisableEnvironment, config.DisableRedirects, config.MaxRetries = true, true, 0
 	return api.NewClient(config)
 }
@@ -47,7 +47,7 @@ func (n *Node) Admin() (*api.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	client.SetToken(n.cluster.token)
+	client.SetToken(n.cluster.adminToken)
 	return client, nil
 }
 

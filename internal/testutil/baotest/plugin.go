@@ -46,7 +46,7 @@ func BuildPlugin(ctx context.Context, dir, version string) (Plugin, error) {
 // Place copies the plugin's binary into the node's plugin directory and returns
 // the SHA-256 (hex) to register it with.
 func (n *Node) Place(p Plugin) (digest string, err error) {
-	target := filepath.Join(n.processes.dir, p.Command())
+	target := filepath.Join(n.pluginProcs.dir, p.Command())
 	source, err := os.Open(p.Binary)
 	if err != nil {
 		return "", fmt.Errorf("place plugin: %w", err)
@@ -79,7 +79,7 @@ func (n *Node) Declare(p Plugin) error {
 	if len(p.Env) > 0 {
 		env = "  env       = " + renderValue("", p.Env) + "\n"
 	}
-	n.plugins = append(n.plugins, fmt.Sprintf(
+	n.pluginStanzas = append(n.pluginStanzas, fmt.Sprintf(
 		"plugin \"auth\" %q {\n  command   = %q\n  version   = %q\n  sha256sum = %q\n%s}\n",
 		p.Name, p.Command(), p.Version, digest, env))
 	return n.writeConfig()

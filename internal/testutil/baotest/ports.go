@@ -13,9 +13,9 @@ import (
 // has for its other nodes. They are below the ones that the kernel gives to outgoing
 // connections, so that a node that is down for a while finds its own again.
 func freePorts(count int) (ports []int, err error) {
-	var open []net.Listener
+	var listeners []net.Listener
 	defer func() {
-		for _, l := range open {
+		for _, l := range listeners {
 			err = errors.Join(err, l.Close())
 		}
 	}()
@@ -25,12 +25,12 @@ func freePorts(count int) (ports []int, err error) {
 		if err != nil {
 			continue
 		}
-		open = append(open, l)
-		next, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port+1))
+		listeners = append(listeners, l)
+		clusterListener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port+1))
 		if err != nil {
 			continue
 		}
-		open, ports = append(open, next), append(ports, port)
+		listeners, ports = append(listeners, clusterListener), append(ports, port)
 		if len(ports) == count {
 			return ports, nil
 		}

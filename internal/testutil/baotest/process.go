@@ -30,14 +30,14 @@ func (n *Node) Server() (Process, error) {
 }
 
 // PluginFolder is where the server looks for its plugins' programs.
-func (n *Node) PluginFolder() string { return n.processes.dir }
+func (n *Node) PluginFolder() string { return n.pluginProcs.dir }
 
 // Plugins are the processes of this node's plugins, children of the server or
 // orphans.
-func (n *Node) Plugins() ([]Process, error) { return n.processes.find() }
+func (n *Node) Plugins() ([]Process, error) { return n.pluginProcs.list() }
 
 // KillPlugins ends the processes of this node's plugins (KILL).
-func (n *Node) KillPlugins() error { return n.processes.kill() }
+func (n *Node) KillPlugins() error { return n.pluginProcs.killAll() }
 
 // RSS is the process's resident memory in bytes.
 func (p Process) RSS() (uint64, error) {
@@ -53,31 +53,31 @@ func (p Process) RSS() (uint64, error) {
 	return pages * uint64(os.Getpagesize()), err
 }
 
-// pluginProcesses are the processes whose program lies in one directory, which
+// pluginTracker are the processes whose program lies in one directory, which
 // is one node's alone.
-type pluginProcesses struct{ dir string }
+type pluginTracker struct{ dir string }
 
-func (s pluginProcesses) find() ([]Process, error) {
+func (s pluginTracker) list() ([]Process, error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
 		return nil, err
 	}
-	var found []Process
+	var processes []Process
 	for _, entry := range entries {
 		pid, err := strconv.Atoi(entry.Name())
 		if err != nil {
 			continue
 		}
-		if program, ok := s.program(pid); ok {
-			found = append(found, Process{PID: pid, Program: program})
+		if program, ok := s.programName(pid); ok {
+			processes = append(processes, Process{PID: pid, Program: program})
 		}
 	}
-	return found, nil
+	return processes, nil
 }
 
-// program is the file that a process runs, if it is of this directory; a process
+// programName is the file that a process runs, if it is of this directory; a process
 // that has ended, or is another user's, is not.
-func (s pluginProcesses) program(pid int) (string, bool) {
+func (s pluginTracker) programName(pid int) (string, bool) {
 	exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 	if err != nil || filepath.Dir(exe) != s.dir {
 		return "", false
@@ -85,26 +85,26 @@ func (s pluginProcesses) program(pid int) (string, bool) {
 	return strings.TrimSuffix(filepath.Base(exe), " (deleted)"), true
 }
 
-func (s pluginProcesses) kill() error {
-	found, err := s.find()
+func (s pluginTracker) killAll() error {
+	processes, err := s.list()
 	if err != nil {
 		return err
 	}
-	for _, p := range found {
-		err = errors.Join(err, s.end(p.PID))
+	for _, p := range processes {
+		err = errors.Join(err, s.killAndWait(p.PID))
 	}
 	return err
 }
 
-// end kills one process and waits until it is gone. The number is looked at
+// killAndWait kills one process and waits until it is gone. The number is looked at
 // again behind a handle, which means this process and no later one.
-func (s pluginProcesses) end(pid int) error {
+func (s pluginTracker) killAndWait(pid int) error {
 	process, err := os.FindProcess(pid)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = process.Release() }()
-	if _, ok := s.program(pid); !ok {
+	if _, ok := s.programName(pid); !ok {
 		return nil
 	}
 	if err := process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
@@ -113,7 +113,7 @@ func (s pluginProcesses) end(pid int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return wait.Poll(ctx, func(context.Context) error {
-		if _, running := s.program(pid); running {
+		if _, running := s.programName(pid); running {
 			return fmt.Errorf("kill plugin %d: it is still running", pid)
 		}
 		return nil

@@ -22,7 +22,7 @@ type Line struct {
 
 // StartProxy starts a proxy in front of the node. The caller must close it.
 func (n *Node) Line() (*Line, error) {
-	forward, err := proxy.ForwardWith(n.Address, n.cluster.web.Transport)
+	forward, err := proxy.ForwardWith(n.Address, n.cluster.httpClient.Transport)
 	if err != nil {
 		return nil, err
 	}

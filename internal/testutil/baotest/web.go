@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/listenerca"
 )
 
-// webClient trusts the cluster's authority and nobody else, and follows nothing.
-func webClient(ca *listenerca.Authority) *http.Client {
+// newHTTPClient trusts the cluster's authority and nobody else, and follows nothing.
+func newHTTPClient(ca *listenerca.Authority) *http.Client {
 	return &http.Client{
 		Timeout: 30 * time.Second,
 		Transport: &http.Transport{

@@ -27,51 +27,51 @@ type Typed struct {
 
 // Completions has each shell complete what a person begins to type, and every command and
 // flag of the program.
-func Completions(t *testing.T, app *kong.Application, typed []Typed) {
+func Completions(t *testing.T, app *kong.Application, cases []Typed) {
 	t.Helper()
-	for shell := range shells {
+	for shell := range shellCommands {
 		t.Run(shell, func(t *testing.T) {
 			var lines []string
-			for _, c := range typed {
-				lines = append(lines, c.Line)
+			for _, tc := range cases {
+				lines = append(lines, tc.Line)
 			}
-			walk(app.Node, []string{app.Name}, func(_ *kong.Node, path []string) {
+			walkCommands(app.Node, []string{app.Name}, func(_ *kong.Node, path []string) {
 				lines = append(lines, strings.Join(path, " ")+" ", strings.Join(path, " ")+" --")
 			})
-			offered := Offered(t, shell, app, lines)
-			for _, c := range typed {
-				c.judge(t, offered[c.Line])
+			completions := Offered(t, shell, app, lines)
+			for _, tc := range cases {
+				tc.check(t, completions[tc.Line])
 			}
-			walk(app.Node, []string{app.Name}, func(node *kong.Node, path []string) {
-				offers(t, offered, node, strings.Join(path, " ")+" ")
+			walkCommands(app.Node, []string{app.Name}, func(node *kong.Node, path []string) {
+				checkCommandCompletions(t, completions, node, strings.Join(path, " ")+" ")
 			})
 		})
 	}
 }
 
-func (c Typed) judge(t *testing.T, offered []string) {
+func (c Typed) check(t *testing.T, got []string) {
 	t.Helper()
 	for _, want := range c.Want {
-		if !slices.Contains(offered, want) {
-			t.Errorf("%q: %s is not offered: %v", c.Line, want, offered)
+		if !slices.Contains(got, want) {
+			t.Errorf("%q: %s is not offered: %v", c.Line, want, got)
 		}
 	}
-	if slices.Contains(offered, c.Never) {
+	if slices.Contains(got, c.Never) {
 		t.Errorf("%q: %s is offered", c.Line, c.Never)
 	}
 }
 
-// offers looks whether everything below a command is offered behind it.
-func offers(t *testing.T, offered map[string][]string, node *kong.Node, line string) {
+// checkCommandCompletions looks whether everything below a command is offered behind it.
+func checkCommandCompletions(t *testing.T, completions map[string][]string, node *kong.Node, line string) {
 	t.Helper()
 	for _, flag := range node.Flags {
-		if !flag.Hidden && !slices.Contains(offered[line+"--"], "--"+flag.Name) {
-			t.Errorf("%q: --%s is not offered: %v", line, flag.Name, offered[line+"--"])
+		if !flag.Hidden && !slices.Contains(completions[line+"--"], "--"+flag.Name) {
+			t.Errorf("%q: --%s is not offered: %v", line, flag.Name, completions[line+"--"])
 		}
 	}
 	for _, child := range node.Children {
-		if child.Hidden == slices.Contains(offered[line], child.Name) {
-			t.Errorf("%q: %s: hidden %v, offered %v", line, child.Name, child.Hidden, offered[line])
+		if child.Hidden == slices.Contains(completions[line], child.Name) {
+			t.Errorf("%q: %s: hidden %v, offered %v", line, child.Name, child.Hidden, completions[line])
 		}
 	}
 }
@@ -82,9 +82,9 @@ func offers(t *testing.T, offered map[string][]string, node *kong.Node, line str
 //go:embed complete.*sh
 var scripts embed.FS
 
-// shells are asked as they can be: bash by its function, with the words as readline cuts
+// shellCommands are asked as they can be: bash by its function, with the words as readline cuts
 // them; zsh by a terminal; fish by a command of its own.
-var shells = map[string][]string{
+var shellCommands = map[string][]string{
 	"bash": {"bash", "--norc"},
 	"zsh":  {"zsh", "-f"},
 	"fish": {"fish", "--no-config"},
@@ -95,7 +95,7 @@ func Offered(t *testing.T, shell string, app *kong.Application, lines []string) 
 	t.Helper()
 	script, err := scripts.ReadFile("complete." + shell)
 	must.OK(t, err)
-	args := append(slices.Clone(shells[shell]), laid(t, "script", string(script)), laid(t, "_"+app.Name, clidoc.Completion(shell, app)), app.Name)
+	args := append(slices.Clone(shellCommands[shell]), writeTempFile(t, "script", string(script)), writeTempFile(t, "_"+app.Name, clidoc.Completion(shell, app)), app.Name)
 	command := exec.CommandContext(t.Context(), args[0], args[1:]...)
 	command.Env = append(os.Environ(), "HOME="+t.TempDir(), "LC_ALL=C.UTF-8", "TERM=dumb")
 	command.Dir = t.TempDir()
@@ -104,21 +104,21 @@ func Offered(t *testing.T, shell string, app *kong.Application, lines []string) 
 	if err != nil || strings.Count(string(out), "\n=\n") != len(lines) {
 		t.Fatalf("%s: %v\n%s", shell, err, out)
 	}
-	offered := map[string][]string{}
-	for n, answer := range strings.Split(string(out), "\n=\n")[:len(lines)] {
-		for line := range strings.Lines(answer) {
+	completions := map[string][]string{}
+	for i, block := range strings.Split(string(out), "\n=\n")[:len(lines)] {
+		for line := range strings.Lines(block) {
 			if fields := strings.Fields(line); len(fields) > 0 {
-				offered[lines[n]] = append(offered[lines[n]], strings.TrimSuffix(fields[0], "="))
+				completions[lines[i]] = append(completions[lines[i]], strings.TrimSuffix(fields[0], "="))
 			}
 		}
 	}
-	return offered
+	return completions
 }
 
-// laid is a text as a file; zsh wants a completion to have a certain name.
-func laid(t *testing.T, name, text string) string {
+// writeTempFile is a text as a file; zsh wants a completion to have a certain name.
+func writeTempFile(t *testing.T, name, content string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), name)
-	must.OK(t, os.WriteFile(file, []byte(text), 0o600))
+	must.OK(t, os.WriteFile(file, []byte(content), 0o600))
 	return file
 }

@@ -15,8 +15,8 @@ const ResourceManagerSocket = "/opt/tpmrm/tpm"
 // ResourceManagerTCTI is the TCTI string with which TSS programs reach tpm2-abrmd.
 const ResourceManagerTCTI = "tabrmd:bus_type=system"
 
-// copyAbrmd copies this machine's tpm2-abrmd, its TCTI, and the libraries that the root $0 lacks.
-const copyAbrmd = `
+// copyAbrmdScript copies this machine's tpm2-abrmd, its TCTI, and the libraries that the root $0 lacks.
+const copyAbrmdScript = `
 files="/usr/sbin/tpm2-abrmd $(ls /usr/lib/*/libtss2-tcti-tabrmd.so.0)"
 for file in $files $(ldd $files | awk '$2 == "=>" {print $3}') /etc/dbus-1/system.d/tpm2-abrmd.conf; do
 	[ -e "$0$file" ] || install -D "$file" "$0$file"
@@ -53,7 +53,7 @@ StandardError=journal
 // InstallResourceManager puts tpm2-abrmd in front of the swtpm whose socket has the given path inside
 // the root, so that several programs can use that TPM at the same time.
 func (r Root) InstallResourceManager(ctx context.Context, swtpm string) error {
-	if output, err := exec.CommandContext(ctx, "sh", "-ec", copyAbrmd, string(r)).CombinedOutput(); err != nil {
+	if output, err := exec.CommandContext(ctx, "sh", "-ec", copyAbrmdScript, string(r)).CombinedOutput(); err != nil {
 		return fmt.Errorf("copy tpm2-abrmd: %w: %s: run make setup", err, output)
 	}
 	for name, text := range map[string]string{

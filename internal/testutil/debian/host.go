@@ -21,7 +21,7 @@ import (
 // A Machine is a Debian that runs, in a container or on a computer.
 type Machine interface {
 	// Run runs a command in it and returns what that says on both outputs.
-	Run(ctx context.Context, arguments ...string) ([]byte, error)
+	Run(ctx context.Context, args ...string) ([]byte, error)
 }
 
 // A Host is the host auth of a story, on a machine. Its methods fail the test where the
@@ -38,20 +38,20 @@ type Host struct {
 // NewHost tells the story until OpenBao knows the host and Keylime runs on spire; the
 // host's Machine is the caller's to make. When the test ends, remove takes that away; of
 // a test that failed it is shown what was said.
-func NewHost(ctx context.Context, t *testing.T, port string, patience time.Duration, remove func() error) *Host {
+func NewHost(ctx context.Context, t *testing.T, agentAddress string, timeout time.Duration, remove func() error) *Host {
 	t.Helper()
-	s := &scenarios.Story{}
-	h := &Host{T: t, Context: ctx, Story: s, Port: port, Patience: patience}
+	env := &scenarios.Story{}
+	h := &Host{T: t, Context: ctx, Story: env, Port: agentAddress, Patience: timeout}
 	t.Cleanup(func() {
 		if t.Failed() && h.Machine != nil {
 			t.Log(h.Words())
-			t.Log(s.World.Logs(20))
+			t.Log(env.World.Logs(20))
 		}
 		must.OK(h.T, remove())
-		must.OK(h.T, s.Close())
+		must.OK(h.T, env.Close())
 	})
 	for _, step := range scenarios.Steps()[:5] {
-		if _, err := step.Run(ctx, s); err != nil {
+		if _, err := step.Run(ctx, env); err != nil {
 			t.Fatalf("%s: %v", step.Name, err)
 		}
 	}
@@ -60,21 +60,21 @@ func NewHost(ctx context.Context, t *testing.T, port string, patience time.Durat
 
 // MustRun runs a command on the host and returns its combined output. It fails the test if the
 // command fails.
-func (h *Host) MustRun(arguments ...string) string {
+func (h *Host) MustRun(args ...string) string {
 	h.T.Helper()
-	output, err := h.Run(h.Context, arguments...)
+	output, err := h.Run(h.Context, args...)
 	if err != nil {
-		h.T.Fatalf("%v: %v\n%s", arguments, err, output)
+		h.T.Fatalf("%v: %v\n%s", args, err, output)
 	}
 	return string(output)
 }
 
 // Inside is what a command says inside.
-func (h *Host) Inside(arguments ...string) string {
+func (h *Host) Inside(args ...string) string {
 	h.T.Helper()
-	output, err := h.Run(h.Context, arguments...)
+	output, err := h.Run(h.Context, args...)
 	if err != nil {
-		h.T.Logf("%v: %v", arguments, err)
+		h.T.Logf("%v: %v", args, err)
 	}
 	return strings.TrimSpace(string(output))
 }
@@ -109,9 +109,9 @@ func (h *Host) Words() string {
 // Moment is a property of a unit that is a time since the boot.
 func (h *Host) Moment(unit, property string) time.Duration {
 	h.T.Helper()
-	number, err := strconv.ParseInt(h.Show(unit, property), 10, 64)
+	microseconds, err := strconv.ParseInt(h.Show(unit, property), 10, 64)
 	must.OK(h.T, err)
-	return time.Duration(number) * time.Microsecond
+	return time.Duration(microseconds) * time.Microsecond
 }
 
 // Held is for how long the service was held back by the agent.
@@ -140,9 +140,9 @@ func (h *Host) WantStarts(n int) {
 // WantUnsealedOffline wants the unit that has no network to have given the key out.
 func (h *Host) WantUnsealedOffline() {
 	h.T.Helper()
-	said := h.Journal(UnsealService)
-	if !slices.ContainsFunc(strings.Split(said, "\n"), func(line string) bool { return slices.Equal(strings.Fields(line), []string{"unsealed", "agent"}) }) {
-		h.T.Errorf("unsealed: %s", said)
+	journal := h.Journal(UnsealService)
+	if !slices.ContainsFunc(strings.Split(journal, "\n"), func(line string) bool { return slices.Equal(strings.Fields(line), []string{"unsealed", "agent"}) }) {
+		h.T.Errorf("unsealed: %s", journal)
 	}
 }
 
@@ -163,7 +163,7 @@ func (h *Host) Installed() *x509.Certificate {
 func (h *Host) WantServed() *x509.Certificate {
 	h.T.Helper()
 	leaf := h.Installed()
-	h.await(30*time.Second, func(ctx context.Context) error {
+	h.poll(30*time.Second, func(ctx context.Context) error {
 		served, err := h.Story.World.Served(ctx, h.Port)
 		if err == nil && !served.Equal(leaf) {
 			err = fmt.Errorf("serves %x, installed is %x", served.SerialNumber, leaf.SerialNumber)
@@ -176,18 +176,18 @@ func (h *Host) WantServed() *x509.Certificate {
 // Await waits until the journal of a unit, of this boot, holds a text.
 func (h *Host) Await(unit, text string) {
 	h.T.Helper()
-	h.await(h.Patience, func(context.Context) error {
-		if said := h.Journal(unit); !strings.Contains(said, text) {
-			return fmt.Errorf("the journal of %s has no %q:\n%s", unit, text, said)
+	h.poll(h.Patience, func(context.Context) error {
+		if journal := h.Journal(unit); !strings.Contains(journal, text) {
+			return fmt.Errorf("the journal of %s has no %q:\n%s", unit, text, journal)
 		}
 		return nil
 	})
 }
 
 // AwaitAnother waits until a certificate is installed that is not this one, and is served.
-func (h *Host) AwaitAnother(old *x509.Certificate, patience time.Duration) *x509.Certificate {
+func (h *Host) AwaitAnother(old *x509.Certificate, timeout time.Duration) *x509.Certificate {
 	h.T.Helper()
-	h.await(patience, func(context.Context) error {
+	h.poll(timeout, func(context.Context) error {
 		if h.Installed().Equal(old) {
 			return fmt.Errorf("%x is still installed", old.SerialNumber)
 		}
@@ -196,9 +196,9 @@ func (h *Host) AwaitAnother(old *x509.Certificate, patience time.Duration) *x509
 	return h.WantServed()
 }
 
-func (h *Host) await(patience time.Duration, ask func(context.Context) error) {
+func (h *Host) poll(timeout time.Duration, attempt func(context.Context) error) {
 	h.T.Helper()
-	ctx, cancel := context.WithTimeout(h.Context, patience)
+	ctx, cancel := context.WithTimeout(h.Context, timeout)
 	defer cancel()
-	must.OK(h.T, wait.Poll(ctx, ask))
+	must.OK(h.T, wait.Poll(ctx, attempt))
 }

@@ -10,10 +10,10 @@ import (
 )
 
 //go:embed keylime
-var packaged embed.FS
+var keylimeFiles embed.FS
 
-// units are what Keylime's packages have for systemd, by the folder that it lies in.
-var units = map[string]string{
+// keylimeUnitPaths are what Keylime's packages have for systemd, by the folder that it lies in.
+var keylimeUnitPaths = map[string]string{
 	"keylime-sysusers.conf":        "/usr/lib/sysusers.d/keylime.conf",
 	"keylime-tmpfiles.conf":        "/usr/lib/tmpfiles.d/keylime.conf",
 	"keylime_verifier.service":     "/usr/lib/systemd/system/keylime_verifier.service",
@@ -25,8 +25,8 @@ var units = map[string]string{
 // LayUnits lays Keylime's units down, its user and its folders, which come with the next boot.
 func (r Root) LayUnits() error {
 	var errs []error
-	for name, path := range units {
-		text, err := packaged.ReadFile("keylime/" + name)
+	for name, path := range keylimeUnitPaths {
+		text, err := keylimeFiles.ReadFile("keylime/" + name)
 		errs = append(errs, err, r.Write(path, string(text)))
 	}
 	return errors.Join(errs...)

@@ -48,14 +48,14 @@ listener "tcp" {
 
 // LayOpenBao makes the root that of the host bao, on which a unit of this name starts an OpenBao
 // at boot. It is not initialized. The program /usr/bin/bao is the caller's to lay.
-func (r Root) LayOpenBao(ctx context.Context, unit string, patience time.Duration) error {
+func (r Root) LayOpenBao(ctx context.Context, unit string, timeout time.Duration) error {
 	ca, err := listenerca.New("listener")
 	if err != nil {
 		return err
 	}
 	certificate, key, err := ca.ServerPair("bao", []string{"bao.example.test"}, nil)
 	for name, text := range map[string]string{
-		"/etc/systemd/system/" + unit: fmt.Sprintf(openbaoUnit, int(patience.Seconds())), "/etc/openbao/openbao.hcl": openbaoConfig,
+		"/etc/systemd/system/" + unit: fmt.Sprintf(openbaoUnit, int(timeout.Seconds())), "/etc/openbao/openbao.hcl": openbaoConfig,
 		"/etc/openbao/ca.pem": string(ca.PEM()), "/etc/openbao/tls.crt": string(certificate), "/etc/openbao/tls.key": string(key),
 		"/etc/hostname": "bao\n", "/etc/hosts": "127.0.0.1 localhost\n127.0.1.1 bao.example.test bao\n",
 	} {

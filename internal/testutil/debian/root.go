@@ -25,8 +25,8 @@ const (
 type Root string
 
 // Unpack makes the root out of an archive that test/setup/debian-root.sh has made.
-func (r Root) Unpack(ctx context.Context, module, archive string) error {
-	path, err := filepath.EvalSymlinks(filepath.Join(module, ".cache", archive))
+func (r Root) Unpack(ctx context.Context, moduleDir, archive string) error {
+	path, err := filepath.EvalSymlinks(filepath.Join(moduleDir, ".cache", archive))
 	if err != nil {
 		return fmt.Errorf("%w: run test/setup/debian-root.sh", err)
 	}
@@ -40,22 +40,22 @@ func (r Root) Unpack(ctx context.Context, module, archive string) error {
 }
 
 // Write writes a file that everybody may read, and the folders above it.
-func (r Root) Write(name, text string) error {
+func (r Root) Write(name, content string) error {
 	path := filepath.Join(string(r), name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(path, []byte(text), 0o644) //nolint:gosec // it is a system's configuration
+	return os.WriteFile(path, []byte(content), 0o644) //nolint:gosec // it is a system's configuration
 }
 
 // Chroot runs a command in the root. It gets the devices of here: the files of a world
 // are on a file system without.
-func (r Root) Chroot(ctx context.Context, arguments ...string) error {
+func (r Root) Chroot(ctx context.Context, args ...string) error {
 	const script = `mount --rbind /dev "$1/dev" && exec chroot "$@"`
-	command := exec.CommandContext(ctx, "unshare", append([]string{"--mount", "sh", "-c", script, "sh", string(r)}, arguments...)...)
+	command := exec.CommandContext(ctx, "unshare", append([]string{"--mount", "sh", "-c", script, "sh", string(r)}, args...)...)
 	command.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"}
 	if output, err := command.CombinedOutput(); err != nil {
-		return fmt.Errorf("%v: %w\n%s", arguments, err, output)
+		return fmt.Errorf("%v: %w\n%s", args, err, output)
 	}
 	return nil
 }
@@ -80,12 +80,12 @@ func (r Root) Lay(ctx context.Context, tools testnet.Tools, host *testnet.Host) 
 
 // InstallPackage installs a .deb of make packages. The file stays, as /root/NAME.deb.
 func (r Root) InstallPackage(ctx context.Context, tools testnet.Tools, name string) error {
-	found, err := filepath.Glob(filepath.Join(tools.Module, "dist/out", name+"_*_"+runtime.GOARCH+".deb"))
-	if err != nil || len(found) != 1 {
-		return fmt.Errorf("packages %v, %v: run make packages", found, err) //nolint:errorlint // it may be nil
+	matches, err := filepath.Glob(filepath.Join(tools.Module, "dist/out", name+"_*_"+runtime.GOARCH+".deb"))
+	if err != nil || len(matches) != 1 {
+		return fmt.Errorf("packages %v, %v: run make packages", matches, err) //nolint:errorlint // it may be nil
 	}
-	text, err := os.ReadFile(found[0])
-	if err := errors.Join(err, r.Write("/root/"+name+".deb", string(text))); err != nil {
+	deb, err := os.ReadFile(matches[0])
+	if err := errors.Join(err, r.Write("/root/"+name+".deb", string(deb))); err != nil {
 		return err
 	}
 	return r.Chroot(ctx, "dpkg", "--install", "/root/"+name+".deb")

@@ -14,7 +14,7 @@ const KeylimePushAgent = "keylime_push_model_agent.service"
 // except for the two programs. Both agents use the TPM of [Root.InstallResourceManager]. No unit is
 // enabled.
 func (r Root) PrepareRustAgents() error {
-	unit, err := packaged.ReadFile("keylime/" + KeylimePushAgent)
+	unit, err := keylimeFiles.ReadFile("keylime/" + KeylimePushAgent)
 	if err != nil {
 		return err
 	}

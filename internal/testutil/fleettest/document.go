@@ -16,26 +16,26 @@ func (f *Fleet) Ready() string {
 	f.t.Helper()
 	ca, err := os.ReadFile(f.server.cluster.CAFile)
 	must.OK(f.t, err)
-	text, err := joindoc.Document{
+	document, err := joindoc.Document{
 		Addresses: f.server.cluster.Addresses(), Namespace: f.Namespace, AuthPath: Auth, Role: Role, ServerCA: string(ca),
-		PKI: joindoc.Mount{Path: PKI, Root: f.root(PKI)}, KeylimeClients: &joindoc.Mount{Path: Clients, Root: f.root(Clients)},
+		PKI: joindoc.Mount{Path: PKI, Root: f.rootPEM(PKI)}, KeylimeClients: &joindoc.Mount{Path: Clients, Root: f.rootPEM(Clients)},
 	}.Encode()
 	must.OK(f.t, err)
-	digest := joindoc.Digest(text)
-	f.Write(Auth+"/join-document", map[string]any{"document": string(text)})
+	digest := joindoc.Digest(document)
+	f.Write(Auth+"/join-document", map[string]any{"document": string(document)})
 	f.Write(Auth+"/fleet", map[string]any{"revision": f.Read(Auth + "/fleet")["revision"], "join_document": digest})
 	return digest
 }
 
-func (f *Fleet) root(mount string) string {
+func (f *Fleet) rootPEM(mount string) string {
 	return fmt.Sprint(f.Read(mount + "/cert/ca")["certificate"])
 }
 
 // Line is another way to OpenBao, which can break.
 func (f *Fleet) Line() *baotest.Line {
 	f.t.Helper()
-	line, err := f.server.cluster.Nodes[0].Line()
+	proxy, err := f.server.cluster.Nodes[0].Line()
 	must.OK(f.t, err)
-	f.t.Cleanup(func() { must.OK(f.t, line.Close()) })
-	return line
+	f.t.Cleanup(func() { must.OK(f.t, proxy.Close()) })
+	return proxy
 }

@@ -27,12 +27,12 @@ const (
 
 // Fleet is a namespace of a server, with the auth method and two CAs.
 type Fleet struct {
-	Namespace string
-	t         testing.TB
-	server    *Server
-	client    *api.Client // an operator's
-	audience  string
-	method    *attacker.HTTP
+	Namespace  string
+	t          testing.TB
+	server     *Server
+	client     *api.Client // an operator's
+	audience   string
+	authClient *attacker.HTTP
 }
 
 // New makes a fleet without hosts. The environment is that of an operator in its
@@ -42,7 +42,7 @@ func (s *Server) New(t testing.TB) *Fleet {
 	node := s.cluster.Nodes[0]
 	client, err := node.Admin()
 	must.OK(t, err)
-	f := &Fleet{Namespace: namespace(t.Name()), t: t, server: s, client: client}
+	f := &Fleet{Namespace: namespaceFor(t.Name()), t: t, server: s, client: client}
 	f.Write("sys/namespaces/"+f.Namespace, nil)
 	client.SetNamespace(f.Namespace)
 	for name, value := range map[string]string{
@@ -54,25 +54,25 @@ func (s *Server) New(t testing.TB) *Fleet {
 	must.OK(t, err)
 	ca, err := os.ReadFile(s.cluster.CAFile)
 	must.OK(t, err)
-	f.method, err = attacker.NewHTTP(node.Address, f.Namespace, Auth, ca)
+	f.authClient, err = attacker.NewHTTP(node.Address, f.Namespace, Auth, ca)
 	must.OK(t, err)
-	f.furnish()
+	f.setUpMounts()
 	return f
 }
 
-// namespace is a test's name as OpenBao takes it.
-func namespace(test string) string {
+// namespaceFor is a test's name as OpenBao takes it.
+func namespaceFor(testName string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
 			return r
 		}
 		return '-'
-	}, test)
+	}, testName)
 }
 
-func (f *Fleet) furnish() {
+func (f *Fleet) setUpMounts() {
 	f.t.Helper()
-	f.Write("sys/"+Auth, map[string]any{"type": "tpm", "plugin_version": version})
+	f.Write("sys/"+Auth, map[string]any{"type": "tpm", "plugin_version": pluginVersion})
 	f.Write(Auth+"/config", map[string]any{"virtual_roots": f.server.vendorPEM(), "audiences": f.audience})
 	f.Write(Auth+"/role/"+Role, map[string]any{
 		"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7", "token_no_default_policy": true,
@@ -100,27 +100,27 @@ func (f *Fleet) Mount(path string) {
 func (f *Fleet) Write(path string, data map[string]any) map[string]any {
 	f.t.Helper()
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), path, data)
-	return f.answer(secret, err)
+	return f.responseData(secret, err)
 }
 
 // Patch is one call of the operator, which must succeed.
 func (f *Fleet) Patch(path string, data map[string]any) {
 	f.t.Helper()
-	f.answer(f.client.Logical().JSONMergePatch(f.t.Context(), path, data))
+	f.responseData(f.client.Logical().JSONMergePatch(f.t.Context(), path, data))
 }
 
 // Read is what is at a path; nil where there is nothing.
 func (f *Fleet) Read(path string) map[string]any {
 	f.t.Helper()
-	return f.answer(f.client.Logical().ReadWithContext(f.t.Context(), path))
+	return f.responseData(f.client.Logical().ReadWithContext(f.t.Context(), path))
 }
 
 // List are the keys below a path.
 func (f *Fleet) List(path string) []string {
 	f.t.Helper()
 	var keys []string
-	all, _ := f.answer(f.client.Logical().ListWithContext(f.t.Context(), path))["keys"].([]any)
-	for _, key := range all {
+	items, _ := f.responseData(f.client.Logical().ListWithContext(f.t.Context(), path))["keys"].([]any)
+	for _, key := range items {
 		keys = append(keys, fmt.Sprint(key))
 	}
 	return keys
@@ -129,10 +129,10 @@ func (f *Fleet) List(path string) []string {
 // Delete is one call of the operator, which must succeed.
 func (f *Fleet) Delete(path string) {
 	f.t.Helper()
-	f.answer(f.client.Logical().DeleteWithContext(f.t.Context(), path))
+	f.responseData(f.client.Logical().DeleteWithContext(f.t.Context(), path))
 }
 
-func (f *Fleet) answer(secret *api.Secret, err error) map[string]any {
+func (f *Fleet) responseData(secret *api.Secret, err error) map[string]any {
 	f.t.Helper()
 	must.OK(f.t, err)
 	if secret == nil {
@@ -144,10 +144,10 @@ func (f *Fleet) answer(secret *api.Secret, err error) map[string]any {
 // Signs reports whether OpenBao signs a name, or an address, by a role of [PKI].
 func (f *Fleet) Signs(role, name string) bool {
 	f.t.Helper()
-	data := map[string]any{"csr": request(f.t, []string{name}), "use_csr_common_name": false}
+	data := map[string]any{"csr": newCSR(f.t, []string{name}), "use_csr_common_name": false}
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), PKI+"/sign/"+role, data)
-	var refused *api.ResponseError
-	if err != nil && (!errors.As(err, &refused) || refused.StatusCode != http.StatusBadRequest) {
+	var responseErr *api.ResponseError
+	if err != nil && (!errors.As(err, &responseErr) || responseErr.StatusCode != http.StatusBadRequest) {
 		f.t.Fatal(err)
 	}
 	return err == nil && secret != nil
@@ -162,14 +162,14 @@ func (f *Fleet) Capabilities(policies, paths []string) map[string][]string {
 	client, err := f.client.CloneWithHeaders()
 	must.OK(f.t, err)
 	client.SetToken(secret.Auth.ClientToken)
-	asked, err := client.Logical().WriteWithContext(f.t.Context(), "sys/capabilities-self", map[string]any{"paths": paths})
-	answer := f.answer(asked, err)
-	may := map[string][]string{}
+	result, err := client.Logical().WriteWithContext(f.t.Context(), "sys/capabilities-self", map[string]any{"paths": paths})
+	response := f.responseData(result, err)
+	capabilities := map[string][]string{}
 	for _, path := range paths {
-		list, _ := answer[path].([]any)
+		list, _ := response[path].([]any)
 		for _, capability := range list {
-			may[path] = append(may[path], fmt.Sprint(capability))
+			capabilities[path] = append(capabilities[path], fmt.Sprint(capability))
 		}
 	}
-	return may
+	return capabilities
 }

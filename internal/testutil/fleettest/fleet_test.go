@@ -14,7 +14,7 @@ var server *Server
 func TestMain(m *testing.M) { os.Exit(Main(m, &server)) }
 
 // A host is what its record says, and gets its names by its own token.
-func TestHost(t *testing.T) {
+func TestOnlyEnrolledHostGetsCertificate(t *testing.T) {
 	f := server.New(t)
 	if _, rule := f.Host("stranger").Try(); rule != attest.RuleHostUnknown {
 		t.Errorf("a host of nobody is refused by %q", rule)

@@ -24,10 +24,10 @@ import (
 
 // Host is a machine with a TPM in software.
 type Host struct {
-	Name string
-	ID   attest.TPMID
-	TPM  *attacker.TPM
-	f    *Fleet
+	Name  string
+	ID    attest.TPMID
+	TPM   *attacker.TPM
+	fleet *Fleet
 }
 
 // Host makes a machine that nobody has enrolled.
@@ -38,7 +38,7 @@ func (f *Fleet) Host(name string) *Host {
 	id, err := tpm.ID()
 	must.OK(f.t, err)
 	must.OK(f.t, tpm.Measure(attacker.PlainBoot()...))
-	return &Host{Name: name, ID: id, TPM: tpm, f: f}
+	return &Host{Name: name, ID: id, TPM: tpm, fleet: f}
 }
 
 // Unmeasure leaves the machine with the PCRs of a firmware that measures nothing.
@@ -61,14 +61,14 @@ func (f *Fleet) Enrol(name, program string, names ...string) *Host {
 
 // PKIRole writes a role of the pages' form for a server's certificate, with some fields
 // otherwise.
-func (f *Fleet) PKIRole(mount, role string, names []string, otherwise map[string]any) {
+func (f *Fleet) PKIRole(mount, role string, names []string, overrides map[string]any) {
 	f.t.Helper()
 	domains, networks := []string{}, []string{}
 	for _, name := range names {
 		if ip := net.ParseIP(name); ip == nil {
 			domains = append(domains, name)
 		} else {
-			networks = append(networks, fmt.Sprintf("%s/%d", ip, 8*len(shortest(ip))))
+			networks = append(networks, fmt.Sprintf("%s/%d", ip, 8*len(canonicalIP(ip))))
 		}
 	}
 	fields := map[string]any{
@@ -79,15 +79,15 @@ func (f *Fleet) PKIRole(mount, role string, names []string, otherwise map[string
 		"server_flag": true, "client_flag": false, "key_type": "ec", "key_bits": 256, "key_usage": []string{"DigitalSignature"},
 		"ttl": "24h", "max_ttl": "24h", "not_before_duration": "60s", "no_store": false, "generate_lease": false,
 	}
-	for key, value := range otherwise {
+	for key, value := range overrides {
 		fields[key] = value
 	}
 	f.Write(mount+"/roles/"+role, fields)
 }
 
-func shortest(ip net.IP) net.IP {
-	if four := ip.To4(); four != nil {
-		return four
+func canonicalIP(ip net.IP) net.IP {
+	if ipv4 := ip.To4(); ipv4 != nil {
+		return ipv4
 	}
 	return ip
 }
@@ -95,65 +95,65 @@ func shortest(ip net.IP) net.IP {
 // Policy writes the policy of a host, which may have certificates signed at these paths.
 func (f *Fleet) Policy(host string, paths ...string) {
 	f.t.Helper()
-	var text strings.Builder
+	var policy strings.Builder
 	for _, path := range paths {
-		fmt.Fprintf(&text, "path %q {\n  capabilities = [\"update\"]\n  required_parameters = [\"csr\"]\n"+
+		fmt.Fprintf(&policy, "path %q {\n  capabilities = [\"update\"]\n  required_parameters = [\"csr\"]\n"+
 			"  allowed_parameters = { \"csr\" = [], \"ttl\" = [], \"format\" = [] }\n}\n", path)
 	}
-	f.Write("sys/policies/acl/omen-host-"+host, map[string]any{"policy": text.String()})
+	f.Write("sys/policies/acl/omen-host-"+host, map[string]any{"policy": policy.String()})
 }
 
 // Try has the host log in, and gives the rule that refuses it, or its token.
 func (h *Host) Try() (token string, rule attest.Rule) {
-	h.f.t.Helper()
-	answer, err := h.TPM.Attest(h.f.t.Context(), h.f.method, attacker.Login{Role: Role, Audience: h.f.audience})
-	must.OK(h.f.t, err)
-	if !answer.In() {
-		return "", answer.Rule()
+	h.fleet.t.Helper()
+	response, err := h.TPM.Attest(h.fleet.t.Context(), h.fleet.authClient, attacker.Login{Role: Role, Audience: h.fleet.audience})
+	must.OK(h.fleet.t, err)
+	if !response.In() {
+		return "", response.Rule()
 	}
 	var auth struct {
 		Token string `json:"client_token"`
 	}
-	must.OK(h.f.t, json.Unmarshal(answer.Auth, &auth))
+	must.OK(h.fleet.t, json.Unmarshal(response.Auth, &auth))
 	return auth.Token, ""
 }
 
 // LogIn has the host log in, where it must get in.
 func (h *Host) LogIn() (token string) {
-	h.f.t.Helper()
+	h.fleet.t.Helper()
 	token, rule := h.Try()
 	if token == "" {
-		h.f.t.Fatalf("%s does not get in: %q", h.Name, rule)
+		h.fleet.t.Fatalf("%s does not get in: %q", h.Name, rule)
 	}
 	return token
 }
 
 // Renew has the host log in and a certificate signed, whose serial number it gives.
 func (h *Host) Renew(mount, role string, names ...string) (serial string) {
-	h.f.t.Helper()
+	h.fleet.t.Helper()
 	token := h.LogIn()
-	client, err := h.f.client.CloneWithHeaders()
-	must.OK(h.f.t, err)
+	client, err := h.fleet.client.CloneWithHeaders()
+	must.OK(h.fleet.t, err)
 	client.SetToken(token)
-	secret, err := client.Logical().WriteWithContext(h.f.t.Context(), mount+"/sign/"+role, map[string]any{"csr": request(h.f.t, names)})
-	must.OK(h.f.t, err)
+	secret, err := client.Logical().WriteWithContext(h.fleet.t.Context(), mount+"/sign/"+role, map[string]any{"csr": newCSR(h.fleet.t, names)})
+	must.OK(h.fleet.t, err)
 	return fmt.Sprint(secret.Data["serial_number"])
 }
 
 // Report has the host log in and send a report, with its own token.
 func (h *Host) Report(r report.Report) {
-	h.f.t.Helper()
-	client, err := h.f.client.CloneWithHeaders()
-	must.OK(h.f.t, err)
+	h.fleet.t.Helper()
+	client, err := h.fleet.client.CloneWithHeaders()
+	must.OK(h.fleet.t, err)
 	client.SetToken(h.LogIn())
-	text, err := json.Marshal(r)
-	must.OK(h.f.t, err)
-	_, err = client.Logical().WriteBytesWithContext(h.f.t.Context(), report.Path(Auth, h.Name), text)
-	must.OK(h.f.t, err)
+	body, err := json.Marshal(r)
+	must.OK(h.fleet.t, err)
+	_, err = client.Logical().WriteBytesWithContext(h.fleet.t.Context(), report.Path(Auth, h.Name), body)
+	must.OK(h.fleet.t, err)
 }
 
-// request asks for names by a key of its own. An address is no common name.
-func request(t testing.TB, names []string) string {
+// newCSR asks for names by a key of its own. An address is no common name.
+func newCSR(t testing.TB, names []string) string {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must.OK(t, err)

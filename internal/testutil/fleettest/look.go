@@ -23,11 +23,11 @@ func (f *Fleet) May(token, path string) bool {
 	must.OK(f.t, err)
 	client.SetToken(token)
 	_, err = client.Logical().WriteWithContext(f.t.Context(), path, map[string]any{"csr": "none"})
-	var refused *api.ResponseError
-	if err != nil && !errors.As(err, &refused) {
+	var responseErr *api.ResponseError
+	if err != nil && !errors.As(err, &responseErr) {
 		f.t.Fatal(err)
 	}
-	return err == nil || refused.StatusCode != http.StatusForbidden
+	return err == nil || responseErr.StatusCode != http.StatusForbidden
 }
 
 // Entity is the identity by which a host logged in.
@@ -39,14 +39,14 @@ func (f *Fleet) Entity(h *Host) (id string) {
 
 // Share has a person log in by a host's identity, as after two identities were merged, and
 // gives the person's token.
-func (f *Fleet) Share(h *Host, person string) (token string) {
+func (f *Fleet) Share(h *Host, username string) (token string) {
 	f.t.Helper()
 	f.Write("sys/auth/userpass", map[string]any{"type": "userpass"})
-	f.Write("auth/userpass/users/"+person, map[string]any{"password": "correct horse", "token_policies": "default"})
+	f.Write("auth/userpass/users/"+username, map[string]any{"password": "correct horse", "token_policies": "default"})
 	f.Write("identity/entity-alias", map[string]any{
-		"name": person, "canonical_id": f.Entity(h), "mount_accessor": f.Read("sys/auth/userpass")["accessor"],
+		"name": username, "canonical_id": f.Entity(h), "mount_accessor": f.Read("sys/auth/userpass")["accessor"],
 	})
-	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/userpass/login/"+person, map[string]any{"password": "correct horse"})
+	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/userpass/login/"+username, map[string]any{"password": "correct horse"})
 	must.OK(f.t, err)
 	return secret.Auth.ClientToken
 }
@@ -54,21 +54,21 @@ func (f *Fleet) Share(h *Host, person string) (token string) {
 // Revoked are the serial numbers of a mount's revocation list, as it is published.
 func (f *Fleet) Revoked(mount string) []string {
 	f.t.Helper()
-	text := fmt.Sprint(f.Read(mount + "/cert/crl")["certificate"])
-	block, _ := pem.Decode([]byte(text))
+	crlPEM := fmt.Sprint(f.Read(mount + "/cert/crl")["certificate"])
+	block, _ := pem.Decode([]byte(crlPEM))
 	if block == nil {
-		f.t.Fatalf("%s has no revocation list: %s", mount, text)
+		f.t.Fatalf("%s has no revocation list: %s", mount, crlPEM)
 	}
-	list, err := x509.ParseRevocationList(block.Bytes)
+	crl, err := x509.ParseRevocationList(block.Bytes)
 	must.OK(f.t, err)
 	var serials []string
-	for _, entry := range list.RevokedCertificateEntries {
+	for _, entry := range crl.RevokedCertificateEntries {
 		digits := hex.EncodeToString(entry.SerialNumber.Bytes())
-		var bytes []string
+		var octets []string
 		for ; digits != ""; digits = digits[2:] {
-			bytes = append(bytes, digits[:2])
+			octets = append(octets, digits[:2])
 		}
-		serials = append(serials, strings.Join(bytes, ":"))
+		serials = append(serials, strings.Join(octets, ":"))
 	}
 	return serials
 }

@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// version is what the plugin of this tree says it is.
-const version = "v0.2.0"
+// pluginVersion is what the plugin of this tree says it is.
+const pluginVersion = "v0.2.0"
 
 // Server is an OpenBao that several tests share.
 type Server struct {
@@ -50,7 +50,7 @@ func Start(ctx context.Context) (s *Server, err error) {
 	if s.dir, err = os.MkdirTemp("", "omen-fleet-"); err != nil {
 		return nil, err
 	}
-	s.plugin, err = baotest.BuildPlugin(ctx, s.dir, version)
+	s.plugin, err = baotest.BuildPlugin(ctx, s.dir, pluginVersion)
 	if err != nil {
 		removeErr := os.RemoveAll(s.dir)
 		return nil, errors.Join(err, removeErr)

@@ -20,7 +20,7 @@ func CommandLine(app *kong.Application) string {
 }
 
 func commandLines(path string, node *kong.Node) []string {
-	line := path + ":" + list("aliases", node.Aliases) + when(node.Hidden, "hidden")
+	line := path + ":" + listAttribute("aliases", node.Aliases) + attributeIf(node.Hidden, "hidden")
 	if node.DefaultCmd != nil {
 		line += " default=" + node.DefaultCmd.Name
 	}
@@ -41,13 +41,13 @@ func commandLines(path string, node *kong.Node) []string {
 }
 
 func flagAttributes(flag *kong.Flag) string {
-	return when(flag.Short != 0, "short=-"+string(flag.Short)) +
-		when(flag.Hidden, "hidden") +
-		when(flag.Tag.Negatable != "", "negatable="+flag.Tag.Negatable) +
-		list("aliases", flag.Aliases) +
-		list("env", flag.Envs) +
-		list("xor", flag.Xor) +
-		list("and", flag.And)
+	return attributeIf(flag.Short != 0, "short=-"+string(flag.Short)) +
+		attributeIf(flag.Hidden, "hidden") +
+		attributeIf(flag.Tag.Negatable != "", "negatable="+flag.Tag.Negatable) +
+		listAttribute("aliases", flag.Aliases) +
+		listAttribute("env", flag.Envs) +
+		listAttribute("xor", flag.Xor) +
+		listAttribute("and", flag.And)
 }
 
 func valueAttributes(value *kong.Value) string {
@@ -56,21 +56,21 @@ func valueAttributes(value *kong.Value) string {
 		kind = value.Target.Type().Elem().Kind()
 	}
 	return " " + kind.String() +
-		when(value.Tag.Type != "", "type="+value.Tag.Type) +
-		when(value.IsSlice() && value.Tag.Sep > 0, "sep="+string(value.Tag.Sep)) +
-		when(value.Required, "required") +
-		when(value.Passthrough, "passthrough") +
-		when(value.HasDefault, fmt.Sprintf("default=%q", value.Default)) +
-		when(value.Enum != "", "enum="+value.Enum)
+		attributeIf(value.Tag.Type != "", "type="+value.Tag.Type) +
+		attributeIf(value.IsSlice() && value.Tag.Sep > 0, "sep="+string(value.Tag.Sep)) +
+		attributeIf(value.Required, "required") +
+		attributeIf(value.Passthrough, "passthrough") +
+		attributeIf(value.HasDefault, fmt.Sprintf("default=%q", value.Default)) +
+		attributeIf(value.Enum != "", "enum="+value.Enum)
 }
 
-func when(condition bool, attribute string) string {
+func attributeIf(condition bool, attribute string) string {
 	if !condition {
 		return ""
 	}
 	return " " + attribute
 }
 
-func list(name string, values []string) string {
-	return when(len(values) > 0, name+"="+strings.Join(values, ","))
+func listAttribute(name string, values []string) string {
+	return attributeIf(len(values) > 0, name+"="+strings.Join(values, ","))
 }

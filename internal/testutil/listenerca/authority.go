@@ -59,7 +59,7 @@ func (a *Authority) Pool() *x509.CertPool {
 // ServerPair makes a server certificate of this common name for names and
 // addresses, either of which may be nil, and its key, both PEM.
 func (a *Authority) ServerPair(name string, dns []string, ips []net.IP) (certificate, key []byte, err error) {
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	privateKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -73,12 +73,12 @@ func (a *Authority) ServerPair(name string, dns []string, ips []net.IP) (certifi
 		DNSNames:     dns,
 		IPAddresses:  ips,
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, a.certificate, private.Public(), a.key)
+	der, err := x509.CreateCertificate(rand.Reader, template, a.certificate, privateKey.Public(), a.key)
 	if err != nil {
 		return nil, nil, err
 	}
-	raw, err := x509.MarshalPKCS8PrivateKey(private)
-	return CertificatePEM(der), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw}), err
+	keyDER, err := x509.MarshalPKCS8PrivateKey(privateKey)
+	return CertificatePEM(der), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), err
 }
 
 // CertificatePEM is a certificate as a PEM block.

@@ -17,39 +17,39 @@ type Block struct {
 	From, To   int // of Text in the page, in bytes
 }
 
-var fence = regexp.MustCompile("^( *)```([a-z]*)$")
+var fencePattern = regexp.MustCompile("^( *)```([a-z]*)$")
 
 // Blocks takes a page apart. Parts are headings that do not begin a section but
 // say what a block in it is.
-func Blocks(page string, parts ...string) []Block {
-	var found []Block
-	var now Block
-	inside, offset, number := false, 0, 0
+func Blocks(page string, partTitles ...string) []Block {
+	var blocks []Block
+	var block Block
+	inBlock, offset, lineNumber := false, 0, 0
 	for line := range strings.Lines(page) {
-		number++
+		lineNumber++
 		text := strings.TrimRight(line, "\n")
-		if m := fence.FindStringSubmatch(text); m != nil {
-			if inside = !inside; inside {
-				now.Lang, now.Line, now.From = m[2], number, offset+len(line)
+		if m := fencePattern.FindStringSubmatch(text); m != nil {
+			if inBlock = !inBlock; inBlock {
+				block.Lang, block.Line, block.From = m[2], lineNumber, offset+len(line)
 			} else {
-				now.To = offset
-				now.Text = page[now.From:now.To]
-				found = append(found, now)
+				block.To = offset
+				block.Text = page[block.From:block.To]
+				blocks = append(blocks, block)
 			}
-		} else if !inside {
-			now.heading(text, parts)
+		} else if !inBlock {
+			block.applyHeading(text, partTitles)
 		}
 		offset += len(line)
 	}
-	return found
+	return blocks
 }
 
-func (b *Block) heading(line string, parts []string) {
+func (b *Block) applyHeading(line string, partTitles []string) {
 	marks, title, ok := strings.Cut(line, " ")
 	if !ok || strings.Trim(marks, "#") != "" || len(marks) < 2 {
 		return
 	}
-	if slices.Contains(parts, title) {
+	if slices.Contains(partTitles, title) {
 		b.Part = title
 		return
 	}

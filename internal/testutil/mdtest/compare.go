@@ -14,109 +14,111 @@ import (
 )
 
 var (
-	digest = regexp.MustCompile(`^(sha256-)?[0-9a-f]{40,}$`)
-	uuid   = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
-	word   = regexp.MustCompile(`[0-9A-Za-z+/=_-]*$`)
+	digestPattern   = regexp.MustCompile(`^(sha256-)?[0-9a-f]{40,}$`)
+	uuidPattern     = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+	lastWordPattern = regexp.MustCompile(`[0-9A-Za-z+/=_-]*$`)
 )
 
-// kind is what a text is if its value differs from run to run, else the text.
-func kind(text string) string {
-	switch _, err := time.Parse(time.RFC3339, text); {
+// normalize is what a text is if its value differs from run to run, else the text.
+func normalize(value string) string {
+	switch _, err := time.Parse(time.RFC3339, value); {
 	case err == nil:
 		return "a time"
-	case uuid.MatchString(text):
+	case uuidPattern.MatchString(value):
 		return "a UUID"
-	case digest.MatchString(text):
-		return fmt.Sprintf("%s%d hex digits", digest.FindStringSubmatch(text)[1], len(text))
+	case digestPattern.MatchString(value):
+		return fmt.Sprintf("%s%d hex digits", digestPattern.FindStringSubmatch(value)[1], len(value))
 	}
-	return text
+	return value
 }
 
-// alike reports whether a sample stands for a text. What follows a word that ends
+// valueMatches reports whether a sample stands for a text. What follows a word that ends
 // in … is left open.
-func alike(sample, text string) bool {
-	if before, _, cut := strings.Cut(sample, "…"); cut {
-		return strings.HasPrefix(text, word.ReplaceAllString(before, ""))
+func valueMatches(sample, value string) bool {
+	if before, _, hasEllipsis := strings.Cut(sample, "…"); hasEllipsis {
+		return strings.HasPrefix(value, lastWordPattern.ReplaceAllString(before, ""))
 	}
-	return kind(sample) == kind(text)
+	return normalize(sample) == normalize(value)
 }
 
 // Differences holds an answer against a sample: the same keys, the same types,
 // the same values where they do not differ from run to run.
-func Differences(sample, answer any) []string { return differences(sample, answer, "") }
+func Differences(sample, response any) []string { return diffValue(sample, response, "") }
 
-func differences(sample, answer any, path string) []string {
-	switch s := sample.(type) {
+func diffValue(sample, response any, path string) []string {
+	switch want := sample.(type) {
 	case map[string]any:
-		if a, ok := answer.(map[string]any); ok {
-			return differentKeys(s, a, path)
+		if got, ok := response.(map[string]any); ok {
+			return diffObject(want, got, path)
 		}
 	case []any:
-		if a, ok := answer.([]any); ok && len(a) == len(s) {
-			var all []string
-			for i := range s {
-				all = append(all, differences(s[i], a[i], fmt.Sprintf("%s[%d]", path, i))...)
+		if got, ok := response.([]any); ok && len(got) == len(want) {
+			var diffs []string
+			for i := range want {
+				diffs = append(diffs, diffValue(want[i], got[i], fmt.Sprintf("%s[%d]", path, i))...)
 			}
-			return all
+			return diffs
 		}
 	case string:
-		if a, ok := answer.(string); ok && alike(s, a) {
+		if got, ok := response.(string); ok && valueMatches(want, got) {
 			return nil
 		}
 	default:
-		if sample == answer {
+		if sample == response {
 			return nil
 		}
 	}
-	return []string{fmt.Sprintf("%s: sample %v, answer %v", path, sample, answer)}
+	return []string{fmt.Sprintf("%s: sample %v, answer %v", path, sample, response)}
 }
 
-func differentKeys(sample, answer map[string]any, path string) []string {
-	byKind := func(a, b string) int { return cmp.Or(cmp.Compare(kind(a), kind(b)), cmp.Compare(a, b)) }
-	s := slices.SortedFunc(maps.Keys(sample), byKind)
-	a := slices.SortedFunc(maps.Keys(answer), byKind)
-	if !slices.EqualFunc(s, a, func(s, a string) bool { return kind(s) == kind(a) }) {
-		return []string{fmt.Sprintf("%s: sample has %q, answer %q", path, s, a)}
+func diffObject(sample, response map[string]any, path string) []string {
+	byNormalized := func(responseKeys, b string) int {
+		return cmp.Or(cmp.Compare(normalize(responseKeys), normalize(b)), cmp.Compare(responseKeys, b))
 	}
-	var all []string
-	for i := range s {
-		all = append(all, differences(sample[s[i]], answer[a[i]], path+"."+s[i])...)
+	sampleKeys := slices.SortedFunc(maps.Keys(sample), byNormalized)
+	responseKeys := slices.SortedFunc(maps.Keys(response), byNormalized)
+	if !slices.EqualFunc(sampleKeys, responseKeys, func(sampleKeys, responseKeys string) bool { return normalize(sampleKeys) == normalize(responseKeys) }) {
+		return []string{fmt.Sprintf("%s: sample has %q, answer %q", path, sampleKeys, responseKeys)}
 	}
-	return all
+	var diffs []string
+	for i := range sampleKeys {
+		diffs = append(diffs, diffValue(sample[sampleKeys[i]], response[responseKeys[i]], path+"."+sampleKeys[i])...)
+	}
+	return diffs
 }
 
-// envelope are the parts of OpenBao's answers that say nothing here.
-var envelope = []string{"request_id", "lease_id", "lease_duration", "renewable"}
+// envelopeKeys are the parts of OpenBao's answers that say nothing here.
+var envelopeKeys = []string{"request_id", "lease_id", "lease_duration", "renewable"}
 
 // Parse reads an answer as a page shows it: without what says nothing.
 func Parse(text string) (any, error) {
-	var answer any
-	d := json.NewDecoder(strings.NewReader(text))
-	d.UseNumber()
-	if err := d.Decode(&answer); err != nil {
+	var response any
+	decoder := json.NewDecoder(strings.NewReader(text))
+	decoder.UseNumber()
+	if err := decoder.Decode(&response); err != nil {
 		return nil, fmt.Errorf("%w in %q", err, text)
 	}
-	if top, ok := answer.(map[string]any); ok {
-		maps.DeleteFunc(top, func(key string, value any) bool { return value == nil || slices.Contains(envelope, key) })
+	if object, ok := response.(map[string]any); ok {
+		maps.DeleteFunc(object, func(key string, value any) bool { return value == nil || slices.Contains(envelopeKeys, key) })
 	}
-	return answer, nil
+	return response, nil
 }
 
-var gap = regexp.MustCompile(` {2,}`)
+var columnSeparator = regexp.MustCompile(` {2,}`)
 
 // DifferentTable holds what bao printed against a sample, cell by cell.
-func DifferentTable(sample, answer string) []string {
-	s := strings.Split(strings.TrimSpace(sample), "\n")
-	a := strings.Split(strings.TrimSpace(answer), "\n")
-	if len(s) != len(a) {
-		return []string{fmt.Sprintf("sample of %d lines, answer:\n%s", len(s), answer)}
+func DifferentTable(sample, response string) []string {
+	sampleLines := strings.Split(strings.TrimSpace(sample), "\n")
+	outputLines := strings.Split(strings.TrimSpace(response), "\n")
+	if len(sampleLines) != len(outputLines) {
+		return []string{fmt.Sprintf("sample of %d lines, answer:\n%s", len(sampleLines), response)}
 	}
-	var all []string
-	for i := range s {
-		cells := gap.Split(strings.TrimSpace(s[i]), -1)
-		if !slices.EqualFunc(cells, gap.Split(strings.TrimSpace(a[i]), -1), alike) && strings.Trim(s[i], "- ") != "" {
-			all = append(all, fmt.Sprintf("sample %q, answer %q", s[i], a[i]))
+	var diffs []string
+	for i := range sampleLines {
+		cells := columnSeparator.Split(strings.TrimSpace(sampleLines[i]), -1)
+		if !slices.EqualFunc(cells, columnSeparator.Split(strings.TrimSpace(outputLines[i]), -1), valueMatches) && strings.Trim(sampleLines[i], "- ") != "" {
+			diffs = append(diffs, fmt.Sprintf("sample %q, answer %q", sampleLines[i], outputLines[i]))
 		}
 	}
-	return all
+	return diffs
 }

@@ -15,41 +15,41 @@ type Exchange struct {
 }
 
 var (
-	prompt  = regexp.MustCompile(`^([a-z]+[0-9]*)# (.+)$`)
-	hereDoc = regexp.MustCompile(`<<'([A-Z]+)'`)
+	promptPattern  = regexp.MustCompile(`^([a-z]+[0-9]*)# (.+)$`)
+	hereDocPattern = regexp.MustCompile(`<<'([A-Z]+)'`)
 )
 
 // Exchanges reads a block of console. What is typed begins with a prompt, "spire# ",
 // and goes on below after a backslash, and to the end of a here document.
 func Exchanges(text string) ([]Exchange, error) {
-	var all []Exchange
+	var exchanges []Exchange
 	for lines := strings.Split(strings.TrimRight(text, "\n"), "\n"); len(lines) > 0; {
-		m := prompt.FindStringSubmatch(lines[0])
+		m := promptPattern.FindStringSubmatch(lines[0])
 		if m == nil {
 			return nil, fmt.Errorf("%q: no prompt", lines[0])
 		}
-		typed := typedLines(lines)
-		shown := typed
-		for shown < len(lines) && !prompt.MatchString(lines[shown]) {
-			shown++
+		commandEnd := countCommandLines(lines)
+		output := commandEnd
+		for output < len(lines) && !promptPattern.MatchString(lines[output]) {
+			output++
 		}
-		command := strings.Join(lines[:typed], "\n")
-		all = append(all, Exchange{
-			Host: m[1], Command: strings.TrimPrefix(command, m[1]+"# "), Shown: strings.Join(lines[typed:shown], "\n"),
+		command := strings.Join(lines[:commandEnd], "\n")
+		exchanges = append(exchanges, Exchange{
+			Host: m[1], Command: strings.TrimPrefix(command, m[1]+"# "), Shown: strings.Join(lines[commandEnd:output], "\n"),
 		})
-		lines = lines[shown:]
+		lines = lines[output:]
 	}
-	return all, nil
+	return exchanges, nil
 }
 
-// typedLines counts the lines that the first one begins.
-func typedLines(lines []string) int {
+// countCommandLines counts the lines that the first one begins.
+func countCommandLines(lines []string) int {
 	n := 1
 	for n < len(lines) && strings.HasSuffix(lines[n-1], `\`) {
 		n++
 	}
-	if here := hereDoc.FindStringSubmatch(lines[n-1]); here != nil {
-		if length := slices.Index(lines[n:], here[1]); length >= 0 {
+	if match := hereDocPattern.FindStringSubmatch(lines[n-1]); match != nil {
+		if length := slices.Index(lines[n:], match[1]); length >= 0 {
 			n += length + 1
 		}
 	}
@@ -59,33 +59,33 @@ func typedLines(lines []string) int {
 // DifferentScreen holds what a program showed against a sample, word by word. A
 // line … stands for any number of lines, … at the end of a line for any number of words,
 // and a word with … in it for all that begin so, but for hex digits.
-func DifferentScreen(sample, shown string) []string {
-	a, open := screenLines(shown), false
-	for _, line := range screenLines(sample) {
-		if open = open || line == "…"; line == "…" {
+func DifferentScreen(sample, output string) []string {
+	remaining, maySkip := splitLines(output), false
+	for _, line := range splitLines(sample) {
+		if maySkip = maySkip || line == "…"; line == "…" {
 			continue
 		}
-		at := slices.IndexFunc(a, func(shown string) bool { return likeLine(line, shown) })
-		if at < 0 || at > 0 && !open {
-			return []string{fmt.Sprintf("sample %q, shown %q", line, a)}
+		index := slices.IndexFunc(remaining, func(output string) bool { return lineMatches(line, output) })
+		if index < 0 || index > 0 && !maySkip {
+			return []string{fmt.Sprintf("sample %q, shown %q", line, remaining)}
 		}
-		a, open = a[at+1:], false
+		remaining, maySkip = remaining[index+1:], false
 	}
-	if len(a) > 0 && !open {
-		return []string{fmt.Sprintf("shown beside the sample: %q", a)}
+	if len(remaining) > 0 && !maySkip {
+		return []string{fmt.Sprintf("shown beside the sample: %q", remaining)}
 	}
 	return nil
 }
 
-func likeLine(sample, shown string) bool {
-	s, a := strings.Fields(sample), strings.Fields(shown)
-	if n := len(s) - 1; n >= 0 && s[n] == "…" && len(a) >= n {
-		s, a = s[:n], a[:n]
+func lineMatches(sample, output string) bool {
+	want, got := strings.Fields(sample), strings.Fields(output)
+	if n := len(want) - 1; n >= 0 && want[n] == "…" && len(got) >= n {
+		want, got = want[:n], got[:n]
 	}
-	return slices.EqualFunc(s, a, likeWord)
+	return slices.EqualFunc(want, got, wordMatches)
 }
 
-func screenLines(text string) []string {
+func splitLines(text string) []string {
 	text = strings.TrimSpace(text)
 	if text == "" {
 		return nil
@@ -93,17 +93,17 @@ func screenLines(text string) []string {
 	return strings.Split(text, "\n")
 }
 
-func likeWord(sample, word string) bool {
-	if before, _, cut := strings.Cut(sample, "…"); cut {
+func wordMatches(sample, word string) bool {
+	if before, _, hasEllipsis := strings.Cut(sample, "…"); hasEllipsis {
 		return strings.HasPrefix(word, strings.TrimRight(before, "0123456789abcdef"))
 	}
-	return wordKind(sample) == wordKind(word)
+	return normalizeWord(sample) == normalizeWord(word)
 }
 
-// wordKinds are words whose value differs from run to run, within a word too.
-var wordKinds = []struct {
-	pattern *regexp.Regexp
-	name    string
+// volatilePatterns are words whose value differs from run to run, within a word too.
+var volatilePatterns = []struct {
+	pattern     *regexp.Regexp
+	placeholder string
 }{
 	{regexp.MustCompile(`(?i)\b([0-9a-f]{2}:){31}[0-9a-f]{2}\b`), "{fingerprint}"},
 	{regexp.MustCompile(`(?i)\b([0-9a-f]{2}:){10,19}[0-9a-f]{2}\b`), "{serial}"},
@@ -114,9 +114,9 @@ var wordKinds = []struct {
 	{regexp.MustCompile(`\b[0-9a-f]{4}(-[0-9a-f]{4}){4}\b`), "{code}"},
 }
 
-func wordKind(word string) string {
-	for _, k := range wordKinds {
-		word = k.pattern.ReplaceAllString(word, k.name)
+func normalizeWord(word string) string {
+	for _, volatile := range volatilePatterns {
+		word = volatile.pattern.ReplaceAllString(word, volatile.placeholder)
 	}
 	return word
 }

@@ -9,30 +9,30 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestExchanges: what is typed goes on after a backslash and to the end of a here
+// TestParseExchanges: what is typed goes on after a backslash and to the end of a here
 // document, and the rest is shown.
-func TestExchanges(t *testing.T) {
+func TestParseExchanges(t *testing.T) {
 	const text = "spire# one \\\n    two\nshown\n\nmore\nauth# cat > f <<'E'\n{ \\\nspire# no prompt\nE\nspire# three\n"
-	found, err := Exchanges(text)
+	got, err := Exchanges(text)
 	must.OK(t, err)
 	want := []Exchange{
 		{"spire", "one \\\n    two", "shown\n\nmore"},
 		{"auth", "cat > f <<'E'\n{ \\\nspire# no prompt\nE", ""},
 		{"spire", "three", ""},
 	}
-	if !slices.Equal(found, want) {
-		t.Errorf("found %q, want %q", found, want)
+	if !slices.Equal(got, want) {
+		t.Errorf("found %q, want %q", got, want)
 	}
 	if _, err := Exchanges("shown before anything was typed\n"); err == nil {
 		t.Error("a block without a prompt is read")
 	}
 }
 
-// TestDifferentScreen: a sample stands for its like, and for nothing else.
-func TestDifferentScreen(t *testing.T) {
-	for name, c := range map[string]struct {
-		sample, shown string
-		alike         bool
+// TestDiffOutput: a sample stands for its like, and for nothing else.
+func TestDiffOutput(t *testing.T) {
+	for name, tc := range map[string]struct {
+		sample, output string
+		wantMatch      bool
 	}{
 		"equal":                {"host  spire\ngeneration 1", "host   spire\ngeneration   1\n", true},
 		"another word":         {"host spire", "host auth", false},
@@ -56,8 +56,8 @@ func TestDifferentScreen(t *testing.T) {
 		"no date":              {"until 2026-11-25", "until tomorrow", false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if d := DifferentScreen(c.sample, c.shown); (len(d) == 0) != c.alike {
-				t.Errorf("%q stands for %q: %t, %v", c.sample, c.shown, !c.alike, d)
+			if diffs := DifferentScreen(tc.sample, tc.output); (len(diffs) == 0) != tc.wantMatch {
+				t.Errorf("%q stands for %q: %t, %v", tc.sample, tc.output, !tc.wantMatch, diffs)
 			}
 		})
 	}

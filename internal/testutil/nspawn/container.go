@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// bootTime is how long a container may take to be up.
-const bootTime = 60 * time.Second
+// bootTimeout is how long a container may take to be up.
+const bootTimeout = 60 * time.Second
 
 // Container is a Debian, booted or not, seen from outside. It ends with the thread that
 // boots it: lock that (runtime.LockOSThread), and keep it.
@@ -35,19 +35,19 @@ type Container struct {
 	Name     string
 	Init     string // a program inside that is process 1 in place of systemd; it makes /run/booted in the end
 
-	dir    string // holds root, and nspawn's lock beside it
-	groups []string
-	nspawn *exec.Cmd
-	output bytes.Buffer
-	leader int // its PID 1, as the machine counts
+	dir       string // holds root, and nspawn's lock beside it
+	cgroups   []string
+	cmd       *exec.Cmd
+	output    bytes.Buffer
+	leaderPID int // its PID 1, as the machine counts
 }
 
 // Unpack makes a root of its own out of the cached archive in the module's folder.
-func (c *Container) Unpack(ctx context.Context, module string) (err error) {
+func (c *Container) Unpack(ctx context.Context, moduleDir string) (err error) {
 	if c.dir, err = os.MkdirTemp("", "omen-systemd-"); err != nil {
 		return err
 	}
-	return c.RootFS().Unpack(ctx, module, cmp.Or(c.Archive, "debian-root.tar"))
+	return c.RootFS().Unpack(ctx, moduleDir, cmp.Or(c.Archive, "debian-root.tar"))
 }
 
 // Root is where its files are.
@@ -64,9 +64,9 @@ func (c *Container) Boot(ctx context.Context) error {
 	if err := c.Begin(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, bootTime)
+	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 	defer cancel()
-	if err := wait.Poll(ctx, c.up); err != nil {
+	if err := wait.Poll(ctx, c.checkBooted); err != nil {
 		return fmt.Errorf("boot: %w\n%s", err, c.output.Bytes())
 	}
 	return nil
@@ -74,43 +74,43 @@ func (c *Container) Boot(ctx context.Context) error {
 
 // Begin begins to boot.
 func (c *Container) Begin() error {
-	if err := c.makeGroups(); err != nil {
+	if err := c.createCgroups(); err != nil {
 		return err
 	}
-	c.leader = 0
-	c.nspawn = &exec.Cmd{
-		Path: "/proc/self/exe", Args: append([]string{launcher, strings.Join(c.groups, ":")}, c.arguments()...), Stdout: &c.output, Stderr: &c.output,
+	c.leaderPID = 0
+	c.cmd = &exec.Cmd{
+		Path: "/proc/self/exe", Args: append([]string{launcherName, strings.Join(c.cgroups, ":")}, c.nspawnArgs()...), Stdout: &c.output, Stderr: &c.output,
 		Env:         []string{"PATH=" + os.Getenv("PATH"), "LANG=C.UTF-8"},
 		SysProcAttr: &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL},
 	}
-	return c.nspawn.Start()
+	return c.cmd.Start()
 }
 
-func (c *Container) arguments() []string {
-	arguments := []string{
+func (c *Container) nspawnArgs() []string {
+	args := []string{
 		"systemd-nspawn", "--quiet", "--register=no", "--keep-unit",
 		"--settings=no", "--link-journal=no", "--resolv-conf=off", "--timezone=off", "--console=pipe",
 		"--machine=" + cmp.Or(c.Name, "omen-test"), "--directory=" + c.Root(),
 	}
 	if c.Volatile {
-		arguments = append(arguments, "--volatile=overlay")
+		args = append(args, "--volatile=overlay")
 	}
 	if c.Bridge != "" {
-		arguments = append(arguments, "--network-bridge="+c.Bridge)
+		args = append(args, "--network-bridge="+c.Bridge)
 	} else if !c.Network {
-		arguments = append(arguments, "--private-network")
+		args = append(args, "--private-network")
 	}
 	for _, bind := range c.Binds {
-		arguments = append(arguments, "--bind-ro="+bind)
+		args = append(args, "--bind-ro="+bind)
 	}
 	for _, bind := range c.Writable {
-		arguments = append(arguments, "--bind="+bind)
+		args = append(args, "--bind="+bind)
 	}
-	return append(arguments, cmp.Or(c.Init, "--boot"))
+	return append(args, cmp.Or(c.Init, "--boot"))
 }
 
-// up returns an error while the container is not booted.
-func (c *Container) up(ctx context.Context) error {
+// checkBooted returns an error while the container is not booted.
+func (c *Container) checkBooted(ctx context.Context) error {
 	if err := c.FindLeader(); err != nil {
 		return err
 	}
@@ -118,23 +118,23 @@ func (c *Container) up(ctx context.Context) error {
 		return c.Enter(ctx, "test", "-e", "/run/booted").Run()
 	}
 	// It exits 1 where a unit of Debian's has failed, which is no matter.
-	state, err := c.Enter(ctx, "systemctl", "is-system-running").Output()
-	if word := strings.TrimSpace(string(state)); word != "running" && word != "degraded" {
-		return fmt.Errorf("system is %q: %w", word, err)
+	output, err := c.Enter(ctx, "systemctl", "is-system-running").Output()
+	if state := strings.TrimSpace(string(output)); state != "running" && state != "degraded" {
+		return fmt.Errorf("system is %q: %w", state, err)
 	}
 	return nil
 }
 
 // FindLeader returns an error while there is no process 1 in the container.
 func (c *Container) FindLeader() error {
-	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", c.nspawn.Process.Pid, c.nspawn.Process.Pid))
+	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", c.cmd.Process.Pid, c.cmd.Process.Pid))
 	if err != nil {
 		return err
 	}
 	name := path.Base(cmp.Or(c.Init, "systemd"))
 	for _, field := range strings.Fields(string(children)) {
 		if comm, err := os.ReadFile("/proc/" + field + "/comm"); err == nil && string(comm) == name+"\n" {
-			c.leader, err = strconv.Atoi(field)
+			c.leaderPID, err = strconv.Atoi(field)
 			return err
 		}
 	}
@@ -142,30 +142,30 @@ func (c *Container) FindLeader() error {
 }
 
 // Enter prepares a command inside.
-func (c *Container) Enter(ctx context.Context, arguments ...string) *exec.Cmd {
-	command := exec.CommandContext(ctx, "nsenter", append([]string{"--all", "--target", strconv.Itoa(c.leader), "--"}, arguments...)...)
+func (c *Container) Enter(ctx context.Context, args ...string) *exec.Cmd {
+	command := exec.CommandContext(ctx, "nsenter", append([]string{"--all", "--target", strconv.Itoa(c.leaderPID), "--"}, args...)...)
 	command.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "HOME=/root"}
 	command.Dir = "/"
 	return command
 }
 
 // Run runs a command inside and returns what it says.
-func (c *Container) Run(ctx context.Context, arguments ...string) ([]byte, error) {
-	return c.Enter(ctx, arguments...).CombinedOutput()
+func (c *Container) Run(ctx context.Context, args ...string) ([]byte, error) {
+	return c.Enter(ctx, args...).CombinedOutput()
 }
 
 // Cut cuts its power: everything that ran in it is gone, its files are not.
 func (c *Container) Cut() error {
-	if c.nspawn == nil || c.nspawn.Process == nil {
+	if c.cmd == nil || c.cmd.Process == nil {
 		return nil
 	}
-	if err := c.nspawn.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := c.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
 	// It was killed: that is no news. All its processes are gone by now.
-	_ = c.nspawn.Wait()
-	c.nspawn = nil
-	return c.removeGroups()
+	_ = c.cmd.Wait()
+	c.cmd = nil
+	return c.removeCgroups()
 }
 
 // Remove ends the container and takes away what it leaves.

@@ -18,10 +18,10 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// makeGroups makes a control group for the container in each hierarchy that a
+// createCgroups makes a control group for the container in each hierarchy that a
 // systemd uses, so that nothing of it is left among the machine's own.
-func (c *Container) makeGroups() error {
-	mounts, err := hierarchies()
+func (c *Container) createCgroups() error {
+	mounts, err := cgroupMounts()
 	if err != nil {
 		return err
 	}
@@ -35,95 +35,95 @@ func (c *Container) makeGroups() error {
 		if len(fields) != 3 || mount == "" {
 			continue
 		}
-		group := filepath.Join(mount, fields[2], filepath.Base(c.dir))
-		if err := os.Mkdir(group, 0o755); err != nil {
+		cgroup := filepath.Join(mount, fields[2], filepath.Base(c.dir))
+		if err := os.Mkdir(cgroup, 0o755); err != nil {
 			return err
 		}
-		c.groups = append(c.groups, group)
+		c.cgroups = append(c.cgroups, cgroup)
 	}
-	if len(c.groups) == 0 {
+	if len(c.cgroups) == 0 {
 		return errors.New("no control group hierarchy that systemd can use")
 	}
 	return nil
 }
 
-// hierarchies finds where the unified hierarchy ("") and systemd's own of
+// cgroupMounts finds where the unified hierarchy ("") and systemd's own of
 // version 1 ("name=systemd") are mounted.
-func hierarchies() (map[string]string, error) {
+func cgroupMounts() (map[string]string, error) {
 	text, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
 		return nil, err
 	}
-	found := map[string]string{}
+	mounts := map[string]string{}
 	for line := range strings.Lines(string(text)) {
 		fields := strings.Fields(line)
 		switch {
 		case fields[2] == "cgroup2":
-			found[""] = fields[1]
+			mounts[""] = fields[1]
 		case fields[2] == "cgroup" && strings.Contains(fields[3], "name=systemd"):
-			found["name=systemd"] = fields[1]
+			mounts["name=systemd"] = fields[1]
 		}
 	}
-	return found, nil
+	return mounts, nil
 }
 
-// removeGroups removes them, the innermost first.
-func (c *Container) removeGroups() error {
+// removeCgroups removes them, the innermost first.
+func (c *Container) removeCgroups() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	var errs []error
-	for _, group := range c.groups {
-		errs = append(errs, wait.Poll(ctx, func(context.Context) error { return removeGroup(group) }))
+	for _, cgroup := range c.cgroups {
+		errs = append(errs, wait.Poll(ctx, func(context.Context) error { return removeCgroupTree(cgroup) }))
 	}
-	c.groups = nil
+	c.cgroups = nil
 	return errors.Join(errs...)
 }
 
-func removeGroup(top string) error {
-	var groups []string
-	err := filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
+func removeCgroupTree(root string) error {
+	var cgroups []string
+	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.IsDir() {
-			groups = append(groups, path)
+			cgroups = append(cgroups, path)
 		}
 		return err
 	})
-	for _, group := range slices.Backward(groups) {
-		err = errors.Join(err, syscall.Rmdir(group))
+	for _, cgroup := range slices.Backward(cgroups) {
+		err = errors.Join(err, syscall.Rmdir(cgroup))
 	}
 	return err
 }
 
-// launcher is the name under which this program becomes nspawn.
-const launcher = "launch"
+// launcherName is the name under which this program becomes nspawn.
+const launcherName = "launch"
 
 // Become turns a program that was started to boot a container into nspawn, and does not
 // return then.
 func Become() {
-	if filepath.Base(os.Args[0]) != launcher || len(os.Args) < 3 {
+	if filepath.Base(os.Args[0]) != launcherName || len(os.Args) < 3 {
 		return
 	}
-	fmt.Fprintln(os.Stderr, "nspawn:", launch(os.Args[1:]))
+	fmt.Fprintln(os.Stderr, "nspawn:", execNspawn(os.Args[1:]))
 	os.Exit(1)
 }
 
-// launch becomes nspawn: in its control groups, with mounts that nobody else sees.
-func launch(arguments []string) error {
-	for group := range strings.SplitSeq(arguments[0], ":") {
-		if err := os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte("0"), 0); err != nil {
+// execNspawn becomes nspawn: in its control groups, with mounts that nobody else sees.
+func execNspawn(args []string) error {
+	for cgroup := range strings.SplitSeq(args[0], ":") {
+		if err := os.WriteFile(filepath.Join(cgroup, "cgroup.procs"), []byte("0"), 0); err != nil {
 			return err
 		}
 	}
 	if err := syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""); err != nil {
 		return err
 	}
-	for target, kind := range map[string]string{"/proc": "proc", "/run": "tmpfs"} {
-		if err := syscall.Mount(kind, target, kind, 0, ""); err != nil {
+	for target, fsType := range map[string]string{"/proc": "proc", "/run": "tmpfs"} {
+		if err := syscall.Mount(fsType, target, fsType, 0, ""); err != nil {
 			return fmt.Errorf("mount %s: %w", target, err)
 		}
 	}
-	path, err := exec.LookPath(arguments[1])
+	path, err := exec.LookPath(args[1])
 	if err != nil {
 		return fmt.Errorf("%w: apt-get install systemd-container", err)
 	}
-	return syscall.Exec(path, arguments[1:], os.Environ())
+	return syscall.Exec(path, args[1:], os.Environ())
 }

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-const inside = "OMEN_TEST_CELL"
+const childEnv = "OMEN_TEST_CELL"
 
 // Enter runs the calling test again, alone, in new mount, network and process
 // namespaces, and reports false with its outcome; inside, it reports true. Such
@@ -28,17 +28,17 @@ const inside = "OMEN_TEST_CELL"
 //	}
 func Enter(t *testing.T) bool {
 	t.Helper()
-	if os.Getenv(inside) == t.Name() {
-		prepare(t)
+	if os.Getenv(childEnv) == t.Name() {
+		setUpNamespaces(t)
 		return true
 	}
 	if os.Geteuid() != 0 {
 		t.Fatal("this test needs root: sudo make test")
 	}
 	t.Parallel()
-	smallTable()
+	shrinkTCPTable()
 	command := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=10m")
-	command.Env = append(os.Environ(), inside+"="+t.Name())
+	command.Env = append(os.Environ(), childEnv+"="+t.Name())
 	command.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
 	output, err := command.CombinedOutput()
 	if err != nil || !bytes.Contains(output, []byte("--- PASS: "+t.Name())) {
@@ -50,12 +50,12 @@ func Enter(t *testing.T) bool {
 // Main runs all tests of a package in a network of their own, so that no port is
 // taken by anybody else. It is for TestMain.
 func Main(m *testing.M) int {
-	if os.Getenv(inside) != "" || os.Geteuid() != 0 {
+	if os.Getenv(childEnv) != "" || os.Geteuid() != 0 {
 		return m.Run()
 	}
-	smallTable()
+	shrinkTCPTable()
 	command := exec.Command("/proc/self/exe", os.Args[1:]...)
-	command.Env = append(os.Environ(), inside+"=network")
+	command.Env = append(os.Environ(), childEnv+"=network")
 	command.Stdout, command.Stderr = os.Stdout, os.Stderr
 	command.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	if err := command.Run(); err != nil {
@@ -64,10 +64,10 @@ func Main(m *testing.M) int {
 	return 0
 }
 
-// smallTable gives the networks that this goroutine starts a small table of connections,
+// shrinkTCPTable gives the networks that this goroutine starts a small table of connections,
 // where the kernel can: it is read whole to see who listens, and is as large as the memory.
 // Its thread ends with the goroutine: Pdeathsig comes then (prctl(2)), and not before.
-func smallTable() {
+func shrinkTCPTable() {
 	runtime.LockOSThread()
 	if syscall.Unshare(syscall.CLONE_NEWNET) == nil {
 		_ = os.WriteFile("/proc/sys/net/ipv4/tcp_child_ehash_entries", []byte("1024"), 0)
@@ -77,7 +77,7 @@ func smallTable() {
 // Loopback makes 127.0.0.1 usable in a new network.
 func Loopback(t testing.TB) { Run(t, "ip", "link", "set", "lo", "up") }
 
-func prepare(t *testing.T) {
+func setUpNamespaces(t *testing.T) {
 	t.Helper()
 	must.OK(t, syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""))
 	must.OK(t, syscall.Mount("proc", "/proc", "proc", 0, ""))
@@ -85,9 +85,9 @@ func prepare(t *testing.T) {
 }
 
 // Mount mounts a file system until the test ends.
-func Mount(t *testing.T, source, target, kind string, flags uintptr, options string) {
+func Mount(t *testing.T, source, target, fsType string, flags uintptr, options string) {
 	t.Helper()
-	if err := syscall.Mount(source, target, kind, flags, options); err != nil {
+	if err := syscall.Mount(source, target, fsType, flags, options); err != nil {
 		t.Fatalf("mount %s: %v", target, err)
 	}
 	t.Cleanup(func() {
@@ -118,8 +118,8 @@ func FailReads(t *testing.T, path string) (restore func()) {
 func Cover(t *testing.T, dir, scratch string) {
 	t.Helper()
 	upper, work := scratch+"/upper", scratch+"/work"
-	for _, folder := range []string{upper, work} {
-		must.OK(t, os.MkdirAll(folder, 0o755))
+	for _, path := range []string{upper, work} {
+		must.OK(t, os.MkdirAll(path, 0o755))
 	}
 	Mount(t, "overlay", dir, "overlay", 0, "lowerdir="+dir+",upperdir="+upper+",workdir="+work)
 }

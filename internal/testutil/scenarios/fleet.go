@@ -61,26 +61,26 @@ func FleetSteps() []Step {
 
 // Exit codes of omen plan, and of omen-agent join --no-wait.
 const (
-	differs = 10
-	waits   = 9
+	exitDrift   = 10
+	exitPending = 9
 )
 
 // BuildFleet is [BuildWorld] with a wire between the hosts: omen reaches auth by ssh, and would
 // take any address of its own network for this machine's.
-func BuildFleet(ctx context.Context, s *Story) (told string, err error) {
-	if s.World, err = testnet.New(); err != nil {
+func BuildFleet(ctx context.Context, env *Story) (summary string, err error) {
+	if env.World, err = testnet.New(); err != nil {
 		return "", err
 	}
-	if s.Spire, err = s.World.AddHost(ctx, testnet.Spire, testnet.SpireIP); err != nil {
+	if env.Spire, err = env.World.AddHost(ctx, testnet.Spire, testnet.SpireIP); err != nil {
 		return "", err
 	}
-	if s.Auth, err = s.World.AddFarHost(ctx, testnet.Auth, testnet.AuthIP); err != nil {
+	if env.Auth, err = env.World.AddFarHost(ctx, testnet.Auth, testnet.AuthIP); err != nil {
 		return "", err
 	}
-	if err := measureFirmware(s.Auth); err != nil {
+	if err := measureFirmware(env.Auth); err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("spire is %s and auth is %s, in private namespaces with real paths and ports", s.Spire.IP, s.Auth.IP), nil
+	return fmt.Sprintf("spire is %s and auth is %s, in private namespaces with real paths and ports", env.Spire.IP, env.Auth.IP), nil
 }
 
 // measureFirmware extends PCR 0, as the firmware does at each boot.
@@ -90,33 +90,33 @@ func measureFirmware(h *testnet.Host) error {
 }
 
 // StartNewOpenBao starts the server as people have it, and seats the operator on its host.
-func StartNewOpenBao(ctx context.Context, s *Story) (told string, err error) {
-	if err = s.World.StartNewOpenBao(ctx, s.Spire); err != nil {
+func StartNewOpenBao(ctx context.Context, env *Story) (summary string, err error) {
+	if err = env.World.StartNewOpenBao(ctx, env.Spire); err != nil {
 		return "", err
 	}
-	if s.operator, err = s.World.NewOperator(ctx); err != nil {
+	if env.operator, err = env.World.NewOperator(ctx); err != nil {
 		return "", err
 	}
-	return testnet.BaoAddress + ": raft, static seal; the plugin is installed, and the operator can reach auth over SSH", s.operator.LetIn(ctx, s.Auth)
+	return testnet.BaoAddress + ": raft, static seal; the plugin is installed, and the operator can reach auth over SSH", env.operator.LetIn(ctx, env.Auth)
 }
 
 // InstallStockKeylime installs Keylime with its stock configuration, and a real agent on auth.
-func InstallStockKeylime(ctx context.Context, s *Story) (summary string, err error) {
-	if err := s.World.InstallStockKeylime(ctx, s.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
+func InstallStockKeylime(ctx context.Context, env *Story) (summary string, err error) {
+	if err := env.World.InstallStockKeylime(ctx, env.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
 		return "", err
 	}
-	if err := s.Spire.WriteMachineConfig(testnet.SpireCertificates()); err != nil {
+	if err := env.Spire.WriteMachineConfig(testnet.SpireCertificates()); err != nil {
 		return "", err
 	}
-	if err := s.World.InstallStockKeylime(ctx, s.Auth, testnet.Agent); err != nil {
+	if err := env.World.InstallStockKeylime(ctx, env.Auth, testnet.Agent); err != nil {
 		return "", err
 	}
-	if s.agent, err = s.World.InstallKeylimeAgent(ctx, s.Auth); err != nil {
+	if env.agent, err = env.World.InstallKeylimeAgent(ctx, env.Auth); err != nil {
 		return "", err
 	}
-	certificate := testnet.AgentCertificate(s.Auth.IP)
+	certificate := testnet.AgentCertificate(env.Auth.IP)
 	certificate.AgentVersion = "" // fleet.toml has it
-	if err := s.Auth.WriteMachineConfig([]testnet.Certificate{certificate}); err != nil {
+	if err := env.Auth.WriteMachineConfig([]testnet.Certificate{certificate}); err != nil {
 		return "", err
 	}
 	agent := "Keylime's Python agent, adapted to behave like the Rust agent 0.2.9"
@@ -127,91 +127,91 @@ func InstallStockKeylime(ctx context.Context, s *Story) (summary string, err err
 		"auth has " + agent + ", which shares one TPM with omen-agent", nil
 }
 
-// types is what the operator types and reads, which has to end with this code.
-func (s *Story) types(ctx context.Context, code int, line string) (string, error) {
-	said, err := s.operator.Types(ctx, line)
-	if err == nil && said.Code != code {
-		err = said.Unexpected(s.Spire, code)
+// runAsOperator is what the operator types and reads, which has to end with this code.
+func (env *Story) runAsOperator(ctx context.Context, wantCode int, command string) (string, error) {
+	result, err := env.operator.Types(ctx, command)
+	if err == nil && result.Code != wantCode {
+		err = result.Unexpected(env.Spire, wantCode)
 	}
-	return "spire# " + line + "\n" + strings.TrimSpace(said.Stdout), err
+	return "spire# " + command + "\n" + strings.TrimSpace(result.Stdout), err
 }
 
 // InitFleet makes OpenBao ready.
-func InitFleet(ctx context.Context, s *Story) (string, error) {
-	said, err := s.types(ctx, 0, "omen init --yes --virtual-roots "+testnet.VendorFile)
+func InitFleet(ctx context.Context, env *Story) (string, error) {
+	output, err := env.runAsOperator(ctx, 0, "omen init --yes --virtual-roots "+testnet.VendorFile)
 	if err != nil {
 		return "", err
 	}
-	return said, s.World.LearnRoots(ctx)
+	return output, env.World.LearnRoots(ctx)
 }
 
 // PlanFleet writes the fleet file, and looks at what would change.
-func PlanFleet(ctx context.Context, s *Story) (string, error) {
-	if err := s.operator.Write("fleet.toml", fleetFile); err != nil {
+func PlanFleet(ctx context.Context, env *Story) (string, error) {
+	if err := env.operator.Write("fleet.toml", fleetFile); err != nil {
 		return "", err
 	}
-	file, err := s.types(ctx, 0, "cat fleet.toml")
+	file, err := env.runAsOperator(ctx, 0, "cat fleet.toml")
 	if err != nil {
 		return "", err
 	}
-	plan, err := s.types(ctx, differs, "omen plan")
+	plan, err := env.runAsOperator(ctx, exitDrift, "omen plan")
 	return file + "\n" + plan, err
 }
 
 // ApplyFleet has both machines join, and looks at what their services serve.
-func ApplyFleet(ctx context.Context, s *Story) (string, error) {
-	said, err := s.types(ctx, 0, "omen apply --yes")
+func ApplyFleet(ctx context.Context, env *Story) (string, error) {
+	output, err := env.runAsOperator(ctx, 0, "omen apply --yes")
 	if err != nil {
 		return "", err
 	}
-	for _, e := range s.Endpoints() {
-		if err := errors.Join(checkFiles(e.Host, e.Name, "keylime"), s.checkServed(ctx, e), checkUser(ctx, e, "keylime")); err != nil {
+	for _, e := range env.Endpoints() {
+		if err := errors.Join(checkFiles(e.Host, e.Name, "keylime"), env.checkServed(ctx, e), checkUser(ctx, e, "keylime")); err != nil {
 			return "", err
 		}
 	}
-	again, err := s.types(ctx, 0, "omen plan")
-	return said + "\n" + again, err
+	plan, err := env.runAsOperator(ctx, 0, "omen plan")
+	return output + "\n" + plan, err
 }
 
 // RefuseUnapproved has a third host type the line by which hosts join, which is no secret.
-func RefuseUnapproved(ctx context.Context, s *Story) (string, error) {
-	h, err := s.World.AddHost(ctx, "stranger", "10.10.2.80")
+func RefuseUnapproved(ctx context.Context, env *Story) (string, error) {
+	h, err := env.World.AddHost(ctx, "stranger", "10.10.2.80")
 	if err != nil {
 		return "", err
 	}
 	if err := h.WriteMachineConfig(nil); err != nil {
 		return "", err
 	}
-	line, err := s.operator.Types(ctx, "omen join-line agent")
+	joinCommand, err := env.operator.Types(ctx, "omen join-line agent")
 	if err != nil {
 		return "", err
 	}
-	said, err := h.Run(ctx, "sh", "-c", strings.TrimSpace(line.Stdout)+" --no-wait")
+	result, err := h.Run(ctx, "sh", "-c", strings.TrimSpace(joinCommand.Stdout)+" --no-wait")
 	switch {
 	case err != nil:
 		return "", err
-	case said.Code != waits:
-		return "", said.Unexpected(h, waits)
+	case result.Code != exitPending:
+		return "", result.Unexpected(h, exitPending)
 	case h.Exists(testnet.CertsDir) || h.Exists("/etc/ssl/omen"):
 		return "", errors.New("stranger has certificates")
 	}
-	return fmt.Sprintf("stranger: %s; exit code %d", strings.Join(strings.Fields(said.Stdout), " "), said.Code), nil
+	return fmt.Sprintf("stranger: %s; exit code %d", strings.Join(strings.Fields(result.Stdout), " "), result.Code), nil
 }
 
 // EnforceBoot has the fleet file say that auth is let in by the boot that it has shown alone.
-func EnforceBoot(ctx context.Context, s *Story) (string, error) {
-	if err := s.operator.Write("fleet.toml", fleetFile+"boot          = \"enforce\"\n"); err != nil {
+func EnforceBoot(ctx context.Context, env *Story) (string, error) {
+	if err := env.operator.Write("fleet.toml", fleetFile+"boot          = \"enforce\"\n"); err != nil {
 		return "", err
 	}
-	file, err := s.types(ctx, 0, "tail -n 6 fleet.toml")
+	file, err := env.runAsOperator(ctx, 0, "tail -n 6 fleet.toml")
 	if err != nil {
 		return "", err
 	}
-	said, err := s.types(ctx, 0, "omen apply --yes")
-	return file + "\n" + said, err
+	output, err := env.runAsOperator(ctx, 0, "omen apply --yes")
+	return file + "\n" + output, err
 }
 
 // ShowAuth shows the record of auth.
-func ShowAuth(ctx context.Context, s *Story) (string, error) {
-	return s.types(ctx, 0, "omen host auth")
+func ShowAuth(ctx context.Context, env *Story) (string, error) {
+	return env.runAsOperator(ctx, 0, "omen host auth")
 }

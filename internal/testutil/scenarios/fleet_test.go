@@ -4,5 +4,5 @@ package scenarios
 
 import "testing"
 
-// TestFleet plays what make demo shows.
-func TestFleet(t *testing.T) { playSteps(t, FleetSteps()) }
+// TestDemoScenario plays what make demo shows.
+func TestDemoScenario(t *testing.T) { runSteps(t, FleetSteps()) }

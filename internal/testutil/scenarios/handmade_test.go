@@ -15,55 +15,55 @@ import (
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
-// TestTalkWithFilesMadeByHand proves the world and the story's judgement
+// TestKeylimeMTLSWithManualCertificates proves the world and the story's judgement
 // without omen-agent: with certificates, drop-ins and services put in place by
 // hand, Keylime talks, and the agent's certificate opens no door.
-func TestTalkWithFilesMadeByHand(t *testing.T) {
-	playSteps(t, []Step{
+func TestKeylimeMTLSWithManualCertificates(t *testing.T) {
+	runSteps(t, []Step{
 		{"build", BuildWorld}, {"openbao", StartOpenBao}, {"keylime", InstallKeylime},
-		{"by hand", installByHand}, {"tenant", TalkAsTenant}, {"agent", ReachAgent}, {"refuse", RefuseServerCertificate},
+		{"by hand", installManually}, {"tenant", TalkAsTenant}, {"agent", ReachAgent}, {"refuse", RefuseServerCertificate},
 		{"refuse others", RefuseOthersClient},
 	})
 }
 
-type manual struct{ host, name, role, cn, ip string }
+type manualCert struct{ host, name, role, subdomain, ip string }
 
-func installByHand(ctx context.Context, s *Story) (string, error) {
-	for _, m := range []manual{
+func installManually(ctx context.Context, env *Story) (string, error) {
+	for _, m := range []manualCert{
 		{"spire", "verifier", "spire.server", "verifier", testnet.SpireIP},
 		{"spire", "verifier-client", "spire.client", "verifier", ""},
 		{"spire", "registrar", "spire.server", "registrar", testnet.SpireIP},
 		{"spire", "tenant", "spire.client", "tenant", ""},
 		{"auth", "agent", "auth.server", "agent", testnet.AuthIP},
 	} {
-		if err := m.install(ctx, s.World); err != nil {
+		if err := m.install(ctx, env.World); err != nil {
 			return "", err
 		}
 	}
-	if err := writeDropIns(s); err != nil {
+	if err := writeDropIns(env); err != nil {
 		return "", err
 	}
 	for i, program := range []string{"keylime_verifier", "keylime_registrar", "keylime_agent"} {
-		e := s.Endpoints()[i]
-		if err := startByHand(ctx, s, e, program); err != nil {
+		e := env.Endpoints()[i]
+		if err := startManually(ctx, env, e, program); err != nil {
 			return "", err
 		}
 	}
 	return "five pairs, four drop-ins, three services", nil
 }
 
-func (m manual) install(ctx context.Context, w *testnet.World) error {
+func (m manualCert) install(ctx context.Context, network *testnet.World) error {
 	mount := "pki_int"
 	if strings.HasSuffix(m.role, ".client") {
 		mount = testnet.ClientsPath
 	}
-	secret, err := w.Bao.Write(ctx, mount+"/issue/"+m.role, map[string]any{
-		"common_name": m.cn + ".keylime." + testnet.Domain, "ip_sans": m.ip, "ttl": "1h",
+	secret, err := network.Bao.Write(ctx, mount+"/issue/"+m.role, map[string]any{
+		"common_name": m.subdomain + ".keylime." + testnet.Domain, "ip_sans": m.ip, "ttl": "1h",
 	})
 	if err != nil {
 		return err
 	}
-	h := w.Host(m.host)
+	h := network.Host(m.host)
 	user, err := h.User("keylime")
 	if err != nil {
 		return err
@@ -74,26 +74,26 @@ func (m manual) install(ctx context.Context, w *testnet.World) error {
 			return err
 		}
 	}
-	bundle := append(append([]byte{}, w.IntermediatePEM()...), w.RootPEM()...)
-	return errors.Join(h.WriteFile(testnet.CertsDir+"/ca.crt", bundle, 0o644), h.WriteFile(testnet.CertsDir+"/clients-ca.crt", w.ClientsPEM(), 0o644))
+	bundle := append(append([]byte{}, network.IntermediatePEM()...), network.RootPEM()...)
+	return errors.Join(h.WriteFile(testnet.CertsDir+"/ca.crt", bundle, 0o644), h.WriteFile(testnet.CertsDir+"/clients-ca.crt", network.ClientsPEM(), 0o644))
 }
 
-func writeDropIns(s *Story) error {
-	server := "[%[1]s]\ntls_dir = /etc/keylime/certs\nserver_key = %[1]s.key\nserver_cert = %[1]s.crt\ntrusted_client_ca = ['clients-ca.crt']\n"
+func writeDropIns(env *Story) error {
+	serverTemplate := "[%[1]s]\ntls_dir = /etc/keylime/certs\nserver_key = %[1]s.key\nserver_cert = %[1]s.crt\ntrusted_client_ca = ['clients-ca.crt']\n"
 	for component, text := range map[testnet.Component]string{
-		testnet.Verifier:  fmt.Sprintf(server, "verifier") + "client_key = verifier-client.key\nclient_cert = verifier-client.crt\ntrusted_server_ca = ['ca.crt']\n",
-		testnet.Registrar: fmt.Sprintf(server, "registrar"),
+		testnet.Verifier:  fmt.Sprintf(serverTemplate, "verifier") + "client_key = verifier-client.key\nclient_cert = verifier-client.crt\ntrusted_server_ca = ['ca.crt']\n",
+		testnet.Registrar: fmt.Sprintf(serverTemplate, "registrar"),
 		testnet.Tenant:    "[tenant]\ntls_dir = /etc/keylime/certs\nclient_key = tenant.key\nclient_cert = tenant.crt\ntrusted_server_ca = ['ca.crt']\n",
 	} {
-		if err := s.Spire.WriteFile(component.ConfigFile()+".d/50-hand.conf", []byte(text), 0o644); err != nil {
+		if err := env.Spire.WriteFile(component.ConfigFile()+".d/50-hand.conf", []byte(text), 0o644); err != nil {
 			return err
 		}
 	}
-	agent := "[agent]\nserver_key = \"/etc/keylime/certs/agent.key\"\nserver_cert = \"/etc/keylime/certs/agent.crt\"\ntrusted_client_ca = \"/etc/keylime/certs/clients-ca.crt\"\n"
-	return s.Auth.WriteFile(testnet.Agent.ConfigFile()+".d/50-hand.conf", []byte(agent), 0o644)
+	agentConfig := "[agent]\nserver_key = \"/etc/keylime/certs/agent.key\"\nserver_cert = \"/etc/keylime/certs/agent.crt\"\ntrusted_client_ca = \"/etc/keylime/certs/clients-ca.crt\"\n"
+	return env.Auth.WriteFile(testnet.Agent.ConfigFile()+".d/50-hand.conf", []byte(agentConfig), 0o644)
 }
 
-func startByHand(ctx context.Context, s *Story, e Endpoint, program string) error {
+func startManually(ctx context.Context, env *Story, e Endpoint, program string) error {
 	command := []string{"/usr/bin/" + program}
 	if program != "keylime_agent" {
 		command = append(strings.Fields("setpriv --reuid keylime --regid keylime --init-groups"), command...)
@@ -104,5 +104,5 @@ func startByHand(ctx context.Context, s *Story, e Endpoint, program string) erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	return process.Await(ctx, func(ctx context.Context) error { return s.checkServed(ctx, e) })
+	return process.Await(ctx, func(ctx context.Context) error { return env.checkServed(ctx, e) })
 }

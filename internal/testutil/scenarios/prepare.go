@@ -11,22 +11,22 @@ import (
 )
 
 // BuildWorld starts the hosts spire and auth.
-func BuildWorld(ctx context.Context, s *Story) (told string, err error) {
-	if s.World, err = testnet.New(); err != nil {
+func BuildWorld(ctx context.Context, env *Story) (summary string, err error) {
+	if env.World, err = testnet.New(); err != nil {
 		return "", err
 	}
-	if s.Spire, err = s.World.AddHost(ctx, testnet.Spire, testnet.SpireIP); err != nil {
+	if env.Spire, err = env.World.AddHost(ctx, testnet.Spire, testnet.SpireIP); err != nil {
 		return "", err
 	}
-	if s.Auth, err = s.World.AddHost(ctx, testnet.Auth, testnet.AuthIP); err != nil {
+	if env.Auth, err = env.World.AddHost(ctx, testnet.Auth, testnet.AuthIP); err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("spire is %s, auth is %s: real paths and ports, nothing of this machine", s.Spire.IP, s.Auth.IP), nil
+	return fmt.Sprintf("spire is %s, auth is %s: real paths and ports, nothing of this machine", env.Spire.IP, env.Auth.IP), nil
 }
 
 // StartOpenBao starts the server on spire.
-func StartOpenBao(ctx context.Context, s *Story) (string, error) {
-	if err := s.World.StartOpenBao(ctx, s.Spire, testnet.StoryNames()); err != nil {
+func StartOpenBao(ctx context.Context, env *Story) (string, error) {
+	if err := env.World.StartOpenBao(ctx, env.Spire, testnet.StoryNames()); err != nil {
 		return "", err
 	}
 	return testnet.BaoAddress + ": raft, static seal, plugin pinned by SHA-256, a PKI role for each host and usage", nil
@@ -34,17 +34,17 @@ func StartOpenBao(ctx context.Context, s *Story) (string, error) {
 
 // InstallKeylime lays Keylime's files and omen-agent's configuration on both
 // hosts. Nothing of Keylime runs.
-func InstallKeylime(ctx context.Context, s *Story) (string, error) {
+func InstallKeylime(ctx context.Context, env *Story) (string, error) {
 	err := errors.Join(
-		s.World.InstallKeylime(ctx, s.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant),
-		s.World.InstallKeylime(ctx, s.Auth, testnet.Agent),
-		s.Spire.WriteAgentConfig(testnet.SpireCertificates()),
-		s.Auth.WriteAgentConfig(testnet.AuthCertificates()),
+		env.World.InstallKeylime(ctx, env.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant),
+		env.World.InstallKeylime(ctx, env.Auth, testnet.Agent),
+		env.Spire.WriteAgentConfig(testnet.SpireCertificates()),
+		env.Auth.WriteAgentConfig(testnet.AuthCertificates()),
 	)
 	if err != nil {
 		return "", err
 	}
-	for _, h := range []*testnet.Host{s.Spire, s.Auth} {
+	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
 		if h.Exists(testnet.CertsDir) {
 			return "", fmt.Errorf("%s has a %s already", h.Name, testnet.CertsDir)
 		}
@@ -53,17 +53,17 @@ func InstallKeylime(ctx context.Context, s *Story) (string, error) {
 }
 
 // Enrol puts both hosts on the allow-list, each with the PCR values it has now.
-func Enrol(ctx context.Context, s *Story) (told string, err error) {
-	for _, h := range []*testnet.Host{s.Spire, s.Auth} {
+func Enrol(ctx context.Context, env *Story) (summary string, err error) {
+	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
 		id, err := h.Identify(ctx)
 		if err != nil {
 			return "", err
 		}
 		id.Unmeasured = "" // zeros, until something is measured
-		if err := s.World.Bao.Enrol(ctx, h.Name, id); err != nil {
+		if err := env.World.Bao.Enrol(ctx, h.Name, id); err != nil {
 			return "", err
 		}
-		told += fmt.Sprintf("%s is %.19s…, ", h.Name, id.TPMID)
+		summary += fmt.Sprintf("%s is %.19s…, ", h.Name, id.TPMID)
 	}
-	return told + "both with the PCRs of this boot", nil
+	return summary + "both with the PCRs of this boot", nil
 }

@@ -60,57 +60,57 @@ func Programs() []Program {
 
 // ToAdd are the lines that omen-agent renew says a program's own configuration needs: they
 // stand below the row of what is installed and not proven, with nothing before them.
-func ToAdd(said string) (string, error) {
-	_, below, found := strings.Cut("\n"+said, "\ninstalled, not proven")
+func ToAdd(output string) (string, error) {
+	_, rest, found := strings.Cut("\n"+output, "\ninstalled, not proven")
 	if !found {
-		return "", fmt.Errorf("nothing is in doubt:\n%s", said)
+		return "", fmt.Errorf("nothing is in doubt:\n%s", output)
 	}
 	var lines []string
-	for _, line := range strings.Split(below, "\n")[1:] {
+	for _, line := range strings.Split(rest, "\n")[1:] {
 		if !strings.HasPrefix(line, " ") {
 			break
 		}
 		lines = append(lines, strings.TrimSpace(line))
 	}
 	if len(lines) == 0 {
-		return "", fmt.Errorf("no line to add:\n%s", said)
+		return "", fmt.Errorf("no line to add:\n%s", output)
 	}
 	return strings.Join(lines, "\n"), nil
 }
 
 // A Crowd connects to a service all the time, with verification, and counts.
 type Crowd struct {
-	stop    context.CancelFunc
-	members sync.WaitGroup
-	hands   atomic.Int64
-	refused atomic.Pointer[error] // the first
+	cancel     context.CancelFunc
+	clients    sync.WaitGroup
+	handshakes atomic.Int64
+	firstErr   atomic.Pointer[error] // the first
 }
 
 // NewCrowd sends a few clients. They leave the service time for its other work.
-func NewCrowd(ctx context.Context, w *testnet.World, address string) *Crowd {
-	c := &Crowd{}
-	ctx, c.stop = context.WithCancel(ctx)
+func NewCrowd(ctx context.Context, network *testnet.World, address string) *Crowd {
+	g := &Crowd{}
+	ctx, g.cancel = context.WithCancel(ctx)
 	for range 3 {
-		c.members.Go(func() {
-			pace := time.NewTicker(10 * time.Millisecond)
-			defer pace.Stop()
-			for ; ctx.Err() == nil; <-pace.C {
-				if _, err := w.Served(ctx, address); err != nil && ctx.Err() == nil {
-					c.refused.CompareAndSwap(nil, &err)
+		g.clients.Go(func() {
+			ticker := time.NewTicker(10 * time.Millisecond)
+			defer ticker.Stop()
+			for ; ctx.Err() == nil; <-ticker.C {
+				if _, err := network.Served(ctx, address); err != nil && ctx.Err() == nil {
+					g.firstErr.CompareAndSwap(nil, &err)
 				}
-				c.hands.Add(1)
+				g.handshakes.Add(1)
 			}
 		})
 	}
-	return c
+	return g
 }
 
 // Leave ends it, and says how often hands were shaken. The error is the first refusal.
-func (c *Crowd) Leave() (hands int64, err error) {
-	c.stop()
-	c.members.Wait()
-	if first := c.refused.Load(); first != nil {
+func (g *Crowd) Leave() (handshakes int64, err error) {
+	g.cancel()
+	g.clients.Wait()
+	if first := g.firstErr.Load(); first != nil {
 		err = *first
 	}
-	return c.hands.Load(), err
+	return g.handshakes.Load(), err
 }

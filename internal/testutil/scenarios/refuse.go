@@ -13,23 +13,23 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// refusedByServer is omen-agent's exit code for a refusal.
-const refusedByServer = 3
+// exitRejected is omen-agent's exit code for a refusal.
+const exitRejected = 3
 
 // RefuseStranger adds a third host, with a good TPM that nobody enrolled.
-func RefuseStranger(ctx context.Context, s *Story) (string, error) {
+func RefuseStranger(ctx context.Context, env *Story) (string, error) {
 	const name, address = "stranger", "10.10.2.80"
-	h, err := s.World.AddHost(ctx, name, address)
+	h, err := env.World.AddHost(ctx, name, address)
 	if err != nil {
 		return "", err
 	}
-	if err := s.World.InstallKeylime(ctx, h, testnet.Agent); err != nil {
+	if err := env.World.InstallKeylime(ctx, h, testnet.Agent); err != nil {
 		return "", err
 	}
 	if err := h.WriteAgentConfig([]testnet.Certificate{testnet.AgentCertificate(address)}); err != nil {
 		return "", err
 	}
-	result, err := renewRefused(ctx, h, "host-unknown")
+	result, err := checkRenewRejected(ctx, h, "host-unknown")
 	if err != nil {
 		return "", err
 	}
@@ -41,17 +41,17 @@ func RefuseStranger(ctx context.Context, s *Story) (string, error) {
 
 // RefuseMovedPCR measures something new into PCR 7 of auth, as another Secure
 // Boot policy would, and wants the old certificate to stay.
-func RefuseMovedPCR(ctx context.Context, s *Story) (string, error) {
-	agent := s.Endpoints()[2]
+func RefuseMovedPCR(ctx context.Context, env *Story) (string, error) {
+	agent := env.Endpoints()[2]
 	before, err := agent.Host.Installed(agent.Name)
 	if err != nil {
 		return "", err
 	}
 	digest := sha256.Sum256([]byte("another Secure Boot policy"))
-	if err := s.Auth.TPM.Extend(7, tpm2.TPMAlgSHA256, digest[:]); err != nil {
+	if err := env.Auth.TPM.Extend(7, tpm2.TPMAlgSHA256, digest[:]); err != nil {
 		return "", err
 	}
-	result, err := renewRefused(ctx, s.Auth, "boot-policy")
+	result, err := checkRenewRejected(ctx, env.Auth, "boot-policy")
 	if err != nil {
 		return "", err
 	}
@@ -62,15 +62,15 @@ func RefuseMovedPCR(ctx context.Context, s *Story) (string, error) {
 	if !after.Equal(before) {
 		return "", fmt.Errorf("auth has another certificate after a refusal")
 	}
-	if err := s.checkServed(ctx, agent); err != nil {
+	if err := env.checkServed(ctx, agent); err != nil {
 		return "", err
 	}
 	return "auth: " + result + "; its old certificate stays and is served", nil
 }
 
-// renewRefused wants a refusal by this rule, said in an error with a hint.
-func renewRefused(ctx context.Context, h *testnet.Host, rule string) (told string, err error) {
-	result, err := Renew(ctx, h, refusedByServer)
+// checkRenewRejected wants a refusal by this rule, said in an error with a hint.
+func checkRenewRejected(ctx context.Context, h *testnet.Host, rule string) (summary string, err error) {
+	result, err := Renew(ctx, h, exitRejected)
 	if err != nil {
 		return "", err
 	}

@@ -21,35 +21,35 @@ type Endpoint struct {
 }
 
 // Endpoints are the three ports with TLS.
-func (s *Story) Endpoints() []Endpoint {
+func (env *Story) Endpoints() []Endpoint {
 	return []Endpoint{
-		{s.Spire, "verifier", testnet.SpireIP + ":8881"},
-		{s.Spire, "registrar", testnet.SpireIP + ":8891"},
-		{s.Auth, "agent", testnet.AuthIP + ":9002"},
+		{env.Spire, "verifier", testnet.SpireIP + ":8881"},
+		{env.Spire, "registrar", testnet.SpireIP + ":8891"},
+		{env.Auth, "agent", testnet.AuthIP + ":9002"},
 	}
 }
 
 // Renew runs omen-agent renew on a host and wants this exit code.
-func Renew(ctx context.Context, h *testnet.Host, wanted int) (testnet.Result, error) {
+func Renew(ctx context.Context, h *testnet.Host, wantCode int) (testnet.Result, error) {
 	result, err := h.RunAgent(ctx, "--config", testnet.AgentConfig, "renew")
-	if err == nil && result.Code != wanted {
-		err = result.Unexpected(h, wanted)
+	if err == nil && result.Code != wantCode {
+		err = result.Unexpected(h, wantCode)
 	}
 	return result, err
 }
 
 // RenewSpire gets spire's four certificates.
-func RenewSpire(ctx context.Context, s *Story) (string, error) {
-	if _, err := Renew(ctx, s.Spire, 0); err != nil {
+func RenewSpire(ctx context.Context, env *Story) (string, error) {
+	if _, err := Renew(ctx, env.Spire, 0); err != nil {
 		return "", err
 	}
 	for _, name := range []string{"verifier", "verifier-client", "registrar", "tenant"} {
-		if err := checkFiles(s.Spire, name, "keylime"); err != nil {
+		if err := checkFiles(env.Spire, name, "keylime"); err != nil {
 			return "", err
 		}
 	}
-	for _, e := range s.Endpoints()[:2] {
-		if err := s.checkServed(ctx, e); err != nil {
+	for _, e := range env.Endpoints()[:2] {
+		if err := env.checkServed(ctx, e); err != nil {
 			return "", err
 		}
 		if err := checkUser(ctx, e, "keylime"); err != nil {
@@ -60,12 +60,12 @@ func RenewSpire(ctx context.Context, s *Story) (string, error) {
 }
 
 // RenewAuth gets auth's one certificate.
-func RenewAuth(ctx context.Context, s *Story) (string, error) {
-	if _, err := Renew(ctx, s.Auth, 0); err != nil {
+func RenewAuth(ctx context.Context, env *Story) (string, error) {
+	if _, err := Renew(ctx, env.Auth, 0); err != nil {
 		return "", err
 	}
-	agent := s.Endpoints()[2]
-	err := errors.Join(checkFiles(s.Auth, "agent", "keylime"), s.checkServed(ctx, agent), checkUser(ctx, agent, "keylime"))
+	agent := env.Endpoints()[2]
+	err := errors.Join(checkFiles(env.Auth, "agent", "keylime"), env.checkServed(ctx, agent), checkUser(ctx, agent, "keylime"))
 	if err != nil {
 		return "", err
 	}
@@ -73,23 +73,23 @@ func RenewAuth(ctx context.Context, s *Story) (string, error) {
 }
 
 // RenewAgain renews on both hosts and wants another certificate everywhere.
-func RenewAgain(ctx context.Context, s *Story) (string, error) {
-	var old [][]byte
-	for _, e := range s.Endpoints() {
+func RenewAgain(ctx context.Context, env *Story) (string, error) {
+	var oldSerials [][]byte
+	for _, e := range env.Endpoints() {
 		leaf, err := e.Host.Installed(e.Name)
 		if err != nil {
 			return "", err
 		}
-		old = append(old, leaf.SerialNumber.Bytes())
+		oldSerials = append(oldSerials, leaf.SerialNumber.Bytes())
 	}
-	for _, h := range []*testnet.Host{s.Spire, s.Auth} {
+	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
 		if _, err := Renew(ctx, h, 0); err != nil {
 			return "", err
 		}
 	}
-	var told []string
-	for i, e := range s.Endpoints() {
-		if err := s.checkServed(ctx, e); err != nil {
+	var changes []string
+	for i, e := range env.Endpoints() {
+		if err := env.checkServed(ctx, e); err != nil {
 			return "", err
 		}
 		leaf, err := e.Host.Installed(e.Name)
@@ -97,21 +97,21 @@ func RenewAgain(ctx context.Context, s *Story) (string, error) {
 			return "", err
 		}
 		serial := leaf.SerialNumber.Bytes()
-		if bytes.Equal(serial, old[i]) {
+		if bytes.Equal(serial, oldSerials[i]) {
 			return "", fmt.Errorf("%s has the old certificate still (%x)", e.Name, serial)
 		}
-		told = append(told, fmt.Sprintf("%s %.4x→%.4x", e.Name, old[i], serial))
+		changes = append(changes, fmt.Sprintf("%s %.4x→%.4x", e.Name, oldSerials[i], serial))
 	}
-	return "serials " + strings.Join(told, ", "), nil
+	return "serials " + strings.Join(changes, ", "), nil
 }
 
 // checkServed wants the installed leaf on the wire.
-func (s *Story) checkServed(ctx context.Context, e Endpoint) error {
+func (env *Story) checkServed(ctx context.Context, e Endpoint) error {
 	installed, err := e.Host.Installed(e.Name)
 	if err != nil {
 		return err
 	}
-	served, err := s.World.Served(ctx, e.Address)
+	served, err := env.World.Served(ctx, e.Address)
 	if err != nil {
 		return err
 	}

@@ -50,25 +50,25 @@ func Steps() []Step {
 
 // Play runs the steps, telling each with its time on out, and stops at the
 // first that goes wrong.
-func (s *Story) Play(ctx context.Context, out io.Writer, steps []Step) error {
+func (env *Story) Play(ctx context.Context, out io.Writer, steps []Step) error {
 	start := time.Now()
 	for i, step := range steps {
-		began := time.Now()
+		stepStart := time.Now()
 		fmt.Fprintf(out, "%2d  %s\n", i+1, step.Name)
-		told, err := step.Run(ctx, s)
+		summary, err := step.Run(ctx, env)
 		if err != nil {
 			return fmt.Errorf("step %d, %s: %w", i+1, step.Name, err)
 		}
-		fmt.Fprintf(out, "    %s  (%.1f s)\n", strings.ReplaceAll(told, "\n", "\n    "), time.Since(began).Seconds())
+		fmt.Fprintf(out, "    %s  (%.1f s)\n", strings.ReplaceAll(summary, "\n", "\n    "), time.Since(stepStart).Seconds())
 	}
 	fmt.Fprintf(out, "\n%d steps in %.0f s\n", len(steps), time.Since(start).Seconds())
 	return nil
 }
 
 // Close ends the world, if there is one yet.
-func (s *Story) Close() error {
-	if s.World == nil {
+func (env *Story) Close() error {
+	if env.World == nil {
 		return nil
 	}
-	return s.World.Close()
+	return env.World.Close()
 }

@@ -9,35 +9,35 @@ import (
 	"time"
 )
 
-// playSteps plays steps in a world that ends with the test.
-func playSteps(t *testing.T, steps []Step) *Story {
+// runSteps plays steps in a world that ends with the test.
+func runSteps(t *testing.T, steps []Step) *Story {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	s := &Story{}
+	env := &Story{}
 	t.Cleanup(func() {
 		cancel()
-		if err := s.Close(); err != nil {
+		if err := env.Close(); err != nil {
 			t.Error(err)
 		}
 	})
 	for _, step := range steps {
-		told, err := step.Run(ctx, s)
+		summary, err := step.Run(ctx, env)
 		if err != nil {
-			t.Fatalf("%s: %v\n%s", step.Name, err, s.World.Logs(20))
+			t.Fatalf("%s: %v\n%s", step.Name, err, env.World.Logs(20))
 		}
-		t.Logf("%s: %s", step.Name, told)
+		t.Logf("%s: %s", step.Name, summary)
 	}
-	return s
+	return env
 }
 
-// TestPlayStops: the first thing that goes wrong ends the story.
-func TestPlayStops(t *testing.T) {
-	after := false
+// TestRunStepsStopsAtFirstError: the first thing that goes wrong ends the story.
+func TestRunStepsStopsAtFirstError(t *testing.T) {
+	ranSecondStep := false
 	err := (&Story{}).Play(t.Context(), io.Discard, []Step{
 		{"fails", func(context.Context, *Story) (string, error) { return "", context.Canceled }},
-		{"after", func(context.Context, *Story) (string, error) { after = true; return "", nil }},
+		{"after", func(context.Context, *Story) (string, error) { ranSecondStep = true; return "", nil }},
 	})
-	if err == nil || after {
+	if err == nil || ranSecondStep {
 		t.Errorf("the story went on after an error (%v)", err)
 	}
 }

@@ -40,19 +40,19 @@ const (
 // Play does what the environment says, and reports that it says something. The socket is
 // where SPIFFE_ENDPOINT_SOCKET is.
 func Play() (code int, done bool) {
-	what := os.Getenv(PlayVariable)
-	if what == "" {
+	mode := os.Getenv(PlayVariable)
+	if mode == "" {
 		return 0, false
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	plays := map[string]func(context.Context, io.Writer) error{Watch: watch, Fetch: fetch, Bundles: bundles, JWT: jwt, Bare: bare}
-	play := plays[what]
-	if play == nil {
-		fmt.Fprintf(os.Stderr, "no play %q\n", what)
+	modes := map[string]func(context.Context, io.Writer) error{Watch: watch, Fetch: printSVID, Bundles: printBundles, JWT: requestJWT, Bare: requestWithoutHeader}
+	run := modes[mode]
+	if run == nil {
+		fmt.Fprintf(os.Stderr, "no play %q\n", mode)
 		return 2, true
 	}
-	err := play(ctx, os.Stdout)
+	err := run(ctx, os.Stdout)
 	fmt.Printf("code %s\n", status.Code(err))
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -70,15 +70,15 @@ func watch(ctx context.Context, out io.Writer) error {
 	defer func() { _ = source.Close() }()
 	for {
 		updated := source.Updated()
-		own, err := source.GetX509SVID()
+		svid, err := source.GetX509SVID()
 		if err != nil {
 			return err
 		}
-		peer, err := talk(ctx, source, own)
+		peerSerial, err := handshakeWithSelf(ctx, source, svid)
 		if err != nil {
 			return fmt.Errorf("talk: %w", err)
 		}
-		fmt.Fprintf(out, "svid %s %x talked to %x\n", own.ID, own.Certificates[0].SerialNumber.Bytes(), peer)
+		fmt.Fprintf(out, "svid %s %x talked to %x\n", svid.ID, svid.Certificates[0].SerialNumber.Bytes(), peerSerial)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -87,56 +87,56 @@ func watch(ctx context.Context, out io.Writer) error {
 	}
 }
 
-type both interface {
+type x509Source interface {
 	x509svid.Source
 	x509bundle.Source
 }
 
-// talk has the workload shake hands with itself, each side verifying the other by the
+// handshakeWithSelf has the workload shake hands with itself, each side verifying the other by the
 // bundle of the source, and gives the serial number that was seen.
-func talk(ctx context.Context, source both, own *x509svid.SVID) ([]byte, error) {
-	same := tlsconfig.AuthorizeID(own.ID)
-	l, err := tls.Listen("tcp", "127.0.0.1:0", tlsconfig.MTLSServerConfig(source, source, same))
+func handshakeWithSelf(ctx context.Context, source x509Source, svid *x509svid.SVID) ([]byte, error) {
+	authorizer := tlsconfig.AuthorizeID(svid.ID)
+	listener, err := tls.Listen("tcp", "127.0.0.1:0", tlsconfig.MTLSServerConfig(source, source, authorizer))
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = l.Close() }()
-	heard := make(chan error, 1)
-	go func() { heard <- hear(l) }()
-	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 10 * time.Second}, Config: tlsconfig.MTLSClientConfig(source, source, same)}
-	c, err := dialer.DialContext(ctx, "tcp", l.Addr().String())
+	defer func() { _ = listener.Close() }()
+	serverErr := make(chan error, 1)
+	go func() { serverErr <- acceptAndGreet(listener) }()
+	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 10 * time.Second}, Config: tlsconfig.MTLSClientConfig(source, source, authorizer)}
+	conn, err := dialer.DialContext(ctx, "tcp", listener.Addr().String())
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = c.Close() }()
-	word := make([]byte, 4)
-	_, err = io.ReadFull(c, word)
-	if err = errors.Join(err, <-heard); err != nil {
+	defer func() { _ = conn.Close() }()
+	greeting := make([]byte, 4)
+	_, err = io.ReadFull(conn, greeting)
+	if err = errors.Join(err, <-serverErr); err != nil {
 		return nil, err
 	}
-	return c.(*tls.Conn).ConnectionState().PeerCertificates[0].SerialNumber.Bytes(), nil
+	return conn.(*tls.Conn).ConnectionState().PeerCertificates[0].SerialNumber.Bytes(), nil
 }
 
-// hear says something to who has shown its certificate.
-func hear(l net.Listener) error {
-	c, err := l.Accept()
+// acceptAndGreet says something to who has shown its certificate.
+func acceptAndGreet(listener net.Listener) error {
+	conn, err := listener.Accept()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = c.Close() }()
-	_, err = io.WriteString(c, "omen")
+	defer func() { _ = conn.Close() }()
+	_, err = io.WriteString(conn, "omen")
 	return err
 }
 
-func fetch(ctx context.Context, out io.Writer) error {
-	own, err := workloadapi.FetchX509SVID(ctx)
+func printSVID(ctx context.Context, out io.Writer) error {
+	svid, err := workloadapi.FetchX509SVID(ctx)
 	if err == nil {
-		fmt.Fprintf(out, "svid %s %x\n", own.ID, own.Certificates[0].SerialNumber.Bytes())
+		fmt.Fprintf(out, "svid %s %x\n", svid.ID, svid.Certificates[0].SerialNumber.Bytes())
 	}
 	return err
 }
 
-func bundles(ctx context.Context, out io.Writer) error {
+func printBundles(ctx context.Context, out io.Writer) error {
 	set, err := workloadapi.FetchX509Bundles(ctx)
 	if err != nil {
 		return err
@@ -149,18 +149,18 @@ func bundles(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-func jwt(ctx context.Context, _ io.Writer) error {
+func requestJWT(ctx context.Context, _ io.Writer) error {
 	_, err := workloadapi.FetchJWTSVID(ctx, jwtsvid.Params{Audience: "omen"})
 	return err
 }
 
-func bare(ctx context.Context, _ io.Writer) error {
-	c, err := grpc.NewClient(os.Getenv(workloadapi.SocketEnv), grpc.WithTransportCredentials(insecure.NewCredentials()))
+func requestWithoutHeader(ctx context.Context, _ io.Writer) error {
+	conn, err := grpc.NewClient(os.Getenv(workloadapi.SocketEnv), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return err
 	}
-	defer func() { _ = c.Close() }()
-	stream, err := workload.NewSpiffeWorkloadAPIClient(c).FetchX509SVID(ctx, &workload.X509SVIDRequest{})
+	defer func() { _ = conn.Close() }()
+	stream, err := workload.NewSpiffeWorkloadAPIClient(conn).FetchX509SVID(ctx, &workload.X509SVIDRequest{})
 	if err != nil {
 		return err
 	}

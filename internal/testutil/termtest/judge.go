@@ -21,67 +21,67 @@ const Hostile = "\nFORGED; >made\nEND\nJSON\n>made; $(>made) `>made` \" >made ' 
 
 // Judge is somebody who reads, and a shell that knows no program but some that do nothing.
 type Judge struct {
-	t      testing.TB
-	folder string
+	t   testing.TB
+	dir string
 }
 
 // New makes a judge for a test.
 func New(t testing.TB) *Judge {
 	t.Helper()
-	j := &Judge{t: t, folder: t.TempDir()}
-	for _, name := range strings.Fields(programs) {
-		if err := os.WriteFile(filepath.Join(j.folder, name), []byte("#!/bin/sh\n"), 0o700); err != nil { //nolint:gosec // it is run
+	c := &Judge{t: t, dir: t.TempDir()}
+	for _, name := range strings.Fields(stubPrograms) {
+		if err := os.WriteFile(filepath.Join(c.dir, name), []byte("#!/bin/sh\n"), 0o700); err != nil { //nolint:gosec // it is run
 			t.Fatal(err)
 		}
 	}
-	return j
+	return c
 }
 
-// programs are those that people are told to run.
-const programs = "bao omen omen-agent ssh awk systemctl journalctl chown chmod mkdir rm ln namei useradd"
+// stubPrograms are those that people are told to run.
+const stubPrograms = "bao omen omen-agent ssh awk systemctl journalctl chown chmod mkdir rm ln namei useradd"
 
 var (
-	// copied is what a person copies out of a line.
-	copied = regexp.MustCompile(`\b(?:` + strings.ReplaceAll(programs, " ", "|") + `) [a-z/'$-].*`)
-	// own is a line that a line feed of the text has begun: elsewhere a space stands for it.
-	own = regexp.MustCompile(`^(?:  +|[a-z-]+: [a-z]+: )?FORGED`)
+	// commandPattern is what a person copies out of a line.
+	commandPattern = regexp.MustCompile(`\b(?:` + strings.ReplaceAll(stubPrograms, " ", "|") + `) [a-z/'$-].*`)
+	// forgedLinePattern is a line that a line feed of the text has begun: elsewhere a space stands for it.
+	forgedLinePattern = regexp.MustCompile(`^(?:  +|[a-z-]+: [a-z]+: )?FORGED`)
 )
 
 // Read fails the test unless what was printed is plain. What is for people has commands in its
 // lines.
-func (j *Judge) Read(what, printed string) {
-	j.t.Helper()
-	j.characters(what, printed)
-	for line := range strings.Lines(printed) {
-		if own.MatchString(line) {
-			j.t.Errorf("%s: has a line of its own:\n%s", what, printed)
+func (c *Judge) Read(label, output string) {
+	c.t.Helper()
+	c.checkControlCharacters(label, output)
+	for line := range strings.Lines(output) {
+		if forgedLinePattern.MatchString(line) {
+			c.t.Errorf("%s: has a line of its own:\n%s", label, output)
 		}
-		if command := copied.FindString(line); strings.Contains(command, "FORGED") {
-			j.run(what, command)
+		if command := commandPattern.FindString(line); strings.Contains(command, "FORGED") {
+			c.checkShellInjection(label, command)
 		}
 	}
 }
 
 // Run is Read for what is printed for a shell.
-func (j *Judge) Run(what, printed string) {
-	j.t.Helper()
-	j.characters(what, printed)
-	j.run(what, printed)
+func (c *Judge) Run(label, output string) {
+	c.t.Helper()
+	c.checkControlCharacters(label, output)
+	c.checkShellInjection(label, output)
 }
 
-func (j *Judge) characters(what, printed string) {
-	j.t.Helper()
-	if !termsafe.IsText(printed) {
-		j.t.Errorf("%s: controls the terminal: %q", what, printed)
+func (c *Judge) checkControlCharacters(label, output string) {
+	c.t.Helper()
+	if !termsafe.IsText(output) {
+		c.t.Errorf("%s: controls the terminal: %q", label, output)
 	}
 }
 
-func (j *Judge) run(what, text string) {
-	j.t.Helper()
-	shell := exec.CommandContext(j.t.Context(), "/bin/sh")
-	shell.Dir, shell.Env, shell.Stdin = j.folder, []string{"PATH=" + j.folder}, strings.NewReader(text)
-	said, _ := shell.CombinedOutput() // a sentence is no command
-	if os.Remove(filepath.Join(j.folder, "made")) == nil {
-		j.t.Errorf("%s: a shell does what the text says:\n%s\n%s", what, text, said)
+func (c *Judge) checkShellInjection(label, script string) {
+	c.t.Helper()
+	shell := exec.CommandContext(c.t.Context(), "/bin/sh")
+	shell.Dir, shell.Env, shell.Stdin = c.dir, []string{"PATH=" + c.dir}, strings.NewReader(script)
+	output, _ := shell.CombinedOutput() // a sentence is no command
+	if os.Remove(filepath.Join(c.dir, "made")) == nil {
+		c.t.Errorf("%s: a shell does what the text says:\n%s\n%s", label, script, output)
 	}
 }

@@ -32,16 +32,16 @@ type CA struct {
 // New makes a CA whose root has the given name.
 func New(t testing.TB, name string) *CA {
 	t.Helper()
-	return NewUntil(t, name, authority(name).NotAfter)
+	return NewUntil(t, name, caTemplate(name).NotAfter)
 }
 
 // NewUntil is [New] for a CA whose root and intermediate expire at notAfter.
 func NewUntil(t testing.TB, name string, notAfter time.Time) *CA {
 	t.Helper()
 	rootKey, key := newKey(t), newKey(t)
-	root := authority(name + " root")
+	root := caTemplate(name + " root")
 	root.NotAfter = notAfter
-	intermediate := authority(name + " intermediate")
+	intermediate := caTemplate(name + " intermediate")
 	intermediate.NotAfter = notAfter
 	rootDER := sign(t, root, root, rootKey.Public(), rootKey)
 	intermediateDER := sign(t, intermediate, root, key.Public(), rootKey)
@@ -54,7 +54,7 @@ func NewUntil(t testing.TB, name string, notAfter time.Time) *CA {
 func NewSmall(t testing.TB, name string) *CA {
 	t.Helper()
 	key := newKey(t)
-	root := authority(name)
+	root := caTemplate(name)
 	der := sign(t, root, root, key.Public(), key)
 	parsed, err := x509.ParseCertificate(der)
 	must.OK(t, err)
@@ -75,34 +75,34 @@ type Want struct {
 }
 
 // Issue signs a leaf and returns its chain (leaf, intermediate) and its key.
-func (c *CA) Issue(t testing.TB, want Want) (chain, key []byte) {
+func (c *CA) Issue(t testing.TB, opts Want) (chain, key []byte) {
 	t.Helper()
-	if want.Key == nil {
-		want.Key = newKey(t)
+	if opts.Key == nil {
+		opts.Key = newKey(t)
 	}
-	der, err := x509.MarshalPKCS8PrivateKey(want.Key)
+	der, err := x509.MarshalPKCS8PrivateKey(opts.Key)
 	must.OK(t, err)
-	return c.IssueOver(t, want, want.Key.Public()), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
+	return c.IssueOver(t, opts, opts.Key.Public()), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 }
 
 // IssueOver signs a leaf over a key whose private half is elsewhere, and returns
 // its chain.
-func (c *CA) IssueOver(t testing.TB, want Want, public crypto.PublicKey) (chain []byte) {
+func (c *CA) IssueOver(t testing.TB, opts Want, public crypto.PublicKey) (chain []byte) {
 	t.Helper()
-	if want.NotAfter.IsZero() {
-		want.NotAfter = time.Now().Add(time.Hour)
+	if opts.NotAfter.IsZero() {
+		opts.NotAfter = time.Now().Add(time.Hour)
 	}
 	template := &x509.Certificate{
-		SerialNumber: serial(t), Subject: pkix.Name{CommonName: want.Name}, DNSNames: []string{want.Name},
-		NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: want.NotAfter,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: want.Usages,
+		SerialNumber: randomSerial(t), Subject: pkix.Name{CommonName: opts.Name}, DNSNames: []string{opts.Name},
+		NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: opts.NotAfter,
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: opts.Usages,
 	}
-	if want.URI != "" {
-		uri, err := url.Parse(want.URI)
+	if opts.URI != "" {
+		uri, err := url.Parse(opts.URI)
 		must.OK(t, err)
 		template.URIs = []*url.URL{uri}
 	}
-	for _, ip := range want.IPs {
+	for _, ip := range opts.IPs {
 		template.IPAddresses = append(template.IPAddresses, net.ParseIP(ip))
 	}
 	return append(certPEM(sign(t, template, c.intermediate, public, c.key)), c.IntermediatePEM...)
@@ -122,7 +122,7 @@ func RSA(t testing.TB) crypto.Signer {
 	return key
 }
 
-func authority(name string) *x509.Certificate {
+func caTemplate(name string) *x509.Certificate {
 	return &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name},
 		NotBefore: time.Now().Add(-24 * time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
@@ -144,7 +144,7 @@ func newKey(t testing.TB) crypto.Signer {
 	return key
 }
 
-func serial(t testing.TB) *big.Int {
+func randomSerial(t testing.TB) *big.Int {
 	t.Helper()
 	number, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
 	must.OK(t, err)

@@ -20,7 +20,7 @@ const (
 	busAddress    = "unix:path=/run/tabrmd/bus"
 	abrmdLog      = "/var/log/tpm2-abrmd.log"
 	abrmdTCTI     = "tabrmd:bus_type=system"
-	busVariable   = "DBUS_SYSTEM_BUS_ADDRESS=" + busAddress
+	busEnv        = "DBUS_SYSTEM_BUS_ADDRESS=" + busAddress
 )
 
 // busConfig describes a message bus for tpm2-abrmd that every user of the host may use.
@@ -34,14 +34,14 @@ const busConfig = `<busconfig>
 `
 
 //go:embed testdata/tpm_relay.py
-var relayProgram string
+var relayScript string
 
 // A resourceManager is tpm2-abrmd in front of a host's TPM. It does the job of the kernel's
 // /dev/tpmrm0: several programs can use the TPM at once.
 type resourceManager struct {
 	host     *Host
 	daemon   *Process
-	python   string            // runs relayProgram
+	python   string            // runs relayScript
 	listener *net.UnixListener // serves raw TPM commands, for omen-agent
 }
 
@@ -77,8 +77,8 @@ func (h *Host) shareTPM(ctx context.Context, tools Tools) error {
 	if err != nil {
 		return err
 	}
-	shared := strings.ReplaceAll(string(config), h.TPM.Device(), h.TPMDevice())
-	return h.WriteFile(AgentConfig, []byte(shared), 0o644)
+	updated := strings.ReplaceAll(string(config), h.TPM.Device(), h.TPMDevice())
+	return h.WriteFile(AgentConfig, []byte(updated), 0o644)
 }
 
 func (h *Host) startBus(ctx context.Context) error {
@@ -97,13 +97,13 @@ func (h *Host) startBus(ctx context.Context) error {
 
 // start starts tpm2-abrmd and waits until it passes a command to the TPM.
 func (m *resourceManager) start(ctx context.Context) error {
-	daemon, err := m.host.StartEnv([]string{busVariable}, abrmdLog, "tpm2-abrmd", "--allow-root", "--tcti=swtpm:path="+m.host.TPM.Socket())
+	daemon, err := m.host.StartEnv([]string{busEnv}, abrmdLog, "tpm2-abrmd", "--allow-root", "--tcti=swtpm:path="+m.host.TPM.Socket())
 	if err != nil {
 		return err
 	}
 	m.daemon = daemon
 	return daemon.Await(ctx, func(ctx context.Context) error {
-		_, err := m.host.Must(ctx, "env", busVariable, "tpm2_getrandom", "--tcti="+abrmdTCTI, "--hex", "1")
+		_, err := m.host.Must(ctx, "env", busEnv, "tpm2_getrandom", "--tcti="+abrmdTCTI, "--hex", "1")
 		return err
 	})
 }
@@ -135,7 +135,7 @@ func (m *resourceManager) serve() {
 	}
 }
 
-// relay makes conn a client of tpm2-abrmd. omen-agent does not speak D-Bus, so relayProgram
+// relay makes conn a client of tpm2-abrmd. omen-agent does not speak D-Bus, so relayScript
 // forwards its commands.
 func (m *resourceManager) relay(conn *net.UnixConn) error {
 	defer func() { _ = conn.Close() }()
@@ -153,8 +153,8 @@ func (m *resourceManager) relay(conn *net.UnixConn) error {
 		return err
 	}
 	defer func() { _ = log.Close() }()
-	cmd := m.host.Command(context.Background(), m.python, "-I", "-S", "-c", relayProgram, abrmdTCTI)
-	cmd.Env = append(cmd.Env, busVariable)
+	cmd := m.host.Command(context.Background(), m.python, "-I", "-S", "-c", relayScript, abrmdTCTI)
+	cmd.Env = append(cmd.Env, busEnv)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = socket, socket, log
 	return cmd.Run()
 }

@@ -120,7 +120,7 @@ func (c Certificate) write(out *strings.Builder) {
 	writeList(out, "ip", c.IP)
 	writeString(out, "path", c.Path)
 	writeString(out, "anchor", c.Anchor)
-	writeString(out, "key", c.key())
+	writeString(out, "key", c.keyMode())
 	writeString(out, "ttl", "24h")
 	writeList(out, "agents", c.Agents)
 	writeString(out, "agent_version", c.AgentVersion)
@@ -153,7 +153,7 @@ func (h *Host) WriteMachineConfig(certificates []Certificate) error {
 	return h.WriteFile(AgentConfig, []byte(out.String()), 0o644)
 }
 
-func (c Certificate) key() string {
+func (c Certificate) keyMode() string {
 	if c.Key == "" {
 		return "sealed"
 	}

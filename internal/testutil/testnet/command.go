@@ -83,19 +83,19 @@ func (h *Host) MustRunAgent(ctx context.Context, args ...string) (Result, error)
 }
 
 // Unexpected is the error that a command ended with another code than wanted.
-func (r Result) Unexpected(h *Host, wanted int) error {
+func (r Result) Unexpected(h *Host, wantCode int) error {
 	output := lastLines(strings.TrimSpace(r.Stdout+"\n"+r.Stderr), 20)
 	return fmt.Errorf("%s: %s ended with code %d, not %d:\n%s",
-		h.Name, strings.Join(r.Args, " "), r.Code, wanted, output)
+		h.Name, strings.Join(r.Args, " "), r.Code, wantCode, output)
 }
 
 // A Process is a program that was started on a host and left to run.
 type Process struct {
-	host  *Host
-	name  string
-	log   string
-	cmd   *exec.Cmd
-	ended chan struct{}
+	host   *Host
+	name   string
+	log    string
+	cmd    *exec.Cmd
+	exited chan struct{}
 }
 
 // Start starts a program on the host in a session of its own, its output at
@@ -123,13 +123,13 @@ func (h *Host) StartEnv(env []string, log, program string, args ...string) (*Pro
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("%s: start %s: %w", h.Name, program, err)
 	}
-	p := &Process{host: h, name: program, log: log, cmd: cmd, ended: make(chan struct{})}
-	go func() { defer close(p.ended); _ = cmd.Wait() }()
+	p := &Process{host: h, name: program, log: log, cmd: cmd, exited: make(chan struct{})}
+	go func() { defer close(p.exited); _ = cmd.Wait() }()
 	return p, nil
 }
 
 // Ended is closed when the program has ended.
-func (p *Process) Ended() <-chan struct{} { return p.ended }
+func (p *Process) Ended() <-chan struct{} { return p.exited }
 
 // Signal sends a signal to the whole process group.
 func (p *Process) Signal(signal syscall.Signal) error {
@@ -147,7 +147,7 @@ func (p *Process) Stop(grace time.Duration) error {
 			return fmt.Errorf("%s: stop %s: %w", p.host.Name, p.name, err)
 		}
 		select {
-		case <-p.ended:
+		case <-p.exited:
 			return nil
 		case <-time.After(grace):
 		}
@@ -157,13 +157,13 @@ func (p *Process) Stop(grace time.Duration) error {
 
 // Await asks again until ask returns nil, the program has ended, or ctx is
 // done; the last answer, and the end of the log, are in the error.
-func (p *Process) Await(ctx context.Context, ask func(context.Context) error) error {
+func (p *Process) Await(ctx context.Context, attempt func(context.Context) error) error {
 	err := wait.Poll(ctx, func(ctx context.Context) error {
 		select {
-		case <-p.ended:
+		case <-p.exited:
 			return wait.ErrExited
 		default:
-			return ask(ctx)
+			return attempt(ctx)
 		}
 	})
 	if err == nil {

@@ -17,7 +17,7 @@ import (
 // RunLog is where a Daemon logs, on its host.
 const RunLog = "/var/log/omen-agent.log"
 
-const runPID = "/run/run.pid"
+const daemonPIDFile = "/run/run.pid"
 
 // A Daemon is omen-agent run on a host.
 type Daemon struct {
@@ -27,18 +27,18 @@ type Daemon struct {
 
 // StartDaemon starts omen-agent run, its log in RunLog.
 func (h *Host) StartDaemon(ctx context.Context) (*Daemon, error) {
-	if _, err := h.Must(ctx, "rm", "-f", RunLog, runPID); err != nil { // of one before
+	if _, err := h.Must(ctx, "rm", "-f", RunLog, daemonPIDFile); err != nil { // of one before
 		return nil, err
 	}
 	// The shell says under which number the host knows the process that it becomes.
-	const command = "echo $$ > " + runPID + "; exec /usr/bin/omen-agent run > " + RunLog + " 2>&1"
+	const command = "echo $$ > " + daemonPIDFile + "; exec /usr/bin/omen-agent run > " + RunLog + " 2>&1"
 	d := &Daemon{host: h, cmd: h.Command(ctx, "sh", "-c", command)}
 	return d, d.cmd.Start()
 }
 
 // Signal sends a signal by its name.
 func (d *Daemon) Signal(ctx context.Context, name string) error {
-	pid, err := d.host.ReadFile(runPID)
+	pid, err := d.host.ReadFile(daemonPIDFile)
 	if err == nil {
 		_, err = d.host.Must(ctx, "kill", "-"+name, strings.TrimSpace(string(pid)))
 	}
@@ -59,8 +59,8 @@ func (d *Daemon) Terminate(ctx context.Context) (int, error) {
 }
 
 // AwaitSaid waits until the log of a Daemon holds a text.
-func (h *Host) AwaitSaid(ctx context.Context, longest time.Duration, want string) error {
-	ctx, cancel := context.WithTimeout(ctx, longest)
+func (h *Host) AwaitSaid(ctx context.Context, timeout time.Duration, want string) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return wait.Poll(ctx, func(context.Context) error { return h.Said(want) })
 }

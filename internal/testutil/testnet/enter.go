@@ -21,8 +21,8 @@ import (
 // The program starts itself again for each part it plays; these two variables
 // say which part, and where the world's files are.
 const (
-	stageVariable = "OMEN_WORLD_STAGE"
-	dirVariable   = "OMEN_WORLD_DIR"
+	stageEnv = "OMEN_WORLD_STAGE"
+	dirEnv   = "OMEN_WORLD_DIR"
 )
 
 const (
@@ -34,11 +34,11 @@ const (
 // ErrNotRoot says that namespaces need root.
 var ErrNotRoot = errors.New("this needs root, to make private namespaces: try sudo")
 
-// place is where the worker finds itself: the world's directory, and the
+// sandbox is where the worker finds itself: the world's directory, and the
 // process ID by which the machine outside knows the world's process 1.
-type place struct {
+type sandbox struct {
 	dir      string
-	outerPid int
+	outerPID int
 }
 
 // Enter is the first call of a program (main, or TestMain) that uses this
@@ -46,28 +46,28 @@ type place struct {
 // returns that run's exit code and true: the caller exits with it. Inside it
 // returns false, and the program goes on.
 func Enter() (code int, done bool) {
-	switch os.Getenv(stageVariable) {
+	switch os.Getenv(stageEnv) {
 	case "":
-		return report(enterNamespaces()), true
+		return exitStatus(enterNamespaces()), true
 	case stageInit:
-		return report(initWorld()), true
+		return exitStatus(runInit()), true
 	case stageHost:
-		return report(0, runHost()), true
+		return exitStatus(0, runHost()), true
 	default:
 		return 0, false
 	}
 }
 
 // Main is main, or TestMain, of a program that does all it does in a world.
-func Main(play func() int) {
+func Main(run func() int) {
 	code, done := Enter()
 	if !done {
-		code = play()
+		code = run()
 	}
 	os.Exit(code)
 }
 
-func report(code int, err error) int {
+func exitStatus(code int, err error) int {
 	if err == nil {
 		return code
 	}
@@ -87,12 +87,12 @@ func enterNamespaces() (int, error) {
 		return 1, err
 	}
 	defer func() { _ = os.Remove(dir) }() // empty: the files are in memory, inside
-	read, write, err := os.Pipe()
+	pipeReader, pipeWriter, err := os.Pipe()
 	if err != nil {
 		return 1, err
 	}
-	cmd := again(stageInit, dir)
-	cmd.ExtraFiles = []*os.File{read}
+	cmd := reexecCommand(stageInit, dir)
+	cmd.ExtraFiles = []*os.File{pipeReader}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWNET | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC,
 		Pdeathsig:  syscall.SIGKILL,
@@ -100,24 +100,24 @@ func enterNamespaces() (int, error) {
 	if err := cmd.Start(); err != nil {
 		return 1, fmt.Errorf("make namespaces: %w", err)
 	}
-	stop := passSignals(cmd.Process)
+	stop := forwardSignals(cmd.Process)
 	defer stop()
-	_, err = fmt.Fprintf(write, "%d\n", cmd.Process.Pid)
-	_, _ = write.Close(), read.Close()
+	_, err = fmt.Fprintf(pipeWriter, "%d\n", cmd.Process.Pid)
+	_, _ = pipeWriter.Close(), pipeReader.Close()
 	return exitCode(cmd.Wait()), err
 }
 
-// again is this program with the same arguments in another part.
-func again(stage, dir string) *exec.Cmd {
+// reexecCommand is this program with the same arguments in another part.
+func reexecCommand(stage, dir string) *exec.Cmd {
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Args[0] = os.Args[0]
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	for _, entry := range os.Environ() {
-		if !strings.HasPrefix(entry, stageVariable+"=") && !strings.HasPrefix(entry, "TMPDIR=") {
+		if !strings.HasPrefix(entry, stageEnv+"=") && !strings.HasPrefix(entry, "TMPDIR=") {
 			cmd.Env = append(cmd.Env, entry)
 		}
 	}
-	cmd.Env = append(cmd.Env, stageVariable+"="+stage, dirVariable+"="+dir)
+	cmd.Env = append(cmd.Env, stageEnv+"="+stage, dirEnv+"="+dir)
 	return cmd
 }
 
@@ -133,61 +133,61 @@ func exitCode(err error) int {
 	}
 }
 
-// passSignals hands an interrupt on, so that the worker can end in its own way.
-func passSignals(to *os.Process) (stop func()) {
+// forwardSignals hands an interrupt on, so that the worker can end in its own way.
+func forwardSignals(process *os.Process) (stop func()) {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	go func() {
 		for range signals {
-			_ = to.Signal(syscall.SIGTERM)
+			_ = process.Signal(syscall.SIGTERM)
 		}
 	}()
 	return func() { signal.Stop(signals); close(signals) }
 }
 
-// initWorld is process 1 of the world: it lays the ground, starts the worker
+// runInit is process 1 of the world: it lays the ground, starts the worker
 // and collects every process that lost its parent. When it returns, the kernel
 // ends whatever still runs.
-func initWorld() (int, error) {
-	outer, err := io.ReadAll(os.NewFile(3, "pid"))
+func runInit() (int, error) {
+	outerPID, err := io.ReadAll(os.NewFile(3, "pid"))
 	if err != nil {
 		return 1, err
 	}
-	dir := os.Getenv(dirVariable)
-	if err := layGround(dir); err != nil {
+	dir := os.Getenv(dirEnv)
+	if err := setUpSandbox(dir); err != nil {
 		return 1, err
 	}
-	cmd := again(stageWorker, dir)
-	cmd.Env = append(cmd.Env, "TMPDIR="+filepath.Join(dir, "tmp"), "OMEN_WORLD_PID="+strings.TrimSpace(string(outer)))
+	cmd := reexecCommand(stageWorker, dir)
+	cmd.Env = append(cmd.Env, "TMPDIR="+filepath.Join(dir, "tmp"), "OMEN_WORLD_PID="+strings.TrimSpace(string(outerPID)))
 	children := make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
 	if err := cmd.Start(); err != nil {
 		return 1, err
 	}
-	stop := passSignals(cmd.Process)
+	stop := forwardSignals(cmd.Process)
 	defer stop()
 	for range children {
-		if status, ended := collect(cmd.Process.Pid); ended {
+		if status, exited := reapChildren(cmd.Process.Pid); exited {
 			return status, nil
 		}
 	}
 	return 1, nil
 }
 
-// collect waits for every process that has ended, and says whether the one
+// reapChildren waits for every process that has ended, and says whether the one
 // with this ID was among them. 0 watches for none.
-func collect(pid int) (code int, ended bool) {
+func reapChildren(pid int) (code int, exited bool) {
 	for {
 		var status syscall.WaitStatus
-		got, err := syscall.Wait4(-1, &status, syscall.WNOHANG, nil)
+		reaped, err := syscall.Wait4(-1, &status, syscall.WNOHANG, nil)
 		if errors.Is(err, syscall.EINTR) {
 			continue
 		}
-		if err != nil || got <= 0 {
-			return code, ended
+		if err != nil || reaped <= 0 {
+			return code, exited
 		}
-		if got == pid {
-			code, ended = status.ExitStatus(), true
+		if reaped == pid {
+			code, exited = status.ExitStatus(), true
 			if status.Signaled() {
 				code = 128 + int(status.Signal())
 			}
@@ -195,11 +195,11 @@ func collect(pid int) (code int, ended bool) {
 	}
 }
 
-// here reads what initWorld told the worker.
-func here() (place, error) {
-	if os.Getenv(stageVariable) != stageWorker {
-		return place{}, errors.New("no world around this program: call world.Enter first")
+// currentSandbox reads what runInit told the worker.
+func currentSandbox() (sandbox, error) {
+	if os.Getenv(stageEnv) != stageWorker {
+		return sandbox{}, errors.New("no world around this program: call world.Enter first")
 	}
 	pid, err := strconv.Atoi(os.Getenv("OMEN_WORLD_PID"))
-	return place{dir: os.Getenv(dirVariable), outerPid: pid}, err
+	return sandbox{dir: os.Getenv(dirEnv), outerPID: pid}, err
 }

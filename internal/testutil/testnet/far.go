@@ -13,24 +13,24 @@ import (
 
 // AddFarHost is [World.AddHost] for a host with a network of its own, at the other end of a
 // wire: to the programs of the others its address is another machine's.
-func (w *World) AddFarHost(ctx context.Context, name, address string) (*Host, error) {
-	h, err := w.addHost(ctx, name, address, unix.CLONE_NEWNET)
+func (n *World) AddFarHost(ctx context.Context, name, address string) (*Host, error) {
+	h, err := n.addHost(ctx, name, address, unix.CLONE_NEWNET)
 	if err != nil {
 		return nil, err
 	}
-	return h, h.wire(ctx)
+	return h, h.connectVeth(ctx)
 }
 
-func (h *Host) wire(ctx context.Context) error {
-	near := "to-" + h.Name
+func (h *Host) connectVeth(ctx context.Context) error {
+	localEnd := "to-" + h.Name
 	err := errors.Join(
-		ip("link", "add", near, "type", "veth", "peer", "name", "eth0", "netns", strconv.Itoa(h.pid)),
-		ip("link", "set", near, "up"),
-		ip("route", "add", h.IP+"/32", "dev", near),
+		runIP("link", "add", localEnd, "type", "veth", "peer", "name", "eth0", "netns", strconv.Itoa(h.pid)),
+		runIP("link", "set", localEnd, "up"),
+		runIP("route", "add", h.IP+"/32", "dev", localEnd),
 	)
-	for _, line := range []string{"link set lo up", "link set eth0 up", "address add " + h.IP + "/32 dev eth0", "route add default dev eth0"} {
-		_, failed := h.Must(ctx, "ip", strings.Fields(line)...)
-		err = errors.Join(err, failed)
+	for _, command := range []string{"link set lo up", "link set eth0 up", "address add " + h.IP + "/32 dev eth0", "route add default dev eth0"} {
+		_, runErr := h.Must(ctx, "ip", strings.Fields(command)...)
+		err = errors.Join(err, runErr)
 	}
 	return err
 }

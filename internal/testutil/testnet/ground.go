@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// layGround makes what all hosts share: a file system in memory over dir, this
+// setUpSandbox makes what all hosts share: a file system in memory over dir, this
 // process namespace's own /proc, and a loopback interface.
-func layGround(dir string) error {
+func setUpSandbox(dir string) error {
 	if err := unix.Mount("none", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("make mounts private: %w", err)
 	}
@@ -26,15 +26,15 @@ func layGround(dir string) error {
 	if err := os.Mkdir(filepath.Join(dir, "tmp"), 0o700); err != nil {
 		return err
 	}
-	return ip("link", "set", "lo", "up")
+	return runIP("link", "set", "lo", "up")
 }
 
 // addAddress gives the world one more address.
 func addAddress(address string) error {
-	return ip("address", "replace", address+"/32", "dev", "lo")
+	return runIP("address", "replace", address+"/32", "dev", "lo")
 }
 
-func ip(args ...string) error {
+func runIP(args ...string) error {
 	output, err := exec.Command("ip", args...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("ip %v: %w: %s (apt-get install iproute2)", args, err, output)

@@ -15,14 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const hostVariable = "OMEN_WORLD_HOST"
+const hostEnv = "OMEN_WORLD_HOST"
 
-// overlaid are the directories a host may write; the first files below them
+// overlayDirs are the directories a host may write; the first files below them
 // are the machine's.
-var overlaid = []string{"/etc", "/usr", "/var/lib", "/var/log"}
+var overlayDirs = []string{"/etc", "/usr", "/var/lib", "/var/log"}
 
-// strangers are traces that this machine may have of what a host gets anew.
-var strangers = []string{
+// hiddenPaths are traces that this machine may have of what a host gets anew.
+var hiddenPaths = []string{
 	"/etc/keylime", "/var/lib/keylime", "/etc/omen-agent", "/var/lib/omen-agent",
 	"/etc/openbao", "/var/lib/openbao", "/var/log/keylime", "/var/log/openbao",
 	"/usr/local/bin/bao", "/usr/local/sbin/bao", // would come before /usr/bin/bao in PATH
@@ -32,8 +32,8 @@ var strangers = []string{
 // systems are there, collects orphans, and ends, and the host with it, when
 // its standard input does.
 func runHost() error {
-	name, dir := os.Getenv(hostVariable), os.Getenv(dirVariable)
-	if err := mountHost(name, dir); err != nil {
+	name, dir := os.Getenv(hostEnv), os.Getenv(dirEnv)
+	if err := setUpHostMounts(name, dir); err != nil {
 		return fmt.Errorf("host %s: %w", name, err)
 	}
 	children := make(chan os.Signal, 1)
@@ -41,7 +41,7 @@ func runHost() error {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM)
 	go func() {
 		for range children {
-			collect(0)
+			reapChildren(0)
 		}
 	}()
 	if _, err := fmt.Println("ready"); err != nil {
@@ -51,7 +51,7 @@ func runHost() error {
 	return err
 }
 
-func mountHost(name, dir string) error {
+func setUpHostMounts(name, dir string) error {
 	err := errors.Join(
 		unix.Mount("none", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""),
 		unix.Mount("proc", "/proc", "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""),
@@ -60,27 +60,27 @@ func mountHost(name, dir string) error {
 	if err != nil {
 		return err
 	}
-	for _, path := range overlaid {
-		if err := overlay(path, filepath.Join(dir, "hosts", name)); err != nil {
+	for _, path := range overlayDirs {
+		if err := mountOverlay(path, filepath.Join(dir, "hosts", name)); err != nil {
 			return err
 		}
 	}
-	for _, path := range strangers {
+	for _, path := range hiddenPaths {
 		if err := os.RemoveAll(path); err != nil {
 			return err
 		}
 	}
-	if err := hideDevices(); err != nil {
+	if err := hideTPMDevices(); err != nil {
 		return err
 	}
 	return unix.Mount("run", "/run", "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=0755")
 }
 
-// overlay makes path writable for this host alone; what is written lies in
+// mountOverlay makes path writable for this host alone; what is written lies in
 // memory below base.
-func overlay(path, base string) error {
-	part := filepath.Join(base, strings.ReplaceAll(strings.Trim(path, "/"), "/", "-"))
-	upper, work := filepath.Join(part, "upper"), filepath.Join(part, "work")
+func mountOverlay(path, base string) error {
+	layerDir := filepath.Join(base, strings.ReplaceAll(strings.Trim(path, "/"), "/", "-"))
+	upper, work := filepath.Join(layerDir, "upper"), filepath.Join(layerDir, "work")
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
@@ -99,8 +99,8 @@ func overlay(path, base string) error {
 	return nil
 }
 
-// hideDevices puts /dev/null over the machine's own TPM.
-func hideDevices() error {
+// hideTPMDevices puts /dev/null over the machine's own TPM.
+func hideTPMDevices() error {
 	devices, err := filepath.Glob("/dev/tpm*")
 	if err != nil {
 		return err

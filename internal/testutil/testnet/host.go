@@ -22,10 +22,10 @@ type Host struct {
 	IP   string      // the address that is this host's
 	TPM  *tpmsim.TPM // running; programs on the host use [Host.TPMDevice]
 
-	pid   int // its process 1, in the world's numbering
-	stdin io.Closer
-	root  *os.File
-	ended chan struct{}
+	pid    int // its process 1, in the world's numbering
+	stdin  io.Closer
+	root   *os.File
+	exited chan struct{}
 
 	resourceManager *resourceManager // nil unless the host has a [KeylimeAgent]
 }
@@ -35,12 +35,12 @@ func (h *Host) FQDN() string { return h.Name + "." + Domain }
 
 // startHost makes the namespaces, and more that clone(2) has flags for, and waits until the
 // host's files are there.
-func startHost(dir, name, ip string, more uintptr) (*Host, error) {
-	cmd := again(stageHost, dir)
-	cmd.Env = append(cmd.Env, hostVariable+"="+name)
+func startHost(dir, name, ip string, cloneFlags uintptr) (*Host, error) {
+	cmd := reexecCommand(stageHost, dir)
+	cmd.Env = append(cmd.Env, hostEnv+"="+name)
 	cmd.Stdin, cmd.Stdout = nil, nil
 	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWUTS | more,
+		Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWUTS | cloneFlags,
 		Setpgid:    true, // an interrupt from the terminal is not for it
 	}
 	stdin, err := cmd.StdinPipe()
@@ -54,9 +54,9 @@ func startHost(dir, name, ip string, more uintptr) (*Host, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start host %s: %w", name, err)
 	}
-	h := &Host{Name: name, IP: ip, pid: cmd.Process.Pid, stdin: stdin, ended: make(chan struct{})}
+	h := &Host{Name: name, IP: ip, pid: cmd.Process.Pid, stdin: stdin, exited: make(chan struct{})}
 	line, readErr := bufio.NewReader(stdout).ReadString('\n')
-	go func() { defer close(h.ended); _ = cmd.Wait() }()
+	go func() { defer close(h.exited); _ = cmd.Wait() }()
 	if readErr != nil || line != "ready\n" {
 		return nil, errors.Join(fmt.Errorf("host %s did not come up", name), h.close())
 	}
@@ -70,7 +70,7 @@ func startHost(dir, name, ip string, more uintptr) (*Host, error) {
 // close ends every process of the host, and its TPM.
 func (h *Host) close() error {
 	err := h.stdin.Close()
-	<-h.ended
+	<-h.exited
 	if h.root != nil {
 		err = errors.Join(err, h.root.Close())
 	}
@@ -84,7 +84,7 @@ func (h *Host) close() error {
 }
 
 // Lines of /etc that make a host itself.
-func (h *Host) writeIdentity(hosts string) error {
+func (h *Host) writeHostFiles(hosts string) error {
 	return errors.Join(
 		h.WriteFile("/etc/hostname", []byte(h.Name+"\n"), 0o644),
 		h.WriteFile("/etc/hosts", []byte(hosts), 0o644),
@@ -92,6 +92,6 @@ func (h *Host) writeIdentity(hosts string) error {
 }
 
 // Shell is the command that puts a person on this host, from outside the world.
-func (w *World) Shell(h *Host) string {
-	return fmt.Sprintf("nsenter -t %d -a nsenter -t %d -m -u -p -n bash", w.place.outerPid, h.pid)
+func (n *World) Shell(h *Host) string {
+	return fmt.Sprintf("nsenter -t %d -a nsenter -t %d -m -u -p -n bash", n.sandbox.outerPID, h.pid)
 }

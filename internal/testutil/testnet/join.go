@@ -14,14 +14,14 @@ const JoinRole = "fleet"
 
 // JoinDocument has OpenBao give the document by which hosts join, and returns its SHA-256. The
 // CA is said to vouch for the server; nil is the one that does.
-func (w *World) JoinDocument(ctx context.Context, ca []byte) (digest string, err error) {
+func (n *World) JoinDocument(ctx context.Context, ca []byte) (digest string, err error) {
 	if ca == nil {
-		ca = w.ca.PEM()
+		ca = n.listenerCA.PEM()
 	}
 	text, err := joindoc.Document{
 		Addresses: []string{BaoAddress}, AuthPath: "auth/tpm", Role: JoinRole, ServerCA: string(ca),
-		PKI:            joindoc.Mount{Path: "pki_int", Root: string(w.root)},
-		KeylimeClients: &joindoc.Mount{Path: ClientsPath, Root: string(w.clients)},
+		PKI:            joindoc.Mount{Path: "pki_int", Root: string(n.rootPEM)},
+		KeylimeClients: &joindoc.Mount{Path: ClientsPath, Root: string(n.clientsPEM)},
 	}.Encode()
 	if err != nil {
 		return "", err
@@ -32,7 +32,7 @@ func (w *World) JoinDocument(ctx context.Context, ca []byte) (digest string, err
 		},
 		"auth/tpm/join-document": {"document": string(text)},
 	} {
-		if _, err := w.Bao.Write(ctx, path, data); err != nil {
+		if _, err := n.Bao.Write(ctx, path, data); err != nil {
 			return "", err
 		}
 	}

@@ -30,17 +30,17 @@ func (c Component) ConfigFile() string { return "/etc/keylime/" + string(c) + ".
 
 // InstallKeylime is [World.InstallStockKeylime] with the addresses of this world set in the main
 // configuration files, as an administrator would set them.
-func (w *World) InstallKeylime(ctx context.Context, h *Host, components ...Component) error {
-	return w.installKeylime(ctx, h, components, func(c Component) map[string]string { return addresses(h, c) })
+func (n *World) InstallKeylime(ctx context.Context, h *Host, components ...Component) error {
+	return n.installKeylime(ctx, h, components, func(c Component) map[string]string { return addressSettings(h, c) })
 }
 
 // InstallStockKeylime installs what Keylime's packages would: the directories of the user keylime,
 // and the unmodified configuration files. Nothing is started.
-func (w *World) InstallStockKeylime(ctx context.Context, h *Host, components ...Component) error {
-	return w.installKeylime(ctx, h, components, func(Component) map[string]string { return nil })
+func (n *World) InstallStockKeylime(ctx context.Context, h *Host, components ...Component) error {
+	return n.installKeylime(ctx, h, components, func(Component) map[string]string { return nil })
 }
 
-func (w *World) installKeylime(ctx context.Context, h *Host, components []Component, settings func(Component) map[string]string) error {
+func (n *World) installKeylime(ctx context.Context, h *Host, components []Component, settings func(Component) map[string]string) error {
 	for _, dir := range []struct{ mode, path string }{
 		{"0700", "/var/lib/keylime"}, {"0700", "/run/keylime"}, {"0750", "/var/log/keylime"}, {"0500", "/etc/keylime"},
 	} {
@@ -49,18 +49,18 @@ func (w *World) installKeylime(ctx context.Context, h *Host, components []Compon
 		}
 	}
 	for _, c := range components {
-		w.Watch(h, "/var/log/keylime/"+string(c)+".log")
+		n.Watch(h, "/var/log/keylime/"+string(c)+".log")
 	}
 	for _, name := range append([]Component{"ca", "logging"}, components...) {
-		if err := w.installMain(ctx, h, name, settings(name)); err != nil {
+		if err := n.installMainConfig(ctx, h, name, settings(name)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *World) installMain(ctx context.Context, h *Host, name Component, settings map[string]string) error {
-	text, err := w.Template(name)
+func (n *World) installMainConfig(ctx context.Context, h *Host, name Component, settings map[string]string) error {
+	text, err := n.Template(name)
 	if err != nil {
 		return err
 	}
@@ -81,16 +81,16 @@ func (w *World) installMain(ctx context.Context, h *Host, name Component, settin
 }
 
 // Template is the component's main file as Keylime's own tool makes it.
-func (w *World) Template(name Component) (string, error) {
-	text, err := os.ReadFile(filepath.Join(w.Tools.Venv, "share", "keylime", string(name)+".conf"))
+func (n *World) Template(name Component) (string, error) {
+	text, err := os.ReadFile(filepath.Join(n.Tools.Venv, "share", "keylime", string(name)+".conf"))
 	if err != nil {
 		return "", fmt.Errorf("find Keylime's configuration: %w: run make setup", err)
 	}
 	return string(text), nil
 }
 
-// addresses are the settings that differ from host to host.
-func addresses(h *Host, name Component) map[string]string {
+// addressSettings are the settings that differ from host to host.
+func addressSettings(h *Host, name Component) map[string]string {
 	switch name {
 	case Verifier:
 		return map[string]string{"ip": h.IP, "registrar_ip": SpireIP}
@@ -99,25 +99,25 @@ func addresses(h *Host, name Component) map[string]string {
 	case Tenant:
 		return map[string]string{"verifier_ip": SpireIP, "registrar_ip": SpireIP}
 	case Agent:
-		return map[string]string{"ip": quoted(h.IP), "contact_ip": quoted(h.IP), "registrar_ip": quoted(SpireIP)}
+		return map[string]string{"ip": quote(h.IP), "contact_ip": quote(h.IP), "registrar_ip": quote(SpireIP)}
 	default:
 		return nil
 	}
 }
 
-func quoted(s string) string { return `"` + s + `"` }
+func quote(s string) string { return `"` + s + `"` }
 
 // setKey gives a key of a configuration file another value, in place.
 func setKey(text, key, value string) (string, error) {
-	line, err := keyLine(text, key)
+	line, err := findKeyLine(text, key)
 	if err != nil {
 		return "", err
 	}
 	return strings.Replace(text, line, key+" = "+value, 1), nil
 }
 
-// keyLine finds the one line that sets a key.
-func keyLine(text, key string) (string, error) {
+// findKeyLine finds the one line that sets a key.
+func findKeyLine(text, key string) (string, error) {
 	lines := regexp.MustCompile(`(?m)^`+regexp.QuoteMeta(key)+`[ \t]*=.*$`).FindAllString(text, -1)
 	if len(lines) != 1 {
 		return "", fmt.Errorf("%d lines set %s, not one", len(lines), key)

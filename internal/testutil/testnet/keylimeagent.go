@@ -45,13 +45,13 @@ type KeylimeAgent struct {
 // InstallKeylimeAgent replaces the host's stand-in with a real Keylime agent, and puts a resource
 // manager in front of the host's TPM. Keylime's configuration must already be installed; it is
 // not changed. The agent is not started.
-func (w *World) InstallKeylimeAgent(ctx context.Context, h *Host) (*KeylimeAgent, error) {
-	w.Watch(h, abrmdLog)
-	if err := h.shareTPM(ctx, w.Tools); err != nil {
+func (n *World) InstallKeylimeAgent(ctx context.Context, h *Host) (*KeylimeAgent, error) {
+	n.Watch(h, abrmdLog)
+	if err := h.shareTPM(ctx, n.Tools); err != nil {
 		return nil, err
 	}
 	a := &KeylimeAgent{Host: h}
-	command, err := a.installProgram(ctx, w.Tools)
+	command, err := a.installProgram(ctx, n.Tools)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func (w *World) InstallKeylimeAgent(ctx context.Context, h *Host) (*KeylimeAgent
 // IMA list. Using variables leaves Keylime's configuration files as they were installed.
 func (a *KeylimeAgent) Environment() []string {
 	return []string{
-		busVariable, "TCTI=" + abrmdTCTI, "TPM2TOOLS_TCTI=" + abrmdTCTI, "RUST_LOG=info",
+		busEnv, "TCTI=" + abrmdTCTI, "TPM2TOOLS_TCTI=" + abrmdTCTI, "RUST_LOG=info",
 		"KEYLIME_AGENT_IMA_ML_PATH=" + imaList,
 		"KEYLIME_AGENT_ENABLE_REVOCATION_NOTIFICATIONS=false",
 	}

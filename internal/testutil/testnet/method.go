@@ -17,21 +17,21 @@ import (
 	"funlab.casa/omen/internal/testutil/listenerca"
 )
 
-// initialise is what the server makes besides the CAs: an administrator, the
+// initGroups is what the server makes besides the CAs: an administrator, the
 // auth method and what it trusts, and each host's roles and policy.
-func (b *OpenBao) initialise(names []HostNames) []group {
-	var hosts []request
+func (b *OpenBao) initGroups(names []HostNames) []initGroup {
+	var hosts []initRequest
 	for _, n := range names {
 		hosts = append(hosts, hostRequests(n)...)
 	}
-	return []group{
-		b.administrator(),
+	return []initGroup{
+		b.adminGroup(),
 		{"hosts", hosts},
-		{"tpm", []request{
+		{"tpm", []initRequest{
 			{"enable", "sys/auth/tpm", map[string]any{"type": "tpm"}},
 			{"config", "auth/tpm/config", map[string]any{
-				"virtual_roots":    string(listenerca.CertificatePEM(b.world.VendorRoot().Raw)),
-				"ek_intermediates": string(listenerca.CertificatePEM(b.world.VendorIssuer().Raw)),
+				"virtual_roots":    string(listenerca.CertificatePEM(b.network.VendorRoot().Raw)),
+				"ek_intermediates": string(listenerca.CertificatePEM(b.network.VendorIssuer().Raw)),
 				"audiences":        []string{BaoAudience},
 			}},
 			{"role", "auth/tpm/role/" + AgentRole, map[string]any{
@@ -42,13 +42,13 @@ func (b *OpenBao) initialise(names []HostNames) []group {
 	}
 }
 
-// administrator is the user "omen", who can do everything.
-func (b *OpenBao) administrator() group {
-	admin := "path \"*\" {\n  capabilities = [\"create\", \"read\", \"update\", \"patch\", \"delete\", \"list\", \"sudo\"]\n}\n"
-	return group{"administrator", []request{
-		{"policy", "sys/policies/acl/administrator", map[string]any{"policy": admin}},
+// adminGroup is the user "omen", who can do everything.
+func (b *OpenBao) adminGroup() initGroup {
+	policy := "path \"*\" {\n  capabilities = [\"create\", \"read\", \"update\", \"patch\", \"delete\", \"list\", \"sudo\"]\n}\n"
+	return initGroup{"administrator", []initRequest{
+		{"policy", "sys/policies/acl/administrator", map[string]any{"policy": policy}},
 		{"enable", "sys/auth/userpass", map[string]any{"type": "userpass"}},
-		{"user", "auth/userpass/users/omen", map[string]any{"password": b.password, "token_policies": []string{"administrator"}}},
+		{"user", "auth/userpass/users/omen", map[string]any{"password": b.adminPassword, "token_policies": []string{"administrator"}}},
 	}}
 }
 
@@ -57,7 +57,7 @@ func (b *OpenBao) httpClient() *http.Client {
 	return &http.Client{
 		Timeout: 10 * time.Second,
 		Transport: &http.Transport{
-			TLSClientConfig:   &tls.Config{RootCAs: b.world.ca.Pool(), MinVersion: tls.VersionTLS12},
+			TLSClientConfig:   &tls.Config{RootCAs: b.network.listenerCA.Pool(), MinVersion: tls.VersionTLS12},
 			DisableKeepAlives: true,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -66,14 +66,14 @@ func (b *OpenBao) httpClient() *http.Client {
 
 // Admin is a client of the server, logged in as the administrator.
 func (b *OpenBao) Admin(ctx context.Context) (*api.Client, error) {
-	client, err := b.stranger()
+	client, err := b.anonymousClient()
 	if err != nil {
 		return nil, err
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.token == "" {
-		secret, err := client.Logical().WriteWithContext(ctx, "auth/userpass/login/omen", map[string]any{"password": b.password})
+		secret, err := client.Logical().WriteWithContext(ctx, "auth/userpass/login/omen", map[string]any{"password": b.adminPassword})
 		if err != nil {
 			return nil, fmt.Errorf("log in as administrator: %w", err)
 		}
@@ -83,8 +83,8 @@ func (b *OpenBao) Admin(ctx context.Context) (*api.Client, error) {
 	return client, nil
 }
 
-// stranger is a client of the server without a token.
-func (b *OpenBao) stranger() (*api.Client, error) {
+// anonymousClient is a client of the server without a token.
+func (b *OpenBao) anonymousClient() (*api.Client, error) {
 	config := api.DefaultConfig()
 	if config.Error != nil {
 		return nil, config.Error
@@ -153,13 +153,13 @@ func (b *OpenBao) AllowNames(ctx context.Context, names HostNames) error {
 	return nil
 }
 
-// pinRoots gives every host the roots that its certificates must reach.
-func (w *World) pinRoots(ctx context.Context) error {
-	if err := w.LearnRoots(ctx); err != nil {
+// distributeRoots gives every host the roots that its certificates must reach.
+func (n *World) distributeRoots(ctx context.Context) error {
+	if err := n.LearnRoots(ctx); err != nil {
 		return err
 	}
-	for _, h := range w.hosts {
-		if err := w.pinOn(h); err != nil {
+	for _, h := range n.hosts {
+		if err := n.writeRoots(h); err != nil {
 			return err
 		}
 	}
@@ -167,23 +167,23 @@ func (w *World) pinRoots(ctx context.Context) error {
 }
 
 // LearnRoots reads the certificates of the CAs that OpenBao has by now.
-func (w *World) LearnRoots(ctx context.Context) error {
-	client, err := w.Bao.Admin(ctx)
+func (n *World) LearnRoots(ctx context.Context) error {
+	client, err := n.Bao.Admin(ctx)
 	if err != nil {
 		return err
 	}
-	if w.root, err = caCertificate(ctx, client, "pki_root"); err != nil {
+	if n.rootPEM, err = readCACertificate(ctx, client, "pki_root"); err != nil {
 		return err
 	}
-	if w.intermediate, err = caCertificate(ctx, client, "pki_int"); err != nil {
+	if n.intermediatePEM, err = readCACertificate(ctx, client, "pki_int"); err != nil {
 		return err
 	}
-	w.clients, err = caCertificate(ctx, client, ClientsPath)
+	n.clientsPEM, err = readCACertificate(ctx, client, ClientsPath)
 	return err
 }
 
-func (w *World) pinOn(h *Host) error {
-	return errors.Join(h.WriteFile(AnchorFile, w.root, 0o644), h.WriteFile(ClientsAnchorFile, w.clients, 0o644))
+func (n *World) writeRoots(h *Host) error {
+	return errors.Join(h.WriteFile(AnchorFile, n.rootPEM, 0o644), h.WriteFile(ClientsAnchorFile, n.clientsPEM, 0o644))
 }
 
 // ClientOfTheBook issues a client certificate of the Book of Omens, which has
@@ -197,14 +197,14 @@ func (b *OpenBao) ClientOfTheBook(ctx context.Context, name string) (tls.Certifi
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("issue a client certificate: %w", err)
 	}
-	var texts [2]string
+	var pems [2]string
 	for i, field := range []string{"certificate", "private_key"} {
-		texts[i], _ = secret.Data[field].(string)
+		pems[i], _ = secret.Data[field].(string)
 	}
-	return tls.X509KeyPair([]byte(texts[0]+"\n"+string(b.world.intermediate)), []byte(texts[1]))
+	return tls.X509KeyPair([]byte(pems[0]+"\n"+string(b.network.intermediatePEM)), []byte(pems[1]))
 }
 
-func caCertificate(ctx context.Context, client *api.Client, mount string) ([]byte, error) {
+func readCACertificate(ctx context.Context, client *api.Client, mount string) ([]byte, error) {
 	secret, err := client.Logical().ReadWithContext(ctx, mount+"/cert/ca")
 	if err != nil {
 		return nil, fmt.Errorf("read the certificate of %s: %w", mount, err)

@@ -29,9 +29,9 @@ const (
 )
 
 const (
-	baoConfig  = "/etc/openbao/openbao.hcl"
-	baoPlugins = "/usr/lib/openbao/plugins"
-	baoTemp    = "/run/openbao" // for the sockets of plugins, which nobody removes
+	baoConfigFile = "/etc/openbao/openbao.hcl"
+	baoPluginDir  = "/usr/lib/openbao/plugins"
+	baoTempDir    = "/run/openbao" // for the sockets of plugins, which nobody removes
 )
 
 // An OpenBao is the server that runs on a host of the world.
@@ -39,11 +39,11 @@ type OpenBao struct {
 	Host    *Host
 	Process *Process
 
-	world    *World
-	password string // of the administrator "omen", who can do everything
-	mu       sync.Mutex
-	token    string   // of the administrator, or of who initialised the server; "" before the first use
-	shares   []string // that unseal it, where it does not do that itself
+	network       *World
+	adminPassword string // of the administrator "omen", who can do everything
+	mu            sync.Mutex
+	token         string   // of the administrator, or of who initialised the server; "" before the first use
+	shares        []string // that unseal it, where it does not do that itself
 }
 
 // StartOpenBao installs and starts OpenBao on h, over TLS, with raft storage
@@ -51,33 +51,33 @@ type OpenBao struct {
 // of Omens, the roles and policies of names, the administrator, and the auth
 // method at auth/tpm. It returns when the server answers requests, and has
 // given every host the root certificates it pins.
-func (w *World) StartOpenBao(ctx context.Context, h *Host, names []HostNames) error {
-	bao := &OpenBao{Host: h, world: w, password: rand.Text()}
+func (n *World) StartOpenBao(ctx context.Context, h *Host, names []HostNames) error {
+	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
 	if err := bao.install(ctx, names); err != nil {
 		return fmt.Errorf("install OpenBao: %w", err)
 	}
-	w.Watch(h, BaoLog)
+	n.Watch(h, BaoLog)
 	if err := bao.Start(ctx); err != nil {
 		return err
 	}
-	w.Bao = bao
-	return w.pinRoots(ctx)
+	n.Bao = bao
+	return n.distributeRoots(ctx)
 }
 
 // Start starts the server again after [OpenBao.Stop].
-func (b *OpenBao) Start(ctx context.Context) error { return b.startUntil(ctx, http.StatusOK) }
+func (b *OpenBao) Start(ctx context.Context) error { return b.startAndWait(ctx, http.StatusOK) }
 
-// startUntil starts the server and waits until it says this of its health.
-func (b *OpenBao) startUntil(ctx context.Context, health int) error {
-	process, err := b.Host.StartEnv([]string{"TMPDIR=" + baoTemp}, BaoLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups",
-		"--no-new-privs", "bao", "server", "-config", baoConfig)
+// startAndWait starts the server and waits until it says this of its health.
+func (b *OpenBao) startAndWait(ctx context.Context, wantStatus int) error {
+	process, err := b.Host.StartEnv([]string{"TMPDIR=" + baoTempDir}, BaoLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups",
+		"--no-new-privs", "bao", "server", "-config", baoConfigFile)
 	if err != nil {
 		return err
 	}
 	b.Process = process
 	ctx, cancel := context.WithTimeout(ctx, 60*time.Second)
 	defer cancel()
-	return process.Await(ctx, func(ctx context.Context) error { return b.health(ctx, health) })
+	return process.Await(ctx, func(ctx context.Context) error { return b.checkHealth(ctx, wantStatus) })
 }
 
 // Stop ends the server.
@@ -90,16 +90,16 @@ func (b *OpenBao) Stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return wait.Poll(ctx, func(ctx context.Context) error {
-		left, err := b.Host.Run(ctx, "pgrep", "-x", "bao")
-		if err == nil && left.Code == 0 {
-			err = errors.New("the server runs still: " + left.Stdout)
+		pgrep, err := b.Host.Run(ctx, "pgrep", "-x", "bao")
+		if err == nil && pgrep.Code == 0 {
+			err = errors.New("the server runs still: " + pgrep.Stdout)
 		}
 		return err
 	})
 }
 
-// health wants this answer of sys/health: 200 is ready, 501 new, 503 sealed.
-func (b *OpenBao) health(ctx context.Context, want int) error {
+// checkHealth wants this answer of sys/health: 200 is ready, 501 new, 503 sealed.
+func (b *OpenBao) checkHealth(ctx context.Context, want int) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, b.url()+"/v1/sys/health", nil)
 	if err != nil {
 		return err
@@ -127,29 +127,29 @@ func (b *OpenBao) install(ctx context.Context, names []HostNames) error {
 	if err != nil {
 		return err
 	}
-	return b.layNew(ctx, config)
+	return b.writeFilesWithNewSeal(ctx, config)
 }
 
-// layNew is lay for a server that has stored nothing yet.
-func (b *OpenBao) layNew(ctx context.Context, config string) error {
-	seal := make([]byte, 32)
-	_, _ = rand.Read(seal)
-	return b.lay(ctx, map[string][]byte{"seal.key": seal, "openbao.hcl": []byte(config)})
+// writeFilesWithNewSeal is lay for a server that has stored nothing yet.
+func (b *OpenBao) writeFilesWithNewSeal(ctx context.Context, config string) error {
+	sealKey := make([]byte, 32)
+	_, _ = rand.Read(sealKey)
+	return b.writeFiles(ctx, map[string][]byte{"seal.key": sealKey, "openbao.hcl": []byte(config)})
 }
 
-// lay makes the server's folders and writes its files, with a certificate for
+// writeFiles makes the server's folders and writes its files, with a certificate for
 // its listener.
-func (b *OpenBao) lay(ctx context.Context, files map[string][]byte) error {
+func (b *OpenBao) writeFiles(ctx context.Context, files map[string][]byte) error {
 	user, err := b.Host.User("openbao")
 	if err != nil {
 		return err
 	}
-	for _, dir := range []string{"/etc/openbao", "/var/lib/openbao", "/var/log/openbao", baoTemp} {
+	for _, dir := range []string{"/etc/openbao", "/var/lib/openbao", "/var/log/openbao", baoTempDir} {
 		if _, err := b.Host.Must(ctx, "install", "-d", "-m", "0700", "-o", "openbao", "-g", "openbao", dir); err != nil {
 			return err
 		}
 	}
-	files["tls.crt"], files["tls.key"], err = b.world.ca.ServerPair(b.Host.FQDN(), []string{b.Host.FQDN()}, []net.IP{net.ParseIP(b.Host.IP)})
+	files["tls.crt"], files["tls.key"], err = b.network.listenerCA.ServerPair(b.Host.FQDN(), []string{b.Host.FQDN()}, []net.IP{net.ParseIP(b.Host.IP)})
 	for name, content := range files {
 		err = errors.Join(err, b.Host.WriteFileAs("/etc/openbao/"+name, content, 0o600, user.UID, user.GID))
 	}
@@ -159,11 +159,11 @@ func (b *OpenBao) lay(ctx context.Context, files map[string][]byte) error {
 // installPlugin copies the plugin to where the server looks for it, under this name, and
 // gives the SHA-256 that the server's configuration pins.
 func (b *OpenBao) installPlugin(ctx context.Context, name string) (digest string, err error) {
-	source, err := b.world.Tools.Program(PluginName)
+	source, err := b.network.Tools.Program(PluginName)
 	if err != nil {
 		return "", err
 	}
-	target := baoPlugins + "/" + name
+	target := baoPluginDir + "/" + name
 	if _, err := b.Host.Must(ctx, "install", "-D", "-m", "0755", source, target); err != nil {
 		return "", err
 	}
@@ -173,23 +173,23 @@ func (b *OpenBao) installPlugin(ctx context.Context, name string) (digest string
 }
 
 func (b *OpenBao) config(ctx context.Context, digest string, names []HostNames) (string, error) {
-	version, err := b.world.Tools.Version(ctx)
+	version, err := b.network.Tools.Version(ctx)
 	if err != nil {
 		return "", err
 	}
-	text := b.bareConfig() + strings.NewReplacer("{command}", PluginName, "{sha256}", digest, "{version}", version).Replace(declaredPlugin)
-	for _, g := range append([]group{bookOfOmens(), keylimeClients()}, b.initialise(names)...) {
+	text := b.baseConfig() + strings.NewReplacer("{command}", PluginName, "{sha256}", digest, "{version}", version).Replace(pluginConfigTemplate)
+	for _, g := range append([]initGroup{serverPKIGroup(), clientsPKIGroup()}, b.initGroups(names)...) {
 		text += g.render()
 	}
 	return text, nil
 }
 
-// bareConfig is that of a server which knows of no plugin, and makes nothing.
-func (b *OpenBao) bareConfig() string {
-	return strings.NewReplacer("{ip}", b.Host.IP, "{address}", BaoAddress, "{audit}", BaoAudit, "{plugins}", baoPlugins).Replace(serverConfig)
+// baseConfig is that of a server which knows of no plugin, and makes nothing.
+func (b *OpenBao) baseConfig() string {
+	return strings.NewReplacer("{ip}", b.Host.IP, "{address}", BaoAddress, "{audit}", BaoAudit, "{plugins}", baoPluginDir).Replace(serverConfigTemplate)
 }
 
-const serverConfig = `disable_mlock = true
+const serverConfigTemplate = `disable_mlock = true
 api_addr      = "{address}"
 cluster_addr  = "https://127.0.0.1:8201"
 listener "tcp" {
@@ -215,7 +215,7 @@ audit "file" "file" {
 plugin_directory = "{plugins}"
 `
 
-const declaredPlugin = `plugin_auto_register = true
+const pluginConfigTemplate = `plugin_auto_register = true
 plugin "auth" "tpm" {
   command   = "{command}"
   version   = "{version}"

@@ -13,20 +13,20 @@ import (
 
 // StartNewOpenBao starts OpenBao on h as people have it who are new to Omen: there is an
 // administrator, and the plugin's package is installed.
-func (w *World) StartNewOpenBao(ctx context.Context, h *Host) error {
-	bao := &OpenBao{Host: h, world: w, password: rand.Text()}
-	version, err := w.Tools.Version(ctx)
+func (n *World) StartNewOpenBao(ctx context.Context, h *Host) error {
+	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
+	version, err := n.Tools.Version(ctx)
 	if err != nil {
 		return err
 	}
 	if _, err := bao.installPlugin(ctx, PluginName+"-"+version); err != nil {
 		return err
 	}
-	if err := bao.layNew(ctx, bao.bareConfig()+bao.administrator().render()); err != nil {
+	if err := bao.writeFilesWithNewSeal(ctx, bao.baseConfig()+bao.adminGroup().render()); err != nil {
 		return fmt.Errorf("install OpenBao: %w", err)
 	}
-	w.Watch(h, BaoLog)
-	w.Bao = bao
+	n.Watch(h, BaoLog)
+	n.Bao = bao
 	return bao.Start(ctx)
 }
 
@@ -43,27 +43,27 @@ const (
 const operatorProfile = "export HOME=" + OperatorHome + " BAO_ADDR=" + BaoAddress + " BAO_CACERT=" + BaoCAFile + "\n"
 
 // NewOperator seats an operator, and installs omen.
-func (w *World) NewOperator(ctx context.Context) (*Operator, error) {
-	o := &Operator{host: w.Bao.Host}
-	program, err := w.Tools.Program("omen")
+func (n *World) NewOperator(ctx context.Context) (*Operator, error) {
+	o := &Operator{host: n.Bao.Host}
+	program, err := n.Tools.Program("omen")
 	if err != nil {
 		return nil, err
 	}
-	admin, err := w.Bao.Admin(ctx)
+	admin, err := n.Bao.Admin(ctx)
 	if err != nil {
 		return nil, err
 	}
 	_, err = o.host.Must(ctx, "install", "-m", "0755", program, "/usr/bin/omen")
-	vendor := append(listenerca.CertificatePEM(w.VendorRoot().Raw), listenerca.CertificatePEM(w.VendorIssuer().Raw)...)
+	vendor := append(listenerca.CertificatePEM(n.VendorRoot().Raw), listenerca.CertificatePEM(n.VendorIssuer().Raw)...)
 	return o, errors.Join(err, o.Write(".profile", operatorProfile), o.Write(".vault-token", admin.Token()), o.Write(VendorFile, string(vendor)))
 }
 
 // Write writes a file where the operator works.
-func (o *Operator) Write(name, text string) error {
-	return o.host.WriteFile(OperatorHome+"/"+name, []byte(text), 0o600)
+func (o *Operator) Write(name, content string) error {
+	return o.host.WriteFile(OperatorHome+"/"+name, []byte(content), 0o600)
 }
 
 // Types has a shell run a line there.
-func (o *Operator) Types(ctx context.Context, line string) (Result, error) {
-	return o.host.Run(ctx, "sh", "-c", "cd "+OperatorHome+" && . ./.profile && "+line)
+func (o *Operator) Types(ctx context.Context, command string) (Result, error) {
+	return o.host.Run(ctx, "sh", "-c", "cd "+OperatorHome+" && . ./.profile && "+command)
 }

@@ -16,8 +16,8 @@ type HostNames struct {
 	Address []string // IP addresses, with serverAuth only
 }
 
-// shared is what every host may call itself.
-var shared = HostNames{Server: []string{"localhost"}, Address: []string{"127.0.0.1", "::1"}}
+// loopbackNames is what every host may call itself.
+var loopbackNames = HostNames{Server: []string{"localhost"}, Address: []string{"127.0.0.1", "::1"}}
 
 // StoryNames are the names the two hosts of the story have.
 func StoryNames() []HostNames {
@@ -32,10 +32,10 @@ func StoryNames() []HostNames {
 	}
 }
 
-// bookOfOmens makes the two CAs. The intermediate gets its own certificate
+// serverPKIGroup makes the two CAs. The intermediate gets its own certificate
 // only, as most deployments have it: the root is pinned on the hosts.
-func bookOfOmens() group {
-	return group{name: "pki", requests: append([]request{
+func serverPKIGroup() initGroup {
+	return initGroup{name: "pki", requests: append([]initRequest{
 		{"mount-root", "sys/mounts/pki_root", map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}},
 		{"mount-int", "sys/mounts/pki_int", map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "43800h"}}},
 		{"root", "pki_root/root/generate/internal", map[string]any{
@@ -46,16 +46,16 @@ func bookOfOmens() group {
 			"common_name": "Book of Omens Intermediate CA", "key_type": "ec", "key_bits": 256,
 		}},
 		{"sign", "pki_root/root/sign-intermediate", map[string]any{
-			"csr": fromResponse{"csr", "csr"}, "common_name": "Book of Omens Intermediate CA",
+			"csr": responseRef{"csr", "csr"}, "common_name": "Book of Omens Intermediate CA",
 			"ttl": "43800h", "max_path_length": 0,
 		}},
-		{"set-signed", "pki_int/intermediate/set-signed", map[string]any{"certificate": fromResponse{"sign", "certificate"}}},
-	}, issuing("pki_int")...)}
+		{"set-signed", "pki_int/intermediate/set-signed", map[string]any{"certificate": responseRef{"sign", "certificate"}}},
+	}, issuerSettings("pki_int")...)}
 }
 
-// issuing are the settings of a mount that issues for long, as docs/auth-method.md has them.
-func issuing(mount string) []request {
-	return []request{
+// issuerSettings are the settings of a mount that issues for long, as docs/auth-method.md has them.
+func issuerSettings(mount string) []initRequest {
+	return []initRequest{
 		{mount + "-truncate", mount + "/issuer/default", map[string]any{"leaf_not_after_behavior": "truncate"}},
 		{mount + "-crl", mount + "/config/crl", map[string]any{"auto_rebuild": true}},
 		{mount + "-tidy", mount + "/config/auto-tidy", map[string]any{"enabled": true, "tidy_cert_store": true, "tidy_revoked_certs": true}},
@@ -69,54 +69,54 @@ const (
 	ClientsAnchorFile = "/etc/omen-agent/keylime-clients-root.pem"
 )
 
-// keylimeClients makes the CA of Keylime's client certificates: one root that signs
+// clientsPKIGroup makes the CA of Keylime's client certificates: one root that signs
 // them itself. Whoever holds one is an administrator of Keylime, so that nothing
 // else may come from it.
-func keylimeClients() group {
-	return group{name: "clients", requests: append([]request{
+func clientsPKIGroup() initGroup {
+	return initGroup{name: "clients", requests: append([]initRequest{
 		{"mount", "sys/mounts/" + ClientsPath, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}},
 		{"root", ClientsPath + "/root/generate/internal", map[string]any{
 			"common_name": "Keylime Clients CA", "key_type": "ec", "key_bits": 256, "ttl": "87600h", "max_path_length": 0,
 		}},
-	}, issuing(ClientsPath)...)}
+	}, issuerSettings(ClientsPath)...)}
 }
 
 // hostRequests make the PKI roles and the policy of one host: whoever enrols a
 // host writes both, names and paths literally.
-func hostRequests(names HostNames) []request {
-	requests := []request{{names.Host + "-server", "pki_int/roles/" + names.Host + ".server", roleData(names, true)}}
+func hostRequests(names HostNames) []initRequest {
+	requests := []initRequest{{names.Host + "-server", "pki_int/roles/" + names.Host + ".server", roleData(names, true)}}
 	if len(names.Client) > 0 {
-		requests = append(requests, request{names.Host + "-client", ClientsPath + "/roles/" + names.Host + ".client", roleData(names, false)})
+		requests = append(requests, initRequest{names.Host + "-client", ClientsPath + "/roles/" + names.Host + ".client", roleData(names, false)})
 	}
-	return append(requests, request{names.Host + "-policy", "sys/policies/acl/omen-host-" + names.Host, map[string]any{"policy": hostPolicy(names)}})
+	return append(requests, initRequest{names.Host + "-policy", "sys/policies/acl/omen-host-" + names.Host, map[string]any{"policy": hostPolicy(names)}})
 }
 
 // roleData is a PKI role that signs exactly this host's names, for servers or
 // for clients and never for both.
-func roleData(names HostNames, server bool) map[string]any {
+func roleData(names HostNames, isServer bool) map[string]any {
 	domains, addresses := names.Client, []string(nil)
-	if server {
-		domains = append(append([]string{}, names.Server...), shared.Server...)
-		addresses = append(append([]string{}, names.Address...), shared.Address...)
+	if isServer {
+		domains = append(append([]string{}, names.Server...), loopbackNames.Server...)
+		addresses = append(append([]string{}, names.Address...), loopbackNames.Address...)
 	}
 	data := map[string]any{
 		"allowed_domains": domains, "allow_bare_domains": true, "enforce_hostnames": true,
 		"allow_subdomains": false, "allow_glob_domains": false, "allow_wildcard_certificates": false,
 		"allow_localhost": false, "allow_any_name": false, "cn_validations": []string{"hostname"},
-		"allow_ip_sans": server, "allowed_uri_sans": []string{}, "allowed_other_sans": []string{},
-		"server_flag": server, "client_flag": !server, "code_signing_flag": false, "email_protection_flag": false,
+		"allow_ip_sans": isServer, "allowed_uri_sans": []string{}, "allowed_other_sans": []string{},
+		"server_flag": isServer, "client_flag": !isServer, "code_signing_flag": false, "email_protection_flag": false,
 		"key_type": "ec", "key_bits": 256, "key_usage": []string{"DigitalSignature"},
 		"ttl": "24h", "max_ttl": "24h", "not_before_duration": "60s",
 		"not_after_bound": "forbid", "not_before_bound": "forbid",
 		"no_store": false, "generate_lease": false,
 	}
-	if server {
-		data["allowed_ip_sans_cidr"] = cidrs(addresses)
+	if isServer {
+		data["allowed_ip_sans_cidr"] = toCIDRs(addresses)
 	}
 	return data
 }
 
-func cidrs(addresses []string) []string {
+func toCIDRs(addresses []string) []string {
 	var out []string
 	for _, address := range addresses {
 		bits := "/32"
@@ -163,11 +163,11 @@ type ProgramRole struct {
 func (b *OpenBao) AllowPrograms(ctx context.Context, host string, roles ...ProgramRole) error {
 	var policy strings.Builder
 	for _, r := range roles {
-		path := host + "." + r.Name
+		roleName := host + "." + r.Name
 		if r.Withdraw {
 			client, err := b.Admin(ctx)
 			if err == nil {
-				_, err = client.Logical().DeleteWithContext(ctx, "pki_int/roles/"+path)
+				_, err = client.Logical().DeleteWithContext(ctx, "pki_int/roles/"+roleName)
 			}
 			if err != nil {
 				return err
@@ -175,13 +175,13 @@ func (b *OpenBao) AllowPrograms(ctx context.Context, host string, roles ...Progr
 			continue
 		}
 		data := roleData(HostNames{}, !strings.HasSuffix(r.Name, "-client"))
-		data["allowed_domains"], data["allow_ip_sans"], data["allowed_ip_sans_cidr"] = r.DNS, len(r.Address) > 0, cidrs(r.Address)
-		if _, err := b.Write(ctx, "pki_int/roles/"+path, data); err != nil {
+		data["allowed_domains"], data["allow_ip_sans"], data["allowed_ip_sans_cidr"] = r.DNS, len(r.Address) > 0, toCIDRs(r.Address)
+		if _, err := b.Write(ctx, "pki_int/roles/"+roleName, data); err != nil {
 			return err
 		}
-		fmt.Fprintf(&policy, "path %q {\n  capabilities = [\"update\"]\n}\n", "pki_int/sign/"+path)
+		fmt.Fprintf(&policy, "path %q {\n  capabilities = [\"update\"]\n}\n", "pki_int/sign/"+roleName)
 		if !r.Unread {
-			fmt.Fprintf(&policy, "path %q {\n  capabilities = [\"read\"]\n}\n", "pki_int/roles/"+path)
+			fmt.Fprintf(&policy, "path %q {\n  capabilities = [\"read\"]\n}\n", "pki_int/roles/"+roleName)
 		}
 	}
 	_, err := b.Write(ctx, "sys/policies/acl/omen-host-"+host, map[string]any{"policy": policy.String() + reportRule(host)})

@@ -43,7 +43,7 @@ func (h *Host) Installed(name string) (*x509.Certificate, error) {
 // Served is the leaf that a service serves now, its chain checked up to the
 // root of the Book of Omens for servers. The service may go on to demand a
 // certificate: that is not this function's question.
-func (w *World) Served(ctx context.Context, address string) (*x509.Certificate, error) {
+func (n *World) Served(ctx context.Context, address string) (*x509.Certificate, error) {
 	var leaf *x509.Certificate
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12,
@@ -52,24 +52,24 @@ func (w *World) Served(ctx context.Context, address string) (*x509.Certificate, 
 		InsecureSkipVerify: true, //nolint:gosec // see VerifyConnection
 		VerifyConnection: func(state tls.ConnectionState) error {
 			leaf = state.PeerCertificates[0]
-			return w.verifyChain(leaf, state.PeerCertificates[1:])
+			return n.verifyChain(leaf, state.PeerCertificates[1:])
 		},
 	}
-	first, hostPort, found := strings.Cut(address, "://")
-	if !found {
+	scheme, hostPort, hasScheme := strings.Cut(address, "://")
+	if !hasScheme {
 		hostPort = address
 	}
 	var dialer net.Dialer
-	connection, err := dialer.DialContext(ctx, "tcp", hostPort)
+	conn, err := dialer.DialContext(ctx, "tcp", hostPort)
 	if err != nil {
 		return nil, fmt.Errorf("look at what %s serves: %w", address, err)
 	}
-	defer func() { _ = connection.Close() }()
-	if found {
-		err = greetings[first](connection)
+	defer func() { _ = conn.Close() }()
+	if hasScheme {
+		err = tlsPreambles[scheme](conn)
 	}
 	if err == nil {
-		err = tls.Client(connection, config).HandshakeContext(ctx)
+		err = tls.Client(conn, config).HandshakeContext(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("look at what %s serves: %w", address, err)
@@ -77,23 +77,23 @@ func (w *World) Served(ctx context.Context, address string) (*x509.Certificate, 
 	return leaf, nil
 }
 
-func (w *World) verifyChain(leaf *x509.Certificate, others []*x509.Certificate) error {
-	roots, between := x509.NewCertPool(), x509.NewCertPool()
-	roots.AppendCertsFromPEM(w.root)
-	between.AppendCertsFromPEM(w.intermediate)
-	for _, c := range others {
-		between.AddCert(c)
+func (n *World) verifyChain(leaf *x509.Certificate, sentChain []*x509.Certificate) error {
+	roots, intermediates := x509.NewCertPool(), x509.NewCertPool()
+	roots.AppendCertsFromPEM(n.rootPEM)
+	intermediates.AppendCertsFromPEM(n.intermediatePEM)
+	for _, c := range sentChain {
+		intermediates.AddCert(c)
 	}
 	_, err := leaf.Verify(x509.VerifyOptions{
-		Roots: roots, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})
 	return err
 }
 
 // AsClient makes one HTTPS request with a client certificate and gives the
 // answer's status and body.
-func (w *World) AsClient(ctx context.Context, client tls.Certificate, url string) (status int, body []byte, err error) {
-	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: w.clientConfig(client)}
+func (n *World) AsClient(ctx context.Context, client tls.Certificate, url string) (status int, body []byte, err error) {
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: n.clientConfig(client)}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return 0, nil, err
@@ -109,30 +109,30 @@ func (w *World) AsClient(ctx context.Context, client tls.Certificate, url string
 
 // Refuses is nil when the server at address ends the handshake with an alert
 // because of this client certificate, and says which alert that was.
-func (w *World) Refuses(ctx context.Context, client tls.Certificate, address string) (alert string, err error) {
-	dialer := &tls.Dialer{Config: w.clientConfig(client)}
-	raw, err := dialer.DialContext(ctx, "tcp", address)
+func (n *World) Refuses(ctx context.Context, client tls.Certificate, address string) (alert string, err error) {
+	dialer := &tls.Dialer{Config: n.clientConfig(client)}
+	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err == nil {
 		// In TLS 1.3 the server judges the certificate after the client is done.
-		defer func() { _ = raw.Close() }()
-		_ = raw.SetReadDeadline(time.Now().Add(3 * time.Second))
-		_, err = raw.Read(make([]byte, 1))
+		defer func() { _ = conn.Close() }()
+		_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
+		_, err = conn.Read(make([]byte, 1))
 	}
-	var remote *net.OpError
-	if errors.As(err, &remote) && remote.Op == "remote error" {
-		return remote.Err.Error(), nil
+	var opErr *net.OpError
+	if errors.As(err, &opErr) && opErr.Op == "remote error" {
+		return opErr.Err.Error(), nil
 	}
 	return "", fmt.Errorf("%s did not refuse the client certificate of %s: %w", address, client.Leaf.Subject.CommonName, err)
 }
 
-func (w *World) clientConfig(client tls.Certificate) *tls.Config {
+func (n *World) clientConfig(client tls.Certificate) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		// Sent always, even where the server's list of CAs would not have it.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &client, nil },
 		InsecureSkipVerify:   true, //nolint:gosec // see VerifyConnection
 		VerifyConnection: func(state tls.ConnectionState) error {
-			return w.verifyChain(state.PeerCertificates[0], state.PeerCertificates[1:])
+			return n.verifyChain(state.PeerCertificates[0], state.PeerCertificates[1:])
 		},
 	}
 }

@@ -9,13 +9,13 @@ import (
 )
 
 // RemoveHost stops a host and its TPM, and frees the memory of its files.
-func (w *World) RemoveHost(h *Host) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.hosts = slices.DeleteFunc(w.hosts, func(other *Host) bool { return other == h })
-	w.logs = slices.DeleteFunc(w.logs, func(log logFile) bool { return log.host == h })
+func (n *World) RemoveHost(h *Host) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.hosts = slices.DeleteFunc(n.hosts, func(other *Host) bool { return other == h })
+	n.logs = slices.DeleteFunc(n.logs, func(log logFile) bool { return log.host == h })
 	if err := h.close(); err != nil {
 		return err
 	}
-	return os.RemoveAll(filepath.Join(w.dir, "hosts", h.Name))
+	return os.RemoveAll(filepath.Join(n.dir, "hosts", h.Name))
 }

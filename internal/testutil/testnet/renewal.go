@@ -15,8 +15,8 @@ const (
 
 // ReadSeedRenewal returns the three files.
 func ReadSeedRenewal() (r SeedRenewal, err error) {
-	for name, into := range map[string]*[]byte{"script": &r.Script, "service": &r.Service, "timer": &r.Timer} {
-		if *into, err = seedFiles.ReadFile("testdata/seed/renew-keylime-certs." + name); err != nil {
+	for name, dst := range map[string]*[]byte{"script": &r.Script, "service": &r.Service, "timer": &r.Timer} {
+		if *dst, err = legacyFiles.ReadFile("testdata/seed/renew-keylime-certs." + name); err != nil {
 			return r, err
 		}
 	}

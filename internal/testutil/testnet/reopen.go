@@ -14,13 +14,13 @@ import (
 // ReopenBao starts OpenBao on h with what another server has left in dir: its storage in
 // data, its seal.key, and the root-token of who initialised it. The certificate of its
 // listener is new.
-func (w *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
-	seal, err := os.ReadFile(filepath.Join(dir, "seal.key"))
+func (n *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
+	sealKey, err := os.ReadFile(filepath.Join(dir, "seal.key"))
 	token, tokenErr := os.ReadFile(filepath.Join(dir, "root-token"))
 	if err = errors.Join(err, tokenErr); err != nil {
 		return err
 	}
-	bao := &OpenBao{Host: h, world: w, token: strings.TrimSpace(string(token))}
+	bao := &OpenBao{Host: h, network: n, token: strings.TrimSpace(string(token))}
 	digest, err := bao.installPlugin(ctx, PluginName)
 	if err != nil {
 		return err
@@ -29,7 +29,7 @@ func (w *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := bao.lay(ctx, map[string][]byte{"seal.key": seal, "openbao.hcl": []byte(config)}); err != nil {
+	if err := bao.writeFiles(ctx, map[string][]byte{"seal.key": sealKey, "openbao.hcl": []byte(config)}); err != nil {
 		return fmt.Errorf("install OpenBao: %w", err)
 	}
 	const storage = "/var/lib/openbao"
@@ -40,10 +40,10 @@ func (w *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
 	if err != nil {
 		return err
 	}
-	w.Watch(h, BaoLog)
+	n.Watch(h, BaoLog)
 	if err := bao.Start(ctx); err != nil {
 		return err
 	}
-	w.Bao = bao
-	return w.pinRoots(ctx)
+	n.Bao = bao
+	return n.distributeRoots(ctx)
 }

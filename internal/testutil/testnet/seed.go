@@ -12,12 +12,12 @@ import (
 	"time"
 )
 
-// seedFiles are the lines that people put into Keylime's main files by hand,
+// legacyFiles are the lines that people put into Keylime's main files by hand,
 // byte for byte: comments behind the values, a bare name where Keylime wants a
 // list, one certificate for both directions.
 //
 //go:embed testdata/seed
-var seedFiles embed.FS
+var legacyFiles embed.FS
 
 // Seed is the deployment that was made by hand before Omen: certificates and
 // edited main files are in place, and the services run with the configuration
@@ -26,15 +26,15 @@ type Seed struct {
 	Verifier, Registrar, Agent *Process
 }
 
-// seedRole is the one role that signed everything, for both directions.
-const seedRole = "pki_int/roles/keylime-services"
+// legacyRolePath is the one role that signed everything, for both directions.
+const legacyRolePath = "pki_int/roles/keylime-services"
 
 // LaySeed makes the hosts spire and auth what the seed describes: no units,
 // verifier and registrar started by hand as root with logs in /var/log, keys
 // of root, a ca.crt with the intermediate only, and backups beside the edited
 // files. OpenBao must run.
-func (w *World) LaySeed(ctx context.Context) (*Seed, error) {
-	seed, err := w.startSeedServices(ctx)
+func (n *World) LaySeed(ctx context.Context) (*Seed, error) {
+	legacy, err := n.startLegacyServices(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -42,35 +42,35 @@ func (w *World) LaySeed(ctx context.Context) (*Seed, error) {
 		host           *Host
 		template, file string
 	}{
-		{w.Host(Spire), "verifier", "verifier.conf"},
-		{w.Host(Spire), "registrar", "registrar.conf"},
-		{w.Host(Auth), "agent", "keylime-agent.conf"},
+		{n.Host(Spire), "verifier", "verifier.conf"},
+		{n.Host(Spire), "registrar", "registrar.conf"},
+		{n.Host(Auth), "agent", "keylime-agent.conf"},
 	} {
-		if err := w.editAsSeed(edit.host, edit.template, edit.file); err != nil {
+		if err := n.applyLegacyEdits(edit.host, edit.template, edit.file); err != nil {
 			return nil, err
 		}
 	}
-	return seed, w.laySeedCertificates(ctx)
+	return legacy, n.issueLegacyCertificates(ctx)
 }
 
-// startSeedServices starts the three services with the old configuration, in
+// startLegacyServices starts the three services with the old configuration, in
 // which the agent's port speaks plain HTTP.
-func (w *World) startSeedServices(ctx context.Context) (*Seed, error) {
-	spire, auth := w.Host(Spire), w.Host(Auth)
-	if err := w.layOldFiles(spire, auth); err != nil {
+func (n *World) startLegacyServices(ctx context.Context) (*Seed, error) {
+	spire, auth := n.Host(Spire), n.Host(Auth)
+	if err := n.writeOriginalConfigs(spire, auth); err != nil {
 		return nil, err
 	}
-	var seed Seed
+	var legacy Seed
 	for _, service := range []struct {
 		process            **Process
 		host               *Host
 		log, program, port string
 	}{
-		{&seed.Verifier, spire, "/var/log/keylime-verifier.log", "/usr/bin/keylime_verifier", "8881"},
-		{&seed.Registrar, spire, "/var/log/keylime-registrar.log", "/usr/bin/keylime_registrar", "8891"},
-		{&seed.Agent, auth, "/var/log/keylime-agent.log", "/usr/bin/keylime_agent", "9002"},
+		{&legacy.Verifier, spire, "/var/log/keylime-verifier.log", "/usr/bin/keylime_verifier", "8881"},
+		{&legacy.Registrar, spire, "/var/log/keylime-registrar.log", "/usr/bin/keylime_registrar", "8891"},
+		{&legacy.Agent, auth, "/var/log/keylime-agent.log", "/usr/bin/keylime_agent", "9002"},
 	} {
-		w.Watch(service.host, service.log)
+		n.Watch(service.host, service.log)
 		process, err := service.host.Start(service.log, "nohup", service.program)
 		if err != nil {
 			return nil, err
@@ -80,12 +80,12 @@ func (w *World) startSeedServices(ctx context.Context) (*Seed, error) {
 		}
 		*service.process = process
 	}
-	return &seed, nil
+	return &legacy, nil
 }
 
-// layOldFiles writes the main files of before. tls_dir is as Keylime ships it,
+// writeOriginalConfigs writes the main files of before. tls_dir is as Keylime ships it,
 // so that the verifier makes the certificates with which both start.
-func (w *World) layOldFiles(spire, auth *Host) error {
+func (n *World) writeOriginalConfigs(spire, auth *Host) error {
 	for _, h := range []*Host{spire, auth} {
 		for _, dir := range []string{"/var/lib/keylime", "/run/keylime"} {
 			if err := h.MkdirAll(dir, 0o755); err != nil {
@@ -106,7 +106,7 @@ func (w *World) layOldFiles(spire, auth *Host) error {
 		{auth, Agent, Agent.ConfigFile()},
 		{auth, Agent, "/etc/keylime/keylime-agent.conf"},
 	} {
-		text, err := w.oldFile(file.host, file.name)
+		text, err := n.originalConfig(file.host, file.name)
 		if err != nil {
 			return err
 		}
@@ -117,19 +117,19 @@ func (w *World) layOldFiles(spire, auth *Host) error {
 	return nil
 }
 
-func (w *World) oldFile(h *Host, name Component) (string, error) {
-	text, err := w.Template(name)
+func (n *World) originalConfig(h *Host, name Component) (string, error) {
+	text, err := n.Template(name)
 	if err != nil {
 		return "", err
 	}
-	old := addresses(h, name)
+	settings := addressSettings(h, name)
 	switch name {
 	case Verifier, Tenant:
-		old["enable_agent_mtls"] = "False"
+		settings["enable_agent_mtls"] = "False"
 	case Agent:
-		old["enable_agent_mtls"] = "false"
+		settings["enable_agent_mtls"] = "false"
 	}
-	for key, value := range old {
+	for key, value := range settings {
 		if text, err = setKey(text, key, value); err != nil {
 			return "", fmt.Errorf("%s: %w", name, err)
 		}
@@ -137,18 +137,18 @@ func (w *World) oldFile(h *Host, name Component) (string, error) {
 	return text, nil
 }
 
-// editAsSeed puts the seed's lines into a main file and the file of before
+// applyLegacyEdits puts the seed's lines into a main file and the file of before
 // beside it.
-func (w *World) editAsSeed(h *Host, template, file string) error {
-	old, err := w.oldFile(h, Component(template))
+func (n *World) applyLegacyEdits(h *Host, template, file string) error {
+	original, err := n.originalConfig(h, Component(template))
 	if err != nil {
 		return err
 	}
-	edits, err := seedFiles.ReadFile("testdata/seed/" + file)
+	edits, err := legacyFiles.ReadFile("testdata/seed/" + file)
 	if err != nil {
 		return err
 	}
-	text := old
+	text := original
 	for line := range strings.Lines(string(edits)) {
 		line = strings.TrimSuffix(line, "\n")
 		key, _, isSetting := strings.Cut(line, " = ")
@@ -156,36 +156,36 @@ func (w *World) editAsSeed(h *Host, template, file string) error {
 		case strings.HasPrefix(line, "#"):
 			text = line + "\n\n" + text
 		case isSetting:
-			found, err := keyLine(text, key)
+			oldLine, err := findKeyLine(text, key)
 			if err != nil {
 				return fmt.Errorf("%s: %w", file, err)
 			}
-			text = strings.Replace(text, found, line, 1)
+			text = strings.Replace(text, oldLine, line, 1)
 		}
 	}
 	path := "/etc/keylime/" + file
-	if err := h.WriteFile(path+".backup-20260210", []byte(old), 0o644); err != nil {
+	if err := h.WriteFile(path+".backup-20260210", []byte(original), 0o644); err != nil {
 		return err
 	}
 	return h.WriteFile(path, []byte(text), 0o644)
 }
 
-// laySeedCertificates issues with the one wide role, key and certificate made
+// issueLegacyCertificates issues with the one wide role, key and certificate made
 // by the server, as it was done.
-func (w *World) laySeedCertificates(ctx context.Context) error {
-	_, err := w.Bao.Write(ctx, seedRole, map[string]any{
+func (n *World) issueLegacyCertificates(ctx context.Context) error {
+	_, err := n.Bao.Write(ctx, legacyRolePath, map[string]any{
 		"allowed_domains": []string{"keylime." + Domain}, "allow_subdomains": true, "allow_localhost": true,
 		"allow_ip_sans": true, "key_type": "ec", "key_bits": 256, "ttl": "24h", "max_ttl": "24h",
 	})
 	if err != nil {
 		return err
 	}
-	auth := w.Host(Auth)
+	auth := n.Host(Auth)
 	keylime, err := auth.User("keylime")
 	if err != nil {
 		return err
 	}
-	tss, err := auth.group("tss")
+	tss, err := auth.lookupGID("tss")
 	if err != nil {
 		return err
 	}
@@ -195,18 +195,18 @@ func (w *World) laySeedCertificates(ctx context.Context) error {
 		name  string
 		owner User
 	}{
-		{w.Host(Spire), "verifier", root}, {w.Host(Spire), "registrar", root},
+		{n.Host(Spire), "verifier", root}, {n.Host(Spire), "registrar", root},
 		{auth, "agent", User{Name: "keylime", UID: keylime.UID, GID: tss}},
 	} {
-		if err := w.issueSeedPair(ctx, pair.host, pair.name, pair.owner); err != nil {
+		if err := n.issueLegacyKeyPair(ctx, pair.host, pair.name, pair.owner); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *World) issueSeedPair(ctx context.Context, h *Host, name string, owner User) error {
-	secret, err := w.Bao.Write(ctx, "pki_int/issue/keylime-services", map[string]any{
+func (n *World) issueLegacyKeyPair(ctx context.Context, h *Host, name string, owner User) error {
+	secret, err := n.Bao.Write(ctx, "pki_int/issue/keylime-services", map[string]any{
 		"common_name": name + ".keylime." + Domain, "alt_names": "localhost", "ip_sans": h.IP + ",127.0.0.1", "ttl": "24h",
 	})
 	if err != nil {
@@ -218,7 +218,7 @@ func (w *World) issueSeedPair(ctx context.Context, h *Host, name string, owner U
 		name, text string
 		private    bool
 	}{
-		{"ca.crt", strings.TrimSpace(string(w.intermediate)), false},
+		{"ca.crt", strings.TrimSpace(string(n.intermediatePEM)), false},
 		{name + ".crt", certificate, false},
 		{name + ".key", key, true},
 	} {
@@ -252,10 +252,10 @@ func (p *Process) AwaitPort(ctx context.Context, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	return p.Await(ctx, func(ctx context.Context) error {
-		connection, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 		if err != nil {
 			return err
 		}
-		return connection.Close()
+		return conn.Close()
 	})
 }

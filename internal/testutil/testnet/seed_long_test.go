@@ -15,19 +15,19 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestSeed holds the laid files against what the seed document says.
-func TestSeed(t *testing.T) {
-	ctx, w := newWorld(t)
-	spire, auth := w.Host(testnet.Spire), w.Host(testnet.Auth)
-	if err := w.StartOpenBao(ctx, spire, testnet.StoryNames()); err != nil {
-		t.Fatalf("%v\n%s", err, w.Logs(20))
+// TestLegacyDeploymentFiles holds the laid files against what the seed document says.
+func TestLegacyDeploymentFiles(t *testing.T) {
+	ctx, n := newTestNetwork(t)
+	spire, auth := n.Host(testnet.Spire), n.Host(testnet.Auth)
+	if err := n.StartOpenBao(ctx, spire, testnet.StoryNames()); err != nil {
+		t.Fatalf("%v\n%s", err, n.Logs(20))
 	}
-	if _, err := w.LaySeed(ctx); err != nil {
-		t.Fatalf("%v\n%s", err, w.Logs(20))
+	if _, err := n.LaySeed(ctx); err != nil {
+		t.Fatalf("%v\n%s", err, n.Logs(20))
 	}
-	for _, check := range []struct {
-		host                *testnet.Host
-		path, contains, not string
+	for _, tc := range []struct {
+		host                     *testnet.Host
+		path, contains, excludes string
 	}{
 		{spire, "/etc/keylime/verifier.conf", "\nserver_key = verifier.key           # Changed from: default\n", ""},
 		{spire, "/etc/keylime/verifier.conf.backup-20260210", "\nenable_agent_mtls = False\n", "Changed"},
@@ -36,24 +36,24 @@ func TestSeed(t *testing.T) {
 		{auth, "/etc/keylime/keylime-agent.conf", "\nserver_key = \"/etc/keylime/certs/agent.key\"        # Changed from: \"default\"\n", ""},
 		{auth, "/etc/keylime/keylime-agent.conf.backup-20260210", "\nenable_agent_mtls = false\n", "Changed"},
 	} {
-		text, err := check.host.ReadFile(check.path)
+		text, err := tc.host.ReadFile(tc.path)
 		if err != nil {
 			t.Error(err)
 			continue
 		}
-		if !strings.Contains(string(text), check.contains) {
-			t.Errorf("%s has no line %q", check.path, check.contains)
+		if !strings.Contains(string(text), tc.contains) {
+			t.Errorf("%s has no line %q", tc.path, tc.contains)
 		}
-		if check.not != "" && strings.Contains(string(text), check.not) {
-			t.Errorf("%s has %q", check.path, check.not)
+		if tc.excludes != "" && strings.Contains(string(text), tc.excludes) {
+			t.Errorf("%s has %q", tc.path, tc.excludes)
 		}
 	}
-	checkSeedOwners(ctx, t, spire, "root:root", "ca.crt registrar.crt registrar.key verifier.crt verifier.key")
-	checkSeedOwners(ctx, t, auth, "keylime:tss", "agent.crt agent.key ca.crt")
-	checkPlainVersion(ctx, t)
+	checkCertFileOwners(ctx, t, spire, "root:root", "ca.crt registrar.crt registrar.key verifier.crt verifier.key")
+	checkCertFileOwners(ctx, t, auth, "keylime:tss", "agent.crt agent.key ca.crt")
+	checkVersionOverHTTP(ctx, t)
 }
 
-func checkSeedOwners(ctx context.Context, t *testing.T, h *testnet.Host, owner, names string) {
+func checkCertFileOwners(ctx context.Context, t *testing.T, h *testnet.Host, owner, names string) {
 	t.Helper()
 	entries, err := h.ReadDir(testnet.CertsDir)
 	must.OK(t, err)
@@ -76,22 +76,22 @@ func checkSeedOwners(ctx context.Context, t *testing.T, h *testnet.Host, owner, 
 	}
 }
 
-// checkPlainVersion asks the agent as the seed has it, with mTLS still off.
-func checkPlainVersion(ctx context.Context, t *testing.T) {
+// checkVersionOverHTTP asks the agent as the seed has it, with mTLS still off.
+func checkVersionOverHTTP(ctx context.Context, t *testing.T) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+testnet.AuthIP+":9002/version", nil)
 	must.OK(t, err)
 	response, err := http.DefaultClient.Do(request)
 	must.OK(t, err)
 	defer func() { _ = response.Body.Close() }()
-	var answer struct {
+	var body struct {
 		Results struct {
 			Version  string   `json:"supported_version"`
 			Versions []string `json:"supported_versions"`
 		} `json:"results"`
 	}
-	must.OK(t, json.NewDecoder(response.Body).Decode(&answer))
-	if answer.Results.Version != "2.6" || len(answer.Results.Versions) != 6 {
-		t.Errorf("the agent claims %+v", answer.Results)
+	must.OK(t, json.NewDecoder(response.Body).Decode(&body))
+	if body.Results.Version != "2.6" || len(body.Results.Versions) != 6 {
+		t.Errorf("the agent claims %+v", body.Results)
 	}
 }

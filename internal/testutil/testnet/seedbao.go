@@ -17,8 +17,8 @@ import (
 // has it: clients skip verification.
 const BaoCAOnServer = "/etc/openbao/ca.crt"
 
-// seedServerConfig knows no plugins, and people unseal it.
-const seedServerConfig = `disable_mlock = true
+// legacyConfigTemplate knows no plugins, and people unseal it.
+const legacyConfigTemplate = `disable_mlock = true
 api_addr      = "{address}"
 cluster_addr  = "https://127.0.0.1:8201"
 
@@ -45,34 +45,34 @@ audit "file" "file" {
 // for one, sealed by shares that people hold, with the Book of Omens, and with
 // mounts, policies and users that have nothing to do with it. No host gets a root
 // or the listener's CA.
-func (w *World) StartSeedOpenBao(ctx context.Context, h *Host) error {
-	bao := &OpenBao{Host: h, world: w, password: rand.Text()}
-	config := strings.NewReplacer("{ip}", h.IP, "{address}", BaoAddress, "{audit}", BaoAudit).Replace(seedServerConfig)
-	if err := bao.lay(ctx, map[string][]byte{"ca.crt": w.ca.PEM(), "openbao.hcl": []byte(config)}); err != nil {
+func (n *World) StartSeedOpenBao(ctx context.Context, h *Host) error {
+	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
+	config := strings.NewReplacer("{ip}", h.IP, "{address}", BaoAddress, "{audit}", BaoAudit).Replace(legacyConfigTemplate)
+	if err := bao.writeFiles(ctx, map[string][]byte{"ca.crt": n.listenerCA.PEM(), "openbao.hcl": []byte(config)}); err != nil {
 		return fmt.Errorf("install OpenBao: %w", err)
 	}
-	w.Watch(h, BaoLog)
-	if err := bao.startUntil(ctx, http.StatusNotImplemented); err != nil {
+	n.Watch(h, BaoLog)
+	if err := bao.startAndWait(ctx, http.StatusNotImplemented); err != nil {
 		return err
 	}
-	w.Bao = bao
-	root, err := bao.initialiseByHand(ctx)
+	n.Bao = bao
+	rootClient, err := bao.initAndUnseal(ctx)
 	if err != nil {
 		return err
 	}
-	if err := bao.laySeedMounts(ctx, root); err != nil {
+	if err := bao.createLegacyMounts(ctx, rootClient); err != nil {
 		return err
 	}
-	if w.root, err = caCertificate(ctx, root, "pki_root"); err != nil {
+	if n.rootPEM, err = readCACertificate(ctx, rootClient, "pki_root"); err != nil {
 		return err
 	}
-	w.intermediate, err = caCertificate(ctx, root, "pki_int")
+	n.intermediatePEM, err = readCACertificate(ctx, rootClient, "pki_int")
 	return err
 }
 
 // StartSealed starts the server again; people have to unseal it.
 func (b *OpenBao) StartSealed(ctx context.Context) error {
-	return b.startUntil(ctx, http.StatusServiceUnavailable)
+	return b.startAndWait(ctx, http.StatusServiceUnavailable)
 }
 
 // Shares unseal the server; as many are needed as there are.
@@ -80,34 +80,34 @@ func (b *OpenBao) Shares() []string { return b.shares }
 
 // AwaitReady waits until the server that was unsealed answers requests.
 func (b *OpenBao) AwaitReady(ctx context.Context) error {
-	return b.Process.Await(ctx, func(ctx context.Context) error { return b.health(ctx, http.StatusOK) })
+	return b.Process.Await(ctx, func(ctx context.Context) error { return b.checkHealth(ctx, http.StatusOK) })
 }
 
-// initialiseByHand makes the shares, unseals the server, and is its root.
-func (b *OpenBao) initialiseByHand(ctx context.Context) (*api.Client, error) {
-	client, err := b.stranger()
+// initAndUnseal makes the shares, unseals the server, and is its root.
+func (b *OpenBao) initAndUnseal(ctx context.Context) (*api.Client, error) {
+	client, err := b.anonymousClient()
 	if err != nil {
 		return nil, err
 	}
 	client.SetMaxRetries(0) // an answer that does not come has shares in it, and there are no others
-	made, err := client.Sys().InitWithContext(ctx, &api.InitRequest{SecretShares: 2, SecretThreshold: 2})
+	response, err := client.Sys().InitWithContext(ctx, &api.InitRequest{SecretShares: 2, SecretThreshold: 2})
 	if err != nil {
 		return nil, fmt.Errorf("initialise OpenBao: %w", err)
 	}
-	b.shares = made.KeysB64
+	b.shares = response.KeysB64
 	for _, share := range b.shares {
 		if _, err := client.Sys().UnsealWithContext(ctx, share); err != nil {
 			return nil, fmt.Errorf("unseal OpenBao: %w", err)
 		}
 	}
-	client.SetToken(made.RootToken)
+	client.SetToken(response.RootToken)
 	return client, b.AwaitReady(ctx)
 }
 
-// laySeedMounts makes what was there before: the administrator, the Book of Omens,
+// createLegacyMounts makes what was there before: the administrator, the Book of Omens,
 // and what other people keep in this OpenBao.
-func (b *OpenBao) laySeedMounts(ctx context.Context, root *api.Client) error {
-	others := group{"others", []request{
+func (b *OpenBao) createLegacyMounts(ctx context.Context, rootClient *api.Client) error {
+	unrelated := initGroup{"others", []initRequest{
 		{"kv", "sys/mounts/secret", map[string]any{"type": "kv", "options": map[string]any{"version": "1"}}},
 		{"kept", "secret/backup", map[string]any{"passphrase": "of somebody else"}},
 		{"approle", "sys/auth/approle", map[string]any{"type": "approle"}},
@@ -115,8 +115,8 @@ func (b *OpenBao) laySeedMounts(ctx context.Context, root *api.Client) error {
 		{"role", "auth/approle/role/backup", map[string]any{"token_policies": []string{"backup"}}},
 		{"web", "pki_int/roles/web", map[string]any{"allowed_domains": []string{"www." + Domain}, "allow_bare_domains": true}},
 	}}
-	for _, g := range []group{b.administrator(), bookOfOmens(), others} {
-		if err := g.send(ctx, root); err != nil {
+	for _, g := range []initGroup{b.adminGroup(), serverPKIGroup(), unrelated} {
+		if err := g.send(ctx, rootClient); err != nil {
 			return err
 		}
 	}
@@ -124,21 +124,21 @@ func (b *OpenBao) laySeedMounts(ctx context.Context, root *api.Client) error {
 }
 
 // send makes the requests of a group as a client would.
-func (g group) send(ctx context.Context, client *api.Client) error {
-	answers := map[string]*api.Secret{}
+func (g initGroup) send(ctx context.Context, client *api.Client) error {
+	responses := map[string]*api.Secret{}
 	for _, r := range g.requests {
 		data := map[string]any{}
 		for key, value := range r.data {
-			if from, ok := value.(fromResponse); ok {
-				value = answers[from.request].Data[from.field]
+			if ref, ok := value.(responseRef); ok {
+				value = responses[ref.request].Data[ref.field]
 			}
 			data[key] = value
 		}
-		answer, err := client.Logical().WriteWithContext(ctx, r.path, data)
+		response, err := client.Logical().WriteWithContext(ctx, r.path, data)
 		if err != nil {
 			return fmt.Errorf("%s, %s: %w", g.name, r.name, err)
 		}
-		answers[r.name] = answer
+		responses[r.name] = response
 	}
 	return nil
 }
@@ -182,15 +182,15 @@ func (h *Host) LayRenewal(ctx context.Context, token string) error {
 func (h *Host) EnableSeedTimer(ctx context.Context) error {
 	err := h.MkdirAll("/etc/systemd/system/timers.target.wants", 0o755)
 	if err == nil {
-		_, err = h.Must(ctx, "ln", "-s", SeedTimerFile, seedTimerLink)
+		_, err = h.Must(ctx, "ln", "-s", SeedTimerFile, legacyTimerSymlink)
 	}
 	return err
 }
 
 // DisableSeedTimer removes it, as systemctl disable does.
 func (h *Host) DisableSeedTimer(ctx context.Context) error {
-	_, err := h.Must(ctx, "rm", seedTimerLink)
+	_, err := h.Must(ctx, "rm", legacyTimerSymlink)
 	return err
 }
 
-const seedTimerLink = "/etc/systemd/system/timers.target.wants/renew-keylime-certs.timer"
+const legacyTimerSymlink = "/etc/systemd/system/timers.target.wants/renew-keylime-certs.timer"

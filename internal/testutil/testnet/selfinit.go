@@ -9,26 +9,26 @@ import (
 	"strings"
 )
 
-// A request is one call that OpenBao makes to itself when it starts for the
+// A initRequest is one call that OpenBao makes to itself when it starts for the
 // first time (its self-initialisation), with a root token that nobody sees.
-type request struct {
+type initRequest struct {
 	name string // unique in its group
 	path string
-	data map[string]any // string, bool, int, []string, map, or fromResponse
+	data map[string]any // string, bool, int, []string, map, or responseRef
 }
 
-// fromResponse is a value taken from the answer to an earlier request of the
+// responseRef is a value taken from the answer to an earlier request of the
 // same group.
-type fromResponse struct{ request, field string }
+type responseRef struct{ request, field string }
 
-// A group is a list of requests, made in order.
-type group struct {
+// A initGroup is a list of requests, made in order.
+type initGroup struct {
 	name     string
-	requests []request
+	requests []initRequest
 }
 
 // render is the group in OpenBao's configuration language.
-func (g group) render() string {
+func (g initGroup) render() string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "initialize %q {\n", g.name)
 	for _, r := range g.requests {
@@ -51,7 +51,7 @@ func renderValue(group string, value any) string {
 			quoted[i] = strconv.Quote(s)
 		}
 		return "[" + strings.Join(quoted, ", ") + "]"
-	case fromResponse:
+	case responseRef:
 		return renderValue(group, map[string]any{
 			"eval_type": "string", "eval_source": "response", "initialize_name": group,
 			"response_name": v.request, "field_selector": []string{"data", v.field},

@@ -14,22 +14,22 @@ import (
 
 // Files of a host that lets the operator in. Those that the machine has for ssh count for nobody.
 const (
-	hostKeyFile = "/etc/ssh/omen_host_key"
-	allowedFile = "/etc/ssh/omen_authorized_keys"
-	sshConfig   = "/etc/ssh/omen_sshd_config"
+	hostKeyFile        = "/etc/ssh/omen_host_key"
+	authorizedKeysFile = "/etc/ssh/omen_authorized_keys"
+	sshdConfigFile     = "/etc/ssh/omen_sshd_config"
 )
 
 // LetIn has a host let the operator in by ssh, who has been there before.
 func (o *Operator) LetIn(ctx context.Context, h *Host) error {
-	hostKey, err := h.makeKey(ctx, hostKeyFile)
+	hostKey, err := h.generateSSHKey(ctx, hostKeyFile)
 	if err != nil {
 		return err
 	}
-	own, err := o.host.makeKey(ctx, OperatorHome+"/key")
+	operatorKey, err := o.host.generateSSHKey(ctx, OperatorHome+"/key")
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(h.startSSH(ctx, own), o.knows(h, hostKey)); err != nil {
+	if err := errors.Join(h.startSSHD(ctx, operatorKey), o.configureSSHClient(h, hostKey)); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
@@ -40,21 +40,21 @@ func (o *Operator) LetIn(ctx context.Context, h *Host) error {
 	})
 }
 
-// startSSH starts a server that lets root in by this key.
-func (h *Host) startSSH(ctx context.Context, allowed string) error {
-	config := fmt.Sprintf("ListenAddress %s\nHostKey %s\nAuthorizedKeysFile %s\nUsePAM no\nPidFile none\n", h.IP, hostKeyFile, allowedFile)
+// startSSHD starts a server that lets root in by this key.
+func (h *Host) startSSHD(ctx context.Context, authorizedKey string) error {
+	config := fmt.Sprintf("ListenAddress %s\nHostKey %s\nAuthorizedKeysFile %s\nUsePAM no\nPidFile none\n", h.IP, hostKeyFile, authorizedKeysFile)
 	_, err := h.Must(ctx, "usermod", "-p", "*", "root") // "!" would keep keys out, too
-	err = errors.Join(err, h.WriteFile(allowedFile, []byte(allowed), 0o600), h.WriteFile(sshConfig, []byte(config), 0o600), h.MkdirAll("/run/sshd", 0o755))
+	err = errors.Join(err, h.WriteFile(authorizedKeysFile, []byte(authorizedKey), 0o600), h.WriteFile(sshdConfigFile, []byte(config), 0o600), h.MkdirAll("/run/sshd", 0o755))
 	if err != nil {
 		return err
 	}
-	_, err = h.Start("/var/log/sshd.log", "/usr/sbin/sshd", "-D", "-e", "-f", sshConfig)
+	_, err = h.Start("/var/log/sshd.log", "/usr/sbin/sshd", "-D", "-e", "-f", sshdConfigFile)
 	return err
 }
 
-// knows gives the operator's ssh files of its own: it would take those of the machine's root,
+// configureSSHClient gives the operator's ssh files of its own: it would take those of the machine's root,
 // whatever HOME says.
-func (o *Operator) knows(h *Host, hostKey string) error {
+func (o *Operator) configureSSHClient(h *Host, hostKey string) error {
 	config := strings.ReplaceAll("IdentityFile {home}/key\nIdentitiesOnly yes\nUserKnownHostsFile {home}/known_hosts\nGlobalKnownHostsFile none\n", "{home}", OperatorHome)
 	return errors.Join(
 		o.Write("known_hosts", h.IP+" "+hostKey),
@@ -63,8 +63,8 @@ func (o *Operator) knows(h *Host, hostKey string) error {
 	)
 }
 
-// makeKey makes a key pair for ssh and returns the public half.
-func (h *Host) makeKey(ctx context.Context, path string) (string, error) {
+// generateSSHKey makes a key pair for ssh and returns the public half.
+func (h *Host) generateSSHKey(ctx context.Context, path string) (string, error) {
 	if _, err := h.Must(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path); err != nil {
 		return "", err
 	}

@@ -13,26 +13,26 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestStandInReadsAsItsUser: a key that only root can read, and a drop-in that
+// TestFakeAgentFailsOnUnreadableKeyOrBadDropIn: a key that only root can read, and a drop-in that
 // is no TOML, stop the stand-in as they stop the Rust agent.
-func TestStandInReadsAsItsUser(t *testing.T) {
-	ctx, w := newWorld(t)
-	auth := w.Host(testnet.Auth)
-	must.OK(t, w.InstallKeylime(ctx, auth, testnet.Agent))
+func TestFakeAgentFailsOnUnreadableKeyOrBadDropIn(t *testing.T) {
+	ctx, n := newTestNetwork(t)
+	auth := n.Host(testnet.Auth)
+	must.OK(t, n.InstallKeylime(ctx, auth, testnet.Agent))
 	command := "cd /var/lib/keylime && mkdir cv_ca && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes" +
 		" -subj /CN=x -keyout server-private.pem -out server-cert.crt && cp server-cert.crt cv_ca/cacert.crt && chmod 0600 server-private.pem"
 	must.Get(auth.Must(ctx, "sh", "-c", command))(t)
-	wantStandInError(ctx, t, auth, "permission denied")
+	checkFakeAgentFails(ctx, t, auth, "permission denied")
 	must.Get(auth.Must(ctx, "chown", "keylime", "/var/lib/keylime/server-private.pem"))(t)
 	process, err := auth.Start("/var/log/keylime/agent.log", "/usr/bin/keylime_agent")
 	must.OK(t, err)
 	must.OK(t, process.AwaitPort(ctx, net.JoinHostPort(testnet.AuthIP, "9002")))
 	must.OK(t, process.Stop(5*time.Second))
 	must.OK(t, auth.WriteFile("/etc/keylime/agent.conf.d/.50-omen.conf.tmp", []byte("[agent\n"), 0o644))
-	wantStandInError(ctx, t, auth, ".50-omen.conf.tmp")
+	checkFakeAgentFails(ctx, t, auth, ".50-omen.conf.tmp")
 }
 
-func wantStandInError(ctx context.Context, t *testing.T, h *testnet.Host, want string) {
+func checkFakeAgentFails(ctx context.Context, t *testing.T, h *testnet.Host, want string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -21,8 +21,8 @@ type Tools struct {
 
 const omenAgentPath = "/usr/bin/omen-agent"
 
-// The programs of the module, as they are called in Bin and on a host.
-var programs = map[string]string{
+// The programPaths of the module, as they are called in Bin and on a host.
+var programPaths = map[string]string{
 	"omen-agent":         omenAgentPath,
 	"fake-keylime-agent": "/usr/bin/keylime_agent",
 }
@@ -30,8 +30,8 @@ var programs = map[string]string{
 // PluginName is the auth plugin's binary.
 const PluginName = "openbao-plugin-auth-tpm"
 
-// binVariable names another folder than bin, for programs built in another way.
-const binVariable = "OMEN_BIN"
+// binEnv names another folder than bin, for programs built in another way.
+const binEnv = "OMEN_BIN"
 
 // FindTools looks for the module above the program, then above the working
 // directory, and for what setup and build have made there. OMEN_BIN names
@@ -46,8 +46,8 @@ func FindTools() (Tools, error) {
 		return Tools{}, fmt.Errorf("find Keylime: %w: run make setup", err)
 	}
 	bin := filepath.Join(module, "bin")
-	if named := os.Getenv(binVariable); named != "" {
-		bin = named
+	if fromEnv := os.Getenv(binEnv); fromEnv != "" {
+		bin = fromEnv
 	}
 	return Tools{Module: module, Bin: bin, Venv: venv}, nil
 }
@@ -57,11 +57,11 @@ func findModule() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	working, err := os.Getwd()
+	workDir, err := os.Getwd()
 	if err != nil {
 		return "", err
 	}
-	for _, start := range []string{filepath.Dir(program), working} {
+	for _, start := range []string{filepath.Dir(program), workDir} {
 		for dir := start; ; dir = filepath.Dir(dir) {
 			text, err := os.ReadFile(filepath.Join(dir, "go.mod"))
 			if err == nil && strings.HasPrefix(string(text), "module funlab.casa/omen\n") {
@@ -121,7 +121,7 @@ func (t Tools) Promtool() (string, error) {
 // installPrograms puts the programs of the module, OpenBao and Keylime where
 // a package would: in /usr/bin.
 func (h *Host) installPrograms(ctx context.Context, tools Tools) error {
-	for name, target := range programs {
+	for name, target := range programPaths {
 		source, err := tools.Program(name)
 		if err != nil {
 			return err

@@ -58,8 +58,8 @@ func (h *Host) User(name string) (User, error) {
 	return User{}, fmt.Errorf("%s has no user %s", h.Name, name)
 }
 
-// group looks a group's ID up in the host's own database.
-func (h *Host) group(name string) (gid int, err error) {
+// lookupGID looks a group's ID up in the host's own database.
+func (h *Host) lookupGID(name string) (gid int, err error) {
 	text, err := h.ReadFile("/etc/group")
 	if err != nil {
 		return 0, err

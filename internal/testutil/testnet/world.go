@@ -35,13 +35,13 @@ type World struct {
 	Tools Tools
 	Bao   *OpenBao // nil until StartOpenBao
 
-	place        place
-	dir          string // of this world, in memory
-	vendor       *tpmsim.CA
-	ca           *listenerca.Authority
-	root         []byte // of the Book of Omens, PEM, once OpenBao has made it
-	intermediate []byte
-	clients      []byte // root of Keylime's client certificates
+	sandbox         sandbox
+	dir             string // of this world, in memory
+	tpmVendor       *tpmsim.CA
+	listenerCA      *listenerca.Authority
+	rootPEM         []byte // of the Book of Omens, PEM, once OpenBao has made it
+	intermediatePEM []byte
+	clientsPEM      []byte // root of Keylime's client certificates
 
 	mu    sync.Mutex // guards what follows, and /etc/hosts of all hosts
 	hosts []*Host
@@ -55,7 +55,7 @@ type logFile struct {
 
 // New makes an empty world. The program must be inside [Enter]'s namespaces.
 func New() (*World, error) {
-	inside, err := here()
+	box, err := currentSandbox()
 	if err != nil {
 		return nil, err
 	}
@@ -63,73 +63,73 @@ func New() (*World, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &World{Tools: tools, place: inside}
-	if w.dir, err = os.MkdirTemp(inside.dir, "w"); err != nil {
+	n := &World{Tools: tools, sandbox: box}
+	if n.dir, err = os.MkdirTemp(box.dir, "w"); err != nil {
 		return nil, err
 	}
-	if err := os.Chmod(w.dir, 0o711); err != nil {
+	if err := os.Chmod(n.dir, 0o711); err != nil {
 		return nil, err
 	}
-	if w.ca, err = listenerca.New("Fun Lab server CA"); err != nil {
+	if n.listenerCA, err = listenerca.New("Fun Lab server CA"); err != nil {
 		return nil, err
 	}
-	if w.vendor, err = tpmsim.NewCA(filepath.Join(w.dir, "vendor")); err != nil {
+	if n.tpmVendor, err = tpmsim.NewCA(filepath.Join(n.dir, "vendor")); err != nil {
 		return nil, err
 	}
-	return w, nil
+	return n, nil
 }
 
 // AddHost starts a host with a TPM of its own, the users Keylime and OpenBao
 // need, the programs under test in /usr/bin, and every host's name in
 // /etc/hosts.
-func (w *World) AddHost(ctx context.Context, name, address string) (*Host, error) {
+func (n *World) AddHost(ctx context.Context, name, address string) (*Host, error) {
 	if err := addAddress(address); err != nil {
 		return nil, err
 	}
-	return w.addHost(ctx, name, address, 0)
+	return n.addHost(ctx, name, address, 0)
 }
 
-func (w *World) addHost(ctx context.Context, name, address string, more uintptr) (*Host, error) {
-	h, err := startHost(w.dir, name, address, more)
+func (n *World) addHost(ctx context.Context, name, address string, cloneFlags uintptr) (*Host, error) {
+	h, err := startHost(n.dir, name, address, cloneFlags)
 	if err != nil {
 		return nil, err
 	}
-	if err := w.introduce(h); err != nil {
+	if err := n.registerHost(h); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(h.addUsers(ctx), h.installPrograms(ctx, w.Tools), h.MkdirAll("/etc/omen-agent", 0o755)); err != nil {
+	if err := errors.Join(h.addUsers(ctx), h.installPrograms(ctx, n.Tools), h.MkdirAll("/etc/omen-agent", 0o755)); err != nil {
 		return nil, fmt.Errorf("prepare host %s: %w", name, err)
 	}
-	if err := h.WriteFile(BaoCAFile, w.ca.PEM(), 0o644); err != nil {
+	if err := h.WriteFile(BaoCAFile, n.listenerCA.PEM(), 0o644); err != nil {
 		return nil, err
 	}
-	if w.root != nil {
-		if err := w.pinOn(h); err != nil {
+	if n.rootPEM != nil {
+		if err := n.writeRoots(h); err != nil {
 			return nil, err
 		}
 	}
-	return h, w.startTPM(h)
+	return h, n.startTPM(h)
 }
 
-// introduce has every host know the new one's name.
-func (w *World) introduce(h *Host) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.hosts = append(w.hosts, h)
-	var all error
-	for _, known := range w.hosts {
-		all = errors.Join(all, known.writeIdentity(w.etcHosts()))
+// registerHost has every host know the new one's name.
+func (n *World) registerHost(h *Host) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.hosts = append(n.hosts, h)
+	var errs error
+	for _, host := range n.hosts {
+		errs = errors.Join(errs, host.writeHostFiles(n.etcHosts()))
 	}
-	return all
+	return errs
 }
 
 // startTPM manufactures the host's TPM and switches it on.
-func (w *World) startTPM(h *Host) error {
-	state, err := w.vendor.Manufacture(h.Name)
+func (n *World) startTPM(h *Host) error {
+	state, err := n.tpmVendor.Manufacture(h.Name)
 	if err != nil {
 		return err
 	}
-	dir := filepath.Join(w.dir, "tpm", h.Name)
+	dir := filepath.Join(n.dir, "tpm", h.Name)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -138,8 +138,8 @@ func (w *World) startTPM(h *Host) error {
 }
 
 // Host is the host of that name, nil if there is none.
-func (w *World) Host(name string) *Host {
-	for _, h := range w.Hosts() {
+func (n *World) Host(name string) *Host {
+	for _, h := range n.Hosts() {
 		if h.Name == name {
 			return h
 		}
@@ -148,69 +148,69 @@ func (w *World) Host(name string) *Host {
 }
 
 // Hosts are all hosts, in the order they came.
-func (w *World) Hosts() []*Host {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.Clone(w.hosts)
+func (n *World) Hosts() []*Host {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Clone(n.hosts)
 }
 
 // VendorRoot and VendorIssuer are the certificates of whoever made the TPMs.
-func (w *World) VendorRoot() *x509.Certificate { return w.vendor.Root() }
+func (n *World) VendorRoot() *x509.Certificate { return n.tpmVendor.Root() }
 
 // VendorIssuer signs EK certificates; VendorRoot signed it.
-func (w *World) VendorIssuer() *x509.Certificate { return w.vendor.Issuer() }
+func (n *World) VendorIssuer() *x509.Certificate { return n.tpmVendor.Issuer() }
 
 // RootPEM is the root of the Book of Omens, IntermediatePEM what signs leaves;
 // both are empty until StartOpenBao.
-func (w *World) RootPEM() []byte { return w.root }
+func (n *World) RootPEM() []byte { return n.rootPEM }
 
 // IntermediatePEM is the certificate of pki_int.
-func (w *World) IntermediatePEM() []byte { return w.intermediate }
+func (n *World) IntermediatePEM() []byte { return n.intermediatePEM }
 
 // ClientsPEM is the root that Keylime's client certificates come from.
-func (w *World) ClientsPEM() []byte { return w.clients }
+func (n *World) ClientsPEM() []byte { return n.clientsPEM }
 
 // Close ends every host and every process on it, and drops their files.
-func (w *World) Close() error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	closed := make([]error, len(w.hosts))
-	var closing sync.WaitGroup
-	for i, h := range w.hosts {
-		closing.Go(func() { closed[i] = h.close() })
+func (n *World) Close() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	errs := make([]error, len(n.hosts))
+	var wg sync.WaitGroup
+	for i, h := range n.hosts {
+		wg.Go(func() { errs[i] = h.close() })
 	}
-	closing.Wait()
-	w.hosts = nil
-	return errors.Join(append(closed, os.RemoveAll(w.dir))...)
+	wg.Wait()
+	n.hosts = nil
+	return errors.Join(append(errs, os.RemoveAll(n.dir))...)
 }
 
 // Watch names a log that Logs shows.
-func (w *World) Watch(h *Host, path string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.logs = append(w.logs, logFile{h, path})
+func (n *World) Watch(h *Host, path string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.logs = append(n.logs, logFile{h, path})
 }
 
 // Logs is the end of every watched log, n lines each, for a person who wants
 // to know what went wrong.
-func (w *World) Logs(n int) string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (n *World) Logs(lines int) string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	var out strings.Builder
-	for _, log := range w.logs {
+	for _, log := range n.logs {
 		text, err := log.host.ReadFile(log.path)
 		if err != nil || len(text) == 0 {
 			continue
 		}
-		fmt.Fprintf(&out, "--- %s:%s\n%s\n", log.host.Name, log.path, lastLines(string(text), n))
+		fmt.Fprintf(&out, "--- %s:%s\n%s\n", log.host.Name, log.path, lastLines(string(text), lines))
 	}
 	return out.String()
 }
 
-func (w *World) etcHosts() string {
+func (n *World) etcHosts() string {
 	var out strings.Builder
 	out.WriteString("127.0.0.1 localhost\n::1 localhost\n")
-	for _, h := range w.hosts {
+	for _, h := range n.hosts {
 		fmt.Fprintf(&out, "%s %s %s\n", h.IP, h.FQDN(), h.Name)
 	}
 	return out.String()

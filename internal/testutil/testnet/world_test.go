@@ -18,27 +18,27 @@ import (
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
-// newWorld is a world with the hosts spire and auth that ends with the test.
-func newWorld(t *testing.T) (context.Context, *testnet.World) {
+// newTestNetwork is a world with the hosts spire and auth that ends with the test.
+func newTestNetwork(t *testing.T) (context.Context, *testnet.World) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	w, err := testnet.New()
+	n, err := testnet.New()
 	must.OK(t, err)
 	t.Cleanup(func() {
 		cancel()
-		if err := w.Close(); err != nil {
+		if err := n.Close(); err != nil {
 			t.Error(err)
 		}
 	})
 	for _, host := range [][2]string{{testnet.Spire, testnet.SpireIP}, {testnet.Auth, testnet.AuthIP}} {
-		must.Get(w.AddHost(ctx, host[0], host[1]))(t)
+		must.Get(n.AddHost(ctx, host[0], host[1]))(t)
 	}
-	return ctx, w
+	return ctx, n
 }
 
-func TestHostsAreApart(t *testing.T) {
-	ctx, w := newWorld(t)
-	spire, auth := w.Host(testnet.Spire), w.Host(testnet.Auth)
+func TestHostsAreIsolated(t *testing.T) {
+	ctx, n := newTestNetwork(t)
+	spire, auth := n.Host(testnet.Spire), n.Host(testnet.Auth)
 	for _, path := range []string{"/etc/omen-probe", "/var/lib/omen-probe", "/var/log/omen-probe", "/usr/bin/omen-probe", "/run/omen-probe"} {
 		must.OK(t, spire.WriteFile(path, []byte("spire"), 0o600))
 		if auth.Exists(path) {
@@ -51,7 +51,7 @@ func TestHostsAreApart(t *testing.T) {
 	if spire.TPM.Device() == auth.TPM.Device() {
 		t.Error("two hosts have one TPM")
 	}
-	for _, h := range w.Hosts() {
+	for _, h := range n.Hosts() {
 		name, err := h.Must(ctx, "hostname")
 		must.OK(t, err)
 		if got := strings.TrimSpace(name.Stdout); got != h.Name {
@@ -65,11 +65,11 @@ func TestHostsAreApart(t *testing.T) {
 	}
 }
 
-// TestLinksStayOnTheHost reads through an absolute link, which must not lead
+// TestAbsoluteSymlinksResolveInsideHost reads through an absolute link, which must not lead
 // to the machine's file of that name.
-func TestLinksStayOnTheHost(t *testing.T) {
-	ctx, w := newWorld(t)
-	spire := w.Host(testnet.Spire)
+func TestAbsoluteSymlinksResolveInsideHost(t *testing.T) {
+	ctx, n := newTestNetwork(t)
+	spire := n.Host(testnet.Spire)
 	must.OK(t, spire.WriteFile("/var/lib/omen-target/file", []byte("inside"), 0o644))
 	must.Get(spire.Must(ctx, "ln", "-s", "/var/lib/omen-target", "/etc/omen-link"))(t)
 	got, err := spire.ReadFile("/etc/omen-link/file")
@@ -81,18 +81,18 @@ func TestLinksStayOnTheHost(t *testing.T) {
 	}
 }
 
-func TestCommandEndsWithItsContext(t *testing.T) {
-	ctx, w := newWorld(t)
-	spire := w.Host(testnet.Spire)
-	short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+func TestCommandIsKilledWhenContextExpires(t *testing.T) {
+	ctx, n := newTestNetwork(t)
+	spire := n.Host(testnet.Spire)
+	shortCtx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	if _, err := spire.Run(short, "sleep", "1000"); err == nil {
+	if _, err := spire.Run(shortCtx, "sleep", "1000"); err == nil {
 		t.Error("a command outlived its context without an error")
 	}
 	err := wait.Poll(ctx, func(ctx context.Context) error {
-		left, err := spire.Run(ctx, "pgrep", "-x", "sleep")
-		if err == nil && left.Code == 0 {
-			err = errors.New("sleep runs still: " + left.Stdout)
+		pgrep, err := spire.Run(ctx, "pgrep", "-x", "sleep")
+		if err == nil && pgrep.Code == 0 {
+			err = errors.New("sleep runs still: " + pgrep.Stdout)
 		}
 		return err
 	})

@@ -18,8 +18,8 @@ import (
 
 // TPM is one that is opened for each use, as the agent does.
 type TPM struct {
-	t   *testing.T
-	sim *tpmsim.TPM
+	test *testing.T
+	sim  *tpmsim.TPM
 	// Signed counts what it signed.
 	Signed int
 }
@@ -27,43 +27,43 @@ type TPM struct {
 // Start starts one.
 func Start(t *testing.T) *TPM {
 	t.Helper()
-	return &TPM{t: t, sim: tpmsim.Start(t)}
+	return &TPM{test: t, sim: tpmsim.Start(t)}
 }
 
-func (c *TPM) use(ctx context.Context, fn func(storage *tpm.Storage) error) error {
-	opened, err := tpm.Open(ctx, tpm.Config{Device: c.sim.Device()})
+func (t *TPM) withStorage(ctx context.Context, fn func(storage *tpm.Storage) error) error {
+	device, err := tpm.Open(ctx, tpm.Config{Device: t.sim.Device()})
 	if err != nil {
 		return err
 	}
-	storage, err := opened.Storage(ctx, nil)
+	storage, err := device.Storage(ctx, nil)
 	if err != nil {
-		return errors.Join(err, opened.Close())
+		return errors.Join(err, device.Close())
 	}
 	err = fn(storage)
 	closeErr := storage.Close(ctx)
-	return errors.Join(err, closeErr, opened.Close())
+	return errors.Join(err, closeErr, device.Close())
 }
 
 // Key makes a key and gives its file.
-func (c *TPM) Key() (text []byte) {
-	c.t.Helper()
-	err := c.use(c.t.Context(), func(storage *tpm.Storage) error {
-		key, err := issuer.NewKey(c.t.Context(), issuer.ModeResident, storage)
+func (t *TPM) Key() (keyPEM []byte) {
+	t.test.Helper()
+	err := t.withStorage(t.test.Context(), func(storage *tpm.Storage) error {
+		key, err := issuer.NewKey(t.test.Context(), issuer.ModeResident, storage)
 		if err != nil {
 			return err
 		}
 		private, err := key.PEM()
-		text = private.Reveal()
+		keyPEM = private.Reveal()
 		return err
 	})
-	must.OK(c.t, err)
-	return text
+	must.OK(t.test, err)
+	return keyPEM
 }
 
 // Sign signs with the key whose file this is.
-func (c *TPM) Sign(ctx context.Context, key, digest []byte) (signature []byte, err error) {
-	c.Signed++
-	err = c.use(ctx, func(storage *tpm.Storage) error {
+func (t *TPM) Sign(ctx context.Context, key, digest []byte) (signature []byte, err error) {
+	t.Signed++
+	err = t.withStorage(ctx, func(storage *tpm.Storage) error {
 		signer, err := issuer.NewSigners(storage).Open(ctx, key)
 		if err == nil {
 			signature, err = signer.Sign(nil, digest, crypto.SHA256)

@@ -19,8 +19,8 @@ import (
 	"funlab.casa/omen/attest/verify"
 )
 
-// builtIn are the roots and intermediates of a mount with builtin_roots=true alone.
-func builtIn() (*verify.Roots, error) {
+// builtInRoots are the roots and intermediates of a mount with builtin_roots=true alone.
+func builtInRoots() (*verify.Roots, error) {
 	bundles := map[attest.EKClass][]byte{}
 	for _, class := range []attest.EKClass{attest.ClassHardware, attest.ClassFirmware, attest.ClassVirtual} {
 		bundles[class] = vendors.Roots(class)
@@ -30,21 +30,21 @@ func builtIn() (*verify.Roots, error) {
 
 // checkEK judges the certificate of an endorsement key as a server with the built-in
 // bundle does.
-func checkEK(folder string, row entry) error {
-	nv, err := os.ReadFile(filepath.Join(folder, row["file"]))
+func checkEK(dir string, row listRow) error {
+	nvData, err := os.ReadFile(filepath.Join(dir, row["file"]))
 	if err != nil {
 		return err
 	}
-	roots, err := builtIn()
+	roots, err := builtInRoots()
 	if err != nil {
 		return err
 	}
-	ek, err := verify.CheckEK(nv, nil, roots, time.Now())
+	ek, err := verify.CheckEK(nvData, nil, roots, time.Now())
 	expected := row["expected"]
 	_, class, _ := strings.Cut(expected, "class ")
 	switch {
 	case strings.HasPrefix(expected, "accepted once the chip's own chain"):
-		return wantChain(err)
+		return checkOnlyIssuerMissing(err)
 	case !strings.HasPrefix(expected, "accepted"):
 		return fmt.Errorf("no check for %q", expected)
 	case err != nil:
@@ -52,13 +52,13 @@ func checkEK(folder string, row entry) error {
 	case class != "" && !strings.HasPrefix(class, string(ek.Class)):
 		return fmt.Errorf("expected %q: it is %s", expected, ek.Class)
 	case strings.Contains(expected, "agent"):
-		return asFile(nv)
+		return checkAsAgentConfig(nvData)
 	}
 	return nil
 }
 
-// wantChain wants a certificate that lacks nothing but those above it.
-func wantChain(err error) error {
+// checkOnlyIssuerMissing wants a certificate that lacks nothing but those above it.
+func checkOnlyIssuerMissing(err error) error {
 	if err == nil {
 		return errors.New("expected to lack its issuer, and has it")
 	}
@@ -68,9 +68,9 @@ func wantChain(err error) error {
 	return nil
 }
 
-// asFile has an agent take what was read from a TPM as its ek_certificate.
-func asFile(nv []byte) error {
-	der, rest, err := attest.CutCertificate(nv)
+// checkAsAgentConfig has an agent take what was read from a TPM as its ek_certificate.
+func checkAsAgentConfig(nvData []byte) error {
+	der, rest, err := attest.CutCertificate(nvData)
 	if err == nil && len(attest.CutFilling(rest)) > 0 {
 		err = errors.New("something is behind it")
 	}
@@ -84,8 +84,8 @@ func asFile(nv []byte) error {
 }
 
 // checkCA wants a vendor's CA built in or left out for a reason.
-func checkCA(folder string, row entry) error {
-	der, err := os.ReadFile(filepath.Join(folder, row["file"]))
+func checkCA(dir string, row listRow) error {
+	der, err := os.ReadFile(filepath.Join(dir, row["file"]))
 	if err != nil {
 		return err
 	}
@@ -104,8 +104,8 @@ func checkCA(folder string, row entry) error {
 		return err
 	}
 	sum := fmt.Sprintf("%x", sha256.Sum256(der))
-	builtIn := slices.ContainsFunc(list, func(c vendors.Certificate) bool { return c.SHA256 == sum })
-	if !builtIn && !strings.Contains(string(leftOut), "\n"+sum+"\n") {
+	isBuiltIn := slices.ContainsFunc(list, func(c vendors.Certificate) bool { return c.SHA256 == sum })
+	if !isBuiltIn && !strings.Contains(string(leftOut), "\n"+sum+"\n") {
 		return fmt.Errorf("%s is neither built in nor in LEFTOUT", sum)
 	}
 	return nil

@@ -22,112 +22,112 @@ import (
 	"funlab.casa/omen/attest/eventlog"
 )
 
-var selection = attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
+var pcrSelection = attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
 
-// A statement is something that can be expected of an event log.
-type statement struct {
-	words *regexp.Regexp
-	holds func(log *measured, match []string) error
+// A expectation is something that can be expected of an event log.
+type expectation struct {
+	pattern *regexp.Regexp
+	check   func(log *bootLog, match []string) error
 }
 
-var statements = []statement{
-	{regexp.MustCompile(`^Secure Boot (on|off|unknown)$`), (*measured).secureBoot},
-	{regexp.MustCompile(`^Secure Boot as in the log$`), (*measured).secureBootAsLogged},
-	{regexp.MustCompile(`^boot_components: fulfils a baseline made from itself`), (*measured).fulfilsItsOwn},
-	{regexp.MustCompile(`^boot_components: still fulfils its baseline when only the disk's GUID \(event (\d+), partition table\) changes$`), (*measured).fulfilsWithAnotherDisk},
-	{regexp.MustCompile(`^network boot named as such$`), (*measured).networkBoot},
-	{regexp.MustCompile(`^against (\S+): (.+)$`), (*measured).against},
-	{regexp.MustCompile(`^replays to the TPM's own PCR 0 \(sha1 ([0-9a-f]+)…\)$`), (*measured).sha1PCR0},
-	{regexp.MustCompile(`^enforce and monitor both say: (PCR (\d+): .+)$`), (*measured).saysWhy},
+var expectations = []expectation{
+	{regexp.MustCompile(`^Secure Boot (on|off|unknown)$`), (*bootLog).checkSecureBoot},
+	{regexp.MustCompile(`^Secure Boot as in the log$`), (*bootLog).checkSecureBootMatchesLog},
+	{regexp.MustCompile(`^boot_components: fulfils a baseline made from itself`), (*bootLog).checkOwnBaseline},
+	{regexp.MustCompile(`^boot_components: still fulfils its baseline when only the disk's GUID \(event (\d+), partition table\) changes$`), (*bootLog).checkChangedDiskGUID},
+	{regexp.MustCompile(`^network boot named as such$`), (*bootLog).checkNetworkBoot},
+	{regexp.MustCompile(`^against (\S+): (.+)$`), (*bootLog).checkAgainstBaseline},
+	{regexp.MustCompile(`^replays to the TPM's own PCR 0 \(sha1 ([0-9a-f]+)…\)$`), (*bootLog).checkSHA1PCR0},
+	{regexp.MustCompile(`^enforce and monitor both say: (PCR (\d+): .+)$`), (*bootLog).checkReplayMismatch},
 }
 
 // checkLog has the event log of a machine say what it is expected to.
-func checkLog(folder string, row entry) error {
-	log, err := readMeasured(filepath.Join(folder, row["file"]))
+func checkLog(dir string, row listRow) error {
+	log, err := readBootLog(filepath.Join(dir, row["file"]))
 	if err != nil {
 		return err
 	}
-	for words := range strings.SplitSeq(row["expected"], "; ") {
-		i := slices.IndexFunc(statements, func(s statement) bool { return s.words.MatchString(words) })
+	for text := range strings.SplitSeq(row["expected"], "; ") {
+		i := slices.IndexFunc(expectations, func(s expectation) bool { return s.pattern.MatchString(text) })
 		if i < 0 {
-			return fmt.Errorf("no check for %q", words)
+			return fmt.Errorf("no check for %q", text)
 		}
-		if err := statements[i].holds(log, statements[i].words.FindStringSubmatch(words)); err != nil {
-			return fmt.Errorf("expected %q: %w", words, err)
+		if err := expectations[i].check(log, expectations[i].pattern.FindStringSubmatch(text)); err != nil {
+			return fmt.Errorf("expected %q: %w", text, err)
 		}
 	}
 	return nil
 }
 
-// measured is an event log with the values that a TPM has after it.
-type measured struct {
-	path   string
-	raw    []byte
-	log    *eventlog.Log
-	values [][]byte
+// bootLog is an event log with the values that a TPM has after it.
+type bootLog struct {
+	path      string
+	raw       []byte
+	log       *eventlog.Log
+	pcrValues [][]byte
 }
 
-func readMeasured(path string) (*measured, error) {
+func readBootLog(path string) (*bootLog, error) {
 	raw, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	return measure(path, raw)
+	return replayLog(path, raw)
 }
 
-func measure(path string, raw []byte) (*measured, error) {
-	log, err := eventlog.Parse(raw, selection.Bank)
+func replayLog(path string, raw []byte) (*bootLog, error) {
+	log, err := eventlog.Parse(raw, pcrSelection.Bank)
 	if err != nil {
 		return nil, err
 	}
-	m := &measured{path: path, raw: raw, log: log}
-	for _, pcr := range selection.PCRs {
+	b := &bootLog{path: path, raw: raw, log: log}
+	for _, pcr := range pcrSelection.PCRs {
 		value, _ := log.Replay(pcr)
-		m.values = append(m.values, value)
+		b.pcrValues = append(b.pcrValues, value)
 	}
-	return m, nil
+	return b, nil
 }
 
-func (m *measured) digest() [sha256.Size]byte { return sha256.Sum256(slices.Concat(m.values...)) }
+func (b *bootLog) digest() [sha256.Size]byte { return sha256.Sum256(slices.Concat(b.pcrValues...)) }
 
-func (m *measured) state() (*bootpolicy.State, error) {
-	return bootpolicy.Observe(selection, m.values, m.digest(), m.raw)
+func (b *bootLog) state() (*bootpolicy.State, error) {
+	return bootpolicy.Observe(pcrSelection, b.pcrValues, b.digest(), b.raw)
 }
 
-func (m *measured) secureBoot(match []string) error {
-	state, err := m.state()
+func (b *bootLog) checkSecureBoot(match []string) error {
+	state, err := b.state()
 	if err == nil && string(state.SecureBoot) != match[1] {
 		err = fmt.Errorf("it is %s (%s)", state.SecureBoot, state.SecureBootReason)
 	}
 	return err
 }
 
-// secureBootAsLogged looks for the variable by its name alone.
-func (m *measured) secureBootAsLogged([]string) error {
+// checkSecureBootMatchesLog looks for the variable by its name alone.
+func (b *bootLog) checkSecureBootMatchesLog([]string) error {
 	name := []byte("S\x00e\x00c\x00u\x00r\x00e\x00B\x00o\x00o\x00t\x00")
-	for e := range m.log.Events() {
+	for e := range b.log.Events() {
 		if _, value, found := bytes.Cut(e.Data, name); found && e.PCR == 7 {
-			return m.secureBoot([]string{"", map[string]string{"\x01": "on", "\x00": "off", "": "off"}[string(value)]})
+			return b.checkSecureBoot([]string{"", map[string]string{"\x01": "on", "\x00": "off", "": "off"}[string(value)]})
 		}
 	}
 	return errors.New("the log does not have the variable SecureBoot")
 }
 
-func (m *measured) fulfilsItsOwn([]string) error { return m.fulfils(m) }
+func (b *bootLog) checkOwnBaseline([]string) error { return b.checkComponents(b) }
 
-func (m *measured) fulfils(other *measured) error {
-	v, err := m.judge(bootpolicy.Policy{PCRValues: bootpolicy.Off, SecureBoot: bootpolicy.Off, SecureBootKeys: bootpolicy.Off, BootComponents: bootpolicy.Enforce}, other)
+func (b *bootLog) checkComponents(baseline *bootLog) error {
+	verdict, err := b.evaluate(bootpolicy.Policy{PCRValues: bootpolicy.Off, SecureBoot: bootpolicy.Off, SecureBootKeys: bootpolicy.Off, BootComponents: bootpolicy.Enforce}, baseline)
 	if err != nil {
 		return err
 	}
-	return v.Err()
+	return verdict.Err()
 }
 
-// fulfilsWithAnotherDisk boots the machine from a copy of its disk, as it were: the header of
+// checkChangedDiskGUID boots the machine from a copy of its disk, as it were: the header of
 // the partition table has the disk's GUID behind 56 bytes.
-func (m *measured) fulfilsWithAnotherDisk(match []string) error {
-	raw := bytes.Clone(m.raw)
-	for e := range m.log.Events() {
+func (b *bootLog) checkChangedDiskGUID(match []string) error {
+	raw := bytes.Clone(b.raw)
+	for e := range b.log.Events() {
 		if strconv.Itoa(e.Index) != match[1] {
 			continue
 		}
@@ -139,18 +139,18 @@ func (m *measured) fulfilsWithAnotherDisk(match []string) error {
 		sum := sha256.Sum256(table)
 		raw = bytes.Replace(bytes.Replace(raw, e.Data, table, 1), e.Digest, sum[:], 1)
 	}
-	other, err := measure(m.path, raw)
-	if err == nil && other.digest() == m.digest() {
+	changed, err := replayLog(b.path, raw)
+	if err == nil && changed.digest() == b.digest() {
 		err = errors.New("no PCR has changed")
 	}
 	if err != nil {
 		return err
 	}
-	return other.fulfils(m)
+	return changed.checkComponents(b)
 }
 
-func (m *measured) networkBoot([]string) error {
-	state, err := m.state()
+func (b *bootLog) checkNetworkBoot([]string) error {
+	state, err := b.state()
 	if err != nil {
 		return err
 	}
@@ -164,65 +164,65 @@ func (m *measured) networkBoot([]string) error {
 	return nil
 }
 
-// against is what an operator reads when this boot comes after another log's.
-func (m *measured) against(match []string) error {
-	paths, err := filepath.Glob(filepath.Join(filepath.Dir(m.path), "*"+match[1]+".bin"))
+// checkAgainstBaseline is what an operator reads when this boot comes after another log's.
+func (b *bootLog) checkAgainstBaseline(match []string) error {
+	paths, err := filepath.Glob(filepath.Join(filepath.Dir(b.path), "*"+match[1]+".bin"))
 	if err != nil || len(paths) != 1 {
 		return fmt.Errorf("%d logs of that name, %w", len(paths), err)
 	}
-	other, err := readMeasured(paths[0])
+	baseline, err := readBootLog(paths[0])
 	if err != nil {
 		return err
 	}
-	v, err := m.judge(bootpolicy.Policy{PCRValues: bootpolicy.Enforce, SecureBoot: bootpolicy.Off, SecureBootKeys: bootpolicy.Off, BootComponents: bootpolicy.Off}, other)
+	verdict, err := b.evaluate(bootpolicy.Policy{PCRValues: bootpolicy.Enforce, SecureBoot: bootpolicy.Off, SecureBootKeys: bootpolicy.Off, BootComponents: bootpolicy.Off}, baseline)
 	if err != nil {
 		return err
 	}
-	return says(v, match[2])
+	return checkFinding(verdict, match[2])
 }
 
-// judge judges this boot by a baseline that was made of another.
-func (m *measured) judge(policy bootpolicy.Policy, other *measured) (*bootpolicy.Verdict, error) {
-	before, err := other.state()
+// evaluate judges this boot by a baseline that was made of another.
+func (b *bootLog) evaluate(policy bootpolicy.Policy, baseline *bootLog) (*bootpolicy.Verdict, error) {
+	baselineState, err := baseline.state()
 	if err != nil {
 		return nil, err
 	}
-	now, err := m.state()
+	state, err := b.state()
 	if err != nil {
 		return nil, err
 	}
-	policy.Baselines = []bootpolicy.Baseline{{Entries: []bootpolicy.Entry{{State: *before}}}}
-	return policy.Judge(now, time.Now()), nil
+	policy.Baselines = []bootpolicy.Baseline{{Entries: []bootpolicy.Entry{{State: *baselineState}}}}
+	return policy.Judge(state, time.Now()), nil
 }
 
-func says(v *bootpolicy.Verdict, words string) error {
-	var texts []string
-	for _, f := range v.Findings {
-		texts = append(texts, f.Text)
+func checkFinding(verdict *bootpolicy.Verdict, want string) error {
+	var findings []string
+	for _, f := range verdict.Findings {
+		findings = append(findings, f.Text)
 	}
-	if !slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(text, words) }) {
-		return fmt.Errorf("the verdict says %q", texts)
+	if !slices.ContainsFunc(findings, func(text string) bool { return strings.Contains(text, want) }) {
+		return fmt.Errorf("the verdict says %q", findings)
 	}
 	return nil
 }
 
-// sha1PCR0 replays another bank than ours, of which the machine's value is known. Its
+// checkSHA1PCR0 replays another bank than ours, of which the machine's value is known. Its
 // digest stands before the one of our bank, which is where the event is found.
-func (m *measured) sha1PCR0(match []string) error {
+func (b *bootLog) checkSHA1PCR0(match []string) error {
 	value := make([]byte, sha1.Size)
-	value[sha1.Size-1] = m.log.Locality()
-	rest := m.raw
-	for e := range m.log.Events() {
+	value[sha1.Size-1] = b.log.Locality()
+	rest := b.raw
+	for e := range b.log.Events() {
 		if e.PCR != 0 || !e.Extends() {
 			continue
 		}
-		before, behind, _ := bytes.Cut(rest, e.Digest)
+		before, after, _ := bytes.Cut(rest, e.Digest)
 		end := len(before) - 2 // the algorithm of our bank
 		if end < sha1.Size {
 			return errors.New("no SHA-1 digests")
 		}
 		sum := sha1.Sum(append(value, before[end-sha1.Size:end]...)) //nolint:gosec // the bank is what it is
-		value, rest = sum[:], behind
+		value, rest = sum[:], after
 	}
 	if got := hex.EncodeToString(value); !strings.HasPrefix(got, match[1]) {
 		return fmt.Errorf("it is %s", got)
@@ -230,24 +230,24 @@ func (m *measured) sha1PCR0(match []string) error {
 	return nil
 }
 
-// saysWhy has a PCR hold another value than the log explains.
-func (m *measured) saysWhy(match []string) error {
+// checkReplayMismatch has a PCR hold another value than the log explains.
+func (b *bootLog) checkReplayMismatch(match []string) error {
 	pcr, err := strconv.Atoi(match[2])
 	if err != nil {
 		return err
 	}
-	i := slices.Index(selection.PCRs, pcr)
+	i := slices.Index(pcrSelection.PCRs, pcr)
 	if i < 0 {
 		return fmt.Errorf("PCR %d is not among those of the log", pcr)
 	}
-	m.values[i] = make([]byte, sha256.Size)
-	_, refused := m.state()
-	if refused == nil || !strings.Contains(refused.Error(), match[1]) {
-		return fmt.Errorf("enforce says %w", refused)
+	b.pcrValues[i] = make([]byte, sha256.Size)
+	_, replayErr := b.state()
+	if replayErr == nil || !strings.Contains(replayErr.Error(), match[1]) {
+		return fmt.Errorf("enforce says %w", replayErr)
 	}
-	state, err := bootpolicy.Unexplained(selection, m.values, m.digest(), refused)
+	state, err := bootpolicy.Unexplained(pcrSelection, b.pcrValues, b.digest(), replayErr)
 	if err != nil {
 		return err
 	}
-	return says((&bootpolicy.Policy{SecureBoot: bootpolicy.Monitor}).Judge(state, time.Now()), match[1])
+	return checkFinding((&bootpolicy.Policy{SecureBoot: bootpolicy.Monitor}).Judge(state, time.Now()), match[1])
 }

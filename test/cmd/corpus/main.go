@@ -15,16 +15,16 @@ import (
 	"path/filepath"
 )
 
-// parts are the kinds of files, by the name of their folder.
-var parts = map[string]func(folder string, row entry) error{
+// checksByDir are the kinds of files, by the name of their folder.
+var checksByDir = map[string]func(folder string, row listRow) error{
 	"logs":  checkLog,
 	"ek":    checkEK,
 	"ek-ca": checkCA,
 	// "inventory": lists of hosts, as operators have them, get their check here.
 }
 
-// entry is one line of a LIST.tsv, by the names of its columns.
-type entry map[string]string
+// listRow is one line of a LIST.tsv, by the names of its columns.
+type listRow map[string]string
 
 func main() {
 	if len(os.Args) != 2 {
@@ -43,25 +43,25 @@ func main() {
 
 // compare looks at every listed file below dir.
 func compare(dir string, out io.Writer) (differences int, err error) {
-	folders, err := os.ReadDir(dir)
+	entries, err := os.ReadDir(dir)
 	files := 0
-	for _, folder := range folders {
-		check := parts[folder.Name()]
+	for _, entry := range entries {
+		check := checksByDir[entry.Name()]
 		if check == nil {
-			if folder.IsDir() {
-				fmt.Fprintf(out, "%s: no check for this folder\n", folder.Name())
+			if entry.IsDir() {
+				fmt.Fprintf(out, "%s: no check for this folder\n", entry.Name())
 			}
 			continue
 		}
-		rows, err := readList(filepath.Join(dir, folder.Name(), "LIST.tsv"))
+		rows, err := readList(filepath.Join(dir, entry.Name(), "LIST.tsv"))
 		if err != nil {
 			return 0, err
 		}
 		for _, row := range rows {
 			files++
-			if err := check(filepath.Join(dir, folder.Name()), row); err != nil {
+			if err := check(filepath.Join(dir, entry.Name()), row); err != nil {
 				differences++
-				fmt.Fprintf(out, "%s/%s: %v\n", folder.Name(), row["file"], err)
+				fmt.Fprintf(out, "%s/%s: %v\n", entry.Name(), row["file"], err)
 			}
 		}
 	}
@@ -72,20 +72,20 @@ func compare(dir string, out io.Writer) (differences int, err error) {
 	return differences, err
 }
 
-func readList(path string) (rows []entry, err error) {
+func readList(path string) (rows []listRow, err error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
-	table := csv.NewReader(file)
-	table.Comma, table.LazyQuotes = '\t', true
-	lines, err := table.ReadAll()
+	reader := csv.NewReader(file)
+	reader.Comma, reader.LazyQuotes = '\t', true
+	lines, err := reader.ReadAll()
 	if err != nil || len(lines) == 0 {
 		return nil, fmt.Errorf("read %s: %d lines, %w", path, len(lines), err)
 	}
 	for _, line := range lines[1:] {
-		row := entry{}
+		row := listRow{}
 		for i, name := range lines[0] {
 			row[name] = line[i]
 		}

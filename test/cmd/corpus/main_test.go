@@ -13,25 +13,25 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// corpus is a folder of the shape that this command reads, of files of this module.
-type corpus struct {
+// testCorpus is a folder of the shape that this command reads, of files of this module.
+type testCorpus struct {
 	t   *testing.T
 	dir string
 }
 
-func (c corpus) add(folder, file string, content []byte, expected string) {
+func (c testCorpus) add(subdir, file string, content []byte, expected string) {
 	c.t.Helper()
-	list := filepath.Join(c.dir, folder, "LIST.tsv")
+	list := filepath.Join(c.dir, subdir, "LIST.tsv")
 	text, err := os.ReadFile(list)
 	if err != nil {
 		text = []byte("file\texpected\n")
 		must.OK(c.t, os.MkdirAll(filepath.Dir(list), 0o700))
 	}
 	must.OK(c.t, os.WriteFile(list, append(text, file+"\t"+expected+"\n"...), 0o600))
-	must.OK(c.t, os.WriteFile(filepath.Join(c.dir, folder, file), content, 0o600))
+	must.OK(c.t, os.WriteFile(filepath.Join(c.dir, subdir, file), content, 0o600))
 }
 
-func (c corpus) read(path string) []byte {
+func (c testCorpus) read(path string) []byte {
 	c.t.Helper()
 	content, err := os.ReadFile(filepath.Join("attest", path))
 	must.OK(c.t, err)
@@ -41,24 +41,24 @@ func (c corpus) read(path string) []byte {
 	return content
 }
 
-func (c corpus) wants(differences int, lines ...string) {
+func (c testCorpus) checkOutput(wantDifferences int, wantLines ...string) {
 	c.t.Helper()
 	var out strings.Builder
 	got, err := compare(c.dir, &out)
 	must.OK(c.t, err)
-	if got != differences || strings.Count(out.String(), "\n") != len(lines) {
-		c.t.Errorf("%d differences, want %d:\n%s", got, differences, out.String())
+	if got != wantDifferences || strings.Count(out.String(), "\n") != len(wantLines) {
+		c.t.Errorf("%d differences, want %d:\n%s", got, wantDifferences, out.String())
 	}
-	for _, line := range lines {
+	for _, line := range wantLines {
 		if !strings.Contains(out.String(), line) {
 			c.t.Errorf("no %q in\n%s", line, out.String())
 		}
 	}
 }
 
-func TestCompare(t *testing.T) {
+func TestCompareReportsEachDifference(t *testing.T) {
 	t.Chdir("../../..")
-	c := corpus{t, t.TempDir()}
+	c := testCorpus{t, t.TempDir()}
 	rhel, ubuntu := c.read("eventlog/testdata/logs/rhel8-uefi.bin"), c.read("eventlog/testdata/logs/ubuntu-2104-no-secure-boot.bin")
 	ek := append(c.read("vendors/testdata/intel-rsa.pem"), 0xff, 0xff)
 	list, err := vendors.List()
@@ -73,7 +73,7 @@ func TestCompare(t *testing.T) {
 	c.add("ek-ca", "built-in.cer", list[len(list)-1].DER, "")
 	virtual := c.read("verify/testdata/ek/google-confidential-rsa.pem")
 	c.add("ek", "google.der", virtual, "accepted, class virtual: key usage tells it")
-	c.wants(0, "8 files, 8 as expected, 0 not")
+	c.checkOutput(0, "8 files, 8 as expected, 0 not")
 
 	c.add("logs", "host--wrong.bin", rhel, "Secure Boot off")
 	c.add("logs", "host--network.bin", rhel, "network boot named as such")
@@ -85,12 +85,12 @@ func TestCompare(t *testing.T) {
 	c.add("ek", "other-class.der", virtual, "accepted, class hardware")
 	c.add("ek-ca", "missing.cer", virtual, "")
 	c.add("notes", "x", nil, "")
-	c.wants(9, "logs/host--disk.bin: ", "notes: no check for this folder", `logs/host--wrong.bin: expected "Secure Boot off": it is on`, "logs/host--network.bin: ",
+	c.checkOutput(9, "logs/host--disk.bin: ", "notes: no check for this folder", `logs/host--wrong.bin: expected "Secure Boot off": it is on`, "logs/host--network.bin: ",
 		`logs/host--unclear.bin: no check for "a good log"`, "logs/host--cut.bin: ", "ek/cut.der: ", "ek/whole.der: ",
 		"ek/other-class.der: ", "ek-ca/missing.cer: ", "17 files, 8 as expected, 9 not")
 }
 
-func TestNothingToCompare(t *testing.T) {
+func TestCompareRejectsEmptyDirectory(t *testing.T) {
 	if _, err := compare(t.TempDir(), new(strings.Builder)); err == nil {
 		t.Error("an empty folder is as expected")
 	}

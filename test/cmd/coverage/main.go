@@ -14,15 +14,15 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-const certificate = `[[certificate]]
+const certificateConfig = `[[certificate]]
 name = "nginx"
 profile = "nginx"
 [certificate.service]
 reload = ["/usr/sbin/nginx", "-s", "reload"]
 `
 
-// script measures the second renewal: the first certificate of a host takes other ways.
-const script = `omen-agent renew >&2
+// renewScript measures the second renewal: the first certificate of a host takes other ways.
+const renewScript = `omen-agent renew >&2
 cat >/etc/nginx/conf.d/omen.conf <<end
 server { listen 443 ssl; ssl_certificate /etc/nginx/omen/nginx.pem; ssl_certificate_key /etc/nginx/omen/nginx.pem; }
 end
@@ -34,7 +34,7 @@ tar -C /run/coverage -c .`
 
 func main() {
 	testnet.Main(func() int {
-		if err := measure(); err != nil {
+		if err := measureCoverage(); err != nil {
 			fmt.Fprintln(os.Stderr, "covered:", err)
 			return 1
 		}
@@ -42,44 +42,44 @@ func main() {
 	})
 }
 
-func measure() error {
+func measureCoverage() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
-	w, err := testnet.New()
+	network, err := testnet.New()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = w.Close() }() // the kernel ends what is left
-	h, err := w.AddHost(ctx, testnet.Spire, testnet.SpireIP)
+	defer func() { _ = network.Close() }() // the kernel ends what is left
+	h, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	if err != nil {
 		return err
 	}
-	if err := enrol(ctx, w, h); err != nil {
+	if err := enrol(ctx, network, h); err != nil {
 		return err
 	}
-	archive, err := h.Must(ctx, "sh", "-ec", "mkdir -p /var/log/nginx; nginx\n"+script)
+	archive, err := h.Must(ctx, "sh", "-ec", "mkdir -p /var/log/nginx; nginx\n"+renewScript)
 	fmt.Print(archive.Stdout)
 	return err
 }
 
 // enrol starts OpenBao on the host, and allows the host a certificate for nginx.
-func enrol(ctx context.Context, w *testnet.World, h *testnet.Host) error {
-	if err := w.StartOpenBao(ctx, h, testnet.StoryNames()); err != nil {
+func enrol(ctx context.Context, network *testnet.World, h *testnet.Host) error {
+	if err := network.StartOpenBao(ctx, h, testnet.StoryNames()); err != nil {
 		return err
 	}
 	if err := h.WriteAgentConfig(nil); err != nil {
 		return err
 	}
 	head, _, _ := strings.Cut(h.AgentTOML(nil), "[keylime]")
-	if err := h.WriteFile(testnet.AgentConfig, []byte(head+certificate), 0o644); err != nil {
+	if err := h.WriteFile(testnet.AgentConfig, []byte(head+certificateConfig), 0o644); err != nil {
 		return err
 	}
 	id, err := h.Identify(ctx)
 	if err != nil {
 		return err
 	}
-	if err := w.Bao.Enrol(ctx, h.Name, id); err != nil {
+	if err := network.Bao.Enrol(ctx, h.Name, id); err != nil {
 		return err
 	}
-	return w.Bao.AllowPrograms(ctx, h.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"www." + testnet.Domain}})
+	return network.Bao.AllowPrograms(ctx, h.Name, testnet.ProgramRole{Name: "nginx", DNS: []string{"www." + testnet.Domain}})
 }

@@ -17,23 +17,23 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// limit is well over what a slow machine needs for the story.
-const limit = 5 * time.Minute
+// demoTimeout is well over what a slow machine needs for the story.
+const demoTimeout = 5 * time.Minute
 
-func main() { testnet.Main(play) }
+func main() { testnet.Main(run) }
 
-func play() int {
+func run() int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	s := &scenarios.Story{}
-	defer func() { _ = s.Close() }() // the kernel ends what is left
+	env := &scenarios.Story{}
+	defer func() { _ = env.Close() }() // the kernel ends what is left
 	fmt.Print("Omen: from two TPMs to a host that Keylime attests, with real components.\n\n")
-	err := playWithin(ctx, s)
+	err := runSteps(ctx, env)
 	if err != nil {
-		tellFailure(s, err)
+		printFailure(env, err)
 	}
-	if os.Getenv("KEEP") == "1" && s.World != nil && ctx.Err() == nil {
-		keep(ctx, s.World)
+	if os.Getenv("KEEP") == "1" && env.World != nil && ctx.Err() == nil {
+		waitForInterrupt(ctx, env.World)
 	}
 	if err != nil {
 		return 1
@@ -42,26 +42,26 @@ func play() int {
 	return 0
 }
 
-func playWithin(ctx context.Context, s *scenarios.Story) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func runSteps(ctx context.Context, env *scenarios.Story) error {
+	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
-	return s.Play(ctx, os.Stdout, scenarios.FleetSteps())
+	return env.Play(ctx, os.Stdout, scenarios.FleetSteps())
 }
 
-func tellFailure(s *scenarios.Story, err error) {
-	if s.World != nil {
-		if logs := s.World.Logs(15); logs != "" {
+func printFailure(env *scenarios.Story, err error) {
+	if env.World != nil {
+		if logs := env.World.Logs(15); logs != "" {
 			fmt.Print("\nThe ends of the logs:\n", logs)
 		}
 	}
 	fmt.Printf("\ndemo: failed: %v\n", err)
 }
 
-// keep leaves the world to a person.
-func keep(ctx context.Context, w *testnet.World) {
+// waitForInterrupt leaves the world to a person.
+func waitForInterrupt(ctx context.Context, network *testnet.World) {
 	fmt.Print("\nKEEP=1: the world stays until Ctrl-C. As root, in another terminal:\n")
-	for _, h := range w.Hosts() {
-		fmt.Printf("  %-9s %s\n", h.Name, w.Shell(h))
+	for _, h := range network.Hosts() {
+		fmt.Printf("  %-9s %s\n", h.Name, network.Shell(h))
 	}
 	fmt.Printf("On spire, to type omen as the operator: cd %s && . ./.profile\n", testnet.OperatorHome)
 	<-ctx.Done()

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-func wantInOrder(t *testing.T, output string, parts ...string) {
+func checkInOrder(t *testing.T, output string, parts ...string) {
 	t.Helper()
 	rest := output
 	for _, part := range parts {
@@ -36,7 +36,7 @@ func fakeOpenBao(t *testing.T, version string) string {
 }
 
 func TestSetupRejectsBadInputBeforeAnyChange(t *testing.T) {
-	for name, test := range map[string]struct{ variable, want string }{
+	for name, tc := range map[string]struct{ env, want string }{
 		"missing file":    {"BAO=" + filepath.Join(t.TempDir(), "bao"), "is not an executable file"},
 		"directory":       {"BAO=" + t.TempDir(), "is not an executable file"},
 		"not executable":  {"BAO=main.go", "is not an executable file"},
@@ -49,12 +49,12 @@ func TestSetupRejectsBadInputBeforeAnyChange(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			cache := filepath.Join(t.TempDir(), "cache")
 			cmd := exec.CommandContext(t.Context(), "../../setup/setup.sh", "demo")
-			cmd.Env = append(os.Environ(), "OMEN_CACHE="+cache, test.variable)
+			cmd.Env = append(os.Environ(), "OMEN_CACHE="+cache, tc.env)
 			output, err := cmd.CombinedOutput()
 			if err == nil {
 				t.Error("setup succeeded")
 			}
-			wantInOrder(t, string(output), "setup: error: ", test.want, "setup: hint: ")
+			checkInOrder(t, string(output), "setup: error: ", tc.want, "setup: hint: ")
 			if _, err := os.Stat(cache); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("setup created its cache: %v", err)
 			}

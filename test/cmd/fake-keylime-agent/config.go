@@ -14,9 +14,9 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// settings are the keys of [agent] that matter here, by the agent's names and
+// agentConfig are the keys of [agent] that matter here, by the agent's names and
 // with its defaults.
-type settings struct {
+type agentConfig struct {
 	UUID            string `toml:"uuid"`
 	IP              string `toml:"ip"`
 	Port            int    `toml:"port"`
@@ -31,7 +31,7 @@ type settings struct {
 	TPMSignAlg      string `toml:"tpm_signing_alg"`
 }
 
-var defaults = settings{
+var defaultConfig = agentConfig{
 	UUID: "d432fbb3-d2f1-4a97-9ef7-75bd81c00000", IP: "127.0.0.1", Port: 9002, MTLS: true,
 	KeylimeDir: "/var/lib/keylime", ServerKey: "default", ServerCert: "default", TrustedClientCA: "default",
 	RunAs: "keylime:tss", TPMHashAlg: "sha256", TPMEncAlg: "rsa", TPMSignAlg: "rsassa",
@@ -41,24 +41,24 @@ var defaults = settings{
 // main file, then every file of the drop-in folders, hidden ones and backups
 // included. KEYLIME_AGENT_CONFIG names another file, and then nothing else is
 // read.
-func loadConfig() (settings, error) {
+func loadConfig() (agentConfig, error) {
 	files, err := configFiles()
 	if err != nil {
-		return settings{}, err
+		return agentConfig{}, err
 	}
-	whole := struct {
-		Agent settings `toml:"agent"`
-	}{defaults}
+	document := struct {
+		Agent agentConfig `toml:"agent"`
+	}{defaultConfig}
 	for _, file := range files {
-		if _, err := toml.DecodeFile(file, &whole); err != nil {
-			return settings{}, fmt.Errorf("read %s: %w", file, err)
+		if _, err := toml.DecodeFile(file, &document); err != nil {
+			return agentConfig{}, fmt.Errorf("read %s: %w", file, err)
 		}
 		log.Printf("read %s", file)
 	}
-	c := whole.Agent
-	c.ServerKey = c.path(c.ServerKey, "server-private.pem")
-	c.ServerCert = c.path(c.ServerCert, "server-cert.crt")
-	c.TrustedClientCA = c.path(c.TrustedClientCA, "cv_ca/cacert.crt")
+	c := document.Agent
+	c.ServerKey = c.resolvePath(c.ServerKey, "server-private.pem")
+	c.ServerCert = c.resolvePath(c.ServerCert, "server-cert.crt")
+	c.TrustedClientCA = c.resolvePath(c.TrustedClientCA, "cv_ca/cacert.crt")
 	return c, nil
 }
 
@@ -68,9 +68,9 @@ func configFiles() ([]string, error) {
 	}
 	var files []string
 	for _, dir := range []string{"/usr/etc/keylime", "/etc/keylime"} {
-		main := filepath.Join(dir, "agent.conf")
-		if _, err := os.Stat(main); err == nil {
-			files = append(files, main)
+		mainFile := filepath.Join(dir, "agent.conf")
+		if _, err := os.Stat(mainFile); err == nil {
+			files = append(files, mainFile)
 		}
 	}
 	for _, dir := range []string{"/usr/etc/keylime", "/etc/keylime"} {
@@ -101,11 +101,11 @@ func dropInFiles(dir string) ([]string, error) {
 	return files, nil
 }
 
-// path is a file setting as the agent understands it: "default" is a name
+// resolvePath is a file setting as the agent understands it: "default" is a name
 // below keylime_dir, and so is everything that is not absolute.
-func (c settings) path(value, standard string) string {
+func (c agentConfig) resolvePath(value, defaultName string) string {
 	if value == "default" || value == "" {
-		value = standard
+		value = defaultName
 	}
 	if filepath.IsAbs(value) {
 		return value

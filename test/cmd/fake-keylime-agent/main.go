@@ -44,10 +44,10 @@ func run(ctx context.Context, versions []string) error {
 	if err != nil {
 		return err
 	}
-	if err := dropTo(c.RunAs); err != nil {
+	if err := dropPrivileges(c.RunAs); err != nil {
 		return errors.Join(fmt.Errorf("run as %s: %w", c.RunAs, err), listener.Close())
 	}
-	server := &http.Server{Handler: answers(c, versions), ReadHeaderTimeout: 10 * time.Second}
+	server := &http.Server{Handler: newHandler(c, versions), ReadHeaderTimeout: 10 * time.Second}
 	if c.MTLS {
 		if server.TLSConfig, err = c.tlsConfig(); err != nil {
 			return errors.Join(err, listener.Close())
@@ -57,18 +57,18 @@ func run(ctx context.Context, versions []string) error {
 }
 
 func serve(ctx context.Context, server *http.Server, listener net.Listener) error {
-	failed := make(chan error, 1)
+	serveErr := make(chan error, 1)
 	go func() {
 		if server.TLSConfig != nil {
 			log.Printf("Listening on https://%s", listener.Addr())
-			failed <- server.ServeTLS(listener, "", "")
+			serveErr <- server.ServeTLS(listener, "", "")
 			return
 		}
 		log.Printf("Listening on http://%s", listener.Addr())
-		failed <- server.Serve(listener)
+		serveErr <- server.Serve(listener)
 	}()
 	select {
-	case err := <-failed:
+	case err := <-serveErr:
 		return err
 	case <-ctx.Done():
 		return server.Close()

@@ -12,9 +12,9 @@ import (
 	"syscall"
 )
 
-// dropTo gives up root for run_as, "user:group", for good. The user's other
+// dropPrivileges gives up root for run_as, "user:group", for good. The user's other
 // groups are kept. Started as somebody else than root, the agent goes on as that.
-func dropTo(runAs string) error {
+func dropPrivileges(runAs string) error {
 	if os.Geteuid() != 0 {
 		log.Print("not started as root: run_as is ignored")
 		return nil
@@ -22,19 +22,19 @@ func dropTo(runAs string) error {
 	if runAs == "" {
 		return nil
 	}
-	name, group, ok := strings.Cut(runAs, ":")
+	name, groupName, ok := strings.Cut(runAs, ":")
 	if !ok {
 		return errors.New("run_as is not user:group")
 	}
-	uid, groups, err := account(name)
+	uid, groups, err := lookupUser(name)
 	if err != nil {
 		return err
 	}
-	found, err := user.LookupGroup(group)
+	group, err := user.LookupGroup(groupName)
 	if err != nil {
 		return err
 	}
-	gid, err := strconv.Atoi(found.Gid)
+	gid, err := strconv.Atoi(group.Gid)
 	if err != nil {
 		return err
 	}
@@ -47,15 +47,15 @@ func dropTo(runAs string) error {
 	return syscall.Setuid(uid)
 }
 
-func account(name string) (uid int, groups []int, err error) {
-	found, err := user.Lookup(name)
+func lookupUser(name string) (uid int, groups []int, err error) {
+	u, err := user.Lookup(name)
 	if err != nil {
 		return 0, nil, err
 	}
-	if uid, err = strconv.Atoi(found.Uid); err != nil {
+	if uid, err = strconv.Atoi(u.Uid); err != nil {
 		return 0, nil, err
 	}
-	ids, err := found.GroupIds()
+	ids, err := u.GroupIds()
 	if err != nil {
 		return 0, nil, err
 	}

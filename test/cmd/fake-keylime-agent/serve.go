@@ -17,13 +17,13 @@ import (
 )
 
 // tlsConfig reads the three files as the user the agent dropped to.
-func (c settings) tlsConfig() (*tls.Config, error) {
+func (c agentConfig) tlsConfig() (*tls.Config, error) {
 	pair, err := tls.LoadX509KeyPair(c.ServerCert, c.ServerKey)
 	if err != nil {
 		return nil, fmt.Errorf("load certificate and key: %w", err)
 	}
 	pair.Certificate = pair.Certificate[:1] // the agent serves the leaf alone
-	trust, err := loadTrust(c.TrustedClientCA)
+	trust, err := loadTrustStore(c.TrustedClientCA)
 	if err != nil {
 		return nil, fmt.Errorf("load trusted_client_ca: %w", err)
 	}
@@ -35,12 +35,12 @@ func (c settings) tlsConfig() (*tls.Config, error) {
 	}, nil
 }
 
-// trusted is trusted_client_ca as OpenSSL takes it: only a self-signed
+// trustStore is trusted_client_ca as OpenSSL takes it: only a self-signed
 // certificate ends a chain, the others help to build it.
-type trusted struct{ roots, between *x509.CertPool }
+type trustStore struct{ roots, intermediates *x509.CertPool }
 
-func loadTrust(files string) (trusted, error) {
-	t := trusted{x509.NewCertPool(), x509.NewCertPool()}
+func loadTrustStore(files string) (trustStore, error) {
+	t := trustStore{x509.NewCertPool(), x509.NewCertPool()}
 	for name := range strings.SplitSeq(files, ",") {
 		text, err := os.ReadFile(strings.TrimSpace(name))
 		if err != nil {
@@ -62,17 +62,17 @@ func loadTrust(files string) (trusted, error) {
 	return t, nil
 }
 
-func (t trusted) add(certificate *x509.Certificate) {
+func (t trustStore) add(certificate *x509.Certificate) {
 	if bytes.Equal(certificate.RawIssuer, certificate.RawSubject) {
 		t.roots.AddCert(certificate)
 		return
 	}
-	t.between.AddCert(certificate)
+	t.intermediates.AddCert(certificate)
 }
 
-func (t trusted) verify(raw [][]byte, _ [][]*x509.Certificate) error {
+func (t trustStore) verify(rawCerts [][]byte, _ [][]*x509.Certificate) error {
 	var chain []*x509.Certificate
-	for _, der := range raw {
+	for _, der := range rawCerts {
 		certificate, err := x509.ParseCertificate(der)
 		if err != nil {
 			return err
@@ -82,12 +82,12 @@ func (t trusted) verify(raw [][]byte, _ [][]*x509.Certificate) error {
 	if len(chain) == 0 {
 		return errors.New("no client certificate")
 	}
-	between := t.between.Clone()
+	intermediates := t.intermediates.Clone()
 	for _, certificate := range chain[1:] {
-		between.AddCert(certificate)
+		intermediates.AddCert(certificate)
 	}
 	_, err := chain[0].Verify(x509.VerifyOptions{
-		Roots: t.roots, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Roots: t.roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
 	if err != nil {
 		log.Printf("refused the client certificate of %s: %v", chain[0].Subject.CommonName, err)
@@ -95,19 +95,19 @@ func (t trusted) verify(raw [][]byte, _ [][]*x509.Certificate) error {
 	return err
 }
 
-// answers are the two resources that ask nothing of a TPM.
-func answers(c settings, versions []string) http.Handler {
+// newHandler are the two resources that ask nothing of a TPM.
+func newHandler(c agentConfig, versions []string) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
-		claim := map[string]any{"supported_version": versions[len(versions)-1], "stand_in": true}
+		results := map[string]any{"supported_version": versions[len(versions)-1], "stand_in": true}
 		if len(versions) > 1 { // the list is new in 0.2.9
-			claim["supported_versions"] = versions
+			results["supported_versions"] = versions
 		}
-		reply(w, claim)
+		writeResponse(w, results)
 	})
 	for _, version := range versions {
 		mux.HandleFunc("GET /v"+version+"/agent/info", func(w http.ResponseWriter, _ *http.Request) {
-			reply(w, map[string]any{
+			writeResponse(w, map[string]any{
 				"agent_uuid": c.UUID, "tpm_hash_alg": c.TPMHashAlg, "tpm_enc_alg": c.TPMEncAlg,
 				"tpm_sign_alg": c.TPMSignAlg, "stand_in": true,
 			})
@@ -116,7 +116,7 @@ func answers(c settings, versions []string) http.Handler {
 	return mux
 }
 
-func reply(w http.ResponseWriter, results any) {
+func writeResponse(w http.ResponseWriter, results any) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(map[string]any{"code": 200, "status": "Success", "results": results})
 }

@@ -37,20 +37,20 @@ type tally struct {
 }
 
 func main() {
-	if !sum(os.Stdin, os.Stdout) {
+	if !summarize(os.Stdin, os.Stdout) {
 		os.Exit(1)
 	}
 }
 
-// sum reports whether all that it read of has passed.
-func sum(in io.Reader, out io.Writer) bool {
+// summarize reports whether all that it read of has passed.
+func summarize(in io.Reader, out io.Writer) bool {
 	t := tally{out: out, output: map[string]*strings.Builder{}, running: map[string]map[string]bool{}}
-	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, 16<<20)
-	for lines.Scan() {
+	scanner := bufio.NewScanner(in)
+	scanner.Buffer(nil, 16<<20)
+	for scanner.Scan() {
 		var e event
-		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
-			fmt.Fprintln(out, lines.Text()) // a build error, or a runner's own words
+		if err := json.Unmarshal(scanner.Bytes(), &e); err != nil {
+			fmt.Fprintln(out, scanner.Text()) // a build error, or a runner's own words
 			continue
 		}
 		t.add(e)
@@ -60,7 +60,7 @@ func sum(in io.Reader, out io.Writer) bool {
 		t.failed += t.skipped
 	}
 	fmt.Fprintf(out, "%d passed, %d failed\n", t.passed, t.failed)
-	return t.failed == 0 && t.passed > 0 && lines.Err() == nil
+	return t.failed == 0 && t.passed > 0 && scanner.Err() == nil
 }
 
 func (t *tally) add(e event) {
@@ -79,13 +79,13 @@ func (t *tally) add(e event) {
 		t.failed++
 		return
 	case e.Test != "":
-		t.count(e)
+		t.countTest(e)
 	case e.Action == "pass":
 		fmt.Fprintf(t.out, "ok    %6.1fs %s\n", e.Elapsed, e.Package)
 	case e.Action == "fail":
 		fmt.Fprintf(t.out, "FAIL  %6.1fs %s\n", e.Elapsed, e.Package)
-		t.show(key)
-		t.cut(e.Package)
+		t.printOutput(key)
+		t.reportUnfinished(e.Package)
 		t.failed++
 	default:
 		return
@@ -95,7 +95,7 @@ func (t *tally) add(e event) {
 	}
 }
 
-func (t *tally) count(e event) {
+func (t *tally) countTest(e event) {
 	switch e.Action {
 	case "run", "cont":
 		if t.running[e.Package] == nil {
@@ -114,19 +114,19 @@ func (t *tally) count(e event) {
 	case "fail":
 		t.failed++
 		fmt.Fprintf(t.out, "FAIL %s %s\n", e.Package, e.Test)
-		t.show(e.Package + " " + e.Test)
+		t.printOutput(e.Package + " " + e.Test)
 	}
 }
 
-// cut names the tests that were running when a package ended.
-func (t *tally) cut(name string) {
-	for _, test := range slices.Sorted(maps.Keys(t.running[name])) {
-		fmt.Fprintf(t.out, "FAIL %s %s did not end\n", name, test)
-		t.show(name + " " + test)
+// reportUnfinished names the tests that were running when a package ended.
+func (t *tally) reportUnfinished(pkg string) {
+	for _, test := range slices.Sorted(maps.Keys(t.running[pkg])) {
+		fmt.Fprintf(t.out, "FAIL %s %s did not end\n", pkg, test)
+		t.printOutput(pkg + " " + test)
 	}
 }
 
-func (t *tally) show(key string) {
+func (t *tally) printOutput(key string) {
 	if b := t.output[key]; b != nil {
 		fmt.Fprintf(t.out, "%s", b.String())
 	}
