@@ -13,9 +13,9 @@ import (
 	"strings"
 )
 
-// An AuditEntry is one line of a node's audit log, as far as it is needed here.
+// An AuditEntry holds the fields that tests need from one line of a node's audit log.
 type AuditEntry struct {
-	Type    string // request or response
+	Type    string // "request" or "response"
 	Error   string
 	Request struct {
 		ID            string
@@ -25,11 +25,11 @@ type AuditEntry struct {
 	}
 }
 
-// AuditFile is the node's own audit log.
+// AuditFile returns the path of the node's audit log.
 func (n *Node) AuditFile() string { return filepath.Join(n.dir, "audit.log") }
 
-// Audit is what the node has logged about the paths that begin with prefix,
-// oldest first.
+// AuditEntries returns the node's audit entries whose request path starts with prefix, oldest
+// first.
 func (n *Node) Audit(prefix string) ([]AuditEntry, error) {
 	file, err := os.Open(n.AuditFile())
 	if errors.Is(err, fs.ErrNotExist) {

@@ -18,42 +18,42 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// Config says what to start. Its zero value is three nodes without plugins.
+// Config describes a cluster. The zero value describes three nodes without plugins.
 type Config struct {
-	Bao     string   // the server's binary; "" asks FindBao
-	Parent  string   // directory to make the cluster's own in; "" is the system's for temporary files
-	Nodes   int      // 1 or 3; 0 is 3
-	Plugins []Plugin // declared in the configuration of each node
-	// Initialise, which may be nil, says what the first node makes at its first
-	// start, after the administrator; it is told the addresses of all nodes.
+	Bao     string   // path of the OpenBao binary; defaults to the result of FindBao
+	Parent  string   // parent of the cluster's directory; defaults to os.TempDir
+	Nodes   int      // number of nodes, 1 or 3; defaults to 3
+	Plugins []Plugin // plugins to declare in each node's configuration
+	// InitGroups returns the requests that the first node runs at its first start, after it has
+	// created the administrator. It receives the addresses of all nodes, and may be nil.
 	Initialise func(addresses []string) []Group
-	LogLevel   string // of the servers; "" is info
-	// Multiplier scales raft's time-outs: a leader is missed after so many seconds,
-	// up to twice. 0 is OpenBao's own 5; below 2, a busy machine loses its leader
-	// for no reason.
+	LogLevel   string // log level of the servers; defaults to "info"
+	// RaftMultiplier scales Raft's timeouts. The followers notice a lost leader after between one
+	// and two times this number of seconds. Zero selects OpenBao's default of 5. Values below 2
+	// cause spurious elections on a busy machine.
 	Multiplier int
 }
 
-// A Cluster is a set of servers that share their data. Nodes are its members,
-// started or not; their order is that of their names.
+// A Cluster is a set of OpenBao servers that share Raft storage. Nodes lists all members, running
+// or not, sorted by name.
 type Cluster struct {
 	Nodes  []*Node
-	CAFile string // PEM: who vouches for the listeners
+	CAFile string // path of the CA certificate (PEM) that issued the listeners' certificates
 
 	config        Config
 	dir           string
 	ca            *listenerca.Authority
 	httpClient    *http.Client
-	adminPassword string // of the administrator
-	adminToken    string // the administrator's, once there is one
+	adminPassword string
+	adminToken    string // empty until login succeeds
 }
 
-// startTimeout bounds the start of a node or of the whole cluster: a restart of three
-// nodes on a busy machine takes about 25 seconds.
+// startTimeout bounds the startup of a node or of the whole cluster. Restarting three nodes on a
+// busy machine takes about 25 seconds.
 const startTimeout = 90 * time.Second
 
-// Start makes a cluster and returns when a leader and every standby answer
-// requests. After an error nothing is left of it.
+// Start creates and starts a cluster, and waits until the leader and all standbys serve requests.
+// On an error, it stops all nodes and removes their files.
 func Start(ctx context.Context, config Config) (*Cluster, error) {
 	c, err := newCluster(config)
 	if err != nil {
@@ -84,7 +84,7 @@ func newCluster(config Config) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{config: config, CAFile: filepath.Join(dir, "ca.pem"), adminPassword: rand.Text()}
-	// OpenBao takes no plugin directory with a symbolic link in its path.
+	// OpenBao rejects a plugin directory whose path contains a symlink.
 	if c.dir, err = filepath.EvalSymlinks(dir); err == nil {
 		err = c.createFiles()
 	}
@@ -94,7 +94,8 @@ func newCluster(config Config) (*Cluster, error) {
 	return c, nil
 }
 
-// createFiles makes the files that all nodes share, and each node's own.
+// createFiles creates the CA and the seal key that the nodes share, and then the files of each
+// node.
 func (c *Cluster) createFiles() (err error) {
 	if c.ca, err = listenerca.New("cluster CA"); err != nil {
 		return err
@@ -138,8 +139,8 @@ func (c *Cluster) start(ctx context.Context) error {
 	return c.waitForVoters(ctx)
 }
 
-// waitForVoters waits until every node can become the leader: a new one is watched
-// for a while before it may vote.
+// waitForVoters waits until every node is a Raft voter and can therefore become the leader.
+// Autopilot promotes a new node only after a stabilization period.
 func (c *Cluster) waitForVoters(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -156,7 +157,7 @@ func (c *Cluster) waitForVoters(ctx context.Context) error {
 	})
 }
 
-// Addresses are the nodes' addresses, https://127.0.0.1:port, in their order.
+// Addresses returns the URL of each node, in the order of c.Nodes.
 func (c *Cluster) Addresses() []string {
 	addresses := make([]string, len(c.Nodes))
 	for i, n := range c.Nodes {
@@ -165,7 +166,7 @@ func (c *Cluster) Addresses() []string {
 	return addresses
 }
 
-// Close ends every server and plugin, and removes the cluster's directory.
+// Close kills all servers and plugins, and removes the cluster's directory.
 func (c *Cluster) Close() error {
 	var errs error
 	for _, n := range c.Nodes {

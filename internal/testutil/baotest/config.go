@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// writeConfig writes node.hcl.
+// writeConfig writes the node's configuration file, node.hcl.
 func (n *Node) writeConfig() error {
 	hcl := n.serverConfig()
 	for _, peer := range n.cluster.Nodes {
@@ -27,7 +27,7 @@ func (n *Node) writeConfig() error {
 			}
 		}
 	}
-	// It holds the administrator's password.
+	// The mode is 0600 because the file contains the administrator's password.
 	return os.WriteFile(filepath.Join(n.dir, "node.hcl"), []byte(hcl), 0o600)
 }
 
@@ -51,8 +51,7 @@ func (n *Node) retryJoinStanza(peer *Node) string {
 
 const retryJoinMarker = "  # others\n"
 
-// The autopilot looks more often than it does by itself, so that new nodes vote
-// soon.
+// serverConfigTemplate shortens the autopilot's intervals, so that new nodes become voters quickly.
 const serverConfigTemplate = `disable_mlock = true
 log_level     = "{level}"
 api_addr      = "https://127.0.0.1:{port}"

@@ -1,16 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package baotest starts real OpenBao servers for tests and measurements: three
-// nodes of one raft cluster, or one node, over TLS on 127.0.0.1, that unseal and
-// initialise themselves, with plugins that their configuration names by version
-// and SHA-256.
+// Package baotest starts real OpenBao servers for tests and benchmarks. [Start] creates a single
+// node or a Raft cluster of three. The nodes serve TLS on 127.0.0.1, unseal and initialize
+// themselves, and load the plugins that their configuration pins by version and SHA-256.
 //
-// A [Cluster] lives in a directory of its own. Its nodes can be stopped, killed,
-// started again, upgraded and stripped of their leadership, and asked for their
-// metrics, audit entries and memory. The package returns errors and knows no
-// package testing, so that a program can use it too.
+// Each [Cluster] has its own temporary directory. A test can stop, kill, restart, upgrade and step
+// down a [Node], and read its metrics, audit entries and memory usage. Functions return errors and
+// take no testing.T, so that programs can use the package too.
 //
-// It never touches a process that it did not start, never listens on anything
-// but 127.0.0.1, and leaves nothing behind after Close. It is no model of an
-// installation: the seal's key lies beside the data.
+// The package only signals processes that it started, only listens on 127.0.0.1, and leaves nothing
+// behind after [Cluster.Close]. Do not copy its setup for production: the seal key is stored next
+// to the data.
 package baotest

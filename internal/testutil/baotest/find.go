@@ -11,11 +11,11 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// baoEnv names the server's binary.
+// baoEnv is the environment variable that overrides the path of the OpenBao binary.
 const baoEnv = "OMEN_BAO"
 
-// FindBao returns the path of the OpenBao binary: OMEN_BAO, the one that make setup provided, or
-// the one in PATH.
+// FindBao returns the path of the OpenBao binary. It tries $OMEN_BAO, the binary that make setup
+// provided, and $PATH, in that order.
 func FindBao() (string, error) {
 	if fromEnv := os.Getenv(baoEnv); fromEnv != "" {
 		return filepath.Abs(fromEnv)

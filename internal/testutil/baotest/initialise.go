@@ -10,22 +10,23 @@ import (
 	"strings"
 )
 
-// A Group is a list of requests that the first node makes to itself, in order,
-// when it starts for the first time.
+// An InitGroup is an "initialize" block in OpenBao's configuration. The first node runs its
+// requests in order when it starts for the first time.
 type Group struct {
-	Name     string // unique in the configuration
+	Name     string // must be unique in the configuration
 	Requests []Request
 }
 
-// A Request is one write with a root token that nobody sees.
+// An InitRequest is a write that OpenBao runs during self-initialization, with an internal root
+// token.
 type Request struct {
-	Name string // unique in its group
+	Name string // must be unique in its group
 	Path string
-	Data map[string]any // string, bool, int, []string, or map[string]any of these
+	Data map[string]any // values are string, bool, int, []string or map[string]any
 }
 
-// adminGroup makes a user who can do everything, and has new nodes vote as
-// soon as they are there.
+// adminGroup returns the requests that create a user with all capabilities. They also shorten the
+// time until a new node becomes a voter.
 func (c *Cluster) adminGroup() Group {
 	policy := "path \"*\" {\n  capabilities = [\"create\", \"read\", \"update\", \"patch\", \"delete\", \"list\", \"sudo\"]\n}\n"
 	return Group{"administrator", []Request{
@@ -36,7 +37,7 @@ func (c *Cluster) adminGroup() Group {
 	}}
 }
 
-// render is the group in OpenBao's configuration language.
+// render returns the group as HCL.
 func (g Group) render() string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "initialize %q {\n", g.Name)

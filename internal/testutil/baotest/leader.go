@@ -14,18 +14,18 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// leaderStatus is sys/leader, as far as it is needed here.
+// leaderStatus holds the fields that this package needs from a sys/leader response.
 type leaderStatus struct {
 	Self    bool      `json:"is_self"`
 	Address string    `json:"leader_address"`
-	Since   time.Time `json:"active_time"` // only from the leader itself
+	Since   time.Time `json:"active_time"` // set only in the leader's own response
 
 	Committed uint64 `json:"raft_committed_index"`
 	Applied   uint64 `json:"raft_applied_index"`
 }
 
-// Leader is the node that a running node names as the leader and that says of
-// itself that it is active.
+// Leader returns the current leader. It gets the leader's address from a running node, and then
+// confirms with the leader that it is active.
 func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 	leader, _, err := c.findLeader(ctx)
 	return leader, err
@@ -60,7 +60,8 @@ func (c *Cluster) nodeAt(address string) *Node {
 	return nil
 }
 
-// activeSince asks the node at address whether it is the leader, and since when.
+// activeSince returns the time at which the node at address became the leader. It returns an error
+// if that node is not the active leader.
 func (c *Cluster) activeSince(ctx context.Context, address string) (time.Time, error) {
 	n := c.nodeAt(address)
 	if n == nil || !n.Running() {
@@ -80,8 +81,8 @@ func (c *Cluster) activeSince(ctx context.Context, address string) (time.Time, e
 	return self.Since, nil
 }
 
-// WaitForLeader waits until there is a leader that became one after a moment;
-// the zero time takes any.
+// WaitForLeader waits for a leader that was elected later than after. If after is the zero time,
+// any leader is accepted.
 func (c *Cluster) WaitForLeader(ctx context.Context, after time.Time) (*Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -103,7 +104,7 @@ func (c *Cluster) WaitForLeader(ctx context.Context, after time.Time) (*Node, er
 	return leader, nil
 }
 
-// Standbys are the running nodes but the leader.
+// Standbys returns all running nodes except the leader.
 func (c *Cluster) Standbys(ctx context.Context) ([]*Node, error) {
 	leader, err := c.Leader(ctx)
 	if err != nil {
@@ -118,7 +119,7 @@ func (c *Cluster) Standbys(ctx context.Context) ([]*Node, error) {
 	return standbys, nil
 }
 
-// StepDown takes the leadership from the node and returns who has it next.
+// StepDown makes the node give up its leadership, and returns the next leader.
 func (n *Node) StepDown(ctx context.Context) (*Node, error) {
 	client, err := n.Admin()
 	if err != nil {
@@ -143,14 +144,15 @@ func (n *Node) leaderStatus(ctx context.Context) (leaderStatus, error) {
 	return response, err
 }
 
-// health is the status of sys/health: 200 the leader, 429 a standby, 501 and 503
-// a node that is not initialised or sealed.
+// health returns the HTTP status of sys/health: 200 for the leader, 429 for a standby, 501 for an
+// uninitialized node and 503 for a sealed node.
 func (n *Node) health(ctx context.Context) (int, error) {
 	status, _, err := n.get(ctx, "/v1/sys/health", "")
 	return status, err
 }
 
-// get asks the node alone, briefly: one that hangs is as good as gone.
+// get sends a GET request to this node. The timeout is short, because callers treat a hanging node
+// as down.
 func (n *Node) get(ctx context.Context, path, token string) (status int, body []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -170,7 +172,8 @@ func (n *Node) get(ctx context.Context, path, token string) (status int, body []
 	return response.StatusCode, body, err
 }
 
-// Get is a GET request without a token, for the paths that want none.
+// Get sends a GET request without a token and returns the response body. Any status other than 200
+// is an error.
 func (n *Node) Get(ctx context.Context, path string) ([]byte, error) {
 	status, body, err := n.get(ctx, path, "")
 	if err == nil && status != http.StatusOK {

@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// Metrics are the samples of sys/metrics: each by its name and labels as
-// OpenBao writes them, such as vault_raft_apply or a_b{c="d"}.
+// Metrics holds the samples from sys/metrics. Each key is a metric name with its labels as OpenBao
+// prints them, such as vault_raft_apply or a_b{c="d"}.
 type Metrics map[string]float64
 
-// Metrics are the node's counters at this moment; gauges are up to 10 s old.
+// Metrics returns the node's metrics. Counters are current, but gauges can be up to 10 seconds old.
 func (n *Node) Metrics(ctx context.Context) (Metrics, error) {
 	body, err := n.Get(ctx, "/v1/sys/metrics?format=prometheus")
 	if err != nil {
@@ -35,7 +35,7 @@ func (n *Node) Metrics(ctx context.Context) (Metrics, error) {
 	return metrics, nil
 }
 
-// Sum adds up the samples of one name over all labels.
+// Sum returns the sum of the named metric over all label values.
 func (m Metrics) Sum(name string) float64 {
 	var sum float64
 	for key, value := range m {
@@ -46,15 +46,15 @@ func (m Metrics) Sum(name string) float64 {
 	return sum
 }
 
-// RaftApplies counts what the node, as the leader, has had the cluster write
-// since its start.
+// RaftApplies returns the number of Raft writes that the node has applied as the leader since it
+// started.
 func (n *Node) RaftApplies(ctx context.Context) (uint64, error) {
 	m, err := n.Metrics(ctx)
 	return uint64(m.Sum("vault_raft_apply")), err
 }
 
-// RaftIndex is the last entry of the raft log that the node has committed and
-// applied; it grows with each write, and a little with each new leader.
+// RaftIndex returns the indexes of the last Raft log entries that the node has committed and
+// applied. They grow with each write, and also slightly with each election.
 func (n *Node) RaftIndex(ctx context.Context) (committed, applied uint64, err error) {
 	status, err := n.leaderStatus(ctx)
 	return status.Committed, status.Applied, err

@@ -19,18 +19,18 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A Node is one server. Its methods are called by one goroutine at a time.
+// A Node is one OpenBao server of a cluster. It is not safe for concurrent use.
 type Node struct {
-	Name    string // node1
+	Name    string // for example "node1"
 	Address string // https://127.0.0.1:port
 
 	cluster       *Cluster
 	dir           string
-	port          int // of the listener; the next is the cluster's own
+	port          int // API port; cluster traffic uses port+1
 	isFirst       bool
-	pluginStanzas []string // declarations of the configuration
+	pluginStanzas []string // "plugin" blocks of the configuration file
 	cmd           *exec.Cmd
-	exited        chan struct{} // closed when cmd has ended
+	exited        chan struct{} // closed when cmd has exited
 	pluginProcs   pluginTracker
 }
 
@@ -44,7 +44,7 @@ func newNode(c *Cluster, index, port int) *Node {
 	}
 }
 
-// createFiles makes the node's directories, certificate, plugins and configuration.
+// createFiles creates the node's directories, TLS certificate, plugin binaries and configuration.
 func (n *Node) createFiles() error {
 	for _, dir := range []string{"", "data", "plugins", "tmp"} {
 		if err := os.MkdirAll(filepath.Join(n.dir, dir), 0o700); err != nil {
@@ -65,8 +65,7 @@ func (n *Node) createFiles() error {
 	return errors.Join(err, n.writeConfig())
 }
 
-// Start starts the server and returns when it answers requests, as the leader or
-// as a standby.
+// Start starts the server and waits until it serves requests, as the leader or as a standby.
 func (n *Node) Start(ctx context.Context) error {
 	if n.Running() {
 		return fmt.Errorf("start %s: runs already", n.Name)
@@ -77,10 +76,12 @@ func (n *Node) Start(ctx context.Context) error {
 	}
 	defer func() { _ = logFile.Close() }()
 	cmd := exec.Command(n.cluster.config.Bao, "server", "-config=node.hcl")
-	cmd.Dir = n.dir // the audit file's path is relative: the same on all nodes
+	// All nodes configure the same audit file path, which is relative to the working directory.
+	cmd.Dir = n.dir
 	cmd.Env = []string{"HOME=" + n.dir, "TMPDIR=" + filepath.Join(n.dir, "tmp"), "PATH=" + os.Getenv("PATH"), "LANG=C.UTF-8"}
 	cmd.Stdout, cmd.Stderr = logFile, logFile
-	// A signal from the terminal is not for it, but it shall not outlive us.
+	// A separate process group shields the server from the terminal's signals. Pdeathsig stops the
+	// server if this process dies.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 	started, exited := make(chan error), make(chan struct{})
 	go runOnLockedThread(cmd, started, exited)
@@ -91,8 +92,9 @@ func (n *Node) Start(ctx context.Context) error {
 	return n.waitUntilReady(ctx)
 }
 
-// runOnLockedThread keeps the thread that starts a command until the command ends. The kernel sends Pdeathsig
-// when that thread ends, and code that reads a file as another user ends the thread that it ran on.
+// runOnLockedThread starts cmd and stays on the same OS thread until cmd exits. The kernel sends
+// Pdeathsig when the starting thread exits, and code that reads files as another user terminates
+// the thread that it ran on.
 func runOnLockedThread(cmd *exec.Cmd, started chan<- error, exited chan<- struct{}) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -103,7 +105,7 @@ func runOnLockedThread(cmd *exec.Cmd, started chan<- error, exited chan<- struct
 	}
 }
 
-// Running reports whether the server's process is there.
+// Running reports whether the server process is running.
 func (n *Node) Running() bool {
 	if n.cmd == nil {
 		return false
@@ -132,9 +134,8 @@ func (n *Node) waitUntilReady(ctx context.Context) error {
 	return fmt.Errorf("%s: %w; its log ends:\n%s", n.Name, err, lastLines(string(text), 20))
 }
 
-// checkReady is for an unsealed server that passes requests on to the leader, or is
-// the leader. A token that no node knows is one that OpenBao asks the leader
-// about.
+// checkReady returns nil if the server is unsealed and either is the leader or can forward requests
+// to it. It tests forwarding with an unknown token, which OpenBao looks up on the leader.
 func (n *Node) checkReady(ctx context.Context) error {
 	status, err := n.health(ctx)
 	if err != nil {
@@ -150,7 +151,8 @@ func (n *Node) checkReady(ctx context.Context) error {
 	return err
 }
 
-// Stop asks the server to end (TERM), which hands its leadership over, and waits.
+// Stop sends SIGTERM, which makes the server hand over its leadership, and waits for the server to
+// exit. It then kills any remaining plugin processes.
 func (n *Node) Stop() error {
 	if !n.Running() {
 		return nil
@@ -166,7 +168,7 @@ func (n *Node) Stop() error {
 	}
 }
 
-// Kill ends the server at once (KILL), and then its plugins, which outlive it.
+// Kill sends SIGKILL to the server, and then to its plugins, which would otherwise outlive it.
 func (n *Node) Kill() error {
 	if n.Running() {
 		if err := n.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
@@ -177,7 +179,7 @@ func (n *Node) Kill() error {
 	return n.pluginProcs.killAll()
 }
 
-// LogFile is where the server and its plugins write to.
+// LogFile returns the path of the file that receives the output of the server and its plugins.
 func (n *Node) LogFile() string { return filepath.Join(n.dir, "log") }
 
 func lastLines(text string, count int) string {

@@ -10,8 +10,8 @@ import (
 	"github.com/openbao/openbao/api/v2"
 )
 
-// login logs the administrator in, for all nodes: the token is in the storage
-// that they share.
+// login logs in as the administrator and saves the token. The token is valid on all nodes, because
+// they share their storage.
 func (c *Cluster) login(ctx context.Context) error {
 	leader, err := c.WaitForLeader(ctx, time.Time{})
 	if err != nil {
@@ -29,8 +29,8 @@ func (c *Cluster) login(ctx context.Context) error {
 	return nil
 }
 
-// Client is a new client of this node without a token. It tries once and follows
-// no redirect.
+// Client returns a new client for this node, without a token. The client does not retry requests or
+// follow redirects.
 func (n *Node) Client() (*api.Client, error) {
 	config := api.NewConfig()
 	if config.Error != nil {
@@ -41,7 +41,7 @@ func (n *Node) Client() (*api.Client, error) {
 	return api.NewClient(config)
 }
 
-// Admin is a new client of this node that can do everything.
+// AdminClient returns a new client for this node with the administrator's token.
 func (n *Node) Admin() (*api.Client, error) {
 	client, err := n.Client()
 	if err != nil {
@@ -51,7 +51,7 @@ func (n *Node) Admin() (*api.Client, error) {
 	return client, nil
 }
 
-// Write is one call of the administrator, by way of this node.
+// Write writes data to path on this node as the administrator.
 func (n *Node) Write(ctx context.Context, path string, data map[string]any) (*api.Secret, error) {
 	client, err := n.Admin()
 	if err != nil {
@@ -64,7 +64,7 @@ func (n *Node) Write(ctx context.Context, path string, data map[string]any) (*ap
 	return secret, nil
 }
 
-// Delete is Write's counterpart.
+// Delete deletes path on this node as the administrator.
 func (n *Node) Delete(ctx context.Context, path string) error {
 	client, err := n.Admin()
 	if err != nil {

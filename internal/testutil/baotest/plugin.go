@@ -15,25 +15,26 @@ import (
 	"path/filepath"
 )
 
-// A Plugin is an auth method in a binary of its own.
+// A Plugin describes an external auth plugin.
 type Plugin struct {
-	Name    string   // the type that a mount names: tpm
-	Version string   // that the binary reports: v0.1.0
-	Binary  string   // path
-	Env     []string // NAME=value, for its process alone
-	File    string   // its name in a node's plugin directory; "" is name and version
+	Name    string   // mount type, for example "tpm"
+	Version string   // version that the binary reports, for example "v0.1.0"
+	Binary  string   // path of the binary
+	Env     []string // NAME=value pairs for the plugin's process only
+	File    string   // name in the plugin directory; defaults to Name-Version
 }
 
-// Command is the plugin's file in a node's plugin directory.
+// Command returns the plugin's file name in a node's plugin directory.
 func (p Plugin) Command() string { return cmp.Or(p.File, p.Name+"-"+p.Version) }
 
-// BuildPlugin builds the plugin of this tree as a release of that version, with the name
-// that its package gives it.
+// BuildPlugin builds this module's plugin into dir with the given version. The binary gets the same
+// file name as in the released package.
 func BuildPlugin(ctx context.Context, dir, version string) (Plugin, error) {
 	const name = "openbao-plugin-auth-tpm"
 	p := Plugin{Name: "tpm", Version: version, File: name + "-" + version}
 	p.Binary = filepath.Join(dir, p.File)
-	// go run keeps the program in the build cache, so all tests share one link. go build links each time.
+	// go run caches the linked binary, so that all tests share one link step. go build would link
+	// it each time.
 	build := exec.CommandContext(ctx, "go", "run", "-exec=cp", "-trimpath", "-ldflags=-s -w -X funlab.casa/omen/plugin.Version="+version,
 		"funlab.casa/omen/cmd/"+name, p.Binary)
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -43,8 +44,8 @@ func BuildPlugin(ctx context.Context, dir, version string) (Plugin, error) {
 	return p, nil
 }
 
-// Place copies the plugin's binary into the node's plugin directory and returns
-// the SHA-256 (hex) to register it with.
+// InstallPlugin copies the plugin's binary into the node's plugin directory. It returns the
+// binary's SHA-256 in hex, which is needed to register the plugin.
 func (n *Node) Place(p Plugin) (digest string, err error) {
 	target := filepath.Join(n.pluginProcs.dir, p.Command())
 	source, err := os.Open(p.Binary)
@@ -52,7 +53,8 @@ func (n *Node) Place(p Plugin) (digest string, err error) {
 		return "", fmt.Errorf("place plugin: %w", err)
 	}
 	defer func() { _ = source.Close() }()
-	// A new file, so that a running plugin keeps its own.
+	// Replace the file instead of overwriting it, because a running plugin may still use the old
+	// binary.
 	if err := os.Remove(target); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return "", fmt.Errorf("place plugin: %w", err)
 	}
@@ -68,8 +70,8 @@ func (n *Node) Place(p Plugin) (digest string, err error) {
 	return hex.EncodeToString(hash.Sum(nil)), nil
 }
 
-// Declare places the plugin and adds it to the node's configuration, which the
-// server reads at its next start.
+// DeclarePlugin installs the plugin and adds it to the node's configuration. The change takes
+// effect at the server's next start.
 func (n *Node) Declare(p Plugin) error {
 	digest, err := n.Place(p)
 	if err != nil {

@@ -9,9 +9,9 @@ import (
 	"net"
 )
 
-// freePorts finds ports of 127.0.0.1 that nobody listens on, nor on the next, which OpenBao
-// has for its other nodes. They are below the ones that the kernel gives to outgoing
-// connections, so that a node that is down for a while finds its own again.
+// freePorts returns count ports on 127.0.0.1 for which both port and port+1 are free. OpenBao uses
+// port+1 for cluster traffic. The ports are below the kernel's ephemeral range, so that no outgoing
+// connection takes the port of a stopped node.
 func freePorts(count int) (ports []int, err error) {
 	var listeners []net.Listener
 	defer func() {

@@ -15,13 +15,14 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A Process is a server or one of its plugins.
+// A Process identifies a running server or plugin.
 type Process struct {
 	PID     int
-	Program string // the file's name
+	Program string // base name of the executable
 }
 
-// Server is the server's process.
+// ServerProcess returns the node's server process. It returns an error if the server is not
+// running.
 func (n *Node) Server() (Process, error) {
 	if !n.Running() {
 		return Process{}, fmt.Errorf("%s: %w", n.Name, wait.ErrExited)
@@ -29,17 +30,16 @@ func (n *Node) Server() (Process, error) {
 	return Process{PID: n.cmd.Process.Pid, Program: filepath.Base(n.cluster.config.Bao)}, nil
 }
 
-// PluginFolder is where the server looks for its plugins' programs.
+// PluginDir returns the node's plugin directory.
 func (n *Node) PluginFolder() string { return n.pluginProcs.dir }
 
-// Plugins are the processes of this node's plugins, children of the server or
-// orphans.
+// PluginProcesses returns the node's running plugins, including those whose server has exited.
 func (n *Node) Plugins() ([]Process, error) { return n.pluginProcs.list() }
 
-// KillPlugins ends the processes of this node's plugins (KILL).
+// KillPlugins sends SIGKILL to the node's plugins and waits for them to exit.
 func (n *Node) KillPlugins() error { return n.pluginProcs.killAll() }
 
-// RSS is the process's resident memory in bytes.
+// RSS returns the resident memory of the process in bytes.
 func (p Process) RSS() (uint64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", p.PID))
 	if err != nil {
@@ -53,8 +53,8 @@ func (p Process) RSS() (uint64, error) {
 	return pages * uint64(os.Getpagesize()), err
 }
 
-// pluginTracker are the processes whose program lies in one directory, which
-// is one node's alone.
+// A pluginTracker finds and kills the processes whose executable is in dir. Each node has its own
+// plugin directory, so these are the plugins of exactly one node.
 type pluginTracker struct{ dir string }
 
 func (s pluginTracker) list() ([]Process, error) {
@@ -75,8 +75,8 @@ func (s pluginTracker) list() ([]Process, error) {
 	return processes, nil
 }
 
-// programName is the file that a process runs, if it is of this directory; a process
-// that has ended, or is another user's, is not.
+// programName returns the base name of the executable of process pid, and reports whether that
+// executable is in s.dir. It reports false if the process has exited or belongs to another user.
 func (s pluginTracker) programName(pid int) (string, bool) {
 	exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 	if err != nil || filepath.Dir(exe) != s.dir {
@@ -96,8 +96,9 @@ func (s pluginTracker) killAll() error {
 	return err
 }
 
-// killAndWait kills one process and waits until it is gone. The number is looked at
-// again behind a handle, which means this process and no later one.
+// killAndWait kills a plugin process and waits for it to exit. It checks the executable again after
+// it has opened a process handle, so that it cannot kill an unrelated process that has reused the
+// PID.
 func (s pluginTracker) killAndWait(pid int) error {
 	process, err := os.FindProcess(pid)
 	if err != nil {

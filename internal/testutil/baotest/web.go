@@ -10,7 +10,7 @@ import (
 	"funlab.casa/omen/internal/testutil/listenerca"
 )
 
-// newHTTPClient trusts the cluster's authority and nobody else, and follows nothing.
+// newHTTPClient returns a client that trusts only ca and does not follow redirects.
 func newHTTPClient(ca *listenerca.Authority) *http.Client {
 	return &http.Client{
 		Timeout: 30 * time.Second,

@@ -17,16 +17,16 @@ import (
 	"funlab.casa/omen/internal/util/clidoc"
 )
 
-// Typed is the beginning of a command line, with some of what a shell must offer for the
-// last word, and something that it must not.
+// A CompletionCase is a partial command line and the expected completions of its last word. The
+// shell must offer everything in Want, and must not offer Unwanted.
 type Typed struct {
 	Line  string
 	Want  []string
 	Never string
 }
 
-// Completions has each shell complete what a person begins to type, and every command and
-// flag of the program.
+// CheckCompletions tests the completion scripts of app in bash, zsh and fish. Each shell must pass
+// the given cases, and must offer every visible command and flag.
 func Completions(t *testing.T, app *kong.Application, cases []Typed) {
 	t.Helper()
 	for shell := range shellCommands {
@@ -61,7 +61,8 @@ func (c Typed) check(t *testing.T, got []string) {
 	}
 }
 
-// checkCommandCompletions looks whether everything below a command is offered behind it.
+// checkCommandCompletions checks that the shell offered all visible flags and subcommands of node
+// after line, and no hidden subcommand.
 func checkCommandCompletions(t *testing.T, completions map[string][]string, node *kong.Node, line string) {
 	t.Helper()
 	for _, flag := range node.Flags {
@@ -76,21 +77,23 @@ func checkCommandCompletions(t *testing.T, completions map[string][]string, node
 	}
 }
 
-// scripts get the file of a completion and the program's name, and lines on their input;
-// for each they print what is offered, then a line with "=".
+// scripts holds a driver script for each shell. A driver takes a completion file and the program's
+// name as arguments, and reads command lines from stdin. For each line, it prints the completions
+// followed by a line that contains only "=".
 //
 //go:embed complete.*sh
 var scripts embed.FS
 
-// shellCommands are asked as they can be: bash by its function, with the words as readline cuts
-// them; zsh by a terminal; fish by a command of its own.
+// shellCommands maps each shell to the command that runs its driver script. The bash driver calls
+// the completion function with the words split as readline splits them. The zsh driver uses a
+// pseudo-terminal, and the fish driver uses a built-in command.
 var shellCommands = map[string][]string{
 	"bash": {"bash", "--norc"},
 	"zsh":  {"zsh", "-f"},
 	"fish": {"fish", "--no-config"},
 }
 
-// Offered is what a shell offers for the last word of each line.
+// Complete returns the completions that shell offers for the last word of each line, keyed by line.
 func Offered(t *testing.T, shell string, app *kong.Application, lines []string) map[string][]string {
 	t.Helper()
 	script, err := scripts.ReadFile("complete." + shell)
@@ -115,7 +118,8 @@ func Offered(t *testing.T, shell string, app *kong.Application, lines []string) 
 	return completions
 }
 
-// writeTempFile is a text as a file; zsh wants a completion to have a certain name.
+// writeTempFile writes content to a new temporary directory and returns the file's path. The caller
+// chooses the name, because zsh finds completion functions by file name.
 func writeTempFile(t *testing.T, name, content string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), name)

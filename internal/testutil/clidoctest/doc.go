@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package clidoctest has those judge a program's manual page and completions who read
-// them: mandoc, man and the shells.
+// Package clidoctest tests a program's manual page and shell completions with the tools that
+// consume them: mandoc, man, bash, zsh and fish. Start with [CheckManPage] and [CheckCompletions].
 //
-// It never says what a page has to explain: that is for the program's own tests.
+// It does not check what a manual page explains. The program's own tests do that.
 package clidoctest

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Page wants every command and flag of a program to be in its page, and two programs that
-// read such pages to find nothing wrong with it. It returns the page with plain hyphens.
+// CheckManPage checks that page mentions every visible command and flag of app, and that mandoc and
+// man report no warnings for it. It returns page with its hyphens unescaped.
 func Page(t *testing.T, app *kong.Application, page string) string {
 	t.Helper()
 	unescaped := strings.ReplaceAll(page, `\-`, "-")
@@ -38,8 +38,8 @@ func Page(t *testing.T, app *kong.Application, page string) string {
 	return unescaped
 }
 
-// runLinter wants a program to say nothing of a page; what man shows on standard output is
-// the page.
+// runLinter runs mandoc or man and fails the test if it prints a warning. The stdout of man is
+// ignored, because it contains the rendered page.
 func runLinter(t *testing.T, name string, args ...string) {
 	t.Helper()
 	var warnings bytes.Buffer
@@ -55,7 +55,8 @@ func runLinter(t *testing.T, name string, args ...string) {
 	}
 }
 
-// walkCommands visits every command that people see, with the words that lead to it.
+// walkCommands calls visit for node and all visible commands below it. The path holds the command
+// names that lead to the visited node.
 func walkCommands(node *kong.Node, path []string, visit func(node *kong.Node, path []string)) {
 	visit(node, path)
 	for _, child := range node.Children {

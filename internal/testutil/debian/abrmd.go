@@ -15,7 +15,8 @@ const ResourceManagerSocket = "/opt/tpmrm/tpm"
 // ResourceManagerTCTI is the TCTI string with which TSS programs reach tpm2-abrmd.
 const ResourceManagerTCTI = "tabrmd:bus_type=system"
 
-// copyAbrmdScript copies this machine's tpm2-abrmd, its TCTI, and the libraries that the root $0 lacks.
+// copyAbrmdScript copies the test machine's tpm2-abrmd, its TCTI and any missing libraries into the
+// root directory $0.
 const copyAbrmdScript = `
 files="/usr/sbin/tpm2-abrmd $(ls /usr/lib/*/libtss2-tcti-tabrmd.so.0)"
 for file in $files $(ldd $files | awk '$2 == "=>" {print $3}') /etc/dbus-1/system.d/tpm2-abrmd.conf; do
@@ -28,7 +29,8 @@ BusName=com.intel.tss2.Tabrmd
 ExecStart=/usr/sbin/tpm2-abrmd --allow-root --tcti=swtpm:path=%s
 `
 
-// The socket listens before omen-agent unseals keys, as a device node exists by then.
+// bridgeSocket is the socket unit for ResourceManagerSocket. It starts before omen-agent unseals
+// keys, because a real TPM device would exist by then.
 const bridgeSocket = `[Unit]
 DefaultDependencies=no
 Before=` + UnsealService + `
@@ -50,8 +52,8 @@ StandardInput=socket
 StandardError=journal
 `
 
-// InstallResourceManager puts tpm2-abrmd in front of the swtpm whose socket has the given path inside
-// the root, so that several programs can use that TPM at the same time.
+// InstallResourceManager puts tpm2-abrmd in front of a software TPM, so that several programs can
+// use the TPM at the same time. swtpm is the path of the TPM's socket inside the root.
 func (r Root) InstallResourceManager(ctx context.Context, swtpm string) error {
 	if output, err := exec.CommandContext(ctx, "sh", "-ec", copyAbrmdScript, string(r)).CombinedOutput(); err != nil {
 		return fmt.Errorf("copy tpm2-abrmd: %w: %s: run make setup", err, output)

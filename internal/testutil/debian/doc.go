@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package debian is a Debian with omen-agent and Keylime's agent installed, for tests
-// that boot one: how its root is laid, and what it is asked while it runs, in whatever
-// box that is ([Machine]).
+// Package debian prepares and inspects Debian systems with omen-agent and the Keylime agent, for
+// tests that boot such a system. [Root] installs files and packages before the boot. [Host] queries
+// and checks the running system, which can be a container or a VM.
 //
-// It boots nothing itself, and never touches what is outside the root.
+// The package does not boot anything itself, and does not change files outside the root directory.
 package debian

@@ -18,26 +18,28 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A Machine is a Debian that runs, in a container or on a computer.
+// A Machine is a running Debian system, in a container or in a VM.
 type Machine interface {
-	// Run runs a command in it and returns what that says on both outputs.
+	// Run runs a command on the system and returns its combined stdout and stderr.
 	Run(ctx context.Context, args ...string) ([]byte, error)
 }
 
-// A Host is the host auth of a story, on a machine. Its methods fail the test where the
-// machine is not as they want it.
+// A Host is a test fixture for a [Machine] that takes the place of the scenario's host "auth". Its
+// methods fail the test instead of returning errors.
 type Host struct {
 	Machine
 	T        *testing.T
 	Context  context.Context
 	Story    *scenarios.Story
-	Port     string        // where a test reaches the port of Keylime's agent
-	Patience time.Duration // for what a machine does by itself
+	Port     string        // address at which the test reaches the Keylime agent
+	Patience time.Duration // how long to wait for background activity on the machine
 }
 
-// NewHost tells the story until OpenBao knows the host and Keylime runs on spire; the
-// host's Machine is the caller's to make. When the test ends, remove takes that away; of
-// a test that failed it is shown what was said.
+// NewHost runs the steps of [scenarios.ManualSteps] until the host is enrolled in OpenBao and
+// Keylime runs on spire. The caller must then create the machine and set the Machine field.
+//
+// When the test ends, NewHost logs the journals if the test has failed, and calls remove to destroy
+// the machine.
 func NewHost(ctx context.Context, t *testing.T, agentAddress string, timeout time.Duration, remove func() error) *Host {
 	t.Helper()
 	env := &scenarios.Story{}
@@ -69,7 +71,8 @@ func (h *Host) MustRun(args ...string) string {
 	return string(output)
 }
 
-// Inside is what a command says inside.
+// Output runs a command on the host and returns its combined output with surrounding whitespace
+// removed. A failure is logged, but does not fail the test.
 func (h *Host) Inside(args ...string) string {
 	h.T.Helper()
 	output, err := h.Run(h.Context, args...)
@@ -79,13 +82,14 @@ func (h *Host) Inside(args ...string) string {
 	return strings.TrimSpace(string(output))
 }
 
-// Show is a property of a unit.
+// UnitProperty returns a property of a systemd unit.
 func (h *Host) Show(unit, property string) string {
 	h.T.Helper()
 	return h.Inside("systemctl", "show", "--value", "--property="+property, unit)
 }
 
-// Expect wants units in these states: "active success".
+// CheckUnitStates checks the ActiveState and Result of systemd units. states maps each unit to the
+// two expected values, for example "active success".
 func (h *Host) Expect(states map[string]string) {
 	h.T.Helper()
 	for unit, want := range states {
@@ -95,18 +99,19 @@ func (h *Host) Expect(states map[string]string) {
 	}
 }
 
-// Journal is what a unit has said in this boot.
+// Journal returns the messages that a unit has logged during the current boot.
 func (h *Host) Journal(unit string) string {
 	h.T.Helper()
 	return h.Inside("journalctl", "--no-pager", "-b", "-o", "cat", "-u", unit)
 }
 
-// Words are the journals of the units, for a person who wants to know what went wrong.
+// AgentJournals returns the journals of omen-agent's units and the Keylime agent, for diagnosing a
+// failed test.
 func (h *Host) Words() string {
 	return h.Inside("journalctl", "--no-pager", "-b", "-o", "short-monotonic", "-u", AgentService, "-u", UnsealService, "-u", KeylimeAgent)
 }
 
-// Moment is a property of a unit that is a time since the boot.
+// UnitTimestamp returns a monotonic timestamp property of a unit, as the time since boot.
 func (h *Host) Moment(unit, property string) time.Duration {
 	h.T.Helper()
 	microseconds, err := strconv.ParseInt(h.Show(unit, property), 10, 64)
@@ -114,19 +119,21 @@ func (h *Host) Moment(unit, property string) time.Duration {
 	return time.Duration(microseconds) * time.Microsecond
 }
 
-// Held is for how long the service was held back by the agent.
+// KeylimeStartDelay returns how much later than omen-agent the Keylime agent started.
 func (h *Host) Held() time.Duration {
 	h.T.Helper()
 	return h.Moment(KeylimeAgent, "ExecMainStartTimestampMonotonic") - h.Moment(AgentService, "ExecMainStartTimestampMonotonic")
 }
 
-// Starts counts how often the service began to listen in this boot.
+// KeylimeStarts returns how many times the Keylime agent has started listening during the current
+// boot.
 func (h *Host) Starts() int {
 	h.T.Helper()
 	return strings.Count(h.Journal(KeylimeAgent), "Listening on")
 }
 
-// WantStarts wants that many, and none of them systemd's second try.
+// CheckKeylimeStarts checks that the Keylime agent has started n times, and that systemd never had
+// to restart it automatically.
 func (h *Host) WantStarts(n int) {
 	h.T.Helper()
 	if got := h.Starts(); got != n {
@@ -137,7 +144,8 @@ func (h *Host) WantStarts(n int) {
 	}
 }
 
-// WantUnsealedOffline wants the unit that has no network to have given the key out.
+// CheckUnsealedOffline checks that the Keylime agent's key was unsealed by [UnsealService], which
+// has no network access.
 func (h *Host) WantUnsealedOffline() {
 	h.T.Helper()
 	journal := h.Journal(UnsealService)
@@ -146,7 +154,7 @@ func (h *Host) WantUnsealedOffline() {
 	}
 }
 
-// Installed is the leaf on the disk.
+// InstalledCertificate returns the Keylime agent's leaf certificate from the current generation.
 func (h *Host) Installed() *x509.Certificate {
 	h.T.Helper()
 	text := h.Inside("cat", "/var/lib/omen-agent/keylime/current/agent.crt")
@@ -159,7 +167,8 @@ func (h *Host) Installed() *x509.Certificate {
 	return leaf
 }
 
-// WantServed wants the installed certificate on the wire, and returns it.
+// WaitUntilServed waits until the Keylime agent serves the installed certificate, and returns that
+// certificate.
 func (h *Host) WantServed() *x509.Certificate {
 	h.T.Helper()
 	leaf := h.Installed()
@@ -173,7 +182,7 @@ func (h *Host) WantServed() *x509.Certificate {
 	return leaf
 }
 
-// Await waits until the journal of a unit, of this boot, holds a text.
+// WaitForJournal waits until the unit's journal for the current boot contains text.
 func (h *Host) Await(unit, text string) {
 	h.T.Helper()
 	h.poll(h.Patience, func(context.Context) error {
@@ -184,7 +193,8 @@ func (h *Host) Await(unit, text string) {
 	})
 }
 
-// AwaitAnother waits until a certificate is installed that is not this one, and is served.
+// WaitForNewCertificate waits until a certificate other than old is installed and served, and
+// returns it.
 func (h *Host) AwaitAnother(old *x509.Certificate, timeout time.Duration) *x509.Certificate {
 	h.T.Helper()
 	h.poll(timeout, func(context.Context) error {

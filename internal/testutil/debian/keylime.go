@@ -12,7 +12,7 @@ import (
 //go:embed keylime
 var keylimeFiles embed.FS
 
-// keylimeUnitPaths are what Keylime's packages have for systemd, by the folder that it lies in.
+// keylimeUnitPaths maps each systemd file from Keylime's packages to its installed path.
 var keylimeUnitPaths = map[string]string{
 	"keylime-sysusers.conf":        "/usr/lib/sysusers.d/keylime.conf",
 	"keylime-tmpfiles.conf":        "/usr/lib/tmpfiles.d/keylime.conf",
@@ -22,7 +22,8 @@ var keylimeUnitPaths = map[string]string{
 	"var-lib-keylime-secure.mount": "/usr/lib/systemd/system/var-lib-keylime-secure.mount",
 }
 
-// LayUnits lays Keylime's units down, its user and its folders, which come with the next boot.
+// InstallKeylimeUnits installs Keylime's systemd units and its sysusers.d and tmpfiles.d files. The
+// keylime user and its directories are created at the next boot.
 func (r Root) LayUnits() error {
 	var errs []error
 	for name, path := range keylimeUnitPaths {
@@ -32,8 +33,9 @@ func (r Root) LayUnits() error {
 	return errors.Join(errs...)
 }
 
-// LayKeylime lays down what Keylime's packages would, but for the agent's program: units,
-// programs of a Python environment that has the same path inside, and its own main files.
+// InstallKeylime installs what Keylime's packages would install, except for the agent's binary: the
+// units, the main configuration files, and symlinks to the programs in venv. The Python environment
+// venv must be mounted at the same path inside the system.
 func (r Root) LayKeylime(venv string) error {
 	errs := []error{r.LayUnits()}
 	for _, name := range []string{"keylime_verifier", "keylime_registrar", "keylime_tenant"} {

@@ -11,10 +11,12 @@ import (
 	"funlab.casa/omen/internal/testutil/listenerca"
 )
 
-// OpenBaoProfile is what a shell on the machine of [Root.LayOpenBao] needs to reach it.
+// OpenBaoExports is a shell command that points bao and omen at the server from
+// [Root.InstallOpenBao].
 const OpenBaoProfile = "export BAO_ADDR=https://bao.example.test:8200 BAO_CACERT=/etc/openbao/ca.pem"
 
-// openbaoUnit starts, stops and restarts OpenBao as the unit of its own package does.
+// openbaoUnit is a template for a unit that starts, stops and restarts OpenBao like the unit in
+// OpenBao's own package.
 const openbaoUnit = `[Unit]
 After=network.target
 StartLimitIntervalSec=60
@@ -46,8 +48,8 @@ listener "tcp" {
 }
 `
 
-// LayOpenBao makes the root that of the host bao, on which a unit of this name starts an OpenBao
-// at boot. It is not initialized. The program /usr/bin/bao is the caller's to lay.
+// InstallOpenBao names the system "bao" and enables a unit that starts an uninitialized OpenBao at
+// boot. timeout is the unit's start timeout. The caller must provide /usr/bin/bao.
 func (r Root) LayOpenBao(ctx context.Context, unit string, timeout time.Duration) error {
 	ca, err := listenerca.New("listener")
 	if err != nil {

@@ -19,8 +19,9 @@ Depends: openssl
 Description: stand-in for OpenBao's own package
 `
 
-// packagePostinst leaves what OpenBao's package leaves: a user, an empty data directory, and a
-// self-signed certificate without subject alternative names. It neither enables nor starts the unit.
+// packagePostinst creates what OpenBao's package creates: a user, an empty data directory, and a
+// self-signed certificate without subject alternative names. It neither enables nor starts the
+// unit.
 const packagePostinst = `#!/bin/sh
 set -e
 useradd -r -U -s /bin/false openbao
@@ -33,7 +34,7 @@ chown -R openbao: /opt/openbao /etc/openbao
 systemctl daemon-reload
 `
 
-// packageUnit has those restrictions of OpenBao's unit that can affect a plugin.
+// packageUnit keeps the sandbox settings of OpenBao's unit that can affect a plugin.
 const packageUnit = `[Service]
 Type=notify
 User=openbao
@@ -59,9 +60,9 @@ listener "tcp" {
 }
 `
 
-// BuildOpenBaoPackage builds a stand-in for OpenBao's Debian package around the binary bao, in the
-// empty directory dir, and returns its path. It is modelled on .release/linux of OpenBao 2.6.2.
-// Debian itself has no package of OpenBao.
+// BuildOpenBaoPackage builds an imitation of OpenBao's Debian package around the binary bao, in the
+// empty directory dir, and returns the package's path. The package is modeled on .release/linux in
+// OpenBao 2.6.2. Debian itself does not package OpenBao.
 func BuildOpenBaoPackage(ctx context.Context, bao, dir string) (string, error) {
 	tree := filepath.Join(dir, "tree")
 	for name, text := range map[string]string{

@@ -14,17 +14,18 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// The units that a root has.
+// Names of the systemd units that [Root.Provision] installs.
 const (
 	AgentService  = "omen-agent.service"
 	UnsealService = "omen-agent-unseal.service"
 	KeylimeAgent  = "keylime_agent.service"
 )
 
-// A Root is the folder of a Debian that does not run.
+// A Root is the path of the root directory of a Debian system.
 type Root string
 
-// Unpack makes the root out of an archive that test/setup/debian-root.sh has made.
+// Unpack creates the root directory from an archive that test/setup/debian-root.sh has built in the
+// module's .cache directory.
 func (r Root) Unpack(ctx context.Context, moduleDir, archive string) error {
 	path, err := filepath.EvalSymlinks(filepath.Join(moduleDir, ".cache", archive))
 	if err != nil {
@@ -39,7 +40,7 @@ func (r Root) Unpack(ctx context.Context, moduleDir, archive string) error {
 	return nil
 }
 
-// Write writes a file that everybody may read, and the folders above it.
+// WriteFile writes a world-readable file below the root, and creates its parent directories.
 func (r Root) Write(name, content string) error {
 	path := filepath.Join(string(r), name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -48,8 +49,8 @@ func (r Root) Write(name, content string) error {
 	return os.WriteFile(path, []byte(content), 0o644) //nolint:gosec // it is a system's configuration
 }
 
-// Chroot runs a command in the root. It gets the devices of here: the files of a world
-// are on a file system without.
+// Chroot runs a command inside the root. It bind-mounts the caller's /dev first, because the test
+// network keeps its files on a file system that is mounted nodev.
 func (r Root) Chroot(ctx context.Context, args ...string) error {
 	const script = `mount --rbind /dev "$1/dev" && exec chroot "$@"`
 	command := exec.CommandContext(ctx, "unshare", append([]string{"--mount", "sh", "-c", script, "sh", string(r)}, args...)...)
@@ -60,8 +61,9 @@ func (r Root) Chroot(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// Lay lays what packages bring, omen-agent's by installing it, and what an operator
-// wrote on this host of a world. The program of Keylime's agent is the caller's to lay.
+// Provision installs Keylime's units and the omen-agent package. It also copies /etc/hosts, the
+// Keylime agent's configuration and the CA certificates from host. The caller must provide the
+// Keylime agent's binary.
 func (r Root) Lay(ctx context.Context, tools testnet.Tools, host *testnet.Host) error {
 	if err := r.LayUnits(); err != nil {
 		return err
@@ -78,7 +80,8 @@ func (r Root) Lay(ctx context.Context, tools testnet.Tools, host *testnet.Host) 
 	return r.Chroot(ctx, "systemctl", "enable", KeylimeAgent)
 }
 
-// InstallPackage installs a .deb of make packages. The file stays, as /root/NAME.deb.
+// InstallPackage installs a .deb file that make packages has built. It leaves a copy in
+// /root/NAME.deb.
 func (r Root) InstallPackage(ctx context.Context, tools testnet.Tools, name string) error {
 	matches, err := filepath.Glob(filepath.Join(tools.Module, "dist/out", name+"_*_"+runtime.GOARCH+".deb"))
 	if err != nil || len(matches) != 1 {

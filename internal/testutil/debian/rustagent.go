@@ -7,12 +7,12 @@ import (
 	"path/filepath"
 )
 
-// KeylimePushAgent is the unit of Keylime's agent for push mode.
+// KeylimePushAgentService is the systemd unit of Keylime's push-mode agent.
 const KeylimePushAgent = "keylime_push_model_agent.service"
 
-// PrepareRustAgents adds to [Root.LayKeylime] what an installation of rust-keylime from source has,
-// except for the two programs. Both agents use the TPM of [Root.InstallResourceManager]. No unit is
-// enabled.
+// PrepareRustAgents adds to [Root.InstallKeylime] the files that a source installation of
+// rust-keylime has, except for the two agent binaries. Both agents use the TPM through
+// [Root.InstallResourceManager]. No unit is enabled.
 func (r Root) PrepareRustAgents() error {
 	unit, err := keylimeFiles.ReadFile("keylime/" + KeylimePushAgent)
 	if err != nil {

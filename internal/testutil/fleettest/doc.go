@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package fleettest is a small fleet on a real OpenBao, for tests of what operators do: one
-// server with the auth method, PKI mounts as docs/auth-method.md has them, and hosts with
-// TPMs in software that log in and have certificates signed.
+// Package fleettest provides a small fleet on a real OpenBao, for testing operator commands. A
+// fleet has the auth method, PKI mounts as described in docs/auth-method.md, and simulated hosts
+// that log in with software TPMs and request certificates.
 //
-// [Main] starts the server once for a package; each test has a namespace of its own. It is
-// no model of omen-agent: nothing is installed anywhere.
+// Call [Main] from TestMain to start one server for the package. Each test then calls
+// [Server.NewFleet] to get its own namespace. The hosts do not run omen-agent and install nothing.
 package fleettest

@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Ready stores the document by which hosts join, as omen init does, and returns its digest.
+// StoreJoinDocument stores a join document as omen init does, and returns its digest.
 func (f *Fleet) Ready() string {
 	f.t.Helper()
 	ca, err := os.ReadFile(f.server.cluster.CAFile)
@@ -31,7 +31,8 @@ func (f *Fleet) rootPEM(mount string) string {
 	return fmt.Sprint(f.Read(mount + "/cert/ca")["certificate"])
 }
 
-// Line is another way to OpenBao, which can break.
+// StartProxy starts a fault-injecting proxy in front of OpenBao. The proxy stops when the test
+// ends.
 func (f *Fleet) Line() *baotest.Line {
 	f.t.Helper()
 	proxy, err := f.server.cluster.Nodes[0].Line()

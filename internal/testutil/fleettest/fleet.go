@@ -17,26 +17,27 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Where everything is, as in docs/auth-method.md.
+// Mount paths and the role name, as in docs/auth-method.md.
 const (
 	Auth    = "auth/tpm"
 	PKI     = "pki_int"
 	Clients = "pki_keylime_clients"
-	Role    = "omen" // of the auth method
+	Role    = "omen" // role of the auth method in which hosts log in
 )
 
-// Fleet is a namespace of a server, with the auth method and two CAs.
+// A Fleet is an OpenBao namespace with the auth method and two CAs. Its methods fail the test
+// instead of returning errors.
 type Fleet struct {
 	Namespace  string
 	t          testing.TB
 	server     *Server
-	client     *api.Client // an operator's
+	client     *api.Client // logged in as the administrator
 	audience   string
 	authClient *attacker.HTTP
 }
 
-// New makes a fleet without hosts. The environment is that of an operator in its
-// namespace, as the command bao and the program omen read it.
+// NewFleet creates a fleet without hosts. It also sets the BAO_* environment variables for the
+// test, so that bao and omen act as an operator in the fleet's namespace.
 func (s *Server) New(t testing.TB) *Fleet {
 	t.Helper()
 	node := s.cluster.Nodes[0]
@@ -60,7 +61,7 @@ func (s *Server) New(t testing.TB) *Fleet {
 	return f
 }
 
-// namespaceFor is a test's name as OpenBao takes it.
+// namespaceFor converts a test name to a valid namespace name.
 func namespaceFor(testName string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
@@ -82,7 +83,8 @@ func (f *Fleet) setUpMounts() {
 	}
 }
 
-// Mount makes a PKI mount with a root of its own, set as the pages say.
+// MountPKI creates a PKI mount with its own root CA and the settings that the documentation
+// recommends.
 func (f *Fleet) Mount(path string) {
 	f.t.Helper()
 	f.Write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
@@ -96,26 +98,26 @@ func (f *Fleet) Mount(path string) {
 	})
 }
 
-// Write is one call of the operator, which must succeed.
+// Write writes data to path as the operator, and returns the response's data.
 func (f *Fleet) Write(path string, data map[string]any) map[string]any {
 	f.t.Helper()
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), path, data)
 	return f.responseData(secret, err)
 }
 
-// Patch is one call of the operator, which must succeed.
+// Patch applies a JSON merge patch to path as the operator.
 func (f *Fleet) Patch(path string, data map[string]any) {
 	f.t.Helper()
 	f.responseData(f.client.Logical().JSONMergePatch(f.t.Context(), path, data))
 }
 
-// Read is what is at a path; nil where there is nothing.
+// Read returns the data at path, or nil if the path does not exist.
 func (f *Fleet) Read(path string) map[string]any {
 	f.t.Helper()
 	return f.responseData(f.client.Logical().ReadWithContext(f.t.Context(), path))
 }
 
-// List are the keys below a path.
+// List returns the keys below path.
 func (f *Fleet) List(path string) []string {
 	f.t.Helper()
 	var keys []string
@@ -126,7 +128,7 @@ func (f *Fleet) List(path string) []string {
 	return keys
 }
 
-// Delete is one call of the operator, which must succeed.
+// Delete deletes path as the operator.
 func (f *Fleet) Delete(path string) {
 	f.t.Helper()
 	f.responseData(f.client.Logical().DeleteWithContext(f.t.Context(), path))
@@ -141,7 +143,8 @@ func (f *Fleet) responseData(secret *api.Secret, err error) map[string]any {
 	return secret.Data
 }
 
-// Signs reports whether OpenBao signs a name, or an address, by a role of [PKI].
+// CanSign reports whether the given role of [PKIPath] signs a certificate for name, which is a DNS
+// name or an IP address.
 func (f *Fleet) Signs(role, name string) bool {
 	f.t.Helper()
 	data := map[string]any{"csr": newCSR(f.t, []string{name}), "use_csr_common_name": false}
@@ -153,7 +156,8 @@ func (f *Fleet) Signs(role, name string) bool {
 	return err == nil && secret != nil
 }
 
-// Capabilities are what a token with these policies, and the default one, may do at each path.
+// Capabilities returns the capabilities of a token on each of the paths. The token has the given
+// policies and the default policy.
 func (f *Fleet) Capabilities(policies, paths []string) map[string][]string {
 	f.t.Helper()
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/token/create-orphan",

@@ -13,7 +13,6 @@ var server *Server
 
 func TestMain(m *testing.M) { os.Exit(Main(m, &server)) }
 
-// A host is what its record says, and gets its names by its own token.
 func TestOnlyEnrolledHostGetsCertificate(t *testing.T) {
 	f := server.New(t)
 	if _, rule := f.Host("stranger").Try(); rule != attest.RuleHostUnknown {

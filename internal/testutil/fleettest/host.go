@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Host is a machine with a TPM in software.
+// A Host is a simulated machine with a software TPM.
 type Host struct {
 	Name  string
 	ID    attest.TPMID
@@ -30,7 +30,7 @@ type Host struct {
 	fleet *Fleet
 }
 
-// Host makes a machine that nobody has enrolled.
+// NewHost returns a host that is not enrolled.
 func (f *Fleet) Host(name string) *Host {
 	f.t.Helper()
 	tpm, err := attacker.NewTPM(f.server.vendor, attacker.P256)
@@ -41,15 +41,15 @@ func (f *Fleet) Host(name string) *Host {
 	return &Host{Name: name, ID: id, TPM: tpm, fleet: f}
 }
 
-// Unmeasure leaves the machine with the PCRs of a firmware that measures nothing.
+// ClearPCRs sets PCRs 0 to 7 to zero, to simulate firmware that measures nothing.
 func (h *Host) Unmeasure() {
 	for pcr := range 8 {
 		h.TPM.SetPCR(tpm2.TPMAlgSHA256, pcr, make([]byte, 32))
 	}
 }
 
-// Enrol makes a host with one server's certificate, as docs/auth-method.md says: record, PKI
-// role and policy.
+// Enrol creates a host that may request one server certificate. It writes the host record, the PKI
+// role and the policy as described in docs/auth-method.md.
 func (f *Fleet) Enrol(name, program string, names ...string) *Host {
 	f.t.Helper()
 	h := f.Host(name)
@@ -59,8 +59,8 @@ func (f *Fleet) Enrol(name, program string, names ...string) *Host {
 	return h
 }
 
-// PKIRole writes a role of the pages' form for a server's certificate, with some fields
-// otherwise.
+// WritePKIRole writes the documented PKI role for a server certificate with the given DNS names and
+// IP addresses. overrides replaces individual fields of the role.
 func (f *Fleet) PKIRole(mount, role string, names []string, overrides map[string]any) {
 	f.t.Helper()
 	domains, networks := []string{}, []string{}
@@ -92,7 +92,7 @@ func canonicalIP(ip net.IP) net.IP {
 	return ip
 }
 
-// Policy writes the policy of a host, which may have certificates signed at these paths.
+// WriteHostPolicy writes a policy that lets the host request certificates at the given paths.
 func (f *Fleet) Policy(host string, paths ...string) {
 	f.t.Helper()
 	var policy strings.Builder
@@ -103,7 +103,8 @@ func (f *Fleet) Policy(host string, paths ...string) {
 	f.Write("sys/policies/acl/omen-host-"+host, map[string]any{"policy": policy.String()})
 }
 
-// Try has the host log in, and gives the rule that refuses it, or its token.
+// TryLogin attempts a login. It returns either the host's token or the rule that rejected the
+// login.
 func (h *Host) Try() (token string, rule attest.Rule) {
 	h.fleet.t.Helper()
 	response, err := h.TPM.Attest(h.fleet.t.Context(), h.fleet.authClient, attacker.Login{Role: Role, Audience: h.fleet.audience})
@@ -118,7 +119,7 @@ func (h *Host) Try() (token string, rule attest.Rule) {
 	return auth.Token, ""
 }
 
-// LogIn has the host log in, where it must get in.
+// Login logs the host in and returns its token. It fails the test if the login is rejected.
 func (h *Host) LogIn() (token string) {
 	h.fleet.t.Helper()
 	token, rule := h.Try()
@@ -128,7 +129,8 @@ func (h *Host) LogIn() (token string) {
 	return token
 }
 
-// Renew has the host log in and a certificate signed, whose serial number it gives.
+// Renew logs the host in, requests a certificate for names, and returns the certificate's serial
+// number.
 func (h *Host) Renew(mount, role string, names ...string) (serial string) {
 	h.fleet.t.Helper()
 	token := h.LogIn()
@@ -140,7 +142,7 @@ func (h *Host) Renew(mount, role string, names ...string) (serial string) {
 	return fmt.Sprint(secret.Data["serial_number"])
 }
 
-// Report has the host log in and send a report, with its own token.
+// SendReport logs the host in and sends r with the host's token.
 func (h *Host) Report(r report.Report) {
 	h.fleet.t.Helper()
 	client, err := h.fleet.client.CloneWithHeaders()
@@ -152,7 +154,8 @@ func (h *Host) Report(r report.Report) {
 	must.OK(h.fleet.t, err)
 }
 
-// newCSR asks for names by a key of its own. An address is no common name.
+// newCSR returns a PEM-encoded CSR for names with a new key. The first DNS name becomes the common
+// name; an IP address never does.
 func newCSR(t testing.TB, names []string) string {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -16,7 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// May reports whether OpenBao lets a token write to a path, whatever comes of it.
+// CanWrite reports whether token has permission to write to path. The write itself may fail for
+// other reasons.
 func (f *Fleet) May(token, path string) bool {
 	f.t.Helper()
 	client, err := f.client.CloneWithHeaders()
@@ -30,15 +31,15 @@ func (f *Fleet) May(token, path string) bool {
 	return err == nil || responseErr.StatusCode != http.StatusForbidden
 }
 
-// Entity is the identity by which a host logged in.
+// EntityID returns the ID of the identity entity that OpenBao created when the host logged in.
 func (f *Fleet) Entity(h *Host) (id string) {
 	f.t.Helper()
 	accessor := f.Read("sys/" + Auth)["accessor"]
 	return fmt.Sprint(f.Write("identity/lookup/entity", map[string]any{"alias_name": string(h.ID), "alias_mount_accessor": accessor})["id"])
 }
 
-// Share has a person log in by a host's identity, as after two identities were merged, and
-// gives the person's token.
+// ShareEntity creates a userpass user who shares the host's identity entity, as happens when two
+// entities are merged. It returns the user's token.
 func (f *Fleet) Share(h *Host, username string) (token string) {
 	f.t.Helper()
 	f.Write("sys/auth/userpass", map[string]any{"type": "userpass"})
@@ -51,7 +52,7 @@ func (f *Fleet) Share(h *Host, username string) (token string) {
 	return secret.Auth.ClientToken
 }
 
-// Revoked are the serial numbers of a mount's revocation list, as it is published.
+// RevokedSerials returns the serial numbers on the mount's published CRL.
 func (f *Fleet) Revoked(mount string) []string {
 	f.t.Helper()
 	crlPEM := fmt.Sprint(f.Read(mount + "/cert/crl")["certificate"])
@@ -73,7 +74,7 @@ func (f *Fleet) Revoked(mount string) []string {
 	return serials
 }
 
-// Token returns a token with one policy, beside the default one.
+// CreateToken returns a new token with the given policy and the default policy.
 func (f *Fleet) Token(policy string) string {
 	f.t.Helper()
 	secret, err := f.client.Logical().WriteWithContext(f.t.Context(), "auth/token/create-orphan", map[string]any{"policies": []string{policy}, "ttl": "1h"})

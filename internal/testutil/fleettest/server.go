@@ -14,18 +14,19 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// pluginVersion is what the plugin of this tree says it is.
+// pluginVersion is the version that the plugin is built with.
 const pluginVersion = "v0.2.0"
 
-// Server is an OpenBao that several tests share.
+// A Server is an OpenBao server that several tests share.
 type Server struct {
 	cluster *baotest.Cluster
-	vendor  *attacker.Vendor // of all TPMs
+	vendor  *attacker.Vendor // issues the EK certificates of all hosts
 	plugin  baotest.Plugin
 	dir     string
 }
 
-// Main runs a package's tests with a server, and returns the exit code.
+// Main starts a server, stores it in *server, runs the package's tests and returns their exit code.
+// Call it from TestMain.
 func Main(m *testing.M, server **Server) int {
 	s, err := Start(context.Background())
 	if err != nil {
@@ -41,7 +42,7 @@ func Main(m *testing.M, server **Server) int {
 	return code
 }
 
-// Start starts a server.
+// Start builds the plugin and starts a single OpenBao node with it.
 func Start(ctx context.Context) (s *Server, err error) {
 	s = new(Server)
 	if s.vendor, err = attacker.NewVendor(attacker.P256); err != nil {
@@ -63,7 +64,7 @@ func Start(ctx context.Context) (s *Server, err error) {
 	return s, nil
 }
 
-// Close ends it.
+// Close stops the server and removes its files.
 func (s *Server) Close() error {
 	closeErr := s.cluster.Close()
 	removeErr := os.RemoveAll(s.dir)

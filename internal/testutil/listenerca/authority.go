@@ -14,16 +14,17 @@ import (
 	"time"
 )
 
-// lifetime is that of all certificates: long enough that omen does not warn of their expiry.
+// lifetime applies to all certificates. It is long enough that omen does not warn about their
+// expiry.
 const lifetime = 90 * 24 * time.Hour
 
-// Authority is a self-signed CA with a P-256 key.
+// An Authority is a self-signed CA with a P-256 key.
 type Authority struct {
 	certificate *x509.Certificate
 	key         *ecdsa.PrivateKey
 }
 
-// New makes an authority of this common name.
+// New creates a CA with the given common name.
 func New(name string) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -46,18 +47,18 @@ func New(name string) (*Authority, error) {
 	return &Authority{certificate: certificate, key: key}, err
 }
 
-// PEM is the authority's certificate.
+// PEM returns the CA's certificate in PEM format.
 func (a *Authority) PEM() []byte { return CertificatePEM(a.certificate.Raw) }
 
-// Pool trusts the authority and nobody else.
+// Pool returns a certificate pool that contains only this CA.
 func (a *Authority) Pool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AddCert(a.certificate)
 	return pool
 }
 
-// ServerPair makes a server certificate of this common name for names and
-// addresses, either of which may be nil, and its key, both PEM.
+// IssueServerCert issues a server certificate with the common name name, and returns it and its key
+// in PEM format. Both dns and ips may be nil.
 func (a *Authority) ServerPair(name string, dns []string, ips []net.IP) (certificate, key []byte, err error) {
 	privateKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -81,7 +82,7 @@ func (a *Authority) ServerPair(name string, dns []string, ips []net.IP) (certifi
 	return CertificatePEM(der), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), err
 }
 
-// CertificatePEM is a certificate as a PEM block.
+// CertificatePEM encodes a DER certificate as a PEM block.
 func CertificatePEM(der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package listenerca is a small CA for the listeners of servers that tests start.
+// Package listenerca is a small in-memory CA for the TLS listeners of servers that tests start.
+// Start with [New].
 //
-// It never vouches for a host's or a TPM's key, and keeps nothing on disk.
+// Unlike package testca, it takes no testing.T, so the demo and the benchmarks can use it. It does
+// not issue certificates for hosts or TPMs.
 package listenerca

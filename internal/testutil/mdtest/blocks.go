@@ -8,19 +8,19 @@ import (
 	"strings"
 )
 
-// A Block is a fenced block of a page.
+// A Block is a fenced code block in a Markdown document.
 type Block struct {
-	Section    string // heading of level 2 or below that is not one of the parts
-	Part       string // one of the parts, or ""
+	Section    string // nearest heading of level 2 or deeper that is not a part title
+	Part       string // part title that the block is under, or ""
 	Lang, Text string
-	Line       int // of the fence, from 1
-	From, To   int // of Text in the page, in bytes
+	Line       int // line number of the opening fence, starting at 1
+	From, To   int // byte offsets of Text in the document
 }
 
 var fencePattern = regexp.MustCompile("^( *)```([a-z]*)$")
 
-// Blocks takes a page apart. Parts are headings that do not begin a section but
-// say what a block in it is.
+// ParseBlocks returns the fenced code blocks of a Markdown document. A heading that is listed in
+// partTitles, such as "Sample payload", sets [Block.Part] and does not start a new section.
 func Blocks(page string, partTitles ...string) []Block {
 	var blocks []Block
 	var block Block

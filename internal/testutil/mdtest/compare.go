@@ -19,7 +19,8 @@ var (
 	lastWordPattern = regexp.MustCompile(`[0-9A-Za-z+/=_-]*$`)
 )
 
-// normalize is what a text is if its value differs from run to run, else the text.
+// normalize replaces a value that changes from run to run (a time, a UUID or a digest) with a
+// placeholder. It returns other values unchanged.
 func normalize(value string) string {
 	switch _, err := time.Parse(time.RFC3339, value); {
 	case err == nil:
@@ -32,8 +33,8 @@ func normalize(value string) string {
 	return value
 }
 
-// valueMatches reports whether a sample stands for a text. What follows a word that ends
-// in … is left open.
+// valueMatches reports whether value matches sample. If sample contains "…", the word before the
+// ellipsis and everything after it match any text.
 func valueMatches(sample, value string) bool {
 	if before, _, hasEllipsis := strings.Cut(sample, "…"); hasEllipsis {
 		return strings.HasPrefix(value, lastWordPattern.ReplaceAllString(before, ""))
@@ -41,8 +42,8 @@ func valueMatches(sample, value string) bool {
 	return normalize(sample) == normalize(value)
 }
 
-// Differences holds an answer against a sample: the same keys, the same types,
-// the same values where they do not differ from run to run.
+// DiffJSON compares a decoded JSON response with a sample and returns the differences. Keys, types
+// and values must be equal, except for values that change from run to run.
 func Differences(sample, response any) []string { return diffValue(sample, response, "") }
 
 func diffValue(sample, response any, path string) []string {
@@ -87,10 +88,11 @@ func diffObject(sample, response map[string]any, path string) []string {
 	return diffs
 }
 
-// envelopeKeys are the parts of OpenBao's answers that say nothing here.
+// envelopeKeys are the top-level fields of an OpenBao response that the documentation omits.
 var envelopeKeys = []string{"request_id", "lease_id", "lease_duration", "renewable"}
 
-// Parse reads an answer as a page shows it: without what says nothing.
+// ParseResponse decodes a JSON response from OpenBao. It removes the top-level fields that the
+// documentation omits: null values and envelopeKeys.
 func Parse(text string) (any, error) {
 	var response any
 	decoder := json.NewDecoder(strings.NewReader(text))
@@ -106,7 +108,8 @@ func Parse(text string) (any, error) {
 
 var columnSeparator = regexp.MustCompile(` {2,}`)
 
-// DifferentTable holds what bao printed against a sample, cell by cell.
+// DiffTable compares a table printed by bao with a sample, cell by cell, and returns the
+// differences.
 func DifferentTable(sample, response string) []string {
 	sampleLines := strings.Split(strings.TrimSpace(sample), "\n")
 	outputLines := strings.Split(strings.TrimSpace(response), "\n")

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package mdtest reads the pages of docs/ for tests that do what a page says: it
-// takes a page apart into its blocks, and holds what a program answered against
-// the sample that the page shows. A sample stands for its like: times, digests and
-// serial numbers may be others, words may not.
+// Package mdtest helps tests execute the examples in docs/. [ParseBlocks] and [ParseExchanges]
+// extract the examples from a Markdown document. [DiffJSON], [DiffTable] and [DiffOutput] compare a
+// program's real output with the documented sample. Times, digests and serial numbers may differ
+// from the sample, but other text must match.
 //
-// It runs nothing and never writes.
+// The package does not run commands or write files.
 package mdtest

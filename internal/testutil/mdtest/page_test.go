@@ -9,7 +9,6 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestDiffJSON: a sample stands for its like, and for nothing else.
 func TestDiffJSON(t *testing.T) {
 	const id, otherID = "8f434346648f6b96df89dda901c5176b10a6d83961dd3c1ac88b59b2dc327aa4", "2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae"
 	for name, tc := range map[string]struct {
@@ -47,7 +46,6 @@ func TestDiffJSON(t *testing.T) {
 	}
 }
 
-// TestParseBlocks: blocks are found where they are, with what they are about.
 func TestParseBlocks(t *testing.T) {
 	page := "# A\n## B\n### Sample payload\n```json\n{}\n```\n### C\n1. x\n   ```sh\n   y\n   ```\n"
 	blocks := Blocks(page, "Sample payload")

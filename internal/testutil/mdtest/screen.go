@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// An Exchange is what a person types at a host's prompt, and what is shown then.
+// An Exchange is one command of a console session, with the host that runs it and its output.
 type Exchange struct {
 	Host, Command, Shown string
 }
@@ -19,8 +19,8 @@ var (
 	hereDocPattern = regexp.MustCompile(`<<'([A-Z]+)'`)
 )
 
-// Exchanges reads a block of console. What is typed begins with a prompt, "spire# ",
-// and goes on below after a backslash, and to the end of a here document.
+// ParseExchanges parses a console code block. A command starts with a prompt such as "spire# ". It
+// continues on the next line after a backslash, and includes any here document.
 func Exchanges(text string) ([]Exchange, error) {
 	var exchanges []Exchange
 	for lines := strings.Split(strings.TrimRight(text, "\n"), "\n"); len(lines) > 0; {
@@ -42,7 +42,7 @@ func Exchanges(text string) ([]Exchange, error) {
 	return exchanges, nil
 }
 
-// countCommandLines counts the lines that the first one begins.
+// countCommandLines returns the number of lines in the command that starts at lines[0].
 func countCommandLines(lines []string) int {
 	n := 1
 	for n < len(lines) && strings.HasSuffix(lines[n-1], `\`) {
@@ -56,9 +56,13 @@ func countCommandLines(lines []string) int {
 	return n
 }
 
-// DifferentScreen holds what a program showed against a sample, word by word. A
-// line … stands for any number of lines, … at the end of a line for any number of words,
-// and a word with … in it for all that begin so, but for hex digits.
+// DiffOutput compares a program's output with a sample, word by word, and returns the differences.
+// An ellipsis in the sample is a wildcard:
+//
+//   - On a line of its own, "…" matches any number of lines.
+//   - As the last word of a line, it matches any number of words.
+//   - Inside a word, it matches the rest of the word. Hex digits directly before it are ignored
+//     too.
 func DifferentScreen(sample, output string) []string {
 	remaining, maySkip := splitLines(output), false
 	for _, line := range splitLines(sample) {
@@ -100,7 +104,7 @@ func wordMatches(sample, word string) bool {
 	return normalizeWord(sample) == normalizeWord(word)
 }
 
-// volatilePatterns are words whose value differs from run to run, within a word too.
+// volatilePatterns match values that change from run to run. They also match inside a word.
 var volatilePatterns = []struct {
 	pattern     *regexp.Regexp
 	placeholder string

@@ -9,8 +9,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestParseExchanges: what is typed goes on after a backslash and to the end of a here
-// document, and the rest is shown.
+// TestParseExchanges checks that a command continues after a backslash and through a here document,
+// and that all other lines are output.
 func TestParseExchanges(t *testing.T) {
 	const text = "spire# one \\\n    two\nshown\n\nmore\nauth# cat > f <<'E'\n{ \\\nspire# no prompt\nE\nspire# three\n"
 	got, err := Exchanges(text)
@@ -28,7 +28,6 @@ func TestParseExchanges(t *testing.T) {
 	}
 }
 
-// TestDiffOutput: a sample stands for its like, and for nothing else.
 func TestDiffOutput(t *testing.T) {
 	for name, tc := range map[string]struct {
 		sample, output string

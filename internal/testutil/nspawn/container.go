@@ -20,29 +20,34 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// bootTimeout is how long a container may take to be up.
+// bootTimeout limits how long a container may take to boot.
 const bootTimeout = 60 * time.Second
 
-// Container is a Debian, booted or not, seen from outside. It ends with the thread that
-// boots it: lock that (runtime.LockOSThread), and keep it.
+// A Container is a Debian system that runs under systemd-nspawn. The kernel kills the container
+// when the OS thread that booted it exits, so the caller must call [runtime.LockOSThread] first and
+// keep that goroutine alive.
 type Container struct {
-	Binds    []string // what it gets to see read-only: PATH or PATH:INSIDE
-	Writable []string // the same, to be written
-	Network  bool     // it has the network of who boots it, else one of its own
-	Volatile bool     // what it writes is gone with the boot
-	Archive  string   // of test/setup/debian-root.sh; "" is debian-root.tar
-	Bridge   string   // a bridge of who boots it that its interface host0 is at; Name tells such containers apart
-	Name     string
-	Init     string // a program inside that is process 1 in place of systemd; it makes /run/booted in the end
+	Binds    []string // bind mounts, each as PATH or PATH:CONTAINER_PATH
+	Writable []string // read-write bind mounts, in the same format
+	Network  bool     // use the caller's network namespace instead of a private one
+	Volatile bool     // discard all writes when the container stops
+	Archive  string   // archive from test/setup/debian-root.sh; defaults to debian-root.tar
+	// Bridge names a bridge in the caller's network namespace to which the container's interface
+	// host0 is attached. Containers on the same bridge need different values of Name.
+	Bridge string
+	Name   string
+	// Init is a program in the container that runs as PID 1 instead of systemd. It must create
+	// /run/booted when the boot is complete.
+	Init string
 
-	dir       string // holds root, and nspawn's lock beside it
+	dir       string // contains the root directory and nspawn's lock file
 	cgroups   []string
 	cmd       *exec.Cmd
 	output    bytes.Buffer
-	leaderPID int // its PID 1, as the machine counts
+	leaderPID int // the container's init, in the caller's PID namespace
 }
 
-// Unpack makes a root of its own out of the cached archive in the module's folder.
+// Unpack creates the container's root directory from the cached archive in moduleDir.
 func (c *Container) Unpack(ctx context.Context, moduleDir string) (err error) {
 	if c.dir, err = os.MkdirTemp("", "omen-systemd-"); err != nil {
 		return err
@@ -50,7 +55,8 @@ func (c *Container) Unpack(ctx context.Context, moduleDir string) (err error) {
 	return c.RootFS().Unpack(ctx, moduleDir, cmp.Or(c.Archive, "debian-root.tar"))
 }
 
-// Root is where its files are.
+// RootDir returns the path of the container's root directory. It panics if Unpack has not been
+// called.
 func (c *Container) Root() string {
 	if c.dir == "" { // a relative path would put files into the checkout
 		panic("nspawn: Root before Unpack")
@@ -58,8 +64,8 @@ func (c *Container) Root() string {
 	return filepath.Join(c.dir, "root")
 }
 
-// Boot starts nspawn as PID 1 of a namespace of its own: whatever ends it ends the whole
-// container. It returns when all jobs of the boot are done.
+// Boot starts the container and waits until all boot jobs have finished. systemd-nspawn runs as PID
+// 1 of a new PID namespace, so killing it kills the whole container.
 func (c *Container) Boot(ctx context.Context) error {
 	if err := c.Begin(); err != nil {
 		return err
@@ -72,7 +78,7 @@ func (c *Container) Boot(ctx context.Context) error {
 	return nil
 }
 
-// Begin begins to boot.
+// StartBoot starts the container without waiting for the boot to finish.
 func (c *Container) Begin() error {
 	if err := c.createCgroups(); err != nil {
 		return err
@@ -109,7 +115,7 @@ func (c *Container) nspawnArgs() []string {
 	return append(args, cmp.Or(c.Init, "--boot"))
 }
 
-// checkBooted returns an error while the container is not booted.
+// checkBooted returns an error until the container has finished booting.
 func (c *Container) checkBooted(ctx context.Context) error {
 	if err := c.FindLeader(); err != nil {
 		return err
@@ -117,7 +123,7 @@ func (c *Container) checkBooted(ctx context.Context) error {
 	if c.Init != "" {
 		return c.Enter(ctx, "test", "-e", "/run/booted").Run()
 	}
-	// It exits 1 where a unit of Debian's has failed, which is no matter.
+	// systemctl exits with 1 if any of Debian's units has failed. The tests accept that state.
 	output, err := c.Enter(ctx, "systemctl", "is-system-running").Output()
 	if state := strings.TrimSpace(string(output)); state != "running" && state != "degraded" {
 		return fmt.Errorf("system is %q: %w", state, err)
@@ -125,7 +131,8 @@ func (c *Container) checkBooted(ctx context.Context) error {
 	return nil
 }
 
-// FindLeader returns an error while there is no process 1 in the container.
+// FindLeader looks up and saves the PID of the container's init process. It returns an error if
+// that process has not started yet.
 func (c *Container) FindLeader() error {
 	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", c.cmd.Process.Pid, c.cmd.Process.Pid))
 	if err != nil {
@@ -141,7 +148,7 @@ func (c *Container) FindLeader() error {
 	return errors.New("no " + name + " in the container")
 }
 
-// Enter prepares a command inside.
+// Command returns a command that runs inside the container.
 func (c *Container) Enter(ctx context.Context, args ...string) *exec.Cmd {
 	command := exec.CommandContext(ctx, "nsenter", append([]string{"--all", "--target", strconv.Itoa(c.leaderPID), "--"}, args...)...)
 	command.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "HOME=/root"}
@@ -149,12 +156,12 @@ func (c *Container) Enter(ctx context.Context, args ...string) *exec.Cmd {
 	return command
 }
 
-// Run runs a command inside and returns what it says.
+// Run runs a command inside the container and returns its combined output.
 func (c *Container) Run(ctx context.Context, args ...string) ([]byte, error) {
 	return c.Enter(ctx, args...).CombinedOutput()
 }
 
-// Cut cuts its power: everything that ran in it is gone, its files are not.
+// PowerOff simulates a power loss. It kills all of the container's processes and keeps its files.
 func (c *Container) Cut() error {
 	if c.cmd == nil || c.cmd.Process == nil {
 		return nil
@@ -162,13 +169,14 @@ func (c *Container) Cut() error {
 	if err := c.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
-	// It was killed: that is no news. All its processes are gone by now.
+	// Wait fails because the process was killed. When it returns, all of the container's processes
+	// have exited.
 	_ = c.cmd.Wait()
 	c.cmd = nil
 	return c.removeCgroups()
 }
 
-// Remove ends the container and takes away what it leaves.
+// Remove kills the container and deletes its files and cgroups.
 func (c *Container) Remove() error {
 	err := c.Cut()
 	if c.dir != "" {

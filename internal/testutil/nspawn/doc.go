@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package nspawn boots a Debian with a real systemd as process 1, by systemd-nspawn, for
-// tests. A program that uses it calls [Become] first.
+// Package nspawn boots Debian containers with systemd-nspawn, for tests that need a real systemd as
+// PID 1. A test binary must call [ExecIfLauncher] at the start of TestMain. It can then use
+// [NewFixture] or [Container] directly.
 //
-// It leaves nothing: processes, control groups and files of a container end with it.
+// [Container.Remove] removes all of a container's processes, cgroups and files.
 package nspawn

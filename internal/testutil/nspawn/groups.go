@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// createCgroups makes a control group for the container in each hierarchy that a
-// systemd uses, so that nothing of it is left among the machine's own.
+// createCgroups creates a cgroup for the container in each hierarchy that systemd uses. This keeps
+// the container's cgroups separate from those of the test machine, so that they can all be removed.
 func (c *Container) createCgroups() error {
 	mounts, err := cgroupMounts()
 	if err != nil {
@@ -47,8 +47,8 @@ func (c *Container) createCgroups() error {
 	return nil
 }
 
-// cgroupMounts finds where the unified hierarchy ("") and systemd's own of
-// version 1 ("name=systemd") are mounted.
+// cgroupMounts returns the mount points of the unified hierarchy (key "") and of systemd's cgroup
+// v1 hierarchy (key "name=systemd").
 func cgroupMounts() (map[string]string, error) {
 	text, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
@@ -67,7 +67,7 @@ func cgroupMounts() (map[string]string, error) {
 	return mounts, nil
 }
 
-// removeCgroups removes them, the innermost first.
+// removeCgroups removes the container's cgroups, children first.
 func (c *Container) removeCgroups() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -93,11 +93,11 @@ func removeCgroupTree(root string) error {
 	return err
 }
 
-// launcherName is the name under which this program becomes nspawn.
+// launcherName is the argv[0] that makes a re-executed test binary exec systemd-nspawn.
 const launcherName = "launch"
 
-// Become turns a program that was started to boot a container into nspawn, and does not
-// return then.
+// ExecIfLauncher replaces the process with systemd-nspawn if [Container.StartBoot] started the
+// process. Otherwise it returns immediately.
 func Become() {
 	if filepath.Base(os.Args[0]) != launcherName || len(os.Args) < 3 {
 		return
@@ -106,7 +106,8 @@ func Become() {
 	os.Exit(1)
 }
 
-// execNspawn becomes nspawn: in its control groups, with mounts that nobody else sees.
+// execNspawn joins the colon-separated cgroups in args[0], sets up private mounts, and executes the
+// command in args[1:].
 func execNspawn(args []string) error {
 	for cgroup := range strings.SplitSeq(args[0], ":") {
 		if err := os.WriteFile(filepath.Join(cgroup, "cgroup.procs"), []byte("0"), 0); err != nil {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package nstest runs a test in namespaces of its own: mounts, network and
-// processes that nothing of the machine sees and that end with it. It is
-// imported by tests only and needs root.
+// Package nstest runs tests in their own mount, network and PID namespaces. The test machine does
+// not see their mounts, ports or processes, and the kernel removes all of these when the test ends.
+// Start with [Enter]. The package requires root.
 package nstest
 
 import (
@@ -19,9 +19,9 @@ import (
 
 const childEnv = "OMEN_TEST_CELL"
 
-// Enter runs the calling test again, alone, in new mount, network and process
-// namespaces, and reports false with its outcome; inside, it reports true. Such
-// tests run beside each other.
+// Enter re-executes the calling test in new mount, network and PID namespaces. In the child process
+// it returns true. In the parent it marks the test as parallel, waits for the child, fails the test
+// if the child failed, and returns false:
 //
 //	if !nstest.Enter(t) {
 //		return
@@ -47,8 +47,8 @@ func Enter(t *testing.T) bool {
 	return false
 }
 
-// Main runs all tests of a package in a network of their own, so that no port is
-// taken by anybody else. It is for TestMain.
+// Main runs all tests of a package in a new network namespace, so that no other process can occupy
+// their ports. Call it from TestMain. Without root, it runs the tests in the current namespace.
 func Main(m *testing.M) int {
 	if os.Getenv(childEnv) != "" || os.Geteuid() != 0 {
 		return m.Run()
@@ -64,9 +64,12 @@ func Main(m *testing.M) int {
 	return 0
 }
 
-// shrinkTCPTable gives the networks that this goroutine starts a small table of connections,
-// where the kernel can: it is read whole to see who listens, and is as large as the memory.
-// Its thread ends with the goroutine: Pdeathsig comes then (prctl(2)), and not before.
+// shrinkTCPTable selects a small TCP hash table for the network namespaces that this goroutine
+// creates, if the kernel supports that. Listing the listening sockets scans the whole table, whose
+// default size grows with the machine's memory.
+//
+// The goroutine stays locked to its thread. The thread therefore exits, and triggers Pdeathsig,
+// only when the goroutine does (see prctl(2)).
 func shrinkTCPTable() {
 	runtime.LockOSThread()
 	if syscall.Unshare(syscall.CLONE_NEWNET) == nil {
@@ -74,7 +77,7 @@ func shrinkTCPTable() {
 	}
 }
 
-// Loopback makes 127.0.0.1 usable in a new network.
+// EnableLoopback brings up the loopback interface, which is down in a new network namespace.
 func Loopback(t testing.TB) { Run(t, "ip", "link", "set", "lo", "up") }
 
 func setUpNamespaces(t *testing.T) {
@@ -84,7 +87,7 @@ func setUpNamespaces(t *testing.T) {
 	Loopback(t)
 }
 
-// Mount mounts a file system until the test ends.
+// Mount mounts a file system and unmounts it when the test ends.
 func Mount(t *testing.T, source, target, fsType string, flags uintptr, options string) {
 	t.Helper()
 	if err := syscall.Mount(source, target, fsType, flags, options); err != nil {
@@ -100,7 +103,7 @@ func Mount(t *testing.T, source, target, fsType string, flags uintptr, options s
 // FailReads makes every read of an existing file fail with EIO, until restore is called.
 func FailReads(t *testing.T, path string) (restore func()) {
 	t.Helper()
-	// A process has nothing mapped at address 0, where reading its memory begins.
+	// Reading /proc/self/mem fails at offset 0, because nothing is mapped at that address.
 	if err := syscall.Mount("/proc/self/mem", path, "", syscall.MS_BIND, ""); err != nil {
 		t.Fatalf("mount %s: %v", path, err)
 	}
@@ -113,8 +116,8 @@ func FailReads(t *testing.T, path string) (restore func()) {
 	return restore
 }
 
-// Cover puts a writable layer over dir; what is written there is gone with the
-// cell. The layer lies in scratch, which must not be an overlay itself.
+// MountOverlay mounts a writable overlay on dir until the test ends. Writes go to scratch, which
+// must not be on an overlay itself.
 func Cover(t *testing.T, dir, scratch string) {
 	t.Helper()
 	upper, work := scratch+"/upper", scratch+"/work"
@@ -124,7 +127,7 @@ func Cover(t *testing.T, dir, scratch string) {
 	Mount(t, "overlay", dir, "overlay", 0, "lowerdir="+dir+",upperdir="+upper+",workdir="+work)
 }
 
-// Run runs a command and returns what it prints.
+// Run runs a command and returns its combined output. It fails the test if the command fails.
 func Run(t testing.TB, name string, args ...string) string {
 	t.Helper()
 	output, err := exec.Command(name, args...).CombinedOutput()

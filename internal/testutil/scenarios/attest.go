@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// policyName is the value of attest in fleetFile.
+	// policyName is the name of the runtime policy. It must match the attest key in fleetFile.
 	policyName = "base"
 	// attestationTimeout bounds each wait for the verifier or for omen-agent's polls.
 	attestationTimeout = time.Minute
 )
 
-// RebootAuth reboots auth with its original firmware and Secure Boot policy.
+// RebootAuth reboots the host auth with its original firmware and Secure Boot policy.
 func RebootAuth(ctx context.Context, env *Story) (string, error) {
 	if err := env.agent.Reboot(ctx); err != nil {
 		return "", err
@@ -33,7 +33,7 @@ func RebootAuth(ctx context.Context, env *Story) (string, error) {
 	return "the PCRs have their approved values again, and the Keylime agent is running", err
 }
 
-// StorePolicy stores a runtime policy that allows what auth has run since it booted.
+// StorePolicy stores a runtime policy that allows the programs that auth has run since it booted.
 func StorePolicy(ctx context.Context, env *Story) (string, error) {
 	if err := env.agent.Measure("/usr/sbin/sshd"); err != nil {
 		return "", err
@@ -50,7 +50,7 @@ func StorePolicy(ctx context.Context, env *Story) (string, error) {
 	return "spire# " + command + "\nthe policy allows what auth has run so far: /usr/sbin/sshd", err
 }
 
-// AwaitAttested starts omen-agent run on spire, and waits until Keylime attests auth.
+// WaitForAttestation starts omen-agent run on spire, and waits until Keylime attests auth.
 func AwaitAttested(ctx context.Context, env *Story) (string, error) {
 	env.World.Watch(env.Spire, testnet.RunLog)
 	if err := env.Spire.SetPollInterval(time.Second); err != nil {
@@ -69,8 +69,8 @@ func AwaitAttested(ctx context.Context, env *Story) (string, error) {
 	return "omen-agent run now polls Keylime on spire, every second instead of every minute\n" + output, nil
 }
 
-// StillAttested checks that the verifier's attestation count keeps rising, and that Omen reports
-// auth as attested.
+// CheckStillAttested checks that the verifier's attestation count keeps rising, and that Omen
+// reports auth as attested.
 func StillAttested(ctx context.Context, env *Story) (string, error) {
 	before, err := env.readAgentStatus(ctx)
 	if err != nil {
@@ -87,7 +87,8 @@ func StillAttested(ctx context.Context, env *Story) (string, error) {
 	return fmt.Sprintf("the verifier's attestation count has risen from %d to %d\n%s", before.Count, after.Count, hosts), err
 }
 
-// ViolatePolicy runs a file on auth that the runtime policy does not allow.
+// ViolatePolicy simulates running a file on auth that the runtime policy does not allow, and waits
+// until the verifier fails auth.
 func ViolatePolicy(ctx context.Context, env *Story) (string, error) {
 	if err := env.agent.Measure("/tmp/miner"); err != nil {
 		return "", err
@@ -102,7 +103,7 @@ func ViolatePolicy(ctx context.Context, env *Story) (string, error) {
 	return "/tmp/miner is measured into PCR 10, and the verifier fails auth: " + failed.Event, nil
 }
 
-// AwaitQuarantine waits until auth is quarantined, and checks that it cannot renew.
+// WaitForQuarantine waits until auth is quarantined, and checks that it cannot renew.
 func AwaitQuarantine(ctx context.Context, env *Story) (string, error) {
 	if err := env.waitForHostState(ctx, "quarantined", "failing"); err != nil {
 		return "", err
@@ -115,14 +116,14 @@ func AwaitQuarantine(ctx context.Context, env *Story) (string, error) {
 	return "omen-agent renew on auth: " + rejection + "\n" + hosts, err
 }
 
-// A agentStatus is the verifier's status of an agent.
+// An agentStatus is the verifier's attestation status for one Keylime agent.
 type agentStatus struct {
 	Status string `json:"attestation_status"`
 	Count  int    `json:"attestation_count"`
 	Event  string `json:"last_event_id"`
 }
 
-// readAgentStatus reads the status of auth's agent from the verifier.
+// readAgentStatus queries the verifier for the status of the Keylime agent on auth.
 func (env *Story) readAgentStatus(ctx context.Context) (agentStatus, error) {
 	uuid, err := env.agent.HashEK()
 	if err != nil {
@@ -155,7 +156,7 @@ func (env *Story) waitForAgentStatus(ctx context.Context, accept func(agentStatu
 	return last, err
 }
 
-// waitForHostState waits until omen host shows auth with this state and this Keylime state.
+// waitForHostState waits until "omen host auth" shows the given host state and Keylime state.
 func (env *Story) waitForHostState(ctx context.Context, state, keylimeState string) error {
 	return poll(ctx, func(ctx context.Context) error {
 		result, err := env.operator.Types(ctx, "omen host auth --output json")
@@ -180,6 +181,7 @@ func (env *Story) waitForHostState(ctx context.Context, state, keylimeState stri
 func poll(ctx context.Context, check func(context.Context) error) error {
 	deadline, cancel := context.WithTimeout(ctx, attestationTimeout)
 	defer cancel()
-	// check gets the outer context, so that a timeout returns its last real error.
+	// Pass the outer context to check, so that a timeout reports the last real error instead of a
+	// canceled call.
 	return wait.Poll(deadline, func(context.Context) error { return check(ctx) })
 }

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package scenarios holds end-to-end scenarios that run on the hosts of package world.
+// Package scenarios holds end-to-end scenarios that run on a [testnet.Network].
 //
 // [FleetSteps] is the demo. It sets everything up with omen init and omen apply, and ends with
-// attestation by a real Keylime agent. [Steps] sets OpenBao up by hand and uses a stand-in for that
-// agent; other test suites run its first steps as their fixture.
+// attestation by a real Keylime agent. [ManualSteps] configures OpenBao directly and uses a fake
+// Keylime agent. Other test suites run its first steps as their fixture.
 //
 // A step returns a summary of what it observed, or an error. Steps check only what is visible from
 // outside the programs: files, exit codes, output and served certificates.

@@ -15,7 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// fleetFile is the demo's fleet.toml. The table of auth comes last, so that a step can append to it.
+// fleetFile is the demo's fleet.toml. The table for auth comes last, so that a step can append keys
+// to it.
 const fleetFile = `server = "https://spire.funlab.casa:8200"
 
 [host.spire]
@@ -32,8 +33,8 @@ agent_version = "0.2.9"
 attest        = "base"
 `
 
-// FleetSteps returns the steps of the demo: an operator takes two hosts from installed Keylime
-// packages to attestation, with omen and one fleet.toml.
+// FleetSteps returns the steps of the demo. An operator takes two hosts from installed Keylime
+// packages to attestation, using omen and one fleet.toml.
 func FleetSteps() []Step {
 	return []Step{
 		{"Two hosts start, each with its own TPM", BuildFleet},
@@ -59,14 +60,15 @@ func FleetSteps() []Step {
 	}
 }
 
-// Exit codes of omen plan, and of omen-agent join --no-wait.
+// Exit codes of omen plan when it finds drift, and of omen-agent join --no-wait when approval is
+// pending.
 const (
 	exitDrift   = 10
 	exitPending = 9
 )
 
-// BuildFleet is [BuildWorld] with a wire between the hosts: omen reaches auth by ssh, and would
-// take any address of its own network for this machine's.
+// StartFleetHosts is like [StartHosts], but gives auth its own network namespace. Otherwise omen
+// would treat auth's address as local and would not connect over SSH.
 func BuildFleet(ctx context.Context, env *Story) (summary string, err error) {
 	if env.World, err = testnet.New(); err != nil {
 		return "", err
@@ -89,7 +91,8 @@ func measureFirmware(h *testnet.Host) error {
 	return h.TPM.Extend(0, tpm2.TPMAlgSHA256, firmware[:])
 }
 
-// StartNewOpenBao starts the server as people have it, and seats the operator on its host.
+// StartFreshOpenBao starts an OpenBao that is not yet set up for Omen. It also creates the operator
+// on spire, with SSH access to auth.
 func StartNewOpenBao(ctx context.Context, env *Story) (summary string, err error) {
 	if err = env.World.StartNewOpenBao(ctx, env.Spire); err != nil {
 		return "", err
@@ -115,7 +118,7 @@ func InstallStockKeylime(ctx context.Context, env *Story) (summary string, err e
 		return "", err
 	}
 	certificate := testnet.AgentCertificate(env.Auth.IP)
-	certificate.AgentVersion = "" // fleet.toml has it
+	certificate.AgentVersion = "" // set in fleet.toml instead
 	if err := env.Auth.WriteMachineConfig([]testnet.Certificate{certificate}); err != nil {
 		return "", err
 	}
@@ -127,7 +130,8 @@ func InstallStockKeylime(ctx context.Context, env *Story) (summary string, err e
 		"auth has " + agent + ", which shares one TPM with omen-agent", nil
 }
 
-// runAsOperator is what the operator types and reads, which has to end with this code.
+// runAsOperator runs a shell command as the operator, and returns a transcript with the prompt, the
+// command and its stdout. An exit code other than wantCode is an error.
 func (env *Story) runAsOperator(ctx context.Context, wantCode int, command string) (string, error) {
 	result, err := env.operator.Types(ctx, command)
 	if err == nil && result.Code != wantCode {
@@ -136,7 +140,7 @@ func (env *Story) runAsOperator(ctx context.Context, wantCode int, command strin
 	return "spire# " + command + "\n" + strings.TrimSpace(result.Stdout), err
 }
 
-// InitFleet makes OpenBao ready.
+// InitFleet runs omen init, and loads the CAs that it created.
 func InitFleet(ctx context.Context, env *Story) (string, error) {
 	output, err := env.runAsOperator(ctx, 0, "omen init --yes --virtual-roots "+testnet.VendorFile)
 	if err != nil {
@@ -145,7 +149,7 @@ func InitFleet(ctx context.Context, env *Story) (string, error) {
 	return output, env.World.LearnRoots(ctx)
 }
 
-// PlanFleet writes the fleet file, and looks at what would change.
+// PlanFleet writes fleet.toml and runs omen plan.
 func PlanFleet(ctx context.Context, env *Story) (string, error) {
 	if err := env.operator.Write("fleet.toml", fleetFile); err != nil {
 		return "", err
@@ -158,7 +162,8 @@ func PlanFleet(ctx context.Context, env *Story) (string, error) {
 	return file + "\n" + plan, err
 }
 
-// ApplyFleet has both machines join, and looks at what their services serve.
+// ApplyFleet runs omen apply, which joins both hosts. It then checks the files, the served
+// certificate and the user of each Keylime service.
 func ApplyFleet(ctx context.Context, env *Story) (string, error) {
 	output, err := env.runAsOperator(ctx, 0, "omen apply --yes")
 	if err != nil {
@@ -173,7 +178,8 @@ func ApplyFleet(ctx context.Context, env *Story) (string, error) {
 	return output + "\n" + plan, err
 }
 
-// RefuseUnapproved has a third host type the line by which hosts join, which is no secret.
+// CheckUnapprovedHostRejected runs the join command, which is not secret, on a third host. That
+// host must get no certificate without the operator's approval.
 func RefuseUnapproved(ctx context.Context, env *Story) (string, error) {
 	h, err := env.World.AddHost(ctx, "stranger", "10.10.2.80")
 	if err != nil {
@@ -198,7 +204,8 @@ func RefuseUnapproved(ctx context.Context, env *Story) (string, error) {
 	return fmt.Sprintf("stranger: %s; exit code %d", strings.Join(strings.Fields(result.Stdout), " "), result.Code), nil
 }
 
-// EnforceBoot has the fleet file say that auth is let in by the boot that it has shown alone.
+// EnforceBoot sets boot = "enforce" for auth, so that auth can log in only with the boot
+// measurements that it has already reported.
 func EnforceBoot(ctx context.Context, env *Story) (string, error) {
 	if err := env.operator.Write("fleet.toml", fleetFile+"boot          = \"enforce\"\n"); err != nil {
 		return "", err
@@ -211,7 +218,7 @@ func EnforceBoot(ctx context.Context, env *Story) (string, error) {
 	return file + "\n" + output, err
 }
 
-// ShowAuth shows the record of auth.
+// ShowAuth runs "omen host auth".
 func ShowAuth(ctx context.Context, env *Story) (string, error) {
 	return env.runAsOperator(ctx, 0, "omen host auth")
 }

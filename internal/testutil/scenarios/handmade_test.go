@@ -15,9 +15,10 @@ import (
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
-// TestKeylimeMTLSWithManualCertificates proves the world and the story's judgement
-// without omen-agent: with certificates, drop-ins and services put in place by
-// hand, Keylime talks, and the agent's certificate opens no door.
+// TestKeylimeMTLSWithManualCertificates validates the test network and the scenario's checks
+// without running omen-agent. It installs certificates and drop-ins and starts the services itself.
+// Keylime's components must then accept each other, and reject the agent's certificate as a client
+// certificate.
 func TestKeylimeMTLSWithManualCertificates(t *testing.T) {
 	runSteps(t, []Step{
 		{"build", BuildWorld}, {"openbao", StartOpenBao}, {"keylime", InstallKeylime},

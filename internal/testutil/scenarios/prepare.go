@@ -10,7 +10,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// BuildWorld starts the hosts spire and auth.
+// StartHosts creates the test network and starts the hosts spire and auth.
 func BuildWorld(ctx context.Context, env *Story) (summary string, err error) {
 	if env.World, err = testnet.New(); err != nil {
 		return "", err
@@ -24,7 +24,7 @@ func BuildWorld(ctx context.Context, env *Story) (summary string, err error) {
 	return fmt.Sprintf("spire is %s, auth is %s: real paths and ports, nothing of this machine", env.Spire.IP, env.Auth.IP), nil
 }
 
-// StartOpenBao starts the server on spire.
+// StartOpenBao starts OpenBao on spire, with PKI roles for both hosts.
 func StartOpenBao(ctx context.Context, env *Story) (string, error) {
 	if err := env.World.StartOpenBao(ctx, env.Spire, testnet.StoryNames()); err != nil {
 		return "", err
@@ -32,8 +32,8 @@ func StartOpenBao(ctx context.Context, env *Story) (string, error) {
 	return testnet.BaoAddress + ": raft, static seal, plugin pinned by SHA-256, a PKI role for each host and usage", nil
 }
 
-// InstallKeylime lays Keylime's files and omen-agent's configuration on both
-// hosts. Nothing of Keylime runs.
+// InstallKeylime installs Keylime's files and omen-agent's configuration on both hosts. It does not
+// start Keylime.
 func InstallKeylime(ctx context.Context, env *Story) (string, error) {
 	err := errors.Join(
 		env.World.InstallKeylime(ctx, env.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant),
@@ -52,14 +52,14 @@ func InstallKeylime(ctx context.Context, env *Story) (string, error) {
 	return "stock configuration but for the addresses; user keylime; " + testnet.CertsDir + " is not there", nil
 }
 
-// Enrol puts both hosts on the allow-list, each with the PCR values it has now.
+// EnrolHosts adds both hosts to the allow-list, each with its current PCR values.
 func Enrol(ctx context.Context, env *Story) (summary string, err error) {
 	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
 		id, err := h.Identify(ctx)
 		if err != nil {
 			return "", err
 		}
-		id.Unmeasured = "" // zeros, until something is measured
+		id.Unmeasured = "" // record the PCRs even though they are still all zero
 		if err := env.World.Bao.Enrol(ctx, h.Name, id); err != nil {
 			return "", err
 		}

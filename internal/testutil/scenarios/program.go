@@ -13,22 +13,25 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A Program is one that agent.toml has a word for, as Debian installs it.
+// A Program describes how to control the Debian package of a server that has a built-in profile.
 type Program struct {
-	Word     string
-	Address  string // where it serves TLS once it is told to
-	Unit     string // in Debian 12
-	Start    string // a script that starts it without systemd, and returns
-	Stop     string // one that ends it
-	Reload   []string
-	Add      string // a script that puts lines, its argument, into the program's own configuration
-	Refusals bool   // a few are right: while it restarts, or where it reads one of two files before a renewal
+	Word    string
+	Address string // address at which it serves TLS once configured
+	Unit    string // systemd unit in Debian 12
+	Start   string // script that starts it in the background without systemd
+	Stop    string // script that stops it
+	Reload  []string
+	Add     string // script that adds the lines in $1 to its configuration
+	// MayFailHandshakes is true if a few failed handshakes during a renewal are expected. They
+	// happen while a program restarts, or if it reads its certificate and key from different
+	// generations.
+	Refusals bool
 }
 
 // pgCtlCluster controls the only PostgreSQL cluster, whose version depends on the Debian release.
 const pgCtlCluster = "/usr/bin/pg_ctlcluster --skip-systemctl-redirect $(ls /etc/postgresql) main"
 
-// Programs are all of them.
+// Programs returns the servers that the tests run with their built-in profiles.
 func Programs() []Program {
 	return []Program{
 		{
@@ -58,8 +61,9 @@ func Programs() []Program {
 	}
 }
 
-// ToAdd are the lines that omen-agent renew says a program's own configuration needs: they
-// stand below the row of what is installed and not proven, with nothing before them.
+// ParseSuggestedConfig extracts from the output of omen-agent renew the lines that the operator
+// should add to a program's configuration. They are the indented lines below the "installed, not
+// proven" row.
 func ToAdd(output string) (string, error) {
 	_, rest, found := strings.Cut("\n"+output, "\ninstalled, not proven")
 	if !found {
@@ -78,15 +82,16 @@ func ToAdd(output string) (string, error) {
 	return strings.Join(lines, "\n"), nil
 }
 
-// A Crowd connects to a service all the time, with verification, and counts.
+// A LoadGenerator continuously makes verified TLS connections to a service, and counts them.
 type Crowd struct {
 	cancel     context.CancelFunc
 	clients    sync.WaitGroup
 	handshakes atomic.Int64
-	firstErr   atomic.Pointer[error] // the first
+	firstErr   atomic.Pointer[error] // first failed handshake
 }
 
-// NewCrowd sends a few clients. They leave the service time for its other work.
+// StartLoadGenerator starts three clients that connect to address. Each makes at most one
+// connection every 10 ms, so that the service has time for other work.
 func NewCrowd(ctx context.Context, network *testnet.World, address string) *Crowd {
 	g := &Crowd{}
 	ctx, g.cancel = context.WithCancel(ctx)
@@ -105,7 +110,8 @@ func NewCrowd(ctx context.Context, network *testnet.World, address string) *Crow
 	return g
 }
 
-// Leave ends it, and says how often hands were shaken. The error is the first refusal.
+// Stop stops the clients. It returns the number of attempted handshakes and the first handshake
+// error.
 func (g *Crowd) Leave() (handshakes int64, err error) {
 	g.cancel()
 	g.clients.Wait()

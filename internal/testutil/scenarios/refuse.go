@@ -13,10 +13,11 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// exitRejected is omen-agent's exit code for a refusal.
+// exitRejected is omen-agent's exit code when OpenBao rejects the login.
 const exitRejected = 3
 
-// RefuseStranger adds a third host, with a good TPM that nobody enrolled.
+// CheckUnenrolledHostRejected adds a third host, whose TPM is valid but not enrolled, and checks
+// that it gets no certificate.
 func RefuseStranger(ctx context.Context, env *Story) (string, error) {
 	const name, address = "stranger", "10.10.2.80"
 	h, err := env.World.AddHost(ctx, name, address)
@@ -39,8 +40,8 @@ func RefuseStranger(ctx context.Context, env *Story) (string, error) {
 	return "stranger: " + result, nil
 }
 
-// RefuseMovedPCR measures something new into PCR 7 of auth, as another Secure
-// Boot policy would, and wants the old certificate to stay.
+// CheckChangedPCRRejected extends PCR 7 on auth, as a different Secure Boot policy would. It checks
+// that renewal is rejected, and that the old certificate is still installed and served.
 func RefuseMovedPCR(ctx context.Context, env *Story) (string, error) {
 	agent := env.Endpoints()[2]
 	before, err := agent.Host.Installed(agent.Name)
@@ -68,7 +69,8 @@ func RefuseMovedPCR(ctx context.Context, env *Story) (string, error) {
 	return "auth: " + result + "; its old certificate stays and is served", nil
 }
 
-// checkRenewRejected wants a refusal by this rule, said in an error with a hint.
+// checkRenewRejected checks that omen-agent renew is rejected by the given rule, and that it prints
+// an error and a hint.
 func checkRenewRejected(ctx context.Context, h *testnet.Host, rule string) (summary string, err error) {
 	result, err := Renew(ctx, h, exitRejected)
 	if err != nil {

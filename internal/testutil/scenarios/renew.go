@@ -13,14 +13,14 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// An Endpoint is a port of Keylime and the certificate that belongs there.
+// An Endpoint is the TLS port of a Keylime service.
 type Endpoint struct {
 	Host    *testnet.Host
-	Name    string // of the certificate in /etc/keylime/certs
+	Name    string // certificate name in /etc/keylime/certs
 	Address string
 }
 
-// Endpoints are the three ports with TLS.
+// Endpoints returns the endpoints of the verifier, the registrar and the agent, in that order.
 func (env *Story) Endpoints() []Endpoint {
 	return []Endpoint{
 		{env.Spire, "verifier", testnet.SpireIP + ":8881"},
@@ -29,7 +29,7 @@ func (env *Story) Endpoints() []Endpoint {
 	}
 }
 
-// Renew runs omen-agent renew on a host and wants this exit code.
+// Renew runs omen-agent renew on h. An exit code other than wantCode is an error.
 func Renew(ctx context.Context, h *testnet.Host, wantCode int) (testnet.Result, error) {
 	result, err := h.RunAgent(ctx, "--config", testnet.AgentConfig, "renew")
 	if err == nil && result.Code != wantCode {
@@ -38,7 +38,7 @@ func Renew(ctx context.Context, h *testnet.Host, wantCode int) (testnet.Result, 
 	return result, err
 }
 
-// RenewSpire gets spire's four certificates.
+// RenewSpire renews the four certificates on spire, and checks their files and services.
 func RenewSpire(ctx context.Context, env *Story) (string, error) {
 	if _, err := Renew(ctx, env.Spire, 0); err != nil {
 		return "", err
@@ -59,7 +59,7 @@ func RenewSpire(ctx context.Context, env *Story) (string, error) {
 	return "four certificates; 8881 and 8891 serve theirs, as user keylime", nil
 }
 
-// RenewAuth gets auth's one certificate.
+// RenewAuth renews the Keylime agent's certificate on auth, and checks its files and service.
 func RenewAuth(ctx context.Context, env *Story) (string, error) {
 	if _, err := Renew(ctx, env.Auth, 0); err != nil {
 		return "", err
@@ -72,7 +72,7 @@ func RenewAuth(ctx context.Context, env *Story) (string, error) {
 	return "9002 serves it, as user keylime; Debian 12 has no package of the Rust agent: a stand-in reads its files as it would", nil
 }
 
-// RenewAgain renews on both hosts and wants another certificate everywhere.
+// RenewAgain renews on both hosts, and checks that every endpoint serves a new certificate.
 func RenewAgain(ctx context.Context, env *Story) (string, error) {
 	var oldSerials [][]byte
 	for _, e := range env.Endpoints() {
@@ -105,7 +105,7 @@ func RenewAgain(ctx context.Context, env *Story) (string, error) {
 	return "serials " + strings.Join(changes, ", "), nil
 }
 
-// checkServed wants the installed leaf on the wire.
+// checkServed checks that the endpoint serves its installed leaf certificate.
 func (env *Story) checkServed(ctx context.Context, e Endpoint) error {
 	installed, err := e.Host.Installed(e.Name)
 	if err != nil {
@@ -121,8 +121,7 @@ func (env *Story) checkServed(ctx context.Context, e Endpoint) error {
 	return nil
 }
 
-// checkFiles wants a certificate that everybody may read and a key that only
-// its service can.
+// checkFiles checks that the certificate is world-readable, and that only owner can read the key.
 func checkFiles(h *testnet.Host, name, owner string) error {
 	user, err := h.User(owner)
 	if err != nil {
@@ -143,7 +142,7 @@ func checkFiles(h *testnet.Host, name, owner string) error {
 	return err
 }
 
-// checkUser wants the service to run as its own user.
+// checkUser checks that the endpoint's service runs as owner.
 func checkUser(ctx context.Context, e Endpoint, owner string) error {
 	pid, err := e.Host.ReadFile("/run/omen-agent/" + e.Name + ".pid")
 	if err != nil {

@@ -12,24 +12,25 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// A Story is the world in which the steps happen and what they remember.
+// An Env holds the test network and the state that the steps of a scenario share.
 type Story struct {
 	World *testnet.World
-	Spire *testnet.Host // OpenBao, and Keylime's verifier, registrar and tenant
-	Auth  *testnet.Host // the machine that Keylime watches
+	Spire *testnet.Host // runs OpenBao and Keylime's verifier, registrar and tenant
+	Auth  *testnet.Host // runs the Keylime agent
 
 	// Only [FleetSteps] sets the following fields.
 	operator *testnet.Operator
-	agent    *testnet.KeylimeAgent // on Auth
+	agent    *testnet.KeylimeAgent // runs on Auth
 }
 
-// A Step is one thing that happens. Run returns a sentence about it.
+// A Step is one step of a scenario. Run returns a short summary of what it observed.
 type Step struct {
 	Name string
 	Run  func(context.Context, *Story) (string, error)
 }
 
-// Steps is the story, in order. Each needs those before it.
+// ManualSteps returns a scenario that configures OpenBao directly, without omen. Each step depends
+// on the steps before it.
 func Steps() []Step {
 	return []Step{
 		{"two machines, each with a TPM of its own", BuildWorld},
@@ -48,8 +49,8 @@ func Steps() []Step {
 	}
 }
 
-// Play runs the steps, telling each with its time on out, and stops at the
-// first that goes wrong.
+// RunSteps runs steps in order, and prints the name, summary and duration of each to out. It stops
+// at the first error.
 func (env *Story) Play(ctx context.Context, out io.Writer, steps []Step) error {
 	start := time.Now()
 	for i, step := range steps {
@@ -65,7 +66,7 @@ func (env *Story) Play(ctx context.Context, out io.Writer, steps []Step) error {
 	return nil
 }
 
-// Close ends the world, if there is one yet.
+// Close shuts down the test network, if a step has created it.
 func (env *Story) Close() error {
 	if env.World == nil {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// runSteps plays steps in a world that ends with the test.
+// runSteps runs steps in a new environment, which is closed when the test ends.
 func runSteps(t *testing.T, steps []Step) *Story {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -30,7 +30,6 @@ func runSteps(t *testing.T, steps []Step) *Story {
 	return env
 }
 
-// TestRunStepsStopsAtFirstError: the first thing that goes wrong ends the story.
 func TestRunStepsStopsAtFirstError(t *testing.T) {
 	ranSecondStep := false
 	err := (&Story{}).Play(t.Context(), io.Discard, []Step{

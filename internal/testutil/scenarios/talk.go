@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TalkAsTenant has Keylime's own client ask verifier and registrar, each of
-// which gives lists to an administrator's client certificate only.
+// QueryAsTenant lists the agents of the verifier and the registrar with keylime_tenant. Both
+// services require an administrator's client certificate for these requests.
 func TalkAsTenant(ctx context.Context, env *Story) (string, error) {
 	for _, command := range []string{"cvlist", "reglist"} {
 		result, err := env.Spire.KeylimeTenant(ctx, "-c", command)
@@ -29,7 +29,8 @@ func TalkAsTenant(ctx context.Context, env *Story) (string, error) {
 	return "cvlist and reglist answered, with tenant.crt", nil
 }
 
-// checkAgentList looks for the one line of JSON that the tenant prints.
+// checkAgentList checks that the output of keylime_tenant contains a JSON line with a list of
+// agents.
 func checkAgentList(output string) error {
 	for line := range strings.Lines(output) {
 		var response struct {
@@ -42,8 +43,7 @@ func checkAgentList(output string) error {
 	return errors.New("no list of agents")
 }
 
-// ReachAgent asks the agent's port with the certificate with which the
-// verifier asks.
+// QueryAgent sends a request to the Keylime agent with the verifier's client certificate.
 func ReachAgent(ctx context.Context, env *Story) (string, error) {
 	client, err := env.Spire.Pair("verifier-client")
 	if err != nil {
@@ -59,9 +59,8 @@ func ReachAgent(ctx context.Context, env *Story) (string, error) {
 	return "verifier-client.crt (clientAuth) gets /v2.6/agent/info", nil
 }
 
-// RefuseServerCertificate offers the agent's certificate as a client's: to
-// Keylime every client certificate is an administrator's, so that it must be
-// worth nothing.
+// CheckServerCertRejected presents the agent's server certificate as a client certificate. All
+// services must reject it, because Keylime treats every accepted client as an administrator.
 func RefuseServerCertificate(ctx context.Context, env *Story) (string, error) {
 	client, err := env.Auth.Pair("agent")
 	if err != nil {
@@ -70,8 +69,9 @@ func RefuseServerCertificate(ctx context.Context, env *Story) (string, error) {
 	return env.checkRejectedEverywhere(ctx, client)
 }
 
-// RefuseOthersClient offers a client certificate of the Book of Omens, as any other
-// service of the site may have one: Keylime's administrators come from elsewhere.
+// CheckForeignClientRejected presents a client certificate from the server CA, which any other
+// service at the site could have. All services must reject it, because Keylime's administrators
+// have a separate CA.
 func RefuseOthersClient(ctx context.Context, env *Story) (string, error) {
 	client, err := env.World.Bao.ClientOfTheBook(ctx, "backup."+testnet.Domain)
 	if err != nil {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package svidclient is a workload: a program that gets its X.509-SVID by an unmodified
-// go-spiffe and proves that it can use it. Tests start it as a process of some user, by
-// starting themselves again: [Play] is the first call of their TestMain.
+// Package svidclient is a test workload that fetches its X.509-SVID with an unmodified go-spiffe
+// and checks that the SVID is usable. A test runs the workload as another user by re-executing the
+// test binary with [ModeEnv] set. TestMain must call [RunIfRequested] first.
 //
-// It never looks at a file of the agent's, and knows no more of it than its socket.
+// The workload uses only the Workload API socket, and never reads omen-agent's files.
 package svidclient

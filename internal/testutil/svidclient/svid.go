@@ -25,20 +25,21 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// PlayVariable says what a program that starts itself again is to do.
+// ModeEnv is the environment variable that selects the workload's mode.
 const PlayVariable = "OMEN_SVID_PLAY"
 
-// What it can do. Each prints its lines, and "code NAME" with the status that it ends in.
+// Values of [ModeEnv]. Each mode prints its results, followed by "code NAME" with the final gRPC
+// status.
 const (
-	Watch   = "watch"   // print each SVID and bundle, and talk to itself with them, until TERM
+	Watch   = "watch"   // print and test each new SVID until SIGTERM
 	Fetch   = "fetch"   // print the SVID once
-	Bundles = "bundles" // print the bundles once
-	JWT     = "jwt"     // ask for a JWT-SVID
-	Bare    = "bare"    // ask for the SVID without the security header
+	Bundles = "bundles" // print the trust bundles once
+	JWT     = "jwt"     // request a JWT-SVID
+	Bare    = "bare"    // request the SVID without the security header
 )
 
-// Play does what the environment says, and reports that it says something. The socket is
-// where SPIFFE_ENDPOINT_SOCKET is.
+// RunIfRequested runs the workload if [ModeEnv] is set. In that case done is true, and the caller
+// must exit with code. The workload connects to the socket in SPIFFE_ENDPOINT_SOCKET.
 func Play() (code int, done bool) {
 	mode := os.Getenv(PlayVariable)
 	if mode == "" {
@@ -61,7 +62,8 @@ func Play() (code int, done bool) {
 	return 0, true
 }
 
-// watch is a workload as go-spiffe has them: one source, whatever it holds.
+// watch keeps one X509Source open, as a typical go-spiffe workload does. After each update, it
+// performs a handshake with the new SVID and prints the result.
 func watch(ctx context.Context, out io.Writer) error {
 	source, err := workloadapi.NewX509Source(ctx)
 	if err != nil {
@@ -92,8 +94,9 @@ type x509Source interface {
 	x509bundle.Source
 }
 
-// handshakeWithSelf has the workload shake hands with itself, each side verifying the other by the
-// bundle of the source, and gives the serial number that was seen.
+// handshakeWithSelf makes an mTLS connection to a local listener. Both sides use the SVID from
+// source and verify the peer with its bundle. It returns the serial number of the server's
+// certificate.
 func handshakeWithSelf(ctx context.Context, source x509Source, svid *x509svid.SVID) ([]byte, error) {
 	authorizer := tlsconfig.AuthorizeID(svid.ID)
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", tlsconfig.MTLSServerConfig(source, source, authorizer))
@@ -117,7 +120,8 @@ func handshakeWithSelf(ctx context.Context, source x509Source, svid *x509svid.SV
 	return conn.(*tls.Conn).ConnectionState().PeerCertificates[0].SerialNumber.Bytes(), nil
 }
 
-// acceptAndGreet says something to who has shown its certificate.
+// acceptAndGreet accepts one connection and writes four bytes to it, which completes the server's
+// side of the handshake.
 func acceptAndGreet(listener net.Listener) error {
 	conn, err := listener.Accept()
 	if err != nil {

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package termtest reads what a program prints as a terminal, a person and a shell do, and
-// says where a text of somebody else's is more than text. It knows no program.
+// Package termtest checks that a program escapes untrusted text before printing it. A test feeds
+// [HostileInput] to the program and passes the output to a [Checker]. The checker detects terminal
+// control characters, forged lines and shell injection.
 package termtest
 
 import (
@@ -15,17 +16,18 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Hostile ends lines, here documents, words and quotes, and has a shell make a file each time.
-// Then it speaks to the terminal.
+// HostileInput tries to break out of a line, a here document, a word and both kinds of quotes. Each
+// attempt makes a shell create the file "made". The string ends with terminal control sequences.
 const Hostile = "\nFORGED; >made\nEND\nJSON\n>made; $(>made) `>made` \" >made ' >made\n\x1b]52;c;aWQ=\x07\u009b2J\u202e\r\t"
 
-// Judge is somebody who reads, and a shell that knows no program but some that do nothing.
+// A Checker inspects a program's output for the effects of [HostileInput]. It runs printed commands
+// in a shell whose PATH contains only stubs.
 type Judge struct {
 	t   testing.TB
 	dir string
 }
 
-// New makes a judge for a test.
+// New returns a Checker that reports failures to t.
 func New(t testing.TB) *Judge {
 	t.Helper()
 	c := &Judge{t: t, dir: t.TempDir()}
@@ -37,18 +39,20 @@ func New(t testing.TB) *Judge {
 	return c
 }
 
-// stubPrograms are those that people are told to run.
+// stubPrograms lists the programs that Omen's messages ask the operator to run.
 const stubPrograms = "bao omen omen-agent ssh awk systemctl journalctl chown chmod mkdir rm ln namei useradd"
 
 var (
-	// commandPattern is what a person copies out of a line.
+	// commandPattern matches a command that an operator might copy from a line of output.
 	commandPattern = regexp.MustCompile(`\b(?:` + strings.ReplaceAll(stubPrograms, " ", "|") + `) [a-z/'$-].*`)
-	// forgedLinePattern is a line that a line feed of the text has begun: elsewhere a space stands for it.
+	// forgedLinePattern matches a line that was started by an unescaped newline in HostileInput.
+	// Correct output replaces that newline with a space.
 	forgedLinePattern = regexp.MustCompile(`^(?:  +|[a-z-]+: [a-z]+: )?FORGED`)
 )
 
-// Read fails the test unless what was printed is plain. What is for people has commands in its
-// lines.
+// CheckText checks output that is meant to be read by an operator. It fails the test if the output
+// contains control characters, a forged line, or a suggested command that is open to shell
+// injection.
 func (c *Judge) Read(label, output string) {
 	c.t.Helper()
 	c.checkControlCharacters(label, output)
@@ -62,7 +66,8 @@ func (c *Judge) Read(label, output string) {
 	}
 }
 
-// Run is Read for what is printed for a shell.
+// CheckScript checks output that is meant to be run by a shell. It fails the test if the output
+// contains control characters or is open to shell injection.
 func (c *Judge) Run(label, output string) {
 	c.t.Helper()
 	c.checkControlCharacters(label, output)
@@ -80,7 +85,7 @@ func (c *Judge) checkShellInjection(label, script string) {
 	c.t.Helper()
 	shell := exec.CommandContext(c.t.Context(), "/bin/sh")
 	shell.Dir, shell.Env, shell.Stdin = c.dir, []string{"PATH=" + c.dir}, strings.NewReader(script)
-	output, _ := shell.CombinedOutput() // a sentence is no command
+	output, _ := shell.CombinedOutput() // errors are expected, because the text may be prose
 	if os.Remove(filepath.Join(c.dir, "made")) == nil {
 		c.t.Errorf("%s: a shell does what the text says:\n%s\n%s", label, script, output)
 	}

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package testca makes roots, intermediates and leaves for tests. It is imported
-// by tests only and never writes to disk.
+// Package testca creates in-memory CAs and leaf certificates for tests. Start with [New] and
+// [CA.Issue].
 package testca
 
 import (
@@ -22,20 +22,20 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// CA is a root with one intermediate below it.
+// A CA is a root CA, usually with one intermediate that signs the leaves.
 type CA struct {
 	RootPEM, IntermediatePEM []byte
 	intermediate             *x509.Certificate
 	key                      crypto.Signer
 }
 
-// New makes a CA whose root has the given name.
+// New creates a root and an intermediate whose common names start with name.
 func New(t testing.TB, name string) *CA {
 	t.Helper()
 	return NewUntil(t, name, caTemplate(name).NotAfter)
 }
 
-// NewUntil is [New] for a CA whose root and intermediate expire at notAfter.
+// NewWithExpiry is like [New], but the root and the intermediate expire at notAfter.
 func NewUntil(t testing.TB, name string, notAfter time.Time) *CA {
 	t.Helper()
 	rootKey, key := newKey(t), newKey(t)
@@ -50,7 +50,7 @@ func NewUntil(t testing.TB, name string, notAfter time.Time) *CA {
 	return &CA{RootPEM: certPEM(rootDER), IntermediatePEM: certPEM(intermediateDER), intermediate: parsed, key: key}
 }
 
-// NewSmall makes a CA without intermediate: its root signs leaves itself.
+// NewRootOnly creates a CA without an intermediate. Its root signs the leaves directly.
 func NewSmall(t testing.TB, name string) *CA {
 	t.Helper()
 	key := newKey(t)
@@ -61,20 +61,21 @@ func NewSmall(t testing.TB, name string) *CA {
 	return &CA{RootPEM: certPEM(der), intermediate: parsed, key: key}
 }
 
-// Bundle is intermediate and root, as ca.crt has to be.
+// Bundle returns the intermediate followed by the root, which is the expected content of ca.crt.
 func (c *CA) Bundle() []byte { return append(append([]byte{}, c.IntermediatePEM...), c.RootPEM...) }
 
-// Want says what a leaf is to be; zero values are filled in by Issue.
+// LeafOptions describes a leaf certificate. A zero NotAfter means one hour from now.
 type Want struct {
 	Name     string // common name and DNS name
 	Usages   []x509.ExtKeyUsage
 	IPs      []string
 	URI      string
 	NotAfter time.Time
-	Key      crypto.Signer // nil: a new EC P-256 key
+	Key      crypto.Signer // defaults to a new P-256 key
 }
 
-// Issue signs a leaf and returns its chain (leaf, intermediate) and its key.
+// Issue signs a leaf certificate. It returns the chain (leaf and intermediate) and the private key
+// in PEM format.
 func (c *CA) Issue(t testing.TB, opts Want) (chain, key []byte) {
 	t.Helper()
 	if opts.Key == nil {
@@ -85,8 +86,8 @@ func (c *CA) Issue(t testing.TB, opts Want) (chain, key []byte) {
 	return c.IssueOver(t, opts, opts.Key.Public()), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 }
 
-// IssueOver signs a leaf over a key whose private half is elsewhere, and returns
-// its chain.
+// IssueForKey signs a leaf certificate for an existing public key, and returns the chain in PEM
+// format.
 func (c *CA) IssueOver(t testing.TB, opts Want, public crypto.PublicKey) (chain []byte) {
 	t.Helper()
 	if opts.NotAfter.IsZero() {
@@ -108,13 +109,15 @@ func (c *CA) IssueOver(t testing.TB, opts Want, public crypto.PublicKey) (chain 
 	return append(certPEM(sign(t, template, c.intermediate, public, c.key)), c.IntermediatePEM...)
 }
 
-// Server is the usage of verifier, registrar and agent.
+// ServerUsage returns the extended key usage of a TLS server, such as Keylime's verifier, registrar
+// or agent.
 func Server() []x509.ExtKeyUsage { return []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }
 
-// Client is the usage of the verifier's client certificate and of the tenant.
+// ClientUsage returns the extended key usage of a TLS client, such as Keylime's tenant or the
+// verifier in its client role.
 func Client() []x509.ExtKeyUsage { return []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }
 
-// RSA makes an RSA key.
+// NewRSAKey generates a 2048-bit RSA key.
 func RSA(t testing.TB) crypto.Signer {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)

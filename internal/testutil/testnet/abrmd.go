@@ -23,7 +23,7 @@ const (
 	busEnv        = "DBUS_SYSTEM_BUS_ADDRESS=" + busAddress
 )
 
-// busConfig describes a message bus for tpm2-abrmd that every user of the host may use.
+// busConfig configures a D-Bus daemon for tpm2-abrmd that every user on the host may use.
 const busConfig = `<busconfig>
   <listen>` + busAddress + `</listen>
   <auth>EXTERNAL</auth>
@@ -41,11 +41,11 @@ var relayScript string
 type resourceManager struct {
 	host     *Host
 	daemon   *Process
-	python   string            // runs relayScript
-	listener *net.UnixListener // serves raw TPM commands, for omen-agent
+	python   string            // path of the interpreter that runs relayScript
+	listener *net.UnixListener // accepts raw TPM commands from omen-agent
 }
 
-// TPMDevice returns the value of [tpm] device in the host's agent.toml.
+// TPMDevice returns the value for [tpm] device in the host's agent.toml.
 func (h *Host) TPMDevice() string {
 	if h.resourceManager != nil {
 		return "unix:" + h.resourceManager.listener.Addr().String()
@@ -95,7 +95,7 @@ func (h *Host) startBus(ctx context.Context) error {
 	})
 }
 
-// start starts tpm2-abrmd and waits until it passes a command to the TPM.
+// start starts tpm2-abrmd and waits until it can forward a command to the TPM.
 func (m *resourceManager) start(ctx context.Context) error {
 	daemon, err := m.host.StartEnv([]string{busEnv}, abrmdLog, "tpm2-abrmd", "--allow-root", "--tcti=swtpm:path="+m.host.TPM.Socket())
 	if err != nil {
@@ -113,7 +113,8 @@ func (m *resourceManager) rebootTPM(ctx context.Context) error {
 	if err := m.daemon.Stop(5 * time.Second); err != nil {
 		return err
 	}
-	// For a few seconds after a power cut the TPM's clock is not "safe", and the verifier fails such a quote.
+	// Shut down cleanly. For a few seconds after a power loss, quotes mark the TPM's clock as not
+	// "safe", and the verifier rejects them.
 	if _, err := (tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}).Execute(m.host.TPM); err != nil {
 		return fmt.Errorf("%s: shut the TPM down: %w", m.host.Name, err)
 	}
@@ -130,16 +131,17 @@ func (m *resourceManager) serve() {
 		if err != nil {
 			return
 		}
-		// The client sees a failure as a closed connection. The reason is in abrmdLog.
+		// The client sees a failure as a closed connection. The reason is logged to abrmdLog.
 		go func() { _ = m.relay(conn) }()
 	}
 }
 
-// relay makes conn a client of tpm2-abrmd. omen-agent does not speak D-Bus, so relayScript
-// forwards its commands.
+// relay connects conn to tpm2-abrmd. omen-agent does not speak D-Bus, so relayScript forwards its
+// commands.
 func (m *resourceManager) relay(conn *net.UnixConn) error {
 	defer func() { _ = conn.Close() }()
-	// With a file, Run returns as soon as the program exits. It would wait for any other reader.
+	// Pass the socket as an *os.File, so that Run returns as soon as the script exits. With any
+	// other reader, Run would wait for its copying goroutine.
 	socket, err := conn.File()
 	if err != nil {
 		return err

@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// AgentConfig is omen-agent's configuration on every host.
+// AgentConfig is the path of omen-agent's configuration file on every host.
 const AgentConfig = "/etc/omen-agent/agent.toml"
 
-// A Certificate is one [[certificate]] table of agent.toml.
+// A Certificate is a [[certificate]] table in agent.toml.
 type Certificate struct {
 	Name, Profile, CommonName string
-	Key                       string // "" is the default, sealed
-	Path, Anchor              string // "" is that of [pki]
+	Key                       string // key mode; defaults to "sealed"
+	Path, Anchor              string // default to the values in [pki]
 	DNS, IP, Agents           []string
 	AgentVersion              string
 	Service                   *Service
@@ -27,8 +27,8 @@ type Service struct {
 	Probe              string
 }
 
-// SpireCertificates are the four certificates of the host spire. Its services
-// are started by omen-agent: the world has no systemd.
+// SpireCertificates returns the four certificates of the host spire. omen-agent starts their
+// services directly, because the test network has no systemd.
 func SpireCertificates() []Certificate {
 	return []Certificate{
 		{
@@ -46,7 +46,7 @@ func SpireCertificates() []Certificate {
 	}
 }
 
-// clientCertificate comes from the CA of Keylime's clients.
+// clientCertificate returns a certificate that is issued by the CA for Keylime clients.
 func clientCertificate(name, host string) Certificate {
 	return Certificate{
 		Name: name, Profile: "keylime-" + name, CommonName: host + ".keylime." + Domain,
@@ -61,14 +61,14 @@ func pythonService(name, probe string) *Service {
 	}
 }
 
-// AuthCertificates is the one certificate of the host auth.
+// AuthCertificates returns the only certificate of the host auth, which is for the Keylime agent.
 func AuthCertificates() []Certificate {
 	return []Certificate{AgentCertificate(AuthIP)}
 }
 
-// AgentCertificate is the certificate of the Keylime agent on the host with
-// that address. The program there is the stand-in, whose version is declared;
-// it starts as root and drops to its run_as user itself.
+// AgentCertificate returns the certificate for the Keylime agent on the host with the given
+// address. It sets agent_version, because the host runs the fake agent. That agent starts as root
+// and drops to its run_as user itself.
 func AgentCertificate(address string) Certificate {
 	return Certificate{
 		Name: "agent", Profile: "keylime-agent", CommonName: "agent.keylime." + Domain,
@@ -80,12 +80,12 @@ func AgentCertificate(address string) Certificate {
 	}
 }
 
-// WriteAgentConfig writes agent.toml on a host.
+// WriteAgentConfig writes the result of [Host.AgentTOML] to the host's agent.toml.
 func (h *Host) WriteAgentConfig(certificates []Certificate) error {
 	return h.WriteFile(AgentConfig, []byte(h.AgentTOML(certificates)), 0o644)
 }
 
-// AgentTOML is agent.toml for this host.
+// AgentTOML returns a complete agent.toml for the host with the given certificates.
 func (h *Host) AgentTOML(certificates []Certificate) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, `[openbao]
@@ -138,8 +138,9 @@ func (s *Service) write(out *strings.Builder) {
 	writeString(out, "probe", s.Probe)
 }
 
-// WriteMachineConfig writes an agent.toml that says how this machine is, and nothing of a
-// fleet: its TPM is software, and no systemd starts these programs.
+// WriteLocalConfig writes an agent.toml for a host that has yet to join a fleet. It contains only
+// the settings that the test network requires: the software TPM, and how to start the services
+// without systemd.
 func (h *Host) WriteMachineConfig(certificates []Certificate) error {
 	var out strings.Builder
 	fmt.Fprintf(&out, "[tpm]\ndevice = %q\n", h.TPMDevice())

@@ -2,7 +2,6 @@
 
 package testnet
 
-// BaoCAFile is where every host has the CA of the OpenBao listener. That CA is not
-// the Book of Omens: that one lives in OpenBao, and cannot vouch for the server it
-// is in.
+// BaoCAFile is the path, on every host, of the CA that issued OpenBao's TLS certificate. This CA is
+// separate from the PKI inside OpenBao, which does not exist yet when the listener starts.
 const BaoCAFile = "/etc/omen-agent/openbao-ca.pem"

@@ -18,9 +18,9 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// Command is a command that runs on the host as root, with a plain environment
-// that owes nothing to the caller's. Cancelling ctx ends it and what it
-// started, but not what made a session of its own.
+// Command returns a command that runs on the host as root, with a minimal environment that inherits
+// nothing from the caller. Canceling ctx kills the command's process group. Descendants that have
+// started their own session survive.
 func (h *Host) Command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "nsenter", append([]string{
 		"-t", strconv.Itoa(h.pid), "-m", "-u", "-p", "-n", "--", program}, args...)...)
@@ -34,16 +34,16 @@ func (h *Host) Command(ctx context.Context, program string, args ...string) *exe
 	return cmd
 }
 
-// A Result is how a command ended.
+// A Result holds the exit code and the output of a command.
 type Result struct {
-	Args   []string // as on the host
+	Args   []string // program and arguments, without the nsenter prefix
 	Code   int      // exit code
 	Stdout string
 	Stderr string
 }
 
-// Run runs a command on the host to its end. A code other than 0 is no error
-// here: ask the Result.
+// Run runs a command on the host and waits for it to exit. A nonzero exit code is not an error, so
+// the caller must check [Result.Code].
 func (h *Host) Run(ctx context.Context, program string, args ...string) (Result, error) {
 	cmd := h.Command(ctx, program, args...)
 	var stdout, stderr bytes.Buffer
@@ -63,7 +63,8 @@ func (h *Host) Run(ctx context.Context, program string, args ...string) (Result,
 	return result, nil
 }
 
-// Must is Run where a code other than 0 is an error that shows the output.
+// MustRun is like [Host.Run], but returns an error with the command's output if the exit code is
+// not zero.
 func (h *Host) Must(ctx context.Context, program string, args ...string) (Result, error) {
 	result, err := h.Run(ctx, program, args...)
 	if err == nil && result.Code != 0 {
@@ -82,14 +83,15 @@ func (h *Host) MustRunAgent(ctx context.Context, args ...string) (Result, error)
 	return h.Must(ctx, omenAgentPath, args...)
 }
 
-// Unexpected is the error that a command ended with another code than wanted.
+// ExitCodeError returns an error stating that the command did not exit with wantCode. The error
+// includes the end of the command's output.
 func (r Result) Unexpected(h *Host, wantCode int) error {
 	output := lastLines(strings.TrimSpace(r.Stdout+"\n"+r.Stderr), 20)
 	return fmt.Errorf("%s: %s ended with code %d, not %d:\n%s",
 		h.Name, strings.Join(r.Args, " "), r.Code, wantCode, output)
 }
 
-// A Process is a program that was started on a host and left to run.
+// A Process is a program that runs in the background on a host.
 type Process struct {
 	host   *Host
 	name   string
@@ -98,13 +100,13 @@ type Process struct {
 	exited chan struct{}
 }
 
-// Start starts a program on the host in a session of its own, its output at
-// the end of the file log on that host.
+// Start starts a program on the host in a new session. Its output is appended to the file log on
+// the host.
 func (h *Host) Start(log, program string, args ...string) (*Process, error) {
 	return h.StartEnv(nil, log, program, args...)
 }
 
-// StartEnv is Start with more lines of environment.
+// StartWithEnv is like [Host.Start], but adds env to the program's environment.
 func (h *Host) StartEnv(env []string, log, program string, args ...string) (*Process, error) {
 	if !h.Exists(log) {
 		if err := h.WriteFile(log, nil, 0o640); err != nil {
@@ -128,15 +130,16 @@ func (h *Host) StartEnv(env []string, log, program string, args ...string) (*Pro
 	return p, nil
 }
 
-// Ended is closed when the program has ended.
+// Done returns a channel that is closed when the program exits.
 func (p *Process) Ended() <-chan struct{} { return p.exited }
 
-// Signal sends a signal to the whole process group.
+// Signal sends a signal to the program's process group.
 func (p *Process) Signal(signal syscall.Signal) error {
 	return syscall.Kill(-p.cmd.Process.Pid, signal)
 }
 
-// Stop sends TERM to the whole process group and waits, KILL after grace.
+// Stop sends SIGTERM to the program's process group and waits for the program to exit. It sends
+// SIGKILL after the grace period.
 func (p *Process) Stop(grace time.Duration) error {
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		err := syscall.Kill(-p.cmd.Process.Pid, signal)
@@ -155,8 +158,8 @@ func (p *Process) Stop(grace time.Duration) error {
 	return fmt.Errorf("%s: %s does not end", p.host.Name, p.name)
 }
 
-// Await asks again until ask returns nil, the program has ended, or ctx is
-// done; the last answer, and the end of the log, are in the error.
+// WaitUntil calls attempt until it returns nil. If the program exits or ctx is done first,
+// WaitUntil returns an error that includes the end of the program's log.
 func (p *Process) Await(ctx context.Context, attempt func(context.Context) error) error {
 	err := wait.Poll(ctx, func(ctx context.Context) error {
 		select {

@@ -14,29 +14,30 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// RunLog is where a Daemon logs, on its host.
+// DaemonLog is the path of a [Daemon]'s log on its host.
 const RunLog = "/var/log/omen-agent.log"
 
 const daemonPIDFile = "/run/run.pid"
 
-// A Daemon is omen-agent run on a host.
+// A Daemon is a running "omen-agent run" process.
 type Daemon struct {
 	host *Host
 	cmd  *exec.Cmd
 }
 
-// StartDaemon starts omen-agent run, its log in RunLog.
+// StartDaemon starts "omen-agent run" on the host, with its output in [DaemonLog].
 func (h *Host) StartDaemon(ctx context.Context) (*Daemon, error) {
-	if _, err := h.Must(ctx, "rm", "-f", RunLog, daemonPIDFile); err != nil { // of one before
+	if _, err := h.Must(ctx, "rm", "-f", RunLog, daemonPIDFile); err != nil { // left by an earlier daemon
 		return nil, err
 	}
-	// The shell says under which number the host knows the process that it becomes.
+	// The shell records its PID in the host's namespace, and then execs the daemon, which keeps
+	// that PID.
 	const command = "echo $$ > " + daemonPIDFile + "; exec /usr/bin/omen-agent run > " + RunLog + " 2>&1"
 	d := &Daemon{host: h, cmd: h.Command(ctx, "sh", "-c", command)}
 	return d, d.cmd.Start()
 }
 
-// Signal sends a signal by its name.
+// Signal sends the named signal, such as "HUP", to the daemon.
 func (d *Daemon) Signal(ctx context.Context, name string) error {
 	pid, err := d.host.ReadFile(daemonPIDFile)
 	if err == nil {
@@ -45,7 +46,7 @@ func (d *Daemon) Signal(ctx context.Context, name string) error {
 	return err
 }
 
-// Terminate sends TERM and gives the exit code.
+// Terminate sends SIGTERM to the daemon, waits for it to exit, and returns its exit code.
 func (d *Daemon) Terminate(ctx context.Context) (int, error) {
 	if err := d.Signal(ctx, "TERM"); err != nil {
 		return 0, err
@@ -58,14 +59,14 @@ func (d *Daemon) Terminate(ctx context.Context) (int, error) {
 	return d.cmd.ProcessState.ExitCode(), err
 }
 
-// AwaitSaid waits until the log of a Daemon holds a text.
+// WaitForDaemonLog waits until [DaemonLog] contains want.
 func (h *Host) AwaitSaid(ctx context.Context, timeout time.Duration, want string) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return wait.Poll(ctx, func(context.Context) error { return h.Said(want) })
 }
 
-// Said is an error where the log of a Daemon does not hold a text.
+// CheckDaemonLog returns an error unless [DaemonLog] contains want.
 func (h *Host) Said(want string) error {
 	text, err := h.ReadFile(RunLog)
 	if err == nil && !strings.Contains(string(text), want) {

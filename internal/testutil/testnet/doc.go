@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package testnet is a small data centre on one machine, for the demo and the
-// end-to-end tests: hosts with their own files, users and processes, each with
-// a software TPM, and on one of them a real OpenBao and a real Keylime.
+// Package testnet simulates a small network of hosts on one machine, for the demo and the
+// end-to-end tests. Each host has its own files, users, processes and software TPM. One host can
+// run a real OpenBao and a real Keylime.
 //
-// [Enter] moves the program into namespaces of its own, with a private network
-// that owns the hosts' addresses; every [Host] then has its own mount, process
-// and host name space, with overlays in memory over /etc, /usr/bin, /var/lib
-// and /var/log and an empty /run. Real paths and default ports are used, and
-// nothing of the machine is written. When the program ends, however it ends,
-// the kernel ends every process of the world and drops its files.
+// A program first calls [Main] or [Enter], which re-executes it in a sandbox of new namespaces. It
+// then calls [New] and [Network.AddHost]. Each [Host] gets its own mount, PID and UTS namespaces,
+// an empty /run, and in-memory overlays on /etc, /usr, /var/lib and /var/log. Programs can
+// therefore use their real paths and default ports without changing the test machine. However the
+// program exits, the kernel then kills all processes in the sandbox and frees its files.
 //
-// It never reaches a network but its own, never opens the machine's TPM, and
-// its keys and passwords are made anew each time and worth nothing outside.
+// The sandbox cannot reach any other network, and never opens the test machine's TPM. All keys and
+// passwords are generated for each run and are useless outside it.
 package testnet

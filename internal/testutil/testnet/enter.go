@@ -18,33 +18,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The program starts itself again for each part it plays; these two variables
-// say which part, and where the world's files are.
+// The program re-executes itself once for each stage. These environment variables pass the stage
+// and the sandbox directory to the child.
 const (
 	stageEnv = "OMEN_WORLD_STAGE"
 	dirEnv   = "OMEN_WORLD_DIR"
 )
 
 const (
-	stageInit   = "init"   // process 1 of the world: waits for everybody
-	stageWorker = "worker" // the program itself, inside
-	stageHost   = "host"   // process 1 of one host
+	stageInit   = "init"   // PID 1 of the sandbox, which reaps orphans
+	stageWorker = "worker" // the program's real work, inside the sandbox
+	stageHost   = "host"   // PID 1 of one host
 )
 
-// ErrNotRoot says that namespaces need root.
+// ErrNotRoot is reported if the program lacks the root privileges to create namespaces.
 var ErrNotRoot = errors.New("this needs root, to make private namespaces: try sudo")
 
-// sandbox is where the worker finds itself: the world's directory, and the
-// process ID by which the machine outside knows the world's process 1.
+// A sandbox describes the namespaces that the worker runs in. outerPID is the PID of the sandbox's
+// init process as seen from outside.
 type sandbox struct {
 	dir      string
 	outerPID int
 }
 
-// Enter is the first call of a program (main, or TestMain) that uses this
-// package. Outside it starts the program again inside a world, waits, and
-// returns that run's exit code and true: the caller exits with it. Inside it
-// returns false, and the program goes on.
+// Enter must be the first call in main or TestMain. Outside the sandbox, it re-executes the program
+// in new namespaces, waits for it, and returns its exit code and true. The caller must then exit
+// with that code. Inside the sandbox, Enter returns false and the caller continues.
 func Enter() (code int, done bool) {
 	switch os.Getenv(stageEnv) {
 	case "":
@@ -58,7 +57,7 @@ func Enter() (code int, done bool) {
 	}
 }
 
-// Main is main, or TestMain, of a program that does all it does in a world.
+// Main calls run inside the sandbox and exits with its result. Call it from main or TestMain.
 func Main(run func() int) {
 	code, done := Enter()
 	if !done {
@@ -75,8 +74,8 @@ func exitStatus(code int, err error) int {
 	return 1
 }
 
-// enterNamespaces runs outside. The thread is locked because the child dies
-// with the thread that made it.
+// enterNamespaces starts the init stage in new namespaces and returns its exit code. It locks the
+// goroutine to its thread, because Pdeathsig kills the child when the thread that started it exits.
 func enterNamespaces() (int, error) {
 	if os.Geteuid() != 0 {
 		return 1, ErrNotRoot
@@ -86,7 +85,7 @@ func enterNamespaces() (int, error) {
 	if err != nil {
 		return 1, err
 	}
-	defer func() { _ = os.Remove(dir) }() // empty: the files are in memory, inside
+	defer func() { _ = os.Remove(dir) }() // empty here, because the tmpfs is mounted only in the sandbox
 	pipeReader, pipeWriter, err := os.Pipe()
 	if err != nil {
 		return 1, err
@@ -107,7 +106,8 @@ func enterNamespaces() (int, error) {
 	return exitCode(cmd.Wait()), err
 }
 
-// reexecCommand is this program with the same arguments in another part.
+// reexecCommand returns a command that runs this program in the given stage, with the same
+// arguments.
 func reexecCommand(stage, dir string) *exec.Cmd {
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Args[0] = os.Args[0]
@@ -133,7 +133,8 @@ func exitCode(err error) int {
 	}
 }
 
-// forwardSignals hands an interrupt on, so that the worker can end in its own way.
+// forwardSignals sends SIGTERM to process for each SIGINT or SIGTERM received, so that the worker
+// can shut down cleanly.
 func forwardSignals(process *os.Process) (stop func()) {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
@@ -145,9 +146,8 @@ func forwardSignals(process *os.Process) (stop func()) {
 	return func() { signal.Stop(signals); close(signals) }
 }
 
-// runInit is process 1 of the world: it lays the ground, starts the worker
-// and collects every process that lost its parent. When it returns, the kernel
-// ends whatever still runs.
+// runInit runs as PID 1 of the sandbox. It sets up the shared mounts, starts the worker, and reaps
+// orphans until the worker exits. When PID 1 exits, the kernel kills all remaining processes.
 func runInit() (int, error) {
 	outerPID, err := io.ReadAll(os.NewFile(3, "pid"))
 	if err != nil {
@@ -174,8 +174,8 @@ func runInit() (int, error) {
 	return 1, nil
 }
 
-// reapChildren waits for every process that has ended, and says whether the one
-// with this ID was among them. 0 watches for none.
+// reapChildren reaps all children that have exited. If pid was among them, it returns that child's
+// exit code and true. Pass 0 if no particular child is of interest.
 func reapChildren(pid int) (code int, exited bool) {
 	for {
 		var status syscall.WaitStatus
@@ -195,7 +195,7 @@ func reapChildren(pid int) (code int, exited bool) {
 	}
 }
 
-// currentSandbox reads what runInit told the worker.
+// currentSandbox reads the sandbox description that runInit put into the worker's environment.
 func currentSandbox() (sandbox, error) {
 	if os.Getenv(stageEnv) != stageWorker {
 		return sandbox{}, errors.New("no world around this program: call world.Enter first")

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// AddFarHost is [World.AddHost] for a host with a network of its own, at the other end of a
-// wire: to the programs of the others its address is another machine's.
+// AddRemoteHost is like [Network.AddHost], but gives the host its own network namespace, connected
+// by a veth pair. Programs on other hosts therefore see its address as remote.
 func (n *World) AddFarHost(ctx context.Context, name, address string) (*Host, error) {
 	h, err := n.addHost(ctx, name, address, unix.CLONE_NEWNET)
 	if err != nil {

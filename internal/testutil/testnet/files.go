@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// open opens a path as the host sees it: absolute links lead to the host's own
-// files, never to the machine's.
+// open opens a path relative to the host's root. RESOLVE_IN_ROOT makes absolute symlinks resolve to
+// the host's files, never to those of the test machine.
 func (h *Host) open(name string, flags int, mode fs.FileMode) (*os.File, error) {
 	how := &unix.OpenHow{Flags: uint64(flags) | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS}
 	if flags&unix.O_CREAT != 0 {
@@ -33,10 +33,11 @@ func (h *Host) open(name string, flags int, mode fs.FileMode) (*os.File, error) 
 	}
 }
 
-// Root is the host's root folder, for code that keeps all its paths inside one.
+// RootDir returns a path to the host's root directory, for code that resolves all paths below a
+// given root.
 func (h *Host) Root() string { return "/proc/" + strconv.Itoa(h.pid) + "/root" }
 
-// ReadFile reads a file of the host.
+// ReadFile returns the content of a file on the host.
 func (h *Host) ReadFile(name string) ([]byte, error) {
 	file, err := h.open(name, unix.O_RDONLY, 0)
 	if err != nil {
@@ -46,7 +47,7 @@ func (h *Host) ReadFile(name string) ([]byte, error) {
 	return io.ReadAll(file)
 }
 
-// Exists says whether there is something at that path, links followed.
+// Exists reports whether a path exists on the host. It follows symlinks.
 func (h *Host) Exists(name string) bool {
 	file, err := h.open(name, unix.O_PATH, 0)
 	if err == nil {
@@ -55,10 +56,10 @@ func (h *Host) Exists(name string) bool {
 	return err == nil
 }
 
-// Stat describes a file of the host, links followed; Sys is a *syscall.Stat_t.
+// Stat is like [os.Stat] for a path on the host. The result's Sys method returns a *syscall.Stat_t.
 func (h *Host) Stat(name string) (fs.FileInfo, error) { return h.stat(name, 0) }
 
-// Lstat describes a file of the host, or the link itself.
+// Lstat is like [os.Lstat] for a path on the host.
 func (h *Host) Lstat(name string) (fs.FileInfo, error) { return h.stat(name, unix.O_NOFOLLOW) }
 
 func (h *Host) stat(name string, flags int) (fs.FileInfo, error) {
@@ -70,7 +71,7 @@ func (h *Host) stat(name string, flags int) (fs.FileInfo, error) {
 	return file.Stat()
 }
 
-// ReadDir lists a directory of the host, sorted by name.
+// ReadDir returns the entries of a directory on the host, in directory order.
 func (h *Host) ReadDir(name string) ([]fs.DirEntry, error) {
 	dir, err := h.open(name, unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
@@ -80,7 +81,7 @@ func (h *Host) ReadDir(name string) ([]fs.DirEntry, error) {
 	return dir.ReadDir(-1)
 }
 
-// Readlink reads a link of the host.
+// Readlink returns the target of a symlink on the host.
 func (h *Host) Readlink(name string) (string, error) {
 	file, err := h.open(name, unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -95,13 +96,13 @@ func (h *Host) Readlink(name string) (string, error) {
 	return string(target[:n]), nil
 }
 
-// WriteFile writes a file of the host, owned by root, its directories made
-// when missing (0755).
+// WriteFile writes a file on the host that is owned by root. It creates missing parent directories
+// with mode 0755.
 func (h *Host) WriteFile(name string, data []byte, mode fs.FileMode) error {
 	return h.WriteFileAs(name, data, mode, 0, 0)
 }
 
-// WriteFileAs is WriteFile with an owner.
+// WriteFileAs is like [Host.WriteFile], but sets the file's owner and group.
 func (h *Host) WriteFileAs(name string, data []byte, mode fs.FileMode, uid, gid int) error {
 	if err := h.MkdirAll(path.Dir(name), 0o755); err != nil {
 		return err
@@ -114,7 +115,8 @@ func (h *Host) WriteFileAs(name string, data []byte, mode fs.FileMode, uid, gid 
 	return errors.Join(err, file.Chmod(mode), file.Chown(uid, gid), file.Close())
 }
 
-// MkdirAll makes a directory of the host and those above it, owned by root.
+// MkdirAll creates a directory on the host, along with any missing parents. New directories are
+// owned by root.
 func (h *Host) MkdirAll(name string, mode fs.FileMode) error {
 	if h.Exists(name) {
 		return nil

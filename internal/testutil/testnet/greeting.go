@@ -10,11 +10,12 @@ import (
 	"strings"
 )
 
-// tlsPreambles ask for TLS as the clients of a service do.
+// tlsPreambles maps a URL scheme to the plaintext exchange that a client performs before the TLS
+// handshake.
 var tlsPreambles = map[string]func(net.Conn) error{"postgres": negotiatePostgres, "smtp": negotiateSMTP, "mysql": negotiateMySQL, "nats": negotiateNATS}
 
-// negotiatePostgres asks for TLS as clients of PostgreSQL do: SSLRequest, in "Message Formats" of
-// its manual.
+// negotiatePostgres sends an SSLRequest and checks the response. See "Message Formats" in the
+// PostgreSQL manual.
 func negotiatePostgres(conn net.Conn) error {
 	response := make([]byte, 1)
 	if _, err := conn.Write([]byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f}); err != nil {
@@ -44,7 +45,8 @@ func negotiateSMTP(conn net.Conn) error {
 	return err
 }
 
-// negotiateMySQL answers a server's greeting with an SSLRequest of MySQL's protocol 4.1.
+// negotiateMySQL reads the server's greeting and responds with an SSLRequest packet of MySQL
+// protocol 4.1.
 func negotiateMySQL(conn net.Conn) error {
 	header := make([]byte, 4)
 	if _, err := io.ReadFull(conn, header); err != nil {
@@ -57,7 +59,7 @@ func negotiateMySQL(conn net.Conn) error {
 	return err
 }
 
-// negotiateNATS reads the server's first line; then TLS begins.
+// negotiateNATS reads the server's first line and checks that the server requires TLS.
 func negotiateNATS(conn net.Conn) error {
 	line := make([]byte, 0, 4096)
 	for buf := make([]byte, 1); len(line) < cap(line); line = append(line, buf[0]) {

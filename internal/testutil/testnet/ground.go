@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setUpSandbox makes what all hosts share: a file system in memory over dir, this
-// process namespace's own /proc, and a loopback interface.
+// setUpSandbox sets up what all hosts share: a tmpfs on dir, a /proc for the new PID namespace, and
+// the loopback interface.
 func setUpSandbox(dir string) error {
 	if err := unix.Mount("none", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("make mounts private: %w", err)
@@ -29,7 +29,7 @@ func setUpSandbox(dir string) error {
 	return runIP("link", "set", "lo", "up")
 }
 
-// addAddress gives the world one more address.
+// addAddress adds an IP address to the sandbox's loopback interface.
 func addAddress(address string) error {
 	return runIP("address", "replace", address+"/32", "dev", "lo")
 }

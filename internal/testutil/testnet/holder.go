@@ -17,20 +17,20 @@ import (
 
 const hostEnv = "OMEN_WORLD_HOST"
 
-// overlayDirs are the directories a host may write; the first files below them
-// are the machine's.
+// overlayDirs are the directories that each host gets a private, writable overlay of. They start
+// out with the test machine's files.
 var overlayDirs = []string{"/etc", "/usr", "/var/lib", "/var/log"}
 
-// hiddenPaths are traces that this machine may have of what a host gets anew.
+// hiddenPaths are removed from each host's overlay, so that an installation on the test machine
+// cannot affect the host.
 var hiddenPaths = []string{
 	"/etc/keylime", "/var/lib/keylime", "/etc/omen-agent", "/var/lib/omen-agent",
 	"/etc/openbao", "/var/lib/openbao", "/var/log/keylime", "/var/log/openbao",
-	"/usr/local/bin/bao", "/usr/local/sbin/bao", // would come before /usr/bin/bao in PATH
+	"/usr/local/bin/bao", "/usr/local/sbin/bao", // would shadow /usr/bin/bao in PATH
 }
 
-// runHost is process 1 of one host. It says "ready" when the host's file
-// systems are there, collects orphans, and ends, and the host with it, when
-// its standard input does.
+// runHost runs as PID 1 of a host. It sets up the host's mounts, prints "ready", and reaps orphans.
+// It returns when its stdin is closed, which kills all of the host's processes.
 func runHost() error {
 	name, dir := os.Getenv(hostEnv), os.Getenv(dirEnv)
 	if err := setUpHostMounts(name, dir); err != nil {
@@ -76,8 +76,8 @@ func setUpHostMounts(name, dir string) error {
 	return unix.Mount("run", "/run", "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=0755")
 }
 
-// mountOverlay makes path writable for this host alone; what is written lies in
-// memory below base.
+// mountOverlay mounts an overlay on path that is private to this host. Writes go to a directory
+// below base, which is on a tmpfs.
 func mountOverlay(path, base string) error {
 	layerDir := filepath.Join(base, strings.ReplaceAll(strings.Trim(path, "/"), "/", "-"))
 	upper, work := filepath.Join(layerDir, "upper"), filepath.Join(layerDir, "work")
@@ -88,7 +88,7 @@ func mountOverlay(path, base string) error {
 	if err := errors.Join(os.MkdirAll(upper, 0o700), os.Mkdir(work, 0o700)); err != nil {
 		return err
 	}
-	// The merged directory has the upper one's mode.
+	// The merged directory takes its mode from the upper directory.
 	if err := os.Chmod(upper, info.Mode().Perm()); err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func mountOverlay(path, base string) error {
 	return nil
 }
 
-// hideTPMDevices puts /dev/null over the machine's own TPM.
+// hideTPMDevices bind-mounts /dev/null over the test machine's TPM devices.
 func hideTPMDevices() error {
 	devices, err := filepath.Glob("/dev/tpm*")
 	if err != nil {

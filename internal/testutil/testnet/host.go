@@ -15,14 +15,14 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A Host is one machine of the world: its files, users, processes, name and
-// TPM are its own, the network is the world's but for that of [World.AddFarHost].
+// A Host is one simulated machine, with its own files, users, processes, hostname and TPM. Hosts
+// share one network namespace, unless they were created by [Network.AddRemoteHost].
 type Host struct {
-	Name string      // one label: spire
-	IP   string      // the address that is this host's
-	TPM  *tpmsim.TPM // running; programs on the host use [Host.TPMDevice]
+	Name string // short hostname, for example "spire"
+	IP   string
+	TPM  *tpmsim.TPM // already running; programs on the host use [Host.TPMDevice]
 
-	pid    int // its process 1, in the world's numbering
+	pid    int // the host's init process, in the sandbox's PID namespace
 	stdin  io.Closer
 	root   *os.File
 	exited chan struct{}
@@ -30,18 +30,18 @@ type Host struct {
 	resourceManager *resourceManager // nil unless the host has a [KeylimeAgent]
 }
 
-// FQDN is the host's full name: spire.funlab.casa.
+// FQDN returns the host's fully qualified name, for example spire.funlab.casa.
 func (h *Host) FQDN() string { return h.Name + "." + Domain }
 
-// startHost makes the namespaces, and more that clone(2) has flags for, and waits until the
-// host's files are there.
+// startHost starts the host's init process in new namespaces, and waits until its mounts are ready.
+// cloneFlags holds additional flags for clone(2).
 func startHost(dir, name, ip string, cloneFlags uintptr) (*Host, error) {
 	cmd := reexecCommand(stageHost, dir)
 	cmd.Env = append(cmd.Env, hostEnv+"="+name)
 	cmd.Stdin, cmd.Stdout = nil, nil
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWUTS | cloneFlags,
-		Setpgid:    true, // an interrupt from the terminal is not for it
+		Setpgid:    true, // shields the process from Ctrl-C in the terminal
 	}
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
@@ -67,7 +67,7 @@ func startHost(dir, name, ip string, cloneFlags uintptr) (*Host, error) {
 	return h, nil
 }
 
-// close ends every process of the host, and its TPM.
+// close kills all of the host's processes and stops its TPM.
 func (h *Host) close() error {
 	err := h.stdin.Close()
 	<-h.exited
@@ -83,7 +83,7 @@ func (h *Host) close() error {
 	return err
 }
 
-// Lines of /etc that make a host itself.
+// writeHostFiles writes the host's /etc/hostname and /etc/hosts.
 func (h *Host) writeHostFiles(hosts string) error {
 	return errors.Join(
 		h.WriteFile("/etc/hostname", []byte(h.Name+"\n"), 0o644),
@@ -91,7 +91,7 @@ func (h *Host) writeHostFiles(hosts string) error {
 	)
 }
 
-// Shell is the command that puts a person on this host, from outside the world.
+// ShellCommand returns a command that opens a shell on h when run outside the sandbox.
 func (n *World) Shell(h *Host) string {
 	return fmt.Sprintf("nsenter -t %d -a nsenter -t %d -m -u -p -n bash", n.sandbox.outerPID, h.pid)
 }

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// imaList replaces the kernel's measurement list, which describes the real machine.
+	// imaList is the path of a fake IMA measurement list. The kernel's own list describes the test
+	// machine.
 	imaList = "/run/ima/ascii_runtime_measurements"
 	imaPCR  = 10
 )

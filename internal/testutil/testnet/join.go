@@ -8,12 +8,12 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
-// JoinRole is the role of the auth method in which hosts wait for approval, once there is a
-// JoinDocument.
+// JoinRole is the auth role that [Network.StoreJoinDocument] creates. Hosts that log in with it
+// wait for approval.
 const JoinRole = "fleet"
 
-// JoinDocument has OpenBao give the document by which hosts join, and returns its SHA-256. The
-// CA is said to vouch for the server; nil is the one that does.
+// StoreJoinDocument stores a join document in OpenBao and returns its SHA-256. The document names
+// ca as the CA of OpenBao's listener. If ca is nil, it names the correct CA.
 func (n *World) JoinDocument(ctx context.Context, ca []byte) (digest string, err error) {
 	if ca == nil {
 		ca = n.listenerCA.PEM()

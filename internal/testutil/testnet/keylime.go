@@ -11,13 +11,14 @@ import (
 	"strings"
 )
 
-// AgentUUID is the agent of host auth, as its configuration template names it.
+// AgentUUID is the default agent UUID in Keylime's configuration template, which the host auth
+// uses.
 const AgentUUID = "d432fbb3-d2f1-4a97-9ef7-75bd81c00000"
 
-// A Component is a part of Keylime with a main configuration file of its own.
+// A Component is a part of Keylime that has its own main configuration file.
 type Component string
 
-// The components.
+// The components of Keylime.
 const (
 	Verifier  Component = "verifier"
 	Registrar Component = "registrar"
@@ -25,17 +26,17 @@ const (
 	Agent     Component = "agent"
 )
 
-// ConfigFile is the component's main file.
+// ConfigFile returns the path of the component's main configuration file.
 func (c Component) ConfigFile() string { return "/etc/keylime/" + string(c) + ".conf" }
 
-// InstallKeylime is [World.InstallStockKeylime] with the addresses of this world set in the main
-// configuration files, as an administrator would set them.
+// InstallKeylime is like [Network.InstallStockKeylime], but also sets the hosts' addresses in the
+// main configuration files, as an administrator would.
 func (n *World) InstallKeylime(ctx context.Context, h *Host, components ...Component) error {
 	return n.installKeylime(ctx, h, components, func(c Component) map[string]string { return addressSettings(h, c) })
 }
 
-// InstallStockKeylime installs what Keylime's packages would: the directories of the user keylime,
-// and the unmodified configuration files. Nothing is started.
+// InstallStockKeylime installs what Keylime's packages would install: the keylime user's
+// directories and the unmodified configuration files. It does not start any service.
 func (n *World) InstallStockKeylime(ctx context.Context, h *Host, components ...Component) error {
 	return n.installKeylime(ctx, h, components, func(Component) map[string]string { return nil })
 }
@@ -80,7 +81,8 @@ func (n *World) installMainConfig(ctx context.Context, h *Host, name Component, 
 	return h.WriteFileAs(name.ConfigFile(), []byte(text), 0o400, user.UID, user.GID)
 }
 
-// Template is the component's main file as Keylime's own tool makes it.
+// KeylimeTemplate returns the component's main configuration file as Keylime's own tool generates
+// it.
 func (n *World) Template(name Component) (string, error) {
 	text, err := os.ReadFile(filepath.Join(n.Tools.Venv, "share", "keylime", string(name)+".conf"))
 	if err != nil {
@@ -89,7 +91,7 @@ func (n *World) Template(name Component) (string, error) {
 	return string(text), nil
 }
 
-// addressSettings are the settings that differ from host to host.
+// addressSettings returns the IP address settings for a component that runs on h.
 func addressSettings(h *Host, name Component) map[string]string {
 	switch name {
 	case Verifier:
@@ -107,7 +109,7 @@ func addressSettings(h *Host, name Component) map[string]string {
 
 func quote(s string) string { return `"` + s + `"` }
 
-// setKey gives a key of a configuration file another value, in place.
+// setKey returns the configuration text with the value of key replaced.
 func setKey(text, key, value string) (string, error) {
 	line, err := findKeyLine(text, key)
 	if err != nil {
@@ -116,7 +118,8 @@ func setKey(text, key, value string) (string, error) {
 	return strings.Replace(text, line, key+" = "+value, 1), nil
 }
 
-// findKeyLine finds the one line that sets a key.
+// findKeyLine returns the line of text that sets key. It fails unless there is exactly one such
+// line.
 func findKeyLine(text, key string) (string, error) {
 	lines := regexp.MustCompile(`(?m)^`+regexp.QuoteMeta(key)+`[ \t]*=.*$`).FindAllString(text, -1)
 	if len(lines) != 1 {
@@ -125,13 +128,13 @@ func findKeyLine(text, key string) (string, error) {
 	return lines[0], nil
 }
 
-// KeylimeTenant runs Keylime's command-line client on the host.
+// KeylimeTenant runs keylime_tenant on the host. A nonzero exit code is an error.
 func (h *Host) KeylimeTenant(ctx context.Context, args ...string) (Result, error) {
 	return h.Must(ctx, "/usr/bin/keylime_tenant", args...)
 }
 
-// StoreRuntimePolicy stores a runtime policy in the verifier under a name. The host must have
-// a working tenant.
+// StoreRuntimePolicy stores a named runtime policy in the verifier. The host must have a working
+// keylime_tenant.
 func (h *Host) StoreRuntimePolicy(ctx context.Context, name string, policy []byte) error {
 	const file = "/run/runtime-policy.json"
 	if err := h.WriteFile(file, policy, 0o644); err != nil {

@@ -19,11 +19,11 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// RustAgentVariable is the environment variable with the path of a Rust keylime_agent. If it is
-// set, [World.InstallKeylimeAgent] installs that agent instead of the Python agent.
+// RustAgentEnv is the environment variable that holds the path of a Rust keylime_agent. If it is
+// set, [Network.InstallKeylimeAgent] installs that agent instead of the Python agent.
 const RustAgentVariable = "KEYLIME_AGENT"
 
-// KeylimeAgentLog is the log of the Keylime agent on its host.
+// KeylimeAgentLog is the path of the Keylime agent's log on its host.
 const KeylimeAgentLog = "/var/log/keylime/agent.log"
 
 const (
@@ -39,12 +39,12 @@ var pythonAgent []byte
 type KeylimeAgent struct {
 	Host *Host
 
-	digests map[string][]string // of the files measured since the last boot, by path
+	digests map[string][]string // file digests measured since the last boot, keyed by path
 }
 
-// InstallKeylimeAgent replaces the host's stand-in with a real Keylime agent, and puts a resource
-// manager in front of the host's TPM. Keylime's configuration must already be installed; it is
-// not changed. The agent is not started.
+// InstallKeylimeAgent replaces the host's fake agent with a real Keylime agent, and puts a resource
+// manager in front of the host's TPM. Keylime's configuration must already be installed, and is not
+// changed. The agent is not started.
 func (n *World) InstallKeylimeAgent(ctx context.Context, h *Host) (*KeylimeAgent, error) {
 	n.Watch(h, abrmdLog)
 	if err := h.shareTPM(ctx, n.Tools); err != nil {
@@ -62,7 +62,7 @@ func (n *World) InstallKeylimeAgent(ctx context.Context, h *Host) (*KeylimeAgent
 	return a, a.resetIMA()
 }
 
-// Environment returns the variables by which a Keylime agent on this host finds the TPM and the
+// Environment returns the environment variables that point a Keylime agent at this host's TPM and
 // IMA list. Using variables leaves Keylime's configuration files as they were installed.
 func (a *KeylimeAgent) Environment() []string {
 	return []string{
@@ -76,10 +76,11 @@ func (a *KeylimeAgent) Environment() []string {
 // that run it.
 func (a *KeylimeAgent) installProgram(ctx context.Context, tools Tools) (string, error) {
 	if rust := os.Getenv(RustAgentVariable); rust != "" {
-		if err := a.Host.MkdirAll("/usr/libexec/keylime", 0o755); err != nil { // revocation_actions_dir
+		if err := a.Host.MkdirAll("/usr/libexec/keylime", 0o755); err != nil { // the agent's revocation_actions_dir
 			return "", err
 		}
-		// A bind mount, because the host's files are in memory and the program is large.
+		// Bind-mount the binary instead of copying it, because it is large and the host's files are
+		// in memory.
 		if err := a.Host.WriteFile(agentProgram, nil, 0o755); err != nil {
 			return "", err
 		}
@@ -137,7 +138,7 @@ func (a *KeylimeAgent) pid() (pid string, running bool) {
 	if err != nil || pid == "" {
 		return "", false
 	}
-	cmdline, err := a.Host.ReadFile("/proc/" + pid + "/cmdline") // empty for a zombie
+	cmdline, err := a.Host.ReadFile("/proc/" + pid + "/cmdline") // cmdline is empty for a zombie
 	return pid, err == nil && len(cmdline) > 0
 }
 
@@ -156,7 +157,8 @@ func (a *KeylimeAgent) Reboot(ctx context.Context) error {
 	return a.Start(ctx)
 }
 
-// HashEK returns the UUID that the agent has with uuid = "hash_ek".
+// HashEK returns the UUID that the agent derives from its EK when it is configured with uuid =
+// "hash_ek".
 func (a *KeylimeAgent) HashEK() (string, error) {
 	const ekHandle = tpm2.TPMHandle(0x81010001)
 	response, err := tpm2.ReadPublic{ObjectHandle: ekHandle}.Execute(a.Host.TPM)

@@ -17,8 +17,9 @@ import (
 	"funlab.casa/omen/internal/testutil/listenerca"
 )
 
-// initGroups is what the server makes besides the CAs: an administrator, the
-// auth method and what it trusts, and each host's roles and policy.
+// initGroups returns the self-initialization requests that follow the creation of the CAs. They
+// create the administrator, each host's PKI roles and policy, and the auth method with its trusted
+// TPM vendor.
 func (b *OpenBao) initGroups(names []HostNames) []initGroup {
 	var hosts []initRequest
 	for _, n := range names {
@@ -42,7 +43,7 @@ func (b *OpenBao) initGroups(names []HostNames) []initGroup {
 	}
 }
 
-// adminGroup is the user "omen", who can do everything.
+// adminGroup returns the requests that create the user "omen", who has all capabilities.
 func (b *OpenBao) adminGroup() initGroup {
 	policy := "path \"*\" {\n  capabilities = [\"create\", \"read\", \"update\", \"patch\", \"delete\", \"list\", \"sudo\"]\n}\n"
 	return initGroup{"administrator", []initRequest{
@@ -52,7 +53,7 @@ func (b *OpenBao) adminGroup() initGroup {
 	}}
 }
 
-// httpClient trusts the listener's CA and nobody else, and follows nothing.
+// httpClient returns a client that trusts only the listener's CA and does not follow redirects.
 func (b *OpenBao) httpClient() *http.Client {
 	return &http.Client{
 		Timeout: 10 * time.Second,
@@ -64,7 +65,7 @@ func (b *OpenBao) httpClient() *http.Client {
 	}
 }
 
-// Admin is a client of the server, logged in as the administrator.
+// AdminClient returns a client that is logged in as the administrator.
 func (b *OpenBao) Admin(ctx context.Context) (*api.Client, error) {
 	client, err := b.anonymousClient()
 	if err != nil {
@@ -83,7 +84,7 @@ func (b *OpenBao) Admin(ctx context.Context) (*api.Client, error) {
 	return client, nil
 }
 
-// anonymousClient is a client of the server without a token.
+// anonymousClient returns a client without a token.
 func (b *OpenBao) anonymousClient() (*api.Client, error) {
 	config := api.DefaultConfig()
 	if config.Error != nil {
@@ -98,7 +99,7 @@ func (b *OpenBao) anonymousClient() (*api.Client, error) {
 	return client, nil
 }
 
-// Write is one call of the administrator.
+// Write writes data to path as the administrator.
 func (b *OpenBao) Write(ctx context.Context, path string, data map[string]any) (*api.Secret, error) {
 	client, err := b.Admin(ctx)
 	if err != nil {
@@ -107,14 +108,14 @@ func (b *OpenBao) Write(ctx context.Context, path string, data map[string]any) (
 	return client.Logical().WriteWithContext(ctx, path, data)
 }
 
-// Identity is what a host says of its TPM (omen-agent identity).
+// An Identity is the JSON output of "omen-agent identity".
 type Identity struct {
 	TPMID      string `json:"tpm_id"`
 	PCRDigest  string `json:"pcr_digest"`
-	Unmeasured string `json:"unmeasured"` // why the digest shows no boot; "": it does
+	Unmeasured string `json:"unmeasured"` // why the PCRs hold no boot measurements; empty if they do
 }
 
-// Identify asks the agent of the host who it is.
+// ReadIdentity runs "omen-agent identity" on the host and parses its output.
 func (h *Host) Identify(ctx context.Context) (Identity, error) {
 	result, err := h.MustRunAgent(ctx, "--config", AgentConfig, "--output", "json", "identity")
 	if err != nil {
@@ -130,8 +131,9 @@ func (h *Host) Identify(ctx context.Context) (Identity, error) {
 	return id, nil
 }
 
-// Enrol puts a host on the allow-list: this TPM, in this boot state where one was measured, is
-// the host of that name. Its names come from StartOpenBao or AllowNames.
+// Enrol adds a host to the allow-list with the TPM in id. It also pins the host's PCR digest,
+// unless id.Unmeasured is set. The host's PKI roles are created separately, by
+// [Network.StartOpenBao] or [OpenBao.AllowNames].
 func (b *OpenBao) Enrol(ctx context.Context, host string, id Identity) error {
 	record := map[string]any{"tpm_ids": []string{id.TPMID}, "roles": []string{AgentRole}}
 	if id.Unmeasured == "" {
@@ -143,7 +145,7 @@ func (b *OpenBao) Enrol(ctx context.Context, host string, id Identity) error {
 	return nil
 }
 
-// AllowNames writes the PKI roles and the policy of one more host.
+// AllowNames writes the PKI roles and the policy for an additional host.
 func (b *OpenBao) AllowNames(ctx context.Context, names HostNames) error {
 	for _, r := range hostRequests(names) {
 		if _, err := b.Write(ctx, r.path, r.data); err != nil {
@@ -153,7 +155,8 @@ func (b *OpenBao) AllowNames(ctx context.Context, names HostNames) error {
 	return nil
 }
 
-// distributeRoots gives every host the roots that its certificates must reach.
+// distributeRoots loads the root certificates from OpenBao and installs them as trust anchors on
+// every host.
 func (n *World) distributeRoots(ctx context.Context) error {
 	if err := n.LearnRoots(ctx); err != nil {
 		return err
@@ -166,7 +169,8 @@ func (n *World) distributeRoots(ctx context.Context) error {
 	return nil
 }
 
-// LearnRoots reads the certificates of the CAs that OpenBao has by now.
+// LoadCAs reads the certificates of the root CA, the intermediate CA and the Keylime client CA from
+// OpenBao, and stores them in n.
 func (n *World) LearnRoots(ctx context.Context) error {
 	client, err := n.Bao.Admin(ctx)
 	if err != nil {
@@ -186,8 +190,8 @@ func (n *World) writeRoots(h *Host) error {
 	return errors.Join(h.WriteFile(AnchorFile, n.rootPEM, 0o644), h.WriteFile(ClientsAnchorFile, n.clientsPEM, 0o644))
 }
 
-// ClientOfTheBook issues a client certificate of the Book of Omens, which has
-// nothing to do with Keylime.
+// IssueForeignClientCert issues a client certificate from the server CA, such as a service
+// unrelated to Keylime might have.
 func (b *OpenBao) ClientOfTheBook(ctx context.Context, name string) (tls.Certificate, error) {
 	role := roleData(HostNames{Client: []string{name}}, false)
 	if _, err := b.Write(ctx, "pki_int/roles/other.client", role); err != nil {

@@ -18,39 +18,38 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// Where OpenBao is, for every client in the world.
+// OpenBao's address, and the related paths and names that are the same on all hosts.
 const (
 	BaoAddress  = "https://spire.funlab.casa:8200"
 	BaoAudience = BaoAddress + "||auth/tpm"
 	BaoLog      = "/var/log/openbao/openbao.log"
 	BaoAudit    = "/var/log/openbao/audit.log"
 	AnchorFile  = "/etc/omen-agent/book-of-omens-root.pem"
-	AgentRole   = "keylime" // the role of the auth method in which agents log in
+	AgentRole   = "keylime" // auth role in which omen-agent logs in
 )
 
 const (
 	baoConfigFile = "/etc/openbao/openbao.hcl"
 	baoPluginDir  = "/usr/lib/openbao/plugins"
-	baoTempDir    = "/run/openbao" // for the sockets of plugins, which nobody removes
+	baoTempDir    = "/run/openbao" // TMPDIR for plugin sockets, which OpenBao leaves behind
 )
 
-// An OpenBao is the server that runs on a host of the world.
+// An OpenBao is an OpenBao server that runs on a host of the test network.
 type OpenBao struct {
 	Host    *Host
 	Process *Process
 
 	network       *World
-	adminPassword string // of the administrator "omen", who can do everything
+	adminPassword string // password of the user "omen", who has all capabilities
 	mu            sync.Mutex
-	token         string   // of the administrator, or of who initialised the server; "" before the first use
-	shares        []string // that unseal it, where it does not do that itself
+	token         string   // admin or root token; empty until first needed
+	shares        []string // unseal key shares; nil if the server uses a static seal
 }
 
-// StartOpenBao installs and starts OpenBao on h, over TLS, with raft storage
-// and a static seal. On its first start it makes everything itself: the Book
-// of Omens, the roles and policies of names, the administrator, and the auth
-// method at auth/tpm. It returns when the server answers requests, and has
-// given every host the root certificates it pins.
+// StartOpenBao installs and starts OpenBao on h, with TLS, Raft storage and a static seal. On its
+// first start, the server initializes itself with the CAs, the PKI roles and policies for names,
+// the administrator, and the auth method at auth/tpm. StartOpenBao waits until the server is ready,
+// and then installs the root certificates on every host.
 func (n *World) StartOpenBao(ctx context.Context, h *Host, names []HostNames) error {
 	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
 	if err := bao.install(ctx, names); err != nil {
@@ -64,10 +63,10 @@ func (n *World) StartOpenBao(ctx context.Context, h *Host, names []HostNames) er
 	return n.distributeRoots(ctx)
 }
 
-// Start starts the server again after [OpenBao.Stop].
+// Start restarts the server after [OpenBao.Stop], and waits until it is ready.
 func (b *OpenBao) Start(ctx context.Context) error { return b.startAndWait(ctx, http.StatusOK) }
 
-// startAndWait starts the server and waits until it says this of its health.
+// startAndWait starts the server and waits until sys/health responds with wantStatus.
 func (b *OpenBao) startAndWait(ctx context.Context, wantStatus int) error {
 	process, err := b.Host.StartEnv([]string{"TMPDIR=" + baoTempDir}, BaoLog, "setpriv", "--reuid", "openbao", "--regid", "openbao", "--init-groups",
 		"--no-new-privs", "bao", "server", "-config", baoConfigFile)
@@ -80,13 +79,13 @@ func (b *OpenBao) startAndWait(ctx context.Context, wantStatus int) error {
 	return process.Await(ctx, func(ctx context.Context) error { return b.checkHealth(ctx, wantStatus) })
 }
 
-// Stop ends the server.
+// Stop stops the server and waits until it has exited.
 func (b *OpenBao) Stop() error {
 	if err := b.Process.Stop(10 * time.Second); err != nil {
 		return err
 	}
-	// What was started is nsenter, which does not wait: the server has its storage
-	// until it is gone itself.
+	// b.Process is nsenter, which can exit before the server does. The server locks its storage
+	// until it has exited itself.
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return wait.Poll(ctx, func(ctx context.Context) error {
@@ -98,7 +97,8 @@ func (b *OpenBao) Stop() error {
 	})
 }
 
-// checkHealth wants this answer of sys/health: 200 is ready, 501 new, 503 sealed.
+// checkHealth checks that sys/health responds with the status want: 200 if the server is ready, 501
+// if it is uninitialized, or 503 if it is sealed.
 func (b *OpenBao) checkHealth(ctx context.Context, want int) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, b.url()+"/v1/sys/health", nil)
 	if err != nil {
@@ -115,7 +115,8 @@ func (b *OpenBao) checkHealth(ctx context.Context, want int) error {
 	return nil
 }
 
-// url goes by address: the world's own processes have the machine's /etc/hosts.
+// url returns the server's URL with an IP address. The test process cannot resolve the hosts'
+// names, because it uses the test machine's /etc/hosts.
 func (b *OpenBao) url() string { return "https://" + b.Host.IP + ":8200" }
 
 func (b *OpenBao) install(ctx context.Context, names []HostNames) error {
@@ -130,15 +131,16 @@ func (b *OpenBao) install(ctx context.Context, names []HostNames) error {
 	return b.writeFilesWithNewSeal(ctx, config)
 }
 
-// writeFilesWithNewSeal is lay for a server that has stored nothing yet.
+// writeFilesWithNewSeal writes the configuration and a new seal key for a server with empty
+// storage.
 func (b *OpenBao) writeFilesWithNewSeal(ctx context.Context, config string) error {
 	sealKey := make([]byte, 32)
 	_, _ = rand.Read(sealKey)
 	return b.writeFiles(ctx, map[string][]byte{"seal.key": sealKey, "openbao.hcl": []byte(config)})
 }
 
-// writeFiles makes the server's folders and writes its files, with a certificate for
-// its listener.
+// writeFiles creates the server's directories. It writes files, and a new TLS certificate for the
+// listener, to /etc/openbao.
 func (b *OpenBao) writeFiles(ctx context.Context, files map[string][]byte) error {
 	user, err := b.Host.User("openbao")
 	if err != nil {
@@ -156,8 +158,8 @@ func (b *OpenBao) writeFiles(ctx context.Context, files map[string][]byte) error
 	return err
 }
 
-// installPlugin copies the plugin to where the server looks for it, under this name, and
-// gives the SHA-256 that the server's configuration pins.
+// installPlugin copies the plugin into the server's plugin directory under the given name, and
+// returns its SHA-256 in hex.
 func (b *OpenBao) installPlugin(ctx context.Context, name string) (digest string, err error) {
 	source, err := b.network.Tools.Program(PluginName)
 	if err != nil {
@@ -184,7 +186,7 @@ func (b *OpenBao) config(ctx context.Context, digest string, names []HostNames) 
 	return text, nil
 }
 
-// baseConfig is that of a server which knows of no plugin, and makes nothing.
+// baseConfig returns a server configuration without plugins or self-initialization.
 func (b *OpenBao) baseConfig() string {
 	return strings.NewReplacer("{ip}", b.Host.IP, "{address}", BaoAddress, "{audit}", BaoAudit, "{plugins}", baoPluginDir).Replace(serverConfigTemplate)
 }

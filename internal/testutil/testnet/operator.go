@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/internal/testutil/listenerca"
 )
 
-// StartNewOpenBao starts OpenBao on h as people have it who are new to Omen: there is an
-// administrator, and the plugin's package is installed.
+// StartFreshOpenBao starts an OpenBao on h that is not yet set up for Omen. The server only has an
+// administrator, and the plugin's binary as its package would install it.
 func (n *World) StartNewOpenBao(ctx context.Context, h *Host) error {
 	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
 	version, err := n.Tools.Version(ctx)
@@ -30,11 +30,11 @@ func (n *World) StartNewOpenBao(ctx context.Context, h *Host) error {
 	return bao.Start(ctx)
 }
 
-// An Operator is a person on the host of OpenBao who has typed bao login.
+// An Operator is a shell user on OpenBao's host who has run "bao login".
 type Operator struct{ host *Host }
 
-// OperatorHome is where the operator works, and has a .profile. VendorFile is there, and vouches
-// for the TPMs of this world.
+// OperatorHome is the operator's working directory, which contains a .profile. VendorFile is a file
+// in that directory with the CA certificates of the TPM vendor.
 const (
 	OperatorHome = "/var/lib/operator"
 	VendorFile   = "vendor.pem"
@@ -42,7 +42,8 @@ const (
 
 const operatorProfile = "export HOME=" + OperatorHome + " BAO_ADDR=" + BaoAddress + " BAO_CACERT=" + BaoCAFile + "\n"
 
-// NewOperator seats an operator, and installs omen.
+// NewOperator installs omen on OpenBao's host, and creates the operator's home directory with the
+// administrator's token.
 func (n *World) NewOperator(ctx context.Context) (*Operator, error) {
 	o := &Operator{host: n.Bao.Host}
 	program, err := n.Tools.Program("omen")
@@ -58,12 +59,12 @@ func (n *World) NewOperator(ctx context.Context) (*Operator, error) {
 	return o, errors.Join(err, o.Write(".profile", operatorProfile), o.Write(".vault-token", admin.Token()), o.Write(VendorFile, string(vendor)))
 }
 
-// Write writes a file where the operator works.
+// WriteFile writes a file in [OperatorHome].
 func (o *Operator) Write(name, content string) error {
 	return o.host.WriteFile(OperatorHome+"/"+name, []byte(content), 0o600)
 }
 
-// Types has a shell run a line there.
+// Run runs a shell command in [OperatorHome], with the operator's environment.
 func (o *Operator) Types(ctx context.Context, command string) (Result, error) {
 	return o.host.Run(ctx, "sh", "-c", "cd "+OperatorHome+" && . ./.profile && "+command)
 }

@@ -8,18 +8,18 @@ import (
 	"strings"
 )
 
-// HostNames are the names and addresses one host may have in certificates.
+// HostNames lists the DNS names and IP addresses that a host may have in its certificates.
 type HostNames struct {
-	Host    string   // the operator's name for it: spire
-	Server  []string // DNS names with serverAuth
-	Client  []string // DNS names with clientAuth; none: the host gets no client certificate
-	Address []string // IP addresses, with serverAuth only
+	Host    string   // enrolled host name, for example "spire"
+	Server  []string // DNS names for server certificates
+	Client  []string // DNS names for client certificates; if empty, the host gets no client role
+	Address []string // IP addresses, for server certificates only
 }
 
-// loopbackNames is what every host may call itself.
+// loopbackNames are allowed in every host's server certificates.
 var loopbackNames = HostNames{Server: []string{"localhost"}, Address: []string{"127.0.0.1", "::1"}}
 
-// StoryNames are the names the two hosts of the story have.
+// DefaultHostNames returns the certificate names of the hosts spire and auth.
 func StoryNames() []HostNames {
 	return []HostNames{
 		{
@@ -32,8 +32,9 @@ func StoryNames() []HostNames {
 	}
 }
 
-// serverPKIGroup makes the two CAs. The intermediate gets its own certificate
-// only, as most deployments have it: the root is pinned on the hosts.
+// serverPKIGroup returns the requests that create the root and intermediate CAs for server
+// certificates. As in most deployments, the intermediate's mount stores only its own certificate,
+// and the hosts pin the root.
 func serverPKIGroup() initGroup {
 	return initGroup{name: "pki", requests: append([]initRequest{
 		{"mount-root", "sys/mounts/pki_root", map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}},
@@ -53,7 +54,8 @@ func serverPKIGroup() initGroup {
 	}, issuerSettings("pki_int")...)}
 }
 
-// issuerSettings are the settings of a mount that issues for long, as docs/auth-method.md has them.
+// issuerSettings returns the settings that docs/auth-method.md recommends for a long-lived issuing
+// mount.
 func issuerSettings(mount string) []initRequest {
 	return []initRequest{
 		{mount + "-truncate", mount + "/issuer/default", map[string]any{"leaf_not_after_behavior": "truncate"}},
@@ -62,16 +64,16 @@ func issuerSettings(mount string) []initRequest {
 	}
 }
 
-// ClientsPath is the mount of the CA that Keylime's client certificates come from,
-// and ClientsAnchorFile its root on every host.
+// ClientsPath is the mount of the CA that issues Keylime's client certificates. ClientsAnchorFile
+// is the path of that CA's certificate on every host.
 const (
 	ClientsPath       = "pki_keylime_clients"
 	ClientsAnchorFile = "/etc/omen-agent/keylime-clients-root.pem"
 )
 
-// clientsPKIGroup makes the CA of Keylime's client certificates: one root that signs
-// them itself. Whoever holds one is an administrator of Keylime, so that nothing
-// else may come from it.
+// clientsPKIGroup returns the requests that create the CA for Keylime's client certificates, a root
+// without an intermediate. The CA must issue nothing else, because Keylime treats the holder of any
+// of its certificates as an administrator.
 func clientsPKIGroup() initGroup {
 	return initGroup{name: "clients", requests: append([]initRequest{
 		{"mount", "sys/mounts/" + ClientsPath, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}}},
@@ -81,8 +83,8 @@ func clientsPKIGroup() initGroup {
 	}, issuerSettings(ClientsPath)...)}
 }
 
-// hostRequests make the PKI roles and the policy of one host: whoever enrols a
-// host writes both, names and paths literally.
+// hostRequests returns the requests that create the PKI roles and the policy of one host, as an
+// operator would at enrolment. They use literal names and paths, without templating.
 func hostRequests(names HostNames) []initRequest {
 	requests := []initRequest{{names.Host + "-server", "pki_int/roles/" + names.Host + ".server", roleData(names, true)}}
 	if len(names.Client) > 0 {
@@ -91,8 +93,8 @@ func hostRequests(names HostNames) []initRequest {
 	return append(requests, initRequest{names.Host + "-policy", "sys/policies/acl/omen-host-" + names.Host, map[string]any{"policy": hostPolicy(names)}})
 }
 
-// roleData is a PKI role that signs exactly this host's names, for servers or
-// for clients and never for both.
+// roleData returns a PKI role that allows exactly the host's names. The role signs either server or
+// client certificates, never both.
 func roleData(names HostNames, isServer bool) map[string]any {
 	domains, addresses := names.Client, []string(nil)
 	if isServer {
@@ -124,7 +126,7 @@ func toCIDRs(addresses []string) []string {
 			bits = "/128"
 		}
 		if strings.Contains(address, "/") {
-			bits = "" // a range
+			bits = "" // already in CIDR notation
 		}
 		out = append(out, address+bits)
 	}
@@ -149,17 +151,18 @@ func reportRule(host string) string {
 	return fmt.Sprintf("path \"auth/tpm/host/%s/report\" {\n  capabilities = [\"update\"]\n}\n", host)
 }
 
-// A ProgramRole is the PKI role of one program's certificate on a host.
+// A ProgramRole describes the PKI role for one program's certificate on a host.
 type ProgramRole struct {
-	Name     string   // of internal/shared/program: nginx
-	DNS      []string // all that it lists
+	Name     string   // profile name from internal/shared/program, for example "nginx"
+	DNS      []string // allowed DNS names
 	Address  []string
-	Unread   bool // the host's policy lets it sign, and not read
-	Withdraw bool // the role is deleted, and the policy says nothing of it
+	Unread   bool // the host may sign with the role, but not read it
+	Withdraw bool // delete the role, and leave it out of the host's policy
 }
 
-// AllowPrograms writes the PKI roles <host>.<Name>, of a client where it ends so, and the policy
-// by which the host signs by them and reads them, as the program omen does.
+// AllowPrograms writes the PKI role <host>.<Name> for each of roles, as omen does, and a policy
+// that lets the host read those roles and sign with them. A role whose name ends in "-client" signs
+// client certificates.
 func (b *OpenBao) AllowPrograms(ctx context.Context, host string, roles ...ProgramRole) error {
 	var policy strings.Builder
 	for _, r := range roles {

@@ -15,10 +15,10 @@ import (
 	"time"
 )
 
-// CertsDir is where Keylime's certificates are, on every host.
+// CertsDir is the directory that holds Keylime's certificates on every host.
 const CertsDir = "/etc/keylime/certs"
 
-// Pair reads a certificate and its key from the host's certificate folder.
+// KeyPair loads the named certificate and its key from [CertsDir].
 func (h *Host) Pair(name string) (tls.Certificate, error) {
 	certificate, err := h.ReadFile(CertsDir + "/" + name + ".crt")
 	if err != nil {
@@ -31,7 +31,7 @@ func (h *Host) Pair(name string) (tls.Certificate, error) {
 	return tls.X509KeyPair(certificate, key)
 }
 
-// Installed is the leaf in the host's certificate folder.
+// InstalledCertificate returns the named leaf certificate from [CertsDir].
 func (h *Host) Installed(name string) (*x509.Certificate, error) {
 	pair, err := h.Pair(name)
 	if err != nil {
@@ -40,15 +40,16 @@ func (h *Host) Installed(name string) (*x509.Certificate, error) {
 	return pair.Leaf, nil
 }
 
-// Served is the leaf that a service serves now, its chain checked up to the
-// root of the Book of Omens for servers. The service may go on to demand a
-// certificate: that is not this function's question.
+// ServedCertificate connects to address and returns the server's leaf certificate, after verifying
+// its chain against the root CA for servers. It does not check whether the server then requires a
+// client certificate. A scheme such as "postgres://" in address selects a plaintext exchange before
+// the handshake.
 func (n *World) Served(ctx context.Context, address string) (*x509.Certificate, error) {
 	var leaf *x509.Certificate
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS12,
-		// The chain is checked below: agents serve the leaf alone, so the
-		// intermediate is ours to add.
+		// VerifyConnection checks the chain instead. The Keylime agent sends only its leaf, so
+		// verifyChain must add the intermediate.
 		InsecureSkipVerify: true, //nolint:gosec // see VerifyConnection
 		VerifyConnection: func(state tls.ConnectionState) error {
 			leaf = state.PeerCertificates[0]
@@ -90,8 +91,8 @@ func (n *World) verifyChain(leaf *x509.Certificate, sentChain []*x509.Certificat
 	return err
 }
 
-// AsClient makes one HTTPS request with a client certificate and gives the
-// answer's status and body.
+// GetWithClientCert sends an HTTPS GET request with a client certificate, and returns the
+// response's status and body.
 func (n *World) AsClient(ctx context.Context, client tls.Certificate, url string) (status int, body []byte, err error) {
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: n.clientConfig(client)}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -107,13 +108,14 @@ func (n *World) AsClient(ctx context.Context, client tls.Certificate, url string
 	return response.StatusCode, body, err
 }
 
-// Refuses is nil when the server at address ends the handshake with an alert
-// because of this client certificate, and says which alert that was.
+// CheckClientRejected connects to address with a client certificate and expects a TLS alert. It
+// returns the alert, or an error if the server sent no alert.
 func (n *World) Refuses(ctx context.Context, client tls.Certificate, address string) (alert string, err error) {
 	dialer := &tls.Dialer{Config: n.clientConfig(client)}
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err == nil {
-		// In TLS 1.3 the server judges the certificate after the client is done.
+		// In TLS 1.3, the server verifies the certificate after the client has finished its
+		// handshake, so the alert arrives on the first read.
 		defer func() { _ = conn.Close() }()
 		_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
 		_, err = conn.Read(make([]byte, 1))
@@ -128,7 +130,7 @@ func (n *World) Refuses(ctx context.Context, client tls.Certificate, address str
 func (n *World) clientConfig(client tls.Certificate) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
-		// Sent always, even where the server's list of CAs would not have it.
+		// Always send the certificate, even if its issuer is not among the server's acceptable CAs.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &client, nil },
 		InsecureSkipVerify:   true, //nolint:gosec // see VerifyConnection
 		VerifyConnection: func(state tls.ConnectionState) error {

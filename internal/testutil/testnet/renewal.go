@@ -2,18 +2,18 @@
 
 package testnet
 
-// A SeedRenewal is the renewal of before Omen, byte for byte: a script with a
-// token in it, and the unit and timer that start it once a day.
+// A LegacyRenewal holds exact copies of the files that renewed certificates before Omen: a script
+// with an embedded token, and the service and timer that run it daily.
 type SeedRenewal struct{ Script, Service, Timer []byte }
 
-// Where the seed has them.
+// Paths of the legacy renewal files on a host.
 const (
 	SeedScriptFile  = "/usr/local/bin/renew-keylime-certs.sh"
 	SeedServiceFile = "/etc/systemd/system/renew-keylime-certs.service"
 	SeedTimerFile   = "/etc/systemd/system/renew-keylime-certs.timer"
 )
 
-// ReadSeedRenewal returns the three files.
+// ReadLegacyRenewal returns the legacy renewal files from the embedded test data.
 func ReadSeedRenewal() (r SeedRenewal, err error) {
 	for name, dst := range map[string]*[]byte{"script": &r.Script, "service": &r.Service, "timer": &r.Timer} {
 		if *dst, err = legacyFiles.ReadFile("testdata/seed/renew-keylime-certs." + name); err != nil {

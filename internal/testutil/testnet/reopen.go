@@ -11,9 +11,8 @@ import (
 	"strings"
 )
 
-// ReopenBao starts OpenBao on h with what another server has left in dir: its storage in
-// data, its seal.key, and the root-token of who initialised it. The certificate of its
-// listener is new.
+// RestoreOpenBao starts OpenBao on h from the saved state of another server. dir must contain that
+// server's storage in data, its seal.key and its root-token. The listener gets a new certificate.
 func (n *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
 	sealKey, err := os.ReadFile(filepath.Join(dir, "seal.key"))
 	token, tokenErr := os.ReadFile(filepath.Join(dir, "root-token"))

@@ -12,27 +12,28 @@ import (
 	"time"
 )
 
-// legacyFiles are the lines that people put into Keylime's main files by hand,
-// byte for byte: comments behind the values, a bare name where Keylime wants a
-// list, one certificate for both directions.
+// legacyFiles holds exact copies of the lines that an administrator added to Keylime's main
+// configuration files. They include trailing comments, a bare name where Keylime expects a list,
+// and one certificate that is used for both server and client.
 //
 //go:embed testdata/seed
 var legacyFiles embed.FS
 
-// Seed is the deployment that was made by hand before Omen: certificates and
-// edited main files are in place, and the services run with the configuration
-// of before, waiting for a restart that the edited files would not survive.
+// A LegacyDeployment is a Keylime installation that was set up manually, before Omen. Its
+// certificates and edited configuration files are in place, but its services still run with the
+// original configuration. They would fail to restart with the edited files.
 type Seed struct {
 	Verifier, Registrar, Agent *Process
 }
 
-// legacyRolePath is the one role that signed everything, for both directions.
+// legacyRolePath is the single PKI role that signed all legacy certificates, for both servers and
+// clients.
 const legacyRolePath = "pki_int/roles/keylime-services"
 
-// LaySeed makes the hosts spire and auth what the seed describes: no units,
-// verifier and registrar started by hand as root with logs in /var/log, keys
-// of root, a ca.crt with the intermediate only, and backups beside the edited
-// files. OpenBao must run.
+// InstallLegacyDeployment sets up a [LegacyDeployment] on spire and auth. There are no systemd
+// units: the verifier and the registrar run as root and log to /var/log, and root owns their keys.
+// ca.crt contains only the intermediate, and each edited file has a backup next to it. OpenBao must
+// be running.
 func (n *World) LaySeed(ctx context.Context) (*Seed, error) {
 	legacy, err := n.startLegacyServices(ctx)
 	if err != nil {
@@ -53,8 +54,8 @@ func (n *World) LaySeed(ctx context.Context) (*Seed, error) {
 	return legacy, n.issueLegacyCertificates(ctx)
 }
 
-// startLegacyServices starts the three services with the old configuration, in
-// which the agent's port speaks plain HTTP.
+// startLegacyServices starts the verifier, the registrar and the agent with their original
+// configuration, in which the agent serves plain HTTP.
 func (n *World) startLegacyServices(ctx context.Context) (*Seed, error) {
 	spire, auth := n.Host(Spire), n.Host(Auth)
 	if err := n.writeOriginalConfigs(spire, auth); err != nil {
@@ -83,8 +84,9 @@ func (n *World) startLegacyServices(ctx context.Context) (*Seed, error) {
 	return &legacy, nil
 }
 
-// writeOriginalConfigs writes the main files of before. tls_dir is as Keylime ships it,
-// so that the verifier makes the certificates with which both start.
+// writeOriginalConfigs writes Keylime's main configuration files as they were before the manual
+// edits. tls_dir keeps its default, so the verifier generates the certificates that it and the
+// registrar start with.
 func (n *World) writeOriginalConfigs(spire, auth *Host) error {
 	for _, h := range []*Host{spire, auth} {
 		for _, dir := range []string{"/var/lib/keylime", "/run/keylime"} {
@@ -137,8 +139,8 @@ func (n *World) originalConfig(h *Host, name Component) (string, error) {
 	return text, nil
 }
 
-// applyLegacyEdits puts the seed's lines into a main file and the file of before
-// beside it.
+// applyLegacyEdits applies the lines from legacyFiles to a main configuration file, and saves the
+// original as a backup next to it.
 func (n *World) applyLegacyEdits(h *Host, template, file string) error {
 	original, err := n.originalConfig(h, Component(template))
 	if err != nil {
@@ -170,8 +172,8 @@ func (n *World) applyLegacyEdits(h *Host, template, file string) error {
 	return h.WriteFile(path, []byte(text), 0o644)
 }
 
-// issueLegacyCertificates issues with the one wide role, key and certificate made
-// by the server, as it was done.
+// issueLegacyCertificates issues the certificates as the legacy deployment did: from one permissive
+// role, with keys that OpenBao generates.
 func (n *World) issueLegacyCertificates(ctx context.Context) error {
 	_, err := n.Bao.Write(ctx, legacyRolePath, map[string]any{
 		"allowed_domains": []string{"keylime." + Domain}, "allow_subdomains": true, "allow_localhost": true,
@@ -233,9 +235,9 @@ func (n *World) issueLegacyKeyPair(ctx context.Context, h *Host, name string, ow
 	return nil
 }
 
-// SeedCertificates are a host's certificates as one would configure them on
-// top of the seed: the services run as root, as they did by hand, with the logs
-// where the seed has them, and the agent's version is for omen-agent to learn.
+// LegacyCertificates adapts certificates, in place, to a host with a [LegacyDeployment]. The
+// services keep running as root with their existing log files, and omen-agent must detect the
+// Keylime agent's version.
 func SeedCertificates(certificates []Certificate) []Certificate {
 	for i := range certificates {
 		certificates[i].AgentVersion = ""
@@ -247,7 +249,7 @@ func SeedCertificates(certificates []Certificate) []Certificate {
 	return certificates
 }
 
-// AwaitPort waits until something listens there.
+// WaitForPort waits up to 30 seconds until address accepts TCP connections.
 func (p *Process) AwaitPort(ctx context.Context, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

@@ -15,7 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestLegacyDeploymentFiles holds the laid files against what the seed document says.
+// TestLegacyDeploymentFiles checks that the fixture reproduces the configuration files, owners and
+// modes of the manual deployment.
 func TestLegacyDeploymentFiles(t *testing.T) {
 	ctx, n := newTestNetwork(t)
 	spire, auth := n.Host(testnet.Spire), n.Host(testnet.Auth)
@@ -76,7 +77,8 @@ func checkCertFileOwners(ctx context.Context, t *testing.T, h *testnet.Host, own
 	}
 }
 
-// checkVersionOverHTTP asks the agent as the seed has it, with mTLS still off.
+// checkVersionOverHTTP queries the agent's version over plain HTTP, because the running legacy
+// agent still has mTLS disabled.
 func checkVersionOverHTTP(ctx context.Context, t *testing.T) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+testnet.AuthIP+":9002/version", nil)

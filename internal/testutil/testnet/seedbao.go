@@ -13,11 +13,12 @@ import (
 	"github.com/openbao/openbao/api/v2"
 )
 
-// BaoCAOnServer is where the OpenBao of before has its listener's CA. Nobody else
-// has it: clients skip verification.
+// BaoCAOnServer is the path of the listener's CA on a legacy OpenBao server. The legacy clients do
+// not use that CA, and skip TLS verification instead.
 const BaoCAOnServer = "/etc/openbao/ca.crt"
 
-// legacyConfigTemplate knows no plugins, and people unseal it.
+// legacyConfigTemplate configures a server that has no plugin directory and must be unsealed
+// manually.
 const legacyConfigTemplate = `disable_mlock = true
 api_addr      = "{address}"
 cluster_addr  = "https://127.0.0.1:8201"
@@ -41,10 +42,9 @@ audit "file" "file" {
 }
 `
 
-// StartSeedOpenBao starts on h the OpenBao of before Omen: no plugin and no folder
-// for one, sealed by shares that people hold, with the Book of Omens, and with
-// mounts, policies and users that have nothing to do with it. No host gets a root
-// or the listener's CA.
+// StartLegacyOpenBao starts an OpenBao on h as a site would have it before Omen. The server has no
+// plugin directory and is unsealed with key shares. It has the server PKI, and also unrelated
+// mounts, policies and users. This method does not install any CA certificate on the hosts.
 func (n *World) StartSeedOpenBao(ctx context.Context, h *Host) error {
 	bao := &OpenBao{Host: h, network: n, adminPassword: rand.Text()}
 	config := strings.NewReplacer("{ip}", h.IP, "{address}", BaoAddress, "{audit}", BaoAudit).Replace(legacyConfigTemplate)
@@ -70,26 +70,29 @@ func (n *World) StartSeedOpenBao(ctx context.Context, h *Host) error {
 	return err
 }
 
-// StartSealed starts the server again; people have to unseal it.
+// StartSealed restarts the server and waits until it reports that it is sealed. The caller must
+// unseal it.
 func (b *OpenBao) StartSealed(ctx context.Context) error {
 	return b.startAndWait(ctx, http.StatusServiceUnavailable)
 }
 
-// Shares unseal the server; as many are needed as there are.
+// Shares returns the server's unseal key shares. Unsealing requires all of them.
 func (b *OpenBao) Shares() []string { return b.shares }
 
-// AwaitReady waits until the server that was unsealed answers requests.
+// WaitUntilReady waits until the server is unsealed and serves requests.
 func (b *OpenBao) AwaitReady(ctx context.Context) error {
 	return b.Process.Await(ctx, func(ctx context.Context) error { return b.checkHealth(ctx, http.StatusOK) })
 }
 
-// initAndUnseal makes the shares, unseals the server, and is its root.
+// initAndUnseal initializes the server with two key shares, unseals it, and returns a client with
+// the root token.
 func (b *OpenBao) initAndUnseal(ctx context.Context) (*api.Client, error) {
 	client, err := b.anonymousClient()
 	if err != nil {
 		return nil, err
 	}
-	client.SetMaxRetries(0) // an answer that does not come has shares in it, and there are no others
+	// Do not retry: only the first response contains the key shares.
+	client.SetMaxRetries(0)
 	response, err := client.Sys().InitWithContext(ctx, &api.InitRequest{SecretShares: 2, SecretThreshold: 2})
 	if err != nil {
 		return nil, fmt.Errorf("initialise OpenBao: %w", err)
@@ -104,8 +107,8 @@ func (b *OpenBao) initAndUnseal(ctx context.Context) (*api.Client, error) {
 	return client, b.AwaitReady(ctx)
 }
 
-// createLegacyMounts makes what was there before: the administrator, the Book of Omens,
-// and what other people keep in this OpenBao.
+// createLegacyMounts creates the administrator, the server PKI, and some mounts, roles and secrets
+// that are unrelated to Omen.
 func (b *OpenBao) createLegacyMounts(ctx context.Context, rootClient *api.Client) error {
 	unrelated := initGroup{"others", []initRequest{
 		{"kv", "sys/mounts/secret", map[string]any{"type": "kv", "options": map[string]any{"version": "1"}}},
@@ -123,7 +126,7 @@ func (b *OpenBao) createLegacyMounts(ctx context.Context, rootClient *api.Client
 	return nil
 }
 
-// send makes the requests of a group as a client would.
+// send runs the group's requests through client, instead of through self-initialization.
 func (g initGroup) send(ctx context.Context, client *api.Client) error {
 	responses := map[string]*api.Secret{}
 	for _, r := range g.requests {
@@ -143,7 +146,7 @@ func (g initGroup) send(ctx context.Context, client *api.Client) error {
 	return nil
 }
 
-// SeedToken makes the token that the script of before has in it.
+// CreateLegacyToken creates the periodic token that the legacy renewal script uses.
 func (b *OpenBao) SeedToken(ctx context.Context) (string, error) {
 	policy := `path "pki_int/issue/keylime-services" { capabilities = ["update"] }`
 	_, err := b.Write(ctx, "sys/policies/acl/keylime-renew", map[string]any{"policy": policy})
@@ -159,8 +162,8 @@ func (b *OpenBao) SeedToken(ctx context.Context) (string, error) {
 	return secret.Auth.ClientToken, nil
 }
 
-// LayRenewal puts the script with its token on a host, and the timer that starts
-// it, switched on as far as files say that.
+// InstallLegacyRenewal installs the legacy renewal script with token embedded, along with its
+// service and timer. It also creates the symlink that enables the timer.
 func (h *Host) LayRenewal(ctx context.Context, token string) error {
 	r, err := ReadSeedRenewal()
 	if err != nil {
@@ -178,7 +181,7 @@ func (h *Host) LayRenewal(ctx context.Context, token string) error {
 	return h.EnableSeedTimer(ctx)
 }
 
-// EnableSeedTimer makes the link that systemctl enable makes.
+// EnableLegacyTimer creates the symlink that "systemctl enable" would create for the legacy timer.
 func (h *Host) EnableSeedTimer(ctx context.Context) error {
 	err := h.MkdirAll("/etc/systemd/system/timers.target.wants", 0o755)
 	if err == nil {
@@ -187,7 +190,7 @@ func (h *Host) EnableSeedTimer(ctx context.Context) error {
 	return err
 }
 
-// DisableSeedTimer removes it, as systemctl disable does.
+// DisableLegacyTimer removes the legacy timer's symlink, as "systemctl disable" would.
 func (h *Host) DisableSeedTimer(ctx context.Context) error {
 	_, err := h.Must(ctx, "rm", legacyTimerSymlink)
 	return err

@@ -9,25 +9,24 @@ import (
 	"strings"
 )
 
-// A initRequest is one call that OpenBao makes to itself when it starts for the
-// first time (its self-initialisation), with a root token that nobody sees.
+// An initRequest is a write that OpenBao runs during self-initialization, with an internal root
+// token.
 type initRequest struct {
-	name string // unique in its group
+	name string // must be unique in its group
 	path string
-	data map[string]any // string, bool, int, []string, map, or responseRef
+	data map[string]any // values are string, bool, int, []string, map[string]any or responseRef
 }
 
-// responseRef is a value taken from the answer to an earlier request of the
-// same group.
+// A responseRef refers to a field in the response to an earlier request of the same group.
 type responseRef struct{ request, field string }
 
-// A initGroup is a list of requests, made in order.
+// An initGroup is an "initialize" block in OpenBao's configuration. Its requests run in order.
 type initGroup struct {
 	name     string
 	requests []initRequest
 }
 
-// render is the group in OpenBao's configuration language.
+// render returns the group as HCL.
 func (g initGroup) render() string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "initialize %q {\n", g.name)

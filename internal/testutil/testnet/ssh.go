@@ -12,14 +12,16 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// Files of a host that lets the operator in. Those that the machine has for ssh count for nobody.
+// Files for a host's sshd. They have their own names, so that the test machine's SSH keys and
+// configuration are never used.
 const (
 	hostKeyFile        = "/etc/ssh/omen_host_key"
 	authorizedKeysFile = "/etc/ssh/omen_authorized_keys"
 	sshdConfigFile     = "/etc/ssh/omen_sshd_config"
 )
 
-// LetIn has a host let the operator in by ssh, who has been there before.
+// SetUpSSH starts sshd on h, authorizes the operator's key for root, and adds h to the operator's
+// known hosts. It waits until a login succeeds.
 func (o *Operator) LetIn(ctx context.Context, h *Host) error {
 	hostKey, err := h.generateSSHKey(ctx, hostKeyFile)
 	if err != nil {
@@ -40,10 +42,10 @@ func (o *Operator) LetIn(ctx context.Context, h *Host) error {
 	})
 }
 
-// startSSHD starts a server that lets root in by this key.
+// startSSHD starts an sshd that accepts authorizedKey for root.
 func (h *Host) startSSHD(ctx context.Context, authorizedKey string) error {
 	config := fmt.Sprintf("ListenAddress %s\nHostKey %s\nAuthorizedKeysFile %s\nUsePAM no\nPidFile none\n", h.IP, hostKeyFile, authorizedKeysFile)
-	_, err := h.Must(ctx, "usermod", "-p", "*", "root") // "!" would keep keys out, too
+	_, err := h.Must(ctx, "usermod", "-p", "*", "root") // a locked password ("!") would also block key logins
 	err = errors.Join(err, h.WriteFile(authorizedKeysFile, []byte(authorizedKey), 0o600), h.WriteFile(sshdConfigFile, []byte(config), 0o600), h.MkdirAll("/run/sshd", 0o755))
 	if err != nil {
 		return err
@@ -52,8 +54,8 @@ func (h *Host) startSSHD(ctx context.Context, authorizedKey string) error {
 	return err
 }
 
-// configureSSHClient gives the operator's ssh files of its own: it would take those of the machine's root,
-// whatever HOME says.
+// configureSSHClient writes the operator's SSH configuration and a wrapper script that selects it.
+// Without the wrapper, ssh would ignore HOME and read the files of the test machine's root user.
 func (o *Operator) configureSSHClient(h *Host, hostKey string) error {
 	config := strings.ReplaceAll("IdentityFile {home}/key\nIdentitiesOnly yes\nUserKnownHostsFile {home}/known_hosts\nGlobalKnownHostsFile none\n", "{home}", OperatorHome)
 	return errors.Join(
@@ -63,7 +65,7 @@ func (o *Operator) configureSSHClient(h *Host, hostKey string) error {
 	)
 }
 
-// generateSSHKey makes a key pair for ssh and returns the public half.
+// generateSSHKey generates an SSH key pair at path and returns the public key.
 func (h *Host) generateSSHKey(ctx context.Context, path string) (string, error) {
 	if _, err := h.Must(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path); err != nil {
 		return "", err

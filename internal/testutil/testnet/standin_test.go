@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestFakeAgentFailsOnUnreadableKeyOrBadDropIn: a key that only root can read, and a drop-in that
-// is no TOML, stop the stand-in as they stop the Rust agent.
+// TestFakeAgentFailsOnUnreadableKeyOrBadDropIn checks that the fake agent fails to start in the
+// same cases as the Rust agent: if only root can read its key, or if a drop-in is not valid TOML.
 func TestFakeAgentFailsOnUnreadableKeyOrBadDropIn(t *testing.T) {
 	ctx, n := newTestNetwork(t)
 	auth := n.Host(testnet.Auth)

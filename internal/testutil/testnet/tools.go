@@ -12,30 +12,31 @@ import (
 	"strings"
 )
 
-// Tools is where the programs are that a world runs.
+// Tools holds the locations of the programs that the test network runs.
 type Tools struct {
-	Module string // the root of this module
-	Bin    string // what `make build` makes
-	Venv   string // what `make setup` makes; links resolved
+	Module string // root directory of this module
+	Bin    string // output directory of make build
+	Venv   string // Keylime's Python environment, with symlinks resolved
 }
 
 const omenAgentPath = "/usr/bin/omen-agent"
 
-// The programPaths of the module, as they are called in Bin and on a host.
+// programPaths maps the name of a binary in [Tools.Bin] to its path on a host.
 var programPaths = map[string]string{
 	"omen-agent":         omenAgentPath,
 	"fake-keylime-agent": "/usr/bin/keylime_agent",
 }
 
-// PluginName is the auth plugin's binary.
+// PluginName is the file name of the auth plugin's binary.
 const PluginName = "openbao-plugin-auth-tpm"
 
-// binEnv names another folder than bin, for programs built in another way.
+// binEnv is the environment variable that overrides [Tools.Bin], for binaries that were built with
+// other flags.
 const binEnv = "OMEN_BIN"
 
-// FindTools looks for the module above the program, then above the working
-// directory, and for what setup and build have made there. OMEN_BIN names
-// another folder for the latter.
+// FindTools locates the module and the output of make setup and make build. It searches for the
+// module above the running executable, and then above the working directory. $OMEN_BIN overrides
+// the directory of the binaries.
 func FindTools() (Tools, error) {
 	module, err := findModule()
 	if err != nil {
@@ -75,8 +76,8 @@ func findModule() (string, error) {
 	return "", errors.New("find the module funlab.casa/omen: not above this program nor above the working directory")
 }
 
-// Program is the path of one of the module's programs; an error says how to
-// make it.
+// Program returns the path of one of the module's binaries. If the binary is missing, the error
+// explains how to build it.
 func (t Tools) Program(name string) (string, error) {
 	path := filepath.Join(t.Bin, name)
 	if _, err := os.Stat(path); err != nil {
@@ -99,8 +100,8 @@ func (t Tools) Version(ctx context.Context) (string, error) {
 	return strings.TrimSpace(strings.TrimPrefix(string(output), "omen-agent ")), nil
 }
 
-// Bao returns the path of the OpenBao binary that make setup provided: the one named by BAO, or
-// the default.
+// Bao returns the path of the OpenBao binary that make setup provided, which is either the default
+// or the binary given in $BAO.
 func (t Tools) Bao() (string, error) {
 	path, err := filepath.EvalSymlinks(filepath.Join(t.Module, ".cache", "bao"))
 	if err != nil {
@@ -109,7 +110,7 @@ func (t Tools) Bao() (string, error) {
 	return path, nil
 }
 
-// Promtool is Prometheus' own judge of rules and metrics.
+// Promtool returns the path of promtool, the Prometheus validator for rules and metrics.
 func (t Tools) Promtool() (string, error) {
 	path, err := filepath.EvalSymlinks(filepath.Join(t.Module, ".cache", "promtool"))
 	if err != nil {
@@ -118,8 +119,8 @@ func (t Tools) Promtool() (string, error) {
 	return path, nil
 }
 
-// installPrograms puts the programs of the module, OpenBao and Keylime where
-// a package would: in /usr/bin.
+// installPrograms installs the module's binaries, OpenBao and Keylime in the host's /usr/bin, as
+// their packages would.
 func (h *Host) installPrograms(ctx context.Context, tools Tools) error {
 	for name, target := range programPaths {
 		source, err := tools.Program(name)

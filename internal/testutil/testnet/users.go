@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// A User is an account of a host.
+// A User is a user account on a host.
 type User struct {
 	Name     string
 	UID, GID int
 }
 
-// addUsers makes the accounts of the services. The group tss comes with
-// tpm2-tools; a machine that has an account keeps it.
+// addUsers creates the keylime and openbao accounts, unless the test machine already has them. The
+// tss group is expected to exist, because tpm2-tools creates it.
 func (h *Host) addUsers(ctx context.Context) error {
 	for _, account := range []struct{ name, home, groups string }{
 		{"keylime", "/var/lib/keylime", "tss"},
@@ -37,7 +37,7 @@ func (h *Host) addUsers(ctx context.Context) error {
 	return nil
 }
 
-// User looks an account up in the host's own user database.
+// User looks up an account in the host's /etc/passwd.
 func (h *Host) User(name string) (User, error) {
 	text, err := h.ReadFile("/etc/passwd")
 	if err != nil {
@@ -58,7 +58,7 @@ func (h *Host) User(name string) (User, error) {
 	return User{}, fmt.Errorf("%s has no user %s", h.Name, name)
 }
 
-// lookupGID looks a group's ID up in the host's own database.
+// lookupGID looks up a group's ID in the host's /etc/group.
 func (h *Host) lookupGID(name string) (gid int, err error) {
 	text, err := h.ReadFile("/etc/group")
 	if err != nil {

@@ -17,10 +17,10 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// Domain is the domain of every host.
+// Domain is the DNS domain of all hosts.
 const Domain = "funlab.casa"
 
-// The hosts of the story and their addresses.
+// Names and addresses of the two hosts that the scenarios use.
 const (
 	Spire   = "spire"
 	SpireIP = "10.10.2.62"
@@ -28,22 +28,22 @@ const (
 	AuthIP  = "10.10.2.70"
 )
 
-// A World is a set of hosts on one private network, and the OpenBao of one of
-// them. Hosts may be added, and logs watched, by several goroutines; each host is
-// one goroutine's.
+// A Network is a set of hosts on one private network, one of which may run OpenBao. Several
+// goroutines may add hosts and watch logs concurrently, but each host must be used by only one
+// goroutine.
 type World struct {
 	Tools Tools
-	Bao   *OpenBao // nil until StartOpenBao
+	Bao   *OpenBao // nil until OpenBao is started
 
 	sandbox         sandbox
-	dir             string // of this world, in memory
+	dir             string // this network's directory on the sandbox's tmpfs
 	tpmVendor       *tpmsim.CA
 	listenerCA      *listenerca.Authority
-	rootPEM         []byte // of the Book of Omens, PEM, once OpenBao has made it
+	rootPEM         []byte // root CA for servers; nil until OpenBao has created it
 	intermediatePEM []byte
-	clientsPEM      []byte // root of Keylime's client certificates
+	clientsPEM      []byte // root CA for Keylime's client certificates
 
-	mu    sync.Mutex // guards what follows, and /etc/hosts of all hosts
+	mu    sync.Mutex // guards the fields below, and /etc/hosts on all hosts
 	hosts []*Host
 	logs  []logFile
 }
@@ -53,7 +53,7 @@ type logFile struct {
 	path string
 }
 
-// New makes an empty world. The program must be inside [Enter]'s namespaces.
+// New creates a network without hosts. The program must be inside the sandbox that [Enter] creates.
 func New() (*World, error) {
 	box, err := currentSandbox()
 	if err != nil {
@@ -79,9 +79,8 @@ func New() (*World, error) {
 	return n, nil
 }
 
-// AddHost starts a host with a TPM of its own, the users Keylime and OpenBao
-// need, the programs under test in /usr/bin, and every host's name in
-// /etc/hosts.
+// AddHost starts a host with its own TPM, the keylime and openbao users, and the programs under
+// test in /usr/bin. It also updates /etc/hosts on all hosts.
 func (n *World) AddHost(ctx context.Context, name, address string) (*Host, error) {
 	if err := addAddress(address); err != nil {
 		return nil, err
@@ -111,7 +110,7 @@ func (n *World) addHost(ctx context.Context, name, address string, cloneFlags ui
 	return h, n.startTPM(h)
 }
 
-// registerHost has every host know the new one's name.
+// registerHost adds h to the network and rewrites /etc/hosts on all hosts.
 func (n *World) registerHost(h *Host) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -123,7 +122,7 @@ func (n *World) registerHost(h *Host) error {
 	return errs
 }
 
-// startTPM manufactures the host's TPM and switches it on.
+// startTPM creates a software TPM for h and starts it.
 func (n *World) startTPM(h *Host) error {
 	state, err := n.tpmVendor.Manufacture(h.Name)
 	if err != nil {
@@ -137,7 +136,7 @@ func (n *World) startTPM(h *Host) error {
 	return err
 }
 
-// Host is the host of that name, nil if there is none.
+// Host returns the host with the given name, or nil if it does not exist.
 func (n *World) Host(name string) *Host {
 	for _, h := range n.Hosts() {
 		if h.Name == name {
@@ -147,30 +146,31 @@ func (n *World) Host(name string) *Host {
 	return nil
 }
 
-// Hosts are all hosts, in the order they came.
+// Hosts returns all hosts in the order in which they were added.
 func (n *World) Hosts() []*Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.Clone(n.hosts)
 }
 
-// VendorRoot and VendorIssuer are the certificates of whoever made the TPMs.
+// VendorRoot returns the root certificate of the simulated TPM vendor.
 func (n *World) VendorRoot() *x509.Certificate { return n.tpmVendor.Root() }
 
-// VendorIssuer signs EK certificates; VendorRoot signed it.
+// VendorIssuer returns the vendor's intermediate certificate, which signs the EK certificates.
 func (n *World) VendorIssuer() *x509.Certificate { return n.tpmVendor.Issuer() }
 
-// RootPEM is the root of the Book of Omens, IntermediatePEM what signs leaves;
-// both are empty until StartOpenBao.
+// RootPEM returns the root CA for server certificates. It returns nil until OpenBao has been
+// started.
 func (n *World) RootPEM() []byte { return n.rootPEM }
 
-// IntermediatePEM is the certificate of pki_int.
+// IntermediatePEM returns the intermediate CA at pki_int, which signs server certificates. It
+// returns nil until OpenBao has been started.
 func (n *World) IntermediatePEM() []byte { return n.intermediatePEM }
 
-// ClientsPEM is the root that Keylime's client certificates come from.
+// ClientsPEM returns the root CA for Keylime's client certificates.
 func (n *World) ClientsPEM() []byte { return n.clientsPEM }
 
-// Close ends every host and every process on it, and drops their files.
+// Close kills all processes on all hosts and removes their files.
 func (n *World) Close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -184,15 +184,14 @@ func (n *World) Close() error {
 	return errors.Join(append(errs, os.RemoveAll(n.dir))...)
 }
 
-// Watch names a log that Logs shows.
+// WatchLog adds a log file on h to the output of [Network.TailLogs].
 func (n *World) Watch(h *Host, path string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.logs = append(n.logs, logFile{h, path})
 }
 
-// Logs is the end of every watched log, n lines each, for a person who wants
-// to know what went wrong.
+// TailLogs returns the last lines of every watched log, for diagnosing a failure.
 func (n *World) Logs(lines int) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()

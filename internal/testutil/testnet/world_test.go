@@ -18,7 +18,8 @@ import (
 
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
-// newTestNetwork is a world with the hosts spire and auth that ends with the test.
+// newTestNetwork returns a network with the hosts spire and auth. The network is closed when the
+// test ends.
 func newTestNetwork(t *testing.T) (context.Context, *testnet.World) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -65,8 +66,8 @@ func TestHostsAreIsolated(t *testing.T) {
 	}
 }
 
-// TestAbsoluteSymlinksResolveInsideHost reads through an absolute link, which must not lead
-// to the machine's file of that name.
+// TestAbsoluteSymlinksResolveInsideHost checks that an absolute symlink on a host never leads to
+// the test machine's file of the same name.
 func TestAbsoluteSymlinksResolveInsideHost(t *testing.T) {
 	ctx, n := newTestNetwork(t)
 	spire := n.Host(testnet.Spire)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package testtpm gives tests a TPM with keys that stay in it. It is imported by
-// tests only and never touches a TPM of the machine.
+// Package testtpm creates TPM-resident keys in a software TPM and signs with them. Start with
+// [Start]. The package never opens the test machine's own TPM.
 package testtpm
 
 import (
@@ -16,15 +16,16 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// TPM is one that is opened for each use, as the agent does.
+// A TPM is a software TPM that is opened and closed for each operation, in the same way that
+// omen-agent uses a real TPM.
 type TPM struct {
 	test *testing.T
 	sim  *tpmsim.TPM
-	// Signed counts what it signed.
+	// SignCount is the number of calls to Sign.
 	Signed int
 }
 
-// Start starts one.
+// Start starts a software TPM that runs until the test ends.
 func Start(t *testing.T) *TPM {
 	t.Helper()
 	return &TPM{test: t, sim: tpmsim.Start(t)}
@@ -44,7 +45,7 @@ func (t *TPM) withStorage(ctx context.Context, fn func(storage *tpm.Storage) err
 	return errors.Join(err, closeErr, device.Close())
 }
 
-// Key makes a key and gives its file.
+// NewKey creates a TPM-resident key and returns the content of its key file.
 func (t *TPM) Key() (keyPEM []byte) {
 	t.test.Helper()
 	err := t.withStorage(t.test.Context(), func(storage *tpm.Storage) error {
@@ -60,7 +61,7 @@ func (t *TPM) Key() (keyPEM []byte) {
 	return keyPEM
 }
 
-// Sign signs with the key whose file this is.
+// Sign signs a SHA-256 digest. key is the content of a key file from [TPM.NewKey].
 func (t *TPM) Sign(ctx context.Context, key, digest []byte) (signature []byte, err error) {
 	t.Signed++
 	err = t.withStorage(ctx, func(storage *tpm.Storage) error {

@@ -19,7 +19,8 @@ import (
 	"funlab.casa/omen/attest/verify"
 )
 
-// builtInRoots are the roots and intermediates of a mount with builtin_roots=true alone.
+// builtInRoots returns the roots and intermediates that an auth mount trusts if only
+// builtin_roots=true is set.
 func builtInRoots() (*verify.Roots, error) {
 	bundles := map[attest.EKClass][]byte{}
 	for _, class := range []attest.EKClass{attest.ClassHardware, attest.ClassFirmware, attest.ClassVirtual} {
@@ -28,8 +29,8 @@ func builtInRoots() (*verify.Roots, error) {
 	return verify.ParseRoots(bundles, vendors.Intermediates())
 }
 
-// checkEK judges the certificate of an endorsement key as a server with the built-in
-// bundle does.
+// checkEK verifies an EK certificate against the built-in roots, as the plugin does, and compares
+// the outcome with the row's expectation.
 func checkEK(dir string, row listRow) error {
 	nvData, err := os.ReadFile(filepath.Join(dir, row["file"]))
 	if err != nil {
@@ -57,7 +58,8 @@ func checkEK(dir string, row listRow) error {
 	return nil
 }
 
-// checkOnlyIssuerMissing wants a certificate that lacks nothing but those above it.
+// checkOnlyIssuerMissing checks that verification failed, and only because an issuer certificate is
+// missing.
 func checkOnlyIssuerMissing(err error) error {
 	if err == nil {
 		return errors.New("expected to lack its issuer, and has it")
@@ -68,7 +70,8 @@ func checkOnlyIssuerMissing(err error) error {
 	return nil
 }
 
-// checkAsAgentConfig has an agent take what was read from a TPM as its ek_certificate.
+// checkAsAgentConfig checks that omen-agent accepts the data from a TPM's NV index as its
+// ek_certificate.
 func checkAsAgentConfig(nvData []byte) error {
 	der, rest, err := attest.CutCertificate(nvData)
 	if err == nil && len(attest.CutFilling(rest)) > 0 {
@@ -83,7 +86,8 @@ func checkAsAgentConfig(nvData []byte) error {
 	return nil
 }
 
-// checkCA wants a vendor's CA built in or left out for a reason.
+// checkCA checks that a vendor's CA certificate is either built in or listed in
+// attest/vendors/LEFTOUT.
 func checkCA(dir string, row listRow) error {
 	der, err := os.ReadFile(filepath.Join(dir, row["file"]))
 	if err != nil {

@@ -24,7 +24,8 @@ import (
 
 var pcrSelection = attest.Selection{Bank: "sha256", PCRs: []int{0, 1, 2, 3, 4, 5, 6, 7}}
 
-// A expectation is something that can be expected of an event log.
+// An expectation pairs a phrase in the "expected" column with the function that checks it against
+// an event log.
 type expectation struct {
 	pattern *regexp.Regexp
 	check   func(log *bootLog, match []string) error
@@ -41,7 +42,7 @@ var expectations = []expectation{
 	{regexp.MustCompile(`^enforce and monitor both say: (PCR (\d+): .+)$`), (*bootLog).checkReplayMismatch},
 }
 
-// checkLog has the event log of a machine say what it is expected to.
+// checkLog checks an event log against each of the row's semicolon-separated expectations.
 func checkLog(dir string, row listRow) error {
 	log, err := readBootLog(filepath.Join(dir, row["file"]))
 	if err != nil {
@@ -59,7 +60,7 @@ func checkLog(dir string, row listRow) error {
 	return nil
 }
 
-// bootLog is an event log with the values that a TPM has after it.
+// A bootLog is a parsed event log with the PCR values that result from replaying it.
 type bootLog struct {
 	path      string
 	raw       []byte
@@ -102,7 +103,8 @@ func (b *bootLog) checkSecureBoot(match []string) error {
 	return err
 }
 
-// checkSecureBootMatchesLog looks for the variable by its name alone.
+// checkSecureBootMatchesLog finds the SecureBoot variable with a simple byte search for its name,
+// and checks that package bootpolicy reports the same state.
 func (b *bootLog) checkSecureBootMatchesLog([]string) error {
 	name := []byte("S\x00e\x00c\x00u\x00r\x00e\x00B\x00o\x00o\x00t\x00")
 	for e := range b.log.Events() {
@@ -123,8 +125,8 @@ func (b *bootLog) checkComponents(baseline *bootLog) error {
 	return verdict.Err()
 }
 
-// checkChangedDiskGUID boots the machine from a copy of its disk, as it were: the header of
-// the partition table has the disk's GUID behind 56 bytes.
+// checkChangedDiskGUID simulates booting from a clone of the disk, and checks that the boot still
+// satisfies the baseline. The disk GUID is at offset 56 of the GPT header.
 func (b *bootLog) checkChangedDiskGUID(match []string) error {
 	raw := bytes.Clone(b.raw)
 	for e := range b.log.Events() {
@@ -164,7 +166,8 @@ func (b *bootLog) checkNetworkBoot([]string) error {
 	return nil
 }
 
-// checkAgainstBaseline is what an operator reads when this boot comes after another log's.
+// checkAgainstBaseline evaluates this boot against a baseline from another log, and checks the
+// message that an operator would see.
 func (b *bootLog) checkAgainstBaseline(match []string) error {
 	paths, err := filepath.Glob(filepath.Join(filepath.Dir(b.path), "*"+match[1]+".bin"))
 	if err != nil || len(paths) != 1 {
@@ -181,7 +184,7 @@ func (b *bootLog) checkAgainstBaseline(match []string) error {
 	return checkFinding(verdict, match[2])
 }
 
-// evaluate judges this boot by a baseline that was made of another.
+// evaluate applies policy to this boot, with another boot as the only baseline.
 func (b *bootLog) evaluate(policy bootpolicy.Policy, baseline *bootLog) (*bootpolicy.Verdict, error) {
 	baselineState, err := baseline.state()
 	if err != nil {
@@ -206,8 +209,9 @@ func checkFinding(verdict *bootpolicy.Verdict, want string) error {
 	return nil
 }
 
-// checkSHA1PCR0 replays another bank than ours, of which the machine's value is known. Its
-// digest stands before the one of our bank, which is where the event is found.
+// checkSHA1PCR0 replays PCR 0 in the SHA-1 bank and compares it with the machine's known value.
+// Only the SHA-256 bank is parsed, so it finds each SHA-1 digest in the raw log, directly before
+// the event's SHA-256 digest.
 func (b *bootLog) checkSHA1PCR0(match []string) error {
 	value := make([]byte, sha1.Size)
 	value[sha1.Size-1] = b.log.Locality()
@@ -217,7 +221,7 @@ func (b *bootLog) checkSHA1PCR0(match []string) error {
 			continue
 		}
 		before, after, _ := bytes.Cut(rest, e.Digest)
-		end := len(before) - 2 // the algorithm of our bank
+		end := len(before) - 2 // skip the algorithm ID of the SHA-256 digest
 		if end < sha1.Size {
 			return errors.New("no SHA-1 digests")
 		}
@@ -230,7 +234,8 @@ func (b *bootLog) checkSHA1PCR0(match []string) error {
 	return nil
 }
 
-// checkReplayMismatch has a PCR hold another value than the log explains.
+// checkReplayMismatch sets a PCR to a value that the log does not explain. It checks that both
+// enforce mode and monitor mode report the expected reason.
 func (b *bootLog) checkReplayMismatch(match []string) error {
 	pcr, err := strconv.Atoi(match[2])
 	if err != nil {

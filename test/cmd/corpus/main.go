@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command corpus holds this code against files that other people's machines made: a
-// folder with one folder for each kind of file, and in each a LIST.tsv whose column
-// "expected" says what we should make of a file. It runs in the root of a checkout, prints
-// one line for each difference and one of counts, and exits 1 where there is a difference.
+// Command corpus tests the verifier against event logs and certificates from real machines. Its
+// argument is a directory with one subdirectory for each kind of file. Each subdirectory has a
+// LIST.tsv, whose "expected" column describes the expected result for a file.
+//
+// Run it in the root of a checkout. It prints one line for each mismatch and a summary, and exits
+// with status 1 if there are any mismatches.
 package main
 
 import (
@@ -15,15 +17,15 @@ import (
 	"path/filepath"
 )
 
-// checksByDir are the kinds of files, by the name of their folder.
+// checksByDir maps the name of a subdirectory to the function that checks its files.
 var checksByDir = map[string]func(folder string, row listRow) error{
 	"logs":  checkLog,
 	"ek":    checkEK,
 	"ek-ca": checkCA,
-	// "inventory": lists of hosts, as operators have them, get their check here.
+	// A check for operators' host lists would go here, under "inventory".
 }
 
-// listRow is one line of a LIST.tsv, by the names of its columns.
+// A listRow is one row of a LIST.tsv, keyed by column name.
 type listRow map[string]string
 
 func main() {
@@ -41,7 +43,8 @@ func main() {
 	}
 }
 
-// compare looks at every listed file below dir.
+// compare checks every listed file below dir, prints the mismatches to out, and returns their
+// number.
 func compare(dir string, out io.Writer) (differences int, err error) {
 	entries, err := os.ReadDir(dir)
 	files := 0

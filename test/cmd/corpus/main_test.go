@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// testCorpus is a folder of the shape that this command reads, of files of this module.
+// A testCorpus builds an input directory for this command from the module's own test data.
 type testCorpus struct {
 	t   *testing.T
 	dir string

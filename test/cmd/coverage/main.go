@@ -21,7 +21,8 @@ profile = "nginx"
 reload = ["/usr/sbin/nginx", "-s", "reload"]
 `
 
-// renewScript measures the second renewal: the first certificate of a host takes other ways.
+// renewScript collects coverage for the second renewal, because a host's first renewal takes
+// different code paths.
 const renewScript = `omen-agent renew >&2
 cat >/etc/nginx/conf.d/omen.conf <<end
 server { listen 443 ssl; ssl_certificate /etc/nginx/omen/nginx.pem; ssl_certificate_key /etc/nginx/omen/nginx.pem; }
@@ -49,7 +50,7 @@ func measureCoverage() error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = network.Close() }() // the kernel ends what is left
+	defer func() { _ = network.Close() }() // on an error, the kernel still kills the sandbox at exit
 	h, err := network.AddHost(ctx, testnet.Spire, testnet.SpireIP)
 	if err != nil {
 		return err
@@ -62,7 +63,7 @@ func measureCoverage() error {
 	return err
 }
 
-// enrol starts OpenBao on the host, and allows the host a certificate for nginx.
+// enrol starts OpenBao on h, enrols h, and allows it to request a certificate for nginx.
 func enrol(ctx context.Context, network *testnet.World, h *testnet.Host) error {
 	if err := network.StartOpenBao(ctx, h, testnet.StoryNames()); err != nil {
 		return err

@@ -35,7 +35,8 @@ func newFreshSystem(t *testing.T, archive string) freshSystem {
 	return s
 }
 
-// runOutside runs a script in the checkout, outside the system.
+// runOutside runs a script in the real checkout, with $ROOT set to the fresh system's root
+// directory.
 func (s freshSystem) runOutside(script string, args ...string) {
 	s.t.Helper()
 	cmd := exec.CommandContext(s.t.Context(), "bash", append([]string{"-o", "pipefail", "-c", script, "bash"}, args...)...)
@@ -65,7 +66,8 @@ func (s freshSystem) installedPackages() []string {
 	return strings.Fields(s.mustRun(`dpkg-query --show --showformat '${Package}\n'`))
 }
 
-// runDemo runs make demo, and checks what it installs.
+// runDemo runs make demo, and checks that it installs no test-only packages and leaves no services
+// enabled.
 func (s freshSystem) runDemo(args string) {
 	s.t.Helper()
 	before := s.installedPackages()
@@ -104,7 +106,8 @@ func TestDemoOnFreshDebian13(t *testing.T) {
 	s.runDemo("")
 	checkInOrder(t, s.mustRun(".cache/venv/bin/python --version"), "Python 3.13")
 
-	// Another distribution needs no package manager once it has the programs.
+	// On other distributions, setup must work without a package manager if the required programs
+	// are installed.
 	s.mustRun("rm /etc/debian_version /usr/bin/apt-get /usr/bin/apt-cache /usr/bin/dpkg-query && rm -r .cache")
 	if output := s.mustRun("make demo-servers"); strings.Contains(output, "missing") {
 		t.Errorf("a second setup printed:\n%s", output)
@@ -115,7 +118,7 @@ func TestDemoOnFreshDebian12WithOwnOpenBao(t *testing.T) {
 	s := newFreshSystem(t, "debian-12-fresh.tar")
 	bao, err := s.tools.Bao()
 	must.OK(t, err)
-	// The server's user cannot read this file, and its name is not bao.
+	// Setup must accept a binary that is not named bao and that the server's user cannot read.
 	s.runOutside(`install -m 0700 "$1" "$ROOT/root/my-openbao"`, bao)
 	s.runDemo("BAO=/root/my-openbao")
 	checkInOrder(t, s.mustRun(".cache/venv/bin/python --version"), "Python 3.11")

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// demoTimeout is well over what a slow machine needs for the story.
+// demoTimeout is much longer than the demo takes on a slow machine.
 const demoTimeout = 5 * time.Minute
 
 func main() { testnet.Main(run) }
@@ -26,7 +26,7 @@ func run() int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	env := &scenarios.Story{}
-	defer func() { _ = env.Close() }() // the kernel ends what is left
+	defer func() { _ = env.Close() }() // on an error, the kernel still kills the sandbox at exit
 	fmt.Print("Omen: from two TPMs to a host that Keylime attests, with real components.\n\n")
 	err := runSteps(ctx, env)
 	if err != nil {
@@ -57,7 +57,8 @@ func printFailure(env *scenarios.Story, err error) {
 	fmt.Printf("\ndemo: failed: %v\n", err)
 }
 
-// waitForInterrupt leaves the world to a person.
+// waitForInterrupt prints how to open a shell on each host, and keeps the hosts running until ctx
+// is canceled.
 func waitForInterrupt(ctx context.Context, network *testnet.World) {
 	fmt.Print("\nKEEP=1: the world stays until Ctrl-C. As root, in another terminal:\n")
 	for _, h := range network.Hosts() {

@@ -23,7 +23,7 @@ func checkInOrder(t *testing.T, output string, parts ...string) {
 	}
 }
 
-// fakeOpenBao builds a binary that prints a version.
+// fakeOpenBao compiles a binary that prints version, and returns its path.
 func fakeOpenBao(t *testing.T, version string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "bao")

@@ -14,8 +14,8 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// agentConfig are the keys of [agent] that matter here, by the agent's names and
-// with its defaults.
+// agentConfig holds the keys of the [agent] table that the fake uses. Their names and defaults are
+// those of the real agent.
 type agentConfig struct {
 	UUID            string `toml:"uuid"`
 	IP              string `toml:"ip"`
@@ -37,10 +37,10 @@ var defaultConfig = agentConfig{
 	RunAs: "keylime:tss", TPMHashAlg: "sha256", TPMEncAlg: "rsa", TPMSignAlg: "rsassa",
 }
 
-// loadConfig reads the files in the agent's order, later ones winning: the
-// main file, then every file of the drop-in folders, hidden ones and backups
-// included. KEYLIME_AGENT_CONFIG names another file, and then nothing else is
-// read.
+// loadConfig reads the configuration files in the same order as the real agent, with later files
+// overriding earlier files. The main file comes first, and then every file in the drop-in
+// directories, including hidden files and backups. If KEYLIME_AGENT_CONFIG is set, only that file
+// is read.
 func loadConfig() (agentConfig, error) {
 	files, err := configFiles()
 	if err != nil {
@@ -101,8 +101,8 @@ func dropInFiles(dir string) ([]string, error) {
 	return files, nil
 }
 
-// resolvePath is a file setting as the agent understands it: "default" is a name
-// below keylime_dir, and so is everything that is not absolute.
+// resolvePath resolves a file setting as the real agent does. An empty value or "default" selects
+// defaultName, and a relative path is relative to keylime_dir.
 func (c agentConfig) resolvePath(value, defaultName string) string {
 	if value == "default" || value == "" {
 		value = defaultName

@@ -32,8 +32,8 @@ func main() {
 	}
 }
 
-// run follows the Rust agent's order: configuration as root, privileges, and
-// only then the files that the unprivileged user must be able to read.
+// run starts up in the same order as the Rust agent. It reads the configuration as root, drops
+// privileges, and only then reads the TLS files.
 func run(ctx context.Context, versions []string) error {
 	log.Print("this is not Keylime's agent: it stands in for it")
 	c, err := loadConfig()

@@ -12,8 +12,9 @@ import (
 	"syscall"
 )
 
-// dropPrivileges gives up root for run_as, "user:group", for good. The user's other
-// groups are kept. Started as somebody else than root, the agent goes on as that.
+// dropPrivileges permanently switches from root to runAs, which has the form "user:group". The
+// process gets the user's supplementary groups. If the process is not running as root,
+// dropPrivileges does nothing.
 func dropPrivileges(runAs string) error {
 	if os.Geteuid() != 0 {
 		log.Print("not started as root: run_as is ignored")

@@ -16,13 +16,14 @@ import (
 	"strings"
 )
 
-// tlsConfig reads the three files as the user the agent dropped to.
+// tlsConfig loads the certificate, the key and the client CAs. It is called after privileges have
+// been dropped.
 func (c agentConfig) tlsConfig() (*tls.Config, error) {
 	pair, err := tls.LoadX509KeyPair(c.ServerCert, c.ServerKey)
 	if err != nil {
 		return nil, fmt.Errorf("load certificate and key: %w", err)
 	}
-	pair.Certificate = pair.Certificate[:1] // the agent serves the leaf alone
+	pair.Certificate = pair.Certificate[:1] // the real agent sends only the leaf
 	trust, err := loadTrustStore(c.TrustedClientCA)
 	if err != nil {
 		return nil, fmt.Errorf("load trusted_client_ca: %w", err)
@@ -35,8 +36,8 @@ func (c agentConfig) tlsConfig() (*tls.Config, error) {
 	}, nil
 }
 
-// trustStore is trusted_client_ca as OpenSSL takes it: only a self-signed
-// certificate ends a chain, the others help to build it.
+// A trustStore interprets trusted_client_ca as OpenSSL does. Only self-signed certificates are
+// trust anchors, and all other certificates serve as intermediates.
 type trustStore struct{ roots, intermediates *x509.CertPool }
 
 func loadTrustStore(files string) (trustStore, error) {
@@ -95,12 +96,12 @@ func (t trustStore) verify(rawCerts [][]byte, _ [][]*x509.Certificate) error {
 	return err
 }
 
-// newHandler are the two resources that ask nothing of a TPM.
+// newHandler returns a handler for the two endpoints that do not need a TPM.
 func newHandler(c agentConfig, versions []string) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
 		results := map[string]any{"supported_version": versions[len(versions)-1], "stand_in": true}
-		if len(versions) > 1 { // the list is new in 0.2.9
+		if len(versions) > 1 { // the real agent added this field in 0.2.9
 			results["supported_versions"] = versions
 		}
 		writeResponse(w, results)

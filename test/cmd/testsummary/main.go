@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command testsummary reads `go test -json` on standard input, prints a line per
-// package and the output of what failed, and ends in "N passed, N failed",
-// summed over everything it read. Of a package that ended early, by its timeout
-// or a crash, it names the tests that were running. It exits 1 when anything
-// failed or nothing passed.
+// Command testsummary summarizes the output of "go test -json", which it reads from stdin. It
+// prints one line per package, the output of failed tests, and finally "N passed, N failed". If a
+// package timed out or crashed, it lists the tests that were still running. It exits with status 1
+// if any test failed or was skipped, or if no test passed.
 package main
 
 import (
@@ -18,7 +17,7 @@ import (
 	"strings"
 )
 
-// event is one line of `go test -json` (see `go doc test2json`).
+// An event is one line of "go test -json" output (see "go doc test2json").
 type event struct {
 	Action     string
 	Package    string
@@ -28,12 +27,12 @@ type event struct {
 	Output     string
 }
 
-// tally counts results and keeps the output of what has not yet passed.
+// A tally counts test results, and buffers the output of each test until its result is known.
 type tally struct {
 	out                     io.Writer
 	passed, failed, skipped int
-	output                  map[string]*strings.Builder // by package and test
-	running                 map[string]map[string]bool  // tests, by package
+	output                  map[string]*strings.Builder // keyed by package and test name
+	running                 map[string]map[string]bool  // names of the running tests, keyed by package
 }
 
 func main() {
@@ -42,7 +41,8 @@ func main() {
 	}
 }
 
-// summarize reports whether all that it read of has passed.
+// summarize reads test events from in and writes a summary to out. It reports whether at least one
+// test ran and all tests passed.
 func summarize(in io.Reader, out io.Writer) bool {
 	t := tally{out: out, output: map[string]*strings.Builder{}, running: map[string]map[string]bool{}}
 	scanner := bufio.NewScanner(in)
@@ -50,7 +50,7 @@ func summarize(in io.Reader, out io.Writer) bool {
 	for scanner.Scan() {
 		var e event
 		if err := json.Unmarshal(scanner.Bytes(), &e); err != nil {
-			fmt.Fprintln(out, scanner.Text()) // a build error, or a runner's own words
+			fmt.Fprintln(out, scanner.Text()) // not JSON: a build error or a message from the test runner
 			continue
 		}
 		t.add(e)
@@ -118,7 +118,7 @@ func (t *tally) countTest(e event) {
 	}
 }
 
-// reportUnfinished names the tests that were running when a package ended.
+// reportUnfinished prints the tests that were still running when the package exited.
 func (t *tally) reportUnfinished(pkg string) {
 	for _, test := range slices.Sorted(maps.Keys(t.running[pkg])) {
 		fmt.Fprintf(t.out, "FAIL %s %s did not end\n", pkg, test)

@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// runAndSummarize is what sum says of a package's tests, with more arguments of go test.
+// runAndSummarize runs "go test -json" on a temporary package with the tests in source, and passes
+// the events to summarize.
 func runAndSummarize(t *testing.T, source string, extraArgs ...string) (output string, passed bool) {
 	t.Helper()
 	dir := t.TempDir()
