@@ -36,8 +36,11 @@ func (n *Node) Client() (*api.Client, error) {
 	if config.Error != nil {
 		return nil, config.Error
 	}
-	config.Address, config.HttpClient = n.Address, n.cluster.httpClient
-	config.DisableEnvironment, config.DisableRedirects, config.MaxRetries = true, true, 0
+	config.Address = n.Address
+	config.HttpClient = n.cluster.httpClient
+	config.DisableEnvironment = true
+	config.DisableRedirects = true
+	config.MaxRetries = 0
 	return api.NewClient(config)
 }
 

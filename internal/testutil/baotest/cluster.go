@@ -60,7 +60,8 @@ func Start(ctx context.Context, config Config) (*Cluster, error) {
 		return nil, fmt.Errorf("prepare cluster: %w", err)
 	}
 	if err := c.start(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("start cluster: %w", err), c.Close())
+		cleanupErr := c.Close()
+		return nil, errors.Join(fmt.Errorf("start cluster: %w", err), cleanupErr)
 	}
 	return c, nil
 }
@@ -85,7 +86,8 @@ func newCluster(config Config) (*Cluster, error) {
 	}
 	c := &Cluster{config: config, CAFile: filepath.Join(dir, "ca.pem"), adminPassword: rand.Text()}
 	// OpenBao rejects a plugin directory whose path contains a symlink.
-	if c.dir, err = filepath.EvalSymlinks(dir); err == nil {
+	c.dir, err = filepath.EvalSymlinks(dir)
+	if err == nil {
 		err = c.createFiles()
 	}
 	if err != nil {
@@ -103,11 +105,10 @@ func (c *Cluster) createFiles() (err error) {
 	c.httpClient = newHTTPClient(c.ca)
 	sealKey := make([]byte, 32)
 	_, _ = rand.Read(sealKey)
-	err = errors.Join(
-		os.WriteFile(c.CAFile, c.ca.PEM(), 0o600),
-		os.WriteFile(filepath.Join(c.dir, "seal.key"), sealKey, 0o600),
-	)
-	if err != nil {
+	if err := os.WriteFile(c.CAFile, c.ca.PEM(), 0o600); err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(c.dir, "seal.key"), sealKey, 0o600); err != nil {
 		return err
 	}
 	ports, err := freePorts(c.config.Nodes)

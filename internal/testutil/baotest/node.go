@@ -55,14 +55,18 @@ func (n *Node) createFiles() error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(
-		os.WriteFile(filepath.Join(n.dir, "tls.crt"), certificate, 0o600),
-		os.WriteFile(filepath.Join(n.dir, "tls.key"), key, 0o600),
-	)
-	for _, p := range n.cluster.config.Plugins {
-		err = errors.Join(err, n.Declare(p))
+	if err := os.WriteFile(filepath.Join(n.dir, "tls.crt"), certificate, 0o600); err != nil {
+		return err
 	}
-	return errors.Join(err, n.writeConfig())
+	if err := os.WriteFile(filepath.Join(n.dir, "tls.key"), key, 0o600); err != nil {
+		return err
+	}
+	for _, p := range n.cluster.config.Plugins {
+		if err := n.Declare(p); err != nil {
+			return err
+		}
+	}
+	return n.writeConfig()
 }
 
 // Start starts the server and waits until it serves requests, as the leader or as a standby.
@@ -79,7 +83,8 @@ func (n *Node) Start(ctx context.Context) error {
 	// All nodes configure the same audit file path, which is relative to the working directory.
 	cmd.Dir = n.dir
 	cmd.Env = []string{"HOME=" + n.dir, "TMPDIR=" + filepath.Join(n.dir, "tmp"), "PATH=" + os.Getenv("PATH"), "LANG=C.UTF-8"}
-	cmd.Stdout, cmd.Stderr = logFile, logFile
+	cmd.Stdout = logFile
+	cmd.Stderr = logFile
 	// A separate process group shields the server from the terminal's signals. Pdeathsig stops the
 	// server if this process dies.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
@@ -88,7 +93,8 @@ func (n *Node) Start(ctx context.Context) error {
 	if err := <-started; err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
-	n.cmd, n.exited = cmd, exited
+	n.cmd = cmd
+	n.exited = exited
 	return n.waitUntilReady(ctx)
 }
 
@@ -100,7 +106,8 @@ func runOnLockedThread(cmd *exec.Cmd, started chan<- error, exited chan<- struct
 	defer runtime.UnlockOSThread()
 	defer close(exited)
 	err := cmd.Start()
-	if started <- err; err == nil {
+	started <- err
+	if err == nil {
 		_ = cmd.Wait()
 	}
 }
@@ -164,7 +171,8 @@ func (n *Node) Stop() error {
 	case <-n.exited:
 		return n.pluginProcs.killAll()
 	case <-time.After(20 * time.Second):
-		return errors.Join(fmt.Errorf("stop %s: it does not end", n.Name), n.Kill())
+		cleanupErr := n.Kill()
+		return errors.Join(fmt.Errorf("stop %s: it does not end", n.Name), cleanupErr)
 	}
 }
 

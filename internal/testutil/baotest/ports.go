@@ -30,7 +30,8 @@ func freePorts(count int) (ports []int, err error) {
 		if err != nil {
 			continue
 		}
-		listeners, ports = append(listeners, clusterListener), append(ports, port)
+		listeners = append(listeners, clusterListener)
+		ports = append(ports, port)
 		if len(ports) == count {
 			return ports, nil
 		}

@@ -4,7 +4,6 @@ package debian
 
 import (
 	"embed"
-	"errors"
 	"os"
 	"path/filepath"
 )
@@ -25,25 +24,38 @@ var keylimeUnitPaths = map[string]string{
 // InstallKeylimeUnits installs Keylime's systemd units and its sysusers.d and tmpfiles.d files. The
 // keylime user and its directories are created at the next boot.
 func (r Root) LayUnits() error {
-	var errs []error
 	for name, path := range keylimeUnitPaths {
 		text, err := keylimeFiles.ReadFile("keylime/" + name)
-		errs = append(errs, err, r.Write(path, string(text)))
+		if err != nil {
+			return err
+		}
+		if err := r.Write(path, string(text)); err != nil {
+			return err
+		}
 	}
-	return errors.Join(errs...)
+	return nil
 }
 
 // InstallKeylime installs what Keylime's packages would install, except for the agent's binary: the
 // units, the main configuration files, and symlinks to the programs in venv. The Python environment
 // venv must be mounted at the same path inside the system.
 func (r Root) LayKeylime(venv string) error {
-	errs := []error{r.LayUnits()}
+	if err := r.LayUnits(); err != nil {
+		return err
+	}
 	for _, name := range []string{"keylime_verifier", "keylime_registrar", "keylime_tenant"} {
-		errs = append(errs, os.Symlink(filepath.Join(venv, "bin", name), filepath.Join(string(r), "usr/bin", name)))
+		if err := os.Symlink(filepath.Join(venv, "bin", name), filepath.Join(string(r), "usr/bin", name)); err != nil {
+			return err
+		}
 	}
 	for _, component := range []string{"verifier", "registrar", "tenant", "agent", "ca", "logging"} {
 		text, err := os.ReadFile(filepath.Join(venv, "share", "keylime", component+".conf"))
-		errs = append(errs, err, r.Write("/etc/keylime/"+component+".conf", string(text)))
+		if err != nil {
+			return err
+		}
+		if err := r.Write("/etc/keylime/"+component+".conf", string(text)); err != nil {
+			return err
+		}
 	}
-	return errors.Join(errs...)
+	return nil
 }

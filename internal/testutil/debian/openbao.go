@@ -4,7 +4,6 @@ package debian
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -56,12 +55,17 @@ func (r Root) LayOpenBao(ctx context.Context, unit string, timeout time.Duration
 		return err
 	}
 	certificate, key, err := ca.ServerPair("bao", []string{"bao.example.test"}, nil)
+	if err != nil {
+		return err
+	}
 	for name, text := range map[string]string{
 		"/etc/systemd/system/" + unit: fmt.Sprintf(openbaoUnit, int(timeout.Seconds())), "/etc/openbao/openbao.hcl": openbaoConfig,
 		"/etc/openbao/ca.pem": string(ca.PEM()), "/etc/openbao/tls.crt": string(certificate), "/etc/openbao/tls.key": string(key),
 		"/etc/hostname": "bao\n", "/etc/hosts": "127.0.0.1 localhost\n127.0.1.1 bao.example.test bao\n",
 	} {
-		err = errors.Join(err, r.Write(name, text))
+		if err := r.Write(name, text); err != nil {
+			return err
+		}
 	}
-	return errors.Join(err, r.Chroot(ctx, "sh", "-ec", `useradd --system openbao; mkdir -p /usr/lib/openbao/plugins; systemctl enable "$0"`, unit))
+	return r.Chroot(ctx, "sh", "-ec", `useradd --system openbao; mkdir -p /usr/lib/openbao/plugins; systemctl enable "$0"`, unit)
 }

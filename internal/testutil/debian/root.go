@@ -4,7 +4,6 @@ package debian
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -46,7 +45,7 @@ func (r Root) Write(name, content string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(path, []byte(content), 0o644) //nolint:gosec // it is a system's configuration
+	return os.WriteFile(path, []byte(content), 0o644) //nolint:gosec // system configuration files are world-readable
 }
 
 // Chroot runs a command inside the root. It bind-mounts the caller's /dev first, because the test
@@ -70,7 +69,10 @@ func (r Root) Lay(ctx context.Context, tools testnet.Tools, host *testnet.Host) 
 	}
 	for _, name := range []string{"/etc/hosts", "/etc/keylime/agent.conf", testnet.BaoCAFile, testnet.AnchorFile, testnet.ClientsAnchorFile} {
 		text, err := host.ReadFile(name)
-		if err := errors.Join(err, r.Write(name, string(text))); err != nil {
+		if err != nil {
+			return err
+		}
+		if err := r.Write(name, string(text)); err != nil {
 			return err
 		}
 	}
@@ -85,10 +87,13 @@ func (r Root) Lay(ctx context.Context, tools testnet.Tools, host *testnet.Host) 
 func (r Root) InstallPackage(ctx context.Context, tools testnet.Tools, name string) error {
 	matches, err := filepath.Glob(filepath.Join(tools.Module, "dist/out", name+"_*_"+runtime.GOARCH+".deb"))
 	if err != nil || len(matches) != 1 {
-		return fmt.Errorf("packages %v, %v: run make packages", matches, err) //nolint:errorlint // it may be nil
+		return fmt.Errorf("packages %v, %v: run make packages", matches, err) //nolint:errorlint // err may be nil
 	}
 	deb, err := os.ReadFile(matches[0])
-	if err := errors.Join(err, r.Write("/root/"+name+".deb", string(deb))); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := r.Write("/root/"+name+".deb", string(deb)); err != nil {
 		return err
 	}
 	return r.Chroot(ctx, "dpkg", "--install", "/root/"+name+".deb")

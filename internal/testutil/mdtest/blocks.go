@@ -29,8 +29,11 @@ func Blocks(page string, partTitles ...string) []Block {
 		lineNumber++
 		text := strings.TrimRight(line, "\n")
 		if m := fencePattern.FindStringSubmatch(text); m != nil {
-			if inBlock = !inBlock; inBlock {
-				block.Lang, block.Line, block.From = m[2], lineNumber, offset+len(line)
+			inBlock = !inBlock
+			if inBlock {
+				block.Lang = m[2]
+				block.Line = lineNumber
+				block.From = offset + len(line)
 			} else {
 				block.To = offset
 				block.Text = page[block.From:block.To]
@@ -53,5 +56,6 @@ func (b *Block) applyHeading(line string, partTitles []string) {
 		b.Part = title
 		return
 	}
-	b.Section, b.Part = title, ""
+	b.Section = title
+	b.Part = ""
 }

@@ -22,7 +22,8 @@ var (
 // normalize replaces a value that changes from run to run (a time, a UUID or a digest) with a
 // placeholder. It returns other values unchanged.
 func normalize(value string) string {
-	switch _, err := time.Parse(time.RFC3339, value); {
+	_, err := time.Parse(time.RFC3339, value)
+	switch {
 	case err == nil:
 		return "a time"
 	case uuidPattern.MatchString(value):

@@ -23,21 +23,22 @@ var (
 // continues on the next line after a backslash, and includes any here document.
 func Exchanges(text string) ([]Exchange, error) {
 	var exchanges []Exchange
-	for lines := strings.Split(strings.TrimRight(text, "\n"), "\n"); len(lines) > 0; {
+	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
+	for len(lines) > 0 {
 		m := promptPattern.FindStringSubmatch(lines[0])
 		if m == nil {
 			return nil, fmt.Errorf("%q: no prompt", lines[0])
 		}
 		commandEnd := countCommandLines(lines)
-		output := commandEnd
-		for output < len(lines) && !promptPattern.MatchString(lines[output]) {
-			output++
+		outputEnd := commandEnd
+		for outputEnd < len(lines) && !promptPattern.MatchString(lines[outputEnd]) {
+			outputEnd++
 		}
 		command := strings.Join(lines[:commandEnd], "\n")
 		exchanges = append(exchanges, Exchange{
-			Host: m[1], Command: strings.TrimPrefix(command, m[1]+"# "), Shown: strings.Join(lines[commandEnd:output], "\n"),
+			Host: m[1], Command: strings.TrimPrefix(command, m[1]+"# "), Shown: strings.Join(lines[commandEnd:outputEnd], "\n"),
 		})
-		lines = lines[output:]
+		lines = lines[outputEnd:]
 	}
 	return exchanges, nil
 }
@@ -64,16 +65,19 @@ func countCommandLines(lines []string) int {
 //   - Inside a word, it matches the rest of the word. Hex digits directly before it are ignored
 //     too.
 func DifferentScreen(sample, output string) []string {
-	remaining, maySkip := splitLines(output), false
+	remaining := splitLines(output)
+	maySkip := false
 	for _, line := range splitLines(sample) {
-		if maySkip = maySkip || line == "…"; line == "…" {
+		if line == "…" {
+			maySkip = true
 			continue
 		}
 		index := slices.IndexFunc(remaining, func(output string) bool { return lineMatches(line, output) })
 		if index < 0 || index > 0 && !maySkip {
 			return []string{fmt.Sprintf("sample %q, shown %q", line, remaining)}
 		}
-		remaining, maySkip = remaining[index+1:], false
+		remaining = remaining[index+1:]
+		maySkip = false
 	}
 	if len(remaining) > 0 && !maySkip {
 		return []string{fmt.Sprintf("shown beside the sample: %q", remaining)}

@@ -170,7 +170,13 @@ func ApplyFleet(ctx context.Context, env *Story) (string, error) {
 		return "", err
 	}
 	for _, e := range env.Endpoints() {
-		if err := errors.Join(checkFiles(e.Host, e.Name, "keylime"), env.checkServed(ctx, e), checkUser(ctx, e, "keylime")); err != nil {
+		if err := checkFiles(e.Host, e.Name, "keylime"); err != nil {
+			return "", err
+		}
+		if err := env.checkServed(ctx, e); err != nil {
+			return "", err
+		}
+		if err := checkUser(ctx, e, "keylime"); err != nil {
 			return "", err
 		}
 	}

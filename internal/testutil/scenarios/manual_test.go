@@ -4,7 +4,6 @@ package scenarios
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -76,7 +75,10 @@ func (m manualCert) install(ctx context.Context, network *testnet.World) error {
 		}
 	}
 	bundle := append(append([]byte{}, network.IntermediatePEM()...), network.RootPEM()...)
-	return errors.Join(h.WriteFile(testnet.CertsDir+"/ca.crt", bundle, 0o644), h.WriteFile(testnet.CertsDir+"/clients-ca.crt", network.ClientsPEM(), 0o644))
+	if err := h.WriteFile(testnet.CertsDir+"/ca.crt", bundle, 0o644); err != nil {
+		return err
+	}
+	return h.WriteFile(testnet.CertsDir+"/clients-ca.crt", network.ClientsPEM(), 0o644)
 }
 
 func writeDropIns(env *Story) error {

@@ -4,7 +4,6 @@ package scenarios
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -35,13 +34,16 @@ func StartOpenBao(ctx context.Context, env *Story) (string, error) {
 // InstallKeylime installs Keylime's files and omen-agent's configuration on both hosts. It does not
 // start Keylime.
 func InstallKeylime(ctx context.Context, env *Story) (string, error) {
-	err := errors.Join(
-		env.World.InstallKeylime(ctx, env.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant),
-		env.World.InstallKeylime(ctx, env.Auth, testnet.Agent),
-		env.Spire.WriteAgentConfig(testnet.SpireCertificates()),
-		env.Auth.WriteAgentConfig(testnet.AuthCertificates()),
-	)
-	if err != nil {
+	if err := env.World.InstallKeylime(ctx, env.Spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
+		return "", err
+	}
+	if err := env.World.InstallKeylime(ctx, env.Auth, testnet.Agent); err != nil {
+		return "", err
+	}
+	if err := env.Spire.WriteAgentConfig(testnet.SpireCertificates()); err != nil {
+		return "", err
+	}
+	if err := env.Auth.WriteAgentConfig(testnet.AuthCertificates()); err != nil {
 		return "", err
 	}
 	for _, h := range []*testnet.Host{env.Spire, env.Auth} {

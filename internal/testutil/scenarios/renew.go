@@ -5,7 +5,6 @@ package scenarios
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"syscall"
@@ -65,8 +64,13 @@ func RenewAuth(ctx context.Context, env *Story) (string, error) {
 		return "", err
 	}
 	agent := env.Endpoints()[2]
-	err := errors.Join(checkFiles(env.Auth, "agent", "keylime"), env.checkServed(ctx, agent), checkUser(ctx, agent, "keylime"))
-	if err != nil {
+	if err := checkFiles(env.Auth, "agent", "keylime"); err != nil {
+		return "", err
+	}
+	if err := env.checkServed(ctx, agent); err != nil {
+		return "", err
+	}
+	if err := checkUser(ctx, agent, "keylime"); err != nil {
 		return "", err
 	}
 	return "9002 serves it, as user keylime; Debian 12 has no package of the Rust agent: a stand-in reads its files as it would", nil

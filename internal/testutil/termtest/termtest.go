@@ -32,7 +32,7 @@ func New(t testing.TB) *Judge {
 	t.Helper()
 	c := &Judge{t: t, dir: t.TempDir()}
 	for _, name := range strings.Fields(stubPrograms) {
-		if err := os.WriteFile(filepath.Join(c.dir, name), []byte("#!/bin/sh\n"), 0o700); err != nil { //nolint:gosec // it is run
+		if err := os.WriteFile(filepath.Join(c.dir, name), []byte("#!/bin/sh\n"), 0o700); err != nil { //nolint:gosec // the stub must be executable
 			t.Fatal(err)
 		}
 	}
@@ -84,7 +84,9 @@ func (c *Judge) checkControlCharacters(label, output string) {
 func (c *Judge) checkShellInjection(label, script string) {
 	c.t.Helper()
 	shell := exec.CommandContext(c.t.Context(), "/bin/sh")
-	shell.Dir, shell.Env, shell.Stdin = c.dir, []string{"PATH=" + c.dir}, strings.NewReader(script)
+	shell.Dir = c.dir
+	shell.Env = []string{"PATH=" + c.dir}
+	shell.Stdin = strings.NewReader(script)
 	output, _ := shell.CombinedOutput() // errors are expected, because the text may be prose
 	if os.Remove(filepath.Join(c.dir, "made")) == nil {
 		c.t.Errorf("%s: a shell does what the text says:\n%s\n%s", label, script, output)

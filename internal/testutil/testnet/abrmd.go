@@ -157,6 +157,8 @@ func (m *resourceManager) relay(conn *net.UnixConn) error {
 	defer func() { _ = log.Close() }()
 	cmd := m.host.Command(context.Background(), m.python, "-I", "-S", "-c", relayScript, abrmdTCTI)
 	cmd.Env = append(cmd.Env, busEnv)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = socket, socket, log
+	cmd.Stdin = socket
+	cmd.Stdout = socket
+	cmd.Stderr = log
 	return cmd.Run()
 }

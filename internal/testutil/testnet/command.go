@@ -47,7 +47,8 @@ type Result struct {
 func (h *Host) Run(ctx context.Context, program string, args ...string) (Result, error) {
 	cmd := h.Command(ctx, program, args...)
 	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	err := cmd.Run()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) && ctx.Err() == nil {
@@ -121,12 +122,16 @@ func (h *Host) StartEnv(env []string, log, program string, args ...string) (*Pro
 	cmd := h.Command(context.Background(), program, args...)
 	cmd.Env = append(cmd.Env, env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	cmd.Stdout, cmd.Stderr = file, file
+	cmd.Stdout = file
+	cmd.Stderr = file
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("%s: start %s: %w", h.Name, program, err)
 	}
 	p := &Process{host: h, name: program, log: log, cmd: cmd, exited: make(chan struct{})}
-	go func() { defer close(p.exited); _ = cmd.Wait() }()
+	go func() {
+		defer close(p.exited)
+		_ = cmd.Wait()
+	}()
 	return p, nil
 }
 

@@ -102,7 +102,8 @@ func enterNamespaces() (int, error) {
 	stop := forwardSignals(cmd.Process)
 	defer stop()
 	_, err = fmt.Fprintf(pipeWriter, "%d\n", cmd.Process.Pid)
-	_, _ = pipeWriter.Close(), pipeReader.Close()
+	_ = pipeWriter.Close()
+	_ = pipeReader.Close()
 	return exitCode(cmd.Wait()), err
 }
 
@@ -111,7 +112,9 @@ func enterNamespaces() (int, error) {
 func reexecCommand(stage, dir string) *exec.Cmd {
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Args[0] = os.Args[0]
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.Stdin = os.Stdin
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	for _, entry := range os.Environ() {
 		if !strings.HasPrefix(entry, stageEnv+"=") && !strings.HasPrefix(entry, "TMPDIR=") {
 			cmd.Env = append(cmd.Env, entry)
@@ -143,7 +146,10 @@ func forwardSignals(process *os.Process) (stop func()) {
 			_ = process.Signal(syscall.SIGTERM)
 		}
 	}()
-	return func() { signal.Stop(signals); close(signals) }
+	return func() {
+		signal.Stop(signals)
+		close(signals)
+	}
 }
 
 // runInit runs as PID 1 of the sandbox. It sets up the shared mounts, starts the worker, and reaps
@@ -187,7 +193,8 @@ func reapChildren(pid int) (code int, exited bool) {
 			return code, exited
 		}
 		if reaped == pid {
-			code, exited = status.ExitStatus(), true
+			code = status.ExitStatus()
+			exited = true
 			if status.Signaled() {
 				code = 128 + int(status.Signal())
 			}

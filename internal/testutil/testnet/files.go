@@ -112,7 +112,13 @@ func (h *Host) WriteFileAs(name string, data []byte, mode fs.FileMode, uid, gid 
 		return err
 	}
 	_, err = file.Write(data)
-	return errors.Join(err, file.Chmod(mode), file.Chown(uid, gid), file.Close())
+	if err == nil {
+		err = file.Chmod(mode)
+	}
+	if err == nil {
+		err = file.Chown(uid, gid)
+	}
+	return errors.Join(err, file.Close())
 }
 
 // MkdirAll creates a directory on the host, along with any missing parents. New directories are

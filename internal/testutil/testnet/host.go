@@ -38,7 +38,8 @@ func (h *Host) FQDN() string { return h.Name + "." + Domain }
 func startHost(dir, name, ip string, cloneFlags uintptr) (*Host, error) {
 	cmd := reexecCommand(stageHost, dir)
 	cmd.Env = append(cmd.Env, hostEnv+"="+name)
-	cmd.Stdin, cmd.Stdout = nil, nil
+	cmd.Stdin = nil
+	cmd.Stdout = nil
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWUTS | cloneFlags,
 		Setpgid:    true, // shields the process from Ctrl-C in the terminal
@@ -56,9 +57,13 @@ func startHost(dir, name, ip string, cloneFlags uintptr) (*Host, error) {
 	}
 	h := &Host{Name: name, IP: ip, pid: cmd.Process.Pid, stdin: stdin, exited: make(chan struct{})}
 	line, readErr := bufio.NewReader(stdout).ReadString('\n')
-	go func() { defer close(h.exited); _ = cmd.Wait() }()
+	go func() {
+		defer close(h.exited)
+		_ = cmd.Wait()
+	}()
 	if readErr != nil || line != "ready\n" {
-		return nil, errors.Join(fmt.Errorf("host %s did not come up", name), h.close())
+		cleanupErr := h.close()
+		return nil, errors.Join(fmt.Errorf("host %s did not come up", name), cleanupErr)
 	}
 	h.root, err = os.Open(fmt.Sprintf("/proc/%d/root", h.pid))
 	if err != nil {
@@ -85,10 +90,10 @@ func (h *Host) close() error {
 
 // writeHostFiles writes the host's /etc/hostname and /etc/hosts.
 func (h *Host) writeHostFiles(hosts string) error {
-	return errors.Join(
-		h.WriteFile("/etc/hostname", []byte(h.Name+"\n"), 0o644),
-		h.WriteFile("/etc/hosts", []byte(hosts), 0o644),
-	)
+	if err := h.WriteFile("/etc/hostname", []byte(h.Name+"\n"), 0o644); err != nil {
+		return err
+	}
+	return h.WriteFile("/etc/hosts", []byte(hosts), 0o644)
 }
 
 // ShellCommand returns a command that opens a shell on h when run outside the sandbox.

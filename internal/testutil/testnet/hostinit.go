@@ -3,7 +3,6 @@
 package testnet
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -52,12 +51,13 @@ func runHost() error {
 }
 
 func setUpHostMounts(name, dir string) error {
-	err := errors.Join(
-		unix.Mount("none", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""),
-		unix.Mount("proc", "/proc", "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""),
-		unix.Sethostname([]byte(name)),
-	)
-	if err != nil {
+	if err := unix.Mount("none", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+		return err
+	}
+	if err := unix.Mount("proc", "/proc", "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""); err != nil {
+		return err
+	}
+	if err := unix.Sethostname([]byte(name)); err != nil {
 		return err
 	}
 	for _, path := range overlayDirs {
@@ -85,7 +85,10 @@ func mountOverlay(path, base string) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(os.MkdirAll(upper, 0o700), os.Mkdir(work, 0o700)); err != nil {
+	if err := os.MkdirAll(upper, 0o700); err != nil {
+		return err
+	}
+	if err := os.Mkdir(work, 0o700); err != nil {
 		return err
 	}
 	// The merged directory takes its mode from the upper directory.

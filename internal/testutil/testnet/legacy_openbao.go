@@ -5,7 +5,6 @@ package testnet
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -170,12 +169,13 @@ func (h *Host) LayRenewal(ctx context.Context, token string) error {
 		return err
 	}
 	script := strings.Replace(string(r.Script), "<your-token>", token, 1)
-	err = errors.Join(
-		h.WriteFile(SeedScriptFile, []byte(script), 0o755),
-		h.WriteFile(SeedServiceFile, r.Service, 0o644),
-		h.WriteFile(SeedTimerFile, r.Timer, 0o644),
-	)
-	if err != nil {
+	if err := h.WriteFile(SeedScriptFile, []byte(script), 0o755); err != nil {
+		return err
+	}
+	if err := h.WriteFile(SeedServiceFile, r.Service, 0o644); err != nil {
+		return err
+	}
+	if err := h.WriteFile(SeedTimerFile, r.Timer, 0o644); err != nil {
 		return err
 	}
 	return h.EnableSeedTimer(ctx)

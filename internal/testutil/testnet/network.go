@@ -96,7 +96,13 @@ func (n *World) addHost(ctx context.Context, name, address string, cloneFlags ui
 	if err := n.registerHost(h); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(h.addUsers(ctx), h.installPrograms(ctx, n.Tools), h.MkdirAll("/etc/omen-agent", 0o755)); err != nil {
+	if err := h.addUsers(ctx); err != nil {
+		return nil, fmt.Errorf("prepare host %s: %w", name, err)
+	}
+	if err := h.installPrograms(ctx, n.Tools); err != nil {
+		return nil, fmt.Errorf("prepare host %s: %w", name, err)
+	}
+	if err := h.MkdirAll("/etc/omen-agent", 0o755); err != nil {
 		return nil, fmt.Errorf("prepare host %s: %w", name, err)
 	}
 	if err := h.WriteFile(BaoCAFile, n.listenerCA.PEM(), 0o644); err != nil {

@@ -152,10 +152,15 @@ func (b *OpenBao) writeFiles(ctx context.Context, files map[string][]byte) error
 		}
 	}
 	files["tls.crt"], files["tls.key"], err = b.network.listenerCA.ServerPair(b.Host.FQDN(), []string{b.Host.FQDN()}, []net.IP{net.ParseIP(b.Host.IP)})
-	for name, content := range files {
-		err = errors.Join(err, b.Host.WriteFileAs("/etc/openbao/"+name, content, 0o600, user.UID, user.GID))
+	if err != nil {
+		return err
 	}
-	return err
+	for name, content := range files {
+		if err := b.Host.WriteFileAs("/etc/openbao/"+name, content, 0o600, user.UID, user.GID); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // installPlugin copies the plugin into the server's plugin directory under the given name, and

@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -90,7 +89,8 @@ func (b *OpenBao) anonymousClient() (*api.Client, error) {
 	if config.Error != nil {
 		return nil, config.Error
 	}
-	config.Address, config.HttpClient = b.url(), b.httpClient()
+	config.Address = b.url()
+	config.HttpClient = b.httpClient()
 	client, err := api.NewClient(config)
 	if err != nil {
 		return nil, err
@@ -187,7 +187,10 @@ func (n *World) LearnRoots(ctx context.Context) error {
 }
 
 func (n *World) writeRoots(h *Host) error {
-	return errors.Join(h.WriteFile(AnchorFile, n.rootPEM, 0o644), h.WriteFile(ClientsAnchorFile, n.clientsPEM, 0o644))
+	if err := h.WriteFile(AnchorFile, n.rootPEM, 0o644); err != nil {
+		return err
+	}
+	return h.WriteFile(ClientsAnchorFile, n.clientsPEM, 0o644)
 }
 
 // IssueForeignClientCert issues a client certificate from the server CA, such as a service

@@ -4,7 +4,6 @@ package testnet
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,8 +14,11 @@ import (
 // server's storage in data, its seal.key and its root-token. The listener gets a new certificate.
 func (n *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
 	sealKey, err := os.ReadFile(filepath.Join(dir, "seal.key"))
-	token, tokenErr := os.ReadFile(filepath.Join(dir, "root-token"))
-	if err = errors.Join(err, tokenErr); err != nil {
+	if err != nil {
+		return err
+	}
+	token, err := os.ReadFile(filepath.Join(dir, "root-token"))
+	if err != nil {
 		return err
 	}
 	bao := &OpenBao{Host: h, network: n, token: strings.TrimSpace(string(token))}
@@ -32,11 +34,10 @@ func (n *World) ReopenBao(ctx context.Context, h *Host, dir string) error {
 		return fmt.Errorf("install OpenBao: %w", err)
 	}
 	const storage = "/var/lib/openbao"
-	_, err = h.Must(ctx, "cp", "-r", filepath.Join(dir, "data")+"/.", storage)
-	if err == nil {
-		_, err = h.Must(ctx, "chown", "-R", "openbao:openbao", storage)
+	if _, err := h.Must(ctx, "cp", "-r", filepath.Join(dir, "data")+"/.", storage); err != nil {
+		return err
 	}
-	if err != nil {
+	if _, err := h.Must(ctx, "chown", "-R", "openbao:openbao", storage); err != nil {
 		return err
 	}
 	n.Watch(h, BaoLog)

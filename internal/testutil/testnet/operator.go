@@ -5,7 +5,6 @@ package testnet
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 
 	"funlab.casa/omen/internal/testutil/listenerca"
@@ -55,8 +54,17 @@ func (n *World) NewOperator(ctx context.Context) (*Operator, error) {
 		return nil, err
 	}
 	_, err = o.host.Must(ctx, "install", "-m", "0755", program, "/usr/bin/omen")
+	if err != nil {
+		return nil, err
+	}
 	vendor := append(listenerca.CertificatePEM(n.VendorRoot().Raw), listenerca.CertificatePEM(n.VendorIssuer().Raw)...)
-	return o, errors.Join(err, o.Write(".profile", operatorProfile), o.Write(".vault-token", admin.Token()), o.Write(VendorFile, string(vendor)))
+	if err := o.Write(".profile", operatorProfile); err != nil {
+		return nil, err
+	}
+	if err := o.Write(".vault-token", admin.Token()); err != nil {
+		return nil, err
+	}
+	return o, o.Write(VendorFile, string(vendor))
 }
 
 // WriteFile writes a file in [OperatorHome].

@@ -178,7 +178,9 @@ func (b *OpenBao) AllowPrograms(ctx context.Context, host string, roles ...Progr
 			continue
 		}
 		data := roleData(HostNames{}, !strings.HasSuffix(r.Name, "-client"))
-		data["allowed_domains"], data["allow_ip_sans"], data["allowed_ip_sans_cidr"] = r.DNS, len(r.Address) > 0, toCIDRs(r.Address)
+		data["allowed_domains"] = r.DNS
+		data["allow_ip_sans"] = len(r.Address) > 0
+		data["allowed_ip_sans_cidr"] = toCIDRs(r.Address)
 		if _, err := b.Write(ctx, "pki_int/roles/"+roleName, data); err != nil {
 			return err
 		}

@@ -4,7 +4,6 @@ package testnet
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"strings"
 
@@ -23,14 +22,19 @@ func (n *World) AddFarHost(ctx context.Context, name, address string) (*Host, er
 
 func (h *Host) connectVeth(ctx context.Context) error {
 	localEnd := "to-" + h.Name
-	err := errors.Join(
-		runIP("link", "add", localEnd, "type", "veth", "peer", "name", "eth0", "netns", strconv.Itoa(h.pid)),
-		runIP("link", "set", localEnd, "up"),
-		runIP("route", "add", h.IP+"/32", "dev", localEnd),
-	)
-	for _, command := range []string{"link set lo up", "link set eth0 up", "address add " + h.IP + "/32 dev eth0", "route add default dev eth0"} {
-		_, runErr := h.Must(ctx, "ip", strings.Fields(command)...)
-		err = errors.Join(err, runErr)
+	if err := runIP("link", "add", localEnd, "type", "veth", "peer", "name", "eth0", "netns", strconv.Itoa(h.pid)); err != nil {
+		return err
 	}
-	return err
+	if err := runIP("link", "set", localEnd, "up"); err != nil {
+		return err
+	}
+	if err := runIP("route", "add", h.IP+"/32", "dev", localEnd); err != nil {
+		return err
+	}
+	for _, command := range []string{"link set lo up", "link set eth0 up", "address add " + h.IP + "/32 dev eth0", "route add default dev eth0"} {
+		if _, err := h.Must(ctx, "ip", strings.Fields(command)...); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -4,7 +4,6 @@ package testnet
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -31,7 +30,10 @@ func (o *Operator) LetIn(ctx context.Context, h *Host) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(h.startSSHD(ctx, operatorKey), o.configureSSHClient(h, hostKey)); err != nil {
+	if err := h.startSSHD(ctx, operatorKey); err != nil {
+		return err
+	}
+	if err := o.configureSSHClient(h, hostKey); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
@@ -46,8 +48,16 @@ func (o *Operator) LetIn(ctx context.Context, h *Host) error {
 func (h *Host) startSSHD(ctx context.Context, authorizedKey string) error {
 	config := fmt.Sprintf("ListenAddress %s\nHostKey %s\nAuthorizedKeysFile %s\nUsePAM no\nPidFile none\n", h.IP, hostKeyFile, authorizedKeysFile)
 	_, err := h.Must(ctx, "usermod", "-p", "*", "root") // a locked password ("!") would also block key logins
-	err = errors.Join(err, h.WriteFile(authorizedKeysFile, []byte(authorizedKey), 0o600), h.WriteFile(sshdConfigFile, []byte(config), 0o600), h.MkdirAll("/run/sshd", 0o755))
 	if err != nil {
+		return err
+	}
+	if err := h.WriteFile(authorizedKeysFile, []byte(authorizedKey), 0o600); err != nil {
+		return err
+	}
+	if err := h.WriteFile(sshdConfigFile, []byte(config), 0o600); err != nil {
+		return err
+	}
+	if err := h.MkdirAll("/run/sshd", 0o755); err != nil {
 		return err
 	}
 	_, err = h.Start("/var/log/sshd.log", "/usr/sbin/sshd", "-D", "-e", "-f", sshdConfigFile)
@@ -58,11 +68,13 @@ func (h *Host) startSSHD(ctx context.Context, authorizedKey string) error {
 // Without the wrapper, ssh would ignore HOME and read the files of the test machine's root user.
 func (o *Operator) configureSSHClient(h *Host, hostKey string) error {
 	config := strings.ReplaceAll("IdentityFile {home}/key\nIdentitiesOnly yes\nUserKnownHostsFile {home}/known_hosts\nGlobalKnownHostsFile none\n", "{home}", OperatorHome)
-	return errors.Join(
-		o.Write("known_hosts", h.IP+" "+hostKey),
-		o.Write("ssh_config", config),
-		o.host.WriteFile("/usr/local/bin/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+OperatorHome+"/ssh_config \"$@\"\n"), 0o755),
-	)
+	if err := o.Write("known_hosts", h.IP+" "+hostKey); err != nil {
+		return err
+	}
+	if err := o.Write("ssh_config", config); err != nil {
+		return err
+	}
+	return o.host.WriteFile("/usr/local/bin/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+OperatorHome+"/ssh_config \"$@\"\n"), 0o755)
 }
 
 // generateSSHKey generates an SSH key pair at path and returns the public key.

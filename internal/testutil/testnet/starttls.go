@@ -62,13 +62,15 @@ func negotiateMySQL(conn net.Conn) error {
 // negotiateNATS reads the server's first line and checks that the server requires TLS.
 func negotiateNATS(conn net.Conn) error {
 	line := make([]byte, 0, 4096)
-	for buf := make([]byte, 1); len(line) < cap(line); line = append(line, buf[0]) {
+	buf := make([]byte, 1)
+	for len(line) < cap(line) {
 		if _, err := conn.Read(buf); err != nil {
 			return err
 		}
 		if buf[0] == '\n' {
 			break
 		}
+		line = append(line, buf[0])
 	}
 	if !strings.Contains(string(line), `"tls_required":true`) {
 		return fmt.Errorf("offers no TLS: %q", line)

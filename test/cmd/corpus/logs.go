@@ -225,8 +225,9 @@ func (b *bootLog) checkSHA1PCR0(match []string) error {
 		if end < sha1.Size {
 			return errors.New("no SHA-1 digests")
 		}
-		sum := sha1.Sum(append(value, before[end-sha1.Size:end]...)) //nolint:gosec // the bank is what it is
-		value, rest = sum[:], after
+		sum := sha1.Sum(append(value, before[end-sha1.Size:end]...)) //nolint:gosec // this PCR bank uses SHA-1
+		value = sum[:]
+		rest = after
 	}
 	if got := hex.EncodeToString(value); !strings.HasPrefix(got, match[1]) {
 		return fmt.Errorf("it is %s", got)

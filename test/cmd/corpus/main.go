@@ -18,7 +18,7 @@ import (
 )
 
 // checksByDir maps the name of a subdirectory to the function that checks its files.
-var checksByDir = map[string]func(folder string, row listRow) error{
+var checksByDir = map[string]func(dir string, row listRow) error{
 	"logs":  checkLog,
 	"ek":    checkEK,
 	"ek-ca": checkCA,
@@ -82,7 +82,8 @@ func readList(path string) (rows []listRow, err error) {
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
 	reader := csv.NewReader(file)
-	reader.Comma, reader.LazyQuotes = '\t', true
+	reader.Comma = '\t'
+	reader.LazyQuotes = true
 	lines, err := reader.ReadAll()
 	if err != nil || len(lines) == 0 {
 		return nil, fmt.Errorf("read %s: %d lines, %w", path, len(lines), err)

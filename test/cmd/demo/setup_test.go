@@ -17,7 +17,8 @@ func checkInOrder(t *testing.T, output string, parts ...string) {
 	rest := output
 	for _, part := range parts {
 		var found bool
-		if _, rest, found = strings.Cut(rest, part); !found {
+		_, rest, found = strings.Cut(rest, part)
+		if !found {
 			t.Fatalf("%q is missing or out of order in:\n%s", part, output)
 		}
 	}

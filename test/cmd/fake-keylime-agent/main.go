@@ -28,7 +28,7 @@ func main() {
 	if err := run(ctx, strings.Split(*versions, ",")); err != nil {
 		log.Printf("error: %v", err)
 		stop()
-		os.Exit(1) //nolint:gocritic // stop has run
+		os.Exit(1) //nolint:gocritic // stop was called above
 	}
 }
 
@@ -45,7 +45,8 @@ func run(ctx context.Context, versions []string) error {
 		return err
 	}
 	if err := dropPrivileges(c.RunAs); err != nil {
-		return errors.Join(fmt.Errorf("run as %s: %w", c.RunAs, err), listener.Close())
+		cleanupErr := listener.Close()
+		return errors.Join(fmt.Errorf("run as %s: %w", c.RunAs, err), cleanupErr)
 	}
 	server := &http.Server{Handler: newHandler(c, versions), ReadHeaderTimeout: 10 * time.Second}
 	if c.MTLS {
