@@ -76,7 +76,7 @@ func (c *Cluster) activeSince(ctx context.Context, address string) (time.Time, e
 		return time.Time{}, err
 	}
 	if !self.Self || status != http.StatusOK {
-		return time.Time{}, fmt.Errorf("%s answers %d and is no leader yet", n.Name, status)
+		return time.Time{}, fmt.Errorf("%s returned %d and is not the leader yet", n.Name, status)
 	}
 	return self.Since, nil
 }
@@ -93,7 +93,7 @@ func (c *Cluster) WaitForLeader(ctx context.Context, after time.Time) (*Node, er
 			return err
 		}
 		if !after.IsZero() && !since.After(after) {
-			return fmt.Errorf("%s leads since %s", node.Name, since)
+			return fmt.Errorf("%s has been the leader since %s", node.Name, since)
 		}
 		leader = node
 		return nil
@@ -136,7 +136,7 @@ func (n *Node) leaderStatus(ctx context.Context) (leaderStatus, error) {
 	var response leaderStatus
 	status, body, err := n.get(ctx, "/v1/sys/leader", "")
 	if err == nil && status != http.StatusOK {
-		err = fmt.Errorf("%s: sys/leader says %d", n.Name, status)
+		err = fmt.Errorf("%s: sys/leader returned %d", n.Name, status)
 	}
 	if err == nil {
 		err = json.Unmarshal(body, &response)
@@ -177,7 +177,7 @@ func (n *Node) get(ctx context.Context, path, token string) (status int, body []
 func (n *Node) Get(ctx context.Context, path string) ([]byte, error) {
 	status, body, err := n.get(ctx, path, "")
 	if err == nil && status != http.StatusOK {
-		err = fmt.Errorf("%s: %s says %d: %s", n.Name, path, status, body)
+		err = fmt.Errorf("%s: %s returned %d: %s", n.Name, path, status, body)
 	}
 	return body, err
 }

@@ -72,7 +72,7 @@ func (n *Node) createFiles() error {
 // Start starts the server and waits until it serves requests, as the leader or as a standby.
 func (n *Node) Start(ctx context.Context) error {
 	if n.Running() {
-		return fmt.Errorf("start %s: runs already", n.Name)
+		return fmt.Errorf("start %s: already running", n.Name)
 	}
 	logFile, err := os.OpenFile(n.LogFile(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
@@ -149,11 +149,11 @@ func (n *Node) checkReady(ctx context.Context) error {
 		return err
 	}
 	if status != http.StatusOK && status != http.StatusTooManyRequests {
-		return fmt.Errorf("sys/health says %d", status)
+		return fmt.Errorf("sys/health returned %d", status)
 	}
 	status, _, err = n.get(ctx, "/v1/auth/token/lookup-self", "s.unknown")
 	if err == nil && status != http.StatusForbidden {
-		err = fmt.Errorf("an unknown token gets %d", status)
+		err = fmt.Errorf("an unknown token got status %d", status)
 	}
 	return err
 }
@@ -172,7 +172,7 @@ func (n *Node) Stop() error {
 		return n.pluginProcs.killAll()
 	case <-time.After(20 * time.Second):
 		cleanupErr := n.Kill()
-		return errors.Join(fmt.Errorf("stop %s: it does not end", n.Name), cleanupErr)
+		return errors.Join(fmt.Errorf("stop %s: it did not exit", n.Name), cleanupErr)
 	}
 }
 

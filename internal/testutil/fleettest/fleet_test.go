@@ -16,7 +16,7 @@ func TestMain(m *testing.M) { os.Exit(Main(m, &server)) }
 func TestOnlyEnrolledHostGetsCertificate(t *testing.T) {
 	f := server.New(t)
 	if _, rule := f.Host("stranger").Try(); rule != attest.RuleHostUnknown {
-		t.Errorf("a host of nobody is refused by %q", rule)
+		t.Errorf("an unenrolled host was rejected by %q", rule)
 	}
 	h := f.Enrol("web1", "nginx", "web1.example.test", "10.0.0.1")
 	serial := h.Renew(PKI, "web1.nginx", "web1.example.test", "10.0.0.1")

@@ -124,7 +124,7 @@ func (h *Host) LogIn() (token string) {
 	h.fleet.t.Helper()
 	token, rule := h.Try()
 	if token == "" {
-		h.fleet.t.Fatalf("%s does not get in: %q", h.Name, rule)
+		h.fleet.t.Fatalf("%s cannot log in: %q", h.Name, rule)
 	}
 	return token
 }

@@ -70,7 +70,7 @@ func diffValue(sample, response any, path string) []string {
 			return nil
 		}
 	}
-	return []string{fmt.Sprintf("%s: sample %v, answer %v", path, sample, response)}
+	return []string{fmt.Sprintf("%s: sample %v, got %v", path, sample, response)}
 }
 
 func diffObject(sample, response map[string]any, path string) []string {
@@ -80,7 +80,7 @@ func diffObject(sample, response map[string]any, path string) []string {
 	sampleKeys := slices.SortedFunc(maps.Keys(sample), byNormalized)
 	responseKeys := slices.SortedFunc(maps.Keys(response), byNormalized)
 	if !slices.EqualFunc(sampleKeys, responseKeys, func(sampleKeys, responseKeys string) bool { return normalize(sampleKeys) == normalize(responseKeys) }) {
-		return []string{fmt.Sprintf("%s: sample has %q, answer %q", path, sampleKeys, responseKeys)}
+		return []string{fmt.Sprintf("%s: sample has %q, got %q", path, sampleKeys, responseKeys)}
 	}
 	var diffs []string
 	for i := range sampleKeys {
@@ -115,13 +115,13 @@ func DifferentTable(sample, response string) []string {
 	sampleLines := strings.Split(strings.TrimSpace(sample), "\n")
 	outputLines := strings.Split(strings.TrimSpace(response), "\n")
 	if len(sampleLines) != len(outputLines) {
-		return []string{fmt.Sprintf("sample of %d lines, answer:\n%s", len(sampleLines), response)}
+		return []string{fmt.Sprintf("sample of %d lines, got:\n%s", len(sampleLines), response)}
 	}
 	var diffs []string
 	for i := range sampleLines {
 		cells := columnSeparator.Split(strings.TrimSpace(sampleLines[i]), -1)
 		if !slices.EqualFunc(cells, columnSeparator.Split(strings.TrimSpace(outputLines[i]), -1), valueMatches) && strings.Trim(sampleLines[i], "- ") != "" {
-			diffs = append(diffs, fmt.Sprintf("sample %q, answer %q", sampleLines[i], outputLines[i]))
+			diffs = append(diffs, fmt.Sprintf("sample %q, got %q", sampleLines[i], outputLines[i]))
 		}
 	}
 	return diffs

@@ -15,24 +15,24 @@ func TestDiffJSON(t *testing.T) {
 		sample, response string
 		wantMatch        bool
 	}{
-		"equal":            {`{"a": [1, true, "x"]}`, `{"a": [1, true, "x"]}`, true},
-		"another value":    {`{"a": "off"}`, `{"a": "on"}`, false},
-		"another number":   {`{"a": 120}`, `{"a": 121}`, false},
-		"another type":     {`{"a": 1}`, `{"a": "1"}`, false},
-		"null for a list":  {`{"a": []}`, `{"a": null}`, false},
-		"a key more":       {`{"a": 1}`, `{"a": 1, "b": 2}`, false},
-		"a key less":       {`{"a": 1, "b": 2}`, `{"a": 1}`, false},
-		"a longer list":    {`{"a": [1]}`, `{"a": [1, 2]}`, false},
-		"another time":     {`{"a": "2026-11-24T07:55:25Z"}`, `{"a": "2027-01-01T00:00:00.5Z"}`, true},
-		"no time":          {`{"a": "2026-11-24T07:55:25Z"}`, `{"a": ""}`, false},
-		"another digest":   {`{"a": "` + id + `"}`, `{"a": "` + otherID + `"}`, true},
-		"no digest":        {`{"a": "` + id + `"}`, `{"a": "abc"}`, false},
-		"a TPM ID":         {`{"a": "` + id + `"}`, `{"a": "sha256-` + id + `"}`, false},
-		"a digest as key":  {`{"` + id + `": 1}`, `{"` + otherID + `": 1}`, true},
-		"left open":        {`{"a": "b.AAAA…"}`, `{"a": "b.BBBB-CC"}`, true},
-		"left open, other": {`{"a": "b.AAAA…"}`, `{"a": "s.BBBB"}`, false},
-		"envelope":         {`{"data": {}}`, `{"data": {}, "request_id": "x", "warnings": null}`, true},
-		"a warning":        {`{"data": {}}`, `{"data": {}, "warnings": ["x"]}`, false},
+		"equal":                          {`{"a": [1, true, "x"]}`, `{"a": [1, true, "x"]}`, true},
+		"different value":                {`{"a": "off"}`, `{"a": "on"}`, false},
+		"different number":               {`{"a": 120}`, `{"a": 121}`, false},
+		"different type":                 {`{"a": 1}`, `{"a": "1"}`, false},
+		"null for a list":                {`{"a": []}`, `{"a": null}`, false},
+		"extra key":                      {`{"a": 1}`, `{"a": 1, "b": 2}`, false},
+		"missing key":                    {`{"a": 1, "b": 2}`, `{"a": 1}`, false},
+		"a longer list":                  {`{"a": [1]}`, `{"a": [1, 2]}`, false},
+		"different time":                 {`{"a": "2026-11-24T07:55:25Z"}`, `{"a": "2027-01-01T00:00:00.5Z"}`, true},
+		"no time":                        {`{"a": "2026-11-24T07:55:25Z"}`, `{"a": ""}`, false},
+		"different digest":               {`{"a": "` + id + `"}`, `{"a": "` + otherID + `"}`, true},
+		"no digest":                      {`{"a": "` + id + `"}`, `{"a": "abc"}`, false},
+		"a TPM ID":                       {`{"a": "` + id + `"}`, `{"a": "sha256-` + id + `"}`, false},
+		"a digest as key":                {`{"` + id + `": 1}`, `{"` + otherID + `": 1}`, true},
+		"wildcard":                       {`{"a": "b.AAAA…"}`, `{"a": "b.BBBB-CC"}`, true},
+		"wildcard with different prefix": {`{"a": "b.AAAA…"}`, `{"a": "s.BBBB"}`, false},
+		"envelope":                       {`{"data": {}}`, `{"data": {}, "request_id": "x", "warnings": null}`, true},
+		"a warning":                      {`{"data": {}}`, `{"data": {}, "warnings": ["x"]}`, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sample, err := Parse(tc.sample)
@@ -40,7 +40,7 @@ func TestDiffJSON(t *testing.T) {
 			response, err := Parse(tc.response)
 			must.OK(t, err)
 			if diffs := Differences(sample, response); (len(diffs) == 0) != tc.wantMatch {
-				t.Errorf("%s stands for %s: %t, %v", tc.sample, tc.response, !tc.wantMatch, diffs)
+				t.Errorf("%s matches %s: %t, %v", tc.sample, tc.response, !tc.wantMatch, diffs)
 			}
 		})
 	}

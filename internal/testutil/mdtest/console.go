@@ -74,13 +74,13 @@ func DifferentScreen(sample, output string) []string {
 		}
 		index := slices.IndexFunc(remaining, func(output string) bool { return lineMatches(line, output) })
 		if index < 0 || index > 0 && !maySkip {
-			return []string{fmt.Sprintf("sample %q, shown %q", line, remaining)}
+			return []string{fmt.Sprintf("sample %q, got %q", line, remaining)}
 		}
 		remaining = remaining[index+1:]
 		maySkip = false
 	}
 	if len(remaining) > 0 && !maySkip {
-		return []string{fmt.Sprintf("shown beside the sample: %q", remaining)}
+		return []string{fmt.Sprintf("extra output: %q", remaining)}
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-const childEnv = "OMEN_TEST_CELL"
+const childEnv = "OMEN_NSTEST_CHILD"
 
 // Enter re-executes the calling test in new mount, network and PID namespaces. In the child process
 // it returns true. In the parent it marks the test as parallel, waits for the child, fails the test

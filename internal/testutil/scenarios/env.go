@@ -33,19 +33,19 @@ type Step struct {
 // on the steps before it.
 func Steps() []Step {
 	return []Step{
-		{"two machines, each with a TPM of its own", BuildWorld},
-		{"OpenBao starts on spire and makes the Book of Omens", StartOpenBao},
+		{"two hosts start, each with its own TPM", BuildWorld},
+		{"OpenBao starts on spire and creates the CAs", StartOpenBao},
 		{"Keylime is installed, with no certificate", InstallKeylime},
-		{"the operator enrols both machines by their TPMs", Enrol},
+		{"the operator enrols both hosts by their TPMs", Enrol},
 		{"omen-agent renews on spire and starts verifier and registrar", RenewSpire},
-		{"omen-agent renews on auth and starts the agent's stand-in", RenewAuth},
-		{"keylime_tenant talks mTLS to verifier and registrar", TalkAsTenant},
-		{"the agent's port takes the verifier's client certificate", ReachAgent},
-		{"the agent's own certificate opens no door", RefuseServerCertificate},
-		{"another service's client certificate, of the Book of Omens, opens no door", RefuseOthersClient},
-		{"a second renewal: new certificates, served", RenewAgain},
-		{"a machine that is not enrolled gets nothing", RefuseStranger},
-		{"a machine whose boot measurements moved gets nothing", RefuseMovedPCR},
+		{"omen-agent renews on auth and starts the fake Keylime agent", RenewAuth},
+		{"keylime_tenant connects with mTLS to verifier and registrar", TalkAsTenant},
+		{"the Keylime agent accepts the verifier's client certificate", ReachAgent},
+		{"the agent's server certificate is rejected as a client certificate", RefuseServerCertificate},
+		{"a client certificate from the server CA is rejected", RefuseOthersClient},
+		{"a second renewal serves new certificates", RenewAgain},
+		{"a host that is not enrolled gets no certificate", RefuseStranger},
+		{"a host whose boot measurements changed gets no certificate", RefuseMovedPCR},
 	}
 }
 

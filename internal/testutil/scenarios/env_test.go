@@ -37,6 +37,6 @@ func TestRunStepsStopsAtFirstError(t *testing.T) {
 		{"after", func(context.Context, *Story) (string, error) { ranSecondStep = true; return "", nil }},
 	})
 	if err == nil || ranSecondStep {
-		t.Errorf("the story went on after an error (%v)", err)
+		t.Errorf("RunSteps continued after an error (%v)", err)
 	}
 }

@@ -54,7 +54,7 @@ func ReachAgent(ctx context.Context, env *Story) (string, error) {
 		return "", err
 	}
 	if status != http.StatusOK || !strings.Contains(string(body), testnet.AgentUUID) {
-		return "", fmt.Errorf("the agent's port says %d %s", status, body)
+		return "", fmt.Errorf("the Keylime agent responded with %d %s", status, body)
 	}
 	return "verifier-client.crt (clientAuth) gets /v2.6/agent/info", nil
 }

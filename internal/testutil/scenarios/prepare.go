@@ -20,7 +20,7 @@ func BuildWorld(ctx context.Context, env *Story) (summary string, err error) {
 	if env.Auth, err = env.World.AddHost(ctx, testnet.Auth, testnet.AuthIP); err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("spire is %s, auth is %s: real paths and ports, nothing of this machine", env.Spire.IP, env.Auth.IP), nil
+	return fmt.Sprintf("spire is %s, auth is %s: both use real paths and ports in private namespaces", env.Spire.IP, env.Auth.IP), nil
 }
 
 // StartOpenBao starts OpenBao on spire, with PKI roles for both hosts.

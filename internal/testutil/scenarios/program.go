@@ -67,7 +67,7 @@ func Programs() []Program {
 func ToAdd(output string) (string, error) {
 	_, rest, found := strings.Cut("\n"+output, "\ninstalled, not proven")
 	if !found {
-		return "", fmt.Errorf("nothing is in doubt:\n%s", output)
+		return "", fmt.Errorf("the output has no unverified certificate:\n%s", output)
 	}
 	var lines []string
 	for _, line := range strings.Split(rest, "\n")[1:] {

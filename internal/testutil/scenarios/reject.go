@@ -61,7 +61,7 @@ func RefuseMovedPCR(ctx context.Context, env *Story) (string, error) {
 		return "", err
 	}
 	if !after.Equal(before) {
-		return "", fmt.Errorf("auth has another certificate after a refusal")
+		return "", fmt.Errorf("auth's certificate changed after a rejected login")
 	}
 	if err := env.checkServed(ctx, agent); err != nil {
 		return "", err
@@ -78,7 +78,7 @@ func checkRenewRejected(ctx context.Context, h *testnet.Host, rule string) (summ
 	}
 	for _, want := range []string{"error: ", rule, "hint: "} {
 		if !strings.Contains(result.Stderr, want) {
-			return "", fmt.Errorf("%s: no %q in what omen-agent says:\n%s", h.Name, want, result.Stderr)
+			return "", fmt.Errorf("%s: no %q in omen-agent's output:\n%s", h.Name, want, result.Stderr)
 		}
 	}
 	return fmt.Sprintf("refused as %s, exit code %d", rule, result.Code), nil

@@ -73,7 +73,7 @@ func RenewAuth(ctx context.Context, env *Story) (string, error) {
 	if err := checkUser(ctx, agent, "keylime"); err != nil {
 		return "", err
 	}
-	return "9002 serves it, as user keylime; Debian 12 has no package of the Rust agent: a stand-in reads its files as it would", nil
+	return "9002 serves it, as user keylime; Debian 12 has no package of the Rust agent: a fake reads its files in the same way", nil
 }
 
 // RenewAgain renews on both hosts, and checks that every endpoint serves a new certificate.
@@ -102,7 +102,7 @@ func RenewAgain(ctx context.Context, env *Story) (string, error) {
 		}
 		serial := leaf.SerialNumber.Bytes()
 		if bytes.Equal(serial, oldSerials[i]) {
-			return "", fmt.Errorf("%s has the old certificate still (%x)", e.Name, serial)
+			return "", fmt.Errorf("%s still has the old certificate (%x)", e.Name, serial)
 		}
 		changes = append(changes, fmt.Sprintf("%s %.4x→%.4x", e.Name, oldSerials[i], serial))
 	}

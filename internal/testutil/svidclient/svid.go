@@ -26,7 +26,7 @@ import (
 )
 
 // ModeEnv is the environment variable that selects the workload's mode.
-const PlayVariable = "OMEN_SVID_PLAY"
+const PlayVariable = "OMEN_SVID_MODE"
 
 // Values of [ModeEnv]. Each mode prints its results, followed by "code NAME" with the final gRPC
 // status.
@@ -50,7 +50,7 @@ func Play() (code int, done bool) {
 	modes := map[string]func(context.Context, io.Writer) error{Watch: watch, Fetch: printSVID, Bundles: printBundles, JWT: requestJWT, Bare: requestWithoutHeader}
 	run := modes[mode]
 	if run == nil {
-		fmt.Fprintf(os.Stderr, "no play %q\n", mode)
+		fmt.Fprintf(os.Stderr, "unknown mode %q\n", mode)
 		return 2, true
 	}
 	err := run(ctx, os.Stdout)
@@ -78,7 +78,7 @@ func watch(ctx context.Context, out io.Writer) error {
 		}
 		peerSerial, err := handshakeWithSelf(ctx, source, svid)
 		if err != nil {
-			return fmt.Errorf("talk: %w", err)
+			return fmt.Errorf("handshake: %w", err)
 		}
 		fmt.Fprintf(out, "svid %s %x talked to %x\n", svid.ID, svid.Certificates[0].SerialNumber.Bytes(), peerSerial)
 		select {

@@ -58,7 +58,7 @@ func (c *Judge) Read(label, output string) {
 	c.checkControlCharacters(label, output)
 	for line := range strings.Lines(output) {
 		if forgedLinePattern.MatchString(line) {
-			c.t.Errorf("%s: has a line of its own:\n%s", label, output)
+			c.t.Errorf("%s: contains a forged line:\n%s", label, output)
 		}
 		if command := commandPattern.FindString(line); strings.Contains(command, "FORGED") {
 			c.checkShellInjection(label, command)
@@ -77,7 +77,7 @@ func (c *Judge) Run(label, output string) {
 func (c *Judge) checkControlCharacters(label, output string) {
 	c.t.Helper()
 	if !termsafe.IsText(output) {
-		c.t.Errorf("%s: controls the terminal: %q", label, output)
+		c.t.Errorf("%s: contains control characters: %q", label, output)
 	}
 }
 
@@ -89,6 +89,6 @@ func (c *Judge) checkShellInjection(label, script string) {
 	shell.Stdin = strings.NewReader(script)
 	output, _ := shell.CombinedOutput() // errors are expected, because the text may be prose
 	if os.Remove(filepath.Join(c.dir, "made")) == nil {
-		c.t.Errorf("%s: a shell does what the text says:\n%s\n%s", label, script, output)
+		c.t.Errorf("%s: allows shell injection:\n%s\n%s", label, script, output)
 	}
 }

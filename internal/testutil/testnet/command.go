@@ -88,7 +88,7 @@ func (h *Host) MustRunAgent(ctx context.Context, args ...string) (Result, error)
 // includes the end of the command's output.
 func (r Result) Unexpected(h *Host, wantCode int) error {
 	output := lastLines(strings.TrimSpace(r.Stdout+"\n"+r.Stderr), 20)
-	return fmt.Errorf("%s: %s ended with code %d, not %d:\n%s",
+	return fmt.Errorf("%s: %s exited with code %d, want %d:\n%s",
 		h.Name, strings.Join(r.Args, " "), r.Code, wantCode, output)
 }
 
@@ -160,7 +160,7 @@ func (p *Process) Stop(grace time.Duration) error {
 		case <-time.After(grace):
 		}
 	}
-	return fmt.Errorf("%s: %s does not end", p.host.Name, p.name)
+	return fmt.Errorf("%s: %s did not exit", p.host.Name, p.name)
 }
 
 // WaitUntil calls attempt until it returns nil. If the program exits or ctx is done first,

@@ -21,8 +21,8 @@ import (
 // The program re-executes itself once for each stage. These environment variables pass the stage
 // and the sandbox directory to the child.
 const (
-	stageEnv = "OMEN_WORLD_STAGE"
-	dirEnv   = "OMEN_WORLD_DIR"
+	stageEnv = "OMEN_TESTNET_STAGE"
+	dirEnv   = "OMEN_TESTNET_DIR"
 )
 
 const (
@@ -70,7 +70,7 @@ func exitStatus(code int, err error) int {
 	if err == nil {
 		return code
 	}
-	fmt.Fprintf(os.Stderr, "world: error: %v\n", err)
+	fmt.Fprintf(os.Stderr, "testnet: error: %v\n", err)
 	return 1
 }
 
@@ -164,7 +164,7 @@ func runInit() (int, error) {
 		return 1, err
 	}
 	cmd := reexecCommand(stageWorker, dir)
-	cmd.Env = append(cmd.Env, "TMPDIR="+filepath.Join(dir, "tmp"), "OMEN_WORLD_PID="+strings.TrimSpace(string(outerPID)))
+	cmd.Env = append(cmd.Env, "TMPDIR="+filepath.Join(dir, "tmp"), "OMEN_TESTNET_PID="+strings.TrimSpace(string(outerPID)))
 	children := make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
 	if err := cmd.Start(); err != nil {
@@ -205,8 +205,8 @@ func reapChildren(pid int) (code int, exited bool) {
 // currentSandbox reads the sandbox description that runInit put into the worker's environment.
 func currentSandbox() (sandbox, error) {
 	if os.Getenv(stageEnv) != stageWorker {
-		return sandbox{}, errors.New("no world around this program: call world.Enter first")
+		return sandbox{}, errors.New("not inside the sandbox: call testnet.Enter first")
 	}
-	pid, err := strconv.Atoi(os.Getenv("OMEN_WORLD_PID"))
+	pid, err := strconv.Atoi(os.Getenv("OMEN_TESTNET_PID"))
 	return sandbox{dir: os.Getenv(dirEnv), outerPID: pid}, err
 }

@@ -39,6 +39,6 @@ func checkFakeAgentFails(ctx context.Context, t *testing.T, h *testnet.Host, wan
 	result, err := h.Run(ctx, "/usr/bin/keylime_agent")
 	must.OK(t, err)
 	if result.Code != 1 || !strings.Contains(result.Stderr, want) || !strings.Contains(result.Stderr, "stands in") {
-		t.Errorf("the stand-in ended with %d, without %q:\n%s", result.Code, want, result.Stderr)
+		t.Errorf("the fake agent exited with %d, without %q:\n%s", result.Code, want, result.Stderr)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const hostEnv = "OMEN_WORLD_HOST"
+const hostEnv = "OMEN_TESTNET_HOST"
 
 // overlayDirs are the directories that each host gets a private, writable overlay of. They start
 // out with the test machine's files.

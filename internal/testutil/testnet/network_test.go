@@ -50,7 +50,7 @@ func TestHostsAreIsolated(t *testing.T) {
 		}
 	}
 	if spire.TPM.Device() == auth.TPM.Device() {
-		t.Error("two hosts have one TPM")
+		t.Error("two hosts share a TPM")
 	}
 	for _, h := range n.Hosts() {
 		name, err := h.Must(ctx, "hostname")
@@ -78,7 +78,7 @@ func TestAbsoluteSymlinksResolveInsideHost(t *testing.T) {
 		t.Errorf("read %q, %v", got, err)
 	}
 	if target, err := spire.Readlink("/etc/omen-link"); err != nil || target != "/var/lib/omen-target" {
-		t.Errorf("the link says %q, %v", target, err)
+		t.Errorf("the symlink points to %q, %v", target, err)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestCommandIsKilledWhenContextExpires(t *testing.T) {
 	err := wait.Poll(ctx, func(ctx context.Context) error {
 		pgrep, err := spire.Run(ctx, "pgrep", "-x", "sleep")
 		if err == nil && pgrep.Code == 0 {
-			err = errors.New("sleep runs still: " + pgrep.Stdout)
+			err = errors.New("sleep is still running: " + pgrep.Stdout)
 		}
 		return err
 	})

@@ -91,7 +91,7 @@ func (b *OpenBao) Stop() error {
 	return wait.Poll(ctx, func(ctx context.Context) error {
 		pgrep, err := b.Host.Run(ctx, "pgrep", "-x", "bao")
 		if err == nil && pgrep.Code == 0 {
-			err = errors.New("the server runs still: " + pgrep.Stdout)
+			err = errors.New("the server is still running: " + pgrep.Stdout)
 		}
 		return err
 	})
@@ -110,7 +110,7 @@ func (b *OpenBao) checkHealth(ctx context.Context, want int) error {
 	}
 	_ = response.Body.Close()
 	if response.StatusCode != want {
-		return fmt.Errorf("sys/health says %s", response.Status)
+		return fmt.Errorf("sys/health returned %s", response.Status)
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (n *World) Served(ctx context.Context, address string) (*x509.Certificate, 
 	var dialer net.Dialer
 	conn, err := dialer.DialContext(ctx, "tcp", hostPort)
 	if err != nil {
-		return nil, fmt.Errorf("look at what %s serves: %w", address, err)
+		return nil, fmt.Errorf("probe %s: %w", address, err)
 	}
 	defer func() { _ = conn.Close() }()
 	if hasScheme {
@@ -73,7 +73,7 @@ func (n *World) Served(ctx context.Context, address string) (*x509.Certificate, 
 		err = tls.Client(conn, config).HandshakeContext(ctx)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("look at what %s serves: %w", address, err)
+		return nil, fmt.Errorf("probe %s: %w", address, err)
 	}
 	return leaf, nil
 }

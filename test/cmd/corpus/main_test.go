@@ -92,6 +92,6 @@ func TestCompareReportsEachDifference(t *testing.T) {
 
 func TestCompareRejectsEmptyDirectory(t *testing.T) {
 	if _, err := compare(t.TempDir(), new(strings.Builder)); err == nil {
-		t.Error("an empty folder is as expected")
+		t.Error("an empty directory was accepted")
 	}
 }

@@ -54,15 +54,15 @@ func TestSummarize(t *testing.T) {
 			source: passingTest + "func TestLazy(t *testing.T) { t.Skip() }\n",
 			want:   []string{"SKIP example.test TestLazy\n", "1 passed, 1 failed\n"}, unwanted: "fine",
 		},
-		"nothing is tested": {want: []string{"0 passed, 0 failed\n"}},
-		"the timeout ends it": {
+		"no tests": {want: []string{"0 passed, 0 failed\n"}},
+		"timeout": {
 			source: "func TestHangs(t *testing.T) { t.Run(\"here\", func(t *testing.T) { t.Log(\"waits\"); <-t.Context().Done() }) }\n" +
 				"func TestNext(t *testing.T) {}\n",
 			extraArgs: []string{"-timeout=1s"},
 			want:      []string{"FAIL example.test TestHangs/here did not end\n", "waits", "test timed out after 1s", "0 passed, 1 failed\n"},
 			unwanted:  "TestNext did not end",
 		},
-		"it ends by itself, early": {
+		"early exit": {
 			source: "func TestWaits(t *testing.T) { t.Parallel(); <-t.Context().Done() }\n" +
 				"func TestLeaves(t *testing.T) { t.Parallel(); os.Exit(3) }\n",
 			want: []string{"FAIL example.test TestLeaves did not end\n", "0 passed, 1 failed\n"},
@@ -72,17 +72,17 @@ func TestSummarize(t *testing.T) {
 			output, passed := runAndSummarize(t, tc.source, tc.extraArgs...)
 			for _, want := range tc.want {
 				if !strings.Contains(output, want) {
-					t.Errorf("it does not say %q", want)
+					t.Errorf("the output lacks %q", want)
 				}
 			}
 			if tc.unwanted != "" && strings.Contains(output, tc.unwanted) {
-				t.Errorf("it says %q", tc.unwanted)
+				t.Errorf("the output contains %q", tc.unwanted)
 			}
 			if passed != tc.passed {
 				t.Errorf("passed is %v", passed)
 			}
 			if t.Failed() {
-				t.Logf("it says:\n%s", output)
+				t.Logf("output:\n%s", output)
 			}
 		})
 	}
