@@ -20,8 +20,8 @@ import (
 
 var now = time.Date(2026, 11, 24, 12, 0, 0, 0, time.UTC)
 
-// authority is a CA of the tests.
-type authority struct {
+// testCA is a CA of the tests.
+type testCA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
@@ -48,28 +48,28 @@ func caTemplate(name string) *x509.Certificate {
 	}
 }
 
-// newAuthority issues template by parent, or by itself when parent is nil.
-func newAuthority(tb testing.TB, template *x509.Certificate, parent *authority) *authority {
+// newTestCA issues template by parent, or by itself when parent is nil.
+func newTestCA(tb testing.TB, template *x509.Certificate, parent *testCA) *testCA {
 	tb.Helper()
-	a := &authority{key: newTestKey(tb)}
+	ca := &testCA{key: newTestKey(tb)}
 	if parent == nil {
-		parent = &authority{cert: template, key: a.key}
+		parent = &testCA{cert: template, key: ca.key}
 	}
-	a.cert = parent.issue(tb, template, a.key.Public())
-	return a
+	ca.cert = parent.issue(tb, template, ca.key.Public())
+	return ca
 }
 
-func (a *authority) issue(tb testing.TB, template *x509.Certificate, public crypto.PublicKey) *x509.Certificate {
+func (ca *testCA) issue(tb testing.TB, template *x509.Certificate, public crypto.PublicKey) *x509.Certificate {
 	tb.Helper()
-	cert, err := tryIssue(a, template, public)
+	cert, err := tryIssue(ca, template, public)
 	if err != nil {
 		tb.Fatal(err)
 	}
 	return cert
 }
 
-func tryIssue(a *authority, template *x509.Certificate, public crypto.PublicKey) (*x509.Certificate, error) {
-	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, public, a.key)
+func tryIssue(ca *testCA, template *x509.Certificate, public crypto.PublicKey) (*x509.Certificate, error) {
+	der, err := x509.CreateCertificate(rand.Reader, template, ca.cert, public, ca.key)
 	if err != nil {
 		return nil, err
 	}
@@ -81,28 +81,28 @@ func pemText(cert *x509.Certificate) string {
 	return strings.TrimSuffix(string(encodeCertificate(cert)), "\n")
 }
 
-// world is one request and everything that leads to a good reply to it.
-type world struct {
-	request     Request
-	root, inter *authority
-	key         *Key
-	public      crypto.PublicKey    // what the certificate is over
-	leaf        *x509.Certificate   // template
-	issuer      *authority          // of the leaf
-	anchors     []*x509.Certificate // what the caller pins
-	reply       func(leaf string, w *world) Reply
+// fixture is one request and everything that leads to a good reply to it.
+type fixture struct {
+	request            Request
+	root, intermediate *testCA
+	key                *Key
+	public             crypto.PublicKey    // what the certificate is over
+	leaf               *x509.Certificate   // template
+	issuer             *testCA             // of the leaf
+	anchors            []*x509.Certificate // what the caller pins
+	reply              func(leaf string, f *fixture) Reply
 }
 
-// newWorld is the seed's verifier: one name as common name, one more, two
+// newFixture is the seed's verifier: one name as common name, one more, two
 // addresses. Making two CAs takes a millisecond.
-func newWorld(tb testing.TB) *world {
+func newFixture(tb testing.TB) *fixture {
 	tb.Helper()
 	key, err := NewKey(tb.Context(), ModeFile, nil)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	w := &world{key: key, public: key.signer().Public()}
-	w.request = Request{
+	f := &fixture{key: key, public: key.signer().Public()}
+	f.request = Request{
 		Name:       "verifier",
 		CommonName: "verifier.keylime.example",
 		DNS:        []string{"localhost"},
@@ -110,48 +110,48 @@ func newWorld(tb testing.TB) *world {
 		Usage:      ServerAuth,
 		TTL:        24 * time.Hour,
 	}
-	w.root = newAuthority(tb, caTemplate("Root"), nil)
-	w.inter = newAuthority(tb, caTemplate("Intermediate"), w.root)
-	w.issuer, w.anchors = w.inter, []*x509.Certificate{w.root.cert}
-	w.leaf = &x509.Certificate{
+	f.root = newTestCA(tb, caTemplate("Root"), nil)
+	f.intermediate = newTestCA(tb, caTemplate("Intermediate"), f.root)
+	f.issuer, f.anchors = f.intermediate, []*x509.Certificate{f.root.cert}
+	f.leaf = &x509.Certificate{
 		SerialNumber: big.NewInt(2),
-		Subject:      pkix.Name{CommonName: w.request.CommonName},
-		DNSNames:     []string{"localhost", w.request.CommonName},
+		Subject:      pkix.Name{CommonName: f.request.CommonName},
+		DNSNames:     []string{"localhost", f.request.CommonName},
 		IPAddresses:  []net.IP{net.ParseIP("::1"), net.IPv4(10, 10, 2, 62)},
 		NotBefore:    now.Add(-30 * time.Second),
 		NotAfter:     now.Add(24 * time.Hour),
 		KeyUsage:     x509.KeyUsageDigitalSignature | x509.KeyUsageKeyAgreement,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
-	w.reply = func(leaf string, w *world) Reply {
-		return Reply{Certificate: leaf, IssuingCA: pemText(w.inter.cert),
-			CAChain: []string{pemText(w.inter.cert), pemText(w.root.cert)}}
+	f.reply = func(leaf string, f *fixture) Reply {
+		return Reply{Certificate: leaf, IssuingCA: pemText(f.intermediate.cert),
+			CAChain: []string{pemText(f.intermediate.cert), pemText(f.root.cert)}}
 	}
-	return w
+	return f
 }
 
 // withURI makes the request and the good certificate those of an X509-SVID.
-func (w *world) withURI(tb testing.TB, id string) {
+func (f *fixture) withURI(tb testing.TB, id string) {
 	tb.Helper()
 	parsed, err := url.Parse(id)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	w.request.URI = id
-	w.leaf.URIs = []*url.URL{parsed}
+	f.request.URI = id
+	f.leaf.URIs = []*url.URL{parsed}
 }
 
-// reissue replaces the intermediate by one from template.
-func (w *world) reissue(tb testing.TB, change func(*x509.Certificate)) {
+// replaceIntermediate replaces the intermediate by one from template.
+func (f *fixture) replaceIntermediate(tb testing.TB, mutate func(*x509.Certificate)) {
 	tb.Helper()
 	template := caTemplate("Intermediate")
-	change(template)
-	w.inter = newAuthority(tb, template, w.root)
-	w.issuer = w.inter
+	mutate(template)
+	f.intermediate = newTestCA(tb, template, f.root)
+	f.issuer = f.intermediate
 }
 
-func (w *world) judge(tb testing.TB) (*Issued, error) {
+func (f *fixture) verify(tb testing.TB) (*Issued, error) {
 	tb.Helper()
-	leaf := w.issuer.issue(tb, w.leaf, w.public)
-	return Judge(w.reply(pemText(leaf), w), w.request, w.key.SPKI(), w.anchors, now)
+	leaf := f.issuer.issue(tb, f.leaf, f.public)
+	return Judge(f.reply(pemText(leaf), f), f.request, f.key.SPKI(), f.anchors, now)
 }

@@ -18,7 +18,7 @@ import (
 
 const (
 	maxCertificatePEM = 16 << 10 // one certificate; a real one is about 1 KiB
-	maxChain          = 8        // certificates beside the leaf
+	maxChainLen       = 8        // certificates beside the leaf
 )
 
 // MaxAnchors bounds the roots of one anchor: the one in use, and others while a
@@ -35,30 +35,30 @@ func ParseAnchors(text []byte) ([]*x509.Certificate, error) {
 	}
 	for i, anchor := range anchors {
 		if !anchor.IsCA || !isSelfSigned(anchor) {
-			return nil, broken(RuleAnchor, "the root %q in the anchor file is not a self-signed CA", anchor.Subject)
+			return nil, ruleErrorf(RuleAnchor, "the root %q in the anchor file is not a self-signed CA", anchor.Subject)
 		}
 		if contains(anchors[:i], anchor) {
-			return nil, broken(RuleAnchor, "the root %q is in the anchor file twice", anchor.Subject)
+			return nil, ruleErrorf(RuleAnchor, "the root %q is in the anchor file twice", anchor.Subject)
 		}
 	}
 	return anchors, nil
 }
 
-// maxBundle bounds the certificates of one bundle: the roots, and intermediates.
-const maxBundle = 16
+// maxBundleLen bounds the certificates of one bundle: the roots, and intermediates.
+const maxBundleLen = 16
 
 // ParseBundle reads a CA bundle from the text of its file: PEM certificates, each
 // a CA, of which one to [MaxAnchors] signed themselves. The others are
 // intermediates; without intermediates it is what [ParseAnchors] reads.
 func ParseBundle(text []byte) (roots, intermediates []*x509.Certificate, err error) {
-	all, err := parseCertificates("CA bundle", text, maxBundle)
+	all, err := parseCertificates("CA bundle", text, maxBundleLen)
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, cert := range all {
 		switch {
 		case !cert.IsCA:
-			return nil, nil, broken(RuleChain, "%q in the CA bundle is not a CA certificate", cert.Subject)
+			return nil, nil, ruleErrorf(RuleChain, "%q in the CA bundle is not a CA certificate", cert.Subject)
 		case isSelfSigned(cert):
 			roots = append(roots, cert)
 		default:
@@ -66,7 +66,7 @@ func ParseBundle(text []byte) (roots, intermediates []*x509.Certificate, err err
 		}
 	}
 	if len(roots) == 0 || len(roots) > MaxAnchors {
-		return nil, nil, broken(RuleAnchor, "the CA bundle has %d self-signed roots, expected 1 to %d", len(roots), MaxAnchors)
+		return nil, nil, ruleErrorf(RuleAnchor, "the CA bundle has %d self-signed roots, expected 1 to %d", len(roots), MaxAnchors)
 	}
 	return roots, intermediates, nil
 }
@@ -84,37 +84,37 @@ func contains(list []*x509.Certificate, cert *x509.Certificate) bool {
 	return slices.ContainsFunc(list, cert.Equal)
 }
 
-// knownRoots are the DER of the last certificates that were found to have signed themselves:
+// selfSignedCache are the DER of the last certificates that were found to have signed themselves:
 // the certificates of a renewal share a few, and each signature can take a millisecond.
-var knownRoots struct {
+var selfSignedCache struct {
 	sync.Mutex
-	last []string // at most MaxAnchors
+	recent []string // at most MaxAnchors
 }
 
 // isSelfSigned reports whether cert is issued and signed by itself
 // (RFC 5280 section 3.2).
 func isSelfSigned(cert *x509.Certificate) bool {
-	knownRoots.Lock()
-	defer knownRoots.Unlock()
-	raw, last := string(cert.Raw), knownRoots.last
-	if slices.Contains(last, raw) {
+	selfSignedCache.Lock()
+	defer selfSignedCache.Unlock()
+	raw, recent := string(cert.Raw), selfSignedCache.recent
+	if slices.Contains(recent, raw) {
 		return true
 	}
-	signed := bytes.Equal(cert.RawSubject, cert.RawIssuer) && cert.CheckSignatureFrom(cert) == nil
-	if signed {
-		knownRoots.last = append([]string{raw}, last[:min(len(last), MaxAnchors-1)]...)
+	selfSigned := bytes.Equal(cert.RawSubject, cert.RawIssuer) && cert.CheckSignatureFrom(cert) == nil
+	if selfSigned {
+		selfSignedCache.recent = append([]string{raw}, recent[:min(len(recent), MaxAnchors-1)]...)
 	}
-	return signed
+	return selfSigned
 }
 
 // parseReply returns the certificate and the CA certificates that came with it.
-func parseReply(reply Reply) (leaf *x509.Certificate, served []*x509.Certificate, err error) {
+func parseReply(reply Reply) (leaf *x509.Certificate, replyCAs []*x509.Certificate, err error) {
 	leaf, err = parseCertificate("certificate", reply.Certificate)
 	if err != nil {
 		return nil, nil, err
 	}
-	if len(reply.CAChain) > maxChain {
-		return nil, nil, broken(RuleSize, "ca_chain has %d certificates, at most %d are allowed", len(reply.CAChain), maxChain)
+	if len(reply.CAChain) > maxChainLen {
+		return nil, nil, ruleErrorf(RuleSize, "ca_chain has %d certificates, at most %d are allowed", len(reply.CAChain), maxChainLen)
 	}
 	texts := reply.CAChain
 	if reply.IssuingCA != "" {
@@ -125,65 +125,65 @@ func parseReply(reply Reply) (leaf *x509.Certificate, served []*x509.Certificate
 		if err != nil {
 			return nil, nil, err
 		}
-		served = append(served, cert)
+		replyCAs = append(replyCAs, cert)
 	}
-	return leaf, served, nil
+	return leaf, replyCAs, nil
 }
 
 // Authorities returns the CA certificates of a reply, the issuer first. They are not judged.
 func (r Reply) Authorities() ([]*x509.Certificate, error) {
-	_, served, err := parseReply(r)
-	return served, err
+	_, replyCAs, err := parseReply(r)
+	return replyCAs, err
 }
 
 // Announces reports that a chain has a root beside another certificate of its name and key. Only
 // such a chain can have [Successors]. It checks no signature.
 func Announces(chain []*x509.Certificate) bool {
 	return slices.ContainsFunc(chain, func(root *x509.Certificate) bool {
-		return slices.ContainsFunc(chain, func(cross *x509.Certificate) bool { return isCrossOf(cross, root) })
+		return slices.ContainsFunc(chain, func(cross *x509.Certificate) bool { return isCrossCertOf(cross, root) })
 	})
 }
 
-func isCrossOf(cross, root *x509.Certificate) bool {
+func isCrossCertOf(cross, root *x509.Certificate) bool {
 	return bytes.Equal(root.RawSubject, root.RawIssuer) && !bytes.Equal(cross.RawSubject, cross.RawIssuer) &&
 		bytes.Equal(cross.RawSubject, root.RawSubject) && bytes.Equal(cross.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo)
 }
 
 // parseCertificates reads the text of a file: at least one certificate, and at most limit.
-func parseCertificates(what string, text []byte, limit int) ([]*x509.Certificate, error) {
+func parseCertificates(label string, text []byte, limit int) ([]*x509.Certificate, error) {
 	if len(text) > limit*maxCertificatePEM {
-		return nil, broken(RuleSize, "%s has %d bytes, at most %d are allowed", what, len(text), limit*maxCertificatePEM)
+		return nil, ruleErrorf(RuleSize, "%s has %d bytes, at most %d are allowed", label, len(text), limit*maxCertificatePEM)
 	}
 	certificates, err := pemutil.Certificates(text)
 	if err != nil {
-		return nil, brokenBy(RuleSyntax, what, err)
+		return nil, wrapRuleError(RuleSyntax, label, err)
 	}
 	if len(certificates) > limit {
-		return nil, broken(RuleSize, "%s has more than %d certificates", what, limit)
+		return nil, ruleErrorf(RuleSize, "%s has more than %d certificates", label, limit)
 	}
 	return certificates, nil
 }
 
 // parseCertificate reads text that is one PEM certificate without headers, with
 // nothing but white space around it.
-func parseCertificate(what, text string) (*x509.Certificate, error) {
+func parseCertificate(label, text string) (*x509.Certificate, error) {
 	if len(text) > maxCertificatePEM {
-		return nil, broken(RuleSize, "%s has %d bytes, at most %d are allowed", what, len(text), maxCertificatePEM)
+		return nil, ruleErrorf(RuleSize, "%s has %d bytes, at most %d are allowed", label, len(text), maxCertificatePEM)
 	}
 	text = strings.TrimSpace(text)
 	if !strings.HasPrefix(text, "-----BEGIN CERTIFICATE-----") {
-		return nil, broken(RuleSyntax, "%s is not a PEM certificate", what)
+		return nil, ruleErrorf(RuleSyntax, "%s is not a PEM certificate", label)
 	}
 	if strings.Count(text, "-----BEGIN") != 1 { // pem.Decode steps over blocks that it cannot read
-		return nil, broken(RuleSyntax, "%s has more than one PEM block", what)
+		return nil, ruleErrorf(RuleSyntax, "%s has more than one PEM block", label)
 	}
 	block, rest := pem.Decode([]byte(text))
 	if block == nil || block.Type != "CERTIFICATE" || len(block.Headers) != 0 || len(rest) != 0 {
-		return nil, broken(RuleSyntax, "%s is not exactly one PEM certificate", what)
+		return nil, ruleErrorf(RuleSyntax, "%s is not exactly one PEM certificate", label)
 	}
 	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
-		return nil, brokenBy(RuleSyntax, what, err)
+		return nil, wrapRuleError(RuleSyntax, label, err)
 	}
 	return cert, nil
 }
@@ -198,28 +198,28 @@ func encodeCertificate(cert *x509.Certificate) []byte {
 // anchors: certificate first, root last. While a CA is replaced that is the one over the
 // cross certificate, which clients with either root accept. Other roots that came along
 // are believed in nothing.
-func buildChain(leaf *x509.Certificate, served, anchors []*x509.Certificate,
+func buildChain(leaf *x509.Certificate, replyCAs, anchors []*x509.Certificate,
 	usage Usage, now time.Time,
 ) ([]*x509.Certificate, error) {
 	if len(anchors) == 0 {
-		return nil, broken(RuleAnchor, "no root certificate is configured (anchor)")
+		return nil, ruleErrorf(RuleAnchor, "no root certificate is configured (anchor)")
 	}
 	roots, intermediates := x509.NewCertPool(), x509.NewCertPool()
 	for _, anchor := range anchors {
 		if !isSelfSigned(anchor) {
-			return nil, broken(RuleAnchor, "%q in the anchor file is not a root certificate", anchor.Subject)
+			return nil, ruleErrorf(RuleAnchor, "%q in the anchor file is not a root certificate", anchor.Subject)
 		}
 		roots.AddCert(anchor)
 	}
-	var stranger *x509.Certificate
-	for _, cert := range served {
+	var unpinnedRoot *x509.Certificate
+	for _, cert := range replyCAs {
 		switch {
 		case contains(anchors, cert):
 			continue // sent along, and trusted only because it is pinned
 		case !cert.IsCA:
-			return nil, broken(RuleChain, "%q in the chain is not a CA certificate", cert.Subject)
+			return nil, ruleErrorf(RuleChain, "%q in the chain is not a CA certificate", cert.Subject)
 		case isSelfSigned(cert):
-			stranger = cert
+			unpinnedRoot = cert
 			continue
 		}
 		intermediates.AddCert(cert)
@@ -231,31 +231,31 @@ func buildChain(leaf *x509.Certificate, served, anchors []*x509.Certificate,
 		KeyUsages:     usage.extKeyUsages(),
 	})
 	if err != nil {
-		return nil, chainError(leaf, anchors, stranger, err)
+		return nil, chainError(leaf, anchors, unpinnedRoot, err)
 	}
 	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return len(a) - len(b) }), nil
 }
 
 // chainError gives the reason of crypto/x509 the name of our rule. A stranger is a root
 // that came along and is not pinned; nil is none.
-func chainError(leaf *x509.Certificate, anchors []*x509.Certificate, stranger *x509.Certificate, err error) error {
+func chainError(leaf *x509.Certificate, anchors []*x509.Certificate, unpinnedRoot *x509.Certificate, err error) error {
 	var invalid x509.CertificateInvalidError
 	if errors.As(err, &invalid) {
 		switch invalid.Reason {
 		case x509.Expired:
 			if !invalid.Cert.Equal(leaf) {
-				return brokenBy(RuleIssuerExpired, fmt.Sprintf("%q", invalid.Cert.Subject), err)
+				return wrapRuleError(RuleIssuerExpired, fmt.Sprintf("%q", invalid.Cert.Subject), err)
 			}
 		case x509.IncompatibleUsage:
-			return brokenBy(RuleUsage, "extended key usage", err)
+			return wrapRuleError(RuleUsage, "extended key usage", err)
 		}
 	}
-	if stranger != nil {
-		return brokenBy(RuleAnchor, fmt.Sprintf("OpenBao returned a chain to the root %q, which is not in the anchor file", stranger.Subject), err)
+	if unpinnedRoot != nil {
+		return wrapRuleError(RuleAnchor, fmt.Sprintf("OpenBao returned a chain to the root %q, which is not in the anchor file", unpinnedRoot.Subject), err)
 	}
 	var pinned []string
 	for _, anchor := range anchors {
 		pinned = append(pinned, fmt.Sprintf("%q", anchor.Subject))
 	}
-	return brokenBy(RuleChain, "the chain does not lead to the configured root "+strings.Join(pinned, " or "), err)
+	return wrapRuleError(RuleChain, "the chain does not lead to the configured root "+strings.Join(pinned, " or "), err)
 }

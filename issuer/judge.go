@@ -43,12 +43,12 @@ func (e *JudgementError) Error() string {
 // Unwrap returns the cause.
 func (e *JudgementError) Unwrap() error { return e.Err }
 
-func broken(rule Rule, format string, args ...any) error {
-	return &JudgementError{Rule: rule, Detail: clean(fmt.Sprintf(format, args...))}
+func ruleErrorf(rule Rule, format string, args ...any) error {
+	return &JudgementError{Rule: rule, Detail: sanitize(fmt.Sprintf(format, args...))}
 }
 
-func brokenBy(rule Rule, what string, err error) error {
-	return &JudgementError{Rule: rule, Detail: clean(what + ": " + err.Error()), Err: err}
+func wrapRuleError(rule Rule, label string, err error) error {
+	return &JudgementError{Rule: rule, Detail: sanitize(label + ": " + err.Error()), Err: err}
 }
 
 // Reply is the data of an answer to pki/sign/:role, as OpenBao names it: PEM
@@ -68,12 +68,12 @@ type Issued struct {
 
 	Authorities []*x509.Certificate // the CAs of the chain: who issued the certificate first, the pinned root last
 
-	judged [2]string // by [Judge]: ChainPEM and CAPEM as they were
+	verifiedPEM [2]string // by [Judge]: ChainPEM and CAPEM as they were
 }
 
 // Vouches reports that [Judge] has verified this very chain, with these CAs.
 func (i *Issued) Vouches(chain, ca []byte) bool {
-	return len(chain) > 0 && i.judged == [2]string{string(chain), string(ca)}
+	return len(chain) > 0 && i.verifiedPEM == [2]string{string(chain), string(ca)}
 }
 
 // RenewAt is two thirds of the way from the start of the certificate to the
@@ -88,10 +88,10 @@ const (
 	lifetimeSlack = 5 * time.Minute
 	// minRemaining is what must be left: less is over before it is served.
 	minRemaining = time.Minute
-	// likelySkew is the difference up to which a start in the future is told
+	// maxLikelyClockSkew is the difference up to which a start in the future is told
 	// as clocks that differ. It is refused all the same: nobody whose clock is
 	// right would accept the certificate yet.
-	likelySkew = 5 * time.Minute
+	maxLikelyClockSkew = 5 * time.Minute
 )
 
 // Judge decides whether reply is the certificate that r asked for, over the
@@ -115,91 +115,91 @@ func Judge(reply Reply, r Request, spki []byte, anchors []*x509.Certificate, now
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	leaf, served, err := parseReply(reply)
+	leaf, replyCAs, err := parseReply(reply)
 	if err != nil {
 		return nil, err
 	}
 	if !bytes.Equal(leaf.RawSubjectPublicKeyInfo, spki) {
-		return nil, broken(RuleKey, "the certificate was issued for another key")
+		return nil, ruleErrorf(RuleKey, "the certificate was issued for another key")
 	}
-	if err := judgeDates(leaf, r.TTL, now); err != nil {
+	if err := verifyValidity(leaf, r.TTL, now); err != nil {
 		return nil, err
 	}
-	chain, err := buildChain(leaf, served, anchors, r.Usage, now)
+	chain, err := buildChain(leaf, replyCAs, anchors, r.Usage, now)
 	if err != nil {
 		return nil, err
 	}
-	if err := judgeSVID(chain, r.URI, now); err != nil {
+	if err := verifySVID(chain, r.URI, now); err != nil {
 		return nil, err
 	}
-	for _, judge := range []func(*x509.Certificate, Request) error{judgeUsage, judgeNames} {
-		if err := judge(leaf, r); err != nil {
+	for _, verify := range []func(*x509.Certificate, Request) error{verifyUsage, verifyNames} {
+		if err := verify(leaf, r); err != nil {
 			return nil, err
 		}
 	}
-	return issued(chain, anchors, now)
+	return newIssued(chain, anchors, now)
 }
 
-// judgeDates checks the certificate's own validity against the lifetime asked.
-func judgeDates(leaf *x509.Certificate, ttl time.Duration, now time.Time) error {
+// verifyValidity checks the certificate's own validity against the lifetime asked.
+func verifyValidity(leaf *x509.Certificate, ttl time.Duration, now time.Time) error {
 	if early := leaf.NotBefore.Sub(now); early > 0 {
 		hint := "check this host's clock and the server's"
-		if early <= likelySkew {
+		if early <= maxLikelyClockSkew {
 			hint = "the clocks of this host and the server differ by about this much"
 		}
-		return broken(RuleValidity, "not valid before %s, which is in %s: %s",
-			stamp(leaf.NotBefore), early.Round(time.Second), hint)
+		return ruleErrorf(RuleValidity, "not valid before %s, which is in %s: %s",
+			formatTime(leaf.NotBefore), early.Round(time.Second), hint)
 	}
 	if remaining := leaf.NotAfter.Sub(now); remaining < minRemaining {
-		return broken(RuleValidity, "expires at %s, in less than %s", stamp(leaf.NotAfter), minRemaining)
+		return ruleErrorf(RuleValidity, "expires at %s, in less than %s", formatTime(leaf.NotAfter), minRemaining)
 	}
 	if lifetime := leaf.NotAfter.Sub(leaf.NotBefore); lifetime > ttl+lifetimeSlack {
-		return broken(RuleValidity, "the lifetime is %s, requested was %s", lifetime, ttl)
+		return ruleErrorf(RuleValidity, "the lifetime is %s, requested was %s", lifetime, ttl)
 	}
 	return nil
 }
 
-// judgeUsage checks that the certificate can be used for what was asked and for
+// verifyUsage checks that the certificate can be used for what was asked and for
 // nothing else.
-func judgeUsage(leaf *x509.Certificate, r Request) error {
+func verifyUsage(leaf *x509.Certificate, r Request) error {
 	switch {
 	case leaf.IsCA:
-		return broken(RuleUsage, "the certificate is a CA certificate")
+		return ruleErrorf(RuleUsage, "the certificate is a CA certificate")
 	case leaf.KeyUsage&x509.KeyUsageDigitalSignature == 0:
-		return broken(RuleUsage, "the key usage lacks digitalSignature")
+		return ruleErrorf(RuleUsage, "the key usage lacks digitalSignature")
 	case leaf.KeyUsage&(x509.KeyUsageCertSign|x509.KeyUsageCRLSign) != 0:
-		return broken(RuleUsage, "the key usage allows signing certificates or CRLs")
+		return ruleErrorf(RuleUsage, "the key usage allows signing certificates or CRLs")
 	case len(leaf.UnknownExtKeyUsage) != 0:
-		return broken(RuleUsage, "the extended key usage is %s in addition to %s", leaf.UnknownExtKeyUsage[0], r.Usage.words())
+		return ruleErrorf(RuleUsage, "the extended key usage is %s in addition to %s", leaf.UnknownExtKeyUsage[0], r.Usage.description())
 	case !slices.Equal(slices.Sorted(slices.Values(leaf.ExtKeyUsage)), r.Usage.extKeyUsages()):
-		return broken(RuleUsage, "the extended key usage is not exactly %s", r.Usage.words())
+		return ruleErrorf(RuleUsage, "the extended key usage is not exactly %s", r.Usage.description())
 	}
 	return nil
 }
 
-// issued puts the accepted chain, certificate first and root last, into the
+// newIssued puts the accepted chain, certificate first and root last, into the
 // files' shape. The CA file has every anchor, in their order: it is the same
 // whichever of them the chain reaches.
-func issued(chain, anchors []*x509.Certificate, now time.Time) (*Issued, error) {
-	below := len(chain) - 1
-	out := &Issued{
+func newIssued(chain, anchors []*x509.Certificate, now time.Time) (*Issued, error) {
+	rootIndex := len(chain) - 1
+	result := &Issued{
 		Leaf: chain[0], NotAfter: chain[0].NotAfter,
-		ChainPEM: EncodeCertificates(chain[:below]),
-		CAPEM:    EncodeCertificates(slices.Concat(chain[1:below], anchors)),
+		ChainPEM: EncodeCertificates(chain[:rootIndex]),
+		CAPEM:    EncodeCertificates(slices.Concat(chain[1:rootIndex], anchors)),
 
 		Authorities: chain[1:],
 	}
-	out.judged = [2]string{string(out.ChainPEM), string(out.CAPEM)}
+	result.verifiedPEM = [2]string{string(result.ChainPEM), string(result.CAPEM)}
 	for _, cert := range chain[1:] {
-		if cert.NotAfter.Before(out.NotAfter) {
-			out.NotAfter = cert.NotAfter
+		if cert.NotAfter.Before(result.NotAfter) {
+			result.NotAfter = cert.NotAfter
 		}
 	}
-	if out.NotAfter.Sub(now) < minRemaining {
-		return nil, broken(RuleIssuerExpired, "a CA in the chain expires at %s, in less than %s",
-			stamp(out.NotAfter), minRemaining)
+	if result.NotAfter.Sub(now) < minRemaining {
+		return nil, ruleErrorf(RuleIssuerExpired, "a CA in the chain expires at %s, in less than %s",
+			formatTime(result.NotAfter), minRemaining)
 	}
-	return out, nil
+	return result, nil
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -29,11 +29,11 @@ import (
 type Key struct {
 	// Functions: package fmt follows pointers in unexported fields when the verb
 	// does not fit them, but prints of a function only its address.
-	signer   func() crypto.Signer
-	text     func() ([]byte, error) // the key file
-	mode     Mode
-	spki     []byte
-	resident *tpm.Blob // nil: the private half is not in the TPM
+	signer    func() crypto.Signer
+	encodePEM func() ([]byte, error) // the key file
+	mode      Mode
+	spki      []byte
+	resident  *tpm.Blob // nil: the private half is not in the TPM
 }
 
 // NewKey makes a fresh key of a mode that is not auto. storage is needed for
@@ -46,9 +46,9 @@ func NewKey(ctx context.Context, mode Mode, storage Storage) (*Key, error) {
 	var err error
 	switch {
 	case mode == ModeResident && storage != nil:
-		key, err = residentKey(ctx, storage)
+		key, err = newResidentKey(ctx, storage)
 	case mode == ModeFile || mode == ModeSealed:
-		key, err = softKey(mode)
+		key, err = newSoftwareKey(mode)
 	default:
 		err = fmt.Errorf("cannot create a key of mode %q here", mode)
 	}
@@ -58,8 +58,8 @@ func NewKey(ctx context.Context, mode Mode, storage Storage) (*Key, error) {
 	return key, nil
 }
 
-// softKey makes a key in memory.
-func softKey(mode Mode) (*Key, error) {
+// newSoftwareKey makes a key in memory.
+func newSoftwareKey(mode Mode) (*Key, error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
@@ -68,15 +68,15 @@ func softKey(mode Mode) (*Key, error) {
 	if err != nil {
 		return nil, err
 	}
-	key.text = func() ([]byte, error) { return pkcs8(private) }
+	key.encodePEM = func() ([]byte, error) { return encodePKCS8(private) }
 	return key, nil
 }
 
 // pkcs8Label is the PEM label of PKCS #8 (RFC 7468 section 10).
 const pkcs8Label = "PRIVATE KEY"
 
-// pkcs8 is the key file of a key in memory.
-func pkcs8(private *ecdsa.PrivateKey) ([]byte, error) {
+// encodePKCS8 is the key file of a key in memory.
+func encodePKCS8(private *ecdsa.PrivateKey) ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(private)
 	if err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (k *Key) CSR(r Request) ([]byte, error) {
 // TPM a TSS2 PRIVATE KEY. Keylime reads SEC 1 and PKCS #8 alike; PKCS #8 names its
 // algorithm inside, so that readers need to know one label, whatever the key is.
 func (k *Key) PEM() (PrivateKey, error) {
-	text, err := k.text()
+	text, err := k.encodePEM()
 	if err != nil {
 		return PrivateKey{}, fmt.Errorf("encode private key: %w", err)
 	}
@@ -145,24 +145,24 @@ func (k *Key) PEM() (PrivateKey, error) {
 }
 
 const (
-	keyMark        = "[key]"
-	privateKeyMark = "[private key]"
+	redactedKey        = "[key]"
+	redactedPrivateKey = "[private key]"
 )
 
 // Format implements fmt.Formatter for every verb.
-func (k *Key) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, keyMark) }
+func (k *Key) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, redactedKey) }
 
 // String returns a placeholder.
-func (k *Key) String() string { return keyMark }
+func (k *Key) String() string { return redactedKey }
 
 // GoString returns a placeholder.
-func (k *Key) GoString() string { return keyMark }
+func (k *Key) GoString() string { return redactedKey }
 
 // LogValue returns a placeholder.
-func (k *Key) LogValue() slog.Value { return slog.StringValue(keyMark) }
+func (k *Key) LogValue() slog.Value { return slog.StringValue(redactedKey) }
 
 // MarshalText returns a placeholder, for JSON and every other text encoding.
-func (k *Key) MarshalText() ([]byte, error) { return []byte(keyMark), nil }
+func (k *Key) MarshalText() ([]byte, error) { return []byte(redactedKey), nil }
 
 // PrivateKey is the PEM text of a private key. It prints and serialises as
 // "[private key]", also when it is an unexported field of what is printed.
@@ -178,16 +178,16 @@ func (p PrivateKey) Reveal() []byte {
 }
 
 // Format implements fmt.Formatter for every verb.
-func (p PrivateKey) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, privateKeyMark) }
+func (p PrivateKey) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, redactedPrivateKey) }
 
 // String returns a placeholder.
-func (p PrivateKey) String() string { return privateKeyMark }
+func (p PrivateKey) String() string { return redactedPrivateKey }
 
 // GoString returns a placeholder.
-func (p PrivateKey) GoString() string { return privateKeyMark }
+func (p PrivateKey) GoString() string { return redactedPrivateKey }
 
 // LogValue returns a placeholder.
-func (p PrivateKey) LogValue() slog.Value { return slog.StringValue(privateKeyMark) }
+func (p PrivateKey) LogValue() slog.Value { return slog.StringValue(redactedPrivateKey) }
 
 // MarshalText returns a placeholder, for JSON and every other text encoding.
-func (p PrivateKey) MarshalText() ([]byte, error) { return []byte(privateKeyMark), nil }
+func (p PrivateKey) MarshalText() ([]byte, error) { return []byte(redactedPrivateKey), nil }

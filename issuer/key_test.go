@@ -29,10 +29,10 @@ func TestNewKeyModes(t *testing.T) {
 	}
 }
 
-func TestCSRAsksForExactlyTheNames(t *testing.T) {
-	w := newWorld(t)
-	w.request.URI = "spiffe://example.org/keylime/verifier"
-	text, err := w.key.CSR(w.request)
+func TestCSRContainsOnlyRequestedNames(t *testing.T) {
+	f := newFixture(t)
+	f.request.URI = "spiffe://example.org/keylime/verifier"
+	text, err := f.key.CSR(f.request)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestCSRAsksForExactlyTheNames(t *testing.T) {
 	if err := csr.CheckSignature(); err != nil {
 		t.Error(err)
 	}
-	if !bytes.Equal(csr.RawSubjectPublicKeyInfo, w.key.SPKI()) {
+	if !bytes.Equal(csr.RawSubjectPublicKeyInfo, f.key.SPKI()) {
 		t.Error("request over another key than SPKI")
 	}
 	if got := csr.Subject.String(); got != "CN=verifier.keylime.example" {
@@ -65,25 +65,25 @@ func TestCSRAsksForExactlyTheNames(t *testing.T) {
 	}
 }
 
-func TestCSRChecksTheRequest(t *testing.T) {
-	w := newWorld(t)
-	w.request.CommonName = "*.keylime.example"
-	if _, err := w.key.CSR(w.request); err == nil {
+func TestCSRRejectsInvalidRequest(t *testing.T) {
+	f := newFixture(t)
+	f.request.CommonName = "*.keylime.example"
+	if _, err := f.key.CSR(f.request); err == nil {
 		t.Error("a request that Check refuses was signed")
 	}
 }
 
-func TestSPKIIsACopy(t *testing.T) {
-	w := newWorld(t)
-	w.key.SPKI()[0] ^= 0xff
-	if _, err := x509.ParsePKIXPublicKey(w.key.SPKI()); err != nil {
+func TestSPKIReturnsCopy(t *testing.T) {
+	f := newFixture(t)
+	f.key.SPKI()[0] ^= 0xff
+	if _, err := x509.ParsePKIXPublicKey(f.key.SPKI()); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestKeysDoNotPrint looks for the private scalar and the PEM body in everything
+// TestKeysAreRedacted looks for the private scalar and the PEM body in everything
 // that printing, logging and encoding make of a key.
-func TestKeysDoNotPrint(t *testing.T) {
+func TestKeysAreRedacted(t *testing.T) {
 	key, err := NewKey(t.Context(), ModeFile, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -97,17 +97,17 @@ func TestKeysDoNotPrint(t *testing.T) {
 		t.Fatal(err)
 	}
 	der, _ := pem.Decode(text.Reveal())
-	hidden := struct {
+	unexportedFields := struct {
 		key     *Key
 		byValue Key
 		text    PrivateKey
 	}{key, *key, text}
-	shown := struct {
+	exportedFields := struct {
 		Key  *Key
 		Text PrivateKey
 	}{key, text}
 	var out bytes.Buffer
-	for _, value := range []any{key, *key, text, &text, hidden, &hidden, shown, &shown, []any{text}, map[string]any{"k": key, "t": text}} {
+	for _, value := range []any{key, *key, text, &text, unexportedFields, &unexportedFields, exportedFields, &exportedFields, []any{text}, map[string]any{"k": key, "t": text}} {
 		for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%X", "%d", "%o", "%b", "%c", "%U", "%e", "%t", "%p"} {
 			fmt.Fprintf(&out, verb+"\n", value)
 		}
@@ -142,18 +142,18 @@ func TestKeysDoNotPrint(t *testing.T) {
 }
 
 func TestRenewAt(t *testing.T) {
-	for _, row := range []struct{ lifetime, want time.Duration }{
+	for _, tc := range []struct{ lifetime, want time.Duration }{
 		{24 * time.Hour, 16 * time.Hour}, {3 * time.Minute, 2 * time.Minute}, {0, 0}, {-time.Hour, 0},
 	} {
-		if got := RenewAt(now, now.Add(row.lifetime)).Sub(now); got != row.want {
-			t.Errorf("lifetime %s: renew after %s, want %s", row.lifetime, got, row.want)
+		if got := RenewAt(now, now.Add(tc.lifetime)).Sub(now); got != tc.want {
+			t.Errorf("lifetime %s: renew after %s, want %s", tc.lifetime, got, tc.want)
 		}
 	}
 }
 
 // A fleet that was issued for in one moment comes back spread evenly over a twelfth of
 // the lifetime, each host at the same time whenever it is asked.
-func TestEarlier(t *testing.T) {
+func TestRenewalJitter(t *testing.T) {
 	begin := time.Now()
 	end := begin.Add(24 * time.Hour)
 	quarters := [4]int{}

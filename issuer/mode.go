@@ -29,7 +29,7 @@ func CheckMode(mode Mode) error {
 	case ModeFile, ModeSealed, ModeResident, ModeAuto:
 		return nil
 	}
-	return fmt.Errorf("invalid key mode %q: must be \"tpm\", \"sealed\", \"file\" or \"auto\"", clean(string(mode)))
+	return fmt.Errorf("invalid key mode %q: must be \"tpm\", \"sealed\", \"file\" or \"auto\"", sanitize(string(mode)))
 }
 
 // Storage is what keys need of a TPM: its storage root, as *tpm.Storage is one.

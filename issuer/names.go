@@ -20,16 +20,16 @@ var (
 	oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 )
 
-// organisational are the subject attributes that a PKI role may add by itself
+// allowedSubjectAttributes are the subject attributes that a PKI role may add by itself
 // and that name no host: C, L, ST, street, O, OU, postalCode.
-var organisational = map[string]bool{
+var allowedSubjectAttributes = map[string]bool{
 	"2.5.4.6": true, "2.5.4.7": true, "2.5.4.8": true, "2.5.4.9": true,
 	"2.5.4.10": true, "2.5.4.11": true, "2.5.4.17": true,
 }
 
-// judgeNames checks that the certificate bears exactly the names asked for.
-func judgeNames(leaf *x509.Certificate, r Request) error {
-	if err := judgeSubject(leaf, r.CommonName); err != nil {
+// verifyNames checks that the certificate bears exactly the names asked for.
+func verifyNames(leaf *x509.Certificate, r Request) error {
+	if err := verifySubject(leaf, r.CommonName); err != nil {
 		return err
 	}
 	got, err := subjectAltNames(leaf)
@@ -39,35 +39,35 @@ func judgeNames(leaf *x509.Certificate, r Request) error {
 	want := r.generalNames()
 	for i, name := range got {
 		if !slices.Contains(want, name) {
-			return broken(RuleName, "%s is in the certificate, but was not requested", name)
+			return ruleErrorf(RuleName, "%s is in the certificate, but was not requested", name)
 		}
 		if slices.Contains(got[:i], name) {
-			return broken(RuleName, "%s is in the certificate twice", name)
+			return ruleErrorf(RuleName, "%s is in the certificate twice", name)
 		}
 	}
 	for _, name := range want {
 		if !slices.Contains(got, name) {
-			return broken(RuleName, "%s was requested, but is not in the certificate", name)
+			return ruleErrorf(RuleName, "%s was requested, but is not in the certificate", name)
 		}
 	}
 	return nil
 }
 
-// judgeSubject checks the subject: one common name, as asked, and nothing else
+// verifySubject checks the subject: one common name, as asked, and nothing else
 // that could be taken for the name of somebody.
-func judgeSubject(leaf *x509.Certificate, commonName string) error {
+func verifySubject(leaf *x509.Certificate, commonName string) error {
 	count := 0
 	for _, attribute := range leaf.Subject.Names {
 		if attribute.Type.Equal(oidCommonName) {
 			count++
 			continue
 		}
-		if !organisational[attribute.Type.String()] {
-			return broken(RuleName, "the subject has the attribute %s, which was not requested", attribute.Type)
+		if !allowedSubjectAttributes[attribute.Type.String()] {
+			return ruleErrorf(RuleName, "the subject has the attribute %s, which was not requested", attribute.Type)
 		}
 	}
 	if count != 1 || leaf.Subject.CommonName != commonName {
-		return broken(RuleName, "the subject has %d common names, the last one is %q; expected one, %q",
+		return ruleErrorf(RuleName, "the subject has %d common names, the last one is %q; expected one, %q",
 			count, leaf.Subject.CommonName, commonName)
 	}
 	return nil
@@ -128,15 +128,15 @@ func subjectAltNames(leaf *x509.Certificate) ([]generalName, error) {
 		var entries []asn1.RawValue
 		rest, err := asn1.Unmarshal(extension.Value, &entries)
 		if err != nil {
-			return nil, brokenBy(RuleName, "subjectAltName", err)
+			return nil, wrapRuleError(RuleName, "subjectAltName", err)
 		}
 		if len(rest) != 0 {
-			return nil, broken(RuleName, "subjectAltName: trailing bytes")
+			return nil, ruleErrorf(RuleName, "subjectAltName: trailing bytes")
 		}
 		for _, entry := range entries {
 			compound := entry.Tag == 0 || entry.Tag == 3 || entry.Tag == 4 || entry.Tag == 5
 			if entry.Class != asn1.ClassContextSpecific || entry.IsCompound != compound {
-				return nil, broken(RuleName, "subjectAltName: not a general name in DER")
+				return nil, ruleErrorf(RuleName, "subjectAltName: not a general name in DER")
 			}
 			names = append(names, generalName{entry.Tag, string(entry.Bytes)})
 		}
@@ -144,24 +144,24 @@ func subjectAltNames(leaf *x509.Certificate) ([]generalName, error) {
 	return names, nil
 }
 
-// judgeSVID checks chain, certificate first and root last, by the rules for
+// verifySVID checks chain, certificate first and root last, by the rules for
 // X509-SVIDs with the root as the whole bundle of its trust domain.
-func judgeSVID(chain []*x509.Certificate, uri string, now time.Time) error {
+func verifySVID(chain []*x509.Certificate, uri string, now time.Time) error {
 	if uri == "" {
 		return nil
 	}
 	want, err := spiffeid.FromString(uri)
 	if err != nil {
-		return brokenBy(RuleSPIFFE, "uri", err)
+		return wrapRuleError(RuleSPIFFE, "uri", err)
 	}
 	root := chain[len(chain)-1]
 	bundle := x509bundle.FromX509Authorities(want.TrustDomain(), []*x509.Certificate{root})
 	got, _, err := x509svid.Verify(chain[:len(chain)-1], bundle, x509svid.WithTime(now))
 	if err != nil {
-		return brokenBy(RuleSPIFFE, "X509-SVID", err)
+		return wrapRuleError(RuleSPIFFE, "X509-SVID", err)
 	}
 	if got != want {
-		return broken(RuleSPIFFE, "the SPIFFE ID is %q, requested was %q", got, want)
+		return ruleErrorf(RuleSPIFFE, "the SPIFFE ID is %q, requested was %q", got, want)
 	}
 	return nil
 }

@@ -10,23 +10,23 @@ import (
 	"testing"
 )
 
-func TestJudgeRefusesNames(t *testing.T) {
+func TestVerifyRejectsWrongNames(t *testing.T) {
 	oid := func(arcs ...int) asn1.ObjectIdentifier { return arcs }
-	attribute := func(id asn1.ObjectIdentifier, value string) func(*testing.T, *world) {
-		return template(func(c *x509.Certificate) {
+	attribute := func(id asn1.ObjectIdentifier, value string) func(*testing.T, *fixture) {
+		return mutateLeaf(func(c *x509.Certificate) {
 			c.Subject.ExtraNames = append(c.Subject.ExtraNames, pkix.AttributeTypeAndValue{Type: id, Value: value})
 		})
 	}
-	dns := func(names ...string) func(*testing.T, *world) {
-		return template(func(c *x509.Certificate) { c.DNSNames = names })
+	dns := func(names ...string) func(*testing.T, *fixture) {
+		return mutateLeaf(func(c *x509.Certificate) { c.DNSNames = names })
 	}
 	const cn = "verifier.keylime.example"
-	expectRefusals(t, []bend{
-		{"another common name", RuleName, template(func(c *x509.Certificate) { c.Subject.CommonName = "registrar.keylime.example" })},
-		{"no common name", RuleName, template(func(c *x509.Certificate) { c.Subject.CommonName = "" })},
-		{"two common names", RuleName, func(t *testing.T, w *world) {
-			attribute(oidCommonName, cn)(t, w)
-			attribute(oidCommonName, cn)(t, w)
+	runRejectionCases(t, []rejectionCase{
+		{"another common name", RuleName, mutateLeaf(func(c *x509.Certificate) { c.Subject.CommonName = "registrar.keylime.example" })},
+		{"no common name", RuleName, mutateLeaf(func(c *x509.Certificate) { c.Subject.CommonName = "" })},
+		{"two common names", RuleName, func(t *testing.T, f *fixture) {
+			attribute(oidCommonName, cn)(t, f)
+			attribute(oidCommonName, cn)(t, f)
 		}},
 		{"e-mail in the subject", RuleName, attribute(oid(1, 2, 840, 113549, 1, 9, 1), "root@keylime.example")},
 		{"serial number in the subject", RuleName, attribute(oid(2, 5, 4, 5), "1")},
@@ -40,22 +40,22 @@ func TestJudgeRefusesNames(t *testing.T) {
 		{"longer than it", RuleName, dns(cn+".org", "localhost")},
 		{"wildcard", RuleName, dns(cn, "localhost", "*.keylime.example")},
 		{"one twice", RuleName, dns(cn, cn, "localhost")},
-		{"one address more", RuleName, template(func(c *x509.Certificate) { c.IPAddresses = append(c.IPAddresses, net.IPv4(10, 10, 2, 70)) })},
-		{"one address less", RuleName, template(func(c *x509.Certificate) { c.IPAddresses = c.IPAddresses[:1] })},
-		{"e-mail", RuleName, template(func(c *x509.Certificate) { c.EmailAddresses = []string{"root@" + cn} })},
+		{"one address more", RuleName, mutateLeaf(func(c *x509.Certificate) { c.IPAddresses = append(c.IPAddresses, net.IPv4(10, 10, 2, 70)) })},
+		{"one address less", RuleName, mutateLeaf(func(c *x509.Certificate) { c.IPAddresses = c.IPAddresses[:1] })},
+		{"e-mail", RuleName, mutateLeaf(func(c *x509.Certificate) { c.EmailAddresses = []string{"root@" + cn} })},
 	})
 }
 
-// san makes a row's change that adds entries to an otherwise good extension.
-func san(t *testing.T, entries ...asn1.RawValue) func(*testing.T, *world) {
+// withExtraSANs makes a row's change that adds entries to an otherwise good extension.
+func withExtraSANs(t *testing.T, entries ...asn1.RawValue) func(*testing.T, *fixture) {
 	t.Helper()
-	return func(t *testing.T, w *world) {
+	return func(t *testing.T, f *fixture) {
 		t.Helper()
-		value, err := asn1.Marshal(append(goodSAN(w.request), entries...))
+		value, err := asn1.Marshal(append(goodSAN(f.request), entries...))
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.leaf.ExtraExtensions = []pkix.Extension{{Id: oidSubjectAltName, Value: value}}
+		f.leaf.ExtraExtensions = []pkix.Extension{{Id: oidSubjectAltName, Value: value}}
 	}
 }
 
@@ -67,28 +67,28 @@ func goodSAN(r Request) []asn1.RawValue {
 	return entries
 }
 
-// TestJudgeRefusesRawNames has what crypto/x509 does not show.
-func TestJudgeRefusesRawNames(t *testing.T) {
+// TestVerifyRejectsUnexpectedSANEncodings has what crypto/x509 does not show.
+func TestVerifyRejectsUnexpectedSANEncodings(t *testing.T) {
 	entry := func(tag int, compound bool, value ...byte) asn1.RawValue {
 		return asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: tag, IsCompound: compound, Bytes: value}
 	}
 	mapped := append(append(make([]byte, 10), 0xff, 0xff), 10, 10, 2, 62)
-	expectRefusals(t, []bend{
-		{"other name", RuleName, san(t, entry(0, true, 6, 1, 42, 0xa0, 3, 12, 1, 'x'))},
-		{"X.400 address", RuleName, san(t, entry(3, true, 0x30, 0))},
-		{"directory name", RuleName, san(t, entry(4, true, 0x30, 0))},
-		{"EDI party name", RuleName, san(t, entry(5, true, 0xa1, 3, 12, 1, 'x'))},
-		{"registered ID", RuleName, san(t, entry(8, false, 42))},
-		{"unknown kind", RuleName, san(t, entry(9, false, 42))},
-		{"not context-specific", RuleName, san(t, asn1.RawValue{Tag: asn1.TagUTF8String, Bytes: []byte("x")})},
-		{"constructed DNS name", RuleName, san(t, entry(tagDNS, true, 22, 1, 'x'))},
-		{"IPv4 as IPv6", RuleName, san(t, entry(tagIP, false, mapped...))},
-		{"DNS name with NUL", RuleName, san(t, entry(tagDNS, false, append([]byte("localhost\x00"), '.', 'x')...))},
-		{"no extension", RuleName, template(func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = nil, nil })},
+	runRejectionCases(t, []rejectionCase{
+		{"other name", RuleName, withExtraSANs(t, entry(0, true, 6, 1, 42, 0xa0, 3, 12, 1, 'x'))},
+		{"X.400 address", RuleName, withExtraSANs(t, entry(3, true, 0x30, 0))},
+		{"directory name", RuleName, withExtraSANs(t, entry(4, true, 0x30, 0))},
+		{"EDI party name", RuleName, withExtraSANs(t, entry(5, true, 0xa1, 3, 12, 1, 'x'))},
+		{"registered ID", RuleName, withExtraSANs(t, entry(8, false, 42))},
+		{"unknown kind", RuleName, withExtraSANs(t, entry(9, false, 42))},
+		{"not context-specific", RuleName, withExtraSANs(t, asn1.RawValue{Tag: asn1.TagUTF8String, Bytes: []byte("x")})},
+		{"constructed DNS name", RuleName, withExtraSANs(t, entry(tagDNS, true, 22, 1, 'x'))},
+		{"IPv4 as IPv6", RuleName, withExtraSANs(t, entry(tagIP, false, mapped...))},
+		{"DNS name with NUL", RuleName, withExtraSANs(t, entry(tagDNS, false, append([]byte("localhost\x00"), '.', 'x')...))},
+		{"no extension", RuleName, mutateLeaf(func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = nil, nil })},
 	})
-	w := newWorld(t)
-	san(t)(t, w)
-	if _, err := w.judge(t); err != nil {
+	f := newFixture(t)
+	withExtraSANs(t)(t, f)
+	if _, err := f.verify(t); err != nil {
 		t.Errorf("the same extension with nothing added: %v", err)
 	}
 }

@@ -26,6 +26,6 @@ func RenewAt(notBefore, notAfter time.Time) time.Time {
 // number, and says nothing to who does not know that.
 func Earlier(notBefore, notAfter time.Time, serial string) time.Duration {
 	sum := sha256.Sum256([]byte(serial))
-	share := float64(binary.BigEndian.Uint32(sum[:])) / math.MaxUint32
-	return time.Duration(share * float64(max(notAfter.Sub(notBefore), 0)) / 12)
+	fraction := float64(binary.BigEndian.Uint32(sum[:])) / math.MaxUint32
+	return time.Duration(fraction * float64(max(notAfter.Sub(notBefore), 0)) / 12)
 }

@@ -53,8 +53,8 @@ func (u Usage) extKeyUsages() []x509.ExtKeyUsage {
 	return []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 }
 
-// words are the usages for people.
-func (u Usage) words() string {
+// description are the usages for people.
+func (u Usage) description() string {
 	if u == BothAuth {
 		return "serverAuth and clientAuth"
 	}
@@ -63,12 +63,12 @@ func (u Usage) words() string {
 
 // Bounds of a [Request].
 const (
-	MinTTL   = 2 * time.Minute      // shorter ones are over before they are installed
-	MaxTTL   = 366 * 24 * time.Hour // longer ones are not what a renewing agent is for
-	maxCN    = 64                   // ub-common-name, RFC 5280 appendix A.1
-	MaxNames = 100                  // DNS names, and IP addresses
-	maxName  = 63                   // Request.Name
-	maxURI   = 2048                 // SPIFFE-ID section 2.3
+	MinTTL           = 2 * time.Minute      // shorter ones are over before they are installed
+	MaxTTL           = 366 * 24 * time.Hour // longer ones are not what a renewing agent is for
+	maxCommonNameLen = 64                   // ub-common-name, RFC 5280 appendix A.1
+	MaxNames         = 100                  // DNS names, and IP addresses
+	maxNameLen       = 63                   // Request.Name
+	maxURILen        = 2048                 // SPIFFE-ID section 2.3
 )
 
 // Request is one certificate as the configuration asks for it.
@@ -88,18 +88,18 @@ func (r Request) Check() error {
 	checks := []func() error{r.checkName, r.checkDNS, r.checkIP, r.checkURI, r.checkUsage}
 	for _, check := range checks {
 		if err := check(); err != nil {
-			return fmt.Errorf("certificate %q: %w", clean(r.Name), err)
+			return fmt.Errorf("certificate %q: %w", sanitize(r.Name), err)
 		}
 	}
 	return nil
 }
 
 func (r Request) checkName() error {
-	if r.Name == "" || len(r.Name) > maxName || !onlyOf(r.Name, lower+digits+"-") {
+	if r.Name == "" || len(r.Name) > maxNameLen || !containsOnly(r.Name, lowercaseLetters+digits+"-") {
 		return errors.New("name: must be 1 to 63 characters of a-z, 0-9 and -")
 	}
-	if len(r.CommonName) > maxCN {
-		return fmt.Errorf("common name: %d bytes, at most %d", len(r.CommonName), maxCN)
+	if len(r.CommonName) > maxCommonNameLen {
+		return fmt.Errorf("common name: %d bytes, at most %d", len(r.CommonName), maxCommonNameLen)
 	}
 	if err := checkHostName(r.CommonName); err != nil {
 		return fmt.Errorf("common name: %w", err)
@@ -147,12 +147,12 @@ func (r Request) checkURI() error {
 	if r.URI == "" {
 		return nil
 	}
-	if len(r.URI) > maxURI {
-		return fmt.Errorf("uri: %d bytes, at most %d", len(r.URI), maxURI)
+	if len(r.URI) > maxURILen {
+		return fmt.Errorf("uri: %d bytes, at most %d", len(r.URI), maxURILen)
 	}
 	id, err := spiffeid.FromString(r.URI)
 	if err != nil {
-		return fmt.Errorf("uri: %q is not a SPIFFE ID: %w", clean(r.URI), err)
+		return fmt.Errorf("uri: %q is not a SPIFFE ID: %w", sanitize(r.URI), err)
 	}
 	if id.Path() == "" {
 		return fmt.Errorf("uri: %q has no path: it is a trust domain, not a workload", id)
@@ -184,8 +184,8 @@ func (r Request) dnsNames() []string {
 }
 
 const (
-	lower  = "abcdefghijklmnopqrstuvwxyz"
-	digits = "0123456789"
+	lowercaseLetters = "abcdefghijklmnopqrstuvwxyz"
+	digits           = "0123456789"
 )
 
 // checkHostName accepts a host name of RFC 1123 section 2.1 in lower case:
@@ -193,23 +193,23 @@ const (
 // A last label of digits only would be read as an IPv4 address by some.
 func checkHostName(name string) error {
 	if name == "" || len(name) > 253 {
-		return fmt.Errorf("%q is not a host name of 1 to 253 characters", clean(name))
+		return fmt.Errorf("%q is not a host name of 1 to 253 characters", sanitize(name))
 	}
 	labels := strings.Split(name, ".")
 	for _, label := range labels {
-		if label == "" || len(label) > 63 || !onlyOf(label, lower+digits+"-") ||
+		if label == "" || len(label) > 63 || !containsOnly(label, lowercaseLetters+digits+"-") ||
 			label[0] == '-' || label[len(label)-1] == '-' {
-			return fmt.Errorf("%q is not a host name: use a-z, 0-9 and -, in lower case, no wildcard", clean(name))
+			return fmt.Errorf("%q is not a host name: use a-z, 0-9 and -, in lower case, no wildcard", sanitize(name))
 		}
 	}
-	if onlyOf(labels[len(labels)-1], digits) {
-		return fmt.Errorf("%q looks like an IP address: list it under ip", clean(name))
+	if containsOnly(labels[len(labels)-1], digits) {
+		return fmt.Errorf("%q looks like an IP address: list it under ip", sanitize(name))
 	}
 	return nil
 }
 
-// onlyOf reports whether every character of s is in set.
-func onlyOf(s, set string) bool { return strings.Trim(s, set) == "" }
+// containsOnly reports whether every character of s is in set.
+func containsOnly(s, set string) bool { return strings.Trim(s, set) == "" }
 
-// clean makes text from outside fit for a message.
-func clean(s string) string { return termsafe.Short(s, 200) }
+// sanitize makes text from outside fit for a message.
+func sanitize(s string) string { return termsafe.Short(s, 200) }

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-func TestCheckAcceptsBounds(t *testing.T) {
+func TestRequestCheckAcceptsBoundaryValues(t *testing.T) {
 	label := strings.Repeat("a", 63)
-	rows := map[string]func(*Request){
+	tests := map[string]func(*Request){
 		"seed":             func(*Request) {},
 		"shortest":         func(r *Request) { r.Name, r.CommonName, r.DNS, r.IP = "a", "a", nil, nil },
 		"longest name":     func(r *Request) { r.DNS = []string{label + "." + label + "." + label + "." + label[:61]} },
@@ -24,16 +24,16 @@ func TestCheckAcceptsBounds(t *testing.T) {
 		"longest ttl":      func(r *Request) { r.TTL = MaxTTL },
 		"SPIFFE ID":        func(r *Request) { r.URI = "spiffe://example.org/a/b" },
 	}
-	for name, change := range rows {
-		r := newWorld(t).request
-		change(&r)
+	for name, mutate := range tests {
+		r := newFixture(t).request
+		mutate(&r)
 		if err := r.Check(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-func TestCheckRefuses(t *testing.T) {
+func TestRequestCheckRejectsInvalidFields(t *testing.T) {
 	label := strings.Repeat("a", 63)
 	ip := func(text string) func(*Request) {
 		return func(r *Request) { r.IP = append(r.IP, netip.MustParseAddr(text)) }
@@ -42,9 +42,9 @@ func TestCheckRefuses(t *testing.T) {
 		return func(r *Request) { r.DNS = append(r.DNS, name) }
 	}
 	uri := func(text string) func(*Request) { return func(r *Request) { r.URI = text } }
-	rows := map[string]struct {
-		change func(*Request)
-		word   string // what the error must mention
+	tests := map[string]struct {
+		mutate  func(*Request)
+		wantErr string // what the error must mention
 	}{
 		"no name":            {func(r *Request) { r.Name = "" }, "name"},
 		"path as name":       {func(r *Request) { r.Name = "../x" }, "name"},
@@ -67,7 +67,7 @@ func TestCheckRefuses(t *testing.T) {
 		"address as DNS":     {dns("10.10.2.62"), "under ip"},
 		"IPv6 as DNS":        {dns("::1"), "dns"},
 		"DNS name twice":     {dns("localhost"), "twice"},
-		"too many DNS names": {func(r *Request) { r.DNS = many(101) }, "101"},
+		"too many DNS names": {func(r *Request) { r.DNS = generateDNSNames(101) }, "101"},
 		"invalid address":    {func(r *Request) { r.IP = []netip.Addr{{}} }, "ip"},
 		"zone":               {ip("fe80::1%eth0"), "zone"},
 		"IPv4 in IPv6":       {ip("::ffff:10.10.2.62"), "10.10.2.62"},
@@ -85,19 +85,19 @@ func TestCheckRefuses(t *testing.T) {
 		"no ttl":             {func(r *Request) { r.TTL = 0 }, "ttl"},
 		"long ttl":           {func(r *Request) { r.TTL = MaxTTL + time.Second }, "ttl"},
 	}
-	for name, row := range rows {
+	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
-			r := newWorld(t).request
-			row.change(&r)
+			r := newFixture(t).request
+			tc.mutate(&r)
 			err := r.Check()
-			if err == nil || !strings.Contains(err.Error(), row.word) {
-				t.Errorf("error %v, want one about %q", err, row.word)
+			if err == nil || !strings.Contains(err.Error(), tc.wantErr) {
+				t.Errorf("error %v, want one about %q", err, tc.wantErr)
 			}
 		})
 	}
 }
 
-func many(n int) []string {
+func generateDNSNames(n int) []string {
 	var names []string
 	for i := range n {
 		names = append(names, fmt.Sprintf("n%d.example", i))

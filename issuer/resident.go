@@ -22,8 +22,8 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-// residentKey makes a key that never leaves the TPM.
-func residentKey(ctx context.Context, storage Storage) (*Key, error) {
+// newResidentKey makes a key that never leaves the TPM.
+func newResidentKey(ctx context.Context, storage Storage) (*Key, error) {
 	blob, err := storage.CreateKey(ctx, attest.KeyTemplate())
 	if err != nil {
 		return nil, err
@@ -41,7 +41,7 @@ func residentKey(ctx context.Context, storage Storage) (*Key, error) {
 	if err != nil {
 		return nil, err
 	}
-	key.resident, key.text = &blob, func() ([]byte, error) { return text, nil }
+	key.resident, key.encodePEM = &blob, func() ([]byte, error) { return text, nil }
 	return key, nil
 }
 
@@ -78,16 +78,16 @@ func (s *Signers) Open(ctx context.Context, text []byte) (crypto.Signer, error) 
 }
 
 func (s *Signers) open(ctx context.Context, file tss2.Key) (crypto.Signer, error) {
-	public, err := ownKey(file)
+	public, err := parseResidentPublicKey(file)
 	if err != nil {
 		return nil, err
 	}
 	return &residentSigner{ctx: ctx, signers: s, blob: tpm.Blob{Public: file.Public, Private: file.Private}, public: public}, nil
 }
 
-// ownKey is the public key of a file that differs from our template in its point
+// parseResidentPublicKey is the public key of a file that differs from our template in its point
 // only.
-func ownKey(file tss2.Key) (*ecdsa.PublicKey, error) {
+func parseResidentPublicKey(file tss2.Key) (*ecdsa.PublicKey, error) {
 	public, err := file.PublicKey()
 	if err != nil {
 		return nil, err
@@ -132,9 +132,9 @@ func (s *residentSigner) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts
 		return nil, err
 	}
 	// To cut a command short is the end of the connection, which others use too.
-	r, v, err := s.signers.storage.Sign(context.WithoutCancel(s.ctx), s.blob, digest)
+	sigR, sigS, err := s.signers.storage.Sign(context.WithoutCancel(s.ctx), s.blob, digest)
 	if err != nil {
 		return nil, err
 	}
-	return asn1.Marshal(struct{ R, S *big.Int }{r, v})
+	return asn1.Marshal(struct{ R, S *big.Int }{sigR, sigS})
 }

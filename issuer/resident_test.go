@@ -28,31 +28,31 @@ import (
 // openStorage opens a TPM for the length of a test.
 func openStorage(t *testing.T, sim *tpmsim.TPM) *tpm.Storage {
 	t.Helper()
-	opened, err := tpm.Open(t.Context(), tpm.Config{Device: sim.Device()})
+	conn, err := tpm.Open(t.Context(), tpm.Config{Device: sim.Device()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	storage, err := opened.Storage(t.Context(), nil)
+	storage, err := conn.Storage(t.Context(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := errors.Join(storage.Close(context.WithoutCancel(t.Context())), opened.Close()); err != nil {
+		if err := errors.Join(storage.Close(context.WithoutCancel(t.Context())), conn.Close()); err != nil {
 			t.Error(err)
 		}
 	})
 	return storage
 }
 
-// persist keeps the standard storage root where machines have it.
-func persist(t *testing.T, sim *tpmsim.TPM) {
+// persistSRK keeps the standard storage root where machines have it.
+func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.ECCSRKTemplate); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func newResident(t *testing.T, storage Storage) (key *Key, text []byte) {
+func mustNewResidentKey(t *testing.T, storage Storage) (key *Key, text []byte) {
 	t.Helper()
 	key, err := NewKey(t.Context(), ModeResident, storage)
 	if err != nil {
@@ -68,21 +68,21 @@ func newResident(t *testing.T, storage Storage) (key *Key, text []byte) {
 // TestResidentKeyFile: the file names its parent as the machine has it, and the
 // key in it is the one that was asked for.
 func TestResidentKeyFile(t *testing.T) {
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		prepare func(*testing.T, *tpmsim.TPM)
 		parent  uint32
 	}{
 		"storage root made for each use": {func(*testing.T, *tpmsim.TPM) {}, 0x40000001},
-		"persistent storage root":        {persist, 0x81000001},
+		"persistent storage root":        {persistSRK, 0x81000001},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
-			row.prepare(t, sim)
+			tc.prepare(t, sim)
 			storage := openStorage(t, sim)
-			key, text := newResident(t, storage)
+			key, text := mustNewResidentKey(t, storage)
 			file, err := tss2.Parse(text)
-			if err != nil || file.Parent != row.parent {
-				t.Fatalf("parent 0x%08x, want 0x%08x: %v", file.Parent, row.parent, err)
+			if err != nil || file.Parent != tc.parent {
+				t.Fatalf("parent 0x%08x, want 0x%08x: %v", file.Parent, tc.parent, err)
 			}
 			if key.Mode() != ModeResident || key.Resident() == nil || fmt.Sprintf("%v %+v", key, key) != "[key] [key]" {
 				t.Errorf("not a key in the TPM, or one that prints: %v", key)
@@ -115,63 +115,63 @@ func checkSigns(t *testing.T, signer crypto.Signer) {
 		t.Error(err)
 	}
 	long := sha512.Sum384([]byte("to be signed"))
-	for _, row := range []struct {
+	for _, tc := range []struct {
 		digest []byte
 		opts   crypto.SignerOpts
 	}{{long[:], crypto.SHA384}, {digest[:], crypto.SHA384}, {long[:], crypto.SHA256}, {digest[:], crypto.Hash(0)}, {digest[:], nil}, {nil, crypto.SHA256}} {
-		if _, err := signer.Sign(nil, row.digest, row.opts); err == nil || !strings.Contains(err.Error(), "SHA-256") {
-			t.Errorf("%d bytes as %v: %v", len(row.digest), row.opts, err)
+		if _, err := signer.Sign(nil, tc.digest, tc.opts); err == nil || !strings.Contains(err.Error(), "SHA-256") {
+			t.Errorf("%d bytes as %v: %v", len(tc.digest), tc.opts, err)
 		}
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestSignersOpenRejectsForeignKeyFiles(t *testing.T) {
 	sim := tpmsim.Start(t)
 	storage := openStorage(t, sim)
-	_, text := newResident(t, storage)
+	_, text := mustNewResidentKey(t, storage)
 	file, err := tss2.Parse(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	changed := func(change func(*tss2.Key)) []byte {
-		other := file
-		other.Public = append([]byte(nil), file.Public...)
-		change(&other)
-		text, err := other.PEM()
+	mutatedFile := func(mutate func(*tss2.Key)) []byte {
+		mutated := file
+		mutated.Public = append([]byte(nil), file.Public...)
+		mutate(&mutated)
+		text, err := mutated.PEM()
 		if err != nil {
 			t.Fatal(err)
 		}
 		return text
 	}
-	w := newWorld(t)
-	plain, err := w.key.PEM()
+	f := newFixture(t)
+	plaintextKey, err := f.key.PEM()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, row := range map[string]struct {
-		text []byte
-		is   error // what the error is, where somebody branches on it
+	for name, tc := range map[string]struct {
+		text    []byte
+		wantErr error // what the error is, where somebody branches on it
 	}{
-		"a key file":              {plain.Reveal(), nil},
+		"a key file":              {plaintextKey.Reveal(), nil},
 		"nothing":                 {nil, nil},
-		"another parent":          {changed(func(k *tss2.Key) { k.Parent = 0x81000002 }), tpm.ErrStorage},
-		"the platform's":          {changed(func(k *tss2.Key) { k.Parent = uint32(tpm2.TPMRHPlatform) }), tpm.ErrStorage},
-		"a key that may leave":    {changed(func(k *tss2.Key) { k.Public[7] &^= 0x02 }), nil},
-		"a key made by a program": {changed(func(k *tss2.Key) { k.Public[7] &^= 0x20 }), nil},
+		"another parent":          {mutatedFile(func(k *tss2.Key) { k.Parent = 0x81000002 }), tpm.ErrStorage},
+		"the platform's":          {mutatedFile(func(k *tss2.Key) { k.Parent = uint32(tpm2.TPMRHPlatform) }), tpm.ErrStorage},
+		"a key that may leave":    {mutatedFile(func(k *tss2.Key) { k.Public[7] &^= 0x02 }), nil},
+		"a key made by a program": {mutatedFile(func(k *tss2.Key) { k.Public[7] &^= 0x20 }), nil},
 	} {
-		switch _, err := NewSigners(storage).Open(t.Context(), row.text); {
+		switch _, err := NewSigners(storage).Open(t.Context(), tc.text); {
 		case err == nil:
 			t.Errorf("%s: opened", name)
-		case row.is != nil && !errors.Is(err, row.is):
+		case tc.wantErr != nil && !errors.Is(err, tc.wantErr):
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-// TestKeyOfAnotherTPM is a file that was copied to another machine.
-func TestKeyOfAnotherTPM(t *testing.T) {
+// TestResidentKeyCannotSignOnDifferentTPM is a file that was copied to another machine.
+func TestResidentKeyCannotSignOnDifferentTPM(t *testing.T) {
 	sims := tpmsim.StartN(t, 2)
-	_, text := newResident(t, openStorage(t, sims[0]))
+	_, text := mustNewResidentKey(t, openStorage(t, sims[0]))
 	signer, err := NewSigners(openStorage(t, sims[1])).Open(t.Context(), text)
 	if err != nil {
 		t.Fatal(err)
@@ -182,11 +182,11 @@ func TestKeyOfAnotherTPM(t *testing.T) {
 	}
 }
 
-// TestSignerEndsWithItsContext: and leaves the TPM to others.
-func TestSignerEndsWithItsContext(t *testing.T) {
+// TestSignerFailsAfterContextIsCanceled: and leaves the TPM to others.
+func TestSignerFailsAfterContextIsCanceled(t *testing.T) {
 	sim := tpmsim.Start(t)
 	storage := openStorage(t, sim)
-	_, text := newResident(t, storage)
+	_, text := mustNewResidentKey(t, storage)
 	ctx, cancel := context.WithCancel(t.Context())
 	signer, err := NewSigners(storage).Open(ctx, text)
 	if err != nil {
@@ -204,65 +204,65 @@ func TestSignerEndsWithItsContext(t *testing.T) {
 	checkSigns(t, other)
 }
 
-// residentPair is a certificate over a key in the TPM, as a service has it.
-func residentPair(t *testing.T, w *world, signers *Signers, text []byte, usage x509.ExtKeyUsage) tls.Certificate {
+// residentTLSCertificate is a certificate over a key in the TPM, as a service has it.
+func residentTLSCertificate(t *testing.T, f *fixture, signers *Signers, text []byte, usage x509.ExtKeyUsage) tls.Certificate {
 	t.Helper()
 	signer, err := signers.Open(t.Context(), text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	template := *w.leaf
+	template := *f.leaf
 	template.NotBefore, template.NotAfter = time.Now().Add(-time.Minute), time.Now().Add(time.Hour)
 	template.ExtKeyUsage = []x509.ExtKeyUsage{usage}
-	leaf := w.inter.issue(t, &template, signer.Public())
+	leaf := f.intermediate.issue(t, &template, signer.Public())
 	return tls.Certificate{
-		Certificate: [][]byte{leaf.Raw, w.inter.cert.Raw}, Leaf: leaf, PrivateKey: signer,
+		Certificate: [][]byte{leaf.Raw, f.intermediate.cert.Raw}, Leaf: leaf, PrivateKey: signer,
 		SupportedSignatureAlgorithms: []tls.SignatureScheme{tls.ECDSAWithP256AndSHA256},
 	}
 }
 
-// TestHandshakesWithKeysInTheTPM: both ends of mutual TLS have their key in one
+// TestMutualTLSWithResidentKeys: both ends of mutual TLS have their key in one
 // TPM, and twenty connections are made at once. In TLS 1.2 too, where a client that
 // prefers SHA-384 must get SHA-256.
-func TestHandshakesWithKeysInTheTPM(t *testing.T) {
+func TestMutualTLSWithResidentKeys(t *testing.T) {
 	sim := tpmsim.Start(t)
 	storage := openStorage(t, sim)
-	_, serverText := newResident(t, storage)
-	_, clientText := newResident(t, storage)
+	_, serverText := mustNewResidentKey(t, storage)
+	_, clientText := mustNewResidentKey(t, storage)
 	signers := NewSigners(storage)
-	w := newWorld(t)
+	f := newFixture(t)
 	pool := x509.NewCertPool()
-	pool.AddCert(w.root.cert)
+	pool.AddCert(f.root.cert)
 	for _, version := range []uint16{tls.VersionTLS13, tls.VersionTLS12} {
 		t.Run(tls.VersionName(version), func(t *testing.T) {
 			server := &tls.Config{
-				Certificates: []tls.Certificate{residentPair(t, w, signers, serverText, x509.ExtKeyUsageServerAuth)},
+				Certificates: []tls.Certificate{residentTLSCertificate(t, f, signers, serverText, x509.ExtKeyUsageServerAuth)},
 				ClientAuth:   tls.RequireAndVerifyClientCert, ClientCAs: pool, MinVersion: version, MaxVersion: version,
 			}
 			client := &tls.Config{
-				Certificates: []tls.Certificate{residentPair(t, w, signers, clientText, x509.ExtKeyUsageClientAuth)},
+				Certificates: []tls.Certificate{residentTLSCertificate(t, f, signers, clientText, x509.ExtKeyUsageClientAuth)},
 				RootCAs:      pool, ServerName: "verifier.keylime.example", MinVersion: version, MaxVersion: version,
 			}
-			shakeHands(t, server, client, 20)
+			runHandshakes(t, server, client, 20)
 		})
 	}
 }
 
-func shakeHands(t *testing.T, server, client *tls.Config, times int) {
+func runHandshakes(t *testing.T, server, client *tls.Config, times int) {
 	t.Helper()
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", server)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var all sync.WaitGroup
-	defer func() { listener.Close(); all.Wait() }()
-	all.Go(func() {
+	var wg sync.WaitGroup
+	defer func() { listener.Close(); wg.Wait() }()
+	wg.Go(func() {
 		for {
 			conn, err := listener.Accept()
 			if err != nil {
 				return // closed at the end
 			}
-			all.Go(func() { greet(conn) })
+			wg.Go(func() { greetClient(conn) })
 		}
 	})
 	var clients sync.WaitGroup
@@ -282,12 +282,12 @@ func shakeHands(t *testing.T, server, client *tls.Config, times int) {
 	clients.Wait()
 }
 
-// greet tells the client its name, which the server knows after the whole
+// greetClient tells the client its name, which the server knows after the whole
 // handshake only.
-func greet(conn net.Conn) {
+func greetClient(conn net.Conn) {
 	defer conn.Close()
-	secure := conn.(*tls.Conn)
-	if err := secure.Handshake(); err == nil {
-		fmt.Fprintf(secure, "hello %s", secure.ConnectionState().PeerCertificates[0].Subject.CommonName)
+	tlsConn := conn.(*tls.Conn)
+	if err := tlsConn.Handshake(); err == nil {
+		fmt.Fprintf(tlsConn, "hello %s", tlsConn.ConnectionState().PeerCertificates[0].Subject.CommonName)
 	}
 }

@@ -19,12 +19,12 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// maxSealed bounds the text of a sealed key, in bytes: eight states of 24 PCRs of
+// maxSealedFileSize bounds the text of a sealed key, in bytes: eight states of 24 PCRs of
 // SHA-384 and two blobs.
-const maxSealed = 64 << 10
+const maxSealedFileSize = 64 << 10
 
-// maxBlob bounds either half of the sealed object, in bytes.
-const maxBlob = 1 << 10
+// maxBlobSize bounds either half of the sealed object, in bytes.
+const maxBlobSize = 1 << 10
 
 // sealedVersion is of the file's form.
 const sealedVersion = 1
@@ -65,28 +65,28 @@ func (k *Key) Seal(ctx context.Context, storage Storage, policy Policy) ([]byte,
 	return sealed.encode()
 }
 
-// errSealed says that a file is not a sealed key.
-var errSealed = errors.New("the sealed key was not written by omen-agent")
+// errInvalidSealedKey says that a file is not a sealed key.
+var errInvalidSealedKey = errors.New("the sealed key was not written by omen-agent")
 
 func parseSealed(text []byte) (*sealedKey, error) {
-	if len(text) > maxSealed {
-		return nil, errSealed
+	if len(text) > maxSealedFileSize {
+		return nil, errInvalidSealedKey
 	}
 	// How the JSON is spelled is nothing: it is read by versions that write it otherwise.
 	var s sealedKey
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&s); err != nil {
-		return nil, errSealed
+		return nil, errInvalidSealedKey
 	}
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
-		return nil, errSealed
+		return nil, errInvalidSealedKey
 	}
-	if s.Version != sealedVersion || len(s.Public) == 0 || len(s.Public) > maxBlob || len(s.Private) == 0 || len(s.Private) > maxBlob {
-		return nil, errSealed
+	if s.Version != sealedVersion || len(s.Public) == 0 || len(s.Public) > maxBlobSize || len(s.Private) == 0 || len(s.Private) > maxBlobSize {
+		return nil, errInvalidSealedKey
 	}
 	if err := s.policy().Check(); err != nil || len(s.PCRs) == 0 && s.Bank != 0 {
-		return nil, errSealed
+		return nil, errInvalidSealedKey
 	}
 	return &s, nil
 }
@@ -127,7 +127,7 @@ func Unseal(ctx context.Context, storage Storage, text, spki []byte) (PrivateKey
 	if public, err := x509.MarshalPKIXPublicKey(private.Public()); err != nil || !bytes.Equal(public, spki) {
 		return PrivateKey{}, errors.New("the sealed key does not match the certificate")
 	}
-	file, err := pkcs8(private)
+	file, err := encodePKCS8(private)
 	if err != nil {
 		return PrivateKey{}, fmt.Errorf("encode private key: %w", err)
 	}
@@ -139,11 +139,11 @@ func Unseal(ctx context.Context, storage Storage, text, spki []byte) (PrivateKey
 func parseSEC1(der []byte) (*ecdsa.PrivateKey, error) {
 	private, err := x509.ParseECPrivateKey(der)
 	if err != nil || private.Curve != elliptic.P256() {
-		return nil, errSealed
+		return nil, errInvalidSealedKey
 	}
-	var whole asn1.RawValue
-	if rest, err := asn1.Unmarshal(der, &whole); err != nil || len(rest) > 0 { // which the parser takes
-		return nil, errSealed
+	var element asn1.RawValue
+	if rest, err := asn1.Unmarshal(der, &element); err != nil || len(rest) > 0 { // which the parser takes
+		return nil, errInvalidSealedKey
 	}
 	return private, nil
 }

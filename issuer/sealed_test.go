@@ -21,21 +21,21 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// noStorage stands in where no TPM may be asked.
-type noStorage struct{ Storage }
+// panicStorage stands in where no TPM may be asked.
+type panicStorage struct{ Storage }
 
-// keeper gives out what it was handed, whatever the policy.
-type keeper struct {
+// fakeStorage gives out what it was handed, whatever the policy.
+type fakeStorage struct {
 	Storage
 	secret []byte
 }
 
-func (k keeper) Unseal(context.Context, tpm.Blob, tpm.SealPolicy) ([]byte, error) {
-	return bytes.Clone(k.secret), nil
+func (s fakeStorage) Unseal(context.Context, tpm.Blob, tpm.SealPolicy) ([]byte, error) {
+	return bytes.Clone(s.secret), nil
 }
 
-// present is a policy of the state that sim is in.
-func present(t *testing.T, sim *tpmsim.TPM, pcrs ...int) Policy {
+// currentPolicy is a policy of the state that sim is in.
+func currentPolicy(t *testing.T, sim *tpmsim.TPM, pcrs ...int) Policy {
 	t.Helper()
 	policy := Policy{Bank: tpm2.TPMAlgSHA256, PCRs: pcrs, States: [][][]byte{nil}}
 	for _, pcr := range pcrs {
@@ -48,7 +48,7 @@ func present(t *testing.T, sim *tpmsim.TPM, pcrs ...int) Policy {
 	return policy
 }
 
-func newSealed(t *testing.T, storage Storage, policy Policy) (*Key, []byte) {
+func newSealedKey(t *testing.T, storage Storage, policy Policy) (*Key, []byte) {
 	t.Helper()
 	key, err := NewKey(t.Context(), ModeSealed, nil)
 	if err != nil {
@@ -61,14 +61,14 @@ func newSealed(t *testing.T, storage Storage, policy Policy) (*Key, []byte) {
 	return key, text
 }
 
-func TestSealedKeyComesBack(t *testing.T) {
+func TestSealUnsealRoundTrip(t *testing.T) {
 	sim := tpmsim.Start(t)
-	policy := present(t, sim, 4, 7)
+	policy := currentPolicy(t, sim, 4, 7)
 	storage := openStorage(t, sim)
 	for name, policy := range map[string]Policy{"in this state": policy, "in any state": {}} {
-		key, text := newSealed(t, storage, policy)
-		if said, err := SealedPolicy(text); err != nil || len(said.States) != len(policy.States) || len(said.PCRs) != len(policy.PCRs) {
-			t.Errorf("%s: the file says %v: %v", name, said, err)
+		key, text := newSealedKey(t, storage, policy)
+		if got, err := SealedPolicy(text); err != nil || len(got.States) != len(policy.States) || len(got.PCRs) != len(policy.PCRs) {
+			t.Errorf("%s: the file says %v: %v", name, got, err)
 		}
 		private, err := Unseal(t.Context(), storage, text, key.SPKI())
 		if err != nil {
@@ -84,36 +84,36 @@ func TestSealedKeyComesBack(t *testing.T) {
 	}
 }
 
-func TestSealForAnotherState(t *testing.T) {
+func TestUnsealFailsInDifferentPCRState(t *testing.T) {
 	sim := tpmsim.Start(t)
-	other := present(t, sim, 7)
+	other := currentPolicy(t, sim, 7)
 	other.States[0][0] = bytes.Repeat([]byte{1}, 32)
 	storage := openStorage(t, sim)
-	key, text := newSealed(t, storage, other)
+	key, text := newSealedKey(t, storage, other)
 	if _, err := Unseal(t.Context(), storage, text, key.SPKI()); !errors.Is(err, tpm.ErrState) {
 		t.Errorf("given out in a state it is not sealed to: %v", err)
 	}
 }
 
-func TestSealIsForSealedKeys(t *testing.T) {
+func TestSealRejectsFileModeKey(t *testing.T) {
 	key, err := NewKey(t.Context(), ModeFile, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := key.Seal(t.Context(), noStorage{}, Policy{}); err == nil {
+	if _, err := key.Seal(t.Context(), panicStorage{}, Policy{}); err == nil {
 		t.Error("a key of mode file was sealed")
 	}
 }
 
-// sealedText is a file of the right form.
-func sealedText(tb testing.TB, change func(*sealedKey)) []byte {
+// sealedKeyFile is a file of the right form.
+func sealedKeyFile(tb testing.TB, mutate func(*sealedKey)) []byte {
 	tb.Helper()
 	s := sealedKey{
 		Version: sealedVersion, Bank: tpm2.TPMAlgSHA256, PCRs: []int{7}, States: [][][]byte{{make([]byte, 32)}},
 		Public: []byte{1}, Private: []byte("secret blob"),
 	}
-	if change != nil {
-		change(&s)
+	if mutate != nil {
+		mutate(&s)
 	}
 	text, err := s.encode()
 	if err != nil {
@@ -122,8 +122,8 @@ func sealedText(tb testing.TB, change func(*sealedKey)) []byte {
 	return text
 }
 
-func TestSealedRefuses(t *testing.T) {
-	good := string(sealedText(t, nil))
+func TestInvalidSealedKeyFileIsRejected(t *testing.T) {
+	good := string(sealedKeyFile(t, nil))
 	if _, err := SealedPolicy([]byte(good)); err != nil {
 		t.Fatal(err)
 	}
@@ -135,25 +135,25 @@ func TestSealedRefuses(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	with := func(change func(*sealedKey)) string { return string(sealedText(t, change)) }
+	mutated := func(mutate func(*sealedKey)) string { return string(sealedKeyFile(t, mutate)) }
 	for name, text := range map[string]string{
 		"nothing":           "",
 		"no JSON":           "secret blob",
 		"cut":               good[:len(good)-3],
 		"two":               good + good,
 		"unknown field":     strings.Replace(good, "{", `{"auth":"x",`, 1),
-		"another version":   with(func(s *sealedKey) { s.Version = 2 }),
-		"no public half":    with(func(s *sealedKey) { s.Public = nil }),
-		"no private half":   with(func(s *sealedKey) { s.Private = nil }),
-		"large half":        with(func(s *sealedKey) { s.Private = make([]byte, maxBlob+1) }),
-		"large":             with(func(s *sealedKey) { s.Private = make([]byte, maxSealed) }),
-		"states, no PCRs":   with(func(s *sealedKey) { s.PCRs = nil }),
-		"PCRs, no states":   with(func(s *sealedKey) { s.States = nil }),
-		"a bank of nothing": with(func(s *sealedKey) { s.PCRs, s.States = nil, nil }),
-		"unknown bank":      with(func(s *sealedKey) { s.Bank = 0x7777 }),
-		"PCR 24":            with(func(s *sealedKey) { s.PCRs = []int{24} }),
-		"short value":       with(func(s *sealedKey) { s.States[0][0] = []byte{1} }),
-		"nine states": with(func(s *sealedKey) {
+		"another version":   mutated(func(s *sealedKey) { s.Version = 2 }),
+		"no public half":    mutated(func(s *sealedKey) { s.Public = nil }),
+		"no private half":   mutated(func(s *sealedKey) { s.Private = nil }),
+		"large half":        mutated(func(s *sealedKey) { s.Private = make([]byte, maxBlobSize+1) }),
+		"large":             mutated(func(s *sealedKey) { s.Private = make([]byte, maxSealedFileSize) }),
+		"states, no PCRs":   mutated(func(s *sealedKey) { s.PCRs = nil }),
+		"PCRs, no states":   mutated(func(s *sealedKey) { s.States = nil }),
+		"a bank of nothing": mutated(func(s *sealedKey) { s.PCRs, s.States = nil, nil }),
+		"unknown bank":      mutated(func(s *sealedKey) { s.Bank = 0x7777 }),
+		"PCR 24":            mutated(func(s *sealedKey) { s.PCRs = []int{24} }),
+		"short value":       mutated(func(s *sealedKey) { s.States[0][0] = []byte{1} }),
+		"nine states": mutated(func(s *sealedKey) {
 			for len(s.States) <= tpm.MaxStates {
 				s.States = append(s.States, s.States[0])
 			}
@@ -164,20 +164,20 @@ func TestSealedRefuses(t *testing.T) {
 			t.Errorf("%s: taken", name)
 			continue
 		}
-		if !errors.Is(err, errSealed) || strings.Contains(err.Error(), "secret") {
+		if !errors.Is(err, errInvalidSealedKey) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", name, err)
 		}
-		if _, err := Unseal(t.Context(), noStorage{}, []byte(text), nil); !errors.Is(err, errSealed) {
+		if _, err := Unseal(t.Context(), panicStorage{}, []byte(text), nil); !errors.Is(err, errInvalidSealedKey) {
 			t.Errorf("%s: unseal: %v", name, err)
 		}
 	}
 }
 
-// TestUnsealRefusesWhatIsNotTheKey: what the TPM gives out is judged before it is
+// TestUnsealRejectsWrongKey: what the TPM gives out is judged before it is
 // anybody's key, and is not shown.
-func TestUnsealRefusesWhatIsNotTheKey(t *testing.T) {
-	ours, other := newTestKey(t), newTestKey(t)
-	spki, err := x509.MarshalPKIXPublicKey(ours.Public())
+func TestUnsealRejectsWrongKey(t *testing.T) {
+	wantKey, otherKey := newTestKey(t), newTestKey(t)
+	spki, err := x509.MarshalPKIXPublicKey(wantKey.Public())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,21 +192,21 @@ func TestUnsealRefusesWhatIsNotTheKey(t *testing.T) {
 		}
 		return der
 	}
-	mine, err := x509.MarshalECPrivateKey(ours)
+	wantDER, err := x509.MarshalECPrivateKey(wantKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	theirs, err := x509.MarshalECPrivateKey(other)
+	otherDER, err := x509.MarshalECPrivateKey(otherKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Unseal(t.Context(), keeper{secret: mine}, sealedText(t, nil), spki); err != nil {
+	if _, err := Unseal(t.Context(), fakeStorage{secret: wantDER}, sealedKeyFile(t, nil), spki); err != nil {
 		t.Fatal(err)
 	}
 	for name, secret := range map[string][]byte{
-		"nothing": nil, "text": []byte("a secret"), "another key": theirs, "a key on P-384": der(elliptic.P384()), "more than the key": append(bytes.Clone(mine), 0),
+		"nothing": nil, "text": []byte("a secret"), "another key": otherDER, "a key on P-384": der(elliptic.P384()), "more than the key": append(bytes.Clone(wantDER), 0),
 	} {
-		private, err := Unseal(t.Context(), keeper{secret: secret}, sealedText(t, nil), spki)
+		private, err := Unseal(t.Context(), fakeStorage{secret: secret}, sealedKeyFile(t, nil), spki)
 		if err == nil || private.Reveal() != nil {
 			t.Errorf("%s: given out", name)
 		} else if len(secret) > 0 && strings.Contains(err.Error(), string(secret)) {
@@ -218,23 +218,23 @@ func TestUnsealRefusesWhatIsNotTheKey(t *testing.T) {
 // FuzzSealed: no text makes the reader panic; what it takes, it would write; and
 // what comes back is the one key of the certificate.
 func FuzzSealed(f *testing.F) {
-	ours := newTestKey(f)
-	der, err := x509.MarshalECPrivateKey(ours)
+	wantKey := newTestKey(f)
+	der, err := x509.MarshalECPrivateKey(wantKey)
 	if err != nil {
 		f.Fatal(err)
 	}
-	spki, err := x509.MarshalPKIXPublicKey(ours.Public())
+	spki, err := x509.MarshalPKIXPublicKey(wantKey.Public())
 	if err != nil {
 		f.Fatal(err)
 	}
-	f.Add(sealedText(f, nil), der)
-	f.Add(sealedText(f, func(s *sealedKey) { s.Bank, s.PCRs, s.States = 0, nil, nil }), der)
+	f.Add(sealedKeyFile(f, nil), der)
+	f.Add(sealedKeyFile(f, func(s *sealedKey) { s.Bank, s.PCRs, s.States = 0, nil, nil }), der)
 	f.Add([]byte(`{"version":1,"public":"AQ==","private":"AQ=="}`), []byte{0x30, 0})
 	f.Fuzz(func(t *testing.T, text, secret []byte) {
 		policy, err := SealedPolicy(text)
-		private, unsealed := Unseal(t.Context(), keeper{secret: secret}, text, spki)
+		private, unsealErr := Unseal(t.Context(), fakeStorage{secret: secret}, text, spki)
 		if err != nil {
-			if unsealed == nil {
+			if unsealErr == nil {
 				t.Error("a file that says no policy was opened")
 			}
 			return
@@ -252,17 +252,17 @@ func FuzzSealed(f *testing.F) {
 		if err := policy.Check(); err != nil {
 			t.Error(err)
 		}
-		if unsealed == nil {
-			checkOurs(t, private, ours)
+		if unsealErr == nil {
+			checkKeyEquals(t, private, wantKey)
 		}
 	})
 }
 
-func checkOurs(t *testing.T, private PrivateKey, ours *ecdsa.PrivateKey) {
+func checkKeyEquals(t *testing.T, private PrivateKey, wantKey *ecdsa.PrivateKey) {
 	t.Helper()
 	block, _ := pem.Decode(private.Reveal())
 	key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
-	if err != nil || !ours.Equal(key) {
+	if err != nil || !wantKey.Equal(key) {
 		t.Errorf("another key came back: %v", err)
 	}
 }

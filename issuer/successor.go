@@ -44,37 +44,37 @@ func CrossSerial(successor *x509.Certificate) *big.Int {
 //   - The root allows as many CAs below it as the cross certificate, and no fewer than the pinned root.
 //
 // A chain that is too long has no successors.
-func Successors(chain, pinned []*x509.Certificate, now time.Time) (found []Succession) {
-	if len(chain) > maxBundle {
+func Successors(chain, pinned []*x509.Certificate, now time.Time) (rotations []Succession) {
+	if len(chain) > maxBundleLen {
 		return nil
 	}
 	for _, root := range chain {
 		for _, cross := range chain {
 			for _, old := range pinned {
-				s := Succession{Old: old, New: root, Cross: cross}
-				if isCrossOf(cross, root) && !slices.ContainsFunc(found, s.repeats) && s.holds(now) {
-					found = append(found, s)
+				rotation := Succession{Old: old, New: root, Cross: cross}
+				if isCrossCertOf(cross, root) && !slices.ContainsFunc(rotations, rotation.hasSameRoots) && rotation.isValid(now) {
+					rotations = append(rotations, rotation)
 				}
 			}
 		}
 	}
-	return found
+	return rotations
 }
 
-func (s Succession) repeats(other Succession) bool {
-	return s.Old.Equal(other.Old) && s.New.Equal(other.New)
+func (r Succession) hasSameRoots(other Succession) bool {
+	return r.Old.Equal(other.Old) && r.New.Equal(other.New)
 }
 
-func (s Succession) holds(now time.Time) bool {
+func (r Succession) isValid(now time.Time) bool {
 	unusable := func(c *x509.Certificate) bool {
 		return !c.IsCA || now.Before(c.NotBefore) || now.After(c.NotAfter) || len(c.UnhandledCriticalExtensions) > 0
 	}
-	return s.Cross.SerialNumber.Cmp(CrossSerial(s.New)) == 0 &&
-		!slices.ContainsFunc([]*x509.Certificate{s.Old, s.New, s.Cross}, unusable) &&
-		!s.New.NotAfter.After(s.Cross.NotAfter) &&
-		within(s.New, s.Old) && within(s.New, s.Cross) &&
-		depth(s.New) >= depth(s.Old) && depth(s.New) == depth(s.Cross) &&
-		isSelfSigned(s.New) && SignedBy(s.Cross, s.Old)
+	return r.Cross.SerialNumber.Cmp(CrossSerial(r.New)) == 0 &&
+		!slices.ContainsFunc([]*x509.Certificate{r.Old, r.New, r.Cross}, unusable) &&
+		!r.New.NotAfter.After(r.Cross.NotAfter) &&
+		inheritsConstraints(r.New, r.Old) && inheritsConstraints(r.New, r.Cross) &&
+		maxPathLen(r.New) >= maxPathLen(r.Old) && maxPathLen(r.New) == maxPathLen(r.Cross) &&
+		isSelfSigned(r.New) && SignedBy(r.Cross, r.Old)
 }
 
 // SignedBy reports that a CA has issued a certificate. It looks at no dates.
@@ -87,37 +87,37 @@ func LimitsNames(ca *x509.Certificate) bool {
 	return len(ca.PermittedDNSDomains) > 0 && !slices.ContainsFunc(ca.PermittedDNSDomains, func(domain string) bool { return strings.Trim(domain, ".") == "" })
 }
 
-// depth returns how many CAs may be below a CA (RFC 5280 section 4.2.1.9).
-func depth(ca *x509.Certificate) int {
+// maxPathLen returns how many CAs may be below a CA (RFC 5280 section 4.2.1.9).
+func maxPathLen(ca *x509.Certificate) int {
 	if ca.MaxPathLen > 0 || ca.MaxPathLenZero {
 		return ca.MaxPathLen
 	}
 	return math.MaxInt
 }
 
-// within reports that a CA has all the limits of another (RFC 5280 section 4.2.1.10). Only a limit of
+// inheritsConstraints reports that a CA has all the limits of another (RFC 5280 section 4.2.1.10). Only a limit of
 // host names may be narrower: the others must be there as they are.
-func within(ca, limit *x509.Certificate) bool {
-	return permitted(ca.PermittedDNSDomains, limit.PermittedDNSDomains, inDomain) &&
-		permitted(ca.PermittedIPRanges, limit.PermittedIPRanges, sameRange) &&
-		permitted(ca.PermittedEmailAddresses, limit.PermittedEmailAddresses, strings.EqualFold) &&
-		permitted(ca.PermittedURIDomains, limit.PermittedURIDomains, strings.EqualFold) &&
-		covered(limit.ExcludedDNSDomains, ca.ExcludedDNSDomains, inDomain) &&
-		covered(limit.ExcludedIPRanges, ca.ExcludedIPRanges, sameRange) &&
-		covered(limit.ExcludedEmailAddresses, ca.ExcludedEmailAddresses, strings.EqualFold) &&
-		covered(limit.ExcludedURIDomains, ca.ExcludedURIDomains, strings.EqualFold) &&
-		permitted(usagesOf(ca), usagesOf(limit), strings.EqualFold)
+func inheritsConstraints(ca, reference *x509.Certificate) bool {
+	return permitsSubset(ca.PermittedDNSDomains, reference.PermittedDNSDomains, inDomain) &&
+		permitsSubset(ca.PermittedIPRanges, reference.PermittedIPRanges, sameRange) &&
+		permitsSubset(ca.PermittedEmailAddresses, reference.PermittedEmailAddresses, strings.EqualFold) &&
+		permitsSubset(ca.PermittedURIDomains, reference.PermittedURIDomains, strings.EqualFold) &&
+		allCoveredBy(reference.ExcludedDNSDomains, ca.ExcludedDNSDomains, inDomain) &&
+		allCoveredBy(reference.ExcludedIPRanges, ca.ExcludedIPRanges, sameRange) &&
+		allCoveredBy(reference.ExcludedEmailAddresses, ca.ExcludedEmailAddresses, strings.EqualFold) &&
+		allCoveredBy(reference.ExcludedURIDomains, ca.ExcludedURIDomains, strings.EqualFold) &&
+		permitsSubset(extKeyUsageOIDs(ca), extKeyUsageOIDs(reference), strings.EqualFold)
 }
 
-// permitted reports that a list allows no more than the limit. An empty list allows everything.
-func permitted[T any](list, limit []T, inside func(T, T) bool) bool {
-	return len(limit) == 0 || len(list) > 0 && covered(list, limit, inside)
+// permitsSubset reports that a list allows no more than the limit. An empty list allows everything.
+func permitsSubset[T any](list, limit []T, inside func(T, T) bool) bool {
+	return len(limit) == 0 || len(list) > 0 && allCoveredBy(list, limit, inside)
 }
 
-// covered reports that each entry of a list is inside an entry of another.
-func covered[T any](list, by []T, inside func(T, T) bool) bool {
+// allCoveredBy reports that each entry of a list is inside an entry of another.
+func allCoveredBy[T any](list, bounds []T, inside func(T, T) bool) bool {
 	for _, entry := range list {
-		if !slices.ContainsFunc(by, func(outer T) bool { return inside(entry, outer) }) {
+		if !slices.ContainsFunc(bounds, func(outer T) bool { return inside(entry, outer) }) {
 			return false
 		}
 	}
@@ -132,7 +132,7 @@ func inDomain(inner, outer string) bool {
 
 func sameRange(a, b *net.IPNet) bool { return a.String() == b.String() }
 
-func usagesOf(ca *x509.Certificate) (oids []string) {
+func extKeyUsageOIDs(ca *x509.Certificate) (oids []string) {
 	for _, usage := range ca.ExtKeyUsage {
 		oids = append(oids, usage.OID().String())
 	}

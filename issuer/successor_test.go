@@ -12,141 +12,151 @@ import (
 	"time"
 )
 
-// A handover is the templates of a replacement, and what is done to its chain.
-type handover struct {
-	old, next *x509.Certificate
-	cross     func(*x509.Certificate)                          // changes the copy of next that is signed
-	chain     func(m *made, tb testing.TB) []*x509.Certificate // instead of the announced one
+// A rotationSpec is the templates of a replacement, and what is done to its chain.
+type rotationSpec struct {
+	old, next   *x509.Certificate
+	mutateCross func(*x509.Certificate)                                   // changes the copy of next that is signed
+	chain       func(cas *rotationCAs, tb testing.TB) []*x509.Certificate // instead of the announced one
 }
 
-// made is the CAs of a handover.
-type made struct {
-	old, inter, next *authority
-	cross            *x509.Certificate
+// rotationCAs is the CAs of a handover.
+type rotationCAs struct {
+	old, intermediate, next *testCA
+	cross                   *x509.Certificate
 }
 
-func limited(name string) *x509.Certificate {
+func constrainedCATemplate(name string) *x509.Certificate {
 	template := caTemplate(name)
 	template.PermittedDNSDomains = []string{"keylime.example", "localhost"}
 	return template
 }
 
-func newHandover() *handover {
-	return &handover{old: limited("Root"), next: limited("Next"), cross: func(*x509.Certificate) {},
-		chain: func(m *made, _ testing.TB) []*x509.Certificate { return append(roots(m.inter, m.next), m.cross) }}
+func newRotationSpec() *rotationSpec {
+	return &rotationSpec{old: constrainedCATemplate("Root"), next: constrainedCATemplate("Next"), mutateCross: func(*x509.Certificate) {},
+		chain: func(cas *rotationCAs, _ testing.TB) []*x509.Certificate {
+			return append(certsOf(cas.intermediate, cas.next), cas.cross)
+		}}
 }
 
-func (h *handover) make(tb testing.TB) *made {
+func (spec *rotationSpec) build(tb testing.TB) *rotationCAs {
 	tb.Helper()
-	m := &made{old: newAuthority(tb, h.old, nil), next: newAuthority(tb, h.next, nil)}
-	inter, cross := limited("Intermediate"), *h.next
-	inter.MaxPathLenZero = true
-	cross.SerialNumber = CrossSerial(m.next.cert)
-	h.cross(&cross)
-	m.inter, m.cross = newAuthority(tb, inter, m.old), m.old.issue(tb, &cross, m.next.key.Public())
-	return m
+	cas := &rotationCAs{old: newTestCA(tb, spec.old, nil), next: newTestCA(tb, spec.next, nil)}
+	intermediate, cross := constrainedCATemplate("Intermediate"), *spec.next
+	intermediate.MaxPathLenZero = true
+	cross.SerialNumber = CrossSerial(cas.next.cert)
+	spec.mutateCross(&cross)
+	cas.intermediate, cas.cross = newTestCA(tb, intermediate, cas.old), cas.old.issue(tb, &cross, cas.next.key.Public())
+	return cas
 }
 
 func TestSuccessors(t *testing.T) {
 	_, network, _ := net.ParseCIDR("10.0.0.0/8")
-	crossBy := func(cross func(*made, testing.TB) *x509.Certificate) func(*handover) {
-		return func(h *handover) {
-			h.chain = func(m *made, tb testing.TB) []*x509.Certificate { return append(roots(m.inter, m.next), cross(m, tb)) }
+	crossBy := func(cross func(*rotationCAs, testing.TB) *x509.Certificate) func(*rotationSpec) {
+		return func(spec *rotationSpec) {
+			spec.chain = func(cas *rotationCAs, tb testing.TB) []*x509.Certificate {
+				return append(certsOf(cas.intermediate, cas.next), cross(cas, tb))
+			}
 		}
 	}
-	names := func(list ...string) func(*handover) { return func(h *handover) { h.next.PermittedDNSDomains = list } }
-	for name, row := range map[string]struct {
-		counts bool
-		bend   func(*handover)
+	withDomains := func(list ...string) func(*rotationSpec) {
+		return func(spec *rotationSpec) { spec.next.PermittedDNSDomains = list }
+	}
+	for name, tc := range map[string]struct {
+		wantSuccessor bool
+		mutate        func(*rotationSpec)
 	}{
-		"announced":             {true, func(*handover) {}},
-		"fewer names":           {true, names("a.Keylime.example")},
-		"names below":           {true, names(".keylime.example")},
-		"limits for the first":  {true, func(h *handover) { h.old.PermittedDNSDomains = nil }},
-		"both sign leaves only": {true, func(h *handover) { h.old.MaxPathLenZero, h.next.MaxPathLenZero = true, true }},
-		"outlives the old root": {true, func(h *handover) { h.next.NotAfter = now.AddDate(10, 0, 0) }},
-		"everything twice": {true, func(h *handover) {
-			h.chain = func(m *made, _ testing.TB) []*x509.Certificate {
-				return append(roots(m.next, m.next, m.old), m.cross, m.cross)
+		"announced":             {true, func(*rotationSpec) {}},
+		"fewer names":           {true, withDomains("a.Keylime.example")},
+		"names below":           {true, withDomains(".keylime.example")},
+		"limits for the first":  {true, func(spec *rotationSpec) { spec.old.PermittedDNSDomains = nil }},
+		"both sign leaves only": {true, func(spec *rotationSpec) { spec.old.MaxPathLenZero, spec.next.MaxPathLenZero = true, true }},
+		"outlives the old root": {true, func(spec *rotationSpec) { spec.next.NotAfter = now.AddDate(10, 0, 0) }},
+		"everything twice": {true, func(spec *rotationSpec) {
+			spec.chain = func(cas *rotationCAs, _ testing.TB) []*x509.Certificate {
+				return append(certsOf(cas.next, cas.next, cas.old), cas.cross, cas.cross)
 			}
 		}},
-		"any name":             {false, names()},
-		"one name more":        {false, names("localhost", "other.example")},
-		"the domain above":     {false, names("example")},
-		"the same ending":      {false, names("mykeylime.example")},
-		"an empty name":        {false, names("")},
-		"the domain itself":    {false, func(h *handover) { h.old.PermittedDNSDomains[0] = ".keylime.example" }},
-		"an excluded name":     {false, func(h *handover) { h.old.ExcludedDNSDomains = []string{"a.keylime.example"} }},
-		"other addresses":      {false, func(h *handover) { h.old.PermittedIPRanges = []*net.IPNet{network} }},
-		"excluded addresses":   {false, func(h *handover) { h.old.ExcludedIPRanges = []*net.IPNet{network} }},
-		"other URIs":           {false, func(h *handover) { h.old.PermittedURIDomains = []string{"keylime.example"} }},
-		"other mail":           {false, func(h *handover) { h.old.PermittedEmailAddresses = []string{"keylime.example"} }},
-		"other usages":         {false, func(h *handover) { h.old.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }},
-		"old root has expired": {false, func(h *handover) { h.old.NotAfter = now.Add(-time.Second) }},
-		"not valid yet":        {false, func(h *handover) { h.next.NotBefore = now.Add(time.Minute) }},
-		"no CA":                {false, func(h *handover) { h.next.IsCA = false }},
-		"the same name":        {false, func(h *handover) { h.next.Subject = h.old.Subject }},
-		"unknown and critical": {false, func(h *handover) {
-			h.next.ExtraExtensions = []pkix.Extension{{Id: []int{1, 2, 3}, Critical: true, Value: []byte{5, 0}}}
+		"any name":             {false, withDomains()},
+		"one name more":        {false, withDomains("localhost", "other.example")},
+		"the domain above":     {false, withDomains("example")},
+		"the same ending":      {false, withDomains("mykeylime.example")},
+		"an empty name":        {false, withDomains("")},
+		"the domain itself":    {false, func(spec *rotationSpec) { spec.old.PermittedDNSDomains[0] = ".keylime.example" }},
+		"an excluded name":     {false, func(spec *rotationSpec) { spec.old.ExcludedDNSDomains = []string{"a.keylime.example"} }},
+		"other addresses":      {false, func(spec *rotationSpec) { spec.old.PermittedIPRanges = []*net.IPNet{network} }},
+		"excluded addresses":   {false, func(spec *rotationSpec) { spec.old.ExcludedIPRanges = []*net.IPNet{network} }},
+		"other URIs":           {false, func(spec *rotationSpec) { spec.old.PermittedURIDomains = []string{"keylime.example"} }},
+		"other mail":           {false, func(spec *rotationSpec) { spec.old.PermittedEmailAddresses = []string{"keylime.example"} }},
+		"other usages":         {false, func(spec *rotationSpec) { spec.old.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }},
+		"old root has expired": {false, func(spec *rotationSpec) { spec.old.NotAfter = now.Add(-time.Second) }},
+		"not valid yet":        {false, func(spec *rotationSpec) { spec.next.NotBefore = now.Add(time.Minute) }},
+		"no CA":                {false, func(spec *rotationSpec) { spec.next.IsCA = false }},
+		"the same name":        {false, func(spec *rotationSpec) { spec.next.Subject = spec.old.Subject }},
+		"unknown and critical": {false, func(spec *rotationSpec) {
+			spec.next.ExtraExtensions = []pkix.Extension{{Id: []int{1, 2, 3}, Critical: true, Value: []byte{5, 0}}}
 		}},
-		"cross is no CA":     {false, func(h *handover) { h.cross = func(c *x509.Certificate) { c.IsCA = false } }},
-		"cross ends earlier": {false, func(h *handover) { h.cross = func(c *x509.Certificate) { c.NotAfter = now.Add(time.Hour) } }},
-		"cross has fewer names": {false, func(h *handover) {
-			h.cross = func(c *x509.Certificate) { c.PermittedDNSDomains = []string{"localhost"} }
+		"cross is no CA": {false, func(spec *rotationSpec) { spec.mutateCross = func(c *x509.Certificate) { c.IsCA = false } }},
+		"cross ends earlier": {false, func(spec *rotationSpec) {
+			spec.mutateCross = func(c *x509.Certificate) { c.NotAfter = now.Add(time.Hour) }
 		}},
-		"cross has no CA below": {false, func(h *handover) { h.cross = func(c *x509.Certificate) { c.MaxPathLenZero = true } }},
-		"cross of another name": {false, func(h *handover) { h.cross = func(c *x509.Certificate) { c.Subject.CommonName = "Other" } }},
-		"cross without the mark": {false, func(h *handover) {
-			h.cross = func(c *x509.Certificate) { c.SerialNumber = h.next.SerialNumber }
+		"cross has fewer names": {false, func(spec *rotationSpec) {
+			spec.mutateCross = func(c *x509.Certificate) { c.PermittedDNSDomains = []string{"localhost"} }
 		}},
-		"mark of another root with the same name and key": {false, func(h *handover) {
-			h.chain = func(m *made, tb testing.TB) []*x509.Certificate {
-				return []*x509.Certificate{m.next.issue(tb, m.next.cert, m.next.key.Public()), m.cross}
+		"cross has no CA below": {false, func(spec *rotationSpec) { spec.mutateCross = func(c *x509.Certificate) { c.MaxPathLenZero = true } }},
+		"cross of another name": {false, func(spec *rotationSpec) {
+			spec.mutateCross = func(c *x509.Certificate) { c.Subject.CommonName = "Other" }
+		}},
+		"cross without the mark": {false, func(spec *rotationSpec) {
+			spec.mutateCross = func(c *x509.Certificate) { c.SerialNumber = spec.next.SerialNumber }
+		}},
+		"mark of another root with the same name and key": {false, func(spec *rotationSpec) {
+			spec.chain = func(cas *rotationCAs, tb testing.TB) []*x509.Certificate {
+				return []*x509.Certificate{cas.next.issue(tb, cas.next.cert, cas.next.key.Public()), cas.cross}
 			}
 		}},
-		"an unlimited intermediate as a root": {false, func(h *handover) {
-			h.chain = func(m *made, tb testing.TB) []*x509.Certificate {
-				unlimited := newAuthority(tb, limited("Unlimited"), m.old)
-				return []*x509.Certificate{m.inter.cert, unlimited.issue(tb, unlimited.cert, unlimited.key.Public()), unlimited.cert}
+		"an unlimited intermediate as a root": {false, func(spec *rotationSpec) {
+			spec.chain = func(cas *rotationCAs, tb testing.TB) []*x509.Certificate {
+				unlimited := newTestCA(tb, constrainedCATemplate("Unlimited"), cas.old)
+				return []*x509.Certificate{cas.intermediate.cert, unlimited.issue(tb, unlimited.cert, unlimited.key.Public()), unlimited.cert}
 			}
 		}},
-		"no cross": {false, crossBy(func(m *made, _ testing.TB) *x509.Certificate { return m.old.cert })},
-		"cross of another key": {false, crossBy(func(m *made, tb testing.TB) *x509.Certificate {
-			return m.old.issue(tb, m.cross, newTestKey(tb).Public())
+		"no cross": {false, crossBy(func(cas *rotationCAs, _ testing.TB) *x509.Certificate { return cas.old.cert })},
+		"cross of another key": {false, crossBy(func(cas *rotationCAs, tb testing.TB) *x509.Certificate {
+			return cas.old.issue(tb, cas.cross, newTestKey(tb).Public())
 		})},
-		"cross by the intermediate": {false, crossBy(func(m *made, tb testing.TB) *x509.Certificate {
-			return m.inter.issue(tb, m.cross, m.next.key.Public())
+		"cross by the intermediate": {false, crossBy(func(cas *rotationCAs, tb testing.TB) *x509.Certificate {
+			return cas.intermediate.issue(tb, cas.cross, cas.next.key.Public())
 		})},
-		"cross by a root of the same name": {false, crossBy(func(m *made, tb testing.TB) *x509.Certificate {
-			return newAuthority(tb, limited("Root"), nil).issue(tb, m.cross, m.next.key.Public())
+		"cross by a root of the same name": {false, crossBy(func(cas *rotationCAs, tb testing.TB) *x509.Certificate {
+			return newTestCA(tb, constrainedCATemplate("Root"), nil).issue(tb, cas.cross, cas.next.key.Public())
 		})},
-		"root not signed by its key": {false, func(h *handover) {
-			h.chain = func(m *made, tb testing.TB) []*x509.Certificate {
-				forged, cross := newAuthority(tb, limited("Next"), nil).issue(tb, limited("Next"), m.next.key.Public()), limited("Next")
+		"root not signed by its key": {false, func(spec *rotationSpec) {
+			spec.chain = func(cas *rotationCAs, tb testing.TB) []*x509.Certificate {
+				forged, cross := newTestCA(tb, constrainedCATemplate("Next"), nil).issue(tb, constrainedCATemplate("Next"), cas.next.key.Public()), constrainedCATemplate("Next")
 				cross.SerialNumber = CrossSerial(forged)
-				return []*x509.Certificate{forged, m.old.issue(tb, cross, m.next.key.Public())}
+				return []*x509.Certificate{forged, cas.old.issue(tb, cross, cas.next.key.Public())}
 			}
 		}},
-		"the intermediate as a root": {false, func(h *handover) {
-			h.chain = func(m *made, tb testing.TB) []*x509.Certificate {
-				return []*x509.Certificate{m.inter.issue(tb, m.inter.cert, m.inter.key.Public()), m.inter.cert}
+		"the intermediate as a root": {false, func(spec *rotationSpec) {
+			spec.chain = func(cas *rotationCAs, tb testing.TB) []*x509.Certificate {
+				return []*x509.Certificate{cas.intermediate.issue(tb, cas.intermediate.cert, cas.intermediate.key.Public()), cas.intermediate.cert}
 			}
 		}},
-		"too long": {false, func(h *handover) {
-			h.chain = func(m *made, _ testing.TB) []*x509.Certificate {
-				return append(slices.Repeat(roots(m.next), maxBundle), m.cross)
+		"too long": {false, func(spec *rotationSpec) {
+			spec.chain = func(cas *rotationCAs, _ testing.TB) []*x509.Certificate {
+				return append(slices.Repeat(certsOf(cas.next), maxBundleLen), cas.cross)
 			}
 		}},
 	} {
-		h := newHandover()
-		row.bend(h)
-		m := h.make(t)
-		chain := h.chain(m, t)
+		spec := newRotationSpec()
+		tc.mutate(spec)
+		cas := spec.build(t)
+		chain := spec.chain(cas, t)
 		var want []Succession
-		if row.counts {
-			want = []Succession{{m.old.cert, m.next.cert, m.cross}}
+		if tc.wantSuccessor {
+			want = []Succession{{cas.old.cert, cas.next.cert, cas.cross}}
 		}
-		if got := Successors(chain, roots(m.old), now); !slices.Equal(got, want) || row.counts && !Announces(chain) {
+		if got := Successors(chain, certsOf(cas.old), now); !slices.Equal(got, want) || tc.wantSuccessor && !Announces(chain) {
 			t.Errorf("%s: %d successors", name, len(got))
 		}
 	}
@@ -161,27 +171,27 @@ func TestCrossSerialIsStable(t *testing.T) {
 }
 
 // Clients that have only the old root need the cross certificate, also from a host that has both.
-func TestLongestChain(t *testing.T) {
-	w, m := newWorld(t), newHandover().make(t)
-	w.issuer, w.anchors = newAuthority(t, caTemplate("Intermediate 2"), m.next), roots(m.old, m.next)
-	w.reply = func(leaf string, w *world) Reply {
-		return Reply{Certificate: leaf, CAChain: []string{pemText(w.issuer.cert), pemText(m.next.cert), pemText(m.cross)}}
+func TestVerifyPrefersCrossSignedChain(t *testing.T) {
+	f, cas := newFixture(t), newRotationSpec().build(t)
+	f.issuer, f.anchors = newTestCA(t, caTemplate("Intermediate 2"), cas.next), certsOf(cas.old, cas.next)
+	f.reply = func(leaf string, f *fixture) Reply {
+		return Reply{Certificate: leaf, CAChain: []string{pemText(f.issuer.cert), pemText(cas.next.cert), pemText(cas.cross)}}
 	}
-	got, err := w.judge(t)
-	if err != nil || !bytes.Equal(got.ChainPEM, EncodeCertificates([]*x509.Certificate{got.Leaf, w.issuer.cert, m.cross})) {
+	got, err := f.verify(t)
+	if err != nil || !bytes.Equal(got.ChainPEM, EncodeCertificates([]*x509.Certificate{got.Leaf, f.issuer.cert, cas.cross})) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
 
 // FuzzSuccessors changes the bytes of an announcement. Only the key that the pinned root has signed may count.
 func FuzzSuccessors(f *testing.F) {
-	m := newHandover().make(f)
-	f.Add(slices.Concat(m.inter.cert.Raw, m.next.cert.Raw, m.cross.Raw))
-	f.Add(slices.Concat(m.cross.Raw, m.cross.Raw, m.old.cert.Raw))
+	cas := newRotationSpec().build(f)
+	f.Add(slices.Concat(cas.intermediate.cert.Raw, cas.next.cert.Raw, cas.cross.Raw))
+	f.Add(slices.Concat(cas.cross.Raw, cas.cross.Raw, cas.old.cert.Raw))
 	f.Fuzz(func(t *testing.T, der []byte) {
 		chain, _ := x509.ParseCertificates(der)
-		for _, s := range Successors(chain, roots(m.old), now) {
-			if !bytes.Equal(s.New.RawTBSCertificate, m.next.cert.RawTBSCertificate) {
+		for _, s := range Successors(chain, certsOf(cas.old), now) {
+			if !bytes.Equal(s.New.RawTBSCertificate, cas.next.cert.RawTBSCertificate) {
 				t.Errorf("%q counts", s.New.Subject)
 			}
 		}

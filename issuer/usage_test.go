@@ -8,16 +8,16 @@ import (
 )
 
 // Whoever asks for both usages gets both or nothing, in any order.
-func TestBothUsages(t *testing.T) {
+func TestVerifyRequiresBothUsagesForBothAuth(t *testing.T) {
 	server, client := x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth
-	for _, row := range []struct {
+	for _, tc := range []struct {
 		usages []x509.ExtKeyUsage
-		good   bool
+		wantOK bool
 	}{{[]x509.ExtKeyUsage{server, client}, true}, {[]x509.ExtKeyUsage{client, server}, true}, {[]x509.ExtKeyUsage{server}, false}, {[]x509.ExtKeyUsage{client, client}, false}, {nil, false}} {
-		w := newWorld(t)
-		w.request.Usage, w.leaf.ExtKeyUsage = BothAuth, row.usages
-		if _, err := w.judge(t); (err == nil) != row.good {
-			t.Errorf("%v: %v", row.usages, err)
+		f := newFixture(t)
+		f.request.Usage, f.leaf.ExtKeyUsage = BothAuth, tc.usages
+		if _, err := f.verify(t); (err == nil) != tc.wantOK {
+			t.Errorf("%v: %v", tc.usages, err)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func (ca *CA) path(name string) string { return filepath.Join(ca.dir, name) }
 // machine's own configuration. They hold absolute paths, so they are written
 // again each time a directory is opened.
 func (ca *CA) configure() error {
-	tool, err := program("swtpm_localca")
+	tool, err := findProgram("swtpm_localca")
 	if err != nil {
 		return err
 	}
@@ -87,8 +87,8 @@ func (ca *CA) configure() error {
 			ca.dir, ca.path(keyFile), ca.path(issuerFile), ca.path("certserial")),
 		optionsFile: "--platform-manufacturer tpmsim\n--platform-version 1.0\n--platform-model tpmsim\n",
 	}
-	for name, text := range files {
-		if err := os.WriteFile(ca.path(name), []byte(text), 0o600); err != nil {
+	for name, data := range files {
+		if err := os.WriteFile(ca.path(name), []byte(data), 0o600); err != nil {
 			return err
 		}
 	}
@@ -107,7 +107,7 @@ func (ca *CA) ensureKeys() error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(scratch) }()
-	return run("swtpm_localca", "--type", "ek", "--ek", string(modulus), "--dir", scratch, "--vmid", "first",
+	return runProgram("swtpm_localca", "--type", "ek", "--ek", string(modulus), "--dir", scratch, "--vmid", "first",
 		"--tpm2", "--tpm-spec-family", "2.0", "--tpm-spec-revision", "164", "--tpm-spec-level", "0",
 		"--tpm-manufacturer", "id:00001014", "--tpm-model", "swtpm", "--tpm-version", "id:20191023",
 		"--configfile", ca.path(localcaFile), "--optsfile", ca.path(optionsFile))
@@ -129,11 +129,11 @@ func (ca *CA) PEM() []byte {
 // certificate swtpm does not make: another curve, a bent extension. It returns
 // DER; template and public are those of [x509.CreateCertificate].
 func (ca *CA) Issue(template *x509.Certificate, public crypto.PublicKey) ([]byte, error) {
-	text, err := os.ReadFile(ca.path(keyFile))
+	data, err := os.ReadFile(ca.path(keyFile))
 	if err != nil {
 		return nil, err
 	}
-	block, _ := pem.Decode(text)
+	block, _ := pem.Decode(data)
 	if block == nil {
 		return nil, fmt.Errorf("read %s: no PEM block", keyFile)
 	}
@@ -162,7 +162,7 @@ func (ca *CA) Manufacture(name string) (*State, error) {
 	}
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
-	err = run("swtpm_setup", "--tpm2", "--tpmstate", dir, "--config", ca.path(setupFile),
+	err = runProgram("swtpm_setup", "--tpm2", "--tpmstate", dir, "--config", ca.path(setupFile),
 		"--create-ek-cert", "--create-platform-cert", "--lock-nvram",
 		"--pcr-banks", "sha1,sha256", "--vmid", name)
 	if err != nil {
@@ -172,9 +172,9 @@ func (ca *CA) Manufacture(name string) (*State, error) {
 	return &State{dir: dir}, nil
 }
 
-// program finds an executable, in the sbin directories too: a test run by a
+// findProgram finds an executable, in the sbin directories too: a test run by a
 // user has none of them in PATH.
-func program(name string) (string, error) {
+func findProgram(name string) (string, error) {
 	if path, err := exec.LookPath(name); err == nil {
 		return path, nil
 	}
@@ -186,8 +186,8 @@ func program(name string) (string, error) {
 	return "", fmt.Errorf("find %s: %w", name, ErrNotInstalled)
 }
 
-func run(name string, args ...string) error {
-	path, err := program(name)
+func runProgram(name string, args ...string) error {
+	path, err := findProgram(name)
 	if err != nil {
 		return err
 	}
@@ -201,11 +201,11 @@ func run(name string, args ...string) error {
 }
 
 func readCertificate(path string) (*x509.Certificate, error) {
-	text, err := os.ReadFile(path)
+	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	block, _ := pem.Decode(text)
+	block, _ := pem.Decode(data)
 	if block == nil {
 		return nil, fmt.Errorf("read %s: no PEM block", path)
 	}

@@ -17,10 +17,10 @@ import (
 // is returned, for the length of a test: it hears every command and gives the
 // response, or nil to have the device give it. It may talk to the device itself. One
 // command is answered at a time.
-func (t *TPM) Interpose(tb testing.TB, answer func(command []byte) []byte) (device string) {
+func (t *TPM) Interpose(tb testing.TB, handler func(command []byte) []byte) (device string) {
 	tb.Helper()
-	path := filepath.Join(directory(tb), "tpm")
-	stop, err := t.Proxy(tb.Context(), path, answer)
+	path := filepath.Join(tempDir(tb), "tpm")
+	stop, err := t.Proxy(tb.Context(), path, handler)
 	fatalOnError(tb, err)
 	tb.Cleanup(stop)
 	return "unix:" + path
@@ -28,12 +28,12 @@ func (t *TPM) Interpose(tb testing.TB, answer func(command []byte) []byte) (devi
 
 // Proxy is [TPM.Interpose] for programs that are not tests. It listens on a unix socket
 // at path until stop is called, which waits for open connections to end.
-func (t *TPM) Proxy(ctx context.Context, path string, answer func(command []byte) []byte) (stop func(), err error) {
+func (t *TPM) Proxy(ctx context.Context, path string, handler func(command []byte) []byte) (stop func(), err error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "unix", path)
 	if err != nil {
 		return nil, err
 	}
-	i := &interposer{device: t, answer: answer}
+	i := &interposer{device: t, handler: handler}
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
@@ -54,9 +54,9 @@ func Refusal(code uint32) []byte {
 }
 
 type interposer struct {
-	device *TPM
-	answer func([]byte) []byte
-	mu     sync.Mutex
+	device  *TPM
+	handler func([]byte) []byte
+	mu      sync.Mutex
 }
 
 // serve takes connections until the listener is closed, and ends when they have.
@@ -69,15 +69,15 @@ func (i *interposer) serve(listener net.Listener) {
 			return
 		}
 		group.Go(func() {
-			for i.pass(connection) == nil {
+			for i.serveCommand(connection) == nil {
 			}
 			_ = connection.Close()
 		})
 	}
 }
 
-// pass answers one command.
-func (i *interposer) pass(connection net.Conn) error {
+// serveCommand answers one command.
+func (i *interposer) serveCommand(connection net.Conn) error {
 	header := make([]byte, 10)
 	if _, err := io.ReadFull(connection, header); err != nil {
 		return err
@@ -100,7 +100,7 @@ func (i *interposer) pass(connection net.Conn) error {
 func (i *interposer) respond(command []byte) ([]byte, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if response := i.answer(command); response != nil {
+	if response := i.handler(command); response != nil {
 		return response, nil
 	}
 	return i.device.Send(command)

@@ -15,7 +15,7 @@ import (
 )
 
 //go:embed models.tsv
-var measured string
+var modelsTSV string
 
 // A Model is a version of a TPM as it is in machines. What nobody measured is zero.
 type Model struct {
@@ -34,9 +34,9 @@ type Model struct {
 
 // Models lists what was measured. A version that has other PCR banks in other machines is there
 // for each.
-func Models(t testing.TB) (all []Model) {
+func Models(t testing.TB) (models []Model) {
 	t.Helper()
-	reader := csv.NewReader(strings.NewReader(measured))
+	reader := csv.NewReader(strings.NewReader(modelsTSV))
 	reader.Comma, reader.Comment = '\t', '#'
 	rows, err := reader.ReadAll()
 	fatalOnError(t, err)
@@ -46,13 +46,13 @@ func Models(t testing.TB) (all []Model) {
 			row[name] = strings.Trim(cells[i], "-")
 		}
 		for banks := range strings.SplitSeq(row["pcr_banks"], "/") {
-			all = append(all, modelOf(t, row, banks))
+			models = append(models, parseModel(t, row, banks))
 		}
 	}
-	return all
+	return models
 }
 
-func modelOf(t testing.TB, row map[string]string, banks string) Model {
+func parseModel(t testing.TB, row map[string]string, banks string) Model {
 	t.Helper()
 	number := func(column string) int {
 		if row[column] == "" {
@@ -68,14 +68,14 @@ func modelOf(t testing.TB, row map[string]string, banks string) Model {
 		Name:   strings.TrimSpace(row["vendor"] + " " + row["firmware"] + " " + banks),
 		RSAKey: milliseconds("rsa_key_ms"), P256Key: milliseconds("p256_key_ms"),
 		Signature: milliseconds("ecdsa_ms"), Decryption: milliseconds("rsa_decrypt_ms"),
-		Banks: banksOf(banks), KeepsEK: row["keeps_ek"] == "yes", KeepsSRK: row["keeps_srk"] == "yes",
+		Banks: parseBanks(banks), KeepsEK: row["keeps_ek"] == "yes", KeepsSRK: row["keeps_srk"] == "yes",
 		MaxCommand: number("max_command"), MaxNVRead: number("max_nv_read"), Lacks: strings.Fields(row["lacks"]),
 		LockedOut: slices.Contains(found, "lockout"), OwnerAuth: slices.Contains(found, "owner"),
 		EndorsementAuth: slices.Contains(found, "endorsement"),
 	}
 }
 
-func banksOf(names string) (active []tpm2.TPMAlgID) {
+func parseBanks(names string) (active []tpm2.TPMAlgID) {
 	for name := range strings.SplitSeq(names, "+") {
 		switch name {
 		case "sha1":

@@ -17,15 +17,15 @@ const HierarchyAuth = "a password"
 // StartModel is Start for a device that is like a TPM in a machine, and gives its name for the
 // program under test. It has three slots for keys, as few as any of them. Nobody waits for its
 // commands: took hears how long each would take there.
-func StartModel(t testing.TB, model Model, took func(time.Duration)) (device string) {
+func StartModel(t testing.TB, model Model, observe func(time.Duration)) (device string) {
 	t.Helper()
 	sim := Start(t)
 	fatalOnError(t, model.prepare(sim))
 	return sim.Interpose(t, func(command []byte) []byte {
-		if refusal := model.refuse(command); refusal != 0 {
-			return Refusal(refusal)
+		if code := model.errorCodeFor(command); code != 0 {
+			return Refusal(code)
 		}
-		took(model.duration(command))
+		observe(model.duration(command))
 		return nil
 	})
 }
@@ -65,25 +65,25 @@ func (m Model) prepare(sim *TPM) error {
 	return nil
 }
 
-// optional are the commands that some TPMs lack.
-var optional = map[tpm2.TPMCC]string{
+// optionalCommands are the commands that some TPMs lack.
+var optionalCommands = map[tpm2.TPMCC]string{
 	tpm2.TPMCCCreateLoaded: "CreateLoaded", tpm2.TPMCCECDHZGen: "ECDH_ZGen", tpm2.TPMCCEncryptDecrypt2: "EncryptDecrypt2",
 	tpm2.TPMCCGetTime: "GetTime", 0x155: "HMAC", tpm2.TPMCCNVCertify: "NV_Certify",
 }
 
-// refuse gives the response code of a command that the model does not take, 0 for others.
-func (m Model) refuse(command []byte) uint32 {
-	code := codeOf(command)
+// errorCodeFor gives the response code of a command that the model does not take, 0 for others.
+func (m Model) errorCodeFor(command []byte) uint32 {
+	code := commandCode(command)
 	// A saved context is larger here than in any of the models, which take theirs.
 	tooLong := m.MaxCommand != 0 && len(command) > m.MaxCommand && code != tpm2.TPMCCContextLoad
 	switch {
-	case slices.Contains(m.Lacks, optional[code]):
+	case slices.Contains(m.Lacks, optionalCommands[code]):
 		return uint32(tpm2.TPMRCCommandCode)
 	case tooLong:
 		return uint32(tpm2.TPMRCCommandSize)
 	case code == tpm2.TPMCCNVRead && m.MaxNVRead != 0 && int(binary.BigEndian.Uint16(command[len(command)-4:])) > m.MaxNVRead:
 		return 0x1c4 // TPM_RC_VALUE of the first parameter
-	case slices.Contains(m.Lacks, "P-256") && makesKey(code) && typeOfKey(command) == tpm2.TPMAlgECC:
+	case slices.Contains(m.Lacks, "P-256") && isCreateCommand(code) && requestedKeyType(command) == tpm2.TPMAlgECC:
 		return 0x2ca // TPM_RC_TYPE of the second parameter
 	}
 	return 0
@@ -91,10 +91,10 @@ func (m Model) refuse(command []byte) uint32 {
 
 // duration is how long the model may need for a command.
 func (m Model) duration(command []byte) time.Duration {
-	switch code := codeOf(command); {
-	case makesKey(code) && typeOfKey(command) == tpm2.TPMAlgRSA:
+	switch code := commandCode(command); {
+	case isCreateCommand(code) && requestedKeyType(command) == tpm2.TPMAlgRSA:
 		return m.RSAKey
-	case makesKey(code), code == tpm2.TPMCCCreateLoaded:
+	case isCreateCommand(code), code == tpm2.TPMCCCreateLoaded:
 		return m.P256Key
 	case code == tpm2.TPMCCQuote, code == tpm2.TPMCCCertify, code == tpm2.TPMCCSign:
 		return m.Signature
@@ -104,16 +104,16 @@ func (m Model) duration(command []byte) time.Duration {
 	return 0
 }
 
-func codeOf(command []byte) tpm2.TPMCC { return tpm2.TPMCC(binary.BigEndian.Uint32(command[6:])) }
+func commandCode(command []byte) tpm2.TPMCC { return tpm2.TPMCC(binary.BigEndian.Uint32(command[6:])) }
 
-func makesKey(code tpm2.TPMCC) bool {
+func isCreateCommand(code tpm2.TPMCC) bool {
 	return code == tpm2.TPMCCCreatePrimary || code == tpm2.TPMCCCreate
 }
 
-// typeOfKey reads the type of the key that CreatePrimary or Create is to make: behind the handle,
+// requestedKeyType reads the type of the key that CreatePrimary or Create is to make: behind the handle,
 // the authorisation area and TPM2B_SENSITIVE_CREATE, at the beginning of TPM2B_PUBLIC.
-func typeOfKey(command []byte) tpm2.TPMAlgID {
-	at := 14 + 4 + int(binary.BigEndian.Uint32(command[14:]))
-	at += 2 + int(binary.BigEndian.Uint16(command[at:]))
-	return tpm2.TPMAlgID(binary.BigEndian.Uint16(command[at+2:]))
+func requestedKeyType(command []byte) tpm2.TPMAlgID {
+	offset := 14 + 4 + int(binary.BigEndian.Uint32(command[14:]))
+	offset += 2 + int(binary.BigEndian.Uint16(command[offset:]))
+	return tpm2.TPMAlgID(binary.BigEndian.Uint16(command[offset+2:]))
 }

@@ -12,26 +12,26 @@ import (
 // Persist makes a primary key of a hierarchy and keeps it at handle, as another
 // program of the machine would. It returns its TPMT_PUBLIC.
 func (t *TPM) Persist(hierarchy, handle tpm2.TPMHandle, template tpm2.TPMTPublic) (public []byte, err error) {
-	made, err := tpm2.CreatePrimary{PrimaryHandle: hierarchy, InPublic: tpm2.New2B(template)}.Execute(t)
+	created, err := tpm2.CreatePrimary{PrimaryHandle: hierarchy, InPublic: tpm2.New2B(template)}.Execute(t)
 	if err != nil {
 		return nil, fmt.Errorf("make primary key: %w", err)
 	}
 	_, err = tpm2.EvictControl{
-		Auth: tpm2.TPMRHOwner, ObjectHandle: &tpm2.NamedHandle{Handle: made.ObjectHandle, Name: made.Name}, PersistentHandle: handle,
+		Auth: tpm2.TPMRHOwner, ObjectHandle: &tpm2.NamedHandle{Handle: created.ObjectHandle, Name: created.Name}, PersistentHandle: handle,
 	}.Execute(t)
 	if err != nil {
 		err = fmt.Errorf("persist key at 0x%08x: %w", uint32(handle), err)
 	}
-	flushErr := t.Flush(made.ObjectHandle)
-	return made.OutPublic.Bytes(), errors.Join(err, flushErr)
+	flushErr := t.Flush(created.ObjectHandle)
+	return created.OutPublic.Bytes(), errors.Join(err, flushErr)
 }
 
 // Evict takes a persistent key off its handle.
 func (t *TPM) Evict(handle tpm2.TPMHandle) error {
-	there, err := tpm2.ReadPublic{ObjectHandle: handle}.Execute(t)
+	existing, err := tpm2.ReadPublic{ObjectHandle: handle}.Execute(t)
 	if err == nil {
 		_, err = tpm2.EvictControl{
-			Auth: tpm2.TPMRHOwner, ObjectHandle: &tpm2.NamedHandle{Handle: handle, Name: there.Name}, PersistentHandle: handle,
+			Auth: tpm2.TPMRHOwner, ObjectHandle: &tpm2.NamedHandle{Handle: handle, Name: existing.Name}, PersistentHandle: handle,
 		}.Execute(t)
 	}
 	if err != nil {
@@ -44,25 +44,25 @@ func (t *TPM) Evict(handle tpm2.TPMHandle) error {
 // gives their handles, for Flush.
 func (t *TPM) Occupy(n int) (handles []tpm2.TPMHandle, err error) {
 	for range n {
-		made, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)}.Execute(t)
+		created, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)}.Execute(t)
 		if err != nil {
 			return handles, fmt.Errorf("occupy: %w", err)
 		}
-		handles = append(handles, made.ObjectHandle)
+		handles = append(handles, created.ObjectHandle)
 	}
 	return handles, nil
 }
 
 // Flush takes transient objects or sessions out of the TPM.
 func (t *TPM) Flush(handles ...tpm2.TPMHandle) error {
-	var all error
+	var flushErr error
 	for _, handle := range handles {
 		if _, err := (tpm2.FlushContext{FlushHandle: handle}).Execute(t); err != nil {
 			err = fmt.Errorf("flush 0x%08x: %w", uint32(handle), err)
-			all = errors.Join(all, err)
+			flushErr = errors.Join(flushErr, err)
 		}
 	}
-	return all
+	return flushErr
 }
 
 // SetAuth gives a hierarchy another authorisation value, from the empty one.
@@ -79,7 +79,7 @@ func (t *TPM) SetAuth(hierarchy tpm2.TPMHandle, value string) error {
 func (t *TPM) LockOut() error {
 	template := tpm2.ECCSRKTemplate
 	template.ObjectAttributes.NoDA = false
-	made, err := tpm2.CreatePrimary{
+	created, err := tpm2.CreatePrimary{
 		PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(template),
 		InSensitive: tpm2.TPM2BSensitiveCreate{Sensitive: &tpm2.TPMSSensitiveCreate{UserAuth: tpm2.TPM2BAuth{Buffer: []byte("right")}}},
 	}.Execute(t)
@@ -88,13 +88,13 @@ func (t *TPM) LockOut() error {
 	}
 	for range 100 {
 		_, err = tpm2.Create{
-			ParentHandle: tpm2.AuthHandle{Handle: made.ObjectHandle, Name: made.Name, Auth: tpm2.PasswordAuth([]byte("wrong"))},
+			ParentHandle: tpm2.AuthHandle{Handle: created.ObjectHandle, Name: created.Name, Auth: tpm2.PasswordAuth([]byte("wrong"))},
 			InPublic:     tpm2.New2B(tpm2.ECCSRKTemplate),
 		}.Execute(t)
 		if errors.Is(err, tpm2.TPMRCLockout) {
-			return t.Flush(made.ObjectHandle)
+			return t.Flush(created.ObjectHandle)
 		}
 	}
-	flushErr := t.Flush(made.ObjectHandle)
+	flushErr := t.Flush(created.ObjectHandle)
 	return errors.Join(fmt.Errorf("lock out: the TPM still says: %w", err), flushErr)
 }

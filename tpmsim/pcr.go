@@ -15,8 +15,8 @@ import (
 
 // banks are the PCR banks of every device here.
 var banks = []struct {
-	tpm attest.HashAlg
-	alg tpm2.TPMAlgID
+	logAlg attest.HashAlg
+	alg    tpm2.TPMAlgID
 }{
 	{attest.HashSHA1, tpm2.TPMAlgSHA1},
 	{attest.HashSHA256, tpm2.TPMAlgSHA256},
@@ -105,7 +105,7 @@ func (t *TPM) Replay(log []byte) error {
 	}
 	byBank := make([][]attest.Event, len(banks))
 	for i, bank := range banks {
-		byBank[i] = parsed.Events(bank.tpm)
+		byBank[i] = parsed.Events(bank.logAlg)
 	}
 	if err := t.reboot(startupLocality(byBank[0])); err != nil {
 		return fmt.Errorf("replay event log: %w", err)
@@ -114,16 +114,16 @@ func (t *TPM) Replay(log []byte) error {
 		if event.Type == evNoAction {
 			continue
 		}
-		if err := t.replay(event.Index, i, byBank); err != nil {
+		if err := t.replayEvent(event.Index, i, byBank); err != nil {
 			return fmt.Errorf("replay event %d: %w", i, err)
 		}
 	}
 	return nil
 }
 
-// replay extends event number i with its digests of all banks, as firmware
+// replayEvent extends event number i with its digests of all banks, as firmware
 // does: in one command.
-func (t *TPM) replay(pcr, i int, byBank [][]attest.Event) error {
+func (t *TPM) replayEvent(pcr, i int, byBank [][]attest.Event) error {
 	var digests []tpm2.TPMTHA
 	for j, bank := range banks {
 		if digest := byBank[j][i].Digest; len(digest) != 0 {

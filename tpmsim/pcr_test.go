@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// eventLogs is where go-attestation keeps logs of real machines.
-func eventLogs(t *testing.T) string {
+// eventLogDir is where go-attestation keeps logs of real machines.
+func eventLogDir(t *testing.T) string {
 	t.Helper()
 	output, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/google/go-attestation").Output()
 	if err != nil {
@@ -34,7 +34,7 @@ func TestReplayRealEventLogs(t *testing.T) {
 		"ubuntu_2104_shielded_vm_no_secure_boot_eventlog",
 	} {
 		t.Run(name, func(t *testing.T) {
-			log, err := os.ReadFile(filepath.Join(eventLogs(t), name))
+			log, err := os.ReadFile(filepath.Join(eventLogDir(t), name))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -52,7 +52,7 @@ func replayAndVerify(t *testing.T, device *TPM, log []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pcrs := readAll(t, device, parsed.Algs)
+	pcrs := readAllPCRs(t, device, parsed.Algs)
 	events, err := parsed.Verify(pcrs)
 	if err != nil {
 		t.Error(err)
@@ -62,13 +62,13 @@ func replayAndVerify(t *testing.T, device *TPM, log []byte) {
 	}
 }
 
-// readAll reads the PCRs of the strongest bank that the log and the device
+// readAllPCRs reads the PCRs of the strongest bank that the log and the device
 // share.
-func readAll(t *testing.T, device *TPM, algs []attest.HashAlg) []attest.PCR {
+func readAllPCRs(t *testing.T, device *TPM, algs []attest.HashAlg) []attest.PCR {
 	t.Helper()
 	bank := banks[0]
 	for _, alg := range algs {
-		if alg == banks[1].tpm {
+		if alg == banks[1].logAlg {
 			bank = banks[1]
 		}
 	}
@@ -93,8 +93,8 @@ func TestReplayStartupLocality(t *testing.T) {
 	device := Start(t)
 	digest := bytes.Repeat([]byte{9}, 32)
 	log := specIDEvent()
-	log = append(log, event(0, evNoAction, make([]byte, 32), []byte("StartupLocality\x00\x03"))...)
-	log = append(log, event(0, 8, digest, []byte("firmware"))...)
+	log = append(log, encodeEvent(0, evNoAction, make([]byte, 32), []byte("StartupLocality\x00\x03"))...)
+	log = append(log, encodeEvent(0, 8, digest, []byte("firmware"))...)
 	replayAndVerify(t, device, log)
 
 	start := make([]byte, 32)
@@ -121,14 +121,14 @@ func specIDEvent() []byte {
 	return append(header, data...)
 }
 
-func event(pcr byte, kind attest.EventType, digest, data []byte) []byte {
+func encodeEvent(pcr byte, kind attest.EventType, digest, data []byte) []byte {
 	e := []byte{pcr, 0, 0, 0, byte(kind), 0, 0, 0, 1, 0, 0, 0, 0x0b, 0}
 	e = append(e, digest...)
 	e = append(e, byte(len(data)), 0, 0, 0)
 	return append(e, data...)
 }
 
-func TestReplayRefusesGarbage(t *testing.T) {
+func TestReplayRejectsInvalidLog(t *testing.T) {
 	if err := Start(t).Replay([]byte("no log")); err == nil {
 		t.Error("replayed what is no event log")
 	}

@@ -15,16 +15,16 @@ import (
 
 // A process is one run of swtpm.
 type process struct {
-	pid    int
-	log    string
-	exited chan struct{} // closed when it has ended
-	err    error         // how it ended, once exited is closed
+	pid     int
+	logPath string
+	exited  chan struct{} // closed when it has ended
+	err     error         // how it ended, once exited is closed
 }
 
 // launch runs swtpm on the state and sockets of t. With startup it sends itself
 // TPM2_Startup(CLEAR).
 func launch(t *TPM, startup bool) (*process, error) {
-	path, err := program("swtpm")
+	path, err := findProgram("swtpm")
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +43,7 @@ func launch(t *TPM, startup bool) (*process, error) {
 	if !t.options.Detach {
 		command.SysProcAttr.Pdeathsig = syscall.SIGKILL
 	}
-	p := &process{log: t.Log(), exited: make(chan struct{})}
+	p := &process{logPath: t.Log(), exited: make(chan struct{})}
 	started := make(chan error)
 	go p.run(command, started)
 	return p, <-started
@@ -64,8 +64,8 @@ func (p *process) run(command *exec.Cmd, started chan<- error) {
 	close(p.exited)
 }
 
-// await returns when the socket takes connections.
-func (p *process) await(socket string) error {
+// waitForSocket returns when the socket takes connections.
+func (p *process) waitForSocket(socket string) error {
 	deadline := time.After(startTimeout)
 	poll := time.NewTicker(2 * time.Millisecond)
 	defer poll.Stop()
@@ -76,15 +76,15 @@ func (p *process) await(socket string) error {
 		select {
 		case <-poll.C:
 		case <-p.exited:
-			return fmt.Errorf("swtpm ended (%w): %s", p.err, p.lastWords())
+			return fmt.Errorf("swtpm ended (%w): %s", p.err, p.logTail())
 		case <-deadline:
-			return fmt.Errorf("swtpm does not listen on %s: %s", socket, p.lastWords())
+			return fmt.Errorf("swtpm does not listen on %s: %s", socket, p.logTail())
 		}
 	}
 }
 
-// end terminates swtpm as a power cut would: no TPM2_Shutdown comes first.
-func (p *process) end() error {
+// terminate terminates swtpm as a power cut would: no TPM2_Shutdown comes first.
+func (p *process) terminate() error {
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		select {
 		case <-p.exited:
@@ -103,11 +103,11 @@ func (p *process) end() error {
 	return fmt.Errorf("end swtpm: process %d does not end", p.pid)
 }
 
-// lastWords is the end of swtpm's log.
-func (p *process) lastWords() []byte {
-	text, err := os.ReadFile(p.log)
+// logTail is the end of swtpm's log.
+func (p *process) logTail() []byte {
+	data, err := os.ReadFile(p.logPath)
 	if err != nil {
 		return []byte(err.Error())
 	}
-	return bytes.TrimSpace(text[max(0, len(text)-500):])
+	return bytes.TrimSpace(data[max(0, len(data)-500):])
 }

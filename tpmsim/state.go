@@ -21,14 +21,14 @@ func OpenState(dir string) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := os.Stat(filepath.Join(dir, permanentFile)); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, permanentStateFile)); err != nil {
 		return nil, fmt.Errorf("open TPM state: %w", err)
 	}
 	return &State{dir: dir}, nil
 }
 
-// permanentFile is where swtpm keeps all that outlives a power cut.
-const permanentFile = "tpm2-00.permall"
+// permanentStateFile is where swtpm keeps all that outlives a power cut.
+const permanentStateFile = "tpm2-00.permall"
 
 // Dir is the directory, an absolute path.
 func (s *State) Dir() string { return s.dir }
@@ -57,7 +57,7 @@ func (s *State) CloneTo(dir string) (*State, error) {
 }
 
 func (s *State) cloneTo(dir string) (*State, error) {
-	files, err := readFiles(s.dir)
+	files, err := readSnapshot(s.dir)
 	if err != nil {
 		return nil, err
 	}
@@ -72,16 +72,16 @@ func (s *State) cloneTo(dir string) (*State, error) {
 // Remove deletes the device.
 func (s *State) Remove() error { return os.RemoveAll(s.dir) }
 
-// files is a flat directory in memory. A test binary keeps its devices so: it
+// dirSnapshot is a flat directory in memory. A test binary keeps its devices so: it
 // has no moment at which it could remove them from disk.
-type files map[string][]byte
+type dirSnapshot map[string][]byte
 
-func readFiles(dir string) (files, error) {
+func readSnapshot(dir string) (dirSnapshot, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
-	found := files{}
+	snapshot := dirSnapshot{}
 	for _, entry := range entries {
 		if !entry.Type().IsRegular() {
 			continue
@@ -90,16 +90,16 @@ func readFiles(dir string) (files, error) {
 		if err != nil {
 			return nil, err
 		}
-		found[entry.Name()] = content
+		snapshot[entry.Name()] = content
 	}
-	if len(found) == 0 {
+	if len(snapshot) == 0 {
 		return nil, errors.New("read " + dir + ": no files")
 	}
-	return found, nil
+	return snapshot, nil
 }
 
-func (f files) write(dir string) error {
-	for name, content := range f {
+func (s dirSnapshot) write(dir string) error {
+	for name, content := range s {
 		if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
 			return err
 		}

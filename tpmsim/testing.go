@@ -36,7 +36,7 @@ func Device(t testing.TB, i int) *TPM {
 	state := DeviceState(t, i)
 	device, err := state.Start(Options{})
 	fatalOnError(t, err)
-	t.Cleanup(func() { finish(t, device) })
+	t.Cleanup(func() { stopAndCheckLeaks(t, device) })
 	return device
 }
 
@@ -44,9 +44,9 @@ func Device(t testing.TB, i int) *TPM {
 // test's own.
 func DeviceState(t testing.TB, i int) *State {
 	t.Helper()
-	image, err := vendor.device(i)
+	image, err := sharedFactory.device(i)
 	fatalOnError(t, err)
-	dir := directory(t)
+	dir := tempDir(t)
 	fatalOnError(t, image.write(dir))
 	return &State{dir: dir}
 }
@@ -55,18 +55,18 @@ func DeviceState(t testing.TB, i int) *State {
 // a directory of the test's own.
 func TestCA(t testing.TB) *CA {
 	t.Helper()
-	_, err := vendor.device(0)
+	_, err := sharedFactory.device(0)
 	fatalOnError(t, err)
-	dir := directory(t)
-	fatalOnError(t, vendor.ca.write(dir))
+	dir := tempDir(t)
+	fatalOnError(t, sharedFactory.ca.write(dir))
 	ca, err := NewCA(dir)
 	fatalOnError(t, err)
 	return ca
 }
 
-// directory is t.TempDir without the test's name in its path: a comma there
+// tempDir is t.TempDir without the test's name in its path: a comma there
 // would end swtpm's option.
-func directory(t testing.TB) string {
+func tempDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "tpmsim")
 	fatalOnError(t, err)
@@ -86,8 +86,8 @@ func fatalOnError(t testing.TB, err error) {
 	}
 }
 
-// finish is the leak check.
-func finish(t testing.TB, device *TPM) {
+// stopAndCheckLeaks is the leak check.
+func stopAndCheckLeaks(t testing.TB, device *TPM) {
 	t.Helper()
 	if err := device.Stop(); err != nil {
 		t.Errorf("tpmsim: stop TPM: %v", err)
@@ -97,11 +97,11 @@ func finish(t testing.TB, device *TPM) {
 		t.Errorf("tpmsim: %v", err)
 	}
 	for _, handle := range leaks {
-		t.Errorf("tpmsim: %s 0x%08x was left in the TPM", kindOf(uint32(handle)>>24), uint32(handle))
+		t.Errorf("tpmsim: %s 0x%08x was left in the TPM", handleTypeName(uint32(handle)>>24), uint32(handle))
 	}
 }
 
-func kindOf(handleType uint32) string {
+func handleTypeName(handleType uint32) string {
 	switch handleType {
 	case 0x80:
 		return "object"
@@ -111,17 +111,17 @@ func kindOf(handleType uint32) string {
 	return "handle"
 }
 
-// vendor is shared by the tests of one binary, because manufacturing is slow.
+// sharedFactory is shared by the tests of one binary, because manufacturing is slow.
 // It lives in memory: a test binary has no last moment for removing files.
-var vendor factory
+var sharedFactory deviceFactory
 
-type factory struct {
+type deviceFactory struct {
 	mu      sync.Mutex
-	ca      files
-	devices map[int]files
+	ca      dirSnapshot
+	devices map[int]dirSnapshot
 }
 
-func (f *factory) device(i int) (files, error) {
+func (f *deviceFactory) device(i int) (dirSnapshot, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if image, ok := f.devices[i]; ok {
@@ -132,13 +132,13 @@ func (f *factory) device(i int) (files, error) {
 		return nil, err
 	}
 	if f.devices == nil {
-		f.devices = map[int]files{}
+		f.devices = map[int]dirSnapshot{}
 	}
 	f.devices[i] = image
 	return image, nil
 }
 
-func (f *factory) manufacture(name string) (files, error) {
+func (f *deviceFactory) manufacture(name string) (dirSnapshot, error) {
 	dir, err := os.MkdirTemp("", "tpmsim")
 	if err != nil {
 		return nil, err
@@ -155,8 +155,8 @@ func (f *factory) manufacture(name string) (files, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f.ca, err = readFiles(dir); err != nil {
+	if f.ca, err = readSnapshot(dir); err != nil {
 		return nil, err
 	}
-	return readFiles(filepath.Clean(state.Dir()))
+	return readSnapshot(filepath.Clean(state.Dir()))
 }

@@ -11,27 +11,27 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// A recorder stands in for a test and remembers what it was told.
-type recorder struct {
+// A fakeTB stands in for a test and remembers what it was told.
+type fakeTB struct {
 	testing.TB
 	errors   []string
 	fatal    string
 	cleanups []func()
 }
 
-func (r *recorder) Helper()          {}
-func (r *recorder) Cleanup(f func()) { r.cleanups = append(r.cleanups, f) }
-func (r *recorder) Errorf(format string, a ...any) {
-	r.errors = append(r.errors, fmt.Sprintf(format, a...))
+func (tb *fakeTB) Helper()          {}
+func (tb *fakeTB) Cleanup(f func()) { tb.cleanups = append(tb.cleanups, f) }
+func (tb *fakeTB) Errorf(format string, a ...any) {
+	tb.errors = append(tb.errors, fmt.Sprintf(format, a...))
 }
-func (r *recorder) Fatalf(format string, a ...any) {
-	r.fatal = fmt.Sprintf(format, a...)
-	panic(r)
+func (tb *fakeTB) Fatalf(format string, a ...any) {
+	tb.fatal = fmt.Sprintf(format, a...)
+	panic(tb)
 }
 
-func (r *recorder) end() {
-	for i := len(r.cleanups) - 1; i >= 0; i-- {
-		r.cleanups[i]()
+func (tb *fakeTB) runCleanups() {
+	for i := len(tb.cleanups) - 1; i >= 0; i-- {
+		tb.cleanups[i]()
 	}
 }
 
@@ -59,40 +59,40 @@ func TestLeakCheck(t *testing.T) {
 		}
 	}
 	tests := []struct {
-		name  string
-		leak  []func(*testing.T, *TPM)
-		words []string
+		name       string
+		leak       []func(*testing.T, *TPM)
+		wantErrors []string
 	}{
 		{"nothing", []func(*testing.T, *TPM){nothing}, nil},
 		{"object", []func(*testing.T, *TPM){leakObject}, []string{"object 0x80000000"}},
 		{"session", []func(*testing.T, *TPM){leakSession}, []string{"session 0x0"}},
 		{"both, before a reboot", []func(*testing.T, *TPM){leakObject, leakSession, reboot}, []string{"object 0x80000000", "session 0x0"}},
 	}
-	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
-			fake := &recorder{TB: t}
+	for _, tc := range tests {
+		t.Run(tc.name, func(t *testing.T) {
+			fake := &fakeTB{TB: t}
 			device := Device(fake, 0)
-			for _, leak := range test.leak {
+			for _, leak := range tc.leak {
 				leak(t, device)
 			}
-			fake.end()
-			if len(fake.errors) != len(test.words) {
+			fake.runCleanups()
+			if len(fake.errors) != len(tc.wantErrors) {
 				t.Fatalf("errors: %q", fake.errors)
 			}
-			for i, word := range test.words {
-				if !strings.Contains(fake.errors[i], word) {
-					t.Errorf("error %q does not say %q", fake.errors[i], word)
+			for i, want := range tc.wantErrors {
+				if !strings.Contains(fake.errors[i], want) {
+					t.Errorf("error %q does not say %q", fake.errors[i], want)
 				}
 			}
 		})
 	}
 }
 
-func TestMissingSwtpmIsFatalWithTheRemedy(t *testing.T) {
-	if _, err := program("no-such-program-of-swtpm"); !errors.Is(err, ErrNotInstalled) || !strings.Contains(err.Error(), InstallHint) {
+func TestMissingSwtpmFailsWithInstallHint(t *testing.T) {
+	if _, err := findProgram("no-such-program-of-swtpm"); !errors.Is(err, ErrNotInstalled) || !strings.Contains(err.Error(), InstallHint) {
 		t.Errorf("error is %v", err)
 	}
-	fake := &recorder{TB: t}
+	fake := &fakeTB{TB: t}
 	defer func() {
 		if recover() != fake || !strings.Contains(fake.fatal, InstallHint) {
 			t.Errorf("fatal error is %q", fake.fatal)

@@ -44,13 +44,13 @@ type TPM struct {
 	leaked []tpm2.TPMHandle
 }
 
-// socketLimit is sizeof(sun_path) on Linux, with its closing NUL.
-const socketLimit = 108
+// maxSocketPath is sizeof(sun_path) on Linux, with its closing NUL.
+const maxSocketPath = 108
 
 // Start switches the device on (TPM2_Startup(CLEAR)) and returns when it
 // answers. One state runs once at a time: swtpm locks the directory.
 func (s *State) Start(options Options) (*TPM, error) {
-	dir, err := socketDirectory(options.Dir)
+	dir, err := makeSocketDir(options.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (s *State) Start(options Options) (*TPM, error) {
 		err = t.boot(0)
 	}
 	if err != nil {
-		removeErr := t.removeSockets()
+		removeErr := t.cleanSocketDir()
 		return nil, errors.Join(fmt.Errorf("start TPM: %w", err), removeErr)
 	}
 	return t, nil
@@ -69,8 +69,8 @@ func (s *State) Start(options Options) (*TPM, error) {
 // checkPaths refuses what swtpm would misread: long socket names, and a comma,
 // which ends an option.
 func (t *TPM) checkPaths() error {
-	if len(t.controlSocket()) >= socketLimit {
-		return fmt.Errorf("socket path %s has %d bytes or more", t.controlSocket(), socketLimit)
+	if len(t.controlSocket()) >= maxSocketPath {
+		return fmt.Errorf("socket path %s has %d bytes or more", t.controlSocket(), maxSocketPath)
 	}
 	if strings.Contains(t.dir+t.state.dir, ",") {
 		return fmt.Errorf("comma in %s or %s", t.dir, t.state.dir)
@@ -78,7 +78,7 @@ func (t *TPM) checkPaths() error {
 	return nil
 }
 
-func socketDirectory(dir string) (string, error) {
+func makeSocketDir(dir string) (string, error) {
 	if dir == "" {
 		return os.MkdirTemp("/tmp", "tpm")
 	}
@@ -137,7 +137,7 @@ func (t *TPM) Stop() error {
 		return nil
 	}
 	powerErr := t.powerOff()
-	removeErr := t.removeSockets()
+	removeErr := t.cleanSocketDir()
 	return errors.Join(powerErr, removeErr)
 }
 
@@ -153,17 +153,17 @@ func (t *TPM) Thaw() error { return syscall.Kill(t.Pid(), syscall.SIGCONT) }
 // leaves none.
 func (t *TPM) Leaks() ([]tpm2.TPMHandle, error) {
 	t.mu.Lock()
-	found, running := slices.Clone(t.leaked), t.process != nil
+	result, running := slices.Clone(t.leaked), t.process != nil
 	t.mu.Unlock()
 	if !running {
-		return found, nil
+		return result, nil
 	}
-	loaded, err := t.loaded()
-	return append(found, loaded...), err
+	loaded, err := t.loadedHandles()
+	return append(result, loaded...), err
 }
 
-func (t *TPM) loaded() ([]tpm2.TPMHandle, error) {
-	var found []tpm2.TPMHandle
+func (t *TPM) loadedHandles() ([]tpm2.TPMHandle, error) {
+	var result []tpm2.TPMHandle
 	for _, kind := range []tpm2.TPMHT{tpm2.TPMHTTransient, tpm2.TPMHTLoadedSession, tpm2.TPMHTSavedSession} {
 		response, err := tpm2.GetCapability{
 			Capability:    tpm2.TPMCapHandles,
@@ -177,9 +177,9 @@ func (t *TPM) loaded() ([]tpm2.TPMHandle, error) {
 		if err != nil {
 			return nil, fmt.Errorf("list TPM handles: %w", err)
 		}
-		found = append(found, handles.Handle...)
+		result = append(result, handles.Handle...)
 	}
-	return found, nil
+	return result, nil
 }
 
 // boot runs swtpm and waits until it answers. A locality other than 0 is the
@@ -190,9 +190,9 @@ func (t *TPM) boot(locality byte) error {
 		return err
 	}
 	if err := t.startup(process, locality); err != nil {
-		endErr := process.end()
+		terminateErr := process.terminate()
 		removeErr := t.removeSocketFiles()
-		return errors.Join(err, endErr, removeErr)
+		return errors.Join(err, terminateErr, removeErr)
 	}
 	t.mu.Lock()
 	t.process = process
@@ -201,11 +201,11 @@ func (t *TPM) boot(locality byte) error {
 }
 
 func (t *TPM) startup(process *process, locality byte) error {
-	if err := process.await(t.Socket()); err != nil {
+	if err := process.waitForSocket(t.Socket()); err != nil {
 		return err
 	}
 	if locality != 0 {
-		if err := t.startupFrom(locality); err != nil {
+		if err := t.startupAtLocality(locality); err != nil {
 			return err
 		}
 	}
@@ -214,7 +214,7 @@ func (t *TPM) startup(process *process, locality byte) error {
 	return err
 }
 
-func (t *TPM) startupFrom(locality byte) error {
+func (t *TPM) startupAtLocality(locality byte) error {
 	if err := t.setLocality(locality); err != nil {
 		return err
 	}
@@ -252,14 +252,14 @@ func (t *TPM) powerOff() error {
 	if err := t.Thaw(); err != nil {
 		return fmt.Errorf("thaw TPM: %w", err)
 	}
-	loaded, err := t.loaded()
+	loaded, err := t.loadedHandles()
 	t.mu.Lock()
 	t.leaked = append(t.leaked, loaded...)
 	t.process = nil
 	t.mu.Unlock()
-	endErr := process.end()
+	terminateErr := process.terminate()
 	removeErr := t.removeSocketFiles()
-	return errors.Join(err, endErr, removeErr)
+	return errors.Join(err, terminateErr, removeErr)
 }
 
 // startTimeout is how long a loaded machine may take to start swtpm; it takes
@@ -279,7 +279,7 @@ func removeFile(path string) error {
 	return nil
 }
 
-func (t *TPM) removeSockets() error {
+func (t *TPM) cleanSocketDir() error {
 	if t.options.Dir == "" {
 		return os.RemoveAll(t.dir)
 	}

@@ -32,18 +32,18 @@ func TestManufacture(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() {
-		if stopped := device.Stop(); stopped != nil {
-			t.Error(stopped)
+		if stopErr := device.Stop(); stopErr != nil {
+			t.Error(stopErr)
 		}
 	}()
 	for _, index := range []tpm2.TPMHandle{0x1c00002, 0x1c00016} {
 		checkCertificate(t, ca, readNV(t, device, index))
 	}
-	again, err := NewCA(dir)
+	reopened, err := NewCA(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !again.Root().Equal(ca.Root()) || !bytes.Equal(again.PEM(), ca.PEM()) {
+	if !reopened.Root().Equal(ca.Root()) || !bytes.Equal(reopened.PEM(), ca.PEM()) {
 		t.Error("the vendor changed when it was opened again")
 	}
 	if _, err := ca.Manufacture("two words"); err == nil {
@@ -91,7 +91,7 @@ func readNV(t *testing.T, device *TPM, index tpm2.TPMHandle) []byte {
 	return read.Data.Buffer
 }
 
-func TestIssueIsSignedByTheVendor(t *testing.T) {
+func TestIssueSignsWithIssuingCA(t *testing.T) {
 	ca := TestCA(t)
 	der, err := ca.Issue(&x509.Certificate{SerialNumber: ca.Root().SerialNumber}, ca.Root().PublicKey)
 	if err != nil {
@@ -106,7 +106,7 @@ func TestIssueIsSignedByTheVendor(t *testing.T) {
 	}
 }
 
-func TestCloneIsTheSameMachine(t *testing.T) {
+func TestCloneHasSameEK(t *testing.T) {
 	state := DeviceState(t, 0)
 	clone, err := state.CloneTo(t.TempDir())
 	if err != nil {
@@ -118,18 +118,18 @@ func TestCloneIsTheSameMachine(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer finish(t, device)
-		names[endorsementName(t, device)] = true
+		defer stopAndCheckLeaks(t, device)
+		names[ekName(t, device)] = true
 	}
 	if len(names) != 1 {
 		t.Error("the clone has another endorsement key")
 	}
-	if other := endorsementName(t, Device(t, 1)); names[other] {
+	if other := ekName(t, Device(t, 1)); names[other] {
 		t.Error("another device has the same endorsement key")
 	}
 }
 
-func endorsementName(t *testing.T, device *TPM) string {
+func ekName(t *testing.T, device *TPM) string {
 	t.Helper()
 	public, err := tpm2.ReadPublic{ObjectHandle: tpm2.TPMHandle(0x81010001)}.Execute(device)
 	if err != nil {
@@ -138,7 +138,7 @@ func endorsementName(t *testing.T, device *TPM) string {
 	return string(public.Name.Buffer)
 }
 
-func TestCloneOfClone(t *testing.T) {
+func TestCloneCanBeOpenedAndRemoved(t *testing.T) {
 	clone, err := DeviceState(t, 0).Clone()
 	if err != nil {
 		t.Fatal(err)
@@ -186,11 +186,11 @@ func TestExtend(t *testing.T) {
 	if err := device.Extend(16, tpm2.TPMAlgSHA256, digest); err != nil {
 		t.Fatal(err)
 	}
-	want, err := tpm2.TPMAlgSHA256.Hash()
+	alg, err := tpm2.TPMAlgSHA256.Hash()
 	if err != nil {
 		t.Fatal(err)
 	}
-	hash := want.New()
+	hash := alg.New()
 	hash.Write(append(make([]byte, 32), digest...))
 	got, err := device.PCR(16, tpm2.TPMAlgSHA256)
 	if err != nil {
@@ -210,12 +210,12 @@ func TestExtend(t *testing.T) {
 	}
 }
 
-func TestSeveralAtOnce(t *testing.T) {
+func TestStartNRunsDistinctDevices(t *testing.T) {
 	devices := StartN(t, 3)
-	var wait sync.WaitGroup
+	var wg sync.WaitGroup
 	names := make([]string, len(devices))
 	for i, device := range devices {
-		wait.Go(func() {
+		wg.Go(func() {
 			public, err := tpm2.ReadPublic{ObjectHandle: tpm2.TPMHandle(0x81010001)}.Execute(device)
 			if err != nil {
 				t.Error(err)
@@ -224,27 +224,27 @@ func TestSeveralAtOnce(t *testing.T) {
 			names[i] = string(public.Name.Buffer)
 		})
 	}
-	wait.Wait()
+	wg.Wait()
 	if names[0] == names[1] || names[1] == names[2] || names[0] == names[2] {
 		t.Error("two devices have the same endorsement key")
 	}
 }
 
-func TestStateRunsOnce(t *testing.T) {
+func TestRunningStateCannotBeStartedAgain(t *testing.T) {
 	device := Start(t)
 	if second, err := device.State().Start(Options{}); err == nil {
 		_ = second.Stop()
 		t.Error("two devices run on one state")
 	}
-	if left, err := filepath.Glob("/tmp/tpm*/log"); err != nil || len(left) == 0 {
-		t.Errorf("logs: %v (%v)", left, err)
+	if logs, err := filepath.Glob("/tmp/tpm*/log"); err != nil || len(logs) == 0 {
+		t.Errorf("logs: %v (%v)", logs, err)
 	}
 }
 
-func TestStopLeavesNothing(t *testing.T) {
-	fake := &recorder{TB: t}
+func TestStopRemovesSocketDir(t *testing.T) {
+	fake := &fakeTB{TB: t}
 	device := Device(fake, 0)
-	fake.end()
+	fake.runCleanups()
 	if _, err := os.Stat(filepath.Dir(device.Socket())); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("socket directory is still there: %v", err)
 	}
@@ -256,7 +256,7 @@ func TestStopLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestDirectoryOfTheCaller(t *testing.T) {
+func TestStartUsesCallerDir(t *testing.T) {
 	dir, err := os.MkdirTemp("/tmp", "own")
 	if err != nil {
 		t.Fatal(err)
@@ -282,7 +282,7 @@ func TestDirectoryOfTheCaller(t *testing.T) {
 	}
 }
 
-func TestFreeze(t *testing.T) {
+func TestFrozenTPMAcceptsConnections(t *testing.T) {
 	device := Start(t)
 	if err := device.Freeze(); err != nil {
 		t.Fatal(err)

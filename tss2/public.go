@@ -21,23 +21,23 @@ const (
 
 // Bits of TPMA_OBJECT (TPM 2.0 part 2, section 8.3).
 const (
-	restricted = 1 << 16
-	decrypt    = 1 << 17
-	sign       = 1 << 18
+	attrRestricted = 1 << 16
+	attrDecrypt    = 1 << 17
+	attrSign       = 1 << 18
 )
 
-var errPublic = errors.New("TSS2 key: not a P-256 key that signs")
+var errUnsupportedPublic = errors.New("TSS2 key: not a P-256 key that signs")
 
 // PublicKey is the public half. It is refused where the key cannot sign what TLS
 // signs: another curve, a restricted key, one that decrypts.
 func (k Key) PublicKey() (*ecdsa.PublicKey, error) {
 	s := cryptobyte.String(k.Public)
-	var kind, nameAlg, symmetric, curve, kdf uint16
+	var keyType, nameAlg, symmetric, curve, kdf uint16
 	var attributes uint32
 	var policy, x, y cryptobyte.String
-	ok := s.ReadUint16(&kind) && kind == algECC &&
+	ok := s.ReadUint16(&keyType) && keyType == algECC &&
 		s.ReadUint16(&nameAlg) &&
-		s.ReadUint32(&attributes) && attributes&sign != 0 && attributes&(restricted|decrypt) == 0 &&
+		s.ReadUint32(&attributes) && attributes&attrSign != 0 && attributes&(attrRestricted|attrDecrypt) == 0 &&
 		s.ReadUint16LengthPrefixed(&policy) &&
 		s.ReadUint16(&symmetric) && symmetric == algNull &&
 		readScheme(&s) &&
@@ -45,12 +45,12 @@ func (k Key) PublicKey() (*ecdsa.PublicKey, error) {
 		s.ReadUint16(&kdf) && kdf == algNull &&
 		s.ReadUint16LengthPrefixed(&x) && s.ReadUint16LengthPrefixed(&y) && s.Empty()
 	if !ok || len(x) != 32 || len(y) != 32 {
-		return nil, errPublic
+		return nil, errUnsupportedPublic
 	}
 	point := append(append([]byte{4}, x...), y...) // SEC 1, section 2.3.3
 	public, err := ecdsa.ParseUncompressedPublicKey(elliptic.P256(), point)
 	if err != nil {
-		return nil, errPublic
+		return nil, errUnsupportedPublic
 	}
 	return public, nil
 }

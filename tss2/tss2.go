@@ -18,8 +18,8 @@ import (
 const Label = "TSS2 PRIVATE KEY"
 
 const (
-	maxText = 8 << 10 // of a file, in bytes; one of P-256 has about 420
-	maxHalf = 1 << 10 // of either half, in bytes
+	maxFileSize = 8 << 10 // of a file, in bytes; one of P-256 has about 420
+	maxPartSize = 1 << 10 // of either half, in bytes
 )
 
 // A Key is what a TPM loads a key from. It holds no secret that another TPM could
@@ -34,35 +34,35 @@ type Key struct {
 	Private []byte
 }
 
-// loadableKey is id-loadablekey, the type of a key for TPM2_Load.
-var loadableKey = asn1.ObjectIdentifier{2, 23, 133, 10, 1, 3}
+// oidLoadableKey is id-loadablekey, the type of a key for TPM2_Load.
+var oidLoadableKey = asn1.ObjectIdentifier{2, 23, 133, 10, 1, 3}
 
-// emptyAuth is the tag of the field that says that the key has no password.
-var emptyAuth = cryptobyte_asn1.Tag(0).ContextSpecific().Constructed()
+// tagEmptyAuth is the tag of the field that says that the key has no password.
+var tagEmptyAuth = cryptobyte_asn1.Tag(0).ContextSpecific().Constructed()
 
-// errKey says nothing of what was read.
-var errKey = errors.New("not a TSS2 private key without password and optional fields")
+// errUnsupportedFile says nothing of what was read.
+var errUnsupportedFile = errors.New("not a TSS2 private key without password and optional fields")
 
 // Is says whether text looks like such a file, by its label alone.
 func Is(text []byte) bool {
 	return bytes.HasPrefix(bytes.TrimSpace(text), []byte("-----BEGIN "+Label+"-----"))
 }
 
-// PEM writes the key file: type, emptyAuth, parent, public and private half
+// PEM writes the key file: type, tagEmptyAuth, parent, public and private half
 // (draft-bottomley-tpm2-keys, section 3.1).
 func (k Key) PEM() ([]byte, error) {
-	for _, half := range [][]byte{k.Public, k.Private} {
-		if len(half) == 0 || len(half) > maxHalf {
-			return nil, fmt.Errorf("encode TSS2 key: a half of %d bytes, want 1 to %d", len(half), maxHalf)
+	for _, part := range [][]byte{k.Public, k.Private} {
+		if len(part) == 0 || len(part) > maxPartSize {
+			return nil, fmt.Errorf("encode TSS2 key: a half of %d bytes, want 1 to %d", len(part), maxPartSize)
 		}
 	}
 	b := cryptobyte.NewBuilder(nil)
 	b.AddASN1(cryptobyte_asn1.SEQUENCE, func(b *cryptobyte.Builder) {
-		b.AddASN1ObjectIdentifier(loadableKey)
-		b.AddASN1(emptyAuth, func(b *cryptobyte.Builder) { b.AddASN1Boolean(true) })
+		b.AddASN1ObjectIdentifier(oidLoadableKey)
+		b.AddASN1(tagEmptyAuth, func(b *cryptobyte.Builder) { b.AddASN1Boolean(true) })
 		b.AddASN1Uint64(uint64(k.Parent))
-		b.AddASN1OctetString(sized(k.Public))
-		b.AddASN1OctetString(sized(k.Private))
+		b.AddASN1OctetString(encodeTPM2B(k.Public))
+		b.AddASN1OctetString(encodeTPM2B(k.Private))
 	})
 	der, err := b.Bytes()
 	if err != nil {
@@ -71,21 +71,23 @@ func (k Key) PEM() ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: Label, Bytes: der}), nil
 }
 
-// sized makes a TPM2B: its size goes in front.
-func sized(b []byte) []byte { return append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...) }
+// encodeTPM2B makes a TPM2B: its size goes in front.
+func encodeTPM2B(b []byte) []byte {
+	return append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...)
+}
 
 // Parse reads one key file and nothing beside it.
 func Parse(text []byte) (Key, error) {
 	text = bytes.TrimSpace(text)
-	if len(text) > maxText || !Is(text) {
-		return Key{}, errKey
+	if len(text) > maxFileSize || !Is(text) {
+		return Key{}, errUnsupportedFile
 	}
 	block, rest := pem.Decode(text)
 	if block == nil || block.Type != Label || len(block.Headers) > 0 || len(rest) > 0 {
-		return Key{}, errKey
+		return Key{}, errUnsupportedFile
 	}
 	if bytes.Count(text, []byte("-----BEGIN ")) > 1 { // pem.Decode steps over blocks that it cannot read
-		return Key{}, errKey
+		return Key{}, errUnsupportedFile
 	}
 	return parseDER(block.Bytes)
 }
@@ -93,24 +95,24 @@ func Parse(text []byte) (Key, error) {
 func parseDER(der []byte) (key Key, err error) {
 	input := cryptobyte.String(der)
 	var fields, auth, public, private cryptobyte.String
-	var kind asn1.ObjectIdentifier
-	var empty bool
+	var keyType asn1.ObjectIdentifier
+	var isEmptyAuth bool
 	ok := input.ReadASN1(&fields, cryptobyte_asn1.SEQUENCE) && input.Empty() &&
-		fields.ReadASN1ObjectIdentifier(&kind) && kind.Equal(loadableKey) &&
-		fields.ReadASN1(&auth, emptyAuth) && auth.ReadASN1Boolean(&empty) && empty && auth.Empty() &&
+		fields.ReadASN1ObjectIdentifier(&keyType) && keyType.Equal(oidLoadableKey) &&
+		fields.ReadASN1(&auth, tagEmptyAuth) && auth.ReadASN1Boolean(&isEmptyAuth) && isEmptyAuth && auth.Empty() &&
 		fields.ReadASN1Integer(&key.Parent) &&
-		fields.ReadASN1(&public, cryptobyte_asn1.OCTET_STRING) && unsized(public, &key.Public) &&
-		fields.ReadASN1(&private, cryptobyte_asn1.OCTET_STRING) && unsized(private, &key.Private) &&
+		fields.ReadASN1(&public, cryptobyte_asn1.OCTET_STRING) && readTPM2B(public, &key.Public) &&
+		fields.ReadASN1(&private, cryptobyte_asn1.OCTET_STRING) && readTPM2B(private, &key.Private) &&
 		fields.Empty()
 	if !ok {
-		return Key{}, errKey
+		return Key{}, errUnsupportedFile
 	}
 	return key, nil
 }
 
-func unsized(s cryptobyte.String, out *[]byte) bool {
+func readTPM2B(s cryptobyte.String, out *[]byte) bool {
 	var inner cryptobyte.String
-	ok := s.ReadUint16LengthPrefixed(&inner) && s.Empty() && len(inner) > 0 && len(inner) <= maxHalf
+	ok := s.ReadUint16LengthPrefixed(&inner) && s.Empty() && len(inner) > 0 && len(inner) <= maxPartSize
 	*out = inner
 	return ok
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// newKey is a key file as a TPM could have made it, and its public key.
-func newKey(tb testing.TB, change func(*tpm2.TPMTPublic)) (Key, *ecdsa.PublicKey) {
+// newTestKey is a key file as a TPM could have made it, and its public key.
+func newTestKey(tb testing.TB, mutate func(*tpm2.TPMTPublic)) (Key, *ecdsa.PublicKey) {
 	tb.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -31,18 +31,18 @@ func newKey(tb testing.TB, change func(*tpm2.TPMTPublic)) (Key, *ecdsa.PublicKey
 	area := tpm2.TPMTPublic{
 		Type: tpm2.TPMAlgECC, NameAlg: tpm2.TPMAlgSHA256,
 		ObjectAttributes: tpm2.TPMAObject{FixedTPM: true, FixedParent: true, SensitiveDataOrigin: true, UserWithAuth: true, NoDA: true, SignEncrypt: true},
-		Parameters:       parameters(tpm2.TPMECCNistP256, tpm2.TPMTECCScheme{Scheme: tpm2.TPMAlgNull}),
+		Parameters:       eccParameters(tpm2.TPMECCNistP256, tpm2.TPMTECCScheme{Scheme: tpm2.TPMAlgNull}),
 		Unique: tpm2.NewTPMUPublicID(tpm2.TPMAlgECC, &tpm2.TPMSECCPoint{
 			X: tpm2.TPM2BECCParameter{Buffer: point[1:33]}, Y: tpm2.TPM2BECCParameter{Buffer: point[33:]},
 		}),
 	}
-	if change != nil {
-		change(&area)
+	if mutate != nil {
+		mutate(&area)
 	}
 	return Key{Parent: 0x81000001, Public: tpm2.Marshal(&area), Private: bytes.Repeat([]byte{0xa5}, 126)}, &private.PublicKey
 }
 
-func parameters(curve tpm2.TPMECCCurve, scheme tpm2.TPMTECCScheme) tpm2.TPMUPublicParms {
+func eccParameters(curve tpm2.TPMECCCurve, scheme tpm2.TPMTECCScheme) tpm2.TPMUPublicParms {
 	return tpm2.NewTPMUPublicParms(tpm2.TPMAlgECC, &tpm2.TPMSECCParms{
 		Symmetric: tpm2.TPMTSymDefObject{Algorithm: tpm2.TPMAlgNull}, Scheme: scheme,
 		CurveID: curve, KDF: tpm2.TPMTKDFScheme{Scheme: tpm2.TPMAlgNull},
@@ -64,18 +64,18 @@ func mustPEM(tb testing.TB, key Key) []byte {
 
 func TestRoundTrip(t *testing.T) {
 	for _, parent := range []uint32{0x81000001, 0x40000001, 0, 0xffffffff} {
-		key, public := newKey(t, nil)
+		key, public := newTestKey(t, nil)
 		key.Parent = parent
 		text := mustPEM(t, key)
-		for name, spelled := range map[string][]byte{"as written": text, "without the last newline": bytes.TrimSpace(text), "spaced": append([]byte("\n \n"), text...)} {
-			got, err := Parse(spelled)
+		for name, encoded := range map[string][]byte{"as written": text, "without the last newline": bytes.TrimSpace(text), "spaced": append([]byte("\n \n"), text...)} {
+			got, err := Parse(encoded)
 			if err != nil {
 				t.Fatalf("0x%08x %s: %v", parent, name, err)
 			}
 			if got.Parent != parent || !bytes.Equal(got.Public, key.Public) || !bytes.Equal(got.Private, key.Private) {
 				t.Errorf("0x%08x %s: another key came back", parent, name)
 			}
-			if read, err := got.PublicKey(); err != nil || !read.Equal(public) {
+			if gotPublic, err := got.PublicKey(); err != nil || !gotPublic.Equal(public) {
 				t.Errorf("0x%08x %s: public key: %v", parent, name, err)
 			}
 		}
@@ -84,8 +84,8 @@ func TestRoundTrip(t *testing.T) {
 
 // The independent reader is encoding/asn1: no optional field, each TPM2B with its
 // size.
-func TestFormOfTheFile(t *testing.T) {
-	key, _ := newKey(t, nil)
+func TestPEMHasExpectedASN1Structure(t *testing.T) {
+	key, _ := newTestKey(t, nil)
 	block, _ := pem.Decode(mustPEM(t, key))
 	var file struct {
 		Type            asn1.ObjectIdentifier
@@ -107,23 +107,23 @@ func TestFormOfTheFile(t *testing.T) {
 	}
 }
 
-func TestPEMBoundsTheHalves(t *testing.T) {
-	for name, change := range map[string]func(*Key){
+func TestPEMRejectsInvalidPartSizes(t *testing.T) {
+	for name, mutate := range map[string]func(*Key){
 		"no public half":      func(k *Key) { k.Public = nil },
 		"no private half":     func(k *Key) { k.Private = nil },
-		"large private half":  func(k *Key) { k.Private = make([]byte, maxHalf+1) },
+		"large private half":  func(k *Key) { k.Private = make([]byte, maxPartSize+1) },
 		"public half of 64KB": func(k *Key) { k.Public = make([]byte, 1<<16) },
 	} {
-		key, _ := newKey(t, nil)
-		change(&key)
+		key, _ := newTestKey(t, nil)
+		mutate(&key)
 		if _, err := key.PEM(); err == nil {
 			t.Errorf("%s: written", name)
 		}
 	}
 }
 
-// optional is the form with a field that this program does not write.
-type optional struct {
+// keyWithOptionalFields is the form with a field that this program does not write.
+type keyWithOptionalFields struct {
 	Type            asn1.ObjectIdentifier
 	EmptyAuth       bool   `asn1:"optional,explicit,tag:0"`
 	Policy          []int  `asn1:"optional,omitempty,explicit,tag:1"`
@@ -133,30 +133,30 @@ type optional struct {
 	Public, Private []byte
 }
 
-func TestParseRefuses(t *testing.T) {
-	key, _ := newKey(t, nil)
+func TestParseRejectsInvalidFiles(t *testing.T) {
+	key, _ := newTestKey(t, nil)
 	good := string(mustPEM(t, key))
 	block, _ := pem.Decode([]byte(good))
-	der := func(b []byte) string { return string(pem.EncodeToMemory(&pem.Block{Type: Label, Bytes: b})) }
-	fields := func(change func(*optional)) string {
-		f := optional{Type: loadableKey, EmptyAuth: true, Parent: 0x81000001, Public: sized(key.Public), Private: sized(key.Private)}
-		change(&f)
+	toPEM := func(b []byte) string { return string(pem.EncodeToMemory(&pem.Block{Type: Label, Bytes: b})) }
+	withFields := func(mutate func(*keyWithOptionalFields)) string {
+		f := keyWithOptionalFields{Type: oidLoadableKey, EmptyAuth: true, Parent: 0x81000001, Public: encodeTPM2B(key.Public), Private: encodeTPM2B(key.Private)}
+		mutate(&f)
 		b, err := asn1.Marshal(f)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return der(b)
+		return toPEM(b)
 	}
-	if _, err := Parse([]byte(fields(func(*optional) {}))); err != nil {
+	if _, err := Parse([]byte(withFields(func(*keyWithOptionalFields) {}))); err != nil {
 		t.Fatalf("the row that changes nothing: %v", err)
 	}
 	oneLine := "-----BEGIN " + Label + "-----\n" + base64.StdEncoding.EncodeToString(block.Bytes) + "\n-----END " + Label + "-----\n"
-	for _, other := range []string{oneLine, strings.ReplaceAll(good, "\n", "\r\n")} { // as another program could write it
-		if again, err := Parse([]byte(other)); err != nil || !bytes.Equal(again.Private, key.Private) {
-			t.Errorf("%q: %v", other, err)
+	for _, input := range []string{oneLine, strings.ReplaceAll(good, "\n", "\r\n")} { // as another program could write it
+		if reparsed, err := Parse([]byte(input)); err != nil || !bytes.Equal(reparsed.Private, key.Private) {
+			t.Errorf("%q: %v", input, err)
 		}
 	}
-	rows := map[string]string{
+	tests := map[string]string{
 		"nothing":                 "",
 		"another label":           strings.ReplaceAll(good, "TSS2 PRIVATE", "PRIVATE"),
 		"text before":             "key:\n" + good,
@@ -164,28 +164,28 @@ func TestParseRefuses(t *testing.T) {
 		"two keys":                good + good,
 		"a broken block before":   "-----BEGIN " + Label + "-----\n!\n-----END " + Label + "-----\n" + good,
 		"header":                  strings.Replace(good, "-----\n", "-----\nA: b\n\n", 1),
-		"large":                   good + "\n" + strings.Repeat("x", maxText),
-		"no DER":                  der([]byte("x")),
-		"empty":                   der(nil),
-		"cut":                     der(block.Bytes[:len(block.Bytes)-1]),
-		"trailing bytes":          der(append(bytes.Clone(block.Bytes), 0)),
-		"importable key":          fields(func(f *optional) { f.Type = asn1.ObjectIdentifier{2, 23, 133, 10, 1, 4} }),
-		"sealed data":             fields(func(f *optional) { f.Type = asn1.ObjectIdentifier{2, 23, 133, 10, 1, 5} }),
-		"password":                fields(func(f *optional) { f.EmptyAuth = false }),
-		"policy":                  fields(func(f *optional) { f.Policy = []int{1} }),
-		"secret":                  fields(func(f *optional) { f.Secret = []byte{1} }),
-		"description":             fields(func(f *optional) { f.Description = "verifier" }),
-		"negative parent":         fields(func(f *optional) { f.Parent = -1 }),
-		"parent of 33 bits":       fields(func(f *optional) { f.Parent = 1 << 32 }),
-		"public half unsized":     fields(func(f *optional) { f.Public = key.Public }),
-		"private half unsized":    fields(func(f *optional) { f.Private = key.Private }),
-		"trailing byte in a half": fields(func(f *optional) { f.Private = append(sized(key.Private), 0) }),
-		"empty private half":      fields(func(f *optional) { f.Private = []byte{0, 0} }),
-		"large private half":      fields(func(f *optional) { f.Private = sized(make([]byte, maxHalf+1)) }),
-		"BER boolean":             der(bytes.Replace(block.Bytes, []byte{1, 1, 0xff}, []byte{1, 1, 1}, 1)),
+		"large":                   good + "\n" + strings.Repeat("x", maxFileSize),
+		"no DER":                  toPEM([]byte("x")),
+		"empty":                   toPEM(nil),
+		"cut":                     toPEM(block.Bytes[:len(block.Bytes)-1]),
+		"trailing bytes":          toPEM(append(bytes.Clone(block.Bytes), 0)),
+		"importable key":          withFields(func(f *keyWithOptionalFields) { f.Type = asn1.ObjectIdentifier{2, 23, 133, 10, 1, 4} }),
+		"sealed data":             withFields(func(f *keyWithOptionalFields) { f.Type = asn1.ObjectIdentifier{2, 23, 133, 10, 1, 5} }),
+		"password":                withFields(func(f *keyWithOptionalFields) { f.EmptyAuth = false }),
+		"policy":                  withFields(func(f *keyWithOptionalFields) { f.Policy = []int{1} }),
+		"secret":                  withFields(func(f *keyWithOptionalFields) { f.Secret = []byte{1} }),
+		"description":             withFields(func(f *keyWithOptionalFields) { f.Description = "verifier" }),
+		"negative parent":         withFields(func(f *keyWithOptionalFields) { f.Parent = -1 }),
+		"parent of 33 bits":       withFields(func(f *keyWithOptionalFields) { f.Parent = 1 << 32 }),
+		"public half unsized":     withFields(func(f *keyWithOptionalFields) { f.Public = key.Public }),
+		"private half unsized":    withFields(func(f *keyWithOptionalFields) { f.Private = key.Private }),
+		"trailing byte in a half": withFields(func(f *keyWithOptionalFields) { f.Private = append(encodeTPM2B(key.Private), 0) }),
+		"empty private half":      withFields(func(f *keyWithOptionalFields) { f.Private = []byte{0, 0} }),
+		"large private half":      withFields(func(f *keyWithOptionalFields) { f.Private = encodeTPM2B(make([]byte, maxPartSize+1)) }),
+		"BER boolean":             toPEM(bytes.Replace(block.Bytes, []byte{1, 1, 0xff}, []byte{1, 1, 1}, 1)),
 	}
 	secret := base64.StdEncoding.EncodeToString(key.Private[3:60])
-	for name, text := range rows {
+	for name, text := range tests {
 		switch _, err := Parse([]byte(text)); {
 		case err == nil:
 			t.Errorf("%s: taken", name)
@@ -196,52 +196,54 @@ func TestParseRefuses(t *testing.T) {
 }
 
 func TestIs(t *testing.T) {
-	key, _ := newKey(t, nil)
+	key, _ := newTestKey(t, nil)
 	text := mustPEM(t, key)
 	if !Is(text) || !Is(append([]byte("\n"), text...)) {
 		t.Error("does not know its own file")
 	}
-	for _, other := range []string{"", "-----BEGIN PRIVATE KEY-----", "x" + string(text), "-----BEGIN " + Label} {
-		if Is([]byte(other)) {
-			t.Errorf("takes %q for one", other)
+	for _, input := range []string{"", "-----BEGIN PRIVATE KEY-----", "x" + string(text), "-----BEGIN " + Label} {
+		if Is([]byte(input)) {
+			t.Errorf("takes %q for one", input)
 		}
 	}
 }
 
 func TestPublicKey(t *testing.T) {
-	for name, change := range map[string]func(*tpm2.TPMTPublic){
+	for name, mutate := range map[string]func(*tpm2.TPMTPublic){
 		"as omen makes them": nil,
 		"scheme ECDSA": func(a *tpm2.TPMTPublic) {
-			a.Parameters = parameters(tpm2.TPMECCNistP256, ecdsaScheme(tpm2.TPMAlgSHA256))
+			a.Parameters = eccParameters(tpm2.TPMECCNistP256, ecdsaScheme(tpm2.TPMAlgSHA256))
 		},
 		"with a policy":       func(a *tpm2.TPMTPublic) { a.AuthPolicy.Buffer = make([]byte, 32) },
 		"counted by lock-out": func(a *tpm2.TPMTPublic) { a.ObjectAttributes.NoDA = false },
 	} {
-		key, public := newKey(t, change)
+		key, public := newTestKey(t, mutate)
 		if got, err := key.PublicKey(); err != nil || !got.Equal(public) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	for name, change := range map[string]func(*tpm2.TPMTPublic){
+	for name, mutate := range map[string]func(*tpm2.TPMTPublic){
 		"restricted":    func(a *tpm2.TPMTPublic) { a.ObjectAttributes.Restricted = true },
 		"decrypts":      func(a *tpm2.TPMTPublic) { a.ObjectAttributes.Decrypt = true },
 		"does not sign": func(a *tpm2.TPMTPublic) { a.ObjectAttributes.SignEncrypt = false },
 		"ECDSA SHA-384": func(a *tpm2.TPMTPublic) {
-			a.Parameters = parameters(tpm2.TPMECCNistP256, ecdsaScheme(tpm2.TPMAlgSHA384))
+			a.Parameters = eccParameters(tpm2.TPMECCNistP256, ecdsaScheme(tpm2.TPMAlgSHA384))
 		},
 		"P-384": func(a *tpm2.TPMTPublic) {
-			a.Parameters = parameters(tpm2.TPMECCNistP384, tpm2.TPMTECCScheme{Scheme: tpm2.TPMAlgNull})
+			a.Parameters = eccParameters(tpm2.TPMECCNistP384, tpm2.TPMTECCScheme{Scheme: tpm2.TPMAlgNull})
 		},
-		"point elsewhere": func(a *tpm2.TPMTPublic) { a.Unique = pointOf(bytes.Repeat([]byte{7}, 32), bytes.Repeat([]byte{9}, 32)) },
-		"short point":     func(a *tpm2.TPMTPublic) { a.Unique = pointOf([]byte{1}, []byte{2}) },
-		"no point":        func(a *tpm2.TPMTPublic) { a.Unique = pointOf(nil, nil) },
+		"point elsewhere": func(a *tpm2.TPMTPublic) {
+			a.Unique = eccPoint(bytes.Repeat([]byte{7}, 32), bytes.Repeat([]byte{9}, 32))
+		},
+		"short point": func(a *tpm2.TPMTPublic) { a.Unique = eccPoint([]byte{1}, []byte{2}) },
+		"no point":    func(a *tpm2.TPMTPublic) { a.Unique = eccPoint(nil, nil) },
 	} {
-		key, _ := newKey(t, change)
+		key, _ := newTestKey(t, mutate)
 		if _, err := key.PublicKey(); err == nil {
 			t.Errorf("%s: taken", name)
 		}
 	}
-	key, _ := newKey(t, nil)
+	key, _ := newTestKey(t, nil)
 	for cut := range key.Public {
 		if _, err := (Key{Public: key.Public[:cut]}).PublicKey(); err == nil {
 			t.Errorf("%d bytes of it: taken", cut)
@@ -252,14 +254,14 @@ func TestPublicKey(t *testing.T) {
 	}
 }
 
-func pointOf(x, y []byte) tpm2.TPMUPublicID {
+func eccPoint(x, y []byte) tpm2.TPMUPublicID {
 	return tpm2.NewTPMUPublicID(tpm2.TPMAlgECC, &tpm2.TPMSECCPoint{X: tpm2.TPM2BECCParameter{Buffer: x}, Y: tpm2.TPM2BECCParameter{Buffer: y}})
 }
 
 // FuzzTSS2: no text makes it panic, and what is taken is the same key when it is written
 // again.
 func FuzzTSS2(f *testing.F) {
-	key, _ := newKey(f, nil)
+	key, _ := newTestKey(f, nil)
 	f.Add(mustPEM(f, key))
 	block, _ := pem.Decode(mustPEM(f, key))
 	f.Add(block.Bytes)
@@ -270,7 +272,7 @@ func FuzzTSS2(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			if again, err := Parse(mustPEM(t, key)); err != nil || !reflect.DeepEqual(again, key) {
+			if reparsed, err := Parse(mustPEM(t, key)); err != nil || !reflect.DeepEqual(reparsed, key) {
 				t.Errorf("written again it is another key: %v", err)
 			}
 			if public, err := key.PublicKey(); err == nil && public.Curve != elliptic.P256() {

@@ -28,45 +28,45 @@ type x509Certificate struct {
 // readChain reads which authorities stand above the endorsement key's certificate, as
 // far as the TPM keeps their certificates: those of Intel's firmware TPMs are nowhere
 // else. A chain that cannot be read is none, since the server may know it.
-func (p *Prover) readChain(ctx context.Context, ek *endorsementKey) {
+func (p *Prover) readChain(ctx context.Context, ek *requestEK) {
 	if ek.certificate == nil {
 		return
 	}
-	if kept, err := p.tpm.ReadChain(ctx); err == nil {
-		ek.chain = above(ek.certificate, kept)
+	if stored, err := p.tpm.ReadChain(ctx); err == nil {
+		ek.chain = issuerChain(ek.certificate, stored)
 	}
 }
 
-// above picks the certificates of those that may have signed der, the nearest first,
+// issuerChain picks the certificates of those that may have signed der, the nearest first,
 // without the root: by their names. Whether they did sign is for the server to say.
-func above(der []byte, kept [][]byte) (chain [][]byte) {
-	var below, upper x509Certificate
-	for next := [][]byte{der}; len(next) > 0 && len(chain) < attest.MaxIntermediates; next = next[1:] {
-		if _, err := asn1.Unmarshal(next[0], &below); err != nil {
+func issuerChain(der []byte, stored [][]byte) (chain [][]byte) {
+	var child, candidate x509Certificate
+	for queue := [][]byte{der}; len(queue) > 0 && len(chain) < attest.MaxIntermediates; queue = queue[1:] {
+		if _, err := asn1.Unmarshal(queue[0], &child); err != nil {
 			continue
 		}
-		for _, c := range kept {
-			_, err := asn1.Unmarshal(c, &upper)
-			issued := err == nil && bytes.Equal(upper.TBS.Subject.FullBytes, below.TBS.Issuer.FullBytes)
-			if !issued || len(c) > attest.MaxCertificate || bytes.Equal(upper.TBS.Subject.FullBytes, upper.TBS.Issuer.FullBytes) || holds(chain, c) {
+		for _, candidateDER := range stored {
+			_, err := asn1.Unmarshal(candidateDER, &candidate)
+			isIssuer := err == nil && bytes.Equal(candidate.TBS.Subject.FullBytes, child.TBS.Issuer.FullBytes)
+			if !isIssuer || len(candidateDER) > attest.MaxCertificate || bytes.Equal(candidate.TBS.Subject.FullBytes, candidate.TBS.Issuer.FullBytes) || containsDER(chain, candidateDER) {
 				continue
 			}
-			chain, next = append(chain, c), append(next, c)
+			chain, queue = append(chain, candidateDER), append(queue, candidateDER)
 		}
 	}
 	return chain[:min(len(chain), attest.MaxIntermediates)]
 }
 
-func holds(list [][]byte, der []byte) bool {
+func containsDER(list [][]byte, der []byte) bool {
 	return slices.ContainsFunc(list, func(other []byte) bool { return bytes.Equal(other, der) })
 }
 
 // intermediates are the certificates that the configuration names and, after them,
 // those that the TPM keeps, as many as a request may have.
-func (p *Prover) intermediates(ek *endorsementKey) [][]byte {
+func (p *Prover) intermediates(ek *requestEK) [][]byte {
 	list := slices.Clone(p.config.EKIntermediates)
 	for _, der := range ek.chain {
-		if !p.alone && len(list) < attest.MaxIntermediates && !holds(list, der) {
+		if !p.omitTPMChain && len(list) < attest.MaxIntermediates && !containsDER(list, der) {
 			list = append(list, der)
 		}
 	}
@@ -77,9 +77,9 @@ func (p *Prover) intermediates(ek *endorsementKey) [][]byte {
 // the TPM keeps. It reports whether that makes a difference: an older server may refuse
 // a request for them that it takes without.
 func (p *Prover) LeaveOutChain() bool {
-	if p.keys == nil || p.alone || len(p.keys.ek.chain) == 0 {
+	if p.keys == nil || p.omitTPMChain || len(p.keys.ek.chain) == 0 {
 		return false
 	}
-	p.alone = true
+	p.omitTPMChain = true
 	return true
 }

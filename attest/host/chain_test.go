@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// keep has a TPM hold certificates of authorities.
-func keep(t *testing.T, sim *tpmsim.TPM, certificates ...[]byte) {
+// storeChain has a TPM hold certificates of authorities.
+func storeChain(t *testing.T, sim *tpmsim.TPM, certificates ...[]byte) {
 	t.Helper()
 	for i, der := range certificates {
 		if err := sim.DefineNV(tpm2.TPMHandle(0x1c00100+i), tpm2.TPMANV{AuthRead: true}, der); err != nil {
@@ -31,11 +31,11 @@ func keep(t *testing.T, sim *tpmsim.TPM, certificates ...[]byte) {
 	}
 }
 
-// another is a certificate that has nothing to do with the vendor of the tests but his
+// unrelatedCertificate is a certificate that has nothing to do with the vendor of the tests but his
 // signature.
-func another(t *testing.T, name string) []byte {
+func unrelatedCertificate(t *testing.T, name string) []byte {
 	t.Helper()
-	key := ekOf(t, tpmsim.Device(t, 0), tpm2.ECCEKTemplate)
+	key := deriveEK(t, tpmsim.Device(t, 0), tpm2.ECCEKTemplate)
 	der, err := tpmsim.TestCA(t).Issue(&x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotAfter: time.Now().Add(time.Hour),
 	}, key)
@@ -47,33 +47,33 @@ func another(t *testing.T, name string) []byte {
 
 // What a TPM keeps of the authorities above its certificate goes along, and nothing
 // else that lies there.
-func TestRequestHasTheChainOfTheTPM(t *testing.T) {
+func TestRequestIncludesChainFromNV(t *testing.T) {
 	ca := tpmsim.TestCA(t)
-	issuer, root, stranger := ca.Issuer().Raw, ca.Root().Raw, another(t, "another TPM's")
-	for name, row := range map[string]struct{ kept, configured, want [][]byte }{
+	issuer, root, unrelated := ca.Issuer().Raw, ca.Root().Raw, unrelatedCertificate(t, "another TPM's")
+	for name, tc := range map[string]struct{ stored, configured, want [][]byte }{
 		"none":              {nil, nil, nil},
 		"issuer":            {[][]byte{issuer}, nil, [][]byte{issuer}},
-		"and more":          {[][]byte{stranger, root, issuer}, nil, [][]byte{issuer}},
-		"of others":         {[][]byte{stranger}, nil, nil},
+		"and more":          {[][]byte{unrelated, root, issuer}, nil, [][]byte{issuer}},
+		"of others":         {[][]byte{unrelated}, nil, nil},
 		"configured too":    {[][]byte{issuer}, [][]byte{issuer}, [][]byte{issuer}},
-		"beside configured": {[][]byte{issuer}, [][]byte{stranger}, [][]byte{stranger, issuer}},
-		"no room":           {[][]byte{issuer}, slices.Repeat([][]byte{stranger}, attest.MaxIntermediates), slices.Repeat([][]byte{stranger}, attest.MaxIntermediates)},
+		"beside configured": {[][]byte{issuer}, [][]byte{unrelated}, [][]byte{unrelated, issuer}},
+		"no room":           {[][]byte{issuer}, slices.Repeat([][]byte{unrelated}, attest.MaxIntermediates), slices.Repeat([][]byte{unrelated}, attest.MaxIntermediates)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
-			if row.kept != nil {
-				keep(t, sim, row.kept...)
+			if tc.stored != nil {
+				storeChain(t, sim, tc.stored...)
 			}
-			m := newMachine(t, sim)
-			m.config.EKIntermediates = row.configured
+			h := newTestHost(t, sim)
+			h.config.EKIntermediates = tc.configured
 			for range 2 { // from the TPM, from the record
-				request, err := m.request(t)
-				if err != nil || !slices.EqualFunc(request.Intermediates, row.want, bytes.Equal) {
+				request, err := h.challengeRequest(t)
+				if err != nil || !slices.EqualFunc(request.Intermediates, tc.want, bytes.Equal) {
 					t.Fatalf("%d intermediates, %v", len(request.Intermediates), err)
 				}
 			}
-			if m.commands.Total() != 0 {
-				t.Errorf("with a record, a request costs %v", m.commands.Counts())
+			if h.commands.Total() != 0 {
+				t.Errorf("with a record, a request costs %v", h.commands.Counts())
 			}
 		})
 	}
@@ -81,14 +81,14 @@ func TestRequestHasTheChainOfTheTPM(t *testing.T) {
 
 // A record of an older version has no chain. The server refuses, the record is doubted,
 // and the TPM is asked.
-func TestRecordWithoutChain(t *testing.T) {
+func TestChainMissingFromRecordIsReadFromTPM(t *testing.T) {
 	sim, issuer := tpmsim.Start(t), tpmsim.TestCA(t).Issuer().Raw
-	m := newMachine(t, sim)
-	if _, err := m.request(t); err != nil {
+	h := newTestHost(t, sim)
+	if _, err := h.challengeRequest(t); err != nil {
 		t.Fatal(err)
 	}
-	keep(t, sim, issuer)
-	m.with(t, func(prover *host.Prover) {
+	storeChain(t, sim, issuer)
+	h.withProver(t, func(prover *host.Prover) {
 		for _, want := range []int{0, 1} {
 			request, err := prover.Request(t.Context(), "keylime")
 			if err != nil || len(request.Intermediates) != want {
@@ -109,26 +109,26 @@ func TestRecordWithoutChain(t *testing.T) {
 }
 
 // A record whose chain is out of bounds is none.
-func TestRecordWithBentChain(t *testing.T) {
+func TestRecordWithInvalidChainIsIgnored(t *testing.T) {
 	sim := tpmsim.Start(t)
-	keep(t, sim, tpmsim.TestCA(t).Issuer().Raw)
-	m := newMachine(t, sim)
-	m.renew(t, attest.KindKnown)
-	path := filepath.Join(m.config.StateDir, host.RecordName)
+	storeChain(t, sim, tpmsim.TestCA(t).Issuer().Raw)
+	h := newTestHost(t, sim)
+	h.renew(t, attest.KindKnown)
+	path := filepath.Join(h.config.StateDir, host.RecordName)
 	good, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, bent := range [][]byte{{}, make([]byte, attest.MaxCertificate+1)} {
+	for _, corrupt := range [][]byte{{}, make([]byte, attest.MaxCertificate+1)} {
 		var fields map[string]any
 		if err := json.Unmarshal(good, &fields); err != nil {
 			t.Fatal(err)
 		}
-		fields["ek_chain"] = [][]byte{bent}
-		text, err := json.Marshal(fields)
+		fields["ek_chain"] = [][]byte{corrupt}
+		data, err := json.Marshal(fields)
 		if err != nil {
 			t.Fatal(err)
 		}
-		writeAndRenew(t, m, path, text, good)
+		checkRecordIsRebuilt(t, h, path, data, good)
 	}
 }

@@ -15,14 +15,14 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-func TestBadChallengeReachesNoTPM(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.renew(t, attest.KindKnown)
+func TestInvalidChallengeSendsNoTPMCommand(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.renew(t, attest.KindKnown)
 	all := make([]int, 25)
 	for i := range all {
 		all[i] = i
 	}
-	for name, bend := range map[string]func(*attest.Challenge){
+	for name, mutate := range map[string]func(*attest.Challenge){
 		"SHA-1 bank":       func(c *attest.Challenge) { c.PCRSelection.Bank = "sha1" },
 		"no PCRs":          func(c *attest.Challenge) { c.PCRSelection.PCRs = nil },
 		"too many PCRs":    func(c *attest.Challenge) { c.PCRSelection.PCRs = all },
@@ -34,46 +34,46 @@ func TestBadChallengeReachesNoTPM(t *testing.T) {
 		"a long challenge": func(c *attest.Challenge) { c.Challenge = make([]byte, attest.MaxChallenge+1) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			m.with(t, func(prover *host.Prover) {
+			h.withProver(t, func(prover *host.Prover) {
 				request, err := prover.Request(t.Context(), "keylime")
 				if err != nil {
 					t.Fatal(err)
 				}
-				challenge := newServer(attest.KindKnown).challenge(t, request)
-				bend(challenge)
+				challenge := newFakeServer(attest.KindKnown).challenge(t, request)
+				mutate(challenge)
 				if _, err := prover.Login(t.Context(), host.Claim{Role: "keylime", Audience: audience}, challenge); err == nil {
 					t.Error("answered")
 				}
-				if m.commands.Total() != 0 {
-					t.Errorf("sent %v", m.commands.Counts())
+				if h.commands.Total() != 0 {
+					t.Errorf("sent %v", h.commands.Counts())
 				}
 			})
 		})
 	}
 }
 
-func TestBadCredential(t *testing.T) {
+func TestLoginRejectsCredentialForOtherKeys(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
-	m, other := newMachine(t, devices[0]), newMachine(t, devices[1])
+	h, otherHost := newTestHost(t, devices[0]), newTestHost(t, devices[1])
 	var foreign *attest.ChallengeRequest
-	other.with(t, func(prover *host.Prover) {
+	otherHost.withProver(t, func(prover *host.Prover) {
 		var err error
 		if foreign, err = prover.Request(t.Context(), "keylime"); err != nil {
 			t.Fatal(err)
 		}
 	})
-	for name, bend := range map[string]func(*attest.ChallengeRequest){
+	for name, mutate := range map[string]func(*attest.ChallengeRequest){
 		"for another attestation key": func(r *attest.ChallengeRequest) { r.AKPublic = foreign.AKPublic },
 		"for another TPM":             func(r *attest.ChallengeRequest) { r.EKCertificate = foreign.EKCertificate },
 	} {
 		t.Run(name, func(t *testing.T) {
-			m.with(t, func(prover *host.Prover) {
+			h.withProver(t, func(prover *host.Prover) {
 				request, err := prover.Request(t.Context(), "keylime")
 				if err != nil {
 					t.Fatal(err)
 				}
-				bend(request)
-				challenge := newServer(attest.KindActivate).challenge(t, request)
+				mutate(request)
+				challenge := newFakeServer(attest.KindActivate).challenge(t, request)
 				_, err = prover.Login(t.Context(), host.Claim{Role: "keylime", Audience: audience}, challenge)
 				if err == nil || errors.Is(err, host.ErrStartOver) || !strings.Contains(err.Error(), "activate credential") {
 					t.Errorf("error is %v", err)
@@ -83,8 +83,8 @@ func TestBadCredential(t *testing.T) {
 	}
 }
 
-func TestBadClaim(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
+func TestLoginRejectsInvalidClaim(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
 	for name, claim := range map[string]host.Claim{
 		"no audience":       {Role: "keylime"},
 		"bad role":          {Role: "../keylime", Audience: audience},
@@ -93,27 +93,27 @@ func TestBadClaim(t *testing.T) {
 		"an audience of \n": {Role: "keylime", Audience: audience + "\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m.with(t, func(prover *host.Prover) {
+			h.withProver(t, func(prover *host.Prover) {
 				request, err := prover.Request(t.Context(), "keylime")
 				if err != nil {
 					t.Fatal(err)
 				}
-				if _, err := prover.Login(t.Context(), claim, newServer(attest.KindKnown).challenge(t, request)); err == nil {
+				if _, err := prover.Login(t.Context(), claim, newFakeServer(attest.KindKnown).challenge(t, request)); err == nil {
 					t.Error("answered")
 				}
 			})
 		})
 	}
-	m.with(t, func(prover *host.Prover) {
+	h.withProver(t, func(prover *host.Prover) {
 		if _, err := prover.Request(t.Context(), "Key Lime"); err == nil {
 			t.Error("a request for a role with a space in its name")
 		}
 	})
 }
 
-func TestAnswerWithoutRequest(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.with(t, func(prover *host.Prover) {
+func TestLoginFailsWithoutPriorRequest(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.withProver(t, func(prover *host.Prover) {
 		challenge := &attest.Challenge{
 			Challenge: []byte("sealed"), Kind: attest.KindKnown, Nonce: make([]byte, attest.SecretSize),
 			PCRSelection: attest.Selection{Bank: "sha256", PCRs: []int{0}},
@@ -124,10 +124,10 @@ func TestAnswerWithoutRequest(t *testing.T) {
 	})
 }
 
-func TestEventLog(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.config.EventLog = host.NoEventLog
-	if proof := m.renew(t, attest.KindKnown); !bytes.Equal(proof.EventLogHash, make([]byte, 32)) {
+func TestLoginValidatesEventLog(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.config.EventLog = host.NoEventLog
+	if proof := h.renew(t, attest.KindKnown); !bytes.Equal(proof.EventLogHash, make([]byte, 32)) {
 		t.Errorf("without a log, its hash is %x", proof.EventLogHash)
 	}
 	dir := t.TempDir()
@@ -137,17 +137,17 @@ func TestEventLog(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"empty", "long", "missing"} {
-		m.config.EventLog = filepath.Join(dir, name)
-		if err := m.try(t, newServer(attest.KindKnown)); err == nil || !strings.Contains(err.Error(), "read event log") {
+		h.config.EventLog = filepath.Join(dir, name)
+		if err := h.tryLogin(t, newFakeServer(attest.KindKnown)); err == nil || !strings.Contains(err.Error(), "read event log") {
 			t.Errorf("%s log: %v", name, err)
 		}
-		if m.commands.Total() != 0 {
-			t.Errorf("%s log: sent %v", name, m.commands.Counts())
+		if h.commands.Total() != 0 {
+			t.Errorf("%s log: sent %v", name, h.commands.Counts())
 		}
 	}
-	m.config.EventLog = filepath.Join(dir, "most")
-	if err := os.WriteFile(m.config.EventLog, make([]byte, 1<<20), 0o600); err != nil {
+	h.config.EventLog = filepath.Join(dir, "most")
+	if err := os.WriteFile(h.config.EventLog, make([]byte, 1<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m.renew(t, attest.KindKnown)
+	h.renew(t, attest.KindKnown)
 }

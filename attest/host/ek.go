@@ -18,11 +18,11 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// An endorsementKey is what its certificate says or, without one, what the TPM
+// An requestEK is what its certificate says or, without one, what the TPM
 // says.
-type endorsementKey struct {
-	class       *class
-	source      source
+type requestEK struct {
+	keyType     *ekType
+	source      ekSource
 	certificate []byte   // DER; nil where nobody certified the key
 	chain       [][]byte // DER; authorities above it that the TPM keeps, the nearest first
 	spki        []byte   // DER SubjectPublicKeyInfo
@@ -30,19 +30,19 @@ type endorsementKey struct {
 	public      tpm2.TPMTPublic
 }
 
-// source is where the word for an endorsement key comes from.
-type source string
+// ekSource is where the word for an endorsement key comes from.
+type ekSource string
 
 const (
-	fromTPM    source = ""     // a certificate in the TPM's NV storage
-	fromFile   source = "file" // a certificate that the vendor delivered elsewhere
-	fromNobody source = "none" // no certificate
+	sourceNV   ekSource = ""     // a certificate in the TPM's NV storage
+	sourceFile ekSource = "file" // a certificate that the vendor delivered elsewhere
+	sourceNone ekSource = "none" // no certificate
 )
 
 // parseEndorsementKey reads a certificate for what it says of the key. Whether
 // it is to be believed is the server's business.
-func parseEndorsementKey(der []byte, from source) (*endorsementKey, error) {
-	key, err := certifiedKeyOf(der)
+func parseEndorsementKey(der []byte, source ekSource) (*requestEK, error) {
+	key, err := certificatePublicKey(der)
 	if err != nil {
 		return nil, fmt.Errorf("parse EK certificate: %w", err)
 	}
@@ -50,12 +50,12 @@ func parseEndorsementKey(der []byte, from source) (*endorsementKey, error) {
 	if err != nil {
 		return nil, fmt.Errorf("use EK certificate: %w", err)
 	}
-	ek.source, ek.certificate = from, der
+	ek.source, ek.certificate = source, der
 	return ek, nil
 }
 
-// certifiedKeyOf is the key in a certificate, whatever else is there.
-func certifiedKeyOf(der []byte) (crypto.PublicKey, error) {
+// certificatePublicKey is the key in a certificate, whatever else is there.
+func certificatePublicKey(der []byte) (crypto.PublicKey, error) {
 	var certificate x509Certificate
 	rest, err := asn1.Unmarshal(der, &certificate)
 	if err != nil {
@@ -68,7 +68,7 @@ func certifiedKeyOf(der []byte) (crypto.PublicKey, error) {
 }
 
 // newEndorsementKey is the key without a certificate.
-func newEndorsementKey(key crypto.PublicKey) (*endorsementKey, error) {
+func newEndorsementKey(key crypto.PublicKey) (*requestEK, error) {
 	public, err := attest.EKPublic(key)
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func newEndorsementKey(key crypto.PublicKey) (*endorsementKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &endorsementKey{class: classOf(key), source: fromNobody, spki: spki, id: id, public: *public}, nil
+	return &requestEK{keyType: ekTypeOf(key), source: sourceNone, spki: spki, id: id, public: *public}, nil
 }
 
 // ErrAnotherKey says that the TPM makes another endorsement key than the one of
@@ -89,9 +89,9 @@ func newEndorsementKey(key crypto.PublicKey) (*endorsementKey, error) {
 var ErrAnotherKey = errors.New("the endorsement key in the TPM does not match its certificate")
 
 // primary says how the TPM finds or makes the key.
-func (ek *endorsementKey) primary() tpm.Primary {
+func (ek *requestEK) primary() tpm.Primary {
 	want := tpm2.Marshal(ek.public) // built by us from a template, not received
-	return tpm.Primary{Template: ek.class.template(), Handle: ek.class.handle, Keep: true, Accept: func(public []byte) error {
+	return tpm.Primary{Template: ek.keyType.template(), Handle: ek.keyType.handle, Keep: true, Accept: func(public []byte) error {
 		if !bytes.Equal(public, want) {
 			return ErrAnotherKey
 		}
@@ -99,60 +99,60 @@ func (ek *endorsementKey) primary() tpm.Primary {
 	}}
 }
 
-// endorsementKey finds the key that the configuration says, as the TPM says it
+// findEK finds the key that the configuration says, as the TPM says it
 // now.
-func (p *Prover) endorsementKey(ctx context.Context) (*endorsementKey, error) {
-	switch p.config.source() {
-	case fromNobody:
-		return p.uncertifiedKey(ctx)
-	case fromFile:
-		return p.filedKey(ctx)
+func (p *Prover) findEK(ctx context.Context) (*requestEK, error) {
+	switch p.config.ekSource() {
+	case sourceNone:
+		return p.uncertifiedEK(ctx)
+	case sourceFile:
+		return p.ekFromConfig(ctx)
 	default:
-		return p.certifiedKey(ctx)
+		return p.ekFromNV(ctx)
 	}
 }
 
-// candidates are the classes to look at: the configured one, the one on record,
+// candidateEKTypes are the classes to look at: the configured one, the one on record,
 // or all.
-func (p *Prover) candidates() []class {
+func (p *Prover) candidateEKTypes() []ekType {
 	switch {
-	case !p.config.auto():
-		return []class{*classNamed(p.config.EK)}
-	case p.recorded != nil:
-		return []class{*p.recorded}
+	case !p.config.isAutoEK():
+		return []ekType{*ekTypeByName(p.config.EK)}
+	case p.recordedEKType != nil:
+		return []ekType{*p.recordedEKType}
 	default:
-		return classes
+		return ekTypes
 	}
 }
 
-// certifiedKey reads the certificate of the first candidate that has one in the TPM. "auto" passes
+// ekFromNV reads the certificate of the first candidate that has one in the TPM. "auto" passes
 // over certificates that cannot be read, but only until this host has an endorsement key on
 // record: another key makes it another host.
-func (p *Prover) certifiedKey(ctx context.Context) (*endorsementKey, error) {
-	ek, unreadable, err := p.firstCertified(ctx, p.candidates())
+func (p *Prover) ekFromNV(ctx context.Context) (*requestEK, error) {
+	ek, unreadable, err := p.firstCertifiedEK(ctx, p.candidateEKTypes())
 	switch {
 	case err != nil:
 		return nil, err
 	case ek == nil && len(unreadable) == 0:
-		return nil, p.noCertificate()
+		return nil, p.noCertificateError()
 	case ek == nil:
-		return nil, &errhint.Error{Err: errors.Join(unreadable...), Hint: p.insteadOf(ctx)}
+		return nil, &errhint.Error{Err: errors.Join(unreadable...), Hint: p.unreadableEKHint(ctx)}
 	case len(unreadable) > 0 && p.config.Log != nil:
-		p.config.Log.Warn("using another endorsement key: a certificate in the TPM cannot be read", "ek", ek.class.name, "cause", errors.Join(unreadable...))
+		p.config.Log.Warn("using another endorsement key: a certificate in the TPM cannot be read", "ek", ek.keyType.name, "cause", errors.Join(unreadable...))
 	}
 	return ek, nil
 }
 
-// firstCertified gives the first endorsement key of these classes that has a certificate, nil if
+// firstCertifiedEK gives the first endorsement key of these classes that has a certificate, nil if
 // none has, and why those before it cannot be read.
-func (p *Prover) firstCertified(ctx context.Context, among []class) (ek *endorsementKey, unreadable []error, err error) {
-	for _, c := range among {
-		ek, err := p.readCertified(ctx, c)
+func (p *Prover) firstCertifiedEK(ctx context.Context, types []ekType) (ek *requestEK, unreadable []error, err error) {
+	for _, keyType := range types {
+		ek, err := p.readEKCertificate(ctx, keyType)
 		switch {
 		case err == nil:
 			return ek, unreadable, nil
 		case errors.Is(err, tpm.ErrNoCertificate):
-		case !mayBeTheRecord(ctx, err): // the TPM does not serve now
+		case !mayBeKeyProblem(ctx, err): // the TPM does not serve now
 			return nil, nil, err
 		default:
 			unreadable = append(unreadable, err)
@@ -161,45 +161,45 @@ func (p *Prover) firstCertified(ctx context.Context, among []class) (ek *endorse
 	return nil, unreadable, nil
 }
 
-func (p *Prover) readCertified(ctx context.Context, c class) (*endorsementKey, error) {
-	der, err := p.tpm.ReadCertificate(ctx, c.index)
-	var ek *endorsementKey
+func (p *Prover) readEKCertificate(ctx context.Context, keyType ekType) (*requestEK, error) {
+	der, err := p.tpm.ReadCertificate(ctx, keyType.nvIndex)
+	var ek *requestEK
 	if err == nil {
-		ek, err = parseEndorsementKey(der, fromTPM)
+		ek, err = parseEndorsementKey(der, sourceNV)
 	}
-	if err == nil && ek.class.name != c.name {
-		err = fmt.Errorf("it is for a %s key", ek.class.name)
+	if err == nil && ek.keyType.name != keyType.name {
+		err = fmt.Errorf("it is for a %s key", ek.keyType.name)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read %s EK certificate: %w", c.name, err)
+		return nil, fmt.Errorf("read %s EK certificate: %w", keyType.name, err)
 	}
 	return ek, nil
 }
 
-// insteadOf says what to configure where the certificate of the chosen key cannot be read.
-func (p *Prover) insteadOf(ctx context.Context) string {
-	if other, _, err := p.firstCertified(ctx, classes); err == nil && other != nil {
-		return fmt.Sprintf("set ek = %q in [tpm]: this TPM has a certificate of that endorsement key, too", other.class.name)
+// unreadableEKHint says what to configure where the certificate of the chosen key cannot be read.
+func (p *Prover) unreadableEKHint(ctx context.Context) string {
+	if alternative, _, err := p.firstCertifiedEK(ctx, ekTypes); err == nil && alternative != nil {
+		return fmt.Sprintf("set ek = %q in [tpm]: this TPM has a certificate of that endorsement key, too", alternative.keyType.name)
 	}
 	return `set ek_certificate = "none" in [tpm]; OpenBao then accepts this host only if an operator lists its TPM ID with allow_uncertified_ek`
 }
 
-func (p *Prover) noCertificate() error {
+func (p *Prover) noCertificateError() error {
 	switch {
-	case !p.config.auto():
+	case !p.config.isAutoEK():
 		return fmt.Errorf("find %s EK certificate: %w", p.config.EK, tpm.ErrNoCertificate)
-	case p.recorded != nil:
+	case p.recordedEKType != nil:
 		return fmt.Errorf("find %s EK certificate, which this host used before: %w (to use another key, set ek in [tpm])",
-			p.recorded.name, tpm.ErrNoCertificate)
+			p.recordedEKType.name, tpm.ErrNoCertificate)
 	default:
 		return fmt.Errorf("find EK certificate: %w", tpm.ErrNoCertificate)
 	}
 }
 
-// filedKey is the key of the certificate that the configuration brings, if the
+// ekFromConfig is the key of the certificate that the configuration brings, if the
 // TPM has it.
-func (p *Prover) filedKey(ctx context.Context) (*endorsementKey, error) {
-	ek, err := parseEndorsementKey(p.config.EKCertificate, fromFile)
+func (p *Prover) ekFromConfig(ctx context.Context) (*requestEK, error) {
+	ek, err := parseEndorsementKey(p.config.EKCertificate, sourceFile)
 	if err != nil {
 		return nil, err
 	}
@@ -209,17 +209,17 @@ func (p *Prover) filedKey(ctx context.Context) (*endorsementKey, error) {
 	return ek, nil
 }
 
-// uncertifiedKey has the TPM make the key of the first candidate's template.
-func (p *Prover) uncertifiedKey(ctx context.Context) (ek *endorsementKey, err error) {
-	c := p.candidates()[0]
-	parse := func(public []byte) (*endorsementKey, error) {
-		parsed, err := parsePublic(public)
-		if err == nil && parsed.class.name != c.name {
-			err = fmt.Errorf("a %s key", parsed.class.name)
+// uncertifiedEK has the TPM make the key of the first candidate's template.
+func (p *Prover) uncertifiedEK(ctx context.Context) (ek *requestEK, err error) {
+	keyType := p.candidateEKTypes()[0]
+	parse := func(public []byte) (*requestEK, error) {
+		parsed, err := parseEKPublicArea(public)
+		if err == nil && parsed.keyType.name != keyType.name {
+			err = fmt.Errorf("a %s key", parsed.keyType.name)
 		}
 		return parsed, err
 	}
-	err = p.tpm.WithPrimary(ctx, tpm.Primary{Template: c.template(), Handle: c.handle, Keep: true, Accept: func(public []byte) error {
+	err = p.tpm.WithPrimary(ctx, tpm.Primary{Template: keyType.template(), Handle: keyType.handle, Keep: true, Accept: func(public []byte) error {
 		_, err := parse(public)
 		return err
 	}}, func(key tpm.Key) (err error) {
@@ -227,14 +227,14 @@ func (p *Prover) uncertifiedKey(ctx context.Context) (ek *endorsementKey, err er
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("make %s endorsement key: %w", c.name, err)
+		return nil, fmt.Errorf("make %s endorsement key: %w", keyType.name, err)
 	}
 	return ek, nil
 }
 
-// parsePublic takes the public area (TPMT_PUBLIC) of a key in the TPM for an
+// parseEKPublicArea takes the public area (TPMT_PUBLIC) of a key in the TPM for an
 // endorsement key, if it is exactly one of the standard templates.
-func parsePublic(public []byte) (*endorsementKey, error) {
+func parseEKPublicArea(public []byte) (*requestEK, error) {
 	parsed, err := tpm2.Unmarshal[tpm2.TPMTPublic](public)
 	if err != nil {
 		return nil, err

@@ -23,20 +23,20 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// withoutCertificates is a TPM as some vendors deliver it.
-func withoutCertificates(t *testing.T) *machine {
+// newHostWithoutEKCertificates is a TPM as some vendors deliver it.
+func newHostWithoutEKCertificates(t *testing.T) *testHost {
 	t.Helper()
 	sim := tpmsim.Start(t)
 	if err := errors.Join(sim.UndefineNV(0x1c00002), sim.UndefineNV(0x1c00016)); err != nil {
 		t.Fatal(err)
 	}
-	return newMachine(t, sim)
+	return newTestHost(t, sim)
 }
 
-// request is what the machine says first.
-func (m *machine) request(t *testing.T) (request *attest.ChallengeRequest, err error) {
+// challengeRequest is what the machine says first.
+func (h *testHost) challengeRequest(t *testing.T) (request *attest.ChallengeRequest, err error) {
 	t.Helper()
-	m.with(t, func(prover *host.Prover) {
+	h.withProver(t, func(prover *host.Prover) {
 		if request, err = prover.Request(t.Context(), "keylime"); err == nil {
 			key, _ := x509.ParsePKIXPublicKey(request.EKPublic)
 			if id, _ := attest.NewTPMID(key); request.EKPublic != nil && prover.TPMID() != id {
@@ -47,17 +47,17 @@ func (m *machine) request(t *testing.T) (request *attest.ChallengeRequest, err e
 	return request, err
 }
 
-// ekOf has the TPM make its endorsement key by a template.
-func ekOf(t *testing.T, sim *tpmsim.TPM, template tpm2.TPMTPublic) crypto.PublicKey {
+// deriveEK has the TPM make its endorsement key by a template.
+func deriveEK(t *testing.T, sim *tpmsim.TPM, template tpm2.TPMTPublic) crypto.PublicKey {
 	t.Helper()
-	made, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(template)}.Execute(sim)
+	created, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(template)}.Execute(sim)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err = (tpm2.FlushContext{FlushHandle: made.ObjectHandle}).Execute(sim); err != nil {
+	if _, err = (tpm2.FlushContext{FlushHandle: created.ObjectHandle}).Execute(sim); err != nil {
 		t.Fatal(err)
 	}
-	public, err := made.OutPublic.Contents()
+	public, err := created.OutPublic.Contents()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,13 +68,13 @@ func ekOf(t *testing.T, sim *tpmsim.TPM, template tpm2.TPMTPublic) crypto.Public
 	return key
 }
 
-// TestUncertified proves TPMs that no certificate vouches for, by the key itself.
-func TestUncertified(t *testing.T) {
-	for ek, class := range map[string]string{"": "rsa2048", "auto": "rsa2048", "p256": "p256", "p384": "p384"} {
+// TestLoginWithUncertifiedEK proves TPMs that no certificate vouches for, by the key itself.
+func TestLoginWithUncertifiedEK(t *testing.T) {
+	for ek, wantEK := range map[string]string{"": "rsa2048", "auto": "rsa2048", "p256": "p256", "p384": "p384"} {
 		t.Run(ek, func(t *testing.T) {
-			m := withoutCertificates(t)
-			m.config.EK, m.config.Uncertified = ek, true
-			request, err := m.request(t)
+			h := newHostWithoutEKCertificates(t)
+			h.config.EK, h.config.Uncertified = ek, true
+			request, err := h.challengeRequest(t)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -82,18 +82,18 @@ func TestUncertified(t *testing.T) {
 			if err != nil || request.EKCertificate != nil {
 				t.Fatalf("request %+v, %v", request, err)
 			}
-			m.renew(t, attest.KindActivate)
-			m.renew(t, attest.KindKnown)
-			if m.commands.Total() != 1 {
-				t.Errorf("a renewal sent %v", m.commands.Counts())
+			h.renew(t, attest.KindActivate)
+			h.renew(t, attest.KindKnown)
+			if h.commands.Total() != 1 {
+				t.Errorf("a renewal sent %v", h.commands.Counts())
 			}
-			m.with(t, func(prover *host.Prover) {
+			h.withProver(t, func(prover *host.Prover) {
 				identity, err := prover.Identity(t.Context(), attest.Selection{Bank: "sha256", PCRs: []int{0}})
 				if err != nil {
 					t.Fatal(err)
 				}
 				id, _ := attest.NewTPMID(key)
-				if identity.TPMID != id || identity.EK != class || identity.EKCertificate != nil || !bytes.Equal(identity.EKPublic, request.EKPublic) {
+				if identity.TPMID != id || identity.EK != wantEK || identity.EKCertificate != nil || !bytes.Equal(identity.EKPublic, request.EKPublic) {
 					t.Errorf("identity %+v", identity)
 				}
 			})
@@ -102,14 +102,14 @@ func TestUncertified(t *testing.T) {
 }
 
 // A key without certificate is the same one that a certificate would be for.
-func TestUncertifiedIsTheCertifiedKey(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	certified, err := m.request(t)
+func TestUncertifiedEKEqualsCertifiedEK(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	certified, err := h.challengeRequest(t)
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.config.Uncertified = true
-	bare, err := m.request(t)
+	h.config.Uncertified = true
+	uncertified, err := h.challengeRequest(t)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,61 +117,61 @@ func TestUncertifiedIsTheCertifiedKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Equal(certificate.RawSubjectPublicKeyInfo, bare.EKPublic) || bare.EKCertificate != nil {
+	if !bytes.Equal(certificate.RawSubjectPublicKeyInfo, uncertified.EKPublic) || uncertified.EKCertificate != nil {
 		t.Error("another key")
 	}
-	m.config.Uncertified = false
-	again, err := m.request(t)
+	h.config.Uncertified = false
+	again, err := h.challengeRequest(t)
 	if err != nil || !bytes.Equal(again.EKCertificate, certified.EKCertificate) || again.EKPublic != nil {
 		t.Errorf("back to the certificate: %+v, %v", again, err)
 	}
 }
 
 // Nothing but the configuration makes a host do without a certificate.
-func TestUncertifiedIsNeverTheDefault(t *testing.T) {
-	m := withoutCertificates(t)
-	m.config.Uncertified = true
-	m.renew(t, attest.KindActivate)
-	m.config.Uncertified = false
-	if _, err := m.request(t); !errors.Is(err, host.ErrNoCertificate) {
+func TestUncertifiedEKRequiresOptIn(t *testing.T) {
+	h := newHostWithoutEKCertificates(t)
+	h.config.Uncertified = true
+	h.renew(t, attest.KindActivate)
+	h.config.Uncertified = false
+	if _, err := h.challengeRequest(t); !errors.Is(err, host.ErrNoCertificate) {
 		t.Errorf("error is %v", err)
 	}
 }
 
-// TestPersistentStrangerIsNoEndorsementKey has another program's key where the
+// TestForeignKeyAtEKHandleIsIgnored has another program's key where the
 // endorsement key would be.
-func TestPersistentStrangerIsNoEndorsementKey(t *testing.T) {
-	m := withoutCertificates(t)
-	m.config.Uncertified, m.config.EK = true, "p256"
-	want, err := m.request(t)
+func TestForeignKeyAtEKHandleIsIgnored(t *testing.T) {
+	h := newHostWithoutEKCertificates(t)
+	h.config.Uncertified, h.config.EK = true, "p256"
+	want, err := h.challengeRequest(t)
 	if err != nil {
 		t.Fatal(err)
 	}
-	key, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)}.Execute(m.sim)
+	key, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)}.Execute(h.sim)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = tpm2.EvictControl{Auth: tpm2.TPMRHOwner, ObjectHandle: &tpm2.NamedHandle{Handle: key.ObjectHandle, Name: key.Name},
-		PersistentHandle: 0x8101000a}.Execute(m.sim)
+		PersistentHandle: 0x8101000a}.Execute(h.sim)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (tpm2.FlushContext{FlushHandle: key.ObjectHandle}).Execute(m.sim); err != nil {
+	if _, err := (tpm2.FlushContext{FlushHandle: key.ObjectHandle}).Execute(h.sim); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.RemoveAll(m.config.StateDir); err != nil {
+	if err := os.RemoveAll(h.config.StateDir); err != nil {
 		t.Fatal(err)
 	}
-	got, err := m.request(t)
+	got, err := h.challengeRequest(t)
 	if err != nil || !bytes.Equal(got.EKPublic, want.EKPublic) {
 		t.Errorf("%v", err)
 	}
 }
 
-// TestCertificateFromFile is for vendors that deliver certificates elsewhere than
+// TestLoginWithEKCertificateFromFile is for vendors that deliver certificates elsewhere than
 // in the TPM, with what stands between them and the root.
-func TestCertificateFromFile(t *testing.T) {
-	m := withoutCertificates(t)
+func TestLoginWithEKCertificateFromFile(t *testing.T) {
+	h := newHostWithoutEKCertificates(t)
 	ca := tpmsim.TestCA(t)
 	issue := func(key crypto.PublicKey, serial int64) []byte {
 		der, err := ca.Issue(&x509.Certificate{SerialNumber: big.NewInt(serial)}, key)
@@ -180,43 +180,43 @@ func TestCertificateFromFile(t *testing.T) {
 		}
 		return der
 	}
-	m.config.EKCertificate = issue(ekOf(t, m.sim, tpm2.ECCEKTemplate), 7)
-	m.config.EKIntermediates = [][]byte{ca.Issuer().Raw}
-	request, err := m.request(t)
+	h.config.EKCertificate = issue(deriveEK(t, h.sim, tpm2.ECCEKTemplate), 7)
+	h.config.EKIntermediates = [][]byte{ca.Issuer().Raw}
+	request, err := h.challengeRequest(t)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Equal(request.EKCertificate, m.config.EKCertificate) || len(request.Intermediates) != 1 ||
+	if !bytes.Equal(request.EKCertificate, h.config.EKCertificate) || len(request.Intermediates) != 1 ||
 		!bytes.Equal(request.Intermediates[0], ca.Issuer().Raw) {
 		t.Errorf("request %+v", request)
 	}
-	m.renew(t, attest.KindActivate)
-	m.renew(t, attest.KindKnown)
-	if m.commands.Total() != 1 {
-		t.Errorf("a renewal sent %v", m.commands.Counts())
+	h.renew(t, attest.KindActivate)
+	h.renew(t, attest.KindKnown)
+	if h.commands.Total() != 1 {
+		t.Errorf("a renewal sent %v", h.commands.Counts())
 	}
-	m.config.EKCertificate = issue(ekOf(t, m.sim, tpm2.ECCEKTemplate), 8)
-	if request, err = m.request(t); err != nil || !bytes.Equal(request.EKCertificate, m.config.EKCertificate) {
+	h.config.EKCertificate = issue(deriveEK(t, h.sim, tpm2.ECCEKTemplate), 8)
+	if request, err = h.challengeRequest(t); err != nil || !bytes.Equal(request.EKCertificate, h.config.EKCertificate) {
 		t.Errorf("a new certificate for the same key: %v", err)
 	}
-	m.config.EK = "rsa2048"
-	if _, err := host.Open(t.Context(), m.config); err == nil || !strings.Contains(err.Error(), "for a p256 key") {
+	h.config.EK = "rsa2048"
+	if _, err := host.Open(t.Context(), h.config); err == nil || !strings.Contains(err.Error(), "for a p256 key") {
 		t.Errorf("of another class than configured: %v", err)
 	}
-	stranger, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	otherKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.config.EK, m.config.EKCertificate = "", issue(stranger.Public(), 9)
-	if _, err := m.request(t); !errors.Is(err, host.ErrAnotherKey) {
+	h.config.EK, h.config.EKCertificate = "", issue(otherKey.Public(), 9)
+	if _, err := h.challengeRequest(t); !errors.Is(err, host.ErrAnotherKey) {
 		t.Errorf("of another TPM: %v", err)
 	}
 }
 
 // A negative serial number is a vendor's mistake, and for the server to forgive.
-func TestNegativeSerialNumber(t *testing.T) {
-	m := withoutCertificates(t)
-	key := ekOf(t, m.sim, tpm2.RSAEKTemplate)
+func TestEKCertificateWithNegativeSerialIsAccepted(t *testing.T) {
+	h := newHostWithoutEKCertificates(t)
+	key := deriveEK(t, h.sim, tpm2.RSAEKTemplate)
 	der, err := tpmsim.TestCA(t).Issue(&x509.Certificate{SerialNumber: big.NewInt(7)}, key)
 	if err != nil {
 		t.Fatal(err)
@@ -225,15 +225,15 @@ func TestNegativeSerialNumber(t *testing.T) {
 	if der = bytes.Replace(der, positive, negative, 1); !bytes.Contains(der, negative) {
 		t.Fatal("no serial number to bend")
 	}
-	if err := m.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, der); err != nil {
+	if err := h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, der); err != nil {
 		t.Fatal(err)
 	}
-	if request, err := m.request(t); err != nil || !bytes.Equal(request.EKCertificate, der) {
+	if request, err := h.challengeRequest(t); err != nil || !bytes.Equal(request.EKCertificate, der) {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestEKConfigCheck(t *testing.T) {
+func TestConfigCheckRejectsInvalidEKSettings(t *testing.T) {
 	der := tpmsim.TestCA(t).Issuer().Raw
 	for name, config := range map[string]host.Config{
 		"none and a certificate":    {Uncertified: true, EKCertificate: der},
@@ -250,11 +250,11 @@ func TestEKConfigCheck(t *testing.T) {
 }
 
 // A record that says two things about the key says nothing.
-func TestRecordOfTwoSources(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.config.Uncertified = true
-	m.renew(t, attest.KindKnown)
-	path := filepath.Join(m.config.StateDir, host.RecordName)
+func TestRecordWithInconsistentEKSourceIsIgnored(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.config.Uncertified = true
+	h.renew(t, attest.KindKnown)
+	path := filepath.Join(h.config.StateDir, host.RecordName)
 	good, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -263,15 +263,15 @@ func TestRecordOfTwoSources(t *testing.T) {
 		"source": {`"source": "none"`, `"source": "file"`}, "unknown source": {`"source": "none"`, `"source": "cloud"`},
 		"no key": {`"ek_public": "MII`, `"ek_public": "AII`}, "certificate too": {`"ek_public"`, `"ek_certificate": "MIIB", "ek_public"`},
 	} {
-		bent := bytes.Replace(good, []byte(change[0]), []byte(change[1]), 1)
-		if bytes.Equal(bent, good) {
+		corrupt := bytes.Replace(good, []byte(change[0]), []byte(change[1]), 1)
+		if bytes.Equal(corrupt, good) {
 			t.Fatalf("%s: nothing to bend in %s", name, good)
 		}
-		if err := os.WriteFile(path, bent, 0o600); err != nil {
+		if err := os.WriteFile(path, corrupt, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		m.renew(t, attest.KindKnown)
-		if m.commands.Total() == 1 {
+		h.renew(t, attest.KindKnown)
+		if h.commands.Total() == 1 {
 			t.Errorf("%s: a bent record was used", name)
 		}
 	}

@@ -21,7 +21,7 @@ func (p *Prover) Forget(ctx context.Context) (evicted bool, err error) {
 		return evicted, nil
 	}
 	for _, name := range []string{RecordName, RootRecordName} {
-		removeErr := forget(filepath.Join(p.config.StateDir, name))
+		removeErr := removeRecord(filepath.Join(p.config.StateDir, name))
 		err = errors.Join(err, removeErr)
 	}
 	return evicted, err

@@ -7,6 +7,6 @@ import "context"
 // HasCertificate reports whether the TPM stores a certificate for any of its endorsement keys.
 // A certificate that cannot be parsed counts as one.
 func (p *Prover) HasCertificate(ctx context.Context) (bool, error) {
-	ek, unreadable, err := p.firstCertified(ctx, classes)
+	ek, unreadable, err := p.firstCertifiedEK(ctx, ekTypes)
 	return ek != nil || len(unreadable) > 0, err
 }

@@ -47,11 +47,11 @@ func (p *Prover) Identity(ctx context.Context, selection attest.Selection) (*Ide
 }
 
 func (p *Prover) readEK(ctx context.Context, identity *Identity) error {
-	ek, err := p.endorsementKey(ctx)
+	ek, err := p.findEK(ctx)
 	if err != nil {
 		return err
 	}
-	identity.TPMID, identity.EK, identity.EKPublic = ek.id, ek.class.name, ek.spki
+	identity.TPMID, identity.EK, identity.EKPublic = ek.id, ek.keyType.name, ek.spki
 	p.readChain(ctx, ek)
 	identity.EKCertificate, identity.Intermediates = ek.certificate, p.intermediates(ek)
 	if err := p.tpm.WithPrimary(ctx, ek.primary(), func(tpm.Key) error { return nil }); err != nil {
@@ -61,16 +61,16 @@ func (p *Prover) readEK(ctx context.Context, identity *Identity) error {
 }
 
 func (p *Prover) readAK(ctx context.Context, identity *Identity) error {
-	return p.lookAtAK(ctx, func(ak *attest.AK, persistent bool) {
+	return p.inspectAK(ctx, func(ak *attest.AK, persistent bool) {
 		identity.AKPublic, identity.AKName, identity.AKPersistent = ak.Public(), ak.Name(), persistent
 	})
 }
 
-func (p *Prover) lookAtAK(ctx context.Context, see func(ak *attest.AK, persistent bool)) error {
+func (p *Prover) inspectAK(ctx context.Context, fn func(ak *attest.AK, persistent bool)) error {
 	err := p.tpm.WithPrimary(ctx, akPrimary(), func(key tpm.Key) error {
 		ak, err := attest.ParseAK(key.Public())
 		if err == nil {
-			see(ak, key.Persistent())
+			fn(ak, key.Persistent())
 		}
 		return err
 	})
@@ -83,7 +83,7 @@ func (p *Prover) lookAtAK(ctx context.Context, see func(ak *attest.AK, persisten
 // AKName asks the TPM itself for the Name of its attestation key, by which one TPM is
 // told from another, and changes nothing.
 func (p *Prover) AKName(ctx context.Context) (name []byte, err error) {
-	err = p.lookAtAK(ctx, func(ak *attest.AK, _ bool) { name = ak.Name() })
+	err = p.inspectAK(ctx, func(ak *attest.AK, _ bool) { name = ak.Name() })
 	return name, err
 }
 
@@ -99,7 +99,7 @@ func (p *Prover) readProperties(ctx context.Context, identity *Identity) error {
 }
 
 func (p *Prover) readPCRs(ctx context.Context, identity *Identity) (err error) {
-	identity.PCRs, identity.PCRDigest, err = p.measure(ctx, identity.Selection)
+	identity.PCRs, identity.PCRDigest, err = p.readPCRValues(ctx, identity.Selection)
 	if errors.As(err, new(*NoBankError)) {
 		return nil
 	}

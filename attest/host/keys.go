@@ -17,26 +17,26 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// A class is a kind of endorsement key and where a TPM keeps it: the NV index
+// A ekType is a kind of endorsement key and where a TPM keeps it: the NV index
 // of its certificate and the persistent handle it may have (TCG EK Credential
 // Profile 2.5, section 2.2.1.4; TCG PC Client Platform TPM Profile; TCG
 // Registry of Reserved TPM 2.0 Handles).
-type class struct {
-	name   string
-	index  tpm2.TPMHandle
-	handle tpm2.TPMHandle
-	// branches are those of the key's TPM2_PolicyOR, if its policy has one.
-	branches [][]byte
+type ekType struct {
+	name    string
+	nvIndex tpm2.TPMHandle
+	handle  tpm2.TPMHandle
+	// policyBranches are those of the key's TPM2_PolicyOR, if its policy has one.
+	policyBranches [][]byte
 	// template makes the key (TCG EK Credential Profile 2.5, annex B).
 	template func() tpm2.TPMTPublic
 }
 
-// classes are in the order in which "auto" looks for a certificate.
-var classes = []class{
-	{name: "rsa2048", index: 0x1c00002, handle: 0x81010001, template: func() tpm2.TPMTPublic { return tpm2.RSAEKTemplate }},
-	{name: "p256", index: 0x1c0000a, handle: 0x8101000a, template: func() tpm2.TPMTPublic { return tpm2.ECCEKTemplate }},
-	{name: "p384", index: 0x1c00016, handle: 0x81010016, template: templateP384,
-		branches: [][]byte{attest.EKPolicyA384, attest.EKPolicyC384}},
+// ekTypes are in the order in which "auto" looks for a certificate.
+var ekTypes = []ekType{
+	{name: "rsa2048", nvIndex: 0x1c00002, handle: 0x81010001, template: func() tpm2.TPMTPublic { return tpm2.RSAEKTemplate }},
+	{name: "p256", nvIndex: 0x1c0000a, handle: 0x8101000a, template: func() tpm2.TPMTPublic { return tpm2.ECCEKTemplate }},
+	{name: "p384", nvIndex: 0x1c00016, handle: 0x81010016, template: templateP384,
+		policyBranches: [][]byte{attest.EKPolicyA384, attest.EKPolicyC384}},
 }
 
 // templateP384 is template H-3: the seam's public area of any key of the class,
@@ -56,40 +56,40 @@ func templateP384() tpm2.TPMTPublic {
 	return *public
 }
 
-func classNamed(name string) *class {
-	for i := range classes {
-		if classes[i].name == name {
-			return &classes[i]
+func ekTypeByName(name string) *ekType {
+	for i := range ekTypes {
+		if ekTypes[i].name == name {
+			return &ekTypes[i]
 		}
 	}
 	return nil
 }
 
-func classOf(key crypto.PublicKey) *class {
+func ekTypeOf(key crypto.PublicKey) *ekType {
 	switch k := key.(type) {
 	case *rsa.PublicKey:
-		return classNamed("rsa2048")
+		return ekTypeByName("rsa2048")
 	case *ecdsa.PublicKey:
 		switch k.Curve {
 		case elliptic.P256():
-			return classNamed("p256")
+			return ekTypeByName("p256")
 		case elliptic.P384():
-			return classNamed("p384")
+			return ekTypeByName("p384")
 		}
 	}
 	return nil
 }
 
-// keys are the two keys that prove this host.
-type keys struct {
-	ek     *endorsementKey
-	ak     *attest.AK
-	handle tpm2.TPMHandle // where the AK is persistent; 0 is nowhere
+// identityKeys are the two keys that prove this host.
+type identityKeys struct {
+	ek       *requestEK
+	ak       *attest.AK
+	akHandle tpm2.TPMHandle // where the AK is persistent; 0 is nowhere
 }
 
-// same says whether other are the same keys, wherever they lie, said in the same
+// equal says whether other are the same keys, wherever they lie, said in the same
 // way.
-func (k *keys) same(other *keys) bool {
+func (k *identityKeys) equal(other *identityKeys) bool {
 	return k.ek.id == other.ek.id && bytes.Equal(k.ek.certificate, other.ek.certificate) &&
 		bytes.Equal(k.ak.Public(), other.ak.Public())
 }
@@ -102,9 +102,9 @@ func akPrimary() tpm.Primary {
 	}}
 }
 
-// attestationKey finds or makes the AK, and keeps it in the TPM where the
+// ensureAK finds or makes the AK, and keeps it in the TPM where the
 // owner lets us and the handle is free. handle is 0 where not.
-func (p *Prover) attestationKey(ctx context.Context) (ak *attest.AK, handle tpm2.TPMHandle, err error) {
+func (p *Prover) ensureAK(ctx context.Context) (ak *attest.AK, handle tpm2.TPMHandle, err error) {
 	err = p.tpm.WithPrimary(ctx, akPrimary(), func(key tpm.Key) (err error) {
 		if ak, err = attest.ParseAK(key.Public()); err != nil {
 			return err
@@ -123,8 +123,8 @@ func (p *Prover) attestationKey(ctx context.Context) (ak *attest.AK, handle tpm2
 // withAK runs fn with the attestation key. Where it is persistent that costs
 // no command: a record that is wrong shows when its signature does not verify.
 func (p *Prover) withAK(ctx context.Context, fn func(tpm.Key) error) error {
-	if p.keys.handle != 0 {
-		key, err := tpm.KnownKey(p.keys.handle, p.keys.ak.Public())
+	if p.keys.akHandle != 0 {
+		key, err := tpm.KnownKey(p.keys.akHandle, p.keys.ak.Public())
 		if err != nil {
 			return err
 		}

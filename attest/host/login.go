@@ -55,31 +55,31 @@ func (p *Prover) Login(ctx context.Context, claim Claim, challenge *attest.Chall
 	if p.keys == nil {
 		return nil, errors.New("answer challenge: none was requested")
 	}
-	login, err := p.answer(ctx, claim, challenge)
-	if err == nil || p.fresh || !mayBeTheRecord(ctx, err) {
+	login, err := p.buildLoginRequest(ctx, claim, challenge)
+	if err == nil || p.keysFromTPM || !mayBeKeyProblem(ctx, err) {
 		return login, err
 	}
-	before := p.keys
-	if refreshed := p.refresh(ctx); refreshed != nil {
-		return nil, errors.Join(err, refreshed)
+	previousKeys := p.keys
+	if refreshErr := p.refreshKeys(ctx); refreshErr != nil {
+		return nil, errors.Join(err, refreshErr)
 	}
-	if !p.keys.same(before) {
+	if !p.keys.equal(previousKeys) {
 		return nil, ErrStartOver
 	}
-	return p.answer(ctx, claim, challenge)
+	return p.buildLoginRequest(ctx, claim, challenge)
 }
 
-// mayBeTheRecord says whether other keys than those on record could mend err.
-func mayBeTheRecord(ctx context.Context, err error) bool {
-	for _, other := range []error{tpm.ErrNoAnswer, tpm.ErrBusy, ErrEventLog, ErrPCRMoved, ErrStorage, errTicket} {
-		if errors.Is(err, other) {
+// mayBeKeyProblem says whether other keys than those on record could mend err.
+func mayBeKeyProblem(ctx context.Context, err error) bool {
+	for _, unrelated := range []error{tpm.ErrNoAnswer, tpm.ErrBusy, ErrEventLog, ErrPCRMoved, ErrStorage, errTicket} {
+		if errors.Is(err, unrelated) {
 			return false
 		}
 	}
 	return ctx.Err() == nil
 }
 
-func (p *Prover) answer(ctx context.Context, claim Claim, challenge *attest.Challenge) (*attest.LoginRequest, error) {
+func (p *Prover) buildLoginRequest(ctx context.Context, claim Claim, challenge *attest.Challenge) (*attest.LoginRequest, error) {
 	login := &attest.LoginRequest{
 		V:          attest.Version,
 		Role:       claim.Role,
@@ -89,12 +89,12 @@ func (p *Prover) answer(ctx context.Context, claim Claim, challenge *attest.Chal
 		WantedName: claim.WantedName,
 	}
 	err := p.withAK(ctx, func(ak tpm.Key) error {
-		secret, err := p.secret(ctx, ak, challenge)
+		secret, err := p.challengeSecret(ctx, ak, challenge)
 		if err != nil {
 			return err
 		}
 		defer clear(secret)
-		return p.quote(ctx, ak, claim, challenge, secret, login)
+		return p.addEvidence(ctx, ak, claim, challenge, secret, login)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("answer challenge: %w", err)
@@ -105,15 +105,15 @@ func (p *Prover) answer(ctx context.Context, claim Claim, challenge *attest.Chal
 	return login, nil
 }
 
-// secret is S: unwrapped by the endorsement key, which can do so only for this
+// challengeSecret is S: unwrapped by the endorsement key, which can do so only for this
 // attestation key, or as it was sent.
-func (p *Prover) secret(ctx context.Context, ak tpm.Key, challenge *attest.Challenge) (secret []byte, err error) {
+func (p *Prover) challengeSecret(ctx context.Context, ak tpm.Key, challenge *attest.Challenge) (secret []byte, err error) {
 	if challenge.Kind == attest.KindKnown {
 		return bytes.Clone(challenge.Nonce), nil
 	}
 	credential := tpm.Credential{Blob: challenge.Credential.Blob, Secret: challenge.Credential.Secret}
 	err = p.tpm.WithPrimary(ctx, p.keys.ek.primary(), func(ek tpm.Key) (err error) {
-		secret, err = p.tpm.ActivateCredential(ctx, ak, ek, p.keys.ek.class.branches, credential)
+		secret, err = p.tpm.ActivateCredential(ctx, ak, ek, p.keys.ek.keyType.policyBranches, credential)
 		return err
 	})
 	if err == nil && len(secret) != attest.SecretSize {
@@ -122,9 +122,9 @@ func (p *Prover) secret(ctx context.Context, ak tpm.Key, challenge *attest.Chall
 	return secret, err
 }
 
-// quote fills in what the TPM says, and makes sure that it was our key that said
+// addEvidence fills in what the TPM says, and makes sure that it was our key that said
 // it.
-func (p *Prover) quote(ctx context.Context, ak tpm.Key, claim Claim, challenge *attest.Challenge, secret []byte, login *attest.LoginRequest) error {
+func (p *Prover) addEvidence(ctx context.Context, ak tpm.Key, claim Claim, challenge *attest.Challenge, secret []byte, login *attest.LoginRequest) error {
 	log, err := ReadEventLog(p.config.EventLog)
 	if err != nil {
 		return err
@@ -135,23 +135,23 @@ func (p *Prover) quote(ctx context.Context, ak tpm.Key, claim Claim, challenge *
 		}
 	}
 	hash := hashEventLog(log)
-	said := attest.Binding{
+	boundData := attest.Binding{
 		Kind: challenge.Kind, Secret: secret, Audience: login.Audience, Keys: login.Keys, EventLogHash: hash, Ticket: login.Ticket,
 	}
-	if err := p.certify(ctx, ak, claim, said, login); err != nil {
+	if err := p.certifyResidentKeys(ctx, ak, claim, boundData, login); err != nil {
 		return err
 	}
-	binding := attest.QuoteBinding(said)
+	binding := attest.QuoteBinding(boundData)
 	login.EventLogHash = hash[:]
 	if !claim.Measurements {
-		return p.sign(ctx, ak, binding, challenge.PCRSelection, login)
+		return p.quote(ctx, ak, binding, challenge.PCRSelection, login)
 	}
 	login.EventLog = log
-	return p.signMeasured(ctx, ak, binding, challenge.PCRSelection, login)
+	return p.quoteWithPCRs(ctx, ak, binding, challenge.PCRSelection, login)
 }
 
-// sign has the TPM quote, once.
-func (p *Prover) sign(ctx context.Context, ak tpm.Key, binding [sha256.Size]byte, selection attest.Selection, login *attest.LoginRequest) (err error) {
+// quote has the TPM quote, once.
+func (p *Prover) quote(ctx context.Context, ak tpm.Key, binding [sha256.Size]byte, selection attest.Selection, login *attest.LoginRequest) (err error) {
 	login.Quote, login.Signature, err = p.tpm.Quote(ctx, ak, binding[:], selection.TPM())
 	if errors.Is(err, tpm2.TPMRCHash) { // not even known, where a bank that is not active is answered with no PCR
 		login.Quote, login.Signature, err = p.tpm.Quote(ctx, ak, binding[:], tpm2.TPMLPCRSelection{})
@@ -159,12 +159,12 @@ func (p *Prover) sign(ctx context.Context, ak tpm.Key, binding [sha256.Size]byte
 	if err != nil {
 		return err
 	}
-	return verify(p.keys.ak, login.Quote, login.Signature)
+	return verifyAKSignature(p.keys.ak, login.Quote, login.Signature)
 }
 
-// verify is for us alone, to find a record that has become wrong; the server
+// verifyAKSignature is for us alone, to find a record that has become wrong; the server
 // looks closer.
-func verify(ak *attest.AK, quote, signature []byte) error {
+func verifyAKSignature(ak *attest.AK, quote, signature []byte) error {
 	parsed, err := tpm2.Unmarshal[tpm2.TPMTSignature](signature)
 	if err != nil {
 		return fmt.Errorf("read signature: %w", err)

@@ -21,27 +21,27 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// prove is a whole conversation with this claim.
-func (m *machine) prove(t *testing.T, s *server, claim host.Claim) (proof *attest.LoginRequest, err error) {
+// loginWithClaim is a whole conversation with this claim.
+func (h *testHost) loginWithClaim(t *testing.T, s *fakeServer, claim host.Claim) (proof *attest.LoginRequest, err error) {
 	t.Helper()
 	claim.Role, claim.Audience = "keylime", audience
-	m.with(t, func(prover *host.Prover) {
-		request, requested := prover.Request(t.Context(), claim.Role)
-		if requested != nil {
-			t.Fatal(requested)
+	h.withProver(t, func(prover *host.Prover) {
+		request, requestErr := prover.Request(t.Context(), claim.Role)
+		if requestErr != nil {
+			t.Fatal(requestErr)
 		}
 		proof, err = prover.Login(t.Context(), claim, s.challenge(t, request))
 	})
 	return proof, err
 }
 
-// TestMeasurements sends what the quote is about, and no other bytes.
-func TestMeasurements(t *testing.T) {
+// TestLoginSendsQuotedMeasurements sends what the quote is about, and no other bytes.
+func TestLoginSendsQuotedMeasurements(t *testing.T) {
 	all := make([]int, 24)
 	for i := range all {
 		all[i] = i
 	}
-	for name, row := range map[string]struct {
+	for name, tc := range map[string]struct {
 		selection attest.Selection
 		log       bool
 		reads     int
@@ -52,20 +52,20 @@ func TestMeasurements(t *testing.T) {
 	} {
 		for _, kind := range []attest.Kind{attest.KindActivate, attest.KindKnown} {
 			t.Run(name+" "+string(kind), func(t *testing.T) {
-				m := newMachine(t, tpmsim.Start(t))
-				m.renew(t, kind) // the record is there
-				if !row.log {
-					m.config.EventLog = host.NoEventLog
+				h := newTestHost(t, tpmsim.Start(t))
+				h.renew(t, kind) // the record is there
+				if !tc.log {
+					h.config.EventLog = host.NoEventLog
 				}
-				s := newServer(kind)
-				s.selection = row.selection
-				proof, err := m.prove(t, s, host.Claim{Measurements: true})
+				s := newFakeServer(kind)
+				s.selection = tc.selection
+				proof, err := h.loginWithClaim(t, s, host.Claim{Measurements: true})
 				if err != nil {
 					t.Fatal(err)
 				}
-				s.accept(t, m.sim, proof)
-				checkMeasurements(t, m, s, proof)
-				if counts := m.commands.Counts(); counts["PCR_Read"] != row.reads || counts["Quote"] != 1 {
+				s.verifyQuote(t, h.sim, proof)
+				checkMeasurements(t, h, s, proof)
+				if counts := h.commands.Counts(); counts["PCR_Read"] != tc.reads || counts["Quote"] != 1 {
 					t.Errorf("sent %v", counts)
 				}
 			})
@@ -73,18 +73,18 @@ func TestMeasurements(t *testing.T) {
 	}
 }
 
-func checkMeasurements(t *testing.T, m *machine, s *server, proof *attest.LoginRequest) {
+func checkMeasurements(t *testing.T, h *testHost, s *fakeServer, proof *attest.LoginRequest) {
 	t.Helper()
 	if len(proof.PCRs) != len(s.selection.PCRs) {
 		t.Fatalf("%d values for %d PCRs", len(proof.PCRs), len(s.selection.PCRs))
 	}
 	for i, pcr := range s.selection.PCRs {
-		want, err := m.sim.PCR(pcr, s.selection.Algorithm())
+		want, err := h.sim.PCR(pcr, s.selection.Algorithm())
 		if err != nil || !bytes.Equal(proof.PCRs[i], want) {
 			t.Errorf("PCR %d is %x, want %x (%v)", pcr, proof.PCRs[i], want, err)
 		}
 	}
-	if m.config.EventLog == host.NoEventLog {
+	if h.config.EventLog == host.NoEventLog {
 		if proof.EventLog != nil {
 			t.Errorf("an event log of %d bytes", len(proof.EventLog))
 		}
@@ -97,8 +97,8 @@ func checkMeasurements(t *testing.T, m *machine, s *server, proof *attest.LoginR
 
 // A TPM may not have the bank of a role, or not even know its algorithm. Then it quotes no
 // PCR, and says who it is all the same.
-func TestBankThatIsNotThere(t *testing.T) {
-	unknown := func(sim *tpmsim.TPM) string { // as one without SHA-384 answers: TPM_RC_HASH
+func TestMissingPCRBankYieldsEmptyQuote(t *testing.T) {
+	withoutSHA384 := func(sim *tpmsim.TPM) string { // as one without SHA-384 answers: TPM_RC_HASH
 		return sim.Interpose(t, func(command []byte) []byte {
 			if bytes.HasSuffix(command[:len(command)-3], []byte{0, 0, 0, 1, 0, 0x0c, 3}) {
 				return tpmsim.Refusal(0x1c3)
@@ -106,24 +106,24 @@ func TestBankThatIsNotThere(t *testing.T) {
 			return nil
 		})
 	}
-	for bank, device := range map[string]func(*tpmsim.TPM) string{"sha256": (*tpmsim.TPM).Device, "sha384": unknown} {
+	for bank, device := range map[string]func(*tpmsim.TPM) string{"sha256": (*tpmsim.TPM).Device, "sha384": withoutSHA384} {
 		t.Run(bank, func(t *testing.T) {
-			m := newMachine(t, tpmsim.Start(t))
-			if err := m.sim.Allocate(tpm2.TPMAlgSHA1); err != nil {
+			h := newTestHost(t, tpmsim.Start(t))
+			if err := h.sim.Allocate(tpm2.TPMAlgSHA1); err != nil {
 				t.Fatal(err)
 			}
-			m.config.Device = device(m.sim)
-			s := newServer(attest.KindKnown)
+			h.config.Device = device(h.sim)
+			s := newFakeServer(attest.KindKnown)
 			s.selection.Bank = bank
-			proof, err := m.prove(t, s, host.Claim{})
+			proof, err := h.loginWithClaim(t, s, host.Claim{})
 			if err != nil {
 				t.Fatal(err)
 			}
-			var none *host.NoBankError
-			if cause := host.Unmeasured(proof, s.selection); !errors.As(cause, &none) || none.Bank != bank {
+			var bankErr *host.NoBankError
+			if cause := host.Unmeasured(proof, s.selection); !errors.As(cause, &bankErr) || bankErr.Bank != bank {
 				t.Errorf("over PCRs: %v", cause)
 			}
-			m.with(t, func(p *host.Prover) {
+			h.withProver(t, func(p *host.Prover) {
 				if identity, err := p.Identity(t.Context(), s.selection); err != nil || identity.TPMID == "" || identity.PCRs != nil || identity.PCRDigest != nil {
 					t.Errorf("%+v, %v", identity, err)
 				}
@@ -133,16 +133,16 @@ func TestBankThatIsNotThere(t *testing.T) {
 }
 
 // A renewal that nobody asked for measurements sends none.
-func TestNoMeasurementsUnlessAsked(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	if proof := m.renew(t, attest.KindKnown); proof.PCRs != nil || proof.EventLog != nil {
+func TestLoginOmitsMeasurementsByDefault(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	if proof := h.renew(t, attest.KindKnown); proof.PCRs != nil || proof.EventLog != nil {
 		t.Errorf("%d values and a log of %d bytes", len(proof.PCRs), len(proof.EventLog))
 	}
 }
 
-// extending puts a listener before a device, which extends PCR 14 just before a
+// startPCRExtendingProxy puts a listener before a device, which extends PCR 14 just before a
 // quote while there are quotes left to spoil. It returns the listener's name.
-func extending(t *testing.T, sim *tpmsim.TPM, spoil int) string {
+func startPCRExtendingProxy(t *testing.T, sim *tpmsim.TPM, extendsLeft int) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "omen")
 	if err != nil {
@@ -160,14 +160,14 @@ func extending(t *testing.T, sim *tpmsim.TPM, spoil int) string {
 			if err != nil {
 				return
 			}
-			forward(connection, sim, &spoil)
+			forwardCommands(connection, sim, &extendsLeft)
 		}
 	}()
 	return "unix:" + listener.Addr().String()
 }
 
-// forward sends each command on until the connection ends.
-func forward(connection net.Conn, sim *tpmsim.TPM, spoil *int) {
+// forwardCommands sends each command on until the connection ends.
+func forwardCommands(connection net.Conn, sim *tpmsim.TPM, extendsLeft *int) {
 	defer connection.Close()
 	buffer := make([]byte, 4096)
 	for {
@@ -178,9 +178,9 @@ func forward(connection net.Conn, sim *tpmsim.TPM, spoil *int) {
 		if _, err := io.ReadFull(connection, buffer[10:size]); err != nil {
 			return
 		}
-		if code := tpm2.TPMCC(buffer[8])<<8 | tpm2.TPMCC(buffer[9]); code == tpm2.TPMCCQuote && *spoil > 0 {
-			*spoil--
-			if err := sim.Extend(14, tpm2.TPMAlgSHA256, bytes.Repeat([]byte{byte(*spoil)}, 32)); err != nil {
+		if code := tpm2.TPMCC(buffer[8])<<8 | tpm2.TPMCC(buffer[9]); code == tpm2.TPMCCQuote && *extendsLeft > 0 {
+			*extendsLeft--
+			if err := sim.Extend(14, tpm2.TPMAlgSHA256, bytes.Repeat([]byte{byte(*extendsLeft)}, 32)); err != nil {
 				return
 			}
 		}
@@ -194,46 +194,46 @@ func forward(connection net.Conn, sim *tpmsim.TPM, spoil *int) {
 	}
 }
 
-// TestPCRMovesBeforeTheQuote has somebody extend a PCR between reading and
+// TestQuoteIsRetriedIfPCRChanges has somebody extend a PCR between reading and
 // quoting it: values and quote must fit, or there is no proof.
-func TestPCRMovesBeforeTheQuote(t *testing.T) {
-	for spoil, quotes := range map[int]int{1: 2, 4: 5} {
-		m := newMachine(t, tpmsim.Start(t))
-		m.config.Device = extending(t, m.sim, spoil)
-		s := newServer(attest.KindKnown)
-		proof, err := m.prove(t, s, host.Claim{Measurements: true})
+func TestQuoteIsRetriedIfPCRChanges(t *testing.T) {
+	for extendsLeft, quotes := range map[int]int{1: 2, 4: 5} {
+		h := newTestHost(t, tpmsim.Start(t))
+		h.config.Device = startPCRExtendingProxy(t, h.sim, extendsLeft)
+		s := newFakeServer(attest.KindKnown)
+		proof, err := h.loginWithClaim(t, s, host.Claim{Measurements: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.accept(t, m.sim, proof)
-		checkMeasurements(t, m, s, proof)
-		if got := m.commands.Counts()["Quote"]; got != quotes {
-			t.Errorf("%d quotes for %d moves", got, spoil)
+		s.verifyQuote(t, h.sim, proof)
+		checkMeasurements(t, h, s, proof)
+		if got := h.commands.Counts()["Quote"]; got != quotes {
+			t.Errorf("%d quotes for %d moves", got, extendsLeft)
 		}
 	}
-	m := newMachine(t, tpmsim.Start(t))
-	m.renew(t, attest.KindKnown)
-	m.config.Device = extending(t, m.sim, 1000)
-	if _, err := m.prove(t, newServer(attest.KindKnown), host.Claim{Measurements: true}); !errors.Is(err, host.ErrPCRMoved) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.renew(t, attest.KindKnown)
+	h.config.Device = startPCRExtendingProxy(t, h.sim, 1000)
+	if _, err := h.loginWithClaim(t, newFakeServer(attest.KindKnown), host.Claim{Measurements: true}); !errors.Is(err, host.ErrPCRMoved) {
 		t.Errorf("error is %v", err)
 	}
-	if counts := m.commands.Counts(); counts["Quote"] != 5 || counts["NV_Read"] != 0 {
+	if counts := h.commands.Counts(); counts["Quote"] != 5 || counts["NV_Read"] != 0 {
 		t.Errorf("sent %v", counts)
 	}
 }
 
 // The ticket is opened when nothing but the quote can fail any more, is bound by
 // the quote and travels beside it.
-func TestTicketIsAskedLast(t *testing.T) {
+func TestTicketIsFetchedJustBeforeQuote(t *testing.T) {
 	for _, measurements := range []bool{false, true} {
-		m := newMachine(t, tpmsim.Start(t))
-		s := newServer(attest.KindActivate)
+		h := newTestHost(t, tpmsim.Start(t))
+		s := newFakeServer(attest.KindActivate)
 		ticket := attest.Ticket(bytes.Repeat([]byte{0x71}, attest.TicketSize))
-		asked := 0
-		proof, err := m.prove(t, s, host.Claim{Measurements: measurements, WantedName: "spire",
+		calls := 0
+		proof, err := h.loginWithClaim(t, s, host.Claim{Measurements: measurements, WantedName: "spire",
 			Ticket: func(context.Context) (attest.Ticket, error) {
-				asked++
-				counts := m.commands.Counts()
+				calls++
+				counts := h.commands.Counts()
 				if counts["ActivateCredential"] != 1 || counts["Quote"] != 0 {
 					t.Errorf("asked for after %v", counts)
 				}
@@ -242,18 +242,18 @@ func TestTicketIsAskedLast(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if asked != 1 || !bytes.Equal(proof.Ticket, ticket) || proof.WantedName != "spire" {
-			t.Errorf("asked %d times: %+v", asked, proof)
+		if calls != 1 || !bytes.Equal(proof.Ticket, ticket) || proof.WantedName != "spire" {
+			t.Errorf("asked %d times: %+v", calls, proof)
 		}
-		s.accept(t, m.sim, proof)
+		s.verifyQuote(t, h.sim, proof)
 	}
 }
 
 // Without an event log there is nothing to open a ticket for.
-func TestTicketIsKeptWhenTheHostCannotQuote(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.config.EventLog = "/nonexistent"
-	_, err := m.prove(t, newServer(attest.KindActivate), host.Claim{Ticket: func(context.Context) (attest.Ticket, error) {
+func TestTicketIsNotFetchedIfEventLogIsMissing(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.config.EventLog = "/nonexistent"
+	_, err := h.loginWithClaim(t, newFakeServer(attest.KindActivate), host.Claim{Ticket: func(context.Context) (attest.Ticket, error) {
 		t.Error("opened")
 		return nil, nil
 	}})
@@ -263,21 +263,21 @@ func TestTicketIsKeptWhenTheHostCannotQuote(t *testing.T) {
 }
 
 // A ticket that cannot be had says nothing about the TPM's keys.
-func TestTicketTroubleIsNotTheRecord(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.renew(t, attest.KindKnown)
+func TestTicketErrorDoesNotRefreshKeys(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.renew(t, attest.KindKnown)
 	cause := errors.New("no answer")
-	_, err := m.prove(t, newServer(attest.KindKnown), host.Claim{Ticket: func(context.Context) (attest.Ticket, error) { return nil, cause }})
-	if !errors.Is(err, cause) || m.commands.Total() != 0 {
-		t.Errorf("%v after %v", err, m.commands.Counts())
+	_, err := h.loginWithClaim(t, newFakeServer(attest.KindKnown), host.Claim{Ticket: func(context.Context) (attest.Ticket, error) { return nil, cause }})
+	if !errors.Is(err, cause) || h.commands.Total() != 0 {
+		t.Errorf("%v after %v", err, h.commands.Counts())
 	}
-	s := newServer(attest.KindKnown)
-	proof, err := m.prove(t, s, host.Claim{Ticket: func(context.Context) (attest.Ticket, error) { return nil, nil }})
+	s := newFakeServer(attest.KindKnown)
+	proof, err := h.loginWithClaim(t, s, host.Claim{Ticket: func(context.Context) (attest.Ticket, error) { return nil, nil }})
 	if err != nil || proof.Ticket != nil {
 		t.Fatalf("without one: %v", err)
 	}
-	s.accept(t, m.sim, proof)
-	_, err = m.prove(t, s, host.Claim{Ticket: func(context.Context) (attest.Ticket, error) { return attest.Ticket("short"), nil }})
+	s.verifyQuote(t, h.sim, proof)
+	_, err = h.loginWithClaim(t, s, host.Claim{Ticket: func(context.Context) (attest.Ticket, error) { return attest.Ticket("short"), nil }})
 	if err == nil || strings.Contains(err.Error(), "short") {
 		t.Errorf("a short ticket: %v", err)
 	}

@@ -77,16 +77,16 @@ type Config struct {
 
 // A Prover is an open TPM and what is known of it. It is for one goroutine.
 type Prover struct {
-	config   Config
-	tpm      *tpm.TPM
-	storage  *tpm.Storage // nil until it is asked for
-	voucher  []byte       // Name of the attestation key that says which key that is
-	doubted  bool         // the storage root on record is not to be used
-	keys     *keys        // what the next request says; nil before it is known
-	fresh    bool         // keys were read from the TPM, not from the record
-	recorded *class       // the endorsement key this host stays with
-	accepted bool         // the server let these keys in: no others take their place
-	alone    bool         // requests go without the TPM's own chain, see LeaveOutChain
+	config          Config
+	tpm             *tpm.TPM
+	storage         *tpm.Storage  // nil until it is asked for
+	storageAKName   []byte        // Name of the attestation key that says which key that is
+	ignoreSRKRecord bool          // the storage root on record is not to be used
+	keys            *identityKeys // what the next request says; nil before it is known
+	keysFromTPM     bool          // keys were read from the TPM, not from the record
+	recordedEKType  *ekType       // the endorsement key this host stays with
+	loginConfirmed  bool          // the server let these keys in: no others take their place
+	omitTPMChain    bool          // requests go without the TPM's own chain, see LeaveOutChain
 }
 
 // Open opens the TPM, sends it nothing, and looks up the record. Its error is
@@ -95,18 +95,18 @@ func Open(ctx context.Context, config Config) (*Prover, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
 	}
-	opened, err := tpm.Open(ctx, tpm.Config{
+	conn, err := tpm.Open(ctx, tpm.Config{
 		Device: config.Device, OwnerAuth: config.OwnerAuth, EndorsementAuth: config.EndorsementAuth,
 		Timeout: config.Timeout, Observe: config.Observe,
 	})
 	if err != nil {
 		return nil, err
 	}
-	p := &Prover{config: config, tpm: opened}
-	if known := load(config.StateDir); known != nil && (config.auto() || config.EK == known.ek.class.name) {
-		p.recorded = known.ek.class
-		if config.says(known.ek) {
-			p.keys = known
+	p := &Prover{config: config, tpm: conn}
+	if recorded := loadRecord(config.StateDir); recorded != nil && (config.isAutoEK() || config.EK == recorded.ek.keyType.name) {
+		p.recordedEKType = recorded.ek.keyType
+		if config.matchesEK(recorded.ek) {
+			p.keys = recorded
 		}
 	}
 	return p, nil
@@ -114,7 +114,7 @@ func Open(ctx context.Context, config Config) (*Prover, error) {
 
 // Check says whether the configuration names things that exist in principle.
 func (c Config) Check() error {
-	if !c.auto() && classNamed(c.EK) == nil {
+	if !c.isAutoEK() && ekTypeByName(c.EK) == nil {
 		return fmt.Errorf("invalid endorsement key %q: must be auto, rsa2048, p256 or p384", c.EK)
 	}
 	if err := c.checkEK(); err != nil {
@@ -136,31 +136,31 @@ func (c Config) checkEK() error {
 	if c.EKCertificate == nil {
 		return nil
 	}
-	ek, err := parseEndorsementKey(c.EKCertificate, fromFile)
-	if err == nil && !c.auto() && ek.class.name != c.EK {
-		err = fmt.Errorf("the EK certificate is for a %s key", ek.class.name)
+	ek, err := parseEndorsementKey(c.EKCertificate, sourceFile)
+	if err == nil && !c.isAutoEK() && ek.keyType.name != c.EK {
+		err = fmt.Errorf("the EK certificate is for a %s key", ek.keyType.name)
 	}
 	return err
 }
 
-// source says where the word for the endorsement key comes from.
-func (c Config) source() source {
+// ekSource says where the word for the endorsement key comes from.
+func (c Config) ekSource() ekSource {
 	switch {
 	case c.Uncertified:
-		return fromNobody
+		return sourceNone
 	case c.EKCertificate != nil:
-		return fromFile
+		return sourceFile
 	default:
-		return fromTPM
+		return sourceNV
 	}
 }
 
-// says reports whether a key on record is what the configuration asks for.
-func (c Config) says(ek *endorsementKey) bool {
-	return ek.source == c.source() && (ek.source != fromFile || bytes.Equal(ek.certificate, c.EKCertificate))
+// matchesEK reports whether a key on record is what the configuration asks for.
+func (c Config) matchesEK(ek *requestEK) bool {
+	return ek.source == c.ekSource() && (ek.source != sourceFile || bytes.Equal(ek.certificate, c.EKCertificate))
 }
 
-func (c Config) auto() bool { return c.EK == "" || c.EK == "auto" }
+func (c Config) isAutoEK() bool { return c.EK == "" || c.EK == "auto" }
 
 // Close gives up the TPM.
 func (p *Prover) Close() error {
@@ -172,11 +172,11 @@ func (p *Prover) Close() error {
 // first time, made.
 func (p *Prover) Request(ctx context.Context, role string) (*attest.ChallengeRequest, error) {
 	if p.keys == nil {
-		if err := p.refresh(ctx); err != nil {
+		if err := p.refreshKeys(ctx); err != nil {
 			return nil, err
 		}
 	}
-	if p.fresh {
+	if p.keysFromTPM {
 		p.prepareEK(ctx)
 	}
 	request := &attest.ChallengeRequest{
@@ -210,18 +210,18 @@ func (p *Prover) TPMID() attest.TPMID {
 	return p.keys.ek.id
 }
 
-// refresh learns the keys from the TPM and keeps them on record.
-func (p *Prover) refresh(ctx context.Context) error {
-	ek, err := p.endorsementKey(ctx)
+// refreshKeys learns the keys from the TPM and keeps them on record.
+func (p *Prover) refreshKeys(ctx context.Context) error {
+	ek, err := p.findEK(ctx)
 	if err != nil {
 		return err
 	}
 	p.readChain(ctx, ek)
-	ak, handle, err := p.attestationKey(ctx)
+	ak, handle, err := p.ensureAK(ctx)
 	if err != nil {
 		return err
 	}
-	p.keys, p.fresh, p.recorded = &keys{ek: ek, ak: ak, handle: handle}, true, ek.class
+	p.keys, p.keysFromTPM, p.recordedEKType = &identityKeys{ek: ek, ak: ak, akHandle: handle}, true, ek.keyType
 	if p.config.LookOnly {
 		return nil
 	}
@@ -232,7 +232,7 @@ func (p *Prover) refresh(ctx context.Context) error {
 // next Request asks the TPM itself. It reports whether there was such a thing:
 // where it says no, asking again gives the same.
 func (p *Prover) Doubt() bool {
-	if p.keys == nil || p.fresh {
+	if p.keys == nil || p.keysFromTPM {
 		return false
 	}
 	p.keys = nil

@@ -20,39 +20,39 @@ import (
 // RootRecordName is the file of the storage root in the state directory.
 const RootRecordName = "srk.pub"
 
-// A rootRecord is the storage root that secrets go to and come from: in the file, how
+// A srkRecord is the storage root that secrets go to and come from: in the file, how
 // key files name it (4 bytes, big-endian), the Name of the attestation key that
 // vouched for it, and its TPMT_PUBLIC. A wrong one costs a refusal.
-type rootRecord struct {
-	root    tpm.StorageRoot
-	voucher []byte
+type srkRecord struct {
+	root   tpm.StorageRoot
+	akName []byte
 }
 
 // nameSize is that of a Name by SHA-256 (TPM 2.0 part 1, section 16).
 const nameSize = 2 + 32
 
-// loadRoot reads the record. It returns nil and no error if the record is missing or corrupt.
-func loadRoot(dir string) (*rootRecord, error) {
+// loadSRKRecord reads the record. It returns nil and no error if the record is missing or corrupt.
+func loadSRKRecord(dir string) (*srkRecord, error) {
 	if dir == "" {
 		return nil, nil
 	}
-	text, err := safefs.ReadFile(filepath.Join(dir, RootRecordName), maxRecord)
+	data, err := safefs.ReadFile(filepath.Join(dir, RootRecordName), maxRecordSize)
 	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT {
 		return nil, fmt.Errorf("read storage root record: %w", err)
 	}
 	if err != nil {
-		text = nil // missing, too large or not a regular file
+		data = nil // missing, too large or not a regular file
 	}
-	return parseRoot(text), nil
+	return parseSRKRecord(data), nil
 }
 
-// parseRoot decodes a record, or returns nil if it is invalid.
-func parseRoot(text []byte) *rootRecord {
-	if len(text) < 4+nameSize {
+// parseSRKRecord decodes a record, or returns nil if it is invalid.
+func parseSRKRecord(data []byte) *srkRecord {
+	if len(data) < 4+nameSize {
 		return nil
 	}
-	r := &rootRecord{voucher: text[4 : 4+nameSize]}
-	r.root.Parent, r.root.Public = tpm2.TPMHandle(binary.BigEndian.Uint32(text)), text[4+nameSize:]
+	r := &srkRecord{akName: data[4 : 4+nameSize]}
+	r.root.Parent, r.root.Public = tpm2.TPMHandle(binary.BigEndian.Uint32(data)), data[4+nameSize:]
 	if tpm.CheckParent(r.root.Parent) != nil || tpm.CheckStorageRoot(r.root.Public) != nil {
 		return nil
 	}
@@ -60,16 +60,16 @@ func parseRoot(text []byte) *rootRecord {
 }
 
 // save keeps the record, for root alone.
-func (r rootRecord) save(dir string) error {
+func (r srkRecord) save(dir string) error {
 	if dir == "" {
 		return nil
 	}
-	text := slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(r.root.Parent)), r.voucher, r.root.Public)
+	data := slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(r.root.Parent)), r.akName, r.root.Public)
 	path := filepath.Join(dir, RootRecordName)
-	if there, err := safefs.ReadFile(path, maxRecord); err == nil && bytes.Equal(there, text) {
+	if existing, err := safefs.ReadFile(path, maxRecordSize); err == nil && bytes.Equal(existing, data) {
 		return nil
 	}
-	if err := replace(path, text); err != nil {
+	if err := writeRecord(path, data); err != nil {
 		return fmt.Errorf("keep storage root record: %w", err)
 	}
 	return nil
@@ -84,9 +84,9 @@ func RecordedRoot(dir string) *tpm.StorageRoot {
 // ReadRecordedRoot returns the storage root that is on record in a state directory, or nil if the
 // record is missing or corrupt. The result is only as trustworthy as the file.
 func ReadRecordedRoot(dir string) (*tpm.StorageRoot, error) {
-	known, err := loadRoot(dir)
-	if known == nil {
+	record, err := loadSRKRecord(dir)
+	if record == nil {
 		return nil, err
 	}
-	return &known.root, nil
+	return &record.root, nil
 }

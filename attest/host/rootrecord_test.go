@@ -20,10 +20,10 @@ import (
 
 // An unseal without record asks no TPM; nor does the doubt of a renewal that fails
 // take the record away.
-func TestRootRecord(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	blob := m.seal(t)
-	path := filepath.Join(m.config.StateDir, host.RootRecordName)
+func TestUnsealRequiresValidSRKRecord(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	blob := h.seal(t)
+	path := filepath.Join(h.config.StateDir, host.RootRecordName)
 	good, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func TestRootRecord(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode() != 0o600 {
 		t.Errorf("mode %v (%v)", info.Mode(), err)
 	}
-	m.with(t, func(prover *host.Prover) {
+	h.withProver(t, func(prover *host.Prover) {
 		if err := prover.DoubtStorage(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -39,83 +39,83 @@ func TestRootRecord(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if now, err := os.ReadFile(path); err != nil || !bytes.Equal(now, good) {
+	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, good) {
 		t.Errorf("a renewal that did not get in changed the record (%v)", err)
 	}
-	for name, text := range map[string][]byte{
+	for name, data := range map[string][]byte{
 		"empty": {}, "cut": good[:len(good)-1], "longer": append(bytes.Clone(good), 0), "of another parent": append([]byte{0x81, 0, 0, 2}, good[4:]...),
 		"of another template": append(bytes.Clone(good[:38]), bytes.Repeat([]byte{1}, len(good)-38)...),
 	} {
-		if err := os.WriteFile(path, text, 0o600); err != nil {
+		if err := os.WriteFile(path, data, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := m.unseal(t, blob); !errors.Is(err, host.ErrNoRecord) || m.commands.Total() != 0 {
-			t.Errorf("%s: %v after %v", name, err, m.commands.Counts())
+		if err := h.unseal(t, blob); !errors.Is(err, host.ErrNoRecord) || h.commands.Total() != 0 {
+			t.Errorf("%s: %v after %v", name, err, h.commands.Counts())
 		}
 	}
-	m.renewKey(t, attest.KindKnown)
-	if err := m.unseal(t, blob); err != nil {
+	h.mustRenewResidentKey(t, attest.KindKnown)
+	if err := h.unseal(t, blob); err != nil {
 		t.Errorf("after the next renewal: %v", err)
 	}
 }
 
 // A record that another attestation key vouched for is not believed by a renewal.
-func TestRootOfAnotherVoucher(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	persistRoot(t, m.sim)
-	m.renewKey(t, attest.KindKnown)
-	path := filepath.Join(m.config.StateDir, host.RootRecordName)
+func TestSRKRecordOfDifferentAKIsRecertified(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	persistSRK(t, h.sim)
+	h.mustRenewResidentKey(t, attest.KindKnown)
+	path := filepath.Join(h.config.StateDir, host.RootRecordName)
 	good, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	bent := bytes.Clone(good)
-	bent[10] ^= 1
-	if err := os.WriteFile(path, bent, 0o600); err != nil {
+	corrupt := bytes.Clone(good)
+	corrupt[10] ^= 1
+	if err := os.WriteFile(path, corrupt, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m.renewKey(t, attest.KindKnown)
-	if m.commands.Counts()["Certify"] != 2 { // of the root, and of the key
-		t.Errorf("sent %v", m.commands.Counts())
+	h.mustRenewResidentKey(t, attest.KindKnown)
+	if h.commands.Counts()["Certify"] != 2 { // of the root, and of the key
+		t.Errorf("sent %v", h.commands.Counts())
 	}
-	if now, err := os.ReadFile(path); err != nil || !bytes.Equal(now, good) {
+	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, good) {
 		t.Errorf("the record was not mended (%v)", err)
 	}
 }
 
 // A root that becomes persistent is used where it lies from then on.
-func TestRootBecomesPersistent(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	blob := m.seal(t)
-	persistRoot(t, m.sim)
+func TestRenewalSwitchesToNewlyPersistedSRK(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	blob := h.seal(t)
+	persistSRK(t, h.sim)
 	for range 2 {
-		m.renewKey(t, attest.KindKnown)
+		h.mustRenewResidentKey(t, attest.KindKnown)
 	}
-	if m.commands.Total() != 5 {
-		t.Errorf("sent %v", m.commands.Counts())
+	if h.commands.Total() != 5 {
+		t.Errorf("sent %v", h.commands.Counts())
 	}
-	if err := m.unseal(t, blob); err != nil {
+	if err := h.unseal(t, blob); err != nil {
 		t.Error(err)
 	}
 }
 
 // A key that was made under something else than the root on record is noticed when it
 // is certified: its file would name a parent that is not its own.
-func TestKeyUnderAnotherRoot(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	persistRoot(t, m.sim)
-	m.renewKey(t, attest.KindKnown)
-	if err := m.sim.Evict(tpm.SRKHandle); err != nil {
+func TestLoginDetectsKeyUnderWrongSRK(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	persistSRK(t, h.sim)
+	h.mustRenewResidentKey(t, attest.KindKnown)
+	if err := h.sim.Evict(tpm.SRKHandle); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.RSASRKTemplate); err != nil {
+	if _, err := h.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.RSASRKTemplate); err != nil {
 		t.Fatal(err)
 	}
-	m.with(t, func(prover *host.Prover) {
-		if _, err := m.certifyKey(t, prover, attest.KindKnown); !errors.Is(err, host.ErrStorage) {
+	h.withProver(t, func(prover *host.Prover) {
+		if _, err := h.renewResidentKey(t, prover, attest.KindKnown); !errors.Is(err, host.ErrStorage) {
 			t.Errorf("error is %v", err)
 		}
-		m.turnToNewRoot(t, prover)
+		h.renewUnderNewSRK(t, prover)
 		storage, err := prover.Storage(t.Context())
 		if err != nil || storage.Parent() != tpm2.TPMRHOwner {
 			t.Errorf("not the standard key (%v)", err)
@@ -123,15 +123,15 @@ func TestKeyUnderAnotherRoot(t *testing.T) {
 	})
 }
 
-func TestUnreadableRootRecordIsNotMissing(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	if err := os.MkdirAll(m.config.StateDir, 0o700); err != nil {
+func TestUnreadableSRKRecordIsNotTreatedAsMissing(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	if err := os.MkdirAll(h.config.StateDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink("/proc/self/mem", filepath.Join(m.config.StateDir, host.RootRecordName)); err != nil { // reading it fails with EIO
+	if err := os.Symlink("/proc/self/mem", filepath.Join(h.config.StateDir, host.RootRecordName)); err != nil { // reading it fails with EIO
 		t.Fatal(err)
 	}
-	m.with(t, func(prover *host.Prover) {
+	h.withProver(t, func(prover *host.Prover) {
 		if _, err := prover.RecordedStorage(t.Context()); !errors.Is(err, syscall.EIO) {
 			t.Errorf("RecordedStorage: %v", err)
 		}

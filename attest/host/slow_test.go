@@ -12,26 +12,26 @@ import (
 
 // Making an RSA endorsement key can take two minutes, and a challenge has to be answered within
 // one. So the key is made before the challenge is requested, and once for all challenges.
-func TestEndorsementKeyIsMadeBeforeTheChallenge(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	if err := m.sim.Evict(0x81010001); err != nil {
+func TestEKIsCreatedBeforeChallenge(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	if err := h.sim.Evict(0x81010001); err != nil {
 		t.Fatal(err)
 	}
-	m.with(t, func(prover *host.Prover) {
-		for _, conversation := range []string{"first", "second"} {
-			s := newServer(attest.KindActivate)
+	h.withProver(t, func(prover *host.Prover) {
+		for _, attempt := range []string{"first", "second"} {
+			s := newFakeServer(attest.KindActivate)
 			request, err := prover.Request(t.Context(), "keylime")
 			if err != nil {
 				t.Fatal(err)
 			}
 			challenge := s.challenge(t, request)
-			m.commands.Reset()
+			h.commands.Reset()
 			proof, err := prover.Login(t.Context(), host.Claim{Role: "keylime", Audience: audience}, challenge)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if counts := m.commands.Counts(); counts["CreatePrimary"] != 0 {
-				t.Errorf("%s conversation: a key was made after the challenge: %v", conversation, counts)
+			if counts := h.commands.Counts(); counts["CreatePrimary"] != 0 {
+				t.Errorf("%s conversation: a key was made after the challenge: %v", attempt, counts)
 			}
 			if err := proof.Check(); err != nil {
 				t.Error(err)

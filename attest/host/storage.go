@@ -34,11 +34,11 @@ var ErrNoRecord = errors.New("no record of the TPM's storage root")
 // its own. Accepted puts that on record.
 func (p *Prover) Storage(ctx context.Context) (*tpm.Storage, error) {
 	if p.keys == nil {
-		if err := p.refresh(ctx); err != nil {
+		if err := p.refreshKeys(ctx); err != nil {
 			return nil, err
 		}
 	}
-	if p.storage != nil && p.vouches(p.voucher) {
+	if p.storage != nil && p.isCurrentAK(p.storageAKName) {
 		return p.storage, nil
 	}
 	if err := p.closeStorage(ctx); err != nil {
@@ -50,72 +50,72 @@ func (p *Prover) Storage(ctx context.Context) (*tpm.Storage, error) {
 	return p.storage, nil
 }
 
-// vouches says whether this is the attestation key that the server is told about.
-func (p *Prover) vouches(voucher []byte) bool { return bytes.Equal(voucher, p.keys.ak.Name()) }
+// isCurrentAK says whether this is the attestation key that the server is told about.
+func (p *Prover) isCurrentAK(akName []byte) bool { return bytes.Equal(akName, p.keys.ak.Name()) }
 
 // openStorage takes the storage root on record, or has another one vouched for.
 func (p *Prover) openStorage(ctx context.Context) error {
-	known := p.knownRoot()
-	if known != nil && known.root.Parent != tpm2.TPMRHOwner {
-		return p.useStorage(ctx, known)
+	record := p.usableSRKRecord()
+	if record != nil && record.root.Parent != tpm2.TPMRHOwner {
+		return p.openRecordedSRK(ctx, record)
 	}
 	storage, err := p.tpm.Storage(ctx, nil)
 	if err != nil {
 		return err
 	}
-	switch persistent := storage.Root(); {
-	case known == nil:
-		return p.vouch(ctx, storage)
-	case persistent == nil:
-		return p.useStorage(ctx, known)
-	case !bytes.Equal(persistent.Public, known.root.Public):
+	switch persistentSRK := storage.Root(); {
+	case record == nil:
+		return p.certifySRK(ctx, storage)
+	case persistentSRK == nil:
+		return p.openRecordedSRK(ctx, record)
+	case !bytes.Equal(persistentSRK.Public, record.root.Public):
 		return ErrStorage
 	default: // it has become persistent since, which makes it cheaper
-		return p.vouch(ctx, storage)
+		return p.certifySRK(ctx, storage)
 	}
 }
 
-// knownRoot is the storage root on record that the present attestation key vouched
+// usableSRKRecord is the storage root on record that the present attestation key vouched
 // for, unless it is in doubt.
-func (p *Prover) knownRoot() *rootRecord {
-	known, err := loadRoot(p.config.StateDir)
+func (p *Prover) usableSRKRecord() *srkRecord {
+	record, err := loadSRKRecord(p.config.StateDir)
 	if err != nil { // the attestation key certifies the root again, and Accepted replaces the file
 		return nil
 	}
-	if p.doubted || known == nil || !p.vouches(known.voucher) {
+	if p.ignoreSRKRecord || record == nil || !p.isCurrentAK(record.akName) {
 		return nil
 	}
-	return known
+	return record
 }
 
-func (p *Prover) useStorage(ctx context.Context, known *rootRecord) error {
-	storage, err := p.tpm.Storage(ctx, &known.root)
+func (p *Prover) openRecordedSRK(ctx context.Context, record *srkRecord) error {
+	storage, err := p.tpm.Storage(ctx, &record.root)
 	if err != nil {
 		return err
 	}
-	p.storage, p.voucher = storage, known.voucher
+	p.storage, p.storageAKName = storage, record.akName
 	return nil
 }
 
-// vouch has the attestation key certify the storage root. If the record of the
+// certifySRK has the attestation key certify the storage root. If the record of the
 // attestation key turns out wrong, the keys are looked up once more; not after a login,
 // which has proven the record.
-func (p *Prover) vouch(ctx context.Context, storage *tpm.Storage) error {
-	err := p.vouchOnce(ctx, storage)
-	if err != nil && !p.fresh && !p.accepted && mayBeTheRecord(ctx, err) {
-		if err := p.refresh(ctx); err != nil {
+func (p *Prover) certifySRK(ctx context.Context, storage *tpm.Storage) error {
+	err := p.certifySRKOnce(ctx, storage)
+	if err != nil && !p.keysFromTPM && !p.loginConfirmed && mayBeKeyProblem(ctx, err) {
+		if err := p.refreshKeys(ctx); err != nil {
 			return err
 		}
-		err = p.vouchOnce(ctx, storage)
+		err = p.certifySRKOnce(ctx, storage)
 	}
 	if err != nil {
 		return err
 	}
-	p.storage, p.voucher = storage, p.keys.ak.Name()
+	p.storage, p.storageAKName = storage, p.keys.ak.Name()
 	return nil
 }
 
-func (p *Prover) vouchOnce(ctx context.Context, storage *tpm.Storage) error {
+func (p *Prover) certifySRKOnce(ctx context.Context, storage *tpm.Storage) error {
 	nonce := make([]byte, sha256.Size)
 	if _, err := rand.Read(nonce); err != nil {
 		return err
@@ -125,27 +125,27 @@ func (p *Prover) vouchOnce(ctx context.Context, storage *tpm.Storage) error {
 		if err != nil {
 			return err
 		}
-		return verify(p.keys.ak, info, signature)
+		return verifyAKSignature(p.keys.ak, info, signature)
 	})
 }
 
 // RecordedStorage gives the storage root on record, for secrets that were sealed
 // before. It asks nobody, and takes no other one: ErrNoRecord where there is none.
 func (p *Prover) RecordedStorage(ctx context.Context) (*tpm.Storage, error) {
-	known, err := loadRoot(p.config.StateDir)
+	record, err := loadSRKRecord(p.config.StateDir)
 	if err != nil {
 		return nil, err
 	}
-	if known == nil {
+	if record == nil {
 		return nil, ErrNoRecord
 	}
-	if p.storage != nil && bytes.Equal(p.voucher, known.voucher) && p.storage.Is(known.root) {
+	if p.storage != nil && bytes.Equal(p.storageAKName, record.akName) && p.storage.Is(record.root) {
 		return p.storage, nil
 	}
 	if err := p.closeStorage(ctx); err != nil {
 		return nil, err
 	}
-	if err := p.useStorage(ctx, known); err != nil {
+	if err := p.openRecordedSRK(ctx, record); err != nil {
 		return nil, err
 	}
 	return p.storage, nil
@@ -154,19 +154,19 @@ func (p *Prover) RecordedStorage(ctx context.Context) (*tpm.Storage, error) {
 // Accepted is for after the server has let this host in: then its attestation key is
 // that of a TPM which the server trusts, and what it vouched for goes on record.
 func (p *Prover) Accepted() error {
-	p.accepted = true
-	if p.storage == nil || p.keys == nil || p.config.LookOnly || !p.vouches(p.voucher) {
+	p.loginConfirmed = true
+	if p.storage == nil || p.keys == nil || p.config.LookOnly || !p.isCurrentAK(p.storageAKName) {
 		return nil
 	}
 	root := p.storage.Root() // one that was vouched for is known
-	return rootRecord{root: *root, voucher: p.voucher}.save(p.config.StateDir)
+	return srkRecord{root: *root, akName: p.storageAKName}.save(p.config.StateDir)
 }
 
 // DoubtStorage turns away from the storage root on record, so that the next Storage
 // asks the TPM itself. It is for after ErrStorage, where new keys are about to be
 // made and nothing old is to be opened.
 func (p *Prover) DoubtStorage(ctx context.Context) error {
-	p.doubted = true
+	p.ignoreSRKRecord = true
 	return p.closeStorage(ctx)
 }
 
@@ -175,12 +175,12 @@ func (p *Prover) closeStorage(ctx context.Context) error {
 		return nil
 	}
 	storage := p.storage
-	p.storage, p.voucher = nil, nil
+	p.storage, p.storageAKName = nil, nil
 	return storage.Close(ctx)
 }
 
-// certify has the TPM say of each key that is in it that it is there.
-func (p *Prover) certify(ctx context.Context, ak tpm.Key, claim Claim, binding attest.Binding, login *attest.LoginRequest) error {
+// certifyResidentKeys has the TPM say of each key that is in it that it is there.
+func (p *Prover) certifyResidentKeys(ctx context.Context, ak tpm.Key, claim Claim, binding attest.Binding, login *attest.LoginRequest) error {
 	if len(claim.Resident) == 0 {
 		return nil
 	}
@@ -194,8 +194,8 @@ func (p *Prover) certify(ctx context.Context, ak tpm.Key, claim Claim, binding a
 		if !resident {
 			continue
 		}
-		said := attest.CertifyBinding(binding, key)
-		info, signature, err := storage.Certify(ctx, ak, blob, said[:])
+		qualifyingData := attest.CertifyBinding(binding, key)
+		info, signature, err := storage.Certify(ctx, ak, blob, qualifyingData[:])
 		if err != nil {
 			return fmt.Errorf("certify key: %w", err)
 		}
@@ -211,7 +211,7 @@ func (p *Prover) Present(ctx context.Context, bank string, pcrs []int) (tpm.Seal
 	if err := selection.Check(); err != nil {
 		return tpm.SealPolicy{}, fmt.Errorf("check PCR selection: %w", err)
 	}
-	values, _, err := p.measure(ctx, selection)
+	values, _, err := p.readPCRValues(ctx, selection)
 	if err != nil {
 		return tpm.SealPolicy{}, err
 	}
@@ -224,15 +224,15 @@ func (p *Prover) Moved(ctx context.Context, policy tpm.SealPolicy) ([]int, error
 	if len(policy.States) == 0 {
 		return nil, nil
 	}
-	now, err := p.tpm.ReadPCRs(ctx, policy.Bank, policy.PCRs)
+	current, err := p.tpm.ReadPCRs(ctx, policy.Bank, policy.PCRs)
 	if err != nil {
 		return nil, err
 	}
-	var moved []int
+	var changed []int
 	for i, pcr := range policy.PCRs {
-		if !bytes.Equal(now[pcr], policy.States[0][i]) {
-			moved = append(moved, pcr)
+		if !bytes.Equal(current[pcr], policy.States[0][i]) {
+			changed = append(changed, pcr)
 		}
 	}
-	return moved, nil
+	return changed, nil
 }

@@ -19,36 +19,36 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A renewal is what a host does with one key in its TPM, judged by the server's own
+// A renewalResult is what a host does with one key in its TPM, judged by the server's own
 // code.
-type renewal struct {
+type renewalResult struct {
 	key *issuer.Key
 }
 
-// certifyKey makes a key, logs in with it, and has it sign a request.
-func (m *machine) certifyKey(t *testing.T, prover *host.Prover, kind attest.Kind) (renewal, error) {
+// renewResidentKey makes a key, logs in with it, and has it sign a request.
+func (h *testHost) renewResidentKey(t *testing.T, prover *host.Prover, kind attest.Kind) (renewalResult, error) {
 	t.Helper()
 	storage, err := prover.Storage(t.Context())
 	if err != nil {
-		return renewal{}, err
+		return renewalResult{}, err
 	}
 	key, err := issuer.NewKey(t.Context(), issuer.ModeResident, storage)
 	if err != nil {
-		return renewal{}, err
+		return renewalResult{}, err
 	}
-	if err := m.proveKeys(t, prover, kind, key); err != nil {
-		return renewal{}, err
+	if err := h.loginWithKeys(t, prover, kind, key); err != nil {
+		return renewalResult{}, err
 	}
 	request := issuer.Request{Name: "agent", Usage: issuer.ServerAuth, TTL: time.Hour, CommonName: "agent.keylime.funlab.casa", IP: []netip.Addr{netip.MustParseAddr("127.0.0.1")}}
 	if _, err := key.CSR(request); err != nil {
-		return renewal{}, err
+		return renewalResult{}, err
 	}
-	return renewal{key: key}, prover.Accepted()
+	return renewalResult{key: key}, prover.Accepted()
 }
 
-// proveKeys logs in with keys, of which the server must take those that are in the
+// loginWithKeys logs in with keys, of which the server must take those that are in the
 // TPM for certified and the others for claimed.
-func (m *machine) proveKeys(t *testing.T, prover *host.Prover, kind attest.Kind, keys ...*issuer.Key) error {
+func (h *testHost) loginWithKeys(t *testing.T, prover *host.Prover, kind attest.Kind, keys ...*issuer.Key) error {
 	t.Helper()
 	claim := host.Claim{Role: "keylime", Audience: audience, Resident: map[string]tpm.Blob{}}
 	for _, key := range keys {
@@ -61,17 +61,17 @@ func (m *machine) proveKeys(t *testing.T, prover *host.Prover, kind attest.Kind,
 	if err != nil {
 		return err
 	}
-	s := newServer(kind)
+	s := newFakeServer(kind)
 	login, err := prover.Login(t.Context(), claim, s.challenge(t, request))
 	if err != nil {
 		return err
 	}
-	s.judge(t, login, claim)
+	s.verifyLogin(t, login, claim)
 	return nil
 }
 
-// judge is attest/verify, which knows nothing of the client's code.
-func (s *server) judge(t *testing.T, login *attest.LoginRequest, claim host.Claim) {
+// verifyLogin is attest/verify, which knows nothing of the client's code.
+func (s *fakeServer) verifyLogin(t *testing.T, login *attest.LoginRequest, claim host.Claim) {
 	t.Helper()
 	ak, err := attest.ParseAK(s.request.AKPublic)
 	if err != nil {
@@ -88,39 +88,39 @@ func (s *server) judge(t *testing.T, login *attest.LoginRequest, claim host.Clai
 	}
 }
 
-// renewKey is one renewal of a host that has one key in its TPM.
-func (m *machine) renewKey(t *testing.T, kind attest.Kind) renewal {
+// mustRenewResidentKey is one renewal of a host that has one key in its TPM.
+func (h *testHost) mustRenewResidentKey(t *testing.T, kind attest.Kind) renewalResult {
 	t.Helper()
-	var done renewal
-	m.with(t, func(prover *host.Prover) {
+	var result renewalResult
+	h.withProver(t, func(prover *host.Prover) {
 		var err error
-		if done, err = m.certifyKey(t, prover, kind); err != nil {
+		if result, err = h.renewResidentKey(t, prover, kind); err != nil {
 			t.Fatal(err)
 		}
 	})
-	return done
+	return result
 }
 
-func persistRoot(t *testing.T, sim *tpmsim.TPM) {
+func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// withoutRoot leaves a machine as swtpm made it: no storage root in it.
-func withoutRoot(*testing.T, *tpmsim.TPM) {}
+// noPersistentSRK leaves a machine as swtpm made it: no storage root in it.
+func noPersistentSRK(*testing.T, *tpmsim.TPM) {}
 
-// TestRenewalWithKeyIsFiveCommands is the promise to slow TPMs: storage root and
+// TestResidentKeyRenewalSendsFiveCommands is the promise to slow TPMs: storage root and
 // attestation key persistent and on record.
-func TestRenewalWithKeyIsFiveCommands(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	persistRoot(t, m.sim)
-	m.renewKey(t, attest.KindActivate)
+func TestResidentKeyRenewalSendsFiveCommands(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	persistSRK(t, h.sim)
+	h.mustRenewResidentKey(t, attest.KindActivate)
 	want := map[string]int{"CreateLoaded": 1, "Certify": 1, "Quote": 1, "Sign": 1, "FlushContext": 1}
 	for range 2 {
-		m.renewKey(t, attest.KindKnown)
-		if diff := cmp.Diff(want, m.commands.Counts()); diff != "" {
+		h.mustRenewResidentKey(t, attest.KindKnown)
+		if diff := cmp.Diff(want, h.commands.Counts()); diff != "" {
 			t.Errorf("a renewal cost other commands than it should (-want +got):\n%s", diff)
 		}
 	}
@@ -128,35 +128,35 @@ func TestRenewalWithKeyIsFiveCommands(t *testing.T) {
 
 // The first login works with a key in the TPM, also where nothing is persistent and
 // all must find room at once: attestation key, endorsement key and the new one.
-func TestFirstLoginWithKey(t *testing.T) {
+func TestFirstLoginWithResidentKeyNeedsNoPersistentKeys(t *testing.T) {
 	for _, ek := range []string{"rsa2048", "p256", "p384"} {
 		t.Run(ek, func(t *testing.T) {
-			m := newMachine(t, tpmsim.Start(t))
-			m.config.EK = ek
-			giveP256(t, m.sim)
+			h := newTestHost(t, tpmsim.Start(t))
+			h.config.EK = ek
+			installP256Certificate(t, h.sim)
 			for _, handle := range []tpm2.TPMHandle{0x81010001, 0x81010016} {
-				if err := m.sim.Evict(handle); err != nil {
+				if err := h.sim.Evict(handle); err != nil {
 					t.Fatal(err)
 				}
 			}
-			occupy(t, m.sim)
+			occupyAKHandle(t, h.sim)
 			for range 2 {
-				done := m.renewKey(t, attest.KindActivate)
-				if done.key.Resident() == nil {
+				result := h.mustRenewResidentKey(t, attest.KindActivate)
+				if result.key.Resident() == nil {
 					t.Error("the key is not in the TPM")
 				}
 			}
-			if m.commands.Counts()["EvictControl"] != 0 || m.commands.Counts()["CreatePrimary"] < 3 {
-				t.Errorf("sent %v", m.commands.Counts())
+			if h.commands.Counts()["EvictControl"] != 0 || h.commands.Counts()["CreatePrimary"] < 3 {
+				t.Errorf("sent %v", h.commands.Counts())
 			}
 		})
 	}
 }
 
 // Keys in the TPM are proven, others are claimed, in one login.
-func TestKeysOfSeveralModes(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.with(t, func(prover *host.Prover) {
+func TestLoginCertifiesOnlyResidentKeys(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.withProver(t, func(prover *host.Prover) {
 		storage, err := prover.Storage(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -169,7 +169,7 @@ func TestKeysOfSeveralModes(t *testing.T) {
 			}
 			keys = append(keys, key)
 		}
-		if err := m.proveKeys(t, prover, attest.KindActivate, keys...); err != nil {
+		if err := h.loginWithKeys(t, prover, attest.KindActivate, keys...); err != nil {
 			t.Error(err)
 		}
 	})
@@ -177,10 +177,10 @@ func TestKeysOfSeveralModes(t *testing.T) {
 
 // seal seals a secret under the storage root and, when the server has let the host in,
 // puts that on record.
-func (m *machine) seal(t *testing.T) (blob tpm.Blob) {
+func (h *testHost) seal(t *testing.T) (blob tpm.Blob) {
 	t.Helper()
-	m.with(t, func(prover *host.Prover) {
-		if _, err := m.certifyKey(t, prover, attest.KindKnown); err != nil {
+	h.withProver(t, func(prover *host.Prover) {
+		if _, err := h.renewResidentKey(t, prover, attest.KindKnown); err != nil {
 			t.Fatal(err)
 		}
 		storage, err := prover.Storage(t.Context())
@@ -195,9 +195,9 @@ func (m *machine) seal(t *testing.T) (blob tpm.Blob) {
 }
 
 // unseal opens it as a host does at boot.
-func (m *machine) unseal(t *testing.T, blob tpm.Blob) (err error) {
+func (h *testHost) unseal(t *testing.T, blob tpm.Blob) (err error) {
 	t.Helper()
-	m.with(t, func(prover *host.Prover) {
+	h.withProver(t, func(prover *host.Prover) {
 		var storage *tpm.Storage
 		if storage, err = prover.RecordedStorage(t.Context()); err != nil {
 			return
@@ -211,22 +211,22 @@ func (m *machine) unseal(t *testing.T, blob tpm.Blob) (err error) {
 }
 
 // What a TPM costs that has its storage root on record, of either kind.
-func TestCostOfUnsealing(t *testing.T) {
-	for name, row := range map[string]struct {
+func TestUnsealCommandCount(t *testing.T) {
+	for name, tc := range map[string]struct {
 		prepare func(*testing.T, *tpmsim.TPM)
 		want    map[string]int
 	}{
-		"persistent root":        {persistRoot, map[string]int{"Load": 1, "StartAuthSession": 1, "Unseal": 1, "FlushContext": 1}},
-		"root made for each use": {withoutRoot, map[string]int{"CreatePrimary": 1, "Load": 1, "StartAuthSession": 1, "Unseal": 1, "FlushContext": 2}},
+		"persistent root":        {persistSRK, map[string]int{"Load": 1, "StartAuthSession": 1, "Unseal": 1, "FlushContext": 1}},
+		"root made for each use": {noPersistentSRK, map[string]int{"CreatePrimary": 1, "Load": 1, "StartAuthSession": 1, "Unseal": 1, "FlushContext": 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newMachine(t, tpmsim.Start(t))
-			row.prepare(t, m.sim)
-			blob := m.seal(t)
-			if err := m.unseal(t, blob); err != nil {
+			h := newTestHost(t, tpmsim.Start(t))
+			tc.prepare(t, h.sim)
+			blob := h.seal(t)
+			if err := h.unseal(t, blob); err != nil {
 				t.Error(err)
 			}
-			if diff := cmp.Diff(row.want, m.commands.Counts()); diff != "" {
+			if diff := cmp.Diff(tc.want, h.commands.Counts()); diff != "" {
 				t.Errorf("unsealing cost other commands than it should (-want +got):\n%s", diff)
 			}
 		})
@@ -235,48 +235,48 @@ func TestCostOfUnsealing(t *testing.T) {
 
 // A storage root that is not the one on record opens nothing. A renewal turns to it
 // when it is told to, and from then on it is the one.
-func TestStorageRootHasChanged(t *testing.T) {
-	clear := func(t *testing.T, m *machine) {
+func TestChangedSRKFailsUnsealUntilRenewal(t *testing.T) {
+	clearTPM := func(t *testing.T, h *testHost) {
 		t.Helper()
-		if err := m.sim.Clear(); err != nil {
+		if err := h.sim.Clear(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for name, change := range map[string]func(*testing.T, *machine){
-		"cleared": clear,
-		"cleared, with a new root": func(t *testing.T, m *machine) {
+	for name, change := range map[string]func(*testing.T, *testHost){
+		"cleared": clearTPM,
+		"cleared, with a new root": func(t *testing.T, h *testHost) {
 			t.Helper()
-			clear(t, m)
-			persistRoot(t, m.sim)
+			clearTPM(t, h)
+			persistSRK(t, h.sim)
 		},
-		"cleared, with an RSA key in its place": func(t *testing.T, m *machine) {
+		"cleared, with an RSA key in its place": func(t *testing.T, h *testHost) {
 			t.Helper()
-			clear(t, m)
-			if _, err := m.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.RSASRKTemplate); err != nil {
+			clearTPM(t, h)
+			if _, err := h.sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.RSASRKTemplate); err != nil {
 				t.Fatal(err)
 			}
 		},
-		"another TPM": func(t *testing.T, m *machine) {
+		"another TPM": func(t *testing.T, h *testHost) {
 			t.Helper()
-			m.sim = tpmsim.Device(t, 1)
-			m.config.Device = m.sim.Device()
+			h.sim = tpmsim.Device(t, 1)
+			h.config.Device = h.sim.Device()
 		},
 	} {
-		for before, prepare := range map[string]func(*testing.T, *tpmsim.TPM){"persistent root": persistRoot, "root made for each use": withoutRoot} {
-			t.Run(name+", "+before, func(t *testing.T) {
-				m := newMachine(t, tpmsim.Start(t))
-				prepare(t, m.sim)
-				old := m.seal(t)
-				change(t, m)
-				if err := m.unseal(t, old); !errors.Is(err, host.ErrStorage) {
+		for srkKind, prepare := range map[string]func(*testing.T, *tpmsim.TPM){"persistent root": persistSRK, "root made for each use": noPersistentSRK} {
+			t.Run(name+", "+srkKind, func(t *testing.T) {
+				h := newTestHost(t, tpmsim.Start(t))
+				prepare(t, h.sim)
+				oldBlob := h.seal(t)
+				change(t, h)
+				if err := h.unseal(t, oldBlob); !errors.Is(err, host.ErrStorage) {
 					t.Errorf("unseal: %v", err)
 				}
-				m.with(t, func(prover *host.Prover) { m.turnToNewRoot(t, prover) })
-				blob := m.seal(t)
-				if err := errors.Join(m.unseal(t, blob)); err != nil {
+				h.withProver(t, func(prover *host.Prover) { h.renewUnderNewSRK(t, prover) })
+				blob := h.seal(t)
+				if err := errors.Join(h.unseal(t, blob)); err != nil {
 					t.Error(err)
 				}
-				if err := m.unseal(t, old); !errors.Is(err, host.ErrStorage) {
+				if err := h.unseal(t, oldBlob); !errors.Is(err, host.ErrStorage) {
 					t.Errorf("unseal what was lost: %v", err)
 				}
 			})
@@ -284,18 +284,18 @@ func TestStorageRootHasChanged(t *testing.T) {
 	}
 }
 
-// turnToNewRoot is a renewal of a host that finds itself under another root, at
+// renewUnderNewSRK is a renewal of a host that finds itself under another root, at
 // whichever step it does.
-func (m *machine) turnToNewRoot(t *testing.T, prover *host.Prover) {
+func (h *testHost) renewUnderNewSRK(t *testing.T, prover *host.Prover) {
 	t.Helper()
-	_, err := m.certifyKey(t, prover, attest.KindActivate)
+	_, err := h.renewResidentKey(t, prover, attest.KindActivate)
 	if errors.Is(err, host.ErrStorage) {
 		if err = prover.DoubtStorage(t.Context()); err == nil {
-			_, err = m.certifyKey(t, prover, attest.KindActivate)
+			_, err = h.renewResidentKey(t, prover, attest.KindActivate)
 		}
 	}
 	if errors.Is(err, host.ErrStartOver) {
-		_, err = m.certifyKey(t, prover, attest.KindActivate)
+		_, err = h.renewResidentKey(t, prover, attest.KindActivate)
 	}
 	if err != nil {
 		t.Fatal(err)

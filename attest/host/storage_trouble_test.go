@@ -20,16 +20,16 @@ import (
 )
 
 // Somebody else's wrong passwords stop neither a first login nor keys nor secrets.
-func TestEverythingDuringLockout(t *testing.T) {
+func TestRenewAndUnsealWorkDuringLockout(t *testing.T) {
 	for _, ek := range []string{"rsa2048", "p384"} {
 		t.Run(ek, func(t *testing.T) {
-			m := newMachine(t, tpmsim.Start(t))
-			m.config.EK = ek
-			if err := m.sim.LockOut(); err != nil {
+			h := newTestHost(t, tpmsim.Start(t))
+			h.config.EK = ek
+			if err := h.sim.LockOut(); err != nil {
 				t.Fatal(err)
 			}
-			m.renewKey(t, attest.KindActivate)
-			if err := m.unseal(t, m.seal(t)); err != nil {
+			h.mustRenewResidentKey(t, attest.KindActivate)
+			if err := h.unseal(t, h.seal(t)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -38,8 +38,8 @@ func TestEverythingDuringLockout(t *testing.T) {
 
 // Each hierarchy's password is asked for where it is needed, by its name, and nothing
 // is tried again and again.
-func TestPasswordsOfHierarchies(t *testing.T) {
-	for name, row := range map[string]struct {
+func TestRenewalWithHierarchyPasswords(t *testing.T) {
+	for name, tc := range map[string]struct {
 		hierarchy  tpm2.TPMHandle
 		persistent bool
 		want       string // in the error without the password; empty: none is needed
@@ -49,26 +49,26 @@ func TestPasswordsOfHierarchies(t *testing.T) {
 		"endorsement":                   {tpm2.TPMRHEndorsement, true, "wrong authorisation value for the endorsement hierarchy"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newMachine(t, tpmsim.Start(t))
-			if row.persistent {
-				persistRoot(t, m.sim)
+			h := newTestHost(t, tpmsim.Start(t))
+			if tc.persistent {
+				persistSRK(t, h.sim)
 			}
-			if err := m.sim.SetAuth(row.hierarchy, "password"); err != nil {
+			if err := h.sim.SetAuth(tc.hierarchy, "password"); err != nil {
 				t.Fatal(err)
 			}
-			m.with(t, func(prover *host.Prover) {
-				_, err := m.certifyKey(t, prover, attest.KindActivate)
-				if row.want != "" && (!errors.Is(err, host.ErrAuth) || errors.Is(err, host.ErrStorage) || !strings.Contains(err.Error(), row.want)) ||
-					row.want == "" && err != nil {
+			h.withProver(t, func(prover *host.Prover) {
+				_, err := h.renewResidentKey(t, prover, attest.KindActivate)
+				if tc.want != "" && (!errors.Is(err, host.ErrAuth) || errors.Is(err, host.ErrStorage) || !strings.Contains(err.Error(), tc.want)) ||
+					tc.want == "" && err != nil {
 					t.Errorf("without the password: %v", err)
 				}
 			})
-			m.config.OwnerAuth, m.config.EndorsementAuth = host.AuthValue{}, authValue(t, "password")
-			if row.hierarchy == tpm2.TPMRHOwner {
-				m.config.OwnerAuth, m.config.EndorsementAuth = authValue(t, "password"), host.AuthValue{}
+			h.config.OwnerAuth, h.config.EndorsementAuth = host.AuthValue{}, newAuthValue(t, "password")
+			if tc.hierarchy == tpm2.TPMRHOwner {
+				h.config.OwnerAuth, h.config.EndorsementAuth = newAuthValue(t, "password"), host.AuthValue{}
 			}
-			m.renewKey(t, attest.KindActivate)
-			if err := m.unseal(t, m.seal(t)); err != nil {
+			h.mustRenewResidentKey(t, attest.KindActivate)
+			if err := h.unseal(t, h.seal(t)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -77,37 +77,37 @@ func TestPasswordsOfHierarchies(t *testing.T) {
 
 // Where other programs hold the slots of a TPM without resource manager, a renewal
 // says so at each step and leaves nothing; with all of ours free it works.
-func TestOthersHoldTheSlots(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	persistRoot(t, m.sim)
-	blob := m.seal(t)
-	for taken := 3; taken > 0; taken-- {
-		others, err := m.sim.Occupy(taken)
+func TestRenewalReportsBusyIfObjectSlotsAreFull(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	persistSRK(t, h.sim)
+	blob := h.seal(t)
+	for usedSlots := 3; usedSlots > 0; usedSlots-- {
+		occupied, err := h.sim.Occupy(usedSlots)
 		if err != nil {
 			t.Fatal(err)
 		}
 		failed := false
-		m.with(t, func(prover *host.Prover) {
-			_, err := m.certifyKey(t, prover, attest.KindKnown)
+		h.withProver(t, func(prover *host.Prover) {
+			_, err := h.renewResidentKey(t, prover, attest.KindKnown)
 			failed = err != nil
 			if failed && (!errors.Is(err, host.ErrBusy) || errors.Is(err, host.ErrStorage)) {
-				t.Errorf("%d slots taken: %v", taken, err)
+				t.Errorf("%d slots taken: %v", usedSlots, err)
 			}
 		})
-		if err := m.unseal(t, blob); err != nil && !errors.Is(err, host.ErrBusy) {
-			t.Errorf("%d slots taken, unseal: %v", taken, err)
+		if err := h.unseal(t, blob); err != nil && !errors.Is(err, host.ErrBusy) {
+			t.Errorf("%d slots taken, unseal: %v", usedSlots, err)
 		}
-		if taken == 3 && !failed {
+		if usedSlots == 3 && !failed {
 			t.Error("a renewal without any slot")
 		}
-		if taken == 1 && failed {
+		if usedSlots == 1 && failed {
 			t.Error("two slots are enough where root and attestation key are persistent")
 		}
-		left, err := m.sim.Leaks()
-		if err != nil || len(left) != taken {
-			t.Errorf("%d slots taken: afterwards %x (%v)", taken, left, err)
+		leaked, err := h.sim.Leaks()
+		if err != nil || len(leaked) != usedSlots {
+			t.Errorf("%d slots taken: afterwards %x (%v)", usedSlots, leaked, err)
 		}
-		if err := m.sim.Flush(others...); err != nil {
+		if err := h.sim.Flush(occupied...); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -115,19 +115,19 @@ func TestOthersHoldTheSlots(t *testing.T) {
 
 // An interposer puts a root of its own in the place of the TPM's, at the first use.
 // The attestation key does not say so.
-func TestInterposerAtFirstUse(t *testing.T) {
+func TestStorageRejectsSRKSubstitutedByInterposer(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
-	m := newMachine(t, devices[0])
+	h := newTestHost(t, devices[0])
 	for _, sim := range devices {
-		persistRoot(t, sim)
+		persistSRK(t, sim)
 	}
-	m.config.Device = m.sim.Interpose(t, func(command []byte) []byte {
-		if tpm.CommandName(command) != "ReadPublic" || handleOf(command) != tpm.SRKHandle {
+	h.config.Device = h.sim.Interpose(t, func(command []byte) []byte {
+		if tpm.CommandName(command) != "ReadPublic" || firstHandle(command) != tpm.SRKHandle {
 			return nil
 		}
-		return fromOther(t, devices[1], command)
+		return sendTo(t, devices[1], command)
 	})
-	m.with(t, func(prover *host.Prover) {
+	h.withProver(t, func(prover *host.Prover) {
 		if _, err := prover.Storage(t.Context()); err == nil || !strings.Contains(err.Error(), "another key") {
 			t.Errorf("error is %v", err)
 		}
@@ -137,21 +137,21 @@ func TestInterposerAtFirstUse(t *testing.T) {
 // An interposer answers for all of the TPM, attestation key included, which the server
 // does not let in. What that key vouched for never gets on record, and nothing of it is
 // used once the TPM's own keys are there.
-func TestInterposerBeforeLogin(t *testing.T) {
+func TestInterposerSRKIsNeverRecorded(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
-	m := newMachine(t, devices[0])
+	h := newTestHost(t, devices[0])
 	for _, sim := range devices {
-		persistRoot(t, sim)
+		persistSRK(t, sim)
 	}
-	path := filepath.Join(m.config.StateDir, host.RootRecordName)
+	path := filepath.Join(h.config.StateDir, host.RootRecordName)
 	interposed := true
-	m.config.Device = m.sim.Interpose(t, func(command []byte) []byte {
+	h.config.Device = h.sim.Interpose(t, func(command []byte) []byte {
 		if !interposed {
 			return nil
 		}
-		return fromOther(t, devices[1], command)
+		return sendTo(t, devices[1], command)
 	})
-	m.with(t, func(prover *host.Prover) {
+	h.withProver(t, func(prover *host.Prover) {
 		if _, err := prover.Storage(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -159,13 +159,13 @@ func TestInterposerBeforeLogin(t *testing.T) {
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a root is on record that no server knows the voucher of (%v)", err)
 	}
-	m.with(t, func(prover *host.Prover) {
+	h.withProver(t, func(prover *host.Prover) {
 		before, err := prover.Storage(t.Context()) // of the record of keys that the interposer left
 		if err != nil {
 			t.Fatal(err)
 		}
 		interposed = false
-		m.turnToNewRoot(t, prover)
+		h.renewUnderNewSRK(t, prover)
 		after, err := prover.Storage(t.Context())
 		if err != nil || string(before.Root().Public) == string(after.Root().Public) {
 			t.Errorf("the root is still the interposer's (%v)", err)
@@ -176,11 +176,11 @@ func TestInterposerBeforeLogin(t *testing.T) {
 	})
 }
 
-func handleOf(command []byte) tpm2.TPMHandle {
+func firstHandle(command []byte) tpm2.TPMHandle {
 	return tpm2.TPMHandle(uint32(command[10])<<24 | uint32(command[11])<<16 | uint32(command[12])<<8 | uint32(command[13]))
 }
 
-func fromOther(t *testing.T, sim *tpmsim.TPM, command []byte) []byte {
+func sendTo(t *testing.T, sim *tpmsim.TPM, command []byte) []byte {
 	t.Helper()
 	response, err := sim.Send(command)
 	if err != nil {
@@ -190,38 +190,38 @@ func fromOther(t *testing.T, sim *tpmsim.TPM, command []byte) []byte {
 }
 
 // Whatever the moment at which a renewal's context ends, nothing stays in the TPM.
-func TestNothingIsLeftOfARenewal(t *testing.T) {
-	for name, prepare := range map[string]func(*testing.T, *tpmsim.TPM){"persistent root": persistRoot, "nothing persistent": func(t *testing.T, sim *tpmsim.TPM) {
+func TestCanceledRenewalLeaksNoHandles(t *testing.T) {
+	for name, prepare := range map[string]func(*testing.T, *tpmsim.TPM){"persistent root": persistSRK, "nothing persistent": func(t *testing.T, sim *tpmsim.TPM) {
 		t.Helper()
-		occupy(t, sim)
+		occupyAKHandle(t, sim)
 	}} {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
 			prepare(t, sim)
-			for n := 1; cancelledAt(t, sim, n); n++ {
-				if left, err := sim.Leaks(); err != nil || len(left) != 0 {
-					t.Fatalf("cancelled at command %d: %x left (%v)", n, left, err)
+			for n := 1; renewAndCancelAt(t, sim, n); n++ {
+				if leaked, err := sim.Leaks(); err != nil || len(leaked) != 0 {
+					t.Fatalf("cancelled at command %d: %x left (%v)", n, leaked, err)
 				}
 			}
 		})
 	}
 }
 
-// cancelledAt is the first renewal of a host, cancelled at its nth command. It reports
+// renewAndCancelAt is the first renewal of a host, cancelled at its nth command. It reports
 // whether there was one.
-func cancelledAt(t *testing.T, sim *tpmsim.TPM, n int) bool {
+func renewAndCancelAt(t *testing.T, sim *tpmsim.TPM, n int) bool {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	heard := 0
-	m := newMachine(t, sim)
-	m.config.Device = sim.Interpose(t, func([]byte) []byte {
-		if heard++; heard == n {
+	commandCount := 0
+	h := newTestHost(t, sim)
+	h.config.Device = sim.Interpose(t, func([]byte) []byte {
+		if commandCount++; commandCount == n {
 			cancel()
 		}
 		return nil
 	})
-	prover, err := host.Open(t.Context(), m.config)
+	prover, err := host.Open(t.Context(), h.config)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -239,14 +239,14 @@ func cancelledAt(t *testing.T, sim *tpmsim.TPM, n int) bool {
 			return err
 		}
 		claim := host.Claim{Role: "keylime", Audience: audience, Keys: [][]byte{key.SPKI()}, Resident: map[string]tpm.Blob{string(key.SPKI()): *key.Resident()}}
-		_, err = prover.Login(ctx, claim, newServer(attest.KindActivate).challenge(t, request))
+		_, err = prover.Login(ctx, claim, newFakeServer(attest.KindActivate).challenge(t, request))
 		return err
 	}()
-	if closed := prover.Close(); closed != nil {
-		t.Errorf("cancelled at command %d: %v", n, closed)
+	if closeErr := prover.Close(); closeErr != nil {
+		t.Errorf("cancelled at command %d: %v", n, closeErr)
 	}
-	if heard < n && err != nil {
+	if commandCount < n && err != nil {
 		t.Errorf("not cancelled, and still: %v", err)
 	}
-	return heard >= n
+	return commandCount >= n
 }

@@ -22,88 +22,88 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// try is renew for a login that fails.
-func (m *machine) try(t *testing.T, s *server) error {
+// tryLogin is renew for a login that fails.
+func (h *testHost) tryLogin(t *testing.T, s *fakeServer) error {
 	t.Helper()
 	var err error
-	m.with(t, func(prover *host.Prover) { _, err = login(t.Context(), t, prover, s) })
+	h.withProver(t, func(prover *host.Prover) { _, err = runLogin(t.Context(), t, prover, s) })
 	return err
 }
 
-func TestRebootKeepsTheRecord(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.renew(t, attest.KindActivate)
-	if err := m.sim.Reboot(); err != nil {
+func TestRecordStaysValidAfterReboot(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.renew(t, attest.KindActivate)
+	if err := h.sim.Reboot(); err != nil {
 		t.Fatal(err)
 	}
-	m.renew(t, attest.KindKnown)
-	if m.commands.Total() != 1 {
-		t.Errorf("the first renewal of a boot sent %v", m.commands.Counts())
+	h.renew(t, attest.KindKnown)
+	if h.commands.Total() != 1 {
+		t.Errorf("the first renewal of a boot sent %v", h.commands.Counts())
 	}
 }
 
-// TestClearedTPM has its persistent keys evicted; the attestation key is made
+// TestLoginRecreatesAKAfterTPMClear has its persistent keys evicted; the attestation key is made
 // again, is the same, and answers the same challenge.
-func TestClearedTPM(t *testing.T) {
+func TestLoginRecreatesAKAfterTPMClear(t *testing.T) {
 	for _, kind := range []attest.Kind{attest.KindKnown, attest.KindActivate} {
 		t.Run(string(kind), func(t *testing.T) {
-			m := newMachine(t, tpmsim.Start(t))
-			m.renew(t, attest.KindActivate)
-			if err := m.sim.Clear(); err != nil {
+			h := newTestHost(t, tpmsim.Start(t))
+			h.renew(t, attest.KindActivate)
+			if err := h.sim.Clear(); err != nil {
 				t.Fatal(err)
 			}
-			m.renew(t, kind)
-			m.renew(t, attest.KindKnown)
-			if m.commands.Total() != 1 {
-				t.Errorf("the renewal after that sent %v", m.commands.Counts())
+			h.renew(t, kind)
+			h.renew(t, attest.KindKnown)
+			if h.commands.Total() != 1 {
+				t.Errorf("the renewal after that sent %v", h.commands.Counts())
 			}
 		})
 	}
 }
 
-// TestRecordOfAnotherTPM is a board that was changed under the disk.
-func TestRecordOfAnotherTPM(t *testing.T) {
-	for name, prepare := range map[string]func(*testing.T, *machine){
-		"new, no attestation key yet": func(*testing.T, *machine) {},
-		"with an attestation key of its own": func(t *testing.T, m *machine) {
+// TestLoginStartsOverAfterTPMReplacement is a board that was changed under the disk.
+func TestLoginStartsOverAfterTPMReplacement(t *testing.T) {
+	for name, prepare := range map[string]func(*testing.T, *testHost){
+		"new, no attestation key yet": func(*testing.T, *testHost) {},
+		"with an attestation key of its own": func(t *testing.T, h *testHost) {
 			t.Helper()
-			newMachine(t, m.sim).renew(t, attest.KindKnown)
+			newTestHost(t, h.sim).renew(t, attest.KindKnown)
 		},
 	} {
 		for _, kind := range []attest.Kind{attest.KindKnown, attest.KindActivate} {
 			t.Run(name+" "+string(kind), func(t *testing.T) {
 				devices := tpmsim.StartN(t, 2)
-				m := newMachine(t, devices[0])
-				m.renew(t, kind)
-				m.sim, m.config.Device = devices[1], devices[1].Device()
-				prepare(t, m)
-				s := newServer(kind)
+				h := newTestHost(t, devices[0])
+				h.renew(t, kind)
+				h.sim, h.config.Device = devices[1], devices[1].Device()
+				prepare(t, h)
+				s := newFakeServer(kind)
 				var proof *attest.LoginRequest
-				m.with(t, func(prover *host.Prover) {
-					if _, err := login(t.Context(), t, prover, s); !errors.Is(err, host.ErrStartOver) {
+				h.withProver(t, func(prover *host.Prover) {
+					if _, err := runLogin(t.Context(), t, prover, s); !errors.Is(err, host.ErrStartOver) {
 						t.Fatalf("error is %v", err)
 					}
 					var err error
-					if proof, err = login(t.Context(), t, prover, s); err != nil {
+					if proof, err = runLogin(t.Context(), t, prover, s); err != nil {
 						t.Fatalf("when started over: %v", err)
 					}
 				})
-				s.accept(t, m.sim, proof)
-				m.renew(t, attest.KindKnown)
+				s.verifyQuote(t, h.sim, proof)
+				h.renew(t, attest.KindKnown)
 			})
 		}
 	}
 }
 
-func TestBentRecordIsNoRecord(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.renew(t, attest.KindKnown)
-	path := filepath.Join(m.config.StateDir, host.RecordName)
+func TestCorruptTPMRecordIsIgnored(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.renew(t, attest.KindKnown)
+	path := filepath.Join(h.config.StateDir, host.RecordName)
 	good, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, bend := range map[string]func(map[string]any){
+	for name, mutate := range map[string]func(map[string]any){
 		"another version":       func(r map[string]any) { r["version"] = 2 },
 		"unknown field":         func(r map[string]any) { r["trusted"] = true },
 		"another key class":     func(r map[string]any) { r["ek"] = "p384" },
@@ -119,37 +119,37 @@ func TestBentRecordIsNoRecord(t *testing.T) {
 			if err := json.Unmarshal(good, &fields); err != nil {
 				t.Fatal(err)
 			}
-			bend(fields)
-			text, err := json.Marshal(fields)
+			mutate(fields)
+			data, err := json.Marshal(fields)
 			if err != nil {
 				t.Fatal(err)
 			}
-			writeAndRenew(t, m, path, text, good)
+			checkRecordIsRebuilt(t, h, path, data, good)
 		})
 	}
-	for name, text := range map[string]string{"empty": "", "no JSON": "\x00\x01", "null": "null"} {
-		t.Run(name, func(t *testing.T) { writeAndRenew(t, m, path, []byte(text), good) })
+	for name, data := range map[string]string{"empty": "", "no JSON": "\x00\x01", "null": "null"} {
+		t.Run(name, func(t *testing.T) { checkRecordIsRebuilt(t, h, path, []byte(data), good) })
 	}
 }
 
-// writeAndRenew puts text in place of the record and expects a fresh look and
+// checkRecordIsRebuilt puts text in place of the record and expects a fresh look and
 // the good record again.
-func writeAndRenew(t *testing.T, m *machine, path string, text, good []byte) {
+func checkRecordIsRebuilt(t *testing.T, h *testHost, path string, data, good []byte) {
 	t.Helper()
-	if err := os.WriteFile(path, text, 0o600); err != nil {
+	if err := os.WriteFile(path, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m.renew(t, attest.KindKnown)
-	if m.commands.Counts()["NV_Read"] == 0 {
+	h.renew(t, attest.KindKnown)
+	if h.commands.Counts()["NV_Read"] == 0 {
 		t.Error("a bent record was used")
 	}
-	if now, err := os.ReadFile(path); err != nil || !bytes.Equal(now, good) {
+	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, good) {
 		t.Errorf("the record was not mended (%v)", err)
 	}
 }
 
-// occupy puts a key of another program where ours would be.
-func occupy(t *testing.T, sim *tpmsim.TPM) tpm2.TPM2BName {
+// occupyAKHandle puts a key of another program where ours would be.
+func occupyAKHandle(t *testing.T, sim *tpmsim.TPM) tpm2.TPM2BName {
 	t.Helper()
 	key, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)}.Execute(sim)
 	if err != nil {
@@ -168,61 +168,61 @@ func occupy(t *testing.T, sim *tpmsim.TPM) tpm2.TPM2BName {
 	return key.Name
 }
 
-func TestForeignKeyAtOurHandle(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	name := occupy(t, m.sim)
-	m.renew(t, attest.KindActivate)
-	m.renew(t, attest.KindKnown)
-	if counts := m.commands.Counts(); m.commands.Total() != 3 || counts["CreatePrimary"] != 1 {
+func TestForeignKeyAtAKHandleIsPreserved(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	name := occupyAKHandle(t, h.sim)
+	h.renew(t, attest.KindActivate)
+	h.renew(t, attest.KindKnown)
+	if counts := h.commands.Counts(); h.commands.Total() != 3 || counts["CreatePrimary"] != 1 {
 		t.Errorf("a renewal with a key that cannot be kept sent %v", counts)
 	}
-	there, err := tpm2.ReadPublic{ObjectHandle: attest.AKHandle}.Execute(m.sim)
-	if err != nil || !bytes.Equal(there.Name.Buffer, name.Buffer) {
+	response, err := tpm2.ReadPublic{ObjectHandle: attest.AKHandle}.Execute(h.sim)
+	if err != nil || !bytes.Equal(response.Name.Buffer, name.Buffer) {
 		t.Errorf("the foreign key is gone (%v)", err)
 	}
 }
 
-// TestForeignKeyComesLater has another program take the handle after ours was
+// TestLoginSucceedsIfForeignKeyReplacesAK has another program take the handle after ours was
 // on record.
-func TestForeignKeyComesLater(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.renew(t, attest.KindActivate)
-	if err := m.sim.Clear(); err != nil {
+func TestLoginSucceedsIfForeignKeyReplacesAK(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.renew(t, attest.KindActivate)
+	if err := h.sim.Clear(); err != nil {
 		t.Fatal(err)
 	}
-	occupy(t, m.sim)
-	m.renew(t, attest.KindKnown)
+	occupyAKHandle(t, h.sim)
+	h.renew(t, attest.KindKnown)
 }
 
-func TestOwnerHasAnAuthorisation(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
+func TestLoginWithHierarchyPasswords(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
 	for hierarchy, value := range map[tpm2.TPMHandle]string{tpm2.TPMRHOwner: "owner", tpm2.TPMRHEndorsement: "endorse"} {
-		_, err := tpm2.HierarchyChangeAuth{AuthHandle: hierarchy, NewAuth: tpm2.TPM2BAuth{Buffer: []byte(value)}}.Execute(m.sim)
+		_, err := tpm2.HierarchyChangeAuth{AuthHandle: hierarchy, NewAuth: tpm2.TPM2BAuth{Buffer: []byte(value)}}.Execute(h.sim)
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := m.try(t, newServer(attest.KindActivate)); err == nil || !strings.Contains(err.Error(), "authorisation value") {
+	if err := h.tryLogin(t, newFakeServer(attest.KindActivate)); err == nil || !strings.Contains(err.Error(), "authorisation value") {
 		t.Errorf("without the endorsement's: %v", err)
 	}
-	m.config.EndorsementAuth = authValue(t, "endorse")
-	m.renew(t, attest.KindActivate)
-	m.renew(t, attest.KindKnown)
-	if m.commands.Counts()["CreatePrimary"] != 1 {
-		t.Errorf("without the owner's, a renewal sent %v", m.commands.Counts())
+	h.config.EndorsementAuth = newAuthValue(t, "endorse")
+	h.renew(t, attest.KindActivate)
+	h.renew(t, attest.KindKnown)
+	if h.commands.Counts()["CreatePrimary"] != 1 {
+		t.Errorf("without the owner's, a renewal sent %v", h.commands.Counts())
 	}
-	m.config.OwnerAuth = authValue(t, "owner")
-	if err := os.RemoveAll(m.config.StateDir); err != nil {
+	h.config.OwnerAuth = newAuthValue(t, "owner")
+	if err := os.RemoveAll(h.config.StateDir); err != nil {
 		t.Fatal(err)
 	}
-	m.renew(t, attest.KindActivate)
-	m.renew(t, attest.KindKnown)
-	if m.commands.Total() != 1 {
-		t.Errorf("with both, a renewal sent %v", m.commands.Counts())
+	h.renew(t, attest.KindActivate)
+	h.renew(t, attest.KindKnown)
+	if h.commands.Total() != 1 {
+		t.Errorf("with both, a renewal sent %v", h.commands.Counts())
 	}
 }
 
-func authValue(t *testing.T, value string) host.AuthValue {
+func newAuthValue(t *testing.T, value string) host.AuthValue {
 	t.Helper()
 	v, err := host.NewAuthValue([]byte(value))
 	if err != nil {
@@ -231,16 +231,16 @@ func authValue(t *testing.T, value string) host.AuthValue {
 	return v
 }
 
-func TestCertificateTrouble(t *testing.T) {
-	other, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
+func TestUnusableEKCertificateIsReported(t *testing.T) {
+	otherKey, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
 	readable := tpm2.TPMANV{OwnerRead: true, AuthRead: true}
-	for name, test := range map[string]struct {
-		ek   string
-		bend func(*testing.T, *tpmsim.TPM) error
-		want string
+	for name, tc := range map[string]struct {
+		ek     string
+		mutate func(*testing.T, *tpmsim.TPM) error
+		want   string
 	}{
 		"erased": {"rsa2048", func(_ *testing.T, sim *tpmsim.TPM) error {
 			return sim.DefineNV(0x1c00002, readable, bytes.Repeat([]byte{0xff}, 900))
@@ -249,11 +249,11 @@ func TestCertificateTrouble(t *testing.T) {
 			return sim.DefineNV(0x1c00002, readable, []byte{0x30, 3, 2, 1, 5})
 		}, "parse EK certificate"},
 		"of another class": {"rsa2048", func(t *testing.T, sim *tpmsim.TPM) error {
-			giveCertificate(t, sim, 0x1c00002, &other.PublicKey)
+			installCertificate(t, sim, 0x1c00002, &otherKey.PublicKey)
 			return nil
 		}, "it is for a p384 key"},
 		"of another TPM": {"p384", func(t *testing.T, sim *tpmsim.TPM) error {
-			giveCertificate(t, sim, 0x1c00016, &other.PublicKey)
+			installCertificate(t, sim, 0x1c00016, &otherKey.PublicKey)
 			return nil
 		}, "does not match its certificate"},
 		"not there": {"p256", func(*testing.T, *tpmsim.TPM) error { return nil }, "find p256 EK certificate"},
@@ -262,17 +262,17 @@ func TestCertificateTrouble(t *testing.T) {
 		}, "find EK certificate: no certificate in the TPM"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newMachine(t, tpmsim.Start(t))
-			m.config.EK = test.ek
-			if err := test.bend(t, m.sim); err != nil {
+			h := newTestHost(t, tpmsim.Start(t))
+			h.config.EK = tc.ek
+			if err := tc.mutate(t, h.sim); err != nil {
 				t.Fatal(err)
 			}
-			if err := m.try(t, newServer(attest.KindActivate)); err == nil || !strings.Contains(err.Error(), test.want) {
+			if err := h.tryLogin(t, newFakeServer(attest.KindActivate)); err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("login: %v", err)
 			}
-			m.with(t, func(prover *host.Prover) {
+			h.withProver(t, func(prover *host.Prover) {
 				_, err := prover.Identity(t.Context(), attest.Selection{Bank: "sha256", PCRs: []int{0}})
-				if err == nil || !strings.Contains(err.Error(), test.want) {
+				if err == nil || !strings.Contains(err.Error(), tc.want) {
 					t.Errorf("identity: %v", err)
 				}
 			})
@@ -280,16 +280,16 @@ func TestCertificateTrouble(t *testing.T) {
 	}
 }
 
-// TestHostStaysWithItsKey adds and removes certificates: who a host is does
+// TestAutoEKKeepsRecordedKeyType adds and removes certificates: who a host is does
 // not change by itself.
-func TestHostStaysWithItsKey(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.config.EK = "p384"
-	m.renew(t, attest.KindActivate)
-	m.config.EK = "auto"
+func TestAutoEKKeepsRecordedKeyType(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.config.EK = "p384"
+	h.renew(t, attest.KindActivate)
+	h.config.EK = "auto"
 	certificate := func() []byte {
 		var request *attest.ChallengeRequest
-		m.with(t, func(prover *host.Prover) {
+		h.withProver(t, func(prover *host.Prover) {
 			var err error
 			if request, err = prover.Request(t.Context(), "keylime"); err != nil {
 				t.Fatal(err)
@@ -298,40 +298,40 @@ func TestHostStaysWithItsKey(t *testing.T) {
 		return request.EKCertificate
 	}
 	before := certificate()
-	if err := m.sim.Clear(); err != nil {
+	if err := h.sim.Clear(); err != nil {
 		t.Fatal(err)
 	}
-	m.renew(t, attest.KindActivate) // a fresh look
+	h.renew(t, attest.KindActivate) // a fresh look
 	if !bytes.Equal(certificate(), before) {
 		t.Error("the host changed its endorsement key")
 	}
-	if err := errors.Join(m.sim.Clear(), m.sim.UndefineNV(0x1c00016)); err != nil {
+	if err := errors.Join(h.sim.Clear(), h.sim.UndefineNV(0x1c00016)); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.try(t, newServer(attest.KindActivate)); err == nil || !strings.Contains(err.Error(), "which this host used before") {
+	if err := h.tryLogin(t, newFakeServer(attest.KindActivate)); err == nil || !strings.Contains(err.Error(), "which this host used before") {
 		t.Errorf("its certificate is gone: %v", err)
 	}
-	m.config.EK = "rsa2048"
-	m.renew(t, attest.KindActivate)
+	h.config.EK = "rsa2048"
+	h.renew(t, attest.KindActivate)
 }
 
-func TestTroubleWithTheDevice(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.renew(t, attest.KindKnown)
-	m.config.Timeout = 50 * time.Millisecond
-	if err := m.sim.Freeze(); err != nil {
+func TestFrozenOrAbsentTPMIsReported(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.renew(t, attest.KindKnown)
+	h.config.Timeout = 50 * time.Millisecond
+	if err := h.sim.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.try(t, newServer(attest.KindKnown)); !errors.Is(err, host.ErrNoAnswer) || m.commands.Total() != 1 {
-		t.Errorf("frozen: %v after %v", err, m.commands.Counts())
+	if err := h.tryLogin(t, newFakeServer(attest.KindKnown)); !errors.Is(err, host.ErrNoAnswer) || h.commands.Total() != 1 {
+		t.Errorf("frozen: %v after %v", err, h.commands.Counts())
 	}
-	if err := m.sim.Thaw(); err != nil {
+	if err := h.sim.Thaw(); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.sim.Stop(); err != nil {
+	if err := h.sim.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := host.Open(t.Context(), m.config); !errors.Is(err, host.ErrAbsent) {
+	if _, err := host.Open(t.Context(), h.config); !errors.Is(err, host.ErrAbsent) {
 		t.Errorf("off: %v", err)
 	}
 }
@@ -347,19 +347,19 @@ func TestConfigCheck(t *testing.T) {
 	}
 }
 
-func TestReadOnlyStateIsAnError(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.config.StateDir = "/proc/self/state"
-	if err := m.try(t, newServer(attest.KindKnown)); err == nil || !strings.Contains(err.Error(), "keep TPM record") {
+func TestLoginFailsIfStateDirIsReadOnly(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.config.StateDir = "/proc/self/state"
+	if err := h.tryLogin(t, newFakeServer(attest.KindKnown)); err == nil || !strings.Contains(err.Error(), "keep TPM record") {
 		t.Errorf("error is %v", err)
 	}
 }
 
-// TestDoubt drops a record that a server would not believe.
-func TestDoubt(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.renew(t, attest.KindKnown)
-	m.with(t, func(prover *host.Prover) {
+// TestDiscardCachedKeysRereadsTPM drops a record that a server would not believe.
+func TestDiscardCachedKeysRereadsTPM(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.renew(t, attest.KindKnown)
+	h.withProver(t, func(prover *host.Prover) {
 		for i, want := range []bool{true, false} {
 			if _, err := prover.Request(t.Context(), "keylime"); err != nil {
 				t.Fatal(err)
@@ -368,7 +368,7 @@ func TestDoubt(t *testing.T) {
 				t.Errorf("doubt number %d is %v", i, got)
 			}
 		}
-		if m.commands.Counts()["NV_Read"] == 0 {
+		if h.commands.Counts()["NV_Read"] == 0 {
 			t.Error("the TPM was not asked again")
 		}
 	})

@@ -17,11 +17,11 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// padSerial gives a device an RSA endorsement certificate as some chips of Nuvoton have it: its
+// installPaddedSerialCertificate gives a device an RSA endorsement certificate as some chips of Nuvoton have it: its
 // serial number begins with a zero too many.
-func padSerial(t *testing.T, sim *tpmsim.TPM) {
+func installPaddedSerialCertificate(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
-	der, err := tpmsim.TestCA(t).Issue(&x509.Certificate{SerialNumber: big.NewInt(0x100)}, ekOf(t, sim, tpm2.RSAEKTemplate))
+	der, err := tpmsim.TestCA(t).Issue(&x509.Certificate{SerialNumber: big.NewInt(0x100)}, deriveEK(t, sim, tpm2.RSAEKTemplate))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,36 +35,36 @@ func padSerial(t *testing.T, sim *tpmsim.TPM) {
 }
 
 // A host whose first certificate cannot be read uses the next one, and stays with it.
-func TestUnreadableCertificateIsPassedOver(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	padSerial(t, m.sim)
-	giveP256(t, m.sim)
+func TestAutoEKSkipsUnreadableCertificate(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	installPaddedSerialCertificate(t, h.sim)
+	installP256Certificate(t, h.sim)
 	var logged bytes.Buffer
-	m.config.Log = slog.New(slog.NewTextHandler(&logged, nil))
+	h.config.Log = slog.New(slog.NewTextHandler(&logged, nil))
 	for range 2 {
-		if _, err := m.request(t); err != nil {
+		if _, err := h.challengeRequest(t); err != nil {
 			t.Fatal(err)
 		}
 	}
-	m.renew(t, attest.KindActivate)
-	if said := logged.String(); strings.Count(said, "\n") != 1 || !strings.Contains(said, "ek=p256") || !strings.Contains(said, "read rsa2048 EK certificate") {
-		t.Errorf("the log says %q", said)
+	h.renew(t, attest.KindActivate)
+	if output := logged.String(); strings.Count(output, "\n") != 1 || !strings.Contains(output, "ek=p256") || !strings.Contains(output, "read rsa2048 EK certificate") {
+		t.Errorf("the log says %q", output)
 	}
 }
 
 // Who chose the key is told which one to choose instead.
-func TestUnreadableCertificateOfTheChosenKey(t *testing.T) {
-	m := newMachine(t, tpmsim.Start(t))
-	m.config.EK = "rsa2048"
-	padSerial(t, m.sim)
-	if err := m.sim.UndefineNV(0x1c00016); err != nil {
+func TestUnreadableConfiguredEKHintsAtAlternative(t *testing.T) {
+	h := newTestHost(t, tpmsim.Start(t))
+	h.config.EK = "rsa2048"
+	installPaddedSerialCertificate(t, h.sim)
+	if err := h.sim.UndefineNV(0x1c00016); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{`set ek_certificate = "none"`, `set ek = "p256"`} {
-		_, err := m.request(t)
+		_, err := h.challengeRequest(t)
 		if err == nil || !strings.Contains(err.Error(), "minimally-encoded") || !strings.HasPrefix(errhint.Of(err), want) {
 			t.Errorf("%v, hint %q, want %q", err, errhint.Of(err), want)
 		}
-		giveP256(t, m.sim)
+		installP256Certificate(t, h.sim)
 	}
 }

@@ -27,37 +27,37 @@ type Credential struct {
 // dictionary-attack protection.
 func (t *TPM) ActivateCredential(ctx context.Context, ak, ek Key, branches [][]byte, credential Credential) (secret []byte, err error) {
 	// The closer of go-tpm is not used: it would fail with a context that is over.
-	session, _, err := tpm2.PolicySession(t.in(ctx), ek.public.NameAlg, 16,
+	session, _, err := tpm2.PolicySession(t.transport(ctx), ek.public.NameAlg, 16,
 		tpm2.Salted(ek.handle, ek.public), tpm2.AESEncryption(128, tpm2.EncryptOut))
 	if err != nil {
-		return nil, fmt.Errorf("activate credential: start session: %w", hint(err))
+		return nil, fmt.Errorf("activate credential: start session: %w", wrapEndorsementError(err))
 	}
 	defer func() { err = t.flushAfter(ctx, session.Handle(), err) }()
-	if err = t.satisfy(t.in(ctx), session, branches); err != nil {
+	if err = t.satisfyEKPolicy(t.transport(ctx), session, branches); err != nil {
 		return nil, fmt.Errorf("activate credential: %w", err)
 	}
 	response, err := tpm2.ActivateCredential{
-		ActivateHandle: ak.auth(),
+		ActivateHandle: ak.authHandle(),
 		KeyHandle:      tpm2.AuthHandle{Handle: ek.handle, Name: ek.name, Auth: session},
 		CredentialBlob: tpm2.TPM2BIDObject{Buffer: credential.Blob},
 		Secret:         tpm2.TPM2BEncryptedSecret{Buffer: credential.Secret},
-	}.Execute(t.in(ctx))
+	}.Execute(t.transport(ctx))
 	if err != nil {
-		return nil, fmt.Errorf("activate credential: %w", slots(err))
+		return nil, fmt.Errorf("activate credential: %w", wrapSlotError(err))
 	}
 	return response.CertInfo.Buffer, nil
 }
 
-// satisfy runs the endorsement key's policy (TCG EK Credential Profile 2.5,
+// satisfyEKPolicy runs the endorsement key's policy (TCG EK Credential Profile 2.5,
 // annex B: PolicyA, or PolicyB of which PolicyA is the first branch).
-func (t *TPM) satisfy(tpm transport.TPM, session tpm2.Session, branches [][]byte) error {
+func (t *TPM) satisfyEKPolicy(conn transport.TPM, session tpm2.Session, branches [][]byte) error {
 	_, err := tpm2.PolicySecret{
-		AuthHandle:    t.endorsement(),
+		AuthHandle:    t.endorsementAuth(),
 		PolicySession: session.Handle(),
 		NonceTPM:      session.NonceTPM(),
-	}.Execute(tpm)
+	}.Execute(conn)
 	if err != nil {
-		return fmt.Errorf("policy secret: %w", hint(err))
+		return fmt.Errorf("policy secret: %w", wrapEndorsementError(err))
 	}
 	if branches == nil {
 		return nil
@@ -66,7 +66,7 @@ func (t *TPM) satisfy(tpm transport.TPM, session tpm2.Session, branches [][]byte
 	for _, branch := range branches {
 		list.Digests = append(list.Digests, tpm2.TPM2BDigest{Buffer: branch})
 	}
-	if _, err := (tpm2.PolicyOr{PolicySession: session.Handle(), PHashList: list}).Execute(tpm); err != nil {
+	if _, err := (tpm2.PolicyOr{PolicySession: session.Handle(), PHashList: list}).Execute(conn); err != nil {
 		return fmt.Errorf("policy or: %w", err)
 	}
 	return nil

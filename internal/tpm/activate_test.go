@@ -19,15 +19,15 @@ import (
 )
 
 func TestActivateCredential(t *testing.T) {
-	for _, e := range endorsements {
+	for _, e := range testEKs {
 		for _, persistent := range []bool{true, false} {
 			t.Run(e.name, func(t *testing.T) {
-				opened, _ := open(t, tpmsim.Start(t))
-				primary := e.primary(t, certifiedKey(t, opened, e.index))
+				conn, _ := openTPM(t, tpmsim.Start(t))
+				primary := e.primary(t, readCertifiedEK(t, conn, e.index))
 				if !persistent {
 					primary.Handle = 0
 				}
-				activate(t, opened, primary, e.branches)
+				checkActivation(t, conn, primary, e.branches)
 			})
 		}
 	}
@@ -35,16 +35,16 @@ func TestActivateCredential(t *testing.T) {
 
 var activationSecret = bytes.Repeat([]byte{0xa5}, 32)
 
-// activate makes a credential as a server would and recovers it.
-func activate(t *testing.T, opened *tpm.TPM, primary tpm.Primary, branches [][]byte) {
+// checkActivation makes a credential as a server would and recovers it.
+func checkActivation(t *testing.T, conn *tpm.TPM, primary tpm.Primary, branches [][]byte) {
 	t.Helper()
-	err := opened.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
-		return opened.WithPrimary(t.Context(), primary, func(ek tpm.Key) error {
+	err := conn.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
+		return conn.WithPrimary(t.Context(), primary, func(ek tpm.Key) error {
 			if ek.Persistent() != (primary.Handle != 0) {
 				t.Errorf("endorsement key persistent: %v", ek.Persistent())
 			}
 			credential := makeCredential(t, ek.Public(), ak.Public(), activationSecret)
-			got, err := opened.ActivateCredential(t.Context(), ak, ek, branches, credential)
+			got, err := conn.ActivateCredential(t.Context(), ak, ek, branches, credential)
 			if !bytes.Equal(got, activationSecret) {
 				t.Errorf("recovered %x", got)
 			}
@@ -78,21 +78,21 @@ func makeCredential(t *testing.T, ekPublic, akPublic, secret []byte) tpm.Credent
 }
 
 func TestActivateCredentialP256(t *testing.T) {
-	opened, _ := open(t, tpmsim.Start(t))
-	p256 := endorsement{template: func() tpm2.TPMTPublic { return tpm2.ECCEKTemplate }}
-	any256 := tpm.Primary{Template: tpm2.ECCEKTemplate, Accept: func([]byte) error { return nil }}
+	conn, _ := openTPM(t, tpmsim.Start(t))
+	p256 := testEK{template: func() tpm2.TPMTPublic { return tpm2.ECCEKTemplate }}
+	anyP256 := tpm.Primary{Template: tpm2.ECCEKTemplate, Accept: func([]byte) error { return nil }}
 	var key *ecdsa.PublicKey
-	err := opened.WithPrimary(t.Context(), any256, func(ek tpm.Key) error {
-		key = pointOf(t, ek.Public())
+	err := conn.WithPrimary(t.Context(), anyP256, func(ek tpm.Key) error {
+		key = parseP256Public(t, ek.Public())
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	activate(t, opened, p256.primary(t, key), nil)
+	checkActivation(t, conn, p256.primary(t, key), nil)
 }
 
-func pointOf(t *testing.T, raw []byte) *ecdsa.PublicKey {
+func parseP256Public(t *testing.T, raw []byte) *ecdsa.PublicKey {
 	t.Helper()
 	public, err := tpm2.Unmarshal[tpm2.TPMTPublic](raw)
 	if err != nil {
@@ -110,21 +110,21 @@ func pointOf(t *testing.T, raw []byte) *ecdsa.PublicKey {
 	return key
 }
 
-func TestActivateCredentialRefusesBentBlobs(t *testing.T) {
-	e := endorsements[0]
-	opened, _ := open(t, tpmsim.Start(t))
-	primary := e.primary(t, certifiedKey(t, opened, e.index))
-	for name, bend := range map[string]func(*tpm.Credential){
+func TestActivateCredentialRejectsTamperedCredential(t *testing.T) {
+	e := testEKs[0]
+	conn, _ := openTPM(t, tpmsim.Start(t))
+	primary := e.primary(t, readCertifiedEK(t, conn, e.index))
+	for name, mutate := range map[string]func(*tpm.Credential){
 		"bent blob":   func(c *tpm.Credential) { c.Blob[5] ^= 1 },
 		"short blob":  func(c *tpm.Credential) { c.Blob = c.Blob[:10] },
 		"bent secret": func(c *tpm.Credential) { c.Secret[5] ^= 1 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := opened.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
-				return opened.WithPrimary(t.Context(), primary, func(ek tpm.Key) error {
+			err := conn.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
+				return conn.WithPrimary(t.Context(), primary, func(ek tpm.Key) error {
 					credential := makeCredential(t, ek.Public(), ak.Public(), make([]byte, 32))
-					bend(&credential)
-					_, err := opened.ActivateCredential(t.Context(), ak, ek, nil, credential)
+					mutate(&credential)
+					_, err := conn.ActivateCredential(t.Context(), ak, ek, nil, credential)
 					return err
 				})
 			})
@@ -135,14 +135,14 @@ func TestActivateCredentialRefusesBentBlobs(t *testing.T) {
 	}
 }
 
-// TestActivateDuringLockout proves that the password path, which dictionary-
+// TestActivateCredentialWorksDuringLockout proves that the password path, which dictionary-
 // attack protection counts, is not used.
-func TestActivateDuringLockout(t *testing.T) {
+func TestActivateCredentialWorksDuringLockout(t *testing.T) {
 	sim := tpmsim.Start(t)
 	lockOut(t, sim)
-	opened, _ := open(t, sim)
-	for _, e := range endorsements {
-		activate(t, opened, e.primary(t, certifiedKey(t, opened, e.index)), e.branches)
+	conn, _ := openTPM(t, sim)
+	for _, e := range testEKs {
+		checkActivation(t, conn, e.primary(t, readCertifiedEK(t, conn, e.index)), e.branches)
 	}
 }
 
@@ -176,22 +176,22 @@ func lockOut(t *testing.T, sim *tpmsim.TPM) {
 	}
 }
 
-// TestSecretDoesNotCrossTheBus listens between program and TPM.
-func TestSecretDoesNotCrossTheBus(t *testing.T) {
-	for _, e := range endorsements {
+// TestActivateCredentialEncryptsSecretOnBus listens between program and TPM.
+func TestActivateCredentialEncryptsSecretOnBus(t *testing.T) {
+	for _, e := range testEKs {
 		t.Run(e.name, func(t *testing.T) {
-			opened, end := openRelayed(t, tpmsim.Start(t))
-			key := certifiedKey(t, opened, e.index)
-			activate(t, opened, e.primary(t, key), e.branches)
-			seen := end()
-			if bytes.Contains(seen, activationSecret) {
+			conn, stop := openRelayed(t, tpmsim.Start(t))
+			key := readCertifiedEK(t, conn, e.index)
+			checkActivation(t, conn, e.primary(t, key), e.branches)
+			traffic := stop()
+			if bytes.Contains(traffic, activationSecret) {
 				t.Error("the secret was to be seen on the bus")
 			}
 			public, err := attest.EKPublic(key)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !bytes.Contains(seen, tpm2.Marshal(*public)) {
+			if !bytes.Contains(traffic, tpm2.Marshal(*public)) {
 				t.Error("the listener did not hear what is not encrypted")
 			}
 		})

@@ -33,21 +33,21 @@ func NewAuthValue(value []byte) (AuthValue, error) {
 	return AuthValue{value: bytes.Clone(value)}, nil
 }
 
-func (a AuthValue) empty() bool { return len(a.value) == 0 }
+func (a AuthValue) isEmpty() bool { return len(a.value) == 0 }
 
-const hidden = "[authorisation value]"
+const redactedAuthValue = "[authorisation value]"
 
 // String hides the value.
-func (AuthValue) String() string { return hidden }
+func (AuthValue) String() string { return redactedAuthValue }
 
 // GoString hides the value.
-func (AuthValue) GoString() string { return hidden }
+func (AuthValue) GoString() string { return redactedAuthValue }
 
 // Format hides the value from every verb.
-func (AuthValue) Format(f fmt.State, _ rune) { _, _ = f.Write([]byte(hidden)) }
+func (AuthValue) Format(f fmt.State, _ rune) { _, _ = f.Write([]byte(redactedAuthValue)) }
 
 // LogValue hides the value.
-func (AuthValue) LogValue() slog.Value { return slog.StringValue(hidden) }
+func (AuthValue) LogValue() slog.Value { return slog.StringValue(redactedAuthValue) }
 
 // MarshalText fails: the value is never written anywhere.
 func (AuthValue) MarshalText() ([]byte, error) {
@@ -57,7 +57,7 @@ func (AuthValue) MarshalText() ([]byte, error) {
 // session authorises one command. A value goes into an HMAC, so that it does
 // not cross the bus; the empty one needs no session in the TPM.
 func (a AuthValue) session() tpm2.Session {
-	if a.empty() {
+	if a.isEmpty() {
 		return tpm2.PasswordAuth(nil)
 	}
 	return tpm2.HMAC(tpm2.TPMAlgSHA256, 16, tpm2.Auth(a.value))

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestAuthValueDoesNotShow(t *testing.T) {
+func TestAuthValueIsRedacted(t *testing.T) {
 	value, err := NewAuthValue([]byte("do not tell"))
 	if err != nil {
 		t.Fatal(err)
@@ -31,8 +31,8 @@ func TestAuthValueDoesNotShow(t *testing.T) {
 		t.Error("was serialised")
 	}
 	out.WriteString(value.String() + value.GoString())
-	for _, form := range []string{"do not tell", hex.EncodeToString([]byte("do not tell")), "100 111 32 110"} {
-		if strings.Contains(out.String(), form) {
+	for _, encoding := range []string{"do not tell", hex.EncodeToString([]byte("do not tell")), "100 111 32 110"} {
+		if strings.Contains(out.String(), encoding) {
 			t.Errorf("the value shows in %s", out.String())
 		}
 	}
@@ -49,17 +49,17 @@ func TestNewAuthValueBounds(t *testing.T) {
 	}
 }
 
-func TestExplain(t *testing.T) {
+func TestClassifyOpenError(t *testing.T) {
 	for errno, want := range map[unix.Errno]error{
 		unix.EBUSY: ErrBusy, unix.EACCES: ErrDenied, unix.EPERM: ErrDenied, unix.ENOENT: ErrAbsent,
 		unix.ENODEV: ErrAbsent, unix.ENXIO: ErrAbsent, unix.ECONNREFUSED: ErrAbsent,
 	} {
-		err := explain(&fs.PathError{Op: "open", Path: "/dev/tpmrm0", Err: errno})
+		err := classifyOpenError(&fs.PathError{Op: "open", Path: "/dev/tpmrm0", Err: errno})
 		if !errors.Is(err, want) || !errors.Is(err, errno) {
 			t.Errorf("%v becomes %v", errno, err)
 		}
 	}
-	if err := explain(unix.EIO); errors.Is(err, ErrAbsent) || !errors.Is(err, unix.EIO) {
+	if err := classifyOpenError(unix.EIO); errors.Is(err, ErrAbsent) || !errors.Is(err, unix.EIO) {
 		t.Errorf("EIO becomes %v", err)
 	}
 }

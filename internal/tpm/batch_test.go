@@ -16,7 +16,7 @@ import (
 
 func sealTwice(ctx context.Context, storage *tpm.Storage, policy tpm.SealPolicy) (blobs [2]tpm.Blob, err error) {
 	for i := range blobs {
-		if blobs[i], err = storage.Seal(ctx, secret, policy); err != nil {
+		if blobs[i], err = storage.Seal(ctx, testSecret, policy); err != nil {
 			break
 		}
 	}
@@ -25,11 +25,11 @@ func sealTwice(ctx context.Context, storage *tpm.Storage, policy tpm.SealPolicy)
 
 // openBatch opens sim through an interposer, which lets the test use sim meanwhile,
 // and begins a batch.
-func openBatch(t *testing.T, sim *tpmsim.TPM, answer func(command []byte) []byte) (*tpm.Storage, *tpmsim.Counter) {
+func openBatch(t *testing.T, sim *tpmsim.TPM, respond func(command []byte) []byte) (*tpm.Storage, *tpmsim.Counter) {
 	t.Helper()
-	device := sim.Interpose(t, answer)
-	opened, counter := open(t, sim, func(c *tpm.Config) { c.Device = device })
-	storage := findRoot(t, opened, nil)
+	device := sim.Interpose(t, respond)
+	conn, counter := openTPM(t, sim, func(c *tpm.Config) { c.Device = device })
+	storage := openStorage(t, conn, nil)
 	storage.BeginBatch()
 	counter.Reset()
 	return storage, counter
@@ -39,7 +39,7 @@ func passThrough([]byte) []byte { return nil }
 
 func mustSeal(t *testing.T, storage *tpm.Storage, policy tpm.SealPolicy) tpm.Blob {
 	t.Helper()
-	blob, err := storage.Seal(t.Context(), secret, policy)
+	blob, err := storage.Seal(t.Context(), testSecret, policy)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func mustSeal(t *testing.T, storage *tpm.Storage, policy tpm.SealPolicy) tpm.Blo
 func mustUnseal(t *testing.T, storage *tpm.Storage, blob tpm.Blob, policy tpm.SealPolicy) {
 	t.Helper()
 	got, err := storage.Unseal(t.Context(), blob, policy)
-	if err != nil || !bytes.Equal(got, secret) {
+	if err != nil || !bytes.Equal(got, testSecret) {
 		t.Fatalf("unsealed %d bytes: %v", len(got), err)
 	}
 }
@@ -62,22 +62,22 @@ func wantLoaded(t *testing.T, sim *tpmsim.TPM, want int) {
 }
 
 func TestBatchEncryptsEverySecretOnTheBus(t *testing.T) {
-	for name, prepare := range roots {
+	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
 			prepare(t, sim)
-			here := present(t, sim, 7)
+			current := currentPolicy(t, sim, 7)
 			storage, counter := openBatch(t, sim, func(command []byte) []byte {
 				response, err := sim.Send(command)
 				if err != nil {
 					t.Error(err)
 				}
-				if bytes.Contains(command, secret[:16]) || bytes.Contains(response, secret[:16]) {
+				if bytes.Contains(command, testSecret[:16]) || bytes.Contains(response, testSecret[:16]) {
 					t.Errorf("%s has the secret in the clear", tpm.CommandName(command))
 				}
 				return response
 			})
-			policies := []tpm.SealPolicy{{}, {}, here, or(here, 3), here}
+			policies := []tpm.SealPolicy{{}, {}, current, withExtraStates(current, 3), current}
 			var blobs []tpm.Blob
 			for _, policy := range policies {
 				blobs = append(blobs, mustSeal(t, storage, policy))
@@ -98,26 +98,26 @@ func TestBatchEncryptsEverySecretOnTheBus(t *testing.T) {
 
 func TestBatchChecksThePolicyForEachSecret(t *testing.T) {
 	sim := tpmsim.Start(t)
-	here := present(t, sim, 7)
+	current := currentPolicy(t, sim, 7)
 	storage, _ := openBatch(t, sim, passThrough)
-	first, second := mustSeal(t, storage, here), mustSeal(t, storage, here)
-	announced := mustSeal(t, storage, or(here, 2))
-	mustUnseal(t, storage, first, here)
-	if err := sim.Extend(7, tpm2.TPMAlgSHA256, event); err != nil {
+	first, second := mustSeal(t, storage, current), mustSeal(t, storage, current)
+	multiState := mustSeal(t, storage, withExtraStates(current, 2))
+	mustUnseal(t, storage, first, current)
+	if err := sim.Extend(7, tpm2.TPMAlgSHA256, eventDigest); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := storage.Unseal(t.Context(), second, here); !errors.Is(err, tpm.ErrState) {
+	if _, err := storage.Unseal(t.Context(), second, current); !errors.Is(err, tpm.ErrState) {
 		t.Errorf("after PCR 7 changed, got %v, want ErrState", err)
 	}
-	mustUnseal(t, storage, announced, or(here, 2))
+	mustUnseal(t, storage, multiState, withExtraStates(current, 2))
 }
 
 func TestBatchContinuesAfterAFailure(t *testing.T) {
-	for name, prepare := range roots {
+	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
 			prepare(t, sim)
-			here := present(t, sim, 7)
+			current := currentPolicy(t, sim, 7)
 			creates := 0
 			storage, _ := openBatch(t, sim, func(command []byte) []byte {
 				if tpm.CommandName(command) != "Create" {
@@ -132,20 +132,20 @@ func TestBatchContinuesAfterAFailure(t *testing.T) {
 				}
 				return tpmsim.Refusal(uint32(tpm2.TPMRCFailure))
 			})
-			first := mustSeal(t, storage, here)
-			if _, err := storage.Seal(t.Context(), secret, here); !errors.Is(err, tpm2.TPMRCFailure) {
+			first := mustSeal(t, storage, current)
+			if _, err := storage.Seal(t.Context(), testSecret, current); !errors.Is(err, tpm2.TPMRCFailure) {
 				t.Fatalf("got %v, want TPM_RC_FAILURE", err)
 			}
 			wantLoaded(t, sim, 0)
-			third := mustSeal(t, storage, here)
+			third := mustSeal(t, storage, current)
 
-			mustUnseal(t, storage, first, here)
+			mustUnseal(t, storage, first, current)
 			corrupt := tpm.Blob{Public: first.Public, Private: third.Private}
-			if _, err := storage.Unseal(t.Context(), corrupt, here); !errors.Is(err, tpm.ErrStorage) {
+			if _, err := storage.Unseal(t.Context(), corrupt, current); !errors.Is(err, tpm.ErrStorage) {
 				t.Fatalf("got %v, want ErrStorage", err)
 			}
 			wantLoaded(t, sim, 0)
-			mustUnseal(t, storage, third, here)
+			mustUnseal(t, storage, third, current)
 		})
 	}
 }
@@ -153,11 +153,11 @@ func TestBatchContinuesAfterAFailure(t *testing.T) {
 // swtpm has three object slots and three session slots, and no resource manager. Other
 // programs hold all but those that a single Unseal needs.
 func TestBatchNeedsTwoObjectSlotsAndOneSessionSlot(t *testing.T) {
-	for name, prepare := range roots {
+	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
 			prepare(t, sim)
-			here := present(t, sim, 7)
+			current := currentPolicy(t, sim, 7)
 			occupied, err := sim.Occupy(1)
 			if err != nil {
 				t.Fatal(err)
@@ -170,7 +170,7 @@ func TestBatchNeedsTwoObjectSlotsAndOneSessionSlot(t *testing.T) {
 				occupied = append(occupied, session.Handle())
 			}
 			storage, _ := openBatch(t, sim, passThrough)
-			for _, policy := range []tpm.SealPolicy{here, {}} {
+			for _, policy := range []tpm.SealPolicy{current, {}} {
 				blobs, err := sealTwice(t.Context(), storage, policy)
 				if err != nil {
 					t.Fatal(err)
@@ -186,19 +186,19 @@ func TestBatchNeedsTwoObjectSlotsAndOneSessionSlot(t *testing.T) {
 	}
 }
 
-func TestBatchRefusesAnotherStorageRoot(t *testing.T) {
-	for name, prepare := range roots {
+func TestBatchRejectsDifferentSRK(t *testing.T) {
+	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			devices := tpmsim.StartN(t, 2)
 			for _, sim := range devices {
 				prepare(t, sim)
 			}
-			blob, policy, known := sealOn(t, devices[0])
-			opened, _ := open(t, devices[1])
-			storage := findRoot(t, opened, known)
+			blob, policy, known := sealToPCR7(t, devices[0])
+			conn, _ := openTPM(t, devices[1])
+			storage := openStorage(t, conn, known)
 			storage.BeginBatch()
 			for range 2 {
-				if _, err := storage.Seal(t.Context(), secret, policy); !errors.Is(err, tpm.ErrStorage) {
+				if _, err := storage.Seal(t.Context(), testSecret, policy); !errors.Is(err, tpm.ErrStorage) {
 					t.Errorf("Seal: got %v, want ErrStorage", err)
 				}
 				if _, err := storage.Unseal(t.Context(), blob, policy); !errors.Is(err, tpm.ErrStorage) {

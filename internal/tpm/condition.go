@@ -37,11 +37,11 @@ const (
 // and its PCR banks.
 func (t *TPM) Condition(ctx context.Context) (*Condition, error) {
 	first, last := tpm2.TPMPTPermanent, tpm2.TPMPTLockoutRecovery
-	values, err := t.values(ctx, first, uint32(last-first)+1)
+	values, err := t.readProperties(ctx, first, uint32(last-first)+1)
 	if err != nil {
 		return nil, err
 	}
-	banks, err := t.banks(ctx)
+	banks, err := t.activeBanks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -57,11 +57,11 @@ func (t *TPM) Condition(ctx context.Context) (*Condition, error) {
 	}, nil
 }
 
-// values reads TPM properties. A TPM may leave out those that it does not have.
-func (t *TPM) values(ctx context.Context, first tpm2.TPMPT, count uint32) (map[tpm2.TPMPT]uint32, error) {
+// readProperties reads TPM properties. A TPM may leave out those that it does not have.
+func (t *TPM) readProperties(ctx context.Context, first tpm2.TPMPT, count uint32) (map[tpm2.TPMPT]uint32, error) {
 	response, err := tpm2.GetCapability{
 		Capability: tpm2.TPMCapTPMProperties, Property: uint32(first), PropertyCount: count,
-	}.Execute(t.in(ctx))
+	}.Execute(t.transport(ctx))
 	if err != nil {
 		return nil, fmt.Errorf("read TPM properties: %w", err)
 	}
@@ -76,9 +76,9 @@ func (t *TPM) values(ctx context.Context, first tpm2.TPMPT, count uint32) (map[t
 	return values, nil
 }
 
-// banks lists the PCR banks that have PCRs.
-func (t *TPM) banks(ctx context.Context) ([]string, error) {
-	response, err := tpm2.GetCapability{Capability: tpm2.TPMCapPCRs, PropertyCount: 1}.Execute(t.in(ctx))
+// activeBanks lists the PCR banks that have PCRs.
+func (t *TPM) activeBanks(ctx context.Context) ([]string, error) {
+	response, err := tpm2.GetCapability{Capability: tpm2.TPMCapPCRs, PropertyCount: 1}.Execute(t.transport(ctx))
 	if err != nil {
 		return nil, fmt.Errorf("read PCR banks: %w", err)
 	}
@@ -112,12 +112,12 @@ func BankName(alg tpm2.TPMAlgID) string {
 
 // Public is the TPMT_PUBLIC at a persistent handle; nil where nothing is there.
 func (t *TPM) Public(ctx context.Context, handle tpm2.TPMHandle) ([]byte, error) {
-	response, err := tpm2.ReadPublic{ObjectHandle: handle}.Execute(t.in(ctx))
+	response, err := tpm2.ReadPublic{ObjectHandle: handle}.Execute(t.transport(ctx))
 	if errors.Is(err, tpm2.TPMRCHandle) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read persistent handle 0x%08x: %w", uint32(handle), slots(err))
+		return nil, fmt.Errorf("read persistent handle 0x%08x: %w", uint32(handle), wrapSlotError(err))
 	}
 	return response.OutPublic.Bytes(), nil
 }

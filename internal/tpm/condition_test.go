@@ -13,23 +13,23 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-func condition(t *testing.T, sim *tpmsim.TPM) *tpm.Condition {
+func readCondition(t *testing.T, sim *tpmsim.TPM) *tpm.Condition {
 	t.Helper()
-	opened, _ := open(t, sim)
-	found, err := opened.Condition(t.Context())
+	conn, _ := openTPM(t, sim)
+	condition, err := conn.Condition(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := opened.Close(); err != nil {
+	if err := conn.Close(); err != nil {
 		t.Fatal(err)
 	}
-	return found
+	return condition
 }
 
 // TestCondition sees what somebody else did to the TPM.
 func TestCondition(t *testing.T) {
 	sim := tpmsim.Start(t)
-	before := condition(t, sim)
+	before := readCondition(t, sim)
 	if before.LockedOut || before.FailedTries != 0 || before.MaxTries == 0 || before.Recovery == 0 || before.OwnerAuth || before.EndorsementAuth ||
 		before.FreeObjects == 0 || before.FreeSessions == 0 || before.FreePersistent == 0 || !slices.Contains(before.Banks, "sha256") {
 		t.Fatalf("a new TPM: %+v", before)
@@ -38,7 +38,7 @@ func TestCondition(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if full := condition(t, sim); full.FreeObjects != 0 {
+	if full := readCondition(t, sim); full.FreeObjects != 0 {
 		t.Errorf("full: %+v", full)
 	}
 	if err := sim.Flush(handles...); err != nil {
@@ -47,32 +47,32 @@ func TestCondition(t *testing.T) {
 	if err := sim.LockOut(); err != nil {
 		t.Fatal(err)
 	}
-	if locked := condition(t, sim); !locked.LockedOut || locked.FailedTries < locked.MaxTries {
+	if locked := readCondition(t, sim); !locked.LockedOut || locked.FailedTries < locked.MaxTries {
 		t.Errorf("locked out: %+v", locked)
 	}
 	if err := sim.SetAuth(tpm2.TPMRHOwner, "secret"); err != nil {
 		t.Fatal(err)
 	}
-	if owned := condition(t, sim); !owned.OwnerAuth || owned.EndorsementAuth {
+	if owned := readCondition(t, sim); !owned.OwnerAuth || owned.EndorsementAuth {
 		t.Errorf("owned: %+v", owned)
 	}
 }
 
-func TestPublic(t *testing.T) {
+func TestReadPublic(t *testing.T) {
 	sim := tpmsim.Start(t)
-	opened, _ := open(t, sim)
-	if public, err := opened.Public(t.Context(), tpm.SRKHandle); err != nil || public != nil {
+	conn, _ := openTPM(t, sim)
+	if public, err := conn.Public(t.Context(), tpm.SRKHandle); err != nil || public != nil {
 		t.Errorf("an empty handle: %x, %v", public, err)
 	}
-	if err := opened.Close(); err != nil {
+	if err := conn.Close(); err != nil {
 		t.Fatal(err)
 	}
 	want, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate())
 	if err != nil {
 		t.Fatal(err)
 	}
-	opened, _ = open(t, sim)
-	if public, err := opened.Public(t.Context(), tpm.SRKHandle); err != nil || !bytes.Equal(public, want) {
+	conn, _ = openTPM(t, sim)
+	if public, err := conn.Public(t.Context(), tpm.SRKHandle); err != nil || !bytes.Equal(public, want) {
 		t.Errorf("%x, %v", public, err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // A key that takes long is made once in a connection, and again if the TPM was reset, which ends
 // the saved contexts.
-func TestKeptKeyIsMadeOnce(t *testing.T) {
+func TestCachedPrimaryIsCreatedOnce(t *testing.T) {
 	reset, sim := false, tpmsim.Start(t)
 	device := sim.Interpose(t, func(command []byte) []byte {
 		if reset && tpm.CommandName(command) == "ContextLoad" {
@@ -21,17 +21,17 @@ func TestKeptKeyIsMadeOnce(t *testing.T) {
 		}
 		return nil
 	})
-	opened, commands := open(t, sim, func(c *tpm.Config) { c.Device = device })
+	conn, commands := openTPM(t, sim, func(c *tpm.Config) { c.Device = device })
 	primary := tpm.Primary{Template: tpm2.ECCEKTemplate, Keep: true, Accept: func([]byte) error { return nil }}
 	for _, step := range []struct {
-		reset bool
-		made  int
-	}{{made: 1}, {}, {reset: true, made: 1}, {}} {
+		reset   bool
+		creates int
+	}{{creates: 1}, {}, {reset: true, creates: 1}, {}} {
 		reset = step.reset
 		commands.Reset()
-		err := opened.WithPrimary(t.Context(), primary, func(tpm.Key) error { return nil })
-		if made := commands.Counts()["CreatePrimary"]; err != nil || made != step.made {
-			t.Errorf("%+v: made %d times, %v", step, made, err)
+		err := conn.WithPrimary(t.Context(), primary, func(tpm.Key) error { return nil })
+		if creates := commands.Counts()["CreatePrimary"]; err != nil || creates != step.creates {
+			t.Errorf("%+v: made %d times, %v", step, creates, err)
 		}
 	}
 }

@@ -29,14 +29,14 @@ type Primary struct {
 
 // A Key is a key that can be used inside the block it was given to.
 type Key struct {
-	handle tpm2.TPMHandle
-	name   tpm2.TPM2BName
-	public tpm2.TPMTPublic
-	raw    []byte
+	handle      tpm2.TPMHandle
+	name        tpm2.TPM2BName
+	public      tpm2.TPMTPublic
+	publicBytes []byte
 }
 
 // Public is the key's TPMT_PUBLIC (TPM 2.0 part 2, section 12.2.4).
-func (k Key) Public() []byte { return bytes.Clone(k.raw) }
+func (k Key) Public() []byte { return bytes.Clone(k.publicBytes) }
 
 // Persistent says whether the key outlives the block.
 func (k Key) Persistent() bool { return k.handle>>24 == tpm2.TPMHandle(tpm2.TPMHTPersistent) }
@@ -63,27 +63,27 @@ func (k Key) withPublic(public tpm2.TPM2BPublic) (Key, error) {
 	if err != nil {
 		return Key{}, fmt.Errorf("read public area: %w", err)
 	}
-	k.public, k.raw = *contents, public.Bytes()
+	k.public, k.publicBytes = *contents, public.Bytes()
 	digest := hash.New()
-	digest.Write(k.raw)
+	digest.Write(k.publicBytes)
 	k.name = tpm2.TPM2BName{Buffer: digest.Sum([]byte{byte(contents.NameAlg >> 8), byte(contents.NameAlg)})}
 	return k, nil
 }
 
-// qualified is the Name a primary has when it is chained to its hierarchy.
-func (k Key) qualified(hierarchy tpm2.TPMHandle) []byte {
-	return k.under(tpm2.HandleName(hierarchy).Buffer)
+// primaryQualifiedName is the Name a primary has when it is chained to its hierarchy.
+func (k Key) primaryQualifiedName(hierarchy tpm2.TPMHandle) []byte {
+	return k.qualifiedNameUnder(tpm2.HandleName(hierarchy).Buffer)
 }
 
-// under is the Qualified Name of a key below one with this Qualified Name (TPM 2.0
+// qualifiedNameUnder is the Qualified Name of a key below one with this Qualified Name (TPM 2.0
 // part 1, section 26.5).
-func (k Key) under(parent []byte) []byte {
+func (k Key) qualifiedNameUnder(parentQualifiedName []byte) []byte {
 	hash, err := k.public.NameAlg.Hash()
 	if err != nil {
 		return nil
 	}
 	digest := hash.New()
-	digest.Write(parent)
+	digest.Write(parentQualifiedName)
 	digest.Write(k.name.Buffer)
 	return digest.Sum(k.name.Buffer[:2:2])
 }
@@ -91,74 +91,74 @@ func (k Key) under(parent []byte) []byte {
 // WithPrimary runs fn with the key: the persistent one, if the handle holds
 // exactly it, else one that is made now and flushed when fn returns.
 func (t *TPM) WithPrimary(ctx context.Context, primary Primary, fn func(Key) error) error {
-	key, found, err := t.find(ctx, primary)
+	key, found, err := t.findPersistent(ctx, primary)
 	if err != nil {
 		return err
 	}
 	if found {
 		return fn(key)
 	}
-	return t.create(ctx, primary, fn)
+	return t.withTransientPrimary(ctx, primary, fn)
 }
 
-// find looks whether the handle holds the key. A foreign key there is not an
+// findPersistent looks whether the handle holds the key. A foreign key there is not an
 // error, and is left alone.
-func (t *TPM) find(ctx context.Context, primary Primary) (Key, bool, error) {
+func (t *TPM) findPersistent(ctx context.Context, primary Primary) (Key, bool, error) {
 	if primary.Handle == 0 {
 		return Key{}, false, nil
 	}
-	response, err := tpm2.ReadPublic{ObjectHandle: primary.Handle}.Execute(t.in(ctx))
+	response, err := tpm2.ReadPublic{ObjectHandle: primary.Handle}.Execute(t.transport(ctx))
 	if errors.Is(err, tpm2.TPMRCHandle) {
 		return Key{}, false, nil
 	}
 	if err != nil {
-		return Key{}, false, fmt.Errorf("read persistent handle 0x%08x: %w", uint32(primary.Handle), slots(err))
+		return Key{}, false, fmt.Errorf("read persistent handle 0x%08x: %w", uint32(primary.Handle), wrapSlotError(err))
 	}
 	key, err := Key{handle: primary.Handle}.withPublic(response.OutPublic)
-	if err != nil || primary.Accept(key.raw) != nil {
+	if err != nil || primary.Accept(key.publicBytes) != nil {
 		return Key{}, false, nil //nolint:nilerr // a key of another shape is simply not ours
 	}
-	return key, bytes.Equal(response.QualifiedName.Buffer, key.qualified(primary.hierarchy())), nil
+	return key, bytes.Equal(response.QualifiedName.Buffer, key.primaryQualifiedName(primary.hierarchy())), nil
 }
 
-func (t *TPM) create(ctx context.Context, primary Primary, fn func(Key) error) (err error) {
-	key, kept := t.loadKept(ctx, primary)
-	if !kept {
-		if key, err = t.make(ctx, primary); err != nil {
+func (t *TPM) withTransientPrimary(ctx context.Context, primary Primary, fn func(Key) error) (err error) {
+	key, ok := t.loadCachedPrimary(ctx, primary)
+	if !ok {
+		if key, err = t.createPrimary(ctx, primary); err != nil {
 			return err
 		}
 	}
 	defer func() { err = t.flushAfter(ctx, key.handle, err) }()
-	if err := primary.Accept(key.raw); err != nil {
+	if err := primary.Accept(key.publicBytes); err != nil {
 		return fmt.Errorf("create primary key: %w", err)
 	}
 	return fn(key)
 }
 
-// make has the TPM make the key, and leaves it loaded.
-func (t *TPM) make(ctx context.Context, primary Primary) (Key, error) {
+// createPrimary has the TPM make the key, and leaves it loaded.
+func (t *TPM) createPrimary(ctx context.Context, primary Primary) (Key, error) {
 	response, err := tpm2.CreatePrimary{
-		PrimaryHandle: t.authorised(primary.hierarchy()),
+		PrimaryHandle: t.hierarchyAuth(primary.hierarchy()),
 		InPublic:      tpm2.New2B(primary.Template),
-	}.Execute(t.in(ctx))
-	if err != nil && primary.Template.Type == tpm2.TPMAlgECC && unsupported(err) {
+	}.Execute(t.transport(ctx))
+	if err != nil && primary.Template.Type == tpm2.TPMAlgECC && isUnsupportedKeyType(err) {
 		return Key{}, fmt.Errorf("create primary key: the TPM does not support this elliptic curve: %w", err)
 	}
 	if err != nil {
-		return Key{}, fmt.Errorf("create primary key: %w", hintOf(primary.hierarchy(), err))
+		return Key{}, fmt.Errorf("create primary key: %w", wrapHierarchyError(primary.hierarchy(), err))
 	}
 	key, err := Key{handle: response.ObjectHandle}.withPublic(response.OutPublic)
 	if err != nil {
 		return Key{}, t.flushAfter(ctx, response.ObjectHandle, err)
 	}
 	if primary.Keep {
-		t.keep(ctx, primary, key)
+		t.cachePrimary(ctx, primary, key)
 	}
 	return key, nil
 }
 
-// unsupported says whether a TPM refused a template of ours because it has no such keys.
-func unsupported(err error) bool {
+// isUnsupportedKeyType says whether a TPM refused a template of ours because it has no such keys.
+func isUnsupportedKeyType(err error) bool {
 	return errors.Is(err, tpm2.TPMRCType) || errors.Is(err, tpm2.TPMRCCurve) || errors.Is(err, tpm2.TPMRCAsymmetric)
 }
 
@@ -166,12 +166,12 @@ func unsupported(err error) bool {
 // lies there already is never removed: the TPM refuses with TPM_RC_NV_DEFINED.
 func (t *TPM) Persist(ctx context.Context, key Key, handle tpm2.TPMHandle) error {
 	_, err := tpm2.EvictControl{
-		Auth:             t.authorised(tpm2.TPMRHOwner),
+		Auth:             t.hierarchyAuth(tpm2.TPMRHOwner),
 		ObjectHandle:     &tpm2.NamedHandle{Handle: key.handle, Name: key.name},
 		PersistentHandle: handle,
-	}.Execute(t.in(ctx))
+	}.Execute(t.transport(ctx))
 	if err != nil {
-		return fmt.Errorf("persist key at 0x%08x: %w", uint32(handle), hintOf(tpm2.TPMRHOwner, err))
+		return fmt.Errorf("persist key at 0x%08x: %w", uint32(handle), wrapHierarchyError(tpm2.TPMRHOwner, err))
 	}
 	return nil
 }
@@ -183,9 +183,9 @@ func (p Primary) hierarchy() tpm2.TPMHandle {
 	return p.Hierarchy
 }
 
-func (t *TPM) endorsement() tpm2.AuthHandle { return t.authorised(tpm2.TPMRHEndorsement) }
+func (t *TPM) endorsementAuth() tpm2.AuthHandle { return t.hierarchyAuth(tpm2.TPMRHEndorsement) }
 
-func (t *TPM) authorised(hierarchy tpm2.TPMHandle) tpm2.AuthHandle {
+func (t *TPM) hierarchyAuth(hierarchy tpm2.TPMHandle) tpm2.AuthHandle {
 	auth := t.config.EndorsementAuth
 	if hierarchy == tpm2.TPMRHOwner {
 		auth = t.config.OwnerAuth
@@ -194,18 +194,18 @@ func (t *TPM) authorised(hierarchy tpm2.TPMHandle) tpm2.AuthHandle {
 }
 
 func (t *TPM) flush(ctx context.Context, handle tpm2.TPMHandle) error {
-	if _, err := (tpm2.FlushContext{FlushHandle: handle}).Execute(t.cleanup(ctx)); err != nil {
+	if _, err := (tpm2.FlushContext{FlushHandle: handle}).Execute(t.cleanupTransport(ctx)); err != nil {
 		return fmt.Errorf("flush 0x%08x: %w", uint32(handle), err)
 	}
 	return nil
 }
 
-// hint adds what an operator can do to the TPM's own words about the endorsement
+// wrapEndorsementError adds what an operator can do to the TPM's own words about the endorsement
 // hierarchy.
-func hint(err error) error { return hintOf(tpm2.TPMRHEndorsement, err) }
+func wrapEndorsementError(err error) error { return wrapHierarchyError(tpm2.TPMRHEndorsement, err) }
 
-// hintOf is hint for a hierarchy.
-func hintOf(hierarchy tpm2.TPMHandle, err error) error {
+// wrapHierarchyError is hint for a hierarchy.
+func wrapHierarchyError(hierarchy tpm2.TPMHandle, err error) error {
 	name := "endorsement"
 	if hierarchy == tpm2.TPMRHOwner {
 		name = "owner"
@@ -216,12 +216,12 @@ func hintOf(hierarchy tpm2.TPMHandle, err error) error {
 	case errors.Is(err, tpm2.TPMRCHierarchy):
 		return fmt.Errorf("the %s hierarchy is disabled: %w", name, err)
 	}
-	return slots(err)
+	return wrapSlotError(err)
 }
 
-// slots says of a command that found no room in the TPM what takes it. A persistent
+// wrapSlotError says of a command that found no room in the TPM what takes it. A persistent
 // key needs room as well while it is used.
-func slots(err error) error {
+func wrapSlotError(err error) error {
 	for _, code := range []error{tpm2.TPMRCObjectMemory, tpm2.TPMRCObjectHandles, tpm2.TPMRCSessionMemory, tpm2.TPMRCSessionHandles, tpm2.TPMRCMemory} {
 		if errors.Is(err, code) {
 			return fmt.Errorf("%w: no free slot: %w", ErrBusy, err)

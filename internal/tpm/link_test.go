@@ -23,26 +23,26 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A script answers each command of one connection in turn: the bytes to send,
+// A responseScript answers each command of one connection in turn: the bytes to send,
 // in as many writes as there are slices. An empty script answers nothing.
-type script [][][]byte
+type responseScript [][][]byte
 
-func (s script) serve(connection io.ReadWriter) {
+func (s responseScript) serve(connection io.ReadWriter) {
 	command := make([]byte, 4096)
-	for _, answer := range s {
+	for _, response := range s {
 		if _, err := connection.Read(command); err != nil {
 			return
 		}
-		for _, piece := range answer {
-			if _, err := connection.Write(piece); err != nil {
+		for _, chunk := range response {
+			if _, err := connection.Write(chunk); err != nil {
 				return
 			}
 		}
 	}
 }
 
-// listen serves the script on a unix socket and returns its device name.
-func listen(t *testing.T, s script, hold <-chan struct{}) string {
+// serveScript serves the script on a unix socket and returns its device name.
+func serveScript(t *testing.T, s responseScript, release <-chan struct{}) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "link")
 	if err != nil {
@@ -61,8 +61,8 @@ func listen(t *testing.T, s script, hold <-chan struct{}) string {
 			return
 		}
 		s.serve(connection)
-		if hold != nil {
-			<-hold
+		if release != nil {
+			<-release
 		}
 		_ = connection.Close()
 	}()
@@ -74,133 +74,133 @@ func listen(t *testing.T, s script, hold <-chan struct{}) string {
 	return "unix:" + path
 }
 
-// response is a response header with a code and a body.
-func response(code uint32, body ...byte) []byte {
+// newResponse is a response header with a code and a body.
+func newResponse(code uint32, body ...byte) []byte {
 	r := binary.BigEndian.AppendUint16(nil, 0x8001)
 	r = binary.BigEndian.AppendUint32(r, uint32(10+len(body)))
 	return append(binary.BigEndian.AppendUint32(r, code), body...)
 }
 
-// clock is a TPM2_ReadClock response of a TPM with resetCount 7, preceded by
+// clockResponse is a TPM2_ReadClock response of a TPM with resetCount 7, preceded by
 // the properties that are asked for first.
-func clock() []byte {
+func clockResponse() []byte {
 	body := make([]byte, 8+8+4+4+1)
 	body[19] = 7
-	return response(0, body...)
+	return newResponse(0, body...)
 }
 
-func properties() []byte {
-	return response(0, 0, 0, 0, 0, 6, 0, 0, 0, 0)
+func propertiesResponse() []byte {
+	return newResponse(0, 0, 0, 0, 0, 6, 0, 0, 0, 0)
 }
 
-func properly(pieces ...[]byte) [][]byte { return pieces }
+func writes(chunks ...[]byte) [][]byte { return chunks }
 
-func TestLink(t *testing.T) {
-	again := properly(response(0x922))
-	one := func(b []byte) (pieces [][]byte) {
+func TestResponseFramingAndRetries(t *testing.T) {
+	retry := writes(newResponse(0x922))
+	byteByByte := func(b []byte) (chunks [][]byte) {
 		for i := range b {
-			pieces = append(pieces, b[i:i+1])
+			chunks = append(chunks, b[i:i+1])
 		}
-		return pieces
+		return chunks
 	}
 	tests := []struct {
-		name string
-		s    script
-		want string // "" is success
+		name   string
+		script responseScript
+		want   string // "" is success
 	}{
-		{"at once", script{properly(properties()), properly(clock())}, ""},
-		{"byte by byte", script{one(properties()), one(clock())}, ""},
-		{"three times not now", script{again, again, again, properly(properties()), properly(response(0x908)), properly(clock())}, ""},
-		{"an error", script{properly(response(0x101))}, "read TPM properties"},
-		{"hangs up", script{properly()}, "EOF"},
-		{"hangs up in the middle", script{properly(properties()[:12])}, "EOF"},
-		{"claims too little", script{properly([]byte{0x80, 1, 0, 0, 0, 9, 0, 0, 0, 0})}, "says 9 bytes"},
-		{"claims too much", script{properly([]byte{0x80, 1, 0, 0, 0x10, 1, 0, 0, 0, 0})}, "says 4097 bytes"},
-		{"claims very much", script{properly([]byte{0x80, 1, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0})}, "says 4294967295 bytes"},
+		{"at once", responseScript{writes(propertiesResponse()), writes(clockResponse())}, ""},
+		{"byte by byte", responseScript{byteByByte(propertiesResponse()), byteByByte(clockResponse())}, ""},
+		{"three times not now", responseScript{retry, retry, retry, writes(propertiesResponse()), writes(newResponse(0x908)), writes(clockResponse())}, ""},
+		{"an error", responseScript{writes(newResponse(0x101))}, "read TPM properties"},
+		{"hangs up", responseScript{writes()}, "EOF"},
+		{"hangs up in the middle", responseScript{writes(propertiesResponse()[:12])}, "EOF"},
+		{"claims too little", responseScript{writes([]byte{0x80, 1, 0, 0, 0, 9, 0, 0, 0, 0})}, "says 9 bytes"},
+		{"claims too much", responseScript{writes([]byte{0x80, 1, 0, 0, 0x10, 1, 0, 0, 0, 0})}, "says 4097 bytes"},
+		{"claims very much", responseScript{writes([]byte{0x80, 1, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0})}, "says 4294967295 bytes"},
 	}
-	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
-			opened, err := tpm.Open(t.Context(), tpm.Config{Device: listen(t, test.s, nil)})
+	for _, tc := range tests {
+		t.Run(tc.name, func(t *testing.T) {
+			conn, err := tpm.Open(t.Context(), tpm.Config{Device: serveScript(t, tc.script, nil)})
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer func() { _ = opened.Close() }()
-			got, err := opened.Properties(t.Context())
+			defer func() { _ = conn.Close() }()
+			got, err := conn.Properties(t.Context())
 			switch {
-			case test.want == "" && (err != nil || got.ResetCount != 7):
+			case tc.want == "" && (err != nil || got.ResetCount != 7):
 				t.Errorf("properties %+v, error %v", got, err)
-			case test.want != "" && (err == nil || !strings.Contains(err.Error(), test.want)):
-				t.Errorf("error is %v, want %q in it", err, test.want)
-			case test.want == "EOF" && !errors.Is(err, tpm.ErrNoAnswer):
+			case tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)):
+				t.Errorf("error is %v, want %q in it", err, tc.want)
+			case tc.want == "EOF" && !errors.Is(err, tpm.ErrNoAnswer):
 				t.Errorf("a TPM that went away is no TPM that does not answer: %v", err)
 			}
 		})
 	}
 }
 
-func TestEndlessRetryIsBusy(t *testing.T) {
+func TestEndlessRetryReturnsErrBusy(t *testing.T) {
 	t.Parallel()
-	s := make(script, 100)
+	s := make(responseScript, 100)
 	for i := range s {
-		s[i] = properly(response(0x922))
+		s[i] = writes(newResponse(0x922))
 	}
-	opened, err := tpm.Open(t.Context(), tpm.Config{Device: listen(t, s, nil)})
+	conn, err := tpm.Open(t.Context(), tpm.Config{Device: serveScript(t, s, nil)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = opened.Close() }()
+	defer func() { _ = conn.Close() }()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := opened.Properties(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := conn.Properties(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("with a deadline: %v", err)
 	}
-	if _, err := opened.Properties(t.Context()); !errors.Is(err, tpm.ErrBusy) {
+	if _, err := conn.Properties(t.Context()); !errors.Is(err, tpm.ErrBusy) {
 		t.Errorf("without one: %v", err)
 	}
 }
 
-func TestSilentTPM(t *testing.T) {
-	hold := make(chan struct{})
-	defer close(hold)
-	opened, err := tpm.Open(t.Context(), tpm.Config{
-		Device: listen(t, script{properly()}, hold), Timeout: 50 * time.Millisecond,
+func TestCommandTimeoutBreaksConnection(t *testing.T) {
+	release := make(chan struct{})
+	defer close(release)
+	conn, err := tpm.Open(t.Context(), tpm.Config{
+		Device: serveScript(t, responseScript{writes()}, release), Timeout: 50 * time.Millisecond,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // the second time at once: the link is broken
-		_, err := opened.Properties(t.Context())
+		_, err := conn.Properties(t.Context())
 		if !errors.Is(err, tpm.ErrNoAnswer) || !strings.Contains(err.Error(), "GetCapability has taken 50ms") {
 			t.Errorf("error is %v", err)
 		}
 	}
-	if err := opened.Close(); err != nil {
+	if err := conn.Close(); err != nil {
 		t.Errorf("close after it: %v", err)
 	}
 }
 
-func TestCancelWhileWaiting(t *testing.T) {
-	hold := make(chan struct{})
-	defer close(hold)
-	opened, err := tpm.Open(t.Context(), tpm.Config{Device: listen(t, script{properly()}, hold), Timeout: 200 * time.Millisecond})
+func TestPendingCommandHonorsContextDeadline(t *testing.T) {
+	release := make(chan struct{})
+	defer close(release)
+	conn, err := tpm.Open(t.Context(), tpm.Config{Device: serveScript(t, responseScript{writes()}, release), Timeout: 200 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = opened.Close() }()
+	defer func() { _ = conn.Close() }()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := opened.Properties(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := conn.Properties(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("error is %v", err)
 	}
 }
 
-func TestFrozenTPM(t *testing.T) {
+func TestFrozenTPMReturnsErrNoAnswer(t *testing.T) {
 	sim := tpmsim.Start(t)
-	opened, _ := open(t, sim, func(c *tpm.Config) { c.Timeout = 50 * time.Millisecond })
+	conn, _ := openTPM(t, sim, func(c *tpm.Config) { c.Timeout = 50 * time.Millisecond })
 	if err := sim.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	_, err := opened.Properties(t.Context())
+	_, err := conn.Properties(t.Context())
 	if !errors.Is(err, tpm.ErrNoAnswer) {
 		t.Errorf("error is %v", err)
 	}
@@ -209,14 +209,14 @@ func TestFrozenTPM(t *testing.T) {
 	}
 }
 
-func TestSecondProgramIsTold(t *testing.T) {
+func TestOpenReturnsErrBusyWhileSocketIsLocked(t *testing.T) {
 	sim := tpmsim.Start(t)
-	opened, _ := open(t, sim)
+	conn, _ := openTPM(t, sim)
 	config := tpm.Config{Device: sim.Device(), LockWait: 30 * time.Millisecond}
 	if _, err := tpm.Open(t.Context(), config); !errors.Is(err, tpm.ErrBusy) {
 		t.Errorf("a second program got in: %v", err)
 	}
-	if err := opened.Close(); err != nil {
+	if err := conn.Close(); err != nil {
 		t.Fatal(err)
 	}
 	second, err := tpm.Open(t.Context(), config)
@@ -228,7 +228,7 @@ func TestSecondProgramIsTold(t *testing.T) {
 	}
 }
 
-func TestAbsentTPM(t *testing.T) {
+func TestOpenReturnsErrAbsentWithoutTPM(t *testing.T) {
 	sim := tpmsim.Start(t)
 	device := sim.Device()
 	if err := sim.Stop(); err != nil {
@@ -239,18 +239,18 @@ func TestAbsentTPM(t *testing.T) {
 			t.Errorf("%s: %v", device, err)
 		}
 	}
-	if err := os.Remove(tcpLock("127.0.0.1:1")); err != nil {
+	if err := os.Remove(tcpLockPath("127.0.0.1:1")); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestTPMGoesAway(t *testing.T) {
+func TestCommandFailsAfterClose(t *testing.T) {
 	sim := tpmsim.Start(t)
-	opened, _ := open(t, sim)
-	if err := opened.Close(); err != nil {
+	conn, _ := openTPM(t, sim)
+	if err := conn.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := opened.Properties(t.Context()); err == nil {
+	if _, err := conn.Properties(t.Context()); err == nil {
 		t.Error("a closed connection answers")
 	}
 }
@@ -271,99 +271,99 @@ func TestCheckDevice(t *testing.T) {
 	}
 }
 
-func TestTCP(t *testing.T) {
-	opened, _ := openRelayed(t, tpmsim.Start(t))
-	if _, err := opened.Properties(t.Context()); err != nil {
+func TestOpenOverTCP(t *testing.T) {
+	conn, _ := openRelayed(t, tpmsim.Start(t))
+	if _, err := conn.Properties(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
 
 // openRelayed opens sim over TCP. What the TPM answers is written to the
 // buffer, which is complete once end was called.
-func openRelayed(t *testing.T, sim *tpmsim.TPM) (opened *tpm.TPM, end func() []byte) {
+func openRelayed(t *testing.T, sim *tpmsim.TPM) (conn *tpm.TPM, stop func() []byte) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	address := listener.Addr().String()
-	var seen bytes.Buffer
+	var traffic bytes.Buffer
 	done := make(chan struct{})
-	go relay(t, listener, sim.Socket(), &seen, done)
-	if opened, err = tpm.Open(t.Context(), tpm.Config{Device: "tcp:" + address}); err != nil {
+	go relay(t, listener, sim.Socket(), &traffic, done)
+	if conn, err = tpm.Open(t.Context(), tpm.Config{Device: "tcp:" + address}); err != nil {
 		t.Fatal(err)
 	}
-	end = sync.OnceValue(func() []byte {
-		if err := errors.Join(opened.Close(), listener.Close()); err != nil {
+	stop = sync.OnceValue(func() []byte {
+		if err := errors.Join(conn.Close(), listener.Close()); err != nil {
 			t.Error(err)
 		}
 		<-done
-		if err := os.Remove(tcpLock(address)); err != nil {
+		if err := os.Remove(tcpLockPath(address)); err != nil {
 			t.Error(err)
 		}
-		return seen.Bytes()
+		return traffic.Bytes()
 	})
-	t.Cleanup(func() { end() })
-	return opened, end
+	t.Cleanup(func() { stop() })
+	return conn, stop
 }
 
 // relay passes one TCP connection on to a unix socket and writes down what
 // comes back.
-func relay(t *testing.T, listener net.Listener, socket string, seen io.Writer, done chan<- struct{}) {
+func relay(t *testing.T, listener net.Listener, socket string, traffic io.Writer, done chan<- struct{}) {
 	defer close(done)
-	from, err := listener.Accept()
+	client, err := listener.Accept()
 	if err != nil {
 		t.Error(err)
 		return
 	}
-	to, err := net.Dial("unix", socket)
+	upstream, err := net.Dial("unix", socket)
 	if err != nil {
 		t.Error(err)
 		return
 	}
-	back := make(chan struct{})
+	responsesDone := make(chan struct{})
 	go func() {
-		defer close(back)
-		_, _ = io.Copy(from, io.TeeReader(to, seen))
+		defer close(responsesDone)
+		_, _ = io.Copy(client, io.TeeReader(upstream, traffic))
 	}()
-	_, _ = io.Copy(to, from)
-	_, _ = to.Close(), from.Close()
-	<-back
+	_, _ = io.Copy(upstream, client)
+	_, _ = upstream.Close(), client.Close()
+	<-responsesDone
 }
 
-// TestDeviceNode stands a terminal in for a TPM's device node: a character
+// TestOpenDeviceNode stands a terminal in for a TPM's device node: a character
 // device whose reads block in the kernel and have no deadline.
-func TestDeviceNode(t *testing.T) {
-	hold := make(chan struct{})
-	defer close(hold)
-	for _, test := range []struct {
-		name string
-		s    script
-		want error
+func TestOpenDeviceNode(t *testing.T) {
+	release := make(chan struct{})
+	defer close(release)
+	for _, tc := range []struct {
+		name   string
+		script responseScript
+		want   error
 	}{
-		{"answers", script{properly(properties()), properly(clock())}, nil},
-		{"is silent", script{properly(properties()), properly()}, tpm.ErrNoAnswer},
+		{"answers", responseScript{writes(propertiesResponse()), writes(clockResponse())}, nil},
+		{"is silent", responseScript{writes(propertiesResponse()), writes()}, tpm.ErrNoAnswer},
 	} {
-		t.Run(test.name, func(t *testing.T) {
-			master, path := terminal(t)
-			go test.s.serve(master)
-			opened, err := tpm.Open(t.Context(), tpm.Config{Device: path, Timeout: 500 * time.Millisecond})
+		t.Run(tc.name, func(t *testing.T) {
+			master, path := openRawPTY(t)
+			go tc.script.serve(master)
+			conn, err := tpm.Open(t.Context(), tpm.Config{Device: path, Timeout: 500 * time.Millisecond})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := opened.Properties(t.Context()); !errors.Is(err, test.want) {
+			if _, err := conn.Properties(t.Context()); !errors.Is(err, tc.want) {
 				t.Errorf("error is %v", err)
 			}
-			if err := opened.Close(); err != nil {
+			if err := conn.Close(); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 }
 
-// terminal makes a pseudo-terminal that passes bytes on unchanged, and returns
+// openRawPTY makes a pseudo-terminal that passes bytes on unchanged, and returns
 // its master side and the path of the other.
-func terminal(t *testing.T) (*os.File, string) {
+func openRawPTY(t *testing.T) (*os.File, string) {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {

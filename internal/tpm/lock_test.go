@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// tcpLock returns the file with which this user locks a TPM at a TCP address.
-func tcpLock(address string) string {
+// tcpLockPath returns the file with which this user locks a TPM at a TCP address.
+func tcpLockPath(address string) string {
 	dir := os.TempDir()
 	if os.Geteuid() == 0 {
 		dir = "/run"
@@ -39,13 +39,13 @@ func TestLockInTempDirDoesNotBlockRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer planted.Close()
-	defer os.Remove(tcpLock(address))
-	opened, err := tpm.Open(t.Context(), tpm.Config{Device: "tcp:" + address, LockWait: 100 * time.Millisecond})
+	defer os.Remove(tcpLockPath(address))
+	conn, err := tpm.Open(t.Context(), tpm.Config{Device: "tcp:" + address, LockWait: 100 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer opened.Close()
-	if info, err := os.Stat(tcpLock(address)); err != nil || info.Mode() != 0o600 {
+	defer conn.Close()
+	if info, err := os.Stat(tcpLockPath(address)); err != nil || info.Mode() != 0o600 {
 		t.Errorf("lock file: %v, %v", info, err)
 	}
 }

@@ -19,8 +19,8 @@ var ErrNoCertificate = errors.New("no certificate in the TPM")
 
 // Bounds of an NV read. Every TPM takes chunks of 512 bytes.
 const (
-	nvChunk   = 512
-	nvMaxSize = 8 << 10
+	nvChunkSize = 512
+	nvMaxSize   = 8 << 10
 )
 
 // ReadCertificate reads one DER certificate from an NV index: by the index's
@@ -42,9 +42,9 @@ func (t *TPM) ReadCertificate(ctx context.Context, index tpm2.TPMHandle) ([]byte
 // The NV indices in which a TPM keeps the certificates above those of its endorsement
 // keys (TCG EK Credential Profile 2.5, section 2.2.1.5.2), and how many are read.
 const (
-	firstOfChain = tpm2.TPMHandle(0x01c00100)
-	lastOfChain  = tpm2.TPMHandle(0x01c001ff)
-	maxOfChain   = 8
+	firstChainIndex = tpm2.TPMHandle(0x01c00100)
+	lastChainIndex  = tpm2.TPMHandle(0x01c001ff)
+	maxChainIndices = 8
 )
 
 // ReadChain reads the certificates of authorities that are in the TPM alone, in the
@@ -63,8 +63,8 @@ func (t *TPM) ReadChain(ctx context.Context) (chain [][]byte, err error) {
 		}
 		content = append(content, part...)
 	}
-	der, rest, cut := attest.CutCertificate(attest.CutFilling(content))
-	for ; cut == nil; der, rest, cut = attest.CutCertificate(attest.CutFilling(rest)) {
+	der, rest, cutErr := attest.CutCertificate(attest.CutFilling(content))
+	for ; cutErr == nil; der, rest, cutErr = attest.CutCertificate(attest.CutFilling(rest)) {
 		chain = append(chain, der)
 	}
 	return chain, nil
@@ -72,8 +72,8 @@ func (t *TPM) ReadChain(ctx context.Context) (chain [][]byte, err error) {
 
 func (t *TPM) chainIndices(ctx context.Context) ([]tpm2.TPMHandle, error) {
 	response, err := tpm2.GetCapability{
-		Capability: tpm2.TPMCapHandles, Property: uint32(firstOfChain), PropertyCount: maxOfChain,
-	}.Execute(t.in(ctx))
+		Capability: tpm2.TPMCapHandles, Property: uint32(firstChainIndex), PropertyCount: maxChainIndices,
+	}.Execute(t.transport(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -81,11 +81,11 @@ func (t *TPM) chainIndices(ctx context.Context) ([]tpm2.TPMHandle, error) {
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(list.Handle, func(h tpm2.TPMHandle) bool { return h < firstOfChain || h > lastOfChain }), nil
+	return slices.DeleteFunc(list.Handle, func(h tpm2.TPMHandle) bool { return h < firstChainIndex || h > lastChainIndex }), nil
 }
 
 func (t *TPM) readIndex(ctx context.Context, index tpm2.TPMHandle) ([]byte, error) {
-	response, err := tpm2.NVReadPublic{NVIndex: index}.Execute(t.in(ctx))
+	response, err := tpm2.NVReadPublic{NVIndex: index}.Execute(t.transport(ctx))
 	if errors.Is(err, tpm2.TPMRCHandle) {
 		return nil, fmt.Errorf("NV index 0x%08x: %w", uint32(index), ErrNoCertificate)
 	}
@@ -108,18 +108,18 @@ func (t *TPM) readNV(ctx context.Context, index tpm2.TPMHandle, response *tpm2.N
 		return nil, fmt.Errorf("it has %d bytes, at most %d are allowed", public.DataSize, nvMaxSize)
 	}
 	named := tpm2.NamedHandle{Handle: index, Name: response.NVName}
-	var refused error
+	var readErr error
 	for _, reader := range t.nvReaders(named, public.Attributes) {
 		content, err := t.readChunks(ctx, reader, named, public.DataSize)
 		if err == nil {
 			return content, nil
 		}
-		refused = errors.Join(refused, err)
+		readErr = errors.Join(readErr, err)
 	}
-	if refused == nil {
-		refused = errors.New("neither its own authorisation nor the owner's can read it")
+	if readErr == nil {
+		readErr = errors.New("neither its own authorisation nor the owner's can read it")
 	}
-	return nil, refused
+	return nil, readErr
 }
 
 // nvReaders lists who may read an index, the one that needs no secret first.
@@ -140,9 +140,9 @@ func (t *TPM) readChunks(ctx context.Context, reader tpm2.AuthHandle, index tpm2
 		response, err := tpm2.NVRead{
 			AuthHandle: reader,
 			NVIndex:    index,
-			Size:       min(nvChunk, size-uint16(len(content))),
+			Size:       min(nvChunkSize, size-uint16(len(content))),
 			Offset:     uint16(len(content)),
-		}.Execute(t.in(ctx))
+		}.Execute(t.transport(ctx))
 		if err != nil {
 			return nil, err
 		}

@@ -64,9 +64,9 @@ var (
 // A TPM is one open connection. It is safe for concurrent use; commands are
 // sent one at a time. Open makes one, Close ends it.
 type TPM struct {
-	link   *link
-	config Config
-	kept   atomic.Pointer[keptKey]
+	conn         *commandConn
+	config       Config
+	primaryCache atomic.Pointer[cachedPrimary]
 }
 
 // Open connects to the TPM and sends it nothing, but where a program of ours was
@@ -87,12 +87,12 @@ func Open(ctx context.Context, config Config) (*TPM, error) {
 	}
 	connection, err := connect(ctx, config)
 	if err != nil {
-		return nil, fmt.Errorf("open TPM %s: %w", config.Device, explain(err))
+		return nil, fmt.Errorf("open TPM %s: %w", config.Device, classifyOpenError(err))
 	}
 	t := &TPM{config: config}
-	ledger, left := openLedger(config.Device)
-	t.link = newLink(connection, config.Timeout, config.Observe, ledger)
-	if err := t.sweep(ctx, left); err != nil {
+	tracker, orphans := openHandleTracker(config.Device)
+	t.conn = newCommandConn(connection, config.Timeout, config.Observe, tracker)
+	if err := t.flushOrphans(ctx, orphans); err != nil {
 		return nil, errors.Join(fmt.Errorf("open TPM %s: %w", config.Device, err), t.Close())
 	}
 	return t, nil
@@ -101,22 +101,22 @@ func Open(ctx context.Context, config Config) (*TPM, error) {
 // Close flushes what is still loaded, and ends the connection.
 func (t *TPM) Close() error {
 	var err error
-	for _, handle := range t.link.leftovers() {
+	for _, handle := range t.conn.loadedHandles() {
 		err = t.flushAfter(context.Background(), handle, err)
 	}
-	return errors.Join(err, t.link.Close())
+	return errors.Join(err, t.conn.Close())
 }
 
 // CheckDevice says whether device is spelled as one of the three forms Open
 // takes. It does not look whether it is there.
 func CheckDevice(device string) error {
-	kind, address, socket := strings.Cut(device, ":")
+	kind, address, isSocket := strings.Cut(device, ":")
 	switch {
-	case !socket && strings.HasPrefix(device, "/dev/"):
+	case !isSocket && strings.HasPrefix(device, "/dev/"):
 		return nil
-	case socket && kind == "unix" && filepath.IsAbs(address):
+	case isSocket && kind == "unix" && filepath.IsAbs(address):
 		return nil
-	case socket && kind == "tcp":
+	case isSocket && kind == "tcp":
 		if _, _, err := net.SplitHostPort(address); err == nil {
 			return nil
 		}
@@ -125,8 +125,8 @@ func CheckDevice(device string) error {
 }
 
 func connect(ctx context.Context, config Config) (io.ReadWriteCloser, error) {
-	network, address, socket := strings.Cut(config.Device, ":")
-	if !socket {
+	network, address, isSocket := strings.Cut(config.Device, ":")
+	if !isSocket {
 		return openNode(config.Device)
 	}
 	lock, err := lockSocket(ctx, network, address, config.LockWait)
@@ -145,9 +145,9 @@ func connect(ctx context.Context, config Config) (io.ReadWriteCloser, error) {
 // dial waits while the emulator's queue of connections is full: it serves one
 // at a time, and frees the place of a closed one only when it gets to it.
 func dial(ctx context.Context, network, address string, wait time.Duration) (net.Conn, error) {
-	for patience := time.Now().Add(wait); ; {
+	for deadline := time.Now().Add(wait); ; {
 		connection, err := new(net.Dialer).DialContext(ctx, network, address)
-		if !errors.Is(err, unix.EAGAIN) || time.Now().After(patience) {
+		if !errors.Is(err, unix.EAGAIN) || time.Now().After(deadline) {
 			return connection, err
 		}
 		select {
@@ -208,8 +208,8 @@ func tcpLockDir() string {
 	return os.TempDir()
 }
 
-// explain puts the one word a caller branches on in front of the system's.
-func explain(err error) error {
+// classifyOpenError puts the one word a caller branches on in front of the system's.
+func classifyOpenError(err error) error {
 	switch {
 	case errors.Is(err, unix.EBUSY), errors.Is(err, unix.EAGAIN):
 		return fmt.Errorf("%w: %w", ErrBusy, err)

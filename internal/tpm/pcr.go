@@ -35,27 +35,27 @@ func (t *TPM) ReadPCRs(ctx context.Context, bank tpm2.TPMAlgID, pcrs []int) (map
 
 func (t *TPM) readPCRs(ctx context.Context, bank tpm2.TPMAlgID, pcrs []int) (map[int][]byte, error) {
 	values := make(map[int][]byte, len(pcrs))
-	var count uint32
-	for wanted := missing(pcrs, values); len(wanted) != 0; wanted = missing(pcrs, values) {
-		response, err := tpm2.PCRRead{PCRSelectionIn: selection(bank, wanted)}.Execute(t.in(ctx))
+	var updateCounter uint32
+	for remaining := missingPCRs(pcrs, values); len(remaining) != 0; remaining = missingPCRs(pcrs, values) {
+		response, err := tpm2.PCRRead{PCRSelectionIn: pcrSelection(bank, remaining)}.Execute(t.transport(ctx))
 		if errors.Is(err, tpm2.TPMRCHash) { // nor known
 			err = &NoBankError{BankName(bank)}
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read PCRs: %w", err)
 		}
-		if len(values) != 0 && response.PCRUpdateCounter != count {
+		if len(values) != 0 && response.PCRUpdateCounter != updateCounter {
 			return nil, ErrPCRMoved
 		}
-		count = response.PCRUpdateCounter
-		if err := collect(values, bank, response); err != nil {
+		updateCounter = response.PCRUpdateCounter
+		if err := collectPCRValues(values, bank, response); err != nil {
 			return nil, fmt.Errorf("read PCRs: %w", err)
 		}
 	}
 	return values, nil
 }
 
-func missing(pcrs []int, values map[int][]byte) []uint {
+func missingPCRs(pcrs []int, values map[int][]byte) []uint {
 	var wanted []uint
 	for _, pcr := range pcrs {
 		if values[pcr] == nil {
@@ -65,15 +65,15 @@ func missing(pcrs []int, values map[int][]byte) []uint {
 	return wanted
 }
 
-func selection(bank tpm2.TPMAlgID, pcrs []uint) tpm2.TPMLPCRSelection {
+func pcrSelection(bank tpm2.TPMAlgID, pcrs []uint) tpm2.TPMLPCRSelection {
 	return tpm2.TPMLPCRSelection{PCRSelections: []tpm2.TPMSPCRSelection{{
 		Hash: bank, PCRSelect: tpm2.PCClientCompatible.PCRs(pcrs...),
 	}}}
 }
 
-// collect adds the values of one answer. An answer without any would have no
+// collectPCRValues adds the values of one answer. An answer without any would have no
 // end.
-func collect(values map[int][]byte, bank tpm2.TPMAlgID, response *tpm2.PCRReadResponse) error {
+func collectPCRValues(values map[int][]byte, bank tpm2.TPMAlgID, response *tpm2.PCRReadResponse) error {
 	hash, err := bank.Hash()
 	if err != nil {
 		return err
@@ -82,9 +82,9 @@ func collect(values map[int][]byte, bank tpm2.TPMAlgID, response *tpm2.PCRReadRe
 	if len(digests) == 0 {
 		return &NoBankError{BankName(bank)}
 	}
-	for _, answered := range response.PCRSelectionOut.PCRSelections {
-		for _, pcr := range indexes(answered.PCRSelect) {
-			if len(digests) == 0 || answered.Hash != bank || len(digests[0].Buffer) != hash.Size() {
+	for _, returned := range response.PCRSelectionOut.PCRSelections {
+		for _, pcr := range pcrsInBitmap(returned.PCRSelect) {
+			if len(digests) == 0 || returned.Hash != bank || len(digests[0].Buffer) != hash.Size() {
 				return errors.New("the answer does not match the requested PCRs")
 			}
 			values[pcr] = digests[0].Buffer
@@ -97,7 +97,7 @@ func collect(values map[int][]byte, bank tpm2.TPMAlgID, response *tpm2.PCRReadRe
 	return nil
 }
 
-func indexes(bitmap []byte) []int {
+func pcrsInBitmap(bitmap []byte) []int {
 	var pcrs []int
 	for i := range 8 * len(bitmap) {
 		if bitmap[i/8]&(1<<(i%8)) != 0 {

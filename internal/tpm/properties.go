@@ -23,18 +23,18 @@ type Properties struct {
 
 // Properties asks the TPM who it is (TPM 2.0 part 2, section 6.13).
 func (t *TPM) Properties(ctx context.Context) (*Properties, error) {
-	values, err := t.values(ctx, tpm2.TPMPTManufacturer, 8)
+	values, err := t.readProperties(ctx, tpm2.TPMPTManufacturer, 8)
 	if err != nil {
 		return nil, err
 	}
-	clock, err := tpm2.ReadClock{}.Execute(t.in(ctx))
+	clock, err := tpm2.ReadClock{}.Execute(t.transport(ctx))
 	if err != nil {
 		return nil, fmt.Errorf("read TPM clock: %w", err)
 	}
 	v1, v2 := values[tpm2.TPMPTFirmwareVersion1], values[tpm2.TPMPTFirmwareVersion2]
 	return &Properties{
-		Manufacturer: text(values[tpm2.TPMPTManufacturer]),
-		Vendor: text(values[tpm2.TPMPTVendorString1], values[tpm2.TPMPTVendorString2],
+		Manufacturer: propertyString(values[tpm2.TPMPTManufacturer]),
+		Vendor: propertyString(values[tpm2.TPMPTVendorString1], values[tpm2.TPMPTVendorString2],
 			values[tpm2.TPMPTVendorString3], values[tpm2.TPMPTVendorString4]),
 		Firmware:     fmt.Sprintf("%d.%d.%d.%d", v1>>16, v1&0xffff, v2>>16, v2&0xffff),
 		ResetCount:   clock.CurrentTime.ClockInfo.ResetCount,
@@ -42,8 +42,8 @@ func (t *TPM) Properties(ctx context.Context) (*Properties, error) {
 	}, nil
 }
 
-// text reads four characters a word and keeps what is fit to be shown.
-func text(words ...uint32) string {
+// propertyString reads four characters a word and keeps what is fit to be shown.
+func propertyString(words ...uint32) string {
 	var buffer []byte
 	for _, word := range words {
 		buffer = binary.BigEndian.AppendUint32(buffer, word)

@@ -15,13 +15,13 @@ import (
 // authValue goes as a password, and nothing is read back.
 func (t *TPM) Quote(ctx context.Context, key Key, qualifyingData []byte, selection tpm2.TPMLPCRSelection) (quote, signature []byte, err error) {
 	response, err := tpm2.Quote{
-		SignHandle:     key.auth(),
+		SignHandle:     key.authHandle(),
 		QualifyingData: tpm2.TPM2BData{Buffer: qualifyingData},
 		InScheme:       tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
 		PCRSelect:      selection,
-	}.Execute(t.in(ctx))
+	}.Execute(t.transport(ctx))
 	if err != nil {
-		return nil, nil, fmt.Errorf("quote: %w", slots(err))
+		return nil, nil, fmt.Errorf("quote: %w", wrapSlotError(err))
 	}
 	if signature, err = marshalECDSA(response.Signature); err != nil {
 		return nil, nil, fmt.Errorf("quote: %w", err)

@@ -39,7 +39,7 @@ func (p SealPolicy) selection() tpm2.TPMLPCRSelection {
 	for i, pcr := range p.PCRs {
 		pcrs[i] = uint(pcr)
 	}
-	return selection(p.Bank, pcrs)
+	return pcrSelection(p.Bank, pcrs)
 }
 
 // Check refuses what is no policy: states without PCRs, too many of either,
@@ -117,10 +117,10 @@ func (s *Storage) Seal(ctx context.Context, secret []byte, policy SealPolicy) (b
 	if err != nil {
 		return Blob{}, err
 	}
-	if err := s.release(ctx); err != nil {
+	if err := s.flushLoadedKey(ctx); err != nil {
 		return Blob{}, err
 	}
-	err = s.with(ctx, func(parent Key) error {
+	err = s.withRoot(ctx, func(parent Key) error {
 		return s.withSession(ctx, parent, sealSession, func(session tpm2.Session) (err error) {
 			blob, err = s.seal(ctx, parent, session, secret, digest)
 			return err
@@ -139,9 +139,9 @@ func (s *Storage) seal(ctx context.Context, parent Key, session tpm2.Session, se
 			Data: tpm2.NewTPMUSensitiveCreate(&tpm2.TPM2BSensitiveData{Buffer: secret}),
 		}},
 		InPublic: tpm2.New2B(sealTemplate(policy)),
-	}.Execute(s.tpm.in(ctx))
+	}.Execute(s.tpm.transport(ctx))
 	if err != nil {
-		return Blob{}, storageError(err)
+		return Blob{}, wrapStorageError(err)
 	}
 	return Blob{Public: response.OutPublic.Bytes(), Private: response.OutPrivate.Buffer}, nil
 }
@@ -172,14 +172,14 @@ func (s *Storage) Unseal(ctx context.Context, blob Blob, policy SealPolicy) (sec
 	if err := policy.Check(); err != nil {
 		return nil, err
 	}
-	if err := s.release(ctx); err != nil {
+	if err := s.flushLoadedKey(ctx); err != nil {
 		return nil, err
 	}
-	secret, err = s.unsealHere(ctx, blob, policy)
+	secret, err = s.loadAndUnseal(ctx, blob, policy)
 	if s.persistent && errors.Is(err, ErrStorage) && ctx.Err() == nil {
-		made := &Storage{tpm: s.tpm, hierarchy: tpm2.TPMRHOwner}
-		if again, other := made.unsealHere(ctx, blob, policy); !errors.Is(other, ErrStorage) {
-			secret, err = again, other
+		transient := &Storage{tpm: s.tpm, hierarchy: tpm2.TPMRHOwner}
+		if retrySecret, retryErr := transient.loadAndUnseal(ctx, blob, policy); !errors.Is(retryErr, ErrStorage) {
+			secret, err = retrySecret, retryErr
 		}
 	}
 	if err != nil {
@@ -188,15 +188,15 @@ func (s *Storage) Unseal(ctx context.Context, blob Blob, policy SealPolicy) (sec
 	return secret, nil
 }
 
-func (s *Storage) unsealHere(ctx context.Context, blob Blob, policy SealPolicy) (secret []byte, err error) {
+func (s *Storage) loadAndUnseal(ctx context.Context, blob Blob, policy SealPolicy) (secret []byte, err error) {
 	// The session is salted to the storage root, so that one is loaded as long.
-	err = s.with(ctx, func(parent Key) (err error) {
+	err = s.withRoot(ctx, func(parent Key) (err error) {
 		object, err := s.loadUnder(ctx, parent, blob)
 		if err != nil {
 			return fmt.Errorf("load: %w", err)
 		}
 		defer func() { err = s.tpm.flushAfter(ctx, object.handle, err) }()
-		secret, err = s.open(ctx, parent, object, policy)
+		secret, err = s.unsealWithRetry(ctx, parent, object, policy)
 		return err
 	})
 	if err != nil {
@@ -206,16 +206,16 @@ func (s *Storage) unsealHere(ctx context.Context, blob Blob, policy SealPolicy) 
 	return secret, nil
 }
 
-// open tries again when a PCR was extended meanwhile, be it one that the policy
+// unsealWithRetry tries again when a PCR was extended meanwhile, be it one that the policy
 // does not name: a running system extends some all the time.
-func (s *Storage) open(ctx context.Context, parent, object Key, policy SealPolicy) (secret []byte, err error) {
+func (s *Storage) unsealWithRetry(ctx context.Context, parent, object Key, policy SealPolicy) (secret []byte, err error) {
 	kind := unsealPolicySession
 	if len(policy.States) == 0 {
 		kind = unsealSession
 	}
 	for range 5 {
 		err = s.withSession(ctx, parent, kind, func(session tpm2.Session) (err error) {
-			if err := s.satisfy(ctx, session, policy); err != nil {
+			if err := s.satisfyPolicy(ctx, session, policy); err != nil {
 				return err
 			}
 			secret, err = s.unseal(ctx, object, session)
@@ -228,11 +228,11 @@ func (s *Storage) open(ctx context.Context, parent, object Key, policy SealPolic
 	return secret, err
 }
 
-func (s *Storage) satisfy(ctx context.Context, session tpm2.Session, policy SealPolicy) error {
+func (s *Storage) satisfyPolicy(ctx context.Context, session tpm2.Session, policy SealPolicy) error {
 	if len(policy.States) == 0 {
 		return nil
 	}
-	if _, err := (tpm2.PolicyPCR{PolicySession: session.Handle(), Pcrs: policy.selection()}).Execute(s.tpm.in(ctx)); err != nil {
+	if _, err := (tpm2.PolicyPCR{PolicySession: session.Handle(), Pcrs: policy.selection()}).Execute(s.tpm.transport(ctx)); err != nil {
 		return fmt.Errorf("policy PCR: %w", err)
 	}
 	if len(policy.States) == 1 {
@@ -242,7 +242,7 @@ func (s *Storage) satisfy(ctx context.Context, session tpm2.Session, policy Seal
 	if err != nil {
 		return err
 	}
-	_, err = tpm2.PolicyOr{PolicySession: session.Handle(), PHashList: tpm2.TPMLDigest{Digests: branches}}.Execute(s.tpm.in(ctx))
+	_, err = tpm2.PolicyOr{PolicySession: session.Handle(), PHashList: tpm2.TPMLDigest{Digests: branches}}.Execute(s.tpm.transport(ctx))
 	if errors.Is(err, tpm2.TPMRCValue) {
 		return fmt.Errorf("%w: %w", ErrState, err)
 	}
@@ -252,14 +252,14 @@ func (s *Storage) satisfy(ctx context.Context, session tpm2.Session, policy Seal
 func (s *Storage) unseal(ctx context.Context, object Key, session tpm2.Session) ([]byte, error) {
 	response, err := tpm2.Unseal{
 		ItemHandle: tpm2.AuthHandle{Handle: object.handle, Name: object.name, Auth: session},
-	}.Execute(s.tpm.in(ctx))
+	}.Execute(s.tpm.transport(ctx))
 	switch {
 	case errors.Is(err, tpm2.TPMRCPolicyFail):
 		return nil, fmt.Errorf("%w: %w", ErrState, err)
 	case errors.Is(err, tpm2.TPMRCPCRChanged):
 		return nil, fmt.Errorf("%w: %w", ErrPCRMoved, err)
 	case err != nil:
-		return nil, storageError(err)
+		return nil, wrapStorageError(err)
 	}
 	return response.OutData.Buffer, nil
 }

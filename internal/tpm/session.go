@@ -57,9 +57,9 @@ func (s *Storage) startSession(ctx context.Context, parent Key, kind sessionKind
 		start = tpm2.PolicySession
 	}
 	// go-tpm's close function is not used: it is bound to ctx, which may be done by then.
-	session, _, err := start(s.tpm.in(ctx), tpm2.TPMAlgSHA256, sessionNonceSize, kind.options(parent)...)
+	session, _, err := start(s.tpm.transport(ctx), tpm2.TPMAlgSHA256, sessionNonceSize, kind.options(parent)...)
 	if err != nil {
-		return nil, fmt.Errorf("start session: %w", storageError(err))
+		return nil, fmt.Errorf("start session: %w", wrapStorageError(err))
 	}
 	return session, nil
 }

@@ -17,10 +17,10 @@ import (
 // than revision 1.38). The key stays loaded until another one is used, a secret is
 // sealed or unsealed, or Close.
 func (s *Storage) CreateKey(ctx context.Context, template tpm2.TPMTPublic) (blob Blob, err error) {
-	if err := s.release(ctx); err != nil {
+	if err := s.flushLoadedKey(ctx); err != nil {
 		return Blob{}, err
 	}
-	err = s.with(ctx, func(parent Key) (err error) {
+	err = s.withRoot(ctx, func(parent Key) (err error) {
 		blob, err = s.createLoaded(ctx, parent, template)
 		if errors.Is(err, tpm2.TPMRCCommandCode) {
 			blob, err = s.createThenLoad(ctx, parent, template)
@@ -35,80 +35,80 @@ func (s *Storage) CreateKey(ctx context.Context, template tpm2.TPMTPublic) (blob
 
 func (s *Storage) createLoaded(ctx context.Context, parent Key, template tpm2.TPMTPublic) (Blob, error) {
 	response, err := tpm2.CreateLoaded{
-		ParentHandle: parent.auth(),
+		ParentHandle: parent.authHandle(),
 		InPublic:     tpm2.New2BTemplate(&template),
-	}.Execute(s.tpm.in(ctx))
+	}.Execute(s.tpm.transport(ctx))
 	if err != nil {
-		return Blob{}, storageError(err)
+		return Blob{}, wrapStorageError(err)
 	}
 	blob := Blob{Public: response.OutPublic.Bytes(), Private: response.OutPrivate.Buffer}
 	key, err := Key{handle: response.ObjectHandle}.withPublic(response.OutPublic)
 	if err != nil {
 		return Blob{}, s.tpm.flushAfter(ctx, response.ObjectHandle, err)
 	}
-	s.held = &heldKey{key: key, private: blob.Private}
+	s.loaded = &loadedKey{key: key, private: blob.Private}
 	return blob, nil
 }
 
 func (s *Storage) createThenLoad(ctx context.Context, parent Key, template tpm2.TPMTPublic) (Blob, error) {
-	response, err := tpm2.Create{ParentHandle: parent.auth(), InPublic: tpm2.New2B(template)}.Execute(s.tpm.in(ctx))
+	response, err := tpm2.Create{ParentHandle: parent.authHandle(), InPublic: tpm2.New2B(template)}.Execute(s.tpm.transport(ctx))
 	if err != nil {
-		return Blob{}, storageError(err)
+		return Blob{}, wrapStorageError(err)
 	}
 	blob := Blob{Public: response.OutPublic.Bytes(), Private: response.OutPrivate.Buffer}
 	key, err := s.loadUnder(ctx, parent, blob)
 	if err != nil {
 		return Blob{}, err
 	}
-	s.held = &heldKey{key: key, private: blob.Private}
+	s.loaded = &loadedKey{key: key, private: blob.Private}
 	return blob, nil
 }
 
-// auth authorises the key by its authValue, which is empty.
-func (k Key) auth() tpm2.AuthHandle {
+// authHandle authorises the key by its authValue, which is empty.
+func (k Key) authHandle() tpm2.AuthHandle {
 	return tpm2.AuthHandle{Handle: k.handle, Name: k.name, Auth: tpm2.PasswordAuth(nil)}
 }
 
-// release flushes the key that is held, if one is.
-func (s *Storage) release(ctx context.Context) error {
-	if s.held == nil {
+// flushLoadedKey flushes the key that is held, if one is.
+func (s *Storage) flushLoadedKey(ctx context.Context) error {
+	if s.loaded == nil {
 		return nil
 	}
-	handle := s.held.key.handle
-	s.held = nil
+	handle := s.loaded.key.handle
+	s.loaded = nil
 	return s.tpm.flush(ctx, handle)
 }
 
-// use gives the loaded key of blob, which is then held.
-func (s *Storage) use(ctx context.Context, blob Blob) (Key, error) {
-	if s.held != nil && bytes.Equal(s.held.private, blob.Private) && bytes.Equal(s.held.key.raw, blob.Public) {
-		return s.held.key, nil
+// ensureLoaded gives the loaded key of blob, which is then held.
+func (s *Storage) ensureLoaded(ctx context.Context, blob Blob) (Key, error) {
+	if s.loaded != nil && bytes.Equal(s.loaded.private, blob.Private) && bytes.Equal(s.loaded.key.publicBytes, blob.Public) {
+		return s.loaded.key, nil
 	}
-	if err := s.release(ctx); err != nil {
+	if err := s.flushLoadedKey(ctx); err != nil {
 		return Key{}, err
 	}
 	key, err := s.load(ctx, blob)
 	if err != nil {
 		return Key{}, err
 	}
-	s.held = &heldKey{key: key, private: blob.Private}
+	s.loaded = &loadedKey{key: key, private: blob.Private}
 	return key, nil
 }
 
 // Sign signs a SHA-256 digest with ECDSA (TPM 2.0 part 3, section 20.2).
-func (s *Storage) Sign(ctx context.Context, blob Blob, digest []byte) (r, v *big.Int, err error) {
-	key, err := s.use(ctx, blob)
+func (s *Storage) Sign(ctx context.Context, blob Blob, digest []byte) (sigR, sigS *big.Int, err error) {
+	key, err := s.ensureLoaded(ctx, blob)
 	if err != nil {
 		return nil, nil, fmt.Errorf("sign: %w", err)
 	}
 	response, err := tpm2.Sign{
-		KeyHandle:  key.auth(),
+		KeyHandle:  key.authHandle(),
 		Digest:     tpm2.TPM2BDigest{Buffer: digest},
 		InScheme:   tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgECDSA, Details: tpm2.NewTPMUSigScheme(tpm2.TPMAlgECDSA, &tpm2.TPMSSchemeHash{HashAlg: tpm2.TPMAlgSHA256})},
 		Validation: tpm2.TPMTTKHashCheck{Tag: tpm2.TPMSTHashCheck, Hierarchy: tpm2.TPMRHNull},
-	}.Execute(s.tpm.in(ctx))
+	}.Execute(s.tpm.transport(ctx))
 	if err != nil {
-		return nil, nil, fmt.Errorf("sign: %w", slots(err))
+		return nil, nil, fmt.Errorf("sign: %w", wrapSlotError(err))
 	}
 	signature, err := response.Signature.Signature.ECDSA()
 	if err != nil {
@@ -121,18 +121,18 @@ func (s *Storage) Sign(ctx context.Context, blob Blob, digest []byte) (r, v *big
 // section 18.2). It returns the TPMS_ATTEST that was signed and the
 // TPMT_SIGNATURE. A key that lies under another storage root is ErrStorage.
 func (s *Storage) Certify(ctx context.Context, ak Key, blob Blob, qualifyingData []byte) (info, signature []byte, err error) {
-	key, err := s.use(ctx, blob)
+	key, err := s.ensureLoaded(ctx, blob)
 	if err != nil {
 		return nil, nil, fmt.Errorf("certify: %w", err)
 	}
-	said, signature, err := s.certify(ctx, ak, key, qualifyingData)
+	attestation, signature, err := s.certify(ctx, ak, key, qualifyingData)
 	if err != nil {
 		return nil, nil, fmt.Errorf("certify: %w", err)
 	}
-	if s.root != nil && !says(said, key, key.under(s.root.qualified(s.hierarchy)), qualifyingData) {
+	if s.root != nil && !certifiesKey(attestation, key, key.qualifiedNameUnder(s.root.primaryQualifiedName(s.hierarchy)), qualifyingData) {
 		return nil, nil, fmt.Errorf("certify: the key was not created under this parent: %w", ErrStorage)
 	}
-	return said.Bytes(), signature, nil
+	return attestation.Bytes(), signature, nil
 }
 
 // CertifyRoot has ak say which key the storage root is: the standard one, as a
@@ -141,52 +141,52 @@ func (s *Storage) Certify(ctx context.Context, ak Key, blob Blob, qualifyingData
 // between this program and the TPM has put a key of his own in its place. Root is
 // what was certified.
 func (s *Storage) CertifyRoot(ctx context.Context, ak Key, qualifyingData []byte) (info, signature []byte, err error) {
-	said, signature, err := s.certifyRoot(ctx, ak, qualifyingData)
+	attestation, signature, err := s.certifyRoot(ctx, ak, qualifyingData)
 	if s.persistent && (errors.Is(err, tpm2.TPMRCBadAuth) || errors.Is(err, tpm2.TPMRCAuthFail)) {
 		// Whoever keeps it there gave it a password. The same key made anew has none.
 		s.persistent, s.root = false, nil
-		said, signature, err = s.certifyRoot(ctx, ak, qualifyingData)
+		attestation, signature, err = s.certifyRoot(ctx, ak, qualifyingData)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("certify storage root key: %w", err)
 	}
-	return said.Bytes(), signature, nil
+	return attestation.Bytes(), signature, nil
 }
 
-func (s *Storage) certifyRoot(ctx context.Context, ak Key, qualifyingData []byte) (said *tpm2.TPM2BAttest, signature []byte, err error) {
-	err = s.with(ctx, func(root Key) (err error) {
-		if said, signature, err = s.certify(ctx, ak, root, qualifyingData); err != nil {
+func (s *Storage) certifyRoot(ctx context.Context, ak Key, qualifyingData []byte) (attestation *tpm2.TPM2BAttest, signature []byte, err error) {
+	err = s.withRoot(ctx, func(root Key) (err error) {
+		if attestation, signature, err = s.certify(ctx, ak, root, qualifyingData); err != nil {
 			return err
 		}
-		if !says(said, root, root.qualified(s.hierarchy), qualifyingData) {
+		if !certifiesKey(attestation, root, root.primaryQualifiedName(s.hierarchy), qualifyingData) {
 			return errors.New("the certification is for another key")
 		}
 		return nil
 	})
-	return said, signature, err
+	return attestation, signature, err
 }
 
-func (s *Storage) certify(ctx context.Context, ak, key Key, qualifyingData []byte) (said *tpm2.TPM2BAttest, signature []byte, err error) {
+func (s *Storage) certify(ctx context.Context, ak, key Key, qualifyingData []byte) (attestation *tpm2.TPM2BAttest, signature []byte, err error) {
 	response, err := tpm2.Certify{
-		ObjectHandle:   key.auth(),
-		SignHandle:     ak.auth(),
+		ObjectHandle:   key.authHandle(),
+		SignHandle:     ak.authHandle(),
 		QualifyingData: tpm2.TPM2BData{Buffer: qualifyingData},
 		InScheme:       tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull},
-	}.Execute(s.tpm.in(ctx))
+	}.Execute(s.tpm.transport(ctx))
 	if err != nil {
-		return nil, nil, slots(err)
+		return nil, nil, wrapSlotError(err)
 	}
 	signature, err = marshalECDSA(response.Signature)
 	return &response.CertifyInfo, signature, err
 }
 
-// says reports whether a certification is of this key, as the one with this
+// certifiesKey reports whether a certification is of this key, as the one with this
 // Qualified Name.
-func says(said *tpm2.TPM2BAttest, key Key, qualified, qualifyingData []byte) bool {
-	attested, err := said.Contents()
+func certifiesKey(attestation *tpm2.TPM2BAttest, key Key, qualifiedName, qualifyingData []byte) bool {
+	attested, err := attestation.Contents()
 	if err != nil || attested.Magic != tpm2.TPMGeneratedValue || !bytes.Equal(attested.ExtraData.Buffer, qualifyingData) {
 		return false
 	}
 	certified, err := attested.Attested.Certify()
-	return err == nil && bytes.Equal(certified.Name.Buffer, key.name.Buffer) && bytes.Equal(certified.QualifiedName.Buffer, qualified)
+	return err == nil && bytes.Equal(certified.Name.Buffer, key.name.Buffer) && bytes.Equal(certified.QualifiedName.Buffer, qualifiedName)
 }

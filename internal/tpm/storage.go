@@ -42,13 +42,13 @@ type Storage struct {
 	root       *Key // the only one that will do; nil until one was made
 	persistent bool
 	hierarchy  tpm2.TPMHandle // of which the root is made, or was
-	held       *heldKey
+	loaded     *loadedKey
 	batch      *batch // nil outside a batch
 }
 
-// A heldKey is a key that stays loaded between two uses, so that one renewal
+// A loadedKey is a key that stays loaded between two uses, so that one renewal
 // need not load it three times.
-type heldKey struct {
+type loadedKey struct {
 	key     Key
 	private []byte
 }
@@ -72,7 +72,7 @@ func (t *TPM) Storage(ctx context.Context, known *StorageRoot) (*Storage, error)
 }
 
 func (t *TPM) findStorage(ctx context.Context) (*Storage, error) {
-	key, found, err := t.find(ctx, srk(SRKHandle))
+	key, found, err := t.findPersistent(ctx, srkPrimary(SRKHandle))
 	if err != nil {
 		return nil, fmt.Errorf("find storage root key: %w", err)
 	}
@@ -93,7 +93,7 @@ func (s *Storage) Root() *StorageRoot {
 
 // Is says whether this is the storage root of a record.
 func (s *Storage) Is(known StorageRoot) bool {
-	return s.root != nil && s.Parent() == known.Parent && bytes.Equal(s.root.raw, known.Public)
+	return s.root != nil && s.Parent() == known.Parent && bytes.Equal(s.root.publicBytes, known.Public)
 }
 
 // Parent is how a key file names this storage root: [SRKHandle], or the hierarchy of
@@ -115,12 +115,12 @@ func CheckParent(parent tpm2.TPMHandle) error {
 
 // Close flushes what is still loaded. The TPM stays open.
 func (s *Storage) Close(ctx context.Context) error {
-	releaseErr := s.release(ctx)
+	releaseErr := s.flushLoadedKey(ctx)
 	batchErr := s.EndBatch(ctx)
 	return errors.Join(releaseErr, batchErr)
 }
 
-func srk(handle tpm2.TPMHandle) Primary {
+func srkPrimary(handle tpm2.TPMHandle) Primary {
 	return Primary{Hierarchy: tpm2.TPMRHOwner, Template: RootTemplate(), Handle: handle, Accept: CheckStorageRoot}
 }
 
@@ -138,16 +138,16 @@ func RootTemplate() tpm2.TPMTPublic {
 // its point only (TCG TPM v2.0 Provisioning Guidance 1.0, section 7.5.1).
 func CheckStorageRoot(public []byte) error {
 	template := tpm2.ECCSRKTemplate
-	want := tpm2.Marshal(&template) // our own template, no wire input
-	head := len(want) - 2*(2+32)    // a point of two TPM2B_ECC_PARAMETER
-	if len(public) != len(want) || !bytes.Equal(public[:head], want[:head]) {
+	want := tpm2.Marshal(&template)   // our own template, no wire input
+	prefixLen := len(want) - 2*(2+32) // a point of two TPM2B_ECC_PARAMETER
+	if len(public) != len(want) || !bytes.Equal(public[:prefixLen], want[:prefixLen]) {
 		return errors.New("is not the standard P-256 storage root key")
 	}
 	return nil
 }
 
-// with runs fn with the storage root loaded.
-func (s *Storage) with(ctx context.Context, fn func(parent Key) error) (err error) {
+// withRoot runs fn with the storage root loaded.
+func (s *Storage) withRoot(ctx context.Context, fn func(parent Key) error) (err error) {
 	if s.batch != nil {
 		return s.withBatchRoot(ctx, fn)
 	}
@@ -164,15 +164,15 @@ func (s *Storage) with(ctx context.Context, fn func(parent Key) error) (err erro
 
 // createRoot creates and verifies the transient storage root key. The caller flushes it.
 func (s *Storage) createRoot(ctx context.Context) (Key, error) {
-	primary := srk(0)
+	primary := srkPrimary(0)
 	primary.Hierarchy = s.hierarchy
-	root, err := s.tpm.make(ctx, primary)
-	needsOwner := s.hierarchy == tpm2.TPMRHOwner && s.tpm.config.OwnerAuth.empty() && errors.Is(err, ErrAuth)
+	root, err := s.tpm.createPrimary(ctx, primary)
+	needsOwnerAuth := s.hierarchy == tpm2.TPMRHOwner && s.tpm.config.OwnerAuth.isEmpty() && errors.Is(err, ErrAuth)
 	switch {
-	case needsOwner && s.root == nil:
+	case needsOwnerAuth && s.root == nil:
 		s.hierarchy = tpm2.TPMRHEndorsement
 		return s.createRoot(ctx)
-	case needsOwner: // the owner has set a password since, so the known key is out of reach
+	case needsOwnerAuth: // the owner has set a password since, so the known key is out of reach
 		return Key{}, fmt.Errorf("%w: %w", ErrStorage, err)
 	case err != nil:
 		return Key{}, err
@@ -186,7 +186,7 @@ func (s *Storage) createRoot(ctx context.Context) (Key, error) {
 // verifyRoot checks that created is the known storage root key. If none is known yet,
 // created becomes the known key.
 func (s *Storage) verifyRoot(created Key) error {
-	if err := CheckStorageRoot(created.raw); err != nil {
+	if err := CheckStorageRoot(created.publicBytes); err != nil {
 		return fmt.Errorf("create primary key: %w", err)
 	}
 	if s.root == nil {
@@ -194,14 +194,14 @@ func (s *Storage) verifyRoot(created Key) error {
 		root.handle = 0 // the next one may have another
 		s.root = &root
 	}
-	if !bytes.Equal(s.root.raw, created.raw) {
+	if !bytes.Equal(s.root.publicBytes, created.publicBytes) {
 		return fmt.Errorf("make storage root key: %w", ErrStorage)
 	}
 	return nil
 }
 
 func (s *Storage) load(ctx context.Context, blob Blob) (key Key, err error) {
-	err = s.with(ctx, func(parent Key) (err error) {
+	err = s.withRoot(ctx, func(parent Key) (err error) {
 		key, err = s.loadUnder(ctx, parent, blob)
 		return err
 	})
@@ -221,33 +221,33 @@ func (s *Storage) loadUnder(ctx context.Context, parent Key, blob Blob) (Key, er
 		return Key{}, err
 	}
 	response, err := tpm2.Load{
-		ParentHandle: parent.auth(),
+		ParentHandle: parent.authHandle(),
 		InPrivate:    tpm2.TPM2BPrivate{Buffer: blob.Private},
 		InPublic:     public,
-	}.Execute(s.tpm.in(ctx))
+	}.Execute(s.tpm.transport(ctx))
 	if err != nil {
-		return Key{}, storageError(err)
+		return Key{}, wrapStorageError(err)
 	}
 	key.handle = response.ObjectHandle
 	return key, nil
 }
 
-// foreign are the answers of a TPM in which another key, or none, is where the
+// wrongSRKCodes are the answers of a TPM in which another key, or none, is where the
 // storage root was, or which is asked to load what another root made. A salt for
 // another root cannot be read, or gives a session in which no HMAC is right.
-var foreign = [...]tpm2.TPMRC{
+var wrongSRKCodes = [...]tpm2.TPMRC{
 	tpm2.TPMRCIntegrity, tpm2.TPMRCHandle, tpm2.TPMRCReferenceH0, tpm2.TPMRCType, tpm2.TPMRCAttributes, tpm2.TPMRCKey,
 	tpm2.TPMRCScheme, tpm2.TPMRCValue, tpm2.TPMRCSize, tpm2.TPMRCECCPoint,
 	tpm2.TPMRCAuthFail, tpm2.TPMRCBadAuth, tpm2.TPMRCAuthUnavailable,
 }
 
-// storageError tells an object of another parent, and a session with another key
+// wrapStorageError tells an object of another parent, and a session with another key
 // than the recorded one, from the TPM's other complaints.
-func storageError(err error) error {
-	for _, code := range foreign {
+func wrapStorageError(err error) error {
+	for _, code := range wrongSRKCodes {
 		if errors.Is(err, code) {
 			return fmt.Errorf("%w: %w", ErrStorage, err)
 		}
 	}
-	return hintOf(tpm2.TPMRHOwner, err)
+	return wrapHierarchyError(tpm2.TPMRHOwner, err)
 }

@@ -17,10 +17,10 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// findRoot finds the storage root of a TPM, which the test closes.
-func findRoot(t *testing.T, opened *tpm.TPM, known *tpm.StorageRoot) *tpm.Storage {
+// openStorage finds the storage root of a TPM, which the test closes.
+func openStorage(t *testing.T, conn *tpm.TPM, known *tpm.StorageRoot) *tpm.Storage {
 	t.Helper()
-	storage, err := opened.Storage(t.Context(), known)
+	storage, err := conn.Storage(t.Context(), known)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,16 +32,16 @@ func findRoot(t *testing.T, opened *tpm.TPM, known *tpm.StorageRoot) *tpm.Storag
 	return storage
 }
 
-// persistRoot has a machine keep the standard storage root.
-func persistRoot(t *testing.T, sim *tpmsim.TPM) {
+// persistSRK has a machine keep the standard storage root.
+func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// checkKey makes a key, has it sign, and looks whether it did.
-func checkKey(t *testing.T, storage *tpm.Storage) tpm.Blob {
+// createAndCheckKey makes a key, has it sign, and looks whether it did.
+func createAndCheckKey(t *testing.T, storage *tpm.Storage) tpm.Blob {
 	t.Helper()
 	blob, err := storage.CreateKey(t.Context(), attest.KeyTemplate())
 	if err != nil {
@@ -71,8 +71,8 @@ func checkSignature(t *testing.T, storage *tpm.Storage, blob tpm.Blob) {
 	}
 }
 
-// checkSecret seals a P-256 key's size of bytes for any state, and has it back.
-func checkSecret(t *testing.T, storage *tpm.Storage) tpm.Blob {
+// sealAndCheckSecret seals a P-256 key's size of bytes for any state, and has it back.
+func sealAndCheckSecret(t *testing.T, storage *tpm.Storage) tpm.Blob {
 	t.Helper()
 	secret := bytes.Repeat([]byte{7}, 121)
 	blob, err := storage.Seal(t.Context(), secret, tpm.SealPolicy{})
@@ -86,28 +86,28 @@ func checkSecret(t *testing.T, storage *tpm.Storage) tpm.Blob {
 }
 
 // wantCounts compares what was sent since the last look.
-func wantCounts(t *testing.T, counter *tpmsim.Counter, what string, want map[string]int) {
+func wantCounts(t *testing.T, counter *tpmsim.Counter, description string, want map[string]int) {
 	t.Helper()
 	if diff := cmp.Diff(want, counter.Counts()); diff != "" {
-		t.Errorf("%s cost other commands than it should (-want +got):\n%s", what, diff)
+		t.Errorf("%s cost other commands than it should (-want +got):\n%s", description, diff)
 	}
 	counter.Reset()
 }
 
 // What keys cost a TPM whose storage root is persistent and on record.
-func TestCostOfKeys(t *testing.T) {
+func TestKeyOperationCommandCounts(t *testing.T) {
 	sim := tpmsim.Start(t)
-	persistRoot(t, sim)
-	opened, counter := open(t, sim)
-	root := findRoot(t, opened, nil).Root()
+	persistSRK(t, sim)
+	conn, counter := openTPM(t, sim)
+	root := openStorage(t, conn, nil).Root()
 	if root.Parent != tpm.SRKHandle {
 		t.Errorf("parent 0x%08x", uint32(root.Parent))
 	}
 	wantCounts(t, counter, "finding the root", map[string]int{"ReadPublic": 1})
-	storage := findRoot(t, opened, root)
-	first := checkKey(t, storage)
+	storage := openStorage(t, conn, root)
+	first := createAndCheckKey(t, storage)
 	wantCounts(t, counter, "a key", map[string]int{"CreateLoaded": 1, "Sign": 1})
-	second := checkKey(t, storage)
+	second := createAndCheckKey(t, storage)
 	wantCounts(t, counter, "the next key", map[string]int{"FlushContext": 1, "CreateLoaded": 1, "Sign": 1})
 	checkSignature(t, storage, second)
 	wantCounts(t, counter, "the same key", map[string]int{"Sign": 1})
@@ -120,11 +120,11 @@ func TestCostOfKeys(t *testing.T) {
 }
 
 // A key's TPM says that it is there, and under which root.
-func TestKeyIsCertified(t *testing.T) {
-	opened, counter := open(t, tpmsim.Start(t))
-	storage := findRoot(t, opened, nil)
-	blob := checkKey(t, storage)
-	err := opened.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
+func TestCertifyLoadedKey(t *testing.T) {
+	conn, counter := openTPM(t, tpmsim.Start(t))
+	storage := openStorage(t, conn, nil)
+	blob := createAndCheckKey(t, storage)
+	err := conn.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
 		counter.Reset()
 		info, signature, err := storage.Certify(t.Context(), ak, blob, []byte("challenge"))
 		if err == nil && (!bytes.Contains(info, []byte("challenge")) || len(signature) == 0) {
@@ -139,7 +139,7 @@ func TestKeyIsCertified(t *testing.T) {
 }
 
 // A TPM older than revision 1.38 makes a key by two commands.
-func TestWithoutCreateLoaded(t *testing.T) {
+func TestCreateKeyFallsBackWithoutCreateLoaded(t *testing.T) {
 	sim := tpmsim.Start(t)
 	device := sim.Interpose(t, func(command []byte) []byte {
 		if tpm.CommandName(command) == "CreateLoaded" {
@@ -147,11 +147,11 @@ func TestWithoutCreateLoaded(t *testing.T) {
 		}
 		return nil
 	})
-	for name, prepare := range map[string]func(*testing.T, *tpmsim.TPM){"root made for each use": func(*testing.T, *tpmsim.TPM) {}, "persistent root": persistRoot} {
+	for name, prepare := range map[string]func(*testing.T, *tpmsim.TPM){"root made for each use": func(*testing.T, *tpmsim.TPM) {}, "persistent root": persistSRK} {
 		t.Run(name, func(t *testing.T) {
 			prepare(t, sim)
-			opened, counter := open(t, sim, func(c *tpm.Config) { c.Device = device })
-			checkKey(t, findRoot(t, opened, nil))
+			conn, counter := openTPM(t, sim, func(c *tpm.Config) { c.Device = device })
+			createAndCheckKey(t, openStorage(t, conn, nil))
 			if counts := counter.Counts(); counts["CreateLoaded"] != 1 || counts["Create"] != 1 || counts["Load"] != 1 {
 				t.Errorf("sent %v", counts)
 			}
@@ -161,39 +161,39 @@ func TestWithoutCreateLoaded(t *testing.T) {
 
 // Whatever else lies at the root's handle stays there, and the standard key is
 // made beside it.
-func TestForeignKeyAtRootHandle(t *testing.T) {
-	signing := attest.KeyTemplate()
-	otherParent := tpm2.ECCSRKTemplate
-	otherParent.ObjectAttributes.NoDA = false
-	for name, row := range map[string]struct {
+func TestForeignKeyAtSRKHandleIsPreserved(t *testing.T) {
+	signingTemplate := attest.KeyTemplate()
+	daProtectedTemplate := tpm2.ECCSRKTemplate
+	daProtectedTemplate.ObjectAttributes.NoDA = false
+	for name, tc := range map[string]struct {
 		hierarchy tpm2.TPMHandle
 		template  tpm2.TPMTPublic
 		parent    tpm2.TPMHandle
 	}{
 		"standard":                    {tpm2.TPMRHOwner, tpm2.ECCSRKTemplate, tpm.SRKHandle},
 		"RSA":                         {tpm2.TPMRHOwner, tpm2.RSASRKTemplate, tpm2.TPMRHOwner},
-		"under DA protection":         {tpm2.TPMRHOwner, otherParent, tpm2.TPMRHOwner},
-		"a signing key":               {tpm2.TPMRHOwner, signing, tpm2.TPMRHOwner},
+		"under DA protection":         {tpm2.TPMRHOwner, daProtectedTemplate, tpm2.TPMRHOwner},
+		"a signing key":               {tpm2.TPMRHOwner, signingTemplate, tpm2.TPMRHOwner},
 		"of the endorsement's branch": {tpm2.TPMRHEndorsement, tpm2.ECCSRKTemplate, tpm2.TPMRHOwner},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
-			there, err := sim.Persist(row.hierarchy, tpm.SRKHandle, row.template)
+			before, err := sim.Persist(tc.hierarchy, tpm.SRKHandle, tc.template)
 			if err != nil {
 				t.Fatal(err)
 			}
-			opened, _ := open(t, sim)
-			storage := findRoot(t, opened, nil)
-			checkKey(t, storage)
-			checkSecret(t, storage)
-			if storage.Parent() != row.parent || storage.Root().Parent != row.parent {
-				t.Errorf("parent 0x%08x, want 0x%08x", uint32(storage.Parent()), uint32(row.parent))
+			conn, _ := openTPM(t, sim)
+			storage := openStorage(t, conn, nil)
+			createAndCheckKey(t, storage)
+			sealAndCheckSecret(t, storage)
+			if storage.Parent() != tc.parent || storage.Root().Parent != tc.parent {
+				t.Errorf("parent 0x%08x, want 0x%08x", uint32(storage.Parent()), uint32(tc.parent))
 			}
-			if err := opened.Close(); err != nil {
+			if err := conn.Close(); err != nil {
 				t.Error(err)
 			}
-			now, err := tpm2.ReadPublic{ObjectHandle: tpm.SRKHandle}.Execute(sim)
-			if err != nil || !bytes.Equal(now.OutPublic.Bytes(), there) {
+			after, err := tpm2.ReadPublic{ObjectHandle: tpm.SRKHandle}.Execute(sim)
+			if err != nil || !bytes.Equal(after.OutPublic.Bytes(), before) {
 				t.Errorf("the key at the handle is gone (%v)", err)
 			}
 		})
@@ -202,17 +202,17 @@ func TestForeignKeyAtRootHandle(t *testing.T) {
 
 // Both spellings of the root are one key: what was made under one loads under the
 // other.
-func TestRootBecomesPersistent(t *testing.T) {
+func TestBlobsLoadAfterSRKIsPersisted(t *testing.T) {
 	sim := tpmsim.Start(t)
-	opened, _ := open(t, sim)
-	storage := findRoot(t, opened, nil)
-	key, secret := checkKey(t, storage), checkSecret(t, storage)
-	if err := opened.Close(); err != nil {
+	conn, _ := openTPM(t, sim)
+	storage := openStorage(t, conn, nil)
+	key, secret := createAndCheckKey(t, storage), sealAndCheckSecret(t, storage)
+	if err := conn.Close(); err != nil {
 		t.Fatal(err)
 	}
-	persistRoot(t, sim)
-	opened, _ = open(t, sim)
-	storage = findRoot(t, opened, nil)
+	persistSRK(t, sim)
+	conn, _ = openTPM(t, sim)
+	storage = openStorage(t, conn, nil)
 	if storage.Parent() != tpm.SRKHandle {
 		t.Errorf("parent 0x%08x", uint32(storage.Parent()))
 	}
@@ -223,8 +223,8 @@ func TestRootBecomesPersistent(t *testing.T) {
 }
 
 // Whatever took the place of the root on record, it gets no secret, and opens none.
-func TestRootOnRecordHasChanged(t *testing.T) {
-	signing := attest.KeyTemplate()
+func TestChangedSRKReturnsErrStorage(t *testing.T) {
+	signingTemplate := attest.KeyTemplate()
 	replace := func(template tpm2.TPMTPublic) func(*testing.T, *tpmsim.TPM) {
 		return func(t *testing.T, sim *tpmsim.TPM) {
 			t.Helper()
@@ -244,30 +244,30 @@ func TestRootOnRecordHasChanged(t *testing.T) {
 			}
 		},
 		"another owner's": replace(tpm2.ECCSRKTemplate), "RSA": replace(tpm2.RSASRKTemplate),
-		"a signing key": replace(signing), "an RSA endorsement key": replace(tpm2.RSAEKTemplate),
+		"a signing key": replace(signingTemplate), "an RSA endorsement key": replace(tpm2.RSAEKTemplate),
 	} {
 		for _, persistent := range []bool{true, false} {
 			t.Run(name, func(t *testing.T) {
 				sim := tpmsim.Start(t)
 				if persistent {
-					persistRoot(t, sim)
+					persistSRK(t, sim)
 				}
-				opened, _ := open(t, sim)
-				storage := findRoot(t, opened, nil)
-				key, secret := checkKey(t, storage), checkSecret(t, storage)
+				conn, _ := openTPM(t, sim)
+				storage := openStorage(t, conn, nil)
+				key, secret := createAndCheckKey(t, storage), sealAndCheckSecret(t, storage)
 				root := storage.Root()
-				if err := opened.Close(); err != nil {
+				if err := conn.Close(); err != nil {
 					t.Fatal(err)
 				}
 				change(t, sim)
-				opened, _ = open(t, sim)
-				refusesAll(t, findRoot(t, opened, root), key, secret)
+				conn, _ = openTPM(t, sim)
+				checkAllFailWithErrStorage(t, openStorage(t, conn, root), key, secret)
 			})
 		}
 	}
 }
 
-func refusesAll(t *testing.T, storage *tpm.Storage, key, secret tpm.Blob) {
+func checkAllFailWithErrStorage(t *testing.T, storage *tpm.Storage, key, secret tpm.Blob) {
 	t.Helper()
 	digest := make([]byte, 32)
 	if _, err := storage.Seal(t.Context(), []byte("secret"), tpm.SealPolicy{}); !errors.Is(err, tpm.ErrStorage) {
@@ -281,11 +281,11 @@ func refusesAll(t *testing.T, storage *tpm.Storage, key, secret tpm.Blob) {
 	}
 }
 
-func TestRecordOfAnotherKeyIsNone(t *testing.T) {
-	opened, counter := open(t, tpmsim.Start(t))
+func TestStorageRejectsNonstandardRecordedSRK(t *testing.T) {
+	conn, counter := openTPM(t, tpmsim.Start(t))
 	template := tpm2.RSASRKTemplate
 	for _, public := range [][]byte{nil, {1, 2}, tpm2.Marshal(&template)} {
-		if _, err := opened.Storage(t.Context(), &tpm.StorageRoot{Parent: tpm.SRKHandle, Public: public}); err == nil {
+		if _, err := conn.Storage(t.Context(), &tpm.StorageRoot{Parent: tpm.SRKHandle, Public: public}); err == nil {
 			t.Errorf("taken: %x", public)
 		}
 	}

@@ -18,108 +18,108 @@ import (
 )
 
 // Somebody else's wrong passwords lock neither our keys nor our secrets.
-func TestDictionaryAttackLockout(t *testing.T) {
-	for name, prepare := range roots {
+func TestStorageWorksDuringLockout(t *testing.T) {
+	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
 			prepare(t, sim)
-			here := present(t, sim, 7)
+			current := currentPolicy(t, sim, 7)
 			if err := sim.LockOut(); err != nil {
 				t.Fatal(err)
 			}
-			opened, _ := open(t, sim)
-			storage := findRoot(t, opened, nil)
-			checkKey(t, storage)
-			checkSecret(t, storage)
-			blob, err := storage.Seal(t.Context(), secret, here)
+			conn, _ := openTPM(t, sim)
+			storage := openStorage(t, conn, nil)
+			createAndCheckKey(t, storage)
+			sealAndCheckSecret(t, storage)
+			blob, err := storage.Seal(t.Context(), testSecret, current)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got, err := storage.Unseal(t.Context(), blob, here); err != nil || !bytes.Equal(got, secret) {
+			if got, err := storage.Unseal(t.Context(), blob, current); err != nil || !bytes.Equal(got, testSecret) {
 				t.Error(err)
 			}
 		})
 	}
 }
 
-// roots are the two ways in which a machine has its storage root.
-var roots = map[string]func(*testing.T, *tpmsim.TPM){
-	"root made for each use": func(*testing.T, *tpmsim.TPM) {}, "persistent root": persistRoot,
+// srkSetups are the two ways in which a machine has its storage root.
+var srkSetups = map[string]func(*testing.T, *tpmsim.TPM){
+	"root made for each use": func(*testing.T, *tpmsim.TPM) {}, "persistent root": persistSRK,
 }
 
 // A TPM that says "not now" is asked again, whatever it is asked; one that goes on
 // saying so is busy.
-func TestNotNow(t *testing.T) {
-	for name, often := range map[string]int{"twice": 2, "for ever": 1 << 20} {
+func TestStorageRetriesPostponedCommands(t *testing.T) {
+	for name, times := range map[string]int{"twice": 2, "for ever": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sim := tpmsim.Start(t)
-			persistRoot(t, sim)
-			said := map[string]int{}
+			persistSRK(t, sim)
+			attempts := map[string]int{}
 			device := sim.Interpose(t, func(command []byte) []byte {
 				name := tpm.CommandName(command)
-				if said[name]++; said[name] > often || often > 2 && name != "CreateLoaded" {
+				if attempts[name]++; attempts[name] > times || times > 2 && name != "CreateLoaded" {
 					return nil
 				}
 				return tpmsim.Refusal(uint32(tpm2.TPMRCRetry))
 			})
-			opened, _ := open(t, sim, func(c *tpm.Config) { c.Device = device })
-			storage := findRoot(t, opened, nil)
-			if often > 2 {
+			conn, _ := openTPM(t, sim, func(c *tpm.Config) { c.Device = device })
+			storage := openStorage(t, conn, nil)
+			if times > 2 {
 				if _, err := storage.CreateKey(t.Context(), attest.KeyTemplate()); !errors.Is(err, tpm.ErrBusy) {
 					t.Errorf("error is %v", err)
 				}
 				return
 			}
-			checkKey(t, storage)
-			checkSecret(t, storage)
+			createAndCheckKey(t, storage)
+			sealAndCheckSecret(t, storage)
 		})
 	}
 }
 
 // Where other programs hold all slots, that is what is said; with the slots that we
 // need there is no trouble.
-func TestObjectMemoryFull(t *testing.T) {
-	for name, prepare := range roots {
+func TestFullObjectMemoryReturnsErrBusy(t *testing.T) {
+	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
 			prepare(t, sim)
-			opened, _ := open(t, sim)
-			storage := findRoot(t, opened, nil)
-			checkSecret(t, storage)
+			conn, _ := openTPM(t, sim)
+			storage := openStorage(t, conn, nil)
+			sealAndCheckSecret(t, storage)
 			root := storage.Root().Public
-			if err := opened.Close(); err != nil {
+			if err := conn.Close(); err != nil {
 				t.Fatal(err)
 			}
-			others, err := sim.Occupy(3)
+			occupied, err := sim.Occupy(3)
 			if err != nil {
 				t.Fatal(err)
 			}
-			opened, _ = open(t, sim)
-			if _, err = opened.Storage(t.Context(), nil); !errors.Is(err, tpm.ErrBusy) {
+			conn, _ = openTPM(t, sim)
+			if _, err = conn.Storage(t.Context(), nil); !errors.Is(err, tpm.ErrBusy) {
 				t.Errorf("find: %v", err)
 			}
 			for _, parent := range []tpm2.TPMHandle{tpm.SRKHandle, tpm2.TPMRHOwner} {
-				storage := findRoot(t, opened, &tpm.StorageRoot{Parent: parent, Public: root})
-				_, made := storage.CreateKey(t.Context(), attest.KeyTemplate())
-				_, sealed := storage.Seal(t.Context(), secret, tpm.SealPolicy{})
-				for _, err := range []error{made, sealed} {
+				storage := openStorage(t, conn, &tpm.StorageRoot{Parent: parent, Public: root})
+				_, createErr := storage.CreateKey(t.Context(), attest.KeyTemplate())
+				_, sealErr := storage.Seal(t.Context(), testSecret, tpm.SealPolicy{})
+				for _, err := range []error{createErr, sealErr} {
 					if !errors.Is(err, tpm.ErrBusy) || errors.Is(err, tpm.ErrStorage) {
 						t.Errorf("error is %v", err)
 					}
 				}
 			}
-			if err := opened.Close(); err != nil {
+			if err := conn.Close(); err != nil {
 				t.Error(err)
 			}
-			if err := sim.Flush(others[:2]...); err != nil {
+			if err := sim.Flush(occupied[:2]...); err != nil {
 				t.Fatal(err)
 			}
-			opened, _ = open(t, sim)
-			storage = findRoot(t, opened, nil)
-			checkSecret(t, storage)
-			checkKey(t, storage)
-			if err := errors.Join(storage.Close(t.Context()), opened.Close(), sim.Flush(others[2])); err != nil {
+			conn, _ = openTPM(t, sim)
+			storage = openStorage(t, conn, nil)
+			sealAndCheckSecret(t, storage)
+			createAndCheckKey(t, storage)
+			if err := errors.Join(storage.Close(t.Context()), conn.Close(), sim.Flush(occupied[2])); err != nil {
 				t.Error(err)
 			}
 		})
@@ -128,11 +128,11 @@ func TestObjectMemoryFull(t *testing.T) {
 
 // A persistent root needs no word of the owner. One that is made for each use does:
 // without it the root is made of the endorsement hierarchy. Another word is an error.
-func TestOwnerPassword(t *testing.T) {
-	for name, row := range map[string]struct {
+func TestStorageWithOwnerPassword(t *testing.T) {
+	for name, tc := range map[string]struct {
 		persistent bool
-		given      string
-		parent     tpm2.TPMHandle // none: ErrAuth
+		password   string
+		wantParent tpm2.TPMHandle // none: ErrAuth
 	}{
 		"persistent root": {true, "", tpm.SRKHandle},
 		"given":           {false, "owner", tpm2.TPMRHOwner},
@@ -141,30 +141,30 @@ func TestOwnerPassword(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
-			if row.persistent {
-				persistRoot(t, sim)
+			if tc.persistent {
+				persistSRK(t, sim)
 			}
 			if err := sim.SetAuth(tpm2.TPMRHOwner, "owner"); err != nil {
 				t.Fatal(err)
 			}
-			opened, _ := open(t, sim, func(c *tpm.Config) {
-				if row.given != "" {
-					c.OwnerAuth = auth(t, row.given)
+			conn, _ := openTPM(t, sim, func(c *tpm.Config) {
+				if tc.password != "" {
+					c.OwnerAuth = newAuthValue(t, tc.password)
 				}
 			})
-			storage := findRoot(t, opened, nil)
-			if row.parent != 0 {
-				checkKey(t, storage)
-				checkSecret(t, storage)
-				if root := storage.Root(); root.Parent != row.parent {
+			storage := openStorage(t, conn, nil)
+			if tc.wantParent != 0 {
+				createAndCheckKey(t, storage)
+				sealAndCheckSecret(t, storage)
+				if root := storage.Root(); root.Parent != tc.wantParent {
 					t.Errorf("parent 0x%08x", uint32(root.Parent))
 				}
-				checkSecret(t, findRoot(t, opened, storage.Root()))
+				sealAndCheckSecret(t, openStorage(t, conn, storage.Root()))
 				return
 			}
-			_, made := storage.CreateKey(t.Context(), attest.KeyTemplate())
-			_, sealed := storage.Seal(t.Context(), secret, tpm.SealPolicy{})
-			for _, err := range []error{made, sealed} {
+			_, createErr := storage.CreateKey(t.Context(), attest.KeyTemplate())
+			_, sealErr := storage.Seal(t.Context(), testSecret, tpm.SealPolicy{})
+			for _, err := range []error{createErr, sealErr} {
 				if !errors.Is(err, tpm.ErrAuth) || errors.Is(err, tpm.ErrStorage) || !strings.Contains(err.Error(), "the owner hierarchy") {
 					t.Errorf("error is %v", err)
 				}
@@ -174,9 +174,9 @@ func TestOwnerPassword(t *testing.T) {
 }
 
 // A standard key that somebody gave a password is used by its template instead.
-func TestRootWithPassword(t *testing.T) {
+func TestPasswordProtectedSRKFallsBackToTransient(t *testing.T) {
 	sim := tpmsim.Start(t)
-	made, err := tpm2.CreatePrimary{
+	created, err := tpm2.CreatePrimary{
 		PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm.RootTemplate()),
 		InSensitive: tpm2.TPM2BSensitiveCreate{Sensitive: &tpm2.TPMSSensitiveCreate{UserAuth: tpm2.TPM2BAuth{Buffer: []byte("password")}}},
 	}.Execute(sim)
@@ -184,56 +184,56 @@ func TestRootWithPassword(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = tpm2.EvictControl{
-		Auth: tpm2.TPMRHOwner, ObjectHandle: &tpm2.NamedHandle{Handle: made.ObjectHandle, Name: made.Name}, PersistentHandle: tpm.SRKHandle,
+		Auth: tpm2.TPMRHOwner, ObjectHandle: &tpm2.NamedHandle{Handle: created.ObjectHandle, Name: created.Name}, PersistentHandle: tpm.SRKHandle,
 	}.Execute(sim)
-	if err := errors.Join(err, sim.Flush(made.ObjectHandle)); err != nil {
+	if err := errors.Join(err, sim.Flush(created.ObjectHandle)); err != nil {
 		t.Fatal(err)
 	}
-	opened, _ := open(t, sim)
-	storage := findRoot(t, opened, nil)
-	err = opened.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
+	conn, _ := openTPM(t, sim)
+	storage := openStorage(t, conn, nil)
+	err = conn.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
 		_, _, err := storage.CertifyRoot(t.Context(), ak, []byte("nonce"))
 		return err
 	})
 	if err != nil || storage.Parent() != tpm2.TPMRHOwner {
 		t.Errorf("parent 0x%08x (%v)", uint32(storage.Parent()), err)
 	}
-	checkKey(t, storage)
-	checkSecret(t, storage)
+	createAndCheckKey(t, storage)
+	sealAndCheckSecret(t, storage)
 }
 
 // An interposer that has a storage root of its own answers for it. It gets neither
 // what is sealed nor what was, and no certification of its key.
-func TestInterposedRoot(t *testing.T) {
-	for name, prepare := range roots {
+func TestInterposerCannotReadSecrets(t *testing.T) {
+	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
 			devices := tpmsim.StartN(t, 2)
 			for _, sim := range devices {
 				prepare(t, sim)
 			}
-			opened, _ := open(t, devices[0])
-			storage := findRoot(t, opened, nil)
-			key, kept := checkKey(t, storage), checkSecret(t, storage)
+			conn, _ := openTPM(t, devices[0])
+			storage := openStorage(t, conn, nil)
+			key, sealed := createAndCheckKey(t, storage), sealAndCheckSecret(t, storage)
 			root := storage.Root()
-			if err := opened.Close(); err != nil {
+			if err := conn.Close(); err != nil {
 				t.Fatal(err)
 			}
-			var seen bytes.Buffer
+			var traffic bytes.Buffer
 			device := devices[0].Interpose(t, func(command []byte) []byte {
 				response, err := devices[1].Send(command)
 				if err != nil {
 					t.Error(err)
 				}
-				seen.Write(slices.Concat(command, response))
+				traffic.Write(slices.Concat(command, response))
 				return response
 			})
-			opened, _ = open(t, devices[0], func(c *tpm.Config) { c.Device = device })
-			storage = findRoot(t, opened, root)
-			if _, err := storage.Seal(t.Context(), secret, tpm.SealPolicy{}); !errors.Is(err, tpm.ErrStorage) {
+			conn, _ = openTPM(t, devices[0], func(c *tpm.Config) { c.Device = device })
+			storage = openStorage(t, conn, root)
+			if _, err := storage.Seal(t.Context(), testSecret, tpm.SealPolicy{}); !errors.Is(err, tpm.ErrStorage) {
 				t.Errorf("seal: %v", err)
 			}
-			refusesAll(t, storage, key, kept)
-			if bytes.Contains(seen.Bytes(), secret) {
+			checkAllFailWithErrStorage(t, storage, key, sealed)
+			if bytes.Contains(traffic.Bytes(), testSecret) {
 				t.Error("the secret was shown")
 			}
 		})
@@ -242,10 +242,10 @@ func TestInterposedRoot(t *testing.T) {
 
 // A root in another key's place is not certified: who answers for it cannot have the
 // attestation key say so.
-func TestInterposedRootIsNotCertified(t *testing.T) {
+func TestCertifyRootRejectsSubstitutedSRK(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
 	for _, sim := range devices {
-		persistRoot(t, sim)
+		persistSRK(t, sim)
 	}
 	device := devices[0].Interpose(t, func(command []byte) []byte {
 		if tpm.CommandName(command) != "ReadPublic" {
@@ -257,11 +257,11 @@ func TestInterposedRootIsNotCertified(t *testing.T) {
 		}
 		return response
 	})
-	opened, _ := open(t, devices[0], func(c *tpm.Config) { c.Device = device })
-	storage := findRoot(t, opened, nil)
+	conn, _ := openTPM(t, devices[0], func(c *tpm.Config) { c.Device = device })
+	storage := openStorage(t, conn, nil)
 	primary := akPrimary()
 	primary.Handle = 0
-	err := opened.WithPrimary(t.Context(), primary, func(ak tpm.Key) error {
+	err := conn.WithPrimary(t.Context(), primary, func(ak tpm.Key) error {
 		_, _, err := storage.CertifyRoot(t.Context(), ak, []byte("nonce"))
 		return err
 	})
@@ -270,8 +270,8 @@ func TestInterposedRootIsNotCertified(t *testing.T) {
 	}
 }
 
-// operations are what is done with a storage root, each with a policy to unseal by.
-func operations(here tpm.SealPolicy) map[string]func(context.Context, *tpm.TPM, *tpm.Storage) error {
+// storageOperations are what is done with a storage root, each with a policy to unseal by.
+func storageOperations(current tpm.SealPolicy) map[string]func(context.Context, *tpm.TPM, *tpm.Storage) error {
 	return map[string]func(context.Context, *tpm.TPM, *tpm.Storage) error{
 		"keys": func(ctx context.Context, _ *tpm.TPM, storage *tpm.Storage) error {
 			first, err := storage.CreateKey(ctx, attest.KeyTemplate())
@@ -284,12 +284,12 @@ func operations(here tpm.SealPolicy) map[string]func(context.Context, *tpm.TPM, 
 			_, _, err = storage.Sign(ctx, first, make([]byte, 32))
 			return err
 		},
-		"certification": func(ctx context.Context, opened *tpm.TPM, storage *tpm.Storage) error {
+		"certification": func(ctx context.Context, conn *tpm.TPM, storage *tpm.Storage) error {
 			blob, err := storage.CreateKey(ctx, attest.KeyTemplate())
 			if err != nil {
 				return err
 			}
-			return opened.WithPrimary(ctx, akPrimary(), func(ak tpm.Key) error {
+			return conn.WithPrimary(ctx, akPrimary(), func(ak tpm.Key) error {
 				if _, _, err := storage.Certify(ctx, ak, blob, nil); err != nil {
 					return err
 				}
@@ -298,8 +298,8 @@ func operations(here tpm.SealPolicy) map[string]func(context.Context, *tpm.TPM, 
 			})
 		},
 		"secrets": func(ctx context.Context, _ *tpm.TPM, storage *tpm.Storage) error {
-			for _, policy := range []tpm.SealPolicy{{}, here, or(here, 2)} {
-				blob, err := storage.Seal(ctx, secret, policy)
+			for _, policy := range []tpm.SealPolicy{{}, current, withExtraStates(current, 2)} {
+				blob, err := storage.Seal(ctx, testSecret, policy)
 				if err != nil {
 					return err
 				}
@@ -311,12 +311,12 @@ func operations(here tpm.SealPolicy) map[string]func(context.Context, *tpm.TPM, 
 		},
 		"batch": func(ctx context.Context, _ *tpm.TPM, storage *tpm.Storage) error {
 			storage.BeginBatch()
-			blobs, err := sealTwice(ctx, storage, here)
+			blobs, err := sealTwice(ctx, storage, current)
 			if err != nil {
 				return err
 			}
 			for _, blob := range blobs {
-				if _, err := storage.Unseal(ctx, blob, here); err != nil {
+				if _, err := storage.Unseal(ctx, blob, current); err != nil {
 					return err
 				}
 			}
@@ -327,19 +327,19 @@ func operations(here tpm.SealPolicy) map[string]func(context.Context, *tpm.TPM, 
 
 // Whatever the moment at which a context ends, and whichever command fails, nothing
 // stays in the TPM, also before the connection is closed.
-func TestNothingIsLeft(t *testing.T) {
+func TestInterruptedOperationLeaksNoHandles(t *testing.T) {
 	sim := tpmsim.Start(t)
 	if err := sim.SetAuth(tpm2.TPMRHOwner, "owner"); err != nil {
 		t.Fatal(err)
 	}
-	here := present(t, sim, 7)
-	for name, operation := range operations(here) {
+	current := currentPolicy(t, sim, 7)
+	for name, operation := range storageOperations(current) {
 		for _, fault := range []string{"context ends", "command fails"} {
 			t.Run(name+", "+fault, func(t *testing.T) {
 				for n := 1; ; n++ {
-					if hits := interrupt(t, sim, fault, n, operation); hits < n {
+					if sent := runWithFault(t, sim, fault, n, operation); sent < n {
 						if n < 5 {
-							t.Errorf("only %d commands", hits)
+							t.Errorf("only %d commands", sent)
 						}
 						return
 					}
@@ -349,9 +349,9 @@ func TestNothingIsLeft(t *testing.T) {
 	}
 }
 
-// interrupt runs an operation that is disturbed at the nth command, and gives how
+// runWithFault runs an operation that is disturbed at the nth command, and gives how
 // many commands there were. What flushes is not disturbed.
-func interrupt(t *testing.T, sim *tpmsim.TPM, fault string, n int, operation func(context.Context, *tpm.TPM, *tpm.Storage) error) (heard int) {
+func runWithFault(t *testing.T, sim *tpmsim.TPM, fault string, n int, operation func(context.Context, *tpm.TPM, *tpm.Storage) error) (commandCount int) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -359,34 +359,34 @@ func interrupt(t *testing.T, sim *tpmsim.TPM, fault string, n int, operation fun
 		if tpm.CommandName(command) == "FlushContext" {
 			return nil
 		}
-		heard++
+		commandCount++
 		switch {
-		case heard == n && fault == "context ends":
+		case commandCount == n && fault == "context ends":
 			cancel()
-		case heard == n:
+		case commandCount == n:
 			return tpmsim.Refusal(uint32(tpm2.TPMRCFailure))
 		}
 		return nil
 	})
-	opened, err := tpm.Open(t.Context(), tpm.Config{Device: device, OwnerAuth: auth(t, "owner")})
+	conn, err := tpm.Open(t.Context(), tpm.Config{Device: device, OwnerAuth: newAuthValue(t, "owner")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	storage, err := opened.Storage(ctx, nil)
+	storage, err := conn.Storage(ctx, nil)
 	if err == nil {
-		err = operation(ctx, opened, storage)
-		if closed := storage.Close(ctx); closed != nil {
-			t.Error(closed)
+		err = operation(ctx, conn, storage)
+		if closeErr := storage.Close(ctx); closeErr != nil {
+			t.Error(closeErr)
 		}
 	}
-	if heard > n && err == nil || heard < n && err != nil {
-		t.Errorf("disturbed at command %d of %d: %v", n, heard, err)
+	if commandCount > n && err == nil || commandCount < n && err != nil {
+		t.Errorf("disturbed at command %d of %d: %v", n, commandCount, err)
 	}
-	if left, err := sim.Leaks(); err != nil || len(left) != 0 {
-		t.Fatalf("disturbed at command %d: %x left (%v)", n, left, err)
+	if leaked, err := sim.Leaks(); err != nil || len(leaked) != 0 {
+		t.Fatalf("disturbed at command %d: %x left (%v)", n, leaked, err)
 	}
-	if err := opened.Close(); err != nil {
+	if err := conn.Close(); err != nil {
 		t.Error(err)
 	}
-	return heard
+	return commandCount
 }

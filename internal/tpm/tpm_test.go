@@ -21,27 +21,27 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// open connects to sim and counts what is sent.
-func open(t *testing.T, sim *tpmsim.TPM, change ...func(*tpm.Config)) (*tpm.TPM, *tpmsim.Counter) {
+// openTPM connects to sim and counts what is sent.
+func openTPM(t *testing.T, sim *tpmsim.TPM, options ...func(*tpm.Config)) (*tpm.TPM, *tpmsim.Counter) {
 	t.Helper()
 	counter := tpmsim.NewCounter(nil)
 	config := tpm.Config{Device: sim.Device(), Timeout: 30 * time.Second, LockWait: 100 * time.Millisecond, Observe: counter.Count}
-	for _, f := range change {
-		f(&config)
+	for _, option := range options {
+		option(&config)
 	}
-	opened, err := tpm.Open(t.Context(), config)
+	conn, err := tpm.Open(t.Context(), config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := opened.Close(); err != nil {
+		if err := conn.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	return opened, counter
+	return conn, counter
 }
 
-func auth(t *testing.T, value string) tpm.AuthValue {
+func newAuthValue(t *testing.T, value string) tpm.AuthValue {
 	t.Helper()
 	a, err := tpm.NewAuthValue([]byte(value))
 	if err != nil {
@@ -59,8 +59,8 @@ func akPrimary() tpm.Primary {
 	}
 }
 
-// An endorsement key of swtpm, or of a test, as a certificate describes it.
-type endorsement struct {
+// An testEK key of swtpm, or of a test, as a certificate describes it.
+type testEK struct {
 	name     string
 	index    tpm2.TPMHandle
 	handle   tpm2.TPMHandle
@@ -68,13 +68,13 @@ type endorsement struct {
 	branches [][]byte
 }
 
-var endorsements = []endorsement{
+var testEKs = []testEK{
 	{"rsa2048", 0x1c00002, 0x81010001, func() tpm2.TPMTPublic { return tpm2.RSAEKTemplate }, nil},
 	{"p384", 0x1c00016, 0x81010016, nil, [][]byte{attest.EKPolicyA384, attest.EKPolicyC384}},
 }
 
 // primary builds the description of an endorsement key from its certificate.
-func (e endorsement) primary(t *testing.T, key any) tpm.Primary {
+func (e testEK) primary(t *testing.T, key any) tpm.Primary {
 	t.Helper()
 	public, err := attest.EKPublic(key)
 	if err != nil {
@@ -94,9 +94,9 @@ func (e endorsement) primary(t *testing.T, key any) tpm.Primary {
 	}}
 }
 
-func certifiedKey(t *testing.T, opened *tpm.TPM, index tpm2.TPMHandle) any {
+func readCertifiedEK(t *testing.T, conn *tpm.TPM, index tpm2.TPMHandle) any {
 	t.Helper()
-	der, err := opened.ReadCertificate(t.Context(), index)
+	der, err := conn.ReadCertificate(t.Context(), index)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,13 +107,13 @@ func certifiedKey(t *testing.T, opened *tpm.TPM, index tpm2.TPMHandle) any {
 	return certificate.PublicKey
 }
 
-func TestQuoteByKnownKeyIsOneCommand(t *testing.T) {
-	opened, counter := open(t, tpmsim.Start(t))
+func TestQuoteWithKnownKeySendsOneCommand(t *testing.T) {
+	conn, counter := openTPM(t, tpmsim.Start(t))
 	ctx := t.Context()
 	var public []byte
-	err := opened.WithPrimary(ctx, akPrimary(), func(ak tpm.Key) error {
+	err := conn.WithPrimary(ctx, akPrimary(), func(ak tpm.Key) error {
 		public = ak.Public()
-		return opened.Persist(ctx, ak, attest.AKHandle)
+		return conn.Persist(ctx, ak, attest.AKHandle)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -124,14 +124,14 @@ func TestQuoteByKnownKeyIsOneCommand(t *testing.T) {
 	}
 	counter.Reset()
 	selection := attest.Selection{Bank: "sha256", PCRs: []int{0, 7}}
-	quote, signature, err := opened.Quote(ctx, known, []byte("qualifying data"), selection.TPM())
+	quote, signature, err := conn.Quote(ctx, known, []byte("qualifying data"), selection.TPM())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if counter.Total() != 1 || counter.Counts()["Quote"] != 1 {
 		t.Errorf("commands: %v", counter.Counts())
 	}
-	if !verify(t, public, quote, signature) {
+	if !verifyQuoteSignature(t, public, quote, signature) {
 		t.Error("the quote's signature does not verify")
 	}
 	if !bytes.Contains(quote, []byte("qualifying data")) {
@@ -139,7 +139,7 @@ func TestQuoteByKnownKeyIsOneCommand(t *testing.T) {
 	}
 }
 
-func verify(t *testing.T, public, quote, signature []byte) bool {
+func verifyQuoteSignature(t *testing.T, public, quote, signature []byte) bool {
 	t.Helper()
 	ak, err := attest.ParseAK(public)
 	if err != nil {
@@ -158,49 +158,49 @@ func verify(t *testing.T, public, quote, signature []byte) bool {
 		new(big.Int).SetBytes(ecc.SignatureR.Buffer), new(big.Int).SetBytes(ecc.SignatureS.Buffer))
 }
 
-func TestPrimaryIsTheSameEachTime(t *testing.T) {
+func TestPrimaryKeyIsDeterministic(t *testing.T) {
 	sim := tpmsim.Start(t)
-	opened, counter := open(t, sim)
+	conn, counter := openTPM(t, sim)
 	ctx := t.Context()
 	var publics [][]byte
-	take := func(persist bool) func(tpm.Key) error {
+	recordKey := func(persist bool) func(tpm.Key) error {
 		return func(ak tpm.Key) error {
 			publics = append(publics, ak.Public())
 			if persist {
-				return opened.Persist(ctx, ak, attest.AKHandle)
+				return conn.Persist(ctx, ak, attest.AKHandle)
 			}
 			return nil
 		}
 	}
-	for i, step := range []bool{false, true, false} {
-		if err := opened.WithPrimary(ctx, akPrimary(), take(step)); err != nil {
+	for i, shouldPersist := range []bool{false, true, false} {
+		if err := conn.WithPrimary(ctx, akPrimary(), recordKey(shouldPersist)); err != nil {
 			t.Fatalf("step %d: %v", i, err)
 		}
 	}
 	if !bytes.Equal(publics[0], publics[1]) || !bytes.Equal(publics[1], publics[2]) {
 		t.Error("the attestation key changed")
 	}
-	if made := counter.Counts()["CreatePrimary"]; made != 2 {
-		t.Errorf("made the key %d times, want 2: the third time it is persistent", made)
+	if creates := counter.Counts()["CreatePrimary"]; creates != 2 {
+		t.Errorf("made the key %d times, want 2: the third time it is persistent", creates)
 	}
 }
 
-// TestForeignKeyIsLeftAlone puts keys that are not ours where ours would be,
+// TestForeignKeyAtAKHandleIsPreserved puts keys that are not ours where ours would be,
 // one of them made from our template in another hierarchy.
-func TestForeignKeyIsLeftAlone(t *testing.T) {
+func TestForeignKeyAtAKHandleIsPreserved(t *testing.T) {
 	for name, foreign := range map[string]tpm2.CreatePrimary{
 		"another template":  {PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)},
 		"another hierarchy": {PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(attest.AKTemplate())},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
-			before := occupy(t, sim, foreign, attest.AKHandle)
-			opened, _ := open(t, sim)
-			err := opened.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
+			before := persistForeignKey(t, sim, foreign, attest.AKHandle)
+			conn, _ := openTPM(t, sim)
+			err := conn.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
 				if ak.Persistent() {
 					t.Error("took a foreign key for ours")
 				}
-				if err := opened.Persist(t.Context(), ak, attest.AKHandle); err == nil {
+				if err := conn.Persist(t.Context(), ak, attest.AKHandle); err == nil {
 					t.Error("evicted a foreign key")
 				}
 				return nil
@@ -208,7 +208,7 @@ func TestForeignKeyIsLeftAlone(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			if err = opened.Close(); err != nil {
+			if err = conn.Close(); err != nil {
 				t.Error(err)
 			}
 			after, err := tpm2.ReadPublic{ObjectHandle: attest.AKHandle}.Execute(sim)
@@ -219,7 +219,7 @@ func TestForeignKeyIsLeftAlone(t *testing.T) {
 	}
 }
 
-func occupy(t *testing.T, sim *tpmsim.TPM, create tpm2.CreatePrimary, handle tpm2.TPMHandle) tpm2.TPM2BName {
+func persistForeignKey(t *testing.T, sim *tpmsim.TPM, create tpm2.CreatePrimary, handle tpm2.TPMHandle) tpm2.TPM2BName {
 	t.Helper()
 	key, err := create.Execute(sim)
 	if err != nil {
@@ -239,9 +239,9 @@ func occupy(t *testing.T, sim *tpmsim.TPM, create tpm2.CreatePrimary, handle tpm
 	return key.Name
 }
 
-// TestHierarchyAuthorisation gives both hierarchies a value, then works with
+// TestHierarchyAuthorization gives both hierarchies a value, then works with
 // it, without it and with a wrong one.
-func TestHierarchyAuthorisation(t *testing.T) {
+func TestHierarchyAuthorization(t *testing.T) {
 	sim := tpmsim.Start(t)
 	for hierarchy, value := range map[tpm2.TPMHandle]string{tpm2.TPMRHOwner: "owner", tpm2.TPMRHEndorsement: "endorse"} {
 		_, err := tpm2.HierarchyChangeAuth{
@@ -251,33 +251,33 @@ func TestHierarchyAuthorisation(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	try := func(owner, endorse tpm.AuthValue) (persisted, err error) {
-		opened, _ := open(t, sim, func(c *tpm.Config) { c.OwnerAuth, c.EndorsementAuth = owner, endorse })
-		e := endorsements[0]
-		primary := e.primary(t, certifiedKey(t, opened, e.index))
-		err = opened.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
+	try := func(ownerAuth, endorsementAuth tpm.AuthValue) (persistErr, err error) {
+		conn, _ := openTPM(t, sim, func(c *tpm.Config) { c.OwnerAuth, c.EndorsementAuth = ownerAuth, endorsementAuth })
+		e := testEKs[0]
+		primary := e.primary(t, readCertifiedEK(t, conn, e.index))
+		err = conn.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
 			if !ak.Persistent() {
-				persisted = opened.Persist(t.Context(), ak, attest.AKHandle)
+				persistErr = conn.Persist(t.Context(), ak, attest.AKHandle)
 			}
-			return opened.WithPrimary(t.Context(), primary, func(ek tpm.Key) error {
+			return conn.WithPrimary(t.Context(), primary, func(ek tpm.Key) error {
 				credential := makeCredential(t, ek.Public(), ak.Public(), []byte("s"))
-				_, activated := opened.ActivateCredential(t.Context(), ak, ek, nil, credential)
-				return activated
+				_, activateErr := conn.ActivateCredential(t.Context(), ak, ek, nil, credential)
+				return activateErr
 			})
 		})
-		return persisted, errors.Join(err, opened.Close())
+		return persistErr, errors.Join(err, conn.Close())
 	}
-	var none tpm.AuthValue
-	if _, err := try(none, none); err == nil || !strings.Contains(err.Error(), "wrong authorisation value") {
+	var emptyAuth tpm.AuthValue
+	if _, err := try(emptyAuth, emptyAuth); err == nil || !strings.Contains(err.Error(), "wrong authorisation value") {
 		t.Errorf("without a value: %v", err)
 	}
-	if persisted, err := try(none, auth(t, "endorse")); err != nil || persisted == nil {
-		t.Errorf("without the owner's: %v, persisted %v", err, persisted)
+	if persistErr, err := try(emptyAuth, newAuthValue(t, "endorse")); err != nil || persistErr == nil {
+		t.Errorf("without the owner's: %v, persisted %v", err, persistErr)
 	}
-	if persisted, err := try(auth(t, "owner"), auth(t, "endorse")); err != nil || persisted != nil {
-		t.Errorf("with both: %v, persisted %v", err, persisted)
+	if persistErr, err := try(newAuthValue(t, "owner"), newAuthValue(t, "endorse")); err != nil || persistErr != nil {
+		t.Errorf("with both: %v, persisted %v", err, persistErr)
 	}
-	if _, err := try(none, auth(t, "wrong")); err == nil || !strings.Contains(err.Error(), "wrong authorisation value") {
+	if _, err := try(emptyAuth, newAuthValue(t, "wrong")); err == nil || !strings.Contains(err.Error(), "wrong authorisation value") {
 		t.Errorf("with a wrong one: %v", err)
 	}
 }
@@ -291,26 +291,26 @@ func TestReadPCRs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	opened, counter := open(t, sim)
+	conn, counter := openTPM(t, sim)
 	all := make([]int, 24)
 	for i := range all {
 		all[i] = i
 	}
-	values, err := opened.ReadPCRs(t.Context(), tpm2.TPMAlgSHA256, all)
+	values, err := conn.ReadPCRs(t.Context(), tpm2.TPMAlgSHA256, all)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if len(values) != 24 || !bytes.Equal(values[9], want) || counter.Counts()["PCR_Read"] != 3 {
 		t.Errorf("%d values, PCR 9 is %x, commands %v", len(values), values[9], counter.Counts())
 	}
-	if _, err := opened.ReadPCRs(t.Context(), tpm2.TPMAlgSHA384, []int{0}); err == nil {
+	if _, err := conn.ReadPCRs(t.Context(), tpm2.TPMAlgSHA384, []int{0}); err == nil {
 		t.Error("read a bank that the TPM does not have")
 	}
 }
 
 func TestProperties(t *testing.T) {
-	opened, _ := open(t, tpmsim.Start(t))
-	properties, err := opened.Properties(t.Context())
+	conn, _ := openTPM(t, tpmsim.Start(t))
+	properties, err := conn.Properties(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -319,10 +319,10 @@ func TestProperties(t *testing.T) {
 	}
 }
 
-func TestFlushAfterCancel(t *testing.T) {
-	opened, _ := open(t, tpmsim.Start(t))
+func TestWithPrimaryFlushesKeyAfterCancel(t *testing.T) {
+	conn, _ := openTPM(t, tpmsim.Start(t))
 	ctx, cancel := context.WithCancel(t.Context())
-	err := opened.WithPrimary(ctx, akPrimary(), func(tpm.Key) error {
+	err := conn.WithPrimary(ctx, akPrimary(), func(tpm.Key) error {
 		cancel()
 		return ctx.Err()
 	})
@@ -332,26 +332,26 @@ func TestFlushAfterCancel(t *testing.T) {
 	// The leak check at the end of the test says whether the key was flushed.
 }
 
-// TestFullQueue opens and closes faster than a TPM looks, one that does not
+// TestOpenWaitsWhileListenQueueIsFull opens and closes faster than a TPM looks, one that does not
 // look at all, then one that comes back.
-func TestFullQueue(t *testing.T) {
+func TestOpenWaitsWhileListenQueueIsFull(t *testing.T) {
 	sim := tpmsim.Start(t)
 	config := tpm.Config{Device: sim.Device(), LockWait: 50 * time.Millisecond}
 	if err := sim.Freeze(); err != nil {
 		t.Fatal(err)
 	}
 	fillQueue(t, config)
-	thawed := make(chan error, 1)
-	time.AfterFunc(50*time.Millisecond, func() { thawed <- sim.Thaw() })
+	thawErr := make(chan error, 1)
+	time.AfterFunc(50*time.Millisecond, func() { thawErr <- sim.Thaw() })
 	config.LockWait = 10 * time.Second
-	opened, err := tpm.Open(t.Context(), config)
-	if err := errors.Join(err, <-thawed); err != nil {
+	conn, err := tpm.Open(t.Context(), config)
+	if err := errors.Join(err, <-thawErr); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := opened.Properties(t.Context()); err != nil {
+	if _, err := conn.Properties(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if err := opened.Close(); err != nil {
+	if err := conn.Close(); err != nil {
 		t.Error(err)
 	}
 }
@@ -360,14 +360,14 @@ func TestFullQueue(t *testing.T) {
 func fillQueue(t *testing.T, config tpm.Config) {
 	t.Helper()
 	for range 1000 {
-		opened, err := tpm.Open(t.Context(), config)
+		conn, err := tpm.Open(t.Context(), config)
 		if errors.Is(err, tpm.ErrBusy) {
 			return
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := opened.Close(); err != nil {
+		if err := conn.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
