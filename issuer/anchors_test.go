@@ -21,8 +21,8 @@ func certsOf(cas ...*testCA) []*x509.Certificate {
 	return list
 }
 
-// useClientRootCA makes the world one of a CA for clients alone: a root that signs leaves
-// itself. The reply brings the root, as OpenBao's does.
+// useClientRootCA changes the fixture to request a client certificate from a root CA that signs
+// leaves directly. The reply includes the root, as OpenBao's does.
 func (f *fixture) useClientRootCA(tb testing.TB) *testCA {
 	tb.Helper()
 	clientCA := newTestCA(tb, caTemplate("Clients"), nil)
@@ -36,7 +36,7 @@ func (f *fixture) useClientRootCA(tb testing.TB) *testCA {
 	return clientCA
 }
 
-// A CA without intermediate: the certificate file is the leaf, the CA file the root.
+// Without an intermediate, the certificate file holds only the leaf, and the CA file only the root.
 func TestVerifyAcceptsLeafIssuedByRoot(t *testing.T) {
 	f := newFixture(t)
 	clientCA := f.useClientRootCA(t)
@@ -50,8 +50,8 @@ func TestVerifyAcceptsLeafIssuedByRoot(t *testing.T) {
 	}
 }
 
-// While a CA is replaced, two roots are pinned: chains to either are accepted, and
-// the CA file is the same for both but for the intermediate.
+// During a CA rotation, two roots are pinned. Chains to either root are accepted, and their CA
+// files differ only in the intermediates.
 func TestVerifyAcceptsOldAndNewRoot(t *testing.T) {
 	for name, mutate := range map[string]func(t *testing.T, f *fixture, next *testCA){
 		"leaf of the old": func(*testing.T, *fixture, *testCA) {},
@@ -132,8 +132,8 @@ func TestParseAnchorsAndBundle(t *testing.T) {
 	concat := func(encode []byte, more string) []byte { return append(encode, more...) }
 	for name, tc := range map[string]struct {
 		encode               []byte
-		roots, intermediates int  // in a bundle
-		wantAnchorsOK        bool // good as an anchor too
+		roots, intermediates int  // expected counts from ParseBundle
+		wantAnchorsOK        bool // whether ParseAnchors accepts the text
 	}{
 		"one root":              {encode: encode(root), roots: 1, wantAnchorsOK: true},
 		"four roots":            {encode: encode(fiveRoots[:4]...), roots: 4, wantAnchorsOK: true},

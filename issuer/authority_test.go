@@ -20,7 +20,7 @@ import (
 
 var now = time.Date(2026, 11, 24, 12, 0, 0, 0, time.UTC)
 
-// testCA is a CA of the tests.
+// A testCA is a CA certificate with its private key.
 type testCA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -35,7 +35,8 @@ func newTestKey(tb testing.TB) *ecdsa.PrivateKey {
 	return key
 }
 
-// caTemplate is a CA certificate that is valid for years around now.
+// caTemplate returns a template for a CA that is valid from a year before now until five years
+// after.
 func caTemplate(name string) *x509.Certificate {
 	return &x509.Certificate{
 		SerialNumber:          big.NewInt(1),
@@ -48,7 +49,7 @@ func caTemplate(name string) *x509.Certificate {
 	}
 }
 
-// newTestCA issues template by parent, or by itself when parent is nil.
+// newTestCA creates a CA from template. It is signed by parent, or self-signed if parent is nil.
 func newTestCA(tb testing.TB, template *x509.Certificate, parent *testCA) *testCA {
 	tb.Helper()
 	ca := &testCA{key: newTestKey(tb)}
@@ -76,25 +77,25 @@ func tryIssue(ca *testCA, template *x509.Certificate, public crypto.PublicKey) (
 	return x509.ParseCertificate(der)
 }
 
-// pemText is how OpenBao writes a certificate: without a final newline.
+// pemText encodes cert as OpenBao does, as PEM without a final newline.
 func pemText(cert *x509.Certificate) string {
 	return strings.TrimSuffix(string(encodeCertificate(cert)), "\n")
 }
 
-// fixture is one request and everything that leads to a good reply to it.
+// A fixture holds a request and everything that is needed to build a valid reply to it.
 type fixture struct {
 	request            Request
 	root, intermediate *testCA
 	key                *Key
-	public             crypto.PublicKey    // what the certificate is over
-	leaf               *x509.Certificate   // template
-	issuer             *testCA             // of the leaf
-	anchors            []*x509.Certificate // what the caller pins
+	public             crypto.PublicKey    // the public key to put in the leaf
+	leaf               *x509.Certificate   // the template for the leaf
+	issuer             *testCA             // the CA that signs the leaf
+	anchors            []*x509.Certificate // the pinned roots
 	reply              func(leaf string, f *fixture) Reply
 }
 
-// newFixture is the seed's verifier: one name as common name, one more, two
-// addresses. Making two CAs takes a millisecond.
+// newFixture returns a fixture for a Keylime verifier's certificate, with a common name, one more
+// DNS name and two IP addresses. It creates two new CAs, which takes about a millisecond.
 func newFixture(tb testing.TB) *fixture {
 	tb.Helper()
 	key, err := NewKey(tb.Context(), ModeFile, nil)
@@ -130,7 +131,7 @@ func newFixture(tb testing.TB) *fixture {
 	return f
 }
 
-// withURI makes the request and the good certificate those of an X509-SVID.
+// withURI adds a SPIFFE ID to both the request and the leaf template.
 func (f *fixture) withURI(tb testing.TB, id string) {
 	tb.Helper()
 	parsed, err := url.Parse(id)
@@ -141,7 +142,7 @@ func (f *fixture) withURI(tb testing.TB, id string) {
 	f.leaf.URIs = []*url.URL{parsed}
 }
 
-// replaceIntermediate replaces the intermediate by one from template.
+// replaceIntermediate replaces the intermediate with a new CA, whose template mutate can modify.
 func (f *fixture) replaceIntermediate(tb testing.TB, mutate func(*x509.Certificate)) {
 	tb.Helper()
 	template := caTemplate("Intermediate")

@@ -17,17 +17,17 @@ import (
 )
 
 const (
-	maxCertificatePEM = 16 << 10 // one certificate; a real one is about 1 KiB
-	maxChainLen       = 8        // certificates beside the leaf
+	maxCertificatePEM = 16 << 10 // bytes per certificate; about 1 KiB is typical
+	maxChainLen       = 8        // certificates, not counting the leaf
 )
 
-// MaxAnchors bounds the roots of one anchor: the one in use, and others while a
-// CA is replaced.
+// MaxAnchors is the maximum number of roots in an anchor file. More than one is needed during a CA
+// rotation.
 const MaxAnchors = 4
 
-// ParseAnchors reads the roots that chains must reach from the text of their file:
-// one PEM certificate, or up to [MaxAnchors] while a CA is replaced, each a CA that
-// signed itself and none twice. Their dates are looked at when a reply is judged.
+// ParseAnchors parses an anchor file, which holds the trusted roots as PEM. The file has one
+// certificate, or up to [MaxAnchors] during a CA rotation. Each must be a self-signed CA and appear
+// only once. Validity periods are checked later, by [Verify].
 func ParseAnchors(text []byte) ([]*x509.Certificate, error) {
 	anchors, err := parseCertificates("anchor", text, MaxAnchors)
 	if err != nil {
@@ -44,12 +44,12 @@ func ParseAnchors(text []byte) ([]*x509.Certificate, error) {
 	return anchors, nil
 }
 
-// maxBundleLen bounds the certificates of one bundle: the roots, and intermediates.
+// maxBundleLen is the maximum number of roots and intermediates in a CA bundle.
 const maxBundleLen = 16
 
-// ParseBundle reads a CA bundle from the text of its file: PEM certificates, each
-// a CA, of which one to [MaxAnchors] signed themselves. The others are
-// intermediates; without intermediates it is what [ParseAnchors] reads.
+// ParseBundle parses a PEM bundle of CA certificates, and separates the self-signed roots from the
+// intermediates. The bundle must have 1 to [MaxAnchors] roots. A bundle without intermediates has
+// the format of an anchor file; see [ParseAnchors].
 func ParseBundle(text []byte) (roots, intermediates []*x509.Certificate, err error) {
 	all, err := parseCertificates("CA bundle", text, maxBundleLen)
 	if err != nil {
@@ -71,7 +71,7 @@ func ParseBundle(text []byte) (roots, intermediates []*x509.Certificate, err err
 	return roots, intermediates, nil
 }
 
-// EncodeCertificates writes certificates as PEM blocks that end in a newline each.
+// EncodeCertificates encodes certificates as PEM blocks, each of which ends in a newline.
 func EncodeCertificates(certificates []*x509.Certificate) []byte {
 	var text []byte
 	for _, cert := range certificates {
@@ -84,11 +84,11 @@ func contains(list []*x509.Certificate, cert *x509.Certificate) bool {
 	return slices.ContainsFunc(list, cert.Equal)
 }
 
-// selfSignedCache are the DER of the last certificates that were found to have signed themselves:
-// the certificates of a renewal share a few, and each signature can take a millisecond.
+// selfSignedCache holds the DER of the most recent certificates that isSelfSigned has verified. The
+// certificates in one renewal share a few roots, and each signature check can take a millisecond.
 var selfSignedCache struct {
 	sync.Mutex
-	recent []string // at most MaxAnchors
+	recent []string // newest first; at most MaxAnchors entries
 }
 
 // isSelfSigned reports whether cert is issued and signed by itself
@@ -107,7 +107,7 @@ func isSelfSigned(cert *x509.Certificate) bool {
 	return selfSigned
 }
 
-// parseReply returns the certificate and the CA certificates that came with it.
+// parseReply returns the leaf certificate and the CA certificates in a reply.
 func parseReply(reply Reply) (leaf *x509.Certificate, replyCAs []*x509.Certificate, err error) {
 	leaf, err = parseCertificate("certificate", reply.Certificate)
 	if err != nil {
@@ -130,14 +130,15 @@ func parseReply(reply Reply) (leaf *x509.Certificate, replyCAs []*x509.Certifica
 	return leaf, replyCAs, nil
 }
 
-// Authorities returns the CA certificates of a reply, the issuer first. They are not judged.
+// Authorities returns the CA certificates in the reply, starting with the issuer. It does not
+// verify them.
 func (r Reply) Authorities() ([]*x509.Certificate, error) {
 	_, replyCAs, err := parseReply(r)
 	return replyCAs, err
 }
 
-// Announces reports that a chain has a root beside another certificate of its name and key. Only
-// such a chain can have [Successors]. It checks no signature.
+// HasCrossSignedRoot reports whether chain contains a root together with a cross certificate that
+// has the same subject and key. Only such a chain can have [Successors]. It verifies no signatures.
 func Announces(chain []*x509.Certificate) bool {
 	return slices.ContainsFunc(chain, func(root *x509.Certificate) bool {
 		return slices.ContainsFunc(chain, func(cross *x509.Certificate) bool { return isCrossCertOf(cross, root) })
@@ -149,7 +150,8 @@ func isCrossCertOf(cross, root *x509.Certificate) bool {
 		bytes.Equal(cross.RawSubject, root.RawSubject) && bytes.Equal(cross.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo)
 }
 
-// parseCertificates reads the text of a file: at least one certificate, and at most limit.
+// parseCertificates parses a PEM file that must contain between one and limit certificates. The
+// label names the file in errors.
 func parseCertificates(label string, text []byte, limit int) ([]*x509.Certificate, error) {
 	if len(text) > limit*maxCertificatePEM {
 		return nil, ruleErrorf(RuleSize, "%s has %d bytes, at most %d are allowed", label, len(text), limit*maxCertificatePEM)
@@ -164,8 +166,8 @@ func parseCertificates(label string, text []byte, limit int) ([]*x509.Certificat
 	return certificates, nil
 }
 
-// parseCertificate reads text that is one PEM certificate without headers, with
-// nothing but white space around it.
+// parseCertificate parses exactly one PEM certificate. The block must have no headers, and be
+// surrounded by nothing but white space.
 func parseCertificate(label, text string) (*x509.Certificate, error) {
 	if len(text) > maxCertificatePEM {
 		return nil, ruleErrorf(RuleSize, "%s has %d bytes, at most %d are allowed", label, len(text), maxCertificatePEM)
@@ -174,7 +176,7 @@ func parseCertificate(label, text string) (*x509.Certificate, error) {
 	if !strings.HasPrefix(text, "-----BEGIN CERTIFICATE-----") {
 		return nil, ruleErrorf(RuleSyntax, "%s is not a PEM certificate", label)
 	}
-	if strings.Count(text, "-----BEGIN") != 1 { // pem.Decode steps over blocks that it cannot read
+	if strings.Count(text, "-----BEGIN") != 1 { // pem.Decode silently skips malformed blocks
 		return nil, ruleErrorf(RuleSyntax, "%s has more than one PEM block", label)
 	}
 	block, rest := pem.Decode([]byte(text))
@@ -188,16 +190,15 @@ func parseCertificate(label, text string) (*x509.Certificate, error) {
 	return cert, nil
 }
 
-// encodeCertificate returns cert as PEM that ends in a newline, unlike the
-// texts of a reply.
+// encodeCertificate returns cert as PEM. Unlike the PEM in a Reply, the result ends in a newline.
 func encodeCertificate(cert *x509.Certificate) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
 }
 
-// buildChain finds the longest path from leaf over the served CAs to one of the
-// anchors: certificate first, root last. While a CA is replaced that is the one over the
-// cross certificate, which clients with either root accept. Other roots that came along
-// are believed in nothing.
+// buildChain verifies leaf and returns its longest chain through replyCAs to one of the anchors,
+// with the leaf first and the root last. During a CA rotation, the longest chain includes the cross
+// certificate, so clients that trust either root accept it. Roots in replyCAs are never trusted
+// unless they are pinned.
 func buildChain(leaf *x509.Certificate, replyCAs, anchors []*x509.Certificate,
 	usage Usage, now time.Time,
 ) ([]*x509.Certificate, error) {
@@ -215,7 +216,7 @@ func buildChain(leaf *x509.Certificate, replyCAs, anchors []*x509.Certificate,
 	for _, cert := range replyCAs {
 		switch {
 		case contains(anchors, cert):
-			continue // sent along, and trusted only because it is pinned
+			continue // already in the root pool because it is pinned
 		case !cert.IsCA:
 			return nil, ruleErrorf(RuleChain, "%q in the chain is not a CA certificate", cert.Subject)
 		case isSelfSigned(cert):
@@ -236,8 +237,8 @@ func buildChain(leaf *x509.Certificate, replyCAs, anchors []*x509.Certificate,
 	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return len(a) - len(b) }), nil
 }
 
-// chainError gives the reason of crypto/x509 the name of our rule. A stranger is a root
-// that came along and is not pinned; nil is none.
+// chainError converts an error from crypto/x509 to a VerificationError with the matching rule. If
+// the reply contained a root that is not pinned, unpinnedRoot is that root; otherwise it is nil.
 func chainError(leaf *x509.Certificate, anchors []*x509.Certificate, unpinnedRoot *x509.Certificate, err error) error {
 	var invalid x509.CertificateInvalidError
 	if errors.As(err, &invalid) {

@@ -1,20 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package issuer makes the key of a certificate on the host, the signing
-// request for it, and the judgement of what OpenBao's PKI engine answers.
+// Package issuer generates certificate keys and CSRs on the host, and verifies the certificates
+// that OpenBao's PKI engine returns.
 //
-// A caller makes a [Key], sends [Key.CSR] to the sign endpoint and hands the
-// answer to [Judge]. Only an [Issued] that Judge returned may be installed:
-// its key is ours, its chain reaches the pinned root, its names, usage and
-// dates are the ones that were asked for and nothing more.
+// Create a key with [NewKey], send [Key.CSR] to the sign endpoint, and pass the response to
+// [Verify]. Install only an [Issued] that Verify returned. Such a certificate has the expected key,
+// chains to a pinned root, and has no names, usages or lifetime beyond those requested.
 //
-// While a CA is replaced, [Successors] says which new root a pinned one has named.
+// A key can be stored in plaintext ([ModeFile]), kept in plaintext until the next boot and sealed
+// to the TPM for later boots ([ModeSealed]), or reside in the TPM, which signs with it
+// ([ModeResident], [Signers]). The TPM is accessed through a [Storage], which the caller opens and
+// closes.
 //
-// A key is plain ([ModeFile]), plain until the next boot and sealed to the TPM for
-// after it ([ModeSealed]), or in the TPM, which signs ([ModeResident], [Signers]).
-// What is needed of a TPM is a [Storage] that the caller opens and closes.
+// During a CA rotation, [Successors] finds the new roots that a pinned root has endorsed.
 //
-// The package opens no connection, reads or writes no file and asks no clock:
-// the time is passed in. A private key leaves it only as a [PrivateKey], a
-// type that prints and serialises as a placeholder.
+// The package does no network or file I/O, and takes the current time as an argument. Private keys
+// are returned only as a [PrivateKey], which prints and serializes as a placeholder.
 package issuer

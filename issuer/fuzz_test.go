@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// FuzzVerify hands Judge texts that nobody signed. It must not panic, and what
-// it accepts must be what was asked for, by the eyes of crypto/x509.
+// FuzzVerify passes arbitrary replies to Verify. Verify must not panic, and any certificate that it
+// accepts must match the request, as parsed by crypto/x509.
 func FuzzVerify(f *testing.F) {
 	fx := newFixture(f)
 	good := fx.reply(pemText(fx.issuer.issue(f, fx.leaf, fx.public)), fx)
@@ -34,7 +34,7 @@ func FuzzVerify(f *testing.F) {
 	})
 }
 
-// FuzzVerifyNames has a trusted CA sign any bytes as subjectAltName.
+// FuzzVerifyNames signs certificates with a trusted CA and arbitrary bytes as their subjectAltName.
 func FuzzVerifyNames(f *testing.F) {
 	fx := newFixture(f)
 	good, err := asn1.Marshal(goodSAN(fx.request))
@@ -50,7 +50,7 @@ func FuzzVerifyNames(f *testing.F) {
 		leaf.ExtraExtensions = []pkix.Extension{{Id: oidSubjectAltName, Value: value}}
 		cert, err := tryIssue(fx.issuer, &leaf, fx.public)
 		if err != nil {
-			return // crypto/x509 does not read it at all
+			return // crypto/x509 rejects the extension
 		}
 		got, err := Judge(fx.reply(pemText(cert), fx), fx.request, fx.key.SPKI(), fx.anchors, now)
 		if err == nil {

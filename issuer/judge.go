@@ -10,37 +10,37 @@ import (
 	"time"
 )
 
-// Rule names what a reply broke. The words are for errors, logs and metrics.
+// Rule identifies the check that a reply failed. Its values appear in errors, logs and metrics.
 type Rule string
 
-// The rules of [Judge], in the order in which they are looked at.
+// The rules that [Verify] checks, in order.
 const (
-	RuleSize          Rule = "size"           // something is longer or more than a real reply holds
-	RuleSyntax        Rule = "syntax"         // not exactly one PEM certificate where one belongs
-	RuleKey           Rule = "key"            // the certificate is for another key
-	RuleValidity      Rule = "validity"       // the certificate's dates: not yet, no longer, too long, too short
-	RuleAnchor        Rule = "anchor"         // the pinned root is no root, or the reply leads to another one
-	RuleIssuerExpired Rule = "issuer-expired" // the root or an intermediate is not valid at this time
-	RuleChain         Rule = "chain"          // no chain from the certificate to the pinned root
-	RuleSPIFFE        Rule = "spiffe"         // not an X509-SVID of the SPIFFE ID asked for
-	RuleUsage         Rule = "usage"          // another usage, a further one, or a CA
-	RuleName          Rule = "name"           // a name too many, too few, or of a kind not asked for
+	RuleSize          Rule = "size"           // a size or count exceeds its limit
+	RuleSyntax        Rule = "syntax"         // a field is not exactly one PEM certificate
+	RuleKey           Rule = "key"            // the certificate is for a different key
+	RuleValidity      Rule = "validity"       // not yet valid, (nearly) expired, or valid for too long
+	RuleAnchor        Rule = "anchor"         // an anchor is not a root, or the chain has an unpinned root
+	RuleIssuerExpired Rule = "issuer-expired" // the root or an intermediate is not currently valid
+	RuleChain         Rule = "chain"          // the certificate does not chain to a pinned root
+	RuleSPIFFE        Rule = "spiffe"         // not a valid X509-SVID for the requested SPIFFE ID
+	RuleUsage         Rule = "usage"          // a wrong or additional usage, or a CA certificate
+	RuleName          Rule = "name"           // a name is missing, duplicated or was not requested
 )
 
-// JudgementError is why a reply was not accepted. Its text is printable
-// whatever the reply contained.
+// VerificationError describes why a reply was rejected. Its message is always printable, whatever
+// the reply contained.
 type JudgementError struct {
 	Rule   Rule
-	Detail string // what was found and what was wanted
+	Detail string // the actual and expected values
 	Err    error  // the cause from crypto/x509 or go-spiffe, or nil
 }
 
-// Error names the rule and the detail.
+// Error returns a message with the rule and the detail.
 func (e *JudgementError) Error() string {
 	return fmt.Sprintf("issued certificate breaks rule %s: %s", e.Rule, e.Detail)
 }
 
-// Unwrap returns the cause.
+// Unwrap returns the underlying error, if any.
 func (e *JudgementError) Unwrap() error { return e.Err }
 
 func ruleErrorf(rule Rule, format string, args ...any) error {
@@ -51,66 +51,68 @@ func wrapRuleError(rule Rule, label string, err error) error {
 	return &JudgementError{Rule: rule, Detail: sanitize(label + ": " + err.Error()), Err: err}
 }
 
-// Reply is the data of an answer to pki/sign/:role, as OpenBao names it: PEM
-// texts, without a final newline.
+// Reply holds the data of OpenBao's response to pki/sign/:role. Each certificate is PEM without a
+// final newline.
 type Reply struct {
-	Certificate string   // certificate
-	IssuingCA   string   // issuing_ca; may be empty when CAChain has it
-	CAChain     []string // ca_chain, one certificate each; the root in it is optional
+	Certificate string   // the "certificate" field
+	IssuingCA   string   // "issuing_ca"; may be empty if CAChain has the issuer
+	CAChain     []string // "ca_chain", one certificate per entry; the root is optional
 }
 
-// Issued is a reply that was found to be exactly what was asked for.
+// Issued is a certificate and its chain, which [Verify] has checked against the request.
 type Issued struct {
 	Leaf     *x509.Certificate
-	ChainPEM []byte    // the certificate, then the intermediates in order; each ends in a newline
-	CAPEM    []byte    // the intermediates, then every pinned root; each ends in a newline
-	NotAfter time.Time // the first end in the chain: from then on nobody accepts it
+	ChainPEM []byte    // the leaf, then the intermediates in order; ends in a newline
+	CAPEM    []byte    // the intermediates, then all pinned roots; ends in a newline
+	NotAfter time.Time // the earliest expiry of any certificate in the chain
 
-	Authorities []*x509.Certificate // the CAs of the chain: who issued the certificate first, the pinned root last
+	Authorities []*x509.Certificate // the chain's CAs, from the leaf's issuer to the pinned root
 
-	verifiedPEM [2]string // by [Judge]: ChainPEM and CAPEM as they were
+	verifiedPEM [2]string // ChainPEM and CAPEM as Verify returned them
 }
 
-// Vouches reports that [Judge] has verified this very chain, with these CAs.
+// IsVerified reports whether chain and ca are exactly the ChainPEM and CAPEM that [Verify] returned
+// in i.
 func (i *Issued) Vouches(chain, ca []byte) bool {
 	return len(chain) > 0 && i.verifiedPEM == [2]string{string(chain), string(ca)}
 }
 
-// RenewAt is two thirds of the way from the start of the certificate to the
-// first end in its chain; see [RenewAt].
+// RenewAt returns the time two thirds of the way from the leaf's NotBefore to the earliest expiry
+// in the chain; see [RenewAt].
 func (i *Issued) RenewAt() time.Time { return RenewAt(i.Leaf.NotBefore, i.NotAfter) }
 
-// Tolerances of the dates.
+// Tolerances for a certificate's validity period.
 const (
-	// lifetimeSlack is what a certificate may live longer than asked: OpenBao
-	// starts it not_before_duration (30 s unless the role says otherwise)
-	// before now, and counts in whole seconds.
+	// lifetimeSlack is the amount by which a lifetime may exceed the requested TTL. OpenBao
+	// backdates certificates by not_before_duration (30 s unless the role overrides it), and rounds
+	// to whole seconds.
 	lifetimeSlack = 5 * time.Minute
-	// minRemaining is what must be left: less is over before it is served.
+	// minRemaining is the minimum remaining lifetime. A certificate with less would expire before
+	// it is served.
 	minRemaining = time.Minute
-	// maxLikelyClockSkew is the difference up to which a start in the future is told
-	// as clocks that differ. It is refused all the same: nobody whose clock is
-	// right would accept the certificate yet.
+	// maxLikelyClockSkew only affects the error message: a NotBefore up to this far in the future
+	// is reported as clock skew. The certificate is rejected either way, because clients would not
+	// accept it yet.
 	maxLikelyClockSkew = 5 * time.Minute
 )
 
-// Judge decides whether reply is the certificate that r asked for, over the
-// key whose DER SubjectPublicKeyInfo is spki, at the time now. It checks that
+// Verify checks that reply contains the certificate that r requested, for the key whose DER
+// SubjectPublicKeyInfo is spki. At the time now, all of the following must hold:
 //
-//   - everything is within bounds and is one PEM certificate each;
-//   - the certificate is over our key;
-//   - it is valid now, for at least a minute more, and not for longer than
-//     asked (5 minutes of slack);
-//   - it chains to one of the anchors, the pinned self-signed roots, through CAs
-//     valid now; another root in the reply is of no use to it;
-//   - with a SPIFFE ID, it is a valid X509-SVID under that root;
-//   - it is no CA, has digitalSignature without keyCertSign and cRLSign, and
-//     its extended key usage is exactly the one asked for;
-//   - its names are exactly those asked for: the common name, the DNS names
-//     (the common name is one of them), the addresses, the SPIFFE ID, and no
-//     name of any other kind.
+//   - The reply is within the size limits, and each field is exactly one PEM certificate.
+//   - The certificate is for the given key.
+//   - It is valid now and for at least another minute, and its lifetime exceeds the requested TTL
+//     by at most 5 minutes.
+//   - It chains to one of the anchors, the pinned self-signed roots, through CAs that are valid
+//     now. Other roots in the reply are not trusted.
+//   - If r has a SPIFFE ID, it is a valid X509-SVID under that root.
+//   - It is not a CA, its key usage includes digitalSignature but not keyCertSign or cRLSign, and
+//     its extended key usage is exactly as requested.
+//   - It has exactly the requested common name, DNS names (which include the common name), IP
+//     addresses and SPIFFE ID, and no names of any other type.
 //
-// Every refusal is a [*JudgementError]; a bad r is the error of [Request.Check].
+// If r is invalid, Verify returns the error from [Request.Check]. All other errors are a
+// [*VerificationError].
 func Judge(reply Reply, r Request, spki []byte, anchors []*x509.Certificate, now time.Time) (*Issued, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
@@ -140,7 +142,7 @@ func Judge(reply Reply, r Request, spki []byte, anchors []*x509.Certificate, now
 	return newIssued(chain, anchors, now)
 }
 
-// verifyValidity checks the certificate's own validity against the lifetime asked.
+// verifyValidity checks the leaf's validity period against now and the requested TTL.
 func verifyValidity(leaf *x509.Certificate, ttl time.Duration, now time.Time) error {
 	if early := leaf.NotBefore.Sub(now); early > 0 {
 		hint := "check this host's clock and the server's"
@@ -159,8 +161,7 @@ func verifyValidity(leaf *x509.Certificate, ttl time.Duration, now time.Time) er
 	return nil
 }
 
-// verifyUsage checks that the certificate can be used for what was asked and for
-// nothing else.
+// verifyUsage checks that the certificate allows the requested usage and no other.
 func verifyUsage(leaf *x509.Certificate, r Request) error {
 	switch {
 	case leaf.IsCA:
@@ -177,9 +178,9 @@ func verifyUsage(leaf *x509.Certificate, r Request) error {
 	return nil
 }
 
-// newIssued puts the accepted chain, certificate first and root last, into the
-// files' shape. The CA file has every anchor, in their order: it is the same
-// whichever of them the chain reaches.
+// newIssued encodes a verified chain, leaf first and root last, as the contents of the certificate
+// and CA files. The CA file lists all anchors in their given order, whichever of them the chain
+// leads to. It fails if a CA in the chain is about to expire.
 func newIssued(chain, anchors []*x509.Certificate, now time.Time) (*Issued, error) {
 	rootIndex := len(chain) - 1
 	result := &Issued{

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// TestVerifyAcceptsValidReplies has the shapes that an honest server answers in.
+// TestVerifyAcceptsValidReplies covers the variations in replies from a well-behaved server.
 func TestVerifyAcceptsValidReplies(t *testing.T) {
 	tests := map[string]func(t *testing.T, f *fixture){
 		"as asked": func(*testing.T, *fixture) {},
@@ -80,7 +80,7 @@ func TestVerifyAcceptsValidReplies(t *testing.T) {
 	}
 }
 
-// checkIssued uses the accepted files as a service would.
+// checkIssued loads and verifies the issued files as a service would.
 func checkIssued(t *testing.T, f *fixture, got *Issued) {
 	t.Helper()
 	key, err := f.key.PEM()
@@ -128,7 +128,6 @@ func decodeCertificates(t *testing.T, text []byte) []*x509.Certificate {
 	return certs
 }
 
-// A CA that ends before the certificate ends it.
 func TestNotAfterIsEarliestExpiryInChain(t *testing.T) {
 	f := newFixture(t)
 	end := now.Add(time.Hour)
@@ -142,7 +141,8 @@ func TestNotAfterIsEarliestExpiryInChain(t *testing.T) {
 	}
 }
 
-// rejectionCase changes one thing of a good world; the rule is the one it must break.
+// A rejectionCase mutates one aspect of a valid fixture, and names the rule that Verify must then
+// report.
 type rejectionCase struct {
 	name     string
 	wantRule Rule
@@ -167,7 +167,7 @@ func runRejectionCases(t *testing.T, tests []rejectionCase) {
 	}
 }
 
-// mutateReply makes a row's change of a change to the finished reply.
+// mutateReply returns a fixture mutation that modifies the finished reply.
 func mutateReply(mutate func(r *Reply, f *fixture)) func(*testing.T, *fixture) {
 	return func(_ *testing.T, f *fixture) {
 		good := f.reply
@@ -179,7 +179,7 @@ func mutateReply(mutate func(r *Reply, f *fixture)) func(*testing.T, *fixture) {
 	}
 }
 
-// mutateLeaf makes a row's change of a change to the certificate to be signed.
+// mutateLeaf returns a fixture mutation that modifies the leaf template before it is signed.
 func mutateLeaf(mutate func(c *x509.Certificate)) func(*testing.T, *fixture) {
 	return func(_ *testing.T, f *fixture) { mutate(f.leaf) }
 }
@@ -336,7 +336,8 @@ func TestVerifyRejectsInvalidSVID(t *testing.T) {
 	})
 }
 
-// What an error says is printable and short, whatever the reply says.
+// TestVerificationErrorIsPrintable checks that the error message stays short and printable,
+// whatever the reply contains.
 func TestVerificationErrorIsPrintable(t *testing.T) {
 	f := newFixture(t)
 	f.leaf.Subject.CommonName = "\x1b[2J" + strings.Repeat("ü", 40)
@@ -351,7 +352,8 @@ func TestVerificationErrorIsPrintable(t *testing.T) {
 	}
 }
 
-// Only what was judged is vouched for: whoever installs it does not verify the chain again.
+// The installer does not verify a chain again if IsVerified returns true, so it must do so only for
+// the exact output of Verify.
 func TestIsVerifiedMatchesOnlyVerifiedChain(t *testing.T) {
 	f := newFixture(t)
 	good, err := f.verify(t)

@@ -23,21 +23,22 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// Key is an EC P-256 key pair made on this host for one certificate. It prints
-// and serialises as "[key]". Its methods may be called concurrently, but for those
-// that use the TPM.
+// Key is an ECDSA P-256 key pair that was generated on this host for one certificate. It prints and
+// serializes as "[key]". Its methods are safe for concurrent use, except for those that use the
+// TPM.
 type Key struct {
-	// Functions: package fmt follows pointers in unexported fields when the verb
-	// does not fit them, but prints of a function only its address.
+	// These fields are functions so that the private key cannot be printed. Package fmt follows
+	// pointers in unexported fields if the verb does not fit them, but prints only the address of a
+	// function.
 	signer    func() crypto.Signer
-	encodePEM func() ([]byte, error) // the key file
+	encodePEM func() ([]byte, error) // returns the contents of the key file
 	mode      Mode
 	spki      []byte
-	resident  *tpm.Blob // nil: the private half is not in the TPM
+	resident  *tpm.Blob // nil unless the private key resides in the TPM
 }
 
-// NewKey makes a fresh key of a mode that is not auto. storage is needed for
-// ModeResident only, and then for as long as the key signs.
+// NewKey generates a key in the given mode, which must not be ModeAuto. Only ModeResident uses
+// storage, which must then stay open for as long as the key is used for signing.
 func NewKey(ctx context.Context, mode Mode, storage Storage) (*Key, error) {
 	if err := CheckMode(mode); err != nil {
 		return nil, err
@@ -58,7 +59,7 @@ func NewKey(ctx context.Context, mode Mode, storage Storage) (*Key, error) {
 	return key, nil
 }
 
-// newSoftwareKey makes a key in memory.
+// newSoftwareKey generates a key in memory.
 func newSoftwareKey(mode Mode) (*Key, error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -75,7 +76,7 @@ func newSoftwareKey(mode Mode) (*Key, error) {
 // pkcs8Label is the PEM label of PKCS #8 (RFC 7468 section 10).
 const pkcs8Label = "PRIVATE KEY"
 
-// encodePKCS8 is the key file of a key in memory.
+// encodePKCS8 encodes a private key as PKCS #8 PEM.
 func encodePKCS8(private *ecdsa.PrivateKey) ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(private)
 	if err != nil {
@@ -93,20 +94,19 @@ func newKey(mode Mode, signer crypto.Signer) (*Key, error) {
 	return &Key{mode: mode, spki: spki, signer: func() crypto.Signer { return signer }}, nil
 }
 
-// Mode says where the private half lives.
+// Mode returns how the private key is stored.
 func (k *Key) Mode() Mode { return k.mode }
 
-// Resident gives what the TPM loads the key from, nil where it is not in the TPM.
-// It is what TPM2_Certify can be asked about.
+// Resident returns the blob from which the TPM loads the key, for example for TPM2_Certify. It
+// returns nil if the key does not reside in the TPM.
 func (k *Key) Resident() *tpm.Blob { return k.resident }
 
-// SPKI returns the DER SubjectPublicKeyInfo (RFC 5280 section 4.1) of the
-// public key: what the attestation names and what the certificate must carry.
+// SPKI returns the public key as a DER SubjectPublicKeyInfo (RFC 5280 section 4.1). The login binds
+// this value, and the issued certificate must contain it.
 func (k *Key) SPKI() []byte { return slices.Clone(k.spki) }
 
-// CSR returns the PEM PKCS #10 request (RFC 2986) for r, signed with
-// ecdsa-with-SHA256. It asks for the names of r and for nothing else: usage
-// and lifetime are decided by the PKI role.
+// CSR returns a PEM PKCS #10 request (RFC 2986) for r, signed with ecdsa-with-SHA256. The request
+// contains only the names in r, because the PKI role decides the usage and lifetime.
 func (k *Key) CSR(r Request) ([]byte, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
@@ -133,9 +133,9 @@ func (k *Key) CSR(r Request) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}), nil
 }
 
-// PEM returns the key file: unencrypted PKCS #8 (RFC 5958), or of a key in the
-// TPM a TSS2 PRIVATE KEY. Keylime reads SEC 1 and PKCS #8 alike; PKCS #8 names its
-// algorithm inside, so that readers need to know one label, whatever the key is.
+// PEM returns the contents of the key file. That is a TSS2 PRIVATE KEY for a key that resides in
+// the TPM, and unencrypted PKCS #8 (RFC 5958) otherwise. Keylime reads both SEC 1 and PKCS #8, but
+// PKCS #8 has the advantage of a single PEM label for all key algorithms.
 func (k *Key) PEM() (PrivateKey, error) {
 	text, err := k.encodePEM()
 	if err != nil {
@@ -149,7 +149,7 @@ const (
 	redactedPrivateKey = "[private key]"
 )
 
-// Format implements fmt.Formatter for every verb.
+// Format implements [fmt.Formatter]. It prints a placeholder for every verb.
 func (k *Key) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, redactedKey) }
 
 // String returns a placeholder.
@@ -161,15 +161,15 @@ func (k *Key) GoString() string { return redactedKey }
 // LogValue returns a placeholder.
 func (k *Key) LogValue() slog.Value { return slog.StringValue(redactedKey) }
 
-// MarshalText returns a placeholder, for JSON and every other text encoding.
+// MarshalText returns a placeholder, which also redacts the key in JSON and other text encodings.
 func (k *Key) MarshalText() ([]byte, error) { return []byte(redactedKey), nil }
 
-// PrivateKey is the PEM text of a private key. It prints and serialises as
-// "[private key]", also when it is an unexported field of what is printed.
+// PrivateKey holds a PEM-encoded private key. It prints and serializes as "[private key]". The key
+// stays hidden even if it is an unexported field of a printed value.
 type PrivateKey struct{ pem func() []byte }
 
-// Reveal returns a copy of the PEM text, ending in a newline; nil for the zero
-// PrivateKey. It is for the one place that writes it to a 0600 file.
+// Reveal returns a copy of the PEM text, which ends in a newline, or nil for the zero PrivateKey.
+// Only the code that writes the key to a 0600 file should call it.
 func (p PrivateKey) Reveal() []byte {
 	if p.pem == nil {
 		return nil
@@ -177,7 +177,7 @@ func (p PrivateKey) Reveal() []byte {
 	return slices.Clone(p.pem())
 }
 
-// Format implements fmt.Formatter for every verb.
+// Format implements [fmt.Formatter]. It prints a placeholder for every verb.
 func (p PrivateKey) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, redactedPrivateKey) }
 
 // String returns a placeholder.
@@ -189,5 +189,5 @@ func (p PrivateKey) GoString() string { return redactedPrivateKey }
 // LogValue returns a placeholder.
 func (p PrivateKey) LogValue() slog.Value { return slog.StringValue(redactedPrivateKey) }
 
-// MarshalText returns a placeholder, for JSON and every other text encoding.
+// MarshalText returns a placeholder, which also redacts the key in JSON and other text encodings.
 func (p PrivateKey) MarshalText() ([]byte, error) { return []byte(redactedPrivateKey), nil }

@@ -81,8 +81,8 @@ func TestSPKIReturnsCopy(t *testing.T) {
 	}
 }
 
-// TestKeysAreRedacted looks for the private scalar and the PEM body in everything
-// that printing, logging and encoding make of a key.
+// TestKeysAreRedacted prints, logs and encodes a key in many ways, and searches the output for the
+// private scalar and the PEM body.
 func TestKeysAreRedacted(t *testing.T) {
 	key, err := NewKey(t.Context(), ModeFile, nil)
 	if err != nil {
@@ -151,8 +151,8 @@ func TestRenewAt(t *testing.T) {
 	}
 }
 
-// A fleet that was issued for in one moment comes back spread evenly over a twelfth of
-// the lifetime, each host at the same time whenever it is asked.
+// TestRenewalJitter checks that the jitter is spread evenly over a twelfth of the lifetime, and is
+// constant for a given serial number.
 func TestRenewalJitter(t *testing.T) {
 	begin := time.Now()
 	end := begin.Add(24 * time.Hour)

@@ -12,18 +12,18 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// Mode says where the private half of a key lives.
+// Mode selects how a private key is stored.
 type Mode string
 
-// The modes.
+// The supported key modes.
 const (
-	ModeFile     Mode = "file"   // in a file that its service reads
+	ModeFile     Mode = "file"   // in a plaintext file that the service reads
 	ModeSealed   Mode = "sealed" // on a tmpfs, and sealed to the TPM for the next boot
-	ModeResident Mode = "tpm"    // in the TPM, which signs
-	ModeAuto     Mode = "auto"   // the strongest that TPM and service can use
+	ModeResident Mode = "tpm"    // inside the TPM, which does the signing
+	ModeAuto     Mode = "auto"   // the strongest mode that the TPM and the service support
 )
 
-// CheckMode says whether mode is one.
+// CheckMode returns an error unless mode is one of the defined modes.
 func CheckMode(mode Mode) error {
 	switch mode {
 	case ModeFile, ModeSealed, ModeResident, ModeAuto:
@@ -32,9 +32,10 @@ func CheckMode(mode Mode) error {
 	return fmt.Errorf("invalid key mode %q: must be \"tpm\", \"sealed\", \"file\" or \"auto\"", sanitize(string(mode)))
 }
 
-// Storage is what keys need of a TPM: its storage root, as *tpm.Storage is one.
+// Storage is the set of TPM operations that this package needs, all under the storage root key
+// (SRK). *tpm.Storage implements it.
 type Storage interface {
-	// Parent names the storage root in a key file.
+	// Parent returns the handle that identifies the SRK in a key file.
 	Parent() tpm2.TPMHandle
 	CreateKey(ctx context.Context, template tpm2.TPMTPublic) (tpm.Blob, error)
 	Sign(ctx context.Context, key tpm.Blob, digest []byte) (r, s *big.Int, err error)

@@ -20,14 +20,14 @@ var (
 	oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 )
 
-// allowedSubjectAttributes are the subject attributes that a PKI role may add by itself
-// and that name no host: C, L, ST, street, O, OU, postalCode.
+// allowedSubjectAttributes are the OIDs of C, L, ST, street, O, OU and postalCode. A PKI role may
+// add these attributes by itself, and they do not identify a host.
 var allowedSubjectAttributes = map[string]bool{
 	"2.5.4.6": true, "2.5.4.7": true, "2.5.4.8": true, "2.5.4.9": true,
 	"2.5.4.10": true, "2.5.4.11": true, "2.5.4.17": true,
 }
 
-// verifyNames checks that the certificate bears exactly the names asked for.
+// verifyNames checks that the certificate has exactly the requested names.
 func verifyNames(leaf *x509.Certificate, r Request) error {
 	if err := verifySubject(leaf, r.CommonName); err != nil {
 		return err
@@ -53,8 +53,8 @@ func verifyNames(leaf *x509.Certificate, r Request) error {
 	return nil
 }
 
-// verifySubject checks the subject: one common name, as asked, and nothing else
-// that could be taken for the name of somebody.
+// verifySubject checks that the subject has the requested common name exactly once, and no other
+// attribute that could be mistaken for an identity.
 func verifySubject(leaf *x509.Certificate, commonName string) error {
 	count := 0
 	for _, attribute := range leaf.Subject.Names {
@@ -73,7 +73,7 @@ func verifySubject(leaf *x509.Certificate, commonName string) error {
 	return nil
 }
 
-// generalName is one entry of a subjectAltName: its kind and its bytes.
+// generalName is one entry of a subjectAltName extension.
 type generalName struct {
 	tag   int // context-specific tag of GeneralName, RFC 5280 section 4.2.1.6
 	value string
@@ -85,7 +85,7 @@ const (
 	tagIP  = 7
 )
 
-// String is for messages.
+// String describes the name for error messages.
 func (n generalName) String() string {
 	switch n.tag {
 	case tagDNS:
@@ -102,7 +102,7 @@ func (n generalName) String() string {
 	return fmt.Sprintf("%s %q", kinds[n.tag], n.value)
 }
 
-// generalNames is the exact content that the subjectAltName must have.
+// generalNames returns exactly the entries that the certificate's subjectAltName must contain.
 func (r Request) generalNames() []generalName {
 	var names []generalName
 	for _, dns := range r.dnsNames() {
@@ -117,8 +117,8 @@ func (r Request) generalNames() []generalName {
 	return names
 }
 
-// subjectAltNames reads the extension from its bytes: crypto/x509 skips the
-// kinds of names that it does not know, and exactly those must not get by.
+// subjectAltNames parses the raw subjectAltName extension. crypto/x509 silently skips name types
+// that it does not support, but a certificate with such names must be rejected.
 func subjectAltNames(leaf *x509.Certificate) ([]generalName, error) {
 	var names []generalName
 	for _, extension := range leaf.Extensions {
@@ -144,8 +144,8 @@ func subjectAltNames(leaf *x509.Certificate) ([]generalName, error) {
 	return names, nil
 }
 
-// verifySVID checks chain, certificate first and root last, by the rules for
-// X509-SVIDs with the root as the whole bundle of its trust domain.
+// verifySVID verifies chain, leaf first and root last, as an X509-SVID for the SPIFFE ID uri. The
+// root serves as the entire bundle of the trust domain. It does nothing if uri is empty.
 func verifySVID(chain []*x509.Certificate, uri string, now time.Time) error {
 	if uri == "" {
 		return nil

@@ -46,7 +46,8 @@ func TestVerifyRejectsWrongNames(t *testing.T) {
 	})
 }
 
-// withExtraSANs makes a row's change that adds entries to an otherwise good extension.
+// withExtraSANs returns a fixture mutation that appends entries to an otherwise valid
+// subjectAltName.
 func withExtraSANs(t *testing.T, entries ...asn1.RawValue) func(*testing.T, *fixture) {
 	t.Helper()
 	return func(t *testing.T, f *fixture) {
@@ -67,7 +68,8 @@ func goodSAN(r Request) []asn1.RawValue {
 	return entries
 }
 
-// TestVerifyRejectsUnexpectedSANEncodings has what crypto/x509 does not show.
+// TestVerifyRejectsUnexpectedSANEncodings covers subjectAltName entries that crypto/x509 does not
+// expose.
 func TestVerifyRejectsUnexpectedSANEncodings(t *testing.T) {
 	entry := func(tag int, compound bool, value ...byte) asn1.RawValue {
 		return asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: tag, IsCompound: compound, Bytes: value}

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// RenewAt is when a certificate should be renewed: after two thirds of its
-// lifetime, so that a third is left for trying again. Dates in the wrong order
-// mean at once, notBefore.
+// RenewAt returns the time at which a certificate should be renewed. That is after two thirds of
+// its lifetime, which leaves one third for retries. If notAfter precedes notBefore, it returns
+// notBefore.
 func RenewAt(notBefore, notAfter time.Time) time.Time {
 	lifetime := notAfter.Sub(notBefore)
 	if lifetime < 0 {
@@ -20,10 +20,10 @@ func RenewAt(notBefore, notAfter time.Time) time.Time {
 	return notBefore.Add(lifetime / 3 * 2)
 }
 
-// Earlier is by how much sooner than [RenewAt] one certificate is renewed, up to a
-// twelfth of its lifetime: hosts that got theirs in one hour, after an outage, come
-// back spread over two. It is the same each time for a certificate, by its serial
-// number, and says nothing to who does not know that.
+// RenewalJitter returns how long before [RenewAt] a certificate should be renewed, up to a twelfth
+// of its lifetime. This spreads out hosts that all renewed at once after an outage, over two hours
+// for a one-day certificate. The jitter is derived from the serial number, so it is constant for a
+// certificate, and unpredictable without that number.
 func Earlier(notBefore, notAfter time.Time, serial string) time.Duration {
 	sum := sha256.Sum256([]byte(serial))
 	fraction := float64(binary.BigEndian.Uint32(sum[:])) / math.MaxUint32

@@ -16,20 +16,19 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Usage says what a certificate is for. A certificate has exactly one usage:
-// Keylime makes the holder of every clientAuth certificate an administrator,
-// so a server's certificate must not carry it.
+// Usage selects a certificate's extended key usage. The certificate must have exactly the selected
+// usage. In particular, a server certificate must not allow clientAuth, because Keylime treats the
+// holder of any clientAuth certificate as an administrator.
 type Usage uint8
 
-// The usages, RFC 5280 section 4.2.1.12. The zero Usage is not valid.
+// The supported usages (RFC 5280 section 4.2.1.12). The zero Usage is invalid.
 const (
 	ServerAuth Usage = iota + 1 // id-kp-serverAuth
 	ClientAuth                  // id-kp-clientAuth
-	BothAuth                    // both, as an X509-SVID has them that has any
+	BothAuth                    // both; an X509-SVID with any extended key usage has both
 )
 
-// String returns "server", "client" or "both", the word in the name of the PKI role
-// <host>.<usage>.
+// String returns "server", "client" or "both", as used in the PKI role name <host>.<usage>.
 func (u Usage) String() string {
 	switch u {
 	case ServerAuth:
@@ -42,7 +41,7 @@ func (u Usage) String() string {
 	return "invalid"
 }
 
-// extKeyUsages are those that the certificate must carry, and no other.
+// extKeyUsages returns exactly the extended key usages that the certificate must have.
 func (u Usage) extKeyUsages() []x509.ExtKeyUsage {
 	switch u {
 	case ClientAuth:
@@ -53,7 +52,7 @@ func (u Usage) extKeyUsages() []x509.ExtKeyUsage {
 	return []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 }
 
-// description are the usages for people.
+// description returns the names of the extended key usages, for error messages.
 func (u Usage) description() string {
 	if u == BothAuth {
 		return "serverAuth and clientAuth"
@@ -61,29 +60,29 @@ func (u Usage) description() string {
 	return u.String() + "Auth"
 }
 
-// Bounds of a [Request].
+// Limits for the fields of a [Request].
 const (
-	MinTTL           = 2 * time.Minute      // shorter ones are over before they are installed
-	MaxTTL           = 366 * 24 * time.Hour // longer ones are not what a renewing agent is for
+	MinTTL           = 2 * time.Minute      // a shorter certificate could expire before it is installed
+	MaxTTL           = 366 * 24 * time.Hour // automatic renewal makes longer lifetimes unnecessary
 	maxCommonNameLen = 64                   // ub-common-name, RFC 5280 appendix A.1
-	MaxNames         = 100                  // DNS names, and IP addresses
-	maxNameLen       = 63                   // Request.Name
+	MaxNames         = 100                  // applies to DNS names and to IP addresses separately
+	maxNameLen       = 63                   // for Request.Name
 	maxURILen        = 2048                 // SPIFFE-ID section 2.3
 )
 
-// Request is one certificate as the configuration asks for it.
+// Request describes one certificate that the configuration requests.
 type Request struct {
-	Name       string        // the operator's word for it, for messages and files: [a-z0-9-], at most 63
-	CommonName string        // a host name of at most 64 bytes; it is also a DNS name of the certificate
-	DNS        []string      // further DNS names: lower case, no wildcard, no final dot
-	IP         []netip.Addr  // IP addresses, without zone, IPv4 as IPv4
+	Name       string        // operator-chosen name for messages and files: [a-z0-9-], at most 63 bytes
+	CommonName string        // a host name of at most 64 bytes; also included as a DNS name
+	DNS        []string      // additional DNS names: lowercase, no wildcard, no trailing dot
+	IP         []netip.Addr  // IP addresses without a zone; not IPv4-mapped
 	URI        string        // a SPIFFE ID with a path, or empty
-	Usage      Usage         // ServerAuth or ClientAuth
-	TTL        time.Duration // the lifetime asked for, MinTTL to MaxTTL
+	Usage      Usage         // ServerAuth, ClientAuth or BothAuth
+	TTL        time.Duration // the requested lifetime, from MinTTL to MaxTTL
 }
 
-// Check reports the first thing in r that is missing or out of bounds. It says
-// nothing about who may have these names: OpenBao's PKI role does.
+// Check returns an error for the first field of r that is missing or invalid. It does not check
+// whether the host may have these names; OpenBao's PKI role does that.
 func (r Request) Check() error {
 	checks := []func() error{r.checkName, r.checkDNS, r.checkIP, r.checkURI, r.checkUsage}
 	for _, check := range checks {
@@ -170,9 +169,8 @@ func (r Request) checkUsage() error {
 	return nil
 }
 
-// dnsNames is the exact set of DNS names that the certificate must carry: the
-// common name and r.DNS. OpenBao adds the common name by itself; putting it
-// into the request makes the result independent of that.
+// dnsNames returns exactly the DNS names that the certificate must have: the common name and r.DNS.
+// OpenBao adds the common name by itself, but including it in the CSR avoids depending on that.
 func (r Request) dnsNames() []string {
 	names := []string{r.CommonName}
 	for _, name := range r.DNS {
@@ -188,9 +186,9 @@ const (
 	digits           = "0123456789"
 )
 
-// checkHostName accepts a host name of RFC 1123 section 2.1 in lower case:
-// letters, digits and inner hyphens, labels of at most 63 bytes, 253 in all.
-// A last label of digits only would be read as an IPv4 address by some.
+// checkHostName validates a lowercase host name (RFC 1123 section 2.1). Labels consist of letters,
+// digits and inner hyphens, with at most 63 bytes per label and 253 in total. The last label must
+// not be all digits, because some software would parse the name as an IPv4 address.
 func checkHostName(name string) error {
 	if name == "" || len(name) > 253 {
 		return fmt.Errorf("%q is not a host name of 1 to 253 characters", sanitize(name))
@@ -211,5 +209,5 @@ func checkHostName(name string) error {
 // containsOnly reports whether every character of s is in set.
 func containsOnly(s, set string) bool { return strings.Trim(s, set) == "" }
 
-// sanitize makes text from outside fit for a message.
+// sanitize makes untrusted text short and printable, for use in error messages.
 func sanitize(s string) string { return termsafe.Short(s, 200) }

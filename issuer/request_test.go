@@ -44,7 +44,7 @@ func TestRequestCheckRejectsInvalidFields(t *testing.T) {
 	uri := func(text string) func(*Request) { return func(r *Request) { r.URI = text } }
 	tests := map[string]struct {
 		mutate  func(*Request)
-		wantErr string // what the error must mention
+		wantErr string // expected substring of the error
 	}{
 		"no name":            {func(r *Request) { r.Name = "" }, "name"},
 		"path as name":       {func(r *Request) { r.Name = "../x" }, "name"},

@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-// newResidentKey makes a key that never leaves the TPM.
+// newResidentKey creates a key inside the TPM. The private key never leaves the TPM in plaintext.
 func newResidentKey(ctx context.Context, storage Storage) (*Key, error) {
 	blob, err := storage.CreateKey(ctx, attest.KeyTemplate())
 	if err != nil {
@@ -45,28 +45,30 @@ func newResidentKey(ctx context.Context, storage Storage) (*Key, error) {
 	return key, nil
 }
 
-// Signers opens keys that are in one TPM. What it opens may be used concurrently:
-// one signature is made at a time.
+// Signers opens keys that reside in one TPM. The returned signers are safe for concurrent use,
+// because they share a mutex and sign one at a time.
 type Signers struct {
 	mu      sync.Mutex
 	storage Storage
 }
 
-// NewSigners uses storage, which nothing else may use as long as signers do.
+// NewSigners returns a Signers that uses storage. No other code may use storage while the signers
+// are in use.
 func NewSigners(storage Storage) *Signers { return &Signers{storage: storage} }
 
-// Open gives the signer of a key file that [Key.PEM] gave, for as long as ctx and
-// the storage root last. It signs ECDSA over SHA-256 and nothing else, so a
-// [crypto/tls.Certificate] of it has ECDSAWithP256AndSHA256 alone in its
-// SupportedSignatureAlgorithms. The TPM is asked when the first signature is made;
-// a key of another storage root is tpm.ErrStorage then.
+// Open returns a signer for a TSS2 key file from [Key.PEM]. The signer works until ctx is done or
+// the storage is closed.
+//
+// The signer supports only ECDSA with SHA-256, so a [crypto/tls.Certificate] that uses it must list
+// only ECDSAWithP256AndSHA256 in SupportedSignatureAlgorithms. The key is not loaded until the
+// first signature, which fails with tpm.ErrStorage if the key belongs to a different SRK.
 func (s *Signers) Open(ctx context.Context, text []byte) (crypto.Signer, error) {
 	file, err := tss2.Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("open key: %w", err)
 	}
-	// A machine that gets the storage root's handle later, or loses it, may have the
-	// same key by its other name: the TPM says.
+	// Accept any standard parent, not only the current one. The same SRK has a different parent
+	// handle after it is persisted or evicted, so let TPM2_Load decide.
 	if err := tpm.CheckParent(tpm2.TPMHandle(file.Parent)); err != nil {
 		return nil, fmt.Errorf("open key: %w", err)
 	}
@@ -85,8 +87,8 @@ func (s *Signers) open(ctx context.Context, file tss2.Key) (crypto.Signer, error
 	return &residentSigner{ctx: ctx, signers: s, blob: tpm.Blob{Public: file.Public, Private: file.Private}, public: public}, nil
 }
 
-// parseResidentPublicKey is the public key of a file that differs from our template in its point
-// only.
+// parseResidentPublicKey returns the public key in file. It fails unless the public area matches
+// attest.KeyTemplate in everything but its point.
 func parseResidentPublicKey(file tss2.Key) (*ecdsa.PublicKey, error) {
 	public, err := file.PublicKey()
 	if err != nil {
@@ -108,8 +110,8 @@ func parseResidentPublicKey(file tss2.Key) (*ecdsa.PublicKey, error) {
 	return public, nil
 }
 
-// A residentSigner signs with a key in the TPM. It implements crypto.Signer, which
-// has no place for a context.
+// A residentSigner implements crypto.Signer with a key in the TPM. It stores a context because Sign
+// does not take one.
 type residentSigner struct {
 	ctx     context.Context
 	signers *Signers
@@ -117,11 +119,11 @@ type residentSigner struct {
 	public  *ecdsa.PublicKey
 }
 
-// Public gives the *ecdsa.PublicKey.
+// Public returns the *ecdsa.PublicKey.
 func (s *residentSigner) Public() crypto.PublicKey { return s.public }
 
-// Sign signs a SHA-256 digest (ECDSA, ASN.1 form of RFC 3279 section 2.2.3). The
-// randomness is the TPM's own.
+// Sign returns the ASN.1 ECDSA signature (RFC 3279 section 2.2.3) of a SHA-256 digest. It ignores
+// the random source, because the TPM uses its own.
 func (s *residentSigner) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
 	if opts == nil || opts.HashFunc() != crypto.SHA256 || len(digest) != crypto.SHA256.Size() {
 		return nil, errors.New("this TPM key only signs SHA-256 digests")
@@ -131,7 +133,8 @@ func (s *residentSigner) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts
 	if err := s.ctx.Err(); err != nil {
 		return nil, err
 	}
-	// To cut a command short is the end of the connection, which others use too.
+	// Do not cancel a running command, because that would break the TPM connection that other
+	// signers share.
 	sigR, sigS, err := s.signers.storage.Sign(context.WithoutCancel(s.ctx), s.blob, digest)
 	if err != nil {
 		return nil, err

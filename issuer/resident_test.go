@@ -25,7 +25,7 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-// openStorage opens a TPM for the length of a test.
+// openStorage opens the TPM's SRK for the duration of a test.
 func openStorage(t *testing.T, sim *tpmsim.TPM) *tpm.Storage {
 	t.Helper()
 	conn, err := tpm.Open(t.Context(), tpm.Config{Device: sim.Device()})
@@ -44,7 +44,7 @@ func openStorage(t *testing.T, sim *tpmsim.TPM) *tpm.Storage {
 	return storage
 }
 
-// persistSRK keeps the standard storage root where machines have it.
+// persistSRK makes an SRK persistent at the standard handle.
 func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm2.ECCSRKTemplate); err != nil {
@@ -65,8 +65,8 @@ func mustNewResidentKey(t *testing.T, storage Storage) (key *Key, text []byte) {
 	return key, private.Reveal()
 }
 
-// TestResidentKeyFile: the file names its parent as the machine has it, and the
-// key in it is the one that was asked for.
+// TestResidentKeyFile checks that the key file names the correct parent handle, and contains the
+// key that was created.
 func TestResidentKeyFile(t *testing.T) {
 	for name, tc := range map[string]struct {
 		prepare func(*testing.T, *tpmsim.TPM)
@@ -150,7 +150,7 @@ func TestSignersOpenRejectsForeignKeyFiles(t *testing.T) {
 	}
 	for name, tc := range map[string]struct {
 		text    []byte
-		wantErr error // what the error is, where somebody branches on it
+		wantErr error // the expected sentinel error; nil accepts any error
 	}{
 		"a key file":              {plaintextKey.Reveal(), nil},
 		"nothing":                 {nil, nil},
@@ -168,7 +168,7 @@ func TestSignersOpenRejectsForeignKeyFiles(t *testing.T) {
 	}
 }
 
-// TestResidentKeyCannotSignOnDifferentTPM is a file that was copied to another machine.
+// TestResidentKeyCannotSignOnDifferentTPM simulates a key file that was copied to another machine.
 func TestResidentKeyCannotSignOnDifferentTPM(t *testing.T) {
 	sims := tpmsim.StartN(t, 2)
 	_, text := mustNewResidentKey(t, openStorage(t, sims[0]))
@@ -182,7 +182,8 @@ func TestResidentKeyCannotSignOnDifferentTPM(t *testing.T) {
 	}
 }
 
-// TestSignerFailsAfterContextIsCanceled: and leaves the TPM to others.
+// TestSignerFailsAfterContextIsCanceled also checks that other signers can still use the TPM
+// afterwards.
 func TestSignerFailsAfterContextIsCanceled(t *testing.T) {
 	sim := tpmsim.Start(t)
 	storage := openStorage(t, sim)
@@ -204,7 +205,8 @@ func TestSignerFailsAfterContextIsCanceled(t *testing.T) {
 	checkSigns(t, other)
 }
 
-// residentTLSCertificate is a certificate over a key in the TPM, as a service has it.
+// residentTLSCertificate issues a certificate for a TPM-resident key, and returns it as a service
+// would load it.
 func residentTLSCertificate(t *testing.T, f *fixture, signers *Signers, text []byte, usage x509.ExtKeyUsage) tls.Certificate {
 	t.Helper()
 	signer, err := signers.Open(t.Context(), text)
@@ -221,9 +223,9 @@ func residentTLSCertificate(t *testing.T, f *fixture, signers *Signers, text []b
 	}
 }
 
-// TestMutualTLSWithResidentKeys: both ends of mutual TLS have their key in one
-// TPM, and twenty connections are made at once. In TLS 1.2 too, where a client that
-// prefers SHA-384 must get SHA-256.
+// TestMutualTLSWithResidentKeys makes twenty concurrent connections, with the client's and the
+// server's key in the same TPM. It includes TLS 1.2, where a client that prefers SHA-384 must get
+// SHA-256.
 func TestMutualTLSWithResidentKeys(t *testing.T) {
 	sim := tpmsim.Start(t)
 	storage := openStorage(t, sim)
@@ -260,7 +262,7 @@ func runHandshakes(t *testing.T, server, client *tls.Config, times int) {
 		for {
 			conn, err := listener.Accept()
 			if err != nil {
-				return // closed at the end
+				return // the listener was closed
 			}
 			wg.Go(func() { greetClient(conn) })
 		}
@@ -282,8 +284,8 @@ func runHandshakes(t *testing.T, server, client *tls.Config, times int) {
 	clients.Wait()
 }
 
-// greetClient tells the client its name, which the server knows after the whole
-// handshake only.
+// greetClient sends the client its own common name, which the server learns only after a complete
+// handshake.
 func greetClient(conn net.Conn) {
 	defer conn.Close()
 	tlsConn := conn.(*tls.Conn)

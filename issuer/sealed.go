@@ -19,21 +19,22 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// maxSealedFileSize bounds the text of a sealed key, in bytes: eight states of 24 PCRs of
-// SHA-384 and two blobs.
+// maxSealedFileSize limits the size of a sealed key file, in bytes. It leaves room for eight states
+// of 24 SHA-384 PCRs and both parts of the blob.
 const maxSealedFileSize = 64 << 10
 
-// maxBlobSize bounds either half of the sealed object, in bytes.
+// maxBlobSize limits the size of the sealed object's public and private parts, in bytes each.
 const maxBlobSize = 1 << 10
 
-// sealedVersion is of the file's form.
+// sealedVersion is the version of the sealed key file format.
 const sealedVersion = 1
 
-// Policy says in which states of the machine a sealed key is given out.
+// Policy lists the PCR states in which a sealed key can be unsealed.
 type Policy = tpm.SealPolicy
 
-// A sealedKey is the file that keeps a private key over a reboot. Nothing in it
-// is a secret: the TPM that made it alone can open it, in one of its states.
+// A sealedKey is the JSON file that preserves a private key across reboots. It contains no
+// plaintext secret: only the TPM that created it can unseal the key, and only in one of the
+// policy's states.
 type sealedKey struct {
 	Version int           `json:"version"`
 	Bank    tpm2.TPMAlgID `json:"bank,omitempty"`
@@ -43,8 +44,8 @@ type sealedKey struct {
 	Private []byte        `json:"private"`
 }
 
-// Seal has the TPM keep the private key for the states of policy, and returns the
-// file that it comes back from. It is for a key of [ModeSealed].
+// Seal seals the private key to the PCR states in policy, and returns the contents of the file from
+// which [Unseal] recovers it. The key's mode must be [ModeSealed].
 func (k *Key) Seal(ctx context.Context, storage Storage, policy Policy) ([]byte, error) {
 	private, ok := k.signer().(*ecdsa.PrivateKey)
 	if !ok || k.mode != ModeSealed {
@@ -65,14 +66,14 @@ func (k *Key) Seal(ctx context.Context, storage Storage, policy Policy) ([]byte,
 	return sealed.encode()
 }
 
-// errInvalidSealedKey says that a file is not a sealed key.
+// errInvalidSealedKey means that a file does not contain a valid sealed key.
 var errInvalidSealedKey = errors.New("the sealed key was not written by omen-agent")
 
 func parseSealed(text []byte) (*sealedKey, error) {
 	if len(text) > maxSealedFileSize {
 		return nil, errInvalidSealedKey
 	}
-	// How the JSON is spelled is nothing: it is read by versions that write it otherwise.
+	// Do not require a canonical encoding, because other versions may format the JSON differently.
 	var s sealedKey
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
@@ -101,8 +102,8 @@ func (s *sealedKey) encode() ([]byte, error) {
 
 func (s *sealedKey) policy() Policy { return Policy{Bank: s.Bank, PCRs: s.PCRs, States: s.States} }
 
-// SealedPolicy reads the policy that a sealed key says it has. What the TPM holds
-// it to is in the TPM.
+// SealedPolicy returns the policy that is stored in a sealed key file. The result is not
+// authenticated; the TPM enforces the policy digest in the sealed object.
 func SealedPolicy(text []byte) (Policy, error) {
 	s, err := parseSealed(text)
 	if err != nil {
@@ -111,9 +112,9 @@ func SealedPolicy(text []byte) (Policy, error) {
 	return s.policy(), nil
 }
 
-// Unseal gives the private key back that is for a certificate with this public
-// key (DER SubjectPublicKeyInfo). Its error wraps tpm.ErrState or tpm.ErrStorage
-// where one of them says it.
+// Unseal recovers the private key from a sealed key file. It checks that the key matches spki, the
+// DER SubjectPublicKeyInfo of the key's certificate. Where applicable, the error wraps tpm.ErrState
+// or tpm.ErrStorage.
 func Unseal(ctx context.Context, storage Storage, text, spki []byte) (PrivateKey, error) {
 	der, err := unseal(ctx, storage, text)
 	if err != nil {
@@ -134,15 +135,15 @@ func Unseal(ctx context.Context, storage Storage, text, spki []byte) (PrivateKey
 	return PrivateKey{pem: func() []byte { return file }}, nil
 }
 
-// parseSEC1 reads what Seal sealed. The parser's error, which describes bytes of
-// the key, is not told.
+// parseSEC1 parses an unsealed P-256 key. It discards the parser's error, which could reveal bytes
+// of the key.
 func parseSEC1(der []byte) (*ecdsa.PrivateKey, error) {
 	private, err := x509.ParseECPrivateKey(der)
 	if err != nil || private.Curve != elliptic.P256() {
 		return nil, errInvalidSealedKey
 	}
 	var element asn1.RawValue
-	if rest, err := asn1.Unmarshal(der, &element); err != nil || len(rest) > 0 { // which the parser takes
+	if rest, err := asn1.Unmarshal(der, &element); err != nil || len(rest) > 0 { // ParseECPrivateKey ignores trailing data
 		return nil, errInvalidSealedKey
 	}
 	return private, nil

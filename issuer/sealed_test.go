@@ -21,10 +21,10 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// panicStorage stands in where no TPM may be asked.
+// panicStorage panics on any call. Tests use it where the TPM must not be accessed.
 type panicStorage struct{ Storage }
 
-// fakeStorage gives out what it was handed, whatever the policy.
+// fakeStorage returns a fixed secret from Unseal, regardless of the blob and policy.
 type fakeStorage struct {
 	Storage
 	secret []byte
@@ -34,7 +34,7 @@ func (s fakeStorage) Unseal(context.Context, tpm.Blob, tpm.SealPolicy) ([]byte, 
 	return bytes.Clone(s.secret), nil
 }
 
-// currentPolicy is a policy of the state that sim is in.
+// currentPolicy returns a policy that matches the current values of the given PCRs.
 func currentPolicy(t *testing.T, sim *tpmsim.TPM, pcrs ...int) Policy {
 	t.Helper()
 	policy := Policy{Bank: tpm2.TPMAlgSHA256, PCRs: pcrs, States: [][][]byte{nil}}
@@ -105,7 +105,8 @@ func TestSealRejectsFileModeKey(t *testing.T) {
 	}
 }
 
-// sealedKeyFile is a file of the right form.
+// sealedKeyFile returns a well-formed sealed key file. If mutate is not nil, it can modify the
+// fields before they are encoded.
 func sealedKeyFile(tb testing.TB, mutate func(*sealedKey)) []byte {
 	tb.Helper()
 	s := sealedKey{
@@ -127,7 +128,7 @@ func TestInvalidSealedKeyFileIsRejected(t *testing.T) {
 	if _, err := SealedPolicy([]byte(good)); err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string]string{ // as another version could write it
+	for name, text := range map[string]string{ // valid formatting variants
 		"spaced": " " + strings.ReplaceAll(good, ",", ", \n"), "without newline": strings.TrimSuffix(good, "\n"),
 		"the version last": strings.Replace(strings.Replace(good, `"version":1,`, "", 1), "}", `,"version":1}`, 1),
 	} {
@@ -173,8 +174,8 @@ func TestInvalidSealedKeyFileIsRejected(t *testing.T) {
 	}
 }
 
-// TestUnsealRejectsWrongKey: what the TPM gives out is judged before it is
-// anybody's key, and is not shown.
+// TestUnsealRejectsWrongKey checks that unsealed data is validated before it is returned as a key,
+// and never appears in an error.
 func TestUnsealRejectsWrongKey(t *testing.T) {
 	wantKey, otherKey := newTestKey(t), newTestKey(t)
 	spki, err := x509.MarshalPKIXPublicKey(wantKey.Public())
@@ -215,8 +216,8 @@ func TestUnsealRejectsWrongKey(t *testing.T) {
 	}
 }
 
-// FuzzSealed: no text makes the reader panic; what it takes, it would write; and
-// what comes back is the one key of the certificate.
+// FuzzSealed checks that parsing never panics, that every accepted file survives a round trip, and
+// that Unseal returns only the certificate's key.
 func FuzzSealed(f *testing.F) {
 	wantKey := newTestKey(f)
 	der, err := x509.MarshalECPrivateKey(wantKey)

@@ -14,18 +14,19 @@ import (
 	"time"
 )
 
-// A Succession is a root that a pinned root has named as its successor.
+// A Rotation describes a new root that a pinned root has endorsed as its successor.
 type Succession struct {
 	Old, New *x509.Certificate
-	Cross    *x509.Certificate // the name and the key of New, signed by Old
+	Cross    *x509.Certificate // New's subject and key, signed by Old
 }
 
 // CrossSerial returns the serial number that marks a cross certificate as the endorsement of a
-// successor root. It is a SHA-256 of the root's DER, cut to the 20 bytes that RFC 5280 allows.
+// successor root. It is a SHA-256 of the root's DER, truncated to the 20 bytes that RFC 5280
+// allows.
 //
-// Without the mark, a cross certificate looks like any intermediate that has no path length
+// Without this marker, a cross certificate looks like any intermediate that has no path length
 // limit, and the holder of such an intermediate could self-sign its key and become a root. The
-// mark is the serial number because the signing CA always chooses it, whereas names and
+// marker is the serial number because the signing CA always chooses it, whereas names and
 // extensions may be copied from a CSR.
 func CrossSerial(successor *x509.Certificate) *big.Int {
 	sum := sha256.Sum256(slices.Concat([]byte("omen successor root\x00"), successor.Raw))
@@ -37,13 +38,16 @@ func CrossSerial(successor *x509.Certificate) *big.Int {
 // successors that are already pinned. The chain is untrusted input. A root in the chain is a
 // successor if all of these hold:
 //
-//   - The chain has a cross certificate: the root's name and key, signed by a pinned root.
+//   - The chain has a cross certificate, which contains the root's subject and key and is signed by
+//     a pinned root.
 //   - The serial number of the cross certificate is the [CrossSerial] of the root.
 //   - All three certificates are valid now, and the root does not outlive the cross certificate.
-//   - The root has the name and usage limits of the pinned root and of the cross certificate.
-//   - The root allows as many CAs below it as the cross certificate, and no fewer than the pinned root.
+//   - The root has the name constraints and usage limits of the pinned root and of the cross
+//     certificate.
+//   - The root allows as many CAs below it as the cross certificate, and no fewer than the pinned
+//     root.
 //
-// A chain that is too long has no successors.
+// Successors returns nil if the chain is too long.
 func Successors(chain, pinned []*x509.Certificate, now time.Time) (rotations []Succession) {
 	if len(chain) > maxBundleLen {
 		return nil
@@ -77,17 +81,19 @@ func (r Succession) isValid(now time.Time) bool {
 		isSelfSigned(r.New) && SignedBy(r.Cross, r.Old)
 }
 
-// SignedBy reports that a CA has issued a certificate. It looks at no dates.
+// SignedBy reports whether ca issued and signed cert. It does not check validity periods.
 func SignedBy(cert, ca *x509.Certificate) bool {
 	return bytes.Equal(cert.RawIssuer, ca.RawSubject) && cert.CheckSignatureFrom(ca) == nil
 }
 
-// LimitsNames reports that a CA may sign only for the host names of some domains.
+// HasDNSConstraints reports whether ca has name constraints that restrict it to specific DNS
+// domains.
 func LimitsNames(ca *x509.Certificate) bool {
 	return len(ca.PermittedDNSDomains) > 0 && !slices.ContainsFunc(ca.PermittedDNSDomains, func(domain string) bool { return strings.Trim(domain, ".") == "" })
 }
 
-// maxPathLen returns how many CAs may be below a CA (RFC 5280 section 4.2.1.9).
+// maxPathLen returns the number of CAs that are allowed below ca (RFC 5280 section 4.2.1.9), or
+// math.MaxInt if there is no limit.
 func maxPathLen(ca *x509.Certificate) int {
 	if ca.MaxPathLen > 0 || ca.MaxPathLenZero {
 		return ca.MaxPathLen
@@ -95,8 +101,9 @@ func maxPathLen(ca *x509.Certificate) int {
 	return math.MaxInt
 }
 
-// inheritsConstraints reports that a CA has all the limits of another (RFC 5280 section 4.2.1.10). Only a limit of
-// host names may be narrower: the others must be there as they are.
+// inheritsConstraints reports whether ca is at least as constrained as reference, in both names
+// (RFC 5280 section 4.2.1.10) and extended key usage. DNS constraints are compared by domain, so a
+// subdomain counts as narrower. All other entries are compared for equality.
 func inheritsConstraints(ca, reference *x509.Certificate) bool {
 	return permitsSubset(ca.PermittedDNSDomains, reference.PermittedDNSDomains, inDomain) &&
 		permitsSubset(ca.PermittedIPRanges, reference.PermittedIPRanges, sameRange) &&
@@ -109,12 +116,13 @@ func inheritsConstraints(ca, reference *x509.Certificate) bool {
 		permitsSubset(extKeyUsageOIDs(ca), extKeyUsageOIDs(reference), strings.EqualFold)
 }
 
-// permitsSubset reports that a list allows no more than the limit. An empty list allows everything.
+// permitsSubset reports whether list permits no more than limit does. An empty list permits
+// everything.
 func permitsSubset[T any](list, limit []T, inside func(T, T) bool) bool {
 	return len(limit) == 0 || len(list) > 0 && allCoveredBy(list, limit, inside)
 }
 
-// allCoveredBy reports that each entry of a list is inside an entry of another.
+// allCoveredBy reports whether every entry of list is inside some entry of bounds.
 func allCoveredBy[T any](list, bounds []T, inside func(T, T) bool) bool {
 	for _, entry := range list {
 		if !slices.ContainsFunc(bounds, func(outer T) bool { return inside(entry, outer) }) {
@@ -124,7 +132,8 @@ func allCoveredBy[T any](list, bounds []T, inside func(T, T) bool) bool {
 	return true
 }
 
-// inDomain compares two limits of host names. One that begins with a dot is only for names below it.
+// inDomain reports whether the DNS constraint inner is within outer. A constraint with a leading
+// dot matches only subdomains.
 func inDomain(inner, outer string) bool {
 	inner, outer = strings.ToLower(inner), strings.ToLower(outer)
 	return inner == outer || strings.HasSuffix(inner, "."+strings.TrimPrefix(outer, "."))

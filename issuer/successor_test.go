@@ -12,14 +12,14 @@ import (
 	"time"
 )
 
-// A rotationSpec is the templates of a replacement, and what is done to its chain.
+// A rotationSpec holds the templates for a CA rotation, and hooks that modify the resulting chain.
 type rotationSpec struct {
 	old, next   *x509.Certificate
-	mutateCross func(*x509.Certificate)                                   // changes the copy of next that is signed
-	chain       func(cas *rotationCAs, tb testing.TB) []*x509.Certificate // instead of the announced one
+	mutateCross func(*x509.Certificate)                                   // modifies the cross certificate's template
+	chain       func(cas *rotationCAs, tb testing.TB) []*x509.Certificate // builds the chain to pass to Successors
 }
 
-// rotationCAs is the CAs of a handover.
+// rotationCAs holds the certificates that were built from a rotationSpec.
 type rotationCAs struct {
 	old, intermediate, next *testCA
 	cross                   *x509.Certificate
@@ -162,7 +162,7 @@ func TestSuccessors(t *testing.T) {
 	}
 }
 
-// The mark is part of the protocol between omen and omen-agent, and must never change.
+// The serial number is part of the protocol between omen and omen-agent, and must never change.
 func TestCrossSerialIsStable(t *testing.T) {
 	const want = "5856ed3980548aa3939ec7f03ca8859df6628afe"
 	if got := CrossSerial(&x509.Certificate{Raw: []byte("root")}).Text(16); got != want {
@@ -170,7 +170,8 @@ func TestCrossSerialIsStable(t *testing.T) {
 	}
 }
 
-// Clients that have only the old root need the cross certificate, also from a host that has both.
+// Clients that trust only the old root need the cross certificate, even if the host itself pins
+// both roots.
 func TestVerifyPrefersCrossSignedChain(t *testing.T) {
 	f, cas := newFixture(t), newRotationSpec().build(t)
 	f.issuer, f.anchors = newTestCA(t, caTemplate("Intermediate 2"), cas.next), certsOf(cas.old, cas.next)
@@ -183,7 +184,8 @@ func TestVerifyPrefersCrossSignedChain(t *testing.T) {
 	}
 }
 
-// FuzzSuccessors changes the bytes of an announcement. Only the key that the pinned root has signed may count.
+// FuzzSuccessors mutates a chain that endorses a new root. Only the root that the pinned root has
+// signed may be accepted.
 func FuzzSuccessors(f *testing.F) {
 	cas := newRotationSpec().build(f)
 	f.Add(slices.Concat(cas.intermediate.cert.Raw, cas.next.cert.Raw, cas.cross.Raw))

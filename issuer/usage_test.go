@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Whoever asks for both usages gets both or nothing, in any order.
+// A request for BothAuth must be answered with both usages, in either order.
 func TestVerifyRequiresBothUsagesForBothAuth(t *testing.T) {
 	server, client := x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth
 	for _, tc := range []struct {

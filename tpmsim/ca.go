@@ -19,25 +19,24 @@ import (
 	"time"
 )
 
-// InstallHint is the line that installs what this package runs.
+// InstallHint is the command that installs the programs that this package runs.
 const InstallHint = "apt-get install -y swtpm swtpm-tools"
 
-// ErrNotInstalled says that a program of swtpm is missing; its text carries
+// ErrNotInstalled means that one of the swtpm programs is missing. Its message includes
 // [InstallHint].
 var ErrNotInstalled = errors.New("swtpm is not installed, try: " + InstallHint)
 
-// A CA is a TPM vendor: a swtpm-localca of our own (root and issuing
-// certificate, RSA-3072) that lives in one directory.
+// A CA simulates a TPM vendor. It is a private swtpm-localca instance in one directory, with an
+// RSA-3072 root and issuing certificate.
 type CA struct {
 	dir    string
 	root   *x509.Certificate
 	issuer *x509.Certificate
-	mu     sync.Mutex // swtpm_localca counts serial numbers in a file
+	mu     sync.Mutex // guards swtpm_localca's serial number file
 }
 
-// NewCA makes a vendor in dir, or opens the one that is there already. The
-// directory is created if need be; its private keys are only for TPMs that
-// nobody trusts.
+// NewCA creates a CA in dir, or opens the CA that already exists there. It creates the directory if
+// necessary. The CA's private keys are for testing only, and must not be trusted in production.
 func NewCA(dir string) (*CA, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -60,7 +59,7 @@ func NewCA(dir string) (*CA, error) {
 	return ca, err
 }
 
-// The names swtpm_localca gives its files.
+// File names in the CA's directory, as used by swtpm_localca and swtpm_setup.
 const (
 	rootFile    = "swtpm-localca-rootca-cert.pem"
 	issuerFile  = "issuercert.pem"
@@ -72,9 +71,8 @@ const (
 
 func (ca *CA) path(name string) string { return filepath.Join(ca.dir, name) }
 
-// configure writes the three files that keep swtpm_setup away from the
-// machine's own configuration. They hold absolute paths, so they are written
-// again each time a directory is opened.
+// configure writes the three configuration files that keep swtpm_setup from using the machine's own
+// configuration. They contain absolute paths, so they are rewritten each time the CA is opened.
 func (ca *CA) configure() error {
 	tool, err := findProgram("swtpm_localca")
 	if err != nil {
@@ -95,8 +93,8 @@ func (ca *CA) configure() error {
 	return nil
 }
 
-// ensureKeys has swtpm_localca make its two keys, which it does when it is
-// first asked for a certificate: here for a modulus that is nobody's key.
+// ensureKeys creates the CA's two keys if they do not exist. swtpm_localca generates them when it
+// issues its first certificate, so ensureKeys requests a certificate for a dummy RSA modulus.
 func (ca *CA) ensureKeys() error {
 	if _, err := os.Stat(ca.path(issuerFile)); err == nil {
 		return nil
@@ -113,21 +111,21 @@ func (ca *CA) ensureKeys() error {
 		"--configfile", ca.path(localcaFile), "--optsfile", ca.path(optionsFile))
 }
 
-// Root is the vendor's self-signed certificate.
+// Root returns the vendor's self-signed root certificate.
 func (ca *CA) Root() *x509.Certificate { return ca.root }
 
-// Issuer is the certificate that signs EK certificates, itself signed by Root.
+// Issuer returns the intermediate CA certificate that signs EK certificates. It is signed by Root.
 func (ca *CA) Issuer() *x509.Certificate { return ca.issuer }
 
-// PEM is Root and Issuer as an operator pins them: no EK certificate of swtpm
-// names a place where its issuer could be fetched.
+// PEM returns Root and Issuer as a PEM bundle for an operator to pin. The bundle includes Issuer
+// because swtpm's EK certificates contain no URL from which to fetch it.
 func (ca *CA) PEM() []byte {
 	return append(encodePEM(ca.root), encodePEM(ca.issuer)...)
 }
 
-// Issue signs a certificate as the vendor would, for tests that need an EK
-// certificate swtpm does not make: another curve, a bent extension. It returns
-// DER; template and public are those of [x509.CreateCertificate].
+// Issue signs a certificate with the issuing CA and returns its DER. Tests use it for EK
+// certificates that swtpm does not create, such as those with a different curve or a malformed
+// extension. The arguments are as for [x509.CreateCertificate].
 func (ca *CA) Issue(template *x509.Certificate, public crypto.PublicKey) ([]byte, error) {
 	data, err := os.ReadFile(ca.path(keyFile))
 	if err != nil {
@@ -144,14 +142,16 @@ func (ca *CA) Issue(template *x509.Certificate, public crypto.PublicKey) ([]byte
 	return x509.CreateCertificate(rand.Reader, template, ca.issuer, public, key)
 }
 
-// deviceName is what swtpm_setup may get as the name of a machine; it goes
-// into a certificate's subject and into argv.
+// deviceName matches the machine names that may be passed to swtpm_setup. The name becomes a
+// command-line argument and part of a certificate's subject.
 var deviceName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,62}$`)
 
-// Manufacture makes a new device: RSA-2048 and P-384 endorsement keys with
-// certificates, a platform certificate, locked NVRAM, PCR banks SHA-1 and
-// SHA-256. It takes most of a second; [State.Clone] copies the result for next
-// to nothing, with the same keys. name is letters, digits and dashes.
+// Manufacture creates a new device. The device has RSA-2048 and P-384 EKs with certificates, a
+// platform certificate, locked NVRAM, and SHA-1 and SHA-256 PCR banks. The name may contain
+// letters, digits and dashes.
+//
+// Manufacturing takes almost a second. [State.Clone] is much faster, but the copy has the same
+// keys.
 func (ca *CA) Manufacture(name string) (*State, error) {
 	if !deviceName.MatchString(name) {
 		return nil, fmt.Errorf("manufacture: bad device name %q", name)
@@ -172,8 +172,8 @@ func (ca *CA) Manufacture(name string) (*State, error) {
 	return &State{dir: dir}, nil
 }
 
-// findProgram finds an executable, in the sbin directories too: a test run by a
-// user has none of them in PATH.
+// findProgram returns the path of an executable. It searches PATH and then a few standard
+// directories, because an unprivileged user's PATH usually lacks /usr/sbin.
 func findProgram(name string) (string, error) {
 	if path, err := exec.LookPath(name); err == nil {
 		return path, nil

@@ -20,13 +20,13 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// commandTimeout bounds one command, the wait for another client included.
+// commandTimeout limits each command, including the wait for another client to disconnect.
 const commandTimeout = 10 * time.Second
 
-// Send runs one raw command on a connection of its own.
+// Send sends one raw command on a new connection, and returns the response.
 func (t *TPM) Send(command []byte) ([]byte, error) {
-	// swtpm answers TPM_RC_RETRY to the first use of a protected object after a
-	// boot; the second try is served.
+	// swtpm returns TPM_RC_RETRY for the first use of a DA-protected object after boot, and accepts
+	// the second attempt.
 	for range 10 {
 		response, err := exchange(t.Socket(), command, readResponse)
 		if err != nil {
@@ -54,8 +54,8 @@ func exchange(socket string, request []byte, read func(net.Conn) ([]byte, error)
 	return read(connection)
 }
 
-// dial tries again while swtpm's queue is full (EAGAIN): connections that were
-// closed stay in it until swtpm looks.
+// dial connects to socket, and retries while swtpm's listen queue is full (EAGAIN). Even closed
+// connections stay in the queue until swtpm accepts them.
 func dial(socket string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
@@ -97,35 +97,35 @@ func readFull(connection net.Conn, buffer []byte) (int, error) {
 	return n, err
 }
 
-// A Counter is a transport that counts the commands it passes on. It is safe
-// for concurrent use when what it wraps is.
+// A Counter is a transport that counts the commands that it forwards. It is safe for concurrent use
+// if the wrapped transport is.
 type Counter struct {
 	wrapped transport.TPM
 	mu      sync.Mutex
 	counts  map[string]int
 }
 
-// NewCounter counts what goes to wrapped, which may be nil if only Count is
-// used.
+// NewCounter returns a Counter that forwards commands to wrapped. If the caller only uses Count
+// instead of Send, wrapped may be nil.
 func NewCounter(wrapped transport.TPM) *Counter {
 	return &Counter{wrapped: wrapped, counts: map[string]int{}}
 }
 
-// Count counts one command by its name; it fits a hook that hears of commands
-// sent elsewhere.
+// Count increments the count for a command name. It can serve as an Observe hook, for commands that
+// are sent on another connection.
 func (c *Counter) Count(command string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.counts[command]++
 }
 
-// Send counts the command and passes it on.
+// Send counts the command and forwards it to the wrapped transport.
 func (c *Counter) Send(command []byte) ([]byte, error) {
 	c.Count(tpm.CommandName(command))
 	return c.wrapped.Send(command)
 }
 
-// Close closes what is wrapped, if it can be closed.
+// Close closes the wrapped transport if it implements [io.Closer].
 func (c *Counter) Close() error {
 	if closer, ok := c.wrapped.(io.Closer); ok {
 		return closer.Close()
@@ -133,15 +133,15 @@ func (c *Counter) Close() error {
 	return nil
 }
 
-// Counts is how often each command was sent, by its name in TPM 2.0 part 2:
-// "Quote", "NV_Read".
+// Counts returns how often each command was sent. The keys are command names from TPM 2.0 part 2,
+// such as "Quote" and "NV_Read".
 func (c *Counter) Counts() map[string]int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return maps.Clone(c.counts)
 }
 
-// Total is the number of commands sent.
+// Total returns the total number of commands sent.
 func (c *Counter) Total() int {
 	total := 0
 	for _, count := range c.Counts() {
@@ -150,7 +150,7 @@ func (c *Counter) Total() int {
 	return total
 }
 
-// Reset starts counting anew.
+// Reset sets all counts to zero.
 func (c *Counter) Reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package tpmsim is swtpm as a TPM for tests, the demo and benchmarks.
+// Package tpmsim runs swtpm, a software TPM, for tests, the demo and benchmarks.
 //
-// A [CA] plays the TPM vendor: it manufactures devices, each with its own
-// endorsement keys and certificates. A [State] is a device that is switched
-// off, a [TPM] one that runs. In a test, [Start] does all of it and reports,
-// when the test ends, every object or session that was left in the TPM.
-// [StartModel] starts one that is as slow and as small as those in machines.
+// In a test, call [Start]. It returns a running [TPM], and fails the test at cleanup if any object
+// or session is still loaded. [StartModel] also simulates the limits and command durations of a
+// real TPM model.
 //
-// It never touches the machine's own TPM, swtpm configuration or
-// swtpm-localca, and production code never imports it. A missing swtpm is an
-// error with the line that installs it, never a skipped test.
+// Other programs use a [CA], which acts as the TPM vendor and manufactures devices, each with its
+// own endorsement keys (EKs) and certificates. A [State] is a powered-off device, and [State.Start]
+// powers it on.
+//
+// The package never touches the machine's own TPM, swtpm configuration or swtpm-localca, and
+// production code never imports it. If swtpm is missing, tests fail with the command that installs
+// it, instead of being skipped.
 package tpmsim

@@ -13,10 +13,10 @@ import (
 	"testing"
 )
 
-// Interpose puts answer between the device and whatever opens the device name that
-// is returned, for the length of a test: it hears every command and gives the
-// response, or nil to have the device give it. It may talk to the device itself. One
-// command is answered at a time.
+// Interpose starts a proxy in front of the TPM for the duration of a test, and returns the proxy's
+// device name. The proxy calls handler for every command, one command at a time. The handler
+// returns a response, or nil to forward the command to the TPM. It may also send its own commands
+// to the TPM.
 func (t *TPM) Interpose(tb testing.TB, handler func(command []byte) []byte) (device string) {
 	tb.Helper()
 	path := filepath.Join(tempDir(tb), "tpm")
@@ -26,8 +26,8 @@ func (t *TPM) Interpose(tb testing.TB, handler func(command []byte) []byte) (dev
 	return "unix:" + path
 }
 
-// Proxy is [TPM.Interpose] for programs that are not tests. It listens on a unix socket
-// at path until stop is called, which waits for open connections to end.
+// Proxy is like [TPM.Interpose], for programs other than tests. It listens on a unix socket at path
+// until stop is called. The stop function waits until all open connections are closed.
 func (t *TPM) Proxy(ctx context.Context, path string, handler func(command []byte) []byte) (stop func(), err error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "unix", path)
 	if err != nil {
@@ -45,8 +45,8 @@ func (t *TPM) Proxy(ctx context.Context, path string, handler func(command []byt
 	}, nil
 }
 
-// Refusal is the response of a TPM that refuses with a response code (TPM 2.0 part
-// 2, section 6.6.3).
+// Refusal returns a TPM error response with the given response code (TPM 2.0 part 2, section
+// 6.6.3).
 func Refusal(code uint32) []byte {
 	response := []byte{0x80, 0x01, 0, 0, 0, 10, 0, 0, 0, 0}
 	binary.BigEndian.PutUint32(response[6:], code)
@@ -59,7 +59,7 @@ type interposer struct {
 	mu      sync.Mutex
 }
 
-// serve takes connections until the listener is closed, and ends when they have.
+// serve accepts connections until the listener is closed, and then waits for them to finish.
 func (i *interposer) serve(listener net.Listener) {
 	var group sync.WaitGroup
 	defer group.Wait()
@@ -76,7 +76,7 @@ func (i *interposer) serve(listener net.Listener) {
 	}
 }
 
-// serveCommand answers one command.
+// serveCommand reads one command from connection and writes the response.
 func (i *interposer) serveCommand(connection net.Conn) error {
 	header := make([]byte, 10)
 	if _, err := io.ReadFull(connection, header); err != nil {

@@ -3,7 +3,7 @@
 package tpmsim
 
 import (
-	_ "embed" // what was measured
+	_ "embed" // for models.tsv
 	"encoding/csv"
 	"slices"
 	"strconv"
@@ -17,23 +17,25 @@ import (
 //go:embed models.tsv
 var modelsTSV string
 
-// A Model is a version of a TPM as it is in machines. What nobody measured is zero.
+// A Model describes one firmware version of a real TPM. Values that were not measured are zero.
 type Model struct {
-	Name string // vendor, version and active PCR banks
+	Name string // vendor, firmware version and active PCR banks
 
-	RSAKey, P256Key, Signature, Decryption time.Duration // the longest that was measured
+	RSAKey, P256Key, Signature, Decryption time.Duration // slowest measured time for each operation
 
-	Banks             []tpm2.TPMAlgID // that are active, of those that a device here has
-	KeepsEK, KeepsSRK bool            // at their registered handles, in all machines
-	MaxCommand        int             // bytes
-	MaxNVRead         int             // bytes at once
-	Lacks             []string        // commands, and "P-256"
+	Banks             []tpm2.TPMAlgID // the active banks, among SHA-1 and SHA-256
+	KeepsEK, KeepsSRK bool            // whether the key was persistent on all measured machines
+	MaxCommand        int             // maximum command size in bytes
+	MaxNVRead         int             // maximum size of one TPM2_NV_Read in bytes
+	Lacks             []string        // unsupported commands, and "P-256" if that curve is missing
 
-	LockedOut, OwnerAuth, EndorsementAuth bool // the hierarchies have HierarchyAuth as their password
+	// LockedOut starts the TPM in dictionary-attack lockout. OwnerAuth and EndorsementAuth set the
+	// hierarchy's password to HierarchyAuth.
+	LockedOut, OwnerAuth, EndorsementAuth bool
 }
 
-// Models lists what was measured. A version that has other PCR banks in other machines is there
-// for each.
+// Models returns all measured TPM models. A firmware version that was found with different sets of
+// PCR banks appears once for each set.
 func Models(t testing.TB) (models []Model) {
 	t.Helper()
 	reader := csv.NewReader(strings.NewReader(modelsTSV))

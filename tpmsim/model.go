@@ -11,12 +11,13 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// HierarchyAuth is the password of the hierarchies of models that have one.
+// HierarchyAuth is the hierarchy password of models that have OwnerAuth or EndorsementAuth set.
 const HierarchyAuth = "a password"
 
-// StartModel is Start for a device that is like a TPM in a machine, and gives its name for the
-// program under test. It has three slots for keys, as few as any of them. Nobody waits for its
-// commands: took hears how long each would take there.
+// StartModel is like [Start], but starts a TPM that has the limits of a real model, and returns its
+// device name. The TPM has three object slots, which is the minimum among the models. Commands are
+// not delayed; instead, observe is called with the time that each command would take on the real
+// TPM.
 func StartModel(t testing.TB, model Model, observe func(time.Duration)) (device string) {
 	t.Helper()
 	sim := Start(t)
@@ -30,7 +31,7 @@ func StartModel(t testing.TB, model Model, observe func(time.Duration)) (device 
 	})
 }
 
-// prepare puts the TPM into the state in which machines of this model have it.
+// prepare puts sim into the state in which TPMs of this model were found.
 func (m Model) prepare(sim *TPM) error {
 	if m.Banks != nil {
 		if err := sim.Allocate(m.Banks...); err != nil {
@@ -44,7 +45,7 @@ func (m Model) prepare(sim *TPM) error {
 			}
 		}
 	}
-	if m.KeepsSRK { // Windows makes an RSA key
+	if m.KeepsSRK { // Windows creates an RSA SRK
 		if _, err := sim.Persist(tpm2.TPMRHOwner, 0x81000001, tpm2.RSASRKTemplate); err != nil {
 			return err
 		}
@@ -65,16 +66,18 @@ func (m Model) prepare(sim *TPM) error {
 	return nil
 }
 
-// optionalCommands are the commands that some TPMs lack.
+// optionalCommands names the commands that some TPMs do not implement.
 var optionalCommands = map[tpm2.TPMCC]string{
 	tpm2.TPMCCCreateLoaded: "CreateLoaded", tpm2.TPMCCECDHZGen: "ECDH_ZGen", tpm2.TPMCCEncryptDecrypt2: "EncryptDecrypt2",
 	tpm2.TPMCCGetTime: "GetTime", 0x155: "HMAC", tpm2.TPMCCNVCertify: "NV_Certify",
 }
 
-// errorCodeFor gives the response code of a command that the model does not take, 0 for others.
+// errorCodeFor returns the response code with which the model would reject command, or 0 if the
+// model accepts it.
 func (m Model) errorCodeFor(command []byte) uint32 {
 	code := commandCode(command)
-	// A saved context is larger here than in any of the models, which take theirs.
+	// TPM2_ContextLoad is exempt, because swtpm's saved contexts are larger than those of the real
+	// models, which accept their own.
 	tooLong := m.MaxCommand != 0 && len(command) > m.MaxCommand && code != tpm2.TPMCCContextLoad
 	switch {
 	case slices.Contains(m.Lacks, optionalCommands[code]):
@@ -82,14 +85,15 @@ func (m Model) errorCodeFor(command []byte) uint32 {
 	case tooLong:
 		return uint32(tpm2.TPMRCCommandSize)
 	case code == tpm2.TPMCCNVRead && m.MaxNVRead != 0 && int(binary.BigEndian.Uint16(command[len(command)-4:])) > m.MaxNVRead:
-		return 0x1c4 // TPM_RC_VALUE of the first parameter
+		return 0x1c4 // TPM_RC_VALUE for the first parameter
 	case slices.Contains(m.Lacks, "P-256") && isCreateCommand(code) && requestedKeyType(command) == tpm2.TPMAlgECC:
-		return 0x2ca // TPM_RC_TYPE of the second parameter
+		return 0x2ca // TPM_RC_TYPE for the second parameter
 	}
 	return 0
 }
 
-// duration is how long the model may need for a command.
+// duration returns the worst-case time that the model takes for command, or 0 if that was not
+// measured.
 func (m Model) duration(command []byte) time.Duration {
 	switch code := commandCode(command); {
 	case isCreateCommand(code) && requestedKeyType(command) == tpm2.TPMAlgRSA:
@@ -110,8 +114,9 @@ func isCreateCommand(code tpm2.TPMCC) bool {
 	return code == tpm2.TPMCCCreatePrimary || code == tpm2.TPMCCCreate
 }
 
-// requestedKeyType reads the type of the key that CreatePrimary or Create is to make: behind the handle,
-// the authorisation area and TPM2B_SENSITIVE_CREATE, at the beginning of TPM2B_PUBLIC.
+// requestedKeyType returns the key type in a TPM2_CreatePrimary or TPM2_Create command. The type is
+// the first field of the TPM2B_PUBLIC, which follows the handle, the authorization area and the
+// TPM2B_SENSITIVE_CREATE.
 func requestedKeyType(command []byte) tpm2.TPMAlgID {
 	offset := 14 + 4 + int(binary.BigEndian.Uint32(command[14:]))
 	offset += 2 + int(binary.BigEndian.Uint16(command[offset:]))

@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// DefineNV puts content into an NV index, as the device's vendor would, or a
-// vandal: what lies there is removed first. attributes say who may read it.
+// DefineNV creates an NV index with platform authorization, as a vendor would, and writes content
+// to it. It replaces any existing index. The attributes control who may read the index.
 func (t *TPM) DefineNV(index tpm2.TPMHandle, attributes tpm2.TPMANV, content []byte) error {
 	if _, err := (tpm2.NVReadPublic{NVIndex: index}).Execute(t); err == nil {
 		if err := t.UndefineNV(index); err != nil {
@@ -35,7 +35,7 @@ func (t *TPM) DefineNV(index tpm2.TPMHandle, attributes tpm2.TPMANV, content []b
 }
 
 func (t *TPM) writeNV(index tpm2.TPMHandle, offset int, chunk []byte) error {
-	// The Name changes with the first write.
+	// Read the index's Name each time, because the first write changes it.
 	public, err := tpm2.NVReadPublic{NVIndex: index}.Execute(t)
 	if err != nil {
 		return fmt.Errorf("write NV index 0x%08x: %w", uint32(index), err)
@@ -52,7 +52,7 @@ func (t *TPM) writeNV(index tpm2.TPMHandle, offset int, chunk []byte) error {
 	return nil
 }
 
-// UndefineNV removes an NV index that the platform made.
+// UndefineNV removes an NV index that was created with platform authorization.
 func (t *TPM) UndefineNV(index tpm2.TPMHandle) error {
 	public, err := tpm2.NVReadPublic{NVIndex: index}.Execute(t)
 	if err != nil {
@@ -67,9 +67,9 @@ func (t *TPM) UndefineNV(index tpm2.TPMHandle) error {
 	return nil
 }
 
-// Clear runs TPM2_Clear, as a new owner of the machine would: persistent
-// objects and the owner's secrets are gone, counters start at 0, endorsement
-// keys and their certificates stay.
+// Clear runs TPM2_Clear, as a new owner of the machine would. It removes persistent objects and the
+// owner's secrets, and resets the counters to 0. The TPM still derives the same EKs, and keeps
+// their certificates.
 func (t *TPM) Clear() error {
 	if _, err := (tpm2.Clear{AuthHandle: tpm2.TPMRHPlatform}).Execute(t); err != nil {
 		return fmt.Errorf("clear TPM: %w", err)

@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// Persist makes a primary key of a hierarchy and keeps it at handle, as another
-// program of the machine would. It returns its TPMT_PUBLIC.
+// Persist creates a primary key in hierarchy and makes it persistent at handle, as another program
+// on the machine might. It returns the key's TPMT_PUBLIC.
 func (t *TPM) Persist(hierarchy, handle tpm2.TPMHandle, template tpm2.TPMTPublic) (public []byte, err error) {
 	created, err := tpm2.CreatePrimary{PrimaryHandle: hierarchy, InPublic: tpm2.New2B(template)}.Execute(t)
 	if err != nil {
@@ -26,7 +26,7 @@ func (t *TPM) Persist(hierarchy, handle tpm2.TPMHandle, template tpm2.TPMTPublic
 	return created.OutPublic.Bytes(), errors.Join(err, flushErr)
 }
 
-// Evict takes a persistent key off its handle.
+// Evict removes the persistent key at handle.
 func (t *TPM) Evict(handle tpm2.TPMHandle) error {
 	existing, err := tpm2.ReadPublic{ObjectHandle: handle}.Execute(t)
 	if err == nil {
@@ -40,8 +40,8 @@ func (t *TPM) Evict(handle tpm2.TPMHandle) error {
 	return nil
 }
 
-// Occupy loads n transient keys, as a program without a resource manager does, and
-// gives their handles, for Flush.
+// Occupy loads n transient keys, like a program that does not use a resource manager. It returns
+// their handles, which the caller must pass to [TPM.Flush].
 func (t *TPM) Occupy(n int) (handles []tpm2.TPMHandle, err error) {
 	for range n {
 		created, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)}.Execute(t)
@@ -53,7 +53,7 @@ func (t *TPM) Occupy(n int) (handles []tpm2.TPMHandle, err error) {
 	return handles, nil
 }
 
-// Flush takes transient objects or sessions out of the TPM.
+// Flush removes transient objects or sessions with TPM2_FlushContext.
 func (t *TPM) Flush(handles ...tpm2.TPMHandle) error {
 	var flushErr error
 	for _, handle := range handles {
@@ -65,7 +65,7 @@ func (t *TPM) Flush(handles ...tpm2.TPMHandle) error {
 	return flushErr
 }
 
-// SetAuth gives a hierarchy another authorisation value, from the empty one.
+// SetAuth sets the password of a hierarchy, whose current password must be empty.
 func (t *TPM) SetAuth(hierarchy tpm2.TPMHandle, value string) error {
 	_, err := tpm2.HierarchyChangeAuth{AuthHandle: hierarchy, NewAuth: tpm2.TPM2BAuth{Buffer: []byte(value)}}.Execute(t)
 	if err != nil {
@@ -74,8 +74,8 @@ func (t *TPM) SetAuth(hierarchy tpm2.TPMHandle, value string) error {
 	return nil
 }
 
-// LockOut has somebody fail to authorise until the TPM refuses everything that is
-// under dictionary-attack protection (TPM 2.0 part 1, section 19.8).
+// LockOut sends wrong passwords until the TPM enters dictionary-attack lockout (TPM 2.0 part 1,
+// section 19.8).
 func (t *TPM) LockOut() error {
 	template := tpm2.ECCSRKTemplate
 	template.ObjectAttributes.NoDA = false

@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// banks are the PCR banks of every device here.
+// banks lists the PCR banks of every simulated device.
 var banks = []struct {
 	logAlg attest.HashAlg
 	alg    tpm2.TPMAlgID
@@ -22,8 +22,8 @@ var banks = []struct {
 	{attest.HashSHA256, tpm2.TPMAlgSHA256},
 }
 
-// Allocate has only these PCR banks (TPM_ALG_SHA1, TPM_ALG_SHA256) active from the reboot
-// on that it makes, as a firmware's setup or tpm2_pcrallocate does.
+// Allocate activates only the given PCR banks (TPM_ALG_SHA1, TPM_ALG_SHA256), like a firmware setup
+// menu or tpm2_pcrallocate. It reboots the TPM for the change to take effect.
 func (t *TPM) Allocate(active ...tpm2.TPMAlgID) error {
 	var selection tpm2.TPMLPCRSelection
 	for _, bank := range banks {
@@ -33,8 +33,8 @@ func (t *TPM) Allocate(active ...tpm2.TPMAlgID) error {
 		}
 		selection.PCRSelections = append(selection.PCRSelections, tpm2.TPMSPCRSelection{Hash: bank.alg, PCRSelect: tpm2.PCClientCompatible.PCRs(pcrs...)})
 	}
-	// TPM2_PCR_Allocate, which go-tpm does not have, with the empty password of the
-	// platform hierarchy (TPM 2.0 part 3, section 22.5).
+	// go-tpm does not implement TPM2_PCR_Allocate (TPM 2.0 part 3, section 22.5), so build it by
+	// hand. The header includes the platform hierarchy's empty password.
 	const header = "\x80\x02\x00\x00\x00\x00\x00\x00\x01\x2b\x40\x00\x00\x0c\x00\x00\x00\x09\x40\x00\x00\x09\x00\x00\x00\x00\x00"
 	command := append([]byte(header), tpm2.Marshal(selection)...)
 	binary.BigEndian.PutUint32(command[2:], uint32(len(command)))
@@ -42,15 +42,16 @@ func (t *TPM) Allocate(active ...tpm2.TPMAlgID) error {
 	if err != nil {
 		return fmt.Errorf("allocate PCRs: %w", err)
 	}
-	// Its parameters begin with whether there was room for them.
+	// The first response parameter, allocationSuccess, reports whether the TPM had room for the
+	// banks.
 	if code := binary.BigEndian.Uint32(response[6:]); code != 0 || len(response) < 15 || response[14] != 1 {
 		return fmt.Errorf("allocate PCRs: the TPM answers %x", response)
 	}
 	return t.Reboot()
 }
 
-// Extend extends one PCR of one bank (TPM_ALG_SHA1 or TPM_ALG_SHA256) with a
-// digest of that bank's size.
+// Extend extends one PCR in one bank (TPM_ALG_SHA1 or TPM_ALG_SHA256). The digest must have that
+// bank's size.
 func (t *TPM) Extend(pcr int, bank tpm2.TPMAlgID, digest []byte) error {
 	hash, err := bank.Hash()
 	if err != nil {
@@ -76,7 +77,7 @@ func (t *TPM) extend(pcr int, digests []tpm2.TPMTHA) error {
 	return nil
 }
 
-// PCR reads one PCR of one bank.
+// PCR returns the current value of one PCR in one bank.
 func (t *TPM) PCR(pcr int, bank tpm2.TPMAlgID) ([]byte, error) {
 	response, err := tpm2.PCRRead{PCRSelectionIn: tpm2.TPMLPCRSelection{PCRSelections: []tpm2.TPMSPCRSelection{{
 		Hash: bank, PCRSelect: tpm2.PCClientCompatible.PCRs(uint(pcr)),
@@ -90,14 +91,14 @@ func (t *TPM) PCR(pcr int, bank tpm2.TPMAlgID) ([]byte, error) {
 	return response.PCRValues.Digests[0].Buffer, nil
 }
 
-// evNoAction is EV_NO_ACTION of the TCG PC Client Platform Firmware Profile:
-// an event that was logged but not extended.
+// evNoAction is the event type EV_NO_ACTION in the TCG PC Client Platform Firmware Profile. Such
+// events are logged, but not extended into a PCR.
 const evNoAction attest.EventType = 3
 
-// Replay boots the machine again with the firmware's event log log (the bytes
-// of binary_bios_measurements, crypto-agile or SHA-1 only): it reboots, from
-// the locality the log says, and extends every event into the banks the log
-// has. Banks that the log does not have keep their reset values.
+// Replay simulates the boot that a firmware event log describes. The log has the format of
+// binary_bios_measurements, either crypto-agile or SHA-1 only. Replay reboots the TPM at the log's
+// startup locality, and extends each event into the banks that the log contains. Other banks keep
+// their reset values.
 func (t *TPM) Replay(log []byte) error {
 	parsed, err := attest.ParseEventLog(log)
 	if err != nil {
@@ -121,8 +122,8 @@ func (t *TPM) Replay(log []byte) error {
 	return nil
 }
 
-// replayEvent extends event number i with its digests of all banks, as firmware
-// does: in one command.
+// replayEvent extends pcr with the digests of event i. Like firmware, it extends all banks in one
+// command.
 func (t *TPM) replayEvent(pcr, i int, byBank [][]attest.Event) error {
 	var digests []tpm2.TPMTHA
 	for j, bank := range banks {
@@ -136,9 +137,9 @@ func (t *TPM) replayEvent(pcr, i int, byBank [][]attest.Event) error {
 	return t.extend(pcr, digests)
 }
 
-// startupLocality reads the StartupLocality event: an EV_NO_ACTION event for
-// PCR 0 with the signature below and one byte (TCG PC Client Platform Firmware
-// Profile, section 10.4.5.3).
+// startupLocality returns the locality in the log's StartupLocality event, or 0 if there is no such
+// event. The event is an EV_NO_ACTION for PCR 0 that contains a signature string and one byte (TCG
+// PC Client Platform Firmware Profile, section 10.4.5.3).
 func startupLocality(events []attest.Event) byte {
 	signature := []byte("StartupLocality\x00")
 	for _, event := range events {

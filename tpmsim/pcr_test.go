@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// eventLogDir is where go-attestation keeps logs of real machines.
+// eventLogDir returns go-attestation's testdata directory, which has event logs from real machines.
 func eventLogDir(t *testing.T) string {
 	t.Helper()
 	output, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/google/go-attestation").Output()
@@ -62,8 +62,7 @@ func replayAndVerify(t *testing.T, device *TPM, log []byte) {
 	}
 }
 
-// readAllPCRs reads the PCRs of the strongest bank that the log and the device
-// share.
+// readAllPCRs reads all PCRs in the strongest bank that both the log and the device have.
 func readAllPCRs(t *testing.T, device *TPM, algs []attest.HashAlg) []attest.PCR {
 	t.Helper()
 	bank := banks[0]
@@ -87,8 +86,8 @@ func readAllPCRs(t *testing.T, device *TPM, algs []attest.HashAlg) []attest.PCR 
 	return pcrs
 }
 
-// TestReplayStartupLocality builds a crypto-agile log of one machine with an
-// H-CRTM: its PCR 0 starts as 0…03.
+// TestReplayStartupLocality replays a crypto-agile log from a machine with an H-CRTM, whose PCR 0
+// starts as 0…03.
 func TestReplayStartupLocality(t *testing.T) {
 	device := Start(t)
 	digest := bytes.Repeat([]byte{9}, 32)
@@ -110,10 +109,10 @@ func TestReplayStartupLocality(t *testing.T) {
 	}
 }
 
-// specIDEvent is the header of a crypto-agile log with the SHA-256 bank alone.
+// specIDEvent returns the header of a crypto-agile log that has only the SHA-256 bank.
 func specIDEvent() []byte {
 	data := []byte("Spec ID Event03\x00")
-	data = append(data, 0, 0, 0, 0, 0, 2, 0, 2) // class, version 2.0, errata, uintn
+	data = append(data, 0, 0, 0, 0, 0, 2, 0, 2) // platform class, version 2.0, errata, uintnSize
 	data = append(data, 1, 0, 0, 0)             // one algorithm
 	data = append(data, 0x0b, 0, 32, 0, 0)      // SHA-256, 32 bytes; no vendor information
 	header := append([]byte{0, 0, 0, 0, 3, 0, 0, 0}, make([]byte, 20)...)

@@ -13,16 +13,16 @@ import (
 	"time"
 )
 
-// A process is one run of swtpm.
+// A process is a running swtpm process.
 type process struct {
 	pid     int
 	logPath string
-	exited  chan struct{} // closed when it has ended
-	err     error         // how it ended, once exited is closed
+	exited  chan struct{} // closed when the process has exited
+	err     error         // result of Wait; valid once exited is closed
 }
 
-// launch runs swtpm on the state and sockets of t. With startup it sends itself
-// TPM2_Startup(CLEAR).
+// launch starts swtpm with the state directory and sockets of t. If startup is true, swtpm runs
+// TPM2_Startup(CLEAR) by itself.
 func launch(t *TPM, startup bool) (*process, error) {
 	path, err := findProgram("swtpm")
 	if err != nil {
@@ -32,7 +32,7 @@ func launch(t *TPM, startup bool) (*process, error) {
 	if startup {
 		flags += ",startup-clear"
 	}
-	// The device outlives whatever called for it.
+	// Use a background context, because swtpm outlives the call that starts it.
 	command := exec.CommandContext(context.Background(), path, "socket", "--tpm2",
 		"--tpmstate", "dir="+t.state.dir,
 		"--server", "type=unixio,mode=0600,path="+t.Socket(),
@@ -49,8 +49,8 @@ func launch(t *TPM, startup bool) (*process, error) {
 	return p, <-started
 }
 
-// run starts the command and waits for its end on one thread: the kernel sends
-// the death signal when the thread that forked ends, not when the process does.
+// run starts the command and waits for it on a locked OS thread. The kernel sends Pdeathsig when
+// the thread that forked exits, not when the whole process does.
 func (p *process) run(command *exec.Cmd, started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -64,7 +64,7 @@ func (p *process) run(command *exec.Cmd, started chan<- error) {
 	close(p.exited)
 }
 
-// waitForSocket returns when the socket takes connections.
+// waitForSocket waits until swtpm accepts connections on socket.
 func (p *process) waitForSocket(socket string) error {
 	deadline := time.After(startTimeout)
 	poll := time.NewTicker(2 * time.Millisecond)
@@ -83,7 +83,8 @@ func (p *process) waitForSocket(socket string) error {
 	}
 }
 
-// terminate terminates swtpm as a power cut would: no TPM2_Shutdown comes first.
+// terminate stops swtpm with SIGTERM, or with SIGKILL after five seconds. As in a power failure, no
+// TPM2_Shutdown is sent first.
 func (p *process) terminate() error {
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		select {
@@ -103,7 +104,7 @@ func (p *process) terminate() error {
 	return fmt.Errorf("end swtpm: process %d does not end", p.pid)
 }
 
-// logTail is the end of swtpm's log.
+// logTail returns the last 500 bytes of swtpm's log.
 func (p *process) logTail() []byte {
 	data, err := os.ReadFile(p.logPath)
 	if err != nil {

@@ -9,13 +9,12 @@ import (
 	"path/filepath"
 )
 
-// A State is a device that is switched off: everything swtpm remembers, in one
-// directory.
+// A State is a powered-off device. It is the directory that holds all of swtpm's persistent data.
 type State struct {
 	dir string
 }
 
-// OpenState takes the directory of a device that was manufactured earlier.
+// OpenState opens the state directory of a device that was manufactured earlier.
 func OpenState(dir string) (*State, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -27,15 +26,14 @@ func OpenState(dir string) (*State, error) {
 	return &State{dir: dir}, nil
 }
 
-// permanentStateFile is where swtpm keeps all that outlives a power cut.
+// permanentStateFile is the file in which swtpm stores the TPM's non-volatile state.
 const permanentStateFile = "tpm2-00.permall"
 
-// Dir is the directory, an absolute path.
+// Dir returns the absolute path of the state directory.
 func (s *State) Dir() string { return s.dir }
 
-// Clone copies a device that is off into a new directory beside it. The copy
-// has the same seeds, so the same endorsement keys and TPM ID: the same
-// machine twice, not another one.
+// Clone copies a powered-off device into a new sibling directory. The copy has the same seeds, and
+// therefore the same EKs and TPM ID, so a server sees both as the same machine.
 func (s *State) Clone() (*State, error) {
 	dir, err := os.MkdirTemp(filepath.Dir(s.dir), "clone-")
 	if err != nil {
@@ -44,7 +42,7 @@ func (s *State) Clone() (*State, error) {
 	return s.cloneTo(dir)
 }
 
-// CloneTo is Clone into a directory of the caller's choice, created if need be.
+// CloneTo is like [State.Clone], but copies the device into dir, which it creates if necessary.
 func (s *State) CloneTo(dir string) (*State, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -61,7 +59,8 @@ func (s *State) cloneTo(dir string) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The lock file would be harmless, but it belongs to the other process.
+	// Do not copy swtpm's lock file. It would be harmless, but it belongs to the original's
+	// process.
 	delete(files, ".lock")
 	if err := files.write(dir); err != nil {
 		return nil, err
@@ -69,11 +68,12 @@ func (s *State) cloneTo(dir string) (*State, error) {
 	return &State{dir: dir}, nil
 }
 
-// Remove deletes the device.
+// Remove deletes the state directory.
 func (s *State) Remove() error { return os.RemoveAll(s.dir) }
 
-// dirSnapshot is a flat directory in memory. A test binary keeps its devices so: it
-// has no moment at which it could remove them from disk.
+// A dirSnapshot holds the contents of a directory's regular files, keyed by file name. Test
+// binaries cache devices in this form, because this package has no exit hook in which to delete
+// them from disk.
 type dirSnapshot map[string][]byte
 
 func readSnapshot(dir string) (dirSnapshot, error) {

@@ -10,16 +10,15 @@ import (
 	"testing"
 )
 
-// Start runs a device for the length of a test: number 0 of this test binary.
-// Each call starts a clone of its own, so that tests do not see each other,
-// and at the end of the test every object or session left in it is an error of
-// the test.
+// Start runs simulated device number 0 for the duration of a test. Each call starts a separate
+// clone, so tests do not affect each other. At cleanup, every object or session that is still
+// loaded is reported as a test error.
 func Start(t testing.TB) *TPM {
 	t.Helper()
 	return Device(t, 0)
 }
 
-// StartN runs n devices at once, numbers 0 to n-1, each another machine.
+// StartN runs devices 0 to n-1 at the same time. Each has a different identity.
 func StartN(t testing.TB, n int) []*TPM {
 	t.Helper()
 	devices := make([]*TPM, n)
@@ -29,8 +28,8 @@ func StartN(t testing.TB, n int) []*TPM {
 	return devices
 }
 
-// Device is Start for device number i. Different numbers have different
-// endorsement keys; the same number is the same machine, cloned.
+// Device is like [Start], for device number i. Devices with different numbers have different EKs,
+// and devices with the same number are clones of each other.
 func Device(t testing.TB, i int) *TPM {
 	t.Helper()
 	state := DeviceState(t, i)
@@ -40,8 +39,8 @@ func Device(t testing.TB, i int) *TPM {
 	return device
 }
 
-// DeviceState is the state of device number i, off, in a directory of the
-// test's own.
+// DeviceState returns a powered-off copy of device number i, in a temporary directory that is
+// removed when the test ends.
 func DeviceState(t testing.TB, i int) *State {
 	t.Helper()
 	image, err := sharedFactory.device(i)
@@ -51,8 +50,8 @@ func DeviceState(t testing.TB, i int) *State {
 	return &State{dir: dir}
 }
 
-// TestCA is the vendor that made all numbered devices of this test binary, in
-// a directory of the test's own.
+// TestCA returns a copy of the CA that manufactured all numbered devices in this test binary. The
+// copy is removed when the test ends.
 func TestCA(t testing.TB) *CA {
 	t.Helper()
 	_, err := sharedFactory.device(0)
@@ -64,8 +63,8 @@ func TestCA(t testing.TB) *CA {
 	return ca
 }
 
-// tempDir is t.TempDir without the test's name in its path: a comma there
-// would end swtpm's option.
+// tempDir is like t.TempDir, but the path does not contain the test's name. A comma in that name
+// would break swtpm's option parsing.
 func tempDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "tpmsim")
@@ -78,7 +77,7 @@ func tempDir(t testing.TB) string {
 	return dir
 }
 
-// fatalOnError ends the test: a device that cannot be had is never a skip.
+// fatalOnError fails the test if err is not nil. An unavailable simulator never causes a skip.
 func fatalOnError(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -86,7 +85,7 @@ func fatalOnError(t testing.TB, err error) {
 	}
 }
 
-// stopAndCheckLeaks is the leak check.
+// stopAndCheckLeaks stops the device, and reports a test error for each leaked object or session.
 func stopAndCheckLeaks(t testing.TB, device *TPM) {
 	t.Helper()
 	if err := device.Stop(); err != nil {
@@ -111,8 +110,8 @@ func handleTypeName(handleType uint32) string {
 	return "handle"
 }
 
-// sharedFactory is shared by the tests of one binary, because manufacturing is slow.
-// It lives in memory: a test binary has no last moment for removing files.
+// sharedFactory caches devices for all tests in a binary, because manufacturing is slow. The cache
+// is in memory, because this package has no exit hook in which to delete files.
 var sharedFactory deviceFactory
 
 type deviceFactory struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// A fakeTB stands in for a test and remembers what it was told.
+// A fakeTB is a testing.TB that records errors and cleanup functions.
 type fakeTB struct {
 	testing.TB
 	errors   []string

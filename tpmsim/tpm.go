@@ -19,21 +19,22 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// Options say how a device is switched on. The zero value is right for tests.
+// Options configures how a device is started. The zero value is suitable for tests.
 type Options struct {
-	// Dir is where the socket and the log lie; empty means a new directory in
-	// /tmp that Stop removes. Its path must be short: a socket's name has less
-	// than 108 bytes.
+	// Dir is the directory for the sockets and the log. If it is empty, Start creates a directory
+	// in /tmp, and Stop removes it. The path must be short, because a socket path must be less than
+	// 108 bytes long.
 	Dir string
-	// Detach lets the device outlive the process that starts it. Without it the
-	// device dies with its parent.
+	// Detach lets swtpm outlive the process that starts it. By default, swtpm is killed when its
+	// parent exits.
 	Detach bool
 }
 
-// A TPM is a device that runs. It is safe for concurrent use, and it is a
-// [github.com/google/go-tpm/tpm2/transport.TPM] that connects anew for each
-// command. swtpm serves one connection at a time: whatever talks to the device
-// here waits for the program under test to let go of it, 10 seconds at most.
+// A TPM is a running device. It is safe for concurrent use. It implements
+// [github.com/google/go-tpm/tpm2/transport.TPM], and opens a new connection for each command.
+//
+// swtpm serves one connection at a time. Methods that send commands therefore wait up to 10 seconds
+// for the program under test to disconnect.
 type TPM struct {
 	state   *State
 	options Options
@@ -44,11 +45,11 @@ type TPM struct {
 	leaked []tpm2.TPMHandle
 }
 
-// maxSocketPath is sizeof(sun_path) on Linux, with its closing NUL.
+// maxSocketPath is sizeof(sun_path) on Linux, including the terminating NUL.
 const maxSocketPath = 108
 
-// Start switches the device on (TPM2_Startup(CLEAR)) and returns when it
-// answers. One state runs once at a time: swtpm locks the directory.
+// Start powers the device on with TPM2_Startup(CLEAR), and returns once it responds to commands. A
+// State cannot be started twice at the same time, because swtpm locks its directory.
 func (s *State) Start(options Options) (*TPM, error) {
 	dir, err := makeSocketDir(options.Dir)
 	if err != nil {
@@ -66,8 +67,8 @@ func (s *State) Start(options Options) (*TPM, error) {
 	return t, nil
 }
 
-// checkPaths refuses what swtpm would misread: long socket names, and a comma,
-// which ends an option.
+// checkPaths rejects paths that swtpm cannot handle: socket paths that are too long, and paths with
+// a comma, which separates swtpm's options.
 func (t *TPM) checkPaths() error {
 	if len(t.controlSocket()) >= maxSocketPath {
 		return fmt.Errorf("socket path %s has %d bytes or more", t.controlSocket(), maxSocketPath)
@@ -89,23 +90,22 @@ func makeSocketDir(dir string) (string, error) {
 	return dir, os.MkdirAll(dir, 0o700)
 }
 
-// Socket is the path of the data socket, which carries raw TPM commands. The
-// control socket is beside it, with .ctrl at the end, where the TSS's swtpm
-// TCTI looks for it.
+// Socket returns the path of the data socket, which carries raw TPM commands. The control socket
+// has the same path with a .ctrl suffix, as the TSS's swtpm TCTI expects.
 func (t *TPM) Socket() string { return filepath.Join(t.dir, "tpm") }
 
 func (t *TPM) controlSocket() string { return t.Socket() + ".ctrl" }
 
-// Device is the socket as the agent's configuration spells it: unix:PATH.
+// Device returns the socket in the format of the agent's configuration, unix:PATH.
 func (t *TPM) Device() string { return "unix:" + t.Socket() }
 
-// Log is the path of swtpm's log.
+// Log returns the path of swtpm's log file.
 func (t *TPM) Log() string { return filepath.Join(t.dir, "log") }
 
-// State is the device as it lies on disk.
+// State returns the device's on-disk state.
 func (t *TPM) State() *State { return t.state }
 
-// Pid is the process ID of swtpm, 0 after Stop. It changes with Reboot.
+// Pid returns the process ID of swtpm, or 0 after Stop. Reboot changes it.
 func (t *TPM) Pid() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -115,9 +115,9 @@ func (t *TPM) Pid() int {
 	return t.process.pid
 }
 
-// Reboot cuts the power and starts again: PCRs and loaded objects are gone,
-// resetCount is one higher, open connections are broken. What a program had
-// left loaded is remembered for Leaks.
+// Reboot power-cycles the TPM. This resets the PCRs, discards loaded objects, increments resetCount
+// and breaks open connections. [TPM.Leaks] still reports the handles that were loaded before the
+// reboot.
 func (t *TPM) Reboot() error { return t.reboot(0) }
 
 func (t *TPM) reboot(locality byte) error {
@@ -130,8 +130,8 @@ func (t *TPM) reboot(locality byte) error {
 	return nil
 }
 
-// Stop switches the device off and removes the sockets; the state stays. A
-// second Stop does nothing.
+// Stop powers the device off and removes its sockets, but keeps its state. Further calls do
+// nothing.
 func (t *TPM) Stop() error {
 	if t.Pid() == 0 {
 		return nil
@@ -141,16 +141,15 @@ func (t *TPM) Stop() error {
 	return errors.Join(powerErr, removeErr)
 }
 
-// Freeze stops swtpm from answering without closing anything: a TPM that
-// hangs. Thaw lets it go on.
+// Freeze suspends swtpm with SIGSTOP, to simulate a TPM that hangs. Connections stay open.
+// [TPM.Thaw] resumes it.
 func (t *TPM) Freeze() error { return syscall.Kill(t.Pid(), syscall.SIGSTOP) }
 
-// Thaw undoes Freeze.
+// Thaw resumes swtpm after [TPM.Freeze].
 func (t *TPM) Thaw() error { return syscall.Kill(t.Pid(), syscall.SIGCONT) }
 
-// Leaks lists the transient objects and the loaded and saved sessions that are
-// in the TPM now, or were when it was last switched off. An honest program
-// leaves none.
+// Leaks returns the transient objects and the loaded and saved sessions that are in the TPM now, or
+// that were in it at any earlier power-off. A well-behaved program leaves nothing behind.
 func (t *TPM) Leaks() ([]tpm2.TPMHandle, error) {
 	t.mu.Lock()
 	result, running := slices.Clone(t.leaked), t.process != nil
@@ -182,8 +181,8 @@ func (t *TPM) loadedHandles() ([]tpm2.TPMHandle, error) {
 	return result, nil
 }
 
-// boot runs swtpm and waits until it answers. A locality other than 0 is the
-// one TPM2_Startup comes from, which firmware with an H-CRTM does from 3.
+// boot starts swtpm and waits until it responds. TPM2_Startup is sent from the given locality,
+// which is normally 0, but 3 for firmware with an H-CRTM.
 func (t *TPM) boot(locality byte) error {
 	process, err := launch(t, locality == 0)
 	if err != nil {
@@ -209,7 +208,7 @@ func (t *TPM) startup(process *process, locality byte) error {
 			return err
 		}
 	}
-	// swtpm forgets the reset that just happened unless a command follows it.
+	// swtpm does not persist the new resetCount until it receives another command.
 	_, err := tpm2.ReadClock{}.Execute(t)
 	return err
 }
@@ -224,8 +223,8 @@ func (t *TPM) startupAtLocality(locality byte) error {
 	return t.setLocality(0)
 }
 
-// setLocality speaks swtpm's control protocol: CMD_SET_LOCALITY (5) and a
-// byte; the answer is a four-byte result.
+// setLocality sends CMD_SET_LOCALITY (5) and the locality byte on swtpm's control socket. The
+// response is a four-byte result code.
 func (t *TPM) setLocality(locality byte) error {
 	response, err := exchange(t.controlSocket(), []byte{0, 0, 0, 5, locality}, func(connection net.Conn) ([]byte, error) {
 		result := make([]byte, 4)
@@ -241,7 +240,7 @@ func (t *TPM) setLocality(locality byte) error {
 	return nil
 }
 
-// powerOff remembers what is loaded and ends the process.
+// powerOff records the loaded handles for Leaks, and terminates swtpm.
 func (t *TPM) powerOff() error {
 	t.mu.Lock()
 	process := t.process
@@ -262,8 +261,8 @@ func (t *TPM) powerOff() error {
 	return errors.Join(err, terminateErr, removeErr)
 }
 
-// startTimeout is how long a loaded machine may take to start swtpm; it takes
-// 5 to 20 ms on an idle one.
+// startTimeout limits the time that swtpm may take to start on a busy machine. On an idle machine
+// it takes 5 to 20 ms.
 const startTimeout = 20 * time.Second
 
 func (t *TPM) removeSocketFiles() error {

@@ -57,7 +57,8 @@ func checkCertificate(t *testing.T, ca *CA, der []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The critical TCG subject alternative name is the verifier's business.
+	// crypto/x509 cannot handle the TCG's critical subjectAltName, which this test does not need to
+	// check.
 	certificate.UnhandledCriticalExtensions = nil
 	roots, intermediates := x509.NewCertPool(), x509.NewCertPool()
 	roots.AddCert(ca.Root())

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package tss2 reads and writes the key files of keys that live in a TPM: PEM
-// with the label TSS2 PRIVATE KEY (draft-bottomley-tpm2-keys).
+// Package tss2 reads and writes key files for TPM-resident keys. These are PEM files with the label
+// TSS2 PRIVATE KEY (draft-bottomley-tpm2-keys).
 //
-// It knows one form, the one without optional fields: what OpenSSL's provider
-// reads in every version. What [Parse] takes, [Key.PEM] writes again byte for
-// byte, but for white space around it.
+// Use [Parse] to read a file and [Key.PEM] to write one. Only the format without optional fields is
+// supported, which every version of OpenSSL's provider can read. Parsing a file and encoding it
+// again yields the same DER, and changes at most the white space in the PEM text.
 //
-// The package opens no file and no TPM and holds no private key: the private half
-// in such a file is encrypted by the TPM that made it, and is of use to no other.
-// Its errors carry no byte of a file.
+// The package opens no files or TPMs, and never holds a plaintext private key. The private part of
+// a key file is encrypted by the TPM that created it, and is useless to any other TPM. Errors never
+// include file contents.
 package tss2

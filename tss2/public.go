@@ -10,7 +10,7 @@ import (
 	"golang.org/x/crypto/cryptobyte"
 )
 
-// TPM_ALG_ID and TPM_ECC_CURVE (TPM 2.0 part 2, sections 6.3 and 6.4).
+// Values of TPM_ALG_ID and TPM_ECC_CURVE (TPM 2.0 part 2, sections 6.3 and 6.4).
 const (
 	algSHA256 = 0x000b
 	algNull   = 0x0010
@@ -28,8 +28,8 @@ const (
 
 var errUnsupportedPublic = errors.New("TSS2 key: not a P-256 key that signs")
 
-// PublicKey is the public half. It is refused where the key cannot sign what TLS
-// signs: another curve, a restricted key, one that decrypts.
+// PublicKey returns the ECDSA public key. It fails unless the key is an unrestricted P-256 key that
+// can sign with ECDSA and SHA-256, and cannot decrypt.
 func (k Key) PublicKey() (*ecdsa.PublicKey, error) {
 	s := cryptobyte.String(k.Public)
 	var keyType, nameAlg, symmetric, curve, kdf uint16
@@ -47,7 +47,7 @@ func (k Key) PublicKey() (*ecdsa.PublicKey, error) {
 	if !ok || len(x) != 32 || len(y) != 32 {
 		return nil, errUnsupportedPublic
 	}
-	point := append(append([]byte{4}, x...), y...) // SEC 1, section 2.3.3
+	point := append(append([]byte{4}, x...), y...) // uncompressed point (SEC 1, section 2.3.3)
 	public, err := ecdsa.ParseUncompressedPublicKey(elliptic.P256(), point)
 	if err != nil {
 		return nil, errUnsupportedPublic
@@ -55,7 +55,7 @@ func (k Key) PublicKey() (*ecdsa.PublicKey, error) {
 	return public, nil
 }
 
-// readScheme takes a TPMT_ECC_SCHEME that lets the key make ECDSA signatures over
+// readScheme consumes a TPMT_ECC_SCHEME, and reports whether it allows ECDSA signatures with
 // SHA-256.
 func readScheme(s *cryptobyte.String) bool {
 	var scheme, hash uint16

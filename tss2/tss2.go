@@ -14,41 +14,43 @@ import (
 	cryptobyte_asn1 "golang.org/x/crypto/cryptobyte/asn1"
 )
 
-// Label is the PEM label of a key that a TPM loads.
+// Label is the PEM label of a TPM key file.
 const Label = "TSS2 PRIVATE KEY"
 
 const (
-	maxFileSize = 8 << 10 // of a file, in bytes; one of P-256 has about 420
-	maxPartSize = 1 << 10 // of either half, in bytes
+	maxFileSize = 8 << 10 // in bytes; a P-256 key file has about 420
+	maxPartSize = 1 << 10 // in bytes, for each of the public and private parts
 )
 
-// A Key is what a TPM loads a key from. It holds no secret that another TPM could
-// use.
+// A Key holds the data that TPM2_Load needs to load a key. It contains no secret that a different
+// TPM could use.
 type Key struct {
-	// Parent is the handle of the parent key, or of the hierarchy under whose
-	// standard primary key this one was made (TPM 2.0 part 2, section 7).
+	// Parent is the handle of the parent key. It can also be the handle of a hierarchy, in which
+	// case the parent is that hierarchy's standard primary key (TPM 2.0 part 2, section 7).
 	Parent uint32
 	// Public is a TPMT_PUBLIC (TPM 2.0 part 2, section 12.2.4).
 	Public []byte
-	// Private is the inside of a TPM2B_PRIVATE (TPM 2.0 part 2, section 12.3.7).
+	// Private is the contents of a TPM2B_PRIVATE, without the size (TPM 2.0 part 2, section
+	// 12.3.7).
 	Private []byte
 }
 
 // oidLoadableKey is id-loadablekey, the type of a key for TPM2_Load.
 var oidLoadableKey = asn1.ObjectIdentifier{2, 23, 133, 10, 1, 3}
 
-// tagEmptyAuth is the tag of the field that says that the key has no password.
+// tagEmptyAuth is the ASN.1 tag of the emptyAuth field, which marks a key without a password.
 var tagEmptyAuth = cryptobyte_asn1.Tag(0).ContextSpecific().Constructed()
 
-// errUnsupportedFile says nothing of what was read.
+// errUnsupportedFile is deliberately generic, so that it reveals nothing about the file's contents.
 var errUnsupportedFile = errors.New("not a TSS2 private key without password and optional fields")
 
-// Is says whether text looks like such a file, by its label alone.
+// Is reports whether text starts with the PEM header of a TSS2 key file, ignoring leading white
+// space. It does not parse the rest.
 func Is(text []byte) bool {
 	return bytes.HasPrefix(bytes.TrimSpace(text), []byte("-----BEGIN "+Label+"-----"))
 }
 
-// PEM writes the key file: type, tagEmptyAuth, parent, public and private half
+// PEM encodes the key file, with the fields type, emptyAuth, parent, pubkey and privkey
 // (draft-bottomley-tpm2-keys, section 3.1).
 func (k Key) PEM() ([]byte, error) {
 	for _, part := range [][]byte{k.Public, k.Private} {
@@ -71,12 +73,13 @@ func (k Key) PEM() ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: Label, Bytes: der}), nil
 }
 
-// encodeTPM2B makes a TPM2B: its size goes in front.
+// encodeTPM2B returns b prefixed with its 16-bit size.
 func encodeTPM2B(b []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...)
 }
 
-// Parse reads one key file and nothing beside it.
+// Parse decodes a key file. The text must contain exactly one PEM block, surrounded by nothing but
+// white space.
 func Parse(text []byte) (Key, error) {
 	text = bytes.TrimSpace(text)
 	if len(text) > maxFileSize || !Is(text) {
@@ -86,7 +89,7 @@ func Parse(text []byte) (Key, error) {
 	if block == nil || block.Type != Label || len(block.Headers) > 0 || len(rest) > 0 {
 		return Key{}, errUnsupportedFile
 	}
-	if bytes.Count(text, []byte("-----BEGIN ")) > 1 { // pem.Decode steps over blocks that it cannot read
+	if bytes.Count(text, []byte("-----BEGIN ")) > 1 { // pem.Decode silently skips malformed blocks
 		return Key{}, errUnsupportedFile
 	}
 	return parseDER(block.Bytes)

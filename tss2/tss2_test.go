@@ -17,7 +17,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// newTestKey is a key file as a TPM could have made it, and its public key.
+// newTestKey returns a Key like one that a TPM would create, and its public key. If mutate is not
+// nil, it can modify the public area.
 func newTestKey(tb testing.TB, mutate func(*tpm2.TPMTPublic)) (Key, *ecdsa.PublicKey) {
 	tb.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -82,8 +83,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// The independent reader is encoding/asn1: no optional field, each TPM2B with its
-// size.
+// TestPEMHasExpectedASN1Structure decodes the file independently with encoding/asn1. It must have
+// no optional fields, and each TPM2B must include its size.
 func TestPEMHasExpectedASN1Structure(t *testing.T) {
 	key, _ := newTestKey(t, nil)
 	block, _ := pem.Decode(mustPEM(t, key))
@@ -122,7 +123,8 @@ func TestPEMRejectsInvalidPartSizes(t *testing.T) {
 	}
 }
 
-// keyWithOptionalFields is the form with a field that this program does not write.
+// keyWithOptionalFields is the key file's ASN.1 structure, including optional fields that this
+// package does not support.
 type keyWithOptionalFields struct {
 	Type            asn1.ObjectIdentifier
 	EmptyAuth       bool   `asn1:"optional,explicit,tag:0"`
@@ -151,7 +153,7 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 		t.Fatalf("the row that changes nothing: %v", err)
 	}
 	oneLine := "-----BEGIN " + Label + "-----\n" + base64.StdEncoding.EncodeToString(block.Bytes) + "\n-----END " + Label + "-----\n"
-	for _, input := range []string{oneLine, strings.ReplaceAll(good, "\n", "\r\n")} { // as another program could write it
+	for _, input := range []string{oneLine, strings.ReplaceAll(good, "\n", "\r\n")} { // valid PEM from other programs
 		if reparsed, err := Parse([]byte(input)); err != nil || !bytes.Equal(reparsed.Private, key.Private) {
 			t.Errorf("%q: %v", input, err)
 		}
@@ -258,8 +260,7 @@ func eccPoint(x, y []byte) tpm2.TPMUPublicID {
 	return tpm2.NewTPMUPublicID(tpm2.TPMAlgECC, &tpm2.TPMSECCPoint{X: tpm2.TPM2BECCParameter{Buffer: x}, Y: tpm2.TPM2BECCParameter{Buffer: y}})
 }
 
-// FuzzTSS2: no text makes it panic, and what is taken is the same key when it is written
-// again.
+// FuzzTSS2 checks that Parse never panics, and that every accepted key survives a round trip.
 func FuzzTSS2(f *testing.F) {
 	key, _ := newTestKey(f, nil)
 	f.Add(mustPEM(f, key))

@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// x509Certificate is as much of a certificate (RFC 5280, 4.1) as a host looks at.
-// Vendors made certificates with negative serial numbers, which package x509 does not
-// parse, and the server knows better what it forgives.
+// x509Certificate holds the few certificate fields (RFC 5280, 4.1) that the host needs. It is used
+// instead of crypto/x509, which rejects the negative serial numbers that some vendors have issued.
+// The server decides which defects to tolerate.
 type x509Certificate struct {
 	TBS struct {
 		Version                                         int `asn1:"optional,explicit,default:0,tag:0"`
@@ -25,10 +25,10 @@ type x509Certificate struct {
 	Signature asn1.BitString
 }
 
-// readChain reads which authorities stand above the endorsement key's certificate, as
-// far as the TPM keeps their certificates: those of Intel's firmware TPMs are nowhere
-// else. A chain that cannot be read is none, since the server may know it.
-func (p *Prover) readChain(ctx context.Context, ek *requestEK) {
+// readChain sets ek.chain to the issuers of the EK certificate that the TPM stores in NV memory.
+// For Intel's firmware TPMs, these certificates are not available anywhere else. Read errors are
+// ignored, because the server may already have the chain.
+func (p *Prover) readChain(ctx context.Context, ek *endorsementKey) {
 	if ek.certificate == nil {
 		return
 	}
@@ -37,8 +37,9 @@ func (p *Prover) readChain(ctx context.Context, ek *requestEK) {
 	}
 }
 
-// issuerChain picks the certificates of those that may have signed der, the nearest first,
-// without the root: by their names. Whether they did sign is for the server to say.
+// issuerChain returns the certificates in stored that may have issued der, directly or indirectly.
+// The nearest issuer comes first, and self-issued roots are omitted. It only matches subject and
+// issuer names; the server verifies the signatures.
 func issuerChain(der []byte, stored [][]byte) (chain [][]byte) {
 	var child, candidate x509Certificate
 	for queue := [][]byte{der}; len(queue) > 0 && len(chain) < attest.MaxIntermediates; queue = queue[1:] {
@@ -61,9 +62,9 @@ func containsDER(list [][]byte, der []byte) bool {
 	return slices.ContainsFunc(list, func(other []byte) bool { return bytes.Equal(other, der) })
 }
 
-// intermediates are the certificates that the configuration names and, after them,
-// those that the TPM keeps, as many as a request may have.
-func (p *Prover) intermediates(ek *requestEK) [][]byte {
+// intermediates returns the configured EK intermediates, followed by those stored in the TPM, up to
+// the limit for one request.
+func (p *Prover) intermediates(ek *endorsementKey) [][]byte {
 	list := slices.Clone(p.config.EKIntermediates)
 	for _, der := range ek.chain {
 		if !p.omitTPMChain && len(list) < attest.MaxIntermediates && !containsDER(list, der) {
@@ -73,9 +74,9 @@ func (p *Prover) intermediates(ek *requestEK) [][]byte {
 	return list
 }
 
-// LeaveOutChain has the next Requests go without the certificates of authorities that
-// the TPM keeps. It reports whether that makes a difference: an older server may refuse
-// a request for them that it takes without.
+// LeaveOutChain makes later calls of [Prover.Request] omit the CA certificates that are stored in
+// the TPM. It reports whether there were any left to omit. An older server may reject a request
+// with these certificates but accept it without them.
 func (p *Prover) LeaveOutChain() bool {
 	if p.keys == nil || p.omitTPMChain || len(p.keys.ek.chain) == 0 {
 		return false

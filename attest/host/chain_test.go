@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// storeChain has a TPM hold certificates of authorities.
+// storeChain writes CA certificates to the TPM's NV indices for the EK certificate chain.
 func storeChain(t *testing.T, sim *tpmsim.TPM, certificates ...[]byte) {
 	t.Helper()
 	for i, der := range certificates {
@@ -31,8 +31,8 @@ func storeChain(t *testing.T, sim *tpmsim.TPM, certificates ...[]byte) {
 	}
 }
 
-// unrelatedCertificate is a certificate that has nothing to do with the vendor of the tests but his
-// signature.
+// unrelatedCertificate returns a certificate that the test vendor signed, but that is not part of
+// the EK's chain.
 func unrelatedCertificate(t *testing.T, name string) []byte {
 	t.Helper()
 	key := deriveEK(t, tpmsim.Device(t, 0), tpm2.ECCEKTemplate)
@@ -45,8 +45,8 @@ func unrelatedCertificate(t *testing.T, name string) []byte {
 	return der
 }
 
-// What a TPM keeps of the authorities above its certificate goes along, and nothing
-// else that lies there.
+// TestRequestIncludesChainFromNV checks that a request includes the EK certificate's issuers from
+// NV memory, but no other certificates that are stored there.
 func TestRequestIncludesChainFromNV(t *testing.T) {
 	ca := tpmsim.TestCA(t)
 	issuer, root, unrelated := ca.Issuer().Raw, ca.Root().Raw, unrelatedCertificate(t, "another TPM's")
@@ -66,7 +66,7 @@ func TestRequestIncludesChainFromNV(t *testing.T) {
 			}
 			h := newTestHost(t, sim)
 			h.config.EKIntermediates = tc.configured
-			for range 2 { // from the TPM, from the record
+			for range 2 { // first from the TPM, then from the record
 				request, err := h.challengeRequest(t)
 				if err != nil || !slices.EqualFunc(request.Intermediates, tc.want, bytes.Equal) {
 					t.Fatalf("%d intermediates, %v", len(request.Intermediates), err)
@@ -79,8 +79,8 @@ func TestRequestIncludesChainFromNV(t *testing.T) {
 	}
 }
 
-// A record of an older version has no chain. The server refuses, the record is doubted,
-// and the TPM is asked.
+// Records from older versions have no chain. When the server rejects such a request, the agent
+// discards the cached keys and reads the chain from the TPM.
 func TestChainMissingFromRecordIsReadFromTPM(t *testing.T) {
 	sim, issuer := tpmsim.Start(t), tpmsim.TestCA(t).Issuer().Raw
 	h := newTestHost(t, sim)
@@ -108,7 +108,8 @@ func TestChainMissingFromRecordIsReadFromTPM(t *testing.T) {
 	})
 }
 
-// A record whose chain is out of bounds is none.
+// TestRecordWithInvalidChainIsIgnored checks that an empty or oversized chain certificate
+// invalidates the record.
 func TestRecordWithInvalidChainIsIgnored(t *testing.T) {
 	sim := tpmsim.Start(t)
 	storeChain(t, sim, tpmsim.TestCA(t).Issuer().Raw)

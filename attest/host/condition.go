@@ -8,8 +8,10 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// Condition is what can keep a TPM from serving.
+// Condition describes the TPM state that can make commands fail, such as a dictionary-attack
+// lockout or a lack of free slots.
 type Condition = tpm.Condition
 
-// Condition asks the TPM how it is. It authorises nothing, and so counts as no try.
+// Condition reads the TPM's current condition. It uses no authorization, so it cannot increase the
+// dictionary-attack counter.
 func (p *Prover) Condition(ctx context.Context) (*Condition, error) { return p.tpm.Condition(ctx) }

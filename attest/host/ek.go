@@ -18,30 +18,30 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// An requestEK is what its certificate says or, without one, what the TPM
-// says.
-type requestEK struct {
+// An endorsementKey is the public EK. It is taken from the EK certificate or, if there is no
+// certificate, from the TPM.
+type endorsementKey struct {
 	keyType     *ekType
 	source      ekSource
-	certificate []byte   // DER; nil where nobody certified the key
-	chain       [][]byte // DER; authorities above it that the TPM keeps, the nearest first
+	certificate []byte   // DER; nil if the EK is uncertified
+	chain       [][]byte // DER issuer certificates from the TPM, nearest first
 	spki        []byte   // DER SubjectPublicKeyInfo
 	id          attest.TPMID
 	public      tpm2.TPMTPublic
 }
 
-// ekSource is where the word for an endorsement key comes from.
+// ekSource identifies where the EK certificate comes from.
 type ekSource string
 
 const (
-	sourceNV   ekSource = ""     // a certificate in the TPM's NV storage
-	sourceFile ekSource = "file" // a certificate that the vendor delivered elsewhere
+	sourceNV   ekSource = ""     // a certificate in the TPM's NV memory
+	sourceFile ekSource = "file" // a certificate that the vendor supplied separately
 	sourceNone ekSource = "none" // no certificate
 )
 
-// parseEndorsementKey reads a certificate for what it says of the key. Whether
-// it is to be believed is the server's business.
-func parseEndorsementKey(der []byte, source ekSource) (*requestEK, error) {
+// parseEndorsementKey extracts the EK from a DER certificate. It does not verify the certificate;
+// the server does that.
+func parseEndorsementKey(der []byte, source ekSource) (*endorsementKey, error) {
 	key, err := certificatePublicKey(der)
 	if err != nil {
 		return nil, fmt.Errorf("parse EK certificate: %w", err)
@@ -54,7 +54,8 @@ func parseEndorsementKey(der []byte, source ekSource) (*requestEK, error) {
 	return ek, nil
 }
 
-// certificatePublicKey is the key in a certificate, whatever else is there.
+// certificatePublicKey returns the public key in a DER certificate, without validating the other
+// fields.
 func certificatePublicKey(der []byte) (crypto.PublicKey, error) {
 	var certificate x509Certificate
 	rest, err := asn1.Unmarshal(der, &certificate)
@@ -67,8 +68,8 @@ func certificatePublicKey(der []byte) (crypto.PublicKey, error) {
 	return x509.ParsePKIXPublicKey(certificate.TBS.PublicKey.FullBytes)
 }
 
-// newEndorsementKey is the key without a certificate.
-func newEndorsementKey(key crypto.PublicKey) (*requestEK, error) {
+// newEndorsementKey returns an uncertified endorsementKey for the given public key.
+func newEndorsementKey(key crypto.PublicKey) (*endorsementKey, error) {
 	public, err := attest.EKPublic(key)
 	if err != nil {
 		return nil, err
@@ -81,16 +82,16 @@ func newEndorsementKey(key crypto.PublicKey) (*requestEK, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &requestEK{keyType: ekTypeOf(key), source: sourceNone, spki: spki, id: id, public: *public}, nil
+	return &endorsementKey{keyType: ekTypeOf(key), source: sourceNone, spki: spki, id: id, public: *public}, nil
 }
 
-// ErrAnotherKey says that the TPM makes another endorsement key than the one of
-// the certificate: that of another TPM, or of this one before it was replaced.
+// ErrEKMismatch means that the EK in the TPM differs from the key in the EK certificate. The
+// certificate belongs to a different TPM, or to an EK that has since been replaced.
 var ErrAnotherKey = errors.New("the endorsement key in the TPM does not match its certificate")
 
-// primary says how the TPM finds or makes the key.
-func (ek *requestEK) primary() tpm.Primary {
-	want := tpm2.Marshal(ek.public) // built by us from a template, not received
+// primary returns the parameters for finding or creating this EK in the TPM.
+func (ek *endorsementKey) primary() tpm.Primary {
+	want := tpm2.Marshal(ek.public) // built from our own template, not received
 	return tpm.Primary{Template: ek.keyType.template(), Handle: ek.keyType.handle, Keep: true, Accept: func(public []byte) error {
 		if !bytes.Equal(public, want) {
 			return ErrAnotherKey
@@ -99,9 +100,9 @@ func (ek *requestEK) primary() tpm.Primary {
 	}}
 }
 
-// findEK finds the key that the configuration says, as the TPM says it
-// now.
-func (p *Prover) findEK(ctx context.Context) (*requestEK, error) {
+// findEK returns the EK that the configuration selects. It queries the TPM and does not use the
+// cached keys.
+func (p *Prover) findEK(ctx context.Context) (*endorsementKey, error) {
 	switch p.config.ekSource() {
 	case sourceNone:
 		return p.uncertifiedEK(ctx)
@@ -112,8 +113,8 @@ func (p *Prover) findEK(ctx context.Context) (*requestEK, error) {
 	}
 }
 
-// candidateEKTypes are the classes to look at: the configured one, the one on record,
-// or all.
+// candidateEKTypes returns the EK types to try: the configured type if there is one, otherwise the
+// recorded type, otherwise all types.
 func (p *Prover) candidateEKTypes() []ekType {
 	switch {
 	case !p.config.isAutoEK():
@@ -125,10 +126,10 @@ func (p *Prover) candidateEKTypes() []ekType {
 	}
 }
 
-// ekFromNV reads the certificate of the first candidate that has one in the TPM. "auto" passes
-// over certificates that cannot be read, but only until this host has an endorsement key on
-// record: another key makes it another host.
-func (p *Prover) ekFromNV(ctx context.Context) (*requestEK, error) {
+// ekFromNV returns the first candidate EK that has a certificate in the TPM's NV memory. In "auto"
+// mode it skips unreadable certificates, but only until an EK is recorded, because switching to a
+// different EK would change the host's identity.
+func (p *Prover) ekFromNV(ctx context.Context) (*endorsementKey, error) {
 	ek, unreadable, err := p.firstCertifiedEK(ctx, p.candidateEKTypes())
 	switch {
 	case err != nil:
@@ -143,16 +144,16 @@ func (p *Prover) ekFromNV(ctx context.Context) (*requestEK, error) {
 	return ek, nil
 }
 
-// firstCertifiedEK gives the first endorsement key of these classes that has a certificate, nil if
-// none has, and why those before it cannot be read.
-func (p *Prover) firstCertifiedEK(ctx context.Context, types []ekType) (ek *requestEK, unreadable []error, err error) {
+// firstCertifiedEK returns the first EK among types that has a readable certificate, or nil if
+// there is no such EK. It also returns the errors for the unreadable certificates that it skipped.
+func (p *Prover) firstCertifiedEK(ctx context.Context, types []ekType) (ek *endorsementKey, unreadable []error, err error) {
 	for _, keyType := range types {
 		ek, err := p.readEKCertificate(ctx, keyType)
 		switch {
 		case err == nil:
 			return ek, unreadable, nil
 		case errors.Is(err, tpm.ErrNoCertificate):
-		case !mayBeKeyProblem(ctx, err): // the TPM does not serve now
+		case !mayBeKeyProblem(ctx, err): // the TPM is unavailable, or ctx is done
 			return nil, nil, err
 		default:
 			unreadable = append(unreadable, err)
@@ -161,9 +162,9 @@ func (p *Prover) firstCertifiedEK(ctx context.Context, types []ekType) (ek *requ
 	return nil, unreadable, nil
 }
 
-func (p *Prover) readEKCertificate(ctx context.Context, keyType ekType) (*requestEK, error) {
+func (p *Prover) readEKCertificate(ctx context.Context, keyType ekType) (*endorsementKey, error) {
 	der, err := p.tpm.ReadCertificate(ctx, keyType.nvIndex)
-	var ek *requestEK
+	var ek *endorsementKey
 	if err == nil {
 		ek, err = parseEndorsementKey(der, sourceNV)
 	}
@@ -176,7 +177,8 @@ func (p *Prover) readEKCertificate(ctx context.Context, keyType ekType) (*reques
 	return ek, nil
 }
 
-// unreadableEKHint says what to configure where the certificate of the chosen key cannot be read.
+// unreadableEKHint returns a hint that suggests a different configuration when the selected EK's
+// certificate cannot be read.
 func (p *Prover) unreadableEKHint(ctx context.Context) string {
 	if alternative, _, err := p.firstCertifiedEK(ctx, ekTypes); err == nil && alternative != nil {
 		return fmt.Sprintf("set ek = %q in [tpm]: this TPM has a certificate of that endorsement key, too", alternative.keyType.name)
@@ -196,9 +198,9 @@ func (p *Prover) noCertificateError() error {
 	}
 }
 
-// ekFromConfig is the key of the certificate that the configuration brings, if the
-// TPM has it.
-func (p *Prover) ekFromConfig(ctx context.Context) (*requestEK, error) {
+// ekFromConfig returns the EK in the configured certificate, after checking that the TPM has that
+// key.
+func (p *Prover) ekFromConfig(ctx context.Context) (*endorsementKey, error) {
 	ek, err := parseEndorsementKey(p.config.EKCertificate, sourceFile)
 	if err != nil {
 		return nil, err
@@ -209,10 +211,11 @@ func (p *Prover) ekFromConfig(ctx context.Context) (*requestEK, error) {
 	return ek, nil
 }
 
-// uncertifiedEK has the TPM make the key of the first candidate's template.
-func (p *Prover) uncertifiedEK(ctx context.Context) (ek *requestEK, err error) {
+// uncertifiedEK finds or creates the EK of the first candidate type in the TPM, and returns it
+// without a certificate.
+func (p *Prover) uncertifiedEK(ctx context.Context) (ek *endorsementKey, err error) {
 	keyType := p.candidateEKTypes()[0]
-	parse := func(public []byte) (*requestEK, error) {
+	parse := func(public []byte) (*endorsementKey, error) {
 		parsed, err := parseEKPublicArea(public)
 		if err == nil && parsed.keyType.name != keyType.name {
 			err = fmt.Errorf("a %s key", parsed.keyType.name)
@@ -232,9 +235,9 @@ func (p *Prover) uncertifiedEK(ctx context.Context) (ek *requestEK, err error) {
 	return ek, nil
 }
 
-// parseEKPublicArea takes the public area (TPMT_PUBLIC) of a key in the TPM for an
-// endorsement key, if it is exactly one of the standard templates.
-func parseEKPublicArea(public []byte) (*requestEK, error) {
+// parseEKPublicArea parses a TPMT_PUBLIC as an EK. It fails unless the public area matches one of
+// the standard EK templates exactly.
+func parseEKPublicArea(public []byte) (*endorsementKey, error) {
 	parsed, err := tpm2.Unmarshal[tpm2.TPMTPublic](public)
 	if err != nil {
 		return nil, err
@@ -247,7 +250,7 @@ func parseEKPublicArea(public []byte) (*requestEK, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !bytes.Equal(tpm2.Marshal(ek.public), public) { // built by us from a template
+	if !bytes.Equal(tpm2.Marshal(ek.public), public) { // built from our own template
 		return nil, errors.New("is not of a standard template")
 	}
 	return ek, nil

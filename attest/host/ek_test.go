@@ -23,7 +23,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// newHostWithoutEKCertificates is a TPM as some vendors deliver it.
+// newHostWithoutEKCertificates returns a host whose TPM stores no EK certificates, as some vendors
+// ship them.
 func newHostWithoutEKCertificates(t *testing.T) *testHost {
 	t.Helper()
 	sim := tpmsim.Start(t)
@@ -33,7 +34,8 @@ func newHostWithoutEKCertificates(t *testing.T) *testHost {
 	return newTestHost(t, sim)
 }
 
-// challengeRequest is what the machine says first.
+// challengeRequest returns the host's challenge request. For an uncertified EK, it also checks the
+// TPM ID.
 func (h *testHost) challengeRequest(t *testing.T) (request *attest.ChallengeRequest, err error) {
 	t.Helper()
 	h.withProver(t, func(prover *host.Prover) {
@@ -47,7 +49,7 @@ func (h *testHost) challengeRequest(t *testing.T) (request *attest.ChallengeRequ
 	return request, err
 }
 
-// deriveEK has the TPM make its endorsement key by a template.
+// deriveEK returns the public key that the TPM derives from an EK template.
 func deriveEK(t *testing.T, sim *tpmsim.TPM, template tpm2.TPMTPublic) crypto.PublicKey {
 	t.Helper()
 	created, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(template)}.Execute(sim)
@@ -68,7 +70,6 @@ func deriveEK(t *testing.T, sim *tpmsim.TPM, template tpm2.TPMTPublic) crypto.Pu
 	return key
 }
 
-// TestLoginWithUncertifiedEK proves TPMs that no certificate vouches for, by the key itself.
 func TestLoginWithUncertifiedEK(t *testing.T) {
 	for ek, wantEK := range map[string]string{"": "rsa2048", "auto": "rsa2048", "p256": "p256", "p384": "p384"} {
 		t.Run(ek, func(t *testing.T) {
@@ -101,7 +102,6 @@ func TestLoginWithUncertifiedEK(t *testing.T) {
 	}
 }
 
-// A key without certificate is the same one that a certificate would be for.
 func TestUncertifiedEKEqualsCertifiedEK(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	certified, err := h.challengeRequest(t)
@@ -127,7 +127,8 @@ func TestUncertifiedEKEqualsCertifiedEK(t *testing.T) {
 	}
 }
 
-// Nothing but the configuration makes a host do without a certificate.
+// TestUncertifiedEKRequiresOptIn checks that a host uses an uncertified EK only if the
+// configuration asks for it, even if such an EK is recorded.
 func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 	h := newHostWithoutEKCertificates(t)
 	h.config.Uncertified = true
@@ -138,8 +139,8 @@ func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 	}
 }
 
-// TestForeignKeyAtEKHandleIsIgnored has another program's key where the
-// endorsement key would be.
+// TestForeignKeyAtEKHandleIsIgnored checks that another program's key at the EK's persistent handle
+// is not mistaken for the EK.
 func TestForeignKeyAtEKHandleIsIgnored(t *testing.T) {
 	h := newHostWithoutEKCertificates(t)
 	h.config.Uncertified, h.config.EK = true, "p256"
@@ -168,8 +169,8 @@ func TestForeignKeyAtEKHandleIsIgnored(t *testing.T) {
 	}
 }
 
-// TestLoginWithEKCertificateFromFile is for vendors that deliver certificates elsewhere than
-// in the TPM, with what stands between them and the root.
+// Some vendors supply the EK certificate and its intermediates separately instead of storing them
+// in the TPM.
 func TestLoginWithEKCertificateFromFile(t *testing.T) {
 	h := newHostWithoutEKCertificates(t)
 	ca := tpmsim.TestCA(t)
@@ -213,7 +214,8 @@ func TestLoginWithEKCertificateFromFile(t *testing.T) {
 	}
 }
 
-// A negative serial number is a vendor's mistake, and for the server to forgive.
+// Some vendors have issued certificates with negative serial numbers. The host passes them on, and
+// the server decides whether to accept them.
 func TestEKCertificateWithNegativeSerialIsAccepted(t *testing.T) {
 	h := newHostWithoutEKCertificates(t)
 	key := deriveEK(t, h.sim, tpm2.RSAEKTemplate)
@@ -241,7 +243,7 @@ func TestConfigCheckRejectsInvalidEKSettings(t *testing.T) {
 		"too many intermediates":    {EKIntermediates: make([][]byte, attest.MaxIntermediates+1)},
 		"no certificate":            {EKCertificate: []byte("hello")},
 		"bytes behind":              {EKCertificate: append(bytes.Clone(der), 0)},
-		"not of an endorsement key": {EKCertificate: der}, // RSA-3072, an issuer's
+		"not of an endorsement key": {EKCertificate: der}, // the issuer's key is RSA-3072, not an EK type
 	} {
 		if err := config.Check(); err == nil {
 			t.Errorf("%s: taken", name)
@@ -249,7 +251,6 @@ func TestConfigCheckRejectsInvalidEKSettings(t *testing.T) {
 	}
 }
 
-// A record that says two things about the key says nothing.
 func TestRecordWithInconsistentEKSourceIsIgnored(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.Uncertified = true

@@ -11,19 +11,19 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// DefaultEventLog is where Linux shows the firmware's event log.
+// DefaultEventLog is the path at which Linux exposes the firmware's event log.
 const DefaultEventLog = "/sys/kernel/security/tpm0/binary_bios_measurements"
 
-// NoEventLog is the word for a host whose firmware gives no event log.
+// NoEventLog is the value of [Config.EventLog] for a host whose firmware provides no event log.
 const NoEventLog = "none"
 
-// ErrEventLog says that the event log cannot be had as the configuration says it
-// can: what no other look at the TPM can mend.
+// ErrEventLog means that the configured event log cannot be read. Reading the keys from the TPM
+// again does not fix this.
 var ErrEventLog = errors.New("read event log")
 
-// ReadEventLog reads the log as it is now, nil for "none". A log that is missing,
-// empty or longer than [attest.MaxEventLog] is an error; leaving it out is for the
-// configuration to say, not for a disk.
+// ReadEventLog returns the current contents of the event log at path, or nil if path is
+// [NoEventLog]. A log that is missing, empty or longer than [attest.MaxEventLog] is an error, so
+// that only the configuration, and not a disk problem, can cause a login without a log.
 func ReadEventLog(path string) ([]byte, error) {
 	switch path {
 	case NoEventLog:
@@ -41,7 +41,8 @@ func ReadEventLog(path string) ([]byte, error) {
 	return log, nil
 }
 
-// hashEventLog is what the quote binds of a log: 32 zero bytes for none.
+// hashEventLog returns the SHA-256 of log, to which the quote is bound. It returns 32 zero bytes if
+// log is nil.
 func hashEventLog(log []byte) (hash [sha256.Size]byte) {
 	if log == nil {
 		return hash

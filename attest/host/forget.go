@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 )
 
-// Forget takes this host's attestation key off the TPM's persistent memory, and
-// the records off the state directory. It reports whether the TPM held the key.
-// What other programs keep in the TPM, a storage root among them, stays.
+// Forget evicts this host's AK from the TPM's persistent memory, and deletes the TPM and SRK
+// records from the state directory. It reports whether the TPM held the AK. Other persistent
+// objects, including the SRK, are left in place.
 func (p *Prover) Forget(ctx context.Context) (evicted bool, err error) {
 	if evicted, err = p.tpm.Evict(ctx, akPrimary()); err != nil {
 		return false, fmt.Errorf("forget attestation key: %w", err)

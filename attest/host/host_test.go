@@ -27,7 +27,8 @@ import (
 
 const audience = "https://spire.funlab.casa:8200||auth/tpm"
 
-// A testHost is a device, a state directory and an event log.
+// A testHost is a simulated TPM, together with a Prover configuration that has its own state
+// directory and event log.
 type testHost struct {
 	sim      *tpmsim.TPM
 	config   host.Config
@@ -49,8 +50,7 @@ func newTestHost(t *testing.T, sim *tpmsim.TPM) *testHost {
 	return h
 }
 
-// withProver opens the machine's TPM for the length of fn, as one renewal does, and
-// starts counting commands.
+// withProver resets the command counter, opens a Prover as a renewal does, and calls fn with it.
 func (h *testHost) withProver(t *testing.T, fn func(*host.Prover)) {
 	t.Helper()
 	h.commands.Reset()
@@ -58,7 +58,8 @@ func (h *testHost) withProver(t *testing.T, fn func(*host.Prover)) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The judge waits for the connection, also after a t.Fatal in fn.
+	// swtpm serves one connection at a time, so close this one even if fn calls t.Fatal. Later
+	// checks would otherwise block.
 	defer func() {
 		if err := prover.Close(); err != nil {
 			t.Error(err)
@@ -67,7 +68,7 @@ func (h *testHost) withProver(t *testing.T, fn func(*host.Prover)) {
 	fn(prover)
 }
 
-// A fakeServer is as much of one as a proof needs: what it sent, to judge by.
+// A fakeServer issues challenges, and remembers enough about them to verify the login.
 type fakeServer struct {
 	kind      attest.Kind
 	selection attest.Selection
@@ -132,8 +133,8 @@ func makeCredential(t *testing.T, ek crypto.PublicKey, akPublic, secret []byte) 
 	return &attest.Credential{Blob: blob, Secret: encrypted}
 }
 
-// verifyQuote has go-attestation, which knows nothing of our code, judge the proof
-// against the PCRs that the device has.
+// verifyQuote verifies the quote in login against the TPM's current PCR values. It uses
+// go-attestation as an independent implementation.
 func (s *fakeServer) verifyQuote(t *testing.T, sim *tpmsim.TPM, login *attest.LoginRequest) {
 	t.Helper()
 	if err := login.Check(); err != nil {
@@ -161,7 +162,7 @@ func (s *fakeServer) verifyQuote(t *testing.T, sim *tpmsim.TPM, login *attest.Lo
 	}
 }
 
-// runLogin is a whole conversation.
+// runLogin requests a challenge from s and returns the prover's response to it.
 func runLogin(ctx context.Context, t *testing.T, prover *host.Prover, s *fakeServer) (*attest.LoginRequest, error) {
 	t.Helper()
 	request, err := prover.Request(ctx, "keylime")
@@ -173,7 +174,7 @@ func runLogin(ctx context.Context, t *testing.T, prover *host.Prover, s *fakeSer
 
 var spkiA, spkiB = []byte("a key's SPKI"), []byte("b key's SPKI")
 
-// renew logs in and has the proof judged.
+// renew logs in with a challenge of the given kind, and verifies the quote.
 func (h *testHost) renew(t *testing.T, kind attest.Kind) *attest.LoginRequest {
 	t.Helper()
 	s := newFakeServer(kind)
@@ -188,8 +189,8 @@ func (h *testHost) renew(t *testing.T, kind attest.Kind) *attest.LoginRequest {
 	return proof
 }
 
-// installP256Certificate gives a device a P-256 endorsement certificate, which swtpm does
-// not make.
+// installP256Certificate stores a P-256 EK certificate in the TPM. swtpm does not create one by
+// itself.
 func installP256Certificate(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	created, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(tpm2.ECCEKTemplate)}.Execute(sim)
@@ -245,7 +246,7 @@ func TestLogin(t *testing.T) {
 	}
 }
 
-// TestRenewalSendsOneTPMCommand is the promise to slow TPMs.
+// Real TPMs are slow, so a routine renewal must send nothing but TPM2_Quote.
 func TestRenewalSendsOneTPMCommand(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindActivate)

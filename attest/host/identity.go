@@ -11,28 +11,30 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// Identity is what an operator needs to enrol this host, as the TPM says it
-// now. Nothing of it is proven: a login proves it.
+// Identity holds the data that an operator needs to enrol this host, as currently reported by the
+// TPM. The values are unverified; only a login proves the TPM's identity.
 type Identity struct {
 	TPMID         attest.TPMID
-	EK            string   // rsa2048, p256 or p384
+	EK            string   // key type: rsa2048, p256 or p384
 	EKPublic      []byte   // DER SubjectPublicKeyInfo
-	EKCertificate []byte   // DER; nil where no certificate vouches for the key
-	Intermediates [][]byte // DER, as the configuration brings them and the TPM keeps them
+	EKCertificate []byte   // DER; nil if the EK is uncertified
+	Intermediates [][]byte // DER, from the configuration and from the TPM
 	AKPublic      []byte   // TPMT_PUBLIC
-	AKName        []byte   // TPM 2.0 part 1, section 16
-	AKPersistent  bool     // false: made anew for every login
+	AKName        []byte   // TPM Name (TPM 2.0 part 1, section 16)
+	AKPersistent  bool     // false if the AK is recreated for every login
 
 	Manufacturer, Vendor, Firmware string
 	ResetCount, RestartCount       uint32
 
 	Selection attest.Selection
-	PCRs      [][]byte // values in the order of Selection.PCRs; nil where the TPM does not have the bank
-	PCRDigest []byte   // what a quote over Selection says: SHA-256 over the values
+	// PCRs holds the values in the order of Selection.PCRs. It is nil if the TPM lacks the bank.
+	PCRs [][]byte
+	// PCRDigest is the SHA-256 of the values, as a quote over Selection would contain it.
+	PCRDigest []byte
 }
 
-// Identity asks the TPM itself, whatever is on record, and changes nothing. It
-// makes sure that the endorsement key in the TPM is the one of its certificate.
+// Identity reads the host's identity from the TPM instead of from the cached keys, and changes
+// nothing in the TPM or on disk. It checks that the EK in the TPM matches the EK certificate.
 func (p *Prover) Identity(ctx context.Context, selection attest.Selection) (*Identity, error) {
 	if err := selection.Check(); err != nil {
 		return nil, fmt.Errorf("check PCR selection: %w", err)
@@ -80,8 +82,8 @@ func (p *Prover) inspectAK(ctx context.Context, fn func(ak *attest.AK, persisten
 	return nil
 }
 
-// AKName asks the TPM itself for the Name of its attestation key, by which one TPM is
-// told from another, and changes nothing.
+// AKName reads the Name of the AK from the TPM, and changes nothing. The Name distinguishes one TPM
+// from another.
 func (p *Prover) AKName(ctx context.Context) (name []byte, err error) {
 	err = p.inspectAK(ctx, func(ak *attest.AK, _ bool) { name = ak.Name() })
 	return name, err

@@ -17,21 +17,22 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// A ekType is a kind of endorsement key and where a TPM keeps it: the NV index
-// of its certificate and the persistent handle it may have (TCG EK Credential
-// Profile 2.5, section 2.2.1.4; TCG PC Client Platform TPM Profile; TCG
-// Registry of Reserved TPM 2.0 Handles).
+// An ekType describes a type of EK and where a TPM stores it: the NV index of its certificate, and
+// its persistent handle. See TCG EK Credential Profile 2.5, section 2.2.1.4, the TCG PC Client
+// Platform TPM Profile, and the TCG Registry of Reserved TPM 2.0 Handles.
 type ekType struct {
 	name    string
 	nvIndex tpm2.TPMHandle
 	handle  tpm2.TPMHandle
-	// policyBranches are those of the key's TPM2_PolicyOR, if its policy has one.
+	// policyBranches are the TPM2_PolicyOR digests of the EK's policy, or nil if the policy has no
+	// TPM2_PolicyOR.
 	policyBranches [][]byte
-	// template makes the key (TCG EK Credential Profile 2.5, annex B).
+	// template returns the template for TPM2_CreatePrimary (TCG EK Credential Profile 2.5, annex
+	// B).
 	template func() tpm2.TPMTPublic
 }
 
-// ekTypes are in the order in which "auto" looks for a certificate.
+// ekTypes lists the supported EK types, in the order in which "auto" searches for a certificate.
 var ekTypes = []ekType{
 	{name: "rsa2048", nvIndex: 0x1c00002, handle: 0x81010001, template: func() tpm2.TPMTPublic { return tpm2.RSAEKTemplate }},
 	{name: "p256", nvIndex: 0x1c0000a, handle: 0x8101000a, template: func() tpm2.TPMTPublic { return tpm2.ECCEKTemplate }},
@@ -39,18 +40,18 @@ var ekTypes = []ekType{
 		policyBranches: [][]byte{attest.EKPolicyA384, attest.EKPolicyC384}},
 }
 
-// templateP384 is template H-3: the seam's public area of any key of the class,
-// with an empty point.
+// templateP384 returns EK template H-3. It takes the public area that [attest.EKPublic] builds for
+// an arbitrary P-384 key, and clears the point.
 func templateP384() tpm2.TPMTPublic {
 	scalar := make([]byte, 48)
 	scalar[47] = 1
 	var public *tpm2.TPMTPublic
-	key, err := ecdsa.ParseRawPrivateKey(elliptic.P384(), scalar) // the generator's: any point will do
+	key, err := ecdsa.ParseRawPrivateKey(elliptic.P384(), scalar) // scalar 1; any valid key would do
 	if err == nil {
 		public, err = attest.EKPublic(key.Public())
 	}
 	if err != nil {
-		panic(err) // the generator is on its curve
+		panic(err) // unreachable: the generator is on the curve
 	}
 	public.Unique = tpm2.NewTPMUPublicID(tpm2.TPMAlgECC, &tpm2.TPMSECCPoint{})
 	return *public
@@ -80,21 +81,21 @@ func ekTypeOf(key crypto.PublicKey) *ekType {
 	return nil
 }
 
-// identityKeys are the two keys that prove this host.
+// identityKeys are the EK and AK with which this host logs in.
 type identityKeys struct {
-	ek       *requestEK
+	ek       *endorsementKey
 	ak       *attest.AK
-	akHandle tpm2.TPMHandle // where the AK is persistent; 0 is nowhere
+	akHandle tpm2.TPMHandle // the AK's persistent handle, or 0 if it is transient
 }
 
-// equal says whether other are the same keys, wherever they lie, said in the same
-// way.
+// equal reports whether k and other have the same EK, EK certificate and AK. It ignores the AK's
+// handle.
 func (k *identityKeys) equal(other *identityKeys) bool {
 	return k.ek.id == other.ek.id && bytes.Equal(k.ek.certificate, other.ek.certificate) &&
 		bytes.Equal(k.ak.Public(), other.ak.Public())
 }
 
-// akPrimary says how the TPM finds or makes the attestation key.
+// akPrimary returns the parameters for finding or creating the AK in the TPM.
 func akPrimary() tpm.Primary {
 	return tpm.Primary{Template: attest.AKTemplate(), Handle: attest.AKHandle, Accept: func(public []byte) error {
 		_, err := attest.ParseAK(public)
@@ -102,8 +103,9 @@ func akPrimary() tpm.Primary {
 	}}
 }
 
-// ensureAK finds or makes the AK, and keeps it in the TPM where the
-// owner lets us and the handle is free. handle is 0 where not.
+// ensureAK finds or creates the AK. Unless LookOnly is set, it tries to make the AK persistent,
+// which requires owner authorization and a free handle. The returned handle is 0 if the AK is not
+// persistent.
 func (p *Prover) ensureAK(ctx context.Context) (ak *attest.AK, handle tpm2.TPMHandle, err error) {
 	err = p.tpm.WithPrimary(ctx, akPrimary(), func(key tpm.Key) (err error) {
 		if ak, err = attest.ParseAK(key.Public()); err != nil {
@@ -120,8 +122,8 @@ func (p *Prover) ensureAK(ctx context.Context) (ak *attest.AK, handle tpm2.TPMHa
 	return ak, handle, nil
 }
 
-// withAK runs fn with the attestation key. Where it is persistent that costs
-// no command: a record that is wrong shows when its signature does not verify.
+// withAK calls fn with the AK. A persistent AK is used without any TPM command to check it: if the
+// record is wrong, the AK's signature will fail to verify.
 func (p *Prover) withAK(ctx context.Context, fn func(tpm.Key) error) error {
 	if p.keys.akHandle != 0 {
 		key, err := tpm.KnownKey(p.keys.akHandle, p.keys.ak.Public())

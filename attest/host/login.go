@@ -18,36 +18,39 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// A Claim is what the quote vouches for beside the state of the machine.
+// A Claim holds the inputs of a login, other than the state of the machine.
 type Claim struct {
-	Role     string   // the role of the request
-	Audience string   // the server as it was dialled, see attest.Audience
-	Keys     [][]byte // DER SubjectPublicKeyInfo of the keys to be certified, in any order; may be empty
-	// Resident are those of Keys that are in this TPM, by their DER: the TPM says so
-	// itself, with its attestation key.
+	Role     string // the role that was passed to Request
+	Audience string // the server address as dialed; see attest.Audience
+	// Keys holds the DER SubjectPublicKeyInfo of each key to be certified, in any order. It may be
+	// empty.
+	Keys [][]byte
+	// Resident holds the blobs of those Keys that reside in this TPM, keyed by DER
+	// SubjectPublicKeyInfo. The AK certifies each of them with TPM2_Certify.
 	Resident map[string]tpm.Blob
 
-	// Measurements sends the PCR values and the event log along: what the server
-	// wants after it said event-log-needed. It costs the TPM one command for each
-	// eight PCRs.
+	// Measurements adds the PCR values and the event log to the login. Set it after the server has
+	// responded with event-log-needed. It costs one TPM2_PCR_Read for every eight PCRs.
 	Measurements bool
-	// Ticket, if set, gives the ticket that enrols this host, or nil for none. It is
-	// asked last, when the quote is all that is left to do, and may be asked again
-	// in the same Login.
+	// Ticket, if set, returns the ticket that enrols this host, or nil if there is no ticket. Login
+	// calls it as late as possible, after credential activation and just before the AK signs, and
+	// may call it more than once.
 	Ticket func(context.Context) (attest.Ticket, error)
-	// WantedName is a remark for the operator who approves new hosts.
+	// WantedName suggests a host name to the operator who approves new hosts.
 	WantedName string
 }
 
-// errTicket marks that the ticket is what could not be had: not a matter of keys.
+// errTicket wraps errors from Claim.Ticket, so that they are not mistaken for a problem with the
+// TPM's keys.
 var errTicket = errors.New("get ticket")
 
-// Login answers a challenge that was asked for with the last Request. With the
-// attestation key on record and a challenge of kind "known" it costs the TPM
-// one command, and one more for each key in it that is still loaded. If the record
-// turns out wrong, the keys are looked up once more; if they are others than the
-// request said, the error is ErrStartOver. A key that is not under the storage root
-// that Storage gave is ErrStorage.
+// Login builds the response to a challenge, which must belong to the most recent [Prover.Request].
+// With a recorded persistent AK and a challenge of kind "known", it sends one TPM2_Quote, plus one
+// TPM2_Certify for each resident key that is still loaded.
+//
+// If the attempt fails and the keys came from the record, Login reads them from the TPM and tries
+// once more. It returns [ErrStartOver] if they differ from the keys in the request. It returns
+// [ErrStorage] if a resident key is not a child of the SRK that [Prover.Storage] returned.
 func (p *Prover) Login(ctx context.Context, claim Claim, challenge *attest.Challenge) (*attest.LoginRequest, error) {
 	if err := challenge.Check(); err != nil {
 		return nil, fmt.Errorf("check challenge: %w", err)
@@ -69,7 +72,8 @@ func (p *Prover) Login(ctx context.Context, claim Claim, challenge *attest.Chall
 	return p.buildLoginRequest(ctx, claim, challenge)
 }
 
-// mayBeKeyProblem says whether other keys than those on record could mend err.
+// mayBeKeyProblem reports whether err could be caused by a wrong or outdated EK or AK. It returns
+// false for errors with a known other cause, and if ctx is done.
 func mayBeKeyProblem(ctx context.Context, err error) bool {
 	for _, unrelated := range []error{tpm.ErrNoAnswer, tpm.ErrBusy, ErrEventLog, ErrPCRMoved, ErrStorage, errTicket} {
 		if errors.Is(err, unrelated) {
@@ -105,8 +109,9 @@ func (p *Prover) buildLoginRequest(ctx context.Context, claim Claim, challenge *
 	return login, nil
 }
 
-// challengeSecret is S: unwrapped by the endorsement key, which can do so only for this
-// attestation key, or as it was sent.
+// challengeSecret returns the challenge's secret (S in docs/protocol.md). A "known" challenge
+// contains it in plaintext. Otherwise it is recovered with TPM2_ActivateCredential, which succeeds
+// only with the EK and AK for which the server wrapped it.
 func (p *Prover) challengeSecret(ctx context.Context, ak tpm.Key, challenge *attest.Challenge) (secret []byte, err error) {
 	if challenge.Kind == attest.KindKnown {
 		return bytes.Clone(challenge.Nonce), nil
@@ -122,8 +127,8 @@ func (p *Prover) challengeSecret(ctx context.Context, ak tpm.Key, challenge *att
 	return secret, err
 }
 
-// addEvidence fills in what the TPM says, and makes sure that it was our key that said
-// it.
+// addEvidence adds the ticket, the key certifications, the event log hash and the quote to login.
+// It checks that the expected AK signed the quote.
 func (p *Prover) addEvidence(ctx context.Context, ak tpm.Key, claim Claim, challenge *attest.Challenge, secret []byte, login *attest.LoginRequest) error {
 	log, err := ReadEventLog(p.config.EventLog)
 	if err != nil {
@@ -150,10 +155,13 @@ func (p *Prover) addEvidence(ctx context.Context, ak tpm.Key, claim Claim, chall
 	return p.quoteWithPCRs(ctx, ak, binding, challenge.PCRSelection, login)
 }
 
-// quote has the TPM quote, once.
+// quote runs TPM2_Quote, stores the result in login, and verifies the signature against the
+// expected AK.
 func (p *Prover) quote(ctx context.Context, ak tpm.Key, binding [sha256.Size]byte, selection attest.Selection, login *attest.LoginRequest) (err error) {
 	login.Quote, login.Signature, err = p.tpm.Quote(ctx, ak, binding[:], selection.TPM())
-	if errors.Is(err, tpm2.TPMRCHash) { // not even known, where a bank that is not active is answered with no PCR
+	// A TPM quotes no PCRs for an inactive bank, but returns TPM_RC_HASH for an unknown hash
+	// algorithm. Treat both cases alike by quoting an empty selection.
+	if errors.Is(err, tpm2.TPMRCHash) {
 		login.Quote, login.Signature, err = p.tpm.Quote(ctx, ak, binding[:], tpm2.TPMLPCRSelection{})
 	}
 	if err != nil {
@@ -162,8 +170,9 @@ func (p *Prover) quote(ctx context.Context, ak tpm.Key, binding [sha256.Size]byt
 	return verifyAKSignature(p.keys.ak, login.Quote, login.Signature)
 }
 
-// verifyAKSignature is for us alone, to find a record that has become wrong; the server
-// looks closer.
+// verifyAKSignature verifies the AK's signature over a TPMS_ATTEST. The host uses it to detect an
+// outdated record and to check the SRK's certification. The server verifies logins independently
+// and more strictly.
 func verifyAKSignature(ak *attest.AK, quote, signature []byte) error {
 	parsed, err := tpm2.Unmarshal[tpm2.TPMTSignature](signature)
 	if err != nil {

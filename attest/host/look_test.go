@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// TestLookOnlyPersistsNothing proves the host and keeps nothing of it, on the disk or in the TPM.
+// TestLookOnlyPersistsNothing checks that a login with LookOnly writes no record and does not
+// persist the AK.
 func TestLookOnlyPersistsNothing(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.LookOnly = true

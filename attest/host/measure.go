@@ -14,11 +14,11 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// maxQuoteAttempts is how often PCRs may change between being read and being quoted.
+// maxQuoteAttempts limits how often the PCRs are read and quoted if they keep changing in between.
 const maxQuoteAttempts = 5
 
-// quoteWithPCRs has the TPM quote PCR values that are sent along. Between reading
-// and quoting a PCR can be extended: then both are done again.
+// quoteWithPCRs quotes the selected PCRs and adds their values to login. If a PCR is extended
+// between TPM2_PCR_Read and TPM2_Quote, it repeats both commands.
 func (p *Prover) quoteWithPCRs(ctx context.Context, ak tpm.Key, binding [sha256.Size]byte, selection attest.Selection, login *attest.LoginRequest) error {
 	for range maxQuoteAttempts {
 		values, digest, err := p.readPCRValues(ctx, selection)
@@ -40,9 +40,9 @@ func (p *Prover) quoteWithPCRs(ctx context.Context, ak tpm.Key, binding [sha256.
 	return fmt.Errorf("quote what was read: %w", ErrPCRMoved)
 }
 
-// readPCRValues reads the selected PCRs in the selection's order, and computes what a
-// quote says of these values: their SHA-256, in whatever bank they are, because
-// the attestation key signs with SHA-256 (TPM 2.0 Part 3, 18.4).
+// readPCRValues returns the values of the selected PCRs in selection order, and the digest that a
+// quote over them would contain. The digest is SHA-256 for every bank, because the AK signs with
+// SHA-256 (TPM 2.0 Part 3, 18.4).
 func (p *Prover) readPCRValues(ctx context.Context, selection attest.Selection) (values [][]byte, digest []byte, err error) {
 	byIndex, err := p.tpm.ReadPCRs(ctx, selection.Algorithm(), selection.PCRs)
 	if err != nil {
@@ -56,11 +56,12 @@ func (p *Prover) readPCRValues(ctx context.Context, selection attest.Selection) 
 	return values, hash.Sum(nil), nil
 }
 
-// NoBankError says that a PCR bank is not active in the TPM.
+// NoBankError means that a PCR bank is not active in the TPM.
 type NoBankError = tpm.NoBankError
 
-// Unmeasured is the *[NoBankError] that explains why a proof is over no PCR; nil where it is
-// over some.
+// CheckQuoteHasPCRs returns nil if the quote in login covers at least one PCR. If the quote covers
+// no PCR, it returns a *[NoBankError] for the selected bank. It also fails if the quote cannot be
+// parsed.
 func Unmeasured(login *attest.LoginRequest, selection attest.Selection) error {
 	digest, err := quotedPCRDigest(login.Quote)
 	if emptyDigest := sha256.Sum256(nil); err != nil || !bytes.Equal(digest, emptyDigest[:]) {
@@ -69,7 +70,7 @@ func Unmeasured(login *attest.LoginRequest, selection attest.Selection) error {
 	return &NoBankError{Bank: selection.Bank}
 }
 
-// quotedPCRDigest is the digest in a quote that our own TPM made.
+// quotedPCRDigest returns the pcrDigest field of a quote from the local TPM.
 func quotedPCRDigest(quote []byte) ([]byte, error) {
 	attested, err := tpm2.Unmarshal[tpm2.TPMSAttest](quote)
 	if err != nil {

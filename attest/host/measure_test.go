@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// loginWithClaim is a whole conversation with this claim.
+// loginWithClaim requests a challenge from s and responds to it with the given claim.
 func (h *testHost) loginWithClaim(t *testing.T, s *fakeServer, claim host.Claim) (proof *attest.LoginRequest, err error) {
 	t.Helper()
 	claim.Role, claim.Audience = "keylime", audience
@@ -35,7 +35,8 @@ func (h *testHost) loginWithClaim(t *testing.T, s *fakeServer, claim host.Claim)
 	return proof, err
 }
 
-// TestLoginSendsQuotedMeasurements sends what the quote is about, and no other bytes.
+// TestLoginSendsQuotedMeasurements checks that the login contains exactly the PCR values and the
+// event log that the quote covers.
 func TestLoginSendsQuotedMeasurements(t *testing.T) {
 	all := make([]int, 24)
 	for i := range all {
@@ -53,7 +54,7 @@ func TestLoginSendsQuotedMeasurements(t *testing.T) {
 		for _, kind := range []attest.Kind{attest.KindActivate, attest.KindKnown} {
 			t.Run(name+" "+string(kind), func(t *testing.T) {
 				h := newTestHost(t, tpmsim.Start(t))
-				h.renew(t, kind) // the record is there
+				h.renew(t, kind) // creates the record
 				if !tc.log {
 					h.config.EventLog = host.NoEventLog
 				}
@@ -95,10 +96,10 @@ func checkMeasurements(t *testing.T, h *testHost, s *fakeServer, proof *attest.L
 	}
 }
 
-// A TPM may not have the bank of a role, or not even know its algorithm. Then it quotes no
-// PCR, and says who it is all the same.
+// A TPM may lack the role's PCR bank, or not support its hash algorithm at all. The host then
+// quotes no PCRs, but can still identify itself.
 func TestMissingPCRBankYieldsEmptyQuote(t *testing.T) {
-	withoutSHA384 := func(sim *tpmsim.TPM) string { // as one without SHA-384 answers: TPM_RC_HASH
+	withoutSHA384 := func(sim *tpmsim.TPM) string { // responds with TPM_RC_HASH
 		return sim.Interpose(t, func(command []byte) []byte {
 			if bytes.HasSuffix(command[:len(command)-3], []byte{0, 0, 0, 1, 0, 0x0c, 3}) {
 				return tpmsim.Refusal(0x1c3)
@@ -132,7 +133,6 @@ func TestMissingPCRBankYieldsEmptyQuote(t *testing.T) {
 	}
 }
 
-// A renewal that nobody asked for measurements sends none.
 func TestLoginOmitsMeasurementsByDefault(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	if proof := h.renew(t, attest.KindKnown); proof.PCRs != nil || proof.EventLog != nil {
@@ -140,8 +140,8 @@ func TestLoginOmitsMeasurementsByDefault(t *testing.T) {
 	}
 }
 
-// startPCRExtendingProxy puts a listener before a device, which extends PCR 14 just before a
-// quote while there are quotes left to spoil. It returns the listener's name.
+// startPCRExtendingProxy starts a proxy for sim that extends PCR 14 just before each of the first
+// extendsLeft quotes. It returns the proxy's device name.
 func startPCRExtendingProxy(t *testing.T, sim *tpmsim.TPM, extendsLeft int) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "omen")
@@ -166,7 +166,8 @@ func startPCRExtendingProxy(t *testing.T, sim *tpmsim.TPM, extendsLeft int) stri
 	return "unix:" + listener.Addr().String()
 }
 
-// forwardCommands sends each command on until the connection ends.
+// forwardCommands forwards commands to sim until the connection is closed. While *extendsLeft is
+// positive, it extends PCR 14 before each TPM2_Quote.
 func forwardCommands(connection net.Conn, sim *tpmsim.TPM, extendsLeft *int) {
 	defer connection.Close()
 	buffer := make([]byte, 4096)
@@ -194,8 +195,8 @@ func forwardCommands(connection net.Conn, sim *tpmsim.TPM, extendsLeft *int) {
 	}
 }
 
-// TestQuoteIsRetriedIfPCRChanges has somebody extend a PCR between reading and
-// quoting it: values and quote must fit, or there is no proof.
+// TestQuoteIsRetriedIfPCRChanges extends a PCR between TPM2_PCR_Read and TPM2_Quote. Login must
+// either send values that match the quote, or fail.
 func TestQuoteIsRetriedIfPCRChanges(t *testing.T) {
 	for extendsLeft, quotes := range map[int]int{1: 2, 4: 5} {
 		h := newTestHost(t, tpmsim.Start(t))
@@ -222,8 +223,8 @@ func TestQuoteIsRetriedIfPCRChanges(t *testing.T) {
 	}
 }
 
-// The ticket is opened when nothing but the quote can fail any more, is bound by
-// the quote and travels beside it.
+// TestTicketIsFetchedJustBeforeQuote checks that the ticket is fetched when only the quote can
+// still fail, and that it is sent with the login and bound to the quote.
 func TestTicketIsFetchedJustBeforeQuote(t *testing.T) {
 	for _, measurements := range []bool{false, true} {
 		h := newTestHost(t, tpmsim.Start(t))
@@ -249,7 +250,7 @@ func TestTicketIsFetchedJustBeforeQuote(t *testing.T) {
 	}
 }
 
-// Without an event log there is nothing to open a ticket for.
+// A login cannot succeed without the event log, so it must not fetch the ticket.
 func TestTicketIsNotFetchedIfEventLogIsMissing(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.EventLog = "/nonexistent"
@@ -262,7 +263,8 @@ func TestTicketIsNotFetchedIfEventLogIsMissing(t *testing.T) {
 	}
 }
 
-// A ticket that cannot be had says nothing about the TPM's keys.
+// A failure to fetch the ticket is unrelated to the TPM's keys, so it must not cause any TPM
+// command.
 func TestTicketErrorDoesNotRefreshKeys(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindKnown)

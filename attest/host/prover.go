@@ -14,83 +14,85 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// AuthValue is the authorisation value of a TPM hierarchy. It does not print.
+// AuthValue is the authorization value (password) of a TPM hierarchy. It is redacted when printed.
 type AuthValue = tpm.AuthValue
 
-// NewAuthValue takes an authorisation value of at most 64 bytes, none of them
-// zero.
+// NewAuthValue returns an AuthValue for value, which must be at most 64 bytes long and contain no
+// zero byte.
 func NewAuthValue(value []byte) (AuthValue, error) { return tpm.NewAuthValue(value) }
 
-// Errors of the TPM's transport that a caller has a hint for.
+// TPM errors for which callers can offer a specific hint.
 var (
-	ErrAbsent   = tpm.ErrAbsent   // no TPM where the configuration says
-	ErrBusy     = tpm.ErrBusy     // another program holds it, or it has no free slot
-	ErrDenied   = tpm.ErrDenied   // this user may not open it
-	ErrNoAnswer = tpm.ErrNoAnswer // a command was not answered in time, or the TPM went away
+	ErrAbsent   = tpm.ErrAbsent   // there is no TPM at the configured device
+	ErrBusy     = tpm.ErrBusy     // another program holds the TPM, or no slot is free
+	ErrDenied   = tpm.ErrDenied   // this user may not open the TPM
+	ErrNoAnswer = tpm.ErrNoAnswer // a command timed out, or the connection was lost
 
-	ErrNoCertificate = tpm.ErrNoCertificate // the TPM has no certificate of its endorsement key
-	ErrPCRMoved      = tpm.ErrPCRMoved      // PCRs are extended all the time
+	ErrNoCertificate = tpm.ErrNoCertificate // the TPM stores no EK certificate
+	ErrPCRMoved      = tpm.ErrPCRMoved      // the PCRs kept changing on every attempt
 )
 
-// ErrStartOver says that the TPM has other keys than those the challenge was
-// asked for with. A new request, made once, carries the right ones.
+// ErrStartOver means that the TPM's keys differ from those in the challenge request. The caller
+// should call [Prover.Request] once more, which then uses the correct keys.
 var ErrStartOver = errors.New("the TPM has other keys than the request: start over")
 
-// Config says which TPM proves this host and how.
+// Config selects the TPM and the EK with which this host logs in.
 type Config struct {
-	// Device is a device node, unix:PATH or tcp:HOST:PORT; empty is
-	// /dev/tpmrm0.
+	// Device is a device node, unix:PATH or tcp:HOST:PORT. The default is /dev/tpmrm0.
 	Device string
-	// OwnerAuth and EndorsementAuth authorise the hierarchies. Without the
-	// owner's the attestation key cannot be kept in the TPM and is made anew
-	// each time, which is slower and nothing else.
+	// OwnerAuth and EndorsementAuth are the passwords of the owner and endorsement hierarchies.
+	// Without owner authorization the AK cannot be made persistent. It is then recreated for each
+	// login, which is slower but yields the same key.
 	OwnerAuth, EndorsementAuth AuthValue
-	// Timeout bounds one TPM command; 0 is five minutes.
+	// Timeout limits each TPM command. The default is five minutes.
 	Timeout time.Duration
-	// EK names the endorsement key: rsa2048, p256 or p384; empty or "auto" is the
-	// one on record, else the first of these with a certificate that can be read.
+	// EK is the type of the EK: rsa2048, p256 or p384. If it is empty or "auto", the recorded type
+	// is used. Without a record, the first of these types with a readable certificate is used.
 	EK string
-	// EKCertificate is the certificate (DER) of a TPM whose vendor delivers it
-	// elsewhere than in the TPM; nil is the TPM's own.
+	// EKCertificate is the DER EK certificate, for vendors that supply it separately from the TPM.
+	// If it is nil, the certificate is read from the TPM.
 	EKCertificate []byte
-	// Uncertified says that no certificate vouches for the endorsement key. The
-	// server must know the key itself.
+	// Uncertified uses the EK without a certificate. An operator must then list the key on
+	// the server.
 	Uncertified bool
-	// EKIntermediates are certificates (DER) between the endorsement key's and a
-	// root that the server has, issuer of the former first. Those that the TPM keeps
-	// itself need not be among them.
+	// EKIntermediates are the DER certificates between the EK certificate and a root that the
+	// server trusts, starting with the EK certificate's issuer. Certificates that are stored in the
+	// TPM need not be listed.
 	EKIntermediates [][]byte
-	// EventLog is the path of the firmware's event log; "none" where the
-	// firmware gives none; empty is DefaultEventLog.
+	// EventLog is the path of the firmware's event log, or "none" if the firmware provides no log.
+	// The default is DefaultEventLog.
 	EventLog string
-	// StateDir is where the record is kept; empty keeps none.
+	// StateDir is the directory for the TPM and SRK records. If it is empty, no records are read or
+	// written.
 	StateDir string
-	// LookOnly keeps nothing: the record is read and not written, and the
-	// attestation key is not made persistent.
+	// LookOnly selects a read-only mode: records are read but not written, and the AK is not made
+	// persistent.
 	LookOnly bool
-	// Observe, if set, hears the name of every TPM command just before it is
-	// sent: "Quote", "NV_Read".
+	// Observe, if set, is called just before each TPM command is sent, with a name such as "Quote"
+	// or "NV_Read".
 	Observe func(command string)
-	// Log hears which certificates in the TPM cannot be read; nil for none.
+	// Log, if set, receives a warning when an unreadable EK certificate is skipped.
 	Log *slog.Logger
 }
 
-// A Prover is an open TPM and what is known of it. It is for one goroutine.
+// A Prover holds an open TPM connection and the keys with which the host logs in. It is not safe
+// for concurrent use.
 type Prover struct {
 	config          Config
 	tpm             *tpm.TPM
-	storage         *tpm.Storage  // nil until it is asked for
-	storageAKName   []byte        // Name of the attestation key that says which key that is
-	ignoreSRKRecord bool          // the storage root on record is not to be used
-	keys            *identityKeys // what the next request says; nil before it is known
+	storage         *tpm.Storage  // the open SRK; nil until first requested
+	storageAKName   []byte        // Name of the AK that certified the open SRK
+	ignoreSRKRecord bool          // set by DiscardRecordedSRK
+	keys            *identityKeys // keys for the next request; nil until known
 	keysFromTPM     bool          // keys were read from the TPM, not from the record
-	recordedEKType  *ekType       // the endorsement key this host stays with
-	loginConfirmed  bool          // the server let these keys in: no others take their place
-	omitTPMChain    bool          // requests go without the TPM's own chain, see LeaveOutChain
+	recordedEKType  *ekType       // the EK type that "auto" must keep using
+	// loginConfirmed is set once the server has accepted keys. certifySRK then never replaces them.
+	loginConfirmed bool
+	omitTPMChain   bool // set by LeaveOutChain
 }
 
-// Open opens the TPM, sends it nothing, and looks up the record. Its error is
-// or wraps ErrAbsent, ErrBusy or ErrDenied where one of them says it.
+// Open connects to the TPM and loads the TPM record, if there is one. It does not read any keys
+// from the TPM. Where applicable, the error matches [ErrAbsent], [ErrBusy] or [ErrDenied].
 func Open(ctx context.Context, config Config) (*Prover, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
@@ -112,7 +114,7 @@ func Open(ctx context.Context, config Config) (*Prover, error) {
 	return p, nil
 }
 
-// Check says whether the configuration names things that exist in principle.
+// Check validates the configuration without accessing the TPM.
 func (c Config) Check() error {
 	if !c.isAutoEK() && ekTypeByName(c.EK) == nil {
 		return fmt.Errorf("invalid endorsement key %q: must be auto, rsa2048, p256 or p384", c.EK)
@@ -143,7 +145,7 @@ func (c Config) checkEK() error {
 	return err
 }
 
-// ekSource says where the word for the endorsement key comes from.
+// ekSource returns the configured source of the EK certificate.
 func (c Config) ekSource() ekSource {
 	switch {
 	case c.Uncertified:
@@ -155,21 +157,22 @@ func (c Config) ekSource() ekSource {
 	}
 }
 
-// matchesEK reports whether a key on record is what the configuration asks for.
-func (c Config) matchesEK(ek *requestEK) bool {
+// matchesEK reports whether a recorded EK comes from the configured source and, if the
+// configuration supplies a certificate, has that certificate.
+func (c Config) matchesEK(ek *endorsementKey) bool {
 	return ek.source == c.ekSource() && (ek.source != sourceFile || bytes.Equal(ek.certificate, c.EKCertificate))
 }
 
 func (c Config) isAutoEK() bool { return c.EK == "" || c.EK == "auto" }
 
-// Close gives up the TPM.
+// Close flushes any loaded objects and closes the connection to the TPM.
 func (p *Prover) Close() error {
 	return errors.Join(p.closeStorage(context.Background()), p.tpm.Close())
 }
 
-// Request says who this host is: the first message of a login for role. With a
-// record it costs the TPM nothing; without one the keys are looked up and, the
-// first time, made.
+// Request returns the challenge request for role, which is the first message of a login. With a
+// valid record it sends no TPM command. Otherwise it reads the keys from the TPM, and creates them
+// on first use.
 func (p *Prover) Request(ctx context.Context, role string) (*attest.ChallengeRequest, error) {
 	if p.keys == nil {
 		if err := p.refreshKeys(ctx); err != nil {
@@ -195,14 +198,15 @@ func (p *Prover) Request(ctx context.Context, role string) (*attest.ChallengeReq
 	return request, nil
 }
 
-// prepareEK has the TPM make the endorsement key, if it does not keep it. A server that does not
-// know this TPM asks for it in a challenge, which ends after a minute; some TPMs need two for an
-// RSA key. An error returns when the key is needed, which it may not be.
+// prepareEK creates the EK ahead of the challenge, unless it is persistent. A server that has not
+// seen this TPM sends a challenge that needs the EK and expires after one minute, but some TPMs
+// take two minutes to create an RSA key. Errors are ignored: the EK may not be needed, and if it
+// is, Login reports them.
 func (p *Prover) prepareEK(ctx context.Context) {
 	_ = p.tpm.WithPrimary(ctx, p.keys.ek.primary(), func(tpm.Key) error { return nil })
 }
 
-// TPMID is the name of the TPM of the last Request; empty before it.
+// TPMID returns the TPM ID of the most recent Request. It returns "" if the keys are not known yet.
 func (p *Prover) TPMID() attest.TPMID {
 	if p.keys == nil {
 		return ""
@@ -210,7 +214,8 @@ func (p *Prover) TPMID() attest.TPMID {
 	return p.keys.ek.id
 }
 
-// refreshKeys learns the keys from the TPM and keeps them on record.
+// refreshKeys reads the EK and AK from the TPM and, unless LookOnly is set, saves them in the
+// record.
 func (p *Prover) refreshKeys(ctx context.Context) error {
 	ek, err := p.findEK(ctx)
 	if err != nil {
@@ -228,9 +233,9 @@ func (p *Prover) refreshKeys(ctx context.Context) error {
 	return p.keys.save(p.config.StateDir)
 }
 
-// Doubt drops what is said about this TPM because a record says so, so that the
-// next Request asks the TPM itself. It reports whether there was such a thing:
-// where it says no, asking again gives the same.
+// DiscardCachedKeys drops keys that were loaded from the record, so that the next Request reads
+// them from the TPM. It reports whether it dropped any. If it returns false, repeating the request
+// would not change the keys.
 func (p *Prover) Doubt() bool {
 	if p.keys == nil || p.keysFromTPM {
 		return false

@@ -19,30 +19,30 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// RecordName is the record's file in the state directory.
+// RecordName is the name of the TPM record's file in the state directory.
 const RecordName = "tpm.json"
 
-// maxRecordSize bounds the record's file: certificates in base64 and little else.
+// maxRecordSize limits the size of a record file, which consists mostly of base64 certificates.
 const maxRecordSize = 48 << 10
 
-// A tpmRecord is what a TPM said when it was last looked at. It saves the TPM
-// work and proves nothing.
+// A tpmRecord caches the EK and AK that were last read from the TPM. It only saves TPM commands,
+// and is not evidence of anything.
 type tpmRecord struct {
 	Version       int            `json:"version"`
 	EK            string         `json:"ek"`
 	Source        ekSource       `json:"source,omitempty"`
 	EKCertificate []byte         `json:"ek_certificate,omitempty"`
 	EKChain       [][]byte       `json:"ek_chain,omitempty"`
-	EKPublic      []byte         `json:"ek_public,omitempty"` // DER SubjectPublicKeyInfo, instead of a certificate
+	EKPublic      []byte         `json:"ek_public,omitempty"` // DER SubjectPublicKeyInfo, if there is no certificate
 	TPMID         attest.TPMID   `json:"tpm_id"`
-	AKHandle      tpm2.TPMHandle `json:"ak_handle"` // 0: not persistent
+	AKHandle      tpm2.TPMHandle `json:"ak_handle"` // 0 if the AK is not persistent
 	AKPublic      []byte         `json:"ak_public"` // TPMT_PUBLIC
 }
 
 const recordVersion = 1
 
-// loadRecord returns the keys on record, or nil: a record that is missing, cannot be
-// read or contradicts itself is no record.
+// loadRecord returns the keys in the TPM record in dir. It returns nil if the record is missing,
+// unreadable or inconsistent.
 func loadRecord(dir string) *identityKeys {
 	if dir == "" {
 		return nil
@@ -60,8 +60,8 @@ func loadRecord(dir string) *identityKeys {
 	return r.parseKeys()
 }
 
-// RecordedAK is the Name of the attestation key that is on record in a state folder, nil
-// where none is.
+// RecordedAK returns the Name of the AK that is recorded in the state directory dir, or nil if
+// there is no valid record.
 func RecordedAK(dir string) []byte {
 	recorded := loadRecord(dir)
 	if recorded == nil {
@@ -70,7 +70,7 @@ func RecordedAK(dir string) []byte {
 	return recorded.ak.Name()
 }
 
-// parseKeys rebuilds what follows from a record, nil where it contradicts itself.
+// parseKeys returns the keys in the record, or nil if the record is invalid or inconsistent.
 func (r tpmRecord) parseKeys() *identityKeys {
 	if r.Version != recordVersion || (r.AKHandle != 0 && r.AKHandle != attest.AKHandle) {
 		return nil
@@ -89,8 +89,9 @@ func (r tpmRecord) parseKeys() *identityKeys {
 
 func hasInvalidSize(der []byte) bool { return len(der) == 0 || len(der) > attest.MaxCertificate }
 
-// parseEK is the key on record, from where its source says.
-func (r tpmRecord) parseEK() (*requestEK, error) {
+// parseEK returns the recorded EK, from either the certificate or the bare public key, depending on
+// r.Source.
+func (r tpmRecord) parseEK() (*endorsementKey, error) {
 	switch {
 	case r.Source == sourceNV && r.EKPublic == nil, r.Source == sourceFile && r.EKPublic == nil:
 		return parseEndorsementKey(r.EKCertificate, r.Source)
@@ -105,7 +106,7 @@ func (r tpmRecord) parseEK() (*requestEK, error) {
 	}
 }
 
-// save keeps the record: all of it or none, for root alone.
+// save atomically writes the keys to the TPM record in dir. Only the file's owner can read it.
 func (k *identityKeys) save(dir string) error {
 	if dir == "" {
 		return nil
@@ -127,7 +128,7 @@ func (k *identityKeys) save(dir string) error {
 	return nil
 }
 
-// removeRecord removes the file of a record, if there is one.
+// removeRecord deletes a record file. A missing file is not an error.
 func removeRecord(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("forget record: %w", err)
@@ -135,8 +136,8 @@ func removeRecord(path string) error {
 	return nil
 }
 
-// writeRecord puts content in a file of mode 0600 in one step, in a folder that is made
-// if it is not there.
+// writeRecord atomically replaces the file at path, with mode 0600. It creates the parent directory
+// if necessary.
 func writeRecord(path string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err

@@ -17,21 +17,23 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// RootRecordName is the file of the storage root in the state directory.
+// RootRecordName is the name of the SRK record's file in the state directory.
 const RootRecordName = "srk.pub"
 
-// A srkRecord is the storage root that secrets go to and come from: in the file, how
-// key files name it (4 bytes, big-endian), the Name of the attestation key that
-// vouched for it, and its TPMT_PUBLIC. A wrong one costs a refusal.
+// An srkRecord identifies the SRK under which secrets are sealed and unsealed. Its file contains
+// the parent handle that key files use (4 bytes, big-endian), the Name of the AK that certified the
+// SRK, and the SRK's TPMT_PUBLIC. If the record does not match the TPM, operations under the SRK
+// fail.
 type srkRecord struct {
 	root   tpm.StorageRoot
 	akName []byte
 }
 
-// nameSize is that of a Name by SHA-256 (TPM 2.0 part 1, section 16).
+// nameSize is the size of a TPM Name that uses SHA-256 (TPM 2.0 part 1, section 16).
 const nameSize = 2 + 32
 
-// loadSRKRecord reads the record. It returns nil and no error if the record is missing or corrupt.
+// loadSRKRecord reads the SRK record in dir. It returns nil and no error if the record is missing
+// or corrupt.
 func loadSRKRecord(dir string) (*srkRecord, error) {
 	if dir == "" {
 		return nil, nil
@@ -46,7 +48,7 @@ func loadSRKRecord(dir string) (*srkRecord, error) {
 	return parseSRKRecord(data), nil
 }
 
-// parseSRKRecord decodes a record, or returns nil if it is invalid.
+// parseSRKRecord decodes an SRK record, or returns nil if it is invalid.
 func parseSRKRecord(data []byte) *srkRecord {
 	if len(data) < 4+nameSize {
 		return nil
@@ -59,7 +61,8 @@ func parseSRKRecord(data []byte) *srkRecord {
 	return r
 }
 
-// save keeps the record, for root alone.
+// save writes the SRK record to dir, unless the file is already up to date. Only the file's owner
+// can read it.
 func (r srkRecord) save(dir string) error {
 	if dir == "" {
 		return nil
@@ -75,13 +78,14 @@ func (r srkRecord) save(dir string) error {
 	return nil
 }
 
-// RecordedRoot is [ReadRecordedRoot] without the error: it also returns nil for an unreadable record.
+// RecordedRoot is like [ReadRecordedRoot], but returns nil instead of an error if the record is
+// unreadable.
 func RecordedRoot(dir string) *tpm.StorageRoot {
 	root, _ := ReadRecordedRoot(dir) //nolint:errcheck // the released signature has no error; the product calls ReadRecordedRoot
 	return root
 }
 
-// ReadRecordedRoot returns the storage root that is on record in a state directory, or nil if the
+// ReadRecordedRoot returns the SRK that is recorded in the state directory dir, or nil if the
 // record is missing or corrupt. The result is only as trustworthy as the file.
 func ReadRecordedRoot(dir string) (*tpm.StorageRoot, error) {
 	record, err := loadSRKRecord(dir)

@@ -18,8 +18,9 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// An unseal without record asks no TPM; nor does the doubt of a renewal that fails
-// take the record away.
+// TestUnsealRequiresValidSRKRecord checks that unsealing with a corrupt SRK record fails without
+// any TPM command. It also checks that DiscardRecordedSRK leaves the file unchanged if no login
+// follows.
 func TestUnsealRequiresValidSRKRecord(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	blob := h.seal(t)
@@ -59,7 +60,7 @@ func TestUnsealRequiresValidSRKRecord(t *testing.T) {
 	}
 }
 
-// A record that another attestation key vouched for is not believed by a renewal.
+// A renewal must not trust an SRK record that was certified by a different AK.
 func TestSRKRecordOfDifferentAKIsRecertified(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
@@ -75,7 +76,7 @@ func TestSRKRecordOfDifferentAKIsRecertified(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.mustRenewResidentKey(t, attest.KindKnown)
-	if h.commands.Counts()["Certify"] != 2 { // of the root, and of the key
+	if h.commands.Counts()["Certify"] != 2 { // once for the SRK and once for the key
 		t.Errorf("sent %v", h.commands.Counts())
 	}
 	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, good) {
@@ -83,7 +84,6 @@ func TestSRKRecordOfDifferentAKIsRecertified(t *testing.T) {
 	}
 }
 
-// A root that becomes persistent is used where it lies from then on.
 func TestRenewalSwitchesToNewlyPersistedSRK(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	blob := h.seal(t)
@@ -99,8 +99,8 @@ func TestRenewalSwitchesToNewlyPersistedSRK(t *testing.T) {
 	}
 }
 
-// A key that was made under something else than the root on record is noticed when it
-// is certified: its file would name a parent that is not its own.
+// If a key was created under a parent other than the recorded SRK, its key file would name the
+// wrong parent. The login detects this when it certifies the key.
 func TestLoginDetectsKeyUnderWrongSRK(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
@@ -135,7 +135,7 @@ func TestUnreadableSRKRecordIsNotTreatedAsMissing(t *testing.T) {
 		if _, err := prover.RecordedStorage(t.Context()); !errors.Is(err, syscall.EIO) {
 			t.Errorf("RecordedStorage: %v", err)
 		}
-		if _, err := prover.Storage(t.Context()); err != nil { // a renewal does without the record
+		if _, err := prover.Storage(t.Context()); err != nil { // a renewal works without the record
 			t.Errorf("Storage: %v", err)
 		}
 	})

@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// Making an RSA endorsement key can take two minutes, and a challenge has to be answered within
-// one. So the key is made before the challenge is requested, and once for all challenges.
+// Creating an RSA EK can take two minutes, but a challenge expires after one minute. The EK is
+// therefore created before the challenge is requested, and reused for later challenges.
 func TestEKIsCreatedBeforeChallenge(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	if err := h.sim.Evict(0x81010001); err != nil {

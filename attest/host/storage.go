@@ -16,22 +16,28 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// Errors of the storage root that a caller has a hint for.
+// Errors from SRK operations for which callers can offer a specific hint.
 var (
-	ErrStorage = tpm.ErrStorage // a key or secret of another storage root: the TPM was cleared, or is another one
-	ErrState   = tpm.ErrState   // the machine is in no state that a secret is sealed to
-	ErrAuth    = tpm.ErrAuth    // a hierarchy has another authorisation value than the configured
+	// ErrStorage means that a key or secret belongs to a different SRK, because the TPM was cleared
+	// or replaced.
+	ErrStorage = tpm.ErrStorage
+	// ErrState means that the current PCR values match none of the states to which a secret is
+	// sealed.
+	ErrState = tpm.ErrState
+	// ErrAuth means that a hierarchy's password differs from the configured password.
+	ErrAuth = tpm.ErrAuth
 )
 
-// ErrNoRecord says that this host has no storage root on record, and so cannot know
-// which key a secret may be asked from.
+// ErrNoRecord means that this host has no SRK record, so it does not know which SRK to trust for
+// unsealing.
 var ErrNoRecord = errors.New("no record of the TPM's storage root")
 
-// Storage gives the storage root of this TPM, which the prover closes, for keys that
-// are about to be made. With a record it costs the TPM nothing, and only the key on
-// record will do. Without one the TPM is asked, and the attestation key has to say
-// which key it is, so that nothing between this program and the TPM can give a key of
-// its own. Accepted puts that on record.
+// Storage returns the TPM's SRK, for creating new keys. The Prover owns the result and closes it.
+//
+// If an SRK is recorded, only that key is accepted, and a recorded persistent SRK costs no TPM
+// command. Without a record, Storage gets the SRK from the TPM and certifies it with the AK, so
+// that an interposer between this program and the TPM cannot substitute its own key.
+// [Prover.ConfirmLogin] then records the SRK.
 func (p *Prover) Storage(ctx context.Context) (*tpm.Storage, error) {
 	if p.keys == nil {
 		if err := p.refreshKeys(ctx); err != nil {
@@ -50,10 +56,10 @@ func (p *Prover) Storage(ctx context.Context) (*tpm.Storage, error) {
 	return p.storage, nil
 }
 
-// isCurrentAK says whether this is the attestation key that the server is told about.
+// isCurrentAK reports whether akName is the Name of the AK that is presented to the server.
 func (p *Prover) isCurrentAK(akName []byte) bool { return bytes.Equal(akName, p.keys.ak.Name()) }
 
-// openStorage takes the storage root on record, or has another one vouched for.
+// openStorage opens the recorded SRK, or certifies a new SRK with the AK.
 func (p *Prover) openStorage(ctx context.Context) error {
 	record := p.usableSRKRecord()
 	if record != nil && record.root.Parent != tpm2.TPMRHOwner {
@@ -70,16 +76,17 @@ func (p *Prover) openStorage(ctx context.Context) error {
 		return p.openRecordedSRK(ctx, record)
 	case !bytes.Equal(persistentSRK.Public, record.root.Public):
 		return ErrStorage
-	default: // it has become persistent since, which makes it cheaper
+	default: // the SRK has since been persisted, which saves commands
 		return p.certifySRK(ctx, storage)
 	}
 }
 
-// usableSRKRecord is the storage root on record that the present attestation key vouched
-// for, unless it is in doubt.
+// usableSRKRecord returns the SRK record if the current AK certified it and DiscardRecordedSRK has
+// not been called. Otherwise it returns nil.
 func (p *Prover) usableSRKRecord() *srkRecord {
 	record, err := loadSRKRecord(p.config.StateDir)
-	if err != nil { // the attestation key certifies the root again, and Accepted replaces the file
+	// The AK will certify the SRK again, and ConfirmLogin will replace the unreadable file.
+	if err != nil {
 		return nil
 	}
 	if p.ignoreSRKRecord || record == nil || !p.isCurrentAK(record.akName) {
@@ -97,9 +104,9 @@ func (p *Prover) openRecordedSRK(ctx context.Context, record *srkRecord) error {
 	return nil
 }
 
-// certifySRK has the attestation key certify the storage root. If the record of the
-// attestation key turns out wrong, the keys are looked up once more; not after a login,
-// which has proven the record.
+// certifySRK certifies the SRK with the AK, and makes it the Prover's open SRK. If that fails and
+// the AK came from the record, it reads the keys from the TPM and tries once more. It does not do
+// so after a successful login, which has proven the recorded keys.
 func (p *Prover) certifySRK(ctx context.Context, storage *tpm.Storage) error {
 	err := p.certifySRKOnce(ctx, storage)
 	if err != nil && !p.keysFromTPM && !p.loginConfirmed && mayBeKeyProblem(ctx, err) {
@@ -129,8 +136,8 @@ func (p *Prover) certifySRKOnce(ctx context.Context, storage *tpm.Storage) error
 	})
 }
 
-// RecordedStorage gives the storage root on record, for secrets that were sealed
-// before. It asks nobody, and takes no other one: ErrNoRecord where there is none.
+// RecordedStorage returns the recorded SRK, for unsealing existing secrets. It does not query the
+// TPM for an SRK, and returns [ErrNoRecord] if there is no valid record.
 func (p *Prover) RecordedStorage(ctx context.Context) (*tpm.Storage, error) {
 	record, err := loadSRKRecord(p.config.StateDir)
 	if err != nil {
@@ -151,20 +158,20 @@ func (p *Prover) RecordedStorage(ctx context.Context) (*tpm.Storage, error) {
 	return p.storage, nil
 }
 
-// Accepted is for after the server has let this host in: then its attestation key is
-// that of a TPM which the server trusts, and what it vouched for goes on record.
+// ConfirmLogin must be called after the server has accepted a login. The AK is then known to belong
+// to a TPM that the server trusts, so ConfirmLogin records the SRK that this AK certified.
 func (p *Prover) Accepted() error {
 	p.loginConfirmed = true
 	if p.storage == nil || p.keys == nil || p.config.LookOnly || !p.isCurrentAK(p.storageAKName) {
 		return nil
 	}
-	root := p.storage.Root() // one that was vouched for is known
+	root := p.storage.Root() // never nil for a certified SRK
 	return srkRecord{root: *root, akName: p.storageAKName}.save(p.config.StateDir)
 }
 
-// DoubtStorage turns away from the storage root on record, so that the next Storage
-// asks the TPM itself. It is for after ErrStorage, where new keys are about to be
-// made and nothing old is to be opened.
+// DiscardRecordedSRK makes this Prover ignore the recorded SRK, so that the next call of Storage
+// queries the TPM. It does not change the record file. Call it after [ErrStorage], but only if new
+// keys are about to be created and no existing secret has to be unsealed.
 func (p *Prover) DoubtStorage(ctx context.Context) error {
 	p.ignoreSRKRecord = true
 	return p.closeStorage(ctx)
@@ -179,7 +186,8 @@ func (p *Prover) closeStorage(ctx context.Context) error {
 	return storage.Close(ctx)
 }
 
-// certifyResidentKeys has the TPM say of each key that is in it that it is there.
+// certifyResidentKeys runs TPM2_Certify for each key in login that resides in the TPM, and stores
+// the results in login.Certify.
 func (p *Prover) certifyResidentKeys(ctx context.Context, ak tpm.Key, claim Claim, binding attest.Binding, login *attest.LoginRequest) error {
 	if len(claim.Resident) == 0 {
 		return nil
@@ -204,8 +212,8 @@ func (p *Prover) certifyResidentKeys(ctx context.Context, ak tpm.Key, claim Clai
 	return nil
 }
 
-// Present is the policy that is met in the present state of the machine: the
-// values of these PCRs of a bank ("sha256" or "sha384") as they are now.
+// CurrentPolicy returns a seal policy that matches the current values of the given PCRs. The bank
+// is "sha256" or "sha384".
 func (p *Prover) Present(ctx context.Context, bank string, pcrs []int) (tpm.SealPolicy, error) {
 	selection := attest.Selection{Bank: bank, PCRs: pcrs}
 	if err := selection.Check(); err != nil {
@@ -218,8 +226,8 @@ func (p *Prover) Present(ctx context.Context, bank string, pcrs []int) (tpm.Seal
 	return tpm.SealPolicy{Bank: selection.Algorithm(), PCRs: pcrs, States: [][][]byte{values}}, nil
 }
 
-// Moved lists the PCRs of a policy that have another value now than in the first
-// of its states.
+// ChangedPCRs returns the PCRs of policy whose current values differ from those in the policy's
+// first state.
 func (p *Prover) Moved(ctx context.Context, policy tpm.SealPolicy) ([]int, error) {
 	if len(policy.States) == 0 {
 		return nil, nil

@@ -19,13 +19,13 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A renewalResult is what a host does with one key in its TPM, judged by the server's own
-// code.
+// A renewalResult holds the TPM-resident key that a renewal created.
 type renewalResult struct {
 	key *issuer.Key
 }
 
-// renewResidentKey makes a key, logs in with it, and has it sign a request.
+// renewResidentKey creates a key in the TPM, logs in with it, signs a CSR with it, and confirms the
+// login.
 func (h *testHost) renewResidentKey(t *testing.T, prover *host.Prover, kind attest.Kind) (renewalResult, error) {
 	t.Helper()
 	storage, err := prover.Storage(t.Context())
@@ -46,8 +46,8 @@ func (h *testHost) renewResidentKey(t *testing.T, prover *host.Prover, kind atte
 	return renewalResult{key: key}, prover.Accepted()
 }
 
-// loginWithKeys logs in with keys, of which the server must take those that are in the
-// TPM for certified and the others for claimed.
+// loginWithKeys logs in with the given keys. It checks that the server sees resident keys as
+// certified, and all other keys as merely claimed.
 func (h *testHost) loginWithKeys(t *testing.T, prover *host.Prover, kind attest.Kind, keys ...*issuer.Key) error {
 	t.Helper()
 	claim := host.Claim{Role: "keylime", Audience: audience, Resident: map[string]tpm.Blob{}}
@@ -70,7 +70,7 @@ func (h *testHost) loginWithKeys(t *testing.T, prover *host.Prover, kind attest.
 	return nil
 }
 
-// verifyLogin is attest/verify, which knows nothing of the client's code.
+// verifyLogin verifies login with attest/verify, the code that the real server uses.
 func (s *fakeServer) verifyLogin(t *testing.T, login *attest.LoginRequest, claim host.Claim) {
 	t.Helper()
 	ak, err := attest.ParseAK(s.request.AKPublic)
@@ -88,7 +88,7 @@ func (s *fakeServer) verifyLogin(t *testing.T, login *attest.LoginRequest, claim
 	}
 }
 
-// mustRenewResidentKey is one renewal of a host that has one key in its TPM.
+// mustRenewResidentKey runs renewResidentKey with a new Prover, and fails the test on error.
 func (h *testHost) mustRenewResidentKey(t *testing.T, kind attest.Kind) renewalResult {
 	t.Helper()
 	var result renewalResult
@@ -108,11 +108,11 @@ func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	}
 }
 
-// noPersistentSRK leaves a machine as swtpm made it: no storage root in it.
+// noPersistentSRK leaves the TPM as swtpm created it, without a persistent SRK.
 func noPersistentSRK(*testing.T, *tpmsim.TPM) {}
 
-// TestResidentKeyRenewalSendsFiveCommands is the promise to slow TPMs: storage root and
-// attestation key persistent and on record.
+// Real TPMs are slow, so a renewal with a resident key must take only five commands when the SRK
+// and AK are persistent and recorded.
 func TestResidentKeyRenewalSendsFiveCommands(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
@@ -126,8 +126,8 @@ func TestResidentKeyRenewalSendsFiveCommands(t *testing.T) {
 	}
 }
 
-// The first login works with a key in the TPM, also where nothing is persistent and
-// all must find room at once: attestation key, endorsement key and the new one.
+// When no key is persistent, the AK, the EK and the new key must all fit in the TPM's object slots
+// at once.
 func TestFirstLoginWithResidentKeyNeedsNoPersistentKeys(t *testing.T) {
 	for _, ek := range []string{"rsa2048", "p256", "p384"} {
 		t.Run(ek, func(t *testing.T) {
@@ -153,7 +153,6 @@ func TestFirstLoginWithResidentKeyNeedsNoPersistentKeys(t *testing.T) {
 	}
 }
 
-// Keys in the TPM are proven, others are claimed, in one login.
 func TestLoginCertifiesOnlyResidentKeys(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.withProver(t, func(prover *host.Prover) {
@@ -175,8 +174,7 @@ func TestLoginCertifiesOnlyResidentKeys(t *testing.T) {
 	})
 }
 
-// seal seals a secret under the storage root and, when the server has let the host in,
-// puts that on record.
+// seal runs a renewal, which records the SRK, and then seals a secret under that SRK.
 func (h *testHost) seal(t *testing.T) (blob tpm.Blob) {
 	t.Helper()
 	h.withProver(t, func(prover *host.Prover) {
@@ -194,7 +192,7 @@ func (h *testHost) seal(t *testing.T) (blob tpm.Blob) {
 	return blob
 }
 
-// unseal opens it as a host does at boot.
+// unseal unseals blob under the recorded SRK, as a host does at boot.
 func (h *testHost) unseal(t *testing.T, blob tpm.Blob) (err error) {
 	t.Helper()
 	h.withProver(t, func(prover *host.Prover) {
@@ -210,7 +208,8 @@ func (h *testHost) unseal(t *testing.T, blob tpm.Blob) (err error) {
 	return err
 }
 
-// What a TPM costs that has its storage root on record, of either kind.
+// TestUnsealCommandCount checks the commands that unsealing sends with a recorded SRK, both
+// persistent and transient.
 func TestUnsealCommandCount(t *testing.T) {
 	for name, tc := range map[string]struct {
 		prepare func(*testing.T, *tpmsim.TPM)
@@ -233,8 +232,8 @@ func TestUnsealCommandCount(t *testing.T) {
 	}
 }
 
-// A storage root that is not the one on record opens nothing. A renewal turns to it
-// when it is told to, and from then on it is the one.
+// TestChangedSRKFailsUnsealUntilRenewal checks that unsealing fails after the SRK has changed. A
+// renewal can switch to the new SRK, after which new secrets work but old secrets stay lost.
 func TestChangedSRKFailsUnsealUntilRenewal(t *testing.T) {
 	clearTPM := func(t *testing.T, h *testHost) {
 		t.Helper()
@@ -284,8 +283,7 @@ func TestChangedSRKFailsUnsealUntilRenewal(t *testing.T) {
 	}
 }
 
-// renewUnderNewSRK is a renewal of a host that finds itself under another root, at
-// whichever step it does.
+// renewUnderNewSRK runs a renewal, and recovers from ErrStorage and ErrStartOver by retrying.
 func (h *testHost) renewUnderNewSRK(t *testing.T, prover *host.Prover) {
 	t.Helper()
 	_, err := h.renewResidentKey(t, prover, attest.KindActivate)

@@ -19,7 +19,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// Somebody else's wrong passwords stop neither a first login nor keys nor secrets.
+// A dictionary-attack lockout caused by another program must not affect the first login, resident
+// keys or sealed secrets.
 func TestRenewAndUnsealWorkDuringLockout(t *testing.T) {
 	for _, ek := range []string{"rsa2048", "p384"} {
 		t.Run(ek, func(t *testing.T) {
@@ -36,13 +37,13 @@ func TestRenewAndUnsealWorkDuringLockout(t *testing.T) {
 	}
 }
 
-// Each hierarchy's password is asked for where it is needed, by its name, and nothing
-// is tried again and again.
+// TestRenewalWithHierarchyPasswords checks that a hierarchy's password is required only when it is
+// needed, and that the error names the hierarchy.
 func TestRenewalWithHierarchyPasswords(t *testing.T) {
 	for name, tc := range map[string]struct {
 		hierarchy  tpm2.TPMHandle
 		persistent bool
-		want       string // in the error without the password; empty: none is needed
+		want       string // error text without the password; "" for success
 	}{
 		"owner, persistent root":        {tpm2.TPMRHOwner, true, ""},
 		"owner, root made for each use": {tpm2.TPMRHOwner, false, ""},
@@ -75,8 +76,8 @@ func TestRenewalWithHierarchyPasswords(t *testing.T) {
 	}
 }
 
-// Where other programs hold the slots of a TPM without resource manager, a renewal
-// says so at each step and leaves nothing; with all of ours free it works.
+// Without a resource manager, other programs can occupy the TPM's object slots. A renewal must then
+// fail with ErrBusy and leak nothing, and must succeed once enough slots are free.
 func TestRenewalReportsBusyIfObjectSlotsAreFull(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	persistSRK(t, h.sim)
@@ -113,8 +114,8 @@ func TestRenewalReportsBusyIfObjectSlotsAreFull(t *testing.T) {
 	}
 }
 
-// An interposer puts a root of its own in the place of the TPM's, at the first use.
-// The attestation key does not say so.
+// TestStorageRejectsSRKSubstitutedByInterposer checks the first use of the SRK. An interposer
+// returns its own public key for the SRK, but the AK's certification does not match that key.
 func TestStorageRejectsSRKSubstitutedByInterposer(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
 	h := newTestHost(t, devices[0])
@@ -134,9 +135,8 @@ func TestStorageRejectsSRKSubstitutedByInterposer(t *testing.T) {
 	})
 }
 
-// An interposer answers for all of the TPM, attestation key included, which the server
-// does not let in. What that key vouched for never gets on record, and nothing of it is
-// used once the TPM's own keys are there.
+// An interposer that impersonates the whole TPM, including the AK, cannot log in. The SRK that its
+// AK certified must never be recorded, and must not be used once the real TPM responds again.
 func TestInterposerSRKIsNeverRecorded(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
 	h := newTestHost(t, devices[0])
@@ -160,7 +160,7 @@ func TestInterposerSRKIsNeverRecorded(t *testing.T) {
 		t.Errorf("a root is on record that no server knows the voucher of (%v)", err)
 	}
 	h.withProver(t, func(prover *host.Prover) {
-		before, err := prover.Storage(t.Context()) // of the record of keys that the interposer left
+		before, err := prover.Storage(t.Context()) // uses the interposer's keys from the TPM record
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -189,7 +189,8 @@ func sendTo(t *testing.T, sim *tpmsim.TPM, command []byte) []byte {
 	return response
 }
 
-// Whatever the moment at which a renewal's context ends, nothing stays in the TPM.
+// TestCanceledRenewalLeaksNoHandles cancels a renewal at each TPM command in turn, and checks that
+// nothing stays loaded.
 func TestCanceledRenewalLeaksNoHandles(t *testing.T) {
 	for name, prepare := range map[string]func(*testing.T, *tpmsim.TPM){"persistent root": persistSRK, "nothing persistent": func(t *testing.T, sim *tpmsim.TPM) {
 		t.Helper()
@@ -207,8 +208,8 @@ func TestCanceledRenewalLeaksNoHandles(t *testing.T) {
 	}
 }
 
-// renewAndCancelAt is the first renewal of a host, cancelled at its nth command. It reports
-// whether there was one.
+// renewAndCancelAt runs a host's first renewal and cancels its context at the nth TPM command. It
+// reports whether the renewal reached that command.
 func renewAndCancelAt(t *testing.T, sim *tpmsim.TPM, n int) bool {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

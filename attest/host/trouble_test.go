@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// tryLogin is renew for a login that fails.
+// tryLogin runs a login and returns its error, without verifying the quote.
 func (h *testHost) tryLogin(t *testing.T, s *fakeServer) error {
 	t.Helper()
 	var err error
@@ -42,8 +42,8 @@ func TestRecordStaysValidAfterReboot(t *testing.T) {
 	}
 }
 
-// TestLoginRecreatesAKAfterTPMClear has its persistent keys evicted; the attestation key is made
-// again, is the same, and answers the same challenge.
+// TPM2_Clear evicts the persistent AK. The recreated AK is the same key, so it can respond to the
+// same challenge.
 func TestLoginRecreatesAKAfterTPMClear(t *testing.T) {
 	for _, kind := range []attest.Kind{attest.KindKnown, attest.KindActivate} {
 		t.Run(string(kind), func(t *testing.T) {
@@ -61,7 +61,8 @@ func TestLoginRecreatesAKAfterTPMClear(t *testing.T) {
 	}
 }
 
-// TestLoginStartsOverAfterTPMReplacement is a board that was changed under the disk.
+// TestLoginStartsOverAfterTPMReplacement simulates a replaced mainboard: the TPM is new, but the
+// record on disk describes the old TPM.
 func TestLoginStartsOverAfterTPMReplacement(t *testing.T) {
 	for name, prepare := range map[string]func(*testing.T, *testHost){
 		"new, no attestation key yet": func(*testing.T, *testHost) {},
@@ -132,8 +133,8 @@ func TestCorruptTPMRecordIsIgnored(t *testing.T) {
 	}
 }
 
-// checkRecordIsRebuilt puts text in place of the record and expects a fresh look and
-// the good record again.
+// checkRecordIsRebuilt overwrites the record with data. It checks that a renewal reads the keys
+// from the TPM and restores the good record.
 func checkRecordIsRebuilt(t *testing.T, h *testHost, path string, data, good []byte) {
 	t.Helper()
 	if err := os.WriteFile(path, data, 0o600); err != nil {
@@ -148,7 +149,7 @@ func checkRecordIsRebuilt(t *testing.T, h *testHost, path string, data, good []b
 	}
 }
 
-// occupyAKHandle puts a key of another program where ours would be.
+// occupyAKHandle persists another program's key at the AK's handle, and returns that key's Name.
 func occupyAKHandle(t *testing.T, sim *tpmsim.TPM) tpm2.TPM2BName {
 	t.Helper()
 	key, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)}.Execute(sim)
@@ -182,8 +183,8 @@ func TestForeignKeyAtAKHandleIsPreserved(t *testing.T) {
 	}
 }
 
-// TestLoginSucceedsIfForeignKeyReplacesAK has another program take the handle after ours was
-// on record.
+// TestLoginSucceedsIfForeignKeyReplacesAK lets another program take the AK's handle after the AK
+// was recorded as persistent.
 func TestLoginSucceedsIfForeignKeyReplacesAK(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindActivate)
@@ -280,8 +281,8 @@ func TestUnusableEKCertificateIsReported(t *testing.T) {
 	}
 }
 
-// TestAutoEKKeepsRecordedKeyType adds and removes certificates: who a host is does
-// not change by itself.
+// The EK is the host's identity, so "auto" must not switch to a different EK type, even if the
+// recorded type's certificate disappears.
 func TestAutoEKKeepsRecordedKeyType(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.EK = "p384"
@@ -301,7 +302,7 @@ func TestAutoEKKeepsRecordedKeyType(t *testing.T) {
 	if err := h.sim.Clear(); err != nil {
 		t.Fatal(err)
 	}
-	h.renew(t, attest.KindActivate) // a fresh look
+	h.renew(t, attest.KindActivate) // reads the keys from the TPM again
 	if !bytes.Equal(certificate(), before) {
 		t.Error("the host changed its endorsement key")
 	}
@@ -355,7 +356,6 @@ func TestLoginFailsIfStateDirIsReadOnly(t *testing.T) {
 	}
 }
 
-// TestDiscardCachedKeysRereadsTPM drops a record that a server would not believe.
 func TestDiscardCachedKeysRereadsTPM(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.renew(t, attest.KindKnown)

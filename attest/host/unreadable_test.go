@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// installPaddedSerialCertificate gives a device an RSA endorsement certificate as some chips of Nuvoton have it: its
-// serial number begins with a zero too many.
+// installPaddedSerialCertificate stores an RSA EK certificate whose serial number has an extra
+// leading zero, as some Nuvoton chips do.
 func installPaddedSerialCertificate(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	der, err := tpmsim.TestCA(t).Issue(&x509.Certificate{SerialNumber: big.NewInt(0x100)}, deriveEK(t, sim, tpm2.RSAEKTemplate))
@@ -34,7 +34,8 @@ func installPaddedSerialCertificate(t *testing.T, sim *tpmsim.TPM) {
 	}
 }
 
-// A host whose first certificate cannot be read uses the next one, and stays with it.
+// TestAutoEKSkipsUnreadableCertificate checks that the host uses the next EK type if the first
+// certificate is unreadable, and keeps using that type.
 func TestAutoEKSkipsUnreadableCertificate(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	installPaddedSerialCertificate(t, h.sim)
@@ -52,7 +53,8 @@ func TestAutoEKSkipsUnreadableCertificate(t *testing.T) {
 	}
 }
 
-// Who chose the key is told which one to choose instead.
+// If the configured EK's certificate is unreadable, the hint must tell the operator what to
+// configure instead.
 func TestUnreadableConfiguredEKHintsAtAlternative(t *testing.T) {
 	h := newTestHost(t, tpmsim.Start(t))
 	h.config.EK = "rsa2048"

@@ -10,23 +10,24 @@ import (
 	"github.com/google/go-tpm/tpm2/transport"
 )
 
-// A Credential is what TPM2_MakeCredential gave the server: the inside of a
+// A Credential is the output of TPM2_MakeCredential on the server: the contents of a
 // TPM2B_ID_OBJECT and of a TPM2B_ENCRYPTED_SECRET.
 type Credential struct {
 	Blob, Secret []byte
 }
 
-// ActivateCredential recovers the secret that a server wrapped for the key ak
-// and the endorsement key ek (TPM 2.0 part 3, section 12.5).
+// ActivateCredential runs TPM2_ActivateCredential to recover the secret that a server wrapped for
+// ak and ek (TPM 2.0 part 3, section 12.5).
 //
-// The endorsement key is authorised by its policy, TPM2_PolicySecret of the
-// endorsement hierarchy, in a session that is salted to the key and encrypts
-// the answer: the secret does not cross the bus. branches are the digests of
-// TPM2_PolicyOR for templates whose policy ends in one (H-3); nil for the
-// others (L-1, L-2). An authorisation by password is never tried: it is under
+// The EK is authorized by its policy, which is TPM2_PolicySecret with the endorsement hierarchy.
+// The session is salted to the EK and encrypts the response, so the secret never crosses the bus in
+// plaintext. Password authorization of the EK is never tried, because it is subject to
 // dictionary-attack protection.
+//
+// For templates whose policy ends in TPM2_PolicyOR (H-3), branches holds the digests of the
+// branches. It is nil for the other templates (L-1, L-2).
 func (t *TPM) ActivateCredential(ctx context.Context, ak, ek Key, branches [][]byte, credential Credential) (secret []byte, err error) {
-	// The closer of go-tpm is not used: it would fail with a context that is over.
+	// go-tpm's close function is not used: it is bound to ctx, which may be done by then.
 	session, _, err := tpm2.PolicySession(t.transport(ctx), ek.public.NameAlg, 16,
 		tpm2.Salted(ek.handle, ek.public), tpm2.AESEncryption(128, tpm2.EncryptOut))
 	if err != nil {
@@ -48,8 +49,8 @@ func (t *TPM) ActivateCredential(ctx context.Context, ak, ek Key, branches [][]b
 	return response.CertInfo.Buffer, nil
 }
 
-// satisfyEKPolicy runs the endorsement key's policy (TCG EK Credential Profile 2.5,
-// annex B: PolicyA, or PolicyB of which PolicyA is the first branch).
+// satisfyEKPolicy runs the EK's policy commands in session. The policy is either PolicyA, or
+// PolicyB with PolicyA as its first branch (TCG EK Credential Profile 2.5, annex B).
 func (t *TPM) satisfyEKPolicy(conn transport.TPM, session tpm2.Session, branches [][]byte) error {
 	_, err := tpm2.PolicySecret{
 		AuthHandle:    t.endorsementAuth(),

@@ -35,7 +35,8 @@ func TestActivateCredential(t *testing.T) {
 
 var activationSecret = bytes.Repeat([]byte{0xa5}, 32)
 
-// checkActivation makes a credential as a server would and recovers it.
+// checkActivation creates a credential as a server would, and checks that the TPM recovers its
+// secret.
 func checkActivation(t *testing.T, conn *tpm.TPM, primary tpm.Primary, branches [][]byte) {
 	t.Helper()
 	err := conn.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
@@ -135,8 +136,8 @@ func TestActivateCredentialRejectsTamperedCredential(t *testing.T) {
 	}
 }
 
-// TestActivateCredentialWorksDuringLockout proves that the password path, which dictionary-
-// attack protection counts, is not used.
+// Password authorization of the EK fails during a dictionary-attack lockout, so success shows that
+// it is not used.
 func TestActivateCredentialWorksDuringLockout(t *testing.T) {
 	sim := tpmsim.Start(t)
 	lockOut(t, sim)
@@ -146,7 +147,7 @@ func TestActivateCredentialWorksDuringLockout(t *testing.T) {
 	}
 }
 
-// lockOut fails the password of a protected object until the TPM is locked.
+// lockOut sends wrong passwords for a DA-protected object until the TPM enters lockout.
 func lockOut(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	template := tpm2.ECCSRKTemplate
@@ -176,7 +177,6 @@ func lockOut(t *testing.T, sim *tpmsim.TPM) {
 	}
 }
 
-// TestActivateCredentialEncryptsSecretOnBus listens between program and TPM.
 func TestActivateCredentialEncryptsSecretOnBus(t *testing.T) {
 	for _, e := range testEKs {
 		t.Run(e.name, func(t *testing.T) {

@@ -11,18 +11,20 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// An AuthValue is the authorisation value of a TPM hierarchy. The zero value is
-// the empty one that most machines have. It does not print, log or serialise.
+// An AuthValue is the authorization value (password) of a TPM hierarchy. The zero value is the
+// empty password, which most machines use. An AuthValue is redacted when printed or logged, and
+// cannot be serialized.
 type AuthValue struct {
 	value []byte
 }
 
-// maxAuthValue is the size of the largest digest of a TPM, which bounds an
-// authValue (TPM 2.0 part 1, section 19.6.4.2).
+// maxAuthValue is the maximum size of an authValue, which equals the size of the largest digest
+// (TPM 2.0 part 1, section 19.6.4.2).
 const maxAuthValue = 64
 
-// NewAuthValue takes the value as it was given to the TPM: at most 64 bytes,
-// none of them zero (the TPM strips some and libraries others).
+// NewAuthValue returns an AuthValue for the password that was set in the TPM. The value must be at
+// most 64 bytes long. It must not contain a zero byte, because the TPM and client libraries strip
+// zeros in different ways.
 func NewAuthValue(value []byte) (AuthValue, error) {
 	if len(value) > maxAuthValue {
 		return AuthValue{}, fmt.Errorf("authorisation value has %d bytes, at most %d are allowed", len(value), maxAuthValue)
@@ -37,25 +39,26 @@ func (a AuthValue) isEmpty() bool { return len(a.value) == 0 }
 
 const redactedAuthValue = "[authorisation value]"
 
-// String hides the value.
+// String returns a placeholder instead of the value.
 func (AuthValue) String() string { return redactedAuthValue }
 
-// GoString hides the value.
+// GoString returns a placeholder instead of the value.
 func (AuthValue) GoString() string { return redactedAuthValue }
 
-// Format hides the value from every verb.
+// Format implements [fmt.Formatter]. It prints a placeholder for every verb.
 func (AuthValue) Format(f fmt.State, _ rune) { _, _ = f.Write([]byte(redactedAuthValue)) }
 
-// LogValue hides the value.
+// LogValue implements [slog.LogValuer]. It returns a placeholder instead of the value.
 func (AuthValue) LogValue() slog.Value { return slog.StringValue(redactedAuthValue) }
 
-// MarshalText fails: the value is never written anywhere.
+// MarshalText always fails, so that the value is never serialized.
 func (AuthValue) MarshalText() ([]byte, error) {
 	return nil, errors.New("authorisation values cannot be written")
 }
 
-// session authorises one command. A value goes into an HMAC, so that it does
-// not cross the bus; the empty one needs no session in the TPM.
+// session returns the authorization for one command. A non-empty value uses an HMAC session, so
+// that the value never crosses the bus. The empty value uses password authorization, which needs no
+// session in the TPM.
 func (a AuthValue) session() tpm2.Session {
 	if a.isEmpty() {
 		return tpm2.PasswordAuth(nil)

@@ -9,29 +9,29 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// A batch holds what consecutive calls of Seal or Unseal share: at most one object
-// and one session, so a batch needs no more TPM slots than a single call.
+// A batch holds the state that consecutive calls of Seal or Unseal share. That is at most one
+// object and one session, so a batch needs no more TPM slots than a single call.
 type batch struct {
-	root    *Key         // the transient storage root key; nil if it is persistent or not loaded
-	session tpm2.Session // nil if none is open
-	kind    sessionKind  // of session
+	root    *Key         // the transient SRK; nil if it is persistent or not loaded
+	session tpm2.Session // nil if no session is open
+	kind    sessionKind  // the kind of the open session
 }
 
-// BeginBatch makes the following calls of Seal and Unseal share the loaded storage
-// root key and one salted session, until EndBatch or Close. It sends no command, and
-// does nothing if a batch is already open.
+// BeginBatch makes the following calls of Seal and Unseal share the loaded SRK and one salted
+// session, until EndBatch or Close. It sends no command, and does nothing if a batch is already
+// open.
 //
-// Both occupy TPM slots between calls, so the caller must not wait for the network or
-// another program during a batch. A call that fails flushes both, and the next call
-// starts afresh.
+// The SRK and the session occupy TPM slots between calls, so the caller must not wait for the
+// network or another program during a batch. A call that fails flushes both, and the next call
+// recreates them.
 func (s *Storage) BeginBatch() {
 	if s.batch == nil {
 		s.batch = &batch{}
 	}
 }
 
-// EndBatch flushes what the batch has loaded, even if ctx is done. It does nothing if
-// no batch is open.
+// EndBatch flushes the batch's SRK and session, even if ctx is done. It does nothing if no batch is
+// open.
 func (s *Storage) EndBatch(ctx context.Context) error {
 	if s.batch == nil {
 		return nil
@@ -41,7 +41,7 @@ func (s *Storage) EndBatch(ctx context.Context) error {
 	return err
 }
 
-// withBatchRoot runs fn with the storage root key, which stays loaded unless fn fails.
+// withBatchRoot calls fn with the SRK, which stays loaded unless fn fails.
 func (s *Storage) withBatchRoot(ctx context.Context, fn func(parent Key) error) error {
 	parent, err := s.batchRoot(ctx)
 	if err == nil {
@@ -54,7 +54,7 @@ func (s *Storage) withBatchRoot(ctx context.Context, fn func(parent Key) error) 
 	return nil
 }
 
-// batchRoot returns the storage root key, and creates it if it is not loaded.
+// batchRoot returns the SRK, and creates it if it is not loaded.
 func (s *Storage) batchRoot(ctx context.Context) (Key, error) {
 	if s.persistent {
 		return *s.root, nil
@@ -69,10 +69,10 @@ func (s *Storage) batchRoot(ctx context.Context) (Key, error) {
 	return *s.batch.root, nil
 }
 
-// withBatchSession runs fn with the batch's session, and starts one if none of this
-// kind is open. The session is flushed if fn fails, because its nonces and its policy
-// digest are then unknown. After a success the TPM resets the digest itself, so each
-// secret has to satisfy its policy again.
+// withBatchSession calls fn with the batch's session, and starts a new session unless one of the
+// given kind is open. The session is flushed if fn fails, because its nonces and its policy digest
+// are then unknown. After a successful command the TPM resets the policy digest, so each secret has
+// to satisfy its policy again.
 func (s *Storage) withBatchSession(ctx context.Context, parent Key, kind sessionKind, fn func(tpm2.Session) error) error {
 	if s.batch.session == nil || s.batch.kind != kind {
 		if err := s.flushBatchSession(ctx); err != nil {

@@ -23,8 +23,8 @@ func sealTwice(ctx context.Context, storage *tpm.Storage, policy tpm.SealPolicy)
 	return blobs, err
 }
 
-// openBatch opens sim through an interposer, which lets the test use sim meanwhile,
-// and begins a batch.
+// openBatch opens sim through an interposer and begins a batch. The interposer lets the test send
+// its own commands to sim while the batch is open.
 func openBatch(t *testing.T, sim *tpmsim.TPM, respond func(command []byte) []byte) (*tpm.Storage, *tpmsim.Counter) {
 	t.Helper()
 	device := sim.Interpose(t, respond)
@@ -150,8 +150,8 @@ func TestBatchContinuesAfterAFailure(t *testing.T) {
 	}
 }
 
-// swtpm has three object slots and three session slots, and no resource manager. Other
-// programs hold all but those that a single Unseal needs.
+// swtpm has three object slots, three session slots and no resource manager. The test occupies all
+// slots except those that a single Unseal needs.
 func TestBatchNeedsTwoObjectSlotsAndOneSessionSlot(t *testing.T) {
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {

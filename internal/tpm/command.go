@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// commandNames are the commands this project sends or meets in tests, as TPM
-// 2.0 part 2, section 6.5.2 spells them without the prefix TPM_CC_.
+// commandNames maps the command codes that this project and its tests use to their names in TPM 2.0
+// part 2, section 6.5.2, without the TPM_CC_ prefix.
 var commandNames = map[tpm2.TPMCC]string{
 	tpm2.TPMCCActivateCredential:        "ActivateCredential",
 	tpm2.TPMCCCertify:                   "Certify",
@@ -56,10 +56,9 @@ var commandNames = map[tpm2.TPMCC]string{
 	tpm2.TPMCCVerifySignature:           "VerifySignature",
 }
 
-// CommandName names the command in a raw TPM command buffer after TPM 2.0
-// part 2, section 6.5.2, without the prefix TPM_CC_: "Quote", "NV_Read". A code
-// without a name here is given in hexadecimal, a buffer that is too short to
-// hold one is "malformed".
+// CommandName returns the name of the command in a raw TPM command buffer, such as "Quote" or
+// "NV_Read". Names follow TPM 2.0 part 2, section 6.5.2, without the TPM_CC_ prefix. It returns an
+// unknown code in hexadecimal, and "malformed" if the buffer is shorter than a header.
 func CommandName(command []byte) string {
 	if len(command) < headerSize {
 		return "malformed"
@@ -71,6 +70,6 @@ func CommandName(command []byte) string {
 	return fmt.Sprintf("0x%08x", uint32(code))
 }
 
-// headerSize is the length of a command or response header: a two-byte tag, a
-// four-byte size, a four-byte code (TPM 2.0 part 1, section 18).
+// headerSize is the length of a command or response header, which consists of a two-byte tag, a
+// four-byte size and a four-byte code (TPM 2.0 part 1, section 18).
 const headerSize = 10

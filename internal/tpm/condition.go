@@ -12,29 +12,29 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// Condition is what can keep a TPM from serving, beside its keys. Nothing of it is
-// proven.
+// Condition describes the TPM state, other than keys, that can make commands fail. The values are
+// reported by the TPM and are not authenticated.
 type Condition struct {
-	FailedTries uint32        // of dictionary-attack protection, TPM_PT_LOCKOUT_COUNTER
-	MaxTries    uint32        // TPM_PT_MAX_AUTH_FAIL
-	Recovery    time.Duration // after which one try is forgotten, TPM_PT_LOCKOUT_INTERVAL
+	FailedTries uint32        // dictionary-attack failures (TPM_PT_LOCKOUT_COUNTER)
+	MaxTries    uint32        // failures that cause a lockout (TPM_PT_MAX_AUTH_FAIL)
+	Recovery    time.Duration // time until one failure expires (TPM_PT_LOCKOUT_INTERVAL)
 	LockedOut   bool
 
-	FreeObjects, FreeSessions, FreePersistent uint32 // as the TPM estimates them
+	FreeObjects, FreeSessions, FreePersistent uint32 // free slots, as estimated by the TPM
 
-	OwnerAuth, EndorsementAuth bool     // the hierarchy has an authorisation value
-	Banks                      []string // PCR banks that are active: "sha1", "sha256"
+	OwnerAuth, EndorsementAuth bool     // whether the hierarchy has a password
+	Banks                      []string // active PCR banks, such as "sha1" and "sha256"
 }
 
-// Of TPMA_PERMANENT (TPM 2.0 part 2, section 8.6).
+// Bits of TPMA_PERMANENT (TPM 2.0 part 2, section 8.6).
 const (
 	ownerAuthSet       = 1 << 0
 	endorsementAuthSet = 1 << 1
 	inLockout          = 1 << 9
 )
 
-// Condition asks the TPM for its variable properties (TPM 2.0 part 2, section 6.13)
-// and its PCR banks.
+// Condition reads the TPM's variable properties (TPM 2.0 part 2, section 6.13) and its active PCR
+// banks.
 func (t *TPM) Condition(ctx context.Context) (*Condition, error) {
 	first, last := tpm2.TPMPTPermanent, tpm2.TPMPTLockoutRecovery
 	values, err := t.readProperties(ctx, first, uint32(last-first)+1)
@@ -57,7 +57,8 @@ func (t *TPM) Condition(ctx context.Context) (*Condition, error) {
 	}, nil
 }
 
-// readProperties reads TPM properties. A TPM may leave out those that it does not have.
+// readProperties reads up to count TPM properties with TPM2_GetCapability, starting at first. A TPM
+// may omit properties that it does not support.
 func (t *TPM) readProperties(ctx context.Context, first tpm2.TPMPT, count uint32) (map[tpm2.TPMPT]uint32, error) {
 	response, err := tpm2.GetCapability{
 		Capability: tpm2.TPMCapTPMProperties, Property: uint32(first), PropertyCount: count,
@@ -76,7 +77,7 @@ func (t *TPM) readProperties(ctx context.Context, first tpm2.TPMPT, count uint32
 	return values, nil
 }
 
-// activeBanks lists the PCR banks that have PCRs.
+// activeBanks returns the names of the PCR banks that have at least one PCR allocated.
 func (t *TPM) activeBanks(ctx context.Context) ([]string, error) {
 	response, err := tpm2.GetCapability{Capability: tpm2.TPMCapPCRs, PropertyCount: 1}.Execute(t.transport(ctx))
 	if err != nil {
@@ -95,7 +96,7 @@ func (t *TPM) activeBanks(ctx context.Context) ([]string, error) {
 	return banks, nil
 }
 
-// BankName is how a PCR bank is called in configurations and logs.
+// BankName returns the name of a PCR bank as used in configuration files and logs.
 func BankName(alg tpm2.TPMAlgID) string {
 	switch alg {
 	case tpm2.TPMAlgSHA1:
@@ -110,7 +111,8 @@ func BankName(alg tpm2.TPMAlgID) string {
 	return fmt.Sprintf("TPM_ALG_ID 0x%04x", uint16(alg))
 }
 
-// Public is the TPMT_PUBLIC at a persistent handle; nil where nothing is there.
+// ReadPublic returns the TPMT_PUBLIC of the object at a persistent handle, or nil if the handle is
+// empty.
 func (t *TPM) Public(ctx context.Context, handle tpm2.TPMHandle) ([]byte, error) {
 	response, err := tpm2.ReadPublic{ObjectHandle: handle}.Execute(t.transport(ctx))
 	if errors.Is(err, tpm2.TPMRCHandle) {

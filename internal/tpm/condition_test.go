@@ -26,7 +26,7 @@ func readCondition(t *testing.T, sim *tpmsim.TPM) *tpm.Condition {
 	return condition
 }
 
-// TestCondition sees what somebody else did to the TPM.
+// TestCondition checks that Condition reflects occupied slots, a lockout and an owner password.
 func TestCondition(t *testing.T) {
 	sim := tpmsim.Start(t)
 	before := readCondition(t, sim)

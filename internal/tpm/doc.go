@@ -1,19 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package tpm is the only production code that holds a TPM handle.
+// Package tpm sends commands to a TPM 2.0. It is the only production code that holds TPM handles.
 //
-// It opens the transports a host may have (a device node, a unix or TCP socket
-// of an emulator) and offers the few operations that proofs and keys are made of.
-// For a proof: reading an endorsement certificate, loading the endorsement and
-// attestation keys, quoting, activating a credential, reading PCRs. For keys: a
-// [Storage] root, under which keys are made, certified and sign, and secrets are
-// sealed to states of the machine.
+// Start with [Open], which connects to a device node or to an emulator's unix or TCP socket. For
+// attestation, a [TPM] reads EK certificates and PCRs, loads the endorsement key (EK) and the
+// attestation key (AK) with [TPM.WithPrimary], activates credentials and quotes. [TPM.Storage]
+// returns the storage root key (SRK), under which keys are created, certified and used for signing,
+// and secrets are sealed to PCR values.
 //
-// It never lets a handle out: what it loads it flushes on every way out, also when
-// a context ends, and on an emulator's socket for a program of ours that was killed.
-// It never sends or takes a secret but in a session that is salted to a key it was
-// told to trust. It never changes a TPM but for one persistent handle of our own,
-// never uses a password where dictionary-attack protection counts failures, judges
-// nothing it reads (attest/verify does), and speaks to no network but the socket it
-// was told to open.
+// The package follows these rules:
+//   - Raw handles of loaded objects are never exposed. Everything that is loaded is flushed on
+//     every path, even after a context is canceled. On an emulator's unix socket, Open also flushes
+//     the handles of a killed Omen process.
+//   - Secrets cross the bus only in encrypted sessions, which are salted to the EK or the SRK.
+//   - The only lasting change to the TPM is one persistent handle, for the AK.
+//   - Password authorization is never used where dictionary-attack protection would count a
+//     failure.
+//   - The only network connection is to the configured socket.
+//
+// Verifying quotes and certificates is left to attest/verify.
 package tpm

@@ -9,8 +9,9 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// Evict takes the persistent key off its handle, where exactly that key lies there.
-// It reports whether it did; a foreign key there, or none, is left as it is.
+// Evict removes the persistent key at primary.Handle with TPM2_EvictControl, but only if it is the
+// key that primary describes. It reports whether it removed the key. Any other key at the handle is
+// left in place.
 func (t *TPM) Evict(ctx context.Context, primary Primary) (bool, error) {
 	key, found, err := t.findPersistent(ctx, primary)
 	if err != nil || !found {

@@ -10,29 +10,31 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// A cachedPrimary is a primary key that this connection made once, as a saved context: only the
-// TPM can read it, and it takes no slot there. Loading it again takes milliseconds, making
-// an RSA key up to two minutes.
+// A cachedPrimary is the saved context of a primary key that this connection has created. Only the
+// TPM can decrypt the context, and it occupies no TPM slot. Loading it takes milliseconds, whereas
+// creating an RSA key can take two minutes.
 type cachedPrimary struct {
-	cacheKey []byte // see Primary.cacheKey
+	cacheKey []byte // from Primary.cacheKey
 	key      Key
 	context  tpm2.TPMSContext
 }
 
-// cacheKey tells what a primary key is made from.
+// cacheKey returns the template and hierarchy, which together determine the primary key.
 func (p Primary) cacheKey() []byte {
-	template := tpm2.Marshal(p.Template) // ours, no wire input
+	template := tpm2.Marshal(p.Template) // our own template, not untrusted input
 	return binary.BigEndian.AppendUint32(template, uint32(p.hierarchy()))
 }
 
-// cachePrimary saves the context of a loaded key. Without it the key is made once more.
+// cachePrimary saves the context of a loaded key with TPM2_ContextSave. Errors are ignored, because
+// the key can be created again.
 func (t *TPM) cachePrimary(ctx context.Context, primary Primary, key Key) {
 	if saved, err := (tpm2.ContextSave{SaveHandle: key.handle}).Execute(t.transport(ctx)); err == nil {
 		t.primaryCache.Store(&cachedPrimary{cacheKey: primary.cacheKey(), key: key, context: saved.Context})
 	}
 }
 
-// loadCachedPrimary loads the kept key, if it is this one. A reset of the TPM ends all contexts.
+// loadCachedPrimary loads the cached key if it matches primary, and reports whether it succeeded.
+// Loading fails after a TPM Reset, which invalidates all saved contexts.
 func (t *TPM) loadCachedPrimary(ctx context.Context, primary Primary) (Key, bool) {
 	cached := t.primaryCache.Load()
 	if cached == nil || !bytes.Equal(cached.cacheKey, primary.cacheKey()) {

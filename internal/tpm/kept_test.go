@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A key that takes long is made once in a connection, and again if the TPM was reset, which ends
-// the saved contexts.
+// TestCachedPrimaryIsCreatedOnce checks that a cached key is created once per connection, and again
+// after a TPM Reset has invalidated its saved context.
 func TestCachedPrimaryIsCreatedOnce(t *testing.T) {
 	reset, sim := false, tpmsim.Start(t)
 	device := sim.Interpose(t, func(command []byte) []byte {

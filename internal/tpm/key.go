@@ -11,23 +11,26 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// A Primary describes a primary key: how it is made, where it may lie already,
-// and how it is recognised.
+// A Primary describes a primary key: how to create it, where it may already be persistent, and how
+// to recognize it.
 type Primary struct {
-	// Hierarchy is TPM_RH_ENDORSEMENT, which is also what 0 means, or TPM_RH_OWNER.
+	// Hierarchy is TPM_RH_ENDORSEMENT or TPM_RH_OWNER. Zero means TPM_RH_ENDORSEMENT.
 	Hierarchy tpm2.TPMHandle
-	// Template makes the key; the same TPM makes the same key each time.
+	// Template is the input to TPM2_CreatePrimary. A given TPM derives the same key from it each
+	// time.
 	Template tpm2.TPMTPublic
-	// Handle is where the key may be persistent; 0 is nowhere.
+	// Handle is the persistent handle at which to look for the key first. Zero skips the lookup.
 	Handle tpm2.TPMHandle
-	// Accept judges a public area (TPMT_PUBLIC) that was found at Handle or
-	// made from Template. It returns an error for another key.
+	// Validate checks a TPMT_PUBLIC that was found at Handle or created from Template. It returns
+	// an error if that is not the expected key.
 	Accept func(public []byte) error
-	// Keep says that the key takes long to make: it is made once in a connection.
+	// Cache saves the key's context, so that a key that is slow to create is created only once per
+	// connection.
 	Keep bool
 }
 
-// A Key is a key that can be used inside the block it was given to.
+// A Key refers to a key in the TPM. A transient Key is valid only until the callback that received
+// it returns.
 type Key struct {
 	handle      tpm2.TPMHandle
 	name        tpm2.TPM2BName
@@ -35,15 +38,14 @@ type Key struct {
 	publicBytes []byte
 }
 
-// Public is the key's TPMT_PUBLIC (TPM 2.0 part 2, section 12.2.4).
+// Public returns the key's TPMT_PUBLIC (TPM 2.0 part 2, section 12.2.4).
 func (k Key) Public() []byte { return bytes.Clone(k.publicBytes) }
 
-// Persistent says whether the key outlives the block.
+// Persistent reports whether the key has a persistent handle.
 func (k Key) Persistent() bool { return k.handle>>24 == tpm2.TPMHandle(tpm2.TPMHTPersistent) }
 
-// KnownKey is a key that a record says is persistent at handle with this
-// public area. Making it costs no command; if the record is wrong, what is
-// signed with it does not verify.
+// KnownKey returns a Key for a persistent handle and public area that the caller has recorded. It
+// sends no command. If the record is wrong, signatures made with the Key will not verify.
 func KnownKey(handle tpm2.TPMHandle, public []byte) (Key, error) {
 	key := Key{handle: handle}
 	if !key.Persistent() {
@@ -52,8 +54,8 @@ func KnownKey(handle tpm2.TPMHandle, public []byte) (Key, error) {
 	return key.withPublic(tpm2.BytesAs2B[tpm2.TPMTPublic](public))
 }
 
-// withPublic fills in a public area and the Name that follows from it; no name
-// is taken from outside.
+// withPublic returns a copy of k with the given public area. It computes the Name from the public
+// area, and never accepts a Name from outside.
 func (k Key) withPublic(public tpm2.TPM2BPublic) (Key, error) {
 	contents, err := public.Contents()
 	if err != nil {
@@ -70,12 +72,13 @@ func (k Key) withPublic(public tpm2.TPM2BPublic) (Key, error) {
 	return k, nil
 }
 
-// primaryQualifiedName is the Name a primary has when it is chained to its hierarchy.
+// primaryQualifiedName returns the Qualified Name that k has if it is a primary key of the given
+// hierarchy.
 func (k Key) primaryQualifiedName(hierarchy tpm2.TPMHandle) []byte {
 	return k.qualifiedNameUnder(tpm2.HandleName(hierarchy).Buffer)
 }
 
-// qualifiedNameUnder is the Qualified Name of a key below one with this Qualified Name (TPM 2.0
+// qualifiedNameUnder returns the Qualified Name that k has as a child of the given parent (TPM 2.0
 // part 1, section 26.5).
 func (k Key) qualifiedNameUnder(parentQualifiedName []byte) []byte {
 	hash, err := k.public.NameAlg.Hash()
@@ -88,8 +91,9 @@ func (k Key) qualifiedNameUnder(parentQualifiedName []byte) []byte {
 	return digest.Sum(k.name.Buffer[:2:2])
 }
 
-// WithPrimary runs fn with the key: the persistent one, if the handle holds
-// exactly it, else one that is made now and flushed when fn returns.
+// WithPrimary calls fn with the key that primary describes. It uses the persistent key if
+// primary.Handle holds exactly that key. Otherwise it creates a transient key, and flushes it when
+// fn returns.
 func (t *TPM) WithPrimary(ctx context.Context, primary Primary, fn func(Key) error) error {
 	key, found, err := t.findPersistent(ctx, primary)
 	if err != nil {
@@ -101,8 +105,8 @@ func (t *TPM) WithPrimary(ctx context.Context, primary Primary, fn func(Key) err
 	return t.withTransientPrimary(ctx, primary, fn)
 }
 
-// findPersistent looks whether the handle holds the key. A foreign key there is not an
-// error, and is left alone.
+// findPersistent reports whether primary.Handle holds the described key, and returns the key if so.
+// A different key at the handle is not an error, and is left in place.
 func (t *TPM) findPersistent(ctx context.Context, primary Primary) (Key, bool, error) {
 	if primary.Handle == 0 {
 		return Key{}, false, nil
@@ -135,7 +139,7 @@ func (t *TPM) withTransientPrimary(ctx context.Context, primary Primary, fn func
 	return fn(key)
 }
 
-// createPrimary has the TPM make the key, and leaves it loaded.
+// createPrimary runs TPM2_CreatePrimary. The caller must flush the key.
 func (t *TPM) createPrimary(ctx context.Context, primary Primary) (Key, error) {
 	response, err := tpm2.CreatePrimary{
 		PrimaryHandle: t.hierarchyAuth(primary.hierarchy()),
@@ -157,13 +161,14 @@ func (t *TPM) createPrimary(ctx context.Context, primary Primary) (Key, error) {
 	return key, nil
 }
 
-// isUnsupportedKeyType says whether a TPM refused a template of ours because it has no such keys.
+// isUnsupportedKeyType reports whether err means that the TPM does not support the template's
+// algorithm or curve.
 func isUnsupportedKeyType(err error) bool {
 	return errors.Is(err, tpm2.TPMRCType) || errors.Is(err, tpm2.TPMRCCurve) || errors.Is(err, tpm2.TPMRCAsymmetric)
 }
 
-// Persist keeps a copy of key at handle, with the owner's authorisation. What
-// lies there already is never removed: the TPM refuses with TPM_RC_NV_DEFINED.
+// Persist stores a copy of key at a persistent handle, using owner authorization. It never replaces
+// an existing object: the TPM then fails with TPM_RC_NV_DEFINED.
 func (t *TPM) Persist(ctx context.Context, key Key, handle tpm2.TPMHandle) error {
 	_, err := tpm2.EvictControl{
 		Auth:             t.hierarchyAuth(tpm2.TPMRHOwner),
@@ -200,11 +205,11 @@ func (t *TPM) flush(ctx context.Context, handle tpm2.TPMHandle) error {
 	return nil
 }
 
-// wrapEndorsementError adds what an operator can do to the TPM's own words about the endorsement
-// hierarchy.
+// wrapEndorsementError calls wrapHierarchyError for the endorsement hierarchy.
 func wrapEndorsementError(err error) error { return wrapHierarchyError(tpm2.TPMRHEndorsement, err) }
 
-// wrapHierarchyError is hint for a hierarchy.
+// wrapHierarchyError explains a TPM error from a command that was authorized by a hierarchy. It
+// recognizes a wrong password (ErrAuth), a disabled hierarchy, and a lack of slots (ErrBusy).
 func wrapHierarchyError(hierarchy tpm2.TPMHandle, err error) error {
 	name := "endorsement"
 	if hierarchy == tpm2.TPMRHOwner {
@@ -219,8 +224,8 @@ func wrapHierarchyError(hierarchy tpm2.TPMHandle, err error) error {
 	return wrapSlotError(err)
 }
 
-// wrapSlotError says of a command that found no room in the TPM what takes it. A persistent
-// key needs room as well while it is used.
+// wrapSlotError wraps err with ErrBusy if the TPM had no free object or session slot. Even a
+// persistent key needs a slot while a command uses it.
 func wrapSlotError(err error) error {
 	for _, code := range []error{tpm2.TPMRCObjectMemory, tpm2.TPMRCObjectHandles, tpm2.TPMRCSessionMemory, tpm2.TPMRCSessionHandles, tpm2.TPMRCMemory} {
 		if errors.Is(err, code) {
@@ -230,7 +235,8 @@ func wrapSlotError(err error) error {
 	return err
 }
 
-// flushAfter flushes a handle whether or not its use has failed with err, and returns both errors.
+// flushAfter flushes handle, and returns the flush error joined with err, the result of the
+// preceding operation.
 func (t *TPM) flushAfter(ctx context.Context, handle tpm2.TPMHandle, err error) error {
 	flushErr := t.flush(ctx, handle)
 	return errors.Join(err, flushErr)

@@ -18,10 +18,10 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// What the program that gets killed is told.
+// Environment variables that configure the child process.
 const (
 	childDeviceEnv = "OMEN_TEST_VICTIM_DEVICE"
-	childKillAtEnv = "OMEN_TEST_VICTIM_COMMAND" // the number of the command before which it dies
+	childKillAtEnv = "OMEN_TEST_VICTIM_COMMAND" // the child dies before its nth TPM command
 )
 
 func TestMain(m *testing.M) {
@@ -35,7 +35,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// runChild does all that is done with a storage root, as far as it comes.
+// runChild runs SRK operations on device, and sends itself SIGKILL just before the configured
+// command.
 func runChild(device string) error {
 	n, err := strconv.Atoi(os.Getenv(childKillAtEnv))
 	if err != nil {
@@ -68,7 +69,7 @@ func runChild(device string) error {
 	return errors.Join(storage.Close(ctx), conn.Close())
 }
 
-// runChildUntilKilled runs the victim and reports whether it died before it was done.
+// runChildUntilKilled runs the child process, and reports whether it was killed before it finished.
 func runChildUntilKilled(t *testing.T, device string, killAt int) bool {
 	t.Helper()
 	self, err := os.Executable()
@@ -88,8 +89,8 @@ func runChildUntilKilled(t *testing.T, device string, killAt int) bool {
 	return false
 }
 
-// A program that is killed between two commands leaves objects and sessions in an
-// emulator; the next one of ours takes them out before it does anything.
+// A process that is killed between two commands leaves objects and sessions in an emulator. The
+// next Open must flush them before it does anything else.
 func TestOpenFlushesHandlesOfKilledClient(t *testing.T) {
 	sim := tpmsim.Start(t)
 	totalLeaked := 0
@@ -115,8 +116,8 @@ func TestOpenFlushesHandlesOfKilledClient(t *testing.T) {
 	}
 }
 
-// What a killed program had in a TPM is gone when the emulator is started again; what
-// has the same handle then is somebody else's.
+// Restarting the emulator discards a killed process's handles. The same handle values may then
+// belong to another program, so Open must not flush them.
 func TestOpenIgnoresHandlesTrackedBeforeReboot(t *testing.T) {
 	sim := tpmsim.Start(t)
 	for n := 1; ; n++ {

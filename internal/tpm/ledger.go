@@ -20,21 +20,21 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// A handleTracker lists what this connection has loaded: objects and sessions. The
-// kernel's resource manager flushes them when a program ends, however it ends; an
-// emulator's socket and /dev/tpm0 do not. A nil ledger keeps no book.
+// A handleTracker lists the objects and sessions that this connection has loaded. The kernel's
+// resource manager flushes them whenever a process exits, but an emulator's socket and /dev/tpm0 do
+// not. The tracker is nil if the resource manager is used.
 //
-// On a unix socket the list is also in the file that locks it. A program that is
-// killed leaves it there for the next one of ours, which flushes. What remains is
-// the command that was under way: nobody learned the handle that it gave.
+// For a unix socket, the list is also written to the socket's lock file. If the process is killed,
+// the next Omen process reads the list and flushes the handles. A handle created by a command that
+// was still in flight is leaked, because its response was never read.
 type handleTracker struct {
 	handles  []tpm2.TPMHandle
-	deviceID string // which TPM it is of, as deviceID says
-	path     string // of the list; empty where it is in memory alone
+	deviceID string // identifies the emulator instance; see deviceID
+	path     string // the lock file; empty if the list is only in memory
 }
 
-// openHandleTracker begins the list of a device that was opened, and gives what a killed
-// program had on it.
+// openHandleTracker returns the tracker for a newly opened device, and the handles that a killed
+// process left loaded there.
 func openHandleTracker(device string) (tracker *handleTracker, orphans []tpm2.TPMHandle) {
 	if strings.HasPrefix(device, "/dev/tpmrm") {
 		return nil, nil
@@ -48,8 +48,8 @@ func openHandleTracker(device string) (tracker *handleTracker, orphans []tpm2.TP
 	return tracker, orphans
 }
 
-// deviceID tells the TPM that listens now from the one that listened here before
-// the emulator was started again: that one's handles are gone with it.
+// deviceID identifies the emulator instance by its socket's inode and ctime. The ID changes when
+// the emulator restarts, which invalidates all earlier handles.
 func deviceID(socket string) string {
 	var stat unix.Stat_t
 	if err := unix.Stat(socket, &stat); err != nil {
@@ -58,9 +58,9 @@ func deviceID(socket string) string {
 	return fmt.Sprintf("%d:%d:%d.%09d", stat.Dev, stat.Ino, stat.Ctim.Sec, stat.Ctim.Nsec)
 }
 
-// checkRegularSingleLink refuses what is not a file with one name. Whoever may write the socket's folder
-// could put a pipe there, which is waited for, or a second name of a file that is not
-// theirs.
+// checkRegularSingleLink returns an error unless info describes a regular file with exactly one
+// hard link. An attacker who can write to the socket's directory could otherwise plant a FIFO,
+// which would block, or a hard link to another user's file.
 func checkRegularSingleLink(info os.FileInfo) error {
 	if stat, ok := info.Sys().(*syscall.Stat_t); !ok || !info.Mode().IsRegular() || stat.Nlink != 1 {
 		return fmt.Errorf("%s is not a file with one name", info.Name())
@@ -68,10 +68,12 @@ func checkRegularSingleLink(info os.FileInfo) error {
 	return nil
 }
 
-// maxTrackerFileSize bounds the file: a TPM has some three objects and three sessions.
+// maxTrackerFileSize limits the size of the handle list. A TPM holds only about three objects and
+// three sessions.
 const maxTrackerFileSize = 1 << 10
 
-// read gives the handles on the list, if it is of this TPM.
+// read returns the handles that are listed in the file, or nil if the file belongs to a different
+// emulator instance.
 func (h *handleTracker) read() (handles []tpm2.TPMHandle) {
 	data, _, err := safefs.ReadVetted(h.path, maxTrackerFileSize, checkRegularSingleLink)
 	fields := strings.Fields(string(data))
@@ -86,8 +88,9 @@ func (h *handleTracker) read() (handles []tpm2.TPMHandle) {
 	return handles
 }
 
-// write keeps the list. It is not synced: a power cut empties the TPM as well. A
-// disk that is full costs no more than the help of the next program.
+// write saves the list to the lock file. It does not call fsync, because a power failure also
+// clears the TPM. Errors such as a full disk are ignored: they only prevent cleanup by the next
+// process.
 func (h *handleTracker) write() {
 	if h.path == "" {
 		return
@@ -99,14 +102,15 @@ func (h *handleTracker) write() {
 	_ = safefs.OverwriteVetted(h.path, data, checkRegularSingleLink)
 }
 
-// newestFirst gives what is loaded, what was loaded last first.
+// newestFirst returns the loaded handles, starting with the most recently loaded.
 func (h *handleTracker) newestFirst() []tpm2.TPMHandle {
 	handles := slices.Clone(h.handles)
 	slices.Reverse(handles)
 	return handles
 }
 
-// update learns from a command and its response what is loaded now.
+// update adds the handle that a successful command has loaded, and removes the handles that it has
+// flushed or whose sessions it has ended.
 func (h *handleTracker) update(command, response []byte) {
 	if h == nil || len(command) < headerSize || binary.BigEndian.Uint32(response[6:headerSize]) != uint32(tpm2.TPMRCSuccess) {
 		return
@@ -124,7 +128,7 @@ func (h *handleTracker) update(command, response []byte) {
 	}
 }
 
-// removeAndWrite takes handles off the list.
+// removeAndWrite removes the flushed handles from the list and saves it.
 func (h *handleTracker) removeAndWrite(flushed []tpm2.TPMHandle) {
 	if len(flushed) == 0 {
 		return
@@ -137,8 +141,8 @@ func (h *handleTracker) remove(flushed ...tpm2.TPMHandle) {
 	h.handles = slices.DeleteFunc(h.handles, func(handle tpm2.TPMHandle) bool { return slices.Contains(flushed, handle) })
 }
 
-// flushableHandleIn is the handle after the header of a command or response, where one is
-// that can be flushed.
+// flushableHandleIn returns the handle that follows the header of a command or response, as a slice
+// of one element. It returns nil if there is no flushable handle at that position.
 func flushableHandleIn(buffer []byte) []tpm2.TPMHandle {
 	if len(buffer) < headerSize+4 {
 		return nil
@@ -150,8 +154,8 @@ func flushableHandleIn(buffer []byte) []tpm2.TPMHandle {
 	return []tpm2.TPMHandle{handle}
 }
 
-// isFlushable says whether a handle is one that FlushContext takes: of a transient
-// object or a session (TPM 2.0 part 2, section 7.2).
+// isFlushable reports whether TPM2_FlushContext accepts handle, which is true for transient objects
+// and sessions (TPM 2.0 part 2, section 7.2).
 func isFlushable(handle tpm2.TPMHandle) bool {
 	switch tpm2.TPMHT(handle >> 24) {
 	case tpm2.TPMHTTransient, tpm2.TPMHTHMACSession, tpm2.TPMHTPolicySession:
@@ -160,8 +164,8 @@ func isFlushable(handle tpm2.TPMHandle) bool {
 	return false
 }
 
-// endedSessions lists the sessions in a command's authorisation area that do not
-// go on after it, by their attribute continueSession (TPM 2.0 part 1, section 18,
+// endedSessions returns the sessions in a command's authorization area whose continueSession
+// attribute is clear. The TPM flushes them when the command succeeds (TPM 2.0 part 1, section 18,
 // and part 2, section 8.4).
 func endedSessions(command []byte) (ended []tpm2.TPMHandle) {
 	const tagSessions, continueSession = 0x8002, 1
@@ -170,9 +174,9 @@ func endedSessions(command []byte) (ended []tpm2.TPMHandle) {
 	}
 	for area := bytes.NewBuffer(authorizationArea(command)); area.Len() >= 9; {
 		handle := tpm2.TPMHandle(binary.BigEndian.Uint32(area.Next(4)))
-		area.Next(readTPM2BSize(area)) // nonce
+		area.Next(readTPM2BSize(area)) // skip the nonce
 		attributes := area.Next(1)
-		area.Next(readTPM2BSize(area)) // HMAC or password
+		area.Next(readTPM2BSize(area)) // skip the HMAC or password
 		if isFlushable(handle) && len(attributes) == 1 && attributes[0]&continueSession == 0 {
 			ended = append(ended, handle)
 		}
@@ -180,7 +184,8 @@ func endedSessions(command []byte) (ended []tpm2.TPMHandle) {
 	return ended
 }
 
-// readTPM2BSize takes the size in front of a TPM2B.
+// readTPM2BSize consumes and returns the size prefix of a TPM2B. It returns 0 if the buffer is too
+// short.
 func readTPM2BSize(buffer *bytes.Buffer) int {
 	size := buffer.Next(2)
 	if len(size) < 2 {
@@ -189,9 +194,9 @@ func readTPM2BSize(buffer *bytes.Buffer) int {
 	return int(binary.BigEndian.Uint16(size))
 }
 
-// authorizationArea finds the authorisation area of a command with sessions: its size
-// comes after at most three handles, each of which is a larger number than any
-// size.
+// authorizationArea returns the authorization area of a command with sessions. The area's size
+// field follows up to three handles. The handles are skipped by value, because each of them is
+// larger than any valid size.
 func authorizationArea(command []byte) []byte {
 	for rest := command[headerSize:]; len(rest) >= 4; rest = rest[4:] {
 		size := binary.BigEndian.Uint32(rest)
@@ -202,8 +207,8 @@ func authorizationArea(command []byte) []byte {
 	return nil
 }
 
-// flushOrphans flushes what a killed program had loaded. What is not there any more
-// somebody else has flushed.
+// flushOrphans flushes the handles that a killed process left loaded. It ignores handles that
+// another program has already flushed.
 func (t *TPM) flushOrphans(ctx context.Context, orphans []tpm2.TPMHandle) error {
 	for _, handle := range orphans {
 		_, err := tpm2.FlushContext{FlushHandle: handle}.Execute(t.transport(ctx))

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newIdleSocket is a socket's path with nobody who answers.
+// newIdleSocket returns the path of a unix socket that listens but never responds.
 func newIdleSocket(t *testing.T) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "tpm") // t.TempDir is too long for a socket
+	dir, err := os.MkdirTemp("", "tpm") // t.TempDir is too long for a socket path
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func newIdleSocket(t *testing.T) string {
 	return socket
 }
 
-// runWithTimeout fails the test where act waits for ever.
+// runWithTimeout fails the test if fn does not return within ten seconds.
 func runWithTimeout(t *testing.T, fn func()) {
 	t.Helper()
 	done := make(chan struct{})
@@ -63,8 +63,9 @@ func TestHandleTrackerPersistsHandles(t *testing.T) {
 	}
 }
 
-// Whoever may write the socket's folder may put a pipe there: nobody is waited for,
-// also not by a pipe that this process holds open itself, as the lock does.
+// An attacker who can write to the socket's directory could replace the lock file with a FIFO. The
+// tracker must neither block on it nor write to it, even while this process holds it open for the
+// lock.
 func TestHandleTrackerDoesNotBlockOnFIFO(t *testing.T) {
 	socket := newIdleSocket(t)
 	if err := unix.Mkfifo(lockPath(socket), 0o600); err != nil {
@@ -95,7 +96,8 @@ func TestHandleTrackerDoesNotBlockOnFIFO(t *testing.T) {
 	}
 }
 
-// Nor is another file of root's written by a second name of it.
+// The tracker must not overwrite another file through a hard link or symlink at the lock file's
+// path.
 func TestHandleTrackerDoesNotWriteThroughLinks(t *testing.T) {
 	for name, makeLink := range map[string]func(old, new string) error{"hard link": os.Link, "link": os.Symlink} {
 		socket := newIdleSocket(t)

@@ -15,21 +15,21 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// maxResponseSize bounds a response; the largest a PC Client TPM sends is 4096
-// bytes (TPM_PT_MAX_RESPONSE_SIZE).
+// maxResponseSize is the largest response that a PC Client TPM sends, 4096 bytes
+// (TPM_PT_MAX_RESPONSE_SIZE).
 const maxResponseSize = 4096
 
-// A commandConn carries framed commands over one connection, one at a time.
+// A commandConn sends TPM commands over one connection, one command at a time.
 type commandConn struct {
 	device  io.ReadWriteCloser
 	reader  *bufio.Reader
 	timeout time.Duration
 	observe func(command string)
-	tracker *handleTracker // nil where a resource manager keeps book
+	tracker *handleTracker // nil if the kernel's resource manager is used
 
-	sendLock  chan struct{} // holds one token: whose turn it is to send
+	sendLock  chan struct{} // a cancelable mutex: receive to lock, send to unlock
 	closeOnce sync.Once
-	fatalErr  error // set, with the turn held, when the framing is lost
+	fatalErr  error // set once framing is lost; guarded by sendLock
 }
 
 func newCommandConn(connection io.ReadWriteCloser, timeout time.Duration, observe func(string), tracker *handleTracker) *commandConn {
@@ -38,8 +38,8 @@ func newCommandConn(connection io.ReadWriteCloser, timeout time.Duration, observ
 	}
 	c := &commandConn{
 		device: connection,
-		// One read must take the whole response: some kernels drop what a short
-		// read of a device node leaves behind.
+		// The buffer must fit a whole response, because some kernels discard the rest of a response
+		// after a short read from the device node.
 		reader:   bufio.NewReaderSize(connection, maxResponseSize),
 		timeout:  timeout,
 		observe:  observe,
@@ -50,22 +50,23 @@ func newCommandConn(connection io.ReadWriteCloser, timeout time.Duration, observ
 	return c
 }
 
-// Close ends the connection, also under a command that hangs.
+// Close closes the connection, even if a command is still pending.
 func (c *commandConn) Close() (err error) {
 	c.closeOnce.Do(func() { err = c.device.Close() })
 	return err
 }
 
-// maxSendAttempts bounds how often a TPM may say "not now"; with the pauses below it
-// has some five seconds to get ready.
+// maxSendAttempts limits how often a command is sent while the TPM asks for a retry. With the
+// backoff in send, the TPM has about five seconds to become ready.
 const maxSendAttempts = 16
 
-// loadedHandles lists what is loaded and can still be flushed.
+// loadedHandles returns the tracked handles that are still loaded. It returns nil if the connection
+// cannot be used to flush them.
 func (c *commandConn) loadedHandles() []tpm2.TPMHandle {
 	select {
 	case <-c.sendLock:
 	default:
-		return nil // a command hangs
+		return nil // a command is still pending
 	}
 	defer func() { c.sendLock <- struct{}{} }()
 	if c.fatalErr != nil || c.tracker == nil {
@@ -74,7 +75,8 @@ func (c *commandConn) loadedHandles() []tpm2.TPMHandle {
 	return c.tracker.newestFirst()
 }
 
-// send runs one command, again where the TPM says that it was not started.
+// send sends a command and returns its response. It retries with backoff while the TPM reports that
+// it did not start the command.
 func (c *commandConn) send(ctx context.Context, command []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -105,8 +107,8 @@ func (c *commandConn) send(ctx context.Context, command []byte) ([]byte, error) 
 	return nil, fmt.Errorf("%w: it postponed the command %d times", ErrBusy, maxSendAttempts)
 }
 
-// isRetryable says whether the TPM did not start the command and wants it sent
-// again (TPM 2.0 part 2, section 6.6.3).
+// isRetryable reports whether the response code means that the TPM did not start the command, and
+// that it should be sent again (TPM 2.0 part 2, section 6.6.3).
 func isRetryable(response []byte) bool {
 	switch tpm2.TPMRC(binary.BigEndian.Uint32(response[6:headerSize])) {
 	case tpm2.TPMRCRetry, tpm2.TPMRCYielded, tpm2.TPMRCTesting, tpm2.TPMRCNVRate:
@@ -115,26 +117,26 @@ func isRetryable(response []byte) bool {
 	return false
 }
 
-// cancelGracePeriod is how long a command that was begun is waited for after its context has
-// ended. Without its answer nobody knows what it left in the TPM.
+// cancelGracePeriod is the time to wait for a pending command after its context is done. The
+// response is needed to learn which handle the command has loaded.
 const cancelGracePeriod = 5 * time.Second
 
-// A commandResult is how a command ended.
+// A commandResult is the outcome of one round trip.
 type commandResult struct {
 	response []byte
 	err      error
 }
 
-// exchange writes a command and reads its response. Whatever goes wrong on the
-// way leaves an answer pending or half read, so the link is of no use after it.
+// exchange writes a command and reads its response, subject to ctx and the timeout. Any failure
+// leaves a response pending or partly read, so it makes the connection permanently unusable.
 func (c *commandConn) exchange(ctx context.Context, command []byte) ([]byte, error) {
 	if c.fatalErr != nil {
 		return nil, c.fatalErr
 	}
 	c.observe(CommandName(command))
 	done := make(chan commandResult, 1)
-	// A device node blocks in the kernel until the command ends and has no
-	// deadline; the wait for it must be given up from outside.
+	// I/O on a device node blocks in the kernel until the command completes, and does not support
+	// deadlines. Run it in a goroutine so that the wait can be abandoned.
 	go func() {
 		response, err := c.roundTrip(command)
 		done <- commandResult{response, err}
@@ -186,28 +188,27 @@ func (c *commandConn) roundTrip(command []byte) ([]byte, error) {
 	return response, nil
 }
 
-// contextTransport is a link with the context of one operation: what go-tpm takes as a
-// transport.
+// A contextTransport adapts a commandConn to go-tpm's transport interface for the duration of one
+// operation.
 type contextTransport struct {
-	ctx  context.Context // here because go-tpm's interface has no place for it
+	ctx  context.Context // stored because transport.TPM.Send takes no context
 	conn *commandConn
 }
 
-// Send implements transport.TPM. The first command heeds the context. What go-tpm
-// sends after it, it sends for its sake: the command that a session was started
-// for, which ends it, or the flush of a session that was of no use. They are cut
-// short by the timeout of a command alone.
+// Send implements transport.TPM. Only the first command can be canceled by the context; later
+// commands are limited only by the command timeout. go-tpm sends them to finish what the first
+// command began: either the command that uses and ends a new session, or the flush of that session.
 func (c *contextTransport) Send(command []byte) ([]byte, error) {
 	response, err := c.conn.send(c.ctx, command)
 	c.ctx = context.WithoutCancel(c.ctx)
 	return response, err
 }
 
-// transport binds the TPM to ctx for one operation.
+// transport returns a go-tpm transport for one operation, bound to ctx.
 func (t *TPM) transport(ctx context.Context) *contextTransport { return &contextTransport{ctx, t.conn} }
 
-// cleanupTransport is in for what must be done even when ctx is over: flushing. The
-// timeout of a command still holds.
+// cleanupTransport returns a transport that ignores the cancellation of ctx, for flushing handles.
+// The command timeout still applies.
 func (t *TPM) cleanupTransport(ctx context.Context) *contextTransport {
 	return t.transport(context.WithoutCancel(ctx))
 }

@@ -23,8 +23,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A responseScript answers each command of one connection in turn: the bytes to send,
-// in as many writes as there are slices. An empty script answers nothing.
+// A responseScript lists a fake TPM's responses, one for each command on a connection. Each
+// response is a list of chunks, which are sent in separate writes. An empty list sends nothing.
 type responseScript [][][]byte
 
 func (s responseScript) serve(connection io.ReadWriter) {
@@ -41,7 +41,8 @@ func (s responseScript) serve(connection io.ReadWriter) {
 	}
 }
 
-// serveScript serves the script on a unix socket and returns its device name.
+// serveScript serves the script on a unix socket and returns its device name. If release is not
+// nil, the connection stays open until release is closed.
 func serveScript(t *testing.T, s responseScript, release <-chan struct{}) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "link")
@@ -74,15 +75,15 @@ func serveScript(t *testing.T, s responseScript, release <-chan struct{}) string
 	return "unix:" + path
 }
 
-// newResponse is a response header with a code and a body.
+// newResponse returns a TPM response with the given code and body.
 func newResponse(code uint32, body ...byte) []byte {
 	r := binary.BigEndian.AppendUint16(nil, 0x8001)
 	r = binary.BigEndian.AppendUint32(r, uint32(10+len(body)))
 	return append(binary.BigEndian.AppendUint32(r, code), body...)
 }
 
-// clockResponse is a TPM2_ReadClock response of a TPM with resetCount 7, preceded by
-// the properties that are asked for first.
+// clockResponse returns a TPM2_ReadClock response with resetCount 7. Properties sends that command
+// after TPM2_GetCapability.
 func clockResponse() []byte {
 	body := make([]byte, 8+8+4+4+1)
 	body[19] = 7
@@ -106,7 +107,7 @@ func TestResponseFramingAndRetries(t *testing.T) {
 	tests := []struct {
 		name   string
 		script responseScript
-		want   string // "" is success
+		want   string // substring of the error; "" for success
 	}{
 		{"at once", responseScript{writes(propertiesResponse()), writes(clockResponse())}, ""},
 		{"byte by byte", responseScript{byteByByte(propertiesResponse()), byteByByte(clockResponse())}, ""},
@@ -168,7 +169,7 @@ func TestCommandTimeoutBreaksConnection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the second time at once: the link is broken
+	for range 2 { // the second call fails at once with the same error
 		_, err := conn.Properties(t.Context())
 		if !errors.Is(err, tpm.ErrNoAnswer) || !strings.Contains(err.Error(), "GetCapability has taken 50ms") {
 			t.Errorf("error is %v", err)
@@ -278,8 +279,8 @@ func TestOpenOverTCP(t *testing.T) {
 	}
 }
 
-// openRelayed opens sim over TCP. What the TPM answers is written to the
-// buffer, which is complete once end was called.
+// openRelayed opens sim through a TCP relay. The stop function closes the relay and returns all
+// bytes that the TPM has sent.
 func openRelayed(t *testing.T, sim *tpmsim.TPM) (conn *tpm.TPM, stop func() []byte) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -307,8 +308,7 @@ func openRelayed(t *testing.T, sim *tpmsim.TPM) (conn *tpm.TPM, stop func() []by
 	return conn, stop
 }
 
-// relay passes one TCP connection on to a unix socket and writes down what
-// comes back.
+// relay forwards one TCP connection to a unix socket, and copies the responses to traffic.
 func relay(t *testing.T, listener net.Listener, socket string, traffic io.Writer, done chan<- struct{}) {
 	defer close(done)
 	client, err := listener.Accept()
@@ -331,8 +331,8 @@ func relay(t *testing.T, listener net.Listener, socket string, traffic io.Writer
 	<-responsesDone
 }
 
-// TestOpenDeviceNode stands a terminal in for a TPM's device node: a character
-// device whose reads block in the kernel and have no deadline.
+// TestOpenDeviceNode uses a pseudo-terminal as a fake TPM device node. Like a real node, it is a
+// character device whose reads block in the kernel without a deadline.
 func TestOpenDeviceNode(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
@@ -361,8 +361,8 @@ func TestOpenDeviceNode(t *testing.T) {
 	}
 }
 
-// openRawPTY makes a pseudo-terminal that passes bytes on unchanged, and returns
-// its master side and the path of the other.
+// openRawPTY creates a pseudo-terminal in raw mode, and returns its master side and the path of its
+// slave side.
 func openRawPTY(t *testing.T) (*os.File, string) {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)

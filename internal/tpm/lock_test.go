@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/tpm"
 )
 
-// tcpLockPath returns the file with which this user locks a TPM at a TCP address.
+// tcpLockPath returns the lock file that the current user uses for a TPM at a TCP address.
 func tcpLockPath(address string) string {
 	dir := os.TempDir()
 	if os.Geteuid() == 0 {

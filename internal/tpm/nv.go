@@ -13,20 +13,19 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// ErrNoCertificate says that an NV index is not defined: this TPM has no
-// certificate of that kind.
+// ErrNoCertificate means that a certificate's NV index is not defined, so the TPM has no
+// certificate of that type.
 var ErrNoCertificate = errors.New("no certificate in the TPM")
 
-// Bounds of an NV read. Every TPM takes chunks of 512 bytes.
+// Size limits for TPM2_NV_Read. Every TPM supports chunks of 512 bytes.
 const (
 	nvChunkSize = 512
 	nvMaxSize   = 8 << 10
 )
 
-// ReadCertificate reads one DER certificate from an NV index: by the index's
-// own empty authorisation or the owner's, in chunks, without what vendors put
-// around it, see [attest.CutCertificate]. An index that is not there is
-// ErrNoCertificate.
+// ReadCertificate reads one DER certificate from an NV index, using the index's own empty password
+// or owner authorization. It strips the headers and padding that vendors add; see
+// [attest.CutCertificate]. It returns [ErrNoCertificate] if the index is not defined.
 func (t *TPM) ReadCertificate(ctx context.Context, index tpm2.TPMHandle) ([]byte, error) {
 	content, err := t.readIndex(ctx, index)
 	if err != nil {
@@ -39,17 +38,17 @@ func (t *TPM) ReadCertificate(ctx context.Context, index tpm2.TPMHandle) ([]byte
 	return der, nil
 }
 
-// The NV indices in which a TPM keeps the certificates above those of its endorsement
-// keys (TCG EK Credential Profile 2.5, section 2.2.1.5.2), and how many are read.
+// The range of NV indices that hold the EK certificate chain (TCG EK Credential Profile 2.5,
+// section 2.2.1.5.2), and the maximum number of indices to read.
 const (
 	firstChainIndex = tpm2.TPMHandle(0x01c00100)
 	lastChainIndex  = tpm2.TPMHandle(0x01c001ff)
 	maxChainIndices = 8
 )
 
-// ReadChain reads the certificates of authorities that are in the TPM alone, in the
-// order in which they lie there: one behind another, and on from one index to the
-// next. Most TPMs have none. What is no certificate ends it.
+// ReadChain returns the CA certificates that the TPM stores for its EK certificates, in storage
+// order. The certificates are concatenated, and may span NV indices. Parsing stops at the first
+// data that is not a certificate. Most TPMs store no chain.
 func (t *TPM) ReadChain(ctx context.Context) (chain [][]byte, err error) {
 	indices, err := t.chainIndices(ctx)
 	if err != nil {
@@ -122,7 +121,8 @@ func (t *TPM) readNV(ctx context.Context, index tpm2.TPMHandle, response *tpm2.N
 	return nil, readErr
 }
 
-// nvReaders lists who may read an index, the one that needs no secret first.
+// nvReaders returns the authorizations that may read an index. The index's own authorization comes
+// first, because it needs no password.
 func (t *TPM) nvReaders(index tpm2.NamedHandle, attributes tpm2.TPMANV) []tpm2.AuthHandle {
 	var readers []tpm2.AuthHandle
 	if attributes.AuthRead {

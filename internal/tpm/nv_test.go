@@ -68,7 +68,7 @@ func TestReadCertificateHandlesAttributesAndPadding(t *testing.T) {
 	}
 }
 
-// The authorities of Intel's firmware TPMs are in the TPM alone.
+// For Intel's firmware TPMs, the intermediate CA certificates are available only from the TPM.
 func TestReadChain(t *testing.T) {
 	certificate := func(fill byte, size int) []byte {
 		return append([]byte{0x30, 0x82, byte(size >> 8), byte(size)}, bytes.Repeat([]byte{fill}, size)...)
@@ -93,7 +93,8 @@ func TestReadChain(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			// Platform certificates are above that range.
+			// The platform certificate has a higher NV index than the chain, and must not be
+			// returned.
 			conn, counter := openTPM(t, sim)
 			got, err := conn.ReadChain(t.Context())
 			if err != nil || !slices.EqualFunc(got, tc.want, bytes.Equal) {

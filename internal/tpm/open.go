@@ -19,59 +19,59 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Config says which TPM to open and how patient to be.
+// Config selects the TPM to open, and sets passwords and timeouts.
 type Config struct {
-	// Device is a device node (/dev/tpmrm0, the default), unix:PATH or
-	// tcp:HOST:PORT. Sockets carry raw TPM commands, as swtpm's do.
+	// Device is a device node (/dev/tpmrm0 by default), unix:PATH or tcp:HOST:PORT. A socket must
+	// carry raw TPM commands, as swtpm's does.
 	Device string
-	// OwnerAuth and EndorsementAuth authorise the hierarchies; most machines
-	// leave both empty.
+	// OwnerAuth and EndorsementAuth are the passwords of the owner and endorsement hierarchies. On
+	// most machines both are empty.
 	OwnerAuth, EndorsementAuth AuthValue
-	// Timeout bounds one command; 0 is DefaultTimeout.
+	// Timeout limits each command. Zero means DefaultTimeout.
 	Timeout time.Duration
-	// LockWait bounds the wait for another program of ours that holds the
-	// socket; 0 is DefaultLockWait. Device nodes need none: the kernel shares
-	// them.
+	// LockWait limits the wait for another Omen process that holds the socket. Zero means
+	// DefaultLockWait. Device nodes are not locked, because the kernel arbitrates access to them.
 	LockWait time.Duration
-	// Observe, if set, hears the name of every command just before it is sent.
+	// Observe, if set, is called with the name of each command just before it is sent.
 	Observe func(command string)
 }
 
-// Defaults of Config. A TPM may take two minutes to make an RSA key, and the kernel has a command
-// wait for those of other programs. It gives up the longest ones after five minutes itself.
+// Defaults for Config. The timeout is long because a TPM may take two minutes to create an RSA key,
+// and the kernel queues a command behind those of other programs. The kernel itself times out the
+// slowest commands after five minutes.
 const (
 	DefaultDevice   = "/dev/tpmrm0"
 	DefaultTimeout  = 5 * time.Minute
 	DefaultLockWait = 5 * time.Second
 )
 
-// Errors a caller tells apart: each has another remedy.
+// Errors that callers distinguish, because each needs a different hint.
 var (
-	// ErrAbsent says that there is no TPM where the configuration says.
+	// ErrAbsent means that there is no TPM at the configured device.
 	ErrAbsent = errors.New("no TPM found")
-	// ErrBusy says that another program holds the TPM.
+	// ErrBusy means that another program holds the TPM or its slots, or that the TPM keeps
+	// postponing a command.
 	ErrBusy = errors.New("the TPM is in use by another program")
-	// ErrDenied says that this user may not open the TPM.
+	// ErrDenied means that this user may not open the TPM.
 	ErrDenied = errors.New("no permission to open the TPM")
-	// ErrAuth says that the authorisation value of a hierarchy is another one than
-	// the configured.
+	// ErrAuth means that a hierarchy's password differs from the configured password.
 	ErrAuth = errors.New("not authorised")
-	// ErrNoAnswer says that a command was not answered in time, or that the TPM went
-	// away in its midst. The connection is of no use after it.
+	// ErrNoAnswer means that a command timed out, or that the connection was lost during a command.
+	// The connection cannot be used afterwards.
 	ErrNoAnswer = errors.New("the TPM does not respond")
 )
 
-// A TPM is one open connection. It is safe for concurrent use; commands are
-// sent one at a time. Open makes one, Close ends it.
+// A TPM is an open connection to a TPM, as returned by [Open]. It is safe for concurrent use, and
+// sends one command at a time.
 type TPM struct {
 	conn         *commandConn
 	config       Config
 	primaryCache atomic.Pointer[cachedPrimary]
 }
 
-// Open connects to the TPM and sends it nothing, but where a program of ours was
-// killed that held an emulator's socket: then it flushes what that one had loaded.
-// Its error is or wraps ErrAbsent, ErrBusy or ErrDenied where one of them says it.
+// Open connects to the TPM. It sends no command, except to flush handles that a killed Omen process
+// left behind on an emulator's unix socket. Where applicable, the error matches [ErrAbsent],
+// [ErrBusy] or [ErrDenied].
 func Open(ctx context.Context, config Config) (*TPM, error) {
 	if config.Device == "" {
 		config.Device = DefaultDevice
@@ -98,7 +98,7 @@ func Open(ctx context.Context, config Config) (*TPM, error) {
 	return t, nil
 }
 
-// Close flushes what is still loaded, and ends the connection.
+// Close flushes any handles that are still loaded, and closes the connection.
 func (t *TPM) Close() error {
 	var err error
 	for _, handle := range t.conn.loadedHandles() {
@@ -107,8 +107,8 @@ func (t *TPM) Close() error {
 	return errors.Join(err, t.conn.Close())
 }
 
-// CheckDevice says whether device is spelled as one of the three forms Open
-// takes. It does not look whether it is there.
+// CheckDevice returns an error unless device has one of the three formats that Open accepts. It
+// does not check that the device exists.
 func CheckDevice(device string) error {
 	kind, address, isSocket := strings.Cut(device, ":")
 	switch {
@@ -142,8 +142,9 @@ func connect(ctx context.Context, config Config) (io.ReadWriteCloser, error) {
 	return &lockedConnection{Conn: connection, lock: lock}, nil
 }
 
-// dial waits while the emulator's queue of connections is full: it serves one
-// at a time, and frees the place of a closed one only when it gets to it.
+// dial connects to the emulator, and retries while its listen queue is full (EAGAIN). The emulator
+// serves one connection at a time, and even a closed connection stays in the queue until it is
+// accepted.
 func dial(ctx context.Context, network, address string, wait time.Duration) (net.Conn, error) {
 	for deadline := time.Now().Add(wait); ; {
 		connection, err := new(net.Dialer).DialContext(ctx, network, address)
@@ -158,8 +159,8 @@ func dial(ctx context.Context, network, address string, wait time.Duration) (net
 	}
 }
 
-// openNode opens a device node for blocking reads. Go's poller must not have
-// it: the kernel's poll of a TPM waits, inside, for the command to end.
+// openNode opens a device node in blocking mode, which keeps it out of Go's poller. The kernel's
+// poll handler for a TPM blocks until the current command completes.
 func openNode(path string) (io.ReadWriteCloser, error) {
 	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CLOEXEC|unix.O_NOCTTY, 0)
 	if err != nil {
@@ -168,14 +169,14 @@ func openNode(path string) (io.ReadWriteCloser, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-// A lockedConnection holds the lock that keeps a second program of ours from a
-// socket: swtpm would let it in and never answer.
+// A lockedConnection is a socket connection together with the file lock that excludes other Omen
+// processes. Without the lock, swtpm would let a second client connect and never respond to it.
 type lockedConnection struct {
 	net.Conn
 	lock *flock.Flock
 }
 
-// Close gives up the connection, then the lock.
+// Close closes the connection, and then releases the lock.
 func (c *lockedConnection) Close() error { return errors.Join(c.Conn.Close(), c.lock.Close()) }
 
 func lockSocket(ctx context.Context, network, address string, wait time.Duration) (*flock.Flock, error) {
@@ -198,9 +199,9 @@ func lockSocket(ctx context.Context, network, address string, wait time.Duration
 	return nil, fmt.Errorf("lock %s: %w", path, err)
 }
 
-// tcpLockDir returns the directory for the locks of TCP addresses. Root uses /run, where no other
-// user can create the file first and hold it. Other users, and a sandbox in which /run is read-only,
-// use the temporary directory.
+// tcpLockDir returns the directory for the lock files of TCP addresses. Root uses /run, where no
+// other user can create the file first and hold the lock. Other users, and a sandbox in which /run
+// is read-only, use the temporary directory.
 func tcpLockDir() string {
 	if os.Geteuid() == 0 && unix.Access("/run", unix.W_OK) == nil {
 		return "/run"
@@ -208,7 +209,8 @@ func tcpLockDir() string {
 	return os.TempDir()
 }
 
-// classifyOpenError puts the one word a caller branches on in front of the system's.
+// classifyOpenError wraps a system error with ErrBusy, ErrDenied or ErrAbsent, if one of them
+// applies.
 func classifyOpenError(err error) error {
 	switch {
 	case errors.Is(err, unix.EBUSY), errors.Is(err, unix.EAGAIN):
@@ -222,5 +224,5 @@ func classifyOpenError(err error) error {
 	return err
 }
 
-// lockPath is the file beside a unix socket that locks it.
+// lockPath returns the path of the lock file for a unix socket.
 func lockPath(socket string) string { return socket + ".lock" }

@@ -10,19 +10,19 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// ErrPCRMoved says that PCRs kept changing while they were read.
+// ErrPCRChanged means that the PCRs kept changing during an operation that needs stable values.
 var ErrPCRMoved = errors.New("PCRs changed while they were being read")
 
-// NoBankError says that a PCR bank is not active in the TPM.
+// NoBankError means that a PCR bank is not active in the TPM.
 type NoBankError struct{ Bank string }
 
-// Error names the bank.
+// Error returns a message that includes the bank's name.
 func (e *NoBankError) Error() string { return "the TPM does not have this PCR bank: " + e.Bank }
 
-// ReadPCRs reads the given PCRs (0 to 23) of one bank and returns their values
-// by index. A TPM answers at most eight at a time and may answer fewer than it
-// was asked for; the values returned are all of one moment, by the TPM's count
-// of PCR updates. A bank that is not active is a *[NoBankError].
+// ReadPCRs returns the values of the given PCRs (0 to 23) in one bank, keyed by index.
+// TPM2_PCR_Read returns at most eight values and may return fewer, so several commands may be
+// needed. ReadPCRs starts over if the TPM's update counter changes between them, so the result is a
+// consistent snapshot. It returns a *[NoBankError] if the bank is not active.
 func (t *TPM) ReadPCRs(ctx context.Context, bank tpm2.TPMAlgID, pcrs []int) (map[int][]byte, error) {
 	for range 5 {
 		values, err := t.readPCRs(ctx, bank, pcrs)
@@ -38,7 +38,7 @@ func (t *TPM) readPCRs(ctx context.Context, bank tpm2.TPMAlgID, pcrs []int) (map
 	var updateCounter uint32
 	for remaining := missingPCRs(pcrs, values); len(remaining) != 0; remaining = missingPCRs(pcrs, values) {
 		response, err := tpm2.PCRRead{PCRSelectionIn: pcrSelection(bank, remaining)}.Execute(t.transport(ctx))
-		if errors.Is(err, tpm2.TPMRCHash) { // nor known
+		if errors.Is(err, tpm2.TPMRCHash) { // the TPM does not support the bank's algorithm
 			err = &NoBankError{BankName(bank)}
 		}
 		if err != nil {
@@ -71,8 +71,8 @@ func pcrSelection(bank tpm2.TPMAlgID, pcrs []uint) tpm2.TPMLPCRSelection {
 	}}}
 }
 
-// collectPCRValues adds the values of one answer. An answer without any would have no
-// end.
+// collectPCRValues adds the values in one TPM2_PCR_Read response to values. An empty response is a
+// *NoBankError, which also keeps the caller from looping forever.
 func collectPCRValues(values map[int][]byte, bank tpm2.TPMAlgID, response *tpm2.PCRReadResponse) error {
 	hash, err := bank.Hash()
 	if err != nil {

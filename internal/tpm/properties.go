@@ -12,16 +12,17 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// Properties says what a TPM says about itself. Nothing of it is proven.
+// Properties holds a TPM's vendor information and boot counters. The values are reported by the TPM
+// and are not authenticated.
 type Properties struct {
-	Manufacturer string // TPM_PT_MANUFACTURER, the TCG vendor ID: "IBM", "IFX"
-	Vendor       string // TPM_PT_VENDOR_STRING_1 to 4, as one string
-	Firmware     string // TPM_PT_FIRMWARE_VERSION_1 and 2: four decimal numbers
+	Manufacturer string // TCG vendor ID, such as "IBM" or "IFX" (TPM_PT_MANUFACTURER)
+	Vendor       string // TPM_PT_VENDOR_STRING_1 to 4, concatenated
+	Firmware     string // TPM_PT_FIRMWARE_VERSION_1 and 2, as four decimal numbers
 	ResetCount   uint32 // TPM Resets since the last TPM2_Clear
 	RestartCount uint32 // TPM Restarts and Resumes since the last TPM Reset
 }
 
-// Properties asks the TPM who it is (TPM 2.0 part 2, section 6.13).
+// Properties reads the TPM's fixed properties (TPM 2.0 part 2, section 6.13) and its boot counters.
 func (t *TPM) Properties(ctx context.Context) (*Properties, error) {
 	values, err := t.readProperties(ctx, tpm2.TPMPTManufacturer, 8)
 	if err != nil {
@@ -42,7 +43,8 @@ func (t *TPM) Properties(ctx context.Context) (*Properties, error) {
 	}, nil
 }
 
-// propertyString reads four characters a word and keeps what is fit to be shown.
+// propertyString decodes property values that hold four ASCII characters each. It drops NUL bytes,
+// and replaces other unprintable characters with '?'.
 func propertyString(words ...uint32) string {
 	var buffer []byte
 	for _, word := range words {

@@ -9,10 +9,9 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// Quote has the key sign the selected PCRs and qualifyingData, 66 bytes at
-// most (TPM 2.0 part 3, section 18.4). It returns the TPMS_ATTEST that was
-// signed and the TPMT_SIGNATURE. It is exactly one command: the key's empty
-// authValue goes as a password, and nothing is read back.
+// Quote runs TPM2_Quote, which signs the selected PCRs and up to 66 bytes of qualifyingData with
+// key (TPM 2.0 part 3, section 18.4). It returns the signed TPMS_ATTEST and the TPMT_SIGNATURE. It
+// sends exactly one command, because the key's empty password needs no session.
 func (t *TPM) Quote(ctx context.Context, key Key, qualifyingData []byte, selection tpm2.TPMLPCRSelection) (quote, signature []byte, err error) {
 	response, err := tpm2.Quote{
 		SignHandle:     key.authHandle(),
@@ -29,8 +28,8 @@ func (t *TPM) Quote(ctx context.Context, key Key, qualifyingData []byte, selecti
 	return response.Quoted.Bytes(), signature, nil
 }
 
-// marshalECDSA gives the bytes of a TPMT_SIGNATURE of the one form we know:
-// tpm2.Marshal panics on others.
+// marshalECDSA serializes an ECDSA TPMT_SIGNATURE. It rejects other signature types, on which
+// tpm2.Marshal can panic.
 func marshalECDSA(signature tpm2.TPMTSignature) ([]byte, error) {
 	if _, err := signature.Signature.ECDSA(); err != nil {
 		return nil, fmt.Errorf("signature: %w", err)

@@ -12,25 +12,24 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// MaxSecret is the most that can be sealed, in bytes (MAX_SYM_DATA, TPM 2.0 part
-// 2, annex A).
+// MaxSecret is the maximum size of a sealed secret, in bytes (MAX_SYM_DATA, TPM 2.0 part 2, annex
+// A).
 const MaxSecret = 128
 
-// MaxStates is how many states of a machine a policy can name: one list of
-// TPM2_PolicyOR (TPM 2.0 part 3, section 23.6).
+// MaxStates is the maximum number of states in a SealPolicy. It is the limit for the branches of
+// one TPM2_PolicyOR (TPM 2.0 part 3, section 23.6).
 const MaxStates = 8
 
-// ErrState says that the machine is in none of the states in which a secret is
-// given out.
+// ErrState means that the current PCR values match none of the states to which a secret is sealed.
 var ErrState = errors.New("the secret is sealed to another state of the machine")
 
-// A SealPolicy says in which states of the machine a secret is given out. The
-// zero value is any state.
+// A SealPolicy lists the PCR states in which a secret can be unsealed. The zero value allows any
+// state.
 type SealPolicy struct {
-	Bank tpm2.TPMAlgID // of the PCRs
-	PCRs []int         // ascending
-	// States are one to MaxStates alternatives, each the values of PCRs in their
-	// order.
+	Bank tpm2.TPMAlgID // hash algorithm of the PCR bank
+	PCRs []int         // PCR indices, in ascending order
+	// States lists 1 to MaxStates allowed states. Each state holds one value for each entry of
+	// PCRs, in the same order.
 	States [][][]byte
 }
 
@@ -42,8 +41,8 @@ func (p SealPolicy) selection() tpm2.TPMLPCRSelection {
 	return pcrSelection(p.Bank, pcrs)
 }
 
-// Check refuses what is no policy: states without PCRs, too many of either,
-// values that are not of the bank.
+// Check validates the policy. Unless the policy is empty, it must have sorted, unique PCRs from 0
+// to 23, and 1 to MaxStates states whose values match the PCRs and the bank's digest size.
 func (p SealPolicy) Check() error {
 	if len(p.PCRs) == 0 && len(p.States) == 0 {
 		return nil
@@ -66,7 +65,7 @@ func (p SealPolicy) Check() error {
 	return nil
 }
 
-// branches are the policy digests of TPM2_PolicyPCR, one for each state.
+// branches returns the TPM2_PolicyPCR digest of each state.
 func (p SealPolicy) branches() ([]tpm2.TPM2BDigest, error) {
 	var branches []tpm2.TPM2BDigest
 	for _, state := range p.States {
@@ -83,7 +82,8 @@ func (p SealPolicy) branches() ([]tpm2.TPM2BDigest, error) {
 	return branches, nil
 }
 
-// digest is the authPolicy of an object under this policy; empty for any state.
+// digest returns the authPolicy for an object that is sealed to p. It is empty if p allows any
+// state.
 func (p SealPolicy) digest() (tpm2.TPM2BDigest, error) {
 	branches, err := p.branches()
 	switch {
@@ -102,10 +102,10 @@ func (p SealPolicy) digest() (tpm2.TPM2BDigest, error) {
 	return tpm2.TPM2BDigest{Buffer: calculator.Hash().Digest}, nil
 }
 
-// Seal has the TPM keep secret, at most MaxSecret bytes, for the states of
-// policy. It goes to the TPM encrypted, in a session that is salted to the storage
-// root: what sits on the bus does not see it. Another key in the root's place is
-// ErrStorage, and gets nothing.
+// Seal seals a secret of at most MaxSecret bytes to the PCR states in policy. The secret is
+// encrypted in a session that is salted to the SRK, so an interposer on the bus cannot read it. If
+// a different key has replaced the SRK, that key cannot decrypt the secret, and Seal returns
+// ErrStorage.
 func (s *Storage) Seal(ctx context.Context, secret []byte, policy SealPolicy) (blob Blob, err error) {
 	if len(secret) == 0 || len(secret) > MaxSecret {
 		return Blob{}, fmt.Errorf("seal: %d bytes, must be 1 to %d", len(secret), MaxSecret)
@@ -146,9 +146,9 @@ func (s *Storage) seal(ctx context.Context, parent Key, session tpm2.Session, se
 	return Blob{Public: response.OutPublic.Bytes(), Private: response.OutPrivate.Buffer}, nil
 }
 
-// sealTemplate is an object that holds data. Without a policy its empty authValue
-// opens it; with one nothing else does. It is not under dictionary-attack
-// protection, which would lock it for somebody else's failures.
+// sealTemplate returns the template of a sealed data object. Without a policy, the object's empty
+// password unseals it. With a policy, only the policy does. The object is exempt from
+// dictionary-attack protection, so that another program's wrong passwords cannot lock it.
 func sealTemplate(policy tpm2.TPM2BDigest) tpm2.TPMTPublic {
 	return tpm2.TPMTPublic{
 		Type:    tpm2.TPMAlgKeyedHash,
@@ -163,11 +163,13 @@ func sealTemplate(policy tpm2.TPM2BDigest) tpm2.TPMTPublic {
 	}
 }
 
-// Unseal gives the secret back, or ErrState, or ErrStorage. It comes from the TPM
-// encrypted, as it went there. What the persistent root has not sealed may be of the
-// one that is made for each use: which of the two a machine has changes when another
-// program persists one, or takes it away. Only the root that sealed it gives it back,
-// so that trying the second shows nothing to anybody.
+// Unseal returns the secret in blob, which is encrypted on the bus as in Seal. It returns ErrState
+// if the PCRs do not satisfy policy, and ErrStorage if blob belongs to a different SRK.
+//
+// If the persistent SRK cannot unseal blob, Unseal tries again under the owner hierarchy's
+// transient SRK, because another program may have persisted or evicted an SRK since blob was
+// sealed. That transient SRK is not compared with a recorded key. Only the SRK that sealed a blob
+// can load it, so an attempt under the wrong SRK reveals nothing.
 func (s *Storage) Unseal(ctx context.Context, blob Blob, policy SealPolicy) (secret []byte, err error) {
 	if err := policy.Check(); err != nil {
 		return nil, err
@@ -189,7 +191,7 @@ func (s *Storage) Unseal(ctx context.Context, blob Blob, policy SealPolicy) (sec
 }
 
 func (s *Storage) loadAndUnseal(ctx context.Context, blob Blob, policy SealPolicy) (secret []byte, err error) {
-	// The session is salted to the storage root, so that one is loaded as long.
+	// The session is salted to the SRK, so the SRK stays loaded until the secret is unsealed.
 	err = s.withRoot(ctx, func(parent Key) (err error) {
 		object, err := s.loadUnder(ctx, parent, blob)
 		if err != nil {
@@ -206,8 +208,9 @@ func (s *Storage) loadAndUnseal(ctx context.Context, blob Blob, policy SealPolic
 	return secret, nil
 }
 
-// unsealWithRetry tries again when a PCR was extended meanwhile, be it one that the policy
-// does not name: a running system extends some all the time.
+// unsealWithRetry satisfies the policy and runs TPM2_Unseal, for up to five attempts. The TPM
+// rejects the session if a PCR was extended in between, even a PCR outside the policy, and a
+// running system extends some PCRs constantly.
 func (s *Storage) unsealWithRetry(ctx context.Context, parent, object Key, policy SealPolicy) (secret []byte, err error) {
 	kind := unsealPolicySession
 	if len(policy.States) == 0 {

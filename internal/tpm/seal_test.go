@@ -15,13 +15,13 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// testSecret has the size of a P-256 key in SEC 1.
+// testSecret has the size of a P-256 private key in SEC 1 encoding.
 var testSecret = bytes.Repeat([]byte{7}, 121)
 
-// eventDigest is what the tests extend a PCR with.
+// eventDigest is the digest with which the tests extend PCRs.
 var eventDigest = bytes.Repeat([]byte{1}, 32)
 
-// currentPolicy is the policy of one PCR as it is now.
+// currentPolicy returns a policy that matches the current value of one PCR.
 func currentPolicy(t *testing.T, sim *tpmsim.TPM, pcr int) tpm.SealPolicy {
 	t.Helper()
 	value, err := sim.PCR(pcr, tpm2.TPMAlgSHA256)
@@ -31,8 +31,8 @@ func currentPolicy(t *testing.T, sim *tpmsim.TPM, pcr int) tpm.SealPolicy {
 	return tpm.SealPolicy{Bank: tpm2.TPMAlgSHA256, PCRs: []int{pcr}, States: [][][]byte{{value}}}
 }
 
-// withExtraStates adds states to a policy of one PCR: the one after event first, then n-2 that
-// never come.
+// withExtraStates expands a single-PCR policy to n states. The second state is the PCR's value
+// after it is extended with eventDigest, and the other n-2 added states never occur.
 func withExtraStates(policy tpm.SealPolicy, n int) tpm.SealPolicy {
 	next := sha256.Sum256(append(bytes.Clone(policy.States[0][0]), eventDigest...))
 	policy.States = append(policy.States[:1:1], [][]byte{next[:]})
@@ -42,8 +42,8 @@ func withExtraStates(policy tpm.SealPolicy, n int) tpm.SealPolicy {
 	return policy
 }
 
-// A secret comes back in the states it was sealed to and in no other, for the
-// commands that this takes and none beside.
+// TestUnsealSucceedsOnlyInPolicyStates checks policies with zero to eight states, and the exact
+// commands that sealing and unsealing send for each.
 func TestUnsealSucceedsOnlyInPolicyStates(t *testing.T) {
 	sim := tpmsim.Start(t)
 	persistSRK(t, sim)
@@ -94,7 +94,7 @@ func TestUnsealSucceedsOnlyInPolicyStates(t *testing.T) {
 	}
 }
 
-// unsealCommands is what it costs with a persistent root.
+// unsealCommands returns the expected command counts for unsealing under a persistent SRK.
 func unsealCommands(policy tpm.SealPolicy) map[string]int {
 	want := map[string]int{"Load": 1, "StartAuthSession": 1, "Unseal": 1, "FlushContext": 1}
 	if len(policy.States) > 0 {
@@ -106,7 +106,7 @@ func unsealCommands(policy tpm.SealPolicy) map[string]int {
 	return want
 }
 
-// Where the root is made for each use, two commands are added.
+// A transient SRK adds two commands to each operation: TPM2_CreatePrimary and TPM2_FlushContext.
 func TestSealCommandCountWithTransientSRK(t *testing.T) {
 	sim := tpmsim.Start(t)
 	conn, counter := openTPM(t, sim)
@@ -152,11 +152,11 @@ func TestSealRejectsInvalidInput(t *testing.T) {
 	}
 }
 
-// A running system extends PCRs all the time. One that the policy does not name
-// costs another try; one that it names decides.
+// A running system extends PCRs constantly. A change to a PCR outside the policy causes a retry,
+// whereas a change to a PCR in the policy causes ErrState.
 func TestUnsealRetriesIfPCRChanges(t *testing.T) {
 	for name, tc := range map[string]struct {
-		pcr   int // that moves
+		pcr   int // the PCR that is extended
 		times int
 		want  error
 	}{
@@ -189,8 +189,8 @@ func TestUnsealRetriesIfPCRChanges(t *testing.T) {
 	}
 }
 
-// Another program persists a storage root, or takes it away: what was sealed before
-// comes back all the same, by the record of the time after or of the time before.
+// Another program may persist or evict an SRK. Existing secrets must still unseal, whether the SRK
+// record dates from before or after that change.
 func TestUnsealFallsBackToTransientSRK(t *testing.T) {
 	t.Run("another root was persisted", func(t *testing.T) {
 		sim := tpmsim.Start(t)
@@ -211,7 +211,7 @@ func TestUnsealFallsBackToTransientSRK(t *testing.T) {
 	})
 }
 
-// sealToPCR7 seals to PCR 7 as it is.
+// sealToPCR7 seals testSecret to the current value of PCR 7.
 func sealToPCR7(t *testing.T, sim *tpmsim.TPM) (tpm.Blob, tpm.SealPolicy, *tpm.StorageRoot) {
 	t.Helper()
 	policy := currentPolicy(t, sim, 7)
@@ -225,7 +225,8 @@ func sealToPCR7(t *testing.T, sim *tpmsim.TPM) (tpm.Blob, tpm.SealPolicy, *tpm.S
 	return blob, policy, known
 }
 
-// checkUnsealFollowsPolicy wants the secret now, and not in another state of the machine.
+// checkUnsealFollowsPolicy checks that blob unseals now, and no longer unseals after PCR 7 is
+// extended.
 func checkUnsealFollowsPolicy(t *testing.T, sim *tpmsim.TPM, known *tpm.StorageRoot, blob tpm.Blob, policy tpm.SealPolicy) {
 	t.Helper()
 	conn, _ := openTPM(t, sim)

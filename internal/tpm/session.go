@@ -21,9 +21,9 @@ const (
 // sessionNonceSize is the size of the caller's nonces, in bytes.
 const sessionNonceSize = 16
 
-// options returns the options of a session that is salted to parent and encrypts the
-// secret on the bus. The salt is encrypted to the public key that the caller knows, so
-// every command in the session fails if another key is loaded at parent's handle.
+// options returns the options of a session that is salted to parent and encrypts the secret on the
+// bus. The salt is encrypted to the public key that the caller expects, so every command in the
+// session fails if a different key is loaded at parent's handle.
 func (k sessionKind) options(parent Key) []tpm2.AuthOption {
 	direction := tpm2.EncryptOut
 	if k == sealSession {
@@ -32,8 +32,8 @@ func (k sessionKind) options(parent Key) []tpm2.AuthOption {
 	return []tpm2.AuthOption{tpm2.Salted(parent.handle, parent.public), tpm2.AESEncryption(128, direction)}
 }
 
-// withSession runs fn with a session for one authorised command. Outside a batch, the
-// session has ended when withSession returns.
+// withSession calls fn with a session for one authorized command. Outside a batch, the session has
+// ended when withSession returns.
 func (s *Storage) withSession(ctx context.Context, parent Key, kind sessionKind, fn func(tpm2.Session) error) (err error) {
 	if s.batch != nil {
 		return s.withBatchSession(ctx, parent, kind, fn)

@@ -12,10 +12,9 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// CreateKey makes a signing key from template under the storage root, by one
-// command (TPM2_CreateLoaded, or TPM2_Create and TPM2_Load where the TPM is older
-// than revision 1.38). The key stays loaded until another one is used, a secret is
-// sealed or unsealed, or Close.
+// CreateKey creates a signing key from template under the SRK. It uses TPM2_CreateLoaded, or
+// TPM2_Create and TPM2_Load if the TPM is older than revision 1.38. The key stays loaded until a
+// different key is used, a secret is sealed or unsealed, or Close is called.
 func (s *Storage) CreateKey(ctx context.Context, template tpm2.TPMTPublic) (blob Blob, err error) {
 	if err := s.flushLoadedKey(ctx); err != nil {
 		return Blob{}, err
@@ -64,12 +63,12 @@ func (s *Storage) createThenLoad(ctx context.Context, parent Key, template tpm2.
 	return blob, nil
 }
 
-// authHandle authorises the key by its authValue, which is empty.
+// authHandle returns the key's handle, authorized with the empty password.
 func (k Key) authHandle() tpm2.AuthHandle {
 	return tpm2.AuthHandle{Handle: k.handle, Name: k.name, Auth: tpm2.PasswordAuth(nil)}
 }
 
-// flushLoadedKey flushes the key that is held, if one is.
+// flushLoadedKey flushes the signing key that is currently loaded, if any.
 func (s *Storage) flushLoadedKey(ctx context.Context) error {
 	if s.loaded == nil {
 		return nil
@@ -79,7 +78,8 @@ func (s *Storage) flushLoadedKey(ctx context.Context) error {
 	return s.tpm.flush(ctx, handle)
 }
 
-// ensureLoaded gives the loaded key of blob, which is then held.
+// ensureLoaded returns the key in blob, and loads it unless it is already loaded. It flushes the
+// previously loaded key first.
 func (s *Storage) ensureLoaded(ctx context.Context, blob Blob) (Key, error) {
 	if s.loaded != nil && bytes.Equal(s.loaded.private, blob.Private) && bytes.Equal(s.loaded.key.publicBytes, blob.Public) {
 		return s.loaded.key, nil
@@ -95,7 +95,8 @@ func (s *Storage) ensureLoaded(ctx context.Context, blob Blob) (Key, error) {
 	return key, nil
 }
 
-// Sign signs a SHA-256 digest with ECDSA (TPM 2.0 part 3, section 20.2).
+// Sign signs a SHA-256 digest with the ECDSA key in blob, using TPM2_Sign (TPM 2.0 part 3, section
+// 20.2).
 func (s *Storage) Sign(ctx context.Context, blob Blob, digest []byte) (sigR, sigS *big.Int, err error) {
 	key, err := s.ensureLoaded(ctx, blob)
 	if err != nil {
@@ -117,9 +118,9 @@ func (s *Storage) Sign(ctx context.Context, blob Blob, digest []byte) (sigR, sig
 	return new(big.Int).SetBytes(signature.SignatureR.Buffer), new(big.Int).SetBytes(signature.SignatureS.Buffer), nil
 }
 
-// Certify has ak say that the key of blob is in this TPM (TPM 2.0 part 3,
-// section 18.2). It returns the TPMS_ATTEST that was signed and the
-// TPMT_SIGNATURE. A key that lies under another storage root is ErrStorage.
+// Certify runs TPM2_Certify, with which ak attests that the key in blob is loaded in this TPM (TPM
+// 2.0 part 3, section 18.2). It returns the signed TPMS_ATTEST and the TPMT_SIGNATURE. It returns
+// ErrStorage if the key's parent is not the expected SRK.
 func (s *Storage) Certify(ctx context.Context, ak Key, blob Blob, qualifyingData []byte) (info, signature []byte, err error) {
 	key, err := s.ensureLoaded(ctx, blob)
 	if err != nil {
@@ -135,15 +136,17 @@ func (s *Storage) Certify(ctx context.Context, ak Key, blob Blob, qualifyingData
 	return attestation.Bytes(), signature, nil
 }
 
-// CertifyRoot has ak say which key the storage root is: the standard one, as a
-// primary key of its hierarchy in the TPM that ak is in. It returns what was
-// signed and the signature, which it leaves to the caller to verify; then nobody
-// between this program and the TPM has put a key of his own in its place. Root is
-// what was certified.
+// CertifyRoot certifies the SRK with ak. It checks that the certification names the key that
+// [Storage.Root] returns, as a primary key of its hierarchy, and returns the signed TPMS_ATTEST and
+// the TPMT_SIGNATURE.
+//
+// The caller must verify the signature. A valid signature shows that the SRK is in the same TPM as
+// ak, so an interposer has not substituted its own key.
 func (s *Storage) CertifyRoot(ctx context.Context, ak Key, qualifyingData []byte) (info, signature []byte, err error) {
 	attestation, signature, err := s.certifyRoot(ctx, ak, qualifyingData)
 	if s.persistent && (errors.Is(err, tpm2.TPMRCBadAuth) || errors.Is(err, tpm2.TPMRCAuthFail)) {
-		// Whoever keeps it there gave it a password. The same key made anew has none.
+		// The persistent SRK has a password. Fall back to a transient SRK from the same template,
+		// which has no password.
 		s.persistent, s.root = false, nil
 		attestation, signature, err = s.certifyRoot(ctx, ak, qualifyingData)
 	}
@@ -180,8 +183,8 @@ func (s *Storage) certify(ctx context.Context, ak, key Key, qualifyingData []byt
 	return &response.CertifyInfo, signature, err
 }
 
-// certifiesKey reports whether a certification is of this key, as the one with this
-// Qualified Name.
+// certifiesKey reports whether attestation is a TPM-generated certification with the given
+// qualifyingData, for key's Name and the given Qualified Name. It does not verify a signature.
 func certifiesKey(attestation *tpm2.TPM2BAttest, key Key, qualifiedName, qualifyingData []byte) bool {
 	attested, err := attestation.Contents()
 	if err != nil || attested.Magic != tpm2.TPMGeneratedValue || !bytes.Equal(attested.ExtraData.Buffer, qualifyingData) {

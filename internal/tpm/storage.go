@@ -11,51 +11,56 @@ import (
 	"github.com/google/go-tpm/tpm2"
 )
 
-// SRKHandle is where a machine keeps its storage root key (TCG TPM v2.0
-// Provisioning Guidance 1.0, section 7.8).
+// SRKHandle is the standard persistent handle of the storage root key (TCG TPM v2.0 Provisioning
+// Guidance 1.0, section 7.8).
 const SRKHandle tpm2.TPMHandle = 0x81000001
 
-// ErrStorage says that a key or a secret belongs to another storage root: the
-// owner hierarchy was cleared, or this is another TPM.
+// ErrStorage means that a key or secret belongs to a different SRK. Either the owner hierarchy was
+// cleared, or this is a different TPM.
 var ErrStorage = errors.New("was created under another storage root key")
 
-// A Blob is an object that only the storage root which made it can load: a
-// TPMT_PUBLIC (TPM 2.0 part 2, section 12.2.4) and the inside of a TPM2B_PRIVATE
-// (section 12.3.7).
+// A Blob is a TPM object that can be loaded only under the SRK that created it. It consists of a
+// TPMT_PUBLIC (TPM 2.0 part 2, section 12.2.4) and the contents of a TPM2B_PRIVATE (section
+// 12.3.7).
 type Blob struct{ Public, Private []byte }
 
-// A StorageRoot is what a record says of a storage root.
+// A StorageRoot identifies an SRK, in a form that callers can record.
 type StorageRoot struct {
-	Parent tpm2.TPMHandle // as Storage.Parent gives it
+	Parent tpm2.TPMHandle // as returned by Storage.Parent
 	Public []byte         // TPMT_PUBLIC
 }
 
-// Storage is the standard P-256 storage root key, the parent of every key and
-// secret of ours. It is the one that is persistent at [SRKHandle]; where that
-// handle is empty, or holds another key, which is left alone, the same key is
-// made from its template for each use, or once for a batch. That takes the owner's authorisation:
-// where he has one and we were not given it, a key of the same template is made of the
-// endorsement hierarchy, which outlives TPM2_Clear. Close ends it. It is for one
-// goroutine.
+// Storage performs operations under the standard P-256 storage root key (SRK), which is the parent
+// of all of Omen's resident keys and sealed secrets.
+//
+// It uses the persistent SRK at [SRKHandle]. If that handle is empty or holds a different key, the
+// handle is left untouched, and a transient SRK is created from the template for each operation or
+// batch.
+//
+// Creating the SRK requires owner authorization. If the owner hierarchy has a password and none is
+// configured, the SRK is created from the same template in the endorsement hierarchy instead. Such
+// an SRK survives TPM2_Clear.
+//
+// A Storage must be closed, and is not safe for concurrent use.
 type Storage struct {
 	tpm        *TPM
-	root       *Key // the only one that will do; nil until one was made
+	root       *Key // the expected SRK; nil until it is known
 	persistent bool
-	hierarchy  tpm2.TPMHandle // of which the root is made, or was
+	hierarchy  tpm2.TPMHandle // the hierarchy to which the SRK belongs
 	loaded     *loadedKey
 	batch      *batch // nil outside a batch
 }
 
-// A loadedKey is a key that stays loaded between two uses, so that one renewal
-// need not load it three times.
+// A loadedKey is a signing key that stays loaded between operations, so that a renewal does not
+// have to load it three times.
 type loadedKey struct {
 	key     Key
 	private []byte
 }
 
-// Storage finds the storage root. known is what Root gave the last time: it costs
-// no command, and what answers in its place fails, every secret with it. nil asks
-// the TPM what there is.
+// Storage returns a Storage for the TPM's SRK. If known is nil, it looks for a persistent SRK in
+// the TPM. Otherwise known is an earlier result of [Storage.Root], and no command is sent. If the
+// TPM's SRK differs from known, sealing and loading under it will fail.
 func (t *TPM) Storage(ctx context.Context, known *StorageRoot) (*Storage, error) {
 	if known == nil {
 		return t.findStorage(ctx)
@@ -82,8 +87,8 @@ func (t *TPM) findStorage(ctx context.Context) (*Storage, error) {
 	return &Storage{tpm: t, root: &key, persistent: true, hierarchy: tpm2.TPMRHOwner}, nil
 }
 
-// Root is what to put on record; nil before a root that is made for each use was
-// made the first time.
+// Root returns the identity of the SRK, for the caller to record. It returns nil if the SRK is
+// transient and has not been created yet.
 func (s *Storage) Root() *StorageRoot {
 	if s.root == nil {
 		return nil
@@ -91,13 +96,13 @@ func (s *Storage) Root() *StorageRoot {
 	return &StorageRoot{Parent: s.Parent(), Public: s.root.Public()}
 }
 
-// Is says whether this is the storage root of a record.
+// Is reports whether s uses the SRK that known identifies.
 func (s *Storage) Is(known StorageRoot) bool {
 	return s.root != nil && s.Parent() == known.Parent && bytes.Equal(s.root.publicBytes, known.Public)
 }
 
-// Parent is how a key file names this storage root: [SRKHandle], or the hierarchy of
-// which the standard key is made.
+// Parent returns the parent handle for key files: [SRKHandle] for a persistent SRK, or the
+// hierarchy in which a transient SRK is created.
 func (s *Storage) Parent() tpm2.TPMHandle {
 	if s.persistent {
 		return SRKHandle
@@ -105,7 +110,7 @@ func (s *Storage) Parent() tpm2.TPMHandle {
 	return s.hierarchy
 }
 
-// CheckParent refuses what Parent never gives.
+// CheckParent returns an error unless parent is a handle that [Storage.Parent] can return.
 func CheckParent(parent tpm2.TPMHandle) error {
 	if parent != SRKHandle && parent != tpm2.TPMRHOwner && parent != tpm2.TPMRHEndorsement {
 		return fmt.Errorf("the parent 0x%08x is not the standard storage root: %w", uint32(parent), ErrStorage)
@@ -113,7 +118,8 @@ func CheckParent(parent tpm2.TPMHandle) error {
 	return nil
 }
 
-// Close flushes what is still loaded. The TPM stays open.
+// Close flushes any objects and sessions that s still has loaded. It does not close the TPM
+// connection.
 func (s *Storage) Close(ctx context.Context) error {
 	releaseErr := s.flushLoadedKey(ctx)
 	batchErr := s.EndBatch(ctx)
@@ -124,29 +130,28 @@ func srkPrimary(handle tpm2.TPMHandle) Primary {
 	return Primary{Hierarchy: tpm2.TPMRHOwner, Template: RootTemplate(), Handle: handle, Accept: CheckStorageRoot}
 }
 
-// RootTemplate makes the storage root that a key file means by the owner hierarchy
-// as its parent: its unique field is of size zero (draft-bottomley-tpm2-keys,
-// section 3.1). The template with a unique field of zeros makes another key, which
-// OpenSSL's provider does not find.
+// SRKTemplate returns the template of the SRK that a key file refers to when its parent is the
+// owner hierarchy. The unique field is empty (draft-bottomley-tpm2-keys, section 3.1). A
+// zero-filled unique field would derive a different key, which OpenSSL's provider would not find.
 func RootTemplate() tpm2.TPMTPublic {
 	template := tpm2.ECCSRKTemplate
 	template.Unique = tpm2.NewTPMUPublicID(tpm2.TPMAlgECC, &tpm2.TPMSECCPoint{})
 	return template
 }
 
-// CheckStorageRoot takes a TPMT_PUBLIC that differs from the standard template in
-// its point only (TCG TPM v2.0 Provisioning Guidance 1.0, section 7.5.1).
+// CheckStorageRoot returns an error unless the TPMT_PUBLIC matches the standard SRK template in
+// everything but its point (TCG TPM v2.0 Provisioning Guidance 1.0, section 7.5.1).
 func CheckStorageRoot(public []byte) error {
 	template := tpm2.ECCSRKTemplate
-	want := tpm2.Marshal(&template)   // our own template, no wire input
-	prefixLen := len(want) - 2*(2+32) // a point of two TPM2B_ECC_PARAMETER
+	want := tpm2.Marshal(&template)   // our own template, not untrusted input
+	prefixLen := len(want) - 2*(2+32) // the point is two TPM2B_ECC_PARAMETERs
 	if len(public) != len(want) || !bytes.Equal(public[:prefixLen], want[:prefixLen]) {
 		return errors.New("is not the standard P-256 storage root key")
 	}
 	return nil
 }
 
-// withRoot runs fn with the storage root loaded.
+// withRoot calls fn with the SRK loaded.
 func (s *Storage) withRoot(ctx context.Context, fn func(parent Key) error) (err error) {
 	if s.batch != nil {
 		return s.withBatchRoot(ctx, fn)
@@ -162,7 +167,7 @@ func (s *Storage) withRoot(ctx context.Context, fn func(parent Key) error) (err 
 	return fn(root)
 }
 
-// createRoot creates and verifies the transient storage root key. The caller flushes it.
+// createRoot creates and verifies the transient SRK. The caller must flush it.
 func (s *Storage) createRoot(ctx context.Context) (Key, error) {
 	primary := srkPrimary(0)
 	primary.Hierarchy = s.hierarchy
@@ -172,7 +177,8 @@ func (s *Storage) createRoot(ctx context.Context) (Key, error) {
 	case needsOwnerAuth && s.root == nil:
 		s.hierarchy = tpm2.TPMRHEndorsement
 		return s.createRoot(ctx)
-	case needsOwnerAuth: // the owner has set a password since, so the known key is out of reach
+	// An owner password was set after the SRK was recorded, so that SRK can no longer be created.
+	case needsOwnerAuth:
 		return Key{}, fmt.Errorf("%w: %w", ErrStorage, err)
 	case err != nil:
 		return Key{}, err
@@ -183,15 +189,15 @@ func (s *Storage) createRoot(ctx context.Context) (Key, error) {
 	return root, nil
 }
 
-// verifyRoot checks that created is the known storage root key. If none is known yet,
-// created becomes the known key.
+// verifyRoot checks that created is the expected SRK. If no SRK is expected yet, created becomes
+// the expected SRK.
 func (s *Storage) verifyRoot(created Key) error {
 	if err := CheckStorageRoot(created.publicBytes); err != nil {
 		return fmt.Errorf("create primary key: %w", err)
 	}
 	if s.root == nil {
 		root := created
-		root.handle = 0 // the next one may have another
+		root.handle = 0 // the handle may differ each time the SRK is created
 		s.root = &root
 	}
 	if !bytes.Equal(s.root.publicBytes, created.publicBytes) {
@@ -206,7 +212,7 @@ func (s *Storage) load(ctx context.Context, blob Blob) (key Key, err error) {
 		return err
 	})
 	if err != nil {
-		if key.handle != 0 { // the parent could not be flushed
+		if key.handle != 0 { // the key was loaded, but flushing the SRK failed
 			err = s.tpm.flushAfter(ctx, key.handle, err)
 		}
 		return Key{}, fmt.Errorf("load: %w", err)
@@ -232,17 +238,17 @@ func (s *Storage) loadUnder(ctx context.Context, parent Key, blob Blob) (Key, er
 	return key, nil
 }
 
-// wrongSRKCodes are the answers of a TPM in which another key, or none, is where the
-// storage root was, or which is asked to load what another root made. A salt for
-// another root cannot be read, or gives a session in which no HMAC is right.
+// wrongSRKCodes are the response codes that indicate a missing or replaced SRK, or a blob from a
+// different SRK. They include session errors, because a salt that was encrypted to a different SRK
+// either cannot be decrypted or makes every HMAC fail.
 var wrongSRKCodes = [...]tpm2.TPMRC{
 	tpm2.TPMRCIntegrity, tpm2.TPMRCHandle, tpm2.TPMRCReferenceH0, tpm2.TPMRCType, tpm2.TPMRCAttributes, tpm2.TPMRCKey,
 	tpm2.TPMRCScheme, tpm2.TPMRCValue, tpm2.TPMRCSize, tpm2.TPMRCECCPoint,
 	tpm2.TPMRCAuthFail, tpm2.TPMRCBadAuth, tpm2.TPMRCAuthUnavailable,
 }
 
-// wrapStorageError tells an object of another parent, and a session with another key
-// than the recorded one, from the TPM's other complaints.
+// wrapStorageError wraps err with ErrStorage if it is one of wrongSRKCodes. It passes other errors
+// to wrapHierarchyError.
 func wrapStorageError(err error) error {
 	for _, code := range wrongSRKCodes {
 		if errors.Is(err, code) {

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// openStorage finds the storage root of a TPM, which the test closes.
+// openStorage returns the TPM's Storage, and closes it when the test ends.
 func openStorage(t *testing.T, conn *tpm.TPM, known *tpm.StorageRoot) *tpm.Storage {
 	t.Helper()
 	storage, err := conn.Storage(t.Context(), known)
@@ -32,7 +32,7 @@ func openStorage(t *testing.T, conn *tpm.TPM, known *tpm.StorageRoot) *tpm.Stora
 	return storage
 }
 
-// persistSRK has a machine keep the standard storage root.
+// persistSRK makes the standard SRK persistent in sim.
 func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	t.Helper()
 	if _, err := sim.Persist(tpm2.TPMRHOwner, tpm.SRKHandle, tpm.RootTemplate()); err != nil {
@@ -40,7 +40,7 @@ func persistSRK(t *testing.T, sim *tpmsim.TPM) {
 	}
 }
 
-// createAndCheckKey makes a key, has it sign, and looks whether it did.
+// createAndCheckKey creates a key, and checks that it produces a valid signature.
 func createAndCheckKey(t *testing.T, storage *tpm.Storage) tpm.Blob {
 	t.Helper()
 	blob, err := storage.CreateKey(t.Context(), attest.KeyTemplate())
@@ -71,7 +71,8 @@ func checkSignature(t *testing.T, storage *tpm.Storage, blob tpm.Blob) {
 	}
 }
 
-// sealAndCheckSecret seals a P-256 key's size of bytes for any state, and has it back.
+// sealAndCheckSecret seals a secret the size of a P-256 key without a policy, and checks that it
+// unseals.
 func sealAndCheckSecret(t *testing.T, storage *tpm.Storage) tpm.Blob {
 	t.Helper()
 	secret := bytes.Repeat([]byte{7}, 121)
@@ -85,7 +86,7 @@ func sealAndCheckSecret(t *testing.T, storage *tpm.Storage) tpm.Blob {
 	return blob
 }
 
-// wantCounts compares what was sent since the last look.
+// wantCounts checks the commands that were sent since the counter was last reset, and resets it.
 func wantCounts(t *testing.T, counter *tpmsim.Counter, description string, want map[string]int) {
 	t.Helper()
 	if diff := cmp.Diff(want, counter.Counts()); diff != "" {
@@ -94,7 +95,8 @@ func wantCounts(t *testing.T, counter *tpmsim.Counter, description string, want 
 	counter.Reset()
 }
 
-// What keys cost a TPM whose storage root is persistent and on record.
+// TestKeyOperationCommandCounts checks the commands that key operations send with a recorded
+// persistent SRK.
 func TestKeyOperationCommandCounts(t *testing.T) {
 	sim := tpmsim.Start(t)
 	persistSRK(t, sim)
@@ -119,7 +121,6 @@ func TestKeyOperationCommandCounts(t *testing.T) {
 	wantCounts(t, counter, "the end", map[string]int{"FlushContext": 1})
 }
 
-// A key's TPM says that it is there, and under which root.
 func TestCertifyLoadedKey(t *testing.T) {
 	conn, counter := openTPM(t, tpmsim.Start(t))
 	storage := openStorage(t, conn, nil)
@@ -138,7 +139,7 @@ func TestCertifyLoadedKey(t *testing.T) {
 	}
 }
 
-// A TPM older than revision 1.38 makes a key by two commands.
+// TPMs older than revision 1.38 lack TPM2_CreateLoaded, and need TPM2_Create and TPM2_Load instead.
 func TestCreateKeyFallsBackWithoutCreateLoaded(t *testing.T) {
 	sim := tpmsim.Start(t)
 	device := sim.Interpose(t, func(command []byte) []byte {
@@ -159,8 +160,8 @@ func TestCreateKeyFallsBackWithoutCreateLoaded(t *testing.T) {
 	}
 }
 
-// Whatever else lies at the root's handle stays there, and the standard key is
-// made beside it.
+// TestForeignKeyAtSRKHandleIsPreserved checks that a nonstandard key at the SRK handle stays there,
+// and that a transient SRK is used instead.
 func TestForeignKeyAtSRKHandleIsPreserved(t *testing.T) {
 	signingTemplate := attest.KeyTemplate()
 	daProtectedTemplate := tpm2.ECCSRKTemplate
@@ -200,8 +201,8 @@ func TestForeignKeyAtSRKHandleIsPreserved(t *testing.T) {
 	}
 }
 
-// Both spellings of the root are one key: what was made under one loads under the
-// other.
+// The transient and persistent SRK are the same key, so blobs that were created under the transient
+// SRK must load under the persistent SRK.
 func TestBlobsLoadAfterSRKIsPersisted(t *testing.T) {
 	sim := tpmsim.Start(t)
 	conn, _ := openTPM(t, sim)
@@ -222,7 +223,8 @@ func TestBlobsLoadAfterSRKIsPersisted(t *testing.T) {
 	}
 }
 
-// Whatever took the place of the root on record, it gets no secret, and opens none.
+// TestChangedSRKReturnsErrStorage checks that sealing, unsealing and signing all fail, whichever
+// key has replaced the recorded SRK.
 func TestChangedSRKReturnsErrStorage(t *testing.T) {
 	signingTemplate := attest.KeyTemplate()
 	replace := func(template tpm2.TPMTPublic) func(*testing.T, *tpmsim.TPM) {

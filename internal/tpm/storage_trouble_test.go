@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// Somebody else's wrong passwords lock neither our keys nor our secrets.
+// A dictionary-attack lockout caused by another program must not affect resident keys or sealed
+// secrets.
 func TestStorageWorksDuringLockout(t *testing.T) {
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
@@ -42,13 +43,13 @@ func TestStorageWorksDuringLockout(t *testing.T) {
 	}
 }
 
-// srkSetups are the two ways in which a machine has its storage root.
+// srkSetups prepare a TPM with either a transient or a persistent SRK.
 var srkSetups = map[string]func(*testing.T, *tpmsim.TPM){
 	"root made for each use": func(*testing.T, *tpmsim.TPM) {}, "persistent root": persistSRK,
 }
 
-// A TPM that says "not now" is asked again, whatever it is asked; one that goes on
-// saying so is busy.
+// TestStorageRetriesPostponedCommands checks that every command is retried after TPM_RC_RETRY, and
+// that endless retries result in ErrBusy.
 func TestStorageRetriesPostponedCommands(t *testing.T) {
 	for name, times := range map[string]int{"twice": 2, "for ever": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
@@ -77,8 +78,8 @@ func TestStorageRetriesPostponedCommands(t *testing.T) {
 	}
 }
 
-// Where other programs hold all slots, that is what is said; with the slots that we
-// need there is no trouble.
+// TestFullObjectMemoryReturnsErrBusy checks that operations fail with ErrBusy while other programs
+// hold all object slots, and succeed once two slots are free.
 func TestFullObjectMemoryReturnsErrBusy(t *testing.T) {
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
@@ -126,13 +127,13 @@ func TestFullObjectMemoryReturnsErrBusy(t *testing.T) {
 	}
 }
 
-// A persistent root needs no word of the owner. One that is made for each use does:
-// without it the root is made of the endorsement hierarchy. Another word is an error.
+// A persistent SRK needs no owner password, but creating a transient SRK does. If no password is
+// configured, the SRK is created in the endorsement hierarchy. A wrong password is an error.
 func TestStorageWithOwnerPassword(t *testing.T) {
 	for name, tc := range map[string]struct {
 		persistent bool
 		password   string
-		wantParent tpm2.TPMHandle // none: ErrAuth
+		wantParent tpm2.TPMHandle // 0 if ErrAuth is expected
 	}{
 		"persistent root": {true, "", tpm.SRKHandle},
 		"given":           {false, "owner", tpm2.TPMRHOwner},
@@ -173,7 +174,6 @@ func TestStorageWithOwnerPassword(t *testing.T) {
 	}
 }
 
-// A standard key that somebody gave a password is used by its template instead.
 func TestPasswordProtectedSRKFallsBackToTransient(t *testing.T) {
 	sim := tpmsim.Start(t)
 	created, err := tpm2.CreatePrimary{
@@ -202,8 +202,8 @@ func TestPasswordProtectedSRKFallsBackToTransient(t *testing.T) {
 	sealAndCheckSecret(t, storage)
 }
 
-// An interposer that has a storage root of its own answers for it. It gets neither
-// what is sealed nor what was, and no certification of its key.
+// TestInterposerCannotReadSecrets redirects all commands to a second TPM with its own SRK. Every
+// operation must fail, and the secret must not appear in the traffic.
 func TestInterposerCannotReadSecrets(t *testing.T) {
 	for name, prepare := range srkSetups {
 		t.Run(name, func(t *testing.T) {
@@ -240,8 +240,8 @@ func TestInterposerCannotReadSecrets(t *testing.T) {
 	}
 }
 
-// A root in another key's place is not certified: who answers for it cannot have the
-// attestation key say so.
+// An interposer can return its own public key for the SRK, but it cannot make the real AK certify
+// that key.
 func TestCertifyRootRejectsSubstitutedSRK(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
 	for _, sim := range devices {
@@ -270,7 +270,8 @@ func TestCertifyRootRejectsSubstitutedSRK(t *testing.T) {
 	}
 }
 
-// storageOperations are what is done with a storage root, each with a policy to unseal by.
+// storageOperations returns named sequences of Storage operations. Those that seal secrets use the
+// given policy.
 func storageOperations(current tpm.SealPolicy) map[string]func(context.Context, *tpm.TPM, *tpm.Storage) error {
 	return map[string]func(context.Context, *tpm.TPM, *tpm.Storage) error{
 		"keys": func(ctx context.Context, _ *tpm.TPM, storage *tpm.Storage) error {
@@ -325,8 +326,8 @@ func storageOperations(current tpm.SealPolicy) map[string]func(context.Context, 
 	}
 }
 
-// Whatever the moment at which a context ends, and whichever command fails, nothing
-// stays in the TPM, also before the connection is closed.
+// TestInterruptedOperationLeaksNoHandles cancels the context or injects a failure at each command
+// in turn. Nothing may stay loaded, even before the connection is closed.
 func TestInterruptedOperationLeaksNoHandles(t *testing.T) {
 	sim := tpmsim.Start(t)
 	if err := sim.SetAuth(tpm2.TPMRHOwner, "owner"); err != nil {
@@ -349,8 +350,8 @@ func TestInterruptedOperationLeaksNoHandles(t *testing.T) {
 	}
 }
 
-// runWithFault runs an operation that is disturbed at the nth command, and gives how
-// many commands there were. What flushes is not disturbed.
+// runWithFault runs operation with a fault at its nth command, and returns the number of commands
+// sent. TPM2_FlushContext is neither counted nor disturbed.
 func runWithFault(t *testing.T, sim *tpmsim.TPM, fault string, n int, operation func(context.Context, *tpm.TPM, *tpm.Storage) error) (commandCount int) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// openTPM connects to sim and counts what is sent.
+// openTPM connects to sim, and returns the connection and a counter of the commands sent on it.
 func openTPM(t *testing.T, sim *tpmsim.TPM, options ...func(*tpm.Config)) (*tpm.TPM, *tpmsim.Counter) {
 	t.Helper()
 	counter := tpmsim.NewCounter(nil)
@@ -50,7 +50,7 @@ func newAuthValue(t *testing.T, value string) tpm.AuthValue {
 	return a
 }
 
-// akPrimary is the attestation key of the protocol.
+// akPrimary describes the AK that the login protocol uses.
 func akPrimary() tpm.Primary {
 	return tpm.Primary{
 		Template: attest.AKTemplate(),
@@ -59,7 +59,7 @@ func akPrimary() tpm.Primary {
 	}
 }
 
-// An testEK key of swtpm, or of a test, as a certificate describes it.
+// A testEK describes an EK type and the location of its key and certificate in the TPM.
 type testEK struct {
 	name     string
 	index    tpm2.TPMHandle
@@ -73,7 +73,7 @@ var testEKs = []testEK{
 	{"p384", 0x1c00016, 0x81010016, nil, [][]byte{attest.EKPolicyA384, attest.EKPolicyC384}},
 }
 
-// primary builds the description of an endorsement key from its certificate.
+// primary returns the tpm.Primary for the EK with the given public key.
 func (e testEK) primary(t *testing.T, key any) tpm.Primary {
 	t.Helper()
 	public, err := attest.EKPublic(key)
@@ -185,8 +185,8 @@ func TestPrimaryKeyIsDeterministic(t *testing.T) {
 	}
 }
 
-// TestForeignKeyAtAKHandleIsPreserved puts keys that are not ours where ours would be,
-// one of them made from our template in another hierarchy.
+// TestForeignKeyAtAKHandleIsPreserved persists other keys at the AK's handle, including a key from
+// the AK template in a different hierarchy.
 func TestForeignKeyAtAKHandleIsPreserved(t *testing.T) {
 	for name, foreign := range map[string]tpm2.CreatePrimary{
 		"another template":  {PrimaryHandle: tpm2.TPMRHEndorsement, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)},
@@ -239,8 +239,8 @@ func persistForeignKey(t *testing.T, sim *tpmsim.TPM, create tpm2.CreatePrimary,
 	return key.Name
 }
 
-// TestHierarchyAuthorization gives both hierarchies a value, then works with
-// it, without it and with a wrong one.
+// TestHierarchyAuthorization sets passwords on both hierarchies, and then tries missing, correct
+// and wrong passwords.
 func TestHierarchyAuthorization(t *testing.T) {
 	sim := tpmsim.Start(t)
 	for hierarchy, value := range map[tpm2.TPMHandle]string{tpm2.TPMRHOwner: "owner", tpm2.TPMRHEndorsement: "endorse"} {
@@ -329,11 +329,11 @@ func TestWithPrimaryFlushesKeyAfterCancel(t *testing.T) {
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("error is %v", err)
 	}
-	// The leak check at the end of the test says whether the key was flushed.
+	// tpmsim's leak check fails the test at cleanup if the key was not flushed.
 }
 
-// TestOpenWaitsWhileListenQueueIsFull opens and closes faster than a TPM looks, one that does not
-// look at all, then one that comes back.
+// TestOpenWaitsWhileListenQueueIsFull fills the listen queue of a frozen TPM. It then checks that
+// Open waits, and succeeds once the TPM resumes.
 func TestOpenWaitsWhileListenQueueIsFull(t *testing.T) {
 	sim := tpmsim.Start(t)
 	config := tpm.Config{Device: sim.Device(), LockWait: 50 * time.Millisecond}
@@ -356,7 +356,7 @@ func TestOpenWaitsWhileListenQueueIsFull(t *testing.T) {
 	}
 }
 
-// fillQueue connects until the TPM is said to be busy.
+// fillQueue opens and closes connections until Open returns ErrBusy.
 func fillQueue(t *testing.T, config tpm.Config) {
 	t.Helper()
 	for range 1000 {

@@ -8,14 +8,15 @@ import (
 	"strings"
 )
 
-// Device is a TPM device node that a systemd sandbox may hide. The zero value is never late.
+// Device is a TPM device node that a systemd sandbox may hide. For the zero value, all methods
+// return false.
 type Device struct {
-	Path    string // such as /dev/tpmrm0
-	Classes string // /sys/class
+	Path    string // the device node, such as /dev/tpmrm0
+	Classes string // normally /sys/class
 }
 
-// Watch returns the device at path, with sysfs below root. It returns the zero value if path is not
-// a device node, or if systemd did not start this process.
+// NewDevice returns the Device for path, with sysfs mounted below root. It returns the zero value
+// if path is not in /dev, or if systemd did not start this process.
 func Watch(root, path string) Device {
 	if !strings.HasPrefix(path, "/dev/") || os.Getenv("INVOCATION_ID") == "" {
 		return Device{}
@@ -36,7 +37,7 @@ func (d Device) InKernel() bool {
 	return false
 }
 
-// Hidden reports whether the kernel has the device, but this process has no node for it.
+// Hidden reports whether the kernel has the device, but this process cannot see its node.
 func (d Device) Hidden() bool {
 	_, err := os.Stat(d.Path)
 	return os.IsNotExist(err) && d.InKernel()
