@@ -26,10 +26,14 @@ func certsOf(cas ...*testCA) []*x509.Certificate {
 func (f *fixture) useClientRootCA(tb testing.TB) *testCA {
 	tb.Helper()
 	clientCA := newTestCA(tb, caTemplate("Clients"), nil)
-	f.request.Usage, f.request.DNS, f.request.IP = ClientAuth, nil, nil
+	f.request.Usage = ClientAuth
+	f.request.DNS = nil
+	f.request.IP = nil
 	f.leaf.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
-	f.leaf.DNSNames, f.leaf.IPAddresses = []string{f.request.CommonName}, nil
-	f.issuer, f.anchors = clientCA, certsOf(clientCA)
+	f.leaf.DNSNames = []string{f.request.CommonName}
+	f.leaf.IPAddresses = nil
+	f.issuer = clientCA
+	f.anchors = certsOf(clientCA)
 	f.reply = func(leaf string, _ *fixture) Reply {
 		return Reply{Certificate: leaf, IssuingCA: pemText(clientCA.cert), CAChain: []string{pemText(clientCA.cert)}}
 	}
@@ -57,7 +61,8 @@ func TestVerifyAcceptsOldAndNewRoot(t *testing.T) {
 		"leaf of the old": func(*testing.T, *fixture, *testCA) {},
 		"leaf of the new": func(t *testing.T, f *fixture, next *testCA) {
 			f.intermediate = newTestCA(t, caTemplate("Intermediate 2"), next)
-			f.issuer, f.root = f.intermediate, next
+			f.issuer = f.intermediate
+			f.root = next
 		},
 		"new root signed by the old": func(t *testing.T, f *fixture, next *testCA) {
 			f.intermediate = newTestCA(t, caTemplate("Intermediate 2"), next)
@@ -93,9 +98,13 @@ func TestVerifyRejectsWrongAnchors(t *testing.T) {
 			f.request = request
 		}},
 		{"server of the small CA, its root sent", RuleAnchor, func(t *testing.T, f *fixture) {
-			request, leaf, pinned := f.request, *f.leaf, f.anchors
+			request := f.request
+			leaf := *f.leaf
+			pinned := f.anchors
 			f.useClientRootCA(t)
-			f.request, f.leaf, f.anchors = request, &leaf, pinned
+			f.request = request
+			f.leaf = &leaf
+			f.anchors = pinned
 		}},
 		{"server of the small CA", RuleChain, func(t *testing.T, f *fixture) {
 			f.issuer = newTestCA(t, caTemplate("Clients"), nil)

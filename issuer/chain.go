@@ -96,7 +96,8 @@ var selfSignedCache struct {
 func isSelfSigned(cert *x509.Certificate) bool {
 	selfSignedCache.Lock()
 	defer selfSignedCache.Unlock()
-	raw, recent := string(cert.Raw), selfSignedCache.recent
+	raw := string(cert.Raw)
+	recent := selfSignedCache.recent
 	if slices.Contains(recent, raw) {
 		return true
 	}

@@ -113,7 +113,8 @@ func newFixture(tb testing.TB) *fixture {
 	}
 	f.root = newTestCA(tb, caTemplate("Root"), nil)
 	f.intermediate = newTestCA(tb, caTemplate("Intermediate"), f.root)
-	f.issuer, f.anchors = f.intermediate, []*x509.Certificate{f.root.cert}
+	f.issuer = f.intermediate
+	f.anchors = []*x509.Certificate{f.root.cert}
 	f.leaf = &x509.Certificate{
 		SerialNumber: big.NewInt(2),
 		Subject:      pkix.Name{CommonName: f.request.CommonName},

@@ -41,7 +41,8 @@ func newResidentKey(ctx context.Context, storage Storage) (*Key, error) {
 	if err != nil {
 		return nil, err
 	}
-	key.resident, key.encodePEM = &blob, func() ([]byte, error) { return text, nil }
+	key.resident = &blob
+	key.encodePEM = func() ([]byte, error) { return text, nil }
 	return key, nil
 }
 

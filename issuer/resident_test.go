@@ -159,7 +159,8 @@ func TestSignersOpenRejectsForeignKeyFiles(t *testing.T) {
 		"a key that may leave":    {mutatedFile(func(k *tss2.Key) { k.Public[7] &^= 0x02 }), nil},
 		"a key made by a program": {mutatedFile(func(k *tss2.Key) { k.Public[7] &^= 0x20 }), nil},
 	} {
-		switch _, err := NewSigners(storage).Open(t.Context(), tc.text); {
+		_, err := NewSigners(storage).Open(t.Context(), tc.text)
+		switch {
 		case err == nil:
 			t.Errorf("%s: opened", name)
 		case tc.wantErr != nil && !errors.Is(err, tc.wantErr):
@@ -214,7 +215,8 @@ func residentTLSCertificate(t *testing.T, f *fixture, signers *Signers, text []b
 		t.Fatal(err)
 	}
 	template := *f.leaf
-	template.NotBefore, template.NotAfter = time.Now().Add(-time.Minute), time.Now().Add(time.Hour)
+	template.NotBefore = time.Now().Add(-time.Minute)
+	template.NotAfter = time.Now().Add(time.Hour)
 	template.ExtKeyUsage = []x509.ExtKeyUsage{usage}
 	leaf := f.intermediate.issue(t, &template, signer.Public())
 	return tls.Certificate{

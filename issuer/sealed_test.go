@@ -177,7 +177,8 @@ func TestInvalidSealedKeyFileIsRejected(t *testing.T) {
 // TestUnsealRejectsWrongKey checks that unsealed data is validated before it is returned as a key,
 // and never appears in an error.
 func TestUnsealRejectsWrongKey(t *testing.T) {
-	wantKey, otherKey := newTestKey(t), newTestKey(t)
+	wantKey := newTestKey(t)
+	otherKey := newTestKey(t)
 	spki, err := x509.MarshalPKIXPublicKey(wantKey.Public())
 	if err != nil {
 		t.Fatal(err)

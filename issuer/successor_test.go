@@ -41,11 +41,13 @@ func newRotationSpec() *rotationSpec {
 func (spec *rotationSpec) build(tb testing.TB) *rotationCAs {
 	tb.Helper()
 	cas := &rotationCAs{old: newTestCA(tb, spec.old, nil), next: newTestCA(tb, spec.next, nil)}
-	intermediate, cross := constrainedCATemplate("Intermediate"), *spec.next
+	intermediate := constrainedCATemplate("Intermediate")
+	cross := *spec.next
 	intermediate.MaxPathLenZero = true
 	cross.SerialNumber = CrossSerial(cas.next.cert)
 	spec.mutateCross(&cross)
-	cas.intermediate, cas.cross = newTestCA(tb, intermediate, cas.old), cas.old.issue(tb, &cross, cas.next.key.Public())
+	cas.intermediate = newTestCA(tb, intermediate, cas.old)
+	cas.cross = cas.old.issue(tb, &cross, cas.next.key.Public())
 	return cas
 }
 
@@ -132,7 +134,8 @@ func TestSuccessors(t *testing.T) {
 		})},
 		"root not signed by its key": {false, func(spec *rotationSpec) {
 			spec.chain = func(cas *rotationCAs, tb testing.TB) []*x509.Certificate {
-				forged, cross := newTestCA(tb, constrainedCATemplate("Next"), nil).issue(tb, constrainedCATemplate("Next"), cas.next.key.Public()), constrainedCATemplate("Next")
+				forged := newTestCA(tb, constrainedCATemplate("Next"), nil).issue(tb, constrainedCATemplate("Next"), cas.next.key.Public())
+				cross := constrainedCATemplate("Next")
 				cross.SerialNumber = CrossSerial(forged)
 				return []*x509.Certificate{forged, cas.old.issue(tb, cross, cas.next.key.Public())}
 			}
@@ -173,8 +176,10 @@ func TestCrossSerialIsStable(t *testing.T) {
 // Clients that trust only the old root need the cross certificate, even if the host itself pins
 // both roots.
 func TestVerifyPrefersCrossSignedChain(t *testing.T) {
-	f, cas := newFixture(t), newRotationSpec().build(t)
-	f.issuer, f.anchors = newTestCA(t, caTemplate("Intermediate 2"), cas.next), certsOf(cas.old, cas.next)
+	f := newFixture(t)
+	cas := newRotationSpec().build(t)
+	f.issuer = newTestCA(t, caTemplate("Intermediate 2"), cas.next)
+	f.anchors = certsOf(cas.old, cas.next)
 	f.reply = func(leaf string, f *fixture) Reply {
 		return Reply{Certificate: leaf, CAChain: []string{pemText(f.issuer.cert), pemText(cas.next.cert), pemText(cas.cross)}}
 	}

@@ -15,7 +15,8 @@ func TestVerifyRequiresBothUsagesForBothAuth(t *testing.T) {
 		wantOK bool
 	}{{[]x509.ExtKeyUsage{server, client}, true}, {[]x509.ExtKeyUsage{client, server}, true}, {[]x509.ExtKeyUsage{server}, false}, {[]x509.ExtKeyUsage{client, client}, false}, {nil, false}} {
 		f := newFixture(t)
-		f.request.Usage, f.leaf.ExtKeyUsage = BothAuth, tc.usages
+		f.request.Usage = BothAuth
+		f.leaf.ExtKeyUsage = tc.usages
 		if _, err := f.verify(t); (err == nil) != tc.wantOK {
 			t.Errorf("%v: %v", tc.usages, err)
 		}

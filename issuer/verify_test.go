@@ -219,7 +219,8 @@ func TestVerifyRejectsInvalidDates(t *testing.T) {
 	runRejectionCases(t, []rejectionCase{
 		{"starts in three minutes", RuleValidity, mutateLeaf(func(c *x509.Certificate) { c.NotBefore = now.Add(3 * time.Minute) })},
 		{"starts in two days", RuleValidity, mutateLeaf(func(c *x509.Certificate) {
-			c.NotBefore, c.NotAfter = now.Add(48*time.Hour), now.Add(72*time.Hour)
+			c.NotBefore = now.Add(48 * time.Hour)
+			c.NotAfter = now.Add(72 * time.Hour)
 		})},
 		{"over", RuleValidity, mutateLeaf(func(c *x509.Certificate) { c.NotAfter = now.Add(-time.Second) })},
 		{"half a minute left", RuleValidity, mutateLeaf(func(c *x509.Certificate) { c.NotAfter = now.Add(30 * time.Second) })},

@@ -69,7 +69,10 @@ func (i *interposer) serve(listener net.Listener) {
 			return
 		}
 		group.Go(func() {
-			for i.serveCommand(connection) == nil {
+			for {
+				if err := i.serveCommand(connection); err != nil {
+					break
+				}
 			}
 			_ = connection.Close()
 		})

@@ -39,7 +39,8 @@ type Model struct {
 func Models(t testing.TB) (models []Model) {
 	t.Helper()
 	reader := csv.NewReader(strings.NewReader(modelsTSV))
-	reader.Comma, reader.Comment = '\t', '#'
+	reader.Comma = '\t'
+	reader.Comment = '#'
 	rows, err := reader.ReadAll()
 	fatalOnError(t, err)
 	for _, cells := range rows[1:] {

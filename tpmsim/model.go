@@ -95,7 +95,8 @@ func (m Model) errorCodeFor(command []byte) uint32 {
 // duration returns the worst-case time that the model takes for command, or 0 if that was not
 // measured.
 func (m Model) duration(command []byte) time.Duration {
-	switch code := commandCode(command); {
+	code := commandCode(command)
+	switch {
 	case isCreateCommand(code) && requestedKeyType(command) == tpm2.TPMAlgRSA:
 		return m.RSAKey
 	case isCreateCommand(code), code == tpm2.TPMCCCreateLoaded:

@@ -16,7 +16,9 @@ func (t *TPM) DefineNV(index tpm2.TPMHandle, attributes tpm2.TPMANV, content []b
 			return err
 		}
 	}
-	attributes.PPWrite, attributes.PlatformCreate, attributes.NoDA = true, true, true
+	attributes.PPWrite = true
+	attributes.PlatformCreate = true
+	attributes.NoDA = true
 	_, err := tpm2.NVDefineSpace{
 		AuthHandle: tpm2.TPMRHPlatform,
 		PublicInfo: tpm2.New2B(tpm2.TPMSNVPublic{

@@ -28,8 +28,10 @@ func (t *TPM) Allocate(active ...tpm2.TPMAlgID) error {
 	var selection tpm2.TPMLPCRSelection
 	for _, bank := range banks {
 		var pcrs []uint
-		for pcr := uint(0); pcr < 24 && slices.Contains(active, bank.alg); pcr++ {
-			pcrs = append(pcrs, pcr)
+		if slices.Contains(active, bank.alg) {
+			for pcr := range uint(24) {
+				pcrs = append(pcrs, pcr)
+			}
 		}
 		selection.PCRSelections = append(selection.PCRSelections, tpm2.TPMSPCRSelection{Hash: bank.alg, PCRSelect: tpm2.PCClientCompatible.PCRs(pcrs...)})
 	}

@@ -152,7 +152,8 @@ func (t *TPM) Thaw() error { return syscall.Kill(t.Pid(), syscall.SIGCONT) }
 // that were in it at any earlier power-off. A well-behaved program leaves nothing behind.
 func (t *TPM) Leaks() ([]tpm2.TPMHandle, error) {
 	t.mu.Lock()
-	result, running := slices.Clone(t.leaked), t.process != nil
+	result := slices.Clone(t.leaked)
+	running := t.process != nil
 	t.mu.Unlock()
 	if !running {
 		return result, nil

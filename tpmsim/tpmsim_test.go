@@ -167,7 +167,8 @@ func resetCount(t *testing.T, device *TPM) uint32 {
 
 func TestRebootRaisesResetCount(t *testing.T) {
 	device := Start(t)
-	before, pid := resetCount(t, device), device.Pid()
+	before := resetCount(t, device)
+	pid := device.Pid()
 	for range 3 {
 		if err := device.Reboot(); err != nil {
 			t.Fatal(err)

@@ -188,7 +188,8 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 	}
 	secret := base64.StdEncoding.EncodeToString(key.Private[3:60])
 	for name, text := range tests {
-		switch _, err := Parse([]byte(text)); {
+		_, err := Parse([]byte(text))
+		switch {
 		case err == nil:
 			t.Errorf("%s: taken", name)
 		case strings.Contains(err.Error(), secret) || strings.Contains(err.Error(), "a5a5") || len(err.Error()) > 100:

@@ -52,7 +52,8 @@ func issuerChain(der []byte, stored [][]byte) (chain [][]byte) {
 			if !isIssuer || len(candidateDER) > attest.MaxCertificate || bytes.Equal(candidate.TBS.Subject.FullBytes, candidate.TBS.Issuer.FullBytes) || containsDER(chain, candidateDER) {
 				continue
 			}
-			chain, queue = append(chain, candidateDER), append(queue, candidateDER)
+			chain = append(chain, candidateDER)
+			queue = append(queue, candidateDER)
 		}
 	}
 	return chain[:min(len(chain), attest.MaxIntermediates)]

@@ -49,7 +49,9 @@ func unrelatedCertificate(t *testing.T, name string) []byte {
 // NV memory, but no other certificates that are stored there.
 func TestRequestIncludesChainFromNV(t *testing.T) {
 	ca := tpmsim.TestCA(t)
-	issuer, root, unrelated := ca.Issuer().Raw, ca.Root().Raw, unrelatedCertificate(t, "another TPM's")
+	issuer := ca.Issuer().Raw
+	root := ca.Root().Raw
+	unrelated := unrelatedCertificate(t, "another TPM's")
 	for name, tc := range map[string]struct{ stored, configured, want [][]byte }{
 		"none":              {nil, nil, nil},
 		"issuer":            {[][]byte{issuer}, nil, [][]byte{issuer}},
@@ -82,7 +84,8 @@ func TestRequestIncludesChainFromNV(t *testing.T) {
 // Records from older versions have no chain. When the server rejects such a request, the agent
 // discards the cached keys and reads the chain from the TPM.
 func TestChainMissingFromRecordIsReadFromTPM(t *testing.T) {
-	sim, issuer := tpmsim.Start(t), tpmsim.TestCA(t).Issuer().Raw
+	sim := tpmsim.Start(t)
+	issuer := tpmsim.TestCA(t).Issuer().Raw
 	h := newTestHost(t, sim)
 	if _, err := h.challengeRequest(t); err != nil {
 		t.Fatal(err)

@@ -54,7 +54,8 @@ func TestInvalidChallengeSendsNoTPMCommand(t *testing.T) {
 
 func TestLoginRejectsCredentialForOtherKeys(t *testing.T) {
 	devices := tpmsim.StartN(t, 2)
-	h, otherHost := newTestHost(t, devices[0]), newTestHost(t, devices[1])
+	h := newTestHost(t, devices[0])
+	otherHost := newTestHost(t, devices[1])
 	var foreign *attest.ChallengeRequest
 	otherHost.withProver(t, func(prover *host.Prover) {
 		var err error

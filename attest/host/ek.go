@@ -50,7 +50,8 @@ func parseEndorsementKey(der []byte, source ekSource) (*endorsementKey, error) {
 	if err != nil {
 		return nil, fmt.Errorf("use EK certificate: %w", err)
 	}
-	ek.source, ek.certificate = source, der
+	ek.source = source
+	ek.certificate = der
 	return ek, nil
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -28,9 +29,8 @@ import (
 func newHostWithoutEKCertificates(t *testing.T) *testHost {
 	t.Helper()
 	sim := tpmsim.Start(t)
-	if err := errors.Join(sim.UndefineNV(0x1c00002), sim.UndefineNV(0x1c00016)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, sim.UndefineNV(0x1c00002))
+	must.OK(t, sim.UndefineNV(0x1c00016))
 	return newTestHost(t, sim)
 }
 
@@ -74,7 +74,8 @@ func TestLoginWithUncertifiedEK(t *testing.T) {
 	for ek, wantEK := range map[string]string{"": "rsa2048", "auto": "rsa2048", "p256": "p256", "p384": "p384"} {
 		t.Run(ek, func(t *testing.T) {
 			h := newHostWithoutEKCertificates(t)
-			h.config.EK, h.config.Uncertified = ek, true
+			h.config.EK = ek
+			h.config.Uncertified = true
 			request, err := h.challengeRequest(t)
 			if err != nil {
 				t.Fatal(err)
@@ -143,7 +144,8 @@ func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 // is not mistaken for the EK.
 func TestForeignKeyAtEKHandleIsIgnored(t *testing.T) {
 	h := newHostWithoutEKCertificates(t)
-	h.config.Uncertified, h.config.EK = true, "p256"
+	h.config.Uncertified = true
+	h.config.EK = "p256"
 	want, err := h.challengeRequest(t)
 	if err != nil {
 		t.Fatal(err)
@@ -208,7 +210,8 @@ func TestLoginWithEKCertificateFromFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.config.EK, h.config.EKCertificate = "", issue(otherKey.Public(), 9)
+	h.config.EK = ""
+	h.config.EKCertificate = issue(otherKey.Public(), 9)
 	if _, err := h.challengeRequest(t); !errors.Is(err, host.ErrAnotherKey) {
 		t.Errorf("of another TPM: %v", err)
 	}
@@ -223,8 +226,10 @@ func TestEKCertificateWithNegativeSerialIsAccepted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	positive, negative := []byte{0xa0, 3, 2, 1, 2, 2, 1, 7}, []byte{0xa0, 3, 2, 1, 2, 2, 1, 0xf9}
-	if der = bytes.Replace(der, positive, negative, 1); !bytes.Contains(der, negative) {
+	positive := []byte{0xa0, 3, 2, 1, 2, 2, 1, 7}
+	negative := []byte{0xa0, 3, 2, 1, 2, 2, 1, 0xf9}
+	der = bytes.Replace(der, positive, negative, 1)
+	if !bytes.Contains(der, negative) {
 		t.Fatal("no serial number to bend")
 	}
 	if err := h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, der); err != nil {

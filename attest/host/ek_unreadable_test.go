@@ -25,8 +25,10 @@ func installPaddedSerialCertificate(t *testing.T, sim *tpmsim.TPM) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	minimal, padded := []byte{0xa0, 3, 2, 1, 2, 2, 2, 1, 0}, []byte{0xa0, 3, 2, 1, 2, 2, 2, 0, 7}
-	if der = bytes.Replace(der, minimal, padded, 1); !bytes.Contains(der, padded) {
+	minimal := []byte{0xa0, 3, 2, 1, 2, 2, 2, 1, 0}
+	padded := []byte{0xa0, 3, 2, 1, 2, 2, 2, 0, 7}
+	der = bytes.Replace(der, minimal, padded, 1)
+	if !bytes.Contains(der, padded) {
 		t.Fatal("no serial number to pad")
 	}
 	if err := sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, der); err != nil {

@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -76,7 +77,8 @@ func TestLoginStartsOverAfterTPMReplacement(t *testing.T) {
 				devices := tpmsim.StartN(t, 2)
 				h := newTestHost(t, devices[0])
 				h.renew(t, kind)
-				h.sim, h.config.Device = devices[1], devices[1].Device()
+				h.sim = devices[1]
+				h.config.Device = devices[1].Device()
 				prepare(t, h)
 				s := newFakeServer(kind)
 				var proof *attest.LoginRequest
@@ -259,7 +261,10 @@ func TestUnusableEKCertificateIsReported(t *testing.T) {
 		}, "does not match its certificate"},
 		"not there": {"p256", func(*testing.T, *tpmsim.TPM) error { return nil }, "find p256 EK certificate"},
 		"none at all": {"", func(_ *testing.T, sim *tpmsim.TPM) error {
-			return errors.Join(sim.UndefineNV(0x1c00002), sim.UndefineNV(0x1c00016))
+			if err := sim.UndefineNV(0x1c00002); err != nil {
+				return err
+			}
+			return sim.UndefineNV(0x1c00016)
 		}, "find EK certificate: no certificate in the TPM"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -306,9 +311,8 @@ func TestAutoEKKeepsRecordedKeyType(t *testing.T) {
 	if !bytes.Equal(certificate(), before) {
 		t.Error("the host changed its endorsement key")
 	}
-	if err := errors.Join(h.sim.Clear(), h.sim.UndefineNV(0x1c00016)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, h.sim.Clear())
+	must.OK(t, h.sim.UndefineNV(0x1c00016))
 	if err := h.tryLogin(t, newFakeServer(attest.KindActivate)); err == nil || !strings.Contains(err.Error(), "which this host used before") {
 		t.Errorf("its certificate is gone: %v", err)
 	}

@@ -53,9 +53,12 @@ func (p *Prover) readEK(ctx context.Context, identity *Identity) error {
 	if err != nil {
 		return err
 	}
-	identity.TPMID, identity.EK, identity.EKPublic = ek.id, ek.keyType.name, ek.spki
+	identity.TPMID = ek.id
+	identity.EK = ek.keyType.name
+	identity.EKPublic = ek.spki
 	p.readChain(ctx, ek)
-	identity.EKCertificate, identity.Intermediates = ek.certificate, p.intermediates(ek)
+	identity.EKCertificate = ek.certificate
+	identity.Intermediates = p.intermediates(ek)
 	if err := p.tpm.WithPrimary(ctx, ek.primary(), func(tpm.Key) error { return nil }); err != nil {
 		return fmt.Errorf("find endorsement key: %w", err)
 	}
@@ -64,7 +67,9 @@ func (p *Prover) readEK(ctx context.Context, identity *Identity) error {
 
 func (p *Prover) readAK(ctx context.Context, identity *Identity) error {
 	return p.inspectAK(ctx, func(ak *attest.AK, persistent bool) {
-		identity.AKPublic, identity.AKName, identity.AKPersistent = ak.Public(), ak.Name(), persistent
+		identity.AKPublic = ak.Public()
+		identity.AKName = ak.Name()
+		identity.AKPersistent = persistent
 	})
 }
 
@@ -94,9 +99,11 @@ func (p *Prover) readProperties(ctx context.Context, identity *Identity) error {
 	if err != nil {
 		return err
 	}
-	identity.Manufacturer, identity.Vendor = properties.Manufacturer, properties.Vendor
+	identity.Manufacturer = properties.Manufacturer
+	identity.Vendor = properties.Vendor
 	identity.Firmware = properties.Firmware
-	identity.ResetCount, identity.RestartCount = properties.ResetCount, properties.RestartCount
+	identity.ResetCount = properties.ResetCount
+	identity.RestartCount = properties.RestartCount
 	return nil
 }
 

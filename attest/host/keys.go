@@ -111,7 +111,12 @@ func (p *Prover) ensureAK(ctx context.Context) (ak *attest.AK, handle tpm2.TPMHa
 		if ak, err = attest.ParseAK(key.Public()); err != nil {
 			return err
 		}
-		if key.Persistent() || !p.config.LookOnly && p.tpm.Persist(ctx, key, attest.AKHandle) == nil {
+		persistent := key.Persistent()
+		if !persistent && !p.config.LookOnly {
+			persistErr := p.tpm.Persist(ctx, key, attest.AKHandle)
+			persistent = persistErr == nil
+		}
+		if persistent {
 			handle = attest.AKHandle
 		}
 		return ctx.Err()

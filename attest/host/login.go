@@ -183,7 +183,8 @@ func verifyAKSignature(ak *attest.AK, quote, signature []byte) error {
 		return fmt.Errorf("read signature: %w", err)
 	}
 	digest := sha256.Sum256(quote)
-	r, s := new(big.Int).SetBytes(ecc.SignatureR.Buffer), new(big.Int).SetBytes(ecc.SignatureS.Buffer)
+	r := new(big.Int).SetBytes(ecc.SignatureR.Buffer)
+	s := new(big.Int).SetBytes(ecc.SignatureS.Buffer)
 	if !ecdsa.Verify(ak.Key(), digest[:], r, s) {
 		return errors.New("the quote is signed by another key")
 	}

@@ -3,7 +3,6 @@
 package host_test
 
 import (
-	"errors"
 	"os"
 	"testing"
 
@@ -11,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -22,11 +22,8 @@ func TestLookOnlyPersistsNothing(t *testing.T) {
 	server := newFakeServer(attest.KindActivate)
 	var proof *attest.LoginRequest
 	h.withProver(t, func(prover *host.Prover) {
-		_, storageErr := prover.Storage(t.Context())
-		var err error
-		if proof, err = runLogin(t.Context(), t, prover, server); errors.Join(err, storageErr) != nil {
-			t.Fatal(err, storageErr)
-		}
+		must.Get(prover.Storage(t.Context()))(t)
+		proof = must.Get(runLogin(t.Context(), t, prover, server))(t)
 		if err := prover.Accepted(); err != nil {
 			t.Error(err)
 		}

@@ -64,7 +64,8 @@ type NoBankError = tpm.NoBankError
 // parsed.
 func Unmeasured(login *attest.LoginRequest, selection attest.Selection) error {
 	digest, err := quotedPCRDigest(login.Quote)
-	if emptyDigest := sha256.Sum256(nil); err != nil || !bytes.Equal(digest, emptyDigest[:]) {
+	emptyDigest := sha256.Sum256(nil)
+	if err != nil || !bytes.Equal(digest, emptyDigest[:]) {
 		return err
 	}
 	return &NoBankError{Bank: selection.Bank}

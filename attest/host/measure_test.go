@@ -24,7 +24,8 @@ import (
 // loginWithClaim requests a challenge from s and responds to it with the given claim.
 func (h *testHost) loginWithClaim(t *testing.T, s *fakeServer, claim host.Claim) (proof *attest.LoginRequest, err error) {
 	t.Helper()
-	claim.Role, claim.Audience = "keylime", audience
+	claim.Role = "keylime"
+	claim.Audience = audience
 	h.withProver(t, func(prover *host.Prover) {
 		request, requestErr := prover.Request(t.Context(), claim.Role)
 		if requestErr != nil {

@@ -167,7 +167,9 @@ func (c Config) isAutoEK() bool { return c.EK == "" || c.EK == "auto" }
 
 // Close flushes any loaded objects and closes the connection to the TPM.
 func (p *Prover) Close() error {
-	return errors.Join(p.closeStorage(context.Background()), p.tpm.Close())
+	storageErr := p.closeStorage(context.Background())
+	closeErr := p.tpm.Close()
+	return errors.Join(storageErr, closeErr)
 }
 
 // Request returns the challenge request for role, which is the first message of a login. With a
@@ -226,7 +228,9 @@ func (p *Prover) refreshKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.keys, p.keysFromTPM, p.recordedEKType = &identityKeys{ek: ek, ak: ak, akHandle: handle}, true, ek.keyType
+	p.keys = &identityKeys{ek: ek, ak: ak, akHandle: handle}
+	p.keysFromTPM = true
+	p.recordedEKType = ek.keyType
 	if p.config.LookOnly {
 		return nil
 	}

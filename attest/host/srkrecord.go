@@ -54,7 +54,8 @@ func parseSRKRecord(data []byte) *srkRecord {
 		return nil
 	}
 	r := &srkRecord{akName: data[4 : 4+nameSize]}
-	r.root.Parent, r.root.Public = tpm2.TPMHandle(binary.BigEndian.Uint32(data)), data[4+nameSize:]
+	r.root.Parent = tpm2.TPMHandle(binary.BigEndian.Uint32(data))
+	r.root.Public = data[4+nameSize:]
 	if tpm.CheckParent(r.root.Parent) != nil || tpm.CheckStorageRoot(r.root.Public) != nil {
 		return nil
 	}

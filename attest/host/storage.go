@@ -69,7 +69,8 @@ func (p *Prover) openStorage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	switch persistentSRK := storage.Root(); {
+	persistentSRK := storage.Root()
+	switch {
 	case record == nil:
 		return p.certifySRK(ctx, storage)
 	case persistentSRK == nil:
@@ -100,7 +101,8 @@ func (p *Prover) openRecordedSRK(ctx context.Context, record *srkRecord) error {
 	if err != nil {
 		return err
 	}
-	p.storage, p.storageAKName = storage, record.akName
+	p.storage = storage
+	p.storageAKName = record.akName
 	return nil
 }
 
@@ -118,7 +120,8 @@ func (p *Prover) certifySRK(ctx context.Context, storage *tpm.Storage) error {
 	if err != nil {
 		return err
 	}
-	p.storage, p.storageAKName = storage, p.keys.ak.Name()
+	p.storage = storage
+	p.storageAKName = p.keys.ak.Name()
 	return nil
 }
 
@@ -182,7 +185,8 @@ func (p *Prover) closeStorage(ctx context.Context) error {
 		return nil
 	}
 	storage := p.storage
-	p.storage, p.storageAKName = nil, nil
+	p.storage = nil
+	p.storageAKName = nil
 	return storage.Close(ctx)
 }
 

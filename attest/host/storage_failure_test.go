@@ -64,9 +64,11 @@ func TestRenewalWithHierarchyPasswords(t *testing.T) {
 					t.Errorf("without the password: %v", err)
 				}
 			})
-			h.config.OwnerAuth, h.config.EndorsementAuth = host.AuthValue{}, newAuthValue(t, "password")
+			h.config.OwnerAuth = host.AuthValue{}
+			h.config.EndorsementAuth = newAuthValue(t, "password")
 			if tc.hierarchy == tpm2.TPMRHOwner {
-				h.config.OwnerAuth, h.config.EndorsementAuth = newAuthValue(t, "password"), host.AuthValue{}
+				h.config.OwnerAuth = newAuthValue(t, "password")
+				h.config.EndorsementAuth = host.AuthValue{}
 			}
 			h.mustRenewResidentKey(t, attest.KindActivate)
 			if err := h.unseal(t, h.seal(t)); err != nil {
@@ -217,7 +219,8 @@ func renewAndCancelAt(t *testing.T, sim *tpmsim.TPM, n int) bool {
 	commandCount := 0
 	h := newTestHost(t, sim)
 	h.config.Device = sim.Interpose(t, func([]byte) []byte {
-		if commandCount++; commandCount == n {
+		commandCount++
+		if commandCount == n {
 			cancel()
 		}
 		return nil

@@ -272,7 +272,7 @@ func TestChangedSRKFailsUnsealUntilRenewal(t *testing.T) {
 				}
 				h.withProver(t, func(prover *host.Prover) { h.renewUnderNewSRK(t, prover) })
 				blob := h.seal(t)
-				if err := errors.Join(h.unseal(t, blob)); err != nil {
+				if err := h.unseal(t, blob); err != nil {
 					t.Error(err)
 				}
 				if err := h.unseal(t, oldBlob); !errors.Is(err, host.ErrStorage) {

@@ -82,7 +82,8 @@ func (s *Storage) withBatchSession(ctx context.Context, parent Key, kind session
 		if err != nil {
 			return err
 		}
-		s.batch.session, s.batch.kind = session, kind
+		s.batch.session = session
+		s.batch.kind = kind
 	}
 	if err := fn(s.batch.session); err != nil {
 		flushErr := s.flushBatchSession(ctx)

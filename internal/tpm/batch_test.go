@@ -123,7 +123,8 @@ func TestBatchContinuesAfterAFailure(t *testing.T) {
 				if tpm.CommandName(command) != "Create" {
 					return nil
 				}
-				if creates++; creates != 2 {
+				creates++
+				if creates != 2 {
 					return nil
 				}
 				// The TPM runs the command and rolls the session's nonce, but the caller sees an error.

@@ -327,7 +327,8 @@ func relay(t *testing.T, listener net.Listener, socket string, traffic io.Writer
 		_, _ = io.Copy(client, io.TeeReader(upstream, traffic))
 	}()
 	_, _ = io.Copy(upstream, client)
-	_, _ = upstream.Close(), client.Close()
+	_ = upstream.Close()
+	_ = client.Close()
 	<-responsesDone
 }
 
@@ -382,8 +383,11 @@ func openRawPTY(t *testing.T) (*os.File, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	settings.Iflag, settings.Oflag, settings.Lflag = 0, 0, 0
-	settings.Cc[unix.VMIN], settings.Cc[unix.VTIME] = 1, 0
+	settings.Iflag = 0
+	settings.Oflag = 0
+	settings.Lflag = 0
+	settings.Cc[unix.VMIN] = 1
+	settings.Cc[unix.VTIME] = 0
 	if err := unix.IoctlSetTermios(fd, unix.TCSETS, settings); err != nil {
 		t.Fatal(err)
 	}

@@ -65,7 +65,8 @@ func (k Key) withPublic(public tpm2.TPM2BPublic) (Key, error) {
 	if err != nil {
 		return Key{}, fmt.Errorf("read public area: %w", err)
 	}
-	k.public, k.publicBytes = *contents, public.Bytes()
+	k.public = *contents
+	k.publicBytes = public.Bytes()
 	digest := hash.New()
 	digest.Write(k.publicBytes)
 	k.name = tpm2.TPM2BName{Buffer: digest.Sum([]byte{byte(contents.NameAlg >> 8), byte(contents.NameAlg)})}

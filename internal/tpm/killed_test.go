@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -44,7 +45,8 @@ func runChild(device string) error {
 	}
 	ctx := context.Background()
 	conn, err := tpm.Open(ctx, tpm.Config{Device: device, Observe: func(string) {
-		if n--; n == 0 {
+		n--
+		if n == 0 {
 			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 			select {}
 		}
@@ -124,10 +126,9 @@ func TestOpenIgnoresHandlesTrackedBeforeReboot(t *testing.T) {
 		if !runChildUntilKilled(t, sim.Device(), n) {
 			t.Fatal("the victim never left anything")
 		}
-		if leaked, err := sim.Leaks(); err != nil || len(leaked) > 0 {
-			if err := errors.Join(err, sim.Flush(leaked...)); err != nil {
-				t.Fatal(err)
-			}
+		leaked := must.Get(sim.Leaks())(t)
+		if len(leaked) > 0 {
+			must.OK(t, sim.Flush(leaked...))
 			break
 		}
 	}

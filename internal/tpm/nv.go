@@ -62,9 +62,13 @@ func (t *TPM) ReadChain(ctx context.Context) (chain [][]byte, err error) {
 		}
 		content = append(content, part...)
 	}
-	der, rest, cutErr := attest.CutCertificate(attest.CutFilling(content))
-	for ; cutErr == nil; der, rest, cutErr = attest.CutCertificate(attest.CutFilling(rest)) {
+	for {
+		der, rest, cutErr := attest.CutCertificate(attest.CutFilling(content))
+		if cutErr != nil {
+			break
+		}
 		chain = append(chain, der)
+		content = rest
 	}
 	return chain, nil
 }

@@ -93,7 +93,8 @@ func Open(ctx context.Context, config Config) (*TPM, error) {
 	tracker, orphans := openHandleTracker(config.Device)
 	t.conn = newCommandConn(connection, config.Timeout, config.Observe, tracker)
 	if err := t.flushOrphans(ctx, orphans); err != nil {
-		return nil, errors.Join(fmt.Errorf("open TPM %s: %w", config.Device, err), t.Close())
+		closeErr := t.Close()
+		return nil, errors.Join(fmt.Errorf("open TPM %s: %w", config.Device, err), closeErr)
 	}
 	return t, nil
 }
@@ -146,7 +147,8 @@ func connect(ctx context.Context, config Config) (io.ReadWriteCloser, error) {
 // serves one connection at a time, and even a closed connection stays in the queue until it is
 // accepted.
 func dial(ctx context.Context, network, address string, wait time.Duration) (net.Conn, error) {
-	for deadline := time.Now().Add(wait); ; {
+	deadline := time.Now().Add(wait)
+	for {
 		connection, err := new(net.Dialer).DialContext(ctx, network, address)
 		if !errors.Is(err, unix.EAGAIN) || time.Now().After(deadline) {
 			return connection, err
@@ -177,7 +179,11 @@ type lockedConnection struct {
 }
 
 // Close closes the connection, and then releases the lock.
-func (c *lockedConnection) Close() error { return errors.Join(c.Conn.Close(), c.lock.Close()) }
+func (c *lockedConnection) Close() error {
+	connErr := c.Conn.Close()
+	lockErr := c.lock.Close()
+	return errors.Join(connErr, lockErr)
+}
 
 func lockSocket(ctx context.Context, network, address string, wait time.Duration) (*flock.Flock, error) {
 	path := lockPath(address)

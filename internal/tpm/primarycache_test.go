@@ -14,7 +14,8 @@ import (
 // TestCachedPrimaryIsCreatedOnce checks that a cached key is created once per connection, and again
 // after a TPM Reset has invalidated its saved context.
 func TestCachedPrimaryIsCreatedOnce(t *testing.T) {
-	reset, sim := false, tpmsim.Start(t)
+	reset := false
+	sim := tpmsim.Start(t)
 	device := sim.Interpose(t, func(command []byte) []byte {
 		if reset && tpm.CommandName(command) == "ContextLoad" {
 			return tpmsim.Refusal(uint32(tpm2.TPMRCIntegrity))

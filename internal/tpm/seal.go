@@ -180,7 +180,8 @@ func (s *Storage) Unseal(ctx context.Context, blob Blob, policy SealPolicy) (sec
 	secret, err = s.loadAndUnseal(ctx, blob, policy)
 	if s.persistent && errors.Is(err, ErrStorage) && ctx.Err() == nil {
 		transient := &Storage{tpm: s.tpm, hierarchy: tpm2.TPMRHOwner}
-		if retrySecret, retryErr := transient.loadAndUnseal(ctx, blob, policy); !errors.Is(retryErr, ErrStorage) {
+		retrySecret, retryErr := transient.loadAndUnseal(ctx, blob, policy)
+		if !errors.Is(retryErr, ErrStorage) {
 			secret, err = retrySecret, retryErr
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -129,9 +130,14 @@ func TestSealRejectsInvalidInput(t *testing.T) {
 	conn, counter := openTPM(t, sim)
 	storage := openStorage(t, conn, nil)
 	counter.Reset()
-	shortValue, nineStates, duplicatePCR, pcrOutOfRange, noPCRs := current, withExtraStates(current, 9), current, current, current
+	shortValue := current
+	nineStates := withExtraStates(current, 9)
+	duplicatePCR := current
+	pcrOutOfRange := current
+	noPCRs := current
 	shortValue.States = [][][]byte{{{1}}}
-	duplicatePCR.PCRs, duplicatePCR.States = []int{7, 7}, [][][]byte{{current.States[0][0], current.States[0][0]}}
+	duplicatePCR.PCRs = []int{7, 7}
+	duplicatePCR.States = [][][]byte{{current.States[0][0], current.States[0][0]}}
 	pcrOutOfRange.PCRs = []int{24}
 	noPCRs.PCRs = nil
 	for name, tc := range map[string]struct {
@@ -233,9 +239,8 @@ func checkUnsealFollowsPolicy(t *testing.T, sim *tpmsim.TPM, known *tpm.StorageR
 	if got, err := openStorage(t, conn, known).Unseal(t.Context(), blob, policy); err != nil || !bytes.Equal(got, testSecret) {
 		t.Errorf("%v", err)
 	}
-	if err := errors.Join(conn.Close(), sim.Extend(7, tpm2.TPMAlgSHA256, eventDigest)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, conn.Close())
+	must.OK(t, sim.Extend(7, tpm2.TPMAlgSHA256, eventDigest))
 	conn, _ = openTPM(t, sim)
 	if _, err := openStorage(t, conn, known).Unseal(t.Context(), blob, policy); !errors.Is(err, tpm.ErrState) {
 		t.Errorf("in another state: %v", err)

@@ -147,7 +147,8 @@ func (s *Storage) CertifyRoot(ctx context.Context, ak Key, qualifyingData []byte
 	if s.persistent && (errors.Is(err, tpm2.TPMRCBadAuth) || errors.Is(err, tpm2.TPMRCAuthFail)) {
 		// The persistent SRK has a password. Fall back to a transient SRK from the same template,
 		// which has no password.
-		s.persistent, s.root = false, nil
+		s.persistent = false
+		s.root = nil
 		attestation, signature, err = s.certifyRoot(ctx, ak, qualifyingData)
 	}
 	if err != nil {

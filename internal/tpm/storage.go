@@ -71,7 +71,9 @@ func (t *TPM) Storage(ctx context.Context, known *StorageRoot) (*Storage, error)
 	}
 	s := &Storage{tpm: t, root: &root, hierarchy: known.Parent}
 	if known.Parent == SRKHandle {
-		s.persistent, s.hierarchy, root.handle = true, tpm2.TPMRHOwner, SRKHandle
+		s.persistent = true
+		s.hierarchy = tpm2.TPMRHOwner
+		root.handle = SRKHandle
 	}
 	return s, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
 )
@@ -59,7 +60,8 @@ func TestStorageRetriesPostponedCommands(t *testing.T) {
 			attempts := map[string]int{}
 			device := sim.Interpose(t, func(command []byte) []byte {
 				name := tpm.CommandName(command)
-				if attempts[name]++; attempts[name] > times || times > 2 && name != "CreateLoaded" {
+				attempts[name]++
+				if attempts[name] > times || times > 2 && name != "CreateLoaded" {
 					return nil
 				}
 				return tpmsim.Refusal(uint32(tpm2.TPMRCRetry))
@@ -120,9 +122,9 @@ func TestFullObjectMemoryReturnsErrBusy(t *testing.T) {
 			storage = openStorage(t, conn, nil)
 			sealAndCheckSecret(t, storage)
 			createAndCheckKey(t, storage)
-			if err := errors.Join(storage.Close(t.Context()), conn.Close(), sim.Flush(occupied[2])); err != nil {
-				t.Error(err)
-			}
+			must.OK(t, storage.Close(t.Context()))
+			must.OK(t, conn.Close())
+			must.OK(t, sim.Flush(occupied[2]))
 		})
 	}
 }
@@ -186,9 +188,8 @@ func TestPasswordProtectedSRKFallsBackToTransient(t *testing.T) {
 	_, err = tpm2.EvictControl{
 		Auth: tpm2.TPMRHOwner, ObjectHandle: &tpm2.NamedHandle{Handle: created.ObjectHandle, Name: created.Name}, PersistentHandle: tpm.SRKHandle,
 	}.Execute(sim)
-	if err := errors.Join(err, sim.Flush(created.ObjectHandle)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
+	must.OK(t, sim.Flush(created.ObjectHandle))
 	conn, _ := openTPM(t, sim)
 	storage := openStorage(t, conn, nil)
 	err = conn.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
@@ -213,7 +214,8 @@ func TestInterposerCannotReadSecrets(t *testing.T) {
 			}
 			conn, _ := openTPM(t, devices[0])
 			storage := openStorage(t, conn, nil)
-			key, sealed := createAndCheckKey(t, storage), sealAndCheckSecret(t, storage)
+			key := createAndCheckKey(t, storage)
+			sealed := sealAndCheckSecret(t, storage)
 			root := storage.Root()
 			if err := conn.Close(); err != nil {
 				t.Fatal(err)

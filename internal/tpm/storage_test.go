@@ -207,7 +207,8 @@ func TestBlobsLoadAfterSRKIsPersisted(t *testing.T) {
 	sim := tpmsim.Start(t)
 	conn, _ := openTPM(t, sim)
 	storage := openStorage(t, conn, nil)
-	key, secret := createAndCheckKey(t, storage), sealAndCheckSecret(t, storage)
+	key := createAndCheckKey(t, storage)
+	secret := sealAndCheckSecret(t, storage)
 	if err := conn.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -256,7 +257,8 @@ func TestChangedSRKReturnsErrStorage(t *testing.T) {
 				}
 				conn, _ := openTPM(t, sim)
 				storage := openStorage(t, conn, nil)
-				key, secret := createAndCheckKey(t, storage), sealAndCheckSecret(t, storage)
+				key := createAndCheckKey(t, storage)
+				secret := sealAndCheckSecret(t, storage)
 				root := storage.Root()
 				if err := conn.Close(); err != nil {
 					t.Fatal(err)

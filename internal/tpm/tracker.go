@@ -41,7 +41,8 @@ func openHandleTracker(device string) (tracker *handleTracker, orphans []tpm2.TP
 	}
 	tracker = &handleTracker{}
 	if socket, ok := strings.CutPrefix(device, "unix:"); ok {
-		tracker.deviceID, tracker.path = deviceID(socket), lockPath(socket)
+		tracker.deviceID = deviceID(socket)
+		tracker.path = lockPath(socket)
 		orphans = tracker.read()
 		tracker.handles = slices.Clone(orphans)
 	}
