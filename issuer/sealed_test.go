@@ -162,7 +162,7 @@ func TestInvalidSealedKeyFileIsRejected(t *testing.T) {
 	} {
 		_, err := SealedPolicy([]byte(text))
 		if err == nil {
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: accepted", name)
 			continue
 		}
 		if !errors.Is(err, errInvalidSealedKey) || strings.Contains(err.Error(), "secret") {

@@ -264,7 +264,7 @@ func TestVerifyRejectsInvalidChain(t *testing.T) {
 		{"issued by a CA of the same name", RuleChain, func(t *testing.T, f *fixture) {
 			f.issuer = newTestCA(t, caTemplate("Intermediate"), newTestCA(t, caTemplate("Root"), nil))
 		}},
-		{"signature bent", RuleChain, mutateReply(func(r *Reply, _ *fixture) {
+		{"tampered signature", RuleChain, mutateReply(func(r *Reply, _ *fixture) {
 			block, _ := pem.Decode([]byte(r.Certificate))
 			block.Bytes[len(block.Bytes)-1] ^= 1
 			r.Certificate = string(pem.EncodeToMemory(block))
@@ -367,17 +367,17 @@ func TestIsVerifiedMatchesOnlyVerifiedChain(t *testing.T) {
 	}
 	unverified := &Issued{ChainPEM: good.ChainPEM, CAPEM: good.CAPEM}
 	for name, got := range map[string]bool{
-		"another chain":      good.Vouches(other.ChainPEM, good.CAPEM),
-		"other CAs":          good.Vouches(good.ChainPEM, other.CAPEM),
-		"nothing":            good.Vouches(nil, nil),
-		"what nobody judged": unverified.Vouches(unverified.ChainPEM, unverified.CAPEM),
-		"nothing, by nobody": new(Issued).Vouches(nil, nil),
+		"another chain":       good.Vouches(other.ChainPEM, good.CAPEM),
+		"other CAs":           good.Vouches(good.ChainPEM, other.CAPEM),
+		"nothing":             good.Vouches(nil, nil),
+		"an unverified chain": unverified.Vouches(unverified.ChainPEM, unverified.CAPEM),
+		"the zero Issued":     new(Issued).Vouches(nil, nil),
 	} {
 		if got {
-			t.Errorf("it vouches for %s", name)
+			t.Errorf("IsVerified is true for %s", name)
 		}
 	}
 	if !good.Vouches(good.ChainPEM, good.CAPEM) {
-		t.Error("it does not vouch for what was judged")
+		t.Error("IsVerified is false for the verified chain")
 	}
 }

@@ -279,7 +279,7 @@ func TestStartUsesCallerDir(t *testing.T) {
 	}
 	for _, bad := range []string{strings.Repeat("x", 100), "a,b"} {
 		if _, err := DeviceState(t, 0).Start(Options{Dir: filepath.Join(dir, bad)}); err == nil {
-			t.Errorf("a socket in directory %s was taken", bad)
+			t.Errorf("a socket in directory %s was accepted", bad)
 		}
 	}
 }
@@ -317,7 +317,7 @@ func TestCounter(t *testing.T) {
 	}
 	counter.Reset()
 	if counter.Total() != 0 {
-		t.Error("Reset does not start anew")
+		t.Error("Reset did not clear the counts")
 	}
 	if err := counter.Close(); err != nil {
 		t.Error(err)

@@ -191,7 +191,7 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 		_, err := Parse([]byte(text))
 		switch {
 		case err == nil:
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: accepted", name)
 		case strings.Contains(err.Error(), secret) || strings.Contains(err.Error(), "a5a5") || len(err.Error()) > 100:
 			t.Errorf("%s: the error shows the file: %v", name, err)
 		}
@@ -243,17 +243,17 @@ func TestPublicKey(t *testing.T) {
 	} {
 		key, _ := newTestKey(t, mutate)
 		if _, err := key.PublicKey(); err == nil {
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: accepted", name)
 		}
 	}
 	key, _ := newTestKey(t, nil)
 	for cut := range key.Public {
 		if _, err := (Key{Public: key.Public[:cut]}).PublicKey(); err == nil {
-			t.Errorf("%d bytes of it: taken", cut)
+			t.Errorf("%d bytes of it: accepted", cut)
 		}
 	}
 	if _, err := (Key{Public: append(key.Public, 0)}).PublicKey(); err == nil {
-		t.Error("trailing byte: taken")
+		t.Error("trailing byte: accepted")
 	}
 }
 

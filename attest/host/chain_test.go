@@ -98,7 +98,7 @@ func TestChainMissingFromRecordIsReadFromTPM(t *testing.T) {
 				t.Fatalf("%d intermediates, want %d, %v", len(request.Intermediates), want, err)
 			}
 			if got := prover.Doubt(); got != (want == 0) {
-				t.Fatalf("doubt: %v", got)
+				t.Fatalf("DiscardCachedKeys() = %v", got)
 			}
 		}
 		if !prover.LeaveOutChain() || prover.LeaveOutChain() {

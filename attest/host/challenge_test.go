@@ -120,7 +120,7 @@ func TestLoginFailsWithoutPriorRequest(t *testing.T) {
 			PCRSelection: attest.Selection{Bank: "sha256", PCRs: []int{0}},
 		}
 		if _, err := prover.Login(t.Context(), host.Claim{Role: "keylime", Audience: audience}, challenge); err == nil {
-			t.Error("answered a challenge nobody asked for")
+			t.Error("answered a challenge that was never requested")
 		}
 	})
 }

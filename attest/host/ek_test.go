@@ -230,7 +230,7 @@ func TestEKCertificateWithNegativeSerialIsAccepted(t *testing.T) {
 	negative := []byte{0xa0, 3, 2, 1, 2, 2, 1, 0xf9}
 	der = bytes.Replace(der, positive, negative, 1)
 	if !bytes.Contains(der, negative) {
-		t.Fatal("no serial number to bend")
+		t.Fatal("no serial number to mutate")
 	}
 	if err := h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, der); err != nil {
 		t.Fatal(err)
@@ -251,7 +251,7 @@ func TestConfigCheckRejectsInvalidEKSettings(t *testing.T) {
 		"not of an endorsement key": {EKCertificate: der}, // the issuer's key is RSA-3072, not an EK type
 	} {
 		if err := config.Check(); err == nil {
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: accepted", name)
 		}
 	}
 }
@@ -271,14 +271,14 @@ func TestRecordWithInconsistentEKSourceIsIgnored(t *testing.T) {
 	} {
 		corrupt := bytes.Replace(good, []byte(change[0]), []byte(change[1]), 1)
 		if bytes.Equal(corrupt, good) {
-			t.Fatalf("%s: nothing to bend in %s", name, good)
+			t.Fatalf("%s: nothing to mutate in %s", name, good)
 		}
 		if err := os.WriteFile(path, corrupt, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		h.renew(t, attest.KindKnown)
 		if h.commands.Total() == 1 {
-			t.Errorf("%s: a bent record was used", name)
+			t.Errorf("%s: a corrupt record was used", name)
 		}
 	}
 }

@@ -111,10 +111,10 @@ func TestCorruptTPMRecordIsIgnored(t *testing.T) {
 		"unknown field":         func(r map[string]any) { r["trusted"] = true },
 		"another key class":     func(r map[string]any) { r["ek"] = "p384" },
 		"another TPM ID":        func(r map[string]any) { r["tpm_id"] = "sha256-" + strings.Repeat("0", 64) },
-		"bent certificate":      func(r map[string]any) { r["ek_certificate"] = "MIIB" },
+		"corrupt certificate":   func(r map[string]any) { r["ek_certificate"] = "MIIB" },
 		"foreign handle":        func(r map[string]any) { r["ak_handle"] = 0x81000001 },
 		"transient handle":      func(r map[string]any) { r["ak_handle"] = 0x80000000 },
-		"bent key":              func(r map[string]any) { r["ak_public"] = "AAAA" },
+		"corrupt key":           func(r map[string]any) { r["ak_public"] = "AAAA" },
 		"larger than it may be": func(r map[string]any) { r["tpm_id"] = strings.Repeat("x", 48<<10) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -144,10 +144,10 @@ func checkRecordIsRebuilt(t *testing.T, h *testHost, path string, data, good []b
 	}
 	h.renew(t, attest.KindKnown)
 	if h.commands.Counts()["NV_Read"] == 0 {
-		t.Error("a bent record was used")
+		t.Error("a corrupt record was used")
 	}
 	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, good) {
-		t.Errorf("the record was not mended (%v)", err)
+		t.Errorf("the record was not rebuilt (%v)", err)
 	}
 }
 
@@ -344,7 +344,7 @@ func TestFrozenOrAbsentTPMIsReported(t *testing.T) {
 func TestConfigCheck(t *testing.T) {
 	for _, config := range []host.Config{{EK: "rsa4096"}, {Device: "/etc/passwd"}} {
 		if err := config.Check(); err == nil {
-			t.Errorf("%+v was taken", config)
+			t.Errorf("%+v was accepted", config)
 		}
 		if _, err := host.Open(t.Context(), config); err == nil {
 			t.Errorf("%+v was opened", config)
@@ -369,7 +369,7 @@ func TestDiscardCachedKeysRereadsTPM(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := prover.Doubt(); got != want {
-				t.Errorf("doubt number %d is %v", i, got)
+				t.Errorf("call %d: DiscardCachedKeys() = %v", i, got)
 			}
 		}
 		if h.commands.Counts()["NV_Read"] == 0 {

@@ -31,7 +31,7 @@ func TestEKIsCreatedBeforeChallenge(t *testing.T) {
 				t.Fatal(err)
 			}
 			if counts := h.commands.Counts(); counts["CreatePrimary"] != 0 {
-				t.Errorf("%s conversation: a key was made after the challenge: %v", attempt, counts)
+				t.Errorf("%s login: a key was created after the challenge: %v", attempt, counts)
 			}
 			if err := proof.Check(); err != nil {
 				t.Error(err)

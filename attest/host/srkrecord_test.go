@@ -80,7 +80,7 @@ func TestSRKRecordOfDifferentAKIsRecertified(t *testing.T) {
 		t.Errorf("sent %v", h.commands.Counts())
 	}
 	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, good) {
-		t.Errorf("the record was not mended (%v)", err)
+		t.Errorf("the record was not rebuilt (%v)", err)
 	}
 }
 

@@ -159,7 +159,7 @@ func TestInterposerSRKIsNeverRecorded(t *testing.T) {
 		}
 	})
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a root is on record that no server knows the voucher of (%v)", err)
+		t.Errorf("an SRK was recorded before a successful login (%v)", err)
 	}
 	h.withProver(t, func(prover *host.Prover) {
 		before, err := prover.Storage(t.Context()) // uses the interposer's keys from the TPM record

@@ -116,9 +116,9 @@ func TestActivateCredentialRejectsTamperedCredential(t *testing.T) {
 	conn, _ := openTPM(t, tpmsim.Start(t))
 	primary := e.primary(t, readCertifiedEK(t, conn, e.index))
 	for name, mutate := range map[string]func(*tpm.Credential){
-		"bent blob":   func(c *tpm.Credential) { c.Blob[5] ^= 1 },
-		"short blob":  func(c *tpm.Credential) { c.Blob = c.Blob[:10] },
-		"bent secret": func(c *tpm.Credential) { c.Secret[5] ^= 1 },
+		"tampered blob":   func(c *tpm.Credential) { c.Blob[5] ^= 1 },
+		"short blob":      func(c *tpm.Credential) { c.Blob = c.Blob[:10] },
+		"tampered secret": func(c *tpm.Credential) { c.Secret[5] ^= 1 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := conn.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {

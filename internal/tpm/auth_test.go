@@ -41,7 +41,7 @@ func TestAuthValueIsRedacted(t *testing.T) {
 func TestNewAuthValueBounds(t *testing.T) {
 	for name, value := range map[string][]byte{"too long": bytes.Repeat([]byte{1}, 65), "zero byte": {1, 0, 2}} {
 		if _, err := NewAuthValue(value); err == nil {
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: accepted", name)
 		}
 	}
 	if _, err := NewAuthValue(bytes.Repeat([]byte{1}, 64)); err != nil {

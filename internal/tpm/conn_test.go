@@ -264,7 +264,7 @@ func TestCheckDevice(t *testing.T) {
 	}
 	for _, bad := range []string{"", "tpmrm0", "/etc/passwd", "unix:relative", "tcp:nowhere", "mssim:host=1", "exec:/bin/sh"} {
 		if err := tpm.CheckDevice(bad); err == nil {
-			t.Errorf("%q was taken", bad)
+			t.Errorf("%q was accepted", bad)
 		}
 		if _, err := tpm.Open(t.Context(), tpm.Config{Device: bad}); bad != "" && err == nil {
 			t.Errorf("%q was opened", bad)

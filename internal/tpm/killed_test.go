@@ -147,6 +147,6 @@ func TestOpenIgnoresHandlesTrackedBeforeReboot(t *testing.T) {
 		t.Error(err)
 	}
 	if err := sim.Flush(occupied...); err != nil {
-		t.Errorf("somebody else's key: %v", err)
+		t.Errorf("flush the other program's key: %v", err)
 	}
 }

@@ -82,7 +82,7 @@ func TestUnsealSucceedsOnlyInPolicyStates(t *testing.T) {
 		got, err := storage.Unseal(t.Context(), sealed[name], policy)
 		switch {
 		case name == "here" && !errors.Is(err, tpm.ErrState):
-			t.Errorf("after a change nobody announced: %v", err)
+			t.Errorf("after an unannounced PCR change: %v", err)
 		case name != "here" && (err != nil || !bytes.Equal(got, testSecret)):
 			t.Errorf("%s, in the announced state: %v", name, err)
 		}

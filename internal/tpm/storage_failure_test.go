@@ -52,7 +52,7 @@ var srkSetups = map[string]func(*testing.T, *tpmsim.TPM){
 // TestStorageRetriesPostponedCommands checks that every command is retried after TPM_RC_RETRY, and
 // that endless retries result in ErrBusy.
 func TestStorageRetriesPostponedCommands(t *testing.T) {
-	for name, times := range map[string]int{"twice": 2, "for ever": 1 << 20} {
+	for name, times := range map[string]int{"twice": 2, "forever": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sim := tpmsim.Start(t)

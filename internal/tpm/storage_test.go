@@ -290,7 +290,7 @@ func TestStorageRejectsNonstandardRecordedSRK(t *testing.T) {
 	template := tpm2.RSASRKTemplate
 	for _, public := range [][]byte{nil, {1, 2}, tpm2.Marshal(&template)} {
 		if _, err := conn.Storage(t.Context(), &tpm.StorageRoot{Parent: tpm.SRKHandle, Public: public}); err == nil {
-			t.Errorf("taken: %x", public)
+			t.Errorf("accepted: %x", public)
 		}
 	}
 	if counter.Total() != 0 {

@@ -198,7 +198,7 @@ func TestForeignKeyAtAKHandleIsPreserved(t *testing.T) {
 			conn, _ := openTPM(t, sim)
 			err := conn.WithPrimary(t.Context(), akPrimary(), func(ak tpm.Key) error {
 				if ak.Persistent() {
-					t.Error("took a foreign key for ours")
+					t.Error("a foreign key was used as the AK")
 				}
 				if err := conn.Persist(t.Context(), ak, attest.AKHandle); err == nil {
 					t.Error("evicted a foreign key")

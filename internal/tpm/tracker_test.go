@@ -39,7 +39,7 @@ func runWithTimeout(t *testing.T, fn func()) {
 	select {
 	case <-done:
 	case <-time.After(10 * time.Second):
-		t.Fatal("it waits for ever")
+		t.Fatal("timed out")
 	}
 }
 
