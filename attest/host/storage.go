@@ -34,9 +34,9 @@ var ErrNoRecord = errors.New("no record of the TPM's storage root")
 
 // Storage returns the TPM's SRK, for creating new keys. The Prover owns the result and closes it.
 //
-// If an SRK is recorded, only that key is accepted, and a recorded persistent SRK costs no TPM
-// command. Without a record, Storage gets the SRK from the TPM and certifies it with the AK, so
-// that an interposer between this program and the TPM cannot substitute its own key.
+// If an SRK is recorded for the current AK, only that key is accepted. A recorded persistent SRK
+// costs no TPM command. Without a record, Storage gets the SRK from the TPM and certifies it with
+// the AK, so that an interposer between this program and the TPM cannot substitute its own key.
 // [Prover.ConfirmLogin] then records the SRK.
 func (p *Prover) Storage(ctx context.Context) (*tpm.Storage, error) {
 	if p.keys == nil {

@@ -121,7 +121,7 @@ func (t *TPM) findPersistent(ctx context.Context, primary Primary) (Key, bool, e
 	}
 	key, err := Key{handle: primary.Handle}.withPublic(response.OutPublic)
 	if err != nil || primary.Accept(key.publicBytes) != nil {
-		return Key{}, false, nil //nolint:nilerr // a key of another shape is simply not ours
+		return Key{}, false, nil //nolint:nilerr // a different key at the handle is not an error
 	}
 	return key, bytes.Equal(response.QualifiedName.Buffer, key.primaryQualifiedName(primary.hierarchy())), nil
 }
