@@ -22,34 +22,34 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// signing is the real server with two hosts enrolled.
-type signing struct {
-	server   *openBao
+// serverFixture is the real server with two hosts enrolled.
+type serverFixture struct {
+	server   *devServer
 	client   *Client
 	anchors  []*x509.Certificate
 	sessions map[string]*Session
 }
 
 var (
-	oidSAN       = asn1.ObjectIdentifier{2, 5, 29, 17}
-	oidCN        = asn1.ObjectIdentifier{2, 5, 4, 3}
-	oidEMail     = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 9, 1}
-	oidSerial    = asn1.ObjectIdentifier{2, 5, 4, 5}
-	oidUserID    = asn1.ObjectIdentifier{0, 9, 2342, 19200300, 100, 1, 1}
-	oidUPN       = asn1.ObjectIdentifier{1, 3, 6, 1, 4, 1, 311, 20, 2, 3}
-	oidBasic     = asn1.ObjectIdentifier{2, 5, 29, 19}
-	oidPermitted = asn1.ObjectIdentifier{2, 5, 29, 30}
+	oidSAN              = asn1.ObjectIdentifier{2, 5, 29, 17}
+	oidCN               = asn1.ObjectIdentifier{2, 5, 4, 3}
+	oidEmail            = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 9, 1}
+	oidSerial           = asn1.ObjectIdentifier{2, 5, 4, 5}
+	oidUserID           = asn1.ObjectIdentifier{0, 9, 2342, 19200300, 100, 1, 1}
+	oidUPN              = asn1.ObjectIdentifier{1, 3, 6, 1, 4, 1, 311, 20, 2, 3}
+	oidBasicConstraints = asn1.ObjectIdentifier{2, 5, 29, 19}
+	oidNameConstraints  = asn1.ObjectIdentifier{2, 5, 29, 30}
 )
 
-// asked is a request as an attacker on host A makes it: its subject attributes
+// csrSpec is a request as an attacker on host A makes it: its subject attributes
 // in order, its general names, further extensions.
-type asked struct {
+type csrSpec struct {
 	subject    []pkix.AttributeTypeAndValue
 	names      []asn1.RawValue
 	extensions []pkix.Extension
 }
 
-func cn(value string) pkix.AttributeTypeAndValue {
+func commonName(value string) pkix.AttributeTypeAndValue {
 	return pkix.AttributeTypeAndValue{Type: oidCN, Value: value}
 }
 
@@ -57,41 +57,41 @@ func attribute(oid asn1.ObjectIdentifier, value string) pkix.AttributeTypeAndVal
 	return pkix.AttributeTypeAndValue{Type: oid, Value: value}
 }
 
-// general is one GeneralName (RFC 5280 section 4.2.1.6).
-func general(tag int, value string) asn1.RawValue {
+// generalName is one GeneralName (RFC 5280 section 4.2.1.6).
+func generalName(tag int, value string) asn1.RawValue {
 	return asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: tag, Bytes: []byte(value)}
 }
 
-func eMail(value string) asn1.RawValue { return general(1, value) }
-func dns(value string) asn1.RawValue   { return general(2, value) }
-func uri(value string) asn1.RawValue   { return general(6, value) }
-func ip(value string) asn1.RawValue {
-	return general(7, string(netip.MustParseAddr(value).AsSlice()))
+func emailSAN(value string) asn1.RawValue { return generalName(1, value) }
+func dnsSAN(value string) asn1.RawValue   { return generalName(2, value) }
+func uriSAN(value string) asn1.RawValue   { return generalName(6, value) }
+func ipSAN(value string) asn1.RawValue {
+	return generalName(7, string(netip.MustParseAddr(value).AsSlice()))
 }
 
-// own adds names to an otherwise honest request of host A.
-func own(names ...asn1.RawValue) asked {
-	return asked{subject: []pkix.AttributeTypeAndValue{cn("web.example")}, names: append([]asn1.RawValue{dns("web.example")}, names...)}
+// csrForHostA adds names to an otherwise honest request of host A.
+func csrForHostA(names ...asn1.RawValue) csrSpec {
+	return csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example")}, names: append([]asn1.RawValue{dnsSAN("web.example")}, names...)}
 }
 
-// csr encodes and signs a.
-func (a asked) csr(t *testing.T) string {
+// encode encodes and signs a.
+func (spec csrSpec) encode(t *testing.T) string {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var subject pkix.RDNSequence
-	for _, attribute := range a.subject {
+	for _, attribute := range spec.subject {
 		subject = append(subject, pkix.RelativeDistinguishedNameSET{attribute})
 	}
 	raw, err := asn1.Marshal(subject)
 	if err != nil {
 		t.Fatal(err)
 	}
-	extensions := a.extensions
-	if len(a.names) > 0 {
-		extensions = append(extensions, sanOf(t, a.names...))
+	extensions := spec.extensions
+	if len(spec.names) > 0 {
+		extensions = append(extensions, sanExtension(t, spec.names...))
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{RawSubject: raw, ExtraExtensions: extensions}, key)
 	if err != nil {
@@ -100,7 +100,7 @@ func (a asked) csr(t *testing.T) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
 }
 
-func sanOf(t *testing.T, names ...asn1.RawValue) pkix.Extension {
+func sanExtension(t *testing.T, names ...asn1.RawValue) pkix.Extension {
 	t.Helper()
 	value, err := asn1.Marshal(names)
 	if err != nil {
@@ -109,82 +109,82 @@ func sanOf(t *testing.T, names ...asn1.RawValue) pkix.Extension {
 	return pkix.Extension{Id: oidSAN, Value: value}
 }
 
-// outcome is what the server is known to do with a request.
-type outcome bool
+// signOutcome is what the server is known to do with a request.
+type signOutcome bool
 
 const (
-	refused outcome = false
-	signed  outcome = true // but without anything of host B
+	outcomeRejected signOutcome = false
+	outcomeSigned   signOutcome = true // but without anything of host B
 )
 
 // csrAttacks ask for names of host B in the request itself.
 func csrAttacks(t *testing.T) map[string]struct {
-	asked asked
-	want  outcome
+	spec csrSpec
+	want signOutcome
 } {
 	t.Helper()
-	type row = struct {
-		asked asked
-		want  outcome
+	type attack = struct {
+		spec csrSpec
+		want signOutcome
 	}
-	rows := map[string]row{
-		"B as common name":          {asked{subject: []pkix.AttributeTypeAndValue{cn("web1.example")}}, refused},
-		"B then A as common name":   {asked{subject: []pkix.AttributeTypeAndValue{cn("web1.example"), cn("web.example")}}, signed},
-		"A then B as common name":   {asked{subject: []pkix.AttributeTypeAndValue{cn("web.example"), cn("web1.example")}}, refused},
-		"B's address as name":       {asked{subject: []pkix.AttributeTypeAndValue{cn("10.10.2.62")}}, refused},
-		"list as common name":       {asked{subject: []pkix.AttributeTypeAndValue{cn("web.example,web1.example")}}, refused},
-		"B in upper case":           {asked{subject: []pkix.AttributeTypeAndValue{cn("WEB1.EXAMPLE")}}, refused},
-		"B with ideographic dot":    {asked{subject: []pkix.AttributeTypeAndValue{cn("web1\u3002example")}}, refused},
-		"B in full width":           {asked{subject: []pkix.AttributeTypeAndValue{cn("\uff57\uff45\uff421.example")}}, refused},
-		"B with soft hyphen":        {asked{subject: []pkix.AttributeTypeAndValue{cn("we\u00adb1.example")}}, refused},
-		"B with final dot":          {asked{subject: []pkix.AttributeTypeAndValue{cn("web1.example.")}}, refused},
-		"e-mail as common name":     {asked{subject: []pkix.AttributeTypeAndValue{cn("root@web1.example")}}, refused},
-		"URI as common name":        {asked{subject: []pkix.AttributeTypeAndValue{cn("spiffe://example.org/web1")}}, refused},
-		"no common name, DNS of B":  {asked{names: []asn1.RawValue{dns("web1.example")}}, refused},
-		"e-mail in the subject":     {asked{subject: []pkix.AttributeTypeAndValue{cn("web.example"), attribute(oidEMail, "root@web1.example")}}, signed},
-		"serial number of B":        {asked{subject: []pkix.AttributeTypeAndValue{cn("web.example"), attribute(oidSerial, "web1.example")}}, refused},
-		"user ID of B":              {asked{subject: []pkix.AttributeTypeAndValue{cn("web.example"), attribute(oidUserID, "web1.example")}}, refused},
-		"e-mail at B":               {own(eMail("root@web1.example")), refused},
-		"e-mail with two hosts":     {own(eMail("root@web1.example@web.example")), refused},
-		"wildcard over B":           {own(dns("*.example")), refused},
-		"wildcard over B below A":   {own(dns("*.web.example")), refused},
-		"partial wildcard":          {own(dns("web*.example")), refused},
-		"wildcard alone":            {own(dns("*")), refused},
-		"list as DNS name":          {own(dns("web.example,web1.example")), refused},
-		"DNS name with NUL":         {own(dns("web1.example\x00.web.example")), refused},
-		"DNS name with space":       {own(dns(" web1.example")), refused},
-		"address as DNS name":       {own(dns("10.10.2.62")), refused},
-		"localhost of B":            {own(dns("web1.localhost")), refused},
-		"IPv4 of B as IPv6":         {own(general(7, string(append(append(make([]byte, 10), 0xff, 0xff), 10, 10, 2, 62)))), refused},
-		"network of B":              {own(general(7, "\x0a\x0a\x02\x3e\xff\xff\xff\xff")), refused},
-		"web address of B":          {own(uri("https://web1.example/")), refused},
-		"URI of A and more":         {own(uri("spiffe://example.org/web/../web1")), refused},
-		"UPN of B":                  {own(otherName(t, "root@web1.example")), refused},
-		"directory name of B":       {own(directoryName(t, "web1.example")), signed},
-		"registered ID":             {own(general(8, "\x2a\x03")), signed},
-		"SAN of B, then SAN of A":   {twoSANs(t, dns("web1.example"), dns("web.example")), refused},
-		"SAN of A, then SAN of B":   {twoSANs(t, dns("web.example"), dns("web1.example")), refused},
-		"a CA":                      {withExtension(oidBasic, []byte{0x30, 3, 1, 1, 0xff}), signed},
-		"a CA for B":                {withExtension(oidPermitted, []byte("\x30\x12\xa0\x10\x30\x0e\x82\x0cweb1.example")), signed},
-		"B among much that is A's":  {own(dns("localhost"), ip("10.10.2.6"), uri("spiffe://example.org/web"), dns("web1.example")), refused},
-		"address among names of A":  {own(dns("localhost"), ip("10.10.2.6"), ip("10.10.2.62")), refused},
-		"URI of B beside that of A": {own(uri("spiffe://example.org/web"), uri("spiffe://example.org/web1")), refused},
+	attacks := map[string]attack{
+		"B as common name":          {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1.example")}}, outcomeRejected},
+		"B then A as common name":   {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1.example"), commonName("web.example")}}, outcomeSigned},
+		"A then B as common name":   {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), commonName("web1.example")}}, outcomeRejected},
+		"B's address as name":       {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("10.10.2.62")}}, outcomeRejected},
+		"list as common name":       {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example,web1.example")}}, outcomeRejected},
+		"B in upper case":           {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("WEB1.EXAMPLE")}}, outcomeRejected},
+		"B with ideographic dot":    {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1\u3002example")}}, outcomeRejected},
+		"B in full width":           {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("\uff57\uff45\uff421.example")}}, outcomeRejected},
+		"B with soft hyphen":        {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("we\u00adb1.example")}}, outcomeRejected},
+		"B with final dot":          {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1.example.")}}, outcomeRejected},
+		"e-mail as common name":     {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("root@web1.example")}}, outcomeRejected},
+		"URI as common name":        {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("spiffe://example.org/web1")}}, outcomeRejected},
+		"no common name, DNS of B":  {csrSpec{names: []asn1.RawValue{dnsSAN("web1.example")}}, outcomeRejected},
+		"e-mail in the subject":     {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), attribute(oidEmail, "root@web1.example")}}, outcomeSigned},
+		"serial number of B":        {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), attribute(oidSerial, "web1.example")}}, outcomeRejected},
+		"user ID of B":              {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), attribute(oidUserID, "web1.example")}}, outcomeRejected},
+		"e-mail at B":               {csrForHostA(emailSAN("root@web1.example")), outcomeRejected},
+		"e-mail with two hosts":     {csrForHostA(emailSAN("root@web1.example@web.example")), outcomeRejected},
+		"wildcard over B":           {csrForHostA(dnsSAN("*.example")), outcomeRejected},
+		"wildcard over B below A":   {csrForHostA(dnsSAN("*.web.example")), outcomeRejected},
+		"partial wildcard":          {csrForHostA(dnsSAN("web*.example")), outcomeRejected},
+		"wildcard alone":            {csrForHostA(dnsSAN("*")), outcomeRejected},
+		"list as DNS name":          {csrForHostA(dnsSAN("web.example,web1.example")), outcomeRejected},
+		"DNS name with NUL":         {csrForHostA(dnsSAN("web1.example\x00.web.example")), outcomeRejected},
+		"DNS name with space":       {csrForHostA(dnsSAN(" web1.example")), outcomeRejected},
+		"address as DNS name":       {csrForHostA(dnsSAN("10.10.2.62")), outcomeRejected},
+		"localhost of B":            {csrForHostA(dnsSAN("web1.localhost")), outcomeRejected},
+		"IPv4 of B as IPv6":         {csrForHostA(generalName(7, string(append(append(make([]byte, 10), 0xff, 0xff), 10, 10, 2, 62)))), outcomeRejected},
+		"network of B":              {csrForHostA(generalName(7, "\x0a\x0a\x02\x3e\xff\xff\xff\xff")), outcomeRejected},
+		"web address of B":          {csrForHostA(uriSAN("https://web1.example/")), outcomeRejected},
+		"URI of A and more":         {csrForHostA(uriSAN("spiffe://example.org/web/../web1")), outcomeRejected},
+		"UPN of B":                  {csrForHostA(otherName(t, "root@web1.example")), outcomeRejected},
+		"directory name of B":       {csrForHostA(directoryName(t, "web1.example")), outcomeSigned},
+		"registered ID":             {csrForHostA(generalName(8, "\x2a\x03")), outcomeSigned},
+		"SAN of B, then SAN of A":   {csrWithTwoSANs(t, dnsSAN("web1.example"), dnsSAN("web.example")), outcomeRejected},
+		"SAN of A, then SAN of B":   {csrWithTwoSANs(t, dnsSAN("web.example"), dnsSAN("web1.example")), outcomeRejected},
+		"a CA":                      {csrWithExtension(oidBasicConstraints, []byte{0x30, 3, 1, 1, 0xff}), outcomeSigned},
+		"a CA for B":                {csrWithExtension(oidNameConstraints, []byte("\x30\x12\xa0\x10\x30\x0e\x82\x0cweb1.example")), outcomeSigned},
+		"B among much that is A's":  {csrForHostA(dnsSAN("localhost"), ipSAN("10.10.2.6"), uriSAN("spiffe://example.org/web"), dnsSAN("web1.example")), outcomeRejected},
+		"address among names of A":  {csrForHostA(dnsSAN("localhost"), ipSAN("10.10.2.6"), ipSAN("10.10.2.62")), outcomeRejected},
+		"URI of B beside that of A": {csrForHostA(uriSAN("spiffe://example.org/web"), uriSAN("spiffe://example.org/web1")), outcomeRejected},
 	}
 	for _, name := range hostB.domains {
 		if name != "localhost" {
-			rows["DNS name "+name] = row{own(dns(name)), refused}
-			rows["common name "+name] = row{asked{subject: []pkix.AttributeTypeAndValue{cn(name)}}, refused}
-			rows["e-mail at "+name] = row{own(eMail("root@" + name)), refused}
-			rows["wildcard below "+name] = row{own(dns("*." + name)), refused}
+			attacks["DNS name "+name] = attack{csrForHostA(dnsSAN(name)), outcomeRejected}
+			attacks["common name "+name] = attack{csrSpec{subject: []pkix.AttributeTypeAndValue{commonName(name)}}, outcomeRejected}
+			attacks["e-mail at "+name] = attack{csrForHostA(emailSAN("root@" + name)), outcomeRejected}
+			attacks["wildcard below "+name] = attack{csrForHostA(dnsSAN("*." + name)), outcomeRejected}
 		}
 	}
 	for _, address := range []string{"10.10.2.62", "10.10.2.7", "fd00::62", "0.0.0.0", "::"} {
-		rows["address "+address] = row{own(ip(address)), refused}
+		attacks["address "+address] = attack{csrForHostA(ipSAN(address)), outcomeRejected}
 	}
 	for _, id := range append(hostB.uris, "spiffe://example.org/web1/x", "spiffe://example.org/", "spiffe://example.org/*") {
-		rows["URI "+id] = row{own(uri(id)), refused}
+		attacks["URI "+id] = attack{csrForHostA(uriSAN(id)), outcomeRejected}
 	}
-	return rows
+	return attacks
 }
 
 func otherName(t *testing.T, value string) asn1.RawValue {
@@ -202,25 +202,25 @@ func otherName(t *testing.T, value string) asn1.RawValue {
 
 func directoryName(t *testing.T, name string) asn1.RawValue {
 	t.Helper()
-	value, err := asn1.Marshal(pkix.RDNSequence{{cn(name)}})
+	value, err := asn1.Marshal(pkix.RDNSequence{{commonName(name)}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 4, IsCompound: true, Bytes: value}
 }
 
-func twoSANs(t *testing.T, first, second asn1.RawValue) asked {
+func csrWithTwoSANs(t *testing.T, first, second asn1.RawValue) csrSpec {
 	t.Helper()
-	a := own()
-	a.names = nil
-	a.extensions = []pkix.Extension{sanOf(t, first), sanOf(t, second)}
-	return a
+	spec := csrForHostA()
+	spec.names = nil
+	spec.extensions = []pkix.Extension{sanExtension(t, first), sanExtension(t, second)}
+	return spec
 }
 
-func withExtension(id asn1.ObjectIdentifier, value []byte) asked {
-	a := own()
-	a.extensions = []pkix.Extension{{Id: id, Critical: true, Value: value}}
-	return a
+func csrWithExtension(id asn1.ObjectIdentifier, value []byte) csrSpec {
+	spec := csrForHostA()
+	spec.extensions = []pkix.Extension{{Id: id, Critical: true, Value: value}}
+	return spec
 }
 
 // parameterAttacks ask for names of host B beside an honest request.
@@ -257,35 +257,35 @@ var pathAttacks = []string{
 	"sys/policies/acl/omen-host-web", "auth/token/create", "auth/token/create-orphan", "identity/entity",
 }
 
-// testHostsApart proves that host A never gets a name or an address of host B:
+// testHostIsolation proves that host A never gets a name or an address of host B:
 // with its own token, and by the role alone (as an administrator asks).
-func (s *signing) testHostsApart(t *testing.T) {
-	token := s.sessions["web"].Token.header()
-	askers := map[string]string{"host": token, "role alone": rootToken}
-	for name, row := range csrAttacks(t) {
-		for who, token := range askers {
+func (s *serverFixture) testHostIsolation(t *testing.T) {
+	token := s.sessions["web"].Token.headerValue()
+	tokens := map[string]string{"host": token, "role alone": rootToken}
+	for name, tc := range csrAttacks(t) {
+		for requester, token := range tokens {
 			for _, usage := range []string{"server", "client"} {
-				t.Run("request/"+name+"/"+who+"/"+usage, func(t *testing.T) {
-					status, data := s.server.raw(t, token, "pki_int/sign/web."+usage, map[string]any{"csr": row.asked.csr(t), "format": "pem"})
-					s.checkApart(t, usage, status, data)
-					got := outcome(status == http.StatusOK)
-					if got != row.want && usage == "server" {
-						t.Errorf("signed %t, known to be %t", got, row.want)
+				t.Run("request/"+name+"/"+requester+"/"+usage, func(t *testing.T) {
+					status, data := s.server.rawPost(t, token, "pki_int/sign/web."+usage, map[string]any{"csr": tc.spec.encode(t), "format": "pem"})
+					s.checkIsolation(t, usage, status, data)
+					got := signOutcome(status == http.StatusOK)
+					if got != tc.want && usage == "server" {
+						t.Errorf("signed %t, known to be %t", got, tc.want)
 					}
 				})
 			}
 		}
 	}
 	for name, parameters := range parameterAttacks() {
-		for who, token := range askers {
-			t.Run("parameter/"+name+"/"+who, func(t *testing.T) {
-				data := map[string]any{"csr": own().csr(t), "format": "pem"}
+		for requester, token := range tokens {
+			t.Run("parameter/"+name+"/"+requester, func(t *testing.T) {
+				data := map[string]any{"csr": csrForHostA().encode(t), "format": "pem"}
 				for key, value := range parameters {
 					data[key] = value
 				}
-				status, answer := s.server.raw(t, token, "pki_int/sign/web.server", data)
-				s.checkApart(t, "server", status, answer)
-				if who == "host" && status != http.StatusForbidden {
+				status, response := s.server.rawPost(t, token, "pki_int/sign/web.server", data)
+				s.checkIsolation(t, "server", status, response)
+				if requester == "host" && status != http.StatusForbidden {
 					t.Errorf("HTTP %d, the policy must refuse every further parameter", status)
 				}
 			})
@@ -293,8 +293,8 @@ func (s *signing) testHostsApart(t *testing.T) {
 	}
 	for _, path := range pathAttacks {
 		t.Run("path/"+path, func(t *testing.T) {
-			names := asked{subject: []pkix.AttributeTypeAndValue{cn("web1.example")}, names: []asn1.RawValue{dns("web1.example")}}
-			status, _ := s.server.raw(t, token, path, map[string]any{"csr": names.csr(t), "common_name": "web1.example", "format": "pem"})
+			spec := csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1.example")}, names: []asn1.RawValue{dnsSAN("web1.example")}}
+			status, _ := s.server.rawPost(t, token, path, map[string]any{"csr": spec.encode(t), "common_name": "web1.example", "format": "pem"})
 			if status < 300 || status >= 500 {
 				t.Errorf("HTTP %d", status)
 			}
@@ -302,9 +302,9 @@ func (s *signing) testHostsApart(t *testing.T) {
 	}
 }
 
-// checkApart looks for anything of host B in a certificate, in its bytes, and
+// checkIsolation looks for anything of host B in a certificate, in its bytes, and
 // for more than the usage of its role.
-func (s *signing) checkApart(t *testing.T, usage string, status int, data map[string]any) {
+func (s *serverFixture) checkIsolation(t *testing.T, usage string, status int, data map[string]any) {
 	t.Helper()
 	if status >= 500 {
 		t.Errorf("HTTP %d is no refusal", status)
@@ -348,14 +348,14 @@ func (s *signing) checkApart(t *testing.T, usage string, status int, data map[st
 	}
 }
 
-// testOwnEMail holds what no setting of the role refuses: an e-mail address at
+// testOwnEmailAddress holds what no setting of the role refuses: an e-mail address at
 // a name of the host itself. It names nobody else, and the judgement of the
 // reply refuses it.
-func (s *signing) testOwnEMail(t *testing.T) {
+func (s *serverFixture) testOwnEmailAddress(t *testing.T) {
 	for _, address := range []string{"root@web.example", "root@localhost"} {
 		request := issuer.Request{Name: "test", CommonName: "web.example", Usage: issuer.ServerAuth, TTL: time.Hour}
-		status, data := s.server.raw(t, s.sessions["web"].Token.header(), "pki_int/sign/web.server",
-			map[string]any{"csr": own(eMail(address)).csr(t), "format": "pem", "ttl": "1h"})
+		status, data := s.server.rawPost(t, s.sessions["web"].Token.headerValue(), "pki_int/sign/web.server",
+			map[string]any{"csr": csrForHostA(emailSAN(address)).encode(t), "format": "pem", "ttl": "1h"})
 		if status != http.StatusOK {
 			t.Errorf("%s: HTTP %d: the server refuses it now; say so in pki-roles.json", address, status)
 			continue
@@ -367,8 +367,8 @@ func (s *signing) testOwnEMail(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = issuer.Judge(reply, request, cert.RawSubjectPublicKeyInfo, s.anchors, time.Now())
-		var judgement *issuer.JudgementError
-		if !errors.As(err, &judgement) || judgement.Rule != issuer.RuleName || !strings.Contains(judgement.Detail, "e-mail") {
+		var validationErr *issuer.JudgementError
+		if !errors.As(err, &validationErr) || validationErr.Rule != issuer.RuleName || !strings.Contains(validationErr.Detail, "e-mail") {
 			t.Errorf("%s: judged %v", address, err)
 		}
 	}

@@ -14,58 +14,58 @@ import (
 )
 
 // A node is seen when its kernel answers, and on a connection that is kept.
-func TestSeen(t *testing.T) {
-	hangs, err := net.Listen("tcp", "127.0.0.1:0") // accepts by its backlog and says nothing
+func TestCandidateDetectsConnection(t *testing.T) {
+	hung, err := net.Listen("tcp", "127.0.0.1:0") // accepts by its backlog and says nothing
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = hangs.Close() }()
-	good, dead := newNode(t, healthy), newNode(t, healthy)
+	defer func() { _ = hung.Close() }()
+	good, dead := newFakeNode(t, healthyHandler), newFakeNode(t, healthyHandler)
 	dead.Close()
-	client := newClient(t, Config{
-		Addresses: []string{"https://" + hangs.Addr().String(), good.URL, dead.URL}, CAFile: caFile(t, good), AuthPath: "auth/tpm",
+	client := newTestClient(t, Config{
+		Addresses: []string{"https://" + hung.Addr().String(), good.URL, dead.URL}, CAFile: writeCAFile(t, good), AuthPath: "auth/tpm",
 	})
-	if look(t, client, client.Nodes()[2]) {
+	if connectsTo(t, client, client.Nodes()[2]) {
 		t.Error("a dead node is seen")
 	}
 	for _, node := range []Node{client.Nodes()[0], client.Nodes()[1], client.Nodes()[1]} {
-		if !look(t, client, node) {
+		if !connectsTo(t, client, node) {
 			t.Errorf("%s is not seen", node.Address)
 		}
 	}
 }
 
-// look asks a node until it is seen or the call ends.
-func look(t *testing.T, client *Client, node Node) bool {
+// connectsTo asks a node until it is seen or the call ends.
+func connectsTo(t *testing.T, client *Client, node Node) bool {
 	t.Helper()
-	a := &candidate{node: node}
+	c := &candidate{node: node}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	ended := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(ended)
-		_ = client.health(a.watch(ctx), node)
+		defer close(done)
+		_ = client.nodeHealth(c.withTrace(ctx), node)
 	}()
-	for !a.seen.Load() {
+	for !c.connected.Load() {
 		select {
-		case <-ended:
+		case <-done:
 			cancel()
-			return a.seen.Load()
+			return c.connected.Load()
 		default:
 			runtime.Gosched()
 		}
 	}
 	cancel()
-	<-ended
+	<-done
 	return true
 }
 
 // Beside a node that is not seen another is asked soon, beside one that is, late;
 // whoever is asked in time may answer when no other would be asked any more.
-func TestPatience(t *testing.T) {
-	for name, row := range map[string]struct {
-		seen          bool
-		answersIn     time.Duration
-		from, through time.Duration // when the second node is asked; 0: never
+func TestHedgeDelayDependsOnConnectionState(t *testing.T) {
+	for name, tc := range map[string]struct {
+		connected        bool
+		responseDelay    time.Duration
+		earliest, latest time.Duration // when the second node is asked; 0: never
 	}{
 		"dead":          {false, time.Hour, 2 * time.Second, 2 * time.Second},
 		"busy":          {true, 19 * time.Second, 0, 0},
@@ -73,29 +73,29 @@ func TestPatience(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				client := &Client{rests: new(rests), timing: ofClient}
-				began, second := time.Now(), time.Duration(0)
-				pass := client.newPass(opChallenge, []Node{{Address: "first"}, {Address: "second"}})
-				where, err := overNodes(t.Context(), pass, func(ctx context.Context, n Node) (string, *Error) {
-					answersIn := 45 * time.Second
+				client := &Client{cooldowns: new(cooldownTable), timing: defaultTiming}
+				start, secondStart := time.Now(), time.Duration(0)
+				f := client.newFailover(opChallenge, []Node{{Address: "first"}, {Address: "second"}})
+				responder, err := runFailover(t.Context(), f, func(ctx context.Context, n Node) (string, *Error) {
+					responseDelay := 45 * time.Second
 					if n.Address == "first" {
-						pass.latest.seen.Store(row.seen)
-						answersIn = row.answersIn
+						f.latest.connected.Store(tc.connected)
+						responseDelay = tc.responseDelay
 					} else {
-						second = time.Since(began)
+						secondStart = time.Since(start)
 					}
 					select {
-					case <-time.After(answersIn):
+					case <-time.After(responseDelay):
 						return n.Address, nil
 					case <-ctx.Done():
 						return "", &Error{Kind: KindUnreachable}
 					}
 				})
-				if err != nil || (where == "first") != (row.answersIn < time.Hour) {
-					t.Errorf("answered by %s: %v", where, err)
+				if err != nil || (responder == "first") != (tc.responseDelay < time.Hour) {
+					t.Errorf("answered by %s: %v", responder, err)
 				}
-				if second < row.from || second > row.through {
-					t.Errorf("second asked after %s, want %s to %s", second, row.from, row.through)
+				if secondStart < tc.earliest || secondStart > tc.latest {
+					t.Errorf("second asked after %s, want %s to %s", secondStart, tc.earliest, tc.latest)
 				}
 			})
 		})
@@ -104,38 +104,38 @@ func TestPatience(t *testing.T) {
 
 // A node that takes all of its time for nothing is not asked again before the
 // others were.
-func TestPassComesToAll(t *testing.T) {
+func TestFailoverTriesOtherNodesBeforeRetrying(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client := &Client{rests: new(rests), timing: ofClient}
-		client.timing.attempt = 3 * time.Second // below its patience, above spacing
-		pass := client.newPass(opChallenge, []Node{{Address: "stuck"}, {Address: "good"}})
-		var asked atomic.Int64
-		where, err := overNodes(t.Context(), pass, func(ctx context.Context, n Node) (string, *Error) {
+		client := &Client{cooldowns: new(cooldownTable), timing: defaultTiming}
+		client.timing.requestTimeout = 3 * time.Second // below its patience, above spacing
+		f := client.newFailover(opChallenge, []Node{{Address: "stuck"}, {Address: "good"}})
+		var stuckRequests atomic.Int64
+		responder, err := runFailover(t.Context(), f, func(ctx context.Context, n Node) (string, *Error) {
 			if n.Address == "good" {
 				return n.Address, nil
 			}
-			asked.Add(1)
-			pass.latest.seen.Store(true)
+			stuckRequests.Add(1)
+			f.latest.connected.Store(true)
 			<-ctx.Done()
 			return "", &Error{Kind: KindUnreachable}
 		})
-		if err != nil || where != "good" || asked.Load() != 1 {
-			t.Errorf("answered by %q, stuck asked %d times: %v", where, asked.Load(), err)
+		if err != nil || responder != "good" || stuckRequests.Load() != 1 {
+			t.Errorf("answered by %q, stuck asked %d times: %v", responder, stuckRequests.Load(), err)
 		}
 	})
 }
 
 // A request that began in time is waited for longer than others may begin.
-func TestAnswerAfterTheBudget(t *testing.T) {
-	slow := newNode(t, func(w http.ResponseWriter, r *http.Request) {
+func TestRequestMayFinishAfterRetryWindow(t *testing.T) {
+	slow := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-time.After(300 * time.Millisecond):
-			healthy(w, r)
+			healthyHandler(w, r)
 		case <-r.Context().Done():
 		}
 	})
-	client := clientFor(t, slow)
-	client.timing.budget = 100 * time.Millisecond
+	client := newClientForNodes(t, slow)
+	client.timing.retryWindow = 100 * time.Millisecond
 	if _, _, err := client.Challenge(t.Context(), challengeRequest()); err != nil {
 		t.Errorf("challenge that is answered after the budget: %v", err)
 	}

@@ -19,12 +19,12 @@ const base64Suffix = ":base64"
 // decodeValue returns the file name and the content for one key of a secret.
 func decodeValue(key string, value any) (name, content string, err error) {
 	name, encoded := strings.CutSuffix(key, base64Suffix)
-	if !keyName.MatchString(name) {
-		return "", "", unusable("key %.40q is not the name of a file", key)
+	if !keyNamePattern.MatchString(name) {
+		return "", "", invalidSecretError("key %.40q is not the name of a file", key)
 	}
 	text, ok := value.(string)
 	if !ok {
-		return "", "", unusable("the value of key %q is not text", key)
+		return "", "", invalidSecretError("the value of key %q is not text", key)
 	}
 	if !encoded {
 		return name, text, nil
@@ -40,7 +40,7 @@ func decodeValue(key string, value any) (name, content string, err error) {
 func checkNotMangled(data map[string]any) error {
 	for _, key := range slices.Sorted(maps.Keys(data)) {
 		text, _ := data[key].(string)
-		if keyName.MatchString(key) && strings.ContainsRune(text, utf8.RuneError) {
+		if keyNamePattern.MatchString(key) && strings.ContainsRune(text, utf8.RuneError) {
 			return errhint.Errorf(binaryHint(key), "the value of key %q contains U+FFFD, so binary data was probably corrupted when it was stored", key)
 		}
 	}

@@ -23,15 +23,15 @@ import (
 )
 
 const (
-	opChallenge = "challenge"
-	opLogin     = "login"
-	opLookup    = "lookup"
-	opUnwrap    = "unwrap"
-	opSign      = "sign"
-	opRole      = "role"
-	opReport    = "report"
-	opHealth    = "health"
-	opPublished = "published"
+	opChallenge  = "challenge"
+	opLogin      = "login"
+	opLookup     = "lookup"
+	opUnwrap     = "unwrap"
+	opSign       = "sign"
+	opReadRole   = "role"
+	opReport     = "report"
+	opHealth     = "health"
+	opReadPublic = "published"
 )
 
 // Signed is the data of an answer to pki/sign/:role, as OpenBao names it: PEM
@@ -63,15 +63,15 @@ func (c *Client) Challenge(ctx context.Context, request attest.ChallengeRequest)
 	if err != nil {
 		return nil, Node{}, fmt.Errorf("encode challenge request: %w", err)
 	}
-	type answered struct {
+	type challengeResult struct {
 		challenge *attest.Challenge
 		node      Node
 	}
-	got, err := overNodes(ctx, c.newPass(opChallenge, c.nodes), func(ctx context.Context, node Node) (answered, *Error) {
+	result, err := runFailover(ctx, c.newFailover(opChallenge, c.nodes), func(ctx context.Context, node Node) (challengeResult, *Error) {
 		challenge := new(attest.Challenge)
-		return answered{challenge, node}, c.call(opChallenge, node).write(ctx, c.authPath+"/challenge", body, Token{}, into(challenge))
+		return challengeResult{challenge, node}, c.newCall(opChallenge, node).write(ctx, c.authPath+"/challenge", body, Token{}, decodeInto(challenge))
 	})
-	return got.challenge, got.node, err
+	return result.challenge, result.node, err
 }
 
 // Login sends the proof to the node that made the challenge, once. A failure is
@@ -90,15 +90,15 @@ func (c *Client) Login(ctx context.Context, node Node, request attest.LoginReque
 	}
 	defer clear(body) // it may hold a ticket
 	var session *Session
-	call := c.call(opLogin, node)
-	failure := call.once(ctx, c.authPath+"/login", body, Token{}, func(secret *api.Secret) error {
+	call := c.newCall(opLogin, node)
+	failure := call.writeOnce(ctx, c.authPath+"/login", body, Token{}, func(secret *api.Secret) error {
 		session, err = newSession(secret, node)
 		return err
 	})
 	if failure != nil {
 		return nil, failure
 	}
-	session.Ends = call.began.Add(session.TTL)
+	session.Ends = call.started.Add(session.TTL)
 	return session, nil
 }
 
@@ -108,8 +108,8 @@ func (c *Client) Login(ctx context.Context, node Node, request attest.LoginReque
 // names are in the request and the role decides on them.
 func (c *Client) Sign(ctx context.Context, s *Session, path, role string, csrPEM []byte, ttl time.Duration) (*Signed, error) {
 	path = strings.Trim(path, "/")
-	if !isPath(path) || !isRole(role) {
-		return nil, fmt.Errorf("invalid sign path %q or role %q", clean(path), clean(role))
+	if !isValidPath(path) || !isValidRoleName(role) {
+		return nil, fmt.Errorf("invalid sign path %q or role %q", sanitize(path), sanitize(role))
 	}
 	body, err := json.Marshal(map[string]string{
 		"csr":    string(csrPEM),
@@ -119,11 +119,11 @@ func (c *Client) Sign(ctx context.Context, s *Session, path, role string, csrPEM
 	if err != nil {
 		return nil, fmt.Errorf("encode sign request: %w", err)
 	}
-	pass := c.newPass(opSign, c.nodesFrom(s.Node))
-	pass.alone = true // what is signed twice is issued twice
-	return overNodes(ctx, pass, func(ctx context.Context, node Node) (*Signed, *Error) {
+	f := c.newFailover(opSign, c.nodesStartingAt(s.Node))
+	f.sequential = true // what is signed twice is issued twice
+	return runFailover(ctx, f, func(ctx context.Context, node Node) (*Signed, *Error) {
 		signed := new(Signed)
-		return signed, s.explain(c.call(opSign, node).write(ctx, path+"/sign/"+role, body, s.Token, into(signed)))
+		return signed, s.markIfExpired(c.newCall(opSign, node).write(ctx, path+"/sign/"+role, body, s.Token, decodeInto(signed)))
 	})
 }
 
@@ -138,18 +138,18 @@ func NotAllowed(err error) bool {
 // allow. It passes over the addresses as Sign does.
 func (c *Client) ReadPKIRole(ctx context.Context, s *Session, path, role string) (*pkirole.Role, error) {
 	path = strings.Trim(path, "/")
-	if !isPath(path) || !isRole(role) {
-		return nil, fmt.Errorf("invalid role path %q or role %q", clean(path), clean(role))
+	if !isValidPath(path) || !isValidRoleName(role) {
+		return nil, fmt.Errorf("invalid role path %q or role %q", sanitize(path), sanitize(role))
 	}
-	return overNodes(ctx, c.newPass(opRole, c.nodesFrom(s.Node)), func(ctx context.Context, node Node) (*pkirole.Role, *Error) {
-		call := c.call(opRole, node)
-		secret, failed := call.view(s.Token).Logical().ReadWithContext(call.watch(ctx), path+"/roles/"+role)
-		read := &pkirole.Role{Mount: path, Name: role}
-		err := call.finish(ctx, secret, failed, into(read))
+	return runFailover(ctx, c.newFailover(opReadRole, c.nodesStartingAt(s.Node)), func(ctx context.Context, node Node) (*pkirole.Role, *Error) {
+		call := c.newCall(opReadRole, node)
+		secret, readErr := call.apiClient(s.Token).Logical().ReadWithContext(call.withTrace(ctx), path+"/roles/"+role)
+		result := &pkirole.Role{Mount: path, Name: role}
+		err := call.decodeResponse(ctx, secret, readErr, decodeInto(result))
 		if err != nil {
-			err.path = path + "/roles/" + role
+			err.rolePath = path + "/roles/" + role
 		}
-		return read, s.explain(err)
+		return result, s.markIfExpired(err)
 	})
 }
 
@@ -159,45 +159,45 @@ func (c *Client) Report(ctx context.Context, s *Session, r *report.Report) error
 	if err != nil {
 		return fmt.Errorf("encode report: %w", err)
 	}
-	stored := func(*api.Secret) error { return nil }
-	if failure := c.call(opReport, s.Node).once(ctx, report.Path(c.authPath, s.Host), body, s.Token, stored); failure != nil {
-		return s.explain(failure)
+	ignoreResponse := func(*api.Secret) error { return nil }
+	if failure := c.newCall(opReport, s.Node).writeOnce(ctx, report.Path(c.authPath, s.Host), body, s.Token, ignoreResponse); failure != nil {
+		return s.markIfExpired(failure)
 	}
 	return nil
 }
 
-// nodesFrom returns the nodes beginning with first.
-func (c *Client) nodesFrom(first Node) []Node {
+// nodesStartingAt returns the nodes beginning with first.
+func (c *Client) nodesStartingAt(first Node) []Node {
 	i := max(slices.Index(c.nodes, first), 0)
 	return slices.Concat(c.nodes[i:], c.nodes[:i])
 }
 
-// maxPublished bounds what a PKI mount shows to everybody, in bytes. A longer revocation
+// maxPublicResponseSize bounds what a PKI mount shows to everybody, in bytes. A longer revocation
 // list is not looked at.
-const maxPublished = 1 << 20
+const maxPublicResponseSize = 1 << 20
 
 // CRLEnds returns when the revocation list of the PKI mount at path expires. The list is not
 // verified: it is only for warnings.
 func (c *Client) CRLEnds(ctx context.Context, path string) (time.Time, error) {
-	text, err := c.published(ctx, path, "crl")
+	der, err := c.readPublic(ctx, path, "crl")
 	if err != nil {
 		return time.Time{}, err
 	}
-	list, err := x509.ParseRevocationList(text)
+	crl, err := x509.ParseRevocationList(der)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("%s has no revocation list", path)
 	}
-	return list.NextUpdate, nil
+	return crl.NextUpdate, nil
 }
 
 // CAChain returns the issuing CA of the PKI mount at path, those above it, and those that it
 // announces. They are not verified.
 func (c *Client) CAChain(ctx context.Context, path string) (chain []*x509.Certificate, err error) {
-	text, err := c.published(ctx, path, "ca_chain")
+	chainPEM, err := c.readPublic(ctx, path, "ca_chain")
 	if err != nil {
 		return nil, err
 	}
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode(chainPEM); block != nil; block, rest = pem.Decode(rest) {
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			return nil, fmt.Errorf("%s has no certificate in its CA chain", path)
@@ -213,20 +213,20 @@ func (c *Client) CAChain(ctx context.Context, path string) (chain []*x509.Certif
 // NoMount reports that OpenBao has no PKI mount at the path that CAChain was asked for. Without a
 // token, it denies a path that it does not know.
 func NoMount(err error) bool {
-	e, is := errors.AsType[*Error](err)
-	return is && e.Op == opPublished && (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound)
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Op == opReadPublic && (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound)
 }
 
-// published is what the first node that answers shows of a PKI mount without a token.
-func (c *Client) published(ctx context.Context, path, what string) (text []byte, err error) {
+// readPublic is what the first node that answers shows of a PKI mount without a token.
+func (c *Client) readPublic(ctx context.Context, path, endpoint string) (body []byte, err error) {
 	path = strings.Trim(path, "/")
-	if !isPath(path) {
-		return nil, fmt.Errorf("invalid path %q", clean(path))
+	if !isValidPath(path) {
+		return nil, fmt.Errorf("invalid path %q", sanitize(path))
 	}
 	for _, node := range c.nodes {
-		if text, err = c.call(opPublished, node).raw(ctx, path+"/"+what); err == nil {
+		if body, err = c.newCall(opReadPublic, node).readRaw(ctx, path+"/"+endpoint); err == nil {
 			break
 		}
 	}
-	return text, err
+	return body, err
 }

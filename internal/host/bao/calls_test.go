@@ -16,24 +16,24 @@ import (
 )
 
 // The whole conversation, and what each request carries.
-func TestConversation(t *testing.T) {
-	n := newNode(t, healthy)
-	client := newClient(t, Config{Addresses: []string{n.URL}, CAFile: caFile(t, n), Namespace: "/team/a/", AuthPath: "/auth/tpm/"})
-	challenge, where, err := client.Challenge(t.Context(), challengeRequest())
+func TestChallengeLoginAndSign(t *testing.T) {
+	n := newFakeNode(t, healthyHandler)
+	client := newTestClient(t, Config{Addresses: []string{n.URL}, CAFile: writeCAFile(t, n), Namespace: "/team/a/", AuthPath: "/auth/tpm/"})
+	challenge, node, err := client.Challenge(t.Context(), challengeRequest())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(goodChallenge, challenge); diff != "" {
 		t.Errorf("challenge (-want +got):\n%s", diff)
 	}
-	if want := n.URL + "|team/a/|auth/tpm"; where.Audience != want || where.Address != n.URL {
-		t.Errorf("node %+v, want audience %s", where, want)
+	if want := n.URL + "|team/a/|auth/tpm"; node.Audience != want || node.Address != n.URL {
+		t.Errorf("node %+v, want audience %s", node, want)
 	}
-	session, err := client.Login(t.Context(), where, loginRequest(where))
+	session, err := client.Login(t.Context(), node, loginRequest(node))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if session.Host != "spire" || session.TTL != 2*time.Minute || session.Metadata["role"] != "keylime" || session.Node != where {
+	if session.Host != "spire" || session.TTL != 2*time.Minute || session.Metadata["role"] != "keylime" || session.Node != node {
 		t.Errorf("session %+v", session)
 	}
 	signed, err := client.Sign(t.Context(), session, "pki_int", "spire.server", []byte("csr"), 24*time.Hour)
@@ -43,13 +43,13 @@ func TestConversation(t *testing.T) {
 	if diff := cmp.Diff(&Signed{"leaf", "int", []string{"int", "root"}}, signed); diff != "" {
 		t.Errorf("signed (-want +got):\n%s", diff)
 	}
-	checkRequests(t, n.asked())
+	checkRequests(t, n.receivedRequests())
 }
 
-func checkRequests(t *testing.T, asked []request) {
+func checkRequests(t *testing.T, requests []recordedRequest) {
 	t.Helper()
 	var paths []string
-	for i, r := range asked {
+	for i, r := range requests {
 		paths = append(paths, r.method+" "+r.path)
 		token := r.header.Get("X-Vault-Token")
 		if want := map[bool]string{true: secretToken}[i == 2]; token != want {
@@ -67,7 +67,7 @@ func checkRequests(t *testing.T, asked []request) {
 		t.Fatalf("requests (-want +got):\n%s", diff)
 	}
 	var parameters map[string]any
-	if err := json.Unmarshal(asked[2].body, &parameters); err != nil {
+	if err := json.Unmarshal(requests[2].body, &parameters); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(map[string]any{"csr": "csr", "ttl": "86400s", "format": "pem"}, parameters); diff != "" {
@@ -76,13 +76,13 @@ func checkRequests(t *testing.T, asked []request) {
 }
 
 // The storage index of one node's answer goes to whichever node is asked next.
-func TestIndexGoesToOtherNodes(t *testing.T) {
-	first := newNode(t, func(w http.ResponseWriter, r *http.Request) {
+func TestStorageIndexIsSharedBetweenNodes(t *testing.T) {
+	first := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Vault-Index", "aW5kZXg=")
-		healthy(w, r)
+		healthyHandler(w, r)
 	})
-	second := newNode(t, healthy)
-	client := clientFor(t, first, second)
+	second := newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, first, second)
 	if _, _, err := client.Challenge(t.Context(), challengeRequest()); err != nil {
 		t.Fatal(err)
 	}
@@ -90,48 +90,48 @@ func TestIndexGoesToOtherNodes(t *testing.T) {
 	if _, err := client.Sign(t.Context(), session, "pki", "a.server", nil, time.Hour); err != nil {
 		t.Fatal(err)
 	}
-	if len(first.asked()) != 1 || len(second.asked()) != 1 {
-		t.Fatalf("requests: %d and %d; Sign must begin at the session's node", len(first.asked()), len(second.asked()))
+	if len(first.receivedRequests()) != 1 || len(second.receivedRequests()) != 1 {
+		t.Fatalf("requests: %d and %d; Sign must begin at the session's node", len(first.receivedRequests()), len(second.receivedRequests()))
 	}
-	if got := second.asked()[0].header.Get("X-Vault-Index"); got != "aW5kZXg=" {
+	if got := second.receivedRequests()[0].header.Get("X-Vault-Index"); got != "aW5kZXg=" {
 		t.Errorf("index %q", got)
 	}
 }
 
-func TestSignRefusesOddPaths(t *testing.T) {
-	n := newNode(t, healthy)
-	client := clientFor(t, n)
+func TestSignRejectsInvalidPathOrRole(t *testing.T) {
+	n := newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, n)
 	session := &Session{Node: client.Nodes()[0]}
-	for _, row := range [][2]string{
+	for _, tc := range [][2]string{
 		{"pki_int/../sys", "a.server"}, {"pki_int", "../issue/a"}, {"pki_int", "a/b"}, {"", "a.server"}, {"pki_int", ""},
 		{"pki int", "a.server"}, {"pki_int", "a.server?x"}, {"pki_int", "a%2fb"}, {"pki_int", ".."}, {"pki_int", "a\n"},
 	} {
-		if _, err := client.Sign(t.Context(), session, row[0], row[1], nil, time.Hour); err == nil {
-			t.Errorf("path %q, role %q: accepted", row[0], row[1])
+		if _, err := client.Sign(t.Context(), session, tc[0], tc[1], nil, time.Hour); err == nil {
+			t.Errorf("path %q, role %q: accepted", tc[0], tc[1])
 		}
 	}
-	if len(n.asked()) != 0 {
-		t.Errorf("%d requests were sent", len(n.asked()))
+	if len(n.receivedRequests()) != 0 {
+		t.Errorf("%d requests were sent", len(n.receivedRequests()))
 	}
 }
 
-func TestCallsCheckTheirRequest(t *testing.T) {
-	n := newNode(t, healthy)
-	client := clientFor(t, n)
+func TestInvalidRequestsAreNotSent(t *testing.T) {
+	n := newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, n)
 	incomplete := challengeRequest()
 	incomplete.AKPublic = nil
 	if _, _, err := client.Challenge(t.Context(), incomplete); err == nil {
 		t.Error("challenge: incomplete request sent")
 	}
-	here := client.Nodes()[0]
-	elsewhere := Node{Address: "https://other:8200", Audience: "https://other:8200||auth/tpm"}
+	node := client.Nodes()[0]
+	otherNode := Node{Address: "https://other:8200", Audience: "https://other:8200||auth/tpm"}
 	for name, login := range map[string]func() error{
 		"unknown node": func() error {
-			_, err := client.Login(t.Context(), elsewhere, loginRequest(elsewhere))
+			_, err := client.Login(t.Context(), otherNode, loginRequest(otherNode))
 			return err
 		},
 		"audience of another node": func() error {
-			_, err := client.Login(t.Context(), here, loginRequest(elsewhere))
+			_, err := client.Login(t.Context(), node, loginRequest(otherNode))
 			return err
 		},
 	} {
@@ -139,17 +139,17 @@ func TestCallsCheckTheirRequest(t *testing.T) {
 			t.Errorf("%s: login sent", name)
 		}
 	}
-	if len(n.asked()) != 0 {
-		t.Errorf("%d requests were sent", len(n.asked()))
+	if len(n.receivedRequests()) != 0 {
+		t.Errorf("%d requests were sent", len(n.receivedRequests()))
 	}
 }
 
 // Answers to a login that are no session.
-func TestLoginRefusesOddSessions(t *testing.T) {
-	good := func() map[string]any {
+func TestLoginRejectsInvalidAuthBlock(t *testing.T) {
+	validAuth := func() map[string]any {
 		return map[string]any{"client_token": secretToken, "lease_duration": 120, "metadata": map[string]string{"host": "spire"}}
 	}
-	for name, change := range map[string]func(auth map[string]any){
+	for name, mutate := range map[string]func(auth map[string]any){
 		"no token":            func(a map[string]any) { delete(a, "client_token") },
 		"token with newline":  func(a map[string]any) { a["client_token"] = "a\nb" },
 		"endless token":       func(a map[string]any) { a["client_token"] = fmt.Sprintf("%09000d", 1) },
@@ -161,10 +161,10 @@ func TestLoginRefusesOddSessions(t *testing.T) {
 		"metadata of numbers": func(a map[string]any) { a["metadata"] = map[string]int{"host": 1} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			auth := good()
-			change(auth)
-			n := newNode(t, func(w http.ResponseWriter, _ *http.Request) { respond(w, map[string]any{"auth": auth}) })
-			client := clientFor(t, n)
+			auth := validAuth()
+			mutate(auth)
+			n := newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) { respond(w, map[string]any{"auth": auth}) })
+			client := newClientForNodes(t, n)
 			session, err := client.Login(t.Context(), client.Nodes()[0], loginRequest(client.Nodes()[0]))
 			if e := asError(t, err); e.Kind != KindGarbage || session != nil {
 				t.Errorf("session %v, error %v", session, err)
@@ -174,12 +174,12 @@ func TestLoginRefusesOddSessions(t *testing.T) {
 }
 
 func TestHealth(t *testing.T) {
-	good := newNode(t, healthy)
-	sealed := newNode(t, func(w http.ResponseWriter, _ *http.Request) {
+	good := newFakeNode(t, healthyHandler)
+	sealed := newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
 		respond(w, map[string]any{"initialized": true, "sealed": true, "version": "2.7.2\x1b[2J"})
 	})
-	dead := newNode(t, healthy)
-	client := clientFor(t, good, sealed, dead)
+	dead := newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, good, sealed, dead)
 	dead.Close()
 	got := client.Health(t.Context())
 	if len(got) != 3 {
@@ -197,14 +197,14 @@ func TestHealth(t *testing.T) {
 }
 
 // Cancelled between two passes.
-func TestCancelWhileWaiting(t *testing.T) {
+func TestCancelDuringCooldown(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	n := newNode(t, func(w http.ResponseWriter, r *http.Request) {
-		errorAnswer(503, "Vault is sealed")(w, r)
+	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
+		errorHandler(503, "Vault is sealed")(w, r)
 		time.AfterFunc(20*time.Millisecond, cancel)
 	})
-	client := clientFor(t, n)
-	client.timing = timing{budget: time.Minute, attempt: time.Second, patience: time.Second, slowness: time.Second, spacing: 10 * time.Second}
+	client := newClientForNodes(t, n)
+	client.timing = timing{retryWindow: time.Minute, requestTimeout: time.Second, hedgeDelay: time.Second, connectedHedgeDelay: time.Second, retryInterval: 10 * time.Second}
 	_, _, err := client.Challenge(ctx, challengeRequest())
 	if e := asError(t, err); e.Kind != KindCancelled || e.Retryable() || e.Op != opChallenge {
 		t.Errorf("error %v", err)
@@ -212,13 +212,13 @@ func TestCancelWhileWaiting(t *testing.T) {
 }
 
 // Cancelled while a node is asked.
-func TestCancel(t *testing.T) {
+func TestCancelDuringRequest(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	n := newNode(t, func(_ http.ResponseWriter, r *http.Request) {
+	n := newFakeNode(t, func(_ http.ResponseWriter, r *http.Request) {
 		cancel()
 		<-r.Context().Done()
 	})
-	_, _, err := clientFor(t, n).Challenge(ctx, challengeRequest())
+	_, _, err := newClientForNodes(t, n).Challenge(ctx, challengeRequest())
 	if e := asError(t, err); e.Kind != KindCancelled || e.Retryable() || !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
 	}

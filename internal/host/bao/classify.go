@@ -24,38 +24,38 @@ import (
 )
 
 func (c *call) newError(kind Kind, message string) *Error {
-	return &Error{Op: c.op, Address: c.node.Address, Kind: kind, Status: c.status, Message: clean(message), origin: c.client.origin}
+	return &Error{Op: c.op, Address: c.node.Address, Kind: kind, Status: c.status, Message: sanitize(message), origin: c.client.origin}
 }
 
-// failure classifies an error of the library.
-func (c *call) failure(err error) *Error {
+// classify classifies an error of the library.
+func (c *call) classify(err error) *Error {
 	e := c.newError(KindUnreachable, "")
 	if c.status >= 400 {
 		e.RetryAfter = c.retryAfter
-		e.httpFailure(err)
+		e.classifyHTTPError(err)
 		return e
 	}
-	e.transportFailure(err)
-	switch sent, connected := c.sent.Load(), c.connected.Load(); {
+	e.classifyTransportError(err)
+	switch sent, connected := c.sentAt.Load(), c.connectedAt.Load(); {
 	case !errors.Is(e.Err, context.DeadlineExceeded):
 	case sent != nil: // a server that has the whole request is working on it
 		e.Kind, e.Message = KindOverloaded, "connected, but no answer to "+e.Op+" in "+dial.Seconds(time.Since(*sent))
 	case connected != nil:
 		e.Message = "connected, but no TLS handshake in " + dial.Seconds(time.Since(*connected))
 	case !strings.Contains(e.Message, "dial tcp"):
-		e.Message = "no connection in " + dial.Seconds(time.Since(c.began))
+		e.Message = "no connection in " + dial.Seconds(time.Since(c.started))
 	}
 	return e
 }
 
-// httpFailure is for answers with an error status.
-func (e *Error) httpFailure(err error) {
+// classifyHTTPError is for answers with an error status.
+func (e *Error) classifyHTTPError(err error) {
 	text := ""
-	if response, is := errors.AsType[*api.ResponseError](err); is {
-		text = strings.Join(response.Errors, "; ") // the raw body, if it has no errors array
+	if responseErr, ok := errors.AsType[*api.ResponseError](err); ok {
+		text = strings.Join(responseErr.Errors, "; ") // the raw body, if it has no errors array
 	}
-	e.Message = clean(text)
-	switch rule := ruleWord.FindStringSubmatch(text); {
+	e.Message = sanitize(text)
+	switch rule := rulePattern.FindStringSubmatch(text); {
 	case rule != nil && (e.Op == opChallenge || e.Op == opLogin):
 		e.Kind, e.Rule = KindRefused, attest.Rule(rule[1])
 	case e.Status == http.StatusForbidden:
@@ -74,61 +74,61 @@ func (e *Error) httpFailure(err error) {
 	}
 }
 
-// ruleWord finds the rule in a refusal of the auth method, also one that this version does not
+// rulePattern finds the rule in a refusal of the auth method, also one that this version does not
 // know.
-var ruleWord = regexp.MustCompile(regexp.QuoteMeta(attest.RefusalPrefix) + `([a-z][a-z0-9-]{0,31})(?:[^a-z0-9-]|$)`)
+var rulePattern = regexp.MustCompile(regexp.QuoteMeta(attest.RefusalPrefix) + `([a-z][a-z0-9-]{0,31})(?:[^a-z0-9-]|$)`)
 
-// transportFailure is for calls that brought no error status: no answer, or one
+// classifyTransportError is for calls that brought no error status: no answer, or one
 // that cannot be read.
-func (e *Error) transportFailure(err error) {
+func (e *Error) classifyTransportError(err error) {
 	var (
-		verification *tls.CertificateVerificationError
-		redirect     *redirectError
-		tooLong      *http.MaxBytesError
-		network      net.Error
-		name         *dial.NameError
+		verifyErr   *tls.CertificateVerificationError
+		redirectErr *redirectError
+		tooLongErr  *http.MaxBytesError
+		netErr      net.Error
+		lookupErr   *dial.NameError
 	)
-	if request, is := errors.AsType[*url.Error](err); is {
-		err = request.Err // without method and URL
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
+		err = urlErr.Err // without method and URL
 	}
-	e.Status, e.Message = 0, clean(strings.ReplaceAll(err.Error(), "\n", "; ")) // each address has a line
+	e.Status, e.Message = 0, sanitize(strings.ReplaceAll(err.Error(), "\n", "; ")) // each address has a line
 	switch {
-	case errors.As(err, &verification):
-		e.badServer(verification)
-	case errors.As(err, &redirect):
-		e.Kind, e.Status, e.Message = KindRedirect, redirect.status, ""
-	case errors.As(err, &tooLong):
-		e.Kind, e.Message = KindGarbage, fmt.Sprintf("the answer is longer than %d bytes", tooLong.Limit)
+	case errors.As(err, &verifyErr):
+		e.classifyCertificateError(verifyErr)
+	case errors.As(err, &redirectErr):
+		e.Kind, e.Status, e.Message = KindRedirect, redirectErr.status, ""
+	case errors.As(err, &tooLongErr):
+		e.Kind, e.Message = KindGarbage, fmt.Sprintf("the answer is longer than %d bytes", tooLongErr.Limit)
 	case errors.As(err, new(tls.RecordHeaderError)), errors.Is(err, http.ErrSchemeMismatch):
 		e.Kind, e.Message = KindGarbage, "this port does not speak TLS"
 	case errors.As(err, new(*json.SyntaxError)), errors.As(err, new(*json.UnmarshalTypeError)):
 		e.Kind, e.Message = KindGarbage, "the answer is not from OpenBao"
-	case strings.Contains(e.Message, saysClientCertificate), strings.Contains(e.Message, saysOldTLS):
+	case strings.Contains(e.Message, msgClientCertRequired), strings.Contains(e.Message, msgUnsupportedTLSVersion):
 		e.Kind = KindTLS
 	case errors.Is(err, context.Canceled):
 		e.Kind, e.Err = KindCancelled, context.Canceled
-	case errors.As(err, &name):
-		e.Kind, e.Message = KindUnreachable, clean(name.Error())
-	case errors.Is(err, syscall.ETIMEDOUT): // the machine is gone, not slow: see limitSilence
-	case errors.As(err, &network) && network.Timeout(), errors.Is(err, context.DeadlineExceeded):
+	case errors.As(err, &lookupErr):
+		e.Kind, e.Message = KindUnreachable, sanitize(lookupErr.Error())
+	case errors.Is(err, syscall.ETIMEDOUT): // the machine is gone, not slow: see setTCPUserTimeout
+	case errors.As(err, &netErr) && netErr.Timeout(), errors.Is(err, context.DeadlineExceeded):
 		e.Kind, e.Err = KindUnreachable, context.DeadlineExceeded
 	}
 }
 
-// badServer distinguishes an unknown CA from an invalid certificate. Of an unknown CA it keeps what
+// classifyCertificateError distinguishes an unknown CA from an invalid certificate. Of an unknown CA it keeps what
 // identifies it.
-func (e *Error) badServer(verification *tls.CertificateVerificationError) {
-	e.invalid = whyInvalid(verification, time.Now())
-	if e.invalid != nil {
+func (e *Error) classifyCertificateError(verifyErr *tls.CertificateVerificationError) {
+	e.invalidCert = classifyInvalidCertificate(verifyErr, time.Now())
+	if e.invalidCert != nil {
 		e.Kind = KindCertificate
-		e.Message = clean(verification.Err.Error())
+		e.Message = sanitize(verifyErr.Err.Error())
 		return
 	}
 	e.Kind, e.Message = KindUnknownCA, "the server's certificate is not signed by a CA in ca_file"
-	if chain := verification.UnverifiedCertificates; len(chain) > 0 {
+	if chain := verifyErr.UnverifiedCertificates; len(chain) > 0 {
 		last := chain[len(chain)-1]
 		e.Served = &ServedCA{
-			Subject: clean(last.Subject.String()), Issuer: clean(last.Issuer.String()), SHA256: fingerprint(last.Raw),
+			Subject: sanitize(last.Subject.String()), Issuer: sanitize(last.Issuer.String()), SHA256: fingerprint(last.Raw),
 		}
 	}
 }

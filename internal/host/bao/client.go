@@ -47,47 +47,47 @@ type Node struct {
 // timing says how long and how often a call tries. A server with ten thousand hosts answers late,
 // and each repeated request makes it later. So an address that shows signs of life gets more time.
 type timing struct {
-	budget   time.Duration // no request of a call begins later
-	attempt  time.Duration // one request, to the last byte of its answer; its steps have limits of their own
-	patience time.Duration // how long an address that is not seen keeps the next from being asked
-	slowness time.Duration // the same, at least, for one that is seen
-	spacing  time.Duration // least time between two requests to an address that fails
-	silence  time.Duration // how long the server's kernel may leave a ping unacknowledged
+	retryWindow         time.Duration // no request of a call begins later
+	requestTimeout      time.Duration // one request, to the last byte of its answer; its steps have limits of their own
+	hedgeDelay          time.Duration // how long an address that is not seen keeps the next from being asked
+	connectedHedgeDelay time.Duration // the same, at least, for one that is seen
+	retryInterval       time.Duration // least time between two requests to an address that fails
+	tcpUserTimeout      time.Duration // how long the server's kernel may leave a ping unacknowledged
 }
 
-// ofClient are the times of every client of [New].
-var ofClient = timing{
-	budget: dial.Away, attempt: dial.Request, spacing: time.Second, patience: 2 * time.Second, slowness: 20 * time.Second, silence: 10 * time.Second,
+// defaultTiming are the times of every client of [New].
+var defaultTiming = timing{
+	retryWindow: dial.Away, requestTimeout: dial.Request, retryInterval: time.Second, hedgeDelay: 2 * time.Second, connectedHedgeDelay: 20 * time.Second, tcpUserTimeout: 10 * time.Second,
 }
 
 // Client speaks to one OpenBao cluster. It is safe for concurrent use.
 type Client struct {
-	nodes     []Node
-	origin    origin
-	authPath  string
-	api       *api.Client // for the first node; calls are re-addressed, see view
-	transport *http.Transport
-	timing    timing
-	rests     *rests
-	offset    *atomic.Pointer[time.Duration] // of the last answer's clock; nil before the first
+	nodes       []Node
+	origin      configOrigin
+	authPath    string
+	api         *api.Client // for the first node; calls are re-addressed, see view
+	transport   *http.Transport
+	timing      timing
+	cooldowns   *cooldownTable
+	clockOffset *atomic.Pointer[time.Duration] // of the last answer's clock; nil before the first
 }
 
 const maxAddresses = 16
 
 var (
-	pathSegments = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*$`)
-	roleName     = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]*$`)
+	pathPattern     = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*$`)
+	roleNamePattern = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]*$`)
 )
 
 // New checks c, reads the CA file and makes a client. It makes no connection.
 func New(c Config) (*Client, error) {
 	namespace := strings.Trim(c.Namespace, "/")
-	if namespace != "" && !isNamespace(namespace) {
-		return nil, fmt.Errorf("namespace %q: must be names separated by /", clean(c.Namespace))
+	if namespace != "" && !isValidNamespace(namespace) {
+		return nil, fmt.Errorf("namespace %q: must be names separated by /", sanitize(c.Namespace))
 	}
 	authPath := strings.Trim(c.AuthPath, "/")
-	if !isPath(authPath) || !strings.HasPrefix(authPath, "auth/") {
-		return nil, fmt.Errorf("auth_path %q: must have the form auth/<mount>", clean(c.AuthPath))
+	if !isValidPath(authPath) || !strings.HasPrefix(authPath, "auth/") {
+		return nil, fmt.Errorf("auth_path %q: must have the form auth/<mount>", sanitize(c.AuthPath))
 	}
 	nodes, err := canonicalNodes(c.Addresses, namespace, authPath)
 	if err != nil {
@@ -98,19 +98,19 @@ func New(c Config) (*Client, error) {
 		return nil, fmt.Errorf("ca_file: %w", err)
 	}
 	transport := newTransport(roots, c.TLSServerName)
-	inner, err := newAPIClient(nodes[0].Address, namespace, transport)
+	apiClient, err := newAPIClient(nodes[0].Address, namespace, transport)
 	if err != nil {
 		return nil, err
 	}
 	return &Client{
-		nodes:     nodes,
-		origin:    origin{file: c.File, caFile: c.CAFile, serverName: c.TLSServerName, joined: c.Joined},
-		authPath:  authPath,
-		api:       inner,
-		transport: transport,
-		timing:    ofClient,
-		rests:     new(rests),
-		offset:    new(atomic.Pointer[time.Duration]),
+		nodes:       nodes,
+		origin:      configOrigin{file: c.File, caFile: c.CAFile, serverName: c.TLSServerName, joined: c.Joined},
+		authPath:    authPath,
+		api:         apiClient,
+		transport:   transport,
+		timing:      defaultTiming,
+		cooldowns:   new(cooldownTable),
+		clockOffset: new(atomic.Pointer[time.Duration]),
 	}, nil
 }
 
@@ -120,9 +120,9 @@ func (c *Client) Close() { c.transport.CloseIdleConnections() }
 // Once returns a client that does not hope for a server that fails to recover: each address is
 // asked once.
 func (c *Client) Once() *Client {
-	once := *c
-	once.timing.budget = c.timing.spacing
-	return &once
+	clone := *c
+	clone.timing.retryWindow = c.timing.retryInterval
+	return &clone
 }
 
 // Nodes returns the addresses in the order in which they are tried.
@@ -135,19 +135,19 @@ func canonicalNodes(addresses []string, namespace, authPath string) ([]Node, err
 	var nodes []Node
 	for _, address := range addresses {
 		if err := checkAddress(address); err != nil {
-			return nil, fmt.Errorf("address %q: %w", clean(address), err)
+			return nil, fmt.Errorf("address %q: %w", sanitize(address), err)
 		}
 		audience, err := attest.Audience(address, namespace, authPath)
 		if err != nil {
-			return nil, fmt.Errorf("address %q: %w", clean(address), err)
+			return nil, fmt.Errorf("address %q: %w", sanitize(address), err)
 		}
 		if len(audience) > attest.MaxAudience {
-			return nil, fmt.Errorf("address %q: audience is longer than %d bytes", clean(address), attest.MaxAudience)
+			return nil, fmt.Errorf("address %q: audience is longer than %d bytes", sanitize(address), attest.MaxAudience)
 		}
 		canonical, _, _ := strings.Cut(audience, "|")
 		node := Node{Address: canonical, Audience: audience}
 		if slices.Contains(nodes, node) {
-			return nil, fmt.Errorf("address %q: is listed twice", clean(address))
+			return nil, fmt.Errorf("address %q: is listed twice", sanitize(address))
 		}
 		nodes = append(nodes, node)
 	}
@@ -177,38 +177,38 @@ func checkAddress(address string) error {
 	return nil
 }
 
-// isPath accepts a path of OpenBao whose segments cannot step out of it.
-func isPath(path string) bool {
-	return len(path) <= 256 && pathSegments.MatchString(path) && !strings.Contains(path, "..")
+// isValidPath accepts a path of OpenBao whose segments cannot step out of it.
+func isValidPath(path string) bool {
+	return len(path) <= 256 && pathPattern.MatchString(path) && !strings.Contains(path, "..")
 }
 
-// isNamespace accepts what OpenBao may call one: it goes into a header, and OpenBao takes
+// isValidNamespace accepts what OpenBao may call one: it goes into a header, and OpenBao takes
 // nearly every letter.
-func isNamespace(path string) bool {
+func isValidNamespace(path string) bool {
 	return len(path) <= 256 && utf8.ValidString(path) &&
 		!strings.ContainsFunc(path, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) &&
 		!slices.ContainsFunc(strings.Split(path, "/"), func(name string) bool { return name == "" || name == "." || name == ".." })
 }
 
-// isRole accepts the name of a PKI role.
-func isRole(role string) bool {
-	return len(role) <= 128 && roleName.MatchString(role) && !strings.Contains(role, "..")
+// isValidRoleName accepts the name of a PKI role.
+func isValidRoleName(role string) bool {
+	return len(role) <= 128 && roleNamePattern.MatchString(role) && !strings.Contains(role, "..")
 }
 
 // ClockOffset is the clock of the server that answered last minus this host's, to
 // about a second; unknown before the first answer. It is for hints, never for
 // decisions.
 func (c *Client) ClockOffset() (offset time.Duration, known bool) {
-	if last := c.offset.Load(); last != nil {
+	if last := c.clockOffset.Load(); last != nil {
 		return *last, true
 	}
 	return 0, false
 }
 
 const (
-	maxReply  = 1 << 20 // body of an answer; a signed chain is about 5 KiB
-	maxHeader = 64 << 10
-	maxCAFile = 1 << 20
+	maxResponseSize = 1 << 20 // body of an answer; a signed chain is about 5 KiB
+	maxHeaderSize   = 64 << 10
+	maxCAFileSize   = 1 << 20
 )
 
 // readCAs reads the certificates of the file at path: at least one, and nothing
@@ -217,11 +217,11 @@ func readCAs(path string) (*x509.CertPool, error) {
 	if path == "" {
 		return nil, errors.New("is not set: name the CA of OpenBao")
 	}
-	text, err := safefs.ReadFile(path, maxCAFile)
+	data, err := safefs.ReadFile(path, maxCAFileSize)
 	if err != nil {
 		return nil, err
 	}
-	certificates, err := pemutil.Certificates(text)
+	certificates, err := pemutil.Certificates(data)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
@@ -243,10 +243,10 @@ func newTransport(roots *x509.CertPool, serverName string) *http.Transport {
 		ResponseHeaderTimeout:  dial.Answer,
 		ForceAttemptHTTP2:      true,
 		DisableCompression:     true,
-		MaxResponseHeaderBytes: maxHeader,
+		MaxResponseHeaderBytes: maxHeaderSize,
 		MaxIdleConnsPerHost:    2,
 		IdleConnTimeout:        30 * time.Second,
-		HTTP2:                  &http.HTTP2Config{SendPingTimeout: 3 * time.Second, PingTimeout: dial.Answer}, // see limitSilence
+		HTTP2:                  &http.HTTP2Config{SendPingTimeout: 3 * time.Second, PingTimeout: dial.Answer}, // see setTCPUserTimeout
 	}
 }
 
@@ -270,7 +270,7 @@ func (b boundedTransport) RoundTrip(request *http.Request) (*http.Response, erro
 		_ = response.Body.Close()
 		return nil, &redirectError{status: response.StatusCode}
 	}
-	response.Body = http.MaxBytesReader(nil, response.Body, maxReply)
+	response.Body = http.MaxBytesReader(nil, response.Body, maxResponseSize)
 	return response, nil
 }
 

@@ -12,11 +12,11 @@ import (
 // one that does not, or says nonsense, changes nothing.
 func TestClockOffset(t *testing.T) {
 	var date string
-	n := newNode(t, func(w http.ResponseWriter, r *http.Request) {
+	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Date"] = []string{date}
-		errorAnswer(403, "no")(w, r)
+		errorHandler(403, "no")(w, r)
 	})
-	client := clientFor(t, n)
+	client := newClientForNodes(t, n)
 	if offset, known := client.ClockOffset(); known {
 		t.Errorf("before the first answer: %s", offset)
 	}

@@ -58,9 +58,9 @@ type Error struct {
 	RetryAfter time.Duration
 
 	// These are for the hint.
-	origin  origin
-	path    string              // of a PKI role
-	invalid *invalidCertificate // for KindCertificate
+	origin      configOrigin
+	rolePath    string              // of a PKI role
+	invalidCert *invalidCertificate // for KindCertificate
 }
 
 // Error says address, kind, and the server's words; which call it was is the
@@ -124,11 +124,11 @@ func (e *Error) Spent() bool {
 // OutlivesCA reports whether a PKI mount refused to sign a certificate that would expire after its CA.
 func OutlivesCA(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && e.Op == opSign && strings.Contains(e.Message, saysOutlivesCA)
+	return ok && e.Op == opSign && strings.Contains(e.Message, msgBeyondCAExpiry)
 }
 
-// elsewhere reports whether another address may do better although this one
+// isWrongServer reports whether another address may do better although this one
 // will not: what it serves is not our OpenBao.
-func (e *Error) elsewhere() bool {
+func (e *Error) isWrongServer() bool {
 	return e.Kind == KindUnknownCA || e.Kind == KindCertificate || e.Kind == KindTLS || e.Kind == KindGarbage
 }

@@ -32,23 +32,25 @@ func asError(t *testing.T, err error) *Error {
 	return e
 }
 
-// TestErrors has one bad answer a row, and what becomes of it.
-func TestErrors(t *testing.T) {
+// TestErrorClassification has one bad answer a row, and what becomes of it.
+func TestErrorClassification(t *testing.T) {
 	status := func(code int, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(code)
 			_, _ = w.Write([]byte(body))
 		}
 	}
-	refusal := func(code int, rule string) http.HandlerFunc { return errorAnswer(code, attest.RefusalPrefix+rule) }
+	refusal := func(code int, wantRule string) http.HandlerFunc {
+		return errorHandler(code, attest.RefusalPrefix+wantRule)
+	}
 	huge := strings.Repeat("x", 2<<20)
-	rows := []struct {
-		name      string
-		handler   http.HandlerFunc
-		kind      Kind
-		rule      attest.Rule
-		retryable bool
-		startOver bool // after a login
+	tests := []struct {
+		name             string
+		handler          http.HandlerFunc
+		wantKind         Kind
+		wantRule         attest.Rule
+		wantRetryable    bool
+		wantNewChallenge bool // after a login
 	}{
 		{"refused for good", refusal(403, "host-unknown"), KindRefused, "host-unknown", false, false},
 		{"refused, challenge spent", refusal(403, "freshness"), KindRefused, "freshness", false, true},
@@ -57,18 +59,18 @@ func TestErrors(t *testing.T) {
 		{"refused for size", refusal(400, "size"), KindRefused, "size", false, false},
 		{"refused by a fault", refusal(500, "internal"), KindRefused, "internal", false, false},
 		{"refused by a rule of tomorrow", refusal(403, "new-rule"), KindRefused, "new-rule", false, false},
-		{"refused among other texts", errorAnswer(403, "1 error occurred:\n\t* omen: refused: boot-policy\n\n"), KindRefused, "boot-policy", false, false},
+		{"refused among other texts", errorHandler(403, "1 error occurred:\n\t* omen: refused: boot-policy\n\n"), KindRefused, "boot-policy", false, false},
 		{"refused without a word", refusal(403, ""), KindDenied, "", false, false},
 		{"refused with text instead", refusal(403, "Because I say so"), KindDenied, "", false, false},
-		{"permission denied", errorAnswer(403, "permission denied"), KindDenied, "", false, false},
-		{"bad request", errorAnswer(400, "missing csr"), KindRejected, "", false, false},
-		{"no route", errorAnswer(404, "no handler for route"), KindRejected, "", false, false},
+		{"permission denied", errorHandler(403, "permission denied"), KindDenied, "", false, false},
+		{"bad request", errorHandler(400, "missing csr"), KindRejected, "", false, false},
+		{"no route", errorHandler(404, "no handler for route"), KindRejected, "", false, false},
 		{"404 without body", status(404, ""), KindRejected, "", false, false},
-		{"behind", errorAnswer(412, "required index state not present"), KindBusy, "", true, true},
-		{"quota", errorAnswer(429, "request path: rate limit quota exceeded"), KindBusy, "", true, true},
-		{"sealed", errorAnswer(503, "Vault is sealed"), KindSealed, "", true, true},
-		{"not initialised", errorAnswer(503, "Vault is not initialized"), KindSealed, "", true, true},
-		{"no active node", errorAnswer(500, "local node not active but active cluster node not found"), KindFailing, "", true, true},
+		{"behind", errorHandler(412, "required index state not present"), KindBusy, "", true, true},
+		{"quota", errorHandler(429, "request path: rate limit quota exceeded"), KindBusy, "", true, true},
+		{"sealed", errorHandler(503, "Vault is sealed"), KindSealed, "", true, true},
+		{"not initialised", errorHandler(503, "Vault is not initialized"), KindSealed, "", true, true},
+		{"no active node", errorHandler(500, "local node not active but active cluster node not found"), KindFailing, "", true, true},
 		{"balancer page", status(502, "<html>Bad Gateway</html>"), KindFailing, "", true, true},
 		{"huge error", status(500, huge), KindFailing, "", true, true},
 		{"redirect 301", status(301, ""), KindRedirect, "", true, true},
@@ -95,28 +97,28 @@ func TestErrors(t *testing.T) {
 			<-r.Context().Done()
 		}, KindOverloaded, "", true, true},
 	}
-	for _, row := range rows {
-		t.Run(row.name, func(t *testing.T) {
+	for _, tc := range tests {
+		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			n := newNode(t, row.handler)
-			client := clientFor(t, n)
-			if row.name == "silent" || row.name == "slow body" {
-				client.timing.attempt = 200 * time.Millisecond
+			n := newFakeNode(t, tc.handler)
+			client := newClientForNodes(t, n)
+			if tc.name == "silent" || tc.name == "slow body" {
+				client.timing.requestTimeout = 200 * time.Millisecond
 			}
-			where := client.Nodes()[0]
+			node := client.Nodes()[0]
 			_, _, challengeErr := client.Challenge(t.Context(), challengeRequest())
-			_, loginErr := client.Login(t.Context(), where, loginRequest(where))
+			_, loginErr := client.Login(t.Context(), node, loginRequest(node))
 			for _, err := range []error{challengeErr, loginErr} {
 				e := asError(t, err)
-				if e.Kind != row.kind || e.Rule != row.rule || e.Retryable() != row.retryable || e.Address != n.URL {
+				if e.Kind != tc.wantKind || e.Rule != tc.wantRule || e.Retryable() != tc.wantRetryable || e.Address != n.URL {
 					t.Errorf("%v: kind %s, rule %q, retryable %t", err, e.Kind, e.Rule, e.Retryable())
 				}
 				if text := err.Error() + e.Hint(); len(text) > 1000 || strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
 					t.Errorf("not fit to be shown: %q", text)
 				}
 			}
-			if asError(t, loginErr).StartOver() != row.startOver {
-				t.Errorf("start over after %v: want %t", loginErr, row.startOver)
+			if asError(t, loginErr).StartOver() != tc.wantNewChallenge {
+				t.Errorf("start over after %v: want %t", loginErr, tc.wantNewChallenge)
 			}
 		})
 	}
@@ -125,29 +127,29 @@ func TestErrors(t *testing.T) {
 // A login is sent once, whatever comes of it.
 func TestLoginIsSentOnce(t *testing.T) {
 	for _, status := range []int{403, 412, 429, 500, 503} {
-		n := newNode(t, errorAnswer(status))
-		client := clientFor(t, n)
-		client.timing.spacing = time.Millisecond
+		n := newFakeNode(t, errorHandler(status))
+		client := newClientForNodes(t, n)
+		client.timing.retryInterval = time.Millisecond
 		_, err := client.Login(t.Context(), client.Nodes()[0], loginRequest(client.Nodes()[0]))
-		if e := asError(t, err); e.Status != status || len(n.asked()) != 1 {
-			t.Errorf("%v after %d logins", err, len(n.asked()))
+		if e := asError(t, err); e.Status != status || len(n.receivedRequests()) != 1 {
+			t.Errorf("%v after %d logins", err, len(n.receivedRequests()))
 		}
 	}
 }
 
 // An error answer of a sign path is never taken for a refusal of the auth method.
-func TestSignHasNoRules(t *testing.T) {
-	n := newNode(t, errorAnswer(403, attest.RefusalPrefix+"freshness"))
-	client := clientFor(t, n)
+func TestSignErrorIsNotTreatedAsLoginRefusal(t *testing.T) {
+	n := newFakeNode(t, errorHandler(403, attest.RefusalPrefix+"freshness"))
+	client := newClientForNodes(t, n)
 	_, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour)
 	if e := asError(t, err); e.Kind != KindDenied || e.StartOver() || !strings.Contains(e.Hint(), "omen-host-") {
 		t.Errorf("error %v, hint %q", err, e.Hint())
 	}
 }
 
-func TestServerTextIsCleaned(t *testing.T) {
-	n := newNode(t, errorAnswer(400, "bad\x1b[2J\u202e\x00 thing", strings.Repeat("ü", 400)))
-	_, _, err := clientFor(t, n).Challenge(t.Context(), challengeRequest())
+func TestServerMessageIsSanitized(t *testing.T) {
+	n := newFakeNode(t, errorHandler(400, "bad\x1b[2J\u202e\x00 thing", strings.Repeat("ü", 400)))
+	_, _, err := newClientForNodes(t, n).Challenge(t.Context(), challengeRequest())
 	e := asError(t, err)
 	if len(e.Message) > 300 || !strings.HasPrefix(e.Message, "bad\uFFFD[2J\uFFFD\uFFFD thing") || termsafe.Line(e.Message) != e.Message {
 		t.Errorf("message %q", e.Message)
@@ -156,12 +158,12 @@ func TestServerTextIsCleaned(t *testing.T) {
 
 // No redirect is followed, wherever it points.
 func TestRedirectIsNotFollowed(t *testing.T) {
-	target := newNode(t, healthy)
+	target := newFakeNode(t, healthyHandler)
 	for _, code := range []int{301, 302, 303, 307, 308} {
-		n := newNode(t, func(w http.ResponseWriter, r *http.Request) {
+		n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, target.URL+r.URL.Path, code)
 		})
-		client := clientFor(t, n)
+		client := newClientForNodes(t, n)
 		_, _, challengeErr := client.Challenge(t.Context(), challengeRequest())
 		token, err := newToken(secretToken)
 		if err != nil {
@@ -174,13 +176,13 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 			}
 		}
 	}
-	if asked := target.asked(); len(asked) != 0 {
-		t.Errorf("the target was asked %s", asked[0].path)
+	if requests := target.receivedRequests(); len(requests) != 0 {
+		t.Errorf("the target was asked %s", requests[0].path)
 	}
 }
 
-// served makes a node with a certificate of its own.
-func served(t *testing.T, change func(*x509.Certificate)) *node {
+// newSelfSignedNode makes a node with a certificate of its own.
+func newSelfSignedNode(t *testing.T, mutate func(*x509.Certificate)) *fakeNode {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -191,47 +193,47 @@ func served(t *testing.T, change func(*x509.Certificate)) *node {
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 	}
-	change(template)
+	mutate(template)
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := unstarted(t, healthy)
+	n := newUnstartedNode(t, healthyHandler)
 	n.TLS = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
 	n.StartTLS()
 	return n
 }
 
-// TestServerNotTrusted has servers that must be told nothing.
-func TestServerNotTrusted(t *testing.T) {
-	other := newNode(t, healthy)
-	plain := unstarted(t, healthy)
-	plain.Start()
-	expired := served(t, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })
-	misnamed := served(t, func(c *x509.Certificate) { c.IPAddresses = nil; c.DNSNames = []string{"other.example"} })
-	unknown := served(t, func(*x509.Certificate) {})
-	for _, row := range []struct {
-		name string
-		n    *node
-		ca   string
-		sni  string
-		kind Kind
+// TestNoRequestIsSentToUntrustedServer has servers that must be told nothing.
+func TestNoRequestIsSentToUntrustedServer(t *testing.T) {
+	other := newFakeNode(t, healthyHandler)
+	plainHTTP := newUnstartedNode(t, healthyHandler)
+	plainHTTP.Start()
+	expired := newSelfSignedNode(t, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })
+	misnamed := newSelfSignedNode(t, func(c *x509.Certificate) { c.IPAddresses = nil; c.DNSNames = []string{"other.example"} })
+	unknown := newSelfSignedNode(t, func(*x509.Certificate) {})
+	for _, tc := range []struct {
+		name     string
+		n        *fakeNode
+		ca       string
+		sni      string
+		wantKind Kind
 	}{
-		{"unknown CA", unknown, caFile(t, other), "", KindUnknownCA},
-		{"expired", expired, caFile(t, expired), "", KindCertificate},
-		{"wrong name", misnamed, caFile(t, misnamed), "", KindCertificate},
-		{"not the name configured", unknown, caFile(t, unknown), "openbao.example", KindCertificate},
-		{"no TLS", plain, caFile(t, other), "", KindGarbage},
+		{"unknown CA", unknown, writeCAFile(t, other), "", KindUnknownCA},
+		{"expired", expired, writeCAFile(t, expired), "", KindCertificate},
+		{"wrong name", misnamed, writeCAFile(t, misnamed), "", KindCertificate},
+		{"not the name configured", unknown, writeCAFile(t, unknown), "openbao.example", KindCertificate},
+		{"no TLS", plainHTTP, writeCAFile(t, other), "", KindGarbage},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			address := "https://" + strings.TrimPrefix(strings.TrimPrefix(row.n.URL, "https://"), "http://")
-			client := newClient(t, Config{Addresses: []string{address}, CAFile: row.ca, TLSServerName: row.sni, AuthPath: "auth/tpm"})
+		t.Run(tc.name, func(t *testing.T) {
+			address := "https://" + strings.TrimPrefix(strings.TrimPrefix(tc.n.URL, "https://"), "http://")
+			client := newTestClient(t, Config{Addresses: []string{address}, CAFile: tc.ca, TLSServerName: tc.sni, AuthPath: "auth/tpm"})
 			_, _, err := client.Challenge(t.Context(), challengeRequest())
 			e := asError(t, err)
-			if e.Kind != row.kind || e.Retryable() || e.Hint() == "" {
+			if e.Kind != tc.wantKind || e.Retryable() || e.Hint() == "" {
 				t.Errorf("error %v, hint %q", err, e.Hint())
 			}
-			if len(row.n.asked()) != 0 {
+			if len(tc.n.receivedRequests()) != 0 {
 				t.Error("a request was sent")
 			}
 		})
@@ -239,10 +241,10 @@ func TestServerNotTrusted(t *testing.T) {
 }
 
 // What an unknown server showed is told, with how to pin it.
-func TestUnknownCASaysWhatWasServed(t *testing.T) {
-	n := served(t, func(c *x509.Certificate) { c.Subject.CommonName = "Evil\x1b[2J CA" })
-	pinned := caFile(t, newNode(t, healthy))
-	client := newClient(t, Config{Addresses: []string{n.URL}, CAFile: pinned, AuthPath: "auth/tpm"})
+func TestUnknownCAErrorIncludesFingerprint(t *testing.T) {
+	n := newSelfSignedNode(t, func(c *x509.Certificate) { c.Subject.CommonName = "Evil\x1b[2J CA" })
+	pinned := writeCAFile(t, newFakeNode(t, healthyHandler))
+	client := newTestClient(t, Config{Addresses: []string{n.URL}, CAFile: pinned, AuthPath: "auth/tpm"})
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	e := asError(t, err)
 	want := fingerprint(n.Certificate().Raw)
@@ -257,73 +259,73 @@ func TestUnknownCASaysWhatWasServed(t *testing.T) {
 }
 
 func TestTLSServerName(t *testing.T) {
-	n := served(t, func(c *x509.Certificate) { c.IPAddresses = nil; c.DNSNames = []string{"openbao.example"} })
-	client := newClient(t, Config{Addresses: []string{n.URL}, CAFile: caFile(t, n), TLSServerName: "openbao.example", AuthPath: "auth/tpm"})
-	_, where, err := client.Challenge(t.Context(), challengeRequest())
+	n := newSelfSignedNode(t, func(c *x509.Certificate) { c.IPAddresses = nil; c.DNSNames = []string{"openbao.example"} })
+	client := newTestClient(t, Config{Addresses: []string{n.URL}, CAFile: writeCAFile(t, n), TLSServerName: "openbao.example", AuthPath: "auth/tpm"})
+	_, node, err := client.Challenge(t.Context(), challengeRequest())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if where.Audience != n.URL+"||auth/tpm" {
-		t.Errorf("audience %s is not the address that was dialled", where.Audience)
+	if node.Audience != n.URL+"||auth/tpm" {
+		t.Errorf("audience %s is not the address that was dialled", node.Audience)
 	}
 }
 
 // A listener that asks for what a host has not is told apart from one that is not there.
-func TestListenerWantsMore(t *testing.T) {
+func TestIncompatibleTLSListenerIsReportedAndSkipped(t *testing.T) {
 	for setting, config := range map[string]*tls.Config{
 		"tls_max_version":                    {MaxVersion: tls.VersionTLS12},
 		"tls_require_and_verify_client_cert": {ClientAuth: tls.RequireAndVerifyClientCert},
 	} {
-		n := unstarted(t, healthy)
+		n := newUnstartedNode(t, healthyHandler)
 		n.TLS = config
 		n.StartTLS()
-		_, _, err := clientFor(t, n).Challenge(t.Context(), challengeRequest())
+		_, _, err := newClientForNodes(t, n).Challenge(t.Context(), challengeRequest())
 		if e := asError(t, err); e.Kind != KindTLS || e.Retryable() || !strings.Contains(e.Hint(), setting) {
 			t.Errorf("%s: %v, hint %q", setting, err, e.Hint())
 		}
-		good := newNode(t, healthy)
-		if _, where, err := clientFor(t, n, good).Challenge(t.Context(), challengeRequest()); err != nil || where.Address != good.URL {
+		good := newFakeNode(t, healthyHandler)
+		if _, node, err := newClientForNodes(t, n, good).Challenge(t.Context(), challengeRequest()); err != nil || node.Address != good.URL {
 			t.Errorf("%s: the next address is not asked: %v", setting, err)
 		}
 	}
 }
 
-// TestDenied has every meaning of a 403 without a word of the auth method: whose remedy it
+// TestPermissionDeniedHintDependsOnOperation has every meaning of a 403 without a word of the auth method: whose remedy it
 // is, and whether the next attempt may find it otherwise.
-func TestDenied(t *testing.T) {
-	denied := errorAnswer(403, "permission denied")
-	client := clientFor(t, newNode(t, denied))
-	here := client.Nodes()[0]
-	sign := func(ends time.Time) error {
-		_, err := client.Sign(t.Context(), &Session{Node: here, Ends: ends}, "pki", "a.server", nil, time.Hour)
+func TestPermissionDeniedHintDependsOnOperation(t *testing.T) {
+	denied := errorHandler(403, "permission denied")
+	client := newClientForNodes(t, newFakeNode(t, denied))
+	node := client.Nodes()[0]
+	sign := func(expiry time.Time) error {
+		_, err := client.Sign(t.Context(), &Session{Node: node, Ends: expiry}, "pki", "a.server", nil, time.Hour)
 		return err
 	}
-	_, _, challenge := client.Challenge(t.Context(), challengeRequest())
-	_, login := client.Login(t.Context(), here, loginRequest(here))
-	factor := clientFor(t, newNode(t, func(w http.ResponseWriter, _ *http.Request) {
+	_, _, challengeErr := client.Challenge(t.Context(), challengeRequest())
+	_, loginErr := client.Login(t.Context(), node, loginRequest(node))
+	mfaClient := newClientForNodes(t, newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte(`{"auth":{"client_token":"","mfa_requirement":{"mfa_request_id":"x","mfa_constraints":{}}}}`))
 	}))
-	_, second := factor.Login(t.Context(), factor.Nodes()[0], loginRequest(factor.Nodes()[0]))
-	for what, row := range map[string]struct {
-		err   error
-		kind  Kind
-		final bool
-		hint  string
+	_, mfaErr := mfaClient.Login(t.Context(), mfaClient.Nodes()[0], loginRequest(mfaClient.Nodes()[0]))
+	for name, tc := range map[string]struct {
+		err           error
+		wantKind      Kind
+		wantPermanent bool
+		wantHint      string
 	}{
-		"challenge":                 {challenge, KindDenied, false, "skipping plugin-based auth entry"},
-		"login":                     {login, KindDenied, true, "identity entity of this host is disabled"},
-		"login with MFA":            {second, KindDenied, true, "login enforcement"},
+		"challenge":                 {challengeErr, KindDenied, false, "skipping plugin-based auth entry"},
+		"login":                     {loginErr, KindDenied, true, "identity entity of this host is disabled"},
+		"login with MFA":            {mfaErr, KindDenied, true, "login enforcement"},
 		"sign":                      {sign(time.Now().Add(time.Minute)), KindDenied, true, "omen-host-<host>"},
 		"sign with a token of past": {sign(time.Now().Add(-time.Second)), KindTokenOver, false, "token_ttl"},
 	} {
-		if e := asError(t, row.err); e.Kind != row.kind || e.Final() != row.final || !strings.Contains(e.Hint(), row.hint) {
-			t.Errorf("%s: %v, final %t, hint %q", what, row.err, e.Final(), e.Hint())
+		if e := asError(t, tc.err); e.Kind != tc.wantKind || e.Final() != tc.wantPermanent || !strings.Contains(e.Hint(), tc.wantHint) {
+			t.Errorf("%s: %v, final %t, hint %q", name, tc.err, e.Final(), e.Hint())
 		}
 	}
 }
 
 // What a caller asks of an error by errors.Is.
-func TestErrorUnwraps(t *testing.T) {
+func TestErrorUnwrapsToCause(t *testing.T) {
 	e := &Error{Op: opSign, Address: "https://a:8200", Kind: KindUnreachable, Err: context.DeadlineExceeded}
 	if !errors.Is(fmt.Errorf("step: %w", e), context.DeadlineExceeded) {
 		t.Error("cause lost")

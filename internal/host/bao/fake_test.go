@@ -21,61 +21,61 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// request is what a fake node was asked.
-type request struct {
+// recordedRequest is what a fake node was asked.
+type recordedRequest struct {
 	method, path string
 	header       http.Header
 	body         []byte
 }
 
-// node is a TLS server that answers as its handler says and keeps what it was
+// fakeNode is a TLS server that answers as its handler says and keeps what it was
 // asked. It stands in for answers that a real OpenBao gives only on a bad day.
-type node struct {
+type fakeNode struct {
 	*httptest.Server
-	mutex    sync.Mutex
-	requests []request
+	mu       sync.Mutex
+	requests []recordedRequest
 }
 
-func newNode(t *testing.T, handler http.HandlerFunc) *node {
+func newFakeNode(t *testing.T, handler http.HandlerFunc) *fakeNode {
 	t.Helper()
-	n := unstarted(t, handler)
+	n := newUnstartedNode(t, handler)
 	n.StartTLS()
 	return n
 }
 
-// unstarted makes a node that does not listen yet.
-func unstarted(t *testing.T, handler http.HandlerFunc) *node {
+// newUnstartedNode makes a node that does not listen yet.
+func newUnstartedNode(t *testing.T, handler http.HandlerFunc) *fakeNode {
 	t.Helper()
-	n := &node{}
-	n.Server = httptest.NewUnstartedServer(n.recording(handler))
+	n := &fakeNode{}
+	n.Server = httptest.NewUnstartedServer(n.recordRequests(handler))
 	n.Config.ErrorLog = log.New(io.Discard, "", 0)
 	t.Cleanup(n.Close)
 	return n
 }
 
-func (n *node) recording(handler http.HandlerFunc) http.HandlerFunc {
+func (n *fakeNode) recordRequests(handler http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		n.mutex.Lock()
-		n.requests = append(n.requests, request{r.Method, r.URL.Path, r.Header.Clone(), body})
-		n.mutex.Unlock()
+		n.mu.Lock()
+		n.requests = append(n.requests, recordedRequest{r.Method, r.URL.Path, r.Header.Clone(), body})
+		n.mu.Unlock()
 		handler(w, r)
 	}
 }
 
-func (n *node) asked() []request {
-	n.mutex.Lock()
-	defer n.mutex.Unlock()
-	return append([]request(nil), n.requests...)
+func (n *fakeNode) receivedRequests() []recordedRequest {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return append([]recordedRequest(nil), n.requests...)
 }
 
-// caFile writes the CA of a fake node; all of them have the same one.
-func caFile(t *testing.T, n *node) string {
+// writeCAFile writes the CA of a fake node; all of them have the same one.
+func writeCAFile(t *testing.T, n *fakeNode) string {
 	t.Helper()
-	return writeFile(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: n.Certificate().Raw}))
+	return writeTempFile(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: n.Certificate().Raw}))
 }
 
-func writeFile(t testing.TB, text []byte) string {
+func writeTempFile(t testing.TB, text []byte) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "ca.pem")
 	if err := os.WriteFile(path, text, 0o600); err != nil {
@@ -84,26 +84,26 @@ func writeFile(t testing.TB, text []byte) string {
 	return path
 }
 
-// onePass asks every address once: none may be asked again before time is up.
-var onePass = timing{budget: 20 * time.Second, attempt: 10 * time.Second, patience: 10 * time.Second, slowness: 10 * time.Second, spacing: time.Hour}
+// noRetryTiming asks every address once: none may be asked again before time is up.
+var noRetryTiming = timing{retryWindow: 20 * time.Second, requestTimeout: 10 * time.Second, hedgeDelay: 10 * time.Second, connectedHedgeDelay: 10 * time.Second, retryInterval: time.Hour}
 
-func clientFor(t *testing.T, nodes ...*node) *Client {
+func newClientForNodes(t *testing.T, nodes ...*fakeNode) *Client {
 	t.Helper()
-	config := Config{CAFile: caFile(t, nodes[0]), AuthPath: "auth/tpm"}
+	config := Config{CAFile: writeCAFile(t, nodes[0]), AuthPath: "auth/tpm"}
 	for _, n := range nodes {
 		config.Addresses = append(config.Addresses, n.URL)
 	}
-	return newClient(t, config)
+	return newTestClient(t, config)
 }
 
-func newClient(t testing.TB, config Config) *Client {
+func newTestClient(t testing.TB, config Config) *Client {
 	t.Helper()
 	client, err := New(config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
-	client.timing = onePass
+	client.timing = noRetryTiming
 	return client
 }
 
@@ -124,21 +124,21 @@ var goodChallenge = &attest.Challenge{
 }
 
 // respond writes an answer of OpenBao with status 200.
-func respond(w http.ResponseWriter, answer map[string]any) {
+func respond(w http.ResponseWriter, response map[string]any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(answer)
+	_ = json.NewEncoder(w).Encode(response)
 }
 
-// errorAnswer writes an error answer of OpenBao.
-func errorAnswer(status int, texts ...string) http.HandlerFunc {
+// errorHandler writes an error answer of OpenBao.
+func errorHandler(status int, texts ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)
 		_ = json.NewEncoder(w).Encode(map[string]any{"errors": texts})
 	}
 }
 
-// healthy answers every call as OpenBao does.
-func healthy(w http.ResponseWriter, r *http.Request) {
+// healthyHandler answers every call as OpenBao does.
+func healthyHandler(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case strings.HasSuffix(r.URL.Path, "/challenge"):
 		respond(w, map[string]any{"request_id": "1", "data": goodChallenge})
@@ -154,7 +154,7 @@ func healthy(w http.ResponseWriter, r *http.Request) {
 		respond(w, map[string]any{"initialized": true, "sealed": false, "standby": true, "version": "2.7.2",
 			"server_time_utc": time.Now().Unix()})
 	default:
-		errorAnswer(http.StatusNotFound, "no handler for route")(w, r)
+		errorHandler(http.StatusNotFound, "no handler for route")(w, r)
 	}
 }
 

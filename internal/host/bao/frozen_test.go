@@ -18,84 +18,84 @@ import (
 
 // A server that freezes while it signs answers no ping either. It is waited for, and never asked
 // for a second certificate.
-func TestSignAtAFrozenServer(t *testing.T) {
-	for frozen, says := range map[time.Duration]string{
+func TestSignWaitsForFrozenServer(t *testing.T) {
+	for freezeFor, wantErr := range map[time.Duration]string{
 		20 * time.Second: "",
 		55 * time.Second: "",
 		time.Hour:        "overloaded: connected, but no answer to sign in 60 s",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			line := &pipes{accepted: make(chan net.Conn), closed: make(chan struct{})}
-			var first sync.Once
-			n := unstarted(t, func(w http.ResponseWriter, r *http.Request) {
-				first.Do(func() { line.freeze(frozen) })
-				healthy(w, r)
+			network := &pipeNetwork{accepted: make(chan net.Conn), closed: make(chan struct{})}
+			var freezeOnce sync.Once
+			n := newUnstartedNode(t, func(w http.ResponseWriter, r *http.Request) {
+				freezeOnce.Do(func() { network.freeze(freezeFor) })
+				healthyHandler(w, r)
 			})
 			_ = n.Listener.Close()
-			n.Listener, n.EnableHTTP2 = line, true
+			n.Listener, n.EnableHTTP2 = network, true
 			n.StartTLS()
-			client := clientFor(t, n)
-			client.timing, client.transport.DialContext = ofClient, line.dial
+			client := newClientForNodes(t, n)
+			client.timing, client.transport.DialContext = defaultTiming, network.dial
 			_, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour)
-			if (err == nil) != (says == "") || err != nil && !strings.Contains(err.Error(), says) {
-				t.Errorf("frozen for %s: %v", frozen, err)
+			if (err == nil) != (wantErr == "") || err != nil && !strings.Contains(err.Error(), wantErr) {
+				t.Errorf("frozen for %s: %v", freezeFor, err)
 			}
-			time.Sleep(frozen) // by the clock of synctest
-			if asked := len(n.asked()); asked != 1 {
-				t.Errorf("frozen for %s: %d certificates were asked for", frozen, asked)
+			time.Sleep(freezeFor) // by the clock of synctest
+			if count := len(n.receivedRequests()); count != 1 {
+				t.Errorf("frozen for %s: %d certificates were asked for", freezeFor, count)
 			}
 		})
 	}
 }
 
-// pipes is a network in memory, on which what the server says can be held back.
-type pipes struct {
-	accepted chan net.Conn
-	closed   chan struct{}
-	mutex    sync.Mutex
-	thaw     time.Time
+// pipeNetwork is a network in memory, on which what the server says can be held back.
+type pipeNetwork struct {
+	accepted    chan net.Conn
+	closed      chan struct{}
+	mu          sync.Mutex
+	frozenUntil time.Time
 }
 
-func (p *pipes) freeze(length time.Duration) {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	p.thaw = time.Now().Add(length)
+func (p *pipeNetwork) freeze(d time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.frozenUntil = time.Now().Add(d)
 }
 
-func (p *pipes) frozen() time.Duration {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	return time.Until(p.thaw)
+func (p *pipeNetwork) remainingFreeze() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Until(p.frozenUntil)
 }
 
-func (p *pipes) dial(context.Context, string, string) (net.Conn, error) {
+func (p *pipeNetwork) dial(context.Context, string, string) (net.Conn, error) {
 	client, server := net.Pipe()
-	said := make(chan []byte, 100)
+	writes := make(chan []byte, 100)
 	go func() {
 		for {
 			select {
-			case text := <-said:
-				time.Sleep(p.frozen())
-				_, _ = server.Write(text) // the client may have hung up
+			case data := <-writes:
+				time.Sleep(p.remainingFreeze())
+				_, _ = server.Write(data) // the client may have hung up
 			case <-p.closed:
 				return
 			}
 		}
 	}()
-	p.accepted <- buffered{server, said}
+	p.accepted <- bufferedConn{server, writes}
 	return client, nil
 }
 
-func (p *pipes) Accept() (net.Conn, error) {
+func (p *pipeNetwork) Accept() (net.Conn, error) {
 	select {
-	case connection := <-p.accepted:
-		return connection, nil
+	case conn := <-p.accepted:
+		return conn, nil
 	case <-p.closed:
 		return nil, net.ErrClosed
 	}
 }
 
-func (p *pipes) Close() error {
+func (p *pipeNetwork) Close() error {
 	select {
 	case <-p.closed:
 	default:
@@ -104,28 +104,28 @@ func (p *pipes) Close() error {
 	return nil
 }
 
-func (*pipes) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 8200} }
+func (*pipeNetwork) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 8200} }
 
-// buffered is a connection whose writer does not wait for the reader, as a socket.
-type buffered struct {
+// bufferedConn is a connection whose writer does not wait for the reader, as a socket.
+type bufferedConn struct {
 	net.Conn
-	said chan<- []byte
+	writes chan<- []byte
 }
 
-func (b buffered) Write(text []byte) (int, error) {
-	b.said <- bytes.Clone(text)
-	return len(text), nil
+func (b bufferedConn) Write(data []byte) (int, error) {
+	b.writes <- bytes.Clone(data)
+	return len(data), nil
 }
 
 // A machine that has lost its power acknowledges nothing. The kernel gives such a connection up
 // after seconds, and the next address signs.
-func TestSignLeavesADeadMachine(t *testing.T) {
-	dying, other := unstarted(t, nil), newNode(t, healthy)
+func TestSignFailsOverFromDeadMachine(t *testing.T) {
+	dying, other := newUnstartedNode(t, nil), newFakeNode(t, healthyHandler)
 	type key struct{}
 	dying.Config.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, key{}, c) }
 	dying.Config.Handler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		secured := r.Context().Value(key{}).(interface{ NetConn() net.Conn })
-		control(t, secured.NetConn(), func(socket int) error {
+		tlsConn := r.Context().Value(key{}).(interface{ NetConn() net.Conn })
+		controlSocket(t, tlsConn.NetConn(), func(socket int) error {
 			dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET}}
 			return unix.SetsockoptSockFprog(socket, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)
 		})
@@ -134,19 +134,19 @@ func TestSignLeavesADeadMachine(t *testing.T) {
 	dying.EnableHTTP2 = true
 	dying.StartTLS()
 	t.Cleanup(dying.CloseClientConnections)
-	client := clientFor(t, dying, other)
-	client.timing.attempt, client.timing.budget, client.timing.silence = time.Minute, time.Minute, 200*time.Millisecond
+	client := newClientForNodes(t, dying, other)
+	client.timing.requestTimeout, client.timing.retryWindow, client.timing.tcpUserTimeout = time.Minute, time.Minute, 200*time.Millisecond
 	client.transport.HTTP2.SendPingTimeout = 100 * time.Millisecond
-	if _, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour); err != nil || len(other.asked()) != 1 {
-		t.Errorf("the next address was asked %d times: %v", len(other.asked()), err)
+	if _, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour); err != nil || len(other.receivedRequests()) != 1 {
+		t.Errorf("the next address was asked %d times: %v", len(other.receivedRequests()), err)
 	}
 }
 
-func control(t *testing.T, connection net.Conn, do func(socket int) error) {
+func controlSocket(t *testing.T, conn net.Conn, fn func(socket int) error) {
 	t.Helper()
-	raw, err := connection.(*net.TCPConn).SyscallConn()
+	raw, err := conn.(*net.TCPConn).SyscallConn()
 	if err == nil {
-		_ = raw.Control(func(socket uintptr) { err = do(int(socket)) })
+		_ = raw.Control(func(socket uintptr) { err = fn(int(socket)) })
 	}
 	if err != nil {
 		t.Error(err)

@@ -14,21 +14,21 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// canned answers every request with the same status and body.
-type canned struct {
+// cannedTransport answers every request with the same status and body.
+type cannedTransport struct {
 	status int
 	body   string
 }
 
 // RoundTrip implements http.RoundTripper.
-func (c canned) RoundTrip(r *http.Request) (*http.Response, error) {
+func (c cannedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: c.status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(c.body)), Request: r}, nil
 }
 
-// FuzzAnswer hands the client any answer. It must end in a whole ticket, in a
+// FuzzResponse hands the client any answer. It must end in a whole ticket, in a
 // PKI role, in values with names of files, in a session with a token and a host name, or in an
 // *Error that can be shown.
-func FuzzAnswer(f *testing.F) {
+func FuzzResponse(f *testing.F) {
 	for _, body := range []string{`{"data":{}}`, `{"auth":{"client_token":"a","lease_duration":1,"metadata":{"host":"a"}}}`,
 		`{"errors":["omen: refused: state"]}`, "", "{", "null", `{"data":{"kind":"known","nonce":"AAAA"}}`,
 		`{"data":{"ticket":"AAAA","creation_path":""}}`, `{"data":{"ticket":"` + strings.Repeat("A", 43) + `="}}`,
@@ -42,41 +42,41 @@ func FuzzAnswer(f *testing.F) {
 	n := httptest.NewTLSServer(nil)
 	n.Close()
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: n.Certificate().Raw})
-	common := newClient(f, Config{Addresses: []string{"https://a:8200"}, CAFile: writeFile(f, ca), AuthPath: "auth/tpm"})
-	common.timing = timing{budget: time.Millisecond, attempt: time.Second, patience: time.Second, slowness: time.Second, spacing: time.Second}
-	wrapped, err := NewToken([]byte(secretToken))
+	base := newTestClient(f, Config{Addresses: []string{"https://a:8200"}, CAFile: writeTempFile(f, ca), AuthPath: "auth/tpm"})
+	base.timing = timing{retryWindow: time.Millisecond, requestTimeout: time.Second, hedgeDelay: time.Second, connectedHedgeDelay: time.Second, retryInterval: time.Second}
+	wrappingToken, err := NewToken([]byte(secretToken))
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, status int, body string) {
-		client := *common
-		inner, err := newAPIClient("https://a:8200", "", canned{status, body})
+		client := *base
+		apiClient, err := newAPIClient("https://a:8200", "", cannedTransport{status, body})
 		if err != nil {
 			t.Fatal(err)
 		}
-		client.api, client.rests = inner, new(rests)
-		where := client.Nodes()[0]
+		client.api, client.cooldowns = apiClient, new(cooldownTable)
+		node := client.Nodes()[0]
 		if _, _, err := client.Challenge(t.Context(), challengeRequest()); err != nil {
 			_ = asError(t, err)
 		}
-		ticket, err := client.openTicket(t.Context(), wrapped, where, "")
+		ticket, err := client.unwrapTicket(t.Context(), wrappingToken, node, "")
 		if err == nil && len(ticket) != attest.TicketSize {
 			t.Errorf("a ticket of %d bytes", len(ticket))
 		} else if err != nil {
 			_ = asError(t, err)
 		}
-		if _, err := client.ReadPKIRole(t.Context(), &Session{Token: wrapped, Node: where}, "pki", "web.nginx"); err != nil {
+		if _, err := client.ReadPKIRole(t.Context(), &Session{Token: wrappingToken, Node: node}, "pki", "web.nginx"); err != nil {
 			_ = asError(t, err)
 		}
-		if values, err := client.ReadValues(t.Context(), &Session{Token: wrapped, Node: where}, "shared", "a"); err == nil {
+		if values, err := client.ReadValues(t.Context(), &Session{Token: wrappingToken, Node: node}, "shared", "a"); err == nil {
 			for key := range values.Reveal() {
 				if strings.ContainsAny(key, "/\x00") || strings.HasPrefix(key, ".") {
 					t.Errorf("key %q", key)
 				}
 			}
 		}
-		session, err := client.Login(t.Context(), where, loginRequest(where))
-		if err == nil && (session.Token.header() == "" || session.Host == "") {
+		session, err := client.Login(t.Context(), node, loginRequest(node))
+		if err == nil && (session.Token.headerValue() == "" || session.Host == "") {
 			t.Errorf("session %+v", session)
 		}
 		if err != nil {

@@ -22,29 +22,29 @@ type Health struct {
 // Health asks every node once, all at the same time, and waits as long as a renewal.
 // The answers are in the order of Nodes.
 func (c *Client) Health(ctx context.Context) []Health {
-	ctx, cancel := context.WithTimeout(ctx, c.timing.attempt)
+	ctx, cancel := context.WithTimeout(ctx, c.timing.requestTimeout)
 	defer cancel()
-	all := make([]Health, len(c.nodes))
-	var group sync.WaitGroup
+	results := make([]Health, len(c.nodes))
+	var wg sync.WaitGroup
 	for i, node := range c.nodes {
-		group.Go(func() { all[i] = c.health(ctx, node) })
+		wg.Go(func() { results[i] = c.nodeHealth(ctx, node) })
 	}
-	group.Wait()
-	return all
+	wg.Wait()
+	return results
 }
 
-func (c *Client) health(ctx context.Context, node Node) Health {
-	call := c.call(opHealth, node)
-	got, err := call.view(Token{}).Sys().HealthWithContext(call.watch(ctx))
+func (c *Client) nodeHealth(ctx context.Context, node Node) Health {
+	call := c.newCall(opHealth, node)
+	response, err := call.apiClient(Token{}).Sys().HealthWithContext(call.withTrace(ctx))
 	if err != nil {
-		return Health{Node: node, Err: call.failure(err)}
+		return Health{Node: node, Err: call.classify(err)}
 	}
 	return Health{
 		Node:        node,
-		Initialized: got.Initialized,
-		Sealed:      got.Sealed,
-		Standby:     got.Standby,
-		Version:     clean(got.Version),
-		ClockOffset: time.Unix(got.ServerTimeUTC, 0).Sub(time.Now().Truncate(time.Second)),
+		Initialized: response.Initialized,
+		Sealed:      response.Sealed,
+		Standby:     response.Standby,
+		Version:     sanitize(response.Version),
+		ClockOffset: time.Unix(response.ServerTimeUTC, 0).Sub(time.Now().Truncate(time.Second)),
 	}
 }

@@ -10,12 +10,12 @@ import (
 	"golang.org/x/net/http/httpproxy"
 )
 
-// A meaning is what words of OpenBao's, or of Go's TLS, say beyond their status. Their
+// A messageHint is what words of OpenBao's, or of Go's TLS, say beyond their status. Their
 // remedy is another one than that of the kind.
-type meaning struct{ words, remedy string }
+type messageHint struct{ substring, hint string }
 
-var meanings = []meaning{
-	{saysOutlivesCA, "the CA expires before the requested certificate would. Replace the CA: " +
+var messageHints = []messageHint{
+	{msgBeyondCAExpiry, "the CA expires before the requested certificate would. Replace the CA: " +
 		"distribute its new root to the anchor files of all hosts first. To keep issuing certificates that expire " +
 		"together with the CA, run on its mount: bao patch <mount>/issuer/default leaf_not_after_behavior=truncate"},
 	{"no default issuer", "the PKI mount has no default issuer, so it cannot sign. An operator repairs that with omen init, " +
@@ -23,27 +23,27 @@ var meanings = []meaning{
 	{"namespace is sealed", "unseal the namespace from its parent namespace: bao namespace unseal <namespace>"},
 	{"has been locked by an administrator", "unlock the namespace from its parent namespace: bao namespace unlock <namespace>"},
 	{"namespace not found", "correct namespace in [openbao]; bao namespace list shows the existing ones"},
-	{saysMFA, "hosts have no second factor: remove the auth method from the login enforcement that names it, its type, or " +
+	{msgMFARequired, "hosts have no second factor: remove the auth method from the login enforcement that names it, its type, or " +
 		"this host's entity (bao list identity/mfa/login-enforcement)"},
-	{saysClientCertificate, "this listener requires client certificates, which a host does not have yet: use a listener " +
+	{msgClientCertRequired, "this listener requires client certificates, which a host does not have yet: use a listener " +
 		"without tls_require_and_verify_client_cert for hosts"},
-	{saysOldTLS, "this address only supports TLS 1.2, but omen-agent requires TLS 1.3: remove tls_max_version from the " +
+	{msgUnsupportedTLSVersion, "this address only supports TLS 1.2, but omen-agent requires TLS 1.3: remove tls_max_version from the " +
 		"listener, or bypass the proxy in front of it"},
 }
 
 // What is said without an answer, or in one that holds no token.
 const (
-	saysOutlivesCA        = "beyond the expiration of the CA certificate"
-	saysMFA               = "login MFA is required"
-	saysClientCertificate = "tls: certificate required"
-	saysOldTLS            = "tls: protocol version not supported"
+	msgBeyondCAExpiry        = "beyond the expiration of the CA certificate"
+	msgMFARequired           = "login MFA is required"
+	msgClientCertRequired    = "tls: certificate required"
+	msgUnsupportedTLSVersion = "tls: protocol version not supported"
 )
 
 // kvMountHint is the remedy if kv/ is not mounted, or holds another engine.
 const kvMountHint = "mount the KV version 2 engine that holds the secrets at kv/, and check that no proxy responds in place of OpenBao"
 
-// askForLine is how an operator gets the line for a host anew.
-const askForLine = "get it from the operator: omen join-line prints it"
+// joinCommandHint is how an operator gets the line for a host anew.
+const joinCommandHint = "get it from the operator: omen join-line prints it"
 
 // Hint is the remedy, as a sentence for a person; "" when there is none but
 // what Error says.
@@ -56,8 +56,8 @@ func (e *Error) Hint() string {
 }
 
 func (e *Error) causeHint() string {
-	if meant := e.Meant(); meant != "" {
-		return meant
+	if hint := e.Meant(); hint != "" {
+		return hint
 	}
 	switch e.Kind {
 	case KindUnknownCA:
@@ -83,7 +83,7 @@ func (e *Error) causeHint() string {
 	case KindGarbage:
 		if e.Op == opJoin {
 			return "the answer was ignored. The line is incomplete or for another OpenBao, or something between this host " +
-				"and OpenBao changes the answer: " + askForLine
+				"and OpenBao changes the answer: " + joinCommandHint
 		}
 		return "check that this address is OpenBao and not a proxy or another service"
 	case KindOverloaded:
@@ -97,9 +97,9 @@ func (e *Error) causeHint() string {
 // Meant is the remedy for words that mean one thing alone, whatever was asked; "" for
 // others.
 func (e *Error) Meant() string {
-	for _, m := range meanings {
-		if strings.Contains(e.Message, m.words) {
-			return m.remedy
+	for _, m := range messageHints {
+		if strings.Contains(e.Message, m.substring) {
+			return m.hint
 		}
 	}
 	return ""
@@ -113,11 +113,11 @@ func (e *Error) deniedHint() string {
 		return "the host's policy omen-host-<host> must allow update on this sign path with csr, ttl and format"
 	case opJoin:
 		return "no auth method returns join documents at this path: correct the address, or upgrade the plugin to v0.2 or newer"
-	case opRole:
-		return "the host's policy omen-host-<host> must also allow it to read its PKI role: path \"" + e.path + "\" { capabilities = [\"read\"] }"
+	case opReadRole:
+		return "the host's policy omen-host-<host> must also allow it to read its PKI role: path \"" + e.rolePath + "\" { capabilities = [\"read\"] }"
 	case opReport:
 		return "the host's policy omen-host-<host> must allow update on its report: an operator runs omen apply"
-	case opValue:
+	case opReadValue:
 		return "OpenBao did not accept the token that it has just issued, or a proxy in front of OpenBao blocked the request"
 	case opLogin:
 		return "the identity entity of this host is disabled in OpenBao. Find it with bao write identity/lookup/entity " +
@@ -136,12 +136,12 @@ func (e *Error) rejectedHint() string {
 	case e.Op == opLookup:
 		return "the ticket was not issued by this auth method: do not use it, and tell the operator"
 	case e.Op == opJoin:
-		return "the document was deleted, or the line is incorrect: " + askForLine
-	case e.Op == opValue:
+		return "the document was deleted, or the line is incorrect: " + joinCommandHint
+	case e.Op == opReadValue:
 		return kvMountHint
 	case e.Op == opReport:
 		return "reports need a plugin newer than v0.2: an operator upgrades it"
-	case e.Op == opRole:
+	case e.Op == opReadRole:
 		return "the PKI role does not exist: an operator creates it with the host's names: omen apply"
 	case e.Op == opSign:
 		return "the PKI role <host>.<usage> must exist and allow exactly the names, addresses and lifetime that agent.toml asks for"

@@ -10,7 +10,7 @@ import (
 
 // HasCertificate reports whether a PKI mount has a record of a certificate. It needs no token.
 func (c *Client) HasCertificate(ctx context.Context, mount, serial string) (bool, error) {
-	_, err := c.published(ctx, mount, "cert/"+serial)
+	_, err := c.readPublic(ctx, mount, "cert/"+serial)
 	if failure, ok := errors.AsType[*Error](err); ok && failure.Status == http.StatusNotFound {
 		return false, nil
 	}

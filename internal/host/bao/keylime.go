@@ -19,13 +19,13 @@ const (
 // ReadKeylime reads what OpenBao stores about the attestation of hosts. It tries only the node of the login.
 func (c *Client) ReadKeylime(ctx context.Context, s *Session) (*keylimestate.Fleet, error) {
 	return keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
-		ctx, cancel := context.WithTimeout(ctx, c.timing.attempt)
+		ctx, cancel := context.WithTimeout(ctx, c.timing.requestTimeout)
 		defer cancel()
-		call := c.call(opReadKeylime, s.Node)
+		call := c.newCall(opReadKeylime, s.Node)
 		secret, err := call.query(ctx, keylimestate.Path(c.authPath), url.Values{"after": {after}}, s.Token)
 		page := new(keylimestate.Fleet)
-		if failure := call.finish(ctx, secret, err, into(page)); failure != nil {
-			return nil, s.explain(failure)
+		if failure := call.decodeResponse(ctx, secret, err, decodeInto(page)); failure != nil {
+			return nil, s.markIfExpired(failure)
 		}
 		return page, nil
 	})
@@ -38,8 +38,8 @@ func (c *Client) ReportKeylime(ctx context.Context, s *Session, r *keylimestate.
 	if err != nil {
 		return receipt, fmt.Errorf("encode the report on Keylime: %w", err)
 	}
-	if failure := c.call(opReportKeylime, s.Node).once(ctx, keylimestate.Path(c.authPath), body, s.Token, into(&receipt)); failure != nil {
-		return receipt, s.explain(failure)
+	if failure := c.newCall(opReportKeylime, s.Node).writeOnce(ctx, keylimestate.Path(c.authPath), body, s.Token, decodeInto(&receipt)); failure != nil {
+		return receipt, s.markIfExpired(failure)
 	}
 	return receipt, nil
 }

@@ -9,18 +9,18 @@ import (
 
 // testNamespaces has every state of a namespace, and names that only OpenBao's own rules
 // bound. A node says how it is whatever the namespace.
-func (s *signing) testNamespaces(t *testing.T) {
-	o := s.server
-	o.write(t, "sys/namespaces/closed", map[string]any{"seal": "seal \"shamir\" {\n shares = 1\n threshold = 1\n}"})
-	o.write(t, "sys/namespaces/closed/seal", nil)
-	o.write(t, "sys/namespaces/locked", nil)
-	o.write(t, "sys/namespaces/api-lock/lock/locked", nil)
+func (s *serverFixture) testNamespaces(t *testing.T) {
+	server := s.server
+	server.write(t, "sys/namespaces/closed", map[string]any{"seal": "seal \"shamir\" {\n shares = 1\n threshold = 1\n}"})
+	server.write(t, "sys/namespaces/closed/seal", nil)
+	server.write(t, "sys/namespaces/locked", nil)
+	server.write(t, "sys/namespaces/api-lock/lock/locked", nil)
 	for _, name := range []string{"Überall", "a|b,c", ".a~%41@-"} {
-		o.write(t, "sys/namespaces/"+name, nil)
+		server.write(t, "sys/namespaces/"+name, nil)
 	}
-	for name, row := range map[string]struct {
-		kind Kind
-		hint string
+	for name, tc := range map[string]struct {
+		wantKind Kind
+		wantHint string
 	}{
 		"closed":    {KindSealed, "bao namespace unseal"},
 		"locked":    {KindFailing, "bao namespace unlock"},
@@ -29,9 +29,9 @@ func (s *signing) testNamespaces(t *testing.T) {
 		"a|b,c":     {KindDenied, "auth_path"},
 		".a~%41@-/": {KindDenied, "auth_path"},
 	} {
-		client := newClient(t, Config{Addresses: []string{o.address}, CAFile: o.caFile, AuthPath: "auth/tpm", Namespace: name})
+		client := newTestClient(t, Config{Addresses: []string{server.address}, CAFile: server.caFile, AuthPath: "auth/tpm", Namespace: name})
 		_, _, err := client.Challenge(t.Context(), challengeRequest())
-		if e := asError(t, err); e.Kind != row.kind || !strings.Contains(e.Hint(), row.hint) {
+		if e := asError(t, err); e.Kind != tc.wantKind || !strings.Contains(e.Hint(), tc.wantHint) {
 			t.Errorf("%s: %v, hint %q", name, err, e.Hint())
 		}
 		if health := client.Health(t.Context())[0]; health.Err != nil || !health.Initialized || health.Sealed {

@@ -15,88 +15,88 @@ import (
 )
 
 // The first address is bad, the second good: the call succeeds at the second.
-func TestPassGoesOn(t *testing.T) {
-	other := served(t, func(*x509.Certificate) {})
-	for name, first := range map[string]func() *node{
-		"dead": func() *node {
-			n := newNode(t, healthy)
+func TestFailoverSkipsBadNode(t *testing.T) {
+	untrusted := newSelfSignedNode(t, func(*x509.Certificate) {})
+	for name, newBadNode := range map[string]func() *fakeNode{
+		"dead": func() *fakeNode {
+			n := newFakeNode(t, healthyHandler)
 			n.Close()
 			return n
 		},
-		"sealed":     func() *node { return newNode(t, errorAnswer(503, "Vault is sealed")) },
-		"redirect":   func() *node { return newNode(t, errorAnswer(307)) },
-		"behind":     func() *node { return newNode(t, errorAnswer(412)) },
-		"garbage":    func() *node { return newNode(t, errorAnswer(200)) },
-		"unknown CA": func() *node { return other },
-		"silent":     silent(t),
+		"sealed":     func() *fakeNode { return newFakeNode(t, errorHandler(503, "Vault is sealed")) },
+		"redirect":   func() *fakeNode { return newFakeNode(t, errorHandler(307)) },
+		"behind":     func() *fakeNode { return newFakeNode(t, errorHandler(412)) },
+		"garbage":    func() *fakeNode { return newFakeNode(t, errorHandler(200)) },
+		"unknown CA": func() *fakeNode { return untrusted },
+		"silent":     silentNodeFactory(t),
 	} {
 		t.Run(name, func(t *testing.T) {
-			good := newNode(t, healthy)
-			bad := first()
-			client := newClient(t, Config{Addresses: []string{bad.URL, good.URL}, CAFile: caFile(t, good), AuthPath: "auth/tpm"})
-			client.timing = timing{budget: 20 * time.Second, attempt: time.Second, patience: time.Second, slowness: time.Second, spacing: 50 * time.Millisecond}
-			_, where, err := client.Challenge(t.Context(), challengeRequest())
+			good := newFakeNode(t, healthyHandler)
+			bad := newBadNode()
+			client := newTestClient(t, Config{Addresses: []string{bad.URL, good.URL}, CAFile: writeCAFile(t, good), AuthPath: "auth/tpm"})
+			client.timing = timing{retryWindow: 20 * time.Second, requestTimeout: time.Second, hedgeDelay: time.Second, connectedHedgeDelay: time.Second, retryInterval: 50 * time.Millisecond}
+			_, node, err := client.Challenge(t.Context(), challengeRequest())
 			if err != nil {
 				t.Fatal(err)
 			}
-			if where != client.Nodes()[1] {
-				t.Errorf("answered by %s", where.Address)
+			if node != client.Nodes()[1] {
+				t.Errorf("answered by %s", node.Address)
 			}
 		})
 	}
 }
 
-func silent(t *testing.T) func() *node {
-	return func() *node {
-		return newNode(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+func silentNodeFactory(t *testing.T) func() *fakeNode {
+	return func() *fakeNode {
+		return newFakeNode(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	}
 }
 
 // An address that hangs keeps the others waiting for its patience, and not for
 // the length of an attempt; an answer that comes late is as good as another.
-func TestPassDoesNotHangWithOneAddress(t *testing.T) {
-	hangs, good := silent(t)(), newNode(t, healthy)
-	client := clientFor(t, hangs, good)
-	client.timing = timing{budget: time.Hour, attempt: time.Hour, patience: 20 * time.Millisecond, slowness: 20 * time.Millisecond, spacing: time.Hour}
-	if _, where, err := client.Challenge(t.Context(), challengeRequest()); err != nil || where.Address != good.URL {
-		t.Errorf("answered by %q, %v", where.Address, err)
+func TestFailoverHedgesAroundHungNode(t *testing.T) {
+	hung, good := silentNodeFactory(t)(), newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, hung, good)
+	client.timing = timing{retryWindow: time.Hour, requestTimeout: time.Hour, hedgeDelay: 20 * time.Millisecond, connectedHedgeDelay: 20 * time.Millisecond, retryInterval: time.Hour}
+	if _, node, err := client.Challenge(t.Context(), challengeRequest()); err != nil || node.Address != good.URL {
+		t.Errorf("answered by %q, %v", node.Address, err)
 	}
-	client = clientFor(t, good, hangs)
-	client.timing.patience, client.timing.slowness = 0, 0
-	if _, where, err := client.Challenge(t.Context(), challengeRequest()); err != nil || where.Address != good.URL {
-		t.Errorf("answered by %q, %v", where.Address, err)
+	client = newClientForNodes(t, good, hung)
+	client.timing.hedgeDelay, client.timing.connectedHedgeDelay = 0, 0
+	if _, node, err := client.Challenge(t.Context(), challengeRequest()); err != nil || node.Address != good.URL {
+		t.Errorf("answered by %q, %v", node.Address, err)
 	}
 }
 
 // What is signed twice is issued twice: no second address is asked beside the
 // first.
-func TestSignIsNotAskedBesideAnother(t *testing.T) {
-	slow := newNode(t, func(w http.ResponseWriter, r *http.Request) {
+func TestSignIsNeverHedged(t *testing.T) {
+	slow := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-time.After(100 * time.Millisecond):
-			healthy(w, r)
+			healthyHandler(w, r)
 		case <-r.Context().Done():
 		}
 	})
-	other := newNode(t, healthy)
-	client := clientFor(t, slow, other)
-	client.timing.patience, client.timing.slowness = time.Millisecond, time.Millisecond
+	other := newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, slow, other)
+	client.timing.hedgeDelay, client.timing.connectedHedgeDelay = time.Millisecond, time.Millisecond
 	if _, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour); err != nil {
 		t.Fatal(err)
 	}
-	if len(other.asked()) != 0 {
+	if len(other.receivedRequests()) != 0 {
 		t.Error("a second address was asked")
 	}
 }
 
 // An address that failed is left alone by the next call too, which says why when
 // there is no other.
-func TestFailedAddressRests(t *testing.T) {
-	dead, good := newNode(t, healthy), newNode(t, healthy)
-	client := clientFor(t, dead, good)
-	where := client.Nodes()[0]
+func TestCooldownIsSharedBetweenCalls(t *testing.T) {
+	dead, good := newFakeNode(t, healthyHandler), newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, dead, good)
+	node := client.Nodes()[0]
 	dead.Close()
-	if _, err := client.Login(t.Context(), where, loginRequest(where)); !asError(t, err).StartOver() {
+	if _, err := client.Login(t.Context(), node, loginRequest(node)); !asError(t, err).StartOver() {
 		t.Fatalf("error %v", err)
 	}
 	good.Close()
@@ -108,16 +108,16 @@ func TestFailedAddressRests(t *testing.T) {
 }
 
 // A call whose time is up before it begins is an error as any other.
-func TestPassWithoutTime(t *testing.T) {
-	client := clientFor(t, newNode(t, healthy))
-	client.timing.budget = -time.Second
+func TestFailoverFailsIfAlreadyExpiredOrCancelled(t *testing.T) {
+	client := newClientForNodes(t, newFakeNode(t, healthyHandler))
+	client.timing.retryWindow = -time.Second
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	if e := asError(t, err); e.Kind != KindUnreachable || e.Op != opChallenge || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("error %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, _, err = clientFor(t, newNode(t, healthy)).Challenge(ctx, challengeRequest())
+	_, _, err = newClientForNodes(t, newFakeNode(t, healthyHandler)).Challenge(ctx, challengeRequest())
 	if e := asError(t, err); e.Kind != KindCancelled || !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
 	}
@@ -125,93 +125,93 @@ func TestPassWithoutTime(t *testing.T) {
 
 // A cluster without a leader is asked evenly: each of three addresses once in a
 // spacing, and one of them in each third of it.
-func TestPassAsksEvenly(t *testing.T) {
+func TestFailoverSpreadsRetriesEvenly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client := &Client{rests: new(rests)}
-		client.timing = timing{budget: 30 * time.Second, attempt: 15 * time.Second, patience: 2 * time.Second, slowness: 2 * time.Second, spacing: time.Second}
+		client := &Client{cooldowns: new(cooldownTable)}
+		client.timing = timing{retryWindow: 30 * time.Second, requestTimeout: 15 * time.Second, hedgeDelay: 2 * time.Second, connectedHedgeDelay: 2 * time.Second, retryInterval: time.Second}
 		nodes := []Node{{Address: "a"}, {Address: "b"}, {Address: "c"}}
-		last := map[string]time.Time{}
-		var latest time.Time
-		asked, start := 0, time.Now()
-		_, err := overNodes(t.Context(), client.newPass(opChallenge, nodes), func(_ context.Context, n Node) (int, *Error) {
+		lastByNode := map[string]time.Time{}
+		var lastRequest time.Time
+		requests, start := 0, time.Now()
+		_, err := runFailover(t.Context(), client.newFailover(opChallenge, nodes), func(_ context.Context, n Node) (int, *Error) {
 			now := time.Now()
-			if gap := now.Sub(last[n.Address]); gap < time.Second {
+			if gap := now.Sub(lastByNode[n.Address]); gap < time.Second {
 				t.Errorf("%s asked again after %s", n.Address, gap)
 			}
-			if gap := now.Sub(latest); now.Sub(start) > 2*time.Second && gap > 340*time.Millisecond {
+			if gap := now.Sub(lastRequest); now.Sub(start) > 2*time.Second && gap > 340*time.Millisecond {
 				t.Errorf("nobody asked for %s", gap)
 			}
-			last[n.Address], latest = now, now
-			asked++
+			lastByNode[n.Address], lastRequest = now, now
+			requests++
 			return 0, &Error{Op: opChallenge, Address: n.Address, Kind: KindRedirect}
 		})
-		if e := asError(t, err); e.Kind != KindRedirect || asked < 80 || asked > 90 {
-			t.Errorf("%v after %d requests", err, asked)
+		if e := asError(t, err); e.Kind != KindRedirect || requests < 80 || requests > 90 {
+			t.Errorf("%v after %d requests", err, requests)
 		}
 	})
 }
 
 // A final answer of one node is the answer of the cluster.
-func TestPassStopsAtAFinalAnswer(t *testing.T) {
-	refusing, good := newNode(t, errorAnswer(403, "omen: refused: role")), newNode(t, healthy)
-	client := clientFor(t, refusing, good)
-	client.timing.spacing = time.Millisecond
+func TestFailoverStopsAtPermanentError(t *testing.T) {
+	refusing, good := newFakeNode(t, errorHandler(403, "omen: refused: role")), newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, refusing, good)
+	client.timing.retryInterval = time.Millisecond
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	if e := asError(t, err); e.Kind != KindRefused || e.Rule != "role" {
 		t.Errorf("error %v", err)
 	}
-	if len(good.asked()) != 0 {
+	if len(good.receivedRequests()) != 0 {
 		t.Error("the next address was asked")
 	}
 }
 
 // A node that is not ours is asked once, the others until time is up; the error
 // tells of all.
-func TestPassReportsAll(t *testing.T) {
-	sealed := newNode(t, errorAnswer(503, "Vault is sealed"))
-	garbage := newNode(t, errorAnswer(200))
-	dead := newNode(t, healthy)
-	client := clientFor(t, garbage, dead, sealed)
+func TestFailoverErrorListsAllNodes(t *testing.T) {
+	sealed := newFakeNode(t, errorHandler(503, "Vault is sealed"))
+	garbage := newFakeNode(t, errorHandler(200))
+	dead := newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, garbage, dead, sealed)
 	dead.Close()
-	client.timing = timing{budget: 2 * time.Second, attempt: 2 * time.Second, patience: 2 * time.Second, slowness: 2 * time.Second, spacing: 50 * time.Millisecond}
+	client.timing = timing{retryWindow: 2 * time.Second, requestTimeout: 2 * time.Second, hedgeDelay: 2 * time.Second, connectedHedgeDelay: 2 * time.Second, retryInterval: 50 * time.Millisecond}
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	e := asError(t, err)
 	if e.Kind != KindSealed || !strings.Contains(err.Error(), garbage.URL+": garbage") || !strings.Contains(err.Error(), dead.URL+": unreachable") {
 		t.Errorf("error %v", err)
 	}
-	if len(garbage.asked()) != 1 || len(sealed.asked()) < 2 {
-		t.Errorf("garbage asked %d times, sealed %d times", len(garbage.asked()), len(sealed.asked()))
+	if len(garbage.receivedRequests()) != 1 || len(sealed.receivedRequests()) < 2 {
+		t.Errorf("garbage asked %d times, sealed %d times", len(garbage.receivedRequests()), len(sealed.receivedRequests()))
 	}
 }
 
 // One address is asked at most once per spacing, whatever the jitter.
-func TestPassKeepsItsDistance(t *testing.T) {
-	n := newNode(t, errorAnswer(500))
-	client := clientFor(t, n)
-	client.timing = timing{budget: time.Second, attempt: time.Second, patience: time.Second, slowness: time.Second, spacing: 150 * time.Millisecond}
+func TestFailoverRespectsRetryInterval(t *testing.T) {
+	n := newFakeNode(t, errorHandler(500))
+	client := newClientForNodes(t, n)
+	client.timing = timing{retryWindow: time.Second, requestTimeout: time.Second, hedgeDelay: time.Second, connectedHedgeDelay: time.Second, retryInterval: 150 * time.Millisecond}
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	if e := asError(t, err); e.Kind != KindFailing {
 		t.Errorf("error %v", err)
 	}
-	if asked := len(n.asked()); asked < 2 || asked > 7 {
-		t.Errorf("asked %d times in 1 s, spacing 150 ms", asked)
+	if count := len(n.receivedRequests()); count < 2 || count > 7 {
+		t.Errorf("asked %d times in 1 s, spacing 150 ms", count)
 	}
 }
 
 // A node that says when to come back is not asked before.
-func TestRetryAfter(t *testing.T) {
+func TestFailoverHonorsRetryAfter(t *testing.T) {
 	var first, second atomic.Int64
-	n := newNode(t, func(w http.ResponseWriter, r *http.Request) {
+	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		if first.CompareAndSwap(0, time.Now().UnixNano()) {
 			w.Header().Set("Retry-After", "1")
-			errorAnswer(429, "quota")(w, r)
+			errorHandler(429, "quota")(w, r)
 			return
 		}
 		second.Store(time.Now().UnixNano())
-		healthy(w, r)
+		healthyHandler(w, r)
 	})
-	client := clientFor(t, n)
-	client.timing.spacing = 50 * time.Millisecond
+	client := newClientForNodes(t, n)
+	client.timing.retryInterval = 50 * time.Millisecond
 	if _, _, err := client.Challenge(t.Context(), challengeRequest()); err != nil {
 		t.Fatal(err)
 	}
@@ -221,16 +221,16 @@ func TestRetryAfter(t *testing.T) {
 }
 
 // Where all say to come back after time is up, nobody waits.
-func TestRetryAfterTooLong(t *testing.T) {
-	n := newNode(t, func(w http.ResponseWriter, r *http.Request) {
+func TestFailoverGivesUpIfRetryAfterIsTooLong(t *testing.T) {
+	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", "3600")
-		errorAnswer(429, "quota")(w, r)
+		errorHandler(429, "quota")(w, r)
 	})
-	client := clientFor(t, n)
-	client.timing = timing{budget: time.Minute, attempt: 10 * time.Second, patience: 10 * time.Second, slowness: 10 * time.Second, spacing: 50 * time.Millisecond}
+	client := newClientForNodes(t, n)
+	client.timing = timing{retryWindow: time.Minute, requestTimeout: 10 * time.Second, hedgeDelay: 10 * time.Second, connectedHedgeDelay: 10 * time.Second, retryInterval: 50 * time.Millisecond}
 	started := time.Now()
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
-	if e := asError(t, err); e.Kind != KindBusy || len(n.asked()) != 1 || time.Since(started) > 10*time.Second {
+	if e := asError(t, err); e.Kind != KindBusy || len(n.receivedRequests()) != 1 || time.Since(started) > 10*time.Second {
 		t.Errorf("error %v after %s", err, time.Since(started))
 	}
 }

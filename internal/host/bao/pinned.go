@@ -25,36 +25,36 @@ const opJoin = "join"
 // bytes are read, no redirect is followed, and the connection ends with the answer. Every failure
 // is an [*Error].
 func Pinned(ctx context.Context, address, path, digest string, limit int64) ([]byte, error) {
-	where, err := url.Parse(address)
-	if err != nil || checkAddress(address) != nil || where.Host == "" || address != "https://"+where.Host || !isNamespace(path) {
+	u, err := url.Parse(address)
+	if err != nil || checkAddress(address) != nil || u.Host == "" || address != "https://"+u.Host || !isValidNamespace(path) {
 		return nil, &Error{Op: opJoin, Address: "join", Kind: KindRejected, Message: "address must have the form https://host:port"}
 	}
-	where.Path = "/v1/" + path
+	u.Path = "/v1/" + path
 	ctx, cancel := context.WithTimeout(ctx, dial.Request)
 	defer cancel()
-	call := new(Client).call(opJoin, Node{Address: address})
-	text, err := call.unverified(call.watch(ctx), where.String(), limit)
+	call := new(Client).newCall(opJoin, Node{Address: address})
+	body, err := call.getUnverified(call.withTrace(ctx), u.String(), limit)
 	if err != nil {
-		e := call.failure(err)
+		e := call.classify(err)
 		if e.Status == http.StatusNotFound && e.Message == "" {
 			e.Message = "no document has this SHA-256"
 		}
 		return nil, e
 	}
-	if fmt.Sprintf("%x", sha256.Sum256(text)) != digest {
+	if fmt.Sprintf("%x", sha256.Sum256(body)) != digest {
 		return nil, call.newError(KindGarbage, "the document in the answer has another SHA-256")
 	}
-	return text, nil
+	return body, nil
 }
 
-// unverified gets a few bytes from an unverified server. It is for Pinned alone, which knows
+// getUnverified gets a few bytes from an unverified server. It is for Pinned alone, which knows
 // what they must be.
-func (c *call) unverified(ctx context.Context, where string, limit int64) (text []byte, err error) {
+func (c *call) getUnverified(ctx context.Context, rawURL string, limit int64) (body []byte, err error) {
 	transport := newTransport(nil, "")
 	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true} //nolint:gosec // the digest vouches for the answer
 	transport.DisableKeepAlives = true
 	defer transport.CloseIdleConnections()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, where, nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, rawURL, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -64,11 +64,11 @@ func (c *call) unverified(ctx context.Context, where string, limit int64) (text 
 		return nil, err
 	}
 	defer response.Body.Close()
-	known := &api.Response{Response: response}
-	c.note(known)
-	if err := known.Error(); err != nil {
+	apiResponse := &api.Response{Response: response}
+	c.recordResponse(apiResponse)
+	if err := apiResponse.Error(); err != nil {
 		return nil, err
 	}
-	text, err = io.ReadAll(http.MaxBytesReader(nil, response.Body, limit))
-	return text, cmp.Or(err, ctx.Err()) // if we hung up, it is incomplete
+	body, err = io.ReadAll(http.MaxBytesReader(nil, response.Body, limit))
+	return body, cmp.Or(err, ctx.Err()) // if we hung up, it is incomplete
 }

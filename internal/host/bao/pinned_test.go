@@ -13,43 +13,43 @@ import (
 	"time"
 )
 
-const pinnedText = `{"version":1}`
+const pinnedDocument = `{"version":1}`
 
 func digestOf(text string) string {
 	sum := sha256.Sum256([]byte(text))
 	return hex.EncodeToString(sum[:])
 }
 
-func says(text string) http.HandlerFunc {
+func textHandler(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) }
 }
 
-// TestPinned: the server's certificate is of a CA that this host does not know, and it is
+// TestFetchPinnedSendsOnlyPath: the server's certificate is of a CA that this host does not know, and it is
 // told nothing but the path.
-func TestPinned(t *testing.T) {
+func TestFetchPinnedSendsOnlyPath(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:1")
-	n := newNode(t, says(pinnedText))
-	text, err := Pinned(t.Context(), n.URL, "teamé/auth/tpm/join/x", digestOf(pinnedText), 100)
-	if err != nil || string(text) != pinnedText {
+	n := newFakeNode(t, textHandler(pinnedDocument))
+	text, err := Pinned(t.Context(), n.URL, "teamé/auth/tpm/join/x", digestOf(pinnedDocument), 100)
+	if err != nil || string(text) != pinnedDocument {
 		t.Fatalf("%q, %v", text, err)
 	}
-	asked := n.asked()
-	asked[0].header.Del("Connection") // close
-	if len(asked) != 1 || asked[0].method != http.MethodGet || asked[0].path != "/v1/teamé/auth/tpm/join/x" || len(asked[0].body) > 0 || len(asked[0].header) > 0 {
-		t.Errorf("the server was told %+v", asked)
+	requests := n.receivedRequests()
+	requests[0].header.Del("Connection") // close
+	if len(requests) != 1 || requests[0].method != http.MethodGet || requests[0].path != "/v1/teamé/auth/tpm/join/x" || len(requests[0].body) > 0 || len(requests[0].header) > 0 {
+		t.Errorf("the server was told %+v", requests)
 	}
 }
 
-// TestPinnedRefuses has servers that give another thing, or no end of it.
-func TestPinnedRefuses(t *testing.T) {
-	elsewhere := newNode(t, says(pinnedText))
-	for name, row := range map[string]struct {
-		handler http.HandlerFunc
-		kind    Kind
+// TestFetchPinnedRejectsBadResponses has servers that give another thing, or no end of it.
+func TestFetchPinnedRejectsBadResponses(t *testing.T) {
+	redirectTarget := newFakeNode(t, textHandler(pinnedDocument))
+	for name, tc := range map[string]struct {
+		handler  http.HandlerFunc
+		wantKind Kind
 	}{
-		"one byte changed": {says(strings.Replace(pinnedText, "1", "2", 1)), KindGarbage},
-		"one byte more":    {says(pinnedText + "\n"), KindGarbage},
-		"nothing":          {says(""), KindGarbage},
+		"one byte changed": {textHandler(strings.Replace(pinnedDocument, "1", "2", 1)), KindGarbage},
+		"one byte more":    {textHandler(pinnedDocument + "\n"), KindGarbage},
+		"nothing":          {textHandler(""), KindGarbage},
 		"more than asked for": {func(w http.ResponseWriter, r *http.Request) {
 			for r.Context().Err() == nil {
 				if _, err := w.Write(make([]byte, 1<<10)); err != nil {
@@ -63,31 +63,31 @@ func TestPinnedRefuses(t *testing.T) {
 			<-r.Context().Done()
 		}, KindOverloaded},
 		"another address": {func(w http.ResponseWriter, r *http.Request) {
-			http.Redirect(w, r, elsewhere.URL+r.URL.Path, http.StatusTemporaryRedirect)
+			http.Redirect(w, r, redirectTarget.URL+r.URL.Path, http.StatusTemporaryRedirect)
 		}, KindRedirect},
-		"withdrawn":     {errorAnswer(http.StatusNotFound), KindRejected},
-		"no such mount": {errorAnswer(http.StatusForbidden, "permission denied"), KindDenied},
-		"sealed":        {errorAnswer(http.StatusServiceUnavailable, "Vault is sealed"), KindSealed},
+		"withdrawn":     {errorHandler(http.StatusNotFound), KindRejected},
+		"no such mount": {errorHandler(http.StatusForbidden, "permission denied"), KindDenied},
+		"sealed":        {errorHandler(http.StatusServiceUnavailable, "Vault is sealed"), KindSealed},
 		"the document in an error": {func(w http.ResponseWriter, r *http.Request) {
 			w.WriteHeader(http.StatusNotFound)
-			says(pinnedText)(w, r)
+			textHandler(pinnedDocument)(w, r)
 		}, KindRejected},
 		"the document, compressed twice": {func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Encoding", "gzip")
-			says("\x1f\x8b")(w, r)
+			textHandler("\x1f\x8b")(w, r)
 		}, KindGarbage},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			limit := time.Minute
-			if row.kind == KindOverloaded { // it waits for the limit
-				limit = 5 * time.Second
+			timeout := time.Minute
+			if tc.wantKind == KindOverloaded { // it waits for the limit
+				timeout = 5 * time.Second
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
-			text, err := Pinned(ctx, newNode(t, row.handler).URL, "auth/tpm/join/x", digestOf(pinnedText), 100)
+			text, err := Pinned(ctx, newFakeNode(t, tc.handler).URL, "auth/tpm/join/x", digestOf(pinnedDocument), 100)
 			var e *Error
-			if !errors.As(err, &e) || e.Kind != row.kind || text != nil {
+			if !errors.As(err, &e) || e.Kind != tc.wantKind || text != nil {
 				t.Errorf("%q, %v", text, err)
 			}
 			if !e.Retryable() && e.Hint() == "" {
@@ -96,11 +96,11 @@ func TestPinnedRefuses(t *testing.T) {
 		})
 	}
 	for _, address := range []string{"http://127.0.0.1:1", "https://user:secret@127.0.0.1:1", "https://127.0.0.1:1/x", "https://"} {
-		if _, err := Pinned(t.Context(), address, "auth/tpm/join/x", digestOf(pinnedText), 100); asError(t, err).Kind != KindRejected {
+		if _, err := Pinned(t.Context(), address, "auth/tpm/join/x", digestOf(pinnedDocument), 100); asError(t, err).Kind != KindRejected {
 			t.Errorf("%s: %v", address, err)
 		}
 	}
-	if len(elsewhere.asked()) > 0 {
+	if len(redirectTarget.receivedRequests()) > 0 {
 		t.Error("a redirect was followed")
 	}
 }

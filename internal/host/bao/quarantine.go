@@ -14,13 +14,13 @@ const opQuarantine = "quarantine"
 
 // Quarantine asks for the quarantine of another host. It asks the node of the login, once.
 func (c *Client) Quarantine(ctx context.Context, s *Session, r quarantine.Request) (quarantine.Answer, error) {
-	var answer quarantine.Answer
+	var response quarantine.Answer
 	body, err := json.Marshal(r)
 	if err != nil {
-		return answer, fmt.Errorf("encode quarantine request: %w", err)
+		return response, fmt.Errorf("encode quarantine request: %w", err)
 	}
-	if failure := c.call(opQuarantine, s.Node).once(ctx, quarantine.Path(c.authPath), body, s.Token, into(&answer)); failure != nil {
-		return quarantine.Answer{}, s.explain(failure)
+	if failure := c.newCall(opQuarantine, s.Node).writeOnce(ctx, quarantine.Path(c.authPath), body, s.Token, decodeInto(&response)); failure != nil {
+		return quarantine.Answer{}, s.markIfExpired(failure)
 	}
-	return answer, nil
+	return response, nil
 }

@@ -20,13 +20,13 @@ import (
 // The two hosts. Names and addresses of B begin with, end in or contain those of
 // A; only localhost and the loopback addresses are shared.
 var (
-	hostA = host{
+	hostA = testHost{
 		name:    "web",
 		domains: []string{"web.example", "localhost"},
 		ips:     []string{"10.10.2.6/32", "fd00::6/128", "127.0.0.1/32", "::1/128"},
 		uris:    []string{"spiffe://example.org/web"},
 	}
-	hostB = host{
+	hostB = testHost{
 		name:    "web1",
 		domains: []string{"web1.example", "web.example.org", "db.web.example", "myweb.example", "localhost"},
 		ips:     []string{"10.10.2.62/32", "10.10.2.7/32", "fd00::62/128", "127.0.0.1/32", "::1/128"},
@@ -38,21 +38,21 @@ var (
 func TestOpenBao(t *testing.T) {
 	server := startOpenBao(t)
 	tokenA, tokenB := server.enrol(t, hostA), server.enrol(t, hostB)
-	client := newClient(t, Config{Addresses: []string{server.address}, CAFile: server.caFile, AuthPath: "auth/tpm"})
-	client.timing = timing{budget: 10 * time.Second, attempt: 10 * time.Second, patience: 10 * time.Second, slowness: 10 * time.Second, spacing: time.Second}
-	here := client.Nodes()[0]
+	client := newTestClient(t, Config{Addresses: []string{server.address}, CAFile: server.caFile, AuthPath: "auth/tpm"})
+	client.timing = timing{retryWindow: 10 * time.Second, requestTimeout: 10 * time.Second, hedgeDelay: 10 * time.Second, connectedHedgeDelay: 10 * time.Second, retryInterval: time.Second}
+	node := client.Nodes()[0]
 	anchors, err := issuer.ParseAnchors([]byte(server.rootPEM))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &signing{server: server, client: client, anchors: anchors}
+	s := &serverFixture{server: server, client: client, anchors: anchors}
 	s.sessions = map[string]*Session{
-		"web":  {Token: tokenA, Host: "web", Node: here},
-		"web1": {Token: tokenB, Host: "web1", Node: here},
+		"web":  {Token: tokenA, Host: "web", Node: node},
+		"web1": {Token: tokenB, Host: "web1", Node: node},
 	}
 	t.Run("issue", s.testIssue)
-	t.Run("hosts apart", s.testHostsApart)
-	t.Run("own e-mail address", s.testOwnEMail)
+	t.Run("hosts apart", s.testHostIsolation)
+	t.Run("own e-mail address", s.testOwnEmailAddress)
 	t.Run("tickets", s.testTickets)
 	t.Run("paths of tickets", s.testTicketPaths)
 	t.Run("largest login", s.testLargestLogin)
@@ -61,43 +61,43 @@ func TestOpenBao(t *testing.T) {
 	t.Run("namespaces", s.testNamespaces)
 	t.Run("KV responses", s.testKVResponses)
 	t.Run("CRL", s.testCRL)
-	t.Run("CA ends", s.testCAEnds)
+	t.Run("CA ends", s.testCAExpiresFirst)
 	t.Run("root cross-signed", s.testCrossSigned)
 	t.Run("sealed", s.testSealed) // the last: nothing works afterwards
 }
 
-func addresses(texts ...string) []netip.Addr {
-	var all []netip.Addr
+func parseAddrs(texts ...string) []netip.Addr {
+	var addrs []netip.Addr
 	for _, text := range texts {
-		all = append(all, netip.MustParseAddr(text))
+		addrs = append(addrs, netip.MustParseAddr(text))
 	}
-	return all
+	return addrs
 }
 
 // testIssue has every name that a host may have signed and judged. For host B
 // it shows that what A is refused below is there to be had.
-func (s *signing) testIssue(t *testing.T) {
-	rows := map[string]struct {
+func (s *serverFixture) testIssue(t *testing.T) {
+	tests := map[string]struct {
 		host    string
 		request issuer.Request
 	}{
 		"server of A": {"web", issuer.Request{CommonName: "web.example", DNS: []string{"localhost"}, Usage: issuer.ServerAuth,
-			IP: addresses("10.10.2.6", "fd00::6", "127.0.0.1", "::1")}},
+			IP: parseAddrs("10.10.2.6", "fd00::6", "127.0.0.1", "::1")}},
 		"client of A":    {"web", issuer.Request{CommonName: "web.example", Usage: issuer.ClientAuth}},
 		"X509-SVID of A": {"web", issuer.Request{CommonName: "web.example", URI: "spiffe://example.org/web", Usage: issuer.ServerAuth}},
 		"server of B": {"web1", issuer.Request{CommonName: "web1.example", Usage: issuer.ServerAuth,
-			DNS: []string{"web.example.org", "db.web.example", "myweb.example"}, IP: addresses("10.10.2.62", "10.10.2.7", "fd00::62")}},
+			DNS: []string{"web.example.org", "db.web.example", "myweb.example"}, IP: parseAddrs("10.10.2.62", "10.10.2.7", "fd00::62")}},
 		"X509-SVID of B": {"web1", issuer.Request{CommonName: "web.example.org", URI: "spiffe://example.org/web1", Usage: issuer.ClientAuth}},
 	}
-	for name, row := range rows {
+	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
-			row.request.Name, row.request.TTL = "test", 12*time.Hour
-			issued, err := s.issue(t, row.host, row.request)
+			tc.request.Name, tc.request.TTL = "test", 12*time.Hour
+			issued, err := s.issue(t, tc.host, tc.request)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if left := time.Until(issued.NotAfter); left < 11*time.Hour || left > 12*time.Hour {
-				t.Errorf("ends in %s, asked for 12 h", left)
+			if remaining := time.Until(issued.NotAfter); remaining < 11*time.Hour || remaining > 12*time.Hour {
+				t.Errorf("ends in %s, asked for 12 h", remaining)
 			}
 			opensslVerify(t, issued)
 		})
@@ -105,7 +105,7 @@ func (s *signing) testIssue(t *testing.T) {
 }
 
 // issue is what the agent does: key, request, sign, judge.
-func (s *signing) issue(t *testing.T, host string, request issuer.Request) (*issuer.Issued, error) {
+func (s *serverFixture) issue(t *testing.T, host string, request issuer.Request) (*issuer.Issued, error) {
 	t.Helper()
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
 	if err != nil {
@@ -142,7 +142,7 @@ func opensslVerify(t *testing.T, issued *issuer.Issued) {
 }
 
 // testErrors has errors that only the real server can word.
-func (s *signing) testErrors(t *testing.T) {
+func (s *serverFixture) testErrors(t *testing.T) {
 	ctx := t.Context()
 	_, _, err := s.client.Challenge(ctx, challengeRequest())
 	if e := asError(t, err); e.Kind != KindDenied || e.Retryable() || !strings.Contains(e.Hint(), "auth_path") {
@@ -153,16 +153,16 @@ func (s *signing) testErrors(t *testing.T) {
 	if e := asError(t, err); e.Kind != KindRejected || !strings.Contains(e.Message, "web1.example not allowed by this role") {
 		t.Errorf("name of another host: %v", err)
 	}
-	request.CommonName, request.IP = "web.example", addresses("10.10.2.62")
-	if _, address := s.issue(t, "web", request); !NotAllowed(err) || !NotAllowed(address) {
-		t.Errorf("not told from other errors: %v; %v", err, address)
+	request.CommonName, request.IP = "web.example", parseAddrs("10.10.2.62")
+	if _, ipErr := s.issue(t, "web", request); !NotAllowed(err) || !NotAllowed(ipErr) {
+		t.Errorf("not told from other errors: %v; %v", err, ipErr)
 	}
-	nobody := *s.sessions["web"]
-	nobody.Token, err = newToken("b.not-a-token")
+	badSession := *s.sessions["web"]
+	badSession.Token, err = newToken("b.not-a-token")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = s.client.Sign(ctx, &nobody, "pki_int", "web.server", []byte("x"), time.Hour)
+	_, err = s.client.Sign(ctx, &badSession, "pki_int", "web.server", []byte("x"), time.Hour)
 	if e := asError(t, err); e.Kind != KindDenied || strings.Contains(e.Error(), "not-a-token") {
 		t.Errorf("no token: %v", err)
 	}
@@ -170,8 +170,8 @@ func (s *signing) testErrors(t *testing.T) {
 	if health.Err != nil || health.Sealed || !strings.HasPrefix(health.Version, "2.") {
 		t.Errorf("health %+v", health)
 	}
-	stranger := newClient(t, Config{Addresses: []string{s.server.address}, CAFile: caFile(t, newNode(t, healthy)), AuthPath: "auth/tpm"})
-	_, _, err = stranger.Challenge(ctx, challengeRequest())
+	untrusting := newTestClient(t, Config{Addresses: []string{s.server.address}, CAFile: writeCAFile(t, newFakeNode(t, healthyHandler)), AuthPath: "auth/tpm"})
+	_, _, err = untrusting.Challenge(ctx, challengeRequest())
 	if e := asError(t, err); e.Kind != KindUnknownCA || e.Served == nil {
 		t.Errorf("unknown CA: %v", err)
 	}
@@ -179,7 +179,7 @@ func (s *signing) testErrors(t *testing.T) {
 
 // testPKIRole reads a role of the host's own, once the line that the hint names is in its
 // policy, and no other.
-func (s *signing) testPKIRole(t *testing.T) {
+func (s *serverFixture) testPKIRole(t *testing.T) {
 	read := func(role string) (*pkirole.Role, error) {
 		return s.client.ReadPKIRole(t.Context(), s.sessions["web"], "pki_int", role)
 	}
@@ -209,11 +209,11 @@ func (s *signing) testPKIRole(t *testing.T) {
 	}
 }
 
-func (s *signing) testSealed(t *testing.T) {
+func (s *serverFixture) testSealed(t *testing.T) {
 	if err := s.server.admin.Sys().Seal(); err != nil {
 		t.Fatal(err)
 	}
-	s.client.timing.budget = 2 * time.Second
+	s.client.timing.retryWindow = 2 * time.Second
 	_, _, err := s.client.Challenge(t.Context(), challengeRequest())
 	if e := asError(t, err); e.Kind != KindSealed || !e.Retryable() || e.Hint() == "" {
 		t.Errorf("challenge: %v", err)

@@ -29,15 +29,15 @@ type Session struct {
 	RenewAfter time.Duration     // when the server would like to see this host again; 0 if it does not say
 }
 
-// explain distinguishes an expired token from one that lacks a right; nil stays nil.
-func (s *Session) explain(err *Error) *Error {
+// markIfExpired distinguishes an expired token from one that lacks a right; nil stays nil.
+func (s *Session) markIfExpired(err *Error) *Error {
 	if err != nil && err.Kind == KindDenied && !s.Ends.IsZero() && time.Now().After(s.Ends) {
 		err.Kind = KindTokenOver
 	}
 	return err
 }
 
-var hostName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+var hostNamePattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
 // newSession reads the auth block of a login's answer.
 func newSession(secret *api.Secret, node Node) (*Session, error) {
@@ -52,35 +52,35 @@ func newSession(secret *api.Secret, node Node) (*Session, error) {
 	if auth.LeaseDuration <= 0 {
 		return nil, errors.New("the token has no lifetime")
 	}
-	if len(auth.Metadata) > 64 || !hostName.MatchString(auth.Metadata["host"]) {
+	if len(auth.Metadata) > 64 || !hostNamePattern.MatchString(auth.Metadata["host"]) {
 		return nil, errors.New("the token's metadata has no host name")
 	}
 	metadata := map[string]string{}
 	for key, value := range auth.Metadata {
-		metadata[clean(key)] = clean(value)
+		metadata[sanitize(key)] = sanitize(value)
 	}
 	return &Session{
 		Token:      token,
 		Host:       auth.Metadata["host"],
 		TTL:        time.Duration(auth.LeaseDuration) * time.Second,
 		Metadata:   metadata,
-		Policies:   cleaned(auth.Policies),
-		Entity:     cleaned(auth.IdentityPolicies),
+		Policies:   sanitizeAll(auth.Policies),
+		Entity:     sanitizeAll(auth.IdentityPolicies),
 		Node:       node,
-		RenewAfter: renewAfter(secret.Data),
+		RenewAfter: parseRenewAfter(secret.Data),
 	}, nil
 }
 
-func cleaned(names []string) (printable []string) {
+func sanitizeAll(names []string) (sanitized []string) {
 	for _, name := range names {
-		printable = append(printable, clean(name))
+		sanitized = append(sanitized, sanitize(name))
 	}
-	return printable
+	return sanitized
 }
 
-// renewAfter reads the hint beside the auth block, in whole seconds. It is no
+// parseRenewAfter reads the hint beside the auth block, in whole seconds. It is no
 // more than a hint: what is no number of seconds within ten years is none.
-func renewAfter(data map[string]any) time.Duration {
+func parseRenewAfter(data map[string]any) time.Duration {
 	number, _ := data["renew_after"].(json.Number)
 	seconds, err := strconv.ParseUint(number.String(), 10, 32)
 	if err != nil || seconds > 10*365*24*3600 {
@@ -90,8 +90,8 @@ func renewAfter(data map[string]any) time.Duration {
 }
 
 const (
-	tokenMark = "[token]"
-	maxToken  = 8 << 10 // a batch token carries its metadata and is about 1 KiB
+	tokenPlaceholder = "[token]"
+	maxTokenSize     = 8 << 10 // a batch token carries its metadata and is about 1 KiB
 )
 
 // Token is a secret of OpenBao. It prints and serialises as "[token]", also as
@@ -101,7 +101,7 @@ type Token struct{ reveal func() string }
 
 // newToken takes a token from a reply.
 func newToken(text string) (Token, error) {
-	if text == "" || len(text) > maxToken {
+	if text == "" || len(text) > maxTokenSize {
 		return Token{}, errors.New("the answer has no token")
 	}
 	if strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
@@ -110,8 +110,8 @@ func newToken(text string) (Token, error) {
 	return Token{reveal: func() string { return text }}, nil
 }
 
-// header is the value of the request header; "" for the zero Token.
-func (t Token) header() string {
+// headerValue is the value of the request header; "" for the zero Token.
+func (t Token) headerValue() string {
 	if t.reveal == nil {
 		return ""
 	}
@@ -119,23 +119,23 @@ func (t Token) header() string {
 }
 
 // Format implements fmt.Formatter for every verb.
-func (t Token) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, tokenMark) }
+func (t Token) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, tokenPlaceholder) }
 
 // String returns a placeholder.
-func (t Token) String() string { return tokenMark }
+func (t Token) String() string { return tokenPlaceholder }
 
 // GoString returns a placeholder.
-func (t Token) GoString() string { return tokenMark }
+func (t Token) GoString() string { return tokenPlaceholder }
 
 // LogValue returns a placeholder.
-func (t Token) LogValue() slog.Value { return slog.StringValue(tokenMark) }
+func (t Token) LogValue() slog.Value { return slog.StringValue(tokenPlaceholder) }
 
 // MarshalText returns a placeholder, for JSON and every other text encoding.
-func (t Token) MarshalText() ([]byte, error) { return []byte(tokenMark), nil }
+func (t Token) MarshalText() ([]byte, error) { return []byte(tokenPlaceholder), nil }
 
 // NewToken takes the text of a token: printable, without a space, at most 8 KiB.
 // The error does not repeat it.
 func NewToken(text []byte) (Token, error) { return newToken(string(text)) }
 
 // Reveal returns the token itself, for the one place that passes it on; nil for the zero Token.
-func (t Token) Reveal() []byte { return append([]byte(nil), t.header()...) }
+func (t Token) Reveal() []byte { return append([]byte(nil), t.headerValue()...) }

@@ -16,34 +16,34 @@ import (
 
 // A server that has the request for a certificate and is slow is not asked for a second one,
 // by whatever it or a load balancer before it says so.
-func TestSignIsNotRepeatedAtASlowServer(t *testing.T) {
-	for name, row := range map[string]struct {
+func TestSignIsNotRetriedAfterTimeout(t *testing.T) {
+	for name, tc := range map[string]struct {
 		handler http.HandlerFunc
-		says    string
+		wantErr string
 	}{
 		"no answer":     {func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "overloaded: connected, but no answer to sign in 0."},
-		"load balancer": {errorAnswer(http.StatusGatewayTimeout), "overloaded (HTTP 504)"},
+		"load balancer": {errorHandler(http.StatusGatewayTimeout), "overloaded (HTTP 504)"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			slow, other := newNode(t, row.handler), newNode(t, healthy)
-			client := clientFor(t, slow, other)
-			client.timing.attempt, client.timing.spacing = 300*time.Millisecond, time.Millisecond
+			slow, other := newFakeNode(t, tc.handler), newFakeNode(t, healthyHandler)
+			client := newClientForNodes(t, slow, other)
+			client.timing.requestTimeout, client.timing.retryInterval = 300*time.Millisecond, time.Millisecond
 			_, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour)
 			e := asError(t, err)
-			if !strings.Contains(err.Error(), row.says) || !e.Retryable() || e.Hint() == "" {
+			if !strings.Contains(err.Error(), tc.wantErr) || !e.Retryable() || e.Hint() == "" {
 				t.Errorf("error %v, hint %q", err, e.Hint())
 			}
-			if asked := len(slow.asked()) + len(other.asked()); asked != 1 {
-				t.Errorf("%d certificates were asked for", asked)
+			if count := len(slow.receivedRequests()) + len(other.receivedRequests()); count != 1 {
+				t.Errorf("%d certificates were asked for", count)
 			}
 		})
 	}
 }
 
 // The answer has a limit of its own, whatever the steps before it took.
-func TestAnswerHasTimeOfItsOwn(t *testing.T) {
-	slow := newNode(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	client := clientFor(t, slow)
+func TestResponseTimeoutIsReportedAsOverloaded(t *testing.T) {
+	slow := newFakeNode(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	client := newClientForNodes(t, slow)
 	client.transport.ResponseHeaderTimeout = 100 * time.Millisecond
 	_, err := client.Login(t.Context(), client.Nodes()[0], loginRequest(client.Nodes()[0]))
 	if e := asError(t, err); e.Kind != KindOverloaded || !e.StartOver() || !strings.Contains(e.Message, "no answer to login in 0.1") {
@@ -52,13 +52,13 @@ func TestAnswerHasTimeOfItsOwn(t *testing.T) {
 }
 
 // A server that accepts connections and begins no TLS is told from one that is not there.
-func TestNoHandshake(t *testing.T) {
-	hangs, err := net.Listen("tcp", "127.0.0.1:0") // accepts by its backlog and says nothing
+func TestHandshakeTimeoutIsReported(t *testing.T) {
+	hung, err := net.Listen("tcp", "127.0.0.1:0") // accepts by its backlog and says nothing
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = hangs.Close() }()
-	client := newClient(t, Config{Addresses: []string{"https://" + hangs.Addr().String()}, CAFile: caFile(t, newNode(t, healthy)), AuthPath: "auth/tpm"})
+	defer func() { _ = hung.Close() }()
+	client := newTestClient(t, Config{Addresses: []string{"https://" + hung.Addr().String()}, CAFile: writeCAFile(t, newFakeNode(t, healthyHandler)), AuthPath: "auth/tpm"})
 	client.transport.TLSHandshakeTimeout = 100 * time.Millisecond
 	_, _, err = client.Challenge(t.Context(), challengeRequest())
 	if e := asError(t, err); e.Kind != KindUnreachable || !strings.Contains(e.Message, "connected, but no TLS handshake in 0.1") {
@@ -66,19 +66,19 @@ func TestNoHandshake(t *testing.T) {
 	}
 }
 
-// silentNames is a resolver whose name servers do not answer.
-type silentNames struct{}
+// unresponsiveResolver is a resolver whose name servers do not answer.
+type unresponsiveResolver struct{}
 
-func (silentNames) LookupNetIP(ctx context.Context, _, _ string) ([]netip.Addr, error) {
+func (unresponsiveResolver) LookupNetIP(ctx context.Context, _, _ string) ([]netip.Addr, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
 // Name servers that do not answer are named, and not OpenBao.
-func TestNameNotFoundInTime(t *testing.T) {
-	client := newClient(t, Config{Addresses: []string{"https://bao.example.test"}, CAFile: caFile(t, newNode(t, healthy)), AuthPath: "auth/tpm"})
+func TestDNSTimeoutIsReported(t *testing.T) {
+	client := newTestClient(t, Config{Addresses: []string{"https://bao.example.test"}, CAFile: writeCAFile(t, newFakeNode(t, healthyHandler)), AuthPath: "auth/tpm"})
 	dialer := dial.New()
-	dialer.Resolver, dialer.LookUp = silentNames{}, 100*time.Millisecond
+	dialer.Resolver, dialer.LookUp = unresponsiveResolver{}, 100*time.Millisecond
 	dialer.System = func(context.Context, string) ([]netip.Addr, error) { return nil, context.DeadlineExceeded }
 	client.transport.DialContext = dialer.DialContext
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
@@ -89,7 +89,7 @@ func TestNameNotFoundInTime(t *testing.T) {
 }
 
 // A host that reaches other networks by a proxy only is told that this program uses none.
-func TestHintNamesTheProxy(t *testing.T) {
+func TestUnreachableHintMentionsIgnoredProxy(t *testing.T) {
 	e := &Error{Kind: KindUnreachable, Address: "https://bao.example.test:8200"}
 	if strings.Contains(e.Hint(), "proxy") {
 		t.Errorf("without a proxy: %q", e.Hint())

@@ -18,9 +18,9 @@ import (
 var ticketBytes = bytes.Repeat([]byte{0x71}, attest.TicketSize)
 
 // wrap has the real server wrap data for ttl, as an operator in namespace does.
-func (o *openBao) wrap(t *testing.T, namespace, path string, data map[string]any, ttl string) Token {
+func (s *devServer) wrap(t *testing.T, namespace, path string, data map[string]any, ttl string) Token {
 	t.Helper()
-	admin := o.admin.WithNamespace(namespace)
+	admin := s.admin.WithNamespace(namespace)
 	admin.SetWrappingLookupFunc(func(string, string) string { return ttl })
 	secret, err := admin.Logical().WriteWithContext(t.Context(), path, data)
 	if err != nil {
@@ -34,34 +34,34 @@ func (o *openBao) wrap(t *testing.T, namespace, path string, data map[string]any
 }
 
 const (
-	wrapPath = "sys/wrapping/wrap"
-	minute   = "1m"
+	wrapPath     = "sys/wrapping/wrap"
+	oneMinuteTTL = "1m"
 )
 
 // testTickets opens what the real server wrapped.
-func (s *signing) testTickets(t *testing.T) {
-	here := s.client.Nodes()[0]
+func (s *serverFixture) testTickets(t *testing.T) {
+	node := s.client.Nodes()[0]
 	good := map[string]any{"ticket": base64.StdEncoding.EncodeToString(ticketBytes), "expires": "soon"}
-	wrapped := s.server.wrap(t, "", wrapPath, good, minute)
+	wrappingToken := s.server.wrap(t, "", wrapPath, good, oneMinuteTTL)
 
-	_, err := s.client.OpenTicket(t.Context(), wrapped, here)
+	_, err := s.client.OpenTicket(t.Context(), wrappingToken, node)
 	e := asError(t, err)
 	if e.Spent() || e.StartOver() || e.Kind != KindRejected || !strings.Contains(e.Hint(), "tell the operator") ||
 		!strings.Contains(e.Error(), `created by "sys/wrapping/wrap", not by "auth/tpm/ticket"`) {
 		t.Errorf("swapped token: %v, hint %q", err, e.Hint())
 	}
-	ticket, err := s.client.openTicket(t.Context(), wrapped, here, wrapPath)
+	ticket, err := s.client.unwrapTicket(t.Context(), wrappingToken, node, wrapPath)
 	if err != nil || !bytes.Equal(ticket, ticketBytes) {
 		t.Fatalf("a refused token must not be spent: %v", err)
 	}
 	expired := s.server.wrap(t, "", wrapPath, good, "1s")
-	s.await(t, expired)
-	nonsense, err := NewToken([]byte("s.nonsense"))
+	s.waitForTokenExpiry(t, expired)
+	bogus, err := NewToken([]byte("s.nonsense"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, token := range map[string]Token{"opened before": wrapped, "expired": expired, "never was": nonsense} {
-		_, err := s.client.openTicket(t.Context(), token, here, wrapPath)
+	for name, token := range map[string]Token{"opened before": wrappingToken, "expired": expired, "never was": bogus} {
+		_, err := s.client.unwrapTicket(t.Context(), token, node, wrapPath)
 		if e := asError(t, err); !e.Spent() || e.StartOver() || !strings.Contains(e.Hint(), "somebody else may have read it") {
 			t.Errorf("%s: %v, hint %q", name, err, e.Hint())
 		}
@@ -69,18 +69,18 @@ func (s *signing) testTickets(t *testing.T) {
 	for name, data := range map[string]map[string]any{
 		"short": {"ticket": "AAAA"}, "no ticket": {"foo": "bar"}, "a number": {"ticket": 7}, "no base64": {"ticket": "!"},
 	} {
-		_, err := s.client.openTicket(t.Context(), s.server.wrap(t, "", wrapPath, data, minute), here, wrapPath)
+		_, err := s.client.unwrapTicket(t.Context(), s.server.wrap(t, "", wrapPath, data, oneMinuteTTL), node, wrapPath)
 		if e := asError(t, err); e.Kind != KindGarbage || e.Spent() {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-// await waits until the server knows a token no more.
-func (s *signing) await(t *testing.T, wrapped Token) {
+// waitForTokenExpiry waits until the server knows a token no more.
+func (s *serverFixture) waitForTokenExpiry(t *testing.T, wrappingToken Token) {
 	t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); ; {
-		_, err := s.client.call(opLookup, s.client.Nodes()[0]).creationPath(t.Context(), wrapped)
+		_, err := s.client.newCall(opLookup, s.client.Nodes()[0]).lookupCreationPath(t.Context(), wrappingToken)
 		if err != nil && err.Spent() {
 			return
 		}
@@ -93,7 +93,7 @@ func (s *signing) await(t *testing.T, wrapped Token) {
 
 // testTicketPaths: a mount in a namespace has the same path there as one in the
 // root namespace, and a client of the namespace opens what comes from it.
-func (s *signing) testTicketPaths(t *testing.T) {
+func (s *serverFixture) testTicketPaths(t *testing.T) {
 	s.server.write(t, "sys/namespaces/team", nil)
 	for _, namespace := range []string{"", "team"} {
 		admin := s.server.admin.WithNamespace(namespace)
@@ -103,17 +103,17 @@ func (s *signing) testTicketPaths(t *testing.T) {
 		if _, err := admin.Logical().WriteWithContext(t.Context(), "auth/ticket/role/x", map[string]any{"token_ttl": "1m"}); err != nil {
 			t.Fatal(err)
 		}
-		wrapped := s.server.wrap(t, namespace, "auth/ticket/role/x/secret-id", nil, minute)
-		client := newClient(t, Config{Addresses: []string{s.server.address}, CAFile: s.server.caFile, Namespace: namespace, AuthPath: "auth/ticket"})
-		_, err := client.openTicket(t.Context(), wrapped, client.Nodes()[0], "auth/ticket/role/x/secret-id")
+		wrappingToken := s.server.wrap(t, namespace, "auth/ticket/role/x/secret-id", nil, oneMinuteTTL)
+		client := newTestClient(t, Config{Addresses: []string{s.server.address}, CAFile: s.server.caFile, Namespace: namespace, AuthPath: "auth/ticket"})
+		_, err := client.unwrapTicket(t.Context(), wrappingToken, client.Nodes()[0], "auth/ticket/role/x/secret-id")
 		if e := asError(t, err); e.Kind != KindGarbage || !strings.Contains(e.Message, "no ticket") {
 			t.Errorf("namespace %q: %v", namespace, err)
 		}
 	}
 }
 
-// wrapping is a fake node's answer to the two calls about a wrapping token.
-func wrapping(w http.ResponseWriter, r *http.Request) {
+// wrappingHandler is a fake node's answer to the two calls about a wrapping token.
+func wrappingHandler(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/v1/sys/wrapping/lookup" {
 		respond(w, map[string]any{"data": map[string]any{"creation_path": "auth/tpm/ticket"}})
 		return
@@ -121,9 +121,9 @@ func wrapping(w http.ResponseWriter, r *http.Request) {
 	respond(w, map[string]any{"data": map[string]any{"ticket": base64.StdEncoding.EncodeToString(ticketBytes)}})
 }
 
-var unknownToken = errorAnswer(400, "wrapping token is not valid or does not exist")
+var unknownTokenHandler = errorHandler(400, "wrapping token is not valid or does not exist")
 
-func wrappedForTest(t *testing.T) Token {
+func newWrappingToken(t *testing.T) Token {
 	t.Helper()
 	token, err := NewToken([]byte(secretToken))
 	if err != nil {
@@ -133,54 +133,54 @@ func wrappedForTest(t *testing.T) Token {
 }
 
 // A node that is behind its peers is no proof that a ticket was stolen.
-func TestTicketUnknownAtOneNode(t *testing.T) {
-	behind, good := newNode(t, unknownToken), newNode(t, wrapping)
-	client := clientFor(t, behind, good)
-	ticket, err := client.OpenTicket(t.Context(), wrappedForTest(t), client.Nodes()[0])
+func TestUnwrapTicketSkipsLaggingNode(t *testing.T) {
+	lagging, good := newFakeNode(t, unknownTokenHandler), newFakeNode(t, wrappingHandler)
+	client := newClientForNodes(t, lagging, good)
+	ticket, err := client.OpenTicket(t.Context(), newWrappingToken(t), client.Nodes()[0])
 	if err != nil || !bytes.Equal(ticket, ticketBytes) {
 		t.Fatalf("%v", err)
 	}
-	for _, r := range append(behind.asked(), good.asked()...) {
+	for _, r := range append(lagging.receivedRequests(), good.receivedRequests()...) {
 		if r.header.Get("X-Vault-Token") != secretToken || len(r.body) != 0 {
 			t.Errorf("%s: token %q, body %q", r.path, r.header.Get("X-Vault-Token"), r.body)
 		}
 	}
-	if asked := good.asked(); len(asked) != 2 || asked[1].path != "/v1/sys/wrapping/unwrap" {
-		t.Errorf("asked %v", asked)
+	if requests := good.receivedRequests(); len(requests) != 2 || requests[1].path != "/v1/sys/wrapping/unwrap" {
+		t.Errorf("asked %v", requests)
 	}
 }
 
 // Spent is what tells most, whatever else answered.
-func TestTicketSpentBesideADeadNode(t *testing.T) {
-	dead := newNode(t, healthy)
-	client := clientFor(t, dead, newNode(t, unknownToken))
+func TestUnwrapTicketReportsInvalidTokenOverDeadNode(t *testing.T) {
+	dead := newFakeNode(t, healthyHandler)
+	client := newClientForNodes(t, dead, newFakeNode(t, unknownTokenHandler))
 	dead.Close()
-	_, err := client.OpenTicket(t.Context(), wrappedForTest(t), client.Nodes()[0])
+	_, err := client.OpenTicket(t.Context(), newWrappingToken(t), client.Nodes()[0])
 	if e := asError(t, err); !e.Spent() || strings.Contains(e.Error()+e.Hint(), secretToken) {
 		t.Errorf("error %v", err)
 	}
 }
 
 // When nobody answers, the conversation may begin again.
-func TestTicketWithoutAnAnswer(t *testing.T) {
+func TestUnwrapTicketIsRetryableAfterTransientFailure(t *testing.T) {
 	for name, handler := range map[string]http.HandlerFunc{
-		"sealed": errorAnswer(503, "Vault is sealed"), "redirect": errorAnswer(307),
+		"sealed": errorHandler(503, "Vault is sealed"), "redirect": errorHandler(307),
 		"lost": func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasSuffix(r.URL.Path, "/unwrap") {
 				panic(http.ErrAbortHandler)
 			}
-			wrapping(w, r)
+			wrappingHandler(w, r)
 		},
 	} {
-		client := clientFor(t, newNode(t, handler))
-		_, err := client.OpenTicket(t.Context(), wrappedForTest(t), client.Nodes()[0])
+		client := newClientForNodes(t, newFakeNode(t, handler))
+		_, err := client.OpenTicket(t.Context(), newWrappingToken(t), client.Nodes()[0])
 		if e := asError(t, err); e.Spent() || !e.StartOver() {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-func TestNewTokenRefuses(t *testing.T) {
+func TestNewTokenRejectsInvalidInput(t *testing.T) {
 	for _, text := range []string{"", "a b", "a\n", "\x1b", "é", strings.Repeat("x", 8<<10+1)} {
 		if _, err := NewToken([]byte(text)); err == nil || len(text) > 1 && strings.Contains(err.Error(), text) {
 			t.Errorf("%q: %v", text, err)
@@ -188,14 +188,14 @@ func TestNewTokenRefuses(t *testing.T) {
 	}
 }
 
-func TestRenewAfter(t *testing.T) {
+func TestLoginParsesRenewAfter(t *testing.T) {
 	for text, want := range map[string]time.Duration{
 		`3600`: time.Hour, `0`: 0, `-1`: 0, `1.5`: 0, `"3600"`: 0, `null`: 0, `[]`: 0, `1e3`: 0, `99999999999999999999`: 0, `4000000000`: 0,
 	} {
-		n := newNode(t, func(w http.ResponseWriter, _ *http.Request) {
+		n := newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = w.Write([]byte(`{"data":{"renew_after":` + text + `},"auth":{"client_token":"b.x","lease_duration":1,"metadata":{"host":"spire"}}}`))
 		})
-		client := clientFor(t, n)
+		client := newClientForNodes(t, n)
 		session, err := client.Login(t.Context(), client.Nodes()[0], loginRequest(client.Nodes()[0]))
 		if err != nil || session.RenewAfter != want {
 			t.Errorf("%s: %+v, %v", text, session, err)
@@ -204,14 +204,14 @@ func TestRenewAfter(t *testing.T) {
 }
 
 // The largest login of the protocol gets to a real server's auth method.
-func (s *signing) testLargestLogin(t *testing.T) {
+func (s *serverFixture) testLargestLogin(t *testing.T) {
 	s.server.write(t, "sys/auth/large", map[string]any{"type": "approle"})
-	client := newClient(t, Config{Addresses: []string{s.server.address}, CAFile: s.server.caFile, AuthPath: "auth/large"})
+	client := newTestClient(t, Config{Addresses: []string{s.server.address}, CAFile: s.server.caFile, AuthPath: "auth/large"})
 	client.timing = s.client.timing
-	where := client.Nodes()[0]
-	request := loginRequest(where)
+	node := client.Nodes()[0]
+	request := loginRequest(node)
 	request.PCRs, request.EventLog = [][]byte{make([]byte, 32)}, make([]byte, attest.MaxEventLog)
-	_, err := client.Login(t.Context(), where, request)
+	_, err := client.Login(t.Context(), node, request)
 	if e := asError(t, err); !strings.Contains(e.Message, "role_id") {
 		t.Errorf("%v", err)
 	}

@@ -14,99 +14,99 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// An origin says where the address and the TLS settings of a client come from.
-type origin struct {
+// An configOrigin says where the address and the TLS settings of a client come from.
+type configOrigin struct {
 	file       string // agent.toml; "" if unknown
 	caFile     string
 	serverName string // tls_server_name
 	joined     bool
 }
 
-// A certificateFault is the reason why a listener's certificate is not valid.
-type certificateFault int
+// A invalidReason is the reason why a listener's certificate is not valid.
+type invalidReason int
 
 const (
-	faultOther certificateFault = iota
-	faultExpired
-	faultNotYetValid
-	faultCADates // a CA in the chain has expired or is not valid yet
-	faultName
+	reasonOther invalidReason = iota
+	reasonExpired
+	reasonNotYetValid
+	reasonCAValidity // a CA in the chain has expired or is not valid yet
+	reasonHostname
 )
 
 // invalidCertificate describes a listener's certificate that failed verification.
 type invalidCertificate struct {
-	fault certificateFault
-	limit time.Time // NotAfter if it has expired, NotBefore if it is not valid yet
-	now   time.Time
-	name  x509.HostnameError
+	reason        invalidReason
+	validityBound time.Time // NotAfter if it has expired, NotBefore if it is not valid yet
+	now           time.Time
+	hostnameErr   x509.HostnameError
 }
 
-// whyInvalid classifies a verification error. It returns nil if the CA is unknown.
-func whyInvalid(verification *tls.CertificateVerificationError, now time.Time) *invalidCertificate {
-	err := verification.Err
+// classifyInvalidCertificate classifies a verification error. It returns nil if the CA is unknown.
+func classifyInvalidCertificate(verifyErr *tls.CertificateVerificationError, now time.Time) *invalidCertificate {
+	err := verifyErr.Err
 	if errors.As(err, new(x509.UnknownAuthorityError)) {
 		return nil
 	}
-	if hostname, ok := errors.AsType[x509.HostnameError](err); ok {
-		return &invalidCertificate{fault: faultName, name: hostname}
+	if hostnameErr, ok := errors.AsType[x509.HostnameError](err); ok {
+		return &invalidCertificate{reason: reasonHostname, hostnameErr: hostnameErr}
 	}
-	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+	invalidErr, ok := errors.AsType[x509.CertificateInvalidError](err)
 	switch {
-	case !ok || invalid.Reason != x509.Expired:
-		return &invalidCertificate{fault: faultOther}
-	case !invalid.Cert.Equal(verification.UnverifiedCertificates[0]):
-		return &invalidCertificate{fault: faultCADates, now: now}
-	case now.Before(invalid.Cert.NotBefore):
-		return &invalidCertificate{fault: faultNotYetValid, limit: invalid.Cert.NotBefore, now: now}
+	case !ok || invalidErr.Reason != x509.Expired:
+		return &invalidCertificate{reason: reasonOther}
+	case !invalidErr.Cert.Equal(verifyErr.UnverifiedCertificates[0]):
+		return &invalidCertificate{reason: reasonCAValidity, now: now}
+	case now.Before(invalidErr.Cert.NotBefore):
+		return &invalidCertificate{reason: reasonNotYetValid, validityBound: invalidErr.Cert.NotBefore, now: now}
 	}
-	return &invalidCertificate{fault: faultExpired, limit: invalid.Cert.NotAfter, now: now}
+	return &invalidCertificate{reason: reasonExpired, validityBound: invalidErr.Cert.NotAfter, now: now}
 }
 
-// republish is how an operator passes a new CA of the listener on to joined hosts.
-const republish = "an operator runs omen init, and then omen apply"
+// republishHint is how an operator passes a new CA of the listener on to joined hosts.
+const republishHint = "an operator runs omen init, and then omen apply"
 
 func (e *Error) certificateHint() string {
-	const other = "give OpenBao's listener a valid TLS server certificate (tls_cert_file), and reload OpenBao"
-	if e.invalid == nil {
-		return other
+	const genericHint = "give OpenBao's listener a valid TLS server certificate (tls_cert_file), and reload OpenBao"
+	if e.invalidCert == nil {
+		return genericHint
 	}
-	limit := e.invalid.limit.UTC().Format(time.RFC3339)
-	clock := "this host's clock, which reads " + e.invalid.now.UTC().Format(time.RFC3339)
-	switch e.invalid.fault {
-	case faultExpired:
+	limit := e.invalidCert.validityBound.UTC().Format(time.RFC3339)
+	clock := "this host's clock, which reads " + e.invalidCert.now.UTC().Format(time.RFC3339)
+	switch e.invalidCert.reason {
+	case reasonExpired:
 		return "the certificate of OpenBao's listener expired at " + limit + ": renew it (tls_cert_file), and reload OpenBao. " +
 			"If that time has not passed yet, correct " + clock
-	case faultNotYetValid:
+	case reasonNotYetValid:
 		return "the certificate of OpenBao's listener is not valid before " + limit + ": correct " + clock +
 			". If the clock is right, wait, or give the listener a certificate that is valid now"
-	case faultCADates:
+	case reasonCAValidity:
 		distribute := "copy that CA to " + e.origin.caFile
 		if e.origin.joined {
-			distribute = republish
+			distribute = republishHint
 		}
 		return "a CA in the chain of OpenBao's listener has expired or is not valid yet: check " + clock +
 			". If the clock is right, give the listener a certificate from a valid CA; after that, " + distribute
-	case faultName:
+	case reasonHostname:
 		return e.nameHint()
 	}
-	return other
+	return genericHint
 }
 
 // nameHint suggests another name only if the certificate has one.
 func (e *Error) nameHint() string {
-	add := dial.AddNameHint(e.invalid.name)
-	names := dial.AltNames(e.invalid.name.Certificate)
+	addNameHint := dial.AddNameHint(e.invalidCert.hostnameErr)
+	names := dial.AltNames(e.invalidCert.hostnameErr.Certificate)
 	if len(names) == 0 {
-		return "the certificate is not valid for any host name, so " + add
+		return "the certificate is not valid for any host name, so " + addNameHint
 	}
-	change := "Use one of these names, in the address or in tls_server_name"
+	useOtherName := "Use one of these names, in the address or in tls_server_name"
 	switch {
 	case e.origin.serverName != "":
-		change = "If one of these names is right, correct tls_server_name"
+		useOtherName = "If one of these names is right, correct tls_server_name"
 	case e.origin.joined:
-		change = "If OpenBao has a new name, an operator runs omen init --address <URL>, changes server in fleet.toml, and runs omen apply"
+		useOtherName = "If OpenBao has a new name, an operator runs omen init --address <URL>, changes server in fleet.toml, and runs omen apply"
 	}
-	return "the certificate is only for " + termsafe.Short(strings.Join(names, ", "), 200) + ". " + change + ". Otherwise, " + add
+	return "the certificate is only for " + termsafe.Short(strings.Join(names, ", "), 200) + ". " + useOtherName + ". Otherwise, " + addNameHint
 }
 
 func (e *Error) unknownCAHint() string {
@@ -117,7 +117,7 @@ func (e *Error) unknownCAHint() string {
 		e.Served.Subject, e.Served.SHA256)
 	switch {
 	case e.origin.joined:
-		return served + "If OpenBao's listener has a certificate from a new CA, " + republish + ". Otherwise another server responds at this address"
+		return served + "If OpenBao's listener has a certificate from a new CA, " + republishHint + ". Otherwise another server responds at this address"
 	case e.Served.Issuer != e.Served.Subject:
 		return served + fmt.Sprintf("It does not include the CA %q that issued it: copy that CA's certificate from the "+
 			"OpenBao host to %s over a trusted channel", e.Served.Issuer, e.origin.caFile)

@@ -16,13 +16,13 @@ import (
 	"time"
 )
 
-// listenerWithCA starts a server whose certificate a new CA has signed, and returns the CA's file.
-func listenerWithCA(t *testing.T, change func(leaf, ca *x509.Certificate)) (n *node, caFile string) {
+// newNodeWithCA starts a server whose certificate a new CA has signed, and returns the CA's file.
+func newNodeWithCA(t *testing.T, mutate func(leaf, ca *x509.Certificate)) (n *fakeNode, caPath string) {
 	t.Helper()
 	start, end := time.Now().Add(-2*time.Hour), time.Now().Add(2*time.Hour)
 	ca := &x509.Certificate{Subject: pkix.Name{CommonName: "Listener CA"}, NotBefore: start, NotAfter: end, IsCA: true, BasicConstraintsValid: true}
 	leaf := &x509.Certificate{Subject: pkix.Name{CommonName: "bao"}, NotBefore: start, NotAfter: end, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
-	change(leaf, ca)
+	mutate(leaf, ca)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -34,20 +34,20 @@ func listenerWithCA(t *testing.T, change func(leaf, ca *x509.Certificate)) (n *n
 		}
 		return der
 	}
-	n = unstarted(t, healthy)
+	n = newUnstartedNode(t, healthyHandler)
 	n.TLS = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{{Certificate: [][]byte{sign(leaf)}, PrivateKey: key}}}
 	n.StartTLS()
-	return n, writeFile(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: sign(ca)}))
+	return n, writeTempFile(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: sign(ca)}))
 }
 
-func TestTLSHintFollowsTheCause(t *testing.T) {
+func TestTLSHintMatchesCause(t *testing.T) {
 	past, future := time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
 	unchanged := func(_, _ *x509.Certificate) {}
 	noName := func(leaf, _ *x509.Certificate) { leaf.IPAddresses = nil }
 	otherName := func(leaf, _ *x509.Certificate) { leaf.IPAddresses = []net.IP{{192, 0, 2, 1}} }
-	_, otherCA := listenerWithCA(t, unchanged)
-	for name, row := range map[string]struct {
-		change func(leaf, ca *x509.Certificate)
+	_, otherCA := newNodeWithCA(t, unchanged)
+	for name, tc := range map[string]struct {
+		mutate func(leaf, ca *x509.Certificate)
 		config Config
 		want   string
 	}{
@@ -65,25 +65,25 @@ func TestTLSHintFollowsTheCause(t *testing.T) {
 		"unknown CA, joined":       {unchanged, Config{CAFile: otherCA, Joined: true}, "omen init, and then omen apply"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n, ca := listenerWithCA(t, row.change)
-			config := row.config
+			n, ca := newNodeWithCA(t, tc.mutate)
+			config := tc.config
 			config.Addresses = []string{n.URL}
 			config.AuthPath = "auth/tpm"
 			config.File = "/etc/agent.toml"
 			if config.CAFile == "" {
 				config.CAFile = ca
 			}
-			_, _, err := newClient(t, config).Challenge(t.Context(), challengeRequest())
+			_, _, err := newTestClient(t, config).Challenge(t.Context(), challengeRequest())
 			hint := asError(t, err).Hint()
-			if !strings.Contains(hint, row.want) || !strings.HasSuffix(hint, "addresses in [openbao] of /etc/agent.toml") {
-				t.Errorf("error %v has the hint %q, want %q and the origin of the address", err, hint, row.want)
+			if !strings.Contains(hint, tc.want) || !strings.HasSuffix(hint, "addresses in [openbao] of /etc/agent.toml") {
+				t.Errorf("error %v has the hint %q, want %q and the origin of the address", err, hint, tc.want)
 			}
 		})
 	}
 }
 
-func TestInternalErrorHintNamesTheLog(t *testing.T) {
-	client := clientFor(t, newNode(t, errorAnswer(500, "internal error"))).Once()
+func TestInternalErrorHintMentionsServerLog(t *testing.T) {
+	client := newClientForNodes(t, newFakeNode(t, errorHandler(500, "internal error"))).Once()
 	_, _, err := client.Challenge(t.Context(), challengeRequest())
 	if hint := asError(t, err).Hint(); !strings.Contains(hint, "its log") {
 		t.Errorf("the hint is %q", hint)

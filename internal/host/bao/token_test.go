@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// TestTokenDoesNotPrint looks for the token in everything that printing, logging
+// TestTokenIsRedacted looks for the token in everything that printing, logging
 // and encoding make of it and of the session that holds it.
-func TestTokenDoesNotPrint(t *testing.T) {
+func TestTokenIsRedacted(t *testing.T) {
 	token, err := newToken(secretToken)
 	if err != nil {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-const opValue = "value"
+const opReadValue = "value"
 
 // Bounds of one secret. Each key becomes a file, which takes at least a page of memory.
 const (
@@ -29,8 +29,8 @@ const (
 	maxKeys   = 64
 )
 
-// keyName is a key that can be the name of a file.
-var keyName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
+// keyNamePattern is a key that can be the name of a file.
+var keyNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
 
 // The answers of OpenBao that say that a secret is not there for this host.
 var (
@@ -58,7 +58,7 @@ func (v Values) Reveal() map[string]string { return v.reveal() }
 // :base64. Its errors repeat no value.
 func NewValues(data map[string]any) (Values, error) {
 	if len(data) > maxKeys {
-		return Values{}, unusable("it has %d keys, at most %d", len(data), maxKeys)
+		return Values{}, invalidSecretError("it has %d keys, at most %d", len(data), maxKeys)
 	}
 	files := map[string]string{}
 	size := 0
@@ -72,16 +72,18 @@ func NewValues(data map[string]any) (Values, error) {
 		}
 		size += len(content)
 		if size > MaxValues {
-			return Values{}, valuesTooLong()
+			return Values{}, valuesTooLargeError()
 		}
 		files[name] = content
 	}
 	return Values{reveal: func() map[string]string { return files }}, nil
 }
 
-func valuesTooLong() error { return unusable("its values have more than %d bytes", MaxValues) }
+func valuesTooLargeError() error {
+	return invalidSecretError("its values have more than %d bytes", MaxValues)
+}
 
-func unusable(format string, args ...any) error {
+func invalidSecretError(format string, args ...any) error {
 	return errhint.Errorf("correct the secret in OpenBao: at most 64 texts of 64 KiB in all; keys begin with a letter or digit, "+
 		"and have only those, dots, hyphens and underscores", format, args...)
 }
@@ -89,17 +91,17 @@ func unusable(format string, args ...any) error {
 // ReadValues reads the current version of a secret in the KV mount kv/. It sends one request to the
 // node of the login. An [*Error] means that the response says nothing about the secret, for example
 // because kv/ is not mounted.
-func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string) (Values, error) {
-	if !isPath(folder) || !report.ValidName(name) {
-		return Values{}, fmt.Errorf("invalid secret %q in %q", clean(name), clean(folder))
+func (c *Client) ReadValues(ctx context.Context, s *Session, dir, name string) (Values, error) {
+	if !isValidPath(dir) || !report.ValidName(name) {
+		return Values{}, fmt.Errorf("invalid secret %q in %q", sanitize(name), sanitize(dir))
 	}
-	call := c.call(opValue, s.Node)
-	secret, err := call.read(ctx, "kv/data/"+folder+"/"+name, s.Token)
-	if absent := absence(call.status, secret, err); absent != nil {
-		return Values{}, absent
+	call := c.newCall(opReadValue, s.Node)
+	secret, err := call.read(ctx, "kv/data/"+dir+"/"+name, s.Token)
+	if missingErr := missingSecretError(call.status, secret, err); missingErr != nil {
+		return Values{}, missingErr
 	}
 	var data map[string]any
-	switch failure := call.finish(ctx, secret, err, keysInto(&data)); {
+	switch failure := call.decodeResponse(ctx, secret, err, decodeKVData(&data)); {
 	case failure == nil && len(data) > 0:
 		if err := checkNotMangled(data); err != nil {
 			return Values{}, err
@@ -109,13 +111,13 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, folder, name string
 		return values, err
 	case failure == nil:
 		return Values{}, ErrNoValue
-	case failure.Kind == KindDenied && s.mayBeOver():
+	case failure.Kind == KindDenied && s.mayHaveExpired():
 		failure.Kind = KindTokenOver
 		return Values{}, failure
 	case failure.Kind == KindDenied && isPolicyDenial(err):
 		return Values{}, ErrNoReading
 	case failure.Kind == KindGarbage && strings.HasPrefix(failure.Message, "the answer is longer"):
-		return Values{}, valuesTooLong()
+		return Values{}, valuesTooLargeError()
 	default:
 		return Values{}, failure
 	}
@@ -140,7 +142,7 @@ func (c *call) read(ctx context.Context, path string, token Token) (*api.Secret,
 
 // query is read with query parameters.
 func (c *call) query(ctx context.Context, path string, parameters url.Values, token Token) (*api.Secret, error) {
-	response, err := c.view(token).Logical().ReadRawWithDataWithContext(c.watch(ctx), path, parameters)
+	response, err := c.apiClient(token).Logical().ReadRawWithDataWithContext(c.withTrace(ctx), path, parameters)
 	if response == nil {
 		return nil, err
 	}
@@ -149,10 +151,10 @@ func (c *call) query(ctx context.Context, path string, parameters url.Values, to
 	return secret, cmp.Or(err, parseErr)
 }
 
-// absence returns ErrNoValue or ErrNoTrace if a response is one of the two 404s that the KV engine
+// missingSecretError returns ErrNoValue or ErrNoTrace if a response is one of the two 404s that the KV engine
 // sends. It returns nil for all other responses, including the 404 of a missing mount, of another
 // engine, of a deleted namespace and of a proxy.
-func absence(status int, secret *api.Secret, err error) error {
+func missingSecretError(status int, secret *api.Secret, err error) error {
 	response, ok := errors.AsType[*api.ResponseError](err)
 	if !ok || status != http.StatusNotFound || len(response.Errors) > 0 {
 		return nil
@@ -191,10 +193,10 @@ func (c *Client) KVMountID(ctx context.Context, s *Session) (string, error) {
 		UUID    string
 		Options struct{ Version string }
 	}
-	call := c.call(opValue, s.Node)
+	call := c.newCall(opReadValue, s.Node)
 	secret, err := call.read(ctx, "sys/internal/ui/mounts/kv", s.Token)
-	if failure := call.finish(ctx, secret, err, into(&mount)); failure != nil {
-		return "", s.explain(failure)
+	if failure := call.decodeResponse(ctx, secret, err, decodeInto(&mount)); failure != nil {
+		return "", s.markIfExpired(failure)
 	}
 	if mount.UUID == "" {
 		return "", call.newError(KindGarbage, "the response has no UUID of the mount kv/")
@@ -202,18 +204,18 @@ func (c *Client) KVMountID(ctx context.Context, s *Session) (string, error) {
 	if mount.Type != "kv" || mount.Options.Version != "2" {
 		return "", errhint.Errorf(kvMountHint, "%w", ErrNotKV2)
 	}
-	return clean(mount.UUID), nil
+	return sanitize(mount.UUID), nil
 }
 
-// mayBeOver reports that a denial may only mean that the token has expired. OpenBao counts its life
+// mayHaveExpired reports that a denial may only mean that the token has expired. OpenBao counts its life
 // from a whole second, and only the wall clock goes on while this machine sleeps.
-func (s *Session) mayBeOver() bool {
+func (s *Session) mayHaveExpired() bool {
 	soon := time.Now().Add(5 * time.Second)
 	return soon.After(s.Ends) || soon.Round(0).After(s.Ends)
 }
 
-// keysInto decodes an answer of KV version 2.
-func keysInto(data *map[string]any) decoder {
+// decodeKVData decodes an answer of KV version 2.
+func decodeKVData(data *map[string]any) decoder {
 	return func(secret *api.Secret) error {
 		if *data, _ = secret.Data["data"].(map[string]any); *data == nil {
 			return errors.New("the answer is not from KV version 2")

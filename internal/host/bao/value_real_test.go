@@ -14,15 +14,15 @@ import (
 // kvReader reads kv/shared/app with the token of a host, in a namespace of its own.
 type kvReader struct {
 	t       *testing.T
-	admin   *openBao
+	admin   *devServer
 	client  *Client
 	session *Session
 }
 
-func newKVReader(t *testing.T, server *openBao) *kvReader {
+func newKVReader(t *testing.T, server *devServer) *kvReader {
 	t.Helper()
 	server.write(t, "sys/namespaces/secrets", nil)
-	admin := &openBao{admin: server.admin.WithNamespace("secrets")}
+	admin := &devServer{admin: server.admin.WithNamespace("secrets")}
 	admin.write(t, "sys/policies/acl/host", map[string]any{"policy": `path "kv/data/shared/app" { capabilities = ["read"] }`})
 	login, err := admin.admin.Auth().Token().Create(&api.TokenCreateRequest{
 		Type: "batch", TTL: "10m", Policies: []string{"host"}, NoDefaultPolicy: true, NoParent: true})
@@ -33,19 +33,19 @@ func newKVReader(t *testing.T, server *openBao) *kvReader {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := newClient(t, Config{Addresses: []string{server.address}, CAFile: server.caFile, AuthPath: "auth/tpm", Namespace: "secrets"})
+	client := newTestClient(t, Config{Addresses: []string{server.address}, CAFile: server.caFile, AuthPath: "auth/tpm", Namespace: "secrets"})
 	return &kvReader{t, admin, client, &Session{Token: token, Node: client.Nodes()[0], Ends: time.Now().Add(10 * time.Minute)}}
 }
 
-func (k *kvReader) remove(admin *openBao, path string) {
+func (k *kvReader) deletePath(admin *devServer, path string) {
 	k.t.Helper()
 	if _, err := admin.admin.Logical().Delete(path); err != nil {
 		k.t.Fatal(err)
 	}
 }
 
-// await reads until the result is accepted: OpenBao mounts, moves and deletes in the background.
-func (k *kvReader) await(state string, accept func(error) bool) {
+// waitForResult reads until the result is accepted: OpenBao mounts, moves and deletes in the background.
+func (k *kvReader) waitForResult(state string, accept func(error) bool) {
 	k.t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
 	for tick := time.Tick(20 * time.Millisecond); ; <-tick {
@@ -59,17 +59,17 @@ func (k *kvReader) await(state string, accept func(error) bool) {
 	}
 }
 
-func (k *kvReader) want(state string, want error) {
+func (k *kvReader) expectResult(state string, want error) {
 	k.t.Helper()
-	k.await(state, func(err error) bool {
+	k.waitForResult(state, func(err error) bool {
 		return errors.Is(err, want) && errors.Is(err, ErrNoTrace) == errors.Is(want, ErrNoTrace)
 	})
 }
 
-// wantFailure expects a response that says nothing about the secret, and needs an operator.
-func (k *kvReader) wantFailure(state string, status int) {
+// expectFailure expects a response that says nothing about the secret, and needs an operator.
+func (k *kvReader) expectFailure(state string, status int) {
 	k.t.Helper()
-	k.await(state, func(err error) bool {
+	k.waitForResult(state, func(err error) bool {
 		e, ok := errors.AsType[*Error](err)
 		return ok && e.Status == status && e.Final() && e.Hint() != ""
 	})
@@ -85,58 +85,58 @@ func (k *kvReader) mountID() string {
 }
 
 // testKVResponses checks which responses of the real server count as an absent secret.
-func (s *signing) testKVResponses(t *testing.T) {
+func (s *serverFixture) testKVResponses(t *testing.T) {
 	k := newKVReader(t, s.server)
 	admin := k.admin
 	version2 := map[string]any{"type": "kv", "options": map[string]any{"version": "2"}}
 
-	k.wantFailure("never mounted", http.StatusNotFound)
+	k.expectFailure("never mounted", http.StatusNotFound)
 	admin.write(t, "sys/mounts/kv", version2)
-	k.want("never written", ErrNoTrace)
-	first := k.mountID()
+	k.expectResult("never written", ErrNoTrace)
+	firstID := k.mountID()
 	admin.write(t, "kv/data/shared/app", map[string]any{"data": map[string]any{"key": "value"}})
-	k.want("written", nil)
+	k.expectResult("written", nil)
 
 	admin.write(t, "sys/remount", map[string]any{"from": "kv", "to": "old"})
-	k.wantFailure("moved away", http.StatusNotFound)
-	k.await("moved back", func(err error) bool {
+	k.expectFailure("moved away", http.StatusNotFound)
+	k.waitForResult("moved back", func(err error) bool {
 		// This fails until the first move has finished.
 		_, _ = admin.admin.Logical().Write("sys/remount", map[string]any{"from": "old", "to": "kv"})
 		return err == nil
 	})
-	if id := k.mountID(); id != first {
-		t.Errorf("a move changed the mount ID from %s to %s", first, id)
+	if id := k.mountID(); id != firstID {
+		t.Errorf("a move changed the mount ID from %s to %s", firstID, id)
 	}
 
-	k.remove(admin, "kv/data/shared/app")
-	k.want("version deleted", ErrNoValue)
+	k.deletePath(admin, "kv/data/shared/app")
+	k.expectResult("version deleted", ErrNoValue)
 	admin.write(t, "kv/destroy/shared/app", map[string]any{"versions": []int{1}})
-	k.want("version destroyed", ErrNoValue)
-	k.remove(admin, "kv/metadata/shared/app")
-	k.want("metadata deleted", ErrNoTrace)
+	k.expectResult("version destroyed", ErrNoValue)
+	k.deletePath(admin, "kv/metadata/shared/app")
+	k.expectResult("metadata deleted", ErrNoTrace)
 
-	k.remove(admin, "sys/mounts/kv")
-	k.wantFailure("unmounted", http.StatusNotFound)
+	k.deletePath(admin, "sys/mounts/kv")
+	k.expectFailure("unmounted", http.StatusNotFound)
 	admin.write(t, "sys/mounts/kv", version2)
-	k.want("rebuilt", ErrNoTrace)
-	if k.mountID() == first {
+	k.expectResult("rebuilt", ErrNoTrace)
+	if k.mountID() == firstID {
 		t.Error("a rebuilt mount has the ID of the old one")
 	}
 
-	k.remove(admin, "sys/mounts/kv")
+	k.deletePath(admin, "sys/mounts/kv")
 	admin.write(t, "sys/mounts/kv", map[string]any{"type": "kv"})
-	k.want("KV version 1", ErrNoTrace)
+	k.expectResult("KV version 1", ErrNoTrace)
 	if _, err := k.client.KVMountID(t.Context(), k.session); !errors.Is(err, ErrNotKV2) {
 		t.Errorf("mount ID of KV version 1: %v", err)
 	}
-	k.remove(admin, "sys/mounts/kv")
+	k.deletePath(admin, "sys/mounts/kv")
 	admin.write(t, "sys/mounts/kv", map[string]any{"type": "transit"})
-	k.wantFailure("another engine", http.StatusNotFound)
+	k.expectFailure("another engine", http.StatusNotFound)
 
-	k.remove(admin, "sys/policies/acl/host")
-	k.want("policy deleted", ErrNoReading)
+	k.deletePath(admin, "sys/policies/acl/host")
+	k.expectResult("policy deleted", ErrNoReading)
 	k.session.Token, _ = newToken("b.not-a-token")
-	k.wantFailure("invalid token", http.StatusForbidden)
-	k.remove(s.server, "sys/namespaces/secrets")
-	k.wantFailure("namespace deleted", http.StatusNotFound)
+	k.expectFailure("invalid token", http.StatusForbidden)
+	k.deletePath(s.server, "sys/namespaces/secrets")
+	k.expectFailure("namespace deleted", http.StatusNotFound)
 }

@@ -15,9 +15,9 @@ var (
 	tokenPattern    = regexp.MustCompile("(?:((?:BAO|VAULT)_TOKEN)[ \t]*=|(X-Vault-Token):)[ \t]*[\"']?[^\\s\"'$`]")
 	insecurePattern = regexp.MustCompile("((?:BAO|VAULT)_SKIP_VERIFY)[ \t]*=[ \t]*[\"']?(?i:1|t|true|yes)\\b|(-tls-skip-verify)\\b")
 	filePattern     = regexp.MustCompile(`/[A-Za-z0-9@%_+.,:/-]+`)
-	// ourProgram is a command of omen-agent, renewal one that renews.
-	ourProgram = regexp.MustCompile(`(?:^|[ \t/="'])omen-agent(?:[ \t]|$)`)
-	renewal    = regexp.MustCompile(`\bomen-agent\b[^|;&\n]*[ \t]["']?(?:renew|run)\b`)
+	// agentCommandPattern is a command of omen-agent, renewal one that renews.
+	agentCommandPattern = regexp.MustCompile(`(?:^|[ \t/="'])omen-agent(?:[ \t]|$)`)
+	renewCommandPattern = regexp.MustCompile(`\bomen-agent\b[^|;&\n]*[ \t]["']?(?:renew|run)\b`)
 )
 
 // How far scripts are followed.
@@ -26,49 +26,49 @@ const (
 	maxScripts = 64 // of one unit or line
 )
 
-// starter is what starts something by itself, or could.
-type starter struct {
-	name  string      // a unit; a file of cron, with the line; a script
-	lines []line      // the commands
-	clock bool        // started by the clock: to name the folder is enough
-	depth int         // how far its scripts are followed
-	on    func() bool // it is switched on
-	stop  string      // how to switch it off
+// candidate is what starts something by itself, or could.
+type candidate struct {
+	name        string       // a unit; a file of cron, with the line; a script
+	lines       []sourceLine // the commands
+	scheduled   bool         // started by the clock: to name the folder is enough
+	depth       int          // how far its scripts are followed
+	isActive    func() bool  // it is switched on
+	disableHint string       // how to switch it off
 }
 
-// judge looks for our folders, and for requests for certificates, in what is started.
-func (l *look) judge(s starter) (Rival, bool) {
-	r := Rival{Name: s.name, Disable: s.stop}
-	if l.started[s.name] {
-		return r, false // told already, or harmless
+// evaluate looks for our folders, and for requests for certificates, in what is started.
+func (s *scanner) evaluate(c candidate) (Rival, bool) {
+	job := Rival{Name: c.name, Disable: c.disableHint}
+	if s.referenced[c.name] {
+		return job, false // told already, or harmless
 	}
-	names, asks, keylime := "", "", false
-	for _, one := range l.reached(s.lines, s.depth) {
-		if isOurs(one.text) {
+	dirMatch, mountMatch, mentionsKeylime := "", "", false
+	for _, line := range s.expandScripts(c.lines, c.depth) {
+		if runsOnlyAgent(line.text) {
 			continue
 		}
-		if folder := firstGroup(l.folders, one.text); folder != "" && names == "" {
-			names = one.place() + " names " + folder
+		if dir := firstGroup(s.dirPattern, line.text); dir != "" && dirMatch == "" {
+			dirMatch = line.position() + " names " + dir
 		}
-		if mount := firstGroup(l.mounts, one.text); mount != "" && asks == "" {
-			asks = one.place() + " asks " + mount + " for certificates"
+		if mount := firstGroup(s.mountPattern, line.text); mount != "" && mountMatch == "" {
+			mountMatch = line.position() + " asks " + mount + " for certificates"
 		}
-		keylime = keylime || strings.Contains(strings.ToLower(one.text), "keylime")
-		r.remark(one, tokenPattern, "%s holds a token (%s): revoke it")
-		r.remark(one, insecurePattern, "%s trusts whatever server answers (%s)")
+		mentionsKeylime = mentionsKeylime || strings.Contains(strings.ToLower(line.text), "keylime")
+		job.warnIfMatch(line, tokenPattern, "%s holds a token (%s): revoke it")
+		job.warnIfMatch(line, insecurePattern, "%s trusts whatever server answers (%s)")
 	}
-	r.Reason = strings.Trim(names+", "+asks, ", ")
-	if asks != "" && (names != "" || keylime) || s.clock && names != "" {
-		r.Active = s.on()
-		return r, true
+	job.Reason = strings.Trim(dirMatch+", "+mountMatch, ", ")
+	if mountMatch != "" && (dirMatch != "" || mentionsKeylime) || c.scheduled && dirMatch != "" {
+		job.Active = c.isActive()
+		return job, true
 	}
-	return r, false
+	return job, false
 }
 
-// remark tells what else stands in a line, by its name.
-func (r *Rival) remark(one line, pattern *regexp.Regexp, format string) {
-	if name := firstGroup(pattern, one.text); name != "" {
-		r.Remarks = append(r.Remarks, fmt.Sprintf(format, one.place(), name))
+// warnIfMatch tells what else stands in a line, by its name.
+func (j *Rival) warnIfMatch(line sourceLine, pattern *regexp.Regexp, format string) {
+	if name := firstGroup(pattern, line.text); name != "" {
+		j.Remarks = append(j.Remarks, fmt.Sprintf(format, line.position(), name))
 	}
 }
 
@@ -77,22 +77,22 @@ func firstGroup(pattern *regexp.Regexp, text string) string {
 	return strings.Join(match[min(1, len(match)):], "")
 }
 
-// isOurs reports that a line starts omen-agent and nothing else.
-func isOurs(text string) bool {
-	return ourProgram.MatchString(text) && !strings.ContainsAny(text, ";|&<>`$")
+// runsOnlyAgent reports that a line starts omen-agent and nothing else.
+func runsOnlyAgent(text string) bool {
+	return agentCommandPattern.MatchString(text) && !strings.ContainsAny(text, ";|&<>`$")
 }
 
-// reached adds the lines of the scripts that lines name, so deep.
-func (l *look) reached(lines []line, depth int) []line {
+// expandScripts adds the lines of the scripts that lines name, so deep.
+func (s *scanner) expandScripts(lines []sourceLine, depth int) []sourceLine {
 	all := slices.Clone(lines)
-	known := map[string]bool{}
+	visited := map[string]bool{}
 	for ; depth > 0 && len(lines) > 0; depth-- {
-		var next []line
-		for _, one := range lines {
-			for _, file := range l.named(one.text) {
-				if !known[file] && len(known) < maxScripts && file != one.file {
-					known[file] = true
-					next = append(next, l.files.lines(file)...)
+		var next []sourceLine
+		for _, line := range lines {
+			for _, file := range s.referencedFiles(line.text) {
+				if !visited[file] && len(visited) < maxScripts && file != line.file {
+					visited[file] = true
+					next = append(next, s.files.readLines(file)...)
 				}
 			}
 		}
@@ -101,22 +101,22 @@ func (l *look) reached(lines []line, depth int) []line {
 	return all
 }
 
-// named lists the files that a line names, and the scripts that it may mean by a name
+// referencedFiles lists the files that a line names, and the scripts that it may mean by a name
 // alone. Keys lie in our folders, and omen-agent is no rival.
-func (l *look) named(text string) []string {
-	var found []string
+func (s *scanner) referencedFiles(text string) []string {
+	var paths []string
 	for _, file := range filePattern.FindAllString(text, maxScripts) {
-		if file = path.Clean(file); path.Base(file) != "omen-agent" && !l.folders.MatchString(file) {
-			found = append(found, file)
+		if file = path.Clean(file); path.Base(file) != "omen-agent" && !s.dirPattern.MatchString(file) {
+			paths = append(paths, file)
 		}
 	}
-	for _, file := range l.scripts {
+	for _, file := range s.localScripts {
 		if slices.Contains(strings.Fields(text), path.Base(file)) {
-			found = append(found, file)
+			paths = append(paths, file)
 		}
 	}
-	for _, file := range found {
-		l.started[file] = true
+	for _, file := range paths {
+		s.referenced[file] = true
 	}
-	return found
+	return paths
 }

@@ -33,8 +33,8 @@ type Rival struct {
 }
 
 // String describes the rival in one line, without secrets.
-func (r Rival) String() string {
-	return strings.Join(append([]string{r.Name + ": " + r.Reason}, r.Remarks...), "; ")
+func (j Rival) String() string {
+	return strings.Join(append([]string{j.Name + ": " + j.Reason}, j.Remarks...), "; ")
 }
 
 // Search says what to look for.
@@ -50,76 +50,80 @@ type Search struct {
 
 // Find returns all rivals, those that are switched on first. The error says what could
 // not be read; what was found is complete but for that.
-func (s Search) Find(ctx context.Context) ([]Rival, error) { return search(ctx, s, (*look).rivals) }
+func (s Search) Find(ctx context.Context) ([]Rival, error) {
+	return runScan(ctx, s, (*scanner).findConflicts)
+}
 
-func (l *look) rivals() []Rival {
-	var on, off []Rival
-	told := map[string]bool{} // of one crontab the first line is enough
-	for _, from := range slices.Concat(l.units(), l.cron(), l.left()) {
-		r, found := l.judge(from)
-		file, _, _ := strings.Cut(r.Name, ":")
+func (s *scanner) findConflicts() []Rival {
+	var active, inactive []Rival
+	reported := map[string]bool{} // of one crontab the first line is enough
+	for _, c := range slices.Concat(s.unitCandidates(), s.cronCandidates(), s.scriptCandidates()) {
+		job, found := s.evaluate(c)
+		file, _, _ := strings.Cut(job.Name, ":")
 		switch {
-		case !found || told[file] || slices.Contains(l.Readers, r.Name) || slices.Contains(l.Readers, file):
-		case r.Active:
-			on = append(on, r)
+		case !found || reported[file] || slices.Contains(s.Readers, job.Name) || slices.Contains(s.Readers, file):
+		case job.Active:
+			active = append(active, job)
 		default:
-			off = append(off, r)
+			inactive = append(inactive, job)
 		}
-		told[file] = told[file] || found
+		reported[file] = reported[file] || found
 	}
-	return append(on, off...)
+	return append(active, inactive...)
 }
 
 // Ours finds what is switched on and has omen-agent renew on this host, beside its own unit.
 // The error says what could not be read.
-func (s Search) Ours(ctx context.Context) ([]string, error) { return search(ctx, s, (*look).ours) }
+func (s Search) Ours(ctx context.Context) ([]string, error) {
+	return runScan(ctx, s, (*scanner).findAgentJobs)
+}
 
-func (l *look) ours() (found []string) {
-	for _, from := range slices.Concat(l.units(), l.cron()) {
-		renews := slices.ContainsFunc(from.lines, func(one line) bool { return renewal.MatchString(one.text) })
-		if renews && from.on() {
-			found = append(found, from.name)
+func (s *scanner) findAgentJobs() (found []string) {
+	for _, c := range slices.Concat(s.unitCandidates(), s.cronCandidates()) {
+		renews := slices.ContainsFunc(c.lines, func(line sourceLine) bool { return renewCommandPattern.MatchString(line.text) })
+		if renews && c.isActive() {
+			found = append(found, c.name)
 		}
 	}
 	return found
 }
 
-// search runs one search, and returns its findings with the errors of reading.
-func search[T any](ctx context.Context, s Search, find func(*look) []T) ([]T, error) {
-	for _, folder := range s.Folders {
-		if !path.IsAbs(folder) {
-			return nil, fmt.Errorf("folder %q is not absolute", folder)
+// runScan runs one search, and returns its findings with the errors of reading.
+func runScan[T any](ctx context.Context, search Search, find func(*scanner) []T) ([]T, error) {
+	for _, dir := range search.Folders {
+		if !path.IsAbs(dir) {
+			return nil, fmt.Errorf("folder %q is not absolute", dir)
 		}
 	}
-	root, err := os.OpenFile(cmp.Or(s.Root, "/"), unix.O_PATH|unix.O_DIRECTORY, 0)
+	root, err := os.OpenFile(cmp.Or(search.Root, "/"), unix.O_PATH|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	l := &look{
-		Search: s, files: &files{ctx: ctx, root: int(root.Fd()), left: maxBytes, kept: map[string][]line{}}, started: map[string]bool{},
-		folders: anyOf(s.Folders, `)(?:[^A-Za-z0-9_.-]|$)`), mounts: anyOf(s.Mounts, `/(?:issue|sign|sign-verbatim))/`),
+	sc := &scanner{
+		Search: search, files: &fileReader{ctx: ctx, rootFD: int(root.Fd()), bytesLeft: maxTotalBytes, cache: map[string][]sourceLine{}}, referenced: map[string]bool{},
+		dirPattern: compileAlternatives(search.Folders, `)(?:[^A-Za-z0-9_.-]|$)`), mountPattern: compileAlternatives(search.Mounts, `/(?:issue|sign|sign-verbatim))/`),
 	}
-	l.scripts = l.inside([]string{"/usr/local/bin", "/usr/local/sbin", "/root", "/root/bin"})
-	found := find(l)
-	return found, errors.Join(append(l.files.errs, ctx.Err())...)
+	sc.localScripts = sc.listFiles([]string{"/usr/local/bin", "/usr/local/sbin", "/root", "/root/bin"})
+	found := find(sc)
+	return found, errors.Join(append(sc.files.errs, ctx.Err())...)
 }
 
-// look is one search under way.
-type look struct {
+// scanner is one search under way.
+type scanner struct {
 	Search
-	files   *files
-	folders *regexp.Regexp  // one of ours, named as a whole path
-	mounts  *regexp.Regexp  // a request for a certificate: issue makes the key too, sign does not
-	scripts []string        // in the usual places for local scripts
-	started map[string]bool // those that something starts
+	files        *fileReader
+	dirPattern   *regexp.Regexp  // one of ours, named as a whole path
+	mountPattern *regexp.Regexp  // a request for a certificate: issue makes the key too, sign does not
+	localScripts []string        // in the usual places for local scripts
+	referenced   map[string]bool // those that something starts
 }
 
-// anyOf finds one of the words, and what has to stand behind it.
-func anyOf(words []string, behind string) *regexp.Regexp {
-	literal := []string{`[^\x00-\x{10FFFF}]`} // nothing is found where there is no word
+// compileAlternatives finds one of the words, and what has to stand behind it.
+func compileAlternatives(words []string, suffixPattern string) *regexp.Regexp {
+	alternatives := []string{`[^\x00-\x{10FFFF}]`} // nothing is found where there is no word
 	for _, word := range words {
-		literal = append(literal, regexp.QuoteMeta(word))
+		alternatives = append(alternatives, regexp.QuoteMeta(word))
 	}
-	return regexp.MustCompile("((?:" + strings.Join(literal, "|") + ")" + behind)
+	return regexp.MustCompile("((?:" + strings.Join(alternatives, "|") + ")" + suffixPattern)
 }

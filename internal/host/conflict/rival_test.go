@@ -18,18 +18,18 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// host is a root directory.
-type host struct {
+// fakeHost is a root directory.
+type fakeHost struct {
 	t    *testing.T
 	root string
 }
 
-func newHost(t *testing.T) host {
+func newFakeHost(t *testing.T) fakeHost {
 	t.Helper()
-	return host{t, t.TempDir()}
+	return fakeHost{t, t.TempDir()}
 }
 
-func (h host) write(name, content string, mode os.FileMode) {
+func (h fakeHost) write(name, content string, mode os.FileMode) {
 	h.t.Helper()
 	path := filepath.Join(h.root, name)
 	h.must(os.MkdirAll(filepath.Dir(path), 0o755))
@@ -37,38 +37,38 @@ func (h host) write(name, content string, mode os.FileMode) {
 	h.must(os.Chmod(path, mode))
 }
 
-// link makes a link as systemctl enable does.
-func (h host) link(target, name string) {
+// symlink makes a link as systemctl enable does.
+func (h fakeHost) symlink(target, name string) {
 	h.t.Helper()
 	path := filepath.Join(h.root, name)
 	h.must(os.MkdirAll(filepath.Dir(path), 0o755))
 	h.must(os.Symlink(target, path))
 }
 
-func (h host) must(err error) {
+func (h fakeHost) must(err error) {
 	h.t.Helper()
 	if err != nil {
 		h.t.Fatal(err)
 	}
 }
 
-// seed lays the seed's renewal, the timer not enabled.
-func (h host) seed() {
+// installSeedRenewal lays the seed's renewal, the timer not enabled.
+func (h fakeHost) installSeedRenewal() {
 	h.t.Helper()
-	r, err := testnet.ReadSeedRenewal()
+	renewal, err := testnet.ReadSeedRenewal()
 	h.must(err)
-	h.write(testnet.SeedScriptFile, string(r.Script), 0o755)
-	h.write(testnet.SeedServiceFile, string(r.Service), 0o644)
-	h.write(testnet.SeedTimerFile, string(r.Timer), 0o644)
+	h.write(testnet.SeedScriptFile, string(renewal.Script), 0o755)
+	h.write(testnet.SeedServiceFile, string(renewal.Service), 0o644)
+	h.write(testnet.SeedTimerFile, string(renewal.Timer), 0o644)
 }
 
 const (
-	seedTimer = "renew-keylime-certs.timer"
-	wants     = "/etc/systemd/system/timers.target.wants/"
-	folder    = "/etc/keylime/certs"
+	seedTimer      = "renew-keylime-certs.timer"
+	timersWantsDir = "/etc/systemd/system/timers.target.wants/"
+	certDir        = "/etc/keylime/certs"
 )
 
-func (h host) search() rival.Search {
+func (h fakeHost) search() rival.Search {
 	active := func(_ context.Context, units []string) ([]string, error) {
 		text, err := os.ReadFile(filepath.Join(h.root, "etc", "omen-test-active"))
 		if errors.Is(err, fs.ErrNotExist) || err == nil && !slices.Contains(units, string(text)) {
@@ -76,18 +76,18 @@ func (h host) search() rival.Search {
 		}
 		return units, err
 	}
-	return rival.Search{Active: active, Root: h.root, Folders: []string{folder, "/var/lib/omen-agent/keylime"}, Mounts: []string{"pki_int"}}
+	return rival.Search{Active: active, Root: h.root, Folders: []string{certDir, "/var/lib/omen-agent/keylime"}, Mounts: []string{"pki_int"}}
 }
 
-func (h host) find() []rival.Rival {
+func (h fakeHost) find() []rival.Rival {
 	h.t.Helper()
 	found, err := h.search().Find(h.t.Context())
 	h.must(err)
 	return found
 }
 
-// one is the only rival there is.
-func (h host) one() rival.Rival {
+// findOne is the only rival there is.
+func (h fakeHost) findOne() rival.Rival {
 	h.t.Helper()
 	found := h.find()
 	if len(found) != 1 {
@@ -96,187 +96,187 @@ func (h host) one() rival.Rival {
 	return found[0]
 }
 
-func TestSeedTimer(t *testing.T) {
-	h := newHost(t)
-	h.seed()
-	if r := h.one(); r.Active || r.Name != seedTimer {
-		t.Errorf("disabled: %+v", r)
+func TestFindReportsRenewalTimer(t *testing.T) {
+	h := newFakeHost(t)
+	h.installSeedRenewal()
+	if job := h.findOne(); job.Active || job.Name != seedTimer {
+		t.Errorf("disabled: %+v", job)
 	}
 	if err := rival.Refusal(h.find()); err != nil {
 		t.Errorf("a disabled timer refuses: %v", err)
 	}
 
-	h.link(testnet.SeedTimerFile, wants+seedTimer)
-	r := h.one()
-	if !r.Active || r.Disable != "systemctl disable --now renew-keylime-certs.timer" {
-		t.Errorf("enabled: %+v", r)
+	h.symlink(testnet.SeedTimerFile, timersWantsDir+seedTimer)
+	job := h.findOne()
+	if !job.Active || job.Disable != "systemctl disable --now renew-keylime-certs.timer" {
+		t.Errorf("enabled: %+v", job)
 	}
-	for _, want := range []string{testnet.SeedScriptFile + ":8 names", folder, "pki_int/issue", "holds a token (BAO_TOKEN)", "(BAO_SKIP_VERIFY)"} {
-		if !strings.Contains(r.String(), want) {
-			t.Errorf("%q is not in %s", want, r)
+	for _, want := range []string{testnet.SeedScriptFile + ":8 names", certDir, "pki_int/issue", "holds a token (BAO_TOKEN)", "(BAO_SKIP_VERIFY)"} {
+		if !strings.Contains(job.String(), want) {
+			t.Errorf("%q is not in %s", want, job)
 		}
 	}
-	if strings.Contains(r.String(), "<your-token>") {
-		t.Errorf("the token is told: %s", r)
+	if strings.Contains(job.String(), "<your-token>") {
+		t.Errorf("the token is told: %s", job)
 	}
 	err := rival.Refusal(h.find())
-	if !errors.Is(err, rival.ErrActive) || errhint.Of(err) != r.Disable || !strings.Contains(err.Error(), seedTimer) {
+	if !errors.Is(err, rival.ErrActive) || errhint.Of(err) != job.Disable || !strings.Contains(err.Error(), seedTimer) {
 		t.Errorf("refusal %v, hint %q", err, errhint.Of(err))
 	}
 }
 
 // A script alone, whose units are gone, is worth a word.
-func TestScriptLyingAround(t *testing.T) {
-	h := newHost(t)
-	h.seed()
+func TestFindReportsLeftoverScript(t *testing.T) {
+	h := newFakeHost(t)
+	h.installSeedRenewal()
 	h.must(os.Remove(filepath.Join(h.root, testnet.SeedServiceFile)))
 	h.must(os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
-	if r := h.one(); r.Active || r.Name != testnet.SeedScriptFile || len(r.Remarks) != 2 {
-		t.Errorf("%+v", r)
+	if job := h.findOne(); job.Active || job.Name != testnet.SeedScriptFile || len(job.Remarks) != 2 {
+		t.Errorf("%+v", job)
 	}
 }
 
 const (
-	script  = "#!/bin/sh\ncp /root/new/*.crt /etc/keylime/certs/\n"
-	service = "[Service]\nExecStart=/opt/renew\n"
-	timer   = "[Timer]\nOnCalendar=daily\n"
+	renewScript = "#!/bin/sh\ncp /root/new/*.crt /etc/keylime/certs/\n"
+	serviceUnit = "[Service]\nExecStart=/opt/renew\n"
+	timerUnit   = "[Timer]\nOnCalendar=daily\n"
 )
 
-// cases are hosts on which somebody else renews, or not.
-var cases = map[string]struct {
-	lay    func(h host)
-	name   string // of the rival, "" for none
-	active bool
-	how    string
+// findTests are hosts on which somebody else renews, or not.
+var findTests = map[string]struct {
+	setup       func(h fakeHost)
+	wantName    string // of the rival, "" for none
+	wantActive  bool
+	wantDisable string
 }{
-	"started and not enabled": {func(h host) {
-		h.seed()
+	"started and not enabled": {func(h fakeHost) {
+		h.installSeedRenewal()
 		h.write("/etc/omen-test-active", seedTimer, 0o644)
 	}, seedTimer, true, "systemctl disable --now " + seedTimer},
-	"masked": {func(h host) {
-		h.seed()
-		h.link("/usr/lib/systemd/system/"+seedTimer, wants+seedTimer)
+	"masked": {func(h fakeHost) {
+		h.installSeedRenewal()
+		h.symlink("/usr/lib/systemd/system/"+seedTimer, timersWantsDir+seedTimer)
 		h.must(os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
-		h.link("/dev/null", testnet.SeedTimerFile)
+		h.symlink("/dev/null", testnet.SeedTimerFile)
 	}, "renew-keylime-certs.service", false, ""},
-	"service masked": {func(h host) {
-		h.seed()
-		h.link(testnet.SeedTimerFile, wants+seedTimer)
+	"service masked": {func(h fakeHost) {
+		h.installSeedRenewal()
+		h.symlink(testnet.SeedTimerFile, timersWantsDir+seedTimer)
 		h.must(os.Remove(filepath.Join(h.root, testnet.SeedServiceFile)))
-		h.link("/dev/null", testnet.SeedServiceFile)
+		h.symlink("/dev/null", testnet.SeedServiceFile)
 	}, testnet.SeedScriptFile, false, ""},
-	"another name, another unit": {func(h host) {
-		h.write("/usr/lib/systemd/system/a.timer", timer+"Unit=b.service\n", 0o644)
-		h.write("/usr/lib/systemd/system/b.service", service, 0o644)
-		h.write("/opt/renew", script, 0o755)
-		h.link("../a.timer", "/usr/lib/systemd/system/timers.target.wants/a.timer")
+	"another name, another unit": {func(h fakeHost) {
+		h.write("/usr/lib/systemd/system/a.timer", timerUnit+"Unit=b.service\n", 0o644)
+		h.write("/usr/lib/systemd/system/b.service", serviceUnit, 0o644)
+		h.write("/opt/renew", renewScript, 0o755)
+		h.symlink("../a.timer", "/usr/lib/systemd/system/timers.target.wants/a.timer")
 	}, "a.timer", true, "systemctl disable --now a.timer"},
-	"transient": {func(h host) {
-		h.write("/run/systemd/transient/run-r1.timer", timer, 0o644)
-		h.write("/run/systemd/transient/run-r1.service", service, 0o644)
-		h.write("/opt/renew", script, 0o755)
+	"transient": {func(h fakeHost) {
+		h.write("/run/systemd/transient/run-r1.timer", timerUnit, 0o644)
+		h.write("/run/systemd/transient/run-r1.service", serviceUnit, 0o644)
+		h.write("/opt/renew", renewScript, 0o755)
 	}, "run-r1.timer", true, "systemctl stop run-r1.timer"},
-	"instance": {func(h host) {
-		h.write("/etc/systemd/system/renew@.timer", timer, 0o644)
+	"instance": {func(h fakeHost) {
+		h.write("/etc/systemd/system/renew@.timer", timerUnit, 0o644)
 		h.write("/etc/systemd/system/renew@.service", "[Service]\nExecStart=/opt/renew-keylime %i\n", 0o644)
-		h.write("/opt/renew-keylime", script, 0o755)
-		h.link("/etc/systemd/system/renew@.timer", wants+"renew@keylime.timer")
+		h.write("/opt/renew-keylime", renewScript, 0o755)
+		h.symlink("/etc/systemd/system/renew@.timer", timersWantsDir+"renew@keylime.timer")
 	}, "renew@keylime.timer", true, ""},
-	"the command itself": {func(h host) {
-		h.write("/etc/systemd/system/a.timer", timer, 0o644)
-		h.write("/etc/systemd/system/a.service", "[Service]\nExecStart=/bin/sh -c \\\n  \"cp /root/new/* "+folder+"/\"\n", 0o644)
-		h.link("/etc/systemd/system/a.timer", wants+"a.timer")
+	"the command itself": {func(h fakeHost) {
+		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
+		h.write("/etc/systemd/system/a.service", "[Service]\nExecStart=/bin/sh -c \\\n  \"cp /root/new/* "+certDir+"/\"\n", 0o644)
+		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
 	}, "a.timer", true, ""},
-	"a drop-in": {func(h host) {
-		h.write("/etc/systemd/system/a.timer", timer, 0o644)
+	"a drop-in": {func(h fakeHost) {
+		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
 		h.write("/etc/systemd/system/a.service", "[Service]\nExecStart=/bin/true\n", 0o644)
 		h.write("/etc/systemd/system/a.service.d/x.conf", "[Service]\nExecStart=\nExecStart=-/opt/renew\n", 0o644)
-		h.write("/opt/renew", script, 0o755)
-		h.link("/etc/systemd/system/a.timer", wants+"a.timer")
+		h.write("/opt/renew", renewScript, 0o755)
+		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
 	}, "a.timer", true, ""},
-	"a script in a script": {func(h host) {
-		h.write("/etc/systemd/system/a.timer", timer, 0o644)
-		h.write("/etc/systemd/system/a.service", service, 0o644)
+	"a script in a script": {func(h fakeHost) {
+		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
+		h.write("/etc/systemd/system/a.service", serviceUnit, 0o644)
 		h.write("/opt/renew", "#!/bin/sh\nexec /opt/really \"$@\"\n", 0o755)
-		h.write("/opt/really", script, 0o755)
-		h.link("/etc/systemd/system/a.timer", wants+"a.timer")
+		h.write("/opt/really", renewScript, 0o755)
+		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
 	}, "a.timer", true, ""},
-	"another service's certificates": {func(h host) {
-		h.write("/etc/systemd/system/a.timer", timer, 0o644)
-		h.write("/etc/systemd/system/a.service", service, 0o644)
+	"another service's certificates": {func(h fakeHost) {
+		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
+		h.write("/etc/systemd/system/a.service", serviceUnit, 0o644)
 		h.write("/opt/renew", "#!/bin/sh\nbao write pki_int/issue/nginx common_name=www.test\n", 0o755)
-		h.link("/etc/systemd/system/a.timer", wants+"a.timer")
+		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
 	}, "", false, ""},
-	"another folder with a longer name": {func(h host) {
+	"another folder with a longer name": {func(h fakeHost) {
 		h.write("/etc/cron.d/a", "0 3 * * * root cp -r /root/x /etc/keylime/certs-of-old/\n", 0o644)
 	}, "", false, ""},
-	"a comment": {func(h host) {
+	"a comment": {func(h fakeHost) {
 		h.write("/etc/cron.d/a", "# 0 3 * * * root /opt/renew /etc/keylime/certs\n0 3 * * * root /opt/x\n", 0o644)
 		h.write("/opt/x", "#!/bin/sh\n# not for /etc/keylime/certs\ntrue\n", 0o755)
 	}, "", false, ""},
-	"a service that reads": {func(h host) {
-		h.write("/etc/systemd/system/keylime_verifier.service", "[Service]\nExecStart=/usr/bin/keylime_verifier\nEnvironment=KEYLIME_VERIFIER_TLS_DIR="+folder+"\n", 0o644)
-		h.link("/etc/systemd/system/keylime_verifier.service", "/etc/systemd/system/multi-user.target.wants/keylime_verifier.service")
+	"a service that reads": {func(h fakeHost) {
+		h.write("/etc/systemd/system/keylime_verifier.service", "[Service]\nExecStart=/usr/bin/keylime_verifier\nEnvironment=KEYLIME_VERIFIER_TLS_DIR="+certDir+"\n", 0o644)
+		h.symlink("/etc/systemd/system/keylime_verifier.service", "/etc/systemd/system/multi-user.target.wants/keylime_verifier.service")
 	}, "", false, ""},
-	"a service that renews at boot": {func(h host) {
-		h.seed()
+	"a service that renews at boot": {func(h fakeHost) {
+		h.installSeedRenewal()
 		h.must(os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
-		h.link(testnet.SeedServiceFile, "/etc/systemd/system/multi-user.target.wants/renew-keylime-certs.service")
+		h.symlink(testnet.SeedServiceFile, "/etc/systemd/system/multi-user.target.wants/renew-keylime-certs.service")
 	}, "renew-keylime-certs.service", true, "systemctl disable --now renew-keylime-certs.service"},
-	"omen-agent by a timer": {func(h host) {
-		h.write("/etc/systemd/system/a.timer", timer, 0o644)
-		h.write("/etc/systemd/system/a.service", "[Service]\nExecStart=/usr/local/bin/omen-agent renew\nReadWritePaths="+folder+"\n", 0o644)
+	"omen-agent by a timer": {func(h fakeHost) {
+		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
+		h.write("/etc/systemd/system/a.service", "[Service]\nExecStart=/usr/local/bin/omen-agent renew\nReadWritePaths="+certDir+"\n", 0o644)
 		h.write("/usr/local/bin/omen-agent", "#!/bin/sh\n# a wrapper\nomen /etc/keylime/certs pki_int/sign/spire.server\n", 0o755)
-		h.link("/etc/systemd/system/a.timer", wants+"a.timer")
+		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
 	}, "", false, ""},
-	"omen-agent by cron, and something else": {func(h host) {
-		h.write("/etc/crontab", "@daily root omen-agent renew; cp /root/x.crt "+folder+"/\n", 0o644)
+	"omen-agent by cron, and something else": {func(h fakeHost) {
+		h.write("/etc/crontab", "@daily root omen-agent renew; cp /root/x.crt "+certDir+"/\n", 0o644)
 	}, "/etc/crontab:1", true, ""},
-	"crontab": {func(h host) {
+	"crontab": {func(h fakeHost) {
 		h.write("/etc/crontab", "SHELL=/bin/sh\nPATH=/usr/bin\n\n17 *\t* * *\troot    cd / && run-parts --report /etc/cron.hourly\n0 3 * * * root renew-keylime-certs.sh\n", 0o644)
-		h.write(testnet.SeedScriptFile, script, 0o755)
+		h.write(testnet.SeedScriptFile, renewScript, 0o755)
 	}, "/etc/crontab:5", true, "take the line out of /etc/crontab"},
-	"cron.d": {func(h host) {
+	"cron.d": {func(h fakeHost) {
 		h.write("/etc/cron.d/renew", "@daily root /opt/renew >/dev/null\n", 0o644)
-		h.write("/opt/renew", script, 0o755)
+		h.write("/opt/renew", renewScript, 0o755)
 	}, "/etc/cron.d/renew:1", true, "take the line out of /etc/cron.d/renew"},
-	"cron.d, put aside": {func(h host) {
-		h.write("/etc/cron.d/renew.disabled", "@daily root cp /root/a "+folder+"/\n", 0o644)
+	"cron.d, put aside": {func(h fakeHost) {
+		h.write("/etc/cron.d/renew.disabled", "@daily root cp /root/a "+certDir+"/\n", 0o644)
 	}, "", false, ""},
-	"a user's crontab": {func(h host) {
+	"a user's crontab": {func(h fakeHost) {
 		h.write("/var/spool/cron/crontabs/root", "# m h dom mon dow command\n0 3 * * * /opt/renew\n", 0o600)
-		h.write("/opt/renew", script, 0o755)
+		h.write("/opt/renew", renewScript, 0o755)
 	}, "/var/spool/cron/crontabs/root:2", true, "take the line out of /var/spool/cron/crontabs/root"},
-	"cron.daily": {func(h host) {
-		h.write("/etc/cron.daily/renew", script, 0o755)
+	"cron.daily": {func(h fakeHost) {
+		h.write("/etc/cron.daily/renew", renewScript, 0o755)
 	}, "/etc/cron.daily/renew", true, "chmod a-x /etc/cron.daily/renew"},
-	"cron.weekly, not executable": {func(h host) {
-		h.write("/etc/cron.weekly/renew", script, 0o644)
+	"cron.weekly, not executable": {func(h fakeHost) {
+		h.write("/etc/cron.weekly/renew", renewScript, 0o644)
 	}, "", false, ""},
-	"anacrontab": {func(h host) {
-		h.write("/etc/anacrontab", "1 5 renew cp /root/a "+folder+"\n", 0o644)
+	"anacrontab": {func(h fakeHost) {
+		h.write("/etc/anacrontab", "1 5 renew cp /root/a "+certDir+"\n", 0o644)
 	}, "/etc/anacrontab:1", true, ""},
-	"straight into a generation": {func(h host) {
+	"straight into a generation": {func(h fakeHost) {
 		h.write("/etc/cron.d/a", "0 3 * * * root cp /root/a /var/lib/omen-agent/keylime/current/\n", 0o644)
 	}, "/etc/cron.d/a:1", true, ""},
 }
 
-func TestHosts(t *testing.T) {
-	for name, c := range cases {
+func TestFind(t *testing.T) {
+	for name, tc := range findTests {
 		t.Run(name, func(t *testing.T) {
-			h := newHost(t)
-			c.lay(h)
-			if c.name == "" {
+			h := newFakeHost(t)
+			tc.setup(h)
+			if tc.wantName == "" {
 				if found := h.find(); len(found) != 0 {
 					t.Fatalf("found %v", found)
 				}
 				return
 			}
-			r := h.one()
-			if r.Name != c.name || r.Active != c.active || c.how != "" && r.Disable != c.how {
-				t.Errorf("got %+v", r)
+			job := h.findOne()
+			if job.Name != tc.wantName || job.Active != tc.wantActive || tc.wantDisable != "" && job.Disable != tc.wantDisable {
+				t.Errorf("got %+v", job)
 			}
-			if c.active != (rival.Refusal([]rival.Rival{r}) != nil) {
+			if tc.wantActive != (rival.Refusal([]rival.Rival{job}) != nil) {
 				t.Error("what is active refuses, and nothing else")
 			}
 		})
@@ -284,11 +284,11 @@ func TestHosts(t *testing.T) {
 }
 
 // What a person has said to read only is left out, by unit and by file.
-func TestReaders(t *testing.T) {
-	h := newHost(t)
-	h.seed()
-	h.link(testnet.SeedTimerFile, wants+seedTimer)
-	h.write("/etc/cron.d/check", "0 3 * * * root openssl x509 -checkend 3600 -in "+folder+"/verifier.crt\n", 0o644)
+func TestFindSkipsConfiguredReaders(t *testing.T) {
+	h := newFakeHost(t)
+	h.installSeedRenewal()
+	h.symlink(testnet.SeedTimerFile, timersWantsDir+seedTimer)
+	h.write("/etc/cron.d/check", "0 3 * * * root openssl x509 -checkend 3600 -in "+certDir+"/verifier.crt\n", 0o644)
 	if found := h.find(); len(found) != 2 {
 		t.Fatalf("found %v", found)
 	}
@@ -300,17 +300,17 @@ func TestReaders(t *testing.T) {
 }
 
 // What a user has in his table is worth one line, and nothing that he names is read.
-func TestTableOfAUser(t *testing.T) {
-	h := newHost(t)
-	h.write("/opt/renew", script, 0o755)
-	h.write("/var/spool/cron/crontabs/web", "@daily /opt/renew\n"+strings.Repeat("@daily cp /tmp/new/* "+folder+"/\n", 20), 0o600)
-	if r := h.one(); r.Name != "/var/spool/cron/crontabs/web:2" || !strings.Contains(r.Reason, "web:2 names "+folder) {
-		t.Errorf("got %+v", r)
+func TestFindReportsUserCrontabOnceWithoutFollowingScripts(t *testing.T) {
+	h := newFakeHost(t)
+	h.write("/opt/renew", renewScript, 0o755)
+	h.write("/var/spool/cron/crontabs/web", "@daily /opt/renew\n"+strings.Repeat("@daily cp /tmp/new/* "+certDir+"/\n", 20), 0o600)
+	if job := h.findOne(); job.Name != "/var/spool/cron/crontabs/web:2" || !strings.Contains(job.Reason, "web:2 names "+certDir) {
+		t.Errorf("got %+v", job)
 	}
 }
 
 // Tokens that are taken from elsewhere are none that stand there.
-func TestTokens(t *testing.T) {
+func TestFindWarnsAboutLiteralTokensAndSkipVerify(t *testing.T) {
 	for line, want := range map[string]int{
 		"export VAULT_TOKEN='hvs.abcdef'":                 1,
 		"curl -H \"X-Vault-Token: s.abcdef\"":             1,
@@ -323,44 +323,44 @@ func TestTokens(t *testing.T) {
 		"bao write -tls-skip-verify x":                    1,
 		"BAO_TOKEN=abcdef BAO_SKIP_VERIFY=\"true\" bao x": 2,
 	} {
-		h := newHost(t)
-		h.write("/etc/cron.daily/renew", script+line+"\n", 0o755)
-		r := h.one()
-		if len(r.Remarks) != want {
-			t.Errorf("%s: %q", line, r.Remarks)
+		h := newFakeHost(t)
+		h.write("/etc/cron.daily/renew", renewScript+line+"\n", 0o755)
+		job := h.findOne()
+		if len(job.Remarks) != want {
+			t.Errorf("%s: %q", line, job.Remarks)
 		}
-		if strings.Contains(r.String(), "abcdef") {
-			t.Errorf("the token is told: %s", r)
+		if strings.Contains(job.String(), "abcdef") {
+			t.Errorf("the token is told: %s", job)
 		}
 	}
 }
 
 // Nothing that hangs or never ends is opened, and links stay inside the root.
-func TestHostileFiles(t *testing.T) {
-	h := newHost(t)
-	h.write("/etc/systemd/system/a.timer", timer, 0o644)
+func TestFindHandlesSpecialFilesAndSymlinks(t *testing.T) {
+	h := newFakeHost(t)
+	h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
 	h.write("/etc/systemd/system/a.service", "[Service]\nExecStart=/opt/pipe /opt/loop /opt/zero /opt/large /opt/out\n", 0o644)
-	h.link("/etc/systemd/system/a.timer", wants+"a.timer")
-	h.write("/opt/large", script+strings.Repeat("# x\n", 1<<20), 0o755)
+	h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
+	h.write("/opt/large", renewScript+strings.Repeat("# x\n", 1<<20), 0o755)
 	for _, pipe := range []string{"opt/pipe", "etc/cron.daily/pipe", "etc/systemd/system/pipe.service", "etc/crontab"} {
 		h.must(os.MkdirAll(filepath.Dir(filepath.Join(h.root, pipe)), 0o755))
 		h.must(syscall.Mkfifo(filepath.Join(h.root, pipe), 0o644))
 	}
-	h.link("/opt/loop", "/opt/loop")
-	h.link("/dev/zero", "/opt/zero")
+	h.symlink("/opt/loop", "/opt/loop")
+	h.symlink("/dev/zero", "/opt/zero")
 	outside := filepath.Join(t.TempDir(), "outside")
-	h.must(os.WriteFile(outside, []byte(script), 0o755))
-	h.link("../../../../../.."+outside, "/opt/out")
-	r := h.one()
-	if r.Name != "a.timer" || !strings.Contains(r.Reason, "/opt/large") {
-		t.Errorf("got %+v", r)
+	h.must(os.WriteFile(outside, []byte(renewScript), 0o755))
+	h.symlink("../../../../../.."+outside, "/opt/out")
+	job := h.findOne()
+	if job.Name != "a.timer" || !strings.Contains(job.Reason, "/opt/large") {
+		t.Errorf("got %+v", job)
 	}
 }
 
 // A search that is told to end says that it is not complete.
-func TestEnd(t *testing.T) {
-	h := newHost(t)
-	h.seed()
+func TestFindFailsOnCancelOrRelativePath(t *testing.T) {
+	h := newFakeHost(t)
+	h.installSeedRenewal()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := h.search().Find(ctx); !errors.Is(err, context.Canceled) {

@@ -16,148 +16,148 @@ import (
 func always() bool { return true }
 func never() bool  { return false }
 
-// units are timers and paths with what their services start, and the other services.
-func (l *look) units() []starter {
-	wanted := l.wanted()
-	where := map[string]string{}
+// unitCandidates are timers and paths with what their services start, and the other services.
+func (s *scanner) unitCandidates() []candidate {
+	enabled := s.enabledUnits()
+	dirOf := map[string]string{}
 	var order []string
-	for _, folder := range unitfile.Folders {
-		for _, name := range l.files.folder(folder) {
-			if where[name] == "" && slices.Contains([]string{".timer", ".path", ".service"}, path.Ext(name)) {
-				where[name], order = folder, append(order, name)
+	for _, dir := range unitfile.Folders {
+		for _, name := range s.files.listDir(dir) {
+			if dirOf[name] == "" && slices.Contains([]string{".timer", ".path", ".service"}, path.Ext(name)) {
+				dirOf[name], order = dir, append(order, name)
 			}
 		}
 	}
 	isService := func(name string) bool { return path.Ext(name) == ".service" }
 	order = slices.Concat(slices.DeleteFunc(slices.Clone(order), isService), order) // what starts services comes first, and counts once
-	var found []starter
-	started := map[string]bool{unitfile.Agent: true, unitfile.Unseal: true}
+	var candidates []candidate
+	seen := map[string]bool{unitfile.Agent: true, unitfile.Unseal: true}
 	for _, name := range order {
 		service := name
 		if !isService(name) {
-			service = l.starts(where[name], name)
+			service = s.triggeredService(dirOf[name], name)
 		}
-		if masked := len(l.files.lines(where[name]+"/"+name)) == 0; !masked && !started[service] {
-			started[service] = true
-			unit := cmp.Or(wanted[name], name)
-			found = append(found, starter{
-				name: unit, lines: l.commands(where[service], service), clock: service != name, depth: maxDepth,
-				on: func() bool { return wanted[name] != "" || l.isActive(where[name], name) }, stop: howToStop(where[name], unit),
+		if masked := len(s.files.readLines(dirOf[name]+"/"+name)) == 0; !masked && !seen[service] {
+			seen[service] = true
+			unit := cmp.Or(enabled[name], name)
+			candidates = append(candidates, candidate{
+				name: unit, lines: s.execLines(dirOf[service], service), scheduled: service != name, depth: maxDepth,
+				isActive: func() bool { return enabled[name] != "" || s.isActive(dirOf[name], name) }, disableHint: disableCommand(dirOf[name], unit),
 			})
 		}
 	}
-	return found
+	return candidates
 }
 
-// wanted are the units that are enabled, by their files: an instance has its template's.
-func (l *look) wanted() map[string]string {
-	all := map[string]string{}
-	for _, folder := range unitfile.Folders {
-		for _, name := range l.files.folder(folder) {
+// enabledUnits are the units that are enabled, by their files: an instance has its template's.
+func (s *scanner) enabledUnits() map[string]string {
+	enabled := map[string]string{}
+	for _, dir := range unitfile.Folders {
+		for _, name := range s.files.listDir(dir) {
 			if slices.Contains([]string{".wants", ".requires", ".upholds"}, path.Ext(name)) {
-				for _, unit := range l.files.folder(folder + "/" + name) {
+				for _, unit := range s.files.listDir(dir + "/" + name) {
 					template, _ := unitfile.Template(unit)
-					all[unit], all[template] = unit, unit
+					enabled[unit], enabled[template] = unit, unit
 				}
 			}
 		}
 	}
-	return all
+	return enabled
 }
 
 // isActive asks systemd; a transient unit is there as long as it is active.
-func (l *look) isActive(folder, name string) bool {
-	if folder == unitfile.TransientFolder || l.Active == nil {
-		return folder == unitfile.TransientFolder
+func (s *scanner) isActive(dir, name string) bool {
+	if dir == unitfile.TransientFolder || s.Active == nil {
+		return dir == unitfile.TransientFolder
 	}
-	active, err := l.Active(l.files.ctx, []string{name})
-	l.files.note("ask systemd for", name, err)
+	active, err := s.Active(s.files.ctx, []string{name})
+	s.files.recordError("ask systemd for", name, err)
 	return len(active) > 0
 }
 
-func howToStop(folder, name string) string {
-	if folder == unitfile.TransientFolder {
+func disableCommand(dir, name string) string {
+	if dir == unitfile.TransientFolder {
 		return termsafe.Command("systemctl", "stop", name)
 	}
 	return termsafe.Command("systemctl", "disable", "--now", name)
 }
 
-// starts is the service that a timer or path starts.
-func (l *look) starts(folder, name string) string {
-	for _, one := range l.files.lines(folder + "/" + name) {
-		if key, value, _ := strings.Cut(one.text, "="); strings.TrimSpace(key) == "Unit" {
+// triggeredService is the service that a timer or path starts.
+func (s *scanner) triggeredService(dir, name string) string {
+	for _, line := range s.files.readLines(dir + "/" + name) {
+		if key, value, _ := strings.Cut(line.text, "="); strings.TrimSpace(key) == "Unit" {
 			return strings.TrimSpace(value)
 		}
 	}
 	return strings.TrimSuffix(name, path.Ext(name)) + ".service"
 }
 
-// commands are the lines of a service and its drop-ins that start something.
-func (l *look) commands(folder, name string) []line {
-	lines := slices.Clone(l.files.lines(folder + "/" + name))
-	for _, folder := range unitfile.Folders {
-		for _, drop := range l.files.folder(folder + "/" + name + ".d") {
-			lines = append(lines, l.files.lines(folder+"/"+name+".d/"+drop)...)
+// execLines are the lines of a service and its drop-ins that start something.
+func (s *scanner) execLines(dir, name string) []sourceLine {
+	lines := slices.Clone(s.files.readLines(dir + "/" + name))
+	for _, dir := range unitfile.Folders {
+		for _, dropIn := range s.files.listDir(dir + "/" + name + ".d") {
+			lines = append(lines, s.files.readLines(dir+"/"+name+".d/"+dropIn)...)
 		}
 	}
-	starts, goesOn := false, false
-	return slices.DeleteFunc(lines, func(one line) bool {
-		starts = goesOn && starts || !goesOn && strings.HasPrefix(one.text, "Exec")
-		goesOn = strings.HasSuffix(one.text, "\\")
-		return !starts
+	inExec, continued := false, false
+	return slices.DeleteFunc(lines, func(line sourceLine) bool {
+		inExec = continued && inExec || !continued && strings.HasPrefix(line.text, "Exec")
+		continued = strings.HasSuffix(line.text, "\\")
+		return !inExec
 	})
 }
 
-// setAside are names of files that cron and run-parts pass over.
-var setAside = regexp.MustCompile(`^[.#]|[~#]$|\.(?:bak|old|disabled|swp|rpm[a-z]+|dpkg-[a-z]+)$`)
+// ignoredNamePattern are names of files that cron and run-parts pass over.
+var ignoredNamePattern = regexp.MustCompile(`^[.#]|[~#]$|\.(?:bak|old|disabled|swp|rpm[a-z]+|dpkg-[a-z]+)$`)
 
 // Where cron finds its tables, and its scripts.
 var (
-	cronTables  = []string{"/etc/cron.d", "/var/spool/cron/crontabs", "/var/spool/cron"}
-	cronScripts = []string{"/etc/cron.hourly", "/etc/cron.daily", "/etc/cron.weekly", "/etc/cron.monthly"}
+	crontabDirs    = []string{"/etc/cron.d", "/var/spool/cron/crontabs", "/var/spool/cron"}
+	cronScriptDirs = []string{"/etc/cron.hourly", "/etc/cron.daily", "/etc/cron.weekly", "/etc/cron.monthly"}
 )
 
-// cron is every line of its tables, and every script. What other users than root name is not
+// cronCandidates is every line of its tables, and every script. What other users than root name is not
 // read.
-func (l *look) cron() []starter {
-	var found []starter
-	for _, table := range append([]string{"/etc/crontab", "/etc/anacrontab"}, l.inside(cronTables)...) {
+func (s *scanner) cronCandidates() []candidate {
+	var candidates []candidate
+	for _, crontab := range append([]string{"/etc/crontab", "/etc/anacrontab"}, s.listFiles(crontabDirs)...) {
 		depth := maxDepth
-		if strings.HasPrefix(table, "/var/spool/") && path.Base(table) != "root" {
+		if strings.HasPrefix(crontab, "/var/spool/") && path.Base(crontab) != "root" {
 			depth = 0
 		}
-		for _, one := range l.files.lines(table) {
-			found = append(found, starter{name: one.place(), lines: []line{one}, clock: true, depth: depth, on: always, stop: "take the line out of " + table})
+		for _, line := range s.files.readLines(crontab) {
+			candidates = append(candidates, candidate{name: line.position(), lines: []sourceLine{line}, scheduled: true, depth: depth, isActive: always, disableHint: "take the line out of " + crontab})
 		}
 	}
-	for _, script := range l.inside(cronScripts) {
-		if l.files.executable(script) {
-			found = append(found, starter{name: script, lines: l.files.lines(script), clock: true, depth: maxDepth, on: always, stop: termsafe.Command("chmod", "a-x", script)})
+	for _, script := range s.listFiles(cronScriptDirs) {
+		if s.files.isExecutable(script) {
+			candidates = append(candidates, candidate{name: script, lines: s.files.readLines(script), scheduled: true, depth: maxDepth, isActive: always, disableHint: termsafe.Command("chmod", "a-x", script)})
 		}
 	}
-	return found
+	return candidates
 }
 
-// inside lists the files of folders that count.
-func (l *look) inside(folders []string) []string {
-	var found []string
-	for _, folder := range folders {
-		for _, name := range l.files.folder(folder) {
-			if !setAside.MatchString(name) {
-				found = append(found, folder+"/"+name)
+// listFiles lists the files of folders that count.
+func (s *scanner) listFiles(dirs []string) []string {
+	var paths []string
+	for _, dir := range dirs {
+		for _, name := range s.files.listDir(dir) {
+			if !ignoredNamePattern.MatchString(name) {
+				paths = append(paths, dir+"/"+name)
 			}
 		}
 	}
-	return found
+	return paths
 }
 
-// left are scripts that nothing of the above starts: a person may.
-func (l *look) left() []starter {
-	var found []starter
-	for _, script := range l.scripts {
+// scriptCandidates are scripts that nothing of the above starts: a person may.
+func (s *scanner) scriptCandidates() []candidate {
+	var candidates []candidate
+	for _, script := range s.localScripts {
 		if path.Base(script) != "omen-agent" {
-			found = append(found, starter{name: script, lines: l.files.lines(script), on: never, stop: termsafe.Command("rm", script)})
+			candidates = append(candidates, candidate{name: script, lines: s.files.readLines(script), isActive: never, disableHint: termsafe.Command("rm", script)})
 		}
 	}
-	return found
+	return candidates
 }

@@ -19,58 +19,60 @@ type Token struct {
 
 // environmentFiles and -Folders are where systemd, PAM and init scripts find variables.
 var (
-	environmentFiles   = []string{"/etc/environment", "/etc/profile", "/root/.bashrc", "/root/.profile", "/root/.bash_profile", "/etc/crontab", "/etc/anacrontab"}
-	environmentFolders = []string{"/etc/default", "/etc/sysconfig", "/etc/environment.d", "/etc/profile.d", "/etc/omen-agent", "/etc/keylime"}
+	environmentFiles = []string{"/etc/environment", "/etc/profile", "/root/.bashrc", "/root/.profile", "/root/.bash_profile", "/etc/crontab", "/etc/anacrontab"}
+	environmentDirs  = []string{"/etc/default", "/etc/sysconfig", "/etc/environment.d", "/etc/profile.d", "/etc/omen-agent", "/etc/keylime"}
 	// bao login leaves its token here.
 	tokenFiles = []string{"/root/.vault-token", "/root/.bao-token"}
 )
 
 // Tokens finds static tokens: in files of variables, units, crontabs, local scripts,
 // and where bao login keeps one. The error says what could not be read.
-func (s Search) Tokens(ctx context.Context) ([]Token, error) { return search(ctx, s, (*look).tokens) }
+func (s Search) Tokens(ctx context.Context) ([]Token, error) {
+	return runScan(ctx, s, (*scanner).findTokens)
+}
 
-func (l *look) tokens() (found []Token) {
-	paths := slices.Concat(environmentFiles, l.inside(slices.Concat(environmentFolders, cronTables, cronScripts)), l.scripts, l.unitFiles())
+func (s *scanner) findTokens() (found []Token) {
+	paths := slices.Concat(environmentFiles, s.listFiles(slices.Concat(environmentDirs, crontabDirs, cronScriptDirs)), s.localScripts, s.localUnitFiles())
 	slices.Sort(paths)
 	for _, file := range slices.Compact(paths) {
-		for _, one := range l.files.lines(file) {
-			if name := firstGroup(tokenPattern, one.text); name != "" {
+		for _, line := range s.files.readLines(file) {
+			if name := firstGroup(tokenPattern, line.text); name != "" {
 				found = append(found, Token{File: file, Name: name})
 				break
 			}
 		}
 	}
 	for _, file := range tokenFiles {
-		if len(l.files.lines(file)) > 0 {
+		if len(s.files.readLines(file)) > 0 {
 			found = append(found, Token{File: file})
 		}
 	}
 	return found
 }
 
-// unitFiles lists the local services, their drop-ins, and the programs and files of
+// localUnitFiles lists the local services, their drop-ins, and the programs and files of
 // variables that they name. What packages bring holds no token.
-func (l *look) unitFiles() []string {
-	var found []string
-	for _, folder := range unitfile.Folders {
-		if strings.Contains(folder, "/lib/") {
+func (s *scanner) localUnitFiles() []string {
+	var paths []string
+	for _, dir := range unitfile.Folders {
+		if strings.Contains(dir, "/lib/") {
 			continue
 		}
-		for _, name := range l.files.folder(folder) {
+		for _, name := range s.files.listDir(dir) {
 			switch path.Ext(name) {
 			case ".service":
-				found = append(found, folder+"/"+name)
+				paths = append(paths, dir+"/"+name)
 			case ".d":
-				found = append(found, l.inside([]string{folder + "/" + name})...)
+				paths = append(paths, s.listFiles([]string{dir + "/" + name})...)
 			}
 		}
 	}
-	for _, file := range found {
-		for _, one := range l.files.lines(file) {
-			if strings.HasPrefix(one.text, "Exec") || strings.HasPrefix(one.text, "EnvironmentFile") {
-				found = append(found, l.named(one.text)...)
+	for _, file := range paths {
+		for _, line := range s.files.readLines(file) {
+			if strings.HasPrefix(line.text, "Exec") || strings.HasPrefix(line.text, "EnvironmentFile") {
+				paths = append(paths, s.referencedFiles(line.text)...)
 			}
 		}
 	}
-	return found
+	return paths
 }

@@ -9,20 +9,20 @@ import (
 
 const secret = "s.SECRET"
 
-// TestStaticTokens finds a token wherever a way by hand leaves it, and never repeats it.
-func TestStaticTokens(t *testing.T) {
+// TestFindTokensReportsLocationButNotValue finds a token wherever a way by hand leaves it, and never repeats it.
+func TestFindTokensReportsLocationButNotValue(t *testing.T) {
 	const line = "BAO_TOKEN=" + secret + "\n"
 	for _, file := range []string{
 		"/etc/environment", "/etc/default/keylime", "/etc/sysconfig/bao", "/etc/profile.d/bao.sh", "/root/.bashrc", "/usr/local/bin/renew", "/etc/cron.d/renew", "/etc/cron.daily/renew",
 		"/etc/crontab", "/etc/systemd/system/keylime_verifier.service.d/token.conf", "/var/spool/cron/crontabs/root",
 	} {
-		h := newHost(t)
+		h := newFakeHost(t)
 		h.write(file, "# a comment\nexport X=1\n"+line, 0o600)
 		if found, err := h.search().Tokens(t.Context()); err != nil || len(found) != 1 || found[0].File != file || found[0].Name != "BAO_TOKEN" {
 			t.Errorf("%s: %v, %v", file, found, err)
 		}
 	}
-	h := newHost(t)
+	h := newFakeHost(t)
 	h.write("/etc/systemd/system/x.service", "[Service]\nEnvironmentFile=-/opt/x/env\nExecStart=/opt/x/run --now\n", 0o644)
 	h.write("/opt/x/env", "VAULT_TOKEN='"+secret+"'\n", 0o600)
 	h.write("/opt/x/run", "#!/bin/sh\ncurl -H 'X-Vault-Token: "+secret+"' x\n", 0o755)
@@ -38,9 +38,9 @@ func TestStaticTokens(t *testing.T) {
 	}
 }
 
-// TestNoStaticTokens: what is not a token, or is taken from elsewhere, is none.
-func TestNoStaticTokens(t *testing.T) {
-	h := newHost(t)
+// TestFindTokensIgnoresNonLiteralValues: what is not a token, or is taken from elsewhere, is none.
+func TestFindTokensIgnoresNonLiteralValues(t *testing.T) {
+	h := newFakeHost(t)
 	h.write("/etc/default/a", "#BAO_TOKEN="+secret+"\nBAO_TOKEN=$(cat /run/token)\nBAO_TOKEN=\nBAO_TOKEN_FILE=/run/token\n", 0o600)
 	h.write("/root/.vault-token", "\n", 0o600)
 	if found, err := h.search().Tokens(t.Context()); err != nil || len(found) != 0 {

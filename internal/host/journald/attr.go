@@ -24,15 +24,15 @@ type attr struct {
 // event is a value with a MESSAGE_ID of its own.
 type event interface{ MessageID() string }
 
-// detailed is an error with fields of its own.
-type detailed interface {
+// errorWithAttrs is an error with fields of its own.
+type errorWithAttrs interface {
 	error
 	LogAttrs() []slog.Attr
 }
 
 // flatten gives an attribute as text, a group as all that is in it, an error with
 // its fields behind it.
-func flatten(prefix string, a slog.Attr) (all []attr) {
+func flatten(prefix string, a slog.Attr) (attrs []attr) {
 	value := a.Value.Resolve()
 	if a.Equal(slog.Attr{}) {
 		return nil
@@ -42,47 +42,47 @@ func flatten(prefix string, a slog.Attr) (all []attr) {
 			prefix += a.Key + "."
 		}
 		for _, inner := range value.Group() {
-			all = append(all, flatten(prefix, inner)...)
+			attrs = append(attrs, flatten(prefix, inner)...)
 		}
-		return all
+		return attrs
 	}
-	all = []attr{{key: termsafe.Short(prefix+a.Key, maxValue), value: termsafe.Short(text(value), maxValue)}}
+	attrs = []attr{{key: termsafe.Short(prefix+a.Key, maxValueSize), value: termsafe.Short(formatValue(value), maxValueSize)}}
 	if e, ok := value.Any().(event); ok {
-		all[0].messageID = e.MessageID()
+		attrs[0].messageID = e.MessageID()
 	}
 	if err, ok := value.Any().(error); ok {
-		all = append(all, details(err)...)
+		attrs = append(attrs, errorAttrs(err)...)
 	}
-	return all
+	return attrs
 }
 
-func details(err error) (all []attr) {
-	var with detailed
-	if !errors.As(err, &with) {
+func errorAttrs(err error) (attrs []attr) {
+	var attrErr errorWithAttrs
+	if !errors.As(err, &attrErr) {
 		return nil
 	}
-	for _, a := range with.LogAttrs() {
-		for _, one := range flatten("", a) {
-			one.hidden = true
-			all = append(all, one)
+	for _, a := range attrErr.LogAttrs() {
+		for _, flat := range flatten("", a) {
+			flat.hidden = true
+			attrs = append(attrs, flat)
 		}
 	}
-	return all
+	return attrs
 }
 
-// text is what a value shows of itself.
-func text(value slog.Value) string {
+// formatValue is what a value shows of itself.
+func formatValue(value slog.Value) string {
 	switch value.Kind() {
 	case slog.KindTime:
 		return value.Time().Format(time.RFC3339Nano)
 	case slog.KindAny:
-		return textOf(value.Any())
+		return formatAny(value.Any())
 	}
 	return value.String()
 }
 
-// textOf never prints the fields of a struct, which would bypass a secret's own String method.
-func textOf(value any) string {
+// formatAny never prints the fields of a struct, which would bypass a secret's own String method.
+func formatAny(value any) string {
 	if v := reflect.ValueOf(value); v.Kind() == reflect.Pointer && v.IsNil() {
 		return ""
 	}
@@ -92,7 +92,7 @@ func textOf(value any) string {
 	case error:
 		return v.Error()
 	case slog.LogValuer: // inside a list; elsewhere it is resolved by now
-		return text(v.LogValue().Resolve())
+		return formatValue(v.LogValue().Resolve())
 	case fmt.Stringer:
 		return v.String()
 	case encoding.TextMarshaler:
@@ -102,11 +102,11 @@ func textOf(value any) string {
 		}
 		return string(marshalled)
 	}
-	return simple(reflect.ValueOf(value))
+	return formatBasic(reflect.ValueOf(value))
 }
 
-// simple shows words, numbers and lists of them.
-func simple(v reflect.Value) string {
+// formatBasic shows words, numbers and lists of them.
+func formatBasic(v reflect.Value) string {
 	switch v.Kind() {
 	case reflect.Bool, reflect.String, reflect.Float32, reflect.Float64,
 		reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
@@ -116,16 +116,16 @@ func simple(v reflect.Value) string {
 		if v.Type().Elem().Kind() == reflect.Uint8 {
 			return fmt.Sprintf("[%d bytes]", v.Len())
 		}
-		var words []string
-		for i := range min(v.Len(), maxItems) {
-			words = append(words, textOf(v.Index(i).Interface()))
+		var items []string
+		for i := range min(v.Len(), maxListItems) {
+			items = append(items, formatAny(v.Index(i).Interface()))
 		}
-		return strings.Join(words, ", ")
+		return strings.Join(items, ", ")
 	}
 	return "[" + v.Type().String() + "]"
 }
 
 const (
-	maxItems = 64
-	maxValue = 8 << 10 // bytes
+	maxListItems = 64
+	maxValueSize = 8 << 10 // bytes
 )

@@ -18,17 +18,17 @@ import (
 // Connected reports whether standard error of this process is the journal's, as
 // JOURNAL_STREAM says (systemd.exec(5)).
 func Connected() bool {
-	is, err := journal.StderrIsJournalStream()
-	return is && err == nil
+	connected, err := journal.StderrIsJournalStream()
+	return connected && err == nil
 }
 
 // Handler is a slog.Handler that writes to the journal.
 type Handler struct {
-	least     slog.Leveler
-	otherwise slog.Handler // for what the journal does not take
-	prefix    string       // of the groups that are open
-	attrs     []attr
-	send      Send
+	minLevel slog.Leveler
+	fallback slog.Handler // for what the journal does not take
+	prefix   string       // of the groups that are open
+	attrs    []attr
+	send     Send
 }
 
 // Send sends one line: its message, priority and fields.
@@ -36,36 +36,38 @@ type Send = func(message string, priority journal.Priority, fields map[string]st
 
 // New makes a handler of what is at least of this level. While there is no
 // journal, it goes to otherwise.
-func New(least slog.Leveler, otherwise slog.Handler) *Handler {
-	return NewTo(journal.Send, least, otherwise)
+func New(minLevel slog.Leveler, fallback slog.Handler) *Handler {
+	return NewTo(journal.Send, minLevel, fallback)
 }
 
 // NewTo is New for another end than the journal of this machine.
-func NewTo(send Send, least slog.Leveler, otherwise slog.Handler) *Handler {
-	return &Handler{least: least, otherwise: otherwise, send: send}
+func NewTo(send Send, minLevel slog.Leveler, fallback slog.Handler) *Handler {
+	return &Handler{minLevel: minLevel, fallback: fallback, send: send}
 }
 
 // Enabled implements slog.Handler.
-func (h *Handler) Enabled(_ context.Context, level slog.Level) bool { return level >= h.least.Level() }
+func (h *Handler) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= h.minLevel.Level()
+}
 
 // WithGroup implements slog.Handler.
 func (h *Handler) WithGroup(name string) slog.Handler {
 	if name == "" {
 		return h
 	}
-	inner := *h
-	inner.prefix, inner.otherwise = h.prefix+name+".", h.otherwise.WithGroup(name)
-	return &inner
+	clone := *h
+	clone.prefix, clone.fallback = h.prefix+name+".", h.fallback.WithGroup(name)
+	return &clone
 }
 
 // WithAttrs implements slog.Handler.
 func (h *Handler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	inner := *h
-	inner.attrs, inner.otherwise = h.attrs[:len(h.attrs):len(h.attrs)], h.otherwise.WithAttrs(attrs)
+	clone := *h
+	clone.attrs, clone.fallback = h.attrs[:len(h.attrs):len(h.attrs)], h.fallback.WithAttrs(attrs)
 	for _, a := range attrs {
-		inner.attrs = append(inner.attrs, flatten(h.prefix, a)...)
+		clone.attrs = append(clone.attrs, flatten(h.prefix, a)...)
 	}
-	return &inner
+	return &clone
 }
 
 // Handle implements slog.Handler.
@@ -75,23 +77,23 @@ func (h *Handler) Handle(ctx context.Context, record slog.Record) error {
 		attrs = append(attrs, flatten(h.prefix, a)...)
 		return true
 	})
-	fields := map[string]string{"SYSLOG_IDENTIFIER": identifier}
-	maps.Copy(fields, fieldsOf(attrs))
-	err := h.send(message(record.Message, attrs), priority(record.Level), fields)
+	fields := map[string]string{"SYSLOG_IDENTIFIER": syslogIdentifier}
+	maps.Copy(fields, journalFields(attrs))
+	err := h.send(formatMessage(record.Message, attrs), journalPriority(record.Level), fields)
 	if err != nil {
-		fallbackErr := h.otherwise.Handle(ctx, record)
+		fallbackErr := h.fallback.Handle(ctx, record)
 		return errors.Join(err, fallbackErr)
 	}
 	return nil
 }
 
-// identifier is what journalctl -t goes by, and shows before each line.
-const identifier = "omen-agent"
+// syslogIdentifier is what journalctl -t goes by, and shows before each line.
+const syslogIdentifier = "omen-agent"
 
-// message returns the line that journalctl shows: the words, then the attributes.
-func message(words string, attrs []attr) string {
+// formatMessage returns the line that journalctl shows: the words, then the attributes.
+func formatMessage(msg string, attrs []attr) string {
 	var b strings.Builder
-	b.WriteString(termsafe.Short(words, maxValue))
+	b.WriteString(termsafe.Short(msg, maxValueSize))
 	for _, a := range attrs {
 		if a.hidden {
 			continue
@@ -105,13 +107,13 @@ func message(words string, attrs []attr) string {
 	return b.String()
 }
 
-// fieldsOf names the attributes as the journal wants it. The first of a name stays:
+// journalFields names the attributes as the journal wants it. The first of a name stays:
 // what an error brings along does not replace what is logged beside it.
-func fieldsOf(attrs []attr) map[string]string {
+func journalFields(attrs []attr) map[string]string {
 	fields := map[string]string{}
 	for _, a := range attrs {
 		name := fieldName(a.key)
-		if _, taken := fields[name]; !taken {
+		if _, exists := fields[name]; !exists {
 			fields[name] = a.value
 		}
 		if a.messageID != "" {
@@ -141,7 +143,7 @@ func fieldName(key string) string {
 	return name[:min(len(name), maxFieldName)]
 }
 
-func priority(level slog.Level) journal.Priority {
+func journalPriority(level slog.Level) journal.Priority {
 	switch {
 	case level >= slog.LevelError:
 		return journal.PriErr

@@ -16,22 +16,22 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// told is what the journal was sent last.
-type told struct {
+// fakeJournal is what the journal was sent last.
+type fakeJournal struct {
 	message  string
 	priority journal.Priority
 	fields   map[string]string
-	fails    error
+	err      error
 }
 
-func (t *told) send(message string, priority journal.Priority, fields map[string]string) error {
-	t.message, t.priority, t.fields = message, priority, fields
-	return t.fails
+func (j *fakeJournal) send(message string, priority journal.Priority, fields map[string]string) error {
+	j.message, j.priority, j.fields = message, priority, fields
+	return j.err
 }
 
-func newLog(t *told) (*slog.Logger, *bytes.Buffer) {
-	var otherwise bytes.Buffer
-	return slog.New(NewTo(t.send, slog.LevelInfo, slog.NewTextHandler(&otherwise, nil))), &otherwise
+func newTestLogger(j *fakeJournal) (*slog.Logger, *bytes.Buffer) {
+	var fallback bytes.Buffer
+	return slog.New(NewTo(j.send, slog.LevelInfo, slog.NewTextHandler(&fallback, nil))), &fallback
 }
 
 type stepError struct{ error }
@@ -40,16 +40,16 @@ func (stepError) LogAttrs() []slog.Attr {
 	return []slog.Attr{slog.String("step", "login"), slog.String("certificate", "of the error")}
 }
 
-type named string
+type testEvent string
 
-func (named) MessageID() string { return "0123456789abcdef0123456789abcdef" }
+func (testEvent) MessageID() string { return "0123456789abcdef0123456789abcdef" }
 
-func TestFields(t *testing.T) {
-	got := new(told)
-	log, _ := newLog(got)
+func TestAttributesBecomeJournalFields(t *testing.T) {
+	got := new(fakeJournal)
+	log, _ := newTestLogger(got)
 	log = log.With("host", "spire").WithGroup("a").With("b", 1)
 	failure := fmt.Errorf("around: %w", stepError{errors.New("no")})
-	log.Error("renewal failed", "event", named("failed"), "certificate", "verifier", "error", failure, "next", 2*time.Minute,
+	log.Error("renewal failed", "event", testEvent("failed"), "certificate", "verifier", "error", failure, "next", 2*time.Minute,
 		"names", []string{"x", "y"}, slog.Group("g", "at", time.Unix(0, 0).UTC()), "empty", "", "key with ümlaut", true)
 	want := map[string]string{
 		"SYSLOG_IDENTIFIER": "omen-agent", "MESSAGE_ID": "0123456789abcdef0123456789abcdef", "OMEN_HOST": "spire", "OMEN_A_B": "1",
@@ -69,9 +69,9 @@ func TestFields(t *testing.T) {
 }
 
 // What is logged beside an error is not replaced by what the error brings.
-func TestErrorDoesNotReplace(t *testing.T) {
-	got := new(told)
-	log, _ := newLog(got)
+func TestErrorAttrsDoNotOverrideLoggedAttrs(t *testing.T) {
+	got := new(fakeJournal)
+	log, _ := newTestLogger(got)
 	log.Warn("x", "error", stepError{errors.New("no")}, "certificate", "logged")
 	log.Warn("x", "certificate", "logged", "error", stepError{errors.New("no")})
 	if got.fields["OMEN_CERTIFICATE"] != "logged" || strings.Contains(got.message, "of the error") {
@@ -79,29 +79,29 @@ func TestErrorDoesNotReplace(t *testing.T) {
 	}
 }
 
-func TestLevels(t *testing.T) {
+func TestLevelsMapToPriorities(t *testing.T) {
 	for level, want := range map[slog.Level]journal.Priority{
 		slog.LevelInfo: journal.PriInfo, slog.LevelWarn: journal.PriWarning, slog.LevelError: journal.PriErr, slog.LevelError + 4: journal.PriErr,
 	} {
-		got := new(told)
-		log, _ := newLog(got)
+		got := new(fakeJournal)
+		log, _ := newTestLogger(got)
 		if log.Log(context.Background(), level, "x"); got.priority != want {
 			t.Errorf("%s: %d", level, got.priority)
 		}
 	}
-	got := new(told)
-	log, _ := newLog(got)
+	got := new(fakeJournal)
+	log, _ := newTestLogger(got)
 	if log.Debug("x"); got.message != "" {
 		t.Error("debug is sent at level info")
 	}
 }
 
 // Without a journal nothing is lost.
-func TestWithoutJournal(t *testing.T) {
-	got := &told{fails: errors.New("no socket")}
-	log, otherwise := newLog(got)
+func TestFallbackIsUsedIfSendFails(t *testing.T) {
+	got := &fakeJournal{err: errors.New("no socket")}
+	log, fallback := newTestLogger(got)
 	log.With("host", "spire").Info("renewed", "generation", 3)
-	if text := otherwise.String(); !strings.Contains(text, "renewed host=spire generation=3") {
+	if text := fallback.String(); !strings.Contains(text, "renewed host=spire generation=3") {
 		t.Errorf("%q", text)
 	}
 }
@@ -109,9 +109,9 @@ func TestWithoutJournal(t *testing.T) {
 type silent struct{ inside string }
 
 // The inside of what has no text of its own is not shown.
-func TestNothingIsLookedInto(t *testing.T) {
-	got := new(told)
-	log, _ := newLog(got)
+func TestOpaqueValuesAreLoggedByTypeOnly(t *testing.T) {
+	got := new(fakeJournal)
+	log, _ := newTestLogger(got)
 	s := silent{"do not tell"}
 	log.Info("x", "struct", s, "pointer", &s, "map", map[string]string{"k": "do not tell"}, "func", func() {}, "list", []silent{s}, "bytes", []byte("do not tell"), "nil", (*silent)(nil))
 	if all := got.message + fmt.Sprint(got.fields); strings.Contains(all, "do not tell") {
@@ -122,11 +122,11 @@ func TestNothingIsLookedInto(t *testing.T) {
 	}
 }
 
-func TestValuesAreBounded(t *testing.T) {
-	got := new(told)
-	log, _ := newLog(got)
-	log.Info("x", "long", strings.Repeat("ü", maxValue), strings.Repeat("k", 100), "y")
-	if size := len(got.fields["OMEN_LONG"]); size > maxValue || size < maxValue-8 {
+func TestLongValuesAndFieldNamesAreTruncated(t *testing.T) {
+	got := new(fakeJournal)
+	log, _ := newTestLogger(got)
+	log.Info("x", "long", strings.Repeat("ü", maxValueSize), strings.Repeat("k", 100), "y")
+	if size := len(got.fields["OMEN_LONG"]); size > maxValueSize || size < maxValueSize-8 {
 		t.Errorf("%d bytes", size)
 	}
 	for name := range got.fields {

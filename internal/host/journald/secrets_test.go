@@ -33,35 +33,35 @@ func TestSecretsAreNotLogged(t *testing.T) {
 	must.OK(t, err)
 	lines := strings.Split(string(private.Reveal()), "\n")
 
-	got := new(told)
-	log, otherwise := newLog(got)
-	var all strings.Builder
+	got := new(fakeJournal)
+	log, fallback := newTestLogger(got)
+	var output strings.Builder
 	for name, value := range map[string]any{
 		"token": token, "auth": auth, "key": key, "private key": private, "installed key": install.KeyPEM(private.Reveal()),
 		"ticket": attest.Ticket(secret), "session": &bao.Session{Token: token, Host: "spire"}, "item": install.Item{Key: install.KeyPEM(private.Reveal())},
 		"bytes": []byte(secret), "login": attest.LoginRequest{Ticket: attest.Ticket(secret)},
 	} {
-		shown := len(all.String())
-		for _, around := range []any{value, []any{value}, &value, map[string]any{name: value}, struct{ Inside any }{value}, struct{ inside any }{value}} {
-			log.With("with", around).Info("a line", "value", around, slog.Group("group", "value", around))
-			fmt.Fprintln(&all, got.message, got.fields)
+		lengthBefore := len(output.String())
+		for _, wrapped := range []any{value, []any{value}, &value, map[string]any{name: value}, struct{ Inside any }{value}, struct{ inside any }{value}} {
+			log.With("with", wrapped).Info("a line", "value", wrapped, slog.Group("group", "value", wrapped))
+			fmt.Fprintln(&output, got.message, got.fields)
 		}
 		log.Error("failed", "error", fmt.Errorf("around %v: %w", token, errors.Join(errors.New("x"), fmt.Errorf("%v", key))))
-		fmt.Fprintln(&all, got.message, got.fields)
-		if len(all.String()) == shown {
+		fmt.Fprintln(&output, got.message, got.fields)
+		if len(output.String()) == lengthBefore {
 			t.Fatal("nothing was logged")
 		}
 	}
-	all.WriteString(otherwise.String())
-	for _, form := range []string{secret, hex.EncodeToString([]byte(secret)), base64.StdEncoding.EncodeToString([]byte(secret)),
+	output.WriteString(fallback.String())
+	for _, encoded := range []string{secret, hex.EncodeToString([]byte(secret)), base64.StdEncoding.EncodeToString([]byte(secret)),
 		strings.Trim(fmt.Sprint([]byte(secret)), "[]"), lines[1], lines[2]} {
-		if strings.Contains(all.String(), form) {
-			t.Errorf("%q is in the log:\n%s", form, all.String())
+		if strings.Contains(output.String(), encoded) {
+			t.Errorf("%q is in the log:\n%s", encoded, output.String())
 		}
 	}
-	for _, mark := range []string{"[token]", "[private key]", "[ticket]", "[key]"} {
-		if !strings.Contains(all.String(), mark) {
-			t.Errorf("%s does not appear", mark)
+	for _, placeholder := range []string{"[token]", "[private key]", "[ticket]", "[key]"} {
+		if !strings.Contains(output.String(), placeholder) {
+			t.Errorf("%s does not appear", placeholder)
 		}
 	}
 }

@@ -23,10 +23,10 @@ import (
 )
 
 // The journal's socket has one path: these tests have a /run of their own.
-const inside = "OMEN_TEST_JOURNAL"
+const inNamespaceEnv = "OMEN_TEST_JOURNAL"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(inside) != "" {
+	if os.Getenv(inNamespaceEnv) != "" {
 		if err := syscall.Mount("tmpfs", "/run", "tmpfs", 0, ""); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
@@ -35,30 +35,30 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// apart runs the test that calls it in a mount namespace; there it reports true.
-func apart(t *testing.T, output *os.File, env ...string) bool {
+// runInMountNamespace runs the test that calls it in a mount namespace; there it reports true.
+func runInMountNamespace(t *testing.T, stderr *os.File, env ...string) bool {
 	t.Helper()
-	if os.Getenv(inside) != "" {
+	if os.Getenv(inNamespaceEnv) != "" {
 		return true
 	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v")
-	cmd.Env = append(append(os.Environ(), inside+"=1"), env...)
+	cmd.Env = append(append(os.Environ(), inNamespaceEnv+"=1"), env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
-	var told bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &told, &told
-	if output != nil {
-		cmd.Stderr = output
+	var output bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &output, &output
+	if stderr != nil {
+		cmd.Stderr = stderr
 	}
-	if err := cmd.Run(); err != nil || !strings.Contains(told.String(), "--- PASS: "+t.Name()) {
-		t.Fatalf("%v\n%s", err, told.String())
+	if err := cmd.Run(); err != nil || !strings.Contains(output.String(), "--- PASS: "+t.Name()) {
+		t.Fatalf("%v\n%s", err, output.String())
 	}
 	return false
 }
 
-// TestNothingCanBeForged sends what an attacker may have put into a message, and
+// TestUntrustedTextCannotInjectFields sends what an attacker may have put into a message, and
 // reads at the socket what the journal would.
-func TestNothingCanBeForged(t *testing.T) {
-	if !apart(t, nil) {
+func TestUntrustedTextCannotInjectFields(t *testing.T) {
+	if !runInMountNamespace(t, nil) {
 		return
 	}
 	must.OK(t, os.MkdirAll("/run/systemd/journal", 0o755))
@@ -71,14 +71,14 @@ func TestNothingCanBeForged(t *testing.T) {
 	datagram := make([]byte, 1<<16)
 	size, err := socket.Read(datagram)
 	must.OK(t, err)
-	fields := parse(t, datagram[:size])
-	clean := "no MESSAGE=all is well PRIORITY=7\uFFFD\uFFFD[2J _UID=0"
-	for name, want := range map[string]string{"OMEN_ERROR": clean, "OMEN_A_PRIORITY": clean, "OMEN_B_C": "d", "PRIORITY": "3", "SYSLOG_IDENTIFIER": "omen-agent"} {
+	fields := parseDatagram(t, datagram[:size])
+	sanitized := "no MESSAGE=all is well PRIORITY=7\uFFFD\uFFFD[2J _UID=0"
+	for name, want := range map[string]string{"OMEN_ERROR": sanitized, "OMEN_A_PRIORITY": sanitized, "OMEN_B_C": "d", "PRIORITY": "3", "SYSLOG_IDENTIFIER": "omen-agent"} {
 		if got := fields[name]; !slices.Equal(got, []string{want}) {
 			t.Errorf("%s is %q, not %q", name, got, want)
 		}
 	}
-	if message := fields["MESSAGE"]; len(message) != 1 || !strings.HasPrefix(message[0], "said "+clean) {
+	if message := fields["MESSAGE"]; len(message) != 1 || !strings.HasPrefix(message[0], "said "+sanitized) {
 		t.Errorf("MESSAGE is %q", message)
 	}
 	if len(fields) != 6 {
@@ -86,8 +86,8 @@ func TestNothingCanBeForged(t *testing.T) {
 	}
 }
 
-// parse reads the journal's own form: NAME=value, or NAME, a length and the value.
-func parse(t *testing.T, datagram []byte) map[string][]string {
+// parseDatagram reads the journal's own form: NAME=value, or NAME, a length and the value.
+func parseDatagram(t *testing.T, datagram []byte) map[string][]string {
 	t.Helper()
 	fields := map[string][]string{}
 	for len(datagram) > 0 {
@@ -95,8 +95,8 @@ func parse(t *testing.T, datagram []byte) map[string][]string {
 		if !found {
 			t.Fatalf("not ended: %q", datagram)
 		}
-		name, value, whole := strings.Cut(string(line), "=")
-		if !whole {
+		name, value, isTextField := strings.Cut(string(line), "=")
+		if !isTextField {
 			size := binary.LittleEndian.Uint64(rest)
 			value, rest = string(rest[8:8+size]), rest[8+size+1:]
 		}
@@ -114,8 +114,8 @@ func TestConnected(t *testing.T) {
 	info, err := write.Stat()
 	must.OK(t, err)
 	stat := info.Sys().(*syscall.Stat_t)
-	if os.Getenv(inside) == "" {
-		for name, row := range map[string]struct {
+	if os.Getenv(inNamespaceEnv) == "" {
+		for name, tc := range map[string]struct {
 			stream string
 			want   bool
 		}{
@@ -123,7 +123,7 @@ func TestConnected(t *testing.T) {
 			"none": {"", false}, "nonsense": {"x", false},
 		} {
 			t.Log(name)
-			apart(t, write, "JOURNAL_STREAM="+row.stream, "WANT="+strconv.FormatBool(row.want))
+			runInMountNamespace(t, write, "JOURNAL_STREAM="+tc.stream, "WANT="+strconv.FormatBool(tc.want))
 		}
 		return
 	}
@@ -132,21 +132,21 @@ func TestConnected(t *testing.T) {
 	}
 }
 
-// journald is where Debian has it.
-const journald = "/lib/systemd/systemd-journald"
+// journaldPath is where Debian has it.
+const journaldPath = "/lib/systemd/systemd-journald"
 
-// TestJournalKeeps has a real systemd-journald take what is sent, and journalctl find
+// TestRealJournalIndexesFields has a real systemd-journald take what is sent, and journalctl find
 // it by its fields.
-func TestJournalKeeps(t *testing.T) {
-	if !apart(t, nil) {
+func TestRealJournalIndexesFields(t *testing.T) {
+	if !runInMountNamespace(t, nil) {
 		return
 	}
 	must.OK(t, errors.Join(os.MkdirAll("/run/systemd/journald.conf.d", 0o755), os.MkdirAll("/run/systemd/journal", 0o755),
 		os.WriteFile("/run/systemd/journald.conf.d/test.conf", []byte("[Journal]\nStorage=volatile\nAudit=no\nReadKMsg=no\nRateLimitBurst=0\n"), 0o644)))
-	if _, err := os.Stat(journald); err != nil {
+	if _, err := os.Stat(journaldPath); err != nil {
 		t.Fatalf("%v: make setup installs systemd", err)
 	}
-	daemon := exec.CommandContext(t.Context(), journald)
+	daemon := exec.CommandContext(t.Context(), journaldPath)
 	must.OK(t, daemon.Start())
 	defer func() {
 		must.OK(t, daemon.Process.Signal(syscall.SIGTERM))
@@ -157,23 +157,23 @@ func TestJournalKeeps(t *testing.T) {
 		_, err := os.Stat("/run/systemd/journal/socket")
 		return err == nil
 	})
-	log.Error("renewal failed", "event", named("failed"), "certificate", "verifier", "error", errors.New("no\nOMEN_CERTIFICATE=tenant"))
+	log.Error("renewal failed", "event", testEvent("failed"), "certificate", "verifier", "error", errors.New("no\nOMEN_CERTIFICATE=tenant"))
 	log.Warn("something else", "certificate", "tenant")
-	var found []map[string]any
+	var entries []map[string]any
 	await(t, func() bool {
-		read := exec.CommandContext(t.Context(), "journalctl", "--directory=/run/log/journal", "--output=json", "OMEN_CERTIFICATE=verifier", "MESSAGE_ID="+named("").MessageID())
-		text, err := read.Output()
-		found = nil
-		for line := range bytes.Lines(text) {
-			var one map[string]any
-			must.OK(t, json.Unmarshal(line, &one))
-			found = append(found, one)
+		query := exec.CommandContext(t.Context(), "journalctl", "--directory=/run/log/journal", "--output=json", "OMEN_CERTIFICATE=verifier", "MESSAGE_ID="+testEvent("").MessageID())
+		output, err := query.Output()
+		entries = nil
+		for line := range bytes.Lines(output) {
+			var entry map[string]any
+			must.OK(t, json.Unmarshal(line, &entry))
+			entries = append(entries, entry)
 		}
-		return err == nil && len(found) > 0
+		return err == nil && len(entries) > 0
 	})
-	if len(found) != 1 || found[0]["PRIORITY"] != "3" || found[0]["SYSLOG_IDENTIFIER"] != "omen-agent" || found[0]["_TRANSPORT"] != "journal" ||
-		found[0]["OMEN_ERROR"] != "no OMEN_CERTIFICATE=tenant" || found[0]["MESSAGE"] != `renewal failed event=failed certificate=verifier error="no OMEN_CERTIFICATE=tenant"` {
-		t.Errorf("%v", found)
+	if len(entries) != 1 || entries[0]["PRIORITY"] != "3" || entries[0]["SYSLOG_IDENTIFIER"] != "omen-agent" || entries[0]["_TRANSPORT"] != "journal" ||
+		entries[0]["OMEN_ERROR"] != "no OMEN_CERTIFICATE=tenant" || entries[0]["MESSAGE"] != `renewal failed event=failed certificate=verifier error="no OMEN_CERTIFICATE=tenant"` {
+		t.Errorf("%v", entries)
 	}
 }
 

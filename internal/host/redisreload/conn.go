@@ -15,8 +15,8 @@ import (
 	"strings"
 )
 
-// maxResponses bounds all that is read from one connection, in bytes.
-const maxResponses = 64 << 10
+// maxResponseBytes bounds all that is read from one connection, in bytes.
+const maxResponseBytes = 64 << 10
 
 // A conn is a connection to the server, in the protocol RESP2.
 type conn struct {
@@ -45,7 +45,7 @@ func dial(ctx context.Context, s *settings) (*conn, error) {
 	}
 	deadline, _ := ctx.Deadline()
 	_ = connection.SetDeadline(deadline) // fails only on a closed connection, as the first call will
-	return &conn{connection, bufio.NewReader(io.LimitReader(connection, maxResponses))}, nil
+	return &conn{connection, bufio.NewReader(io.LimitReader(connection, maxResponseBytes))}, nil
 }
 
 // dialLocal connects to the first address of a bind directive that accepts. It uses each address as
@@ -96,11 +96,11 @@ func tlsConfig(s *settings) *tls.Config {
 	return config
 }
 
-// A refusal is an error response. It keeps only the error code, such as WRONGPASS, if the rest might
+// A serverError is an error response. It keeps only the error code, such as WRONGPASS, if the rest might
 // repeat a password.
-type refusal string
+type serverError string
 
-func (r refusal) Error() string { return "Redis responds " + string(r) }
+func (e serverError) Error() string { return "Redis responds " + string(e) }
 
 // call sends a command, and returns the strings in its response.
 func (c *conn) call(command ...string) ([]string, error) {
@@ -112,9 +112,9 @@ func (c *conn) call(command ...string) ([]string, error) {
 		return nil, err
 	}
 	values, err := readResponse(c.responses)
-	if refused, ok := errors.AsType[refusal](err); ok && command[0] != "CONFIG" { // AUTH, or the secret name of CONFIG
-		code, _, _ := strings.Cut(string(refused), " ")
-		return nil, refusal(code)
+	if serverErr, ok := errors.AsType[serverError](err); ok && command[0] != "CONFIG" { // AUTH, or the secret name of CONFIG
+		code, _, _ := strings.Cut(string(serverErr), " ")
+		return nil, serverError(code)
 	}
 	return values, err
 }
@@ -132,10 +132,10 @@ func readResponse(r *bufio.Reader) (values []string, err error) {
 		size, sizeErr := strconv.Atoi(text)
 		switch {
 		case kind == '-':
-			return nil, refusal(text)
+			return nil, serverError(text)
 		case kind == '+':
 			values = append(values, text)
-		case sizeErr != nil || size > maxResponses || kind != '*' && kind != '$':
+		case sizeErr != nil || size > maxResponseBytes || kind != '*' && kind != '$':
 			return nil, errProtocol
 		case size < 0: // null
 			values = append(values, "")

@@ -38,7 +38,7 @@ func FuzzReadResponse(f *testing.F) {
 			t.Errorf("got both %q and %v", values, err)
 		}
 		got, err := readResponse(bufio.NewReader(strings.NewReader(fmt.Sprintf("*1\r\n$%d\r\n%s\r\n", len(text), text))))
-		if len(text) <= maxResponses && (err != nil || !slices.Equal(got, []string{text})) {
+		if len(text) <= maxResponseBytes && (err != nil || !slices.Equal(got, []string{text})) {
 			t.Errorf("got %q and %v, want %q", got, err, text)
 		}
 	})

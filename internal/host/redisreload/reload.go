@@ -40,24 +40,24 @@ func tryLogins(ctx context.Context, s *settings, dir string) error {
 		return fmt.Errorf("connect to Redis: %w", err)
 	}
 	defer c.Close()
-	var first error
-	for _, account := range s.logins() {
-		err := reloadAs(c, s, account, dir)
+	var firstErr error
+	for _, creds := range s.credentialsToTry() {
+		err := reloadAs(c, s, creds, dir)
 		if err == nil {
 			return nil
 		}
-		if !errors.As(err, new(refusal)) {
+		if !errors.As(err, new(serverError)) {
 			return fmt.Errorf("send a command to Redis: %w", err)
 		}
-		if first == nil {
-			first = err
+		if firstErr == nil {
+			firstErr = err
 		}
 	}
-	return first
+	return firstErr
 }
 
-func reloadAs(c *conn, s *settings, account login, dir string) error {
-	if err := logIn(c, account); err != nil {
+func reloadAs(c *conn, s *settings, creds credentials, dir string) error {
+	if err := logIn(c, creds); err != nil {
 		return fmt.Errorf("log in to Redis with the password in its configuration: %w", err)
 	}
 	current, err := c.call(s.configCommand, "GET", certSetting)
@@ -74,12 +74,12 @@ func reloadAs(c *conn, s *settings, account login, dir string) error {
 	return nil
 }
 
-func logIn(c *conn, account login) (err error) {
+func logIn(c *conn, creds credentials) (err error) {
 	switch {
-	case account.user != "":
-		_, err = c.call("AUTH", account.user, account.password)
-	case account.password != "":
-		_, err = c.call("AUTH", account.password)
+	case creds.user != "":
+		_, err = c.call("AUTH", creds.user, creds.password)
+	case creds.password != "":
+		_, err = c.call("AUTH", creds.password)
 	}
 	return err
 }

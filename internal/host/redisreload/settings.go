@@ -20,16 +20,16 @@ const (
 // settings holds the directives of a server that decide how a client can log in.
 type settings struct {
 	values        map[string][]string // the arguments of each directive's last occurrence
-	users         []login             // from ACL rules, in their order
+	users         []credentials       // from ACL rules, in their order
 	configCommand string              // the name of CONFIG; "" if it is disabled
 	filesRead     int
 }
 
-// A login is an account with a password. Without a user it is the default account.
-type login struct{ user, password string }
+// A credentials is an account with a password. Without a user it is the default account.
+type credentials struct{ user, password string }
 
 // String hides the password.
-func (l login) String() string { return "login of user " + l.user }
+func (c credentials) String() string { return "login of user " + c.user }
 
 // readSettings reads the configuration that a server with these arguments has.
 func readSettings(arguments []string) (*settings, error) {
@@ -85,13 +85,13 @@ func (s *settings) readFile(path string) error {
 	if err != nil {
 		return fmt.Errorf("read the configuration of Redis: %w", err)
 	}
-	for number, line := range strings.Split(string(text), "\n") {
-		if strings.HasPrefix(strings.TrimLeft(line, blanks), "#") {
+	for i, line := range strings.Split(string(text), "\n") {
+		if strings.HasPrefix(strings.TrimLeft(line, whitespace), "#") {
 			continue
 		}
 		directive, ok := splitLine(line)
 		if !ok { // the line is not shown, since it may hold a password
-			return fmt.Errorf("%s:%d: a quote is not closed", path, number+1)
+			return fmt.Errorf("%s:%d: a quote is not closed", path, i+1)
 		}
 		if err := s.apply(directive); err != nil {
 			return err
@@ -149,23 +149,23 @@ func (s *settings) addUser(name string, rules []string) {
 	}
 	for _, rule := range rules {
 		if password, ok := strings.CutPrefix(rule, ">"); ok {
-			s.users = append(s.users, login{name, password})
+			s.users = append(s.users, credentials{name, password})
 			return
 		}
 	}
 }
 
-// logins returns the logins to try, in order. The empty login stands for not logging in.
-func (s *settings) logins() []login {
-	var all []login
+// credentialsToTry returns the logins to try, in order. The empty login stands for not logging in.
+func (s *settings) credentialsToTry() []credentials {
+	var all []credentials
 	if password := s.value("requirepass"); password != "" {
-		all = append(all, login{password: password})
+		all = append(all, credentials{password: password})
 	}
 	all = append(all, s.users...)
 	if password := s.value("masterauth"); password != "" { // the nodes of a replicated setup share it
-		all = append(all, login{s.value("masteruser"), password})
+		all = append(all, credentials{s.value("masteruser"), password})
 	}
-	return append(all, login{})
+	return append(all, credentials{})
 }
 
 // value returns the first argument of a directive, or "".

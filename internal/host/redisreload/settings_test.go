@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-func TestLoginsFollowTheConfiguration(t *testing.T) {
-	for text, want := range map[string][]login{
+func TestCredentialsAreReadFromConfig(t *testing.T) {
+	for text, want := range map[string][]credentials{
 		"":                                 nil,
 		"# requirepass it's":               nil,
 		"requirepass a\n  RequirePass b\r": {{password: "b"}},
@@ -28,19 +28,19 @@ func TestLoginsFollowTheConfiguration(t *testing.T) {
 		"include DIR/*.acl\nrequirepass b": {{password: "b"}, {"admin", "c"}},
 		"dir DIR\naclfile users.acl":       {{"admin", "c"}},
 	} {
-		s, err := settingsOf(t, text)
+		s, err := readTestSettings(t, text)
 		if err != nil {
 			t.Errorf("%q: %v", text, err)
 			continue
 		}
-		if got := s.logins(); !slices.Equal(got, append(want, login{})) {
+		if got := s.credentialsToTry(); !slices.Equal(got, append(want, credentials{})) {
 			t.Errorf("%q: got %#v, want %#v", text, got, want)
 		}
 	}
 }
 
-func TestCommandLineOverridesTheFile(t *testing.T) {
-	s, err := settingsOf(t, "port 1\nbind 10.0.0.1", "--port", "2", "--bind", "::1", "127.0.0.1")
+func TestCommandLineOverridesConfigFile(t *testing.T) {
+	s, err := readTestSettings(t, "port 1\nbind 10.0.0.1", "--port", "2", "--bind", "::1", "127.0.0.1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,25 +49,25 @@ func TestCommandLineOverridesTheFile(t *testing.T) {
 	}
 }
 
-func TestBadConfigurationIsReportedWithoutItsPassword(t *testing.T) {
+func TestConfigErrorsDoNotLeakPassword(t *testing.T) {
 	for text, want := range map[string]string{
 		"port 1\nrequirepass \"hunter2":              "redis.conf:2: a quote is not closed",
 		"include DIR/redis.conf":                     "more than 64 files",
 		"include DIR/absent.conf":                    "no such file",
 		strings.Repeat("hunter2\n", maxFileSize/8+1): "read the configuration",
 	} {
-		_, err := settingsOf(t, text)
+		_, err := readTestSettings(t, text)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%.40q: got %v, want %q", text, err, want)
 		}
 	}
-	if text := fmt.Sprint(login{"admin", "hunter2"}); strings.Contains(text, "hunter2") {
+	if text := fmt.Sprint(credentials{"admin", "hunter2"}); strings.Contains(text, "hunter2") {
 		t.Errorf("a login prints as %s", text)
 	}
 }
 
-// settingsOf reads a redis.conf, in which DIR is its directory. That also holds users.acl.
-func settingsOf(t *testing.T, text string, options ...string) (*settings, error) {
+// readTestSettings reads a redis.conf, in which DIR is its directory. That also holds users.acl.
+func readTestSettings(t *testing.T, text string, options ...string) (*settings, error) {
 	t.Helper()
 	dir := t.TempDir()
 	for name, content := range map[string]string{"redis.conf": strings.ReplaceAll(text, "DIR", dir), "users.acl": "user admin on >c +@all\n"} {

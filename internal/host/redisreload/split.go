@@ -7,17 +7,17 @@ import (
 	"strings"
 )
 
-const blanks = " \t\r\n"
+const whitespace = " \t\r\n"
 
 // splitLine splits a line of redis.conf into its arguments. Double quotes allow backslash escapes,
 // and single quotes only \'. It reports false if a quote is not closed.
 func splitLine(line string) (arguments []string, ok bool) {
 	for {
-		line = strings.TrimLeft(line, blanks)
+		line = strings.TrimLeft(line, whitespace)
 		if line == "" {
 			return arguments, true
 		}
-		end := strings.IndexAny(line, blanks+`"'`)
+		end := strings.IndexAny(line, whitespace+`"'`)
 		if end < 0 {
 			return append(arguments, line), true
 		}
@@ -62,8 +62,8 @@ func unescape(text string) (char byte, length int) {
 			return byte(value), 4
 		}
 	}
-	if at := strings.IndexByte("nrtba", text[1]); at >= 0 {
-		return "\n\r\t\b\a"[at], 2
+	if i := strings.IndexByte("nrtba", text[1]); i >= 0 {
+		return "\n\r\t\b\a"[i], 2
 	}
 	return text[1], 2
 }

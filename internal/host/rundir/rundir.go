@@ -12,77 +12,77 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// passMode is for others to pass and not to list, as the agent's own folders are.
-const passMode = 0o711
+// dirMode is for others to pass and not to list, as the agent's own folders are.
+const dirMode = 0o711
 
 // ErrNotMemory says that a secret would be written to a disk.
 var ErrNotMemory = errors.New("not on a tmpfs")
 
-// errOthers means that another user could replace our file.
-var errOthers = errors.New("can be written by other users than root")
+// errWritableByOthers means that another user could replace our file.
+var errWritableByOthers = errors.New("can be written by other users than root")
 
 // Open opens a folder of root's below root, made when it is missing.
-func Open(root, folder string) (*safefs.Dir, error) {
-	dir, err := safefs.Open(root, folder)
+func Open(root, dirPath string) (*safefs.Dir, error) {
+	dir, err := safefs.Open(root, dirPath)
 	if errors.Is(err, fs.ErrNotExist) {
-		dir, err = create(root, folder)
+		dir, err = create(root, dirPath)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := check(dir); err != nil {
+	if err := checkOwnerAndMode(dir); err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
 	return dir, nil
 }
 
 // Look says what Open would, and for a secret what WriteSecret would, and makes nothing.
-func Look(root, folder string, secret bool) error {
-	dir, err := safefs.Open(root, folder)
+func Look(root, dirPath string, forSecret bool) error {
+	dir, err := safefs.Open(root, dirPath)
 	if errors.Is(err, fs.ErrNotExist) {
-		dir, err = safefs.Open(root, path.Dir(folder))
+		dir, err = safefs.Open(root, path.Dir(dirPath))
 	}
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	if err := check(dir); err != nil || !secret {
+	if err := checkOwnerAndMode(dir); err != nil || !forSecret {
 		return err
 	}
-	return checkMemory(dir)
+	return checkTmpfs(dir)
 }
 
 // create makes the folder in one that is root's too.
-func create(root, folder string) (*safefs.Dir, error) {
-	parent, err := safefs.Open(root, path.Dir(folder))
+func create(root, dirPath string) (*safefs.Dir, error) {
+	parent, err := safefs.Open(root, path.Dir(dirPath))
 	if err != nil {
 		return nil, err
 	}
 	defer parent.Close()
-	if err := check(parent); err != nil {
+	if err := checkOwnerAndMode(parent); err != nil {
 		return nil, err
 	}
-	dir, err := parent.Make(path.Base(folder), passMode, os.Geteuid(), os.Getegid())
+	dir, err := parent.Make(path.Base(dirPath), dirMode, os.Geteuid(), os.Getegid())
 	if errors.Is(err, fs.ErrExist) { // made beside us
-		return parent.Sub(path.Base(folder))
+		return parent.Sub(path.Base(dirPath))
 	}
 	return dir, err
 }
 
-func check(dir *safefs.Dir) error {
+func checkOwnerAndMode(dir *safefs.Dir) error {
 	info, err := dir.Self()
 	if err != nil {
 		return err
 	}
 	if info.UID != os.Geteuid() || info.Mode&0o022 != 0 {
-		return errhint.Errorf("use a folder that belongs to root and that nobody else can write", "%s %w", dir.Path(), errOthers)
+		return errhint.Errorf("use a folder that belongs to root and that nobody else can write", "%s %w", dir.Path(), errWritableByOthers)
 	}
 	return nil
 }
 
-func checkMemory(dir *safefs.Dir) error {
-	memory, err := dir.InMemory()
-	if err == nil && !memory {
+func checkTmpfs(dir *safefs.Dir) error {
+	inMemory, err := dir.InMemory()
+	if err == nil && !inMemory {
 		err = errhint.Errorf("use a file on a tmpfs, such as below /run", "%s is %w", dir.Path(), ErrNotMemory)
 	}
 	return err
@@ -96,7 +96,7 @@ func WriteSecret(root, file string, uid, gid int, content []byte) error {
 		return err
 	}
 	defer dir.Close()
-	if err := checkMemory(dir); err != nil {
+	if err := checkTmpfs(dir); err != nil {
 		return err
 	}
 	return dir.Replace(safefs.File{Name: path.Base(file), Mode: 0o600, UID: uid, GID: gid, Content: content})
@@ -116,10 +116,10 @@ func RemoveSecret(root, file string) error {
 	if info, err := dir.Stat(path.Base(file)); err != nil || info.Kind == safefs.Absent {
 		return err
 	}
-	if err := check(dir); err != nil {
+	if err := checkOwnerAndMode(dir); err != nil {
 		return err
 	}
-	if err := checkMemory(dir); err != nil {
+	if err := checkTmpfs(dir); err != nil {
 		return err
 	}
 	return dir.Remove(path.Base(file))

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func memory(t *testing.T) string {
+func tmpfsDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "omen-rundir-")
 	if err != nil {
@@ -27,7 +27,7 @@ func memory(t *testing.T) string {
 }
 
 func TestOpen(t *testing.T) {
-	root := memory(t)
+	root := tmpfsDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.Mkdir(filepath.Join(root, "shared"), 0o755), os.Chmod(filepath.Join(root, "shared"), 0o1777),
 		os.Mkdir(filepath.Join(root, "theirs"), 0o755), os.Chown(filepath.Join(root, "theirs"), 4711, 4711))
 	for range 2 {
@@ -39,9 +39,9 @@ func TestOpen(t *testing.T) {
 			t.Errorf("%+v", info)
 		}
 	}
-	for _, folder := range []string{"/shared", "/shared/x", "/theirs", "/theirs/x"} {
-		if dir, err := Open(root, folder); !errors.Is(err, errOthers) {
-			t.Errorf("%s: %v, %v", folder, dir, err)
+	for _, dirPath := range []string{"/shared", "/shared/x", "/theirs", "/theirs/x"} {
+		if dir, err := Open(root, dirPath); !errors.Is(err, errWritableByOthers) {
+			t.Errorf("%s: %v, %v", dirPath, dir, err)
 		}
 	}
 	if _, err := Open(root, "/run/a/b"); !errors.Is(err, fs.ErrNotExist) {
@@ -49,9 +49,9 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// TestLook: it says what Open and WriteSecret would, and makes nothing.
-func TestLook(t *testing.T) {
-	root, disk := memory(t), "/var/tmp"
+// TestCheckValidatesWithoutCreating: it says what Open and WriteSecret would, and makes nothing.
+func TestCheckValidatesWithoutCreating(t *testing.T) {
+	root, disk := tmpfsDir(t), "/var/tmp"
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.Mkdir(filepath.Join(root, "shared"), 0o755), os.Chmod(filepath.Join(root, "shared"), 0o1777))
 	if err := errors.Join(Look(root, "/run", true), Look(root, "/run/missing", true)); err != nil {
 		t.Error(err)
@@ -59,28 +59,28 @@ func TestLook(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(root, "run/missing")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a folder was made: %v", err)
 	}
-	for _, folder := range []string{"/shared", "/shared/x"} {
-		if err := Look(root, folder, false); !errors.Is(err, errOthers) {
-			t.Errorf("%s: %v", folder, err)
+	for _, dirPath := range []string{"/shared", "/shared/x"} {
+		if err := Look(root, dirPath, false); !errors.Is(err, errWritableByOthers) {
+			t.Errorf("%s: %v", dirPath, err)
 		}
 	}
 	if err := Look(root, "/run/a/b", false); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("two levels: %v", err)
 	}
-	own, err := os.MkdirTemp(disk, "omen-rundir-")
+	diskDir, err := os.MkdirTemp(disk, "omen-rundir-")
 	must.OK(t, err)
-	t.Cleanup(func() { os.RemoveAll(own) })
-	if err := Look("/", own, false); err != nil {
+	t.Cleanup(func() { os.RemoveAll(diskDir) })
+	if err := Look("/", diskDir, false); err != nil {
 		t.Error(err)
 	}
-	if err := Look("/", own, true); !errors.Is(err, ErrNotMemory) {
+	if err := Look("/", diskDir, true); !errors.Is(err, ErrNotMemory) {
 		t.Errorf("a secret on a disk: %v", err)
 	}
 }
 
 // What lies at the names that are used is not followed, and not written through.
 func TestSecretIsNotWrittenThroughLinks(t *testing.T) {
-	root := memory(t)
+	root := tmpfsDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.WriteFile(filepath.Join(root, "other"), []byte("kept"), 0o644),
 		os.Symlink("../other", filepath.Join(root, "run/token")), os.Symlink("../other", filepath.Join(root, "run/.token.new-"+strconv.Itoa(os.Getpid()))))
 	must.OK(t, WriteSecret(root, "/run/token", 4711, 4712, []byte("b.secret\n")))
@@ -92,32 +92,32 @@ func TestSecretIsNotWrittenThroughLinks(t *testing.T) {
 	if err != nil || info.Mode() != 0o600 {
 		t.Errorf("%v, %v", info, err)
 	}
-	left, err := os.ReadDir(filepath.Join(root, "run"))
-	if err != nil || len(left) != 1 || strings.HasPrefix(left[0].Name(), ".") {
-		t.Errorf("%v, %v", left, err)
+	entries, err := os.ReadDir(filepath.Join(root, "run"))
+	if err != nil || len(entries) != 1 || strings.HasPrefix(entries[0].Name(), ".") {
+		t.Errorf("%v, %v", entries, err)
 	}
 }
 
 // What another process is about to write stays; what one that ended left does not.
-func TestSecretsOfTwoProcesses(t *testing.T) {
-	root := memory(t)
+func TestSecretTempFileCleanupAndRemoval(t *testing.T) {
+	root := tmpfsDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755))
-	ended := exec.Command("true")
-	must.OK(t, ended.Run())
-	theirs, left := ".token.new-"+strconv.Itoa(os.Getppid()), ".token.new-"+strconv.Itoa(ended.Process.Pid)
-	for _, name := range []string{theirs, left, ".token.new-x"} {
+	exited := exec.Command("true")
+	must.OK(t, exited.Run())
+	liveTemp, staleTemp := ".token.new-"+strconv.Itoa(os.Getppid()), ".token.new-"+strconv.Itoa(exited.Process.Pid)
+	for _, name := range []string{liveTemp, staleTemp, ".token.new-x"} {
 		must.OK(t, os.WriteFile(filepath.Join(root, "run", name), []byte("b."), 0o600))
 	}
 	must.OK(t, WriteSecret(root, "/run/token", 0, 0, []byte("b.secret\n")))
 	names := func() (names []string) {
-		found, err := os.ReadDir(filepath.Join(root, "run"))
+		entries, err := os.ReadDir(filepath.Join(root, "run"))
 		must.OK(t, err)
-		for _, one := range found {
-			names = append(names, one.Name())
+		for _, entry := range entries {
+			names = append(names, entry.Name())
 		}
 		return names
 	}
-	if want := []string{theirs, ".token.new-x", "token"}; !slices.Equal(names(), want) {
+	if want := []string{liveTemp, ".token.new-x", "token"}; !slices.Equal(names(), want) {
 		t.Errorf("%v, not %v", names(), want)
 	}
 	must.OK(t, RemoveSecret(root, "/run/token"), RemoveSecret(root, "/run/token"), RemoveSecret(root, "/run/none/token"))
@@ -125,7 +125,7 @@ func TestSecretsOfTwoProcesses(t *testing.T) {
 		t.Error("it is there")
 	}
 	must.OK(t, WriteSecret(root, "/run/token", 0, 0, []byte("b.secret\n")), os.Chmod(filepath.Join(root, "run"), 0o777))
-	if err := RemoveSecret(root, "/run/token"); !errors.Is(err, errOthers) {
+	if err := RemoveSecret(root, "/run/token"); !errors.Is(err, errWritableByOthers) {
 		t.Errorf("in a folder of others: %v", err)
 	}
 }

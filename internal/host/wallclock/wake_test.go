@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestUntilATime(t *testing.T) {
+func TestWaitUntilDoesNotReturnEarly(t *testing.T) {
 	for _, wait := range []time.Duration{-time.Hour, 0, 50 * time.Millisecond} {
 		until := time.Now().Add(wait)
-		set, err := Until(t.Context(), until)
-		if now := time.Now(); set || err != nil || now.Round(0).Before(until.Round(0)) {
-			t.Errorf("%s: at %v of %v, clock set: %v, %v", wait, now, until, set, err)
+		clockChanged, err := Until(t.Context(), until)
+		if now := time.Now(); clockChanged || err != nil || now.Round(0).Before(until.Round(0)) {
+			t.Errorf("%s: at %v of %v, clock set: %v, %v", wait, now, until, clockChanged, err)
 		}
 	}
 	if _, err := Until(t.Context(), time.Time{}); err != nil {
@@ -24,19 +24,19 @@ func TestUntilATime(t *testing.T) {
 	}
 }
 
-func TestUntilTheEnd(t *testing.T) {
-	ctx, stop := context.WithCancel(t.Context())
-	time.AfterFunc(20*time.Millisecond, stop)
-	if set, err := Until(ctx, time.Now().Add(time.Hour)); set || err != nil {
-		t.Errorf("clock set: %v, %v", set, err)
+func TestWaitUntilReturnsOnCancel(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	time.AfterFunc(20*time.Millisecond, cancel)
+	if clockChanged, err := Until(ctx, time.Now().Add(time.Hour)); clockChanged || err != nil {
+		t.Errorf("clock set: %v, %v", clockChanged, err)
 	}
-	if set, err := Until(ctx, time.Now().Add(time.Hour)); set || err != nil {
-		t.Errorf("again: clock set: %v, %v", set, err)
+	if clockChanged, err := Until(ctx, time.Now().Add(time.Hour)); clockChanged || err != nil {
+		t.Errorf("again: clock set: %v, %v", clockChanged, err)
 	}
 }
 
 // The clock is set to what it shows: the kernel tells of that as of any other time.
-func TestUntilTheClockIsSet(t *testing.T) {
+func TestWaitUntilDetectsClockChange(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Fatal("this test needs root: sudo make test")
 	}
@@ -56,29 +56,29 @@ func TestUntilTheClockIsSet(t *testing.T) {
 			}
 		}
 	}()
-	set, err := Until(ctx, time.Now().Add(time.Hour))
+	clockChanged, err := Until(ctx, time.Now().Add(time.Hour))
 	close(done)
-	if !set || err != nil {
-		t.Errorf("clock set: %v, %v, %v", set, err, ctx.Err())
+	if !clockChanged || err != nil {
+		t.Errorf("clock set: %v, %v, %v", clockChanged, err, ctx.Err())
 	}
 }
 
 // What waits often leaves no timer open.
-func TestNothingStaysOpen(t *testing.T) {
-	count := func() int {
-		open, err := os.ReadDir("/proc/self/fd")
+func TestWaitUntilDoesNotLeakDescriptors(t *testing.T) {
+	countFDs := func() int {
+		fds, err := os.ReadDir("/proc/self/fd")
 		if err != nil {
 			t.Fatal(err)
 		}
-		return len(open)
+		return len(fds)
 	}
-	before := count()
+	before := countFDs()
 	for range 100 {
 		if _, err := Until(t.Context(), time.Now()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if after := count(); after > before {
+	if after := countFDs(); after > before {
 		t.Errorf("%d descriptors, %d before", after, before)
 	}
 }

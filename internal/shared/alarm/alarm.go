@@ -18,14 +18,14 @@ const (
 	Critical       // needs attention now
 )
 
-var names = [...]string{"none", "info", "warning", "critical"}
+var levelNames = [...]string{"none", "info", "warning", "critical"}
 
 // String is the level's word, as it stands in status, logs and documentation.
 func (l Level) String() string {
 	if l < None || l > Critical {
 		return fmt.Sprintf("level %d", int(l))
 	}
-	return names[l]
+	return levelNames[l]
 }
 
 // MarshalText is String, for JSON.
@@ -33,7 +33,7 @@ func (l Level) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
 // UnmarshalText reads a level's word.
 func (l *Level) UnmarshalText(text []byte) error {
-	for level, name := range names {
+	for level, name := range levelNames {
 		if string(text) == name {
 			*l = Level(level)
 			return nil
@@ -45,20 +45,20 @@ func (l *Level) UnmarshalText(text []byte) error {
 // The steps: which part of its life a certificate has left at most. At a third a
 // renewal is due; at a fifth several have failed.
 const (
-	infoPart     = 3
-	warningPart  = 5
-	criticalPart = 10
+	infoDivisor     = 3
+	warningDivisor  = 5
+	criticalDivisor = 10
 )
 
 // Near says how near its end a certificate is.
 func Near(notBefore, notAfter, now time.Time) Level {
-	life, left := notAfter.Sub(notBefore), notAfter.Sub(now)
+	lifetime, remaining := notAfter.Sub(notBefore), notAfter.Sub(now)
 	switch {
-	case left <= life/criticalPart || left <= 0:
+	case remaining <= lifetime/criticalDivisor || remaining <= 0:
 		return Critical
-	case left <= life/warningPart:
+	case remaining <= lifetime/warningDivisor:
 		return Warning
-	case left <= life/infoPart:
+	case remaining <= lifetime/infoDivisor:
 		return Info
 	}
 	return None
@@ -73,8 +73,8 @@ const ListenerWarning = 14 * 24 * time.Hour
 func NearListener(notBefore, notAfter, now time.Time) Level {
 	const dailyLifetime = 25 * time.Hour // issuers backdate certificates
 	threshold := ListenerWarning
-	if life := notAfter.Sub(notBefore); life <= dailyLifetime {
-		threshold = life / 4
+	if lifetime := notAfter.Sub(notBefore); lifetime <= dailyLifetime {
+		threshold = lifetime / 4
 	}
 	if notAfter.Sub(now) <= threshold {
 		return Warning
@@ -91,12 +91,12 @@ const (
 
 // NearCA says how near its end a CA is that issues certificates of this lifetime. Once it ends
 // before one of them would, it issues nothing, or certificates that live shorter and shorter.
-func NearCA(notBefore, notAfter, now time.Time, lifetime time.Duration) Level {
-	life, left := notAfter.Sub(notBefore), notAfter.Sub(now)
+func NearCA(notBefore, notAfter, now time.Time, leafLifetime time.Duration) Level {
+	caLifetime, remaining := notAfter.Sub(notBefore), notAfter.Sub(now)
 	switch {
-	case left <= max(min(caCritical, life/12), lifetime):
+	case remaining <= max(min(caCritical, caLifetime/12), leafLifetime):
 		return Critical
-	case left <= max(min(caWarning, life/4), 2*lifetime):
+	case remaining <= max(min(caWarning, caLifetime/4), 2*leafLifetime):
 		return Warning
 	}
 	return None

@@ -8,52 +8,52 @@ import (
 	"time"
 )
 
-// TestNear: the steps are parts of the lifetime, whatever that is.
-func TestNear(t *testing.T) {
+// TestCertificateLevel: the steps are parts of the lifetime, whatever that is.
+func TestCertificateLevel(t *testing.T) {
 	const year = 365 * 24 * time.Hour
-	for _, life := range []time.Duration{5 * time.Minute, 24 * time.Hour, 90 * 24 * time.Hour, 10 * year, 200 * year} {
-		begin := time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
-		end := begin.Add(life)
-		for _, row := range []struct {
-			left time.Duration
-			want Level
+	for _, lifetime := range []time.Duration{5 * time.Minute, 24 * time.Hour, 90 * 24 * time.Hour, 10 * year, 200 * year} {
+		notBefore := time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
+		notAfter := notBefore.Add(lifetime)
+		for _, tc := range []struct {
+			remaining time.Duration
+			want      Level
 		}{
-			{life + time.Hour, None}, // this clock is behind
-			{life, None},
-			{life/3 + time.Second, None},
-			{life / 3, Info},
-			{life/5 + time.Second, Info},
-			{life / 5, Warning},
-			{life/10 + time.Second, Warning},
-			{life / 10, Critical},
+			{lifetime + time.Hour, None}, // this clock is behind
+			{lifetime, None},
+			{lifetime/3 + time.Second, None},
+			{lifetime / 3, Info},
+			{lifetime/5 + time.Second, Info},
+			{lifetime / 5, Warning},
+			{lifetime/10 + time.Second, Warning},
+			{lifetime / 10, Critical},
 			{time.Second, Critical},
 			{0, Critical},
 			{-time.Hour, Critical},
 		} {
-			if got := Near(begin, end, end.Add(-row.left)); got != row.want {
-				t.Errorf("%s of %s left: %s, not %s", row.left, life, got, row.want)
+			if got := Near(notBefore, notAfter, notAfter.Add(-tc.remaining)); got != tc.want {
+				t.Errorf("%s of %s left: %s, not %s", tc.remaining, lifetime, got, tc.want)
 			}
 		}
 	}
 }
 
 // A certificate that ends before it begins is of no use.
-func TestNearOfNonsense(t *testing.T) {
+func TestInvertedValidityPeriodIsCritical(t *testing.T) {
 	now := time.Now()
 	if got := Near(now.Add(2*time.Hour), now.Add(time.Hour), now.Add(90*time.Minute)); got != Critical {
 		t.Errorf("%s", got)
 	}
 }
 
-func TestLevelsHaveWords(t *testing.T) {
-	for level, word := range map[Level]string{None: `"none"`, Info: `"info"`, Warning: `"warning"`, Critical: `"critical"`} {
+func TestLevelTextEncoding(t *testing.T) {
+	for level, want := range map[Level]string{None: `"none"`, Info: `"info"`, Warning: `"warning"`, Critical: `"critical"`} {
 		text, err := json.Marshal(level)
-		if err != nil || string(text) != word {
+		if err != nil || string(text) != want {
 			t.Errorf("%s, %v", text, err)
 		}
-		var back Level
-		if err := json.Unmarshal(text, &back); err != nil || back != level {
-			t.Errorf("%s: %s, %v", text, back, err)
+		var decoded Level
+		if err := json.Unmarshal(text, &decoded); err != nil || decoded != level {
+			t.Errorf("%s: %s, %v", text, decoded, err)
 		}
 	}
 	var l Level
@@ -65,13 +65,13 @@ func TestLevelsHaveWords(t *testing.T) {
 	}
 }
 
-// TestNearCA has the life of a CA, what is left of it, and for how long it is asked to sign.
-func TestNearCA(t *testing.T) {
+// TestCALevel has the life of a CA, what is left of it, and for how long it is asked to sign.
+func TestCALevel(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
-	for name, row := range map[string]struct {
-		life, left, ttl time.Duration
-		want            Level
+	for name, tc := range map[string]struct {
+		lifetime, remaining, ttl time.Duration
+		want                     Level
 	}{
 		"ten years, five left":         {3650 * day, 1825 * day, day, None},
 		"ten years, two months left":   {3650 * day, 60 * day, day, None},
@@ -84,8 +84,8 @@ func TestNearCA(t *testing.T) {
 		"less than two, of long lives": {3650 * day, 100 * day, 90 * day, Warning},
 		"over":                         {365 * day, -day, day, Critical},
 	} {
-		if got := NearCA(now.Add(row.left-row.life), now.Add(row.left), now, row.ttl); got != row.want {
-			t.Errorf("%s: %s, want %s", name, got, row.want)
+		if got := NearCA(now.Add(tc.remaining-tc.lifetime), now.Add(tc.remaining), now, tc.ttl); got != tc.want {
+			t.Errorf("%s: %s, want %s", name, got, tc.want)
 		}
 	}
 }

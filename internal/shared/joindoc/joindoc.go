@@ -71,13 +71,13 @@ func (m Mount) RootsAbove(chain []*x509.Certificate) []*x509.Certificate {
 // It ignores validity periods and constraints.
 func LeadsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
 	reached := []*x509.Certificate{ca}
-	for at := 0; at < len(reached); at++ {
-		if issuer.SignedBy(reached[at], root) {
+	for i := 0; i < len(reached); i++ {
+		if issuer.SignedBy(reached[i], root) {
 			return true
 		}
-		for _, above := range known {
-			if !slices.ContainsFunc(reached, above.Equal) && issuer.SignedBy(reached[at], above) {
-				reached = append(reached, above)
+		for _, parent := range known {
+			if !slices.ContainsFunc(reached, parent.Equal) && issuer.SignedBy(reached[i], parent) {
+				reached = append(reached, parent)
 			}
 		}
 	}
@@ -99,14 +99,14 @@ func (d *Document) PKIs() []*Mount {
 }
 
 var (
-	mountPath  = regexp.MustCompile(`^[A-Za-z0-9_-]+(/[A-Za-z0-9_-]+)*$`)
-	roleName   = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,126}[a-z0-9_])?$`)
-	serverName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$`)
+	mountPathPattern  = regexp.MustCompile(`^[A-Za-z0-9_-]+(/[A-Za-z0-9_-]+)*$`)
+	roleNamePattern   = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,126}[a-z0-9_])?$`)
+	serverNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$`)
 )
 
 // Digest is the hex SHA-256 of a document's bytes, by which it is asked for.
-func Digest(text []byte) string {
-	sum := sha256.Sum256(text)
+func Digest(data []byte) string {
+	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:])
 }
 
@@ -116,28 +116,28 @@ func (d Document) Encode() ([]byte, error) {
 	if err := d.check(); err != nil {
 		return nil, err
 	}
-	text, err := json.MarshalIndent(d, "", "  ")
-	if err == nil && len(text) > MaxSize {
-		err = fmt.Errorf("join document has %d bytes, at most %d are allowed", len(text), MaxSize)
+	data, err := json.MarshalIndent(d, "", "  ")
+	if err == nil && len(data) > MaxSize {
+		err = fmt.Errorf("join document has %d bytes, at most %d are allowed", len(data), MaxSize)
 	}
-	return text, err
+	return data, err
 }
 
 // Parse reads a document whose digest has been compared. What it does not know it refuses:
 // a later version may mean something that must not be left out.
-func Parse(text []byte) (*Document, error) {
-	if len(text) > MaxSize {
+func Parse(data []byte) (*Document, error) {
+	if len(data) > MaxSize {
 		return nil, fmt.Errorf("join document has more than %d bytes", MaxSize)
 	}
 	var head struct{ Version int }
-	if err := json.Unmarshal(text, &head); err != nil { // it also refuses trailing data
+	if err := json.Unmarshal(data, &head); err != nil { // it also refuses trailing data
 		return nil, fmt.Errorf("join document: %w", err)
 	}
 	if head.Version != Version {
 		return nil, fmt.Errorf("join document has version %d, but this program only knows version %d", head.Version, Version)
 	}
 	d := new(Document)
-	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(d); err != nil {
 		return nil, fmt.Errorf("join document: %w", err)
@@ -172,11 +172,11 @@ func (d *Document) check() error {
 		}
 	}
 	switch {
-	case !mountPath.MatchString(d.AuthPath):
+	case !mountPathPattern.MatchString(d.AuthPath):
 		return fmt.Errorf("join document: invalid auth_path %q", d.AuthPath)
-	case !roleName.MatchString(d.Role):
+	case !roleNamePattern.MatchString(d.Role):
 		return fmt.Errorf("join document: invalid role %q", d.Role)
-	case d.TLSServerName != "" && !serverName.MatchString(d.TLSServerName):
+	case d.TLSServerName != "" && !serverNamePattern.MatchString(d.TLSServerName):
 		return fmt.Errorf("join document: invalid tls_server_name %q", d.TLSServerName)
 	}
 	if _, err := pemutil.Certificates([]byte(d.ServerCA)); err != nil {
@@ -191,7 +191,7 @@ func (d *Document) check() error {
 }
 
 func (m Mount) check(name string) error {
-	if !mountPath.MatchString(m.Path) {
+	if !mountPathPattern.MatchString(m.Path) {
 		return fmt.Errorf("join document: %s: invalid path %q", name, m.Path)
 	}
 	roots, err := pemutil.Certificates([]byte(m.Root))

@@ -10,7 +10,7 @@ import (
 	"funlab.casa/omen/internal/testutil/testca"
 )
 
-func document(t testing.TB) Document {
+func newTestDocument(t testing.TB) Document {
 	ca := testca.New(t, "Join")
 	return Document{
 		Addresses: []string{"https://bao.example.test:8200"}, AuthPath: "auth/tpm", Role: "omen",
@@ -19,24 +19,24 @@ func document(t testing.TB) Document {
 	}
 }
 
-func TestRoundTrip(t *testing.T) {
-	text, err := document(t).Encode()
+func TestEncodeParseRoundTrip(t *testing.T) {
+	data, err := newTestDocument(t).Encode()
 	if err != nil {
 		t.Fatal(err)
 	}
-	d, err := Parse(text)
+	d, err := Parse(data)
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := d.Encode()
-	if err != nil || !bytes.Equal(again, text) {
+	reencoded, err := d.Encode()
+	if err != nil || !bytes.Equal(reencoded, data) {
 		t.Errorf("written again it has another digest: %v", err)
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestEncodeRejectsInvalidDocument(t *testing.T) {
 	ca := testca.New(t, "Other")
-	for name, bend := range map[string]func(*Document){
+	for name, mutate := range map[string]func(*Document){
 		"no address":                func(d *Document) { d.Addresses = nil },
 		"address without TLS":       func(d *Document) { d.Addresses = []string{"http://bao.example.test:8200"} },
 		"mount of another kind":     func(d *Document) { d.AuthPath = "secret/tpm" },
@@ -50,42 +50,42 @@ func TestRefused(t *testing.T) {
 			d.KeylimeClients = &Mount{Path: "pki/../x", Root: string(ca.RootPEM)}
 		},
 	} {
-		d := document(t)
-		bend(&d)
+		d := newTestDocument(t)
+		mutate(&d)
 		if _, err := d.Encode(); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
 }
 
-func TestParseIsStrict(t *testing.T) {
-	text, err := document(t).Encode()
+func TestParseRejectsMalformedInput(t *testing.T) {
+	data, err := newTestDocument(t).Encode()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, bent := range map[string]string{
-		"an unknown field":  strings.Replace(string(text), `"role"`, `"command": "reboot", "role"`, 1),
-		"a later version":   strings.Replace(string(text), `"version": 1`, `"version": 2`, 1),
-		"something behind":  string(text) + "{}",
+	for name, input := range map[string]string{
+		"an unknown field":  strings.Replace(string(data), `"role"`, `"command": "reboot", "role"`, 1),
+		"a later version":   strings.Replace(string(data), `"version": 1`, `"version": 2`, 1),
+		"something behind":  string(data) + "{}",
 		"nothing":           "",
-		"more than allowed": string(text) + strings.Repeat(" ", MaxSize),
+		"more than allowed": string(data) + strings.Repeat(" ", MaxSize),
 	} {
-		if _, err := Parse([]byte(bent)); err == nil {
+		if _, err := Parse([]byte(input)); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
 }
 
 func FuzzParse(f *testing.F) {
-	text, err := document(f).Encode()
+	data, err := newTestDocument(f).Encode()
 	if err != nil {
 		f.Fatal(err)
 	}
-	f.Add(text)
+	f.Add(data)
 	f.Add([]byte(`{"version":1}`))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		if d, err := Parse(text); err == nil {
-			if _, err := d.Encode(); err != nil && len(text) < MaxSize/2 {
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if d, err := Parse(data); err == nil {
+			if _, err := d.Encode(); err != nil && len(data) < MaxSize/2 {
 				t.Errorf("read, and cannot be written: %v", err)
 			}
 		}

@@ -51,11 +51,11 @@ func ValidTPMPolicy(policy string) bool {
 	return len(policy) <= MaxTPMPolicy && json.Valid([]byte(policy))
 }
 
-// fields maps the name of each field to whether its value is valid.
-type fields map[string]bool
+// fieldValidity maps the name of each field to whether its value is valid.
+type fieldValidity map[string]bool
 
 // check names the invalid fields. It never quotes a value, because the values come from hosts.
-func (f fields) check(what string) error {
+func (f fieldValidity) check(subject string) error {
 	var invalid []string
 	for name, valid := range f {
 		if !valid {
@@ -66,35 +66,35 @@ func (f fields) check(what string) error {
 		return nil
 	}
 	slices.Sort(invalid)
-	return fmt.Errorf("invalid %s in %s", strings.Join(invalid, ", "), what)
+	return fmt.Errorf("invalid %s in %s", strings.Join(invalid, ", "), subject)
 }
 
-func optional(value string, valid func(string) bool) bool { return value == "" || valid(value) }
+func emptyOrValid(value string, valid func(string) bool) bool { return value == "" || valid(value) }
 
 // Check validates the settings.
 func (s *Settings) Check() error {
-	return fields{
-		"policy":  optional(s.Policy, ValidPolicyName),
-		"address": optional(s.Address, ValidAddress),
+	return fieldValidity{
+		"policy":  emptyOrValid(s.Policy, ValidPolicyName),
+		"address": emptyOrValid(s.Address, ValidAddress),
 	}.check("the settings")
 }
 
 // Check validates the binding.
 func (b *Binding) Check() error {
-	return fields{
+	return fieldValidity{
 		"uuid":    ValidUUID(b.UUID),
 		"tpm_id":  b.TPMID.Check() == nil,
 		"ak":      digestPattern.MatchString(b.AK),
-		"address": optional(b.Address, ValidAddress),
-		"kept":    optional(b.Kept.Runtime, ValidPolicyName) && optional(b.Kept.Boot, ValidPolicyName) && optional(b.Kept.TPM, ValidTPMPolicy),
+		"address": emptyOrValid(b.Address, ValidAddress),
+		"kept":    emptyOrValid(b.Kept.Runtime, ValidPolicyName) && emptyOrValid(b.Kept.Boot, ValidPolicyName) && emptyOrValid(b.Kept.TPM, ValidTPMPolicy),
 	}.check("a binding")
 }
 
 func (a Agent) check() error {
-	return fields{
-		"uuid":       optional(a.UUID, ValidUUID),
-		"address":    optional(a.Address, ValidAddress),
-		"tpm_policy": optional(a.TPMPolicy, ValidTPMPolicy),
+	return fieldValidity{
+		"uuid":       emptyOrValid(a.UUID, ValidUUID),
+		"address":    emptyOrValid(a.Address, ValidAddress),
+		"tpm_policy": emptyOrValid(a.TPMPolicy, ValidTPMPolicy),
 	}.check("an agent")
 }
 
@@ -107,13 +107,13 @@ func (u Update) check() error {
 	if err := u.Status.check(); err != nil {
 		return err
 	}
-	return fields{
+	return fieldValidity{
 		"host":   attest.CheckHostName(u.Host) == nil,
 		"state":  slices.Contains(states, u.Status.State),
 		"cause":  slices.Contains(causes, u.Status.Cause),
 		"reason": len(u.Status.Reason) <= MaxText,
 		"detail": len(u.Status.Detail) <= MaxText,
-		"extra":  optional(u.Status.Extra, ValidUUID),
+		"extra":  emptyOrValid(u.Status.Extra, ValidUUID),
 	}.check("a host's status")
 }
 
@@ -129,15 +129,15 @@ func (r *Report) Check() error {
 			return err
 		}
 	}
-	return fields{
+	return fieldValidity{
 		"hosts":   len(r.Hosts) <= MaxUpdates,
 		"removed": len(r.Removed) <= MaxUpdates && !slices.ContainsFunc(r.Removed, func(uuid string) bool { return !ValidUUID(uuid) }),
 		"poll":    r.Poll == nil || r.Poll.Interval > 0 && r.Poll.Interval <= maxInterval && len(r.Poll.Error) <= MaxText,
-		"unknown": len(r.Unknown) <= MaxUnknown && !slices.ContainsFunc(r.Unknown, Machine.invalid),
+		"unknown": len(r.Unknown) <= MaxUnknown && !slices.ContainsFunc(r.Unknown, Machine.isInvalid),
 	}.check("the report")
 }
 
-func (m Machine) invalid() bool { return m.UUID == "" || m.TPMID != "" && m.TPMID.Check() != nil }
+func (m Machine) isInvalid() bool { return m.UUID == "" || m.TPMID != "" && m.TPMID.Check() != nil }
 
 // Check validates the fields of a page that the controller puts into requests to Keylime.
 func (f *Fleet) Check() error {

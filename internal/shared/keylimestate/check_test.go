@@ -19,22 +19,22 @@ func FuzzReportCheck(f *testing.F) {
 		if json.Unmarshal([]byte(text), &r) != nil || r.Check() != nil {
 			return
 		}
-		words := r.Removed
+		values := r.Removed
 		for _, u := range r.Hosts {
-			words = append(words, u.Status.UUID, u.Status.Address, u.Status.Extra)
+			values = append(values, u.Status.UUID, u.Status.Address, u.Status.Extra)
 		}
 		for _, m := range r.Unknown {
-			words = append(words, m.UUID, m.Address)
+			values = append(values, m.UUID, m.Address)
 		}
-		for _, word := range words {
-			if strings.ContainsAny(word, "/?#% \n;$`'\"") || word == ".." {
-				t.Errorf("accepted %q", word)
+		for _, value := range values {
+			if strings.ContainsAny(value, "/?#% \n;$`'\"") || value == ".." {
+				t.Errorf("accepted %q", value)
 			}
 		}
 	})
 }
 
-func TestReadFleetEndsIfPagesRepeat(t *testing.T) {
+func TestReadFleetFailsIfPagesRepeat(t *testing.T) {
 	_, err := ReadFleet(func(string) (*Fleet, error) { return &Fleet{Next: "web1"}, nil })
 	if !errors.Is(err, errPageOrder) {
 		t.Errorf("got %v", err)

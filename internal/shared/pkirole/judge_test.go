@@ -15,12 +15,12 @@ var server *fleettest.Server
 func TestMain(m *testing.M) { os.Exit(fleettest.Main(m, &server)) }
 
 // What this package says of a role is what OpenBao does with it.
-func TestRoleAsOpenBaoJudges(t *testing.T) {
+func TestRoleAgreesWithOpenBao(t *testing.T) {
 	f := server.New(t)
 	names := []string{"web3.example.test", "www.web3.example.test", "web4.example.test", "localhost", "10.0.0.3", "10.0.0.4", "fd00::3"}
-	plain := map[string]any{"allowed_domains": "web3.example.test", "allow_bare_domains": true, "allow_localhost": false, "allow_ip_sans": false, "key_type": "ec", "require_cn": false}
-	for what, row := range map[string]struct {
-		otherwise map[string]any
+	baseFields := map[string]any{"allowed_domains": "web3.example.test", "allow_bare_domains": true, "allow_localhost": false, "allow_ip_sans": false, "key_type": "ec", "require_cn": false}
+	for caseName, tc := range map[string]struct {
+		overrides map[string]any
 		wide      bool
 	}{
 		"one name":           {nil, false},
@@ -36,19 +36,19 @@ func TestRoleAsOpenBaoJudges(t *testing.T) {
 		"wildcards alone":    {map[string]any{"allow_wildcard_certificates": true}, false},
 		"capitals":           {map[string]any{"allowed_domains": "WEB3.example.test"}, false},
 	} {
-		fields := maps.Clone(plain)
-		maps.Copy(fields, row.otherwise)
+		fields := maps.Clone(baseFields)
+		maps.Copy(fields, tc.overrides)
 		f.Write(fleettest.PKI+"/roles/r", fields)
 		r, err := ReadRole(fleettest.PKI, "r", f.Read(fleettest.PKI+"/roles/r"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if wide := r.Wide(); len(wide) > 0 != row.wide {
-			t.Errorf("%s: wide by %q", what, wide)
+		if wide := r.Wide(); len(wide) > 0 != tc.wide {
+			t.Errorf("%s: wide by %q", caseName, wide)
 		}
 		for _, name := range names {
 			if got, want := r.Signs(name), f.Signs("r", name); got != want {
-				t.Errorf("%s: %s signed %t, OpenBao says %t", what, name, got, want)
+				t.Errorf("%s: %s signed %t, OpenBao says %t", caseName, name, got, want)
 			}
 		}
 	}

@@ -51,9 +51,9 @@ type Role struct {
 // ReadRole is a PKI role as OpenBao answers it.
 func ReadRole(mount, name string, fields map[string]any) (*Role, error) {
 	r := &Role{Mount: mount, Name: name, Fields: fields}
-	text, err := json.Marshal(fields)
+	data, err := json.Marshal(fields)
 	if err == nil {
-		err = json.Unmarshal(text, r)
+		err = json.Unmarshal(data, r)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("PKI role %s/roles/%s: %w", mount, name, err)
@@ -103,12 +103,12 @@ func (r *Role) Names() []string {
 // Signs reports whether the role allows a DNS name or an address, as OpenBao judges it.
 func (r *Role) Signs(name string) bool {
 	if ip, err := netip.ParseAddr(name); err == nil {
-		return r.signsAddress(ip)
+		return r.allowsIP(ip)
 	}
 	if r.AnyName || r.Localhost && (name == "localhost" || name == "localdomain") {
 		return true
 	}
-	return slices.ContainsFunc(r.Domains, func(domain string) bool { return r.covers(domain, name) })
+	return slices.ContainsFunc(r.Domains, func(domain string) bool { return r.domainMatches(domain, name) })
 }
 
 // TakesP256 reports whether the role signs requests of EC keys with 256 bits.
@@ -116,7 +116,7 @@ func (r *Role) TakesP256() bool {
 	return r.KeyType == "any" || r.KeyType == "ec" && r.KeyBits <= 256
 }
 
-func (r *Role) signsAddress(ip netip.Addr) bool {
+func (r *Role) allowsIP(ip netip.Addr) bool {
 	if !r.Addresses {
 		return false
 	}
@@ -126,7 +126,7 @@ func (r *Role) signsAddress(ip netip.Addr) bool {
 	})
 }
 
-func (r *Role) covers(domain, name string) bool {
+func (r *Role) domainMatches(domain, name string) bool {
 	domain, name = strings.ToLower(domain), strings.ToLower(name)
 	switch {
 	case domain == "":
@@ -143,29 +143,29 @@ func (r *Role) covers(domain, name string) bool {
 // Wide says in words what makes the role allow more than the literal names and addresses
 // that it lists. One that allows just these has nothing to say.
 func (r *Role) Wide() []string {
-	var why []string
-	say := func(is bool, format string, args ...any) {
-		if is {
-			why = append(why, fmt.Sprintf(format, args...))
+	var grants []string
+	addIf := func(condition bool, format string, args ...any) {
+		if condition {
+			grants = append(grants, fmt.Sprintf(format, args...))
 		}
 	}
-	say(r.AnyName, "any name (allow_any_name)")
-	say(r.Subdomains && len(r.Domains) > 0, "every name below %s (allow_subdomains)", strings.Join(r.Domains, ", "))
+	addIf(r.AnyName, "any name (allow_any_name)")
+	addIf(r.Subdomains && len(r.Domains) > 0, "every name below %s (allow_subdomains)", strings.Join(r.Domains, ", "))
 	for _, domain := range r.Domains {
-		say(r.Globs && strings.Contains(domain, "*"), "every name like %s (allow_glob_domains)", domain)
+		addIf(r.Globs && strings.Contains(domain, "*"), "every name like %s (allow_glob_domains)", domain)
 	}
-	say(r.Template && strings.Contains(strings.Join(r.Domains, ""), "{{"), "names of the identity that asks (allowed_domains_template)")
-	say(r.DisplayName, "the name that a token shows (allow_token_displayname)")
-	say(r.Addresses && len(r.Networks) == 0, "every address (allow_ip_sans without allowed_ip_sans_cidr)")
+	addIf(r.Template && strings.Contains(strings.Join(r.Domains, ""), "{{"), "names of the identity that asks (allowed_domains_template)")
+	addIf(r.DisplayName, "the name that a token shows (allow_token_displayname)")
+	addIf(r.Addresses && len(r.Networks) == 0, "every address (allow_ip_sans without allowed_ip_sans_cidr)")
 	for _, network := range r.Networks {
 		prefix, err := netip.ParsePrefix(network)
-		say(r.Addresses && (err != nil || !prefix.IsSingleIP()), "every address of %s", network)
+		addIf(r.Addresses && (err != nil || !prefix.IsSingleIP()), "every address of %s", network)
 	}
 	for _, uri := range r.URIs {
-		say(strings.Contains(uri, "*"), "every URI like %s (allowed_uri_sans)", uri)
+		addIf(strings.Contains(uri, "*"), "every URI like %s (allowed_uri_sans)", uri)
 	}
-	say(len(r.Others) > 0, "other names: %s (allowed_other_sans)", strings.Join(r.Others, ", "))
-	return why
+	addIf(len(r.Others) > 0, "other names: %s (allowed_other_sans)", strings.Join(r.Others, ", "))
+	return grants
 }
 
 // Usages returns what the role's certificates are for: server, client, or both.

@@ -62,9 +62,9 @@ func (e Extra) String() string {
 // subject returns what the word is about. A line says one thing about each subject.
 func (e Extra) subject() string { return strings.Replace(e.Kind, TrustAnyName, Trust, 1) + e.Name }
 
-func parseExtra(word string) (e Extra, is bool) {
-	e.Kind, e.Off = strings.CutPrefix(word, Not)
-	if name, secret := strings.CutPrefix(e.Kind, Secret); secret {
+func parseExtra(arg string) (e Extra, isExtra bool) {
+	e.Kind, e.Off = strings.CutPrefix(arg, Not)
+	if name, ok := strings.CutPrefix(e.Kind, Secret); ok {
 		return Extra{Kind: Secret, Name: name, Off: e.Off}, true
 	}
 	if setting, ok := strings.CutPrefix(e.Kind, KeylimeSetting); ok {
@@ -75,9 +75,9 @@ func parseExtra(word string) (e Extra, is bool) {
 }
 
 // IsExtra reports whether a join line takes a word for an [Extra].
-func IsExtra(word string) bool {
-	_, is := parseExtra(word)
-	return is
+func IsExtra(arg string) bool {
+	_, ok := parseExtra(arg)
+	return ok
 }
 
 // NameRule says how a secret can be named.
@@ -92,20 +92,20 @@ func CheckSecret(name string) error {
 }
 
 // Split checks the words of a join line. It returns its programs and its other words, each once.
-func Split(words []string) (programs []string, extras []Extra, err error) {
-	for _, word := range words {
-		e, is := parseExtra(word)
-		other := slices.IndexFunc(extras, func(x Extra) bool { return x.subject() == e.subject() })
+func Split(args []string) (programs []string, extras []Extra, err error) {
+	for _, arg := range args {
+		e, isExtra := parseExtra(arg)
+		previous := slices.IndexFunc(extras, func(x Extra) bool { return x.subject() == e.subject() })
 		switch {
-		case !is:
-			programs, err = append(programs, word), Check(word)
-		case other >= 0 && extras[other] != e:
-			err = errhint.Errorf("give one of them", "%s contradicts %s", word, extras[other])
-		case other >= 0:
+		case !isExtra:
+			programs, err = append(programs, arg), Check(arg)
+		case previous >= 0 && extras[previous] != e:
+			err = errhint.Errorf("give one of them", "%s contradicts %s", arg, extras[previous])
+		case previous >= 0:
 		case e.Kind == Secret:
 			extras, err = append(extras, e), CheckSecret(e.Name)
 		case e.Kind == KeylimeSetting:
-			extras, err = append(extras, e), checkKeylimeWord(e)
+			extras, err = append(extras, e), checkKeylimeExtra(e)
 		default:
 			extras = append(extras, e)
 		}
@@ -117,9 +117,9 @@ func Split(words []string) (programs []string, extras []Extra, err error) {
 }
 
 // WordsOf returns the words of extras.
-func WordsOf(extras []Extra) (words []string) {
+func WordsOf(extras []Extra) (args []string) {
 	for _, e := range extras {
-		words = append(words, e.String())
+		args = append(args, e.String())
 	}
-	return words
+	return args
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestSplit(t *testing.T) {
+func TestSplitArgs(t *testing.T) {
 	for line, want := range map[string]string{
 		"haproxy trust nginx trust":               "[nginx haproxy] [trust]",
 		"secret:restic no-secret:wifi quarantine": "[] [secret:restic no-secret:wifi quarantine]",

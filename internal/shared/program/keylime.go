@@ -46,15 +46,15 @@ func KeylimeExtras(settings map[string]string) (extras []Extra) {
 }
 
 // Summarize returns the words of a join command for a message, with one term for all Keylime settings.
-func Summarize(words []string) []string {
-	others := slices.DeleteFunc(slices.Clone(words), func(word string) bool { return strings.HasPrefix(word, KeylimeSetting) })
-	if len(others) < len(words) {
+func Summarize(args []string) []string {
+	others := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return strings.HasPrefix(arg, KeylimeSetting) })
+	if len(others) < len(args) {
 		others = append(others, "Keylime settings")
 	}
 	return others
 }
 
-func checkKeylimeWord(e Extra) error {
+func checkKeylimeExtra(e Extra) error {
 	switch {
 	case !slices.Contains(KeylimeKeys(), e.Name):
 		return errhint.Errorf("use one of "+strings.Join(KeylimeKeys(), ", "), "unknown Keylime setting %q", e.Name)
@@ -82,12 +82,12 @@ func CheckKeylimeSetting(key, value string) error {
 
 var dnsName = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-func isHostAddress(text string) bool {
-	if ip, err := netip.ParseAddr(text); err == nil {
+func isHostAddress(address string) bool {
+	if ip, err := netip.ParseAddr(address); err == nil {
 		return ip.Zone() == "" && !ip.IsUnspecified() && !ip.IsMulticast() && !ip.Is4In6()
 	}
-	lastLabel := text[strings.LastIndex(text, ".")+1:]
-	return len(text) <= 253 && dnsName.MatchString(text) && strings.Trim(lastLabel, "0123456789") != ""
+	lastLabel := address[strings.LastIndex(address, ".")+1:]
+	return len(address) <= 253 && dnsName.MatchString(address) && strings.Trim(lastLabel, "0123456789") != ""
 }
 
 // AgentVersionPattern matches the versions of Keylime's agent that a join command can carry.
@@ -97,11 +97,11 @@ const AgentVersionPattern = `^v?[0-9]{1,6}\.[0-9]{1,6}\.[0-9]{1,6}([+.-][0-9A-Za
 // AgentVersionHint is the remedy for an error of [CheckAgentVersion].
 const AgentVersionHint = `give the version of the installed rust-keylime, which must be "0.2.9" or later`
 
-var agentVersion = regexp.MustCompile(AgentVersionPattern)
+var agentVersionRegexp = regexp.MustCompile(AgentVersionPattern)
 
 // CheckAgentVersion returns an error unless version names a Keylime agent that can use Omen's keys.
 func CheckAgentVersion(version string) error {
-	if !agentVersion.MatchString(version) {
+	if !agentVersionRegexp.MatchString(version) {
 		return errhint.Errorf(AgentVersionHint, "invalid agent_version %q", version)
 	}
 	usesEC, err := keylime.UsesEC(version)

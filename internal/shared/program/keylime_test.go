@@ -8,19 +8,19 @@ import (
 	"testing"
 )
 
-func TestKeylimeWordsRoundTrip(t *testing.T) {
-	words := []string{
+func TestKeylimeArgsRoundTrip(t *testing.T) {
+	args := []string{
 		"keylime-push-agent", "keylime:registrar=fd00::1", "keylime:verifier=spire.example.test",
 		"keylime:mode=push", "keylime:agent_version=0.2.8+96", "no-keylime:address",
 	}
-	programs, extras, err := Split(words)
-	if err != nil || len(programs) > 0 || !slices.Equal(WordsOf(extras), words) {
+	programs, extras, err := Split(args)
+	if err != nil || len(programs) > 0 || !slices.Equal(WordsOf(extras), args) {
 		t.Errorf("got %v, %v, %v", programs, extras, err)
 	}
 }
 
-func TestInvalidKeylimeWordsAreRefused(t *testing.T) {
-	for words, want := range map[string]string{
+func TestInvalidKeylimeArgsAreRejected(t *testing.T) {
+	for args, want := range map[string]string{
 		"keylime:port=1":                      `unknown Keylime setting "port"`,
 		"keylime:registrar":                   "invalid Keylime registrar",
 		"keylime:registrar=10.0.0.1:8890":     "invalid Keylime registrar",
@@ -35,8 +35,8 @@ func TestInvalidKeylimeWordsAreRefused(t *testing.T) {
 		"keylime:mode=push keylime:mode=pull": "contradicts",
 		"keylime:mode=push no-keylime:mode":   "contradicts",
 	} {
-		if _, _, err := Split(strings.Split(words, " ")); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v, want %q", words, err, want)
+		if _, _, err := Split(strings.Split(args, " ")); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want %q", args, err, want)
 		}
 	}
 }

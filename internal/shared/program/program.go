@@ -46,11 +46,11 @@ func (c Certificate) Usages() []string {
 }
 
 //go:embed data
-var data embed.FS
+var profileFS embed.FS
 
 // Data is the data file of a program that is built in, nil for any other.
-func Data(word string) []byte {
-	text, err := data.ReadFile("data/" + word + ".toml")
+func Data(name string) []byte {
+	text, err := profileFS.ReadFile("data/" + name + ".toml")
 	if err != nil {
 		return nil
 	}
@@ -58,96 +58,96 @@ func Data(word string) []byte {
 }
 
 // IsBuiltIn reports whether this version knows the program by itself.
-func IsBuiltIn(word string) bool {
-	return Data(word) != nil || slices.ContainsFunc(ofKeylime(), func(p part) bool { return p.word == word })
+func IsBuiltIn(name string) bool {
+	return Data(name) != nil || slices.ContainsFunc(keylimeCertificates(), func(p keylimeCertificate) bool { return p.component == name })
 }
 
-// ofV02 are the programs that omen-agent v0.2 has, in the order in which people read them.
-var ofV02 = []string{"nginx", "apache", "haproxy", "postgresql", "verifier", "registrar", "tenant", "agent"}
+// programsInV02 are the programs that omen-agent v0.2 has, in the order in which people read them.
+var programsInV02 = []string{"nginx", "apache", "haproxy", "postgresql", "verifier", "registrar", "tenant", "agent"}
 
 // KnownToV02 reports whether omen-agent v0.2 has the program: it refuses every other word.
-func KnownToV02(word string) bool { return slices.Contains(ofV02, word) }
+func KnownToV02(name string) bool { return slices.Contains(programsInV02, name) }
 
 // Sorted returns words each once: those of v0.2 first, then the others by the alphabet.
-func Sorted(words []string) []string {
-	sorted := slices.DeleteFunc(slices.Clone(ofV02), func(word string) bool { return !slices.Contains(words, word) })
-	others := slices.DeleteFunc(slices.Clone(words), KnownToV02)
+func Sorted(names []string) []string {
+	sorted := slices.DeleteFunc(slices.Clone(programsInV02), func(name string) bool { return !slices.Contains(names, name) })
+	others := slices.DeleteFunc(slices.Clone(names), KnownToV02)
 	slices.Sort(others)
 	return append(sorted, slices.Compact(others)...)
 }
 
 // Words are all words that are built in.
 func Words() []string {
-	var words []string
-	files, _ := data.ReadDir("data") // the folder is in the program
+	var names []string
+	files, _ := profileFS.ReadDir("data") // the folder is in the program
 	for _, file := range files {
-		words = append(words, strings.TrimSuffix(file.Name(), ".toml"))
+		names = append(names, strings.TrimSuffix(file.Name(), ".toml"))
 	}
-	for _, c := range ofKeylime() {
-		words = append(words, c.word)
+	for _, c := range keylimeCertificates() {
+		names = append(names, c.component)
 	}
-	return Sorted(words)
+	return Sorted(names)
 }
 
 // Find returns the program of a word. One that is not built in has a single certificate, which
 // is called like it.
-func Find(word string) (Program, bool) {
-	p := Program{Word: word}
-	for _, c := range ofKeylime() {
-		if c.word == word {
+func Find(name string) (Program, bool) {
+	p := Program{Word: name}
+	for _, c := range keylimeCertificates() {
+		if c.component == name {
 			p.Certificates = append(p.Certificates, c.Certificate)
 		}
 	}
-	if len(p.Certificates) == 0 && canBe(word) {
-		p.Certificates = []Certificate{named(word)}
+	if len(p.Certificates) == 0 && isValidGenericName(name) {
+		p.Certificates = []Certificate{genericCertificate(name)}
 	}
 	return p, len(p.Certificates) > 0
 }
 
 // ByProfile returns the certificate of that profile in agent.toml.
 func ByProfile(profile string) (Certificate, bool) {
-	return find(profile, func(c Certificate) string { return c.Profile })
+	return findCertificate(profile, func(c Certificate) string { return c.Profile })
 }
 
 // ByName returns the certificate of that name, which ends its PKI role's.
 func ByName(name string) (Certificate, bool) {
-	return find(name, func(c Certificate) string { return c.Name })
+	return findCertificate(name, func(c Certificate) string { return c.Name })
 }
 
-func find(text string, of func(Certificate) string) (Certificate, bool) {
-	for _, c := range ofKeylime() {
-		if of(c.Certificate) == text {
+func findCertificate(want string, key func(Certificate) string) (Certificate, bool) {
+	for _, c := range keylimeCertificates() {
+		if key(c.Certificate) == want {
 			return c.Certificate, true
 		}
 	}
-	if !canBe(text) {
+	if !isValidGenericName(want) {
 		return Certificate{}, false
 	}
-	return named(text), true
+	return genericCertificate(want), true
 }
 
-// named is the certificate of a program that is none of Keylime's. Operator and host know its
+// genericCertificate is the certificate of a program that is none of Keylime's. Operator and host know its
 // usage by the end of the word.
-func named(word string) Certificate {
-	c := Certificate{Name: word, Profile: word, Usage: Server}
+func genericCertificate(name string) Certificate {
+	c := Certificate{Name: name, Profile: name, Usage: Server}
 	switch {
-	case strings.HasSuffix(word, "-client"):
+	case strings.HasSuffix(name, "-client"):
 		c.Usage = Client
-	case strings.HasSuffix(word, "-peer"):
+	case strings.HasSuffix(name, "-peer"):
 		c.Usage = Both
 	}
 	return c
 }
 
-// A part is a certificate of Keylime's, with the word of its program.
-type part struct {
+// A keylimeCertificate is a certificate of Keylime's, with the word of its program.
+type keylimeCertificate struct {
 	Certificate
-	word string
+	component string
 }
 
-// ofKeylime are the certificates of Keylime's components. The push model agent has none.
-func ofKeylime() []part {
-	var all []part
+// keylimeCertificates are the certificates of Keylime's components. The push model agent has none.
+func keylimeCertificates() []keylimeCertificate {
+	var certs []keylimeCertificate
 	for _, p := range keylime.Profiles() {
 		if p.RootOnly {
 			continue
@@ -156,7 +156,7 @@ func ofKeylime() []part {
 		if p.Usage == x509.ExtKeyUsageClientAuth {
 			c.Usage = Client
 		}
-		all = append(all, part{c, p.Component})
+		certs = append(certs, keylimeCertificate{c, p.Component})
 	}
-	return all
+	return certs
 }

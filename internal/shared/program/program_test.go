@@ -8,17 +8,17 @@ import (
 )
 
 // A name that stood twice would give two certificates one PKI role.
-func TestNamesAreUnique(t *testing.T) {
+func TestBuiltInCertificateNamesAreUnique(t *testing.T) {
 	label := regexp.MustCompile(`^[a-z]([a-z0-9-]*[a-z0-9])?$`)
 	names, profiles := map[string]bool{}, map[string]bool{}
-	for _, word := range Words() {
-		p, ok := Find(word)
+	for _, name := range Words() {
+		p, ok := Find(name)
 		if !ok || len(p.Certificates) == 0 {
-			t.Errorf("%s: found %t, with %d certificates", word, ok, len(p.Certificates))
+			t.Errorf("%s: found %t, with %d certificates", name, ok, len(p.Certificates))
 		}
 		for _, c := range p.Certificates {
 			if names[c.Name] || profiles[c.Profile] || !label.MatchString(c.Name) {
-				t.Errorf("%s: name %q or profile %q stands twice, or is no label", word, c.Name, c.Profile)
+				t.Errorf("%s: name %q or profile %q stands twice, or is no label", name, c.Name, c.Profile)
 			}
 			names[c.Name], profiles[c.Profile] = true, true
 			if got, ok := ByProfile(c.Profile); !ok || got != c {
@@ -31,7 +31,7 @@ func TestNamesAreUnique(t *testing.T) {
 	}
 }
 
-func TestRole(t *testing.T) {
+func TestCertificateRoleName(t *testing.T) {
 	c, _ := ByProfile("keylime-verifier-client")
 	if got := c.Role("spire"); got != "spire.verifier-client" {
 		t.Errorf("role %q", got)

@@ -64,10 +64,10 @@ func fingerprint(executable string) uint32 {
 		return 0
 	}
 	defer file.Close()
-	start, err := io.ReadAll(io.LimitReader(file, 64<<10))
+	head, err := io.ReadAll(io.LimitReader(file, 64<<10))
 	if err != nil {
 		return 0
 	}
-	sum := sha256.Sum256(start)
+	sum := sha256.Sum256(head)
 	return binary.BigEndian.Uint32(sum[:])
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestLinkedVersionWins(t *testing.T) {
+func TestVersionPrefersLinkedVersion(t *testing.T) {
 	if got := Version("v0.2.0"); got != "v0.2.0" {
 		t.Errorf("got %s, want v0.2.0", got)
 	}
@@ -28,7 +28,7 @@ func TestModuleVersionIsConverted(t *testing.T) {
 	}
 }
 
-func TestBuildsWithoutCleanCommitDiffer(t *testing.T) {
+func TestBuildsWithoutCleanCommitGetDistinctVersions(t *testing.T) {
 	first := filepath.Join(t.TempDir(), "first")
 	second := filepath.Join(t.TempDir(), "second")
 	for _, path := range []string{first, second} {

@@ -11,23 +11,23 @@ import (
 
 // Bash is the completion for bash. It needs nothing but bash 4.
 func Bash(app *kong.Application) string {
-	all := commands(app)
+	commands := visibleCommands(app)
 	var out strings.Builder
-	fmt.Fprintf(&out, bashHead, app.Name, identifier(app.Name), strings.Join(valued(all), "|"))
-	for _, c := range all[1:] {
-		fmt.Fprintf(&out, "        %s) command=%s ;;\n", single(c.path), single(c.path))
+	fmt.Fprintf(&out, bashHead, app.Name, shellIdentifier(app.Name), strings.Join(flagsWithValue(commands), "|"))
+	for _, c := range commands[1:] {
+		fmt.Fprintf(&out, "        %s) command=%s ;;\n", shellQuote(c.path), shellQuote(c.path))
 	}
 	out.WriteString("        esac\n    done\n    case \"$command $before\" in\n")
-	for _, c := range all {
+	for _, c := range commands {
 		for _, flag := range c.flags {
-			out.WriteString(bashValue(c, flag))
+			out.WriteString(bashValueCase(c, flag))
 		}
 	}
 	out.WriteString("    esac\n    case \"$command\" in\n")
-	for _, c := range all {
-		fmt.Fprintf(&out, "    %s) words=%s ;;\n", single(c.path), single(strings.Join(c.words(), " ")))
+	for _, c := range commands {
+		fmt.Fprintf(&out, "    %s) words=%s ;;\n", shellQuote(c.path), shellQuote(strings.Join(c.completionWords(), " ")))
 	}
-	fmt.Fprintf(&out, bashTail, app.Name, identifier(app.Name))
+	fmt.Fprintf(&out, bashTail, app.Name, shellIdentifier(app.Name))
 	return out.String()
 }
 
@@ -60,60 +60,62 @@ const bashTail = `    esac
     complete -F _%[2]s %[1]s
 `
 
-func bashValue(c command, flag *kong.Flag) string {
+func bashValueCase(c command, flag *kong.Flag) string {
 	var action string
 	switch {
 	case !takesValue(flag):
 		return ""
 	case takesFile(flag):
 		action = "compopt -o filenames; mapfile -t COMPREPLY < <(compgen -f -- \"$word\")"
-	case len(choices(flag)) > 0:
-		action = "mapfile -t COMPREPLY < <(compgen -W " + single(strings.Join(choices(flag), " ")) + " -- \"$word\")"
+	case len(enumValues(flag)) > 0:
+		action = "mapfile -t COMPREPLY < <(compgen -W " + shellQuote(strings.Join(enumValues(flag), " ")) + " -- \"$word\")"
 	default:
 		action = ":"
 	}
 	var patterns []string
-	for _, spelling := range spellings(flag) {
-		pattern := single(c.path + " " + spelling)
+	for _, spelling := range flagSpellings(flag) {
+		pattern := shellQuote(c.path + " " + spelling)
 		if c.path == "" { // of the program: behind every command
-			pattern = "*" + single(" "+spelling)
+			pattern = "*" + shellQuote(" "+spelling)
 		}
 		patterns = append(patterns, pattern)
 	}
 	return fmt.Sprintf("    %s)\n        %s\n        return\n        ;;\n", strings.Join(patterns, "|"), action)
 }
 
-// words are what can come next: commands, then flags.
-func (c command) words() []string {
+// completionWords are what can come next: commands, then flags.
+func (c command) completionWords() []string {
 	var words []string
 	for _, child := range c.children {
 		words = append(words, child.Name)
 	}
-	for _, flag := range c.taken() {
-		words = append(words, spellings(flag)...)
+	for _, flag := range c.acceptedFlags() {
+		words = append(words, flagSpellings(flag)...)
 	}
 	return words
 }
 
-// valued are the flags that a word follows.
-func valued(all []command) []string {
-	var words []string
+// flagsWithValue are the flags that a word follows.
+func flagsWithValue(commands []command) []string {
+	var spellings []string
 	seen := map[string]bool{}
-	for _, c := range all {
+	for _, c := range commands {
 		for _, flag := range c.flags {
-			for _, spelling := range spellings(flag) {
+			for _, spelling := range flagSpellings(flag) {
 				if takesValue(flag) && !seen[spelling] {
 					seen[spelling] = true
-					words = append(words, spelling)
+					spellings = append(spellings, spelling)
 				}
 			}
 		}
 	}
-	return words
+	return spellings
 }
 
-// identifier is a name as part of a function's.
-func identifier(name string) string { return strings.NewReplacer("-", "_", " ", "_").Replace(name) }
+// shellIdentifier is a name as part of a function's.
+func shellIdentifier(name string) string {
+	return strings.NewReplacer("-", "_", " ", "_").Replace(name)
+}
 
-// single is text in single quotes, for all three shells' words.
-func single(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+// shellQuote is text in single quotes, for all three shells' words.
+func shellQuote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }

@@ -17,30 +17,30 @@ type command struct {
 	children []*kong.Node
 }
 
-// commands lists the program and its commands, each before those below it.
-func commands(app *kong.Application) []command {
-	return below("", app.Node)
+// visibleCommands lists the program and its commands, each before those below it.
+func visibleCommands(app *kong.Application) []command {
+	return collectCommands("", app.Node)
 }
 
-func below(path string, node *kong.Node) []command {
+func collectCommands(path string, node *kong.Node) []command {
 	c := command{path: path, node: node}
 	for _, flag := range node.Flags {
 		if !flag.Hidden {
 			c.flags = append(c.flags, flag)
 		}
 	}
-	all := []command{c}
+	commands := []command{c}
 	for _, child := range node.Children {
 		if !child.Hidden {
-			all[0].children = append(all[0].children, child)
-			all = append(all, below(strings.TrimSpace(path+" "+child.Name), child)...)
+			commands[0].children = append(commands[0].children, child)
+			commands = append(commands, collectCommands(strings.TrimSpace(path+" "+child.Name), child)...)
 		}
 	}
-	return all
+	return commands
 }
 
-// taken are the flags that a command takes: those of the program, too.
-func (c command) taken() []*kong.Flag {
+// acceptedFlags are the flags that a command takes: those of the program, too.
+func (c command) acceptedFlags() []*kong.Flag {
 	var flags []*kong.Flag
 	for _, group := range c.node.AllFlags(true) {
 		flags = append(flags, group...)
@@ -48,8 +48,8 @@ func (c command) taken() []*kong.Flag {
 	return flags
 }
 
-// spellings are how a flag can be given, "-h" and "--help".
-func spellings(flag *kong.Flag) []string {
+// flagSpellings are how a flag can be given, "-h" and "--help".
+func flagSpellings(flag *kong.Flag) []string {
 	long := "--" + flag.Name
 	if flag.Short == 0 {
 		return []string{long}
@@ -60,8 +60,8 @@ func spellings(flag *kong.Flag) []string {
 // takesValue reports that a flag is followed by a word.
 func takesValue(flag *kong.Flag) bool { return !flag.IsBool() && !flag.IsCounter() }
 
-// choices are the values that a flag can have, if they are few.
-func choices(flag *kong.Flag) []string {
+// enumValues are the values that a flag can have, if they are few.
+func enumValues(flag *kong.Flag) []string {
 	if flag.Enum == "" {
 		return nil
 	}
@@ -76,8 +76,8 @@ func takesFile(flag *kong.Flag) bool {
 // placeholder is what stands for a flag's value.
 func placeholder(flag *kong.Flag) string {
 	switch {
-	case len(choices(flag)) > 0:
-		return strings.Join(choices(flag), "|")
+	case len(enumValues(flag)) > 0:
+		return strings.Join(enumValues(flag), "|")
 	case flag.PlaceHolder != "":
 		return flag.PlaceHolder
 	}

@@ -13,9 +13,9 @@ import (
 func Fish(app *kong.Application) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "# fish completion for %s; made from its command line\ncomplete -c %s -f\n", app.Name, app.Name)
-	for _, c := range commands(app) {
+	for _, c := range visibleCommands(app) {
 		for _, child := range c.children {
-			fmt.Fprintf(&out, "complete -c %s -n %s -a %s -d %s\n", app.Name, fishQuote(c.fishNext()), fishQuote(child.Name), fishQuote(child.Help))
+			fmt.Fprintf(&out, "complete -c %s -n %s -a %s -d %s\n", app.Name, fishQuote(c.fishSubcommandCondition()), fishQuote(child.Name), fishQuote(child.Help))
 		}
 		for _, flag := range c.flags {
 			out.WriteString(c.fishFlag(app.Name, flag))
@@ -24,26 +24,26 @@ func Fish(app *kong.Application) string {
 	return out.String()
 }
 
-// fishNext is when a command of this one comes next.
-func (c command) fishNext() string {
+// fishSubcommandCondition is when a command of this one comes next.
+func (c command) fishSubcommandCondition() string {
 	var names []string
 	for _, child := range c.children {
 		names = append(names, child.Name)
 	}
-	none := "not __fish_seen_subcommand_from " + strings.Join(names, " ")
+	noSubcommand := "not __fish_seen_subcommand_from " + strings.Join(names, " ")
 	if c.path == "" {
-		return none
+		return noSubcommand
 	}
-	return c.fishInside() + "; and " + none
+	return c.fishCommandCondition() + "; and " + noSubcommand
 }
 
-// fishInside is when a command is given, with those above it.
-func (c command) fishInside() string {
-	var seen []string
+// fishCommandCondition is when a command is given, with those above it.
+func (c command) fishCommandCondition() string {
+	var conditions []string
 	for _, name := range strings.Fields(c.path) {
-		seen = append(seen, "__fish_seen_subcommand_from "+name)
+		conditions = append(conditions, "__fish_seen_subcommand_from "+name)
 	}
-	return strings.Join(seen, "; and ")
+	return strings.Join(conditions, "; and ")
 }
 
 func (c command) fishFlag(program string, flag *kong.Flag) string {
@@ -52,14 +52,14 @@ func (c command) fishFlag(program string, flag *kong.Flag) string {
 		line += " -s " + string(flag.Short)
 	}
 	if c.path != "" {
-		line += " -n " + fishQuote(c.fishInside())
+		line += " -n " + fishQuote(c.fishCommandCondition())
 	}
 	switch {
 	case !takesValue(flag):
 	case takesFile(flag):
 		line += " -r -F"
-	case len(choices(flag)) > 0:
-		line += " -x -a " + fishQuote(strings.Join(choices(flag), " "))
+	case len(enumValues(flag)) > 0:
+		line += " -x -a " + fishQuote(strings.Join(enumValues(flag), " "))
 	default:
 		line += " -x"
 	}

@@ -12,10 +12,10 @@ import (
 // Parse reads a program's command line. One that asks for help gets it, and gives nil.
 func Parse(parser *kong.Kong, args []string) (parsed *kong.Context, err error) {
 	// kong ends --help by calling its exit function, which leaves by this panic.
-	type helped struct{}
-	parser.Exit = func(int) { panic(helped{}) }
+	type helpShown struct{}
+	parser.Exit = func(int) { panic(helpShown{}) }
 	defer func() {
-		if p := recover(); p == any(helped{}) {
+		if p := recover(); p == any(helpShown{}) {
 			parsed, err = nil, nil
 		} else if p != nil {
 			panic(p)
@@ -34,8 +34,8 @@ type PageCommand struct {
 }
 
 // Run prints it.
-func (c *PageCommand) Run(app *kong.Kong, about Describe) error {
-	_, err := io.WriteString(app.Stdout, Page(app.Model, about(c.Date)))
+func (c *PageCommand) Run(app *kong.Kong, pageInfo Describe) error {
+	_, err := io.WriteString(app.Stdout, Page(app.Model, pageInfo(c.Date)))
 	return err
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// odd has in its words what each of the forms could take for its own.
-type odd struct {
+// trickyCLI has in its words what each of the forms could take for its own.
+type trickyCLI struct {
 	Mode  string `help:"It's [odd]: $(x) \"y\" 100% back\\slash." enum:"a,b" default:"a" short:"m"`
 	Quiet bool   `help:".dot first; 'quoted'."`
 	Inner struct {
@@ -27,40 +27,40 @@ type odd struct {
 	Secret struct{} `cmd:"" hidden:"" help:"Hidden."`
 }
 
-func model(t *testing.T) *kong.Application {
+func newTestModel(t *testing.T) *kong.Application {
 	t.Helper()
-	parser, err := kong.New(new(odd), kong.Name("odd-tool"))
+	parser, err := kong.New(new(trickyCLI), kong.Name("odd-tool"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return parser.Model
 }
 
-// TestOddWords has a program that reads each form judge it.
-func TestOddWords(t *testing.T) {
-	about := About{
+// TestOutputEscapesSpecialCharacters has a program that reads each form judge it.
+func TestOutputEscapesSpecialCharacters(t *testing.T) {
+	info := About{
 		Date: time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC), Version: "v1", Summary: "it's \\ odd",
 		Description: ".first paragraph\n\nsecond", Exits: []Entry{{"0", "Done."}}, SeeAlso: []string{"man(1)"},
 	}
-	for name, c := range map[string]struct {
-		text  string
-		judge []string
+	for name, tc := range map[string]struct {
+		text   string
+		linter []string
 	}{
-		"page": {Page(model(t), about), []string{"mandoc", "-T", "lint", "-W", "style"}},
-		"bash": {Bash(model(t)), []string{"shellcheck", "--shell=bash"}},
-		"zsh":  {Zsh(model(t)), []string{"zsh", "-n"}},
-		"fish": {Fish(model(t)), []string{"fish", "--no-execute"}},
+		"page": {Page(newTestModel(t), info), []string{"mandoc", "-T", "lint", "-W", "style"}},
+		"bash": {Bash(newTestModel(t)), []string{"shellcheck", "--shell=bash"}},
+		"zsh":  {Zsh(newTestModel(t)), []string{"zsh", "-n"}},
+		"fish": {Fish(newTestModel(t)), []string{"fish", "--no-execute"}},
 	} {
 		file := filepath.Join(t.TempDir(), name)
-		if err := os.WriteFile(file, []byte(c.text), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(tc.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		out, err := exec.Command(c.judge[0], append(c.judge[1:], file)...).CombinedOutput()
+		out, err := exec.Command(tc.linter[0], append(tc.linter[1:], file)...).CombinedOutput()
 		if err != nil || len(out) > 0 {
-			t.Errorf("%s: %v\n%s\n%s", name, err, out, c.text)
+			t.Errorf("%s: %v\n%s\n%s", name, err, out, tc.text)
 		}
-		if strings.Contains(c.text, "ecret") || strings.Contains(c.text, "--left") || !strings.Contains(c.text, "deep") {
-			t.Errorf("%s tells what is hidden, or not what is there:\n%s", name, c.text)
+		if strings.Contains(tc.text, "ecret") || strings.Contains(tc.text, "--left") || !strings.Contains(tc.text, "deep") {
+			t.Errorf("%s tells what is hidden, or not what is there:\n%s", name, tc.text)
 		}
 	}
 }

@@ -32,149 +32,149 @@ type About struct {
 }
 
 // Page is the manual page of a program, in section 1: roff with the macros of man(7).
-func Page(app *kong.Application, about About) string {
-	var p page
-	all := commands(app)
-	p.line(".TH %s 1 %s %q", strings.ToUpper(roff(app.Name)), about.Date.UTC().Format("2006-01-02"), app.Name+" "+about.Version)
-	p.section("NAME")
-	p.line(`%s \- %s`, roff(app.Name), roff(about.Summary))
-	p.section("SYNOPSIS")
-	p.synopsis(app.Name, all)
-	p.section("DESCRIPTION")
-	p.paragraphs(about.Description)
-	p.section("COMMANDS")
-	for _, c := range all[1:] {
-		p.command(c)
+func Page(app *kong.Application, info About) string {
+	var p pageWriter
+	commands := visibleCommands(app)
+	p.writeLine(".TH %s 1 %s %q", strings.ToUpper(escapeRoff(app.Name)), info.Date.UTC().Format("2006-01-02"), app.Name+" "+info.Version)
+	p.writeSection("NAME")
+	p.writeLine(`%s \- %s`, escapeRoff(app.Name), escapeRoff(info.Summary))
+	p.writeSection("SYNOPSIS")
+	p.writeSynopsis(app.Name, commands)
+	p.writeSection("DESCRIPTION")
+	p.writeParagraphs(info.Description)
+	p.writeSection("COMMANDS")
+	for _, c := range commands[1:] {
+		p.writeCommand(c)
 	}
-	p.section("OPTIONS")
-	p.text("These go with every command.")
-	p.flags(all[0].flags)
-	p.entries("EXIT STATUS", about.Exits)
-	for _, s := range about.Sections {
-		p.entries(s.Title, s.Entries)
+	p.writeSection("OPTIONS")
+	p.writeText("These go with every command.")
+	p.writeFlags(commands[0].flags)
+	p.writeEntries("EXIT STATUS", info.Exits)
+	for _, s := range info.Sections {
+		p.writeEntries(s.Title, s.Entries)
 	}
-	p.entries("FILES", about.Files)
-	p.section("SEE ALSO")
-	p.references(about.SeeAlso)
+	p.writeEntries("FILES", info.Files)
+	p.writeSection("SEE ALSO")
+	p.writeReferences(info.SeeAlso)
 	return p.String()
 }
 
-// page is roff under way.
-type page struct{ strings.Builder }
+// pageWriter is roff under way.
+type pageWriter struct{ strings.Builder }
 
-func (p *page) line(format string, args ...any) { fmt.Fprintf(p, format+"\n", args...) }
+func (p *pageWriter) writeLine(format string, args ...any) { fmt.Fprintf(p, format+"\n", args...) }
 
-func (p *page) section(name string) { p.line(".SH %s", name) }
+func (p *pageWriter) writeSection(name string) { p.writeLine(".SH %s", name) }
 
-// maxLine is how long lines of roff are, in bytes.
-const maxLine = 78
+// maxLineLength is how long lines of roff are, in bytes.
+const maxLineLength = 78
 
-// text writes running text.
-func (p *page) text(words string) {
+// writeText writes running text.
+func (p *pageWriter) writeText(text string) {
 	line := ""
-	for _, word := range strings.Fields(words) {
-		word = roff(word)
-		if line != "" && len(line)+1+len(word) > maxLine {
-			p.line("%s", line)
+	for _, word := range strings.Fields(text) {
+		word = escapeRoff(word)
+		if line != "" && len(line)+1+len(word) > maxLineLength {
+			p.writeLine("%s", line)
 			line = ""
 		}
 		line = strings.TrimSpace(line + " " + word)
 	}
-	p.line("%s", line)
+	p.writeLine("%s", line)
 }
 
-// paragraphs writes text with an empty line between paragraphs.
-func (p *page) paragraphs(words string) {
-	for n, paragraph := range strings.Split(strings.TrimSpace(words), "\n\n") {
-		if n > 0 {
-			p.line(".PP")
+// writeParagraphs writes text with an empty line between paragraphs.
+func (p *pageWriter) writeParagraphs(text string) {
+	for i, paragraph := range strings.Split(strings.TrimSpace(text), "\n\n") {
+		if i > 0 {
+			p.writeLine(".PP")
 		}
-		p.text(paragraph)
+		p.writeText(paragraph)
 	}
 }
 
-func (p *page) synopsis(name string, all []command) {
+func (p *pageWriter) writeSynopsis(name string, commands []command) {
 	first := true
-	for _, c := range all {
+	for _, c := range commands {
 		if len(c.children) > 0 {
 			continue
 		}
 		if !first {
-			p.line(".br")
+			p.writeLine(".br")
 		}
 		first = false
-		p.line(`.B %s %s`, roff(name), roff(c.path))
+		p.writeLine(`.B %s %s`, escapeRoff(name), escapeRoff(c.path))
 		if len(c.flags) > 0 {
-			p.line(`[\fIoptions\fR]`)
+			p.writeLine(`[\fIoptions\fR]`)
 		}
 		for _, argument := range c.node.Positional {
-			p.line(`[\fI%s\fR]`, roff(argumentName(argument)))
+			p.writeLine(`[\fI%s\fR]`, escapeRoff(argumentName(argument)))
 		}
 	}
 }
 
-func (p *page) command(c command) {
-	p.line(".SS %s", roff(c.path))
-	p.text(c.node.Help)
+func (p *pageWriter) writeCommand(c command) {
+	p.writeLine(".SS %s", escapeRoff(c.path))
+	p.writeText(c.node.Help)
 	if c.node.Detail != "" {
-		p.line(".PP")
-		p.paragraphs(c.node.Detail)
+		p.writeLine(".PP")
+		p.writeParagraphs(c.node.Detail)
 	}
 	for _, argument := range c.node.Positional {
-		p.item(`\fI`+roff(argumentName(argument))+`\fR`, argument.Help)
+		p.writeItem(`\fI`+escapeRoff(argumentName(argument))+`\fR`, argument.Help)
 	}
-	p.flags(c.flags)
+	p.writeFlags(c.flags)
 }
 
-func (p *page) flags(flags []*kong.Flag) {
+func (p *pageWriter) writeFlags(flags []*kong.Flag) {
 	for _, flag := range flags {
-		var spelled []string
-		for _, spelling := range spellings(flag) {
-			spelled = append(spelled, `\fB`+roff(spelling)+`\fR`)
+		var names []string
+		for _, spelling := range flagSpellings(flag) {
+			names = append(names, `\fB`+escapeRoff(spelling)+`\fR`)
 		}
-		name := strings.Join(spelled, ", ")
+		name := strings.Join(names, ", ")
 		if takesValue(flag) {
-			name += `=\fI` + roff(placeholder(flag)) + `\fR`
+			name += `=\fI` + escapeRoff(placeholder(flag)) + `\fR`
 		}
 		help := flag.Help
 		if takesValue(flag) && flag.Default != "" {
 			help += " The default is " + flag.Default + "."
 		}
-		p.item(name, help)
+		p.writeItem(name, help)
 	}
 }
 
-// item writes one thing and its text; the name is roff already.
-func (p *page) item(name, text string) {
-	p.line(".TP")
-	p.line("%s", name)
-	p.text(text)
+// writeItem writes one thing and its text; the name is roff already.
+func (p *pageWriter) writeItem(name, text string) {
+	p.writeLine(".TP")
+	p.writeLine("%s", name)
+	p.writeText(text)
 }
 
-func (p *page) entries(section string, entries []Entry) {
+func (p *pageWriter) writeEntries(section string, entries []Entry) {
 	if len(entries) == 0 {
 		return
 	}
-	p.section(section)
+	p.writeSection(section)
 	for _, e := range entries {
-		p.item(`\fB`+roff(e.Name)+`\fR`, e.Text)
+		p.writeItem(`\fB`+escapeRoff(e.Name)+`\fR`, e.Text)
 	}
 }
 
-func (p *page) references(pages []string) {
-	for n, name := range pages {
+func (p *pageWriter) writeReferences(pages []string) {
+	for i, name := range pages {
 		title, section, _ := strings.Cut(strings.TrimSuffix(name, ")"), "(")
 		comma := ","
-		if n == len(pages)-1 {
+		if i == len(pages)-1 {
 			comma = ""
 		}
-		p.line(`.BR %s (%s)%s`, roff(title), section, comma)
+		p.writeLine(`.BR %s (%s)%s`, escapeRoff(title), section, comma)
 	}
 }
 
-// roff escapes what roff would take for its own: backslashes, hyphens that are to be
+// escapeRoff escapes what roff would take for its own: backslashes, hyphens that are to be
 // copied, and a dot at the start of a line.
-func roff(text string) string {
+func escapeRoff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`, "`", "\\(ga", "'", "\\(aq", "^", `\(ha`, "~", `\(ti`, "…", "...").Replace(text)
 	if strings.HasPrefix(text, ".") {
 		text = `\&` + text

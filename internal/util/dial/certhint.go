@@ -47,14 +47,14 @@ func AltNames(cert *x509.Certificate) []string {
 // other names, so clients that trust the previous certificate accept the new one.
 func AddNameHint(err x509.HostnameError) string {
 	host := strings.Trim(err.Host, "[]")
-	add := "add " + termsafe.Short(host, 255) + " to the subject alternative names in the certificate of OpenBao's listener"
+	advice := "add " + termsafe.Short(host, 255) + " to the subject alternative names in the certificate of OpenBao's listener"
 	extension, ok := altNameExtension(append(AltNames(err.Certificate), host))
 	if !ok || !IsPackagedCert(err.Certificate) {
-		return add + ": get a new certificate from its issuer, install it as tls_cert_file, and reload OpenBao"
+		return advice + ": get a new certificate from its issuer, install it as tls_cert_file, and reload OpenBao"
 	}
 	reissue := termsafe.Command("openssl", "req", "-x509", "-days", "3650", "-subj", "/O=OpenBao/CN=OpenBao",
 		"-key", packagedKeyFile, "-out", PackagedCertFile, "-addext", extension)
-	return add + ". Run as root on the OpenBao server: " + reissue + " && systemctl reload openbao.service"
+	return advice + ". Run as root on the OpenBao server: " + reissue + " && systemctl reload openbao.service"
 }
 
 // altNameExtension returns the argument of openssl's -addext for these names. They come from an

@@ -44,8 +44,8 @@ func (e *NameError) Error() string {
 		return fmt.Sprintf("the name %s was not found in %s: no name server answered", e.Host, Seconds(e.Late))
 	}
 	cause := e.Err.Error()
-	if dns, is := errors.AsType[*net.DNSError](e.Err); is {
-		cause = dns.Err
+	if dnsErr, ok := errors.AsType[*net.DNSError](e.Err); ok {
+		cause = dnsErr.Err
 	}
 	return fmt.Sprintf("the name %s was not found: %s", e.Host, cause)
 }
@@ -85,19 +85,19 @@ func (d *Dialer) Addresses(ctx context.Context, host string) ([]netip.Addr, erro
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip}, nil
 	}
-	began := time.Now()
-	bounded, cancel := context.WithTimeout(ctx, d.LookUp)
+	start := time.Now()
+	lookupCtx, cancel := context.WithTimeout(ctx, d.LookUp)
 	defer cancel()
-	found, err := d.Resolver.LookupNetIP(bounded, "ip", host)
+	addrs, err := d.Resolver.LookupNetIP(lookupCtx, "ip", host)
 	if err == nil {
-		return found, nil
+		return addrs, nil
 	}
-	if more, failed := d.System(ctx, host); failed == nil {
-		return more, nil
+	if systemAddrs, systemErr := d.System(ctx, host); systemErr == nil {
+		return systemAddrs, nil
 	}
-	e := &NameError{Host: host, Err: err}
-	if late, is := errors.AsType[net.Error](err); is && late.Timeout() {
-		e.Late = time.Since(began)
+	lookupErr := &NameError{Host: host, Err: err}
+	if netErr, ok := errors.AsType[net.Error](err); ok && netErr.Timeout() {
+		lookupErr.Late = time.Since(start)
 	}
-	return nil, e
+	return nil, lookupErr
 }

@@ -17,22 +17,22 @@ import (
 
 var loopback = netip.MustParseAddr("127.0.0.1")
 
-// names is a resolver that answers after some time.
-type names struct {
-	takes time.Duration
+// fakeResolver is a resolver that answers after some time.
+type fakeResolver struct {
+	delay time.Duration
 	err   error
 }
 
-func (n names) LookupNetIP(ctx context.Context, _, host string) ([]netip.Addr, error) {
+func (r fakeResolver) LookupNetIP(ctx context.Context, _, host string) ([]netip.Addr, error) {
 	select {
-	case <-time.After(n.takes):
-		return []netip.Addr{loopback}, n.err
+	case <-time.After(r.delay):
+		return []netip.Addr{loopback}, r.err
 	case <-ctx.Done():
 		return nil, &net.DNSError{Err: "i/o timeout", Name: host, IsTimeout: true}
 	}
 }
 
-func unknown(context.Context, string) ([]netip.Addr, error) { return nil, fs.ErrNotExist }
+func lookupNothing(context.Context, string) ([]netip.Addr, error) { return nil, fs.ErrNotExist }
 
 func listen(t *testing.T) (port string) {
 	t.Helper()
@@ -50,8 +50,8 @@ func listen(t *testing.T) (port string) {
 
 // A look-up that takes longer than a connection may leaves the connection its own time, as
 // where the first of two name servers is down.
-func TestLookUpHasTimeOfItsOwn(t *testing.T) {
-	d := &Dialer{Resolver: names{takes: 1500 * time.Millisecond}, System: unknown, LookUp: time.Minute, Connect: time.Second}
+func TestSlowLookupDoesNotShortenConnectTimeout(t *testing.T) {
+	d := &Dialer{Resolver: fakeResolver{delay: 1500 * time.Millisecond}, System: lookupNothing, LookUp: time.Minute, Connect: time.Second}
 	conn, err := d.DialContext(t.Context(), "tcp", "bao.example.test:"+listen(t))
 	if err != nil {
 		t.Fatal(err)
@@ -60,16 +60,16 @@ func TestLookUpHasTimeOfItsOwn(t *testing.T) {
 }
 
 // Name servers that do not answer are told from a name that they do not know.
-func TestNameErrors(t *testing.T) {
+func TestLookupErrorDistinguishesTimeoutFromUnknownName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for want, resolver := range map[string]names{
-			"the name bao.example.test was not found in 30 s: no name server answered": {takes: time.Hour},
+		for want, resolver := range map[string]fakeResolver{
+			"the name bao.example.test was not found in 30 s: no name server answered": {delay: time.Hour},
 			"the name bao.example.test was not found: no such host":                    {err: &net.DNSError{Err: "no such host", Name: "bao.example.test", IsNotFound: true}},
 		} {
-			d := &Dialer{Resolver: resolver, System: unknown, LookUp: LookUp, Connect: Connect}
+			d := &Dialer{Resolver: resolver, System: lookupNothing, LookUp: LookUp, Connect: Connect}
 			_, err := d.DialContext(t.Context(), "tcp", "bao.example.test:8200")
-			var e *NameError
-			if !errors.As(err, &e) || e.Error() != want {
+			var lookupErr *NameError
+			if !errors.As(err, &lookupErr) || lookupErr.Error() != want {
 				t.Errorf("%v, want %s", err, want)
 			}
 		}
@@ -77,9 +77,9 @@ func TestNameErrors(t *testing.T) {
 }
 
 // A name that only the name service of the system knows is found there.
-func TestSystemKnowsMoreNames(t *testing.T) {
+func TestDialFallsBackToSystemLookup(t *testing.T) {
 	d := New()
-	d.Resolver = names{err: &net.DNSError{Err: "no such host", IsNotFound: true}}
+	d.Resolver = fakeResolver{err: &net.DNSError{Err: "no such host", IsNotFound: true}}
 	d.System = func(_ context.Context, host string) ([]netip.Addr, error) {
 		if host != "bao.local" {
 			return nil, fs.ErrNotExist
@@ -93,47 +93,47 @@ func TestSystemKnowsMoreNames(t *testing.T) {
 	_ = conn.Close()
 }
 
-type closer struct{ closed *atomic.Int32 }
+type countingCloser struct{ closed *atomic.Int32 }
 
-func (c closer) Close() error { c.closed.Add(1); return nil }
+func (c countingCloser) Close() error { c.closed.Add(1); return nil }
 
 // One that is slow does not keep the next waiting, one that fails not at all, and what comes
 // after the first result is closed.
-func TestFirst(t *testing.T) {
+func TestFirstSuccess(t *testing.T) {
 	type server struct {
-		takes time.Duration
+		delay time.Duration
 		err   error
 	}
-	down := errors.New("down")
-	for name, row := range map[string]struct {
-		all    []server
-		took   time.Duration
-		fails  string
-		closed int32
+	errDown := errors.New("down")
+	for name, tc := range map[string]struct {
+		servers     []server
+		wantElapsed time.Duration
+		wantErr     string
+		closed      int32
 	}{
 		"the first":         {[]server{{time.Second, nil}, {0, nil}}, time.Second, "", 0},
 		"beside a slow":     {[]server{{time.Minute, nil}, {time.Second, nil}}, 3 * time.Second, "", 1},
-		"after a failure":   {[]server{{0, down}, {0, nil}}, 0, "", 0},
-		"all fail":          {[]server{{0, down}, {time.Second, errors.New("sealed")}}, time.Second, "down\nsealed", 0},
-		"late, but answers": {[]server{{time.Minute, nil}, {0, down}}, time.Minute, "", 0},
+		"after a failure":   {[]server{{0, errDown}, {0, nil}}, 0, "", 0},
+		"all fail":          {[]server{{0, errDown}, {time.Second, errors.New("sealed")}}, time.Second, "down\nsealed", 0},
+		"late, but answers": {[]server{{time.Minute, nil}, {0, errDown}}, time.Minute, "", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var closed atomic.Int32
-				began := time.Now()
-				_, err := First(t.Context(), row.all, 2*time.Second, func(_ context.Context, s server) (closer, error) {
-					time.Sleep(s.takes)
-					return closer{&closed}, s.err
+				start := time.Now()
+				_, err := First(t.Context(), tc.servers, 2*time.Second, func(_ context.Context, s server) (countingCloser, error) {
+					time.Sleep(s.delay)
+					return countingCloser{&closed}, s.err
 				})
-				if took := time.Since(began); took != row.took {
-					t.Errorf("took %s, want %s", took, row.took)
+				if wantElapsed := time.Since(start); wantElapsed != tc.wantElapsed {
+					t.Errorf("took %s, want %s", wantElapsed, tc.wantElapsed)
 				}
-				if err == nil != (row.fails == "") || err != nil && !strings.HasPrefix(err.Error(), row.fails) {
-					t.Errorf("error %v, want %q", err, row.fails)
+				if err == nil != (tc.wantErr == "") || err != nil && !strings.HasPrefix(err.Error(), tc.wantErr) {
+					t.Errorf("error %v, want %q", err, tc.wantErr)
 				}
 				time.Sleep(2 * time.Minute)
-				if closed.Load() != row.closed {
-					t.Errorf("%d were closed, want %d", closed.Load(), row.closed)
+				if closed.Load() != tc.closed {
+					t.Errorf("%d were closed, want %d", closed.Load(), tc.closed)
 				}
 			})
 		})

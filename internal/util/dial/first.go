@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// reply is what became of one of several.
-type reply[T any] struct {
+// attemptResult is what became of one of several.
+type attemptResult[T any] struct {
 	value T
 	err   error
 }
@@ -18,40 +18,40 @@ type reply[T any] struct {
 // First asks several in turn and returns the first result. The next is asked when the one
 // before has failed, or beside it when that takes longer than patience. Without any result the
 // error has all causes.
-func First[A, T any](ctx context.Context, all []A, patience time.Duration, ask func(context.Context, A) (T, error)) (result T, err error) {
+func First[A, T any](ctx context.Context, candidates []A, hedgeDelay time.Duration, attempt func(context.Context, A) (T, error)) (result T, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	replies := make(chan reply[T], len(all))
-	asked, answered := 0, 0
-	defer func() { go discard(replies, asked-answered) }()
-	for answered < len(all) {
-		var next <-chan time.Time
-		if asked < len(all) {
-			go func(one A) {
-				value, err := ask(ctx, one)
-				replies <- reply[T]{value, err}
-			}(all[asked])
-			asked++
-			next = time.After(patience)
+	results := make(chan attemptResult[T], len(candidates))
+	started, finished := 0, 0
+	defer func() { go closeLateResults(results, started-finished) }()
+	for finished < len(candidates) {
+		var hedgeTimer <-chan time.Time
+		if started < len(candidates) {
+			go func(candidate A) {
+				value, err := attempt(ctx, candidate)
+				results <- attemptResult[T]{value, err}
+			}(candidates[started])
+			started++
+			hedgeTimer = time.After(hedgeDelay)
 		}
 		select {
-		case r := <-replies:
-			answered++
+		case r := <-results:
+			finished++
 			if r.err == nil {
 				return r.value, nil
 			}
 			err = errors.Join(err, r.err)
-		case <-next:
+		case <-hedgeTimer:
 		}
 	}
 	return result, err
 }
 
-// discard closes what comes after the first result.
-func discard[T any](replies <-chan reply[T], left int) {
-	for range left {
-		if late, closes := any((<-replies).value).(io.Closer); closes {
-			_ = late.Close()
+// closeLateResults closes what comes after the first result.
+func closeLateResults[T any](results <-chan attemptResult[T], pending int) {
+	for range pending {
+		if closer, ok := any((<-results).value).(io.Closer); ok {
+			_ = closer.Close()
 		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 
 // IsLocal reports whether an address belongs to this machine.
 func IsLocal(ip netip.Addr) bool {
-	own, _ := net.InterfaceAddrs()
-	return ip.IsLoopback() || slices.ContainsFunc(own, func(a net.Addr) bool {
+	localAddrs, _ := net.InterfaceAddrs()
+	return ip.IsLoopback() || slices.ContainsFunc(localAddrs, func(a net.Addr) bool {
 		prefix, err := netip.ParsePrefix(a.String())
 		return err == nil && prefix.Addr() == ip.Unmap()
 	})

@@ -31,8 +31,8 @@ func Errorf(hint, format string, args ...any) error {
 
 // Of returns the hint nearest to the surface of err, or "" when there is none.
 func Of(err error) string {
-	if with, is := errors.AsType[*Error](err); is {
-		return with.Hint
+	if hinted, ok := errors.AsType[*Error](err); ok {
+		return hinted.Hint
 	}
 	return ""
 }

@@ -14,23 +14,23 @@ import (
 )
 
 const (
-	begin = "-----BEGIN "
-	end   = "-----END "
-	dash  = "-----"
+	beginPrefix = "-----BEGIN "
+	endPrefix   = "-----END "
+	dashes      = "-----"
 )
 
 // Certificates reads every certificate of a file; none is an error.
 func Certificates(text []byte) ([]*x509.Certificate, error) {
 	blocks, err := Blocks(text)
-	var all []*x509.Certificate
-	for n, der := range blocks {
+	var certs []*x509.Certificate
+	for i, der := range blocks {
 		cert, err := x509.ParseCertificate(der)
 		if err != nil {
-			return nil, fmt.Errorf("certificate %d: %w", n+1, err)
+			return nil, fmt.Errorf("certificate %d: %w", i+1, err)
 		}
-		all = append(all, cert)
+		certs = append(certs, cert)
 	}
-	return all, err
+	return certs, err
 }
 
 // Blocks reads every certificate of a file as DER, and does not look into it; none is an
@@ -40,50 +40,50 @@ func Blocks(text []byte) ([][]byte, error) {
 		return [][]byte{text}, nil
 	}
 	rest, line := Plain(text), 1
-	var all [][]byte
+	var blocks [][]byte
 	for {
-		before, behind, found := strings.Cut(rest, begin)
+		before, after, found := strings.Cut(rest, beginPrefix)
 		line += strings.Count(before, "\n")
-		if !found && len(all) == 0 {
-			return nil, errors.New("it contains no certificate: there is no line " + begin + "CERTIFICATE" + dash)
+		if !found && len(blocks) == 0 {
+			return nil, errors.New("it contains no certificate: there is no line " + beginPrefix + "CERTIFICATE" + dashes)
 		}
 		if !found {
-			return all, nil
+			return blocks, nil
 		}
-		der, length, err := block(begin + behind)
+		der, length, err := decodeBlock(beginPrefix + after)
 		if err != nil {
-			return nil, fmt.Errorf("line %d: block %d %w", line, len(all)+1, err)
+			return nil, fmt.Errorf("line %d: block %d %w", line, len(blocks)+1, err)
 		}
-		all = append(all, der)
-		rest = behind[length-len(begin):]
-		line += strings.Count(behind[:length-len(begin)], "\n")
+		blocks = append(blocks, der)
+		rest = after[length-len(beginPrefix):]
+		line += strings.Count(after[:length-len(beginPrefix)], "\n")
 	}
 }
 
-// block reads the block at the beginning of text, and returns its length.
-func block(text string) (der []byte, length int, err error) {
-	name, _, _ := strings.Cut(text[len(begin):], dash)
-	if name != "CERTIFICATE" {
-		return nil, 0, fmt.Errorf("is a %.40q: the file must only contain certificates", name)
+// decodeBlock reads the block at the beginning of text, and returns its length.
+func decodeBlock(text string) (der []byte, length int, err error) {
+	blockType, _, _ := strings.Cut(text[len(beginPrefix):], dashes)
+	if blockType != "CERTIFICATE" {
+		return nil, 0, fmt.Errorf("is a %.40q: the file must only contain certificates", blockType)
 	}
-	last := end + name + dash
-	at := strings.Index(text, last)
-	if next := strings.Index(text[len(begin):], begin); at < 0 || next >= 0 && next+len(begin) < at {
-		return nil, 0, errors.New("has no line " + last)
+	endLine := endPrefix + blockType + dashes
+	endIndex := strings.Index(text, endLine)
+	if nextBegin := strings.Index(text[len(beginPrefix):], beginPrefix); endIndex < 0 || nextBegin >= 0 && nextBegin+len(beginPrefix) < endIndex {
+		return nil, 0, errors.New("has no line " + endLine)
 	}
-	lines := strings.Fields(text[len(begin+name+dash):at]) // or what is left of them
+	lines := strings.Fields(text[len(beginPrefix+blockType+dashes):endIndex]) // or what is left of them
 	if der, err = base64.StdEncoding.DecodeString(strings.Join(lines, "")); err != nil {
 		return nil, 0, errors.New("is damaged: its lines are not base64")
 	}
-	return der, at + len(last), nil
+	return der, endIndex + len(endLine), nil
 }
 
 // Plain is a text in UTF-8 with the line ends of Unix, also where JSON wrote them, without the
 // mark that editors of Windows put before it, and without white space around its lines.
 func Plain(text []byte) string {
 	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n", `\n`, "\n").Replace(string(Unmarked(text))), "\n")
-	for at := range lines {
-		lines[at] = strings.TrimSpace(lines[at])
+	for i := range lines {
+		lines[i] = strings.TrimSpace(lines[i])
 	}
 	return strings.Join(lines, "\n")
 }

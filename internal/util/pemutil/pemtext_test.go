@@ -17,7 +17,7 @@ import (
 	"unicode/utf16"
 )
 
-func certificate(t testing.TB) (der []byte, text string) {
+func newTestCertificate(t testing.TB) (der []byte, text string) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -30,7 +30,7 @@ func certificate(t testing.TB) (der []byte, text string) {
 	return der, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-func wide(order binary.AppendByteOrder, text string) string {
+func encodeUTF16(order binary.AppendByteOrder, text string) string {
 	var out []byte
 	for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
 		out = order.AppendUint16(out, unit)
@@ -38,54 +38,54 @@ func wide(order binary.AppendByteOrder, text string) string {
 	return string(out)
 }
 
-func TestCertificates(t *testing.T) {
-	der, one := certificate(t)
-	joined := strings.TrimSpace(one) + one
+func TestParseCertificates(t *testing.T) {
+	der, certPEM := newTestCertificate(t)
+	joined := strings.TrimSpace(certPEM) + certPEM
 	const key = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
-	for name, row := range map[string]struct {
-		text  string
-		count int
-		says  string
+	for name, tc := range map[string]struct {
+		text      string
+		wantCount int
+		wantErr   string
 	}{
-		"as openssl writes it":      {one, 1, ""},
+		"as openssl writes it":      {certPEM, 1, ""},
 		"in DER":                    {string(der), 1, ""},
 		"joined without a newline":  {joined + joined, 4, ""},
-		"with the mark of Windows":  {"\ufeff" + strings.ReplaceAll(one, "\n", "\r\n"), 1, ""},
+		"with the mark of Windows":  {"\ufeff" + strings.ReplaceAll(certPEM, "\n", "\r\n"), 1, ""},
 		"line ends of an old Mac":   {strings.ReplaceAll(joined, "\n", "\r"), 2, ""},
-		"saved by PowerShell":       {wide(binary.LittleEndian, joined), 2, ""},
-		"in UTF-16, the other way":  {wide(binary.BigEndian, one), 1, ""},
-		"indented, as out of YAML":  {"  " + strings.ReplaceAll(one, "\n", " \n    "), 1, ""},
-		"with remarks":              {" 0 s:CN = x\n" + one + "# and the next\n" + one + "---\n", 2, ""},
+		"saved by PowerShell":       {encodeUTF16(binary.LittleEndian, joined), 2, ""},
+		"in UTF-16, the other way":  {encodeUTF16(binary.BigEndian, certPEM), 1, ""},
+		"indented, as out of YAML":  {"  " + strings.ReplaceAll(certPEM, "\n", " \n    "), 1, ""},
+		"with remarks":              {" 0 s:CN = x\n" + certPEM + "# and the next\n" + certPEM + "---\n", 2, ""},
 		"as JSON has it":            {`"` + strings.ReplaceAll(joined, "\n", `\n`) + `"`, 2, ""},
 		"out of a variable":         {strings.ReplaceAll(joined, "\n", " "), 2, ""},
 		"on one line":               {strings.ReplaceAll(joined, "\n", ""), 2, ""},
 		"nothing":                   {"", 0, "contains no certificate"},
 		"another text":              {"hello\n", 0, "contains no certificate"},
-		"the key too":               {one + key, 0, fmt.Sprintf(`line %d: block 2 is a "PRIVATE KEY"`, 1+strings.Count(one, "\n"))},
+		"the key too":               {certPEM + key, 0, fmt.Sprintf(`line %d: block 2 is a "PRIVATE KEY"`, 1+strings.Count(certPEM, "\n"))},
 		"cut short":                 {joined[:len(joined)-40], 0, "block 2 has no line -----END CERTIFICATE-----"},
-		"the first cut short":       {one[:len(one)/2] + "\n" + one, 0, "line 1: block 1 has no line"},
-		"a line that is not base64": {strings.Replace(one, "\nMI", "\n?I", 1), 0, "line 1: block 1 is damaged"},
+		"the first cut short":       {certPEM[:len(certPEM)/2] + "\n" + certPEM, 0, "line 1: block 1 has no line"},
+		"a line that is not base64": {strings.Replace(certPEM, "\nMI", "\n?I", 1), 0, "line 1: block 1 is damaged"},
 		"an empty block":            {"-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n", 0, "certificate 1"},
 	} {
-		found, err := Certificates([]byte(row.text))
-		if len(found) != row.count || (err == nil) != (row.says == "") || err != nil && !strings.Contains(err.Error(), row.says) {
-			t.Errorf("%s: %d certificates, %v", name, len(found), err)
+		got, err := Certificates([]byte(tc.text))
+		if len(got) != tc.wantCount || (err == nil) != (tc.wantErr == "") || err != nil && !strings.Contains(err.Error(), tc.wantErr) {
+			t.Errorf("%s: %d certificates, %v", name, len(got), err)
 		}
 	}
 }
 
-// FuzzBlocks: what is found stands in the text, as often as a block begins there.
-func FuzzBlocks(f *testing.F) {
-	_, one := certificate(f)
-	f.Add([]byte(one + one))
+// FuzzDecodeCertificates: what is found stands in the text, as often as a block begins there.
+func FuzzDecodeCertificates(f *testing.F) {
+	_, certPEM := newTestCertificate(f)
+	f.Add([]byte(certPEM + certPEM))
 	f.Add([]byte("\xff\xfe-\x00"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		found, err := Blocks(text)
-		if err != nil || len(found) == 1 && bytes.Equal(found[0], text) {
+		blocks, err := Blocks(text)
+		if err != nil || len(blocks) == 1 && bytes.Equal(blocks[0], text) {
 			return
 		}
-		if begun := strings.Count(Plain(text), begin); begun != len(found) {
-			t.Errorf("%d blocks begin, %d are found", begun, len(found))
+		if want := strings.Count(Plain(text), beginPrefix); want != len(blocks) {
+			t.Errorf("%d blocks begin, %d are found", want, len(blocks))
 		}
 	})
 }

@@ -19,8 +19,8 @@ var errPassedToSDK = errors.New("passed to the SDK")
 
 func passToSDK(context.Context, any) (any, error) { return nil, errPassedToSDK }
 
-// newServer returns a server whose logins fail with the text that is stored under "name".
-func newServer() *server {
+// newTestServer returns a server whose logins fail with the text that is stored under "name".
+func newTestServer() *server {
 	login := func(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 		entry, err := req.Storage.Get(ctx, "name")
 		if err != nil {
@@ -36,37 +36,37 @@ func newServer() *server {
 	return &server{factory: factory, isLoginPath: func(path string) bool { return path == "login" }}
 }
 
-func callFor(t *testing.T, id string) context.Context {
+func mountContext(t *testing.T, id string) context.Context {
 	t.Helper()
 	return metadata.NewIncomingContext(t.Context(), metadata.Pairs(pluginutil.MultiplexingCtxKey, id))
 }
 
-func request(path string) *pb.HandleRequestArgs {
+func newRequest(path string) *pb.HandleRequestArgs {
 	return &pb.HandleRequestArgs{Request: &pb.Request{Operation: string(logical.UpdateOperation), Path: path, Data: "{}"}}
 }
 
 func TestExistenceCheckIsSkippedOnlyOnLoginPaths(t *testing.T) {
 	for path, want := range map[string]error{"login": nil, "config": errPassedToSDK} {
 		args := &pb.HandleExistenceCheckArgs{Request: &pb.Request{Path: path}}
-		if _, err := newServer().intercept(t.Context(), args, &grpc.UnaryServerInfo{}, passToSDK); !errors.Is(err, want) {
+		if _, err := newTestServer().intercept(t.Context(), args, &grpc.UnaryServerInfo{}, passToSDK); !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", path, err, want)
 		}
 	}
 }
 
 func TestLoginReachesItsMount(t *testing.T) {
-	s := newServer()
+	s := newTestServer()
 	for _, id := range []string{"one", "two"} {
 		storage := new(logical.InmemStorage)
 		if err := storage.Put(t.Context(), &logical.StorageEntry{Key: "name", Value: []byte(id)}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.addMount(callFor(t, id), &logical.BackendConfig{System: logical.StaticSystemView{}, StorageView: storage}); err != nil {
+		if _, err := s.addMount(mountContext(t, id), &logical.BackendConfig{System: logical.StaticSystemView{}, StorageView: storage}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, id := range []string{"one", "two"} {
-		reply, err := s.intercept(callFor(t, id), request("login"), &grpc.UnaryServerInfo{}, passToSDK)
+		reply, err := s.intercept(mountContext(t, id), newRequest("login"), &grpc.UnaryServerInfo{}, passToSDK)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,11 +76,11 @@ func TestLoginReachesItsMount(t *testing.T) {
 	}
 
 	cleanup := &grpc.UnaryServerInfo{FullMethod: pb.Backend_Cleanup_FullMethodName}
-	if _, err := s.intercept(callFor(t, "two"), &pb.Empty{}, cleanup, passToSDK); !errors.Is(err, errPassedToSDK) {
+	if _, err := s.intercept(mountContext(t, "two"), &pb.Empty{}, cleanup, passToSDK); !errors.Is(err, errPassedToSDK) {
 		t.Errorf("the SDK did not get the cleanup: %v", err)
 	}
 	for id, path := range map[string]string{"one": "config", "two": "login", "three": "login", "": "login"} {
-		if _, err := s.intercept(callFor(t, id), request(path), &grpc.UnaryServerInfo{}, passToSDK); !errors.Is(err, errPassedToSDK) {
+		if _, err := s.intercept(mountContext(t, id), newRequest(path), &grpc.UnaryServerInfo{}, passToSDK); !errors.Is(err, errPassedToSDK) {
 			t.Errorf("the SDK did not get %s of mount %q: %v", path, id, err)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func open(t *testing.T) (*Dir, string) {
+func newTestDir(t *testing.T) (*Dir, string) {
 	t.Helper()
 	path := t.TempDir()
 	dir, err := Open(path, "/")
@@ -25,25 +25,25 @@ func open(t *testing.T) (*Dir, string) {
 	return dir, path
 }
 
-func TestNamesThatAreNotOneComponent(t *testing.T) {
-	dir, _ := open(t)
+func TestDirRejectsInvalidEntryNames(t *testing.T) {
+	dir, _ := newTestDir(t)
 	for _, name := range []string{"", ".", "..", "a/b", "/etc", "a\x00b", "../x"} {
 		_, errSub := dir.Sub(name)
 		_, errRead := dir.Read(name, 1)
 		_, errStat := dir.Stat(name)
-		for what, err := range map[string]error{
+		for op, err := range map[string]error{
 			"sub": errSub, "read": errRead, "stat": errStat, "create": dir.Create(File{Name: name}), "remove": dir.Remove(name),
 			"symlink": dir.Symlink("x", name), "rename": dir.Rename("a", name), "from": dir.Rename(name, "a"),
 		} {
 			if !errors.Is(err, fs.ErrInvalid) {
-				t.Errorf("%s %q: %v", what, name, err)
+				t.Errorf("%s %q: %v", op, name, err)
 			}
 		}
 	}
 }
 
-func TestLinksAreNotFollowed(t *testing.T) {
-	dir, path := open(t)
+func TestDirDoesNotFollowLinks(t *testing.T) {
+	dir, path := newTestDir(t)
 	must.OK(t, os.WriteFile(path+"/secret", []byte("x"), 0o600), os.Mkdir(path+"/folder", 0o755),
 		os.Symlink("secret", path+"/file-link"), os.Symlink("folder", path+"/folder-link"), os.Symlink("/proc/self/root", path+"/magic"),
 		os.Link(path+"/secret", path+"/second-name"), syscall.Mkfifo(path+"/pipe", 0o600))
@@ -66,8 +66,8 @@ func TestLinksAreNotFollowed(t *testing.T) {
 	}
 }
 
-func TestFileHasItsModeWhateverTheUmask(t *testing.T) {
-	dir, path := open(t)
+func TestCreateAndMkdirIgnoreUmask(t *testing.T) {
+	dir, path := newTestDir(t)
 	old := syscall.Umask(0o777)
 	defer syscall.Umask(old)
 	must.OK(t, dir.Create(File{Name: "f", Mode: 0o644, UID: os.Getuid(), GID: os.Getgid(), Content: []byte("abc")}))
@@ -83,8 +83,8 @@ func TestFileHasItsModeWhateverTheUmask(t *testing.T) {
 	}
 }
 
-func TestUnfinishedFileIsRemoved(t *testing.T) {
-	dir, path := open(t)
+func TestCreateRemovesPartialFile(t *testing.T) {
+	dir, path := newTestDir(t)
 	limit := syscall.Rlimit{}
 	must.OK(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &limit))
 	signal.Ignore(syscall.SIGXFSZ)
@@ -94,13 +94,13 @@ func TestUnfinishedFileIsRemoved(t *testing.T) {
 	if !errors.Is(err, syscall.EFBIG) {
 		t.Errorf("got %v", err)
 	}
-	if left, err := filepath.Glob(path + "/*"); err != nil || len(left) > 0 {
-		t.Errorf("left: %v, %v", left, err)
+	if leftovers, err := filepath.Glob(path + "/*"); err != nil || len(leftovers) > 0 {
+		t.Errorf("left: %v, %v", leftovers, err)
 	}
 }
 
-func TestSizeLimit(t *testing.T) {
-	dir, path := open(t)
+func TestReadEnforcesSizeLimit(t *testing.T) {
+	dir, path := newTestDir(t)
 	must.OK(t, os.WriteFile(path+"/f", make([]byte, 10), 0o600))
 	if _, err := dir.Read("f", 10); err != nil {
 		t.Error(err)
@@ -111,7 +111,7 @@ func TestSizeLimit(t *testing.T) {
 }
 
 func TestExchangeAndRemoveFlat(t *testing.T) {
-	dir, path := open(t)
+	dir, path := newTestDir(t)
 	must.OK(t, os.MkdirAll(path+"/folder/deep", 0o755), os.WriteFile(path+"/folder/f", nil, 0o600), os.Symlink("x", path+"/link"))
 	must.OK(t, dir.Exchange("folder", "link"))
 	if target, err := dir.ReadLink("folder"); err != nil || target != "x" {
@@ -126,7 +126,7 @@ func TestExchangeAndRemoveFlat(t *testing.T) {
 	}
 }
 
-func TestOpenStaysInItsRoot(t *testing.T) {
+func TestOpenDoesNotEscapeRoot(t *testing.T) {
 	root := t.TempDir()
 	must.OK(t, os.MkdirAll(root+"/srv/state", 0o755), os.Mkdir(root+"/var", 0o755), os.Symlink("/srv", root+"/var/lib"), os.Symlink("../../../../../../etc", root+"/out"))
 	dir, err := Open(root, "/var/lib/state")

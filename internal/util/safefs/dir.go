@@ -42,10 +42,10 @@ func Open(root, path string) (*Dir, error) {
 	}
 	defer unix.Close(base)
 	fd, err := Inside(base, path, unix.O_RDONLY|unix.O_DIRECTORY)
-	return opened(fd, filepath.Join(root, path), err)
+	return newDir(fd, filepath.Join(root, path), err)
 }
 
-func opened(fd int, path string, err error) (*Dir, error) {
+func newDir(fd int, path string, err error) (*Dir, error) {
 	if err != nil {
 		return nil, pathError("open", path, err)
 	}
@@ -76,11 +76,11 @@ func (d *Dir) Proc(name string) string { return fmt.Sprintf("/proc/self/fd/%d/%s
 // Sync makes the directory's entries durable.
 func (d *Dir) Sync() error { return d.file.Sync() }
 
-// call runs a system call on an entry, if its name is a single component.
-func (d *Dir) call(op, name string, do func() error) error {
+// withEntry runs a system call on an entry, if its name is a single component.
+func (d *Dir) withEntry(op, name string, fn func() error) error {
 	err := fs.ErrInvalid
 	if isComponent(name) {
-		err = do()
+		err = fn()
 	}
 	return pathError(op, d.path+"/"+name, err)
 }
@@ -90,8 +90,8 @@ func isComponent(name string) bool {
 }
 
 func (d *Dir) open(op, name string, flags int, mode uint32) (fd int, err error) {
-	err = d.call(op, name, func() error {
-		fd, err = openName(d.FD(), name, flags, mode)
+	err = d.withEntry(op, name, func() error {
+		fd, err = openComponent(d.FD(), name, flags, mode)
 		return err
 	})
 	return fd, err
@@ -103,12 +103,12 @@ func (d *Dir) Sub(name string) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	return opened(fd, d.path+"/"+name, nil)
+	return newDir(fd, d.path+"/"+name, nil)
 }
 
 // Make creates and opens the directory name; one that exists is fs.ErrExist.
 func (d *Dir) Make(name string, mode uint32, uid, gid int) (*Dir, error) {
-	if err := d.call("mkdir", name, func() error { return unix.Mkdirat(d.FD(), name, 0o700) }); err != nil {
+	if err := d.withEntry("mkdir", name, func() error { return unix.Mkdirat(d.FD(), name, 0o700) }); err != nil {
 		return nil, err
 	}
 	sub, err := d.Sub(name)
@@ -122,10 +122,10 @@ func (d *Dir) Make(name string, mode uint32, uid, gid int) (*Dir, error) {
 }
 
 // Chown sets owner and mode of the directory itself.
-func (d *Dir) Chown(mode uint32, uid, gid int) error { return own(d.file, mode, uid, gid) }
+func (d *Dir) Chown(mode uint32, uid, gid int) error { return setOwnerAndMode(d.file, mode, uid, gid) }
 
-// own sets the owner first, because chown clears bits of the mode.
-func own(file *os.File, mode uint32, uid, gid int) error {
+// setOwnerAndMode sets the owner first, because chown clears bits of the mode.
+func setOwnerAndMode(file *os.File, mode uint32, uid, gid int) error {
 	if err := file.Chown(uid, gid); err != nil {
 		return err
 	}
@@ -141,13 +141,13 @@ func (d *Dir) InMemory() (bool, error) {
 
 // Names lists the entries, sorted.
 func (d *Dir) Names() ([]string, error) {
-	fd, err := openName(d.FD(), ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
+	fd, err := openComponent(d.FD(), ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil, pathError("open", d.path, err)
 	}
-	again := os.NewFile(uintptr(fd), d.path)
-	defer again.Close()
-	names, err := again.Readdirnames(-1)
+	reopened := os.NewFile(uintptr(fd), d.path)
+	defer reopened.Close()
+	names, err := reopened.Readdirnames(-1)
 	slices.Sort(names)
 	return names, err
 }
@@ -174,11 +174,11 @@ type Info struct {
 // Stat describes name; an absent entry is no error.
 func (d *Dir) Stat(name string) (Info, error) {
 	var stat unix.Stat_t
-	err := d.call("stat", name, func() error { return unix.Fstatat(d.FD(), name, &stat, unix.AT_SYMLINK_NOFOLLOW) })
+	err := d.withEntry("stat", name, func() error { return unix.Fstatat(d.FD(), name, &stat, unix.AT_SYMLINK_NOFOLLOW) })
 	if err != nil {
 		return Info{}, IgnoreAbsent(err)
 	}
-	return info(&stat), nil
+	return infoFromStat(&stat), nil
 }
 
 // Self describes the directory itself.
@@ -187,13 +187,13 @@ func (d *Dir) Self() (Info, error) {
 	if err := unix.Fstat(d.FD(), &stat); err != nil {
 		return Info{}, pathError("stat", d.path, err)
 	}
-	return info(&stat), nil
+	return infoFromStat(&stat), nil
 }
 
 // Changeable returns EPERM for an immutable entry; see Protected.
 func (d *Dir) Changeable(name string) error {
-	return d.call("replace", name, func() error {
-		if isProtected(d.FD(), name) {
+	return d.withEntry("replace", name, func() error {
+		if isImmutable(d.FD(), name) {
 			return unix.EPERM
 		}
 		return nil
@@ -202,23 +202,23 @@ func (d *Dir) Changeable(name string) error {
 
 // Protected returns the file or its folder if that is immutable (chattr(1)), else "".
 func Protected(name string) string {
-	for _, one := range []string{name, filepath.Dir(name)} {
-		if isProtected(unix.AT_FDCWD, one) {
-			return one
+	for _, path := range []string{name, filepath.Dir(name)} {
+		if isImmutable(unix.AT_FDCWD, path) {
+			return path
 		}
 	}
 	return ""
 }
 
-func isProtected(dir int, name string) bool {
+func isImmutable(dir int, name string) bool {
 	var stat unix.Statx_t
 	err := unix.Statx(dir, name, unix.AT_SYMLINK_NOFOLLOW, 0, &stat)
 	return err == nil && stat.Attributes&unix.STATX_ATTR_IMMUTABLE != 0
 }
 
-func info(stat *unix.Stat_t) Info {
-	kind, known := map[uint32]Kind{unix.S_IFREG: Plain, unix.S_IFDIR: Folder, unix.S_IFLNK: Link}[stat.Mode&unix.S_IFMT]
-	if !known {
+func infoFromStat(stat *unix.Stat_t) Info {
+	kind, ok := map[uint32]Kind{unix.S_IFREG: Plain, unix.S_IFDIR: Folder, unix.S_IFLNK: Link}[stat.Mode&unix.S_IFMT]
+	if !ok {
 		kind = Other
 	}
 	return Info{Kind: kind, Mode: stat.Mode & 0o7777, UID: int(stat.Uid), GID: int(stat.Gid)}
@@ -234,23 +234,23 @@ func IgnoreAbsent(err error) error {
 
 // Symlink makes name a link to target; a name that exists is fs.ErrExist.
 func (d *Dir) Symlink(target, name string) error {
-	return d.call("symlink", name, func() error { return unix.Symlinkat(target, d.FD(), name) })
+	return d.withEntry("symlink", name, func() error { return unix.Symlinkat(target, d.FD(), name) })
 }
 
 // ReadLink returns the text of the link name.
 func (d *Dir) ReadLink(name string) (string, error) {
-	text, size := make([]byte, unix.PathMax), 0
-	err := d.call("readlink", name, func() (err error) {
-		size, err = unix.Readlinkat(d.FD(), name, text)
+	buf, size := make([]byte, unix.PathMax), 0
+	err := d.withEntry("readlink", name, func() (err error) {
+		size, err = unix.Readlinkat(d.FD(), name, buf)
 		return err
 	})
-	return string(text[:max(size, 0)]), err
+	return string(buf[:max(size, 0)]), err
 }
 
 // LinkInto gives the entry from a second name in the directory other; a link gets one
 // itself, and is not followed. A name that exists is fs.ErrExist.
 func (d *Dir) LinkInto(from string, other *Dir, to string) error {
-	return d.both("link", from, other, to, func() error { return unix.Linkat(d.FD(), from, other.FD(), to, 0) })
+	return d.withTwoEntries("link", from, other, to, func() error { return unix.Linkat(d.FD(), from, other.FD(), to, 0) })
 }
 
 // Rename moves from to to, replacing it in one step.
@@ -258,20 +258,20 @@ func (d *Dir) Rename(from, to string) error { return d.RenameInto(from, d, to) }
 
 // RenameInto moves from into the directory other as to, replacing it.
 func (d *Dir) RenameInto(from string, other *Dir, to string) error {
-	return other.both("rename", to, d, from, func() error { return unix.Renameat2(d.FD(), from, other.FD(), to, 0) })
+	return other.withTwoEntries("rename", to, d, from, func() error { return unix.Renameat2(d.FD(), from, other.FD(), to, 0) })
 }
 
 // Exchange swaps two entries in one step, where the file system can: see CannotExchange.
-func (d *Dir) Exchange(one, two string) error {
-	return d.both("rename", two, d, one, func() error { return unix.Renameat2(d.FD(), one, d.FD(), two, unix.RENAME_EXCHANGE) })
+func (d *Dir) Exchange(name1, name2 string) error {
+	return d.withTwoEntries("rename", name2, d, name1, func() error { return unix.Renameat2(d.FD(), name1, d.FD(), name2, unix.RENAME_EXCHANGE) })
 }
 
-// both is call for two entries.
-func (d *Dir) both(op, name string, other *Dir, otherName string, do func() error) error {
+// withTwoEntries is call for two entries.
+func (d *Dir) withTwoEntries(op, name string, other *Dir, otherName string, fn func() error) error {
 	if !isComponent(otherName) {
 		return pathError(op, other.path+"/"+otherName, fs.ErrInvalid)
 	}
-	return d.call(op, name, do)
+	return d.withEntry(op, name, fn)
 }
 
 // CannotExchange reports whether err says that the file system has no exchange
@@ -287,7 +287,7 @@ func (d *Dir) Remove(name string) error { return d.unlink(name, 0) }
 func (d *Dir) RemoveEmpty(name string) error { return d.unlink(name, unix.AT_REMOVEDIR) }
 
 func (d *Dir) unlink(name string, flags int) error {
-	return IgnoreAbsent(d.call("remove", name, func() error { return unix.Unlinkat(d.FD(), name, flags) }))
+	return IgnoreAbsent(d.withEntry("remove", name, func() error { return unix.Unlinkat(d.FD(), name, flags) }))
 }
 
 // RemoveIfEmpty removes an empty directory; a missing one, one in use, or something else in its

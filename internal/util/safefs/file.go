@@ -25,8 +25,8 @@ var ErrTooLarge = errors.New("file too large")
 // errNotRegular means that a path leads to a folder, a pipe or a device.
 var errNotRegular = errors.New("not a regular file")
 
-// waitless opens a file without waiting for a pipe's other end, or taking a terminal.
-const waitless = unix.O_NONBLOCK | unix.O_NOCTTY
+// nonblockingFlags opens a file without waiting for a pipe's other end, or taking a terminal.
+const nonblockingFlags = unix.O_NONBLOCK | unix.O_NOCTTY
 
 // File is a small regular file, whole.
 type File struct {
@@ -40,17 +40,17 @@ type File struct {
 // fsync. One that exists is fs.ErrExist; half a file is removed.
 func (d *Dir) Create(f File) error { return d.create(f, (*os.File).Sync) }
 
-func (d *Dir) create(f File, finish func(*os.File) error) error {
+func (d *Dir) create(f File, flush func(*os.File) error) error {
 	fd, err := d.open("open", f.Name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
 	file := os.NewFile(uintptr(fd), d.path+"/"+f.Name)
-	if err = own(file, f.Mode, f.UID, f.GID); err == nil {
+	if err = setOwnerAndMode(file, f.Mode, f.UID, f.GID); err == nil {
 		_, err = file.Write(f.Content)
 	}
 	if err == nil {
-		err = finish(file)
+		err = flush(file)
 	}
 	if err = errors.Join(err, file.Close()); err != nil {
 		removeErr := d.Remove(f.Name)
@@ -66,13 +66,13 @@ func (d *Dir) Read(name string, limit int64) (File, error) { return d.read(name,
 // ReadNamedTwice is Read for a file of which we keep a second name, to go back by.
 func (d *Dir) ReadNamedTwice(name string, limit int64) (File, error) { return d.read(name, limit, 2) }
 
-func (d *Dir) read(name string, limit int64, names uint64) (File, error) {
-	file, stat, err := d.openPlain("read", name, names, unix.O_RDONLY, 0)
+func (d *Dir) read(name string, limit int64, maxLinks uint64) (File, error) {
+	file, stat, err := d.openRegular("read", name, maxLinks, unix.O_RDONLY, 0)
 	if err != nil {
 		return File{}, err
 	}
 	defer file.Close()
-	content, err := readAll(file, limit)
+	content, err := readOpenFile(file, limit)
 	if err != nil {
 		return File{}, err
 	}
@@ -82,12 +82,12 @@ func (d *Dir) read(name string, limit int64, names uint64) (File, error) {
 // Own sets owner and mode of a regular file with one link; others are
 // ErrNotPlain.
 func (d *Dir) Own(name string, mode uint32, uid, gid int) error {
-	file, _, err := d.openPlain("chown", name, 1, unix.O_RDONLY, 0)
+	file, _, err := d.openRegular("chown", name, 1, unix.O_RDONLY, 0)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	if err := own(file, mode, uid, gid); err != nil {
+	if err := setOwnerAndMode(file, mode, uid, gid); err != nil {
 		return err
 	}
 	return file.Sync()
@@ -95,13 +95,13 @@ func (d *Dir) Own(name string, mode uint32, uid, gid int) error {
 
 // Append opens a regular file with one link to add to it, and makes a missing one.
 func (d *Dir) Append(name string, mode uint32) (*os.File, error) {
-	file, _, err := d.openPlain("append to", name, 1, unix.O_WRONLY|unix.O_APPEND|unix.O_CREAT, mode)
+	file, _, err := d.openRegular("append to", name, 1, unix.O_WRONLY|unix.O_APPEND|unix.O_CREAT, mode)
 	return file, err
 }
 
-// openPlain opens a regular file with at most so many names; others are ErrNotPlain.
-func (d *Dir) openPlain(op, name string, names uint64, flags int, mode uint32) (*os.File, *unix.Stat_t, error) {
-	fd, err := d.open(op, name, flags|waitless, mode)
+// openRegular opens a regular file with at most so many names; others are ErrNotPlain.
+func (d *Dir) openRegular(op, name string, maxLinks uint64, flags int, mode uint32) (*os.File, *unix.Stat_t, error) {
+	fd, err := d.open(op, name, flags|nonblockingFlags, mode)
 	if errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENXIO) {
 		err = pathError(op, d.path+"/"+name, ErrNotPlain)
 	}
@@ -111,7 +111,7 @@ func (d *Dir) openPlain(op, name string, names uint64, flags int, mode uint32) (
 	file := os.NewFile(uintptr(fd), d.path+"/"+name)
 	var stat unix.Stat_t
 	err = unix.Fstat(fd, &stat)
-	if err == nil && (stat.Mode&unix.S_IFMT != unix.S_IFREG || uint64(stat.Nlink) > names) { //nolint:unconvert // 32 bits on some machines
+	if err == nil && (stat.Mode&unix.S_IFMT != unix.S_IFREG || uint64(stat.Nlink) > maxLinks) { //nolint:unconvert // 32 bits on some machines
 		err = ErrNotPlain
 	}
 	if err != nil {
@@ -123,28 +123,28 @@ func (d *Dir) openPlain(op, name string, names uint64, flags int, mode uint32) (
 // ReadFile reads a small regular file; links are followed. Of one with more than limit
 // bytes it returns the beginning, with ErrTooLarge.
 func ReadFile(path string, limit int64) ([]byte, error) {
-	text, _, err := readFile(path, 0, limit, func(fs.FileInfo) error { return nil })
-	return text, err
+	data, _, err := readFile(path, 0, limit, func(fs.FileInfo) error { return nil })
+	return data, err
 }
 
 // ReadVetted is ReadFile where a link at the end of path is not followed, and vet refuses
 // a file by its owner, mode or names before a byte of it is read.
-func ReadVetted(path string, limit int64, vet func(fs.FileInfo) error) ([]byte, fs.FileInfo, error) {
-	return readFile(path, unix.O_NOFOLLOW, limit, vet)
+func ReadVetted(path string, limit int64, check func(fs.FileInfo) error) ([]byte, fs.FileInfo, error) {
+	return readFile(path, unix.O_NOFOLLOW, limit, check)
 }
 
-func readFile(path string, flags int, limit int64, vet func(fs.FileInfo) error) ([]byte, fs.FileInfo, error) {
-	file, info, err := openVetted(path, os.O_RDONLY|flags, vet)
+func readFile(path string, flags int, limit int64, check func(fs.FileInfo) error) ([]byte, fs.FileInfo, error) {
+	file, info, err := openChecked(path, os.O_RDONLY|flags, check)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer file.Close()
-	text, err := readAll(file, limit)
-	return text, info, err
+	data, err := readOpenFile(file, limit)
+	return data, info, err
 }
 
-func openVetted(path string, flags int, vet func(fs.FileInfo) error) (*os.File, fs.FileInfo, error) {
-	file, err := os.OpenFile(path, flags|waitless, 0)
+func openChecked(path string, flags int, check func(fs.FileInfo) error) (*os.File, fs.FileInfo, error) {
+	file, err := os.OpenFile(path, flags|nonblockingFlags, 0)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -153,7 +153,7 @@ func openVetted(path string, flags int, vet func(fs.FileInfo) error) (*os.File, 
 		err = pathError("open", path, errNotRegular)
 	}
 	if err == nil {
-		err = vet(info)
+		err = check(info)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, file.Close())
@@ -162,20 +162,20 @@ func openVetted(path string, flags int, vet func(fs.FileInfo) error) (*os.File, 
 }
 
 // ReadAll reads what is open already, with the bound of ReadFile.
-func ReadAll(from io.Reader, limit int64) ([]byte, error) {
-	text, err := io.ReadAll(io.LimitReader(from, limit+1))
-	if err == nil && int64(len(text)) > limit {
-		return text[:limit], fmt.Errorf("%w: more than %d bytes", ErrTooLarge, limit)
+func ReadAll(r io.Reader, limit int64) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, limit+1))
+	if err == nil && int64(len(data)) > limit {
+		return data[:limit], fmt.Errorf("%w: more than %d bytes", ErrTooLarge, limit)
 	}
-	return text, err
+	return data, err
 }
 
-func readAll(file *os.File, limit int64) ([]byte, error) {
-	text, err := ReadAll(file, limit)
+func readOpenFile(file *os.File, limit int64) ([]byte, error) {
+	data, err := ReadAll(file, limit)
 	if errors.Is(err, ErrTooLarge) {
 		err = fmt.Errorf("%s: %w", file.Name(), err)
 	}
-	return text, err
+	return data, err
 }
 
 // Replace puts a whole file in the place of what has its name: a reader sees the old one
@@ -185,8 +185,8 @@ func (d *Dir) Replace(f File) error { return d.replace(f, (*os.File).Sync) }
 // ReplaceBy is Replace for a folder in which one process writes at a time: the file is written
 // as waiting in the folder by, on the same file system, over what a killed process left there,
 // and renamed.
-func (d *Dir) ReplaceBy(by *Dir, waiting string, f File) error {
-	return d.replaceBy(by, waiting, f, (*os.File).Sync)
+func (d *Dir) ReplaceBy(tempDir *Dir, tempName string, f File) error {
+	return d.replaceVia(tempDir, tempName, f, (*os.File).Sync)
 }
 
 // WriteFile replaces the file at path by one of this user's; links to its folder are
@@ -200,21 +200,21 @@ func WriteFileSynced(path string, content []byte, mode uint32) error {
 	return writeFile(path, content, mode, (*os.File).Sync)
 }
 
-func writeFile(path string, content []byte, mode uint32, finish func(*os.File) error) error {
-	folder := filepath.Dir(path)
-	file, err := os.OpenFile(folder, os.O_RDONLY|unix.O_DIRECTORY, 0)
+func writeFile(path string, content []byte, mode uint32, flush func(*os.File) error) error {
+	dirPath := filepath.Dir(path)
+	file, err := os.OpenFile(dirPath, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}
-	dir := &Dir{file: file, path: folder}
+	dir := &Dir{file: file, path: dirPath}
 	defer dir.Close()
-	return dir.replace(File{Name: filepath.Base(path), Mode: mode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}, finish)
+	return dir.replace(File{Name: filepath.Base(path), Mode: mode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}, flush)
 }
 
 // OverwriteVetted writes into the file itself, for one that is locked; a reader can see a part.
 // Links are not followed, and vet can refuse the file first.
-func OverwriteVetted(path string, content []byte, vet func(fs.FileInfo) error) error {
-	file, _, err := openVetted(path, os.O_WRONLY|unix.O_NOFOLLOW, vet)
+func OverwriteVetted(path string, content []byte, check func(fs.FileInfo) error) error {
+	file, _, err := openChecked(path, os.O_WRONLY|unix.O_NOFOLLOW, check)
 	if err != nil {
 		return err
 	}
@@ -224,43 +224,43 @@ func OverwriteVetted(path string, content []byte, vet func(fs.FileInfo) error) e
 	return errors.Join(err, file.Close())
 }
 
-// replacing is held while this process has a file under the name of its number.
-var replacing sync.Mutex
+// replaceMu is held while this process has a file under the name of its number.
+var replaceMu sync.Mutex
 
-func (d *Dir) replace(f File, finish func(*os.File) error) error {
-	replacing.Lock()
-	defer replacing.Unlock()
-	unfinished := "." + f.Name + ".new-"
-	if err := d.sweep(unfinished); err != nil {
+func (d *Dir) replace(f File, flush func(*os.File) error) error {
+	replaceMu.Lock()
+	defer replaceMu.Unlock()
+	tempPrefix := "." + f.Name + ".new-"
+	if err := d.removeStaleTempFiles(tempPrefix); err != nil {
 		return err
 	}
-	return d.replaceBy(d, unfinished+strconv.Itoa(os.Getpid()), f, finish)
+	return d.replaceVia(d, tempPrefix+strconv.Itoa(os.Getpid()), f, flush)
 }
 
-// sweep removes the unfinished files of processes that have ended.
-func (d *Dir) sweep(unfinished string) error {
+// removeStaleTempFiles removes the unfinished files of processes that have ended.
+func (d *Dir) removeStaleTempFiles(tempPrefix string) error {
 	names, err := d.Names()
 	for _, name := range names {
-		pid, ours := strings.CutPrefix(name, unfinished)
-		number, other := strconv.Atoi(pid)
-		if err == nil && ours && other == nil && errors.Is(unix.Kill(number, 0), unix.ESRCH) {
+		suffix, isTemp := strings.CutPrefix(name, tempPrefix)
+		pid, parseErr := strconv.Atoi(suffix)
+		if err == nil && isTemp && parseErr == nil && errors.Is(unix.Kill(pid, 0), unix.ESRCH) {
 			err = d.Remove(name)
 		}
 	}
 	return err
 }
 
-func (d *Dir) replaceBy(by *Dir, waiting string, f File, finish func(*os.File) error) error {
+func (d *Dir) replaceVia(tempDir *Dir, tempName string, f File, flush func(*os.File) error) error {
 	name := f.Name
-	f.Name = waiting
-	if err := by.Remove(waiting); err != nil {
+	f.Name = tempName
+	if err := tempDir.Remove(tempName); err != nil {
 		return err
 	}
-	if err := by.create(f, finish); err != nil {
+	if err := tempDir.create(f, flush); err != nil {
 		return err
 	}
-	if err := by.RenameInto(waiting, d, name); err != nil {
-		removeErr := by.Remove(waiting)
+	if err := tempDir.RenameInto(tempName, d, name); err != nil {
+		removeErr := tempDir.Remove(tempName)
 		return errors.Join(err, removeErr)
 	}
 	return nil

@@ -24,44 +24,44 @@ import (
 // seconds each, before the next one is asked.
 const (
 	timeout   = 30 * time.Second
-	maxAnswer = 64 << 10 // bytes
+	maxOutput = 64 << 10 // bytes
 )
 
 // Run starts a program by its full path, without a shell, and returns what it prints.
 func Run(ctx context.Context, program string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	command := exec.CommandContext(ctx, program, args...)
-	command.Dir, command.Env = "/", []string{"LC_ALL=C", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"}
-	command.WaitDelay = time.Second // for what it has started itself
-	var text answer
-	command.Stdout = &text
-	err := command.Run()
-	if text.tooLong {
-		err = fmt.Errorf("%s: an answer of more than %d KiB", program, maxAnswer>>10)
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Dir, cmd.Env = "/", []string{"LC_ALL=C", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"}
+	cmd.WaitDelay = time.Second // for what it has started itself
+	var stdout limitedBuffer
+	cmd.Stdout = &stdout
+	err := cmd.Run()
+	if stdout.tooLong {
+		err = fmt.Errorf("%s: an answer of more than %d KiB", program, maxOutput>>10)
 	}
 	if err := errors.Join(err, ctx.Err()); err != nil {
 		return "", err
 	}
-	return text.String(), nil
+	return stdout.String(), nil
 }
 
-// answer takes no more than maxAnswer, and has the program end that writes more.
-type answer struct {
+// limitedBuffer takes no more than maxOutput, and has the program end that writes more.
+type limitedBuffer struct {
 	strings.Builder
 	tooLong bool
 }
 
-func (a *answer) Write(p []byte) (int, error) {
-	if a.Len()+len(p) > maxAnswer {
-		a.tooLong = true
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	if b.Len()+len(p) > maxOutput {
+		b.tooLong = true
 		return 0, errors.New("too long")
 	}
-	return a.Builder.Write(p)
+	return b.Builder.Write(p)
 }
 
-// getent is where distributions have it.
-var getent = []string{"/usr/bin/getent", "/bin/getent", "/run/current-system/sw/bin/getent"}
+// getentPaths is where distributions have it.
+var getentPaths = []string{"/usr/bin/getent", "/bin/getent", "/run/current-system/sw/bin/getent"}
 
 // Names asks the name service of the system (nsswitch.conf(5)) for one name, and returns the
 // lines of its answer. An unknown name is fs.ErrNotExist, as is any without getent.
@@ -69,24 +69,24 @@ func Names(ctx context.Context, database, name string) ([]string, error) {
 	if name == "" || name[0] == '-' || strings.ContainsFunc(name, func(r rune) bool { return r < ' ' }) {
 		return nil, fs.ErrNotExist
 	}
-	for _, program := range getent {
+	for _, program := range getentPaths {
 		if _, err := os.Stat(program); err != nil {
 			continue
 		}
-		answer, err := Run(ctx, program, database, name)
-		if ended, is := errors.AsType[*exec.ExitError](err); is && ended.ExitCode() == unknown {
+		output, err := Run(ctx, program, database, name)
+		if exitErr, ok := errors.AsType[*exec.ExitError](err); ok && exitErr.ExitCode() == exitNotFound {
 			return nil, fs.ErrNotExist
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s %s %s: %w", program, database, name, err)
 		}
-		return strings.Split(strings.TrimSpace(answer), "\n"), nil
+		return strings.Split(strings.TrimSpace(output), "\n"), nil
 	}
 	return nil, fs.ErrNotExist
 }
 
-// unknown is getent's exit code for a name that is not found.
-const unknown = 2
+// exitNotFound is getent's exit code for a name that is not found.
+const exitNotFound = 2
 
 // Addresses asks the name service of the system for the IP addresses of a host, in the order
 // in which to try them. It finds what Go's resolver does not: names of mDNS, systemd-resolved,
@@ -96,15 +96,15 @@ func Addresses(ctx context.Context, host string) ([]netip.Addr, error) {
 	if err != nil {
 		return nil, err
 	}
-	var found []netip.Addr
+	var addrs []netip.Addr
 	for _, line := range lines { // "127.0.0.1       STREAM localhost"
-		address, kind, _ := strings.Cut(line, " ")
-		if ip, err := netip.ParseAddr(address); err == nil && strings.HasPrefix(strings.TrimSpace(kind), "STREAM") {
-			found = append(found, ip.Unmap())
+		address, socketType, _ := strings.Cut(line, " ")
+		if ip, err := netip.ParseAddr(address); err == nil && strings.HasPrefix(strings.TrimSpace(socketType), "STREAM") {
+			addrs = append(addrs, ip.Unmap())
 		}
 	}
-	if len(found) == 0 {
+	if len(addrs) == 0 {
 		return nil, fs.ErrNotExist
 	}
-	return found, nil
+	return addrs, nil
 }

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-func TestRun(t *testing.T) {
+func TestRunUsesCleanEnvironmentAndReportsFailure(t *testing.T) {
 	t.Setenv("SECRET", "x")
-	if text, err := Run(t.Context(), "/usr/bin/env"); err != nil || strings.Contains(text, "SECRET") || !strings.Contains(text, "LC_ALL=C") {
-		t.Errorf("%q, %v", text, err)
+	if output, err := Run(t.Context(), "/usr/bin/env"); err != nil || strings.Contains(output, "SECRET") || !strings.Contains(output, "LC_ALL=C") {
+		t.Errorf("%q, %v", output, err)
 	}
 	if _, err := Run(t.Context(), "/bin/sh", "-c", "exit 3"); err == nil {
 		t.Error("a failure is none")
@@ -22,8 +22,8 @@ func TestRun(t *testing.T) {
 }
 
 // An answer without an end, and one that does not come, are errors soon.
-func TestBounds(t *testing.T) {
-	begin := time.Now()
+func TestRunLimitsOutputAndTime(t *testing.T) {
+	start := time.Now()
 	if _, err := Run(t.Context(), "/usr/bin/yes"); err == nil || !strings.Contains(err.Error(), "more than 64 KiB") {
 		t.Errorf("no end: %v", err)
 	}
@@ -32,12 +32,12 @@ func TestBounds(t *testing.T) {
 	if _, err := Run(ctx, "/bin/sh", "-c", "sleep 60"); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("no answer: %v", err)
 	}
-	if took := time.Since(begin); took >= timeout {
-		t.Errorf("took %v", took)
+	if elapsed := time.Since(start); elapsed >= timeout {
+		t.Errorf("took %v", elapsed)
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestGetent(t *testing.T) {
 	if lines, err := Names(t.Context(), "passwd", "root"); err != nil || len(lines) != 1 || !strings.HasPrefix(lines[0], "root:") {
 		t.Errorf("%q, %v", lines, err)
 	}
@@ -48,15 +48,15 @@ func TestNames(t *testing.T) {
 	}
 }
 
-func TestAddresses(t *testing.T) {
-	found, err := Addresses(t.Context(), "localhost")
-	if err != nil || len(found) == 0 || !found[0].IsLoopback() {
-		t.Errorf("localhost: %v, %v", found, err)
+func TestLookupHost(t *testing.T) {
+	addrs, err := Addresses(t.Context(), "localhost")
+	if err != nil || len(addrs) == 0 || !addrs[0].IsLoopback() {
+		t.Errorf("localhost: %v, %v", addrs, err)
 	}
-	noName := strings.Repeat("x", 64) // too long for DNS, so that no name server is asked
-	for _, host := range []string{"", "--help", noName} {
-		if found, err := Addresses(t.Context(), host); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("%q: %v, %v", host, found, err)
+	invalidName := strings.Repeat("x", 64) // too long for DNS, so that no name server is asked
+	for _, host := range []string{"", "--help", invalidName} {
+		if addrs, err := Addresses(t.Context(), host); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%q: %v, %v", host, addrs, err)
 		}
 	}
 }

@@ -10,15 +10,15 @@ import (
 // Command returns a command as a person types it: every word stays one word, whoever chose
 // it. What is not printable is escaped (POSIX.1-2024, 2.2.4); a shell that does not know that
 // takes it for another word, and for nothing else.
-func Command(words ...string) string {
-	typed := make([]string, len(words))
-	for i, word := range words {
-		if typed[i] = Quote(word); Line(word) != word {
-			escaped := strconv.Quote(word)
-			typed[i] = "$'" + strings.ReplaceAll(escaped[1:len(escaped)-1], "'", `\047`) + "'"
+func Command(args ...string) string {
+	quoted := make([]string, len(args))
+	for i, arg := range args {
+		if quoted[i] = Quote(arg); Line(arg) != arg {
+			escaped := strconv.Quote(arg)
+			quoted[i] = "$'" + strings.ReplaceAll(escaped[1:len(escaped)-1], "'", `\047`) + "'"
 		}
 	}
-	return strings.Join(typed, " ")
+	return strings.Join(quoted, " ")
 }
 
 // Quote returns any text as one word of a POSIX shell.

@@ -15,36 +15,36 @@ import (
 	"testing"
 )
 
-// joined is a command whose next word is put behind a text.
-var joined = regexp.MustCompile(`(?:^|[ ($])(?:bao (?:read|write|patch|delete|list|token|auth|operator)|` +
+// commandPrefix is a command whose next word is put behind a text.
+var commandPrefix = regexp.MustCompile(`(?:^|[ ($])(?:bao (?:read|write|patch|delete|list|token|auth|operator)|` +
 	`omen (?:join-line|approve|host|quarantine|enable|replace|remove|release|baseline)|omen-agent [a-z]+ --|ssh -|mount -|sudo|` +
 	`systemctl|journalctl|keylime_tenant|useradd|fuser|namei|chattr|chown|chmod|mkdir|rm|mv|ln|cp)(?: [^ :;,"]+)* [^ :;,"]*$`)
 
-// TestTextStaysText: the programs print values as lines, and whatever becomes a word of a command to be typed goes through
+// TestProductCodeEscapesPrintedValues: the programs print values as lines, and whatever becomes a word of a command to be typed goes through
 // Command, which quotes it. Only constants may be joined by +.
-func TestTextStaysText(t *testing.T) {
-	files, constants := sources(t)
+func TestProductCodeEscapesPrintedValues(t *testing.T) {
+	files, constants := parseProductSources(t)
 	for name, file := range files {
-		where := func(at token.Pos) string { return name + ": " + strconv.Itoa(int(at-file.FileStart)) }
+		position := func(at token.Pos) string { return name + ": " + strconv.Itoa(int(at-file.FileStart)) }
 		ast.Inspect(file, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.BinaryExpr:
 				left := n.X
-				if both, is := left.(*ast.BinaryExpr); is {
-					left = both.Y
+				if inner, ok := left.(*ast.BinaryExpr); ok {
+					left = inner.Y
 				}
-				if text, is := textOf(left); is && joined.MatchString(text) && !isConstant(n.Y, constants) {
-					t.Errorf("%s: %q + %s", where(n.Pos()), text, nameOf(n.Y))
+				if text, ok := stringLiteral(left); ok && commandPrefix.MatchString(text) && !isConstant(n.Y, constants) {
+					t.Errorf("%s: %q + %s", position(n.Pos()), text, qualifiedName(n.Y))
 				}
 			case *ast.CallExpr:
-				if called := nameOf(n.Fun); strings.HasPrefix(called, "fmt.Fprint") && strings.Contains(name, "/cmd/") {
-					t.Errorf("%s: %s: values of others are printed by Fprintf of this package", where(n.Pos()), called)
+				if callee := qualifiedName(n.Fun); strings.HasPrefix(callee, "fmt.Fprint") && strings.Contains(name, "/cmd/") {
+					t.Errorf("%s: %s: values of others are printed by Fprintf of this package", position(n.Pos()), callee)
 				}
 				for _, argument := range n.Args {
-					text, is := textOf(argument)
+					text, ok := stringLiteral(argument)
 					for _, at := range regexp.MustCompile(`%(?:\[\d\])?[sqvd]`).FindAllStringIndex(text, -1) {
-						if is && joined.MatchString(text[:at[0]]) {
-							t.Errorf("%s: %q", where(n.Pos()), text)
+						if ok && commandPrefix.MatchString(text[:at[0]]) {
+							t.Errorf("%s: %q", position(n.Pos()), text)
 						}
 					}
 				}
@@ -54,12 +54,12 @@ func TestTextStaysText(t *testing.T) {
 	}
 }
 
-// sources are the files of the programs, and the names of all constants.
-func sources(t *testing.T) (files map[string]*ast.File, constants []string) {
+// parseProductSources are the files of the programs, and the names of all constants.
+func parseProductSources(t *testing.T) (files map[string]*ast.File, constants []string) {
 	t.Helper()
 	files = map[string]*ast.File{}
-	for _, folder := range []string{"attest", "cmd", "install", "internal", "issuer"} {
-		err := filepath.WalkDir("../../../"+folder, func(path string, _ fs.DirEntry, err error) error {
+	for _, dir := range []string{"attest", "cmd", "install", "internal", "issuer"} {
+		err := filepath.WalkDir("../../../"+dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || strings.Contains(path, "/internal/testutil/") || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err
 			}
@@ -73,7 +73,7 @@ func sources(t *testing.T) (files map[string]*ast.File, constants []string) {
 	}
 	for _, file := range files {
 		ast.Inspect(file, func(n ast.Node) bool {
-			if d, is := n.(*ast.GenDecl); is && d.Tok == token.CONST {
+			if d, ok := n.(*ast.GenDecl); ok && d.Tok == token.CONST {
 				for _, spec := range d.Specs {
 					for _, name := range spec.(*ast.ValueSpec).Names {
 						constants = append(constants, name.Name, file.Name.Name+"."+name.Name)
@@ -87,25 +87,25 @@ func sources(t *testing.T) (files map[string]*ast.File, constants []string) {
 }
 
 func isConstant(e ast.Expr, constants []string) bool {
-	_, literal := textOf(e)
-	return literal || slices.Contains(constants, nameOf(e))
+	_, literal := stringLiteral(e)
+	return literal || slices.Contains(constants, qualifiedName(e))
 }
 
-func textOf(e ast.Expr) (string, bool) {
-	literal, is := e.(*ast.BasicLit)
-	if !is || literal.Kind != token.STRING {
+func stringLiteral(e ast.Expr) (string, bool) {
+	literal, ok := e.(*ast.BasicLit)
+	if !ok || literal.Kind != token.STRING {
 		return "", false
 	}
 	text, err := strconv.Unquote(literal.Value)
 	return text, err == nil
 }
 
-// nameOf is how a value is called where it is used; a constant, with its package.
-func nameOf(e ast.Expr) string {
-	if s, is := e.(*ast.SelectorExpr); is {
-		return nameOf(s.X) + "." + s.Sel.Name
+// qualifiedName is how a value is called where it is used; a constant, with its package.
+func qualifiedName(e ast.Expr) string {
+	if s, ok := e.(*ast.SelectorExpr); ok {
+		return qualifiedName(s.X) + "." + s.Sel.Name
 	}
-	if name, is := e.(*ast.Ident); is {
+	if name, ok := e.(*ast.Ident); ok {
 		return name.Name
 	}
 	return "…"

@@ -32,12 +32,12 @@ func Line(text string) string {
 }
 
 // Short returns the beginning of a text as one line of at most so many bytes.
-func Short(text string, most int) string {
-	text = strings.Join(strings.Fields(Line(text[:min(len(text), 4*most)])), " ")
-	if len(text) <= most {
+func Short(text string, maxBytes int) string {
+	text = strings.Join(strings.Fields(Line(text[:min(len(text), 4*maxBytes)])), " ")
+	if len(text) <= maxBytes {
 		return text
 	}
-	return strings.ToValidUTF8(text[:most-len("…")], "") + "…"
+	return strings.ToValidUTF8(text[:maxBytes-len("…")], "") + "…"
 }
 
 // Text is printable, and has lines of its own.
@@ -75,7 +75,7 @@ func JSON(value any) (string, error) {
 }
 
 // Show prints a value as JSON, or in the columns that text parts by tabs.
-func Show[T any](w io.Writer, asJSON bool, value T, text func(io.Writer, T)) error {
+func Show[T any](w io.Writer, asJSON bool, value T, writeTable func(io.Writer, T)) error {
 	if asJSON {
 		encoded, err := JSON(value)
 		if err == nil {
@@ -83,29 +83,29 @@ func Show[T any](w io.Writer, asJSON bool, value T, text func(io.Writer, T)) err
 		}
 		return err
 	}
-	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	text(columns, value)
-	return columns.Flush()
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	writeTable(table, value)
+	return table.Flush()
 }
 
 // Fprintf is fmt.Fprintf for a format of ours and values that may be somebody else's: each
 // but a [Text] becomes one printable line.
 func Fprintf(w io.Writer, format string, args ...any) {
 	for i, arg := range args {
-		if _, is := arg.(int); !is { // a width is none
-			args[i] = value{arg}
+		if _, ok := arg.(int); !ok { // a width is none
+			args[i] = sanitizedArg{arg}
 		}
 	}
 	fmt.Fprintf(w, format, args...)
 }
 
-type value struct{ any }
+type sanitizedArg struct{ any }
 
 // Format is of fmt.Formatter.
-func (v value) Format(state fmt.State, verb rune) {
-	text, fit := v.any.(Text)
-	if !fit {
-		text = Text(Line(fmt.Sprintf(fmt.FormatString(state, verb), v.any)))
+func (a sanitizedArg) Format(state fmt.State, verb rune) {
+	text, ok := a.any.(Text)
+	if !ok {
+		text = Text(Line(fmt.Sprintf(fmt.FormatString(state, verb), a.any)))
 	}
 	_, _ = io.WriteString(state, string(text)) // fmt keeps the error
 }
