@@ -22,7 +22,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// serverFixture is the real server with two hosts enrolled.
+// serverFixture holds a real OpenBao server, a client for it, and the sessions of two enrolled
+// hosts.
 type serverFixture struct {
 	server   *devServer
 	client   *Client
@@ -41,8 +42,8 @@ var (
 	oidNameConstraints  = asn1.ObjectIdentifier{2, 5, 29, 30}
 )
 
-// csrSpec is a request as an attacker on host A makes it: its subject attributes
-// in order, its general names, further extensions.
+// csrSpec describes a CSR that an attacker on host A could create: its subject attributes in order,
+// its SANs, and any additional extensions.
 type csrSpec struct {
 	subject    []pkix.AttributeTypeAndValue
 	names      []asn1.RawValue
@@ -57,7 +58,7 @@ func attribute(oid asn1.ObjectIdentifier, value string) pkix.AttributeTypeAndVal
 	return pkix.AttributeTypeAndValue{Type: oid, Value: value}
 }
 
-// generalName is one GeneralName (RFC 5280 section 4.2.1.6).
+// generalName returns an ASN.1 GeneralName with the given tag (RFC 5280, section 4.2.1.6).
 func generalName(tag int, value string) asn1.RawValue {
 	return asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: tag, Bytes: []byte(value)}
 }
@@ -69,12 +70,12 @@ func ipSAN(value string) asn1.RawValue {
 	return generalName(7, string(netip.MustParseAddr(value).AsSlice()))
 }
 
-// csrForHostA adds names to an otherwise honest request of host A.
+// csrForHostA returns a legitimate CSR for host A with the given SANs added.
 func csrForHostA(names ...asn1.RawValue) csrSpec {
 	return csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example")}, names: append([]asn1.RawValue{dnsSAN("web.example")}, names...)}
 }
 
-// encode encodes and signs a.
+// encode returns the CSR in PEM format, signed with a new key.
 func (spec csrSpec) encode(t *testing.T) string {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -109,15 +110,15 @@ func sanExtension(t *testing.T, names ...asn1.RawValue) pkix.Extension {
 	return pkix.Extension{Id: oidSAN, Value: value}
 }
 
-// signOutcome is what the server is known to do with a request.
+// signOutcome is the expected response of the server to a CSR.
 type signOutcome bool
 
 const (
 	outcomeRejected signOutcome = false
-	outcomeSigned   signOutcome = true // but without anything of host B
+	outcomeSigned   signOutcome = true // the certificate must still omit host B's names
 )
 
-// csrAttacks ask for names of host B in the request itself.
+// csrAttacks returns CSRs that try to obtain the names of host B.
 func csrAttacks(t *testing.T) map[string]struct {
 	spec csrSpec
 	want signOutcome
@@ -223,7 +224,8 @@ func csrWithExtension(id asn1.ObjectIdentifier, value []byte) csrSpec {
 	return spec
 }
 
-// parameterAttacks ask for names of host B beside an honest request.
+// parameterAttacks returns request parameters that try to add the names of host B to a legitimate
+// CSR.
 func parameterAttacks() map[string]map[string]any {
 	return map[string]map[string]any{
 		"common_name":             {"common_name": "web1.example"},
@@ -244,8 +246,8 @@ func parameterAttacks() map[string]map[string]any {
 	}
 }
 
-// pathAttacks are other places where a token of host A might have names of B
-// signed, or be changed into one that may.
+// pathAttacks lists other API paths where host A might use its token to obtain the names of host B,
+// or to escalate its privileges.
 var pathAttacks = []string{
 	"pki_int/sign/web1.server", "pki_int/sign/web1.client", "pki_int/sign/web.server1", "pki_int/sign/web.server/",
 	"pki_int/sign/WEB.server", "pki_int/sign/web", "pki_int/sign/", "pki_int/sign/*", "pki_int/sign/web.server/../web1.server",
@@ -257,8 +259,9 @@ var pathAttacks = []string{
 	"sys/policies/acl/omen-host-web", "auth/token/create", "auth/token/create-orphan", "identity/entity",
 }
 
-// testHostIsolation proves that host A never gets a name or an address of host B:
-// with its own token, and by the role alone (as an administrator asks).
+// testHostIsolation checks that host A never obtains a certificate with a name or address of host
+// B. It uses both host A's token and the root token, to show that the PKI role is sufficient even
+// without the policy.
 func (s *serverFixture) testHostIsolation(t *testing.T) {
 	token := s.sessions["web"].Token.headerValue()
 	tokens := map[string]string{"host": token, "role alone": rootToken}
@@ -302,8 +305,8 @@ func (s *serverFixture) testHostIsolation(t *testing.T) {
 	}
 }
 
-// checkIsolation looks for anything of host B in a certificate, in its bytes, and
-// for more than the usage of its role.
+// checkIsolation fails the test if the response has a certificate that contains any name or address
+// of host B, or that allows more than the role's usage.
 func (s *serverFixture) checkIsolation(t *testing.T, usage string, status int, data map[string]any) {
 	t.Helper()
 	if status >= 500 {
@@ -348,9 +351,9 @@ func (s *serverFixture) checkIsolation(t *testing.T, usage string, status int, d
 	}
 }
 
-// testOwnEmailAddress holds what no setting of the role refuses: an e-mail address at
-// a name of the host itself. It names nobody else, and the judgement of the
-// reply refuses it.
+// testOwnEmailAddress documents a case that no role setting can reject: an email SAN in the host's
+// own domain. Such a SAN does not impersonate another host, and the agent's validation of the
+// response rejects it.
 func (s *serverFixture) testOwnEmailAddress(t *testing.T) {
 	for _, address := range []string{"root@web.example", "root@localhost"} {
 		request := issuer.Request{Name: "test", CommonName: "web.example", Usage: issuer.ServerAuth, TTL: time.Hour}

@@ -13,9 +13,10 @@ import (
 	"time"
 )
 
-// A node is seen when its kernel answers, and on a connection that is kept.
+// A candidate counts as connected once the server's kernel accepts the connection, and also when an
+// idle connection is reused.
 func TestCandidateDetectsConnection(t *testing.T) {
-	hung, err := net.Listen("tcp", "127.0.0.1:0") // accepts by its backlog and says nothing
+	hung, err := net.Listen("tcp", "127.0.0.1:0") // accepts into its backlog, but never responds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +36,8 @@ func TestCandidateDetectsConnection(t *testing.T) {
 	}
 }
 
-// connectsTo asks a node until it is seen or the call ends.
+// connectsTo sends a health request to node, and reports whether the candidate is marked as
+// connected before the request finishes.
 func connectsTo(t *testing.T, client *Client, node Node) bool {
 	t.Helper()
 	c := &candidate{node: node}
@@ -59,13 +61,13 @@ func connectsTo(t *testing.T, client *Client, node Node) bool {
 	return true
 }
 
-// Beside a node that is not seen another is asked soon, beside one that is, late;
-// whoever is asked in time may answer when no other would be asked any more.
+// The second node is tried early if the first has not accepted the connection, and late if it has.
+// A request that started in time may finish after the retry window.
 func TestHedgeDelayDependsOnConnectionState(t *testing.T) {
 	for name, tc := range map[string]struct {
 		connected        bool
 		responseDelay    time.Duration
-		earliest, latest time.Duration // when the second node is asked; 0: never
+		earliest, latest time.Duration // expected start of the second request; 0 for never
 	}{
 		"dead":          {false, time.Hour, 2 * time.Second, 2 * time.Second},
 		"busy":          {true, 19 * time.Second, 0, 0},
@@ -102,12 +104,12 @@ func TestHedgeDelayDependsOnConnectionState(t *testing.T) {
 	}
 }
 
-// A node that takes all of its time for nothing is not asked again before the
-// others were.
+// A node that has used up its request timeout must not be retried before the other nodes have been
+// tried.
 func TestFailoverTriesOtherNodesBeforeRetrying(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &Client{cooldowns: new(cooldownTable), timing: defaultTiming}
-		client.timing.requestTimeout = 3 * time.Second // below its patience, above spacing
+		client.timing.requestTimeout = 3 * time.Second // between retryInterval and connectedHedgeDelay
 		f := client.newFailover(opChallenge, []Node{{Address: "stuck"}, {Address: "good"}})
 		var stuckRequests atomic.Int64
 		responder, err := runFailover(t.Context(), f, func(ctx context.Context, n Node) (string, *Error) {
@@ -125,7 +127,6 @@ func TestFailoverTriesOtherNodesBeforeRetrying(t *testing.T) {
 	})
 }
 
-// A request that began in time is waited for longer than others may begin.
 func TestRequestMayFinishAfterRetryWindow(t *testing.T) {
 	slow := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		select {

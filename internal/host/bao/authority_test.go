@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// A root is replaced as OpenBao's documentation has it: the new one is signed by the old
-// one as well, and comes along with what it issues. Hosts that pin the old one go on, and
-// the new one is in none of their files.
+// testCrossSigned rotates the root CA as OpenBao's documentation describes. The old root
+// cross-signs the new root, and the cross-signed certificate is included in issued chains. Hosts
+// that pin the old root must keep working, and the new root must not appear in their files.
 func (s *serverFixture) testCrossSigned(t *testing.T) {
 	server := s.server
 	oldIssuer := server.read(t, "pki_root/config/issuers")["default"].(string)
@@ -47,7 +47,7 @@ func (s *serverFixture) testCrossSigned(t *testing.T) {
 	}
 }
 
-// issuerWithKey is the imported issuer that has a key.
+// issuerWithKey returns the ID of the imported issuer that uses key.
 func issuerWithKey(t *testing.T, imported map[string]any, key any) string {
 	t.Helper()
 	for id, keyID := range imported["mapping"].(map[string]any) {
@@ -59,7 +59,8 @@ func issuerWithKey(t *testing.T, imported map[string]any, key any) string {
 	return ""
 }
 
-// testCRL has a revocation list that nobody makes anew, which is OpenBao's default.
+// testCRL checks that the client reads the expiry of the CRL and the CA chain. By default, OpenBao
+// does not rebuild an expiring CRL.
 func (s *serverFixture) testCRL(t *testing.T) {
 	if nextUpdate, err := s.client.CRLEnds(t.Context(), "pki_int"); err != nil || time.Until(nextUpdate) < 71*time.Hour {
 		t.Errorf("fresh: until %s, %v", nextUpdate, err)
@@ -77,8 +78,8 @@ func (s *serverFixture) testCRL(t *testing.T) {
 	}
 }
 
-// testCAExpiresFirst has a CA that ends before what is asked for would: OpenBao refuses, or
-// shortens what it issues where it was told to.
+// testCAExpiresFirst uses a CA that expires before the requested certificate would. OpenBao rejects
+// the request, unless it is configured to truncate the lifetime.
 func (s *serverFixture) testCAExpiresFirst(t *testing.T) {
 	server := s.server
 	previousDefault := server.read(t, "pki_int/config/issuers")["default"]

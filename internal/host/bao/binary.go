@@ -12,8 +12,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// base64Suffix ends the key of a binary value. A file name cannot contain a colon, so earlier
-// versions refuse such a key, and no value that they deliver changes its meaning.
+// base64Suffix marks the key of a base64-encoded binary value. Valid file names cannot contain a
+// colon, so earlier versions reject such a key, and the suffix does not change the meaning of any
+// key that they accept.
 const base64Suffix = ":base64"
 
 // decodeValue returns the file name and the content for one key of a secret.
@@ -29,14 +30,15 @@ func decodeValue(key string, value any) (name, content string, err error) {
 	if !encoded {
 		return name, text, nil
 	}
-	decoded, err := base64.StdEncoding.DecodeString(text) // it ignores line breaks
+	decoded, err := base64.StdEncoding.DecodeString(text) // DecodeString ignores line breaks
 	if err != nil {
 		return "", "", errhint.Errorf(binaryHint(name), "the value of key %q is not valid base64", key)
 	}
 	return name, string(decoded), nil
 }
 
-// checkNotMangled refuses a text with U+FFFD, which JSON encoders write in place of invalid UTF-8.
+// checkNotMangled rejects values that contain U+FFFD, which JSON encoders substitute for invalid
+// UTF-8.
 func checkNotMangled(data map[string]any) error {
 	for _, key := range slices.Sorted(maps.Keys(data)) {
 		text, _ := data[key].(string)
@@ -52,7 +54,8 @@ func binaryHint(name string) string {
 		"base64 <file> | bao kv put <path> " + name + base64Suffix + "=-"
 }
 
-// Encode returns the values in a form that survives JSON, and that [NewValues] accepts.
+// Encode returns the values in a format that can be stored as JSON and passed back to [NewValues].
+// Binary values are base64-encoded.
 func (v Values) Encode() map[string]any {
 	data := map[string]any{}
 	for name, content := range v.reveal() {

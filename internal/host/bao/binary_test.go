@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// FuzzValuesSurviveJSON checks that every accepted value comes back unchanged from a sealed copy.
+// FuzzValuesSurviveJSON checks that every accepted value survives a round trip through JSON, the
+// format of a sealed copy.
 func FuzzValuesSurviveJSON(f *testing.F) {
 	f.Add("psk", "text")
 	f.Add("psk", "\ufffd") // earlier versions stored such values

@@ -34,15 +34,15 @@ const (
 	opReadPublic = "published"
 )
 
-// Signed is the data of an answer to pki/sign/:role, as OpenBao names it: PEM
-// texts, without a final newline, not judged.
+// SignResponse is the data of a response from pki/sign/:role. The certificates are PEM-encoded
+// without a trailing newline, and have not been validated.
 type Signed struct {
 	Certificate string   `json:"certificate"`
 	IssuingCA   string   `json:"issuing_ca"`
 	CAChain     []string `json:"ca_chain"`
 }
 
-// Check refuses an answer without a certificate.
+// Check returns an error if the response contains no certificate.
 func (s *Signed) Check() error {
 	if s.Certificate == "" {
 		return errors.New("the answer has no certificate")
@@ -50,11 +50,13 @@ func (s *Signed) Check() error {
 	return nil
 }
 
-// Challenge asks for a challenge, in passes over the addresses: no request begins
-// later than after 30 seconds, and none is waited for longer than a challenge is
-// good. The Node is the one that answered: the quote must be made for its
-// Audience and the login go there. Every failure is an [*Error], but for a
-// request that [attest.ChallengeRequest.Check] refuses.
+// Challenge requests a login challenge, failing over between the nodes. It starts no new request
+// after 30 seconds, and waits for a response no longer than a challenge is valid.
+//
+// It also returns the node that responded. The caller must bind the quote to the Audience of that
+// node and send the login there.
+//
+// All errors are of type [*Error], unless [attest.ChallengeRequest.Check] rejects the request.
 func (c *Client) Challenge(ctx context.Context, request attest.ChallengeRequest) (*attest.Challenge, Node, error) {
 	if err := request.Check(); err != nil {
 		return nil, Node{}, err
@@ -74,9 +76,9 @@ func (c *Client) Challenge(ctx context.Context, request attest.ChallengeRequest)
 	return result.challenge, result.node, err
 }
 
-// Login sends the proof to the node that made the challenge, once. A failure is
-// an [*Error]; where its StartOver says so, the whole conversation may be tried
-// again, beginning with a new challenge.
+// Login sends the proof to the node that issued the challenge, without retrying. A failed request
+// returns an [*Error]. If [Error.NeedsNewChallenge] reports true, the caller may start over with a
+// new challenge.
 func (c *Client) Login(ctx context.Context, node Node, request attest.LoginRequest) (*Session, error) {
 	if err := request.Check(); err != nil {
 		return nil, err
@@ -88,7 +90,7 @@ func (c *Client) Login(ctx context.Context, node Node, request attest.LoginReque
 	if err != nil {
 		return nil, fmt.Errorf("encode login request: %w", err)
 	}
-	defer clear(body) // it may hold a ticket
+	defer clear(body) // the body may contain an enrolment ticket
 	var session *Session
 	call := c.newCall(opLogin, node)
 	failure := call.writeOnce(ctx, c.authPath+"/login", body, Token{}, func(secret *api.Secret) error {
@@ -102,10 +104,12 @@ func (c *Client) Login(ctx context.Context, node Node, request attest.LoginReque
 	return session, nil
 }
 
-// Sign has the PKI mount at path sign a PEM request under role, for ttl (whole
-// seconds). It passes over the addresses as Challenge does, beginning with the
-// one of the login. The parameters are csr, ttl and format, nothing else: the
-// names are in the request and the role decides on them.
+// Sign sends a PEM-encoded CSR to the given role of the PKI mount at path, and requests the
+// lifetime ttl in whole seconds. It fails over like [Client.Challenge], starting with the node of
+// the session.
+//
+// Sign sends only the parameters csr, ttl and format. The requested names are in the CSR, and the
+// role decides whether to allow them.
 func (c *Client) Sign(ctx context.Context, s *Session, path, role string, csrPEM []byte, ttl time.Duration) (*Signed, error) {
 	path = strings.Trim(path, "/")
 	if !isValidPath(path) || !isValidRoleName(role) {
@@ -120,22 +124,22 @@ func (c *Client) Sign(ctx context.Context, s *Session, path, role string, csrPEM
 		return nil, fmt.Errorf("encode sign request: %w", err)
 	}
 	f := c.newFailover(opSign, c.nodesStartingAt(s.Node))
-	f.sequential = true // what is signed twice is issued twice
+	f.sequential = true // concurrent requests could issue two certificates
 	return runFailover(ctx, f, func(ctx context.Context, node Node) (*Signed, *Error) {
 		signed := new(Signed)
 		return signed, s.markIfExpired(c.newCall(opSign, node).write(ctx, path+"/sign/"+role, body, s.Token, decodeInto(signed)))
 	})
 }
 
-// NotAllowed reports that a PKI role does not allow a name or an address that a request has,
-// by OpenBao's words for it.
+// IsNameNotAllowed reports whether err means that the PKI role does not allow a DNS name or IP
+// address in the CSR. It relies on the text of OpenBao's error message.
 func NotAllowed(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Op == opSign && e.Kind == KindRejected && strings.Contains(e.Message, "not allowed")
 }
 
-// ReadPKIRole reads a role of the PKI mount at path, which the policy of the session has to
-// allow. It passes over the addresses as Sign does.
+// ReadPKIRole reads a role of the PKI mount at path. The policy of the session must allow the read.
+// It fails over between the nodes, starting with the node of the session.
 func (c *Client) ReadPKIRole(ctx context.Context, s *Session, path, role string) (*pkirole.Role, error) {
 	path = strings.Trim(path, "/")
 	if !isValidPath(path) || !isValidRoleName(role) {
@@ -153,7 +157,8 @@ func (c *Client) ReadPKIRole(ctx context.Context, s *Session, path, role string)
 	})
 }
 
-// Report has OpenBao store the report of the session's host. It asks the node of the login, once.
+// Report stores the report of the session's host in OpenBao. It sends a single request to the node
+// of the session.
 func (c *Client) Report(ctx context.Context, s *Session, r *report.Report) error {
 	body, err := json.Marshal(r)
 	if err != nil {
@@ -166,18 +171,18 @@ func (c *Client) Report(ctx context.Context, s *Session, r *report.Report) error
 	return nil
 }
 
-// nodesStartingAt returns the nodes beginning with first.
+// nodesStartingAt returns all nodes, rotated so that the list starts with first.
 func (c *Client) nodesStartingAt(first Node) []Node {
 	i := max(slices.Index(c.nodes, first), 0)
 	return slices.Concat(c.nodes[i:], c.nodes[:i])
 }
 
-// maxPublicResponseSize bounds what a PKI mount shows to everybody, in bytes. A longer revocation
-// list is not looked at.
+// maxPublicResponseSize limits the size in bytes of a response from the unauthenticated endpoints
+// of a PKI mount. A larger CRL is not parsed.
 const maxPublicResponseSize = 1 << 20
 
-// CRLEnds returns when the revocation list of the PKI mount at path expires. The list is not
-// verified: it is only for warnings.
+// CRLNextUpdate returns the time at which the CRL of the PKI mount at path expires. The signature
+// of the CRL is not verified, so use the result only for warnings.
 func (c *Client) CRLEnds(ctx context.Context, path string) (time.Time, error) {
 	der, err := c.readPublic(ctx, path, "crl")
 	if err != nil {
@@ -190,8 +195,8 @@ func (c *Client) CRLEnds(ctx context.Context, path string) (time.Time, error) {
 	return crl.NextUpdate, nil
 }
 
-// CAChain returns the issuing CA of the PKI mount at path, those above it, and those that it
-// announces. They are not verified.
+// CAChain returns the CA chain that the PKI mount at path publishes: the issuing CA, its parents,
+// and any other CAs that the mount announces. The certificates are not verified.
 func (c *Client) CAChain(ctx context.Context, path string) (chain []*x509.Certificate, err error) {
 	chainPEM, err := c.readPublic(ctx, path, "ca_chain")
 	if err != nil {
@@ -210,14 +215,16 @@ func (c *Client) CAChain(ctx context.Context, path string) (chain []*x509.Certif
 	return chain, nil
 }
 
-// NoMount reports that OpenBao has no PKI mount at the path that CAChain was asked for. Without a
-// token, it denies a path that it does not know.
+// IsMountMissing reports whether an error from [Client.CAChain] means that there is no PKI mount at
+// the path. That includes HTTP 403, which OpenBao returns for unauthenticated requests to unknown
+// paths.
 func NoMount(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Op == opReadPublic && (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound)
 }
 
-// readPublic is what the first node that answers shows of a PKI mount without a token.
+// readPublic reads an unauthenticated endpoint of the PKI mount at path. It tries the nodes in
+// order and returns the first successful response.
 func (c *Client) readPublic(ctx context.Context, path, endpoint string) (body []byte, err error) {
 	path = strings.Trim(path, "/")
 	if !isValidPath(path) {

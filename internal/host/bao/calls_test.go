@@ -15,7 +15,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// The whole conversation, and what each request carries.
+// TestChallengeLoginAndSign runs a complete exchange, and checks the path and headers of each
+// request.
 func TestChallengeLoginAndSign(t *testing.T) {
 	n := newFakeNode(t, healthyHandler)
 	client := newTestClient(t, Config{Addresses: []string{n.URL}, CAFile: writeCAFile(t, n), Namespace: "/team/a/", AuthPath: "/auth/tpm/"})
@@ -75,7 +76,8 @@ func checkRequests(t *testing.T, requests []recordedRequest) {
 	}
 }
 
-// The storage index of one node's answer goes to whichever node is asked next.
+// The storage index from one node's response must be sent with the next request, even if that goes
+// to a different node.
 func TestStorageIndexIsSharedBetweenNodes(t *testing.T) {
 	first := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Vault-Index", "aW5kZXg=")
@@ -144,7 +146,6 @@ func TestInvalidRequestsAreNotSent(t *testing.T) {
 	}
 }
 
-// Answers to a login that are no session.
 func TestLoginRejectsInvalidAuthBlock(t *testing.T) {
 	validAuth := func() map[string]any {
 		return map[string]any{"client_token": secretToken, "lease_duration": 120, "metadata": map[string]string{"host": "spire"}}
@@ -196,7 +197,6 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// Cancelled between two passes.
 func TestCancelDuringCooldown(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
@@ -211,7 +211,6 @@ func TestCancelDuringCooldown(t *testing.T) {
 	}
 }
 
-// Cancelled while a node is asked.
 func TestCancelDuringRequest(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	n := newFakeNode(t, func(_ http.ResponseWriter, r *http.Request) {

@@ -27,7 +27,7 @@ func (c *call) newError(kind Kind, message string) *Error {
 	return &Error{Op: c.op, Address: c.node.Address, Kind: kind, Status: c.status, Message: sanitize(message), origin: c.client.origin}
 }
 
-// classify classifies an error of the library.
+// classify converts an error from the API library to an [*Error].
 func (c *call) classify(err error) *Error {
 	e := c.newError(KindUnreachable, "")
 	if c.status >= 400 {
@@ -38,7 +38,7 @@ func (c *call) classify(err error) *Error {
 	e.classifyTransportError(err)
 	switch sent, connected := c.sentAt.Load(), c.connectedAt.Load(); {
 	case !errors.Is(e.Err, context.DeadlineExceeded):
-	case sent != nil: // a server that has the whole request is working on it
+	case sent != nil: // the server has the whole request, so it is merely slow
 		e.Kind, e.Message = KindOverloaded, "connected, but no answer to "+e.Op+" in "+dial.Seconds(time.Since(*sent))
 	case connected != nil:
 		e.Message = "connected, but no TLS handshake in " + dial.Seconds(time.Since(*connected))
@@ -48,11 +48,11 @@ func (c *call) classify(err error) *Error {
 	return e
 }
 
-// classifyHTTPError is for answers with an error status.
+// classifyHTTPError sets the kind and message of e for a response with an HTTP error status.
 func (e *Error) classifyHTTPError(err error) {
 	text := ""
 	if responseErr, ok := errors.AsType[*api.ResponseError](err); ok {
-		text = strings.Join(responseErr.Errors, "; ") // the raw body, if it has no errors array
+		text = strings.Join(responseErr.Errors, "; ") // the raw body if the response has no "errors" array
 	}
 	e.Message = sanitize(text)
 	switch rule := rulePattern.FindStringSubmatch(text); {
@@ -74,12 +74,12 @@ func (e *Error) classifyHTTPError(err error) {
 	}
 }
 
-// rulePattern finds the rule in a refusal of the auth method, also one that this version does not
-// know.
+// rulePattern extracts the rule from a refusal by the auth method. It also matches rules that this
+// version does not define.
 var rulePattern = regexp.MustCompile(regexp.QuoteMeta(attest.RefusalPrefix) + `([a-z][a-z0-9-]{0,31})(?:[^a-z0-9-]|$)`)
 
-// classifyTransportError is for calls that brought no error status: no answer, or one
-// that cannot be read.
+// classifyTransportError sets the kind and message of e for a failure without an HTTP error status,
+// where the response was missing or unreadable.
 func (e *Error) classifyTransportError(err error) {
 	var (
 		verifyErr   *tls.CertificateVerificationError
@@ -89,9 +89,9 @@ func (e *Error) classifyTransportError(err error) {
 		lookupErr   *dial.NameError
 	)
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
-		err = urlErr.Err // without method and URL
+		err = urlErr.Err // omit the method and URL from the message
 	}
-	e.Status, e.Message = 0, sanitize(strings.ReplaceAll(err.Error(), "\n", "; ")) // each address has a line
+	e.Status, e.Message = 0, sanitize(strings.ReplaceAll(err.Error(), "\n", "; ")) // a dial error has one line per IP address
 	switch {
 	case errors.As(err, &verifyErr):
 		e.classifyCertificateError(verifyErr)
@@ -109,14 +109,15 @@ func (e *Error) classifyTransportError(err error) {
 		e.Kind, e.Err = KindCancelled, context.Canceled
 	case errors.As(err, &lookupErr):
 		e.Kind, e.Message = KindUnreachable, sanitize(lookupErr.Error())
-	case errors.Is(err, syscall.ETIMEDOUT): // the machine is gone, not slow: see setTCPUserTimeout
+	case errors.Is(err, syscall.ETIMEDOUT): // the machine is down, not slow; see setTCPUserTimeout
 	case errors.As(err, &netErr) && netErr.Timeout(), errors.Is(err, context.DeadlineExceeded):
 		e.Kind, e.Err = KindUnreachable, context.DeadlineExceeded
 	}
 }
 
-// classifyCertificateError distinguishes an unknown CA from an invalid certificate. Of an unknown CA it keeps what
-// identifies it.
+// classifyCertificateError distinguishes an unknown CA from an otherwise invalid certificate. For
+// an unknown CA, it records the subject, issuer and fingerprint of the last certificate in the
+// chain.
 func (e *Error) classifyCertificateError(verifyErr *tls.CertificateVerificationError) {
 	e.invalidCert = classifyInvalidCertificate(verifyErr, time.Now())
 	if e.invalidCert != nil {
@@ -133,7 +134,8 @@ func (e *Error) classifyCertificateError(verifyErr *tls.CertificateVerificationE
 	}
 }
 
-// fingerprint is AA:BB:..., as openssl prints it.
+// fingerprint returns the SHA-256 digest of der in the format that openssl prints, AA:BB:CC and so
+// on.
 func fingerprint(der []byte) string {
 	sum := sha256.Sum256(der)
 	return strings.ReplaceAll(fmt.Sprintf("% X", sum), " ", ":")

@@ -27,49 +27,61 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// Config is the [openbao] section of the agent's configuration.
+// Config holds the settings from the [openbao] section of agent.toml.
 type Config struct {
-	Addresses     []string // https://host[:port], in the order of preference
-	CAFile        string   // PEM: the CAs that may vouch for a server, and no others
+	Addresses     []string // https://host[:port], in order of preference
+	CAFile        string   // PEM file with the only CAs that are trusted for the server
 	Namespace     string   // empty for the root namespace
-	TLSServerName string   // the name in the server's certificate where it is not the address's host
-	AuthPath      string   // mount of the auth method: auth/tpm
-	File          string   // the agent.toml that has these settings, for hints; may be empty
-	Joined        bool     // omen-agent join wrote them, so the operator's commands change them
+	TLSServerName string   // name to verify, if it differs from the host in the address
+	AuthPath      string   // mount path of the auth method, such as auth/tpm
+	File          string   // path of agent.toml, used in hints; may be empty
+	// Joined is set if omen-agent join wrote these settings. Hints then refer to the operator's
+	// commands, which change them.
+	Joined bool
 }
 
-// Node is one address of the cluster.
+// Node identifies one server of the OpenBao cluster.
 type Node struct {
-	Address  string // canonical: https://host:port
-	Audience string // what a quote for this node is bound to: attest.Audience
+	Address  string // in the canonical format https://host:port
+	Audience string // value that quotes are bound to; see [attest.Audience]
 }
 
-// timing says how long and how often a call tries. A server with ten thousand hosts answers late,
-// and each repeated request makes it later. So an address that shows signs of life gets more time.
+// timing holds the timeouts and retry intervals of a client. A server with ten thousand hosts can
+// be slow to respond, and every retry slows it down further. A node that has accepted the
+// connection therefore gets more time than a node that has not.
 type timing struct {
-	retryWindow         time.Duration // no request of a call begins later
-	requestTimeout      time.Duration // one request, to the last byte of its answer; its steps have limits of their own
-	hedgeDelay          time.Duration // how long an address that is not seen keeps the next from being asked
-	connectedHedgeDelay time.Duration // the same, at least, for one that is seen
-	retryInterval       time.Duration // least time between two requests to an address that fails
-	tcpUserTimeout      time.Duration // how long the server's kernel may leave a ping unacknowledged
+	// retryWindow is the period after the start of a call during which new requests may start.
+	retryWindow time.Duration
+	// requestTimeout limits one request, up to the last byte of the response. The individual steps
+	// have their own timeouts.
+	requestTimeout time.Duration
+	// hedgeDelay is the time to wait for a TCP connection before also trying the next node.
+	hedgeDelay time.Duration
+	// connectedHedgeDelay is the minimum time to wait for a node that has accepted the connection
+	// before also trying the next node.
+	connectedHedgeDelay time.Duration
+	// retryInterval is the minimum time between two requests to a failing node.
+	retryInterval time.Duration
+	// tcpUserTimeout limits how long the server's kernel may leave data, such as an HTTP/2 ping,
+	// unacknowledged.
+	tcpUserTimeout time.Duration
 }
 
-// defaultTiming are the times of every client of [New].
+// defaultTiming is used by all clients that [New] returns.
 var defaultTiming = timing{
 	retryWindow: dial.Away, requestTimeout: dial.Request, retryInterval: time.Second, hedgeDelay: 2 * time.Second, connectedHedgeDelay: 20 * time.Second, tcpUserTimeout: 10 * time.Second,
 }
 
-// Client speaks to one OpenBao cluster. It is safe for concurrent use.
+// Client is a client for one OpenBao cluster. It is safe for concurrent use.
 type Client struct {
 	nodes       []Node
 	origin      configOrigin
 	authPath    string
-	api         *api.Client // for the first node; calls are re-addressed, see view
+	api         *api.Client // shared by all nodes; see call.apiClient
 	transport   *http.Transport
 	timing      timing
 	cooldowns   *cooldownTable
-	clockOffset *atomic.Pointer[time.Duration] // of the last answer's clock; nil before the first
+	clockOffset *atomic.Pointer[time.Duration] // see ClockOffset; nil until the first response
 }
 
 const maxAddresses = 16
@@ -79,7 +91,7 @@ var (
 	roleNamePattern = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]*$`)
 )
 
-// New checks c, reads the CA file and makes a client. It makes no connection.
+// New validates c, reads the CA file and returns a client. It does not connect to the server.
 func New(c Config) (*Client, error) {
 	namespace := strings.Trim(c.Namespace, "/")
 	if namespace != "" && !isValidNamespace(namespace) {
@@ -114,18 +126,18 @@ func New(c Config) (*Client, error) {
 	}, nil
 }
 
-// Close drops idle connections. The client stays usable.
+// Close closes idle connections. The client remains usable.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
-// Once returns a client that does not hope for a server that fails to recover: each address is
-// asked once.
+// WithoutRetries returns a copy of the client that tries each node only once, instead of waiting
+// for a failing node to recover.
 func (c *Client) Once() *Client {
 	clone := *c
 	clone.timing.retryWindow = c.timing.retryInterval
 	return &clone
 }
 
-// Nodes returns the addresses in the order in which they are tried.
+// Nodes returns the nodes in the order in which they are tried.
 func (c *Client) Nodes() []Node { return slices.Clone(c.nodes) }
 
 func canonicalNodes(addresses []string, namespace, authPath string) ([]Node, error) {
@@ -154,7 +166,8 @@ func canonicalNodes(addresses []string, namespace, authPath string) ([]Node, err
 	return nodes, nil
 }
 
-// checkAddress refuses what [attest.Audience] lets pass and no connection needs.
+// checkAddress validates a server address. It is stricter than [attest.Audience], and rejects
+// unusual spellings that are never needed to connect.
 func checkAddress(address string) error {
 	if strings.ContainsFunc(address, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return errors.New("must be printable ASCII")
@@ -177,27 +190,29 @@ func checkAddress(address string) error {
 	return nil
 }
 
-// isValidPath accepts a path of OpenBao whose segments cannot step out of it.
+// isValidPath reports whether path is a safe OpenBao API path. In particular, it must not contain
+// "..".
 func isValidPath(path string) bool {
 	return len(path) <= 256 && pathPattern.MatchString(path) && !strings.Contains(path, "..")
 }
 
-// isValidNamespace accepts what OpenBao may call one: it goes into a header, and OpenBao takes
-// nearly every letter.
+// isValidNamespace reports whether path is a plausible OpenBao namespace. It is more permissive
+// than isValidPath, because OpenBao allows almost any character in a namespace, and the namespace
+// is sent in a header.
 func isValidNamespace(path string) bool {
 	return len(path) <= 256 && utf8.ValidString(path) &&
 		!strings.ContainsFunc(path, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) &&
 		!slices.ContainsFunc(strings.Split(path, "/"), func(name string) bool { return name == "" || name == "." || name == ".." })
 }
 
-// isValidRoleName accepts the name of a PKI role.
+// isValidRoleName reports whether role is safe to use as the name of a PKI role in an API path.
 func isValidRoleName(role string) bool {
 	return len(role) <= 128 && roleNamePattern.MatchString(role) && !strings.Contains(role, "..")
 }
 
-// ClockOffset is the clock of the server that answered last minus this host's, to
-// about a second; unknown before the first answer. It is for hints, never for
-// decisions.
+// ClockOffset returns the server's time minus the local time, according to the most recent
+// response. It is accurate to about a second, and unknown until the first response. Use it only for
+// hints, never for decisions.
 func (c *Client) ClockOffset() (offset time.Duration, known bool) {
 	if last := c.clockOffset.Load(); last != nil {
 		return *last, true
@@ -206,13 +221,13 @@ func (c *Client) ClockOffset() (offset time.Duration, known bool) {
 }
 
 const (
-	maxResponseSize = 1 << 20 // body of an answer; a signed chain is about 5 KiB
+	maxResponseSize = 1 << 20 // a response with a certificate chain is about 5 KiB
 	maxHeaderSize   = 64 << 10
 	maxCAFileSize   = 1 << 20
 )
 
-// readCAs reads the certificates of the file at path: at least one, and nothing
-// that is not a certificate.
+// readCAs loads the CA certificates from the file at path. The file must contain at least one
+// certificate, and no other type of PEM block.
 func readCAs(path string) (*x509.CertPool, error) {
 	if path == "" {
 		return nil, errors.New("is not set: name the CA of OpenBao")
@@ -232,11 +247,11 @@ func readCAs(path string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// newTransport connects by TLS 1.3 alone, to servers that roots vouch for. With
-// 1.3 no setting of the process can bring weak cipher suites back.
+// newTransport returns a transport that trusts only roots and requires TLS 1.3. With TLS 1.3, no
+// process-wide setting can enable weak cipher suites.
 func newTransport(roots *x509.CertPool, serverName string) *http.Transport {
 	return &http.Transport{
-		Proxy:                  nil, // named, because the default would ask the environment
+		Proxy:                  nil, // explicitly ignore HTTPS_PROXY, unlike http.DefaultTransport
 		DialContext:            dial.New().DialContext,
 		TLSClientConfig:        &tls.Config{RootCAs: roots, ServerName: serverName, MinVersion: tls.VersionTLS13},
 		TLSHandshakeTimeout:    dial.Handshake,
@@ -250,14 +265,14 @@ func newTransport(roots *x509.CertPool, serverName string) *http.Transport {
 	}
 }
 
-// redirectError is an answer that points elsewhere. A challenge is bound to the
-// address that was dialled, and a token belongs to no other, so it is an error.
+// redirectError reports an HTTP redirect. Redirects are never followed, because a challenge is
+// bound to the address that was dialed, and a token must not be sent to any other address.
 type redirectError struct{ status int }
 
 func (e *redirectError) Error() string { return fmt.Sprintf("redirect (HTTP %d)", e.status) }
 
-// boundedTransport bounds each answer and turns redirects into errors before
-// anything can follow them.
+// boundedTransport limits the size of each response. It also converts redirects to errors, so that
+// no higher layer can follow them.
 type boundedTransport struct{ inner http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
@@ -274,8 +289,8 @@ func (b boundedTransport) RoundTrip(request *http.Request) (*http.Response, erro
 	return response, nil
 }
 
-// newAPIClient makes the library's client without its environment, its retries
-// and its redirects.
+// newAPIClient returns a client of OpenBao's API library that ignores environment variables, does
+// not retry and does not follow redirects.
 func newAPIClient(address, namespace string, transport http.RoundTripper) (*api.Client, error) {
 	config := api.NewConfig()
 	if config.Error != nil {

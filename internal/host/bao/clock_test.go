@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestClockOffset: every answer says what time it is at the server, also a refusal;
-// one that does not, or says nonsense, changes nothing.
+// TestClockOffset checks that the offset is taken from the Date header even of an error response,
+// and that a missing or malformed header leaves it unchanged.
 func TestClockOffset(t *testing.T) {
 	var date string
 	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {

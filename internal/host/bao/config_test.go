@@ -85,8 +85,8 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 	}
 }
 
-// TestClientIgnoresEnvironment sets every variable that the library or the
-// standard library would look at to something hostile.
+// TestClientIgnoresEnvironment sets hostile values for all environment variables that OpenBao's
+// library or the standard library would read.
 func TestClientIgnoresEnvironment(t *testing.T) {
 	decoy := newFakeNode(t, healthyHandler)
 	hostile := map[string]string{

@@ -1,17 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package bao is OpenBao as the agent needs it: the client library behind a few
-// calls and one error type.
+// Package bao is the OpenBao client of omen-agent. It wraps OpenBao's API library in a few methods
+// and one error type.
 //
-// [New] takes the addresses of a cluster and the CA to trust. Challenge, Sign and
-// ReadPKIRole pass over the addresses until one answers; Login speaks once, to the
-// node that made the challenge; OpenTicket opens what brings an enrolment ticket;
-// Health asks every node how it is. An address that failed is left alone for a
-// second, by all calls. Every failure is an [*Error] that says what it was, whether
-// trying again can help and what a person can do about it.
+// Start reading at [New], which takes the addresses of a cluster and the CAs to trust, and then at
+// the methods in calls.go:
 //
-// The package never skips or weakens the verification of a server, follows no
-// redirect, obeys no environment variable, uses no proxy, and writes nothing to
-// disk. A [Token] travels in the header of Sign, ReadPKIRole and OpenTicket, and is
-// printed nowhere.
+//   - [Client.Challenge], [Client.Sign] and [Client.ReadPKIRole] fail over between the nodes until
+//     one responds. See failover.go.
+//   - [Client.Login] sends a single request to the node that issued the challenge.
+//   - [Client.UnwrapTicket] retrieves an enrolment ticket from a wrapping token.
+//   - [Client.Health] queries the status of every node.
+//
+// After a node fails, failover avoids it for about a second, across all calls of the client. A
+// failed request returns an [*Error], which classifies the failure, reports whether a retry can
+// help, and provides a hint for the operator.
+//
+// A [Client] never skips or weakens the verification of the server's certificate. Only
+// [FetchPinned] connects without verification, and it checks the response against a digest instead.
+// The package follows no redirects, takes no settings from environment variables, uses no proxy,
+// and writes nothing to disk. A [Token] is sent only in the header of requests that need it, and is
+// never printed.
 package bao

@@ -12,59 +12,59 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Kind is what went wrong, in one word.
+// Kind classifies an [Error].
 type Kind string
 
 // The kinds of an [Error].
 const (
-	KindRefused     Kind = "refused"         // the auth method said no; Rule says why
-	KindDenied      Kind = "denied"          // HTTP 403: a policy, a disabled entity, or a mount that is not there
-	KindTokenOver   Kind = "token-over"      // HTTP 403 after the token's own end
-	KindRejected    Kind = "rejected"        // another 4xx: OpenBao does not do this, for this role
-	KindSealed      Kind = "sealed"          // the node is sealed or not initialised
-	KindBusy        Kind = "busy"            // HTTP 412 or 429: behind its peers, or a quota
-	KindFailing     Kind = "failing"         // another 5xx
-	KindRedirect    Kind = "redirect"        // 3xx: not the active node, or not OpenBao; never followed
-	KindOverloaded  Kind = "overloaded"      // the server has the request, and does not answer in time
-	KindUnreachable Kind = "unreachable"     // no connection, or a lost one
-	KindUnknownCA   Kind = "unknown-ca"      // no CA of ours vouches for the server; Served says what it showed
-	KindCertificate Kind = "bad-certificate" // the server's certificate is for another name, or it or its CA is not valid now
-	KindTLS         Kind = "tls"             // the server wants what a host has not: a certificate of its own, or TLS 1.2
-	KindGarbage     Kind = "garbage"         // an answer that OpenBao does not give
-	KindCancelled   Kind = "cancelled"       // the caller stopped waiting
+	KindRefused     Kind = "refused"         // the auth method rejected the host; see Error.Rule
+	KindDenied      Kind = "denied"          // HTTP 403: a policy, a disabled entity or a missing mount
+	KindTokenOver   Kind = "token-over"      // HTTP 403 after the token has expired
+	KindRejected    Kind = "rejected"        // any other 4xx status, such as for a name the role forbids
+	KindSealed      Kind = "sealed"          // the node is sealed or not initialized
+	KindBusy        Kind = "busy"            // HTTP 412 or 429: the node lags behind, or a quota applies
+	KindFailing     Kind = "failing"         // any other 5xx status
+	KindRedirect    Kind = "redirect"        // 3xx from a standby node or another service; never followed
+	KindOverloaded  Kind = "overloaded"      // the server received the request, but timed out
+	KindUnreachable Kind = "unreachable"     // the connection failed or was lost
+	KindUnknownCA   Kind = "unknown-ca"      // the server's CA is not trusted; see Error.ServedCA
+	KindCertificate Kind = "bad-certificate" // wrong name, or the certificate or its CA is not valid now
+	KindTLS         Kind = "tls"             // the server requires a client certificate or TLS 1.2
+	KindGarbage     Kind = "garbage"         // the response is malformed or not from OpenBao
+	KindCancelled   Kind = "cancelled"       // the caller canceled the context
 )
 
-// ServedCA is the last certificate of an untrusted chain.
+// ServedCA identifies the last certificate in an untrusted chain that a server presented.
 type ServedCA struct {
 	Subject string
-	Issuer  string // the same as Subject for a root
-	SHA256  string // of the DER, as openssl x509 -fingerprint -sha256 prints it
+	Issuer  string // equal to Subject for a root CA
+	SHA256  string // as printed by openssl x509 -fingerprint -sha256
 }
 
-// Error is the failure of one call at one address. What a server said is kept
-// in it as one printable line of at most 300 bytes.
+// Error describes a failed request to one node. Any text from the server is sanitized to one
+// printable line of at most 300 bytes.
 type Error struct {
-	Op      string      // challenge, lookup, unwrap, login, sign, role, health, published or join
-	Address string      // https://host:port
-	Kind    Kind        // what went wrong
-	Status  int         // HTTP status, 0 without an answer
-	Rule    attest.Rule // for KindRefused
-	Message string      // the server's words, or the cause
-	Served  *ServedCA   // for KindUnknownCA
-	Others  []string    // what other addresses of the same call ended in
-	Err     error       // context.Canceled or the like, for errors.Is; else nil
-	// RetryAfter is how long the server asked not to be asked again (RFC 9110,
-	// 10.2.3), 0 for no wish.
+	Op      string // operation that failed, such as "login" or "sign"
+	Address string // URL of the node, https://host:port
+	Kind    Kind
+	Status  int         // HTTP status, or 0 if there was no response
+	Rule    attest.Rule // set only for KindRefused
+	Message string      // the server's error message, or the local cause
+	Served  *ServedCA   // set only for KindUnknownCA
+	Others  []string    // address and kind of the other nodes' failures in this call
+	Err     error       // context error for errors.Is, or nil
+	// RetryAfter is the delay from the Retry-After header (RFC 9110, section 10.2.3), or 0 if the
+	// response had no such header.
 	RetryAfter time.Duration
 
-	// These are for the hint.
+	// The remaining fields are used only to build the hint.
 	origin      configOrigin
-	rolePath    string              // of a PKI role
-	invalidCert *invalidCertificate // for KindCertificate
+	rolePath    string              // API path of the PKI role that could not be read
+	invalidCert *invalidCertificate // set only for KindCertificate
 }
 
-// Error says address, kind, and the server's words; which call it was is the
-// caller's to say.
+// Error returns the address, the kind and the server's message. It omits the operation, which the
+// caller is expected to add.
 func (e *Error) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: ", e.Address)
@@ -85,11 +85,11 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// Unwrap returns the cause that a caller may ask for, if any.
+// Unwrap returns the underlying context error, if any.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Retryable reports whether the same call may succeed later without anybody
-// changing anything.
+// Retryable reports whether the same call may succeed later without any change to the
+// configuration.
 func (e *Error) Retryable() bool {
 	switch e.Kind {
 	case KindSealed, KindBusy, KindFailing, KindOverloaded, KindRedirect, KindUnreachable:
@@ -98,9 +98,9 @@ func (e *Error) Retryable() bool {
 	return false
 }
 
-// StartOver reports whether the caller should ask for a new challenge and try
-// once more: the challenge was spent, or the node that made it cannot be had,
-// and with it the process that alone takes the challenge.
+// NeedsNewChallenge reports whether the caller should request a new challenge and try the login
+// again. That is the case if the challenge can no longer be used, or if the node that issued it is
+// unavailable, because only the issuing process accepts a challenge.
 func (e *Error) StartOver() bool {
 	if e.Kind == KindRefused {
 		return e.Rule.StartOver()
@@ -108,27 +108,28 @@ func (e *Error) StartOver() bool {
 	return (e.Op == opLogin || e.Op == opLookup || e.Op == opUnwrap) && e.Retryable()
 }
 
-// Final reports whether nothing will change before a person does something. A challenge
-// that is denied may come from an active node without the auth method's program, and the
-// next leader may have it.
+// Permanent reports whether the error will persist until an operator intervenes. A denied challenge
+// request is not permanent, because the active node may lack the plugin binary while the next
+// leader has it.
 func (e *Error) Final() bool {
 	return !e.Retryable() && !e.StartOver() && e.Kind != KindTokenOver && (e.Kind != KindDenied || e.Op != opChallenge)
 }
 
-// Spent reports whether a wrapping token opens nothing: it was opened before, it
-// has expired, or it never was one.
+// WrappingTokenInvalid reports whether OpenBao rejected a wrapping token because it was already
+// unwrapped, has expired, or never existed.
 func (e *Error) Spent() bool {
 	return (e.Op == opLookup || e.Op == opUnwrap) && e.Status == http.StatusBadRequest
 }
 
-// OutlivesCA reports whether a PKI mount refused to sign a certificate that would expire after its CA.
+// IsBeyondCAExpiry reports whether err means that a PKI mount rejected a certificate that would
+// expire after its CA.
 func OutlivesCA(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Op == opSign && strings.Contains(e.Message, msgBeyondCAExpiry)
 }
 
-// isWrongServer reports whether another address may do better although this one
-// will not: what it serves is not our OpenBao.
+// isWrongServer reports whether the address serves something other than a usable, trusted OpenBao.
+// Retrying the address is pointless, but another address may work.
 func (e *Error) isWrongServer() bool {
 	return e.Kind == KindUnknownCA || e.Kind == KindCertificate || e.Kind == KindTLS || e.Kind == KindGarbage
 }

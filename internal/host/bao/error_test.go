@@ -32,7 +32,6 @@ func asError(t *testing.T, err error) *Error {
 	return e
 }
 
-// TestErrorClassification has one bad answer a row, and what becomes of it.
 func TestErrorClassification(t *testing.T) {
 	status := func(code int, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
@@ -50,7 +49,7 @@ func TestErrorClassification(t *testing.T) {
 		wantKind         Kind
 		wantRule         attest.Rule
 		wantRetryable    bool
-		wantNewChallenge bool // after a login
+		wantNewChallenge bool // applies only to the login error
 	}{
 		{"refused for good", refusal(403, "host-unknown"), KindRefused, "host-unknown", false, false},
 		{"refused, challenge spent", refusal(403, "freshness"), KindRefused, "freshness", false, true},
@@ -124,7 +123,6 @@ func TestErrorClassification(t *testing.T) {
 	}
 }
 
-// A login is sent once, whatever comes of it.
 func TestLoginIsSentOnce(t *testing.T) {
 	for _, status := range []int{403, 412, 429, 500, 503} {
 		n := newFakeNode(t, errorHandler(status))
@@ -137,7 +135,6 @@ func TestLoginIsSentOnce(t *testing.T) {
 	}
 }
 
-// An error answer of a sign path is never taken for a refusal of the auth method.
 func TestSignErrorIsNotTreatedAsLoginRefusal(t *testing.T) {
 	n := newFakeNode(t, errorHandler(403, attest.RefusalPrefix+"freshness"))
 	client := newClientForNodes(t, n)
@@ -156,7 +153,6 @@ func TestServerMessageIsSanitized(t *testing.T) {
 	}
 }
 
-// No redirect is followed, wherever it points.
 func TestRedirectIsNotFollowed(t *testing.T) {
 	target := newFakeNode(t, healthyHandler)
 	for _, code := range []int{301, 302, 303, 307, 308} {
@@ -181,7 +177,7 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 	}
 }
 
-// newSelfSignedNode makes a node with a certificate of its own.
+// newSelfSignedNode starts a fake node with a new self-signed certificate, which mutate can modify.
 func newSelfSignedNode(t *testing.T, mutate func(*x509.Certificate)) *fakeNode {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -204,7 +200,6 @@ func newSelfSignedNode(t *testing.T, mutate func(*x509.Certificate)) *fakeNode {
 	return n
 }
 
-// TestNoRequestIsSentToUntrustedServer has servers that must be told nothing.
 func TestNoRequestIsSentToUntrustedServer(t *testing.T) {
 	other := newFakeNode(t, healthyHandler)
 	plainHTTP := newUnstartedNode(t, healthyHandler)
@@ -240,7 +235,7 @@ func TestNoRequestIsSentToUntrustedServer(t *testing.T) {
 	}
 }
 
-// What an unknown server showed is told, with how to pin it.
+// The hint must show the fingerprint of the presented CA and explain how to trust it.
 func TestUnknownCAErrorIncludesFingerprint(t *testing.T) {
 	n := newSelfSignedNode(t, func(c *x509.Certificate) { c.Subject.CommonName = "Evil\x1b[2J CA" })
 	pinned := writeCAFile(t, newFakeNode(t, healthyHandler))
@@ -270,7 +265,7 @@ func TestTLSServerName(t *testing.T) {
 	}
 }
 
-// A listener that asks for what a host has not is told apart from one that is not there.
+// A listener that requires TLS 1.2 or a client certificate must not be reported as unreachable.
 func TestIncompatibleTLSListenerIsReportedAndSkipped(t *testing.T) {
 	for setting, config := range map[string]*tls.Config{
 		"tls_max_version":                    {MaxVersion: tls.VersionTLS12},
@@ -290,8 +285,8 @@ func TestIncompatibleTLSListenerIsReportedAndSkipped(t *testing.T) {
 	}
 }
 
-// TestPermissionDeniedHintDependsOnOperation has every meaning of a 403 without a word of the auth method: whose remedy it
-// is, and whether the next attempt may find it otherwise.
+// A 403 without a rule from the auth method has a different cause for each operation. The cause
+// determines the hint, and whether the error is permanent.
 func TestPermissionDeniedHintDependsOnOperation(t *testing.T) {
 	denied := errorHandler(403, "permission denied")
 	client := newClientForNodes(t, newFakeNode(t, denied))
@@ -324,7 +319,6 @@ func TestPermissionDeniedHintDependsOnOperation(t *testing.T) {
 	}
 }
 
-// What a caller asks of an error by errors.Is.
 func TestErrorUnwrapsToCause(t *testing.T) {
 	e := &Error{Op: opSign, Address: "https://a:8200", Kind: KindUnreachable, Err: context.DeadlineExceeded}
 	if !errors.Is(fmt.Errorf("step: %w", e), context.DeadlineExceeded) {

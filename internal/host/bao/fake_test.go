@@ -21,15 +21,15 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// recordedRequest is what a fake node was asked.
+// recordedRequest is a request that a fakeNode has received.
 type recordedRequest struct {
 	method, path string
 	header       http.Header
 	body         []byte
 }
 
-// fakeNode is a TLS server that answers as its handler says and keeps what it was
-// asked. It stands in for answers that a real OpenBao gives only on a bad day.
+// fakeNode is a TLS server that records all requests and passes them to a handler. It simulates
+// failures that are hard to provoke in a real OpenBao.
 type fakeNode struct {
 	*httptest.Server
 	mu       sync.Mutex
@@ -43,7 +43,7 @@ func newFakeNode(t *testing.T, handler http.HandlerFunc) *fakeNode {
 	return n
 }
 
-// newUnstartedNode makes a node that does not listen yet.
+// newUnstartedNode returns a fake node that the caller can configure before starting it.
 func newUnstartedNode(t *testing.T, handler http.HandlerFunc) *fakeNode {
 	t.Helper()
 	n := &fakeNode{}
@@ -69,7 +69,8 @@ func (n *fakeNode) receivedRequests() []recordedRequest {
 	return append([]recordedRequest(nil), n.requests...)
 }
 
-// writeCAFile writes the CA of a fake node; all of them have the same one.
+// writeCAFile writes the certificate of n to a temporary file and returns its path. All nodes from
+// newFakeNode share the same certificate.
 func writeCAFile(t *testing.T, n *fakeNode) string {
 	t.Helper()
 	return writeTempFile(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: n.Certificate().Raw}))
@@ -84,7 +85,8 @@ func writeTempFile(t testing.TB, text []byte) string {
 	return path
 }
 
-// noRetryTiming asks every address once: none may be asked again before time is up.
+// noRetryTiming tries each node only once, because its retry interval is longer than its retry
+// window.
 var noRetryTiming = timing{retryWindow: 20 * time.Second, requestTimeout: 10 * time.Second, hedgeDelay: 10 * time.Second, connectedHedgeDelay: 10 * time.Second, retryInterval: time.Hour}
 
 func newClientForNodes(t *testing.T, nodes ...*fakeNode) *Client {
@@ -123,13 +125,13 @@ var goodChallenge = &attest.Challenge{
 	Nonce:        bytes.Repeat([]byte{7}, attest.SecretSize),
 }
 
-// respond writes an answer of OpenBao with status 200.
+// respond writes response as JSON with status 200.
 func respond(w http.ResponseWriter, response map[string]any) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(response)
 }
 
-// errorHandler writes an error answer of OpenBao.
+// errorHandler returns a handler that responds with an error in OpenBao's format.
 func errorHandler(status int, texts ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)
@@ -137,7 +139,7 @@ func errorHandler(status int, texts ...string) http.HandlerFunc {
 	}
 }
 
-// healthyHandler answers every call as OpenBao does.
+// healthyHandler responds to challenge, login, sign and health requests like a working OpenBao.
 func healthyHandler(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case strings.HasSuffix(r.URL.Path, "/challenge"):

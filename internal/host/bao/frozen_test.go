@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A server that freezes while it signs answers no ping either. It is waited for, and never asked
-// for a second certificate.
+// A server that freezes while signing does not respond to HTTP/2 pings either. The client must wait
+// for it, and must never request a second certificate.
 func TestSignWaitsForFrozenServer(t *testing.T) {
 	for freezeFor, wantErr := range map[time.Duration]string{
 		20 * time.Second: "",
@@ -40,7 +40,7 @@ func TestSignWaitsForFrozenServer(t *testing.T) {
 			if (err == nil) != (wantErr == "") || err != nil && !strings.Contains(err.Error(), wantErr) {
 				t.Errorf("frozen for %s: %v", freezeFor, err)
 			}
-			time.Sleep(freezeFor) // by the clock of synctest
+			time.Sleep(freezeFor) // advances synctest's fake clock
 			if count := len(n.receivedRequests()); count != 1 {
 				t.Errorf("frozen for %s: %d certificates were asked for", freezeFor, count)
 			}
@@ -48,7 +48,7 @@ func TestSignWaitsForFrozenServer(t *testing.T) {
 	}
 }
 
-// pipeNetwork is a network in memory, on which what the server says can be held back.
+// pipeNetwork is an in-memory listener and dialer that can delay the server's writes.
 type pipeNetwork struct {
 	accepted    chan net.Conn
 	closed      chan struct{}
@@ -76,7 +76,7 @@ func (p *pipeNetwork) dial(context.Context, string, string) (net.Conn, error) {
 			select {
 			case data := <-writes:
 				time.Sleep(p.remainingFreeze())
-				_, _ = server.Write(data) // the client may have hung up
+				_, _ = server.Write(data) // the client may have closed the connection
 			case <-p.closed:
 				return
 			}
@@ -106,7 +106,8 @@ func (p *pipeNetwork) Close() error {
 
 func (*pipeNetwork) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 8200} }
 
-// bufferedConn is a connection whose writer does not wait for the reader, as a socket.
+// bufferedConn is a connection whose writes are queued, so that they do not wait for the reader, as
+// with a real socket.
 type bufferedConn struct {
 	net.Conn
 	writes chan<- []byte
@@ -117,8 +118,8 @@ func (b bufferedConn) Write(data []byte) (int, error) {
 	return len(data), nil
 }
 
-// A machine that has lost its power acknowledges nothing. The kernel gives such a connection up
-// after seconds, and the next address signs.
+// A machine that has lost power does not acknowledge packets. The kernel must abort the connection
+// after the TCP user timeout, so that the next node can sign.
 func TestSignFailsOverFromDeadMachine(t *testing.T) {
 	dying, other := newUnstartedNode(t, nil), newFakeNode(t, healthyHandler)
 	type key struct{}

@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// cannedTransport answers every request with the same status and body.
+// cannedTransport responds to every request with the same status and body.
 type cannedTransport struct {
 	status int
 	body   string
@@ -25,9 +25,9 @@ func (c cannedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: c.status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(c.body)), Request: r}, nil
 }
 
-// FuzzResponse hands the client any answer. It must end in a whole ticket, in a
-// PKI role, in values with names of files, in a session with a token and a host name, or in an
-// *Error that can be shown.
+// FuzzResponse feeds arbitrary responses to the client. Each call must return either a printable
+// *Error or a valid result: a complete ticket, a PKI role, values with safe file names, or a
+// session with a token and a host name.
 func FuzzResponse(f *testing.F) {
 	for _, body := range []string{`{"data":{}}`, `{"auth":{"client_token":"a","lease_duration":1,"metadata":{"host":"a"}}}`,
 		`{"errors":["omen: refused: state"]}`, "", "{", "null", `{"data":{"kind":"known","nonce":"AAAA"}}`,

@@ -8,19 +8,20 @@ import (
 	"time"
 )
 
-// Health is how one node says it is; for hints, never for decisions.
+// Health is the status that one node reports about itself. Use it only for hints, never for
+// decisions.
 type Health struct {
 	Node        Node
 	Initialized bool
 	Sealed      bool
 	Standby     bool
 	Version     string
-	ClockOffset time.Duration // server's clock minus this host's, to about a second
-	Err         *Error        // the node could not be asked: the rest is zero
+	ClockOffset time.Duration // server time minus local time, accurate to about a second
+	Err         *Error        // if set, all other fields except Node are zero
 }
 
-// Health asks every node once, all at the same time, and waits as long as a renewal.
-// The answers are in the order of Nodes.
+// Health queries all nodes concurrently, once each, with the same request timeout as a renewal. The
+// results are in the order of [Client.Nodes].
 func (c *Client) Health(ctx context.Context) []Health {
 	ctx, cancel := context.WithTimeout(ctx, c.timing.requestTimeout)
 	defer cancel()

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/net/http/httpproxy"
 )
 
-// A messageHint is what words of OpenBao's, or of Go's TLS, say beyond their status. Their
-// remedy is another one than that of the kind.
+// A messageHint associates a substring of an error message from OpenBao or crypto/tls with a hint.
+// That hint is more specific than the default hint for the error's kind, and takes precedence.
 type messageHint struct{ substring, hint string }
 
 var messageHints = []messageHint{
@@ -31,7 +31,7 @@ var messageHints = []messageHint{
 		"listener, or bypass the proxy in front of it"},
 }
 
-// What is said without an answer, or in one that holds no token.
+// Substrings of error messages that other code in this package also matches or produces.
 const (
 	msgBeyondCAExpiry        = "beyond the expiration of the CA certificate"
 	msgMFARequired           = "login MFA is required"
@@ -39,14 +39,14 @@ const (
 	msgUnsupportedTLSVersion = "tls: protocol version not supported"
 )
 
-// kvMountHint is the remedy if kv/ is not mounted, or holds another engine.
+// kvMountHint is the hint if kv/ is not mounted, or if a different secrets engine is mounted there.
 const kvMountHint = "mount the KV version 2 engine that holds the secrets at kv/, and check that no proxy responds in place of OpenBao"
 
-// joinCommandHint is how an operator gets the line for a host anew.
+// joinCommandHint explains how to get a new join command for a host.
 const joinCommandHint = "get it from the operator: omen join-line prints it"
 
-// Hint is the remedy, as a sentence for a person; "" when there is none but
-// what Error says.
+// Hint returns advice on how the operator can fix the error, or "" if there is nothing to add to
+// the error message.
 func (e *Error) Hint() string {
 	hint := e.causeHint()
 	if origin := e.addressOrigin(); origin != "" && hint != "" {
@@ -94,8 +94,8 @@ func (e *Error) causeHint() string {
 	return ""
 }
 
-// Meant is the remedy for words that mean one thing alone, whatever was asked; "" for
-// others.
+// MessageHint returns the hint for a well-known error message that has the same cause in every
+// operation. It returns "" for other messages.
 func (e *Error) Meant() string {
 	for _, m := range messageHints {
 		if strings.Contains(e.Message, m.substring) {
@@ -105,8 +105,8 @@ func (e *Error) Meant() string {
 	return ""
 }
 
-// deniedHint is for "permission denied", which says no more: the call shows what can be
-// meant.
+// deniedHint returns the hint for HTTP 403. OpenBao's "permission denied" gives no details, so the
+// hint is chosen by the operation.
 func (e *Error) deniedHint() string {
 	switch e.Op {
 	case opSign:
@@ -149,8 +149,9 @@ func (e *Error) rejectedHint() string {
 	return ""
 }
 
-// unreachableHint names the proxy that other programs of this host would use for the address.
-// This one uses none: a proxy could end TLS, and see the token.
+// unreachableHint returns the hint for a connection failure. If other programs on this host would
+// use a proxy for the address, the hint points out that omen-agent does not. A proxy could
+// terminate TLS and read the token.
 func (e *Error) unreachableHint() string {
 	address, err := url.Parse(e.Address)
 	if err == nil {
@@ -159,7 +160,7 @@ func (e *Error) unreachableHint() string {
 				", or list the address of a TCP forwarder to OpenBao under addresses"
 		}
 	}
-	if strings.HasPrefix(e.Message, "the name ") { // as dial.NameError begins
+	if strings.HasPrefix(e.Message, "the name ") { // prefix of the message of dial.LookupError
 		return "correct the address of OpenBao or the name servers in /etc/resolv.conf, or add the name to /etc/hosts"
 	}
 	return "check the address, the route to it, and that OpenBao is listening there"

@@ -8,7 +8,8 @@ import (
 	"net/http"
 )
 
-// HasCertificate reports whether a PKI mount has a record of a certificate. It needs no token.
+// HasCertificate reports whether a PKI mount has stored the certificate with the given serial
+// number. It needs no token.
 func (c *Client) HasCertificate(ctx context.Context, mount, serial string) (bool, error) {
 	_, err := c.readPublic(ctx, mount, "cert/"+serial)
 	if failure, ok := errors.AsType[*Error](err); ok && failure.Status == http.StatusNotFound {

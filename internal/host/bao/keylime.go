@@ -16,7 +16,8 @@ const (
 	opReportKeylime = "report on Keylime"
 )
 
-// ReadKeylime reads what OpenBao stores about the attestation of hosts. It tries only the node of the login.
+// ReadKeylime reads the Keylime attestation records of all hosts from OpenBao. It uses only the
+// node of the session.
 func (c *Client) ReadKeylime(ctx context.Context, s *Session) (*keylimestate.Fleet, error) {
 	return keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
 		ctx, cancel := context.WithTimeout(ctx, c.timing.requestTimeout)
@@ -31,7 +32,8 @@ func (c *Client) ReadKeylime(ctx context.Context, s *Session) (*keylimestate.Fle
 	})
 }
 
-// ReportKeylime stores the results of a poll of Keylime. It tries only the node of the login.
+// ReportKeylime stores the results of a Keylime poll in OpenBao. It uses only the node of the
+// session.
 func (c *Client) ReportKeylime(ctx context.Context, s *Session, r *keylimestate.Report) (keylimestate.Receipt, error) {
 	var receipt keylimestate.Receipt
 	body, err := json.Marshal(r)

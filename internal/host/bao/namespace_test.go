@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// testNamespaces has every state of a namespace, and names that only OpenBao's own rules
-// bound. A node says how it is whatever the namespace.
+// testNamespaces checks the errors for sealed, locked and missing namespaces, and for unusual names
+// that OpenBao allows. Health must succeed regardless of the namespace.
 func (s *serverFixture) testNamespaces(t *testing.T) {
 	server := s.server
 	server.write(t, "sys/namespaces/closed", map[string]any{"seal": "seal \"shamir\" {\n shares = 1\n threshold = 1\n}"})

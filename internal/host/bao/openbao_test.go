@@ -20,8 +20,8 @@ import (
 	"github.com/openbao/openbao/api/v2"
 )
 
-// devServer is a real server, its own CA, and a PKI with a root and an
-// intermediate. It lives as long as the test that started it.
+// devServer is a real OpenBao server in development mode, with its own TLS CA and a PKI that has a
+// root and an intermediate. It is stopped when the test finishes.
 type devServer struct {
 	address, caFile string
 	admin           *api.Client
@@ -43,8 +43,8 @@ func baoBinary(t *testing.T) string {
 	return path
 }
 
-// startOpenBao starts a development server with TLS on a free port of the
-// loopback, and waits until it answers.
+// startOpenBao starts a development server with TLS on a free loopback port, waits until it is
+// ready, and sets up the PKI.
 func startOpenBao(t *testing.T) *devServer {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -100,7 +100,7 @@ func (s *devServer) waitUntilReady(t *testing.T) {
 	}
 }
 
-// write is an administrator's call that must succeed.
+// write writes data to path with the root token, and fails the test on error.
 func (s *devServer) write(t *testing.T, path string, data map[string]any) map[string]any {
 	t.Helper()
 	secret, err := s.admin.Logical().WriteWithContext(context.Background(), path, data)
@@ -113,7 +113,7 @@ func (s *devServer) write(t *testing.T, path string, data map[string]any) map[st
 	return secret.Data
 }
 
-// read is an administrator's look at what is there.
+// read reads path with the root token, and fails the test on error.
 func (s *devServer) read(t *testing.T, path string) map[string]any {
 	t.Helper()
 	secret, err := s.admin.Logical().ReadWithContext(context.Background(), path)
@@ -123,7 +123,7 @@ func (s *devServer) read(t *testing.T, path string) map[string]any {
 	return secret.Data
 }
 
-// setUpPKI mounts pki_root and pki_int and signs the second by the first.
+// setUpPKI mounts pki_root and pki_int, and signs the intermediate CA with the root.
 func (s *devServer) setUpPKI(t *testing.T) {
 	t.Helper()
 	for _, mount := range []string{"pki_root", "pki_int"} {
@@ -137,16 +137,16 @@ func (s *devServer) setUpPKI(t *testing.T) {
 		"certificate": signed["certificate"].(string) + "\n" + s.rootPEM})
 }
 
-// testHost is what the operator declares of one host.
+// testHost holds the names that an operator allows for one host.
 type testHost struct {
 	name    string
 	domains []string
-	ips     []string // of the server role, as CIDR
+	ips     []string // CIDR ranges for the server role
 	uris    []string
 }
 
-// roleTemplates is issuer/testdata/pki-roles.json, the roles that the documentation
-// and the demo use.
+// roleTemplates holds the content of issuer/testdata/pki-roles.json, the roles that the
+// documentation and the demo use.
 type roleTemplates struct {
 	Server, Client map[string]any
 	Policy         string
@@ -165,8 +165,8 @@ func readRoleTemplates(t *testing.T) roleTemplates {
 	return r
 }
 
-// enrol writes the roles and the policy of h and returns a token like the one
-// of a login: batch, two minutes, this policy alone.
+// enrol writes the roles and the policy of h. It returns a token like those from a real login: a
+// batch token that is valid for two minutes and has only the host's policy.
 func (s *devServer) enrol(t *testing.T, h testHost) Token {
 	t.Helper()
 	r := readRoleTemplates(t)
@@ -192,8 +192,8 @@ func (s *devServer) enrol(t *testing.T, h testHost) Token {
 	return token
 }
 
-// rawPost sends data to path as it is written, without the cleaning of the library.
-// It returns the status and the data of the answer.
+// rawPost sends data to path without the path normalization that the API library applies. It
+// returns the status and the data of the response.
 func (s *devServer) rawPost(t *testing.T, token, path string, data map[string]any) (int, map[string]any) {
 	t.Helper()
 	body, err := json.Marshal(data)

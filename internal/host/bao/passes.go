@@ -13,10 +13,11 @@ import (
 	"time"
 )
 
-// cooldownTable has a rest for each Node that failed. All calls of a client share it.
+// cooldownTable maps each [Node] that has failed to its cooldown. All calls of a client share the
+// table.
 type cooldownTable struct{ sync.Map }
 
-// A cooldown says until when a node is not asked, and why.
+// A cooldown records a node's last failure, and the time until which failover avoids the node.
 type cooldown struct {
 	until   time.Time
 	failure *Error
@@ -28,31 +29,35 @@ func (t *cooldownTable) get(node Node) cooldown {
 	return entry
 }
 
-// failover is one call on its way over the addresses: each is asked in turn, and
-// again when it has rested, until one answers for good or time is up.
+// failover holds the state of one call that may try several nodes. It tries the nodes in order, and
+// retries each after its cooldown, until a node returns a result or a permanent error, or until the
+// deadline passes.
 type failover struct {
-	op         string
-	sequential bool // no address is asked beside another, nor after one that has the request and is slow
+	op string
+	// sequential disables hedging, and ends the call if a node times out after it has received the
+	// request.
+	sequential bool
 	timing     timing
 	cooldowns  *cooldownTable
-	candidates []*candidate // in the order in which they are asked
-	latest     *candidate   // that was asked last
-	pending    int          // requests without an answer
-	jitter     float64      // 0 to 1, so that hosts do not ask in step
-	deadline   time.Time    // no request starts later
+	candidates []*candidate // in order of preference
+	latest     *candidate   // target of the most recent request
+	pending    int          // number of requests in flight
+	jitter     float64      // random value in [0, 1) that desynchronizes hosts
+	deadline   time.Time    // no new request starts after this time
 }
 
-// A candidate is a node within one pass.
+// A candidate tracks the state of one node during a failover.
 type candidate struct {
 	node      Node
-	started   time.Time   // of the last request
-	connected atomic.Bool // that request has a connection
-	skip      bool        // it has not answered yet, or is not our OpenBao
-	lastErr   *Error      // the last one
+	started   time.Time   // start time of the latest request
+	connected atomic.Bool // the latest request has a TCP connection
+	skip      bool        // a request is in flight, or the node is the wrong server
+	lastErr   *Error
 }
 
-// withTrace returns a context that notes when the node accepts the connection. A dead node never does.
-// A busy one does, and may then need many seconds for TLS; asking elsewhere slows all hosts down.
+// withTrace returns a context that sets c.connected when the node accepts the TCP connection. That
+// distinguishes a dead node from a busy node. A busy node may need many seconds for the TLS
+// handshake, and sending extra requests to other nodes would slow down all hosts.
 func (c *candidate) withTrace(ctx context.Context) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		ConnectDone: func(_, _ string, err error) { c.connected.CompareAndSwap(false, err == nil) },
@@ -69,22 +74,24 @@ func (c *Client) newFailover(op string, nodes []Node) *failover {
 	return f
 }
 
-// attemptResult is what became of one request.
+// attemptResult is the outcome of one request to a candidate.
 type attemptResult[T any] struct {
 	candidate *candidate
 	value     T
 	err       *Error
 }
 
-// runFailover calls attempt with one node after the other and returns the first
-// result. An error that no other node would answer differently ends it; a node
-// that is not our OpenBao is not asked again. A node that is silent for longer than
-// patience does not keep the others waiting: the next one is asked beside it. A
-// request that began in time may end later than the budget.
+// runFailover calls attempt for one node after another, and returns the first successful result.
+//
+//   - An error that every node would return ends the call.
+//   - A node that turns out to be the wrong server is not tried again.
+//   - If a node has not responded within the hedge delay, the next node is tried concurrently,
+//     unless f.sequential is set.
+//   - A request that started before the deadline may finish after it.
 func runFailover[T any](ctx context.Context, f *failover, attempt func(context.Context, Node) (T, *Error)) (zero T, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results := make(chan attemptResult[T], len(f.candidates)) // a node has one request at a time
+	results := make(chan attemptResult[T], len(f.candidates)) // at most one request per node is in flight
 	send := func(c *candidate) {
 		requestCtx, cancel := context.WithTimeout(ctx, f.timing.requestTimeout)
 		defer cancel()
@@ -99,7 +106,7 @@ func runFailover[T any](ctx context.Context, f *failover, attempt func(context.C
 		select {
 		case <-wakeup:
 		case <-done:
-			done = nil // pending requests reply at once
+			done = nil // pending requests now fail promptly, so wait for them
 		case r := <-results:
 			if r.err == nil {
 				return r.value, nil
@@ -111,8 +118,8 @@ func runFailover[T any](ctx context.Context, f *failover, attempt func(context.C
 	}
 }
 
-// startNext asks the next node if its time has come. It returns when to call again, nil if only a reply
-// can change anything.
+// startNext starts a request to the next node if one is due. It returns a channel that fires when
+// startNext should be called again, or nil if the caller only needs to wait for pending requests.
 func (f *failover) startNext(ctx context.Context, send func(*candidate)) <-chan time.Time {
 	now := time.Now()
 	next, wait := f.nextCandidate(now)
@@ -132,8 +139,9 @@ func (f *failover) startNext(ctx context.Context, send func(*candidate)) <-chan 
 	return time.After(f.timing.hedgeDelay)
 }
 
-// nextHedgeTime is when a node may be asked although another has not answered. Hosts
-// whose server is slow do not all lose patience in the same moment.
+// nextHedgeTime returns the time at which another node may be tried although a request is still
+// pending. The delay for a connected node is jittered, so that the hosts waiting for a slow server
+// do not all hedge at once.
 func (f *failover) nextHedgeTime() time.Time {
 	if !f.latest.connected.Load() {
 		return f.latest.started.Add(f.timing.hedgeDelay)
@@ -141,8 +149,9 @@ func (f *failover) nextHedgeTime() time.Time {
 	return f.latest.started.Add(time.Duration(float64(f.timing.connectedHedgeDelay) * (1 + f.jitter/2)))
 }
 
-// nextCandidate returns the node to ask next, if any, and how long it still rests. Among equals it takes the
-// one that was asked longest ago, so that a slow node cannot starve the others.
+// nextCandidate returns the eligible node with the shortest remaining cooldown, and that cooldown.
+// It returns nil if no node is eligible. Ties go to the least recently tried node, so that a slow
+// node cannot starve the others.
 func (f *failover) nextCandidate(now time.Time) (next *candidate, wait time.Duration) {
 	for _, c := range f.candidates {
 		remaining := max(f.cooldowns.get(c.node).until.Sub(now), 0)
@@ -153,8 +162,9 @@ func (f *failover) nextCandidate(now time.Time) (next *candidate, wait time.Dura
 	return next, wait
 }
 
-// recordFailure records err and reports whether asking on is useless. Being cut short
-// by the caller says less than what the node answered before.
+// recordFailure records that the request to c failed, and reports whether the call should end. Once
+// the caller's context is done, it preserves the node's previous error, which is more informative
+// than the cancellation.
 func (f *failover) recordFailure(ctx context.Context, c *candidate, err *Error) (final bool) {
 	final = !err.Retryable() && !err.isWrongServer() || f.sequential && err.Kind == KindOverloaded
 	if c.skip = err.isWrongServer(); !c.skip && !final {
@@ -167,10 +177,11 @@ func (f *failover) recordFailure(ctx context.Context, c *candidate, err *Error) 
 	return final
 }
 
-// retryTime is when a node that failed may be asked again: when the server said, and
-// not before spacing. After the first failure the addresses are spread evenly
-// over one spacing and stay so. Then a cluster that has a leader again is noticed
-// at one of n addresses after spacing/n.
+// retryTime returns the time at which a failed node may be tried again. That is one retry interval
+// after the start of the last request, or later if the server sent Retry-After.
+//
+// A node's first failure adds an offset that spreads the nodes evenly over one interval. With n
+// nodes, the client then notices within retryInterval/n that the cluster has a leader again.
 func (f *failover) retryTime(c *candidate, retryAfter time.Duration) time.Time {
 	at := c.started.Add(f.timing.retryInterval)
 	if c.lastErr == nil {
@@ -183,31 +194,31 @@ func (f *failover) retryTime(c *candidate, retryAfter time.Duration) time.Time {
 	return at
 }
 
-// kindsByPriority orders kinds by how much they tell a person about what to change.
+// kindsByPriority orders the error kinds from most to least useful for the operator.
 var kindsByPriority = []Kind{KindUnknownCA, KindCertificate, KindTLS, KindSealed, KindGarbage, KindRedirect, KindFailing, KindBusy, KindOverloaded, KindUnreachable}
 
-// bestError picks the error to return: of the last failure of each node the one
-// that tells most, with the others beside it.
+// bestError returns the error for a call in which no node succeeded. It picks the most useful of
+// the nodes' last errors, and lists the rest in OtherFailures.
 func (f *failover) bestError(ctx context.Context) error {
 	var best *Error
 	for _, kind := range kindsByPriority {
 		for _, c := range f.candidates {
 			failure := c.lastErr
-			if failure == nil { // a resting node was not asked
+			if failure == nil { // the node was skipped because of its cooldown
 				failure = f.cooldowns.get(c.node).failure
 			}
 			if failure == nil || failure.Kind != kind {
 				continue
 			}
 			if best == nil {
-				copied := *failure // a call that was before ours may hold it too
+				copied := *failure // the original may be shared with an earlier call
 				copied.Op, best = f.op, &copied
 				continue
 			}
 			best.Others = append(best.Others, c.node.Address+": "+string(kind))
 		}
 	}
-	if best == nil { // time was up before the first request
+	if best == nil { // the deadline passed before the first request
 		best = &Error{Op: f.op, Address: f.candidates[0].node.Address, Kind: KindUnreachable, Err: context.DeadlineExceeded, Message: "no time left for another attempt"}
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {

@@ -14,7 +14,6 @@ import (
 	"time"
 )
 
-// The first address is bad, the second good: the call succeeds at the second.
 func TestFailoverSkipsBadNode(t *testing.T) {
 	untrusted := newSelfSignedNode(t, func(*x509.Certificate) {})
 	for name, newBadNode := range map[string]func() *fakeNode{
@@ -52,8 +51,8 @@ func silentNodeFactory(t *testing.T) func() *fakeNode {
 	}
 }
 
-// An address that hangs keeps the others waiting for its patience, and not for
-// the length of an attempt; an answer that comes late is as good as another.
+// A hung node must delay the next node only by the hedge delay, not by the request timeout. A
+// response from an earlier node must still be accepted after the next request has started.
 func TestFailoverHedgesAroundHungNode(t *testing.T) {
 	hung, good := silentNodeFactory(t)(), newFakeNode(t, healthyHandler)
 	client := newClientForNodes(t, hung, good)
@@ -68,8 +67,7 @@ func TestFailoverHedgesAroundHungNode(t *testing.T) {
 	}
 }
 
-// What is signed twice is issued twice: no second address is asked beside the
-// first.
+// Concurrent sign requests to two nodes could issue two certificates.
 func TestSignIsNeverHedged(t *testing.T) {
 	slow := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		select {
@@ -89,8 +87,8 @@ func TestSignIsNeverHedged(t *testing.T) {
 	}
 }
 
-// An address that failed is left alone by the next call too, which says why when
-// there is no other.
+// A node that failed in one call is skipped by the next call. If the other nodes fail too, the
+// error still includes the skipped node.
 func TestCooldownIsSharedBetweenCalls(t *testing.T) {
 	dead, good := newFakeNode(t, healthyHandler), newFakeNode(t, healthyHandler)
 	client := newClientForNodes(t, dead, good)
@@ -107,7 +105,6 @@ func TestCooldownIsSharedBetweenCalls(t *testing.T) {
 	}
 }
 
-// A call whose time is up before it begins is an error as any other.
 func TestFailoverFailsIfAlreadyExpiredOrCancelled(t *testing.T) {
 	client := newClientForNodes(t, newFakeNode(t, healthyHandler))
 	client.timing.retryWindow = -time.Second
@@ -123,8 +120,8 @@ func TestFailoverFailsIfAlreadyExpiredOrCancelled(t *testing.T) {
 	}
 }
 
-// A cluster without a leader is asked evenly: each of three addresses once in a
-// spacing, and one of them in each third of it.
+// While a three-node cluster has no leader, each node must be tried once per retry interval, with
+// one request in each third of the interval.
 func TestFailoverSpreadsRetriesEvenly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &Client{cooldowns: new(cooldownTable)}
@@ -151,7 +148,6 @@ func TestFailoverSpreadsRetriesEvenly(t *testing.T) {
 	})
 }
 
-// A final answer of one node is the answer of the cluster.
 func TestFailoverStopsAtPermanentError(t *testing.T) {
 	refusing, good := newFakeNode(t, errorHandler(403, "omen: refused: role")), newFakeNode(t, healthyHandler)
 	client := newClientForNodes(t, refusing, good)
@@ -165,8 +161,8 @@ func TestFailoverStopsAtPermanentError(t *testing.T) {
 	}
 }
 
-// A node that is not ours is asked once, the others until time is up; the error
-// tells of all.
+// A node that is not OpenBao is tried only once, and the others are retried until the deadline. The
+// error must mention all nodes.
 func TestFailoverErrorListsAllNodes(t *testing.T) {
 	sealed := newFakeNode(t, errorHandler(503, "Vault is sealed"))
 	garbage := newFakeNode(t, errorHandler(200))
@@ -184,7 +180,7 @@ func TestFailoverErrorListsAllNodes(t *testing.T) {
 	}
 }
 
-// One address is asked at most once per spacing, whatever the jitter.
+// Jitter must never shorten the time between two requests to a node below the retry interval.
 func TestFailoverRespectsRetryInterval(t *testing.T) {
 	n := newFakeNode(t, errorHandler(500))
 	client := newClientForNodes(t, n)
@@ -198,7 +194,6 @@ func TestFailoverRespectsRetryInterval(t *testing.T) {
 	}
 }
 
-// A node that says when to come back is not asked before.
 func TestFailoverHonorsRetryAfter(t *testing.T) {
 	var first, second atomic.Int64
 	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
@@ -220,7 +215,8 @@ func TestFailoverHonorsRetryAfter(t *testing.T) {
 	}
 }
 
-// Where all say to come back after time is up, nobody waits.
+// If Retry-After extends beyond the retry window, the call must fail immediately instead of
+// waiting.
 func TestFailoverGivesUpIfRetryAfterIsTooLong(t *testing.T) {
 	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", "3600")

@@ -17,13 +17,15 @@ import (
 	"funlab.casa/omen/internal/util/dial"
 )
 
-// opJoin is the fetch of what a host must know before it can log in.
+// opJoin is the operation that fetches the join document.
 const opJoin = "join"
 
-// Pinned fetches what is published at a path, and returns it only if its SHA-256 is the hex digest.
-// The server is not verified, since this host knows no CA yet. Only the path is sent, at most limit
-// bytes are read, no redirect is followed, and the connection ends with the answer. Every failure
-// is an [*Error].
+// FetchPinned fetches the document at an API path, and returns it only if its hex SHA-256 digest
+// equals digest.
+//
+// It does not verify the server's certificate, because a joining host does not have a CA yet. It
+// therefore sends nothing but the path, reads at most limit bytes, follows no redirects, and closes
+// the connection after the response. All errors are of type [*Error].
 func Pinned(ctx context.Context, address, path, digest string, limit int64) ([]byte, error) {
 	u, err := url.Parse(address)
 	if err != nil || checkAddress(address) != nil || u.Host == "" || address != "https://"+u.Host || !isValidNamespace(path) {
@@ -47,8 +49,9 @@ func Pinned(ctx context.Context, address, path, digest string, limit int64) ([]b
 	return body, nil
 }
 
-// getUnverified gets a few bytes from an unverified server. It is for Pinned alone, which knows
-// what they must be.
+// getUnverified sends a GET request without verifying the server's certificate, and returns at most
+// limit bytes. Only [FetchPinned] may call it, because that function checks the digest of the
+// response.
 func (c *call) getUnverified(ctx context.Context, rawURL string, limit int64) (body []byte, err error) {
 	transport := newTransport(nil, "")
 	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true} //nolint:gosec // the digest vouches for the answer
@@ -58,7 +61,7 @@ func (c *call) getUnverified(ctx context.Context, rawURL string, limit int64) (b
 	if err != nil {
 		return nil, err
 	}
-	request.Header.Set("User-Agent", "") // none is sent then
+	request.Header.Set("User-Agent", "") // an empty value suppresses the header
 	response, err := boundedTransport{inner: transport}.RoundTrip(request)
 	if err != nil {
 		return nil, err
@@ -70,5 +73,5 @@ func (c *call) getUnverified(ctx context.Context, rawURL string, limit int64) (b
 		return nil, err
 	}
 	body, err = io.ReadAll(http.MaxBytesReader(nil, response.Body, limit))
-	return body, cmp.Or(err, ctx.Err()) // if we hung up, it is incomplete
+	return body, cmp.Or(err, ctx.Err()) // The body may be incomplete if the context was canceled during the read.
 }

@@ -24,8 +24,7 @@ func textHandler(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) }
 }
 
-// TestFetchPinnedSendsOnlyPath: the server's certificate is of a CA that this host does not know, and it is
-// told nothing but the path.
+// FetchPinned must accept a server with an unknown CA, and must send it nothing but the path.
 func TestFetchPinnedSendsOnlyPath(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:1")
 	n := newFakeNode(t, textHandler(pinnedDocument))
@@ -34,13 +33,12 @@ func TestFetchPinnedSendsOnlyPath(t *testing.T) {
 		t.Fatalf("%q, %v", text, err)
 	}
 	requests := n.receivedRequests()
-	requests[0].header.Del("Connection") // close
+	requests[0].header.Del("Connection") // "Connection: close" is expected
 	if len(requests) != 1 || requests[0].method != http.MethodGet || requests[0].path != "/v1/teamé/auth/tpm/join/x" || len(requests[0].body) > 0 || len(requests[0].header) > 0 {
 		t.Errorf("the server was told %+v", requests)
 	}
 }
 
-// TestFetchPinnedRejectsBadResponses has servers that give another thing, or no end of it.
 func TestFetchPinnedRejectsBadResponses(t *testing.T) {
 	redirectTarget := newFakeNode(t, textHandler(pinnedDocument))
 	for name, tc := range map[string]struct {
@@ -80,7 +78,7 @@ func TestFetchPinnedRejectsBadResponses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			timeout := time.Minute
-			if tc.wantKind == KindOverloaded { // it waits for the limit
+			if tc.wantKind == KindOverloaded { // this case runs until the timeout
 				timeout = 5 * time.Second
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)

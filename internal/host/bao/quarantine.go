@@ -12,7 +12,8 @@ import (
 
 const opQuarantine = "quarantine"
 
-// Quarantine asks for the quarantine of another host. It asks the node of the login, once.
+// Quarantine requests that OpenBao quarantine another host. It sends a single request to the node
+// of the session.
 func (c *Client) Quarantine(ctx context.Context, s *Session, r quarantine.Request) (quarantine.Answer, error) {
 	var response quarantine.Answer
 	body, err := json.Marshal(r)

@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// The two hosts. Names and addresses of B begin with, end in or contain those of
-// A; only localhost and the loopback addresses are shared.
+// The names and addresses of host B deliberately resemble those of host A, as prefixes, suffixes or
+// substrings. The hosts share only localhost and the loopback addresses.
 var (
 	hostA = testHost{
 		name:    "web",
@@ -34,7 +34,7 @@ var (
 	}
 )
 
-// TestOpenBao is everything that is proven against the real server.
+// TestOpenBao runs all tests that need a real OpenBao server. They share one instance.
 func TestOpenBao(t *testing.T) {
 	server := startOpenBao(t)
 	tokenA, tokenB := server.enrol(t, hostA), server.enrol(t, hostB)
@@ -63,7 +63,7 @@ func TestOpenBao(t *testing.T) {
 	t.Run("CRL", s.testCRL)
 	t.Run("CA ends", s.testCAExpiresFirst)
 	t.Run("root cross-signed", s.testCrossSigned)
-	t.Run("sealed", s.testSealed) // the last: nothing works afterwards
+	t.Run("sealed", s.testSealed) // must run last, because it seals the server
 }
 
 func parseAddrs(texts ...string) []netip.Addr {
@@ -74,8 +74,8 @@ func parseAddrs(texts ...string) []netip.Addr {
 	return addrs
 }
 
-// testIssue has every name that a host may have signed and judged. For host B
-// it shows that what A is refused below is there to be had.
+// testIssue checks that each host can obtain a valid certificate for all of its own names. The
+// cases for host B show that the names denied to host A in testHostIsolation can be issued at all.
 func (s *serverFixture) testIssue(t *testing.T) {
 	tests := map[string]struct {
 		host    string
@@ -104,7 +104,8 @@ func (s *serverFixture) testIssue(t *testing.T) {
 	}
 }
 
-// issue is what the agent does: key, request, sign, judge.
+// issue follows the same steps as the agent: it generates a key and a CSR, sends the CSR to
+// OpenBao, and validates the response.
 func (s *serverFixture) issue(t *testing.T, host string, request issuer.Request) (*issuer.Issued, error) {
 	t.Helper()
 	key, err := issuer.NewKey(t.Context(), issuer.ModeFile, nil)
@@ -122,7 +123,7 @@ func (s *serverFixture) issue(t *testing.T, host string, request issuer.Request)
 	return issuer.Judge(issuer.Reply(*signed), request, key.SPKI(), s.anchors, time.Now())
 }
 
-// opensslVerify judges the files as OpenSSL's strict mode does.
+// opensslVerify verifies the issued chain with openssl verify -x509_strict.
 func opensslVerify(t *testing.T, issued *issuer.Issued) {
 	t.Helper()
 	if _, err := exec.LookPath("openssl"); err != nil {
@@ -141,7 +142,7 @@ func opensslVerify(t *testing.T, issued *issuer.Issued) {
 	}
 }
 
-// testErrors has errors that only the real server can word.
+// testErrors checks the classification of error messages from the real server.
 func (s *serverFixture) testErrors(t *testing.T) {
 	ctx := t.Context()
 	_, _, err := s.client.Challenge(ctx, challengeRequest())
@@ -177,8 +178,8 @@ func (s *serverFixture) testErrors(t *testing.T) {
 	}
 }
 
-// testPKIRole reads a role of the host's own, once the line that the hint names is in its
-// policy, and no other.
+// testPKIRole checks that a host can read its own role once the rule from the hint has been added
+// to its policy, and that it still cannot read the role of another host.
 func (s *serverFixture) testPKIRole(t *testing.T) {
 	read := func(role string) (*pkirole.Role, error) {
 		return s.client.ReadPKIRole(t.Context(), s.sessions["web"], "pki_int", role)

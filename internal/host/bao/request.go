@@ -25,24 +25,24 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// call is one request to one node.
+// call holds the state of one request to one node.
 type call struct {
 	client *Client
 	op     string
 	node   Node
 
 	started             time.Time
-	connectedAt, sentAt atomic.Pointer[time.Time] // nil before that step
-	status              int                       // of the answer, 0 without one
+	connectedAt, sentAt atomic.Pointer[time.Time] // nil until the request reaches that step
+	status              int                       // HTTP status, or 0 if there was no response
 	retryAfter          time.Duration
 }
 
 func (c *Client) newCall(op string, node Node) *call { return &call{client: c, op: op, node: node} }
 
-// apiClient is the library's client, addressed to this call's node. All views share
-// one tracker of the storage index, so that a node that is behind another one
-// notices (DefaultStrongConsistency); a clone per node would not, and would
-// read the environment.
+// apiClient returns a copy of the library's client that sends requests to c.node with token. The
+// copies share the storage index that DefaultStrongConsistency tracks, so that a node can detect
+// that it lags behind another node. Cloning the client for each node would not share the index, and
+// would read environment variables.
 func (c *call) apiClient(token Token) *api.Client {
 	host := strings.TrimPrefix(c.node.Address, "https://")
 	return c.client.api.WithRequestCallbacks(func(r *api.Request) {
@@ -50,12 +50,13 @@ func (c *call) apiClient(token Token) *api.Client {
 		r.Host = host
 		r.ClientToken = token.headerValue()
 		if c.op == opHealth {
-			r.Headers.Del(api.NamespaceHeaderName) // a node has one health, and refuses to say it to a namespace
+			r.Headers.Del(api.NamespaceHeaderName) // OpenBao rejects sys/health in a namespace
 		}
 	}).WithResponseCallbacks(c.recordResponse, c.client.recordClockOffset)
 }
 
-// withTrace returns a context that records the steps of the request, to name a slow one.
+// withTrace returns a context that records the progress of the request, so that a timeout error can
+// name the step that was slow.
 func (c *call) withTrace(ctx context.Context) context.Context {
 	c.started = time.Now()
 	record := func(step *atomic.Pointer[time.Time], err error) {
@@ -70,49 +71,55 @@ func (c *call) withTrace(ctx context.Context) context.Context {
 	})
 }
 
-// setTCPUserTimeout tells a machine without power from a frozen server: neither answers a ping, but the
-// kernel of the latter acknowledges it. Before the handshake, a busy server's kernel may be silent too.
+// setTCPUserTimeout sets TCP_USER_TIMEOUT on an HTTP/2 connection, to distinguish a machine that is
+// down from a frozen server. Neither responds to an HTTP/2 ping, but the kernel of a frozen server
+// still acknowledges the packet. The option is set only after the TLS handshake, because until then
+// the kernel of a busy server may not acknowledge packets either.
 func (c *Client) setTCPUserTimeout(info httptrace.GotConnInfo) {
 	if tlsConn, ok := info.Conn.(*tls.Conn); ok && tlsConn.ConnectionState().NegotiatedProtocol == "h2" {
 		if tcpConn, ok := tlsConn.NetConn().(*net.TCPConn); ok {
-			raw, _ := tcpConn.SyscallConn()    // it fails only for a nil connection
-			_ = raw.Control(func(fd uintptr) { // after an error the limit of the answer holds
+			raw, _ := tcpConn.SyscallConn()    // fails only for a nil connection
+			_ = raw.Control(func(fd uintptr) { // on failure, the response timeout still applies
 				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(c.timing.tcpUserTimeout.Milliseconds()))
 			})
 		}
 	}
 }
 
-// recordResponse records the head of an answer. OpenBao sends Retry-After in seconds (RFC 9110, section
-// 10.2.3), of any size: the interval of a quota may be days.
+// recordResponse stores the status and the Retry-After header of a response. OpenBao sends
+// Retry-After in seconds (RFC 9110, section 10.2.3). The value is not capped, because the interval
+// of a quota can be several days.
 func (c *call) recordResponse(response *api.Response) {
 	seconds, _ := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 32) //nolint:errcheck // 0, or the maximum
 	c.status, c.retryAfter = response.StatusCode, time.Duration(seconds)*time.Second
 }
 
-// recordClockOffset reads the Date of an answer (RFC 9110, section 6.6.1), which is in whole seconds.
+// recordClockOffset updates the clock offset from the Date header of a response (RFC 9110, section
+// 6.6.1), which has a resolution of one second.
 func (c *Client) recordClockOffset(response *api.Response) {
 	if date, err := http.ParseTime(response.Header.Get("Date")); err == nil {
 		c.clockOffset.Store(new(date.Sub(time.Now().Truncate(time.Second))))
 	}
 }
 
-// A decoder reads an answer. Its error makes the answer KindGarbage.
+// A decoder extracts the result from a response. If it fails, the call returns an error of kind
+// [KindBadResponse].
 type decoder func(*api.Secret) error
 
-// write sends body, JSON, to path and decodes the answer.
+// write sends the JSON body to path and decodes the response.
 func (c *call) write(ctx context.Context, path string, body []byte, token Token, decode decoder) *Error {
 	secret, err := c.apiClient(token).Logical().WriteBytesWithContext(c.withTrace(ctx), path, body)
 	return c.decodeResponse(ctx, secret, err, decode)
 }
 
-// decodeResponse decodes what the library returned, or classifies its failure.
+// decodeResponse takes the results of a library call, and either classifies the failure or passes
+// the response to decode.
 func (c *call) decodeResponse(ctx context.Context, secret *api.Secret, err error, decode decoder) *Error {
 	switch {
 	case err != nil && !errors.Is(err, io.ErrUnexpectedEOF) || c.status >= 400:
 		return c.classify(err)
 	case secret == nil && cmp.Or(ctx.Err(), err) != nil:
-		return c.classify(cmp.Or(ctx.Err(), err)) // if we hung up, that is why it is incomplete
+		return c.classify(cmp.Or(ctx.Err(), err)) // a canceled context explains an incomplete response
 	case secret == nil:
 		return c.newError(KindGarbage, "the answer is empty")
 	case c.op == opLogin && secret.Auth != nil && secret.Auth.MFARequirement != nil:
@@ -124,7 +131,8 @@ func (c *call) decodeResponse(ctx context.Context, secret *api.Secret, err error
 	return nil
 }
 
-// writeOnce is write with a time limit, outside a pass. A node that may recover rests as in a pass.
+// writeOnce calls write with the request timeout and without failover. After a retryable error, it
+// puts the node into cooldown, as failover would.
 func (c *call) writeOnce(ctx context.Context, path string, body []byte, token Token, decode decoder) *Error {
 	ctx, cancel := context.WithTimeout(ctx, c.client.timing.requestTimeout)
 	defer cancel()
@@ -135,7 +143,8 @@ func (c *call) writeOnce(ctx context.Context, path string, body []byte, token To
 	return failure
 }
 
-// decodeInto decodes the data of an answer into a structure, and calls its Check if it has one.
+// decodeInto returns a decoder that unmarshals the data of a response into value, and then calls
+// the Check method of value if it has one.
 func decodeInto(value any) decoder {
 	return func(secret *api.Secret) error {
 		if data, err := json.Marshal(secret.Data); err != nil || json.Unmarshal(data, value) != nil {
@@ -163,5 +172,5 @@ func (c *call) readRaw(ctx context.Context, path string) ([]byte, error) {
 	return body, nil
 }
 
-// sanitize makes text from outside fit to be kept and shown.
+// sanitize converts untrusted text to one short printable line that is safe to store and display.
 func sanitize(s string) string { return termsafe.Short(s, 300) }

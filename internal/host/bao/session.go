@@ -16,20 +16,25 @@ import (
 	"github.com/openbao/openbao/api/v2"
 )
 
-// Session is what a login gives.
+// Session is the result of a successful login.
 type Session struct {
-	Token      Token
-	Host       string            // the server's name for this host
-	TTL        time.Duration     // of the token, from the login on
-	Ends       time.Time         // when the token does, by this host's clock
-	Metadata   map[string]string // host, role, ...; printable
-	Policies   []string          // that the token has; printable
-	Entity     []string          // policies that it has by its identity entity, or a group of it; printable
-	Node       Node              // where the login was
-	RenewAfter time.Duration     // when the server would like to see this host again; 0 if it does not say
+	Token    Token
+	Host     string            // name under which this host is enrolled
+	TTL      time.Duration     // lifetime of the token, counted from the login
+	Ends     time.Time         // expiry of the token according to the local clock
+	Metadata map[string]string // sanitized token metadata, such as host and role
+	Policies []string          // sanitized names of the token's policies
+	// EntityPolicies holds the sanitized names of the policies that the token inherits from its
+	// identity entity or from the entity's groups.
+	Entity []string
+	Node   Node // node that handled the login
+	// RenewAfter is the delay after which the server wants the host to log in again, or 0 if the
+	// server did not specify one.
+	RenewAfter time.Duration
 }
 
-// markIfExpired distinguishes an expired token from one that lacks a right; nil stays nil.
+// markIfExpired changes the kind of err from [KindDenied] to [KindTokenExpired] if the session has
+// expired. It returns err, which may be nil.
 func (s *Session) markIfExpired(err *Error) *Error {
 	if err != nil && err.Kind == KindDenied && !s.Ends.IsZero() && time.Now().After(s.Ends) {
 		err.Kind = KindTokenOver
@@ -39,7 +44,7 @@ func (s *Session) markIfExpired(err *Error) *Error {
 
 var hostNamePattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// newSession reads the auth block of a login's answer.
+// newSession builds a Session from the auth block of a login response.
 func newSession(secret *api.Secret, node Node) (*Session, error) {
 	auth := secret.Auth
 	if auth == nil {
@@ -78,8 +83,9 @@ func sanitizeAll(names []string) (sanitized []string) {
 	return sanitized
 }
 
-// parseRenewAfter reads the hint beside the auth block, in whole seconds. It is no
-// more than a hint: what is no number of seconds within ten years is none.
+// parseRenewAfter returns the renew_after field of a login response, which is in whole seconds. The
+// field is only advisory, so parseRenewAfter returns 0 if it is missing, malformed or more than ten
+// years.
 func parseRenewAfter(data map[string]any) time.Duration {
 	number, _ := data["renew_after"].(json.Number)
 	seconds, err := strconv.ParseUint(number.String(), 10, 32)
@@ -91,15 +97,17 @@ func parseRenewAfter(data map[string]any) time.Duration {
 
 const (
 	tokenPlaceholder = "[token]"
-	maxTokenSize     = 8 << 10 // a batch token carries its metadata and is about 1 KiB
+	maxTokenSize     = 8 << 10 // a batch token embeds its metadata and is about 1 KiB
 )
 
-// Token is a secret of OpenBao. It prints and serialises as "[token]", also as
-// an unexported field of what is printed: package fmt follows pointers there,
-// but shows of a function only its address.
+// Token is an OpenBao token. It is printed, logged and serialized as "[token]".
+//
+// The value is stored in a closure so that it stays hidden even in an unexported struct field.
+// There, package fmt bypasses the methods and can follow pointers, but it prints only the address
+// of a function.
 type Token struct{ reveal func() string }
 
-// newToken takes a token from a reply.
+// newToken validates text and wraps it in a Token.
 func newToken(text string) (Token, error) {
 	if text == "" || len(text) > maxTokenSize {
 		return Token{}, errors.New("the answer has no token")
@@ -110,7 +118,7 @@ func newToken(text string) (Token, error) {
 	return Token{reveal: func() string { return text }}, nil
 }
 
-// headerValue is the value of the request header; "" for the zero Token.
+// headerValue returns the token for use in a request header, or "" for the zero Token.
 func (t Token) headerValue() string {
 	if t.reveal == nil {
 		return ""
@@ -118,24 +126,25 @@ func (t Token) headerValue() string {
 	return t.reveal()
 }
 
-// Format implements fmt.Formatter for every verb.
+// Format implements fmt.Formatter. It prints a placeholder for every verb.
 func (t Token) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, tokenPlaceholder) }
 
-// String returns a placeholder.
+// String returns a placeholder instead of the token.
 func (t Token) String() string { return tokenPlaceholder }
 
-// GoString returns a placeholder.
+// GoString returns a placeholder instead of the token.
 func (t Token) GoString() string { return tokenPlaceholder }
 
-// LogValue returns a placeholder.
+// LogValue returns a placeholder instead of the token.
 func (t Token) LogValue() slog.Value { return slog.StringValue(tokenPlaceholder) }
 
-// MarshalText returns a placeholder, for JSON and every other text encoding.
+// MarshalText returns a placeholder, which keeps the token out of JSON and other text encodings.
 func (t Token) MarshalText() ([]byte, error) { return []byte(tokenPlaceholder), nil }
 
-// NewToken takes the text of a token: printable, without a space, at most 8 KiB.
-// The error does not repeat it.
+// NewToken wraps text in a Token. The text must be printable ASCII without spaces, and at most 8
+// KiB long. Errors never include the text.
 func NewToken(text []byte) (Token, error) { return newToken(string(text)) }
 
-// Reveal returns the token itself, for the one place that passes it on; nil for the zero Token.
+// Reveal returns a copy of the secret token, or nil for the zero Token. Call it only to hand the
+// token to its intended consumer.
 func (t Token) Reveal() []byte { return append([]byte(nil), t.headerValue()...) }

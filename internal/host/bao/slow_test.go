@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/util/dial"
 )
 
-// A server that has the request for a certificate and is slow is not asked for a second one,
-// by whatever it or a load balancer before it says so.
+// A server that has received a sign request may still issue the certificate. The client must not
+// request a second certificate after its own timeout or a load balancer's.
 func TestSignIsNotRetriedAfterTimeout(t *testing.T) {
 	for name, tc := range map[string]struct {
 		handler http.HandlerFunc
@@ -40,7 +40,7 @@ func TestSignIsNotRetriedAfterTimeout(t *testing.T) {
 	}
 }
 
-// The answer has a limit of its own, whatever the steps before it took.
+// The response timeout applies independently of the overall request timeout.
 func TestResponseTimeoutIsReportedAsOverloaded(t *testing.T) {
 	slow := newFakeNode(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	client := newClientForNodes(t, slow)
@@ -51,9 +51,10 @@ func TestResponseTimeoutIsReportedAsOverloaded(t *testing.T) {
 	}
 }
 
-// A server that accepts connections and begins no TLS is told from one that is not there.
+// The error for a server that accepts connections but never completes the TLS handshake must differ
+// from that for a dead server.
 func TestHandshakeTimeoutIsReported(t *testing.T) {
-	hung, err := net.Listen("tcp", "127.0.0.1:0") // accepts by its backlog and says nothing
+	hung, err := net.Listen("tcp", "127.0.0.1:0") // accepts into its backlog, but never responds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +67,7 @@ func TestHandshakeTimeoutIsReported(t *testing.T) {
 	}
 }
 
-// unresponsiveResolver is a resolver whose name servers do not answer.
+// unresponsiveResolver simulates name servers that never respond.
 type unresponsiveResolver struct{}
 
 func (unresponsiveResolver) LookupNetIP(ctx context.Context, _, _ string) ([]netip.Addr, error) {
@@ -74,7 +75,7 @@ func (unresponsiveResolver) LookupNetIP(ctx context.Context, _, _ string) ([]net
 	return nil, ctx.Err()
 }
 
-// Name servers that do not answer are named, and not OpenBao.
+// The error and the hint must point to the name servers rather than to OpenBao.
 func TestDNSTimeoutIsReported(t *testing.T) {
 	client := newTestClient(t, Config{Addresses: []string{"https://bao.example.test"}, CAFile: writeCAFile(t, newFakeNode(t, healthyHandler)), AuthPath: "auth/tpm"})
 	dialer := dial.New()
@@ -88,7 +89,8 @@ func TestDNSTimeoutIsReported(t *testing.T) {
 	}
 }
 
-// A host that reaches other networks by a proxy only is told that this program uses none.
+// If the environment configures a proxy for the address, the hint must explain that omen-agent
+// ignores it.
 func TestUnreachableHintMentionsIgnoredProxy(t *testing.T) {
 	e := &Error{Kind: KindUnreachable, Address: "https://bao.example.test:8200"}
 	if strings.Contains(e.Hint(), "proxy") {

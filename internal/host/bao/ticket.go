@@ -13,12 +13,14 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// OpenTicket opens the wrapping token that holds a ticket of the auth method,
-// beginning at the node first. It can be opened once: the caller keeps what comes
-// out. A token that was made by another path is not opened. A failure is an
-// [*Error]: Spent says that there is nothing to open any more, StartOver that
-// no node could be asked; after the latter the token may be spent all the same,
-// because its answer got lost.
+// UnwrapTicket returns the enrolment ticket inside a response-wrapping token, trying the node first
+// before the others. A token can be unwrapped only once, so the caller must store the ticket.
+// UnwrapTicket does not unwrap a token that was created by any path other than the auth method's
+// ticket endpoint.
+//
+// All errors are of type [*Error]. [Error.WrappingTokenInvalid] means that the token can no longer
+// be unwrapped. [Error.NeedsNewChallenge] means that no node was available. In that case the token
+// may still have been consumed, if only the response was lost.
 func (c *Client) OpenTicket(ctx context.Context, wrappingToken Token, first Node) (attest.Ticket, error) {
 	return c.unwrapTicket(ctx, wrappingToken, first, c.authPath+"/ticket")
 }
@@ -41,9 +43,9 @@ func (c *Client) unwrapTicket(ctx context.Context, wrappingToken Token, first No
 	return ticket, nil
 }
 
-// lookupWrappingToken finds a node that knows the wrapping token, and looks where it comes
-// from. A node that is behind its peers does not know a token that was just made,
-// so that each is asked before it is called spent.
+// lookupWrappingToken returns a node that recognizes the wrapping token, and verifies that the
+// token was created by wantPath. A node that lags behind its peers does not recognize a new token,
+// so the token is reported as invalid only after all nodes have been tried.
 func (c *Client) lookupWrappingToken(ctx context.Context, wrappingToken Token, first Node, wantPath string) (Node, *Error) {
 	var bestErr *Error
 	for _, node := range c.nodesStartingAt(first) {
@@ -64,7 +66,8 @@ func (c *Client) lookupWrappingToken(ctx context.Context, wrappingToken Token, f
 	return Node{}, bestErr
 }
 
-// lookupCreationPath asks what a wrapping token was made by, which does not spend it.
+// lookupCreationPath returns the API path that created a wrapping token. The lookup does not
+// consume the token.
 func (c *call) lookupCreationPath(ctx context.Context, wrappingToken Token) (string, *Error) {
 	var data struct {
 		Path string `json:"creation_path"`

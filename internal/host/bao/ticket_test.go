@@ -17,7 +17,7 @@ import (
 
 var ticketBytes = bytes.Repeat([]byte{0x71}, attest.TicketSize)
 
-// wrap has the real server wrap data for ttl, as an operator in namespace does.
+// wrap writes data to path in namespace, and returns a token that wraps the response for ttl.
 func (s *devServer) wrap(t *testing.T, namespace, path string, data map[string]any, ttl string) Token {
 	t.Helper()
 	admin := s.admin.WithNamespace(namespace)
@@ -38,7 +38,7 @@ const (
 	oneMinuteTTL = "1m"
 )
 
-// testTickets opens what the real server wrapped.
+// testTickets unwraps valid and invalid wrapping tokens from the real server.
 func (s *serverFixture) testTickets(t *testing.T) {
 	node := s.client.Nodes()[0]
 	good := map[string]any{"ticket": base64.StdEncoding.EncodeToString(ticketBytes), "expires": "soon"}
@@ -76,7 +76,7 @@ func (s *serverFixture) testTickets(t *testing.T) {
 	}
 }
 
-// waitForTokenExpiry waits until the server knows a token no more.
+// waitForTokenExpiry waits until the server no longer recognizes a wrapping token.
 func (s *serverFixture) waitForTokenExpiry(t *testing.T, wrappingToken Token) {
 	t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); ; {
@@ -91,8 +91,8 @@ func (s *serverFixture) waitForTokenExpiry(t *testing.T, wrappingToken Token) {
 	}
 }
 
-// testTicketPaths: a mount in a namespace has the same path there as one in the
-// root namespace, and a client of the namespace opens what comes from it.
+// testTicketPaths checks that the creation path of a wrapping token does not include the namespace,
+// so that a client in a namespace can unwrap the tokens of its own mount.
 func (s *serverFixture) testTicketPaths(t *testing.T) {
 	s.server.write(t, "sys/namespaces/team", nil)
 	for _, namespace := range []string{"", "team"} {
@@ -112,7 +112,7 @@ func (s *serverFixture) testTicketPaths(t *testing.T) {
 	}
 }
 
-// wrappingHandler is a fake node's answer to the two calls about a wrapping token.
+// wrappingHandler responds successfully to the lookup and unwrap requests for a wrapping token.
 func wrappingHandler(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/v1/sys/wrapping/lookup" {
 		respond(w, map[string]any{"data": map[string]any{"creation_path": "auth/tpm/ticket"}})
@@ -132,7 +132,8 @@ func newWrappingToken(t *testing.T) Token {
 	return token
 }
 
-// A node that is behind its peers is no proof that a ticket was stolen.
+// A node that lags behind its peers does not recognize a new token. That must not be taken as a
+// sign that the ticket was stolen.
 func TestUnwrapTicketSkipsLaggingNode(t *testing.T) {
 	lagging, good := newFakeNode(t, unknownTokenHandler), newFakeNode(t, wrappingHandler)
 	client := newClientForNodes(t, lagging, good)
@@ -150,7 +151,8 @@ func TestUnwrapTicketSkipsLaggingNode(t *testing.T) {
 	}
 }
 
-// Spent is what tells most, whatever else answered.
+// An invalid token is the more useful error, so it takes precedence over the failures of other
+// nodes.
 func TestUnwrapTicketReportsInvalidTokenOverDeadNode(t *testing.T) {
 	dead := newFakeNode(t, healthyHandler)
 	client := newClientForNodes(t, dead, newFakeNode(t, unknownTokenHandler))
@@ -161,7 +163,6 @@ func TestUnwrapTicketReportsInvalidTokenOverDeadNode(t *testing.T) {
 	}
 }
 
-// When nobody answers, the conversation may begin again.
 func TestUnwrapTicketIsRetryableAfterTransientFailure(t *testing.T) {
 	for name, handler := range map[string]http.HandlerFunc{
 		"sealed": errorHandler(503, "Vault is sealed"), "redirect": errorHandler(307),
@@ -203,7 +204,8 @@ func TestLoginParsesRenewAfter(t *testing.T) {
 	}
 }
 
-// The largest login of the protocol gets to a real server's auth method.
+// testLargestLogin checks that a login request of the maximum size passes the real server's limits
+// and reaches the auth method.
 func (s *serverFixture) testLargestLogin(t *testing.T) {
 	s.server.write(t, "sys/auth/large", map[string]any{"type": "approle"})
 	client := newTestClient(t, Config{Addresses: []string{s.server.address}, CAFile: s.server.caFile, AuthPath: "auth/large"})

@@ -14,15 +14,16 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// An configOrigin says where the address and the TLS settings of a client come from.
+// configOrigin records where the addresses and TLS settings of a client were configured, for use in
+// hints.
 type configOrigin struct {
-	file       string // agent.toml; "" if unknown
+	file       string // path of agent.toml, or "" if unknown
 	caFile     string
-	serverName string // tls_server_name
+	serverName string // value of tls_server_name
 	joined     bool
 }
 
-// A invalidReason is the reason why a listener's certificate is not valid.
+// invalidReason is the reason why the certificate of OpenBao's listener is invalid.
 type invalidReason int
 
 const (
@@ -36,12 +37,13 @@ const (
 // invalidCertificate describes a listener's certificate that failed verification.
 type invalidCertificate struct {
 	reason        invalidReason
-	validityBound time.Time // NotAfter if it has expired, NotBefore if it is not valid yet
+	validityBound time.Time // NotAfter if expired, or NotBefore if not yet valid
 	now           time.Time
 	hostnameErr   x509.HostnameError
 }
 
-// classifyInvalidCertificate classifies a verification error. It returns nil if the CA is unknown.
+// classifyInvalidCertificate determines why verification failed. It returns nil if the reason is an
+// unknown CA.
 func classifyInvalidCertificate(verifyErr *tls.CertificateVerificationError, now time.Time) *invalidCertificate {
 	err := verifyErr.Err
 	if errors.As(err, new(x509.UnknownAuthorityError)) {
@@ -62,7 +64,8 @@ func classifyInvalidCertificate(verifyErr *tls.CertificateVerificationError, now
 	return &invalidCertificate{reason: reasonExpired, validityBound: invalidErr.Cert.NotAfter, now: now}
 }
 
-// republishHint is how an operator passes a new CA of the listener on to joined hosts.
+// republishHint explains how an operator distributes a new listener CA to the hosts that have
+// joined.
 const republishHint = "an operator runs omen init, and then omen apply"
 
 func (e *Error) certificateHint() string {
@@ -92,7 +95,8 @@ func (e *Error) certificateHint() string {
 	return genericHint
 }
 
-// nameHint suggests another name only if the certificate has one.
+// nameHint returns the hint for a host name mismatch. It suggests using a different name only if
+// the certificate contains any names.
 func (e *Error) nameHint() string {
 	addNameHint := dial.AddNameHint(e.invalidCert.hostnameErr)
 	names := dial.AltNames(e.invalidCert.hostnameErr.Certificate)
@@ -126,8 +130,8 @@ func (e *Error) unknownCAHint() string {
 		"are equal, copy that CA file to " + e.origin.caFile
 }
 
-// addressOrigin returns a sentence that says where the failing address is set, or "" if the address
-// is not in question.
+// addressOrigin returns a sentence that states where the failing address is configured. It returns
+// "" if the error is unrelated to the address.
 func (e *Error) addressOrigin() string {
 	switch e.Kind {
 	case KindUnreachable, KindUnknownCA, KindCertificate, KindTLS, KindGarbage, KindRedirect:

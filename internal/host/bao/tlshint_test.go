@@ -16,7 +16,8 @@ import (
 	"time"
 )
 
-// newNodeWithCA starts a server whose certificate a new CA has signed, and returns the CA's file.
+// newNodeWithCA starts a fake node whose certificate is signed by a new CA. It also returns the
+// path of the CA file.
 func newNodeWithCA(t *testing.T, mutate func(leaf, ca *x509.Certificate)) (n *fakeNode, caPath string) {
 	t.Helper()
 	start, end := time.Now().Add(-2*time.Hour), time.Now().Add(2*time.Hour)

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestTokenIsRedacted looks for the token in everything that printing, logging
-// and encoding make of it and of the session that holds it.
+// TestTokenIsRedacted checks that printing, logging or encoding a Token, or a Session that contains
+// it, never reveals the token.
 func TestTokenIsRedacted(t *testing.T) {
 	token, err := newToken(secretToken)
 	if err != nil {

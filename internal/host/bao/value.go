@@ -23,39 +23,44 @@ import (
 
 const opReadValue = "value"
 
-// Bounds of one secret. Each key becomes a file, which takes at least a page of memory.
+// Limits for one secret. The number of keys is limited because each key becomes a file, which
+// occupies at least one page of memory.
 const (
-	MaxValues = 64 << 10 // bytes of all its values
+	MaxValues = 64 << 10 // total size of all values in bytes
 	maxKeys   = 64
 )
 
-// keyNamePattern is a key that can be the name of a file.
+// keyNamePattern matches the keys that are safe to use as file names.
 var keyNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
 
-// The answers of OpenBao that say that a secret is not there for this host.
+// These errors mean that OpenBao has definitely reported a secret as missing, or as not readable by
+// this host.
 var (
 	ErrNoValue   = errors.New("no value in OpenBao")
 	ErrNoReading = errors.New("the policy of this host does not allow it")
 )
 
-// ErrNoTrace is an [ErrNoValue] for a path that has no versions at all, not even deleted ones.
-// OpenBao responds in the same way if the secret was never written, if its metadata was deleted, and
-// if kv/ is a new mount or one of KV version 1. [Client.KVMountID] tells these cases apart.
+// ErrNoVersions is an [ErrNoValue] for a path that has no versions at all, not even deleted
+// versions. OpenBao responds in the same way if the secret was never written, if its metadata was
+// deleted, and if kv/ is a new mount or uses KV version 1. Use [Client.KVMountID] to distinguish
+// these cases.
 var ErrNoTrace = fmt.Errorf("%w", ErrNoValue)
 
-// Values are the contents of the files of one secret, by name. Like a [Token], they are neither printed nor serialised.
+// Values holds the file contents of one secret, keyed by file name. Like a [Token], it hides its
+// contents when it is printed or serialized.
 type Values struct {
 	reveal func() map[string]string
 
-	// Created is when OpenBao stored this version, in nanoseconds. It is zero if unknown.
+	// Created is the time at which OpenBao stored this version, in Unix nanoseconds. It is zero if
+	// unknown.
 	Created int64
 }
 
-// Reveal returns the contents themselves.
+// Reveal returns the secret contents, keyed by file name.
 func (v Values) Reveal() map[string]string { return v.reveal() }
 
-// NewValues takes texts whose keys are names of files. It decodes the values whose keys end in
-// :base64. Its errors repeat no value.
+// NewValues validates the data of a secret. Each key must be a valid file name, and each value must
+// be a string. Values whose keys end in ":base64" are decoded. Errors never include a value.
 func NewValues(data map[string]any) (Values, error) {
 	if len(data) > maxKeys {
 		return Values{}, invalidSecretError("it has %d keys, at most %d", len(data), maxKeys)
@@ -88,9 +93,9 @@ func invalidSecretError(format string, args ...any) error {
 		"and have only those, dots, hyphens and underscores", format, args...)
 }
 
-// ReadValues reads the current version of a secret in the KV mount kv/. It sends one request to the
-// node of the login. An [*Error] means that the response says nothing about the secret, for example
-// because kv/ is not mounted.
+// ReadValues reads the current version of a secret from the KV mount kv/. It sends a single request
+// to the node of the session. An [*Error] means that the state of the secret is unknown, for
+// example because kv/ is not mounted.
 func (c *Client) ReadValues(ctx context.Context, s *Session, dir, name string) (Values, error) {
 	if !isValidPath(dir) || !report.ValidName(name) {
 		return Values{}, fmt.Errorf("invalid secret %q in %q", sanitize(name), sanitize(dir))
@@ -140,7 +145,7 @@ func (c *call) read(ctx context.Context, path string, token Token) (*api.Secret,
 	return c.query(ctx, path, nil, token)
 }
 
-// query is read with query parameters.
+// query is like read, but adds query parameters.
 func (c *call) query(ctx context.Context, path string, parameters url.Values, token Token) (*api.Secret, error) {
 	response, err := c.apiClient(token).Logical().ReadRawWithDataWithContext(c.withTrace(ctx), path, parameters)
 	if response == nil {
@@ -151,9 +156,9 @@ func (c *call) query(ctx context.Context, path string, parameters url.Values, to
 	return secret, cmp.Or(err, parseErr)
 }
 
-// missingSecretError returns ErrNoValue or ErrNoTrace if a response is one of the two 404s that the KV engine
-// sends. It returns nil for all other responses, including the 404 of a missing mount, of another
-// engine, of a deleted namespace and of a proxy.
+// missingSecretError returns [ErrNoValue] or [ErrNoVersions] if the response is one of the two
+// kinds of 404 that the KV engine sends. It returns nil for all other responses, including a 404
+// caused by a missing mount, a different engine, a deleted namespace or a proxy.
 func missingSecretError(status int, secret *api.Secret, err error) error {
 	response, ok := errors.AsType[*api.ResponseError](err)
 	if !ok || status != http.StatusNotFound || len(response.Errors) > 0 {
@@ -174,7 +179,7 @@ func missingSecretError(status int, secret *api.Secret, err error) error {
 }
 
 // isPolicyDenial reports whether a 403 is the result of evaluating the token's policies. OpenBao
-// formats that as a list of errors. For a token that it does not accept, it sends the bare text.
+// formats such a denial as a list of errors. For an invalid token, it sends only the plain message.
 func isPolicyDenial(err error) bool {
 	response, ok := errors.AsType[*api.ResponseError](err)
 	return ok && !response.RawError && len(response.Errors) == 1 &&
@@ -207,14 +212,17 @@ func (c *Client) KVMountID(ctx context.Context, s *Session) (string, error) {
 	return sanitize(mount.UUID), nil
 }
 
-// mayHaveExpired reports that a denial may only mean that the token has expired. OpenBao counts its life
-// from a whole second, and only the wall clock goes on while this machine sleeps.
+// mayHaveExpired reports whether the token has expired or is about to, so that a denial might not
+// be caused by a policy. It allows a margin, because OpenBao counts the lifetime from a whole
+// second. It checks the wall clock as well, because the monotonic clock stops while the machine is
+// suspended.
 func (s *Session) mayHaveExpired() bool {
 	soon := time.Now().Add(5 * time.Second)
 	return soon.After(s.Ends) || soon.Round(0).After(s.Ends)
 }
 
-// decodeKVData decodes an answer of KV version 2.
+// decodeKVData returns a decoder that stores the key-value pairs of a KV version 2 response in
+// data.
 func decodeKVData(data *map[string]any) decoder {
 	return func(secret *api.Secret) error {
 		if *data, _ = secret.Data["data"].(map[string]any); *data == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/openbao/openbao/api/v2"
 )
 
-// kvReader reads kv/shared/app with the token of a host, in a namespace of its own.
+// kvReader reads kv/shared/app with a host's token, in a dedicated namespace.
 type kvReader struct {
 	t       *testing.T
 	admin   *devServer
@@ -44,7 +44,8 @@ func (k *kvReader) deletePath(admin *devServer, path string) {
 	}
 }
 
-// waitForResult reads until the result is accepted: OpenBao mounts, moves and deletes in the background.
+// waitForResult reads the secret until accept returns true for the error. It has to poll because
+// OpenBao mounts, moves and deletes in the background.
 func (k *kvReader) waitForResult(state string, accept func(error) bool) {
 	k.t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
@@ -66,7 +67,8 @@ func (k *kvReader) expectResult(state string, want error) {
 	})
 }
 
-// expectFailure expects a response that says nothing about the secret, and needs an operator.
+// expectFailure waits for a permanent *Error with the given HTTP status, which leaves the state of
+// the secret unknown.
 func (k *kvReader) expectFailure(state string, status int) {
 	k.t.Helper()
 	k.waitForResult(state, func(err error) bool {
@@ -84,7 +86,7 @@ func (k *kvReader) mountID() string {
 	return id
 }
 
-// testKVResponses checks which responses of the real server count as an absent secret.
+// testKVResponses checks which responses of the real server are treated as a missing secret.
 func (s *serverFixture) testKVResponses(t *testing.T) {
 	k := newKVReader(t, s.server)
 	admin := k.admin

@@ -37,8 +37,8 @@ func TestReadValues(t *testing.T) {
 	client := newClientForNodes(t, newFakeNode(t, func(w http.ResponseWriter, r *http.Request) { current(w, r) }))
 	for name, tc := range map[string]struct {
 		handler       http.HandlerFunc
-		tokenTTL      time.Duration // of the token
-		wantErr       string        // "" for no error
+		tokenTTL      time.Duration
+		wantErr       string // substring of the error, or "" for success
 		wantServerErr bool
 	}{
 		"the most":           {kvHandler(map[string]any{"a": strings.Repeat("x", MaxValues), "A_1.b-c": ""}), time.Minute, "", false},

@@ -18,18 +18,18 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// What is read at most.
+// Limits for one scan.
 const (
-	maxFileSize   = 256 << 10 // bytes of one file; of a longer one the beginning counts
-	maxTotalBytes = 64 << 20  // of all files together
-	maxDirEntries = 8192      // of one folder
-	maxErrors     = 8         // errors
+	maxFileSize   = 256 << 10 // bytes per file; the rest of a longer file is ignored
+	maxTotalBytes = 64 << 20  // bytes in all files together
+	maxDirEntries = 8192      // entries per directory
+	maxErrors     = 8         // read errors that are reported
 )
 
-// errScanLimit means that a host has more to read than a search reads.
+// errScanLimit means that the scan skipped some data because it reached a limit.
 var errScanLimit = errors.New("too much to read; the rest was skipped")
 
-// A sourceLine of a file that is no comment.
+// sourceLine is a line of a file that is neither blank nor a comment.
 type sourceLine struct {
 	file   string
 	number int
@@ -38,16 +38,17 @@ type sourceLine struct {
 
 func (l sourceLine) position() string { return fmt.Sprintf("%s:%d", l.file, l.number) }
 
-// fileReader reads text below one root, each file once.
+// fileReader reads text files inside a root directory and caches their lines.
 type fileReader struct {
 	ctx       context.Context
-	rootFD    int // descriptor
-	bytesLeft int // bytes
+	rootFD    int
+	bytesLeft int // remainder of maxTotalBytes
 	cache     map[string][]sourceLine
 	errs      []error
 }
 
-// recordError keeps the first errors. What is not there is none.
+// recordError stores up to maxErrors errors. It ignores nil, errors that mean that a file does not
+// exist, and errors after the context is done.
 func (f *fileReader) recordError(op, name string, err error) {
 	absent := errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENXIO)
 	if err != nil && !absent && f.ctx.Err() == nil && len(f.errs) < maxErrors {
@@ -55,7 +56,7 @@ func (f *fileReader) recordError(op, name string, err error) {
 	}
 }
 
-// listDir lists a folder, sorted; one that is not there is empty.
+// listDir returns the sorted entry names of a directory, or nil if the directory does not exist.
 func (f *fileReader) listDir(name string) []string {
 	fd, err := safefs.Inside(f.rootFD, name, unix.O_RDONLY|unix.O_DIRECTORY)
 	if err != nil {
@@ -75,7 +76,8 @@ func (f *fileReader) listDir(name string) []string {
 	return names
 }
 
-// readLines are those of a text file, without comments; none of what is no text.
+// readLines returns the lines of a text file, without blank lines and comments. It returns nil for
+// a binary file.
 func (f *fileReader) readLines(name string) []sourceLine {
 	if cached, ok := f.cache[name]; ok || f.ctx.Err() != nil {
 		return cached
@@ -94,7 +96,7 @@ func (f *fileReader) readLines(name string) []sourceLine {
 	return lines
 }
 
-// isExecutable reports that a file can be run.
+// isExecutable reports whether a file has any execute permission bit set.
 func (f *fileReader) isExecutable(name string) bool {
 	var stat unix.Stat_t
 	fd, err := safefs.Inside(f.rootFD, name, unix.O_PATH)
@@ -105,10 +107,12 @@ func (f *fileReader) isExecutable(name string) bool {
 	return err == nil && stat.Mode&0o111 != 0
 }
 
-// virtualDirs is what no script lies in, and where reading can wait or take something away.
+// virtualDirs are never read. They contain no scripts, and reading their files can block or consume
+// data.
 var virtualDirs = []string{"/proc/", "/sys/", "/dev/"}
 
-// readText returns a text; of a program it reads the head, which tells.
+// readText returns the content of a text file. It returns "" for a binary file, which it detects by
+// a NUL in the first 512 bytes.
 func (f *fileReader) readText(name string) (string, error) {
 	if slices.ContainsFunc(virtualDirs, func(dir string) bool { return strings.HasPrefix(name, dir) }) {
 		return "", nil

@@ -10,37 +10,45 @@ import (
 	"strings"
 )
 
-// What a script should not have. A value that is taken from elsewhere is no token.
+// Patterns for the lines of scripts and units. tokenPattern matches only literal tokens, not values
+// that come from a variable or a command substitution.
 var (
 	tokenPattern    = regexp.MustCompile("(?:((?:BAO|VAULT)_TOKEN)[ \t]*=|(X-Vault-Token):)[ \t]*[\"']?[^\\s\"'$`]")
 	insecurePattern = regexp.MustCompile("((?:BAO|VAULT)_SKIP_VERIFY)[ \t]*=[ \t]*[\"']?(?i:1|t|true|yes)\\b|(-tls-skip-verify)\\b")
 	filePattern     = regexp.MustCompile(`/[A-Za-z0-9@%_+.,:/-]+`)
-	// agentCommandPattern is a command of omen-agent, renewal one that renews.
+	// agentCommandPattern matches any omen-agent command. renewCommandPattern matches only the
+	// commands that renew certificates.
 	agentCommandPattern = regexp.MustCompile(`(?:^|[ \t/="'])omen-agent(?:[ \t]|$)`)
 	renewCommandPattern = regexp.MustCompile(`\bomen-agent\b[^|;&\n]*[ \t]["']?(?:renew|run)\b`)
 )
 
-// How far scripts are followed.
+// Limits for following references to scripts.
 const (
-	maxDepth   = 2  // a script that starts a script
-	maxScripts = 64 // of one unit or line
+	maxDepth   = 2  // covers a script that runs another script
+	maxScripts = 64 // per unit or crontab line
 )
 
-// candidate is what starts something by itself, or could.
+// candidate is a unit, cron job or script that may turn out to be a conflicting job.
 type candidate struct {
-	name        string       // a unit; a file of cron, with the line; a script
-	lines       []sourceLine // the commands
-	scheduled   bool         // started by the clock: to name the folder is enough
-	depth       int          // how far its scripts are followed
-	isActive    func() bool  // it is switched on
-	disableHint string       // how to switch it off
+	name  string       // unit name, crontab position (file:line) or script path
+	lines []sourceLine // commands that the candidate runs
+	// scheduled is set if a timer, a path unit or cron starts the candidate. Such a candidate is
+	// reported if it merely mentions a certificate directory.
+	scheduled   bool
+	depth       int         // levels of referenced scripts to follow
+	isActive    func() bool // reports whether the candidate is enabled or running
+	disableHint string      // instructions for disabling the candidate
 }
 
-// evaluate looks for our folders, and for requests for certificates, in what is started.
+// evaluate searches the commands of c, and the scripts that they run, for the certificate
+// directories and for certificate requests. It reports c as a conflicting job in these cases:
+//
+//   - c requests certificates, and also mentions a certificate directory or Keylime.
+//   - c is scheduled and mentions a certificate directory.
 func (s *scanner) evaluate(c candidate) (Rival, bool) {
 	job := Rival{Name: c.name, Disable: c.disableHint}
 	if s.referenced[c.name] {
-		return job, false // told already, or harmless
+		return job, false // already evaluated as part of the job that runs it
 	}
 	dirMatch, mountMatch, mentionsKeylime := "", "", false
 	for _, line := range s.expandScripts(c.lines, c.depth) {
@@ -65,7 +73,8 @@ func (s *scanner) evaluate(c candidate) (Rival, bool) {
 	return job, false
 }
 
-// warnIfMatch tells what else stands in a line, by its name.
+// warnIfMatch adds a warning to j if line matches pattern. The warning contains the position and
+// the name of the matched setting, but not its value.
 func (j *Rival) warnIfMatch(line sourceLine, pattern *regexp.Regexp, format string) {
 	if name := firstGroup(pattern, line.text); name != "" {
 		j.Remarks = append(j.Remarks, fmt.Sprintf(format, line.position(), name))
@@ -77,12 +86,13 @@ func firstGroup(pattern *regexp.Regexp, text string) string {
 	return strings.Join(match[min(1, len(match)):], "")
 }
 
-// runsOnlyAgent reports that a line starts omen-agent and nothing else.
+// runsOnlyAgent reports whether a line runs omen-agent and no other command.
 func runsOnlyAgent(text string) bool {
 	return agentCommandPattern.MatchString(text) && !strings.ContainsAny(text, ";|&<>`$")
 }
 
-// expandScripts adds the lines of the scripts that lines name, so deep.
+// expandScripts returns lines plus the lines of the scripts that they reference, recursively up to
+// depth levels.
 func (s *scanner) expandScripts(lines []sourceLine, depth int) []sourceLine {
 	all := slices.Clone(lines)
 	visited := map[string]bool{}
@@ -101,8 +111,9 @@ func (s *scanner) expandScripts(lines []sourceLine, depth int) []sourceLine {
 	return all
 }
 
-// referencedFiles lists the files that a line names, and the scripts that it may mean by a name
-// alone. Keys lie in our folders, and omen-agent is no rival.
+// referencedFiles returns the absolute paths in text, and the local scripts whose base name appears
+// in text. It marks these files as referenced. It excludes paths of omen-agent itself, and paths in
+// the certificate directories, which contain private keys.
 func (s *scanner) referencedFiles(text string) []string {
 	var paths []string
 	for _, file := range filePattern.FindAllString(text, maxScripts) {

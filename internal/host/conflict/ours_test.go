@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestFindAgentJobsReportsOnlyActiveRenewals: an operator who has omen-agent renew by a way of his own is found, and what
-// only looks like it, or is switched off, is not.
+// FindAgentJobs must report the operator's own units and cron jobs that renew with omen-agent. It
+// must ignore disabled jobs and other omen-agent commands.
 func TestFindAgentJobsReportsOnlyActiveRenewals(t *testing.T) {
 	h := newFakeHost(t)
 	findAgentJobs := func() []string {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package conflict names what else touches the certificates of a host: timers and services
-// of systemd, lines and scripts of cron, and leftover scripts, that name the
-// folder of a set or ask the same CA for certificates.
+// Package conflict finds other jobs on a host that may modify the certificates that omen-agent
+// manages. It scans systemd units, cron jobs and leftover scripts for references to a certificate
+// directory, and for certificate requests to the same CA. Start reading at [Search.Find].
 //
-// It reads files, and finds what a person should look at. It does not prove anything, and
-// nothing that it finds stops a renewal. The package starts nothing, changes nothing,
-// reads a bounded number of bounded regular files, and never repeats a secret that it saw.
+// The results are heuristic warnings for the operator, and never block a renewal. The package does
+// not run or modify anything. It reads only regular files, limits their number and size, and never
+// includes a secret in its results.
 package conflict
 
 import (
@@ -23,40 +23,40 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Rival is one unit, line or script that touches certificates of ours.
+// Job is a systemd unit, crontab line or script that may modify the managed certificates.
 type Rival struct {
-	Name    string   `json:"name"`              // a unit, or a file, of a crontab with its line
-	Active  bool     `json:"active"`            // it is enabled, or runs now
-	Reason  string   `json:"reason"`            // the file and line to look at, and what stands there
-	Disable string   `json:"disable"`           // how to switch it off
-	Remarks []string `json:"remarks,omitempty"` // what else is wrong with it
+	Name    string   `json:"name"`              // unit name, script path or crontab position (file:line)
+	Active  bool     `json:"active"`            // the job is enabled or currently running
+	Reason  string   `json:"reason"`            // position and description of the matching lines
+	Disable string   `json:"disable"`           // instructions for disabling the job
+	Remarks []string `json:"remarks,omitempty"` // additional warnings, such as a hard-coded token
 }
 
-// String describes the rival in one line, without secrets.
+// String describes the job in one line. The description contains no secrets.
 func (j Rival) String() string {
 	return strings.Join(append([]string{j.Name + ": " + j.Reason}, j.Remarks...), "; ")
 }
 
-// Search says what to look for.
+// Search holds the parameters of a scan.
 type Search struct {
-	Root    string   // "" for "/"; every path is inside it
-	Folders []string // absolute: of the certificates
-	Mounts  []string // PKI mounts, as "pki_int"
-	Readers []string // units and files that a person has looked at already
-	// Active picks the units that are active of those given, which no file says of a
-	// timer; nil without systemd.
+	Root    string   // directory that all paths are resolved in; "" means "/"
+	Folders []string // absolute paths of the certificate directories
+	Mounts  []string // PKI mount paths, such as "pki_int"
+	Readers []string // units and files that the operator has declared read-only
+	// Active returns the subset of units that systemd reports as active. Unit files do not show
+	// whether a timer has been started. Active is nil on a host without systemd.
 	Active func(ctx context.Context, units []string) ([]string, error)
 }
 
-// Find returns all rivals, those that are switched on first. The error says what could
-// not be read; what was found is complete but for that.
+// Find returns all conflicting jobs, with the active jobs first. If some files cannot be read, it
+// returns an error along with the jobs that it found in the other files.
 func (s Search) Find(ctx context.Context) ([]Rival, error) {
 	return runScan(ctx, s, (*scanner).findConflicts)
 }
 
 func (s *scanner) findConflicts() []Rival {
 	var active, inactive []Rival
-	reported := map[string]bool{} // of one crontab the first line is enough
+	reported := map[string]bool{} // report only the first matching line of each crontab
 	for _, c := range slices.Concat(s.unitCandidates(), s.cronCandidates(), s.scriptCandidates()) {
 		job, found := s.evaluate(c)
 		file, _, _ := strings.Cut(job.Name, ":")
@@ -72,8 +72,9 @@ func (s *scanner) findConflicts() []Rival {
 	return append(active, inactive...)
 }
 
-// Ours finds what is switched on and has omen-agent renew on this host, beside its own unit.
-// The error says what could not be read.
+// FindAgentJobs returns the names of the active units and cron jobs that renew certificates by
+// running omen-agent, other than the agent's own unit. The error lists the files that could not be
+// read.
 func (s Search) Ours(ctx context.Context) ([]string, error) {
 	return runScan(ctx, s, (*scanner).findAgentJobs)
 }
@@ -88,7 +89,8 @@ func (s *scanner) findAgentJobs() (found []string) {
 	return found
 }
 
-// runScan runs one search, and returns its findings with the errors of reading.
+// runScan creates a scanner for search and calls find with it. It returns the results of find along
+// with any read errors.
 func runScan[T any](ctx context.Context, search Search, find func(*scanner) []T) ([]T, error) {
 	for _, dir := range search.Folders {
 		if !path.IsAbs(dir) {
@@ -109,19 +111,20 @@ func runScan[T any](ctx context.Context, search Search, find func(*scanner) []T)
 	return found, errors.Join(append(sc.files.errs, ctx.Err())...)
 }
 
-// scanner is one search under way.
+// scanner holds the state of one scan.
 type scanner struct {
 	Search
 	files        *fileReader
-	dirPattern   *regexp.Regexp  // one of ours, named as a whole path
-	mountPattern *regexp.Regexp  // a request for a certificate: issue makes the key too, sign does not
-	localScripts []string        // in the usual places for local scripts
-	referenced   map[string]bool // those that something starts
+	dirPattern   *regexp.Regexp  // matches the full path of a certificate directory
+	mountPattern *regexp.Regexp  // matches a mount's issue, sign or sign-verbatim path
+	localScripts []string        // files in the usual directories for local scripts
+	referenced   map[string]bool // files that another job refers to
 }
 
-// compileAlternatives finds one of the words, and what has to stand behind it.
+// compileAlternatives returns a regular expression that matches any of the literal words, followed
+// by suffixPattern. suffixPattern must close the capture group that starts before the word.
 func compileAlternatives(words []string, suffixPattern string) *regexp.Regexp {
-	alternatives := []string{`[^\x00-\x{10FFFF}]`} // nothing is found where there is no word
+	alternatives := []string{`[^\x00-\x{10FFFF}]`} // never matches, in case words is empty
 	for _, word := range words {
 		alternatives = append(alternatives, regexp.QuoteMeta(word))
 	}

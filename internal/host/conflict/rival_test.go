@@ -18,7 +18,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// fakeHost is a root directory.
+// fakeHost is a temporary directory that serves as the root file system of a host.
 type fakeHost struct {
 	t    *testing.T
 	root string
@@ -37,7 +37,7 @@ func (h fakeHost) write(name, content string, mode os.FileMode) {
 	h.must(os.Chmod(path, mode))
 }
 
-// symlink makes a link as systemctl enable does.
+// symlink creates a symlink and its parent directories, as systemctl enable does.
 func (h fakeHost) symlink(target, name string) {
 	h.t.Helper()
 	path := filepath.Join(h.root, name)
@@ -52,7 +52,8 @@ func (h fakeHost) must(err error) {
 	}
 }
 
-// installSeedRenewal lays the seed's renewal, the timer not enabled.
+// installSeedRenewal installs the sample renewal script from testnet with its service and timer. It
+// does not enable the timer.
 func (h fakeHost) installSeedRenewal() {
 	h.t.Helper()
 	renewal, err := testnet.ReadSeedRenewal()
@@ -86,7 +87,7 @@ func (h fakeHost) find() []rival.Rival {
 	return found
 }
 
-// findOne is the only rival there is.
+// findOne returns the only conflicting job, and fails the test unless there is exactly one.
 func (h fakeHost) findOne() rival.Rival {
 	h.t.Helper()
 	found := h.find()
@@ -125,7 +126,7 @@ func TestFindReportsRenewalTimer(t *testing.T) {
 	}
 }
 
-// A script alone, whose units are gone, is worth a word.
+// A renewal script must be reported even after its units have been removed.
 func TestFindReportsLeftoverScript(t *testing.T) {
 	h := newFakeHost(t)
 	h.installSeedRenewal()
@@ -142,10 +143,10 @@ const (
 	timerUnit   = "[Timer]\nOnCalendar=daily\n"
 )
 
-// findTests are hosts on which somebody else renews, or not.
+// findTests lists host configurations, each with at most one conflicting job.
 var findTests = map[string]struct {
 	setup       func(h fakeHost)
-	wantName    string // of the rival, "" for none
+	wantName    string // "" if no job should be found
 	wantActive  bool
 	wantDisable string
 }{
@@ -283,7 +284,7 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// What a person has said to read only is left out, by unit and by file.
+// Search.Readers can exclude a job by its unit name or by its file.
 func TestFindSkipsConfiguredReaders(t *testing.T) {
 	h := newFakeHost(t)
 	h.installSeedRenewal()
@@ -299,7 +300,6 @@ func TestFindSkipsConfiguredReaders(t *testing.T) {
 	}
 }
 
-// What a user has in his table is worth one line, and nothing that he names is read.
 func TestFindReportsUserCrontabOnceWithoutFollowingScripts(t *testing.T) {
 	h := newFakeHost(t)
 	h.write("/opt/renew", renewScript, 0o755)
@@ -309,7 +309,7 @@ func TestFindReportsUserCrontabOnceWithoutFollowingScripts(t *testing.T) {
 	}
 }
 
-// Tokens that are taken from elsewhere are none that stand there.
+// Tokens that come from a variable or a command substitution must not cause a warning.
 func TestFindWarnsAboutLiteralTokensAndSkipVerify(t *testing.T) {
 	for line, want := range map[string]int{
 		"export VAULT_TOKEN='hvs.abcdef'":                 1,
@@ -335,7 +335,8 @@ func TestFindWarnsAboutLiteralTokensAndSkipVerify(t *testing.T) {
 	}
 }
 
-// Nothing that hangs or never ends is opened, and links stay inside the root.
+// The scan must not block on FIFOs, read endless devices, or follow symlinks out of the root
+// directory.
 func TestFindHandlesSpecialFilesAndSymlinks(t *testing.T) {
 	h := newFakeHost(t)
 	h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
@@ -357,7 +358,6 @@ func TestFindHandlesSpecialFilesAndSymlinks(t *testing.T) {
 	}
 }
 
-// A search that is told to end says that it is not complete.
 func TestFindFailsOnCancelOrRelativePath(t *testing.T) {
 	h := newFakeHost(t)
 	h.installSeedRenewal()

@@ -16,7 +16,8 @@ import (
 func always() bool { return true }
 func never() bool  { return false }
 
-// unitCandidates are timers and paths with what their services start, and the other services.
+// unitCandidates returns a candidate for each timer and path unit, with the commands of the service
+// that it triggers, and a candidate for each remaining service.
 func (s *scanner) unitCandidates() []candidate {
 	enabled := s.enabledUnits()
 	dirOf := map[string]string{}
@@ -29,7 +30,9 @@ func (s *scanner) unitCandidates() []candidate {
 		}
 	}
 	isService := func(name string) bool { return path.Ext(name) == ".service" }
-	order = slices.Concat(slices.DeleteFunc(slices.Clone(order), isService), order) // what starts services comes first, and counts once
+	// Process timers and path units first, so that the services that they trigger are not listed
+	// again.
+	order = slices.Concat(slices.DeleteFunc(slices.Clone(order), isService), order)
 	var candidates []candidate
 	seen := map[string]bool{unitfile.Agent: true, unitfile.Unseal: true}
 	for _, name := range order {
@@ -49,7 +52,8 @@ func (s *scanner) unitCandidates() []candidate {
 	return candidates
 }
 
-// enabledUnits are the units that are enabled, by their files: an instance has its template's.
+// enabledUnits maps the name of each enabled unit's file to the name of the unit. For an instance,
+// the name of the template also maps to the instance.
 func (s *scanner) enabledUnits() map[string]string {
 	enabled := map[string]string{}
 	for _, dir := range unitfile.Folders {
@@ -65,7 +69,8 @@ func (s *scanner) enabledUnits() map[string]string {
 	return enabled
 }
 
-// isActive asks systemd; a transient unit is there as long as it is active.
+// isActive reports whether systemd considers a unit active. A transient unit exists only while it
+// is active, so it needs no query.
 func (s *scanner) isActive(dir, name string) bool {
 	if dir == unitfile.TransientFolder || s.Active == nil {
 		return dir == unitfile.TransientFolder
@@ -82,7 +87,7 @@ func disableCommand(dir, name string) string {
 	return termsafe.Command("systemctl", "disable", "--now", name)
 }
 
-// triggeredService is the service that a timer or path starts.
+// triggeredService returns the name of the service that a timer or path unit starts.
 func (s *scanner) triggeredService(dir, name string) string {
 	for _, line := range s.files.readLines(dir + "/" + name) {
 		if key, value, _ := strings.Cut(line.text, "="); strings.TrimSpace(key) == "Unit" {
@@ -92,7 +97,8 @@ func (s *scanner) triggeredService(dir, name string) string {
 	return strings.TrimSuffix(name, path.Ext(name)) + ".service"
 }
 
-// execLines are the lines of a service and its drop-ins that start something.
+// execLines returns the Exec directives of a service and its drop-ins, including continuation
+// lines.
 func (s *scanner) execLines(dir, name string) []sourceLine {
 	lines := slices.Clone(s.files.readLines(dir + "/" + name))
 	for _, dir := range unitfile.Folders {
@@ -108,17 +114,17 @@ func (s *scanner) execLines(dir, name string) []sourceLine {
 	})
 }
 
-// ignoredNamePattern are names of files that cron and run-parts pass over.
+// ignoredNamePattern matches the names of hidden and backup files, which cron and run-parts skip.
 var ignoredNamePattern = regexp.MustCompile(`^[.#]|[~#]$|\.(?:bak|old|disabled|swp|rpm[a-z]+|dpkg-[a-z]+)$`)
 
-// Where cron finds its tables, and its scripts.
+// The directories that hold crontabs and periodic scripts.
 var (
 	crontabDirs    = []string{"/etc/cron.d", "/var/spool/cron/crontabs", "/var/spool/cron"}
 	cronScriptDirs = []string{"/etc/cron.hourly", "/etc/cron.daily", "/etc/cron.weekly", "/etc/cron.monthly"}
 )
 
-// cronCandidates is every line of its tables, and every script. What other users than root name is not
-// read.
+// cronCandidates returns a candidate for each crontab line and for each executable periodic script.
+// It does not follow the scripts that are referenced in the crontabs of users other than root.
 func (s *scanner) cronCandidates() []candidate {
 	var candidates []candidate
 	for _, crontab := range append([]string{"/etc/crontab", "/etc/anacrontab"}, s.listFiles(crontabDirs)...) {
@@ -138,7 +144,7 @@ func (s *scanner) cronCandidates() []candidate {
 	return candidates
 }
 
-// listFiles lists the files of folders that count.
+// listFiles returns the paths of the entries in dirs, except those that match ignoredNamePattern.
 func (s *scanner) listFiles(dirs []string) []string {
 	var paths []string
 	for _, dir := range dirs {
@@ -151,7 +157,8 @@ func (s *scanner) listFiles(dirs []string) []string {
 	return paths
 }
 
-// scriptCandidates are scripts that nothing of the above starts: a person may.
+// scriptCandidates returns a candidate for each local script, because an operator may run it
+// manually. evaluate skips the scripts that a unit or cron job refers to.
 func (s *scanner) scriptCandidates() []candidate {
 	var candidates []candidate
 	for _, script := range s.localScripts {

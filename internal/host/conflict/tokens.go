@@ -11,22 +11,24 @@ import (
 	"funlab.casa/omen/install/unitfile"
 )
 
-// Token is a place with a token that does not end by itself soon. Its value is not told.
+// StaticToken is the location of a long-lived OpenBao token. It does not include the value of the
+// token.
 type Token struct {
 	File string `json:"file"`
-	Name string `json:"name"` // of the variable or header; "" for a file that is a token
+	Name string `json:"name"` // variable or header name; "" if the whole file is a token
 }
 
-// environmentFiles and -Folders are where systemd, PAM and init scripts find variables.
+// The files and directories from which systemd, PAM, shells and init scripts read environment
+// variables.
 var (
 	environmentFiles = []string{"/etc/environment", "/etc/profile", "/root/.bashrc", "/root/.profile", "/root/.bash_profile", "/etc/crontab", "/etc/anacrontab"}
 	environmentDirs  = []string{"/etc/default", "/etc/sysconfig", "/etc/environment.d", "/etc/profile.d", "/etc/omen-agent", "/etc/keylime"}
-	// bao login leaves its token here.
+	// tokenFiles lists the files in which "bao login" stores its token.
 	tokenFiles = []string{"/root/.vault-token", "/root/.bao-token"}
 )
 
-// Tokens finds static tokens: in files of variables, units, crontabs, local scripts,
-// and where bao login keeps one. The error says what could not be read.
+// FindTokens searches for static tokens in environment files, units, crontabs, local scripts and
+// the token files of "bao login". The error lists the files that could not be read.
 func (s Search) Tokens(ctx context.Context) ([]Token, error) {
 	return runScan(ctx, s, (*scanner).findTokens)
 }
@@ -50,8 +52,9 @@ func (s *scanner) findTokens() (found []Token) {
 	return found
 }
 
-// localUnitFiles lists the local services, their drop-ins, and the programs and files of
-// variables that they name. What packages bring holds no token.
+// localUnitFiles returns the paths of the locally defined services, their drop-ins, and the
+// programs and environment files that they refer to. It skips units installed by packages, which do
+// not contain tokens.
 func (s *scanner) localUnitFiles() []string {
 	var paths []string
 	for _, dir := range unitfile.Folders {

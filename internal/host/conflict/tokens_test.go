@@ -9,7 +9,7 @@ import (
 
 const secret = "s.SECRET"
 
-// TestFindTokensReportsLocationButNotValue finds a token wherever a way by hand leaves it, and never repeats it.
+// The test covers each place where a manual setup typically leaves a token.
 func TestFindTokensReportsLocationButNotValue(t *testing.T) {
 	const line = "BAO_TOKEN=" + secret + "\n"
 	for _, file := range []string{
@@ -38,7 +38,6 @@ func TestFindTokensReportsLocationButNotValue(t *testing.T) {
 	}
 }
 
-// TestFindTokensIgnoresNonLiteralValues: what is not a token, or is taken from elsewhere, is none.
 func TestFindTokensIgnoresNonLiteralValues(t *testing.T) {
 	h := newFakeHost(t)
 	h.write("/etc/default/a", "#BAO_TOKEN="+secret+"\nBAO_TOKEN=$(cat /run/token)\nBAO_TOKEN=\nBAO_TOKEN_FILE=/run/token\n", 0o600)

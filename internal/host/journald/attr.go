@@ -14,24 +14,26 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// attr is an attribute as text.
+// attr is a log attribute whose key and value have been formatted and sanitized.
 type attr struct {
 	key, value string
-	messageID  string // of an event
-	hidden     bool   // a field, and no part of the message: it stands there already
+	messageID  string // set if the value implements event
+	// hidden attributes are sent as fields but omitted from the message, because the text of their
+	// error already includes them.
+	hidden bool
 }
 
-// event is a value with a MESSAGE_ID of its own.
+// event is implemented by log values that set the MESSAGE_ID of the journal entry.
 type event interface{ MessageID() string }
 
-// errorWithAttrs is an error with fields of its own.
+// errorWithAttrs is implemented by errors that contribute additional journal fields.
 type errorWithAttrs interface {
 	error
 	LogAttrs() []slog.Attr
 }
 
-// flatten gives an attribute as text, a group as all that is in it, an error with
-// its fields behind it.
+// flatten converts a slog attribute to a list of attrs. It expands a group to its members, and
+// follows an error with the attributes that the error provides.
 func flatten(prefix string, a slog.Attr) (attrs []attr) {
 	value := a.Value.Resolve()
 	if a.Equal(slog.Attr{}) {
@@ -70,7 +72,7 @@ func errorAttrs(err error) (attrs []attr) {
 	return attrs
 }
 
-// formatValue is what a value shows of itself.
+// formatValue returns the text representation of a resolved slog value.
 func formatValue(value slog.Value) string {
 	switch value.Kind() {
 	case slog.KindTime:
@@ -81,7 +83,8 @@ func formatValue(value slog.Value) string {
 	return value.String()
 }
 
-// formatAny never prints the fields of a struct, which would bypass a secret's own String method.
+// formatAny returns the text representation of an arbitrary value. It never prints the fields of a
+// struct, because that could bypass the String method that redacts a secret.
 func formatAny(value any) string {
 	if v := reflect.ValueOf(value); v.Kind() == reflect.Pointer && v.IsNil() {
 		return ""
@@ -91,7 +94,7 @@ func formatAny(value any) string {
 		return ""
 	case error:
 		return v.Error()
-	case slog.LogValuer: // inside a list; elsewhere it is resolved by now
+	case slog.LogValuer: // only list elements are still unresolved here
 		return formatValue(v.LogValue().Resolve())
 	case fmt.Stringer:
 		return v.String()
@@ -105,7 +108,8 @@ func formatAny(value any) string {
 	return formatBasic(reflect.ValueOf(value))
 }
 
-// formatBasic shows words, numbers and lists of them.
+// formatBasic formats booleans, strings, numbers and lists. It shows only the length of a byte
+// slice, and only the type of any other value.
 func formatBasic(v reflect.Value) string {
 	switch v.Kind() {
 	case reflect.Bool, reflect.String, reflect.Float32, reflect.Float64,

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package journald writes the log of a program under systemd in the journal's own
-// form (https://systemd.io/JOURNAL_NATIVE_PROTOCOL/): every attribute is a field,
-// OMEN_ and its name, so that journalctl OMEN_CERTIFICATE=verifier finds it.
+// Package journald provides a slog handler that writes to the systemd journal with its native
+// protocol (https://systemd.io/JOURNAL_NATIVE_PROTOCOL/). Each attribute becomes a journal field
+// with the prefix OMEN_, so operators can filter with, for example, journalctl
+// OMEN_CERTIFICATE=verifier. Start reading at [Handler.Handle].
 //
-// Every value is one line of printable text of bounded length by then: nothing
-// that came over the network can end a field or begin another one. The package
-// shows of a value what its own String, Error or LogValue shows and never looks
-// inside; what has no text of its own is named by its type alone.
+// Each value is sanitized to one printable line of limited length, so that text from the network
+// cannot terminate a field or inject another field. To avoid leaking secrets, the handler formats a
+// value with its String, Error, MarshalText or LogValue method, and never inspects struct fields. A
+// struct or map without such a method is logged as its type name.
 package journald

@@ -15,8 +15,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Connected reports whether standard error of this process is the journal's, as
-// JOURNAL_STREAM says (systemd.exec(5)).
+// Connected reports whether the standard error of this process is connected to the journal,
+// according to JOURNAL_STREAM (see systemd.exec(5)).
 func Connected() bool {
 	connected, err := journal.StderrIsJournalStream()
 	return connected && err == nil
@@ -25,22 +25,22 @@ func Connected() bool {
 // Handler is a slog.Handler that writes to the journal.
 type Handler struct {
 	minLevel slog.Leveler
-	fallback slog.Handler // for what the journal does not take
-	prefix   string       // of the groups that are open
+	fallback slog.Handler // receives the records that cannot be sent to the journal
+	prefix   string       // names of the open groups, each followed by a dot
 	attrs    []attr
 	send     Send
 }
 
-// Send sends one line: its message, priority and fields.
+// SendFunc sends one entry to the journal. It has the signature of journal.Send.
 type Send = func(message string, priority journal.Priority, fields map[string]string) error
 
-// New makes a handler of what is at least of this level. While there is no
-// journal, it goes to otherwise.
+// New returns a handler that sends records of at least minLevel to the journal. If sending fails,
+// the handler passes the record to fallback.
 func New(minLevel slog.Leveler, fallback slog.Handler) *Handler {
 	return NewTo(journal.Send, minLevel, fallback)
 }
 
-// NewTo is New for another end than the journal of this machine.
+// NewWithSender is like [New], but calls send instead of writing to the local journal.
 func NewTo(send Send, minLevel slog.Leveler, fallback slog.Handler) *Handler {
 	return &Handler{minLevel: minLevel, fallback: fallback, send: send}
 }
@@ -87,10 +87,12 @@ func (h *Handler) Handle(ctx context.Context, record slog.Record) error {
 	return nil
 }
 
-// syslogIdentifier is what journalctl -t goes by, and shows before each line.
+// syslogIdentifier is the tag that journalctl prints before each line, and that journalctl -t
+// matches.
 const syslogIdentifier = "omen-agent"
 
-// formatMessage returns the line that journalctl shows: the words, then the attributes.
+// formatMessage returns the line that journalctl displays: msg, followed by the attributes as
+// key=value pairs.
 func formatMessage(msg string, attrs []attr) string {
 	var b strings.Builder
 	b.WriteString(termsafe.Short(msg, maxValueSize))
@@ -107,8 +109,8 @@ func formatMessage(msg string, attrs []attr) string {
 	return b.String()
 }
 
-// journalFields names the attributes as the journal wants it. The first of a name stays:
-// what an error brings along does not replace what is logged beside it.
+// journalFields converts attrs to journal fields. If several attributes have the same field name,
+// the first one wins, so that the attributes of an error do not override those logged before it.
 func journalFields(attrs []attr) map[string]string {
 	fields := map[string]string{}
 	for _, a := range attrs {
@@ -125,11 +127,11 @@ func journalFields(attrs []attr) map[string]string {
 
 const (
 	fieldPrefix  = "OMEN_"
-	maxFieldName = 64 // of the journal
+	maxFieldName = 64 // limit imposed by the journal
 )
 
-// fieldName is OMEN_ and the key in capitals; other characters than A-Z, 0-9 become
-// an underscore.
+// fieldName converts key to upper case and adds the prefix OMEN_. It replaces all characters other
+// than A-Z and 0-9 with underscores.
 func fieldName(key string) string {
 	name := fieldPrefix + strings.Map(func(r rune) rune {
 		switch {

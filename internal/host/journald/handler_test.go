@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// fakeJournal is what the journal was sent last.
+// fakeJournal records the last entry that was sent to it.
 type fakeJournal struct {
 	message  string
 	priority journal.Priority
@@ -68,7 +68,6 @@ func TestAttributesBecomeJournalFields(t *testing.T) {
 	}
 }
 
-// What is logged beside an error is not replaced by what the error brings.
 func TestErrorAttrsDoNotOverrideLoggedAttrs(t *testing.T) {
 	got := new(fakeJournal)
 	log, _ := newTestLogger(got)
@@ -96,7 +95,6 @@ func TestLevelsMapToPriorities(t *testing.T) {
 	}
 }
 
-// Without a journal nothing is lost.
 func TestFallbackIsUsedIfSendFails(t *testing.T) {
 	got := &fakeJournal{err: errors.New("no socket")}
 	log, fallback := newTestLogger(got)
@@ -108,7 +106,6 @@ func TestFallbackIsUsedIfSendFails(t *testing.T) {
 
 type silent struct{ inside string }
 
-// The inside of what has no text of its own is not shown.
 func TestOpaqueValuesAreLoggedByTypeOnly(t *testing.T) {
 	got := new(fakeJournal)
 	log, _ := newTestLogger(got)

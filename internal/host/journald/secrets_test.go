@@ -19,8 +19,8 @@ import (
 	"funlab.casa/omen/issuer"
 )
 
-// TestSecretsAreNotLogged hands every type that holds a secret to the log, as
-// itself and hidden in whatever a careless line may put around it.
+// TestSecretsAreNotLogged logs every type that holds a secret, both directly and wrapped in slices,
+// pointers, maps and structs.
 func TestSecretsAreNotLogged(t *testing.T) {
 	const secret = "s.this-is-not-to-be-seen-anywhere"
 	token, err := bao.NewToken([]byte(secret))

@@ -22,7 +22,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The journal's socket has one path: these tests have a /run of their own.
+// inNamespaceEnv is set in the child process that runs a test in its own mount namespace. The path
+// of the journal's socket is fixed, so these tests need a private /run.
 const inNamespaceEnv = "OMEN_TEST_JOURNAL"
 
 func TestMain(m *testing.M) {
@@ -35,7 +36,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// runInMountNamespace runs the test that calls it in a mount namespace; there it reports true.
+// runInMountNamespace runs the calling test again in a child process with a new mount namespace. It
+// returns true in the child, and false in the parent once the child has passed.
 func runInMountNamespace(t *testing.T, stderr *os.File, env ...string) bool {
 	t.Helper()
 	if os.Getenv(inNamespaceEnv) != "" {
@@ -55,8 +57,8 @@ func runInMountNamespace(t *testing.T, stderr *os.File, env ...string) bool {
 	return false
 }
 
-// TestUntrustedTextCannotInjectFields sends what an attacker may have put into a message, and
-// reads at the socket what the journal would.
+// TestUntrustedTextCannotInjectFields logs text that an attacker could have supplied, and inspects
+// the datagram that arrives at the journal's socket.
 func TestUntrustedTextCannotInjectFields(t *testing.T) {
 	if !runInMountNamespace(t, nil) {
 		return
@@ -86,7 +88,8 @@ func TestUntrustedTextCannotInjectFields(t *testing.T) {
 	}
 }
 
-// parseDatagram reads the journal's own form: NAME=value, or NAME, a length and the value.
+// parseDatagram parses the journal's native protocol. Each field is either NAME=value, or NAME
+// followed by a length and a binary value.
 func parseDatagram(t *testing.T, datagram []byte) map[string][]string {
 	t.Helper()
 	fields := map[string][]string{}
@@ -105,7 +108,7 @@ func parseDatagram(t *testing.T, datagram []byte) map[string][]string {
 	return fields
 }
 
-// TestConnected: only where JOURNAL_STREAM names this very standard error.
+// Connected must return true only if JOURNAL_STREAM matches the device and inode of standard error.
 func TestConnected(t *testing.T) {
 	read, write, err := os.Pipe()
 	must.OK(t, err)
@@ -132,11 +135,11 @@ func TestConnected(t *testing.T) {
 	}
 }
 
-// journaldPath is where Debian has it.
+// journaldPath is the location of systemd-journald on Debian.
 const journaldPath = "/lib/systemd/systemd-journald"
 
-// TestRealJournalIndexesFields has a real systemd-journald take what is sent, and journalctl find
-// it by its fields.
+// TestRealJournalIndexesFields sends entries to a real systemd-journald, and checks that journalctl
+// finds them by their fields.
 func TestRealJournalIndexesFields(t *testing.T) {
 	if !runInMountNamespace(t, nil) {
 		return
@@ -150,7 +153,7 @@ func TestRealJournalIndexesFields(t *testing.T) {
 	must.OK(t, daemon.Start())
 	defer func() {
 		must.OK(t, daemon.Process.Signal(syscall.SIGTERM))
-		_ = daemon.Wait() // it was told to
+		_ = daemon.Wait() // the exit status after SIGTERM is irrelevant
 	}()
 	log := slog.New(New(slog.LevelInfo, slog.DiscardHandler))
 	await(t, func() bool {
@@ -177,7 +180,6 @@ func TestRealJournalIndexesFields(t *testing.T) {
 	}
 }
 
-// await waits for a condition, for ten seconds at most.
 func await(t *testing.T, done func() bool) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)

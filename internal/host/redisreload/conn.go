@@ -15,16 +15,17 @@ import (
 	"strings"
 )
 
-// maxResponseBytes bounds all that is read from one connection, in bytes.
+// maxResponseBytes limits the total amount of data read from one connection.
 const maxResponseBytes = 64 << 10
 
-// A conn is a connection to the server, in the protocol RESP2.
+// A conn is a connection to a Redis server that uses the RESP2 protocol.
 type conn struct {
 	net.Conn
 	responses *bufio.Reader
 }
 
-// dial connects by the first way that the server offers: its socket, its plain port or its TLS port.
+// dial connects to the server's Unix socket if it has one, or else to its plaintext port, or else
+// to its TLS port.
 func dial(ctx context.Context, s *settings) (*conn, error) {
 	var connection net.Conn
 	var dialer net.Dialer
@@ -44,12 +45,14 @@ func dial(ctx context.Context, s *settings) (*conn, error) {
 		return nil, err
 	}
 	deadline, _ := ctx.Deadline()
-	_ = connection.SetDeadline(deadline) // fails only on a closed connection, as the first call will
+	// SetDeadline fails only if the connection is closed, which the first command will report.
+	_ = connection.SetDeadline(deadline)
 	return &conn{connection, bufio.NewReader(io.LimitReader(connection, maxResponseBytes))}, nil
 }
 
-// dialLocal connects to the first address of a bind directive that accepts. It uses each address as
-// the source too, which the kernel allows only for addresses of this host.
+// dialLocal tries each address of a bind directive until a connection succeeds. It also uses the
+// address as the source address, which the kernel allows only for local addresses, so it never
+// connects to another host.
 func dialLocal(ctx context.Context, bind []string, port string) (connection net.Conn, err error) {
 	if len(bind) == 0 {
 		bind = []string{"*"}
@@ -65,9 +68,10 @@ func dialLocal(ctx context.Context, bind []string, port string) (connection net.
 	return connection, err
 }
 
-// localAddress returns the address for an entry of bind. Wildcards and names become the loopback.
+// localAddress returns the IP address for an entry of a bind directive. It maps wildcards and host
+// names to the loopback address.
 func localAddress(entry string) netip.Addr {
-	entry = strings.TrimPrefix(entry, "-") // marks an address as optional
+	entry = strings.TrimPrefix(entry, "-") // "-" marks an address as optional
 	address, err := netip.ParseAddr(entry)
 	switch {
 	case err == nil && !address.IsUnspecified():
@@ -78,14 +82,15 @@ func localAddress(entry string) netip.Addr {
 	return netip.AddrFrom4([4]byte{127, 0, 0, 1})
 }
 
-// tlsConfig does not verify the server. The certificate that it presents is the one to be replaced,
-// which may have expired, and the connection stays on this host, like one to the plain port.
+// tlsConfig returns a configuration that does not verify the server. The server presents the
+// certificate that is about to be replaced, which may have expired. The connection stays on this
+// host, so it is no less safe than the plaintext port.
 func tlsConfig(s *settings) *tls.Config {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true} //nolint:gosec // see above
 	if !strings.EqualFold(s.value("tls-auth-clients"), "yes") {
 		return config
 	}
-	prefix := "tls-" // Redis connects to other nodes with the same certificate
+	prefix := "tls-" // by default, Redis uses its server certificate as a client too
 	if s.value("tls-client-cert-file") != "" {
 		prefix = "tls-client-"
 	}
@@ -96,8 +101,8 @@ func tlsConfig(s *settings) *tls.Config {
 	return config
 }
 
-// A serverError is an error response. It keeps only the error code, such as WRONGPASS, if the rest might
-// repeat a password.
+// A serverError is an error response from Redis. If the full text might contain a password, it
+// holds only the error code, such as WRONGPASS.
 type serverError string
 
 func (e serverError) Error() string { return "Redis responds " + string(e) }
@@ -112,7 +117,7 @@ func (c *conn) call(command ...string) ([]string, error) {
 		return nil, err
 	}
 	values, err := readResponse(c.responses)
-	if serverErr, ok := errors.AsType[serverError](err); ok && command[0] != "CONFIG" { // AUTH, or the secret name of CONFIG
+	if serverErr, ok := errors.AsType[serverError](err); ok && command[0] != "CONFIG" { // AUTH, or a secret name for CONFIG
 		code, _, _ := strings.Cut(string(serverErr), " ")
 		return nil, serverError(code)
 	}
@@ -137,7 +142,7 @@ func readResponse(r *bufio.Reader) (values []string, err error) {
 			values = append(values, text)
 		case sizeErr != nil || size > maxResponseBytes || kind != '*' && kind != '$':
 			return nil, errProtocol
-		case size < 0: // null
+		case size < 0: // RESP null
 			values = append(values, "")
 		case kind == '*':
 			pending += size

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// Any text is split without a panic, and any value survives quoting.
+// FuzzSplitLine checks that splitLine never panics, and that any value survives a round trip
+// through quoting.
 func FuzzSplitLine(f *testing.F) {
 	for _, seed := range []string{`requirepass "a\x4`, `user a >'b\'' c`, `"\`, "a\tb\r"} {
 		f.Add(seed)
@@ -28,7 +29,8 @@ func FuzzSplitLine(f *testing.F) {
 	})
 }
 
-// Any response is read without a panic, and any string survives encoding.
+// FuzzReadResponse checks that readResponse never panics, and that any string survives a round trip
+// through RESP.
 func FuzzReadResponse(f *testing.F) {
 	for _, seed := range []string{"+OK\r\n", "-NOAUTH\r\n", "*2\r\n$1\r\na\r\n$-1\r\n", "$99999999999\r\n", "*-1\r\n", "\n"} {
 		f.Add(seed)

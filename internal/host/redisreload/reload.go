@@ -18,19 +18,23 @@ const (
 
 // reload makes the server read its certificate and key again, if the certificate is in dir.
 //
-// A server that is not configured for dir yet is left alone, and that is not an error: the agent
-// then prints the lines to add. Switching it over at run time would last only until its next start.
+// It is not an error if the server is not yet configured to use dir. In that case reload changes
+// nothing, and the agent prints the configuration lines to add. Changing the path at run time would
+// last only until the server restarts.
 func reload(ctx context.Context, s *settings, dir string) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := tryLogins(ctx, s, dir)
 	if !inDirectory(s.path(s.value(certSetting)), dir) {
-		return nil // the attempt was for a server that got the setting by CONFIG SET
+		// Ignore errors. The attempt was only needed in case the path had been changed with CONFIG
+		// SET.
+		return nil
 	}
 	return err
 }
 
-// tryLogins reloads with the first login that may. It returns the error of the first login.
+// tryLogins attempts the reload with each of the configured credentials until it succeeds. If Redis
+// rejects all attempts, tryLogins returns the first error.
 func tryLogins(ctx context.Context, s *settings, dir string) error {
 	if s.configCommand == "" {
 		return errors.New("rename-command disables CONFIG, so Redis cannot load a certificate while it runs")
@@ -67,7 +71,7 @@ func reloadAs(c *conn, s *settings, creds credentials, dir string) error {
 	if len(current) != 2 || !inDirectory(s.path(current[1]), dir) {
 		return nil
 	}
-	// Redis reads the key again too. Before version 7 it takes only one setting at a time.
+	// This also reloads the key. Before version 7, CONFIG SET accepts only one setting at a time.
 	if _, err := c.call(s.configCommand, "SET", certSetting, current[1]); err != nil {
 		return fmt.Errorf("CONFIG SET %s: %w", certSetting, err)
 	}
@@ -84,7 +88,7 @@ func logIn(c *conn, creds credentials) (err error) {
 	return err
 }
 
-// inDirectory reports whether a file, or the target of a symlink, is in dir.
+// inDirectory reports whether file, or its target if it is a symlink, is directly in dir.
 func inDirectory(file, dir string) bool {
 	want, err := os.Stat(dir)
 	if err != nil {

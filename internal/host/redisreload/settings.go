@@ -14,24 +14,26 @@ import (
 const (
 	defaultFile = "/etc/redis/redis.conf"
 	maxFileSize = 1 << 20
-	maxFiles    = 64 // also ends an include that includes itself
+	maxFiles    = 64 // also stops include cycles
 )
 
-// settings holds the directives of a server that decide how a client can log in.
+// settings holds the configuration directives of a Redis server that determine how a client can
+// connect and log in.
 type settings struct {
 	values        map[string][]string // the arguments of each directive's last occurrence
-	users         []credentials       // from ACL rules, in their order
-	configCommand string              // the name of CONFIG; "" if it is disabled
+	users         []credentials       // from ACL rules, in configuration order
+	configCommand string              // name of the CONFIG command, or "" if it is disabled
 	filesRead     int
 }
 
-// A credentials is an account with a password. Without a user it is the default account.
+// credentials holds a user name and a password. An empty user means the default user.
 type credentials struct{ user, password string }
 
-// String hides the password.
+// String describes the credentials without the password.
 func (c credentials) String() string { return "login of user " + c.user }
 
-// readSettings reads the configuration that a server with these arguments has.
+// readSettings reads the configuration of a server that was started with the given command-line
+// arguments.
 func readSettings(arguments []string) (*settings, error) {
 	s := &settings{
 		values:        map[string][]string{"port": {"6379"}, "tls-auth-clients": {"yes"}},
@@ -56,8 +58,9 @@ func readSettings(arguments []string) (*settings, error) {
 	return s, nil
 }
 
-// splitArguments returns the configuration file and the --directives of a server's command line. If
-// there is neither, the arguments are those of a wrapper or a variable, and the file is the usual one.
+// splitArguments returns the configuration file and the --directives from a server's command line.
+// If it finds neither, the arguments presumably belong to a wrapper or are an unexpanded variable,
+// and it returns the default file.
 func splitArguments(arguments []string) (file string, options [][]string) {
 	for _, argument := range arguments {
 		name, isOption := strings.CutPrefix(argument, "--")
@@ -90,7 +93,7 @@ func (s *settings) readFile(path string) error {
 			continue
 		}
 		directive, ok := splitLine(line)
-		if !ok { // the line is not shown, since it may hold a password
+		if !ok { // do not print the line, which may contain a password
 			return fmt.Errorf("%s:%d: a quote is not closed", path, i+1)
 		}
 		if err := s.apply(directive); err != nil {
@@ -137,8 +140,8 @@ func (s *settings) include(pattern string) error {
 	return nil
 }
 
-// addUser notes a user with a clear-text password, if its rules may allow CONFIG. Trying the others
-// would only fill the server's ACL log.
+// addUser records an ACL user that has a cleartext password and whose rules may allow CONFIG.
+// Trying other users would only fill the server's ACL log.
 func (s *settings) addUser(name string, rules []string) {
 	mayConfigure := slices.ContainsFunc(rules, func(rule string) bool {
 		command, _, _ := strings.Cut(strings.ToLower(rule), "|")
@@ -155,14 +158,15 @@ func (s *settings) addUser(name string, rules []string) {
 	}
 }
 
-// credentialsToTry returns the logins to try, in order. The empty login stands for not logging in.
+// credentialsToTry returns the candidate credentials in order. The last element is empty, which
+// means that no AUTH command is sent.
 func (s *settings) credentialsToTry() []credentials {
 	var all []credentials
 	if password := s.value("requirepass"); password != "" {
 		all = append(all, credentials{password: password})
 	}
 	all = append(all, s.users...)
-	if password := s.value("masterauth"); password != "" { // the nodes of a replicated setup share it
+	if password := s.value("masterauth"); password != "" { // replicated nodes usually share this password
 		all = append(all, credentials{s.value("masteruser"), password})
 	}
 	return append(all, credentials{})

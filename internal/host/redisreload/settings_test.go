@@ -66,7 +66,8 @@ func TestConfigErrorsDoNotLeakPassword(t *testing.T) {
 	}
 }
 
-// readTestSettings reads a redis.conf, in which DIR is its directory. That also holds users.acl.
+// readTestSettings writes text to a temporary redis.conf and parses it. "DIR" in text is replaced
+// with the temporary directory, which also contains a users.acl file.
 func readTestSettings(t *testing.T, text string, options ...string) (*settings, error) {
 	t.Helper()
 	dir := t.TempDir()

@@ -9,8 +9,9 @@ import (
 
 const whitespace = " \t\r\n"
 
-// splitLine splits a line of redis.conf into its arguments. Double quotes allow backslash escapes,
-// and single quotes only \'. It reports false if a quote is not closed.
+// splitLine splits a line of redis.conf into its arguments. Double-quoted strings may contain
+// backslash escapes. In single-quoted strings, the only escape is \'. It returns false if a quote
+// is not closed.
 func splitLine(line string) (arguments []string, ok bool) {
 	for {
 		line = strings.TrimLeft(line, whitespace)
@@ -35,7 +36,7 @@ func splitLine(line string) (arguments []string, ok bool) {
 	}
 }
 
-// unquote decodes the quoted string at the start of text, and returns what follows it.
+// unquote decodes the quoted string at the start of text, and also returns the remaining text.
 func unquote(text string) (value, rest string, closed bool) {
 	quote := text[0]
 	var decoded []byte

@@ -12,10 +12,12 @@ import (
 	"funlab.casa/omen/install/service"
 )
 
-// ReloadUnit reloads the certificate in dir in the server that a systemd unit runs.
+// ReloadUnit makes the Redis server that runs in the named systemd unit reload its certificate from
+// dir.
 //
-// It permanently changes this process to the unit's user. That user can rewrite the configuration,
-// and must not be able to make root read a file or write to a socket.
+// It permanently drops the privileges of this process to those of the unit's user. That user can
+// modify the Redis configuration, and must not be able to make root read a file or write to a
+// socket.
 func ReloadUnit(ctx context.Context, name, dir string) error {
 	arguments, user, err := describeUnit(ctx, name)
 	if err != nil {
@@ -31,7 +33,8 @@ func ReloadUnit(ctx context.Context, name, dir string) error {
 	return reload(ctx, settings, dir)
 }
 
-// describeUnit returns the arguments of a unit's program, and the user that runs it.
+// describeUnit returns the command-line arguments of a unit's program, and the user that it runs
+// as.
 func describeUnit(ctx context.Context, name string) ([]string, account.Account, error) {
 	controller, err := service.Find(ctx, service.Spec{Root: "/", Unit: name})
 	if err != nil {

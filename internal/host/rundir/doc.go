@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package rundir opens the folders in which root makes something for other programs
-// that lasts no longer than the machine runs: a token, a socket.
+// Package rundir opens the runtime directories in which omen-agent creates short-lived files for
+// other programs, such as tokens and sockets. Start reading at [Open] and [WriteSecret].
 //
-// Such a folder is root's, and nobody else may write in it. It is made when it is
-// missing, one level, for others to pass and not to list. The package never makes a
-// folder that is there another's, and never opens one that others can change.
+// Such a directory must be owned by root and must not be writable by other users. If only the last
+// path component is missing, it is created with a mode that lets other users traverse it but not
+// list it. The package never changes the owner of an existing directory.
 package rundir

@@ -12,16 +12,18 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// dirMode is for others to pass and not to list, as the agent's own folders are.
+// dirMode lets other users traverse a directory but not list it. The agent's own directories have
+// the same mode.
 const dirMode = 0o711
 
-// ErrNotMemory says that a secret would be written to a disk.
+// ErrNotTmpfs means that a directory is not in memory, so a secret in it would be written to disk.
 var ErrNotMemory = errors.New("not on a tmpfs")
 
-// errWritableByOthers means that another user could replace our file.
+// errWritableByOthers means that another user could replace the files in a directory.
 var errWritableByOthers = errors.New("can be written by other users than root")
 
-// Open opens a folder of root's below root, made when it is missing.
+// Open opens the directory dirPath inside root, and creates it if necessary. It fails unless the
+// directory is owned by the effective user, normally root, and is not writable by other users.
 func Open(root, dirPath string) (*safefs.Dir, error) {
 	dir, err := safefs.Open(root, dirPath)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -36,7 +38,8 @@ func Open(root, dirPath string) (*safefs.Dir, error) {
 	return dir, nil
 }
 
-// Look says what Open would, and for a secret what WriteSecret would, and makes nothing.
+// Check returns the error that [Open] would return, without creating anything. If forSecret is set,
+// it also checks that the directory is in memory, as [WriteSecret] requires.
 func Look(root, dirPath string, forSecret bool) error {
 	dir, err := safefs.Open(root, dirPath)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -52,7 +55,7 @@ func Look(root, dirPath string, forSecret bool) error {
 	return checkTmpfs(dir)
 }
 
-// create makes the folder in one that is root's too.
+// create creates the directory dirPath, after checking the owner and mode of its parent.
 func create(root, dirPath string) (*safefs.Dir, error) {
 	parent, err := safefs.Open(root, path.Dir(dirPath))
 	if err != nil {
@@ -63,7 +66,7 @@ func create(root, dirPath string) (*safefs.Dir, error) {
 		return nil, err
 	}
 	dir, err := parent.Make(path.Base(dirPath), dirMode, os.Geteuid(), os.Getegid())
-	if errors.Is(err, fs.ErrExist) { // made beside us
+	if errors.Is(err, fs.ErrExist) { // another process created it concurrently
 		return parent.Sub(path.Base(dirPath))
 	}
 	return dir, err
@@ -88,8 +91,8 @@ func checkTmpfs(dir *safefs.Dir) error {
 	return err
 }
 
-// WriteSecret puts a small secret into a folder in memory, whole and in one step, for
-// its owner alone. A folder on another file system is ErrNotMemory.
+// WriteSecret atomically writes content to file with mode 0600 and the given owner. It returns
+// [ErrNotTmpfs] if the directory is not in memory.
 func WriteSecret(root, file string, uid, gid int, content []byte) error {
 	dir, err := Open(root, path.Dir(file))
 	if err != nil {
@@ -102,8 +105,9 @@ func WriteSecret(root, file string, uid, gid int, content []byte) error {
 	return dir.Replace(safefs.File{Name: path.Base(file), Mode: 0o600, UID: uid, GID: gid, Content: content})
 }
 
-// RemoveSecret removes what WriteSecret wrote, which is in memory; what is not there is
-// no error, also where nothing may be removed.
+// RemoveSecret removes a file that [WriteSecret] wrote. It applies the same checks to the
+// directory, but returns nil if the file does not exist, even if the directory would fail the
+// checks.
 func RemoveSecret(root, file string) error {
 	dir, err := safefs.Open(root, path.Dir(file))
 	if errors.Is(err, fs.ErrNotExist) {

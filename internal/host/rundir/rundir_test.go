@@ -49,7 +49,7 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// TestCheckValidatesWithoutCreating: it says what Open and WriteSecret would, and makes nothing.
+// Check must return the same errors as Open and WriteSecret.
 func TestCheckValidatesWithoutCreating(t *testing.T) {
 	root, disk := tmpfsDir(t), "/var/tmp"
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.Mkdir(filepath.Join(root, "shared"), 0o755), os.Chmod(filepath.Join(root, "shared"), 0o1777))
@@ -78,7 +78,7 @@ func TestCheckValidatesWithoutCreating(t *testing.T) {
 	}
 }
 
-// What lies at the names that are used is not followed, and not written through.
+// Symlinks at the target name and at the temporary name must be replaced, not followed.
 func TestSecretIsNotWrittenThroughLinks(t *testing.T) {
 	root := tmpfsDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.WriteFile(filepath.Join(root, "other"), []byte("kept"), 0o644),
@@ -98,7 +98,8 @@ func TestSecretIsNotWrittenThroughLinks(t *testing.T) {
 	}
 }
 
-// What another process is about to write stays; what one that ended left does not.
+// WriteSecret must remove the temporary file of an exited process, but not that of a running
+// process. The test also covers RemoveSecret.
 func TestSecretTempFileCleanupAndRemoval(t *testing.T) {
 	root := tmpfsDir(t)
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755))

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package wallclock waits for a time of the wall clock: over a suspend of the machine, and
-// over a clock that is set.
+// Package wallclock waits until a wall-clock time, even if the machine is suspended or the clock is
+// changed in the meantime. Its only function is [WaitUntil].
 //
-// It holds one timer of the kernel while somebody waits, and nothing else. It never sets
-// a clock, and never wakes a machine that sleeps.
+// Each wait uses one kernel timer, which is released afterwards. The package never sets the clock
+// or wakes a suspended machine.
 package wallclock

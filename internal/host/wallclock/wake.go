@@ -12,8 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Until waits until the wall clock shows t, ctx ends, or the clock is set, which it reports. It uses
-// timerfd_create(2): Go's timers stop while the machine sleeps, and miss a change of the clock.
+// WaitUntil blocks until the wall clock reaches t, ctx is done, or the system clock is set. It
+// reports whether the clock was set. It uses timerfd_create(2), because Go's timers stop while the
+// machine is suspended and do not notice clock changes.
 func Until(ctx context.Context, t time.Time) (clockChanged bool, err error) {
 	timer, err := newTimerFD(t)
 	if err != nil {
@@ -32,14 +33,15 @@ func Until(ctx context.Context, t time.Time) (clockChanged bool, err error) {
 	return false, errors.Join(err, closeErr)
 }
 
-// newTimerFD gives a timer that can be read once it has run out.
+// newTimerFD returns a timerfd that becomes readable at t. Reading it fails with ECANCELED if the
+// clock is set.
 func newTimerFD(t time.Time) (*os.File, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_REALTIME, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("make a timer: %w", err)
 	}
 	timer := os.NewFile(uintptr(fd), "timer")
-	expiry := unix.NsecToTimespec(max(t.UnixNano(), 1)) // zero would disarm it
+	expiry := unix.NsecToTimespec(max(t.UnixNano(), 1)) // zero would disarm the timer
 	if err := unix.TimerfdSettime(fd, unix.TFD_TIMER_ABSTIME|unix.TFD_TIMER_CANCEL_ON_SET, &unix.ItimerSpec{Value: expiry}, nil); err != nil {
 		return nil, errors.Join(fmt.Errorf("set a timer: %w", err), timer.Close())
 	}

@@ -35,7 +35,7 @@ func TestWaitUntilReturnsOnCancel(t *testing.T) {
 	}
 }
 
-// The clock is set to what it shows: the kernel tells of that as of any other time.
+// The test sets the clock to its current value, which the kernel reports like any other change.
 func TestWaitUntilDetectsClockChange(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Fatal("this test needs root: sudo make test")
@@ -63,7 +63,6 @@ func TestWaitUntilDetectsClockChange(t *testing.T) {
 	}
 }
 
-// What waits often leaves no timer open.
 func TestWaitUntilDoesNotLeakDescriptors(t *testing.T) {
 	countFDs := func() int {
 		fds, err := os.ReadDir("/proc/self/fd")

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// Level is how urgent something is. Levels can be compared.
+// Level is the urgency of an alarm. Higher values are more urgent.
 type Level int
 
-// The levels.
+// The levels, in order of increasing urgency.
 const (
 	None     Level = iota
 	Info           // nothing is wrong yet
@@ -20,7 +20,7 @@ const (
 
 var levelNames = [...]string{"none", "info", "warning", "critical"}
 
-// String is the level's word, as it stands in status, logs and documentation.
+// String returns the name of the level that is used in status output, logs and the documentation.
 func (l Level) String() string {
 	if l < None || l > Critical {
 		return fmt.Sprintf("level %d", int(l))
@@ -28,10 +28,10 @@ func (l Level) String() string {
 	return levelNames[l]
 }
 
-// MarshalText is String, for JSON.
+// MarshalText encodes the level as its name.
 func (l Level) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
-// UnmarshalText reads a level's word.
+// UnmarshalText parses the name of a level.
 func (l *Level) UnmarshalText(text []byte) error {
 	for level, name := range levelNames {
 		if string(text) == name {
@@ -42,15 +42,17 @@ func (l *Level) UnmarshalText(text []byte) error {
 	return fmt.Errorf("unknown level %q", text)
 }
 
-// The steps: which part of its life a certificate has left at most. At a third a
-// renewal is due; at a fifth several have failed.
+// A level applies once the remaining validity of a certificate is at most its lifetime divided by
+// the level's divisor. With a third left, renewal is due. With a fifth left, several renewals have
+// failed.
 const (
 	infoDivisor     = 3
 	warningDivisor  = 5
 	criticalDivisor = 10
 )
 
-// Near says how near its end a certificate is.
+// CertificateLevel returns the alarm level for a certificate, based on the fraction of its lifetime
+// that remains.
 func Near(notBefore, notAfter, now time.Time) Level {
 	lifetime, remaining := notAfter.Sub(notBefore), notAfter.Sub(now)
 	switch {
@@ -64,14 +66,15 @@ func Near(notBefore, notAfter, now time.Time) Level {
 	return None
 }
 
-// ListenerWarning is how long before its expiry the certificate of OpenBao's listener needs attention.
+// ListenerWarning is the time before expiry at which the certificate of OpenBao's listener causes a
+// warning.
 const ListenerWarning = 14 * 24 * time.Hour
 
-// NearListener says how near its end a certificate in the chain of OpenBao's listener is. A
-// certificate that lives for a day or less must be renewed by a program, so it only counts in the
-// last quarter of its life, when that renewal is overdue.
+// ListenerLevel returns the alarm level for a certificate in the chain of OpenBao's listener. A
+// certificate with a lifetime of a day or less must be renewed automatically, so it causes a
+// warning only in the last quarter of its lifetime, when that renewal is overdue.
 func NearListener(notBefore, notAfter, now time.Time) Level {
-	const dailyLifetime = 25 * time.Hour // issuers backdate certificates
+	const dailyLifetime = 25 * time.Hour // one day, plus an allowance for backdating
 	threshold := ListenerWarning
 	if lifetime := notAfter.Sub(notBefore); lifetime <= dailyLifetime {
 		threshold = lifetime / 4
@@ -82,15 +85,17 @@ func NearListener(notBefore, notAfter, now time.Time) Level {
 	return None
 }
 
-// Alarms for a CA come early, since its replacement involves every host. For a CA that lives for
-// less than half a year it is a quarter of its life.
+// Alarms for a CA start early, because replacing a CA involves every host. [CALevel] reduces these
+// thresholds for a short-lived CA. If its lifetime is less than half a year, the warning starts
+// when a quarter remains.
 const (
 	caWarning  = 45 * 24 * time.Hour
 	caCritical = 7 * 24 * time.Hour
 )
 
-// NearCA says how near its end a CA is that issues certificates of this lifetime. Once it ends
-// before one of them would, it issues nothing, or certificates that live shorter and shorter.
+// CALevel returns the alarm level for a CA that issues certificates that are valid for
+// leafLifetime. Once less than leafLifetime remains, the level is critical, because the CA then
+// either stops issuing or issues increasingly short-lived certificates.
 func NearCA(notBefore, notAfter, now time.Time, leafLifetime time.Duration) Level {
 	caLifetime, remaining := notAfter.Sub(notBefore), notAfter.Sub(now)
 	switch {

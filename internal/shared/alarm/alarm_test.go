@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestCertificateLevel: the steps are parts of the lifetime, whatever that is.
+// The thresholds must scale with the lifetime of the certificate.
 func TestCertificateLevel(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for _, lifetime := range []time.Duration{5 * time.Minute, 24 * time.Hour, 90 * 24 * time.Hour, 10 * year, 200 * year} {
@@ -18,7 +18,7 @@ func TestCertificateLevel(t *testing.T) {
 			remaining time.Duration
 			want      Level
 		}{
-			{lifetime + time.Hour, None}, // this clock is behind
+			{lifetime + time.Hour, None}, // the local clock is behind
 			{lifetime, None},
 			{lifetime/3 + time.Second, None},
 			{lifetime / 3, Info},
@@ -37,7 +37,7 @@ func TestCertificateLevel(t *testing.T) {
 	}
 }
 
-// A certificate that ends before it begins is of no use.
+// A certificate that expires before it becomes valid can never be used.
 func TestInvertedValidityPeriodIsCritical(t *testing.T) {
 	now := time.Now()
 	if got := Near(now.Add(2*time.Hour), now.Add(time.Hour), now.Add(90*time.Minute)); got != Critical {
@@ -65,7 +65,6 @@ func TestLevelTextEncoding(t *testing.T) {
 	}
 }
 
-// TestCALevel has the life of a CA, what is left of it, and for how long it is asked to sign.
 func TestCALevel(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package alarm says how urgently a certificate needs attention, in
-// steps that come from its own lifetime: one of a day and one of three months
-// are treated alike.
+// Package alarm computes how urgently an expiring certificate needs attention. The thresholds are
+// fractions of the certificate's lifetime, so they work for one-day and three-month certificates
+// alike. Start reading at [CertificateLevel].
 //
-// It knows times and nothing else. It reads no clock and raises nothing itself.
+// The package only compares the times that it is given. It does not read the clock or send
+// notifications.
 package alarm

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Span formats a duration in its two largest units.
+// FormatDuration formats d in its two largest units, such as "1h05m". From three days on, it shows
+// only whole days.
 func Span(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch d = d.Round(time.Second); {

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package joindoc is the document by which a host joins a fleet: where OpenBao is, which
-// CAs vouch for it, and who signs certificates. A person gives the host its SHA-256, so
-// nobody between host and OpenBao can change a byte of it.
+// Package joindoc defines the join document, which a host needs to join a fleet. The document lists
+// the addresses of OpenBao, the CAs that verify its TLS certificate, and the PKI mounts that issue
+// certificates. Start reading at [Document] and [Parse].
 //
-// It never says what a host runs: no path, owner, command, unit or setting stands in it.
+// The operator gives the host the SHA-256 digest of the document, so an attacker between the host
+// and OpenBao cannot modify it. The document never controls what a host runs: it contains no file
+// path, owner, command, unit or setting.
 package joindoc

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Fingerprint is the SHA-256 of a root certificate, as the value of a command-line flag.
+// Fingerprint is the hex SHA-256 digest of a root certificate, parsed from a command-line flag.
 type Fingerprint string
 
 // UnmarshalText accepts hex digits in either case, with or without the colons that openssl prints.
@@ -22,7 +22,7 @@ func (f *Fingerprint) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Digests returns fingerprints in the form that hosts report.
+// Digests converts fingerprints to the plain strings that hosts report.
 func Digests(fingerprints []Fingerprint) (digests []string) {
 	for _, f := range fingerprints {
 		digests = append(digests, string(f))

@@ -18,57 +18,60 @@ import (
 )
 
 const (
-	// MaxSize is how long a document can be.
+	// MaxSize is the maximum size of an encoded document in bytes.
 	MaxSize = 64 << 10
-	// Version is that of the documents that this program writes and reads.
+	// Version is the only version of the document format that this package reads and writes.
 	Version = 1
 
 	maxAddresses = 16
-	maxRoots     = 4 // of one mount, while a CA is replaced
+	maxRoots     = 4 // per mount; there are several during a CA rotation
 )
 
-// A host keeps its document in a folder beside agent.toml, with the CAs that it names.
+// A host stores its join document, and the CA certificates from it, in a directory next to
+// agent.toml.
 const (
 	Folder      = "joined"
 	File        = "document.json"
-	JoiningFile = "joining.json" // its name until the first join has ended
+	JoiningFile = "joining.json" // replaces FileName until the first join has finished
 )
 
-// Document is what a host has to know before it can log in.
+// Document holds the information that a host needs before it can log in to OpenBao.
 type Document struct {
 	Version        int      `json:"version"`
-	Addresses      []string `json:"addresses"` // https://host:port
+	Addresses      []string `json:"addresses"` // URLs in the format https://host:port
 	TLSServerName  string   `json:"tls_server_name,omitempty"`
 	Namespace      string   `json:"namespace,omitempty"`
-	AuthPath       string   `json:"auth_path"` // auth/<mount>
+	AuthPath       string   `json:"auth_path"` // in the format auth/<mount>
 	Role           string   `json:"role"`
-	ServerCA       string   `json:"server_ca"` // PEM: who vouches for the addresses
+	ServerCA       string   `json:"server_ca"` // PEM-encoded CAs that verify OpenBao's listener
 	PKI            Mount    `json:"pki"`
-	KeylimeClients *Mount   `json:"keylime_clients,omitempty"` // who signs the certificates of Keylime's clients
+	KeylimeClients *Mount   `json:"keylime_clients,omitempty"` // issues the certificates of Keylime's clients
 }
 
-// Mount is a PKI mount with the roots that its chains reach.
+// Mount describes a PKI mount and the root CAs that its certificates chain to.
 type Mount struct {
 	Path string `json:"path"`
-	Root string `json:"root"` // PEM
+	Root string `json:"root"` // one or more PEM-encoded certificates
 }
 
-// Roots returns the roots of a checked document. While a CA is replaced, its successor is the last.
+// Roots returns the root CAs of the mount. The document must have been validated. During a CA
+// rotation, the next CA is the last element.
 func (m Mount) Roots() []*x509.Certificate {
-	roots, _ := pemutil.Certificates([]byte(m.Root)) // check has read them
+	roots, _ := pemutil.Certificates([]byte(m.Root)) // already validated by check
 	return roots
 }
 
-// RootsAbove returns the roots of the mount that a CA chain leads to. The chain begins with the
-// issuing CA. While a CA is replaced, a cross certificate in the chain also leads to the old root.
+// RootsForChain returns the roots of the mount that a CA chain leads to. The first element of chain
+// is the issuing CA. During a CA rotation, a cross-signed certificate in the chain also leads to
+// the previous root.
 func (m Mount) RootsAbove(chain []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(m.Roots(), func(root *x509.Certificate) bool {
 		return len(chain) == 0 || !LeadsTo(chain[0], root, chain)
 	})
 }
 
-// LeadsTo reports whether ca is root, or has a path of signatures to root through the known CAs.
-// It ignores validity periods and constraints.
+// ChainsTo reports whether ca is root, or is linked to root by a chain of signatures through the
+// CAs in known. It ignores validity periods and constraints.
 func LeadsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
 	reached := []*x509.Certificate{ca}
 	for i := 0; i < len(reached); i++ {
@@ -84,13 +87,15 @@ func LeadsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
 	return false
 }
 
-// ServerCAs returns the CAs by which hosts verify OpenBao's listener, from a checked document.
+// ServerCAs returns the CAs that hosts use to verify OpenBao's listener. The document must have
+// been validated.
 func (d *Document) ServerCAs() []*x509.Certificate {
-	cas, _ := pemutil.Certificates([]byte(d.ServerCA)) // check has read them
+	cas, _ := pemutil.Certificates([]byte(d.ServerCA)) // already validated by check
 	return cas
 }
 
-// PKIs returns the mount that signs for hosts, followed by that of Keylime's clients if there is one.
+// PKIMounts returns the mount that issues host certificates, followed by the mount for Keylime's
+// clients if the document has one.
 func (d *Document) PKIs() []*Mount {
 	if d.KeylimeClients == nil {
 		return []*Mount{&d.PKI}
@@ -104,13 +109,14 @@ var (
 	serverNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$`)
 )
 
-// Digest is the hex SHA-256 of a document's bytes, by which it is asked for.
+// Digest returns the hex SHA-256 digest of an encoded document. Hosts request a document by its
+// digest.
 func Digest(data []byte) string {
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:])
 }
 
-// Encode checks a document and writes it.
+// Encode validates the document and returns it as JSON.
 func (d Document) Encode() ([]byte, error) {
 	d.Version = Version
 	if err := d.check(); err != nil {
@@ -123,14 +129,15 @@ func (d Document) Encode() ([]byte, error) {
 	return data, err
 }
 
-// Parse reads a document whose digest has been compared. What it does not know it refuses:
-// a later version may mean something that must not be left out.
+// Parse decodes and validates a document. The caller must have verified its digest. Parse rejects
+// unknown versions and fields, because a later version may add something that is not safe to
+// ignore.
 func Parse(data []byte) (*Document, error) {
 	if len(data) > MaxSize {
 		return nil, fmt.Errorf("join document has more than %d bytes", MaxSize)
 	}
 	var head struct{ Version int }
-	if err := json.Unmarshal(data, &head); err != nil { // it also refuses trailing data
+	if err := json.Unmarshal(data, &head); err != nil { // Unmarshal also rejects trailing data
 		return nil, fmt.Errorf("join document: %w", err)
 	}
 	if head.Version != Version {
@@ -145,15 +152,15 @@ func Parse(data []byte) (*Document, error) {
 	return d, d.check()
 }
 
-// Distinct returns each address once, however it is spelled. omen v0.2.0 named the one of a load
-// balancer for each node behind it.
+// DedupAddresses removes duplicates from addresses, comparing them in canonical form. omen v0.2.0
+// listed the address of a load balancer once for each node behind it.
 func Distinct(addresses []string) []string {
 	var distinct []string
 	seen := map[string]bool{}
 	for _, address := range addresses {
 		key, err := attest.Audience(address, "", "auth/any")
 		if err != nil {
-			key = address // judged elsewhere
+			key = address // invalid addresses are reported elsewhere
 		}
 		if !seen[key] {
 			seen[key], distinct = true, append(distinct, address)
@@ -209,7 +216,7 @@ func (m Mount) check(name string) error {
 	return nil
 }
 
-// IsRoot reports whether a certificate is a CA that has signed itself.
+// IsRoot reports whether c is a self-signed CA certificate.
 func IsRoot(c *x509.Certificate) bool {
 	return c.IsCA && bytes.Equal(c.RawSubject, c.RawIssuer) && c.CheckSignatureFrom(c) == nil
 }

@@ -15,9 +15,9 @@ import (
 
 // Limits of a [Report].
 const (
-	MaxUpdates   = 50      // hosts, and also removals
-	MaxUnknown   = 1000    // machines
-	MaxText      = 300     // bytes of a reason, detail or error
+	MaxUpdates   = 50      // entries in Hosts, and separately in Removed
+	MaxUnknown   = 1000    // entries in Unknown
+	MaxText      = 300     // bytes in a reason, detail or error message
 	MaxTPMPolicy = 4 << 10 // bytes
 	MaxReport    = 500_000 // bytes of JSON
 	maxInterval  = 3600    // seconds
@@ -35,18 +35,20 @@ var (
 	errPageOrder = errors.New("the pages of hosts are not in order")
 )
 
-// ValidUUID reports whether Keylime accepts an agent ID, and whether it is safe in a URL's path.
+// ValidUUID reports whether uuid is an agent ID that Keylime accepts and that is safe in a URL
+// path.
 func ValidUUID(uuid string) bool {
 	return uuidPattern.MatchString(uuid) && strings.Trim(uuid, ".") != ""
 }
 
-// ValidPolicyName reports whether a name can be that of a policy in the verifier.
+// ValidPolicyName reports whether name is valid as the name of a policy in the verifier.
 func ValidPolicyName(name string) bool { return policyPattern.MatchString(name) }
 
-// ValidAddress reports whether a text has the form of a host name or IP address, with or without a port.
+// ValidAddress reports whether address looks like a host name or IP address, with or without a
+// port.
 func ValidAddress(address string) bool { return addressPattern.MatchString(address) }
 
-// ValidTPMPolicy reports whether a text is JSON of at most [MaxTPMPolicy] bytes.
+// ValidTPMPolicy reports whether policy is valid JSON of at most [MaxTPMPolicy] bytes.
 func ValidTPMPolicy(policy string) bool {
 	return len(policy) <= MaxTPMPolicy && json.Valid([]byte(policy))
 }
@@ -54,7 +56,8 @@ func ValidTPMPolicy(policy string) bool {
 // fieldValidity maps the name of each field to whether its value is valid.
 type fieldValidity map[string]bool
 
-// check names the invalid fields. It never quotes a value, because the values come from hosts.
+// check returns an error that lists the invalid fields, or nil if all are valid. The error never
+// includes a value, because the values come from hosts.
 func (f fieldValidity) check(subject string) error {
 	var invalid []string
 	for name, valid := range f {

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// Operators' tools put the UUIDs and addresses of a valid report into commands and URLs.
+// The operator's tools insert the UUIDs and addresses from a valid report into shell commands and
+// URLs, so validation must reject special characters.
 func FuzzReportCheck(f *testing.F) {
 	f.Add(`{"hosts": [{"host": "web1", "status": {"state": "failing", "uuid": "a.1", "address": "10.0.0.1", "extra": "b"}}]}`)
 	f.Add(`{"poll": {"interval": 60}, "unknown": [{"uuid": "a/../b"}], "removed": [".."]}`)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package keylimestate defines what OpenBao stores about Keylime's attestation of each host.
+// Package keylimestate defines the data that OpenBao stores about Keylime's attestation of each
+// host. Start reading at [Record].
 //
 // An operator writes a host's [Settings]. The Keylime controller, which runs on the tenant's host,
 // reads a [Fleet], acts on it, and writes a [Report] with each host's [Binding] and [Status]. The
@@ -13,33 +14,37 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Path returns the path of the [Fleet] and of the [Report], below the mount of the auth method.
+// Path returns the API path for reading the [Fleet] and writing a [Report], given the mount path of
+// the auth method.
 func Path(mount string) string { return mount + "/keylime" }
 
-// SettingsPath returns the path of a host's [Settings], below the mount of the auth method.
+// SettingsPath returns the API path of a host's [Settings], given the mount path of the auth
+// method.
 func SettingsPath(mount, host string) string { return mount + "/host/" + host + "/keylime" }
 
 // Record is everything that OpenBao stores about the attestation of one host.
 type Record struct {
-	Settings *Settings `json:"settings,omitempty"` // nil if the host has no attest in the fleet file
-	Binding  *Binding  `json:"binding,omitempty"`  // nil until the verifier is known to have had its agent
+	Settings *Settings `json:"settings,omitempty"` // nil if fleet.toml does not set "attest" for the host
+	Binding  *Binding  `json:"binding,omitempty"`  // nil until the host's agent has been seen in the verifier
 	Status   Status    `json:"status,omitzero"`
 }
 
-// NeedsAdd reports whether the controller has yet to add the agent with the current settings.
+// NeedsAdd reports whether the controller still has to add the agent to the verifier with the
+// current settings.
 func (r Record) NeedsAdd() bool {
 	return r.Settings != nil && (r.Binding == nil || r.Binding.Revision != r.Settings.Revision)
 }
 
-// Settings tell the controller to add a host's agent to the verifier.
+// Settings instruct the controller to add a host's agent to the verifier.
 type Settings struct {
 	Policy  string `json:"policy,omitempty"`  // name of the runtime policy; empty for TPM quotes only
-	Address string `json:"address,omitempty"` // where the verifier reaches the agent; empty in push mode
+	Address string `json:"address,omitempty"` // address that the verifier connects to; empty in push mode
 
 	// Reset allows the controller to add an agent that has failed attestation, has a new
 	// attestation key, or was deleted from the verifier.
 	Reset bool `json:"reset,omitempty"`
-	// ReplacePolicy makes Policy replace a runtime policy that the agent was added with by hand.
+	// ReplacePolicy allows Policy to replace a runtime policy that an operator assigned when adding
+	// the agent manually.
 	ReplacePolicy bool `json:"replace_policy,omitempty"`
 
 	// Revision changes with each write. The controller adds the agent once for each revision.
@@ -49,27 +54,28 @@ type Settings struct {
 // Push reports whether the agent pushes its evidence to the verifier.
 func (s *Settings) Push() bool { return s.Address == "" }
 
-// Binding ties an agent in the verifier to a TPM. The verifier's API does not reveal which
-// attestation key it checks quotes with, and a UUID can change hands in the registrar.
+// Binding associates an agent in the verifier with a TPM. It must be stored because the verifier's
+// API does not reveal which attestation key it uses to check quotes, and because another machine
+// can take over a UUID in the registrar.
 type Binding struct {
 	UUID    string       `json:"uuid"`
 	TPMID   attest.TPMID `json:"tpm_id"`
 	AK      string       `json:"ak"`                // hex SHA-256 of the attestation key's TPM2B_PUBLIC
 	Address string       `json:"address,omitempty"` // host:port in the verifier; empty in push mode
 
-	Managed  bool     `json:"managed,omitempty"`  // the controller added the agent, and not an operator
-	Revision int64    `json:"revision,omitempty"` // of the settings that the controller last applied
-	Kept     Policies `json:"kept,omitzero"`      // what the agent had when it was added by hand
+	Managed  bool     `json:"managed,omitempty"`  // added by the controller, not by an operator
+	Revision int64    `json:"revision,omitempty"` // Settings.Revision that the controller last applied
+	Kept     Policies `json:"kept,omitzero"`      // policies from when the agent was added manually
 }
 
-// Policies are what the verifier checks an agent's evidence against.
+// Policies identifies the policies that the verifier checks an agent's evidence against.
 type Policies struct {
-	Runtime string `json:"runtime,omitempty"` // name in the verifier
-	Boot    string `json:"boot,omitempty"`    // name in the verifier
+	Runtime string `json:"runtime,omitempty"` // name of the runtime policy in the verifier
+	Boot    string `json:"boot,omitempty"`    // name of the boot policy in the verifier
 	TPM     string `json:"tpm,omitempty"`     // Keylime's tpm_policy: JSON with allowed PCR values
 }
 
-// Host is a [Record] with the parts of the host's own record that the controller needs.
+// Host extends a [Record] with the details of the enrolled host that the controller needs.
 type Host struct {
 	Record
 	Name   string         `json:"name"`
@@ -78,10 +84,11 @@ type Host struct {
 	Active bool           `json:"active"`
 }
 
-// Machine is an activated registration whose TPM belongs to no host.
+// Machine is an activated entry in Keylime's registrar whose TPM does not belong to any enrolled
+// host.
 type Machine struct {
 	Agent
-	TPMID attest.TPMID `json:"tpm_id,omitempty"` // empty if its endorsement key is not a standard one
+	TPMID attest.TPMID `json:"tpm_id,omitempty"` // empty if the machine's EK is nonstandard
 }
 
 // Poll describes the controller's last poll of Keylime.
@@ -90,24 +97,26 @@ type Poll struct {
 	Error    string `json:"error,omitempty"` // why the poll failed
 
 	// The auth method sets the following fields.
-	By    string    `json:"by,omitempty"` // the controller's host
+	By    string    `json:"by,omitempty"` // name of the host that runs the controller
 	At    time.Time `json:"at,omitzero"`
 	Stale bool      `json:"stale,omitempty"` // the controller has missed three polls
 }
 
-// Current reports whether the states of hosts describe the present. The poll may be nil.
+// IsCurrent reports whether the last poll succeeded and is recent, so that the stored host states
+// are up to date. It returns false if p is nil.
 func (p *Poll) Current() bool { return p != nil && !p.Stale && p.Error == "" }
 
-// Fleet is the response to a read of [Path]. Only Hosts is split into pages.
+// Fleet is the response to a read of [Path]. Only Hosts is paginated.
 type Fleet struct {
 	Poll     *Poll     `json:"poll,omitempty"` // nil if no controller has reported
 	Hosts    []Host    `json:"hosts"`
 	Unknown  []Machine `json:"unknown,omitempty"`
-	Removals []Binding `json:"removals,omitempty"` // agents of removed hosts, which the controller is to delete
-	Next     string    `json:"next,omitempty"`     // the after parameter of the next page
+	Removals []Binding `json:"removals,omitempty"` // agents of removed hosts that the controller must delete
+	Next     string    `json:"next,omitempty"`     // "after" parameter for the next page; empty on the last page
 }
 
-// ReadFleet reads all pages. readPage gets the after parameter, which is empty for the first page.
+// ReadFleet reads and merges all pages. It calls readPage with the "after" parameter, which is
+// empty for the first page.
 func ReadFleet(readPage func(after string) (*Fleet, error)) (*Fleet, error) {
 	fleet, err := readPage("")
 	if err != nil {
@@ -127,13 +136,14 @@ func ReadFleet(readPage func(after string) (*Fleet, error)) (*Fleet, error) {
 	return fleet, nil
 }
 
-// Report is a write to [Path].
+// Report is the body of the controller's write to [Path].
 type Report struct {
-	Hosts   []Update `json:"hosts,omitempty"`   // only those that have changed
-	Removed []string `json:"removed,omitempty"` // UUIDs of the removals that are done
+	Hosts   []Update `json:"hosts,omitempty"`   // only the hosts that have changed
+	Removed []string `json:"removed,omitempty"` // UUIDs from Fleet.Removals that have been deleted
 
-	// Poll is set in the last report of a poll. Unless it has an error, Unknown then replaces the
-	// stored list. A machine in Unknown whose TPM does belong to a host gives that host a record.
+	// Poll is set only in the last report of a poll. If the poll succeeded, Unknown replaces the
+	// stored list. If the TPM of a machine in Unknown turns out to belong to a host, the auth
+	// method creates a record for that host.
 	Poll    *Poll     `json:"poll,omitempty"`
 	Unknown []Machine `json:"unknown,omitempty"`
 }
@@ -147,5 +157,5 @@ type Update struct {
 
 // Receipt is the response to a [Report].
 type Receipt struct {
-	Discovered int `json:"discovered"` // hosts that got a record
+	Discovered int `json:"discovered"` // number of hosts for which a record was created
 }

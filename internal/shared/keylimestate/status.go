@@ -2,7 +2,7 @@
 
 package keylimestate
 
-// State says whether Keylime attests a host.
+// State is the attestation state of a host in Keylime.
 type State string
 
 // The states of a host.
@@ -14,7 +14,7 @@ const (
 	GivenUp     State = "given-up"    // the verifier has stopped trying
 	TimedOut    State = "timed-out"   // a push agent has stopped sending evidence
 	Missing     State = "missing"     // no agent with the host's TPM has registered
-	NotAdded    State = "not-added"   // the agent has registered, but the verifier does not have it
+	NotAdded    State = "not-added"   // the agent has registered, but is not in the verifier
 	Deleted     State = "deleted"     // an operator has deleted the agent from the verifier
 	Duplicate   State = "duplicate"   // the host's TPM has registered under a second UUID
 	Unknown     State = "unknown"
@@ -22,24 +22,25 @@ const (
 
 var states = []State{Attested, Pending, Failing, Unreachable, GivenUp, TimedOut, Missing, NotAdded, Deleted, Duplicate, Unknown}
 
-// Cause says why the controller has not added an agent, or does not trust its verdict. The
-// operator's tools choose the remedy by it, so they never print a command that a host has supplied.
+// Cause is the reason why the controller has not added an agent, or does not trust the verifier's
+// verdict on it. The operator's tools select a hint by the cause, so they never print a command
+// that a host has supplied.
 type Cause string
 
-// The causes.
+// The possible values of [Cause].
 const (
 	CauseNoPolicy    Cause = "no-policy"    // the verifier does not have the runtime policy
-	CauseAddress     Cause = "address"      // the agent registered another address than the fleet file has
+	CauseAddress     Cause = "address"      // the agent's registered address differs from fleet.toml
 	CauseUnreachable Cause = "unreachable"  // the agent does not respond at the address
 	CauseNoMTLS      Cause = "no-mtls"      // the agent still runs with mTLS off
 	CauseUnsafeClock Cause = "unsafe-clock" // the TPM has recently lost power
 	CauseMode        Cause = "mode"         // the verifier is in pull mode and the agent pushes, or the reverse
-	CauseOtherEK     Cause = "other-ek"     // the agent uses an endorsement key that the host has not proven
+	CauseOtherEK     Cause = "other-ek"     // the agent uses an EK that the host has not logged in with
 	CauseNewAK       Cause = "new-ak"       // the agent has registered a new attestation key
 	CauseUUIDTaken   Cause = "uuid-taken"   // the verifier attests another machine under the agent's UUID
 	CauseUnverified  Cause = "unverified"   // verifier and registrar may describe different machines
 	CauseOwnPolicies Cause = "own-policies" // adding the agent again would lose one of its policies
-	CauseRefused     Cause = "refused"      // Keylime has refused a request
+	CauseRefused     Cause = "refused"      // Keylime has rejected a request
 )
 
 var causes = []Cause{
@@ -47,30 +48,31 @@ var causes = []Cause{
 	CauseOtherEK, CauseNewAK, CauseUUIDTaken, CauseUnverified, CauseOwnPolicies, CauseRefused,
 }
 
-// Status is what the controller last saw of a host.
+// Status is the result of the controller's latest poll for one host.
 type Status struct {
 	Agent
 	State  State  `json:"state"`
-	Reason string `json:"reason,omitempty"` // why the verifier has failed the agent
+	Reason string `json:"reason,omitempty"` // the verifier's reason for failing the agent
 	Cause  Cause  `json:"cause,omitempty"`
-	Detail string `json:"detail,omitempty"` // explains Cause
+	Detail string `json:"detail,omitempty"` // further details about Cause
 	Extra  string `json:"extra,omitempty"`  // a second UUID that the host's TPM has registered
 }
 
-// Agent describes a Keylime agent well enough to write keylime_tenant commands for it.
+// Agent holds the details of a Keylime agent that are needed to write keylime_tenant commands for
+// it.
 type Agent struct {
 	UUID    string `json:"uuid,omitempty"`
-	Added   bool   `json:"added,omitempty"` // the verifier has it
+	Added   bool   `json:"added,omitempty"` // the agent is in the verifier
 	Failing bool   `json:"failing,omitempty"`
 	Push    bool   `json:"push,omitempty"`
-	Address string `json:"address,omitempty"` // without a port
+	Address string `json:"address,omitempty"` // host name or IP address, without a port
 
 	// NoMTLS is set if the agent was added with mTLS off. The verifier then keeps using plain
 	// HTTP until the agent is added again.
 	NoMTLS bool `json:"no_mtls,omitempty"`
 
-	// The policies of an agent that was added by hand.
+	// The following fields describe the policies of an agent that was added manually.
 	HasRuntimePolicy bool   `json:"has_runtime_policy,omitempty"`
 	HasBootPolicy    bool   `json:"has_boot_policy,omitempty"`
-	TPMPolicy        string `json:"tpm_policy,omitempty"` // as keylime_tenant --tpm_policy takes it
+	TPMPolicy        string `json:"tpm_policy,omitempty"` // value for keylime_tenant --tpm_policy
 }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package pkirole says which names a PKI role of OpenBao signs. Hosts and operators share it.
+// Package pkirole interprets an OpenBao PKI role, to determine which names it allows. Both
+// omen-agent and omen use it. Start reading at [ParseRole] and [Role.AllowsName].
 //
-// It takes what OpenBao answered and sends no request. It is no second guard: OpenBao decides.
+// The package only evaluates a response from OpenBao, and sends no requests. It is not a security
+// boundary: OpenBao enforces the role.
 package pkirole

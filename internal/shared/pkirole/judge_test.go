@@ -14,7 +14,8 @@ var server *fleettest.Server
 
 func TestMain(m *testing.M) { os.Exit(fleettest.Main(m, &server)) }
 
-// What this package says of a role is what OpenBao does with it.
+// TestRoleAgreesWithOpenBao compares the predictions of AllowsName with the names that a real
+// OpenBao server signs.
 func TestRoleAgreesWithOpenBao(t *testing.T) {
 	f := server.New(t)
 	names := []string{"web3.example.test", "www.web3.example.test", "web4.example.test", "localhost", "10.0.0.3", "10.0.0.4", "fd00::3"}

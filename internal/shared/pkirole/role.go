@@ -13,11 +13,12 @@ import (
 	"github.com/ryanuber/go-glob"
 )
 
-// Role is a PKI role: whoever may use it can have its names signed.
+// Role is an OpenBao PKI role. Any client with access to the role can obtain certificates for the
+// names that it allows.
 type Role struct {
 	Mount  string         `json:"-"`
 	Name   string         `json:"-"`
-	Fields map[string]any `json:"-"` // all, as [ReadRole] got them
+	Fields map[string]any `json:"-"` // all raw fields, as passed to [ParseRole]
 
 	Domains     []string `json:"allowed_domains"`
 	Bare        bool     `json:"allow_bare_domains"`
@@ -34,21 +35,21 @@ type Role struct {
 	URITemplate bool     `json:"allowed_uri_sans_template"` // see [TTLMarker]
 	Others      []string `json:"allowed_other_sans"`
 
-	KeyType string `json:"key_type"` // that a request has to have, or any
-	KeyBits int    `json:"key_bits"` // at least; 0: what is usual
+	KeyType string `json:"key_type"` // key type that a CSR must use, or "any"
+	KeyBits int    `json:"key_bits"` // minimum key size, or 0 for the default
 	UsesCN  bool   `json:"use_csr_common_name"`
 	UsesSAN bool   `json:"use_csr_sans"`
 
 	Server  bool  `json:"server_flag"`
 	Client  bool  `json:"client_flag"`
-	TTL     int64 `json:"ttl"`     // seconds; 0: the mount's
-	MaxTTL  int64 `json:"max_ttl"` // seconds; 0: the mount's
+	TTL     int64 `json:"ttl"`     // in seconds, or 0 for the mount's default
+	MaxTTL  int64 `json:"max_ttl"` // in seconds, or 0 for the mount's maximum
 	NoStore bool  `json:"no_store"`
 
-	Backdating int64 `json:"not_before_duration"` // seconds
+	Backdating int64 `json:"not_before_duration"` // in seconds
 }
 
-// ReadRole is a PKI role as OpenBao answers it.
+// ParseRole converts the data of OpenBao's response to a role read into a Role.
 func ReadRole(mount, name string, fields map[string]any) (*Role, error) {
 	r := &Role{Mount: mount, Name: name, Fields: fields}
 	data, err := json.Marshal(fields)
@@ -61,11 +62,11 @@ func ReadRole(mount, name string, fields map[string]any) (*Role, error) {
 	return r, nil
 }
 
-// Path is where the role stands.
+// Path returns the API path of the role.
 func (r *Role) Path() string { return r.Mount + "/roles/" + r.Name }
 
-// Host is whose role it is by its name, and Program what of the host asks for it. A role
-// whose name has no dot is no host's.
+// Host returns the host part of a role name in the format <host>.<program>. It returns "" if the
+// name has no dot, because such a role does not belong to a host.
 func (r *Role) Host() string {
 	host, _, found := strings.Cut(r.Name, ".")
 	if !found {
@@ -74,17 +75,18 @@ func (r *Role) Host() string {
 	return host
 }
 
-// Program is the part of the role's name behind the host.
+// Program returns the program part of a role name in the format <host>.<program>.
 func (r *Role) Program() string {
 	_, program, _ := strings.Cut(r.Name, ".")
 	return program
 }
 
-// Lifetime is the longest that a certificate of this role lives; 0: as long as the mount
-// lets it.
+// MaxLifetime returns the larger of the role's ttl and max_ttl. It returns 0 if the role sets
+// neither, in which case the mount's limit applies.
 func (r *Role) Lifetime() time.Duration { return time.Duration(max(r.TTL, r.MaxTTL)) * time.Second }
 
-// Names are the names and addresses that the role lists, as a person writes them.
+// Names returns the DNS names and IP ranges that the role lists. A range of one address is returned
+// without its prefix length.
 func (r *Role) Names() []string {
 	names := slices.Clone(r.Domains)
 	if !r.Addresses {
@@ -100,7 +102,7 @@ func (r *Role) Names() []string {
 	return names
 }
 
-// Signs reports whether the role allows a DNS name or an address, as OpenBao judges it.
+// AllowsName reports whether OpenBao would sign a DNS name or IP address under this role.
 func (r *Role) Signs(name string) bool {
 	if ip, err := netip.ParseAddr(name); err == nil {
 		return r.allowsIP(ip)
@@ -111,7 +113,7 @@ func (r *Role) Signs(name string) bool {
 	return slices.ContainsFunc(r.Domains, func(domain string) bool { return r.domainMatches(domain, name) })
 }
 
-// TakesP256 reports whether the role signs requests of EC keys with 256 bits.
+// AllowsP256 reports whether the role accepts CSRs with a P-256 key.
 func (r *Role) TakesP256() bool {
 	return r.KeyType == "any" || r.KeyType == "ec" && r.KeyBits <= 256
 }
@@ -140,8 +142,8 @@ func (r *Role) domainMatches(domain, name string) bool {
 	}
 }
 
-// Wide says in words what makes the role allow more than the literal names and addresses
-// that it lists. One that allows just these has nothing to say.
+// BroadGrants describes each setting that makes the role allow more than the literal names and
+// addresses that it lists. It returns nil if there is no such setting.
 func (r *Role) Wide() []string {
 	var grants []string
 	addIf := func(condition bool, format string, args ...any) {
@@ -168,7 +170,7 @@ func (r *Role) Wide() []string {
 	return grants
 }
 
-// Usages returns what the role's certificates are for: server, client, or both.
+// Usages returns the extended key usages that the role grants: "server", "client", or both.
 func (r *Role) Usages() (usages []string) {
 	if r.Server {
 		usages = append(usages, "server")

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package program knows programs by a word, as "nginx" or "verifier": which certificates each
-// needs, and the names of their PKI roles. The fleet file, the line by which a host joins, and
-// agent.toml go by it.
+// Package program maps a program name, such as "nginx" or "verifier", to the certificates that the
+// program needs and to the names of their PKI roles. fleet.toml, the join command and agent.toml
+// all use these names. Start reading at [Find]. The other arguments of the join command are parsed
+// in extra.go.
 //
-// Any word can be a program. Where its files are and how it is told is in a data file: of some
-// programs in data, built in, of all others on the hosts that run them. No server can change
-// either. What Keylime's programs need is in package install/keylime.
+// Any valid name can be a program. A profile defines where the program's files are and how to
+// reload it. Built-in profiles are embedded from the data directory, and custom profiles are stored
+// on the hosts that use them. A server can modify neither kind. The profiles of Keylime's
+// components are in package install/keylime.
 package program

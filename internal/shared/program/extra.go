@@ -11,25 +11,27 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// Words of a join line that are no programs. With Not before it, a word is taken back.
+// Arguments of the join command that are not program names. Prefixing an argument with
+// [NegationPrefix] turns the feature off.
 const (
-	Trust        = "trust"          // the fleet's roots go into the system's trust store
-	TrustAnyName = "trust-any-name" // even those that may sign for any name
-	Quarantine   = "quarantine"     // the host quarantines those that Keylime fails
+	Trust        = "trust"          // add the fleet's root CAs to the system trust store
+	TrustAnyName = "trust-any-name" // like Trust, but includes roots without name constraints
+	Quarantine   = "quarantine"     // this host quarantines hosts that fail attestation
 	Secret       = "secret:"        // followed by the name of a secret
 	Not          = "no-"
 
-	PushAgent      = keylime.PushAgent // the host runs Keylime's push model agent, which has no certificate
-	KeylimeSetting = "keylime:"        // followed by KEY=VALUE, a key of [keylime] in agent.toml
+	PushAgent      = keylime.PushAgent // run Keylime's push model agent, which has no certificate
+	KeylimeSetting = "keylime:"        // followed by KEY=VALUE for [keylime] in agent.toml
 )
 
-// MaxSecrets is how many secrets a host can have.
+// MaxSecrets is the maximum number of secrets per host.
 const MaxSecrets = 32
 
-// AnyNameWarning says what trusting a root without name limits means.
+// AnyNameWarning explains the risk of trusting a root CA that has no name constraints.
 const AnyNameWarning = "whoever controls OpenBao can then pose as any website to that host"
 
-// What a root in the system trust store does not do. Both are shown when a host gets the root.
+// These notes explain the limitations of the system trust store. Both are shown when a root CA is
+// added to a host.
 const (
 	TrustReachNote = "running programs see a new root in the system trust store only after a restart. " +
 		"Browsers, Node.js and Python's certifi have their own stores, and do not see it"
@@ -37,18 +39,19 @@ const (
 		"Mbed TLS cannot load the root, and some programs that use it then reject the whole trust store"
 )
 
-// TrustChangeNote is shown whenever a root enters or leaves the system trust store.
+// TrustChangeNote is shown whenever a root CA is added to or removed from the system trust store.
 const TrustChangeNote = "running programs keep the roots that they have loaded until you restart them"
 
-// An Extra is a word of a join line that is no program.
+// An Extra is a parsed argument of the join command that is not a program name, such as "trust" or
+// "secret:wifi".
 type Extra struct {
 	Kind  string // Trust, TrustAnyName, Quarantine, Secret, PushAgent or KeylimeSetting
-	Name  string // of the secret or the setting
-	Off   bool   // the host gives it up
-	Value string // of the setting
+	Name  string // name of the secret or Keylime setting
+	Off   bool   // the argument starts with NegationPrefix
+	Value string // value of the Keylime setting
 }
 
-// String returns the word.
+// String formats e as an argument of the join command.
 func (e Extra) String() string {
 	switch {
 	case e.Off:
@@ -59,7 +62,8 @@ func (e Extra) String() string {
 	return e.Kind + e.Name
 }
 
-// subject returns what the word is about. A line says one thing about each subject.
+// subject returns a key for the feature that e configures. Two different arguments with the same
+// subject contradict each other.
 func (e Extra) subject() string { return strings.Replace(e.Kind, TrustAnyName, Trust, 1) + e.Name }
 
 func parseExtra(arg string) (e Extra, isExtra bool) {
@@ -74,16 +78,16 @@ func parseExtra(arg string) (e Extra, isExtra bool) {
 	return e, slices.Contains([]string{Trust, TrustAnyName, Quarantine, PushAgent}, e.Kind)
 }
 
-// IsExtra reports whether a join line takes a word for an [Extra].
+// IsExtra reports whether the join command parses arg as an [Extra] rather than as a program name.
 func IsExtra(arg string) bool {
 	_, ok := parseExtra(arg)
 	return ok
 }
 
-// NameRule says how a secret can be named.
+// SecretNameHint describes the valid names for a secret.
 const NameRule = "use up to 64 characters of a-z, 0-9, dot, hyphen and underscore, beginning with a letter or digit"
 
-// CheckSecret says why a secret cannot have this name.
+// CheckSecretName returns an error if name is not valid as the name of a secret.
 func CheckSecret(name string) error {
 	if !report.ValidName(name) {
 		return errhint.Errorf(NameRule, "%q cannot be the name of a secret", name)
@@ -91,7 +95,8 @@ func CheckSecret(name string) error {
 	return nil
 }
 
-// Split checks the words of a join line. It returns its programs and its other words, each once.
+// SplitArgs validates the arguments of a join command, and separates them into program names and
+// extras. It removes duplicates.
 func Split(args []string) (programs []string, extras []Extra, err error) {
 	for _, arg := range args {
 		e, isExtra := parseExtra(arg)
@@ -116,7 +121,7 @@ func Split(args []string) (programs []string, extras []Extra, err error) {
 	return Sorted(programs), extras, nil
 }
 
-// WordsOf returns the words of extras.
+// FormatExtras formats extras as arguments of the join command.
 func WordsOf(extras []Extra) (args []string) {
 	for _, e := range extras {
 		args = append(args, e.String())

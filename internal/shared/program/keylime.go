@@ -35,7 +35,7 @@ func KeylimeKeys() []string {
 	return []string{KeyRegistrar, KeyVerifier, KeyAddress, KeyMode, KeyAgentVersion}
 }
 
-// KeylimeExtras returns the words for the settings that have a value, in the order of [KeylimeKeys].
+// KeylimeExtras returns an Extra for each non-empty setting, in the order of [KeylimeKeys].
 func KeylimeExtras(settings map[string]string) (extras []Extra) {
 	for _, key := range KeylimeKeys() {
 		if value := settings[key]; value != "" {
@@ -45,7 +45,8 @@ func KeylimeExtras(settings map[string]string) (extras []Extra) {
 	return extras
 }
 
-// Summarize returns the words of a join command for a message, with one term for all Keylime settings.
+// Summarize shortens the arguments of a join command for use in a message. It replaces all Keylime
+// settings with a single item.
 func Summarize(args []string) []string {
 	others := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return strings.HasPrefix(arg, KeylimeSetting) })
 	if len(others) < len(args) {
@@ -94,7 +95,7 @@ func isHostAddress(address string) bool {
 // It has no character that a shell expands.
 const AgentVersionPattern = `^v?[0-9]{1,6}\.[0-9]{1,6}\.[0-9]{1,6}([+.-][0-9A-Za-z.+-]{1,40})?$`
 
-// AgentVersionHint is the remedy for an error of [CheckAgentVersion].
+// AgentVersionHint is the hint for errors from [CheckAgentVersion].
 const AgentVersionHint = `give the version of the installed rust-keylime, which must be "0.2.9" or later`
 
 var agentVersionRegexp = regexp.MustCompile(AgentVersionPattern)

@@ -11,33 +11,37 @@ import (
 	"funlab.casa/omen/install/keylime"
 )
 
-// Usages of a certificate.
+// The possible values of Certificate.Usage.
 const (
 	Server = "server" // extended key usage serverAuth
 	Client = "client" // extended key usage clientAuth
-	Both   = "both"   // the two
+	Both   = "both"   // both serverAuth and clientAuth
 )
 
-// Program is what one word stands for.
+// Program is a named program and the certificates that it needs.
 type Program struct {
 	Word         string
 	Certificates []Certificate
 }
 
-// Certificate is one that a program needs. Its names stand in its PKI role, and nowhere
-// else.
+// Certificate describes a certificate that a program needs. Its DNS names and IP addresses are
+// defined only in its PKI role.
 type Certificate struct {
-	Name    string // of the certificate, and the end of its PKI role: <host>.<Name>
-	Profile string // in agent.toml
+	Name    string // also the suffix of the PKI role, <host>.<Name>
+	Profile string // name of the profile in agent.toml
 	Usage   string // Server, Client or Both
-	Keylime bool   // a client's is signed by the CA of Keylime's clients; a server's also names the host's address and the loopback
+	// Keylime is set for the certificates of Keylime's components. Their client certificates are
+	// issued by the CA for Keylime's clients. Their server certificates also include the host's IP
+	// address and the loopback address.
+	Keylime bool
 }
 
-// Role is the PKI role of this certificate for a host. The dot cannot be part of a host's
-// name, so no role is another host's.
+// Role returns the name of the PKI role that issues this certificate for host. Host names cannot
+// contain a dot, so the roles of different hosts never collide.
 func (c Certificate) Role(host string) string { return host + "." + c.Name }
 
-// Usages are the extended key usages of the certificate, each as Server or Client.
+// Usages returns the extended key usages of the certificate, with [Both] expanded to [Server] and
+// [Client].
 func (c Certificate) Usages() []string {
 	if c.Usage == Both {
 		return []string{Server, Client}
@@ -48,7 +52,8 @@ func (c Certificate) Usages() []string {
 //go:embed data
 var profileFS embed.FS
 
-// Data is the data file of a program that is built in, nil for any other.
+// BuiltInProfile returns the embedded TOML profile for the named program, or nil if there is no
+// such file.
 func Data(name string) []byte {
 	text, err := profileFS.ReadFile("data/" + name + ".toml")
 	if err != nil {
@@ -57,18 +62,20 @@ func Data(name string) []byte {
 	return text
 }
 
-// IsBuiltIn reports whether this version knows the program by itself.
+// IsBuiltIn reports whether name has a built-in profile or is a Keylime component.
 func IsBuiltIn(name string) bool {
 	return Data(name) != nil || slices.ContainsFunc(keylimeCertificates(), func(p keylimeCertificate) bool { return p.component == name })
 }
 
-// programsInV02 are the programs that omen-agent v0.2 has, in the order in which people read them.
+// programsInV02 lists the programs that omen-agent v0.2 supports, in display order.
 var programsInV02 = []string{"nginx", "apache", "haproxy", "postgresql", "verifier", "registrar", "tenant", "agent"}
 
-// KnownToV02 reports whether omen-agent v0.2 has the program: it refuses every other word.
+// KnownToV02 reports whether omen-agent v0.2 supports the named program. That version rejects all
+// other names.
 func KnownToV02(name string) bool { return slices.Contains(programsInV02, name) }
 
-// Sorted returns words each once: those of v0.2 first, then the others by the alphabet.
+// SortNames returns program names without duplicates. The programs that v0.2 supports come first,
+// followed by the others in alphabetical order.
 func Sorted(names []string) []string {
 	sorted := slices.DeleteFunc(slices.Clone(programsInV02), func(name string) bool { return !slices.Contains(names, name) })
 	others := slices.DeleteFunc(slices.Clone(names), KnownToV02)
@@ -76,10 +83,10 @@ func Sorted(names []string) []string {
 	return append(sorted, slices.Compact(others)...)
 }
 
-// Words are all words that are built in.
+// BuiltInNames returns the names of all built-in programs, in the order of [SortNames].
 func Words() []string {
 	var names []string
-	files, _ := profileFS.ReadDir("data") // the folder is in the program
+	files, _ := profileFS.ReadDir("data") // cannot fail, because the directory is embedded
 	for _, file := range files {
 		names = append(names, strings.TrimSuffix(file.Name(), ".toml"))
 	}
@@ -89,8 +96,8 @@ func Words() []string {
 	return Sorted(names)
 }
 
-// Find returns the program of a word. One that is not built in has a single certificate, which
-// is called like it.
+// Find returns the program with the given name, or false if the name is invalid. Except for
+// Keylime's components, a program has a single certificate with the same name as the program.
 func Find(name string) (Program, bool) {
 	p := Program{Word: name}
 	for _, c := range keylimeCertificates() {
@@ -104,12 +111,13 @@ func Find(name string) (Program, bool) {
 	return p, len(p.Certificates) > 0
 }
 
-// ByProfile returns the certificate of that profile in agent.toml.
+// CertificateByProfile returns the certificate for a profile name in agent.toml.
 func ByProfile(profile string) (Certificate, bool) {
 	return findCertificate(profile, func(c Certificate) string { return c.Profile })
 }
 
-// ByName returns the certificate of that name, which ends its PKI role's.
+// CertificateByName returns the certificate with the given name, which is also the suffix of its
+// PKI role.
 func ByName(name string) (Certificate, bool) {
 	return findCertificate(name, func(c Certificate) string { return c.Name })
 }
@@ -126,8 +134,8 @@ func findCertificate(want string, key func(Certificate) string) (Certificate, bo
 	return genericCertificate(want), true
 }
 
-// genericCertificate is the certificate of a program that is none of Keylime's. Operator and host know its
-// usage by the end of the word.
+// genericCertificate returns the certificate of a program that is not a Keylime component. Its
+// usage is derived from the suffix of the name, so that omen and omen-agent always agree on it.
 func genericCertificate(name string) Certificate {
 	c := Certificate{Name: name, Profile: name, Usage: Server}
 	switch {
@@ -139,13 +147,14 @@ func genericCertificate(name string) Certificate {
 	return c
 }
 
-// A keylimeCertificate is a certificate of Keylime's, with the word of its program.
+// keylimeCertificate is a certificate and the name of the Keylime component that uses it.
 type keylimeCertificate struct {
 	Certificate
 	component string
 }
 
-// keylimeCertificates are the certificates of Keylime's components. The push model agent has none.
+// keylimeCertificates returns the certificates of all Keylime components. The push model agent does
+// not have a certificate.
 func keylimeCertificates() []keylimeCertificate {
 	var certs []keylimeCertificate
 	for _, p := range keylime.Profiles() {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A name that stood twice would give two certificates one PKI role.
+// Two certificates with the same name would share a PKI role.
 func TestBuiltInCertificateNamesAreUnique(t *testing.T) {
 	label := regexp.MustCompile(`^[a-z]([a-z0-9-]*[a-z0-9])?$`)
 	names, profiles := map[string]bool{}, map[string]bool{}

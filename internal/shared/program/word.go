@@ -12,27 +12,28 @@ import (
 
 const (
 	maxNameLength = 40
-	// minTypoLength is how long one of two words must be for them to differ by a misspelling: app,
-	// api and web are good names for programs.
+	// minTypoLength is the length that at least one of two similar names must have to count as a
+	// typo. Short names such as "app" and "api" are similar, but both are legitimate.
 	minTypoLength = 5
 )
 
 var namePattern = regexp.MustCompile(`^[a-z][a-z0-9]*(-[a-z0-9]+)*$`)
 
-// reservedNames are words that mean something else in the name of a PKI role, of a file or of a state
-// folder, or as a profile or a key.
+// reservedNames cannot be used for programs, because they already have a meaning in the names of
+// PKI roles, files or state directories, or as a profile or configuration key.
 var reservedNames = []string{
 	Server, Client, Both, "root", "ca", "clients-ca", "state", "keylime", "general",
 	"name", "names", "dns", "ip", "uri", "usage", "profile", "role", "program", "programs", "user", "port",
 }
 
-// isValidGenericName reports whether a word can be a program that is none of Keylime's.
+// isValidGenericName reports whether name is valid for a program that is not a Keylime component.
 func isValidGenericName(name string) bool {
 	return namePattern.MatchString(name) && len(name) <= maxNameLength && !slices.Contains(reservedNames, name) && !strings.HasPrefix(name, "keylime-") &&
 		!slices.ContainsFunc(keylimeCertificates(), func(p keylimeCertificate) bool { return p.Name == name })
 }
 
-// Check says why a word is no program: it misspells one that is built in, or cannot be one.
+// CheckName returns an error if name is not a valid program name, or if it looks like a misspelling
+// of a built-in program.
 func Check(name string) error {
 	if IsBuiltIn(name) {
 		return nil
@@ -47,7 +48,8 @@ func Check(name string) error {
 	return nil
 }
 
-// Meant returns the known word that somebody has misspelled, "" if there is none.
+// SuggestName returns the element of known that name is probably a misspelling of, or "" if no
+// element is similar.
 func Meant(name string, known []string) string {
 	lower := strings.ToLower(name)
 	for _, candidate := range known {
@@ -58,8 +60,9 @@ func Meant(name string, known []string) string {
 	return ""
 }
 
-// isTypo reports whether two words differ by one letter that is wrong, missing or added, or by two
-// that changed places. A digit is no slip: nginx2 is the second nginx.
+// isTypo reports whether a and b differ by one wrong, missing or extra letter, or by two adjacent
+// letters that are swapped. Differences that involve digits do not count, because "nginx2" is a
+// plausible name for a second nginx.
 func isTypo(a, b string) bool {
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]

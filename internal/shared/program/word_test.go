@@ -9,8 +9,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// TestCheckName: any word is a program, but for those that mean something else, and for misspelled
-// ones.
+// Any well-formed name is accepted, unless it is reserved or looks like a typo.
 func TestCheckName(t *testing.T) {
 	const invalidHint = "use another word"
 	for name, want := range map[string]string{
@@ -27,7 +26,6 @@ func TestCheckName(t *testing.T) {
 	}
 }
 
-// TestUsageIsDerivedFromName: operator and host know a certificate's usage by the word.
 func TestUsageIsDerivedFromName(t *testing.T) {
 	for name, want := range map[string]string{
 		"nginx": Server, "shop": Server, "spire-client": Client, "mesh-peer": Both, "client-shop": Server,

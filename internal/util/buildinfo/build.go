@@ -21,11 +21,11 @@ import (
 // it names, and above all earlier releases. tools/version.sh reads this line.
 const Development = "v0.3.0-dev"
 
-// Unsaid is the placeholder for a version that the linker did not set.
+// Unset is the placeholder for a version that the linker did not set.
 const Unsaid = "dev"
 
-// Version returns the version that the linker set. If that is [Unsaid], it returns the release
-// that go install was asked for, or else a development version.
+// Version returns the version that the linker set. If that is [Unset], it returns the release that
+// was built by go install, or else a development version.
 func Version(linked string) string {
 	if linked != Unsaid {
 		return linked
@@ -40,8 +40,9 @@ func Version(linked string) string {
 // pseudoVersion matches the commit time and hash in a pseudo-version of a Go module.
 var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{7})[0-9a-f]{5}$`)
 
-// fromModule converts the main module's version. Go's pseudo-versions cannot be used as they are:
-// without tags they start with v0.0.0, and all modified trees of a commit share one.
+// fromModule converts the version of the main module to Omen's format. Go's pseudo-versions cannot
+// be used directly, because they start with v0.0.0 if there are no tags, and because all modified
+// trees of a commit have the same pseudo-version.
 func fromModule(module, executable string) string {
 	module, modified := strings.CutSuffix(module, "+dirty")
 	commit := pseudoVersion.FindStringSubmatch(module)
@@ -56,8 +57,8 @@ func fromModule(module, executable string) string {
 	return fmt.Sprintf("%s.0.0.unknown.%d.nogit", Development, fingerprint(executable))
 }
 
-// fingerprint identifies an executable by its first pages. They contain Go's build ID, which is a
-// hash of the whole file. It returns 0 if the file cannot be read.
+// fingerprint identifies an executable by hashing its first 64 KiB. These contain Go's build ID,
+// which is a hash of the whole file. It returns 0 if the file cannot be read.
 func fingerprint(executable string) uint32 {
 	file, err := os.Open(executable)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// Bash is the completion for bash. It needs nothing but bash 4.
+// Bash returns the bash completion script for app. The script requires only bash 4.
 func Bash(app *kong.Application) string {
 	commands := visibleCommands(app)
 	var out strings.Builder
@@ -31,8 +31,9 @@ func Bash(app *kong.Application) string {
 	return out.String()
 }
 
-// %[1]s is the program, %[2]s its name as an identifier, %[3]s the flags that a word
-// follows, which is no command then.
+// bashHead is the format string for the start of the completion script. %[1]s is the program name,
+// and %[2]s is that name as a shell identifier. %[3]s is a pattern that matches the flags that take
+// a value, so that the script does not mistake the value for a command.
 const bashHead = `# bash completion for %[1]s; made from its command line
 _%[2]s() {
     local word=${COMP_WORDS[COMP_CWORD]} before=${COMP_WORDS[COMP_CWORD-1]} command='' words='' i
@@ -75,7 +76,7 @@ func bashValueCase(c command, flag *kong.Flag) string {
 	var patterns []string
 	for _, spelling := range flagSpellings(flag) {
 		pattern := shellQuote(c.path + " " + spelling)
-		if c.path == "" { // of the program: behind every command
+		if c.path == "" { // global flags apply to every command
 			pattern = "*" + shellQuote(" "+spelling)
 		}
 		patterns = append(patterns, pattern)
@@ -83,7 +84,7 @@ func bashValueCase(c command, flag *kong.Flag) string {
 	return fmt.Sprintf("    %s)\n        %s\n        return\n        ;;\n", strings.Join(patterns, "|"), action)
 }
 
-// completionWords are what can come next: commands, then flags.
+// completionWords returns the candidates that can follow c: its subcommands, then its flags.
 func (c command) completionWords() []string {
 	var words []string
 	for _, child := range c.children {
@@ -95,7 +96,7 @@ func (c command) completionWords() []string {
 	return words
 }
 
-// flagsWithValue are the flags that a word follows.
+// flagsWithValue returns all spellings of the flags that take a value, without duplicates.
 func flagsWithValue(commands []command) []string {
 	var spellings []string
 	seen := map[string]bool{}
@@ -112,10 +113,10 @@ func flagsWithValue(commands []command) []string {
 	return spellings
 }
 
-// shellIdentifier is a name as part of a function's.
+// shellIdentifier converts name so that it can be part of a shell function name.
 func shellIdentifier(name string) string {
 	return strings.NewReplacer("-", "_", " ", "_").Replace(name)
 }
 
-// shellQuote is text in single quotes, for all three shells' words.
+// shellQuote wraps text in single quotes for use as one shell word.
 func shellQuote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }

@@ -9,15 +9,16 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// command is a visible command, or the program itself, whose path is empty.
+// command is a visible subcommand, or the program itself if path is empty.
 type command struct {
-	path     string // "config check"
+	path     string // for example "config check"
 	node     *kong.Node
-	flags    []*kong.Flag // its own
+	flags    []*kong.Flag // excludes inherited flags
 	children []*kong.Node
 }
 
-// visibleCommands lists the program and its commands, each before those below it.
+// visibleCommands returns the program and all commands that are not hidden, with parents before
+// their children.
 func visibleCommands(app *kong.Application) []command {
 	return collectCommands("", app.Node)
 }
@@ -39,7 +40,7 @@ func collectCommands(path string, node *kong.Node) []command {
 	return commands
 }
 
-// acceptedFlags are the flags that a command takes: those of the program, too.
+// acceptedFlags returns the visible flags that c accepts, including inherited flags.
 func (c command) acceptedFlags() []*kong.Flag {
 	var flags []*kong.Flag
 	for _, group := range c.node.AllFlags(true) {
@@ -48,7 +49,7 @@ func (c command) acceptedFlags() []*kong.Flag {
 	return flags
 }
 
-// flagSpellings are how a flag can be given, "-h" and "--help".
+// flagSpellings returns the short and long forms of a flag, such as "-h" and "--help".
 func flagSpellings(flag *kong.Flag) []string {
 	long := "--" + flag.Name
 	if flag.Short == 0 {
@@ -57,10 +58,10 @@ func flagSpellings(flag *kong.Flag) []string {
 	return []string{"-" + string(flag.Short), long}
 }
 
-// takesValue reports that a flag is followed by a word.
+// takesValue reports whether flag requires an argument.
 func takesValue(flag *kong.Flag) bool { return !flag.IsBool() && !flag.IsCounter() }
 
-// enumValues are the values that a flag can have, if they are few.
+// enumValues returns the non-empty values of an enum flag, or nil for other flags.
 func enumValues(flag *kong.Flag) []string {
 	if flag.Enum == "" {
 		return nil
@@ -68,12 +69,12 @@ func enumValues(flag *kong.Flag) []string {
 	return slices.DeleteFunc(flag.EnumSlice(), func(value string) bool { return value == "" })
 }
 
-// takesFile reports that a flag's value is the name of a file.
+// takesFile reports whether the value of flag is the path of a file or directory.
 func takesFile(flag *kong.Flag) bool {
 	return takesValue(flag) && slices.Contains([]string{"FILE", "FOLDER"}, flag.PlaceHolder)
 }
 
-// placeholder is what stands for a flag's value.
+// placeholder returns the text that represents the value of flag in the documentation.
 func placeholder(flag *kong.Flag) string {
 	switch {
 	case len(enumValues(flag)) > 0:
@@ -84,7 +85,8 @@ func placeholder(flag *kong.Flag) string {
 	return strings.ToUpper(flag.Name)
 }
 
-// argumentName is what stands for an argument; one that can be repeated says so.
+// argumentName returns the placeholder for a positional argument, followed by "..." if the argument
+// can be repeated.
 func argumentName(argument *kong.Positional) string {
 	name := strings.ToUpper(argument.Name)
 	if argument.Tag != nil && argument.Tag.PlaceHolder != "" {

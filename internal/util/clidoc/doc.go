@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package clidoc says in a manual page and in completions for bash, zsh and fish what
-// a command line is, out of kong's model of it: what the program takes is what they
-// tell, in the same words as --help.
+// Package clidoc generates a manual page and completion scripts for bash, zsh and fish from kong's
+// model of a command line. They therefore list the same commands and flags as --help, with the same
+// descriptions. Start reading at [ManPage] and [Completion].
 //
-// It returns text that is a function of its arguments. It never reads a file, the
-// environment or the clock, and leaves out what is hidden.
+// The output depends only on the arguments: the generators never read files, the environment or the
+// clock. Hidden commands and flags are omitted.
 package clidoc

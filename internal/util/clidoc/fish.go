@@ -9,7 +9,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// Fish is the completion for fish.
+// Fish returns the fish completion script for app.
 func Fish(app *kong.Application) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "# fish completion for %s; made from its command line\ncomplete -c %s -f\n", app.Name, app.Name)
@@ -24,7 +24,8 @@ func Fish(app *kong.Application) string {
 	return out.String()
 }
 
-// fishSubcommandCondition is when a command of this one comes next.
+// fishSubcommandCondition returns a fish condition that is true if the user has typed c but none of
+// its subcommands.
 func (c command) fishSubcommandCondition() string {
 	var names []string
 	for _, child := range c.children {
@@ -37,7 +38,8 @@ func (c command) fishSubcommandCondition() string {
 	return c.fishCommandCondition() + "; and " + noSubcommand
 }
 
-// fishCommandCondition is when a command is given, with those above it.
+// fishCommandCondition returns a fish condition that is true if the user has typed c and its parent
+// commands.
 func (c command) fishCommandCondition() string {
 	var conditions []string
 	for _, name := range strings.Fields(c.path) {
@@ -66,7 +68,8 @@ func (c command) fishFlag(program string, flag *kong.Flag) string {
 	return line + "\n"
 }
 
-// fishQuote is text in single quotes, in which fish has two escapes.
+// fishQuote wraps text in single quotes. Unlike in POSIX shells, both backslashes and quotes must
+// be escaped inside them.
 func fishQuote(text string) string {
 	return "'" + strings.NewReplacer(`\`, `\\`, "'", `\'`).Replace(text) + "'"
 }

@@ -9,9 +9,11 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// Parse reads a program's command line. One that asks for help gets it, and gives nil.
+// Parse parses a command line. If args contains --help, Parse prints the help and returns a nil
+// context and a nil error.
 func Parse(parser *kong.Kong, args []string) (parsed *kong.Context, err error) {
-	// kong ends --help by calling its exit function, which leaves by this panic.
+	// kong calls Exit after printing the help and does not expect it to return, so unwind with a
+	// panic.
 	type helpShown struct{}
 	parser.Exit = func(int) { panic(helpShown{}) }
 	defer func() {
@@ -24,27 +26,28 @@ func Parse(parser *kong.Kong, args []string) (parsed *kong.Context, err error) {
 	return parser.Parse(args)
 }
 
-// Describe is what a program's manual page says beside commands and flags. It is bound to
-// the parser of a command line that has a PageCommand.
+// ManPageInfoFunc returns the parts of a manual page that kong's model does not provide. A program
+// that uses [ManPageCommand] must bind such a function to its parser.
 type Describe func(date time.Time) About
 
-// PageCommand prints the manual page; packages are made with it.
+// ManPageCommand is a kong command that prints the manual page. The package build runs it.
 type PageCommand struct {
 	Date time.Time `help:"Date of the page, YYYY-MM-DD." format:"2006-01-02" required:""`
 }
 
-// Run prints it.
+// Run writes the manual page to standard output.
 func (c *PageCommand) Run(app *kong.Kong, pageInfo Describe) error {
 	_, err := io.WriteString(app.Stdout, Page(app.Model, pageInfo(c.Date)))
 	return err
 }
 
-// CompletionCommand prints the completion for a shell; packages are made with it.
+// CompletionCommand is a kong command that prints a shell completion script. The package build runs
+// it.
 type CompletionCommand struct {
 	Shell string `arg:"" enum:"bash,zsh,fish" help:"bash, zsh or fish."`
 }
 
-// Run prints it.
+// Run writes the completion script to standard output.
 func (c *CompletionCommand) Run(app *kong.Kong) error {
 	_, err := io.WriteString(app.Stdout, Completion(c.Shell, app.Model))
 	return err

@@ -13,7 +13,8 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// trickyCLI has in its words what each of the forms could take for its own.
+// trickyCLI is a command line whose help strings contain characters that are special in roff or in a
+// shell.
 type trickyCLI struct {
 	Mode  string `help:"It's [odd]: $(x) \"y\" 100% back\\slash." enum:"a,b" default:"a" short:"m"`
 	Quiet bool   `help:".dot first; 'quoted'."`
@@ -36,7 +37,8 @@ func newTestModel(t *testing.T) *kong.Application {
 	return parser.Model
 }
 
-// TestOutputEscapesSpecialCharacters has a program that reads each form judge it.
+// TestOutputEscapesSpecialCharacters runs a syntax checker on each output format. It also checks
+// that hidden commands and flags are omitted.
 func TestOutputEscapesSpecialCharacters(t *testing.T) {
 	info := About{
 		Date: time.Date(2026, 11, 24, 0, 0, 0, 0, time.UTC), Version: "v1", Summary: "it's \\ odd",

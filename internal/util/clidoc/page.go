@@ -10,28 +10,28 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// Entry is one thing and what is to be said of it.
+// Entry is a term and its description in a list on the manual page.
 type Entry struct{ Name, Text string }
 
-// Section is a list with a title of its own.
+// Section is an additional section of the manual page that consists of a list.
 type Section struct {
 	Title   string
 	Entries []Entry
 }
 
-// About is what a page says that is not in the model.
+// ManPageInfo holds the parts of a manual page that kong's model does not provide.
 type About struct {
 	Date        time.Time
 	Version     string
-	Summary     string // one line, for whatis(1)
-	Description string // paragraphs, with an empty line between
+	Summary     string // one-line description for whatis(1)
+	Description string // paragraphs separated by blank lines
 	Exits       []Entry
-	Sections    []Section // of the program alone
+	Sections    []Section // program-specific sections
 	Files       []Entry
-	SeeAlso     []string // "name(section)"
+	SeeAlso     []string // references in the format "name(section)"
 }
 
-// Page is the manual page of a program, in section 1: roff with the macros of man(7).
+// ManPage returns the program's manual page for section 1, in roff with the man(7) macros.
 func Page(app *kong.Application, info About) string {
 	var p pageWriter
 	commands := visibleCommands(app)
@@ -59,17 +59,17 @@ func Page(app *kong.Application, info About) string {
 	return p.String()
 }
 
-// pageWriter is roff under way.
+// pageWriter accumulates the roff source of a manual page.
 type pageWriter struct{ strings.Builder }
 
 func (p *pageWriter) writeLine(format string, args ...any) { fmt.Fprintf(p, format+"\n", args...) }
 
 func (p *pageWriter) writeSection(name string) { p.writeLine(".SH %s", name) }
 
-// maxLineLength is how long lines of roff are, in bytes.
+// maxLineLength is the length in bytes at which writeText wraps lines.
 const maxLineLength = 78
 
-// writeText writes running text.
+// writeText escapes text and writes it as wrapped lines.
 func (p *pageWriter) writeText(text string) {
 	line := ""
 	for _, word := range strings.Fields(text) {
@@ -83,7 +83,7 @@ func (p *pageWriter) writeText(text string) {
 	p.writeLine("%s", line)
 }
 
-// writeParagraphs writes text with an empty line between paragraphs.
+// writeParagraphs writes text whose paragraphs are separated by blank lines.
 func (p *pageWriter) writeParagraphs(text string) {
 	for i, paragraph := range strings.Split(strings.TrimSpace(text), "\n\n") {
 		if i > 0 {
@@ -144,7 +144,7 @@ func (p *pageWriter) writeFlags(flags []*kong.Flag) {
 	}
 }
 
-// writeItem writes one thing and its text; the name is roff already.
+// writeItem writes a tagged paragraph. The caller must already have escaped name.
 func (p *pageWriter) writeItem(name, text string) {
 	p.writeLine(".TP")
 	p.writeLine("%s", name)
@@ -172,8 +172,9 @@ func (p *pageWriter) writeReferences(pages []string) {
 	}
 }
 
-// escapeRoff escapes what roff would take for its own: backslashes, hyphens that are to be
-// copied, and a dot at the start of a line.
+// escapeRoff escapes the characters that roff would interpret or typeset differently, such as
+// backslashes, hyphens, quotes and a leading dot. Readers can then copy commands from the rendered
+// page.
 func escapeRoff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`, "`", "\\(ga", "'", "\\(aq", "^", `\(ha`, "~", `\(ti`, "…", "...").Replace(text)
 	if strings.HasPrefix(text, ".") {

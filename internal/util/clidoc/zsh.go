@@ -9,7 +9,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// Zsh is the completion for zsh, a file of its $fpath.
+// Zsh returns the zsh completion script for app, to be installed in a directory of $fpath.
 func Zsh(app *kong.Application) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "#compdef %s\n# made from the command line of %s\n", app.Name, app.Name)
@@ -20,7 +20,7 @@ func Zsh(app *kong.Application) string {
 	return out.String()
 }
 
-// zshFunction is the function of one command.
+// zshFunction returns the definition of the zsh function that completes c.
 func (c command) zshFunction(program string) string {
 	name := shellIdentifier(program + " " + c.path)
 	name = strings.TrimRight(name, "_")
@@ -29,7 +29,8 @@ func (c command) zshFunction(program string) string {
 		specs = append(specs, zshFlagSpecs(flag)...)
 	}
 	if len(c.node.Positional) > 0 {
-		specs = append(specs, shellQuote("*: :")) // for all of them: zsh refuses a second one
+		// One spec covers all positional arguments, because zsh rejects a second "*" spec.
+		specs = append(specs, shellQuote("*: :"))
 	}
 	var out strings.Builder
 	fmt.Fprintf(&out, "\n_%s() {\n    local curcontext=\"$curcontext\" state line\n    typeset -A opt_args\n", name)
@@ -50,7 +51,7 @@ func (c command) zshFunction(program string) string {
 	return out.String()
 }
 
-// zshFlagSpecs are the specifications of a flag, one for each spelling.
+// zshFlagSpecs returns an _arguments spec for each spelling of flag.
 func zshFlagSpecs(flag *kong.Flag) []string {
 	help := strings.NewReplacer(`[`, `\[`, `]`, `\]`).Replace(flag.Help)
 	value := ""

@@ -13,32 +13,33 @@ import (
 	"funlab.casa/omen/internal/util/sysquery"
 )
 
-// Resolver is the part of [net.Resolver] that finds addresses.
+// Resolver is the subset of [net.Resolver] that [Dialer] uses.
 type Resolver interface {
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// Dialer connects by TCP.
+// Dialer opens TCP connections, with separate timeouts for the name lookup and for connecting.
 type Dialer struct {
 	Resolver Resolver
-	System   func(ctx context.Context, host string) ([]netip.Addr, error) // is asked for what Resolver does not find
+	System   func(ctx context.Context, host string) ([]netip.Addr, error) // fallback if Resolver fails
 	LookUp   time.Duration
 	Connect  time.Duration
 }
 
-// New returns a dialer with the limits of this package, which asks this machine for names.
+// New returns a Dialer with the default timeouts. It resolves names with Go's resolver and falls
+// back to the system's name service.
 func New() *Dialer {
 	return &Dialer{Resolver: net.DefaultResolver, System: sysquery.Addresses, LookUp: LookUp, Connect: Connect}
 }
 
-// NameError is a name without an address.
+// LookupError means that a host name could not be resolved.
 type NameError struct {
 	Host string
-	Late time.Duration // how long the name servers were waited for; 0: they know no such name
+	Late time.Duration // time spent waiting, or 0 if the lookup did not time out
 	Err  error
 }
 
-// Error says whether the name is unknown or the name servers do not answer.
+// Error returns a message that distinguishes an unknown name from unresponsive name servers.
 func (e *NameError) Error() string {
 	if e.Late > 0 {
 		return fmt.Sprintf("the name %s was not found in %s: no name server answered", e.Host, Seconds(e.Late))
@@ -53,7 +54,7 @@ func (e *NameError) Error() string {
 // Unwrap returns the resolver's error.
 func (e *NameError) Unwrap() error { return e.Err }
 
-// Seconds is a duration as messages have it.
+// FormatSeconds formats d in seconds for error messages, for example "30 s".
 func Seconds(d time.Duration) string {
 	if d > time.Second {
 		d = d.Round(time.Second)
@@ -61,7 +62,8 @@ func Seconds(d time.Duration) string {
 	return fmt.Sprintf("%.3g s", d.Seconds())
 }
 
-// DialContext connects to host:port. The look-up of the name has its own time.
+// DialContext connects to address, which has the format host:port. The name lookup does not count
+// against the connect timeout.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -79,8 +81,9 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 	})
 }
 
-// Addresses looks a name up. Go's resolver knows /etc/hosts and DNS; the name service of the
-// system has more modules. A failure is a [*NameError].
+// LookupHost returns the IP addresses of host. Go's resolver supports only /etc/hosts and DNS, so
+// LookupHost falls back to the system's name service, which has more modules. All errors are of
+// type [*LookupError].
 func (d *Dialer) Addresses(ctx context.Context, host string) ([]netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip}, nil

@@ -17,7 +17,7 @@ import (
 
 var loopback = netip.MustParseAddr("127.0.0.1")
 
-// fakeResolver is a resolver that answers after some time.
+// fakeResolver returns the loopback address and err after a delay.
 type fakeResolver struct {
 	delay time.Duration
 	err   error
@@ -48,8 +48,8 @@ func listen(t *testing.T) (port string) {
 	return port
 }
 
-// A look-up that takes longer than a connection may leaves the connection its own time, as
-// where the first of two name servers is down.
+// A lookup can take longer than the connect timeout, for example if the first of two name servers
+// is down. The connection attempt must still get its full timeout.
 func TestSlowLookupDoesNotShortenConnectTimeout(t *testing.T) {
 	d := &Dialer{Resolver: fakeResolver{delay: 1500 * time.Millisecond}, System: lookupNothing, LookUp: time.Minute, Connect: time.Second}
 	conn, err := d.DialContext(t.Context(), "tcp", "bao.example.test:"+listen(t))
@@ -59,7 +59,6 @@ func TestSlowLookupDoesNotShortenConnectTimeout(t *testing.T) {
 	_ = conn.Close()
 }
 
-// Name servers that do not answer are told from a name that they do not know.
 func TestLookupErrorDistinguishesTimeoutFromUnknownName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for want, resolver := range map[string]fakeResolver{
@@ -76,7 +75,6 @@ func TestLookupErrorDistinguishesTimeoutFromUnknownName(t *testing.T) {
 	})
 }
 
-// A name that only the name service of the system knows is found there.
 func TestDialFallsBackToSystemLookup(t *testing.T) {
 	d := New()
 	d.Resolver = fakeResolver{err: &net.DNSError{Err: "no such host", IsNotFound: true}}
@@ -97,8 +95,8 @@ type countingCloser struct{ closed *atomic.Int32 }
 
 func (c countingCloser) Close() error { c.closed.Add(1); return nil }
 
-// One that is slow does not keep the next waiting, one that fails not at all, and what comes
-// after the first result is closed.
+// TestFirstSuccess checks that the next attempt starts after the hedge delay, or immediately after
+// a failure, and that late results are closed.
 func TestFirstSuccess(t *testing.T) {
 	type server struct {
 		delay time.Duration

@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// attemptResult is what became of one of several.
+// attemptResult is the outcome of one attempt in [FirstSuccess].
 type attemptResult[T any] struct {
 	value T
 	err   error
 }
 
-// First asks several in turn and returns the first result. The next is asked when the one
-// before has failed, or beside it when that takes longer than patience. Without any result the
-// error has all causes.
+// FirstSuccess calls attempt for each candidate in order, and returns the first successful result.
+// It starts the next attempt as soon as an attempt fails, or concurrently once the latest attempt
+// has run for hedgeDelay. If all attempts fail, it returns their errors joined.
 func First[A, T any](ctx context.Context, candidates []A, hedgeDelay time.Duration, attempt func(context.Context, A) (T, error)) (result T, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -47,7 +47,8 @@ func First[A, T any](ctx context.Context, candidates []A, hedgeDelay time.Durati
 	return result, err
 }
 
-// closeLateResults closes what comes after the first result.
+// closeLateResults waits for the pending attempts, and closes each result that implements
+// io.Closer.
 func closeLateResults[T any](results <-chan attemptResult[T], pending int) {
 	for range pending {
 		if closer, ok := any((<-results).value).(io.Closer); ok {

@@ -4,27 +4,30 @@ package dial
 
 import "time"
 
-// How long each step of a request may take. Each step has its own time, so that a slow one
-// leaves the next what it needs. A limit is for a peer that is gone, not for one that is slow:
-// whoever asks a busy server again makes it slower.
+// Timeouts for the steps of a request. Each step has its own timeout, so that a slow step does not
+// use up the time of the next. The timeouts are long because they are meant to detect a dead peer.
+// Retrying a request to a server that is merely busy would slow it down further.
 const (
-	// LookUp is for a name. A resolver waits 5 s for a name server that is down before it asks
-	// the next of up to three, and does so for each domain in search of resolv.conf(5).
+	// LookupTimeout limits name resolution. A resolver waits 5 s for a dead name server before it
+	// tries the next of up to three, and repeats that for each search domain in resolv.conf(5).
 	LookUp = 30 * time.Second
-	// Connect is for TCP. The kernel repeats a lost first packet after 1, 3 and 7 s.
+	// ConnectTimeout limits the TCP handshake. The kernel retransmits a lost SYN after 1, 3 and 7
+	// s.
 	Connect = 10 * time.Second
-	// Handshake is for TLS, which a server does late that has ten thousand hosts at once, or that
-	// pauses.
+	// HandshakeTimeout limits the TLS handshake. A server can be slow to complete it while it is
+	// paused, or while ten thousand hosts connect at once.
 	Handshake = time.Minute
-	// Answer is for the server's work, from the whole request to the first byte. A challenge is
-	// good for as long, and a CA with its key in a busy HSM takes 20 s for a signature.
+	// ResponseTimeout limits the time from the end of the request to the first byte of the
+	// response. It equals the lifetime of a challenge. A CA whose key is in a busy HSM can take 20
+	// s to sign.
 	Answer = time.Minute
-	// Away is for a server that refuses requests or connections, as while it restarts or the
-	// cluster has no leader. Requests are repeated until then.
+	// RetryWindow is the period during which requests are retried if the server rejects requests or
+	// connections, for example while it restarts or while the cluster has no leader.
 	Away = 30 * time.Second
-	// Request is all steps together.
+	// RequestTimeout limits all steps of one request together.
 	Request = LookUp + Connect + Handshake + Answer
 
-	// Beside is how long one address keeps the next from being tried beside it (RFC 8305).
+	// FallbackDelay is the time to wait for a connection before also trying the next IP address
+	// (RFC 8305).
 	Beside = 300 * time.Millisecond
 )

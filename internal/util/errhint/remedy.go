@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package errhint joins to an error the one thing a person can do about it.
+// Package errhint attaches a hint to an error. A hint tells the operator how to fix the problem.
 //
-// Errors of the install packages say what is wrong; where the way out is known
-// they carry it here, and the command line prints it behind "hint:".
-// The package never prints, never logs and knows no error of its own.
+// The error message describes what is wrong. Code that also knows the fix creates the error with
+// [Errorf]. The command-line programs retrieve the hint with [Of] and print it after "hint:". This
+// package does not print or log anything itself.
 package errhint
 
 import (
@@ -12,24 +12,24 @@ import (
 	"fmt"
 )
 
-// Error is an error with a remedy. Its text is the text of Err alone.
+// Error is an error with a hint. Its message does not include the hint.
 type Error struct {
 	Err  error
-	Hint string // what to do, one sentence without a full stop
+	Hint string // suggested fix, as one sentence without a final period
 }
 
-// Error returns the text of the cause.
+// Error returns the message of the wrapped error.
 func (e *Error) Error() string { return e.Err.Error() }
 
-// Unwrap returns the cause.
+// Unwrap returns the wrapped error.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Errorf returns an error made as by fmt.Errorf, with a hint.
+// Errorf is like fmt.Errorf, but attaches hint to the error.
 func Errorf(hint, format string, args ...any) error {
 	return &Error{Err: fmt.Errorf(format, args...), Hint: hint}
 }
 
-// Of returns the hint nearest to the surface of err, or "" when there is none.
+// Of returns the outermost hint in the chain of err, or "" if there is no hint.
 func Of(err error) string {
 	if hinted, ok := errors.AsType[*Error](err); ok {
 		return hinted.Hint

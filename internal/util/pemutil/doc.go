@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package pemutil reads files of certificates as people have them: joined by cat without
-// a newline between two, saved by Windows, out of JSON or a variable, with remarks around
-// the blocks, or in DER.
+// Package pemutil parses certificate files, and tolerates the formats that occur in practice: files
+// concatenated without a newline, files saved on Windows, text copied from JSON or from a shell
+// variable, comments between the blocks, and plain DER. Start reading at [ParseCertificates].
 //
-// Every block that begins must be whole: nothing that is damaged is passed over. The
-// package reads texts, never files, and says nothing of whether a certificate is right.
+// Unlike encoding/pem, it returns an error for a truncated or damaged block instead of skipping it.
+// It does no I/O and does not verify certificates.
 package pemutil

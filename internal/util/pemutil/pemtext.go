@@ -19,7 +19,8 @@ const (
 	dashes      = "-----"
 )
 
-// Certificates reads every certificate of a file; none is an error.
+// ParseCertificates parses all certificates in text. It returns an error if text contains no
+// certificate.
 func Certificates(text []byte) ([]*x509.Certificate, error) {
 	blocks, err := Blocks(text)
 	var certs []*x509.Certificate
@@ -33,10 +34,10 @@ func Certificates(text []byte) ([]*x509.Certificate, error) {
 	return certs, err
 }
 
-// Blocks reads every certificate of a file as DER, and does not look into it; none is an
-// error.
+// DecodeCertificates returns the DER encoding of each certificate in text, without parsing it. It
+// returns an error if text contains no certificate.
 func Blocks(text []byte) ([][]byte, error) {
-	if len(text) > 1 && text[0] == 0x30 && text[1] >= 0x80 { // a sequence in DER
+	if len(text) > 1 && text[0] == 0x30 && text[1] >= 0x80 { // raw DER starts with an ASN.1 SEQUENCE
 		return [][]byte{text}, nil
 	}
 	rest, line := Plain(text), 1
@@ -60,7 +61,8 @@ func Blocks(text []byte) ([][]byte, error) {
 	}
 }
 
-// decodeBlock reads the block at the beginning of text, and returns its length.
+// decodeBlock decodes the PEM block at the start of text. It also returns the length of the block
+// in text.
 func decodeBlock(text string) (der []byte, length int, err error) {
 	blockType, _, _ := strings.Cut(text[len(beginPrefix):], dashes)
 	if blockType != "CERTIFICATE" {
@@ -71,15 +73,15 @@ func decodeBlock(text string) (der []byte, length int, err error) {
 	if nextBegin := strings.Index(text[len(beginPrefix):], beginPrefix); endIndex < 0 || nextBegin >= 0 && nextBegin+len(beginPrefix) < endIndex {
 		return nil, 0, errors.New("has no line " + endLine)
 	}
-	lines := strings.Fields(text[len(beginPrefix+blockType+dashes):endIndex]) // or what is left of them
+	lines := strings.Fields(text[len(beginPrefix+blockType+dashes):endIndex]) // line breaks may have been replaced by spaces
 	if der, err = base64.StdEncoding.DecodeString(strings.Join(lines, "")); err != nil {
 		return nil, 0, errors.New("is damaged: its lines are not base64")
 	}
 	return der, endIndex + len(endLine), nil
 }
 
-// Plain is a text in UTF-8 with the line ends of Unix, also where JSON wrote them, without the
-// mark that editors of Windows put before it, and without white space around its lines.
+// Normalize converts text to UTF-8 with Unix line endings. It also converts JSON's \n escapes to
+// newlines, removes a byte order mark, and trims the white space around each line.
 func Plain(text []byte) string {
 	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n", `\n`, "\n").Replace(string(Unmarked(text))), "\n")
 	for i := range lines {
@@ -88,7 +90,8 @@ func Plain(text []byte) string {
 	return strings.Join(lines, "\n")
 }
 
-// Unmarked is a text in UTF-8 without the mark before it that says how it is encoded.
+// DecodeBOM returns text without its byte order mark. If the mark indicates UTF-16, DecodeBOM
+// converts the text to UTF-8.
 func Unmarked(text []byte) []byte {
 	var order binary.ByteOrder
 	switch {

@@ -74,7 +74,8 @@ func TestParseCertificates(t *testing.T) {
 	}
 }
 
-// FuzzDecodeCertificates: what is found stands in the text, as often as a block begins there.
+// FuzzDecodeCertificates checks that no block is skipped: on success, there is one result for each
+// BEGIN line.
 func FuzzDecodeCertificates(f *testing.F) {
 	_, certPEM := newTestCertificate(f)
 	f.Add([]byte(certPEM + certPEM))

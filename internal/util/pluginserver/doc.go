@@ -4,5 +4,5 @@
 // the SDK needs. Start reading at [Serve].
 //
 // The TPM auth method and the benchmark's null plugin both use this package, so that the benchmark
-// compares the work of the two plugins and not the way in which they are served.
+// compares the work of the two plugins and not how they are served.
 package pluginserver

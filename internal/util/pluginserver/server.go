@@ -19,12 +19,13 @@ import (
 // multiplexedProtocol is the version of the plugin protocol in which one process serves several mounts.
 const multiplexedProtocol = 5
 
-// Serve handles calls from the OpenBao server that started this process, until the server ends it.
+// Serve handles calls from the OpenBao server that started this process, until the server shuts the
+// plugin down.
 //
 // It behaves like the SDK's ServeMultiplex, except on the paths for which isLoginPath returns true.
-// The SDK calls back to OpenBao in each request to ask whether the storage supports transactions. On
-// login paths, Serve reuses the storage from the mount's setup instead. These paths must not have an
-// existence check.
+// The SDK calls back to OpenBao in each request to check whether the storage supports transactions.
+// On login paths, Serve reuses the storage from the mount's setup instead. These paths must not
+// have an existence check.
 func Serve(log hclog.Logger, factory logical.Factory, isLoginPath func(string) bool) error {
 	if err := pluginutil.OptionallyEnableMlock(); err != nil {
 		return err
@@ -48,7 +49,7 @@ func Serve(log hclog.Logger, factory logical.Factory, isLoginPath func(string) b
 type server struct {
 	factory     logical.Factory
 	isLoginPath func(string) bool
-	mounts      sync.Map // of mount, by multiplex ID
+	mounts      sync.Map // maps a multiplex ID to a mount
 }
 
 type mount struct {

@@ -10,9 +10,9 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// CacheSystemView returns a view that asks OpenBao only once for ReplicationState and LocalMount.
-// The SDK calls both in every request, and each call is a gRPC round trip. The cached values stay
-// valid, because OpenBao creates a new backend when a node becomes active or standby.
+// CacheSystemView returns a view that queries OpenBao only once for ReplicationState and
+// LocalMount. The SDK calls both in every request, and each call is a gRPC round trip. The cached
+// values stay valid, because OpenBao creates a new backend when a node becomes active or standby.
 func CacheSystemView(view logical.SystemView) logical.SystemView {
 	return &cachedSystemView{SystemView: view, localMount: sync.OnceValue(view.LocalMount)}
 }

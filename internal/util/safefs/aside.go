@@ -12,11 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxAsideEntries bounds how many damaged entries of one name a directory keeps.
+// maxAsideEntries limits how many damaged entries with the same base name a directory can hold.
 const maxAsideEntries = 100
 
-// MoveAside moves the entry name into the directory into, under the first free name of base.bad,
-// base.bad.1 and so on. It returns the new path. The caller holds a lock that covers both directories.
+// MoveAside moves the entry name to the directory dest, where it gets the first unused name of
+// base.bad, base.bad.1 and so on. It returns the new path. The caller must hold a lock that covers
+// both directories.
 func (d *Dir) MoveAside(name string, dest *Dir, base string) (string, error) {
 	for n := range maxAsideEntries {
 		target := base + ".bad"
@@ -38,14 +39,15 @@ func (d *Dir) MoveAside(name string, dest *Dir, base string) (string, error) {
 	return "", pathError("move aside", dest.path+"/"+base+".bad", fs.ErrExist)
 }
 
-// An Aside is a directory that receives entries of the wrong type, and the log that reports them.
+// An AsideMover moves damaged entries, such as a directory in place of a file, to the directory
+// Into and logs each move.
 type Aside struct {
 	Into   *Dir
-	Prefix string // of the names that entries get there
+	Prefix string // prepended to the name of each moved entry
 	Log    *slog.Logger
 }
 
-// Move moves an entry of dir aside, and logs a warning.
+// Move moves the entry name from dir to m.Into, and logs a warning.
 func (m Aside) Move(dir *Dir, name string) error {
 	newPath, err := dir.MoveAside(name, m.Into, m.Prefix+name)
 	if err != nil {
@@ -55,8 +57,9 @@ func (m Aside) Move(dir *Dir, name string) error {
 	return nil
 }
 
-// MoveIf moves an entry of dir aside if it has one of the wrong kinds. Callers need no lock: MoveIf
-// locks dir, so that it never moves an entry that another process has just recreated.
+// MoveIf moves the entry name aside if its kind is one of wrongKinds. The caller does not need to
+// hold a lock. MoveIf locks dir with flock and checks the entry again, so that it never moves an
+// entry that another process has just recreated.
 func (m Aside) MoveIf(dir *Dir, name string, wrongKinds ...Kind) error {
 	info, err := dir.Stat(name)
 	if err != nil || !slices.Contains(wrongKinds, info.Kind) {

@@ -1,18 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package safefs reads and writes small files: what is read has a bound, and what is
-// written stands in its place whole or not at all.
+// Package safefs reads and writes small files safely. Reads have a size limit, and files are
+// replaced atomically. Start reading at [Dir].
 //
-// ReadFile, ReadVetted and WriteFile take a path, for files in folders that other users cannot
-// change. All others are read and written below one directory descriptor, a Dir.
+// [ReadFile], [ReadFileChecked] and [WriteFile] take a path. Use them only for files in directories
+// that other users cannot modify. Access all other files through a Dir, which wraps a directory
+// descriptor.
 //
-// Every name below a Dir is a single component, resolved by openat2 with RESOLVE_BENEATH
-// and RESOLVE_NO_SYMLINKS, or, in a sandbox without openat2, with O_NOFOLLOW, which
-// for one component is the same: a link planted in the way is an error and never a
-// detour. A file gets its final owner and mode before its first byte, and is
-// fsynced before it is closed; a directory is fsynced by Sync.
-// A Dir never follows a link below the directory, never changes a file
-// by path, never overwrites one in place and never removes more than one level.
+// A Dir provides these guarantees:
+//
+//   - An entry name must be a single path component. It is opened by openat2 with RESOLVE_BENEATH
+//     and RESOLVE_NO_SYMLINKS. In a sandbox that blocks openat2, O_NOFOLLOW is used instead, which
+//     is equivalent for a single component. A symlink that an attacker has planted therefore causes
+//     an error and is never followed.
+//   - A new file gets its final owner and mode before any data is written, and is fsynced before it
+//     is closed. The caller fsyncs the directory with [Dir.Sync].
+//   - A file is never modified by path, and never overwritten in place.
+//   - Removal never descends more than one directory level.
 package safefs
 
 import (
@@ -27,14 +31,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Dir is an open directory. Close it after use.
+// Dir is an open directory. The caller must close it after use.
 type Dir struct {
 	file *os.File
-	path string // for messages only
+	path string // used only in messages
 }
 
-// Open opens the directory path inside root. Links on the way are followed but
-// cannot leave root: the way down to a state directory is the administrator's.
+// Open opens the directory at path, treating root as the root directory. Symlinks in path are
+// followed, because the administrator controls the path to a state directory, but they cannot
+// escape root.
 func Open(root, path string) (*Dir, error) {
 	base, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -52,7 +57,7 @@ func newDir(fd int, path string, err error) (*Dir, error) {
 	return &Dir{file: os.NewFile(uintptr(fd), path), path: path}, nil
 }
 
-// pathError adds operation and path to an error; nil stays nil.
+// pathError wraps err in an fs.PathError. It returns nil if err is nil.
 func pathError(op, path string, err error) error {
 	if err == nil {
 		return nil
@@ -60,23 +65,24 @@ func pathError(op, path string, err error) error {
 	return &fs.PathError{Op: op, Path: path, Err: err}
 }
 
-// Close gives the descriptor back.
+// Close closes the directory descriptor.
 func (d *Dir) Close() error { return d.file.Close() }
 
-// Path is the directory's path as it was opened, for messages.
+// Path returns the path with which the directory was opened, for use in messages.
 func (d *Dir) Path() string { return d.path }
 
-// FD is the descriptor, valid until Close.
+// FD returns the directory descriptor, which is valid until Close is called.
 func (d *Dir) FD() int { return int(d.file.Fd()) }
 
-// Proc is a path by which the entry name is reached through the open directory, for
-// calls of the system that take no descriptor.
+// ProcPath returns a path in /proc/self/fd that refers to the entry name through the open
+// directory. Use it for system calls that do not accept a directory descriptor.
 func (d *Dir) Proc(name string) string { return fmt.Sprintf("/proc/self/fd/%d/%s", d.FD(), name) }
 
-// Sync makes the directory's entries durable.
+// Sync fsyncs the directory, which makes changes to its entries durable.
 func (d *Dir) Sync() error { return d.file.Sync() }
 
-// withEntry runs a system call on an entry, if its name is a single component.
+// withEntry calls fn if name is a single path component, and fails with fs.ErrInvalid otherwise. It
+// adds op and the path of the entry to the error.
 func (d *Dir) withEntry(op, name string, fn func() error) error {
 	err := fs.ErrInvalid
 	if isComponent(name) {
@@ -97,7 +103,7 @@ func (d *Dir) open(op, name string, flags int, mode uint32) (fd int, err error) 
 	return fd, err
 }
 
-// Sub opens the directory name.
+// Sub opens the subdirectory name.
 func (d *Dir) Sub(name string) (*Dir, error) {
 	fd, err := d.open("open", name, unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
@@ -106,7 +112,8 @@ func (d *Dir) Sub(name string) (*Dir, error) {
 	return newDir(fd, d.path+"/"+name, nil)
 }
 
-// Make creates and opens the directory name; one that exists is fs.ErrExist.
+// Mkdir creates the subdirectory name with the given mode and owner, and opens it. It returns
+// fs.ErrExist if name already exists.
 func (d *Dir) Make(name string, mode uint32, uid, gid int) (*Dir, error) {
 	if err := d.withEntry("mkdir", name, func() error { return unix.Mkdirat(d.FD(), name, 0o700) }); err != nil {
 		return nil, err
@@ -121,10 +128,11 @@ func (d *Dir) Make(name string, mode uint32, uid, gid int) (*Dir, error) {
 	return sub, nil
 }
 
-// Chown sets owner and mode of the directory itself.
+// Chown sets the owner and mode of the directory itself.
 func (d *Dir) Chown(mode uint32, uid, gid int) error { return setOwnerAndMode(d.file, mode, uid, gid) }
 
-// setOwnerAndMode sets the owner first, because chown clears bits of the mode.
+// setOwnerAndMode calls fchown before fchmod, because changing the owner can clear the setuid and
+// setgid bits.
 func setOwnerAndMode(file *os.File, mode uint32, uid, gid int) error {
 	if err := file.Chown(uid, gid); err != nil {
 		return err
@@ -132,14 +140,14 @@ func setOwnerAndMode(file *os.File, mode uint32, uid, gid int) error {
 	return pathError("chmod", file.Name(), unix.Fchmod(int(file.Fd()), mode))
 }
 
-// InMemory reports that what is written into the directory is kept in memory alone.
+// InMemory reports whether the directory is on a tmpfs or ramfs.
 func (d *Dir) InMemory() (bool, error) {
 	var stat unix.Statfs_t
 	err := unix.Fstatfs(d.FD(), &stat)
 	return stat.Type == unix.TMPFS_MAGIC || stat.Type == unix.RAMFS_MAGIC, pathError("statfs", d.path, err)
 }
 
-// Names lists the entries, sorted.
+// Names returns the sorted names of the directory's entries.
 func (d *Dir) Names() ([]string, error) {
 	fd, err := openComponent(d.FD(), ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
@@ -152,10 +160,10 @@ func (d *Dir) Names() ([]string, error) {
 	return names, err
 }
 
-// Kind of an entry.
+// Kind is the file type of a directory entry.
 type Kind int
 
-// What an entry can be.
+// The kinds of directory entries. Other covers FIFOs, sockets and devices.
 const (
 	Absent Kind = iota
 	Plain
@@ -164,14 +172,15 @@ const (
 	Other
 )
 
-// Info describes an entry without following it.
+// Info describes a directory entry. For a symlink, it describes the symlink and not its target.
 type Info struct {
 	Kind     Kind
 	Mode     uint32 // permission bits
 	UID, GID int
 }
 
-// Stat describes name; an absent entry is no error.
+// Stat returns information about the entry name without following a symlink. If the entry does not
+// exist, Stat returns the kind [Absent] and no error.
 func (d *Dir) Stat(name string) (Info, error) {
 	var stat unix.Stat_t
 	err := d.withEntry("stat", name, func() error { return unix.Fstatat(d.FD(), name, &stat, unix.AT_SYMLINK_NOFOLLOW) })
@@ -181,7 +190,7 @@ func (d *Dir) Stat(name string) (Info, error) {
 	return infoFromStat(&stat), nil
 }
 
-// Self describes the directory itself.
+// StatSelf returns information about the directory itself.
 func (d *Dir) Self() (Info, error) {
 	var stat unix.Stat_t
 	if err := unix.Fstat(d.FD(), &stat); err != nil {
@@ -190,7 +199,8 @@ func (d *Dir) Self() (Info, error) {
 	return infoFromStat(&stat), nil
 }
 
-// Changeable returns EPERM for an immutable entry; see Protected.
+// CheckMutable returns EPERM if the entry name has the immutable attribute. See also
+// [FindImmutable].
 func (d *Dir) Changeable(name string) error {
 	return d.withEntry("replace", name, func() error {
 		if isImmutable(d.FD(), name) {
@@ -200,7 +210,8 @@ func (d *Dir) Changeable(name string) error {
 	})
 }
 
-// Protected returns the file or its folder if that is immutable (chattr(1)), else "".
+// FindImmutable returns name if that file has the immutable attribute (see chattr(1)), or else its
+// parent directory if the directory has the attribute. Otherwise it returns "".
 func Protected(name string) string {
 	for _, path := range []string{name, filepath.Dir(name)} {
 		if isImmutable(unix.AT_FDCWD, path) {
@@ -224,7 +235,7 @@ func infoFromStat(stat *unix.Stat_t) Info {
 	return Info{Kind: kind, Mode: stat.Mode & 0o7777, UID: int(stat.Uid), GID: int(stat.Gid)}
 }
 
-// IgnoreAbsent is err, unless it says that something is not there.
+// IgnoreNotExist returns nil if err matches fs.ErrNotExist, and err otherwise.
 func IgnoreAbsent(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -232,12 +243,12 @@ func IgnoreAbsent(err error) error {
 	return err
 }
 
-// Symlink makes name a link to target; a name that exists is fs.ErrExist.
+// Symlink creates name as a symlink to target. It returns fs.ErrExist if name already exists.
 func (d *Dir) Symlink(target, name string) error {
 	return d.withEntry("symlink", name, func() error { return unix.Symlinkat(target, d.FD(), name) })
 }
 
-// ReadLink returns the text of the link name.
+// ReadLink returns the target of the symlink name.
 func (d *Dir) ReadLink(name string) (string, error) {
 	buf, size := make([]byte, unix.PathMax), 0
 	err := d.withEntry("readlink", name, func() (err error) {
@@ -247,26 +258,28 @@ func (d *Dir) ReadLink(name string) (string, error) {
 	return string(buf[:max(size, 0)]), err
 }
 
-// LinkInto gives the entry from a second name in the directory other; a link gets one
-// itself, and is not followed. A name that exists is fs.ErrExist.
+// LinkInto creates a hard link named to in the directory other, which refers to the entry from in
+// d. If from is a symlink, the symlink itself is linked and not its target. LinkInto returns
+// fs.ErrExist if the new name already exists.
 func (d *Dir) LinkInto(from string, other *Dir, to string) error {
 	return d.withTwoEntries("link", from, other, to, func() error { return unix.Linkat(d.FD(), from, other.FD(), to, 0) })
 }
 
-// Rename moves from to to, replacing it in one step.
+// Rename renames an entry within d, atomically replacing any entry that has the new name.
 func (d *Dir) Rename(from, to string) error { return d.RenameInto(from, d, to) }
 
-// RenameInto moves from into the directory other as to, replacing it.
+// RenameInto is like [Dir.Rename], but moves the entry to the directory other.
 func (d *Dir) RenameInto(from string, other *Dir, to string) error {
 	return other.withTwoEntries("rename", to, d, from, func() error { return unix.Renameat2(d.FD(), from, other.FD(), to, 0) })
 }
 
-// Exchange swaps two entries in one step, where the file system can: see CannotExchange.
+// Exchange atomically swaps two entries with RENAME_EXCHANGE. Not all file systems support this;
+// see [IsExchangeUnsupported].
 func (d *Dir) Exchange(name1, name2 string) error {
 	return d.withTwoEntries("rename", name2, d, name1, func() error { return unix.Renameat2(d.FD(), name1, d.FD(), name2, unix.RENAME_EXCHANGE) })
 }
 
-// withTwoEntries is call for two entries.
+// withTwoEntries is like withEntry, but also validates otherName, an entry of the directory other.
 func (d *Dir) withTwoEntries(op, name string, other *Dir, otherName string, fn func() error) error {
 	if !isComponent(otherName) {
 		return pathError(op, other.path+"/"+otherName, fs.ErrInvalid)
@@ -274,24 +287,24 @@ func (d *Dir) withTwoEntries(op, name string, other *Dir, otherName string, fn f
 	return d.withEntry(op, name, fn)
 }
 
-// CannotExchange reports whether err says that the file system has no exchange
-// (or, with EXDEV, that it cannot move this directory at all).
+// IsExchangeUnsupported reports whether an error from [Dir.Exchange] means that the file system
+// does not support RENAME_EXCHANGE, or that it cannot rename this directory at all (EXDEV).
 func CannotExchange(err error) bool {
 	return errors.Is(err, unix.EXDEV) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS)
 }
 
-// Remove unlinks a file or link; an absent one is no error.
+// Remove unlinks a file or symlink. It returns nil if name does not exist.
 func (d *Dir) Remove(name string) error { return d.unlink(name, 0) }
 
-// RemoveEmpty removes an empty directory; an absent one is no error.
+// RemoveEmpty removes an empty directory. It returns nil if name does not exist.
 func (d *Dir) RemoveEmpty(name string) error { return d.unlink(name, unix.AT_REMOVEDIR) }
 
 func (d *Dir) unlink(name string, flags int) error {
 	return IgnoreAbsent(d.withEntry("remove", name, func() error { return unix.Unlinkat(d.FD(), name, flags) }))
 }
 
-// RemoveIfEmpty removes an empty directory; a missing one, one in use, or something else in its
-// place is no error.
+// RemoveIfEmpty is like [Dir.RemoveEmpty], but also returns nil if name is a non-empty directory or
+// is not a directory.
 func (d *Dir) RemoveIfEmpty(name string) error {
 	err := d.RemoveEmpty(name)
 	if errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, os.ErrExist) || errors.Is(err, unix.ENOTDIR) {
@@ -300,7 +313,8 @@ func (d *Dir) RemoveIfEmpty(name string) error {
 	return err
 }
 
-// RemoveFlat removes a directory with its files and links; a directory in it is an error.
+// RemoveFlat removes the subdirectory name with the files and symlinks in it. It does not recurse,
+// and fails if name contains a directory.
 func (d *Dir) RemoveFlat(name string) error {
 	sub, err := d.Sub(name)
 	if err != nil {

@@ -16,19 +16,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrNotPlain means that a name is not a regular file with exactly one link.
+// ErrUnsafeFile means that an entry is not a regular file, or that it has unexpected hard links.
 var ErrNotPlain = errors.New("not a regular file with one link")
 
-// ErrTooLarge means that a file is larger than the reader accepts.
+// ErrTooLarge means that a file exceeds the caller's size limit.
 var ErrTooLarge = errors.New("file too large")
 
-// errNotRegular means that a path leads to a folder, a pipe or a device.
+// errNotRegular means that a path refers to something other than a regular file, such as a
+// directory, a FIFO or a device.
 var errNotRegular = errors.New("not a regular file")
 
-// nonblockingFlags opens a file without waiting for a pipe's other end, or taking a terminal.
+// nonblockingFlags keep open from blocking on a FIFO, and from making a terminal the controlling
+// terminal.
 const nonblockingFlags = unix.O_NONBLOCK | unix.O_NOCTTY
 
-// File is a small regular file, whole.
+// File holds the name, metadata and entire content of a small regular file.
 type File struct {
 	Name     string
 	Mode     uint32 // permission bits
@@ -36,8 +38,9 @@ type File struct {
 	Content  []byte
 }
 
-// Create writes a file that does not exist yet: owner and mode first, then the content, then
-// fsync. One that exists is fs.ErrExist; half a file is removed.
+// Create creates a new file. It sets the owner and mode, writes the content, and then calls fsync.
+// It returns fs.ErrExist if the name already exists. If a later step fails, Create removes the
+// partial file.
 func (d *Dir) Create(f File) error { return d.create(f, (*os.File).Sync) }
 
 func (d *Dir) create(f File, flush func(*os.File) error) error {
@@ -59,11 +62,15 @@ func (d *Dir) create(f File, flush func(*os.File) error) error {
 	return nil
 }
 
-// Read returns a regular file with one link and at most limit bytes.
-// Others are ErrNotPlain or ErrTooLarge, a missing one is fs.ErrNotExist.
+// Read reads the regular file name. It returns:
+//
+//   - [ErrUnsafeFile] if name is not a regular file or has more than one hard link
+//   - [ErrTooLarge] if the file has more than limit bytes
+//   - fs.ErrNotExist if name does not exist
 func (d *Dir) Read(name string, limit int64) (File, error) { return d.read(name, limit, 1) }
 
-// ReadNamedTwice is Read for a file of which we keep a second name, to go back by.
+// ReadHardLinked is like [Dir.Read], but accepts a link count of two. Use it for files that Omen
+// has hard-linked as a backup for rollback.
 func (d *Dir) ReadNamedTwice(name string, limit int64) (File, error) { return d.read(name, limit, 2) }
 
 func (d *Dir) read(name string, limit int64, maxLinks uint64) (File, error) {
@@ -79,8 +86,8 @@ func (d *Dir) read(name string, limit int64, maxLinks uint64) (File, error) {
 	return File{Name: name, Mode: stat.Mode & 0o7777, UID: int(stat.Uid), GID: int(stat.Gid), Content: content}, nil
 }
 
-// Own sets owner and mode of a regular file with one link; others are
-// ErrNotPlain.
+// ChownFile sets the owner and mode of the file name, and fsyncs it. It returns [ErrUnsafeFile]
+// unless name is a regular file with one hard link.
 func (d *Dir) Own(name string, mode uint32, uid, gid int) error {
 	file, _, err := d.openRegular("chown", name, 1, unix.O_RDONLY, 0)
 	if err != nil {
@@ -93,13 +100,15 @@ func (d *Dir) Own(name string, mode uint32, uid, gid int) error {
 	return file.Sync()
 }
 
-// Append opens a regular file with one link to add to it, and makes a missing one.
+// OpenAppend opens the file name for appending, and creates it if necessary. An existing entry must
+// be a regular file with one hard link.
 func (d *Dir) Append(name string, mode uint32) (*os.File, error) {
 	file, _, err := d.openRegular("append to", name, 1, unix.O_WRONLY|unix.O_APPEND|unix.O_CREAT, mode)
 	return file, err
 }
 
-// openRegular opens a regular file with at most so many names; others are ErrNotPlain.
+// openRegular opens a regular file that has at most maxLinks hard links. It returns [ErrUnsafeFile]
+// for any other entry.
 func (d *Dir) openRegular(op, name string, maxLinks uint64, flags int, mode uint32) (*os.File, *unix.Stat_t, error) {
 	fd, err := d.open(op, name, flags|nonblockingFlags, mode)
 	if errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENXIO) {
@@ -120,15 +129,16 @@ func (d *Dir) openRegular(op, name string, maxLinks uint64, flags int, mode uint
 	return file, &stat, nil
 }
 
-// ReadFile reads a small regular file; links are followed. Of one with more than limit
-// bytes it returns the beginning, with ErrTooLarge.
+// ReadFile reads a small regular file, following symlinks. If the file has more than limit bytes,
+// ReadFile returns the first limit bytes and [ErrTooLarge].
 func ReadFile(path string, limit int64) ([]byte, error) {
 	data, _, err := readFile(path, 0, limit, func(fs.FileInfo) error { return nil })
 	return data, err
 }
 
-// ReadVetted is ReadFile where a link at the end of path is not followed, and vet refuses
-// a file by its owner, mode or names before a byte of it is read.
+// ReadFileChecked is like [ReadFile], but does not follow a symlink in the last component of path.
+// It calls check before it reads any data, so that the caller can reject the file by its owner,
+// mode or link count.
 func ReadVetted(path string, limit int64, check func(fs.FileInfo) error) ([]byte, fs.FileInfo, error) {
 	return readFile(path, unix.O_NOFOLLOW, limit, check)
 }
@@ -161,7 +171,8 @@ func openChecked(path string, flags int, check func(fs.FileInfo) error) (*os.Fil
 	return file, info, nil
 }
 
-// ReadAll reads what is open already, with the bound of ReadFile.
+// ReadAll reads r to the end. If r has more than limit bytes, ReadAll returns the first limit bytes
+// and [ErrTooLarge].
 func ReadAll(r io.Reader, limit int64) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if err == nil && int64(len(data)) > limit {
@@ -178,24 +189,28 @@ func readOpenFile(file *os.File, limit int64) ([]byte, error) {
 	return data, err
 }
 
-// Replace puts a whole file in the place of what has its name: a reader sees the old one
-// or the new one. Several processes may do so at once. After Sync it outlasts a power cut.
+// Replace atomically creates or replaces a file, so a reader sees either the old or the new
+// content. Several processes may call it concurrently. The replacement survives a power failure
+// once the caller has called [Dir.Sync].
 func (d *Dir) Replace(f File) error { return d.replace(f, (*os.File).Sync) }
 
-// ReplaceBy is Replace for a folder in which one process writes at a time: the file is written
-// as waiting in the folder by, on the same file system, over what a killed process left there,
-// and renamed.
+// ReplaceVia is like [Dir.Replace], but uses a fixed temporary file, so only one process may write
+// at a time. It creates the file as tempName in tempDir and renames it into d. Both directories
+// must be on the same file system. A temporary file that a killed process left behind is removed
+// first.
 func (d *Dir) ReplaceBy(tempDir *Dir, tempName string, f File) error {
 	return d.replaceVia(tempDir, tempName, f, (*os.File).Sync)
 }
 
-// WriteFile replaces the file at path by one of this user's; links to its folder are
-// followed. It waits for no disk: a power cut may leave the file empty.
+// WriteFile atomically creates or replaces the file at path. The new file is owned by the effective
+// user. Symlinks in the path of the parent directory are followed. WriteFile does not call fsync,
+// so a power failure may leave the file empty.
 func WriteFile(path string, content []byte, mode uint32) error {
 	return writeFile(path, content, mode, func(*os.File) error { return nil })
 }
 
-// WriteFileSynced is WriteFile for what is to be whole after a power cut, old or new.
+// WriteFileSynced is like [WriteFile], but fsyncs the file before renaming it. After a power
+// failure, the file has either its complete old content or its complete new content.
 func WriteFileSynced(path string, content []byte, mode uint32) error {
 	return writeFile(path, content, mode, (*os.File).Sync)
 }
@@ -211,8 +226,10 @@ func writeFile(path string, content []byte, mode uint32, flush func(*os.File) er
 	return dir.replace(File{Name: filepath.Base(path), Mode: mode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}, flush)
 }
 
-// OverwriteVetted writes into the file itself, for one that is locked; a reader can see a part.
-// Links are not followed, and vet can refuse the file first.
+// OverwriteChecked overwrites an existing file in place, for files whose inode must not change
+// because it is locked. A concurrent reader may see partial content. OverwriteChecked does not
+// follow a symlink in the last component of path, and calls check before writing, so that the
+// caller can reject the file.
 func OverwriteVetted(path string, content []byte, check func(fs.FileInfo) error) error {
 	file, _, err := openChecked(path, os.O_WRONLY|unix.O_NOFOLLOW, check)
 	if err != nil {
@@ -224,7 +241,8 @@ func OverwriteVetted(path string, content []byte, check func(fs.FileInfo) error)
 	return errors.Join(err, file.Close())
 }
 
-// replaceMu is held while this process has a file under the name of its number.
+// replaceMu serializes calls to replace. The name of the temporary file contains the PID, so it is
+// not unique among the goroutines of this process.
 var replaceMu sync.Mutex
 
 func (d *Dir) replace(f File, flush func(*os.File) error) error {
@@ -237,7 +255,8 @@ func (d *Dir) replace(f File, flush func(*os.File) error) error {
 	return d.replaceVia(d, tempPrefix+strconv.Itoa(os.Getpid()), f, flush)
 }
 
-// removeStaleTempFiles removes the unfinished files of processes that have ended.
+// removeStaleTempFiles removes the temporary files that exited processes have left behind. Their
+// names consist of tempPrefix and a PID.
 func (d *Dir) removeStaleTempFiles(tempPrefix string) error {
 	names, err := d.Names()
 	for _, name := range names {

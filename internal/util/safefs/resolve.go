@@ -16,12 +16,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Inside opens a path inside the folder root as if that were the root of all: links are
-// followed, and cannot leave it.
+// OpenInRoot opens the path name as if the directory descriptor root were the root directory
+// (RESOLVE_IN_ROOT). Symlinks are followed, but cannot escape root.
 //
-// A sandbox with RestrictSUIDSGID= has no openat2, since a filter of system calls cannot
-// look into what it is given. There the path is opened as usual, if root is the root of
-// all: it is the same file.
+// systemd's RestrictSUIDSGID= blocks openat2, because a seccomp filter cannot inspect the struct
+// that holds its arguments. In such a sandbox, OpenInRoot falls back to open(2), but only if root
+// is the root directory of the process, where both calls resolve to the same file.
 func Inside(root int, name string, flags int) (int, error) {
 	relative := cmp.Or(strings.TrimLeft(path.Clean("/"+name), "/"), ".")
 	fd, err := openat2(root, relative, flags, 0, unix.RESOLVE_IN_ROOT)
@@ -31,9 +31,10 @@ func Inside(root int, name string, flags int) (int, error) {
 	return fd, err
 }
 
-// ReadInside is ReadFile of a path inside the open folder root, see [Inside]. Only a regular
-// file is opened for reading: others may wait, or lose something. What the kernel makes up has
-// no size, and is not read.
+// ReadFileInRoot is like [ReadFile], but resolves name with [OpenInRoot]. It opens only regular
+// files for reading, because reading a FIFO or device may block or consume data. It also skips
+// files of size zero, which covers the kernel's virtual files. For a skipped file, it returns no
+// data and no error.
 func ReadInside(root int, name string, limit int64) ([]byte, error) {
 	fd, err := Inside(root, name, unix.O_PATH)
 	if err != nil {
@@ -44,17 +45,18 @@ func ReadInside(root int, name string, limit int64) ([]byte, error) {
 	if err := unix.Fstat(fd, &stat); err != nil || stat.Mode&unix.S_IFMT != unix.S_IFREG || stat.Size == 0 {
 		return nil, err
 	}
-	return ReadFile(fmt.Sprintf("/proc/self/fd/%d", fd), limit) // the very file that was looked at
+	return ReadFile(fmt.Sprintf("/proc/self/fd/%d", fd), limit) // reopens the inode that was checked
 }
 
-// isProcessRoot reports that a folder is the root of this process.
+// isProcessRoot reports whether fd refers to the root directory of this process.
 func isProcessRoot(fd int) bool {
 	var dirStat, rootStat unix.Stat_t
 	return unix.Fstat(fd, &dirStat) == nil && unix.Stat("/", &rootStat) == nil && dirStat.Dev == rootStat.Dev && dirStat.Ino == rootStat.Ino
 }
 
-// openComponent opens a name, which is a single component, in a folder. Without openat2 it is
-// as strict: one component leads out by a link alone, and none is followed.
+// openComponent opens name, which must be a single path component, in the directory dir. The
+// fallback to openat is as strict as openat2, because a single component can escape dir only
+// through a symlink, which O_NOFOLLOW rejects.
 func openComponent(dir int, name string, flags int, mode uint32) (int, error) {
 	flags |= unix.O_NOFOLLOW
 	fd, err := openat2(dir, name, flags, mode, unix.RESOLVE_BENEATH|unix.RESOLVE_NO_SYMLINKS)
@@ -64,8 +66,8 @@ func openComponent(dir int, name string, flags int, mode uint32) (int, error) {
 	return fd, err
 }
 
-// OpenPlain opens the directory at an absolute path and follows no link: the owner of a folder on
-// the way must not choose where we write.
+// OpenNoSymlinks opens the directory at an absolute path, and fails if any component is a symlink.
+// Otherwise the owner of a parent directory could redirect the caller's writes.
 func OpenPlain(path string) (*Dir, error) {
 	fd, err := openat2(unix.AT_FDCWD, path, unix.O_RDONLY|unix.O_DIRECTORY, 0, unix.RESOLVE_NO_SYMLINKS)
 	if isOpenat2Blocked(err) {
@@ -74,7 +76,8 @@ func OpenPlain(path string) (*Dir, error) {
 	return newDir(fd, path, err)
 }
 
-// openByComponent is OpenPlain where there is no openat2: name by name, none of them a link.
+// openByComponent is the fallback for [OpenNoSymlinks] if openat2 is blocked. It opens one
+// component at a time and rejects symlinks.
 func openByComponent(path string) (int, error) {
 	dirFD, err := unix.Open("/", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil || !strings.HasPrefix(path, "/") {
@@ -96,16 +99,18 @@ func openat2(dir int, name string, flags int, mode uint32, resolve uint64) (int,
 	return retrySyscall(func() (int, error) { return unix.Openat2(dir, name, &how) })
 }
 
-// isOpenat2Blocked reports that a sandbox may have no openat2: systemd's answers ENOSYS, before version
-// 248 EPERM. EPERM is also what a protected file says, and says to the other calls too.
+// isOpenat2Blocked reports whether err may mean that a sandbox has blocked openat2. systemd's
+// filter returns ENOSYS, or EPERM before version 248. Opening an immutable file can also fail with
+// EPERM, but then the fallback fails in the same way.
 func isOpenat2Blocked(err error) bool {
 	return errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM)
 }
 
-// maxAttempts bounds how often a call is repeated: a lease can have the kernel ask for ever.
+// maxAttempts limits retries, because a file lease can make the kernel return EAGAIN indefinitely.
 const maxAttempts = 1000
 
-// retrySyscall repeats a call while the kernel asks for it (a rename ran beside).
+// retrySyscall repeats call while it fails with EINTR or EAGAIN. openat2 returns EAGAIN if it races
+// with a rename.
 func retrySyscall(call func() (int, error)) (fd int, err error) {
 	for range maxAttempts {
 		fd, err = call()
@@ -119,13 +124,17 @@ func retrySyscall(call func() (int, error)) (fd int, err error) {
 // ErrUntrusted means that a user other than root could have written a file, or redirected its path.
 var ErrUntrusted = errors.New("can be written by other users than root")
 
-// maxSymlinks bounds the links on one way, as the kernel does.
+// maxSymlinks limits the number of symlinks followed in one path. The kernel has the same limit.
 const maxSymlinks = 40
 
-// Follow resolves an absolute path inside root as the kernel does, as long as only root can
-// redirect it. Every folder on the way must be root's, also those that hold links: otherwise a user
-// could choose among root's files. Follow returns how far it came, without links, and with an error
-// the names that are left.
+// ResolveTrusted resolves the symlinks in an absolute path inside root, as the kernel would, and
+// verifies that only the root user can redirect the path. Every directory that it traverses must
+// pass [CheckRootOwned], including the directories that contain symlinks. Otherwise an unprivileged
+// user could make the path point to any file that root owns. A sticky directory that root owns is
+// also accepted, but a symlink in it must be owned by root.
+//
+// It returns the part of the path that it has resolved, which contains no symlinks. On error, it
+// also returns the remaining components.
 func Follow(root, path string) (resolved string, remaining []string, err error) {
 	resolved, remaining = "/", strings.Split(path, "/")
 	for symlinks := 0; len(remaining) > 0; {
@@ -147,14 +156,14 @@ func Follow(root, path string) (resolved string, remaining []string, err error) 
 	return resolved, nil, nil
 }
 
-// readTrustedSymlink returns the target of an entry of a folder, "" if it is not a link. It returns
-// ErrUntrusted if another user could have put it there.
+// readTrustedSymlink returns the target of entry, which is a path in dir, or "" if entry is not a
+// symlink. It returns [ErrUntrusted] if a user other than root could have planted a symlink there.
 func readTrustedSymlink(root, dir, entry string) (string, error) {
 	dirInfo, err := os.Lstat(filepath.Join(root, dir))
 	if err != nil {
 		return "", err
 	}
-	// In a sticky folder such as /tmp, other users cannot replace root's entries.
+	// In a sticky directory such as /tmp, other users cannot replace entries that root owns.
 	sticky := dirInfo.Mode()&os.ModeSticky != 0 && hasTrustedOwner(dirInfo)
 	if err := OwnedByRoot(dir, dirInfo); err != nil && !sticky {
 		return "", err
@@ -169,7 +178,8 @@ func readTrustedSymlink(root, dir, entry string) (string, error) {
 	return os.Readlink(filepath.Join(root, entry))
 }
 
-// OwnedByRoot returns ErrUntrusted for a file that others than root can write.
+// CheckRootOwned returns [ErrUntrusted] if the file is writable by its group or by others, or if
+// its owner is neither root nor the effective user.
 func OwnedByRoot(path string, info os.FileInfo) error {
 	if !hasTrustedOwner(info) || info.Mode().Perm()&0o022 != 0 {
 		return fmt.Errorf("%s %w", path, ErrUntrusted)
@@ -177,7 +187,8 @@ func OwnedByRoot(path string, info os.FileInfo) error {
 	return nil
 }
 
-// hasTrustedOwner also accepts the caller, so that an unprivileged user can run config check.
+// hasTrustedOwner reports whether the file is owned by root or by the effective user. The latter
+// lets an unprivileged user run "config check".
 func hasTrustedOwner(info os.FileInfo) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	return ok && (stat.Uid == 0 || int(stat.Uid) == os.Geteuid())

@@ -15,13 +15,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// withoutOpenat2 does something in a thread for which a filter of system calls answers openat2
-// with an error, as systemd's RestrictSUIDSGID= does.
+// withoutOpenat2 runs fn on a thread whose seccomp filter makes openat2 fail with errno, as
+// systemd's RestrictSUIDSGID= does.
 func withoutOpenat2(t *testing.T, errno unix.Errno, fn func()) {
 	t.Helper()
 	errc := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with what it has lost
+		// The thread is never unlocked, so that the runtime destroys it along with its filter.
+		runtime.LockOSThread()
 		err := installOpenat2Filter(errno)
 		if err == nil {
 			fn()
@@ -33,7 +34,7 @@ func withoutOpenat2(t *testing.T, errno unix.Errno, fn func()) {
 
 func installOpenat2Filter(errno unix.Errno) error {
 	program := []unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // load the syscall number
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_OPENAT2, Jf: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(errno)},
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
@@ -45,8 +46,9 @@ func installOpenat2Filter(errno unix.Errno) error {
 	return unix.Prctl(unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(&filter)), 0, 0)
 }
 
-// TestFallbackBehavesLikeOpenat2 opens the same names with openat2 and without it, as new and old versions of
-// systemd withhold it: each way opens and refuses the same. A mount is no reason to refuse.
+// TestFallbackBehavesLikeOpenat2 checks that the same paths are accepted and rejected with openat2
+// and with the fallback. It blocks openat2 with the errors of both new and old systemd versions.
+// Crossing a mount point must be allowed.
 func TestFallbackBehavesLikeOpenat2(t *testing.T) {
 	path, err := filepath.EvalSymlinks(t.TempDir())
 	must.OK(t, err, os.WriteFile(path+"/file", []byte("x"), 0o600), os.Mkdir(path+"/folder", 0o755), os.Mkdir(path+"/folder/below", 0o755),
@@ -69,16 +71,17 @@ func TestFallbackBehavesLikeOpenat2(t *testing.T) {
 	for _, errno := range []unix.Errno{unix.ENOSYS, unix.EPERM} {
 		withoutOpenat2(t, errno, func() {
 			compare(errno.Error())
-			if _, err := Open(path, "folder"); !errors.Is(err, errno) { // links could leave it
+			if _, err := Open(path, "folder"); !errors.Is(err, errno) { // the fallback would let symlinks escape
 				t.Errorf("inside another root: %v", err)
 			}
 		})
 	}
 }
 
-// tryAllOpens opens what lies in a folder in every way, and says what came of each.
+// tryAllOpens opens the test entries in path with Read, Sub and OpenNoSymlinks, and returns the
+// outcome of each attempt.
 func tryAllOpens(path string) map[string]string {
-	dir, err := Open("/", path+"/folder-link/..") // the way down may have links
+	dir, err := Open("/", path+"/folder-link/..") // Open allows symlinks in the path
 	outcomes := map[string]string{"way": classifyError(err)}
 	if err != nil {
 		return outcomes
@@ -119,7 +122,8 @@ func classifyError(err error) string {
 	return "refused"
 }
 
-// TestOpenInRootGivesUpOnLeasedFile: who owns a file cannot have its opening go on for ever.
+// The owner of a file must not be able to make OpenInRoot retry forever by holding a lease on the
+// file.
 func TestOpenInRootGivesUpOnLeasedFile(t *testing.T) {
 	path := t.TempDir()
 	must.OK(t, os.WriteFile(path+"/file", []byte("x"), 0o600))

@@ -57,7 +57,7 @@ func TestReadFileChecked(t *testing.T) {
 	}
 }
 
-// A reader sees the old file or the new one, however many write.
+// A reader must always see one complete version of the file, even with many concurrent writers.
 func TestConcurrentWriteFileIsAtomic(t *testing.T) {
 	path := t.TempDir() + "/file"
 	content := func(n int) []byte { return []byte(strings.Repeat(strconv.Itoa(n), 1<<14)) }
@@ -85,7 +85,8 @@ func TestConcurrentWriteFileIsAtomic(t *testing.T) {
 	checkDirEntries(t, path[:strings.LastIndex(path, "/")], "file")
 }
 
-// What lies at the names that are used is replaced, and not written through.
+// Symlinks and hard links at the target name or at the temporary name must be replaced, and the
+// file that they refer to must stay unchanged.
 func TestReplaceDoesNotWriteThroughLinks(t *testing.T) {
 	dir, path := newTestDir(t)
 	tempName := ".file.new-" + strconv.Itoa(os.Getpid())
@@ -101,7 +102,7 @@ func TestReplaceDoesNotWriteThroughLinks(t *testing.T) {
 	checkDirEntries(t, path, "file", "other")
 }
 
-// What a process that ended left is removed; what another one writes is its own.
+// The temporary file of a process that is still running must be left in place.
 func TestReplaceRemovesTempFilesOfExitedProcesses(t *testing.T) {
 	dir, path := newTestDir(t)
 	exited := exec.Command("true")
@@ -114,7 +115,6 @@ func TestReplaceRemovesTempFilesOfExitedProcesses(t *testing.T) {
 	checkDirEntries(t, path, liveTemp, ".file.new-x", "file")
 }
 
-// What cannot be put in its place leaves nothing.
 func TestFailedReplaceLeavesNoTempFile(t *testing.T) {
 	dir, path := newTestDir(t)
 	must.OK(t, os.MkdirAll(path+"/file/x", 0o755))

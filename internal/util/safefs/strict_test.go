@@ -11,7 +11,6 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestOpenNoSymlinksRejectsSymlinkInAnyComponent: a link is refused wherever on the way it is.
 func TestOpenNoSymlinksRejectsSymlinkInAnyComponent(t *testing.T) {
 	root := t.TempDir()
 	must.OK(t, os.MkdirAll(root+"/real/folder", 0o755), os.Symlink("real", root+"/way"), os.Symlink("folder", root+"/real/last"), os.WriteFile(root+"/file", nil, 0o600))

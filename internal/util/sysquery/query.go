@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package sysquery asks programs of the system what a static program cannot see by itself:
-// package databases, and the name service with its modules (SSSD, LDAP, systemd).
+// Package sysquery runs system programs to query data that a statically linked binary cannot access
+// directly: package databases, and the name service with its NSS modules (SSSD, LDAP, systemd).
+// Start reading at [Run].
 //
-// A question has a deadline, its answer a bounded size, and the program a full path and an
-// environment of its own. The package never starts a shell, never writes, and never passes
-// on a name that would be taken for an option.
+// Each program is started by its absolute path, with a fixed environment, a timeout and a limit on
+// its output. The package never starts a shell or modifies the system. [Getent] rejects names that
+// getent would parse as an option.
 package sysquery
 
 import (
@@ -20,20 +21,21 @@ import (
 	"time"
 )
 
-// What one answer may cost. Directory and name servers that are down are waited for, some
-// seconds each, before the next one is asked.
+// Limits for one query. The timeout is long because the name service waits several seconds for each
+// unreachable directory server or name server before it tries the next.
 const (
 	timeout   = 30 * time.Second
 	maxOutput = 64 << 10 // bytes
 )
 
-// Run starts a program by its full path, without a shell, and returns what it prints.
+// Run runs program without a shell and returns its standard output. The program must be given as an
+// absolute path.
 func Run(ctx context.Context, program string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir, cmd.Env = "/", []string{"LC_ALL=C", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"}
-	cmd.WaitDelay = time.Second // for what it has started itself
+	cmd.WaitDelay = time.Second // in case a child process keeps stdout open
 	var stdout limitedBuffer
 	cmd.Stdout = &stdout
 	err := cmd.Run()
@@ -46,7 +48,8 @@ func Run(ctx context.Context, program string, args ...string) (string, error) {
 	return stdout.String(), nil
 }
 
-// limitedBuffer takes no more than maxOutput, and has the program end that writes more.
+// limitedBuffer stores up to maxOutput bytes. Further writes fail, which closes the pipe and
+// normally terminates the program.
 type limitedBuffer struct {
 	strings.Builder
 	tooLong bool
@@ -60,11 +63,12 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 	return b.Builder.Write(p)
 }
 
-// getentPaths is where distributions have it.
+// getentPaths lists the locations of getent in different distributions.
 var getentPaths = []string{"/usr/bin/getent", "/bin/getent", "/run/current-system/sw/bin/getent"}
 
-// Names asks the name service of the system (nsswitch.conf(5)) for one name, and returns the
-// lines of its answer. An unknown name is fs.ErrNotExist, as is any without getent.
+// Getent looks up name in a database of the system's name service (see nsswitch.conf(5)), and
+// returns the lines that getent prints. It returns fs.ErrNotExist if the name is unknown or if
+// getent is not installed.
 func Names(ctx context.Context, database, name string) ([]string, error) {
 	if name == "" || name[0] == '-' || strings.ContainsFunc(name, func(r rune) bool { return r < ' ' }) {
 		return nil, fs.ErrNotExist
@@ -85,19 +89,19 @@ func Names(ctx context.Context, database, name string) ([]string, error) {
 	return nil, fs.ErrNotExist
 }
 
-// exitNotFound is getent's exit code for a name that is not found.
+// exitNotFound is the exit code of getent for an unknown name.
 const exitNotFound = 2
 
-// Addresses asks the name service of the system for the IP addresses of a host, in the order
-// in which to try them. It finds what Go's resolver does not: names of mDNS, systemd-resolved,
-// winbind and other modules. An unknown name is fs.ErrNotExist.
+// LookupHost resolves host with the system's name service, and returns its IP addresses in order of
+// preference. Unlike Go's resolver, it supports mDNS, systemd-resolved, winbind and other NSS
+// modules. It returns fs.ErrNotExist if the name is unknown.
 func Addresses(ctx context.Context, host string) ([]netip.Addr, error) {
 	lines, err := Names(ctx, "ahosts", host)
 	if err != nil {
 		return nil, err
 	}
 	var addrs []netip.Addr
-	for _, line := range lines { // "127.0.0.1       STREAM localhost"
+	for _, line := range lines { // for example "127.0.0.1 STREAM localhost"
 		address, socketType, _ := strings.Cut(line, " ")
 		if ip, err := netip.ParseAddr(address); err == nil && strings.HasPrefix(strings.TrimSpace(socketType), "STREAM") {
 			addrs = append(addrs, ip.Unmap())

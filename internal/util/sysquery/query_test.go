@@ -21,7 +21,7 @@ func TestRunUsesCleanEnvironmentAndReportsFailure(t *testing.T) {
 	}
 }
 
-// An answer without an end, and one that does not come, are errors soon.
+// Run must fail promptly if the program writes endless output or hangs.
 func TestRunLimitsOutputAndTime(t *testing.T) {
 	start := time.Now()
 	if _, err := Run(t.Context(), "/usr/bin/yes"); err == nil || !strings.Contains(err.Error(), "more than 64 KiB") {
@@ -53,7 +53,7 @@ func TestLookupHost(t *testing.T) {
 	if err != nil || len(addrs) == 0 || !addrs[0].IsLoopback() {
 		t.Errorf("localhost: %v, %v", addrs, err)
 	}
-	invalidName := strings.Repeat("x", 64) // too long for DNS, so that no name server is asked
+	invalidName := strings.Repeat("x", 64) // too long for a DNS label, so no query is sent
 	for _, host := range []string{"", "--help", invalidName} {
 		if addrs, err := Addresses(t.Context(), host); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%q: %v, %v", host, addrs, err)

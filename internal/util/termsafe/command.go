@@ -7,9 +7,11 @@ import (
 	"strings"
 )
 
-// Command returns a command as a person types it: every word stays one word, whoever chose
-// it. What is not printable is escaped (POSIX.1-2024, 2.2.4); a shell that does not know that
-// takes it for another word, and for nothing else.
+// Command formats args as a shell command for the operator to copy. Each argument remains a single
+// word, even if an attacker chose it.
+//
+// Arguments with unprintable characters are escaped with $'...' (POSIX.1-2024, 2.2.4). A shell
+// without that syntax reads a different value, but still treats it as one literal word.
 func Command(args ...string) string {
 	quoted := make([]string, len(args))
 	for i, arg := range args {
@@ -21,7 +23,7 @@ func Command(args ...string) string {
 	return strings.Join(quoted, " ")
 }
 
-// Quote returns any text as one word of a POSIX shell.
+// Quote quotes text, if necessary, so that a POSIX shell reads it as one literal word.
 func Quote(text string) string {
 	const safe = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-=:,+%@"
 	if text != "" && strings.Trim(text, safe) == "" {

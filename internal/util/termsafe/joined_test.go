@@ -15,13 +15,16 @@ import (
 	"testing"
 )
 
-// commandPrefix is a command whose next word is put behind a text.
+// commandPrefix matches a string that ends in the middle of a shell command, so that anything
+// appended to it becomes part of an argument.
 var commandPrefix = regexp.MustCompile(`(?:^|[ ($])(?:bao (?:read|write|patch|delete|list|token|auth|operator)|` +
 	`omen (?:join-line|approve|host|quarantine|enable|replace|remove|release|baseline)|omen-agent [a-z]+ --|ssh -|mount -|sudo|` +
 	`systemctl|journalctl|keylime_tenant|useradd|fuser|namei|chattr|chown|chmod|mkdir|rm|mv|ln|cp)(?: [^ :;,"]+)* [^ :;,"]*$`)
 
-// TestProductCodeEscapesPrintedValues: the programs print values as lines, and whatever becomes a word of a command to be typed goes through
-// Command, which quotes it. Only constants may be joined by +.
+// TestProductCodeEscapesPrintedValues is a lint check of the product's source code. Packages in cmd
+// must print with this package's Fprintf instead of fmt's. Variables must be inserted into
+// suggested shell commands with Command, which quotes them. Only constants may be concatenated
+// directly.
 func TestProductCodeEscapesPrintedValues(t *testing.T) {
 	files, constants := parseProductSources(t)
 	for name, file := range files {
@@ -54,7 +57,8 @@ func TestProductCodeEscapesPrintedValues(t *testing.T) {
 	}
 }
 
-// parseProductSources are the files of the programs, and the names of all constants.
+// parseProductSources parses the product's non-test Go files. It returns them keyed by path, and
+// the names of all constants that they declare.
 func parseProductSources(t *testing.T) (files map[string]*ast.File, constants []string) {
 	t.Helper()
 	files = map[string]*ast.File{}
@@ -100,7 +104,8 @@ func stringLiteral(e ast.Expr) (string, bool) {
 	return text, err == nil
 }
 
-// qualifiedName is how a value is called where it is used; a constant, with its package.
+// qualifiedName returns the source text of an identifier or selector expression, such as
+// "pkg.Name".
 func qualifiedName(e ast.Expr) string {
 	if s, ok := e.(*ast.SelectorExpr); ok {
 		return qualifiedName(s.X) + "." + s.Sel.Name

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package termsafe keeps text of servers, hosts and files text: it never moves a terminal's
-// cursor, never begins a line of its own, and is never more than a word of a command.
+// Package termsafe sanitizes untrusted text from servers, hosts and files before it is printed.
+// Sanitized text cannot send control sequences to the terminal, forge a line of output, or add
+// words to a suggested shell command. Start reading at [Fprintf] and [Command].
 //
-// It knows no value of this module, so that every package may use it.
+// It imports no other package of this module, so that every package can use it.
 package termsafe
 
 import (
@@ -17,7 +18,8 @@ import (
 	"unicode/utf8"
 )
 
-// Line returns text as one printable line.
+// Line converts text to a single printable line. It replaces each white space character with a
+// space, and other unprintable characters with U+FFFD.
 func Line(text string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -31,7 +33,8 @@ func Line(text string) string {
 	}, text)
 }
 
-// Short returns the beginning of a text as one line of at most so many bytes.
+// ShortLine is like [Line], but also collapses white space and truncates the result to at most
+// maxBytes bytes.
 func Short(text string, maxBytes int) string {
 	text = strings.Join(strings.Fields(Line(text[:min(len(text), 4*maxBytes)])), " ")
 	if len(text) <= maxBytes {
@@ -40,11 +43,11 @@ func Short(text string, maxBytes int) string {
 	return strings.ToValidUTF8(text[:maxBytes-len("…")], "") + "…"
 }
 
-// Text is printable, and has lines of its own.
+// Text is a sanitized string that may contain newlines. [Fprintf] prints it unchanged.
 type Text string
 
-// Lines returns a text of several lines. All but the first begin with indent, so that none
-// looks like one of the program's.
+// Lines sanitizes multi-line text. It prefixes every line except the first with indent, so that the
+// lines cannot be mistaken for the program's own output.
 func Lines(text, indent string) Text {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
@@ -53,12 +56,13 @@ func Lines(text, indent string) Text {
 	return Text(strings.Join(lines, "\n"+indent))
 }
 
-// IsText reports whether a text has nothing but printable characters and line feeds.
+// IsPrintable reports whether text is valid UTF-8 that contains only printable characters and
+// newlines.
 func IsText(text string) bool {
 	return utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) })
 }
 
-// JSON returns a value as indented JSON. Characters that are not printable are escaped.
+// JSON encodes value as indented JSON, with all unprintable characters escaped.
 func JSON(value any) (string, error) {
 	encoded, err := json.MarshalIndent(value, "", "  ")
 	var out strings.Builder
@@ -74,7 +78,8 @@ func JSON(value any) (string, error) {
 	return out.String(), err
 }
 
-// Show prints a value as JSON, or in the columns that text parts by tabs.
+// PrintJSONOrTable writes value to w as JSON if asJSON is set. Otherwise it calls writeTable, and
+// aligns the tab-separated columns that writeTable produces.
 func Show[T any](w io.Writer, asJSON bool, value T, writeTable func(io.Writer, T)) error {
 	if asJSON {
 		encoded, err := JSON(value)
@@ -88,11 +93,11 @@ func Show[T any](w io.Writer, asJSON bool, value T, writeTable func(io.Writer, T
 	return table.Flush()
 }
 
-// Fprintf is fmt.Fprintf for a format of ours and values that may be somebody else's: each
-// but a [Text] becomes one printable line.
+// Fprintf is like fmt.Fprintf for a trusted format and untrusted arguments. It passes each
+// formatted argument through [Line], unless the argument is a [Text].
 func Fprintf(w io.Writer, format string, args ...any) {
 	for i, arg := range args {
-		if _, ok := arg.(int); !ok { // a width is none
+		if _, ok := arg.(int); !ok { // an int may be the width for %*d
 			args[i] = sanitizedArg{arg}
 		}
 	}
@@ -101,11 +106,11 @@ func Fprintf(w io.Writer, format string, args ...any) {
 
 type sanitizedArg struct{ any }
 
-// Format is of fmt.Formatter.
+// Format implements fmt.Formatter.
 func (a sanitizedArg) Format(state fmt.State, verb rune) {
 	text, ok := a.any.(Text)
 	if !ok {
 		text = Text(Line(fmt.Sprintf(fmt.FormatString(state, verb), a.any)))
 	}
-	_, _ = io.WriteString(state, string(text)) // fmt keeps the error
+	_, _ = io.WriteString(state, string(text)) // state is an in-memory buffer
 }

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// hostileInput has what ends a line, a word or a terminal's patience.
+// hostileInput contains a newline, shell metacharacters, terminal escape sequences and invalid
+// UTF-8.
 const hostileInput = "a'b\"c\n; $(id) `id` \\ \x1b]52;c;aWQ=\x07\u009b2J\u202e\xff ü"
 
 func TestSanitizingFunctions(t *testing.T) {
@@ -50,8 +51,8 @@ func TestJSONEscapesUnprintableCharacters(t *testing.T) {
 	}
 }
 
-// TestCommandRoundTripsThroughShell: a shell reads the very words, or where it is too old for some, others that do
-// nothing.
+// bash must recover exactly the original arguments. An older sh without $'...' may read different
+// values, but must not split or execute them.
 func TestCommandRoundTripsThroughShell(t *testing.T) {
 	args := []string{"a b", "$(id)", "it's", "", "*", "~", "!!", "#", "a;id", hostileInput, "ends\n"}
 	command := Command(append([]string{"printf", `<%s>`}, args...)...)
