@@ -71,7 +71,8 @@ func (c *Client) Challenge(ctx context.Context, request attest.ChallengeRequest)
 	}
 	result, err := runFailover(ctx, c.newFailover(opChallenge, c.nodes), func(ctx context.Context, node Node) (challengeResult, *Error) {
 		challenge := new(attest.Challenge)
-		return challengeResult{challenge, node}, c.newCall(opChallenge, node).write(ctx, c.authPath+"/challenge", body, Token{}, decodeInto(challenge))
+		failure := c.newCall(opChallenge, node).write(ctx, c.authPath+"/challenge", body, Token{}, decodeInto(challenge))
+		return challengeResult{challenge, node}, failure
 	})
 	return result.challenge, result.node, err
 }
@@ -127,7 +128,8 @@ func (c *Client) Sign(ctx context.Context, s *Session, path, role string, csrPEM
 	f.sequential = true // concurrent requests could issue two certificates
 	return runFailover(ctx, f, func(ctx context.Context, node Node) (*Signed, *Error) {
 		signed := new(Signed)
-		return signed, s.markIfExpired(c.newCall(opSign, node).write(ctx, path+"/sign/"+role, body, s.Token, decodeInto(signed)))
+		failure := c.newCall(opSign, node).write(ctx, path+"/sign/"+role, body, s.Token, decodeInto(signed))
+		return signed, s.markIfExpired(failure)
 	})
 }
 
@@ -231,7 +233,8 @@ func (c *Client) readPublic(ctx context.Context, path, endpoint string) (body []
 		return nil, fmt.Errorf("invalid path %q", sanitize(path))
 	}
 	for _, node := range c.nodes {
-		if body, err = c.newCall(opReadPublic, node).readRaw(ctx, path+"/"+endpoint); err == nil {
+		body, err = c.newCall(opReadPublic, node).readRaw(ctx, path+"/"+endpoint)
+		if err == nil {
 			break
 		}
 	}

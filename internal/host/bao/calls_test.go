@@ -53,7 +53,11 @@ func checkRequests(t *testing.T, requests []recordedRequest) {
 	for i, r := range requests {
 		paths = append(paths, r.method+" "+r.path)
 		token := r.header.Get("X-Vault-Token")
-		if want := map[bool]string{true: secretToken}[i == 2]; token != want {
+		want := ""
+		if i == 2 { // only the sign request is authenticated
+			want = secretToken
+		}
+		if token != want {
 			t.Errorf("%s carries the token %q, want %q", r.path, token, want)
 		}
 		if got := r.header.Get("X-Vault-Namespace"); got != "team/a" {

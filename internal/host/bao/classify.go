@@ -36,10 +36,16 @@ func (c *call) classify(err error) *Error {
 		return e
 	}
 	e.classifyTransportError(err)
-	switch sent, connected := c.sentAt.Load(), c.connectedAt.Load(); {
-	case !errors.Is(e.Err, context.DeadlineExceeded):
+	if !errors.Is(e.Err, context.DeadlineExceeded) {
+		return e
+	}
+	// Report which step of the request timed out.
+	sent := c.sentAt.Load()
+	connected := c.connectedAt.Load()
+	switch {
 	case sent != nil: // the server has the whole request, so it is merely slow
-		e.Kind, e.Message = KindOverloaded, "connected, but no answer to "+e.Op+" in "+dial.Seconds(time.Since(*sent))
+		e.Kind = KindOverloaded
+		e.Message = "connected, but no answer to " + e.Op + " in " + dial.Seconds(time.Since(*sent))
 	case connected != nil:
 		e.Message = "connected, but no TLS handshake in " + dial.Seconds(time.Since(*connected))
 	case !strings.Contains(e.Message, "dial tcp"):
@@ -55,9 +61,11 @@ func (e *Error) classifyHTTPError(err error) {
 		text = strings.Join(responseErr.Errors, "; ") // the raw body if the response has no "errors" array
 	}
 	e.Message = sanitize(text)
-	switch rule := rulePattern.FindStringSubmatch(text); {
+	rule := rulePattern.FindStringSubmatch(text)
+	switch {
 	case rule != nil && (e.Op == opChallenge || e.Op == opLogin):
-		e.Kind, e.Rule = KindRefused, attest.Rule(rule[1])
+		e.Kind = KindRefused
+		e.Rule = attest.Rule(rule[1])
 	case e.Status == http.StatusForbidden:
 		e.Kind = KindDenied
 	case e.Status == http.StatusTooManyRequests || e.Status == http.StatusPreconditionFailed:
@@ -91,27 +99,36 @@ func (e *Error) classifyTransportError(err error) {
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err // omit the method and URL from the message
 	}
-	e.Status, e.Message = 0, sanitize(strings.ReplaceAll(err.Error(), "\n", "; ")) // a dial error has one line per IP address
+	e.Status = 0
+	e.Message = sanitize(strings.ReplaceAll(err.Error(), "\n", "; ")) // a dial error has one line per IP address
 	switch {
 	case errors.As(err, &verifyErr):
 		e.classifyCertificateError(verifyErr)
 	case errors.As(err, &redirectErr):
-		e.Kind, e.Status, e.Message = KindRedirect, redirectErr.status, ""
+		e.Kind = KindRedirect
+		e.Status = redirectErr.status
+		e.Message = ""
 	case errors.As(err, &tooLongErr):
-		e.Kind, e.Message = KindGarbage, fmt.Sprintf("the answer is longer than %d bytes", tooLongErr.Limit)
+		e.Kind = KindGarbage
+		e.Message = fmt.Sprintf("the answer is longer than %d bytes", tooLongErr.Limit)
 	case errors.As(err, new(tls.RecordHeaderError)), errors.Is(err, http.ErrSchemeMismatch):
-		e.Kind, e.Message = KindGarbage, "this port does not speak TLS"
+		e.Kind = KindGarbage
+		e.Message = "this port does not speak TLS"
 	case errors.As(err, new(*json.SyntaxError)), errors.As(err, new(*json.UnmarshalTypeError)):
-		e.Kind, e.Message = KindGarbage, "the answer is not from OpenBao"
+		e.Kind = KindGarbage
+		e.Message = "the answer is not from OpenBao"
 	case strings.Contains(e.Message, msgClientCertRequired), strings.Contains(e.Message, msgUnsupportedTLSVersion):
 		e.Kind = KindTLS
 	case errors.Is(err, context.Canceled):
-		e.Kind, e.Err = KindCancelled, context.Canceled
+		e.Kind = KindCancelled
+		e.Err = context.Canceled
 	case errors.As(err, &lookupErr):
-		e.Kind, e.Message = KindUnreachable, sanitize(lookupErr.Error())
+		e.Kind = KindUnreachable
+		e.Message = sanitize(lookupErr.Error())
 	case errors.Is(err, syscall.ETIMEDOUT): // the machine is down, not slow; see setTCPUserTimeout
 	case errors.As(err, &netErr) && netErr.Timeout(), errors.Is(err, context.DeadlineExceeded):
-		e.Kind, e.Err = KindUnreachable, context.DeadlineExceeded
+		e.Kind = KindUnreachable
+		e.Err = context.DeadlineExceeded
 	}
 }
 
@@ -125,7 +142,8 @@ func (e *Error) classifyCertificateError(verifyErr *tls.CertificateVerificationE
 		e.Message = sanitize(verifyErr.Err.Error())
 		return
 	}
-	e.Kind, e.Message = KindUnknownCA, "the server's certificate is not signed by a CA in ca_file"
+	e.Kind = KindUnknownCA
+	e.Message = "the server's certificate is not signed by a CA in ca_file"
 	if chain := verifyErr.UnverifiedCertificates; len(chain) > 0 {
 		last := chain[len(chain)-1]
 		e.Served = &ServedCA{

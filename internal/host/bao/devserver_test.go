@@ -172,7 +172,8 @@ func (s *devServer) enrol(t *testing.T, h testHost) Token {
 	r := readRoleTemplates(t)
 	policy := ""
 	for usage, role := range map[string]map[string]any{"server": r.Server, "client": r.Client} {
-		role["allowed_domains"], role["allowed_uri_sans"] = h.domains, h.uris
+		role["allowed_domains"] = h.domains
+		role["allowed_uri_sans"] = h.uris
 		if usage == "server" {
 			role["allowed_ip_sans_cidr"] = h.ips
 		}

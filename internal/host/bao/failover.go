@@ -67,7 +67,7 @@ func (c *candidate) withTrace(ctx context.Context) context.Context {
 
 func (c *Client) newFailover(op string, nodes []Node) *failover {
 	f := &failover{op: op, timing: c.timing, cooldowns: c.cooldowns, deadline: time.Now().Add(c.timing.retryWindow)}
-	f.jitter = rand.Float64() //nolint:gosec // spreads requests, hides nothing
+	f.jitter = rand.Float64() //nolint:gosec // jitter does not need to be unpredictable
 	for _, node := range nodes {
 		f.candidates = append(f.candidates, &candidate{node: node})
 	}
@@ -98,7 +98,8 @@ func runFailover[T any](ctx context.Context, f *failover, attempt func(context.C
 		result, err := attempt(c.withTrace(requestCtx), c.node)
 		results <- attemptResult[T]{c, result, err}
 	}
-	for done := ctx.Done(); ; {
+	done := ctx.Done()
+	for {
 		wakeup := f.startNext(ctx, send)
 		if wakeup == nil && f.pending == 0 {
 			return zero, f.bestError(ctx)
@@ -132,7 +133,9 @@ func (f *failover) startNext(ctx context.Context, send func(*candidate)) <-chan 
 	case wait > 0:
 		return time.After(wait)
 	}
-	next.skip, next.started, f.latest = true, now, next
+	next.skip = true
+	next.started = now
+	f.latest = next
 	next.connected.Store(false)
 	f.pending++
 	go send(next)
@@ -167,7 +170,8 @@ func (f *failover) nextCandidate(now time.Time) (next *candidate, wait time.Dura
 // than the cancellation.
 func (f *failover) recordFailure(ctx context.Context, c *candidate, err *Error) (final bool) {
 	final = !err.Retryable() && !err.isWrongServer() || f.sequential && err.Kind == KindOverloaded
-	if c.skip = err.isWrongServer(); !c.skip && !final {
+	c.skip = err.isWrongServer()
+	if !c.skip && !final {
 		f.cooldowns.Store(c.node, cooldown{f.retryTime(c, err.RetryAfter), err})
 	}
 	if c.lastErr == nil || ctx.Err() == nil {
@@ -212,7 +216,8 @@ func (f *failover) bestError(ctx context.Context) error {
 			}
 			if best == nil {
 				copied := *failure // the original may be shared with an earlier call
-				copied.Op, best = f.op, &copied
+				copied.Op = f.op
+				best = &copied
 				continue
 			}
 			best.Others = append(best.Others, c.node.Address+": "+string(kind))

@@ -61,7 +61,8 @@ func TestFailoverHedgesAroundHungNode(t *testing.T) {
 		t.Errorf("answered by %q, %v", node.Address, err)
 	}
 	client = newClientForNodes(t, good, hung)
-	client.timing.hedgeDelay, client.timing.connectedHedgeDelay = 0, 0
+	client.timing.hedgeDelay = 0
+	client.timing.connectedHedgeDelay = 0
 	if _, node, err := client.Challenge(t.Context(), challengeRequest()); err != nil || node.Address != good.URL {
 		t.Errorf("answered by %q, %v", node.Address, err)
 	}
@@ -78,7 +79,8 @@ func TestSignIsNeverHedged(t *testing.T) {
 	})
 	other := newFakeNode(t, healthyHandler)
 	client := newClientForNodes(t, slow, other)
-	client.timing.hedgeDelay, client.timing.connectedHedgeDelay = time.Millisecond, time.Millisecond
+	client.timing.hedgeDelay = time.Millisecond
+	client.timing.connectedHedgeDelay = time.Millisecond
 	if _, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour); err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +131,8 @@ func TestFailoverSpreadsRetriesEvenly(t *testing.T) {
 		nodes := []Node{{Address: "a"}, {Address: "b"}, {Address: "c"}}
 		lastByNode := map[string]time.Time{}
 		var lastRequest time.Time
-		requests, start := 0, time.Now()
+		requests := 0
+		start := time.Now()
 		_, err := runFailover(t.Context(), client.newFailover(opChallenge, nodes), func(_ context.Context, n Node) (int, *Error) {
 			now := time.Now()
 			if gap := now.Sub(lastByNode[n.Address]); gap < time.Second {
@@ -138,7 +141,8 @@ func TestFailoverSpreadsRetriesEvenly(t *testing.T) {
 			if gap := now.Sub(lastRequest); now.Sub(start) > 2*time.Second && gap > 340*time.Millisecond {
 				t.Errorf("nobody asked for %s", gap)
 			}
-			lastByNode[n.Address], lastRequest = now, now
+			lastByNode[n.Address] = now
+			lastRequest = now
 			requests++
 			return 0, &Error{Op: opChallenge, Address: n.Address, Kind: KindRedirect}
 		})

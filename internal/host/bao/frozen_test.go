@@ -32,10 +32,12 @@ func TestSignWaitsForFrozenServer(t *testing.T) {
 				healthyHandler(w, r)
 			})
 			_ = n.Listener.Close()
-			n.Listener, n.EnableHTTP2 = network, true
+			n.Listener = network
+			n.EnableHTTP2 = true
 			n.StartTLS()
 			client := newClientForNodes(t, n)
-			client.timing, client.transport.DialContext = defaultTiming, network.dial
+			client.timing = defaultTiming
+			client.transport.DialContext = network.dial
 			_, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour)
 			if (err == nil) != (wantErr == "") || err != nil && !strings.Contains(err.Error(), wantErr) {
 				t.Errorf("frozen for %s: %v", freezeFor, err)
@@ -136,7 +138,9 @@ func TestSignFailsOverFromDeadMachine(t *testing.T) {
 	dying.StartTLS()
 	t.Cleanup(dying.CloseClientConnections)
 	client := newClientForNodes(t, dying, other)
-	client.timing.requestTimeout, client.timing.retryWindow, client.timing.tcpUserTimeout = time.Minute, time.Minute, 200*time.Millisecond
+	client.timing.requestTimeout = time.Minute
+	client.timing.retryWindow = time.Minute
+	client.timing.tcpUserTimeout = 200 * time.Millisecond
 	client.transport.HTTP2.SendPingTimeout = 100 * time.Millisecond
 	if _, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour); err != nil || len(other.receivedRequests()) != 1 {
 		t.Errorf("the next address was asked %d times: %v", len(other.receivedRequests()), err)

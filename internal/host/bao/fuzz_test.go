@@ -54,7 +54,8 @@ func FuzzResponse(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		client.api, client.cooldowns = apiClient, new(cooldownTable)
+		client.api = apiClient
+		client.cooldowns = new(cooldownTable)
 		node := client.Nodes()[0]
 		if _, _, err := client.Challenge(t.Context(), challengeRequest()); err != nil {
 			_ = asError(t, err)

@@ -76,7 +76,8 @@ func TestHedgeDelayDependsOnConnectionState(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				client := &Client{cooldowns: new(cooldownTable), timing: defaultTiming}
-				start, secondStart := time.Now(), time.Duration(0)
+				start := time.Now()
+				var secondStart time.Duration
 				f := client.newFailover(opChallenge, []Node{{Address: "first"}, {Address: "second"}})
 				responder, err := runFailover(t.Context(), f, func(ctx context.Context, n Node) (string, *Error) {
 					responseDelay := 45 * time.Second

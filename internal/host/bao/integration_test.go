@@ -91,7 +91,8 @@ func (s *serverFixture) testIssue(t *testing.T) {
 	}
 	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
-			tc.request.Name, tc.request.TTL = "test", 12*time.Hour
+			tc.request.Name = "test"
+			tc.request.TTL = 12 * time.Hour
 			issued, err := s.issue(t, tc.host, tc.request)
 			if err != nil {
 				t.Fatal(err)
@@ -154,8 +155,10 @@ func (s *serverFixture) testErrors(t *testing.T) {
 	if e := asError(t, err); e.Kind != KindRejected || !strings.Contains(e.Message, "web1.example not allowed by this role") {
 		t.Errorf("name of another host: %v", err)
 	}
-	request.CommonName, request.IP = "web.example", parseAddrs("10.10.2.62")
-	if _, ipErr := s.issue(t, "web", request); !NotAllowed(err) || !NotAllowed(ipErr) {
+	request.CommonName = "web.example"
+	request.IP = parseAddrs("10.10.2.62")
+	_, ipErr := s.issue(t, "web", request)
+	if !NotAllowed(err) || !NotAllowed(ipErr) {
 		t.Errorf("not told from other errors: %v; %v", err, ipErr)
 	}
 	badSession := *s.sessions["web"]
@@ -188,11 +191,11 @@ func (s *serverFixture) testPKIRole(t *testing.T) {
 	for _, role := range []string{"web.server", "web.none"} {
 		_, err := read(role)
 		e := asError(t, err)
-		if _, line, found := strings.Cut(e.Hint(), ": "); e.Kind != KindDenied || !e.Final() || !found {
+		_, line, found := strings.Cut(e.Hint(), ": ")
+		if e.Kind != KindDenied || !e.Final() || !found {
 			t.Fatalf("%v: %s", err, e.Hint())
-		} else {
-			policy += "\n" + line
 		}
+		policy += "\n" + line
 	}
 	s.server.write(t, "sys/policies/acl/omen-host-web", map[string]any{"policy": policy})
 	role, err := read("web.server")

@@ -3,7 +3,6 @@
 package bao
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
@@ -54,7 +53,7 @@ func Pinned(ctx context.Context, address, path, digest string, limit int64) ([]b
 // response.
 func (c *call) getUnverified(ctx context.Context, rawURL string, limit int64) (body []byte, err error) {
 	transport := newTransport(nil, "")
-	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true} //nolint:gosec // the digest vouches for the answer
+	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true} //nolint:gosec // the caller verifies the digest of the response
 	transport.DisableKeepAlives = true
 	defer transport.CloseIdleConnections()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, rawURL, nil)
@@ -73,5 +72,9 @@ func (c *call) getUnverified(ctx context.Context, rawURL string, limit int64) (b
 		return nil, err
 	}
 	body, err = io.ReadAll(http.MaxBytesReader(nil, response.Body, limit))
-	return body, cmp.Or(err, ctx.Err()) // The body may be incomplete if the context was canceled during the read.
+	if err != nil {
+		return body, err
+	}
+	// The body may be incomplete if the context was canceled during the read.
+	return body, ctx.Err()
 }

@@ -90,8 +90,9 @@ func (c *Client) setTCPUserTimeout(info httptrace.GotConnInfo) {
 // Retry-After in seconds (RFC 9110, section 10.2.3). The value is not capped, because the interval
 // of a quota can be several days.
 func (c *call) recordResponse(response *api.Response) {
-	seconds, _ := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 32) //nolint:errcheck // 0, or the maximum
-	c.status, c.retryAfter = response.StatusCode, time.Duration(seconds)*time.Second
+	seconds, _ := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 32) //nolint:errcheck // on error, ParseUint returns 0 or the maximum value
+	c.status = response.StatusCode
+	c.retryAfter = time.Duration(seconds) * time.Second
 }
 
 // recordClockOffset updates the clock offset from the Date header of a response (RFC 9110, section

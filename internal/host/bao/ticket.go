@@ -32,7 +32,8 @@ func (c *Client) unwrapTicket(ctx context.Context, wrappingToken Token, first No
 	}
 	failure = c.newCall(opUnwrap, node).writeOnce(ctx, "sys/wrapping/unwrap", nil, wrappingToken, func(secret *api.Secret) error {
 		text, _ := secret.Data["ticket"].(string)
-		if ticket, err = base64.StdEncoding.Strict().DecodeString(text); err != nil || len(ticket) != attest.TicketSize {
+		ticket, err = base64.StdEncoding.Strict().DecodeString(text)
+		if err != nil || len(ticket) != attest.TicketSize {
 			return errors.New("the wrapped response has no ticket")
 		}
 		return nil

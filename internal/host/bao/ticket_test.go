@@ -212,7 +212,8 @@ func (s *serverFixture) testLargestLogin(t *testing.T) {
 	client.timing = s.client.timing
 	node := client.Nodes()[0]
 	request := loginRequest(node)
-	request.PCRs, request.EventLog = [][]byte{make([]byte, 32)}, make([]byte, attest.MaxEventLog)
+	request.PCRs = [][]byte{make([]byte, 32)}
+	request.EventLog = make([]byte, attest.MaxEventLog)
 	_, err := client.Login(t.Context(), node, request)
 	if e := asError(t, err); !strings.Contains(e.Message, "role_id") {
 		t.Errorf("%v", err)

@@ -27,7 +27,8 @@ func TestSignIsNotRetriedAfterTimeout(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			slow, other := newFakeNode(t, tc.handler), newFakeNode(t, healthyHandler)
 			client := newClientForNodes(t, slow, other)
-			client.timing.requestTimeout, client.timing.retryInterval = 300*time.Millisecond, time.Millisecond
+			client.timing.requestTimeout = 300 * time.Millisecond
+			client.timing.retryInterval = time.Millisecond
 			_, err := client.Sign(t.Context(), &Session{Node: client.Nodes()[0]}, "pki", "a.server", nil, time.Hour)
 			e := asError(t, err)
 			if !strings.Contains(err.Error(), tc.wantErr) || !e.Retryable() || e.Hint() == "" {
@@ -79,7 +80,8 @@ func (unresponsiveResolver) LookupNetIP(ctx context.Context, _, _ string) ([]net
 func TestDNSTimeoutIsReported(t *testing.T) {
 	client := newTestClient(t, Config{Addresses: []string{"https://bao.example.test"}, CAFile: writeCAFile(t, newFakeNode(t, healthyHandler)), AuthPath: "auth/tpm"})
 	dialer := dial.New()
-	dialer.Resolver, dialer.LookUp = unresponsiveResolver{}, 100*time.Millisecond
+	dialer.Resolver = unresponsiveResolver{}
+	dialer.LookUp = 100 * time.Millisecond
 	dialer.System = func(context.Context, string) ([]netip.Addr, error) { return nil, context.DeadlineExceeded }
 	client.transport.DialContext = dialer.DialContext
 	_, _, err := client.Challenge(t.Context(), challengeRequest())

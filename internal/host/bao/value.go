@@ -3,7 +3,6 @@
 package bao
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -106,7 +105,8 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, dir, name string) (
 		return Values{}, missingErr
 	}
 	var data map[string]any
-	switch failure := call.decodeResponse(ctx, secret, err, decodeKVData(&data)); {
+	failure := call.decodeResponse(ctx, secret, err, decodeKVData(&data))
+	switch {
 	case failure == nil && len(data) > 0:
 		if err := checkNotMangled(data); err != nil {
 			return Values{}, err
@@ -153,7 +153,10 @@ func (c *call) query(ctx context.Context, path string, parameters url.Values, to
 	}
 	defer func() { _ = response.Body.Close() }()
 	secret, parseErr := api.ParseSecret(response.Body)
-	return secret, cmp.Or(err, parseErr)
+	if err != nil {
+		return secret, err
+	}
+	return secret, parseErr
 }
 
 // missingSecretError returns [ErrNoValue] or [ErrNoVersions] if the response is one of the two
@@ -225,7 +228,8 @@ func (s *Session) mayHaveExpired() bool {
 // data.
 func decodeKVData(data *map[string]any) decoder {
 	return func(secret *api.Secret) error {
-		if *data, _ = secret.Data["data"].(map[string]any); *data == nil {
+		*data, _ = secret.Data["data"].(map[string]any)
+		if *data == nil {
 			return errors.New("the answer is not from KV version 2")
 		}
 		return nil

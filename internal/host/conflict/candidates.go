@@ -25,7 +25,8 @@ func (s *scanner) unitCandidates() []candidate {
 	for _, dir := range unitfile.Folders {
 		for _, name := range s.files.listDir(dir) {
 			if dirOf[name] == "" && slices.Contains([]string{".timer", ".path", ".service"}, path.Ext(name)) {
-				dirOf[name], order = dir, append(order, name)
+				dirOf[name] = dir
+				order = append(order, name)
 			}
 		}
 	}
@@ -61,7 +62,8 @@ func (s *scanner) enabledUnits() map[string]string {
 			if slices.Contains([]string{".wants", ".requires", ".upholds"}, path.Ext(name)) {
 				for _, unit := range s.files.listDir(dir + "/" + name) {
 					template, _ := unitfile.Template(unit)
-					enabled[unit], enabled[template] = unit, unit
+					enabled[unit] = unit
+					enabled[template] = unit
 				}
 			}
 		}
@@ -72,8 +74,11 @@ func (s *scanner) enabledUnits() map[string]string {
 // isActive reports whether systemd considers a unit active. A transient unit exists only while it
 // is active, so it needs no query.
 func (s *scanner) isActive(dir, name string) bool {
-	if dir == unitfile.TransientFolder || s.Active == nil {
-		return dir == unitfile.TransientFolder
+	if dir == unitfile.TransientFolder {
+		return true
+	}
+	if s.Active == nil {
+		return false
 	}
 	active, err := s.Active(s.files.ctx, []string{name})
 	s.files.recordError("ask systemd for", name, err)
@@ -108,7 +113,9 @@ func (s *scanner) execLines(dir, name string) []sourceLine {
 	}
 	inExec, continued := false, false
 	return slices.DeleteFunc(lines, func(line sourceLine) bool {
-		inExec = continued && inExec || !continued && strings.HasPrefix(line.text, "Exec")
+		if !continued {
+			inExec = strings.HasPrefix(line.text, "Exec")
+		}
 		continued = strings.HasSuffix(line.text, "\\")
 		return !inExec
 	})

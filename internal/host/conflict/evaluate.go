@@ -50,7 +50,8 @@ func (s *scanner) evaluate(c candidate) (Rival, bool) {
 	if s.referenced[c.name] {
 		return job, false // already evaluated as part of the job that runs it
 	}
-	dirMatch, mountMatch, mentionsKeylime := "", "", false
+	var dirMatch, mountMatch string
+	mentionsKeylime := false
 	for _, line := range s.expandScripts(c.lines, c.depth) {
 		if runsOnlyAgent(line.text) {
 			continue
@@ -83,7 +84,10 @@ func (j *Rival) warnIfMatch(line sourceLine, pattern *regexp.Regexp, format stri
 
 func firstGroup(pattern *regexp.Regexp, text string) string {
 	match := pattern.FindStringSubmatch(text)
-	return strings.Join(match[min(1, len(match)):], "")
+	if match == nil {
+		return ""
+	}
+	return strings.Join(match[1:], "")
 }
 
 // runsOnlyAgent reports whether a line runs omen-agent and no other command.
@@ -106,7 +110,8 @@ func (s *scanner) expandScripts(lines []sourceLine, depth int) []sourceLine {
 				}
 			}
 		}
-		all, lines = append(all, next...), next
+		all = append(all, next...)
+		lines = next
 	}
 	return all
 }
@@ -117,7 +122,8 @@ func (s *scanner) expandScripts(lines []sourceLine, depth int) []sourceLine {
 func (s *scanner) referencedFiles(text string) []string {
 	var paths []string
 	for _, file := range filePattern.FindAllString(text, maxScripts) {
-		if file = path.Clean(file); path.Base(file) != "omen-agent" && !s.dirPattern.MatchString(file) {
+		file = path.Clean(file)
+		if path.Base(file) != "omen-agent" && !s.dirPattern.MatchString(file) {
 			paths = append(paths, file)
 		}
 	}

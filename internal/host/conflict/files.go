@@ -88,7 +88,8 @@ func (f *fileReader) readLines(name string) []sourceLine {
 	number := 0
 	for text := range strings.Lines(content) {
 		number++
-		if text = strings.TrimSpace(text); text != "" && text[0] != '#' && text[0] != ';' {
+		text = strings.TrimSpace(text)
+		if text != "" && text[0] != '#' && text[0] != ';' {
 			lines = append(lines, sourceLine{name, number, text})
 		}
 	}
@@ -127,7 +128,8 @@ func (f *fileReader) readText(name string) (string, error) {
 		return "", errScanLimit
 	}
 	text, err := safefs.ReadInside(f.rootFD, name, min(maxFileSize, int64(f.bytesLeft)))
-	if f.bytesLeft -= len(text); errors.Is(err, safefs.ErrTooLarge) {
+	f.bytesLeft -= len(text)
+	if errors.Is(err, safefs.ErrTooLarge) {
 		err = nil
 	}
 	return string(text), err

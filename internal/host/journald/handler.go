@@ -56,14 +56,16 @@ func (h *Handler) WithGroup(name string) slog.Handler {
 		return h
 	}
 	clone := *h
-	clone.prefix, clone.fallback = h.prefix+name+".", h.fallback.WithGroup(name)
+	clone.prefix = h.prefix + name + "."
+	clone.fallback = h.fallback.WithGroup(name)
 	return &clone
 }
 
 // WithAttrs implements slog.Handler.
 func (h *Handler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	clone := *h
-	clone.attrs, clone.fallback = h.attrs[:len(h.attrs):len(h.attrs)], h.fallback.WithAttrs(attrs)
+	clone.attrs = h.attrs[:len(h.attrs):len(h.attrs)]
+	clone.fallback = h.fallback.WithAttrs(attrs)
 	for _, a := range attrs {
 		clone.attrs = append(clone.attrs, flatten(h.prefix, a)...)
 	}

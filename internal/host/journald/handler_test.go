@@ -25,7 +25,9 @@ type fakeJournal struct {
 }
 
 func (j *fakeJournal) send(message string, priority journal.Priority, fields map[string]string) error {
-	j.message, j.priority, j.fields = message, priority, fields
+	j.message = message
+	j.priority = priority
+	j.fields = fields
 	return j.err
 }
 
@@ -84,13 +86,15 @@ func TestLevelsMapToPriorities(t *testing.T) {
 	} {
 		got := new(fakeJournal)
 		log, _ := newTestLogger(got)
-		if log.Log(context.Background(), level, "x"); got.priority != want {
+		log.Log(context.Background(), level, "x")
+		if got.priority != want {
 			t.Errorf("%s: %d", level, got.priority)
 		}
 	}
 	got := new(fakeJournal)
 	log, _ := newTestLogger(got)
-	if log.Debug("x"); got.message != "" {
+	log.Debug("x")
+	if got.message != "" {
 		t.Error("debug is sent at level info")
 	}
 }

@@ -101,9 +101,11 @@ func parseDatagram(t *testing.T, datagram []byte) map[string][]string {
 		name, value, isTextField := strings.Cut(string(line), "=")
 		if !isTextField {
 			size := binary.LittleEndian.Uint64(rest)
-			value, rest = string(rest[8:8+size]), rest[8+size+1:]
+			value = string(rest[8 : 8+size])
+			rest = rest[8+size+1:]
 		}
-		fields[name], datagram = append(fields[name], value), rest
+		fields[name] = append(fields[name], value)
+		datagram = rest
 	}
 	return fields
 }

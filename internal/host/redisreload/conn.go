@@ -86,7 +86,7 @@ func localAddress(entry string) netip.Addr {
 // certificate that is about to be replaced, which may have expired. The connection stays on this
 // host, so it is no less safe than the plaintext port.
 func tlsConfig(s *settings) *tls.Config {
-	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true} //nolint:gosec // see above
+	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true} //nolint:gosec // the connection is local, and the certificate may have expired
 	if !strings.EqualFold(s.value("tls-auth-clients"), "yes") {
 		return config
 	}
@@ -133,7 +133,8 @@ func readResponse(r *bufio.Reader) (values []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		kind, text := line[0], strings.TrimRight(line[1:], "\r\n")
+		kind := line[0]
+		text := strings.TrimRight(line[1:], "\r\n")
 		size, sizeErr := strconv.Atoi(text)
 		switch {
 		case kind == '-':

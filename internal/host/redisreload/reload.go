@@ -94,7 +94,7 @@ func inDirectory(file, dir string) bool {
 	if err != nil {
 		return false
 	}
-	target, _ := filepath.EvalSymlinks(file) //nolint:errcheck // then only the name counts
+	target, _ := filepath.EvalSymlinks(file) //nolint:errcheck // on error, target is empty and only file is checked
 	for _, path := range []string{file, target} {
 		if parent, err := os.Stat(filepath.Dir(path)); path != "" && err == nil && os.SameFile(parent, want) {
 			return true

@@ -64,7 +64,8 @@ func readSettings(arguments []string) (*settings, error) {
 func splitArguments(arguments []string) (file string, options [][]string) {
 	for _, argument := range arguments {
 		name, isOption := strings.CutPrefix(argument, "--")
-		switch last := len(options) - 1; {
+		last := len(options) - 1
+		switch {
 		case isOption:
 			options = append(options, []string{name})
 		case last >= 0:
@@ -107,7 +108,8 @@ func (s *settings) apply(directive []string) error {
 	if len(directive) < 2 {
 		return nil
 	}
-	name, arguments := strings.ToLower(directive[0]), directive[1:]
+	name := strings.ToLower(directive[0])
+	arguments := directive[1:]
 	switch name {
 	case "include":
 		return s.include(arguments[0])

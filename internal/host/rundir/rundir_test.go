@@ -51,7 +51,8 @@ func TestOpen(t *testing.T) {
 
 // Check must return the same errors as Open and WriteSecret.
 func TestCheckValidatesWithoutCreating(t *testing.T) {
-	root, disk := tmpfsDir(t), "/var/tmp"
+	root := tmpfsDir(t)
+	disk := "/var/tmp"
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755), os.Mkdir(filepath.Join(root, "shared"), 0o755), os.Chmod(filepath.Join(root, "shared"), 0o1777))
 	if err := errors.Join(Look(root, "/run", true), Look(root, "/run/missing", true)); err != nil {
 		t.Error(err)
@@ -105,7 +106,8 @@ func TestSecretTempFileCleanupAndRemoval(t *testing.T) {
 	must.OK(t, os.Mkdir(filepath.Join(root, "run"), 0o755))
 	exited := exec.Command("true")
 	must.OK(t, exited.Run())
-	liveTemp, staleTemp := ".token.new-"+strconv.Itoa(os.Getppid()), ".token.new-"+strconv.Itoa(exited.Process.Pid)
+	liveTemp := ".token.new-" + strconv.Itoa(os.Getppid())
+	staleTemp := ".token.new-" + strconv.Itoa(exited.Process.Pid)
 	for _, name := range []string{liveTemp, staleTemp, ".token.new-x"} {
 		must.OK(t, os.WriteFile(filepath.Join(root, "run", name), []byte("b."), 0o600))
 	}

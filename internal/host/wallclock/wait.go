@@ -43,7 +43,8 @@ func newTimerFD(t time.Time) (*os.File, error) {
 	timer := os.NewFile(uintptr(fd), "timer")
 	expiry := unix.NsecToTimespec(max(t.UnixNano(), 1)) // zero would disarm the timer
 	if err := unix.TimerfdSettime(fd, unix.TFD_TIMER_ABSTIME|unix.TFD_TIMER_CANCEL_ON_SET, &unix.ItimerSpec{Value: expiry}, nil); err != nil {
-		return nil, errors.Join(fmt.Errorf("set a timer: %w", err), timer.Close())
+		closeErr := timer.Close()
+		return nil, errors.Join(fmt.Errorf("set a timer: %w", err), closeErr)
 	}
 	return timer, nil
 }

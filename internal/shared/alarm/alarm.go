@@ -54,7 +54,8 @@ const (
 // CertificateLevel returns the alarm level for a certificate, based on the fraction of its lifetime
 // that remains.
 func Near(notBefore, notAfter, now time.Time) Level {
-	lifetime, remaining := notAfter.Sub(notBefore), notAfter.Sub(now)
+	lifetime := notAfter.Sub(notBefore)
+	remaining := notAfter.Sub(now)
 	switch {
 	case remaining <= lifetime/criticalDivisor || remaining <= 0:
 		return Critical
@@ -97,7 +98,8 @@ const (
 // leafLifetime. Once less than leafLifetime remains, the level is critical, because the CA then
 // either stops issuing or issues increasingly short-lived certificates.
 func NearCA(notBefore, notAfter, now time.Time, leafLifetime time.Duration) Level {
-	caLifetime, remaining := notAfter.Sub(notBefore), notAfter.Sub(now)
+	caLifetime := notAfter.Sub(notBefore)
+	remaining := notAfter.Sub(now)
 	switch {
 	case remaining <= max(min(caCritical, caLifetime/12), leafLifetime):
 		return Critical

@@ -11,7 +11,8 @@ import (
 // only whole days.
 func Span(d time.Duration) string {
 	const day = 24 * time.Hour
-	switch d = d.Round(time.Second); {
+	d = d.Round(time.Second)
+	switch {
 	case d >= 3*day:
 		return fmt.Sprintf("%dd", d/day)
 	case d >= time.Hour:

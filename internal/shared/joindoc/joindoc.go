@@ -163,7 +163,8 @@ func Distinct(addresses []string) []string {
 			key = address // invalid addresses are reported elsewhere
 		}
 		if !seen[key] {
-			seen[key], distinct = true, append(distinct, address)
+			seen[key] = true
+			distinct = append(distinct, address)
 		}
 	}
 	return distinct

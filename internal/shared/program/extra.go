@@ -103,14 +103,18 @@ func Split(args []string) (programs []string, extras []Extra, err error) {
 		previous := slices.IndexFunc(extras, func(x Extra) bool { return x.subject() == e.subject() })
 		switch {
 		case !isExtra:
-			programs, err = append(programs, arg), Check(arg)
+			programs = append(programs, arg)
+			err = Check(arg)
 		case previous >= 0 && extras[previous] != e:
 			err = errhint.Errorf("give one of them", "%s contradicts %s", arg, extras[previous])
 		case previous >= 0:
+			// Ignore an exact duplicate.
 		case e.Kind == Secret:
-			extras, err = append(extras, e), CheckSecret(e.Name)
+			extras = append(extras, e)
+			err = CheckSecret(e.Name)
 		case e.Kind == KeylimeSetting:
-			extras, err = append(extras, e), checkKeylimeExtra(e)
+			extras = append(extras, e)
+			err = checkKeylimeExtra(e)
 		default:
 			extras = append(extras, e)
 		}

@@ -39,7 +39,8 @@ func Check(name string) error {
 		return nil
 	}
 	_, valid := Find(name)
-	switch suggestion := Meant(name, Words()); {
+	suggestion := Meant(name, Words())
+	switch {
 	case suggestion != "":
 		return errhint.Errorf("did you mean "+suggestion+"?", "unknown program %q", name)
 	case !valid:

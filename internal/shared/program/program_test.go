@@ -20,7 +20,8 @@ func TestBuiltInCertificateNamesAreUnique(t *testing.T) {
 			if names[c.Name] || profiles[c.Profile] || !label.MatchString(c.Name) {
 				t.Errorf("%s: name %q or profile %q stands twice, or is no label", name, c.Name, c.Profile)
 			}
-			names[c.Name], profiles[c.Profile] = true, true
+			names[c.Name] = true
+			profiles[c.Profile] = true
 			if got, ok := ByProfile(c.Profile); !ok || got != c {
 				t.Errorf("ByProfile(%q) = %v, %t", c.Profile, got, ok)
 			}

@@ -68,7 +68,8 @@ func altNameExtension(names []string) (extension string, ok bool) {
 	}
 	var entries []string
 	for _, name := range names {
-		switch ip, err := netip.ParseAddr(name); {
+		ip, err := netip.ParseAddr(name)
+		switch {
 		case err == nil && ip.Zone() == "":
 			entries = append(entries, "IP:"+name)
 		case dnsName.MatchString(name):

@@ -40,7 +40,8 @@ func Blocks(text []byte) ([][]byte, error) {
 	if len(text) > 1 && text[0] == 0x30 && text[1] >= 0x80 { // raw DER starts with an ASN.1 SEQUENCE
 		return [][]byte{text}, nil
 	}
-	rest, line := Plain(text), 1
+	rest := Plain(text)
+	line := 1
 	var blocks [][]byte
 	for {
 		before, after, found := strings.Cut(rest, beginPrefix)
@@ -70,11 +71,13 @@ func decodeBlock(text string) (der []byte, length int, err error) {
 	}
 	endLine := endPrefix + blockType + dashes
 	endIndex := strings.Index(text, endLine)
-	if nextBegin := strings.Index(text[len(beginPrefix):], beginPrefix); endIndex < 0 || nextBegin >= 0 && nextBegin+len(beginPrefix) < endIndex {
+	nextBegin := strings.Index(text[len(beginPrefix):], beginPrefix)
+	if endIndex < 0 || nextBegin >= 0 && nextBegin+len(beginPrefix) < endIndex {
 		return nil, 0, errors.New("has no line " + endLine)
 	}
 	lines := strings.Fields(text[len(beginPrefix+blockType+dashes):endIndex]) // line breaks may have been replaced by spaces
-	if der, err = base64.StdEncoding.DecodeString(strings.Join(lines, "")); err != nil {
+	der, err = base64.StdEncoding.DecodeString(strings.Join(lines, ""))
+	if err != nil {
 		return nil, 0, errors.New("is damaged: its lines are not base64")
 	}
 	return der, endIndex + len(endLine), nil

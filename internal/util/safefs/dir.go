@@ -228,9 +228,14 @@ func isImmutable(dir int, name string) bool {
 }
 
 func infoFromStat(stat *unix.Stat_t) Info {
-	kind, ok := map[uint32]Kind{unix.S_IFREG: Plain, unix.S_IFDIR: Folder, unix.S_IFLNK: Link}[stat.Mode&unix.S_IFMT]
-	if !ok {
-		kind = Other
+	kind := Other
+	switch stat.Mode & unix.S_IFMT {
+	case unix.S_IFREG:
+		kind = Plain
+	case unix.S_IFDIR:
+		kind = Folder
+	case unix.S_IFLNK:
+		kind = Link
 	}
 	return Info{Kind: kind, Mode: stat.Mode & 0o7777, UID: int(stat.Uid), GID: int(stat.Gid)}
 }
@@ -250,7 +255,8 @@ func (d *Dir) Symlink(target, name string) error {
 
 // ReadLink returns the target of the symlink name.
 func (d *Dir) ReadLink(name string) (string, error) {
-	buf, size := make([]byte, unix.PathMax), 0
+	buf := make([]byte, unix.PathMax)
+	size := 0
 	err := d.withEntry("readlink", name, func() (err error) {
 		size, err = unix.Readlinkat(d.FD(), name, buf)
 		return err
@@ -322,13 +328,13 @@ func (d *Dir) RemoveFlat(name string) error {
 	}
 	defer sub.Close()
 	names, err := sub.Names()
-	for _, entry := range names {
-		if err == nil {
-			err = sub.Remove(entry)
-		}
-	}
 	if err != nil {
 		return err
+	}
+	for _, entry := range names {
+		if err := sub.Remove(entry); err != nil {
+			return err
+		}
 	}
 	return d.RemoveEmpty(name)
 }

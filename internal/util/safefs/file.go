@@ -49,13 +49,15 @@ func (d *Dir) create(f File, flush func(*os.File) error) error {
 		return err
 	}
 	file := os.NewFile(uintptr(fd), d.path+"/"+f.Name)
-	if err = setOwnerAndMode(file, f.Mode, f.UID, f.GID); err == nil {
+	err = setOwnerAndMode(file, f.Mode, f.UID, f.GID)
+	if err == nil {
 		_, err = file.Write(f.Content)
 	}
 	if err == nil {
 		err = flush(file)
 	}
-	if err = errors.Join(err, file.Close()); err != nil {
+	err = errors.Join(err, file.Close())
+	if err != nil {
 		removeErr := d.Remove(f.Name)
 		return errors.Join(err, removeErr)
 	}
@@ -120,11 +122,12 @@ func (d *Dir) openRegular(op, name string, maxLinks uint64, flags int, mode uint
 	file := os.NewFile(uintptr(fd), d.path+"/"+name)
 	var stat unix.Stat_t
 	err = unix.Fstat(fd, &stat)
-	if err == nil && (stat.Mode&unix.S_IFMT != unix.S_IFREG || uint64(stat.Nlink) > maxLinks) { //nolint:unconvert // 32 bits on some machines
+	if err == nil && (stat.Mode&unix.S_IFMT != unix.S_IFREG || uint64(stat.Nlink) > maxLinks) { //nolint:unconvert // Nlink is a uint32 on some architectures
 		err = ErrNotPlain
 	}
 	if err != nil {
-		return nil, nil, errors.Join(pathError(op, file.Name(), err), file.Close())
+		closeErr := file.Close()
+		return nil, nil, errors.Join(pathError(op, file.Name(), err), closeErr)
 	}
 	return file, &stat, nil
 }
@@ -235,7 +238,8 @@ func OverwriteVetted(path string, content []byte, check func(fs.FileInfo) error)
 	if err != nil {
 		return err
 	}
-	if _, err = file.WriteAt(content, 0); err == nil {
+	_, err = file.WriteAt(content, 0)
+	if err == nil {
 		err = file.Truncate(int64(len(content)))
 	}
 	return errors.Join(err, file.Close())
@@ -259,14 +263,24 @@ func (d *Dir) replace(f File, flush func(*os.File) error) error {
 // names consist of tempPrefix and a PID.
 func (d *Dir) removeStaleTempFiles(tempPrefix string) error {
 	names, err := d.Names()
+	if err != nil {
+		return err
+	}
 	for _, name := range names {
 		suffix, isTemp := strings.CutPrefix(name, tempPrefix)
 		pid, parseErr := strconv.Atoi(suffix)
-		if err == nil && isTemp && parseErr == nil && errors.Is(unix.Kill(pid, 0), unix.ESRCH) {
-			err = d.Remove(name)
+		if !isTemp || parseErr != nil {
+			continue
+		}
+		// Signal 0 only tests whether the process exists.
+		if !errors.Is(unix.Kill(pid, 0), unix.ESRCH) {
+			continue
+		}
+		if err := d.Remove(name); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func (d *Dir) replaceVia(tempDir *Dir, tempName string, f File, flush func(*os.File) error) error {

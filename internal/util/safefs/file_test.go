@@ -107,7 +107,8 @@ func TestReplaceRemovesTempFilesOfExitedProcesses(t *testing.T) {
 	dir, path := newTestDir(t)
 	exited := exec.Command("true")
 	must.OK(t, exited.Run())
-	liveTemp, staleTemp := ".file.new-"+strconv.Itoa(os.Getppid()), ".file.new-"+strconv.Itoa(exited.Process.Pid)
+	liveTemp := ".file.new-" + strconv.Itoa(os.Getppid())
+	staleTemp := ".file.new-" + strconv.Itoa(exited.Process.Pid)
 	for _, name := range []string{liveTemp, staleTemp, ".file.new-x"} {
 		must.OK(t, os.WriteFile(path+"/"+name, nil, 0o600))
 	}

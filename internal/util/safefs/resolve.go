@@ -136,7 +136,8 @@ const maxSymlinks = 40
 // It returns the part of the path that it has resolved, which contains no symlinks. On error, it
 // also returns the remaining components.
 func Follow(root, path string) (resolved string, remaining []string, err error) {
-	resolved, remaining = "/", strings.Split(path, "/")
+	resolved = "/"
+	remaining = strings.Split(path, "/")
 	for symlinks := 0; len(remaining) > 0; {
 		next := filepath.Join(resolved, remaining[0])
 		target, err := readTrustedSymlink(root, resolved, next)
@@ -144,14 +145,16 @@ func Follow(root, path string) (resolved string, remaining []string, err error) 
 		case err != nil:
 			return resolved, remaining, err
 		case target == "":
-			resolved, remaining = next, remaining[1:]
+			resolved = next
+			remaining = remaining[1:]
 			continue
 		case symlinks == maxSymlinks:
 			return resolved, remaining, pathError("follow", next, unix.ELOOP)
 		case filepath.IsAbs(target):
 			resolved = "/"
 		}
-		symlinks, remaining = symlinks+1, slices.Concat(strings.Split(target, "/"), remaining[1:])
+		symlinks++
+		remaining = slices.Concat(strings.Split(target, "/"), remaining[1:])
 	}
 	return resolved, nil, nil
 }

@@ -15,7 +15,8 @@ import (
 func Command(args ...string) string {
 	quoted := make([]string, len(args))
 	for i, arg := range args {
-		if quoted[i] = Quote(arg); Line(arg) != arg {
+		quoted[i] = Quote(arg)
+		if Line(arg) != arg {
 			escaped := strconv.Quote(arg)
 			quoted[i] = "$'" + strings.ReplaceAll(escaped[1:len(escaped)-1], "'", `\047`) + "'"
 		}
