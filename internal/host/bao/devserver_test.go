@@ -18,6 +18,9 @@ import (
 	"time"
 
 	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // devServer is a real OpenBao server in development mode, with its own TLS CA and a PKI that has a
@@ -78,26 +81,16 @@ func startOpenBao(t *testing.T) *devServer {
 
 func (s *devServer) waitUntilReady(t *testing.T) {
 	t.Helper()
-	deadline := time.Now().Add(30 * time.Second)
-	ticker := time.NewTicker(50 * time.Millisecond)
-	defer ticker.Stop()
-	for range ticker.C {
-		if time.Now().After(deadline) {
-			t.Fatal("OpenBao did not get ready in 30 s")
-		}
+	wait.For(t, 30*time.Second, "OpenBao to be ready", func() bool {
 		roots, err := readCAs(s.caFile)
 		if err != nil {
-			continue
+			return false
 		}
-		s.admin, err = newAPIClient(s.address, "", newTransport(roots, ""))
-		if err != nil {
-			t.Fatal(err)
-		}
+		s.admin = must.Get(newAPIClient(s.address, "", newTransport(roots, "")))(t)
 		s.admin.SetToken(rootToken)
-		if health, err := s.admin.Sys().Health(); err == nil && health.Initialized && !health.Sealed {
-			return
-		}
-	}
+		health, err := s.admin.Sys().Health()
+		return err == nil && health.Initialized && !health.Sealed
+	})
 }
 
 // write writes data to path with the root token, and fails the test on error.

@@ -13,6 +13,7 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 var ticketBytes = bytes.Repeat([]byte{0x71}, attest.TicketSize)
@@ -79,16 +80,10 @@ func (s *serverFixture) testTickets(t *testing.T) {
 // waitForTokenExpiry waits until the server no longer recognizes a wrapping token.
 func (s *serverFixture) waitForTokenExpiry(t *testing.T, wrappingToken Token) {
 	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); ; {
+	wait.For(t, 10*time.Second, "the wrapping token to expire", func() bool {
 		_, err := s.client.newCall(opLookup, s.client.Nodes()[0]).lookupCreationPath(t.Context(), wrappingToken)
-		if err != nil && err.Spent() {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("the token does not expire")
-		}
-		<-time.After(20 * time.Millisecond)
-	}
+		return err != nil && err.Spent()
+	})
 }
 
 // testTicketPaths checks that the creation path of a wrapping token does not include the namespace,

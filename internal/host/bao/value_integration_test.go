@@ -3,12 +3,16 @@
 package bao
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"testing"
 	"time"
 
 	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // kvReader reads kv/shared/app with a host's token, in a dedicated namespace.
@@ -48,16 +52,13 @@ func (k *kvReader) deletePath(admin *devServer, path string) {
 // OpenBao mounts, moves and deletes in the background.
 func (k *kvReader) waitForResult(state string, accept func(error) bool) {
 	k.t.Helper()
-	deadline := time.Now().Add(20 * time.Second)
-	for tick := time.Tick(20 * time.Millisecond); ; <-tick {
+	wait.ForSuccess(k.t, 20*time.Second, func(context.Context) error {
 		_, err := k.client.ReadValues(k.t.Context(), k.session, "shared", "app")
-		if accept(err) {
-			return
+		if !accept(err) {
+			return errors.New(state + ": unexpected result: " + fmt.Sprint(err))
 		}
-		if time.Now().After(deadline) {
-			k.t.Fatalf("%s: %v", state, err)
-		}
-	}
+		return nil
+	})
 }
 
 func (k *kvReader) expectResult(state string, want error) {

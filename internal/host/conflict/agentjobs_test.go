@@ -5,6 +5,8 @@ package conflict_test
 import (
 	"slices"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // FindAgentJobs must report the operator's own units and cron jobs that renew with omen-agent. It
@@ -14,7 +16,7 @@ func TestFindAgentJobsReportsOnlyActiveRenewals(t *testing.T) {
 	findAgentJobs := func() []string {
 		t.Helper()
 		found, err := h.search().Ours(t.Context())
-		h.must(err)
+		must.OK(t, err)
 		return found
 	}
 	h.write("/etc/systemd/system/omen-agent.service", "[Service]\nExecStart=/usr/bin/omen-agent run\n", 0o644)

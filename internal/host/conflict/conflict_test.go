@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install/rival"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -32,24 +33,17 @@ func newFakeHost(t *testing.T) fakeHost {
 func (h fakeHost) write(name, content string, mode os.FileMode) {
 	h.t.Helper()
 	path := filepath.Join(h.root, name)
-	h.must(os.MkdirAll(filepath.Dir(path), 0o755))
-	h.must(os.WriteFile(path, []byte(content), mode))
-	h.must(os.Chmod(path, mode))
+	must.OK(h.t, os.MkdirAll(filepath.Dir(path), 0o755))
+	must.OK(h.t, os.WriteFile(path, []byte(content), mode))
+	must.OK(h.t, os.Chmod(path, mode))
 }
 
 // symlink creates a symlink and its parent directories, as systemctl enable does.
 func (h fakeHost) symlink(target, name string) {
 	h.t.Helper()
 	path := filepath.Join(h.root, name)
-	h.must(os.MkdirAll(filepath.Dir(path), 0o755))
-	h.must(os.Symlink(target, path))
-}
-
-func (h fakeHost) must(err error) {
-	h.t.Helper()
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	must.OK(h.t, os.MkdirAll(filepath.Dir(path), 0o755))
+	must.OK(h.t, os.Symlink(target, path))
 }
 
 // installSeedRenewal installs the sample renewal script from testnet with its service and timer. It
@@ -57,7 +51,7 @@ func (h fakeHost) must(err error) {
 func (h fakeHost) installSeedRenewal() {
 	h.t.Helper()
 	renewal, err := testnet.ReadSeedRenewal()
-	h.must(err)
+	must.OK(h.t, err)
 	h.write(testnet.SeedScriptFile, string(renewal.Script), 0o755)
 	h.write(testnet.SeedServiceFile, string(renewal.Service), 0o644)
 	h.write(testnet.SeedTimerFile, string(renewal.Timer), 0o644)
@@ -83,7 +77,7 @@ func (h fakeHost) search() rival.Search {
 func (h fakeHost) find() []rival.Rival {
 	h.t.Helper()
 	found, err := h.search().Find(h.t.Context())
-	h.must(err)
+	must.OK(h.t, err)
 	return found
 }
 
@@ -130,8 +124,8 @@ func TestFindReportsRenewalTimer(t *testing.T) {
 func TestFindReportsLeftoverScript(t *testing.T) {
 	h := newFakeHost(t)
 	h.installSeedRenewal()
-	h.must(os.Remove(filepath.Join(h.root, testnet.SeedServiceFile)))
-	h.must(os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
+	must.OK(t, os.Remove(filepath.Join(h.root, testnet.SeedServiceFile)))
+	must.OK(t, os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
 	if job := h.findOne(); job.Active || job.Name != testnet.SeedScriptFile || len(job.Remarks) != 2 {
 		t.Errorf("%+v", job)
 	}
@@ -157,13 +151,13 @@ var findTests = map[string]struct {
 	"masked": {func(h fakeHost) {
 		h.installSeedRenewal()
 		h.symlink("/usr/lib/systemd/system/"+seedTimer, timersWantsDir+seedTimer)
-		h.must(os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
+		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
 		h.symlink("/dev/null", testnet.SeedTimerFile)
 	}, "renew-keylime-certs.service", false, ""},
 	"service masked": {func(h fakeHost) {
 		h.installSeedRenewal()
 		h.symlink(testnet.SeedTimerFile, timersWantsDir+seedTimer)
-		h.must(os.Remove(filepath.Join(h.root, testnet.SeedServiceFile)))
+		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.SeedServiceFile)))
 		h.symlink("/dev/null", testnet.SeedServiceFile)
 	}, testnet.SeedScriptFile, false, ""},
 	"another name, another unit": {func(h fakeHost) {
@@ -221,7 +215,7 @@ var findTests = map[string]struct {
 	}, "", false, ""},
 	"a service that renews at boot": {func(h fakeHost) {
 		h.installSeedRenewal()
-		h.must(os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
+		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.SeedTimerFile)))
 		h.symlink(testnet.SeedServiceFile, "/etc/systemd/system/multi-user.target.wants/renew-keylime-certs.service")
 	}, "renew-keylime-certs.service", true, "systemctl disable --now renew-keylime-certs.service"},
 	"omen-agent by a timer": {func(h fakeHost) {
@@ -344,13 +338,13 @@ func TestFindHandlesSpecialFilesAndSymlinks(t *testing.T) {
 	h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
 	h.write("/opt/large", renewScript+strings.Repeat("# x\n", 1<<20), 0o755)
 	for _, pipe := range []string{"opt/pipe", "etc/cron.daily/pipe", "etc/systemd/system/pipe.service", "etc/crontab"} {
-		h.must(os.MkdirAll(filepath.Dir(filepath.Join(h.root, pipe)), 0o755))
-		h.must(syscall.Mkfifo(filepath.Join(h.root, pipe), 0o644))
+		must.OK(t, os.MkdirAll(filepath.Dir(filepath.Join(h.root, pipe)), 0o755))
+		must.OK(t, syscall.Mkfifo(filepath.Join(h.root, pipe), 0o644))
 	}
 	h.symlink("/opt/loop", "/opt/loop")
 	h.symlink("/dev/zero", "/opt/zero")
 	outside := filepath.Join(t.TempDir(), "outside")
-	h.must(os.WriteFile(outside, []byte(renewScript), 0o755))
+	must.OK(t, os.WriteFile(outside, []byte(renewScript), 0o755))
 	h.symlink("../../../../../.."+outside, "/opt/out")
 	job := h.findOne()
 	if job.Name != "a.timer" || !strings.Contains(job.Reason, "/opt/large") {

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // inNamespaceEnv is set in the child process that runs a test in its own mount namespace. The path
@@ -158,14 +159,14 @@ func TestRealJournalIndexesFields(t *testing.T) {
 		_ = daemon.Wait() // the exit status after SIGTERM is irrelevant
 	}()
 	log := slog.New(New(slog.LevelInfo, slog.DiscardHandler))
-	await(t, func() bool {
+	wait.For(t, 10*time.Second, "the journal's socket", func() bool {
 		_, err := os.Stat("/run/systemd/journal/socket")
 		return err == nil
 	})
 	log.Error("renewal failed", "event", testEvent("failed"), "certificate", "verifier", "error", errors.New("no\nOMEN_CERTIFICATE=tenant"))
 	log.Warn("something else", "certificate", "tenant")
 	var entries []map[string]any
-	await(t, func() bool {
+	wait.For(t, 10*time.Second, "the entry to appear in the journal", func() bool {
 		query := exec.CommandContext(t.Context(), "journalctl", "--directory=/run/log/journal", "--output=json", "OMEN_CERTIFICATE=verifier", "MESSAGE_ID="+testEvent("").MessageID())
 		output, err := query.Output()
 		entries = nil
@@ -179,16 +180,5 @@ func TestRealJournalIndexesFields(t *testing.T) {
 	if len(entries) != 1 || entries[0]["PRIORITY"] != "3" || entries[0]["SYSLOG_IDENTIFIER"] != "omen-agent" || entries[0]["_TRANSPORT"] != "journal" ||
 		entries[0]["OMEN_ERROR"] != "no OMEN_CERTIFICATE=tenant" || entries[0]["MESSAGE"] != `renewal failed event=failed certificate=verifier error="no OMEN_CERTIFICATE=tenant"` {
 		t.Errorf("%v", entries)
-	}
-}
-
-func await(t *testing.T, done func() bool) {
-	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(10 * time.Second); !done(); <-tick.C {
-		if time.Now().After(end) {
-			t.Fatal("it does not come")
-		}
 	}
 }
