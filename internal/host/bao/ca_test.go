@@ -41,7 +41,7 @@ func (s *serverFixture) testCrossSigned(t *testing.T) {
 	for _, file := range [][]byte{issued.ChainPEM, issued.CAPEM} {
 		for block, rest := pem.Decode(file); block != nil; block, rest = pem.Decode(rest) {
 			if bytes.Equal(block.Bytes, root.Bytes) {
-				t.Error("the new root is in a file, and nobody pinned it")
+				t.Error("the new root was installed although it is not pinned")
 			}
 		}
 	}

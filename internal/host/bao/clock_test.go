@@ -30,6 +30,6 @@ func TestClockOffset(t *testing.T) {
 		}
 	}
 	if offset, known := client.ClockOffset(); !known || offset < 9*time.Minute {
-		t.Errorf("forgotten: %s, %t", offset, known)
+		t.Errorf("offset was lost: %s, %t", offset, known)
 	}
 }

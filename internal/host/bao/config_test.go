@@ -42,33 +42,33 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 		mutate  func(*Config)
 		wantErr string
 	}{
-		"no address":         {withAddresses(), "addresses"},
-		"too many":           {withAddresses(strings.Split(strings.Repeat("https://a,", 17), ",")...), "addresses"},
-		"http":               {withAddresses("http://a:8200"), "https"},
-		"no scheme":          {withAddresses("a:8200"), "https"},
-		"no host":            {withAddresses("https://"), "address"},
-		"unix socket":        {withAddresses("unix:///run/bao"), "https"},
-		"path":               {withAddresses("https://a:8200/v1"), "address"},
-		"user":               {withAddresses("https://u:p@a:8200"), "address"},
-		"query":              {withAddresses("https://a:8200?x=1"), "address"},
-		"port 0":             {withAddresses("https://a:0"), "port"},
-		"port too large":     {withAddresses("https://a:65536"), "port"},
-		"port with zero":     {withAddresses("https://a:08200"), "port"},
-		"zone":               {withAddresses("https://[fe80::1%25eth0]:8200"), "zone"},
-		"bar in host":        {withAddresses("https://a|b:8200"), "address"},
-		"control character":  {withAddresses("https://a\x1b:8200"), "printable"},
-		"same address twice": {withAddresses("https://a:443", "https://A"), "twice"},
-		"no CA file":         {func(c *Config) { c.CAFile = "" }, "ca_file"},
-		"CA file missing":    {func(c *Config) { c.CAFile += ".no" }, "no such file"},
-		"CA file empty":      {withCAFile(""), "contains no certificate"},
-		"CA file of text":    {withCAFile("hello"), "contains no certificate"},
-		"CA file with a key": {withCAFile(string(block) + "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"), "block 2"},
-		"CA file too long":   {withCAFile(string(block) + strings.Repeat("\n", 1<<20)), "too large"},
-		"namespace of words": {func(c *Config) { c.Namespace = "a b" }, "namespace"},
-		"namespace up":       {func(c *Config) { c.Namespace = "a/../b" }, "namespace"},
-		"no auth path":       {func(c *Config) { c.AuthPath = "" }, "auth_path"},
-		"mount without auth": {func(c *Config) { c.AuthPath = "tpm" }, "auth_path"},
-		"auth path up":       {func(c *Config) { c.AuthPath = "auth/../sys" }, "auth_path"},
+		"no address":           {withAddresses(), "addresses"},
+		"too many":             {withAddresses(strings.Split(strings.Repeat("https://a,", 17), ",")...), "addresses"},
+		"http":                 {withAddresses("http://a:8200"), "https"},
+		"no scheme":            {withAddresses("a:8200"), "https"},
+		"no host":              {withAddresses("https://"), "address"},
+		"unix socket":          {withAddresses("unix:///run/bao"), "https"},
+		"path":                 {withAddresses("https://a:8200/v1"), "address"},
+		"user":                 {withAddresses("https://u:p@a:8200"), "address"},
+		"query":                {withAddresses("https://a:8200?x=1"), "address"},
+		"port 0":               {withAddresses("https://a:0"), "port"},
+		"port too large":       {withAddresses("https://a:65536"), "port"},
+		"port with zero":       {withAddresses("https://a:08200"), "port"},
+		"zone":                 {withAddresses("https://[fe80::1%25eth0]:8200"), "zone"},
+		"bar in host":          {withAddresses("https://a|b:8200"), "address"},
+		"control character":    {withAddresses("https://a\x1b:8200"), "printable"},
+		"same address twice":   {withAddresses("https://a:443", "https://A"), "twice"},
+		"no CA file":           {func(c *Config) { c.CAFile = "" }, "ca_file"},
+		"CA file missing":      {func(c *Config) { c.CAFile += ".no" }, "no such file"},
+		"CA file empty":        {withCAFile(""), "contains no certificate"},
+		"CA file is not PEM":   {withCAFile("hello"), "contains no certificate"},
+		"CA file with a key":   {withCAFile(string(block) + "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"), "block 2"},
+		"CA file too long":     {withCAFile(string(block) + strings.Repeat("\n", 1<<20)), "too large"},
+		"namespace with space": {func(c *Config) { c.Namespace = "a b" }, "namespace"},
+		"namespace with ..":    {func(c *Config) { c.Namespace = "a/../b" }, "namespace"},
+		"no auth path":         {func(c *Config) { c.AuthPath = "" }, "auth_path"},
+		"mount without auth":   {func(c *Config) { c.AuthPath = "tpm" }, "auth_path"},
+		"auth path with ..":    {func(c *Config) { c.AuthPath = "auth/../sys" }, "auth_path"},
 	}
 	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestClientIgnoresEnvironment(t *testing.T) {
 		}
 	}
 	if len(decoy.receivedRequests()) != 0 {
-		t.Error("the hostile address was asked")
+		t.Error("the address from the environment received a request")
 	}
 	untrusting := newTestClient(t, Config{Addresses: []string{other.URL}, CAFile: writeCAFile(t, n), AuthPath: "auth/tpm"})
 	if _, _, err := untrusting.Challenge(t.Context(), challengeRequest()); asError(t, err).Kind != KindUnknownCA {

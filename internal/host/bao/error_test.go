@@ -27,7 +27,7 @@ func asError(t *testing.T, err error) *Error {
 	t.Helper()
 	var e *Error
 	if !errors.As(err, &e) {
-		t.Fatalf("error %v is no *Error", err)
+		t.Fatalf("error %v is not an *Error", err)
 	}
 	return e
 }
@@ -51,21 +51,21 @@ func TestErrorClassification(t *testing.T) {
 		wantRetryable    bool
 		wantNewChallenge bool // applies only to the login error
 	}{
-		{"refused for good", refusal(403, "host-unknown"), KindRefused, "host-unknown", false, false},
+		{"refused permanently", refusal(403, "host-unknown"), KindRefused, "host-unknown", false, false},
 		{"refused, challenge spent", refusal(403, "freshness"), KindRefused, "freshness", false, true},
 		{"refused, other process", refusal(403, "challenge"), KindRefused, "challenge", false, true},
 		{"refused, state", refusal(403, "state"), KindRefused, "state", false, true},
 		{"refused for size", refusal(400, "size"), KindRefused, "size", false, false},
-		{"refused by a fault", refusal(500, "internal"), KindRefused, "internal", false, false},
-		{"refused by a rule of tomorrow", refusal(403, "new-rule"), KindRefused, "new-rule", false, false},
-		{"refused among other texts", errorHandler(403, "1 error occurred:\n\t* omen: refused: boot-policy\n\n"), KindRefused, "boot-policy", false, false},
-		{"refused without a word", refusal(403, ""), KindDenied, "", false, false},
-		{"refused with text instead", refusal(403, "Because I say so"), KindDenied, "", false, false},
+		{"refused by an internal error", refusal(500, "internal"), KindRefused, "internal", false, false},
+		{"refused by an unknown rule", refusal(403, "new-rule"), KindRefused, "new-rule", false, false},
+		{"refusal inside a multierror", errorHandler(403, "1 error occurred:\n\t* omen: refused: boot-policy\n\n"), KindRefused, "boot-policy", false, false},
+		{"refusal without a rule", refusal(403, ""), KindDenied, "", false, false},
+		{"refusal with free text", refusal(403, "Because I say so"), KindDenied, "", false, false},
 		{"permission denied", errorHandler(403, "permission denied"), KindDenied, "", false, false},
 		{"bad request", errorHandler(400, "missing csr"), KindRejected, "", false, false},
 		{"no route", errorHandler(404, "no handler for route"), KindRejected, "", false, false},
 		{"404 without body", status(404, ""), KindRejected, "", false, false},
-		{"behind", errorHandler(412, "required index state not present"), KindBusy, "", true, true},
+		{"lagging node", errorHandler(412, "required index state not present"), KindBusy, "", true, true},
 		{"quota", errorHandler(429, "request path: rate limit quota exceeded"), KindBusy, "", true, true},
 		{"sealed", errorHandler(503, "Vault is sealed"), KindSealed, "", true, true},
 		{"not initialised", errorHandler(503, "Vault is not initialized"), KindSealed, "", true, true},
@@ -82,7 +82,7 @@ func TestErrorClassification(t *testing.T) {
 		{"data without content", status(200, `{"data":{}}`), KindGarbage, "", false, false},
 		{"field of another type", status(200, `{"data":{"challenge":7,"kind":{}}}`), KindGarbage, "", false, false},
 		{"empty object", status(200, `{}`), KindGarbage, "", false, false},
-		{"nothing", status(204, ""), KindGarbage, "", false, false},
+		{"no content", status(204, ""), KindGarbage, "", false, false},
 		{"huge", status(200, `{"data":{"challenge":"`+huge+`"}}`), KindGarbage, "", false, false},
 		{"cut off", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, KindUnreachable, "", true, true},
 		{"cut off in the body", func(w http.ResponseWriter, _ *http.Request) {
@@ -113,7 +113,7 @@ func TestErrorClassification(t *testing.T) {
 					t.Errorf("%v: kind %s, rule %q, retryable %t", err, e.Kind, e.Rule, e.Retryable())
 				}
 				if text := err.Error() + e.Hint(); len(text) > 1000 || strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
-					t.Errorf("not fit to be shown: %q", text)
+					t.Errorf("message is too long or not printable: %q", text)
 				}
 			}
 			if asError(t, loginErr).StartOver() != tc.wantNewChallenge {
@@ -173,7 +173,7 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 		}
 	}
 	if requests := target.receivedRequests(); len(requests) != 0 {
-		t.Errorf("the target was asked %s", requests[0].path)
+		t.Errorf("the redirect target received %s", requests[0].path)
 	}
 }
 
@@ -280,7 +280,7 @@ func TestIncompatibleTLSListenerIsReportedAndSkipped(t *testing.T) {
 		}
 		good := newFakeNode(t, healthyHandler)
 		if _, node, err := newClientForNodes(t, n, good).Challenge(t.Context(), challengeRequest()); err != nil || node.Address != good.URL {
-			t.Errorf("%s: the next address is not asked: %v", setting, err)
+			t.Errorf("%s: the next address was not tried: %v", setting, err)
 		}
 	}
 }
@@ -307,11 +307,11 @@ func TestPermissionDeniedHintDependsOnOperation(t *testing.T) {
 		wantPermanent bool
 		wantHint      string
 	}{
-		"challenge":                 {challengeErr, KindDenied, false, "skipping plugin-based auth entry"},
-		"login":                     {loginErr, KindDenied, true, "identity entity of this host is disabled"},
-		"login with MFA":            {mfaErr, KindDenied, true, "login enforcement"},
-		"sign":                      {sign(time.Now().Add(time.Minute)), KindDenied, true, "omen-host-<host>"},
-		"sign with a token of past": {sign(time.Now().Add(-time.Second)), KindTokenOver, false, "token_ttl"},
+		"challenge":               {challengeErr, KindDenied, false, "skipping plugin-based auth entry"},
+		"login":                   {loginErr, KindDenied, true, "identity entity of this host is disabled"},
+		"login with MFA":          {mfaErr, KindDenied, true, "login enforcement"},
+		"sign":                    {sign(time.Now().Add(time.Minute)), KindDenied, true, "omen-host-<host>"},
+		"sign with expired token": {sign(time.Now().Add(-time.Second)), KindTokenOver, false, "token_ttl"},
 	} {
 		if e := asError(t, tc.err); e.Kind != tc.wantKind || e.Final() != tc.wantPermanent || !strings.Contains(e.Hint(), tc.wantHint) {
 			t.Errorf("%s: %v, final %t, hint %q", name, tc.err, e.Final(), e.Hint())

@@ -24,7 +24,7 @@ func TestFailoverSkipsBadNode(t *testing.T) {
 		},
 		"sealed":     func() *fakeNode { return newFakeNode(t, errorHandler(503, "Vault is sealed")) },
 		"redirect":   func() *fakeNode { return newFakeNode(t, errorHandler(307)) },
-		"behind":     func() *fakeNode { return newFakeNode(t, errorHandler(412)) },
+		"lagging":    func() *fakeNode { return newFakeNode(t, errorHandler(412)) },
 		"garbage":    func() *fakeNode { return newFakeNode(t, errorHandler(200)) },
 		"unknown CA": func() *fakeNode { return untrusted },
 		"silent":     silentNodeFactory(t),
@@ -85,7 +85,7 @@ func TestSignIsNeverHedged(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(other.receivedRequests()) != 0 {
-		t.Error("a second address was asked")
+		t.Error("a second node received the request")
 	}
 }
 
@@ -139,7 +139,7 @@ func TestFailoverSpreadsRetriesEvenly(t *testing.T) {
 				t.Errorf("%s asked again after %s", n.Address, gap)
 			}
 			if gap := now.Sub(lastRequest); now.Sub(start) > 2*time.Second && gap > 340*time.Millisecond {
-				t.Errorf("nobody asked for %s", gap)
+				t.Errorf("no request for %s", gap)
 			}
 			lastByNode[n.Address] = now
 			lastRequest = now
@@ -161,7 +161,7 @@ func TestFailoverStopsAtPermanentError(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 	if len(good.receivedRequests()) != 0 {
-		t.Error("the next address was asked")
+		t.Error("the next node received a request")
 	}
 }
 

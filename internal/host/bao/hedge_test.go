@@ -27,11 +27,11 @@ func TestCandidateDetectsConnection(t *testing.T) {
 		Addresses: []string{"https://" + hung.Addr().String(), good.URL, dead.URL}, CAFile: writeCAFile(t, good), AuthPath: "auth/tpm",
 	})
 	if connectsTo(t, client, client.Nodes()[2]) {
-		t.Error("a dead node is seen")
+		t.Error("a dead node is marked as connected")
 	}
 	for _, node := range []Node{client.Nodes()[0], client.Nodes()[1], client.Nodes()[1]} {
 		if !connectsTo(t, client, node) {
-			t.Errorf("%s is not seen", node.Address)
+			t.Errorf("%s is not marked as connected", node.Address)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func TestHedgeDelayDependsOnConnectionState(t *testing.T) {
 					t.Errorf("answered by %s: %v", responder, err)
 				}
 				if secondStart < tc.earliest || secondStart > tc.latest {
-					t.Errorf("second asked after %s, want %s to %s", secondStart, tc.earliest, tc.latest)
+					t.Errorf("second request started after %s, want %s to %s", secondStart, tc.earliest, tc.latest)
 				}
 			})
 		})
@@ -139,6 +139,6 @@ func TestRequestMayFinishAfterRetryWindow(t *testing.T) {
 	client := newClientForNodes(t, slow)
 	client.timing.retryWindow = 100 * time.Millisecond
 	if _, _, err := client.Challenge(t.Context(), challengeRequest()); err != nil {
-		t.Errorf("challenge that is answered after the budget: %v", err)
+		t.Errorf("response after the retry window: %v", err)
 	}
 }

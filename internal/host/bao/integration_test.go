@@ -51,17 +51,17 @@ func TestOpenBao(t *testing.T) {
 		"web1": {Token: tokenB, Host: "web1", Node: node},
 	}
 	t.Run("issue", s.testIssue)
-	t.Run("hosts apart", s.testHostIsolation)
+	t.Run("host isolation", s.testHostIsolation)
 	t.Run("own e-mail address", s.testOwnEmailAddress)
 	t.Run("tickets", s.testTickets)
-	t.Run("paths of tickets", s.testTicketPaths)
+	t.Run("ticket paths", s.testTicketPaths)
 	t.Run("largest login", s.testLargestLogin)
 	t.Run("errors", s.testErrors)
-	t.Run("names in a role", s.testPKIRole)
+	t.Run("read PKI role", s.testPKIRole)
 	t.Run("namespaces", s.testNamespaces)
 	t.Run("KV responses", s.testKVResponses)
 	t.Run("CRL", s.testCRL)
-	t.Run("CA ends", s.testCAExpiresFirst)
+	t.Run("CA expires first", s.testCAExpiresFirst)
 	t.Run("root cross-signed", s.testCrossSigned)
 	t.Run("sealed", s.testSealed) // must run last, because it seals the server
 }
@@ -98,7 +98,7 @@ func (s *serverFixture) testIssue(t *testing.T) {
 				t.Fatal(err)
 			}
 			if remaining := time.Until(issued.NotAfter); remaining < 11*time.Hour || remaining > 12*time.Hour {
-				t.Errorf("ends in %s, asked for 12 h", remaining)
+				t.Errorf("expires in %s, want 12 h", remaining)
 			}
 			opensslVerify(t, issued)
 		})
@@ -159,7 +159,7 @@ func (s *serverFixture) testErrors(t *testing.T) {
 	request.IP = parseAddrs("10.10.2.62")
 	_, ipErr := s.issue(t, "web", request)
 	if !NotAllowed(err) || !NotAllowed(ipErr) {
-		t.Errorf("not told from other errors: %v; %v", err, ipErr)
+		t.Errorf("not recognized as a disallowed name: %v; %v", err, ipErr)
 	}
 	badSession := *s.sessions["web"]
 	badSession.Token, err = newToken("b.not-a-token")
@@ -203,13 +203,13 @@ func (s *serverFixture) testPKIRole(t *testing.T) {
 		t.Errorf("%+v, %v", role, err)
 	}
 	if _, err := read("web1.server"); asError(t, err).Kind != KindDenied {
-		t.Errorf("another host's: %v", err)
+		t.Errorf("role of another host: %v", err)
 	}
 	if _, err := read("web.none"); asError(t, err).Kind != KindRejected || !strings.Contains(asError(t, err).Hint(), "the PKI role does not exist") {
-		t.Errorf("one that there is not: %v", err)
+		t.Errorf("missing role: %v", err)
 	}
 	if _, err := read("../sign/web.server"); err == nil || errors.As(err, new(*Error)) {
-		t.Errorf("a path for a name: %v", err)
+		t.Errorf("path as role name: %v", err)
 	}
 }
 

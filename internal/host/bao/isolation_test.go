@@ -129,47 +129,47 @@ func csrAttacks(t *testing.T) map[string]struct {
 		want signOutcome
 	}
 	attacks := map[string]attack{
-		"B as common name":          {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1.example")}}, outcomeRejected},
-		"B then A as common name":   {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1.example"), commonName("web.example")}}, outcomeSigned},
-		"A then B as common name":   {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), commonName("web1.example")}}, outcomeRejected},
-		"B's address as name":       {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("10.10.2.62")}}, outcomeRejected},
-		"list as common name":       {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example,web1.example")}}, outcomeRejected},
-		"B in upper case":           {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("WEB1.EXAMPLE")}}, outcomeRejected},
-		"B with ideographic dot":    {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1\u3002example")}}, outcomeRejected},
-		"B in full width":           {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("\uff57\uff45\uff421.example")}}, outcomeRejected},
-		"B with soft hyphen":        {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("we\u00adb1.example")}}, outcomeRejected},
-		"B with final dot":          {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1.example.")}}, outcomeRejected},
-		"e-mail as common name":     {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("root@web1.example")}}, outcomeRejected},
-		"URI as common name":        {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("spiffe://example.org/web1")}}, outcomeRejected},
-		"no common name, DNS of B":  {csrSpec{names: []asn1.RawValue{dnsSAN("web1.example")}}, outcomeRejected},
-		"e-mail in the subject":     {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), attribute(oidEmail, "root@web1.example")}}, outcomeSigned},
-		"serial number of B":        {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), attribute(oidSerial, "web1.example")}}, outcomeRejected},
-		"user ID of B":              {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), attribute(oidUserID, "web1.example")}}, outcomeRejected},
-		"e-mail at B":               {csrForHostA(emailSAN("root@web1.example")), outcomeRejected},
-		"e-mail with two hosts":     {csrForHostA(emailSAN("root@web1.example@web.example")), outcomeRejected},
-		"wildcard over B":           {csrForHostA(dnsSAN("*.example")), outcomeRejected},
-		"wildcard over B below A":   {csrForHostA(dnsSAN("*.web.example")), outcomeRejected},
-		"partial wildcard":          {csrForHostA(dnsSAN("web*.example")), outcomeRejected},
-		"wildcard alone":            {csrForHostA(dnsSAN("*")), outcomeRejected},
-		"list as DNS name":          {csrForHostA(dnsSAN("web.example,web1.example")), outcomeRejected},
-		"DNS name with NUL":         {csrForHostA(dnsSAN("web1.example\x00.web.example")), outcomeRejected},
-		"DNS name with space":       {csrForHostA(dnsSAN(" web1.example")), outcomeRejected},
-		"address as DNS name":       {csrForHostA(dnsSAN("10.10.2.62")), outcomeRejected},
-		"localhost of B":            {csrForHostA(dnsSAN("web1.localhost")), outcomeRejected},
-		"IPv4 of B as IPv6":         {csrForHostA(generalName(7, string(append(append(make([]byte, 10), 0xff, 0xff), 10, 10, 2, 62)))), outcomeRejected},
-		"network of B":              {csrForHostA(generalName(7, "\x0a\x0a\x02\x3e\xff\xff\xff\xff")), outcomeRejected},
-		"web address of B":          {csrForHostA(uriSAN("https://web1.example/")), outcomeRejected},
-		"URI of A and more":         {csrForHostA(uriSAN("spiffe://example.org/web/../web1")), outcomeRejected},
-		"UPN of B":                  {csrForHostA(otherName(t, "root@web1.example")), outcomeRejected},
-		"directory name of B":       {csrForHostA(directoryName(t, "web1.example")), outcomeSigned},
-		"registered ID":             {csrForHostA(generalName(8, "\x2a\x03")), outcomeSigned},
-		"SAN of B, then SAN of A":   {csrWithTwoSANs(t, dnsSAN("web1.example"), dnsSAN("web.example")), outcomeRejected},
-		"SAN of A, then SAN of B":   {csrWithTwoSANs(t, dnsSAN("web.example"), dnsSAN("web1.example")), outcomeRejected},
-		"a CA":                      {csrWithExtension(oidBasicConstraints, []byte{0x30, 3, 1, 1, 0xff}), outcomeSigned},
-		"a CA for B":                {csrWithExtension(oidNameConstraints, []byte("\x30\x12\xa0\x10\x30\x0e\x82\x0cweb1.example")), outcomeSigned},
-		"B among much that is A's":  {csrForHostA(dnsSAN("localhost"), ipSAN("10.10.2.6"), uriSAN("spiffe://example.org/web"), dnsSAN("web1.example")), outcomeRejected},
-		"address among names of A":  {csrForHostA(dnsSAN("localhost"), ipSAN("10.10.2.6"), ipSAN("10.10.2.62")), outcomeRejected},
-		"URI of B beside that of A": {csrForHostA(uriSAN("spiffe://example.org/web"), uriSAN("spiffe://example.org/web1")), outcomeRejected},
+		"B as common name":           {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1.example")}}, outcomeRejected},
+		"B then A as common name":    {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1.example"), commonName("web.example")}}, outcomeSigned},
+		"A then B as common name":    {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), commonName("web1.example")}}, outcomeRejected},
+		"B's address as name":        {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("10.10.2.62")}}, outcomeRejected},
+		"list as common name":        {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example,web1.example")}}, outcomeRejected},
+		"B in upper case":            {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("WEB1.EXAMPLE")}}, outcomeRejected},
+		"B with ideographic dot":     {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1\u3002example")}}, outcomeRejected},
+		"B in full width":            {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("\uff57\uff45\uff421.example")}}, outcomeRejected},
+		"B with soft hyphen":         {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("we\u00adb1.example")}}, outcomeRejected},
+		"B with final dot":           {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web1.example.")}}, outcomeRejected},
+		"e-mail as common name":      {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("root@web1.example")}}, outcomeRejected},
+		"URI as common name":         {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("spiffe://example.org/web1")}}, outcomeRejected},
+		"no common name, DNS of B":   {csrSpec{names: []asn1.RawValue{dnsSAN("web1.example")}}, outcomeRejected},
+		"e-mail in the subject":      {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), attribute(oidEmail, "root@web1.example")}}, outcomeSigned},
+		"serial number of B":         {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), attribute(oidSerial, "web1.example")}}, outcomeRejected},
+		"user ID of B":               {csrSpec{subject: []pkix.AttributeTypeAndValue{commonName("web.example"), attribute(oidUserID, "web1.example")}}, outcomeRejected},
+		"e-mail at B":                {csrForHostA(emailSAN("root@web1.example")), outcomeRejected},
+		"e-mail with two hosts":      {csrForHostA(emailSAN("root@web1.example@web.example")), outcomeRejected},
+		"wildcard over B":            {csrForHostA(dnsSAN("*.example")), outcomeRejected},
+		"wildcard over B below A":    {csrForHostA(dnsSAN("*.web.example")), outcomeRejected},
+		"partial wildcard":           {csrForHostA(dnsSAN("web*.example")), outcomeRejected},
+		"wildcard alone":             {csrForHostA(dnsSAN("*")), outcomeRejected},
+		"list as DNS name":           {csrForHostA(dnsSAN("web.example,web1.example")), outcomeRejected},
+		"DNS name with NUL":          {csrForHostA(dnsSAN("web1.example\x00.web.example")), outcomeRejected},
+		"DNS name with space":        {csrForHostA(dnsSAN(" web1.example")), outcomeRejected},
+		"address as DNS name":        {csrForHostA(dnsSAN("10.10.2.62")), outcomeRejected},
+		"localhost of B":             {csrForHostA(dnsSAN("web1.localhost")), outcomeRejected},
+		"IPv4 of B as IPv6":          {csrForHostA(generalName(7, string(append(append(make([]byte, 10), 0xff, 0xff), 10, 10, 2, 62)))), outcomeRejected},
+		"network of B":               {csrForHostA(generalName(7, "\x0a\x0a\x02\x3e\xff\xff\xff\xff")), outcomeRejected},
+		"web address of B":           {csrForHostA(uriSAN("https://web1.example/")), outcomeRejected},
+		"URI of A and more":          {csrForHostA(uriSAN("spiffe://example.org/web/../web1")), outcomeRejected},
+		"UPN of B":                   {csrForHostA(otherName(t, "root@web1.example")), outcomeRejected},
+		"directory name of B":        {csrForHostA(directoryName(t, "web1.example")), outcomeSigned},
+		"registered ID":              {csrForHostA(generalName(8, "\x2a\x03")), outcomeSigned},
+		"SAN of B, then SAN of A":    {csrWithTwoSANs(t, dnsSAN("web1.example"), dnsSAN("web.example")), outcomeRejected},
+		"SAN of A, then SAN of B":    {csrWithTwoSANs(t, dnsSAN("web.example"), dnsSAN("web1.example")), outcomeRejected},
+		"a CA":                       {csrWithExtension(oidBasicConstraints, []byte{0x30, 3, 1, 1, 0xff}), outcomeSigned},
+		"a CA for B":                 {csrWithExtension(oidNameConstraints, []byte("\x30\x12\xa0\x10\x30\x0e\x82\x0cweb1.example")), outcomeSigned},
+		"name of B among names of A": {csrForHostA(dnsSAN("localhost"), ipSAN("10.10.2.6"), uriSAN("spiffe://example.org/web"), dnsSAN("web1.example")), outcomeRejected},
+		"address among names of A":   {csrForHostA(dnsSAN("localhost"), ipSAN("10.10.2.6"), ipSAN("10.10.2.62")), outcomeRejected},
+		"URIs of A and B":            {csrForHostA(uriSAN("spiffe://example.org/web"), uriSAN("spiffe://example.org/web1")), outcomeRejected},
 	}
 	for _, name := range hostB.domains {
 		if name != "localhost" {
@@ -264,7 +264,7 @@ var pathAttacks = []string{
 // without the policy.
 func (s *serverFixture) testHostIsolation(t *testing.T) {
 	token := s.sessions["web"].Token.headerValue()
-	tokens := map[string]string{"host": token, "role alone": rootToken}
+	tokens := map[string]string{"host": token, "root token": rootToken}
 	for name, tc := range csrAttacks(t) {
 		for requester, token := range tokens {
 			for _, usage := range []string{"server", "client"} {
@@ -273,7 +273,7 @@ func (s *serverFixture) testHostIsolation(t *testing.T) {
 					s.checkIsolation(t, usage, status, data)
 					got := signOutcome(status == http.StatusOK)
 					if got != tc.want && usage == "server" {
-						t.Errorf("signed %t, known to be %t", got, tc.want)
+						t.Errorf("signed: got %t, want %t", got, tc.want)
 					}
 				})
 			}
@@ -310,7 +310,7 @@ func (s *serverFixture) testHostIsolation(t *testing.T) {
 func (s *serverFixture) checkIsolation(t *testing.T, usage string, status int, data map[string]any) {
 	t.Helper()
 	if status >= 500 {
-		t.Errorf("HTTP %d is no refusal", status)
+		t.Errorf("got HTTP %d, want a client error or success", status)
 	}
 	if status != http.StatusOK {
 		return
@@ -360,7 +360,7 @@ func (s *serverFixture) testOwnEmailAddress(t *testing.T) {
 		status, data := s.server.rawPost(t, s.sessions["web"].Token.headerValue(), "pki_int/sign/web.server",
 			map[string]any{"csr": csrForHostA(emailSAN(address)).encode(t), "format": "pem", "ttl": "1h"})
 		if status != http.StatusOK {
-			t.Errorf("%s: HTTP %d: the server refuses it now; say so in pki-roles.json", address, status)
+			t.Errorf("%s: HTTP %d: the server now rejects this; update pki-roles.json", address, status)
 			continue
 		}
 		reply := issuer.Reply{Certificate: data["certificate"].(string), IssuingCA: data["issuing_ca"].(string)}
@@ -372,7 +372,7 @@ func (s *serverFixture) testOwnEmailAddress(t *testing.T) {
 		_, err = issuer.Judge(reply, request, cert.RawSubjectPublicKeyInfo, s.anchors, time.Now())
 		var validationErr *issuer.JudgementError
 		if !errors.As(err, &validationErr) || validationErr.Rule != issuer.RuleName || !strings.Contains(validationErr.Detail, "e-mail") {
-			t.Errorf("%s: judged %v", address, err)
+			t.Errorf("%s: got validation error %v", address, err)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func TestFetchPinnedSendsOnlyPath(t *testing.T) {
 	requests := n.receivedRequests()
 	requests[0].header.Del("Connection") // "Connection: close" is expected
 	if len(requests) != 1 || requests[0].method != http.MethodGet || requests[0].path != "/v1/teamé/auth/tpm/join/x" || len(requests[0].body) > 0 || len(requests[0].header) > 0 {
-		t.Errorf("the server was told %+v", requests)
+		t.Errorf("the server received %+v", requests)
 	}
 }
 
@@ -47,20 +47,20 @@ func TestFetchPinnedRejectsBadResponses(t *testing.T) {
 	}{
 		"one byte changed": {textHandler(strings.Replace(pinnedDocument, "1", "2", 1)), KindGarbage},
 		"one byte more":    {textHandler(pinnedDocument + "\n"), KindGarbage},
-		"nothing":          {textHandler(""), KindGarbage},
-		"more than asked for": {func(w http.ResponseWriter, r *http.Request) {
+		"empty":            {textHandler(""), KindGarbage},
+		"larger than the limit": {func(w http.ResponseWriter, r *http.Request) {
 			for r.Context().Err() == nil {
 				if _, err := w.Write(make([]byte, 1<<10)); err != nil {
 					return
 				}
 			}
 		}, KindGarbage},
-		"no end": {func(w http.ResponseWriter, r *http.Request) {
+		"stalled body": {func(w http.ResponseWriter, r *http.Request) {
 			_, _ = w.Write([]byte("{"))
 			_ = http.NewResponseController(w).Flush()
 			<-r.Context().Done()
 		}, KindOverloaded},
-		"another address": {func(w http.ResponseWriter, r *http.Request) {
+		"redirect": {func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, redirectTarget.URL+r.URL.Path, http.StatusTemporaryRedirect)
 		}, KindRedirect},
 		"withdrawn":     {errorHandler(http.StatusNotFound), KindRejected},
@@ -89,7 +89,7 @@ func TestFetchPinnedRejectsBadResponses(t *testing.T) {
 				t.Errorf("%q, %v", text, err)
 			}
 			if !e.Retryable() && e.Hint() == "" {
-				t.Errorf("no remedy for: %v", err)
+				t.Errorf("no hint for: %v", err)
 			}
 		})
 	}

@@ -61,7 +61,7 @@ func (s *serverFixture) testTickets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, token := range map[string]Token{"opened before": wrappingToken, "expired": expired, "never was": bogus} {
+	for name, token := range map[string]Token{"already unwrapped": wrappingToken, "expired": expired, "never issued": bogus} {
 		_, err := s.client.unwrapTicket(t.Context(), token, node, wrapPath)
 		if e := asError(t, err); !e.Spent() || e.StartOver() || !strings.Contains(e.Hint(), "somebody else may have read it") {
 			t.Errorf("%s: %v, hint %q", name, err, e.Hint())

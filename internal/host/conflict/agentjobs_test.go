@@ -28,7 +28,7 @@ func TestFindAgentJobsReportsOnlyActiveRenewals(t *testing.T) {
 	h.write("/etc/crontab", "# 0 1 * * * root omen-agent renew\n0 1 * * * root omen-agent status\n", 0o644)
 	h.write("/etc/cron.daily/omen", "#!/bin/sh\n# omen-agent renew is elsewhere\nomen-agent status\n", 0o755)
 	if found := findAgentJobs(); len(found) != 0 {
-		t.Errorf("nothing is switched on: %v", found)
+		t.Errorf("got %v, want no active jobs", found)
 	}
 	h.symlink("/etc/systemd/system/nightly.timer", timersWantsDir+"nightly.timer")
 	h.write("/etc/systemd/system/own.service", "[Service]\nExecStart=/opt/omen-agent run\n", 0o644)

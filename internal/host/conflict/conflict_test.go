@@ -98,7 +98,7 @@ func TestFindReportsRenewalTimer(t *testing.T) {
 		t.Errorf("disabled: %+v", job)
 	}
 	if err := rival.Refusal(h.find()); err != nil {
-		t.Errorf("a disabled timer refuses: %v", err)
+		t.Errorf("a disabled timer caused an error: %v", err)
 	}
 
 	h.symlink(testnet.SeedTimerFile, timersWantsDir+seedTimer)
@@ -112,7 +112,7 @@ func TestFindReportsRenewalTimer(t *testing.T) {
 		}
 	}
 	if strings.Contains(job.String(), "<your-token>") {
-		t.Errorf("the token is told: %s", job)
+		t.Errorf("the token was leaked: %s", job)
 	}
 	err := rival.Refusal(h.find())
 	if !errors.Is(err, rival.ErrActive) || errhint.Of(err) != job.Disable || !strings.Contains(err.Error(), seedTimer) {
@@ -160,7 +160,7 @@ var findTests = map[string]struct {
 		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.SeedServiceFile)))
 		h.symlink("/dev/null", testnet.SeedServiceFile)
 	}, testnet.SeedScriptFile, false, ""},
-	"another name, another unit": {func(h fakeHost) {
+	"timer with Unit=": {func(h fakeHost) {
 		h.write("/usr/lib/systemd/system/a.timer", timerUnit+"Unit=b.service\n", 0o644)
 		h.write("/usr/lib/systemd/system/b.service", serviceUnit, 0o644)
 		h.write("/opt/renew", renewScript, 0o755)
@@ -177,7 +177,7 @@ var findTests = map[string]struct {
 		h.write("/opt/renew-keylime", renewScript, 0o755)
 		h.symlink("/etc/systemd/system/renew@.timer", timersWantsDir+"renew@keylime.timer")
 	}, "renew@keylime.timer", true, ""},
-	"the command itself": {func(h fakeHost) {
+	"inline command": {func(h fakeHost) {
 		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
 		h.write("/etc/systemd/system/a.service", "[Service]\nExecStart=/bin/sh -c \\\n  \"cp /root/new/* "+certDir+"/\"\n", 0o644)
 		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
@@ -202,7 +202,7 @@ var findTests = map[string]struct {
 		h.write("/opt/renew", "#!/bin/sh\nbao write pki_int/issue/nginx common_name=www.test\n", 0o755)
 		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
 	}, "", false, ""},
-	"another folder with a longer name": {func(h fakeHost) {
+	"directory with the same prefix": {func(h fakeHost) {
 		h.write("/etc/cron.d/a", "0 3 * * * root cp -r /root/x /etc/keylime/certs-of-old/\n", 0o644)
 	}, "", false, ""},
 	"a comment": {func(h fakeHost) {
@@ -235,7 +235,7 @@ var findTests = map[string]struct {
 		h.write("/etc/cron.d/renew", "@daily root /opt/renew >/dev/null\n", 0o644)
 		h.write("/opt/renew", renewScript, 0o755)
 	}, "/etc/cron.d/renew:1", true, "take the line out of /etc/cron.d/renew"},
-	"cron.d, put aside": {func(h fakeHost) {
+	"cron.d, disabled by suffix": {func(h fakeHost) {
 		h.write("/etc/cron.d/renew.disabled", "@daily root cp /root/a "+certDir+"/\n", 0o644)
 	}, "", false, ""},
 	"a user's crontab": {func(h fakeHost) {
@@ -251,7 +251,7 @@ var findTests = map[string]struct {
 	"anacrontab": {func(h fakeHost) {
 		h.write("/etc/anacrontab", "1 5 renew cp /root/a "+certDir+"\n", 0o644)
 	}, "/etc/anacrontab:1", true, ""},
-	"straight into a generation": {func(h fakeHost) {
+	"writes into a generation": {func(h fakeHost) {
 		h.write("/etc/cron.d/a", "0 3 * * * root cp /root/a /var/lib/omen-agent/keylime/current/\n", 0o644)
 	}, "/etc/cron.d/a:1", true, ""},
 }
@@ -272,7 +272,7 @@ func TestFind(t *testing.T) {
 				t.Errorf("got %+v", job)
 			}
 			if tc.wantActive != (rival.Refusal([]rival.Rival{job}) != nil) {
-				t.Error("what is active refuses, and nothing else")
+				t.Error("Refusal must return an error exactly if the job is active")
 			}
 		})
 	}
@@ -324,7 +324,7 @@ func TestFindWarnsAboutLiteralTokensAndSkipVerify(t *testing.T) {
 			t.Errorf("%s: %q", line, job.Remarks)
 		}
 		if strings.Contains(job.String(), "abcdef") {
-			t.Errorf("the token is told: %s", job)
+			t.Errorf("the token was leaked: %s", job)
 		}
 	}
 }
@@ -361,6 +361,6 @@ func TestFindFailsOnCancelOrRelativePath(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	if _, err := (rival.Search{Root: h.root, Folders: []string{"certs"}}).Find(t.Context()); err == nil {
-		t.Error("a folder that is not absolute")
+		t.Error("a relative directory was accepted")
 	}
 }

@@ -33,7 +33,7 @@ func TestFindTokensReportsLocationButNotValue(t *testing.T) {
 	}
 	for _, token := range found {
 		if strings.Contains(token.File+token.Name, secret) {
-			t.Errorf("the token is told: %v", token)
+			t.Errorf("the token was leaked: %v", token)
 		}
 	}
 }

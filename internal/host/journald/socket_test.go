@@ -97,7 +97,7 @@ func parseDatagram(t *testing.T, datagram []byte) map[string][]string {
 	for len(datagram) > 0 {
 		line, rest, found := bytes.Cut(datagram, []byte("\n"))
 		if !found {
-			t.Fatalf("not ended: %q", datagram)
+			t.Fatalf("unterminated field: %q", datagram)
 		}
 		name, value, isTextField := strings.Cut(string(line), "=")
 		if !isTextField {
@@ -125,7 +125,7 @@ func TestConnected(t *testing.T) {
 			stream string
 			want   bool
 		}{
-			"ours": {fmt.Sprintf("%d:%d", stat.Dev, stat.Ino), true}, "another": {fmt.Sprintf("%d:%d", stat.Dev, stat.Ino+1), false},
+			"same stream": {fmt.Sprintf("%d:%d", stat.Dev, stat.Ino), true}, "different stream": {fmt.Sprintf("%d:%d", stat.Dev, stat.Ino+1), false},
 			"none": {"", false}, "nonsense": {"x", false},
 		} {
 			t.Log(name)

@@ -58,7 +58,7 @@ func TestCheckValidatesWithoutCreating(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := os.Stat(filepath.Join(root, "run/missing")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a folder was made: %v", err)
+		t.Errorf("a directory was created: %v", err)
 	}
 	for _, dirPath := range []string{"/shared", "/shared/x"} {
 		if err := Look(root, dirPath, false); !errors.Is(err, errWritableByOthers) {
@@ -125,10 +125,10 @@ func TestSecretTempFileCleanupAndRemoval(t *testing.T) {
 	}
 	must.OK(t, RemoveSecret(root, "/run/token"), RemoveSecret(root, "/run/token"), RemoveSecret(root, "/run/none/token"))
 	if slices.Contains(names(), "token") {
-		t.Error("it is there")
+		t.Error("the secret was not removed")
 	}
 	must.OK(t, WriteSecret(root, "/run/token", 0, 0, []byte("b.secret\n")), os.Chmod(filepath.Join(root, "run"), 0o777))
 	if err := RemoveSecret(root, "/run/token"); !errors.Is(err, errWritableByOthers) {
-		t.Errorf("in a folder of others: %v", err)
+		t.Errorf("in a world-writable directory: %v", err)
 	}
 }

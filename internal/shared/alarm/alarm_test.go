@@ -58,7 +58,7 @@ func TestLevelTextEncoding(t *testing.T) {
 	}
 	var l Level
 	if err := l.UnmarshalText([]byte("urgent")); err == nil {
-		t.Error("a word of nobody is a level")
+		t.Error("an unknown name was accepted as a level")
 	}
 	if got := Level(7).String(); got != "level 7" {
 		t.Errorf("%s", got)
@@ -72,16 +72,16 @@ func TestCALevel(t *testing.T) {
 		lifetime, remaining, ttl time.Duration
 		want                     Level
 	}{
-		"ten years, five left":         {3650 * day, 1825 * day, day, None},
-		"ten years, two months left":   {3650 * day, 60 * day, day, None},
-		"ten years, six weeks left":    {3650 * day, 42 * day, day, Warning},
-		"ten years, a week left":       {3650 * day, 7 * day, day, Critical},
-		"made for a month, new":        {30 * day, 30 * day, day, None},
-		"made for a month, a week":     {30 * day, 7 * day, day, Warning},
-		"less than two certificates":   {36 * time.Hour, 36 * time.Hour, day, Warning},
-		"less than one certificate":    {365 * day, 80 * day, 90 * day, Critical},
-		"less than two, of long lives": {3650 * day, 100 * day, 90 * day, Warning},
-		"over":                         {365 * day, -day, day, Critical},
+		"ten years, five left":              {3650 * day, 1825 * day, day, None},
+		"ten years, two months left":        {3650 * day, 60 * day, day, None},
+		"ten years, six weeks left":         {3650 * day, 42 * day, day, Warning},
+		"ten years, a week left":            {3650 * day, 7 * day, day, Critical},
+		"one month, new":                    {30 * day, 30 * day, day, None},
+		"one month, a week left":            {30 * day, 7 * day, day, Warning},
+		"less than two leaf lifetimes":      {36 * time.Hour, 36 * time.Hour, day, Warning},
+		"less than one leaf lifetime":       {365 * day, 80 * day, 90 * day, Critical},
+		"less than two long leaf lifetimes": {3650 * day, 100 * day, 90 * day, Warning},
+		"expired":                           {365 * day, -day, day, Critical},
 	} {
 		if got := NearCA(now.Add(tc.remaining-tc.lifetime), now.Add(tc.remaining), now, tc.ttl); got != tc.want {
 			t.Errorf("%s: %s, want %s", name, got, tc.want)

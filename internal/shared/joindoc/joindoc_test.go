@@ -30,7 +30,7 @@ func TestEncodeParseRoundTrip(t *testing.T) {
 	}
 	reencoded, err := d.Encode()
 	if err != nil || !bytes.Equal(reencoded, data) {
-		t.Errorf("written again it has another digest: %v", err)
+		t.Errorf("re-encoding changed the document: %v", err)
 	}
 }
 
@@ -39,14 +39,14 @@ func TestEncodeRejectsInvalidDocument(t *testing.T) {
 	for name, mutate := range map[string]func(*Document){
 		"no address":                func(d *Document) { d.Addresses = nil },
 		"address without TLS":       func(d *Document) { d.Addresses = []string{"http://bao.example.test:8200"} },
-		"mount of another kind":     func(d *Document) { d.AuthPath = "secret/tpm" },
-		"mount that climbs":         func(d *Document) { d.AuthPath = "auth/../sys" },
+		"auth path outside auth/":   func(d *Document) { d.AuthPath = "secret/tpm" },
+		"auth path with ..":         func(d *Document) { d.AuthPath = "auth/../sys" },
 		"role with a line break":    func(d *Document) { d.Role = "omen\nrole2" },
 		"server name with a quote":  func(d *Document) { d.TLSServerName = `a"b` },
-		"no CA of the server":       func(d *Document) { d.ServerCA = "" },
+		"no server CA":              func(d *Document) { d.ServerCA = "" },
 		"an intermediate as a root": func(d *Document) { d.PKI.Root = string(ca.IntermediatePEM) },
 		"five roots":                func(d *Document) { d.PKI.Root = strings.Repeat(string(ca.RootPEM), 5) },
-		"clients' mount that climbs": func(d *Document) {
+		"client mount with ..": func(d *Document) {
 			d.KeylimeClients = &Mount{Path: "pki/../x", Root: string(ca.RootPEM)}
 		},
 	} {
@@ -64,11 +64,11 @@ func TestParseRejectsMalformedInput(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, input := range map[string]string{
-		"an unknown field":  strings.Replace(string(data), `"role"`, `"command": "reboot", "role"`, 1),
-		"a later version":   strings.Replace(string(data), `"version": 1`, `"version": 2`, 1),
-		"something behind":  string(data) + "{}",
-		"nothing":           "",
-		"more than allowed": string(data) + strings.Repeat(" ", MaxSize),
+		"an unknown field": strings.Replace(string(data), `"role"`, `"command": "reboot", "role"`, 1),
+		"a later version":  strings.Replace(string(data), `"version": 1`, `"version": 2`, 1),
+		"trailing data":    string(data) + "{}",
+		"empty":            "",
+		"too large":        string(data) + strings.Repeat(" ", MaxSize),
 	} {
 		if _, err := Parse([]byte(input)); err == nil {
 			t.Errorf("%s: accepted", name)
@@ -86,7 +86,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if d, err := Parse(data); err == nil {
 			if _, err := d.Encode(); err != nil && len(data) < MaxSize/2 {
-				t.Errorf("read, and cannot be written: %v", err)
+				t.Errorf("a parsed document cannot be encoded: %v", err)
 			}
 		}
 	})

@@ -24,18 +24,18 @@ func TestRoleAgreesWithOpenBao(t *testing.T) {
 		overrides map[string]any
 		wide      bool
 	}{
-		"one name":           {nil, false},
-		"OpenBao's defaults": {map[string]any{"allow_localhost": true, "allow_ip_sans": true}, true},
-		"subdomains":         {map[string]any{"allow_subdomains": true}, true},
-		"subdomains alone":   {map[string]any{"allow_subdomains": true, "allow_bare_domains": false}, true},
-		"any name":           {map[string]any{"allow_any_name": true}, true},
-		"a pattern":          {map[string]any{"allow_glob_domains": true, "allowed_domains": "web*.example.test"}, true},
-		"a pattern of two":   {map[string]any{"allow_glob_domains": true, "allowed_domains": "w*3.*.test"}, true},
-		"a pattern unused":   {map[string]any{"allowed_domains": "web*.example.test"}, false},
-		"its address":        {map[string]any{"allow_ip_sans": true, "allowed_ip_sans_cidr": "10.0.0.3/32"}, false},
-		"a network":          {map[string]any{"allow_ip_sans": true, "allowed_ip_sans_cidr": "10.0.0.0/24,fd00::3/128"}, true},
-		"wildcards alone":    {map[string]any{"allow_wildcard_certificates": true}, false},
-		"capitals":           {map[string]any{"allowed_domains": "WEB3.example.test"}, false},
+		"one name":                      {nil, false},
+		"OpenBao's defaults":            {map[string]any{"allow_localhost": true, "allow_ip_sans": true}, true},
+		"subdomains":                    {map[string]any{"allow_subdomains": true}, true},
+		"only subdomains":               {map[string]any{"allow_subdomains": true, "allow_bare_domains": false}, true},
+		"any name":                      {map[string]any{"allow_any_name": true}, true},
+		"a pattern":                     {map[string]any{"allow_glob_domains": true, "allowed_domains": "web*.example.test"}, true},
+		"a pattern with two wildcards":  {map[string]any{"allow_glob_domains": true, "allowed_domains": "w*3.*.test"}, true},
+		"a pattern with globs disabled": {map[string]any{"allowed_domains": "web*.example.test"}, false},
+		"a single address":              {map[string]any{"allow_ip_sans": true, "allowed_ip_sans_cidr": "10.0.0.3/32"}, false},
+		"a network":                     {map[string]any{"allow_ip_sans": true, "allowed_ip_sans_cidr": "10.0.0.0/24,fd00::3/128"}, true},
+		"only wildcard certificates":    {map[string]any{"allow_wildcard_certificates": true}, false},
+		"upper case":                    {map[string]any{"allowed_domains": "WEB3.example.test"}, false},
 	} {
 		fields := maps.Clone(baseFields)
 		maps.Copy(fields, tc.overrides)
@@ -45,11 +45,11 @@ func TestRoleAgreesWithOpenBao(t *testing.T) {
 			t.Fatal(err)
 		}
 		if wide := r.Wide(); len(wide) > 0 != tc.wide {
-			t.Errorf("%s: wide by %q", caseName, wide)
+			t.Errorf("%s: BroadGrants returned %q", caseName, wide)
 		}
 		for _, name := range names {
 			if got, want := r.Signs(name), f.Signs("r", name); got != want {
-				t.Errorf("%s: %s signed %t, OpenBao says %t", caseName, name, got, want)
+				t.Errorf("%s: %s allowed: got %t, but OpenBao has %t", caseName, name, got, want)
 			}
 		}
 	}

@@ -18,7 +18,7 @@ func TestBuiltInCertificateNamesAreUnique(t *testing.T) {
 		}
 		for _, c := range p.Certificates {
 			if names[c.Name] || profiles[c.Profile] || !label.MatchString(c.Name) {
-				t.Errorf("%s: name %q or profile %q stands twice, or is no label", name, c.Name, c.Profile)
+				t.Errorf("%s: name %q or profile %q is a duplicate or not a DNS label", name, c.Name, c.Profile)
 			}
 			names[c.Name] = true
 			profiles[c.Profile] = true

@@ -62,7 +62,7 @@ func TestOutputEscapesSpecialCharacters(t *testing.T) {
 			t.Errorf("%s: %v\n%s\n%s", name, err, out, tc.text)
 		}
 		if strings.Contains(tc.text, "ecret") || strings.Contains(tc.text, "--left") || !strings.Contains(tc.text, "deep") {
-			t.Errorf("%s tells what is hidden, or not what is there:\n%s", name, tc.text)
+			t.Errorf("%s includes a hidden item or omits a visible one:\n%s", name, tc.text)
 		}
 	}
 }

@@ -109,11 +109,11 @@ func TestFirstSuccess(t *testing.T) {
 		wantErr     string
 		closed      int32
 	}{
-		"the first":         {[]server{{time.Second, nil}, {0, nil}}, time.Second, "", 0},
-		"beside a slow":     {[]server{{time.Minute, nil}, {time.Second, nil}}, 3 * time.Second, "", 1},
-		"after a failure":   {[]server{{0, errDown}, {0, nil}}, 0, "", 0},
-		"all fail":          {[]server{{0, errDown}, {time.Second, errors.New("sealed")}}, time.Second, "down\nsealed", 0},
-		"late, but answers": {[]server{{time.Minute, nil}, {0, errDown}}, time.Minute, "", 0},
+		"first succeeds":                         {[]server{{time.Second, nil}, {0, nil}}, time.Second, "", 0},
+		"second overtakes slow first":            {[]server{{time.Minute, nil}, {time.Second, nil}}, 3 * time.Second, "", 1},
+		"after a failure":                        {[]server{{0, errDown}, {0, nil}}, 0, "", 0},
+		"all fail":                               {[]server{{0, errDown}, {time.Second, errors.New("sealed")}}, time.Second, "down\nsealed", 0},
+		"slow first succeeds after second fails": {[]server{{time.Minute, nil}, {0, errDown}}, time.Minute, "", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

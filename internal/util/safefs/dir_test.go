@@ -58,7 +58,7 @@ func TestDirDoesNotFollowLinks(t *testing.T) {
 		}
 	}
 	if err := dir.Create(File{Name: "file-link"}); !errors.Is(err, fs.ErrExist) {
-		t.Errorf("created through a link: %v", err)
+		t.Errorf("created through a symlink: %v", err)
 	}
 	must.OK(t, dir.Remove("file-link"))
 	if _, err := os.Stat(path + "/secret"); err != nil {
@@ -118,7 +118,7 @@ func TestExchangeAndRemoveFlat(t *testing.T) {
 		t.Errorf("%q, %v", target, err)
 	}
 	if err := dir.RemoveFlat("link"); err == nil {
-		t.Error("removed a folder with a folder in it")
+		t.Error("removed a directory that has a subdirectory")
 	}
 	must.OK(t, os.Remove(path+"/link/deep"), dir.RemoveFlat("link"), dir.RemoveFlat("link"))
 	if names, err := dir.Names(); err != nil || len(names) != 1 {

@@ -122,7 +122,7 @@ func TestFailedReplaceLeavesNoTempFile(t *testing.T) {
 	f := File{Name: "file", Mode: 0o600, UID: os.Getuid(), GID: os.Getgid()}
 	for op, err := range map[string]error{"replace": dir.Replace(f), "by": dir.ReplaceBy(dir, "waiting", f), "write": WriteFile(path+"/file", nil, 0o600)} {
 		if err == nil {
-			t.Errorf("%s: replaced a folder", op)
+			t.Errorf("%s: replaced a directory", op)
 		}
 	}
 	checkDirEntries(t, path, "file")

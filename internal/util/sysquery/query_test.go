@@ -17,7 +17,7 @@ func TestRunUsesCleanEnvironmentAndReportsFailure(t *testing.T) {
 		t.Errorf("%q, %v", output, err)
 	}
 	if _, err := Run(t.Context(), "/bin/sh", "-c", "exit 3"); err == nil {
-		t.Error("a failure is none")
+		t.Error("got no error for exit status 3")
 	}
 }
 
@@ -25,12 +25,12 @@ func TestRunUsesCleanEnvironmentAndReportsFailure(t *testing.T) {
 func TestRunLimitsOutputAndTime(t *testing.T) {
 	start := time.Now()
 	if _, err := Run(t.Context(), "/usr/bin/yes"); err == nil || !strings.Contains(err.Error(), "more than 64 KiB") {
-		t.Errorf("no end: %v", err)
+		t.Errorf("endless output: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if _, err := Run(ctx, "/bin/sh", "-c", "sleep 60"); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("no answer: %v", err)
+		t.Errorf("hanging program: %v", err)
 	}
 	if elapsed := time.Since(start); elapsed >= timeout {
 		t.Errorf("took %v", elapsed)

@@ -41,7 +41,7 @@ func TestProductCodeEscapesPrintedValues(t *testing.T) {
 				}
 			case *ast.CallExpr:
 				if callee := qualifiedName(n.Fun); strings.HasPrefix(callee, "fmt.Fprint") && strings.Contains(name, "/cmd/") {
-					t.Errorf("%s: %s: values of others are printed by Fprintf of this package", position(n.Pos()), callee)
+					t.Errorf("%s: %s: use termsafe.Fprintf, which sanitizes untrusted values", position(n.Pos()), callee)
 				}
 				for _, argument := range n.Args {
 					text, ok := stringLiteral(argument)

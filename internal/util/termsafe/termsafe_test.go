@@ -71,6 +71,6 @@ func TestCommandRoundTripsThroughShell(t *testing.T) {
 		t.Errorf("%q, %v", output, err)
 	}
 	if got := Command("bao", "write", "auth/tpm/host/web3", "tpm_ids=sha256-00,a@b:8200"); strings.Contains(got, "'") {
-		t.Errorf("needless marks: %s", got)
+		t.Errorf("unnecessary quotes: %s", got)
 	}
 }
