@@ -118,7 +118,7 @@ func TestOpaqueValuesAreLoggedByTypeOnly(t *testing.T) {
 	if all := got.message + fmt.Sprint(got.fields); strings.Contains(all, "do not tell") {
 		t.Error(all)
 	}
-	if got.fields["OMEN_BYTES"] != "[11 bytes]" || got.fields["OMEN_STRUCT"] != "[journal.silent]" {
+	if got.fields["OMEN_BYTES"] != "[11 bytes]" || got.fields["OMEN_STRUCT"] != "[journald.silent]" {
 		t.Errorf("%v", got.fields)
 	}
 }
