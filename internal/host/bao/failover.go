@@ -189,8 +189,8 @@ func (f *failover) recordFailure(ctx context.Context, c *candidate, err *Error) 
 func (f *failover) retryTime(c *candidate, retryAfter time.Duration) time.Time {
 	at := c.started.Add(f.timing.retryInterval)
 	if c.lastErr == nil {
-		share := (float64(slices.Index(f.candidates, c)) + f.jitter) / float64(len(f.candidates))
-		at = at.Add(time.Duration(share * float64(f.timing.retryInterval)))
+		fraction := (float64(slices.Index(f.candidates, c)) + f.jitter) / float64(len(f.candidates))
+		at = at.Add(time.Duration(fraction * float64(f.timing.retryInterval)))
 	}
 	if requested := time.Now().Add(retryAfter); retryAfter > 0 && requested.After(at) {
 		return requested

@@ -83,12 +83,12 @@ func (e *Error) certificateHint() string {
 		return "the certificate of OpenBao's listener is not valid before " + limit + ": correct " + clock +
 			". If the clock is right, wait, or give the listener a certificate that is valid now"
 	case reasonCAValidity:
-		distribute := "copy that CA to " + e.origin.caFile
+		distributeHint := "copy that CA to " + e.origin.caFile
 		if e.origin.joined {
-			distribute = republishHint
+			distributeHint = republishHint
 		}
 		return "a CA in the chain of OpenBao's listener has expired or is not valid yet: check " + clock +
-			". If the clock is right, give the listener a certificate from a valid CA; after that, " + distribute
+			". If the clock is right, give the listener a certificate from a valid CA; after that, " + distributeHint
 	case reasonHostname:
 		return e.nameHint()
 	}

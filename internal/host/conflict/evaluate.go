@@ -98,7 +98,7 @@ func runsOnlyAgent(text string) bool {
 // expandScripts returns lines plus the lines of the scripts that they reference, recursively up to
 // depth levels.
 func (s *scanner) expandScripts(lines []sourceLine, depth int) []sourceLine {
-	all := slices.Clone(lines)
+	expanded := slices.Clone(lines)
 	visited := map[string]bool{}
 	for ; depth > 0 && len(lines) > 0; depth-- {
 		var next []sourceLine
@@ -110,10 +110,10 @@ func (s *scanner) expandScripts(lines []sourceLine, depth int) []sourceLine {
 				}
 			}
 		}
-		all = append(all, next...)
+		expanded = append(expanded, next...)
 		lines = next
 	}
-	return all
+	return expanded
 }
 
 // referencedFiles returns the absolute paths in text, and the local scripts whose base name appears

@@ -108,17 +108,17 @@ func TestFallbackIsUsedIfSendFails(t *testing.T) {
 	}
 }
 
-type silent struct{ inside string }
+type opaque struct{ secret string }
 
 func TestOpaqueValuesAreLoggedByTypeOnly(t *testing.T) {
 	got := new(fakeJournal)
 	log, _ := newTestLogger(got)
-	s := silent{"do not tell"}
-	log.Info("x", "struct", s, "pointer", &s, "map", map[string]string{"k": "do not tell"}, "func", func() {}, "list", []silent{s}, "bytes", []byte("do not tell"), "nil", (*silent)(nil))
+	s := opaque{"do not tell"}
+	log.Info("x", "struct", s, "pointer", &s, "map", map[string]string{"k": "do not tell"}, "func", func() {}, "list", []opaque{s}, "bytes", []byte("do not tell"), "nil", (*opaque)(nil))
 	if all := got.message + fmt.Sprint(got.fields); strings.Contains(all, "do not tell") {
 		t.Error(all)
 	}
-	if got.fields["OMEN_BYTES"] != "[11 bytes]" || got.fields["OMEN_STRUCT"] != "[journald.silent]" {
+	if got.fields["OMEN_BYTES"] != "[11 bytes]" || got.fields["OMEN_STRUCT"] != "[journald.opaque]" {
 		t.Errorf("%v", got.fields)
 	}
 }

@@ -163,15 +163,15 @@ func (s *settings) addUser(name string, rules []string) {
 // credentialsToTry returns the candidate credentials in order. The last element is empty, which
 // means that no AUTH command is sent.
 func (s *settings) credentialsToTry() []credentials {
-	var all []credentials
+	var candidates []credentials
 	if password := s.value("requirepass"); password != "" {
-		all = append(all, credentials{password: password})
+		candidates = append(candidates, credentials{password: password})
 	}
-	all = append(all, s.users...)
+	candidates = append(candidates, s.users...)
 	if password := s.value("masterauth"); password != "" { // replicated nodes usually share this password
-		all = append(all, credentials{s.value("masteruser"), password})
+		candidates = append(candidates, credentials{s.value("masteruser"), password})
 	}
-	return append(all, credentials{})
+	return append(candidates, credentials{})
 }
 
 // value returns the first argument of a directive, or "".

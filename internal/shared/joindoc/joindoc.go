@@ -73,14 +73,14 @@ func (m Mount) RootsAbove(chain []*x509.Certificate) []*x509.Certificate {
 // ChainsTo reports whether ca is root, or is linked to root by a chain of signatures through the
 // CAs in known. It ignores validity periods and constraints.
 func LeadsTo(ca, root *x509.Certificate, known []*x509.Certificate) bool {
-	reached := []*x509.Certificate{ca}
-	for i := 0; i < len(reached); i++ {
-		if issuer.SignedBy(reached[i], root) {
+	queue := []*x509.Certificate{ca}
+	for i := 0; i < len(queue); i++ {
+		if issuer.SignedBy(queue[i], root) {
 			return true
 		}
 		for _, parent := range known {
-			if !slices.ContainsFunc(reached, parent.Equal) && issuer.SignedBy(reached[i], parent) {
-				reached = append(reached, parent)
+			if !slices.ContainsFunc(queue, parent.Equal) && issuer.SignedBy(queue[i], parent) {
+				queue = append(queue, parent)
 			}
 		}
 	}

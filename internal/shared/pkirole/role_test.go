@@ -22,7 +22,7 @@ func TestRoleAgreesWithOpenBao(t *testing.T) {
 	baseFields := map[string]any{"allowed_domains": "web3.example.test", "allow_bare_domains": true, "allow_localhost": false, "allow_ip_sans": false, "key_type": "ec", "require_cn": false}
 	for caseName, tc := range map[string]struct {
 		overrides map[string]any
-		wide      bool
+		broad     bool
 	}{
 		"one name":                      {nil, false},
 		"OpenBao's defaults":            {map[string]any{"allow_localhost": true, "allow_ip_sans": true}, true},
@@ -44,8 +44,8 @@ func TestRoleAgreesWithOpenBao(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if wide := r.Wide(); len(wide) > 0 != tc.wide {
-			t.Errorf("%s: BroadGrants returned %q", caseName, wide)
+		if broad := r.Wide(); len(broad) > 0 != tc.broad {
+			t.Errorf("%s: BroadGrants returned %q", caseName, broad)
 		}
 		for _, name := range names {
 			if got, want := r.Signs(name), f.Signs("r", name); got != want {

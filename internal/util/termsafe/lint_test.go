@@ -28,7 +28,7 @@ var commandPrefix = regexp.MustCompile(`(?:^|[ ($])(?:bao (?:read|write|patch|de
 func TestProductCodeEscapesPrintedValues(t *testing.T) {
 	files, constants := parseProductSources(t)
 	for name, file := range files {
-		position := func(at token.Pos) string { return name + ": " + strconv.Itoa(int(at-file.FileStart)) }
+		position := func(pos token.Pos) string { return name + ": " + strconv.Itoa(int(pos-file.FileStart)) }
 		ast.Inspect(file, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.BinaryExpr:
@@ -45,8 +45,8 @@ func TestProductCodeEscapesPrintedValues(t *testing.T) {
 				}
 				for _, argument := range n.Args {
 					text, ok := stringLiteral(argument)
-					for _, at := range regexp.MustCompile(`%(?:\[\d\])?[sqvd]`).FindAllStringIndex(text, -1) {
-						if ok && commandPrefix.MatchString(text[:at[0]]) {
+					for _, pos := range regexp.MustCompile(`%(?:\[\d\])?[sqvd]`).FindAllStringIndex(text, -1) {
+						if ok && commandPrefix.MatchString(text[:pos[0]]) {
 							t.Errorf("%s: %q", position(n.Pos()), text)
 						}
 					}
