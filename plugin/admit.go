@@ -17,58 +17,58 @@ import (
 
 // proof is what a host has proven and what it asks for.
 type proof struct {
-	message   *attest.LoginRequest
-	remote    string // address, or "" when OpenBao does not say
-	challenge *sealed
-	ak        *attest.AK
-	quote     *verify.Quote
+	request    *attest.LoginRequest
+	remoteAddr string // address, or "" when OpenBao does not say
+	challenge  *challengeState
+	ak         *attest.AK
+	quote      *verify.Quote
 }
 
 // admission is the decision about a proven host. With an error beside it, it is
 // no more than what the refusal leaves behind for operators.
 type admission struct {
-	host   string
-	tpm    attest.TPMID
-	class  attest.EKClass
-	role   *role
-	record *host
-	pin    *pin // what is known of the TPM; nil before its first login
-	boot   string
+	hostName   string
+	tpmID      attest.TPMID
+	ekClass    attest.EKClass
+	role       *role
+	record     *host
+	pin        *pin // what is known of the TPM; nil before its first login
+	bootStatus string
 	// wouldRefuse are the monitored checks of the boot that failed.
 	wouldRefuse []string
 
-	// changes are written before the host is in, all or none; traces are written
+	// acceptWrites are written before the host is in, all or none; traces are written
 	// whether it gets in or not.
-	changes, traces []write
-	// enrols says that they are about more than this TPM.
-	enrols bool
+	acceptWrites, auditWrites []writeFunc
+	// isEnrolment says that they are about more than this TPM.
+	isEnrolment bool
 }
 
-// write is a part of a transaction.
-type write func(context.Context, logical.Storage) error
+// writeFunc is a part of a transaction.
+type writeFunc func(context.Context, logical.Storage) error
 
-func (a *admission) change(do write) { a.changes = append(a.changes, do) }
+func (a *admission) addAcceptWrite(write writeFunc) { a.acceptWrites = append(a.acceptWrites, write) }
 
-func (a *admission) trace(do write) { a.traces = append(a.traces, do) }
+func (a *admission) addAuditWrite(write writeFunc) { a.auditWrites = append(a.auditWrites, write) }
 
-// writes are what a decision asks for.
-func (a *admission) writes(refused error) []write {
+// requiredWrites are what a decision asks for.
+func (a *admission) requiredWrites(decisionErr error) []writeFunc {
 	switch {
 	case a == nil:
 		return nil
-	case refused != nil:
-		return a.traces
+	case decisionErr != nil:
+		return a.auditWrites
 	default:
-		return slices.Concat(a.changes, a.traces) // a host that is new begins without a verdict
+		return slices.Concat(a.acceptWrites, a.auditWrites) // a host that is new begins without a verdict
 	}
 }
 
 // admit decides about a proven host and writes what there is to write before the
 // host is in. A renewal of a host that booted nothing new writes nothing.
 func (b *backend) admit(ctx context.Context, s logical.Storage, p proof) (*admission, error) {
-	a, err := b.consider(ctx, s, p)
-	if len(a.writes(err)) > 0 {
-		a, err = b.settle(ctx, s, p, a.enrols)
+	a, err := b.decideFromCache(ctx, s, p)
+	if len(a.requiredWrites(err)) > 0 {
+		a, err = b.decideAndWrite(ctx, s, p, a.isEnrolment)
 	}
 	if err != nil {
 		return nil, err
@@ -76,74 +76,74 @@ func (b *backend) admit(ctx context.Context, s logical.Storage, p proof) (*admis
 	return a, nil
 }
 
-// consider decides by what is kept in memory, apart from operators' changes.
-func (b *backend) consider(ctx context.Context, s logical.Storage, p proof) (*admission, error) {
-	b.records.RLock()
-	defer b.records.RUnlock()
-	a, err := b.decide(ctx, b.reader(s), p)
-	if err == nil && len(a.writes(nil)) == 0 {
-		b.sighted(a, p)
+// decideFromCache decides by what is kept in memory, apart from operators' changes.
+func (b *backend) decideFromCache(ctx context.Context, s logical.Storage, p proof) (*admission, error) {
+	b.recordsMu.RLock()
+	defer b.recordsMu.RUnlock()
+	a, err := b.decide(ctx, b.cachedReader(s), p)
+	if err == nil && len(a.requiredWrites(nil)) == 0 {
+		b.recordLogin(a, p)
 	}
 	return a, err
 }
 
-// settle decides again, apart from all that could change what it goes by, and
+// decideAndWrite decides again, apart from all that could change what it goes by, and
 // writes.
-func (b *backend) settle(ctx context.Context, s logical.Storage, p proof, enrols bool) (*admission, error) {
-	if enrols {
-		return b.enrol(ctx, s, p)
+func (b *backend) decideAndWrite(ctx context.Context, s logical.Storage, p proof, isEnrolment bool) (*admission, error) {
+	if isEnrolment {
+		return b.decideAndEnrol(ctx, s, p)
 	}
 	// In this order: logins of one TPM that wait for each other keep no operator
 	// waiting.
-	for _, lock := range locksutil.LocksForKeys(b.pins, []string{string(p.challenge.tpmID()), akKey(p.ak)}) {
+	for _, lock := range locksutil.LocksForKeys(b.pinLocks, []string{string(p.challenge.tpmID()), akKey(p.ak)}) {
 		lock.Lock()
 		defer lock.Unlock()
 	}
-	b.records.RLock()
-	defer b.records.RUnlock()
-	a, refused := b.decide(ctx, b.reader(s), p)
-	if a != nil && a.enrols {
+	b.recordsMu.RLock()
+	defer b.recordsMu.RUnlock()
+	a, decisionErr := b.decide(ctx, b.cachedReader(s), p)
+	if a != nil && a.isEnrolment {
 		return nil, attest.Refuse(attest.RuleState, "host records changed during the login")
 	}
-	if writes := a.writes(refused); len(writes) > 0 {
-		if err := b.learnt.do(s, writes); err != nil {
-			return nil, lostRace(err)
+	if writes := a.requiredWrites(decisionErr); len(writes) > 0 {
+		if err := b.loginWriter.submit(s, writes); err != nil {
+			return nil, conflictToRefusal(err)
 		}
 	}
-	if refused == nil {
-		b.sighted(a, p)
+	if decisionErr == nil {
+		b.recordLogin(a, p)
 	}
-	return a, refused
+	return a, decisionErr
 }
 
-// enrol decides by what is stored and writes in the same transaction, apart from
+// decideAndEnrol decides by what is stored and writes in the same transaction, apart from
 // all others.
-func (b *backend) enrol(ctx context.Context, s logical.Storage, p proof) (a *admission, err error) {
-	b.records.Lock()
-	defer b.records.Unlock()
-	var refused error
-	err = b.change(ctx, s, func(s logical.Storage) error {
-		a, refused = b.decide(ctx, reader{storage: s}, p)
-		for _, do := range a.writes(refused) {
-			if err := do(ctx, s); err != nil {
+func (b *backend) decideAndEnrol(ctx context.Context, s logical.Storage, p proof) (a *admission, err error) {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	var decisionErr error
+	err = b.transact(ctx, s, func(s logical.Storage) error {
+		a, decisionErr = b.decide(ctx, recordReader{storage: s}, p)
+		for _, write := range a.requiredWrites(decisionErr) {
+			if err := write(ctx, s); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
 	if err != nil {
-		return nil, lostRace(err)
+		return nil, conflictToRefusal(err)
 	}
-	if refused == nil {
-		b.sighted(a, p)
+	if decisionErr == nil {
+		b.recordLogin(a, p)
 	}
-	return a, refused
+	return a, decisionErr
 }
 
-// lostRace tells a host to start over when another request changed what this one
+// conflictToRefusal tells a host to start over when another request changed what this one
 // had read. The storage's own error does not survive the plugin protocol, its
 // text does.
-func lostRace(err error) error {
+func conflictToRefusal(err error) error {
 	if strings.Contains(err.Error(), "transaction commit failed") {
 		return attest.Refuse(attest.RuleState, "%v", err)
 	}
@@ -162,102 +162,102 @@ func lostRace(err error) error {
 //   - the TPM's counters did not go back (clone)
 //   - the keys are proven to be in the TPM, if the role demands it (key)
 //   - what was booted is accepted: see [backend.checkBoot]
-func (b *backend) decide(ctx context.Context, rd reader, p proof) (*admission, error) {
-	r, err := get[role](ctx, rd, rolePrefix+p.message.Role)
+func (b *backend) decide(ctx context.Context, rd recordReader, p proof) (*admission, error) {
+	r, err := get[role](ctx, rd, rolePrefix+p.request.Role)
 	if err != nil {
 		return nil, err
 	}
-	if r == nil || r.settings != p.challenge.settings {
+	if r == nil || r.storedHash != p.challenge.roleHash {
 		return nil, attest.Refuse(attest.RuleState, "role changed since the challenge")
 	}
-	settings, err := getConfig(ctx, rd)
+	cfg, err := getConfig(ctx, rd)
 	if err != nil {
 		return nil, err
 	}
-	if settings.sum != p.challenge.config {
+	if cfg.storedHash != p.challenge.configHash {
 		return nil, attest.Refuse(attest.RuleState, "configuration changed since the challenge")
 	}
-	if !cidrutil.RemoteAddrIsOk(p.remote, r.TokenBoundCIDRs) {
-		return nil, attest.Refuse(attest.RuleRole, "address %q is not in token_bound_cidrs of role %s", p.remote, p.message.Role)
+	if !cidrutil.RemoteAddrIsOk(p.remoteAddr, r.TokenBoundCIDRs) {
+		return nil, attest.Refuse(attest.RuleRole, "address %q is not in token_bound_cidrs of role %s", p.remoteAddr, p.request.Role)
 	}
-	if err := checkAK(ctx, rd, p); err != nil {
+	if err := checkAKOwner(ctx, rd, p); err != nil {
 		return nil, err
 	}
 	a, err := b.findHost(ctx, rd, p, r)
 	if err != nil {
 		return a, err
 	}
-	a.tpm, a.class, a.role = p.challenge.tpmID(), p.challenge.class, r
-	if err := a.checkRecord(p); err != nil {
+	a.tpmID, a.ekClass, a.role = p.challenge.tpmID(), p.challenge.ekClass, r
+	if err := a.checkHostRecord(p); err != nil {
 		return nil, err
 	}
-	return b.judge(ctx, rd, p, a)
+	return b.checkAttestation(ctx, rd, p, a)
 }
 
-// judge holds what the quote says against what is known of the host.
-func (b *backend) judge(ctx context.Context, rd reader, p proof, a *admission) (*admission, error) {
+// checkAttestation holds what the quote says against what is known of the host.
+func (b *backend) checkAttestation(ctx context.Context, rd recordReader, p proof, a *admission) (*admission, error) {
 	if err := a.checkPin(ctx, rd, p); err != nil {
 		return nil, err
 	}
 	if err := b.checkCounters(ctx, rd, a, p); err != nil {
 		return nil, err
 	}
-	if resident := verify.ResidentKeys(p.message); a.role.RequireResident && (len(resident) == 0 || slices.Contains(resident, false)) {
-		return nil, attest.Refuse(attest.RuleKey, "role %s requires keys that are proven to be in the TPM", p.message.Role)
+	if resident := verify.ResidentKeys(p.request); a.role.RequireResident && (len(resident) == 0 || slices.Contains(resident, false)) {
+		return nil, attest.Refuse(attest.RuleKey, "role %s requires keys that are proven to be in the TPM", p.request.Role)
 	}
-	judged, err := b.checkBoot(ctx, rd, a, p)
+	newVerdict, err := b.checkBoot(ctx, rd, a, p)
 	if err != nil {
 		return a, err
 	}
-	a.learn(p, judged)
+	a.updatePin(p, newVerdict)
 	return a, nil
 }
 
-// checkRecord holds the record against the role and the proof.
-func (a *admission) checkRecord(p proof) error {
-	if !slices.Contains(a.record.Roles, p.message.Role) {
-		return attest.Refuse(attest.RuleRole, "host %s may not use role %s: add it to the roles of the host", a.host, p.message.Role)
+// checkHostRecord holds the record against the role and the proof.
+func (a *admission) checkHostRecord(p proof) error {
+	if !slices.Contains(a.record.Roles, p.request.Role) {
+		return attest.Refuse(attest.RuleRole, "host %s may not use role %s: add it to the roles of the host", a.hostName, p.request.Role)
 	}
 	if a.record.State != hostActive {
-		return attest.Refuse(attest.RuleHostDisabled, "host %s is %s", a.host, a.record.State)
+		return attest.Refuse(attest.RuleHostDisabled, "host %s is %s", a.hostName, a.record.State)
 	}
-	if p.challenge.class == attest.ClassUncertified && !a.record.AllowUncertifiedEK {
-		return attest.Refuse(attest.RuleEKCertificate, "host %s does not allow an uncertified endorsement key (allow_uncertified_ek)", a.host)
+	if p.challenge.ekClass == attest.ClassUncertified && !a.record.AllowUncertifiedEK {
+		return attest.Refuse(attest.RuleEKCertificate, "host %s does not allow an uncertified endorsement key (allow_uncertified_ek)", a.hostName)
 	}
 	return nil
 }
 
-// checkAK refuses the AK of another TPM: a board that changes nothing shows the
+// checkAKOwner refuses the AK of another TPM: a board that changes nothing shows the
 // same one with each of its endorsement keys.
-func checkAK(ctx context.Context, rd reader, p proof) error {
+func checkAKOwner(ctx context.Context, rd recordReader, p proof) error {
 	if p.challenge.kind != attest.KindActivate {
 		return nil
 	}
-	other, err := get[akOwner](ctx, rd, akKey(p.ak))
+	owner, err := get[tpmRef](ctx, rd, akKey(p.ak))
 	if err != nil {
 		return err
 	}
-	if other != nil && other.TPMID != p.challenge.tpmID() {
-		return attest.Refuse(attest.RuleTPMTaken, "attestation key of %s is already pinned to %s", p.challenge.tpmID(), other.TPMID)
+	if owner != nil && owner.TPMID != p.challenge.tpmID() {
+		return attest.Refuse(attest.RuleTPMTaken, "attestation key of %s is already pinned to %s", p.challenge.tpmID(), owner.TPMID)
 	}
 	return nil
 }
 
 // checkPin finds what is known of the TPM. After kind known its AK must still be
 // the pinned one.
-func (a *admission) checkPin(ctx context.Context, rd reader, p proof) (err error) {
-	if a.pin, err = get[pin](ctx, rd, pinPrefix+string(a.tpm)); err != nil {
+func (a *admission) checkPin(ctx context.Context, rd recordReader, p proof) (err error) {
+	if a.pin, err = get[pin](ctx, rd, pinPrefix+string(a.tpmID)); err != nil {
 		return err
 	}
 	if p.challenge.kind == attest.KindActivate {
 		return nil
 	}
-	known, err := pinnedAK(a.pin)
+	pinned, err := pinnedAK(a.pin)
 	if err != nil {
 		return err
 	}
-	if !sameAK(known, p.ak) {
-		return attest.Refuse(attest.RuleState, "attestation key of host %s is no longer the pinned one", a.host)
+	if !sameAK(pinned, p.ak) {
+		return attest.Refuse(attest.RuleState, "attestation key of host %s is no longer the pinned one", a.hostName)
 	}
 	return nil
 }
@@ -266,41 +266,41 @@ func pinnedAK(p *pin) (*attest.AK, error) {
 	if p == nil {
 		return nil, nil
 	}
-	return p.ak()
+	return p.parseAK()
 }
 
 func sameAK(a, b *attest.AK) bool {
 	return a != nil && b != nil && string(a.Name()) == string(b.Name())
 }
 
-// learn has the pin written if the login says something new about the TPM: its
+// updatePin has the pin written if the login says something new about the TPM: its
 // AK, its boot, its firmware or a verdict.
-func (a *admission) learn(p proof, judged *accepted) {
+func (a *admission) updatePin(p proof, newVerdict *acceptedVerdict) {
 	x, y := p.ak.Point()
 	next := &pin{
 		AK:         append(x[:], y[:]...),
 		ResetCount: p.quote.ResetCount, RestartCount: p.quote.RestartCount, Firmware: p.quote.Firmware,
-		Accepted: map[string]accepted{},
+		Accepted: map[string]acceptedVerdict{},
 	}
-	same := a.pin != nil && string(a.pin.AK) == string(next.AK)
-	if same {
+	akUnchanged := a.pin != nil && string(a.pin.AK) == string(next.AK)
+	if akUnchanged {
 		for role, verdict := range a.pin.Accepted {
 			if slices.Contains(a.record.Roles, role) { // what the host may use no more is forgotten
 				next.Accepted[role] = verdict
 			}
 		}
 	}
-	if judged != nil {
-		next.Accepted[p.message.Role] = *judged
+	if newVerdict != nil {
+		next.Accepted[p.request.Role] = *newVerdict
 	}
-	if same && judged == nil && a.pin.ResetCount == next.ResetCount &&
+	if akUnchanged && newVerdict == nil && a.pin.ResetCount == next.ResetCount &&
 		a.pin.RestartCount == next.RestartCount && a.pin.Firmware == next.Firmware {
 		return
 	}
-	a.change(func(ctx context.Context, s logical.Storage) error {
-		if same {
-			return save(ctx, s, pinPrefix+string(a.tpm), next)
+	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
+		if akUnchanged {
+			return save(ctx, s, pinPrefix+string(a.tpmID), next)
 		}
-		return setPin(ctx, s, a.tpm, p.ak, next)
+		return setPin(ctx, s, a.tpmID, p.ak, next)
 	})
 }

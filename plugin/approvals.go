@@ -31,48 +31,48 @@ func (a *approval) expired(now time.Time) bool { return !now.Before(a.Expires) }
 
 func codeKey(code attest.Code) string { return codePrefix + string(code) }
 
-// approved makes a host of a proven TPM that no record lists, if an operator has approved
+// enrolByApproval makes a host of a proven TPM that no record lists, if an operator has approved
 // its code; nil where none has. The approval goes with the host's making, see
-// [backend.placeHost].
-func (b *backend) approved(ctx context.Context, rd reader, p proof) (*admission, error) {
+// [backend.putHostUnchecked].
+func (b *backend) enrolByApproval(ctx context.Context, rd recordReader, p proof) (*admission, error) {
 	id := p.challenge.tpmID()
-	o, err := get[owner](ctx, rd, codeKey(id.Code()))
+	o, err := get[hostRef](ctx, rd, codeKey(id.Code()))
 	if err != nil || o == nil {
 		return nil, err
 	}
-	waiting, err := get[approval](ctx, rd, approvalPrefix+o.Host)
-	if err != nil || waiting == nil || waiting.expired(b.wallClock()) {
+	appr, err := get[approval](ctx, rd, approvalPrefix+o.Host)
+	if err != nil || appr == nil || appr.expired(b.wallClock()) {
 		return nil, err
 	}
-	taken, err := get[host](ctx, rd, hostPrefix+o.Host)
+	existing, err := get[host](ctx, rd, hostPrefix+o.Host)
 	if err != nil {
 		return nil, err
 	}
-	if taken != nil {
+	if existing != nil {
 		return nil, attest.Refuse(attest.RuleNameTaken, "host %s already exists, cannot use the approval of %s", o.Host, id)
 	}
-	h := newHost(byPending, b.wallClock())
-	h.TPMIDs, h.Roles = []attest.TPMID{id}, waiting.Roles
-	a := &admission{host: o.Host, record: h, enrols: true}
-	a.change(func(ctx context.Context, s logical.Storage) error {
-		return b.putHost(ctx, &edit{Storage: s}, o.Host, nil, h, "")
+	h := newHost(methodPending, b.wallClock())
+	h.TPMIDs, h.Roles = []attest.TPMID{id}, appr.Roles
+	a := &admission{hostName: o.Host, record: h, isEnrolment: true}
+	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
+		return b.putHost(ctx, &hostTx{Storage: s}, o.Host, nil, h, "")
 	})
 	return a, nil
 }
 
-// keep stores an approval in place of the one that the host had.
-func (a *approval) keep(ctx context.Context, s logical.Storage, name string) error {
-	if err := withdraw(ctx, s, name); err != nil {
+// save stores an approval in place of the one that the host had.
+func (a *approval) save(ctx context.Context, s logical.Storage, name string) error {
+	if err := removeApproval(ctx, s, name); err != nil {
 		return err
 	}
-	if err := save(ctx, s, codeKey(a.Code), owner{Host: name}); err != nil {
+	if err := save(ctx, s, codeKey(a.Code), hostRef{Host: name}); err != nil {
 		return err
 	}
 	return save(ctx, s, approvalPrefix+name, a)
 }
 
-// withdraw takes away the approval of a host, if there is one.
-func withdraw(ctx context.Context, s logical.Storage, name string) error {
+// removeApproval takes away the approval of a host, if there is one.
+func removeApproval(ctx context.Context, s logical.Storage, name string) error {
 	if name == "" {
 		return nil
 	}
@@ -86,64 +86,64 @@ func withdraw(ctx context.Context, s logical.Storage, name string) error {
 	return s.Delete(ctx, approvalPrefix+name)
 }
 
-// rival is the host whose approval has the code, if that is another one's. It is refused
+// findConflictingApproval is the host whose approval has the code, if that is another one's. It is refused
 // while that approval is good.
-func (b *backend) rival(ctx context.Context, s logical.Storage, name string, code attest.Code) (string, error) {
-	o, err := load[owner](ctx, s, codeKey(code))
+func (b *backend) findConflictingApproval(ctx context.Context, s logical.Storage, name string, code attest.Code) (string, error) {
+	o, err := load[hostRef](ctx, s, codeKey(code))
 	if err != nil || o == nil || o.Host == name {
 		return "", err
 	}
 	other, err := load[approval](ctx, s, approvalPrefix+o.Host)
 	if err == nil && other != nil && !other.expired(b.wallClock()) {
-		err = mistakef("code %s is already approved for host %s: delete approval/%s first", code, o.Host, o.Host)
+		err = userErrorf("code %s is already approved for host %s: delete approval/%s first", code, o.Host, o.Host)
 	}
 	return o.Host, err
 }
 
-// waitingFor is the one TPM that waits and has the code; empty where none does.
-func waitingFor(ctx context.Context, s logical.Storage, code attest.Code) (attest.TPMID, error) {
-	ids, err := beginning(ctx, s, pendingPrefix, code)
+// findPendingByCode is the one TPM that waits and has the code; empty where none does.
+func findPendingByCode(ctx context.Context, s logical.Storage, code attest.Code) (attest.TPMID, error) {
+	ids, err := listByCode(ctx, s, pendingPrefix, code)
 	switch {
 	case err != nil || len(ids) == 0:
 		return "", err
 	case len(ids) > 1:
-		return "", mistakef("several waiting TPMs have the code %s; none was approved. Approve one by its full TPM ID: pending/%s/approve", code, ids[0])
+		return "", userErrorf("several waiting TPMs have the code %s; none was approved. Approve one by its full TPM ID: pending/%s/approve", code, ids[0])
 	}
 	return attest.TPMID(ids[0]), nil
 }
 
-// beginning are the first two TPM IDs below a prefix that begin with a code.
-func beginning(ctx context.Context, s logical.Storage, prefix string, code attest.Code) ([]string, error) {
+// listByCode are the first two TPM IDs below a prefix that begin with a code.
+func listByCode(ctx context.Context, s logical.Storage, prefix string, code attest.Code) ([]string, error) {
 	start := "sha256-" + string(code)
 	ids, err := s.ListPage(ctx, prefix, start, 2)
 	return slices.DeleteFunc(ids, func(id string) bool { return !strings.HasPrefix(id, start) }), err
 }
 
-// check refuses an approval that no TPM could use.
-func (a *approval) check(ctx context.Context, s logical.Storage, name string) error {
-	taken, err := load[host](ctx, s, hostPrefix+name)
+// validate refuses an approval that no TPM could use.
+func (a *approval) validate(ctx context.Context, s logical.Storage, name string) error {
+	existing, err := load[host](ctx, s, hostPrefix+name)
 	if err != nil {
 		return err
 	}
-	if taken != nil {
-		return mistakef("host %s already exists: an approval only creates hosts", name)
+	if existing != nil {
+		return userErrorf("host %s already exists: an approval only creates hosts", name)
 	}
-	if err := checkCodeFree(ctx, s, a.Code); err != nil {
+	if err := checkCodeUnused(ctx, s, a.Code); err != nil {
 		return err
 	}
-	return a.checkRoles(ctx, s)
+	return a.validateRoles(ctx, s)
 }
 
-// checkCodeFree refuses the code of a TPM that is a host, by that host's name, or that
+// checkCodeUnused refuses the code of a TPM that is a host, by that host's name, or that
 // was given up.
-func checkCodeFree(ctx context.Context, s logical.Storage, code attest.Code) error {
+func checkCodeUnused(ctx context.Context, s logical.Storage, code attest.Code) error {
 	for _, prefix := range []string{tpmPrefix, tombstonePrefix} {
-		ids, err := beginning(ctx, s, prefix, code)
+		ids, err := listByCode(ctx, s, prefix, code)
 		if err != nil {
 			return err
 		}
 		for _, id := range ids {
-			if err := checkOwners(ctx, s, "", &host{TPMIDs: []attest.TPMID{attest.TPMID(id)}}); err != nil {
+			if err := checkIndexKeysFree(ctx, s, "", &host{TPMIDs: []attest.TPMID{attest.TPMID(id)}}); err != nil {
 				return err
 			}
 		}
@@ -151,30 +151,30 @@ func checkCodeFree(ctx context.Context, s logical.Storage, code attest.Code) err
 	return nil
 }
 
-func (a *approval) checkRoles(ctx context.Context, s logical.Storage) error {
+func (a *approval) validateRoles(ctx context.Context, s logical.Storage) error {
 	if len(a.Roles) > maxHostRoles {
-		return mistakef("too many roles: at most %d", maxHostRoles)
+		return userErrorf("too many roles: at most %d", maxHostRoles)
 	}
 	for _, name := range a.Roles {
 		r, err := load[role](ctx, s, rolePrefix+name)
 		if err != nil {
 			return err
 		}
-		if r != nil && r.WayIn == byPending {
+		if r != nil && r.WayIn == methodPending {
 			return nil
 		}
 	}
-	return mistake("none of the roles has way_in=pending: the TPM could not log in to be approved")
+	return userError("none of the roles has way_in=pending: the TPM could not log in to be approved")
 }
 
 // tidyApprovals removes those that nobody used in time.
 func (b *backend) tidyApprovals(ctx context.Context, s logical.Storage, now time.Time) (int, error) {
-	_, err := sweep(ctx, b, s, codePrefix, func(s logical.Storage, o *owner) (bool, error) {
+	_, err := removeStale(ctx, b, s, codePrefix, func(s logical.Storage, o *hostRef) (bool, error) {
 		a, err := load[approval](ctx, s, approvalPrefix+o.Host)
 		return a == nil || a.expired(now), err
 	})
 	if err != nil {
 		return 0, err
 	}
-	return sweep(ctx, b, s, approvalPrefix, func(_ logical.Storage, a *approval) (bool, error) { return a.expired(now), nil })
+	return removeStale(ctx, b, s, approvalPrefix, func(_ logical.Storage, a *approval) (bool, error) { return a.expired(now), nil })
 }

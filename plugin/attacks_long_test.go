@@ -17,13 +17,13 @@ func TestAttacksOnOtherRoles(t *testing.T) {
 	runAttacks(t, attackTarget{"pinned AK", "plain", true}, attackTarget{"always activated", "always", false})
 }
 
-// TestAttacksOnBao plays the attacks on a real OpenBao, over HTTP.
-func TestAttacksOnBao(t *testing.T) {
+// TestAttacksAgainstOpenBao plays the attacks on a real OpenBao, over HTTP.
+func TestAttacksAgainstOpenBao(t *testing.T) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
 	s := startBao(t)
 	must.OK(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
-	setting := attacked(vendor, "logged", func(path string, data map[string]any) { s.write("auth/tpm/"+path, data) })
+	setting := setUpAttackTarget(vendor, "logged", func(path string, data map[string]any) { s.write("auth/tpm/"+path, data) })
 	setting.Pinned = true
 	// In development mode it speaks no TLS: nobody needs to vouch for it.
 	setting.Server, err = attacker.NewHTTP(s.root.Address(), "", "auth/tpm", []byte(vendor.PEM()))

@@ -18,27 +18,27 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// attackedRoles are roles of every sort that hosts of the attacks may use, but
+// attackRoles are roles of every sort that hosts of the attacks may use, but
 // for other.
-var attackedRoles = map[string]map[string]any{
+var attackRoles = map[string]map[string]any{
 	"other":  {"pcrs": "0"},
 	"plain":  {"pcrs": "0,2,4,7"},
 	"always": {"pcrs": "0", "pcr_bank": "sha384", "always_activate": true},
 	"logged": {"pcrs": "0,1,2,3,4,6,7", "secure_boot": "enforce"},
 }
 
-// attacked configures a mount for attacks on one role, by what writes to it, and
+// setUpAttackTarget configures a mount for attacks on one role, by what writes to it, and
 // says so as package attacker wants it.
-func attacked(vendor *attacker.Vendor, role string, write func(path string, data map[string]any)) attacker.Setting {
-	write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": audience})
+func setUpAttackTarget(vendor *attacker.Vendor, role string, write func(path string, data map[string]any)) attacker.Setting {
+	write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": testAudience})
 	for _, name := range []string{role, "other"} {
-		settings := maps.Clone(attackedRoles[name])
-		settings["way_in"], settings["ek_classes"] = "allow-list", "virtual,uncertified"
-		write("role/"+name, settings)
+		roleSettings := maps.Clone(attackRoles[name])
+		roleSettings["way_in"], roleSettings["ek_classes"] = "allow-list", "virtual,uncertified"
+		write("role/"+name, roleSettings)
 	}
 	hosts := 0
 	return attacker.Setting{
-		Role: role, OtherRole: "other", Audience: audience, Vendor: vendor, EK: attacker.P256, ReadsLog: role == "logged",
+		Role: role, OtherRole: "other", Audience: testAudience, Vendor: vendor, EK: attacker.P256, ReadsLog: role == "logged",
 		Enrol: func(_ context.Context, tpm *attacker.TPM) error {
 			id, err := tpm.ID()
 			hosts++
@@ -49,15 +49,15 @@ func attacked(vendor *attacker.Vendor, role string, write func(path string, data
 }
 
 // serve takes a message apart and answers as OpenBao does.
-func (m *mount) serve(ctx context.Context, path string, message []byte) (*attacker.Answer, error) {
+func (m *testMount) serve(ctx context.Context, path string, message []byte) (*attacker.Answer, error) {
 	data := map[string]any{}
 	decoder := json.NewDecoder(bytes.NewReader(message))
 	decoder.UseNumber()
 	if err := decoder.Decode(&data); err != nil {
 		return nil, err
 	}
-	resp, err := m.b.HandleRequest(ctx, &logical.Request{
-		Operation: logical.UpdateOperation, Path: path, Data: data, Storage: m.s,
+	resp, err := m.backend.HandleRequest(ctx, &logical.Request{
+		Operation: logical.UpdateOperation, Path: path, Data: data, Storage: m.storage,
 		Connection: &logical.Connection{RemoteAddr: "192.0.2.7"},
 	})
 	if err != nil {
@@ -82,7 +82,7 @@ type attackTarget struct {
 	pinned     bool
 }
 
-func (target attackTarget) isOpenTo(a attacker.Attack) bool {
+func (target attackTarget) appliesTo(a attacker.Attack) bool {
 	return a.Applies(attacker.Setting{OtherRole: "other", Pinned: target.pinned, ReadsLog: target.role == "logged"})
 }
 
@@ -91,7 +91,7 @@ func (target attackTarget) isOpenTo(a attacker.Attack) bool {
 func TestAttacks(t *testing.T) {
 	targets := []attackTarget{{"first login", "plain", false}, {"boot judged", "logged", true}}
 	for _, a := range attacker.Attacks() {
-		if !slices.ContainsFunc(targets, func(target attackTarget) bool { return target.isOpenTo(a) }) {
+		if !slices.ContainsFunc(targets, func(target attackTarget) bool { return target.appliesTo(a) }) {
 			t.Errorf("%s applies to no target", a.Name)
 		}
 	}
@@ -106,44 +106,44 @@ func runAttacks(t *testing.T, targets ...attackTarget) {
 	for _, target := range targets {
 		t.Run(target.name, func(t *testing.T) {
 			for _, a := range attacker.Attacks() {
-				if !target.isOpenTo(a) {
+				if !target.appliesTo(a) {
 					continue
 				}
 				t.Run(a.Name, func(t *testing.T) {
-					m := newMount(t, storages(t)["transactional"], "mount-1")
-					setting := attacked(vendor, target.role, func(path string, data map[string]any) { m.write(path, data) })
+					m := newTestMount(t, testStorages(t)["transactional"], "mount-1")
+					setting := setUpAttackTarget(vendor, target.role, func(path string, data map[string]any) { m.write(path, data) })
 					setting.Server, setting.Pinned = attacker.Handler(m.serve), target.pinned
-					m.attack(t, a, setting)
+					m.runAttack(t, a, setting)
 				})
 			}
 		})
 	}
 }
 
-func (m *mount) attack(t *testing.T, a attacker.Attack, setting attacker.Setting) {
+func (m *testMount) runAttack(t *testing.T, a attacker.Attack, setting attacker.Setting) {
 	t.Helper()
 	scene, err := setting.Open(t.Context())
 	must.OK(t, err)
 	attempt, err := a.Prepare(t.Context(), scene)
 	must.OK(t, err)
-	before := m.content()
-	answer, err := attempt(t.Context())
+	before := m.snapshot()
+	resp, err := attempt(t.Context())
 	must.OK(t, err)
-	must.OK(t, a.Judge(answer, setting.Pinned))
-	if !maps.Equal(before, m.content()) {
+	must.OK(t, a.Judge(resp, setting.Pinned))
+	if !maps.Equal(before, m.snapshot()) {
 		t.Error("what is stored has changed")
 	}
 	must.OK(t, scene.Honest(t.Context(), scene.Host))
-	if nasty := m.unprintable(); nasty != "" {
-		t.Errorf("the log has %q", nasty)
+	if bad := m.findUnprintableInLog(); bad != "" {
+		t.Errorf("the log has %q", bad)
 	}
 }
 
-// unprintable finds what a host could have slipped into the log to fool who
+// findUnprintableInLog finds what a host could have slipped into the log to fool who
 // reads it. The log is JSON, which escapes control characters: an escape that is
 // not itself quoted was one.
-func (m *mount) unprintable() string {
-	text := strings.ReplaceAll(m.logged.String(), `\\`, "")
+func (m *testMount) findUnprintableInLog() string {
+	text := strings.ReplaceAll(m.logs.String(), `\\`, "")
 	for _, control := range []string{`\u000`, `\u001`, `\n`, `\ufffd`, `\u202e`} {
 		if i := strings.Index(text, control); i >= 0 {
 			return text[i:min(i+20, len(text))]

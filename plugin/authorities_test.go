@@ -18,17 +18,17 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// certifiedOnDie is a TPM as Intel has them since the 11th generation: seven
+// installOnDieChain is a TPM as Intel has them since the 11th generation: seven
 // certificates from the endorsement key to the root, of which three authorities are the
 // machine's own and lie in its NV storage alone. It returns the others, as PEM, the
 // root first.
-func certifiedOnDie(t *testing.T, tpm *tpmsim.TPM) (public []string) {
+func installOnDieChain(t *testing.T, tpm *tpmsim.TPM) (public []string) {
 	t.Helper()
-	before, err := x509.ParseCertificate(provertest.RSA(t, tpm).EKCertificate)
+	original, err := x509.ParseCertificate(provertest.RSA(t, tpm).EKCertificate)
 	must.OK(t, err)
 	authority, err := attacker.NewVendor(attacker.P384)
 	must.OK(t, err)
-	var own [][]byte // the nearest first
+	var onDie [][]byte // the nearest first
 	for depth := range 6 {
 		if depth > 0 {
 			authority, err = authority.Intermediate(attacker.P384)
@@ -37,37 +37,37 @@ func certifiedOnDie(t *testing.T, tpm *tpmsim.TPM) (public []string) {
 		if depth < 3 {
 			public = append(public, authority.PEM())
 		} else {
-			own = slices.Insert(own, 0, authority.Certificate.Raw)
+			onDie = slices.Insert(onDie, 0, authority.Certificate.Raw)
 		}
 	}
-	der, err := authority.Certify(before.PublicKey)
+	der, err := authority.Certify(original.PublicKey)
 	must.OK(t, err)
-	filling := bytes.Repeat([]byte{0xff}, 100)
+	padding := bytes.Repeat([]byte{0xff}, 100)
 	readable := tpm2.TPMANV{OwnerRead: true, AuthRead: true}
-	must.OK(t, tpm.DefineNV(0x1c00002, readable, slices.Concat([]byte{0x04, 0x82, byte(len(der) >> 8), byte(len(der))}, der, filling)))
-	must.OK(t, tpm.DefineNV(0x1c00100, readable, slices.Concat(append(own, filling)...)))
+	must.OK(t, tpm.DefineNV(0x1c00002, readable, slices.Concat([]byte{0x04, 0x82, byte(len(der) >> 8), byte(len(der))}, der, padding)))
+	must.OK(t, tpm.DefineNV(0x1c00100, readable, slices.Concat(append(onDie, padding)...)))
 	return public
 }
 
-// knowsOnDieAuthorities lets such a TPM in by what the vendor publishes alone.
-func (s *server) knowsOnDieAuthorities() {
+// testOnDieCAChain lets such a TPM in by what the vendor publishes alone.
+func (s *baoServer) testOnDieCAChain() {
 	tpm := tpmsim.Start(s.t)
-	published := certifiedOnDie(s.t, tpm)
-	host := openMachine(s.t, tpm, "")
-	config := map[string]any{"firmware_roots": published[0], "ek_intermediates": strings.Join(published[1:], ""), "audiences": audience}
+	published := installOnDieChain(s.t, tpm)
+	host := openTestHost(s.t, tpm, "")
+	config := map[string]any{"firmware_roots": published[0], "ek_intermediates": strings.Join(published[1:], ""), "audiences": testAudience}
 	s.write("auth/tpm/config", config)
 	s.write("auth/tpm/role/firmware", map[string]any{"way_in": "allow-list", "ek_classes": "firmware", "pcrs": "0"})
 	s.write("auth/tpm/host/mini", map[string]any{"tpm_ids": string(host.identity.TPMID), "roles": "firmware"})
 	for _, kind := range []attest.Kind{attest.KindActivate, attest.KindKnown} {
-		if auth := s.in(host, "firmware", kind); auth.Metadata["ek_class"] != "firmware" {
+		if auth := s.mustLogin(host, "firmware", kind); auth.Metadata["ek_class"] != "firmware" {
 			s.t.Errorf("metadata %v", auth.Metadata)
 		}
 	}
-	request := s.request(host, "firmware")
+	request := s.challengeRequest(host, "firmware")
 	if len(request.Intermediates) != 3 || !host.LeaveOutChain() {
 		s.t.Fatalf("%d intermediates", len(request.Intermediates))
 	}
 	s.write("sys/plugins/reload/backend", map[string]any{"plugin": pluginName}) // or it remembers
-	_, err := s.challenge(s.request(host, "firmware"))
-	wantHTTP(s.t, err, attest.RuleEKCertificate)
+	_, err := s.challenge(s.challengeRequest(host, "firmware"))
+	wantHTTPRefusal(s.t, err, attest.RuleEKCertificate)
 }

@@ -34,29 +34,29 @@ type backend struct {
 	*framework.Backend
 
 	storage    logical.Storage // for what no request asked for
-	challenges *challenges
-	store      *store
-	trust      trust
-	judged     *judged
-	seen       sightings
-	statistics *statistics
+	challenges *challengeSealer
+	cache      *recordCache
+	rootsCache rootsCache
+	ekCache    *ekCache
+	lastSeen   lastSeenTable
+	stats      *statistics
 	wallClock  func() time.Time // for certificates; challenges have their own clock
 	random     io.Reader
 
-	// records keeps operators' changes apart from each other and from logins, and
+	// recordsMu keeps operators' changes apart from each other and from logins, and
 	// pins logins of one TPM or AK that write apart from each other: they decide by
 	// what is kept in memory, which no transaction guards.
-	records sync.RWMutex
-	pins    []*locksutil.LockEntry
-	learnt  group
-	reports group
+	recordsMu    sync.RWMutex
+	pinLocks     []*locksutil.LockEntry
+	loginWriter  batchWriter
+	reportWriter batchWriter
 
 	writeTimeout time.Duration
 
-	working   places // for challenges and logins that are worked on
-	reporting places // the same for reports
+	loginLimiter  limiter // for challenges and logins that are worked on
+	reportLimiter limiter // the same for reports
 
-	tidied time.Time // when the records were last tidied
+	lastTidy time.Time // when the records were last tidied
 }
 
 // Factory makes the backend of one mount; it is what OpenBao calls.
@@ -65,79 +65,79 @@ func Factory(ctx context.Context, config *logical.BackendConfig) (logical.Backen
 	if err != nil {
 		return nil, err
 	}
-	own := *config
-	own.System = pluginserver.CacheSystemView(config.System)
-	if err := b.Setup(ctx, &own); err != nil {
+	cachedConfig := *config
+	cachedConfig.System = pluginserver.CacheSystemView(config.System)
+	if err := b.Setup(ctx, &cachedConfig); err != nil {
 		return nil, fmt.Errorf("set up backend: %w", err)
 	}
 	b.storage = config.StorageView
 	return b, nil
 }
 
-// clean is the end of this instance: no challenge of it can be answered any more,
+// cleanup is the end of this instance: no challenge of it can be answered any more,
 // and what is only in memory goes to the storage. Where leadership was lost first
 // it cannot, and up to a minute of last-seen is lost.
-func (b *backend) clean(ctx context.Context) {
-	b.challenges.drop()
-	b.writeSeen(ctx)
+func (b *backend) cleanup(ctx context.Context) {
+	b.challenges.destroyKey()
+	b.flushLastSeen(ctx)
 }
 
-// writeSeen writes when hosts were last seen, in time before the process ends.
-func (b *backend) writeSeen(ctx context.Context) {
-	if b.onStandby() {
+// flushLastSeen writes when hosts were last seen, in time before the process ends.
+func (b *backend) flushLastSeen(ctx context.Context) {
+	if b.isStandby() {
 		return
 	}
-	if err := b.seen.flush(ctx, b.storage); err != nil {
-		b.Logger().Warn("cannot store when hosts last logged in", "detail", printable(err.Error()))
+	if err := b.lastSeen.flush(ctx, b.storage); err != nil {
+		b.Logger().Warn("cannot store when hosts last logged in", "detail", quoteDetail(err.Error()))
 	}
 }
 
-// onStandby reports whether this node must not write.
-func (b *backend) onStandby() bool {
+// isStandby reports whether this node must not write.
+func (b *backend) isStandby() bool {
 	return b.System().ReplicationState().HasState(consts.ReplicationPerformanceStandby)
 }
 
 func newBackend(mountUUID string) (*backend, error) {
 	start := time.Now()
-	c, err := newChallenges(rand.Reader, mountUUID, func() time.Duration { return time.Since(start) })
+	sealer, err := newChallengeSealer(rand.Reader, mountUUID, func() time.Duration { return time.Since(start) })
 	if err != nil {
 		return nil, err
 	}
-	records, err := newStore()
+	cache, err := newRecordCache()
 	if err != nil {
 		return nil, err
 	}
-	endorsements, err := newJudged()
+	ekCache, err := newEKCache()
 	if err != nil {
 		return nil, err
 	}
-	counts, err := newStatistics(start)
+	stats, err := newStatistics(start)
 	if err != nil {
 		return nil, err
 	}
 	b := &backend{
-		challenges: c,
-		store:      records,
-		judged:     endorsements,
-		statistics: counts,
+		challenges: sealer,
+		cache:      cache,
+		ekCache:    ekCache,
+		stats:      stats,
 		wallClock:  time.Now,
 		random:     rand.Reader,
-		pins:       locksutil.CreateLocks(),
-		tidied:     start,
+		pinLocks:   locksutil.CreateLocks(),
+		lastTidy:   start,
 
-		writeTimeout: writeTimeout,
-		working:      places{free: maxWorking},
-		reporting:    places{free: maxGroup},
+		writeTimeout:  writeTimeout,
+		loginLimiter:  limiter{free: maxConcurrentLogins},
+		reportLimiter: limiter{free: maxBatchSize},
 	}
-	b.learnt.change, b.reports.change = b.change, b.change
+	b.loginWriter.transact, b.reportWriter.transact = b.transact, b.transact
 	b.Backend = &framework.Backend{
 		Help:           strings.TrimSpace(backendHelp),
 		BackendType:    logical.TypeCredential,
 		RunningVersion: Version,
 		AuthRenew:      refuseRenewal,
-		Invalidate:     func(_ context.Context, key string) { b.store.drop(key) },
-		PeriodicFunc:   b.everyMinute,
-		Clean:          b.clean,
+		Invalidate:     func(_ context.Context, key string) { b.cache.invalidate(key) },
+		PeriodicFunc:   b.periodic,
+		Clean:          b.cleanup,
 		PathsSpecial: &logical.Paths{
 			Unauthenticated: []string{challengePath, loginPath, joinPath + "*"},
 			SealWrapStorage: []string{configKey, ticketPrefix},
@@ -151,7 +151,7 @@ func (b *backend) paths() []*framework.Path {
 	return []*framework.Path{
 		b.pathConfig(),
 		b.pathRoleList(), b.pathRole(),
-		b.pathHostList(), b.pathHost(), b.pathHostAct(), b.pathHostReplace(), b.pathHostRename(), b.pathHostReport(), b.pathHostsDetailed(),
+		b.pathHostList(), b.pathHost(), b.pathHostAction(), b.pathHostReplace(), b.pathHostRename(), b.pathHostReport(), b.pathHostsDetailed(),
 		b.pathQuarantine(), b.pathKeylime(), b.pathHostKeylime(), b.pathInventory(),
 		b.pathTombstoneList(), b.pathTombstone(),
 		b.pathNewTicket(), b.pathTicketList(), b.pathTicket(),
@@ -171,26 +171,26 @@ func (b *backend) paths() []*framework.Path {
 func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp *logical.Response, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			resp, err = nil, b.refusal(req, attest.Refuse(attest.RuleInternal, "panic: %v", p))
+			resp, err = nil, b.clientError(req, attest.Refuse(attest.RuleInternal, "panic: %v", p))
 		}
 	}()
-	hosts := byHost(req.Path) && req.Operation != logical.HelpOperation
-	if hosts {
-		if limit := longest(req.Path); room(limit, req.Data) < 0 {
-			return nil, b.refusal(req, attest.Refuse(attest.RuleSize, "message is longer than %d bytes", limit))
+	fromHost := isLoginPath(req.Path) && req.Operation != logical.HelpOperation
+	if fromHost {
+		if limit := maxRequestSize(req.Path); remainingSize(limit, req.Data) < 0 {
+			return nil, b.clientError(req, attest.Refuse(attest.RuleSize, "message is longer than %d bytes", limit))
 		}
-		if err := b.expects(req); err != nil {
-			return nil, b.refusal(req, err)
+		if err := b.precheckLogin(req); err != nil {
+			return nil, b.clientError(req, err)
 		}
-		leave, err := b.working.enter(ctx, req.Path == loginPath)
+		release, err := b.loginLimiter.acquire(ctx, req.Path == loginPath)
 		if err != nil {
-			return nil, b.refusal(req, err)
+			return nil, b.clientError(req, err)
 		}
-		defer leave()
+		defer release()
 	}
 	resp, err = b.Backend.HandleRequest(ctx, req)
-	if err == nil && resp.IsError() && hosts {
-		return nil, b.refusal(req, attest.Refuse(attest.RuleSyntax, "%v", resp.Error()))
+	if err == nil && resp.IsError() && fromHost {
+		return nil, b.clientError(req, attest.Refuse(attest.RuleSyntax, "%v", resp.Error()))
 	}
 	if resp != nil && reflect.ValueOf(*resp).IsZero() {
 		return nil, err // a write that had nothing to say
@@ -198,53 +198,53 @@ func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp
 	return resp, err
 }
 
-// byHost reports whether requests to a path are of the protocol, not of an operator.
-func byHost(path string) bool { return path == challengePath || path == loginPath }
+// isLoginPath reports whether requests to a path are of the protocol, not of an operator.
+func isLoginPath(path string) bool { return path == challengePath || path == loginPath }
 
-// expects refuses a login that answers no challenge of ours, by two short fields: it
+// precheckLogin refuses a login that answers no challenge of ours, by two short fields: it
 // may have 1.4 MB, and waits with them. It spends nothing. A standby passes the login on:
 // the active node has the key.
-func (b *backend) expects(req *logical.Request) error {
-	if req.Path != loginPath || req.Operation == logical.ResolveRoleOperation || b.onStandby() {
+func (b *backend) precheckLogin(req *logical.Request) error {
+	if req.Path != loginPath || req.Operation == logical.ResolveRoleOperation || b.isStandby() {
 		return nil
 	}
-	text, _ := req.Data["challenge"].(string)
+	encoded, _ := req.Data["challenge"].(string)
 	role, _ := req.Data["role"].(string)
 	if err := attest.CheckRoleName(role); err != nil {
 		return err
 	}
-	token, err := base64.StdEncoding.DecodeString(text[:min(len(text), 2*attest.MaxChallenge)])
+	token, err := base64.StdEncoding.DecodeString(encoded[:min(len(encoded), 2*attest.MaxChallenge)])
 	switch {
-	case err != nil || text == "":
+	case err != nil || encoded == "":
 		return attest.Refuse(attest.RuleSyntax, "challenge is missing or not base64")
 	case len(token) > attest.MaxChallenge:
-		return attest.Refuse(attest.RuleSize, "challenge has %d characters", len(text))
+		return attest.Refuse(attest.RuleSize, "challenge has %d characters", len(encoded))
 	}
-	_, err = b.challenges.look(token, role)
+	_, err = b.challenges.peek(token, role)
 	return err
 }
 
-// longest is the bound of a host's message.
-func longest(path string) int {
+// maxRequestSize is the bound of a host's message.
+func maxRequestSize(path string) int {
 	if path == loginPath {
 		return attest.MaxLoginRequest
 	}
 	return attest.MaxChallengeRequest
 }
 
-// room is what data, as OpenBao took it apart, leaves of limit bytes; less than 0
+// remainingSize is what data, as OpenBao took it apart, leaves of limit bytes; less than 0
 // is too long. It looks and copies nothing: OpenBao lets 32 MiB in.
-func room(limit int, data any) int {
+func remainingSize(limit int, data any) int {
 	switch d := data.(type) {
 	case string:
 		return limit - len(d)
 	case []any:
 		for i := 0; i < len(d) && limit >= 0; i++ {
-			limit = room(limit-1, d[i])
+			limit = remainingSize(limit-1, d[i])
 		}
 	case map[string]any:
 		for key, value := range d {
-			if limit = room(limit-len(key), value); limit < 0 {
+			if limit = remainingSize(limit-len(key), value); limit < 0 {
 				break
 			}
 		}

@@ -20,56 +20,56 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// machine is a host with a TPM, played by the host's own code.
-type machine struct {
+// testHost is a host with a TPM, played by the host's own code.
+type testHost struct {
 	*prover.Prover
 	identity *prover.Identity
 }
 
-func openMachine(t *testing.T, tpm *tpmsim.TPM, ek string) *machine {
+func openTestHost(t *testing.T, tpm *tpmsim.TPM, ek string) *testHost {
 	t.Helper()
 	p, err := prover.Open(t.Context(), prover.Config{Device: tpm.Device(), EK: ek, EventLog: "none", StateDir: t.TempDir()})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, p.Close()) })
 	identity, err := p.Identity(t.Context(), attest.Selection{Bank: "sha256", PCRs: []int{0, 2, 4, 7}})
 	must.OK(t, err)
-	return &machine{Prover: p, identity: identity}
+	return &testHost{Prover: p, identity: identity}
 }
 
-// prove answers a new challenge, which must be of this kind.
-func (s *server) prove(m *machine, role string, kind attest.Kind, keys ...[]byte) *attest.LoginRequest {
+// prepareLogin answers a new challenge, which must be of this kind.
+func (s *baoServer) prepareLogin(m *testHost, role string, kind attest.Kind, keys ...[]byte) *attest.LoginRequest {
 	s.t.Helper()
-	c, err := s.challenge(s.request(m, role))
+	c, err := s.challenge(s.challengeRequest(m, role))
 	must.OK(s.t, err)
 	if c.Kind != kind {
 		s.t.Fatalf("challenge of kind %s, want %s", c.Kind, kind)
 	}
-	login, err := m.Login(s.t.Context(), prover.Claim{Role: role, Audience: audience, Keys: keys}, c)
+	login, err := m.Login(s.t.Context(), prover.Claim{Role: role, Audience: testAudience, Keys: keys}, c)
 	must.OK(s.t, err)
 	return login
 }
 
-func (s *server) request(m *machine, role string) *attest.ChallengeRequest {
+func (s *baoServer) challengeRequest(m *testHost, role string) *attest.ChallengeRequest {
 	s.t.Helper()
 	request, err := m.Request(s.t.Context(), role)
 	must.OK(s.t, err)
 	return request
 }
 
-// in lets a machine log in where it must get in.
-func (s *server) in(m *machine, role string, kind attest.Kind, keys ...[]byte) *api.SecretAuth {
+// mustLogin lets a machine log in where it must get in.
+func (s *baoServer) mustLogin(m *testHost, role string, kind attest.Kind, keys ...[]byte) *api.SecretAuth {
 	s.t.Helper()
-	auth, err := s.login(s.prove(m, role, kind, keys...))
+	auth, err := s.login(s.prepareLogin(m, role, kind, keys...))
 	must.OK(s.t, err)
 	return auth
 }
 
 // Real TPMs log in to a real OpenBao.
-func TestBao(t *testing.T) {
-	spire, other := openMachine(t, tpmsim.Device(t, 0), ""), openMachine(t, tpmsim.Device(t, 1), "p384")
+func TestLoginAgainstOpenBao(t *testing.T) {
+	spire, other := openTestHost(t, tpmsim.Device(t, 0), ""), openTestHost(t, tpmsim.Device(t, 1), "p384")
 	s := startBao(t)
 	must.OK(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
-	s.write("auth/tpm/config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": audience})
+	s.write("auth/tpm/config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
 	secret := s.write("auth/tpm/role/keylime", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7", "token_policies": "keylime"})
 	if secret == nil || len(secret.Warnings) != 2 { // boot not checked, class virtual
 		t.Errorf("role warns %v", secret)
@@ -79,43 +79,45 @@ func TestBao(t *testing.T) {
 		t.Errorf("enrolment says %v", secret)
 	}
 	key := []byte{1}
-	auth := s.in(spire, "keylime", attest.KindActivate, key)
+	auth := s.mustLogin(spire, "keylime", attest.KindActivate, key)
 	s.checkToken(auth, string(spire.identity.TPMID))
-	s.checkRenewal(auth)
+	s.wantRenewalRejected(auth)
 
 	// In this order: each finds the server as the one before left it.
-	t.Run("known", func(t *testing.T) { s.on(t).knows(spire) })
-	t.Run("P-384", func(t *testing.T) { s.on(t).activatesP384(other) })
-	t.Run("refusals", func(t *testing.T) { s.on(t).refuses(spire, other) })
-	t.Run("reload", func(t *testing.T) { s.on(t).reloads(spire) })
-	t.Run("reload of another mount", func(t *testing.T) { s.on(t).reloadsAnother(spire) })
-	t.Run("join document", func(t *testing.T) { s.on(t).givesJoinDocument() })
-	t.Run("quota of a role", func(t *testing.T) { s.on(t).countsPerRole(spire) })
-	t.Run("mount made anew", func(t *testing.T) { s.on(t).mountsAnew(spire) })
-	t.Run("authorities in the TPM", func(t *testing.T) { s.on(t).knowsOnDieAuthorities() })
+	t.Run("known", func(t *testing.T) { s.withT(t).testKnownAK(spire) })
+	t.Run("P-384", func(t *testing.T) { s.withT(t).testP384Activation(other) })
+	t.Run("refusals", func(t *testing.T) { s.withT(t).testRefusals(spire, other) })
+	t.Run("reload", func(t *testing.T) { s.withT(t).testReload(spire) })
+	t.Run("reload of another mount", func(t *testing.T) { s.withT(t).testReloadOfOtherMount(spire) })
+	t.Run("join document", func(t *testing.T) { s.withT(t).testJoinDocument() })
+	t.Run("quota of a role", func(t *testing.T) { s.withT(t).testRoleQuota(spire) })
+	t.Run("mount made anew", func(t *testing.T) { s.withT(t).testRemount(spire) })
+	t.Run("authorities in the TPM", func(t *testing.T) { s.withT(t).testOnDieCAChain() })
 }
 
-func (s *server) on(t *testing.T) *server { return &server{t: t, root: s.root, anon: s.anon} }
+func (s *baoServer) withT(t *testing.T) *baoServer {
+	return &baoServer{t: t, root: s.root, anon: s.anon}
+}
 
-func (s *server) knows(spire *machine) {
-	if auth := s.in(spire, "keylime", attest.KindKnown); auth.Metadata["boot"] != "not-checked" {
+func (s *baoServer) testKnownAK(spire *testHost) {
+	if auth := s.mustLogin(spire, "keylime", attest.KindKnown); auth.Metadata["boot"] != "not-checked" {
 		s.t.Errorf("metadata %v", auth.Metadata)
 	}
 	s.write("auth/tpm/host/spire", map[string]any{"pcr_digests": hex.EncodeToString(spire.identity.PCRDigest)})
-	if auth := s.in(spire, "keylime", attest.KindKnown); auth.Metadata["boot"] != "accepted" {
+	if auth := s.mustLogin(spire, "keylime", attest.KindKnown); auth.Metadata["boot"] != "accepted" {
 		s.t.Errorf("metadata %v", auth.Metadata)
 	}
-	_, err := s.login(s.prove(spire, "service", attest.KindKnown))
-	wantHTTP(s.t, err, attest.RuleEventLogNeeded) // other PCRs, another digest
+	_, err := s.login(s.prepareLogin(spire, "service", attest.KindKnown))
+	wantHTTPRefusal(s.t, err, attest.RuleEventLogNeeded) // other PCRs, another digest
 	s.write("auth/tpm/host/spire", map[string]any{"pcr_digests": ""})
-	s.checkRenewal(s.in(spire, "service", attest.KindKnown))
+	s.wantRenewalRejected(s.mustLogin(spire, "service", attest.KindKnown))
 }
 
-// reloadsAnother: OpenBao ends the process of all mounts with one, and nothing is lost of
+// testReloadOfOtherMount: OpenBao ends the process of all mounts with one, and nothing is lost of
 // when hosts were last seen.
-func (s *server) reloadsAnother(spire *machine) {
+func (s *baoServer) testReloadOfOtherMount(spire *testHost) {
 	must.OK(s.t, s.root.Sys().EnableAuthWithOptions("other", &api.EnableAuthOptions{Type: pluginName}))
-	seen := func() any {
+	lastSeen := func() any {
 		secret, err := s.root.Logical().Read("auth/tpm/host/spire")
 		must.OK(s.t, err)
 		return secret.Data["last_seen"]
@@ -124,26 +126,26 @@ func (s *server) reloadsAnother(spire *machine) {
 	must.OK(s.t, err)
 	_, err = s.root.Logical().Read("auth/other/config") // in the new process, too
 	must.OK(s.t, err)
-	stored := seen()
-	for seen() == stored { // it is in whole seconds
-		s.in(spire, "keylime", attest.KindKnown)
+	stored := lastSeen()
+	for lastSeen() == stored { // it is in whole seconds
+		s.mustLogin(spire, "keylime", attest.KindKnown)
 	}
-	last, open := seen(), s.prove(spire, "keylime", attest.KindKnown)
+	last, pendingLogin := lastSeen(), s.prepareLogin(spire, "keylime", attest.KindKnown)
 	_, err = s.root.Sys().ReloadPlugin(&api.ReloadPluginInput{Mounts: []string{"auth/other/"}})
 	must.OK(s.t, err)
-	if got := seen(); got != last {
+	if got := lastSeen(); got != last {
 		s.t.Errorf("last seen %v, was %v", got, last)
 	}
-	_, err = s.login(open)
-	wantHTTP(s.t, err, attest.RuleChallenge) // another process, as the pages say
+	_, err = s.login(pendingLogin)
+	wantHTTPRefusal(s.t, err, attest.RuleChallenge) // another process, as the pages say
 	must.OK(s.t, s.root.Sys().DisableAuth("other"))
 }
 
-func (s *server) activatesP384(other *machine) {
-	_, err := s.login(s.prove(other, "keylime", attest.KindActivate))
-	wantHTTP(s.t, err, attest.RuleHostUnknown)
+func (s *baoServer) testP384Activation(other *testHost) {
+	_, err := s.login(s.prepareLogin(other, "keylime", attest.KindActivate))
+	wantHTTPRefusal(s.t, err, attest.RuleHostUnknown)
 	s.write("auth/tpm/host/auth", map[string]any{"tpm_ids": string(other.identity.TPMID), "roles": "keylime"})
-	if auth := s.in(other, "keylime", attest.KindActivate); auth.Metadata["host"] != "auth" {
+	if auth := s.mustLogin(other, "keylime", attest.KindActivate); auth.Metadata["host"] != "auth" {
 		s.t.Errorf("metadata %v", auth.Metadata)
 	}
 	_, err = s.root.Logical().Write("auth/tpm/host/thief", map[string]any{"tpm_ids": string(other.identity.TPMID)})
@@ -153,78 +155,78 @@ func (s *server) activatesP384(other *machine) {
 	}
 }
 
-func (s *server) refuses(spire, other *machine) {
-	m := s.prove(spire, "keylime", attest.KindKnown)
+func (s *baoServer) testRefusals(spire, other *testHost) {
+	m := s.prepareLogin(spire, "keylime", attest.KindKnown)
 	_, err := s.login(m)
 	must.OK(s.t, err)
 	_, err = s.login(m)
-	wantHTTP(s.t, err, attest.RuleFreshness)
+	wantHTTPRefusal(s.t, err, attest.RuleFreshness)
 
-	m = s.prove(spire, "keylime", attest.KindKnown)
-	m.Signature = s.prove(other, "keylime", attest.KindKnown).Signature
+	m = s.prepareLogin(spire, "keylime", attest.KindKnown)
+	m.Signature = s.prepareLogin(other, "keylime", attest.KindKnown).Signature
 	_, err = s.login(m)
-	wantHTTP(s.t, err, attest.RuleSignature)
+	wantHTTPRefusal(s.t, err, attest.RuleSignature)
 
-	m = s.prove(spire, "keylime", attest.KindKnown)
+	m = s.prepareLogin(spire, "keylime", attest.KindKnown)
 	m.Keys = [][]byte{{1}}
 	_, err = s.login(m)
-	wantHTTP(s.t, err, attest.RuleFreshness)
+	wantHTTPRefusal(s.t, err, attest.RuleFreshness)
 
-	request := *s.request(spire, "keylime")
+	request := *s.challengeRequest(spire, "keylime")
 	request.EKCertificate = bytes.Repeat([]byte{1}, attest.MaxCertificate+1)
 	_, err = s.challenge(&request)
-	wantHTTP(s.t, err, attest.RuleSize)
+	wantHTTPRefusal(s.t, err, attest.RuleSize)
 	request.V = 2
 	_, err = s.challenge(&request)
-	wantHTTP(s.t, err, attest.RuleSyntax)
-	_, err = s.challenge(s.request(spire, "other"))
-	wantHTTP(s.t, err, attest.RuleRole)
-	s.refusesToStore(spire)
+	wantHTTPRefusal(s.t, err, attest.RuleSyntax)
+	_, err = s.challenge(s.challengeRequest(spire, "other"))
+	wantHTTPRefusal(s.t, err, attest.RuleRole)
+	s.testWrappedChallenge(spire)
 }
 
-// refusesToStore asks for a challenge that OpenBao would keep for an hour.
-func (s *server) refusesToStore(spire *machine) {
+// testWrappedChallenge asks for a challenge that OpenBao would keep for an hour.
+func (s *baoServer) testWrappedChallenge(spire *testHost) {
 	wrapping, err := s.anon.Clone()
 	must.OK(s.t, err)
 	wrapping.SetWrappingLookupFunc(func(string, string) string { return "1h" })
-	_, err = wrapping.Logical().Write("auth/tpm/challenge", body(s.t, s.request(spire, "keylime")))
-	wantHTTP(s.t, err, attest.RuleSyntax)
+	_, err = wrapping.Logical().Write("auth/tpm/challenge", requestData(s.t, s.challengeRequest(spire, "keylime")))
+	wantHTTPRefusal(s.t, err, attest.RuleSyntax)
 }
 
 // A challenge dies with the process that made it; a pin does not.
-func (s *server) reloads(spire *machine) {
-	m := s.prove(spire, "keylime", attest.KindKnown)
+func (s *baoServer) testReload(spire *testHost) {
+	m := s.prepareLogin(spire, "keylime", attest.KindKnown)
 	s.write("sys/plugins/reload/backend", map[string]any{"plugin": pluginName})
 	_, err := s.login(m)
-	wantHTTP(s.t, err, attest.RuleChallenge)
-	s.in(spire, "keylime", attest.KindKnown)
+	wantHTTPRefusal(s.t, err, attest.RuleChallenge)
+	s.mustLogin(spire, "keylime", attest.KindKnown)
 }
 
-func (s *server) countsPerRole(spire *machine) {
+func (s *baoServer) testRoleQuota(spire *testHost) {
 	s.write("sys/quotas/rate-limit/tpm", map[string]any{"path": "auth/tpm", "role": "keylime", "rate": 1, "interval": "1h"})
 	var e *api.ResponseError
 	for range 3 {
-		if _, err := s.challenge(s.request(spire, "keylime")); errors.As(err, &e) {
+		if _, err := s.challenge(s.challengeRequest(spire, "keylime")); errors.As(err, &e) {
 			break
 		}
 	}
 	if e == nil || e.StatusCode != http.StatusTooManyRequests {
 		s.t.Errorf("the role's quota has no effect: %v", e)
 	}
-	_, err := s.challenge(s.request(spire, "service"))
+	_, err := s.challenge(s.challengeRequest(spire, "service"))
 	must.OK(s.t, err)
 }
 
-func (s *server) mountsAnew(spire *machine) {
-	m := s.prove(spire, "service", attest.KindKnown)
+func (s *baoServer) testRemount(spire *testHost) {
+	m := s.prepareLogin(spire, "service", attest.KindKnown)
 	must.OK(s.t, s.root.Sys().DisableAuth("tpm"))
 	must.OK(s.t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
 	_, err := s.login(m)
-	wantHTTP(s.t, err, attest.RuleChallenge)
+	wantHTTPRefusal(s.t, err, attest.RuleChallenge)
 }
 
 // checkToken looks at a first login's token from all sides.
-func (s *server) checkToken(auth *api.SecretAuth, id string) {
+func (s *baoServer) checkToken(auth *api.SecretAuth, id string) {
 	s.t.Helper()
 	mounts, err := s.root.Sys().ListAuth()
 	must.OK(s.t, err)
@@ -257,8 +259,8 @@ func (s *server) checkToken(auth *api.SecretAuth, id string) {
 	}
 }
 
-// checkRenewal has the token ask for more time, which it must not get.
-func (s *server) checkRenewal(auth *api.SecretAuth) {
+// wantRenewalRejected has the token ask for more time, which it must not get.
+func (s *baoServer) wantRenewalRejected(auth *api.SecretAuth) {
 	s.t.Helper()
 	self, err := s.anon.Clone()
 	must.OK(s.t, err)

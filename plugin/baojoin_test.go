@@ -13,13 +13,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// fetched is what a program without a token gets.
-type fetched struct {
-	status     int
-	kind, text string
+// httpResult is what a program without a token gets.
+type httpResult struct {
+	status            int
+	contentType, body string
 }
 
-func (s *server) get(path string, headers ...string) fetched {
+func (s *baoServer) get(path string, headers ...string) httpResult {
 	s.t.Helper()
 	req, err := http.NewRequestWithContext(s.t.Context(), http.MethodGet, s.anon.Address()+"/v1/"+path, nil)
 	must.OK(s.t, err)
@@ -31,26 +31,26 @@ func (s *server) get(path string, headers ...string) fetched {
 	defer func() { must.OK(s.t, resp.Body.Close()) }()
 	text, err := io.ReadAll(resp.Body)
 	must.OK(s.t, err)
-	return fetched{resp.StatusCode, resp.Header.Get("Content-Type"), string(text)}
+	return httpResult{resp.StatusCode, resp.Header.Get("Content-Type"), string(text)}
 }
 
-// givesJoinDocument: whoever has the hash gets the very bytes, until they are withdrawn; all
+// testJoinDocument: whoever has the hash gets the very bytes, until they are withdrawn; all
 // else about it wants a token.
-func (s *server) givesJoinDocument() {
-	name := s.write("auth/tpm/join-document", map[string]any{"document": oddDocument}).Data["sha256"].(string)
-	if got := s.get("auth/tpm/join/" + name); got != (fetched{http.StatusOK, "application/json", oddDocument}) {
+func (s *baoServer) testJoinDocument() {
+	name := s.write("auth/tpm/join-document", map[string]any{"document": nonCanonicalDocument}).Data["sha256"].(string)
+	if got := s.get("auth/tpm/join/" + name); got != (httpResult{http.StatusOK, "application/json", nonCanonicalDocument}) {
 		s.t.Errorf("got %+v", got)
 	}
 	if got := s.get("auth/tpm/join/"+name, "X-Vault-Wrap-TTL", "1h"); got.status != http.StatusBadRequest {
 		s.t.Errorf("a wrapped document: %+v", got)
 	}
 	for path, want := range map[string]int{
-		"auth/tpm/join/" + documentName(nil):   http.StatusNotFound,
-		"auth/tpm/join/":                       http.StatusNotFound,
-		"auth/tpm/join/../config":              http.StatusForbidden,
-		"auth/tpm/join-document/" + name:       http.StatusForbidden,
-		"auth/tpm/join-document?list=true":     http.StatusForbidden,
-		"auth/tpm/join/" + name + "?list=true": http.StatusNotFound,
+		"auth/tpm/join/" + joinDocumentHash(nil): http.StatusNotFound,
+		"auth/tpm/join/":                         http.StatusNotFound,
+		"auth/tpm/join/../config":                http.StatusForbidden,
+		"auth/tpm/join-document/" + name:         http.StatusForbidden,
+		"auth/tpm/join-document?list=true":       http.StatusForbidden,
+		"auth/tpm/join/" + name + "?list=true":   http.StatusNotFound,
 	} {
 		if got := s.get(path); got.status != want {
 			s.t.Errorf("%s: %+v", path, got)

@@ -23,15 +23,15 @@ import (
 
 const pluginName = "openbao-plugin-auth-tpm"
 
-// server is a real OpenBao in development mode with the plugin that was built
+// baoServer is a real OpenBao in development mode with the plugin that was built
 // from this tree.
-type server struct {
+type baoServer struct {
 	t    *testing.T
 	root *api.Client
 	anon *api.Client
 }
 
-func startBao(t *testing.T) *server {
+func startBao(t *testing.T) *baoServer {
 	t.Helper()
 	bao, err := baotest.FindBao()
 	must.OK(t, err)
@@ -41,7 +41,7 @@ func startBao(t *testing.T) *server {
 	built, err := baotest.BuildPlugin(t.Context(), plugins, linkedVersion)
 	must.OK(t, err)
 	must.OK(t, os.Rename(built.Binary, filepath.Join(plugins, pluginName)))
-	address := freePort(t)
+	address := freeAddress(t)
 	log, err := os.Create(filepath.Join(dir, "log"))
 	must.OK(t, err)
 	cmd := exec.Command(bao, "server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root",
@@ -50,29 +50,29 @@ func startBao(t *testing.T) *server {
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	must.OK(t, cmd.Start())
-	t.Cleanup(func() { stop(t, cmd, log.Name()) })
-	s := &server{t: t, root: client(t, address, "root"), anon: client(t, address, "")}
-	s.await()
+	t.Cleanup(func() { stopBao(t, cmd, log.Name()) })
+	s := &baoServer{t: t, root: newBaoClient(t, address, "root"), anon: newBaoClient(t, address, "")}
+	s.waitUntilReady()
 	return s
 }
 
-// stop ends the server and its plugins, which are of its process group.
-func stop(t *testing.T, cmd *exec.Cmd, log string) {
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
+// stopBao ends the server and its plugins, which are of its process group.
+func stopBao(t *testing.T, cmd *exec.Cmd, logPath string) {
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
 	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM)
 	select {
-	case <-ended:
+	case <-exited:
 	case <-time.After(time.Minute):
 		t.Error("bao does not end")
 	}
 	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // a plugin that outlives it
-	if text, err := os.ReadFile(log); err == nil && t.Failed() {
+	if text, err := os.ReadFile(logPath); err == nil && t.Failed() {
 		t.Logf("bao says:\n%s", text)
 	}
 }
 
-func freePort(t *testing.T) string {
+func freeAddress(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
@@ -80,7 +80,7 @@ func freePort(t *testing.T) string {
 	return l.Addr().String()
 }
 
-func client(t *testing.T, address, token string) *api.Client {
+func newBaoClient(t *testing.T, address, token string) *api.Client {
 	t.Helper()
 	config := api.DefaultConfig()
 	config.Address, config.MaxRetries = "http://"+address, 0
@@ -90,7 +90,7 @@ func client(t *testing.T, address, token string) *api.Client {
 	return c
 }
 
-func (s *server) await() {
+func (s *baoServer) waitUntilReady() {
 	s.t.Helper()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
@@ -107,16 +107,16 @@ func (s *server) await() {
 	}
 }
 
-func (s *server) write(path string, data map[string]any) *api.Secret {
+func (s *baoServer) write(path string, data map[string]any) *api.Secret {
 	s.t.Helper()
 	secret, err := s.root.Logical().Write(path, data)
 	must.OK(s.t, err)
 	return secret
 }
 
-func (s *server) challenge(request *attest.ChallengeRequest) (c *attest.Challenge, err error) {
+func (s *baoServer) challenge(request *attest.ChallengeRequest) (c *attest.Challenge, err error) {
 	s.t.Helper()
-	secret, err := s.anon.Logical().Write("auth/tpm/challenge", body(s.t, request))
+	secret, err := s.anon.Logical().Write("auth/tpm/challenge", requestData(s.t, request))
 	if err != nil {
 		return nil, err
 	}
@@ -128,17 +128,17 @@ func (s *server) challenge(request *attest.ChallengeRequest) (c *attest.Challeng
 	return c, nil
 }
 
-func (s *server) login(m *attest.LoginRequest) (*api.SecretAuth, error) {
+func (s *baoServer) login(m *attest.LoginRequest) (*api.SecretAuth, error) {
 	s.t.Helper()
-	secret, err := s.anon.Logical().Write("auth/tpm/login", body(s.t, m))
+	secret, err := s.anon.Logical().Write("auth/tpm/login", requestData(s.t, m))
 	if err != nil {
 		return nil, err
 	}
 	return secret.Auth, nil
 }
 
-// wantHTTP fails unless the host sees exactly this of a refusal.
-func wantHTTP(t *testing.T, err error, want attest.Rule) {
+// wantHTTPRefusal fails unless the host sees exactly this of a refusal.
+func wantHTTPRefusal(t *testing.T, err error, want attest.Rule) {
 	t.Helper()
 	var e *api.ResponseError
 	if !errors.As(err, &e) {

@@ -11,21 +11,21 @@ import (
 // BenchmarkRenewal is challenge and login of a host that is known, without
 // OpenBao around it; the software TPM's signature is in it.
 func BenchmarkRenewal(b *testing.B) {
-	w := newPlainWorld(b)
-	w.in(w.spire, "keylime")
+	f := newInmemLoginFixture(b)
+	f.mustLogin(f.spireTPM, "keylime")
 	b.ReportAllocs()
 	for b.Loop() {
-		w.in(w.spire, "keylime")
+		f.mustLogin(f.spireTPM, "keylime")
 	}
 }
 
 // BenchmarkChallenge is the challenge alone.
 func BenchmarkChallenge(b *testing.B) {
-	w := newPlainWorld(b)
-	w.in(w.spire, "keylime")
-	data := body(b, w.spire.Request("keylime"))
+	f := newInmemLoginFixture(b)
+	f.mustLogin(f.spireTPM, "keylime")
+	data := requestData(b, f.spireTPM.Request("keylime"))
 	b.ReportAllocs()
 	for b.Loop() {
-		w.must(logical.UpdateOperation, challengePath, data)
+		f.mustRequest(logical.UpdateOperation, challengePath, data)
 	}
 }

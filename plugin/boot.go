@@ -29,13 +29,13 @@ const (
 type baseline struct {
 	bootpolicy.Baseline
 
-	sum [sha256.Size]byte
+	storedHash [sha256.Size]byte
 }
 
-func (b *baseline) stamp(sum [sha256.Size]byte) { b.sum = sum }
+func (b *baseline) setStoredHash(sum [sha256.Size]byte) { b.storedHash = sum }
 
-// report is what was last said about a host's boot under one role, for operators.
-type report struct {
+// verdictRecord is what was last said about a host's boot under one role, for operators.
+type verdictRecord struct {
 	At       time.Time           `json:"at"`
 	TPMID    attest.TPMID        `json:"tpm_id,omitempty"` // of the machine; v0.1.0 did not store it
 	Verdict  *bootpolicy.Verdict `json:"verdict"`
@@ -51,25 +51,25 @@ type report struct {
 	MovedAt time.Time         `json:"moved_at,omitzero"`
 }
 
-// remember takes over what moved from the report before, or finds it.
-func (r *report) remember(before *report) {
-	if before == nil || before.State == nil || before.TPMID != "" && before.TPMID != r.TPMID {
+// trackPCRChanges takes over what moved from the report before, or finds it.
+func (r *verdictRecord) trackPCRChanges(prev *verdictRecord) {
+	if prev == nil || prev.State == nil || prev.TPMID != "" && prev.TPMID != r.TPMID {
 		return
 	}
-	r.Moved, r.MovedAt = before.Moved, before.MovedAt
+	r.Moved, r.MovedAt = prev.Moved, prev.MovedAt
 	if r.State.QuotesNothing() {
-		r.Before = before.quoted()
-		if before.State.QuotesNothing() {
+		r.Before = prev.lastQuotedState()
+		if prev.State.QuotesNothing() {
 			return
 		}
 	}
-	if moved := bootpolicy.Moves(r.State, before.quoted()); len(moved) > 0 {
+	if moved := bootpolicy.Moves(r.State, prev.lastQuotedState()); len(moved) > 0 {
 		r.Moved, r.MovedAt = moved, r.At
 	}
 }
 
-// quoted is the last state with PCRs that is known; nil where there was none.
-func (r *report) quoted() *bootpolicy.State {
+// lastQuotedState is the last state with PCRs that is known; nil where there was none.
+func (r *verdictRecord) lastQuotedState() *bootpolicy.State {
 	switch {
 	case r == nil || r.State == nil:
 		return nil
@@ -79,8 +79,8 @@ func (r *report) quoted() *bootpolicy.State {
 	return r.State
 }
 
-// reportEvery is how often a host that is refused can leave another report.
-const reportEvery = time.Minute
+// minVerdictInterval is how often a host that is refused can leave another report.
+const minVerdictInterval = time.Minute
 
 // checkBoot judges what the host booted. It gives a verdict to keep when it was
 // not kept before, and leaves a report where it says something new. A quote over no PCR
@@ -92,32 +92,32 @@ const reportEvery = time.Minute
 //   - values hash to the quote's digest (pcr-digest), the log explains them
 //     (event-log)
 //   - the enforced checks (boot-policy)
-func (b *backend) checkBoot(ctx context.Context, rd reader, a *admission, p proof) (*accepted, error) {
-	policy, hash, err := bootPolicy(ctx, rd, a)
+func (b *backend) checkBoot(ctx context.Context, rd recordReader, a *admission, p proof) (*acceptedVerdict, error) {
+	policy, policyHash, err := loadBootPolicy(ctx, rd, a)
 	if err != nil {
 		return nil, err
 	}
 	if !policy.Needs().Digest {
-		a.boot = bootNotChecked
+		a.bootStatus = bootNotChecked
 		return nil, nil
 	}
 	now, digest := b.wallClock(), p.pcrDigest()
-	if known, ok := a.accepted(p.message.Role); ok && known.holds(hash, digest, now) {
-		a.boot, a.wouldRefuse = known.Boot, known.WouldRefuse
+	if cached, ok := a.cachedVerdict(p.request.Role); ok && cached.isValidFor(policyHash, digest, now) {
+		a.bootStatus, a.wouldRefuse = cached.Boot, cached.WouldRefuse
 		return nil, nil
 	}
-	state, err := b.observe(ctx, rd, policy, p, now)
+	state, err := b.observeBootState(ctx, rd, policy, p, now)
 	if err != nil {
 		return nil, err
 	}
 	verdict := policy.Judge(state, now)
-	if err := b.report(ctx, rd, a, p, &report{Verdict: verdict, State: state, Policy: hash}); err != nil {
+	if err := b.recordVerdict(ctx, rd, a, p, &verdictRecord{Verdict: verdict, State: state, Policy: policyHash}); err != nil {
 		return nil, err
 	}
 	if err := verdict.Err(); err != nil {
 		return nil, err
 	}
-	return a.accept(policy, hash, digest, verdict), nil
+	return a.acceptBoot(policy, policyHash, digest, verdict), nil
 }
 
 // pcrDigest is the digest over the quoted PCRs in hex; "" where the quote covers none, so that
@@ -129,37 +129,37 @@ func (p proof) pcrDigest() string {
 	return hex.EncodeToString(p.quote.PCRDigest[:])
 }
 
-func (a *admission) accepted(role string) (accepted, bool) {
+func (a *admission) cachedVerdict(role string) (acceptedVerdict, bool) {
 	if a.pin == nil {
-		return accepted{}, false
+		return acceptedVerdict{}, false
 	}
-	known, ok := a.pin.Accepted[role]
-	return known, ok
+	verdict, ok := a.pin.Accepted[role]
+	return verdict, ok
 }
 
-func (k accepted) holds(policy, digest string, now time.Time) bool {
-	return k.Policy == policy && k.Digest == digest && (k.Until.IsZero() || now.Before(k.Until))
+func (v acceptedVerdict) isValidFor(policyHash, digest string, now time.Time) bool {
+	return v.Policy == policyHash && v.Digest == digest && (v.Until.IsZero() || now.Before(v.Until))
 }
 
-func (a *admission) accept(policy *bootpolicy.Policy, hash, digest string, v *bootpolicy.Verdict) *accepted {
-	a.boot = bootMonitored
+func (a *admission) acceptBoot(policy *bootpolicy.Policy, policyHash, digest string, v *bootpolicy.Verdict) *acceptedVerdict {
+	a.bootStatus = bootMonitored
 	if digest == "" {
-		a.boot = bootNotChecked // and no check is enforced
+		a.bootStatus = bootNotChecked // and no check is enforced
 	}
 	for _, mode := range []bootpolicy.Mode{policy.PCRValues, policy.SecureBoot, policy.SecureBootKeys, policy.BootComponents} {
 		if mode == bootpolicy.Enforce {
-			a.boot = bootAccepted
+			a.bootStatus = bootAccepted
 		}
 	}
 	for _, check := range v.WouldRefuse {
 		a.wouldRefuse = append(a.wouldRefuse, string(check))
 	}
-	return &accepted{Policy: hash, Digest: digest, Boot: a.boot, Until: v.Until, WouldRefuse: a.wouldRefuse}
+	return &acceptedVerdict{Policy: policyHash, Digest: digest, Boot: a.bootStatus, Until: v.Until, WouldRefuse: a.wouldRefuse}
 }
 
-// bootPolicy is what the role and the host's record demand, and a hash of all that
+// loadBootPolicy is what the role and the host's record demand, and a hash of all that
 // it goes by: a verdict holds under the same hash only.
-func bootPolicy(ctx context.Context, rd reader, a *admission) (*bootpolicy.Policy, string, error) {
+func loadBootPolicy(ctx context.Context, rd recordReader, a *admission) (*bootpolicy.Policy, string, error) {
 	r := a.role
 	policy := &bootpolicy.Policy{
 		PCRValues: r.mode(bootpolicy.PCRValues), SecureBoot: r.mode(bootpolicy.SecureBoot),
@@ -175,26 +175,26 @@ func bootPolicy(ctx context.Context, rd reader, a *admission) (*bootpolicy.Polic
 	})
 	_, _ = fmt.Fprintf(h, "%q %v", r.PCRBank, r.PCRs)
 	for _, name := range r.Baselines {
-		l, err := get[baseline](ctx, rd, baselinePrefix+name)
+		bl, err := get[baseline](ctx, rd, baselinePrefix+name)
 		if err != nil {
 			return nil, "", err
 		}
-		if l == nil {
-			l = new(baseline) // accepts nothing
+		if bl == nil {
+			bl = new(baseline) // accepts nothing
 		}
-		policy.Baselines = append(policy.Baselines, l.Baseline)
-		h.Write(l.sum[:])
+		policy.Baselines = append(policy.Baselines, bl.Baseline)
+		h.Write(bl.storedHash[:])
 	}
 	_, _ = fmt.Fprintf(h, "%q", a.record.PCRDigests)
 	return policy, hex.EncodeToString(h.Sum(nil)), nil
 }
 
-// observe is what the login says about the boot: the digest where no check has more
+// observeBootState is what the login says about the boot: the digest where no check has more
 // to say, else values and log, which the host sends when it is asked to. A log that
 // explains nothing counts for nothing where no enforced check reads it: what is
 // monitored refuses nobody, and the verdict says why.
-func (b *backend) observe(ctx context.Context, rd reader, policy *bootpolicy.Policy, p proof, now time.Time) (*bootpolicy.State, error) {
-	m, selection := p.message, p.challenge.selection
+func (b *backend) observeBootState(ctx context.Context, rd recordReader, policy *bootpolicy.Policy, p proof, now time.Time) (*bootpolicy.State, error) {
+	m, selection := p.request, p.challenge.selection
 	if p.quote.Unmeasured {
 		return bootpolicy.NothingQuoted(selection), nil
 	}
@@ -205,16 +205,16 @@ func (b *backend) observe(ctx context.Context, rd reader, policy *bootpolicy.Pol
 		}
 		return nil, attest.Refuse(attest.RuleEventLogNeeded, "no verdict yet for PCR digest %x", p.quote.PCRDigest)
 	}
-	settings, err := getConfig(ctx, rd)
+	cfg, err := getConfig(ctx, rd)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkLog(m); err != nil {
+	if err := checkEventLogHash(m); err != nil {
 		return nil, err
 	}
 	var state *bootpolicy.State
-	if size := len(m.EventLog); size > settings.MaxEventLog {
-		err = attest.Refuse(attest.RuleSize, "event log has %d bytes, the limit is %d", size, settings.MaxEventLog)
+	if size := len(m.EventLog); size > cfg.MaxEventLog {
+		err = attest.Refuse(attest.RuleSize, "event log has %d bytes, the limit is %d", size, cfg.MaxEventLog)
 	} else {
 		state, err = bootpolicy.Observe(selection, m.PCRs, p.quote.PCRDigest, m.EventLog)
 	}
@@ -224,11 +224,11 @@ func (b *backend) observe(ctx context.Context, rd reader, policy *bootpolicy.Pol
 	return state, err
 }
 
-// checkLog wants the log that was quoted, if one was.
-func checkLog(m *attest.LoginRequest) error {
-	none := [sha256.Size]byte{}
+// checkEventLogHash wants the log that was quoted, if one was.
+func checkEventLogHash(m *attest.LoginRequest) error {
+	zeroHash := [sha256.Size]byte{}
 	switch {
-	case m.EventLog == nil && !slices.Equal(m.EventLogHash, none[:]):
+	case m.EventLog == nil && !slices.Equal(m.EventLogHash, zeroHash[:]):
 		return attest.Refuse(attest.RuleEventLogNeeded, "quote covers an event log, but none was sent")
 	case m.EventLog != nil && sha256.Sum256(m.EventLog) != [sha256.Size]byte(m.EventLogHash):
 		return attest.Refuse(attest.RuleEventLog, "event log does not match the quoted hash")
@@ -236,55 +236,55 @@ func checkLog(m *attest.LoginRequest) error {
 	return nil
 }
 
-// report leaves a report if it says something else than the one before. Where only
+// recordVerdict leaves a report if it says something else than the one before. Where only
 // the digest is known now, what was known of the same digest stays.
 //
 // A host that is refused leaves one a minute at most: moving a PCR costs it nothing.
-func (b *backend) report(ctx context.Context, rd reader, a *admission, p proof, next *report) error {
-	key := verdictPrefix + a.host + "/" + p.message.Role
+func (b *backend) recordVerdict(ctx context.Context, rd recordReader, a *admission, p proof, next *verdictRecord) error {
+	key := verdictPrefix + a.hostName + "/" + p.request.Role
 	next.At, next.StateID = b.wallClock().UTC().Truncate(time.Second), next.State.ID()
-	next.Firmware, next.TPMID = p.quote.Firmware, a.tpm
-	before, err := get[report](ctx, rd, key)
+	next.Firmware, next.TPMID = p.quote.Firmware, a.tpmID
+	prev, err := get[verdictRecord](ctx, rd, key)
 	if err != nil {
 		return err
 	}
-	if known := before.quoted(); known != nil && len(next.State.Values) == 0 && known.SameValues(next.State) {
-		next.State, next.StateID = known, known.ID()
+	if prevState := prev.lastQuotedState(); prevState != nil && len(next.State.Values) == 0 && prevState.SameValues(next.State) {
+		next.State, next.StateID = prevState, prevState.ID()
 	}
-	if before == nil || !before.says(next) && !before.tooSoonFor(next) {
-		next.remember(before)
-		a.trace(func(ctx context.Context, s logical.Storage) error { return save(ctx, s, key, next) })
+	if prev == nil || !prev.equivalent(next) && !prev.isRateLimited(next) {
+		next.trackPCRChanges(prev)
+		a.addAuditWrite(func(ctx context.Context, s logical.Storage) error { return save(ctx, s, key, next) })
 	}
 	return nil
 }
 
-// tooSoonFor reports whether a host that is refused says something else within a
+// isRateLimited reports whether a host that is refused says something else within a
 // minute, under the same policy.
-func (r *report) tooSoonFor(next *report) bool {
-	return !r.Verdict.Accepted && !next.Verdict.Accepted && r.Policy == next.Policy && next.At.Sub(r.At) < reportEvery
+func (r *verdictRecord) isRateLimited(next *verdictRecord) bool {
+	return !r.Verdict.Accepted && !next.Verdict.Accepted && r.Policy == next.Policy && next.At.Sub(r.At) < minVerdictInterval
 }
 
-// isOf reports whether a report is about the machine that logs in as h. A host that
+// belongsTo reports whether a report is about the machine that logs in as h. A host that
 // its certificate names has no TPM ID before it is let in, and nobody else gets so far
 // as to leave a report. Where v0.1.0 did not say whose it is, it is the host's once that
 // was accepted under the role: from then on nobody else writes there.
-func (r *report) isOf(ctx context.Context, s logical.Storage, h *host, role string) (bool, error) {
+func (r *verdictRecord) belongsTo(ctx context.Context, s logical.Storage, h *host, role string) (bool, error) {
 	if r.TPMID != "" {
-		return h.logsIn() == "" || h.logsIn() == r.TPMID, nil
+		return h.primaryTPMID() == "" || h.primaryTPMID() == r.TPMID, nil
 	}
-	p, err := load[pin](ctx, s, pinPrefix+string(h.logsIn()))
+	p, err := load[pin](ctx, s, pinPrefix+string(h.primaryTPMID()))
 	if err != nil || p == nil {
 		return false, err
 	}
-	_, judged := p.Accepted[role]
-	return judged, nil
+	_, wasAccepted := p.Accepted[role]
+	return wasAccepted, nil
 }
 
-// says reports whether two reports differ in nothing but their time and what is a
+// equivalent reports whether two reports differ in nothing but their time and what is a
 // remark in the state.
-func (r *report) says(other *report) bool {
-	mine, err := json.Marshal(r.Verdict)
-	theirs, otherErr := json.Marshal(other.Verdict)
-	return err == nil && otherErr == nil && bytes.Equal(mine, theirs) &&
+func (r *verdictRecord) equivalent(other *verdictRecord) bool {
+	encoded, err := json.Marshal(r.Verdict)
+	otherEncoded, otherErr := json.Marshal(other.Verdict)
+	return err == nil && otherErr == nil && bytes.Equal(encoded, otherEncoded) &&
 		r.StateID == other.StateID && r.Firmware == other.Firmware && r.TPMID == other.TPMID
 }

@@ -22,13 +22,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// bootWorld is a mount with a role that judges what was booted, and two hosts of
+// bootFixture is a mount with a role that judges what was booted, and two hosts of
 // one vendor that boot what a test says.
-type bootWorld struct {
-	*mount
-	now           time.Time
-	spire, second *attacker.TPM
-	blank, blank2 *attacker.TPM // as they leave the factory
+type bootFixture struct {
+	*testMount
+	now                           time.Time
+	spireTPM, secondTPM           *attacker.TPM
+	spireTemplate, secondTemplate *attacker.TPM // as they leave the factory
 }
 
 // allMonitored are settings of a role.
@@ -36,60 +36,60 @@ var allMonitored = map[string]any{
 	"pcr_values": "monitor", "secure_boot": "monitor", "secure_boot_keys": "monitor", "boot_components": "monitor",
 }
 
-func newBootWorld(t *testing.T, settings map[string]any) *bootWorld {
+func newBootFixture(t *testing.T, roleSettings map[string]any) *bootFixture {
 	t.Helper()
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
-	w := &bootWorld{mount: newMount(t, storages(t)["transactional"], "mount-1"), now: time.Now().UTC().Truncate(time.Second)}
-	w.b.wallClock = func() time.Time { return w.now }
-	w.write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": audience})
-	w.setRole("boot", settings)
-	for name, tpm := range map[string]**attacker.TPM{"spire": &w.blank, "second": &w.blank2} {
+	f := &bootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), now: time.Now().UTC().Truncate(time.Second)}
+	f.backend.wallClock = func() time.Time { return f.now }
+	f.write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": testAudience})
+	f.setRole("boot", roleSettings)
+	for name, tpm := range map[string]**attacker.TPM{"spire": &f.spireTemplate, "second": &f.secondTemplate} {
 		*tpm, err = attacker.NewTPM(vendor, attacker.P256)
 		must.OK(t, err)
 		id, err := (*tpm).ID()
 		must.OK(t, err)
-		w.write("host/"+name, map[string]any{"tpm_ids": string(id), "roles": "boot,other"})
+		f.write("host/"+name, map[string]any{"tpm_ids": string(id), "roles": "boot,other"})
 	}
-	w.spire, w.second = w.blank.Clone(), w.blank2.Clone()
-	w.boot(usualBoot()...)
-	must.OK(t, w.second.Measure(usualBoot()...))
-	return w
+	f.spireTPM, f.secondTPM = f.spireTemplate.Clone(), f.secondTemplate.Clone()
+	f.reboot(defaultBootEvents()...)
+	must.OK(t, f.secondTPM.Measure(defaultBootEvents()...))
+	return f
 }
 
-func (w *bootWorld) setRole(name string, settings map[string]any) {
-	w.t.Helper()
+func (f *bootFixture) setRole(name string, overrides map[string]any) {
+	f.t.Helper()
 	role := map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,1,2,3,4,5,6,7,8", "baselines": "fleet"}
-	maps.Copy(role, settings)
-	w.write("role/"+name, role)
+	maps.Copy(role, overrides)
+	f.write("role/"+name, role)
 }
 
-// boot cuts the power of spire and boots it.
-func (w *bootWorld) boot(events ...attacker.Event) {
-	w.t.Helper()
-	counters := w.spire.Counters
-	w.spire = w.blank.Clone()
-	w.spire.Counters = counters
-	w.spire.Reset()
-	must.OK(w.t, w.spire.Measure(events...))
+// reboot cuts the power of spire and boots it.
+func (f *bootFixture) reboot(events ...attacker.Event) {
+	f.t.Helper()
+	counters := f.spireTPM.Counters
+	f.spireTPM = f.spireTemplate.Clone()
+	f.spireTPM.Counters = counters
+	f.spireTPM.Reset()
+	must.OK(f.t, f.spireTPM.Measure(events...))
 }
 
-// try logs in as an honest host does: values and log only where they are wanted.
+// tryLogin logs in as an honest host does: values and log only where they are wanted.
 // Its lies come with each try.
-func (w *bootWorld) try(tpm *attacker.TPM, role string, lies ...func(*attacker.Login)) (auth *logical.Auth, asked bool, err error) {
-	w.t.Helper()
+func (f *bootFixture) tryLogin(tpm *attacker.TPM, role string, mutations ...func(*attacker.Login)) (auth *logical.Auth, logRequested bool, err error) {
+	f.t.Helper()
 	attempt := func(measured bool) (*logical.Auth, error) {
 		request, err := tpm.Request(role)
-		must.OK(w.t, err)
-		c, err := w.challenge(*request)
-		must.OK(w.t, err)
-		l := attacker.Login{Role: role, Audience: audience, Measured: measured}
-		for _, lie := range lies {
-			lie(&l)
+		must.OK(f.t, err)
+		c, err := f.challenge(*request)
+		must.OK(f.t, err)
+		l := attacker.Login{Role: role, Audience: testAudience, Measured: measured}
+		for _, mutate := range mutations {
+			mutate(&l)
 		}
 		m, err := tpm.Answer(&c, l)
-		must.OK(w.t, err)
-		return w.login(*m)
+		must.OK(f.t, err)
+		return f.login(*m)
 	}
 	if auth, err = attempt(false); ruleOf(err) != attest.RuleEventLogNeeded {
 		return auth, false, err
@@ -98,40 +98,40 @@ func (w *bootWorld) try(tpm *attacker.TPM, role string, lies ...func(*attacker.L
 	return auth, true, err
 }
 
-// in is a login of spire that must succeed, with this word about the boot, and
+// mustLogin is a login of spire that must succeed, with this word about the boot, and
 // with or without values and log.
-func (w *bootWorld) in(boot string, asked bool) {
-	w.t.Helper()
-	auth, gotAsked, err := w.try(w.spire, "boot")
-	must.OK(w.t, err)
-	if auth.Metadata["boot"] != boot || gotAsked != asked {
-		w.t.Errorf("boot %s, values and log wanted: %v; want %s, %v", auth.Metadata["boot"], gotAsked, boot, asked)
+func (f *bootFixture) mustLogin(boot string, logRequested bool) {
+	f.t.Helper()
+	auth, gotLogRequested, err := f.tryLogin(f.spireTPM, "boot")
+	must.OK(f.t, err)
+	if auth.Metadata["boot"] != boot || gotLogRequested != logRequested {
+		f.t.Errorf("boot %s, values and log wanted: %v; want %s, %v", auth.Metadata["boot"], gotLogRequested, boot, logRequested)
 	}
 }
 
-// out is a login of spire that must be refused after values and log were sent.
-func (w *bootWorld) out(want attest.Rule, lies ...func(*attacker.Login)) {
-	w.t.Helper()
-	_, asked, err := w.try(w.spire, "boot", lies...)
-	wantRefusal(w.t, err, want)
-	if !asked {
-		w.t.Error("values and log were not wanted")
+// wantLoginRefused is a login of spire that must be refused after values and log were sent.
+func (f *bootFixture) wantLoginRefused(want attest.Rule, mutations ...func(*attacker.Login)) {
+	f.t.Helper()
+	_, logRequested, err := f.tryLogin(f.spireTPM, "boot", mutations...)
+	wantRefusal(f.t, err, want)
+	if !logRequested {
+		f.t.Error("values and log were not wanted")
 	}
 }
 
-// capture takes what spire boots over into the baseline.
-func (w *bootWorld) capture(ttl string) {
-	w.t.Helper()
-	w.setRole("boot", allMonitored)
-	_, _, err := w.try(w.spire, "boot")
-	must.OK(w.t, err)
-	w.write("baseline/fleet/promote", map[string]any{
-		"host": "spire", "role": "boot", "state_id": w.verdict("spire", "boot").StateID, "ttl": ttl,
+// captureBaseline takes what spire boots over into the baseline.
+func (f *bootFixture) captureBaseline(ttl string) {
+	f.t.Helper()
+	f.setRole("boot", allMonitored)
+	_, _, err := f.tryLogin(f.spireTPM, "boot")
+	must.OK(f.t, err)
+	f.write("baseline/fleet/promote", map[string]any{
+		"host": "spire", "role": "boot", "state_id": f.readVerdict("spire", "boot").StateID, "ttl": ttl,
 	})
 }
 
-// shown is what verdict/:host says about one role.
-type shown struct {
+// verdictResponse is what verdict/:host says about one role.
+type verdictResponse struct {
 	At          string           `json:"at"`
 	TPMID       string           `json:"tpm_id"`
 	Accepted    bool             `json:"accepted"`
@@ -147,16 +147,16 @@ type shown struct {
 
 type finding = bootpolicy.Finding
 
-func (m *mount) verdict(host, role string) *shown {
+func (m *testMount) readVerdict(host, role string) *verdictResponse {
 	m.t.Helper()
-	text, err := json.Marshal(m.must(logical.ReadOperation, "verdict/"+host, nil).Data)
+	text, err := json.Marshal(m.mustRequest(logical.ReadOperation, "verdict/"+host, nil).Data)
 	must.OK(m.t, err)
 	// The one sign beyond ASCII is ours: digests are cut short with it.
 	if i := strings.IndexFunc(string(text), func(r rune) bool { return (r < ' ' || r > '~') && r != '…' }); i >= 0 {
 		m.t.Errorf("unprintable in verdict: %q", text[i:min(i+20, len(text))])
 	}
 	all := struct {
-		Roles map[string]*shown `json:"roles"`
+		Roles map[string]*verdictResponse `json:"roles"`
 	}{}
 	must.OK(m.t, json.Unmarshal(text, &all))
 	if all.Roles[role] == nil {
@@ -165,15 +165,15 @@ func (m *mount) verdict(host, role string) *shown {
 	return all.Roles[role]
 }
 
-// says reports whether a finding of the check has these words.
-func (v *shown) says(check bootpolicy.Check, words string) bool {
-	return slices.ContainsFunc(v.Findings, func(f finding) bool { return f.Check == check && strings.Contains(f.Text, words) })
+// hasCheckFinding reports whether a finding of the check has these words.
+func (v *verdictResponse) hasCheckFinding(check bootpolicy.Check, text string) bool {
+	return slices.ContainsFunc(v.Findings, func(f finding) bool { return f.Check == check && strings.Contains(f.Text, text) })
 }
 
-// wouldRefuse is what the statistics count for a check of the role boot.
-func (m *mount) wouldRefuse(check bootpolicy.Check) uint64 {
+// wouldRefuseCount is what the statistics count for a check of the role boot.
+func (m *testMount) wouldRefuseCount(check bootpolicy.Check) uint64 {
 	m.t.Helper()
-	return m.must(logical.ReadOperation, "statistics", nil).Data["would_refuse"].(map[string]uint64)["boot/"+string(check)]
+	return m.mustRequest(logical.ReadOperation, "statistics", nil).Data["would_refuse"].(map[string]uint64)["boot/"+string(check)]
 }
 
 func ruleOf(err error) attest.Rule {
@@ -186,31 +186,31 @@ func ruleOf(err error) attest.Rule {
 
 // GUIDs of UEFI's variables, as they lie in memory.
 const (
-	globalVariable = "\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8c"
-	imageSecurity  = "\xcb\xb2\x19\xd7\x3a\x3d\x96\x45\xa3\xbc\xda\xd0\x0e\x67\x65\x6f"
+	globalVariableGUID = "\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8c"
+	imageSecurityGUID  = "\xcb\xb2\x19\xd7\x3a\x3d\x96\x45\xa3\xbc\xda\xd0\x0e\x67\x65\x6f"
 )
 
-// usualBoot is a boot with Secure Boot, shim and GRUB.
-func usualBoot() []attacker.Event {
+// defaultBootEvents is a boot with Secure Boot, shim and GRUB.
+func defaultBootEvents() []attacker.Event {
 	events := []attacker.Event{
 		{PCR: 0, Type: attacker.EventSCRTMVersion, Data: []byte("1\x00.\x000\x00\x00\x00")},
-		secureBootVariable(globalVariable, "SecureBoot", "\x01"),
-		secureBootVariable(globalVariable, "PK", "the platform's key"),
-		secureBootVariable(globalVariable, "KEK", "a vendor's key"),
-		secureBootVariable(imageSecurity, "db", "a vendor's certificate"),
-		secureBootVariable(imageSecurity, "dbx", "a revoked boot loader"),
+		secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x01"),
+		secureBootVariableEvent(globalVariableGUID, "PK", "the platform's key"),
+		secureBootVariableEvent(globalVariableGUID, "KEK", "a vendor's key"),
+		secureBootVariableEvent(imageSecurityGUID, "db", "a vendor's certificate"),
+		secureBootVariableEvent(imageSecurityGUID, "dbx", "a revoked boot loader"),
 	}
 	for pcr := range 8 {
 		events = append(events, attacker.Event{PCR: pcr, Type: attacker.EventSeparator, Data: make([]byte, 4)})
 	}
 	return append(events,
-		image(`\EFI\debian\shimx64.efi`, "shim 15.8"),
-		image(`\EFI\debian\grubx64.efi`, "grub 2.12"),
+		imageLoadEvent(`\EFI\debian\shimx64.efi`, "shim 15.8"),
+		imageLoadEvent(`\EFI\debian\grubx64.efi`, "grub 2.12"),
 		attacker.Event{PCR: 8, Type: attacker.EventIPL, Data: []byte("kernel_cmdline: quiet")},
 	)
 }
 
-func secureBootVariable(guid, name, content string) attacker.Event {
+func secureBootVariableEvent(guid, name, content string) attacker.Event {
 	le := binary.LittleEndian
 	data := le.AppendUint64([]byte(guid), uint64(len(name)))
 	data = le.AppendUint64(data, uint64(len(content)))
@@ -218,8 +218,8 @@ func secureBootVariable(guid, name, content string) attacker.Event {
 	return attacker.Event{PCR: 7, Type: attacker.EventVariableConfig, Data: append(data, content...)}
 }
 
-// image is a UEFI_IMAGE_LOAD_EVENT: what is measured is the image, not the data.
-func image(path, content string) attacker.Event {
+// imageLoadEvent is a UEFI_IMAGE_LOAD_EVENT: what is measured is the image, not the data.
+func imageLoadEvent(path, content string) attacker.Event {
 	le := binary.LittleEndian
 	name := append(utf16Bytes(path), 0, 0)
 	node := append(le.AppendUint16([]byte{4, 4}, uint16(len(name)+4)), name...)
@@ -249,7 +249,7 @@ func utf16Bytes(text string) (b []byte) {
 	return b
 }
 
-// Where the events of usualBoot stand.
+// Where the events of defaultBootEvents stand.
 const (
 	eventSecureBoot = 1
 	eventKEK        = 3
@@ -260,20 +260,20 @@ const (
 	eventCommand    = 16
 )
 
-// replaced is the usual boot with another event in one place.
-func replaced(i int, e attacker.Event) []attacker.Event {
-	events := usualBoot()
+// bootEventsWith is the usual boot with another event in one place.
+func bootEventsWith(i int, e attacker.Event) []attacker.Event {
+	events := defaultBootEvents()
 	events[i] = e
 	return events
 }
 
 // What a host does not hear its operator can read: why it was refused last, by
 // whatever rule, until it gets in.
-func TestLastRefusal(t *testing.T) {
-	w := newPlainWorld(t)
-	w.in(w.spire, "keylime")
+func TestLastRefusalIsShownUntilNextLogin(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	f.mustLogin(f.spireTPM, "keylime")
 	read := func() map[string]any {
-		resp := w.must(logical.ReadOperation, "verdict/spire", nil)
+		resp := f.mustRequest(logical.ReadOperation, "verdict/spire", nil)
 		if resp == nil {
 			return nil
 		}
@@ -282,13 +282,13 @@ func TestLastRefusal(t *testing.T) {
 	if got := read(); len(got) != 0 {
 		t.Errorf("refused nothing, reads %v", got)
 	}
-	w.write("host/spire/disable", nil)
-	w.out(w.spire, "keylime", attest.RuleHostDisabled)
+	f.write("host/spire/disable", nil)
+	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostDisabled)
 	if got := read(); got["rule"] != "host-disabled" || !strings.Contains(got["detail"].(string), "spire is disabled") {
 		t.Errorf("reads %v", got)
 	}
-	w.write("host/spire/enable", nil)
-	w.in(w.spire, "keylime")
+	f.write("host/spire/enable", nil)
+	f.mustLogin(f.spireTPM, "keylime")
 	if got := read(); len(got) != 0 {
 		t.Errorf("got in, reads %v", got)
 	}

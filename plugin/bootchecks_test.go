@@ -19,222 +19,222 @@ import (
 
 // Each row boots something else than was captured and says which checks mind, and
 // how; every check is tried in every mode.
-func TestChecksAndModes(t *testing.T) {
-	const none = "" // of a check: content
-	log := attest.RuleEventLog
-	for _, row := range []struct {
-		name   string
-		events []attacker.Event
-		noLog  bool
-		rule   attest.Rule // boot-policy unless said otherwise
-		says   [4]string   // by check, in the order of checks
+func TestBootChecksInEachMode(t *testing.T) {
+	const noFinding = "" // of a check: content
+	eventLogRule := attest.RuleEventLog
+	for _, tc := range []struct {
+		name         string
+		events       []attacker.Event
+		noLog        bool
+		wantRule     attest.Rule // boot-policy unless said otherwise
+		wantFindings [4]string   // by check, in the order of checks
 	}{
-		{name: "as captured", events: usualBoot()},
-		{name: "Secure Boot off", events: replaced(eventSecureBoot, secureBootVariable(globalVariable, "SecureBoot", "\x00")),
-			says: [4]string{"PCR 7: moved: Secure Boot is off, was on", "PCR 7: Secure Boot is off", none, none}},
-		{name: "KEK changed", events: replaced(eventKEK, secureBootVariable(globalVariable, "KEK", "another key")),
-			says: [4]string{"PCR 7: moved: KEK differs", none, "PCR 7: KEK: digest", none}},
-		{name: "db changed", events: replaced(eventDB, secureBootVariable(imageSecurity, "db", "more keys")),
-			says: [4]string{"PCR 7: moved: db differs", none, "PCR 7: db: digest", none}},
-		{name: "dbx emptied", events: replaced(eventDBX, secureBootVariable(imageSecurity, "dbx", "")),
-			says: [4]string{"PCR 7: moved: dbx differs", none, "PCR 7: dbx: digest e3b0c44298fc… is not in any current baseline", none}},
-		{name: "dbx not measured", events: replaced(eventDBX, secureBootVariable(imageSecurity, "dbz", "")),
-			says: [4]string{"PCR 7: moved: dbx differs", none, "PCR 7: dbx was not measured", none}},
-		{name: "another shim", events: replaced(eventShim, image(`\EFI\debian\shimx64.efi`, "shim 15.4")),
-			says: [4]string{"PCR 4: /EFI/debian/shimx64.efi: digest ", none, none, "PCR 4: /EFI/debian/shimx64.efi: digest "}},
-		{name: "one more", events: append(usualBoot(), image(`\EFI\evil.efi`, "evil")),
-			says: [4]string{"PCR 4: /EFI/evil.efi: digest ", none, none, "PCR 4: /EFI/evil.efi: digest "}},
-		{name: "another command line", events: replaced(eventCommand, attacker.Event{PCR: 8, Type: attacker.EventIPL, Data: []byte("init=/bin/sh")}),
-			says: [4]string{"PCR 8: moved", none, none, none}},
-		{name: "no event log", events: usualBoot(), noLog: true, rule: log,
-			says: [4]string{none, "no event log", "no event log", "no event log"}},
+		{name: "as captured", events: defaultBootEvents()},
+		{name: "Secure Boot off", events: bootEventsWith(eventSecureBoot, secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00")),
+			wantFindings: [4]string{"PCR 7: moved: Secure Boot is off, was on", "PCR 7: Secure Boot is off", noFinding, noFinding}},
+		{name: "KEK changed", events: bootEventsWith(eventKEK, secureBootVariableEvent(globalVariableGUID, "KEK", "another key")),
+			wantFindings: [4]string{"PCR 7: moved: KEK differs", noFinding, "PCR 7: KEK: digest", noFinding}},
+		{name: "db changed", events: bootEventsWith(eventDB, secureBootVariableEvent(imageSecurityGUID, "db", "more keys")),
+			wantFindings: [4]string{"PCR 7: moved: db differs", noFinding, "PCR 7: db: digest", noFinding}},
+		{name: "dbx emptied", events: bootEventsWith(eventDBX, secureBootVariableEvent(imageSecurityGUID, "dbx", "")),
+			wantFindings: [4]string{"PCR 7: moved: dbx differs", noFinding, "PCR 7: dbx: digest e3b0c44298fc… is not in any current baseline", noFinding}},
+		{name: "dbx not measured", events: bootEventsWith(eventDBX, secureBootVariableEvent(imageSecurityGUID, "dbz", "")),
+			wantFindings: [4]string{"PCR 7: moved: dbx differs", noFinding, "PCR 7: dbx was not measured", noFinding}},
+		{name: "another shim", events: bootEventsWith(eventShim, imageLoadEvent(`\EFI\debian\shimx64.efi`, "shim 15.4")),
+			wantFindings: [4]string{"PCR 4: /EFI/debian/shimx64.efi: digest ", noFinding, noFinding, "PCR 4: /EFI/debian/shimx64.efi: digest "}},
+		{name: "one more", events: append(defaultBootEvents(), imageLoadEvent(`\EFI\evil.efi`, "evil")),
+			wantFindings: [4]string{"PCR 4: /EFI/evil.efi: digest ", noFinding, noFinding, "PCR 4: /EFI/evil.efi: digest "}},
+		{name: "another command line", events: bootEventsWith(eventCommand, attacker.Event{PCR: 8, Type: attacker.EventIPL, Data: []byte("init=/bin/sh")}),
+			wantFindings: [4]string{"PCR 8: moved", noFinding, noFinding, noFinding}},
+		{name: "no event log", events: defaultBootEvents(), noLog: true, wantRule: eventLogRule,
+			wantFindings: [4]string{noFinding, "no event log", "no event log", "no event log"}},
 	} {
 		for i, check := range []bootpolicy.Check{bootpolicy.PCRValues, bootpolicy.SecureBoot, bootpolicy.SecureBootKeys, bootpolicy.BootComponents} {
-			if row.rule == "" {
-				row.rule = attest.RuleBootPolicy
+			if tc.wantRule == "" {
+				tc.wantRule = attest.RuleBootPolicy
 			}
 			for _, mode := range []bootpolicy.Mode{bootpolicy.Off, bootpolicy.Monitor, bootpolicy.Enforce} {
-				t.Run(row.name+"/"+string(check)+"/"+string(mode), func(t *testing.T) {
-					w := newBootWorld(t, allMonitored)
-					w.capture("")
-					w.boot(row.events...)
-					if row.noLog {
-						w.spire.Events = nil
+				t.Run(tc.name+"/"+string(check)+"/"+string(mode), func(t *testing.T) {
+					f := newBootFixture(t, allMonitored)
+					f.captureBaseline("")
+					f.reboot(tc.events...)
+					if tc.noLog {
+						f.spireTPM.Events = nil
 					}
-					w.judged(check, mode, row.says[i], row.rule)
+					f.wantCheckResult(check, mode, tc.wantFindings[i], tc.wantRule)
 				})
 			}
 		}
 	}
 }
 
-// judged has one check judge spire; no words: it has nothing to say.
-func (w *bootWorld) judged(check bootpolicy.Check, mode bootpolicy.Mode, words string, rule attest.Rule) {
-	w.t.Helper()
-	settings := map[string]any{"baselines": "fleet"}
-	for name, field := range checkFields {
-		settings[field] = "off"
+// wantCheckResult has one check judge spire; no words: it has nothing to say.
+func (f *bootFixture) wantCheckResult(check bootpolicy.Check, mode bootpolicy.Mode, wantFinding string, rule attest.Rule) {
+	f.t.Helper()
+	roleSettings := map[string]any{"baselines": "fleet"}
+	for name, field := range bootCheckFields {
+		roleSettings[field] = "off"
 		if name == check {
-			settings[field] = string(mode)
+			roleSettings[field] = string(mode)
 		}
 	}
 	if mode == bootpolicy.Off {
-		settings["baselines"] = ""
+		roleSettings["baselines"] = ""
 	}
-	w.setRole("boot", settings)
-	before, counted := w.content(), w.wouldRefuse(check)
+	f.setRole("boot", roleSettings)
+	before, wantCount := f.snapshot(), f.wouldRefuseCount(check)
 	switch {
 	case mode == bootpolicy.Off:
-		w.in(bootNotChecked, false)
-		if verdict := verdictPrefix + "spire/boot"; w.content()[verdict] != before[verdict] {
-			w.t.Error("a verdict about what nobody checks")
+		f.mustLogin(bootNotChecked, false)
+		if verdict := verdictPrefix + "spire/boot"; f.snapshot()[verdict] != before[verdict] {
+			f.t.Error("a verdict about what nobody checks")
 		}
 		return
-	case words == "":
+	case wantFinding == "":
 		// Values that are in a baseline are known by the quote's digest alone.
-		asked := check != bootpolicy.PCRValues
-		w.in(map[bootpolicy.Mode]string{bootpolicy.Monitor: bootMonitored, bootpolicy.Enforce: bootAccepted}[mode], asked)
+		logRequested := check != bootpolicy.PCRValues
+		f.mustLogin(map[bootpolicy.Mode]string{bootpolicy.Monitor: bootMonitored, bootpolicy.Enforce: bootAccepted}[mode], logRequested)
 	case mode == bootpolicy.Monitor:
-		w.in(bootMonitored, true)
-		counted++
+		f.mustLogin(bootMonitored, true)
+		wantCount++
 	default:
-		w.out(rule)
+		f.wantLoginRefused(rule)
 	}
-	v := w.verdict("spire", "boot")
-	if got := w.wouldRefuse(check); got != counted {
-		w.t.Errorf("would_refuse counts %d, want %d", got, counted)
+	v := f.readVerdict("spire", "boot")
+	if got := f.wouldRefuseCount(check); got != wantCount {
+		f.t.Errorf("would_refuse counts %d, want %d", got, wantCount)
 	}
-	if v.Accepted != (words == "" || mode == bootpolicy.Monitor) || !v.says(check, words) && words != "" {
-		w.t.Errorf("verdict %+v does not say %q", v, words)
+	if v.Accepted != (wantFinding == "" || mode == bootpolicy.Monitor) || !v.hasCheckFinding(check, wantFinding) && wantFinding != "" {
+		f.t.Errorf("verdict %+v does not say %q", v, wantFinding)
 	}
-	if words == "" && len(v.Findings)+len(v.WouldRefuse) > 0 {
-		w.t.Errorf("verdict %+v about what is as captured", v)
+	if wantFinding == "" && len(v.Findings)+len(v.WouldRefuse) > 0 {
+		f.t.Errorf("verdict %+v about what is as captured", v)
 	}
 }
 
-// everyCheckBut has all checks enforced but those.
-func everyCheckBut(off ...string) map[string]any {
-	settings := map[string]any{
+// enforceAllExcept has all checks enforced but those.
+func enforceAllExcept(off ...string) map[string]any {
+	roleSettings := map[string]any{
 		"pcr_values": "enforce", "secure_boot": "enforce", "secure_boot_keys": "enforce", "boot_components": "enforce",
 	}
 	for _, name := range off {
-		settings[name] = "off"
+		roleSettings[name] = "off"
 	}
-	return settings
+	return roleSettings
 }
 
 // Each row is a machine, the usual one where it says nothing else, that lies in
 // what it sends. Where the lie is no lie to the replay it is for the checks to find.
-func TestLogLies(t *testing.T) {
+func TestTamperedEventLogIsRefused(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
 	// logged is what is logged where the truth was measured before.
-	logged := func(bend func([]attacker.Event) []attacker.Event) func(*bootWorld) {
-		return func(w *bootWorld) { w.spire.Events = bend(w.spire.Events) }
+	editLog := func(mutate func([]attacker.Event) []attacker.Event) func(*bootFixture) {
+		return func(f *bootFixture) { f.spireTPM.Events = mutate(f.spireTPM.Events) }
 	}
-	relabelled := func(i int, kind uint32, data string) func(*bootWorld) {
-		return logged(func(e []attacker.Event) []attacker.Event {
+	relabelEvent := func(i int, kind uint32, data string) func(*bootFixture) {
+		return editLog(func(e []attacker.Event) []attacker.Event {
 			e[i].Digests = digestsOf(e[i])
 			e[i].Type, e[i].Data = kind, []byte(data)
 			return e
 		})
 	}
-	evil := image(`\EFI\debian\grubx64.efi`, "evil")
-	booted := func(events ...attacker.Event) func(*bootWorld) { return func(w *bootWorld) { w.boot(events...) } }
-	for _, row := range []struct {
-		name string
-		boot func(*bootWorld)
-		lie  func(*attacker.Login)
-		off  string // a check that would be refused for its own reasons
-		rule attest.Rule
-		says string // in the verdict, where there is one
+	evil := imageLoadEvent(`\EFI\debian\grubx64.efi`, "evil")
+	bootWith := func(events ...attacker.Event) func(*bootFixture) { return func(f *bootFixture) { f.reboot(events...) } }
+	for _, tc := range []struct {
+		name          string
+		boot          func(*bootFixture)
+		mutate        func(*attacker.Login)
+		disabledCheck string // a check that would be refused for its own reasons
+		wantRule      attest.Rule
+		wantFinding   string // in the verdict, where there is one
 	}{
-		{name: "truncated", lie: func(l *attacker.Login) { l.Log = func(b []byte) []byte { return b[:len(b)-1] } }, rule: attest.RuleEventLog},
-		{name: "cut at an event", boot: logged(func(e []attacker.Event) []attacker.Event { return e[:eventGRUB] }), rule: attest.RuleEventLog},
-		{name: "no events", lie: func(l *attacker.Login) {
+		{name: "truncated", mutate: func(l *attacker.Login) { l.Log = func(b []byte) []byte { return b[:len(b)-1] } }, wantRule: attest.RuleEventLog},
+		{name: "cut at an event", boot: editLog(func(e []attacker.Event) []attacker.Event { return e[:eventGRUB] }), wantRule: attest.RuleEventLog},
+		{name: "no events", mutate: func(l *attacker.Login) {
 			l.Log = func(b []byte) []byte { return b[:bytes.Index(b, []byte("1\x00.\x00"))-110] }
-		}, rule: attest.RuleEventLog},
-		{name: "shim left out", boot: logged(func(e []attacker.Event) []attacker.Event { return append(e[:eventShim:eventShim], e[eventGRUB:]...) }), rule: attest.RuleEventLog},
-		{name: "shim called not measured", boot: logged(func(e []attacker.Event) []attacker.Event {
+		}, wantRule: attest.RuleEventLog},
+		{name: "shim left out", boot: editLog(func(e []attacker.Event) []attacker.Event { return append(e[:eventShim:eventShim], e[eventGRUB:]...) }), wantRule: attest.RuleEventLog},
+		{name: "shim called not measured", boot: editLog(func(e []attacker.Event) []attacker.Event {
 			e[eventShim].Type = attacker.EventNoAction
 			return e
-		}), rule: attest.RuleEventLog},
-		{name: "SHA-1 only", lie: func(l *attacker.Login) { l.Log = func([]byte) []byte { return sha1Only } }, rule: attest.RuleEventLog},
-		{name: "right in SHA-1 only", boot: logged(func(e []attacker.Event) []attacker.Event {
+		}), wantRule: attest.RuleEventLog},
+		{name: "SHA-1 only", mutate: func(l *attacker.Login) { l.Log = func([]byte) []byte { return sha1Only } }, wantRule: attest.RuleEventLog},
+		{name: "right in SHA-1 only", boot: editLog(func(e []attacker.Event) []attacker.Event {
 			e[eventGRUB].Digests = digestsOf(e[eventGRUB])
 			e[eventGRUB].Digests[tpm2.TPMAlgSHA256] = make([]byte, 32)
 			return e
-		}), rule: attest.RuleEventLog},
-		{name: "not the quoted one", lie: func(l *attacker.Login) {
+		}), wantRule: attest.RuleEventLog},
+		{name: "not the quoted one", mutate: func(l *attacker.Login) {
 			l.Message = func(m *attest.LoginRequest) {
 				if m.EventLog != nil {
 					m.EventLog = append(bytes.Clone(m.EventLog), 0)
 				}
 			}
-		}, rule: attest.RuleEventLog},
-		{name: "none quoted and one sent", lie: func(l *attacker.Login) {
+		}, wantRule: attest.RuleEventLog},
+		{name: "none quoted and one sent", mutate: func(l *attacker.Login) {
 			l.Binding = func(b *attest.Binding) { b.EventLogHash = [32]byte{} }
 			l.Message = func(m *attest.LoginRequest) { m.EventLogHash = make([]byte, 32) }
-		}, rule: attest.RuleEventLog},
-		{name: "values of another boot", lie: func(l *attacker.Login) {
+		}, wantRule: attest.RuleEventLog},
+		{name: "values of another boot", mutate: func(l *attacker.Login) {
 			l.Message = func(m *attest.LoginRequest) {
 				if m.PCRs != nil {
 					m.PCRs[4] = make([]byte, 32)
 				}
 			}
-		}, rule: attest.RulePCRDigest},
-		{name: "log withheld", lie: func(l *attacker.Login) { l.Message = func(m *attest.LoginRequest) { m.EventLog = nil } }, rule: attest.RuleEventLogNeeded},
-		{name: "values withheld", lie: func(l *attacker.Login) { l.Measured = false }, rule: attest.RuleEventLogNeeded},
-		{name: "PCR 2 with a value and no events", boot: func(w *bootWorld) {
-			must.OK(w.t, w.spire.Extend(tpm2.TPMAlgSHA256, 2, make([]byte, 32)))
-		}, rule: attest.RuleEventLog},
-		{name: "PCR 3 without events", boot: logged(func(e []attacker.Event) []attacker.Event {
+		}, wantRule: attest.RulePCRDigest},
+		{name: "log withheld", mutate: func(l *attacker.Login) { l.Message = func(m *attest.LoginRequest) { m.EventLog = nil } }, wantRule: attest.RuleEventLogNeeded},
+		{name: "values withheld", mutate: func(l *attacker.Login) { l.Measured = false }, wantRule: attest.RuleEventLogNeeded},
+		{name: "PCR 2 with a value and no events", boot: func(f *bootFixture) {
+			must.OK(f.t, f.spireTPM.Extend(tpm2.TPMAlgSHA256, 2, make([]byte, 32)))
+		}, wantRule: attest.RuleEventLog},
+		{name: "PCR 3 without events", boot: editLog(func(e []attacker.Event) []attacker.Event {
 			return append(e[:9:9], e[10:]...) // its separator
-		}), rule: attest.RuleEventLog},
+		}), wantRule: attest.RuleEventLog},
 
-		{name: "evil called a separator", boot: booted(append(usualBoot(), relabel(evil, attacker.EventSeparator, "\x00\x00\x00\x00"))...),
-			rule: attest.RuleBootPolicy, says: "PCR 4: event 18: digest "},
-		{name: "evil called an action", boot: booted(append(usualBoot(), relabel(evil, 0x80000007, "Calling EFI Application from Boot Option"))...),
-			rule: attest.RuleBootPolicy, says: "PCR 4: Calling EFI Application from Boot Option: digest "},
-		{name: "evil called shim", boot: booted(replaced(eventShim, image(`\EFI\debian\shimx64.efi`, "evil"))...),
-			rule: attest.RuleBootPolicy, says: "PCR 4: /EFI/debian/shimx64.efi: digest "},
-		{name: "Secure Boot off, said to be on", boot: func(w *bootWorld) {
-			off := secureBootVariable(globalVariable, "SecureBoot", "\x00")
-			w.boot(replaced(eventSecureBoot, relabel(off, off.Type, string(secureBootVariable(globalVariable, "SecureBoot", "\x01").Data)))...)
-		}, off: "pcr_values", rule: attest.RuleEventLog, says: "PCR 7: Secure Boot state is unknown: event 2: digest does not match its data"},
-		{name: "dbx measured, other data shown", boot: relabelled(eventDBX, attacker.EventVariableConfig, "nothing"),
-			off: "pcr_values", rule: attest.RuleEventLog, says: "Secure Boot state is unknown: event 6"},
-		{name: "Secure Boot measured again after the separator", boot: func(w *bootWorld) {
-			off := replaced(eventSecureBoot, secureBootVariable(globalVariable, "SecureBoot", "\x00"))
-			w.boot(append(off, secureBootVariable(globalVariable, "SecureBoot", "\x01"))...)
-		}, off: "pcr_values", rule: attest.RuleBootPolicy, says: "PCR 7: Secure Boot is off"},
-		{name: "nothing booted", boot: booted(append(usualBoot()[:eventShim:eventShim], usualBoot()[eventCommand])...),
-			off: "pcr_values", rule: attest.RuleEventLog, says: "PCR 4: no boot loader or kernel was measured"},
-		{name: "PCR 8 with a value and no events", boot: func(w *bootWorld) {
-			must.OK(w.t, w.spire.Extend(tpm2.TPMAlgSHA256, 8, make([]byte, 32)))
-		}, rule: attest.RuleBootPolicy, says: "PCR 8: moved"},
+		{name: "evil called a separator", boot: bootWith(append(defaultBootEvents(), relabel(evil, attacker.EventSeparator, "\x00\x00\x00\x00"))...),
+			wantRule: attest.RuleBootPolicy, wantFinding: "PCR 4: event 18: digest "},
+		{name: "evil called an action", boot: bootWith(append(defaultBootEvents(), relabel(evil, 0x80000007, "Calling EFI Application from Boot Option"))...),
+			wantRule: attest.RuleBootPolicy, wantFinding: "PCR 4: Calling EFI Application from Boot Option: digest "},
+		{name: "evil called shim", boot: bootWith(bootEventsWith(eventShim, imageLoadEvent(`\EFI\debian\shimx64.efi`, "evil"))...),
+			wantRule: attest.RuleBootPolicy, wantFinding: "PCR 4: /EFI/debian/shimx64.efi: digest "},
+		{name: "Secure Boot off, said to be on", boot: func(f *bootFixture) {
+			disabledCheck := secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00")
+			f.reboot(bootEventsWith(eventSecureBoot, relabel(disabledCheck, disabledCheck.Type, string(secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x01").Data)))...)
+		}, disabledCheck: "pcr_values", wantRule: attest.RuleEventLog, wantFinding: "PCR 7: Secure Boot state is unknown: event 2: digest does not match its data"},
+		{name: "dbx measured, other data shown", boot: relabelEvent(eventDBX, attacker.EventVariableConfig, "nothing"),
+			disabledCheck: "pcr_values", wantRule: attest.RuleEventLog, wantFinding: "Secure Boot state is unknown: event 6"},
+		{name: "Secure Boot measured again after the separator", boot: func(f *bootFixture) {
+			disabledCheck := bootEventsWith(eventSecureBoot, secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00"))
+			f.reboot(append(disabledCheck, secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x01"))...)
+		}, disabledCheck: "pcr_values", wantRule: attest.RuleBootPolicy, wantFinding: "PCR 7: Secure Boot is off"},
+		{name: "nothing booted", boot: bootWith(append(defaultBootEvents()[:eventShim:eventShim], defaultBootEvents()[eventCommand])...),
+			disabledCheck: "pcr_values", wantRule: attest.RuleEventLog, wantFinding: "PCR 4: no boot loader or kernel was measured"},
+		{name: "PCR 8 with a value and no events", boot: func(f *bootFixture) {
+			must.OK(f.t, f.spireTPM.Extend(tpm2.TPMAlgSHA256, 8, make([]byte, 32)))
+		}, wantRule: attest.RuleBootPolicy, wantFinding: "PCR 8: moved"},
 	} {
-		t.Run(row.name, func(t *testing.T) {
-			w := newBootWorld(t, allMonitored)
-			w.capture("")
-			w.setRole("boot", everyCheckBut(row.off))
-			before := w.content()
-			if row.boot != nil {
-				row.boot(w)
+		t.Run(tc.name, func(t *testing.T) {
+			f := newBootFixture(t, allMonitored)
+			f.captureBaseline("")
+			f.setRole("boot", enforceAllExcept(tc.disabledCheck))
+			before := f.snapshot()
+			if tc.boot != nil {
+				tc.boot(f)
 			}
-			var lies []func(*attacker.Login)
-			if row.lie != nil {
-				lies = append(lies, row.lie)
+			var mutations []func(*attacker.Login)
+			if tc.mutate != nil {
+				mutations = append(mutations, tc.mutate)
 			}
-			w.out(row.rule, lies...)
-			if row.says == "" {
-				if !maps.Equal(before, w.content()) {
+			f.wantLoginRefused(tc.wantRule, mutations...)
+			if tc.wantFinding == "" {
+				if !maps.Equal(before, f.snapshot()) {
 					t.Error("what proves nothing was written down")
 				}
 				return
 			}
-			if v := w.verdict("spire", "boot"); v.Accepted || !says(v, row.says) {
-				t.Errorf("verdict %+v does not say %q", v, row.says)
+			if v := f.readVerdict("spire", "boot"); v.Accepted || !hasFinding(v, tc.wantFinding) {
+				t.Errorf("verdict %+v does not say %q", v, tc.wantFinding)
 			}
 		})
 	}
@@ -242,33 +242,33 @@ func TestLogLies(t *testing.T) {
 
 // Where nothing is enforced, a log that explains nothing refuses nobody, and the verdict
 // says what is wrong with it.
-func TestMonitorSaysWhyTheLogCountsForNothing(t *testing.T) {
+func TestMonitorModeReportsInvalidEventLog(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
-	replaced := func(log []byte) func(*attacker.Login) {
+	replaceLog := func(log []byte) func(*attacker.Login) {
 		return func(l *attacker.Login) { l.Log = func([]byte) []byte { return log } }
 	}
-	for words, lie := range map[string]func(*attacker.Login){
-		"event log: only has SHA-1 digests": replaced(sha1Only),
+	for wantFinding, mutate := range map[string]func(*attacker.Login){
+		"event log: only has SHA-1 digests": replaceLog(sha1Only),
 		"event log: truncated":              func(l *attacker.Login) { l.Log = func(b []byte) []byte { return b[:len(b)-1] } },
 		"event log: PCR 0: 2 events do not replay to its value": func(l *attacker.Login) {
 			l.Log = func(b []byte) []byte {
-				return bytes.Replace(b, hashOf(tpm2.TPMAlgSHA256, usualBoot()[0].Data), make([]byte, 32), 1)
+				return bytes.Replace(b, hashOf(tpm2.TPMAlgSHA256, defaultBootEvents()[0].Data), make([]byte, 32), 1)
 			}
 		},
 	} {
-		w := newBootWorld(t, allMonitored)
-		_, _, err := w.try(w.spire, "boot", lie)
+		f := newBootFixture(t, allMonitored)
+		_, _, err := f.tryLogin(f.spireTPM, "boot", mutate)
 		must.OK(t, err)
-		if v := w.verdict("spire", "boot"); !v.Accepted || !says(v, words) || says(v, "no event log") {
-			t.Errorf("verdict %+v does not say %q", v, words)
+		if v := f.readVerdict("spire", "boot"); !v.Accepted || !hasFinding(v, wantFinding) || hasFinding(v, "no event log") {
+			t.Errorf("verdict %+v does not say %q", v, wantFinding)
 		}
 	}
 }
 
-func says(v *shown, words string) bool {
+func hasFinding(v *verdictResponse, text string) bool {
 	for _, f := range v.Findings {
-		if strings.Contains(f.Text, words) {
+		if strings.Contains(f.Text, text) {
 			return true
 		}
 	}

@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// recorded is the event log of a real machine and what others found in it.
-type recorded struct {
+// recordedLog is the event log of a real machine and what others found in it.
+type recordedLog struct {
 	name string
 	raw  []byte
 
@@ -31,16 +31,16 @@ type recorded struct {
 }
 
 // recordedLogs are all that have SHA-256 digests.
-func recordedLogs(t *testing.T) []*recorded {
+func recordedLogs(t *testing.T) []*recordedLog {
 	t.Helper()
 	const testdata = "../attest/eventlog/testdata"
 	text, err := os.ReadFile(filepath.Join(testdata, "facts.json"))
 	must.OK(t, err)
-	facts := map[string]*recorded{}
+	facts := map[string]*recordedLog{}
 	must.OK(t, json.Unmarshal(text, &facts))
 	paths, err := filepath.Glob(filepath.Join(testdata, "logs", "*.bin"))
 	must.OK(t, err)
-	var logs []*recorded
+	var logs []*recordedLog
 	for _, path := range paths {
 		raw, err := os.ReadFile(path)
 		must.OK(t, err)
@@ -61,44 +61,44 @@ func recordedLogs(t *testing.T) []*recorded {
 	return logs
 }
 
-// machineRoom is a mount that knows one machine with a real TPM.
-type machineRoom struct {
-	*mount
+// realBootFixture is a mount that knows one machine with a real TPM.
+type realBootFixture struct {
+	*testMount
 	tpm *tpmsim.TPM
 	dir string // of the machine
 }
 
-// TestRealLogs has a real TPM measure what real machines measured, has an operator
+// TestBootPolicyWithRealEventLogs has a real TPM measure what real machines measured, has an operator
 // take that over from monitor to enforce, and then boots another machine's
 // software.
-func TestRealLogs(t *testing.T) {
+func TestBootPolicyWithRealEventLogs(t *testing.T) {
 	logs := recordedLogs(t)
 	for i, log := range logs {
 		other := logs[(i+1)%len(logs)]
 		t.Run(log.name, func(t *testing.T) {
-			m := &machineRoom{mount: newMount(t, storages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
-			m.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": audience})
+			m := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
+			m.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
 			m.write("role/boot", map[string]any{
 				"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,1,2,3,4,5,6,7,8,9", "baselines": "fleet",
 				"pcr_values": "monitor", "secure_boot": "monitor", "secure_boot_keys": "monitor", "boot_components": "monitor",
 			})
 			m.monitorAndPromote(log)
 			m.enforce(log)
-			m.bootOther(log, other)
+			m.bootOtherLog(log, other)
 		})
 	}
 }
 
 // boot measures a log and opens the machine.
-func (m *machineRoom) boot(log *recorded) *prover.Prover {
+func (m *realBootFixture) boot(log *recordedLog) *prover.Prover {
 	m.t.Helper()
 	must.OK(m.t, m.tpm.Replay(log.raw))
 	must.OK(m.t, os.WriteFile(filepath.Join(m.dir, "event-log"), log.raw, 0o600))
-	return m.open()
+	return m.openProver()
 }
 
-// open opens the machine as it last booted.
-func (m *machineRoom) open() *prover.Prover {
+// openProver opens the machine as it last booted.
+func (m *realBootFixture) openProver() *prover.Prover {
 	m.t.Helper()
 	path := filepath.Join(m.dir, "event-log")
 	p, err := prover.Open(m.t.Context(), prover.Config{Device: m.tpm.Device(), EventLog: path, StateDir: m.dir})
@@ -106,15 +106,15 @@ func (m *machineRoom) open() *prover.Prover {
 	return p
 }
 
-// try logs in as a host does, with values and log only where they are wanted.
-func (m *machineRoom) try(p *prover.Prover) (auth *logical.Auth, asked bool, err error) {
+// tryLogin logs in as a host does, with values and log only where they are wanted.
+func (m *realBootFixture) tryLogin(p *prover.Prover) (auth *logical.Auth, logRequested bool, err error) {
 	m.t.Helper()
 	attempt := func(measurements bool) (*logical.Auth, error) {
 		request, err := p.Request(m.t.Context(), "boot")
 		must.OK(m.t, err)
 		c, err := m.challenge(*request)
 		must.OK(m.t, err)
-		login, err := p.Login(m.t.Context(), prover.Claim{Role: "boot", Audience: audience, Measurements: measurements}, &c)
+		login, err := p.Login(m.t.Context(), prover.Claim{Role: "boot", Audience: testAudience, Measurements: measurements}, &c)
 		must.OK(m.t, err)
 		return m.login(*login)
 	}
@@ -125,29 +125,29 @@ func (m *machineRoom) try(p *prover.Prover) (auth *logical.Auth, asked bool, err
 	return auth, true, err
 }
 
-// in is a login that must succeed, with this word about the boot, and with or
+// mustLogin is a login that must succeed, with this word about the boot, and with or
 // without values and log.
-func (m *machineRoom) in(p *prover.Prover, boot string, asked bool) {
+func (m *realBootFixture) mustLogin(p *prover.Prover, boot string, logRequested bool) {
 	m.t.Helper()
-	auth, gotAsked, err := m.try(p)
+	auth, gotLogRequested, err := m.tryLogin(p)
 	must.OK(m.t, err)
-	if auth.Metadata["boot"] != boot || gotAsked != asked {
-		m.t.Errorf("boot %s, values and log wanted: %v; want %s, %v", auth.Metadata["boot"], gotAsked, boot, asked)
+	if auth.Metadata["boot"] != boot || gotLogRequested != logRequested {
+		m.t.Errorf("boot %s, values and log wanted: %v; want %s, %v", auth.Metadata["boot"], gotLogRequested, boot, logRequested)
 	}
 }
 
 // monitorAndPromote lets the machine in while nothing says what it may boot, and
 // takes over what the verdict shows.
-func (m *machineRoom) monitorAndPromote(log *recorded) {
+func (m *realBootFixture) monitorAndPromote(log *recordedLog) {
 	m.t.Helper()
 	p := m.boot(log)
 	defer func() { must.OK(m.t, p.Close()) }()
 	_, err := p.Request(m.t.Context(), "boot")
 	must.OK(m.t, err)
 	m.write("host/spire", map[string]any{"tpm_ids": string(p.TPMID()), "roles": "boot"})
-	m.in(p, bootMonitored, true)
-	v := m.verdict("spire", "boot")
-	m.compare(v, log)
+	m.mustLogin(p, bootMonitored, true)
+	v := m.readVerdict("spire", "boot")
+	m.wantStateMatches(v, log)
 	want := []string{"pcr-values", "secure-boot", "secure-boot-keys", "boot-components"}
 	if log.SecureBoot == "on" {
 		want = slices.Delete(want, 1, 2)
@@ -156,13 +156,13 @@ func (m *machineRoom) monitorAndPromote(log *recorded) {
 		m.t.Errorf("accepted %v, would refuse %v, want %v", v.Accepted, v.WouldRefuse, want)
 	}
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": strings.Repeat("0", 64)}
-	m.refuses(logical.UpdateOperation, "baseline/fleet/promote", promotion)
+	m.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion)
 	promotion["state_id"] = v.StateID
 	m.write("baseline/fleet/promote", promotion)
 }
 
-// compare holds what an operator is shown against the facts.
-func (m *machineRoom) compare(v *shown, log *recorded) {
+// wantStateMatches holds what an operator is shown against the facts.
+func (m *realBootFixture) wantStateMatches(v *verdictResponse, log *recordedLog) {
 	m.t.Helper()
 	if string(v.State.SecureBoot) != log.SecureBoot || !v.State.Log || len(v.State.Components) != len(log.Components) {
 		m.t.Errorf("state %+v, want Secure Boot %s and components %v", v.State, log.SecureBoot, log.Components)
@@ -181,7 +181,7 @@ func (m *machineRoom) compare(v *shown, log *recorded) {
 
 // enforce refuses from now on what is not in the baseline; Secure Boot stays
 // monitored where the machine has none.
-func (m *machineRoom) enforce(log *recorded) {
+func (m *realBootFixture) enforce(log *recordedLog) {
 	m.t.Helper()
 	modes := map[string]any{"pcr_values": "enforce", "secure_boot_keys": "enforce", "boot_components": "enforce"}
 	if log.SecureBoot == "on" {
@@ -191,47 +191,47 @@ func (m *machineRoom) enforce(log *recorded) {
 	p, err := prover.Open(m.t.Context(), prover.Config{Device: m.tpm.Device(), EventLog: filepath.Join(m.dir, "event-log"), StateDir: m.dir})
 	must.OK(m.t, err)
 	defer func() { must.OK(m.t, p.Close()) }()
-	m.in(p, bootAccepted, true)
-	before := m.content()
-	m.in(p, bootAccepted, false)
-	if !maps.Equal(before, m.content()) {
+	m.mustLogin(p, bootAccepted, true)
+	before := m.snapshot()
+	m.mustLogin(p, bootAccepted, false)
+	if !maps.Equal(before, m.snapshot()) {
 		m.t.Error("a login with nothing new was written")
 	}
 }
 
-// bootOther boots the software of another machine, which is refused with a verdict
+// bootOtherLog boots the software of another machine, which is refused with a verdict
 // that names it, and then its own again.
-func (m *machineRoom) bootOther(log, other *recorded) {
+func (m *realBootFixture) bootOtherLog(log, other *recordedLog) {
 	m.t.Helper()
 	p := m.boot(other)
-	_, asked, err := m.try(p)
+	_, logRequested, err := m.tryLogin(p)
 	must.OK(m.t, p.Close())
 	wantRefusal(m.t, err, attest.RuleBootPolicy)
-	if !asked {
+	if !logRequested {
 		m.t.Error("refused without a look at values and log")
 	}
-	v := m.verdict("spire", "boot")
-	m.compare(v, other)
+	v := m.readVerdict("spire", "boot")
+	m.wantStateMatches(v, other)
 	if v.Accepted {
 		m.t.Error("the verdict says accepted")
 	}
-	m.names(v, log, other)
+	m.wantUnknownComponentsNamed(v, log, other)
 
 	p = m.boot(log)
 	defer func() { must.OK(m.t, p.Close()) }()
-	m.in(p, bootAccepted, false)
+	m.mustLogin(p, bootAccepted, false)
 }
 
-// names wants the verdict to name each component that the baseline does not have,
+// wantUnknownComponentsNamed wants the verdict to name each component that the baseline does not have,
 // by PCR, event, name and digest.
-func (m *machineRoom) names(v *shown, log, other *recorded) {
+func (m *realBootFixture) wantUnknownComponentsNamed(v *verdictResponse, log, other *recordedLog) {
 	m.t.Helper()
-	named := 0
+	unknownCount := 0
 	for i, c := range v.State.Components {
 		if slices.ContainsFunc(log.Components, func(known string) bool { return strings.Contains(known, c.Digest) }) {
 			continue
 		}
-		named++
+		unknownCount++
 		found := slices.ContainsFunc(v.Findings, func(f finding) bool {
 			return f.Check == "boot-components" && f.PCR != nil && *f.PCR == c.PCR && f.Event == c.Event && f.Event > 0 &&
 				f.Component == c.Name && strings.HasPrefix(f.Text, "PCR ") && strings.Contains(f.Text, c.Name) &&
@@ -241,7 +241,7 @@ func (m *machineRoom) names(v *shown, log, other *recorded) {
 			m.t.Errorf("nothing names %s: %+v", other.Components[i], v.Findings)
 		}
 	}
-	if named == 0 {
+	if unknownCount == 0 {
 		m.t.Errorf("%s has no component that %s has not", other.name, log.name)
 	}
 	if !slices.ContainsFunc(v.Findings, func(f finding) bool {

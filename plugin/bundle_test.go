@@ -17,52 +17,52 @@ import (
 
 // What adds no certificate is refused by its cause, with the built-in roots as without;
 // what Windows makes of a PEM file is taken.
-func TestBundlesAsPeopleSaveThem(t *testing.T) {
+func TestPEMBundleFormats(t *testing.T) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
-	good := vendor.PEM()
+	validPEM := vendor.PEM()
 	der, err := json.Marshal(string(vendor.Certificate.Raw)) // as the command line sends it
 	must.OK(t, err)
 	var sentDER string
 	must.OK(t, json.Unmarshal(der, &sentDER))
 	for _, field := range []string{"hardware_roots", "firmware_roots", "virtual_roots", "ek_intermediates"} {
-		for name, row := range map[string]struct{ text, says string }{
-			"PEM":                {good, ""},
-			"without a line end": {strings.TrimSpace(good), ""},
-			"Windows":            {"\ufeff" + strings.ReplaceAll(good, "\n", "\r\n"), ""},
-			"UTF-16":             {utf16File(t, good, false), ""},
+		for name, tc := range map[string]struct{ text, wantErr string }{
+			"PEM":                {validPEM, ""},
+			"without a line end": {strings.TrimSpace(validPEM), ""},
+			"Windows":            {"\ufeff" + strings.ReplaceAll(validPEM, "\n", "\r\n"), ""},
+			"UTF-16":             {utf16File(t, validPEM, false), ""},
 			"nothing":            {"", ""},
 			"DER":                {sentDER, "DER"},
 			"a file's name":      {"/etc/vendor-roots.pem", "no certificate"},
-			"base64 alone":       {strings.Join(strings.Split(good, "\n")[1:5], "\n"), "no certificate"},
+			"base64 alone":       {strings.Join(strings.Split(validPEM, "\n")[1:5], "\n"), "no certificate"},
 			"a key":              {string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: []byte{1}})), "not a certificate"},
-			"cut":                {good + good[:len(good)/2], "not PEM"},
+			"cut":                {validPEM + validPEM[:len(validPEM)/2], "not PEM"},
 		} {
-			f := newTransactionalFleet(t)
+			f := newTxFleetFixture(t)
 			f.write("config", map[string]any{"builtin_roots": field == "hardware_roots"}) // parsing them is slow
-			before := f.content()
-			if row.says == "" {
-				f.write("config", map[string]any{field: row.text})
-				if got := f.read("config")[field].(string); strings.TrimSpace(strings.ReplaceAll(got, "\r", "")) != strings.TrimSpace(good) && name != "nothing" {
+			before := f.snapshot()
+			if tc.wantErr == "" {
+				f.write("config", map[string]any{field: tc.text})
+				if got := f.read("config")[field].(string); strings.TrimSpace(strings.ReplaceAll(got, "\r", "")) != strings.TrimSpace(validPEM) && name != "nothing" {
 					t.Errorf("%s: %s is %q", field, name, got)
 				}
 				continue
 			}
-			if said := f.refuses(logical.UpdateOperation, "config", map[string]any{field: row.text}); !strings.Contains(said, row.says) || !strings.Contains(said, field) {
-				t.Errorf("%s: %s: the operator hears %q", field, name, said)
+			if msg := f.wantUserError(logical.UpdateOperation, "config", map[string]any{field: tc.text}); !strings.Contains(msg, tc.wantErr) || !strings.Contains(msg, field) {
+				t.Errorf("%s: %s: the operator hears %q", field, name, msg)
 			}
-			f.wantContent(before)
+			f.wantStorageUnchanged(before)
 		}
 	}
 }
 
 // Files that do not end with a newline, as many vendors' do, make one file with cat. It is
 // kept as it should have been, so that every version reads it.
-func TestBundleOfJoinedFiles(t *testing.T) {
+func TestConcatenatedPEMFilesAreNormalized(t *testing.T) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
 	good := vendor.PEM()
-	f := newTransactionalFleet(t)
+	f := newTxFleetFixture(t)
 	for name, next := range map[string]string{"a certificate": good, "words": "a vendor's CA\n" + good} {
 		f.write("config", map[string]any{"ek_intermediates": strings.TrimSpace(good) + next})
 		if got := f.read("config")["ek_intermediates"]; got != good+next {
@@ -72,13 +72,13 @@ func TestBundleOfJoinedFiles(t *testing.T) {
 }
 
 // A record that the storage cannot hold is refused in words.
-func TestRecordTooLong(t *testing.T) {
-	s := &flaky{TransactionalStorage: storages(t)["transactional"].(logical.TransactionalStorage)}
-	f := newFleet(t, s)
-	s.commit = errors.New("1 error occurred:\n\t* put failed due to value being too large; got 48 bytes, max 1048576 bytes\n\n")
+func TestOversizedRecordErrorNamesLimit(t *testing.T) {
+	s := &failingCommitStorage{TransactionalStorage: testStorages(t)["transactional"].(logical.TransactionalStorage)}
+	f := newFleetFixture(t, s)
+	s.commitErr = errors.New("1 error occurred:\n\t* put failed due to value being too large; got 48 bytes, max 1048576 bytes\n\n")
 	for path, data := range map[string]map[string]any{"config": {"pending_limit": 7}, "baseline/fleet": {"components": ""}} {
-		if said := f.refuses(logical.UpdateOperation, path, data); !strings.Contains(said, "max_entry_size") {
-			t.Errorf("%s: the operator hears %q", path, said)
+		if msg := f.wantUserError(logical.UpdateOperation, path, data); !strings.Contains(msg, "max_entry_size") {
+			t.Errorf("%s: the operator hears %q", path, msg)
 		}
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// mirrored is the same board with its vendor's signature written anew: the
+// withMirroredSignature is the same board with its vendor's signature written anew: the
 // certificate is as good, and has another hash.
-func (f *fleet) mirrored(tpm *attacker.TPM) *attacker.TPM {
+func (f *fleetFixture) withMirroredSignature(tpm *attacker.TPM) *attacker.TPM {
 	f.t.Helper()
 	other := tpm.Clone()
 	var err error
@@ -25,27 +25,27 @@ func (f *fleet) mirrored(tpm *attacker.TPM) *attacker.TPM {
 
 // A board that is known by the hash of its certificate alone does not come back
 // under the other hash that this certificate can have.
-func TestCertificateEncodedAnew(t *testing.T) {
-	for name, row := range map[string]struct {
-		out    func(*fleet)
-		ticket attest.Rule // one never changes a host that is there
+func TestMirroredCertificateDoesNotBypassBlock(t *testing.T) {
+	for name, tc := range map[string]struct {
+		block          func(*fleetFixture)
+		wantTicketRule attest.Rule // one never changes a host that is there
 	}{
-		"quarantined": {func(f *fleet) { f.write("host/spire/quarantine", nil) }, attest.RuleTicket},
-		"disabled":    {func(f *fleet) { f.write("host/spire/disable", nil) }, attest.RuleTicket},
-		"deleted":     {func(f *fleet) { f.must(logical.DeleteOperation, "host/spire", nil) }, attest.RuleHostDisabled},
+		"quarantined": {func(f *fleetFixture) { f.write("host/spire/quarantine", nil) }, attest.RuleTicket},
+		"disabled":    {func(f *fleetFixture) { f.write("host/spire/disable", nil) }, attest.RuleTicket},
+		"deleted":     {func(f *fleetFixture) { f.mustRequest(logical.DeleteOperation, "host/spire", nil) }, attest.RuleHostDisabled},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachStorage(t, func(_ *testing.T, f *fleet) {
-				tpm := f.tpm()
-				sum, _ := f.certificateOf(tpm.EKCertificate)
-				f.write("host/spire", map[string]any{"ek_certificate_sha256": sum, "roles": allWays})
-				row.out(f)
-				ticket := f.anyTicket("again")
-				for _, board := range []*attacker.TPM{tpm, f.mirrored(tpm)} {
-					for _, l := range []attacker.Login{to(byAllowList), to(byTicket), to(byPending)} {
-						f.fails(board, l, attest.RuleHostDisabled)
+			forEachStorage(t, func(_ *testing.T, f *fleetFixture) {
+				tpm := f.newTPM()
+				sum, _ := f.certificateHashes(tpm.EKCertificate)
+				f.write("host/spire", map[string]any{"ek_certificate_sha256": sum, "roles": allRoles})
+				tc.block(f)
+				wantTicketRule := f.issueAnyTPMTicket("again")
+				for _, candidate := range []*attacker.TPM{tpm, f.withMirroredSignature(tpm)} {
+					for _, l := range []attacker.Login{loginAs(methodAllowList), loginAs(methodTicket), loginAs(methodPending)} {
+						f.wantLoginRefused(candidate, l, attest.RuleHostDisabled)
 					}
-					f.fails(board, with(ticket), row.ticket)
+					f.wantLoginRefused(candidate, loginWithTicket(wantTicketRule), tc.wantTicketRule)
 				}
 			})
 		})
@@ -54,12 +54,12 @@ func TestCertificateEncodedAnew(t *testing.T) {
 
 // The host itself gets in by either hash: the one that lists it may be of a copy
 // that somebody encoded anew.
-func TestListedByTheOtherHash(t *testing.T) {
-	eachStorage(t, func(t *testing.T, f *fleet) {
-		tpm := f.tpm()
-		sum, _ := f.certificateOf(f.mirrored(tpm).EKCertificate)
+func TestHostListedByMirroredCertificateCanLogIn(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		tpm := f.newTPM()
+		sum, _ := f.certificateHashes(f.withMirroredSignature(tpm).EKCertificate)
 		f.write("host/spire", map[string]any{"ek_certificate_sha256": sum, "roles": "allow-list"})
-		if host := f.gets(tpm, to(byAllowList)); host != "spire" {
+		if host := f.mustLogin(tpm, loginAs(methodAllowList)); host != "spire" {
 			t.Errorf("it is host %s", host)
 		}
 	})
@@ -67,14 +67,14 @@ func TestListedByTheOtherHash(t *testing.T) {
 
 // A board that two records name by its certificate, in two ways, is out when one of
 // them is.
-func TestQuarantineUnderEitherName(t *testing.T) {
+func TestQuarantineOfEitherMatchingRecordBlocksTPM(t *testing.T) {
 	for _, first := range []string{"ek_certificate_sha256", "ek_issuer_serial"} {
-		f := newTransactionalFleet(t)
-		tpm := f.tpm()
-		sum, serial := f.certificateOf(tpm.EKCertificate)
-		f.write("host/spire", map[string]any{"ek_certificate_sha256": sum, "roles": allWays})
-		f.write("host/auth", map[string]any{"ek_issuer_serial": serial, "roles": allWays})
+		f := newTxFleetFixture(t)
+		tpm := f.newTPM()
+		sum, serial := f.certificateHashes(tpm.EKCertificate)
+		f.write("host/spire", map[string]any{"ek_certificate_sha256": sum, "roles": allRoles})
+		f.write("host/auth", map[string]any{"ek_issuer_serial": serial, "roles": allRoles})
 		f.write(map[string]string{"ek_certificate_sha256": "host/spire", "ek_issuer_serial": "host/auth"}[first]+"/quarantine", nil)
-		f.fails(tpm, to(byAllowList), attest.RuleHostDisabled)
+		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 	}
 }

@@ -18,114 +18,114 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestChallengeIsGoodOnce(t *testing.T) {
-	w := newPlainWorld(t)
-	m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-	_, err := w.login(m)
+func TestChallengeIsSingleUse(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+	_, err := f.login(m)
 	must.OK(t, err)
-	_, err = w.login(m)
+	_, err = f.login(m)
 	wantRefusal(t, err, attest.RuleFreshness)
 
 	// A failed login spends it too.
-	good := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
+	good := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 	bad := good
-	bad.Signature = w.second.Sign(t, bad.Quote)
-	_, err = w.login(bad)
+	bad.Signature = f.otherTPM.Sign(t, bad.Quote)
+	_, err = f.login(bad)
 	wantRefusal(t, err, attest.RuleSignature)
-	_, err = w.login(good)
+	_, err = f.login(good)
 	wantRefusal(t, err, attest.RuleFreshness)
 }
 
-func TestQuoteReplayedWithFreshChallenge(t *testing.T) {
-	w := newPlainWorld(t)
-	w.in(w.spire, "keylime")
-	m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-	m.Challenge = w.pose(w.spire, "keylime").Challenge
-	_, err := w.login(m)
+func TestQuoteReplayedWithFreshChallengeIsRefused(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	f.mustLogin(f.spireTPM, "keylime")
+	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+	m.Challenge = f.mustChallenge(f.spireTPM, "keylime").Challenge
+	_, err := f.login(m)
 	wantRefusal(t, err, attest.RuleFreshness)
 }
 
 func TestChallengeExpires(t *testing.T) {
-	w := newPlainWorld(t)
-	for _, row := range []struct {
+	f := newInmemLoginFixture(t)
+	for _, tc := range []struct {
 		age  time.Duration
 		want attest.Rule
 	}{
-		{maxAge, ""},
-		{maxAge + 1, attest.RuleFreshness},
+		{maxChallengeAge, ""},
+		{maxChallengeAge + 1, attest.RuleFreshness},
 		{-1, attest.RuleFreshness},
 	} {
-		m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-		w.clock.Add(int64(row.age))
-		_, err := w.login(m)
-		if row.want == "" {
+		m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+		f.clock.Add(int64(tc.age))
+		_, err := f.login(m)
+		if tc.want == "" {
 			must.OK(t, err)
 			continue
 		}
-		wantRefusal(t, err, row.want)
+		wantRefusal(t, err, tc.want)
 	}
 }
 
-func TestChallengeOfAnother(t *testing.T) {
+func TestChallengeIsBoundToRoleProcessAndMount(t *testing.T) {
 	s := new(logical.InmemStorage)
-	w := newWorld(t, s)
-	w.write("role/other", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7"})
-	w.write("host/spire", map[string]any{"roles": "keylime,other"})
+	f := newLoginFixture(t, s)
+	f.write("role/other", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7"})
+	f.write("host/spire", map[string]any{"roles": "keylime,other"})
 
 	t.Run("role", func(t *testing.T) {
-		m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
+		m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 		m.Role = "other"
-		_, err := w.login(m)
+		_, err := f.login(m)
 		wantRefusal(t, err, attest.RuleChallenge)
 	})
 	t.Run("process", func(t *testing.T) {
-		m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-		_, err := newMount(t, s, "mount-1").login(m)
+		m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+		_, err := newTestMount(t, s, "mount-1").login(m)
 		wantRefusal(t, err, attest.RuleChallenge)
 	})
 	t.Run("mount", func(t *testing.T) {
 		// Even with the same key the mount's UUID is part of the seal.
-		other := newMount(t, s, "mount-2")
-		other.b.challenges.aead, other.b.challenges.used = w.b.challenges.aead, w.b.challenges.used
-		m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
+		other := newTestMount(t, s, "mount-2")
+		other.backend.challenges.aead, other.backend.challenges.window = f.backend.challenges.aead, f.backend.challenges.window
+		m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 		_, err := other.login(m)
 		wantRefusal(t, err, attest.RuleChallenge)
-		_, err = w.login(m)
+		_, err = f.login(m)
 		must.OK(t, err)
 	})
 	t.Run("mount that is gone", func(t *testing.T) {
-		m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-		w.b.Cleanup(t.Context())
-		_, err := w.login(m)
+		m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+		f.backend.Cleanup(t.Context())
+		_, err := f.login(m)
 		wantRefusal(t, err, attest.RuleChallenge)
-		_, err = w.challenge(w.spire.Request("keylime"))
+		_, err = f.challenge(f.spireTPM.Request("keylime"))
 		wantRefusal(t, err, attest.RuleInternal)
 	})
 }
 
 // The same answer from eight at once gets exactly one token.
-func TestChallengeRace(t *testing.T) {
-	for name, s := range storages(t) {
+func TestConcurrentLoginsWithSameChallengeYieldOneToken(t *testing.T) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, s)
+			f := newLoginFixture(t, s)
 			for range 10 {
-				data := body(t, w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience))
-				var in atomic.Int32
+				data := requestData(t, f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience))
+				var accepted atomic.Int32
 				var wg sync.WaitGroup
 				for range 8 {
 					wg.Go(func() {
-						resp, err := w.request(logical.UpdateOperation, loginPath, data)
+						resp, err := f.request(logical.UpdateOperation, loginPath, data)
 						switch {
 						case err == nil && resp.Auth != nil:
-							in.Add(1)
+							accepted.Add(1)
 						case err == nil || resp != nil:
 							t.Errorf("neither token nor refusal: %v, %v", resp, err)
 						}
 					})
 				}
 				wg.Wait()
-				if in.Load() != 1 {
-					t.Fatalf("%d of 8 got in", in.Load())
+				if accepted.Load() != 1 {
+					t.Fatalf("%d of 8 got in", accepted.Load())
 				}
 			}
 		})
@@ -133,50 +133,50 @@ func TestChallengeRace(t *testing.T) {
 }
 
 // First logins of one TPM at once: all get in, and one pin is there.
-func TestPinRace(t *testing.T) {
-	for name, s := range storages(t) {
+func TestConcurrentFirstLoginsCreateOnePin(t *testing.T) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, s)
+			f := newLoginFixture(t, s)
 			var bodies []map[string]any
 			for range 8 {
-				bodies = append(bodies, body(t, w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)))
+				bodies = append(bodies, requestData(t, f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)))
 			}
 			var wg sync.WaitGroup
 			for _, data := range bodies {
 				wg.Go(func() {
-					if _, err := w.request(logical.UpdateOperation, loginPath, data); err != nil {
+					if _, err := f.request(logical.UpdateOperation, loginPath, data); err != nil {
 						t.Errorf("refused: %v", err)
 					}
 				})
 			}
 			wg.Wait()
 			pins := 0
-			for _, key := range w.keys() {
-				if key == pinPrefix+w.id(w.spire) || key == akKey(w.spire.AK) {
+			for _, key := range f.storedKeys() {
+				if key == pinPrefix+f.tpmID(f.spireTPM) || key == akKey(f.spireTPM.AK) {
 					pins++
 				}
 			}
 			if pins != 2 {
-				t.Errorf("stored: %v", w.keys())
+				t.Errorf("stored: %v", f.storedKeys())
 			}
 		})
 	}
 }
 
-// meeting is a storage where the readers of one key wait for each other, for a
+// rendezvousStorage is a storage where the readers of one key wait for each other, for a
 // moment at least: what a lock must keep apart then happens at once.
-type meeting struct {
+type rendezvousStorage struct {
 	logical.Storage
-	key  string
-	here chan struct{}
+	key     string
+	arrived chan struct{}
 }
 
-func (m *meeting) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
+func (m *rendezvousStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
 	entry, err := m.Storage.Get(ctx, key)
 	if key == m.key {
 		select {
-		case m.here <- struct{}{}:
-		case <-m.here:
+		case m.arrived <- struct{}{}:
+		case <-m.arrived:
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
@@ -184,45 +184,45 @@ func (m *meeting) Get(ctx context.Context, key string) (*logical.StorageEntry, e
 }
 
 // Two TPMs that show one AK at once: one pins it, the other is refused.
-func TestOneAKForTwoTPMs(t *testing.T) {
-	for name, s := range storages(t) {
+func TestConcurrentTPMsCannotPinSameAK(t *testing.T) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, s)
-			w.write("host/auth", map[string]any{"tpm_ids": w.id(w.second), "roles": "keylime"})
-			w.second.StealAK(w.spire)
-			one := body(t, w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience))
-			two := body(t, w.second.Answer(t, w.pose(w.second, "keylime"), "keylime", audience))
+			f := newLoginFixture(t, s)
+			f.write("host/auth", map[string]any{"tpm_ids": f.tpmID(f.otherTPM), "roles": "keylime"})
+			f.otherTPM.StealAK(f.spireTPM)
+			firstLogin := requestData(t, f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience))
+			secondLogin := requestData(t, f.otherTPM.Answer(t, f.mustChallenge(f.otherTPM, "keylime"), "keylime", testAudience))
 			if name == "plain" {
-				w.s = &meeting{Storage: s, key: akKey(w.spire.AK), here: make(chan struct{})}
+				f.storage = &rendezvousStorage{Storage: s, key: akKey(f.spireTPM.AK), arrived: make(chan struct{})}
 			}
-			var in atomic.Int32
+			var accepted atomic.Int32
 			var wg sync.WaitGroup
-			for _, data := range []map[string]any{one, two} {
+			for _, data := range []map[string]any{firstLogin, secondLogin} {
 				wg.Go(func() {
-					_, err := w.request(logical.UpdateOperation, loginPath, data)
+					_, err := f.request(logical.UpdateOperation, loginPath, data)
 					if err == nil {
-						in.Add(1)
+						accepted.Add(1)
 						return
 					}
-					wantRefusalAsync(t, err, attest.RuleTPMTaken)
+					checkRefusal(t, err, attest.RuleTPMTaken)
 				})
 			}
 			wg.Wait()
-			if in.Load() != 1 {
-				t.Errorf("%d of 2 got in", in.Load())
+			if accepted.Load() != 1 {
+				t.Errorf("%d of 2 got in", accepted.Load())
 			}
 		})
 	}
 }
 
-// interrupted is a storage in which a pin waits to be written until somebody has
+// pinBlockingStorage is a storage in which a pin waits to be written until somebody has
 // changed something else, or for a moment at least.
-type interrupted struct {
+type pinBlockingStorage struct {
 	logical.Storage
 	writing, changed chan struct{}
 }
 
-func (s *interrupted) Put(ctx context.Context, entry *logical.StorageEntry) error {
+func (s *pinBlockingStorage) Put(ctx context.Context, entry *logical.StorageEntry) error {
 	if strings.HasPrefix(entry.Key, pinPrefix) {
 		close(s.writing)
 		select {
@@ -235,30 +235,30 @@ func (s *interrupted) Put(ctx context.Context, entry *logical.StorageEntry) erro
 
 // A host that is deleted while it logs in leaves no pin behind, also where the
 // storage has no transactions.
-func TestHostDeletedDuringLogin(t *testing.T) {
-	w := newPlainWorld(t)
-	data := body(t, w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience))
-	s := &interrupted{Storage: w.s, writing: make(chan struct{}), changed: make(chan struct{})}
-	w.s = s
+func TestHostDeletedDuringLoginLeavesNoPin(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	data := requestData(t, f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience))
+	s := &pinBlockingStorage{Storage: f.storage, writing: make(chan struct{}), changed: make(chan struct{})}
+	f.storage = s
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if _, err := w.request(logical.UpdateOperation, loginPath, data); err != nil {
+		if _, err := f.request(logical.UpdateOperation, loginPath, data); err != nil {
 			t.Errorf("refused: %v", err)
 		}
 	})
 	<-s.writing
-	w.must(logical.DeleteOperation, "host/spire", nil)
+	f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 	close(s.changed)
 	wg.Wait()
-	w.lift(w.spire)
-	if slices.ContainsFunc(w.keys(), func(key string) bool {
+	f.deleteTombstone(f.spireTPM)
+	if slices.ContainsFunc(f.storedKeys(), func(key string) bool {
 		return strings.HasPrefix(key, pinPrefix) || strings.HasPrefix(key, akPrefix)
 	}) {
-		t.Errorf("left behind: %v", w.keys())
+		t.Errorf("left behind: %v", f.storedKeys())
 	}
 }
 
-func wantRefusalAsync(t *testing.T, err error, want attest.Rule) {
+func checkRefusal(t *testing.T, err error, want attest.Rule) {
 	t.Helper()
 	if err.Error() != attest.RefusalPrefix+string(want) {
 		t.Errorf("got %v, want %s", err, want)
@@ -266,34 +266,34 @@ func wantRefusalAsync(t *testing.T, err error, want attest.Rule) {
 }
 
 // Looking ahead and resolving the role spend nothing.
-func TestLookingAheadSpendsNothing(t *testing.T) {
-	w := newPlainWorld(t)
-	m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
+func TestAliasLookaheadDoesNotConsumeChallenge(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 	for range 100 {
-		resp := w.must(logical.AliasLookaheadOperation, loginPath, body(t, m))
-		if resp.Auth.Alias.Name != w.id(w.spire) || resp.Auth.ClientToken != "" || len(resp.Auth.Policies) != 0 {
+		resp := f.mustRequest(logical.AliasLookaheadOperation, loginPath, requestData(t, m))
+		if resp.Auth.Alias.Name != f.tpmID(f.spireTPM) || resp.Auth.ClientToken != "" || len(resp.Auth.Policies) != 0 {
 			t.Fatalf("look-ahead gives %+v", resp.Auth)
 		}
-		if resp := w.must(logical.ResolveRoleOperation, loginPath, body(t, m)); resp.Data["role"] != "keylime" {
+		if resp := f.mustRequest(logical.ResolveRoleOperation, loginPath, requestData(t, m)); resp.Data["role"] != "keylime" {
 			t.Fatalf("role is %v", resp.Data)
 		}
 	}
-	_, err := w.login(m)
+	_, err := f.login(m)
 	must.OK(t, err)
 	m.Challenge[30] ^= 1
-	_, err = w.request(logical.AliasLookaheadOperation, loginPath, body(t, m))
+	_, err = f.request(logical.AliasLookaheadOperation, loginPath, requestData(t, m))
 	wantRefusal(t, err, attest.RuleChallenge)
 }
 
 // OpenBao asks the login path whose quota a challenge counts against, too.
-func TestResolveRoleOfAnyRequest(t *testing.T) {
-	w := newPlainWorld(t)
-	resp := w.must(logical.ResolveRoleOperation, loginPath, body(t, w.spire.Request("keylime")))
+func TestResolveRoleAcceptsChallengeRequest(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	resp := f.mustRequest(logical.ResolveRoleOperation, loginPath, requestData(t, f.spireTPM.Request("keylime")))
 	if resp.Data["role"] != "keylime" {
 		t.Errorf("role is %v", resp.Data)
 	}
 	for _, data := range []map[string]any{nil, {"role": ""}, {"role": 7}, {"role": []any{}}} {
-		if resp, err := w.request(logical.ResolveRoleOperation, loginPath, data); err == nil {
+		if resp, err := f.request(logical.ResolveRoleOperation, loginPath, data); err == nil {
 			t.Errorf("role of %v is %v", data, resp)
 		}
 	}
@@ -301,69 +301,69 @@ func TestResolveRoleOfAnyRequest(t *testing.T) {
 
 // A flood of challenges leaves no trace in storage, and the first of them is
 // still good.
-func TestFloodOfChallenges(t *testing.T) {
-	w := newPlainWorld(t)
-	first := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-	before := w.content()
-	data := body(t, w.second.Request("keylime"))
+func TestChallengeFloodStoresNothing(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	first := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+	before := f.snapshot()
+	data := requestData(t, f.otherTPM.Request("keylime"))
 	for range 1000 {
-		w.must(logical.UpdateOperation, challengePath, data)
+		f.mustRequest(logical.UpdateOperation, challengePath, data)
 	}
-	if !maps.Equal(before, w.content()) {
+	if !maps.Equal(before, f.snapshot()) {
 		t.Error("challenges were stored")
 	}
-	_, err := w.login(first)
+	_, err := f.login(first)
 	must.OK(t, err)
 }
 
-func TestWindow(t *testing.T) {
-	w := new(window)
-	if w.spend(0) {
+func TestReplayWindow(t *testing.T) {
+	window := new(replayWindow)
+	if window.consume(0) {
 		t.Error("spent a counter that was not issued")
 	}
-	first := w.issue()
+	first := window.issue()
 	for range windowSize - 1 {
-		w.issue()
+		window.issue()
 	}
-	if !w.spend(first) || w.spend(first) {
+	if !window.consume(first) || window.consume(first) {
 		t.Error("the oldest counter in the window is good once")
 	}
 	second := first + 1
-	last := w.issue()
-	if w.spend(first) {
+	last := window.issue()
+	if window.consume(first) {
 		t.Error("a counter came back when its slot was issued again")
 	}
-	if !w.spend(last) || w.spend(last) || w.spend(last+1) {
+	if !window.consume(last) || window.consume(last) || window.consume(last+1) {
 		t.Error("the last counter is good once, the next not yet")
 	}
-	if !w.spend(second) {
+	if !window.consume(second) {
 		t.Error("the oldest counter in the window is good")
 	}
-	w.issue()
-	if w.spend(second) || w.spend(1<<63) {
+	window.issue()
+	if window.consume(second) || window.consume(1<<63) {
 		t.Error("spent a counter outside the window")
 	}
 }
 
-func TestSealHoldsEverything(t *testing.T) {
+func TestChallengeSealRoundTrip(t *testing.T) {
 	for _, kind := range []attest.Kind{attest.KindActivate, attest.KindKnown} {
 		for _, selection := range []attest.Selection{
 			{Bank: "sha256", PCRs: []int{0}}, {Bank: "sha384", PCRs: []int{0, 7, 8, 23}},
 		} {
-			m := newMount(t, new(logical.InmemStorage), "mount-1")
-			s := &sealed{kind: kind, class: attest.ClassFirmware, selection: selection}
-			for i, part := range []*[32]byte{&s.settings, &s.config, &s.tpm, &s.ekCertificate, &s.ekMirror, &s.issuerSerial, &s.akX, &s.akY, &s.secret} {
+			m := newTestMount(t, new(logical.InmemStorage), "mount-1")
+			s := &challengeState{kind: kind, ekClass: attest.ClassFirmware, selection: selection}
+			for i, part := range []*[32]byte{&s.roleHash, &s.configHash, &s.tpmHash, &s.ekCertHash, &s.ekCertMirrorHash, &s.issuerSerialHash, &s.akX, &s.akY, &s.secret} {
 				part[0] = byte(i + 1)
 			}
-			s.role = sha("r")
-			token, err := m.b.challenges.seal(s)
+			s.roleNameHash = sha256Of("r")
+			token, err := m.backend.challenges.seal(s)
 			must.OK(t, err)
 			if len(token) != sealedSize || sealedSize > attest.MaxChallenge {
 				t.Fatalf("challenge of %d bytes", len(token))
 			}
-			got, err := m.b.challenges.open(token, "r")
+			got, err := m.backend.challenges.consume(token, "r")
 			must.OK(t, err)
-			if !equalSealed(got, s) {
+			if !equalChallengeState(got, s) {
 				t.Errorf("sealed %+v, opened %+v", s, got)
 			}
 		}

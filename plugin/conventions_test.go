@@ -19,93 +19,93 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// call is one request of an operator or host that works.
-type call struct {
+// apiCall is one request of an operator or host that works.
+type apiCall struct {
 	op   logical.Operation
 	path string
 	data map[string]any
 }
 
-// calls are one for each operation of each path, in an order in which all work.
-func (f *fleet) calls() []call {
+// apiCalls are one for each operation of each path, in an order in which all work.
+func (f *fleetFixture) apiCalls() []apiCall {
 	f.t.Helper()
 	read, list, update, remove := logical.ReadOperation, logical.ListOperation, logical.UpdateOperation, logical.DeleteOperation
-	host, waiting, denied, gone := f.enrolled("spire"), f.tpm(), f.tpm(), f.enrolled("gone")
-	f.waits(waiting, to(byPending))
-	f.waits(denied, to(byPending))
-	f.must(remove, "host/gone", nil)
-	spent := ticketKey(f.anyTicket("fourth"))
-	request, err := host.Request(string(byAllowList))
+	host, waiting, denied, deleted := f.newEnrolledTPM("spire"), f.newTPM(), f.newTPM(), f.newEnrolledTPM("gone")
+	f.wantPending(waiting, loginAs(methodPending))
+	f.wantPending(denied, loginAs(methodPending))
+	f.mustRequest(remove, "host/gone", nil)
+	ticketPath := ticketKey(f.issueAnyTPMTicket("fourth"))
+	request, err := host.Request(string(methodAllowList))
 	must.OK(f.t, err)
-	_, answer := f.answered(host, to(byAllowList))
-	_, ahead := f.answered(host, to(byAllowList))
-	f.speakAs(idOf(f.t, host))
+	_, loginData := f.prepareLogin(host, loginAs(methodAllowList))
+	_, lookahead := f.prepareLogin(host, loginAs(methodAllowList))
+	f.setCaller(tpmIDOf(f.t, host))
 	document := map[string]any{"document": `{"version": 1}`}
-	joining := documentName([]byte(`{"version": 1}`))
-	return []call{
-		{update, "join-document", document}, {list, joinDocumentPrefix, nil}, {read, joinDocumentPrefix + joining, nil},
-		{read, joinPath + joining, nil}, {read, fleetKey, nil},
-		{update, fleetKey, map[string]any{"revision": 0, "join_document": joining, "busy": "1m"}},
-		{read, fleetKey, nil}, {remove, joinDocumentPrefix + joining, nil},
+	docHash := joinDocumentHash([]byte(`{"version": 1}`))
+	return []apiCall{
+		{update, "join-document", document}, {list, joinDocumentPrefix, nil}, {read, joinDocumentPrefix + docHash, nil},
+		{read, joinPath + docHash, nil}, {read, fleetKey, nil},
+		{update, fleetKey, map[string]any{"revision": 0, "join_document": docHash, "busy": "1m"}},
+		{read, fleetKey, nil}, {remove, joinDocumentPrefix + docHash, nil},
 		{read, "config", nil},
 		{list, "role/", nil}, {read, "role/allow-list", nil},
 		{update, "role/other", map[string]any{"way_in": "ticket", "pcrs": "7"}}, {remove, "role/other", nil},
 		{list, "host/", nil}, {list, "hosts/detailed/", nil}, {read, "host/spire", nil},
-		{update, challengePath, body(f.t, request)}, {logical.AliasLookaheadOperation, loginPath, ahead}, {update, loginPath, answer},
-		{update, "host/spire", map[string]any{"roles": "allow-list"}}, {update, "quarantine", map[string]any{"tpm_id": numbered(9)}},
+		{update, challengePath, requestData(f.t, request)}, {logical.AliasLookaheadOperation, loginPath, lookahead}, {update, loginPath, loginData},
+		{update, "host/spire", map[string]any{"roles": "allow-list"}}, {update, "quarantine", map[string]any{"tpm_id": fakeTPMID(9)}},
 		{read, "keylime", nil}, {update, "host/spire/keylime", map[string]any{"policy": "base"}},
 		{update, "keylime", map[string]any{"poll": map[string]any{"interval": 60}}}, {read, "keylime", nil}, {remove, "host/spire/keylime", nil},
 		{update, "host/spire/quarantine", nil},
-		{update, "host/spire/replace", map[string]any{"tpm_ids": numbered(1)}}, {remove, "host/spire", nil},
-		{update, "inventory", map[string]any{"hosts": text(f.t, inventory(8)[6:])}},
-		{list, tombstonePrefix, nil}, {read, tombstonePrefix + idOf(f.t, gone), nil}, {remove, tombstonePrefix + idOf(f.t, gone), nil},
+		{update, "host/spire/replace", map[string]any{"tpm_ids": fakeTPMID(1)}}, {remove, "host/spire", nil},
+		{update, "inventory", map[string]any{"hosts": inventoryJSON(f.t, newInventory(8)[6:])}},
+		{list, tombstonePrefix, nil}, {read, tombstonePrefix + tpmIDOf(f.t, deleted), nil}, {remove, tombstonePrefix + tpmIDOf(f.t, deleted), nil},
 		{update, "ticket", map[string]any{"host": "third", "role": "ticket", "any_tpm": true}},
-		{list, ticketPrefix, nil}, {read, spent, nil}, {remove, spent, nil},
-		{list, pendingPrefix, nil}, {read, pendingPrefix + idOf(f.t, waiting), nil},
-		{update, pendingPrefix + idOf(f.t, waiting) + "/approve", map[string]any{"name": "auth", "roles": "pending"}},
-		{update, pendingPrefix + idOf(f.t, denied) + "/deny", nil},
-		{update, approvalPrefix + "web5", map[string]any{"code": codeOf(f.t, f.tpm()), "roles": "pending"}},
+		{list, ticketPrefix, nil}, {read, ticketPath, nil}, {remove, ticketPath, nil},
+		{list, pendingPrefix, nil}, {read, pendingPrefix + tpmIDOf(f.t, waiting), nil},
+		{update, pendingPrefix + tpmIDOf(f.t, waiting) + "/approve", map[string]any{"name": "auth", "roles": "pending"}},
+		{update, pendingPrefix + tpmIDOf(f.t, denied) + "/deny", nil},
+		{update, approvalPrefix + "web5", map[string]any{"code": approvalCodeOf(f.t, f.newTPM()), "roles": "pending"}},
 		{list, approvalPrefix, nil}, {read, approvalPrefix + "web5", nil}, {remove, approvalPrefix + "web5", nil},
 		{update, "baseline/fleet", map[string]any{"pcr_digests": strings.Repeat("0", 64)}},
 		{list, "baseline/", nil}, {read, "baseline/fleet", nil},
-		{update, "host/auth/report", aReport("v1")}, {read, "host/auth", nil}, {update, "host/auth/rename", map[string]any{"to": "login"}},
+		{update, "host/auth/report", newHostReport("v1")}, {read, "host/auth", nil}, {update, "host/auth/rename", map[string]any{"to": "login"}},
 		{update, "tidy", nil}, {read, "statistics", nil}, {remove, "baseline/fleet", nil},
 		{update, "config", map[string]any{"pending_limit": 7}}, // last: what was asked before is asked again
 		{update, "config", map[string]any{"pending_limit": 7}},
 	}
 }
 
-func (f *fleet) send(c call) (*logical.Response, error) {
-	return f.b.HandleRequest(context.Background(), &logical.Request{
-		Operation: c.op, Path: c.path, Data: c.data, Storage: f.s, WrapInfo: f.wrap(c),
+func (f *fleetFixture) send(c apiCall) (*logical.Response, error) {
+	return f.backend.HandleRequest(context.Background(), &logical.Request{
+		Operation: c.op, Path: c.path, Data: c.data, Storage: f.storage, WrapInfo: f.wrapInfo(c),
 		Connection: &logical.Connection{RemoteAddr: "192.0.2.7"},
 	})
 }
 
-func (f *fleet) wrap(c call) *logical.RequestWrapInfo {
+func (f *fleetFixture) wrapInfo(c apiCall) *logical.RequestWrapInfo {
 	if c.path == "ticket" {
 		return &logical.RequestWrapInfo{TTL: time.Minute}
 	}
 	return nil
 }
 
-// judgedElsewhere are paths that need what a boot leaves; their own tests judge
+// isTestedElsewhere are paths that need what a boot leaves; their own tests judge
 // their answers.
-func judgedElsewhere(pattern string) bool {
+func isTestedElsewhere(pattern string) bool {
 	return strings.Contains(pattern, verdictPrefix) || strings.Contains(pattern, "/promote")
 }
 
 // Every operation of every path answers what its documentation says, and nothing
 // that it does not say.
-func TestAnswersAreDocumented(t *testing.T) {
-	f := newTransactionalFleet(t)
+func TestAllResponsesMatchSchema(t *testing.T) {
+	f := newTxFleetFixture(t)
 	seen := map[string]bool{}
-	for _, c := range f.calls() {
+	for _, c := range f.apiCalls() {
 		resp, err := f.send(c)
 		if err != nil || resp.IsError() {
 			t.Fatalf("%s %s: %v, %v", c.op, c.path, err, resp.Error())
 		}
-		path := f.b.Route(c.path)
+		path := f.backend.Route(c.path)
 		seen[fmt.Sprint(c.op, path.Pattern)] = true
 		t.Run(fmt.Sprint(c.op, " ", path.Pattern), func(t *testing.T) {
 			schema.ValidateResponse(t, schema.GetResponseSchema(t, path, c.op), resp, true)
@@ -115,9 +115,9 @@ func TestAnswersAreDocumented(t *testing.T) {
 			}
 		})
 	}
-	for _, path := range f.b.Paths {
+	for _, path := range f.backend.Paths {
 		for op := range path.Operations {
-			if op == logical.CreateOperation || op == logical.ResolveRoleOperation || judgedElsewhere(path.Pattern) {
+			if op == logical.CreateOperation || op == logical.ResolveRoleOperation || isTestedElsewhere(path.Pattern) {
 				continue
 			}
 			if !seen[fmt.Sprint(op, path.Pattern)] {
@@ -129,19 +129,19 @@ func TestAnswersAreDocumented(t *testing.T) {
 
 // A standby sends all that writes to the active node, without a look at it, and
 // changes nothing.
-func TestWritesGoToTheActiveNode(t *testing.T) {
-	eachStorage(t, func(t *testing.T, f *fleet) {
-		calls := f.calls()
-		before := f.content()
-		f.standby()
+func TestStandbyForwardsAllWrites(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		calls := f.apiCalls()
+		before := f.snapshot()
+		f.becomeStandby()
 		for _, c := range calls {
 			_, err := f.send(c)
 			if reads := c.op == logical.ReadOperation || c.op == logical.ListOperation; !reads && !errors.Is(err, logical.ErrReadOnly) {
 				t.Errorf("%s %s on a standby: %v", c.op, c.path, err)
 			}
 		}
-		f.wantContent(before)
-		for _, path := range f.b.Paths {
+		f.wantStorageUnchanged(before)
+		for _, path := range f.backend.Paths {
 			for op, handler := range path.Operations {
 				p := handler.Properties()
 				writes := op == logical.CreateOperation || op == logical.UpdateOperation || op == logical.DeleteOperation || op == logical.PatchOperation
@@ -153,13 +153,13 @@ func TestWritesGoToTheActiveNode(t *testing.T) {
 	})
 }
 
-var operationID = regexp.MustCompile(`^tpm(-[a-z]+)+$`)
+var operationIDRegexp = regexp.MustCompile(`^tpm(-[a-z]+)+$`)
 
 // Every operation has a name of its own in the API documentation, and every field
 // says what it is.
-func TestAPIDocumentation(t *testing.T) {
-	f := newTransactionalFleet(t)
-	resp := f.must(logical.HelpOperation, "", nil)
+func TestAPIDocumentationIsComplete(t *testing.T) {
+	f := newTxFleetFixture(t)
+	resp := f.mustRequest(logical.HelpOperation, "", nil)
 	doc, ok := resp.Data["openapi"].(*framework.OASDocument)
 	if !ok {
 		t.Fatalf("no document in %v", resp.Data)
@@ -171,7 +171,7 @@ func TestAPIDocumentation(t *testing.T) {
 				continue
 			}
 			where := method + " " + path
-			if other := names[op.OperationID]; other != "" || !operationID.MatchString(op.OperationID) {
+			if other := names[op.OperationID]; other != "" || !operationIDRegexp.MatchString(op.OperationID) {
 				t.Errorf("%s has the name %q, as %q has", where, op.OperationID, other)
 			}
 			if op.Summary == "" {
@@ -183,7 +183,7 @@ func TestAPIDocumentation(t *testing.T) {
 	if len(names) < 35 {
 		t.Errorf("%d operations", len(names))
 	}
-	for _, path := range f.b.Paths {
+	for _, path := range f.backend.Paths {
 		if strings.TrimSpace(path.HelpSynopsis) == "" || strings.TrimSpace(path.HelpDescription) == "" {
 			t.Errorf("%s has no help", path.Pattern)
 		}
@@ -202,36 +202,36 @@ func TestAPIDocumentation(t *testing.T) {
 
 // A field that a message does not have is refused, whatever it holds: nobody reads
 // it, and nobody should believe it was read.
-func TestUnknownFieldsOfMessages(t *testing.T) {
-	f := newTransactionalFleet(t)
-	host := f.enrolled("spire")
+func TestUnknownLoginFieldsAreRefused(t *testing.T) {
+	f := newTxFleetFixture(t)
+	host := f.newEnrolledTPM("spire")
 	for _, field := range []string{"host", "tpm_id", "Role", "ek_class", "role ", "nonce", "\x00", "audience\n"} {
 		for _, value := range []any{nil, "", "spire", map[string]any{}, []any{}} {
-			request, err := host.Request(string(byAllowList))
+			request, err := host.Request(string(methodAllowList))
 			must.OK(t, err)
-			data := body(t, request)
+			data := requestData(t, request)
 			data[field] = value
 			_, err = f.request(logical.UpdateOperation, challengePath, data)
 			wantRefusal(t, err, attest.RuleSyntax)
-			_, answer := f.answered(host, to(byAllowList))
-			answer[field] = value
-			f.refusedRequest(answer, attest.RuleSyntax)
+			_, loginData := f.prepareLogin(host, loginAs(methodAllowList))
+			loginData[field] = value
+			f.wantRequestRefused(loginData, attest.RuleSyntax)
 		}
 	}
 	// Each message has its own fields.
-	request, err := host.Request(string(byAllowList))
+	request, err := host.Request(string(methodAllowList))
 	must.OK(t, err)
-	_, answer := f.answered(host, to(byAllowList))
-	for field, value := range body(t, request) {
-		if _, both := answer[field]; both {
+	_, loginData := f.prepareLogin(host, loginAs(methodAllowList))
+	for field, value := range requestData(t, request) {
+		if _, shared := loginData[field]; shared {
 			continue
 		}
-		_, answer := f.answered(host, to(byAllowList))
-		answer[field] = value
-		f.refusedRequest(answer, attest.RuleSyntax)
+		_, loginData := f.prepareLogin(host, loginAs(methodAllowList))
+		loginData[field] = value
+		f.wantRequestRefused(loginData, attest.RuleSyntax)
 	}
-	f.gets(host, to(byAllowList))
-	if nasty := f.unprintable(); nasty != "" {
-		t.Errorf("the log has %q", nasty)
+	f.mustLogin(host, loginAs(methodAllowList))
+	if unprintable := f.findUnprintableInLog(); unprintable != "" {
+		t.Errorf("the log has %q", unprintable)
 	}
 }

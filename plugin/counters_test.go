@@ -15,10 +15,10 @@ import (
 
 // Counters only grow: what is honest gets in, what is not is refused as clone
 // with an alarm, and the host itself goes on.
-func TestCounters(t *testing.T) {
-	for name, row := range map[string]struct {
-		move func(*attacker.TPM)
-		want attest.Rule
+func TestDecreasingCountersAreRefusedAsClone(t *testing.T) {
+	for name, tc := range map[string]struct {
+		mutate func(*attacker.TPM)
+		want   attest.Rule
 	}{
 		"goes on":                   {func(*attacker.TPM) {}, ""},
 		"reset":                     {(*attacker.TPM).Reset, ""},
@@ -34,30 +34,30 @@ func TestCounters(t *testing.T) {
 		"cleared":                   {(*attacker.TPM).Clear, attest.RuleClone},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachStorage(t, func(t *testing.T, f *fleet) {
-				tpm := f.tpm()
+			forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+				tpm := f.newTPM()
 				tpm.Counters.Restart = 4
 				f.enrol("spire", tpm)
-				f.gets(tpm, to(byAllowList))
-				moved := tpm.Clone()
-				row.move(moved)
-				if row.want == "" {
-					f.gets(moved, to(byAllowList))
+				f.mustLogin(tpm, loginAs(methodAllowList))
+				mutated := tpm.Clone()
+				tc.mutate(mutated)
+				if tc.want == "" {
+					f.mustLogin(mutated, loginAs(methodAllowList))
 					h := f.read("host/spire")
-					if h["reset_count"] != moved.Counters.Reset || h["restart_count"] != moved.Counters.Restart {
+					if h["reset_count"] != mutated.Counters.Reset || h["restart_count"] != mutated.Counters.Restart {
 						t.Errorf("host is %v", h)
 					}
 					return
 				}
-				f.fails(moved, to(byAllowList), row.want)
-				if n := f.alarms(attest.RuleClone); n != 1 {
+				f.wantLoginRefused(mutated, loginAs(methodAllowList), tc.want)
+				if n := f.alarmCount(attest.RuleClone); n != 1 {
 					t.Errorf("%d alarms", n)
 				}
 				if state := f.read("host/spire")["state"]; state != "active" {
 					t.Errorf("state is %v", state)
 				}
-				f.gets(tpm, to(byAllowList))
-				if n := f.alarms(attest.RuleClone); n != 1 {
+				f.mustLogin(tpm, loginAs(methodAllowList))
+				if n := f.alarmCount(attest.RuleClone); n != 1 {
 					t.Errorf("%d alarms", n)
 				}
 			})
@@ -66,28 +66,28 @@ func TestCounters(t *testing.T) {
 }
 
 // A TPM that was cleared is refused until an operator accepts it, once.
-func TestAcceptReset(t *testing.T) {
-	eachStorage(t, func(t *testing.T, f *fleet) {
-		tpm := f.enrolled("spire")
+func TestAcceptResetAllowsClearedTPM(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		tpm := f.newEnrolledTPM("spire")
 		f.write("host/spire/accept-reset", nil) // nothing happened: nothing is lost
-		f.gets(tpm, to(byAllowList))
+		f.mustLogin(tpm, loginAs(methodAllowList))
 		tpm.Clear()
-		f.fails(tpm, to(byAllowList), attest.RuleClone)
+		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleClone)
 		f.write("host/spire/accept-reset", nil)
-		c, data := f.answered(tpm, to(byAllowList))
+		c, data := f.prepareLogin(tpm, loginAs(methodAllowList))
 		if c.Kind != attest.KindKnown {
 			t.Errorf("kind %s: the AK is forgotten", c.Kind)
 		}
 		_, err := f.request(logical.UpdateOperation, loginPath, data)
 		must.OK(t, err)
-		again := tpm.Clone()
+		clone := tpm.Clone()
 		tpm.Reset()
-		f.gets(tpm, to(byAllowList))
-		f.fails(again, to(byAllowList), attest.RuleClone)
+		f.mustLogin(tpm, loginAs(methodAllowList))
+		f.wantLoginRefused(clone, loginAs(methodAllowList), attest.RuleClone)
 
-		f.enrol("auth", f.tpm())
+		f.enrol("auth", f.newTPM())
 		f.write("host/auth/accept-reset", nil) // never logged in
-		sum, _ := f.certificateOf(f.tpm().EKCertificate)
+		sum, _ := f.certificateHashes(f.newTPM().EKCertificate)
 		f.write("host/third", map[string]any{"ek_certificate_sha256": sum})
 		f.write("host/third/accept-reset", nil) // has no TPM yet
 	})
@@ -95,33 +95,33 @@ func TestAcceptReset(t *testing.T) {
 
 // Two machines that answer for one TPM ID: a copy that is not moved is noticed
 // when the other has gone on, and both together sooner or later.
-func TestTwoMachinesAlternating(t *testing.T) {
-	eachStorage(t, func(t *testing.T, f *fleet) {
-		one := f.enrolled("spire")
-		two := one.Clone()
+func TestAlternatingClonesAreDetected(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		original := f.newEnrolledTPM("spire")
+		clone := original.Clone()
 		refused := 0
 		for i := range 6 {
-			tpm := []*attacker.TPM{one, two}[i%2]
+			tpm := []*attacker.TPM{original, clone}[i%2]
 			tpm.Counters.Clock += uint64(100 * (1 + i%2)) // the second runs ahead
-			answer := f.attest(tpm, to(byAllowList))
-			if !answer.In() {
-				f.wantRule(answer, attest.RuleClone)
+			resp := f.tryLogin(tpm, loginAs(methodAllowList))
+			if !resp.In() {
+				f.wantRule(resp, attest.RuleClone)
 				refused++
 			}
 		}
-		if refused == 0 || f.alarms(attest.RuleClone) != refused {
-			t.Errorf("%d refused, %d alarms", refused, f.alarms(attest.RuleClone))
+		if refused == 0 || f.alarmCount(attest.RuleClone) != refused {
+			t.Errorf("%d refused, %d alarms", refused, f.alarmCount(attest.RuleClone))
 		}
 	})
 }
 
 // Logins that overlap come in any order, and nobody is alarmed.
-func TestOverlappingLogins(t *testing.T) {
-	eachStorage(t, func(t *testing.T, f *fleet) {
-		tpm := f.enrolled("spire")
+func TestOverlappingLoginsRaiseNoAlarm(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		tpm := f.newEnrolledTPM("spire")
 		var bodies []map[string]any
 		for range 6 {
-			_, data := f.answered(tpm, to(byAllowList))
+			_, data := f.prepareLogin(tpm, loginAs(methodAllowList))
 			bodies = append(bodies, data)
 		}
 		slices.Reverse(bodies)
@@ -129,16 +129,16 @@ func TestOverlappingLogins(t *testing.T) {
 			_, err := f.request(logical.UpdateOperation, loginPath, data)
 			must.OK(t, err)
 		}
-		if in := f.atOnce(bodies[3:]); in != 3 {
-			t.Errorf("%d of 3 got in", in)
+		if accepted := f.loginConcurrently(bodies[3:]); accepted != 3 {
+			t.Errorf("%d of 3 got in", accepted)
 		}
-		if n := f.alarms(attest.RuleClone); n != 0 {
+		if n := f.alarmCount(attest.RuleClone); n != 0 {
 			t.Errorf("%d alarms", n)
 		}
 		// The latest reading stays: a copy from before is noticed after.
 		old := tpm.Clone()
 		old.Counters.Clock -= 3
-		f.fails(old, to(byAllowList), attest.RuleClone)
-		f.gets(tpm, to(byAllowList))
+		f.wantLoginRefused(old, loginAs(methodAllowList), attest.RuleClone)
+		f.mustLogin(tpm, loginAs(methodAllowList))
 	})
 }

@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/attest/verify"
 )
 
-// maxJudged is how many judged endorsement keys are kept.
-const maxJudged = 1 << 14
+// ekCacheSize is how many judged endorsement keys are kept.
+const ekCacheSize = 1 << 14
 
 // ekKeyType is the type of an endorsement key. A board that was certified has one of
 // each at most.
@@ -27,8 +27,8 @@ type ekKeyType string
 
 var ekKeyTypes = []ekKeyType{"rsa2048", "p256", "p384"}
 
-// typeOf names the type of a key that package verify took.
-func typeOf(key crypto.PublicKey) ekKeyType {
+// ekKeyTypeOf names the type of a key that package verify took.
+func ekKeyTypeOf(key crypto.PublicKey) ekKeyType {
 	switch k := key.(type) {
 	case *rsa.PublicKey:
 		return ekKeyType(fmt.Sprintf("rsa%d", k.N.BitLen()))
@@ -38,60 +38,60 @@ func typeOf(key crypto.PublicKey) ekKeyType {
 	return ""
 }
 
-// judged keeps endorsement keys that were judged good, by their certificate and the
+// ekCache keeps endorsement keys that were judged good, by their certificate and the
 // configuration that judged them, for as long as their chain is valid. Only keys that
 // a configured vendor certified get in, each with one place whatever is sent along.
-type judged struct {
-	byEvidence *lru.Cache[[sha256.Size]byte, *verify.EK]
+type ekCache struct {
+	entries *lru.Cache[[sha256.Size]byte, *verify.EK]
 }
 
-func newJudged() (*judged, error) {
-	byEvidence, err := lru.New[[sha256.Size]byte, *verify.EK](maxJudged)
+func newEKCache() (*ekCache, error) {
+	cache, err := lru.New[[sha256.Size]byte, *verify.EK](ekCacheSize)
 	if err != nil {
 		return nil, err
 	}
-	return &judged{byEvidence: byEvidence}, nil
+	return &ekCache{entries: cache}, nil
 }
 
-// find is the judgement of a certificate that holds now for what was sent with it:
+// lookup is the judgement of a certificate that holds now for what was sent with it:
 // the intermediates that it needed are there, and others change nothing.
-func (j *judged) find(key [sha256.Size]byte, sent [][]byte, now time.Time) (*verify.EK, bool) {
-	ek, ok := j.byEvidence.Get(key)
+func (c *ekCache) lookup(key [sha256.Size]byte, intermediates [][]byte, now time.Time) (*verify.EK, bool) {
+	ek, ok := c.entries.Get(key)
 	if !ok || now.Before(ek.NotBefore) || now.After(ek.NotAfter) {
 		return nil, false
 	}
 	for _, needed := range ek.Sent {
-		if !slices.ContainsFunc(sent, func(der []byte) bool { return sha256.Sum256(der) == needed }) {
+		if !slices.ContainsFunc(intermediates, func(der []byte) bool { return sha256.Sum256(der) == needed }) {
 			return nil, false
 		}
 	}
 	return ek, true
 }
 
-// evidence is under what the judgement of an EK certificate is kept: by its hash and
+// ekCacheKey is under what the judgement of an EK certificate is kept: by its hash and
 // that of the configuration.
-func evidence(config, certificate [sha256.Size]byte) [sha256.Size]byte {
-	return sha256.Sum256(append(config[:], certificate[:]...))
+func ekCacheKey(configHash, certHash [sha256.Size]byte) [sha256.Size]byte {
+	return sha256.Sum256(append(configHash[:], certHash[:]...))
 }
 
 // checkEK judges the endorsement key under the configuration of this moment, and
 // whether the role takes its class and type. The login need not ask again: another
 // role is another hash in the challenge.
-func (b *backend) checkEK(ctx context.Context, rd reader, m *attest.ChallengeRequest, r *role) (*verify.EK, error) {
-	ek, err := b.judgeEK(ctx, rd, m)
+func (b *backend) checkEK(ctx context.Context, rd recordReader, m *attest.ChallengeRequest, r *role) (*verify.EK, error) {
+	ek, err := b.verifyEK(ctx, rd, m)
 	if err != nil {
 		return nil, err
 	}
 	if !slices.Contains(r.EKClasses, ek.Class) {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "role %s does not accept endorsement keys of class %s", m.Role, ek.Class)
 	}
-	if kind := typeOf(ek.Key); len(r.EKKeyTypes) > 0 && !slices.Contains(r.EKKeyTypes, kind) {
-		return nil, attest.Refuse(attest.RuleEKCertificate, "role %s does not accept endorsement keys of type %s", m.Role, kind)
+	if keyType := ekKeyTypeOf(ek.Key); len(r.EKKeyTypes) > 0 && !slices.Contains(r.EKKeyTypes, keyType) {
+		return nil, attest.Refuse(attest.RuleEKCertificate, "role %s does not accept endorsement keys of type %s", m.Role, keyType)
 	}
 	return ek, nil
 }
 
-func (b *backend) judgeEK(ctx context.Context, rd reader, m *attest.ChallengeRequest) (*verify.EK, error) {
+func (b *backend) verifyEK(ctx context.Context, rd recordReader, m *attest.ChallengeRequest) (*verify.EK, error) {
 	if m.EKPublic != nil {
 		return verify.CheckEKPublic(m.EKPublic)
 	}
@@ -99,15 +99,15 @@ func (b *backend) judgeEK(ctx context.Context, rd reader, m *attest.ChallengeReq
 	if err != nil {
 		return nil, err
 	}
-	certificate, err := verify.CertificateHash(m.EKCertificate)
+	certHash, err := verify.CertificateHash(m.EKCertificate)
 	if err != nil {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "parse: %v", err)
 	}
-	key, now := evidence(c.sum, certificate), b.wallClock()
-	if ek, ok := b.judged.find(key, m.Intermediates, now); ok {
+	key, now := ekCacheKey(c.storedHash, certHash), b.wallClock()
+	if ek, ok := b.ekCache.lookup(key, m.Intermediates, now); ok {
 		return ek, nil
 	}
-	roots, err := b.trust.parse(c)
+	roots, err := b.rootsCache.get(c)
 	if err != nil {
 		return nil, err
 	}
@@ -115,6 +115,6 @@ func (b *backend) judgeEK(ctx context.Context, rd reader, m *attest.ChallengeReq
 	if err != nil {
 		return nil, err
 	}
-	b.judged.byEvidence.Add(key, ek)
+	b.ekCache.entries.Add(key, ek)
 	return ek, nil
 }

@@ -23,58 +23,58 @@ import (
 //   - a record lists the EK certificate
 //   - the role's way in: nobody else (host-unknown), a ticket (ticket, name-taken),
 //     an approval that waits for it (name-taken) or the pending queue (pending)
-func (b *backend) findHost(ctx context.Context, rd reader, p proof, r *role) (*admission, error) {
+func (b *backend) findHost(ctx context.Context, rd recordReader, p proof, r *role) (*admission, error) {
 	id := p.challenge.tpmID()
-	a, err := b.listed(ctx, rd, p, tpmPrefix+string(id))
+	a, err := b.findHostByTPMID(ctx, rd, p, tpmPrefix+string(id))
 	if err != nil || a != nil {
 		return a, err
 	}
-	claims := p.claims()
-	t, stone, err := buried(ctx, rd, claims...)
+	keys := p.indexKeys()
+	t, tombName, err := findTombstone(ctx, rd, keys...)
 	if err != nil {
 		return nil, err
 	}
 	if t != nil {
-		return nil, attest.Refuse(attest.RuleHostDisabled, "%s was %s: tombstone/%s blocks %s", stone, t.why(), stone, id)
+		return nil, attest.Refuse(attest.RuleHostDisabled, "%s was %s: tombstone/%s blocks %s", tombName, t.describe(), tombName, id)
 	}
-	if p.challenge.class == attest.ClassUncertified {
+	if p.challenge.ekClass == attest.ClassUncertified {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "no host record lists %s, and its endorsement key has no certificate", id)
 	}
-	if a, err := b.named(ctx, rd, p, claims[1:]); err != nil || a != nil {
+	if a, err := b.findHostByCertificate(ctx, rd, p, keys[1:]); err != nil || a != nil {
 		return a, err
 	}
 	switch r.WayIn {
-	case byTicket:
-		return b.redeem(ctx, rd, p)
-	case byPending:
-		if a, err := b.approved(ctx, rd, p); err != nil || a != nil {
+	case methodTicket:
+		return b.redeemTicket(ctx, rd, p)
+	case methodPending:
+		if a, err := b.enrolByApproval(ctx, rd, p); err != nil || a != nil {
 			return a, err
 		}
-		return b.queue(ctx, rd, p)
+		return b.addToPendingQueue(ctx, rd, p)
 	default:
 		return nil, attest.Refuse(attest.RuleHostUnknown, "no host record lists %s", id)
 	}
 }
 
-// claims are the places in the indexes that a proven TPM can be found by, its TPM
+// indexKeys are the places in the indexes that a proven TPM can be found by, its TPM
 // ID first.
-func (p proof) claims() []string {
+func (p proof) indexKeys() []string {
 	keys := []string{tpmPrefix + string(p.challenge.tpmID())}
-	if p.challenge.class == attest.ClassUncertified {
+	if p.challenge.ekClass == attest.ClassUncertified {
 		return keys
 	}
 	keys = append(keys,
-		certPrefix+hex.EncodeToString(p.challenge.ekCertificate[:]),
-		serialPrefix+hex.EncodeToString(p.challenge.issuerSerial[:]))
-	if p.challenge.ekMirror != [sha256.Size]byte{} {
-		keys = append(keys, certPrefix+hex.EncodeToString(p.challenge.ekMirror[:]))
+		certPrefix+hex.EncodeToString(p.challenge.ekCertHash[:]),
+		serialPrefix+hex.EncodeToString(p.challenge.issuerSerialHash[:]))
+	if p.challenge.ekCertMirrorHash != [sha256.Size]byte{} {
+		keys = append(keys, certPrefix+hex.EncodeToString(p.challenge.ekCertMirrorHash[:]))
 	}
 	return keys
 }
 
-// listed is the host whose record lists the TPM ID, or nil.
-func (b *backend) listed(ctx context.Context, rd reader, p proof, key string) (*admission, error) {
-	name, h, err := ownerOf(ctx, rd, key)
+// findHostByTPMID is the host whose record lists the TPM ID, or nil.
+func (b *backend) findHostByTPMID(ctx context.Context, rd recordReader, p proof, key string) (*admission, error) {
+	name, h, err := lookupHostByIndex(ctx, rd, key)
 	if err != nil || h == nil {
 		return nil, err
 	}
@@ -85,14 +85,14 @@ func (b *backend) listed(ctx context.Context, rd reader, p proof, key string) (*
 	if h.TPMIDs[0] != id {
 		return nil, attest.Refuse(attest.RuleTPMTaken, "%s is a reserved TPM ID: host %s logs in with %s", id, name, h.TPMIDs[0])
 	}
-	return &admission{host: name, record: h}, b.checkSpent(ctx, rd, p)
+	return &admission{hostName: name, record: h}, b.checkTicketOfExistingHost(ctx, rd, p)
 }
 
-// named is the host whose record names the EK certificate, or nil. Of several records
+// findHostByCertificate is the host whose record names the EK certificate, or nil. Of several records
 // the first counts, unless one of them is not active: that one speaks of this board.
-func (b *backend) named(ctx context.Context, rd reader, p proof, keys []string) (found *admission, err error) {
+func (b *backend) findHostByCertificate(ctx context.Context, rd recordReader, p proof, keys []string) (found *admission, err error) {
 	for _, key := range keys {
-		a, err := b.bind(ctx, rd, p, key)
+		a, err := b.bindTPMID(ctx, rd, p, key)
 		switch {
 		case found == nil && err != nil:
 			return nil, err
@@ -105,31 +105,31 @@ func (b *backend) named(ctx context.Context, rd reader, p proof, keys []string) 
 	return found, nil
 }
 
-// bind gives a host that was listed by its EK certificate the TPM ID that its
+// bindTPMID gives a host that was listed by its EK certificate the TPM ID that its
 // first login proves. Later logins find it by that.
-func (b *backend) bind(ctx context.Context, rd reader, p proof, key string) (*admission, error) {
-	name, h, err := ownerOf(ctx, rd, key)
+func (b *backend) bindTPMID(ctx context.Context, rd recordReader, p proof, key string) (*admission, error) {
+	name, h, err := lookupHostByIndex(ctx, rd, key)
 	if err != nil || h == nil {
 		return nil, err
 	}
 	if len(h.TPMIDs) > 0 {
 		return nil, attest.Refuse(attest.RuleTPMTaken, "host %s already has the TPM %s", name, h.TPMIDs[0])
 	}
-	if err := b.checkSpent(ctx, rd, p); err != nil {
+	if err := b.checkTicketOfExistingHost(ctx, rd, p); err != nil {
 		return nil, err
 	}
-	bound := *h
-	bound.TPMIDs = []attest.TPMID{p.challenge.tpmID()}
-	a := &admission{host: name, record: &bound, enrols: true}
-	a.change(func(ctx context.Context, s logical.Storage) error {
-		return b.putHost(ctx, &edit{Storage: s}, name, h, &bound, "")
+	updated := *h
+	updated.TPMIDs = []attest.TPMID{p.challenge.tpmID()}
+	a := &admission{hostName: name, record: &updated, isEnrolment: true}
+	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
+		return b.putHost(ctx, &hostTx{Storage: s}, name, h, &updated, "")
 	})
 	return a, nil
 }
 
-// ownerOf is the host that has a place in an index; nil when none has.
-func ownerOf(ctx context.Context, rd reader, key string) (string, *host, error) {
-	o, err := get[owner](ctx, rd, key)
+// lookupHostByIndex is the host that has a place in an index; nil when none has.
+func lookupHostByIndex(ctx context.Context, rd recordReader, key string) (string, *host, error) {
+	o, err := get[hostRef](ctx, rd, key)
 	if err != nil || o == nil {
 		return "", nil, err
 	}

@@ -22,43 +22,43 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func sha(s string) [sha256.Size]byte { return sha256.Sum256([]byte(s)) }
+func sha256Of(s string) [sha256.Size]byte { return sha256.Sum256([]byte(s)) }
 
-func equalSealed(a, b *sealed) bool { return reflect.DeepEqual(a, b) }
+func equalChallengeState(a, b *challengeState) bool { return reflect.DeepEqual(a, b) }
 
-// breakable is a storage whose n-th operation of a kind fails.
-type breakable struct {
+// failingStorage is a storage whose n-th operation of a kind fails.
+type failingStorage struct {
 	logical.Storage
 	gets, puts, deletes int // operations until the failure; 0 never fails
 }
 
-var errBroken = errors.New("disk on fire")
+var errInjected = errors.New("disk on fire")
 
 func countdown(n *int) error {
 	if *n == 0 {
 		return nil
 	}
 	if *n--; *n == 0 {
-		return errBroken
+		return errInjected
 	}
 	return nil
 }
 
-func (b *breakable) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
+func (b *failingStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
 	if err := countdown(&b.gets); err != nil {
 		return nil, err
 	}
 	return b.Storage.Get(ctx, key)
 }
 
-func (b *breakable) Put(ctx context.Context, e *logical.StorageEntry) error {
+func (b *failingStorage) Put(ctx context.Context, e *logical.StorageEntry) error {
 	if err := countdown(&b.puts); err != nil {
 		return err
 	}
 	return b.Storage.Put(ctx, e)
 }
 
-func (b *breakable) Delete(ctx context.Context, key string) error {
+func (b *failingStorage) Delete(ctx context.Context, key string) error {
 	if err := countdown(&b.deletes); err != nil {
 		return err
 	}
@@ -67,39 +67,39 @@ func (b *breakable) Delete(ctx context.Context, key string) error {
 
 // wantStorageFailure fails unless a host hears that the storage failed and an
 // operator what the storage said.
-func wantStorageFailure(t *testing.T, m *mount, err, said error) {
+func wantStorageFailure(t *testing.T, m *testMount, err, cause error) {
 	t.Helper()
 	coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol looks at the type alone
-	if !ok || coded.Code() != http.StatusInternalServerError || coded.Error() != storageFailed {
+	if !ok || coded.Code() != http.StatusInternalServerError || coded.Error() != storageFailedMessage {
 		t.Errorf("a host hears %v", err)
 	}
-	if !strings.Contains(m.logged.String(), said.Error()) {
-		t.Errorf("log: %s", m.logged)
+	if !strings.Contains(m.logs.String(), cause.Error()) {
+		t.Errorf("log: %s", m.logs)
 	}
 }
 
 // Whatever read or write fails, there is an error without the storage's words,
 // and no token.
-func TestStorageFaultsDeny(t *testing.T) {
-	s := &breakable{Storage: new(logical.InmemStorage)}
-	w := newWorld(t, s)
+func TestStorageFailureDeniesLogin(t *testing.T) {
+	s := &failingStorage{Storage: new(logical.InmemStorage)}
+	f := newLoginFixture(t, s)
 	for _, op := range []struct {
-		name  string
-		count *int
-		least int
+		name        string
+		count       *int
+		minFailures int
 	}{
 		{"get", &s.gets, 6},
 		{"put", &s.puts, 2},
 	} {
 		failed := 0
 		for n := 1; ; n++ {
-			must.OK(t, s.Storage.Delete(t.Context(), pinPrefix+w.id(w.spire)))
-			must.OK(t, s.Storage.Delete(t.Context(), akKey(w.spire.AK)))
-			w.cold()
-			m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-			w.cold()
+			must.OK(t, s.Storage.Delete(t.Context(), pinPrefix+f.tpmID(f.spireTPM)))
+			must.OK(t, s.Storage.Delete(t.Context(), akKey(f.spireTPM.AK)))
+			f.dropCache()
+			m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+			f.dropCache()
 			*op.count = n
-			auth, err := w.login(m)
+			auth, err := f.login(m)
 			if *op.count > 0 { // the login has no n-th operation
 				*op.count = 0
 				must.OK(t, err)
@@ -109,153 +109,153 @@ func TestStorageFaultsDeny(t *testing.T) {
 			if auth != nil {
 				t.Fatalf("%s %d fails, and there is a token", op.name, n)
 			}
-			wantStorageFailure(t, w.mount, err, errBroken)
+			wantStorageFailure(t, f.testMount, err, errInjected)
 		}
-		if failed < op.least {
+		if failed < op.minFailures {
 			t.Errorf("only %d %ss of a login could fail", failed, op.name)
 		}
 	}
 }
 
-func TestStorageFaultsDenyChallenges(t *testing.T) {
-	s := &breakable{Storage: new(logical.InmemStorage)}
-	w := newWorld(t, s)
+func TestStorageFailureDeniesChallenge(t *testing.T) {
+	s := &failingStorage{Storage: new(logical.InmemStorage)}
+	f := newLoginFixture(t, s)
 	for n := 1; n <= 3; n++ {
-		w.cold()
+		f.dropCache()
 		s.gets = n
-		_, err := w.challenge(w.spire.Request("keylime"))
-		wantStorageFailure(t, w.mount, err, errBroken)
+		_, err := f.challenge(f.spireTPM.Request("keylime"))
+		wantStorageFailure(t, f.testMount, err, errInjected)
 	}
 }
 
 // InmemStorage's own faults, as OpenBao's tests use them.
-func TestInmemFaults(t *testing.T) {
+func TestInmemStorageFailureDeniesLogin(t *testing.T) {
 	s := new(logical.InmemStorage)
-	w := newWorld(t, s)
-	m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
+	f := newLoginFixture(t, s)
+	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 	s.FailPut(true)
-	if auth, err := w.login(m); err == nil || auth != nil {
+	if auth, err := f.login(m); err == nil || auth != nil {
 		t.Errorf("login without writes: %v, %v", auth, err)
 	}
 	s.FailPut(false)
-	m = w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-	w.b.store.records.Purge()
+	m = f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+	f.backend.cache.records.Purge()
 	s.FailGet(true)
-	if auth, err := w.login(m); err == nil || auth != nil {
+	if auth, err := f.login(m); err == nil || auth != nil {
 		t.Errorf("login without reads: %v, %v", auth, err)
 	}
 }
 
-// flaky is a transactional storage whose commits fail.
-type flaky struct {
+// failingCommitStorage is a transactional storage whose commits fail.
+type failingCommitStorage struct {
 	logical.TransactionalStorage
-	commit error
+	commitErr error
 }
 
-type flakyTx struct {
+type failingCommitTx struct {
 	logical.Transaction
-	commit error
+	commitErr error
 }
 
-func (f *flaky) wrap(tx logical.Transaction, err error) (logical.Transaction, error) {
-	return &flakyTx{Transaction: tx, commit: f.commit}, err
+func (f *failingCommitStorage) wrap(tx logical.Transaction, err error) (logical.Transaction, error) {
+	return &failingCommitTx{Transaction: tx, commitErr: f.commitErr}, err
 }
 
-func (f *flaky) BeginTx(ctx context.Context) (logical.Transaction, error) {
+func (f *failingCommitStorage) BeginTx(ctx context.Context) (logical.Transaction, error) {
 	return f.wrap(f.TransactionalStorage.BeginTx(ctx))
 }
 
-func (f *flaky) BeginReadOnlyTx(ctx context.Context) (logical.Transaction, error) {
+func (f *failingCommitStorage) BeginReadOnlyTx(ctx context.Context) (logical.Transaction, error) {
 	return f.wrap(f.TransactionalStorage.BeginReadOnlyTx(ctx))
 }
 
-func (f *flakyTx) Commit(ctx context.Context) error {
-	if f.commit != nil {
-		return errors.Join(f.commit, f.Rollback(ctx))
+func (f *failingCommitTx) Commit(ctx context.Context) error {
+	if f.commitErr != nil {
+		return errors.Join(f.commitErr, f.Rollback(ctx))
 	}
 	return f.Transaction.Commit(ctx)
 }
 
 // No commit, no token: over the plugin protocol a transaction that never began
 // shows only when it ends.
-func TestCommitFaultsDeny(t *testing.T) {
-	physical, err := inmem.NewInmem(nil, nil)
+func TestCommitFailureDeniesLogin(t *testing.T) {
+	backing, err := inmem.NewInmem(nil, nil)
 	must.OK(t, err)
-	s := &flaky{TransactionalStorage: logical.NewLogicalStorage(physical).(logical.TransactionalStorage)}
-	w := newWorld(t, s)
+	s := &failingCommitStorage{TransactionalStorage: logical.NewLogicalStorage(backing).(logical.TransactionalStorage)}
+	f := newLoginFixture(t, s)
 	for _, boot := range []uint32{0, 1} { // a first login, and one after a restart
-		before := w.content()
-		m := w.spire.AnswerWith(t, w.pose(w.spire, "keylime"), attest.LoginRequest{V: 1, Role: "keylime", Audience: audience},
+		before := f.snapshot()
+		m := f.spireTPM.AnswerWith(t, f.mustChallenge(f.spireTPM, "keylime"), attest.LoginRequest{V: 1, Role: "keylime", Audience: testAudience},
 			func(a *provertest.Attestation) { a.Restart = boot })
-		s.commit = errors.New("missing storage implementation")
-		auth, err := w.login(m)
+		s.commitErr = errors.New("missing storage implementation")
+		auth, err := f.login(m)
 		if auth != nil {
 			t.Error("a token for a login whose commit fails")
 		}
-		wantStorageFailure(t, w.mount, err, s.commit)
-		s.commit = nil
-		if !maps.Equal(before, w.content()) {
+		wantStorageFailure(t, f.testMount, err, s.commitErr)
+		s.commitErr = nil
+		if !maps.Equal(before, f.snapshot()) {
 			t.Error("a login whose commit failed was stored")
 		}
 		if boot == 0 {
-			w.in(w.spire, "keylime")
+			f.mustLogin(f.spireTPM, "keylime")
 		}
 	}
 }
 
 // A login that lost a race over its pin starts over.
-func TestLostRaceIsState(t *testing.T) {
-	if err := lostRace(errBroken); !errors.Is(err, errBroken) {
+func TestTransactionConflictBecomesStateRefusal(t *testing.T) {
+	if err := conflictToRefusal(errInjected); !errors.Is(err, errInjected) {
 		t.Errorf("%v", err)
 	}
 	var r *attest.Refusal
-	if err := lostRace(errors.New("rpc: transaction commit failed")); !errors.As(err, &r) || r.Rule != attest.RuleState {
+	if err := conflictToRefusal(errors.New("rpc: transaction commit failed")); !errors.As(err, &r) || r.Rule != attest.RuleState {
 		t.Errorf("%v", err)
 	}
 }
 
 // A host record and its index change together or not at all.
-func TestHostFaultsChangeNothing(t *testing.T) {
-	physical, err := inmem.NewInmem(nil, nil)
+func TestFailedHostWriteChangesNothing(t *testing.T) {
+	backing, err := inmem.NewInmem(nil, nil)
 	must.OK(t, err)
-	s := &flaky{TransactionalStorage: logical.NewLogicalStorage(physical).(logical.TransactionalStorage)}
-	w := newWorld(t, s)
-	w.in(w.spire, "keylime")
-	before := w.content()
-	s.commit = errors.New("transaction commit failed")
+	s := &failingCommitStorage{TransactionalStorage: logical.NewLogicalStorage(backing).(logical.TransactionalStorage)}
+	f := newLoginFixture(t, s)
+	f.mustLogin(f.spireTPM, "keylime")
+	before := f.snapshot()
+	s.commitErr = errors.New("transaction commit failed")
 	for _, request := range []struct {
 		op   logical.Operation
 		data map[string]any
 	}{
-		{logical.UpdateOperation, map[string]any{"tpm_ids": w.id(w.second)}},
+		{logical.UpdateOperation, map[string]any{"tpm_ids": f.tpmID(f.otherTPM)}},
 		{logical.DeleteOperation, nil},
 	} {
-		if _, err := w.request(request.op, "host/spire", request.data); !errors.Is(err, s.commit) {
+		if _, err := f.request(request.op, "host/spire", request.data); !errors.Is(err, s.commitErr) {
 			t.Errorf("%s: %v", request.op, err)
 		}
-		if !maps.Equal(before, w.content()) {
+		if !maps.Equal(before, f.snapshot()) {
 			t.Errorf("%s changed something", request.op)
 		}
 	}
 }
 
 // Records that do not parse deny, with a rule.
-func TestStoredGarbageDenies(t *testing.T) {
+func TestCorruptRecordDeniesLogin(t *testing.T) {
 	for _, key := range []string{"config", "role/keylime", "host/spire", "tpm/", "pin/", "ak/"} {
 		for _, garbage := range []string{"{", `{"ak":"AAAA"}`, `{"ak":"` + strings.Repeat("A", 86) + `=="}`, `[]`} {
 			t.Run(key+" "+garbage, func(t *testing.T) {
-				w := newPlainWorld(t)
-				w.write("role/keylime", map[string]any{"always_activate": true})
-				m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
+				f := newInmemLoginFixture(t)
+				f.write("role/keylime", map[string]any{"always_activate": true})
+				m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 				switch key {
 				case "tpm/", "pin/":
-					key += w.id(w.spire)
+					key += f.tpmID(f.spireTPM)
 				case "ak/":
-					key = akKey(w.spire.AK)
+					key = akKey(f.spireTPM.AK)
 				}
-				must.OK(t, w.s.Put(t.Context(), &logical.StorageEntry{Key: key, Value: []byte(garbage)}))
-				w.cold()
-				resp, err := w.request(logical.UpdateOperation, loginPath, body(t, m))
+				must.OK(t, f.storage.Put(t.Context(), &logical.StorageEntry{Key: key, Value: []byte(garbage)}))
+				f.dropCache()
+				resp, err := f.request(logical.UpdateOperation, loginPath, requestData(t, m))
 				if err == nil || resp != nil || !strings.HasPrefix(err.Error(), attest.RefusalPrefix) {
 					t.Fatalf("got %v, %v", resp, err)
 				}
@@ -264,22 +264,22 @@ func TestStoredGarbageDenies(t *testing.T) {
 	}
 }
 
-func TestNoRandomness(t *testing.T) {
-	w := newPlainWorld(t)
-	w.b.random = iotest.ErrReader(io.ErrUnexpectedEOF)
-	_, err := w.challenge(w.spire.Request("keylime"))
+func TestChallengeFailsWithoutRandomness(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	f.backend.random = iotest.ErrReader(io.ErrUnexpectedEOF)
+	_, err := f.challenge(f.spireTPM.Request("keylime"))
 	wantRefusal(t, err, attest.RuleInternal)
-	if _, err := newChallenges(w.b.random, "", nil); err == nil {
+	if _, err := newChallengeSealer(f.backend.random, "", nil); err == nil {
 		t.Error("a key without randomness")
 	}
 }
 
 // A panic anywhere becomes the refusal internal, without a token.
-func TestPanic(t *testing.T) {
-	w := newPlainWorld(t)
-	m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-	resp, err := w.b.HandleRequest(t.Context(), &logical.Request{
-		Operation: logical.UpdateOperation, Path: loginPath, Data: body(t, m), Storage: nil,
+func TestPanicBecomesInternalRefusal(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+	resp, err := f.backend.HandleRequest(t.Context(), &logical.Request{
+		Operation: logical.UpdateOperation, Path: loginPath, Data: requestData(t, m), Storage: nil,
 	})
 	wantRefusal(t, err, attest.RuleInternal)
 	if resp != nil {
@@ -288,19 +288,19 @@ func TestPanic(t *testing.T) {
 }
 
 // What only the active node can do goes there; its text makes OpenBao forward.
-func TestStandbyForwards(t *testing.T) {
-	w := newPlainWorld(t)
-	m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-	w.standby()
+func TestStandbyForwardsToActiveNode(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+	f.becomeStandby()
 	for _, request := range []struct {
 		op   logical.Operation
 		path string
 		data map[string]any
 	}{
-		{logical.UpdateOperation, challengePath, body(t, w.spire.Request("keylime"))},
+		{logical.UpdateOperation, challengePath, requestData(t, f.spireTPM.Request("keylime"))},
 		{logical.UpdateOperation, challengePath, map[string]any{"v": "x"}},
-		{logical.UpdateOperation, loginPath, body(t, m)},
-		{logical.AliasLookaheadOperation, loginPath, body(t, m)},
+		{logical.UpdateOperation, loginPath, requestData(t, m)},
+		{logical.AliasLookaheadOperation, loginPath, requestData(t, m)},
 		{logical.UpdateOperation, "config", nil},
 		{logical.CreateOperation, "role/new", nil},
 		{logical.UpdateOperation, "role/keylime", nil},
@@ -310,41 +310,41 @@ func TestStandbyForwards(t *testing.T) {
 		{logical.DeleteOperation, "host/spire", nil},
 		{logical.ReadOperation, "host/spire", nil}, // the active node knows when it was last seen
 	} {
-		if _, err := w.request(request.op, request.path, request.data); !errors.Is(err, logical.ErrReadOnly) {
+		if _, err := f.request(request.op, request.path, request.data); !errors.Is(err, logical.ErrReadOnly) {
 			t.Errorf("%s %s on a standby: %v", request.op, request.path, err)
 		}
 	}
-	for _, path := range []string{"config", "role/keylime", "tombstone/" + w.id(w.second), "baseline/none"} {
-		w.must(logical.ReadOperation, path, nil)
+	for _, path := range []string{"config", "role/keylime", "tombstone/" + f.tpmID(f.otherTPM), "baseline/none"} {
+		f.mustRequest(logical.ReadOperation, path, nil)
 	}
-	w.must(logical.ListOperation, "host/", nil)
-	w.must(logical.ResolveRoleOperation, loginPath, body(t, m))
+	f.mustRequest(logical.ListOperation, "host/", nil)
+	f.mustRequest(logical.ResolveRoleOperation, loginPath, requestData(t, m))
 }
 
 // A storage that turns out to be read-only in the middle of a login says so in
 // words that make OpenBao forward the request.
-func TestReadOnlyStorageIsPassedOn(t *testing.T) {
-	w := newPlainWorld(t)
-	m := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-	w.s = readOnly{w.s}
-	if _, err := w.login(m); !logical.ShouldForward(err) {
+func TestReadOnlyStorageErrorTriggersForwarding(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+	f.storage = readOnlyStorage{f.storage}
+	if _, err := f.login(m); !logical.ShouldForward(err) {
 		t.Errorf("got %v", err)
 	}
 }
 
-type readOnly struct{ logical.Storage }
+type readOnlyStorage struct{ logical.Storage }
 
-func (readOnly) Put(context.Context, *logical.StorageEntry) error { return logical.ErrReadOnly }
+func (readOnlyStorage) Put(context.Context, *logical.StorageEntry) error { return logical.ErrReadOnly }
 
 // What a client sent is for the log in quotes, and in part only.
-func TestPrintable(t *testing.T) {
-	for in, want := range map[string]string{
-		"plain":                          `"plain"`,
-		"\x1b[2J\u202e":                  `"\x1b[2J\u202e"`,
-		strings.Repeat("a", 2*maxDetail): `"` + strings.Repeat("a", maxDetail) + `\u2026"`,
+func TestQuoteDetail(t *testing.T) {
+	for input, want := range map[string]string{
+		"plain":                                `"plain"`,
+		"\x1b[2J\u202e":                        `"\x1b[2J\u202e"`,
+		strings.Repeat("a", 2*maxDetailLength): `"` + strings.Repeat("a", maxDetailLength) + `\u2026"`,
 	} {
-		if got := printable(in); got != want {
-			t.Errorf("%q becomes %s", in, got)
+		if got := quoteDetail(input); got != want {
+			t.Errorf("%q becomes %s", input, got)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func TestGoldenStorageKeys(t *testing.T) {
 	keys := []string{
 		configKey, fleetKey, quarantinesKey, keylimePollKey, keylimeUnknownKey,
 		rolePrefix, hostPrefix, tpmPrefix, certPrefix, serialPrefix, pinPrefix, akPrefix, tombstonePrefix,
-		ticketPrefix, pendingPrefix, baselinePrefix, verdictPrefix, reportPrefix, seenPrefix, approvalPrefix,
+		ticketPrefix, pendingPrefix, baselinePrefix, verdictPrefix, reportPrefix, lastSeenPrefix, approvalPrefix,
 		codePrefix, joinDocumentPrefix, keylimeHostPrefix, keylimeRemovalPrefix,
 	}
 	golden.Check(t, "storage-keys.golden", strings.Join(keys, "\n")+"\n", *update)

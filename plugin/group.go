@@ -12,79 +12,79 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// maxGroup is how many logins' writes go into one transaction.
-const maxGroup = 64
+// maxBatchSize is how many logins' writes go into one transaction.
+const maxBatchSize = 64
 
-// group writes what logins have learnt of different TPMs in common transactions:
+// batchWriter writes what logins have learnt of different TPMs in common transactions:
 // after a power cut ten thousand hosts each have a new boot to record, and a
 // transaction for each would take longer than all the rest of their logins.
-type group struct {
-	change func(context.Context, logical.Storage, func(logical.Storage) error) error
+type batchWriter struct {
+	transact func(context.Context, logical.Storage, func(logical.Storage) error) error
 
 	mu      sync.Mutex
 	running bool
-	queue   []*grouped
+	queue   []*writeRequest
 }
 
-// grouped is what one login wants written.
-type grouped struct {
+// writeRequest is what one login wants written.
+type writeRequest struct {
 	storage logical.Storage
-	writes  []write
+	writes  []writeFunc
 	done    chan error
 }
 
-// do returns when the writes are stored, or are known not to be. It waits also for
+// submit returns when the writes are stored, or are known not to be. It waits also for
 // a host that has gone: the caller's locks must hold until then.
-func (g *group) do(s logical.Storage, writes []write) error {
-	mine := &grouped{storage: s, writes: writes, done: make(chan error, 1)}
-	g.mu.Lock()
-	g.queue = append(g.queue, mine)
-	if !g.running {
-		g.running = true
-		go g.run()
+func (w *batchWriter) submit(s logical.Storage, writes []writeFunc) error {
+	req := &writeRequest{storage: s, writes: writes, done: make(chan error, 1)}
+	w.mu.Lock()
+	w.queue = append(w.queue, req)
+	if !w.running {
+		w.running = true
+		go w.run()
 	}
-	g.mu.Unlock()
-	return <-mine.done
+	w.mu.Unlock()
+	return <-req.done
 }
 
 // run writes group after group until nobody waits.
-func (g *group) run() {
-	for batch := g.next(); batch != nil; batch = g.next() {
-		err := g.write(batch...)
-		for _, one := range batch {
+func (w *batchWriter) run() {
+	for batch := w.nextBatch(); batch != nil; batch = w.nextBatch() {
+		err := w.commit(batch...)
+		for _, req := range batch {
 			if err == nil || len(batch) == 1 || errors.Is(err, context.DeadlineExceeded) {
-				one.done <- err
+				req.done <- err
 			} else {
-				one.done <- g.write(one) // not for another's fault
+				req.done <- w.commit(req) // not for another's fault
 			}
 		}
 	}
 }
 
-func (g *group) next() []*grouped {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	n := min(len(g.queue), maxGroup)
+func (w *batchWriter) nextBatch() []*writeRequest {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	n := min(len(w.queue), maxBatchSize)
 	if n == 0 {
-		g.running = false
+		w.running = false
 		return nil
 	}
-	batch := g.queue[:n:n]
-	g.queue = g.queue[n:]
+	batch := w.queue[:n:n]
+	w.queue = w.queue[n:]
 	return batch
 }
 
-// write turns a panic into an error: nothing above it would stop it.
-func (g *group) write(batch ...*grouped) (err error) {
+// commit turns a panic into an error: nothing above it would stop it.
+func (w *batchWriter) commit(batch ...*writeRequest) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = attest.Refuse(attest.RuleInternal, "panic: %v", p)
 		}
 	}()
-	return g.change(context.Background(), batch[0].storage, func(s logical.Storage) error {
-		for _, one := range batch {
-			for _, do := range one.writes {
-				if err := do(context.Background(), s); err != nil {
+	return w.transact(context.Background(), batch[0].storage, func(s logical.Storage) error {
+		for _, req := range batch {
+			for _, write := range req.writes {
+				if err := write(context.Background(), s); err != nil {
 					return err
 				}
 			}

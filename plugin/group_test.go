@@ -19,41 +19,41 @@ import (
 
 // Hundreds of logins at once share transactions, each hears about its own writes
 // only, and what one cannot write takes nothing from the others.
-func TestGroupedWrites(t *testing.T) {
-	s := storages(t)["transactional"]
+func TestBatchWriterSharesTransactionsAndIsolatesErrors(t *testing.T) {
+	s := testStorages(t)["transactional"]
 	var transactions atomic.Int64
-	first := make(chan struct{})
-	g := &group{change: func(ctx context.Context, s logical.Storage, do func(logical.Storage) error) error {
+	unblock := make(chan struct{})
+	w := &batchWriter{transact: func(ctx context.Context, s logical.Storage, fn func(logical.Storage) error) error {
 		if transactions.Add(1) == 1 {
-			<-first
+			<-unblock
 		}
-		return logical.WithTransaction(ctx, s, do)
+		return logical.WithTransaction(ctx, s, fn)
 	}}
-	const logins, bad = 300, 217
+	const logins, failingLogin = 300, 217
 	var wg sync.WaitGroup
 	for i := range logins {
 		wg.Go(func() {
-			err := g.do(s, []write{
+			err := w.submit(s, []writeFunc{
 				func(ctx context.Context, s logical.Storage) error { return save(ctx, s, fmt.Sprintf("a/%d", i), i) },
 				func(ctx context.Context, s logical.Storage) error {
-					if i == bad {
-						return errBroken
+					if i == failingLogin {
+						return errInjected
 					}
 					return save(ctx, s, fmt.Sprintf("b/%d", i), i)
 				},
 			})
-			if (i == bad) != errors.Is(err, errBroken) {
+			if (i == failingLogin) != errors.Is(err, errInjected) {
 				t.Errorf("login %d: %v", i, err)
 			}
 		})
 	}
-	close(first)
+	close(unblock)
 	wg.Wait()
 	for i := range logins {
 		for _, prefix := range []string{"a", "b"} {
 			entry, err := s.Get(t.Context(), fmt.Sprintf("%s/%d", prefix, i))
 			must.OK(t, err)
-			if (entry != nil) != (i != bad) {
+			if (entry != nil) != (i != failingLogin) {
 				t.Errorf("%s/%d stored: %v", prefix, i, entry != nil)
 			}
 		}
@@ -62,9 +62,9 @@ func TestGroupedWrites(t *testing.T) {
 		t.Errorf("%d transactions for %d logins", n, logins)
 	}
 	for deadline := time.Now().Add(time.Minute); ; runtime.Gosched() {
-		g.mu.Lock()
-		running := g.running
-		g.mu.Unlock()
+		w.mu.Lock()
+		running := w.running
+		w.mu.Unlock()
 		if !running {
 			return
 		}

@@ -20,241 +20,241 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// many is how many hosts a mount must bear.
-const many = 10_000
+// largeFleetSize is how many hosts a mount must bear.
+const largeFleetSize = 10_000
 
-// numbered is a TPM ID that nobody has.
-func numbered(n int) string {
+// fakeTPMID is a TPM ID that nobody has.
+func fakeTPMID(n int) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "TPM %d", n))
 	return "sha256-" + hex.EncodeToString(sum[:])
 }
 
-// line is one host of an inventory.
-type line map[string]any
+// inventoryLine is one host of an inventory.
+type inventoryLine map[string]any
 
-// inventory are the lines of n hosts.
-func inventory(n int) []line {
-	lines := make([]line, n)
+// newInventory are the lines of n hosts.
+func newInventory(n int) []inventoryLine {
+	lines := make([]inventoryLine, n)
 	for i := range lines {
-		lines[i] = line{"name": fmt.Sprintf("host-%05d", i), "tpm_ids": []string{numbered(i)}, "roles": []string{"allow-list"}}
+		lines[i] = inventoryLine{"name": fmt.Sprintf("host-%05d", i), "tpm_ids": []string{fakeTPMID(i)}, "roles": []string{"allow-list"}}
 	}
 	return lines
 }
 
-func text(t testing.TB, lines []line) string {
+func inventoryJSON(t testing.TB, lines []inventoryLine) string {
 	t.Helper()
 	b, err := json.Marshal(lines)
 	must.OK(t, err)
 	return string(b)
 }
 
-// imported is the answer to an import.
-type imported struct {
+// importResult is the answer to an import.
+type importResult struct {
 	created, changed, unchanged []string
 	refused                     map[string]any
 }
 
-func (i imported) is(created, changed, unchanged string) bool {
+func (i importResult) equals(created, changed, unchanged string) bool {
 	return strings.Join(i.created, ",") == created && strings.Join(i.changed, ",") == changed &&
 		strings.Join(i.unchanged, ",") == unchanged && len(i.refused) == 0
 }
 
-func (f *fleet) imports(dry bool, lines ...line) imported {
+func (f *fleetFixture) importHosts(dryRun bool, lines ...inventoryLine) importResult {
 	f.t.Helper()
-	got, _ := f.importsText(dry, text(f.t, lines))
+	got, _ := f.importRaw(dryRun, inventoryJSON(f.t, lines))
 	return got
 }
 
-// importsText is an import, and the error that an operator hears.
-func (f *fleet) importsText(dry bool, hosts any) (got imported, said string) {
+// importRaw is an import, and the error that an operator hears.
+func (f *fleetFixture) importRaw(dryRun bool, hosts any) (got importResult, msg string) {
 	f.t.Helper()
-	resp, err := f.request(logical.UpdateOperation, "inventory", map[string]any{"hosts": hosts, "dry_run": dry})
+	resp, err := f.request(logical.UpdateOperation, "inventory", map[string]any{"hosts": hosts, "dry_run": dryRun})
 	must.OK(f.t, err)
 	data := resp.Data
 	if resp.IsError() {
-		said = resp.Error().Error()
+		msg = resp.Error().Error()
 		if data, _ = data["data"].(map[string]any); data == nil {
-			return got, said
+			return got, msg
 		}
 	}
-	if data["dry_run"] != dry {
+	if data["dry_run"] != dryRun {
 		f.t.Errorf("dry_run is %v", data["dry_run"])
 	}
-	got = imported{
+	got = importResult{
 		created: data["created"].([]string), changed: data["changed"].([]string),
 		unchanged: data["unchanged"].([]string), refused: data["refused"].(map[string]any),
 	}
-	if !dry && (len(got.refused) > 0) != (said != "") {
-		f.t.Errorf("refused %v, the operator hears %q", got.refused, said)
+	if !dryRun && (len(got.refused) > 0) != (msg != "") {
+		f.t.Errorf("refused %v, the operator hears %q", got.refused, msg)
 	}
-	return got, said
+	return got, msg
 }
 
-func TestInventory(t *testing.T) {
-	eachStorage(t, func(t *testing.T, f *fleet) {
-		tpm, other := f.tpm(), f.tpm()
-		sum, _ := f.certificateOf(other.EKCertificate)
-		f.write("host/old", map[string]any{"tpm_ids": numbered(1), "roles": "allow-list"})
-		lines := []line{
-			{"name": "spire", "tpm_ids": []string{idOf(t, tpm)}, "roles": []string{"Allow-List"}},
+func TestInventoryImport(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		tpm, other := f.newTPM(), f.newTPM()
+		sum, _ := f.certificateHashes(other.EKCertificate)
+		f.write("host/old", map[string]any{"tpm_ids": fakeTPMID(1), "roles": "allow-list"})
+		lines := []inventoryLine{
+			{"name": "spire", "tpm_ids": []string{tpmIDOf(t, tpm)}, "roles": []string{"Allow-List"}},
 			{"name": "auth", "ek_certificate_sha256": sum, "roles": "allow-list,pending"},
 			{"name": "old", "roles": []string{"pending"}},
 		}
-		before := f.content()
-		if got := f.imports(true, lines...); !got.is("spire,auth", "old", "") {
+		before := f.snapshot()
+		if got := f.importHosts(true, lines...); !got.equals("spire,auth", "old", "") {
 			t.Errorf("dry run: %v", got)
 		}
-		f.wantContent(before)
-		if got := f.imports(false, lines...); !got.is("spire,auth", "old", "") {
+		f.wantStorageUnchanged(before)
+		if got := f.importHosts(false, lines...); !got.equals("spire,auth", "old", "") {
 			t.Errorf("import: %v", got)
 		}
-		f.gets(tpm, to(byAllowList))
-		f.gets(other, to(byPending))
-		if h := f.read("host/old"); h["tpm_ids"].([]attest.TPMID)[0] != attest.TPMID(numbered(1)) || h["roles"].([]string)[0] != "pending" {
+		f.mustLogin(tpm, loginAs(methodAllowList))
+		f.mustLogin(other, loginAs(methodPending))
+		if h := f.read("host/old"); h["tpm_ids"].([]attest.TPMID)[0] != attest.TPMID(fakeTPMID(1)) || h["roles"].([]string)[0] != "pending" {
 			t.Errorf("host is %v", h)
 		}
 
 		// Again it changes nothing, whatever the hosts did meanwhile.
-		before = f.content()
-		if got := f.imports(false, lines...); !got.is("", "", "spire,auth,old") {
+		before = f.snapshot()
+		if got := f.importHosts(false, lines...); !got.equals("", "", "spire,auth,old") {
 			t.Errorf("again: %v", got)
 		}
-		f.wantContent(before)
+		f.wantStorageUnchanged(before)
 	})
 }
 
 // Each mistake is told by its line or host, and any of them keeps all from being
 // changed.
-func TestInventoryMistakes(t *testing.T) {
-	f := newTransactionalFleet(t)
-	f.write("host/taken", map[string]any{"tpm_ids": numbered(1)})
-	f.write("host/gone", map[string]any{"tpm_ids": numbered(2)})
-	f.must(logical.DeleteOperation, "host/gone", nil)
-	good := line{"name": "good", "tpm_ids": []string{numbered(3)}}
-	sum := strings.TrimPrefix(numbered(5), "sha256-")
-	before := f.content()
-	for name, row := range map[string]struct {
-		lines       []line
-		where, what string
+func TestInvalidInventoryChangesNothing(t *testing.T) {
+	f := newTxFleetFixture(t)
+	f.write("host/taken", map[string]any{"tpm_ids": fakeTPMID(1)})
+	f.write("host/gone", map[string]any{"tpm_ids": fakeTPMID(2)})
+	f.mustRequest(logical.DeleteOperation, "host/gone", nil)
+	good := inventoryLine{"name": "good", "tpm_ids": []string{fakeTPMID(3)}}
+	sum := strings.TrimPrefix(fakeTPMID(5), "sha256-")
+	before := f.snapshot()
+	for name, tc := range map[string]struct {
+		lines               []inventoryLine
+		wantKey, wantReason string
 	}{
-		"null":          {[]line{nil, good}, "line 1", "object"},
-		"no name":       {[]line{good, {"tpm_ids": numbered(4)}}, "line 2", "name"},
-		"bad name":      {[]line{{"name": "a.b", "tpm_ids": numbered(4)}}, "line 1", "name"},
-		"unknown field": {[]line{{"name": "new", "tpm_id": numbered(4)}}, "line 1", "tpm_id"},
-		"wrong type":    {[]line{{"name": "new", "allow_uncertified_ek": "perhaps"}}, "line 1", "allow_uncertified_ek"},
-		"no key":        {[]line{good, {"name": "new"}}, "new", "missing endorsement key"},
-		"bad TPM ID":    {[]line{{"name": "new", "tpm_ids": "sha256-0"}}, "new", "tpm_ids"},
-		"taken TPM ID":  {[]line{good, {"name": "new", "tpm_ids": numbered(1)}}, "new", "taken"},
-		"buried TPM ID": {[]line{good, {"name": "new", "tpm_ids": numbered(2)}}, "new", "tombstone"},
-		"TPM ID twice":  {[]line{good, {"name": "new", "tpm_ids": numbered(3)}}, "new", "twice"},
-		"name twice":    {[]line{good, {"name": "good", "tpm_ids": numbered(4)}}, "good", "twice"},
-		"certificate twice": {[]line{
+		"null":          {[]inventoryLine{nil, good}, "line 1", "object"},
+		"no name":       {[]inventoryLine{good, {"tpm_ids": fakeTPMID(4)}}, "line 2", "name"},
+		"bad name":      {[]inventoryLine{{"name": "a.b", "tpm_ids": fakeTPMID(4)}}, "line 1", "name"},
+		"unknown field": {[]inventoryLine{{"name": "new", "tpm_id": fakeTPMID(4)}}, "line 1", "tpm_id"},
+		"wrong type":    {[]inventoryLine{{"name": "new", "allow_uncertified_ek": "perhaps"}}, "line 1", "allow_uncertified_ek"},
+		"no key":        {[]inventoryLine{good, {"name": "new"}}, "new", "missing endorsement key"},
+		"bad TPM ID":    {[]inventoryLine{{"name": "new", "tpm_ids": "sha256-0"}}, "new", "tpm_ids"},
+		"taken TPM ID":  {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(1)}}, "new", "taken"},
+		"buried TPM ID": {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(2)}}, "new", "tombstone"},
+		"TPM ID twice":  {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(3)}}, "new", "twice"},
+		"name twice":    {[]inventoryLine{good, {"name": "good", "tpm_ids": fakeTPMID(4)}}, "good", "twice"},
+		"certificate twice": {[]inventoryLine{
 			{"name": "new", "ek_certificate_sha256": sum}, {"name": "newer", "ek_certificate_sha256": strings.ToUpper(sum)},
 		}, "newer", "twice"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f.t = t
-			got, heard := f.importsText(false, text(t, row.lines))
-			if said, _ := got.refused[row.where].(string); len(got.refused) != 1 || !strings.Contains(said, row.what) {
+			got, errText := f.importRaw(false, inventoryJSON(t, tc.lines))
+			if reason, _ := got.refused[tc.wantKey].(string); len(got.refused) != 1 || !strings.Contains(reason, tc.wantReason) {
 				t.Errorf("refused: %v", got.refused)
 			}
-			if !strings.Contains(heard, "nothing was changed. "+row.where+": ") || len(got.created) != 0 {
-				t.Errorf("the operator hears %q, created: %v", heard, got.created)
+			if !strings.Contains(errText, "nothing was changed. "+tc.wantKey+": ") || len(got.created) != 0 {
+				t.Errorf("the operator hears %q, created: %v", errText, got.created)
 			}
-			f.wantContent(before)
+			f.wantStorageUnchanged(before)
 		})
 	}
 	f.t = t
-	one := text(t, []line{good})
-	for _, hosts := range []string{"", "spire", "{}", one + "x", one + one, one[1 : len(one)-1]} {
-		f.refuses(logical.UpdateOperation, "inventory", map[string]any{"hosts": hosts})
+	single := inventoryJSON(t, []inventoryLine{good})
+	for _, hosts := range []string{"", "spire", "{}", single + "x", single + single, single[1 : len(single)-1]} {
+		f.wantUserError(logical.UpdateOperation, "inventory", map[string]any{"hosts": hosts})
 	}
 	for _, hosts := range []any{`["spire"]`, `[[]]`, `[1]`, []any{"spire", "auth"}, []any{1}, []any{[]any{}}} {
-		if got, _ := f.importsText(false, hosts); got.refused["line 1"] != "is not an object" {
+		if got, _ := f.importRaw(false, hosts); got.refused["line 1"] != "is not an object" {
 			t.Errorf("%v: refused %v", hosts, got.refused)
 		}
 	}
-	f.wantContent(before)
+	f.wantStorageUnchanged(before)
 }
 
 // A short inventory may be the array itself.
-func TestInventoryAsArray(t *testing.T) {
-	f := newTransactionalFleet(t)
-	lines := inventory(3)
-	resp := f.write("inventory", body(t, map[string]any{"hosts": lines[:1]}))
+func TestInventoryAcceptsJSONArray(t *testing.T) {
+	f := newTxFleetFixture(t)
+	lines := newInventory(3)
+	resp := f.write("inventory", requestData(t, map[string]any{"hosts": lines[:1]}))
 	if created := resp.Data["created"].([]string); !slices.Equal(created, []string{"host-00000"}) {
 		t.Errorf("created: %v", created)
 	}
-	resp = f.write("inventory", body(t, map[string]any{"hosts": lines}))
+	resp = f.write("inventory", requestData(t, map[string]any{"hosts": lines}))
 	if created := resp.Data["created"].([]string); !slices.Equal(created, []string{"host-00001", "host-00002"}) {
 		t.Errorf("created: %v", created)
 	}
-	before := f.content()
-	if got := f.imports(false, lines...); !got.is("", "", "host-00000,host-00001,host-00002") {
+	before := f.snapshot()
+	if got := f.importHosts(false, lines...); !got.equals("", "", "host-00000,host-00001,host-00002") {
 		t.Errorf("as text: %v", got)
 	}
-	f.wantContent(before)
+	f.wantStorageUnchanged(before)
 }
 
 // All mistakes are told at once.
-func TestInventoryTellsAllMistakes(t *testing.T) {
-	f := newTransactionalFleet(t)
-	lines := inventory(50)
+func TestInventoryReportsAllErrors(t *testing.T) {
+	f := newTxFleetFixture(t)
+	lines := newInventory(50)
 	for _, l := range lines {
 		l["tpm_ids"] = "nonsense"
 	}
-	if got := f.imports(false, lines...); len(got.refused) != len(lines) {
+	if got := f.importHosts(false, lines...); len(got.refused) != len(lines) {
 		t.Errorf("%d of %d mistakes told", len(got.refused), len(lines))
 	}
 }
 
-// counting is a transactional storage that notes what each transaction writes.
-type counting struct {
+// countingStorage is a transactional storage that notes what each transaction writes.
+type countingStorage struct {
 	logical.TransactionalStorage
-	commits []transaction
+	commits []txStats
 }
 
-type transaction struct{ writes, bytes int }
+type txStats struct{ writes, bytes int }
 
 type countingTx struct {
 	logical.Transaction
-	all *[]transaction
-	now transaction
+	commits *[]txStats
+	current txStats
 }
 
-func newCounting(t testing.TB) *counting {
+func newCountingStorage(t testing.TB) *countingStorage {
 	t.Helper()
-	physical, err := inmem.NewInmem(nil, nil)
+	backing, err := inmem.NewInmem(nil, nil)
 	must.OK(t, err)
-	return &counting{TransactionalStorage: logical.NewLogicalStorage(physical).(logical.TransactionalStorage)}
+	return &countingStorage{TransactionalStorage: logical.NewLogicalStorage(backing).(logical.TransactionalStorage)}
 }
 
-func (c *counting) BeginTx(ctx context.Context) (logical.Transaction, error) {
+func (c *countingStorage) BeginTx(ctx context.Context) (logical.Transaction, error) {
 	tx, err := c.TransactionalStorage.BeginTx(ctx)
-	return &countingTx{Transaction: tx, all: &c.commits}, err
+	return &countingTx{Transaction: tx, commits: &c.commits}, err
 }
 
-func (c *counting) Put(ctx context.Context, entry *logical.StorageEntry) error {
-	c.commits = append(c.commits, transaction{1, len(entry.Value)})
+func (c *countingStorage) Put(ctx context.Context, entry *logical.StorageEntry) error {
+	c.commits = append(c.commits, txStats{1, len(entry.Value)})
 	return c.TransactionalStorage.Put(ctx, entry)
 }
 
 func (c *countingTx) Put(ctx context.Context, entry *logical.StorageEntry) error {
-	c.now.writes++
-	c.now.bytes += len(entry.Key) + len(entry.Value)
+	c.current.writes++
+	c.current.bytes += len(entry.Key) + len(entry.Value)
 	return c.Transaction.Put(ctx, entry)
 }
 
 func (c *countingTx) Delete(ctx context.Context, key string) error {
-	c.now.writes++
-	c.now.bytes += len(key)
+	c.current.writes++
+	c.current.bytes += len(key)
 	return c.Transaction.Delete(ctx, key)
 }
 
 func (c *countingTx) Commit(ctx context.Context) error {
 	err := c.Transaction.Commit(ctx)
-	if err == nil && c.now.writes > 0 {
-		*c.all = append(*c.all, c.now)
+	if err == nil && c.current.writes > 0 {
+		*c.commits = append(*c.commits, c.current)
 	}
 	return err
 }
@@ -266,7 +266,7 @@ const (
 	maxTransactionBytes  = 512 << 10
 )
 
-func wantBounded(t *testing.T, commits []transaction) {
+func wantTransactionsBounded(t *testing.T, commits []txStats) {
 	t.Helper()
 	for _, c := range commits {
 		if c.writes > maxTransactionWrites || c.bytes > maxTransactionBytes {
@@ -276,26 +276,28 @@ func wantBounded(t *testing.T, commits []transaction) {
 }
 
 // Many hosts fit one request, transactions are bounded, and the same again writes nothing.
-func TestInventoryOfManyHosts(t *testing.T) { inventoryOf(t, 5*inventoryBatch) }
+func TestLargeInventoryUsesBoundedTransactions(t *testing.T) {
+	testLargeInventory(t, 5*inventoryBatchSize)
+}
 
-func inventoryOf(t *testing.T, hosts int) {
+func testLargeInventory(t *testing.T, hosts int) {
 	t.Parallel()
-	s := newCounting(t)
-	f := newFleet(t, s)
-	lines := inventory(hosts)
-	message, err := json.Marshal(map[string]any{"hosts": text(t, lines)})
+	s := newCountingStorage(t)
+	f := newFleetFixture(t, s)
+	lines := newInventory(hosts)
+	message, err := json.Marshal(map[string]any{"hosts": inventoryJSON(t, lines)})
 	must.OK(t, err)
 	if len(message) > 3<<20 {
 		t.Errorf("%d hosts are a request of %d bytes", hosts, len(message))
 	}
 	s.commits = nil
-	if got := f.imports(false, lines...); len(got.created) != hosts || len(got.refused) != 0 {
+	if got := f.importHosts(false, lines...); len(got.created) != hosts || len(got.refused) != 0 {
 		t.Fatalf("%d created, refused: %v", len(got.created), got.refused)
 	}
-	wantBounded(t, s.commits)
+	wantTransactionsBounded(t, s.commits)
 	t.Logf("%d hosts: %d bytes of request, %d transactions", hosts, len(message), len(s.commits))
 	s.commits = nil
-	if got := f.imports(false, lines...); len(got.unchanged) != hosts || len(s.commits) != 0 {
+	if got := f.importHosts(false, lines...); len(got.unchanged) != hosts || len(s.commits) != 0 {
 		t.Errorf("again: %d unchanged, %d transactions", len(got.unchanged), len(s.commits))
 	}
 
@@ -304,32 +306,32 @@ func inventoryOf(t *testing.T, hosts int) {
 		l["roles"] = "pending"
 	}
 	lines[hosts-1]["tpm_ids"] = "nonsense"
-	if got := f.imports(false, lines...); len(got.refused) != 1 || len(s.commits) != 0 {
+	if got := f.importHosts(false, lines...); len(got.refused) != 1 || len(s.commits) != 0 {
 		t.Errorf("refused: %v, %d transactions", got.refused, len(s.commits))
 	}
-	f.gets(f.enrolled("one-more"), to(byAllowList))
+	f.mustLogin(f.newEnrolledTPM("one-more"), loginAs(methodAllowList))
 }
 
 // Pages of the lists are complete and bounded.
-func TestPagesOfHosts(t *testing.T) {
+func TestHostListPagination(t *testing.T) {
 	t.Parallel()
-	f := newTransactionalFleet(t)
+	f := newTxFleetFixture(t)
 	const hosts = 2500
-	f.imports(false, inventory(hosts)...)
-	for _, row := range []struct{ asked, want int }{{0, maxDetailed}, {-1, maxDetailed}, {5000, maxDetailed}, {700, 700}, {1, 1}} {
-		resp := f.must(logical.ListOperation, "hosts/detailed", map[string]any{"limit": row.asked})
-		if keys := resp.Data["keys"].([]string); len(keys) != row.want || len(resp.Data["key_info"].(map[string]any)) != row.want {
-			t.Errorf("limit %d lists %d", row.asked, len(keys))
+	f.importHosts(false, newInventory(hosts)...)
+	for _, tc := range []struct{ limit, want int }{{0, maxDetailedPageSize}, {-1, maxDetailedPageSize}, {5000, maxDetailedPageSize}, {700, 700}, {1, 1}} {
+		resp := f.mustRequest(logical.ListOperation, "hosts/detailed", map[string]any{"limit": tc.limit})
+		if keys := resp.Data["keys"].([]string); len(keys) != tc.want || len(resp.Data["key_info"].(map[string]any)) != tc.want {
+			t.Errorf("limit %d lists %d", tc.limit, len(keys))
 		}
-		if want := fmt.Sprintf("after=host-%05d", row.want-1); len(resp.Warnings) != 1 || !strings.Contains(resp.Warnings[0], want) {
-			t.Errorf("limit %d: warnings %q, want %s", row.asked, resp.Warnings, want)
+		if want := fmt.Sprintf("after=host-%05d", tc.want-1); len(resp.Warnings) != 1 || !strings.Contains(resp.Warnings[0], want) {
+			t.Errorf("limit %d: warnings %q, want %s", tc.limit, resp.Warnings, want)
 		}
 	}
 	for path, limit := range map[string]int{"hosts/detailed/": 0, "host/": 900} {
 		all := map[string]bool{}
 		pages, after := 0, ""
 		for {
-			resp := f.must(logical.ListOperation, path, map[string]any{"after": after, "limit": limit})
+			resp := f.mustRequest(logical.ListOperation, path, map[string]any{"after": after, "limit": limit})
 			keys, _ := resp.Data["keys"].([]string)
 			if len(keys) < 700 && len(resp.Warnings) != 0 {
 				t.Errorf("the last page says %q", resp.Warnings)
@@ -349,7 +351,7 @@ func TestPagesOfHosts(t *testing.T) {
 			t.Errorf("%s: %d hosts on %d pages", path, len(all), pages)
 		}
 	}
-	info := f.must(logical.ListOperation, "hosts/detailed", map[string]any{"limit": 1}).Data["key_info"].(map[string]any)["host-00000"]
+	info := f.mustRequest(logical.ListOperation, "hosts/detailed", map[string]any{"limit": 1}).Data["key_info"].(map[string]any)["host-00000"]
 	if read := f.read("host/host-00000"); fmt.Sprint(info) != fmt.Sprint(read) || len(slices.Collect(maps.Keys(read))) < 10 {
 		t.Errorf("list says %v, read says %v", info, read)
 	}

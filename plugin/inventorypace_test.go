@@ -11,39 +11,39 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// sluggish is a storage that takes time to begin and to commit a transaction, and a
+// slowStorage is a storage that takes time to begin and to commit a transaction, and a
 // millisecond for each write.
-type sluggish struct {
-	*counting
-	begin, commit time.Duration
+type slowStorage struct {
+	*countingStorage
+	beginDelay, commitDelay time.Duration
 }
 
-type sluggishTx struct {
+type slowTx struct {
 	logical.Transaction
-	commit time.Duration
+	commitDelay time.Duration
 }
 
-func (s *sluggish) BeginTx(ctx context.Context) (logical.Transaction, error) {
-	time.Sleep(s.begin)
-	tx, err := s.counting.BeginTx(ctx)
-	return &sluggishTx{tx, s.commit}, err
+func (s *slowStorage) BeginTx(ctx context.Context) (logical.Transaction, error) {
+	time.Sleep(s.beginDelay)
+	tx, err := s.countingStorage.BeginTx(ctx)
+	return &slowTx{tx, s.commitDelay}, err
 }
 
-func (tx *sluggishTx) Put(ctx context.Context, entry *logical.StorageEntry) error {
+func (tx *slowTx) Put(ctx context.Context, entry *logical.StorageEntry) error {
 	time.Sleep(time.Millisecond)
 	return tx.Transaction.Put(ctx, entry)
 }
 
-func (tx *sluggishTx) Commit(ctx context.Context) error {
-	time.Sleep(tx.commit)
+func (tx *slowTx) Commit(ctx context.Context) error {
+	time.Sleep(tx.commitDelay)
 	return tx.Transaction.Commit(ctx)
 }
 
-// An import keeps logins waiting for maxHold at a time, and longer only where a
+// An import keeps logins waiting for maxImportTxDuration at a time, and longer only where a
 // transaction itself takes longer: it then writes for as long as that. Time is that of
 // the test's own clock, and the speed of the machine makes no difference.
-func TestInventoryPace(t *testing.T) {
-	for name, row := range map[string]struct {
+func TestInventoryTransactionLengthAdaptsToStorage(t *testing.T) {
+	for name, tc := range map[string]struct {
 		begin, commit time.Duration
 		want          int // transactions for 200 hosts of two writes each
 	}{
@@ -54,15 +54,15 @@ func TestInventoryPace(t *testing.T) {
 		"a little slower": {30 * time.Millisecond, 30 * time.Millisecond, 7},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newCounting(t)
-			f := newFleet(t, s)
+			s := newCountingStorage(t)
+			f := newFleetFixture(t, s)
 			synctest.Test(t, func(t *testing.T) {
-				f.t, f.s, s.commits = t, &sluggish{s, row.begin, row.commit}, nil
-				if got := f.imports(false, inventory(inventoryBatch)...); len(got.created) != inventoryBatch {
+				f.t, f.storage, s.commits = t, &slowStorage{s, tc.begin, tc.commit}, nil
+				if got := f.importHosts(false, newInventory(inventoryBatchSize)...); len(got.created) != inventoryBatchSize {
 					t.Errorf("created %d hosts, refused: %v", len(got.created), got.refused)
 				}
-				if len(s.commits) != row.want {
-					t.Errorf("%d transactions, want %d", len(s.commits), row.want)
+				if len(s.commits) != tc.want {
+					t.Errorf("%d transactions, want %d", len(s.commits), tc.want)
 				}
 			})
 		})

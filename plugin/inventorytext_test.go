@@ -14,13 +14,13 @@ import (
 
 // utf16File is a text as Windows saves it, after it went through JSON as OpenBao's
 // command line sends it: the two bytes of the mark are no text.
-func utf16File(t *testing.T, text string, big bool) string {
+func utf16File(t *testing.T, text string, bigEndian bool) string {
 	t.Helper()
 	file := []byte{0xff, 0xfe}
 	for _, unit := range utf16.Encode([]rune(text)) {
 		file = append(file, byte(unit), byte(unit>>8))
 	}
-	if big {
+	if bigEndian {
 		for i := 0; i < len(file); i += 2 {
 			file[i], file[i+1] = file[i+1], file[i]
 		}
@@ -33,8 +33,8 @@ func utf16File(t *testing.T, text string, big bool) string {
 }
 
 // Lists as people keep them: what is clear is taken.
-func TestInventoryForms(t *testing.T) {
-	id := tpmID(1)
+func TestInventoryAcceptedFormats(t *testing.T) {
+	id := sequentialTPMID(1)
 	hash := strings.TrimPrefix(id, "sha256-")
 	array := `[{"name": "spire", "tpm_ids": ["` + id + `"], "roles": ["allow-list"]}]`
 	table := "name,tpm_ids,roles\nspire," + id + ",allow-list\n"
@@ -58,10 +58,10 @@ func TestInventoryForms(t *testing.T) {
 		"two roles":              "name,tpm_ids,roles\nspire," + id + ",\"allow-list, allow-list\"\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newTransactionalFleet(t)
-			got, said := f.importsText(false, hosts)
-			if !got.is("spire", "", "") || said != "" {
-				t.Fatalf("%+v, %s", got, said)
+			f := newTxFleetFixture(t)
+			got, msg := f.importRaw(false, hosts)
+			if !got.equals("spire", "", "") || msg != "" {
+				t.Fatalf("%+v, %s", got, msg)
 			}
 			h := f.read("host/spire")
 			if ids := h["tpm_ids"].([]attest.TPMID); len(ids) != 1 || string(ids[0]) != id || h["roles"].([]string)[0] != "allow-list" {
@@ -72,10 +72,10 @@ func TestInventoryForms(t *testing.T) {
 }
 
 // What is not clear is refused by its cause, and by its line.
-func TestInventoryFormsRefused(t *testing.T) {
-	f := newTransactionalFleet(t)
-	before := f.content()
-	for name, row := range map[string]struct{ hosts, says string }{
+func TestInventoryRejectsMalformedInput(t *testing.T) {
+	f := newTxFleetFixture(t)
+	before := f.snapshot()
+	for name, tc := range map[string]struct{ hosts, wantErr string }{
 		"nothing":            {"", "neither a JSON array"},
 		"prose":              {"spire", "neither a JSON array"},
 		"broken JSON":        {"[\n {\"name\": \"spire\"},\n {\"name\" \"auth\"}\n]", "line 3"},
@@ -84,31 +84,31 @@ func TestInventoryFormsRefused(t *testing.T) {
 		"one host":           {`{"name": "spire"}`, "single object"},
 		"unknown column":     {"name,serial\nspire,1\n", `unknown field "serial"`},
 		"column twice":       {"name,roles,roles\nspire,a,b\n", "duplicate column roles"},
-		"no names":           {"tpm_ids\n" + tpmID(1) + "\n", "no column name"},
-		"short line":         {"name,tpm_ids\nspire," + tpmID(1) + "\nauth\n", "auth: missing endorsement key"},
-		"long line":          {"name,tpm_ids\nspire," + tpmID(1) + ",x\n", "line 2: \"x\" is in a column without a name"},
-		"bad name":           {"name,tpm_ids\n\nspire," + tpmID(1) + "\na.b," + tpmID(2) + "\n", "line 4: invalid host name"},
+		"no names":           {"tpm_ids\n" + sequentialTPMID(1) + "\n", "no column name"},
+		"short line":         {"name,tpm_ids\nspire," + sequentialTPMID(1) + "\nauth\n", "auth: missing endorsement key"},
+		"long line":          {"name,tpm_ids\nspire," + sequentialTPMID(1) + ",x\n", "line 2: \"x\" is in a column without a name"},
+		"bad name":           {"name,tpm_ids\n\nspire," + sequentialTPMID(1) + "\na.b," + sequentialTPMID(2) + "\n", "line 4: invalid host name"},
 		"fingerprint as TPM": {`[{"name": "spire", "tpm_ids": "` + strings.Repeat("AB:", 31) + `AB"}]`, "ek_certificate_sha256"},
 	} {
-		if _, said := f.importsText(false, row.hosts); !strings.Contains(said, row.says) {
-			t.Errorf("%s: the operator hears %q", name, said)
+		if _, msg := f.importRaw(false, tc.hosts); !strings.Contains(msg, tc.wantErr) {
+			t.Errorf("%s: the operator hears %q", name, msg)
 		}
-		f.wantContent(before)
+		f.wantStorageUnchanged(before)
 	}
 }
 
 // A fingerprint is taken as openssl and Windows print it, a TPM ID as SPIRE does.
-func TestFingerprints(t *testing.T) {
-	f := newTransactionalFleet(t)
+func TestFingerprintsAndTPMIDsAreNormalized(t *testing.T) {
+	f := newTxFleetFixture(t)
 	f.write("host/spire", map[string]any{"ek_certificate_sha256": strings.Repeat("AB:", 31) + "AB", "pcr_digests": " " + strings.Repeat("CD", 32)})
 	h := f.read("host/spire")
 	if h["ek_certificate_sha256"] != strings.Repeat("ab", 32) || h["pcr_digests"].([]string)[0] != strings.Repeat("cd", 32) {
 		t.Errorf("host is %v", h)
 	}
-	for _, written := range []string{tpmID(10), strings.ToUpper(strings.TrimPrefix(tpmID(10), "sha256-"))} {
-		secret := f.ticket(map[string]any{"host": "auth", "role": "ticket", "tpm_id": written})
-		if id := f.ticketRecord(secret)["tpm_id"]; id != tpmID(10) {
-			t.Errorf("a ticket for %s is for %v", written, id)
+	for _, input := range []string{sequentialTPMID(10), strings.ToUpper(strings.TrimPrefix(sequentialTPMID(10), "sha256-"))} {
+		secret := f.issueTicket(map[string]any{"host": "auth", "role": "ticket", "tpm_id": input})
+		if id := f.ticketRecord(secret)["tpm_id"]; id != sequentialTPMID(10) {
+			t.Errorf("a ticket for %s is for %v", input, id)
 		}
 	}
 }

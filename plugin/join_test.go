@@ -16,18 +16,18 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// oddDocument is one that no program would write like that again.
-const oddDocument = "{ \"version\": 1,\n\t\"address\":\"https://bao.example.test:8200\", \"é\": null }\r\n"
+// nonCanonicalDocument is one that no program would write like that again.
+const nonCanonicalDocument = "{ \"version\": 1,\n\t\"address\":\"https://bao.example.test:8200\", \"é\": null }\r\n"
 
-func (m *mount) storeDocument(text string) string {
+func (m *testMount) storeDocument(text string) string {
 	m.t.Helper()
 	return m.write("join-document", map[string]any{"document": text}).Data["sha256"].(string)
 }
 
 // wantDocument fails unless strangers get the very bytes, or nothing where want is empty.
-func (m *mount) wantDocument(name, want string) {
+func (m *testMount) wantDocument(name, want string) {
 	m.t.Helper()
-	resp := m.must(logical.ReadOperation, joinPath+name, nil)
+	resp := m.mustRequest(logical.ReadOperation, joinPath+name, nil)
 	if want == "" {
 		if resp != nil {
 			m.t.Fatalf("there is %v", resp.Data)
@@ -43,92 +43,92 @@ func (m *mount) wantDocument(name, want string) {
 	}
 }
 
-func TestJoinDocument(t *testing.T) {
-	for name, s := range storages(t) {
+func TestJoinDocumentLifecycle(t *testing.T) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			m := newMount(t, s, "mount-1")
-			name := m.storeDocument(oddDocument)
-			if again := m.storeDocument(oddDocument); again != name || name != documentName([]byte(oddDocument)) {
+			m := newTestMount(t, s, "mount-1")
+			name := m.storeDocument(nonCanonicalDocument)
+			if again := m.storeDocument(nonCanonicalDocument); again != name || name != joinDocumentHash([]byte(nonCanonicalDocument)) {
 				t.Errorf("stored as %s, then as %s", name, again)
 			}
-			m.wantDocument(name, oddDocument)
+			m.wantDocument(name, nonCanonicalDocument)
 			other := m.storeDocument("{}")
 			m.wantDocument(other, "{}")
-			if got := m.must(logical.ReadOperation, joinDocumentPrefix+name, nil).Data["document"]; got != oddDocument {
+			if got := m.mustRequest(logical.ReadOperation, joinDocumentPrefix+name, nil).Data["document"]; got != nonCanonicalDocument {
 				t.Errorf("operators read %q", got)
 			}
-			if got := m.must(logical.ListOperation, joinDocumentPrefix, nil).Data["keys"].([]string); len(got) != 2 || !slices.Contains(got, name) {
+			if got := m.mustRequest(logical.ListOperation, joinDocumentPrefix, nil).Data["keys"].([]string); len(got) != 2 || !slices.Contains(got, name) {
 				t.Errorf("listed: %v", got)
 			}
-			m.must(logical.DeleteOperation, joinDocumentPrefix+name, nil)
+			m.mustRequest(logical.DeleteOperation, joinDocumentPrefix+name, nil)
 			m.wantDocument(name, "")
 			m.wantDocument(other, "{}")
 		})
 	}
 }
 
-func TestJoinDocumentRefused(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
+func TestInvalidJoinDocumentIsRejected(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	for name, text := range map[string]string{
 		"nothing": "", "a file's name": "join.json", "a list": "[]", "null": "null", "two objects": "{}{}",
-		"too long": `{"a":"` + strings.Repeat("a", maxJoinDocument) + `"}`,
+		"too long": `{"a":"` + strings.Repeat("a", maxJoinDocumentSize) + `"}`,
 	} {
 		t.Run(name, func(*testing.T) {
-			m.refuses(logical.UpdateOperation, "join-document", map[string]any{"document": text})
+			m.wantUserError(logical.UpdateOperation, "join-document", map[string]any{"document": text})
 		})
 	}
 	for i := range maxJoinDocuments {
 		m.storeDocument(fmt.Sprintf(`{"version": %d}`, i))
 	}
-	said := m.refuses(logical.UpdateOperation, "join-document", map[string]any{"document": "{}"})
-	if !strings.Contains(said, "bao delete auth/tpm/join-document/") {
-		t.Errorf("an operator hears %q", said)
+	msg := m.wantUserError(logical.UpdateOperation, "join-document", map[string]any{"document": "{}"})
+	if !strings.Contains(msg, "bao delete auth/tpm/join-document/") {
+		t.Errorf("an operator hears %q", msg)
 	}
 	m.storeDocument(`{"version": 3}`) // is there
-	if len(m.keys()) != maxJoinDocuments {
-		t.Errorf("%d are stored", len(m.keys()))
+	if len(m.storedKeys()) != maxJoinDocuments {
+		t.Errorf("%d are stored", len(m.storedKeys()))
 	}
 }
 
 // Whoever asks, and for whatever, there is no look into the storage, on a standby either,
 // until OpenBao says that a document changed.
-func TestStrangersJoinFromMemory(t *testing.T) {
-	s := &reads{Storage: new(logical.InmemStorage)}
-	m := newMount(t, s, "mount-1")
-	name := m.storeDocument(oddDocument)
-	m.standby()
-	m.wantDocument(name, oddDocument)
-	before := m.content()
+func TestJoinDocumentsAreServedFromCache(t *testing.T) {
+	s := &readTrackingStorage{Storage: new(logical.InmemStorage)}
+	m := newTestMount(t, s, "mount-1")
+	name := m.storeDocument(nonCanonicalDocument)
+	m.becomeStandby()
+	m.wantDocument(name, nonCanonicalDocument)
+	before := m.snapshot()
 	s.keys = nil
 	for i := range 100 {
-		m.wantDocument(name, oddDocument)
-		m.wantDocument(documentName(fmt.Append(nil, i)), "")
+		m.wantDocument(name, nonCanonicalDocument)
+		m.wantDocument(joinDocumentHash(fmt.Append(nil, i)), "")
 	}
 	if len(s.keys) != 0 {
 		t.Errorf("strangers read %v", s.keys)
 	}
-	if got := m.content(); len(got) != len(before) {
+	if got := m.snapshot(); len(got) != len(before) {
 		t.Errorf("stored: %v", got)
 	}
-	must.OK(t, m.s.Delete(t.Context(), joinDocumentPrefix+name)) // as the active node did
-	m.b.InvalidateKey(t.Context(), joinDocumentPrefix+name)
+	must.OK(t, m.storage.Delete(t.Context(), joinDocumentPrefix+name)) // as the active node did
+	m.backend.InvalidateKey(t.Context(), joinDocumentPrefix+name)
 	m.wantDocument(name, "")
 }
 
 // What has another hash than its name is not given out, and the others are.
-func TestJoinDocumentBentInTheStorage(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
-	bent, good := m.storeDocument(oddDocument), m.storeDocument("{}")
-	must.OK(t, m.s.Put(t.Context(), &logical.StorageEntry{Key: joinDocumentPrefix + bent, Value: []byte("{}")}))
-	m.cold()
-	m.wantDocument(bent, "")
+func TestCorruptJoinDocumentIsNotServed(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
+	corrupt, good := m.storeDocument(nonCanonicalDocument), m.storeDocument("{}")
+	must.OK(t, m.storage.Put(t.Context(), &logical.StorageEntry{Key: joinDocumentPrefix + corrupt, Value: []byte("{}")}))
+	m.dropCache()
+	m.wantDocument(corrupt, "")
 	m.wantDocument(good, "{}")
 }
 
-func TestJoinDocumentIsNotWrapped(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
-	resp, err := m.b.HandleRequest(t.Context(), &logical.Request{
-		Operation: logical.ReadOperation, Path: joinPath + m.storeDocument("{}"), Storage: m.s,
+func TestJoinDocumentRejectsResponseWrapping(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
+	resp, err := m.backend.HandleRequest(t.Context(), &logical.Request{
+		Operation: logical.ReadOperation, Path: joinPath + m.storeDocument("{}"), Storage: m.storage,
 		WrapInfo: &logical.RequestWrapInfo{TTL: time.Hour},
 	})
 	wantRefusal(t, err, attest.RuleSyntax)
@@ -138,12 +138,12 @@ func TestJoinDocumentIsNotWrapped(t *testing.T) {
 }
 
 // A write that may still be under way keeps what it may change out of memory.
-func TestDoubtfulDocument(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
-	name, other := m.storeDocument(oddDocument), m.storeDocument("{}")
-	m.b.store.doubt(joinDocumentPrefix + name)
-	m.b.store.drop(joinDocumentPrefix + other)
-	m.wantDocument(name, oddDocument)
-	must.OK(t, m.s.Delete(t.Context(), joinDocumentPrefix+name)) // it was
+func TestJoinDocumentIsNotCachedAfterWriteTimeout(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
+	name, other := m.storeDocument(nonCanonicalDocument), m.storeDocument("{}")
+	m.backend.cache.markUncertain(joinDocumentPrefix + name)
+	m.backend.cache.invalidate(joinDocumentPrefix + other)
+	m.wantDocument(name, nonCanonicalDocument)
+	must.OK(t, m.storage.Delete(t.Context(), joinDocumentPrefix+name)) // it was
 	m.wantDocument(name, "")
 }

@@ -7,10 +7,10 @@ package plugin
 import "testing"
 
 // Only a flood of this length shows a few hundred bytes that are kept for each caller.
-func TestLongFloodOfStrangers(t *testing.T) { floodOfStrangers(t, 20_000) }
+func TestLongUnknownClientFloodLeavesNoState(t *testing.T) { testUnknownClientFlood(t, 20_000) }
 
-func TestLongFloodOfBadProofs(t *testing.T) { floodOfBadProofs(t, 2_000) }
+func TestLongBadProofFloodDoesNotLockOutHost(t *testing.T) { testBadProofFlood(t, 2_000) }
 
-func TestLongStoreByChance(t *testing.T) { storeByChance(t, 400) }
+func TestLongRandomOperationsKeepCacheConsistent(t *testing.T) { testRandomOperations(t, 400) }
 
-func TestInventoryOfTenThousandHosts(t *testing.T) { inventoryOf(t, many) }
+func TestInventoryImportsTenThousandHosts(t *testing.T) { testLargeInventory(t, largeFleetSize) }

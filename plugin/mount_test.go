@@ -22,74 +22,74 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-const audience = "https://spire.funlab.casa:8200||auth/tpm"
+const testAudience = "https://spire.funlab.casa:8200||auth/tpm"
 
-// mount is one mount of the auth method in memory, spoken to through
+// testMount is one mount of the auth method in memory, spoken to through
 // HandleRequest as OpenBao does.
-type mount struct {
-	t      testing.TB
-	b      *backend
-	s      logical.Storage
-	view   *logical.StaticSystemView
-	clock  atomic.Int64 // the challenges' clock
-	logged *recorder
+type testMount struct {
+	t          testing.TB
+	backend    *backend
+	storage    logical.Storage
+	systemView *logical.StaticSystemView
+	clock      atomic.Int64 // the challenges' clock
+	logs       *logBuffer
 }
 
-// recorder is a log that a test can read.
-type recorder struct {
+// logBuffer is a log that a test can read.
+type logBuffer struct {
 	mu   sync.Mutex
 	text []byte
 }
 
-func (r *recorder) Write(b []byte) (int, error) {
+func (r *logBuffer) Write(b []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.text = append(r.text, b...)
 	return len(b), nil
 }
 
-func (r *recorder) String() string {
+func (r *logBuffer) String() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return string(r.text)
 }
 
-func newMount(t testing.TB, s logical.Storage, uuid string) *mount {
+func newTestMount(t testing.TB, s logical.Storage, uuid string) *testMount {
 	t.Helper()
-	m := &mount{t: t, s: s, view: &logical.StaticSystemView{PluginEnvironment: &logical.PluginEnvironment{}}, logged: new(recorder)}
-	made, err := Factory(t.Context(), &logical.BackendConfig{
-		Logger:      hclog.New(&hclog.LoggerOptions{Level: hclog.Trace, Output: m.logged, JSONFormat: true}),
-		System:      m.view,
+	m := &testMount{t: t, storage: s, systemView: &logical.StaticSystemView{PluginEnvironment: &logical.PluginEnvironment{}}, logs: new(logBuffer)}
+	created, err := Factory(t.Context(), &logical.BackendConfig{
+		Logger:      hclog.New(&hclog.LoggerOptions{Level: hclog.Trace, Output: m.logs, JSONFormat: true}),
+		System:      m.systemView,
 		StorageView: s,
 		BackendUUID: uuid,
 	})
 	must.OK(t, err)
-	m.b = made.(*backend)
-	m.b.challenges.now = func() time.Duration { return time.Duration(m.clock.Load()) }
+	m.backend = created.(*backend)
+	m.backend.challenges.now = func() time.Duration { return time.Duration(m.clock.Load()) }
 	return m
 }
 
-// storages are the two kinds of storage OpenBao has.
-func storages(t testing.TB) map[string]logical.Storage {
+// testStorages are the two kinds of storage OpenBao has.
+func testStorages(t testing.TB) map[string]logical.Storage {
 	t.Helper()
-	physical, err := inmem.NewInmem(nil, nil)
+	backing, err := inmem.NewInmem(nil, nil)
 	must.OK(t, err)
 	return map[string]logical.Storage{
 		"plain":         new(logical.InmemStorage),
-		"transactional": logical.NewLogicalStorage(physical),
+		"transactional": logical.NewLogicalStorage(backing),
 	}
 }
 
-func (m *mount) request(op logical.Operation, path string, data map[string]any) (*logical.Response, error) {
+func (m *testMount) request(op logical.Operation, path string, data map[string]any) (*logical.Response, error) {
 	m.t.Helper()
-	return m.b.HandleRequest(context.Background(), &logical.Request{
-		Operation: op, Path: path, Data: data, Storage: m.s,
+	return m.backend.HandleRequest(context.Background(), &logical.Request{
+		Operation: op, Path: path, Data: data, Storage: m.storage,
 		Connection: &logical.Connection{RemoteAddr: "192.0.2.7"},
 	})
 }
 
-// must is request where nothing may go wrong.
-func (m *mount) must(op logical.Operation, path string, data map[string]any) *logical.Response {
+// mustRequest is request where nothing may go wrong.
+func (m *testMount) mustRequest(op logical.Operation, path string, data map[string]any) *logical.Response {
 	m.t.Helper()
 	resp, err := m.request(op, path, data)
 	must.OK(m.t, err)
@@ -97,13 +97,13 @@ func (m *mount) must(op logical.Operation, path string, data map[string]any) *lo
 	return resp
 }
 
-func (m *mount) write(path string, data map[string]any) *logical.Response {
+func (m *testMount) write(path string, data map[string]any) *logical.Response {
 	m.t.Helper()
-	return m.must(logical.UpdateOperation, path, data)
+	return m.mustRequest(logical.UpdateOperation, path, data)
 }
 
-// refuses is request where an operator must be told that it will not do.
-func (m *mount) refuses(op logical.Operation, path string, data map[string]any) string {
+// wantUserError is request where an operator must be told that it will not do.
+func (m *testMount) wantUserError(op logical.Operation, path string, data map[string]any) string {
 	m.t.Helper()
 	resp, err := m.request(op, path, data)
 	must.OK(m.t, err)
@@ -113,8 +113,8 @@ func (m *mount) refuses(op logical.Operation, path string, data map[string]any) 
 	return resp.Error().Error()
 }
 
-// body is a message as OpenBao hands it on.
-func body(t testing.TB, message any) map[string]any {
+// requestData is a message as OpenBao hands it on.
+func requestData(t testing.TB, message any) map[string]any {
 	t.Helper()
 	b, err := json.Marshal(message)
 	must.OK(t, err)
@@ -123,9 +123,9 @@ func body(t testing.TB, message any) map[string]any {
 	return data
 }
 
-func (m *mount) challenge(request attest.ChallengeRequest) (c attest.Challenge, err error) {
+func (m *testMount) challenge(request attest.ChallengeRequest) (c attest.Challenge, err error) {
 	m.t.Helper()
-	resp, err := m.request(logical.UpdateOperation, challengePath, body(m.t, request))
+	resp, err := m.request(logical.UpdateOperation, challengePath, requestData(m.t, request))
 	if err != nil {
 		return c, err
 	}
@@ -136,9 +136,9 @@ func (m *mount) challenge(request attest.ChallengeRequest) (c attest.Challenge, 
 	return c, nil
 }
 
-func (m *mount) login(message attest.LoginRequest) (*logical.Auth, error) {
+func (m *testMount) login(message attest.LoginRequest) (*logical.Auth, error) {
 	m.t.Helper()
-	resp, err := m.request(logical.UpdateOperation, loginPath, body(m.t, message))
+	resp, err := m.request(logical.UpdateOperation, loginPath, requestData(m.t, message))
 	if err != nil {
 		if resp != nil {
 			m.t.Fatalf("response %v together with error %v", resp, err)
@@ -163,112 +163,114 @@ func wantRefusal(t testing.TB, err error, want attest.Rule) {
 	}
 }
 
-// keys lists everything that is stored.
-func (m *mount) keys() []string {
+// storedKeys lists everything that is stored.
+func (m *testMount) storedKeys() []string {
 	m.t.Helper()
-	keys, err := logical.CollectKeys(context.Background(), m.s)
+	keys, err := logical.CollectKeys(context.Background(), m.storage)
 	must.OK(m.t, err)
 	slices.Sort(keys)
 	return keys
 }
 
-// content is everything that is stored.
-func (m *mount) content() map[string]string {
+// snapshot is everything that is stored.
+func (m *testMount) snapshot() map[string]string {
 	m.t.Helper()
 	all := map[string]string{}
-	for _, key := range m.keys() {
-		entry, err := m.s.Get(context.Background(), key)
+	for _, key := range m.storedKeys() {
+		entry, err := m.storage.Get(context.Background(), key)
 		must.OK(m.t, err)
 		all[key] = string(entry.Value)
 	}
 	return all
 }
 
-// cold drops what the mount keeps in memory of its records.
-func (m *mount) cold() {
+// dropCache drops what the mount keeps in memory of its records.
+func (m *testMount) dropCache() {
 	m.t.Helper()
-	m.b.store.drop(m.keys()...)
-	m.b.store.records.Purge()
+	m.backend.cache.invalidate(m.storedKeys()...)
+	m.backend.cache.records.Purge()
 }
 
-func (m *mount) standby() { m.view.ReplicationStateVal = consts.ReplicationPerformanceStandby }
+func (m *testMount) becomeStandby() {
+	m.systemView.ReplicationStateVal = consts.ReplicationPerformanceStandby
+}
 
-// players are TPMs of one vendor, made once: RSA keys take their time.
-var players = struct {
+// sharedTPMs are TPMs of one vendor, made once: RSA keys take their time.
+var sharedTPMs = struct {
 	once   sync.Once
 	vendor *provertest.Vendor
-	liars  [3]*provertest.Liar
+	tpms   [3]*provertest.Liar
 }{}
 
-// world is a mount that is configured, has a role, and knows one host by its
+// loginFixture is a mount that is configured, has a role, and knows one host by its
 // TPM.
-type world struct {
-	*mount
-	vendor        *provertest.Vendor
-	spire, second *provertest.Liar // spire is enrolled, second is of the same vendor
+type loginFixture struct {
+	*testMount
+	vendor             *provertest.Vendor
+	spireTPM, otherTPM *provertest.Liar // spireTPM is enrolled, second is of the same vendor
 }
 
-func newWorld(t testing.TB, s logical.Storage) *world {
+func newLoginFixture(t testing.TB, s logical.Storage) *loginFixture {
 	t.Helper()
-	players.once.Do(func() {
-		players.vendor = provertest.NewVendor(t)
-		for i := range players.liars {
-			players.liars[i] = provertest.NewLiar(t, players.vendor)
+	sharedTPMs.once.Do(func() {
+		sharedTPMs.vendor = provertest.NewVendor(t)
+		for i := range sharedTPMs.tpms {
+			sharedTPMs.tpms[i] = provertest.NewLiar(t, sharedTPMs.vendor)
 		}
 	})
-	spire, second := *players.liars[0], *players.liars[1] // tests may change keys
-	w := &world{mount: newMount(t, s, "mount-1"), vendor: players.vendor, spire: &spire, second: &second}
-	w.write("config", map[string]any{"virtual_roots": w.vendor.PEM(), "audiences": []string{audience}})
-	w.write("role/keylime", map[string]any{
+	spire, other := *sharedTPMs.tpms[0], *sharedTPMs.tpms[1] // tests may change keys
+	f := &loginFixture{testMount: newTestMount(t, s, "mount-1"), vendor: sharedTPMs.vendor, spireTPM: &spire, otherTPM: &other}
+	f.write("config", map[string]any{"virtual_roots": f.vendor.PEM(), "audiences": []string{testAudience}})
+	f.write("role/keylime", map[string]any{
 		"way_in": "allow-list", "ek_classes": "virtual", "pcrs": []int{0, 2, 4, 7}, "token_policies": "keylime",
 	})
-	w.write("host/spire", map[string]any{"tpm_ids": w.id(w.spire), "roles": "keylime"})
-	return w
+	f.write("host/spire", map[string]any{"tpm_ids": f.tpmID(f.spireTPM), "roles": "keylime"})
+	return f
 }
 
-func newPlainWorld(t testing.TB) *world {
+func newInmemLoginFixture(t testing.TB) *loginFixture {
 	t.Helper()
-	return newWorld(t, new(logical.InmemStorage))
+	return newLoginFixture(t, new(logical.InmemStorage))
 }
 
-func (w *world) id(l *provertest.Liar) string {
-	w.t.Helper()
-	id, err := attest.NewTPMID(l.EK.Public())
-	must.OK(w.t, err)
+func (f *loginFixture) tpmID(tpm *provertest.Liar) string {
+	f.t.Helper()
+	id, err := attest.NewTPMID(tpm.EK.Public())
+	must.OK(f.t, err)
 	return string(id)
 }
 
-// pose asks for a challenge where there must be one.
-func (w *world) pose(l *provertest.Liar, role string) attest.Challenge {
-	w.t.Helper()
-	c, err := w.challenge(l.Request(role))
-	must.OK(w.t, err)
+// mustChallenge asks for a challenge where there must be one.
+func (f *loginFixture) mustChallenge(tpm *provertest.Liar, role string) attest.Challenge {
+	f.t.Helper()
+	c, err := f.challenge(tpm.Request(role))
+	must.OK(f.t, err)
 	return c
 }
 
-// lift takes the tombstone of a TPM away.
-func (w *world) lift(l *provertest.Liar) {
-	w.t.Helper()
-	w.must(logical.DeleteOperation, "tombstone/"+w.id(l), nil)
+// deleteTombstone takes the tombstone of a TPM away.
+func (f *loginFixture) deleteTombstone(tpm *provertest.Liar) {
+	f.t.Helper()
+	f.mustRequest(logical.DeleteOperation, "tombstone/"+f.tpmID(tpm), nil)
 }
 
-// in lets a host log in where it must get in.
-func (w *world) in(l *provertest.Liar, role string) *logical.Auth {
-	w.t.Helper()
-	c := w.pose(l, role)
-	auth, err := w.login(l.Answer(w.t, c, role, audience))
-	must.OK(w.t, err)
+// mustLogin lets a host log in where it must get in.
+func (f *loginFixture) mustLogin(tpm *provertest.Liar, role string) *logical.Auth {
+	f.t.Helper()
+	c := f.mustChallenge(tpm, role)
+	auth, err := f.login(tpm.Answer(f.t, c, role, testAudience))
+	must.OK(f.t, err)
 	return auth
 }
 
-// out lets a host log in where it must be refused.
-func (w *world) out(l *provertest.Liar, role string, want attest.Rule) {
-	w.t.Helper()
-	before := w.content()
-	c := w.pose(l, role)
-	_, err := w.login(l.Answer(w.t, c, role, audience))
-	wantRefusal(w.t, err, want)
-	if !maps.Equal(before, w.content()) {
-		w.t.Fatal("a refused login changed what is stored")
+// wantLoginRefused lets a host log in where it must be refused.
+func (f *loginFixture) wantLoginRefused(tpm *provertest.Liar, role string, want attest.Rule) {
+	f.t.Helper()
+	before := f.snapshot()
+	c := f.mustChallenge(tpm, role)
+	_, err := f.login(tpm.Answer(f.t, c, role, testAudience))
+	wantRefusal(f.t, err, want)
+	if !maps.Equal(before, f.snapshot()) {
+		f.t.Fatal("a refused login changed what is stored")
 	}
 }

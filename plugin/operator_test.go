@@ -17,45 +17,45 @@ import (
 	"funlab.casa/omen/attest/verify/provertest"
 )
 
-func TestConfig(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
-	resp := m.must(logical.ReadOperation, "config", nil)
+func TestConfigReadWrite(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
+	resp := m.mustRequest(logical.ReadOperation, "config", nil)
 	if resp.Data["virtual_roots"] != "" || len(resp.Data["audiences"].([]string)) != 0 {
 		t.Errorf("before any write: %v", resp.Data)
 	}
 	pem := provertest.NewVendor(t).PEM()
 	m.write("config", map[string]any{"virtual_roots": pem, "ek_intermediates": "a vendor\n" + pem})
-	m.write("config", map[string]any{"audiences": audience + ",https://[fe80::1]:8200|team/|auth/tpm"})
-	resp = m.must(logical.ReadOperation, "config", nil)
+	m.write("config", map[string]any{"audiences": testAudience + ",https://[fe80::1]:8200|team/|auth/tpm"})
+	resp = m.mustRequest(logical.ReadOperation, "config", nil)
 	if resp.Data["virtual_roots"] != pem || len(resp.Data["audiences"].([]string)) != 2 {
 		t.Errorf("got %v", resp.Data)
 	}
 	for _, data := range []map[string]any{
 		{"virtual_roots": "nonsense"},
 		{"ek_intermediates": "nonsense"},
-		{"virtual_roots": strings.Repeat(" ", maxBundle+1)},
+		{"virtual_roots": strings.Repeat(" ", maxBundleSize+1)},
 		{"audiences": "https://spire.funlab.casa:8200"},
 		{"audiences": "https://spire.funlab.casa||auth/tpm"},
 		{"audiences": "https://Spire.funlab.casa:8200||auth/tpm"},
 		{"audiences": "https://spire.funlab.casa:8200|/|auth/tpm"},
 		{"audiences": "https://spire.funlab.casa:8200||auth/tpm/"},
 		{"audiences": "http://spire.funlab.casa:8200||auth/tpm"},
-		{"audiences": []string{audience, "https://a:1||auth/tpm", audience + "|"}},
+		{"audiences": []string{testAudience, "https://a:1||auth/tpm", testAudience + "|"}},
 	} {
-		m.refuses(logical.UpdateOperation, "config", data)
+		m.wantUserError(logical.UpdateOperation, "config", data)
 	}
-	if after := m.must(logical.ReadOperation, "config", nil); !reflect.DeepEqual(after.Data, resp.Data) {
+	if after := m.mustRequest(logical.ReadOperation, "config", nil); !reflect.DeepEqual(after.Data, resp.Data) {
 		t.Errorf("a refused write changed %v", after.Data)
 	}
 }
 
-func TestRole(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
-	if resp := m.must(logical.ReadOperation, "role/keylime", nil); resp != nil {
+func TestRoleCRUD(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
+	if resp := m.mustRequest(logical.ReadOperation, "role/keylime", nil); resp != nil {
 		t.Errorf("no role: %v", resp)
 	}
-	m.must(logical.CreateOperation, "role/Keylime", map[string]any{"way_in": "allow-list", "pcrs": []int{7, 0}})
-	got := m.must(logical.ReadOperation, "role/keylime", nil).Data
+	m.mustRequest(logical.CreateOperation, "role/Keylime", map[string]any{"way_in": "allow-list", "pcrs": []int{7, 0}})
+	got := m.mustRequest(logical.ReadOperation, "role/keylime", nil).Data
 	want := map[string]any{
 		"pcr_bank": "sha256", "pcrs": []int{0, 7}, "host_policy": true, "always_activate": false,
 		"token_type": "batch", "token_ttl": int64(120), "token_max_ttl": int64(0), "token_period": int64(0),
@@ -66,23 +66,23 @@ func TestRole(t *testing.T) {
 		}
 	}
 	m.write("role/keylime", map[string]any{"token_ttl": "5m", "host_policy": false})
-	got = m.must(logical.ReadOperation, "role/keylime", nil).Data
+	got = m.mustRequest(logical.ReadOperation, "role/keylime", nil).Data
 	if got["token_ttl"] != int64(300) || got["host_policy"] != false || !slices.Equal(got["pcrs"].([]int), []int{0, 7}) {
 		t.Errorf("after a change: %v", got)
 	}
 	m.write("role/keylime", map[string]any{"token_type": "default", "token_ttl": 0})
-	got = m.must(logical.ReadOperation, "role/keylime", nil).Data
+	got = m.mustRequest(logical.ReadOperation, "role/keylime", nil).Data
 	if got["token_type"] != "batch" || got["token_ttl"] != int64(120) {
 		t.Errorf("default is %v for %v", got["token_type"], got["token_ttl"])
 	}
-	m.must(logical.DeleteOperation, "role/keylime", nil)
-	if resp := m.must(logical.ReadOperation, "role/keylime", nil); resp != nil {
+	m.mustRequest(logical.DeleteOperation, "role/keylime", nil)
+	if resp := m.mustRequest(logical.ReadOperation, "role/keylime", nil); resp != nil {
 		t.Errorf("deleted role: %v", resp)
 	}
 }
 
-func TestRoleRefuses(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
+func TestInvalidRoleIsRejected(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	for _, data := range []map[string]any{
 		{},
 		{"way_in": "allow-list", "pcrs": ""},
@@ -102,80 +102,80 @@ func TestRoleRefuses(t *testing.T) {
 		{"way_in": "allow-list", "pcrs": []int{7}, "token_policies": "a,root"},
 		{"way_in": "allow-list", "pcrs": []int{7}, "token_policies": "ROOT"},
 	} {
-		m.refuses(logical.CreateOperation, "role/keylime", data)
+		m.wantUserError(logical.CreateOperation, "role/keylime", data)
 	}
-	m.refuses(logical.CreateOperation, "role/"+strings.Repeat("a", 129), map[string]any{"way_in": "allow-list", "pcrs": "7"})
-	if len(m.keys()) != 0 {
-		t.Errorf("stored: %v", m.keys())
+	m.wantUserError(logical.CreateOperation, "role/"+strings.Repeat("a", 129), map[string]any{"way_in": "allow-list", "pcrs": "7"})
+	if len(m.storedKeys()) != 0 {
+		t.Errorf("stored: %v", m.storedKeys())
 	}
 }
 
-func tpmID(i int) string { return fmt.Sprintf("sha256-%064x", i) }
+func sequentialTPMID(i int) string { return fmt.Sprintf("sha256-%064x", i) }
 
-func TestHost(t *testing.T) {
-	for name, s := range storages(t) {
+func TestHostCRUD(t *testing.T) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			m := newMount(t, s, "mount-1")
+			m := newTestMount(t, s, "mount-1")
 			digest := strings.Repeat("AB", 32)
 			m.write("role/keylime", map[string]any{"way_in": "allow-list", "pcrs": "7"})
-			if resp := m.must(logical.CreateOperation, "host/spire", map[string]any{
-				"tpm_ids": []string{tpmID(1), tpmID(2)}, "roles": "keylime", "pcr_digests": digest,
+			if resp := m.mustRequest(logical.CreateOperation, "host/spire", map[string]any{
+				"tpm_ids": []string{sequentialTPMID(1), sequentialTPMID(2)}, "roles": "keylime", "pcr_digests": digest,
 			}); resp != nil {
 				t.Errorf("a write with nothing to say: %v", resp)
 			}
-			got := m.must(logical.ReadOperation, "host/spire", nil).Data
+			got := m.mustRequest(logical.ReadOperation, "host/spire", nil).Data
 			if got["state"] != "active" || got["way_in"] != "allow-list" || got["pcr_digests"].([]string)[0] != strings.ToLower(digest) {
 				t.Errorf("got %v", got)
 			}
 			m.write("host/spire", map[string]any{"pcr_digests": ""})
-			got = m.must(logical.ReadOperation, "host/spire", nil).Data
+			got = m.mustRequest(logical.ReadOperation, "host/spire", nil).Data
 			if len(got["pcr_digests"].([]string)) != 0 || len(got["roles"].([]string)) != 1 {
 				t.Errorf("got %v", got)
 			}
 			// One TPM, one host: also the reserved ones, also after a change.
-			if text := m.refuses(logical.CreateOperation, "host/auth", map[string]any{"tpm_ids": tpmID(2)}); !strings.Contains(text, "spire") {
+			if text := m.wantUserError(logical.CreateOperation, "host/auth", map[string]any{"tpm_ids": sequentialTPMID(2)}); !strings.Contains(text, "spire") {
 				t.Errorf("an operator hears %q", text)
 			}
-			if resp := m.must(logical.ReadOperation, "host/auth", nil); resp != nil {
+			if resp := m.mustRequest(logical.ReadOperation, "host/auth", nil); resp != nil {
 				t.Errorf("a refused host is there: %v", resp)
 			}
-			m.write("host/spire", map[string]any{"tpm_ids": tpmID(1)})
-			if text := m.refuses(logical.CreateOperation, "host/auth", map[string]any{"tpm_ids": tpmID(2)}); !strings.Contains(text, "given up by host spire") {
+			m.write("host/spire", map[string]any{"tpm_ids": sequentialTPMID(1)})
+			if text := m.wantUserError(logical.CreateOperation, "host/auth", map[string]any{"tpm_ids": sequentialTPMID(2)}); !strings.Contains(text, "given up by host spire") {
 				t.Errorf("an operator hears %q", text)
 			}
-			m.must(logical.DeleteOperation, "tombstone/"+tpmID(2), nil)
-			m.must(logical.CreateOperation, "host/auth", map[string]any{"tpm_ids": tpmID(2)})
-			m.must(logical.DeleteOperation, "host/spire", nil)
-			m.must(logical.DeleteOperation, "host/auth", nil)
+			m.mustRequest(logical.DeleteOperation, "tombstone/"+sequentialTPMID(2), nil)
+			m.mustRequest(logical.CreateOperation, "host/auth", map[string]any{"tpm_ids": sequentialTPMID(2)})
+			m.mustRequest(logical.DeleteOperation, "host/spire", nil)
+			m.mustRequest(logical.DeleteOperation, "host/auth", nil)
 			for i := range 2 {
-				m.must(logical.DeleteOperation, "tombstone/"+tpmID(i+1), nil)
+				m.mustRequest(logical.DeleteOperation, "tombstone/"+sequentialTPMID(i+1), nil)
 			}
-			m.must(logical.DeleteOperation, "role/keylime", nil)
-			if len(m.keys()) != 0 {
-				t.Errorf("left behind: %v", m.keys())
+			m.mustRequest(logical.DeleteOperation, "role/keylime", nil)
+			if len(m.storedKeys()) != 0 {
+				t.Errorf("left behind: %v", m.storedKeys())
 			}
 		})
 	}
 }
 
 // Whatever names a TPM goes with it.
-func TestDeletingAHostForgetsItsPins(t *testing.T) {
-	for name, s := range storages(t) {
+func TestDeletingHostRemovesPin(t *testing.T) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, s)
-			before := w.keys()
-			w.must(logical.DeleteOperation, "host/spire", nil)
-			w.lift(w.spire)
-			without := w.keys()
-			w.write("host/spire", map[string]any{"tpm_ids": w.id(w.spire), "roles": "keylime"})
-			w.in(w.spire, "keylime")
-			if len(w.keys()) != len(before)+2 {
-				t.Fatalf("stored: %v", w.keys())
+			f := newLoginFixture(t, s)
+			before := f.storedKeys()
+			f.mustRequest(logical.DeleteOperation, "host/spire", nil)
+			f.deleteTombstone(f.spireTPM)
+			without := f.storedKeys()
+			f.write("host/spire", map[string]any{"tpm_ids": f.tpmID(f.spireTPM), "roles": "keylime"})
+			f.mustLogin(f.spireTPM, "keylime")
+			if len(f.storedKeys()) != len(before)+2 {
+				t.Fatalf("stored: %v", f.storedKeys())
 			}
-			w.must(logical.DeleteOperation, "host/spire", nil)
-			w.lift(w.spire)
-			if !slices.Equal(w.keys(), without) {
-				t.Errorf("left behind: %v", w.keys())
+			f.mustRequest(logical.DeleteOperation, "host/spire", nil)
+			f.deleteTombstone(f.spireTPM)
+			if !slices.Equal(f.storedKeys(), without) {
+				t.Errorf("left behind: %v", f.storedKeys())
 			}
 		})
 	}
@@ -183,75 +183,75 @@ func TestDeletingAHostForgetsItsPins(t *testing.T) {
 
 // A machine that is to log in by its other EK shows the AK that it has had
 // before: the EK that is now reserved does not keep it.
-func TestReservedTPMHoldsNoPin(t *testing.T) {
-	for name, s := range storages(t) {
+func TestReservingTPMIDReleasesItsPin(t *testing.T) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, s)
-			w.in(w.spire, "keylime")
-			w.second.StealAK(w.spire)
-			w.write("host/spire", map[string]any{"tpm_ids": []string{w.id(w.second), w.id(w.spire)}})
-			w.in(w.second, "keylime")
-			w.out(w.spire, "keylime", attest.RuleTPMTaken)
+			f := newLoginFixture(t, s)
+			f.mustLogin(f.spireTPM, "keylime")
+			f.otherTPM.StealAK(f.spireTPM)
+			f.write("host/spire", map[string]any{"tpm_ids": []string{f.tpmID(f.otherTPM), f.tpmID(f.spireTPM)}})
+			f.mustLogin(f.otherTPM, "keylime")
+			f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleTPMTaken)
 		})
 	}
 }
 
 // Names of roles are lower case, wherever an operator writes them.
 func TestHostRolesAreLowerCase(t *testing.T) {
-	w := newPlainWorld(t)
-	w.write("host/spire", map[string]any{"roles": "Keylime"})
-	w.in(w.spire, "keylime")
+	f := newInmemLoginFixture(t)
+	f.write("host/spire", map[string]any{"roles": "Keylime"})
+	f.mustLogin(f.spireTPM, "keylime")
 }
 
 // What a write overlooks it says, on every path.
-func TestUnknownFieldsAreToldToOperators(t *testing.T) {
-	w := newPlainWorld(t)
+func TestUnknownFieldsCauseWarning(t *testing.T) {
+	f := newInmemLoginFixture(t)
 	for path, data := range map[string]map[string]any{
-		"config":       {"audience": audience},
+		"config":       {"audience": testAudience},
 		"role/keylime": {"always_activat": true},
 		"host/spire":   {"pcr_digest": "", "pcr_digests": strings.Repeat("ab", 32)},
 	} {
-		if resp := w.write(path, data); resp == nil || !strings.Contains(strings.Join(resp.Warnings, "\n"), "ignored") {
+		if resp := f.write(path, data); resp == nil || !strings.Contains(strings.Join(resp.Warnings, "\n"), "ignored") {
 			t.Errorf("%s: %+v", path, resp)
 		}
 	}
 	for path, data := range map[string]map[string]any{
-		"config": {"audiences": audience}, "host/spire": {"roles": "keylime"},
+		"config": {"audiences": testAudience}, "host/spire": {"roles": "keylime"},
 	} {
-		if resp := w.write(path, data); resp != nil {
+		if resp := f.write(path, data); resp != nil {
 			t.Errorf("%s: nothing to say, but %+v", path, resp)
 		}
 	}
 }
 
-func TestResettablePCRsAreToldToOperators(t *testing.T) {
-	w := newPlainWorld(t)
+func TestResettablePCRsCauseWarning(t *testing.T) {
+	f := newInmemLoginFixture(t)
 	for pcrs, want := range map[string]int{"0,7,20": 0, "7,16": 1, "21,22,23": 3} {
-		resp := w.write("role/keylime", map[string]any{"pcrs": pcrs})
+		resp := f.write("role/keylime", map[string]any{"pcrs": pcrs})
 		if got := strings.Count(strings.Join(resp.Warnings, "\n"), "can be reset"); got != want {
 			t.Errorf("%s: %d warnings, want %d", pcrs, got, want)
 		}
 	}
 }
 
-func TestHostRefuses(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
+func TestInvalidHostIsRejected(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	for _, name := range []string{"root", "default", "Spire", "a_b", "a.b", strings.Repeat("a", 64)} {
-		m.refuses(logical.CreateOperation, "host/"+name, map[string]any{"tpm_ids": tpmID(1)})
-		m.refuses(logical.DeleteOperation, "host/"+name, nil) // of another spelling: still there
+		m.wantUserError(logical.CreateOperation, "host/"+name, map[string]any{"tpm_ids": sequentialTPMID(1)})
+		m.wantUserError(logical.DeleteOperation, "host/"+name, nil) // of another spelling: still there
 	}
-	var many []string
+	var tooMany []string
 	for i := range maxTPMIDs + 1 {
-		many = append(many, tpmID(i))
+		tooMany = append(tooMany, sequentialTPMID(i))
 	}
 	for _, data := range []map[string]any{
 		{},
 		{"tpm_ids": ""},
 		{"tpm_ids": "sha256-AB"},
-		{"tpm_ids": many},
-		{"tpm_ids": tpmID(1), "pcr_digests": "ab"},
-		{"tpm_ids": tpmID(1), "pcr_digests": strings.Repeat("xy", 32)},
-		{"tpm_ids": tpmID(1), "roles": slices.Collect(func(yield func(string) bool) {
+		{"tpm_ids": tooMany},
+		{"tpm_ids": sequentialTPMID(1), "pcr_digests": "ab"},
+		{"tpm_ids": sequentialTPMID(1), "pcr_digests": strings.Repeat("xy", 32)},
+		{"tpm_ids": sequentialTPMID(1), "roles": slices.Collect(func(yield func(string) bool) {
 			for i := range maxHostRoles + 1 {
 				if !yield(fmt.Sprint("r", i)) {
 					return
@@ -259,21 +259,21 @@ func TestHostRefuses(t *testing.T) {
 			}
 		})},
 	} {
-		m.refuses(logical.CreateOperation, "host/spire", data)
+		m.wantUserError(logical.CreateOperation, "host/spire", data)
 	}
-	if len(m.keys()) != 0 {
-		t.Errorf("stored: %v", m.keys())
+	if len(m.storedKeys()) != 0 {
+		t.Errorf("stored: %v", m.storedKeys())
 	}
 }
 
-func TestLists(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
+func TestListPagination(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	for i, name := range []string{"a", "b", "c"} {
-		m.must(logical.CreateOperation, "host/"+name, map[string]any{"tpm_ids": tpmID(i)})
-		m.must(logical.CreateOperation, "role/"+name, map[string]any{"way_in": "allow-list", "pcrs": "7"})
+		m.mustRequest(logical.CreateOperation, "host/"+name, map[string]any{"tpm_ids": sequentialTPMID(i)})
+		m.mustRequest(logical.CreateOperation, "role/"+name, map[string]any{"way_in": "allow-list", "pcrs": "7"})
 	}
 	for _, path := range []string{"host/", "role/"} {
-		for _, row := range []struct {
+		for _, tc := range []struct {
 			data map[string]any
 			want []string
 		}{
@@ -282,21 +282,21 @@ func TestLists(t *testing.T) {
 			{map[string]any{"after": "a", "limit": 1}, []string{"b"}},
 			{map[string]any{"after": "b", "limit": 0}, []string{"c"}},
 		} {
-			got := m.must(logical.ListOperation, path, row.data)
-			if !slices.Equal(got.Data["keys"].([]string), row.want) {
-				t.Errorf("%s with %v: %v", path, row.data, got.Data)
+			got := m.mustRequest(logical.ListOperation, path, tc.data)
+			if !slices.Equal(got.Data["keys"].([]string), tc.want) {
+				t.Errorf("%s with %v: %v", path, tc.data, got.Data)
 			}
 		}
 	}
 }
 
 func TestExistenceChecks(t *testing.T) {
-	w := newPlainWorld(t)
+	f := newInmemLoginFixture(t)
 	for path, want := range map[string]bool{
 		"host/spire": true, "host/auth": false, "role/keylime": true, "role/other": false,
 	} {
-		found, exists, err := w.b.HandleExistenceCheck(t.Context(), &logical.Request{
-			Operation: logical.CreateOperation, Path: path, Storage: w.s,
+		found, exists, err := f.backend.HandleExistenceCheck(t.Context(), &logical.Request{
+			Operation: logical.CreateOperation, Path: path, Storage: f.storage,
 		})
 		if err != nil || !found || exists != want {
 			t.Errorf("%s: %v, %v, %v", path, found, exists, err)
@@ -306,12 +306,12 @@ func TestExistenceChecks(t *testing.T) {
 
 // Every path says what it is for, and every operation that must run on the
 // active node says so.
-func TestConventions(t *testing.T) {
-	w := newPlainWorld(t)
-	if w.b.Type() != logical.TypeCredential || w.b.PluginVersion().Version != Version {
-		t.Errorf("type %s, version %v", w.b.Type(), w.b.PluginVersion())
+func TestPathsFollowOpenBaoConventions(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	if f.backend.Type() != logical.TypeCredential || f.backend.PluginVersion().Version != Version {
+		t.Errorf("type %s, version %v", f.backend.Type(), f.backend.PluginVersion())
 	}
-	for _, path := range w.b.Paths {
+	for _, path := range f.backend.Paths {
 		if path.HelpSynopsis == "" || path.HelpDescription == "" || path.DisplayAttrs.OperationPrefix != "tpm" {
 			t.Errorf("%s has no help or no OpenAPI name", path.Pattern)
 		}
@@ -326,7 +326,7 @@ func TestConventions(t *testing.T) {
 			}
 		}
 	}
-	for _, path := range w.b.SpecialPaths().Unauthenticated {
+	for _, path := range f.backend.SpecialPaths().Unauthenticated {
 		if path != challengePath && path != loginPath && path != joinPath+"*" {
 			t.Errorf("%s needs no token", path)
 		}
@@ -338,19 +338,19 @@ func TestConventions(t *testing.T) {
 
 // What paths answer is what their documentation says they answer.
 func TestResponseSchemas(t *testing.T) {
-	w := newPlainWorld(t)
-	c := w.must(logical.UpdateOperation, challengePath, body(t, w.spire.Request("keylime")))
+	f := newInmemLoginFixture(t)
+	c := f.mustRequest(logical.UpdateOperation, challengePath, requestData(t, f.spireTPM.Request("keylime")))
 	for path, data := range map[string]map[string]any{
-		"config":       w.must(logical.ReadOperation, "config", nil).Data,
-		"role/keylime": w.must(logical.ReadOperation, "role/keylime", nil).Data,
-		"host/spire":   w.must(logical.ReadOperation, "host/spire", nil).Data,
+		"config":       f.mustRequest(logical.ReadOperation, "config", nil).Data,
+		"role/keylime": f.mustRequest(logical.ReadOperation, "role/keylime", nil).Data,
+		"host/spire":   f.mustRequest(logical.ReadOperation, "host/spire", nil).Data,
 		challengePath:  c.Data,
 	} {
 		op := logical.ReadOperation
 		if path == challengePath {
 			op = logical.UpdateOperation
 		}
-		schema := w.b.Route(path).Operations[op].Properties().Responses[200][0].Fields
+		schema := f.backend.Route(path).Operations[op].Properties().Responses[200][0].Fields
 		d := framework.FieldData{Raw: data, Schema: schema}
 		if err := d.ValidateStrict(); err != nil {
 			t.Errorf("%s: %v", path, err)

@@ -17,9 +17,9 @@ import (
 // A host whose baseline predates systemd 261 passes all checks of the event log after the upgrade.
 func TestOSSeparatorPassesEnforcedChecks(t *testing.T) {
 	logs := recordedLogs(t)
-	log := logs[slices.IndexFunc(logs, func(r *recorded) bool { return r.name == "rhel8-uefi" })]
-	m := &machineRoom{mount: newMount(t, storages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
-	m.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": audience})
+	log := logs[slices.IndexFunc(logs, func(r *recordedLog) bool { return r.name == "rhel8-uefi" })]
+	m := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
+	m.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
 	m.write("role/boot", map[string]any{
 		"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,1,2,3,4,5,6,7,8,9", "baselines": "fleet",
 		"pcr_values": "monitor", "secure_boot": "monitor", "secure_boot_keys": "monitor", "boot_components": "monitor",
@@ -37,9 +37,9 @@ func TestOSSeparatorPassesEnforcedChecks(t *testing.T) {
 				must.OK(t, m.tpm.Extend(pcr, tpm2.TPMAlgSHA256, digest[:]))
 			}
 		}
-		p := m.open()
+		p := m.openProver()
 		defer func() { must.OK(t, p.Close()) }()
-		_, _, err := m.try(p)
+		_, _, err := m.tryLogin(p)
 		return err
 	}
 	if err := login(1); err != nil {

@@ -14,7 +14,7 @@ import (
 
 func (b *backend) pathApprovalList() *framework.Path {
 	return pagedPath(approvalPrefix+"?$", "approvals", approvalsSynopsis, approvalDescription,
-		listed(approvalPrefix, describeApproval, "List the approvals whose TPM has not logged in yet."))
+		detailedListOperation(approvalPrefix, describeApproval, "List the approvals whose TPM has not logged in yet."))
 }
 
 func (b *backend) pathApproval() *framework.Path {
@@ -35,7 +35,7 @@ func (b *backend) pathApproval() *framework.Path {
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readApproval, Summary: "Read an approval.",
-				Responses: ok(map[string]*framework.FieldSchema{
+				Responses: okResponses(map[string]*framework.FieldSchema{
 					"code":    {Type: framework.TypeString, Description: "Code of the approved TPM."},
 					"roles":   {Type: framework.TypeStringSlice, Description: "Roles that the host may use."},
 					"expires": {Type: framework.TypeString, Description: "When the approval expires, RFC 3339. Empty if the TPM was already waiting."},
@@ -44,13 +44,13 @@ func (b *backend) pathApproval() *framework.Path {
 			logical.UpdateOperation: &framework.PathOperation{
 				Callback: b.approveCode, Summary: "Approve a TPM by its code, before or after it first logs in.",
 				ForwardPerformanceStandby: true, ForwardPerformanceSecondary: true,
-				Responses: ok(map[string]*framework.FieldSchema{
+				Responses: okResponses(map[string]*framework.FieldSchema{
 					"approved": {Type: framework.TypeBool, Description: "Whether the TPM was already waiting. If so, the host now exists."},
 					"tpm_id":   {Type: framework.TypeString, Description: "TPM ID of the new host. Empty if the TPM has not logged in yet."},
 					"expires":  {Type: framework.TypeString, Description: "When the approval expires, RFC 3339. Empty if the TPM was already waiting."},
 				}),
 			},
-			logical.DeleteOperation: written(b.deleteApproval, "Withdraw an approval that was not used yet."),
+			logical.DeleteOperation: writeOperation(b.deleteApproval, "Withdraw an approval that was not used yet."),
 		},
 		HelpSynopsis:    approvalSynopsis,
 		HelpDescription: approvalDescription,
@@ -59,31 +59,31 @@ func (b *backend) pathApproval() *framework.Path {
 
 func (b *backend) approveCode(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("host").(string)
-	if err := checkHostName(name); err != nil {
-		return answer(err)
+	if err := validateHostName(name); err != nil {
+		return writeResponse(err)
 	}
 	a, err := b.newApproval(d)
 	if err != nil {
-		return answer(err)
+		return writeResponse(err)
 	}
 	var id attest.TPMID
 	var missing []string
-	b.records.Lock()
-	defer b.records.Unlock()
-	resp, err := answer(b.edit(ctx, req.Storage, func(e *edit) (err error) {
-		if id, err = b.useOrKeep(ctx, e, name, a); err != nil {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	resp, err := writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) (err error) {
+		if id, err = b.applyOrSaveApproval(ctx, tx, name, a); err != nil {
 			return err
 		}
-		missing, err = missingRoles(ctx, e, a.Roles)
+		missing, err = missingRoles(ctx, tx, a.Roles)
 		return err
 	}))
 	if err != nil || resp.IsError() {
 		return resp, err
 	}
-	warnMissing(resp, missing)
+	warnMissingRoles(resp, missing)
 	resp.Data = map[string]any{"approved": id != "", "tpm_id": string(id), "expires": ""}
 	if id == "" {
-		resp.Data["expires"] = moment(a.Expires)
+		resp.Data["expires"] = formatTime(a.Expires)
 	}
 	return resp, nil
 }
@@ -91,40 +91,40 @@ func (b *backend) approveCode(ctx context.Context, req *logical.Request, d *fram
 func (b *backend) newApproval(d *framework.FieldData) (*approval, error) {
 	code, err := attest.ParseCode(d.Get("code").(string))
 	if err != nil {
-		return nil, mistake("code must be the 20 hex digits that the machine shows, such as 1b1d-66dd-576f-b066-f05f")
+		return nil, userError("code must be the 20 hex digits that the machine shows, such as 1b1d-66dd-576f-b066-f05f")
 	}
-	ttl, good := seconds(d.Get("ttl").(int), maxApprovalTTL)
-	if !good || ttl == 0 {
-		return nil, mistakef("ttl must be greater than 0 and at most %s", maxApprovalTTL)
+	ttl, ok := boundedSeconds(d.Get("ttl").(int), maxApprovalTTL)
+	if !ok || ttl == 0 {
+		return nil, userErrorf("ttl must be greater than 0 and at most %s", maxApprovalTTL)
 	}
 	return &approval{
-		Code: code, Roles: roleNames(d.Get("roles").([]string)), Expires: b.wallClock().Add(ttl).UTC().Truncate(time.Second),
+		Code: code, Roles: lowerCaseNames(d.Get("roles").([]string)), Expires: b.wallClock().Add(ttl).UTC().Truncate(time.Second),
 	}, nil
 }
 
-// useOrKeep makes the host at once if its TPM waits, and else has the approval wait. What
+// applyOrSaveApproval makes the host at once if its TPM waits, and else has the approval wait. What
 // could be refused comes before what is written: not every storage takes that back.
-func (b *backend) useOrKeep(ctx context.Context, e *edit, name string, a *approval) (attest.TPMID, error) {
-	expired, err := b.rival(ctx, e, name, a.Code)
+func (b *backend) applyOrSaveApproval(ctx context.Context, tx *hostTx, name string, a *approval) (attest.TPMID, error) {
+	expiredHost, err := b.findConflictingApproval(ctx, tx, name, a.Code)
 	if err != nil {
 		return "", err
 	}
-	id, err := waitingFor(ctx, e, a.Code)
+	id, err := findPendingByCode(ctx, tx, a.Code)
 	if err != nil {
 		return "", err
 	}
 	if id != "" {
-		err = b.makeHost(ctx, e, id, name, a.Roles)
+		err = b.createHostFromPending(ctx, tx, id, name, a.Roles)
 	} else {
-		err = a.check(ctx, e, name)
+		err = a.validate(ctx, tx, name)
 	}
 	if err != nil {
 		return "", err
 	}
-	if err := withdraw(ctx, e, expired); err != nil || id != "" {
+	if err := removeApproval(ctx, tx, expiredHost); err != nil || id != "" {
 		return id, err
 	}
-	return "", a.keep(ctx, e, name)
+	return "", a.save(ctx, tx, name)
 }
 
 func (b *backend) readApproval(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
@@ -136,14 +136,14 @@ func (b *backend) readApproval(ctx context.Context, req *logical.Request, d *fra
 }
 
 func describeApproval(a *approval) map[string]any {
-	return map[string]any{"code": a.Code.String(), "roles": a.Roles, "expires": moment(a.Expires)}
+	return map[string]any{"code": a.Code.String(), "roles": a.Roles, "expires": formatTime(a.Expires)}
 }
 
 func (b *backend) deleteApproval(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	b.records.Lock()
-	defer b.records.Unlock()
-	return nil, b.change(ctx, req.Storage, func(s logical.Storage) error {
-		return withdraw(ctx, s, d.Get("host").(string))
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return nil, b.transact(ctx, req.Storage, func(s logical.Storage) error {
+		return removeApproval(ctx, s, d.Get("host").(string))
 	})
 }
 

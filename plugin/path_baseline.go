@@ -27,36 +27,36 @@ func (b *backend) pathBaseline() *framework.Path {
 		Pattern:        baselinePrefix + framework.GenericNameRegex("name"),
 		DisplayAttrs:   &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationSuffix: "baseline"},
 		Fields:         baselineFields(),
-		ExistenceCheck: exists(baselinePrefix),
+		ExistenceCheck: existenceCheck(baselinePrefix),
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.ReadOperation: &framework.PathOperation{
-				Callback: b.readBaseline, Summary: "Read a baseline.", Responses: ok(baselineResponseFields()),
+				Callback: b.readBaseline, Summary: "Read a baseline.", Responses: okResponses(baselineResponseFields()),
 			},
-			logical.CreateOperation: written(b.writeBaseline, "Create a baseline."),
-			logical.UpdateOperation: written(b.writeBaseline, "Change a baseline."),
-			logical.DeleteOperation: written(b.deleteBaseline, "Delete a baseline."),
+			logical.CreateOperation: writeOperation(b.writeBaseline, "Create a baseline."),
+			logical.UpdateOperation: writeOperation(b.writeBaseline, "Change a baseline."),
+			logical.DeleteOperation: writeOperation(b.deleteBaseline, "Delete a baseline."),
 		},
 		HelpSynopsis:    baselineSynopsis,
 		HelpDescription: baselineDescription,
 	}
 }
 
-// keyFields are the fields that list variables of Secure Boot, by the variable.
-var keyFields = map[string]string{"PK": "pk", "KEK": "kek", "db": "db", "dbx": "dbx"}
+// secureBootKeyFields are the fields that list variables of Secure Boot, by the variable.
+var secureBootKeyFields = map[string]string{"PK": "pk", "KEK": "kek", "db": "db", "dbx": "dbx"}
 
 func baselineFields() map[string]*framework.FieldSchema {
-	accepted := func(what string) *framework.FieldSchema {
-		return &framework.FieldSchema{Type: framework.TypeCommaStringSlice, Description: "Accepted " + what + " in hex, at most 512, in addition to " +
+	digestListField := func(kind string) *framework.FieldSchema {
+		return &framework.FieldSchema{Type: framework.TypeCommaStringSlice, Description: "Accepted " + kind + " in hex, at most 512, in addition to " +
 			"those of the entries."}
 	}
 	fields := map[string]*framework.FieldSchema{
 		"name":        {Type: framework.TypeLowerCaseString, Description: "Name of the baseline, in lower case, at most 128 bytes."},
-		"pcr_digests": accepted("SHA-256 digests over the role's PCRs"),
-		"components":  accepted("digests of boot loaders and kernels (in the role's PCR bank)"),
+		"pcr_digests": digestListField("SHA-256 digests over the role's PCRs"),
+		"components":  digestListField("digests of boot loaders and kernels (in the role's PCR bank)"),
 		"remove":      {Type: framework.TypeCommaStringSlice, Description: "state_id of each entry to remove."},
 	}
-	for variable, name := range keyFields {
-		fields[name] = accepted("SHA-256 digests of the content of " + variable)
+	for variable, name := range secureBootKeyFields {
+		fields[name] = digestListField("SHA-256 digests of the content of " + variable)
 	}
 	return fields
 }
@@ -74,66 +74,66 @@ func baselineResponseFields() map[string]*framework.FieldSchema {
 }
 
 func (b *backend) readBaseline(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	l, err := load[baseline](ctx, req.Storage, baselinePrefix+d.Get("name").(string))
-	if err != nil || l == nil {
+	bl, err := load[baseline](ctx, req.Storage, baselinePrefix+d.Get("name").(string))
+	if err != nil || bl == nil {
 		return nil, err
 	}
 	entries := []map[string]any{}
-	for i := range l.Entries {
-		entry, err := fields(&l.Entries[i])
+	for i := range bl.Entries {
+		entry, err := toResponseData(&bl.Entries[i])
 		if err != nil {
 			return nil, err
 		}
-		entry["state_id"] = l.Entries[i].State.ID()
+		entry["state_id"] = bl.Entries[i].State.ID()
 		entries = append(entries, entry)
 	}
-	data := map[string]any{"entries": entries, "pcr_digests": present(l.PCRDigests), "components": present(l.Components)}
-	for variable, name := range keyFields {
-		data[name] = present(l.Keys[variable])
+	data := map[string]any{"entries": entries, "pcr_digests": nonNil(bl.PCRDigests), "components": nonNil(bl.Components)}
+	for variable, name := range secureBootKeyFields {
+		data[name] = nonNil(bl.Keys[variable])
 	}
 	return &logical.Response{Data: data}, nil
 }
 
-// present is a list that is there also when it is empty.
-func present(items []string) []string { return append([]string{}, items...) }
+// nonNil is a list that is there also when it is empty.
+func nonNil(items []string) []string { return append([]string{}, items...) }
 
 func (b *backend) writeBaseline(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	key := baselinePrefix + d.Get("name").(string)
-	return b.changeBaseline(ctx, req, key, func(_ logical.Storage, l *baseline) error {
-		l.set(d)
+	return b.updateBaseline(ctx, req, key, func(_ logical.Storage, bl *baseline) error {
+		bl.applyFields(d)
 		return nil
 	})
 }
 
-// changeBaseline changes one baseline, or makes it.
-func (b *backend) changeBaseline(
-	ctx context.Context, req *logical.Request, key string, do func(logical.Storage, *baseline) error,
+// updateBaseline changes one baseline, or makes it.
+func (b *backend) updateBaseline(
+	ctx context.Context, req *logical.Request, key string, update func(logical.Storage, *baseline) error,
 ) (*logical.Response, error) {
-	if len(key) > len(baselinePrefix)+maxRoleName {
-		return logical.ErrorResponse("baseline name is too long: at most %d bytes", maxRoleName), nil
+	if len(key) > len(baselinePrefix)+maxRoleNameLength {
+		return logical.ErrorResponse("baseline name is too long: at most %d bytes", maxRoleNameLength), nil
 	}
-	b.records.Lock()
-	defer b.records.Unlock()
-	return answer(b.change(ctx, req.Storage, func(s logical.Storage) error {
-		l, err := load[baseline](ctx, s, key)
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) error {
+		bl, err := load[baseline](ctx, s, key)
 		if err != nil {
 			return err
 		}
-		if l == nil {
-			l = &baseline{Baseline: bootpolicy.Baseline{Keys: map[string][]string{}}}
+		if bl == nil {
+			bl = &baseline{Baseline: bootpolicy.Baseline{Keys: map[string][]string{}}}
 		}
-		if err := do(s, l); err != nil {
+		if err := update(s, bl); err != nil {
 			return err
 		}
-		if err := l.Check(); err != nil {
-			return mistake(err.Error())
+		if err := bl.Check(); err != nil {
+			return userError(err.Error())
 		}
-		return save(ctx, s, key, l)
+		return save(ctx, s, key, bl)
 	}))
 }
 
-// set takes over the fields that a write names.
-func (l *baseline) set(d *framework.FieldData) {
+// applyFields takes over the fields that a write names.
+func (bl *baseline) applyFields(d *framework.FieldData) {
 	lower := func(v any) []string {
 		digests := []string{}
 		for _, text := range v.([]string) {
@@ -142,44 +142,44 @@ func (l *baseline) set(d *framework.FieldData) {
 		return digests
 	}
 	if v, ok := d.GetOk("pcr_digests"); ok {
-		l.PCRDigests = lower(v)
+		bl.PCRDigests = lower(v)
 	}
 	if v, ok := d.GetOk("components"); ok {
-		l.Components = lower(v)
+		bl.Components = lower(v)
 	}
-	for variable, name := range keyFields {
+	for variable, name := range secureBootKeyFields {
 		if v, ok := d.GetOk(name); ok {
-			if l.Keys == nil {
-				l.Keys = map[string][]string{}
+			if bl.Keys == nil {
+				bl.Keys = map[string][]string{}
 			}
-			l.Keys[variable] = lower(v)
+			bl.Keys[variable] = lower(v)
 		}
 	}
 	if v, ok := d.GetOk("remove"); ok {
 		remove := lower(v)
-		l.Entries = slices.DeleteFunc(l.Entries, func(e bootpolicy.Entry) bool { return slices.Contains(remove, e.State.ID()) })
+		bl.Entries = slices.DeleteFunc(bl.Entries, func(e bootpolicy.Entry) bool { return slices.Contains(remove, e.State.ID()) })
 	}
 }
 
 func (b *backend) deleteBaseline(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
-	b.records.Lock()
-	defer b.records.Unlock()
-	var users []string
-	resp, err := answer(b.change(ctx, req.Storage, func(s logical.Storage) (err error) {
-		if users, err = rolesWith(ctx, s, name); err != nil {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	var roles []string
+	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
+		if roles, err = rolesUsingBaseline(ctx, s, name); err != nil {
 			return err
 		}
 		return s.Delete(ctx, baselinePrefix+name)
 	}))
-	if err == nil && len(users) > 0 {
-		resp.AddWarning("baseline " + name + " now accepts nothing, but is still used by roles: " + strings.Join(users, ", "))
+	if err == nil && len(roles) > 0 {
+		resp.AddWarning("baseline " + name + " now accepts nothing, but is still used by roles: " + strings.Join(roles, ", "))
 	}
 	return resp, err
 }
 
-// rolesWith are the roles that name a baseline.
-func rolesWith(ctx context.Context, s logical.Storage, baseline string) (users []string, err error) {
+// rolesUsingBaseline are the roles that name a baseline.
+func rolesUsingBaseline(ctx context.Context, s logical.Storage, baseline string) (roles []string, err error) {
 	names, err := s.ListPage(ctx, rolePrefix, "", -1)
 	if err != nil {
 		return nil, err
@@ -190,10 +190,10 @@ func rolesWith(ctx context.Context, s logical.Storage, baseline string) (users [
 			return nil, err
 		}
 		if r != nil && slices.Contains(r.Baselines, baseline) {
-			users = append(users, name)
+			roles = append(roles, name)
 		}
 	}
-	return users, nil
+	return roles, nil
 }
 
 func (b *backend) pathBaselinePromote() *framework.Path {
@@ -212,65 +212,65 @@ func (b *backend) pathBaselinePromote() *framework.Path {
 			"ttl": {Type: framework.TypeDurationSecond, Description: "How long the entry is valid, at most ten years. 0: until it is removed."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: written(b.promote, "Add the current state of a host to a baseline."),
+			logical.UpdateOperation: writeOperation(b.promoteToBaseline, "Add the current state of a host to a baseline."),
 		},
 		HelpSynopsis:    promoteSynopsis,
 		HelpDescription: baselineDescription,
 	}
 }
 
-func (b *backend) promote(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	from, want := d.Get("host").(string), strings.ToLower(d.Get("state_id").(string))
-	ttl, good := seconds(d.Get("ttl").(int), maxEntryTTL)
-	if !good {
+func (b *backend) promoteToBaseline(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	hostName, stateID := d.Get("host").(string), strings.ToLower(d.Get("state_id").(string))
+	ttl, ok := boundedSeconds(d.Get("ttl").(int), maxEntryTTL)
+	if !ok {
 		return logical.ErrorResponse("ttl must be between 0 and %s", maxEntryTTL), nil
 	}
 	key := baselinePrefix + d.Get("name").(string)
-	return b.changeBaseline(ctx, req, key, func(s logical.Storage, l *baseline) error {
-		shown, err := verdictOf(ctx, s, from, d.Get("role").(string))
+	return b.updateBaseline(ctx, req, key, func(s logical.Storage, bl *baseline) error {
+		verdict, err := loadOwnVerdict(ctx, s, hostName, d.Get("role").(string))
 		if err != nil {
 			return err
 		}
-		if shown.State.ID() != want {
-			return mistake("the host has booted into another state since: read its verdict again")
+		if verdict.State.ID() != stateID {
+			return userError("the host has booted into another state since: read its verdict again")
 		}
-		if why := shown.State.Unmeasured(); why != "" {
-			return mistakef("a baseline cannot be made from the boot of %s: %s", from, why)
+		if reason := verdict.State.Unmeasured(); reason != "" {
+			return userErrorf("a baseline cannot be made from the boot of %s: %s", hostName, reason)
 		}
 		now := b.wallClock().UTC().Truncate(time.Second)
-		entry := bootpolicy.Entry{State: *shown.State, From: from, Added: now}
+		entry := bootpolicy.Entry{State: *verdict.State, From: hostName, Added: now}
 		if ttl > 0 {
 			entry.Expires = now.Add(ttl)
 		}
-		l.Entries = slices.DeleteFunc(l.Entries, func(e bootpolicy.Entry) bool { return e.State.ID() == want })
-		l.Entries = append(l.Entries, entry)
+		bl.Entries = slices.DeleteFunc(bl.Entries, func(e bootpolicy.Entry) bool { return e.State.ID() == stateID })
+		bl.Entries = append(bl.Entries, entry)
 		return nil
 	})
 }
 
-// verdictOf is what was last said about a host under a role, if it is about the
+// loadOwnVerdict is what was last said about a host under a role, if it is about the
 // machine that has the name now.
-func verdictOf(ctx context.Context, s logical.Storage, name, role string) (*report, error) {
-	shown, err := load[report](ctx, s, verdictPrefix+name+"/"+role)
+func loadOwnVerdict(ctx context.Context, s logical.Storage, name, role string) (*verdictRecord, error) {
+	verdict, err := load[verdictRecord](ctx, s, verdictPrefix+name+"/"+role)
 	if err != nil {
 		return nil, err
 	}
-	if shown == nil || shown.State == nil {
-		return nil, mistake("no verdict for this host and role: the host has to log in first")
+	if verdict == nil || verdict.State == nil {
+		return nil, userError("no verdict for this host and role: the host has to log in first")
 	}
 	h, err := load[host](ctx, s, hostPrefix+name)
 	if err != nil {
 		return nil, err
 	}
 	if h == nil {
-		return nil, mistakef("host %s does not exist: the verdict is about %s, whose login was refused. If this is the right "+
-			"machine, create host %s and have it log in again", name, cmp.Or(string(shown.TPMID), "a TPM"), name)
+		return nil, userErrorf("host %s does not exist: the verdict is about %s, whose login was refused. If this is the right "+
+			"machine, create host %s and have it log in again", name, cmp.Or(string(verdict.TPMID), "a TPM"), name)
 	}
-	own, err := shown.isOf(ctx, s, h, role)
-	if err == nil && !own {
-		err = mistakef("the verdict is not about the current TPM of host %s: the host has to log in first", name)
+	belongs, err := verdict.belongsTo(ctx, s, h, role)
+	if err == nil && !belongs {
+		err = userErrorf("the verdict is not about the current TPM of host %s: the host has to log in first", name)
 	}
-	return shown, err
+	return verdict, err
 }
 
 const (

@@ -34,9 +34,9 @@ func (b *backend) pathChallenge() *framework.Path {
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.UpdateOperation: &framework.PathOperation{
-				Callback:                    b.challenge,
+				Callback:                    b.handleChallenge,
 				Summary:                     "Request a challenge.",
-				Responses:                   ok(challengeResponseFields()),
+				Responses:                   okResponses(challengeResponseFields()),
 				ForwardPerformanceStandby:   true,
 				ForwardPerformanceSecondary: true,
 				DisplayAttrs:                &framework.DisplayAttributes{OperationVerb: "request", OperationSuffix: "challenge"},
@@ -57,13 +57,13 @@ func challengeResponseFields() map[string]*framework.FieldSchema {
 	}
 }
 
-// challenge answers anybody who names a role and shows a certified EK and an AK
+// handleChallenge answers anybody who names a role and shows a certified EK and an AK
 // of our shape. It looks at the role and the pin, at no host record, and writes
 // nothing.
-func (b *backend) challenge(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+func (b *backend) handleChallenge(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	c, err := b.newChallenge(ctx, req, d)
 	if err != nil {
-		return nil, b.refusal(req, err)
+		return nil, b.clientError(req, err)
 	}
 	return c, nil
 }
@@ -72,7 +72,7 @@ func (b *backend) newChallenge(ctx context.Context, req *logical.Request, d *fra
 	if req.WrapInfo != nil && req.WrapInfo.TTL > 0 {
 		return nil, attest.Refuse(attest.RuleSyntax, "response wrapping is not supported (wrap TTL %s)", req.WrapInfo.TTL)
 	}
-	m, err := decode(req, d, attest.DecodeChallengeRequest)
+	m, err := decodeRequest(req, d, attest.DecodeChallengeRequest)
 	if err != nil {
 		return nil, err
 	}
@@ -80,31 +80,31 @@ func (b *backend) newChallenge(ctx context.Context, req *logical.Request, d *fra
 	if err != nil {
 		return nil, err
 	}
-	rd := b.reader(req.Storage)
+	rd := b.cachedReader(req.Storage)
 	r, err := get[role](ctx, rd, rolePrefix+m.Role)
 	if err != nil {
 		return nil, err
 	}
-	if r == nil || !r.WayIn.known() {
+	if r == nil || !r.WayIn.isValid() {
 		return nil, attest.Refuse(attest.RuleRole, "role does not exist or has no way_in")
 	}
 	ek, err := b.checkEK(ctx, rd, m, r)
 	if err != nil {
 		return nil, err
 	}
-	s, err := b.fill(ctx, rd, m, r, ek, ak)
+	s, err := b.newChallengeState(ctx, rd, m, r, ek, ak)
 	if err != nil {
 		return nil, err
 	}
-	b.statistics.challenge()
-	return b.answer(s, ek, ak)
+	b.stats.countChallenge()
+	return b.challengeResponse(s, ek, ak)
 }
 
-// fill gathers what the login will be held against.
-func (b *backend) fill(
-	ctx context.Context, rd reader, m *attest.ChallengeRequest, r *role, ek *verify.EK, ak *attest.AK,
-) (*sealed, error) {
-	settings, err := getConfig(ctx, rd)
+// newChallengeState gathers what the login will be held against.
+func (b *backend) newChallengeState(
+	ctx context.Context, rd recordReader, m *attest.ChallengeRequest, r *role, ek *verify.EK, ak *attest.AK,
+) (*challengeState, error) {
+	cfg, err := getConfig(ctx, rd)
 	if err != nil {
 		return nil, err
 	}
@@ -112,26 +112,26 @@ func (b *backend) fill(
 	if err != nil {
 		return nil, err
 	}
-	known, err := pinnedAK(p)
+	pinned, err := pinnedAK(p)
 	if err != nil {
 		return nil, err
 	}
 	x, y := ak.Point()
-	c := &sealed{
-		kind:          attest.KindActivate,
-		role:          sha256.Sum256([]byte(m.Role)),
-		settings:      r.settings,
-		config:        settings.sum,
-		tpm:           tpmBytes(ek.TPMID),
-		ekCertificate: ek.Certificate,
-		ekMirror:      ek.Mirror,
-		issuerSerial:  ek.IssuerSerial,
-		class:         ek.Class,
-		akX:           x,
-		akY:           y,
-		selection:     r.selection(),
+	c := &challengeState{
+		kind:             attest.KindActivate,
+		roleNameHash:     sha256.Sum256([]byte(m.Role)),
+		roleHash:         r.storedHash,
+		configHash:       cfg.storedHash,
+		tpmHash:          tpmIDBytes(ek.TPMID),
+		ekCertHash:       ek.Certificate,
+		ekCertMirrorHash: ek.Mirror,
+		issuerSerialHash: ek.IssuerSerial,
+		ekClass:          ek.Class,
+		akX:              x,
+		akY:              y,
+		selection:        r.selection(),
 	}
-	if sameAK(known, ak) && !r.AlwaysActivate {
+	if sameAK(pinned, ak) && !r.AlwaysActivate {
 		c.kind = attest.KindKnown
 	}
 	if _, err := io.ReadFull(b.random, c.secret[:]); err != nil {
@@ -140,7 +140,7 @@ func (b *backend) fill(
 	return c, nil
 }
 
-func (b *backend) answer(s *sealed, ek *verify.EK, ak *attest.AK) (*logical.Response, error) {
+func (b *backend) challengeResponse(s *challengeState, ek *verify.EK, ak *attest.AK) (*logical.Response, error) {
 	token, err := b.challenges.seal(s)
 	if err != nil {
 		return nil, err
@@ -151,15 +151,15 @@ func (b *backend) answer(s *sealed, ek *verify.EK, ak *attest.AK) (*logical.Resp
 	} else if c.Credential, err = verify.Credential(b.random, ek, ak, s.secret[:]); err != nil {
 		return nil, attest.Refuse(attest.RuleInternal, "%v", err)
 	}
-	data, err := fields(c)
+	data, err := toResponseData(c)
 	if err != nil {
 		return nil, err
 	}
 	return &logical.Response{Data: data}, nil
 }
 
-// fields turns a message into the data of a response, by the message's own JSON.
-func fields(message any) (map[string]any, error) {
+// toResponseData turns a message into the data of a response, by the message's own JSON.
+func toResponseData(message any) (map[string]any, error) {
 	b, err := json.Marshal(message)
 	if err != nil {
 		return nil, fmt.Errorf("encode answer: %w", err)
@@ -171,10 +171,10 @@ func fields(message any) (map[string]any, error) {
 	return data, nil
 }
 
-// decode reads a host's message as strictly as package attest does, by the same
+// decodeRequest reads a host's message as strictly as package attest does, by the same
 // code: OpenBao has taken the JSON apart, so it is put together again. The
 // framework would overlook fields that the path does not have.
-func decode[M any](req *logical.Request, d *framework.FieldData, read func([]byte) (*M, error)) (*M, error) {
+func decodeRequest[M any](req *logical.Request, d *framework.FieldData, parse func([]byte) (*M, error)) (*M, error) {
 	for name := range req.Data {
 		if d.Schema[name] == nil {
 			return nil, attest.Refuse(attest.RuleSyntax, "unknown field %q", name)
@@ -184,7 +184,7 @@ func decode[M any](req *logical.Request, d *framework.FieldData, read func([]byt
 	if err != nil {
 		return nil, attest.Refuse(attest.RuleSyntax, "%v", err)
 	}
-	m, err := read(b)
+	m, err := parse(b)
 	if err != nil {
 		return nil, err
 	}

@@ -34,22 +34,22 @@ type config struct {
 
 	Changed time.Time `json:"changed,omitzero"`
 
-	// sum identifies the configuration as stored.
-	sum [sha256.Size]byte
+	// storedHash identifies the configuration as stored.
+	storedHash [sha256.Size]byte
 }
 
-func (c *config) stamp(sum [sha256.Size]byte) { c.sum = sum }
+func (c *config) setStoredHash(sum [sha256.Size]byte) { c.storedHash = sum }
 
 // Bounds of the configuration, and what it says until an operator says otherwise.
 const (
-	maxBundle      = 1 << 20 // bytes of PEM
-	maxAudiences   = 64
-	defaultPending = 100
-	maxPending     = 10_000
+	maxBundleSize       = 1 << 20 // bytes of PEM
+	maxAudiences        = 64
+	defaultPendingLimit = 100
+	maxPendingLimit     = 10_000
 )
 
 func defaultConfig() *config {
-	return &config{Audiences: []string{}, PendingLimit: defaultPending, MaxEventLog: attest.MaxEventLog}
+	return &config{Audiences: []string{}, PendingLimit: defaultPendingLimit, MaxEventLog: attest.MaxEventLog}
 }
 
 // bundles are the PEM fields by name.
@@ -69,13 +69,13 @@ func (b *backend) pathConfig() *framework.Path {
 			logical.ReadOperation: &framework.PathOperation{
 				Callback:     b.readConfig,
 				Summary:      "Read the configuration of the mount.",
-				Responses:    ok(withChangedField(configFields())),
+				Responses:    okResponses(withChangedField(configFields())),
 				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "configuration"},
 			},
 			logical.UpdateOperation: &framework.PathOperation{
 				Callback:                    b.writeConfig,
 				Summary:                     "Configure the mount.",
-				Responses:                   noContent(),
+				Responses:                   noContentResponses(),
 				ForwardPerformanceStandby:   true,
 				ForwardPerformanceSecondary: true,
 				DisplayAttrs:                &framework.DisplayAttributes{OperationVerb: "configure"},
@@ -87,7 +87,7 @@ func (b *backend) pathConfig() *framework.Path {
 }
 
 func configFields() map[string]*framework.FieldSchema {
-	roots := func(class string) *framework.FieldSchema {
+	rootsField := func(class string) *framework.FieldSchema {
 		return &framework.FieldSchema{
 			Type:        framework.TypeString,
 			Description: "PEM bundle of trusted root certificates for TPMs of class " + class + ". At most 1 MiB.",
@@ -98,9 +98,9 @@ func configFields() map[string]*framework.FieldSchema {
 			Type: framework.TypeBool, Default: false,
 			Description: "Trust the built-in CA certificates of TPM vendors.",
 		},
-		"hardware_roots": roots("hardware (discrete TPMs)"),
-		"firmware_roots": roots("firmware (TPMs in the platform's firmware)"),
-		"virtual_roots":  roots("virtual (TPMs of hypervisors and emulators)"),
+		"hardware_roots": rootsField("hardware (discrete TPMs)"),
+		"firmware_roots": rootsField("firmware (TPMs in the platform's firmware)"),
+		"virtual_roots":  rootsField("virtual (TPMs of hypervisors and emulators)"),
 		"ek_intermediates": {
 			Type: framework.TypeString,
 			Description: "PEM bundle of vendors' intermediate certificates, for hosts that do not send them. omen-agent " +
@@ -114,7 +114,7 @@ func configFields() map[string]*framework.FieldSchema {
 				"with the correct one. If empty, no host can log in.",
 		},
 		"pending_limit": {
-			Type: framework.TypeInt, Default: defaultPending,
+			Type: framework.TypeInt, Default: defaultPendingLimit,
 			Description: "Maximum number of TPMs that wait for approval, at most 10000. Further TPMs are refused as pending and not listed.",
 		},
 		"max_event_log": {
@@ -125,13 +125,13 @@ func configFields() map[string]*framework.FieldSchema {
 }
 
 func (b *backend) readConfig(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
-	c, err := getConfig(ctx, reader{storage: req.Storage})
+	c, err := getConfig(ctx, recordReader{storage: req.Storage})
 	if err != nil {
 		return nil, err
 	}
 	data := map[string]any{
 		"builtin_roots": c.BuiltinRoots, "audiences": c.Audiences,
-		"pending_limit": c.PendingLimit, "max_event_log": c.MaxEventLog, "changed": moment(c.Changed),
+		"pending_limit": c.PendingLimit, "max_event_log": c.MaxEventLog, "changed": formatTime(c.Changed),
 	}
 	for name, bundle := range c.bundles() {
 		data[name] = *bundle
@@ -140,29 +140,29 @@ func (b *backend) readConfig(ctx context.Context, req *logical.Request, _ *frame
 }
 
 func (b *backend) writeConfig(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	b.records.Lock()
-	defer b.records.Unlock()
-	return answer(b.change(ctx, req.Storage, func(s logical.Storage) error {
-		c, err := getConfig(ctx, reader{storage: s})
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) error {
+		c, err := getConfig(ctx, recordReader{storage: s})
 		if err != nil {
 			return err
 		}
-		if err := c.set(d); err != nil {
+		if err := c.applyFields(d); err != nil {
 			return err
 		}
-		if err := c.check(); err != nil {
-			return mistake(err.Error())
+		if err := c.validate(); err != nil {
+			return userError(err.Error())
 		}
-		c.Changed = b.changeTime(c, c.sum, c.Changed)
+		c.Changed = b.changeTime(c, c.storedHash, c.Changed)
 		return save(ctx, s, configKey, c)
 	}))
 }
 
-// set takes over the fields that a write names.
-func (c *config) set(d *framework.FieldData) (err error) {
+// applyFields takes over the fields that a write names.
+func (c *config) applyFields(d *framework.FieldData) (err error) {
 	for name, bundle := range c.bundles() {
 		if v, ok := d.GetOk(name); ok {
-			if *bundle, err = readBundle(name, v.(string)); err != nil {
+			if *bundle, err = parsePEMBundle(name, v.(string)); err != nil {
 				return err
 			}
 		}
@@ -183,7 +183,7 @@ func (c *config) set(d *framework.FieldData) (err error) {
 }
 
 // getConfig reads the configuration; one that was never written admits nobody.
-func getConfig(ctx context.Context, r reader) (*config, error) {
+func getConfig(ctx context.Context, r recordReader) (*config, error) {
 	c, err := get[config](ctx, r, configKey)
 	if err != nil || c != nil {
 		return c, err
@@ -191,25 +191,25 @@ func getConfig(ctx context.Context, r reader) (*config, error) {
 	return defaultConfig(), nil
 }
 
-func (c *config) check() error {
+func (c *config) validate() error {
 	if _, err := c.parseRoots(); err != nil {
 		return fmt.Errorf("roots and ek_intermediates must be PEM bundles of certificates: %w", err)
 	}
-	if c.PendingLimit < 0 || c.PendingLimit > maxPending {
-		return fmt.Errorf("pending_limit must be between 0 and %d", maxPending)
+	if c.PendingLimit < 0 || c.PendingLimit > maxPendingLimit {
+		return fmt.Errorf("pending_limit must be between 0 and %d", maxPendingLimit)
 	}
 	if c.MaxEventLog < 0 || c.MaxEventLog > attest.MaxEventLog {
 		return fmt.Errorf("max_event_log must be between 0 and %d", attest.MaxEventLog)
 	}
-	return c.checkAudiences()
+	return c.validateAudiences()
 }
 
-func (c *config) checkAudiences() error {
+func (c *config) validateAudiences() error {
 	if len(c.Audiences) > maxAudiences {
 		return fmt.Errorf("too many audiences: at most %d", maxAudiences)
 	}
 	for i, audience := range c.Audiences {
-		if err := checkAudience(audience); err != nil {
+		if err := validateAudience(audience); err != nil {
 			return fmt.Errorf("audience %d: %w", i+1, err)
 		}
 		if slices.Contains(c.Audiences[:i], audience) {
@@ -229,19 +229,19 @@ func (c *config) parseRoots() (*verify.Roots, error) {
 	intermediates := []byte(c.EKIntermediates)
 	if c.BuiltinRoots {
 		for class := range roots {
-			roots[class] = joined(roots[class], vendors.Roots(class))
+			roots[class] = concatPEM(roots[class], vendors.Roots(class))
 		}
-		intermediates = joined(intermediates, vendors.Intermediates())
+		intermediates = concatPEM(intermediates, vendors.Intermediates())
 	}
 	return verify.ParseRoots(roots, intermediates)
 }
 
-// joined are two PEM bundles; the first may lack its last line feed.
-func joined(one, other []byte) []byte { return append(append(one, '\n'), other...) }
+// concatPEM are two PEM bundles; the first may lack its last line feed.
+func concatPEM(first, second []byte) []byte { return append(append(first, '\n'), second...) }
 
-// checkAudience refuses what a host would spell in another way: it would never
+// validateAudience refuses what a host would spell in another way: it would never
 // match.
-func checkAudience(audience string) error {
+func validateAudience(audience string) error {
 	parts := strings.Split(audience, "|")
 	if len(audience) > attest.MaxAudience || len(parts) != 3 {
 		return fmt.Errorf("must have the form https://host:port|namespace/|auth/mount")
@@ -260,25 +260,25 @@ func checkAudience(audience string) error {
 	return nil
 }
 
-// trust keeps the parsed roots of the stored configuration. It goes by the hash of
+// rootsCache keeps the parsed roots of the stored configuration. It goes by the hash of
 // what is stored, so that no change of the configuration can be missed.
-type trust struct {
-	mu    sync.Mutex
-	sum   [sha256.Size]byte
-	roots *verify.Roots
+type rootsCache struct {
+	mu         sync.Mutex
+	configHash [sha256.Size]byte
+	roots      *verify.Roots
 }
 
-func (t *trust) parse(c *config) (*verify.Roots, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.roots != nil && t.sum == c.sum {
-		return t.roots, nil
+func (rc *rootsCache) get(c *config) (*verify.Roots, error) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if rc.roots != nil && rc.configHash == c.storedHash {
+		return rc.roots, nil
 	}
 	roots, err := c.parseRoots()
 	if err != nil {
 		return nil, attest.Refuse(attest.RuleInternal, "stored roots: %v", err)
 	}
-	t.sum, t.roots = c.sum, roots
+	rc.configHash, rc.roots = c.storedHash, roots
 	return roots, nil
 }
 

@@ -13,12 +13,12 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// maxBusy is how long an operator's program that died can keep the others waiting.
-const maxBusy = 15 * time.Minute
+// maxFleetLockDuration is how long an operator's program that died can keep the others waiting.
+const maxFleetLockDuration = 15 * time.Minute
 
-// revision is by whom and when the fleet was changed last. Operators' programs write it
+// fleetRevision is by whom and when the fleet was changed last. Operators' programs write it
 // before they change anything, so that of two at once one goes on.
-type revision struct {
+type fleetRevision struct {
 	Number       int       `json:"revision"`
 	JoinDocument string    `json:"join_document"` // SHA-256 of the one that hosts join by; empty: none
 	By           string    `json:"by"`
@@ -27,9 +27,9 @@ type revision struct {
 }
 
 func (b *backend) pathFleet() *framework.Path {
-	number := &framework.FieldSchema{Type: framework.TypeInt, Description: "Revision to send with the next write. While a " +
+	revisionField := &framework.FieldSchema{Type: framework.TypeInt, Description: "Revision to send with the next write. While a " +
 		"change is in progress, only its author knows it."}
-	until := &framework.FieldSchema{Type: framework.TypeString, Description: "When the current change ends at the latest, " +
+	busyUntilField := &framework.FieldSchema{Type: framework.TypeString, Description: "When the current change ends at the latest, " +
 		"RFC 3339. Empty if there is none."}
 	return &framework.Path{
 		Pattern:      fleetKey,
@@ -48,19 +48,19 @@ func (b *backend) pathFleet() *framework.Path {
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readFleet, Summary: "Read the revision of the fleet.", ForwardPerformanceStandby: true,
 				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "fleet"},
-				Responses: ok(map[string]*framework.FieldSchema{
-					"revision":      number,
+				Responses: okResponses(map[string]*framework.FieldSchema{
+					"revision":      revisionField,
 					"join_document": {Type: framework.TypeString, Description: "SHA-256 of the join document for new hosts. Empty if there is none."},
 					"by":            {Type: framework.TypeString, Description: "Author of the last write."},
 					"since":         {Type: framework.TypeString, Description: "When the last change began, RFC 3339."},
-					"busy_until":    until,
+					"busy_until":    busyUntilField,
 				}),
 			},
 			logical.UpdateOperation: &framework.PathOperation{
 				Callback: b.writeFleet, Summary: "Begin, continue or end a change of the fleet.",
 				ForwardPerformanceStandby: true, ForwardPerformanceSecondary: true,
 				DisplayAttrs: &framework.DisplayAttributes{OperationVerb: "change", OperationSuffix: "fleet"},
-				Responses:    ok(map[string]*framework.FieldSchema{"revision": number, "busy_until": until}),
+				Responses:    okResponses(map[string]*framework.FieldSchema{"revision": revisionField, "busy_until": busyUntilField}),
 			},
 		},
 		HelpSynopsis:    fleetSynopsis,
@@ -69,136 +69,136 @@ func (b *backend) pathFleet() *framework.Path {
 }
 
 func (b *backend) readFleet(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
-	r, err := loadRevision(ctx, req.Storage)
+	r, err := loadFleetRevision(ctx, req.Storage)
 	if err != nil {
 		return nil, err
 	}
 	now := b.wallClock()
 	data := map[string]any{
-		"revision": r.Number, "join_document": r.JoinDocument, "by": r.By, "since": moment(r.Since), "busy_until": r.busyUntil(now),
+		"revision": r.Number, "join_document": r.JoinDocument, "by": r.By, "since": formatTime(r.Since), "busy_until": r.formatLockExpiry(now),
 	}
-	if r.busy(now) {
+	if r.isLocked(now) {
 		data["revision"] = r.Number - 1 // theirs is how the server knows them again
 	}
 	return &logical.Response{Data: data}, nil
 }
 
 func (b *backend) writeFleet(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	var next *revision
+	var next *fleetRevision
 	now := b.wallClock().UTC()
-	b.records.Lock()
-	defer b.records.Unlock()
-	resp, err := answer(b.change(ctx, req.Storage, func(s logical.Storage) error {
-		before, err := loadRevision(ctx, s)
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) error {
+		prev, err := loadFleetRevision(ctx, s)
 		if err != nil {
 			return err
 		}
-		if err := before.checkTurn(d, now); err != nil {
+		if err := prev.checkRevision(d, now); err != nil {
 			return err
 		}
-		next = before.next(req.DisplayName, d, now)
-		if err := next.set(ctx, s, d, now); err != nil {
+		next = prev.next(req.DisplayName, d, now)
+		if err := next.applyFields(ctx, s, d, now); err != nil {
 			return err
 		}
 		return save(ctx, s, fleetKey, next)
 	}))
 	if err == nil && !resp.IsError() {
-		resp.Data = map[string]any{"revision": next.Number, "busy_until": next.busyUntil(now)}
+		resp.Data = map[string]any{"revision": next.Number, "busy_until": next.formatLockExpiry(now)}
 	}
 	return resp, err
 }
 
-// loadRevision is the fleet's revision; 0 before the first one.
-func loadRevision(ctx context.Context, s logical.Storage) (*revision, error) {
-	r, err := load[revision](ctx, s, fleetKey)
+// loadFleetRevision is the fleet's revision; 0 before the first one.
+func loadFleetRevision(ctx context.Context, s logical.Storage) (*fleetRevision, error) {
+	r, err := load[fleetRevision](ctx, s, fleetKey)
 	if err != nil || r != nil {
 		return r, err
 	}
-	return new(revision), nil
+	return new(fleetRevision), nil
 }
 
-func (r *revision) busy(now time.Time) bool { return now.Before(r.BusyUntil) }
+func (r *fleetRevision) isLocked(now time.Time) bool { return now.Before(r.BusyUntil) }
 
-func (r *revision) busyUntil(now time.Time) string {
-	if !r.busy(now) {
+func (r *fleetRevision) formatLockExpiry(now time.Time) string {
+	if !r.isLocked(now) {
 		return ""
 	}
-	return moment(r.BusyUntil)
+	return formatTime(r.BusyUntil)
 }
 
-// moment is a time as answers have it; empty where there is none.
-func moment(t time.Time) string {
+// formatTime is a time as answers have it; empty where there is none.
+func formatTime(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
 	return t.Format(time.RFC3339)
 }
 
-// checkTurn refuses who does not go by the last revision.
-func (r *revision) checkTurn(d *framework.FieldData, now time.Time) error {
-	given, said := d.GetOk("revision")
+// checkRevision refuses who does not go by the last revision.
+func (r *fleetRevision) checkRevision(d *framework.FieldData, now time.Time) error {
+	given, ok := d.GetOk("revision")
 	switch {
-	case !said:
-		return mistake("revision is required: read it first")
+	case !ok:
+		return userError("revision is required: read it first")
 	case given.(int) == r.Number:
 		return nil
-	case r.busy(now):
-		return mistakef("%s has been changing the fleet since %s: try again when that is done, at %s at the latest",
-			r.By, moment(r.Since), moment(r.BusyUntil))
+	case r.isLocked(now):
+		return userErrorf("%s has been changing the fleet since %s: try again when that is done, at %s at the latest",
+			r.By, formatTime(r.Since), formatTime(r.BusyUntil))
 	default:
-		return mistakef("%s changed the fleet at %s, after you read it: its revision is %d, not %d. Read it again",
-			r.By, moment(r.Since), r.Number, given)
+		return userErrorf("%s changed the fleet at %s, after you read it: its revision is %d, not %d. Read it again",
+			r.By, formatTime(r.Since), r.Number, given)
 	}
 }
 
 // next is the revision after r. Whoever is busy has begun once.
-func (r *revision) next(displayName string, d *framework.FieldData, now time.Time) *revision {
+func (r *fleetRevision) next(displayName string, d *framework.FieldData, now time.Time) *fleetRevision {
 	next := *r
 	next.Number++
-	if r.busy(now) {
+	if r.isLocked(now) {
 		return &next
 	}
 	next.Since, next.BusyUntil = now.Truncate(time.Second), time.Time{}
-	next.By = cmp.Or(termsafe.Short(d.Get("by").(string), maxBy), termsafe.Short(displayName, maxBy), "somebody")
+	next.By = cmp.Or(termsafe.Short(d.Get("by").(string), maxAuthorLength), termsafe.Short(displayName, maxAuthorLength), "somebody")
 	return &next
 }
 
-// set takes over the fields that a write names.
-func (r *revision) set(ctx context.Context, s logical.Storage, d *framework.FieldData, now time.Time) error {
-	if v, said := d.GetOk("busy"); said {
-		busy, good := seconds(v.(int), maxBusy)
-		if !good {
-			return mistakef("busy must be at most %s: extend it with further writes", maxBusy)
+// applyFields takes over the fields that a write names.
+func (r *fleetRevision) applyFields(ctx context.Context, s logical.Storage, d *framework.FieldData, now time.Time) error {
+	if v, ok := d.GetOk("busy"); ok {
+		duration, valid := boundedSeconds(v.(int), maxFleetLockDuration)
+		if !valid {
+			return userErrorf("busy must be at most %s: extend it with further writes", maxFleetLockDuration)
 		}
-		r.BusyUntil = now.Add(busy)
+		r.BusyUntil = now.Add(duration)
 	}
 	if d.Get("done").(bool) {
 		r.BusyUntil = time.Time{}
 	}
-	if v, said := d.GetOk("join_document"); said {
-		r.JoinDocument = digest(v.(string))
-		return checkStored(ctx, s, r.JoinDocument)
+	if v, ok := d.GetOk("join_document"); ok {
+		r.JoinDocument = normalizeDigest(v.(string))
+		return checkJoinDocumentExists(ctx, s, r.JoinDocument)
 	}
 	return nil
 }
 
-// checkStored wants a join document that hosts get; none at all will do, too.
-func checkStored(ctx context.Context, s logical.Storage, name string) error {
+// checkJoinDocumentExists wants a join document that hosts get; none at all will do, too.
+func checkJoinDocumentExists(ctx context.Context, s logical.Storage, name string) error {
 	if name == "" {
 		return nil
 	}
 	if !isSHA256(name) {
-		return mistake("join_document must be 64 hex digits")
+		return userError("join_document must be 64 hex digits")
 	}
-	text, err := loadDocument(ctx, s, name)
-	if err == nil && text == nil {
-		err = mistakef("join document %s does not exist: store it first", name)
+	doc, err := loadJoinDocument(ctx, s, name)
+	if err == nil && doc == nil {
+		err = userErrorf("join document %s does not exist: store it first", name)
 	}
 	return err
 }
 
-// maxBy bounds what somebody calls themselves, in bytes.
-const maxBy = 128
+// maxAuthorLength bounds what somebody calls themselves, in bytes.
+const maxAuthorLength = 128
 
 const (
 	fleetSynopsis    = "Lock the fleet while a program changes it."

@@ -13,34 +13,34 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// revise writes a revision that must be taken, and gives the next one.
-func (m *mount) revise(revision int, data map[string]any) int {
+// writeFleet writes a revision that must be taken, and gives the next one.
+func (m *testMount) writeFleet(revision int, data map[string]any) int {
 	m.t.Helper()
 	data["revision"] = revision
 	return m.write(fleetKey, data).Data["revision"].(int)
 }
 
-// wantTurn fails unless a write is refused in words that name these.
-func (m *mount) wantTurn(revision any, words ...string) {
+// wantFleetConflict fails unless a write is refused in words that name these.
+func (m *testMount) wantFleetConflict(revision any, text ...string) {
 	m.t.Helper()
-	said := m.refuses(logical.UpdateOperation, fleetKey, map[string]any{"revision": revision, "busy": "1m"})
-	for _, word := range words {
-		if !strings.Contains(said, word) {
-			m.t.Errorf("an operator hears %q, without %q", said, word)
+	msg := m.wantUserError(logical.UpdateOperation, fleetKey, map[string]any{"revision": revision, "busy": "1m"})
+	for _, word := range text {
+		if !strings.Contains(msg, word) {
+			m.t.Errorf("an operator hears %q, without %q", msg, word)
 		}
 	}
 }
 
-func newClockedMount(t *testing.T, s logical.Storage) (*mount, *time.Time) {
-	m := newMount(t, s, "mount-1")
+func newMountWithFakeClock(t *testing.T, s logical.Storage) (*testMount, *time.Time) {
+	m := newTestMount(t, s, "mount-1")
 	now := time.Date(2026, 11, 24, 9, 0, 0, 0, time.UTC)
-	m.b.wallClock = func() time.Time { return now }
+	m.backend.wallClock = func() time.Time { return now }
 	return m, &now
 }
 
-func (m *mount) wantFleet(want map[string]any) {
+func (m *testMount) wantFleet(want map[string]any) {
 	m.t.Helper()
-	got := m.must(logical.ReadOperation, fleetKey, nil).Data
+	got := m.mustRequest(logical.ReadOperation, fleetKey, nil).Data
 	for field, value := range want {
 		if got[field] != value {
 			m.t.Errorf("%s is %v, want %v", field, got[field], value)
@@ -50,98 +50,98 @@ func (m *mount) wantFleet(want map[string]any) {
 
 // Who is busy goes on by the revision that the write before was answered with; what others
 // read lets nobody in until that is done.
-func TestFleetTurns(t *testing.T) {
-	for name, s := range storages(t) {
+func TestFleetLockExcludesOtherWriters(t *testing.T) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			m, now := newClockedMount(t, s)
+			m, now := newMountWithFakeClock(t, s)
 			m.wantFleet(map[string]any{"revision": 0, "join_document": "", "by": "", "since": "", "busy_until": ""})
-			alice := m.revise(0, map[string]any{"busy": "5m", "by": "alice"})
+			alice := m.writeFleet(0, map[string]any{"busy": "5m", "by": "alice"})
 			*now = now.Add(4 * time.Minute)
 			m.wantFleet(map[string]any{"by": "alice", "since": "2026-11-24T09:00:00Z", "busy_until": "2026-11-24T09:05:00Z"})
-			read := m.must(logical.ReadOperation, fleetKey, nil).Data["revision"]
-			m.wantTurn(read, "alice", "09:00:00", "09:05:00")
-			alice = m.revise(alice, map[string]any{"busy": "5m"})
+			read := m.mustRequest(logical.ReadOperation, fleetKey, nil).Data["revision"]
+			m.wantFleetConflict(read, "alice", "09:00:00", "09:05:00")
+			alice = m.writeFleet(alice, map[string]any{"busy": "5m"})
 			*now = now.Add(4 * time.Minute)
-			m.wantTurn(read, "alice", "09:00:00", "09:09:00")
-			alice = m.revise(alice, map[string]any{"done": true})
+			m.wantFleetConflict(read, "alice", "09:00:00", "09:09:00")
+			alice = m.writeFleet(alice, map[string]any{"done": true})
 			m.wantFleet(map[string]any{"revision": alice, "by": "alice", "busy_until": ""})
-			m.wantTurn(read, "alice", fmt.Sprintf("revision is %d, not %d", alice, read))
-			bob := m.revise(alice, map[string]any{"busy": "1m", "by": "bob"})
-			m.wantTurn(alice, "bob", "09:08:00")
-			m.revise(bob, map[string]any{"done": true})
+			m.wantFleetConflict(read, "alice", fmt.Sprintf("revision is %d, not %d", alice, read))
+			bob := m.writeFleet(alice, map[string]any{"busy": "1m", "by": "bob"})
+			m.wantFleetConflict(alice, "bob", "09:08:00")
+			m.writeFleet(bob, map[string]any{"done": true})
 		})
 	}
 }
 
 // A program that died is out when its time is over, and knows it when it comes back.
-func TestFleetAbandoned(t *testing.T) {
-	m, now := newClockedMount(t, new(logical.InmemStorage))
-	dead := m.revise(0, map[string]any{"busy": "5m", "by": "alice"})
+func TestAbandonedFleetLockExpires(t *testing.T) {
+	m, now := newMountWithFakeClock(t, new(logical.InmemStorage))
+	abandoned := m.writeFleet(0, map[string]any{"busy": "5m", "by": "alice"})
 	*now = now.Add(5*time.Minute - time.Second)
-	m.wantTurn(0, "alice")
+	m.wantFleetConflict(0, "alice")
 	*now = now.Add(time.Second)
-	m.wantTurn(0, "alice", "Read it again") // something may have been changed
-	m.wantFleet(map[string]any{"revision": dead, "busy_until": ""})
-	m.revise(dead, map[string]any{"busy": "5m", "by": "bob"})
-	m.wantTurn(dead, "bob")
+	m.wantFleetConflict(0, "alice", "Read it again") // something may have been changed
+	m.wantFleet(map[string]any{"revision": abandoned, "busy_until": ""})
+	m.writeFleet(abandoned, map[string]any{"busy": "5m", "by": "bob"})
+	m.wantFleetConflict(abandoned, "bob")
 }
 
 // Of many at once one goes on, each time.
-func TestFleetRace(t *testing.T) {
-	for name, s := range storages(t) {
+func TestConcurrentFleetLockHasOneWinner(t *testing.T) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			m := newMount(t, s, "mount-1")
+			m := newTestMount(t, s, "mount-1")
 			revision := 0
 			for range 20 {
-				won := make(chan int, 32)
+				winners := make(chan int, 32)
 				var wg sync.WaitGroup
-				for i := range cap(won) {
+				for i := range cap(winners) {
 					wg.Go(func() {
-						resp, err := m.b.HandleRequest(context.Background(), &logical.Request{
-							Operation: logical.UpdateOperation, Path: fleetKey, Storage: m.s,
+						resp, err := m.backend.HandleRequest(context.Background(), &logical.Request{
+							Operation: logical.UpdateOperation, Path: fleetKey, Storage: m.storage,
 							Data: map[string]any{"revision": revision, "busy": 60, "by": fmt.Sprint(i)},
 						})
 						if err != nil {
 							t.Error(err)
 						} else if !resp.IsError() {
-							won <- resp.Data["revision"].(int)
+							winners <- resp.Data["revision"].(int)
 						}
 					})
 				}
 				wg.Wait()
-				if len(won) != 1 {
-					t.Fatalf("%d go on", len(won))
+				if len(winners) != 1 {
+					t.Fatalf("%d go on", len(winners))
 				}
-				revision = m.revise(<-won, map[string]any{"done": true})
+				revision = m.writeFleet(<-winners, map[string]any{"done": true})
 			}
 		})
 	}
 }
 
-func TestFleetRefuses(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
+func TestInvalidFleetWriteIsRejected(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	for name, data := range map[string]map[string]any{
 		"no revision": {"busy": "1m"}, "too long": {"revision": 0, "busy": "16m"}, "back in time": {"revision": 0, "busy": -1},
-		"no document": {"revision": 0, "join_document": documentName(nil)}, "a path": {"revision": 0, "join_document": "../config"},
+		"no document": {"revision": 0, "join_document": joinDocumentHash(nil)}, "a path": {"revision": 0, "join_document": "../config"},
 	} {
-		t.Run(name, func(*testing.T) { m.refuses(logical.UpdateOperation, fleetKey, data) })
+		t.Run(name, func(*testing.T) { m.wantUserError(logical.UpdateOperation, fleetKey, data) })
 	}
-	if len(m.keys()) != 0 {
-		t.Errorf("stored: %v", m.keys())
+	if len(m.storedKeys()) != 0 {
+		t.Errorf("stored: %v", m.storedKeys())
 	}
 }
 
 // The fleet's document is one that hosts get, and its end is told.
-func TestFleetNamesItsJoinDocument(t *testing.T) {
-	m := newMount(t, new(logical.InmemStorage), "mount-1")
+func TestFleetRecordsJoinDocumentAndAuthor(t *testing.T) {
+	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	name := m.storeDocument("{}")
-	next := m.revise(0, map[string]any{"join_document": strings.ToUpper(name), "by": "al\x1b[2Jice\n" + strings.Repeat("e", 200)})
-	m.wantFleet(map[string]any{"join_document": name, "by": "al\uFFFD[2Jice " + strings.Repeat("e", maxBy-15) + "…"})
-	next = m.revise(next, map[string]any{})
+	next := m.writeFleet(0, map[string]any{"join_document": strings.ToUpper(name), "by": "al\x1b[2Jice\n" + strings.Repeat("e", 200)})
+	m.wantFleet(map[string]any{"join_document": name, "by": "al\uFFFD[2Jice " + strings.Repeat("e", maxAuthorLength-15) + "…"})
+	next = m.writeFleet(next, map[string]any{})
 	m.wantFleet(map[string]any{"join_document": name, "by": "somebody"})
-	if resp := m.must(logical.DeleteOperation, joinDocumentPrefix+name, nil); len(resp.Warnings) != 1 {
+	if resp := m.mustRequest(logical.DeleteOperation, joinDocumentPrefix+name, nil); len(resp.Warnings) != 1 {
 		t.Errorf("withdrawn with %v", resp)
 	}
-	m.revise(next, map[string]any{"join_document": ""})
+	m.writeFleet(next, map[string]any{"join_document": ""})
 	m.wantFleet(map[string]any{"join_document": ""})
 }

@@ -22,16 +22,16 @@ func (b *backend) pathHost() *framework.Path {
 		Pattern:        hostPrefix + framework.GenericNameRegex("name"),
 		DisplayAttrs:   &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationSuffix: "host"},
 		Fields:         hostFields(),
-		ExistenceCheck: exists(hostPrefix),
+		ExistenceCheck: existenceCheck(hostPrefix),
 		Operations: map[logical.Operation]framework.OperationHandler{
 			// On the active node: it alone knows when a host was last seen.
 			logical.ReadOperation: &framework.PathOperation{
-				Callback: b.readHost, Summary: "Read a host.", Responses: ok(hostResponseFields()),
+				Callback: b.readHost, Summary: "Read a host.", Responses: okResponses(hostResponseFields()),
 				ForwardPerformanceStandby: true,
 			},
-			logical.CreateOperation: written(b.writeHost, "Create a host."),
-			logical.UpdateOperation: written(b.writeHost, "Update a host."),
-			logical.DeleteOperation: written(b.deleteHost, "Delete a host."),
+			logical.CreateOperation: writeOperation(b.writeHost, "Create a host."),
+			logical.UpdateOperation: writeOperation(b.writeHost, "Update a host."),
+			logical.DeleteOperation: writeOperation(b.deleteHost, "Delete a host."),
 		},
 		HelpSynopsis:    hostSynopsis,
 		HelpDescription: hostDescription,
@@ -115,16 +115,16 @@ func (b *backend) readHost(ctx context.Context, req *logical.Request, d *framewo
 	if err != nil || h == nil {
 		return nil, err
 	}
-	data, err := b.describe(ctx, req.Storage, name, h)
+	data, err := b.describeHost(ctx, req.Storage, name, h)
 	if err != nil {
 		return nil, err
 	}
 	return &logical.Response{Data: data}, nil
 }
 
-// describe is all that is known about a host.
-func (b *backend) describe(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
-	last, err := lastReport(ctx, s, name, h)
+// describeHost is all that is known about a host.
+func (b *backend) describeHost(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
+	report, err := describeLastReport(ctx, s, name, h)
 	if err != nil {
 		return nil, err
 	}
@@ -133,44 +133,44 @@ func (b *backend) describe(ctx context.Context, s logical.Storage, name string, 
 		"roles": h.Roles, "pcr_digests": h.PCRDigests, "allow_uncertified_ek": h.AllowUncertifiedEK,
 		"state": string(h.State), "way_in": string(h.WayIn), "enrolled": h.Enrolled.Format(time.RFC3339),
 		"last_seen": "", "ak_name": "", "firmware": "", "reset_count": 0, "restart_count": 0,
-		"boot": "", "would_refuse": []string{}, "last_refusal": b.lastRefusal(h), "report": last,
+		"boot": "", "would_refuse": []string{}, "last_refusal": b.describeLastRefusal(h), "report": report,
 		"state_change": h.StateChange.describe(),
 	}
 	if len(h.TPMIDs) == 0 {
 		return data, nil
 	}
-	seen, ok, err := b.seen.last(ctx, s, h.TPMIDs[0])
+	seen, ok, err := b.lastSeen.get(ctx, s, h.TPMIDs[0])
 	if err != nil {
 		return nil, err
 	}
 	if ok {
-		data["last_seen"] = time.Unix(seen.at, 0).UTC().Format(time.RFC3339)
+		data["last_seen"] = time.Unix(seen.unixTime, 0).UTC().Format(time.RFC3339)
 	}
 	p, err := load[pin](ctx, s, pinPrefix+string(h.TPMIDs[0]))
 	if err != nil || p == nil {
 		return data, err
 	}
-	ak, err := p.ak()
+	ak, err := p.parseAK()
 	if err != nil {
 		return nil, err
 	}
 	data["ak_name"], data["firmware"] = hex.EncodeToString(ak.Name()), fmt.Sprintf("%016x", p.Firmware)
 	data["reset_count"], data["restart_count"] = p.ResetCount, p.RestartCount
-	data["boot"], data["would_refuse"] = p.judgement(h.Roles)
+	data["boot"], data["would_refuse"] = p.bootSummary(h.Roles)
 	return data, nil
 }
 
-// judgement is what was said of the last boot by the roles that the host may use: the
+// bootSummary is what was said of the last boot by the roles that the host may use: the
 // weakest word, and each monitored check that failed.
-func (p *pin) judgement(roles []string) (boot string, wouldRefuse []string) {
+func (p *pin) bootSummary(roles []string) (boot string, wouldRefuse []string) {
 	wouldRefuse = []string{}
 	for _, role := range roles {
-		known, ok := p.Accepted[role]
+		verdict, ok := p.Accepted[role]
 		if !ok {
 			continue
 		}
-		boot = max(boot, known.Boot) // the weaker a word, the later it is in the alphabet
-		wouldRefuse = append(wouldRefuse, known.WouldRefuse...)
+		boot = max(boot, verdict.Boot) // the weaker a word, the later it is in the alphabet
+		wouldRefuse = append(wouldRefuse, verdict.WouldRefuse...)
 	}
 	slices.Sort(wouldRefuse)
 	return boot, slices.Compact(wouldRefuse)
@@ -178,54 +178,54 @@ func (p *pin) judgement(roles []string) (boot string, wouldRefuse []string) {
 
 func (b *backend) writeHost(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
-	if err := checkHostName(name); err != nil {
-		return answer(err)
+	if err := validateHostName(name); err != nil {
+		return writeResponse(err)
 	}
-	b.records.Lock()
-	defer b.records.Unlock()
-	var before, h *host
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	var prev, h *host
 	var missing []string
-	resp, err := answer(b.edit(ctx, req.Storage, func(e *edit) (err error) {
-		if before, err = load[host](ctx, e, hostPrefix+name); err != nil {
+	resp, err := writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) (err error) {
+		if prev, err = load[host](ctx, tx, hostPrefix+name); err != nil {
 			return err
 		}
-		if h, err = b.amend(before, d); err != nil {
+		if h, err = b.updatedHost(prev, d); err != nil {
 			return err
 		}
-		if missing, err = missingRoles(ctx, e, h.Roles); err != nil {
+		if missing, err = missingRoles(ctx, tx, h.Roles); err != nil {
 			return err
 		}
-		return b.putHost(ctx, e, name, before, h, "replaced")
+		return b.putHost(ctx, tx, name, prev, h, "replaced")
 	}))
 	if err == nil && !resp.IsError() {
-		warnHost(resp, name, before, h)
-		warnMissing(resp, missing)
+		addHostWarnings(resp, name, prev, h)
+		warnMissingRoles(resp, missing)
 	}
 	return resp, err
 }
 
-// amend is a record, which may be nil, with the fields that a write names.
-func (b *backend) amend(before *host, d *framework.FieldData) (*host, error) {
-	h := newHost(byAllowList, b.wallClock())
-	if before != nil {
-		*h = *before
+// updatedHost is a record, which may be nil, with the fields that a write names.
+func (b *backend) updatedHost(prev *host, d *framework.FieldData) (*host, error) {
+	h := newHost(methodAllowList, b.wallClock())
+	if prev != nil {
+		*h = *prev
 	}
-	return h, h.set(d)
+	return h, h.applyFields(d)
 }
 
-// warnHost says what an operator may not have meant.
-func warnHost(resp *logical.Response, name string, before, h *host) {
+// addHostWarnings says what an operator may not have meant.
+func addHostWarnings(resp *logical.Response, name string, prev, h *host) {
 	if len(h.Roles) == 0 {
 		resp.AddWarning("host " + name + " has no roles and cannot log in")
 	}
 	if h.AllowUncertifiedEK {
 		resp.AddWarning("allow_uncertified_ek: no vendor certifies that the endorsement key of host " + name + " is in a TPM")
 	}
-	if !otherBoard(before, h) {
+	if !primaryTPMChanged(prev, h) {
 		return
 	}
-	old := string(before.logsIn())
-	if slices.Contains(h.TPMIDs, before.logsIn()) {
+	old := string(prev.primaryTPMID())
+	if slices.Contains(h.TPMIDs, prev.primaryTPMID()) {
 		resp.AddWarning(old + " is now a reserved TPM ID and cannot log in; its attestation key and counters were forgotten")
 		return
 	}
@@ -235,13 +235,13 @@ func warnHost(resp *logical.Response, name string, before, h *host) {
 
 func (b *backend) deleteHost(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
-	if err := checkHostName(name); err != nil {
-		return answer(err) // Spire is not spire, which would stay
+	if err := validateHostName(name); err != nil {
+		return writeResponse(err) // Spire is not spire, which would stay
 	}
-	b.records.Lock()
-	defer b.records.Unlock()
-	return nil, b.edit(ctx, req.Storage, func(e *edit) error {
-		return b.removeHost(ctx, e, name)
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return nil, b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
+		return b.removeHost(ctx, tx, name)
 	})
 }
 

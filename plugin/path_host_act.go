@@ -11,8 +11,8 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// states are those that an operator can give a host, by the last word of the path.
-var states = map[string]hostState{"enable": hostActive, "disable": hostDisabled, "quarantine": hostQuarantined}
+// stateByAction are those that an operator can give a host, by the last word of the path.
+var stateByAction = map[string]hostState{"enable": hostActive, "disable": hostDisabled, "quarantine": hostQuarantined}
 
 // stateChange says how a host came by its state.
 type stateChange struct {
@@ -24,7 +24,7 @@ type stateChange struct {
 // changeState keeps the earlier change if the state stays: it has the reason.
 func (h *host) changeState(to hostState, c stateChange) {
 	if h.State != to {
-		h.State, h.StateChange = to, stateChange{c.At, shortASCII(c.By), shortASCII(c.Reason)}
+		h.State, h.StateChange = to, stateChange{c.At, sanitizeASCII(c.By), sanitizeASCII(c.Reason)}
 	}
 }
 
@@ -36,20 +36,20 @@ func (c stateChange) describe() map[string]any {
 	return map[string]any{"at": c.At.Format(time.RFC3339), "by": c.By, "reason": c.Reason}
 }
 
-// maxReason bounds the texts of a stateChange, in bytes.
-const maxReason = 256
+// maxReasonLength bounds the texts of a stateChange, in bytes.
+const maxReasonLength = 256
 
-// shortASCII makes a text fit to be stored and shown. It refuses none: a quarantine must not fail by its reason.
-func shortASCII(text string) string {
+// sanitizeASCII makes a text fit to be stored and shown. It refuses none: a quarantine must not fail by its reason.
+func sanitizeASCII(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {
 			return '?'
 		}
 		return r
-	}, text[:min(len(text), maxReason)])
+	}, text[:min(len(text), maxReasonLength)])
 }
 
-func (b *backend) pathHostAct() *framework.Path {
+func (b *backend) pathHostAction() *framework.Path {
 	return &framework.Path{
 		Pattern: hostPrefix + framework.GenericNameRegex("name") + "/(?P<act>enable|disable|quarantine|accept-reset)",
 		DisplayAttrs: &framework.DisplayAttributes{
@@ -60,50 +60,50 @@ func (b *backend) pathHostAct() *framework.Path {
 			"act":  {Type: framework.TypeString, Description: "Action: enable, disable, quarantine or accept-reset."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: written(b.act, "Change the state of a host."),
+			logical.UpdateOperation: writeOperation(b.applyHostAction, "Change the state of a host."),
 		},
-		HelpSynopsis:    actSynopsis,
-		HelpDescription: actDescription,
+		HelpSynopsis:    actionSynopsis,
+		HelpDescription: actionDescription,
 	}
 }
 
-func (b *backend) act(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	name, act := d.Get("name").(string), d.Get("act").(string)
-	b.records.Lock()
-	defer b.records.Unlock()
-	return answer(b.edit(ctx, req.Storage, func(e *edit) error {
-		h, err := load[host](ctx, e, hostPrefix+name)
+func (b *backend) applyHostAction(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	name, action := d.Get("name").(string), d.Get("act").(string)
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
+		h, err := load[host](ctx, tx, hostPrefix+name)
 		if err != nil {
 			return err
 		}
 		if h == nil {
-			return mistake("host does not exist")
+			return userError("host does not exist")
 		}
-		if act == "accept-reset" {
-			return acceptReset(ctx, e, h)
+		if action == "accept-reset" {
+			return acceptReset(ctx, tx, h)
 		}
-		if states[act] == hostActive && h.State != hostActive {
-			if err := resetFailedAttestation(ctx, e, name, b.wallClock()); err != nil {
+		if stateByAction[action] == hostActive && h.State != hostActive {
+			if err := resetFailedAttestation(ctx, tx, name, b.wallClock()); err != nil {
 				return err
 			}
 		}
-		h.changeState(states[act], stateChange{At: b.wallClock().UTC(), By: req.DisplayName})
-		return save(ctx, e, hostPrefix+name, h)
+		h.changeState(stateByAction[action], stateChange{At: b.wallClock().UTC(), By: req.DisplayName})
+		return save(ctx, tx, hostPrefix+name, h)
 	}))
 }
 
 // acceptReset clears the counters, which begin again after TPM2_Clear or work on the board.
-func acceptReset(ctx context.Context, e *edit, h *host) error {
+func acceptReset(ctx context.Context, tx *hostTx, h *host) error {
 	if len(h.TPMIDs) == 0 {
 		return nil
 	}
-	p, err := load[pin](ctx, e, pinPrefix+string(h.TPMIDs[0]))
+	p, err := load[pin](ctx, tx, pinPrefix+string(h.TPMIDs[0]))
 	if err != nil || p == nil || len(p.AK) == 0 {
 		return err // nothing is known yet that could have gone back
 	}
 	p.ResetCount, p.RestartCount = 0, 0
-	e.unseen = append(e.unseen, h.TPMIDs[0])
-	return save(ctx, e, pinPrefix+string(h.TPMIDs[0]), p)
+	tx.resetLastSeen = append(tx.resetLastSeen, h.TPMIDs[0])
+	return save(ctx, tx, pinPrefix+string(h.TPMIDs[0]), p)
 }
 
 func (b *backend) pathHostReplace() *framework.Path {
@@ -118,43 +118,43 @@ func (b *backend) pathHostReplace() *framework.Path {
 		},
 		Fields: fields,
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: written(b.replace, "Replace the TPM of a host."),
+			logical.UpdateOperation: writeOperation(b.replaceHostTPM, "Replace the TPM of a host."),
 		},
 		HelpSynopsis:    replaceSynopsis,
 		HelpDescription: replaceDescription,
 	}
 }
 
-// replace gives a host another board: name, roles and state stay, what was known
+// replaceHostTPM gives a host another board: name, roles and state stay, what was known
 // of the old board does not.
-func (b *backend) replace(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+func (b *backend) replaceHostTPM(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
-	b.records.Lock()
-	defer b.records.Unlock()
-	return answer(b.edit(ctx, req.Storage, func(e *edit) error {
-		before, err := load[host](ctx, e, hostPrefix+name)
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
+		prev, err := load[host](ctx, tx, hostPrefix+name)
 		if err != nil {
 			return err
 		}
-		if before == nil {
-			return mistake("host does not exist")
+		if prev == nil {
+			return userError("host does not exist")
 		}
-		h := *before
+		h := *prev
 		h.TPMIDs, h.EKCertificateSHA256, h.EKIssuerSerial = nil, "", ""
 		h.PCRDigests, h.AllowUncertifiedEK = []string{}, false
-		if err := h.set(d); err != nil {
+		if err := h.applyFields(d); err != nil {
 			return err
 		}
-		if h.logsIn() != "" && h.logsIn() == before.logsIn() {
-			return mistakef("host %s already has the TPM %s: give the ID of the new board", name, h.logsIn())
+		if h.primaryTPMID() != "" && h.primaryTPMID() == prev.primaryTPMID() {
+			return userErrorf("host %s already has the TPM %s: give the ID of the new board", name, h.primaryTPMID())
 		}
-		return b.putHost(ctx, e, name, before, &h, "replaced")
+		return b.putHost(ctx, tx, name, prev, &h, "replaced")
 	}))
 }
 
 const (
-	actSynopsis    = "Enable, disable or quarantine a host, or accept that its TPM was reset."
-	actDescription = `
+	actionSynopsis    = "Enable, disable or quarantine a host, or accept that its TPM was reset."
+	actionDescription = `
 A disabled or quarantined host is refused once this request has returned. A token that
 is being issued at that moment may still be returned. Existing tokens remain valid until
 they expire, and certificates until they expire or are revoked. To stop live tokens as

@@ -26,8 +26,8 @@ func (b *backend) pathHostKeylime() *framework.Path {
 			"replace_policy": {Type: framework.TypeBool, Default: false, Description: "Replace a runtime policy that the agent was added with by hand."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: written(b.writeKeylimeSettings, "Have the host's agent added to Keylime's verifier."),
-			logical.DeleteOperation: written(b.deleteKeylimeSettings, "Stop managing the host's agent in Keylime's verifier."),
+			logical.UpdateOperation: writeOperation(b.writeKeylimeSettings, "Have the host's agent added to Keylime's verifier."),
+			logical.DeleteOperation: writeOperation(b.deleteKeylimeSettings, "Stop managing the host's agent in Keylime's verifier."),
 		},
 		HelpSynopsis:    hostKeylimeSynopsis,
 		HelpDescription: hostKeylimeDescription,
@@ -35,18 +35,18 @@ func (b *backend) pathHostKeylime() *framework.Path {
 }
 
 func (b *backend) writeKeylimeSettings(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	settings := &keylimestate.Settings{
+	newSettings := &keylimestate.Settings{
 		Policy:        d.Get("policy").(string),
 		Address:       d.Get("address").(string),
 		Reset:         d.Get("reset").(bool),
 		ReplacePolicy: d.Get("replace_policy").(bool),
 	}
-	if err := settings.Check(); err != nil {
-		return answer(mistake(err.Error()))
+	if err := newSettings.Check(); err != nil {
+		return writeResponse(userError(err.Error()))
 	}
 	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *keylimestate.Record) {
-		settings.Revision = nextRevision(record, b.wallClock())
-		record.Settings = settings
+		newSettings.Revision = nextRevision(record, b.wallClock())
+		record.Settings = newSettings
 	})
 }
 
@@ -55,15 +55,15 @@ func (b *backend) deleteKeylimeSettings(ctx context.Context, req *logical.Reques
 }
 
 func (b *backend) changeKeylimeSettings(ctx context.Context, storage logical.Storage, name string, change func(*keylimestate.Record)) (*logical.Response, error) {
-	b.records.Lock()
-	defer b.records.Unlock()
-	return answer(b.change(ctx, storage, func(s logical.Storage) error {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return writeResponse(b.transact(ctx, storage, func(s logical.Storage) error {
 		h, err := load[host](ctx, s, hostPrefix+name)
 		if err != nil {
 			return err
 		}
 		if h == nil {
-			return mistake("host does not exist")
+			return userError("host does not exist")
 		}
 		return editKeylime(ctx, s, name, change)
 	}))

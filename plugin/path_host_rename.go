@@ -19,61 +19,61 @@ func (b *backend) pathHostRename() *framework.Path {
 			"name": {Type: framework.TypeString, Description: "Name of the host."},
 			"to":   {Type: framework.TypeString, Required: true, Description: "Its new name, which no host may have."},
 		},
-		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: written(b.rename, "Rename a host.")},
+		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: writeOperation(b.renameHost, "Rename a host.")},
 		HelpSynopsis:    renameSynopsis,
 		HelpDescription: renameDescription,
 	}
 }
 
-func (b *backend) rename(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+func (b *backend) renameHost(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	from, to := d.Get("name").(string), d.Get("to").(string)
-	if err := checkHostName(to); err != nil {
-		return answer(err)
+	if err := validateHostName(to); err != nil {
+		return writeResponse(err)
 	}
-	b.records.Lock()
-	defer b.records.Unlock()
-	return answer(b.edit(ctx, req.Storage, func(e *edit) error {
-		h, err := load[host](ctx, e, hostPrefix+from)
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
+		h, err := load[host](ctx, tx, hostPrefix+from)
 		if err != nil {
 			return err
 		}
-		other, err := e.Get(ctx, hostPrefix+to)
+		existing, err := tx.Get(ctx, hostPrefix+to)
 		switch {
 		case err != nil:
 			return err
 		case h == nil:
-			return mistake("host does not exist")
-		case other != nil:
-			return mistakef("host %s already exists", to)
+			return userError("host does not exist")
+		case existing != nil:
+			return userErrorf("host %s already exists", to)
 		}
-		if err := b.placeHost(ctx, e, to, nil, h, ""); err != nil {
+		if err := b.putHostUnchecked(ctx, tx, to, nil, h, ""); err != nil {
 			return err
 		}
-		return handOver(ctx, e, from, to)
+		return moveHostRecords(ctx, tx, from, to)
 	}))
 }
 
-// handOver moves the report, the verdicts and the Keylime record of a host to its new name, and deletes its old record.
-func handOver(ctx context.Context, s logical.Storage, from, to string) error {
+// moveHostRecords moves the report, the verdicts and the Keylime record of a host to its new name, and deletes its old record.
+func moveHostRecords(ctx context.Context, s logical.Storage, from, to string) error {
 	roles, err := s.ListPage(ctx, verdictPrefix+from+"/", "", -1)
 	if err != nil {
 		return err
 	}
 	for _, role := range roles {
-		if err := move(ctx, s, verdictPrefix+from+"/"+role, verdictPrefix+to+"/"+role); err != nil {
+		if err := moveEntry(ctx, s, verdictPrefix+from+"/"+role, verdictPrefix+to+"/"+role); err != nil {
 			return err
 		}
 	}
-	if err := move(ctx, s, reportPrefix+from, reportPrefix+to); err != nil {
+	if err := moveEntry(ctx, s, reportPrefix+from, reportPrefix+to); err != nil {
 		return err
 	}
-	if err := move(ctx, s, keylimeHostPrefix+from, keylimeHostPrefix+to); err != nil {
+	if err := moveEntry(ctx, s, keylimeHostPrefix+from, keylimeHostPrefix+to); err != nil {
 		return err
 	}
 	return s.Delete(ctx, hostPrefix+from)
 }
 
-func move(ctx context.Context, s logical.Storage, from, to string) error {
+func moveEntry(ctx context.Context, s logical.Storage, from, to string) error {
 	entry, err := s.Get(ctx, from)
 	if err != nil || entry == nil {
 		return err

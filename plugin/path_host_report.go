@@ -15,21 +15,21 @@ import (
 	hostreport "funlab.casa/omen/attest/report"
 )
 
-// reported is the last report of a host. No login reads it.
-type reported struct {
+// hostReportRecord is the last report of a host. No login reads it.
+type hostReportRecord struct {
 	TPMID attest.TPMID `json:"tpm_id"` // of the host then: the report of another board is not shown
-	dated
+	timestampedReport
 }
 
-// dated is what operators get of a report.
-type dated struct {
+// timestampedReport is what operators get of a report.
+type timestampedReport struct {
 	hostreport.Report
 	At time.Time `json:"at"`
 }
 
 func (b *backend) pathHostReport() *framework.Path {
-	write := written(b.writeReport, "Store the report of a host.")
-	write.Responses = ok(map[string]*framework.FieldSchema{"at": {Type: framework.TypeString, Description: "When it was stored, RFC 3339."}})
+	updateOp := writeOperation(b.writeReport, "Store the report of a host.")
+	updateOp.Responses = okResponses(map[string]*framework.FieldSchema{"at": {Type: framework.TypeString, Description: "When it was stored, RFC 3339."}})
 	return &framework.Path{
 		Pattern: hostPrefix + framework.GenericNameRegex("name") + "/report",
 		DisplayAttrs: &framework.DisplayAttributes{
@@ -49,7 +49,7 @@ func (b *backend) pathHostReport() *framework.Path {
 			"push_agent":       {Type: framework.TypeBool, Description: "The host is configured for Keylime's push model agent."},
 			"keylime_settings": {Type: framework.TypeMap, Description: "The Keylime settings of the host's join command, by key."},
 		},
-		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: write},
+		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: updateOp},
 		HelpSynopsis:    reportSynopsis,
 		HelpDescription: reportDescription,
 	}
@@ -61,33 +61,33 @@ func (b *backend) writeReport(ctx context.Context, req *logical.Request, d *fram
 	name := d.Get("name").(string)
 	r, err := decodeReport(req.Data)
 	if err != nil {
-		return answer(mistake(err.Error()))
+		return writeResponse(userError(err.Error()))
 	}
-	leave, err := b.reporting.enter(ctx, false)
+	release, err := b.reportLimiter.acquire(ctx, false)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
-	b.records.RLock()
-	defer b.records.RUnlock()
-	h, err := get[host](ctx, b.reader(req.Storage), hostPrefix+name)
+	defer release()
+	b.recordsMu.RLock()
+	defer b.recordsMu.RUnlock()
+	h, err := get[host](ctx, b.cachedReader(req.Storage), hostPrefix+name)
 	if err != nil {
 		return nil, err
 	}
 	if h == nil || h.State != hostActive {
-		return answer(mistake("host does not exist, or is not active"))
+		return writeResponse(userError("host does not exist, or is not active"))
 	}
-	record := reported{h.logsIn(), dated{*r, b.wallClock().UTC().Truncate(time.Second)}}
-	store := func(ctx context.Context, s logical.Storage) error { return save(ctx, s, reportPrefix+name, record) }
-	if err := b.reports.do(req.Storage, []write{store}); err != nil {
+	record := hostReportRecord{h.primaryTPMID(), timestampedReport{*r, b.wallClock().UTC().Truncate(time.Second)}}
+	saveRecord := func(ctx context.Context, s logical.Storage) error { return save(ctx, s, reportPrefix+name, record) }
+	if err := b.reportWriter.submit(req.Storage, []writeFunc{saveRecord}); err != nil {
 		return nil, err
 	}
 	return &logical.Response{Data: map[string]any{"at": record.At.Format(time.RFC3339)}}, nil
 }
 
 func decodeReport(data map[string]any) (*hostreport.Report, error) {
-	if room(hostreport.MaxSize, data) < 0 {
-		return nil, mistakef("report is longer than %d bytes", hostreport.MaxSize)
+	if remainingSize(hostreport.MaxSize, data) < 0 {
+		return nil, userErrorf("report is longer than %d bytes", hostreport.MaxSize)
 	}
 	data = maps.Clone(data)
 	delete(data, "name") // it is in the path
@@ -98,14 +98,14 @@ func decodeReport(data map[string]any) (*hostreport.Report, error) {
 	return hostreport.Decode(text)
 }
 
-// lastReport returns the fields of a host's report, none if it has not sent one.
-func lastReport(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
+// describeLastReport returns the fields of a host's report, none if it has not sent one.
+func describeLastReport(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
 	fields := map[string]any{}
-	r, err := load[reported](ctx, s, reportPrefix+name)
-	if err != nil || r == nil || r.TPMID != h.logsIn() {
+	r, err := load[hostReportRecord](ctx, s, reportPrefix+name)
+	if err != nil || r == nil || r.TPMID != h.primaryTPMID() {
 		return fields, err
 	}
-	text, err := json.Marshal(r.dated)
+	text, err := json.Marshal(r.timestampedReport)
 	if err != nil {
 		return nil, err
 	}

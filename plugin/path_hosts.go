@@ -10,13 +10,13 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// maxDetailed is the longest page of the detailed list.
-const maxDetailed = 1000
+// maxDetailedPageSize is the longest page of the detailed list.
+const maxDetailedPageSize = 1000
 
 func (b *backend) pathHostsDetailed() *framework.Path {
 	fields := pageFields()
 	fields["limit"] = &framework.FieldSchema{
-		Type: framework.TypeInt, Query: true, Default: maxDetailed, Description: "Maximum number of hosts to return, at most " +
+		Type: framework.TypeInt, Query: true, Default: maxDetailedPageSize, Description: "Maximum number of hosts to return, at most " +
 			"1000. If there are more, a warning names the start of the next page.",
 	}
 	return &framework.Path{
@@ -25,8 +25,8 @@ func (b *backend) pathHostsDetailed() *framework.Path {
 		Fields:       fields,
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.ListOperation: &framework.PathOperation{
-				Callback: b.listDetailed, Summary: "List the hosts with their details.",
-				Responses: ok(detailFields()), ForwardPerformanceStandby: true,
+				Callback: b.listHostsDetailed, Summary: "List the hosts with their details.",
+				Responses: okResponses(detailedListFields()), ForwardPerformanceStandby: true,
 			},
 		},
 		HelpSynopsis:    detailedSynopsis,
@@ -34,16 +34,16 @@ func (b *backend) pathHostsDetailed() *framework.Path {
 	}
 }
 
-func (b *backend) listDetailed(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+func (b *backend) listHostsDetailed(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	limit := d.Get("limit").(int)
-	if limit <= 0 || limit > maxDetailed {
-		limit = maxDetailed
+	if limit <= 0 || limit > maxDetailedPageSize {
+		limit = maxDetailedPageSize
 	}
 	names, err := req.Storage.ListPage(ctx, hostPrefix, d.Get("after").(string), limit+1)
 	if err != nil {
 		return nil, err
 	}
-	more := len(names) > limit
+	hasMore := len(names) > limit
 	names = names[:min(len(names), limit)]
 	info := map[string]any{}
 	for _, name := range names {
@@ -54,12 +54,12 @@ func (b *backend) listDetailed(ctx context.Context, req *logical.Request, d *fra
 		if h == nil {
 			continue // deleted meanwhile
 		}
-		if info[name], err = b.describe(ctx, req.Storage, name, h); err != nil {
+		if info[name], err = b.describeHost(ctx, req.Storage, name, h); err != nil {
 			return nil, err
 		}
 	}
 	resp := logical.ListResponseWithInfo(names, info)
-	if more {
+	if hasMore {
 		resp.AddWarning(fmt.Sprintf("this page has %d hosts, and there are more. Next page: after=%s", len(names), names[limit-1]))
 	}
 	return resp, nil

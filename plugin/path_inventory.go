@@ -12,13 +12,13 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// inventoryBatch is how many hosts one transaction writes: a few hundred bytes
+// inventoryBatchSize is how many hosts one transaction writes: a few hundred bytes
 // each, far below what OpenBao takes.
-const inventoryBatch = 200
+const inventoryBatchSize = 200
 
 func (b *backend) pathInventory() *framework.Path {
-	names := func(what string) *framework.FieldSchema {
-		return &framework.FieldSchema{Type: framework.TypeStringSlice, Description: "Hosts " + what + "."}
+	hostListField := func(qualifier string) *framework.FieldSchema {
+		return &framework.FieldSchema{Type: framework.TypeStringSlice, Description: "Hosts " + qualifier + "."}
 	}
 	return &framework.Path{
 		Pattern:      "inventory",
@@ -35,9 +35,9 @@ func (b *backend) pathInventory() *framework.Path {
 			logical.UpdateOperation: &framework.PathOperation{
 				Callback: b.importInventory, Summary: "Import many hosts.",
 				ForwardPerformanceStandby: true, ForwardPerformanceSecondary: true,
-				Responses: ok(map[string]*framework.FieldSchema{
-					"created": names("that were created"), "changed": names("that were changed"),
-					"unchanged": names("that were already up to date"),
+				Responses: okResponses(map[string]*framework.FieldSchema{
+					"created": hostListField("that were created"), "changed": hostListField("that were changed"),
+					"unchanged": hostListField("that were already up to date"),
 					"refused": {Type: framework.TypeMap, Description: "Hosts that cannot be imported, with the reason. If " +
 						"there are any, nothing is changed, and without dry_run the request fails."},
 					"dry_run": {Type: framework.TypeBool, Description: "Whether this was a dry run."},
@@ -52,82 +52,82 @@ func (b *backend) pathInventory() *framework.Path {
 // importInventory judges all lines, without keeping anybody waiting, and then writes
 // them part by part. Where the request's time runs out it says how far it came.
 func (b *backend) importInventory(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	lines, err := entries(d.Get("hosts").([]any))
+	entries, err := parseInventory(d.Get("hosts").([]any))
 	if err != nil {
-		return answer(err)
+		return writeResponse(err)
 	}
-	end := lastMoment(ctx)
-	pl := newPlan()
-	for i, line := range lines {
-		if time.Now().After(end) {
-			return logical.ErrorResponse("nothing was changed: only %d of %d hosts could be checked in time. Import at most %d at a time", i, len(lines), max(i/4, 1)), nil
+	deadline := importDeadline(ctx)
+	plan := newImportPlan()
+	for i, entry := range entries {
+		if time.Now().After(deadline) {
+			return logical.ErrorResponse("nothing was changed: only %d of %d hosts could be checked in time. Import at most %d at a time", i, len(entries), max(i/4, 1)), nil
 		}
-		if err := b.planLine(ctx, req.Storage, pl, line); err != nil {
+		if err := b.planEntry(ctx, req.Storage, plan, entry); err != nil {
 			return nil, err
 		}
 	}
-	dry := d.Get("dry_run").(bool)
-	if !dry && len(pl.refused) == 0 {
-		if err := b.carryOut(ctx, req.Storage, pl, end); err != nil {
+	dryRun := d.Get("dry_run").(bool)
+	if !dryRun && len(plan.rejected) == 0 {
+		if err := b.applyPlan(ctx, req.Storage, plan, deadline); err != nil {
 			return nil, err
 		}
 	}
-	missing, err := missingRoles(ctx, req.Storage, pl.roles())
+	missing, err := missingRoles(ctx, req.Storage, plan.roles())
 	if err != nil {
 		return nil, err
 	}
-	resp := pl.answer(dry)
-	warnMissing(resp, missing)
-	return pl.failed(resp, dry), nil
+	resp := plan.response(dryRun)
+	warnMissingRoles(resp, missing)
+	return plan.errorIfIncomplete(resp, dryRun), nil
 }
 
-// maxImport is how long an import takes at most: OpenBao's clients wait for a minute.
-const maxImport = 45 * time.Second
+// maxImportDuration is how long an import takes at most: OpenBao's clients wait for a minute.
+const maxImportDuration = 45 * time.Second
 
-// lastMoment is when an import has to come to an end, so that its answer is heard: some
+// importDeadline is when an import has to come to an end, so that its answer is heard: some
 // time before OpenBao, or who asked, gives the request up.
-func lastMoment(ctx context.Context) time.Time {
+func importDeadline(ctx context.Context) time.Time {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return time.Now().Add(time.Hour)
 	}
-	left := time.Until(deadline)
-	return time.Now().Add(min(left-left/4, maxImport))
+	remaining := time.Until(deadline)
+	return time.Now().Add(min(remaining-remaining/4, maxImportDuration))
 }
 
-// planLine judges one line: an operator's mistake goes into the plan, an error is
+// planEntry judges one line: an operator's mistake goes into the plan, an error is
 // the storage's.
-func (b *backend) planLine(ctx context.Context, s logical.Storage, pl *plan, line entry) error {
-	raw, _ := line.fields.(map[string]any)
+func (b *backend) planEntry(ctx context.Context, s logical.Storage, plan *importPlan, entry inventoryEntry) error {
+	raw, _ := entry.fields.(map[string]any)
 	if name, ok := raw["name"].(string); ok {
 		raw["name"] = strings.ToLower(name) // as inventories of Windows domains have it
 	}
 	d := &framework.FieldData{Raw: raw, Schema: hostFields()}
-	if wrong := wellFormed(raw, d); wrong != nil {
-		pl.refused[fmt.Sprintf("line %d", line.line)] = wrong.Error()
+	if invalid := validateEntry(raw, d); invalid != nil {
+		plan.rejected[fmt.Sprintf("line %d", entry.line)] = invalid.Error()
 		return nil //nolint:nilerr // an operator's mistake: it stands in the plan
 	}
-	p := planned{name: d.Get("name").(string), fields: d}
-	err := b.look(ctx, s, &p)
+	p := plannedHost{name: d.Get("name").(string), fields: d}
+	err := b.planHost(ctx, s, &p)
 	if err == nil {
-		err = pl.claim(p.name, p.after)
+		err = plan.reserve(p.name, p.after)
 	}
-	return pl.add(p, err)
+	return plan.add(p, err)
 }
 
-func wellFormed(raw map[string]any, d *framework.FieldData) error {
+func validateEntry(raw map[string]any, d *framework.FieldData) error {
 	if raw == nil {
-		return mistake("is not an object")
+		return userError("is not an object")
 	}
 	for field := range raw {
 		if d.Schema[field] == nil {
-			return mistakef("has an unknown field %.40q", field)
+			return userErrorf("has an unknown field %.40q", field)
 		}
 	}
 	if err := d.Validate(); err != nil {
-		return mistake(err.Error())
+		return userError(err.Error())
 	}
-	return checkHostName(d.Get("name").(string))
+	return validateHostName(d.Get("name").(string))
 }
 
 const (

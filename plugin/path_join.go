@@ -25,8 +25,8 @@ func (b *backend) pathJoinDocumentList() *framework.Path {
 	// Without the slash it is the path that stores.
 	return pagedPath(joinDocumentPrefix+"$", "join-documents", joinDocumentsSynopsis, joinDocumentDescription,
 		&framework.PathOperation{
-			Callback: listOf(joinDocumentPrefix), Summary: "List the join documents by their SHA-256.",
-			Responses: ok(map[string]*framework.FieldSchema{
+			Callback: listCallback(joinDocumentPrefix), Summary: "List the join documents by their SHA-256.",
+			Responses: okResponses(map[string]*framework.FieldSchema{
 				"keys": {Type: framework.TypeStringSlice, Description: "SHA-256 of each document."},
 			}),
 		})
@@ -44,7 +44,7 @@ func (b *backend) pathNewJoinDocument() *framework.Path {
 			logical.UpdateOperation: &framework.PathOperation{
 				Callback: b.storeJoinDocument, Summary: "Store a join document.",
 				ForwardPerformanceStandby: true, ForwardPerformanceSecondary: true,
-				Responses: ok(map[string]*framework.FieldSchema{"sha256": sha256Field()}),
+				Responses: okResponses(map[string]*framework.FieldSchema{"sha256": sha256Field()}),
 			},
 		},
 		HelpSynopsis:    joinDocumentSynopsis,
@@ -60,11 +60,11 @@ func (b *backend) pathJoinDocument() *framework.Path {
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readJoinDocument, Summary: "Read a join document.",
-				Responses: ok(map[string]*framework.FieldSchema{
+				Responses: okResponses(map[string]*framework.FieldSchema{
 					"document": {Type: framework.TypeString, Description: "The document, as it was stored."},
 				}),
 			},
-			logical.DeleteOperation: written(b.deleteJoinDocument, "Delete a join document. New hosts can no longer use it."),
+			logical.DeleteOperation: writeOperation(b.deleteJoinDocument, "Delete a join document. New hosts can no longer use it."),
 		},
 		HelpSynopsis:    joinDocumentSynopsis,
 		HelpDescription: joinDocumentDescription,
@@ -78,7 +78,7 @@ func (b *backend) pathJoin() *framework.Path {
 		Fields:       map[string]*framework.FieldSchema{"sha256": sha256Field()},
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.ReadOperation: &framework.PathOperation{
-				Callback: b.join, Summary: "Get a join document by its SHA-256. No token is needed.", Responses: ok(nil),
+				Callback: b.serveJoinDocument, Summary: "Get a join document by its SHA-256. No token is needed.", Responses: okResponses(nil),
 			},
 		},
 		HelpSynopsis:    joinSynopsis,
@@ -87,34 +87,34 @@ func (b *backend) pathJoin() *framework.Path {
 }
 
 func (b *backend) storeJoinDocument(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	text := []byte(d.Get("document").(string))
-	if err := checkDocument(text); err != nil {
-		return answer(err)
+	doc := []byte(d.Get("document").(string))
+	if err := validateJoinDocument(doc); err != nil {
+		return writeResponse(err)
 	}
-	b.records.Lock()
-	defer b.records.Unlock()
-	resp, err := answer(b.change(ctx, req.Storage, func(s logical.Storage) error { return saveDocument(ctx, s, text) }))
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) error { return saveJoinDocument(ctx, s, doc) }))
 	if err == nil && !resp.IsError() {
-		resp.Data = map[string]any{"sha256": documentName(text)}
+		resp.Data = map[string]any{"sha256": joinDocumentHash(doc)}
 	}
 	return resp, err
 }
 
 func (b *backend) readJoinDocument(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	text, err := loadDocument(ctx, req.Storage, d.Get("sha256").(string))
-	if err != nil || text == nil {
+	doc, err := loadJoinDocument(ctx, req.Storage, d.Get("sha256").(string))
+	if err != nil || doc == nil {
 		return nil, err
 	}
-	return &logical.Response{Data: map[string]any{"document": string(text)}}, nil
+	return &logical.Response{Data: map[string]any{"document": string(doc)}}, nil
 }
 
 func (b *backend) deleteJoinDocument(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("sha256").(string)
-	b.records.Lock()
-	defer b.records.Unlock()
-	var current *revision
-	resp, err := answer(b.change(ctx, req.Storage, func(s logical.Storage) (err error) {
-		if current, err = loadRevision(ctx, s); err != nil {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	var current *fleetRevision
+	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
+		if current, err = loadFleetRevision(ctx, s); err != nil {
 			return err
 		}
 		return s.Delete(ctx, joinDocumentPrefix+name)
@@ -125,22 +125,22 @@ func (b *backend) deleteJoinDocument(ctx context.Context, req *logical.Request, 
 	return resp, err
 }
 
-// join answers strangers: from memory, with the document's very bytes as the body. OpenBao
+// serveJoinDocument answers strangers: from memory, with the document's very bytes as the body. OpenBao
 // would store a wrapped answer, so there is none.
-func (b *backend) join(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+func (b *backend) serveJoinDocument(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	if req.WrapInfo != nil && req.WrapInfo.TTL > 0 {
-		return nil, b.refusal(req, attest.Refuse(attest.RuleSyntax, "response wrapping is not supported (wrap TTL %s)", req.WrapInfo.TTL))
+		return nil, b.clientError(req, attest.Refuse(attest.RuleSyntax, "response wrapping is not supported (wrap TTL %s)", req.WrapInfo.TTL))
 	}
-	all, err := b.joinDocuments(ctx, req.Storage)
+	docs, err := b.loadJoinDocuments(ctx, req.Storage)
 	if err != nil {
-		return nil, b.refusal(req, err)
+		return nil, b.clientError(req, err)
 	}
-	text, there := all[d.Get("sha256").(string)]
-	if !there {
+	doc, ok := docs[d.Get("sha256").(string)]
+	if !ok {
 		return nil, nil //nolint:nilnil // OpenBao makes it 404
 	}
 	return &logical.Response{Data: map[string]any{
-		logical.HTTPContentType: "application/json", logical.HTTPRawBody: text, logical.HTTPStatusCode: http.StatusOK,
+		logical.HTTPContentType: "application/json", logical.HTTPRawBody: doc, logical.HTTPStatusCode: http.StatusOK,
 	}}, nil
 }
 

@@ -15,18 +15,18 @@ import (
 
 const (
 	// A page of hosts ends after this many hosts, or after this many bytes of JSON.
-	keylimePageHosts = 1000
-	keylimePageSize  = 400_000
+	maxKeylimePageHosts = 1000
+	maxKeylimePageBytes = 400_000
 
 	// A poll is stale after three intervals, plus the time that a slow poll may take.
-	missedPolls = 3
-	pollGrace   = 2 * time.Minute
+	maxMissedPolls = 3
+	pollGrace      = 2 * time.Minute
 )
 
 func (b *backend) pathKeylime() *framework.Path {
-	write := written(b.writeKeylimeReport, "Report the results of a poll of Keylime.")
-	write.DisplayAttrs = &framework.DisplayAttributes{OperationVerb: "report", OperationSuffix: "keylime"}
-	write.Responses = ok(map[string]*framework.FieldSchema{
+	updateOp := writeOperation(b.writeKeylimeReport, "Report the results of a poll of Keylime.")
+	updateOp.DisplayAttrs = &framework.DisplayAttributes{OperationVerb: "report", OperationSuffix: "keylime"}
+	updateOp.Responses = okResponses(map[string]*framework.FieldSchema{
 		"discovered": {Type: framework.TypeInt, Description: "Number of machines in unknown that are hosts. The next read lists these hosts."},
 	})
 	return &framework.Path{
@@ -43,7 +43,7 @@ func (b *backend) pathKeylime() *framework.Path {
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readKeylime, Summary: "Read the attestation of hosts by Keylime.", ForwardPerformanceStandby: true,
 				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "keylime"},
-				Responses: ok(map[string]*framework.FieldSchema{
+				Responses: okResponses(map[string]*framework.FieldSchema{
 					"poll":     {Type: framework.TypeMap, Description: "The last poll: by, at, interval, error, and stale. Null if there was none."},
 					"hosts":    {Type: framework.TypeSlice, Description: "For each host that Keylime knows or is to attest: name, tpm_ids, settings, binding and status."},
 					"unknown":  {Type: framework.TypeSlice, Description: "Registered machines whose TPM belongs to no host. On the first page only."},
@@ -51,7 +51,7 @@ func (b *backend) pathKeylime() *framework.Path {
 					"next":     {Type: framework.TypeString, Description: "Value of after for the next page. Empty on the last page."},
 				}),
 			},
-			logical.UpdateOperation: write,
+			logical.UpdateOperation: updateOp,
 		},
 		HelpSynopsis:    keylimeSynopsis,
 		HelpDescription: keylimeDescription,
@@ -59,10 +59,10 @@ func (b *backend) pathKeylime() *framework.Path {
 }
 
 func (b *backend) readKeylime(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	b.records.RLock()
-	defer b.records.RUnlock()
+	b.recordsMu.RLock()
+	defer b.recordsMu.RUnlock()
 	after := d.Get("after").(string)
-	fleet, err := b.keylimeHosts(ctx, req.Storage, after)
+	fleet, err := b.listKeylimeHosts(ctx, req.Storage, after)
 	if err != nil {
 		return nil, err
 	}
@@ -82,20 +82,20 @@ func (b *backend) readKeylime(ctx context.Context, req *logical.Request, d *fram
 	return &logical.Response{Data: data}, nil
 }
 
-// keylimeHosts returns one page of the hosts that have a Keylime record.
-func (b *backend) keylimeHosts(ctx context.Context, s logical.Storage, after string) (*keylimestate.Fleet, error) {
-	names, err := s.ListPage(ctx, keylimeHostPrefix, after, keylimePageHosts+1)
+// listKeylimeHosts returns one page of the hosts that have a Keylime record.
+func (b *backend) listKeylimeHosts(ctx context.Context, s logical.Storage, after string) (*keylimestate.Fleet, error) {
+	names, err := s.ListPage(ctx, keylimeHostPrefix, after, maxKeylimePageHosts+1)
 	if err != nil {
 		return nil, err
 	}
 	fleet := &keylimestate.Fleet{Hosts: []keylimestate.Host{}}
 	size := 0
 	for i, name := range names {
-		if i == keylimePageHosts || size > keylimePageSize {
+		if i == maxKeylimePageHosts || size > maxKeylimePageBytes {
 			fleet.Next = names[i-1]
 			break
 		}
-		h, err := b.keylimeHost(ctx, s, name)
+		h, err := b.describeKeylimeHost(ctx, s, name)
 		if err != nil {
 			return nil, err
 		}
@@ -112,26 +112,26 @@ func (b *backend) keylimeHosts(ctx context.Context, s logical.Storage, after str
 	return fleet, nil
 }
 
-// keylimeHost returns nil for a record without a host, which an older plugin leaves when it removes a host.
-func (b *backend) keylimeHost(ctx context.Context, s logical.Storage, name string) (*keylimestate.Host, error) {
-	record, err := get[keylimestate.Record](ctx, b.reader(s), keylimeHostPrefix+name)
+// describeKeylimeHost returns nil for a record without a host, which an older plugin leaves when it removes a host.
+func (b *backend) describeKeylimeHost(ctx context.Context, s logical.Storage, name string) (*keylimestate.Host, error) {
+	record, err := get[keylimestate.Record](ctx, b.cachedReader(s), keylimeHostPrefix+name)
 	if err != nil || record == nil {
 		return nil, err
 	}
-	h, err := get[host](ctx, b.reader(s), hostPrefix+name)
+	h, err := get[host](ctx, b.cachedReader(s), hostPrefix+name)
 	if err != nil || h == nil {
 		return nil, err
 	}
-	described := &keylimestate.Host{Record: *record, Name: name, TPMIDs: h.TPMIDs, Active: h.State == hostActive}
-	id := h.logsIn()
+	result := &keylimestate.Host{Record: *record, Name: name, TPMIDs: h.TPMIDs, Active: h.State == hostActive}
+	id := h.primaryTPMID()
 	if id == "" {
-		return described, nil
+		return result, nil
 	}
-	pinned, err := get[pin](ctx, b.reader(s), pinPrefix+string(id))
+	pinned, err := get[pin](ctx, b.cachedReader(s), pinPrefix+string(id))
 	if pinned != nil {
-		described.Proven = id
+		result.Proven = id
 	}
-	return described, err
+	return result, err
 }
 
 // describeLastPoll fills in the parts of the first page that are not about hosts.
@@ -141,10 +141,10 @@ func (b *backend) describeLastPoll(ctx context.Context, s logical.Storage, fleet
 		return err
 	}
 	if poll != nil {
-		poll.Stale = b.wallClock().Sub(poll.At) > missedPolls*time.Duration(poll.Interval)*time.Second+pollGrace
+		poll.Stale = b.wallClock().Sub(poll.At) > maxMissedPolls*time.Duration(poll.Interval)*time.Second+pollGrace
 		fleet.Poll = poll
 	}
-	unknown, err := get[[]keylimestate.Machine](ctx, b.reader(s), keylimeUnknownKey)
+	unknown, err := get[[]keylimestate.Machine](ctx, b.cachedReader(s), keylimeUnknownKey)
 	if err != nil {
 		return err
 	}

@@ -17,36 +17,36 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-const errNotController = mistake("the token is not that of an active host")
+const errNotController = userError("the token is not that of an active host")
 
 func (b *backend) writeKeylimeReport(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 	report, err := decodeKeylimeReport(req.Data)
 	if err != nil {
-		return answer(err)
+		return writeResponse(err)
 	}
-	caller, err := b.tpmOfCaller(req)
+	caller, err := b.callerTPMID(req)
 	if errors.Is(err, errNoHost) {
 		err = errNotController
 	}
 	if err != nil {
-		return answer(err)
+		return writeResponse(err)
 	}
-	b.records.Lock()
-	defer b.records.Unlock()
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
 	var discovered int
-	err = b.change(ctx, req.Storage, func(s logical.Storage) (err error) {
+	err = b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
 		discovered, err = storeKeylimeReport(ctx, s, caller, report, b.wallClock())
 		return err
 	})
 	if err != nil {
-		return answer(err)
+		return writeResponse(err)
 	}
 	return &logical.Response{Data: map[string]any{"discovered": discovered}}, nil
 }
 
 func decodeKeylimeReport(data map[string]any) (*keylimestate.Report, error) {
-	if room(keylimestate.MaxReport, data) < 0 {
-		return nil, mistakef("report is longer than %d bytes", keylimestate.MaxReport)
+	if remainingSize(keylimestate.MaxReport, data) < 0 {
+		return nil, userErrorf("report is longer than %d bytes", keylimestate.MaxReport)
 	}
 	text, err := json.Marshal(data)
 	if err != nil {
@@ -56,17 +56,17 @@ func decodeKeylimeReport(data map[string]any) (*keylimestate.Report, error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if decoder.Decode(report) != nil { // the decoder's error would quote the host
-		return nil, mistake("report has an unknown field, or one of another type")
+		return nil, userError("report has an unknown field, or one of another type")
 	}
 	if err := report.Check(); err != nil {
-		return nil, mistake(err.Error())
+		return nil, userError(err.Error())
 	}
 	return report, nil
 }
 
 // storeKeylimeReport returns the number of hosts that it has created a record for.
 func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TPMID, report *keylimestate.Report, now time.Time) (int, error) {
-	by, controller, err := hostOfTPM(ctx, s, caller)
+	controllerName, controller, err := loadHostByTPMID(ctx, s, caller)
 	if err != nil {
 		return 0, err
 	}
@@ -86,7 +86,7 @@ func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TP
 	if report.Poll == nil {
 		return 0, nil
 	}
-	poll := keylimestate.Poll{Interval: report.Poll.Interval, Error: report.Poll.Error, By: by, At: now.UTC().Truncate(time.Second)}
+	poll := keylimestate.Poll{Interval: report.Poll.Interval, Error: report.Poll.Error, By: controllerName, At: now.UTC().Truncate(time.Second)}
 	if err := save(ctx, s, keylimePollKey, poll); err != nil || poll.Error != "" {
 		return 0, err
 	}
@@ -110,7 +110,7 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 	if binding == nil || !binding.Managed {
 		return nil
 	}
-	_, renamed, err := hostOfTPM(ctx, s, binding.TPMID)
+	_, renamed, err := loadHostByTPMID(ctx, s, binding.TPMID)
 	if err != nil || renamed != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 func storeUnknownMachines(ctx context.Context, s logical.Storage, machines []keylimestate.Machine) (int, error) {
 	var unknown []keylimestate.Machine
 	for _, machine := range machines {
-		name, h, err := hostOfTPM(ctx, s, machine.TPMID)
+		name, h, err := loadHostByTPMID(ctx, s, machine.TPMID)
 		if err != nil {
 			return 0, err
 		}

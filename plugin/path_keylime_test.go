@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-func convert[T any](t *testing.T, value any) (converted T) {
+func convertViaJSON[T any](t *testing.T, value any) (converted T) {
 	t.Helper()
 	text, err := json.Marshal(value)
 	if err == nil {
@@ -27,14 +27,14 @@ func convert[T any](t *testing.T, value any) (converted T) {
 	return converted
 }
 
-func (f *fleet) keylime(t *testing.T) *keylimestate.Fleet {
+func (f *fleetFixture) readKeylime(t *testing.T) *keylimestate.Fleet {
 	t.Helper()
 	all, err := keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
 		resp, err := f.request(logical.ReadOperation, "keylime", map[string]any{"after": after})
 		if err != nil {
 			return nil, err
 		}
-		return convert[*keylimestate.Fleet](t, resp.Data), nil
+		return convertViaJSON[*keylimestate.Fleet](t, resp.Data), nil
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -42,38 +42,38 @@ func (f *fleet) keylime(t *testing.T) *keylimestate.Fleet {
 	return all
 }
 
-func (f *fleet) reportKeylime(t *testing.T, r keylimestate.Report) any {
+func (f *fleetFixture) reportKeylime(t *testing.T, r keylimestate.Report) any {
 	t.Helper()
-	return f.write("keylime", convert[map[string]any](t, r)).Data["discovered"]
+	return f.write("keylime", convertViaJSON[map[string]any](t, r)).Data["discovered"]
 }
 
-// boundTo returns the update for host hN with an agent aN in this state.
-func boundTo(n int, managed bool, state keylimestate.State) keylimestate.Update {
+// newKeylimeUpdate returns the update for host hN with an agent aN in this state.
+func newKeylimeUpdate(n int, managed bool, state keylimestate.State) keylimestate.Update {
 	return keylimestate.Update{
 		Host:    fmt.Sprint("h", n),
-		Binding: &keylimestate.Binding{UUID: fmt.Sprint("a", n), TPMID: attest.TPMID(numbered(n)), AK: strings.Repeat("0", 64), Managed: managed},
+		Binding: &keylimestate.Binding{UUID: fmt.Sprint("a", n), TPMID: attest.TPMID(fakeTPMID(n)), AK: strings.Repeat("0", 64), Managed: managed},
 		Status:  keylimestate.Status{State: state},
 	}
 }
 
 func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
-	eachStorage(t, func(t *testing.T, f *fleet) {
-		wardenFleet(t, f)
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		setUpControllerFleet(t, f)
 		f.write("host/h4/keylime", map[string]any{"policy": "base"})
 		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{
-			boundTo(2, true, keylimestate.Attested), boundTo(3, false, keylimestate.Attested), boundTo(4, true, keylimestate.Attested), boundTo(5, true, keylimestate.Attested),
+			newKeylimeUpdate(2, true, keylimestate.Attested), newKeylimeUpdate(3, false, keylimestate.Attested), newKeylimeUpdate(4, true, keylimestate.Attested), newKeylimeUpdate(5, true, keylimestate.Attested),
 		}})
 		for _, name := range []string{"h2", "h3"} {
 			if _, err := f.request(logical.DeleteOperation, "host/"+name, nil); err != nil {
 				t.Fatal(err)
 			}
 		}
-		f.write("host/h4/replace", map[string]any{"tpm_ids": numbered(40)})
+		f.write("host/h4/replace", map[string]any{"tpm_ids": fakeTPMID(40)})
 		f.write("host/h5/rename", map[string]any{"to": "renamed"})
 		// A controller that has not seen these changes yet must not undo them, or remove the renamed host's agent.
-		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{boundTo(3, false, keylimestate.Failing), boundTo(4, true, keylimestate.Failing), boundTo(5, true, keylimestate.Failing)}})
+		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{newKeylimeUpdate(3, false, keylimestate.Failing), newKeylimeUpdate(4, true, keylimestate.Failing), newKeylimeUpdate(5, true, keylimestate.Failing)}})
 
-		all := f.keylime(t)
+		all := f.readKeylime(t)
 		var got []string
 		for _, h := range all.Hosts {
 			got = append(got, fmt.Sprint(h.Name, ":", h.Status.State, ":", h.NeedsAdd()))
@@ -85,26 +85,26 @@ func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		f.reportKeylime(t, keylimestate.Report{Removed: []string{"a2", "a4"}})
-		if left := f.keylime(t).Removals; len(left) > 0 {
+		if left := f.readKeylime(t).Removals; len(left) > 0 {
 			t.Errorf("removals left: %v", left)
 		}
 	})
 }
 
 func TestOnlyEnablingAFailingHostResetsItsAttestation(t *testing.T) {
-	f := newFleet(t, new(logical.InmemStorage))
-	wardenFleet(t, f)
+	f := newFleetFixture(t, new(logical.InmemStorage))
+	setUpControllerFleet(t, f)
 	for n, state := range map[int]keylimestate.State{2: keylimestate.Failing, 3: keylimestate.Attested, 4: keylimestate.Failing} {
 		f.write(fmt.Sprintf("host/h%d/keylime", n), map[string]any{"policy": "base"})
-		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{boundTo(n, true, state)}})
+		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{newKeylimeUpdate(n, true, state)}})
 	}
-	before := f.keylime(t).Hosts
+	before := f.readKeylime(t).Hosts
 	f.write("host/h2/quarantine", nil)
 	f.write("host/h3/quarantine", nil)
 	for _, h := range before {
 		f.write("host/"+h.Name+"/enable", nil)
 	}
-	for i, h := range f.keylime(t).Hosts {
+	for i, h := range f.readKeylime(t).Hosts {
 		if want := h.Name == "h2"; h.Settings.Reset != want || (h.Settings.Revision != before[i].Settings.Revision) != want {
 			t.Errorf("%s: %+v", h.Name, h.Settings)
 		}
@@ -112,63 +112,63 @@ func TestOnlyEnablingAFailingHostResetsItsAttestation(t *testing.T) {
 }
 
 func TestKeylimePollGoesStale(t *testing.T) {
-	f := newFleet(t, new(logical.InmemStorage))
-	now := wardenFleet(t, f)
+	f := newFleetFixture(t, new(logical.InmemStorage))
+	now := setUpControllerFleet(t, f)
 	machines := []keylimestate.Machine{
-		{Agent: keylimestate.Agent{UUID: "known"}, TPMID: attest.TPMID(numbered(2))},
-		{Agent: keylimestate.Agent{UUID: "stranger"}, TPMID: attest.TPMID(numbered(9))},
+		{Agent: keylimestate.Agent{UUID: "known"}, TPMID: attest.TPMID(fakeTPMID(2))},
+		{Agent: keylimestate.Agent{UUID: "stranger"}, TPMID: attest.TPMID(fakeTPMID(9))},
 		{Agent: keylimestate.Agent{UUID: "odd-key"}},
 	}
 	if discovered := f.reportKeylime(t, keylimestate.Report{Poll: &keylimestate.Poll{Interval: 60, By: "forged"}, Unknown: machines}); discovered != 1 {
 		t.Errorf("discovered %v hosts", discovered)
 	}
 	*now = now.Add(5 * time.Minute)
-	if all := f.keylime(t); !all.Poll.Current() || all.Poll.By != "h1" || len(all.Hosts) != 1 || len(all.Unknown) != 2 {
+	if all := f.readKeylime(t); !all.Poll.Current() || all.Poll.By != "h1" || len(all.Hosts) != 1 || len(all.Unknown) != 2 {
 		t.Errorf("got %+v with %+v", all, all.Poll)
 	}
 	*now = now.Add(time.Second)
-	if f.keylime(t).Poll.Current() {
+	if f.readKeylime(t).Poll.Current() {
 		t.Error("the poll is still current")
 	}
 }
 
 func TestInvalidKeylimeWritesChangeNothing(t *testing.T) {
-	f := newFleet(t, new(logical.InmemStorage))
-	wardenFleet(t, f)
+	f := newFleetFixture(t, new(logical.InmemStorage))
+	setUpControllerFleet(t, f)
 	f.write("host/h6/quarantine", nil)
-	before := f.content()
-	for _, row := range []struct{ caller, path, body, want string }{
-		{numbered(1), "host/nobody/keylime", `{}`, "host does not exist"},
-		{numbered(1), "host/h2/keylime", `{"policy": "../agents", "address": "a b"}`, "invalid address, policy"},
-		{numbered(1), "keylime", `{"hosts": [{"host": "h2", "settings": {}, "status": {"state": "attested"}}]}`, "unknown field"},
-		{numbered(1), "keylime", `{"hosts": [{"host": "h2", "status": {"state": "fine"}}]}`, "invalid state"},
-		{numbered(1), "keylime", `{"hosts": [{"host": "h2", "status": {"state": "failing", "uuid": "a; reboot"}}]}`, "invalid uuid"},
-		{numbered(1), "keylime", `{"removed": [".."]}`, "invalid removed"},
-		{numbered(1), "keylime", `{"poll": {"interval": 999999}}`, "invalid poll"},
-		{numbered(1), "keylime", `{"poll": {"interval": 60, "error": "` + strings.Repeat("e", keylimestate.MaxReport) + `"}}`, "longer than"},
-		{numbered(6), "keylime", `{"poll": {"interval": 60}}`, "not that of an active host"},
+	before := f.snapshot()
+	for _, tc := range []struct{ caller, path, body, want string }{
+		{fakeTPMID(1), "host/nobody/keylime", `{}`, "host does not exist"},
+		{fakeTPMID(1), "host/h2/keylime", `{"policy": "../agents", "address": "a b"}`, "invalid address, policy"},
+		{fakeTPMID(1), "keylime", `{"hosts": [{"host": "h2", "settings": {}, "status": {"state": "attested"}}]}`, "unknown field"},
+		{fakeTPMID(1), "keylime", `{"hosts": [{"host": "h2", "status": {"state": "fine"}}]}`, "invalid state"},
+		{fakeTPMID(1), "keylime", `{"hosts": [{"host": "h2", "status": {"state": "failing", "uuid": "a; reboot"}}]}`, "invalid uuid"},
+		{fakeTPMID(1), "keylime", `{"removed": [".."]}`, "invalid removed"},
+		{fakeTPMID(1), "keylime", `{"poll": {"interval": 999999}}`, "invalid poll"},
+		{fakeTPMID(1), "keylime", `{"poll": {"interval": 60, "error": "` + strings.Repeat("e", keylimestate.MaxReport) + `"}}`, "longer than"},
+		{fakeTPMID(6), "keylime", `{"poll": {"interval": 60}}`, "not that of an active host"},
 		{"an operator", "keylime", `{"poll": {"interval": 60}}`, "not that of an active host"},
 	} {
-		f.speakAs(row.caller)
-		resp, err := f.request(logical.UpdateOperation, row.path, convert[map[string]any](t, json.RawMessage(row.body)))
-		if got := fmt.Sprint(err, resp.Error()); !strings.Contains(got, row.want) {
-			t.Errorf("%.80s: got %s, want %s", row.body, got, row.want)
+		f.setCaller(tc.caller)
+		resp, err := f.request(logical.UpdateOperation, tc.path, convertViaJSON[map[string]any](t, json.RawMessage(tc.body)))
+		if got := fmt.Sprint(err, resp.Error()); !strings.Contains(got, tc.want) {
+			t.Errorf("%.80s: got %s, want %s", tc.body, got, tc.want)
 		}
 	}
-	f.wantContent(before)
+	f.wantStorageUnchanged(before)
 }
 
 func TestKeylimeHostsAreReadInPages(t *testing.T) {
-	f := newFleet(t, new(logical.InmemStorage))
-	wardenFleet(t, f)
+	f := newFleetFixture(t, new(logical.InmemStorage))
+	setUpControllerFleet(t, f)
 	const hosts = 120
 	for n := 100; n < 100+hosts; n++ {
-		f.write(fmt.Sprint("host/h", n), map[string]any{"tpm_ids": numbered(n), "roles": "allow-list"})
-		update := boundTo(n, true, keylimestate.Attested)
+		f.write(fmt.Sprint("host/h", n), map[string]any{"tpm_ids": fakeTPMID(n), "roles": "allow-list"})
+		update := newKeylimeUpdate(n, true, keylimestate.Attested)
 		update.Binding.Kept.TPM = `"` + strings.Repeat("0", keylimestate.MaxTPMPolicy-2) + `"`
 		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{update}})
 	}
-	if next := f.read("keylime")["next"]; next == "" || len(f.keylime(t).Hosts) != hosts {
-		t.Errorf("next is %q, and all pages have %d hosts", next, len(f.keylime(t).Hosts))
+	if next := f.read("keylime")["next"]; next == "" || len(f.readKeylime(t).Hosts) != hosts {
+		t.Errorf("next is %q, and all pages have %d hosts", next, len(f.readKeylime(t).Hosts))
 	}
 }

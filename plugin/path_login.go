@@ -19,9 +19,9 @@ import (
 const loginPath = "login"
 
 func (b *backend) pathLogin() *framework.Path {
-	forwarded := func(callback framework.OperationFunc, summary string) *framework.PathOperation {
+	forwardedOp := func(callback framework.OperationFunc, summary string) *framework.PathOperation {
 		return &framework.PathOperation{
-			Callback: callback, Summary: summary, Responses: ok(nil),
+			Callback: callback, Summary: summary, Responses: okResponses(nil),
 			ForwardPerformanceStandby: true, ForwardPerformanceSecondary: true,
 		}
 	}
@@ -50,8 +50,8 @@ func (b *backend) pathLogin() *framework.Path {
 			"wanted_name": {Type: framework.TypeString, Description: "Host name to suggest to the operator who approves this TPM."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation:         forwarded(b.login, "Log in by answering a challenge."),
-			logical.AliasLookaheadOperation: forwarded(b.lookAhead, "Return the alias name (TPM ID) of a login."),
+			logical.UpdateOperation:         forwardedOp(b.handleLogin, "Log in by answering a challenge."),
+			logical.AliasLookaheadOperation: forwardedOp(b.aliasLookahead, "Return the alias name (TPM ID) of a login."),
 			// The role stands in the message itself: any node can tell.
 			logical.ResolveRoleOperation: &framework.PathOperation{Callback: resolveRole, Summary: "Return the role of a request."},
 		},
@@ -60,7 +60,7 @@ func (b *backend) pathLogin() *framework.Path {
 	}
 }
 
-// login is the whole way from a host's answer to its token. In this order, each
+// handleLogin is the whole way from a host's answer to its token. In this order, each
 // step an exit:
 //
 //   - read the message (size, syntax)
@@ -69,14 +69,14 @@ func (b *backend) pathLogin() *framework.Path {
 //   - decide, over one state of the storage: see [admit]
 //
 // Only the last step can write, and only about a proven TPM.
-func (b *backend) login(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	a, m, err := b.prove(ctx, req, d)
+func (b *backend) handleLogin(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	a, m, err := b.verifyLogin(ctx, req, d)
 	if err != nil {
-		return nil, b.refusal(req, err)
+		return nil, b.clientError(req, err)
 	}
-	auth, err := a.auth(req, m)
+	auth, err := a.buildAuth(req, m)
 	if err != nil {
-		return nil, b.refusal(req, err)
+		return nil, b.clientError(req, err)
 	}
 	resp := &logical.Response{Auth: auth}
 	if a.role.RenewAfter > 0 {
@@ -85,12 +85,12 @@ func (b *backend) login(ctx context.Context, req *logical.Request, d *framework.
 	return resp, nil
 }
 
-func (b *backend) prove(ctx context.Context, req *logical.Request, d *framework.FieldData) (*admission, *attest.LoginRequest, error) {
-	m, err := decode(req, d, attest.DecodeLoginRequest)
+func (b *backend) verifyLogin(ctx context.Context, req *logical.Request, d *framework.FieldData) (*admission, *attest.LoginRequest, error) {
+	m, err := decodeRequest(req, d, attest.DecodeLoginRequest)
 	if err != nil {
 		return nil, nil, err
 	}
-	c, err := b.challenges.open(m.Challenge, m.Role)
+	c, err := b.challenges.consume(m.Challenge, m.Role)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -98,40 +98,40 @@ func (b *backend) prove(ctx context.Context, req *logical.Request, d *framework.
 	if err != nil {
 		return nil, nil, err
 	}
-	settings, err := getConfig(ctx, b.reader(req.Storage))
+	cfg, err := getConfig(ctx, b.cachedReader(req.Storage))
 	if err != nil {
 		return nil, nil, err
 	}
 	quote, err := verify.Login(m, verify.Challenge{
 		Kind: c.kind, AK: ak, Secret: c.secret[:], Selection: c.selection, TakesUnmeasured: true, // checkBoot decides
-	}, settings.Audiences)
+	}, cfg.Audiences)
 	if err != nil {
 		return nil, nil, err
 	}
-	a, err := b.admit(ctx, req.Storage, proof{message: m, remote: remote(req), challenge: c, ak: ak, quote: quote})
-	b.statistics.proven(c.tpmID(), b.wallClock(), err)
+	a, err := b.admit(ctx, req.Storage, proof{request: m, remoteAddr: remoteAddr(req), challenge: c, ak: ak, quote: quote})
+	b.stats.recordOutcome(c.tpmID(), b.wallClock(), err)
 	return a, m, err
 }
 
-// auth makes the token's description. Nothing before this line holds one.
-func (a *admission) auth(req *logical.Request, m *attest.LoginRequest) (*logical.Auth, error) {
+// buildAuth makes the token's description. Nothing before this line holds one.
+func (a *admission) buildAuth(req *logical.Request, m *attest.LoginRequest) (*logical.Auth, error) {
 	if req.Connection == nil && a.role.TokenStrictlyBindIP {
 		return nil, attest.Refuse(attest.RuleInternal, "token_strictly_bind_ip is set, but the client's address is unknown")
 	}
 	auth := &logical.Auth{
-		DisplayName: a.host,
+		DisplayName: a.hostName,
 		Metadata: map[string]string{
-			"host": a.host, "role": m.Role, "ek_class": string(a.class), "boot": a.boot,
+			"host": a.hostName, "role": m.Role, "ek_class": string(a.ekClass), "boot": a.bootStatus,
 		},
 		Alias: &logical.Alias{
-			Name: string(a.tpm),
+			Name: string(a.tpmID),
 			// Each change here is a write in OpenBao's identity store.
-			Metadata: map[string]string{"host": a.host},
+			Metadata: map[string]string{"host": a.hostName},
 		},
 	}
 	if len(m.Keys) > 0 {
-		auth.Metadata["key_sha256"] = hashes(m.Keys)
-		auth.Metadata["key_claim"] = claims(m)
+		auth.Metadata["key_sha256"] = formatKeyHashes(m.Keys)
+		auth.Metadata["key_claim"] = formatKeyClaims(m)
 	}
 	if err := a.role.PopulateTokenAuth(auth, req); err != nil {
 		return nil, attest.Refuse(attest.RuleInternal, "token: %v", err)
@@ -139,13 +139,13 @@ func (a *admission) auth(req *logical.Request, m *attest.LoginRequest) (*logical
 	auth.Renewable = false
 	auth.Policies = slices.Clone(a.role.TokenPolicies)
 	if a.role.HostPolicy {
-		auth.Policies = append(auth.Policies, attest.HostPolicy(a.host))
+		auth.Policies = append(auth.Policies, attest.HostPolicy(a.hostName))
 	}
 	return auth, nil
 }
 
-// claims says of each key whether it is proven to be in the TPM.
-func claims(m *attest.LoginRequest) string {
+// formatKeyClaims says of each key whether it is proven to be in the TPM.
+func formatKeyClaims(m *attest.LoginRequest) string {
 	list := make([]string, len(m.Keys))
 	for i, resident := range verify.ResidentKeys(m) {
 		list[i] = "claimed"
@@ -156,7 +156,7 @@ func claims(m *attest.LoginRequest) string {
 	return strings.Join(list, ",")
 }
 
-func hashes(keys [][]byte) string {
+func formatKeyHashes(keys [][]byte) string {
 	list := make([]string, len(keys))
 	for i, key := range keys {
 		sum := sha256.Sum256(key)
@@ -165,15 +165,15 @@ func hashes(keys [][]byte) string {
 	return strings.Join(list, ",")
 }
 
-// lookAhead tells OpenBao which alias a login would have, and spends nothing.
-func (b *backend) lookAhead(_ context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	m, err := decode(req, d, attest.DecodeLoginRequest)
+// aliasLookahead tells OpenBao which alias a login would have, and spends nothing.
+func (b *backend) aliasLookahead(_ context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	m, err := decodeRequest(req, d, attest.DecodeLoginRequest)
 	if err != nil {
-		return nil, b.refusal(req, err)
+		return nil, b.clientError(req, err)
 	}
-	c, err := b.challenges.look(m.Challenge, m.Role)
+	c, err := b.challenges.peek(m.Challenge, m.Role)
 	if err != nil {
-		return nil, b.refusal(req, err)
+		return nil, b.clientError(req, err)
 	}
 	return &logical.Response{Auth: &logical.Auth{Alias: &logical.Alias{Name: string(c.tpmID())}}}, nil
 }
@@ -182,7 +182,7 @@ func (b *backend) lookAhead(_ context.Context, req *logical.Request, d *framewor
 // about challenges too, so it looks at the role alone.
 func resolveRole(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 	name, _ := req.Data["role"].(string)
-	if name == "" || len(name) > maxRoleName {
+	if name == "" || len(name) > maxRoleNameLength {
 		return nil, logical.ErrInvalidRequest
 	}
 	return logical.ResolveRoleResponse(name)

@@ -14,7 +14,7 @@ import (
 
 func (b *backend) pathPendingList() *framework.Path {
 	return pagedPath(pendingPrefix+"?$", "pending-hosts", pendingSynopsis, pendingDescription,
-		listed(pendingPrefix, describePending, "List the TPMs that wait for approval."))
+		detailedListOperation(pendingPrefix, describePending, "List the TPMs that wait for approval."))
 }
 
 func (b *backend) pathPending() *framework.Path {
@@ -24,7 +24,7 @@ func (b *backend) pathPending() *framework.Path {
 		Fields:       map[string]*framework.FieldSchema{"tpm_id": tpmIDField()},
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.ReadOperation: &framework.PathOperation{
-				Callback: b.readPending, Summary: "Read the details of a TPM that waits for approval.", Responses: ok(pendingFields()),
+				Callback: b.readPending, Summary: "Read the details of a TPM that waits for approval.", Responses: okResponses(pendingFields()),
 			},
 		},
 		HelpSynopsis:    pendingSynopsis,
@@ -65,7 +65,7 @@ func (b *backend) pathPendingApprove() *framework.Path {
 				"the role that the host asked for is not granted by itself."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: written(b.approve, "Approve a waiting TPM and create its host."),
+			logical.UpdateOperation: writeOperation(b.approvePending, "Approve a waiting TPM and create its host."),
 		},
 		HelpSynopsis:    approveSynopsis,
 		HelpDescription: pendingDescription,
@@ -80,7 +80,7 @@ func (b *backend) pathPendingDeny() *framework.Path {
 		},
 		Fields: map[string]*framework.FieldSchema{"tpm_id": tpmIDField()},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			logical.UpdateOperation: written(b.denyPending, "Deny a waiting TPM and block it."),
+			logical.UpdateOperation: writeOperation(b.denyPending, "Deny a waiting TPM and block it."),
 		},
 		HelpSynopsis:    denySynopsis,
 		HelpDescription: pendingDescription,
@@ -88,14 +88,14 @@ func (b *backend) pathPendingDeny() *framework.Path {
 }
 
 func (b *backend) readPending(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	p, err := load[pending](ctx, req.Storage, pendingPrefix+d.Get("tpm_id").(string))
+	p, err := load[pendingTPM](ctx, req.Storage, pendingPrefix+d.Get("tpm_id").(string))
 	if err != nil || p == nil {
 		return nil, err
 	}
 	return &logical.Response{Data: describePending(p)}, nil
 }
 
-func describePending(p *pending) map[string]any {
+func describePending(p *pendingTPM) map[string]any {
 	return map[string]any{
 		"role": p.Role, "wanted_name": p.WantedName, "ek_class": string(p.EKClass),
 		"manufacturer": p.Manufacturer, "model": p.Model, "firmware": p.Firmware, "ek_subject": p.Subject,
@@ -104,73 +104,73 @@ func describePending(p *pending) map[string]any {
 	}
 }
 
-func (b *backend) approve(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+func (b *backend) approvePending(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	id, name := attest.TPMID(d.Get("tpm_id").(string)), d.Get("name").(string)
-	if err := checkHostName(name); err != nil {
-		return answer(err)
+	if err := validateHostName(name); err != nil {
+		return writeResponse(err)
 	}
-	roles := roleNames(d.Get("roles").([]string))
+	roles := lowerCaseNames(d.Get("roles").([]string))
 	var missing []string
-	b.records.Lock()
-	defer b.records.Unlock()
-	resp, err := answer(b.edit(ctx, req.Storage, func(e *edit) (err error) {
-		if err := b.makeHost(ctx, e, id, name, roles); err != nil {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	resp, err := writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) (err error) {
+		if err := b.createHostFromPending(ctx, tx, id, name, roles); err != nil {
 			return err
 		}
-		missing, err = missingRoles(ctx, e, roles)
+		missing, err = missingRoles(ctx, tx, roles)
 		return err
 	}))
 	if err == nil && !resp.IsError() {
-		warnMissing(resp, missing)
+		warnMissingRoles(resp, missing)
 	}
 	return resp, err
 }
 
-// makeHost makes a host of a TPM that waits.
-func (b *backend) makeHost(ctx context.Context, e *edit, id attest.TPMID, name string, roles []string) error {
-	p, err := waits(ctx, e, id)
+// createHostFromPending makes a host of a TPM that waits.
+func (b *backend) createHostFromPending(ctx context.Context, tx *hostTx, id attest.TPMID, name string, roles []string) error {
+	p, err := loadPending(ctx, tx, id)
 	if err != nil {
 		return err
 	}
 	if len(roles) == 0 {
-		return mistakef("roles is required: the host asked for %s", p.Role)
+		return userErrorf("roles is required: the host asked for %s", p.Role)
 	}
-	taken, err := load[host](ctx, e, hostPrefix+name)
+	existing, err := load[host](ctx, tx, hostPrefix+name)
 	if err != nil {
 		return err
 	}
-	if taken != nil {
-		return mistakef("host %s already exists", name)
+	if existing != nil {
+		return userErrorf("host %s already exists", name)
 	}
-	h := newHost(byPending, b.wallClock())
+	h := newHost(methodPending, b.wallClock())
 	h.TPMIDs, h.Roles = []attest.TPMID{id}, roles
-	if err := h.check(); err != nil {
+	if err := h.validate(); err != nil {
 		return err
 	}
-	return b.putHost(ctx, e, name, nil, h, "")
+	return b.putHost(ctx, tx, name, nil, h, "")
 }
 
-func waits(ctx context.Context, s logical.Storage, id attest.TPMID) (*pending, error) {
-	p, err := load[pending](ctx, s, pendingPrefix+string(id))
+func loadPending(ctx context.Context, s logical.Storage, id attest.TPMID) (*pendingTPM, error) {
+	p, err := load[pendingTPM](ctx, s, pendingPrefix+string(id))
 	if err == nil && p == nil {
-		err = mistakef("%s is not waiting for approval", id)
+		err = userErrorf("%s is not waiting for approval", id)
 	}
 	return p, err
 }
 
 func (b *backend) denyPending(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	id := attest.TPMID(d.Get("tpm_id").(string))
-	b.records.Lock()
-	defer b.records.Unlock()
-	return answer(b.edit(ctx, req.Storage, func(e *edit) error {
-		p, err := waits(ctx, e, id)
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
+		p, err := loadPending(ctx, tx, id)
 		if err != nil {
 			return err
 		}
-		if err := e.Delete(ctx, pendingPrefix+string(id)); err != nil {
+		if err := tx.Delete(ctx, pendingPrefix+string(id)); err != nil {
 			return err
 		}
-		return b.deny(ctx, e, id, p.AKName)
+		return b.tombstoneDenied(ctx, tx, id, p.AKName)
 	}))
 }
 

@@ -14,28 +14,28 @@ import (
 	"funlab.casa/omen/attest/quarantine"
 )
 
-// quarantines limits what hosts can do to each other. It is stored, so that neither a restart nor
+// quarantineLimiter limits what hosts can do to each other. It is stored, so that neither a restart nor
 // a host that was taken gets around it.
-type quarantines struct {
+type quarantineLimiter struct {
 	Done    []time.Time `json:"done"`             // within the last hour
 	Refused time.Time   `json:"refused,omitzero"` // the last request that was one too many
 }
 
 // allow notes a request, and reports whether it is within the limit. A refusal prolongs the stop:
 // otherwise a bad policy would still take the whole fleet, three hosts an hour.
-func (q *quarantines) allow(now time.Time) bool {
-	q.Done = slices.DeleteFunc(q.Done, func(at time.Time) bool { return now.Sub(at) >= time.Hour })
-	if len(q.Done) >= quarantine.PerHour || now.Sub(q.Refused) < time.Hour {
-		q.Refused = now
+func (limiter *quarantineLimiter) allow(now time.Time) bool {
+	limiter.Done = slices.DeleteFunc(limiter.Done, func(at time.Time) bool { return now.Sub(at) >= time.Hour })
+	if len(limiter.Done) >= quarantine.PerHour || now.Sub(limiter.Refused) < time.Hour {
+		limiter.Refused = now
 		return false
 	}
-	q.Done = append(q.Done, now)
+	limiter.Done = append(limiter.Done, now)
 	return true
 }
 
 func (b *backend) pathQuarantine() *framework.Path {
-	write := written(b.quarantine, "Quarantine a host at the request of another host.")
-	write.Responses = ok(map[string]*framework.FieldSchema{
+	updateOp := writeOperation(b.handleQuarantine, "Quarantine a host at the request of another host.")
+	updateOp.Responses = okResponses(map[string]*framework.FieldSchema{
 		"outcome": {Type: framework.TypeString, Description: "quarantined, already-quarantined, disabled, unknown-tpm, own-tpm, just-enabled or stopped."},
 		"host":    {Type: framework.TypeString, Description: "Name of the host that has the TPM. Empty: there is none."},
 	})
@@ -49,42 +49,42 @@ func (b *backend) pathQuarantine() *framework.Path {
 				Type: framework.TypeDurationSecond, Description: "For how long the host has been seen to fail. A host that was enabled in that time stays active.",
 			},
 		},
-		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: write},
+		Operations:      map[logical.Operation]framework.OperationHandler{logical.UpdateOperation: updateOp},
 		HelpSynopsis:    quarantineSynopsis,
 		HelpDescription: quarantineDescription,
 	}
 }
 
-// accusation is one host's request to quarantine another.
-type accusation struct {
-	by, against attest.TPMID
-	reason      string
-	since, now  time.Time
+// quarantineRequest is one host's request to quarantine another.
+type quarantineRequest struct {
+	caller, target    attest.TPMID
+	reason            string
+	failingSince, now time.Time
 }
 
-func (b *backend) quarantine(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	now, failing := b.wallClock().UTC(), time.Duration(d.Get("failing_for").(int))*time.Second
-	a := accusation{against: readTPMID(d.Get("tpm_id").(string)), reason: d.Get("reason").(string), since: now.Add(-failing), now: now}
-	if a.against.Check() != nil {
-		return answer(mistake("tpm_id is not sha256- followed by 64 hex digits"))
+func (b *backend) handleQuarantine(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	now, failingFor := b.wallClock().UTC(), time.Duration(d.Get("failing_for").(int))*time.Second
+	r := quarantineRequest{target: normalizeTPMID(d.Get("tpm_id").(string)), reason: d.Get("reason").(string), failingSince: now.Add(-failingFor), now: now}
+	if r.target.Check() != nil {
+		return writeResponse(userError("tpm_id is not sha256- followed by 64 hex digits"))
 	}
 	var err error
-	if a.by, err = b.tpmOfCaller(req); err != nil {
-		return answer(err)
+	if r.caller, err = b.callerTPMID(req); err != nil {
+		return writeResponse(err)
 	}
-	b.records.Lock()
-	defer b.records.Unlock()
-	var said quarantine.Answer
-	if err := b.change(ctx, req.Storage, func(s logical.Storage) (err error) { said, err = a.decide(ctx, s); return err }); err != nil {
-		return answer(err)
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	var result quarantine.Answer
+	if err := b.transact(ctx, req.Storage, func(s logical.Storage) (err error) { result, err = r.apply(ctx, s); return err }); err != nil {
+		return writeResponse(err)
 	}
-	return &logical.Response{Data: map[string]any{"outcome": string(said.Outcome), "host": said.Host}}, nil
+	return &logical.Response{Data: map[string]any{"outcome": string(result.Outcome), "host": result.Host}}, nil
 }
 
-const errNoHost = mistake("the token is not that of an active host: operators use host/<name>/quarantine")
+const errNoHost = userError("the token is not that of an active host: operators use host/<name>/quarantine")
 
-// tpmOfCaller returns the TPM ID by which the token of a request has logged in to this mount.
-func (b *backend) tpmOfCaller(req *logical.Request) (attest.TPMID, error) {
+// callerTPMID returns the TPM ID by which the token of a request has logged in to this mount.
+func (b *backend) callerTPMID(req *logical.Request) (attest.TPMID, error) {
 	entity, err := b.System().EntityInfo(req.EntityID)
 	if err != nil {
 		return "", err
@@ -97,9 +97,9 @@ func (b *backend) tpmOfCaller(req *logical.Request) (attest.TPMID, error) {
 	return "", errNoHost
 }
 
-// hostOfTPM returns the host that has a TPM ID, reserved or not. The record is nil if there is none.
-func hostOfTPM(ctx context.Context, s logical.Storage, id attest.TPMID) (string, *host, error) {
-	o, err := load[owner](ctx, s, tpmPrefix+string(id))
+// loadHostByTPMID returns the host that has a TPM ID, reserved or not. The record is nil if there is none.
+func loadHostByTPMID(ctx context.Context, s logical.Storage, id attest.TPMID) (string, *host, error) {
+	o, err := load[hostRef](ctx, s, tpmPrefix+string(id))
 	if err != nil || o == nil {
 		return "", nil, err
 	}
@@ -107,51 +107,51 @@ func hostOfTPM(ctx context.Context, s logical.Storage, id attest.TPMID) (string,
 	return o.Host, h, err
 }
 
-func (a accusation) decide(ctx context.Context, s logical.Storage) (said quarantine.Answer, err error) {
-	by, caller, err := hostOfTPM(ctx, s, a.by)
+func (r quarantineRequest) apply(ctx context.Context, s logical.Storage) (result quarantine.Answer, err error) {
+	callerName, caller, err := loadHostByTPMID(ctx, s, r.caller)
 	if err != nil {
-		return said, err
+		return result, err
 	}
 	if caller == nil || caller.State != hostActive {
-		return said, errNoHost
+		return result, errNoHost
 	}
-	name, h, err := hostOfTPM(ctx, s, a.against)
+	name, h, err := loadHostByTPMID(ctx, s, r.target)
 	if err != nil || h == nil {
 		return quarantine.Answer{Outcome: quarantine.Unknown}, err
 	}
-	if said = (quarantine.Answer{Host: name, Outcome: a.spares(h)}); said.Outcome == "" {
-		h.changeState(hostQuarantined, stateChange{At: a.now, By: by, Reason: a.reason})
-		said.Outcome, err = a.saveWithinLimit(ctx, s, name, h)
+	if result = (quarantine.Answer{Host: name, Outcome: r.skipReason(h)}); result.Outcome == "" {
+		h.changeState(hostQuarantined, stateChange{At: r.now, By: callerName, Reason: r.reason})
+		result.Outcome, err = r.saveWithinLimit(ctx, s, name, h)
 	}
-	return said, err
+	return result, err
 }
 
-// spares returns why a host is left as it is, "" if it is not.
-func (a accusation) spares(h *host) quarantine.Outcome {
+// skipReason returns why a host is left as it is, "" if it is not.
+func (r quarantineRequest) skipReason(h *host) quarantine.Outcome {
 	switch {
-	case slices.Contains(h.TPMIDs, a.by):
+	case slices.Contains(h.TPMIDs, r.caller):
 		return quarantine.Own
 	case h.State == hostQuarantined:
 		return quarantine.Already
 	case h.State != hostActive:
 		return quarantine.Disabled
-	case h.StateChange.At.After(a.since):
+	case h.StateChange.At.After(r.failingSince):
 		return quarantine.Enabled
 	}
 	return ""
 }
 
 // saveWithinLimit stores the record of a quarantined host, unless that is one too many.
-func (a accusation) saveWithinLimit(ctx context.Context, s logical.Storage, name string, h *host) (quarantine.Outcome, error) {
-	q, err := load[quarantines](ctx, s, quarantinesKey)
+func (r quarantineRequest) saveWithinLimit(ctx context.Context, s logical.Storage, name string, h *host) (quarantine.Outcome, error) {
+	limiter, err := load[quarantineLimiter](ctx, s, quarantinesKey)
 	if err != nil {
 		return "", err
 	}
-	if q == nil {
-		q = new(quarantines)
+	if limiter == nil {
+		limiter = new(quarantineLimiter)
 	}
-	allowed := q.allow(a.now)
-	if err := save(ctx, s, quarantinesKey, q); err != nil || !allowed {
+	allowed := limiter.allow(r.now)
+	if err := save(ctx, s, quarantinesKey, limiter); err != nil || !allowed {
 		return quarantine.Stopped, err
 	}
 	return quarantine.Done, save(ctx, s, hostPrefix+name, h)

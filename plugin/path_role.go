@@ -26,14 +26,14 @@ func (b *backend) pathRole() *framework.Path {
 		Pattern:        rolePrefix + framework.GenericNameRegex("name"),
 		DisplayAttrs:   &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationSuffix: "role"},
 		Fields:         roleFields(),
-		ExistenceCheck: exists(rolePrefix),
+		ExistenceCheck: existenceCheck(rolePrefix),
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.ReadOperation: &framework.PathOperation{
-				Callback: b.readRole, Summary: "Read a role.", Responses: ok(roleResponseFields()),
+				Callback: b.readRole, Summary: "Read a role.", Responses: okResponses(roleResponseFields()),
 			},
-			logical.CreateOperation: written(b.writeRole, "Create a role."),
-			logical.UpdateOperation: written(b.writeRole, "Update a role."),
-			logical.DeleteOperation: written(b.deleteRole, "Delete a role."),
+			logical.CreateOperation: writeOperation(b.writeRole, "Create a role."),
+			logical.UpdateOperation: writeOperation(b.writeRole, "Update a role."),
+			logical.DeleteOperation: writeOperation(b.deleteRole, "Delete a role."),
 		},
 		HelpSynopsis:    roleSynopsis,
 		HelpDescription: roleDescription,
@@ -61,7 +61,7 @@ func roleFields() map[string]*framework.FieldSchema {
 		},
 		"way_in": {
 			Type:          framework.TypeString,
-			AllowedValues: []any{string(byAllowList), string(byTicket), string(byPending)},
+			AllowedValues: []any{string(methodAllowList), string(methodTicket), string(methodPending)},
 			Description:   "How an unknown TPM becomes a host: allow-list (an operator creates the host), ticket or pending. Required.",
 		},
 		"ek_classes": {
@@ -89,30 +89,30 @@ func roleFields() map[string]*framework.FieldSchema {
 				"unless a check is enabled.",
 		},
 	}
-	for check, name := range checkFields {
+	for check, name := range bootCheckFields {
 		fields[name] = &framework.FieldSchema{
 			Type: framework.TypeString, Default: string(bootpolicy.Off),
 			AllowedValues: []any{string(bootpolicy.Off), string(bootpolicy.Monitor), string(bootpolicy.Enforce)},
-			Description:   checkAsks[check] + ": off, monitor (only count what would be refused) or enforce.",
+			Description:   checkDescriptions[check] + ": off, monitor (only count what would be refused) or enforce.",
 		}
 	}
 	tokenutil.AddTokenFields(fields)
-	for name, description := range tokenFields {
+	for name, description := range tokenFieldDescriptions {
 		fields[name].Description = description
 	}
 	return fields
 }
 
-// checkAsks is what each check of the boot wants.
-var checkAsks = map[bootpolicy.Check]string{
+// checkDescriptions is what each check of the boot wants.
+var checkDescriptions = map[bootpolicy.Check]string{
 	bootpolicy.PCRValues:      "Check that a baseline contains the digest of the quote",
 	bootpolicy.SecureBoot:     "Check that the event log proves Secure Boot was enabled; needs no baseline",
 	bootpolicy.SecureBootKeys: "Check that a baseline contains the Secure Boot variables PK, KEK, db and dbx",
 	bootpolicy.BootComponents: "Check that a baseline contains each boot loader and kernel in the event log",
 }
 
-// tokenFields say of OpenBao's own fields what this method makes of them.
-var tokenFields = map[string]string{ //nolint:gosec // names of fields
+// tokenFieldDescriptions say of OpenBao's own fields what this method makes of them.
+var tokenFieldDescriptions = map[string]string{ //nolint:gosec // names of fields
 	"token_ttl":               "Lifetime of the token, at most 15m. Default: 2m.",
 	"token_max_ttl":           "Maximum lifetime of the token, at most 15m.",
 	"token_explicit_max_ttl":  "Maximum lifetime of the token, at most 15m.",
@@ -131,8 +131,8 @@ func roleResponseFields() map[string]*framework.FieldSchema {
 	return withChangedField(fields)
 }
 
-// exists is the existence check of a path whose records lie under prefix.
-func exists(prefix string) framework.ExistenceFunc {
+// existenceCheck is the existence check of a path whose records lie under prefix.
+func existenceCheck(prefix string) framework.ExistenceFunc {
 	return func(ctx context.Context, req *logical.Request, d *framework.FieldData) (bool, error) {
 		entry, err := req.Storage.Get(ctx, prefix+d.Get("name").(string))
 		return entry != nil, err
@@ -155,9 +155,9 @@ func (b *backend) readRole(ctx context.Context, req *logical.Request, d *framewo
 		"require_resident": r.RequireResident,
 		"renew_after":      int64(r.RenewAfter.Seconds()),
 		"baselines":        r.Baselines,
-		"changed":          moment(r.Changed),
+		"changed":          formatTime(r.Changed),
 	}
-	for check, name := range checkFields {
+	for check, name := range bootCheckFields {
 		data[name] = string(r.mode(check))
 	}
 	r.PopulateTokenData(data)
@@ -165,23 +165,23 @@ func (b *backend) readRole(ctx context.Context, req *logical.Request, d *framewo
 }
 
 func (b *backend) writeRole(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	b.records.Lock()
-	defer b.records.Unlock()
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
 	name := d.Get("name").(string)
-	if len(name) > maxRoleName {
-		return logical.ErrorResponse("role name is too long: at most %d bytes", maxRoleName), nil
+	if len(name) > maxRoleNameLength {
+		return logical.ErrorResponse("role name is too long: at most %d bytes", maxRoleNameLength), nil
 	}
 	var r *role
 	var missing []string
-	resp, err := answer(b.change(ctx, req.Storage, func(s logical.Storage) (err error) {
+	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
 		if r, err = load[role](ctx, s, rolePrefix+name); err != nil {
 			return err
 		}
 		if r == nil {
 			r = newRole()
 		}
-		if err := r.set(req, d); err != nil {
-			return mistake(err.Error())
+		if err := r.applyFields(req, d); err != nil {
+			return userError(err.Error())
 		}
 		for _, name := range r.Baselines {
 			entry, err := s.Get(ctx, baselinePrefix+name)
@@ -192,11 +192,11 @@ func (b *backend) writeRole(ctx context.Context, req *logical.Request, d *framew
 				missing = append(missing, name)
 			}
 		}
-		r.Changed = b.changeTime(r, r.settings, r.Changed)
+		r.Changed = b.changeTime(r, r.storedHash, r.Changed)
 		return save(ctx, s, rolePrefix+name, r)
 	}))
 	if err == nil && !resp.IsError() {
-		warnRole(resp, r)
+		addRoleWarnings(resp, r)
 		if len(missing) > 0 {
 			resp.AddWarning("unknown baselines: " + strings.Join(missing, ", ") + ". They accept nothing until they are created")
 		}
@@ -204,9 +204,9 @@ func (b *backend) writeRole(ctx context.Context, req *logical.Request, d *framew
 	return resp, err
 }
 
-// warnRole says what an operator may not have meant. PCRs 16 and 21 to 23 can be
+// addRoleWarnings says what an operator may not have meant. PCRs 16 and 21 to 23 can be
 // reset after boot (TCG PC Client Platform TPM Profile, "PCR Attributes").
-func warnRole(resp *logical.Response, r *role) {
+func addRoleWarnings(resp *logical.Response, r *role) {
 	for _, pcr := range r.PCRs {
 		if pcr == 16 || pcr >= 21 {
 			resp.AddWarning(fmt.Sprintf("PCR %d can be reset after boot: it proves nothing about how a machine booted", pcr))
@@ -219,7 +219,7 @@ func warnRole(resp *logical.Response, r *role) {
 		bootpolicy.SecureBoot: 7, bootpolicy.SecureBootKeys: 7, bootpolicy.BootComponents: 4,
 	} {
 		if r.mode(check) != bootpolicy.Off && !slices.Contains(r.PCRs, pcr) {
-			resp.AddWarning(fmt.Sprintf("%s needs PCR %d, which is not in pcrs: every host would be refused", checkFields[check], pcr))
+			resp.AddWarning(fmt.Sprintf("%s needs PCR %d, which is not in pcrs: every host would be refused", bootCheckFields[check], pcr))
 		}
 	}
 	if r.RenewAfter > 0 && r.RenewAfter < time.Hour {
@@ -235,9 +235,9 @@ func warnRole(resp *logical.Response, r *role) {
 }
 
 func (b *backend) deleteRole(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	b.records.Lock()
-	defer b.records.Unlock()
-	return nil, b.change(ctx, req.Storage, func(s logical.Storage) error {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return nil, b.transact(ctx, req.Storage, func(s logical.Storage) error {
 		return s.Delete(ctx, rolePrefix+d.Get("name").(string))
 	})
 }

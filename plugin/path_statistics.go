@@ -17,7 +17,7 @@ func (b *backend) pathStatistics() *framework.Path {
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readStatistics, Summary: "Read the counters and alarms of this mount since its process started.",
 				ForwardPerformanceStandby: true,
-				Responses: ok(map[string]*framework.FieldSchema{
+				Responses: okResponses(map[string]*framework.FieldSchema{
 					"since":      {Type: framework.TypeString, Description: "When the process started counting, RFC 3339."},
 					"challenges": {Type: framework.TypeInt64, Description: "Number of challenges issued."},
 					"logins":     {Type: framework.TypeInt64, Description: "Number of successful logins."},
@@ -36,7 +36,7 @@ func (b *backend) pathStatistics() *framework.Path {
 }
 
 func (b *backend) readStatistics(context.Context, *logical.Request, *framework.FieldData) (*logical.Response, error) {
-	return &logical.Response{Data: b.statistics.data(b.seen.bulkWrites())}, nil
+	return &logical.Response{Data: b.stats.responseData(b.lastSeen.transactionCount())}, nil
 }
 
 const (

@@ -19,7 +19,7 @@ import (
 func (b *backend) pathTicketList() *framework.Path {
 	// Without the slash it is the path that issues.
 	return pagedPath(ticketPrefix+"$", "tickets", ticketsSynopsis, ticketDescription,
-		listed(ticketPrefix, describeTicket, "List the tickets by their SHA-256."))
+		detailedListOperation(ticketPrefix, describeTicket, "List the tickets by their SHA-256."))
 }
 
 func (b *backend) pathNewTicket() *framework.Path {
@@ -41,9 +41,9 @@ func (b *backend) pathNewTicket() *framework.Path {
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.UpdateOperation: &framework.PathOperation{
-				Callback: b.newTicket, Summary: "Issue a one-time ticket. The response must be wrapped.",
+				Callback: b.issueTicket, Summary: "Issue a one-time ticket. The response must be wrapped.",
 				ForwardPerformanceStandby: true, ForwardPerformanceSecondary: true,
-				Responses: ok(map[string]*framework.FieldSchema{
+				Responses: okResponses(map[string]*framework.FieldSchema{
 					"ticket":    {Type: framework.TypeString, Description: "The ticket, base64."},
 					"ticket_id": {Type: framework.TypeString, Description: "SHA-256 of the ticket in hex, used to read or delete it."},
 					"expires":   {Type: framework.TypeString, Description: "When the ticket expires, RFC 3339."},
@@ -65,7 +65,7 @@ func (b *backend) pathTicket() *framework.Path {
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readTicket, Summary: "Read what a ticket is for and which TPM used it.",
-				Responses: ok(map[string]*framework.FieldSchema{
+				Responses: okResponses(map[string]*framework.FieldSchema{
 					"host":     {Type: framework.TypeString, Description: "Name of the host that the ticket creates."},
 					"role":     {Type: framework.TypeString, Description: "Role that the host logs in with."},
 					"roles":    {Type: framework.TypeStringSlice, Description: "Roles that the host may use."},
@@ -75,24 +75,24 @@ func (b *backend) pathTicket() *framework.Path {
 					"spent_at": {Type: framework.TypeString, Description: "When the ticket was used, RFC 3339. Empty: it was not used."},
 				}),
 			},
-			logical.DeleteOperation: written(b.deleteTicket, "Delete a ticket. It can no longer be used."),
+			logical.DeleteOperation: writeOperation(b.deleteTicket, "Delete a ticket. It can no longer be used."),
 		},
 		HelpSynopsis:    ticketSynopsis,
 		HelpDescription: ticketDescription,
 	}
 }
 
-func (b *backend) newTicket(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+func (b *backend) issueTicket(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	if req.WrapInfo == nil || req.WrapInfo.TTL <= 0 {
 		return logical.ErrorResponse("a ticket is only returned wrapped: use -wrap-ttl or the header X-Vault-Wrap-TTL"), nil
 	}
-	ttl, good := seconds(d.Get("ttl").(int), maxTicketTTL)
-	if !good || ttl == 0 {
+	ttl, ok := boundedSeconds(d.Get("ttl").(int), maxTicketTTL)
+	if !ok || ttl == 0 {
 		return logical.ErrorResponse("ttl must be greater than 0 and at most %s", maxTicketTTL), nil
 	}
 	t := &ticket{
-		Host: d.Get("host").(string), Role: d.Get("role").(string), Roles: roleNames(d.Get("roles").([]string)),
-		TPMID: readTPMID(d.Get("tpm_id").(string)), Expires: b.wallClock().Add(ttl).UTC().Truncate(time.Second),
+		Host: d.Get("host").(string), Role: d.Get("role").(string), Roles: lowerCaseNames(d.Get("roles").([]string)),
+		TPMID: normalizeTPMID(d.Get("tpm_id").(string)), Expires: b.wallClock().Add(ttl).UTC().Truncate(time.Second),
 	}
 	if len(t.Roles) == 0 {
 		t.Roles = []string{t.Role}
@@ -101,11 +101,11 @@ func (b *backend) newTicket(ctx context.Context, req *logical.Request, d *framew
 	if _, err := io.ReadFull(b.random, secret); err != nil {
 		return nil, err
 	}
-	b.records.Lock()
-	defer b.records.Unlock()
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
 	var missing []string
-	resp, err := answer(b.change(ctx, req.Storage, func(s logical.Storage) (err error) {
-		if err := t.check(ctx, s, d.Get("any_tpm").(bool)); err != nil {
+	resp, err := writeResponse(b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
+		if err := t.validate(ctx, s, d.Get("any_tpm").(bool)); err != nil {
 			return err
 		}
 		if missing, err = missingRoles(ctx, s, t.Roles); err != nil {
@@ -114,7 +114,7 @@ func (b *backend) newTicket(ctx context.Context, req *logical.Request, d *framew
 		return save(ctx, s, ticketKey(secret), t)
 	}))
 	if err == nil && !resp.IsError() {
-		t.warn(resp, missing)
+		t.addWarnings(resp, missing)
 		resp.Data = map[string]any{
 			"ticket":    base64.StdEncoding.EncodeToString(secret),
 			"ticket_id": strings.TrimPrefix(ticketKey(secret), ticketPrefix),
@@ -124,42 +124,42 @@ func (b *backend) newTicket(ctx context.Context, req *logical.Request, d *framew
 	return resp, err
 }
 
-// warn says what an operator may not have meant.
-func (t *ticket) warn(resp *logical.Response, missing []string) {
-	warnMissing(resp, missing)
+// addWarnings says what an operator may not have meant.
+func (t *ticket) addWarnings(resp *logical.Response, missing []string) {
+	warnMissingRoles(resp, missing)
 	if t.TPMID == "" {
 		resp.AddWarning("any_tpm: whoever uses the ticket first becomes host " + t.Host + ", with any TPM that the role accepts. That includes a deleted or denied board with another " +
 			"endorsement key")
 	}
 }
 
-// check refuses a ticket that nobody could spend, or anybody.
-func (t *ticket) check(ctx context.Context, s logical.Storage, anyTPM bool) error {
-	if err := checkHostName(t.Host); err != nil {
+// validate refuses a ticket that nobody could spend, or anybody.
+func (t *ticket) validate(ctx context.Context, s logical.Storage, anyTPM bool) error {
+	if err := validateHostName(t.Host); err != nil {
 		return err
 	}
 	if (t.TPMID == "") != anyTPM {
-		return mistake("set either tpm_id or any_tpm=true")
+		return userError("set either tpm_id or any_tpm=true")
 	}
 	if t.TPMID != "" && t.TPMID.Check() != nil {
-		return mistake("tpm_id must be sha256- followed by 64 hex digits")
+		return userError("tpm_id must be sha256- followed by 64 hex digits")
 	}
 	if len(t.Roles) > maxHostRoles || !slices.Contains(t.Roles, t.Role) {
-		return mistakef("roles must include role and have at most %d entries", maxHostRoles)
+		return userErrorf("roles must include role and have at most %d entries", maxHostRoles)
 	}
 	r, err := load[role](ctx, s, rolePrefix+t.Role)
 	if err != nil {
 		return err
 	}
-	if r == nil || r.WayIn != byTicket {
-		return mistake("role must have way_in=ticket")
+	if r == nil || r.WayIn != methodTicket {
+		return userError("role must have way_in=ticket")
 	}
-	taken, err := load[host](ctx, s, hostPrefix+t.Host)
+	existing, err := load[host](ctx, s, hostPrefix+t.Host)
 	if err != nil {
 		return err
 	}
-	if taken != nil {
-		return mistakef("host %s already exists: a ticket only creates hosts", t.Host)
+	if existing != nil {
+		return userErrorf("host %s already exists: a ticket only creates hosts", t.Host)
 	}
 	return nil
 }
@@ -184,9 +184,9 @@ func describeTicket(t *ticket) map[string]any {
 }
 
 func (b *backend) deleteTicket(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	b.records.Lock()
-	defer b.records.Unlock()
-	return nil, b.change(ctx, req.Storage, func(s logical.Storage) error {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return nil, b.transact(ctx, req.Storage, func(s logical.Storage) error {
 		return s.Delete(ctx, ticketPrefix+d.Get("ticket_id").(string))
 	})
 }

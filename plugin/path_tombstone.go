@@ -32,14 +32,14 @@ func (b *backend) pathTombstone() *framework.Path {
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readTombstone, Summary: "Read why a TPM is blocked.",
-				Responses: ok(map[string]*framework.FieldSchema{
+				Responses: okResponses(map[string]*framework.FieldSchema{
 					"host":    {Type: framework.TypeString, Description: "Host that the TPM belonged to. Empty: none."},
 					"reason":  {Type: framework.TypeString, Description: "deleted, replaced or denied."},
 					"at":      {Type: framework.TypeString, Description: "When the TPM was blocked, RFC 3339."},
 					"ak_name": {Type: framework.TypeString, Description: "Name of the attestation key in hex. It is blocked as well."},
 				}),
 			},
-			logical.DeleteOperation: written(b.deleteTombstone, "Delete a tombstone. The TPM can be enrolled again."),
+			logical.DeleteOperation: writeOperation(b.deleteTombstone, "Delete a tombstone. The TPM can be enrolled again."),
 		},
 		HelpSynopsis:    tombstoneSynopsis,
 		HelpDescription: tombstoneDescription,
@@ -57,10 +57,10 @@ func (b *backend) readTombstone(ctx context.Context, req *logical.Request, d *fr
 }
 
 func (b *backend) deleteTombstone(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	b.records.Lock()
-	defer b.records.Unlock()
-	return nil, b.change(ctx, req.Storage, func(s logical.Storage) error {
-		return lift(ctx, s, d.Get("name").(string))
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return nil, b.transact(ctx, req.Storage, func(s logical.Storage) error {
+		return removeTombstone(ctx, s, d.Get("name").(string))
 	})
 }
 

@@ -23,7 +23,7 @@ func (b *backend) pathVerdict() *framework.Path {
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readVerdict, Summary: "Read the latest boot verdict of a host, by role.",
 				ForwardPerformanceStandby: true,
-				Responses: ok(map[string]*framework.FieldSchema{
+				Responses: okResponses(map[string]*framework.FieldSchema{
 					"last_refusal": {Type: framework.TypeMap, Description: "Why the last login attempt was refused: at, " +
 						"rule, detail. Empty after a successful login and after a fail-over."},
 					"roles": {Type: framework.TypeMap, Description: "Verdict for each role: at (when it was first " +
@@ -40,7 +40,7 @@ func (b *backend) pathVerdict() *framework.Path {
 
 func (b *backend) readVerdict(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("host").(string)
-	roles, err := verdicts(ctx, req.Storage, verdictPrefix+name+"/")
+	roles, err := describeVerdicts(ctx, req.Storage, verdictPrefix+name+"/")
 	if err != nil {
 		return nil, err
 	}
@@ -48,21 +48,21 @@ func (b *backend) readVerdict(ctx context.Context, req *logical.Request, d *fram
 	if err != nil {
 		return nil, err
 	}
-	refused := b.lastRefusal(h)
-	if len(roles) == 0 && len(refused) == 0 {
+	lastRefusal := b.describeLastRefusal(h)
+	if len(roles) == 0 && len(lastRefusal) == 0 {
 		return nil, nil
 	}
-	return &logical.Response{Data: map[string]any{"roles": roles, "last_refusal": refused}}, nil
+	return &logical.Response{Data: map[string]any{"roles": roles, "last_refusal": lastRefusal}}, nil
 }
 
-func verdicts(ctx context.Context, s logical.Storage, prefix string) (map[string]any, error) {
+func describeVerdicts(ctx context.Context, s logical.Storage, prefix string) (map[string]any, error) {
 	names, err := s.ListPage(ctx, prefix, "", -1)
 	if err != nil {
 		return nil, err
 	}
 	roles := map[string]any{}
 	for _, name := range names {
-		r, err := load[report](ctx, s, prefix+name)
+		r, err := load[verdictRecord](ctx, s, prefix+name)
 		if err != nil {
 			return nil, err
 		}
@@ -76,26 +76,26 @@ func verdicts(ctx context.Context, s logical.Storage, prefix string) (map[string
 	return roles, nil
 }
 
-// lastRefusal is why the host, which may be nil, did not get in when it last tried; empty
+// describeLastRefusal is why the host, which may be nil, did not get in when it last tried; empty
 // when it did.
-func (b *backend) lastRefusal(h *host) map[string]any {
-	last, ok := b.statistics.last.Get(h.logsIn())
+func (b *backend) describeLastRefusal(h *host) map[string]any {
+	last, ok := b.stats.lastRefusals.Get(h.primaryTPMID())
 	if !ok {
 		return map[string]any{}
 	}
 	return map[string]any{
-		"at": last.at.UTC().Format(time.RFC3339), "rule": string(last.rule), "detail": printable(last.detail),
+		"at": last.at.UTC().Format(time.RFC3339), "rule": string(last.rule), "detail": quoteDetail(last.detail),
 	}
 }
 
 // describe is the report for an operator's eyes: names in it come from a host's
 // event log, and package bootpolicy has made them printable.
-func (r *report) describe() (map[string]any, error) {
-	said := map[string]any{"state": r.State, "findings": r.Verdict.Findings}
+func (r *verdictRecord) describe() (map[string]any, error) {
+	details := map[string]any{"state": r.State, "findings": r.Verdict.Findings}
 	if !r.MovedAt.IsZero() {
-		said["moved"], said["moved_at"] = r.Moved, r.MovedAt.Format(time.RFC3339)
+		details["moved"], details["moved_at"] = r.Moved, r.MovedAt.Format(time.RFC3339)
 	}
-	text, err := json.Marshal(said)
+	text, err := json.Marshal(details)
 	if err != nil {
 		return nil, fmt.Errorf("encode verdict: %w", err)
 	}

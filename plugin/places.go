@@ -8,81 +8,81 @@ import (
 	"sync"
 )
 
-// maxWorking is how many hosts' requests are worked on at once. After a power cut
+// maxConcurrentLogins is how many hosts' requests are worked on at once. After a power cut
 // ten thousand come together; the others wait in the order in which they came.
-const maxWorking = 64
+const maxConcurrentLogins = 64
 
-// maxLogins is how many waiting logins go before a challenge that waits too. A
+// maxConsecutiveLogins is how many waiting logins go before a challenge that waits too. A
 // challenge that is answered is good for a minute: what has begun is finished
 // first, and a crowd of logins keeps no challenge waiting for ever.
-const maxLogins = 3
+const maxConsecutiveLogins = 3
 
-// places bounds what is worked on at once. Who waits and gives up has cost
+// limiter bounds what is worked on at once. Who waits and gives up has cost
 // nothing.
-type places struct {
+type limiter struct {
 	mu                 sync.Mutex
 	free               int
 	logins, challenges list.List // of chan struct{}, closed when its place is there
-	row                int       // logins that went before a challenge
+	consecutiveLogins  int       // logins that went before a challenge
 }
 
-// enter waits for a place. leave gives it to the next one.
-func (p *places) enter(ctx context.Context, login bool) (leave func(), err error) {
+// acquire waits for a place. leave gives it to the next one.
+func (l *limiter) acquire(ctx context.Context, isLogin bool) (release func(), err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	p.mu.Lock()
-	if p.free > 0 {
-		p.free--
-		p.mu.Unlock()
-		return p.leave, nil
+	l.mu.Lock()
+	if l.free > 0 {
+		l.free--
+		l.mu.Unlock()
+		return l.release, nil
 	}
-	line := &p.challenges
-	if login {
-		line = &p.logins
+	queue := &l.challenges
+	if isLogin {
+		queue = &l.logins
 	}
-	turn := make(chan struct{})
-	waiting := line.PushBack(turn)
-	p.mu.Unlock()
+	ready := make(chan struct{})
+	waiter := queue.PushBack(ready)
+	l.mu.Unlock()
 	select {
-	case <-turn:
-		return p.leave, nil
+	case <-ready:
+		return l.release, nil
 	case <-ctx.Done():
-		p.giveUp(line, waiting)
+		l.cancelWait(queue, waiter)
 		return nil, ctx.Err()
 	}
 }
 
-func (p *places) leave() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.pass()
+func (l *limiter) release() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.grantNext()
 }
 
-// pass gives a place that became free to who is next.
-func (p *places) pass() {
-	line := &p.challenges
-	if p.logins.Len() > 0 && (p.row < maxLogins || p.challenges.Len() == 0) {
-		line, p.row = &p.logins, p.row+1
+// grantNext gives a place that became free to who is next.
+func (l *limiter) grantNext() {
+	queue := &l.challenges
+	if l.logins.Len() > 0 && (l.consecutiveLogins < maxConsecutiveLogins || l.challenges.Len() == 0) {
+		queue, l.consecutiveLogins = &l.logins, l.consecutiveLogins+1
 	} else {
-		p.row = 0
+		l.consecutiveLogins = 0
 	}
-	if line.Len() == 0 {
-		p.free++
+	if queue.Len() == 0 {
+		l.free++
 		return
 	}
-	close(line.Remove(line.Front()).(chan struct{}))
+	close(queue.Remove(queue.Front()).(chan struct{}))
 }
 
-// giveUp takes one who does not wait any more out of the line, or passes on the
+// cancelWait takes one who does not wait any more out of the line, or passes on the
 // place that he was given in that moment.
-func (p *places) giveUp(line *list.List, waiting *list.Element) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (l *limiter) cancelWait(queue *list.List, waiter *list.Element) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	select {
-	case <-waiting.Value.(chan struct{}):
-		p.pass()
+	case <-waiter.Value.(chan struct{}):
+		l.grantNext()
 	default:
-		line.Remove(waiting)
+		queue.Remove(waiter)
 	}
 }

@@ -22,89 +22,89 @@ import (
 
 // Those that wait go in the order in which they came, three logins before each
 // challenge; one that gave up is not waited for.
-func TestPlacesInOrder(t *testing.T) {
+func TestLimiterQueueOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &places{free: 1}
-		leave, err := p.enter(t.Context(), false)
+		l := &limiter{free: 1}
+		release, err := l.acquire(t.Context(), false)
 		must.OK(t, err)
 		var order []string
-		gone, give := context.WithCancel(t.Context())
-		for _, who := range []string{"c1", "c2", "c gone", "c3", "l1", "l gone", "l2", "l3", "l4", "l5"} {
+		canceledCtx, cancel := context.WithCancel(t.Context())
+		for _, name := range []string{"c1", "c2", "c gone", "c3", "l1", "l gone", "l2", "l3", "l4", "l5"} {
 			ctx := t.Context()
-			if strings.HasSuffix(who, "gone") {
-				ctx = gone
+			if strings.HasSuffix(name, "gone") {
+				ctx = canceledCtx
 			}
 			go func() {
-				leave, err := p.enter(ctx, who[0] == 'l')
-				if ctx == gone {
+				release, err := l.acquire(ctx, name[0] == 'l')
+				if ctx == canceledCtx {
 					if !errors.Is(err, context.Canceled) {
-						t.Errorf("%s: %v", who, err)
+						t.Errorf("%s: %v", name, err)
 					}
 					return
 				}
 				must.OK(t, err)
-				order = append(order, who)
-				leave()
+				order = append(order, name)
+				release()
 			}()
 			synctest.Wait()
 		}
-		give()
+		cancel()
 		synctest.Wait()
-		leave()
+		release()
 		synctest.Wait()
 		if want := []string{"l1", "l2", "l3", "c1", "l4", "l5", "c2", "c3"}; !slices.Equal(order, want) {
 			t.Errorf("order %q, want %q", order, want)
 		}
-		if p.free != 1 {
-			t.Errorf("%d places are free, want 1", p.free)
+		if l.free != 1 {
+			t.Errorf("%d places are free, want 1", l.free)
 		}
-		if _, err := p.enter(gone, true); !errors.Is(err, context.Canceled) || p.free != 1 {
-			t.Errorf("who is gone before enters: %v, %d free", err, p.free)
+		if _, err := l.acquire(canceledCtx, true); !errors.Is(err, context.Canceled) || l.free != 1 {
+			t.Errorf("who is gone before enters: %v, %d free", err, l.free)
 		}
 	})
 }
 
 // Thousands come and go; no more work at once than there are places, and no place
 // is lost to those who give up in the moment of their turn.
-func TestPlacesAreKept(t *testing.T) {
-	p := &places{free: 4}
-	var working, in, out atomic.Int64
-	var all sync.WaitGroup
+func TestLimiterDoesNotLeakSlots(t *testing.T) {
+	l := &limiter{free: 4}
+	var active, acquired, canceled atomic.Int64
+	var wg sync.WaitGroup
 	for i := range 4000 {
-		all.Go(func() {
+		wg.Go(func() {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			if i%3 == 0 {
 				go cancel()
 			}
-			leave, err := p.enter(ctx, i%2 == 0)
+			release, err := l.acquire(ctx, i%2 == 0)
 			if err != nil {
-				out.Add(1)
+				canceled.Add(1)
 				return
 			}
-			if n := working.Add(1); n > 4 {
+			if n := active.Add(1); n > 4 {
 				t.Errorf("%d work at once", n)
 			}
-			in.Add(1)
-			working.Add(-1)
-			leave()
+			acquired.Add(1)
+			active.Add(-1)
+			release()
 		})
 	}
-	all.Wait()
-	if p.free != 4 || p.logins.Len() != 0 || p.challenges.Len() != 0 || in.Load()+out.Load() != 4000 || in.Load() < 2666 {
-		t.Errorf("%d free, %d and %d wait, %d in, %d out", p.free, p.logins.Len(), p.challenges.Len(), in.Load(), out.Load())
+	wg.Wait()
+	if l.free != 4 || l.logins.Len() != 0 || l.challenges.Len() != 0 || acquired.Load()+canceled.Load() != 4000 || acquired.Load() < 2666 {
+		t.Errorf("%d free, %d and %d wait, %d in, %d out", l.free, l.logins.Len(), l.challenges.Len(), acquired.Load(), canceled.Load())
 	}
 }
 
 // While all places are taken, a login whose challenge is none of ours is refused at
 // once: a stranger's megabytes wait for nothing. One that answers a challenge waits.
-func TestStrangersDoNotWait(t *testing.T) {
-	w := newPlainWorld(t)
-	good := w.spire.Answer(t, w.pose(w.spire, "keylime"), "keylime", audience)
-	w.b.working.free = 0
-	for name, row := range map[string]struct {
-		bend func(data map[string]any)
-		want attest.Rule // "": it waits
+func TestInvalidChallengeIsRefusedBeforeQueuing(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	good := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
+	f.backend.loginLimiter.free = 0
+	for name, tc := range map[string]struct {
+		mutate func(data map[string]any)
+		want   attest.Rule // "": it waits
 	}{
 		"good": {func(map[string]any) {}, ""},
 		"made up": {func(data map[string]any) {
@@ -118,32 +118,32 @@ func TestStrangersDoNotWait(t *testing.T) {
 		"too long":     {func(data map[string]any) { data["challenge"] = strings.Repeat("A", 1<<20) }, attest.RuleSize},
 	} {
 		for _, op := range []logical.Operation{logical.UpdateOperation, logical.AliasLookaheadOperation} {
-			data := body(t, good)
-			row.bend(data)
-			patience := time.Minute // who is refused never needs it
-			if row.want == "" {
-				patience = 200 * time.Millisecond
+			data := requestData(t, good)
+			tc.mutate(data)
+			timeout := time.Minute // who is refused never needs it
+			if tc.want == "" {
+				timeout = 200 * time.Millisecond
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
-			_, err := w.b.HandleRequest(ctx, &logical.Request{Operation: op, Path: loginPath, Data: data, Storage: w.s})
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			_, err := f.backend.HandleRequest(ctx, &logical.Request{Operation: op, Path: loginPath, Data: data, Storage: f.storage})
 			waited := ctx.Err() != nil
 			cancel()
-			if got := ruleOf(err); row.want != "" && got != row.want || waited != (row.want == "") {
+			if got := ruleOf(err); tc.want != "" && got != tc.want || waited != (tc.want == "") {
 				t.Errorf("%s: %s: %v, waited: %v", name, op, err, waited)
 			}
 		}
 	}
-	w.b.working.free = 1
-	_, err := w.login(good)
+	f.backend.loginLimiter.free = 1
+	_, err := f.login(good)
 	must.OK(t, err) // looking spent nothing
 }
 
 // A standby cannot open the active node's challenges: it passes a login on unopened.
-func TestStandbyPassesLoginsOn(t *testing.T) {
-	active := newPlainWorld(t)
-	data := body(t, active.spire.Answer(t, active.pose(active.spire, "keylime"), "keylime", audience))
-	standby := newMount(t, active.s, "mount-1")
-	standby.standby()
+func TestStandbyForwardsLoginWithoutOpeningChallenge(t *testing.T) {
+	active := newInmemLoginFixture(t)
+	data := requestData(t, active.spireTPM.Answer(t, active.mustChallenge(active.spireTPM, "keylime"), "keylime", testAudience))
+	standby := newTestMount(t, active.storage, "mount-1")
+	standby.becomeStandby()
 	for _, op := range []logical.Operation{logical.UpdateOperation, logical.AliasLookaheadOperation} {
 		if _, err := standby.request(op, loginPath, data); !errors.Is(err, logical.ErrReadOnly) {
 			t.Errorf("%s: %v", op, err)

@@ -15,54 +15,54 @@ import (
 )
 
 // From the answer to quarantine on there is no token, whatever is under way.
-func TestQuarantineIsAtOnce(t *testing.T) {
-	eachStorage(t, func(t *testing.T, f *fleet) {
-		tpm := f.enrolled("spire")
+func TestQuarantineTakesEffectImmediately(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		tpm := f.newEnrolledTPM("spire")
 		bodies := make(chan map[string]any, 100)
 		for range cap(bodies) {
-			_, data := f.answered(tpm, to(byAllowList))
+			_, data := f.prepareLogin(tpm, loginAs(methodAllowList))
 			bodies <- data
 		}
 		close(bodies)
 		var quarantined atomic.Bool
-		var in, late atomic.Int32
-		half := make(chan struct{})
+		var accepted, lateLogins atomic.Int32
+		underway := make(chan struct{})
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Go(func() {
 				for data := range bodies {
-					after := quarantined.Load()
+					wasQuarantined := quarantined.Load()
 					_, err := f.request(logical.UpdateOperation, loginPath, data)
-					if err == nil && in.Add(1) == 20 {
-						close(half)
+					if err == nil && accepted.Add(1) == 20 {
+						close(underway)
 					}
-					if err == nil && after {
-						late.Add(1)
+					if err == nil && wasQuarantined {
+						lateLogins.Add(1)
 					}
 				}
 			})
 		}
-		<-half
+		<-underway
 		f.write("host/spire/quarantine", nil)
 		quarantined.Store(true)
 		wg.Wait()
-		if late.Load() != 0 {
-			t.Errorf("%d tokens after the quarantine", late.Load())
+		if lateLogins.Load() != 0 {
+			t.Errorf("%d tokens after the quarantine", lateLogins.Load())
 		}
-		f.fails(tpm, to(byAllowList), attest.RuleHostDisabled)
+		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 	})
 }
 
-// gated is a storage in which a login that has read the host's record waits, for a
+// gatedStorage is a storage in which a login that has read the host's record waits, for a
 // moment at least, until an operator has heard the answer to a change.
-type gated struct {
+type gatedStorage struct {
 	logical.Storage
 	key              string
 	reading, changed chan struct{}
 	overtaken        atomic.Bool
 }
 
-func (g *gated) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
+func (g *gatedStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
 	if key == g.key {
 		close(g.reading)
 		select {
@@ -76,16 +76,16 @@ func (g *gated) Get(ctx context.Context, key string) (*logical.StorageEntry, err
 
 // A login that is being decided keeps the quarantine waiting: when the operator
 // hears the answer, no login that read the record before can still get in.
-func TestQuarantineWaitsForDecisions(t *testing.T) {
-	f := newFleet(t, new(logical.InmemStorage))
-	tpm := f.enrolled("spire")
-	_, data := f.answered(tpm, to(byAllowList))
-	f.b.store.drop(pinPrefix + idOf(t, tpm)) // read last, after the record
-	plain := f.s
-	g := &gated{Storage: plain, key: pinPrefix + idOf(t, tpm), reading: make(chan struct{}), changed: make(chan struct{})}
+func TestQuarantineWaitsForInFlightLogin(t *testing.T) {
+	f := newFleetFixture(t, new(logical.InmemStorage))
+	tpm := f.newEnrolledTPM("spire")
+	_, data := f.prepareLogin(tpm, loginAs(methodAllowList))
+	f.backend.cache.invalidate(pinPrefix + tpmIDOf(t, tpm)) // read last, after the record
+	storage := f.storage
+	g := &gatedStorage{Storage: storage, key: pinPrefix + tpmIDOf(t, tpm), reading: make(chan struct{}), changed: make(chan struct{})}
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		_, err := f.b.HandleRequest(context.Background(), &logical.Request{
+		_, err := f.backend.HandleRequest(context.Background(), &logical.Request{
 			Operation: logical.UpdateOperation, Path: loginPath, Data: data, Storage: g,
 			Connection: &logical.Connection{RemoteAddr: "192.0.2.7"},
 		})
@@ -100,5 +100,5 @@ func TestQuarantineWaitsForDecisions(t *testing.T) {
 	if g.overtaken.Load() {
 		t.Error("the quarantine was answered while a login went on by the record before it")
 	}
-	f.fails(tpm, to(byAllowList), attest.RuleHostDisabled)
+	f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 }

@@ -21,73 +21,73 @@ import (
 )
 
 const (
-	referencePage = "../docs/auth-method-api.md"
-	examplesPage  = "testdata/examples.md" // package test/authdocs types them
-	printer       = "go test ./plugin -run TestReference -update"
+	referenceFile     = "../docs/auth-method-api.md"
+	examplesFile      = "testdata/examples.md" // package test/authdocs types them
+	regenerateCommand = "go test ./plugin -run TestReference -update"
 )
 
-var update = flag.Bool("update", false, "print "+referencePage+" anew")
+var update = flag.Bool("update", false, "print "+referenceFile+" anew")
 
 // TestReference: the reference of the API is what the paths say of themselves, each with
 // the examples that testdata has for it.
 func TestReference(t *testing.T) {
-	examples, err := os.ReadFile(examplesPage)
+	examples, err := os.ReadFile(examplesFile)
 	must.OK(t, err)
 	b, err := newBackend("")
 	must.OK(t, err)
-	text := reference(t, b.Paths, string(examples))
+	text := renderReference(t, b.Paths, string(examples))
 	if *update {
-		must.OK(t, os.WriteFile(referencePage, []byte(text), 0o644))
+		must.OK(t, os.WriteFile(referenceFile, []byte(text), 0o644))
 	}
-	there, err := os.ReadFile(referencePage)
+	current, err := os.ReadFile(referenceFile)
 	must.OK(t, err)
-	if string(there) != text {
-		t.Errorf("%s is old: %s", referencePage, printer)
+	if string(current) != text {
+		t.Errorf("%s is old: %s", referenceFile, regenerateCommand)
 	}
 }
 
-// reference is the whole page. What stands before the first heading of the examples is
+// renderReference is the whole page. What stands before the first heading of the examples is
 // its head.
-func reference(t *testing.T, paths []*framework.Path, examples string) string {
+func renderReference(t *testing.T, paths []*framework.Path, examples string) string {
 	t.Helper()
 	parts := strings.Split(examples, "\n## ")
-	beside := map[string]string{}
+	examplesByPath := map[string]string{}
 	for _, part := range parts[1:] {
 		name, text, _ := strings.Cut(part, "\n")
-		beside[name] = strings.TrimSpace(text) + "\n"
+		examplesByPath[name] = strings.TrimSpace(text) + "\n"
 	}
-	text := "<!-- Printed by " + printer + "; its examples are in plugin/" + examplesPage + ". -->\n" + strings.TrimSpace(parts[0]) + "\n"
-	lists, told := listsOf(paths), ""
+	text := "<!-- Printed by " + regenerateCommand + "; its examples are in plugin/" + examplesFile + ". -->\n" + strings.TrimSpace(parts[0]) + "\n"
+	lists, prevDescription := listPathsByName(paths), ""
 	for _, path := range paths {
 		name := pathName(path.Pattern)
 		if lists[name] == path {
 			continue // it stands with what it lists
 		}
-		text += "\n## " + name + "\n\n" + describe(path, lists[parent(name)], name)
-		if told != path.HelpDescription { // paths of one kind have one between them
+		text += "\n## " + name + "\n\n" + renderPath(path, lists[listPathName(name)], name)
+		if prevDescription != path.HelpDescription { // paths of one kind have one between them
 			for paragraph := range strings.SplitSeq(path.HelpDescription, "\n\n") {
-				text += "\n" + marked(paragraph) + "\n"
+				text += "\n" + toMarkdown(paragraph) + "\n"
 			}
 		}
-		told = path.HelpDescription
-		if beside[name] != "" {
-			text += "\n" + beside[name]
+		prevDescription = path.HelpDescription
+		if examplesByPath[name] != "" {
+			text += "\n" + examplesByPath[name]
 		}
-		delete(beside, name)
+		delete(examplesByPath, name)
 	}
-	for name := range beside {
-		t.Errorf("%s has examples of %s, which is no path", examplesPage, name)
+	for name := range examplesByPath {
+		t.Errorf("%s has examples of %s, which is no path", examplesFile, name)
 	}
 	return text
 }
 
-// listsOf are the paths that list what another path is about, by their names.
-func listsOf(paths []*framework.Path) map[string]*framework.Path {
+// listPathsByName are the paths that list what another path is about, by their names.
+func listPathsByName(paths []*framework.Path) map[string]*framework.Path {
 	lists := map[string]*framework.Path{}
 	for _, path := range paths {
 		name := pathName(path.Pattern)
 		if path.Operations[logical.ListOperation] != nil && slices.ContainsFunc(paths, func(p *framework.Path) bool {
-			return parent(pathName(p.Pattern)) == name
+			return listPathName(pathName(p.Pattern)) == name
 		}) {
 			lists[name] = path
 		}
@@ -95,11 +95,11 @@ func listsOf(paths []*framework.Path) map[string]*framework.Path {
 	return lists
 }
 
-var lastName = regexp.MustCompile(`/:[a-z0-9_]+$`)
+var trailingParamRegexp = regexp.MustCompile(`/:[a-z0-9_]+$`)
 
-// parent is the path that lists what a path is about; "" where there cannot be one.
-func parent(name string) string {
-	if list := lastName.ReplaceAllString(name, ""); list != name && !strings.Contains(list, ":") {
+// listPathName is the path that lists what a path is about; "" where there cannot be one.
+func listPathName(name string) string {
+	if list := trailingParamRegexp.ReplaceAllString(name, ""); list != name && !strings.Contains(list, ":") {
 		return list
 	}
 	return ""
@@ -114,40 +114,40 @@ func pathName(pattern string) string {
 			return pattern
 		}
 		name, _, _ := strings.Cut(pattern[from+len("(?P<"):], ">")
-		to, open := from, 0
-		for ; to == from || open > 0; to++ {
-			open += strings.Count(pattern[to:to+1], "(") - strings.Count(pattern[to:to+1], ")")
+		to, depth := from, 0
+		for ; to == from || depth > 0; to++ {
+			depth += strings.Count(pattern[to:to+1], "(") - strings.Count(pattern[to:to+1], ")")
 		}
 		pattern = pattern[:from] + ":" + name + pattern[to:]
 	}
 }
 
-// describe is what can be asked at a path, and with what.
-func describe(path, list *framework.Path, name string) string {
-	text := marked(path.HelpSynopsis) + "\n\n| Method | Path | |\n|---|---|---|\n"
+// renderPath is what can be asked at a path, and with what.
+func renderPath(path, list *framework.Path, name string) string {
+	text := toMarkdown(path.HelpSynopsis) + "\n\n| Method | Path | |\n|---|---|---|\n"
 	if list != nil {
-		text += endpoints(list, parent(name))
+		text += renderEndpoints(list, listPathName(name))
 	}
-	text += endpoints(path, name)
+	text += renderEndpoints(path, name)
 	if len(path.Fields) > 0 {
 		text += "\n| Field | Type | Default | |\n|---|---|---|---|\n"
 	}
-	for _, field := range inOrder(path.Fields, name) {
+	for _, field := range sortedFieldNames(path.Fields, name) {
 		schema := path.Fields[field]
-		text += fmt.Sprintf("| `%s` | %s | %s | %s |\n", field, typeName(schema.Type), byDefault(schema), cell(schema.Description))
+		text += fmt.Sprintf("| `%s` | %s | %s | %s |\n", field, typeName(schema.Type), renderDefault(schema), toTableCell(schema.Description))
 	}
-	answers := answered(path)
-	if len(answers) > 0 {
+	responseFields := responseOnlyFields(path)
+	if len(responseFields) > 0 {
 		text += "\n| Answer | Type | |\n|---|---|---|\n"
 	}
-	for _, field := range inOrder(answers, "") {
-		text += fmt.Sprintf("| `%s` | %s | %s |\n", field, typeName(answers[field].Type), cell(answers[field].Description))
+	for _, field := range sortedFieldNames(responseFields, "") {
+		text += fmt.Sprintf("| `%s` | %s | %s |\n", field, typeName(responseFields[field].Type), toTableCell(responseFields[field].Description))
 	}
 	return text
 }
 
-// endpoints are the rows of what can be done at a path.
-func endpoints(path *framework.Path, name string) string {
+// renderEndpoints are the rows of what can be done at a path.
+func renderEndpoints(path *framework.Path, name string) string {
 	summary := func(op logical.Operation) string {
 		if path.Operations[op] == nil {
 			return ""
@@ -155,21 +155,21 @@ func endpoints(path *framework.Path, name string) string {
 		return path.Operations[op].Properties().Summary
 	}
 	text := ""
-	for _, row := range []struct{ method, does string }{
+	for _, endpoint := range []struct{ method, description string }{
 		{"LIST", summary(logical.ListOperation)},
 		{"GET", summary(logical.ReadOperation)},
 		{"POST", strings.TrimSpace(summary(logical.CreateOperation) + " " + summary(logical.UpdateOperation))},
 		{"DELETE", summary(logical.DeleteOperation)},
 	} {
-		if row.does != "" {
-			text += fmt.Sprintf("| `%s` | `/auth/tpm/%s` | %s |\n", row.method, name, cell(row.does))
+		if endpoint.description != "" {
+			text += fmt.Sprintf("| `%s` | `/auth/tpm/%s` | %s |\n", endpoint.method, name, toTableCell(endpoint.description))
 		}
 	}
 	return text
 }
 
-// answered are the fields of a path's answers that are not fields of its requests.
-func answered(path *framework.Path) map[string]*framework.FieldSchema {
+// responseOnlyFields are the fields of a path's answers that are not fields of its requests.
+func responseOnlyFields(path *framework.Path) map[string]*framework.FieldSchema {
 	fields := map[string]*framework.FieldSchema{}
 	for _, operation := range path.Operations {
 		for _, responses := range operation.Properties().Responses {
@@ -182,9 +182,9 @@ func answered(path *framework.Path) map[string]*framework.FieldSchema {
 	return fields
 }
 
-// inOrder are the names of fields: those in the path first, then those that a request
+// sortedFieldNames are the names of fields: those in the path first, then those that a request
 // must have.
-func inOrder(fields map[string]*framework.FieldSchema, path string) []string {
+func sortedFieldNames(fields map[string]*framework.FieldSchema, path string) []string {
 	rank := func(name string) int {
 		switch {
 		case slices.Contains(strings.Split(path, "/"), ":"+name):
@@ -213,7 +213,7 @@ func typeName(t framework.FieldType) string {
 	return t.String()
 }
 
-func byDefault(field *framework.FieldSchema) string {
+func renderDefault(field *framework.FieldSchema) string {
 	switch value := field.Default.(type) {
 	case nil:
 		return map[bool]string{true: "required"}[field.Required]
@@ -227,17 +227,17 @@ func byDefault(field *framework.FieldSchema) string {
 	return fmt.Sprintf("`%v`", field.Default)
 }
 
-// code are the words of help texts that are not English: names of fields, paths and
+// codeSpanRegexp are the words of help texts that are not English: names of fields, paths and
 // values with a part to fill in.
-var code = regexp.MustCompile(`https://[^\s,]+[^\s,.]|"[^"]*<[^"]*"|[\w./:-]*<[^>]+>|\w+(_\w+)+(=\w+)?|\w+(/:?\w+)*/:\w+(/\w+)*`)
+var codeSpanRegexp = regexp.MustCompile(`https://[^\s,]+[^\s,.]|"[^"]*<[^"]*"|[\w./:-]*<[^>]+>|\w+(_\w+)+(=\w+)?|\w+(/:?\w+)*/:\w+(/\w+)*`)
 
-var refusedAs = regexp.MustCompile(`refused as ([a-z-]{2,})`)
+var refusedAsRegexp = regexp.MustCompile(`refused as ([a-z-]{2,})`)
 
-// marked is a help text as Markdown, in one line.
-func marked(text string) string {
-	text = code.ReplaceAllString(strings.Join(strings.Fields(text), " "), "`$0`")
-	return refusedAs.ReplaceAllString(text, "refused as `$1`")
+// toMarkdown is a help text as Markdown, in one line.
+func toMarkdown(text string) string {
+	text = codeSpanRegexp.ReplaceAllString(strings.Join(strings.Fields(text), " "), "`$0`")
+	return refusedAsRegexp.ReplaceAllString(text, "refused as `$1`")
 }
 
-// cell is a help text in a table.
-func cell(text string) string { return strings.ReplaceAll(marked(text), "|", `\|`) }
+// toTableCell is a help text in a table.
+func toTableCell(text string) string { return strings.ReplaceAll(toMarkdown(text), "|", `\|`) }

@@ -14,27 +14,27 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// refusal turns a refusal into the error the host gets: the rule and nothing
+// clientError turns a refusal into the error the host gets: the rule and nothing
 // else, under the rule's HTTP status, unwrapped because OpenBao's plugin
 // protocol looks at the type alone. The detail goes to the operator's log. Other
 // errors are the storage's: those by whose text OpenBao forwards a request pass
 // untouched, of the rest a stranger hears that there was one.
-func (b *backend) refusal(req *logical.Request, err error) error {
+func (b *backend) clientError(req *logical.Request, err error) error {
 	var r *attest.Refusal
 	if !errors.As(err, &r) {
 		return b.storageError(req, err)
 	}
-	b.statistics.refuse(r.Rule)
+	b.stats.countRefusal(r.Rule)
 	log := b.Logger().Info
 	if r.Rule == attest.RuleInternal {
 		log = b.Logger().Error
 	}
-	log("refused", "rule", string(r.Rule), "detail", printable(r.Detail), "path", req.Path, "remote", remote(req))
+	log("refused", "rule", string(r.Rule), "detail", quoteDetail(r.Detail), "path", req.Path, "remote", remoteAddr(req))
 	return logical.CodedError(r.Rule.Status(), r.Public())
 }
 
-// storageFailed is no refusal: the same request may succeed later.
-const storageFailed = "omen: storage failed"
+// storageFailedMessage is no refusal: the same request may succeed later.
+const storageFailedMessage = "omen: storage failed"
 
 func (b *backend) storageError(req *logical.Request, err error) error {
 	if logical.ShouldForward(err) {
@@ -42,26 +42,26 @@ func (b *backend) storageError(req *logical.Request, err error) error {
 	}
 	if errors.Is(err, context.Canceled) || strings.Contains(err.Error(), context.Canceled.Error()) {
 		// The host has gone, by itself: not worth a line at each of ten thousand.
-		b.Logger().Debug("client closed the request", "path", req.Path, "remote", remote(req))
-		return logical.CodedError(http.StatusServiceUnavailable, storageFailed)
+		b.Logger().Debug("client closed the request", "path", req.Path, "remote", remoteAddr(req))
+		return logical.CodedError(http.StatusServiceUnavailable, storageFailedMessage)
 	}
-	b.Logger().Error(storageFailed, "detail", printable(err.Error()), "path", req.Path, "remote", remote(req))
-	return logical.CodedError(http.StatusInternalServerError, storageFailed)
+	b.Logger().Error(storageFailedMessage, "detail", quoteDetail(err.Error()), "path", req.Path, "remote", remoteAddr(req))
+	return logical.CodedError(http.StatusInternalServerError, storageFailedMessage)
 }
 
-// maxDetail bounds what one refusal may write into the log. It has room for the name and address
+// maxDetailLength bounds what one refusal may write into the log. It has room for the name and address
 // of a missing issuer.
-const maxDetail = 600
+const maxDetailLength = 600
 
-// printable makes a detail safe for a terminal and a log: it may quote a client.
-func printable(detail string) string {
-	if len(detail) > maxDetail {
-		detail = detail[:maxDetail] + "…"
+// quoteDetail makes a detail safe for a terminal and a log: it may quote a client.
+func quoteDetail(detail string) string {
+	if len(detail) > maxDetailLength {
+		detail = detail[:maxDetailLength] + "…"
 	}
 	return strconv.QuoteToASCII(detail)
 }
 
-func remote(req *logical.Request) string {
+func remoteAddr(req *logical.Request) string {
 	if req.Connection == nil {
 		return ""
 	}

@@ -12,14 +12,14 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// ok describes an answer with these fields, for the API documentation.
-func ok(fields map[string]*framework.FieldSchema) map[int][]framework.Response {
+// okResponses describes an answer with these fields, for the API documentation.
+func okResponses(fields map[string]*framework.FieldSchema) map[int][]framework.Response {
 	return map[int][]framework.Response{
 		http.StatusOK: {{Description: http.StatusText(http.StatusOK), Fields: fields}},
 	}
 }
 
-func noContent() map[int][]framework.Response {
+func noContentResponses() map[int][]framework.Response {
 	return map[int][]framework.Response{
 		http.StatusNoContent: {{Description: http.StatusText(http.StatusNoContent)}},
 	}
@@ -29,14 +29,14 @@ func noContent() map[int][]framework.Response {
 // survive the plugin protocol.
 const valueTooLarge = "put failed due to value being too large"
 
-// answer answers a write. A mistake is told to the operator. The framework tells
+// writeResponse answers a write. A mistake is told to the operator. The framework tells
 // about unknown fields in a response only, so there is one; what stays empty is
 // dropped at the door.
-func answer(err error) (*logical.Response, error) {
-	var wrong mistake
+func writeResponse(err error) (*logical.Response, error) {
+	var userErr userError
 	switch {
-	case errors.As(err, &wrong):
-		return logical.ErrorResponse("%s", wrong.Error()), nil
+	case errors.As(err, &userErr):
+		return logical.ErrorResponse("%s", userErr.Error()), nil
 	case err != nil && strings.Contains(err.Error(), valueTooLarge):
 		return logical.ErrorResponse("nothing was changed: the record is larger than OpenBao's storage allows " +
 			"(max_entry_size, 1 MiB by default). The PEM bundles of config are stored together"), nil
@@ -46,10 +46,10 @@ func answer(err error) (*logical.Response, error) {
 	return new(logical.Response), nil
 }
 
-// written is the operation of a path that writes: on the active node only.
-func written(callback framework.OperationFunc, summary string) *framework.PathOperation {
+// writeOperation is the operation of a path that writes: on the active node only.
+func writeOperation(callback framework.OperationFunc, summary string) *framework.PathOperation {
 	return &framework.PathOperation{
-		Callback: callback, Summary: summary, Responses: noContent(),
+		Callback: callback, Summary: summary, Responses: noContentResponses(),
 		ForwardPerformanceStandby: true, ForwardPerformanceSecondary: true,
 	}
 }
@@ -57,9 +57,9 @@ func written(callback framework.OperationFunc, summary string) *framework.PathOp
 // listPath is the path that lists the names under a prefix, page by page.
 func listPath(prefix, suffix, synopsis string) *framework.Path {
 	return pagedPath(prefix+"?$", suffix, synopsis, synopsis, &framework.PathOperation{
-		Callback: listOf(prefix),
+		Callback: listCallback(prefix),
 		Summary:  synopsis,
-		Responses: ok(map[string]*framework.FieldSchema{
+		Responses: okResponses(map[string]*framework.FieldSchema{
 			"keys": {Type: framework.TypeStringSlice, Description: "The names."},
 		}),
 	})
@@ -84,9 +84,9 @@ func pageFields() map[string]*framework.FieldSchema {
 	}
 }
 
-func listOf(prefix string) framework.OperationFunc {
+func listCallback(prefix string) framework.OperationFunc {
 	return func(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-		names, err := page(ctx, req.Storage, prefix, d)
+		names, err := listPage(ctx, req.Storage, prefix, d)
 		if err != nil {
 			return nil, err
 		}
@@ -94,7 +94,7 @@ func listOf(prefix string) framework.OperationFunc {
 	}
 }
 
-func page(ctx context.Context, s logical.Storage, prefix string, d *framework.FieldData) ([]string, error) {
+func listPage(ctx context.Context, s logical.Storage, prefix string, d *framework.FieldData) ([]string, error) {
 	limit := d.Get("limit").(int)
 	if limit <= 0 {
 		limit = -1
@@ -102,11 +102,11 @@ func page(ctx context.Context, s logical.Storage, prefix string, d *framework.Fi
 	return s.ListPage(ctx, prefix, d.Get("after").(string), limit)
 }
 
-// listed lists the names under a prefix, each with what describe tells of its
+// detailedListOperation lists the names under a prefix, each with what describe tells of its
 // record.
-func listed[T any](prefix string, describe func(*T) map[string]any, summary string) *framework.PathOperation {
+func detailedListOperation[T any](prefix string, describe func(*T) map[string]any, summary string) *framework.PathOperation {
 	callback := func(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-		names, err := page(ctx, req.Storage, prefix, d)
+		names, err := listPage(ctx, req.Storage, prefix, d)
 		if err != nil {
 			return nil, err
 		}
@@ -122,10 +122,10 @@ func listed[T any](prefix string, describe func(*T) map[string]any, summary stri
 		}
 		return logical.ListResponseWithInfo(names, info), nil
 	}
-	return &framework.PathOperation{Callback: callback, Summary: summary, Responses: ok(detailFields())}
+	return &framework.PathOperation{Callback: callback, Summary: summary, Responses: okResponses(detailedListFields())}
 }
 
-func detailFields() map[string]*framework.FieldSchema {
+func detailedListFields() map[string]*framework.FieldSchema {
 	return map[string]*framework.FieldSchema{
 		"keys":     {Type: framework.TypeStringSlice, Description: "The names."},
 		"key_info": {Type: framework.TypeMap, Description: "Details of each entry."},

@@ -16,44 +16,44 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// lateCommit is a storage whose commits land although the caller has gone, as
+// lateCommitStorage is a storage whose commits land although the caller has gone, as
 // OpenBao's do.
-type lateCommit struct {
+type lateCommitStorage struct {
 	logical.TransactionalStorage
-	hold  chan struct{} // closed: commits end
-	began chan struct{} // a commit has begun; nil: nobody asks
+	release       chan struct{} // closed: commits end
+	commitStarted chan struct{} // a commit has begun; nil: nobody asks
 }
 
-type lateTx struct {
+type lateCommitTx struct {
 	logical.Transaction
-	*lateCommit
-	late bool
+	*lateCommitStorage
+	detached bool
 }
 
-func (l *lateCommit) BeginTx(ctx context.Context) (logical.Transaction, error) {
+func (l *lateCommitStorage) BeginTx(ctx context.Context) (logical.Transaction, error) {
 	tx, err := l.TransactionalStorage.BeginTx(ctx)
-	return &lateTx{Transaction: tx, lateCommit: l}, err
+	return &lateCommitTx{Transaction: tx, lateCommitStorage: l}, err
 }
 
-func (l *lateTx) Rollback(ctx context.Context) error {
-	if l.late {
+func (l *lateCommitTx) Rollback(ctx context.Context) error {
+	if l.detached {
 		return nil // too late
 	}
 	return l.Transaction.Rollback(ctx)
 }
 
-func (l *lateTx) Commit(ctx context.Context) error {
-	hold := l.hold
-	if l.began != nil {
-		l.began <- struct{}{}
+func (l *lateCommitTx) Commit(ctx context.Context) error {
+	release := l.release
+	if l.commitStarted != nil {
+		l.commitStarted <- struct{}{}
 	}
 	select {
-	case <-hold:
+	case <-release:
 		return l.Transaction.Commit(ctx)
 	case <-ctx.Done():
-		l.late = true
+		l.detached = true
 		go func() {
-			<-hold
+			<-release
 			_ = l.Transaction.Commit(context.Background())
 		}()
 		return ctx.Err()
@@ -62,42 +62,42 @@ func (l *lateTx) Commit(ctx context.Context) error {
 
 // An operator who gives up waiting has quarantined the host all the same: what is
 // kept in memory is not older than what is stored.
-func TestOperatorWhoGivesUp(t *testing.T) {
-	s := &lateCommit{TransactionalStorage: storages(t)["transactional"].(logical.TransactionalStorage), hold: make(chan struct{})}
-	close(s.hold)
-	w := newWorld(t, s)
-	w.in(w.spire, "keylime")
-	s.hold, s.began = make(chan struct{}), make(chan struct{})
-	gaveUp, cancel := context.WithCancel(t.Context())
+func TestQuarantineAppliesAfterClientCancels(t *testing.T) {
+	s := &lateCommitStorage{TransactionalStorage: testStorages(t)["transactional"].(logical.TransactionalStorage), release: make(chan struct{})}
+	close(s.release)
+	f := newLoginFixture(t, s)
+	f.mustLogin(f.spireTPM, "keylime")
+	s.release, s.commitStarted = make(chan struct{}), make(chan struct{})
+	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() {
-		_, err := w.b.HandleRequest(gaveUp, &logical.Request{
+		_, err := f.backend.HandleRequest(ctx, &logical.Request{
 			Operation: logical.UpdateOperation, Path: "host/spire/quarantine", Storage: s,
 		})
 		done <- err
 	}()
-	<-s.began
+	<-s.commitStarted
 	cancel()
-	close(s.hold)
+	close(s.release)
 	must.OK(t, <-done)
-	s.began = nil
-	w.out(w.spire, "keylime", attest.RuleHostDisabled)
+	s.commitStarted = nil
+	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostDisabled)
 }
 
 // A write that outlasts our own patience may land at any time: until a later one
 // has ended, what it touches is read from the storage.
-func TestWriteThatOutlastsUs(t *testing.T) {
-	s := &lateCommit{TransactionalStorage: storages(t)["transactional"].(logical.TransactionalStorage), hold: make(chan struct{})}
-	close(s.hold)
-	w := newWorld(t, s)
-	w.in(w.spire, "keylime")
-	s.hold = make(chan struct{})
-	w.b.writeTimeout = time.Millisecond
-	if _, err := w.request(logical.UpdateOperation, "host/spire/quarantine", nil); !errors.Is(err, context.DeadlineExceeded) {
+func TestTimedOutWriteBypassesCache(t *testing.T) {
+	s := &lateCommitStorage{TransactionalStorage: testStorages(t)["transactional"].(logical.TransactionalStorage), release: make(chan struct{})}
+	close(s.release)
+	f := newLoginFixture(t, s)
+	f.mustLogin(f.spireTPM, "keylime")
+	s.release = make(chan struct{})
+	f.backend.writeTimeout = time.Millisecond
+	if _, err := f.request(logical.UpdateOperation, "host/spire/quarantine", nil); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("got %v", err)
 	}
-	w.in(w.spire, "keylime") // it has not landed, and nobody was told that it had
-	close(s.hold)
+	f.mustLogin(f.spireTPM, "keylime") // it has not landed, and nobody was told that it had
+	close(s.release)
 	for deadline := time.Now().Add(time.Minute); ; {
 		h, err := load[host](t.Context(), s, hostPrefix+"spire")
 		must.OK(t, err)
@@ -108,83 +108,83 @@ func TestWriteThatOutlastsUs(t *testing.T) {
 			t.Fatal("the write never landed")
 		}
 	}
-	w.out(w.spire, "keylime", attest.RuleHostDisabled)
+	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostDisabled)
 }
 
-// at answers a challenge with counters of the test's choosing.
-func (w *world) at(c attest.Challenge, clock uint64, reset uint32) error {
-	w.t.Helper()
-	m := attest.LoginRequest{V: 1, Role: "keylime", Audience: audience}
-	_, err := w.login(w.spire.AnswerWith(w.t, c, m, func(a *provertest.Attestation) { a.Clock, a.Reset = clock, reset }))
+// loginWithCounters answers a challenge with counters of the test's choosing.
+func (f *loginFixture) loginWithCounters(c attest.Challenge, clock uint64, reset uint32) error {
+	f.t.Helper()
+	m := attest.LoginRequest{V: 1, Role: "keylime", Audience: testAudience}
+	_, err := f.login(f.spireTPM.AnswerWith(f.t, c, m, func(a *provertest.Attestation) { a.Clock, a.Reset = clock, reset }))
 	return err
 }
 
 // A copy that always asks for its next challenge before it ends the login before
 // gets the excuse of an overlap once, not for ever.
-func TestOverlapExcusesOnce(t *testing.T) {
-	w := newPlainWorld(t)
-	step := func() { w.clock.Add(int64(time.Second)) }
-	early := w.pose(w.spire, "keylime")
+func TestOverlapExcusesOlderClockOnlyOnce(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	step := func() { f.clock.Add(int64(time.Second)) }
+	early := f.mustChallenge(f.spireTPM, "keylime")
 	step()
-	must.OK(t, w.at(w.pose(w.spire, "keylime"), 100_000, 3))
+	must.OK(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 100_000, 3))
 	step()
-	next := w.pose(w.spire, "keylime")
+	next := f.mustChallenge(f.spireTPM, "keylime")
 	step()
-	must.OK(t, w.at(early, 1_000, 3))
-	wantRefusal(t, w.at(next, 2_000, 3), attest.RuleClone)
+	must.OK(t, f.loginWithCounters(early, 1_000, 3))
+	wantRefusal(t, f.loginWithCounters(next, 2_000, 3), attest.RuleClone)
 }
 
 // A host that boots while a login of it is under way is no clone.
-func TestBootDuringLoginIsNoClone(t *testing.T) {
-	w := newPlainWorld(t)
-	must.OK(t, w.at(w.pose(w.spire, "keylime"), 1_000, 3))
-	w.clock.Add(int64(time.Second))
-	old := w.pose(w.spire, "keylime")
-	w.clock.Add(int64(time.Second))
-	must.OK(t, w.at(w.pose(w.spire, "keylime"), 2_000, 4))
-	wantRefusal(t, w.at(old, 1_500, 3), attest.RuleState)
-	wantRefusal(t, w.at(w.pose(w.spire, "keylime"), 1_600, 3), attest.RuleClone)
+func TestRebootDuringLoginIsNotTreatedAsClone(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	must.OK(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 1_000, 3))
+	f.clock.Add(int64(time.Second))
+	old := f.mustChallenge(f.spireTPM, "keylime")
+	f.clock.Add(int64(time.Second))
+	must.OK(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 2_000, 4))
+	wantRefusal(t, f.loginWithCounters(old, 1_500, 3), attest.RuleState)
+	wantRefusal(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 1_600, 3), attest.RuleClone)
 }
 
 // A vendor that is believed no more ends challenges that are out.
-func TestConfigurationChangedSinceTheChallenge(t *testing.T) {
-	w := newPlainWorld(t)
-	w.in(w.spire, "keylime")
-	c := w.pose(w.spire, "keylime")
-	w.write("config", map[string]any{"virtual_roots": ""})
-	_, err := w.login(w.spire.Answer(t, c, "keylime", audience))
+func TestConfigChangeInvalidatesOpenChallenges(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	f.mustLogin(f.spireTPM, "keylime")
+	c := f.mustChallenge(f.spireTPM, "keylime")
+	f.write("config", map[string]any{"virtual_roots": ""})
+	_, err := f.login(f.spireTPM.Answer(t, c, "keylime", testAudience))
 	wantRefusal(t, err, attest.RuleState)
 }
 
 // A write that panics or takes too long is an error for those who wait for it, and
 // the end of nobody else.
-func TestGroupThatFails(t *testing.T) {
-	slow := errors.Join(context.DeadlineExceeded, errBroken)
-	for name, row := range map[string]struct {
-		fail  func() error
-		calls int
+func TestBatchWriterReportsFailureToAllWaiters(t *testing.T) {
+	timeoutErr := errors.Join(context.DeadlineExceeded, errInjected)
+	for name, tc := range map[string]struct {
+		fail      func() error
+		wantCalls int
 	}{
 		"panic":    {func() error { panic("disk on fire") }, 3}, // together, then each for itself
-		"timeout":  {func() error { return slow }, 1},           // nobody waits for it twice
-		"storage":  {func() error { return errBroken }, 3},
+		"timeout":  {func() error { return timeoutErr }, 1},     // nobody waits for it twice
+		"storage":  {func() error { return errInjected }, 3},
 		"conflict": {func() error { return errors.New("transaction commit failed") }, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			calls := 0
-			g := &group{change: func(context.Context, logical.Storage, func(logical.Storage) error) error {
-				calls++
-				return row.fail()
+			wantCalls := 0
+			w := &batchWriter{transact: func(context.Context, logical.Storage, func(logical.Storage) error) error {
+				wantCalls++
+				return tc.fail()
 			}}
-			waiting := []*grouped{{done: make(chan error, 1)}, {done: make(chan error, 1)}}
-			g.queue, g.running = waiting, true
-			g.run()
-			for _, one := range waiting {
-				if err := <-one.done; err == nil || strings.Contains(err.Error(), "nil pointer") {
+			requests := []*writeRequest{{done: make(chan error, 1)}, {done: make(chan error, 1)}}
+			w.queue, w.running = requests, true
+			w.run()
+			for _, req := range requests {
+				if err := <-req.done; err == nil || strings.Contains(err.Error(), "nil pointer") {
 					t.Errorf("waiting login hears %v", err)
 				}
 			}
-			if calls != row.calls {
-				t.Errorf("%d writes, want %d", calls, row.calls)
+			if wantCalls != tc.wantCalls {
+				t.Errorf("%d writes, want %d", wantCalls, tc.wantCalls)
 			}
 		})
 	}

@@ -27,7 +27,7 @@ type role struct {
 	HostPolicy     bool   `json:"host_policy"`
 	AlwaysActivate bool   `json:"always_activate"`
 
-	WayIn           wayIn            `json:"way_in"`
+	WayIn           enrolmentMethod  `json:"way_in"`
 	EKClasses       []attest.EKClass `json:"ek_classes"`
 	EKKeyTypes      []ekKeyType      `json:"ek_key_types,omitempty"` // none: any
 	RequireResident bool             `json:"require_resident"`
@@ -38,26 +38,28 @@ type role struct {
 
 	Changed time.Time `json:"changed,omitzero"`
 
-	// settings identifies the role as stored: another hash, another role.
-	settings [sha256.Size]byte
+	// storedHash identifies the role as stored: another hash, another role.
+	storedHash [sha256.Size]byte
 }
 
-func (r *role) stamp(sum [sha256.Size]byte) { r.settings = sum }
+func (r *role) setStoredHash(sum [sha256.Size]byte) { r.storedHash = sum }
 
-// wayIn says how a host that no record lists can become one. A role names exactly
+// enrolmentMethod says how a host that no record lists can become one. A role names exactly
 // one; without, nobody logs in with it.
-type wayIn string
+type enrolmentMethod string
 
 const (
-	byAllowList wayIn = "allow-list" // an operator lists the host before
-	byTicket    wayIn = "ticket"     // the host shows a one-time ticket
-	byPending   wayIn = "pending"    // the host waits until an operator approves it
+	methodAllowList enrolmentMethod = "allow-list" // an operator lists the host before
+	methodTicket    enrolmentMethod = "ticket"     // the host shows a one-time ticket
+	methodPending   enrolmentMethod = "pending"    // the host waits until an operator approves it
 )
 
-func (w wayIn) known() bool { return w == byAllowList || w == byTicket || w == byPending }
+func (m enrolmentMethod) isValid() bool {
+	return m == methodAllowList || m == methodTicket || m == methodPending
+}
 
-// checkFields are the fields that switch a check of the boot, by the check's name.
-var checkFields = map[bootpolicy.Check]string{
+// bootCheckFields are the fields that switch a check of the boot, by the check's name.
+var bootCheckFields = map[bootpolicy.Check]string{
 	bootpolicy.PCRValues:      "pcr_values",
 	bootpolicy.SecureBoot:     "secure_boot",
 	bootpolicy.SecureBootKeys: "secure_boot_keys",
@@ -66,9 +68,9 @@ var checkFields = map[bootpolicy.Check]string{
 
 // A token is for one errand; these bound how long.
 const (
-	defaultTTL  = 2 * time.Minute
-	maxTTL      = 15 * time.Minute
-	maxRoleName = 128
+	defaultTokenTTL   = 2 * time.Minute
+	maxTokenTTL       = 15 * time.Minute
+	maxRoleNameLength = 128
 
 	maxRoleBaselines = 32
 	maxRenewAfter    = 30 * 24 * time.Hour
@@ -90,12 +92,12 @@ func newRole() *role {
 		PCRBank: "sha256", HostPolicy: true, Baselines: []string{}, Checks: map[bootpolicy.Check]bootpolicy.Mode{},
 		EKClasses: []attest.EKClass{attest.ClassHardware, attest.ClassFirmware},
 	}
-	r.TokenTTL = defaultTTL
+	r.TokenTTL = defaultTokenTTL
 	return r
 }
 
-// set takes over the fields that a write names and checks the whole.
-func (r *role) set(req *logical.Request, d *framework.FieldData) error {
+// applyFields takes over the fields that a write names and checks the whole.
+func (r *role) applyFields(req *logical.Request, d *framework.FieldData) error {
 	if v, ok := d.GetOk("pcr_bank"); ok {
 		r.PCRBank = v.(string)
 	}
@@ -112,26 +114,26 @@ func (r *role) set(req *logical.Request, d *framework.FieldData) error {
 		r.RequireResident = v.(bool)
 	}
 	if v, ok := d.GetOk("renew_after"); ok {
-		after, good := seconds(v.(int), maxRenewAfter)
-		if !good {
+		after, valid := boundedSeconds(v.(int), maxRenewAfter)
+		if !valid {
 			return fmt.Errorf("renew_after must be between 0 and %s", maxRenewAfter)
 		}
 		r.RenewAfter = after
 	}
-	r.setTrust(d)
-	r.setBoot(d)
-	if err := r.check(); err != nil {
+	r.applyTrustFields(d)
+	r.applyBootFields(d)
+	if err := r.validate(); err != nil {
 		return err
 	}
 	if err := r.ParseTokenFields(req, d); err != nil {
 		return err
 	}
-	return r.checkToken()
+	return r.normalizeTokenParams()
 }
 
-func (r *role) setTrust(d *framework.FieldData) {
+func (r *role) applyTrustFields(d *framework.FieldData) {
 	if v, ok := d.GetOk("way_in"); ok {
-		r.WayIn = wayIn(v.(string))
+		r.WayIn = enrolmentMethod(v.(string))
 	}
 	if v, ok := d.GetOk("ek_classes"); ok {
 		r.EKClasses = []attest.EKClass{}
@@ -141,28 +143,28 @@ func (r *role) setTrust(d *framework.FieldData) {
 	}
 	if v, ok := d.GetOk("ek_key_types"); ok {
 		r.EKKeyTypes = nil
-		for _, kind := range v.([]string) {
-			r.EKKeyTypes = append(r.EKKeyTypes, ekKeyType(kind))
+		for _, keyType := range v.([]string) {
+			r.EKKeyTypes = append(r.EKKeyTypes, ekKeyType(keyType))
 		}
 	}
 }
 
-func (r *role) setBoot(d *framework.FieldData) {
+func (r *role) applyBootFields(d *framework.FieldData) {
 	if v, ok := d.GetOk("baselines"); ok {
-		r.Baselines = roleNames(v.([]string))
+		r.Baselines = lowerCaseNames(v.([]string))
 	}
-	for check, name := range checkFields {
+	for check, name := range bootCheckFields {
 		if v, ok := d.GetOk(name); ok {
 			r.Checks[check] = bootpolicy.Mode(v.(string))
 		}
 	}
 }
 
-func (r *role) check() error {
+func (r *role) validate() error {
 	if err := r.selection().Check(); err != nil {
 		return errors.New("pcr_bank must be sha256 or sha384, and pcrs one or more of 0 to 23 without duplicates")
 	}
-	if !r.WayIn.known() {
+	if !r.WayIn.isValid() {
 		return errors.New("way_in must be allow-list, ticket or pending")
 	}
 	for _, class := range r.EKClasses {
@@ -170,21 +172,21 @@ func (r *role) check() error {
 			return errors.New("ek_classes must be of hardware, firmware, virtual and uncertified")
 		}
 	}
-	for _, kind := range r.EKKeyTypes {
-		if !slices.Contains(ekKeyTypes, kind) {
+	for _, keyType := range r.EKKeyTypes {
+		if !slices.Contains(ekKeyTypes, keyType) {
 			return errors.New("ek_key_types must be of rsa2048, p256 and p384")
 		}
 	}
-	return r.checkBoot()
+	return r.validateBootChecks()
 }
 
-// checkBoot refuses checks that could not mean what an operator thinks.
-func (r *role) checkBoot() error {
+// validateBootChecks refuses checks that could not mean what an operator thinks.
+func (r *role) validateBootChecks() error {
 	if len(r.Baselines) > maxRoleBaselines {
 		return fmt.Errorf("too many baselines: at most %d", maxRoleBaselines)
 	}
-	on := false
-	for check, name := range checkFields {
+	anyEnabled := false
+	for check, name := range bootCheckFields {
 		mode, err := bootpolicy.ParseMode(string(r.mode(check)))
 		switch {
 		case err != nil:
@@ -194,28 +196,28 @@ func (r *role) checkBoot() error {
 		case check != bootpolicy.SecureBoot && len(r.Baselines) == 0:
 			return fmt.Errorf("%s requires baselines", name)
 		}
-		on = true
+		anyEnabled = true
 	}
-	if len(r.Baselines) > 0 && !on {
+	if len(r.Baselines) > 0 && !anyEnabled {
 		return errors.New("baselines has no effect without a check: enable pcr_values, secure_boot_keys or boot_components")
 	}
 	return nil
 }
 
-// checkToken makes a batch token of minutes out of what was left open, and
+// normalizeTokenParams makes a batch token of minutes out of what was left open, and
 // refuses what would be more.
-func (r *role) checkToken() error {
+func (r *role) normalizeTokenParams() error {
 	if r.TokenType != logical.TokenTypeService {
 		r.TokenType = logical.TokenTypeBatch
 	}
 	if r.TokenTTL == 0 {
-		r.TokenTTL = defaultTTL
+		r.TokenTTL = defaultTokenTTL
 	}
 	if r.TokenType == logical.TokenTypeBatch && r.TokenNumUses != 0 {
 		return errors.New("token_num_uses requires token_type=service")
 	}
-	if r.TokenTTL > maxTTL || r.TokenMaxTTL > maxTTL || r.TokenExplicitMaxTTL > maxTTL {
-		return fmt.Errorf("token_ttl, token_max_ttl and token_explicit_max_ttl must be at most %s: hosts log in again instead of renewing", maxTTL)
+	if r.TokenTTL > maxTokenTTL || r.TokenMaxTTL > maxTokenTTL || r.TokenExplicitMaxTTL > maxTokenTTL {
+		return fmt.Errorf("token_ttl, token_max_ttl and token_explicit_max_ttl must be at most %s: hosts log in again instead of renewing", maxTokenTTL)
 	}
 	if r.TokenExplicitMaxTTL < 0 {
 		return errors.New("token_explicit_max_ttl must not be negative")
@@ -223,18 +225,18 @@ func (r *role) checkToken() error {
 	if r.TokenPeriod != 0 {
 		return errors.New("token_period is not supported: tokens cannot be renewed")
 	}
-	if slices.ContainsFunc(r.TokenPolicies, isRoot) {
+	if slices.ContainsFunc(r.TokenPolicies, isRootPolicy) {
 		return errors.New("token_policies must not contain root")
 	}
 	return nil
 }
 
-// isRoot goes by OpenBao's reading of a policy's name.
-func isRoot(policy string) bool { return strings.EqualFold(strings.TrimSpace(policy), "root") }
+// isRootPolicy goes by OpenBao's reading of a policy's name.
+func isRootPolicy(policy string) bool { return strings.EqualFold(strings.TrimSpace(policy), "root") }
 
-// seconds is a duration that a write gives, from 0 to most.
-func seconds(n int, most time.Duration) (time.Duration, bool) {
-	if n < 0 || n > int(most/time.Second) {
+// boundedSeconds is a duration that a write gives, from 0 to most.
+func boundedSeconds(n int, limit time.Duration) (time.Duration, bool) {
+	if n < 0 || n > int(limit/time.Second) {
 		return 0, false
 	}
 	return time.Duration(n) * time.Second, true

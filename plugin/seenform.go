@@ -12,84 +12,84 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// firstForm reads sightings as v0.1.0 stored them: in 64 entries, by the TPM ID's first
+// legacyLastSeen reads sightings as v0.1.0 stored them: in 64 entries, by the TPM ID's first
 // byte. A shard that is not there in the second form is read from it, until the active
 // node has written all of them anew, in its first minute.
-type firstForm struct {
-	mu   sync.Mutex
-	gone bool
-	read map[int]map[[32]byte]sighting // what was read already
+type legacyLastSeen struct {
+	mu       sync.Mutex
+	migrated bool
+	loaded   map[int]map[[32]byte]lastSeenEntry // what was read already
 }
 
-const firstShards = 64
+const numLegacyShards = 64
 
-func firstKey(shard int) string { return fmt.Sprintf("%s%02x", seenPrefix, shard) }
+func legacyLastSeenKey(shard int) string { return fmt.Sprintf("%s%02x", lastSeenPrefix, shard) }
 
-// shard are the sightings that the first form has of a shard of today's.
-func (f *firstForm) shard(ctx context.Context, storage logical.Storage, n int) (map[[32]byte]sighting, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	mine := map[[32]byte]sighting{}
-	if f.gone {
-		return mine, nil
+// entriesForShard are the sightings that the first form has of a shard of today's.
+func (l *legacyLastSeen) entriesForShard(ctx context.Context, storage logical.Storage, n int) (map[[32]byte]lastSeenEntry, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	entries := map[[32]byte]lastSeenEntry{}
+	if l.migrated {
+		return entries, nil
 	}
-	old := n >> 4 % firstShards
-	if f.read[old] == nil {
-		entry, err := storage.Get(ctx, firstKey(old))
+	legacyShard := n >> 4 % numLegacyShards
+	if l.loaded[legacyShard] == nil {
+		entry, err := storage.Get(ctx, legacyLastSeenKey(legacyShard))
 		if err != nil {
 			return nil, err
 		}
-		if f.read == nil {
-			f.read = map[int]map[[32]byte]sighting{}
+		if l.loaded == nil {
+			l.loaded = map[int]map[[32]byte]lastSeenEntry{}
 		}
-		f.read[old] = map[[32]byte]sighting{}
+		l.loaded[legacyShard] = map[[32]byte]lastSeenEntry{}
 		if entry != nil {
-			f.read[old] = parseSightings(entry.Value)
+			l.loaded[legacyShard] = parseLastSeen(entry.Value)
 		}
 	}
-	maps.Copy(mine, f.read[old])
-	maps.DeleteFunc(mine, func(tpm [32]byte, _ sighting) bool { return shardOf(tpm) != n })
-	return mine, nil
+	maps.Copy(entries, l.loaded[legacyShard])
+	maps.DeleteFunc(entries, func(tpm [32]byte, _ lastSeenEntry) bool { return shardIndex(tpm) != n })
+	return entries, nil
 }
 
-// convert writes what is stored in the first form in the second, and then removes it.
-func (s *sightings) convert(ctx context.Context, storage logical.Storage) error {
-	s.first.mu.Lock()
-	gone := s.first.gone
-	s.first.mu.Unlock()
-	if gone {
+// migrateLegacy writes what is stored in the first form in the second, and then removes it.
+func (s *lastSeenTable) migrateLegacy(ctx context.Context, storage logical.Storage) error {
+	s.legacy.mu.Lock()
+	migrated := s.legacy.migrated
+	s.legacy.mu.Unlock()
+	if migrated {
 		return nil
 	}
-	names, err := storage.List(ctx, seenPrefix)
+	names, err := storage.List(ctx, lastSeenPrefix)
 	if err != nil {
 		return err
 	}
-	var old []string
+	var legacyKeys []string
 	for _, name := range names {
 		if !strings.HasSuffix(name, "/") {
-			old = append(old, seenPrefix+name)
+			legacyKeys = append(legacyKeys, lastSeenPrefix+name)
 		}
 	}
-	if len(old) > 0 {
-		if err := s.rewrite(ctx, storage); err != nil {
+	if len(legacyKeys) > 0 {
+		if err := s.rewriteAll(ctx, storage); err != nil {
 			return err
 		}
 	}
-	for _, key := range old {
+	for _, key := range legacyKeys {
 		if err := storage.Delete(ctx, key); err != nil {
 			return err
 		}
 	}
-	s.first.mu.Lock()
-	defer s.first.mu.Unlock()
-	s.first.gone, s.first.read = true, nil
+	s.legacy.mu.Lock()
+	defer s.legacy.mu.Unlock()
+	s.legacy.migrated, s.legacy.loaded = true, nil
 	return nil
 }
 
-// rewrite stores every shard that has sightings.
-func (s *sightings) rewrite(ctx context.Context, storage logical.Storage) error {
+// rewriteAll stores every shard that has sightings.
+func (s *lastSeenTable) rewriteAll(ctx context.Context, storage logical.Storage) error {
 	for n := range s.shards {
-		if err := s.ensure(ctx, storage, n); err != nil {
+		if err := s.loadShard(ctx, storage, n); err != nil {
 			return err
 		}
 		s.mu.Lock()

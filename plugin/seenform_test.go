@@ -15,57 +15,57 @@ import (
 
 // When hosts were last seen, as v0.1.0 stored it, is read at once and written anew in
 // the first minute: nothing is lost, what was forgotten stays so, what is newer wins.
-func TestLastSeenInItsFirstForm(t *testing.T) {
-	eachStorage(t, func(t *testing.T, f *fleet) {
+func TestLegacyLastSeenIsMigrated(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		const hosts = 1000
-		old := map[int]*seenShard{}
-		want := map[attest.TPMID]sighting{}
+		legacy := map[int]*lastSeenShard{}
+		want := map[attest.TPMID]lastSeenEntry{}
 		for i := range hosts {
-			id := attest.TPMID(numbered(i))
-			tpm := tpmBytes(id)
-			want[id] = sighting{at: int64(i + 1), clock: uint64(i), reset: 3, restart: 4}
+			id := attest.TPMID(fakeTPMID(i))
+			tpm := tpmIDBytes(id)
+			want[id] = lastSeenEntry{unixTime: int64(i + 1), clock: uint64(i), resetCount: 3, restartCount: 4}
 			n := int(tpm[0] % 64)
-			if old[n] == nil {
-				old[n] = &seenShard{byTPM: map[[32]byte]sighting{}}
+			if legacy[n] == nil {
+				legacy[n] = &lastSeenShard{byTPM: map[[32]byte]lastSeenEntry{}}
 			}
-			old[n].byTPM[tpm] = want[id]
+			legacy[n].byTPM[tpm] = want[id]
 		}
-		for n, shard := range old {
-			must.OK(t, f.s.Put(t.Context(), &logical.StorageEntry{Key: firstKey(n), Value: shard.bytes()}))
+		for n, shard := range legacy {
+			must.OK(t, f.storage.Put(t.Context(), &logical.StorageEntry{Key: legacyLastSeenKey(n), Value: shard.encode()}))
 		}
-		holds := func(f *fleet) {
+		wantEntries := func(f *fleetFixture) {
 			t.Helper()
-			for id, seen := range want {
-				if last, _, err := f.b.seen.last(t.Context(), f.s, id); err != nil || last != seen {
-					t.Fatalf("%s: %+v, %v, want %+v", id, last, err, seen)
+			for id, entry := range want {
+				if last, _, err := f.backend.lastSeen.get(t.Context(), f.storage, id); err != nil || last != entry {
+					t.Fatalf("%s: %+v, %v, want %+v", id, last, err, entry)
 				}
 			}
 		}
-		holds(f.again())
+		wantEntries(f.newProcess())
 
 		// A process that ends within its first minute has written some in the second form.
-		short := f.again()
-		gone, newer := attest.TPMID(numbered(1)), attest.TPMID(numbered(2))
-		_, _, err := short.b.seen.last(t.Context(), f.s, newer)
+		shortLived := f.newProcess()
+		removed, newer := attest.TPMID(fakeTPMID(1)), attest.TPMID(fakeTPMID(2))
+		_, _, err := shortLived.backend.lastSeen.get(t.Context(), f.storage, newer)
 		must.OK(t, err)
-		want[gone], want[newer] = sighting{}, sighting{at: 5000, reset: 9}
-		short.b.seen.forget(gone)
-		short.b.seen.note(newer, want[newer])
-		short.b.Cleanup(t.Context())
-		holds(f.again())
+		want[removed], want[newer] = lastSeenEntry{}, lastSeenEntry{unixTime: 5000, resetCount: 9}
+		shortLived.backend.lastSeen.remove(removed)
+		shortLived.backend.lastSeen.record(newer, want[newer])
+		shortLived.backend.Cleanup(t.Context())
+		wantEntries(f.newProcess())
 
-		next := f.again()
-		next.minute()
-		holds(next)
-		holds(f.again())
-		if first := slices.DeleteFunc(f.keys(), func(key string) bool {
-			return !strings.HasPrefix(key, seenPrefix) || strings.HasPrefix(key, seenPrefix+"2/")
-		}); len(first) != 0 {
-			t.Errorf("left of the first form: %v", first)
+		next := f.newProcess()
+		next.runPeriodic()
+		wantEntries(next)
+		wantEntries(f.newProcess())
+		if leftover := slices.DeleteFunc(f.storedKeys(), func(key string) bool {
+			return !strings.HasPrefix(key, lastSeenPrefix) || strings.HasPrefix(key, lastSeenPrefix+"2/")
+		}); len(leftover) != 0 {
+			t.Errorf("left of the first form: %v", leftover)
 		}
-		before := f.content()
-		next.minute()
-		f.again().minute()
-		f.wantContent(before)
+		before := f.snapshot()
+		next.runPeriodic()
+		f.newProcess().runPeriodic()
+		f.wantStorageUnchanged(before)
 	})
 }

@@ -11,5 +11,5 @@ import (
 // Serve handles calls from the OpenBao server that started this process, until the server ends it.
 // It replaces the SDK's ServeMultiplex, which needs more gRPC round trips for each login.
 func Serve(log hclog.Logger) error {
-	return pluginserver.Serve(log, NewFactory(), byHost)
+	return pluginserver.Serve(log, NewFactory(), isLoginPath)
 }

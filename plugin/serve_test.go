@@ -12,16 +12,16 @@ import (
 
 // Serve skips the existence check on these paths, which is correct only while they have none.
 func TestLoginPathsHaveNoExistenceCheck(t *testing.T) {
-	w := newPlainWorld(t)
+	f := newInmemLoginFixture(t)
 	for _, path := range []string{challengePath, loginPath} {
-		hasCheck, _, err := w.b.HandleExistenceCheck(t.Context(), &logical.Request{Operation: logical.CreateOperation, Path: path, Storage: w.s})
+		hasCheck, _, err := f.backend.HandleExistenceCheck(t.Context(), &logical.Request{Operation: logical.CreateOperation, Path: path, Storage: f.storage})
 		must.OK(t, err)
-		if hasCheck || !byHost(path) {
-			t.Errorf("%s: has an existence check: %t, is a login path: %t", path, hasCheck, byHost(path))
+		if hasCheck || !isLoginPath(path) {
+			t.Errorf("%s: has an existence check: %t, is a login path: %t", path, hasCheck, isLoginPath(path))
 		}
 	}
 	for _, path := range []string{"host/spire", "config"} {
-		if byHost(path) {
+		if isLoginPath(path) {
 			t.Errorf("%s is served as a login path", path)
 		}
 	}

@@ -17,16 +17,16 @@ import (
 // statistics count what this process has seen since it started. Nothing decides
 // by them.
 type statistics struct {
-	mu         sync.Mutex
-	since      time.Time
-	challenges uint64
-	logins     uint64
-	refused    map[attest.Rule]uint64
-	monitored  map[string]uint64 // role/check → logins that enforcing would have refused
-	alarms     []alarm
-	// last are the last refusals of proven TPMs: what a host does not hear, its
+	mu          sync.Mutex
+	since       time.Time
+	challenges  uint64
+	logins      uint64
+	refused     map[attest.Rule]uint64
+	wouldRefuse map[string]uint64 // role/check → logins that enforcing would have refused
+	alarms      []alarm
+	// lastRefusals are the last refusals of proven TPMs: what a host does not hear, its
 	// operator can read.
-	last *lru.Cache[attest.TPMID, lastRefusal]
+	lastRefusals *lru.Cache[attest.TPMID, lastRefusal]
 }
 
 // lastRefusal is why a proven TPM was refused.
@@ -59,61 +59,61 @@ func newStatistics(now time.Time) (*statistics, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &statistics{since: now, refused: map[attest.Rule]uint64{}, monitored: map[string]uint64{}, last: last}, nil
+	return &statistics{since: now, refused: map[attest.Rule]uint64{}, wouldRefuse: map[string]uint64{}, lastRefusals: last}, nil
 }
 
-// proven notes how a proven TPM fared.
-func (s *statistics) proven(id attest.TPMID, at time.Time, err error) {
+// recordOutcome notes how a proven TPM fared.
+func (s *statistics) recordOutcome(id attest.TPMID, at time.Time, err error) {
 	var r *attest.Refusal
 	switch {
 	case err == nil:
-		s.last.Remove(id)
+		s.lastRefusals.Remove(id)
 	case errors.As(err, &r):
-		s.last.Add(id, lastRefusal{at: at, rule: r.Rule, detail: r.Detail})
+		s.lastRefusals.Add(id, lastRefusal{at: at, rule: r.Rule, detail: r.Detail})
 	}
 }
 
-func (s *statistics) challenge() { s.count(&s.challenges) }
+func (s *statistics) countChallenge() { s.increment(&s.challenges) }
 
-func (s *statistics) login() { s.count(&s.logins) }
+func (s *statistics) countLogin() { s.increment(&s.logins) }
 
-func (s *statistics) count(n *uint64) {
+func (s *statistics) increment(n *uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	*n++
 }
 
-func (s *statistics) refuse(rule attest.Rule) {
+func (s *statistics) countRefusal(rule attest.Rule) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.refused[rule]++
 }
 
-func (s *statistics) monitor(role string, checks []string) {
+func (s *statistics) countWouldRefuse(role string, checks []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, check := range checks {
-		s.monitored[role+"/"+check]++
+		s.wouldRefuse[role+"/"+check]++
 	}
 }
 
-func (s *statistics) raise(a alarm) {
+func (s *statistics) addAlarm(a alarm) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a.Times = 1
-	at := slices.IndexFunc(s.alarms, func(b alarm) bool { return b.Rule == a.Rule && b.TPMID == a.TPMID })
+	i := slices.IndexFunc(s.alarms, func(other alarm) bool { return other.Rule == a.Rule && other.TPMID == a.TPMID })
 	switch {
-	case at >= 0:
-		a.Times += s.alarms[at].Times
-		s.alarms = slices.Delete(s.alarms, at, at+1)
+	case i >= 0:
+		a.Times += s.alarms[i].Times
+		s.alarms = slices.Delete(s.alarms, i, i+1)
 	case len(s.alarms) >= maxAlarms:
 		s.alarms = slices.Delete(s.alarms, 0, 1)
 	}
 	s.alarms = append(s.alarms, a)
 }
 
-// data is the answer to an operator.
-func (s *statistics) data(seenWrites uint64) map[string]any {
+// responseData is the answer to an operator.
+func (s *statistics) responseData(seenWrites uint64) map[string]any {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	refused := map[string]any{}
@@ -124,11 +124,11 @@ func (s *statistics) data(seenWrites uint64) map[string]any {
 	for _, a := range s.alarms {
 		alarms = append(alarms, map[string]any{
 			"at": a.At.Format(time.RFC3339), "rule": string(a.Rule), "host": a.Host,
-			"tpm_id": string(a.TPMID), "detail": printable(a.Detail), "times": a.Times,
+			"tpm_id": string(a.TPMID), "detail": quoteDetail(a.Detail), "times": a.Times,
 		})
 	}
 	return map[string]any{
 		"since": s.since.UTC().Format(time.RFC3339), "challenges": s.challenges, "logins": s.logins,
-		"refused": refused, "would_refuse": maps.Clone(s.monitored), "alarms": alarms, "last_seen_writes": seenWrites,
+		"refused": refused, "would_refuse": maps.Clone(s.wouldRefuse), "alarms": alarms, "last_seen_writes": seenWrites,
 	}
 }

@@ -23,14 +23,14 @@ const (
 	certPrefix      = "certificate/" // SHA-256 of an EK certificate → owner
 	serialPrefix    = "serial/"      // SHA-256 of an EK certificate's issuer key and serial → owner
 	pinPrefix       = "pin/"         // TPM ID → pin
-	akPrefix        = "ak/"          // AK Name, hex → akOwner
+	akPrefix        = "ak/"          // AK Name, hex → tpmRef
 	tombstonePrefix = "tombstone/"   // TPM ID, or certificate- or serial- and a hash → tombstone
 	ticketPrefix    = "ticket/"      // SHA-256 of a ticket → ticket
 	pendingPrefix   = "pending/"     // TPM ID → pending
 	baselinePrefix  = "baseline/"
 	verdictPrefix   = "verdict/" // host/role → report
 	reportPrefix    = "report/"  // host → reported
-	seenPrefix      = "seen/"    // shard → sightings
+	lastSeenPrefix  = "seen/"    // shard → sightings
 	approvalPrefix  = "approval/"
 	codePrefix      = "code/" // code of a TPM that is approved and has not come → owner
 
@@ -40,8 +40,8 @@ const (
 	joinDocumentPrefix = "join-document/" // SHA-256 → the document as it is
 )
 
-// owner says whose a TPM is.
-type owner struct {
+// hostRef says whose a TPM is.
+type hostRef struct {
 	Host string `json:"host"`
 }
 
@@ -54,11 +54,11 @@ type pin struct {
 	Firmware     uint64 `json:"firmware"` // of the TPM, vendor specific
 	// Accepted are, by role, the states of the machine that were judged and
 	// accepted.
-	Accepted map[string]accepted `json:"accepted,omitempty"`
+	Accepted map[string]acceptedVerdict `json:"accepted,omitempty"`
 }
 
-// accepted is a verdict that need not be found again.
-type accepted struct {
+// acceptedVerdict is a verdict that need not be found again.
+type acceptedVerdict struct {
 	Policy string    `json:"policy"`     // hash of role and baselines that it was judged by
 	Digest string    `json:"pcr_digest"` // of the quote
 	Boot   string    `json:"boot"`
@@ -67,7 +67,7 @@ type accepted struct {
 	WouldRefuse []string `json:"would_refuse,omitempty"`
 }
 
-func (p *pin) ak() (*attest.AK, error) {
+func (p *pin) parseAK() (*attest.AK, error) {
 	if len(p.AK) != 64 {
 		return nil, attest.Refuse(attest.RuleInternal, "stored attestation key has %d bytes", len(p.AK))
 	}
@@ -78,21 +78,21 @@ func (p *pin) ak() (*attest.AK, error) {
 	return ak, nil
 }
 
-// akOwner says in which TPM an AK is.
-type akOwner struct {
+// tpmRef says in which TPM an AK is.
+type tpmRef struct {
 	TPMID attest.TPMID `json:"tpm_id"`
 }
 
 func akKey(ak *attest.AK) string { return akPrefix + hex.EncodeToString(ak.Name()) }
 
-// forget removes what logins have learnt about a TPM: its pin and the pinned
+// deletePin removes what logins have learnt about a TPM: its pin and the pinned
 // AK's place in the index.
-func forget(ctx context.Context, s logical.Storage, id attest.TPMID) error {
+func deletePin(ctx context.Context, s logical.Storage, id attest.TPMID) error {
 	p, err := load[pin](ctx, s, pinPrefix+string(id))
 	if err != nil || p == nil {
 		return err
 	}
-	ak, err := p.ak()
+	ak, err := p.parseAK()
 	if err != nil {
 		return err
 	}
@@ -104,11 +104,11 @@ func forget(ctx context.Context, s logical.Storage, id attest.TPMID) error {
 
 // setPin pins an AK to a TPM in place of the one before.
 func setPin(ctx context.Context, s logical.Storage, id attest.TPMID, ak *attest.AK, p *pin) error {
-	if err := forget(ctx, s, id); err != nil {
+	if err := deletePin(ctx, s, id); err != nil {
 		return err
 	}
 	if err := save(ctx, s, pinPrefix+string(id), p); err != nil {
 		return err
 	}
-	return save(ctx, s, akKey(ak), akOwner{TPMID: id})
+	return save(ctx, s, akKey(ak), tpmRef{TPMID: id})
 }

@@ -22,287 +22,287 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// same reports whether a record that is kept is the one that is stored.
-func same[T any](f *fleet, key string, kept any) bool {
-	stored, err := load[T](f.t.Context(), f.s, key)
+// matchesStored reports whether a record that is kept is the one that is stored.
+func matchesStored[T any](f *fleetFixture, key string, cached any) bool {
+	stored, err := load[T](f.t.Context(), f.storage, key)
 	must.OK(f.t, err)
-	record, ok := kept.(*T)
+	record, ok := cached.(*T)
 	return ok && stored != nil && reflect.DeepEqual(record, stored)
 }
 
-// types is how to compare the records under each prefix.
-var types = map[string]func(*fleet, string, any) bool{
-	configKey: same[config], rolePrefix: same[role], hostPrefix: same[host], tpmPrefix: same[owner],
-	certPrefix: same[owner], serialPrefix: same[owner], pinPrefix: same[pin], akPrefix: same[akOwner],
-	tombstonePrefix: same[tombstone], ticketPrefix: same[ticket], pendingPrefix: same[pending],
-	baselinePrefix: same[baseline], verdictPrefix: same[report], approvalPrefix: same[approval], codePrefix: same[owner],
+// comparersByPrefix is how to compare the records under each prefix.
+var comparersByPrefix = map[string]func(*fleetFixture, string, any) bool{
+	configKey: matchesStored[config], rolePrefix: matchesStored[role], hostPrefix: matchesStored[host], tpmPrefix: matchesStored[hostRef],
+	certPrefix: matchesStored[hostRef], serialPrefix: matchesStored[hostRef], pinPrefix: matchesStored[pin], akPrefix: matchesStored[tpmRef],
+	tombstonePrefix: matchesStored[tombstone], ticketPrefix: matchesStored[ticket], pendingPrefix: matchesStored[pendingTPM],
+	baselinePrefix: matchesStored[baseline], verdictPrefix: matchesStored[verdictRecord], approvalPrefix: matchesStored[approval], codePrefix: matchesStored[hostRef],
 }
 
-// wantCoherent fails unless all that is kept in memory is what is stored.
-func (f *fleet) wantCoherent() {
+// wantCacheCoherent fails unless all that is kept in memory is what is stored.
+func (f *fleetFixture) wantCacheCoherent() {
 	f.t.Helper()
-	for _, key := range f.b.store.records.Keys() {
-		prefix, _, cut := strings.Cut(key, "/")
-		if cut {
+	for _, key := range f.backend.cache.records.Keys() {
+		prefix, _, hasSlash := strings.Cut(key, "/")
+		if hasSlash {
 			prefix += "/"
 		}
-		kept, ok := f.b.store.records.Peek(key)
-		if ok && !types[prefix](f, key, kept) {
-			f.t.Errorf("%s is kept as %+v", key, kept)
+		cached, ok := f.backend.cache.records.Peek(key)
+		if ok && !comparersByPrefix[prefix](f, key, cached) {
+			f.t.Errorf("%s is kept as %+v", key, cached)
 		}
 	}
 }
 
-// wantWhole fails unless the indexes and the records say the same.
-func (f *fleet) wantWhole() {
+// wantIndexesConsistent fails unless the indexes and the records say the same.
+func (f *fleetFixture) wantIndexesConsistent() {
 	f.t.Helper()
-	ctx, claimed, pinned := f.t.Context(), map[string]string{}, map[string]string{}
-	for _, key := range f.keys() {
+	ctx, hostByIndexKey, tpmByAKKey := f.t.Context(), map[string]string{}, map[string]string{}
+	for _, key := range f.storedKeys() {
 		if name, ok := strings.CutPrefix(key, hostPrefix); ok {
-			h, err := load[host](ctx, f.s, key)
+			h, err := load[host](ctx, f.storage, key)
 			must.OK(f.t, err)
-			for _, claim := range h.claims() {
-				if claimed[claim] != "" {
-					f.t.Errorf("%s and %s have %s", claimed[claim], name, claim)
+			for _, indexKey := range h.indexKeys() {
+				if hostByIndexKey[indexKey] != "" {
+					f.t.Errorf("%s and %s have %s", hostByIndexKey[indexKey], name, indexKey)
 				}
-				claimed[claim] = name
+				hostByIndexKey[indexKey] = name
 			}
 		}
 		if id, ok := strings.CutPrefix(key, pinPrefix); ok {
-			p, err := load[pin](ctx, f.s, key)
+			pinRecord, err := load[pin](ctx, f.storage, key)
 			must.OK(f.t, err)
-			ak, err := p.ak()
+			ak, err := pinRecord.parseAK()
 			must.OK(f.t, err)
-			pinned[akKey(ak)] = id
+			tpmByAKKey[akKey(ak)] = id
 		}
 		if id, ok := strings.CutPrefix(key, tombstonePrefix); ok {
-			stone, err := load[tombstone](ctx, f.s, key)
+			tomb, err := load[tombstone](ctx, f.storage, key)
 			must.OK(f.t, err)
-			if stone.AKName != "" {
-				pinned[akPrefix+stone.AKName] = id
+			if tomb.AKName != "" {
+				tpmByAKKey[akPrefix+tomb.AKName] = id
 			}
 		}
 	}
-	f.wantIndexes(claimed, pinned)
+	f.wantIndexes(hostByIndexKey, tpmByAKKey)
 }
 
-func (f *fleet) wantIndexes(claimed, pinned map[string]string) {
+func (f *fleetFixture) wantIndexes(hostByIndexKey, tpmByAKKey map[string]string) {
 	f.t.Helper()
-	hosts := maps.Clone(claimed)
-	for _, key := range f.keys() {
+	hosts := maps.Clone(hostByIndexKey)
+	for _, key := range f.storedKeys() {
 		prefix, id, _ := strings.Cut(key, "/")
 		switch prefix + "/" {
 		case tpmPrefix, certPrefix, serialPrefix:
-			o, err := load[owner](f.t.Context(), f.s, key)
+			o, err := load[hostRef](f.t.Context(), f.storage, key)
 			must.OK(f.t, err)
-			if claimed[key] != o.Host {
-				f.t.Errorf("%s says %s, the records say %q", key, o.Host, claimed[key])
+			if hostByIndexKey[key] != o.Host {
+				f.t.Errorf("%s says %s, the records say %q", key, o.Host, hostByIndexKey[key])
 			}
-			delete(claimed, key)
+			delete(hostByIndexKey, key)
 		case akPrefix:
-			o, err := load[akOwner](f.t.Context(), f.s, key)
+			o, err := load[tpmRef](f.t.Context(), f.storage, key)
 			must.OK(f.t, err)
-			if pinned[key] != string(o.TPMID) {
-				f.t.Errorf("%s says %s, the pins say %q", key, o.TPMID, pinned[key])
+			if tpmByAKKey[key] != string(o.TPMID) {
+				f.t.Errorf("%s says %s, the pins say %q", key, o.TPMID, tpmByAKKey[key])
 			}
-			delete(pinned, key)
+			delete(tpmByAKKey, key)
 		case approvalPrefix:
-			a, err := load[approval](f.t.Context(), f.s, key)
+			a, err := load[approval](f.t.Context(), f.storage, key)
 			must.OK(f.t, err)
-			if o, err := load[owner](f.t.Context(), f.s, codeKey(a.Code)); err != nil || o == nil || o.Host != id {
+			if o, err := load[hostRef](f.t.Context(), f.storage, codeKey(a.Code)); err != nil || o == nil || o.Host != id {
 				f.t.Errorf("%s has %s, which the index says is %v's", key, a.Code, o)
 			}
 		case tombstonePrefix, pendingPrefix:
-			for claim, host := range hosts {
-				if tombstoneName(claim) == id {
+			for indexKey, host := range hosts {
+				if tombstoneName(indexKey) == id {
 					f.t.Errorf("%s and host %s are there", key, host)
 				}
 			}
 		}
 	}
-	delete(pinned, "")
-	if len(pinned) != 0 {
-		f.t.Errorf("pinned and in no index: %v", pinned)
+	delete(tpmByAKKey, "")
+	if len(tpmByAKKey) != 0 {
+		f.t.Errorf("pinned and in no index: %v", tpmByAKKey)
 	}
-	for claim := range claimed {
-		if f.content()[claim] == "" {
-			f.t.Errorf("%s is in no index", claim)
+	for indexKey := range hostByIndexKey {
+		if f.snapshot()[indexKey] == "" {
+			f.t.Errorf("%s is in no index", indexKey)
 		}
 	}
 }
 
-// player does something by chance.
-type player struct {
-	f       *fleet
-	dice    *rand.Rand
-	boards  []*attacker.TPM
+// randomActor does something by chance.
+type randomActor struct {
+	f       *fleetFixture
+	rng     *rand.Rand
+	tpms    []*attacker.TPM
 	tickets []attest.Ticket
 }
 
-func newPlayer(f *fleet, seed uint64) *player {
-	p := &player{f: f, dice: rand.New(rand.NewPCG(seed, 1))} //nolint:gosec // chance that can be had again
+func newRandomActor(f *fleetFixture, seed uint64) *randomActor {
+	a := &randomActor{f: f, rng: rand.New(rand.NewPCG(seed, 1))} //nolint:gosec // chance that can be had again
 	for range 5 {
-		tpm := f.tpm()
-		p.boards = append(p.boards, tpm, f.otherEK(tpm))
+		tpm := f.newTPM()
+		a.tpms = append(a.tpms, tpm, f.withOtherEK(tpm))
 	}
-	return p
+	return a
 }
 
-func pick[T any](p *player, list ...T) T { return list[p.dice.IntN(len(list))] }
+func pick[T any](a *randomActor, list ...T) T { return list[a.rng.IntN(len(list))] }
 
-func (p *player) host() string { return pick(p, "spire", "auth", "third") }
+func (a *randomActor) randomHost() string { return pick(a, "spire", "auth", "third") }
 
-func (p *player) id() string { return idOf(p.f.t, pick(p, p.boards...)) }
+func (a *randomActor) randomTPMID() string { return tpmIDOf(a.f.t, pick(a, a.tpms...)) }
 
-// ask sends a request of an operator; mistakes are welcome.
-func (p *player) ask(op logical.Operation, path string, data map[string]any) {
-	_, err := p.f.b.HandleRequest(context.Background(), &logical.Request{
-		Operation: op, Path: path, Data: data, Storage: p.f.s,
+// request sends a request of an operator; mistakes are welcome.
+func (a *randomActor) request(op logical.Operation, path string, data map[string]any) {
+	_, err := a.f.backend.HandleRequest(context.Background(), &logical.Request{
+		Operation: op, Path: path, Data: data, Storage: a.f.storage,
 	})
 	if err != nil && !strings.Contains(err.Error(), "transaction commit failed") {
-		p.f.t.Errorf("%s %s: %v", op, path, err)
+		a.f.t.Errorf("%s %s: %v", op, path, err)
 	}
 }
 
-// operate is something that operators do.
-func (p *player) operate() {
+// randomOperation is something that operators do.
+func (a *randomActor) randomOperation() {
 	update, remove := logical.UpdateOperation, logical.DeleteOperation
-	switch p.dice.IntN(16) {
+	switch a.rng.IntN(16) {
 	case 0, 1:
-		p.ask(update, "host/"+p.host(), map[string]any{"tpm_ids": []string{p.id()}, "roles": pick(p, allWays, "allow-list")})
+		a.request(update, "host/"+a.randomHost(), map[string]any{"tpm_ids": []string{a.randomTPMID()}, "roles": pick(a, allRoles, "allow-list")})
 	case 2:
-		p.ask(update, "host/"+p.host(), map[string]any{"tpm_ids": []string{p.id(), p.id()}})
+		a.request(update, "host/"+a.randomHost(), map[string]any{"tpm_ids": []string{a.randomTPMID(), a.randomTPMID()}})
 	case 3:
-		sum, serial := p.f.certificateOf(pick(p, p.boards...).EKCertificate)
-		p.ask(update, "host/"+p.host(), pick(p,
-			map[string]any{"ek_certificate_sha256": sum, "ek_issuer_serial": "", "roles": allWays},
-			map[string]any{"ek_certificate_sha256": "", "ek_issuer_serial": serial, "roles": allWays}))
+		sum, serial := a.f.certificateHashes(pick(a, a.tpms...).EKCertificate)
+		a.request(update, "host/"+a.randomHost(), pick(a,
+			map[string]any{"ek_certificate_sha256": sum, "ek_issuer_serial": "", "roles": allRoles},
+			map[string]any{"ek_certificate_sha256": "", "ek_issuer_serial": serial, "roles": allRoles}))
 	case 4:
-		p.ask(remove, "host/"+p.host(), nil)
+		a.request(remove, "host/"+a.randomHost(), nil)
 	case 5:
-		p.ask(update, "host/"+p.host()+"/"+pick(p, "disable", "quarantine"), nil)
+		a.request(update, "host/"+a.randomHost()+"/"+pick(a, "disable", "quarantine"), nil)
 	case 6:
-		p.ask(update, "host/"+p.host()+"/accept-reset", nil)
-		p.ask(update, "host/"+p.host()+"/enable", nil)
+		a.request(update, "host/"+a.randomHost()+"/accept-reset", nil)
+		a.request(update, "host/"+a.randomHost()+"/enable", nil)
 	case 7:
-		p.ask(update, "host/"+p.host()+"/replace", map[string]any{"tpm_ids": p.id()})
+		a.request(update, "host/"+a.randomHost()+"/replace", map[string]any{"tpm_ids": a.randomTPMID()})
 	case 8, 9:
-		p.ask(remove, tombstonePrefix+p.id(), nil)
-		sum, serial := p.f.certificateOf(pick(p, p.boards...).EKCertificate)
-		p.ask(remove, tombstonePrefix+pick(p, "certificate-"+sum, "serial-"+serial), nil)
+		a.request(remove, tombstonePrefix+a.randomTPMID(), nil)
+		sum, serial := a.f.certificateHashes(pick(a, a.tpms...).EKCertificate)
+		a.request(remove, tombstonePrefix+pick(a, "certificate-"+sum, "serial-"+serial), nil)
 	case 10:
-		p.ask(update, pendingPrefix+p.id()+"/"+pick(p, "approve", "deny"), map[string]any{"name": p.host(), "roles": allWays})
+		a.request(update, pendingPrefix+a.randomTPMID()+"/"+pick(a, "approve", "deny"), map[string]any{"name": a.randomHost(), "roles": allRoles})
 	case 11:
-		p.ask(update, "role/"+pick(p, strings.Split(allWays, ",")...), map[string]any{"token_ttl": p.dice.IntN(60) + 1})
+		a.request(update, "role/"+pick(a, strings.Split(allRoles, ",")...), map[string]any{"token_ttl": a.rng.IntN(60) + 1})
 	case 12:
-		p.ask(update, "inventory", map[string]any{"hosts": []any{map[string]any{"name": p.host(), "tpm_ids": []any{p.id()}, "roles": allWays}}})
+		a.request(update, "inventory", map[string]any{"hosts": []any{map[string]any{"name": a.randomHost(), "tpm_ids": []any{a.randomTPMID()}, "roles": allRoles}}})
 	case 13, 14:
-		code := attest.TPMID(p.id()).Code().String()
-		p.ask(update, approvalPrefix+p.host(), map[string]any{"code": code, "roles": allWays, "ttl": pick(p, "1h", "1s")})
+		code := attest.TPMID(a.randomTPMID()).Code().String()
+		a.request(update, approvalPrefix+a.randomHost(), map[string]any{"code": code, "roles": allRoles, "ttl": pick(a, "1h", "1s")})
 	default:
-		p.issue()
+		a.issueTicket()
 	}
 }
 
-func (p *player) issue() {
-	resp, err := p.f.b.HandleRequest(context.Background(), &logical.Request{
-		Operation: logical.UpdateOperation, Path: "ticket", Storage: p.f.s, WrapInfo: &logical.RequestWrapInfo{TTL: 1},
-		Data: map[string]any{"host": p.host(), "role": "ticket", "roles": allWays, "any_tpm": true},
+func (a *randomActor) issueTicket() {
+	resp, err := a.f.backend.HandleRequest(context.Background(), &logical.Request{
+		Operation: logical.UpdateOperation, Path: "ticket", Storage: a.f.storage, WrapInfo: &logical.RequestWrapInfo{TTL: 1},
+		Data: map[string]any{"host": a.randomHost(), "role": "ticket", "roles": allRoles, "any_tpm": true},
 	})
 	if err != nil || resp.IsError() {
 		return
 	}
-	secret, err := secretOf(resp)
-	must.OK(p.f.t, err)
-	p.tickets = append(p.tickets, secret)
+	secret, err := ticketFromResponse(resp)
+	must.OK(a.f.t, err)
+	a.tickets = append(a.tickets, secret)
 }
 
-// listed is a board that can be a host's, if there is one.
-func (p *player) listed() *attacker.TPM {
-	var boards []*attacker.TPM
-	for _, tpm := range p.boards {
-		if entry, err := p.f.s.Get(context.Background(), tpmPrefix+idOf(p.f.t, tpm)); err == nil && entry != nil {
-			boards = append(boards, tpm)
+// randomListedTPM is a board that can be a host's, if there is one.
+func (a *randomActor) randomListedTPM() *attacker.TPM {
+	var listed []*attacker.TPM
+	for _, tpm := range a.tpms {
+		if entry, err := a.f.storage.Get(context.Background(), tpmPrefix+tpmIDOf(a.f.t, tpm)); err == nil && entry != nil {
+			listed = append(listed, tpm)
 		}
 	}
-	if len(boards) == 0 {
-		boards = p.boards
+	if len(listed) == 0 {
+		listed = a.tpms
 	}
-	return pick(p, boards...)
+	return pick(a, listed...)
 }
 
-// attest is a login by some board, honest but for its age.
-func (p *player) attest() {
-	tpm := pick(p, pick(p, p.boards...), p.listed(), p.listed())
-	switch p.dice.IntN(16) {
+// randomLogin is a login by some board, honest but for its age.
+func (a *randomActor) randomLogin() {
+	tpm := pick(a, pick(a, a.tpms...), a.randomListedTPM(), a.randomListedTPM())
+	switch a.rng.IntN(16) {
 	case 0, 1:
 		tpm.Reset()
 	case 2:
 		tpm.Clear()
 	}
-	l := to(pick(p, byAllowList, byTicket, byPending))
-	if len(p.tickets) > 0 && p.dice.IntN(3) == 0 {
-		l = with(pick(p, p.tickets...))
+	l := loginAs(pick(a, methodAllowList, methodTicket, methodPending))
+	if len(a.tickets) > 0 && a.rng.IntN(3) == 0 {
+		l = loginWithTicket(pick(a, a.tickets...))
 	}
-	if _, err := tpm.Attest(context.Background(), attacker.Handler(p.f.serve), l); err != nil {
-		p.f.t.Errorf("login: %v", err)
+	if _, err := tpm.Attest(context.Background(), attacker.Handler(a.f.serve), l); err != nil {
+		a.f.t.Errorf("login: %v", err)
 	}
 }
 
-// wantOneMind fails unless a login is decided alike by what is kept and by what is
+// wantSameDecisionWithCache fails unless a login is decided alike by what is kept and by what is
 // stored.
-func (p *player) wantOneMind() {
-	f, l := p.f, to(pick(p, byAllowList, byTicket, byPending))
+func (a *randomActor) wantSameDecisionWithCache() {
+	f, l := a.f, loginAs(pick(a, methodAllowList, methodTicket, methodPending))
 	f.t.Helper()
-	tpm := pick(p, p.boards...)
+	tpm := pick(a, a.tpms...)
 	c, err := tpm.Challenge(f.t.Context(), attacker.Handler(f.serve), l.Role)
 	must.OK(f.t, err)
 	m, err := tpm.Answer(c, l)
 	must.OK(f.t, err)
-	s, err := f.b.challenges.look(m.Challenge, m.Role)
+	s, err := f.backend.challenges.peek(m.Challenge, m.Role)
 	must.OK(f.t, err)
 	ak, err := attest.AKFromPoint(s.akX, s.akY)
 	must.OK(f.t, err)
-	quote, err := verify.Login(m, verify.Challenge{Kind: s.kind, AK: ak, Secret: s.secret[:], Selection: s.selection}, []string{audience})
+	quote, err := verify.Login(m, verify.Challenge{Kind: s.kind, AK: ak, Secret: s.secret[:], Selection: s.selection}, []string{testAudience})
 	must.OK(f.t, err)
-	proven := proof{message: m, challenge: s, ak: ak, quote: quote}
-	var said []string
-	for _, rd := range []reader{f.b.reader(f.s), {storage: f.s}, f.b.reader(f.s)} {
-		a, err := f.b.decide(f.t.Context(), rd, proven)
+	p := proof{request: m, challenge: s, ak: ak, quote: quote}
+	var decisions []string
+	for _, rd := range []recordReader{f.backend.cachedReader(f.storage), {storage: f.storage}, f.backend.cachedReader(f.storage)} {
+		a, err := f.backend.decide(f.t.Context(), rd, p)
 		text := fmt.Sprint(err)
 		if err == nil {
 			record := *a.record
 			record.Enrolled = time.Time{} // a second may end in between
-			text = fmt.Sprintf("%s %+v %+v, %d writes", a.host, record, a.pin, len(a.writes(nil)))
+			text = fmt.Sprintf("%s %+v %+v, %d writes", a.hostName, record, a.pin, len(a.requiredWrites(nil)))
 		}
-		said = append(said, text)
+		decisions = append(decisions, text)
 	}
-	if said[0] != said[1] || said[1] != said[2] {
-		f.t.Errorf("decided as %q", said)
+	if decisions[0] != decisions[1] || decisions[1] != decisions[2] {
+		f.t.Errorf("decided as %q", decisions)
 	}
 }
 
 // Whatever operators and hosts do: what is kept in memory is what is stored,
 // logins are decided alike by both, and indexes and records agree.
-func TestStoreByChance(t *testing.T) { storeByChance(t, 100) }
+func TestRandomOperationsKeepCacheConsistent(t *testing.T) { testRandomOperations(t, 100) }
 
-func storeByChance(t *testing.T, steps int) {
+func testRandomOperations(t *testing.T, steps int) {
 	t.Parallel()
-	for name, s := range storages(t) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			f := newFleet(t, s)
+			f := newFleetFixture(t, s)
 			seed := rand.Uint64() //nolint:gosec // chance that can be had again
 			t.Logf("seed %d", seed)
-			p := newPlayer(f, seed)
+			a := newRandomActor(f, seed)
 			for range steps {
-				if p.dice.IntN(2) == 0 {
-					p.operate()
+				if a.rng.IntN(2) == 0 {
+					a.randomOperation()
 				} else {
-					p.attest()
+					a.randomLogin()
 				}
-				p.wantOneMind()
-				f.wantCoherent()
-				f.wantWhole()
+				a.wantSameDecisionWithCache()
+				f.wantCacheCoherent()
+				f.wantIndexesConsistent()
 				if t.Failed() {
 					t.FailNow()
 				}
@@ -317,36 +317,36 @@ func storeByChance(t *testing.T, steps int) {
 }
 
 // The same from many at once.
-func TestStoreByChanceAtOnce(t *testing.T) {
+func TestConcurrentRandomOperationsKeepCacheConsistent(t *testing.T) {
 	t.Parallel()
-	for name, s := range storages(t) {
+	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
-			f := newFleet(t, s)
+			f := newFleetFixture(t, s)
 			seed := rand.Uint64() //nolint:gosec // chance that can be had again
 			t.Logf("seed %d", seed)
-			whole := newPlayer(f, seed)
+			verifier := newRandomActor(f, seed)
 			var wg sync.WaitGroup
 			for i := range uint64(4) {
-				p := newPlayer(f, seed+i)
-				p.boards = nil
-				for _, tpm := range whole.boards {
-					p.boards = append(p.boards, tpm.Clone())
+				a := newRandomActor(f, seed+i)
+				a.tpms = nil
+				for _, tpm := range verifier.tpms {
+					a.tpms = append(a.tpms, tpm.Clone())
 				}
 				wg.Go(func() {
 					for range 100 {
-						if p.dice.IntN(3) == 0 {
-							p.operate()
+						if a.rng.IntN(3) == 0 {
+							a.randomOperation()
 						} else {
-							p.attest()
+							a.randomLogin()
 						}
 					}
 				})
 			}
 			wg.Wait()
-			f.wantCoherent()
-			f.wantWhole()
+			f.wantCacheCoherent()
+			f.wantIndexesConsistent()
 			for range 20 {
-				whole.wantOneMind()
+				verifier.wantSameDecisionWithCache()
 			}
 		})
 	}
@@ -354,24 +354,24 @@ func TestStoreByChanceAtOnce(t *testing.T) {
 
 // Records are read from the storage once, and again when OpenBao says that they
 // changed beneath us.
-func TestStoreReadsOnce(t *testing.T) {
-	s := &reads{Storage: new(logical.InmemStorage)}
-	f := newFleet(t, s)
-	tpm := f.enrolled("spire")
-	f.gets(tpm, to(byAllowList))
+func TestRecordsAreCachedUntilInvalidated(t *testing.T) {
+	s := &readTrackingStorage{Storage: new(logical.InmemStorage)}
+	f := newFleetFixture(t, s)
+	tpm := f.newEnrolledTPM("spire")
+	f.mustLogin(tpm, loginAs(methodAllowList))
 	s.keys = nil
 	for range 20 {
-		f.gets(tpm, to(byAllowList))
+		f.mustLogin(tpm, loginAs(methodAllowList))
 	}
 	if len(s.keys) != 0 {
 		t.Errorf("a renewal reads %v", s.keys)
 	}
-	h, err := load[host](t.Context(), f.s, hostPrefix+"spire")
+	h, err := load[host](t.Context(), f.storage, hostPrefix+"spire")
 	must.OK(t, err)
 	h.State = hostQuarantined
-	must.OK(t, save(t.Context(), f.s, hostPrefix+"spire", h))
-	f.b.InvalidateKey(t.Context(), hostPrefix+"spire")
-	f.fails(tpm, to(byAllowList), attest.RuleHostDisabled)
+	must.OK(t, save(t.Context(), f.storage, hostPrefix+"spire", h))
+	f.backend.InvalidateKey(t.Context(), hostPrefix+"spire")
+	f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !slices.Contains(s.keys, hostPrefix+"spire") {
@@ -379,21 +379,21 @@ func TestStoreReadsOnce(t *testing.T) {
 	}
 }
 
-// reads is a storage that notes what is read.
-type reads struct {
+// readTrackingStorage is a storage that notes what is read.
+type readTrackingStorage struct {
 	logical.Storage
 	mu   sync.Mutex
 	keys []string
 }
 
-func (r *reads) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
+func (r *readTrackingStorage) Get(ctx context.Context, key string) (*logical.StorageEntry, error) {
 	r.mu.Lock()
 	r.keys = append(r.keys, key)
 	r.mu.Unlock()
 	return r.Storage.Get(ctx, key)
 }
 
-func (r *reads) ListPage(ctx context.Context, prefix, after string, limit int) ([]string, error) {
+func (r *readTrackingStorage) ListPage(ctx context.Context, prefix, after string, limit int) ([]string, error) {
 	r.mu.Lock()
 	r.keys = append(r.keys, prefix)
 	r.mu.Unlock()

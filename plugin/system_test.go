@@ -11,30 +11,30 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// questions counts what a request asks OpenBao over the plugin's connection.
-type questions struct {
+// countingSystemView counts what a request asks OpenBao over the plugin's connection.
+type countingSystemView struct {
 	logical.SystemView
-	state  consts.ReplicationState
-	asked  int
-	mounts int
+	state           consts.ReplicationState
+	stateCalls      int
+	localMountCalls int
 }
 
-func (q *questions) ReplicationState() consts.ReplicationState {
-	q.asked++
-	return q.state
+func (view *countingSystemView) ReplicationState() consts.ReplicationState {
+	view.stateCalls++
+	return view.state
 }
 
-func (q *questions) LocalMount() bool {
-	q.mounts++
+func (view *countingSystemView) LocalMount() bool {
+	view.localMountCalls++
 	return false
 }
 
-func TestAsksOpenBaoOnce(t *testing.T) {
-	q := &questions{SystemView: logical.StaticSystemView{}}
-	made, err := Factory(t.Context(), &logical.BackendConfig{System: q, StorageView: new(logical.InmemStorage)})
+func TestSystemViewIsCached(t *testing.T) {
+	view := &countingSystemView{SystemView: logical.StaticSystemView{}}
+	b, err := Factory(t.Context(), &logical.BackendConfig{System: view, StorageView: new(logical.InmemStorage)})
 	must.OK(t, err)
 	request := func() {
-		_, err := made.HandleRequest(t.Context(), &logical.Request{
+		_, err := b.HandleRequest(t.Context(), &logical.Request{
 			Operation: logical.UpdateOperation, Path: challengePath, Storage: new(logical.InmemStorage), Data: map[string]any{},
 		})
 		if err == nil {
@@ -42,11 +42,11 @@ func TestAsksOpenBaoOnce(t *testing.T) {
 		}
 	}
 	request() // no answer yet, as after an error
-	q.state, q.asked = consts.ReplicationPerformancePrimary, 0
+	view.state, view.stateCalls = consts.ReplicationPerformancePrimary, 0
 	for range 3 {
 		request()
 	}
-	if q.asked != 1 || q.mounts != 1 {
-		t.Errorf("four requests asked %d times for the node's part since it was known, and %d times about the mount, want once each", q.asked, q.mounts)
+	if view.stateCalls != 1 || view.localMountCalls != 1 {
+		t.Errorf("four requests asked %d times for the node's part since it was known, and %d times about the mount, want once each", view.stateCalls, view.localMountCalls)
 	}
 }

@@ -29,18 +29,18 @@ type ticket struct {
 const (
 	defaultTicketTTL = time.Hour
 	maxTicketTTL     = 24 * time.Hour
-	// keepSpent is how long a spent ticket is kept at least: who shows it again is
+	// spentTicketRetention is how long a spent ticket is kept at least: who shows it again is
 	// told from who spent it.
-	keepSpent = 30 * 24 * time.Hour
+	spentTicketRetention = 30 * 24 * time.Hour
 )
 
-// stale reports whether a ticket has nothing to say any more. A spent one is kept
+// isStale reports whether a ticket has nothing to say any more. A spent one is kept
 // while its host is there with the TPM that spent it.
-func (t *ticket) stale(ctx context.Context, s logical.Storage, now time.Time) (bool, error) {
+func (t *ticket) isStale(ctx context.Context, s logical.Storage, now time.Time) (bool, error) {
 	if t.SpentBy == "" {
 		return !now.Before(t.Expires), nil
 	}
-	if now.Sub(t.SpentAt) < keepSpent {
+	if now.Sub(t.SpentAt) < spentTicketRetention {
 		return false, nil
 	}
 	h, err := load[host](ctx, s, hostPrefix+t.Host)
@@ -52,48 +52,48 @@ func ticketKey(secret attest.Ticket) string {
 	return ticketPrefix + hex.EncodeToString(sum[:])
 }
 
-// redeem makes a host of a TPM that no record lists, by the ticket of its login.
+// redeemTicket makes a host of a TPM that no record lists, by the ticket of its login.
 // The ticket, the host record and its places in the indexes change together.
-func (b *backend) redeem(ctx context.Context, r reader, p proof) (*admission, error) {
-	secret := p.message.Ticket
+func (b *backend) redeemTicket(ctx context.Context, rd recordReader, p proof) (*admission, error) {
+	secret := p.request.Ticket
 	if secret == nil {
 		return nil, attest.Refuse(attest.RuleHostUnknown, "no host record lists %s, and the login has no ticket", p.challenge.tpmID())
 	}
-	t, err := b.goodTicket(ctx, r, p)
+	t, err := b.loadValidTicket(ctx, rd, p)
 	if err != nil {
 		return nil, err
 	}
-	taken, err := get[host](ctx, r, hostPrefix+t.Host)
+	existing, err := get[host](ctx, rd, hostPrefix+t.Host)
 	if err != nil {
 		return nil, err
 	}
-	if taken != nil {
+	if existing != nil {
 		return nil, attest.Refuse(attest.RuleNameTaken, "host %s, for which the ticket was issued, already exists", t.Host)
 	}
-	h := newHost(byTicket, b.wallClock())
+	h := newHost(methodTicket, b.wallClock())
 	h.TPMIDs, h.Roles = []attest.TPMID{p.challenge.tpmID()}, t.Roles
 	spent := *t
 	spent.SpentBy, spent.SpentAt = p.challenge.tpmID(), b.wallClock().UTC()
-	a := &admission{host: t.Host, record: h, enrols: true}
-	a.change(func(ctx context.Context, s logical.Storage) error {
+	a := &admission{hostName: t.Host, record: h, isEnrolment: true}
+	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
 		if err := save(ctx, s, ticketKey(secret), spent); err != nil {
 			return err
 		}
-		return b.putHost(ctx, &edit{Storage: s}, t.Host, nil, h, "")
+		return b.putHost(ctx, &hostTx{Storage: s}, t.Host, nil, h, "")
 	})
 	return a, nil
 }
 
-// goodTicket is the ticket of a login if it is one for this role and TPM.
-func (b *backend) goodTicket(ctx context.Context, r reader, p proof) (*ticket, error) {
-	t, err := get[ticket](ctx, r, ticketKey(p.message.Ticket))
+// loadValidTicket is the ticket of a login if it is one for this role and TPM.
+func (b *backend) loadValidTicket(ctx context.Context, rd recordReader, p proof) (*ticket, error) {
+	t, err := get[ticket](ctx, rd, ticketKey(p.request.Ticket))
 	if err != nil {
 		return nil, err
 	}
 	if t == nil {
 		return nil, attest.Refuse(attest.RuleTicket, "ticket does not exist")
 	}
-	if err := b.checkThief(t, p.challenge.tpmID()); err != nil {
+	if err := b.checkTicketOwner(t, p.challenge.tpmID()); err != nil {
 		return nil, err
 	}
 	switch {
@@ -101,38 +101,38 @@ func (b *backend) goodTicket(ctx context.Context, r reader, p proof) (*ticket, e
 		return nil, attest.Refuse(attest.RuleTicket, "%s used the ticket for host %s and is no longer a host", t.SpentBy, t.Host)
 	case !b.wallClock().Before(t.Expires):
 		return nil, attest.Refuse(attest.RuleTicket, "ticket for host %s has expired", t.Host)
-	case t.Role != p.message.Role:
+	case t.Role != p.request.Role:
 		return nil, attest.Refuse(attest.RuleTicket, "ticket for host %s is for role %s", t.Host, t.Role)
 	}
 	return t, nil
 }
 
-// checkThief refuses, with an alarm, a ticket that another TPM spent or that is
+// checkTicketOwner refuses, with an alarm, a ticket that another TPM spent or that is
 // for another.
-func (b *backend) checkThief(t *ticket, id attest.TPMID) error {
+func (b *backend) checkTicketOwner(t *ticket, id attest.TPMID) error {
 	switch {
 	case t.SpentBy != "" && t.SpentBy != id:
-		b.alarm(attest.RuleTicket, t.Host, id, "ticket that "+string(t.SpentBy)+" had used was used again")
+		b.raiseAlarm(attest.RuleTicket, t.Host, id, "ticket that "+string(t.SpentBy)+" had used was used again")
 		return attest.Refuse(attest.RuleTicket, "ticket for host %s was already used by %s", t.Host, t.SpentBy)
 	case t.TPMID != "" && t.TPMID != id:
-		b.alarm(attest.RuleTicket, t.Host, id, "ticket for "+string(t.TPMID)+" was used by another TPM")
+		b.raiseAlarm(attest.RuleTicket, t.Host, id, "ticket for "+string(t.TPMID)+" was used by another TPM")
 		return attest.Refuse(attest.RuleTicket, "ticket for host %s is for %s", t.Host, t.TPMID)
 	}
 	return nil
 }
 
-// checkSpent is for a host that is there already and shows a ticket: it may be
+// checkTicketOfExistingHost is for a host that is there already and shows a ticket: it may be
 // the one that it spent, when it did not hear the answer. No other.
-func (b *backend) checkSpent(ctx context.Context, r reader, p proof) error {
-	if p.message.Ticket == nil {
+func (b *backend) checkTicketOfExistingHost(ctx context.Context, rd recordReader, p proof) error {
+	if p.request.Ticket == nil {
 		return nil
 	}
-	t, err := get[ticket](ctx, r, ticketKey(p.message.Ticket))
+	t, err := get[ticket](ctx, rd, ticketKey(p.request.Ticket))
 	if err != nil {
 		return err
 	}
 	if t != nil {
-		if err := b.checkThief(t, p.challenge.tpmID()); err != nil {
+		if err := b.checkTicketOwner(t, p.challenge.tpmID()); err != nil {
 			return err
 		}
 	}

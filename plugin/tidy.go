@@ -14,23 +14,23 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 )
 
-// tidyEvery is how often the active node tidies by itself.
-const tidyEvery = time.Hour
+// tidyInterval is how often the active node tidies by itself.
+const tidyInterval = time.Hour
 
-// everyMinute is what OpenBao calls once a minute, on standbys as well; those
+// periodic is what OpenBao calls once a minute, on standbys as well; those
 // write nothing.
-func (b *backend) everyMinute(ctx context.Context, req *logical.Request) error {
-	if b.onStandby() {
+func (b *backend) periodic(ctx context.Context, req *logical.Request) error {
+	if b.isStandby() {
 		return nil
 	}
-	if err := b.seen.convert(ctx, req.Storage); err != nil {
+	if err := b.lastSeen.migrateLegacy(ctx, req.Storage); err != nil {
 		return err
 	}
-	if err := b.seen.flush(ctx, req.Storage); err != nil {
+	if err := b.lastSeen.flush(ctx, req.Storage); err != nil {
 		return err
 	}
-	if now := b.wallClock(); now.Sub(b.tidied) >= tidyEvery {
-		b.tidied = now
+	if now := b.wallClock(); now.Sub(b.lastTidy) >= tidyInterval {
+		b.lastTidy = now
 		_, err := b.tidyAll(ctx, req.Storage)
 		return err
 	}
@@ -39,19 +39,19 @@ func (b *backend) everyMinute(ctx context.Context, req *logical.Request) error {
 
 func (b *backend) pathTidy() *framework.Path {
 	counts := map[string]*framework.FieldSchema{}
-	for name, what := range map[string]string{
+	for name, description := range map[string]string{
 		"tickets": "expired tickets and old used ones", "pending": "TPMs that waited for approval for a week",
 		"approvals":        "approvals that expired before the TPM logged in",
 		"baseline_entries": "expired entries of baselines", "verdicts": "verdicts about deleted hosts",
 	} {
-		counts[name] = &framework.FieldSchema{Type: framework.TypeInt, Description: "Number of removed " + what + "."}
+		counts[name] = &framework.FieldSchema{Type: framework.TypeInt, Description: "Number of removed " + description + "."}
 	}
 	return &framework.Path{
 		Pattern:      "tidy",
 		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationVerb: "tidy"},
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.UpdateOperation: &framework.PathOperation{
-				Callback: b.tidyNow, Summary: "Remove expired records.", Responses: ok(counts),
+				Callback: b.handleTidy, Summary: "Remove expired records.", Responses: okResponses(counts),
 				ForwardPerformanceStandby: true, ForwardPerformanceSecondary: true,
 			},
 		},
@@ -60,7 +60,7 @@ func (b *backend) pathTidy() *framework.Path {
 	}
 }
 
-func (b *backend) tidyNow(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
+func (b *backend) handleTidy(ctx context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 	removed, err := b.tidyAll(ctx, req.Storage)
 	if err != nil {
 		return nil, err
@@ -75,10 +75,10 @@ func (b *backend) tidyAll(ctx context.Context, s logical.Storage) (map[string]an
 	removed := map[string]any{}
 	for name, tidy := range map[string]func() (int, error){
 		"tickets": func() (int, error) {
-			return sweep(ctx, b, s, ticketPrefix, func(s logical.Storage, t *ticket) (bool, error) { return t.stale(ctx, s, now) })
+			return removeStale(ctx, b, s, ticketPrefix, func(s logical.Storage, t *ticket) (bool, error) { return t.isStale(ctx, s, now) })
 		},
 		"pending": func() (int, error) {
-			return sweep(ctx, b, s, pendingPrefix, func(_ logical.Storage, p *pending) (bool, error) {
+			return removeStale(ctx, b, s, pendingPrefix, func(_ logical.Storage, p *pendingTPM) (bool, error) {
 				return now.Sub(p.FirstSeen) > maxPendingAge, nil
 			})
 		},
@@ -95,41 +95,41 @@ func (b *backend) tidyAll(ctx context.Context, s logical.Storage) (map[string]an
 	return removed, nil
 }
 
-// sweep removes the records under a prefix that are stale.
-func sweep[T any](
-	ctx context.Context, b *backend, s logical.Storage, prefix string, stale func(logical.Storage, *T) (bool, error),
+// removeStale removes the records under a prefix that are stale.
+func removeStale[T any](
+	ctx context.Context, b *backend, s logical.Storage, prefix string, isStale func(logical.Storage, *T) (bool, error),
 ) (int, error) {
 	names, err := s.ListPage(ctx, prefix, "", -1)
 	if err != nil {
 		return 0, err
 	}
-	is := func(s logical.Storage, key string) (bool, error) {
+	isKeyStale := func(s logical.Storage, key string) (bool, error) {
 		record, err := load[T](ctx, s, key)
 		if err != nil || record == nil {
 			return false, err
 		}
-		return stale(s, record)
+		return isStale(s, record)
 	}
 	var keys []string
 	for _, name := range names {
-		gone, err := is(s, prefix+name)
+		stale, err := isKeyStale(s, prefix+name)
 		if err != nil {
 			return 0, err
 		}
-		if gone {
+		if stale {
 			keys = append(keys, prefix+name)
 		}
 	}
-	return b.remove(ctx, s, keys, is)
+	return b.removeIfStale(ctx, s, keys, isKeyStale)
 }
 
-// remove deletes those records that are still stale, a bounded number in each
+// removeIfStale deletes those records that are still stale, a bounded number in each
 // transaction.
-func (b *backend) remove(
-	ctx context.Context, s logical.Storage, keys []string, stale func(logical.Storage, string) (bool, error),
+func (b *backend) removeIfStale(
+	ctx context.Context, s logical.Storage, keys []string, isStale func(logical.Storage, string) (bool, error),
 ) (removed int, err error) {
-	for batch := range slices.Chunk(keys, inventoryBatch) {
-		n, err := b.removeBatch(ctx, s, batch, stale)
+	for batch := range slices.Chunk(keys, inventoryBatchSize) {
+		n, err := b.removeBatch(ctx, s, batch, isStale)
 		if err != nil {
 			return removed, err
 		}
@@ -139,17 +139,17 @@ func (b *backend) remove(
 }
 
 func (b *backend) removeBatch(
-	ctx context.Context, s logical.Storage, keys []string, stale func(logical.Storage, string) (bool, error),
+	ctx context.Context, s logical.Storage, keys []string, isStale func(logical.Storage, string) (bool, error),
 ) (removed int, err error) {
-	b.records.Lock()
-	defer b.records.Unlock()
-	err = b.change(ctx, s, func(s logical.Storage) error {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	err = b.transact(ctx, s, func(s logical.Storage) error {
 		for _, key := range keys {
-			still, err := stale(s, key)
+			stale, err := isStale(s, key)
 			if err != nil {
 				return err
 			}
-			if !still {
+			if !stale {
 				continue
 			}
 			if err := s.Delete(ctx, key); err != nil {
@@ -168,11 +168,11 @@ func (b *backend) tidyBaselines(ctx context.Context, s logical.Storage, now time
 		return 0, err
 	}
 	for _, name := range names {
-		l, err := load[baseline](ctx, s, baselinePrefix+name)
+		bl, err := load[baseline](ctx, s, baselinePrefix+name)
 		if err != nil {
 			return removed, err
 		}
-		if l == nil || l.expire(now) == 0 {
+		if bl == nil || bl.removeExpired(now) == 0 {
 			continue
 		}
 		n, err := b.tidyBaseline(ctx, s, baselinePrefix+name, now)
@@ -185,26 +185,26 @@ func (b *backend) tidyBaselines(ctx context.Context, s logical.Storage, now time
 }
 
 func (b *backend) tidyBaseline(ctx context.Context, s logical.Storage, key string, now time.Time) (removed int, err error) {
-	b.records.Lock()
-	defer b.records.Unlock()
-	err = b.change(ctx, s, func(s logical.Storage) error {
-		l, err := load[baseline](ctx, s, key)
-		if err != nil || l == nil {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	err = b.transact(ctx, s, func(s logical.Storage) error {
+		bl, err := load[baseline](ctx, s, key)
+		if err != nil || bl == nil {
 			return err
 		}
-		if removed = l.expire(now); removed == 0 {
+		if removed = bl.removeExpired(now); removed == 0 {
 			return nil
 		}
-		return save(ctx, s, key, l)
+		return save(ctx, s, key, bl)
 	})
 	return removed, err
 }
 
-// expire takes the entries away that are good no more, and counts them.
-func (l *baseline) expire(now time.Time) int {
-	before := len(l.Entries)
-	l.Entries = slices.DeleteFunc(l.Entries, func(e bootpolicy.Entry) bool { return !e.Expires.IsZero() && !now.Before(e.Expires) })
-	return before - len(l.Entries)
+// removeExpired takes the entries away that are good no more, and counts them.
+func (bl *baseline) removeExpired(now time.Time) int {
+	before := len(bl.Entries)
+	bl.Entries = slices.DeleteFunc(bl.Entries, func(e bootpolicy.Entry) bool { return !e.Expires.IsZero() && !now.Before(e.Expires) })
+	return before - len(bl.Entries)
 }
 
 func (b *backend) tidyVerdicts(ctx context.Context, s logical.Storage) (int, error) {
@@ -212,18 +212,18 @@ func (b *backend) tidyVerdicts(ctx context.Context, s logical.Storage) (int, err
 	if err != nil {
 		return 0, err
 	}
-	gone := func(s logical.Storage, key string) (bool, error) {
+	isOrphaned := func(s logical.Storage, key string) (bool, error) {
 		name, _, _ := strings.Cut(strings.TrimPrefix(key, verdictPrefix), "/")
 		h, err := load[host](ctx, s, hostPrefix+name)
 		return h == nil, err
 	}
 	var keys []string
 	for _, name := range hosts {
-		is, err := gone(s, verdictPrefix+name)
+		orphaned, err := isOrphaned(s, verdictPrefix+name)
 		if err != nil {
 			return 0, err
 		}
-		if !is {
+		if !orphaned {
 			continue
 		}
 		roles, err := s.ListPage(ctx, verdictPrefix+name, "", -1)
@@ -234,7 +234,7 @@ func (b *backend) tidyVerdicts(ctx context.Context, s logical.Storage) (int, err
 			keys = append(keys, verdictPrefix+name+role)
 		}
 	}
-	return b.remove(ctx, s, keys, gone)
+	return b.removeIfStale(ctx, s, keys, isOrphaned)
 }
 
 const (

@@ -27,8 +27,8 @@ type tombstone struct {
 	AKName string `json:"ak_name,omitempty"`
 }
 
-// why says in words why the TPM is kept out.
-func (t *tombstone) why() string {
+// describe says in words why the TPM is kept out.
+func (t *tombstone) describe() string {
 	if t.Host == "" {
 		return t.Reason
 	}
@@ -37,17 +37,17 @@ func (t *tombstone) why() string {
 
 // tombstoneName is the tombstone of a place in an index, as an operator names it:
 // sha256-…, which is the TPM ID, certificate-… or serial-….
-func tombstoneName(claim string) string {
-	if id, ok := strings.CutPrefix(claim, tpmPrefix); ok {
+func tombstoneName(indexKey string) string {
+	if id, ok := strings.CutPrefix(indexKey, tpmPrefix); ok {
 		return id
 	}
-	return strings.Replace(claim, "/", "-", 1)
+	return strings.Replace(indexKey, "/", "-", 1)
 }
 
-// buried is the tombstone of the first of these places that has one, and its name.
-func buried(ctx context.Context, rd reader, claims ...string) (*tombstone, string, error) {
-	for _, claim := range claims {
-		name := tombstoneName(claim)
+// findTombstone is the tombstone of the first of these places that has one, and its name.
+func findTombstone(ctx context.Context, rd recordReader, indexKeys ...string) (*tombstone, string, error) {
+	for _, indexKey := range indexKeys {
+		name := tombstoneName(indexKey)
 		t, err := get[tombstone](ctx, rd, tombstonePrefix+name)
 		if err != nil || t != nil {
 			return t, name, err
@@ -56,11 +56,11 @@ func buried(ctx context.Context, rd reader, claims ...string) (*tombstone, strin
 	return nil, "", nil
 }
 
-// bury puts a tombstone where a host had a place in an index.
-func (b *backend) bury(ctx context.Context, e *edit, claim, host, reason string) error {
+// createTombstone puts a tombstone where a host had a place in an index.
+func (b *backend) createTombstone(ctx context.Context, tx *hostTx, indexKey, host, reason string) error {
 	t := tombstone{Host: host, Reason: reason, At: b.wallClock().UTC().Truncate(time.Second)}
-	if id, ok := strings.CutPrefix(claim, tpmPrefix); ok {
-		p, err := load[pin](ctx, e, pinPrefix+id)
+	if id, ok := strings.CutPrefix(indexKey, tpmPrefix); ok {
+		p, err := load[pin](ctx, tx, pinPrefix+id)
 		if err != nil {
 			return err
 		}
@@ -71,36 +71,36 @@ func (b *backend) bury(ctx context.Context, e *edit, claim, host, reason string)
 		if ak != nil {
 			t.AKName = hex.EncodeToString(ak.Name())
 		}
-		if err := e.Delete(ctx, pinPrefix+id); err != nil {
+		if err := tx.Delete(ctx, pinPrefix+id); err != nil {
 			return err
 		}
-		e.unseen = append(e.unseen, attest.TPMID(id))
+		tx.resetLastSeen = append(tx.resetLastSeen, attest.TPMID(id))
 	}
-	return save(ctx, e, tombstonePrefix+tombstoneName(claim), t)
+	return save(ctx, tx, tombstonePrefix+tombstoneName(indexKey), t)
 }
 
-// deny buries a TPM that waited, with the AK that it proved unless that has become
+// tombstoneDenied buries a TPM that waited, with the AK that it proved unless that has become
 // another TPM's meanwhile.
-func (b *backend) deny(ctx context.Context, e *edit, id attest.TPMID, akName string) error {
+func (b *backend) tombstoneDenied(ctx context.Context, tx *hostTx, id attest.TPMID, akName string) error {
 	t := tombstone{Reason: "denied", At: b.wallClock().UTC().Truncate(time.Second)}
 	if akName != "" {
-		other, err := load[akOwner](ctx, e, akPrefix+akName)
+		owner, err := load[tpmRef](ctx, tx, akPrefix+akName)
 		if err != nil {
 			return err
 		}
-		if other == nil {
+		if owner == nil {
 			t.AKName = akName
-			if err := save(ctx, e, akPrefix+akName, akOwner{TPMID: id}); err != nil {
+			if err := save(ctx, tx, akPrefix+akName, tpmRef{TPMID: id}); err != nil {
 				return err
 			}
 		}
 	}
-	e.unseen = append(e.unseen, id)
-	return save(ctx, e, tombstonePrefix+string(id), t)
+	tx.resetLastSeen = append(tx.resetLastSeen, id)
+	return save(ctx, tx, tombstonePrefix+string(id), t)
 }
 
-// lift takes a tombstone away: what it kept out may be enrolled again.
-func lift(ctx context.Context, s logical.Storage, name string) error {
+// removeTombstone takes a tombstone away: what it kept out may be enrolled again.
+func removeTombstone(ctx context.Context, s logical.Storage, name string) error {
 	t, err := load[tombstone](ctx, s, tombstonePrefix+name)
 	if err != nil || t == nil {
 		return err

@@ -20,15 +20,15 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// switchOn is what an operator reads of a TPM that measures nothing.
-const switchOn = "tpm2_pcrallocate sha256:all+sha1:none"
+// enableSHA256Command is what an operator reads of a TPM that measures nothing.
+const enableSHA256Command = "tpm2_pcrallocate sha256:all+sha1:none"
 
 // A real TPM leaves the factory with the SHA-1 bank alone. It gets in where the boot is not
 // enforced, and gives no baseline. With SHA-256 switched on it is a host as any other.
-func TestTPMWithSHA1Alone(t *testing.T) {
+func TestSHA1OnlyTPMIsUnmeasuredUntilSHA256IsEnabled(t *testing.T) {
 	log := recordedLogs(t)[0]
-	m := &machineRoom{mount: newMount(t, storages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
-	m.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": audience})
+	m := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
+	m.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
 	role := map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,1,2,3,4,5,6,7,8,9", "baselines": "fleet"}
 	maps.Copy(role, allMonitored)
 	m.write("role/boot", role)
@@ -38,30 +38,30 @@ func TestTPMWithSHA1Alone(t *testing.T) {
 	must.OK(t, err)
 	m.write("host/spire", map[string]any{"tpm_ids": string(p.TPMID()), "roles": "boot"})
 
-	m.in(p, bootNotChecked, false)
-	v := m.verdict("spire", "boot")
-	if !v.Accepted || len(v.WouldRefuse) != 4 || len(v.Findings) != 4 || !v.says("secure-boot", switchOn) || len(v.Moved) > 0 {
+	m.mustLogin(p, bootNotChecked, false)
+	v := m.readVerdict("spire", "boot")
+	if !v.Accepted || len(v.WouldRefuse) != 4 || len(v.Findings) != 4 || !v.hasCheckFinding("secure-boot", enableSHA256Command) || len(v.Moved) > 0 {
 		t.Errorf("verdict %+v", v)
 	}
-	before := m.content()
-	m.in(p, bootNotChecked, false)
-	if !maps.Equal(before, m.content()) {
+	before := m.snapshot()
+	m.mustLogin(p, bootNotChecked, false)
+	if !maps.Equal(before, m.snapshot()) {
 		t.Error("a login with nothing new was written")
 	}
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID}
-	if said := m.refuses(logical.UpdateOperation, "baseline/fleet/promote", promotion); !strings.Contains(said, switchOn) {
-		t.Errorf("an operator hears %q", said)
+	if msg := m.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion); !strings.Contains(msg, enableSHA256Command) {
+		t.Errorf("an operator hears %q", msg)
 	}
 	m.write("role/boot", map[string]any{"secure_boot": "enforce"})
-	_, asked, err := m.try(p)
+	_, logRequested, err := m.tryLogin(p)
 	wantRefusal(t, err, attest.RulePCRSelection)
-	if last := m.must(logical.ReadOperation, "verdict/spire", nil).Data["last_refusal"].(map[string]any); asked || !strings.Contains(last["detail"].(string), switchOn) {
-		t.Errorf("asked for the log: %v; an operator hears %v", asked, last)
+	if last := m.mustRequest(logical.ReadOperation, "verdict/spire", nil).Data["last_refusal"].(map[string]any); logRequested || !strings.Contains(last["detail"].(string), enableSHA256Command) {
+		t.Errorf("asked for the log: %v; an operator hears %v", logRequested, last)
 	}
 	must.OK(t, p.Close())
 
 	m.write("role/boot", map[string]any{"secure_boot": "monitor"})
-	command := exec.CommandContext(t.Context(), "sh", "-c", switchOn) // as it stands
+	command := exec.CommandContext(t.Context(), "sh", "-c", enableSHA256Command) // as it stands
 	command.Env = append(os.Environ(), "TPM2TOOLS_TCTI=swtpm:path="+m.tpm.Socket())
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -71,8 +71,8 @@ func TestTPMWithSHA1Alone(t *testing.T) {
 	m.enforce(log)
 }
 
-// overNothing has a host quote no PCR, as a TPM without the bank does.
-func overNothing(l *attacker.Login) {
+// quoteNoPCRs has a host quote no PCR, as a TPM without the bank does.
+func quoteNoPCRs(l *attacker.Login) {
 	l.Quote = func(a *attacker.Attestation) {
 		clear(a.Selections[0].Bitmap)
 		a.Digest = hashOf(tpm2.TPMAlgSHA256, nil)
@@ -82,51 +82,51 @@ func overNothing(l *attacker.Login) {
 // A host that can measure and quotes nothing gets no more by it than that it is not
 // measured: nothing that is enforced lets it in, and an operator sees what it did, and what
 // moved meanwhile.
-func TestHostThatHidesItsBoot(t *testing.T) {
-	w := newAcceptedWorld(t, "")
-	nothing := hex.EncodeToString(hashOf(tpm2.TPMAlgSHA256, nil))
-	refused := func(settings, host map[string]any) {
+func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
+	f := newAcceptedBootFixture(t, "")
+	emptyDigest := hex.EncodeToString(hashOf(tpm2.TPMAlgSHA256, nil))
+	wantRefused := func(roleSettings, host map[string]any) {
 		t.Helper()
-		w.setRole("boot", settings)
-		w.write("host/spire", host)
-		_, asked, err := w.try(w.spire, "boot", overNothing)
+		f.setRole("boot", roleSettings)
+		f.write("host/spire", host)
+		_, logRequested, err := f.tryLogin(f.spireTPM, "boot", quoteNoPCRs)
 		wantRefusal(t, err, attest.RulePCRSelection)
-		if asked {
+		if logRequested {
 			t.Error("values and log are wanted of a host that has none")
 		}
 	}
-	none := map[string]any{"pcr_digests": ""}
+	noDigests := map[string]any{"pcr_digests": ""}
 	for _, check := range []string{"pcr_values", "secure_boot", "secure_boot_keys", "boot_components"} {
-		settings := maps.Clone(allMonitored)
-		settings[check] = "enforce"
-		refused(settings, none)
+		roleSettings := maps.Clone(allMonitored)
+		roleSettings[check] = "enforce"
+		wantRefused(roleSettings, noDigests)
 	}
-	w.write("baseline/fleet", map[string]any{"pcr_digests": nothing})
-	refused(map[string]any{"pcr_values": "enforce"}, none)
-	off := map[string]any{"baselines": "", "pcr_values": "off", "secure_boot": "off", "secure_boot_keys": "off", "boot_components": "off"}
-	refused(off, map[string]any{"pcr_digests": nothing})
+	f.write("baseline/fleet", map[string]any{"pcr_digests": emptyDigest})
+	wantRefused(map[string]any{"pcr_values": "enforce"}, noDigests)
+	allOff := map[string]any{"baselines": "", "pcr_values": "off", "secure_boot": "off", "secure_boot_keys": "off", "boot_components": "off"}
+	wantRefused(allOff, map[string]any{"pcr_digests": emptyDigest})
 
-	w.write("host/spire", none)
-	w.setRole("boot", allMonitored)
-	w.in(bootMonitored, true)
-	w.now = w.now.Add(time.Hour)
-	auth, asked, err := w.try(w.spire, "boot", overNothing)
+	f.write("host/spire", noDigests)
+	f.setRole("boot", allMonitored)
+	f.mustLogin(bootMonitored, true)
+	f.now = f.now.Add(time.Hour)
+	auth, logRequested, err := f.tryLogin(f.spireTPM, "boot", quoteNoPCRs)
 	must.OK(t, err)
-	v := w.verdict("spire", "boot")
-	if asked || auth.Metadata["boot"] != bootNotChecked || len(v.WouldRefuse) != 4 || v.MovedAt != w.now.Format(time.RFC3339) || len(v.Moved) != 9 || v.Moved[4].Text != "PCR 4: was not quoted" {
-		t.Errorf("asked %v, boot %s, verdict %+v", asked, auth.Metadata["boot"], v)
+	v := f.readVerdict("spire", "boot")
+	if logRequested || auth.Metadata["boot"] != bootNotChecked || len(v.WouldRefuse) != 4 || v.MovedAt != f.now.Format(time.RFC3339) || len(v.Moved) != 9 || v.Moved[4].Text != "PCR 4: was not quoted" {
+		t.Errorf("asked %v, boot %s, verdict %+v", logRequested, auth.Metadata["boot"], v)
 	}
-	w.boot(append(usualBoot(), image(`\EFI\evil.efi`, "evil"))...)
-	w.in(bootMonitored, true) // the verdict about nothing is not one about this boot
-	if v := w.verdict("spire", "boot"); len(v.Moved) != 1 || !strings.Contains(v.Moved[0].Text, "evil.efi") {
+	f.reboot(append(defaultBootEvents(), imageLoadEvent(`\EFI\evil.efi`, "evil"))...)
+	f.mustLogin(bootMonitored, true) // the verdict about nothing is not one about this boot
+	if v := f.readVerdict("spire", "boot"); len(v.Moved) != 1 || !strings.Contains(v.Moved[0].Text, "evil.efi") {
 		t.Errorf("what moved while nothing was quoted: %+v", v.Moved)
 	}
 }
 
 // A quote is over what the role wants, or over nothing: each row is neither.
-func TestQuoteThatIsOverLess(t *testing.T) {
-	w := newBootWorld(t, map[string]any{"secure_boot": "monitor"})
-	for name, bend := range map[string]func(*attacker.Attestation){
+func TestMalformedEmptyQuoteIsRefused(t *testing.T) {
+	f := newBootFixture(t, map[string]any{"secure_boot": "monitor"})
+	for name, mutate := range map[string]func(*attacker.Attestation){
 		"a digest of values":     func(a *attacker.Attestation) { clear(a.Selections[0].Bitmap); a.Digest = make([]byte, 32) },
 		"another bank":           func(a *attacker.Attestation) { a.Selections[0].Bank = uint16(tpm2.TPMAlgSHA1) },
 		"a short bitmap":         func(a *attacker.Attestation) { a.Selections[0].Bitmap = []byte{0} },
@@ -134,16 +134,16 @@ func TestQuoteThatIsOverLess(t *testing.T) {
 		"one PCR":                func(a *attacker.Attestation) { a.Selections[0].Bitmap[0] = 1 },
 		"all, and none's digest": func(a *attacker.Attestation) { a.Selections[0].Bitmap = []byte{0xff, 1, 0} },
 	} {
-		_, _, err := w.try(w.spire, "boot", func(l *attacker.Login) {
-			overNothing(l)
-			honest := l.Quote
-			l.Quote = func(a *attacker.Attestation) { honest(a); bend(a) }
+		_, _, err := f.tryLogin(f.spireTPM, "boot", func(l *attacker.Login) {
+			quoteNoPCRs(l)
+			emptyQuote := l.Quote
+			l.Quote = func(a *attacker.Attestation) { emptyQuote(a); mutate(a) }
 		})
 		if rule := ruleOf(err); rule != attest.RulePCRSelection && (name != "all, and none's digest" || rule != attest.RulePCRDigest) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	auth, _, err := w.try(w.spire, "boot", func(l *attacker.Login) { // of a TPM that does not know the bank's algorithm
+	auth, _, err := f.tryLogin(f.spireTPM, "boot", func(l *attacker.Login) { // of a TPM that does not know the bank's algorithm
 		l.Quote = func(a *attacker.Attestation) { a.Selections, a.Digest = nil, hashOf(tpm2.TPMAlgSHA256, nil) }
 	})
 	must.OK(t, err)
@@ -154,19 +154,19 @@ func TestQuoteThatIsOverLess(t *testing.T) {
 
 // Firmware that extends the SHA-1 bank alone leaves the other at zero. What anybody can
 // extend later is nothing to hold machines against.
-func TestBankThatTheFirmwareLeavesOut(t *testing.T) {
-	for name, settings := range map[string]map[string]any{"values and log": allMonitored, "the digest alone": {"pcr_values": "monitor"}} {
+func TestAllZeroPCRsCannotBePromoted(t *testing.T) {
+	for name, roleSettings := range map[string]map[string]any{"values and log": allMonitored, "the digest alone": {"pcr_values": "monitor"}} {
 		t.Run(name, func(t *testing.T) {
-			w := newBootWorld(t, settings)
-			w.boot(attacker.Event{PCR: 8, Type: attacker.EventIPL, Data: []byte("kernel_cmdline: quiet")})
-			w.in(bootMonitored, true)
-			v := w.verdict("spire", "boot")
-			if !v.says("pcr-values", "all zero") || settings["secure_boot"] != nil && !v.says("secure-boot", "all zero") {
+			f := newBootFixture(t, roleSettings)
+			f.reboot(attacker.Event{PCR: 8, Type: attacker.EventIPL, Data: []byte("kernel_cmdline: quiet")})
+			f.mustLogin(bootMonitored, true)
+			v := f.readVerdict("spire", "boot")
+			if !v.hasCheckFinding("pcr-values", "all zero") || roleSettings["secure_boot"] != nil && !v.hasCheckFinding("secure-boot", "all zero") {
 				t.Errorf("findings %+v", v.Findings)
 			}
-			said := w.refuses(logical.UpdateOperation, "baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID})
-			if !strings.Contains(said, "all zero") {
-				t.Errorf("an operator hears %q", said)
+			msg := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID})
+			if !strings.Contains(msg, "all zero") {
+				t.Errorf("an operator hears %q", msg)
 			}
 		})
 	}

@@ -18,11 +18,11 @@ import (
 // The recorded conversations come out of the plugin as they come out of package
 // verify. Their secrets were another server's, so the challenge is sealed here
 // anew around the recorded one.
-func TestVectors(t *testing.T) {
+func TestRecordedLoginVectors(t *testing.T) {
 	for name, v := range provertest.Vectors(t, "../attest/testdata/vectors") {
 		t.Run(name, func(t *testing.T) {
-			m := newMount(t, new(logical.InmemStorage), "mount-1")
-			m.b.wallClock = func() time.Time { return v.Now }
+			m := newTestMount(t, new(logical.InmemStorage), "mount-1")
+			m.backend.wallClock = func() time.Time { return v.Now }
 			m.write("config", map[string]any{"virtual_roots": v.Roots, "audiences": v.Audiences})
 			m.write("role/keylime", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcr_bank": v.Selection.Bank, "pcrs": v.Selection.PCRs})
 			_, err := m.challenge(v.Request)
@@ -30,26 +30,26 @@ func TestVectors(t *testing.T) {
 				wantRefusal(t, err, v.Expect.Rule)
 				return
 			}
-			replay(t, m, v)
+			replayVector(t, m, v)
 		})
 	}
 }
 
-func replay(t *testing.T, m *mount, v *provertest.Vector) {
+func replayVector(t *testing.T, m *testMount, v *provertest.Vector) {
 	t.Helper()
 	ak, err := attest.ParseAK(v.Request.AKPublic)
 	must.OK(t, err)
-	c, err := load[config](t.Context(), m.s, configKey)
+	c, err := load[config](t.Context(), m.storage, configKey)
 	must.OK(t, err)
-	r, err := load[role](t.Context(), m.s, rolePrefix+"keylime")
+	r, err := load[role](t.Context(), m.storage, rolePrefix+"keylime")
 	must.OK(t, err)
-	s := &sealed{kind: v.Kind, class: attest.ClassVirtual, role: sha("keylime"), settings: r.settings, config: c.sum, secret: [32]byte(v.S), selection: v.Selection}
+	s := &challengeState{kind: v.Kind, ekClass: attest.ClassVirtual, roleNameHash: sha256Of("keylime"), roleHash: r.storedHash, configHash: c.storedHash, secret: [32]byte(v.S), selection: v.Selection}
 	s.akX, s.akY = ak.Point()
 	if v.Expect.Rule == "" {
-		enrol(t, m, s, v, ak)
+		enrolVectorTPM(t, m, s, v, ak)
 	}
 	login := v.Login
-	login.Challenge, err = m.b.challenges.seal(s)
+	login.Challenge, err = m.backend.challenges.seal(s)
 	must.OK(t, err)
 	auth, err := m.login(login)
 	if v.Expect.Rule != "" {
@@ -62,18 +62,18 @@ func replay(t *testing.T, m *mount, v *provertest.Vector) {
 	}
 }
 
-// enrol lists the recorded TPM with the digest it was recorded with.
-func enrol(t *testing.T, m *mount, s *sealed, v *provertest.Vector, ak *attest.AK) {
+// enrolVectorTPM lists the recorded TPM with the digest it was recorded with.
+func enrolVectorTPM(t *testing.T, m *testMount, s *challengeState, v *provertest.Vector, ak *attest.AK) {
 	t.Helper()
 	m.write("host/spire", map[string]any{
 		"tpm_ids": string(v.Expect.TPMID), "roles": "keylime", "pcr_digests": v.Expect.PCRDigest,
 	})
 	id, err := hex.DecodeString(strings.TrimPrefix(string(v.Expect.TPMID), "sha256-"))
 	must.OK(t, err)
-	s.tpm = [32]byte(id)
+	s.tpmHash = [32]byte(id)
 	if v.Kind == attest.KindKnown {
 		x, y := ak.Point()
-		defer m.cold()
-		must.OK(t, setPin(t.Context(), m.s, v.Expect.TPMID, ak, &pin{AK: append(x[:], y[:]...)}))
+		defer m.dropCache()
+		must.OK(t, setPin(t.Context(), m.storage, v.Expect.TPMID, ak, &pin{AK: append(x[:], y[:]...)}))
 	}
 }
