@@ -15,43 +15,45 @@ import (
 	"funlab.casa/omen/attest/verify"
 )
 
-// proof is what a host has proven and what it asks for.
+// proof is a login request whose quote has been verified against its challenge.
 type proof struct {
 	request    *attest.LoginRequest
-	remoteAddr string // address, or "" when OpenBao does not say
+	remoteAddr string // client address, or "" if OpenBao did not pass one
 	challenge  *challengeState
 	ak         *attest.AK
 	quote      *verify.Quote
 }
 
-// admission is the decision about a proven host. With an error beside it, it is
-// no more than what the refusal leaves behind for operators.
+// admission is the decision about a host whose proof has been verified. If it is returned together
+// with an error, only auditWrites and isEnrolment are meaningful.
 type admission struct {
 	hostName   string
 	tpmID      attest.TPMID
 	ekClass    attest.EKClass
 	role       *role
 	record     *host
-	pin        *pin // what is known of the TPM; nil before its first login
+	pin        *pin // the TPM's pin; nil before its first login
 	bootStatus string
-	// wouldRefuse are the monitored checks of the boot that failed.
+	// wouldRefuse lists the boot checks in monitor mode that failed.
 	wouldRefuse []string
 
-	// acceptWrites are written before the host is in, all or none; traces are written
-	// whether it gets in or not.
+	// acceptWrites are stored, atomically, only if the login is accepted, and before the token is
+	// issued. auditWrites are stored for operators whether the login is accepted or rejected.
 	acceptWrites, auditWrites []writeFunc
-	// isEnrolment says that they are about more than this TPM.
+	// isEnrolment is true if the writes affect more than this TPM's own records, so that they need
+	// the exclusive lock.
 	isEnrolment bool
 }
 
-// writeFunc is a part of a transaction.
+// writeFunc is one step of a storage transaction.
 type writeFunc func(context.Context, logical.Storage) error
 
 func (a *admission) addAcceptWrite(write writeFunc) { a.acceptWrites = append(a.acceptWrites, write) }
 
 func (a *admission) addAuditWrite(write writeFunc) { a.auditWrites = append(a.auditWrites, write) }
 
-// requiredWrites are what a decision asks for.
+// requiredWrites returns the writes to perform, given the error that came with the decision. The
+// admission may be nil.
 func (a *admission) requiredWrites(decisionErr error) []writeFunc {
 	switch {
 	case a == nil:
@@ -59,12 +61,13 @@ func (a *admission) requiredWrites(decisionErr error) []writeFunc {
 	case decisionErr != nil:
 		return a.auditWrites
 	default:
-		return slices.Concat(a.acceptWrites, a.auditWrites) // a host that is new begins without a verdict
+		// Keep this order: creating a host deletes the verdicts stored under its name.
+		return slices.Concat(a.acceptWrites, a.auditWrites)
 	}
 }
 
-// admit decides about a proven host and writes what there is to write before the
-// host is in. A renewal of a host that booted nothing new writes nothing.
+// admit decides whether a host with a verified proof may log in, and stores any resulting changes
+// before it returns. A renewal by a host whose boot state has not changed writes nothing.
 func (b *backend) admit(ctx context.Context, s logical.Storage, p proof) (*admission, error) {
 	a, err := b.decideFromCache(ctx, s, p)
 	if len(a.requiredWrites(err)) > 0 {
@@ -76,7 +79,9 @@ func (b *backend) admit(ctx context.Context, s logical.Storage, p proof) (*admis
 	return a, nil
 }
 
-// decideFromCache decides by what is kept in memory, apart from operators' changes.
+// decideFromCache decides from cached records and writes nothing to storage. It holds the read
+// lock, which excludes changes by operators. If the login is accepted and needs no writes, it also
+// records the login.
 func (b *backend) decideFromCache(ctx context.Context, s logical.Storage, p proof) (*admission, error) {
 	b.recordsMu.RLock()
 	defer b.recordsMu.RUnlock()
@@ -87,14 +92,14 @@ func (b *backend) decideFromCache(ctx context.Context, s logical.Storage, p proo
 	return a, err
 }
 
-// decideAndWrite decides again, apart from all that could change what it goes by, and
-// writes.
+// decideAndWrite repeats the decision while holding locks on all records that the decision depends
+// on, and then performs its writes.
 func (b *backend) decideAndWrite(ctx context.Context, s logical.Storage, p proof, isEnrolment bool) (*admission, error) {
 	if isEnrolment {
 		return b.decideAndEnrol(ctx, s, p)
 	}
-	// In this order: logins of one TPM that wait for each other keep no operator
-	// waiting.
+	// Take the pin locks before recordsMu. Otherwise logins of one TPM would hold the read lock
+	// while they wait for each other, and block operators.
 	for _, lock := range locksutil.LocksForKeys(b.pinLocks, []string{string(p.challenge.tpmID()), akKey(p.ak)}) {
 		lock.Lock()
 		defer lock.Unlock()
@@ -116,8 +121,8 @@ func (b *backend) decideAndWrite(ctx context.Context, s logical.Storage, p proof
 	return a, decisionErr
 }
 
-// decideAndEnrol decides by what is stored and writes in the same transaction, apart from
-// all others.
+// decideAndEnrol decides and writes in a single transaction under the exclusive lock. It reads from
+// storage, bypassing the cache.
 func (b *backend) decideAndEnrol(ctx context.Context, s logical.Storage, p proof) (a *admission, err error) {
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
@@ -140,9 +145,9 @@ func (b *backend) decideAndEnrol(ctx context.Context, s logical.Storage, p proof
 	return a, decisionErr
 }
 
-// conflictToRefusal tells a host to start over when another request changed what this one
-// had read. The storage's own error does not survive the plugin protocol, its
-// text does.
+// conflictToRefusal converts a transaction conflict into a refusal with the rule state, which makes
+// the host start over. A conflict means that another request changed a record that this request had
+// read. The error is matched by text, because error types do not survive the plugin protocol.
 func conflictToRefusal(err error) error {
 	if strings.Contains(err.Error(), "transaction commit failed") {
 		return attest.Refuse(attest.RuleState, "%v", err)
@@ -150,18 +155,19 @@ func conflictToRefusal(err error) error {
 	return err
 }
 
-// decide says yes or no to a proven host. In this order, each with the rule that
-// refuses:
+// decide accepts or rejects a host whose proof has been verified. It runs these checks in order.
+// The rule of each refusal is in parentheses.
 //
-//   - role and configuration are as they were when the challenge was made (state)
-//   - the host speaks from an address of the role's token_bound_cidrs (role)
-//   - after activate: the AK is not pinned to another TPM (tpm-taken)
-//   - a host record lists the TPM, or the role's way in makes one: see [backend.findHost]
-//   - the record lists the role (role) and is active (host-disabled)
-//   - after known: the AK is still pinned to the TPM (state)
-//   - the TPM's counters did not go back (clone)
-//   - the keys are proven to be in the TPM, if the role demands it (key)
-//   - what was booted is accepted: see [backend.checkBoot]
+//   - The role and the configuration have not changed since the challenge (state).
+//   - The client address is in the role's token_bound_cidrs (role).
+//   - After an activate challenge, the AK is not pinned to another TPM (tpm-taken).
+//   - A host record lists the TPM, or the role's enrolment method creates a record. See
+//     [backend.findHost].
+//   - The record lists the role (role) and is active (host-disabled).
+//   - After a known challenge, the AK is still pinned to the TPM (state).
+//   - The TPM's counters have not decreased (clone).
+//   - The keys are proven to reside in the TPM, if the role requires that (key).
+//   - The boot state is accepted. See [backend.checkBoot].
 func (b *backend) decide(ctx context.Context, rd recordReader, p proof) (*admission, error) {
 	r, err := get[role](ctx, rd, rolePrefix+p.request.Role)
 	if err != nil {
@@ -194,7 +200,8 @@ func (b *backend) decide(ctx context.Context, rd recordReader, p proof) (*admiss
 	return b.checkAttestation(ctx, rd, p, a)
 }
 
-// checkAttestation holds what the quote says against what is known of the host.
+// checkAttestation checks the AK, the counters, key residency and the boot state against the host's
+// records and role. If all checks pass, it schedules the update of the pin.
 func (b *backend) checkAttestation(ctx context.Context, rd recordReader, p proof, a *admission) (*admission, error) {
 	if err := a.checkPin(ctx, rd, p); err != nil {
 		return nil, err
@@ -213,7 +220,8 @@ func (b *backend) checkAttestation(ctx context.Context, rd recordReader, p proof
 	return a, nil
 }
 
-// checkHostRecord holds the record against the role and the proof.
+// checkHostRecord checks that the host record lists the requested role, is active, and allows an
+// uncertified EK if the login uses one.
 func (a *admission) checkHostRecord(p proof) error {
 	if !slices.Contains(a.record.Roles, p.request.Role) {
 		return attest.Refuse(attest.RuleRole, "host %s may not use role %s: add it to the roles of the host", a.hostName, p.request.Role)
@@ -227,8 +235,9 @@ func (a *admission) checkHostRecord(p proof) error {
 	return nil
 }
 
-// checkAKOwner refuses the AK of another TPM: a board that changes nothing shows the
-// same one with each of its endorsement keys.
+// checkAKOwner rejects an AK that is pinned to another TPM ID. Unless the client deliberately
+// creates another AK, a TPM presents the same AK with each of its EKs, so this catches a TPM that
+// returns with another EK.
 func checkAKOwner(ctx context.Context, rd recordReader, p proof) error {
 	if p.challenge.kind != attest.KindActivate {
 		return nil
@@ -243,8 +252,8 @@ func checkAKOwner(ctx context.Context, rd recordReader, p proof) error {
 	return nil
 }
 
-// checkPin finds what is known of the TPM. After kind known its AK must still be
-// the pinned one.
+// checkPin loads the TPM's pin into a.pin. After a known challenge, it also checks that the login's
+// AK is still the pinned AK.
 func (a *admission) checkPin(ctx context.Context, rd recordReader, p proof) (err error) {
 	if a.pin, err = get[pin](ctx, rd, pinPrefix+string(a.tpmID)); err != nil {
 		return err
@@ -273,8 +282,8 @@ func sameAK(a, b *attest.AK) bool {
 	return a != nil && b != nil && string(a.Name()) == string(b.Name())
 }
 
-// updatePin has the pin written if the login says something new about the TPM: its
-// AK, its boot, its firmware or a verdict.
+// updatePin schedules a write of the pin if the login changes the TPM's AK, reset or restart count,
+// or firmware version, or if there is a new verdict.
 func (a *admission) updatePin(p proof, newVerdict *acceptedVerdict) {
 	x, y := p.ak.Point()
 	next := &pin{
@@ -285,7 +294,7 @@ func (a *admission) updatePin(p proof, newVerdict *acceptedVerdict) {
 	akUnchanged := a.pin != nil && string(a.pin.AK) == string(next.AK)
 	if akUnchanged {
 		for role, verdict := range a.pin.Accepted {
-			if slices.Contains(a.record.Roles, role) { // what the host may use no more is forgotten
+			if slices.Contains(a.record.Roles, role) { // drop verdicts of roles that the host has lost
 				next.Accepted[role] = verdict
 			}
 		}

@@ -24,7 +24,8 @@ func approvalCodeOf(t testing.TB, tpm *attacker.TPM) string {
 	return attest.TPMID(tpmIDOf(t, tpm)).Code().String()
 }
 
-// mustApprove approves a code that must be taken, and gives the TPM ID that waited.
+// mustApprove approves a code for the host name. It returns the ID of the pending TPM that became
+// the host, or "" if the approval was stored for later.
 func (f *fleetFixture) mustApprove(name, code string) string {
 	f.t.Helper()
 	data := f.write(approvalPrefix+name, map[string]any{"code": code, "roles": "pending,allow-list"}).Data
@@ -35,7 +36,7 @@ func (f *fleetFixture) mustApprove(name, code string) string {
 	return id
 }
 
-// wantApprovals fails unless these wait, each with its place in the index.
+// wantApprovals checks that exactly these hosts have an approval, each with its index entry.
 func (f *fleetFixture) wantApprovals(hosts ...string) {
 	f.t.Helper()
 	var stored, indexed []string
@@ -55,7 +56,6 @@ func (f *fleetFixture) wantApprovals(hosts ...string) {
 	}
 }
 
-// A TPM whose code was approved is the host in its first login.
 func TestApprovalEnrolsTPMOnFirstLogin(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
@@ -86,13 +86,12 @@ func TestApprovalEnrolsTPMOnFirstLogin(t *testing.T) {
 	})
 }
 
-// A TPM that waits already is the host when the answer is there.
 func TestApprovalEnrolsPendingTPMImmediately(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm, other := f.newTPM(), f.newTPM()
 		f.wantPending(tpm, loginAs(methodPending))
 		f.wantPending(other, loginAs(methodPending))
-		f.mustApprove("web5", approvalCodeOf(t, f.newTPM())) // a mistake, mended by the next one
+		f.mustApprove("web5", approvalCodeOf(t, f.newTPM())) // a wrong code, replaced by the next approval
 		if id := f.mustApprove("web5", strings.ReplaceAll(approvalCodeOf(t, tpm), "-", "")); id != tpmIDOf(t, tpm) {
 			t.Errorf("approved: %q", id)
 		}
@@ -106,7 +105,8 @@ func TestApprovalEnrolsPendingTPMImmediately(t *testing.T) {
 	})
 }
 
-// Of two TPMs with one code neither is approved: an operator has to look.
+// If two pending TPMs have the same code, neither is approved, and the operator must choose by full
+// TPM ID.
 func TestApprovalRejectsAmbiguousCode(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
@@ -122,13 +122,14 @@ func TestApprovalRejectsAmbiguousCode(t *testing.T) {
 	})
 }
 
-// An approval that waits opens the door to its TPM alone, certified and proven in full.
+// A stored approval admits only the TPM with that code, and only with a certified EK and a complete
+// proof.
 func TestApprovalRequiresMatchingTPMAndFullProof(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
 		f.mustApprove("web5", approvalCodeOf(t, tpm))
 		f.wantPending(f.newTPM(), loginAs(methodPending))
-		f.wantLoginRefused(tpm.Bare(), loginAs(methodPending), attest.RuleEKCertificate) // a key that somebody made to have the code
+		f.wantLoginRefused(tpm.Bare(), loginAs(methodPending), attest.RuleEKCertificate) // an attacker could generate an uncertified key with this code
 		mutate := loginAs(methodPending)
 		mutate.Secret = make([]byte, attest.SecretSize)
 		f.wantLoginRefused(tpm, mutate, attest.RuleEKAK)
@@ -144,7 +145,8 @@ func TestApprovalRequiresMatchingTPMAndFullProof(t *testing.T) {
 	})
 }
 
-// What OpenBao asks about a login beforehand uses no approval.
+// The alias lookahead and role resolution that OpenBao runs before a login must not consume the
+// approval.
 func TestAliasLookaheadDoesNotConsumeApproval(t *testing.T) {
 	f := newTxFleetFixture(t)
 	tpm := f.newTPM()
@@ -159,7 +161,8 @@ func TestAliasLookaheadDoesNotConsumeApproval(t *testing.T) {
 	f.wantApprovals()
 }
 
-// An approval never changes a host that is there, and goes when the host is made otherwise.
+// An approval cannot modify an existing host, and is deleted if the host is created by another
+// method.
 func TestApprovalNeverChangesExistingHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		host, tpm := f.newTPM(), f.newTPM()
@@ -177,13 +180,14 @@ func TestApprovalNeverChangesExistingHost(t *testing.T) {
 		must.OK(t, err)
 		f.enrol("web6", f.newTPM())
 		f.wantApprovals()
-		must.OK(t, record.save(t.Context(), f.storage, "web6")) // as beside a plugin that knows no approvals
+		// Simulate an older plugin, which creates hosts without deleting their approvals.
+		must.OK(t, record.save(t.Context(), f.storage, "web6"))
 		f.dropCache()
 		f.wantLoginRefused(tpm, loginAs(methodPending), attest.RuleNameTaken)
 	})
 }
 
-// Who was denied or given up stays out, whether the approval or the tombstone came first.
+// A tombstone blocks the TPM regardless of whether it was created before or after the approval.
 func TestApprovalDoesNotOverrideTombstone(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
@@ -200,8 +204,8 @@ func TestApprovalDoesNotOverrideTombstone(t *testing.T) {
 	})
 }
 
-// An approval waits as long as it says. Then the TPM is one that nobody has approved, and
-// the code is free.
+// Once an approval has expired, its TPM is queued like any other, and its code can be approved for
+// another host.
 func TestApprovalExpires(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		now := time.Now()
@@ -242,7 +246,7 @@ func TestApprovalRejectsInvalidInput(t *testing.T) {
 	f.wantStorageUnchanged(before)
 }
 
-// TPM and approval that meet find each other, whoever comes first.
+// The TPM must become a host whichever of the two concurrent requests wins.
 func TestConcurrentApprovalAndLoginEnrolHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for range 20 {
@@ -271,7 +275,7 @@ func TestConcurrentApprovalAndLoginEnrolHost(t *testing.T) {
 	})
 }
 
-// Approval, host record, indexes and pin change together or not at all.
+// The approval, the host record, the indexes and the pin must change in one transaction.
 func TestEnrolmentByApprovalIsAtomic(t *testing.T) {
 	backing, err := inmem.NewInmem(nil, nil)
 	must.OK(t, err)
@@ -280,7 +284,7 @@ func TestEnrolmentByApprovalIsAtomic(t *testing.T) {
 	tpm := f.newTPM()
 	f.mustApprove("web5", approvalCodeOf(t, tpm))
 	before := f.snapshot()
-	for n := 1; ; n++ { // index, host record, pin, index of AKs
+	for n := 1; ; n++ { // four writes: TPM index, host record, pin, AK index
 		_, data := f.prepareLogin(tpm, loginAs(methodPending))
 		s.puts = n
 		resp, err := f.request(logical.UpdateOperation, loginPath, data)

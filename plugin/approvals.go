@@ -13,15 +13,15 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// approval waits for the TPM whose ID begins with a code, and makes it one host, once. The
-// code has its place in an index, and belongs to one approval.
+// approval lets the TPM whose ID starts with Code enrol as one specific host, once. Codes are
+// indexed under codePrefix, and each code belongs to at most one approval.
 type approval struct {
 	Code    attest.Code `json:"code"`
-	Roles   []string    `json:"roles"` // of the host it makes
+	Roles   []string    `json:"roles"` // roles of the new host
 	Expires time.Time   `json:"expires"`
 }
 
-// Lifetimes of approvals.
+// Default and maximum lifetime of an approval.
 const (
 	defaultApprovalTTL = time.Hour
 	maxApprovalTTL     = 24 * time.Hour
@@ -31,8 +31,8 @@ func (a *approval) expired(now time.Time) bool { return !now.Before(a.Expires) }
 
 func codeKey(code attest.Code) string { return codePrefix + string(code) }
 
-// enrolByApproval makes a host of a proven TPM that no record lists, if an operator has approved
-// its code; nil where none has. The approval goes with the host's making, see
+// enrolByApproval enrols an unlisted TPM if an operator has approved its code. It returns nil if
+// there is no unexpired approval. The approval is deleted when the host record is written, see
 // [backend.putHostUnchecked].
 func (b *backend) enrolByApproval(ctx context.Context, rd recordReader, p proof) (*admission, error) {
 	id := p.challenge.tpmID()
@@ -60,7 +60,8 @@ func (b *backend) enrolByApproval(ctx context.Context, rd recordReader, p proof)
 	return a, nil
 }
 
-// save stores an approval in place of the one that the host had.
+// save stores the approval and its index entry, replacing any earlier approval for the same host
+// name.
 func (a *approval) save(ctx context.Context, s logical.Storage, name string) error {
 	if err := removeApproval(ctx, s, name); err != nil {
 		return err
@@ -71,7 +72,7 @@ func (a *approval) save(ctx context.Context, s logical.Storage, name string) err
 	return save(ctx, s, approvalPrefix+name, a)
 }
 
-// removeApproval takes away the approval of a host, if there is one.
+// removeApproval deletes the approval for a host name and its index entry, if the approval exists.
 func removeApproval(ctx context.Context, s logical.Storage, name string) error {
 	if name == "" {
 		return nil
@@ -86,8 +87,9 @@ func removeApproval(ctx context.Context, s logical.Storage, name string) error {
 	return s.Delete(ctx, approvalPrefix+name)
 }
 
-// findConflictingApproval is the host whose approval has the code, if that is another one's. It is refused
-// while that approval is good.
+// findConflictingApproval returns the name of a different host that has an approval with the same
+// code, or "" if there is no such host. It returns a userError if that approval has not expired
+// yet.
 func (b *backend) findConflictingApproval(ctx context.Context, s logical.Storage, name string, code attest.Code) (string, error) {
 	o, err := load[hostRef](ctx, s, codeKey(code))
 	if err != nil || o == nil || o.Host == name {
@@ -100,7 +102,8 @@ func (b *backend) findConflictingApproval(ctx context.Context, s logical.Storage
 	return o.Host, err
 }
 
-// findPendingByCode is the one TPM that waits and has the code; empty where none does.
+// findPendingByCode returns the ID of the pending TPM that has the code, or "" if there is no such
+// TPM. It returns a userError if several match.
 func findPendingByCode(ctx context.Context, s logical.Storage, code attest.Code) (attest.TPMID, error) {
 	ids, err := listByCode(ctx, s, pendingPrefix, code)
 	switch {
@@ -112,14 +115,14 @@ func findPendingByCode(ctx context.Context, s logical.Storage, code attest.Code)
 	return attest.TPMID(ids[0]), nil
 }
 
-// listByCode are the first two TPM IDs below a prefix that begin with a code.
+// listByCode returns up to two TPM IDs that are stored under prefix and start with code.
 func listByCode(ctx context.Context, s logical.Storage, prefix string, code attest.Code) ([]string, error) {
 	start := "sha256-" + string(code)
 	ids, err := s.ListPage(ctx, prefix, start, 2)
 	return slices.DeleteFunc(ids, func(id string) bool { return !strings.HasPrefix(id, start) }), err
 }
 
-// validate refuses an approval that no TPM could use.
+// validate rejects an approval that no TPM could use.
 func (a *approval) validate(ctx context.Context, s logical.Storage, name string) error {
 	existing, err := load[host](ctx, s, hostPrefix+name)
 	if err != nil {
@@ -134,8 +137,8 @@ func (a *approval) validate(ctx context.Context, s logical.Storage, name string)
 	return a.validateRoles(ctx, s)
 }
 
-// checkCodeUnused refuses the code of a TPM that is a host, by that host's name, or that
-// was given up.
+// checkCodeUnused rejects the code of a TPM that already belongs to a host or has a tombstone. The
+// error names that host or tombstone.
 func checkCodeUnused(ctx context.Context, s logical.Storage, code attest.Code) error {
 	for _, prefix := range []string{tpmPrefix, tombstonePrefix} {
 		ids, err := listByCode(ctx, s, prefix, code)
@@ -167,7 +170,8 @@ func (a *approval) validateRoles(ctx context.Context, s logical.Storage) error {
 	return userError("none of the roles has way_in=pending: the TPM could not log in to be approved")
 }
 
-// tidyApprovals removes those that nobody used in time.
+// tidyApprovals deletes expired approvals and their index entries. It returns the number of deleted
+// approvals.
 func (b *backend) tidyApprovals(ctx context.Context, s logical.Storage, now time.Time) (int, error) {
 	_, err := removeStale(ctx, b, s, codePrefix, func(s logical.Storage, o *hostRef) (bool, error) {
 		a, err := load[approval](ctx, s, approvalPrefix+o.Host)

@@ -17,7 +17,7 @@ func TestAttacksOnOtherRoles(t *testing.T) {
 	runAttacks(t, attackTarget{"pinned AK", "plain", true}, attackTarget{"always activated", "always", false})
 }
 
-// TestAttacksAgainstOpenBao plays the attacks on a real OpenBao, over HTTP.
+// TestAttacksAgainstOpenBao runs the attacks against a real OpenBao over HTTP.
 func TestAttacksAgainstOpenBao(t *testing.T) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
@@ -25,7 +25,7 @@ func TestAttacksAgainstOpenBao(t *testing.T) {
 	must.OK(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
 	setting := setUpAttackTarget(vendor, "logged", func(path string, data map[string]any) { s.write("auth/tpm/"+path, data) })
 	setting.Pinned = true
-	// In development mode it speaks no TLS: nobody needs to vouch for it.
+	// The dev server does not use TLS, so the CA passed here is never needed.
 	setting.Server, err = attacker.NewHTTP(s.root.Address(), "", "auth/tpm", []byte(vendor.PEM()))
 	must.OK(t, err)
 	for _, a := range attacker.Attacks() {

@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// attackRoles are roles of every sort that hosts of the attacks may use, but
-// for other.
+// attackRoles holds the settings of the roles under attack. The enrolled hosts are never allowed to
+// use the role "other".
 var attackRoles = map[string]map[string]any{
 	"other":  {"pcrs": "0"},
 	"plain":  {"pcrs": "0,2,4,7"},
@@ -27,8 +27,8 @@ var attackRoles = map[string]map[string]any{
 	"logged": {"pcrs": "0,1,2,3,4,6,7", "secure_boot": "enforce"},
 }
 
-// setUpAttackTarget configures a mount for attacks on one role, by what writes to it, and
-// says so as package attacker wants it.
+// setUpAttackTarget configures a mount, through write, for attacks on one role. It returns the
+// matching attacker.Setting.
 func setUpAttackTarget(vendor *attacker.Vendor, role string, write func(path string, data map[string]any)) attacker.Setting {
 	write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": testAudience})
 	for _, name := range []string{role, "other"} {
@@ -48,7 +48,7 @@ func setUpAttackTarget(vendor *attacker.Vendor, role string, write func(path str
 	}
 }
 
-// serve takes a message apart and answers as OpenBao does.
+// serve decodes a JSON request, passes it to the backend, and encodes the result as OpenBao would.
 func (m *testMount) serve(ctx context.Context, path string, message []byte) (*attacker.Answer, error) {
 	data := map[string]any{}
 	decoder := json.NewDecoder(bytes.NewReader(message))
@@ -76,7 +76,7 @@ func (m *testMount) serve(ctx context.Context, path string, message []byte) (*at
 	return answer, err
 }
 
-// An attackTarget is a role, and whether OpenBao has already pinned the host's AK.
+// attackTarget is a role to attack, and whether the host's AK is already pinned.
 type attackTarget struct {
 	name, role string
 	pinned     bool
@@ -98,8 +98,9 @@ func TestAttacks(t *testing.T) {
 	runAttacks(t, targets...)
 }
 
-// runAttacks sends every attack of package attacker to the plugin. Each must be refused by its
-// rule, store nothing, write no control character to the log, and lock nobody out.
+// runAttacks sends every attack of package attacker to the plugin. Each attack must be rejected
+// with its rule, store nothing, write no control characters to the log, and not lock out the honest
+// host.
 func runAttacks(t *testing.T, targets ...attackTarget) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
@@ -139,9 +140,9 @@ func (m *testMount) runAttack(t *testing.T, a attacker.Attack, setting attacker.
 	}
 }
 
-// findUnprintableInLog finds what a host could have slipped into the log to fool who
-// reads it. The log is JSON, which escapes control characters: an escape that is
-// not itself quoted was one.
+// findUnprintableInLog returns an excerpt of the log around a control or non-ASCII character, or ""
+// if the log is clean. A host could use such characters to mislead an operator. The log is JSON, so
+// a control character shows up as an escape sequence whose backslash is not itself escaped.
 func (m *testMount) findUnprintableInLog() string {
 	text := strings.ReplaceAll(m.logs.String(), `\\`, "")
 	for _, control := range []string{`\u000`, `\u001`, `\n`, `\ufffd`, `\u202e`} {

@@ -18,17 +18,17 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// installOnDieChain is a TPM as Intel has them since the 11th generation: seven
-// certificates from the endorsement key to the root, of which three authorities are the
-// machine's own and lie in its NV storage alone. It returns the others, as PEM, the
-// root first.
+// installOnDieChain provisions the TPM with a chain like those of Intel CPUs since the 11th
+// generation. The chain has seven certificates from the EK to the root. Three of the CAs are
+// specific to the machine and are stored only in the TPM's NV storage. It returns the other CAs as
+// PEM, root first.
 func installOnDieChain(t *testing.T, tpm *tpmsim.TPM) (public []string) {
 	t.Helper()
 	original, err := x509.ParseCertificate(provertest.RSA(t, tpm).EKCertificate)
 	must.OK(t, err)
 	authority, err := attacker.NewVendor(attacker.P384)
 	must.OK(t, err)
-	var onDie [][]byte // the nearest first
+	var onDie [][]byte // the EK's issuer comes first
 	for depth := range 6 {
 		if depth > 0 {
 			authority, err = authority.Intermediate(attacker.P384)
@@ -49,7 +49,8 @@ func installOnDieChain(t *testing.T, tpm *tpmsim.TPM) (public []string) {
 	return public
 }
 
-// testOnDieCAChain lets such a TPM in by what the vendor publishes alone.
+// testOnDieCAChain checks that a TPM with on-die CAs can log in when only the vendor's published
+// CAs are configured.
 func (s *baoServer) testOnDieCAChain() {
 	tpm := tpmsim.Start(s.t)
 	published := installOnDieChain(s.t, tpm)
@@ -67,7 +68,7 @@ func (s *baoServer) testOnDieCAChain() {
 	if len(request.Intermediates) != 3 || !host.LeaveOutChain() {
 		s.t.Fatalf("%d intermediates", len(request.Intermediates))
 	}
-	s.write("sys/plugins/reload/backend", map[string]any{"plugin": pluginName}) // or it remembers
+	s.write("sys/plugins/reload/backend", map[string]any{"plugin": pluginName}) // clears the EK cache
 	_, err := s.challenge(s.challengeRequest(host, "firmware"))
 	wantHTTPRefusal(s.t, err, attest.RuleEKCertificate)
 }

@@ -22,30 +22,31 @@ import (
 	"funlab.casa/omen/internal/util/pluginserver"
 )
 
-// operationPrefix begins the OpenAPI names of all operations.
+// operationPrefix is the prefix of all OpenAPI operation IDs.
 const operationPrefix = "tpm"
 
 // Version is the semantic version, with a leading v, that the plugin reports to OpenBao.
 // The linker or the main package replaces this default with the version of the build.
 var Version = "v0.3.0-dev"
 
-// backend is one mount of the auth method.
+// backend implements [logical.Backend] for one mount of the auth method.
 type backend struct {
 	*framework.Backend
 
-	storage    logical.Storage // for what no request asked for
+	storage    logical.Storage // for writes outside of a request
 	challenges *challengeSealer
 	cache      *recordCache
 	rootsCache rootsCache
 	ekCache    *ekCache
 	lastSeen   lastSeenTable
 	stats      *statistics
-	wallClock  func() time.Time // for certificates; challenges have their own clock
-	random     io.Reader
+	// wallClock is used for certificates and records. Challenges use a separate, monotonic clock.
+	wallClock func() time.Time
+	random    io.Reader
 
-	// recordsMu keeps operators' changes apart from each other and from logins, and
-	// pins logins of one TPM or AK that write apart from each other: they decide by
-	// what is kept in memory, which no transaction guards.
+	// recordsMu serializes changes by operators and excludes logins during a change. pinLocks
+	// serializes logins that write records of the same TPM or AK. Both are needed because logins
+	// decide from the cache, which transactions do not protect.
 	recordsMu    sync.RWMutex
 	pinLocks     []*locksutil.LockEntry
 	loginWriter  batchWriter
@@ -53,13 +54,13 @@ type backend struct {
 
 	writeTimeout time.Duration
 
-	loginLimiter  limiter // for challenges and logins that are worked on
-	reportLimiter limiter // the same for reports
+	loginLimiter  limiter // limits concurrent challenges and logins
+	reportLimiter limiter // limits concurrent host reports
 
-	lastTidy time.Time // when the records were last tidied
+	lastTidy time.Time // time of the last periodic tidy
 }
 
-// Factory makes the backend of one mount; it is what OpenBao calls.
+// Factory creates the backend for one mount. It implements [logical.Factory].
 func Factory(ctx context.Context, config *logical.BackendConfig) (logical.Backend, error) {
 	b, err := newBackend(config.BackendUUID)
 	if err != nil {
@@ -74,15 +75,16 @@ func Factory(ctx context.Context, config *logical.BackendConfig) (logical.Backen
 	return b, nil
 }
 
-// cleanup is the end of this instance: no challenge of it can be answered any more,
-// and what is only in memory goes to the storage. Where leadership was lost first
-// it cannot, and up to a minute of last-seen is lost.
+// cleanup shuts this backend down. It invalidates all open challenges and flushes the last-seen
+// table to storage. If the node has already lost leadership, the flush fails, and up to a minute of
+// last-seen data is lost.
 func (b *backend) cleanup(ctx context.Context) {
 	b.challenges.destroyKey()
 	b.flushLastSeen(ctx)
 }
 
-// flushLastSeen writes when hosts were last seen, in time before the process ends.
+// flushLastSeen writes the last-seen table to storage before the process exits, and logs any error.
+// It does nothing on a standby.
 func (b *backend) flushLastSeen(ctx context.Context) {
 	if b.isStandby() {
 		return
@@ -92,7 +94,7 @@ func (b *backend) flushLastSeen(ctx context.Context) {
 	}
 }
 
-// isStandby reports whether this node must not write.
+// isStandby reports whether this node is a performance standby, which must not write.
 func (b *backend) isStandby() bool {
 	return b.System().ReplicationState().HasState(consts.ReplicationPerformanceStandby)
 }
@@ -165,9 +167,10 @@ func (b *backend) paths() []*framework.Path {
 	}
 }
 
-// HandleRequest is the one door. A panic behind it becomes the refusal
-// internal, and what the framework says about a field of a host's message
-// becomes one of our own words: its text quotes the client.
+// HandleRequest is the entry point for all requests. It turns a panic into a refusal with the rule
+// internal. For challenge and login requests, it also enforces the size and concurrency limits, and
+// replaces the framework's validation errors with the rule syntax, because their text quotes the
+// client's input.
 func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp *logical.Response, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -193,17 +196,18 @@ func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp
 		return nil, b.clientError(req, attest.Refuse(attest.RuleSyntax, "%v", resp.Error()))
 	}
 	if resp != nil && reflect.ValueOf(*resp).IsZero() {
-		return nil, err // a write that had nothing to say
+		return nil, err // a write without data or warnings
 	}
 	return resp, err
 }
 
-// isLoginPath reports whether requests to a path are of the protocol, not of an operator.
+// isLoginPath reports whether path is one of the two endpoints of the login protocol.
 func isLoginPath(path string) bool { return path == challengePath || path == loginPath }
 
-// precheckLogin refuses a login that answers no challenge of ours, by two short fields: it
-// may have 1.4 MB, and waits with them. It spends nothing. A standby passes the login on:
-// the active node has the key.
+// precheckLogin rejects a login that has no valid challenge, reading only the short challenge and
+// role fields. A login can be 1.4 MB long, and would otherwise hold that memory while it waits for
+// the limiter. The challenge is not consumed. A standby skips the check and forwards the login,
+// because only the active node has the challenge key.
 func (b *backend) precheckLogin(req *logical.Request) error {
 	if req.Path != loginPath || req.Operation == logical.ResolveRoleOperation || b.isStandby() {
 		return nil
@@ -224,7 +228,7 @@ func (b *backend) precheckLogin(req *logical.Request) error {
 	return err
 }
 
-// maxRequestSize is the bound of a host's message.
+// maxRequestSize returns the size limit, in bytes, of a request to a login path.
 func maxRequestSize(path string) int {
 	if path == loginPath {
 		return attest.MaxLoginRequest
@@ -232,8 +236,9 @@ func maxRequestSize(path string) int {
 	return attest.MaxChallengeRequest
 }
 
-// remainingSize is what data, as OpenBao took it apart, leaves of limit bytes; less than 0
-// is too long. It looks and copies nothing: OpenBao lets 32 MiB in.
+// remainingSize returns limit minus the approximate size of data, which OpenBao has decoded from
+// JSON. A negative result means that data is too large. It copies nothing, because OpenBao accepts
+// requests of up to 32 MiB.
 func remainingSize(limit int, data any) int {
 	switch d := data.(type) {
 	case string:
@@ -252,8 +257,8 @@ func remainingSize(limit int, data any) int {
 	return limit
 }
 
-// refuseRenewal answers for tokens that are not batch tokens; OpenBao refuses
-// those by itself. A host that wants another token proves itself again.
+// refuseRenewal rejects the renewal of service tokens. OpenBao itself rejects the renewal of batch
+// tokens. A host that needs another token must log in again.
 func refuseRenewal(context.Context, *logical.Request, *framework.FieldData) (*logical.Response, error) {
 	return logical.ErrorResponse("tokens of this auth method cannot be renewed: log in again"), nil
 }

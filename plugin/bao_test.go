@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// testHost is a host with a TPM, played by the host's own code.
+// testHost is a host with a simulated TPM, driven by the real prover code.
 type testHost struct {
 	*prover.Prover
 	identity *prover.Identity
@@ -36,7 +36,8 @@ func openTestHost(t *testing.T, tpm *tpmsim.TPM, ek string) *testHost {
 	return &testHost{Prover: p, identity: identity}
 }
 
-// prepareLogin answers a new challenge, which must be of this kind.
+// prepareLogin requests a challenge, checks that it has the given kind, and returns the login
+// request that answers it.
 func (s *baoServer) prepareLogin(m *testHost, role string, kind attest.Kind, keys ...[]byte) *attest.LoginRequest {
 	s.t.Helper()
 	c, err := s.challenge(s.challengeRequest(m, role))
@@ -56,7 +57,7 @@ func (s *baoServer) challengeRequest(m *testHost, role string) *attest.Challenge
 	return request
 }
 
-// mustLogin lets a machine log in where it must get in.
+// mustLogin logs the host in and fails the test if the login is rejected.
 func (s *baoServer) mustLogin(m *testHost, role string, kind attest.Kind, keys ...[]byte) *api.SecretAuth {
 	s.t.Helper()
 	auth, err := s.login(s.prepareLogin(m, role, kind, keys...))
@@ -64,14 +65,14 @@ func (s *baoServer) mustLogin(m *testHost, role string, kind attest.Kind, keys .
 	return auth
 }
 
-// Real TPMs log in to a real OpenBao.
+// TestLoginAgainstOpenBao logs in to a real OpenBao with software TPMs.
 func TestLoginAgainstOpenBao(t *testing.T) {
 	spire, other := openTestHost(t, tpmsim.Device(t, 0), ""), openTestHost(t, tpmsim.Device(t, 1), "p384")
 	s := startBao(t)
 	must.OK(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
 	s.write("auth/tpm/config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
 	secret := s.write("auth/tpm/role/keylime", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7", "token_policies": "keylime"})
-	if secret == nil || len(secret.Warnings) != 2 { // boot not checked, class virtual
+	if secret == nil || len(secret.Warnings) != 2 { // one for no boot check, one for the class virtual
 		t.Errorf("role warns %v", secret)
 	}
 	s.write("auth/tpm/role/service", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0", "token_type": "service"})
@@ -83,7 +84,7 @@ func TestLoginAgainstOpenBao(t *testing.T) {
 	s.checkToken(auth, string(spire.identity.TPMID))
 	s.wantRenewalRejected(auth)
 
-	// In this order: each finds the server as the one before left it.
+	// The order matters: each subtest depends on the server state that the previous one left.
 	t.Run("known", func(t *testing.T) { s.withT(t).testKnownAK(spire) })
 	t.Run("P-384", func(t *testing.T) { s.withT(t).testP384Activation(other) })
 	t.Run("refusals", func(t *testing.T) { s.withT(t).testRefusals(spire, other) })
@@ -108,13 +109,13 @@ func (s *baoServer) testKnownAK(spire *testHost) {
 		s.t.Errorf("metadata %v", auth.Metadata)
 	}
 	_, err := s.login(s.prepareLogin(spire, "service", attest.KindKnown))
-	wantHTTPRefusal(s.t, err, attest.RuleEventLogNeeded) // other PCRs, another digest
+	wantHTTPRefusal(s.t, err, attest.RuleEventLogNeeded) // this role quotes other PCRs, so its digest differs
 	s.write("auth/tpm/host/spire", map[string]any{"pcr_digests": ""})
 	s.wantRenewalRejected(s.mustLogin(spire, "service", attest.KindKnown))
 }
 
-// testReloadOfOtherMount: OpenBao ends the process of all mounts with one, and nothing is lost of
-// when hosts were last seen.
+// testReloadOfOtherMount checks that no last-seen data is lost when another mount is reloaded,
+// which makes OpenBao terminate the process that both mounts share.
 func (s *baoServer) testReloadOfOtherMount(spire *testHost) {
 	must.OK(s.t, s.root.Sys().EnableAuthWithOptions("other", &api.EnableAuthOptions{Type: pluginName}))
 	lastSeen := func() any {
@@ -124,10 +125,10 @@ func (s *baoServer) testReloadOfOtherMount(spire *testHost) {
 	}
 	_, err := s.root.Sys().ReloadPlugin(&api.ReloadPluginInput{Mounts: []string{"auth/tpm/"}})
 	must.OK(s.t, err)
-	_, err = s.root.Logical().Read("auth/other/config") // in the new process, too
+	_, err = s.root.Logical().Read("auth/other/config") // start the other mount in the new process too
 	must.OK(s.t, err)
 	stored := lastSeen()
-	for lastSeen() == stored { // it is in whole seconds
+	for lastSeen() == stored { // last_seen has a resolution of one second
 		s.mustLogin(spire, "keylime", attest.KindKnown)
 	}
 	last, pendingLogin := lastSeen(), s.prepareLogin(spire, "keylime", attest.KindKnown)
@@ -137,7 +138,7 @@ func (s *baoServer) testReloadOfOtherMount(spire *testHost) {
 		s.t.Errorf("last seen %v, was %v", got, last)
 	}
 	_, err = s.login(pendingLogin)
-	wantHTTPRefusal(s.t, err, attest.RuleChallenge) // another process, as the pages say
+	wantHTTPRefusal(s.t, err, attest.RuleChallenge) // the process has changed, as documented
 	must.OK(s.t, s.root.Sys().DisableAuth("other"))
 }
 
@@ -184,7 +185,8 @@ func (s *baoServer) testRefusals(spire, other *testHost) {
 	s.testWrappedChallenge(spire)
 }
 
-// testWrappedChallenge asks for a challenge that OpenBao would keep for an hour.
+// testWrappedChallenge checks that a wrapped challenge, which OpenBao would store for an hour, is
+// rejected.
 func (s *baoServer) testWrappedChallenge(spire *testHost) {
 	wrapping, err := s.anon.Clone()
 	must.OK(s.t, err)
@@ -193,7 +195,7 @@ func (s *baoServer) testWrappedChallenge(spire *testHost) {
 	wantHTTPRefusal(s.t, err, attest.RuleSyntax)
 }
 
-// A challenge dies with the process that made it; a pin does not.
+// testReload checks that a plugin reload invalidates open challenges but preserves the pin.
 func (s *baoServer) testReload(spire *testHost) {
 	m := s.prepareLogin(spire, "keylime", attest.KindKnown)
 	s.write("sys/plugins/reload/backend", map[string]any{"plugin": pluginName})
@@ -225,7 +227,8 @@ func (s *baoServer) testRemount(spire *testHost) {
 	wantHTTPRefusal(s.t, err, attest.RuleChallenge)
 }
 
-// checkToken looks at a first login's token from all sides.
+// checkToken checks the lifetime, policies, metadata, type and entity alias of the token from a
+// first login.
 func (s *baoServer) checkToken(auth *api.SecretAuth, id string) {
 	s.t.Helper()
 	mounts, err := s.root.Sys().ListAuth()
@@ -259,7 +262,7 @@ func (s *baoServer) checkToken(auth *api.SecretAuth, id string) {
 	}
 }
 
-// wantRenewalRejected has the token ask for more time, which it must not get.
+// wantRenewalRejected checks that the token cannot renew itself.
 func (s *baoServer) wantRenewalRejected(auth *api.SecretAuth) {
 	s.t.Helper()
 	self, err := s.anon.Clone()

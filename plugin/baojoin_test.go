@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// httpResult is what a program without a token gets.
+// httpResult is the response to an unauthenticated GET request.
 type httpResult struct {
 	status            int
 	contentType, body string
@@ -34,8 +34,8 @@ func (s *baoServer) get(path string, headers ...string) httpResult {
 	return httpResult{resp.StatusCode, resp.Header.Get("Content-Type"), string(text)}
 }
 
-// testJoinDocument: whoever has the hash gets the very bytes, until they are withdrawn; all
-// else about it wants a token.
+// testJoinDocument checks that a client with the hash gets the exact bytes of a document until it
+// is deleted, and that all other operations on join documents need a token.
 func (s *baoServer) testJoinDocument() {
 	name := s.write("auth/tpm/join-document", map[string]any{"document": nonCanonicalDocument}).Data["sha256"].(string)
 	if got := s.get("auth/tpm/join/" + name); got != (httpResult{http.StatusOK, "application/json", nonCanonicalDocument}) {

@@ -23,8 +23,7 @@ import (
 
 const pluginName = "openbao-plugin-auth-tpm"
 
-// baoServer is a real OpenBao in development mode with the plugin that was built
-// from this tree.
+// baoServer is a real OpenBao in dev mode that runs the plugin built from this tree.
 type baoServer struct {
 	t    *testing.T
 	root *api.Client
@@ -46,7 +45,7 @@ func startBao(t *testing.T) *baoServer {
 	must.OK(t, err)
 	cmd := exec.Command(bao, "server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root",
 		"-dev-listen-address="+address, "-dev-plugin-dir="+plugins)
-	cmd.Env = []string{"HOME=" + dir, "TMPDIR=" + dir, "PATH=" + os.Getenv("PATH")} // for sockets of plugins
+	cmd.Env = []string{"HOME=" + dir, "TMPDIR=" + dir, "PATH=" + os.Getenv("PATH")} // plugins create their sockets in TMPDIR
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	must.OK(t, cmd.Start())
@@ -56,7 +55,7 @@ func startBao(t *testing.T) *baoServer {
 	return s
 }
 
-// stopBao ends the server and its plugins, which are of its process group.
+// stopBao terminates the server and its plugins, which are in its process group.
 func stopBao(t *testing.T, cmd *exec.Cmd, logPath string) {
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
@@ -66,7 +65,7 @@ func stopBao(t *testing.T, cmd *exec.Cmd, logPath string) {
 	case <-time.After(time.Minute):
 		t.Error("bao does not end")
 	}
-	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // a plugin that outlives it
+	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // in case a plugin has outlived the server
 	if text, err := os.ReadFile(logPath); err == nil && t.Failed() {
 		t.Logf("bao says:\n%s", text)
 	}
@@ -137,7 +136,8 @@ func (s *baoServer) login(m *attest.LoginRequest) (*api.SecretAuth, error) {
 	return secret.Auth, nil
 }
 
-// wantHTTPRefusal fails unless the host sees exactly this of a refusal.
+// wantHTTPRefusal checks that err has the rule's HTTP status and contains nothing but the rule's
+// name.
 func wantHTTPRefusal(t *testing.T, err error, want attest.Rule) {
 	t.Helper()
 	var e *api.ResponseError

@@ -8,8 +8,8 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// BenchmarkRenewal is challenge and login of a host that is known, without
-// OpenBao around it; the software TPM's signature is in it.
+// BenchmarkRenewal measures the challenge and login of a host whose AK is pinned. It includes the
+// fake TPM's signing, but not OpenBao.
 func BenchmarkRenewal(b *testing.B) {
 	f := newInmemLoginFixture(b)
 	f.mustLogin(f.spireTPM, "keylime")
@@ -19,7 +19,7 @@ func BenchmarkRenewal(b *testing.B) {
 	}
 }
 
-// BenchmarkChallenge is the challenge alone.
+// BenchmarkChallenge measures only the challenge request.
 func BenchmarkChallenge(b *testing.B) {
 	f := newInmemLoginFixture(b)
 	f.mustLogin(f.spireTPM, "keylime")

@@ -18,14 +18,14 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 )
 
-// What a token says about the boot.
+// Values of the boot field in a token's metadata.
 const (
-	bootAccepted   = "accepted"    // an enforced check accepted it
-	bootMonitored  = "monitored"   // it was judged and nothing was enforced
-	bootNotChecked = "not-checked" // there is nothing to judge it by, or nothing was measured
+	bootAccepted   = "accepted"    // an enforced check accepted the boot
+	bootMonitored  = "monitored"   // the boot was checked, but no check is enforced
+	bootNotChecked = "not-checked" // no check is enabled, or the TPM measured nothing
 )
 
-// baseline is a record of what machines may have booted.
+// baseline is a stored list of boot states that hosts are allowed to have.
 type baseline struct {
 	bootpolicy.Baseline
 
@@ -34,24 +34,27 @@ type baseline struct {
 
 func (b *baseline) setStoredHash(sum [sha256.Size]byte) { b.storedHash = sum }
 
-// verdictRecord is what was last said about a host's boot under one role, for operators.
+// verdictRecord is the latest verdict on a host's boot under one role. It is stored for operators.
 type verdictRecord struct {
 	At       time.Time           `json:"at"`
-	TPMID    attest.TPMID        `json:"tpm_id,omitempty"` // of the machine; v0.1.0 did not store it
+	TPMID    attest.TPMID        `json:"tpm_id,omitempty"` // TPM that logged in; not stored by v0.1.0
 	Verdict  *bootpolicy.Verdict `json:"verdict"`
 	State    *bootpolicy.State   `json:"state"`
 	StateID  string              `json:"state_id"`
 	Firmware uint64              `json:"firmware"`
-	Policy   string              `json:"policy"` // hash of what it was judged by
+	Policy   string              `json:"policy"` // hash of the boot policy that was applied
 
-	// Before is the last state with PCRs where State has none: what moves meanwhile shows.
+	// Before is the last state that had PCRs. It is set only if State has no PCRs, so that changes
+	// made in the meantime can still be shown later.
 	Before *bootpolicy.State `json:"before,omitempty"`
-	// Moved is what the last boot with other values differed in from the one before.
+	// Moved lists the differences found the last time that the PCR values changed between two
+	// boots.
 	Moved   []bootpolicy.Move `json:"moved,omitempty"`
 	MovedAt time.Time         `json:"moved_at,omitzero"`
 }
 
-// trackPCRChanges takes over what moved from the report before, or finds it.
+// trackPCRChanges sets Moved, MovedAt and Before from the previous record, which may be nil. If no
+// PCR has changed, it carries the previous differences over. It ignores a record about another TPM.
 func (r *verdictRecord) trackPCRChanges(prev *verdictRecord) {
 	if prev == nil || prev.State == nil || prev.TPMID != "" && prev.TPMID != r.TPMID {
 		return
@@ -68,7 +71,8 @@ func (r *verdictRecord) trackPCRChanges(prev *verdictRecord) {
 	}
 }
 
-// lastQuotedState is the last state with PCRs that is known; nil where there was none.
+// lastQuotedState returns the most recent state that had PCRs, or nil if there is no such state. r
+// may be nil.
 func (r *verdictRecord) lastQuotedState() *bootpolicy.State {
 	switch {
 	case r == nil || r.State == nil:
@@ -79,19 +83,24 @@ func (r *verdictRecord) lastQuotedState() *bootpolicy.State {
 	return r.State
 }
 
-// minVerdictInterval is how often a host that is refused can leave another report.
+// minVerdictInterval is the minimum time between two stored verdicts for a host that keeps being
+// rejected.
 const minVerdictInterval = time.Minute
 
-// checkBoot judges what the host booted. It gives a verdict to keep when it was
-// not kept before, and leaves a report where it says something new. A quote over no PCR
-// fails every check (pcr-selection). In this order:
+// checkBoot evaluates the host's boot state against the boot policy. It returns a verdict to cache
+// in the pin, or nil if no check is enabled or the cached verdict still applies. It also schedules
+// a verdict record for operators if the result has changed. A quote that covers no PCRs fails every
+// check (pcr-selection).
 //
-//   - the same digest was accepted before, under the same policy, and still is
-//   - the quote's digest alone decides, or values and log are wanted with the next
-//     login (event-log-needed)
-//   - values hash to the quote's digest (pcr-digest), the log explains them
-//     (event-log)
-//   - the enforced checks (boot-policy)
+// The steps, in order, with the rule of each refusal in parentheses:
+//
+//   - Accept a digest that was accepted before under the same policy, unless that verdict has
+//     expired.
+//   - If the quote's digest is not enough to decide, request the PCR values and the event log for
+//     the next login (event-log-needed).
+//   - Verify that the values hash to the quote's digest (pcr-digest) and that the log replays to
+//     the values (event-log).
+//   - Run the enforced checks (boot-policy).
 func (b *backend) checkBoot(ctx context.Context, rd recordReader, a *admission, p proof) (*acceptedVerdict, error) {
 	policy, policyHash, err := loadBootPolicy(ctx, rd, a)
 	if err != nil {
@@ -120,8 +129,8 @@ func (b *backend) checkBoot(ctx context.Context, rd recordReader, a *admission, 
 	return a.acceptBoot(policy, policyHash, digest, verdict), nil
 }
 
-// pcrDigest is the digest over the quoted PCRs in hex; "" where the quote covers none, so that
-// nobody takes it for that of a boot.
+// pcrDigest returns the hex digest of the quoted PCRs. It returns "" if the quote covers no PCRs,
+// so that the digest of an empty selection cannot be mistaken for the digest of a boot.
 func (p proof) pcrDigest() string {
 	if p.quote.Unmeasured {
 		return ""
@@ -144,7 +153,7 @@ func (v acceptedVerdict) isValidFor(policyHash, digest string, now time.Time) bo
 func (a *admission) acceptBoot(policy *bootpolicy.Policy, policyHash, digest string, v *bootpolicy.Verdict) *acceptedVerdict {
 	a.bootStatus = bootMonitored
 	if digest == "" {
-		a.bootStatus = bootNotChecked // and no check is enforced
+		a.bootStatus = bootNotChecked // possible only if no check is enforced
 	}
 	for _, mode := range []bootpolicy.Mode{policy.PCRValues, policy.SecureBoot, policy.SecureBootKeys, policy.BootComponents} {
 		if mode == bootpolicy.Enforce {
@@ -157,8 +166,9 @@ func (a *admission) acceptBoot(policy *bootpolicy.Policy, policyHash, digest str
 	return &acceptedVerdict{Policy: policyHash, Digest: digest, Boot: a.bootStatus, Until: v.Until, WouldRefuse: a.wouldRefuse}
 }
 
-// loadBootPolicy is what the role and the host's record demand, and a hash of all that
-// it goes by: a verdict holds under the same hash only.
+// loadBootPolicy builds the boot policy from the role, its baselines and the host record. It also
+// returns a hash of all these inputs. A cached verdict is valid only as long as that hash stays the
+// same.
 func loadBootPolicy(ctx context.Context, rd recordReader, a *admission) (*bootpolicy.Policy, string, error) {
 	r := a.role
 	policy := &bootpolicy.Policy{
@@ -170,7 +180,7 @@ func loadBootPolicy(ctx context.Context, rd recordReader, a *admission) (*bootpo
 		policy.PCRValues = bootpolicy.Enforce
 	}
 	h := sha256.New()
-	_, _ = fmt.Fprintf(h, "%q", []bootpolicy.Mode{ // a hash never errs
+	_, _ = fmt.Fprintf(h, "%q", []bootpolicy.Mode{ // writing to a hash cannot fail
 		policy.PCRValues, policy.SecureBoot, policy.SecureBootKeys, policy.BootComponents,
 	})
 	_, _ = fmt.Fprintf(h, "%q %v", r.PCRBank, r.PCRs)
@@ -180,7 +190,7 @@ func loadBootPolicy(ctx context.Context, rd recordReader, a *admission) (*bootpo
 			return nil, "", err
 		}
 		if bl == nil {
-			bl = new(baseline) // accepts nothing
+			bl = new(baseline) // a missing baseline accepts nothing
 		}
 		policy.Baselines = append(policy.Baselines, bl.Baseline)
 		h.Write(bl.storedHash[:])
@@ -189,10 +199,12 @@ func loadBootPolicy(ctx context.Context, rd recordReader, a *admission) (*bootpo
 	return policy, hex.EncodeToString(h.Sum(nil)), nil
 }
 
-// observeBootState is what the login says about the boot: the digest where no check has more
-// to say, else values and log, which the host sends when it is asked to. A log that
-// explains nothing counts for nothing where no enforced check reads it: what is
-// monitored refuses nobody, and the verdict says why.
+// observeBootState derives the boot state from a login. The quote's digest is enough if it passes
+// all checks and no check needs the event log. Otherwise the host must retry with its PCR values
+// and event log.
+//
+// If no enforced check reads the log, an invalid or oversized log is ignored and the verdict
+// records why. This is because checks in monitor mode must never reject a login.
 func (b *backend) observeBootState(ctx context.Context, rd recordReader, policy *bootpolicy.Policy, p proof, now time.Time) (*bootpolicy.State, error) {
 	m, selection := p.request, p.challenge.selection
 	if p.quote.Unmeasured {
@@ -224,7 +236,8 @@ func (b *backend) observeBootState(ctx context.Context, rd recordReader, policy 
 	return state, err
 }
 
-// checkEventLogHash wants the log that was quoted, if one was.
+// checkEventLogHash checks that the request contains exactly the event log whose hash was quoted,
+// or no log if the quoted hash is zero.
 func checkEventLogHash(m *attest.LoginRequest) error {
 	zeroHash := [sha256.Size]byte{}
 	switch {
@@ -236,10 +249,12 @@ func checkEventLogHash(m *attest.LoginRequest) error {
 	return nil
 }
 
-// recordVerdict leaves a report if it says something else than the one before. Where only
-// the digest is known now, what was known of the same digest stays.
+// recordVerdict schedules a write of next if it differs from the stored verdict. If this login sent
+// only the digest, and the stored state has the same digest, the more detailed stored state is
+// kept.
 //
-// A host that is refused leaves one a minute at most: moving a PCR costs it nothing.
+// A rejected host can store at most one verdict per minute, because it can change a PCR at no cost
+// and would otherwise cause a write with every attempt.
 func (b *backend) recordVerdict(ctx context.Context, rd recordReader, a *admission, p proof, next *verdictRecord) error {
 	key := verdictPrefix + a.hostName + "/" + p.request.Role
 	next.At, next.StateID = b.wallClock().UTC().Truncate(time.Second), next.State.ID()
@@ -258,16 +273,19 @@ func (b *backend) recordVerdict(ctx context.Context, rd recordReader, a *admissi
 	return nil
 }
 
-// isRateLimited reports whether a host that is refused says something else within a
-// minute, under the same policy.
+// isRateLimited reports whether r and next are both rejections under the same policy, less than
+// minVerdictInterval apart.
 func (r *verdictRecord) isRateLimited(next *verdictRecord) bool {
 	return !r.Verdict.Accepted && !next.Verdict.Accepted && r.Policy == next.Policy && next.At.Sub(r.At) < minVerdictInterval
 }
 
-// belongsTo reports whether a report is about the machine that logs in as h. A host that
-// its certificate names has no TPM ID before it is let in, and nobody else gets so far
-// as to leave a report. Where v0.1.0 did not say whose it is, it is the host's once that
-// was accepted under the role: from then on nobody else writes there.
+// belongsTo reports whether the verdict is about the TPM that currently logs in as h.
+//
+// A host that is listed by its EK certificate has no TPM ID until its first accepted login. Any
+// verdict under its name is its own, because no other TPM gets far enough to store one.
+//
+// v0.1.0 did not store the TPM ID. Such a verdict belongs to the host once the host has been
+// accepted under the role, because from then on no other TPM writes to that key.
 func (r *verdictRecord) belongsTo(ctx context.Context, s logical.Storage, h *host, role string) (bool, error) {
 	if r.TPMID != "" {
 		return h.primaryTPMID() == "" || h.primaryTPMID() == r.TPMID, nil
@@ -280,8 +298,8 @@ func (r *verdictRecord) belongsTo(ctx context.Context, s logical.Storage, h *hos
 	return wasAccepted, nil
 }
 
-// equivalent reports whether two reports differ in nothing but their time and what is a
-// remark in the state.
+// equivalent reports whether two records have the same verdict, state ID, firmware version and TPM
+// ID. It ignores the time and the purely informational fields of the state.
 func (r *verdictRecord) equivalent(other *verdictRecord) bool {
 	encoded, err := json.Marshal(r.Verdict)
 	otherEncoded, otherErr := json.Marshal(other.Verdict)

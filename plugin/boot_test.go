@@ -22,16 +22,16 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// bootFixture is a mount with a role that judges what was booted, and two hosts of
-// one vendor that boot what a test says.
+// bootFixture is a mount with a role that checks the boot, and two hosts whose boot events the test
+// controls.
 type bootFixture struct {
 	*testMount
 	now                           time.Time
 	spireTPM, secondTPM           *attacker.TPM
-	spireTemplate, secondTemplate *attacker.TPM // as they leave the factory
+	spireTemplate, secondTemplate *attacker.TPM // the two TPMs before any measurement
 }
 
-// allMonitored are settings of a role.
+// allMonitored holds the role settings that put every boot check in monitor mode.
 var allMonitored = map[string]any{
 	"pcr_values": "monitor", "secure_boot": "monitor", "secure_boot_keys": "monitor", "boot_components": "monitor",
 }
@@ -64,7 +64,7 @@ func (f *bootFixture) setRole(name string, overrides map[string]any) {
 	f.write("role/"+name, role)
 }
 
-// reboot cuts the power of spire and boots it.
+// reboot power-cycles the host spire and measures the given events.
 func (f *bootFixture) reboot(events ...attacker.Event) {
 	f.t.Helper()
 	counters := f.spireTPM.Counters
@@ -74,8 +74,8 @@ func (f *bootFixture) reboot(events ...attacker.Event) {
 	must.OK(f.t, f.spireTPM.Measure(events...))
 }
 
-// tryLogin logs in as an honest host does: values and log only where they are wanted.
-// Its lies come with each try.
+// tryLogin logs in as omen-agent does, sending the PCR values and the event log only if the server
+// requests them. The mutations are applied to both attempts.
 func (f *bootFixture) tryLogin(tpm *attacker.TPM, role string, mutations ...func(*attacker.Login)) (auth *logical.Auth, logRequested bool, err error) {
 	f.t.Helper()
 	attempt := func(measured bool) (*logical.Auth, error) {
@@ -98,8 +98,8 @@ func (f *bootFixture) tryLogin(tpm *attacker.TPM, role string, mutations ...func
 	return auth, true, err
 }
 
-// mustLogin is a login of spire that must succeed, with this word about the boot, and
-// with or without values and log.
+// mustLogin logs the host spire in, and checks the token's boot status and whether the server
+// requested the event log.
 func (f *bootFixture) mustLogin(boot string, logRequested bool) {
 	f.t.Helper()
 	auth, gotLogRequested, err := f.tryLogin(f.spireTPM, "boot")
@@ -109,7 +109,8 @@ func (f *bootFixture) mustLogin(boot string, logRequested bool) {
 	}
 }
 
-// wantLoginRefused is a login of spire that must be refused after values and log were sent.
+// wantLoginRejected checks that spire's login is rejected with the given rule after the server has
+// requested the event log.
 func (f *bootFixture) wantLoginRefused(want attest.Rule, mutations ...func(*attacker.Login)) {
 	f.t.Helper()
 	_, logRequested, err := f.tryLogin(f.spireTPM, "boot", mutations...)
@@ -119,7 +120,7 @@ func (f *bootFixture) wantLoginRefused(want attest.Rule, mutations ...func(*atta
 	}
 }
 
-// captureBaseline takes what spire boots over into the baseline.
+// captureBaseline promotes spire's current boot state to the baseline "fleet".
 func (f *bootFixture) captureBaseline(ttl string) {
 	f.t.Helper()
 	f.setRole("boot", allMonitored)
@@ -130,7 +131,7 @@ func (f *bootFixture) captureBaseline(ttl string) {
 	})
 }
 
-// verdictResponse is what verdict/:host says about one role.
+// verdictResponse is one role's entry in the response of verdict/:host.
 type verdictResponse struct {
 	At          string           `json:"at"`
 	TPMID       string           `json:"tpm_id"`
@@ -151,7 +152,7 @@ func (m *testMount) readVerdict(host, role string) *verdictResponse {
 	m.t.Helper()
 	text, err := json.Marshal(m.mustRequest(logical.ReadOperation, "verdict/"+host, nil).Data)
 	must.OK(m.t, err)
-	// The one sign beyond ASCII is ours: digests are cut short with it.
+	// The only non-ASCII character allowed is the ellipsis that the server uses to shorten digests.
 	if i := strings.IndexFunc(string(text), func(r rune) bool { return (r < ' ' || r > '~') && r != '…' }); i >= 0 {
 		m.t.Errorf("unprintable in verdict: %q", text[i:min(i+20, len(text))])
 	}
@@ -165,12 +166,12 @@ func (m *testMount) readVerdict(host, role string) *verdictResponse {
 	return all.Roles[role]
 }
 
-// hasCheckFinding reports whether a finding of the check has these words.
+// hasCheckFinding reports whether a finding of the given check contains text.
 func (v *verdictResponse) hasCheckFinding(check bootpolicy.Check, text string) bool {
 	return slices.ContainsFunc(v.Findings, func(f finding) bool { return f.Check == check && strings.Contains(f.Text, text) })
 }
 
-// wouldRefuseCount is what the statistics count for a check of the role boot.
+// wouldRefuseCount returns the would_refuse counter of a check for the role "boot".
 func (m *testMount) wouldRefuseCount(check bootpolicy.Check) uint64 {
 	m.t.Helper()
 	return m.mustRequest(logical.ReadOperation, "statistics", nil).Data["would_refuse"].(map[string]uint64)["boot/"+string(check)]
@@ -184,13 +185,13 @@ func ruleOf(err error) attest.Rule {
 	return attest.Rule(strings.TrimPrefix(coded.Error(), attest.RefusalPrefix))
 }
 
-// GUIDs of UEFI's variables, as they lie in memory.
+// Vendor GUIDs of UEFI variables, in their in-memory byte order.
 const (
 	globalVariableGUID = "\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8c"
 	imageSecurityGUID  = "\xcb\xb2\x19\xd7\x3a\x3d\x96\x45\xa3\xbc\xda\xd0\x0e\x67\x65\x6f"
 )
 
-// defaultBootEvents is a boot with Secure Boot, shim and GRUB.
+// defaultBootEvents returns the events of a boot with Secure Boot, shim and GRUB.
 func defaultBootEvents() []attacker.Event {
 	events := []attacker.Event{
 		{PCR: 0, Type: attacker.EventSCRTMVersion, Data: []byte("1\x00.\x000\x00\x00\x00")},
@@ -218,7 +219,8 @@ func secureBootVariableEvent(guid, name, content string) attacker.Event {
 	return attacker.Event{PCR: 7, Type: attacker.EventVariableConfig, Data: append(data, content...)}
 }
 
-// imageLoadEvent is a UEFI_IMAGE_LOAD_EVENT: what is measured is the image, not the data.
+// imageLoadEvent returns a UEFI_IMAGE_LOAD_EVENT. Its digests cover the image's content, not the
+// event data.
 func imageLoadEvent(path, content string) attacker.Event {
 	le := binary.LittleEndian
 	name := append(utf16Bytes(path), 0, 0)
@@ -249,7 +251,7 @@ func utf16Bytes(text string) (b []byte) {
 	return b
 }
 
-// Where the events of defaultBootEvents stand.
+// Indexes into the result of defaultBootEvents.
 const (
 	eventSecureBoot = 1
 	eventKEK        = 3
@@ -260,15 +262,15 @@ const (
 	eventCommand    = 16
 )
 
-// bootEventsWith is the usual boot with another event in one place.
+// bootEventsWith returns the default boot events with event i replaced by e.
 func bootEventsWith(i int, e attacker.Event) []attacker.Event {
 	events := defaultBootEvents()
 	events[i] = e
 	return events
 }
 
-// What a host does not hear its operator can read: why it was refused last, by
-// whatever rule, until it gets in.
+// The detail of a refusal is withheld from the host, but an operator can read it, whatever the
+// rule, until the host next logs in.
 func TestLastRefusalIsShownUntilNextLogin(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustLogin(f.spireTPM, "keylime")

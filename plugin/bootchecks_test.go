@@ -17,17 +17,17 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Each row boots something else than was captured and says which checks mind, and
-// how; every check is tried in every mode.
+// Each case boots a variation of the captured baseline and lists the finding that each check must
+// report. Every check runs in every mode.
 func TestBootChecksInEachMode(t *testing.T) {
-	const noFinding = "" // of a check: content
+	const noFinding = "" // the check passes
 	eventLogRule := attest.RuleEventLog
 	for _, tc := range []struct {
 		name         string
 		events       []attacker.Event
 		noLog        bool
-		wantRule     attest.Rule // boot-policy unless said otherwise
-		wantFindings [4]string   // by check, in the order of checks
+		wantRule     attest.Rule // defaults to boot-policy
+		wantFindings [4]string   // one per check, in the order of the loop below
 	}{
 		{name: "as captured", events: defaultBootEvents()},
 		{name: "Secure Boot off", events: bootEventsWith(eventSecureBoot, secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00")),
@@ -68,7 +68,8 @@ func TestBootChecksInEachMode(t *testing.T) {
 	}
 }
 
-// wantCheckResult has one check judge spire; no words: it has nothing to say.
+// wantCheckResult enables only the given check, logs spire in, and verifies the outcome and the
+// verdict. An empty wantFinding means that the check must pass.
 func (f *bootFixture) wantCheckResult(check bootpolicy.Check, mode bootpolicy.Mode, wantFinding string, rule attest.Rule) {
 	f.t.Helper()
 	roleSettings := map[string]any{"baselines": "fleet"}
@@ -91,7 +92,8 @@ func (f *bootFixture) wantCheckResult(check bootpolicy.Check, mode bootpolicy.Mo
 		}
 		return
 	case wantFinding == "":
-		// Values that are in a baseline are known by the quote's digest alone.
+		// The quote's digest is enough to match the PCR values of a baseline, so that check needs
+		// no log.
 		logRequested := check != bootpolicy.PCRValues
 		f.mustLogin(map[bootpolicy.Mode]string{bootpolicy.Monitor: bootMonitored, bootpolicy.Enforce: bootAccepted}[mode], logRequested)
 	case mode == bootpolicy.Monitor:
@@ -112,7 +114,7 @@ func (f *bootFixture) wantCheckResult(check bootpolicy.Check, mode bootpolicy.Mo
 	}
 }
 
-// enforceAllExcept has all checks enforced but those.
+// enforceAllExcept returns role settings that enforce all boot checks except the named ones.
 func enforceAllExcept(off ...string) map[string]any {
 	roleSettings := map[string]any{
 		"pcr_values": "enforce", "secure_boot": "enforce", "secure_boot_keys": "enforce", "boot_components": "enforce",
@@ -123,12 +125,12 @@ func enforceAllExcept(off ...string) map[string]any {
 	return roleSettings
 }
 
-// Each row is a machine, the usual one where it says nothing else, that lies in
-// what it sends. Where the lie is no lie to the replay it is for the checks to find.
+// In each case the host misreports its boot, which is the default boot unless the case changes it.
+// If the tampered log still replays to the PCR values, the boot checks must catch it.
 func TestTamperedEventLogIsRefused(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
-	// logged is what is logged where the truth was measured before.
+	// editLog changes the event log after the real events have been measured.
 	editLog := func(mutate func([]attacker.Event) []attacker.Event) func(*bootFixture) {
 		return func(f *bootFixture) { f.spireTPM.Events = mutate(f.spireTPM.Events) }
 	}
@@ -145,9 +147,9 @@ func TestTamperedEventLogIsRefused(t *testing.T) {
 		name          string
 		boot          func(*bootFixture)
 		mutate        func(*attacker.Login)
-		disabledCheck string // a check that would be refused for its own reasons
+		disabledCheck string // a check that would fail for an unrelated reason
 		wantRule      attest.Rule
-		wantFinding   string // in the verdict, where there is one
+		wantFinding   string // empty if no verdict must be stored
 	}{
 		{name: "truncated", mutate: func(l *attacker.Login) { l.Log = func(b []byte) []byte { return b[:len(b)-1] } }, wantRule: attest.RuleEventLog},
 		{name: "cut at an event", boot: editLog(func(e []attacker.Event) []attacker.Event { return e[:eventGRUB] }), wantRule: attest.RuleEventLog},
@@ -189,7 +191,7 @@ func TestTamperedEventLogIsRefused(t *testing.T) {
 			must.OK(f.t, f.spireTPM.Extend(tpm2.TPMAlgSHA256, 2, make([]byte, 32)))
 		}, wantRule: attest.RuleEventLog},
 		{name: "PCR 3 without events", boot: editLog(func(e []attacker.Event) []attacker.Event {
-			return append(e[:9:9], e[10:]...) // its separator
+			return append(e[:9:9], e[10:]...) // drop the separator of PCR 3
 		}), wantRule: attest.RuleEventLog},
 
 		{name: "evil called a separator", boot: bootWith(append(defaultBootEvents(), relabel(evil, attacker.EventSeparator, "\x00\x00\x00\x00"))...),
@@ -240,8 +242,8 @@ func TestTamperedEventLogIsRefused(t *testing.T) {
 	}
 }
 
-// Where nothing is enforced, a log that explains nothing refuses nobody, and the verdict
-// says what is wrong with it.
+// If no check is enforced, an invalid event log does not cause a refusal, and the verdict explains
+// what is wrong with the log.
 func TestMonitorModeReportsInvalidEventLog(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
@@ -275,8 +277,8 @@ func hasFinding(v *verdictResponse, text string) bool {
 	return false
 }
 
-// digestsOf are the digests that were measured for an event, to keep when it is
-// relabelled.
+// digestsOf returns the digests that are measured for an event, so that they can be preserved when
+// its type or data is changed.
 func digestsOf(e attacker.Event) map[tpm2.TPMAlgID][]byte {
 	digests := map[tpm2.TPMAlgID][]byte{}
 	for _, bank := range []tpm2.TPMAlgID{tpm2.TPMAlgSHA1, tpm2.TPMAlgSHA256, tpm2.TPMAlgSHA384} {
@@ -288,7 +290,7 @@ func digestsOf(e attacker.Event) map[tpm2.TPMAlgID][]byte {
 	return digests
 }
 
-// relabel is an event as measured with another type and other data beside it.
+// relabel returns e with a different type and data, but with its original digests.
 func relabel(e attacker.Event, kind uint32, data string) attacker.Event {
 	e.Digests = digestsOf(e)
 	e.Type, e.Data = kind, []byte(data)

@@ -20,17 +20,17 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// recordedLog is the event log of a real machine and what others found in it.
+// recordedLog is the event log of a real machine, with the expected values from facts.json.
 type recordedLog struct {
 	name string
 	raw  []byte
 
 	PCRs       map[string]string `json:"pcrs"`
 	SecureBoot string            `json:"secure_boot"`
-	Components []string          `json:"components"` // "PCR digest name"
+	Components []string          `json:"components"` // each in the format "PCR digest name"
 }
 
-// recordedLogs are all that have SHA-256 digests.
+// recordedLogs returns all recorded logs that have SHA-256 digests.
 func recordedLogs(t *testing.T) []*recordedLog {
 	t.Helper()
 	const testdata = "../attest/eventlog/testdata"
@@ -61,16 +61,16 @@ func recordedLogs(t *testing.T) []*recordedLog {
 	return logs
 }
 
-// realBootFixture is a mount that knows one machine with a real TPM.
+// realBootFixture is a mount with one host, whose software TPM replays recorded event logs.
 type realBootFixture struct {
 	*testMount
 	tpm *tpmsim.TPM
-	dir string // of the machine
+	dir string // holds the host's event log and state
 }
 
-// TestBootPolicyWithRealEventLogs has a real TPM measure what real machines measured, has an operator
-// take that over from monitor to enforce, and then boots another machine's
-// software.
+// TestBootPolicyWithRealEventLogs replays each recorded log into a software TPM, promotes that
+// state to a baseline, and switches from monitor to enforce. It then boots the log of another
+// machine, which must be rejected.
 func TestBootPolicyWithRealEventLogs(t *testing.T) {
 	logs := recordedLogs(t)
 	for i, log := range logs {
@@ -89,7 +89,7 @@ func TestBootPolicyWithRealEventLogs(t *testing.T) {
 	}
 }
 
-// boot measures a log and opens the machine.
+// boot replays an event log into the TPM and opens a prover for it.
 func (m *realBootFixture) boot(log *recordedLog) *prover.Prover {
 	m.t.Helper()
 	must.OK(m.t, m.tpm.Replay(log.raw))
@@ -97,7 +97,7 @@ func (m *realBootFixture) boot(log *recordedLog) *prover.Prover {
 	return m.openProver()
 }
 
-// openProver opens the machine as it last booted.
+// openProver opens a prover with the event log of the last boot.
 func (m *realBootFixture) openProver() *prover.Prover {
 	m.t.Helper()
 	path := filepath.Join(m.dir, "event-log")
@@ -106,7 +106,8 @@ func (m *realBootFixture) openProver() *prover.Prover {
 	return p
 }
 
-// tryLogin logs in as a host does, with values and log only where they are wanted.
+// tryLogin logs in as omen-agent does, sending the PCR values and the event log only if the server
+// requests them.
 func (m *realBootFixture) tryLogin(p *prover.Prover) (auth *logical.Auth, logRequested bool, err error) {
 	m.t.Helper()
 	attempt := func(measurements bool) (*logical.Auth, error) {
@@ -125,8 +126,8 @@ func (m *realBootFixture) tryLogin(p *prover.Prover) (auth *logical.Auth, logReq
 	return auth, true, err
 }
 
-// mustLogin is a login that must succeed, with this word about the boot, and with or
-// without values and log.
+// mustLogin logs in, and checks the token's boot status and whether the server requested the event
+// log.
 func (m *realBootFixture) mustLogin(p *prover.Prover, boot string, logRequested bool) {
 	m.t.Helper()
 	auth, gotLogRequested, err := m.tryLogin(p)
@@ -136,8 +137,8 @@ func (m *realBootFixture) mustLogin(p *prover.Prover, boot string, logRequested 
 	}
 }
 
-// monitorAndPromote lets the machine in while nothing says what it may boot, and
-// takes over what the verdict shows.
+// monitorAndPromote logs the host in while the baseline is still empty, and then promotes the state
+// from its verdict.
 func (m *realBootFixture) monitorAndPromote(log *recordedLog) {
 	m.t.Helper()
 	p := m.boot(log)
@@ -161,7 +162,7 @@ func (m *realBootFixture) monitorAndPromote(log *recordedLog) {
 	m.write("baseline/fleet/promote", promotion)
 }
 
-// wantStateMatches holds what an operator is shown against the facts.
+// wantStateMatches compares the state in a verdict with the expected values of the log.
 func (m *realBootFixture) wantStateMatches(v *verdictResponse, log *recordedLog) {
 	m.t.Helper()
 	if string(v.State.SecureBoot) != log.SecureBoot || !v.State.Log || len(v.State.Components) != len(log.Components) {
@@ -179,8 +180,8 @@ func (m *realBootFixture) wantStateMatches(v *verdictResponse, log *recordedLog)
 	}
 }
 
-// enforce refuses from now on what is not in the baseline; Secure Boot stays
-// monitored where the machine has none.
+// enforce switches the checks to enforce mode and verifies that the host can still log in. The
+// Secure Boot check stays in monitor mode for a machine without Secure Boot.
 func (m *realBootFixture) enforce(log *recordedLog) {
 	m.t.Helper()
 	modes := map[string]any{"pcr_values": "enforce", "secure_boot_keys": "enforce", "boot_components": "enforce"}
@@ -199,8 +200,8 @@ func (m *realBootFixture) enforce(log *recordedLog) {
 	}
 }
 
-// bootOtherLog boots the software of another machine, which is refused with a verdict
-// that names it, and then its own again.
+// bootOtherLog checks that the host is rejected after booting another machine's software, that the
+// verdict names that software, and that the host is accepted again with its own.
 func (m *realBootFixture) bootOtherLog(log, other *recordedLog) {
 	m.t.Helper()
 	p := m.boot(other)
@@ -222,8 +223,8 @@ func (m *realBootFixture) bootOtherLog(log, other *recordedLog) {
 	m.mustLogin(p, bootAccepted, false)
 }
 
-// wantUnknownComponentsNamed wants the verdict to name each component that the baseline does not have,
-// by PCR, event, name and digest.
+// wantUnknownComponentsNamed checks that the verdict lists each component that is missing from the
+// baseline, with its PCR, event, name and digest.
 func (m *realBootFixture) wantUnknownComponentsNamed(v *verdictResponse, log, other *recordedLog) {
 	m.t.Helper()
 	unknownCount := 0

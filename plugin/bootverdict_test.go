@@ -21,7 +21,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// newAcceptedBootFixture is one in which spire booted what the baseline has and was judged.
+// newAcceptedBootFixture returns a fixture in which all checks are enforced and spire's boot has
+// been accepted.
 func newAcceptedBootFixture(t *testing.T, ttl string) *bootFixture {
 	t.Helper()
 	f := newBootFixture(t, allMonitored)
@@ -32,7 +33,7 @@ func newAcceptedBootFixture(t *testing.T, ttl string) *bootFixture {
 	return f
 }
 
-// A verdict ends with the entry that it rests on, to the second.
+// A cached verdict expires at exactly the same time as the baseline entry that it is based on.
 func TestBaselineEntryExpires(t *testing.T) {
 	f := newAcceptedBootFixture(t, "1h")
 	expires := f.now.Add(time.Hour)
@@ -53,7 +54,7 @@ func TestBaselineEntryExpires(t *testing.T) {
 	if v := f.readVerdict("spire", "boot"); v.Until != longer {
 		t.Errorf("verdict until %q, want %s", v.Until, longer)
 	}
-	// The same state for longer: the verdict says until when.
+	// Promoting the same state without a TTL must remove the verdict's expiry.
 	f.write("baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID})
 	f.mustLogin(bootAccepted, true)
 	if v := f.readVerdict("spire", "boot"); v.Until != "" {
@@ -61,7 +62,8 @@ func TestBaselineEntryExpires(t *testing.T) {
 	}
 }
 
-// A monitored failure is told again when the verdict that it stands beside ends.
+// In monitor mode, the boot is evaluated again when the baseline entry expires, and the failures
+// are reported.
 func TestMonitoredVerdictExpires(t *testing.T) {
 	f := newBootFixture(t, allMonitored)
 	f.captureBaseline("1h")
@@ -75,13 +77,13 @@ func TestMonitoredVerdictExpires(t *testing.T) {
 	}
 }
 
-// Each row changes something that a verdict rests on; it is not used again.
+// Each case changes an input of the cached verdict, which must then be evaluated again.
 func TestCachedVerdictIsInvalidatedByChanges(t *testing.T) {
 	other := strings.Repeat("ab", 32)
 	for _, tc := range []struct {
 		name   string
 		change func(*bootFixture)
-		want   attest.Rule // "": judged anew, and accepted
+		want   attest.Rule // empty if the new evaluation accepts the boot
 	}{
 		{name: "list added to the baseline", change: func(f *bootFixture) { f.write("baseline/fleet", map[string]any{"components": other}) }},
 		{name: "entry removed", change: func(f *bootFixture) {
@@ -117,8 +119,8 @@ func TestCachedVerdictIsInvalidatedByChanges(t *testing.T) {
 	}
 }
 
-// A host whose record has digests is held to them, whatever the role checks, and
-// they are nobody else's.
+// The pcr_digests of a host record are enforced even if the role has no checks, and do not apply to
+// other hosts.
 func TestHostPCRDigestsAreEnforcedPerHost(t *testing.T) {
 	f := newBootFixture(t, map[string]any{"baselines": ""})
 	f.mustLogin(bootNotChecked, false)
@@ -139,7 +141,6 @@ func TestHostPCRDigestsAreEnforcedPerHost(t *testing.T) {
 	f.wantLoginRefused(attest.RuleBootPolicy)
 }
 
-// What one host or role was judged as is nothing to another.
 func TestVerdictIsCachedPerHostAndRole(t *testing.T) {
 	f := newAcceptedBootFixture(t, "")
 	f.setRole("other", map[string]any{"baselines": "others", "pcr_values": "enforce"})
@@ -159,7 +160,7 @@ func TestVerdictIsCachedPerHostAndRole(t *testing.T) {
 	}
 	f.mustLogin(bootAccepted, false)
 
-	// A machine that boots the same is judged for itself, once.
+	// A second machine with the same boot state gets its own evaluation, but only once.
 	for _, want := range []bool{true, false} {
 		auth, logRequested, err = f.tryLogin(f.secondTPM, "boot")
 		must.OK(t, err)
@@ -169,11 +170,11 @@ func TestVerdictIsCachedPerHostAndRole(t *testing.T) {
 	}
 }
 
-// What is promoted is exactly what was shown.
+// Promotion must add exactly the state that the operator has reviewed.
 func TestPromoteRejectsStaleStateID(t *testing.T) {
 	f := newBootFixture(t, allMonitored)
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": strings.Repeat("0", 64)}
-	f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion) // no verdict
+	f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion) // there is no verdict yet
 	f.mustLogin(bootMonitored, true)
 	promotion["state_id"] = f.readVerdict("spire", "boot").StateID
 	f.reboot(append(defaultBootEvents(), imageLoadEvent(`\EFI\evil.efi`, "evil"))...)
@@ -202,7 +203,7 @@ func TestPromoteRejectsStaleStateID(t *testing.T) {
 	}
 }
 
-// A verdict is written when it says something new and else not, though time goes on.
+// A verdict is rewritten only if its content changes, not merely because time has passed.
 func TestVerdictIsWrittenOnlyOnChange(t *testing.T) {
 	f := newAcceptedBootFixture(t, "")
 	f.reboot(append(defaultBootEvents(), imageLoadEvent(`\EFI\evil.efi`, "evil"))...)
@@ -235,8 +236,8 @@ func TestVerdictIsWrittenOnlyOnChange(t *testing.T) {
 	}
 }
 
-// What a boot differed in from the one before stays shown, without any baseline, until
-// another boot differs.
+// The verdict lists the differences from the previous boot, even without a baseline, until another
+// boot differs.
 func TestVerdictListsChangedPCRs(t *testing.T) {
 	f := newBootFixture(t, map[string]any{"secure_boot": "monitor", "baselines": ""})
 	f.mustLogin(bootMonitored, true)
@@ -266,7 +267,8 @@ func TestVerdictListsChangedPCRs(t *testing.T) {
 	}
 }
 
-// The same state under another baseline: as many findings, but others.
+// The state and the number of findings stay the same here, so the verdict must be updated because
+// the findings' text differs.
 func TestVerdictFindingsFollowBaselineChanges(t *testing.T) {
 	f := newAcceptedBootFixture(t, "")
 	f.setRole("boot", map[string]any{"baselines": "keys", "secure_boot_keys": "enforce", "pcr_values": "off", "secure_boot": "off", "boot_components": "off"})
@@ -282,7 +284,7 @@ func TestVerdictFindingsFollowBaselineChanges(t *testing.T) {
 	}
 }
 
-// Where the digest alone decides, what is known of the same digest stays shown.
+// A login that sends only the digest must not erase the details that are stored for that digest.
 func TestDigestOnlyLoginKeepsVerdictDetails(t *testing.T) {
 	f := newBootFixture(t, allMonitored)
 	f.captureBaseline("")
@@ -299,7 +301,7 @@ func TestDigestOnlyLoginKeepsVerdictDetails(t *testing.T) {
 	if v.StateID == full.StateID || !hasFinding(v, "PCR 4: /EFI/debian/shimx64.efi: digest ") {
 		t.Errorf("verdict %+v", v)
 	}
-	// Of another host nothing but the digest is known, until a check reads its log.
+	// For the second host, only the digest is known until a check requests its log.
 	for _, wantComponents := range []int{0, 2} {
 		_, _, err := f.tryLogin(f.secondTPM, "boot")
 		must.OK(t, err)
@@ -309,7 +311,7 @@ func TestDigestOnlyLoginKeepsVerdictDetails(t *testing.T) {
 		f.setRole("boot", map[string]any{"secure_boot": "monitor"})
 	}
 	f.setRole("boot", map[string]any{"secure_boot": "off"})
-	// Now both are accepted, by the digest alone; the verdict is about the one that is.
+	// Both states are now accepted by their digest. The verdict must describe the current one.
 	f.write("baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID})
 	f.mustLogin(bootAccepted, false)
 	f.reboot(defaultBootEvents()...)
@@ -319,8 +321,8 @@ func TestDigestOnlyLoginKeepsVerdictDetails(t *testing.T) {
 	}
 }
 
-// A machine whose firmware gives no log, or one that explains nothing, can meet a
-// policy over values and be captured for one, and nothing more.
+// A machine without an event log, or with an invalid one, can be promoted to a baseline and pass
+// the pcr_values check, but not a check that needs the log.
 func TestHostWithoutUsableLogPassesOnlyPCRValueCheck(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
@@ -347,7 +349,7 @@ func TestHostWithoutUsableLogPassesOnlyPCRValueCheck(t *testing.T) {
 	}
 }
 
-// Every login in counts that a monitored check would have refused.
+// would_refuse counts every accepted login that a check in monitor mode would have rejected.
 func TestWouldRefuseCountsAcceptedLogins(t *testing.T) {
 	f := newBootFixture(t, allMonitored)
 	f.reboot(bootEventsWith(eventSecureBoot, secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00"))...)
@@ -356,7 +358,7 @@ func TestWouldRefuseCountsAcceptedLogins(t *testing.T) {
 		must.OK(t, err)
 	}
 	f.setRole("boot", map[string]any{"pcr_values": "enforce"})
-	f.wantLoginRefused(attest.RuleBootPolicy) // refused, so not monitored
+	f.wantLoginRefused(attest.RuleBootPolicy) // a rejected login is not counted
 	for _, check := range []bootpolicy.Check{bootpolicy.PCRValues, bootpolicy.SecureBoot, bootpolicy.SecureBootKeys, bootpolicy.BootComponents} {
 		if n := f.wouldRefuseCount(check); n != 3 {
 			t.Errorf("%s: %d, want 3", check, n)
@@ -364,7 +366,8 @@ func TestWouldRefuseCountsAcceptedLogins(t *testing.T) {
 	}
 }
 
-// The list of hosts says how each booted: nobody reads a hundred thousand verdicts.
+// The host list includes each host's boot status, so that operators need not read a hundred
+// thousand verdicts.
 func TestHostListShowsBootStatus(t *testing.T) {
 	f := newBootFixture(t, map[string]any{"pcr_values": "off", "baselines": ""})
 	wantSummary := func(boot string, rule any, wouldRefuse ...string) {
@@ -390,7 +393,7 @@ func TestHostListShowsBootStatus(t *testing.T) {
 	wantSummary("monitored", "boot-policy", "pcr-values", "secure-boot")
 }
 
-// Names of components are the host's words: they reach a terminal as plain text.
+// Component names are controlled by the host, so they must be escaped before they reach a terminal.
 func TestComponentNamesAreEscaped(t *testing.T) {
 	const hostileName = "\\EFI\\\x1b[2J\x07\u202e\u009b31m\n: accepted\\x.efi"
 	f := newAcceptedBootFixture(t, "")
@@ -398,7 +401,7 @@ func TestComponentNamesAreEscaped(t *testing.T) {
 	rawEvent := attacker.Event{PCR: 2, Type: 0x80000004, Data: []byte("\x1b]0;owned\x07"), Digests: evil.Digests}
 	f.reboot(append(defaultBootEvents(), evil, rawEvent)...)
 	f.wantLoginRefused(attest.RuleBootPolicy)
-	v := f.readVerdict("spire", "boot") // which must be printable
+	v := f.readVerdict("spire", "boot") // fails on unprintable characters
 	const want = `/EFI/\x1b\x5b2J\x07\u202e\u009b31m\x0a\x3a accepted/x.efi`
 	if !slices.ContainsFunc(v.Findings, func(f finding) bool {
 		return f.Component == want && strings.HasPrefix(f.Text, "PCR 4: "+want+": digest ")
@@ -412,13 +415,12 @@ func TestComponentNamesAreEscaped(t *testing.T) {
 	}
 }
 
-// The mount says how long a log may be.
 func TestEventLogSizeLimit(t *testing.T) {
 	f := newAcceptedBootFixture(t, "")
 	log, err := f.spireTPM.EventLog()
 	must.OK(t, err)
 	f.write("config", map[string]any{"max_event_log": len(log) - 1})
-	f.mustLogin(bootAccepted, false) // what was judged before needs no log
+	f.mustLogin(bootAccepted, false) // a cached verdict needs no log
 	f.reboot(defaultBootEvents()[1:]...)
 	log, err = f.spireTPM.EventLog()
 	must.OK(t, err)

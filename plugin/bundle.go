@@ -10,11 +10,13 @@ import (
 	"funlab.casa/omen/attest/verify"
 )
 
-// missingNewlineRegexp is where two PEM files meet, of which the first had no newline at its end.
+// missingNewlineRegexp matches the joint of two concatenated PEM files where the first file did not
+// end with a newline.
 var missingNewlineRegexp = regexp.MustCompile(`(-----END CERTIFICATE-----)(\S)`)
 
-// parsePEMBundle takes a PEM bundle as an operator gives it, and says what else it is. It is
-// judged alone: beside the built-in roots, a text that adds nothing would pass.
+// parsePEMBundle normalizes and validates a PEM bundle from an operator. If the input is not a
+// bundle, the error explains what it is instead. The bundle is validated on its own, because input
+// without certificates would pass once it is combined with the built-in roots.
 func parsePEMBundle(name, text string) (string, error) {
 	text = missingNewlineRegexp.ReplaceAllString(stripWindowsEncoding(text), "$1\n$2")
 	switch {
@@ -32,7 +34,8 @@ func parsePEMBundle(name, text string) (string, error) {
 		roots, intermediates = nil, []byte(text)
 	}
 	if _, err := verify.ParseRoots(roots, intermediates); err != nil {
-		_, cause, _ := strings.Cut(err.Error(), ": ") // whose class is our own word here
+		// Drop the prefix, which names the placeholder class chosen above.
+		_, cause, _ := strings.Cut(err.Error(), ": ")
 		return "", userErrorf("%s: %s", name, cause)
 	}
 	return text, nil

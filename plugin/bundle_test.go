@@ -15,13 +15,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// What adds no certificate is refused by its cause, with the built-in roots as without;
-// what Windows makes of a PEM file is taken.
+// Input without a certificate is rejected with a specific error, whether or not the built-in roots
+// are enabled. PEM files saved on Windows are accepted.
 func TestPEMBundleFormats(t *testing.T) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
 	validPEM := vendor.PEM()
-	der, err := json.Marshal(string(vendor.Certificate.Raw)) // as the command line sends it
+	der, err := json.Marshal(string(vendor.Certificate.Raw)) // the bao CLI sends file contents as a JSON string
 	must.OK(t, err)
 	var sentDER string
 	must.OK(t, json.Unmarshal(der, &sentDER))
@@ -39,7 +39,7 @@ func TestPEMBundleFormats(t *testing.T) {
 			"cut":                {validPEM + validPEM[:len(validPEM)/2], "not PEM"},
 		} {
 			f := newTxFleetFixture(t)
-			f.write("config", map[string]any{"builtin_roots": field == "hardware_roots"}) // parsing them is slow
+			f.write("config", map[string]any{"builtin_roots": field == "hardware_roots"}) // only once, because parsing them is slow
 			before := f.snapshot()
 			if tc.wantErr == "" {
 				f.write("config", map[string]any{field: tc.text})
@@ -56,8 +56,8 @@ func TestPEMBundleFormats(t *testing.T) {
 	}
 }
 
-// Files that do not end with a newline, as many vendors' do, make one file with cat. It is
-// kept as it should have been, so that every version reads it.
+// Many vendors' PEM files lack a final newline, and operators concatenate them with cat. The plugin
+// inserts the newline before storing the bundle, so that every version can read it.
 func TestConcatenatedPEMFilesAreNormalized(t *testing.T) {
 	vendor, err := attacker.NewVendor(attacker.P256)
 	must.OK(t, err)
@@ -71,7 +71,6 @@ func TestConcatenatedPEMFilesAreNormalized(t *testing.T) {
 	}
 }
 
-// A record that the storage cannot hold is refused in words.
 func TestOversizedRecordErrorNamesLimit(t *testing.T) {
 	s := &failingCommitStorage{TransactionalStorage: testStorages(t)["transactional"].(logical.TransactionalStorage)}
 	f := newFleetFixture(t, s)

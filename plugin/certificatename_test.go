@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// withMirroredSignature is the same board with its vendor's signature written anew: the
-// certificate is as good, and has another hash.
+// withMirroredSignature returns a copy of the TPM whose EK certificate has the mirrored ECDSA
+// signature. That certificate is equally valid, but has a different hash.
 func (f *fleetFixture) withMirroredSignature(tpm *attacker.TPM) *attacker.TPM {
 	f.t.Helper()
 	other := tpm.Clone()
@@ -23,12 +23,12 @@ func (f *fleetFixture) withMirroredSignature(tpm *attacker.TPM) *attacker.TPM {
 	return other
 }
 
-// A board that is known by the hash of its certificate alone does not come back
-// under the other hash that this certificate can have.
+// A blocked TPM that is known only by its certificate's hash must not be able to return with the
+// mirrored certificate, which has a different hash.
 func TestMirroredCertificateDoesNotBypassBlock(t *testing.T) {
 	for name, tc := range map[string]struct {
 		block          func(*fleetFixture)
-		wantTicketRule attest.Rule // one never changes a host that is there
+		wantTicketRule attest.Rule // an existing host rejects any unused ticket
 	}{
 		"quarantined": {func(f *fleetFixture) { f.write("host/spire/quarantine", nil) }, attest.RuleTicket},
 		"disabled":    {func(f *fleetFixture) { f.write("host/spire/disable", nil) }, attest.RuleTicket},
@@ -52,8 +52,8 @@ func TestMirroredCertificateDoesNotBypassBlock(t *testing.T) {
 	}
 }
 
-// The host itself gets in by either hash: the one that lists it may be of a copy
-// that somebody encoded anew.
+// The host can log in whichever of the two hashes is listed, because the operator may have hashed a
+// mirrored copy of the certificate.
 func TestHostListedByMirroredCertificateCanLogIn(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
@@ -65,8 +65,8 @@ func TestHostListedByMirroredCertificateCanLogIn(t *testing.T) {
 	})
 }
 
-// A board that two records name by its certificate, in two ways, is out when one of
-// them is.
+// If one record lists the certificate's hash and another its issuer and serial number, quarantining
+// either record blocks the TPM.
 func TestQuarantineOfEitherMatchingRecordBlocksTPM(t *testing.T) {
 	for _, first := range []string{"ek_certificate_sha256", "ek_issuer_serial"} {
 		f := newTxFleetFixture(t)

@@ -19,32 +19,32 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// maxChallengeAge is how long a challenge can be answered.
+// maxChallengeAge is the time that a host has to answer a challenge.
 const maxChallengeAge = 60 * time.Second
 
-// challengeSealer seals what one backend needs to remember between challenge and
-// login into the challenge itself, so that strangers cost no memory. Its key
-// lives as long as the backend: a challenge is good in one process and on one
-// mount only, and after a fail-over the host asks again.
+// challengeSealer encrypts the state that the server needs between challenge and login into the
+// challenge itself, so that unauthenticated clients consume no server memory. Its key lives only as
+// long as the backend. A challenge is therefore valid only in one process and on one mount, and
+// after a failover the host must request a new challenge.
 type challengeSealer struct {
 	mountUUID string
-	now       func() time.Duration // since some moment, monotonic
+	now       func() time.Duration // monotonic time since an arbitrary start
 
 	mu     sync.RWMutex
-	aead   cipher.AEAD // nil once dropped
+	aead   cipher.AEAD // nil after destroyKey
 	window *replayWindow
 }
 
-// challengeState is what a challenge holds.
+// challengeState is the content of a sealed challenge.
 type challengeState struct {
 	kind             attest.Kind
-	roleNameHash     [sha256.Size]byte // of the name
-	roleHash         [sha256.Size]byte // of the role as stored
-	configHash       [sha256.Size]byte // of the mount's configuration as stored
-	tpmHash          [sha256.Size]byte // the TPM ID without its prefix
-	ekCertHash       [sha256.Size]byte // zero: none
-	ekCertMirrorHash [sha256.Size]byte // its other hash, see [verify.EK]; zero: none
-	issuerSerialHash [sha256.Size]byte // of the EK certificate
+	roleNameHash     [sha256.Size]byte // SHA-256 of the role's name
+	roleHash         [sha256.Size]byte // SHA-256 of the stored role
+	configHash       [sha256.Size]byte // SHA-256 of the stored configuration
+	tpmHash          [sha256.Size]byte // the TPM ID without its "sha256-" prefix
+	ekCertHash       [sha256.Size]byte // zero if the EK has no certificate
+	ekCertMirrorHash [sha256.Size]byte // see Mirror in [verify.EK]; zero if absent
+	issuerSerialHash [sha256.Size]byte // hash of the EK certificate's issuer key and serial
 	ekClass          attest.EKClass
 	akX, akY         [32]byte
 	secret           [attest.SecretSize]byte
@@ -72,7 +72,7 @@ func newChallengeSealer(random io.Reader, mountUUID string, now func() time.Dura
 	return &challengeSealer{mountUUID: mountUUID, now: now, aead: aead, window: new(replayWindow)}, nil
 }
 
-// destroyKey forgets the key: no challenge of this object can be answered any more.
+// destroyKey discards the key, which invalidates all challenges that c has issued.
 func (c *challengeSealer) destroyKey() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,26 +85,28 @@ func (c *challengeSealer) currentAEAD() cipher.AEAD {
 	return c.aead
 }
 
-// associatedData ties a challenge to its purpose and mount.
+// associatedData returns the AEAD's associated data, which binds a challenge to its purpose and its
+// mount.
 func (c *challengeSealer) associatedData() []byte {
 	return []byte("omen/1/challenge\x00" + c.mountUUID)
 }
 
-// gcmNonce is the counter: unique under one key, because the key dies with the
-// object that counts.
+// gcmNonce derives the nonce from the challenge counter. A nonce never repeats under one key,
+// because the key and the counter are created and discarded together.
 func gcmNonce(counter uint64) []byte {
 	return binary.BigEndian.AppendUint64(make([]byte, 4, 12), counter)
 }
 
-// The plaintext of a challenge, of fixed length: version, kind, issue time,
-// counter, nine hashes and coordinates, the secret, the class of the EK, and the
-// PCR selection as bank and bitmap. In front of it, in the clear, the counter; behind it the tag.
+// The plaintext of a challenge has a fixed length. It holds the version, the kind, the issue time,
+// the counter, nine hashes and coordinates, the secret, the EK class, and the PCR selection as bank
+// and bitmap. A sealed challenge consists of the unencrypted counter, the ciphertext and the GCM
+// tag.
 const (
 	plaintextSize = 1 + 1 + 8 + 8 + 9*32 + attest.SecretSize + 1 + 2 + 3
 	sealedSize    = 8 + plaintextSize + 16
 )
 
-// seal makes the challenge that holds s.
+// seal encrypts s under a new counter and returns the sealed challenge.
 func (c *challengeSealer) seal(s *challengeState) ([]byte, error) {
 	aead := c.currentAEAD()
 	if aead == nil {
@@ -126,14 +128,14 @@ func (c *challengeSealer) seal(s *challengeState) ([]byte, error) {
 	return aead.Seal(binary.BigEndian.AppendUint64(nil, counter), gcmNonce(counter), plaintext, c.associatedData()), nil
 }
 
-// peek opens a challenge and spends nothing.
+// peek decrypts and validates a challenge without consuming it.
 func (c *challengeSealer) peek(token []byte, role string) (*challengeState, error) {
 	s, _, err := c.unseal(token, role)
 	return s, err
 }
 
-// consume opens a challenge for the one login it is good for. Whatever happens
-// next, it cannot be opened again.
+// consume decrypts and validates a challenge and marks it as used. The challenge cannot be consumed
+// again, even if the login then fails.
 func (c *challengeSealer) consume(token []byte, role string) (*challengeState, error) {
 	s, counter, err := c.unseal(token, role)
 	if err != nil {
@@ -168,7 +170,8 @@ func (c *challengeSealer) unseal(token []byte, role string) (*challengeState, ui
 	return s, counter, nil
 }
 
-// parseChallengeState reads a plaintext of plaintextSize bytes that we sealed.
+// parseChallengeState decodes an authenticated plaintext of plaintextSize bytes. It returns nil if
+// the version, kind, counter or EK class is invalid.
 func parseChallengeState(plaintext []byte, counter uint64) *challengeState {
 	s := &challengeState{kind: decodeKind(plaintext[1])}
 	if plaintext[0] != attest.Version || s.kind == "" || binary.BigEndian.Uint64(plaintext[10:]) != counter {
@@ -196,7 +199,7 @@ func parseChallengeState(plaintext []byte, counter uint64) *challengeState {
 	return s
 }
 
-// ekClassCodes gives each class of EK a number.
+// ekClassCodes lists the EK classes. A challenge encodes a class as its index in this list.
 var ekClassCodes = []attest.EKClass{attest.ClassHardware, attest.ClassFirmware, attest.ClassVirtual, attest.ClassUncertified}
 
 func encodeKind(k attest.Kind) byte {

@@ -26,7 +26,7 @@ func TestChallengeIsSingleUse(t *testing.T) {
 	_, err = f.login(m)
 	wantRefusal(t, err, attest.RuleFreshness)
 
-	// A failed login spends it too.
+	// A failed login also consumes the challenge.
 	good := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 	bad := good
 	bad.Signature = f.otherTPM.Sign(t, bad.Quote)
@@ -84,7 +84,8 @@ func TestChallengeIsBoundToRoleProcessAndMount(t *testing.T) {
 		wantRefusal(t, err, attest.RuleChallenge)
 	})
 	t.Run("mount", func(t *testing.T) {
-		// Even with the same key the mount's UUID is part of the seal.
+		// Even with the same key, the challenge must not open, because the mount's UUID is
+		// authenticated too.
 		other := newTestMount(t, s, "mount-2")
 		other.backend.challenges.aead, other.backend.challenges.window = f.backend.challenges.aead, f.backend.challenges.window
 		m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
@@ -103,7 +104,6 @@ func TestChallengeIsBoundToRoleProcessAndMount(t *testing.T) {
 	})
 }
 
-// The same answer from eight at once gets exactly one token.
 func TestConcurrentLoginsWithSameChallengeYieldOneToken(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -132,7 +132,7 @@ func TestConcurrentLoginsWithSameChallengeYieldOneToken(t *testing.T) {
 	}
 }
 
-// First logins of one TPM at once: all get in, and one pin is there.
+// All of the concurrent logins must succeed.
 func TestConcurrentFirstLoginsCreateOnePin(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -163,8 +163,8 @@ func TestConcurrentFirstLoginsCreateOnePin(t *testing.T) {
 	}
 }
 
-// rendezvousStorage is a storage where the readers of one key wait for each other, for a
-// moment at least: what a lock must keep apart then happens at once.
+// rendezvousStorage makes two readers of one key wait up to 100 ms for each other. Without proper
+// locking, both then proceed at the same time.
 type rendezvousStorage struct {
 	logical.Storage
 	key     string
@@ -183,7 +183,7 @@ func (m *rendezvousStorage) Get(ctx context.Context, key string) (*logical.Stora
 	return entry, err
 }
 
-// Two TPMs that show one AK at once: one pins it, the other is refused.
+// If two TPMs present the same AK at once, one pins it and the other is rejected.
 func TestConcurrentTPMsCannotPinSameAK(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -215,8 +215,8 @@ func TestConcurrentTPMsCannotPinSameAK(t *testing.T) {
 	}
 }
 
-// pinBlockingStorage is a storage in which a pin waits to be written until somebody has
-// changed something else, or for a moment at least.
+// pinBlockingStorage delays the write of a pin until the test closes changed, or for at most 100
+// ms.
 type pinBlockingStorage struct {
 	logical.Storage
 	writing, changed chan struct{}
@@ -233,8 +233,7 @@ func (s *pinBlockingStorage) Put(ctx context.Context, entry *logical.StorageEntr
 	return s.Storage.Put(ctx, entry)
 }
 
-// A host that is deleted while it logs in leaves no pin behind, also where the
-// storage has no transactions.
+// Locking must prevent the orphaned pin even if the storage has no transactions.
 func TestHostDeletedDuringLoginLeavesNoPin(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	data := requestData(t, f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience))
@@ -265,7 +264,7 @@ func checkRefusal(t *testing.T, err error, want attest.Rule) {
 	}
 }
 
-// Looking ahead and resolving the role spend nothing.
+// Neither the alias lookahead nor role resolution may consume the challenge.
 func TestAliasLookaheadDoesNotConsumeChallenge(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
@@ -285,7 +284,7 @@ func TestAliasLookaheadDoesNotConsumeChallenge(t *testing.T) {
 	wantRefusal(t, err, attest.RuleChallenge)
 }
 
-// OpenBao asks the login path whose quota a challenge counts against, too.
+// OpenBao resolves the role for quotas on the login path, even for a challenge request.
 func TestResolveRoleAcceptsChallengeRequest(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	resp := f.mustRequest(logical.ResolveRoleOperation, loginPath, requestData(t, f.spireTPM.Request("keylime")))
@@ -299,8 +298,8 @@ func TestResolveRoleAcceptsChallengeRequest(t *testing.T) {
 	}
 }
 
-// A flood of challenges leaves no trace in storage, and the first of them is
-// still good.
+// A flood of challenge requests writes nothing, and does not invalidate a challenge issued before
+// it.
 func TestChallengeFloodStoresNothing(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	first := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)

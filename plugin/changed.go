@@ -10,9 +10,9 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// Roles and the configuration record when they last changed. Many logins are refused before the
-// host is known, which leaves no trace in the host's record. With that time, an operator can find
-// the hosts that have not logged in under the current settings.
+// Roles and the configuration store the time of their last change. Many logins are rejected before
+// the host is identified, which leaves no trace in the host's record. By comparing that time with
+// last_seen, an operator can find the hosts that have not logged in under the current settings.
 
 // withChangedField adds the time of the last change to the fields of a response.
 func withChangedField(fields map[string]*framework.FieldSchema) map[string]*framework.FieldSchema {
@@ -23,8 +23,8 @@ func withChangedField(fields map[string]*framework.FieldSchema) map[string]*fram
 	return fields
 }
 
-// changeTime returns the time of the last change to store with a record. That is previous if the
-// record still encodes to the bytes whose SHA-256 is stored, and the current time otherwise.
+// changeTime returns the modification time to store with a record. It returns previous if the
+// record still encodes to bytes with the hash stored, and the current time otherwise.
 func (b *backend) changeTime(record any, stored [sha256.Size]byte, previous time.Time) time.Time {
 	entry, err := logical.StorageEntryJSON("", record)
 	if err == nil && sha256.Sum256(entry.Value) == stored {

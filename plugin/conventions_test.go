@@ -19,14 +19,15 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// apiCall is one request of an operator or host that works.
+// apiCall is a valid request by an operator or a host.
 type apiCall struct {
 	op   logical.Operation
 	path string
 	data map[string]any
 }
 
-// apiCalls are one for each operation of each path, in an order in which all work.
+// apiCalls returns at least one request for each operation of each path, in an order in which all
+// of them succeed.
 func (f *fleetFixture) apiCalls() []apiCall {
 	f.t.Helper()
 	read, list, update, remove := logical.ReadOperation, logical.ListOperation, logical.UpdateOperation, logical.DeleteOperation
@@ -70,7 +71,7 @@ func (f *fleetFixture) apiCalls() []apiCall {
 		{list, "baseline/", nil}, {read, "baseline/fleet", nil},
 		{update, "host/auth/report", newHostReport("v1")}, {read, "host/auth", nil}, {update, "host/auth/rename", map[string]any{"to": "login"}},
 		{update, "tidy", nil}, {read, "statistics", nil}, {remove, "baseline/fleet", nil},
-		{update, "config", map[string]any{"pending_limit": 7}}, // last: what was asked before is asked again
+		{update, "config", map[string]any{"pending_limit": 7}}, // last, because a config change invalidates open challenges
 		{update, "config", map[string]any{"pending_limit": 7}},
 	}
 }
@@ -89,14 +90,13 @@ func (f *fleetFixture) wrapInfo(c apiCall) *logical.RequestWrapInfo {
 	return nil
 }
 
-// isTestedElsewhere are paths that need what a boot leaves; their own tests judge
-// their answers.
+// isTestedElsewhere reports whether a path needs a boot verdict. The boot tests cover the responses
+// of those paths.
 func isTestedElsewhere(pattern string) bool {
 	return strings.Contains(pattern, verdictPrefix) || strings.Contains(pattern, "/promote")
 }
 
-// Every operation of every path answers what its documentation says, and nothing
-// that it does not say.
+// The response of every operation must match its documented schema, without extra fields.
 func TestAllResponsesMatchSchema(t *testing.T) {
 	f := newTxFleetFixture(t)
 	seen := map[string]bool{}
@@ -127,8 +127,7 @@ func TestAllResponsesMatchSchema(t *testing.T) {
 	}
 }
 
-// A standby sends all that writes to the active node, without a look at it, and
-// changes nothing.
+// A standby must forward every write to the active node without processing it, and change nothing.
 func TestStandbyForwardsAllWrites(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		calls := f.apiCalls()
@@ -155,8 +154,8 @@ func TestStandbyForwardsAllWrites(t *testing.T) {
 
 var operationIDRegexp = regexp.MustCompile(`^tpm(-[a-z]+)+$`)
 
-// Every operation has a name of its own in the API documentation, and every field
-// says what it is.
+// Every operation needs a unique OpenAPI operation ID and a summary, and every field needs a
+// description.
 func TestAPIDocumentationIsComplete(t *testing.T) {
 	f := newTxFleetFixture(t)
 	resp := f.mustRequest(logical.HelpOperation, "", nil)
@@ -200,8 +199,8 @@ func TestAPIDocumentationIsComplete(t *testing.T) {
 	}
 }
 
-// A field that a message does not have is refused, whatever it holds: nobody reads
-// it, and nobody should believe it was read.
+// An unknown field is rejected whatever its value, so that a client cannot assume that the server
+// has processed it.
 func TestUnknownLoginFieldsAreRefused(t *testing.T) {
 	f := newTxFleetFixture(t)
 	host := f.newEnrolledTPM("spire")
@@ -218,7 +217,7 @@ func TestUnknownLoginFieldsAreRefused(t *testing.T) {
 			f.wantRequestRefused(loginData, attest.RuleSyntax)
 		}
 	}
-	// Each message has its own fields.
+	// The fields of a challenge request are unknown in a login request.
 	request, err := host.Request(string(methodAllowList))
 	must.OK(t, err)
 	_, loginData := f.prepareLogin(host, loginAs(methodAllowList))

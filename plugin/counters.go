@@ -9,13 +9,14 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// checkCounters refuses a TPM whose time went back: its reset and restart
-// counters (TPM 2.0 Part 2, 10.11.1) only grow, and within one boot so does its
-// clock. Where they fall, TPM2_Clear was called, or two machines answer for one
-// TPM. Restarts are counted from each reset on.
+// checkCounters rejects a TPM whose counters or clock have gone backward. The reset and restart
+// counts (TPM 2.0 Part 2, 10.11.1) only increase, except that a reset sets the restart count to
+// zero. Within one boot, the clock only increases too. A decrease means that TPM2_Clear was called,
+// or that two machines are using the same TPM identity.
 //
-// Where another login of the TPM was let in after this one had got its challenge,
-// this quote may be the older one: the host starts over.
+// If another login of the same TPM was accepted after this login's challenge was issued, this quote
+// may simply be the older of the two. In that case a lower clock is tolerated, and lower counts
+// make the host start over (state) without an alarm.
 func (b *backend) checkCounters(ctx context.Context, rd recordReader, a *admission, p proof) error {
 	q := p.quote
 	last, wasSeen, err := b.lastSeen.get(ctx, rd.storage, a.tpmID)
@@ -37,7 +38,8 @@ func (b *backend) checkCounters(ctx context.Context, rd recordReader, a *admissi
 	return b.refuseAsClone(a, "clock at %d, before at %d, without a reboot", q.Clock, last.clock)
 }
 
-// isEarlierBoot compares two moments by reset and restart count.
+// isEarlierBoot reports whether the first pair of reset and restart counts precedes the second
+// pair.
 func isEarlierBoot(reset, restart, otherReset, otherRestart uint32) bool {
 	return cmp.Or(cmp.Compare(reset, otherReset), cmp.Compare(restart, otherRestart)) < 0
 }
@@ -49,13 +51,13 @@ func (b *backend) refuseAsClone(a *admission, format string, args ...any) error 
 	return refusal
 }
 
-// raiseAlarm tells operators what does not happen to honest hosts.
+// raiseAlarm logs an event that honest hosts do not cause, and adds it to the statistics.
 func (b *backend) raiseAlarm(rule attest.Rule, host string, id attest.TPMID, detail string) {
 	b.Logger().Error("alarm", "rule", string(rule), "host", host, "tpm_id", string(id), "detail", quoteDetail(detail))
 	b.stats.addAlarm(alarm{At: b.wallClock(), Rule: rule, Host: host, TPMID: id, Detail: detail})
 }
 
-// recordLogin remembers a login that was let in.
+// recordLogin records an accepted login in the last-seen table and the statistics.
 func (b *backend) recordLogin(a *admission, p proof) {
 	b.lastSeen.record(a.tpmID, lastSeenEntry{
 		unixTime: b.wallClock().Unix(), clock: p.quote.Clock, resetCount: p.quote.ResetCount, restartCount: p.quote.RestartCount,

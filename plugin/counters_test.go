@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Counters only grow: what is honest gets in, what is not is refused as clone
-// with an alarm, and the host itself goes on.
+// Counters that advance are accepted. Counters that go backward are rejected with the rule clone
+// and raise an alarm, and the real host can still log in afterward.
 func TestDecreasingCountersAreRefusedAsClone(t *testing.T) {
 	for name, tc := range map[string]struct {
 		mutate func(*attacker.TPM)
@@ -65,11 +65,11 @@ func TestDecreasingCountersAreRefusedAsClone(t *testing.T) {
 	}
 }
 
-// A TPM that was cleared is refused until an operator accepts it, once.
+// A cleared TPM is rejected until an operator calls accept-reset, which excuses only one reset.
 func TestAcceptResetAllowsClearedTPM(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
-		f.write("host/spire/accept-reset", nil) // nothing happened: nothing is lost
+		f.write("host/spire/accept-reset", nil) // harmless if the TPM was not cleared
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		tpm.Clear()
 		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleClone)
@@ -86,15 +86,15 @@ func TestAcceptResetAllowsClearedTPM(t *testing.T) {
 		f.wantLoginRefused(clone, loginAs(methodAllowList), attest.RuleClone)
 
 		f.enrol("auth", f.newTPM())
-		f.write("host/auth/accept-reset", nil) // never logged in
+		f.write("host/auth/accept-reset", nil) // this host has never logged in
 		sum, _ := f.certificateHashes(f.newTPM().EKCertificate)
 		f.write("host/third", map[string]any{"ek_certificate_sha256": sum})
-		f.write("host/third/accept-reset", nil) // has no TPM yet
+		f.write("host/third/accept-reset", nil) // this host has no TPM ID yet
 	})
 }
 
-// Two machines that answer for one TPM ID: a copy that is not moved is noticed
-// when the other has gone on, and both together sooner or later.
+// If two machines take turns logging in with the same TPM ID, the one whose clock lags behind must
+// eventually be rejected.
 func TestAlternatingClonesAreDetected(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		original := f.newEnrolledTPM("spire")
@@ -102,7 +102,7 @@ func TestAlternatingClonesAreDetected(t *testing.T) {
 		refused := 0
 		for i := range 6 {
 			tpm := []*attacker.TPM{original, clone}[i%2]
-			tpm.Counters.Clock += uint64(100 * (1 + i%2)) // the second runs ahead
+			tpm.Counters.Clock += uint64(100 * (1 + i%2)) // the clone's clock runs faster
 			resp := f.tryLogin(tpm, loginAs(methodAllowList))
 			if !resp.In() {
 				f.wantRule(resp, attest.RuleClone)
@@ -115,7 +115,7 @@ func TestAlternatingClonesAreDetected(t *testing.T) {
 	})
 }
 
-// Logins that overlap come in any order, and nobody is alarmed.
+// Overlapping logins of one TPM may complete in any order without raising an alarm.
 func TestOverlappingLoginsRaiseNoAlarm(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -135,7 +135,7 @@ func TestOverlappingLoginsRaiseNoAlarm(t *testing.T) {
 		if n := f.alarmCount(attest.RuleClone); n != 0 {
 			t.Errorf("%d alarms", n)
 		}
-		// The latest reading stays: a copy from before is noticed after.
+		// The highest clock value must have been kept, so an older clone is still detected.
 		old := tpm.Clone()
 		old.Counters.Clock -= 3
 		f.wantLoginRefused(old, loginAs(methodAllowList), attest.RuleClone)

@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package plugin is the OpenBao auth method of type tpm: hosts log in with a
-// quote of their TPM instead of a secret. There is one path_*.go per endpoint;
-// path_login.go is the one to read first.
+// Package plugin implements the OpenBao auth method of type tpm, with which hosts log in using a
+// TPM quote instead of a secret.
 //
-// What a host may claim is judged by attest/verify; this package decides who may
-// log in, and with which role. It keeps challenges sealed and in memory, so that
-// nobody who has not proven a TPM causes a write.
+// Each endpoint has a path_*.go file. Start with path_login.go, and continue with backend.decide in
+// admit.go. storage.go describes the storage layout, and cache.go describes how records are read
+// and written.
 //
-// It never stores anything before proof, never puts into an answer what a client
-// sent, never returns a token together with an error, and opens no connection of
-// its own. The client's half of the protocol is not linked into it.
+// Package attest/verify verifies a host's proof. This package decides which hosts may log in, and
+// with which roles. Challenges are sealed with a key that exists only in memory, so an
+// unauthenticated client cannot cause a write before it has proven a TPM.
+//
+// The plugin never stores anything for a login before its proof is verified, never echoes a host's
+// input in a refusal, never returns a token together with an error, and opens no connections of its
+// own. The client side of the protocol is not linked into it.
 package plugin

@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// OpenBao stores a wrapped answer for as long as the request says: a stranger
-// gets none.
+// OpenBao stores a wrapped response for as long as the client requests, so unauthenticated clients
+// must not get wrapped responses.
 func TestWrappedChallengeIsRefused(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	request := func(path string, data map[string]any) (*logical.Response, error) {
@@ -38,9 +38,9 @@ func TestWrappedChallengeIsRefused(t *testing.T) {
 	}
 }
 
-// token_bound_cidrs says who may log in, too, and not only who may use a token.
+// token_bound_cidrs restricts the login itself, not only the use of the token.
 func TestTokenBoundCIDRsRestrictLogin(t *testing.T) {
-	f := newInmemLoginFixture(t) // speaks from 192.0.2.7
+	f := newInmemLoginFixture(t) // its requests come from 192.0.2.7
 	f.write("role/keylime", map[string]any{"token_bound_cidrs": "198.51.100.0/24"})
 	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleRole)
 	f.write("role/keylime", map[string]any{"token_bound_cidrs": "198.51.100.0/24,192.0.2.0/29"})
@@ -58,8 +58,7 @@ func TestTokenBoundCIDRsRestrictLogin(t *testing.T) {
 	}
 }
 
-// hookStorage is a storage that runs between once, right after the first read of a
-// key.
+// hookStorage calls hook once, right after the first read of key.
 type hookStorage struct {
 	logical.Storage
 	key  string
@@ -75,8 +74,8 @@ func (s *hookStorage) Get(ctx context.Context, key string) (*logical.StorageEntr
 	return entry, err
 }
 
-// Two operators at once, each with another field: neither undoes the other. A
-// root that was taken away stays away.
+// Two concurrent writes to different fields of one record must both take effect. In particular, a
+// removed root must not reappear.
 func TestConcurrentUpdatesAreNotLost(t *testing.T) {
 	for _, tc := range []struct {
 		path              string
@@ -99,7 +98,7 @@ func TestConcurrentUpdatesAreNotLost(t *testing.T) {
 						t.Errorf("second write: %v", err)
 					}
 				}()
-				select { // for a moment: it may have to wait for us
+				select { // time out, because the second write may be waiting for the lock
 				case <-done:
 				case <-time.After(100 * time.Millisecond):
 				}
@@ -113,8 +112,8 @@ func TestConcurrentUpdatesAreNotLost(t *testing.T) {
 	}
 }
 
-// OpenBao lets long bodies in. Nothing of them is copied: the refusal costs as
-// much for 16 MiB as for 1 MiB.
+// OpenBao accepts large request bodies. The plugin must reject a 16 MiB body without allocating
+// more than 1 MiB.
 func TestOversizedRequestIsRefusedWithoutCopying(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	for name, field := range map[string]func(text string) (string, any){

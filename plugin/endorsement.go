@@ -18,16 +18,15 @@ import (
 	"funlab.casa/omen/attest/verify"
 )
 
-// ekCacheSize is how many judged endorsement keys are kept.
+// ekCacheSize is the maximum number of verified EKs in the cache.
 const ekCacheSize = 1 << 14
 
-// ekKeyType is the type of an endorsement key. A board that was certified has one of
-// each at most.
+// ekKeyType is the algorithm and size of an EK. A TPM has at most one certified EK of each type.
 type ekKeyType string
 
 var ekKeyTypes = []ekKeyType{"rsa2048", "p256", "p384"}
 
-// ekKeyTypeOf names the type of a key that package verify took.
+// ekKeyTypeOf returns the type of a key that package verify has accepted.
 func ekKeyTypeOf(key crypto.PublicKey) ekKeyType {
 	switch k := key.(type) {
 	case *rsa.PublicKey:
@@ -38,9 +37,9 @@ func ekKeyTypeOf(key crypto.PublicKey) ekKeyType {
 	return ""
 }
 
-// ekCache keeps endorsement keys that were judged good, by their certificate and the
-// configuration that judged them, for as long as their chain is valid. Only keys that
-// a configured vendor certified get in, each with one place whatever is sent along.
+// ekCache caches successfully verified EKs, keyed by certificate and configuration. An entry is
+// used only while its chain is valid. Only EKs certified by a configured vendor are cached, and
+// each certificate takes one entry regardless of the intermediates sent with it.
 type ekCache struct {
 	entries *lru.Cache[[sha256.Size]byte, *verify.EK]
 }
@@ -53,8 +52,8 @@ func newEKCache() (*ekCache, error) {
 	return &ekCache{entries: cache}, nil
 }
 
-// lookup is the judgement of a certificate that holds now for what was sent with it:
-// the intermediates that it needed are there, and others change nothing.
+// lookup returns the cached EK if its chain is valid at now and intermediates contains all
+// client-supplied certificates that the chain needed. Additional intermediates are ignored.
 func (c *ekCache) lookup(key [sha256.Size]byte, intermediates [][]byte, now time.Time) (*verify.EK, bool) {
 	ek, ok := c.entries.Get(key)
 	if !ok || now.Before(ek.NotBefore) || now.After(ek.NotAfter) {
@@ -68,15 +67,14 @@ func (c *ekCache) lookup(key [sha256.Size]byte, intermediates [][]byte, now time
 	return ek, true
 }
 
-// ekCacheKey is under what the judgement of an EK certificate is kept: by its hash and
-// that of the configuration.
+// ekCacheKey derives the cache key from the hashes of the configuration and the EK certificate.
 func ekCacheKey(configHash, certHash [sha256.Size]byte) [sha256.Size]byte {
 	return sha256.Sum256(append(configHash[:], certHash[:]...))
 }
 
-// checkEK judges the endorsement key under the configuration of this moment, and
-// whether the role takes its class and type. The login need not ask again: another
-// role is another hash in the challenge.
+// checkEK verifies the EK under the current configuration, and checks that the role accepts its
+// class and key type. The login does not repeat these checks, because the challenge contains the
+// role's hash and is rejected if the role has changed.
 func (b *backend) checkEK(ctx context.Context, rd recordReader, m *attest.ChallengeRequest, r *role) (*verify.EK, error) {
 	ek, err := b.verifyEK(ctx, rd, m)
 	if err != nil {

@@ -13,16 +13,18 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// findHost finds the host of a proven TPM, or makes it one as the role says. In
-// this order, each with the rule that refuses:
+// findHost returns the host that a proven TPM belongs to, or enrols the TPM by the role's enrolment
+// method. The steps, in order, with the rule of each refusal in parentheses:
 //
-//   - a record lists the TPM ID, as the one that logs in and not as a reserved one
-//     (tpm-taken), and a ticket that comes along is the one it spent (ticket)
-//   - neither the TPM nor its EK certificate was given up by a host (host-disabled)
-//   - an endorsement key without certificate is listed, or nobody (ek-certificate)
-//   - a record lists the EK certificate
-//   - the role's way in: nobody else (host-unknown), a ticket (ticket, name-taken),
-//     an approval that waits for it (name-taken) or the pending queue (pending)
+//   - Look for a record that lists the TPM ID. The ID must be the primary ID, not a reserved ID
+//     (tpm-taken), and any ticket in the login must be one that this TPM has already redeemed
+//     (ticket).
+//   - Reject a TPM ID or EK certificate that has a tombstone (host-disabled).
+//   - Reject an unlisted EK that has no certificate (ek-certificate).
+//   - Look for a record that lists the EK certificate.
+//   - Apply the enrolment method. With allow-list, reject the TPM (host-unknown). With ticket,
+//     redeem the ticket (ticket, name-taken). With pending, use an existing approval (name-taken)
+//     or queue the TPM (pending).
 func (b *backend) findHost(ctx context.Context, rd recordReader, p proof, r *role) (*admission, error) {
 	id := p.challenge.tpmID()
 	a, err := b.findHostByTPMID(ctx, rd, p, tpmPrefix+string(id))
@@ -56,8 +58,8 @@ func (b *backend) findHost(ctx context.Context, rd recordReader, p proof, r *rol
 	}
 }
 
-// indexKeys are the places in the indexes that a proven TPM can be found by, its TPM
-// ID first.
+// indexKeys returns the index keys under which the TPM could be listed. The key for its TPM ID
+// comes first.
 func (p proof) indexKeys() []string {
 	keys := []string{tpmPrefix + string(p.challenge.tpmID())}
 	if p.challenge.ekClass == attest.ClassUncertified {
@@ -72,7 +74,7 @@ func (p proof) indexKeys() []string {
 	return keys
 }
 
-// findHostByTPMID is the host whose record lists the TPM ID, or nil.
+// findHostByTPMID returns the host whose record lists the TPM ID, or nil if there is no such host.
 func (b *backend) findHostByTPMID(ctx context.Context, rd recordReader, p proof, key string) (*admission, error) {
 	name, h, err := lookupHostByIndex(ctx, rd, key)
 	if err != nil || h == nil {
@@ -88,8 +90,9 @@ func (b *backend) findHostByTPMID(ctx context.Context, rd recordReader, p proof,
 	return &admission{hostName: name, record: h}, b.checkTicketOfExistingHost(ctx, rd, p)
 }
 
-// findHostByCertificate is the host whose record names the EK certificate, or nil. Of several records
-// the first counts, unless one of them is not active: that one speaks of this board.
+// findHostByCertificate returns the host whose record lists the EK certificate, or nil if there is
+// no such host. If several records match, the first wins, unless a later record is not active. That
+// record describes the same TPM, so its state must apply.
 func (b *backend) findHostByCertificate(ctx context.Context, rd recordReader, p proof, keys []string) (found *admission, err error) {
 	for _, key := range keys {
 		a, err := b.bindTPMID(ctx, rd, p, key)
@@ -105,8 +108,8 @@ func (b *backend) findHostByCertificate(ctx context.Context, rd recordReader, p 
 	return found, nil
 }
 
-// bindTPMID gives a host that was listed by its EK certificate the TPM ID that its
-// first login proves. Later logins find it by that.
+// bindTPMID adds the proven TPM ID to a host record that lists only the EK certificate. Later
+// logins find the host by that ID. It returns nil if key is not in the index.
 func (b *backend) bindTPMID(ctx context.Context, rd recordReader, p proof, key string) (*admission, error) {
 	name, h, err := lookupHostByIndex(ctx, rd, key)
 	if err != nil || h == nil {
@@ -127,7 +130,8 @@ func (b *backend) bindTPMID(ctx context.Context, rd recordReader, p proof, key s
 	return a, nil
 }
 
-// lookupHostByIndex is the host that has a place in an index; nil when none has.
+// lookupHostByIndex returns the name and record of the host that an index key points to. The record
+// is nil if the key does not exist.
 func lookupHostByIndex(ctx context.Context, rd recordReader, key string) (string, *host, error) {
 	o, err := get[hostRef](ctx, rd, key)
 	if err != nil || o == nil {

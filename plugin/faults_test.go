@@ -26,10 +26,10 @@ func sha256Of(s string) [sha256.Size]byte { return sha256.Sum256([]byte(s)) }
 
 func equalChallengeState(a, b *challengeState) bool { return reflect.DeepEqual(a, b) }
 
-// failingStorage is a storage whose n-th operation of a kind fails.
+// failingStorage fails the n-th Get, Put or Delete.
 type failingStorage struct {
 	logical.Storage
-	gets, puts, deletes int // operations until the failure; 0 never fails
+	gets, puts, deletes int // countdowns to the failure; 0 never fails
 }
 
 var errInjected = errors.New("disk on fire")
@@ -65,8 +65,8 @@ func (b *failingStorage) Delete(ctx context.Context, key string) error {
 	return b.Storage.Delete(ctx, key)
 }
 
-// wantStorageFailure fails unless a host hears that the storage failed and an
-// operator what the storage said.
+// wantStorageFailure checks that the client gets only the generic storage error, and that the cause
+// is logged.
 func wantStorageFailure(t *testing.T, m *testMount, err, cause error) {
 	t.Helper()
 	coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol looks at the type alone
@@ -78,8 +78,8 @@ func wantStorageFailure(t *testing.T, m *testMount, err, cause error) {
 	}
 }
 
-// Whatever read or write fails, there is an error without the storage's words,
-// and no token.
+// Whichever read or write fails, the login must return no token, and an error that does not reveal
+// the storage's message.
 func TestStorageFailureDeniesLogin(t *testing.T) {
 	s := &failingStorage{Storage: new(logical.InmemStorage)}
 	f := newLoginFixture(t, s)
@@ -100,7 +100,7 @@ func TestStorageFailureDeniesLogin(t *testing.T) {
 			f.dropCache()
 			*op.count = n
 			auth, err := f.login(m)
-			if *op.count > 0 { // the login has no n-th operation
+			if *op.count > 0 { // the login needed fewer than n operations
 				*op.count = 0
 				must.OK(t, err)
 				break
@@ -128,7 +128,7 @@ func TestStorageFailureDeniesChallenge(t *testing.T) {
 	}
 }
 
-// InmemStorage's own faults, as OpenBao's tests use them.
+// This test uses the fault injection built into InmemStorage, as OpenBao's own tests do.
 func TestInmemStorageFailureDeniesLogin(t *testing.T) {
 	s := new(logical.InmemStorage)
 	f := newLoginFixture(t, s)
@@ -146,7 +146,7 @@ func TestInmemStorageFailureDeniesLogin(t *testing.T) {
 	}
 }
 
-// failingCommitStorage is a transactional storage whose commits fail.
+// failingCommitStorage is a transactional storage whose commits fail while commitErr is set.
 type failingCommitStorage struct {
 	logical.TransactionalStorage
 	commitErr error
@@ -176,14 +176,14 @@ func (f *failingCommitTx) Commit(ctx context.Context) error {
 	return f.Transaction.Commit(ctx)
 }
 
-// No commit, no token: over the plugin protocol a transaction that never began
-// shows only when it ends.
+// No token may be issued before the commit succeeds. Over the plugin protocol, a transaction that
+// failed to begin reports its error only at commit.
 func TestCommitFailureDeniesLogin(t *testing.T) {
 	backing, err := inmem.NewInmem(nil, nil)
 	must.OK(t, err)
 	s := &failingCommitStorage{TransactionalStorage: logical.NewLogicalStorage(backing).(logical.TransactionalStorage)}
 	f := newLoginFixture(t, s)
-	for _, boot := range []uint32{0, 1} { // a first login, and one after a restart
+	for _, boot := range []uint32{0, 1} { // a first login, then a login after a restart
 		before := f.snapshot()
 		m := f.spireTPM.AnswerWith(t, f.mustChallenge(f.spireTPM, "keylime"), attest.LoginRequest{V: 1, Role: "keylime", Audience: testAudience},
 			func(a *provertest.Attestation) { a.Restart = boot })
@@ -203,7 +203,7 @@ func TestCommitFailureDeniesLogin(t *testing.T) {
 	}
 }
 
-// A login that lost a race over its pin starts over.
+// The rule state makes a host that lost a race for its pin start over.
 func TestTransactionConflictBecomesStateRefusal(t *testing.T) {
 	if err := conflictToRefusal(errInjected); !errors.Is(err, errInjected) {
 		t.Errorf("%v", err)
@@ -214,7 +214,7 @@ func TestTransactionConflictBecomesStateRefusal(t *testing.T) {
 	}
 }
 
-// A host record and its index change together or not at all.
+// A host record and its index entries must change atomically.
 func TestFailedHostWriteChangesNothing(t *testing.T) {
 	backing, err := inmem.NewInmem(nil, nil)
 	must.OK(t, err)
@@ -239,7 +239,7 @@ func TestFailedHostWriteChangesNothing(t *testing.T) {
 	}
 }
 
-// Records that do not parse deny, with a rule.
+// A stored record that cannot be parsed must cause a refusal with a rule.
 func TestCorruptRecordDeniesLogin(t *testing.T) {
 	for _, key := range []string{"config", "role/keylime", "host/spire", "tpm/", "pin/", "ak/"} {
 		for _, garbage := range []string{"{", `{"ak":"AAAA"}`, `{"ak":"` + strings.Repeat("A", 86) + `=="}`, `[]`} {
@@ -274,7 +274,6 @@ func TestChallengeFailsWithoutRandomness(t *testing.T) {
 	}
 }
 
-// A panic anywhere becomes the refusal internal, without a token.
 func TestPanicBecomesInternalRefusal(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
@@ -287,7 +286,8 @@ func TestPanicBecomesInternalRefusal(t *testing.T) {
 	}
 }
 
-// What only the active node can do goes there; its text makes OpenBao forward.
+// Requests that need the active node must return ErrReadOnly, whose text makes OpenBao forward
+// them.
 func TestStandbyForwardsToActiveNode(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
@@ -308,7 +308,7 @@ func TestStandbyForwardsToActiveNode(t *testing.T) {
 		{logical.CreateOperation, "host/new", nil},
 		{logical.UpdateOperation, "host/spire", nil},
 		{logical.DeleteOperation, "host/spire", nil},
-		{logical.ReadOperation, "host/spire", nil}, // the active node knows when it was last seen
+		{logical.ReadOperation, "host/spire", nil}, // only the active node knows last_seen
 	} {
 		if _, err := f.request(request.op, request.path, request.data); !errors.Is(err, logical.ErrReadOnly) {
 			t.Errorf("%s %s on a standby: %v", request.op, request.path, err)
@@ -321,8 +321,8 @@ func TestStandbyForwardsToActiveNode(t *testing.T) {
 	f.mustRequest(logical.ResolveRoleOperation, loginPath, requestData(t, m))
 }
 
-// A storage that turns out to be read-only in the middle of a login says so in
-// words that make OpenBao forward the request.
+// If the storage turns read-only during a login, the error must keep the text that makes OpenBao
+// forward the request.
 func TestReadOnlyStorageErrorTriggersForwarding(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
@@ -336,7 +336,7 @@ type readOnlyStorage struct{ logical.Storage }
 
 func (readOnlyStorage) Put(context.Context, *logical.StorageEntry) error { return logical.ErrReadOnly }
 
-// What a client sent is for the log in quotes, and in part only.
+// Client input must be quoted and truncated before it is logged.
 func TestQuoteDetail(t *testing.T) {
 	for input, want := range map[string]string{
 		"plain":                                `"plain"`,

@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// fleetFixture is a mount with a role for each way in, and a vendor whose TPMs cost
-// nothing.
+// fleetFixture is a mount with one role per enrolment method, each named after its method. Its
+// vendor issues fake P-256 TPMs, which are cheap to create.
 type fleetFixture struct {
 	*testMount
 	vendor *attacker.Vendor
@@ -30,7 +30,7 @@ func newFleetFixture(t testing.TB, s logical.Storage) *fleetFixture {
 	vendor, err := attacker.NewVendor(attacker.P256, extendValidity)
 	must.OK(t, err)
 	f := &fleetFixture{testMount: newTestMount(t, s, "mount-1"), vendor: vendor}
-	f.backend.challenges.now = func() time.Duration { return time.Duration(f.clock.Add(1)) } // each moment is another
+	f.backend.challenges.now = func() time.Duration { return time.Duration(f.clock.Add(1)) } // every reading is later than the last
 	f.write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": testAudience})
 	for _, method := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
 		f.write("role/"+string(method), map[string]any{
@@ -40,7 +40,7 @@ func newFleetFixture(t testing.TB, s logical.Storage) *fleetFixture {
 	return f
 }
 
-// forEachStorage runs a test over both kinds of storage.
+// forEachStorage runs a test with both plain and transactional storage.
 func forEachStorage(t *testing.T, run func(*testing.T, *fleetFixture)) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) { run(t, newFleetFixture(t, s)) })
@@ -61,11 +61,12 @@ func (f *fleetFixture) newTPM() *attacker.TPM {
 	return tpm
 }
 
-// extendValidity makes a certificate outlive what a test does with the clock.
+// extendValidity extends a certificate by ten years, so that it stays valid when a test advances
+// the clock.
 func extendValidity(c *x509.Certificate) { c.NotAfter = c.NotAfter.AddDate(10, 0, 0) }
 
-// withOtherEK is the board of a TPM by another of its endorsement keys: the AK is the
-// same, because both are of one hierarchy.
+// withOtherEK returns the same TPM as seen through another of its EKs. The AK is the same, because
+// it is derived from the same endorsement hierarchy.
 func (f *fleetFixture) withOtherEK(tpm *attacker.TPM) *attacker.TPM {
 	f.t.Helper()
 	other, ak := f.newTPM(), *tpm.AK
@@ -80,7 +81,7 @@ func tpmIDOf(t testing.TB, tpm *attacker.TPM) string {
 	return string(id)
 }
 
-// enrol lists a TPM under the role of the allow-list.
+// enrol creates a host record for the TPM, with the role "allow-list".
 func (f *fleetFixture) enrol(name string, tpm *attacker.TPM) {
 	f.t.Helper()
 	f.write("host/"+name, map[string]any{"tpm_ids": tpmIDOf(f.t, tpm), "roles": string(methodAllowList)})
@@ -90,7 +91,7 @@ func loginAs(role enrolmentMethod) attacker.Login {
 	return attacker.Login{Role: string(role), Audience: testAudience}
 }
 
-// tryLogin is one whole login as an honest client does it.
+// tryLogin runs the complete login protocol and returns the server's final response.
 func (f *fleetFixture) tryLogin(tpm *attacker.TPM, l attacker.Login) *attacker.Answer {
 	f.t.Helper()
 	resp, err := tpm.Attest(f.t.Context(), attacker.Handler(f.serve), l)
@@ -98,7 +99,7 @@ func (f *fleetFixture) tryLogin(tpm *attacker.TPM, l attacker.Login) *attacker.A
 	return resp
 }
 
-// mustLogin lets a TPM in, which must succeed, and gives the host that it is.
+// mustLogin logs the TPM in and returns its host name. It fails the test if the login is rejected.
 func (f *fleetFixture) mustLogin(tpm *attacker.TPM, l attacker.Login) string {
 	f.t.Helper()
 	resp := f.tryLogin(tpm, l)
@@ -118,7 +119,8 @@ func (f *fleetFixture) hostName(resp *attacker.Answer) string {
 	return host
 }
 
-// wantLoginRefused is a login that must be refused by this rule and leave nothing.
+// wantLoginRejected checks that a login is rejected with the given rule and leaves the storage
+// unchanged.
 func (f *fleetFixture) wantLoginRefused(tpm *attacker.TPM, l attacker.Login, want attest.Rule) {
 	f.t.Helper()
 	before := f.snapshot()
@@ -151,7 +153,8 @@ func (f *fleetFixture) lastLogLine() string {
 	return lines[len(lines)-1]
 }
 
-// prepareLogin is the answer of a TPM to a challenge that it gets now.
+// prepareLogin requests a challenge, and returns it with the data of the login request that answers
+// it.
 func (f *fleetFixture) prepareLogin(tpm *attacker.TPM, l attacker.Login) (*attest.Challenge, map[string]any) {
 	f.t.Helper()
 	c, err := tpm.Challenge(f.t.Context(), attacker.Handler(f.serve), l.Role)
@@ -161,7 +164,8 @@ func (f *fleetFixture) prepareLogin(tpm *attacker.TPM, l attacker.Login) (*attes
 	return c, requestData(f.t, m)
 }
 
-// wantRequestRefused is a login message that must be refused by this rule.
+// wantRequestRejected sends a prepared login request and checks that it is rejected with the given
+// rule.
 func (f *fleetFixture) wantRequestRefused(data map[string]any, want attest.Rule) {
 	f.t.Helper()
 	resp, err := f.request(logical.UpdateOperation, loginPath, data)
@@ -180,7 +184,7 @@ func (f *fleetFixture) read(path string) map[string]any {
 	return resp.Data
 }
 
-// alarmCount are how many alarms of a rule there were.
+// alarmCount returns the number of alarms raised for a rule, and checks that they were logged too.
 func (f *fleetFixture) alarmCount(rule attest.Rule) int {
 	f.t.Helper()
 	n := 0
@@ -195,7 +199,8 @@ func (f *fleetFixture) alarmCount(rule attest.Rule) int {
 	return n
 }
 
-// loginConcurrently sends logins at the same time and counts those that get in.
+// loginConcurrently sends the login requests concurrently and returns the number that were
+// accepted.
 func (f *fleetFixture) loginConcurrently(bodies []map[string]any) (accepted int) {
 	f.t.Helper()
 	results := make(chan error, len(bodies))

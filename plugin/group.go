@@ -12,12 +12,12 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// maxBatchSize is how many logins' writes go into one transaction.
+// maxBatchSize is the maximum number of write requests in one transaction.
 const maxBatchSize = 64
 
-// batchWriter writes what logins have learnt of different TPMs in common transactions:
-// after a power cut ten thousand hosts each have a new boot to record, and a
-// transaction for each would take longer than all the rest of their logins.
+// batchWriter combines the writes of concurrent requests into shared transactions. After a power
+// outage, ten thousand hosts each have a new boot to record, and one transaction per host would
+// take longer than the rest of their logins.
 type batchWriter struct {
 	transact func(context.Context, logical.Storage, func(logical.Storage) error) error
 
@@ -26,15 +26,15 @@ type batchWriter struct {
 	queue   []*writeRequest
 }
 
-// writeRequest is what one login wants written.
+// writeRequest holds the writes of one call to submit.
 type writeRequest struct {
 	storage logical.Storage
 	writes  []writeFunc
 	done    chan error
 }
 
-// submit returns when the writes are stored, or are known not to be. It waits also for
-// a host that has gone: the caller's locks must hold until then.
+// submit blocks until the writes are committed or have failed. It takes no context and waits even
+// if the client has disconnected, because the caller must hold its locks until then.
 func (w *batchWriter) submit(s logical.Storage, writes []writeFunc) error {
 	req := &writeRequest{storage: s, writes: writes, done: make(chan error, 1)}
 	w.mu.Lock()
@@ -47,7 +47,7 @@ func (w *batchWriter) submit(s logical.Storage, writes []writeFunc) error {
 	return <-req.done
 }
 
-// run writes group after group until nobody waits.
+// run commits batches until the queue is empty.
 func (w *batchWriter) run() {
 	for batch := w.nextBatch(); batch != nil; batch = w.nextBatch() {
 		err := w.commit(batch...)
@@ -55,7 +55,8 @@ func (w *batchWriter) run() {
 			if err == nil || len(batch) == 1 || errors.Is(err, context.DeadlineExceeded) {
 				req.done <- err
 			} else {
-				req.done <- w.commit(req) // not for another's fault
+				// Retry separately, so that one bad request does not fail the others.
+				req.done <- w.commit(req)
 			}
 		}
 	}
@@ -74,7 +75,8 @@ func (w *batchWriter) nextBatch() []*writeRequest {
 	return batch
 }
 
-// commit turns a panic into an error: nothing above it would stop it.
+// commit performs the writes of batch in one transaction. It turns a panic into an error, because
+// it runs on its own goroutine, where a panic would crash the process.
 func (w *batchWriter) commit(batch ...*writeRequest) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

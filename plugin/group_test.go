@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Hundreds of logins at once share transactions, each hears about its own writes
-// only, and what one cannot write takes nothing from the others.
+// Hundreds of concurrent writers must share transactions. Each writer gets only its own error, and
+// one failing writer does not affect the others.
 func TestBatchWriterSharesTransactionsAndIsolatesErrors(t *testing.T) {
 	s := testStorages(t)["transactional"]
 	var transactions atomic.Int64

@@ -13,10 +13,11 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// allRoles are all roles of a fleet: a host that may not log in may not by any.
+// allRoles lists all roles of a fleetFixture. Tests use it to show that a blocked host cannot log
+// in with any role.
 const allRoles = "allow-list,ticket,pending"
 
-// newEnrolledTPM is a TPM that is a host with all roles and has logged in.
+// newEnrolledTPM creates a TPM, enrols it with all roles, and logs it in once.
 func (f *fleetFixture) newEnrolledTPM(name string) *attacker.TPM {
 	f.t.Helper()
 	tpm := f.newTPM()
@@ -37,7 +38,7 @@ func TestDisabledOrQuarantinedHostCannotLogIn(t *testing.T) {
 			if state := f.read("host/spire")["state"]; state != action+"d" {
 				t.Errorf("state is %v", state)
 			}
-			// A write to the record does not change its state, nor does one that lists it anew.
+			// Neither writing the record nor importing it again changes the host's state.
 			f.write("host/spire", map[string]any{"tpm_ids": tpmIDOf(t, tpm), "roles": allRoles})
 			f.importHosts(false, inventoryLine{"name": "spire", "roles": []string{string(methodAllowList)}})
 			f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
@@ -47,7 +48,7 @@ func TestDisabledOrQuarantinedHostCannotLogIn(t *testing.T) {
 			f.write("host/spire/enable", nil)
 			f.mustLogin(tpm, loginAs(methodAllowList))
 		}
-		// From quarantine to disabled and back it is never active between.
+		// Disabling a quarantined host must not let it log in.
 		f.write("host/spire/quarantine", nil)
 		f.write("host/spire/disable", nil)
 		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
@@ -57,8 +58,7 @@ func TestDisabledOrQuarantinedHostCannotLogIn(t *testing.T) {
 	})
 }
 
-// A quarantined board does not come back by its other endorsement key: not when
-// that is reserved, and not when nobody knew of it.
+// A quarantined machine must not return with its other EK, whether that EK is reserved or unknown.
 func TestQuarantinedTPMCannotUseOtherEK(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -79,7 +79,7 @@ func TestQuarantinedTPMCannotUseOtherEK(t *testing.T) {
 	})
 }
 
-// A host's board may change which of its endorsement keys logs in.
+// An operator can change which EK a host logs in with by reordering tpm_ids.
 func TestReservedTPMIDCanBecomePrimary(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -97,7 +97,7 @@ func TestReservedTPMIDCanBecomePrimary(t *testing.T) {
 	})
 }
 
-// wantBlocked fails unless a TPM is kept out in every way in there is.
+// wantBlocked checks that the TPM can neither log in nor be enrolled by any method.
 func (f *fleetFixture) wantBlocked(tpm *attacker.TPM, name string) {
 	f.t.Helper()
 	for _, role := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
@@ -114,8 +114,8 @@ func (f *fleetFixture) wantBlocked(tpm *attacker.TPM, name string) {
 	f.mustRequest(logical.DeleteOperation, "host/"+name, nil)
 }
 
-// A host that is deleted leaves its TPM out, and its board by another key too,
-// until the tombstone is lifted. Then it begins anew.
+// Deleting a host blocks its TPM, also with another EK, until the tombstone is removed. The TPM
+// then starts without any history.
 func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -128,7 +128,7 @@ func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 
 		id := tpmIDOf(t, tpm)
 		sum, _ := f.certificateHashes(tpm.EKCertificate)
-		certTombstone := "certificate-" + sum // by which wantBlocked listed it
+		certTombstone := "certificate-" + sum // left by the record that wantBlocked created
 		if keys := f.mustRequest(logical.ListOperation, tombstonePrefix, nil).Data["keys"].([]string); !slices.Equal(keys, []string{certTombstone, id}) {
 			t.Errorf("tombstones: %v", keys)
 		}
@@ -148,12 +148,11 @@ func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 		if c.Kind != attest.KindActivate {
 			t.Errorf("kind %s", c.Kind)
 		}
-		tpm.Clear() // counters begin anew with the record
+		tpm.Clear() // the new record has no stored counters
 		f.mustLogin(tpm, loginAs(methodAllowList))
 	})
 }
 
-// After the tombstone is lifted the board may come by its other key.
 func TestTPMCanUseOtherEKAfterTombstoneIsRemoved(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -167,8 +166,7 @@ func TestTPMCanUseOtherEKAfterTombstoneIsRemoved(t *testing.T) {
 	})
 }
 
-// A deleted host leaves nothing but tombstones of all that named it and the place
-// of its AK.
+// Only the tombstones of the host's identifiers and the AK's index entry may remain.
 func TestDeletedHostLeavesOnlyTombstones(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		before := f.storedKeys()
@@ -217,7 +215,7 @@ func TestReplaceTPMKeepsHostAndBlocksOldTPM(t *testing.T) {
 			t.Errorf("tombstone is %v", tomb)
 		}
 
-		// By a certificate, for a board that nobody has booted yet.
+		// Replace by certificate, as for a machine that has never been booted.
 		third := f.newTPM()
 		_, serial := f.certificateHashes(third.EKCertificate)
 		f.write("host/spire/replace", map[string]any{"ek_issuer_serial": serial})
@@ -226,7 +224,7 @@ func TestReplaceTPMKeepsHostAndBlocksOldTPM(t *testing.T) {
 		}
 		f.wantBlocked(replacement, "again")
 		f.mustLogin(third, loginAs(methodAllowList))
-		// The old board does not replace the new one before it is lifted.
+		// The old TPM cannot be restored while it has a tombstone.
 		f.wantUserError(logical.UpdateOperation, "host/spire/replace", map[string]any{"tpm_ids": tpmIDOf(t, old)})
 		f.mustLogin(third, loginAs(methodAllowList))
 	})
@@ -245,20 +243,20 @@ func TestTPMIDsAndAKsAreUnique(t *testing.T) {
 		f.wantUserError(logical.UpdateOperation, "host/third", map[string]any{"tpm_ids": []string{duplicate, duplicate}})
 		f.wantStorageUnchanged(before)
 
-		// An AK Name has one TPM ID: also where both are hosts and both have the key.
+		// An AK belongs to one TPM ID, even if two enrolled hosts both have the private key.
 		auth.AK = spire.AK
 		f.wantLoginRefused(auth, loginAs(methodAllowList), attest.RuleTPMTaken)
 		f.mustLogin(spire, loginAs(methodAllowList))
 
-		// A TPM that has another AK gives the place of the first free.
+		// When a TPM pins a new AK, its previous AK is released.
 		must.OK(t, spire.NewAK())
 		f.mustLogin(spire, loginAs(methodAllowList))
 		f.mustLogin(auth, loginAs(methodAllowList))
 	})
 }
 
-// What a host may do changes between its challenge and its login: the login goes
-// by what is then.
+// If a host's permissions change between the challenge and the login, the state at the time of the
+// login applies.
 func TestLoginHonorsChangesSinceChallenge(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*fleetFixture, *attacker.TPM)
@@ -308,7 +306,8 @@ func TestLoginHonorsChangesSinceChallenge(t *testing.T) {
 	}
 }
 
-// The pin is gone, or another AK is pinned, when a known host answers.
+// The answer to a known challenge is rejected if the pin has since been deleted or replaced by
+// another AK.
 func TestLoginIsRefusedIfPinChangedSinceChallenge(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")

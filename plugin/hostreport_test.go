@@ -22,7 +22,8 @@ func (f *fleetFixture) reportedVersion(name string) any {
 	return f.read("host/" + name)["report"].(map[string]any)["version"]
 }
 
-// A report is stored before it is answered, changes no other record, and goes with its host or board.
+// A report is stored before the response is sent, changes no other record, and disappears when its
+// host is deleted or gets a new TPM.
 func TestHostReportLifecycle(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("web")
@@ -50,7 +51,7 @@ func TestHostReportLifecycle(t *testing.T) {
 	})
 }
 
-// A renamed host keeps its state and its pinned key, and nothing of it stays under the old name.
+// A renamed host keeps its state and its pinned AK, and no record remains under the old name.
 func TestRenamedHostKeepsStateAndPin(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("web")

@@ -16,19 +16,19 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// host is the record of one machine.
+// host is the stored record of one machine.
 type host struct {
-	// TPMIDs are all TPM IDs of the board. The first logs in; the others are
-	// reserved, so that the board has no second name. None: the machine is named
-	// by its EK certificate and has not logged in yet.
+	// TPMIDs lists all IDs of the machine's TPM. The host logs in with the first, the primary ID.
+	// The others are reserved, so that the machine cannot enrol again as a different host. The list
+	// is empty if the host is listed by its EK certificate and has not logged in yet.
 	TPMIDs []attest.TPMID `json:"tpm_ids"`
-	// At most one of these names the endorsement key where its TPM ID is not known.
+	// These two fields identify the EK if its TPM ID is not known. At most one of them is set.
 	EKCertificateSHA256 string `json:"ek_certificate_sha256,omitempty"`
 	EKIssuerSerial      string `json:"ek_issuer_serial,omitempty"`
 
 	Roles []string `json:"roles"`
-	// PCRDigests are the accepted values of a quote's pcrDigest, hex, beside those
-	// of the role's baselines.
+	// PCRDigests lists accepted values of the quote's pcrDigest, in hex, in addition to those of
+	// the role's baselines.
 	PCRDigests         []string        `json:"pcr_digests"`
 	AllowUncertifiedEK bool            `json:"allow_uncertified_ek,omitempty"`
 	State              hostState       `json:"state"`
@@ -38,16 +38,16 @@ type host struct {
 	StateChange stateChange `json:"state_change,omitzero"`
 }
 
-// hostState says whether a host may log in.
+// hostState determines whether a host may log in.
 type hostState string
 
 const (
 	hostActive      hostState = "active"
-	hostDisabled    hostState = "disabled"    // for a time
-	hostQuarantined hostState = "quarantined" // not to be trusted until somebody has looked
+	hostDisabled    hostState = "disabled"    // temporarily switched off
+	hostQuarantined hostState = "quarantined" // distrusted until an operator has investigated
 )
 
-// Bounds of a host record.
+// Size limits of a host record.
 const (
 	maxTPMIDs     = 8
 	maxHostRoles  = 64
@@ -55,7 +55,7 @@ const (
 	maxSerialText = 512
 )
 
-// userError is an operator's mistake, in words for the operator.
+// userError is an error caused by an operator's input. Its text is returned to the operator.
 type userError string
 
 func (e userError) Error() string { return string(e) }
@@ -69,7 +69,7 @@ func validateHostName(name string) error {
 	return nil
 }
 
-// indexKeys are the places in the indexes that a record takes.
+// indexKeys returns the keys that the record occupies in the unique indexes.
 func (h *host) indexKeys() []string {
 	var keys []string
 	for _, id := range h.TPMIDs {
@@ -84,7 +84,7 @@ func (h *host) indexKeys() []string {
 	return keys
 }
 
-// newHost is a record to which a way in still has to give a TPM and roles.
+// newHost returns an active host record. The caller must add the TPM and the roles.
 func newHost(method enrolmentMethod, now time.Time) *host {
 	return &host{
 		TPMIDs: []attest.TPMID{}, Roles: []string{}, PCRDigests: []string{},
@@ -92,14 +92,15 @@ func newHost(method enrolmentMethod, now time.Time) *host {
 	}
 }
 
-// hostTx is a transaction that changes host records, and the TPMs of which memory
-// forgets when they were last seen once it is stored, and not before.
+// hostTx is a transaction that changes host records. resetLastSeen collects the TPMs whose
+// last-seen entries must be dropped, which happens only after a successful commit.
 type hostTx struct {
 	logical.Storage
 	resetLastSeen []attest.TPMID
 }
 
-// editHosts changes host records: all that do writes, or nothing, see [backend.transact].
+// editHosts runs fn in a transaction, see [backend.transact]. After a successful commit, it drops
+// the last-seen entries that fn has listed.
 func (b *backend) editHosts(ctx context.Context, s logical.Storage, fn func(*hostTx) error) error {
 	var tx *hostTx
 	err := b.transact(ctx, s, func(s logical.Storage) error {
@@ -115,7 +116,8 @@ func (b *backend) editHosts(ctx context.Context, s logical.Storage, fn func(*hos
 	return nil
 }
 
-// primaryTPMID is the TPM ID that logs in; empty where none is known yet.
+// primaryTPMID returns the TPM ID that the host logs in with, or "" if h is nil or has no TPM ID
+// yet.
 func (h *host) primaryTPMID() attest.TPMID {
 	if h == nil || len(h.TPMIDs) == 0 {
 		return ""
@@ -123,17 +125,19 @@ func (h *host) primaryTPMID() attest.TPMID {
 	return h.TPMIDs[0]
 }
 
-// primaryTPMChanged reports whether another TPM than before is to log in.
+// primaryTPMChanged reports whether prev had a primary TPM ID that h no longer has as its primary
+// ID.
 func primaryTPMChanged(prev, h *host) bool {
 	return prev.primaryTPMID() != "" && prev.primaryTPMID() != h.primaryTPMID()
 }
 
-// isSameMachine reports whether what was said about the machine of the record before
-// holds for h's.
+// isSameMachine reports whether prev and h describe the same machine, so that the stored verdicts
+// still apply.
 func isSameMachine(prev, h *host) bool {
 	switch {
 	case prev == nil:
-		return false // somebody may have been refused under that name
+		// A TPM whose enrolment was rejected may have left a verdict under this name.
+		return false
 	case prev.primaryTPMID() != "":
 		return prev.primaryTPMID() == h.primaryTPMID()
 	default:
@@ -141,9 +145,9 @@ func isSameMachine(prev, h *host) bool {
 	}
 }
 
-// putHost writes a record and its places in the indexes in place of the record
-// before, which may be nil. What the record gives up leaves tombstones, and what
-// was said about a board goes with it.
+// putHost writes the host record h and its index entries, replacing prev, which may be nil.
+// Identifiers that h no longer lists get tombstones with the given reason. If the machine has
+// changed, its verdicts are deleted.
 func (b *backend) putHost(ctx context.Context, tx *hostTx, name string, prev, h *host, reason string) error {
 	if err := checkIndexKeysFree(ctx, tx, name, h); err != nil {
 		return err
@@ -151,7 +155,8 @@ func (b *backend) putHost(ctx context.Context, tx *hostTx, name string, prev, h 
 	return b.putHostUnchecked(ctx, tx, name, prev, h, reason)
 }
 
-// putHostUnchecked is putHost for a record whose places in the indexes are known to be free.
+// putHostUnchecked is like putHost, but the caller guarantees that the record's index keys are
+// available.
 func (b *backend) putHostUnchecked(ctx context.Context, tx *hostTx, name string, prev, h *host, reason string) error {
 	if prev == nil {
 		if err := removeApproval(ctx, tx, name); err != nil {
@@ -176,8 +181,9 @@ func (b *backend) putHostUnchecked(ctx context.Context, tx *hostTx, name string,
 	return save(ctx, tx, hostPrefix+name, h)
 }
 
-// cleanUpTPMRecords takes TPMs that became a host's from the queue, and the pin from those
-// that are reserved: the board's AK may be pinned to the EK that used to log in.
+// cleanUpTPMRecords removes the host's new TPM IDs from the pending queue, and deletes the pins of
+// its reserved IDs. The AK may still be pinned to the EK that was primary before, which would block
+// the new primary ID.
 func cleanUpTPMRecords(ctx context.Context, s logical.Storage, prev, h *host) error {
 	for i, id := range h.TPMIDs {
 		if prev == nil || !slices.Contains(prev.TPMIDs, id) {
@@ -195,8 +201,9 @@ func cleanUpTPMRecords(ctx context.Context, s logical.Storage, prev, h *host) er
 	return nil
 }
 
-// releaseIndexKeys takes away what before has in the indexes and h, which may be nil, does
-// not keep.
+// releaseIndexKeys deletes the index entries that prev has and h does not, and creates a tombstone
+// for each. It also drops a Keylime binding to a removed TPM. h is nil if the host is being
+// deleted.
 func (b *backend) releaseIndexKeys(ctx context.Context, tx *hostTx, name string, prev, h *host, reason string) error {
 	if err := unbindKeylime(ctx, tx, name, h); err != nil {
 		return err
@@ -219,7 +226,8 @@ func (b *backend) releaseIndexKeys(ctx context.Context, tx *hostTx, name string,
 	return nil
 }
 
-// removeHost removes a host record and all that belongs to it.
+// removeHost deletes a host record with its index entries, verdicts and report, and leaves
+// tombstones.
 func (b *backend) removeHost(ctx context.Context, tx *hostTx, name string) error {
 	h, err := load[host](ctx, tx, hostPrefix+name)
 	if err != nil || h == nil {
@@ -250,7 +258,7 @@ func removeVerdicts(ctx context.Context, s logical.Storage, name string) error {
 	return nil
 }
 
-// applyFields takes over the fields that a write names and checks the whole.
+// applyFields copies the fields that are set in d into h, and validates the result.
 func (h *host) applyFields(d *framework.FieldData) error {
 	if v, ok := d.GetOk("tpm_ids"); ok {
 		h.TPMIDs = normalizeTPMIDs(v.([]string))
@@ -276,14 +284,15 @@ func (h *host) applyFields(d *framework.FieldData) error {
 	return h.validate()
 }
 
-// normalizeDigest is a SHA-256 as we write it: openssl has colons between the bytes, and
-// Windows capitals.
+// normalizeDigest converts a hex SHA-256 digest to lower case without colons. OpenSSL separates the
+// bytes with colons, and Windows prints upper case.
 func normalizeDigest(text string) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimSpace(text), ":", ""))
 }
 
-// normalizeTPMID takes the hash alone as well: so other programs write what is a TPM ID here.
-// One with colons is a fingerprint, and most likely that of a certificate.
+// normalizeTPMID converts text to a TPM ID. It also accepts the bare hash, which is how other
+// programs write the same ID. It does not remove colons, because a value with colons is most likely
+// a certificate fingerprint.
 func normalizeTPMID(text string) attest.TPMID {
 	text = strings.ToLower(strings.TrimSpace(text))
 	if isSHA256(text) {
@@ -300,7 +309,7 @@ func normalizeTPMIDs(texts []string) []attest.TPMID {
 	return ids
 }
 
-// lowerCaseNames are names as the path of a role reads them.
+// lowerCaseNames converts role or baseline names to lower case, as their API paths do.
 func lowerCaseNames(names []string) []string {
 	lower := []string{}
 	for _, name := range names {
@@ -324,7 +333,8 @@ func (h *host) validate() error {
 	return nil
 }
 
-// validateEKIdentifiers wants the endorsement key named, and in one way.
+// validateEKIdentifiers checks that the record identifies an EK, that all identifiers are well
+// formed, and that the certificate is identified in at most one way.
 func (h *host) validateEKIdentifiers() error {
 	for i, id := range h.TPMIDs {
 		if isSHA256(normalizeDigest(string(id))) {
@@ -357,8 +367,8 @@ func isSHA256(text string) bool {
 	return err == nil && len(b) == 32 && text == strings.ToLower(text)
 }
 
-// checkIndexKeysFree refuses a key that belongs to another host, by that host's name, or
-// that was given up: only operators hear this.
+// checkIndexKeysFree returns a userError if one of h's identifiers belongs to another host or has a
+// tombstone. The error names that host, so it is meant only for operators.
 func checkIndexKeysFree(ctx context.Context, s logical.Storage, name string, h *host) error {
 	for _, key := range h.indexKeys() {
 		o, err := load[hostRef](ctx, s, key)
@@ -380,7 +390,7 @@ func checkIndexKeysFree(ctx context.Context, s logical.Storage, name string, h *
 	return nil
 }
 
-// missingRoles are those names that no role has.
+// missingRoles returns the names for which no role exists.
 func missingRoles(ctx context.Context, s logical.Storage, names []string) (missing []string, err error) {
 	for _, name := range names {
 		entry, err := s.Get(ctx, rolePrefix+name)

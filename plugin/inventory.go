@@ -17,34 +17,35 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// plannedHost is one line of an inventory held against what is stored.
+// plannedHost is one inventory entry, with the host record before and after the import.
 type plannedHost struct {
 	name   string
 	fields *framework.FieldData
-	before *host // nil: new
+	before *host // nil for a new host
 	after  *host
 }
 
-// hasChanges reports whether the line wants something else than what is stored.
+// hasChanges reports whether importing the entry would create or change a record.
 func (p *plannedHost) hasChanges() bool {
 	return p.before == nil || !reflect.DeepEqual(p.before, p.after)
 }
 
-// importPlan is an inventory held against what is stored.
+// importPlan is the result of comparing an inventory with the stored hosts.
 type importPlan struct {
-	changes   []plannedHost // that change something
+	changes   []plannedHost // hosts to create or update
 	unchanged []string
 	rejected  map[string]any
-	reserved  map[string]string // place in an index → name, within the inventory
-	written   int               // how many of lines are stored
-	overhead  time.Duration     // what the last transaction took to begin and to commit
+	reserved  map[string]string // index key → name of the entry that uses it
+	written   int               // number of changes committed so far
+	overhead  time.Duration     // time the last transaction took to begin and commit
 }
 
 func newImportPlan() *importPlan {
 	return &importPlan{unchanged: []string{}, rejected: map[string]any{}, reserved: map[string]string{}}
 }
 
-// planHost holds a line against what is stored.
+// planHost loads the stored record into p.before, computes p.after, and checks that the identifiers
+// of p.after are available.
 func (b *backend) planHost(ctx context.Context, s logical.Storage, p *plannedHost) (err error) {
 	if p.before, err = load[host](ctx, s, hostPrefix+p.name); err != nil {
 		return err
@@ -55,7 +56,8 @@ func (b *backend) planHost(ctx context.Context, s logical.Storage, p *plannedHos
 	return checkIndexKeysFree(ctx, s, p.name, p.after)
 }
 
-// reserve refuses a name or key that an earlier line has.
+// reserve marks the host's name and identifiers as used. It returns a userError if an earlier entry
+// already uses one of them.
 func (plan *importPlan) reserve(name string, h *host) error {
 	for _, key := range append(h.indexKeys(), hostPrefix+name) {
 		if other, ok := plan.reserved[key]; ok {
@@ -81,14 +83,15 @@ func (plan *importPlan) add(planned plannedHost, err error) error {
 	return nil
 }
 
-// maxImportTxDuration is how long one transaction of an import may write while logins wait. Where
-// beginning and committing it takes longer, it writes for as long as they take: otherwise
-// the import would hardly advance.
+// maxImportTxDuration limits the time that one import transaction spends writing, because logins
+// are blocked meanwhile. If beginning and committing a transaction takes longer than this, the
+// transaction writes for that long instead. Otherwise an import on slow storage would hardly make
+// progress.
 const maxImportTxDuration = 50 * time.Millisecond
 
-// applyPlan writes the plan part by part, until end. A mistake, because something
-// changed since, ends it and goes into the plan, which keeps the lines that were
-// written.
+// applyPlan writes the planned changes in batches until it is done or the deadline has passed. If
+// an entry has become invalid since planning, applyPlan adds it to plan.rejected and stops.
+// plan.written counts the hosts that were written.
 func (b *backend) applyPlan(ctx context.Context, s logical.Storage, plan *importPlan, deadline time.Time) error {
 	for plan.written < len(plan.changes) && time.Now().Before(deadline) {
 		n, err := b.applyBatch(ctx, s, plan)
@@ -109,8 +112,9 @@ func (b *backend) applyPlan(ctx context.Context, s logical.Storage, plan *import
 	return nil
 }
 
-// applyBatch judges the next lines again and writes them in one transaction: as many as
-// fit into its time, or up to the first that will not do any more. It says how many.
+// applyBatch revalidates and writes the next hosts in one transaction, and returns their number.
+// The batch ends when it is full, when its time is up, or before the first entry that is no longer
+// valid.
 func (b *backend) applyBatch(ctx context.Context, s logical.Storage, plan *importPlan) (n int, err error) {
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
@@ -125,7 +129,7 @@ func (b *backend) applyBatch(ctx context.Context, s logical.Storage, plan *impor
 			err := b.applyHost(ctx, tx, &remaining[n])
 			var userErr userError
 			if n > 0 && errors.As(err, &userErr) {
-				return nil // the next call begins with it
+				return nil // the next batch starts with this entry and reports it
 			}
 			if err != nil {
 				return err
@@ -142,12 +146,12 @@ func (b *backend) applyHost(ctx context.Context, tx *hostTx, p *plannedHost) err
 		return err
 	}
 	if !p.hasChanges() {
-		return nil // somebody else wrote it
+		return nil // another request has already made this change
 	}
 	return b.putHostUnchecked(ctx, tx, p.name, p.before, p.after, "replaced")
 }
 
-// roles are all that the plan's hosts may use.
+// roles returns the distinct roles of the hosts to create or update.
 func (plan *importPlan) roles() []string {
 	var names []string
 	for _, planned := range plan.changes {
@@ -186,8 +190,8 @@ func (plan *importPlan) response(dryRun bool) *logical.Response {
 	return resp
 }
 
-// errorIfIncomplete makes an error of the answer where not all that was asked for is done: with
-// what there is to say about each host beside it.
+// errorIfIncomplete returns resp for a dry run or a complete import. Otherwise it returns an error
+// response that carries the per-host results of resp in its data field.
 func (plan *importPlan) errorIfIncomplete(resp *logical.Response, dryRun bool) *logical.Response {
 	if dryRun || len(plan.rejected) == 0 && plan.written == len(plan.changes) {
 		return resp
@@ -213,7 +217,7 @@ func (plan *importPlan) errorIfIncomplete(resp *logical.Response, dryRun bool) *
 	return failure
 }
 
-// formatNames are the first names of a list.
+// formatNames joins up to 20 names with commas, and appends an ellipsis if there are more.
 func formatNames(names []string) string {
 	const maxShown = 20
 	if len(names) <= maxShown {

@@ -20,19 +20,19 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// largeFleetSize is how many hosts a mount must bear.
+// largeFleetSize is the number of hosts that one mount must be able to handle.
 const largeFleetSize = 10_000
 
-// fakeTPMID is a TPM ID that nobody has.
+// fakeTPMID returns a well-formed, pseudorandom TPM ID that belongs to no TPM.
 func fakeTPMID(n int) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "TPM %d", n))
 	return "sha256-" + hex.EncodeToString(sum[:])
 }
 
-// inventoryLine is one host of an inventory.
+// inventoryLine is one host entry of an inventory.
 type inventoryLine map[string]any
 
-// newInventory are the lines of n hosts.
+// newInventory returns an inventory of n hosts.
 func newInventory(n int) []inventoryLine {
 	lines := make([]inventoryLine, n)
 	for i := range lines {
@@ -48,7 +48,7 @@ func inventoryJSON(t testing.TB, lines []inventoryLine) string {
 	return string(b)
 }
 
-// importResult is the answer to an import.
+// importResult is the decoded response to an import.
 type importResult struct {
 	created, changed, unchanged []string
 	refused                     map[string]any
@@ -65,7 +65,8 @@ func (f *fleetFixture) importHosts(dryRun bool, lines ...inventoryLine) importRe
 	return got
 }
 
-// importRaw is an import, and the error that an operator hears.
+// importRaw imports hosts as given. It returns the result and the text of the error response, if
+// any.
 func (f *fleetFixture) importRaw(dryRun bool, hosts any) (got importResult, msg string) {
 	f.t.Helper()
 	resp, err := f.request(logical.UpdateOperation, "inventory", map[string]any{"hosts": hosts, "dry_run": dryRun})
@@ -114,7 +115,8 @@ func TestInventoryImport(t *testing.T) {
 			t.Errorf("host is %v", h)
 		}
 
-		// Again it changes nothing, whatever the hosts did meanwhile.
+		// Importing the same inventory again changes nothing, even though the hosts have logged in
+		// since.
 		before = f.snapshot()
 		if got := f.importHosts(false, lines...); !got.equals("", "", "spire,auth,old") {
 			t.Errorf("again: %v", got)
@@ -123,8 +125,8 @@ func TestInventoryImport(t *testing.T) {
 	})
 }
 
-// Each mistake is told by its line or host, and any of them keeps all from being
-// changed.
+// Each error is reported with its line number or host name, and a single error prevents all
+// changes.
 func TestInvalidInventoryChangesNothing(t *testing.T) {
 	f := newTxFleetFixture(t)
 	f.write("host/taken", map[string]any{"tpm_ids": fakeTPMID(1)})
@@ -177,7 +179,7 @@ func TestInvalidInventoryChangesNothing(t *testing.T) {
 	f.wantStorageUnchanged(before)
 }
 
-// A short inventory may be the array itself.
+// A short inventory can be passed as an array instead of a string.
 func TestInventoryAcceptsJSONArray(t *testing.T) {
 	f := newTxFleetFixture(t)
 	lines := newInventory(3)
@@ -196,7 +198,6 @@ func TestInventoryAcceptsJSONArray(t *testing.T) {
 	f.wantStorageUnchanged(before)
 }
 
-// All mistakes are told at once.
 func TestInventoryReportsAllErrors(t *testing.T) {
 	f := newTxFleetFixture(t)
 	lines := newInventory(50)
@@ -208,7 +209,8 @@ func TestInventoryReportsAllErrors(t *testing.T) {
 	}
 }
 
-// countingStorage is a transactional storage that notes what each transaction writes.
+// countingStorage is a transactional storage that records the number and size of each transaction's
+// writes.
 type countingStorage struct {
 	logical.TransactionalStorage
 	commits []txStats
@@ -259,8 +261,8 @@ func (c *countingTx) Commit(ctx context.Context) error {
 	return err
 }
 
-// Bounds of one transaction in OpenBao's raft storage: operations by our own
-// choice, far below; bytes by its max_entry_size of one megabyte.
+// Limits for one transaction on OpenBao's Raft storage. The number of writes is our own
+// conservative choice. The size follows from the default max_entry_size of one megabyte.
 const (
 	maxTransactionWrites = 500
 	maxTransactionBytes  = 512 << 10
@@ -275,7 +277,8 @@ func wantTransactionsBounded(t *testing.T, commits []txStats) {
 	}
 }
 
-// Many hosts fit one request, transactions are bounded, and the same again writes nothing.
+// A large inventory must fit into one request and be written in bounded transactions. Importing it
+// again must write nothing.
 func TestLargeInventoryUsesBoundedTransactions(t *testing.T) {
 	testLargeInventory(t, 5*inventoryBatchSize)
 }
@@ -301,7 +304,7 @@ func testLargeInventory(t *testing.T, hosts int) {
 		t.Errorf("again: %d unchanged, %d transactions", len(got.unchanged), len(s.commits))
 	}
 
-	// A mistake in the last line keeps all others from being changed.
+	// An error in the last entry prevents all other changes.
 	for _, l := range lines {
 		l["roles"] = "pending"
 	}
@@ -312,7 +315,7 @@ func testLargeInventory(t *testing.T, hosts int) {
 	f.mustLogin(f.newEnrolledTPM("one-more"), loginAs(methodAllowList))
 }
 
-// Pages of the lists are complete and bounded.
+// Every page of the host lists is bounded, and together the pages contain all hosts.
 func TestHostListPagination(t *testing.T) {
 	t.Parallel()
 	f := newTxFleetFixture(t)

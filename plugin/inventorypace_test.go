@@ -11,8 +11,8 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// slowStorage is a storage that takes time to begin and to commit a transaction, and a
-// millisecond for each write.
+// slowStorage delays the begin and the commit of each transaction, and takes a millisecond per
+// write.
 type slowStorage struct {
 	*countingStorage
 	beginDelay, commitDelay time.Duration
@@ -39,13 +39,13 @@ func (tx *slowTx) Commit(ctx context.Context) error {
 	return tx.Transaction.Commit(ctx)
 }
 
-// An import keeps logins waiting for maxImportTxDuration at a time, and longer only where a
-// transaction itself takes longer: it then writes for as long as that. Time is that of
-// the test's own clock, and the speed of the machine makes no difference.
+// An import transaction writes for maxImportTxDuration, or for as long as beginning and committing
+// it takes if that is longer. The test uses synctest's fake clock, so the speed of the machine does
+// not matter.
 func TestInventoryTransactionLengthAdaptsToStorage(t *testing.T) {
 	for name, tc := range map[string]struct {
 		begin, commit time.Duration
-		want          int // transactions for 200 hosts of two writes each
+		want          int // transactions for 200 hosts with two writes each
 	}{
 		"fast":            {0, 0, 8},
 		"slow to begin":   {200 * time.Millisecond, 0, 2},

@@ -13,14 +13,15 @@ import (
 	"github.com/openbao/openbao/sdk/v2/framework"
 )
 
-// inventoryEntry is one host of an inventory as somebody wrote it, and where.
+// inventoryEntry is one unvalidated host of an inventory, with its position.
 type inventoryEntry struct {
-	line   int // of a table; in a JSON array, its place
+	line   int // CSV line number, or 1-based index in a JSON array
 	fields any
 }
 
-// parseInventory are the hosts of an inventory: as OpenBao took them apart, or of one text,
-// because OpenBao takes a thousand strings in a request and an inventory has more.
+// parseInventory returns the entries of the hosts field. The field is either a list of objects or a
+// single string with JSON or CSV. The string exists because OpenBao accepts only about a thousand
+// strings per request, which is too few for a large inventory.
 func parseInventory(hosts []any) ([]inventoryEntry, error) {
 	if len(hosts) == 1 {
 		if text, ok := hosts[0].(string); ok {
@@ -38,9 +39,9 @@ func numberEntries(hosts []any) []inventoryEntry {
 	return list
 }
 
-// stripWindowsEncoding is a file's text without what Windows puts around it: a byte-order mark,
-// or a zero byte beside each character. The two bytes before UTF-16 are no text, and
-// JSON has U+FFFD in their places.
+// stripWindowsEncoding removes a byte-order mark and the zero bytes of UTF-16 from the content of a
+// file. A UTF-16 byte-order mark is not valid UTF-8, so JSON encoding has replaced its two bytes
+// with U+FFFD.
 func stripWindowsEncoding(text string) string {
 	if strings.Contains(text, "\x00") {
 		text = strings.TrimLeft(strings.ReplaceAll(text, "\x00", ""), "\ufffd")
@@ -78,8 +79,9 @@ func decodeInventoryJSON(text string, target any) error {
 	return nil
 }
 
-// parseInventoryObject takes the payload of this path as a file of its own, and knows what other
-// programs export.
+// parseInventoryObject accepts an object with the single key hosts, which is this endpoint's
+// request body saved as a file. It recognizes the exports of Elemental and Keylime, and explains in
+// its error how to convert them.
 func parseInventoryObject(text string) ([]inventoryEntry, error) {
 	var object map[string]any
 	if err := decodeInventoryJSON(text, &object); err != nil {
@@ -99,7 +101,7 @@ func parseInventoryObject(text string) ([]inventoryEntry, error) {
 	return nil, userError(usage + ", not a single object")
 }
 
-// parseInventoryCSV reads what a spreadsheet saves as CSV: the first line names the fields.
+// parseInventoryCSV parses CSV as spreadsheets export it. The first line names the fields.
 func parseInventoryCSV(text string) ([]inventoryEntry, error) {
 	r := newCSVReader(text)
 	header, err := r.Read()
@@ -130,15 +132,15 @@ func parseInventoryCSV(text string) ([]inventoryEntry, error) {
 	}
 }
 
-// newCSVReader finds out what parts the cells: Excel says it in a line of its own, or
-// the first line shows it.
+// newCSVReader returns a reader that uses the most frequent of comma, semicolon and tab in the
+// header as its separator. It skips the "sep=" line that Excel may put first.
 func newCSVReader(text string) *csv.Reader {
 	if !strings.Contains(text, "\n") {
 		text = strings.ReplaceAll(text, "\r", "\n")
 	}
 	first, rest, _ := strings.Cut(text, "\n")
 	if strings.HasPrefix(first, "sep=") {
-		text = "\n" + rest // lines keep their numbers
+		text = "\n" + rest // preserve the line numbers
 		first, _, _ = strings.Cut(rest, "\n")
 	}
 	r := csv.NewReader(strings.NewReader(text))
@@ -151,8 +153,8 @@ func newCSVReader(text string) *csv.Reader {
 	return r
 }
 
-// normalizeCSVHeader makes the fields' names of a table's first line. A column without a name
-// is one without content.
+// normalizeCSVHeader converts the column titles to field names in place, and rejects unknown or
+// duplicate columns. A column may have no title, but parseCSVRow then requires it to be empty.
 func normalizeCSVHeader(header []string, schema map[string]*framework.FieldSchema) error {
 	for i, name := range header {
 		name = strings.ReplaceAll(strings.ToLower(strings.TrimSpace(name)), " ", "_")
@@ -171,8 +173,8 @@ func normalizeCSVHeader(header []string, schema map[string]*framework.FieldSchem
 	return nil
 }
 
-// parseCSVRow are the fields of a line; an empty cell is none. In a list, a blank, a comma or a
-// semicolon parts two items.
+// parseCSVRow returns the fields of one CSV row, omitting empty cells. The items of a list field
+// are separated by whitespace, commas or semicolons.
 func parseCSVRow(header, cells []string, schema map[string]*framework.FieldSchema) (map[string]any, error) {
 	fields := map[string]any{}
 	for i, cell := range cells {

@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// utf16File is a text as Windows saves it, after it went through JSON as OpenBao's
-// command line sends it: the two bytes of the mark are no text.
+// utf16File returns text as the plugin receives it when the bao CLI sends a UTF-16 file from
+// Windows. JSON encoding replaces the two bytes of the byte-order mark, which are not valid UTF-8.
 func utf16File(t *testing.T, text string, bigEndian bool) string {
 	t.Helper()
 	file := []byte{0xff, 0xfe}
@@ -32,7 +32,7 @@ func utf16File(t *testing.T, text string, bigEndian bool) string {
 	return got
 }
 
-// Lists as people keep them: what is clear is taken.
+// Each case is the same host in a format that operators commonly have.
 func TestInventoryAcceptedFormats(t *testing.T) {
 	id := sequentialTPMID(1)
 	hash := strings.TrimPrefix(id, "sha256-")
@@ -71,7 +71,7 @@ func TestInventoryAcceptedFormats(t *testing.T) {
 	}
 }
 
-// What is not clear is refused by its cause, and by its line.
+// Ambiguous input is rejected with an error that names the cause and, where possible, the line.
 func TestInventoryRejectsMalformedInput(t *testing.T) {
 	f := newTxFleetFixture(t)
 	before := f.snapshot()
@@ -97,7 +97,7 @@ func TestInventoryRejectsMalformedInput(t *testing.T) {
 	}
 }
 
-// A fingerprint is taken as openssl and Windows print it, a TPM ID as SPIRE does.
+// Fingerprints are accepted as OpenSSL and Windows print them, and TPM IDs as SPIRE prints them.
 func TestFingerprintsAndTPMIDsAreNormalized(t *testing.T) {
 	f := newTxFleetFixture(t)
 	f.write("host/spire", map[string]any{"ek_certificate_sha256": strings.Repeat("AB:", 31) + "AB", "pcr_digests": " " + strings.Repeat("CD", 32)})

@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// nonCanonicalDocument is one that no program would write like that again.
+// nonCanonicalDocument has unusual formatting, so any re-encoding would change its bytes.
 const nonCanonicalDocument = "{ \"version\": 1,\n\t\"address\":\"https://bao.example.test:8200\", \"é\": null }\r\n"
 
 func (m *testMount) storeDocument(text string) string {
@@ -24,7 +24,8 @@ func (m *testMount) storeDocument(text string) string {
 	return m.write("join-document", map[string]any{"document": text}).Data["sha256"].(string)
 }
 
-// wantDocument fails unless strangers get the very bytes, or nothing where want is empty.
+// wantDocument checks that the unauthenticated endpoint returns exactly want, or nothing if want is
+// empty.
 func (m *testMount) wantDocument(name, want string) {
 	m.t.Helper()
 	resp := m.mustRequest(logical.ReadOperation, joinPath+name, nil)
@@ -84,14 +85,14 @@ func TestInvalidJoinDocumentIsRejected(t *testing.T) {
 	if !strings.Contains(msg, "bao delete auth/tpm/join-document/") {
 		t.Errorf("an operator hears %q", msg)
 	}
-	m.storeDocument(`{"version": 3}`) // is there
+	m.storeDocument(`{"version": 3}`) // already stored, so the limit does not apply
 	if len(m.storedKeys()) != maxJoinDocuments {
 		t.Errorf("%d are stored", len(m.storedKeys()))
 	}
 }
 
-// Whoever asks, and for whatever, there is no look into the storage, on a standby either,
-// until OpenBao says that a document changed.
+// Unauthenticated requests must not read the storage, even for unknown hashes or on a standby,
+// until OpenBao invalidates a document.
 func TestJoinDocumentsAreServedFromCache(t *testing.T) {
 	s := &readTrackingStorage{Storage: new(logical.InmemStorage)}
 	m := newTestMount(t, s, "mount-1")
@@ -110,12 +111,12 @@ func TestJoinDocumentsAreServedFromCache(t *testing.T) {
 	if got := m.snapshot(); len(got) != len(before) {
 		t.Errorf("stored: %v", got)
 	}
-	must.OK(t, m.storage.Delete(t.Context(), joinDocumentPrefix+name)) // as the active node did
+	must.OK(t, m.storage.Delete(t.Context(), joinDocumentPrefix+name)) // simulate a delete by the active node
 	m.backend.InvalidateKey(t.Context(), joinDocumentPrefix+name)
 	m.wantDocument(name, "")
 }
 
-// What has another hash than its name is not given out, and the others are.
+// A document that no longer matches its hash is not served, but the other documents still are.
 func TestCorruptJoinDocumentIsNotServed(t *testing.T) {
 	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	corrupt, good := m.storeDocument(nonCanonicalDocument), m.storeDocument("{}")
@@ -137,13 +138,13 @@ func TestJoinDocumentRejectsResponseWrapping(t *testing.T) {
 	}
 }
 
-// A write that may still be under way keeps what it may change out of memory.
+// A write that timed out may still be applied, so the documents must not be cached in the meantime.
 func TestJoinDocumentIsNotCachedAfterWriteTimeout(t *testing.T) {
 	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	name, other := m.storeDocument(nonCanonicalDocument), m.storeDocument("{}")
 	m.backend.cache.markUncertain(joinDocumentPrefix + name)
 	m.backend.cache.invalidate(joinDocumentPrefix + other)
 	m.wantDocument(name, nonCanonicalDocument)
-	must.OK(t, m.storage.Delete(t.Context(), joinDocumentPrefix+name)) // it was
+	must.OK(t, m.storage.Delete(t.Context(), joinDocumentPrefix+name)) // the timed-out write is applied now
 	m.wantDocument(name, "")
 }

@@ -11,21 +11,21 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// Bounds of the documents by which hosts join.
+// Limits on the size, in bytes, and on the number of join documents.
 const (
 	maxJoinDocumentSize = 64 << 10
 	maxJoinDocuments    = 16
 )
 
-// joinDocumentSet are all join documents by their SHA-256, in hex.
+// joinDocumentSet maps a hex SHA-256 to the join document with that hash.
 type joinDocumentSet map[string][]byte
 
-// loadJoinDocuments are those of the mount. They are kept in memory together, so that what is
-// not there costs a stranger's request no look into the storage either.
+// loadJoinDocuments returns all join documents of the mount. They are cached as one entry, so that
+// an unauthenticated request for a nonexistent document does not cause a storage read either.
 func (b *backend) loadJoinDocuments(ctx context.Context, s logical.Storage) (joinDocumentSet, error) {
 	cached, version, ok := b.cache.lookup(joinDocumentPrefix)
 	if ok {
-		docs, _ := cached.(joinDocumentSet) // a key has one type
+		docs, _ := cached.(joinDocumentSet) // a key always holds the same type
 		return docs, nil
 	}
 	names, err := s.ListPage(ctx, joinDocumentPrefix, "", maxJoinDocuments)
@@ -46,8 +46,8 @@ func (b *backend) loadJoinDocuments(ctx context.Context, s logical.Storage) (joi
 	return docs, nil
 }
 
-// loadJoinDocument reads one document from the storage; nil means that there is none, or
-// something else in its place.
+// loadJoinDocument reads one document from storage. It returns nil if the document does not exist
+// or its content does not match its hash.
 func loadJoinDocument(ctx context.Context, s logical.Storage, name string) ([]byte, error) {
 	entry, err := s.Get(ctx, joinDocumentPrefix+name)
 	if err != nil || entry == nil || joinDocumentHash(entry.Value) != name {
@@ -56,7 +56,7 @@ func loadJoinDocument(ctx context.Context, s logical.Storage, name string) ([]by
 	return entry.Value, nil
 }
 
-// saveJoinDocument stores a document as it is, by its SHA-256.
+// saveJoinDocument stores a document byte for byte under its SHA-256.
 func saveJoinDocument(ctx context.Context, s logical.Storage, doc []byte) error {
 	name := joinDocumentHash(doc)
 	stored, err := s.ListPage(ctx, joinDocumentPrefix, "", maxJoinDocuments)
@@ -79,8 +79,8 @@ func joinDocumentHash(doc []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// validateJoinDocument wants what a host can read. What it says is omen's matter: another version
-// of it than this plugin's may have written it.
+// validateJoinDocument checks only that the document is a JSON object within the size limit. The
+// content is left to the omen command, whose version may differ from the plugin's.
 func validateJoinDocument(doc []byte) error {
 	var object map[string]json.RawMessage
 	switch {

@@ -12,15 +12,16 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// Where the records about Keylime are stored. No login reads them.
+// Storage keys of the Keylime records. Logins never read them.
 const (
-	keylimeHostPrefix    = "keylime/host/"    // host → attestation.Record
-	keylimeRemovalPrefix = "keylime/removal/" // UUID → attestation.Binding
+	keylimeHostPrefix    = "keylime/host/"    // host name → keylimestate.Record
+	keylimeRemovalPrefix = "keylime/removal/" // agent UUID → keylimestate.Binding
 	keylimePollKey       = "keylime/poll"
 	keylimeUnknownKey    = "keylime/unknown"
 )
 
-// editKeylime changes the Keylime record of a host, and creates the record if there is none.
+// editKeylime applies change to the Keylime record of a host, creating the record if it does not
+// exist.
 func editKeylime(ctx context.Context, s logical.Storage, name string, change func(*keylimestate.Record)) error {
 	record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)
 	if err != nil {
@@ -82,6 +83,6 @@ func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host)
 
 // queueRemoval asks the controller to delete an agent from Keylime.
 func queueRemoval(ctx context.Context, s logical.Storage, binding keylimestate.Binding) error {
-	binding.Kept = keylimestate.Policies{} // not needed, and a page has to stay small
+	binding.Kept = keylimestate.Policies{} // not needed for a removal; keeps the response small
 	return save(ctx, s, keylimeRemovalPrefix+binding.UUID, binding)
 }

@@ -21,10 +21,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// heapInUse is the memory that is in use, after what nobody needs is gone.
+// heapInUse returns the size of the live heap after garbage collection.
 func (f *fleetFixture) heapInUse() uint64 {
 	f.logs.mu.Lock()
-	f.logs.text = nil // the test's own
+	f.logs.text = nil // do not count the test's log buffer
 	f.logs.mu.Unlock()
 	runtime.GC()
 	runtime.GC()
@@ -33,16 +33,16 @@ func (f *fleetFixture) heapInUse() uint64 {
 	return m.HeapAlloc
 }
 
-// heapTolerance is how far two looks at the heap may differ without anything being
-// kept: a long flood would keep several times as much.
+// heapTolerance is the heap growth that is attributed to noise. A leak in the long flood would be
+// several times larger.
 const heapTolerance = 2 << 20
 
-// unknownClients are callers that no record lists.
+// unknownClients simulates clients that no host record lists.
 type unknownClients struct {
 	f        *fleetFixture
-	tpms     []*attacker.TPM // certified by a vendor that the mount believes
+	tpms     []*attacker.TPM // certified by a trusted vendor
 	requests []map[string]any
-	logins   []map[string]any // spent, or never good
+	logins   []map[string]any // login requests whose challenges are already consumed
 }
 
 func newUnknownClients(f *fleetFixture) *unknownClients {
@@ -65,12 +65,12 @@ func newUnknownClients(f *fleetFixture) *unknownClients {
 	return c
 }
 
-// sendRequest has the n-th caller do something that gets it no token.
+// sendRequest sends the n-th request of the flood. None of the requests yields a token.
 func (c *unknownClients) sendRequest(n int) {
 	f := c.f
 	f.t.Helper()
 	switch {
-	case n%50 == 0: // a whole proof
+	case n%50 == 0: // a complete, valid proof
 		l := loginAs([]enrolmentMethod{methodAllowList, methodTicket}[n/50%2])
 		if n%100 == 0 {
 			l.Role, l.Ticket = string(methodTicket), make(attest.Ticket, attest.TicketSize)
@@ -80,14 +80,14 @@ func (c *unknownClients) sendRequest(n int) {
 		if f.tryLogin(c.tpms[n/50%len(c.tpms)], l).In() {
 			f.t.Fatal("a stranger got in")
 		}
-	case n%4 == 1: // a role that nobody has
+	case n%4 == 1: // a nonexistent role
 		data := maps.Clone(c.requests[0])
 		data["role"] = fmt.Sprintf("role-%d", n)
 		_, err := f.request(logical.UpdateOperation, challengePath, data)
 		wantRefusal(f.t, err, attest.RuleRole)
-	case n%4 == 2: // what was said before
+	case n%4 == 2: // a replayed login
 		f.wantRequestRefused(c.logins[n%len(c.logins)], attest.RuleFreshness)
-	case n%4 == 3: // a challenge of nobody's
+	case n%4 == 3: // a forged challenge
 		data := maps.Clone(c.logins[0])
 		data["challenge"] = hex.EncodeToString(binary.BigEndian.AppendUint64(nil, uint64(n)))
 		f.wantRequestRefused(data, attest.RuleChallenge)
@@ -96,8 +96,8 @@ func (c *unknownClients) sendRequest(n int) {
 	}
 }
 
-// Whoever no record lists can ask and be refused as often as they like: what is
-// stored stays as it is, byte for byte, memory is as before, and a host gets in.
+// Any number of rejected requests from unknown clients must leave the storage and the memory usage
+// unchanged, and an enrolled host must still be able to log in.
 func TestUnknownClientFloodLeavesNoState(t *testing.T) { testUnknownClientFlood(t, 2_000) }
 
 func testUnknownClientFlood(t *testing.T, callers int) {
@@ -121,15 +121,16 @@ func testUnknownClientFlood(t *testing.T, callers int) {
 	f.mustLogin(host, loginAs(methodAllowList))
 }
 
-// Proofs that are no good, with a host's own endorsement key, and with its AK too,
-// which are no secrets: the host is not locked out for a moment.
+// An attacker can send invalid proofs with a host's EK certificate and public AK, because neither
+// is secret. The host must never be locked out by that.
 func TestBadProofFloodDoesNotLockOutHost(t *testing.T) { testBadProofFlood(t, 200) }
 
 func testBadProofFlood(t *testing.T, proofs int) {
 	t.Parallel()
 	f := newTxFleetFixture(t)
 	host := f.newEnrolledTPM("spire")
-	thief, impostor := host.Clone(), host.Clone() // thief has another AK; mirror has the host's, without its key
+	// thief has a different AK. impostor has the host's public AK, but not its private key.
+	thief, impostor := host.Clone(), host.Clone()
 	must.OK(t, thief.NewAK())
 	other := f.newTPM()
 	impostor.AK.Key = other.AK.Key
@@ -151,7 +152,7 @@ func testBadProofFlood(t *testing.T, proofs int) {
 			sendBadProof(thief, attest.RuleEKAK)
 		case 10:
 			sendBadProof(impostor, attest.RuleSignature)
-		default: // the quote of another challenge
+		default: // a quote made for another challenge
 			data := maps.Clone(staleLogin)
 			data["challenge"] = f.mustRequest(logical.UpdateOperation, challengePath, challengeData).Data["challenge"]
 			f.wantRequestRefused(data, attest.RuleEKAK)
@@ -170,8 +171,8 @@ func testBadProofFlood(t *testing.T, proofs int) {
 	f.wantStorageUnchanged(stored)
 }
 
-// challengeRefusal is the answer to a request for a challenge: no rule, or the one it was
-// refused by.
+// challengeRefusal requests a challenge and returns the rule that rejected the request, or "" on
+// success.
 func (f *fleetFixture) challengeRefusal(tpm *attacker.TPM) attest.Rule {
 	f.t.Helper()
 	m, err := tpm.Request(string(methodAllowList))
@@ -187,8 +188,8 @@ func (f *fleetFixture) challengeRefusal(tpm *attacker.TPM) attest.Rule {
 	return attest.Rule(coded.Error()[len(attest.RefusalPrefix):])
 }
 
-// A judgement of an endorsement key is kept for the configuration it was made
-// under: the next challenge goes by the next configuration.
+// A cached EK is valid only for the configuration that verified it, so a change applies to the next
+// challenge.
 func TestEKCacheHonorsConfigChanges(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -227,7 +228,7 @@ func describeSizes(m map[string]any) (keys []string) {
 	return keys
 }
 
-// A certificate that is judged good is so until it, or one above it, expires.
+// A cached EK is valid only until its certificate or an intermediate expires.
 func TestEKCacheEntryExpiresWithChain(t *testing.T) {
 	for name, tc := range map[string]struct{ leaf, intermediate time.Duration }{
 		"certificate":  {time.Hour, 20 * time.Hour},
@@ -254,7 +255,7 @@ func TestEKCacheEntryExpiresWithChain(t *testing.T) {
 			if got := f.challengeRefusal(tpm); got != attest.RuleEKCertificate {
 				t.Errorf("after it expired: %q", got)
 			}
-			now = now.Add(-4 * time.Hour) // our clock was wrong: before it was valid
+			now = now.Add(-4 * time.Hour) // set the clock back to before NotBefore
 			if got := f.challengeRefusal(tpm); got != attest.RuleEKCertificate {
 				t.Errorf("before it was valid: %q", got)
 			}
@@ -262,10 +263,10 @@ func TestEKCacheEntryExpiresWithChain(t *testing.T) {
 	}
 }
 
-// Judgements that are kept are bounded, however a host varies what it sends.
+// The EK cache stays bounded however a client varies the certificates that it sends.
 func TestEKCacheIsBounded(t *testing.T) {
 	f := newTxFleetFixture(t)
-	f.backend.ekCache.entries.Resize(64) // as 16384, in less time
+	f.backend.ekCache.entries.Resize(64) // smaller than the real 16384, to keep the test fast
 	tpm := f.newTPM()
 	var junk [][]byte
 	for range 8 {
@@ -275,7 +276,7 @@ func TestEKCacheIsBounded(t *testing.T) {
 	}
 	der := tpm.EKCertificate
 	for i := range 256 {
-		tpm.EKCertificate = append(slices.Clone(der), byte(i), 0xff) // as an NV index is filled up
+		tpm.EKCertificate = append(slices.Clone(der), byte(i), 0xff) // trailing padding, as in an NV index
 		tpm.Intermediates = [][]byte{junk[i%8], junk[i/8%8], junk[i/64%8]}
 		if got := f.challengeRefusal(tpm); got != "" {
 			t.Fatalf("refused: %s", got)
@@ -297,7 +298,7 @@ func TestEKCacheIsBounded(t *testing.T) {
 	}
 	before := f.backend.ekCache.entries.Keys()
 
-	// Those that are refused are not kept at all.
+	// Rejected certificates are not cached.
 	untrusted, err := attacker.NewTPM(nil, attacker.P256)
 	must.OK(t, err)
 	other, err := attacker.NewVendor(attacker.P256)

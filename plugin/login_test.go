@@ -102,7 +102,7 @@ func TestRenewIsRefused(t *testing.T) {
 	}
 }
 
-// Each row bends one thing of a good challenge request.
+// Each case changes one field of a valid challenge request.
 func TestInvalidChallengeRequestIsRefused(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	good := f.spireTPM.Request("keylime")
@@ -150,7 +150,6 @@ func TestInvalidChallengeRequestIsRefused(t *testing.T) {
 	}
 }
 
-// A root that is taken away counts at the next challenge.
 func TestChallengeIsRefusedAfterRootIsRemoved(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustChallenge(f.spireTPM, "keylime")
@@ -161,8 +160,8 @@ func TestChallengeIsRefusedAfterRootIsRemoved(t *testing.T) {
 	f.mustChallenge(f.spireTPM, "keylime")
 }
 
-// Each row bends one thing of a good login; what the TPM signs is bent before it
-// is signed. The table of package verify has the finer cases.
+// Each case changes one field of a valid login. mutateQuote runs before the quote is signed.
+// Package verify has more detailed cases.
 func TestInvalidLoginIsRefused(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	for _, tc := range []struct {
@@ -170,8 +169,8 @@ func TestInvalidLoginIsRefused(t *testing.T) {
 		mutateQuote   func(*provertest.Attestation)
 		mutateRequest func(*attest.LoginRequest)
 		mutateRaw     func(map[string]any)
-		wantKnown     attest.Rule // expected when the AK is pinned
-		wantActivate  attest.Rule // expected when it is not; as known when empty
+		wantKnown     attest.Rule // expected rule if the AK is pinned
+		wantActivate  attest.Rule // expected rule on activation; defaults to wantKnown
 	}{
 		{name: "no quote", mutateRequest: func(m *attest.LoginRequest) { m.Quote = nil }, wantKnown: attest.RuleSyntax},
 		{name: "long quote", mutateRequest: func(m *attest.LoginRequest) { m.Quote = make([]byte, 1025) }, wantKnown: attest.RuleSize},
@@ -224,7 +223,8 @@ func TestInvalidLoginIsRefused(t *testing.T) {
 
 func TestWrongAudienceIsRefused(t *testing.T) {
 	f := newInmemLoginFixture(t)
-	// The host was lured: it proves itself to another server, which relays.
+	// Simulate a relay attack: the host was tricked into proving itself to another server, which
+	// forwards the proof.
 	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", "https://evil.example:8200||auth/tpm")
 	_, err := f.login(m)
 	wantRefusal(t, err, attest.RuleAudience)
@@ -232,7 +232,7 @@ func TestWrongAudienceIsRefused(t *testing.T) {
 	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleAudience)
 }
 
-// Authorisation goes by records alone.
+// Only the host records determine which TPM may log in with which role.
 func TestLoginRequiresHostRecordWithRole(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -263,7 +263,7 @@ func TestReservedTPMDoesNotLogIn(t *testing.T) {
 	f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleTPMTaken)
 }
 
-// One TPM, two EKs: the second EK shows the AK that the first has pinned.
+// This simulates one TPM with two EKs: the second EK presents the AK that is pinned to the first.
 func TestAKPinnedToAnotherTPMIsRefused(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -273,14 +273,14 @@ func TestAKPinnedToAnotherTPMIsRefused(t *testing.T) {
 			f.otherTPM.StealAK(f.spireTPM)
 			f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleTPMTaken)
 			f.mustRequest(logical.DeleteOperation, "host/spire", nil)
-			f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleTPMTaken) // the tombstone keeps the AK
+			f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleTPMTaken) // the tombstone still holds the AK
 			f.deleteTombstone(f.spireTPM)
 			f.mustLogin(f.otherTPM, "keylime")
 		})
 	}
 }
 
-// A new AK needs an activation and replaces the pin before.
+// A new AK requires an activate challenge, and then replaces the previous pin.
 func TestNewAKNeedsActivation(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustLogin(f.spireTPM, "keylime")
@@ -295,7 +295,7 @@ func TestNewAKNeedsActivation(t *testing.T) {
 	if len(f.storedKeys()) != len(before) {
 		t.Errorf("stored: %v, before: %v", f.storedKeys(), before)
 	}
-	// What was known when the challenge was made is not any more.
+	// The old AK was pinned when this challenge was issued, but no longer is.
 	_, err := f.login(old.Answer(t, known, "keylime", testAudience))
 	wantRefusal(t, err, attest.RuleState)
 }
@@ -357,7 +357,7 @@ func TestLoginEnforcesHostPCRDigests(t *testing.T) {
 	wantRefusal(t, err, attest.RuleBootPolicy)
 }
 
-// What an index says without the record it points to admits nobody.
+// An index entry does not admit a TPM if the host record is missing or lists another TPM.
 func TestDanglingIndexEntryDeniesLogin(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	must.OK(t, f.storage.Delete(t.Context(), "host/spire"))
@@ -368,7 +368,7 @@ func TestDanglingIndexEntryDeniesLogin(t *testing.T) {
 	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostUnknown)
 }
 
-// No detail of a refusal reaches the host, all of it reaches the operator.
+// The host gets only the rule of a refusal. The detail goes to the log.
 func TestRefusalDetailIsOnlyLogged(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleHostUnknown)

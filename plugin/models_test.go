@@ -17,8 +17,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// A modelFixture is a host with a TPM as machines have it, and a mount whose clock goes on by what that
-// TPM needs for its commands.
+// modelFixture is a mount and a host whose TPM simulates a real model. Each TPM command advances
+// the mount's challenge clock by the time that the model needs for it.
 type modelFixture struct {
 	*testMount
 	model    tpmsim.Model
@@ -46,7 +46,7 @@ func newModelFixture(t *testing.T, model tpmsim.Model) *modelFixture {
 	return f
 }
 
-// withProver opens the TPM as one renewal does.
+// withProver opens the TPM, calls do, and closes the TPM again, as one renewal does.
 func (f *modelFixture) withProver(do func(*prover.Prover) error) error {
 	f.t.Helper()
 	opened, err := prover.Open(f.t.Context(), f.config)
@@ -55,7 +55,7 @@ func (f *modelFixture) withProver(do func(*prover.Prover) error) error {
 	return do(opened)
 }
 
-// loginWithProver is one conversation: nobody starts over.
+// loginWithProver runs one challenge and one login, without retrying.
 func (f *modelFixture) loginWithProver(p *prover.Prover, kind attest.Kind, keys ...*issuer.Key) error {
 	f.t.Helper()
 	request, err := p.Request(f.t.Context(), "web")
@@ -86,8 +86,8 @@ func (f *modelFixture) loginWithProver(p *prover.Prover, kind attest.Kind, keys 
 	return err
 }
 
-// join is the first login, with a key that stays in the TPM and one that it seals. It gives the
-// latter, and the file that it comes back from.
+// join performs the first login, with one resident key and one sealed key. It returns the sealed
+// key and the content of its key file.
 func (f *modelFixture) join(p *prover.Prover) (sealed *issuer.Key, sealedFile []byte, err error) {
 	ctx := f.t.Context()
 	storage, err := p.Storage(ctx)
@@ -106,7 +106,7 @@ func (f *modelFixture) join(p *prover.Prover) (sealed *issuer.Key, sealedFile []
 	return sealed, sealedFile, err
 }
 
-// TestJoinAndRenewWithEachTPMModel has a host join and renew with each TPM that was measured.
+// TestJoinAndRenewWithEachTPMModel covers every TPM model for which tpmsim has measurements.
 func TestJoinAndRenewWithEachTPMModel(t *testing.T) {
 	for _, model := range tpmsim.Models(t) {
 		t.Run(model.Name, func(t *testing.T) {
@@ -130,21 +130,23 @@ func TestJoinAndRenewWithEachTPMModel(t *testing.T) {
 	}
 }
 
-// renew is a login by a host on record: it costs a slow TPM one command.
+// renew unseals the key and logs in with the pinned AK. The login must take only one TPM command,
+// which matters on slow TPMs.
 func (f *modelFixture) renew(p *prover.Prover, key *issuer.Key, sealedFile []byte) error {
 	storage, err := p.RecordedStorage(f.t.Context())
 	must.OK(f.t, err)
 	_, err = issuer.Unseal(f.t.Context(), storage, sealedFile, key.SPKI())
 	must.OK(f.t, err)
 	err = f.loginWithProver(p, attest.KindKnown)
-	if counts := f.commands.Counts(); f.commands.Total() != 1 && !f.model.OwnerAuth { // else the attestation key is made again
+	if counts := f.commands.Counts(); f.commands.Total() != 1 && !f.model.OwnerAuth { // with owner auth, the AK is re-created for each login
 		f.t.Errorf("a renewal sent %v", counts)
 	}
 	return err
 }
 
-// TestSlowTPMPassesUnexpectedActivationOnRetry: this host has a record and makes no endorsement key in advance,
-// but the server asks for it. The first challenge ends meanwhile; the second one finds the key.
+// An enrolled host does not create its EK in advance, but here the server requests an activation.
+// The first challenge expires while the slow TPM generates the EK. The second succeeds, because the
+// EK now exists.
 func TestSlowTPMPassesUnexpectedActivationOnRetry(t *testing.T) {
 	model := slices.MaxFunc(tpmsim.Models(t), func(a, b tpmsim.Model) int { return cmp.Compare(a.RSAKey, b.RSAKey) })
 	model.KeepsEK = false

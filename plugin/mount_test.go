@@ -24,18 +24,18 @@ import (
 
 const testAudience = "https://spire.funlab.casa:8200||auth/tpm"
 
-// testMount is one mount of the auth method in memory, spoken to through
-// HandleRequest as OpenBao does.
+// testMount is an in-memory mount of the auth method. Tests call it through HandleRequest, as
+// OpenBao does.
 type testMount struct {
 	t          testing.TB
 	backend    *backend
 	storage    logical.Storage
 	systemView *logical.StaticSystemView
-	clock      atomic.Int64 // the challenges' clock
+	clock      atomic.Int64 // fake monotonic clock for challenges, in nanoseconds
 	logs       *logBuffer
 }
 
-// logBuffer is a log that a test can read.
+// logBuffer captures log output. It is safe for concurrent use.
 type logBuffer struct {
 	mu   sync.Mutex
 	text []byte
@@ -69,7 +69,7 @@ func newTestMount(t testing.TB, s logical.Storage, uuid string) *testMount {
 	return m
 }
 
-// testStorages are the two kinds of storage OpenBao has.
+// testStorages returns a new storage of each kind that OpenBao has: with and without transactions.
 func testStorages(t testing.TB) map[string]logical.Storage {
 	t.Helper()
 	backing, err := inmem.NewInmem(nil, nil)
@@ -88,7 +88,7 @@ func (m *testMount) request(op logical.Operation, path string, data map[string]a
 	})
 }
 
-// mustRequest is request where nothing may go wrong.
+// mustRequest sends a request and fails the test on an error or an error response.
 func (m *testMount) mustRequest(op logical.Operation, path string, data map[string]any) *logical.Response {
 	m.t.Helper()
 	resp, err := m.request(op, path, data)
@@ -102,7 +102,7 @@ func (m *testMount) write(path string, data map[string]any) *logical.Response {
 	return m.mustRequest(logical.UpdateOperation, path, data)
 }
 
-// wantUserError is request where an operator must be told that it will not do.
+// wantUserError sends a request that must get an error response, and returns the error's text.
 func (m *testMount) wantUserError(op logical.Operation, path string, data map[string]any) string {
 	m.t.Helper()
 	resp, err := m.request(op, path, data)
@@ -113,7 +113,7 @@ func (m *testMount) wantUserError(op logical.Operation, path string, data map[st
 	return resp.Error().Error()
 }
 
-// requestData is a message as OpenBao hands it on.
+// requestData converts a message to the map that OpenBao passes to the plugin.
 func requestData(t testing.TB, message any) map[string]any {
 	t.Helper()
 	b, err := json.Marshal(message)
@@ -151,7 +151,7 @@ func (m *testMount) login(message attest.LoginRequest) (*logical.Auth, error) {
 	return resp.Auth, nil
 }
 
-// wantRefusal fails unless err is exactly what a host may hear of this rule.
+// wantRefusal checks that err has the rule's HTTP status and contains nothing but the rule's name.
 func wantRefusal(t testing.TB, err error, want attest.Rule) {
 	t.Helper()
 	coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol looks at the type alone
@@ -163,7 +163,7 @@ func wantRefusal(t testing.TB, err error, want attest.Rule) {
 	}
 }
 
-// storedKeys lists everything that is stored.
+// storedKeys returns all storage keys, sorted.
 func (m *testMount) storedKeys() []string {
 	m.t.Helper()
 	keys, err := logical.CollectKeys(context.Background(), m.storage)
@@ -172,7 +172,7 @@ func (m *testMount) storedKeys() []string {
 	return keys
 }
 
-// snapshot is everything that is stored.
+// snapshot returns all stored keys and values.
 func (m *testMount) snapshot() map[string]string {
 	m.t.Helper()
 	all := map[string]string{}
@@ -184,7 +184,7 @@ func (m *testMount) snapshot() map[string]string {
 	return all
 }
 
-// dropCache drops what the mount keeps in memory of its records.
+// dropCache empties the record cache.
 func (m *testMount) dropCache() {
 	m.t.Helper()
 	m.backend.cache.invalidate(m.storedKeys()...)
@@ -195,19 +195,19 @@ func (m *testMount) becomeStandby() {
 	m.systemView.ReplicationStateVal = consts.ReplicationPerformanceStandby
 }
 
-// sharedTPMs are TPMs of one vendor, made once: RSA keys take their time.
+// sharedTPMs holds fake TPMs of one vendor. They are created once for all tests, because generating
+// RSA keys is slow.
 var sharedTPMs = struct {
 	once   sync.Once
 	vendor *provertest.Vendor
 	tpms   [3]*provertest.Liar
 }{}
 
-// loginFixture is a mount that is configured, has a role, and knows one host by its
-// TPM.
+// loginFixture is a configured mount with the role "keylime" and the enrolled host "spire".
 type loginFixture struct {
 	*testMount
 	vendor             *provertest.Vendor
-	spireTPM, otherTPM *provertest.Liar // spireTPM is enrolled, second is of the same vendor
+	spireTPM, otherTPM *provertest.Liar // same vendor; only spireTPM is enrolled
 }
 
 func newLoginFixture(t testing.TB, s logical.Storage) *loginFixture {
@@ -218,7 +218,7 @@ func newLoginFixture(t testing.TB, s logical.Storage) *loginFixture {
 			sharedTPMs.tpms[i] = provertest.NewLiar(t, sharedTPMs.vendor)
 		}
 	})
-	spire, other := *sharedTPMs.tpms[0], *sharedTPMs.tpms[1] // tests may change keys
+	spire, other := *sharedTPMs.tpms[0], *sharedTPMs.tpms[1] // copies, because tests may replace the keys
 	f := &loginFixture{testMount: newTestMount(t, s, "mount-1"), vendor: sharedTPMs.vendor, spireTPM: &spire, otherTPM: &other}
 	f.write("config", map[string]any{"virtual_roots": f.vendor.PEM(), "audiences": []string{testAudience}})
 	f.write("role/keylime", map[string]any{
@@ -240,7 +240,7 @@ func (f *loginFixture) tpmID(tpm *provertest.Liar) string {
 	return string(id)
 }
 
-// mustChallenge asks for a challenge where there must be one.
+// mustChallenge requests a challenge and fails the test if the request is rejected.
 func (f *loginFixture) mustChallenge(tpm *provertest.Liar, role string) attest.Challenge {
 	f.t.Helper()
 	c, err := f.challenge(tpm.Request(role))
@@ -248,13 +248,13 @@ func (f *loginFixture) mustChallenge(tpm *provertest.Liar, role string) attest.C
 	return c
 }
 
-// deleteTombstone takes the tombstone of a TPM away.
+// deleteTombstone removes the tombstone of a TPM.
 func (f *loginFixture) deleteTombstone(tpm *provertest.Liar) {
 	f.t.Helper()
 	f.mustRequest(logical.DeleteOperation, "tombstone/"+f.tpmID(tpm), nil)
 }
 
-// mustLogin lets a host log in where it must get in.
+// mustLogin logs the TPM in and fails the test if the login is rejected.
 func (f *loginFixture) mustLogin(tpm *provertest.Liar, role string) *logical.Auth {
 	f.t.Helper()
 	c := f.mustChallenge(tpm, role)
@@ -263,7 +263,8 @@ func (f *loginFixture) mustLogin(tpm *provertest.Liar, role string) *logical.Aut
 	return auth
 }
 
-// wantLoginRefused lets a host log in where it must be refused.
+// wantLoginRejected checks that a login is rejected with the given rule and leaves the storage
+// unchanged.
 func (f *loginFixture) wantLoginRefused(tpm *provertest.Liar, role string, want attest.Rule) {
 	f.t.Helper()
 	before := f.snapshot()

@@ -132,7 +132,8 @@ func TestHostCRUD(t *testing.T) {
 			if len(got["pcr_digests"].([]string)) != 0 || len(got["roles"].([]string)) != 1 {
 				t.Errorf("got %v", got)
 			}
-			// One TPM, one host: also the reserved ones, also after a change.
+			// A TPM ID belongs to one host, even if it is only reserved. After it is removed from
+			// the host, its tombstone blocks it.
 			if text := m.wantUserError(logical.CreateOperation, "host/auth", map[string]any{"tpm_ids": sequentialTPMID(2)}); !strings.Contains(text, "spire") {
 				t.Errorf("an operator hears %q", text)
 			}
@@ -158,7 +159,7 @@ func TestHostCRUD(t *testing.T) {
 	}
 }
 
-// Whatever names a TPM goes with it.
+// Once the host and its tombstone are deleted, no record of the TPM may remain.
 func TestDeletingHostRemovesPin(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -181,8 +182,8 @@ func TestDeletingHostRemovesPin(t *testing.T) {
 	}
 }
 
-// A machine that is to log in by its other EK shows the AK that it has had
-// before: the EK that is now reserved does not keep it.
+// A machine that switches to its other EK presents the same AK as before, so the now reserved EK
+// must release that AK.
 func TestReservingTPMIDReleasesItsPin(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -196,14 +197,13 @@ func TestReservingTPMIDReleasesItsPin(t *testing.T) {
 	}
 }
 
-// Names of roles are lower case, wherever an operator writes them.
+// Role names are converted to lower case in a host record, as they are in the path of a role.
 func TestHostRolesAreLowerCase(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.write("host/spire", map[string]any{"roles": "Keylime"})
 	f.mustLogin(f.spireTPM, "keylime")
 }
 
-// What a write overlooks it says, on every path.
 func TestUnknownFieldsCauseWarning(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	for path, data := range map[string]map[string]any{
@@ -238,7 +238,7 @@ func TestInvalidHostIsRejected(t *testing.T) {
 	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	for _, name := range []string{"root", "default", "Spire", "a_b", "a.b", strings.Repeat("a", 64)} {
 		m.wantUserError(logical.CreateOperation, "host/"+name, map[string]any{"tpm_ids": sequentialTPMID(1)})
-		m.wantUserError(logical.DeleteOperation, "host/"+name, nil) // of another spelling: still there
+		m.wantUserError(logical.DeleteOperation, "host/"+name, nil) // must not appear to succeed for a misspelled name
 	}
 	var tooMany []string
 	for i := range maxTPMIDs + 1 {
@@ -304,8 +304,8 @@ func TestExistenceChecks(t *testing.T) {
 	}
 }
 
-// Every path says what it is for, and every operation that must run on the
-// active node says so.
+// Every path needs a synopsis and a description, and every write operation must be forwarded to the
+// active node.
 func TestPathsFollowOpenBaoConventions(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	if f.backend.Type() != logical.TypeCredential || f.backend.PluginVersion().Version != Version {
@@ -320,7 +320,7 @@ func TestPathsFollowOpenBaoConventions(t *testing.T) {
 			reads := slices.Contains([]logical.Operation{
 				logical.ReadOperation, logical.ListOperation, logical.ResolveRoleOperation,
 			}, op)
-			// Some reads go there as well: the active node knows what is in memory.
+			// Some reads are forwarded too, because they need the active node's in-memory state.
 			if p.Summary == "" || !reads && !p.ForwardPerformanceStandby || reads == p.ForwardPerformanceSecondary {
 				t.Errorf("%s %s: %+v", op, path.Pattern, p)
 			}
@@ -336,7 +336,7 @@ func TestPathsFollowOpenBaoConventions(t *testing.T) {
 	}
 }
 
-// What paths answer is what their documentation says they answer.
+// TestResponseSchemas checks the main responses strictly against their documented schemas.
 func TestResponseSchemas(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	c := f.mustRequest(logical.UpdateOperation, challengePath, requestData(t, f.spireTPM.Request("keylime")))

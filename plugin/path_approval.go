@@ -102,8 +102,9 @@ func (b *backend) newApproval(d *framework.FieldData) (*approval, error) {
 	}, nil
 }
 
-// applyOrSaveApproval makes the host at once if its TPM waits, and else has the approval wait. What
-// could be refused comes before what is written: not every storage takes that back.
+// applyOrSaveApproval creates the host immediately and returns its TPM ID if a pending TPM has the
+// code. Otherwise it stores the approval for later and returns "". All validation comes before the
+// first write, because not every storage backend can roll back.
 func (b *backend) applyOrSaveApproval(ctx context.Context, tx *hostTx, name string, a *approval) (attest.TPMID, error) {
 	expiredHost, err := b.findConflictingApproval(ctx, tx, name, a.Code)
 	if err != nil {

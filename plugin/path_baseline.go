@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 )
 
-// maxEntryTTL bounds how long an entry is good that ends at all.
+// maxEntryTTL is the longest TTL of a baseline entry. An entry without a TTL never expires.
 const maxEntryTTL = 10 * 365 * 24 * time.Hour
 
 func (b *backend) pathBaselineList() *framework.Path {
@@ -41,7 +41,8 @@ func (b *backend) pathBaseline() *framework.Path {
 	}
 }
 
-// secureBootKeyFields are the fields that list variables of Secure Boot, by the variable.
+// secureBootKeyFields maps each Secure Boot variable to the API field that lists its accepted
+// digests.
 var secureBootKeyFields = map[string]string{"PK": "pk", "KEK": "kek", "db": "db", "dbx": "dbx"}
 
 func baselineFields() map[string]*framework.FieldSchema {
@@ -94,7 +95,7 @@ func (b *backend) readBaseline(ctx context.Context, req *logical.Request, d *fra
 	return &logical.Response{Data: data}, nil
 }
 
-// nonNil is a list that is there also when it is empty.
+// nonNil returns a non-nil copy of items, so that JSON encodes an empty list as [] instead of null.
 func nonNil(items []string) []string { return append([]string{}, items...) }
 
 func (b *backend) writeBaseline(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
@@ -105,7 +106,8 @@ func (b *backend) writeBaseline(ctx context.Context, req *logical.Request, d *fr
 	})
 }
 
-// updateBaseline changes one baseline, or makes it.
+// updateBaseline loads or creates a baseline, applies update to it, validates it and stores it, all
+// in one transaction.
 func (b *backend) updateBaseline(
 	ctx context.Context, req *logical.Request, key string, update func(logical.Storage, *baseline) error,
 ) (*logical.Response, error) {
@@ -132,7 +134,8 @@ func (b *backend) updateBaseline(
 	}))
 }
 
-// applyFields takes over the fields that a write names.
+// applyFields copies the fields that are set in d into the baseline, and deletes the entries listed
+// in remove.
 func (bl *baseline) applyFields(d *framework.FieldData) {
 	lower := func(v any) []string {
 		digests := []string{}
@@ -178,7 +181,7 @@ func (b *backend) deleteBaseline(ctx context.Context, req *logical.Request, d *f
 	return resp, err
 }
 
-// rolesUsingBaseline are the roles that name a baseline.
+// rolesUsingBaseline returns the names of the roles that refer to the baseline.
 func rolesUsingBaseline(ctx context.Context, s logical.Storage, baseline string) (roles []string, err error) {
 	names, err := s.ListPage(ctx, rolePrefix, "", -1)
 	if err != nil {
@@ -248,8 +251,8 @@ func (b *backend) promoteToBaseline(ctx context.Context, req *logical.Request, d
 	})
 }
 
-// loadOwnVerdict is what was last said about a host under a role, if it is about the
-// machine that has the name now.
+// loadOwnVerdict returns the stored verdict for a host and role. It returns a userError if there is
+// no verdict, or if the verdict is not about the host's current TPM.
 func loadOwnVerdict(ctx context.Context, s logical.Storage, name, role string) (*verdictRecord, error) {
 	verdict, err := load[verdictRecord](ctx, s, verdictPrefix+name+"/"+role)
 	if err != nil {

@@ -57,9 +57,9 @@ func challengeResponseFields() map[string]*framework.FieldSchema {
 	}
 }
 
-// handleChallenge answers anybody who names a role and shows a certified EK and an AK
-// of our shape. It looks at the role and the pin, at no host record, and writes
-// nothing.
+// handleChallenge issues a challenge to any client that presents an existing role, an EK that the
+// role accepts, and an AK that matches the template. It reads the role, the configuration and the
+// pin, but no host record, and writes nothing.
 func (b *backend) handleChallenge(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	c, err := b.newChallenge(ctx, req, d)
 	if err != nil {
@@ -100,7 +100,8 @@ func (b *backend) newChallenge(ctx context.Context, req *logical.Request, d *fra
 	return b.challengeResponse(s, ek, ak)
 }
 
-// newChallengeState gathers what the login will be held against.
+// newChallengeState collects the values that the login will be verified against, and generates the
+// secret.
 func (b *backend) newChallengeState(
 	ctx context.Context, rd recordReader, m *attest.ChallengeRequest, r *role, ek *verify.EK, ak *attest.AK,
 ) (*challengeState, error) {
@@ -158,7 +159,7 @@ func (b *backend) challengeResponse(s *challengeState, ek *verify.EK, ak *attest
 	return &logical.Response{Data: data}, nil
 }
 
-// toResponseData turns a message into the data of a response, by the message's own JSON.
+// toResponseData converts a value to response data by way of its JSON encoding.
 func toResponseData(message any) (map[string]any, error) {
 	b, err := json.Marshal(message)
 	if err != nil {
@@ -171,9 +172,9 @@ func toResponseData(message any) (map[string]any, error) {
 	return data, nil
 }
 
-// decodeRequest reads a host's message as strictly as package attest does, by the same
-// code: OpenBao has taken the JSON apart, so it is put together again. The
-// framework would overlook fields that the path does not have.
+// decodeRequest decodes a host's request with parse, one of the strict decoders of package attest.
+// OpenBao has already unmarshaled the JSON, so decodeRequest marshals it again first. It rejects
+// unknown fields, which the framework would ignore.
 func decodeRequest[M any](req *logical.Request, d *framework.FieldData, parse func([]byte) (*M, error)) (*M, error) {
 	for name := range req.Data {
 		if d.Schema[name] == nil {

@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/attest/verify"
 )
 
-// config is what an operator says about the whole mount. Without roots, or
-// without audiences, nobody gets in.
+// config is the configuration of the mount. No host can log in without audiences, and no EK
+// certificate is accepted without roots.
 type config struct {
 	BuiltinRoots    bool     `json:"builtin_roots"`
 	HardwareRoots   string   `json:"hardware_roots"`
@@ -34,15 +34,15 @@ type config struct {
 
 	Changed time.Time `json:"changed,omitzero"`
 
-	// storedHash identifies the configuration as stored.
+	// storedHash is the SHA-256 of the stored record. It changes whenever the configuration does.
 	storedHash [sha256.Size]byte
 }
 
 func (c *config) setStoredHash(sum [sha256.Size]byte) { c.storedHash = sum }
 
-// Bounds of the configuration, and what it says until an operator says otherwise.
+// Limits and defaults of the configuration.
 const (
-	maxBundleSize       = 1 << 20 // bytes of PEM
+	maxBundleSize       = 1 << 20 // bytes of PEM per bundle
 	maxAudiences        = 64
 	defaultPendingLimit = 100
 	maxPendingLimit     = 10_000
@@ -52,7 +52,7 @@ func defaultConfig() *config {
 	return &config{Audiences: []string{}, PendingLimit: defaultPendingLimit, MaxEventLog: attest.MaxEventLog}
 }
 
-// bundles are the PEM fields by name.
+// bundles returns pointers to the PEM fields, keyed by API field name.
 func (c *config) bundles() map[string]*string {
 	return map[string]*string{
 		"hardware_roots": &c.HardwareRoots, "firmware_roots": &c.FirmwareRoots, "virtual_roots": &c.VirtualRoots,
@@ -158,7 +158,7 @@ func (b *backend) writeConfig(ctx context.Context, req *logical.Request, d *fram
 	}))
 }
 
-// applyFields takes over the fields that a write names.
+// applyFields copies the fields that are set in d into c.
 func (c *config) applyFields(d *framework.FieldData) (err error) {
 	for name, bundle := range c.bundles() {
 		if v, ok := d.GetOk(name); ok {
@@ -182,7 +182,8 @@ func (c *config) applyFields(d *framework.FieldData) (err error) {
 	return nil
 }
 
-// getConfig reads the configuration; one that was never written admits nobody.
+// getConfig returns the stored configuration. If none is stored, it returns the default, under
+// which no host can log in.
 func getConfig(ctx context.Context, r recordReader) (*config, error) {
 	c, err := get[config](ctx, r, configKey)
 	if err != nil || c != nil {
@@ -219,7 +220,8 @@ func (c *config) validateAudiences() error {
 	return nil
 }
 
-// parseRoots reads the operator's roots, and the built-in ones where wanted.
+// parseRoots parses the configured roots and intermediates, plus the built-in ones if BuiltinRoots
+// is set.
 func (c *config) parseRoots() (*verify.Roots, error) {
 	roots := map[attest.EKClass][]byte{
 		attest.ClassHardware: []byte(c.HardwareRoots),
@@ -236,11 +238,11 @@ func (c *config) parseRoots() (*verify.Roots, error) {
 	return verify.ParseRoots(roots, intermediates)
 }
 
-// concatPEM are two PEM bundles; the first may lack its last line feed.
+// concatPEM concatenates two PEM bundles. The first may lack its final newline.
 func concatPEM(first, second []byte) []byte { return append(append(first, '\n'), second...) }
 
-// validateAudience refuses what a host would spell in another way: it would never
-// match.
+// validateAudience rejects an audience that is not in the canonical spelling that hosts use,
+// because it would never match a login.
 func validateAudience(audience string) error {
 	parts := strings.Split(audience, "|")
 	if len(audience) > attest.MaxAudience || len(parts) != 3 {
@@ -260,8 +262,8 @@ func validateAudience(audience string) error {
 	return nil
 }
 
-// rootsCache keeps the parsed roots of the stored configuration. It goes by the hash of
-// what is stored, so that no change of the configuration can be missed.
+// rootsCache caches the parsed roots of the configuration. It is keyed by the hash of the stored
+// configuration, so it cannot miss a change.
 type rootsCache struct {
 	mu         sync.Mutex
 	configHash [sha256.Size]byte

@@ -13,14 +13,14 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// maxFleetLockDuration is how long an operator's program that died can keep the others waiting.
+// maxFleetLockDuration limits the time for which a crashed client can keep the fleet locked.
 const maxFleetLockDuration = 15 * time.Minute
 
-// fleetRevision is by whom and when the fleet was changed last. Operators' programs write it
-// before they change anything, so that of two at once one goes on.
+// fleetRevision records who last changed the fleet, and when. It also acts as a lock: a client
+// writes it before making any other change, and only one of several concurrent clients succeeds.
 type fleetRevision struct {
 	Number       int       `json:"revision"`
-	JoinDocument string    `json:"join_document"` // SHA-256 of the one that hosts join by; empty: none
+	JoinDocument string    `json:"join_document"` // SHA-256 of the document for new hosts, or ""
 	By           string    `json:"by"`
 	Since        time.Time `json:"since"`
 	BusyUntil    time.Time `json:"busy_until,omitzero"`
@@ -44,7 +44,8 @@ func (b *backend) pathFleet() *framework.Path {
 			"by":   {Type: framework.TypeString, Description: "Author of the change, shown to others. Default: the token's display name."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
-			// On the active node: who reads wants to write.
+			// Forward reads to the active node, because a client reads the revision in order to
+			// write it back.
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readFleet, Summary: "Read the revision of the fleet.", ForwardPerformanceStandby: true,
 				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "fleet"},
@@ -78,7 +79,8 @@ func (b *backend) readFleet(ctx context.Context, req *logical.Request, _ *framew
 		"revision": r.Number, "join_document": r.JoinDocument, "by": r.By, "since": formatTime(r.Since), "busy_until": r.formatLockExpiry(now),
 	}
 	if r.isLocked(now) {
-		data["revision"] = r.Number - 1 // theirs is how the server knows them again
+		// Hide the current revision, because knowing it identifies the lock holder.
+		data["revision"] = r.Number - 1
 	}
 	return &logical.Response{Data: data}, nil
 }
@@ -108,7 +110,7 @@ func (b *backend) writeFleet(ctx context.Context, req *logical.Request, d *frame
 	return resp, err
 }
 
-// loadFleetRevision is the fleet's revision; 0 before the first one.
+// loadFleetRevision returns the stored revision, or revision 0 if the fleet has never been written.
 func loadFleetRevision(ctx context.Context, s logical.Storage) (*fleetRevision, error) {
 	r, err := load[fleetRevision](ctx, s, fleetKey)
 	if err != nil || r != nil {
@@ -126,7 +128,7 @@ func (r *fleetRevision) formatLockExpiry(now time.Time) string {
 	return formatTime(r.BusyUntil)
 }
 
-// formatTime is a time as answers have it; empty where there is none.
+// formatTime formats t as RFC 3339 for a response. It returns "" for the zero time.
 func formatTime(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -134,7 +136,7 @@ func formatTime(t time.Time) string {
 	return t.Format(time.RFC3339)
 }
 
-// checkRevision refuses who does not go by the last revision.
+// checkRevision rejects a write that does not carry the current revision number.
 func (r *fleetRevision) checkRevision(d *framework.FieldData, now time.Time) error {
 	given, ok := d.GetOk("revision")
 	switch {
@@ -151,7 +153,8 @@ func (r *fleetRevision) checkRevision(d *framework.FieldData, now time.Time) err
 	}
 }
 
-// next is the revision after r. Whoever is busy has begun once.
+// next returns the revision that follows r. While the fleet is locked, the author and the start
+// time stay the same.
 func (r *fleetRevision) next(displayName string, d *framework.FieldData, now time.Time) *fleetRevision {
 	next := *r
 	next.Number++
@@ -163,7 +166,7 @@ func (r *fleetRevision) next(displayName string, d *framework.FieldData, now tim
 	return &next
 }
 
-// applyFields takes over the fields that a write names.
+// applyFields applies the busy, done and join_document fields of a request.
 func (r *fleetRevision) applyFields(ctx context.Context, s logical.Storage, d *framework.FieldData, now time.Time) error {
 	if v, ok := d.GetOk("busy"); ok {
 		duration, valid := boundedSeconds(v.(int), maxFleetLockDuration)
@@ -182,7 +185,7 @@ func (r *fleetRevision) applyFields(ctx context.Context, s logical.Storage, d *f
 	return nil
 }
 
-// checkJoinDocumentExists wants a join document that hosts get; none at all will do, too.
+// checkJoinDocumentExists checks that name is empty or the hash of a stored join document.
 func checkJoinDocumentExists(ctx context.Context, s logical.Storage, name string) error {
 	if name == "" {
 		return nil
@@ -197,7 +200,7 @@ func checkJoinDocumentExists(ctx context.Context, s logical.Storage, name string
 	return err
 }
 
-// maxAuthorLength bounds what somebody calls themselves, in bytes.
+// maxAuthorLength limits the author's name, in bytes.
 const maxAuthorLength = 128
 
 const (

@@ -13,14 +13,16 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// writeFleet writes a revision that must be taken, and gives the next one.
+// writeFleet sends a write with the given revision, which must succeed, and returns the next
+// revision.
 func (m *testMount) writeFleet(revision int, data map[string]any) int {
 	m.t.Helper()
 	data["revision"] = revision
 	return m.write(fleetKey, data).Data["revision"].(int)
 }
 
-// wantFleetConflict fails unless a write is refused in words that name these.
+// wantFleetConflict checks that a write with the given revision is rejected, and that the error
+// contains each of the substrings.
 func (m *testMount) wantFleetConflict(revision any, text ...string) {
 	m.t.Helper()
 	msg := m.wantUserError(logical.UpdateOperation, fleetKey, map[string]any{"revision": revision, "busy": "1m"})
@@ -48,8 +50,8 @@ func (m *testMount) wantFleet(want map[string]any) {
 	}
 }
 
-// Who is busy goes on by the revision that the write before was answered with; what others
-// read lets nobody in until that is done.
+// The lock holder continues with the revision that its previous write returned. The revision that
+// other clients read is rejected until the lock is released.
 func TestFleetLockExcludesOtherWriters(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -73,20 +75,20 @@ func TestFleetLockExcludesOtherWriters(t *testing.T) {
 	}
 }
 
-// A program that died is out when its time is over, and knows it when it comes back.
+// The lock of a crashed client expires. If that client returns after another has taken the lock,
+// its write is rejected.
 func TestAbandonedFleetLockExpires(t *testing.T) {
 	m, now := newMountWithFakeClock(t, new(logical.InmemStorage))
 	abandoned := m.writeFleet(0, map[string]any{"busy": "5m", "by": "alice"})
 	*now = now.Add(5*time.Minute - time.Second)
 	m.wantFleetConflict(0, "alice")
 	*now = now.Add(time.Second)
-	m.wantFleetConflict(0, "alice", "Read it again") // something may have been changed
+	m.wantFleetConflict(0, "alice", "Read it again") // alice may have changed something
 	m.wantFleet(map[string]any{"revision": abandoned, "busy_until": ""})
 	m.writeFleet(abandoned, map[string]any{"busy": "5m", "by": "bob"})
 	m.wantFleetConflict(abandoned, "bob")
 }
 
-// Of many at once one goes on, each time.
 func TestConcurrentFleetLockHasOneWinner(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
@@ -131,7 +133,7 @@ func TestInvalidFleetWriteIsRejected(t *testing.T) {
 	}
 }
 
-// The fleet's document is one that hosts get, and its end is told.
+// The fleet's join document must be a stored one, and deleting it causes a warning.
 func TestFleetRecordsJoinDocumentAndAuthor(t *testing.T) {
 	m := newTestMount(t, new(logical.InmemStorage), "mount-1")
 	name := m.storeDocument("{}")

@@ -24,7 +24,8 @@ func (b *backend) pathHost() *framework.Path {
 		Fields:         hostFields(),
 		ExistenceCheck: existenceCheck(hostPrefix),
 		Operations: map[logical.Operation]framework.OperationHandler{
-			// On the active node: it alone knows when a host was last seen.
+			// Forward reads to the active node, which is the only node that knows when a host was
+			// last seen.
 			logical.ReadOperation: &framework.PathOperation{
 				Callback: b.readHost, Summary: "Read a host.", Responses: okResponses(hostResponseFields()),
 				ForwardPerformanceStandby: true,
@@ -122,7 +123,7 @@ func (b *backend) readHost(ctx context.Context, req *logical.Request, d *framewo
 	return &logical.Response{Data: data}, nil
 }
 
-// describeHost is all that is known about a host.
+// describeHost returns the response data for a host: its record, last report, last login and pin.
 func (b *backend) describeHost(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
 	report, err := describeLastReport(ctx, s, name, h)
 	if err != nil {
@@ -160,8 +161,8 @@ func (b *backend) describeHost(ctx context.Context, s logical.Storage, name stri
 	return data, nil
 }
 
-// bootSummary is what was said of the last boot by the roles that the host may use: the
-// weakest word, and each monitored check that failed.
+// bootSummary combines the cached verdicts for the given roles. It returns the weakest boot status,
+// and all checks in monitor mode that failed.
 func (p *pin) bootSummary(roles []string) (boot string, wouldRefuse []string) {
 	wouldRefuse = []string{}
 	for _, role := range roles {
@@ -169,7 +170,7 @@ func (p *pin) bootSummary(roles []string) (boot string, wouldRefuse []string) {
 		if !ok {
 			continue
 		}
-		boot = max(boot, verdict.Boot) // the weaker a word, the later it is in the alphabet
+		boot = max(boot, verdict.Boot) // weaker statuses sort later alphabetically
 		wouldRefuse = append(wouldRefuse, verdict.WouldRefuse...)
 	}
 	slices.Sort(wouldRefuse)
@@ -204,7 +205,7 @@ func (b *backend) writeHost(ctx context.Context, req *logical.Request, d *framew
 	return resp, err
 }
 
-// updatedHost is a record, which may be nil, with the fields that a write names.
+// updatedHost returns a copy of prev, or a new record if prev is nil, with the fields of d applied.
 func (b *backend) updatedHost(prev *host, d *framework.FieldData) (*host, error) {
 	h := newHost(methodAllowList, b.wallClock())
 	if prev != nil {
@@ -213,7 +214,7 @@ func (b *backend) updatedHost(prev *host, d *framework.FieldData) (*host, error)
 	return h, h.applyFields(d)
 }
 
-// addHostWarnings says what an operator may not have meant.
+// addHostWarnings warns about effects of a host write that the operator may not have intended.
 func addHostWarnings(resp *logical.Response, name string, prev, h *host) {
 	if len(h.Roles) == 0 {
 		resp.AddWarning("host " + name + " has no roles and cannot log in")
@@ -236,7 +237,8 @@ func addHostWarnings(resp *logical.Response, name string, prev, h *host) {
 func (b *backend) deleteHost(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
 	if err := validateHostName(name); err != nil {
-		return writeResponse(err) // Spire is not spire, which would stay
+		// Without this error, deleting "Spire" would succeed and leave "spire" in place.
+		return writeResponse(err)
 	}
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()

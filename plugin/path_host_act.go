@@ -11,24 +11,25 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// stateByAction are those that an operator can give a host, by the last word of the path.
+// stateByAction maps the last segment of the request path to the host's new state.
 var stateByAction = map[string]hostState{"enable": hostActive, "disable": hostDisabled, "quarantine": hostQuarantined}
 
-// stateChange says how a host came by its state.
+// stateChange records when, by whom and why a host's state last changed.
 type stateChange struct {
 	At     time.Time `json:"at"`
-	By     string    `json:"by"` // the name of a host, or the display name of an operator's token
+	By     string    `json:"by"` // a host name, or the display name of an operator's token
 	Reason string    `json:"reason,omitempty"`
 }
 
-// changeState keeps the earlier change if the state stays: it has the reason.
+// changeState sets the host's state and records the change. If the host is already in that state,
+// it keeps the earlier change, so that the original reason is not lost.
 func (h *host) changeState(to hostState, c stateChange) {
 	if h.State != to {
 		h.State, h.StateChange = to, stateChange{c.At, sanitizeASCII(c.By), sanitizeASCII(c.Reason)}
 	}
 }
 
-// describe returns no fields for a state that has never changed.
+// describe returns the change as response data, or an empty map if the state has never changed.
 func (c stateChange) describe() map[string]any {
 	if c.At.IsZero() {
 		return map[string]any{}
@@ -36,10 +37,11 @@ func (c stateChange) describe() map[string]any {
 	return map[string]any{"at": c.At.Format(time.RFC3339), "by": c.By, "reason": c.Reason}
 }
 
-// maxReasonLength bounds the texts of a stateChange, in bytes.
+// maxReasonLength limits the By and Reason fields of a stateChange, in bytes.
 const maxReasonLength = 256
 
-// sanitizeASCII makes a text fit to be stored and shown. It refuses none: a quarantine must not fail by its reason.
+// sanitizeASCII truncates text and replaces everything but printable ASCII with '?'. It never
+// returns an error, because a malformed reason must not prevent a quarantine.
 func sanitizeASCII(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {
@@ -92,14 +94,15 @@ func (b *backend) applyHostAction(ctx context.Context, req *logical.Request, d *
 	}))
 }
 
-// acceptReset clears the counters, which begin again after TPM2_Clear or work on the board.
+// acceptReset clears the stored counters of the host's TPM. The TPM's own counters start over after
+// TPM2_Clear or mainboard maintenance.
 func acceptReset(ctx context.Context, tx *hostTx, h *host) error {
 	if len(h.TPMIDs) == 0 {
 		return nil
 	}
 	p, err := load[pin](ctx, tx, pinPrefix+string(h.TPMIDs[0]))
 	if err != nil || p == nil || len(p.AK) == 0 {
-		return err // nothing is known yet that could have gone back
+		return err // no counters are stored yet
 	}
 	p.ResetCount, p.RestartCount = 0, 0
 	tx.resetLastSeen = append(tx.resetLastSeen, h.TPMIDs[0])
@@ -125,8 +128,8 @@ func (b *backend) pathHostReplace() *framework.Path {
 	}
 }
 
-// replaceHostTPM gives a host another board: name, roles and state stay, what was known
-// of the old board does not.
+// replaceHostTPM assigns a new TPM to a host. The name, roles and state are kept. The PCR digests,
+// the pin and the verdicts of the old TPM are discarded.
 func (b *backend) replaceHostTPM(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
 	b.recordsMu.Lock()

@@ -15,13 +15,15 @@ import (
 	hostreport "funlab.casa/omen/attest/report"
 )
 
-// hostReportRecord is the last report of a host. No login reads it.
+// hostReportRecord is the last report that a host has sent. Logins never read it.
 type hostReportRecord struct {
-	TPMID attest.TPMID `json:"tpm_id"` // of the host then: the report of another board is not shown
+	// TPMID is the host's primary ID at the time of the report. The report is hidden once that ID
+	// changes.
+	TPMID attest.TPMID `json:"tpm_id"`
 	timestampedReport
 }
 
-// timestampedReport is what operators get of a report.
+// timestampedReport is the part of a hostReportRecord that is shown to operators.
 type timestampedReport struct {
 	hostreport.Report
 	At time.Time `json:"at"`
@@ -55,8 +57,8 @@ func (b *backend) pathHostReport() *framework.Path {
 	}
 }
 
-// writeReport answers when the report is stored. Reports have places and transactions of their
-// own, so no login waits for one.
+// writeReport stores a host's report, and responds only after the commit. Reports have their own
+// limiter and their own transactions, so logins never queue behind them.
 func (b *backend) writeReport(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	name := d.Get("name").(string)
 	r, err := decodeReport(req.Data)
@@ -90,7 +92,7 @@ func decodeReport(data map[string]any) (*hostreport.Report, error) {
 		return nil, userErrorf("report is longer than %d bytes", hostreport.MaxSize)
 	}
 	data = maps.Clone(data)
-	delete(data, "name") // it is in the path
+	delete(data, "name") // the name comes from the path
 	text, err := json.Marshal(data)
 	if err != nil {
 		return nil, err
@@ -98,7 +100,8 @@ func decodeReport(data map[string]any) (*hostreport.Report, error) {
 	return hostreport.Decode(text)
 }
 
-// describeLastReport returns the fields of a host's report, none if it has not sent one.
+// describeLastReport returns the host's last report as response data. The map is empty if the host
+// has sent no report with its current TPM.
 func describeLastReport(ctx context.Context, s logical.Storage, name string, h *host) (map[string]any, error) {
 	fields := map[string]any{}
 	r, err := load[hostReportRecord](ctx, s, reportPrefix+name)

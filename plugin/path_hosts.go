@@ -10,7 +10,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// maxDetailedPageSize is the longest page of the detailed list.
+// maxDetailedPageSize is the maximum number of hosts on one page of hosts/detailed.
 const maxDetailedPageSize = 1000
 
 func (b *backend) pathHostsDetailed() *framework.Path {
@@ -52,7 +52,7 @@ func (b *backend) listHostsDetailed(ctx context.Context, req *logical.Request, d
 			return nil, err
 		}
 		if h == nil {
-			continue // deleted meanwhile
+			continue // deleted since it was listed
 		}
 		if info[name], err = b.describeHost(ctx, req.Storage, name, h); err != nil {
 			return nil, err

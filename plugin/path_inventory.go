@@ -12,8 +12,8 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// inventoryBatchSize is how many hosts one transaction writes: a few hundred bytes
-// each, far below what OpenBao takes.
+// inventoryBatchSize is the maximum number of hosts per transaction. A host takes a few hundred
+// bytes, so a batch stays far below OpenBao's size limit.
 const inventoryBatchSize = 200
 
 func (b *backend) pathInventory() *framework.Path {
@@ -49,8 +49,8 @@ func (b *backend) pathInventory() *framework.Path {
 	}
 }
 
-// importInventory judges all lines, without keeping anybody waiting, and then writes
-// them part by part. Where the request's time runs out it says how far it came.
+// importInventory first validates all entries without holding a lock, and then writes them in
+// batches. If the request runs out of time, the error reports how many hosts were written.
 func (b *backend) importInventory(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	entries, err := parseInventory(d.Get("hosts").([]any))
 	if err != nil {
@@ -81,11 +81,11 @@ func (b *backend) importInventory(ctx context.Context, req *logical.Request, d *
 	return plan.errorIfIncomplete(resp, dryRun), nil
 }
 
-// maxImportDuration is how long an import takes at most: OpenBao's clients wait for a minute.
+// maxImportDuration limits an import to less than the one-minute timeout of OpenBao's clients.
 const maxImportDuration = 45 * time.Second
 
-// importDeadline is when an import has to come to an end, so that its answer is heard: some
-// time before OpenBao, or who asked, gives the request up.
+// importDeadline returns the time at which an import must stop. It leaves a margin, so that the
+// response arrives before OpenBao or the client abandons the request.
 func importDeadline(ctx context.Context) time.Time {
 	deadline, ok := ctx.Deadline()
 	if !ok {
@@ -95,12 +95,12 @@ func importDeadline(ctx context.Context) time.Time {
 	return time.Now().Add(min(remaining-remaining/4, maxImportDuration))
 }
 
-// planEntry judges one line: an operator's mistake goes into the plan, an error is
-// the storage's.
+// planEntry validates one entry and adds it to the plan. Invalid input is recorded in the plan, so
+// only storage errors are returned.
 func (b *backend) planEntry(ctx context.Context, s logical.Storage, plan *importPlan, entry inventoryEntry) error {
 	raw, _ := entry.fields.(map[string]any)
 	if name, ok := raw["name"].(string); ok {
-		raw["name"] = strings.ToLower(name) // as inventories of Windows domains have it
+		raw["name"] = strings.ToLower(name) // Windows domain inventories use upper case
 	}
 	d := &framework.FieldData{Raw: raw, Schema: hostFields()}
 	if invalid := validateEntry(raw, d); invalid != nil {

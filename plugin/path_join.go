@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// joinPath is where anybody gets a join document whose hash they know.
+// joinPath is the unauthenticated endpoint that serves a join document by its hash.
 const joinPath = "join/"
 
 const sha256Regex = "(?P<sha256>[0-9a-f]{64})"
@@ -22,7 +22,7 @@ func sha256Field() *framework.FieldSchema {
 }
 
 func (b *backend) pathJoinDocumentList() *framework.Path {
-	// Without the slash it is the path that stores.
+	// The trailing slash is required, because the path without it stores a document.
 	return pagedPath(joinDocumentPrefix+"$", "join-documents", joinDocumentsSynopsis, joinDocumentDescription,
 		&framework.PathOperation{
 			Callback: listCallback(joinDocumentPrefix), Summary: "List the join documents by their SHA-256.",
@@ -125,8 +125,8 @@ func (b *backend) deleteJoinDocument(ctx context.Context, req *logical.Request, 
 	return resp, err
 }
 
-// serveJoinDocument answers strangers: from memory, with the document's very bytes as the body. OpenBao
-// would store a wrapped answer, so there is none.
+// serveJoinDocument returns the exact bytes of a join document to an unauthenticated client, from
+// the cache. It rejects response wrapping, because OpenBao would store the wrapped response.
 func (b *backend) serveJoinDocument(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	if req.WrapInfo != nil && req.WrapInfo.TTL > 0 {
 		return nil, b.clientError(req, attest.Refuse(attest.RuleSyntax, "response wrapping is not supported (wrap TTL %s)", req.WrapInfo.TTL))

@@ -112,7 +112,8 @@ func (b *backend) listKeylimeHosts(ctx context.Context, s logical.Storage, after
 	return fleet, nil
 }
 
-// describeKeylimeHost returns nil for a record without a host, which an older plugin leaves when it removes a host.
+// describeKeylimeHost returns the Keylime state of one host. It returns nil if the Keylime record
+// has no host record, which happens if an older plugin deleted the host.
 func (b *backend) describeKeylimeHost(ctx context.Context, s logical.Storage, name string) (*keylimestate.Host, error) {
 	record, err := get[keylimestate.Record](ctx, b.cachedReader(s), keylimeHostPrefix+name)
 	if err != nil || record == nil {

@@ -55,7 +55,7 @@ func decodeKeylimeReport(data map[string]any) (*keylimestate.Report, error) {
 	report := new(keylimestate.Report)
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
-	if decoder.Decode(report) != nil { // the decoder's error would quote the host
+	if decoder.Decode(report) != nil { // the decoder's error would echo the host's input
 		return nil, userError("report has an unknown field, or one of another type")
 	}
 	if err := report.Check(); err != nil {
@@ -64,7 +64,8 @@ func decodeKeylimeReport(data map[string]any) (*keylimestate.Report, error) {
 	return report, nil
 }
 
-// storeKeylimeReport returns the number of hosts that it has created a record for.
+// storeKeylimeReport stores a report from the controller, which must be an active host. It returns
+// the number of machines in report.Unknown that turned out to be hosts.
 func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TPMID, report *keylimestate.Report, now time.Time) (int, error) {
 	controllerName, controller, err := loadHostByTPMID(ctx, s, caller)
 	if err != nil {
@@ -117,8 +118,9 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 	return queueRemoval(ctx, s, *binding)
 }
 
-// storeUnknownMachines gives a record to each host that has the TPM of one of the machines, and
-// stores the other machines. It returns the number of these hosts.
+// storeUnknownMachines creates or updates the Keylime record of each host that owns the TPM of one
+// of the machines, and stores the remaining machines as unknown. It returns the number of hosts
+// found.
 func storeUnknownMachines(ctx context.Context, s logical.Storage, machines []keylimestate.Machine) (int, error) {
 	var unknown []keylimestate.Machine
 	for _, machine := range machines {

@@ -47,7 +47,8 @@ func (f *fleetFixture) reportKeylime(t *testing.T, r keylimestate.Report) any {
 	return f.write("keylime", convertViaJSON[map[string]any](t, r)).Data["discovered"]
 }
 
-// newKeylimeUpdate returns the update for host hN with an agent aN in this state.
+// newKeylimeUpdate returns an update that binds the host hN to the Keylime agent aN, in the given
+// state.
 func newKeylimeUpdate(n int, managed bool, state keylimestate.State) keylimestate.Update {
 	return keylimestate.Update{
 		Host:    fmt.Sprint("h", n),

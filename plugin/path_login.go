@@ -52,7 +52,7 @@ func (b *backend) pathLogin() *framework.Path {
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.UpdateOperation:         forwardedOp(b.handleLogin, "Log in by answering a challenge."),
 			logical.AliasLookaheadOperation: forwardedOp(b.aliasLookahead, "Return the alias name (TPM ID) of a login."),
-			// The role stands in the message itself: any node can tell.
+			// The role is part of the request, so any node can resolve it without forwarding.
 			logical.ResolveRoleOperation: &framework.PathOperation{Callback: resolveRole, Summary: "Return the role of a request."},
 		},
 		HelpSynopsis:    loginSynopsis,
@@ -60,15 +60,15 @@ func (b *backend) pathLogin() *framework.Path {
 	}
 }
 
-// handleLogin is the whole way from a host's answer to its token. In this order, each
-// step an exit:
+// handleLogin verifies a host's answer to a challenge and returns a token. Each of these steps can
+// reject the login, with the rules in parentheses:
 //
-//   - read the message (size, syntax)
-//   - open the challenge and mark it used, for good (challenge, freshness)
-//   - judge the quote against it: see [verify.Login]
-//   - decide, over one state of the storage: see [admit]
+//   - Decode the request (size, syntax).
+//   - Decrypt the challenge and permanently mark it as used (challenge, freshness).
+//   - Verify the quote against the challenge. See [verify.Login].
+//   - Decide whether to admit the host, from a consistent view of the records. See [backend.admit].
 //
-// Only the last step can write, and only about a proven TPM.
+// Only the last step can write to storage, and only after the TPM has been proven.
 func (b *backend) handleLogin(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	a, m, err := b.verifyLogin(ctx, req, d)
 	if err != nil {
@@ -103,7 +103,7 @@ func (b *backend) verifyLogin(ctx context.Context, req *logical.Request, d *fram
 		return nil, nil, err
 	}
 	quote, err := verify.Login(m, verify.Challenge{
-		Kind: c.kind, AK: ak, Secret: c.secret[:], Selection: c.selection, TakesUnmeasured: true, // checkBoot decides
+		Kind: c.kind, AK: ak, Secret: c.secret[:], Selection: c.selection, TakesUnmeasured: true, // checkBoot decides whether that is allowed
 	}, cfg.Audiences)
 	if err != nil {
 		return nil, nil, err
@@ -113,7 +113,7 @@ func (b *backend) verifyLogin(ctx context.Context, req *logical.Request, d *fram
 	return a, m, err
 }
 
-// buildAuth makes the token's description. Nothing before this line holds one.
+// buildAuth builds the token for an accepted login. No earlier step of a login creates a token.
 func (a *admission) buildAuth(req *logical.Request, m *attest.LoginRequest) (*logical.Auth, error) {
 	if req.Connection == nil && a.role.TokenStrictlyBindIP {
 		return nil, attest.Refuse(attest.RuleInternal, "token_strictly_bind_ip is set, but the client's address is unknown")
@@ -125,7 +125,7 @@ func (a *admission) buildAuth(req *logical.Request, m *attest.LoginRequest) (*lo
 		},
 		Alias: &logical.Alias{
 			Name: string(a.tpmID),
-			// Each change here is a write in OpenBao's identity store.
+			// Keep this metadata stable: every change causes a write to OpenBao's identity store.
 			Metadata: map[string]string{"host": a.hostName},
 		},
 	}
@@ -144,7 +144,8 @@ func (a *admission) buildAuth(req *logical.Request, m *attest.LoginRequest) (*lo
 	return auth, nil
 }
 
-// formatKeyClaims says of each key whether it is proven to be in the TPM.
+// formatKeyClaims returns a comma-separated list with "resident" for each key that is proven to be
+// in the TPM, and "claimed" for each other key.
 func formatKeyClaims(m *attest.LoginRequest) string {
 	list := make([]string, len(m.Keys))
 	for i, resident := range verify.ResidentKeys(m) {
@@ -165,7 +166,7 @@ func formatKeyHashes(keys [][]byte) string {
 	return strings.Join(list, ",")
 }
 
-// aliasLookahead tells OpenBao which alias a login would have, and spends nothing.
+// aliasLookahead returns the alias that a login would get, without consuming its challenge.
 func (b *backend) aliasLookahead(_ context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	m, err := decodeRequest(req, d, attest.DecodeLoginRequest)
 	if err != nil {
@@ -178,8 +179,8 @@ func (b *backend) aliasLookahead(_ context.Context, req *logical.Request, d *fra
 	return &logical.Response{Auth: &logical.Auth{Alias: &logical.Alias{Name: string(c.tpmID())}}}, nil
 }
 
-// resolveRole tells OpenBao whose quota a request counts against. It is asked
-// about challenges too, so it looks at the role alone.
+// resolveRole returns the role whose quota a request counts against. OpenBao also calls it for
+// challenge requests, so it reads only the role field.
 func resolveRole(_ context.Context, req *logical.Request, _ *framework.FieldData) (*logical.Response, error) {
 	name, _ := req.Data["role"].(string)
 	if name == "" || len(name) > maxRoleNameLength {

@@ -126,7 +126,7 @@ func (b *backend) approvePending(ctx context.Context, req *logical.Request, d *f
 	return resp, err
 }
 
-// createHostFromPending makes a host of a TPM that waits.
+// createHostFromPending creates a host record for a TPM in the pending queue.
 func (b *backend) createHostFromPending(ctx context.Context, tx *hostTx, id attest.TPMID, name string, roles []string) error {
 	p, err := loadPending(ctx, tx, id)
 	if err != nil {

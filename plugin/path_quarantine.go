@@ -14,15 +14,16 @@ import (
 	"funlab.casa/omen/attest/quarantine"
 )
 
-// quarantineLimiter limits what hosts can do to each other. It is stored, so that neither a restart nor
-// a host that was taken gets around it.
+// quarantineLimiter limits the rate at which hosts can quarantine each other. It is persisted, so
+// that neither a restart nor a compromised host can bypass it.
 type quarantineLimiter struct {
-	Done    []time.Time `json:"done"`             // within the last hour
-	Refused time.Time   `json:"refused,omitzero"` // the last request that was one too many
+	Done    []time.Time `json:"done"`             // times of the quarantines in the last hour
+	Refused time.Time   `json:"refused,omitzero"` // time of the last request over the limit
 }
 
-// allow notes a request, and reports whether it is within the limit. A refusal prolongs the stop:
-// otherwise a bad policy would still take the whole fleet, three hosts an hour.
+// allow records a request and reports whether it is within the limit. Each rejected request blocks
+// further quarantines for another hour. Otherwise a bad Keylime policy would still quarantine the
+// whole fleet, at three hosts per hour.
 func (limiter *quarantineLimiter) allow(now time.Time) bool {
 	limiter.Done = slices.DeleteFunc(limiter.Done, func(at time.Time) bool { return now.Sub(at) >= time.Hour })
 	if len(limiter.Done) >= quarantine.PerHour || now.Sub(limiter.Refused) < time.Hour {
@@ -55,7 +56,7 @@ func (b *backend) pathQuarantine() *framework.Path {
 	}
 }
 
-// quarantineRequest is one host's request to quarantine another.
+// quarantineRequest is one host's request to quarantine another host.
 type quarantineRequest struct {
 	caller, target    attest.TPMID
 	reason            string
@@ -83,7 +84,7 @@ func (b *backend) handleQuarantine(ctx context.Context, req *logical.Request, d 
 
 const errNoHost = userError("the token is not that of an active host: operators use host/<name>/quarantine")
 
-// callerTPMID returns the TPM ID by which the token of a request has logged in to this mount.
+// callerTPMID returns the TPM ID with which the request's token logged in to this mount.
 func (b *backend) callerTPMID(req *logical.Request) (attest.TPMID, error) {
 	entity, err := b.System().EntityInfo(req.EntityID)
 	if err != nil {
@@ -97,7 +98,8 @@ func (b *backend) callerTPMID(req *logical.Request) (attest.TPMID, error) {
 	return "", errNoHost
 }
 
-// loadHostByTPMID returns the host that has a TPM ID, reserved or not. The record is nil if there is none.
+// loadHostByTPMID returns the name and record of the host that lists id, as its primary or a
+// reserved ID. The record is nil if there is no such host.
 func loadHostByTPMID(ctx context.Context, s logical.Storage, id attest.TPMID) (string, *host, error) {
 	o, err := load[hostRef](ctx, s, tpmPrefix+string(id))
 	if err != nil || o == nil {
@@ -126,7 +128,7 @@ func (r quarantineRequest) apply(ctx context.Context, s logical.Storage) (result
 	return result, err
 }
 
-// skipReason returns why a host is left as it is, "" if it is not.
+// skipReason returns the reason not to quarantine h, or "" if h should be quarantined.
 func (r quarantineRequest) skipReason(h *host) quarantine.Outcome {
 	switch {
 	case slices.Contains(h.TPMIDs, r.caller):
@@ -141,7 +143,8 @@ func (r quarantineRequest) skipReason(h *host) quarantine.Outcome {
 	return ""
 }
 
-// saveWithinLimit stores the record of a quarantined host, unless that is one too many.
+// saveWithinLimit stores the record of a newly quarantined host, unless that would exceed the rate
+// limit.
 func (r quarantineRequest) saveWithinLimit(ctx context.Context, s logical.Storage, name string, h *host) (quarantine.Outcome, error) {
 	limiter, err := load[quarantineLimiter](ctx, s, quarantinesKey)
 	if err != nil {

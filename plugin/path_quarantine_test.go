@@ -14,12 +14,14 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// setCaller makes the next requests those of a token that a TPM has logged in for.
+// setCaller makes subsequent requests appear to come from a token that was issued to the given TPM
+// ID.
 func (m *testMount) setCaller(id string) {
 	m.systemView.EntityVal = &logical.Entity{Aliases: []*logical.Alias{{MountAccessor: "auth_other", Name: fakeTPMID(2)}, {Name: id}}}
 }
 
-// setUpControllerFleet has the hosts h1 to h6, each with two TPM IDs. h1 speaks, and the clock stands.
+// setUpControllerFleet creates the hosts h1 to h6, each with two TPM IDs, and makes h1 the caller.
+// It freezes the clock and returns a pointer with which tests can advance it.
 func setUpControllerFleet(t *testing.T, f *fleetFixture) (now *time.Time) {
 	t.Helper()
 	now = new(time.Now().Truncate(time.Second))
@@ -58,7 +60,7 @@ func TestHostCanQuarantineAnotherHost(t *testing.T) {
 		f.write("host/auth/quarantine", nil)
 		f.write("host/auth", map[string]any{"roles": "allow-list"})
 		f.wantStateChange("auth", "quarantined by h1: invalid quote")
-		f.wantQuarantineOutcome(fakeTPMID(12), "quarantined h2") // by a reserved ID
+		f.wantQuarantineOutcome(fakeTPMID(12), "quarantined h2") // a reserved TPM ID works too
 
 		f.write("host/h3/disable", nil)
 		f.write("host/auth/enable", nil)
@@ -76,7 +78,7 @@ func TestHostCanQuarantineAnotherHost(t *testing.T) {
 	})
 }
 
-// The stop lasts as long as hosts go on failing, and what was forgotten in memory does not end it.
+// Quarantines stay blocked as long as requests keep coming, even if the cache is dropped.
 func TestQuarantineRateLimit(t *testing.T) {
 	f := newTxFleetFixture(t)
 	now := setUpControllerFleet(t, f)
@@ -90,7 +92,7 @@ func TestQuarantineRateLimit(t *testing.T) {
 		*now = now.Add(59 * time.Minute)
 	}
 	f.wantStateChange("h5", "active by <nil>: <nil>")
-	f.write("host/h5/quarantine", nil) // people have no limit
+	f.write("host/h5/quarantine", nil) // the limit does not apply to operators
 	f.wantQuarantineOutcome(fakeTPMID(5), "already-quarantined h5")
 	*now = now.Add(time.Minute)
 	f.wantQuarantineOutcome(fakeTPMID(6), "quarantined h6")

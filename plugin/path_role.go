@@ -103,7 +103,7 @@ func roleFields() map[string]*framework.FieldSchema {
 	return fields
 }
 
-// checkDescriptions is what each check of the boot wants.
+// checkDescriptions holds the help text for each boot check.
 var checkDescriptions = map[bootpolicy.Check]string{
 	bootpolicy.PCRValues:      "Check that a baseline contains the digest of the quote",
 	bootpolicy.SecureBoot:     "Check that the event log proves Secure Boot was enabled; needs no baseline",
@@ -111,7 +111,8 @@ var checkDescriptions = map[bootpolicy.Check]string{
 	bootpolicy.BootComponents: "Check that a baseline contains each boot loader and kernel in the event log",
 }
 
-// tokenFieldDescriptions say of OpenBao's own fields what this method makes of them.
+// tokenFieldDescriptions overrides the descriptions of OpenBao's standard token fields with their
+// meaning in this auth method.
 var tokenFieldDescriptions = map[string]string{ //nolint:gosec // names of fields
 	"token_ttl":               "Lifetime of the token, at most 15m. Default: 2m.",
 	"token_max_ttl":           "Maximum lifetime of the token, at most 15m.",
@@ -131,7 +132,7 @@ func roleResponseFields() map[string]*framework.FieldSchema {
 	return withChangedField(fields)
 }
 
-// existenceCheck is the existence check of a path whose records lie under prefix.
+// existenceCheck returns the existence check for a path whose records are stored under prefix.
 func existenceCheck(prefix string) framework.ExistenceFunc {
 	return func(ctx context.Context, req *logical.Request, d *framework.FieldData) (bool, error) {
 		entry, err := req.Storage.Get(ctx, prefix+d.Get("name").(string))
@@ -204,8 +205,8 @@ func (b *backend) writeRole(ctx context.Context, req *logical.Request, d *framew
 	return resp, err
 }
 
-// addRoleWarnings says what an operator may not have meant. PCRs 16 and 21 to 23 can be
-// reset after boot (TCG PC Client Platform TPM Profile, "PCR Attributes").
+// addRoleWarnings warns about role settings that the operator may not have intended. PCRs 16 and 21
+// to 23 can be reset after boot (TCG PC Client Platform TPM Profile, "PCR Attributes").
 func addRoleWarnings(resp *logical.Response, r *role) {
 	for _, pcr := range r.PCRs {
 		if pcr == 16 || pcr >= 21 {

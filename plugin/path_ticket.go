@@ -17,7 +17,7 @@ import (
 )
 
 func (b *backend) pathTicketList() *framework.Path {
-	// Without the slash it is the path that issues.
+	// The trailing slash is required, because the path without it issues a ticket.
 	return pagedPath(ticketPrefix+"$", "tickets", ticketsSynopsis, ticketDescription,
 		detailedListOperation(ticketPrefix, describeTicket, "List the tickets by their SHA-256."))
 }
@@ -124,7 +124,7 @@ func (b *backend) issueTicket(ctx context.Context, req *logical.Request, d *fram
 	return resp, err
 }
 
-// addWarnings says what an operator may not have meant.
+// addWarnings warns about unknown roles and about a ticket that any TPM can redeem.
 func (t *ticket) addWarnings(resp *logical.Response, missing []string) {
 	warnMissingRoles(resp, missing)
 	if t.TPMID == "" {
@@ -133,7 +133,8 @@ func (t *ticket) addWarnings(resp *logical.Response, missing []string) {
 	}
 }
 
-// validate refuses a ticket that nobody could spend, or anybody.
+// validate rejects a ticket that no TPM could redeem. It also rejects a ticket that is not bound to
+// a TPM, unless anyTPM is set.
 func (t *ticket) validate(ctx context.Context, s logical.Storage, anyTPM bool) error {
 	if err := validateHostName(t.Host); err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// tpmIDRegex is a TPM ID in a path.
+// tpmIDRegex matches a TPM ID in a request path.
 const tpmIDRegex = "(?P<tpm_id>sha256-[0-9a-f]{64})"
 
 func tpmIDField() *framework.FieldSchema {

@@ -76,8 +76,8 @@ func describeVerdicts(ctx context.Context, s logical.Storage, prefix string) (ma
 	return roles, nil
 }
 
-// describeLastRefusal is why the host, which may be nil, did not get in when it last tried; empty
-// when it did.
+// describeLastRefusal returns why the host's last login was rejected. The map is empty if that
+// login succeeded or no refusal is known. h may be nil.
 func (b *backend) describeLastRefusal(h *host) map[string]any {
 	last, ok := b.stats.lastRefusals.Get(h.primaryTPMID())
 	if !ok {
@@ -88,8 +88,8 @@ func (b *backend) describeLastRefusal(h *host) map[string]any {
 	}
 }
 
-// describe is the report for an operator's eyes: names in it come from a host's
-// event log, and package bootpolicy has made them printable.
+// describe returns the verdict as response data. The component names come from the host's event
+// log, and package bootpolicy has already escaped them.
 func (r *verdictRecord) describe() (map[string]any, error) {
 	details := map[string]any{"state": r.State, "findings": r.Verdict.Findings}
 	if !r.MovedAt.IsZero() {

@@ -17,7 +17,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// wantPending is a login that must be refused as pending and leave one entry.
+// wantPending checks that a login is rejected with the rule pending, and that the TPM's queue entry
+// is the only change in storage.
 func (f *fleetFixture) wantPending(tpm *attacker.TPM, l attacker.Login) {
 	f.t.Helper()
 	before := f.snapshot()
@@ -33,7 +34,8 @@ func (f *fleetFixture) wantPending(tpm *attacker.TPM, l attacker.Login) {
 	}
 }
 
-// A proven TPM waits, once, and what an operator sees of it is true.
+// A proven TPM is queued by its first login. Later logins do not change the entry that operators
+// see.
 func TestPendingTPMIsQueuedOnce(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		now := time.Now()
@@ -68,7 +70,7 @@ func TestPendingTPMIsQueuedOnce(t *testing.T) {
 	})
 }
 
-// Only a full proof by a certified TPM of a class that the role takes waits.
+// A TPM is queued only after a complete proof with a certified EK of a class that the role accepts.
 func TestPendingQueueRequiresFullProof(t *testing.T) {
 	f := newTxFleetFixture(t)
 	f.write("role/hardware", map[string]any{"way_in": "pending", "pcrs": "7"})
@@ -93,13 +95,13 @@ func TestPendingQueueRequiresFullProof(t *testing.T) {
 		l.WantedName = name
 		f.wantLoginRefused(tpm, l, attest.RuleSyntax)
 	}
-	// Nor does a board wait that is a host by its other key.
+	// A TPM that is already enrolled with its other EK is not queued either.
 	f.enrol("spire", tpm)
 	f.mustLogin(tpm, loginAs(methodAllowList))
 	f.wantLoginRefused(f.withOtherEK(tpm), loginAs(methodPending), attest.RuleTPMTaken)
 }
 
-// What a certificate says is shown in printable ASCII, whoever wrote it.
+// Certificate fields are shown as printable ASCII, even if the issuing CA is malicious.
 func TestPendingCertificateFieldsAreQuoted(t *testing.T) {
 	f := newTxFleetFixture(t)
 	named, err := attacker.Named("id:53544D20", "Spïre\u202e\x1b]gnp", "id:00010002")
@@ -114,7 +116,7 @@ func TestPendingCertificateFieldsAreQuoted(t *testing.T) {
 			t.Errorf("%s is %q", field, value)
 		}
 	}
-	if entry["model"] != `"Sp\u00efre\ufffd\ufffd]gnp"` { // what steers a terminal is taken out, the rest is spelled
+	if entry["model"] != `"Sp\u00efre\ufffd\ufffd]gnp"` { // control characters are replaced, the rest is escaped
 		t.Errorf("model is %s", entry["model"])
 	}
 }
@@ -134,7 +136,7 @@ func TestPendingLimit(t *testing.T) {
 	})
 }
 
-// Many at once: none waits twice, and no more than the limit.
+// Concurrent logins must not queue a TPM twice or exceed the limit.
 func TestConcurrentLoginsRespectPendingLimit(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		f.write("config", map[string]any{"pending_limit": 3})
@@ -174,7 +176,8 @@ func TestApprovePendingCreatesHost(t *testing.T) {
 		}
 		f.wantUserError(logical.UpdateOperation, pendingPrefix+id+"/approve", map[string]any{"name": "auth", "roles": "pending"})
 
-		// The proof before the approval is not one after it.
+		// The proof made before the approval does not pin the AK, so another activation is
+		// required.
 		c, data := f.prepareLogin(tpm, loginAs(methodPending))
 		if c.Kind != attest.KindActivate {
 			t.Errorf("first challenge of kind %s", c.Kind)
@@ -194,7 +197,8 @@ func TestApprovePendingCreatesHost(t *testing.T) {
 	})
 }
 
-// Two TPMs approved for one name: one is the host, the other waits on.
+// If two TPMs are approved under the same name at once, one becomes the host and the other stays
+// pending.
 func TestConcurrentApprovalsForSameNameCreateOneHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		first, second := f.newTPM(), f.newTPM()
@@ -226,7 +230,7 @@ func TestConcurrentApprovalsForSameNameCreateOneHost(t *testing.T) {
 		if waiting := f.mustRequest(logical.ListOperation, pendingPrefix, nil).Data["keys"].([]string); len(waiting) != 1 || waiting[0] == winners[0] {
 			t.Errorf("waiting: %v", waiting)
 		}
-		// A name that is taken in another way is taken as well.
+		// A name that was created by another enrolment method is unavailable too.
 		for _, tpm := range []*attacker.TPM{first, second} {
 			if tpmIDOf(t, tpm) != winners[0] {
 				f.enrol("auth", f.newTPM())
@@ -236,7 +240,7 @@ func TestConcurrentApprovalsForSameNameCreateOneHost(t *testing.T) {
 	})
 }
 
-// Denied is denied, in each way in, until an operator lifts it.
+// A denied TPM is rejected by every enrolment method until an operator deletes its tombstone.
 func TestDeniedTPMIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm, id := f.newTPM(), ""
@@ -250,7 +254,7 @@ func TestDeniedTPMIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 			f.wantLoginRefused(tpm, l, attest.RuleHostDisabled)
 		}
 		tomb := f.read(tombstonePrefix + id)
-		if tomb["reason"] != "denied" || tomb["host"] != "" { // the name it wished for is nobody's
+		if tomb["reason"] != "denied" || tomb["host"] != "" { // the name that the TPM suggested is not recorded
 			t.Errorf("tombstone is %v", tomb)
 		}
 		if msg := f.wantUserError(logical.UpdateOperation, "host/spire", map[string]any{"tpm_ids": id}); !strings.Contains(msg, "denied") {
@@ -261,8 +265,8 @@ func TestDeniedTPMIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 	})
 }
 
-// A TPM that became a host in another way does not wait any more, so that nobody
-// denies an active host.
+// A TPM that is enrolled by another method leaves the queue, so that an operator cannot deny an
+// active host.
 func TestEnrolmentByOtherMethodRemovesPendingEntry(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for name, enrol := range map[string]func(*attacker.TPM){
@@ -290,7 +294,7 @@ func TestEnrolmentByOtherMethodRemovesPendingEntry(t *testing.T) {
 	})
 }
 
-// A TPM with two certificates waits by whichever it shows.
+// A TPM that has two EK certificates is queued with the one that it presents in its login.
 func TestTPMWithTwoCertificatesIsQueued(t *testing.T) {
 	f := newTxFleetFixture(t)
 	tpm := f.newTPM()
@@ -305,8 +309,8 @@ func TestTPMWithTwoCertificatesIsQueued(t *testing.T) {
 	f.wantPending(tpm, loginAs(methodPending))
 }
 
-// A stranger who has seen the certificates of a board, and has no TPM, asks for
-// challenges with another of them: the board comes into the queue all the same.
+// An attacker without the TPM requests challenges with another of the TPM's certificates. That must
+// not keep the real TPM out of the queue.
 func TestAttackerChallengeDoesNotPreventQueuing(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()

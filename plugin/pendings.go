@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// pendingTPM is a TPM that has proven itself and waits for an operator. What it says
-// about vendor and subject comes from a certificate that a vendor signed; the
-// wanted name is the host's own word.
+// pendingTPM is a proven TPM that waits for an operator's approval. The manufacturer, model,
+// firmware and subject come from the vendor-signed EK certificate. WantedName comes from the host
+// and is not verified.
 type pendingTPM struct {
 	Role          string         `json:"role"`
 	WantedName    string         `json:"wanted_name,omitempty"`
@@ -27,14 +27,15 @@ type pendingTPM struct {
 	PCRDigest     string         `json:"pcr_digest"`
 	Remote        string         `json:"source_address"`
 	FirstSeen     time.Time      `json:"first_seen"`
-	AKName        string         `json:"ak_name,omitempty"` // of the AK that it proved, hex
+	AKName        string         `json:"ak_name,omitempty"` // hex Name of the AK that the TPM proved
 }
 
-// maxPendingAge is when tidy drops a TPM that nobody looked at; it can ask again.
+// maxPendingAge is the age at which tidy removes a TPM from the pending queue. The TPM is queued
+// again by its next login.
 const maxPendingAge = 7 * 24 * time.Hour
 
-// addToPendingQueue refuses a proven TPM that no record lists and puts it, once, where an
-// operator sees it.
+// addToPendingQueue rejects a proven TPM that no host record lists. Unless the TPM is already
+// queued or the queue is full, it also returns an admission whose audit write queues the TPM.
 func (b *backend) addToPendingQueue(ctx context.Context, rd recordReader, p proof) (*admission, error) {
 	id := p.challenge.tpmID()
 	existing, err := get[pendingTPM](ctx, rd, pendingPrefix+string(id))
@@ -67,8 +68,8 @@ func (b *backend) addToPendingQueue(ctx context.Context, rd recordReader, p proo
 	return a, refusal
 }
 
-// removeFromPendingQueue takes a TPM that became a host from the queue, by whichever way in
-// it came: what is denied there must be nobody's.
+// removeFromPendingQueue removes a TPM that has become a host by any enrolment method. Otherwise an
+// operator could deny the queue entry of an existing host.
 func removeFromPendingQueue(ctx context.Context, s logical.Storage, id attest.TPMID) error {
 	entry, err := s.Get(ctx, pendingPrefix+string(id))
 	if err != nil || entry == nil {

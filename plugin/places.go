@@ -8,25 +8,27 @@ import (
 	"sync"
 )
 
-// maxConcurrentLogins is how many hosts' requests are worked on at once. After a power cut
-// ten thousand come together; the others wait in the order in which they came.
+// maxConcurrentLogins is the number of challenge and login requests that are processed at once.
+// After a power outage, ten thousand can arrive together, and the rest wait in FIFO order.
 const maxConcurrentLogins = 64
 
-// maxConsecutiveLogins is how many waiting logins go before a challenge that waits too. A
-// challenge that is answered is good for a minute: what has begun is finished
-// first, and a crowd of logins keeps no challenge waiting for ever.
+// maxConsecutiveLogins is the number of queued logins that are served ahead of a queued challenge
+// request. Logins have priority because their challenges expire after a minute. The limit keeps a
+// flood of logins from starving challenge requests.
 const maxConsecutiveLogins = 3
 
-// limiter bounds what is worked on at once. Who waits and gives up has cost
-// nothing.
+// limiter bounds the number of concurrent requests. A request that is canceled while queued
+// consumes no slot.
 type limiter struct {
-	mu                 sync.Mutex
-	free               int
-	logins, challenges list.List // of chan struct{}, closed when its place is there
-	consecutiveLogins  int       // logins that went before a challenge
+	mu   sync.Mutex
+	free int
+	// Each queue holds one chan struct{} per waiter, which is closed to grant a slot.
+	logins, challenges list.List
+	consecutiveLogins  int // logins served since the last challenge
 }
 
-// acquire waits for a place. leave gives it to the next one.
+// acquire waits for a free slot or until ctx is done. The caller must call release to free the
+// slot.
 func (l *limiter) acquire(ctx context.Context, isLogin bool) (release func(), err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -59,7 +61,7 @@ func (l *limiter) release() {
 	l.grantNext()
 }
 
-// grantNext gives a place that became free to who is next.
+// grantNext passes a freed slot to the next waiter, if there is one. l.mu must be held.
 func (l *limiter) grantNext() {
 	queue := &l.challenges
 	if l.logins.Len() > 0 && (l.consecutiveLogins < maxConsecutiveLogins || l.challenges.Len() == 0) {
@@ -74,8 +76,8 @@ func (l *limiter) grantNext() {
 	close(queue.Remove(queue.Front()).(chan struct{}))
 }
 
-// cancelWait takes one who does not wait any more out of the line, or passes on the
-// place that he was given in that moment.
+// cancelWait removes a canceled waiter from its queue. If the waiter was granted a slot in the
+// meantime, the slot is passed on.
 func (l *limiter) cancelWait(queue *list.List, waiter *list.Element) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

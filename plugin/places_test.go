@@ -20,8 +20,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Those that wait go in the order in which they came, three logins before each
-// challenge; one that gave up is not waited for.
+// Waiters are served in FIFO order, with up to three logins before each challenge. Canceled waiters
+// are skipped.
 func TestLimiterQueueOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &limiter{free: 1}
@@ -64,8 +64,8 @@ func TestLimiterQueueOrder(t *testing.T) {
 	})
 }
 
-// Thousands come and go; no more work at once than there are places, and no place
-// is lost to those who give up in the moment of their turn.
+// Under heavy load, the limit is never exceeded, and no slot is lost to a waiter that is canceled
+// just as it is granted the slot.
 func TestLimiterDoesNotLeakSlots(t *testing.T) {
 	l := &limiter{free: 4}
 	var active, acquired, canceled atomic.Int64
@@ -96,15 +96,15 @@ func TestLimiterDoesNotLeakSlots(t *testing.T) {
 	}
 }
 
-// While all places are taken, a login whose challenge is none of ours is refused at
-// once: a stranger's megabytes wait for nothing. One that answers a challenge waits.
+// While the limiter is full, a login with an invalid challenge is rejected immediately, so that
+// large unauthenticated requests do not pile up in memory. A login with a valid challenge waits.
 func TestInvalidChallengeIsRefusedBeforeQueuing(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	good := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 	f.backend.loginLimiter.free = 0
 	for name, tc := range map[string]struct {
 		mutate func(data map[string]any)
-		want   attest.Rule // "": it waits
+		want   attest.Rule // empty if the request must wait
 	}{
 		"good": {func(map[string]any) {}, ""},
 		"made up": {func(data map[string]any) {
@@ -120,7 +120,7 @@ func TestInvalidChallengeIsRefusedBeforeQueuing(t *testing.T) {
 		for _, op := range []logical.Operation{logical.UpdateOperation, logical.AliasLookaheadOperation} {
 			data := requestData(t, good)
 			tc.mutate(data)
-			timeout := time.Minute // who is refused never needs it
+			timeout := time.Minute // never reached by a request that is rejected
 			if tc.want == "" {
 				timeout = 200 * time.Millisecond
 			}
@@ -135,10 +135,11 @@ func TestInvalidChallengeIsRefusedBeforeQueuing(t *testing.T) {
 	}
 	f.backend.loginLimiter.free = 1
 	_, err := f.login(good)
-	must.OK(t, err) // looking spent nothing
+	must.OK(t, err) // the precheck did not consume the challenge
 }
 
-// A standby cannot open the active node's challenges: it passes a login on unopened.
+// A standby does not have the active node's challenge key, so it must forward a login without
+// checking the challenge.
 func TestStandbyForwardsLoginWithoutOpeningChallenge(t *testing.T) {
 	active := newInmemLoginFixture(t)
 	data := requestData(t, active.spireTPM.Answer(t, active.mustChallenge(active.spireTPM, "keylime"), "keylime", testAudience))

@@ -14,7 +14,8 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// From the answer to quarantine on there is no token, whatever is under way.
+// No login that starts after the quarantine request has returned may get a token, even with an
+// earlier challenge.
 func TestQuarantineTakesEffectImmediately(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -53,8 +54,8 @@ func TestQuarantineTakesEffectImmediately(t *testing.T) {
 	})
 }
 
-// gatedStorage is a storage in which a login that has read the host's record waits, for a
-// moment at least, until an operator has heard the answer to a change.
+// gatedStorage blocks the read of key until the test closes changed, or for at most 200 ms. It sets
+// overtaken if changed was closed first.
 type gatedStorage struct {
 	logical.Storage
 	key              string
@@ -74,13 +75,13 @@ func (g *gatedStorage) Get(ctx context.Context, key string) (*logical.StorageEnt
 	return g.Storage.Get(ctx, key)
 }
 
-// A login that is being decided keeps the quarantine waiting: when the operator
-// hears the answer, no login that read the record before can still get in.
+// The quarantine request must wait for a login that is being decided. Otherwise that login could
+// succeed, based on the old record, after the operator has seen the response.
 func TestQuarantineWaitsForInFlightLogin(t *testing.T) {
 	f := newFleetFixture(t, new(logical.InmemStorage))
 	tpm := f.newEnrolledTPM("spire")
 	_, data := f.prepareLogin(tpm, loginAs(methodAllowList))
-	f.backend.cache.invalidate(pinPrefix + tpmIDOf(t, tpm)) // read last, after the record
+	f.backend.cache.invalidate(pinPrefix + tpmIDOf(t, tpm)) // force a read of the pin, which follows the host record
 	storage := f.storage
 	g := &gatedStorage{Storage: storage, key: pinPrefix + tpmIDOf(t, tpm), reading: make(chan struct{}), changed: make(chan struct{})}
 	var wg sync.WaitGroup

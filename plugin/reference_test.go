@@ -22,14 +22,14 @@ import (
 
 const (
 	referenceFile     = "../docs/auth-method-api.md"
-	examplesFile      = "testdata/examples.md" // package test/authdocs types them
+	examplesFile      = "testdata/examples.md" // package test/authdocs runs these examples
 	regenerateCommand = "go test ./plugin -run TestReference -update"
 )
 
 var update = flag.Bool("update", false, "print "+referenceFile+" anew")
 
-// TestReference: the reference of the API is what the paths say of themselves, each with
-// the examples that testdata has for it.
+// TestReference checks that the API reference matches the descriptions of the paths and the
+// examples in testdata. With -update, it regenerates the reference.
 func TestReference(t *testing.T) {
 	examples, err := os.ReadFile(examplesFile)
 	must.OK(t, err)
@@ -46,8 +46,8 @@ func TestReference(t *testing.T) {
 	}
 }
 
-// renderReference is the whole page. What stands before the first heading of the examples is
-// its head.
+// renderReference renders the whole reference as Markdown. The text before the first heading of the
+// examples becomes its introduction.
 func renderReference(t *testing.T, paths []*framework.Path, examples string) string {
 	t.Helper()
 	parts := strings.Split(examples, "\n## ")
@@ -61,10 +61,10 @@ func renderReference(t *testing.T, paths []*framework.Path, examples string) str
 	for _, path := range paths {
 		name := pathName(path.Pattern)
 		if lists[name] == path {
-			continue // it stands with what it lists
+			continue // documented together with the path that it lists
 		}
 		text += "\n## " + name + "\n\n" + renderPath(path, lists[listPathName(name)], name)
-		if prevDescription != path.HelpDescription { // paths of one kind have one between them
+		if prevDescription != path.HelpDescription { // related paths share one description
 			for paragraph := range strings.SplitSeq(path.HelpDescription, "\n\n") {
 				text += "\n" + toMarkdown(paragraph) + "\n"
 			}
@@ -81,7 +81,7 @@ func renderReference(t *testing.T, paths []*framework.Path, examples string) str
 	return text
 }
 
-// listPathsByName are the paths that list what another path is about, by their names.
+// listPathsByName returns the paths that list the items of another path, keyed by path name.
 func listPathsByName(paths []*framework.Path) map[string]*framework.Path {
 	lists := map[string]*framework.Path{}
 	for _, path := range paths {
@@ -97,7 +97,8 @@ func listPathsByName(paths []*framework.Path) map[string]*framework.Path {
 
 var trailingParamRegexp = regexp.MustCompile(`/:[a-z0-9_]+$`)
 
-// listPathName is the path that lists what a path is about; "" where there cannot be one.
+// listPathName returns the name of the list path for an item path, such as host for host/:name. It
+// returns "" if the path cannot have one.
 func listPathName(name string) string {
 	if list := trailingParamRegexp.ReplaceAllString(name, ""); list != name && !strings.Contains(list, ":") {
 		return list
@@ -105,7 +106,7 @@ func listPathName(name string) string {
 	return ""
 }
 
-// pathName is a path as people write it, host/:name.
+// pathName converts a path pattern to the notation of the docs, such as host/:name.
 func pathName(pattern string) string {
 	pattern = strings.TrimRight(pattern, "/?$")
 	for {
@@ -122,7 +123,8 @@ func pathName(pattern string) string {
 	}
 }
 
-// renderPath is what can be asked at a path, and with what.
+// renderPath renders the synopsis of a path and its tables of methods, request fields and response
+// fields.
 func renderPath(path, list *framework.Path, name string) string {
 	text := toMarkdown(path.HelpSynopsis) + "\n\n| Method | Path | |\n|---|---|---|\n"
 	if list != nil {
@@ -146,7 +148,7 @@ func renderPath(path, list *framework.Path, name string) string {
 	return text
 }
 
-// renderEndpoints are the rows of what can be done at a path.
+// renderEndpoints renders one table row for each HTTP method of a path.
 func renderEndpoints(path *framework.Path, name string) string {
 	summary := func(op logical.Operation) string {
 		if path.Operations[op] == nil {
@@ -168,7 +170,7 @@ func renderEndpoints(path *framework.Path, name string) string {
 	return text
 }
 
-// responseOnlyFields are the fields of a path's answers that are not fields of its requests.
+// responseOnlyFields returns the response fields of a path that are not also request fields.
 func responseOnlyFields(path *framework.Path) map[string]*framework.FieldSchema {
 	fields := map[string]*framework.FieldSchema{}
 	for _, operation := range path.Operations {
@@ -182,8 +184,8 @@ func responseOnlyFields(path *framework.Path) map[string]*framework.FieldSchema 
 	return fields
 }
 
-// sortedFieldNames are the names of fields: those in the path first, then those that a request
-// must have.
+// sortedFieldNames returns the path parameters first, then the required fields, then the rest, each
+// group in alphabetical order.
 func sortedFieldNames(fields map[string]*framework.FieldSchema, path string) []string {
 	rank := func(name string) int {
 		switch {
@@ -227,17 +229,17 @@ func renderDefault(field *framework.FieldSchema) string {
 	return fmt.Sprintf("`%v`", field.Default)
 }
 
-// codeSpanRegexp are the words of help texts that are not English: names of fields, paths and
-// values with a part to fill in.
+// codeSpanRegexp matches the parts of a help text that are formatted as code: field names, paths,
+// URLs and values with a placeholder.
 var codeSpanRegexp = regexp.MustCompile(`https://[^\s,]+[^\s,.]|"[^"]*<[^"]*"|[\w./:-]*<[^>]+>|\w+(_\w+)+(=\w+)?|\w+(/:?\w+)*/:\w+(/\w+)*`)
 
 var refusedAsRegexp = regexp.MustCompile(`refused as ([a-z-]{2,})`)
 
-// toMarkdown is a help text as Markdown, in one line.
+// toMarkdown converts a help text to a single line of Markdown.
 func toMarkdown(text string) string {
 	text = codeSpanRegexp.ReplaceAllString(strings.Join(strings.Fields(text), " "), "`$0`")
 	return refusedAsRegexp.ReplaceAllString(text, "refused as `$1`")
 }
 
-// toTableCell is a help text in a table.
+// toTableCell converts a help text to a Markdown table cell.
 func toTableCell(text string) string { return strings.ReplaceAll(toMarkdown(text), "|", `\|`) }

@@ -14,11 +14,14 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// clientError turns a refusal into the error the host gets: the rule and nothing
-// else, under the rule's HTTP status, unwrapped because OpenBao's plugin
-// protocol looks at the type alone. The detail goes to the operator's log. Other
-// errors are the storage's: those by whose text OpenBao forwards a request pass
-// untouched, of the rest a stranger hears that there was one.
+// clientError converts err into the error that an unauthenticated client receives.
+//
+// For a refusal, the client gets only the rule and its HTTP status, and the detail is logged. The
+// result must not be wrapped, because OpenBao's plugin protocol checks only the error's concrete
+// type.
+//
+// Any other error is treated as a storage error. Errors whose text makes OpenBao forward the
+// request are returned unchanged. For the rest, the client learns only that storage failed.
 func (b *backend) clientError(req *logical.Request, err error) error {
 	var r *attest.Refusal
 	if !errors.As(err, &r) {
@@ -33,7 +36,7 @@ func (b *backend) clientError(req *logical.Request, err error) error {
 	return logical.CodedError(r.Rule.Status(), r.Public())
 }
 
-// storageFailedMessage is no refusal: the same request may succeed later.
+// storageFailedMessage is deliberately not a refusal, because the same request may succeed later.
 const storageFailedMessage = "omen: storage failed"
 
 func (b *backend) storageError(req *logical.Request, err error) error {
@@ -41,7 +44,8 @@ func (b *backend) storageError(req *logical.Request, err error) error {
 		return err
 	}
 	if errors.Is(err, context.Canceled) || strings.Contains(err.Error(), context.Canceled.Error()) {
-		// The host has gone, by itself: not worth a line at each of ten thousand.
+		// The client has disconnected. Log this at debug level only, since ten thousand hosts may
+		// do so at once.
 		b.Logger().Debug("client closed the request", "path", req.Path, "remote", remoteAddr(req))
 		return logical.CodedError(http.StatusServiceUnavailable, storageFailedMessage)
 	}
@@ -49,11 +53,12 @@ func (b *backend) storageError(req *logical.Request, err error) error {
 	return logical.CodedError(http.StatusInternalServerError, storageFailedMessage)
 }
 
-// maxDetailLength bounds what one refusal may write into the log. It has room for the name and address
-// of a missing issuer.
+// maxDetailLength limits the detail that one refusal can write to the log, in bytes. It leaves room
+// for the name and URL of a missing issuer.
 const maxDetailLength = 600
 
-// quoteDetail makes a detail safe for a terminal and a log: it may quote a client.
+// quoteDetail truncates and quotes text that may contain client input, so that it is safe in a
+// terminal or a log.
 func quoteDetail(detail string) string {
 	if len(detail) > maxDetailLength {
 		detail = detail[:maxDetailLength] + "…"

@@ -10,8 +10,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A role that wants keys in the TPM takes no login whose keys are only claimed, and
-// none that shows no key at all: its token would sign any.
+// A role with require_resident rejects a login with any key that is not proven to be in the TPM. It
+// also rejects a login without keys, because that token could get any key signed.
 func TestRequireResident(t *testing.T) {
 	f := newTxFleetFixture(t)
 	tpm := f.newTPM()

@@ -12,7 +12,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// okResponses describes an answer with these fields, for the API documentation.
+// okResponses describes a 200 response with the given fields, for the OpenAPI document.
 func okResponses(fields map[string]*framework.FieldSchema) map[int][]framework.Response {
 	return map[int][]framework.Response{
 		http.StatusOK: {{Description: http.StatusText(http.StatusOK), Fields: fields}},
@@ -25,13 +25,14 @@ func noContentResponses() map[int][]framework.Response {
 	}
 }
 
-// valueTooLarge is how OpenBao's raft storage says it; the type of the error does not
-// survive the plugin protocol.
+// valueTooLarge is the error text of OpenBao's Raft storage for an oversized entry. Errors must be
+// matched by text, because their types do not survive the plugin protocol.
 const valueTooLarge = "put failed due to value being too large"
 
-// writeResponse answers a write. A mistake is told to the operator. The framework tells
-// about unknown fields in a response only, so there is one; what stays empty is
-// dropped at the door.
+// writeResponse converts the result of a write into a response. A userError becomes an error
+// response for the operator. On success it returns an empty response instead of nil, because the
+// framework can only attach its warnings about unknown fields to a response. HandleRequest drops
+// the response if it stays empty.
 func writeResponse(err error) (*logical.Response, error) {
 	var userErr userError
 	switch {
@@ -46,7 +47,7 @@ func writeResponse(err error) (*logical.Response, error) {
 	return new(logical.Response), nil
 }
 
-// writeOperation is the operation of a path that writes: on the active node only.
+// writeOperation returns an operation that writes, and is therefore forwarded to the active node.
 func writeOperation(callback framework.OperationFunc, summary string) *framework.PathOperation {
 	return &framework.PathOperation{
 		Callback: callback, Summary: summary, Responses: noContentResponses(),
@@ -54,7 +55,7 @@ func writeOperation(callback framework.OperationFunc, summary string) *framework
 	}
 }
 
-// listPath is the path that lists the names under a prefix, page by page.
+// listPath returns a path that lists the names under prefix, with pagination.
 func listPath(prefix, suffix, synopsis string) *framework.Path {
 	return pagedPath(prefix+"?$", suffix, synopsis, synopsis, &framework.PathOperation{
 		Callback: listCallback(prefix),
@@ -65,7 +66,7 @@ func listPath(prefix, suffix, synopsis string) *framework.Path {
 	})
 }
 
-// pagedPath is a path that lists page by page and does nothing else.
+// pagedPath returns a path whose only operation is the paginated list.
 func pagedPath(pattern, suffix, synopsis, description string, list *framework.PathOperation) *framework.Path {
 	return &framework.Path{
 		Pattern:         pattern,
@@ -102,8 +103,8 @@ func listPage(ctx context.Context, s logical.Storage, prefix string, d *framewor
 	return s.ListPage(ctx, prefix, d.Get("after").(string), limit)
 }
 
-// detailedListOperation lists the names under a prefix, each with what describe tells of its
-// record.
+// detailedListOperation returns an operation that lists the names under prefix, with the result of
+// describe for each record as key_info.
 func detailedListOperation[T any](prefix string, describe func(*T) map[string]any, summary string) *framework.PathOperation {
 	callback := func(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 		names, err := listPage(ctx, req.Storage, prefix, d)

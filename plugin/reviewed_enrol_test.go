@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// newDualEKTPM is one board by two endorsement keys of different types, with an attestation
-// key of its own for each.
+// newDualEKTPM returns one machine as seen through two EKs of different types, each with its own
+// AK.
 func (f *fleetFixture) newDualEKTPM() (p256, p384 *attacker.TPM) {
 	f.t.Helper()
 	p384, err := attacker.NewTPM(f.vendor, attacker.P384)
@@ -29,8 +29,8 @@ func (f *fleetFixture) newDualEKTPM() (p256, p384 *attacker.TPM) {
 	return f.newTPM(), p384
 }
 
-// A board that was denied or deleted does not come back by a key of another type with
-// another attestation key where roles take one type.
+// If all roles accept only one EK type, a denied machine cannot return with an EK of another type
+// and a new AK.
 func TestRoleRestrictsEKKeyTypes(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for _, method := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
@@ -49,7 +49,8 @@ func TestRoleRestrictsEKKeyTypes(t *testing.T) {
 			f.write("host/listed", map[string]any{"tpm_ids": tpmIDOf(t, other), "roles": allRoles, "allow_uncertified_ek": true})
 			f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleEKCertificate)
 		}
-		// A role that takes any type takes it, and one that changes meanwhile does not.
+		// The other EK works if the role lists its type or no types, but not if the role changes
+		// during the login.
 		f.write("role/allow-list", map[string]any{"ek_key_types": "rsa2048,p384"})
 		f.mustLogin(other, loginAs(methodAllowList))
 		f.write("role/allow-list", map[string]any{"ek_key_types": ""})
@@ -61,8 +62,6 @@ func TestRoleRestrictsEKKeyTypes(t *testing.T) {
 	})
 }
 
-// The attestation key of a TPM that was denied is kept out as well, by whichever
-// endorsement key it comes.
 func TestDeniedAKIsBlockedWithAnyEK(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
@@ -85,7 +84,8 @@ func TestDeniedAKIsBlockedWithAnyEK(t *testing.T) {
 	})
 }
 
-// A TPM that is denied does not take the attestation key from a host that has it.
+// Denying a pending TPM ID must not take its AK away from a host that has pinned that AK in the
+// meantime.
 func TestDenyKeepsAKPinnedToExistingHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
@@ -102,7 +102,7 @@ func TestDenyKeepsAKPinnedToExistingHost(t *testing.T) {
 	})
 }
 
-// A CA that takes the name of another does not take the place of a TPM that is listed
+// A CA that copies the subject of another CA must not be able to impersonate a TPM that is listed
 // by issuer and serial number.
 func TestIssuerSerialIgnoresCAWithSameName(t *testing.T) {
 	f := newTxFleetFixture(t)
@@ -130,7 +130,8 @@ func TestIssuerSerialIgnoresCAWithSameName(t *testing.T) {
 	}
 }
 
-// Approval gives the roles that the operator says, never those the host asked for.
+// An approved host gets the roles that the operator specifies, never the role that the host
+// requested.
 func TestApprovePendingRequiresExplicitRoles(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		f.write("role/admin", map[string]any{"way_in": "pending", "ek_classes": "virtual", "pcrs": "7"})
@@ -151,8 +152,8 @@ func TestApprovePendingRequiresExplicitRoles(t *testing.T) {
 	})
 }
 
-// A host that was named by its certificate and never logged in is kept out by that
-// name when it is deleted or named otherwise, until the tombstone is lifted.
+// Deleting a host that is listed by its certificate and has never logged in blocks that certificate
+// until the tombstone is removed.
 func TestDeletingHostListedByCertificateLeavesTombstone(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for field, prefix := range map[string]string{"ek_certificate_sha256": "certificate-", "ek_issuer_serial": "serial-"} {
@@ -183,7 +184,7 @@ func TestDeletingHostListedByCertificateLeavesTombstone(t *testing.T) {
 	})
 }
 
-// lastRefusalLogLine is the last line of the log about a refusal.
+// lastRefusalLogLine returns the most recent log line about a refusal.
 func (f *fleetFixture) lastRefusalLogLine() string {
 	lines := strings.Split(f.logs.String(), "\n")
 	for _, line := range slices.Backward(lines) {
@@ -194,7 +195,6 @@ func (f *fleetFixture) lastRefusalLogLine() string {
 	return ""
 }
 
-// Verdicts are about a board: with it they go.
 func TestVerdictsAreRemovedWhenTPMChanges(t *testing.T) {
 	for name, change := range map[string]func(*bootFixture){
 		"replace": func(f *bootFixture) { f.write("host/spire/replace", map[string]any{"tpm_ids": sequentialTPMID(77)}) },
@@ -211,7 +211,7 @@ func TestVerdictsAreRemovedWhenTPMChanges(t *testing.T) {
 			}
 			state := f.readVerdict("spire", "boot").StateID
 			f.write("host/spire", map[string]any{"roles": "boot"})
-			f.readVerdict("spire", "boot") // the same board
+			f.readVerdict("spire", "boot") // the TPM is unchanged, so the verdict still exists
 			change(f)
 			if resp := f.mustRequest(logical.ReadOperation, "verdict/spire", nil); resp != nil {
 				t.Errorf("verdict of the board before: %v", resp.Data)
@@ -222,7 +222,7 @@ func TestVerdictsAreRemovedWhenTPMChanges(t *testing.T) {
 	}
 }
 
-// What is not stored is not forgotten either.
+// If the transaction fails, the in-memory last-seen entry must be kept too.
 func TestFailedHostWriteKeepsLastSeen(t *testing.T) {
 	backing, err := inmem.NewInmem(nil, nil)
 	must.OK(t, err)
@@ -252,7 +252,6 @@ func TestFailedHostWriteKeepsLastSeen(t *testing.T) {
 	f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 }
 
-// Operators hear of what they may not have meant.
 func TestRiskyWritesReturnWarnings(t *testing.T) {
 	f := newTxFleetFixture(t)
 	oldID, newID := sequentialTPMID(1), sequentialTPMID(2)
@@ -309,7 +308,7 @@ func TestRiskyWritesReturnWarnings(t *testing.T) {
 	f.wantUserError(logical.UpdateOperation, "host/spire/replace", map[string]any{"tpm_ids": newID})
 }
 
-// Times that do not fit are refused, not cut.
+// A duration that is out of range must be rejected, not truncated or allowed to overflow.
 func TestOutOfRangeDurationsAreRejected(t *testing.T) {
 	f := newBootFixture(t, allMonitored)
 	_, _, err := f.tryLogin(f.spireTPM, "boot")

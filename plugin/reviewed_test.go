@@ -16,12 +16,12 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// lateCommitStorage is a storage whose commits land although the caller has gone, as
-// OpenBao's do.
+// lateCommitStorage applies a commit even if the caller's context is canceled first, as OpenBao's
+// storage does.
 type lateCommitStorage struct {
 	logical.TransactionalStorage
-	release       chan struct{} // closed: commits end
-	commitStarted chan struct{} // a commit has begun; nil: nobody asks
+	release       chan struct{} // commits block until this is closed
+	commitStarted chan struct{} // if not nil, signaled when a commit starts
 }
 
 type lateCommitTx struct {
@@ -37,7 +37,7 @@ func (l *lateCommitStorage) BeginTx(ctx context.Context) (logical.Transaction, e
 
 func (l *lateCommitTx) Rollback(ctx context.Context) error {
 	if l.detached {
-		return nil // too late
+		return nil // the commit is already under way
 	}
 	return l.Transaction.Rollback(ctx)
 }
@@ -60,8 +60,8 @@ func (l *lateCommitTx) Commit(ctx context.Context) error {
 	}
 }
 
-// An operator who gives up waiting has quarantined the host all the same: what is
-// kept in memory is not older than what is stored.
+// The quarantine must take effect even if the operator's client cancels the request during the
+// commit. The cache must not keep the old record.
 func TestQuarantineAppliesAfterClientCancels(t *testing.T) {
 	s := &lateCommitStorage{TransactionalStorage: testStorages(t)["transactional"].(logical.TransactionalStorage), release: make(chan struct{})}
 	close(s.release)
@@ -84,8 +84,8 @@ func TestQuarantineAppliesAfterClientCancels(t *testing.T) {
 	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostDisabled)
 }
 
-// A write that outlasts our own patience may land at any time: until a later one
-// has ended, what it touches is read from the storage.
+// A write that exceeds writeTimeout may still be applied at any time. Its keys must be read from
+// storage until a later write to them has finished.
 func TestTimedOutWriteBypassesCache(t *testing.T) {
 	s := &lateCommitStorage{TransactionalStorage: testStorages(t)["transactional"].(logical.TransactionalStorage), release: make(chan struct{})}
 	close(s.release)
@@ -96,7 +96,7 @@ func TestTimedOutWriteBypassesCache(t *testing.T) {
 	if _, err := f.request(logical.UpdateOperation, "host/spire/quarantine", nil); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("got %v", err)
 	}
-	f.mustLogin(f.spireTPM, "keylime") // it has not landed, and nobody was told that it had
+	f.mustLogin(f.spireTPM, "keylime") // the quarantine has been neither applied nor confirmed
 	close(s.release)
 	for deadline := time.Now().Add(time.Minute); ; {
 		h, err := load[host](t.Context(), s, hostPrefix+"spire")
@@ -111,7 +111,7 @@ func TestTimedOutWriteBypassesCache(t *testing.T) {
 	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostDisabled)
 }
 
-// loginWithCounters answers a challenge with counters of the test's choosing.
+// loginWithCounters answers a challenge with the given TPM clock and reset count.
 func (f *loginFixture) loginWithCounters(c attest.Challenge, clock uint64, reset uint32) error {
 	f.t.Helper()
 	m := attest.LoginRequest{V: 1, Role: "keylime", Audience: testAudience}
@@ -119,8 +119,8 @@ func (f *loginFixture) loginWithCounters(c attest.Challenge, clock uint64, reset
 	return err
 }
 
-// A copy that always asks for its next challenge before it ends the login before
-// gets the excuse of an overlap once, not for ever.
+// A clone could always request its next challenge before finishing the previous login, so that all
+// of its logins overlap. Its lower clock must be tolerated only once.
 func TestOverlapExcusesOlderClockOnlyOnce(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	step := func() { f.clock.Add(int64(time.Second)) }
@@ -134,7 +134,6 @@ func TestOverlapExcusesOlderClockOnlyOnce(t *testing.T) {
 	wantRefusal(t, f.loginWithCounters(next, 2_000, 3), attest.RuleClone)
 }
 
-// A host that boots while a login of it is under way is no clone.
 func TestRebootDuringLoginIsNotTreatedAsClone(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	must.OK(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 1_000, 3))
@@ -146,7 +145,7 @@ func TestRebootDuringLoginIsNotTreatedAsClone(t *testing.T) {
 	wantRefusal(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 1_600, 3), attest.RuleClone)
 }
 
-// A vendor that is believed no more ends challenges that are out.
+// Removing a vendor's root must also invalidate the challenges that were issued before.
 func TestConfigChangeInvalidatesOpenChallenges(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustLogin(f.spireTPM, "keylime")
@@ -156,16 +155,16 @@ func TestConfigChangeInvalidatesOpenChallenges(t *testing.T) {
 	wantRefusal(t, err, attest.RuleState)
 }
 
-// A write that panics or takes too long is an error for those who wait for it, and
-// the end of nobody else.
+// A transaction that panics, times out or fails must return an error to every waiter, without
+// crashing the process.
 func TestBatchWriterReportsFailureToAllWaiters(t *testing.T) {
 	timeoutErr := errors.Join(context.DeadlineExceeded, errInjected)
 	for name, tc := range map[string]struct {
 		fail      func() error
 		wantCalls int
 	}{
-		"panic":    {func() error { panic("disk on fire") }, 3}, // together, then each for itself
-		"timeout":  {func() error { return timeoutErr }, 1},     // nobody waits for it twice
+		"panic":    {func() error { panic("disk on fire") }, 3}, // one batch, then one retry per request
+		"timeout":  {func() error { return timeoutErr }, 1},     // a timeout is not retried
 		"storage":  {func() error { return errInjected }, 3},
 		"conflict": {func() error { return errors.New("transaction commit failed") }, 3},
 	} {

@@ -18,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A spent ticket is remembered for a month, and as long as its host is there with the
-// TPM that spent it: its host may show it again, and a thief raises an alarm.
+// A redeemed ticket is kept for a month, and beyond that as long as its host has the TPM that
+// redeemed it. That host may present the ticket again, while any other TPM raises an alarm.
 func TestSpentTicketRetention(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		now := time.Now()
@@ -53,8 +53,8 @@ func TestSpentTicketRetention(t *testing.T) {
 	})
 }
 
-// lockCheckingStorage fails when somebody reads or lists one of its keys while the records are
-// kept from logins.
+// lockCheckingStorage fails the test if a key under prefix is read while recordsMu is locked for
+// writing, which blocks logins.
 type lockCheckingStorage struct {
 	logical.Storage
 	t       *testing.T
@@ -75,7 +75,7 @@ func (u *lockCheckingStorage) Get(ctx context.Context, key string) (*logical.Sto
 	return u.Storage.Get(ctx, key)
 }
 
-// Nobody waits while tidy looks for what is stale and an inventory is judged.
+// Tidy's scan for stale records and the validation of an inventory must not block logins.
 func TestLoginsDoNotWaitForScans(t *testing.T) {
 	f := newTxFleetFixture(t)
 	lines := newInventory(3)
@@ -97,7 +97,7 @@ func TestLoginsDoNotWaitForScans(t *testing.T) {
 	}
 }
 
-// What changed between the look and the write is looked at again.
+// Records that change between planning and writing must be validated again.
 func TestInventoryRevalidatesBeforeWriting(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		f.importHosts(false, inventoryLine{"name": "spire", "tpm_ids": sequentialTPMID(1), "roles": "allow-list"})
@@ -108,14 +108,15 @@ func TestInventoryRevalidatesBeforeWriting(t *testing.T) {
 			}
 			return plan
 		}
-		// A host that is quarantined meanwhile stays so.
+		// A host that is quarantined after planning stays quarantined.
 		plan := makePlan(map[string]any{"name": "spire", "roles": "pending"})
 		f.write("host/spire/quarantine", nil)
 		must.OK(t, f.backend.applyPlan(t.Context(), f.storage, plan, time.Now().Add(time.Hour)))
 		if h := f.read("host/spire"); h["state"] != "quarantined" || h["roles"].([]string)[0] != "pending" {
 			t.Errorf("host is %v", h)
 		}
-		// A TPM that became another's meanwhile is not taken; what came before it is written.
+		// If another host has taken a TPM ID after planning, the import stops there. The entries
+		// before it are written.
 		plan = makePlan(map[string]any{"name": "one", "tpm_ids": sequentialTPMID(2)}, map[string]any{"name": "two", "tpm_ids": sequentialTPMID(3)})
 		f.write("host/thief", map[string]any{"tpm_ids": sequentialTPMID(3)})
 		must.OK(t, f.backend.applyPlan(t.Context(), f.storage, plan, time.Now().Add(time.Hour)))
@@ -130,7 +131,8 @@ func TestInventoryRevalidatesBeforeWriting(t *testing.T) {
 	})
 }
 
-// An import for which there is no time left says how far it came; the same again goes on.
+// An import that runs out of time reports how many hosts it wrote, and repeating it writes the
+// rest.
 func TestInventoryTimeoutReportsProgress(t *testing.T) {
 	f := newTxFleetFixture(t)
 	lines := newInventory(inventoryBatchSize + 50)
@@ -158,7 +160,7 @@ func TestInventoryTimeoutReportsProgress(t *testing.T) {
 	}
 }
 
-// An import that fails midway says how far it came, and can be done again.
+// An import that fails midway reports how many hosts it wrote, and repeating it writes the rest.
 func TestInventoryStorageFailureReportsProgress(t *testing.T) {
 	s := newCountingStorage(t)
 	f := newFleetFixture(t, &limitedTxStorage{countingStorage: s})
@@ -176,7 +178,7 @@ func TestInventoryStorageFailureReportsProgress(t *testing.T) {
 	}
 }
 
-// limitedTxStorage is a storage whose transactions end.
+// limitedTxStorage, when enabled, fails all transactions after the given number.
 type limitedTxStorage struct {
 	*countingStorage
 	remaining int
@@ -193,8 +195,8 @@ func (l *limitedTxStorage) BeginTx(ctx context.Context) (logical.Transaction, er
 	return l.countingStorage.BeginTx(ctx)
 }
 
-// The documentation says how lists are paged, and names no field of a role that its
-// answer has not.
+// Every list path must document the query parameters after and limit. The response schema of a role
+// must not include name, which the response lacks.
 func TestListPathsDocumentPagination(t *testing.T) {
 	f := newTxFleetFixture(t)
 	doc := f.mustRequest(logical.HelpOperation, "", nil).Data["openapi"].(*framework.OASDocument)

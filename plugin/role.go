@@ -18,7 +18,7 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 )
 
-// role is what a login asks for and gets.
+// role defines what a login must prove and which token it gets.
 type role struct {
 	tokenutil.TokenParams
 
@@ -29,7 +29,7 @@ type role struct {
 
 	WayIn           enrolmentMethod  `json:"way_in"`
 	EKClasses       []attest.EKClass `json:"ek_classes"`
-	EKKeyTypes      []ekKeyType      `json:"ek_key_types,omitempty"` // none: any
+	EKKeyTypes      []ekKeyType      `json:"ek_key_types,omitempty"` // empty to accept all types
 	RequireResident bool             `json:"require_resident"`
 	RenewAfter      time.Duration    `json:"renew_after"`
 
@@ -38,19 +38,19 @@ type role struct {
 
 	Changed time.Time `json:"changed,omitzero"`
 
-	// storedHash identifies the role as stored: another hash, another role.
+	// storedHash is the SHA-256 of the stored record. It changes whenever the role does.
 	storedHash [sha256.Size]byte
 }
 
 func (r *role) setStoredHash(sum [sha256.Size]byte) { r.storedHash = sum }
 
-// enrolmentMethod says how a host that no record lists can become one. A role names exactly
-// one; without, nobody logs in with it.
+// enrolmentMethod determines how an unlisted TPM can become a host. The API calls it way_in. A role
+// has exactly one method, and a role without a valid method rejects all logins.
 type enrolmentMethod string
 
 const (
-	methodAllowList enrolmentMethod = "allow-list" // an operator lists the host before
-	methodTicket    enrolmentMethod = "ticket"     // the host shows a one-time ticket
+	methodAllowList enrolmentMethod = "allow-list" // an operator creates the host record in advance
+	methodTicket    enrolmentMethod = "ticket"     // the host presents a one-time ticket
 	methodPending   enrolmentMethod = "pending"    // the host waits until an operator approves it
 )
 
@@ -58,7 +58,7 @@ func (m enrolmentMethod) isValid() bool {
 	return m == methodAllowList || m == methodTicket || m == methodPending
 }
 
-// bootCheckFields are the fields that switch a check of the boot, by the check's name.
+// bootCheckFields maps each boot check to the role field that sets its mode.
 var bootCheckFields = map[bootpolicy.Check]string{
 	bootpolicy.PCRValues:      "pcr_values",
 	bootpolicy.SecureBoot:     "secure_boot",
@@ -66,7 +66,8 @@ var bootCheckFields = map[bootpolicy.Check]string{
 	bootpolicy.BootComponents: "boot_components",
 }
 
-// A token is for one errand; these bound how long.
+// Limits and defaults of a role. Token lifetimes are short, because a token is needed for only one
+// renewal.
 const (
 	defaultTokenTTL   = 2 * time.Minute
 	maxTokenTTL       = 15 * time.Minute
@@ -96,7 +97,7 @@ func newRole() *role {
 	return r
 }
 
-// applyFields takes over the fields that a write names and checks the whole.
+// applyFields copies the fields that are set in d into r, and validates the result.
 func (r *role) applyFields(req *logical.Request, d *framework.FieldData) error {
 	if v, ok := d.GetOk("pcr_bank"); ok {
 		r.PCRBank = v.(string)
@@ -180,7 +181,8 @@ func (r *role) validate() error {
 	return r.validateBootChecks()
 }
 
-// validateBootChecks refuses checks that could not mean what an operator thinks.
+// validateBootChecks rejects unknown modes, checks that need a baseline but have none, and
+// baselines without any enabled check.
 func (r *role) validateBootChecks() error {
 	if len(r.Baselines) > maxRoleBaselines {
 		return fmt.Errorf("too many baselines: at most %d", maxRoleBaselines)
@@ -204,8 +206,8 @@ func (r *role) validateBootChecks() error {
 	return nil
 }
 
-// normalizeTokenParams makes a batch token of minutes out of what was left open, and
-// refuses what would be more.
+// normalizeTokenParams defaults to a batch token with a TTL of defaultTokenTTL. It rejects settings
+// that would give a long-lived, renewable or root token.
 func (r *role) normalizeTokenParams() error {
 	if r.TokenType != logical.TokenTypeService {
 		r.TokenType = logical.TokenTypeBatch
@@ -231,10 +233,12 @@ func (r *role) normalizeTokenParams() error {
 	return nil
 }
 
-// isRootPolicy goes by OpenBao's reading of a policy's name.
+// isRootPolicy reports whether OpenBao would treat the name as the root policy. OpenBao ignores
+// case and surrounding whitespace.
 func isRootPolicy(policy string) bool { return strings.EqualFold(strings.TrimSpace(policy), "root") }
 
-// boundedSeconds is a duration that a write gives, from 0 to most.
+// boundedSeconds converts n seconds to a duration. It returns false if n is negative or the
+// duration exceeds limit.
 func boundedSeconds(n int, limit time.Duration) (time.Duration, bool) {
 	if n < 0 || n > int(limit/time.Second) {
 		return 0, false

@@ -16,25 +16,24 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// lastSeenEntry is what the last login of a TPM said about its time.
+// lastSeenEntry holds the time and the TPM counters of a TPM's last accepted login.
 type lastSeenEntry struct {
-	unixTime                 int64  // Unix seconds, by our clock
-	clock                    uint64 // milliseconds, by the TPM's
+	unixTime                 int64  // server time, in seconds
+	clock                    uint64 // TPM clock, in milliseconds
 	resetCount, restartCount uint32
-	// admittedAt is when it was, on the challenges' clock; 0 for one that was read
-	// from the storage.
+	// admittedAt is the time of the login on the challengeSealer's monotonic clock. It is 0 for an
+	// entry loaded from storage.
 	admittedAt time.Duration
 }
 
-// lastSeenTable remember when each TPM was last let in, without a write for each
-// login: they are kept in memory and go to the storage in bulk, once a minute
-// and at the end. A node that dies takes at most that minute with it: last_seen
-// is then a minute old, and a TPM clock that fell within that minute is not
-// noticed.
+// lastSeenTable tracks the last accepted login of each TPM without a write per login. Entries are
+// kept in memory and flushed in bulk, once a minute and at shutdown. If the node crashes, up to a
+// minute of updates is lost: last_seen is then a minute old, and a TPM clock that went backward
+// within that minute is not detected.
 type lastSeenTable struct {
 	mu      sync.Mutex
 	shards  [numLastSeenShards]lastSeenShard
-	txCount uint64 // transactions that went to the storage
+	txCount uint64 // committed flush transactions
 	legacy  legacyLastSeen
 }
 
@@ -44,26 +43,26 @@ type lastSeenShard struct {
 }
 
 const (
-	// A shard is written whole when one of its TPMs logged in: of a hundred thousand
-	// hosts each has some 25.
+	// A shard is rewritten completely whenever one of its TPMs has logged in. With a hundred
+	// thousand hosts, each shard has about 25 entries.
 	numLastSeenShards = 1 << 12
-	lastSeenEntrySize = 32 + 8 + 8 + 4 + 4 // bytes of a stored sighting
-	maxFlushBytes     = 256 << 10          // bytes of one transaction: OpenBao takes a megabyte
-	maxFlushShards    = 400                // shards of one transaction
+	lastSeenEntrySize = 32 + 8 + 8 + 4 + 4 // bytes per encoded entry
+	maxFlushBytes     = 256 << 10          // bytes per transaction; OpenBao allows a megabyte
+	maxFlushShards    = 400                // shards per transaction
 )
 
 func tpmIDBytes(id attest.TPMID) (b [32]byte) {
-	_, _ = hex.Decode(b[:], []byte(strings.TrimPrefix(string(id), "sha256-"))) // an ID of ours: checked when it came in
+	_, _ = hex.Decode(b[:], []byte(strings.TrimPrefix(string(id), "sha256-"))) // the ID was validated on input
 	return b
 }
 
-// shardIndex is the place of a TPM: by the first twelve bits of its ID.
+// shardIndex returns the shard of a TPM, which is the first twelve bits of its ID.
 func shardIndex(tpm [32]byte) int { return int(tpm[0])<<4 | int(tpm[1])>>4 }
 
 func (s *lastSeenTable) shard(tpm [32]byte) *lastSeenShard { return &s.shards[shardIndex(tpm)] }
 
-// get is the last sighting of a TPM; ok says whether there is one. It reads the
-// storage the first time only.
+// get returns the entry of a TPM and reports whether it exists. Only the first access to a shard
+// reads from storage.
 func (s *lastSeenTable) get(ctx context.Context, storage logical.Storage, id attest.TPMID) (last lastSeenEntry, ok bool, err error) {
 	tpm := tpmIDBytes(id)
 	if err := s.loadShard(ctx, storage, shardIndex(tpm)); err != nil {
@@ -75,9 +74,11 @@ func (s *lastSeenTable) get(ctx context.Context, storage logical.Storage, id att
 	return last, last != lastSeenEntry{}, nil
 }
 
-// record remembers a login. Of two that overlap the later reading of the TPM's
-// clock stays, and the moment it was let in with it: an older one does not excuse
-// the next. The shard was loaded by last.
+// record stores the entry for an accepted login. The caller has already loaded the shard with get.
+//
+// If logins of the same boot complete out of order, the higher TPM clock value is kept together
+// with its admittedAt. Otherwise the older login would advance admittedAt, and let the next login
+// with a low clock pass as overlapping too.
 func (s *lastSeenTable) record(id attest.TPMID, entry lastSeenEntry) {
 	tpm := tpmIDBytes(id)
 	s.mu.Lock()
@@ -94,7 +95,7 @@ func (s *lastSeenTable) record(id attest.TPMID, entry lastSeenEntry) {
 	shard.byTPM[tpm], shard.dirty = entry, true
 }
 
-// remove drops a TPM.
+// remove deletes the entry of a TPM.
 func (s *lastSeenTable) remove(id attest.TPMID) {
 	tpm := tpmIDBytes(id)
 	s.mu.Lock()
@@ -103,15 +104,17 @@ func (s *lastSeenTable) remove(id attest.TPMID) {
 	if shard.byTPM == nil {
 		shard.byTPM = map[[32]byte]lastSeenEntry{}
 	}
-	// A zero sighting, not a missing one: the shard may not be loaded yet.
+	// Store a zero entry instead of deleting the key. If the shard is not loaded yet, loading it
+	// would otherwise restore the old entry.
 	shard.byTPM[tpm], shard.dirty = lastSeenEntry{}, true
 }
 
-// lastSeenKey is where a shard is stored: in the second form, see [legacyLastSeen].
+// lastSeenKey returns the storage key of a shard in format version 2. See [legacyLastSeen] for the
+// earlier format.
 func lastSeenKey(shard int) string { return fmt.Sprintf("%s2/%03x", lastSeenPrefix, shard) }
 
-// loadShard reads a shard that was not read yet, and keeps nobody waiting meanwhile.
-// What memory knows is newer.
+// loadShard reads shard n from storage unless it is already loaded. It does not hold s.mu during
+// the read. Entries in memory are newer and override the stored ones.
 func (s *lastSeenTable) loadShard(ctx context.Context, storage logical.Storage, n int) error {
 	s.mu.Lock()
 	loaded := s.shards[n].loaded
@@ -142,8 +145,8 @@ func (s *lastSeenTable) loadShard(ctx context.Context, storage logical.Storage, 
 	return nil
 }
 
-// flush writes the shards that changed, in as few transactions as OpenBao's
-// bounds allow. Logins go on meanwhile.
+// flush writes the dirty shards, in as few transactions as OpenBao's limits allow. It does not
+// block logins while it writes.
 func (s *lastSeenTable) flush(ctx context.Context, storage logical.Storage) error {
 	dirty, err := s.takeDirty(ctx, storage)
 	if err != nil {
@@ -164,13 +167,13 @@ func (s *lastSeenTable) flush(ctx context.Context, storage logical.Storage) erro
 	return nil
 }
 
-// encodedShard is a shard as it is stored.
+// encodedShard is a shard in its storage format, with its index.
 type encodedShard struct {
 	shard int
 	value []byte
 }
 
-// takeDirty takes a copy of the shards that changed and holds them clean.
+// takeDirty encodes the dirty shards, loading them first if necessary, and marks them clean.
 func (s *lastSeenTable) takeDirty(ctx context.Context, storage logical.Storage) ([]encodedShard, error) {
 	for n := range s.shards {
 		if !s.isDirty(n) {
@@ -201,7 +204,7 @@ func (s *lastSeenTable) isDirty(n int) bool {
 	return s.shards[n].dirty
 }
 
-// markDirty marks shards whose write did not succeed.
+// markDirty marks shards as dirty again after a failed write.
 func (s *lastSeenTable) markDirty(shards []encodedShard) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -227,7 +230,7 @@ func (s *lastSeenTable) writeShards(ctx context.Context, storage logical.Storage
 	return err
 }
 
-// transactionCount is how many transactions have gone to the storage.
+// transactionCount returns the number of flush transactions that have been committed.
 func (s *lastSeenTable) transactionCount() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -249,8 +252,7 @@ func (s *lastSeenShard) encode() []byte {
 	return b
 }
 
-// parseLastSeen reads what bytes wrote; a piece at the end that is no sighting
-// is none.
+// parseLastSeen decodes the output of [lastSeenShard.encode]. A trailing partial entry is ignored.
 func parseLastSeen(b []byte) map[[32]byte]lastSeenEntry {
 	entries := map[[32]byte]lastSeenEntry{}
 	for ; len(b) >= lastSeenEntrySize; b = b[lastSeenEntrySize:] {

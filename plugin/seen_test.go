@@ -15,13 +15,13 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// runPeriodic is what OpenBao does once a minute.
+// runPeriodic calls the periodic function, as OpenBao does once a minute.
 func (f *fleetFixture) runPeriodic() {
 	f.t.Helper()
 	must.OK(f.t, f.backend.periodic(f.t.Context(), &logical.Request{Storage: f.storage}))
 }
 
-// newProcess is the mount as its next process has it.
+// newProcess returns a new backend on the same storage, as after a restart or a failover.
 func (f *fleetFixture) newProcess() *fleetFixture {
 	next := &fleetFixture{testMount: newTestMount(f.t, f.storage, "mount-1"), vendor: f.vendor}
 	next.backend.wallClock = f.backend.wallClock
@@ -34,8 +34,8 @@ func (f *fleetFixture) lastSeen(host string) string {
 	return f.read("host/" + host)["last_seen"].(string)
 }
 
-// When a host was last seen costs no write of its own: it goes to the storage
-// with all others once a minute, and the next process reads it there.
+// A login does not write its last-seen time. All entries are flushed together once a minute, and a
+// new process then reads them from storage.
 func TestLastSeenIsFlushedPeriodically(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		now := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -70,7 +70,7 @@ func TestLastSeenIsFlushedPeriodically(t *testing.T) {
 		}
 		after := f.snapshot()
 		f.runPeriodic()
-		f.wantStorageUnchanged(after) // nobody logged in: nothing to write
+		f.wantStorageUnchanged(after) // no logins since the last flush, so no writes
 		if writes := f.read("statistics")["last_seen_writes"]; writes != uint64(1) {
 			t.Errorf("%v writes", writes)
 		}
@@ -82,8 +82,8 @@ func TestLastSeenIsFlushedPeriodically(t *testing.T) {
 	})
 }
 
-// The end of a process writes what it knows; the next one refuses a clock that
-// fell. What dies with a process is what it saw since the minute.
+// A clean shutdown flushes the last-seen table, so the next process detects a TPM clock that went
+// backward. A crash loses the entries since the last flush.
 func TestLastSeenSurvivesCleanFailover(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -92,7 +92,7 @@ func TestLastSeenSurvivesCleanFailover(t *testing.T) {
 		f.mustLogin(tpm, loginAs(methodAllowList))
 
 		killed := f.newProcess()
-		killed.mustLogin(old, loginAs(methodAllowList)) // nothing says that its clock fell
+		killed.mustLogin(old, loginAs(methodAllowList)) // without a flush, the lower clock goes unnoticed
 		f.backend.Cleanup(t.Context())
 		next := f.newProcess()
 		next.wantLoginRefused(old, loginAs(methodAllowList), attest.RuleClone)
@@ -100,7 +100,7 @@ func TestLastSeenSurvivesCleanFailover(t *testing.T) {
 	})
 }
 
-// A standby never writes: not each minute, and not at its end.
+// A standby writes neither in its periodic function nor at shutdown.
 func TestStandbyDoesNotFlushLastSeen(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		f.newEnrolledTPM("spire")
@@ -112,7 +112,6 @@ func TestStandbyDoesNotFlushLastSeen(t *testing.T) {
 	})
 }
 
-// A write that fails is made up for at the next.
 func TestLastSeenFlushIsRetried(t *testing.T) {
 	s := &failingStorage{Storage: new(logical.InmemStorage)}
 	f := newFleetFixture(t, s)
@@ -132,8 +131,8 @@ func TestLastSeenFlushIsRetried(t *testing.T) {
 	}
 }
 
-// Ten thousand hosts in one minute are a few transactions within OpenBao's
-// bounds, and all are there in the next process.
+// Ten thousand logins within a minute are flushed in a few transactions within OpenBao's limits,
+// and a new process finds all of them.
 func TestLastSeenFlushUsesBoundedTransactions(t *testing.T) {
 	s := newCountingStorage(t)
 	f := newFleetFixture(t, s)
@@ -154,7 +153,7 @@ func TestLastSeenFlushUsesBoundedTransactions(t *testing.T) {
 			t.Fatalf("host %d: %+v, %v", i, last, ok)
 		}
 	}
-	// One that logs in again costs its shard.
+	// One more login rewrites only that TPM's shard.
 	next.backend.lastSeen.record(attest.TPMID(fakeTPMID(7)), lastSeenEntry{unixTime: largeFleetSize + 1, resetCount: 3, restartCount: 5})
 	s.commits = nil
 	next.runPeriodic()
@@ -163,7 +162,7 @@ func TestLastSeenFlushUsesBoundedTransactions(t *testing.T) {
 	}
 }
 
-// A host that is gone is forgotten, also where it was seen by another process.
+// Deleting a host removes its last-seen entry, even if an earlier process stored the entry.
 func TestLastSeenIsRemovedWithHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
@@ -186,7 +185,6 @@ func TestLastSeenIsRemovedWithHost(t *testing.T) {
 	})
 }
 
-// What is stored in a shard and cut off is no sighting, and no reason to fail.
 func TestParseLastSeenIgnoresPartialEntry(t *testing.T) {
 	all := map[[32]byte]lastSeenEntry{{1}: {unixTime: 5, clock: 6, resetCount: 7, restartCount: 8}, {2}: {unixTime: 9}}
 	shard := lastSeenShard{byTPM: maps.Clone(all)}

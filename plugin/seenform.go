@@ -12,20 +12,20 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// legacyLastSeen reads sightings as v0.1.0 stored them: in 64 entries, by the TPM ID's first
-// byte. A shard that is not there in the second form is read from it, until the active
-// node has written all of them anew, in its first minute.
+// legacyLastSeen reads last-seen entries in the format of v0.1.0, which used 64 shards selected by
+// the first byte of the TPM ID. A shard that does not exist in the current format is read from
+// here, until the active node has migrated all shards in its first periodic run.
 type legacyLastSeen struct {
 	mu       sync.Mutex
 	migrated bool
-	loaded   map[int]map[[32]byte]lastSeenEntry // what was read already
+	loaded   map[int]map[[32]byte]lastSeenEntry // entries read so far, by legacy shard
 }
 
 const numLegacyShards = 64
 
 func legacyLastSeenKey(shard int) string { return fmt.Sprintf("%s%02x", lastSeenPrefix, shard) }
 
-// entriesForShard are the sightings that the first form has of a shard of today's.
+// entriesForShard returns the legacy entries that belong to shard n of the current format.
 func (l *legacyLastSeen) entriesForShard(ctx context.Context, storage logical.Storage, n int) (map[[32]byte]lastSeenEntry, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -52,7 +52,7 @@ func (l *legacyLastSeen) entriesForShard(ctx context.Context, storage logical.St
 	return entries, nil
 }
 
-// migrateLegacy writes what is stored in the first form in the second, and then removes it.
+// migrateLegacy rewrites the legacy shards in the current format, and then deletes them.
 func (s *lastSeenTable) migrateLegacy(ctx context.Context, storage logical.Storage) error {
 	s.legacy.mu.Lock()
 	migrated := s.legacy.migrated
@@ -86,7 +86,7 @@ func (s *lastSeenTable) migrateLegacy(ctx context.Context, storage logical.Stora
 	return nil
 }
 
-// rewriteAll stores every shard that has sightings.
+// rewriteAll loads all shards and writes those that have entries.
 func (s *lastSeenTable) rewriteAll(ctx context.Context, storage logical.Storage) error {
 	for n := range s.shards {
 		if err := s.loadShard(ctx, storage, n); err != nil {

@@ -13,8 +13,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// When hosts were last seen, as v0.1.0 stored it, is read at once and written anew in
-// the first minute: nothing is lost, what was forgotten stays so, what is newer wins.
+// Entries in the format of v0.1.0 are readable immediately, and are migrated by the first periodic
+// run. No entry is lost, removed entries stay removed, and newer entries win.
 func TestLegacyLastSeenIsMigrated(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		const hosts = 1000
@@ -43,7 +43,8 @@ func TestLegacyLastSeenIsMigrated(t *testing.T) {
 		}
 		wantEntries(f.newProcess())
 
-		// A process that ends within its first minute has written some in the second form.
+		// A process that exits before its first periodic run leaves only some shards in the new
+		// format.
 		shortLived := f.newProcess()
 		removed, newer := attest.TPMID(fakeTPMID(1)), attest.TPMID(fakeTPMID(2))
 		_, _, err := shortLived.backend.lastSeen.get(t.Context(), f.storage, newer)

@@ -9,15 +9,16 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// mountRegistry are the mounts that one process serves. When one of them is reloaded,
-// OpenBao has that one alone clean up, and then ends the process of all.
+// mountRegistry tracks the mounts that one plugin process serves. When one mount is reloaded,
+// OpenBao calls Cleanup only on that mount, but then terminates the process that all of them share.
 type mountRegistry struct {
 	mu     sync.Mutex
 	mounts map[*backend]bool
 }
 
-// NewFactory is [Factory] for the mounts of one process: the end of one writes down
-// what the others, too, have only in memory.
+// NewFactory returns a [Factory] for a process that serves several mounts. When one mount is
+// cleaned up, the other mounts also flush their in-memory last-seen data, because OpenBao may
+// terminate the process next.
 func NewFactory() logical.Factory { return newMountRegistry().add }
 
 func newMountRegistry() *mountRegistry { return &mountRegistry{mounts: map[*backend]bool{}} }
@@ -40,7 +41,7 @@ func (r *mountRegistry) add(ctx context.Context, config *logical.BackendConfig) 
 	return b, nil
 }
 
-// remove takes a mount out and gives the others.
+// remove unregisters b and returns the remaining mounts.
 func (r *mountRegistry) remove(b *backend) (others []*backend) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

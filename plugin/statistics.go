@@ -14,33 +14,32 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// statistics count what this process has seen since it started. Nothing decides
-// by them.
+// statistics holds the counters and alarms since this process started. They are informational: no
+// login decision depends on them.
 type statistics struct {
 	mu          sync.Mutex
 	since       time.Time
 	challenges  uint64
 	logins      uint64
 	refused     map[attest.Rule]uint64
-	wouldRefuse map[string]uint64 // role/check → logins that enforcing would have refused
+	wouldRefuse map[string]uint64 // role/check → logins that enforce mode would have rejected
 	alarms      []alarm
-	// lastRefusals are the last refusals of proven TPMs: what a host does not hear, its
-	// operator can read.
+	// lastRefusals holds the latest refusal of each proven TPM, so that operators can read the
+	// detail that is withheld from the host.
 	lastRefusals *lru.Cache[attest.TPMID, lastRefusal]
 }
 
-// lastRefusal is why a proven TPM was refused.
+// lastRefusal records why the login of a proven TPM was rejected.
 type lastRefusal struct {
 	at     time.Time
 	rule   attest.Rule
 	detail string
 }
 
-// maxLastRefusals is of how many TPMs the last refusal is kept.
+// maxLastRefusals is the number of TPMs whose last refusal is kept.
 const maxLastRefusals = 1 << 12
 
-// alarm is something that an operator should look at: it does not happen to
-// honest hosts.
+// alarm is an event that honest hosts do not cause and that an operator should investigate.
 type alarm struct {
 	At     time.Time    `json:"at"`
 	Rule   attest.Rule  `json:"rule"`
@@ -50,8 +49,8 @@ type alarm struct {
 	Times  int          `json:"times"`
 }
 
-// maxAlarms is how many alarms are kept, the latest of each TPM and rule: one TPM
-// that rings all the time does not hide the others.
+// maxAlarms is the number of alarms that are kept. Only the latest alarm for each TPM and rule
+// counts, so that one noisy TPM cannot evict the others.
 const maxAlarms = 100
 
 func newStatistics(now time.Time) (*statistics, error) {
@@ -62,7 +61,8 @@ func newStatistics(now time.Time) (*statistics, error) {
 	return &statistics{since: now, refused: map[attest.Rule]uint64{}, wouldRefuse: map[string]uint64{}, lastRefusals: last}, nil
 }
 
-// recordOutcome notes how a proven TPM fared.
+// recordOutcome stores the refusal of a proven TPM, or clears it if the login succeeded. Storage
+// errors are ignored.
 func (s *statistics) recordOutcome(id attest.TPMID, at time.Time, err error) {
 	var r *attest.Refusal
 	switch {
@@ -112,7 +112,7 @@ func (s *statistics) addAlarm(a alarm) {
 	s.alarms = append(s.alarms, a)
 }
 
-// responseData is the answer to an operator.
+// responseData returns the response of the statistics endpoint.
 func (s *statistics) responseData(seenWrites uint64) map[string]any {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,7 +10,6 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// A TPM that rings all the time does not push the others out.
 func TestRepeatedAlarmsDoNotEvictOthers(t *testing.T) {
 	s, err := newStatistics(time.Time{})
 	if err != nil {

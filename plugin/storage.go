@@ -12,58 +12,58 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// Where things are stored. The records under tpm/, certificate/, serial/ and ak/
-// are the unique indexes: an endorsement key belongs to one host, however it is
-// named, and an AK Name to one TPM ID.
+// Storage keys and prefixes. The records under tpm/, certificate/, serial/ and ak/ are unique
+// indexes. They ensure that each identifier of an EK belongs to one host, and each AK Name to one
+// TPM ID.
 const (
 	configKey       = "config"
 	rolePrefix      = "role/"
 	hostPrefix      = "host/"
-	tpmPrefix       = "tpm/"         // TPM ID → owner
-	certPrefix      = "certificate/" // SHA-256 of an EK certificate → owner
-	serialPrefix    = "serial/"      // SHA-256 of an EK certificate's issuer key and serial → owner
+	tpmPrefix       = "tpm/"         // TPM ID → hostRef
+	certPrefix      = "certificate/" // SHA-256 of an EK certificate → hostRef
+	serialPrefix    = "serial/"      // SHA-256 of an EK certificate's issuer key and serial → hostRef
 	pinPrefix       = "pin/"         // TPM ID → pin
-	akPrefix        = "ak/"          // AK Name, hex → tpmRef
-	tombstonePrefix = "tombstone/"   // TPM ID, or certificate- or serial- and a hash → tombstone
+	akPrefix        = "ak/"          // hex AK Name → tpmRef
+	tombstonePrefix = "tombstone/"   // TPM ID, certificate-HASH or serial-HASH → tombstone
 	ticketPrefix    = "ticket/"      // SHA-256 of a ticket → ticket
-	pendingPrefix   = "pending/"     // TPM ID → pending
+	pendingPrefix   = "pending/"     // TPM ID → pendingTPM
 	baselinePrefix  = "baseline/"
-	verdictPrefix   = "verdict/" // host/role → report
-	reportPrefix    = "report/"  // host → reported
-	lastSeenPrefix  = "seen/"    // shard → sightings
+	verdictPrefix   = "verdict/" // host/role → verdictRecord
+	reportPrefix    = "report/"  // host name → hostReportRecord
+	lastSeenPrefix  = "seen/"    // shard → encoded last-seen entries
 	approvalPrefix  = "approval/"
-	codePrefix      = "code/" // code of a TPM that is approved and has not come → owner
+	codePrefix      = "code/" // code of an unused approval → hostRef
 
 	quarantinesKey = "quarantines"
 
 	fleetKey           = "fleet"
-	joinDocumentPrefix = "join-document/" // SHA-256 → the document as it is
+	joinDocumentPrefix = "join-document/" // SHA-256 → raw join document
 )
 
-// hostRef says whose a TPM is.
+// hostRef is an index entry that points to a host.
 type hostRef struct {
 	Host string `json:"host"`
 }
 
-// pin is what logins have proven about a TPM. It changes when the AK or what was
-// booted changes, and not with each login.
+// pin holds what logins have proven about a TPM. It is rewritten when the AK or the boot changes,
+// not on every login.
 type pin struct {
-	AK           []byte `json:"ak"` // X ‖ Y
+	AK           []byte `json:"ak"` // public point, X ‖ Y
 	ResetCount   uint32 `json:"reset_count"`
 	RestartCount uint32 `json:"restart_count"`
-	Firmware     uint64 `json:"firmware"` // of the TPM, vendor specific
-	// Accepted are, by role, the states of the machine that were judged and
-	// accepted.
+	Firmware     uint64 `json:"firmware"` // vendor-specific TPM firmware version
+	// Accepted caches the last accepted boot state for each role.
 	Accepted map[string]acceptedVerdict `json:"accepted,omitempty"`
 }
 
-// acceptedVerdict is a verdict that need not be found again.
+// acceptedVerdict is a cached verdict that lets later logins with the same PCR digest skip the boot
+// checks.
 type acceptedVerdict struct {
-	Policy string    `json:"policy"`     // hash of role and baselines that it was judged by
-	Digest string    `json:"pcr_digest"` // of the quote
+	Policy string    `json:"policy"`     // hash from loadBootPolicy
+	Digest string    `json:"pcr_digest"` // the quote's PCR digest, in hex
 	Boot   string    `json:"boot"`
 	Until  time.Time `json:"until,omitzero"`
-	// WouldRefuse are the monitored checks that failed.
+	// WouldRefuse lists the checks in monitor mode that failed.
 	WouldRefuse []string `json:"would_refuse,omitempty"`
 }
 
@@ -78,15 +78,14 @@ func (p *pin) parseAK() (*attest.AK, error) {
 	return ak, nil
 }
 
-// tpmRef says in which TPM an AK is.
+// tpmRef is an index entry that points from an AK to the TPM that holds it.
 type tpmRef struct {
 	TPMID attest.TPMID `json:"tpm_id"`
 }
 
 func akKey(ak *attest.AK) string { return akPrefix + hex.EncodeToString(ak.Name()) }
 
-// deletePin removes what logins have learnt about a TPM: its pin and the pinned
-// AK's place in the index.
+// deletePin deletes the pin of a TPM and the index entry of the pinned AK.
 func deletePin(ctx context.Context, s logical.Storage, id attest.TPMID) error {
 	p, err := load[pin](ctx, s, pinPrefix+string(id))
 	if err != nil || p == nil {
@@ -102,7 +101,7 @@ func deletePin(ctx context.Context, s logical.Storage, id attest.TPMID) error {
 	return s.Delete(ctx, pinPrefix+string(id))
 }
 
-// setPin pins an AK to a TPM in place of the one before.
+// setPin pins an AK to a TPM, replacing any previous pin.
 func setPin(ctx context.Context, s logical.Storage, id attest.TPMID, ak *attest.AK, p *pin) error {
 	if err := deletePin(ctx, s, id); err != nil {
 		return err

@@ -16,26 +16,26 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// recordCacheSize is how many records a store keeps in memory: three for each of twenty
-// thousand hosts.
+// recordCacheSize is the maximum number of cached records, enough for three records for each of
+// twenty thousand hosts.
 const recordCacheSize = 1 << 16
 
-// recordCache keeps what logins have read of a mount's storage in memory, because a
-// read through the plugin protocol costs more than all of a login's arithmetic.
+// recordCache caches the records that logins read, because one read through the plugin protocol
+// costs more than all of a login's cryptography.
 //
-// It is right because there is one writer: every write of a record goes through
-// [backend.transact] of the active node's process, which drops what it wrote, and
-// [store.invalidate] is called when OpenBao says that a record changed beneath us. A
-// record that is kept is shared: nobody may change it.
+// The cache stays coherent because there is a single writer. Every record is written through
+// [backend.transact] in the active node's process, which invalidates the keys that it wrote.
+// [recordCache.invalidate] is also called when OpenBao reports that a key has changed. Cached
+// records are shared, so callers must not modify them.
 //
-// A key that ends with a slash stands for all records below it: a change of any of them
-// drops it.
+// A key that ends with a slash represents all records directly under that prefix, and is
+// invalidated when any of them changes.
 type recordCache struct {
 	mu      sync.Mutex
-	version uint64 // how often something was dropped
+	version uint64 // incremented by every invalidation
 	records *lru.Cache[string, any]
-	// uncertain are records that a write may still change after we gave up waiting
-	// for it. They are not kept until a later write of them has ended.
+	// uncertain holds the keys of writes that timed out and may still be applied. These keys are
+	// not cached until a later write to them has finished.
 	uncertain map[string]bool
 }
 
@@ -47,7 +47,8 @@ func newRecordCache() (*recordCache, error) {
 	return &recordCache{records: records, uncertain: map[string]bool{}}, nil
 }
 
-// lookup returns what is kept under key, and else the state to give to keep.
+// lookup returns the cached record for key. On a miss, the caller reads the record from storage and
+// passes it to add together with version.
 func (c *recordCache) lookup(key string) (record any, version uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,8 +56,8 @@ func (c *recordCache) lookup(key string) (record any, version uint64, ok bool) {
 	return record, c.version, ok
 }
 
-// add keeps a record that was read after look, unless something was dropped in
-// between: then it may be an old one.
+// add caches a record that was read after lookup returned version. It does nothing if there was an
+// invalidation in between, because the record may be stale, or if the key is uncertain.
 func (c *recordCache) add(key string, record any, version uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,10 +78,11 @@ func (c *recordCache) isUncertain(key string) bool {
 	return false
 }
 
-// invalidate forgets records that changed.
+// invalidate evicts records that have changed.
 func (c *recordCache) invalidate(keys ...string) { c.evict(false, keys) }
 
-// markUncertain forgets records of which nobody knows whether they still change.
+// markUncertain evicts records that a timed-out write may still change, and keeps them from being
+// cached again.
 func (c *recordCache) markUncertain(keys ...string) { c.evict(true, keys) }
 
 func (c *recordCache) evict(uncertain bool, keys []string) {
@@ -98,30 +100,30 @@ func (c *recordCache) evict(uncertain bool, keys []string) {
 	}
 }
 
-// recordReader reads records, through the store or, in a transaction, without it.
+// recordReader reads records through the cache or, inside a transaction, directly from storage.
 type recordReader struct {
 	storage logical.Storage
-	cache   *recordCache // nil: always the storage itself
+	cache   *recordCache // nil to bypass the cache
 }
 
 func (b *backend) cachedReader(s logical.Storage) recordReader {
 	return recordReader{storage: s, cache: b.cache}
 }
 
-// hashedRecord is a record that wants to know by which hash it is stored: another
-// hash, another content.
+// hashedRecord is implemented by records that need the SHA-256 of their stored bytes, in order to
+// detect changes.
 type hashedRecord interface{ setStoredHash(sum [sha256.Size]byte) }
 
-// get reads one record; nil means that there is none. The record is shared. That
-// there is none is not kept: strangers ask for what there is not, and would fill
-// the store with it.
+// get returns the record at key, or nil if it does not exist. The record is shared with other
+// callers. Misses are not cached, because unauthenticated clients could fill the cache by
+// requesting nonexistent keys.
 func get[T any](ctx context.Context, r recordReader, key string) (*T, error) {
 	if r.cache == nil {
 		return load[T](ctx, r.storage, key)
 	}
 	cached, version, ok := r.cache.lookup(key)
 	if ok {
-		record, _ := cached.(*T) // a key has one type
+		record, _ := cached.(*T) // a key always holds the same type
 		return record, nil
 	}
 	record, err := load[T](ctx, r.storage, key)
@@ -132,7 +134,8 @@ func get[T any](ctx context.Context, r recordReader, key string) (*T, error) {
 	return record, nil
 }
 
-// load reads one record from the storage; nil means that there is none.
+// load reads the record at key from storage, bypassing the cache. It returns nil if the record does
+// not exist.
 func load[T any](ctx context.Context, s logical.Storage, key string) (*T, error) {
 	entry, err := s.Get(ctx, key)
 	if err != nil || entry == nil {
@@ -156,13 +159,15 @@ func save(ctx context.Context, s logical.Storage, key string, record any) error 
 	return s.Put(ctx, entry)
 }
 
-// writeTimeout is how long a write may take.
+// writeTimeout limits the duration of one transaction.
 const writeTimeout = 30 * time.Second
 
-// transact is the one way in which records of this mount are written: all that do
-// writes, or, where the storage has transactions, nothing. What do reads is what is
-// stored. It does not end with the caller's patience: OpenBao's storage would go on
-// without us, and what we keep would be old for good.
+// transact runs fn in a transaction and invalidates the keys that fn wrote. All writes of records
+// must go through it. The writes are atomic if the storage supports transactions, and fn reads from
+// storage, not from the cache.
+//
+// transact ignores the cancellation of ctx. OpenBao's storage would finish an abandoned commit
+// anyway, and the cache could then stay stale forever.
 func (b *backend) transact(ctx context.Context, s logical.Storage, fn func(logical.Storage) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.writeTimeout)
 	defer cancel()
@@ -174,11 +179,11 @@ func (b *backend) transact(ctx context.Context, s logical.Storage, fn func(logic
 		b.cache.markUncertain(writtenKeys...)
 		return errors.Join(context.DeadlineExceeded, err)
 	}
-	b.cache.invalidate(writtenKeys...) // also after an error: who knows how far it came
+	b.cache.invalidate(writtenKeys...) // even after an error, some writes may have been applied
 	return err
 }
 
-// trackingStorage is a storage that notes which records were written.
+// trackingStorage records the keys that are written or deleted through it.
 type trackingStorage struct {
 	logical.Storage
 	writtenKeys *[]string

@@ -22,7 +22,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// matchesStored reports whether a record that is kept is the one that is stored.
+// matchesStored reports whether a cached record equals the stored record at key.
 func matchesStored[T any](f *fleetFixture, key string, cached any) bool {
 	stored, err := load[T](f.t.Context(), f.storage, key)
 	must.OK(f.t, err)
@@ -30,7 +30,8 @@ func matchesStored[T any](f *fleetFixture, key string, cached any) bool {
 	return ok && stored != nil && reflect.DeepEqual(record, stored)
 }
 
-// comparersByPrefix is how to compare the records under each prefix.
+// comparersByPrefix holds the instance of matchesStored for the record type under each storage
+// prefix.
 var comparersByPrefix = map[string]func(*fleetFixture, string, any) bool{
 	configKey: matchesStored[config], rolePrefix: matchesStored[role], hostPrefix: matchesStored[host], tpmPrefix: matchesStored[hostRef],
 	certPrefix: matchesStored[hostRef], serialPrefix: matchesStored[hostRef], pinPrefix: matchesStored[pin], akPrefix: matchesStored[tpmRef],
@@ -38,7 +39,7 @@ var comparersByPrefix = map[string]func(*fleetFixture, string, any) bool{
 	baselinePrefix: matchesStored[baseline], verdictPrefix: matchesStored[verdictRecord], approvalPrefix: matchesStored[approval], codePrefix: matchesStored[hostRef],
 }
 
-// wantCacheCoherent fails unless all that is kept in memory is what is stored.
+// wantCacheCoherent checks that every cached record equals the stored record.
 func (f *fleetFixture) wantCacheCoherent() {
 	f.t.Helper()
 	for _, key := range f.backend.cache.records.Keys() {
@@ -53,7 +54,7 @@ func (f *fleetFixture) wantCacheCoherent() {
 	}
 }
 
-// wantIndexesConsistent fails unless the indexes and the records say the same.
+// wantIndexesConsistent checks that the indexes agree with the host records, pins and tombstones.
 func (f *fleetFixture) wantIndexesConsistent() {
 	f.t.Helper()
 	ctx, hostByIndexKey, tpmByAKKey := f.t.Context(), map[string]string{}, map[string]string{}
@@ -131,7 +132,7 @@ func (f *fleetFixture) wantIndexes(hostByIndexKey, tpmByAKKey map[string]string)
 	}
 }
 
-// randomActor does something by chance.
+// randomActor performs random operator requests and logins.
 type randomActor struct {
 	f       *fleetFixture
 	rng     *rand.Rand
@@ -154,7 +155,8 @@ func (a *randomActor) randomHost() string { return pick(a, "spire", "auth", "thi
 
 func (a *randomActor) randomTPMID() string { return tpmIDOf(a.f.t, pick(a, a.tpms...)) }
 
-// request sends a request of an operator; mistakes are welcome.
+// request sends an operator request. Error responses and transaction conflicts are expected and
+// ignored.
 func (a *randomActor) request(op logical.Operation, path string, data map[string]any) {
 	_, err := a.f.backend.HandleRequest(context.Background(), &logical.Request{
 		Operation: op, Path: path, Data: data, Storage: a.f.storage,
@@ -164,7 +166,7 @@ func (a *randomActor) request(op logical.Operation, path string, data map[string
 	}
 }
 
-// randomOperation is something that operators do.
+// randomOperation performs a randomly chosen operator action.
 func (a *randomActor) randomOperation() {
 	update, remove := logical.UpdateOperation, logical.DeleteOperation
 	switch a.rng.IntN(16) {
@@ -217,7 +219,7 @@ func (a *randomActor) issueTicket() {
 	a.tickets = append(a.tickets, secret)
 }
 
-// randomListedTPM is a board that can be a host's, if there is one.
+// randomListedTPM returns a random TPM that a host record lists, or any TPM if none is listed.
 func (a *randomActor) randomListedTPM() *attacker.TPM {
 	var listed []*attacker.TPM
 	for _, tpm := range a.tpms {
@@ -231,7 +233,8 @@ func (a *randomActor) randomListedTPM() *attacker.TPM {
 	return pick(a, listed...)
 }
 
-// randomLogin is a login by some board, honest but for its age.
+// randomLogin logs in with a random TPM and role. The proof is valid, but the TPM may have been
+// reset or cleared first.
 func (a *randomActor) randomLogin() {
 	tpm := pick(a, pick(a, a.tpms...), a.randomListedTPM(), a.randomListedTPM())
 	switch a.rng.IntN(16) {
@@ -249,8 +252,8 @@ func (a *randomActor) randomLogin() {
 	}
 }
 
-// wantSameDecisionWithCache fails unless a login is decided alike by what is kept and by what is
-// stored.
+// wantSameDecisionWithCache checks that a login gets the same decision from the cache as from
+// storage.
 func (a *randomActor) wantSameDecisionWithCache() {
 	f, l := a.f, loginAs(pick(a, methodAllowList, methodTicket, methodPending))
 	f.t.Helper()
@@ -272,7 +275,7 @@ func (a *randomActor) wantSameDecisionWithCache() {
 		text := fmt.Sprint(err)
 		if err == nil {
 			record := *a.record
-			record.Enrolled = time.Time{} // a second may end in between
+			record.Enrolled = time.Time{} // the clock may tick between the decisions
 			text = fmt.Sprintf("%s %+v %+v, %d writes", a.hostName, record, a.pin, len(a.requiredWrites(nil)))
 		}
 		decisions = append(decisions, text)
@@ -282,8 +285,8 @@ func (a *randomActor) wantSameDecisionWithCache() {
 	}
 }
 
-// Whatever operators and hosts do: what is kept in memory is what is stored,
-// logins are decided alike by both, and indexes and records agree.
+// After any sequence of operations and logins, the cache must match the storage, logins must get
+// the same decision from both, and the indexes must agree with the records.
 func TestRandomOperationsKeepCacheConsistent(t *testing.T) { testRandomOperations(t, 100) }
 
 func testRandomOperations(t *testing.T, steps int) {
@@ -316,7 +319,7 @@ func testRandomOperations(t *testing.T, steps int) {
 	}
 }
 
-// The same from many at once.
+// This is TestRandomOperationsKeepCacheConsistent with four concurrent actors.
 func TestConcurrentRandomOperationsKeepCacheConsistent(t *testing.T) {
 	t.Parallel()
 	for name, s := range testStorages(t) {
@@ -352,8 +355,7 @@ func TestConcurrentRandomOperationsKeepCacheConsistent(t *testing.T) {
 	}
 }
 
-// Records are read from the storage once, and again when OpenBao says that they
-// changed beneath us.
+// A record is read from storage once, and again only after OpenBao invalidates its key.
 func TestRecordsAreCachedUntilInvalidated(t *testing.T) {
 	s := &readTrackingStorage{Storage: new(logical.InmemStorage)}
 	f := newFleetFixture(t, s)
@@ -379,7 +381,7 @@ func TestRecordsAreCachedUntilInvalidated(t *testing.T) {
 	}
 }
 
-// readTrackingStorage is a storage that notes what is read.
+// readTrackingStorage records the keys and prefixes that are read through it.
 type readTrackingStorage struct {
 	logical.Storage
 	mu   sync.Mutex

@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// countingSystemView counts what a request asks OpenBao over the plugin's connection.
+// countingSystemView counts the calls that would be round trips to OpenBao in a real plugin.
 type countingSystemView struct {
 	logical.SystemView
 	state           consts.ReplicationState
@@ -41,7 +41,7 @@ func TestSystemViewIsCached(t *testing.T) {
 			t.Fatal("an empty request passed")
 		}
 	}
-	request() // no answer yet, as after an error
+	request() // the state is still unknown, as after an RPC error
 	view.state, view.stateCalls = consts.ReplicationPerformancePrimary, 0
 	for range 3 {
 		request()

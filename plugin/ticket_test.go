@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// requestWrappedTicket asks for a ticket as bao write -wrap-ttl does.
+// requestWrappedTicket requests a ticket with response wrapping, as bao write -wrap-ttl does.
 func (f *fleetFixture) requestWrappedTicket(data map[string]any) *logical.Response {
 	f.t.Helper()
 	resp, err := f.backend.HandleRequest(context.Background(), &logical.Request{
@@ -31,7 +31,7 @@ func (f *fleetFixture) requestWrappedTicket(data map[string]any) *logical.Respon
 	return resp
 }
 
-// issueTicket issues a ticket that must be issued.
+// issueTicket issues a ticket and returns its secret. It fails the test on any error.
 func (f *fleetFixture) issueTicket(data map[string]any) attest.Ticket {
 	f.t.Helper()
 	resp := f.requestWrappedTicket(data)
@@ -45,7 +45,7 @@ func ticketFromResponse(resp *logical.Response) (attest.Ticket, error) {
 	return base64.StdEncoding.DecodeString(resp.Data["ticket"].(string))
 }
 
-// issueAnyTPMTicket is a ticket for any TPM.
+// issueAnyTPMTicket issues a ticket for the host name that any TPM can redeem.
 func (f *fleetFixture) issueAnyTPMTicket(host string) attest.Ticket {
 	f.t.Helper()
 	return f.issueTicket(map[string]any{"host": host, "role": "ticket", "any_tpm": true})
@@ -94,7 +94,7 @@ func TestTicketRequiresResponseWrapping(t *testing.T) {
 	}
 }
 
-// encodingsOf are the ways in which a secret could be written down.
+// encodingsOf returns the common encodings in which a secret could leak.
 func encodingsOf(secret []byte) []string {
 	return []string{
 		string(secret), hex.EncodeToString(secret), strings.ToUpper(hex.EncodeToString(secret)),
@@ -133,9 +133,8 @@ func TestInvalidTicketRequestIsRejected(t *testing.T) {
 	f.wantStorageUnchanged(before)
 }
 
-// A ticket makes a host of one TPM, once. The same TPM gets in again with it,
-// because it may not have heard the answer; another does not, and operators hear
-// of it.
+// A ticket enrols one TPM, once. The same TPM can log in with the ticket again, because it may have
+// missed the response. Any other TPM is rejected and raises an alarm.
 func TestTicketIsSingleUse(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		secret := f.issueTicket(map[string]any{"host": "spire", "role": "ticket", "roles": "ticket,pending", "any_tpm": true})
@@ -164,7 +163,7 @@ func TestTicketIsSingleUse(t *testing.T) {
 	})
 }
 
-// A host that is there is no better thief than a stranger.
+// An enrolled host that presents another TPM's ticket is treated like any other thief.
 func TestTicketReusedByExistingHostIsRefused(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		host, other := f.newTPM(), f.newTPM()
@@ -184,7 +183,7 @@ func TestTicketReusedByExistingHostIsRefused(t *testing.T) {
 	})
 }
 
-// A ticket never changes a host that is there, not even the one it names.
+// A ticket never changes an existing host, not even the host that it names.
 func TestTicketNeverChangesExistingHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
@@ -197,7 +196,7 @@ func TestTicketNeverChangesExistingHost(t *testing.T) {
 		if spent := f.ticketRecord(named); spent["spent_by"] != "" {
 			t.Errorf("ticket is %v", spent)
 		}
-		// One that is listed by its certificate only is there as well.
+		// A host that is listed only by its certificate also counts as existing.
 		listed := f.newTPM()
 		sum, _ := f.certificateHashes(listed.EKCertificate)
 		f.write("host/listed", map[string]any{"ek_certificate_sha256": sum, "roles": "ticket"})
@@ -232,7 +231,7 @@ func TestInvalidTicketIsRefused(t *testing.T) {
 		wrong := loginWithTicket(secret)
 		wrong.Role = "other"
 		f.wantLoginRefused(tpm, wrong, attest.RuleTicket)
-		// A role whose way in is another has no use for tickets.
+		// A role with another enrolment method ignores the ticket.
 		wrong.Role = string(methodAllowList)
 		f.wantLoginRefused(tpm, wrong, attest.RuleHostUnknown)
 
@@ -249,8 +248,8 @@ func TestInvalidTicketIsRefused(t *testing.T) {
 	})
 }
 
-// The quote speaks of the ticket: one that is added, taken away or exchanged on
-// the way is noticed, and nothing is spent.
+// The quote covers the ticket. A ticket that is added, removed or replaced in transit is detected,
+// and no ticket is consumed.
 func TestTicketIsBoundToQuote(t *testing.T) {
 	f := newTxFleetFixture(t)
 	tpm, secret, other := f.newTPM(), f.issueAnyTPMTicket("spire"), f.issueAnyTPMTicket("third")
@@ -262,7 +261,7 @@ func TestTicketIsBoundToQuote(t *testing.T) {
 	} {
 		t.Run(name, func(*testing.T) {
 			l.Role, l.Audience = string(methodTicket), testAudience
-			f.wantLoginRefused(tpm, l, attest.RuleEKAK) // its AK is not pinned: S is not proven
+			f.wantLoginRefused(tpm, l, attest.RuleEKAK) // on activation, a wrong binding is reported as ek-ak
 		})
 	}
 	for name, size := range map[string]int{"too short": attest.TicketSize - 1, "too long": attest.TicketSize + 1} {
@@ -273,8 +272,8 @@ func TestTicketIsBoundToQuote(t *testing.T) {
 	f.mustLogin(tpm, loginWithTicket(secret))
 }
 
-// The AK of a board that is a host already, by whichever of its endorsement keys
-// it comes.
+// A TPM that is already enrolled cannot redeem a ticket with another of its EKs, because its AK is
+// pinned.
 func TestTicketRefusesEnrolledTPMWithOtherEK(t *testing.T) {
 	forEachStorage(t, func(_ *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
@@ -288,7 +287,8 @@ func TestTicketRefusesEnrolledTPMWithOtherEK(t *testing.T) {
 	})
 }
 
-// A ticket is in nobody's log, storage or error, whatever is done with it.
+// A ticket's secret must never appear in the log, the storage, the statistics or a response to a
+// login.
 func TestTicketIsNeverLeaked(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		secret, other := f.issueAnyTPMTicket("spire"), f.issueAnyTPMTicket("third")

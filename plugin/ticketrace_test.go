@@ -14,7 +14,6 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// Two TPMs at once with one ticket: one is the host.
 func TestConcurrentLoginsWithSameTicketCreateOneHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		for range 5 {
@@ -35,7 +34,6 @@ func TestConcurrentLoginsWithSameTicketCreateOneHost(t *testing.T) {
 	})
 }
 
-// Two tickets for one name, at once: one host.
 func TestConcurrentTicketsForSameNameCreateOneHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		var bodies []map[string]any
@@ -49,7 +47,7 @@ func TestConcurrentTicketsForSameNameCreateOneHost(t *testing.T) {
 	})
 }
 
-// Ticket, host record, indexes and pin change together or not at all.
+// The ticket, the host record, the indexes and the pin must change in one transaction.
 func TestEnrolmentByTicketIsAtomic(t *testing.T) {
 	backing, err := inmem.NewInmem(nil, nil)
 	must.OK(t, err)
@@ -70,7 +68,7 @@ func TestEnrolmentByTicketIsAtomic(t *testing.T) {
 			t.Errorf("host is %v", resp.Data)
 		}
 	}
-	for n := 1; n <= 6; n++ { // ticket, index, host record, pin, index of AKs
+	for n := 1; n <= 6; n++ { // five writes: ticket, TPM index, host record, pin, AK index
 		backing, err := inmem.NewInmem(nil, nil)
 		must.OK(t, err)
 		s := &failingPutStorage{TransactionalStorage: logical.NewLogicalStorage(backing).(logical.TransactionalStorage)}
@@ -94,7 +92,7 @@ func TestEnrolmentByTicketIsAtomic(t *testing.T) {
 	f.mustLogin(tpm, loginWithTicket(secret))
 }
 
-// failingPutStorage is a transactional storage in which the n-th write fails.
+// failingPutStorage is a transactional storage in which the n-th Put fails.
 type failingPutStorage struct {
 	logical.TransactionalStorage
 	puts int

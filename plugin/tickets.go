@@ -14,28 +14,30 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// ticket lets one TPM become one host, once. The ticket itself is not stored.
+// ticket is the record of a one-time ticket, which lets one TPM enrol as one host. The secret
+// itself is not stored: the record's key is its SHA-256.
 type ticket struct {
 	Host    string       `json:"host"`
-	Role    string       `json:"role"`  // of the login that spends it
-	Roles   []string     `json:"roles"` // of the host it makes
+	Role    string       `json:"role"`  // role of the login that redeems the ticket
+	Roles   []string     `json:"roles"` // roles of the new host
 	TPMID   attest.TPMID `json:"tpm_id,omitempty"`
 	Expires time.Time    `json:"expires"`
 	SpentBy attest.TPMID `json:"spent_by,omitempty"`
 	SpentAt time.Time    `json:"spent_at,omitzero"`
 }
 
-// Lifetimes of tickets.
+// Ticket lifetimes.
 const (
 	defaultTicketTTL = time.Hour
 	maxTicketTTL     = 24 * time.Hour
-	// spentTicketRetention is how long a spent ticket is kept at least: who shows it again is
-	// told from who spent it.
+	// spentTicketRetention is the minimum time for which a redeemed ticket is kept. The record is
+	// needed to distinguish a retry by the same TPM from reuse by another TPM.
 	spentTicketRetention = 30 * 24 * time.Hour
 )
 
-// isStale reports whether a ticket has nothing to say any more. A spent one is kept
-// while its host is there with the TPM that spent it.
+// isStale reports whether tidy may delete the ticket. An unused ticket is stale once it has
+// expired. A redeemed ticket is kept for spentTicketRetention, and beyond that as long as its host
+// still lists the TPM that redeemed it.
 func (t *ticket) isStale(ctx context.Context, s logical.Storage, now time.Time) (bool, error) {
 	if t.SpentBy == "" {
 		return !now.Before(t.Expires), nil
@@ -52,8 +54,8 @@ func ticketKey(secret attest.Ticket) string {
 	return ticketPrefix + hex.EncodeToString(sum[:])
 }
 
-// redeemTicket makes a host of a TPM that no record lists, by the ticket of its login.
-// The ticket, the host record and its places in the indexes change together.
+// redeemTicket enrols an unlisted TPM using the ticket in its login. The ticket, the host record
+// and the index entries are written in one transaction.
 func (b *backend) redeemTicket(ctx context.Context, rd recordReader, p proof) (*admission, error) {
 	secret := p.request.Ticket
 	if secret == nil {
@@ -84,7 +86,8 @@ func (b *backend) redeemTicket(ctx context.Context, rd recordReader, p proof) (*
 	return a, nil
 }
 
-// loadValidTicket is the ticket of a login if it is one for this role and TPM.
+// loadValidTicket returns the login's ticket if it is unused, unexpired, and valid for this role
+// and TPM.
 func (b *backend) loadValidTicket(ctx context.Context, rd recordReader, p proof) (*ticket, error) {
 	t, err := get[ticket](ctx, rd, ticketKey(p.request.Ticket))
 	if err != nil {
@@ -107,8 +110,8 @@ func (b *backend) loadValidTicket(ctx context.Context, rd recordReader, p proof)
 	return t, nil
 }
 
-// checkTicketOwner refuses, with an alarm, a ticket that another TPM spent or that is
-// for another.
+// checkTicketOwner rejects a ticket that was redeemed by, or issued for, a different TPM, and
+// raises an alarm.
 func (b *backend) checkTicketOwner(t *ticket, id attest.TPMID) error {
 	switch {
 	case t.SpentBy != "" && t.SpentBy != id:
@@ -121,8 +124,9 @@ func (b *backend) checkTicketOwner(t *ticket, id attest.TPMID) error {
 	return nil
 }
 
-// checkTicketOfExistingHost is for a host that is there already and shows a ticket: it may be
-// the one that it spent, when it did not hear the answer. No other.
+// checkTicketOfExistingHost handles a login with a ticket by a host that already exists. It accepts
+// only a ticket that this TPM has redeemed, because the host may have missed the response and be
+// retrying.
 func (b *backend) checkTicketOfExistingHost(ctx context.Context, rd recordReader, p proof) error {
 	if p.request.Ticket == nil {
 		return nil

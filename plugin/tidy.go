@@ -14,11 +14,11 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 )
 
-// tidyInterval is how often the active node tidies by itself.
+// tidyInterval is the interval at which the active node tidies automatically.
 const tidyInterval = time.Hour
 
-// periodic is what OpenBao calls once a minute, on standbys as well; those
-// write nothing.
+// periodic flushes the last-seen table, and tidies once per tidyInterval. OpenBao calls it every
+// minute, also on standbys, where it does nothing.
 func (b *backend) periodic(ctx context.Context, req *logical.Request) error {
 	if b.isStandby() {
 		return nil
@@ -68,8 +68,8 @@ func (b *backend) handleTidy(ctx context.Context, req *logical.Request, _ *frame
 	return &logical.Response{Data: removed}, nil
 }
 
-// tidyAll looks for what is stale without keeping anybody waiting, and removes it
-// batch by batch, each record looked at again.
+// tidyAll removes stale records and returns their counts by kind. It scans without holding a lock,
+// and then deletes in batches, checking each record again under the lock.
 func (b *backend) tidyAll(ctx context.Context, s logical.Storage) (map[string]any, error) {
 	now := b.wallClock()
 	removed := map[string]any{}
@@ -95,7 +95,8 @@ func (b *backend) tidyAll(ctx context.Context, s logical.Storage) (map[string]an
 	return removed, nil
 }
 
-// removeStale removes the records under a prefix that are stale.
+// removeStale deletes the records under prefix for which isStale returns true, and returns their
+// number.
 func removeStale[T any](
 	ctx context.Context, b *backend, s logical.Storage, prefix string, isStale func(logical.Storage, *T) (bool, error),
 ) (int, error) {
@@ -123,7 +124,7 @@ func removeStale[T any](
 	return b.removeIfStale(ctx, s, keys, isKeyStale)
 }
 
-// removeIfStale deletes those records that are still stale, a bounded number in each
+// removeIfStale deletes those keys that are still stale, at most inventoryBatchSize per
 // transaction.
 func (b *backend) removeIfStale(
 	ctx context.Context, s logical.Storage, keys []string, isStale func(logical.Storage, string) (bool, error),
@@ -200,7 +201,7 @@ func (b *backend) tidyBaseline(ctx context.Context, s logical.Storage, key strin
 	return removed, err
 }
 
-// removeExpired takes the entries away that are good no more, and counts them.
+// removeExpired removes the expired entries and returns their number.
 func (bl *baseline) removeExpired(now time.Time) int {
 	before := len(bl.Entries)
 	bl.Entries = slices.DeleteFunc(bl.Entries, func(e bootpolicy.Entry) bool { return !e.Expires.IsZero() && !now.Before(e.Expires) })

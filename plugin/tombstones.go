@@ -14,20 +14,20 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// tombstone keeps out a TPM that a host gave up, or an endorsement key that a
-// record named by its certificate, so that a board in quarantine does not come back
-// by being deleted and enrolled again. Only an operator lifts it.
+// tombstone blocks a TPM ID or EK certificate that was removed from a host record or denied. It
+// keeps a quarantined machine from returning by being deleted and enrolled again. Only an operator
+// can remove a tombstone.
 type tombstone struct {
-	Host   string    `json:"host"`   // empty: it was denied and never a host
-	Reason string    `json:"reason"` // deleted, replaced or denied
+	Host   string    `json:"host"`   // empty if the TPM was denied and never was a host
+	Reason string    `json:"reason"` // "deleted", "replaced" or "denied"
 	At     time.Time `json:"at"`
-	// AKName is the AK that was pinned, or proven while it waited; hex. It keeps its
-	// place in the index: no other TPM ID logs in by it. That does not identify a
-	// board: a TPM makes as many AKs as somebody asks it for.
+	// AKName is the hex Name of the AK that was pinned, or that the TPM proved while it was
+	// pending. The AK's index entry is kept, so that no other TPM ID can log in with this AK. That
+	// does not reliably identify the machine, because a TPM can create any number of AKs.
 	AKName string `json:"ak_name,omitempty"`
 }
 
-// describe says in words why the TPM is kept out.
+// describe explains why the TPM is blocked, for use in error messages.
 func (t *tombstone) describe() string {
 	if t.Host == "" {
 		return t.Reason
@@ -35,8 +35,8 @@ func (t *tombstone) describe() string {
 	return fmt.Sprintf("given up by host %s: %s", t.Host, t.Reason)
 }
 
-// tombstoneName is the tombstone of a place in an index, as an operator names it:
-// sha256-…, which is the TPM ID, certificate-… or serial-….
+// tombstoneName converts an index key to the name of its tombstone in the API: the TPM ID
+// (sha256-…), certificate-… or serial-….
 func tombstoneName(indexKey string) string {
 	if id, ok := strings.CutPrefix(indexKey, tpmPrefix); ok {
 		return id
@@ -44,7 +44,8 @@ func tombstoneName(indexKey string) string {
 	return strings.Replace(indexKey, "/", "-", 1)
 }
 
-// findTombstone is the tombstone of the first of these places that has one, and its name.
+// findTombstone returns the first tombstone that exists for one of the index keys, and its name.
+// The tombstone is nil if there is no match.
 func findTombstone(ctx context.Context, rd recordReader, indexKeys ...string) (*tombstone, string, error) {
 	for _, indexKey := range indexKeys {
 		name := tombstoneName(indexKey)
@@ -56,7 +57,8 @@ func findTombstone(ctx context.Context, rd recordReader, indexKeys ...string) (*
 	return nil, "", nil
 }
 
-// createTombstone puts a tombstone where a host had a place in an index.
+// createTombstone stores a tombstone for an index key that a host no longer has. For a TPM ID, it
+// also deletes the pin and the last-seen entry, but keeps the AK's index entry.
 func (b *backend) createTombstone(ctx context.Context, tx *hostTx, indexKey, host, reason string) error {
 	t := tombstone{Host: host, Reason: reason, At: b.wallClock().UTC().Truncate(time.Second)}
 	if id, ok := strings.CutPrefix(indexKey, tpmPrefix); ok {
@@ -79,8 +81,8 @@ func (b *backend) createTombstone(ctx context.Context, tx *hostTx, indexKey, hos
 	return save(ctx, tx, tombstonePrefix+tombstoneName(indexKey), t)
 }
 
-// tombstoneDenied buries a TPM that waited, with the AK that it proved unless that has become
-// another TPM's meanwhile.
+// tombstoneDenied stores a tombstone for a pending TPM that an operator has denied. It also blocks
+// the AK that the TPM proved, unless that AK has been pinned to another TPM ID in the meantime.
 func (b *backend) tombstoneDenied(ctx context.Context, tx *hostTx, id attest.TPMID, akName string) error {
 	t := tombstone{Reason: "denied", At: b.wallClock().UTC().Truncate(time.Second)}
 	if akName != "" {
@@ -99,7 +101,7 @@ func (b *backend) tombstoneDenied(ctx context.Context, tx *hostTx, id attest.TPM
 	return save(ctx, tx, tombstonePrefix+string(id), t)
 }
 
-// removeTombstone takes a tombstone away: what it kept out may be enrolled again.
+// removeTombstone deletes a tombstone and releases its AK, so that the TPM can enrol again.
 func removeTombstone(ctx context.Context, s logical.Storage, name string) error {
 	t, err := load[tombstone](ctx, s, tombstonePrefix+name)
 	if err != nil || t == nil {

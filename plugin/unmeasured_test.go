@@ -20,11 +20,12 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// enableSHA256Command is what an operator reads of a TPM that measures nothing.
+// enableSHA256Command is the command that the plugin suggests for a TPM that measures nothing.
 const enableSHA256Command = "tpm2_pcrallocate sha256:all+sha1:none"
 
-// A real TPM leaves the factory with the SHA-1 bank alone. It gets in where the boot is not
-// enforced, and gives no baseline. With SHA-256 switched on it is a host as any other.
+// Some real TPMs ship with only the SHA-1 bank active. Such a host can log in if no check is
+// enforced, but its state cannot be promoted. Once the SHA-256 bank is enabled, it behaves like any
+// other host.
 func TestSHA1OnlyTPMIsUnmeasuredUntilSHA256IsEnabled(t *testing.T) {
 	log := recordedLogs(t)[0]
 	m := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
@@ -61,7 +62,7 @@ func TestSHA1OnlyTPMIsUnmeasuredUntilSHA256IsEnabled(t *testing.T) {
 	must.OK(t, p.Close())
 
 	m.write("role/boot", map[string]any{"secure_boot": "monitor"})
-	command := exec.CommandContext(t.Context(), "sh", "-c", enableSHA256Command) // as it stands
+	command := exec.CommandContext(t.Context(), "sh", "-c", enableSHA256Command) // run the suggested command verbatim
 	command.Env = append(os.Environ(), "TPM2TOOLS_TCTI=swtpm:path="+m.tpm.Socket())
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -71,7 +72,8 @@ func TestSHA1OnlyTPMIsUnmeasuredUntilSHA256IsEnabled(t *testing.T) {
 	m.enforce(log)
 }
 
-// quoteNoPCRs has a host quote no PCR, as a TPM without the bank does.
+// quoteNoPCRs makes the login's quote cover no PCRs, as that of a TPM without the requested bank
+// does.
 func quoteNoPCRs(l *attacker.Login) {
 	l.Quote = func(a *attacker.Attestation) {
 		clear(a.Selections[0].Bitmap)
@@ -79,9 +81,9 @@ func quoteNoPCRs(l *attacker.Login) {
 	}
 }
 
-// A host that can measure and quotes nothing gets no more by it than that it is not
-// measured: nothing that is enforced lets it in, and an operator sees what it did, and what
-// moved meanwhile.
+// A host that hides its measurements by quoting no PCRs is only treated as unmeasured. Every
+// enforced check rejects it, and operators can see both the empty quote and what changed in the
+// meantime.
 func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 	f := newAcceptedBootFixture(t, "")
 	emptyDigest := hex.EncodeToString(hashOf(tpm2.TPMAlgSHA256, nil))
@@ -117,13 +119,13 @@ func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 		t.Errorf("asked %v, boot %s, verdict %+v", logRequested, auth.Metadata["boot"], v)
 	}
 	f.reboot(append(defaultBootEvents(), imageLoadEvent(`\EFI\evil.efi`, "evil"))...)
-	f.mustLogin(bootMonitored, true) // the verdict about nothing is not one about this boot
+	f.mustLogin(bootMonitored, true) // the verdict for the empty quote must not be reused
 	if v := f.readVerdict("spire", "boot"); len(v.Moved) != 1 || !strings.Contains(v.Moved[0].Text, "evil.efi") {
 		t.Errorf("what moved while nothing was quoted: %+v", v.Moved)
 	}
 }
 
-// A quote is over what the role wants, or over nothing: each row is neither.
+// A quote must cover either exactly the role's PCRs or no PCRs at all. Each case is neither.
 func TestMalformedEmptyQuoteIsRefused(t *testing.T) {
 	f := newBootFixture(t, map[string]any{"secure_boot": "monitor"})
 	for name, mutate := range map[string]func(*attacker.Attestation){
@@ -143,7 +145,7 @@ func TestMalformedEmptyQuoteIsRefused(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	auth, _, err := f.tryLogin(f.spireTPM, "boot", func(l *attacker.Login) { // of a TPM that does not know the bank's algorithm
+	auth, _, err := f.tryLogin(f.spireTPM, "boot", func(l *attacker.Login) { // an empty list, as from a TPM that lacks the algorithm
 		l.Quote = func(a *attacker.Attestation) { a.Selections, a.Digest = nil, hashOf(tpm2.TPMAlgSHA256, nil) }
 	})
 	must.OK(t, err)
@@ -152,8 +154,8 @@ func TestMalformedEmptyQuoteIsRefused(t *testing.T) {
 	}
 }
 
-// Firmware that extends the SHA-1 bank alone leaves the other at zero. What anybody can
-// extend later is nothing to hold machines against.
+// Firmware that extends only the SHA-1 bank leaves the SHA-256 PCRs at zero. Any program can extend
+// those later, so they are worthless as a baseline.
 func TestAllZeroPCRsCannotBePromoted(t *testing.T) {
 	for name, roleSettings := range map[string]map[string]any{"values and log": allMonitored, "the digest alone": {"pcr_values": "monitor"}} {
 		t.Run(name, func(t *testing.T) {

@@ -15,9 +15,8 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// The recorded conversations come out of the plugin as they come out of package
-// verify. Their secrets were another server's, so the challenge is sealed here
-// anew around the recorded one.
+// The plugin must give the same results for the recorded logins as package verify. Their challenges
+// were issued by another server, so the test seals a new challenge around each recorded secret.
 func TestRecordedLoginVectors(t *testing.T) {
 	for name, v := range provertest.Vectors(t, "../attest/testdata/vectors") {
 		t.Run(name, func(t *testing.T) {
@@ -62,7 +61,8 @@ func replayVector(t *testing.T, m *testMount, v *provertest.Vector) {
 	}
 }
 
-// enrolVectorTPM lists the recorded TPM with the digest it was recorded with.
+// enrolVectorTPM creates a host record for the recorded TPM and its recorded PCR digest. For a
+// known challenge, it also pins the AK.
 func enrolVectorTPM(t *testing.T, m *testMount, s *challengeState, v *provertest.Vector, ak *attest.AK) {
 	t.Helper()
 	m.write("host/spire", map[string]any{

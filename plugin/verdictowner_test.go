@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// newBootedTPM is a TPM of a fleet that measured something of its own.
+// newBootedTPM returns a new TPM that has extended the given measurement into PCR 7.
 func (f *fleetFixture) newBootedTPM(measurement string) *attacker.TPM {
 	f.t.Helper()
 	tpm := f.newTPM()
@@ -27,8 +27,8 @@ func promoteRequest(v *verdictResponse, role enrolmentMethod) map[string]any {
 	return map[string]any{"host": "spire", "role": string(role), "state_id": v.StateID}
 }
 
-// What somebody booted who was refused with another's ticket does not pass for the
-// state of the board that has the name afterwards.
+// A thief who is rejected with a stolen ticket leaves a verdict under the ticket's host name. That
+// boot state must not be attributed to the machine that later gets the name.
 func TestVerdictOfRefusedTPMIsNotInheritedByHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		thief, tpm := f.newBootedTPM("evil"), f.newBootedTPM("good")
@@ -65,8 +65,8 @@ func TestVerdictOfRefusedTPMIsNotInheritedByHost(t *testing.T) {
 	})
 }
 
-// A host that its certificate names has no TPM ID before it is let in: what it was
-// refused for is its own, until the record names another certificate.
+// A host that is listed by its certificate has no TPM ID until it is accepted. The verdict of its
+// rejected login is its own, until the record lists another certificate.
 func TestVerdictBelongsToHostListedByCertificate(t *testing.T) {
 	forEachStorage(t, func(_ *testing.T, f *fleetFixture) {
 		tpm := f.newBootedTPM("new")
@@ -86,8 +86,8 @@ func TestVerdictBelongsToHostListedByCertificate(t *testing.T) {
 	})
 }
 
-// A verdict that was stored without its TPM is the host's if the host was ever
-// accepted under that role: from then on nobody else writes there.
+// A verdict that was stored without a TPM ID belongs to the host only if the host has been accepted
+// under that role, because from then on no other TPM writes to that key.
 func TestLegacyVerdictWithoutTPMIDRequiresAcceptedLogin(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newBootedTPM("good")

@@ -17,7 +17,6 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// A role names exactly one way in.
 func TestRoleRequiresExactlyOneEnrolmentMethod(t *testing.T) {
 	f := newTxFleetFixture(t)
 	for _, method := range []any{nil, "", "allow-list,ticket", "all", []string{"ticket", "pending"}} {
@@ -34,7 +33,7 @@ func TestRoleRequiresExactlyOneEnrolmentMethod(t *testing.T) {
 		t.Errorf("a refused role is there: %v", resp.Data)
 	}
 
-	// One that says it in the storage all the same lets nobody in, listed or not.
+	// If a stored role has an invalid method anyway, even listed hosts cannot log in with it.
 	tpm := f.newTPM()
 	f.enrol("spire", tpm)
 	for _, method := range []string{"", "allow-list,ticket"} {
@@ -66,14 +65,15 @@ func TestHostListedByTPMIDCanLogIn(t *testing.T) {
 				t.Errorf("it is host %s", host)
 			}
 		}
-		// The others of the board are reserved.
+		// The host's other TPM IDs are reserved and cannot log in.
 		for _, role := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
 			f.wantLoginRefused(other, loginAs(role), attest.RuleTPMTaken)
 		}
 	})
 }
 
-// certificateHashes names a certificate in both ways that a record can.
+// certificateHashes returns the values of ek_certificate_sha256 and ek_issuer_serial for a
+// certificate.
 func (f *fleetFixture) certificateHashes(der []byte) (sum, issuerSerial string) {
 	f.t.Helper()
 	certHash := sha256.Sum256(der)
@@ -87,8 +87,8 @@ func (f *fleetFixture) certificateHashes(der []byte) (sum, issuerSerial string) 
 	return hex.EncodeToString(certHash[:]), hex.EncodeToString(issuerSerialHash[:])
 }
 
-// A host that is listed by its EK certificate is bound to the TPM ID by its first
-// login, and found by that from then on, also with another certificate.
+// The first login binds a host that is listed by its EK certificate to its TPM ID. From then on the
+// host is found by that ID, even with a reissued certificate.
 func TestHostListedByCertificateIsBoundOnFirstLogin(t *testing.T) {
 	for _, field := range []string{"ek_certificate_sha256", "ek_issuer_serial"} {
 		t.Run(field, func(t *testing.T) {
@@ -124,7 +124,6 @@ func TestHostListedByCertificateIsBoundOnFirstLogin(t *testing.T) {
 	}
 }
 
-// The certificate that lists a host is the host's alone.
 func TestCertificateBelongsToOneHost(t *testing.T) {
 	f := newTxFleetFixture(t)
 	tpm, other := f.newTPM(), f.newTPM()
@@ -133,8 +132,8 @@ func TestCertificateBelongsToOneHost(t *testing.T) {
 	f.wantUserError(logical.UpdateOperation, "host/auth", map[string]any{"ek_certificate_sha256": sum})
 	f.wantUserError(logical.UpdateOperation, "host/auth", map[string]any{"ek_certificate_sha256": sum, "ek_issuer_serial": serial})
 
-	// Two records name one key in two ways: the first login decides, the other
-	// record stays without a TPM.
+	// If two records list the same EK in different ways, the first login binds one of them, and the
+	// other stays without a TPM ID.
 	f.write("host/auth", map[string]any{"ek_issuer_serial": serial, "roles": "allow-list"})
 	if host := f.mustLogin(tpm, loginAs(methodAllowList)); host != "spire" {
 		t.Errorf("it is host %s", host)
@@ -143,13 +142,12 @@ func TestCertificateBelongsToOneHost(t *testing.T) {
 		t.Errorf("it is host %s", host)
 	}
 
-	// A record that has a TPM is not given another by a certificate.
+	// A record that already has a TPM ID does not get another through a certificate.
 	sum, _ = f.certificateHashes(other.EKCertificate)
 	f.write("host/spire", map[string]any{"ek_certificate_sha256": sum})
 	f.wantLoginRefused(other, loginAs(methodAllowList), attest.RuleTPMTaken)
 }
 
-// First logins of one TPM at once bind it once.
 func TestConcurrentFirstLoginsBindTPMIDOnce(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
@@ -169,8 +167,8 @@ func TestConcurrentFirstLoginsBindTPMIDOnce(t *testing.T) {
 	})
 }
 
-// An endorsement key that nobody certified gets in only where the role takes its
-// class, a record lists it and that record allows it: never by ticket or pending.
+// An uncertified EK can log in only if the role accepts that class, and a host record lists it and
+// sets allow_uncertified_ek. It can never enrol by ticket or through the pending queue.
 func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		f.write("role/strict", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "7"})
@@ -191,7 +189,7 @@ func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		f.mustLogin(tpm, loginAs(methodAllowList))
 
-		// One host's permission is not another's.
+		// allow_uncertified_ek applies only to the host that has it.
 		other := f.newTPM().Bare()
 		f.enrol("auth", other)
 		f.wantLoginRefused(other, loginAs(methodAllowList), attest.RuleEKCertificate)
@@ -200,8 +198,8 @@ func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 	})
 }
 
-// What can be known without a challenge's answer is not told: a listed key and an
-// unlisted one get the same challenge.
+// Before a TPM is proven, the server must not reveal whether it is listed: listed, unlisted and
+// disabled TPMs get the same kind of challenge.
 func TestChallengeDoesNotRevealHostRecords(t *testing.T) {
 	f := newTxFleetFixture(t)
 	listed, unlisted, disabled := f.newTPM(), f.newTPM(), f.newTPM()

@@ -4,31 +4,31 @@ package plugin
 
 import "sync"
 
-// windowSize is how many of the last counters can still be spent: 256 KiB of
-// bits, and more challenges than one node can issue while one is valid.
+// windowSize is the number of most recent counters that can still be consumed. The bitmap takes 256
+// KiB, and covers more challenges than one node can issue during a challenge's lifetime.
 const windowSize = 1 << 21
 
-// replayWindow issues counters and remembers which of the last windowSize were spent.
-// A counter is spent once and for ever: nothing takes it back.
+// replayWindow issues challenge counters and tracks which of the last windowSize counters have been
+// consumed. Consuming a counter cannot be undone.
 type replayWindow struct {
 	mu   sync.Mutex
 	next uint64
 	bits [windowSize / 64]uint64
 }
 
-// issue gives a counter that was never given before.
+// issue returns a counter that has never been issued before.
 func (w *replayWindow) issue() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	counter := w.next
 	w.next++
 	word, bit := bitPosition(counter)
-	w.bits[word] &^= bit // was the counter that now falls out of the window
+	w.bits[word] &^= bit // reuse the bit of the counter that leaves the window
 	return counter
 }
 
-// consume reports whether counter was issued, is not too old and was not spent
-// before; from then on it is.
+// consume marks counter as used. It returns false if the counter was never issued, is too old, or
+// was already used.
 func (w *replayWindow) consume(counter uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command openbao-plugin-auth-tpm serves package plugin to OpenBao as the auth
-// method of type tpm. OpenBao starts it; it does nothing by itself.
+// Command openbao-plugin-auth-tpm is the OpenBao plugin binary for the auth method of type tpm.
+// OpenBao starts it, and it is not meant to be run by hand. The implementation is in package
+// plugin.
 package main
 
 import (
@@ -14,10 +15,10 @@ import (
 )
 
 func main() {
-	if plugin.Version == buildinfo.Development { // the linker did not set it
+	if plugin.Version == buildinfo.Development { // not set by the linker
 		plugin.Version = buildinfo.Version(buildinfo.Unsaid)
 	}
-	// The server filters by its own log level.
+	// Log everything, because OpenBao filters by its own log level.
 	log := hclog.New(&hclog.LoggerOptions{Level: hclog.Trace, Output: os.Stderr, JSONFormat: true})
 	if err := plugin.Serve(log); err != nil {
 		log.Error("plugin stopped", "error", err)
