@@ -100,9 +100,9 @@ func (b *backend) decideAndWrite(ctx context.Context, s logical.Storage, p proof
 	}
 	// Take the pin locks before recordsMu. Otherwise logins of one TPM would hold the read lock
 	// while they wait for each other, and block operators.
-	for _, lock := range locksutil.LocksForKeys(b.pinLocks, []string{string(p.challenge.tpmID()), akKey(p.ak)}) {
-		lock.Lock()
-		defer lock.Unlock()
+	for _, pinLock := range locksutil.LocksForKeys(b.pinLocks, []string{string(p.challenge.tpmID()), akKey(p.ak)}) {
+		pinLock.Lock()
+		defer pinLock.Unlock()
 	}
 	b.recordsMu.RLock()
 	defer b.recordsMu.RUnlock()
@@ -242,12 +242,12 @@ func checkAKOwner(ctx context.Context, rd recordReader, p proof) error {
 	if p.challenge.kind != attest.KindActivate {
 		return nil
 	}
-	owner, err := get[tpmRef](ctx, rd, akKey(p.ak))
+	ref, err := get[tpmRef](ctx, rd, akKey(p.ak))
 	if err != nil {
 		return err
 	}
-	if owner != nil && owner.TPMID != p.challenge.tpmID() {
-		return attest.Refuse(attest.RuleTPMTaken, "attestation key of %s is already pinned to %s", p.challenge.tpmID(), owner.TPMID)
+	if ref != nil && ref.TPMID != p.challenge.tpmID() {
+		return attest.Refuse(attest.RuleTPMTaken, "attestation key of %s is already pinned to %s", p.challenge.tpmID(), ref.TPMID)
 	}
 	return nil
 }

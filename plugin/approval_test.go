@@ -45,9 +45,9 @@ func (f *fleetFixture) wantApprovals(hosts ...string) {
 			stored = append(stored, name)
 		}
 		if strings.HasPrefix(key, codePrefix) {
-			o, err := load[hostRef](f.t.Context(), f.storage, key)
+			ref, err := load[hostRef](f.t.Context(), f.storage, key)
 			must.OK(f.t, err)
-			indexed = append(indexed, o.Host)
+			indexed = append(indexed, ref.Host)
 		}
 	}
 	slices.Sort(indexed)
@@ -111,8 +111,8 @@ func TestApprovalRejectsAmbiguousCode(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
 		f.wantPending(tpm, loginAs(methodPending))
-		twin := pendingPrefix + tpmIDOf(t, tpm)[:len("sha256-")+20] + strings.Repeat("0", 44)
-		must.OK(t, save(t.Context(), f.storage, twin, &pendingTPM{Role: "pending"}))
+		collidingKey := pendingPrefix + tpmIDOf(t, tpm)[:len("sha256-")+20] + strings.Repeat("0", 44)
+		must.OK(t, save(t.Context(), f.storage, collidingKey, &pendingTPM{Role: "pending"}))
 		before := f.snapshot()
 		msg := f.wantUserError(logical.UpdateOperation, approvalPrefix+"web5", map[string]any{"code": approvalCodeOf(t, tpm), "roles": "pending"})
 		if !strings.Contains(msg, "none was approved") || !strings.Contains(msg, "/approve") {
@@ -129,14 +129,14 @@ func TestApprovalRequiresMatchingTPMAndFullProof(t *testing.T) {
 		tpm := f.newTPM()
 		f.mustApprove("web5", approvalCodeOf(t, tpm))
 		f.wantPending(f.newTPM(), loginAs(methodPending))
-		f.wantLoginRefused(tpm.Bare(), loginAs(methodPending), attest.RuleEKCertificate) // an attacker could generate an uncertified key with this code
-		mutate := loginAs(methodPending)
-		mutate.Secret = make([]byte, attest.SecretSize)
-		f.wantLoginRefused(tpm, mutate, attest.RuleEKAK)
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostUnknown)
-		f.wantLoginRefused(tpm, loginAs(methodTicket), attest.RuleHostUnknown)
+		f.wantLoginRejected(tpm.Bare(), loginAs(methodPending), attest.RuleEKCertificate) // an attacker could generate an uncertified key with this code
+		wrongSecret := loginAs(methodPending)
+		wrongSecret.Secret = make([]byte, attest.SecretSize)
+		f.wantLoginRejected(tpm, wrongSecret, attest.RuleEKAK)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostUnknown)
+		f.wantLoginRejected(tpm, loginAs(methodTicket), attest.RuleHostUnknown)
 		f.write("role/other", map[string]any{"way_in": "pending", "ek_classes": "virtual", "pcrs": "7"})
-		f.wantLoginRefused(tpm, attacker.Login{Role: "other", Audience: testAudience}, attest.RuleRole)
+		f.wantLoginRejected(tpm, attacker.Login{Role: "other", Audience: testAudience}, attest.RuleRole)
 		f.write("role/pending", map[string]any{"secure_boot": "enforce"})
 		f.wantRule(f.tryLogin(tpm, loginAs(methodPending)), attest.RuleEventLog)
 		f.wantApprovals("web5")
@@ -183,7 +183,7 @@ func TestApprovalNeverChangesExistingHost(t *testing.T) {
 		// Simulate an older plugin, which creates hosts without deleting their approvals.
 		must.OK(t, record.save(t.Context(), f.storage, "web6"))
 		f.dropCache()
-		f.wantLoginRefused(tpm, loginAs(methodPending), attest.RuleNameTaken)
+		f.wantLoginRejected(tpm, loginAs(methodPending), attest.RuleNameTaken)
 	})
 }
 
@@ -194,7 +194,7 @@ func TestApprovalDoesNotOverrideTombstone(t *testing.T) {
 		f.mustApprove("web5", approvalCodeOf(t, tpm))
 		f.enrol("gone", tpm)
 		f.mustRequest(logical.DeleteOperation, "host/gone", nil)
-		f.wantLoginRefused(tpm, loginAs(methodPending), attest.RuleHostDisabled)
+		f.wantLoginRejected(tpm, loginAs(methodPending), attest.RuleHostDisabled)
 		msg := f.wantUserError(logical.UpdateOperation, approvalPrefix+"web5", map[string]any{"code": approvalCodeOf(t, tpm), "roles": "pending"})
 		if !strings.Contains(msg, "tombstone") {
 			t.Errorf("an operator hears %q", msg)
@@ -210,15 +210,15 @@ func TestApprovalExpires(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		now := time.Now()
 		f.backend.wallClock = func() time.Time { return now }
-		tpm, late := f.newTPM(), f.newTPM()
+		tpm, lateTPM := f.newTPM(), f.newTPM()
 		f.mustApprove("web5", approvalCodeOf(t, tpm))
-		f.mustApprove("web7", approvalCodeOf(t, late))
+		f.mustApprove("web7", approvalCodeOf(t, lateTPM))
 		msg := f.wantUserError(logical.UpdateOperation, approvalPrefix+"web6", map[string]any{"code": approvalCodeOf(t, tpm), "roles": "pending"})
 		if !strings.Contains(msg, "web5") {
 			t.Errorf("an operator hears %q", msg)
 		}
 		now = now.Add(time.Hour)
-		f.wantPending(late, loginAs(methodPending))
+		f.wantPending(lateTPM, loginAs(methodPending))
 		f.mustApprove("web6", approvalCodeOf(t, tpm))
 		f.wantApprovals("web6", "web7")
 		if removed := f.mustRequest(logical.UpdateOperation, "tidy", nil).Data["approvals"]; removed != 1 {

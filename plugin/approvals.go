@@ -36,26 +36,26 @@ func codeKey(code attest.Code) string { return codePrefix + string(code) }
 // [backend.putHostUnchecked].
 func (b *backend) enrolByApproval(ctx context.Context, rd recordReader, p proof) (*admission, error) {
 	id := p.challenge.tpmID()
-	o, err := get[hostRef](ctx, rd, codeKey(id.Code()))
-	if err != nil || o == nil {
+	ref, err := get[hostRef](ctx, rd, codeKey(id.Code()))
+	if err != nil || ref == nil {
 		return nil, err
 	}
-	appr, err := get[approval](ctx, rd, approvalPrefix+o.Host)
+	appr, err := get[approval](ctx, rd, approvalPrefix+ref.Host)
 	if err != nil || appr == nil || appr.expired(b.wallClock()) {
 		return nil, err
 	}
-	existing, err := get[host](ctx, rd, hostPrefix+o.Host)
+	existing, err := get[host](ctx, rd, hostPrefix+ref.Host)
 	if err != nil {
 		return nil, err
 	}
 	if existing != nil {
-		return nil, attest.Refuse(attest.RuleNameTaken, "host %s already exists, cannot use the approval of %s", o.Host, id)
+		return nil, attest.Refuse(attest.RuleNameTaken, "host %s already exists, cannot use the approval of %s", ref.Host, id)
 	}
 	h := newHost(methodPending, b.wallClock())
 	h.TPMIDs, h.Roles = []attest.TPMID{id}, appr.Roles
-	a := &admission{hostName: o.Host, record: h, isEnrolment: true}
+	a := &admission{hostName: ref.Host, record: h, isEnrolment: true}
 	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
-		return b.putHost(ctx, &hostTx{Storage: s}, o.Host, nil, h, "")
+		return b.putHost(ctx, &hostTx{Storage: s}, ref.Host, nil, h, "")
 	})
 	return a, nil
 }
@@ -91,15 +91,15 @@ func removeApproval(ctx context.Context, s logical.Storage, name string) error {
 // code, or "" if there is no such host. It returns a userError if that approval has not expired
 // yet.
 func (b *backend) findConflictingApproval(ctx context.Context, s logical.Storage, name string, code attest.Code) (string, error) {
-	o, err := load[hostRef](ctx, s, codeKey(code))
-	if err != nil || o == nil || o.Host == name {
+	ref, err := load[hostRef](ctx, s, codeKey(code))
+	if err != nil || ref == nil || ref.Host == name {
 		return "", err
 	}
-	other, err := load[approval](ctx, s, approvalPrefix+o.Host)
+	other, err := load[approval](ctx, s, approvalPrefix+ref.Host)
 	if err == nil && other != nil && !other.expired(b.wallClock()) {
-		err = userErrorf("code %s is already approved for host %s: delete approval/%s first", code, o.Host, o.Host)
+		err = userErrorf("code %s is already approved for host %s: delete approval/%s first", code, ref.Host, ref.Host)
 	}
-	return o.Host, err
+	return ref.Host, err
 }
 
 // findPendingByCode returns the ID of the pending TPM that has the code, or "" if there is no such
@@ -173,8 +173,8 @@ func (a *approval) validateRoles(ctx context.Context, s logical.Storage) error {
 // tidyApprovals deletes expired approvals and their index entries. It returns the number of deleted
 // approvals.
 func (b *backend) tidyApprovals(ctx context.Context, s logical.Storage, now time.Time) (int, error) {
-	_, err := removeStale(ctx, b, s, codePrefix, func(s logical.Storage, o *hostRef) (bool, error) {
-		a, err := load[approval](ctx, s, approvalPrefix+o.Host)
+	_, err := removeStale(ctx, b, s, codePrefix, func(s logical.Storage, ref *hostRef) (bool, error) {
+		a, err := load[approval](ctx, s, approvalPrefix+ref.Host)
 		return a == nil || a.expired(now), err
 	})
 	if err != nil {

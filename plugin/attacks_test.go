@@ -67,13 +67,13 @@ func (m *testMount) serve(ctx context.Context, path string, message []byte) (*at
 		}
 		return &attacker.Answer{Status: coded.Code(), Errors: []string{coded.Error()}}, nil
 	}
-	answer := &attacker.Answer{Status: 200}
+	result := &attacker.Answer{Status: 200}
 	if resp.Auth != nil {
-		answer.Auth, err = json.Marshal(map[string]any{"metadata": resp.Auth.Metadata})
+		result.Auth, err = json.Marshal(map[string]any{"metadata": resp.Auth.Metadata})
 	} else {
-		answer.Data, err = json.Marshal(resp.Data)
+		result.Data, err = json.Marshal(resp.Data)
 	}
-	return answer, err
+	return result, err
 }
 
 // attackTarget is a role to attack, and whether the host's AK is already pinned.

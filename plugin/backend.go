@@ -136,7 +136,7 @@ func newBackend(mountUUID string) (*backend, error) {
 		Help:           strings.TrimSpace(backendHelp),
 		BackendType:    logical.TypeCredential,
 		RunningVersion: Version,
-		AuthRenew:      refuseRenewal,
+		AuthRenew:      rejectRenewal,
 		Invalidate:     func(_ context.Context, key string) { b.cache.invalidate(key) },
 		PeriodicFunc:   b.periodic,
 		Clean:          b.cleanup,
@@ -257,9 +257,9 @@ func remainingSize(limit int, data any) int {
 	return limit
 }
 
-// refuseRenewal rejects the renewal of service tokens. OpenBao itself rejects the renewal of batch
+// rejectRenewal rejects the renewal of service tokens. OpenBao itself rejects the renewal of batch
 // tokens. A host that needs another token must log in again.
-func refuseRenewal(context.Context, *logical.Request, *framework.FieldData) (*logical.Response, error) {
+func rejectRenewal(context.Context, *logical.Request, *framework.FieldData) (*logical.Response, error) {
 	return logical.ErrorResponse("tokens of this auth method cannot be renewed: log in again"), nil
 }
 

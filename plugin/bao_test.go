@@ -157,20 +157,20 @@ func (s *baoServer) testP384Activation(other *testHost) {
 }
 
 func (s *baoServer) testRefusals(spire, other *testHost) {
-	m := s.prepareLogin(spire, "keylime", attest.KindKnown)
-	_, err := s.login(m)
+	login := s.prepareLogin(spire, "keylime", attest.KindKnown)
+	_, err := s.login(login)
 	must.OK(s.t, err)
-	_, err = s.login(m)
+	_, err = s.login(login)
 	wantHTTPRefusal(s.t, err, attest.RuleFreshness)
 
-	m = s.prepareLogin(spire, "keylime", attest.KindKnown)
-	m.Signature = s.prepareLogin(other, "keylime", attest.KindKnown).Signature
-	_, err = s.login(m)
+	login = s.prepareLogin(spire, "keylime", attest.KindKnown)
+	login.Signature = s.prepareLogin(other, "keylime", attest.KindKnown).Signature
+	_, err = s.login(login)
 	wantHTTPRefusal(s.t, err, attest.RuleSignature)
 
-	m = s.prepareLogin(spire, "keylime", attest.KindKnown)
-	m.Keys = [][]byte{{1}}
-	_, err = s.login(m)
+	login = s.prepareLogin(spire, "keylime", attest.KindKnown)
+	login.Keys = [][]byte{{1}}
+	_, err = s.login(login)
 	wantHTTPRefusal(s.t, err, attest.RuleFreshness)
 
 	request := *s.challengeRequest(spire, "keylime")

@@ -111,7 +111,7 @@ func (f *bootFixture) mustLogin(boot string, logRequested bool) {
 
 // wantLoginRejected checks that spire's login is rejected with the given rule after the server has
 // requested the event log.
-func (f *bootFixture) wantLoginRefused(want attest.Rule, mutations ...func(*attacker.Login)) {
+func (f *bootFixture) wantLoginRejected(want attest.Rule, mutations ...func(*attacker.Login)) {
 	f.t.Helper()
 	_, logRequested, err := f.tryLogin(f.spireTPM, "boot", mutations...)
 	wantRefusal(f.t, err, want)
@@ -285,7 +285,7 @@ func TestLastRefusalIsShownUntilNextLogin(t *testing.T) {
 		t.Errorf("refused nothing, reads %v", got)
 	}
 	f.write("host/spire/disable", nil)
-	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostDisabled)
+	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleHostDisabled)
 	if got := read(); got["rule"] != "host-disabled" || !strings.Contains(got["detail"].(string), "spire is disabled") {
 		t.Errorf("reads %v", got)
 	}

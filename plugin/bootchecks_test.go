@@ -100,7 +100,7 @@ func (f *bootFixture) wantCheckResult(check bootpolicy.Check, mode bootpolicy.Mo
 		f.mustLogin(bootMonitored, true)
 		wantCount++
 	default:
-		f.wantLoginRefused(rule)
+		f.wantLoginRejected(rule)
 	}
 	v := f.readVerdict("spire", "boot")
 	if got := f.wouldRefuseCount(check); got != wantCount {
@@ -127,7 +127,7 @@ func enforceAllExcept(off ...string) map[string]any {
 
 // In each case the host misreports its boot, which is the default boot unless the case changes it.
 // If the tampered log still replays to the PCR values, the boot checks must catch it.
-func TestTamperedEventLogIsRefused(t *testing.T) {
+func TestTamperedEventLogIsRejected(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
 	// editLog changes the event log after the real events have been measured.
@@ -228,7 +228,7 @@ func TestTamperedEventLogIsRefused(t *testing.T) {
 			if tc.mutate != nil {
 				mutations = append(mutations, tc.mutate)
 			}
-			f.wantLoginRefused(tc.wantRule, mutations...)
+			f.wantLoginRejected(tc.wantRule, mutations...)
 			if tc.wantFinding == "" {
 				if !maps.Equal(before, f.snapshot()) {
 					t.Error("what proves nothing was written down")

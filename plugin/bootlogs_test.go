@@ -76,48 +76,48 @@ func TestBootPolicyWithRealEventLogs(t *testing.T) {
 	for i, log := range logs {
 		other := logs[(i+1)%len(logs)]
 		t.Run(log.name, func(t *testing.T) {
-			m := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
-			m.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
-			m.write("role/boot", map[string]any{
+			f := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
+			f.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
+			f.write("role/boot", map[string]any{
 				"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,1,2,3,4,5,6,7,8,9", "baselines": "fleet",
 				"pcr_values": "monitor", "secure_boot": "monitor", "secure_boot_keys": "monitor", "boot_components": "monitor",
 			})
-			m.monitorAndPromote(log)
-			m.enforce(log)
-			m.bootOtherLog(log, other)
+			f.monitorAndPromote(log)
+			f.enforce(log)
+			f.bootOtherLog(log, other)
 		})
 	}
 }
 
 // boot replays an event log into the TPM and opens a prover for it.
-func (m *realBootFixture) boot(log *recordedLog) *prover.Prover {
-	m.t.Helper()
-	must.OK(m.t, m.tpm.Replay(log.raw))
-	must.OK(m.t, os.WriteFile(filepath.Join(m.dir, "event-log"), log.raw, 0o600))
-	return m.openProver()
+func (f *realBootFixture) boot(log *recordedLog) *prover.Prover {
+	f.t.Helper()
+	must.OK(f.t, f.tpm.Replay(log.raw))
+	must.OK(f.t, os.WriteFile(filepath.Join(f.dir, "event-log"), log.raw, 0o600))
+	return f.openProver()
 }
 
 // openProver opens a prover with the event log of the last boot.
-func (m *realBootFixture) openProver() *prover.Prover {
-	m.t.Helper()
-	path := filepath.Join(m.dir, "event-log")
-	p, err := prover.Open(m.t.Context(), prover.Config{Device: m.tpm.Device(), EventLog: path, StateDir: m.dir})
-	must.OK(m.t, err)
+func (f *realBootFixture) openProver() *prover.Prover {
+	f.t.Helper()
+	path := filepath.Join(f.dir, "event-log")
+	p, err := prover.Open(f.t.Context(), prover.Config{Device: f.tpm.Device(), EventLog: path, StateDir: f.dir})
+	must.OK(f.t, err)
 	return p
 }
 
 // tryLogin logs in as omen-agent does, sending the PCR values and the event log only if the server
 // requests them.
-func (m *realBootFixture) tryLogin(p *prover.Prover) (auth *logical.Auth, logRequested bool, err error) {
-	m.t.Helper()
+func (f *realBootFixture) tryLogin(p *prover.Prover) (auth *logical.Auth, logRequested bool, err error) {
+	f.t.Helper()
 	attempt := func(measurements bool) (*logical.Auth, error) {
-		request, err := p.Request(m.t.Context(), "boot")
-		must.OK(m.t, err)
-		c, err := m.challenge(*request)
-		must.OK(m.t, err)
-		login, err := p.Login(m.t.Context(), prover.Claim{Role: "boot", Audience: testAudience, Measurements: measurements}, &c)
-		must.OK(m.t, err)
-		return m.login(*login)
+		request, err := p.Request(f.t.Context(), "boot")
+		must.OK(f.t, err)
+		c, err := f.challenge(*request)
+		must.OK(f.t, err)
+		login, err := p.Login(f.t.Context(), prover.Claim{Role: "boot", Audience: testAudience, Measurements: measurements}, &c)
+		must.OK(f.t, err)
+		return f.login(*login)
 	}
 	if auth, err = attempt(false); ruleOf(err) != attest.RuleEventLogNeeded {
 		return auth, false, err
@@ -128,126 +128,126 @@ func (m *realBootFixture) tryLogin(p *prover.Prover) (auth *logical.Auth, logReq
 
 // mustLogin logs in, and checks the token's boot status and whether the server requested the event
 // log.
-func (m *realBootFixture) mustLogin(p *prover.Prover, boot string, logRequested bool) {
-	m.t.Helper()
-	auth, gotLogRequested, err := m.tryLogin(p)
-	must.OK(m.t, err)
+func (f *realBootFixture) mustLogin(p *prover.Prover, boot string, logRequested bool) {
+	f.t.Helper()
+	auth, gotLogRequested, err := f.tryLogin(p)
+	must.OK(f.t, err)
 	if auth.Metadata["boot"] != boot || gotLogRequested != logRequested {
-		m.t.Errorf("boot %s, values and log wanted: %v; want %s, %v", auth.Metadata["boot"], gotLogRequested, boot, logRequested)
+		f.t.Errorf("boot %s, values and log wanted: %v; want %s, %v", auth.Metadata["boot"], gotLogRequested, boot, logRequested)
 	}
 }
 
 // monitorAndPromote logs the host in while the baseline is still empty, and then promotes the state
 // from its verdict.
-func (m *realBootFixture) monitorAndPromote(log *recordedLog) {
-	m.t.Helper()
-	p := m.boot(log)
-	defer func() { must.OK(m.t, p.Close()) }()
-	_, err := p.Request(m.t.Context(), "boot")
-	must.OK(m.t, err)
-	m.write("host/spire", map[string]any{"tpm_ids": string(p.TPMID()), "roles": "boot"})
-	m.mustLogin(p, bootMonitored, true)
-	v := m.readVerdict("spire", "boot")
-	m.wantStateMatches(v, log)
+func (f *realBootFixture) monitorAndPromote(log *recordedLog) {
+	f.t.Helper()
+	p := f.boot(log)
+	defer func() { must.OK(f.t, p.Close()) }()
+	_, err := p.Request(f.t.Context(), "boot")
+	must.OK(f.t, err)
+	f.write("host/spire", map[string]any{"tpm_ids": string(p.TPMID()), "roles": "boot"})
+	f.mustLogin(p, bootMonitored, true)
+	v := f.readVerdict("spire", "boot")
+	f.wantStateMatches(v, log)
 	want := []string{"pcr-values", "secure-boot", "secure-boot-keys", "boot-components"}
 	if log.SecureBoot == "on" {
 		want = slices.Delete(want, 1, 2)
 	}
 	if !v.Accepted || !slices.Equal(v.WouldRefuse, want) {
-		m.t.Errorf("accepted %v, would refuse %v, want %v", v.Accepted, v.WouldRefuse, want)
+		f.t.Errorf("accepted %v, would refuse %v, want %v", v.Accepted, v.WouldRefuse, want)
 	}
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": strings.Repeat("0", 64)}
-	m.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion)
+	f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion)
 	promotion["state_id"] = v.StateID
-	m.write("baseline/fleet/promote", promotion)
+	f.write("baseline/fleet/promote", promotion)
 }
 
 // wantStateMatches compares the state in a verdict with the expected values of the log.
-func (m *realBootFixture) wantStateMatches(v *verdictResponse, log *recordedLog) {
-	m.t.Helper()
+func (f *realBootFixture) wantStateMatches(v *verdictResponse, log *recordedLog) {
+	f.t.Helper()
 	if string(v.State.SecureBoot) != log.SecureBoot || !v.State.Log || len(v.State.Components) != len(log.Components) {
-		m.t.Errorf("state %+v, want Secure Boot %s and components %v", v.State, log.SecureBoot, log.Components)
+		f.t.Errorf("state %+v, want Secure Boot %s and components %v", v.State, log.SecureBoot, log.Components)
 	}
 	for pcr := range 8 {
 		if got, want := v.State.Values[pcr], log.PCRs[string(rune('0'+pcr))]; got != want {
-			m.t.Errorf("PCR %d is %s, want %s", pcr, got, want)
+			f.t.Errorf("PCR %d is %s, want %s", pcr, got, want)
 		}
 	}
 	for i, c := range v.State.Components {
 		if want := log.Components[i]; !strings.Contains(want, c.Digest) || !strings.HasSuffix(want, " "+c.Name) {
-			m.t.Errorf("component %+v, want %s", c, want)
+			f.t.Errorf("component %+v, want %s", c, want)
 		}
 	}
 }
 
 // enforce switches the checks to enforce mode and verifies that the host can still log in. The
 // Secure Boot check stays in monitor mode for a machine without Secure Boot.
-func (m *realBootFixture) enforce(log *recordedLog) {
-	m.t.Helper()
+func (f *realBootFixture) enforce(log *recordedLog) {
+	f.t.Helper()
 	modes := map[string]any{"pcr_values": "enforce", "secure_boot_keys": "enforce", "boot_components": "enforce"}
 	if log.SecureBoot == "on" {
 		modes["secure_boot"] = "enforce"
 	}
-	m.write("role/boot", modes)
-	p, err := prover.Open(m.t.Context(), prover.Config{Device: m.tpm.Device(), EventLog: filepath.Join(m.dir, "event-log"), StateDir: m.dir})
-	must.OK(m.t, err)
-	defer func() { must.OK(m.t, p.Close()) }()
-	m.mustLogin(p, bootAccepted, true)
-	before := m.snapshot()
-	m.mustLogin(p, bootAccepted, false)
-	if !maps.Equal(before, m.snapshot()) {
-		m.t.Error("a login with nothing new was written")
+	f.write("role/boot", modes)
+	p, err := prover.Open(f.t.Context(), prover.Config{Device: f.tpm.Device(), EventLog: filepath.Join(f.dir, "event-log"), StateDir: f.dir})
+	must.OK(f.t, err)
+	defer func() { must.OK(f.t, p.Close()) }()
+	f.mustLogin(p, bootAccepted, true)
+	before := f.snapshot()
+	f.mustLogin(p, bootAccepted, false)
+	if !maps.Equal(before, f.snapshot()) {
+		f.t.Error("a login with nothing new was written")
 	}
 }
 
 // bootOtherLog checks that the host is rejected after booting another machine's software, that the
 // verdict names that software, and that the host is accepted again with its own.
-func (m *realBootFixture) bootOtherLog(log, other *recordedLog) {
-	m.t.Helper()
-	p := m.boot(other)
-	_, logRequested, err := m.tryLogin(p)
-	must.OK(m.t, p.Close())
-	wantRefusal(m.t, err, attest.RuleBootPolicy)
+func (f *realBootFixture) bootOtherLog(log, other *recordedLog) {
+	f.t.Helper()
+	p := f.boot(other)
+	_, logRequested, err := f.tryLogin(p)
+	must.OK(f.t, p.Close())
+	wantRefusal(f.t, err, attest.RuleBootPolicy)
 	if !logRequested {
-		m.t.Error("refused without a look at values and log")
+		f.t.Error("refused without a look at values and log")
 	}
-	v := m.readVerdict("spire", "boot")
-	m.wantStateMatches(v, other)
+	v := f.readVerdict("spire", "boot")
+	f.wantStateMatches(v, other)
 	if v.Accepted {
-		m.t.Error("the verdict says accepted")
+		f.t.Error("the verdict says accepted")
 	}
-	m.wantUnknownComponentsNamed(v, log, other)
+	f.wantUnknownComponentsNamed(v, log, other)
 
-	p = m.boot(log)
-	defer func() { must.OK(m.t, p.Close()) }()
-	m.mustLogin(p, bootAccepted, false)
+	p = f.boot(log)
+	defer func() { must.OK(f.t, p.Close()) }()
+	f.mustLogin(p, bootAccepted, false)
 }
 
 // wantUnknownComponentsNamed checks that the verdict lists each component that is missing from the
 // baseline, with its PCR, event, name and digest.
-func (m *realBootFixture) wantUnknownComponentsNamed(v *verdictResponse, log, other *recordedLog) {
-	m.t.Helper()
+func (f *realBootFixture) wantUnknownComponentsNamed(v *verdictResponse, log, other *recordedLog) {
+	f.t.Helper()
 	unknownCount := 0
 	for i, c := range v.State.Components {
 		if slices.ContainsFunc(log.Components, func(known string) bool { return strings.Contains(known, c.Digest) }) {
 			continue
 		}
 		unknownCount++
-		found := slices.ContainsFunc(v.Findings, func(f finding) bool {
-			return f.Check == "boot-components" && f.PCR != nil && *f.PCR == c.PCR && f.Event == c.Event && f.Event > 0 &&
-				f.Component == c.Name && strings.HasPrefix(f.Text, "PCR ") && strings.Contains(f.Text, c.Name) &&
-				strings.Contains(f.Text, c.Digest[:12])
+		found := slices.ContainsFunc(v.Findings, func(fi finding) bool {
+			return fi.Check == "boot-components" && fi.PCR != nil && *fi.PCR == c.PCR && fi.Event == c.Event && fi.Event > 0 &&
+				fi.Component == c.Name && strings.HasPrefix(fi.Text, "PCR ") && strings.Contains(fi.Text, c.Name) &&
+				strings.Contains(fi.Text, c.Digest[:12])
 		})
 		if !found {
-			m.t.Errorf("nothing names %s: %+v", other.Components[i], v.Findings)
+			f.t.Errorf("nothing names %s: %+v", other.Components[i], v.Findings)
 		}
 	}
 	if unknownCount == 0 {
-		m.t.Errorf("%s has no component that %s has not", other.name, log.name)
+		f.t.Errorf("%s has no component that %s has not", other.name, log.name)
 	}
-	if !slices.ContainsFunc(v.Findings, func(f finding) bool {
-		return f.Check == "pcr-values" && strings.Contains(f.Text, "the closest is the entry from spire")
+	if !slices.ContainsFunc(v.Findings, func(fi finding) bool {
+		return fi.Check == "pcr-values" && strings.Contains(fi.Text, "the closest is the entry from spire")
 	}) {
-		m.t.Errorf("nothing says from what it moved: %+v", v.Findings)
+		f.t.Errorf("nothing says from what it moved: %+v", v.Findings)
 	}
 }

@@ -43,7 +43,7 @@ func TestBaselineEntryExpires(t *testing.T) {
 	f.now = expires.Add(-time.Nanosecond)
 	f.mustLogin(bootAccepted, false)
 	f.now = expires
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	v := f.readVerdict("spire", "boot")
 	if v.Accepted || !v.hasCheckFinding(bootpolicy.PCRValues, "the entry from spire contained it until "+expires.Format(time.RFC3339)) {
 		t.Errorf("verdict %+v", v)
@@ -113,8 +113,8 @@ func TestCachedVerdictIsInvalidatedByChanges(t *testing.T) {
 				f.mustLogin(bootAccepted, false)
 				return
 			}
-			f.wantLoginRefused(tc.want)
-			f.wantLoginRefused(tc.want)
+			f.wantLoginRejected(tc.want)
+			f.wantLoginRejected(tc.want)
 		})
 	}
 }
@@ -138,7 +138,7 @@ func TestHostPCRDigestsAreEnforcedPerHost(t *testing.T) {
 		t.Error("refused without a look")
 	}
 	f.reboot(append(defaultBootEvents(), imageLoadEvent(`\EFI\evil.efi`, "evil"))...)
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 }
 
 func TestVerdictIsCachedPerHostAndRole(t *testing.T) {
@@ -207,18 +207,18 @@ func TestPromoteRejectsStaleStateID(t *testing.T) {
 func TestVerdictIsWrittenOnlyOnChange(t *testing.T) {
 	f := newAcceptedBootFixture(t, "")
 	f.reboot(append(defaultBootEvents(), imageLoadEvent(`\EFI\evil.efi`, "evil"))...)
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	first := f.snapshot()
 	f.now = f.now.Add(time.Minute)
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	f.spireTPM.Restart()
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	if !maps.Equal(first, f.snapshot()) {
 		t.Error("the same refusal was written again")
 	}
 	f.reboot(append(defaultBootEvents(), imageLoadEvent(`\EFI\worse.efi`, "worse"))...)
 	f.now = f.now.Add(minVerdictInterval)
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	second := f.snapshot()
 	for key := range second {
 		if changed := second[key] != first[key]; changed != (key == verdictPrefix+"spire/boot") {
@@ -230,7 +230,7 @@ func TestVerdictIsWrittenOnlyOnChange(t *testing.T) {
 	}
 	f.spireTPM.Counters.Firmware = 0xabcd
 	f.now = f.now.Add(minVerdictInterval)
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	if v := f.readVerdict("spire", "boot"); v.Firmware != "000000000000abcd" {
 		t.Errorf("verdict %+v", v)
 	}
@@ -261,7 +261,7 @@ func TestVerdictListsChangedPCRs(t *testing.T) {
 	f.mustLogin(bootAccepted, true)
 	wantMoved()
 	f.reboot(bootEventsWith(eventSecureBoot, secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00"))...)
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	if v := f.readVerdict("spire", "boot"); len(v.Moved) != 2 || !strings.Contains(v.Moved[1].Text, "Secure Boot is off, was on") {
 		t.Errorf("%+v", v.Moved)
 	}
@@ -277,7 +277,7 @@ func TestVerdictFindingsFollowBaselineChanges(t *testing.T) {
 		keys := map[string]any{"db": state.Keys["db"], "dbx": state.Keys["dbx"]}
 		keys[variable] = other
 		f.write("baseline/keys", keys)
-		f.wantLoginRefused(attest.RuleBootPolicy)
+		f.wantLoginRejected(attest.RuleBootPolicy)
 		if v := f.readVerdict("spire", "boot"); !hasFinding(v, "PCR 7: "+variable+": digest ") || len(v.Findings) != 1 {
 			t.Errorf("%s is wrong, the verdict says %+v", variable, v.Findings)
 		}
@@ -296,7 +296,7 @@ func TestDigestOnlyLoginKeepsVerdictDetails(t *testing.T) {
 		t.Errorf("verdict %+v", v)
 	}
 	f.reboot(bootEventsWith(eventShim, imageLoadEvent(`\EFI\debian\shimx64.efi`, "shim 15.4"))...)
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	v = f.readVerdict("spire", "boot")
 	if v.StateID == full.StateID || !hasFinding(v, "PCR 4: /EFI/debian/shimx64.efi: digest ") {
 		t.Errorf("verdict %+v", v)
@@ -339,12 +339,12 @@ func TestHostWithoutUsableLogPassesOnlyPCRValueCheck(t *testing.T) {
 			f.setRole("boot", map[string]any{"pcr_values": "enforce"})
 			f.mustLogin(bootAccepted, false)
 			must.OK(t, f.spireTPM.Extend(tpm2.TPMAlgSHA256, 4, make([]byte, 32)))
-			f.wantLoginRefused(attest.RuleBootPolicy)
+			f.wantLoginRejected(attest.RuleBootPolicy)
 			if v := f.readVerdict("spire", "boot"); !hasFinding(v, "PCR 4: moved") {
 				t.Errorf("verdict %+v", v)
 			}
 			f.setRole("boot", map[string]any{"pcr_values": "monitor", "secure_boot": "enforce"})
-			f.wantLoginRefused(attest.RuleEventLog)
+			f.wantLoginRejected(attest.RuleEventLog)
 		})
 	}
 }
@@ -358,7 +358,7 @@ func TestWouldRefuseCountsAcceptedLogins(t *testing.T) {
 		must.OK(t, err)
 	}
 	f.setRole("boot", map[string]any{"pcr_values": "enforce"})
-	f.wantLoginRefused(attest.RuleBootPolicy) // a rejected login is not counted
+	f.wantLoginRejected(attest.RuleBootPolicy) // a rejected login is not counted
 	for _, check := range []bootpolicy.Check{bootpolicy.PCRValues, bootpolicy.SecureBoot, bootpolicy.SecureBootKeys, bootpolicy.BootComponents} {
 		if n := f.wouldRefuseCount(check); n != 3 {
 			t.Errorf("%s: %d, want 3", check, n)
@@ -389,7 +389,7 @@ func TestHostListShowsBootStatus(t *testing.T) {
 	f.mustLogin(bootMonitored, true)
 	wantSummary("monitored", nil, "pcr-values", "secure-boot")
 	f.setRole("boot", map[string]any{"secure_boot": "enforce"})
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	wantSummary("monitored", "boot-policy", "pcr-values", "secure-boot")
 }
 
@@ -400,7 +400,7 @@ func TestComponentNamesAreEscaped(t *testing.T) {
 	evil := imageLoadEvent(hostileName, "evil")
 	rawEvent := attacker.Event{PCR: 2, Type: 0x80000004, Data: []byte("\x1b]0;owned\x07"), Digests: evil.Digests}
 	f.reboot(append(defaultBootEvents(), evil, rawEvent)...)
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	v := f.readVerdict("spire", "boot") // fails on unprintable characters
 	const want = `/EFI/\x1b\x5b2J\x07\u202e\u009b31m\x0a\x3a accepted/x.efi`
 	if !slices.ContainsFunc(v.Findings, func(f finding) bool {
@@ -425,9 +425,9 @@ func TestEventLogSizeLimit(t *testing.T) {
 	log, err = f.spireTPM.EventLog()
 	must.OK(t, err)
 	f.write("config", map[string]any{"max_event_log": len(log) - 1})
-	f.wantLoginRefused(attest.RuleSize)
+	f.wantLoginRejected(attest.RuleSize)
 	f.write("config", map[string]any{"max_event_log": len(log)})
-	f.wantLoginRefused(attest.RuleBootPolicy)
+	f.wantLoginRejected(attest.RuleBootPolicy)
 	if v := f.readVerdict("spire", "boot"); !hasFinding(v, "PCR 0: moved") {
 		t.Errorf("verdict %s", fmt.Sprint(v.Findings))
 	}

@@ -43,9 +43,9 @@ func TestMirroredCertificateDoesNotBypassBlock(t *testing.T) {
 				wantTicketRule := f.issueAnyTPMTicket("again")
 				for _, candidate := range []*attacker.TPM{tpm, f.withMirroredSignature(tpm)} {
 					for _, l := range []attacker.Login{loginAs(methodAllowList), loginAs(methodTicket), loginAs(methodPending)} {
-						f.wantLoginRefused(candidate, l, attest.RuleHostDisabled)
+						f.wantLoginRejected(candidate, l, attest.RuleHostDisabled)
 					}
-					f.wantLoginRefused(candidate, loginWithTicket(wantTicketRule), tc.wantTicketRule)
+					f.wantLoginRejected(candidate, loginWithTicket(wantTicketRule), tc.wantTicketRule)
 				}
 			})
 		})
@@ -75,6 +75,6 @@ func TestQuarantineOfEitherMatchingRecordBlocksTPM(t *testing.T) {
 		f.write("host/spire", map[string]any{"ek_certificate_sha256": sum, "roles": allRoles})
 		f.write("host/auth", map[string]any{"ek_issuer_serial": serial, "roles": allRoles})
 		f.write(map[string]string{"ek_certificate_sha256": "host/spire", "ek_issuer_serial": "host/auth"}[first]+"/quarantine", nil)
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 	}
 }

@@ -36,7 +36,7 @@ func TestChallengeIsSingleUse(t *testing.T) {
 	wantRefusal(t, err, attest.RuleFreshness)
 }
 
-func TestQuoteReplayedWithFreshChallengeIsRefused(t *testing.T) {
+func TestQuoteReplayedWithFreshChallengeIsRejected(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustLogin(f.spireTPM, "keylime")
 	m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)

@@ -201,7 +201,7 @@ func TestAPIDocumentationIsComplete(t *testing.T) {
 
 // An unknown field is rejected whatever its value, so that a client cannot assume that the server
 // has processed it.
-func TestUnknownLoginFieldsAreRefused(t *testing.T) {
+func TestUnknownLoginFieldsAreRejected(t *testing.T) {
 	f := newTxFleetFixture(t)
 	host := f.newEnrolledTPM("spire")
 	for _, field := range []string{"host", "tpm_id", "Role", "ek_class", "role ", "nonce", "\x00", "audience\n"} {
@@ -214,7 +214,7 @@ func TestUnknownLoginFieldsAreRefused(t *testing.T) {
 			wantRefusal(t, err, attest.RuleSyntax)
 			_, loginData := f.prepareLogin(host, loginAs(methodAllowList))
 			loginData[field] = value
-			f.wantRequestRefused(loginData, attest.RuleSyntax)
+			f.wantRequestRejected(loginData, attest.RuleSyntax)
 		}
 	}
 	// The fields of a challenge request are unknown in a login request.
@@ -227,7 +227,7 @@ func TestUnknownLoginFieldsAreRefused(t *testing.T) {
 		}
 		_, loginData := f.prepareLogin(host, loginAs(methodAllowList))
 		loginData[field] = value
-		f.wantRequestRefused(loginData, attest.RuleSyntax)
+		f.wantRequestRejected(loginData, attest.RuleSyntax)
 	}
 	f.mustLogin(host, loginAs(methodAllowList))
 	if unprintable := f.findUnprintableInLog(); unprintable != "" {

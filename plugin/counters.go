@@ -28,14 +28,14 @@ func (b *backend) checkCounters(ctx context.Context, rd recordReader, a *admissi
 		if overlaps {
 			return attest.Refuse(attest.RuleState, "host %s rebooted during the login", a.hostName)
 		}
-		return b.refuseAsClone(a, "reset count %d, restart count %d; before: reset count %d, restart count %d",
+		return b.rejectAsClone(a, "reset count %d, restart count %d; before: reset count %d, restart count %d",
 			q.ResetCount, q.RestartCount, a.pin.ResetCount, a.pin.RestartCount)
 	}
 	sameBoot := wasSeen && last.resetCount == q.ResetCount && last.restartCount == q.RestartCount
 	if !sameBoot || q.Clock >= last.clock || overlaps {
 		return nil
 	}
-	return b.refuseAsClone(a, "clock at %d, before at %d, without a reboot", q.Clock, last.clock)
+	return b.rejectAsClone(a, "clock at %d, before at %d, without a reboot", q.Clock, last.clock)
 }
 
 // isEarlierBoot reports whether the first pair of reset and restart counts precedes the second
@@ -44,7 +44,7 @@ func isEarlierBoot(reset, restart, otherReset, otherRestart uint32) bool {
 	return cmp.Or(cmp.Compare(reset, otherReset), cmp.Compare(restart, otherRestart)) < 0
 }
 
-func (b *backend) refuseAsClone(a *admission, format string, args ...any) error {
+func (b *backend) rejectAsClone(a *admission, format string, args ...any) error {
 	refusal := attest.Refuse(attest.RuleClone, format, args...)
 	b.raiseAlarm(attest.RuleClone, a.hostName, a.tpmID, refusal.Detail)
 	refusal.Detail = "host " + a.hostName + ": " + refusal.Detail

@@ -15,7 +15,7 @@ import (
 
 // Counters that advance are accepted. Counters that go backward are rejected with the rule clone
 // and raise an alarm, and the real host can still log in afterward.
-func TestDecreasingCountersAreRefusedAsClone(t *testing.T) {
+func TestDecreasingCountersAreRejectedAsClone(t *testing.T) {
 	for name, tc := range map[string]struct {
 		mutate func(*attacker.TPM)
 		want   attest.Rule
@@ -49,7 +49,7 @@ func TestDecreasingCountersAreRefusedAsClone(t *testing.T) {
 					}
 					return
 				}
-				f.wantLoginRefused(mutated, loginAs(methodAllowList), tc.want)
+				f.wantLoginRejected(mutated, loginAs(methodAllowList), tc.want)
 				if n := f.alarmCount(attest.RuleClone); n != 1 {
 					t.Errorf("%d alarms", n)
 				}
@@ -72,7 +72,7 @@ func TestAcceptResetAllowsClearedTPM(t *testing.T) {
 		f.write("host/spire/accept-reset", nil) // harmless if the TPM was not cleared
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		tpm.Clear()
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleClone)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleClone)
 		f.write("host/spire/accept-reset", nil)
 		c, data := f.prepareLogin(tpm, loginAs(methodAllowList))
 		if c.Kind != attest.KindKnown {
@@ -83,7 +83,7 @@ func TestAcceptResetAllowsClearedTPM(t *testing.T) {
 		clone := tpm.Clone()
 		tpm.Reset()
 		f.mustLogin(tpm, loginAs(methodAllowList))
-		f.wantLoginRefused(clone, loginAs(methodAllowList), attest.RuleClone)
+		f.wantLoginRejected(clone, loginAs(methodAllowList), attest.RuleClone)
 
 		f.enrol("auth", f.newTPM())
 		f.write("host/auth/accept-reset", nil) // this host has never logged in
@@ -138,7 +138,7 @@ func TestOverlappingLoginsRaiseNoAlarm(t *testing.T) {
 		// The highest clock value must have been kept, so an older clone is still detected.
 		old := tpm.Clone()
 		old.Counters.Clock -= 3
-		f.wantLoginRefused(old, loginAs(methodAllowList), attest.RuleClone)
+		f.wantLoginRejected(old, loginAs(methodAllowList), attest.RuleClone)
 		f.mustLogin(tpm, loginAs(methodAllowList))
 	})
 }

@@ -18,7 +18,7 @@ import (
 
 // OpenBao stores a wrapped response for as long as the client requests, so unauthenticated clients
 // must not get wrapped responses.
-func TestWrappedChallengeIsRefused(t *testing.T) {
+func TestWrappedChallengeIsRejected(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	request := func(path string, data map[string]any) (*logical.Response, error) {
 		return f.backend.HandleRequest(t.Context(), &logical.Request{
@@ -42,7 +42,7 @@ func TestWrappedChallengeIsRefused(t *testing.T) {
 func TestTokenBoundCIDRsRestrictLogin(t *testing.T) {
 	f := newInmemLoginFixture(t) // its requests come from 192.0.2.7
 	f.write("role/keylime", map[string]any{"token_bound_cidrs": "198.51.100.0/24"})
-	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleRole)
+	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleRole)
 	f.write("role/keylime", map[string]any{"token_bound_cidrs": "198.51.100.0/24,192.0.2.0/29"})
 	if auth := f.mustLogin(f.spireTPM, "keylime"); len(auth.BoundCIDRs) != 2 {
 		t.Errorf("bound to %v", auth.BoundCIDRs)
@@ -114,7 +114,7 @@ func TestConcurrentUpdatesAreNotLost(t *testing.T) {
 
 // OpenBao accepts large request bodies. The plugin must reject a 16 MiB body without allocating
 // more than 1 MiB.
-func TestOversizedRequestIsRefusedWithoutCopying(t *testing.T) {
+func TestOversizedRequestIsRejectedWithoutCopying(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	for name, field := range map[string]func(text string) (string, any){
 		"version": func(text string) (string, any) { return "v", text },

@@ -133,16 +133,16 @@ func (b *backend) bindTPMID(ctx context.Context, rd recordReader, p proof, key s
 // lookupHostByIndex returns the name and record of the host that an index key points to. The record
 // is nil if the key does not exist.
 func lookupHostByIndex(ctx context.Context, rd recordReader, key string) (string, *host, error) {
-	o, err := get[hostRef](ctx, rd, key)
-	if err != nil || o == nil {
+	ref, err := get[hostRef](ctx, rd, key)
+	if err != nil || ref == nil {
 		return "", nil, err
 	}
-	h, err := get[host](ctx, rd, hostPrefix+o.Host)
+	h, err := get[host](ctx, rd, hostPrefix+ref.Host)
 	if err != nil {
 		return "", nil, err
 	}
 	if h == nil {
-		return "", nil, attest.Refuse(attest.RuleHostUnknown, "index points to host %s, which has no record", o.Host)
+		return "", nil, attest.Refuse(attest.RuleHostUnknown, "index points to host %s, which has no record", ref.Host)
 	}
-	return o.Host, h, nil
+	return ref.Host, h, nil
 }

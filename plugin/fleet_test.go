@@ -121,7 +121,7 @@ func (f *fleetFixture) hostName(resp *attacker.Answer) string {
 
 // wantLoginRejected checks that a login is rejected with the given rule and leaves the storage
 // unchanged.
-func (f *fleetFixture) wantLoginRefused(tpm *attacker.TPM, l attacker.Login, want attest.Rule) {
+func (f *fleetFixture) wantLoginRejected(tpm *attacker.TPM, l attacker.Login, want attest.Rule) {
 	f.t.Helper()
 	before := f.snapshot()
 	f.wantRule(f.tryLogin(tpm, l), want)
@@ -166,7 +166,7 @@ func (f *fleetFixture) prepareLogin(tpm *attacker.TPM, l attacker.Login) (*attes
 
 // wantRequestRejected sends a prepared login request and checks that it is rejected with the given
 // rule.
-func (f *fleetFixture) wantRequestRefused(data map[string]any, want attest.Rule) {
+func (f *fleetFixture) wantRequestRejected(data map[string]any, want attest.Rule) {
 	f.t.Helper()
 	resp, err := f.request(logical.UpdateOperation, loginPath, data)
 	if resp != nil {

@@ -33,7 +33,7 @@ func TestDisabledOrQuarantinedHostCannotLogIn(t *testing.T) {
 			f.write("host/spire/"+action, nil)
 			f.write("host/spire/"+action, nil)
 			for _, role := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
-				f.wantLoginRefused(tpm, loginAs(role), attest.RuleHostDisabled)
+				f.wantLoginRejected(tpm, loginAs(role), attest.RuleHostDisabled)
 			}
 			if state := f.read("host/spire")["state"]; state != action+"d" {
 				t.Errorf("state is %v", state)
@@ -41,17 +41,17 @@ func TestDisabledOrQuarantinedHostCannotLogIn(t *testing.T) {
 			// Neither writing the record nor importing it again changes the host's state.
 			f.write("host/spire", map[string]any{"tpm_ids": tpmIDOf(t, tpm), "roles": allRoles})
 			f.importHosts(false, inventoryLine{"name": "spire", "roles": []string{string(methodAllowList)}})
-			f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+			f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 			f.write("host/spire", map[string]any{"roles": allRoles})
 			f.write("host/spire/accept-reset", nil)
-			f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+			f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 			f.write("host/spire/enable", nil)
 			f.mustLogin(tpm, loginAs(methodAllowList))
 		}
 		// Disabling a quarantined host must not let it log in.
 		f.write("host/spire/quarantine", nil)
 		f.write("host/spire/disable", nil)
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 		for _, action := range []string{"enable", "disable", "quarantine", "accept-reset"} {
 			f.wantUserError(logical.UpdateOperation, "host/nobody/"+action, nil)
 		}
@@ -65,17 +65,17 @@ func TestQuarantinedTPMCannotUseOtherEK(t *testing.T) {
 		other := f.withOtherEK(tpm)
 		f.write("host/spire/quarantine", nil)
 		for _, role := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
-			f.wantLoginRefused(other, loginAs(role), attest.RuleTPMTaken)
+			f.wantLoginRejected(other, loginAs(role), attest.RuleTPMTaken)
 		}
-		f.wantLoginRefused(other, loginWithTicket(f.issueAnyTPMTicket("auth")), attest.RuleTPMTaken)
+		f.wantLoginRejected(other, loginWithTicket(f.issueAnyTPMTicket("auth")), attest.RuleTPMTaken)
 		f.write("host/third", map[string]any{"tpm_ids": tpmIDOf(t, other), "roles": allRoles})
-		f.wantLoginRefused(other, loginAs(methodAllowList), attest.RuleTPMTaken)
+		f.wantLoginRejected(other, loginAs(methodAllowList), attest.RuleTPMTaken)
 
 		f.mustRequest(logical.DeleteOperation, "host/third", nil)
 		f.mustRequest(logical.DeleteOperation, tombstonePrefix+tpmIDOf(t, other), nil)
 		f.write("host/spire", map[string]any{"tpm_ids": []string{tpmIDOf(t, tpm), tpmIDOf(t, other)}})
-		f.wantLoginRefused(other, loginAs(methodAllowList), attest.RuleTPMTaken)
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+		f.wantLoginRejected(other, loginAs(methodAllowList), attest.RuleTPMTaken)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 	})
 }
 
@@ -85,7 +85,7 @@ func TestReservedTPMIDCanBecomePrimary(t *testing.T) {
 		tpm := f.newEnrolledTPM("spire")
 		other := f.withOtherEK(tpm)
 		f.write("host/spire", map[string]any{"tpm_ids": []string{tpmIDOf(t, other), tpmIDOf(t, tpm)}})
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleTPMTaken)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleTPMTaken)
 		c, data := f.prepareLogin(other, loginAs(methodAllowList))
 		if c.Kind != attest.KindActivate {
 			t.Errorf("kind %s for a key that never logged in", c.Kind)
@@ -101,16 +101,16 @@ func TestReservedTPMIDCanBecomePrimary(t *testing.T) {
 func (f *fleetFixture) wantBlocked(tpm *attacker.TPM, name string) {
 	f.t.Helper()
 	for _, role := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
-		f.wantLoginRefused(tpm, loginAs(role), attest.RuleHostDisabled)
+		f.wantLoginRejected(tpm, loginAs(role), attest.RuleHostDisabled)
 	}
-	f.wantLoginRefused(tpm, loginWithTicket(f.issueAnyTPMTicket(name)), attest.RuleHostDisabled)
+	f.wantLoginRejected(tpm, loginWithTicket(f.issueAnyTPMTicket(name)), attest.RuleHostDisabled)
 	f.wantUserError(logical.UpdateOperation, "host/"+name, map[string]any{"tpm_ids": tpmIDOf(f.t, tpm)})
-	if imported := f.importHosts(false, inventoryLine{"name": name, "tpm_ids": []string{tpmIDOf(f.t, tpm)}}); len(imported.refused) != 1 {
-		f.t.Errorf("imported: %v", imported)
+	if result := f.importHosts(false, inventoryLine{"name": name, "tpm_ids": []string{tpmIDOf(f.t, tpm)}}); len(result.refused) != 1 {
+		f.t.Errorf("imported: %v", result)
 	}
 	sum, _ := f.certificateHashes(tpm.EKCertificate)
 	f.write("host/"+name, map[string]any{"ek_certificate_sha256": sum, "roles": allRoles})
-	f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+	f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 	f.mustRequest(logical.DeleteOperation, "host/"+name, nil)
 }
 
@@ -123,8 +123,8 @@ func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 		f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 		f.wantBlocked(tpm, "again")
 		other := f.withOtherEK(tpm)
-		f.wantLoginRefused(other, loginWithTicket(f.issueAnyTPMTicket("again")), attest.RuleTPMTaken)
-		f.wantLoginRefused(other, loginAs(methodPending), attest.RuleTPMTaken)
+		f.wantLoginRejected(other, loginWithTicket(f.issueAnyTPMTicket("again")), attest.RuleTPMTaken)
+		f.wantLoginRejected(other, loginAs(methodPending), attest.RuleTPMTaken)
 
 		id := tpmIDOf(t, tpm)
 		sum, _ := f.certificateHashes(tpm.EKCertificate)
@@ -137,9 +137,9 @@ func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 			t.Errorf("tombstone is %v", tomb)
 		}
 		f.mustRequest(logical.DeleteOperation, tombstonePrefix+id, nil)
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 		f.mustRequest(logical.DeleteOperation, tombstonePrefix+certTombstone, nil)
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostUnknown)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostUnknown)
 		f.enrol("spire", tpm)
 		if h := f.read("host/spire"); h["last_seen"] != "" || h["ak_name"] != "" || h["state"] != "active" {
 			t.Errorf("something is known of it: %v", h)
@@ -162,7 +162,7 @@ func TestTPMCanUseOtherEKAfterTombstoneIsRemoved(t *testing.T) {
 		other := f.withOtherEK(tpm)
 		f.enrol("spire", other)
 		f.mustLogin(other, loginAs(methodAllowList))
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleTPMTaken)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleTPMTaken)
 	})
 }
 
@@ -207,7 +207,7 @@ func TestReplaceTPMKeepsHostAndBlocksOldTPM(t *testing.T) {
 			!slices.Equal(h["roles"].([]string), []string{"allow-list", "ticket", "pending"}) {
 			t.Errorf("host is %v", h)
 		}
-		f.wantLoginRefused(replacement, loginAs(methodAllowList), attest.RuleHostDisabled)
+		f.wantLoginRejected(replacement, loginAs(methodAllowList), attest.RuleHostDisabled)
 		f.write("host/spire/enable", nil)
 		f.mustLogin(replacement, loginAs(methodAllowList))
 		f.wantBlocked(old, "again")
@@ -245,7 +245,7 @@ func TestTPMIDsAndAKsAreUnique(t *testing.T) {
 
 		// An AK belongs to one TPM ID, even if two enrolled hosts both have the private key.
 		auth.AK = spire.AK
-		f.wantLoginRefused(auth, loginAs(methodAllowList), attest.RuleTPMTaken)
+		f.wantLoginRejected(auth, loginAs(methodAllowList), attest.RuleTPMTaken)
 		f.mustLogin(spire, loginAs(methodAllowList))
 
 		// When a TPM pins a new AK, its previous AK is released.
@@ -295,7 +295,7 @@ func TestLoginHonorsChangesSinceChallenge(t *testing.T) {
 					}
 					tc.change(f, tpm)
 					if tc.want != "" {
-						f.wantRequestRefused(data, tc.want)
+						f.wantRequestRejected(data, tc.want)
 						return
 					}
 					_, err := f.request(logical.UpdateOperation, loginPath, data)
@@ -308,7 +308,7 @@ func TestLoginHonorsChangesSinceChallenge(t *testing.T) {
 
 // The answer to a known challenge is rejected if the pin has since been deleted or replaced by
 // another AK.
-func TestLoginIsRefusedIfPinChangedSinceChallenge(t *testing.T) {
+func TestLoginIsRejectedIfPinChangedSinceChallenge(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newEnrolledTPM("spire")
 		_, data := f.prepareLogin(tpm, loginAs(methodAllowList))
@@ -316,13 +316,13 @@ func TestLoginIsRefusedIfPinChangedSinceChallenge(t *testing.T) {
 		f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 		f.mustRequest(logical.DeleteOperation, tombstonePrefix+id, nil)
 		f.write("host/spire", map[string]any{"tpm_ids": id, "roles": allRoles})
-		f.wantRequestRefused(data, attest.RuleState)
+		f.wantRequestRejected(data, attest.RuleState)
 
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		_, data = f.prepareLogin(tpm, loginAs(methodAllowList))
 		clone := tpm.Clone()
 		must.OK(t, clone.NewAK())
 		f.mustLogin(clone, loginAs(methodAllowList))
-		f.wantRequestRefused(data, attest.RuleState)
+		f.wantRequestRejected(data, attest.RuleState)
 	})
 }

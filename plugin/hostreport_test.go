@@ -64,7 +64,7 @@ func TestRenamedHostKeepsStateAndPin(t *testing.T) {
 		}
 		f.wantUserError(logical.UpdateOperation, "host/nobody/rename", map[string]any{"to": "db"})
 		f.write("host/web/rename", map[string]any{"to": "db"})
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 		f.write("host/db/enable", nil)
 		if f.mustLogin(tpm, loginAs(methodAllowList)); f.read("host/db")["ak_name"] != pinned || f.reportedVersion("db") != "v1" {
 			t.Errorf("%v", f.read("host/db"))

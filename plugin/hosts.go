@@ -371,13 +371,13 @@ func isSHA256(text string) bool {
 // tombstone. The error names that host, so it is meant only for operators.
 func checkIndexKeysFree(ctx context.Context, s logical.Storage, name string, h *host) error {
 	for _, key := range h.indexKeys() {
-		o, err := load[hostRef](ctx, s, key)
+		ref, err := load[hostRef](ctx, s, key)
 		if err != nil {
 			return err
 		}
-		if o != nil && o.Host != name {
+		if ref != nil && ref.Host != name {
 			_, id, _ := strings.Cut(key, "/")
-			return userErrorf("%s already belongs to host %s", id, o.Host)
+			return userErrorf("%s already belongs to host %s", id, ref.Host)
 		}
 	}
 	t, tombName, err := findTombstone(ctx, recordReader{storage: s}, h.indexKeys()...)

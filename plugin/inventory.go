@@ -60,8 +60,8 @@ func (b *backend) planHost(ctx context.Context, s logical.Storage, p *plannedHos
 // already uses one of them.
 func (plan *importPlan) reserve(name string, h *host) error {
 	for _, key := range append(h.indexKeys(), hostPrefix+name) {
-		if other, ok := plan.reserved[key]; ok {
-			return userErrorf("%s is listed twice: see host %s", key, other)
+		if firstUser, ok := plan.reserved[key]; ok {
+			return userErrorf("%s is listed twice: see host %s", key, firstUser)
 		}
 		plan.reserved[key] = name
 	}
@@ -209,8 +209,8 @@ func (plan *importPlan) errorIfIncomplete(resp *logical.Response, dryRun bool) *
 	} else {
 		msg += ". " + strings.Join(reasons[:min(len(reasons), 20)], "; ")
 	}
-	if more := len(reasons) - 20; more > 0 {
-		msg += fmt.Sprintf("; and %d more", more)
+	if omitted := len(reasons) - 20; omitted > 0 {
+		msg += fmt.Sprintf("; and %d more", omitted)
 	}
 	failure := logical.ErrorResponse("%s", msg)
 	failure.Data["data"] = resp.Data

@@ -15,8 +15,8 @@ import (
 
 // inventoryEntry is one unvalidated host of an inventory, with its position.
 type inventoryEntry struct {
-	line   int // CSV line number, or 1-based index in a JSON array
-	fields any
+	position int // CSV line number, or 1-based index in a JSON array
+	fields   any
 }
 
 // parseInventory returns the entries of the hosts field. The field is either a list of objects or a
@@ -24,8 +24,8 @@ type inventoryEntry struct {
 // strings per request, which is too few for a large inventory.
 func parseInventory(hosts []any) ([]inventoryEntry, error) {
 	if len(hosts) == 1 {
-		if text, ok := hosts[0].(string); ok {
-			return parseInventoryText(strings.TrimSpace(stripWindowsEncoding(text)))
+		if content, ok := hosts[0].(string); ok {
+			return parseInventoryText(strings.TrimSpace(stripWindowsEncoding(content)))
 		}
 	}
 	return numberEntries(hosts), nil
@@ -34,7 +34,7 @@ func parseInventory(hosts []any) ([]inventoryEntry, error) {
 func numberEntries(hosts []any) []inventoryEntry {
 	list := make([]inventoryEntry, len(hosts))
 	for i, fields := range hosts {
-		list[i] = inventoryEntry{line: i + 1, fields: fields}
+		list[i] = inventoryEntry{position: i + 1, fields: fields}
 	}
 	return list
 }
@@ -127,7 +127,7 @@ func parseInventoryCSV(text string) ([]inventoryEntry, error) {
 			return nil, userErrorf("hosts: line %d: %v", line, err)
 		}
 		if len(fields) > 0 {
-			list = append(list, inventoryEntry{line: line, fields: fields})
+			list = append(list, inventoryEntry{position: line, fields: fields})
 		}
 	}
 }
@@ -175,9 +175,9 @@ func normalizeCSVHeader(header []string, schema map[string]*framework.FieldSchem
 
 // parseCSVRow returns the fields of one CSV row, omitting empty cells. The items of a list field
 // are separated by whitespace, commas or semicolons.
-func parseCSVRow(header, cells []string, schema map[string]*framework.FieldSchema) (map[string]any, error) {
+func parseCSVRow(header, record []string, schema map[string]*framework.FieldSchema) (map[string]any, error) {
 	fields := map[string]any{}
-	for i, cell := range cells {
+	for i, cell := range record {
 		if cell = strings.TrimSpace(cell); cell == "" {
 			continue
 		}

@@ -59,7 +59,7 @@ func newUnknownClients(f *fleetFixture) *unknownClients {
 			}
 		}
 		_, data := f.prepareLogin(tpm, loginAs(methodAllowList))
-		f.wantRequestRefused(data, attest.RuleHostUnknown)
+		f.wantRequestRejected(data, attest.RuleHostUnknown)
 		c.logins = append(c.logins, data)
 	}
 	return c
@@ -86,11 +86,11 @@ func (c *unknownClients) sendRequest(n int) {
 		_, err := f.request(logical.UpdateOperation, challengePath, data)
 		wantRefusal(f.t, err, attest.RuleRole)
 	case n%4 == 2: // a replayed login
-		f.wantRequestRefused(c.logins[n%len(c.logins)], attest.RuleFreshness)
+		f.wantRequestRejected(c.logins[n%len(c.logins)], attest.RuleFreshness)
 	case n%4 == 3: // a forged challenge
 		data := maps.Clone(c.logins[0])
 		data["challenge"] = hex.EncodeToString(binary.BigEndian.AppendUint64(nil, uint64(n)))
-		f.wantRequestRefused(data, attest.RuleChallenge)
+		f.wantRequestRejected(data, attest.RuleChallenge)
 	default: // a challenge that is never answered
 		f.mustRequest(logical.UpdateOperation, challengePath, c.requests[n/4%len(c.requests)])
 	}
@@ -140,7 +140,7 @@ func testBadProofFlood(t *testing.T, proofs int) {
 		l := loginAs(methodAllowList)
 		l.Secret = make([]byte, attest.SecretSize)
 		_, data := f.prepareLogin(tpm, l)
-		f.wantRequestRefused(data, want)
+		f.wantRequestRejected(data, want)
 	}
 	_, staleLogin := f.prepareLogin(thief, loginAs(methodAllowList))
 	request, err := thief.Request(string(methodAllowList))
@@ -155,7 +155,7 @@ func testBadProofFlood(t *testing.T, proofs int) {
 		default: // a quote made for another challenge
 			data := maps.Clone(staleLogin)
 			data["challenge"] = f.mustRequest(logical.UpdateOperation, challengePath, challengeData).Data["challenge"]
-			f.wantRequestRefused(data, attest.RuleEKAK)
+			f.wantRequestRejected(data, attest.RuleEKAK)
 		}
 		if n == proofs/2 {
 			f.mustLogin(host, loginAs(methodAllowList))
@@ -268,16 +268,16 @@ func TestEKCacheIsBounded(t *testing.T) {
 	f := newTxFleetFixture(t)
 	f.backend.ekCache.entries.Resize(64) // smaller than the real 16384, to keep the test fast
 	tpm := f.newTPM()
-	var junk [][]byte
+	var unrelatedCAs [][]byte
 	for range 8 {
 		other, err := attacker.NewVendor(attacker.P256)
 		must.OK(t, err)
-		junk = append(junk, other.Certificate.Raw)
+		unrelatedCAs = append(unrelatedCAs, other.Certificate.Raw)
 	}
 	der := tpm.EKCertificate
 	for i := range 256 {
 		tpm.EKCertificate = append(slices.Clone(der), byte(i), 0xff) // trailing padding, as in an NV index
-		tpm.Intermediates = [][]byte{junk[i%8], junk[i/8%8], junk[i/64%8]}
+		tpm.Intermediates = [][]byte{unrelatedCAs[i%8], unrelatedCAs[i/8%8], unrelatedCAs[i/64%8]}
 		if got := f.challengeRefusal(tpm); got != "" {
 			t.Fatalf("refused: %s", got)
 		}

@@ -92,7 +92,7 @@ func TestTokenIsBoundToClientAddress(t *testing.T) {
 	wantRefusal(t, err, attest.RuleInternal)
 }
 
-func TestRenewIsRefused(t *testing.T) {
+func TestRenewIsRejected(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	auth := f.mustLogin(f.spireTPM, "keylime")
 	resp, err := f.backend.HandleRequest(t.Context(), &logical.Request{Operation: logical.RenewOperation, Auth: auth, Storage: f.storage})
@@ -103,7 +103,7 @@ func TestRenewIsRefused(t *testing.T) {
 }
 
 // Each case changes one field of a valid challenge request.
-func TestInvalidChallengeRequestIsRefused(t *testing.T) {
+func TestInvalidChallengeRequestIsRejected(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	good := f.spireTPM.Request("keylime")
 	expired := f.vendor.Certify(t, f.spireTPM.EK.Public(), func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) })
@@ -150,7 +150,7 @@ func TestInvalidChallengeRequestIsRefused(t *testing.T) {
 	}
 }
 
-func TestChallengeIsRefusedAfterRootIsRemoved(t *testing.T) {
+func TestChallengeIsRejectedAfterRootIsRemoved(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.mustChallenge(f.spireTPM, "keylime")
 	f.write("config", map[string]any{"virtual_roots": ""})
@@ -162,7 +162,7 @@ func TestChallengeIsRefusedAfterRootIsRemoved(t *testing.T) {
 
 // Each case changes one field of a valid login. mutateQuote runs before the quote is signed.
 // Package verify has more detailed cases.
-func TestInvalidLoginIsRefused(t *testing.T) {
+func TestInvalidLoginIsRejected(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	for _, tc := range []struct {
 		name          string
@@ -221,7 +221,7 @@ func TestInvalidLoginIsRefused(t *testing.T) {
 	}
 }
 
-func TestWrongAudienceIsRefused(t *testing.T) {
+func TestWrongAudienceIsRejected(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	// Simulate a relay attack: the host was tricked into proving itself to another server, which
 	// forwards the proof.
@@ -229,7 +229,7 @@ func TestWrongAudienceIsRefused(t *testing.T) {
 	_, err := f.login(m)
 	wantRefusal(t, err, attest.RuleAudience)
 	f.write("config", map[string]any{"audiences": []string{}})
-	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleAudience)
+	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleAudience)
 }
 
 // Only the host records determine which TPM may log in with which role.
@@ -238,20 +238,20 @@ func TestLoginRequiresHostRecordWithRole(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newLoginFixture(t, s)
 			f.write("role/strong", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0"})
-			f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleHostUnknown)
-			f.wantLoginRefused(f.spireTPM, "strong", attest.RuleRole)
+			f.wantLoginRejected(f.otherTPM, "keylime", attest.RuleHostUnknown)
+			f.wantLoginRejected(f.spireTPM, "strong", attest.RuleRole)
 
 			f.write("host/auth", map[string]any{"tpm_ids": []string{f.tpmID(f.otherTPM)}, "roles": "strong"})
 			f.mustLogin(f.otherTPM, "strong")
-			f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleRole)
+			f.wantLoginRejected(f.otherTPM, "keylime", attest.RuleRole)
 
 			f.mustRequest(logical.DeleteOperation, "host/auth", nil)
-			f.wantLoginRefused(f.otherTPM, "strong", attest.RuleHostDisabled)
+			f.wantLoginRejected(f.otherTPM, "strong", attest.RuleHostDisabled)
 
 			f.deleteTombstone(f.otherTPM)
-			f.wantLoginRefused(f.otherTPM, "strong", attest.RuleHostUnknown)
+			f.wantLoginRejected(f.otherTPM, "strong", attest.RuleHostUnknown)
 			f.write("host/auth", map[string]any{"tpm_ids": []string{f.tpmID(f.otherTPM)}})
-			f.wantLoginRefused(f.otherTPM, "strong", attest.RuleRole)
+			f.wantLoginRejected(f.otherTPM, "strong", attest.RuleRole)
 		})
 	}
 }
@@ -260,20 +260,20 @@ func TestReservedTPMDoesNotLogIn(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	f.write("host/spire", map[string]any{"tpm_ids": []string{f.tpmID(f.spireTPM), f.tpmID(f.otherTPM)}})
 	f.mustLogin(f.spireTPM, "keylime")
-	f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleTPMTaken)
+	f.wantLoginRejected(f.otherTPM, "keylime", attest.RuleTPMTaken)
 }
 
 // This simulates one TPM with two EKs: the second EK presents the AK that is pinned to the first.
-func TestAKPinnedToAnotherTPMIsRefused(t *testing.T) {
+func TestAKPinnedToAnotherTPMIsRejected(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
 			f := newLoginFixture(t, s)
 			f.mustLogin(f.spireTPM, "keylime")
 			f.write("host/auth", map[string]any{"tpm_ids": f.tpmID(f.otherTPM), "roles": "keylime"})
 			f.otherTPM.StealAK(f.spireTPM)
-			f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleTPMTaken)
+			f.wantLoginRejected(f.otherTPM, "keylime", attest.RuleTPMTaken)
 			f.mustRequest(logical.DeleteOperation, "host/spire", nil)
-			f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleTPMTaken) // the tombstone still holds the AK
+			f.wantLoginRejected(f.otherTPM, "keylime", attest.RuleTPMTaken) // the tombstone still holds the AK
 			f.deleteTombstone(f.spireTPM)
 			f.mustLogin(f.otherTPM, "keylime")
 		})
@@ -348,7 +348,7 @@ func TestLoginEnforcesHostPCRDigests(t *testing.T) {
 		t.Errorf("metadata %v", auth.Metadata)
 	}
 	f.write("host/spire", map[string]any{"pcr_digests": strings.Repeat("ab", 32)})
-	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleEventLogNeeded)
+	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleEventLogNeeded)
 	m := attest.LoginRequest{V: 1, Role: "keylime", Audience: testAudience, PCRs: make([][]byte, 4)}
 	for i := range m.PCRs {
 		m.PCRs[i] = make([]byte, 32)
@@ -362,16 +362,16 @@ func TestDanglingIndexEntryDeniesLogin(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	must.OK(t, f.storage.Delete(t.Context(), "host/spire"))
 	f.dropCache()
-	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostUnknown)
+	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleHostUnknown)
 	must.OK(t, save(t.Context(), f.storage, "host/spire", host{TPMIDs: []attest.TPMID{attest.TPMID(f.tpmID(f.otherTPM))}, Roles: []string{"keylime"}}))
 	f.dropCache()
-	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostUnknown)
+	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleHostUnknown)
 }
 
 // The host gets only the rule of a refusal. The detail goes to the log.
 func TestRefusalDetailIsOnlyLogged(t *testing.T) {
 	f := newInmemLoginFixture(t)
-	f.wantLoginRefused(f.otherTPM, "keylime", attest.RuleHostUnknown)
+	f.wantLoginRejected(f.otherTPM, "keylime", attest.RuleHostUnknown)
 	log := f.logs.String()
 	if !strings.Contains(log, `"rule":"host-unknown"`) || !strings.Contains(log, f.tpmID(f.otherTPM)) {
 		t.Errorf("log: %s", log)

@@ -265,7 +265,7 @@ func (f *loginFixture) mustLogin(tpm *provertest.Liar, role string) *logical.Aut
 
 // wantLoginRejected checks that a login is rejected with the given rule and leaves the storage
 // unchanged.
-func (f *loginFixture) wantLoginRefused(tpm *provertest.Liar, role string, want attest.Rule) {
+func (f *loginFixture) wantLoginRejected(tpm *provertest.Liar, role string, want attest.Rule) {
 	f.t.Helper()
 	before := f.snapshot()
 	c := f.mustChallenge(tpm, role)

@@ -167,7 +167,7 @@ func TestDeletingHostRemovesPin(t *testing.T) {
 			before := f.storedKeys()
 			f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 			f.deleteTombstone(f.spireTPM)
-			without := f.storedKeys()
+			keysWithoutHost := f.storedKeys()
 			f.write("host/spire", map[string]any{"tpm_ids": f.tpmID(f.spireTPM), "roles": "keylime"})
 			f.mustLogin(f.spireTPM, "keylime")
 			if len(f.storedKeys()) != len(before)+2 {
@@ -175,7 +175,7 @@ func TestDeletingHostRemovesPin(t *testing.T) {
 			}
 			f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 			f.deleteTombstone(f.spireTPM)
-			if !slices.Equal(f.storedKeys(), without) {
+			if !slices.Equal(f.storedKeys(), keysWithoutHost) {
 				t.Errorf("left behind: %v", f.storedKeys())
 			}
 		})
@@ -192,7 +192,7 @@ func TestReservingTPMIDReleasesItsPin(t *testing.T) {
 			f.otherTPM.StealAK(f.spireTPM)
 			f.write("host/spire", map[string]any{"tpm_ids": []string{f.tpmID(f.otherTPM), f.tpmID(f.spireTPM)}})
 			f.mustLogin(f.otherTPM, "keylime")
-			f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleTPMTaken)
+			f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleTPMTaken)
 		})
 	}
 }

@@ -23,12 +23,12 @@ func (m *testMount) writeFleet(revision int, data map[string]any) int {
 
 // wantFleetConflict checks that a write with the given revision is rejected, and that the error
 // contains each of the substrings.
-func (m *testMount) wantFleetConflict(revision any, text ...string) {
+func (m *testMount) wantFleetConflict(revision any, substrings ...string) {
 	m.t.Helper()
 	msg := m.wantUserError(logical.UpdateOperation, fleetKey, map[string]any{"revision": revision, "busy": "1m"})
-	for _, word := range text {
-		if !strings.Contains(msg, word) {
-			m.t.Errorf("an operator hears %q, without %q", msg, word)
+	for _, substr := range substrings {
+		if !strings.Contains(msg, substr) {
+			m.t.Errorf("an operator hears %q, without %q", msg, substr)
 		}
 	}
 }

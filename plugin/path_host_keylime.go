@@ -35,18 +35,18 @@ func (b *backend) pathHostKeylime() *framework.Path {
 }
 
 func (b *backend) writeKeylimeSettings(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	newSettings := &keylimestate.Settings{
+	settings := &keylimestate.Settings{
 		Policy:        d.Get("policy").(string),
 		Address:       d.Get("address").(string),
 		Reset:         d.Get("reset").(bool),
 		ReplacePolicy: d.Get("replace_policy").(bool),
 	}
-	if err := newSettings.Check(); err != nil {
+	if err := settings.Check(); err != nil {
 		return writeResponse(userError(err.Error()))
 	}
 	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *keylimestate.Record) {
-		newSettings.Revision = nextRevision(record, b.wallClock())
-		record.Settings = newSettings
+		settings.Revision = nextRevision(record, b.wallClock())
+		record.Settings = settings
 	})
 }
 

@@ -104,7 +104,7 @@ func (b *backend) planEntry(ctx context.Context, s logical.Storage, plan *import
 	}
 	d := &framework.FieldData{Raw: raw, Schema: hostFields()}
 	if invalid := validateEntry(raw, d); invalid != nil {
-		plan.rejected[fmt.Sprintf("line %d", entry.line)] = invalid.Error()
+		plan.rejected[fmt.Sprintf("line %d", entry.position)] = invalid.Error()
 		return nil //nolint:nilerr // an operator's mistake: it stands in the plan
 	}
 	p := plannedHost{name: d.Get("name").(string), fields: d}

@@ -86,8 +86,8 @@ func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		f.reportKeylime(t, keylimestate.Report{Removed: []string{"a2", "a4"}})
-		if left := f.readKeylime(t).Removals; len(left) > 0 {
-			t.Errorf("removals left: %v", left)
+		if remaining := f.readKeylime(t).Removals; len(remaining) > 0 {
+			t.Errorf("removals left: %v", remaining)
 		}
 	})
 }

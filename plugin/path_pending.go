@@ -170,7 +170,7 @@ func (b *backend) denyPending(ctx context.Context, req *logical.Request, d *fram
 		if err := tx.Delete(ctx, pendingPrefix+string(id)); err != nil {
 			return err
 		}
-		return b.tombstoneDenied(ctx, tx, id, p.AKName)
+		return b.createDenialTombstone(ctx, tx, id, p.AKName)
 	}))
 }
 

@@ -101,12 +101,12 @@ func (b *backend) callerTPMID(req *logical.Request) (attest.TPMID, error) {
 // loadHostByTPMID returns the name and record of the host that lists id, as its primary or a
 // reserved ID. The record is nil if there is no such host.
 func loadHostByTPMID(ctx context.Context, s logical.Storage, id attest.TPMID) (string, *host, error) {
-	o, err := load[hostRef](ctx, s, tpmPrefix+string(id))
-	if err != nil || o == nil {
+	ref, err := load[hostRef](ctx, s, tpmPrefix+string(id))
+	if err != nil || ref == nil {
 		return "", nil, err
 	}
-	h, err := load[host](ctx, s, hostPrefix+o.Host)
-	return o.Host, h, err
+	h, err := load[host](ctx, s, hostPrefix+ref.Host)
+	return ref.Host, h, err
 }
 
 func (r quarantineRequest) apply(ctx context.Context, s logical.Storage) (result quarantine.Answer, err error) {

@@ -56,7 +56,7 @@ func TestHostCanQuarantineAnotherHost(t *testing.T) {
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		now := setUpControllerFleet(t, f)
 		f.wantQuarantineOutcome(tpmIDOf(t, tpm), "quarantined auth")
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 		f.write("host/auth/quarantine", nil)
 		f.write("host/auth", map[string]any{"roles": "allow-list"})
 		f.wantStateChange("auth", "quarantined by h1: invalid quote")

@@ -46,7 +46,7 @@ func TestPendingTPMIsQueuedOnce(t *testing.T) {
 		before := f.snapshot()
 		now = now.Add(time.Hour)
 		l.WantedName = "auth"
-		f.wantLoginRefused(tpm, l, attest.RulePending)
+		f.wantLoginRejected(tpm, l, attest.RulePending)
 		f.wantStorageUnchanged(before)
 
 		sum, _ := f.certificateHashes(tpm.EKCertificate)
@@ -85,20 +85,20 @@ func TestPendingQueueRequiresFullProof(t *testing.T) {
 		mutate(&l)
 		return l
 	}
-	f.wantLoginRefused(tpm, mutatedLogin(func(l *attacker.Login) { l.Secret = make([]byte, attest.SecretSize) }), attest.RuleEKAK)
-	f.wantLoginRefused(tpm, mutatedLogin(func(l *attacker.Login) { l.Sign = f.newTPM().AK.Sign }), attest.RuleSignature)
-	f.wantLoginRefused(tpm, mutatedLogin(func(l *attacker.Login) { l.Audience = "https://other:8200||auth/tpm" }), attest.RuleAudience)
-	f.wantLoginRefused(tpm, mutatedLogin(func(l *attacker.Login) { l.Role = "hardware" }), attest.RuleEKCertificate)
-	f.wantLoginRefused(tpm.Bare(), loginAs(methodPending), attest.RuleEKCertificate)
+	f.wantLoginRejected(tpm, mutatedLogin(func(l *attacker.Login) { l.Secret = make([]byte, attest.SecretSize) }), attest.RuleEKAK)
+	f.wantLoginRejected(tpm, mutatedLogin(func(l *attacker.Login) { l.Sign = f.newTPM().AK.Sign }), attest.RuleSignature)
+	f.wantLoginRejected(tpm, mutatedLogin(func(l *attacker.Login) { l.Audience = "https://other:8200||auth/tpm" }), attest.RuleAudience)
+	f.wantLoginRejected(tpm, mutatedLogin(func(l *attacker.Login) { l.Role = "hardware" }), attest.RuleEKCertificate)
+	f.wantLoginRejected(tpm.Bare(), loginAs(methodPending), attest.RuleEKCertificate)
 	for _, name := range []string{"spire\x1b[2J", "spire.client", "../spire", "root", "SPIRE"} {
 		l := loginAs(methodPending)
 		l.WantedName = name
-		f.wantLoginRefused(tpm, l, attest.RuleSyntax)
+		f.wantLoginRejected(tpm, l, attest.RuleSyntax)
 	}
 	// A TPM that is already enrolled with its other EK is not queued either.
 	f.enrol("spire", tpm)
 	f.mustLogin(tpm, loginAs(methodAllowList))
-	f.wantLoginRefused(f.withOtherEK(tpm), loginAs(methodPending), attest.RuleTPMTaken)
+	f.wantLoginRejected(f.withOtherEK(tpm), loginAs(methodPending), attest.RuleTPMTaken)
 }
 
 // Certificate fields are shown as printable ASCII, even if the issuing CA is malicious.
@@ -127,12 +127,12 @@ func TestPendingLimit(t *testing.T) {
 		first, second, third := f.newTPM(), f.newTPM(), f.newTPM()
 		f.wantPending(first, loginAs(methodPending))
 		f.wantPending(second, loginAs(methodPending))
-		f.wantLoginRefused(third, loginAs(methodPending), attest.RulePending)
-		f.wantLoginRefused(first, loginAs(methodPending), attest.RulePending)
+		f.wantLoginRejected(third, loginAs(methodPending), attest.RulePending)
+		f.wantLoginRejected(first, loginAs(methodPending), attest.RulePending)
 		f.write(pendingPrefix+tpmIDOf(t, first)+"/approve", map[string]any{"name": "spire", "roles": "pending"})
 		f.wantPending(third, loginAs(methodPending))
 		f.write("config", map[string]any{"pending_limit": 0})
-		f.wantLoginRefused(f.newTPM(), loginAs(methodPending), attest.RulePending)
+		f.wantLoginRejected(f.newTPM(), loginAs(methodPending), attest.RulePending)
 	})
 }
 
@@ -251,7 +251,7 @@ func TestDeniedTPMIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 		f.wantPending(tpm, l)
 		f.write(pendingPrefix+id+"/deny", nil)
 		for _, l := range []attacker.Login{loginAs(methodAllowList), loginAs(methodTicket), loginAs(methodPending), loginWithTicket(f.issueAnyTPMTicket("auth"))} {
-			f.wantLoginRefused(tpm, l, attest.RuleHostDisabled)
+			f.wantLoginRejected(tpm, l, attest.RuleHostDisabled)
 		}
 		tomb := f.read(tombstonePrefix + id)
 		if tomb["reason"] != "denied" || tomb["host"] != "" { // the name that the TPM suggested is not recorded
@@ -322,7 +322,7 @@ func TestAttackerChallengeDoesNotPreventQueuing(t *testing.T) {
 			_, data := f.prepareLogin(tpm, loginAs(methodPending))
 			_, err = other.Challenge(t.Context(), attacker.Handler(f.serve), string(methodPending))
 			must.OK(t, err)
-			f.wantRequestRefused(data, attest.RulePending)
+			f.wantRequestRejected(data, attest.RulePending)
 		}
 		if entry := f.read(pendingPrefix + tpmIDOf(t, tpm)); entry["role"] != "pending" {
 			t.Errorf("entry is %v", entry)
@@ -334,10 +334,10 @@ func TestTidyRemovesOldPendingEntries(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		now := time.Now().Truncate(time.Second)
 		f.backend.wallClock = func() time.Time { return now }
-		old, young := f.newTPM(), f.newTPM()
+		old, recent := f.newTPM(), f.newTPM()
 		f.wantPending(old, loginAs(methodPending))
 		now = now.Add(time.Hour)
-		f.wantPending(young, loginAs(methodPending))
+		f.wantPending(recent, loginAs(methodPending))
 		now = now.Add(maxPendingAge - time.Minute)
 		if removed := f.mustRequest(logical.UpdateOperation, "tidy", nil).Data["pending"]; removed != 1 {
 			t.Errorf("removed %v", removed)
@@ -345,11 +345,11 @@ func TestTidyRemovesOldPendingEntries(t *testing.T) {
 		if resp := f.mustRequest(logical.ReadOperation, pendingPrefix+tpmIDOf(t, old), nil); resp != nil {
 			t.Error("it waits still")
 		}
-		f.wantLoginRefused(young, loginAs(methodPending), attest.RulePending)
+		f.wantLoginRejected(recent, loginAs(methodPending), attest.RulePending)
 		now = now.Add(2 * time.Hour)
 		must.OK(t, f.backend.periodic(t.Context(), &logical.Request{Storage: f.storage}))
-		if left := f.mustRequest(logical.ListOperation, pendingPrefix, nil).Data["keys"]; left != nil {
-			t.Errorf("waiting: %v", left)
+		if remaining := f.mustRequest(logical.ListOperation, pendingPrefix, nil).Data["keys"]; remaining != nil {
+			t.Errorf("waiting: %v", remaining)
 		}
 	})
 }

@@ -46,7 +46,7 @@ func (b *backend) addToPendingQueue(ctx context.Context, rd recordReader, p proo
 	if existing != nil {
 		return nil, refusal
 	}
-	entry, err := b.newPendingTPM(p)
+	record, err := b.newPendingTPM(p)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (b *backend) addToPendingQueue(ctx context.Context, rd recordReader, p proo
 	}
 	a := &admission{isEnrolment: true}
 	a.addAuditWrite(func(ctx context.Context, s logical.Storage) error {
-		return save(ctx, s, pendingPrefix+string(id), entry)
+		return save(ctx, s, pendingPrefix+string(id), record)
 	})
 	return a, refusal
 }

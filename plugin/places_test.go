@@ -98,7 +98,7 @@ func TestLimiterDoesNotLeakSlots(t *testing.T) {
 
 // While the limiter is full, a login with an invalid challenge is rejected immediately, so that
 // large unauthenticated requests do not pile up in memory. A login with a valid challenge waits.
-func TestInvalidChallengeIsRefusedBeforeQueuing(t *testing.T) {
+func TestInvalidChallengeIsRejectedBeforeQueuing(t *testing.T) {
 	f := newInmemLoginFixture(t)
 	good := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 	f.backend.loginLimiter.free = 0

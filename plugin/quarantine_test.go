@@ -50,7 +50,7 @@ func TestQuarantineTakesEffectImmediately(t *testing.T) {
 		if lateLogins.Load() != 0 {
 			t.Errorf("%d tokens after the quarantine", lateLogins.Load())
 		}
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 	})
 }
 
@@ -101,5 +101,5 @@ func TestQuarantineWaitsForInFlightLogin(t *testing.T) {
 	if g.overtaken.Load() {
 		t.Error("the quarantine was answered while a login went on by the record before it")
 	}
-	f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+	f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 }

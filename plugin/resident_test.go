@@ -30,6 +30,6 @@ func TestRequireResident(t *testing.T) {
 	f.write("role/"+string(methodAllowList), map[string]any{"require_resident": true})
 	f.mustLogin(tpm, resident)
 	for _, l := range []attacker.Login{loginAs(methodAllowList), claimed, both} {
-		f.wantLoginRefused(tpm, l, attest.RuleKey)
+		f.wantLoginRejected(tpm, l, attest.RuleKey)
 	}
 }

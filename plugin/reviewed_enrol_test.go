@@ -44,10 +44,10 @@ func TestRoleRestrictsEKKeyTypes(t *testing.T) {
 		f.write(pendingPrefix+tpmIDOf(t, first)+"/deny", nil)
 		ticket := f.issueAnyTPMTicket("again")
 		for _, tpm := range []*attacker.TPM{other, other.Bare()} {
-			f.wantLoginRefused(tpm, loginWithTicket(ticket), attest.RuleEKCertificate)
-			f.wantLoginRefused(tpm, loginAs(methodPending), attest.RuleEKCertificate)
+			f.wantLoginRejected(tpm, loginWithTicket(ticket), attest.RuleEKCertificate)
+			f.wantLoginRejected(tpm, loginAs(methodPending), attest.RuleEKCertificate)
 			f.write("host/listed", map[string]any{"tpm_ids": tpmIDOf(t, other), "roles": allRoles, "allow_uncertified_ek": true})
-			f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleEKCertificate)
+			f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleEKCertificate)
 		}
 		// The other EK works if the role lists its type or no types, but not if the role changes
 		// during the login.
@@ -57,7 +57,7 @@ func TestRoleRestrictsEKKeyTypes(t *testing.T) {
 		f.mustLogin(other, loginAs(methodAllowList))
 		_, data := f.prepareLogin(other, loginAs(methodAllowList))
 		f.write("role/allow-list", map[string]any{"ek_key_types": "p256"})
-		f.wantRequestRefused(data, attest.RuleState)
+		f.wantRequestRejected(data, attest.RuleState)
 		f.wantUserError(logical.UpdateOperation, "role/ticket", map[string]any{"ek_key_types": "p256,p521"})
 	})
 }
@@ -68,10 +68,10 @@ func TestDeniedAKIsBlockedWithAnyEK(t *testing.T) {
 		other := f.withOtherEK(tpm)
 		f.wantPending(tpm, loginAs(methodPending))
 		f.write(pendingPrefix+tpmIDOf(t, tpm)+"/deny", nil)
-		f.wantLoginRefused(other, loginAs(methodPending), attest.RuleTPMTaken)
-		f.wantLoginRefused(other, loginWithTicket(f.issueAnyTPMTicket("again")), attest.RuleTPMTaken)
+		f.wantLoginRejected(other, loginAs(methodPending), attest.RuleTPMTaken)
+		f.wantLoginRejected(other, loginWithTicket(f.issueAnyTPMTicket("again")), attest.RuleTPMTaken)
 		f.enrol("listed", other)
-		f.wantLoginRefused(other, loginAs(methodAllowList), attest.RuleTPMTaken)
+		f.wantLoginRejected(other, loginAs(methodAllowList), attest.RuleTPMTaken)
 		ak, err := attest.ParseAK(tpm.AK.Public)
 		must.OK(t, err)
 		if name := f.read(tombstonePrefix + tpmIDOf(t, tpm))["ak_name"]; akPrefix+name.(string) != akKey(ak) {
@@ -97,7 +97,7 @@ func TestDenyKeepsAKPinnedToExistingHost(t *testing.T) {
 		f.mustLogin(other, loginAs(methodAllowList))
 		f.wantIndexesConsistent()
 		f.mustRequest(logical.DeleteOperation, tombstonePrefix+tpmIDOf(t, tpm), nil)
-		f.wantLoginRefused(tpm, loginAs(methodPending), attest.RuleTPMTaken)
+		f.wantLoginRejected(tpm, loginAs(methodPending), attest.RuleTPMTaken)
 		f.wantIndexesConsistent()
 	})
 }
@@ -124,7 +124,7 @@ func TestIssuerSerialIgnoresCAWithSameName(t *testing.T) {
 	must.OK(t, err)
 	forged.EKCertificate, err = impostor.Certify(forged.EK.Public(), func(x *x509.Certificate) { x.SerialNumber = c.SerialNumber })
 	must.OK(t, err)
-	f.wantLoginRefused(forged, loginAs(methodAllowList), attest.RuleHostUnknown)
+	f.wantLoginRejected(forged, loginAs(methodAllowList), attest.RuleHostUnknown)
 	if host := f.mustLogin(honest, loginAs(methodAllowList)); host != "spire" {
 		t.Errorf("the chip is host %s", host)
 	}
@@ -147,7 +147,7 @@ func TestApprovePendingRequiresExplicitRoles(t *testing.T) {
 			}
 		}
 		f.write(path+"/approve", map[string]any{"name": "spire", "roles": "pending"})
-		f.wantLoginRefused(tpm, attacker.Login{Role: "admin", Audience: testAudience}, attest.RuleRole)
+		f.wantLoginRejected(tpm, attacker.Login{Role: "admin", Audience: testAudience}, attest.RuleRole)
 		f.mustLogin(tpm, loginAs(methodPending))
 	})
 }
@@ -165,7 +165,7 @@ func TestDeletingHostListedByCertificateLeavesTombstone(t *testing.T) {
 			f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 			ticket := f.issueAnyTPMTicket("again")
 			for _, l := range []attacker.Login{loginAs(methodAllowList), loginAs(methodPending), loginWithTicket(ticket)} {
-				f.wantLoginRefused(tpm, l, attest.RuleHostDisabled)
+				f.wantLoginRejected(tpm, l, attest.RuleHostDisabled)
 			}
 			if msg := f.wantUserError(logical.UpdateOperation, "host/other", map[string]any{field: name}); !strings.Contains(msg, "tombstone/"+prefix+name) {
 				t.Errorf("the operator hears %q", msg)
@@ -248,7 +248,7 @@ func TestFailedHostWriteKeepsLastSeen(t *testing.T) {
 	clone := tpm.Clone()
 	clone.Counters.Clock = 0
 	f.mustLogin(tpm, loginAs(methodAllowList))
-	f.wantLoginRefused(clone, loginAs(methodAllowList), attest.RuleClone)
+	f.wantLoginRejected(clone, loginAs(methodAllowList), attest.RuleClone)
 	f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 }
 

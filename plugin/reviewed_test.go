@@ -81,7 +81,7 @@ func TestQuarantineAppliesAfterClientCancels(t *testing.T) {
 	close(s.release)
 	must.OK(t, <-done)
 	s.commitStarted = nil
-	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostDisabled)
+	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleHostDisabled)
 }
 
 // A write that exceeds writeTimeout may still be applied at any time. Its keys must be read from
@@ -108,7 +108,7 @@ func TestTimedOutWriteBypassesCache(t *testing.T) {
 			t.Fatal("the write never landed")
 		}
 	}
-	f.wantLoginRefused(f.spireTPM, "keylime", attest.RuleHostDisabled)
+	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleHostDisabled)
 }
 
 // loginWithCounters answers a challenge with the given TPM clock and reset count.
@@ -123,13 +123,13 @@ func (f *loginFixture) loginWithCounters(c attest.Challenge, clock uint64, reset
 // of its logins overlap. Its lower clock must be tolerated only once.
 func TestOverlapExcusesOlderClockOnlyOnce(t *testing.T) {
 	f := newInmemLoginFixture(t)
-	step := func() { f.clock.Add(int64(time.Second)) }
+	advanceClock := func() { f.clock.Add(int64(time.Second)) }
 	early := f.mustChallenge(f.spireTPM, "keylime")
-	step()
+	advanceClock()
 	must.OK(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 100_000, 3))
-	step()
+	advanceClock()
 	next := f.mustChallenge(f.spireTPM, "keylime")
-	step()
+	advanceClock()
 	must.OK(t, f.loginWithCounters(early, 1_000, 3))
 	wantRefusal(t, f.loginWithCounters(next, 2_000, 3), attest.RuleClone)
 }

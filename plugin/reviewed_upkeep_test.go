@@ -37,7 +37,7 @@ func TestSpentTicketRetention(t *testing.T) {
 		}
 		now = now.Add(25 * time.Hour)
 		wantTidied(1)
-		f.wantLoginRefused(f.newTPM(), loginWithTicket(unspent), attest.RuleTicket)
+		f.wantLoginRejected(f.newTPM(), loginWithTicket(unspent), attest.RuleTicket)
 		if n := f.alarmCount(attest.RuleTicket); n != 0 {
 			t.Errorf("%d alarms", n)
 		}
@@ -103,8 +103,8 @@ func TestInventoryRevalidatesBeforeWriting(t *testing.T) {
 		f.importHosts(false, inventoryLine{"name": "spire", "tpm_ids": sequentialTPMID(1), "roles": "allow-list"})
 		makePlan := func(lines ...map[string]any) *importPlan {
 			plan := newImportPlan()
-			for i, l := range lines {
-				must.OK(t, f.backend.planEntry(t.Context(), f.storage, plan, inventoryEntry{i + 1, l}))
+			for i, line := range lines {
+				must.OK(t, f.backend.planEntry(t.Context(), f.storage, plan, inventoryEntry{i + 1, line}))
 			}
 			return plan
 		}

@@ -95,7 +95,7 @@ func TestLastSeenSurvivesCleanFailover(t *testing.T) {
 		killed.mustLogin(old, loginAs(methodAllowList)) // without a flush, the lower clock goes unnoticed
 		f.backend.Cleanup(t.Context())
 		next := f.newProcess()
-		next.wantLoginRefused(old, loginAs(methodAllowList), attest.RuleClone)
+		next.wantLoginRejected(old, loginAs(methodAllowList), attest.RuleClone)
 		next.mustLogin(tpm, loginAs(methodAllowList))
 	})
 }

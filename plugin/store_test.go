@@ -94,24 +94,24 @@ func (f *fleetFixture) wantIndexes(hostByIndexKey, tpmByAKKey map[string]string)
 		prefix, id, _ := strings.Cut(key, "/")
 		switch prefix + "/" {
 		case tpmPrefix, certPrefix, serialPrefix:
-			o, err := load[hostRef](f.t.Context(), f.storage, key)
+			ref, err := load[hostRef](f.t.Context(), f.storage, key)
 			must.OK(f.t, err)
-			if hostByIndexKey[key] != o.Host {
-				f.t.Errorf("%s says %s, the records say %q", key, o.Host, hostByIndexKey[key])
+			if hostByIndexKey[key] != ref.Host {
+				f.t.Errorf("%s says %s, the records say %q", key, ref.Host, hostByIndexKey[key])
 			}
 			delete(hostByIndexKey, key)
 		case akPrefix:
-			o, err := load[tpmRef](f.t.Context(), f.storage, key)
+			ref, err := load[tpmRef](f.t.Context(), f.storage, key)
 			must.OK(f.t, err)
-			if tpmByAKKey[key] != string(o.TPMID) {
-				f.t.Errorf("%s says %s, the pins say %q", key, o.TPMID, tpmByAKKey[key])
+			if tpmByAKKey[key] != string(ref.TPMID) {
+				f.t.Errorf("%s says %s, the pins say %q", key, ref.TPMID, tpmByAKKey[key])
 			}
 			delete(tpmByAKKey, key)
 		case approvalPrefix:
 			a, err := load[approval](f.t.Context(), f.storage, key)
 			must.OK(f.t, err)
-			if o, err := load[hostRef](f.t.Context(), f.storage, codeKey(a.Code)); err != nil || o == nil || o.Host != id {
-				f.t.Errorf("%s has %s, which the index says is %v's", key, a.Code, o)
+			if ref, err := load[hostRef](f.t.Context(), f.storage, codeKey(a.Code)); err != nil || ref == nil || ref.Host != id {
+				f.t.Errorf("%s has %s, which the index says is %v's", key, a.Code, ref)
 			}
 		case tombstonePrefix, pendingPrefix:
 			for indexKey, host := range hosts {
@@ -373,7 +373,7 @@ func TestRecordsAreCachedUntilInvalidated(t *testing.T) {
 	h.State = hostQuarantined
 	must.OK(t, save(t.Context(), f.storage, hostPrefix+"spire", h))
 	f.backend.InvalidateKey(t.Context(), hostPrefix+"spire")
-	f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
+	f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !slices.Contains(s.keys, hostPrefix+"spire") {

@@ -156,7 +156,7 @@ func TestTicketIsSingleUse(t *testing.T) {
 		if n := f.alarmCount(attest.RuleTicket); n != 0 {
 			t.Errorf("%d alarms about an honest host", n)
 		}
-		f.wantLoginRefused(thief, loginWithTicket(secret), attest.RuleTicket)
+		f.wantLoginRejected(thief, loginWithTicket(secret), attest.RuleTicket)
 		if n := f.alarmCount(attest.RuleTicket); n != 1 {
 			t.Errorf("%d alarms about a thief", n)
 		}
@@ -164,22 +164,22 @@ func TestTicketIsSingleUse(t *testing.T) {
 }
 
 // An enrolled host that presents another TPM's ticket is treated like any other thief.
-func TestTicketReusedByExistingHostIsRefused(t *testing.T) {
+func TestTicketReusedByExistingHostIsRejected(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		host, other := f.newTPM(), f.newTPM()
 		f.write("host/auth", map[string]any{"tpm_ids": tpmIDOf(t, host), "roles": "ticket"})
 		spent := f.issueAnyTPMTicket("spire")
 		f.mustLogin(other, loginWithTicket(spent))
-		f.wantLoginRefused(host, loginWithTicket(spent), attest.RuleTicket)
+		f.wantLoginRejected(host, loginWithTicket(spent), attest.RuleTicket)
 		if n := f.alarmCount(attest.RuleTicket); n != 1 {
 			t.Errorf("%d alarms about a spent ticket", n)
 		}
 		bound := f.issueTicket(map[string]any{"host": "third", "role": "ticket", "tpm_id": tpmIDOf(t, f.newTPM())})
-		f.wantLoginRefused(host, loginWithTicket(bound), attest.RuleTicket)
+		f.wantLoginRejected(host, loginWithTicket(bound), attest.RuleTicket)
 		if n := f.alarmCount(attest.RuleTicket); n != 2 {
 			t.Errorf("%d alarms after a ticket of another TPM", n)
 		}
-		f.wantLoginRefused(host, loginWithTicket(make(attest.Ticket, attest.TicketSize)), attest.RuleTicket)
+		f.wantLoginRejected(host, loginWithTicket(make(attest.Ticket, attest.TicketSize)), attest.RuleTicket)
 	})
 }
 
@@ -189,10 +189,10 @@ func TestTicketNeverChangesExistingHost(t *testing.T) {
 		tpm := f.newTPM()
 		named, unnamed := f.issueAnyTPMTicket("spire"), f.issueAnyTPMTicket("third")
 		f.write("host/spire", map[string]any{"tpm_ids": tpmIDOf(t, tpm), "roles": "ticket"})
-		f.wantLoginRefused(tpm, loginWithTicket(named), attest.RuleTicket)
-		f.wantLoginRefused(tpm, loginWithTicket(unnamed), attest.RuleTicket)
+		f.wantLoginRejected(tpm, loginWithTicket(named), attest.RuleTicket)
+		f.wantLoginRejected(tpm, loginWithTicket(unnamed), attest.RuleTicket)
 		f.mustLogin(tpm, loginAs(methodTicket))
-		f.wantLoginRefused(f.newTPM(), loginWithTicket(named), attest.RuleNameTaken)
+		f.wantLoginRejected(f.newTPM(), loginWithTicket(named), attest.RuleNameTaken)
 		if spent := f.ticketRecord(named); spent["spent_by"] != "" {
 			t.Errorf("ticket is %v", spent)
 		}
@@ -200,18 +200,18 @@ func TestTicketNeverChangesExistingHost(t *testing.T) {
 		listed := f.newTPM()
 		sum, _ := f.certificateHashes(listed.EKCertificate)
 		f.write("host/listed", map[string]any{"ek_certificate_sha256": sum, "roles": "ticket"})
-		f.wantLoginRefused(listed, loginWithTicket(unnamed), attest.RuleTicket)
+		f.wantLoginRejected(listed, loginWithTicket(unnamed), attest.RuleTicket)
 		if host := f.mustLogin(listed, loginAs(methodTicket)); host != "listed" {
 			t.Errorf("it is host %s", host)
 		}
 	})
 }
 
-func TestTicketBoundToTPMRefusesOtherTPMs(t *testing.T) {
+func TestTicketBoundToTPMRejectsOtherTPMs(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
 		secret := f.issueTicket(map[string]any{"host": "spire", "role": "ticket", "tpm_id": tpmIDOf(t, tpm)})
-		f.wantLoginRefused(f.newTPM(), loginWithTicket(secret), attest.RuleTicket)
+		f.wantLoginRejected(f.newTPM(), loginWithTicket(secret), attest.RuleTicket)
 		if n := f.alarmCount(attest.RuleTicket); n != 1 {
 			t.Errorf("%d alarms about a stolen ticket", n)
 		}
@@ -219,7 +219,7 @@ func TestTicketBoundToTPMRefusesOtherTPMs(t *testing.T) {
 	})
 }
 
-func TestInvalidTicketIsRefused(t *testing.T) {
+func TestInvalidTicketIsRejected(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		now := time.Now()
 		f.backend.wallClock = func() time.Time { return now }
@@ -227,24 +227,24 @@ func TestInvalidTicketIsRefused(t *testing.T) {
 		tpm := f.newTPM()
 		secret := f.issueTicket(map[string]any{"host": "spire", "role": "ticket", "roles": "ticket,other", "any_tpm": true, "ttl": "10m"})
 
-		f.wantLoginRefused(tpm, loginWithTicket(make(attest.Ticket, attest.TicketSize)), attest.RuleTicket)
-		wrong := loginWithTicket(secret)
-		wrong.Role = "other"
-		f.wantLoginRefused(tpm, wrong, attest.RuleTicket)
+		f.wantLoginRejected(tpm, loginWithTicket(make(attest.Ticket, attest.TicketSize)), attest.RuleTicket)
+		wrongRole := loginWithTicket(secret)
+		wrongRole.Role = "other"
+		f.wantLoginRejected(tpm, wrongRole, attest.RuleTicket)
 		// A role with another enrolment method ignores the ticket.
-		wrong.Role = string(methodAllowList)
-		f.wantLoginRefused(tpm, wrong, attest.RuleHostUnknown)
+		wrongRole.Role = string(methodAllowList)
+		f.wantLoginRejected(tpm, wrongRole, attest.RuleHostUnknown)
 
 		now = now.Add(10*time.Minute + time.Second)
-		f.wantLoginRefused(tpm, loginWithTicket(secret), attest.RuleTicket)
+		f.wantLoginRejected(tpm, loginWithTicket(secret), attest.RuleTicket)
 		if removed := f.mustRequest(logical.UpdateOperation, "tidy", nil).Data["tickets"]; removed != 1 {
 			t.Errorf("tidy removed %v tickets", removed)
 		}
-		f.wantLoginRefused(tpm, loginWithTicket(secret), attest.RuleTicket)
+		f.wantLoginRejected(tpm, loginWithTicket(secret), attest.RuleTicket)
 
 		deleted := f.issueAnyTPMTicket("spire")
 		f.mustRequest(logical.DeleteOperation, ticketKey(deleted), nil)
-		f.wantLoginRefused(tpm, loginWithTicket(deleted), attest.RuleTicket)
+		f.wantLoginRejected(tpm, loginWithTicket(deleted), attest.RuleTicket)
 	})
 }
 
@@ -261,12 +261,12 @@ func TestTicketIsBoundToQuote(t *testing.T) {
 	} {
 		t.Run(name, func(*testing.T) {
 			l.Role, l.Audience = string(methodTicket), testAudience
-			f.wantLoginRefused(tpm, l, attest.RuleEKAK) // on activation, a wrong binding is reported as ek-ak
+			f.wantLoginRejected(tpm, l, attest.RuleEKAK) // on activation, a wrong binding is reported as ek-ak
 		})
 	}
 	for name, size := range map[string]int{"too short": attest.TicketSize - 1, "too long": attest.TicketSize + 1} {
 		t.Run(name, func(*testing.T) {
-			f.wantLoginRefused(tpm, loginWithTicket(make(attest.Ticket, size)), attest.RuleSyntax)
+			f.wantLoginRejected(tpm, loginWithTicket(make(attest.Ticket, size)), attest.RuleSyntax)
 		})
 	}
 	f.mustLogin(tpm, loginWithTicket(secret))
@@ -274,15 +274,15 @@ func TestTicketIsBoundToQuote(t *testing.T) {
 
 // A TPM that is already enrolled cannot redeem a ticket with another of its EKs, because its AK is
 // pinned.
-func TestTicketRefusesEnrolledTPMWithOtherEK(t *testing.T) {
+func TestTicketRejectsEnrolledTPMWithOtherEK(t *testing.T) {
 	forEachStorage(t, func(_ *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
 		f.enrol("spire", tpm)
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		secret := f.issueAnyTPMTicket("third")
-		f.wantLoginRefused(f.withOtherEK(tpm), loginWithTicket(secret), attest.RuleTPMTaken)
+		f.wantLoginRejected(f.withOtherEK(tpm), loginWithTicket(secret), attest.RuleTPMTaken)
 		f.write("host/spire/quarantine", nil)
-		f.wantLoginRefused(f.withOtherEK(tpm), loginWithTicket(secret), attest.RuleTPMTaken)
+		f.wantLoginRejected(f.withOtherEK(tpm), loginWithTicket(secret), attest.RuleTPMTaken)
 		f.mustLogin(f.newTPM(), loginWithTicket(secret))
 	})
 }
@@ -301,7 +301,7 @@ func TestTicketIsNeverLeaked(t *testing.T) {
 			must.OK(t, err)
 			outputs = append(outputs, string(resp))
 		}
-		f.wantLoginRefused(f.newTPM(), loginWithTicket(secret), attest.RuleTicket)
+		f.wantLoginRejected(f.newTPM(), loginWithTicket(secret), attest.RuleTicket)
 		statistics, err := json.Marshal(f.read("statistics"))
 		must.OK(t, err)
 		outputs = append(outputs, string(statistics), f.logs.String())

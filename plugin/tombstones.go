@@ -81,16 +81,16 @@ func (b *backend) createTombstone(ctx context.Context, tx *hostTx, indexKey, hos
 	return save(ctx, tx, tombstonePrefix+tombstoneName(indexKey), t)
 }
 
-// tombstoneDenied stores a tombstone for a pending TPM that an operator has denied. It also blocks
+// createDenialTombstone stores a tombstone for a pending TPM that an operator has denied. It also blocks
 // the AK that the TPM proved, unless that AK has been pinned to another TPM ID in the meantime.
-func (b *backend) tombstoneDenied(ctx context.Context, tx *hostTx, id attest.TPMID, akName string) error {
+func (b *backend) createDenialTombstone(ctx context.Context, tx *hostTx, id attest.TPMID, akName string) error {
 	t := tombstone{Reason: "denied", At: b.wallClock().UTC().Truncate(time.Second)}
 	if akName != "" {
-		owner, err := load[tpmRef](ctx, tx, akPrefix+akName)
+		ref, err := load[tpmRef](ctx, tx, akPrefix+akName)
 		if err != nil {
 			return err
 		}
-		if owner == nil {
+		if ref == nil {
 			t.AKName = akName
 			if err := save(ctx, tx, akPrefix+akName, tpmRef{TPMID: id}); err != nil {
 				return err

@@ -28,48 +28,48 @@ const enableSHA256Command = "tpm2_pcrallocate sha256:all+sha1:none"
 // other host.
 func TestSHA1OnlyTPMIsUnmeasuredUntilSHA256IsEnabled(t *testing.T) {
 	log := recordedLogs(t)[0]
-	m := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
-	m.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
+	f := &realBootFixture{testMount: newTestMount(t, testStorages(t)["transactional"], "mount-1"), tpm: tpmsim.Device(t, 0), dir: t.TempDir()}
+	f.write("config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
 	role := map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,1,2,3,4,5,6,7,8,9", "baselines": "fleet"}
 	maps.Copy(role, allMonitored)
-	m.write("role/boot", role)
-	must.OK(t, m.tpm.Allocate(tpm2.TPMAlgSHA1))
-	p := m.boot(log)
+	f.write("role/boot", role)
+	must.OK(t, f.tpm.Allocate(tpm2.TPMAlgSHA1))
+	p := f.boot(log)
 	_, err := p.Request(t.Context(), "boot")
 	must.OK(t, err)
-	m.write("host/spire", map[string]any{"tpm_ids": string(p.TPMID()), "roles": "boot"})
+	f.write("host/spire", map[string]any{"tpm_ids": string(p.TPMID()), "roles": "boot"})
 
-	m.mustLogin(p, bootNotChecked, false)
-	v := m.readVerdict("spire", "boot")
+	f.mustLogin(p, bootNotChecked, false)
+	v := f.readVerdict("spire", "boot")
 	if !v.Accepted || len(v.WouldRefuse) != 4 || len(v.Findings) != 4 || !v.hasCheckFinding("secure-boot", enableSHA256Command) || len(v.Moved) > 0 {
 		t.Errorf("verdict %+v", v)
 	}
-	before := m.snapshot()
-	m.mustLogin(p, bootNotChecked, false)
-	if !maps.Equal(before, m.snapshot()) {
+	before := f.snapshot()
+	f.mustLogin(p, bootNotChecked, false)
+	if !maps.Equal(before, f.snapshot()) {
 		t.Error("a login with nothing new was written")
 	}
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID}
-	if msg := m.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion); !strings.Contains(msg, enableSHA256Command) {
+	if msg := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion); !strings.Contains(msg, enableSHA256Command) {
 		t.Errorf("an operator hears %q", msg)
 	}
-	m.write("role/boot", map[string]any{"secure_boot": "enforce"})
-	_, logRequested, err := m.tryLogin(p)
+	f.write("role/boot", map[string]any{"secure_boot": "enforce"})
+	_, logRequested, err := f.tryLogin(p)
 	wantRefusal(t, err, attest.RulePCRSelection)
-	if last := m.mustRequest(logical.ReadOperation, "verdict/spire", nil).Data["last_refusal"].(map[string]any); logRequested || !strings.Contains(last["detail"].(string), enableSHA256Command) {
+	if last := f.mustRequest(logical.ReadOperation, "verdict/spire", nil).Data["last_refusal"].(map[string]any); logRequested || !strings.Contains(last["detail"].(string), enableSHA256Command) {
 		t.Errorf("asked for the log: %v; an operator hears %v", logRequested, last)
 	}
 	must.OK(t, p.Close())
 
-	m.write("role/boot", map[string]any{"secure_boot": "monitor"})
+	f.write("role/boot", map[string]any{"secure_boot": "monitor"})
 	command := exec.CommandContext(t.Context(), "sh", "-c", enableSHA256Command) // run the suggested command verbatim
-	command.Env = append(os.Environ(), "TPM2TOOLS_TCTI=swtpm:path="+m.tpm.Socket())
+	command.Env = append(os.Environ(), "TPM2TOOLS_TCTI=swtpm:path="+f.tpm.Socket())
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	must.OK(t, m.tpm.Reboot())
-	m.monitorAndPromote(log)
-	m.enforce(log)
+	must.OK(t, f.tpm.Reboot())
+	f.monitorAndPromote(log)
+	f.enforce(log)
 }
 
 // quoteNoPCRs makes the login's quote cover no PCRs, as that of a TPM without the requested bank
@@ -87,7 +87,7 @@ func quoteNoPCRs(l *attacker.Login) {
 func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 	f := newAcceptedBootFixture(t, "")
 	emptyDigest := hex.EncodeToString(hashOf(tpm2.TPMAlgSHA256, nil))
-	wantRefused := func(roleSettings, host map[string]any) {
+	wantRejected := func(roleSettings, host map[string]any) {
 		t.Helper()
 		f.setRole("boot", roleSettings)
 		f.write("host/spire", host)
@@ -101,12 +101,12 @@ func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 	for _, check := range []string{"pcr_values", "secure_boot", "secure_boot_keys", "boot_components"} {
 		roleSettings := maps.Clone(allMonitored)
 		roleSettings[check] = "enforce"
-		wantRefused(roleSettings, noDigests)
+		wantRejected(roleSettings, noDigests)
 	}
 	f.write("baseline/fleet", map[string]any{"pcr_digests": emptyDigest})
-	wantRefused(map[string]any{"pcr_values": "enforce"}, noDigests)
+	wantRejected(map[string]any{"pcr_values": "enforce"}, noDigests)
 	allOff := map[string]any{"baselines": "", "pcr_values": "off", "secure_boot": "off", "secure_boot_keys": "off", "boot_components": "off"}
-	wantRefused(allOff, map[string]any{"pcr_digests": emptyDigest})
+	wantRejected(allOff, map[string]any{"pcr_digests": emptyDigest})
 
 	f.write("host/spire", noDigests)
 	f.setRole("boot", allMonitored)
@@ -126,7 +126,7 @@ func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 }
 
 // A quote must cover either exactly the role's PCRs or no PCRs at all. Each case is neither.
-func TestMalformedEmptyQuoteIsRefused(t *testing.T) {
+func TestMalformedEmptyQuoteIsRejected(t *testing.T) {
 	f := newBootFixture(t, map[string]any{"secure_boot": "monitor"})
 	for name, mutate := range map[string]func(*attacker.Attestation){
 		"a digest of values":     func(a *attacker.Attestation) { clear(a.Selections[0].Bitmap); a.Digest = make([]byte, 32) },

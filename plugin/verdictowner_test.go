@@ -29,14 +29,14 @@ func promoteRequest(v *verdictResponse, role enrolmentMethod) map[string]any {
 
 // A thief who is rejected with a stolen ticket leaves a verdict under the ticket's host name. That
 // boot state must not be attributed to the machine that later gets the name.
-func TestVerdictOfRefusedTPMIsNotInheritedByHost(t *testing.T) {
+func TestVerdictOfRejectedTPMIsNotInheritedByHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		thief, tpm := f.newBootedTPM("evil"), f.newBootedTPM("good")
 		digest := tpm.Digest(attest.Selection{Bank: "sha256", PCRs: []int{0, 7}})
 		f.write("baseline/fleet", map[string]any{"pcr_digests": hex.EncodeToString(digest[:])})
 		f.write("role/ticket", map[string]any{"baselines": "fleet", "pcr_values": "enforce"})
 		ticket := f.issueAnyTPMTicket("spire")
-		refuseThief := func() *verdictResponse {
+		rejectThief := func() *verdictResponse {
 			f.wantRule(f.tryLogin(thief, loginWithTicket(ticket)), attest.RuleBootPolicy)
 			v := f.readVerdict("spire", "ticket")
 			if v.TPMID != tpmIDOf(t, thief) || v.Accepted {
@@ -44,7 +44,7 @@ func TestVerdictOfRefusedTPMIsNotInheritedByHost(t *testing.T) {
 			}
 			return v
 		}
-		evil := refuseThief()
+		evil := rejectThief()
 		if msg := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promoteRequest(evil, methodTicket)); !strings.Contains(msg, tpmIDOf(t, thief)) {
 			t.Errorf("an operator hears %q", msg)
 		}
@@ -56,7 +56,7 @@ func TestVerdictOfRefusedTPMIsNotInheritedByHost(t *testing.T) {
 		f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promoteRequest(evil, methodTicket))
 		f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 
-		refuseThief()
+		rejectThief()
 		f.mustLogin(tpm, loginWithTicket(ticket))
 		if v := f.readVerdict("spire", "ticket"); v.TPMID != tpmIDOf(t, tpm) || !v.Accepted {
 			t.Errorf("verdict is of %s, accepted: %v", v.TPMID, v.Accepted)

@@ -43,14 +43,14 @@ func TestRoleRequiresExactlyOneEnrolmentMethod(t *testing.T) {
 		must.OK(t, f.backend.transact(t.Context(), f.storage, func(s logical.Storage) error {
 			return save(t.Context(), s, rolePrefix+string(methodAllowList), r)
 		}))
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleRole)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleRole)
 	}
 }
 
-func TestUnknownHostIsRefused(t *testing.T) {
+func TestUnknownHostIsRejected(t *testing.T) {
 	forEachStorage(t, func(_ *testing.T, f *fleetFixture) {
-		f.wantLoginRefused(f.newTPM(), loginAs(methodAllowList), attest.RuleHostUnknown)
-		f.wantLoginRefused(f.newTPM(), loginAs(methodTicket), attest.RuleHostUnknown)
+		f.wantLoginRejected(f.newTPM(), loginAs(methodAllowList), attest.RuleHostUnknown)
+		f.wantLoginRejected(f.newTPM(), loginAs(methodTicket), attest.RuleHostUnknown)
 	})
 }
 
@@ -67,7 +67,7 @@ func TestHostListedByTPMIDCanLogIn(t *testing.T) {
 		}
 		// The host's other TPM IDs are reserved and cannot log in.
 		for _, role := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
-			f.wantLoginRefused(other, loginAs(role), attest.RuleTPMTaken)
+			f.wantLoginRejected(other, loginAs(role), attest.RuleTPMTaken)
 		}
 	})
 }
@@ -98,8 +98,8 @@ func TestHostListedByCertificateIsBoundOnFirstLogin(t *testing.T) {
 				name := map[string]string{"ek_certificate_sha256": sum, "ek_issuer_serial": serial}[field]
 				f.write("host/spire", map[string]any{field: strings.ToUpper(name), "roles": "allow-list,pending"})
 
-				f.wantLoginRefused(unlisted, loginAs(methodAllowList), attest.RuleHostUnknown)
-				f.wantLoginRefused(tpm.Bare(), loginAs(methodAllowList), attest.RuleEKCertificate)
+				f.wantLoginRejected(unlisted, loginAs(methodAllowList), attest.RuleHostUnknown)
+				f.wantLoginRejected(tpm.Bare(), loginAs(methodAllowList), attest.RuleEKCertificate)
 				if ids := f.read("host/spire")["tpm_ids"].([]attest.TPMID); len(ids) != 0 {
 					t.Fatalf("bound to %v before its first login", ids)
 				}
@@ -118,7 +118,7 @@ func TestHostListedByCertificateIsBoundOnFirstLogin(t *testing.T) {
 				must.OK(t, err)
 				tpm.EKCertificate = renewed
 				f.mustLogin(tpm, loginAs(methodAllowList))
-				f.wantLoginRefused(unlisted, loginAs(methodAllowList), attest.RuleHostUnknown)
+				f.wantLoginRejected(unlisted, loginAs(methodAllowList), attest.RuleHostUnknown)
 			})
 		})
 	}
@@ -145,7 +145,7 @@ func TestCertificateBelongsToOneHost(t *testing.T) {
 	// A record that already has a TPM ID does not get another through a certificate.
 	sum, _ = f.certificateHashes(other.EKCertificate)
 	f.write("host/spire", map[string]any{"ek_certificate_sha256": sum})
-	f.wantLoginRefused(other, loginAs(methodAllowList), attest.RuleTPMTaken)
+	f.wantLoginRejected(other, loginAs(methodAllowList), attest.RuleTPMTaken)
 }
 
 func TestConcurrentFirstLoginsBindTPMIDOnce(t *testing.T) {
@@ -176,25 +176,25 @@ func TestUncertifiedEKRequiresOptIn(t *testing.T) {
 		strict := attacker.Login{Role: "strict", Audience: testAudience}
 
 		for _, role := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
-			f.wantLoginRefused(tpm, loginAs(role), attest.RuleEKCertificate)
+			f.wantLoginRejected(tpm, loginAs(role), attest.RuleEKCertificate)
 		}
 		l := loginAs(methodTicket)
 		l.Ticket = f.issueTicket(map[string]any{"host": "spire", "role": "ticket", "tpm_id": tpmIDOf(t, tpm)})
-		f.wantLoginRefused(tpm, l, attest.RuleEKCertificate)
+		f.wantLoginRejected(tpm, l, attest.RuleEKCertificate)
 
 		f.write("host/spire", map[string]any{"tpm_ids": tpmIDOf(t, tpm), "roles": "allow-list,strict"})
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleEKCertificate)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleEKCertificate)
 		f.write("host/spire", map[string]any{"allow_uncertified_ek": true})
-		f.wantLoginRefused(tpm, strict, attest.RuleEKCertificate)
+		f.wantLoginRejected(tpm, strict, attest.RuleEKCertificate)
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		f.mustLogin(tpm, loginAs(methodAllowList))
 
 		// allow_uncertified_ek applies only to the host that has it.
 		other := f.newTPM().Bare()
 		f.enrol("auth", other)
-		f.wantLoginRefused(other, loginAs(methodAllowList), attest.RuleEKCertificate)
+		f.wantLoginRejected(other, loginAs(methodAllowList), attest.RuleEKCertificate)
 		f.write("host/spire", map[string]any{"allow_uncertified_ek": false})
-		f.wantLoginRefused(tpm, loginAs(methodAllowList), attest.RuleEKCertificate)
+		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleEKCertificate)
 	})
 }
 
