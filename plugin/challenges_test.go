@@ -368,3 +368,13 @@ func TestChallengeSealRoundTrip(t *testing.T) {
 		}
 	}
 }
+
+// Removing a vendor's root must also invalidate the challenges that were issued before.
+func TestConfigChangeInvalidatesOpenChallenges(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	f.mustLogin(f.spireTPM, "keylime")
+	c := f.mustChallenge(f.spireTPM, "keylime")
+	f.write("config", map[string]any{"virtual_roots": ""})
+	_, err := f.login(f.spireTPM.Answer(t, c, "keylime", testAudience))
+	wantRefusal(t, err, attest.RuleState)
+}

@@ -234,3 +234,30 @@ func TestUnknownLoginFieldsAreRejected(t *testing.T) {
 		t.Errorf("the log has %q", unprintable)
 	}
 }
+
+// Every list path must document the query parameters after and limit. The response schema of a role
+// must not include name, which the response lacks.
+func TestListPathsDocumentPagination(t *testing.T) {
+	f := newTxFleetFixture(t)
+	doc := f.mustRequest(logical.HelpOperation, "", nil).Data["openapi"].(*framework.OASDocument)
+	lists := 0
+	for path, item := range doc.Paths {
+		if item.Get == nil || !strings.Contains(item.Get.OperationID, "-list") {
+			continue
+		}
+		query := map[string]bool{}
+		for _, p := range item.Parameters {
+			query[p.Name] = p.In == "query"
+		}
+		if !query["after"] || !query["limit"] {
+			t.Errorf("%s has the parameters %v", path, query)
+		}
+		lists++
+	}
+	if lists < 6 {
+		t.Errorf("%d lists", lists)
+	}
+	if roleResponseFields()["name"] != nil {
+		t.Error("the answer about a role names the role")
+	}
+}

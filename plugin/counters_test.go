@@ -5,11 +5,13 @@ package plugin
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -141,4 +143,38 @@ func TestOverlappingLoginsRaiseNoAlarm(t *testing.T) {
 		f.wantLoginRejected(old, loginAs(methodAllowList), attest.RuleClone)
 		f.mustLogin(tpm, loginAs(methodAllowList))
 	})
+}
+
+// loginWithCounters answers a challenge with the given TPM clock and reset count.
+func (f *loginFixture) loginWithCounters(c attest.Challenge, clock uint64, reset uint32) error {
+	f.t.Helper()
+	m := attest.LoginRequest{V: 1, Role: "keylime", Audience: testAudience}
+	_, err := f.login(f.spireTPM.AnswerWith(f.t, c, m, func(a *provertest.Attestation) { a.Clock, a.Reset = clock, reset }))
+	return err
+}
+
+// A clone could always request its next challenge before finishing the previous login, so that all
+// of its logins overlap. Its lower clock must be tolerated only once.
+func TestOverlapExcusesOlderClockOnlyOnce(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	advanceClock := func() { f.clock.Add(int64(time.Second)) }
+	early := f.mustChallenge(f.spireTPM, "keylime")
+	advanceClock()
+	must.OK(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 100_000, 3))
+	advanceClock()
+	next := f.mustChallenge(f.spireTPM, "keylime")
+	advanceClock()
+	must.OK(t, f.loginWithCounters(early, 1_000, 3))
+	wantRefusal(t, f.loginWithCounters(next, 2_000, 3), attest.RuleClone)
+}
+
+func TestRebootDuringLoginIsNotTreatedAsClone(t *testing.T) {
+	f := newInmemLoginFixture(t)
+	must.OK(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 1_000, 3))
+	f.clock.Add(int64(time.Second))
+	old := f.mustChallenge(f.spireTPM, "keylime")
+	f.clock.Add(int64(time.Second))
+	must.OK(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 2_000, 4))
+	wantRefusal(t, f.loginWithCounters(old, 1_500, 3), attest.RuleState)
+	wantRefusal(t, f.loginWithCounters(f.mustChallenge(f.spireTPM, "keylime"), 1_600, 3), attest.RuleClone)
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -71,5 +72,39 @@ func TestBatchWriterSharesTransactionsAndIsolatesErrors(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatal("still running, for nobody")
 		}
+	}
+}
+
+// A transaction that panics, times out or fails must return an error to every waiter, without
+// crashing the process.
+func TestBatchWriterReportsFailureToAllWaiters(t *testing.T) {
+	timeoutErr := errors.Join(context.DeadlineExceeded, errInjected)
+	for name, tc := range map[string]struct {
+		fail      func() error
+		wantCalls int
+	}{
+		"panic":    {func() error { panic("disk on fire") }, 3}, // one batch, then one retry per request
+		"timeout":  {func() error { return timeoutErr }, 1},     // a timeout is not retried
+		"storage":  {func() error { return errInjected }, 3},
+		"conflict": {func() error { return errors.New("transaction commit failed") }, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			wantCalls := 0
+			w := &batchWriter{transact: func(context.Context, logical.Storage, func(logical.Storage) error) error {
+				wantCalls++
+				return tc.fail()
+			}}
+			requests := []*writeRequest{{done: make(chan error, 1)}, {done: make(chan error, 1)}}
+			w.queue, w.running = requests, true
+			w.run()
+			for _, req := range requests {
+				if err := <-req.done; err == nil || strings.Contains(err.Error(), "nil pointer") {
+					t.Errorf("waiting login hears %v", err)
+				}
+			}
+			if wantCalls != tc.wantCalls {
+				t.Errorf("%d writes, want %d", wantCalls, tc.wantCalls)
+			}
+		})
 	}
 }

@@ -4,6 +4,7 @@ package plugin
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/openbao/openbao/sdk/v2/logical"
@@ -325,4 +326,47 @@ func TestLoginIsRejectedIfPinChangedSinceChallenge(t *testing.T) {
 		f.mustLogin(clone, loginAs(methodAllowList))
 		f.wantRequestRejected(data, attest.RuleState)
 	})
+}
+
+// Deleting a host that is listed by its certificate and has never logged in blocks that certificate
+// until the tombstone is removed.
+func TestDeletingHostListedByCertificateLeavesTombstone(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		for field, prefix := range map[string]string{"ek_certificate_sha256": "certificate-", "ek_issuer_serial": "serial-"} {
+			tpm := f.newTPM()
+			sum, serial := f.certificateHashes(tpm.EKCertificate)
+			name := map[string]string{"certificate-": sum, "serial-": serial}[prefix]
+			f.write("host/spire", map[string]any{field: name, "roles": allRoles})
+			f.write("host/spire/quarantine", nil)
+			f.mustRequest(logical.DeleteOperation, "host/spire", nil)
+			ticket := f.issueAnyTPMTicket("again")
+			for _, l := range []attacker.Login{loginAs(methodAllowList), loginAs(methodPending), loginWithTicket(ticket)} {
+				f.wantLoginRejected(tpm, l, attest.RuleHostDisabled)
+			}
+			if msg := f.wantUserError(logical.UpdateOperation, "host/other", map[string]any{field: name}); !strings.Contains(msg, "tombstone/"+prefix+name) {
+				t.Errorf("the operator hears %q", msg)
+			}
+			if !strings.Contains(f.lastRefusalLogLine(), "tombstone/"+prefix+name) {
+				t.Errorf("logged: %s", f.lastRefusalLogLine())
+			}
+			tomb := f.read(tombstonePrefix + prefix + name)
+			if tomb["host"] != "spire" || tomb["reason"] != "deleted" {
+				t.Errorf("tombstone is %v", tomb)
+			}
+			f.mustRequest(logical.DeleteOperation, tombstonePrefix+prefix+name, nil)
+			f.mustLogin(tpm, loginWithTicket(ticket))
+			f.mustRequest(logical.DeleteOperation, "host/again", nil)
+		}
+	})
+}
+
+// lastRefusalLogLine returns the most recent log line about a refusal.
+func (f *fleetFixture) lastRefusalLogLine() string {
+	lines := strings.Split(f.logs.String(), "\n")
+	for _, line := range slices.Backward(lines) {
+		if strings.Contains(line, `"refused"`) {
+			return line
+		}
+	}
+	return ""
 }

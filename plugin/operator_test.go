@@ -4,6 +4,7 @@ package plugin
 
 import (
 	"fmt"
+	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestConfigReadWrite(t *testing.T) {
@@ -361,4 +363,76 @@ func TestResponseSchemas(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestRiskyWritesReturnWarnings(t *testing.T) {
+	f := newTxFleetFixture(t)
+	oldID, newID := sequentialTPMID(1), sequentialTPMID(2)
+	f.write("host/spire", map[string]any{"tpm_ids": oldID, "roles": "allow-list"})
+	f.write("host/auth", map[string]any{"tpm_ids": []string{sequentialTPMID(5), sequentialTPMID(6)}, "roles": "allow-list"})
+	f.wantPending(f.newTPM(), loginAs(methodPending))
+	for name, tc := range map[string]struct {
+		request     func() *logical.Response
+		wantWarning string
+	}{
+		"role of a host": {func() *logical.Response {
+			return f.write("host/new", map[string]any{"tpm_ids": sequentialTPMID(3), "roles": "allow-list,nope"})
+		}, "unknown roles: nope"},
+		"role of a ticket": {func() *logical.Response {
+			return f.requestWrappedTicket(map[string]any{"host": "t1", "role": "ticket", "roles": "ticket,nope", "tpm_id": sequentialTPMID(9)})
+		}, "unknown roles: nope"},
+		"any TPM": {func() *logical.Response {
+			return f.requestWrappedTicket(map[string]any{"host": "t2", "role": "ticket", "any_tpm": true})
+		}, "any_tpm"},
+		"role of an inventory": {func() *logical.Response {
+			return f.write("inventory", map[string]any{"dry_run": true, "hosts": []any{map[string]any{"name": "x", "tpm_ids": sequentialTPMID(4), "roles": "nope"}}})
+		}, "unknown roles: nope"},
+		"board of an inventory": {func() *logical.Response {
+			return f.write("inventory", map[string]any{"dry_run": true, "hosts": []any{map[string]any{"name": "spire", "tpm_ids": sequentialTPMID(8)}}})
+		}, "1 hosts log in with another TPM now; their old TPMs are blocked or reserved: spire"},
+		"given up": {func() *logical.Response {
+			return f.write("host/spire", map[string]any{"tpm_ids": newID})
+		}, "tombstone/" + oldID},
+		"reserved": {func() *logical.Response {
+			return f.write("host/auth", map[string]any{"tpm_ids": []string{sequentialTPMID(6), sequentialTPMID(5)}})
+		}, sequentialTPMID(5) + " is now a reserved TPM ID"},
+		"no baseline": {func() *logical.Response {
+			return f.write("role/boot", map[string]any{"way_in": "allow-list", "pcrs": "7", "baselines": "nope", "pcr_values": "enforce"})
+		}, "unknown baselines: nope"},
+		"restarts each second": {func() *logical.Response {
+			return f.write("role/often", map[string]any{"way_in": "allow-list", "pcrs": "7", "renew_after": 1})
+		}, "restart services that often"},
+	} {
+		resp := tc.request()
+		if resp == nil || !strings.Contains(strings.Join(resp.Warnings, "\n"), tc.wantWarning) {
+			t.Errorf("%s: %+v", name, resp)
+		}
+	}
+	f.write("role/used", map[string]any{"way_in": "allow-list", "pcrs": "7", "baselines": "fleet", "pcr_values": "enforce"})
+	f.write("baseline/fleet", map[string]any{"components": ""})
+	resp := f.mustRequest(logical.DeleteOperation, "baseline/fleet", nil)
+	if resp == nil || len(resp.Warnings) != 1 || !strings.Contains(resp.Warnings[0], "still used by roles: used") {
+		t.Errorf("baseline that is used: %+v", resp)
+	}
+	f.write("baseline/unused", map[string]any{"components": ""})
+	if resp := f.mustRequest(logical.DeleteOperation, "baseline/unused", nil); resp != nil {
+		t.Errorf("baseline that is not: %+v", resp)
+	}
+	f.wantUserError(logical.UpdateOperation, "host/spire/replace", map[string]any{"tpm_ids": newID})
+}
+
+// A duration that is out of range must be rejected, not truncated or allowed to overflow.
+func TestOutOfRangeDurationsAreRejected(t *testing.T) {
+	f := newBootFixture(t, allMonitored)
+	_, _, err := f.tryLogin(f.spireTPM, "boot")
+	must.OK(t, err)
+	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": f.readVerdict("spire", "boot").StateID}
+	for _, seconds := range []int{-1, math.MaxInt, math.MaxInt/1_000_000_000 + 1, 1 << 55, math.MinInt} {
+		promotion["ttl"] = seconds
+		f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion)
+		f.wantUserError(logical.UpdateOperation, "role/boot", map[string]any{"renew_after": seconds})
+	}
+	promotion["ttl"] = int(maxEntryTTL.Seconds())
+	f.write("baseline/fleet/promote", promotion)
+	f.write("role/boot", map[string]any{"renew_after": int(maxRenewAfter.Seconds())})
 }

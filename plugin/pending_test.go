@@ -353,3 +353,65 @@ func TestTidyRemovesOldPendingEntries(t *testing.T) {
 		}
 	})
 }
+
+func TestDeniedAKIsBlockedWithAnyEK(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		tpm := f.newTPM()
+		other := f.withOtherEK(tpm)
+		f.wantPending(tpm, loginAs(methodPending))
+		f.write(pendingPrefix+tpmIDOf(t, tpm)+"/deny", nil)
+		f.wantLoginRejected(other, loginAs(methodPending), attest.RuleTPMTaken)
+		f.wantLoginRejected(other, loginWithTicket(f.issueAnyTPMTicket("again")), attest.RuleTPMTaken)
+		f.enrol("listed", other)
+		f.wantLoginRejected(other, loginAs(methodAllowList), attest.RuleTPMTaken)
+		ak, err := attest.ParseAK(tpm.AK.Public)
+		must.OK(t, err)
+		if name := f.read(tombstonePrefix + tpmIDOf(t, tpm))["ak_name"]; akPrefix+name.(string) != akKey(ak) {
+			t.Errorf("tombstone has the AK %v", name)
+		}
+		f.wantIndexesConsistent()
+		f.mustRequest(logical.DeleteOperation, tombstonePrefix+tpmIDOf(t, tpm), nil)
+		f.mustLogin(other, loginAs(methodAllowList))
+		f.wantIndexesConsistent()
+	})
+}
+
+// Denying a pending TPM ID must not take its AK away from a host that has pinned that AK in the
+// meantime.
+func TestDenyKeepsAKPinnedToExistingHost(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		tpm := f.newTPM()
+		other := f.withOtherEK(tpm)
+		f.wantPending(tpm, loginAs(methodPending))
+		f.enrol("spire", other)
+		f.mustLogin(other, loginAs(methodAllowList))
+		f.write(pendingPrefix+tpmIDOf(t, tpm)+"/deny", nil)
+		f.mustLogin(other, loginAs(methodAllowList))
+		f.wantIndexesConsistent()
+		f.mustRequest(logical.DeleteOperation, tombstonePrefix+tpmIDOf(t, tpm), nil)
+		f.wantLoginRejected(tpm, loginAs(methodPending), attest.RuleTPMTaken)
+		f.wantIndexesConsistent()
+	})
+}
+
+// An approved host gets the roles that the operator specifies, never the role that the host
+// requested.
+func TestApprovePendingRequiresExplicitRoles(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		f.write("role/admin", map[string]any{"way_in": "pending", "ek_classes": "virtual", "pcrs": "7"})
+		tpm := f.newTPM()
+		f.wantPending(tpm, attacker.Login{Role: "admin", Audience: testAudience})
+		path := pendingPrefix + tpmIDOf(t, tpm)
+		if role := f.read(path)["role"]; role != "admin" {
+			t.Errorf("it asked for %v", role)
+		}
+		for _, data := range []map[string]any{{"name": "spire"}, {"name": "spire", "roles": ""}} {
+			if msg := f.wantUserError(logical.UpdateOperation, path+"/approve", data); !strings.Contains(msg, "admin") {
+				t.Errorf("the operator hears %q", msg)
+			}
+		}
+		f.write(path+"/approve", map[string]any{"name": "spire", "roles": "pending"})
+		f.wantLoginRejected(tpm, attacker.Login{Role: "admin", Audience: testAudience}, attest.RuleRole)
+		f.mustLogin(tpm, loginAs(methodPending))
+	})
+}

@@ -3,6 +3,7 @@
 package plugin
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/openbao/openbao/sdk/v2/logical"
+	"github.com/openbao/openbao/sdk/v2/physical/inmem"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/must"
@@ -197,4 +199,34 @@ func TestParseLastSeenIgnoresPartialEntry(t *testing.T) {
 			t.Errorf("%d bytes: %v", len(b)-1-cut, got)
 		}
 	}
+}
+
+// If the transaction fails, the in-memory last-seen entry must be kept too.
+func TestFailedHostWriteKeepsLastSeen(t *testing.T) {
+	backing, err := inmem.NewInmem(nil, nil)
+	must.OK(t, err)
+	s := &failingCommitStorage{TransactionalStorage: logical.NewLogicalStorage(backing).(logical.TransactionalStorage)}
+	f := newFleetFixture(t, s)
+	tpm := f.newEnrolledTPM("spire")
+	seen := f.lastSeen("spire")
+	s.commitErr = errors.New("disk full")
+	for path, op := range map[string]logical.Operation{
+		"host/spire": logical.DeleteOperation, "host/spire/accept-reset": logical.UpdateOperation,
+	} {
+		if _, err := f.request(op, path, nil); err == nil {
+			t.Errorf("%s succeeded", path)
+		}
+	}
+	if _, err := f.request(logical.UpdateOperation, "host/spire/replace", map[string]any{"tpm_ids": sequentialTPMID(1)}); err == nil {
+		t.Error("replace succeeded")
+	}
+	s.commitErr = nil
+	if got := f.lastSeen("spire"); got != seen || got == "" {
+		t.Errorf("last seen %q, was %q", got, seen)
+	}
+	clone := tpm.Clone()
+	clone.Counters.Clock = 0
+	f.mustLogin(tpm, loginAs(methodAllowList))
+	f.wantLoginRejected(clone, loginAs(methodAllowList), attest.RuleClone)
+	f.mustRequest(logical.DeleteOperation, "host/spire", nil)
 }

@@ -4,6 +4,7 @@ package plugin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -400,4 +401,99 @@ func (r *readTrackingStorage) ListPage(ctx context.Context, prefix, after string
 	r.keys = append(r.keys, prefix)
 	r.mu.Unlock()
 	return r.Storage.ListPage(ctx, prefix, after, limit)
+}
+
+// lateCommitStorage applies a commit even if the caller's context is canceled first, as OpenBao's
+// storage does.
+type lateCommitStorage struct {
+	logical.TransactionalStorage
+	release       chan struct{} // commits block until this is closed
+	commitStarted chan struct{} // if not nil, signaled when a commit starts
+}
+
+type lateCommitTx struct {
+	logical.Transaction
+	*lateCommitStorage
+	detached bool
+}
+
+func (l *lateCommitStorage) BeginTx(ctx context.Context) (logical.Transaction, error) {
+	tx, err := l.TransactionalStorage.BeginTx(ctx)
+	return &lateCommitTx{Transaction: tx, lateCommitStorage: l}, err
+}
+
+func (l *lateCommitTx) Rollback(ctx context.Context) error {
+	if l.detached {
+		return nil // the commit is already under way
+	}
+	return l.Transaction.Rollback(ctx)
+}
+
+func (l *lateCommitTx) Commit(ctx context.Context) error {
+	release := l.release
+	if l.commitStarted != nil {
+		l.commitStarted <- struct{}{}
+	}
+	select {
+	case <-release:
+		return l.Transaction.Commit(ctx)
+	case <-ctx.Done():
+		l.detached = true
+		go func() {
+			<-release
+			_ = l.Transaction.Commit(context.Background())
+		}()
+		return ctx.Err()
+	}
+}
+
+// The quarantine must take effect even if the operator's client cancels the request during the
+// commit. The cache must not keep the old record.
+func TestQuarantineAppliesAfterClientCancels(t *testing.T) {
+	s := &lateCommitStorage{TransactionalStorage: testStorages(t)["transactional"].(logical.TransactionalStorage), release: make(chan struct{})}
+	close(s.release)
+	f := newLoginFixture(t, s)
+	f.mustLogin(f.spireTPM, "keylime")
+	s.release, s.commitStarted = make(chan struct{}), make(chan struct{})
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error)
+	go func() {
+		_, err := f.backend.HandleRequest(ctx, &logical.Request{
+			Operation: logical.UpdateOperation, Path: "host/spire/quarantine", Storage: s,
+		})
+		done <- err
+	}()
+	<-s.commitStarted
+	cancel()
+	close(s.release)
+	must.OK(t, <-done)
+	s.commitStarted = nil
+	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleHostDisabled)
+}
+
+// A write that exceeds writeTimeout may still be applied at any time. Its keys must be read from
+// storage until a later write to them has finished.
+func TestTimedOutWriteBypassesCache(t *testing.T) {
+	s := &lateCommitStorage{TransactionalStorage: testStorages(t)["transactional"].(logical.TransactionalStorage), release: make(chan struct{})}
+	close(s.release)
+	f := newLoginFixture(t, s)
+	f.mustLogin(f.spireTPM, "keylime")
+	s.release = make(chan struct{})
+	f.backend.writeTimeout = time.Millisecond
+	if _, err := f.request(logical.UpdateOperation, "host/spire/quarantine", nil); !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("got %v", err)
+	}
+	f.mustLogin(f.spireTPM, "keylime") // the quarantine has been neither applied nor confirmed
+	close(s.release)
+	for deadline := time.Now().Add(time.Minute); ; {
+		h, err := load[host](t.Context(), s, hostPrefix+"spire")
+		must.OK(t, err)
+		if h.State == hostQuarantined {
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Fatal("the write never landed")
+		}
+	}
+	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleHostDisabled)
 }

@@ -319,3 +319,38 @@ func TestTicketIsNeverLeaked(t *testing.T) {
 		}
 	})
 }
+
+// A redeemed ticket is kept for a month, and beyond that as long as its host has the TPM that
+// redeemed it. That host may present the ticket again, while any other TPM raises an alarm.
+func TestSpentTicketRetention(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		now := time.Now()
+		f.backend.wallClock = func() time.Time { return now }
+		tpm, deleted, ticket, unspent := f.newTPM(), f.newTPM(), f.issueAnyTPMTicket("spire"), f.issueAnyTPMTicket("third")
+		other := f.issueAnyTPMTicket("auth")
+		f.mustLogin(tpm, loginWithTicket(ticket))
+		f.mustLogin(deleted, loginWithTicket(other))
+		f.mustRequest(logical.DeleteOperation, "host/auth", nil)
+		wantTidied := func(want int) {
+			t.Helper()
+			if n := f.mustRequest(logical.UpdateOperation, "tidy", nil).Data["tickets"]; n != want {
+				t.Errorf("%v tickets removed, want %d", n, want)
+			}
+		}
+		now = now.Add(25 * time.Hour)
+		wantTidied(1)
+		f.wantLoginRejected(f.newTPM(), loginWithTicket(unspent), attest.RuleTicket)
+		if n := f.alarmCount(attest.RuleTicket); n != 0 {
+			t.Errorf("%d alarms", n)
+		}
+		now = now.Add(spentTicketRetention)
+		wantTidied(1)
+		f.mustLogin(tpm, loginWithTicket(ticket))
+		f.wantRule(f.tryLogin(f.newTPM(), loginWithTicket(ticket)), attest.RuleTicket)
+		if n := f.alarmCount(attest.RuleTicket); n != 1 {
+			t.Errorf("%d alarms", n)
+		}
+		f.write("host/spire/replace", map[string]any{"tpm_ids": sequentialTPMID(1)})
+		wantTidied(1)
+	})
+}

@@ -110,3 +110,30 @@ func TestLegacyVerdictWithoutTPMIDRequiresAcceptedLogin(t *testing.T) {
 		f.write("baseline/other/promote", promoteRequest(f.readVerdict("spire", "allow-list"), methodAllowList))
 	})
 }
+
+func TestVerdictsAreRemovedWhenTPMChanges(t *testing.T) {
+	for name, change := range map[string]func(*bootFixture){
+		"replace": func(f *bootFixture) { f.write("host/spire/replace", map[string]any{"tpm_ids": sequentialTPMID(77)}) },
+		"write":   func(f *bootFixture) { f.write("host/spire", map[string]any{"tpm_ids": sequentialTPMID(77)}) },
+		"inventory": func(f *bootFixture) {
+			f.write("inventory", map[string]any{"hosts": []any{map[string]any{"name": "spire", "tpm_ids": sequentialTPMID(77)}}})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newBootFixture(t, allMonitored)
+			for _, tpm := range []*attacker.TPM{f.spireTPM, f.secondTPM} {
+				_, _, err := f.tryLogin(tpm, "boot")
+				must.OK(t, err)
+			}
+			state := f.readVerdict("spire", "boot").StateID
+			f.write("host/spire", map[string]any{"roles": "boot"})
+			f.readVerdict("spire", "boot") // the TPM is unchanged, so the verdict still exists
+			change(f)
+			if resp := f.mustRequest(logical.ReadOperation, "verdict/spire", nil); resp != nil {
+				t.Errorf("verdict of the board before: %v", resp.Data)
+			}
+			f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": state})
+			f.readVerdict("second", "boot")
+		})
+	}
+}

@@ -214,3 +214,75 @@ func TestChallengeDoesNotRevealHostRecords(t *testing.T) {
 		}
 	}
 }
+
+// newDualEKTPM returns one machine as seen through two EKs of different types, each with its own
+// AK.
+func (f *fleetFixture) newDualEKTPM() (p256, p384 *attacker.TPM) {
+	f.t.Helper()
+	p384, err := attacker.NewTPM(f.vendor, attacker.P384)
+	must.OK(f.t, err)
+	p384.EKCertificate, err = f.vendor.Certify(p384.EK.Public(), extendValidity)
+	must.OK(f.t, err)
+	return f.newTPM(), p384
+}
+
+// If all roles accept only one EK type, a denied machine cannot return with an EK of another type
+// and a new AK.
+func TestRoleRestrictsEKKeyTypes(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		for _, method := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
+			f.write("role/"+string(method), map[string]any{"ek_key_types": "p256"})
+		}
+		if types := f.read("role/ticket")["ek_key_types"]; !slices.Equal(types.([]ekKeyType), []ekKeyType{"p256"}) {
+			t.Errorf("role says %v", types)
+		}
+		first, other := f.newDualEKTPM()
+		f.wantPending(first, loginAs(methodPending))
+		f.write(pendingPrefix+tpmIDOf(t, first)+"/deny", nil)
+		ticket := f.issueAnyTPMTicket("again")
+		for _, tpm := range []*attacker.TPM{other, other.Bare()} {
+			f.wantLoginRejected(tpm, loginWithTicket(ticket), attest.RuleEKCertificate)
+			f.wantLoginRejected(tpm, loginAs(methodPending), attest.RuleEKCertificate)
+			f.write("host/listed", map[string]any{"tpm_ids": tpmIDOf(t, other), "roles": allRoles, "allow_uncertified_ek": true})
+			f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleEKCertificate)
+		}
+		// The other EK works if the role lists its type or no types, but not if the role changes
+		// during the login.
+		f.write("role/allow-list", map[string]any{"ek_key_types": "rsa2048,p384"})
+		f.mustLogin(other, loginAs(methodAllowList))
+		f.write("role/allow-list", map[string]any{"ek_key_types": ""})
+		f.mustLogin(other, loginAs(methodAllowList))
+		_, data := f.prepareLogin(other, loginAs(methodAllowList))
+		f.write("role/allow-list", map[string]any{"ek_key_types": "p256"})
+		f.wantRequestRejected(data, attest.RuleState)
+		f.wantUserError(logical.UpdateOperation, "role/ticket", map[string]any{"ek_key_types": "p256,p521"})
+	})
+}
+
+// A CA that copies the subject of another CA must not be able to impersonate a TPM that is listed
+// by issuer and serial number.
+func TestIssuerSerialIgnoresCAWithSameName(t *testing.T) {
+	f := newTxFleetFixture(t)
+	hardwareVendor := f.vendor
+	virtualVendor, err := attacker.NewVendor(attacker.P256, extendValidity)
+	must.OK(t, err)
+	f.write("config", map[string]any{"hardware_roots": hardwareVendor.PEM(), "virtual_roots": virtualVendor.PEM()})
+	f.write("role/allow-list", map[string]any{"ek_classes": "hardware,virtual"})
+	honest := f.newTPM()
+	_, serial := f.certificateHashes(honest.EKCertificate)
+	f.write("host/spire", map[string]any{"ek_issuer_serial": serial, "roles": "allow-list"})
+	impostor, err := virtualVendor.Intermediate(attacker.P256, extendValidity, func(c *x509.Certificate) {
+		c.Subject, c.RawSubject = hardwareVendor.Certificate.Subject, hardwareVendor.Certificate.RawSubject
+	})
+	must.OK(t, err)
+	forged, err := attacker.NewTPM(impostor, attacker.P256)
+	must.OK(t, err)
+	c, err := x509.ParseCertificate(honest.EKCertificate)
+	must.OK(t, err)
+	forged.EKCertificate, err = impostor.Certify(forged.EK.Public(), func(x *x509.Certificate) { x.SerialNumber = c.SerialNumber })
+	must.OK(t, err)
+	f.wantLoginRejected(forged, loginAs(methodAllowList), attest.RuleHostUnknown)
+	if host := f.mustLogin(honest, loginAs(methodAllowList)); host != "spire" {
+		t.Errorf("the chip is host %s", host)
+	}
+}
