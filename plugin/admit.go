@@ -193,7 +193,9 @@ func (b *backend) decide(ctx context.Context, rd recordReader, p proof) (*admiss
 	if err != nil {
 		return a, err
 	}
-	a.tpmID, a.ekClass, a.role = p.challenge.tpmID(), p.challenge.ekClass, r
+	a.tpmID = p.challenge.tpmID()
+	a.ekClass = p.challenge.ekClass
+	a.role = r
 	if err := a.checkHostRecord(p); err != nil {
 		return nil, err
 	}
@@ -209,7 +211,9 @@ func (b *backend) checkAttestation(ctx context.Context, rd recordReader, p proof
 	if err := b.checkCounters(ctx, rd, a, p); err != nil {
 		return nil, err
 	}
-	if resident := verify.ResidentKeys(p.request); a.role.RequireResident && (len(resident) == 0 || slices.Contains(resident, false)) {
+	resident := verify.ResidentKeys(p.request)
+	allResident := len(resident) > 0 && !slices.Contains(resident, false)
+	if a.role.RequireResident && !allResident {
 		return nil, attest.Refuse(attest.RuleKey, "role %s requires keys that are proven to be in the TPM", p.request.Role)
 	}
 	newVerdict, err := b.checkBoot(ctx, rd, a, p)

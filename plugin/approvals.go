@@ -52,7 +52,8 @@ func (b *backend) enrolByApproval(ctx context.Context, rd recordReader, p proof)
 		return nil, attest.Refuse(attest.RuleNameTaken, "host %s already exists, cannot use the approval of %s", ref.Host, id)
 	}
 	h := newHost(methodPending, b.wallClock())
-	h.TPMIDs, h.Roles = []attest.TPMID{id}, appr.Roles
+	h.TPMIDs = []attest.TPMID{id}
+	h.Roles = appr.Roles
 	a := &admission{hostName: ref.Host, record: h, isEnrolment: true}
 	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
 		return b.putHost(ctx, &hostTx{Storage: s}, ref.Host, nil, h, "")

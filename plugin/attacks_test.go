@@ -33,7 +33,8 @@ func setUpAttackTarget(vendor *attacker.Vendor, role string, write func(path str
 	write("config", map[string]any{"virtual_roots": vendor.PEM(), "audiences": testAudience})
 	for _, name := range []string{role, "other"} {
 		roleSettings := maps.Clone(attackRoles[name])
-		roleSettings["way_in"], roleSettings["ek_classes"] = "allow-list", "virtual,uncertified"
+		roleSettings["way_in"] = "allow-list"
+		roleSettings["ek_classes"] = "virtual,uncertified"
 		write("role/"+name, roleSettings)
 	}
 	hosts := 0
@@ -61,7 +62,7 @@ func (m *testMount) serve(ctx context.Context, path string, message []byte) (*at
 		Connection: &logical.Connection{RemoteAddr: "192.0.2.7"},
 	})
 	if err != nil {
-		coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol looks at the type alone
+		coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol does not unwrap errors
 		if !ok || resp != nil {
 			return nil, fmt.Errorf("%T beside %v: %w", err, resp, err)
 		}
@@ -113,7 +114,8 @@ func runAttacks(t *testing.T, targets ...attackTarget) {
 				t.Run(a.Name, func(t *testing.T) {
 					m := newTestMount(t, testStorages(t)["transactional"], "mount-1")
 					setting := setUpAttackTarget(vendor, target.role, func(path string, data map[string]any) { m.write(path, data) })
-					setting.Server, setting.Pinned = attacker.Handler(m.serve), target.pinned
+					setting.Server = attacker.Handler(m.serve)
+					setting.Pinned = target.pinned
 					m.runAttack(t, a, setting)
 				})
 			}

@@ -131,7 +131,8 @@ func newBackend(mountUUID string) (*backend, error) {
 		loginLimiter:  limiter{free: maxConcurrentLogins},
 		reportLimiter: limiter{free: maxBatchSize},
 	}
-	b.loginWriter.transact, b.reportWriter.transact = b.transact, b.transact
+	b.loginWriter.transact = b.transact
+	b.reportWriter.transact = b.transact
 	b.Backend = &framework.Backend{
 		Help:           strings.TrimSpace(backendHelp),
 		BackendType:    logical.TypeCredential,
@@ -174,7 +175,8 @@ func (b *backend) paths() []*framework.Path {
 func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp *logical.Response, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			resp, err = nil, b.clientError(req, attest.Refuse(attest.RuleInternal, "panic: %v", p))
+			resp = nil
+			err = b.clientError(req, attest.Refuse(attest.RuleInternal, "panic: %v", p))
 		}
 	}()
 	fromHost := isLoginPath(req.Path) && req.Operation != logical.HelpOperation
@@ -249,7 +251,8 @@ func remainingSize(limit int, data any) int {
 		}
 	case map[string]any:
 		for key, value := range d {
-			if limit = remainingSize(limit-len(key), value); limit < 0 {
+			limit = remainingSize(limit-len(key), value)
+			if limit < 0 {
 				break
 			}
 		}

@@ -82,7 +82,8 @@ func freeAddress(t *testing.T) string {
 func newBaoClient(t *testing.T, address, token string) *api.Client {
 	t.Helper()
 	config := api.DefaultConfig()
-	config.Address, config.MaxRetries = "http://"+address, 0
+	config.Address = "http://" + address
+	config.MaxRetries = 0
 	c, err := api.NewClient(config)
 	must.OK(t, err)
 	c.SetToken(token)

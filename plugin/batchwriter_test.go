@@ -95,7 +95,8 @@ func TestBatchWriterReportsFailureToAllWaiters(t *testing.T) {
 				return tc.fail()
 			}}
 			requests := []*writeRequest{{done: make(chan error, 1)}, {done: make(chan error, 1)}}
-			w.queue, w.running = requests, true
+			w.queue = requests
+			w.running = true
 			w.run()
 			for _, req := range requests {
 				if err := <-req.done; err == nil || strings.Contains(err.Error(), "nil pointer") {

@@ -59,7 +59,8 @@ func (r *verdictRecord) trackPCRChanges(prev *verdictRecord) {
 	if prev == nil || prev.State == nil || prev.TPMID != "" && prev.TPMID != r.TPMID {
 		return
 	}
-	r.Moved, r.MovedAt = prev.Moved, prev.MovedAt
+	r.Moved = prev.Moved
+	r.MovedAt = prev.MovedAt
 	if r.State.QuotesNothing() {
 		r.Before = prev.lastQuotedState()
 		if prev.State.QuotesNothing() {
@@ -67,7 +68,8 @@ func (r *verdictRecord) trackPCRChanges(prev *verdictRecord) {
 		}
 	}
 	if moved := bootpolicy.Moves(r.State, prev.lastQuotedState()); len(moved) > 0 {
-		r.Moved, r.MovedAt = moved, r.At
+		r.Moved = moved
+		r.MovedAt = r.At
 	}
 }
 
@@ -110,9 +112,11 @@ func (b *backend) checkBoot(ctx context.Context, rd recordReader, a *admission, 
 		a.bootStatus = bootNotChecked
 		return nil, nil
 	}
-	now, digest := b.wallClock(), p.pcrDigest()
+	now := b.wallClock()
+	digest := p.pcrDigest()
 	if cached, ok := a.cachedVerdict(p.request.Role); ok && cached.isValidFor(policyHash, digest, now) {
-		a.bootStatus, a.wouldRefuse = cached.Boot, cached.WouldRefuse
+		a.bootStatus = cached.Boot
+		a.wouldRefuse = cached.WouldRefuse
 		return nil, nil
 	}
 	state, err := b.observeBootState(ctx, rd, policy, p, now)
@@ -206,13 +210,15 @@ func loadBootPolicy(ctx context.Context, rd recordReader, a *admission) (*bootpo
 // If no enforced check reads the log, an invalid or oversized log is ignored and the verdict
 // records why. This is because checks in monitor mode must never reject a login.
 func (b *backend) observeBootState(ctx context.Context, rd recordReader, policy *bootpolicy.Policy, p proof, now time.Time) (*bootpolicy.State, error) {
-	m, selection := p.request, p.challenge.selection
+	m := p.request
+	selection := p.challenge.selection
 	if p.quote.Unmeasured {
 		return bootpolicy.NothingQuoted(selection), nil
 	}
 	if m.PCRs == nil {
 		state := bootpolicy.FromDigest(selection, p.quote.PCRDigest)
-		if v := policy.Judge(state, now); !policy.Needs().Log && v.Accepted && len(v.WouldRefuse) == 0 {
+		v := policy.Judge(state, now)
+		if !policy.Needs().Log && v.Accepted && len(v.WouldRefuse) == 0 {
 			return state, nil
 		}
 		return nil, attest.Refuse(attest.RuleEventLogNeeded, "no verdict yet for PCR digest %x", p.quote.PCRDigest)
@@ -257,14 +263,17 @@ func checkEventLogHash(m *attest.LoginRequest) error {
 // and would otherwise cause a write with every attempt.
 func (b *backend) recordVerdict(ctx context.Context, rd recordReader, a *admission, p proof, next *verdictRecord) error {
 	key := verdictPrefix + a.hostName + "/" + p.request.Role
-	next.At, next.StateID = b.wallClock().UTC().Truncate(time.Second), next.State.ID()
-	next.Firmware, next.TPMID = p.quote.Firmware, a.tpmID
+	next.At = b.wallClock().UTC().Truncate(time.Second)
+	next.StateID = next.State.ID()
+	next.Firmware = p.quote.Firmware
+	next.TPMID = a.tpmID
 	prev, err := get[verdictRecord](ctx, rd, key)
 	if err != nil {
 		return err
 	}
 	if prevState := prev.lastQuotedState(); prevState != nil && len(next.State.Values) == 0 && prevState.SameValues(next.State) {
-		next.State, next.StateID = prevState, prevState.ID()
+		next.State = prevState
+		next.StateID = prevState.ID()
 	}
 	if prev == nil || !prev.equivalent(next) && !prev.isRateLimited(next) {
 		next.trackPCRChanges(prev)

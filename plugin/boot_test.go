@@ -51,7 +51,8 @@ func newBootFixture(t *testing.T, roleSettings map[string]any) *bootFixture {
 		must.OK(t, err)
 		f.write("host/"+name, map[string]any{"tpm_ids": string(id), "roles": "boot,other"})
 	}
-	f.spireTPM, f.secondTPM = f.spireTemplate.Clone(), f.secondTemplate.Clone()
+	f.spireTPM = f.spireTemplate.Clone()
+	f.secondTPM = f.secondTemplate.Clone()
 	f.reboot(defaultBootEvents()...)
 	must.OK(t, f.secondTPM.Measure(defaultBootEvents()...))
 	return f
@@ -91,7 +92,8 @@ func (f *bootFixture) tryLogin(tpm *attacker.TPM, role string, mutations ...func
 		must.OK(f.t, err)
 		return f.login(*m)
 	}
-	if auth, err = attempt(false); ruleOf(err) != attest.RuleEventLogNeeded {
+	auth, err = attempt(false)
+	if ruleOf(err) != attest.RuleEventLogNeeded {
 		return auth, false, err
 	}
 	auth, err = attempt(true)

@@ -95,7 +95,11 @@ func (f *bootFixture) wantCheckResult(check bootpolicy.Check, mode bootpolicy.Mo
 		// The quote's digest is enough to match the PCR values of a baseline, so that check needs
 		// no log.
 		logRequested := check != bootpolicy.PCRValues
-		f.mustLogin(map[bootpolicy.Mode]string{bootpolicy.Monitor: bootMonitored, bootpolicy.Enforce: bootAccepted}[mode], logRequested)
+		wantStatus := bootMonitored
+		if mode == bootpolicy.Enforce {
+			wantStatus = bootAccepted
+		}
+		f.mustLogin(wantStatus, logRequested)
 	case mode == bootpolicy.Monitor:
 		f.mustLogin(bootMonitored, true)
 		wantCount++
@@ -137,7 +141,8 @@ func TestTamperedEventLogIsRejected(t *testing.T) {
 	relabelEvent := func(i int, kind uint32, data string) func(*bootFixture) {
 		return editLog(func(e []attacker.Event) []attacker.Event {
 			e[i].Digests = digestsOf(e[i])
-			e[i].Type, e[i].Data = kind, []byte(data)
+			e[i].Type = kind
+			e[i].Data = []byte(data)
 			return e
 		})
 	}
@@ -293,6 +298,7 @@ func digestsOf(e attacker.Event) map[tpm2.TPMAlgID][]byte {
 // relabel returns e with a different type and data, but with its original digests.
 func relabel(e attacker.Event, kind uint32, data string) attacker.Event {
 	e.Digests = digestsOf(e)
-	e.Type, e.Data = kind, []byte(data)
+	e.Type = kind
+	e.Data = []byte(data)
 	return e
 }

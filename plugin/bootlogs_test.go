@@ -52,7 +52,8 @@ func recordedLogs(t *testing.T) []*recordedLog {
 		if r == nil {
 			t.Fatalf("no facts about %s", name)
 		}
-		r.name, r.raw = name, raw
+		r.name = name
+		r.raw = raw
 		logs = append(logs, r)
 	}
 	if len(logs) != 15 {
@@ -119,7 +120,8 @@ func (f *realBootFixture) tryLogin(p *prover.Prover) (auth *logical.Auth, logReq
 		must.OK(f.t, err)
 		return f.login(*login)
 	}
-	if auth, err = attempt(false); ruleOf(err) != attest.RuleEventLogNeeded {
+	auth, err = attempt(false)
+	if ruleOf(err) != attest.RuleEventLogNeeded {
 		return auth, false, err
 	}
 	auth, err = attempt(true)

@@ -329,7 +329,8 @@ func TestHostWithoutUsableLogPassesOnlyPCRValueCheck(t *testing.T) {
 	for name, log := range map[string][]byte{"no log": nil, "log that is none": {1, 2, 3}, "log of SHA-1": sha1Only} {
 		t.Run(name, func(t *testing.T) {
 			f := newBootFixture(t, map[string]any{"pcr_values": "monitor"})
-			f.spireTPM.Events, f.spireTPM.RawLog = nil, log
+			f.spireTPM.Events = nil
+			f.spireTPM.RawLog = log
 			f.mustLogin(bootMonitored, true)
 			v := f.readVerdict("spire", "boot")
 			if v.State.Log || len(v.State.Values) != 9 || !slices.Equal(v.WouldRefuse, []string{"pcr-values"}) {

@@ -29,9 +29,12 @@ func parsePEMBundle(name, text string) (string, error) {
 	case !strings.Contains(text, "-----BEGIN "):
 		return "", userErrorf("%s contains no certificate: expected PEM with -----BEGIN CERTIFICATE-----", name)
 	}
-	roots, intermediates := map[attest.EKClass][]byte{attest.ClassHardware: []byte(text)}, []byte(nil)
+	var roots map[attest.EKClass][]byte
+	var intermediates []byte
 	if name == "ek_intermediates" {
-		roots, intermediates = nil, []byte(text)
+		intermediates = []byte(text)
+	} else {
+		roots = map[attest.EKClass][]byte{attest.ClassHardware: []byte(text)}
 	}
 	if _, err := verify.ParseRoots(roots, intermediates); err != nil {
 		// Drop the prefix, which names the placeholder class chosen above.

@@ -142,7 +142,7 @@ type randomActor struct {
 }
 
 func newRandomActor(f *fleetFixture, seed uint64) *randomActor {
-	a := &randomActor{f: f, rng: rand.New(rand.NewPCG(seed, 1))} //nolint:gosec // chance that can be had again
+	a := &randomActor{f: f, rng: rand.New(rand.NewPCG(seed, 1))} //nolint:gosec // seeded so that a failure can be reproduced
 	for range 5 {
 		tpm := f.newTPM()
 		a.tpms = append(a.tpms, tpm, f.withOtherEK(tpm))
@@ -295,7 +295,7 @@ func testRandomOperations(t *testing.T, steps int) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
 			f := newFleetFixture(t, s)
-			seed := rand.Uint64() //nolint:gosec // chance that can be had again
+			seed := rand.Uint64() //nolint:gosec // seeded so that a failure can be reproduced
 			t.Logf("seed %d", seed)
 			a := newRandomActor(f, seed)
 			for range steps {
@@ -326,7 +326,7 @@ func TestConcurrentRandomOperationsKeepCacheConsistent(t *testing.T) {
 	for name, s := range testStorages(t) {
 		t.Run(name, func(t *testing.T) {
 			f := newFleetFixture(t, s)
-			seed := rand.Uint64() //nolint:gosec // chance that can be had again
+			seed := rand.Uint64() //nolint:gosec // seeded so that a failure can be reproduced
 			t.Logf("seed %d", seed)
 			verifier := newRandomActor(f, seed)
 			var wg sync.WaitGroup
@@ -454,7 +454,8 @@ func TestQuarantineAppliesAfterClientCancels(t *testing.T) {
 	close(s.release)
 	f := newLoginFixture(t, s)
 	f.mustLogin(f.spireTPM, "keylime")
-	s.release, s.commitStarted = make(chan struct{}), make(chan struct{})
+	s.release = make(chan struct{})
+	s.commitStarted = make(chan struct{})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() {

@@ -186,7 +186,8 @@ func parseChallengeState(plaintext []byte, counter uint64) *challengeState {
 	if int(rest[0]) >= len(ekClassCodes) {
 		return nil
 	}
-	s.ekClass, rest = ekClassCodes[rest[0]], rest[1:]
+	s.ekClass = ekClassCodes[rest[0]]
+	rest = rest[1:]
 	s.selection.Bank = "sha256"
 	if tpm2.TPMAlgID(binary.BigEndian.Uint16(rest)) == tpm2.TPMAlgSHA384 {
 		s.selection.Bank = "sha384"

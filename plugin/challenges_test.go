@@ -87,7 +87,8 @@ func TestChallengeIsBoundToRoleProcessAndMount(t *testing.T) {
 		// Even with the same key, the challenge must not open, because the mount's UUID is
 		// authenticated too.
 		other := newTestMount(t, s, "mount-2")
-		other.backend.challenges.aead, other.backend.challenges.window = f.backend.challenges.aead, f.backend.challenges.window
+		other.backend.challenges.aead = f.backend.challenges.aead
+		other.backend.challenges.window = f.backend.challenges.window
 		m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 		_, err := other.login(m)
 		wantRefusal(t, err, attest.RuleChallenge)

@@ -101,7 +101,8 @@ func (b *backend) verifyEK(ctx context.Context, rd recordReader, m *attest.Chall
 	if err != nil {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "parse: %v", err)
 	}
-	key, now := ekCacheKey(c.storedHash, certHash), b.wallClock()
+	key := ekCacheKey(c.storedHash, certHash)
+	now := b.wallClock()
 	if ek, ok := b.ekCache.lookup(key, m.Intermediates, now); ok {
 		return ek, nil
 	}

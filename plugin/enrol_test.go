@@ -272,7 +272,8 @@ func TestIssuerSerialIgnoresCAWithSameName(t *testing.T) {
 	_, serial := f.certificateHashes(honest.EKCertificate)
 	f.write("host/spire", map[string]any{"ek_issuer_serial": serial, "roles": "allow-list"})
 	impostor, err := virtualVendor.Intermediate(attacker.P256, extendValidity, func(c *x509.Certificate) {
-		c.Subject, c.RawSubject = hardwareVendor.Certificate.Subject, hardwareVendor.Certificate.RawSubject
+		c.Subject = hardwareVendor.Certificate.Subject
+		c.RawSubject = hardwareVendor.Certificate.RawSubject
 	})
 	must.OK(t, err)
 	forged, err := attacker.NewTPM(impostor, attacker.P256)

@@ -38,7 +38,8 @@ func countdown(n *int) error {
 	if *n == 0 {
 		return nil
 	}
-	if *n--; *n == 0 {
+	*n--
+	if *n == 0 {
 		return errInjected
 	}
 	return nil
@@ -69,7 +70,7 @@ func (b *failingStorage) Delete(ctx context.Context, key string) error {
 // is logged.
 func wantStorageFailure(t *testing.T, m *testMount, err, cause error) {
 	t.Helper()
-	coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol looks at the type alone
+	coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol does not unwrap errors
 	if !ok || coded.Code() != http.StatusInternalServerError || coded.Error() != storageFailedMessage {
 		t.Errorf("a host hears %v", err)
 	}

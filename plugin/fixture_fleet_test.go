@@ -70,7 +70,8 @@ func extendValidity(c *x509.Certificate) { c.NotAfter = c.NotAfter.AddDate(10, 0
 func (f *fleetFixture) withOtherEK(tpm *attacker.TPM) *attacker.TPM {
 	f.t.Helper()
 	other, ak := f.newTPM(), *tpm.AK
-	other.AK, other.Counters = &ak, tpm.Counters
+	other.AK = &ak
+	other.Counters = tpm.Counters
 	return other
 }
 
@@ -225,7 +226,7 @@ func (f *fleetFixture) loginConcurrently(bodies []map[string]any) (accepted int)
 			accepted++
 			continue
 		}
-		if coded, ok := err.(logical.HTTPCodedError); !ok || !strings.HasPrefix(coded.Error(), attest.RefusalPrefix) { //nolint:errorlint // the plugin protocol looks at the type alone
+		if coded, ok := err.(logical.HTTPCodedError); !ok || !strings.HasPrefix(coded.Error(), attest.RefusalPrefix) { //nolint:errorlint // the plugin protocol does not unwrap errors
 			f.t.Errorf("got %T %v", err, err)
 		}
 	}

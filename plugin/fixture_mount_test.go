@@ -154,7 +154,7 @@ func (m *testMount) login(message attest.LoginRequest) (*logical.Auth, error) {
 // wantRefusal checks that err has the rule's HTTP status and contains nothing but the rule's name.
 func wantRefusal(t testing.TB, err error, want attest.Rule) {
 	t.Helper()
-	coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol looks at the type alone
+	coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol does not unwrap errors
 	if !ok {
 		t.Fatalf("got %T %v, want the refusal %s", err, err, want)
 	}

@@ -35,17 +35,20 @@ func TestHostReportLifecycle(t *testing.T) {
 		f.write("host/web/report", newHostReport("v1"))
 		f.write("host/web/report", newHostReport("v2"))
 		after := f.snapshot()
-		if delete(after, reportPrefix+"web"); !maps.Equal(before, after) || f.reportedVersion("web") != "v2" {
+		delete(after, reportPrefix+"web")
+		if !maps.Equal(before, after) || f.reportedVersion("web") != "v2" {
 			t.Errorf("report %v, records %v", f.read("host/web")["report"], f.storedKeys())
 		}
 		f.write("host/web/quarantine", nil)
 		f.wantUserError(logical.UpdateOperation, "host/web/report", newHostReport("v3"))
 		f.write("host/web/enable", nil)
 		f.mustLogin(tpm, loginAs(methodAllowList))
-		if f.write("host/web/replace", map[string]any{"tpm_ids": tpmIDOf(t, f.newTPM())}); f.reportedVersion("web") != nil {
+		f.write("host/web/replace", map[string]any{"tpm_ids": tpmIDOf(t, f.newTPM())})
+		if f.reportedVersion("web") != nil {
 			t.Error("the report of the old board is shown")
 		}
-		if f.mustRequest(logical.DeleteOperation, "host/web", nil); slices.Contains(f.storedKeys(), reportPrefix+"web") {
+		f.mustRequest(logical.DeleteOperation, "host/web", nil)
+		if slices.Contains(f.storedKeys(), reportPrefix+"web") {
 			t.Error("the report outlives its host")
 		}
 	})
@@ -66,7 +69,8 @@ func TestRenamedHostKeepsStateAndPin(t *testing.T) {
 		f.write("host/web/rename", map[string]any{"to": "db"})
 		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 		f.write("host/db/enable", nil)
-		if f.mustLogin(tpm, loginAs(methodAllowList)); f.read("host/db")["ak_name"] != pinned || f.reportedVersion("db") != "v1" {
+		f.mustLogin(tpm, loginAs(methodAllowList))
+		if f.read("host/db")["ak_name"] != pinned || f.reportedVersion("db") != "v1" {
 			t.Errorf("%v", f.read("host/db"))
 		}
 		for key, value := range f.snapshot() {

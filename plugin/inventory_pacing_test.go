@@ -57,7 +57,9 @@ func TestInventoryTransactionLengthAdaptsToStorage(t *testing.T) {
 			s := newCountingStorage(t)
 			f := newFleetFixture(t, s)
 			synctest.Test(t, func(t *testing.T) {
-				f.t, f.storage, s.commits = t, &slowStorage{s, tc.begin, tc.commit}, nil
+				f.t = t
+				f.storage = &slowStorage{s, tc.begin, tc.commit}
+				s.commits = nil
 				if got := f.importHosts(false, newInventory(inventoryBatchSize)...); len(got.created) != inventoryBatchSize {
 					t.Errorf("created %d hosts, refused: %v", len(got.created), got.refused)
 				}

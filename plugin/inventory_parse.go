@@ -178,7 +178,8 @@ func normalizeCSVHeader(header []string, schema map[string]*framework.FieldSchem
 func parseCSVRow(header, record []string, schema map[string]*framework.FieldSchema) (map[string]any, error) {
 	fields := map[string]any{}
 	for i, cell := range record {
-		if cell = strings.TrimSpace(cell); cell == "" {
+		cell = strings.TrimSpace(cell)
+		if cell == "" {
 			continue
 		}
 		if i >= len(header) || header[i] == "" {

@@ -76,7 +76,8 @@ func (f *fleetFixture) importRaw(dryRun bool, hosts any) (got importResult, msg 
 	data := resp.Data
 	if resp.IsError() {
 		msg = resp.Error().Error()
-		if data, _ = data["data"].(map[string]any); data == nil {
+		data, _ = data["data"].(map[string]any)
+		if data == nil {
 			return got, msg
 		}
 	}
@@ -350,7 +351,8 @@ func TestHostListPagination(t *testing.T) {
 			for _, key := range keys {
 				all[key] = true
 			}
-			pages, after = pages+1, keys[len(keys)-1]
+			pages++
+			after = keys[len(keys)-1]
 		}
 		if len(all) != hosts || pages != 3 {
 			t.Errorf("%s: %d hosts on %d pages", path, len(all), pages)
@@ -475,7 +477,8 @@ func TestInventoryStorageFailureReportsProgress(t *testing.T) {
 	f := newFleetFixture(t, &limitedTxStorage{countingStorage: s})
 	l := f.storage.(*limitedTxStorage)
 	lines := newInventory(inventoryBatchSize + 50)
-	l.remaining, l.enabled = 1, true
+	l.remaining = 1
+	l.enabled = true
 	_, err := f.request(logical.UpdateOperation, "inventory", map[string]any{"hosts": inventoryJSON(t, lines)})
 	written := len(f.mustRequest(logical.ListOperation, "host/", nil).Data["keys"].([]string))
 	if want := fmt.Sprintf("wrote %d of 250 hosts, the last one is host-%05d", written, written-1); err == nil || !strings.Contains(err.Error(), want) {

@@ -86,13 +86,15 @@ func (s *lastSeenTable) record(id attest.TPMID, entry lastSeenEntry) {
 	shard := s.shard(tpm)
 	if prev, ok := shard.byTPM[tpm]; ok && prev.resetCount == entry.resetCount && prev.restartCount == entry.restartCount {
 		if entry.clock < prev.clock {
-			entry.clock, entry.admittedAt = prev.clock, prev.admittedAt
+			entry.clock = prev.clock
+			entry.admittedAt = prev.admittedAt
 		}
 	}
 	if shard.byTPM == nil {
 		shard.byTPM = map[[32]byte]lastSeenEntry{}
 	}
-	shard.byTPM[tpm], shard.dirty = entry, true
+	shard.byTPM[tpm] = entry
+	shard.dirty = true
 }
 
 // remove deletes the entry of a TPM.
@@ -106,7 +108,8 @@ func (s *lastSeenTable) remove(id attest.TPMID) {
 	}
 	// Store a zero entry instead of deleting the key. If the shard is not loaded yet, loading it
 	// would otherwise restore the old entry.
-	shard.byTPM[tpm], shard.dirty = lastSeenEntry{}, true
+	shard.byTPM[tpm] = lastSeenEntry{}
+	shard.dirty = true
 }
 
 // lastSeenKey returns the storage key of a shard in format version 2. See [legacyLastSeen] for the
@@ -141,7 +144,8 @@ func (s *lastSeenTable) loadShard(ctx context.Context, storage logical.Storage, 
 	for tpm, newer := range shard.byTPM {
 		stored[tpm] = newer
 	}
-	shard.byTPM, shard.loaded = stored, true
+	shard.byTPM = stored
+	shard.loaded = true
 	return nil
 }
 

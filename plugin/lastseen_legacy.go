@@ -33,7 +33,7 @@ func (l *legacyLastSeen) entriesForShard(ctx context.Context, storage logical.St
 	if l.migrated {
 		return entries, nil
 	}
-	legacyShard := n >> 4 % numLegacyShards
+	legacyShard := (n >> 4) % numLegacyShards
 	if l.loaded[legacyShard] == nil {
 		entry, err := storage.Get(ctx, legacyLastSeenKey(legacyShard))
 		if err != nil {
@@ -82,7 +82,8 @@ func (s *lastSeenTable) migrateLegacy(ctx context.Context, storage logical.Stora
 	}
 	s.legacy.mu.Lock()
 	defer s.legacy.mu.Unlock()
-	s.legacy.migrated, s.legacy.loaded = true, nil
+	s.legacy.migrated = true
+	s.legacy.loaded = nil
 	return nil
 }
 

@@ -49,7 +49,8 @@ func TestLegacyLastSeenIsMigrated(t *testing.T) {
 		removed, newer := attest.TPMID(fakeTPMID(1)), attest.TPMID(fakeTPMID(2))
 		_, _, err := shortLived.backend.lastSeen.get(t.Context(), f.storage, newer)
 		must.OK(t, err)
-		want[removed], want[newer] = lastSeenEntry{}, lastSeenEntry{unixTime: 5000, resetCount: 9}
+		want[removed] = lastSeenEntry{}
+		want[newer] = lastSeenEntry{unixTime: 5000, resetCount: 9}
 		shortLived.backend.lastSeen.remove(removed)
 		shortLived.backend.lastSeen.record(newer, want[newer])
 		shortLived.backend.Cleanup(t.Context())

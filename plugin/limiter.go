@@ -65,7 +65,8 @@ func (l *limiter) release() {
 func (l *limiter) grantNext() {
 	queue := &l.challenges
 	if l.logins.Len() > 0 && (l.consecutiveLogins < maxConsecutiveLogins || l.challenges.Len() == 0) {
-		queue, l.consecutiveLogins = &l.logins, l.consecutiveLogins+1
+		queue = &l.logins
+		l.consecutiveLogins++
 	} else {
 		l.consecutiveLogins = 0
 	}

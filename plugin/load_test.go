@@ -73,7 +73,8 @@ func (c *unknownClients) sendRequest(n int) {
 	case n%50 == 0: // a complete, valid proof
 		l := loginAs([]enrolmentMethod{methodAllowList, methodTicket}[n/50%2])
 		if n%100 == 0 {
-			l.Role, l.Ticket = string(methodTicket), make(attest.Ticket, attest.TicketSize)
+			l.Role = string(methodTicket)
+			l.Ticket = make(attest.Ticket, attest.TicketSize)
 			_, err := rand.Read(l.Ticket)
 			must.OK(f.t, err)
 		}
@@ -181,7 +182,7 @@ func (f *fleetFixture) challengeRefusal(tpm *attacker.TPM) attest.Rule {
 	if err == nil {
 		return ""
 	}
-	coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol looks at the type alone
+	coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol does not unwrap errors
 	if !ok {
 		f.t.Fatalf("got %T %v", err, err)
 	}

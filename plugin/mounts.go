@@ -28,7 +28,7 @@ func (r *mountRegistry) add(ctx context.Context, config *logical.BackendConfig) 
 	if err != nil {
 		return nil, err
 	}
-	b := created.(*backend) //nolint:forcetypeassert // Factory makes no other
+	b := created.(*backend) //nolint:forcetypeassert // Factory always returns a *backend
 	b.Clean = func(ctx context.Context) {
 		for _, mount := range r.remove(b) {
 			mount.flushLastSeen(ctx)

@@ -122,8 +122,11 @@ func (b *backend) applyOrSaveApproval(ctx context.Context, tx *hostTx, name stri
 	if err != nil {
 		return "", err
 	}
-	if err := removeApproval(ctx, tx, expiredHost); err != nil || id != "" {
+	if err := removeApproval(ctx, tx, expiredHost); err != nil {
 		return id, err
+	}
+	if id != "" {
+		return id, nil
 	}
 	return "", a.save(ctx, tx, name)
 }

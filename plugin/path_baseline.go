@@ -223,7 +223,8 @@ func (b *backend) pathBaselinePromote() *framework.Path {
 }
 
 func (b *backend) promoteToBaseline(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	hostName, stateID := d.Get("host").(string), strings.ToLower(d.Get("state_id").(string))
+	hostName := d.Get("host").(string)
+	stateID := strings.ToLower(d.Get("state_id").(string))
 	ttl, ok := boundedSeconds(d.Get("ttl").(int), maxEntryTTL)
 	if !ok {
 		return logical.ErrorResponse("ttl must be between 0 and %s", maxEntryTTL), nil

@@ -280,7 +280,8 @@ func (rc *rootsCache) get(c *config) (*verify.Roots, error) {
 	if err != nil {
 		return nil, attest.Refuse(attest.RuleInternal, "stored roots: %v", err)
 	}
-	rc.configHash, rc.roots = c.storedHash, roots
+	rc.configHash = c.storedHash
+	rc.roots = roots
 	return roots, nil
 }
 

@@ -161,7 +161,8 @@ func (r *fleetRevision) next(displayName string, d *framework.FieldData, now tim
 	if r.isLocked(now) {
 		return &next
 	}
-	next.Since, next.BusyUntil = now.Truncate(time.Second), time.Time{}
+	next.Since = now.Truncate(time.Second)
+	next.BusyUntil = time.Time{}
 	next.By = cmp.Or(termsafe.Short(d.Get("by").(string), maxAuthorLength), termsafe.Short(displayName, maxAuthorLength), "somebody")
 	return &next
 }

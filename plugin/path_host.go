@@ -155,8 +155,10 @@ func (b *backend) describeHost(ctx context.Context, s logical.Storage, name stri
 	if err != nil {
 		return nil, err
 	}
-	data["ak_name"], data["firmware"] = hex.EncodeToString(ak.Name()), fmt.Sprintf("%016x", p.Firmware)
-	data["reset_count"], data["restart_count"] = p.ResetCount, p.RestartCount
+	data["ak_name"] = hex.EncodeToString(ak.Name())
+	data["firmware"] = fmt.Sprintf("%016x", p.Firmware)
+	data["reset_count"] = p.ResetCount
+	data["restart_count"] = p.RestartCount
 	data["boot"], data["would_refuse"] = p.bootSummary(h.Roles)
 	return data, nil
 }
@@ -211,7 +213,8 @@ func (b *backend) updatedHost(prev *host, d *framework.FieldData) (*host, error)
 	if prev != nil {
 		*h = *prev
 	}
-	return h, h.applyFields(d)
+	err := h.applyFields(d)
+	return h, err
 }
 
 // addHostWarnings warns about effects of a host write that the operator may not have intended.

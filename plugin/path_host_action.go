@@ -25,7 +25,8 @@ type stateChange struct {
 // it keeps the earlier change, so that the original reason is not lost.
 func (h *host) changeState(to hostState, c stateChange) {
 	if h.State != to {
-		h.State, h.StateChange = to, stateChange{c.At, sanitizeASCII(c.By), sanitizeASCII(c.Reason)}
+		h.State = to
+		h.StateChange = stateChange{At: c.At, By: sanitizeASCII(c.By), Reason: sanitizeASCII(c.Reason)}
 	}
 }
 
@@ -70,7 +71,8 @@ func (b *backend) pathHostAction() *framework.Path {
 }
 
 func (b *backend) applyHostAction(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	name, action := d.Get("name").(string), d.Get("act").(string)
+	name := d.Get("name").(string)
+	action := d.Get("act").(string)
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
 	return writeResponse(b.editHosts(ctx, req.Storage, func(tx *hostTx) error {
@@ -104,7 +106,8 @@ func acceptReset(ctx context.Context, tx *hostTx, h *host) error {
 	if err != nil || p == nil || len(p.AK) == 0 {
 		return err // no counters are stored yet
 	}
-	p.ResetCount, p.RestartCount = 0, 0
+	p.ResetCount = 0
+	p.RestartCount = 0
 	tx.resetLastSeen = append(tx.resetLastSeen, h.TPMIDs[0])
 	return save(ctx, tx, pinPrefix+string(h.TPMIDs[0]), p)
 }
@@ -143,8 +146,11 @@ func (b *backend) replaceHostTPM(ctx context.Context, req *logical.Request, d *f
 			return userError("host does not exist")
 		}
 		h := *prev
-		h.TPMIDs, h.EKCertificateSHA256, h.EKIssuerSerial = nil, "", ""
-		h.PCRDigests, h.AllowUncertifiedEK = []string{}, false
+		h.TPMIDs = nil
+		h.EKCertificateSHA256 = ""
+		h.EKIssuerSerial = ""
+		h.PCRDigests = []string{}
+		h.AllowUncertifiedEK = false
 		if err := h.applyFields(d); err != nil {
 			return err
 		}

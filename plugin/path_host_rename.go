@@ -26,7 +26,8 @@ func (b *backend) pathHostRename() *framework.Path {
 }
 
 func (b *backend) renameHost(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	from, to := d.Get("name").(string), d.Get("to").(string)
+	from := d.Get("name").(string)
+	to := d.Get("to").(string)
 	if err := validateHostName(to); err != nil {
 		return writeResponse(err)
 	}

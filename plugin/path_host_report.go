@@ -79,7 +79,10 @@ func (b *backend) writeReport(ctx context.Context, req *logical.Request, d *fram
 	if h == nil || h.State != hostActive {
 		return writeResponse(userError("host does not exist, or is not active"))
 	}
-	record := hostReportRecord{h.primaryTPMID(), timestampedReport{*r, b.wallClock().UTC().Truncate(time.Second)}}
+	record := hostReportRecord{
+		TPMID:             h.primaryTPMID(),
+		timestampedReport: timestampedReport{Report: *r, At: b.wallClock().UTC().Truncate(time.Second)},
+	}
 	saveRecord := func(ctx context.Context, s logical.Storage) error { return save(ctx, s, reportPrefix+name, record) }
 	if err := b.reportWriter.submit(req.Storage, []writeFunc{saveRecord}); err != nil {
 		return nil, err
@@ -112,7 +115,8 @@ func describeLastReport(ctx context.Context, s logical.Storage, name string, h *
 	if err != nil {
 		return nil, err
 	}
-	return fields, json.Unmarshal(text, &fields)
+	err = json.Unmarshal(text, &fields)
+	return fields, err
 }
 
 const (

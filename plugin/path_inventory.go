@@ -105,7 +105,7 @@ func (b *backend) planEntry(ctx context.Context, s logical.Storage, plan *import
 	d := &framework.FieldData{Raw: raw, Schema: hostFields()}
 	if invalid := validateEntry(raw, d); invalid != nil {
 		plan.rejected[fmt.Sprintf("line %d", entry.position)] = invalid.Error()
-		return nil //nolint:nilerr // an operator's mistake: it stands in the plan
+		return nil //nolint:nilerr // invalid input is reported through the plan
 	}
 	p := plannedHost{name: d.Get("name").(string), fields: d}
 	err := b.planHost(ctx, s, &p)

@@ -137,7 +137,7 @@ func (b *backend) serveJoinDocument(ctx context.Context, req *logical.Request, d
 	}
 	doc, ok := docs[d.Get("sha256").(string)]
 	if !ok {
-		return nil, nil //nolint:nilnil // OpenBao makes it 404
+		return nil, nil //nolint:nilnil // OpenBao turns a nil response into a 404
 	}
 	return &logical.Response{Data: map[string]any{
 		logical.HTTPContentType: "application/json", logical.HTTPRawBody: doc, logical.HTTPStatusCode: http.StatusOK,

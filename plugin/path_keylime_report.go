@@ -88,8 +88,11 @@ func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TP
 		return 0, nil
 	}
 	poll := keylimestate.Poll{Interval: report.Poll.Interval, Error: report.Poll.Error, By: controllerName, At: now.UTC().Truncate(time.Second)}
-	if err := save(ctx, s, keylimePollKey, poll); err != nil || poll.Error != "" {
+	if err := save(ctx, s, keylimePollKey, poll); err != nil {
 		return 0, err
+	}
+	if poll.Error != "" {
+		return 0, nil
 	}
 	return storeUnknownMachines(ctx, s, report.Unknown)
 }

@@ -105,7 +105,8 @@ func describePending(p *pendingTPM) map[string]any {
 }
 
 func (b *backend) approvePending(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	id, name := attest.TPMID(d.Get("tpm_id").(string)), d.Get("name").(string)
+	id := attest.TPMID(d.Get("tpm_id").(string))
+	name := d.Get("name").(string)
 	if err := validateHostName(name); err != nil {
 		return writeResponse(err)
 	}
@@ -143,7 +144,8 @@ func (b *backend) createHostFromPending(ctx context.Context, tx *hostTx, id atte
 		return userErrorf("host %s already exists", name)
 	}
 	h := newHost(methodPending, b.wallClock())
-	h.TPMIDs, h.Roles = []attest.TPMID{id}, roles
+	h.TPMIDs = []attest.TPMID{id}
+	h.Roles = roles
 	if err := h.validate(); err != nil {
 		return err
 	}

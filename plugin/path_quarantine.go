@@ -64,8 +64,14 @@ type quarantineRequest struct {
 }
 
 func (b *backend) handleQuarantine(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	now, failingFor := b.wallClock().UTC(), time.Duration(d.Get("failing_for").(int))*time.Second
-	r := quarantineRequest{target: normalizeTPMID(d.Get("tpm_id").(string)), reason: d.Get("reason").(string), failingSince: now.Add(-failingFor), now: now}
+	now := b.wallClock().UTC()
+	failingFor := time.Duration(d.Get("failing_for").(int)) * time.Second
+	r := quarantineRequest{
+		target:       normalizeTPMID(d.Get("tpm_id").(string)),
+		reason:       d.Get("reason").(string),
+		failingSince: now.Add(-failingFor),
+		now:          now,
+	}
 	if r.target.Check() != nil {
 		return writeResponse(userError("tpm_id is not sha256- followed by 64 hex digits"))
 	}
@@ -76,7 +82,11 @@ func (b *backend) handleQuarantine(ctx context.Context, req *logical.Request, d 
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
 	var result quarantine.Answer
-	if err := b.transact(ctx, req.Storage, func(s logical.Storage) (err error) { result, err = r.apply(ctx, s); return err }); err != nil {
+	err = b.transact(ctx, req.Storage, func(s logical.Storage) (err error) {
+		result, err = r.apply(ctx, s)
+		return err
+	})
+	if err != nil {
 		return writeResponse(err)
 	}
 	return &logical.Response{Data: map[string]any{"outcome": string(result.Outcome), "host": result.Host}}, nil
@@ -121,7 +131,8 @@ func (r quarantineRequest) apply(ctx context.Context, s logical.Storage) (result
 	if err != nil || h == nil {
 		return quarantine.Answer{Outcome: quarantine.Unknown}, err
 	}
-	if result = (quarantine.Answer{Host: name, Outcome: r.skipReason(h)}); result.Outcome == "" {
+	result = quarantine.Answer{Host: name, Outcome: r.skipReason(h)}
+	if result.Outcome == "" {
 		h.changeState(hostQuarantined, stateChange{At: r.now, By: callerName, Reason: r.reason})
 		result.Outcome, err = r.saveWithinLimit(ctx, s, name, h)
 	}
@@ -154,8 +165,11 @@ func (r quarantineRequest) saveWithinLimit(ctx context.Context, s logical.Storag
 		limiter = new(quarantineLimiter)
 	}
 	allowed := limiter.allow(r.now)
-	if err := save(ctx, s, quarantinesKey, limiter); err != nil || !allowed {
+	if err := save(ctx, s, quarantinesKey, limiter); err != nil {
 		return quarantine.Stopped, err
+	}
+	if !allowed {
+		return quarantine.Stopped, nil
 	}
 	return quarantine.Done, save(ctx, s, hostPrefix+name, h)
 }

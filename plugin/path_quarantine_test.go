@@ -109,7 +109,8 @@ func TestInvalidQuarantineRequestIsRejected(t *testing.T) {
 		}
 	}
 	for _, caller := range []string{fakeTPMID(3), fakeTPMID(9), "alice", ""} {
-		if f.setCaller(caller); caller == "" {
+		f.setCaller(caller)
+		if caller == "" {
 			f.systemView.EntityVal = nil
 		}
 		if msg := f.wantUserError(logical.UpdateOperation, "quarantine", map[string]any{"tpm_id": fakeTPMID(4)}); msg != errNoHost.Error() {

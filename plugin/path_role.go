@@ -113,7 +113,7 @@ var checkDescriptions = map[bootpolicy.Check]string{
 
 // tokenFieldDescriptions overrides the descriptions of OpenBao's standard token fields with their
 // meaning in this auth method.
-var tokenFieldDescriptions = map[string]string{ //nolint:gosec // names of fields
+var tokenFieldDescriptions = map[string]string{ //nolint:gosec // field names, not credentials
 	"token_ttl":               "Lifetime of the token, at most 15m. Default: 2m.",
 	"token_max_ttl":           "Maximum lifetime of the token, at most 15m.",
 	"token_explicit_max_ttl":  "Maximum lifetime of the token, at most 15m.",

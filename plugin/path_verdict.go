@@ -93,7 +93,8 @@ func (b *backend) describeLastRefusal(h *host) map[string]any {
 func (r *verdictRecord) describe() (map[string]any, error) {
 	details := map[string]any{"state": r.State, "findings": r.Verdict.Findings}
 	if !r.MovedAt.IsZero() {
-		details["moved"], details["moved_at"] = r.Moved, r.MovedAt.Format(time.RFC3339)
+		details["moved"] = r.Moved
+		details["moved_at"] = r.MovedAt.Format(time.RFC3339)
 	}
 	text, err := json.Marshal(details)
 	if err != nil {
@@ -103,9 +104,11 @@ func (r *verdictRecord) describe() (map[string]any, error) {
 	if err := json.Unmarshal(text, &data); err != nil {
 		return nil, fmt.Errorf("encode verdict: %w", err)
 	}
-	data["at"], data["accepted"] = r.At.Format(time.RFC3339), r.Verdict.Accepted
+	data["at"] = r.At.Format(time.RFC3339)
+	data["accepted"] = r.Verdict.Accepted
 	data["tpm_id"] = string(r.TPMID)
-	data["would_refuse"], data["state_id"] = r.Verdict.WouldRefuse, r.StateID
+	data["would_refuse"] = r.Verdict.WouldRefuse
+	data["state_id"] = r.StateID
 	data["firmware"] = fmt.Sprintf("%016x", r.Firmware)
 	if !r.Verdict.Until.IsZero() {
 		data["until"] = r.Verdict.Until.Format(time.RFC3339)

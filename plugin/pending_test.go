@@ -159,8 +159,8 @@ func TestConcurrentLoginsRespectPendingLimit(t *testing.T) {
 
 func TestApprovePendingCreatesHost(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
-		tpm, id := f.newTPM(), ""
-		id = tpmIDOf(t, tpm)
+		tpm := f.newTPM()
+		id := tpmIDOf(t, tpm)
 		f.wantUserError(logical.UpdateOperation, pendingPrefix+id+"/approve", map[string]any{"name": "spire", "roles": "pending"})
 		f.wantPending(tpm, loginAs(methodPending))
 		for _, name := range []string{"", "root", "Spire", "a.b"} {
@@ -187,7 +187,8 @@ func TestApprovePendingCreatesHost(t *testing.T) {
 		if resp.Auth.Metadata["host"] != "spire" {
 			t.Errorf("it is %v", resp.Auth.Metadata)
 		}
-		if c, _ = f.prepareLogin(tpm, loginAs(methodPending)); c.Kind != attest.KindKnown {
+		c, _ = f.prepareLogin(tpm, loginAs(methodPending))
+		if c.Kind != attest.KindKnown {
 			t.Errorf("second challenge of kind %s", c.Kind)
 		}
 		other := f.newTPM()
@@ -243,8 +244,8 @@ func TestConcurrentApprovalsForSameNameCreateOneHost(t *testing.T) {
 // A denied TPM is rejected by every enrolment method until an operator deletes its tombstone.
 func TestDeniedTPMIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
-		tpm, id := f.newTPM(), ""
-		id = tpmIDOf(t, tpm)
+		tpm := f.newTPM()
+		id := tpmIDOf(t, tpm)
 		f.wantUserError(logical.UpdateOperation, pendingPrefix+id+"/deny", nil)
 		l := loginAs(methodPending)
 		l.WantedName = "spire"

@@ -218,7 +218,10 @@ func typeName(t framework.FieldType) string {
 func renderDefault(field *framework.FieldSchema) string {
 	switch value := field.Default.(type) {
 	case nil:
-		return map[bool]string{true: "required"}[field.Required]
+		if field.Required {
+			return "required"
+		}
+		return ""
 	case []string:
 		return "`" + strings.Join(value, ",") + "`"
 	case int:

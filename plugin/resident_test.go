@@ -23,7 +23,8 @@ func TestRequireResident(t *testing.T) {
 	resident.Resident = []*attacker.Key{key}
 	other, err := attacker.NewKey(nil)
 	must.OK(t, err)
-	both.Keys, both.Resident = [][]byte{other.SPKI}, []*attacker.Key{key}
+	both.Keys = [][]byte{other.SPKI}
+	both.Resident = []*attacker.Key{key}
 
 	f.mustLogin(tpm, loginAs(methodAllowList))
 	f.mustLogin(tpm, claimed)

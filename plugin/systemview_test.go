@@ -42,7 +42,8 @@ func TestSystemViewIsCached(t *testing.T) {
 		}
 	}
 	request() // the state is still unknown, as after an RPC error
-	view.state, view.stateCalls = consts.ReplicationPerformancePrimary, 0
+	view.state = consts.ReplicationPerformancePrimary
+	view.stateCalls = 0
 	for range 3 {
 		request()
 	}

@@ -260,7 +260,8 @@ func TestTicketIsBoundToQuote(t *testing.T) {
 		"one bit turned":      {Ticket: secret, Message: func(m *attest.LoginRequest) { m.Ticket = slices.Clone(secret); m.Ticket[0] ^= 1 }},
 	} {
 		t.Run(name, func(*testing.T) {
-			l.Role, l.Audience = string(methodTicket), testAudience
+			l.Role = string(methodTicket)
+			l.Audience = testAudience
 			f.wantLoginRejected(tpm, l, attest.RuleEKAK) // on activation, a wrong binding is reported as ek-ak
 		})
 	}

@@ -73,9 +73,11 @@ func (b *backend) redeemTicket(ctx context.Context, rd recordReader, p proof) (*
 		return nil, attest.Refuse(attest.RuleNameTaken, "host %s, for which the ticket was issued, already exists", t.Host)
 	}
 	h := newHost(methodTicket, b.wallClock())
-	h.TPMIDs, h.Roles = []attest.TPMID{p.challenge.tpmID()}, t.Roles
+	h.TPMIDs = []attest.TPMID{p.challenge.tpmID()}
+	h.Roles = t.Roles
 	spent := *t
-	spent.SpentBy, spent.SpentAt = p.challenge.tpmID(), b.wallClock().UTC()
+	spent.SpentBy = p.challenge.tpmID()
+	spent.SpentAt = b.wallClock().UTC()
 	a := &admission{hostName: t.Host, record: h, isEnrolment: true}
 	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
 		if err := save(ctx, s, ticketKey(secret), spent); err != nil {

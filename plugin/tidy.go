@@ -193,7 +193,8 @@ func (b *backend) tidyBaseline(ctx context.Context, s logical.Storage, key strin
 		if err != nil || bl == nil {
 			return err
 		}
-		if removed = bl.removeExpired(now); removed == 0 {
+		removed = bl.removeExpired(now)
+		if removed == 0 {
 			return nil
 		}
 		return save(ctx, s, key, bl)
