@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const pluginName = "openbao-plugin-auth-tpm"
@@ -92,19 +93,10 @@ func newBaoClient(t *testing.T, address, token string) *api.Client {
 
 func (s *baoServer) waitUntilReady() {
 	s.t.Helper()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(3 * time.Minute)
-	for {
-		if h, err := s.root.Sys().Health(); err == nil && h.Initialized && !h.Sealed {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-deadline:
-			s.t.Fatal("bao does not become ready")
-		}
-	}
+	wait.For(s.t, 3*time.Minute, "OpenBao to become ready", func() bool {
+		h, err := s.root.Sys().Health()
+		return err == nil && h.Initialized && !h.Sealed
+	})
 }
 
 func (s *baoServer) write(path string, data map[string]any) *api.Secret {

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // Hundreds of concurrent writers must share transactions. Each writer gets only its own error, and
@@ -62,17 +62,11 @@ func TestBatchWriterSharesTransactionsAndIsolatesErrors(t *testing.T) {
 	if n := transactions.Load(); n >= logins {
 		t.Errorf("%d transactions for %d logins", n, logins)
 	}
-	for deadline := time.Now().Add(time.Minute); ; runtime.Gosched() {
+	wait.For(t, time.Minute, "the batch writer to stop", func() bool {
 		w.mu.Lock()
-		running := w.running
-		w.mu.Unlock()
-		if !running {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("still running, for nobody")
-		}
-	}
+		defer w.mu.Unlock()
+		return !w.running
+	})
 }
 
 // A transaction that panics, times out or fails must return an error to every waiter, without

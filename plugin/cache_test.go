@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // matchesStored reports whether a cached record equals the stored record at key.
@@ -486,15 +487,10 @@ func TestTimedOutWriteBypassesCache(t *testing.T) {
 	}
 	f.mustLogin(f.spireTPM, "keylime") // the quarantine has been neither applied nor confirmed
 	close(s.release)
-	for deadline := time.Now().Add(time.Minute); ; {
+	wait.For(t, time.Minute, "the timed-out write to be applied", func() bool {
 		h, err := load[host](t.Context(), s, hostPrefix+"spire")
 		must.OK(t, err)
-		if h.State == hostQuarantined {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("the write never landed")
-		}
-	}
+		return h.State == hostQuarantined
+	})
 	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleHostDisabled)
 }

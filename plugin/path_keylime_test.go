@@ -13,17 +13,14 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func convertViaJSON[T any](t *testing.T, value any) (converted T) {
 	t.Helper()
 	text, err := json.Marshal(value)
-	if err == nil {
-		err = json.Unmarshal(text, &converted)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
+	must.OK(t, json.Unmarshal(text, &converted))
 	return converted
 }
 
@@ -36,9 +33,7 @@ func (f *fleetFixture) readKeylime(t *testing.T) *keylimestate.Fleet {
 		}
 		return convertViaJSON[*keylimestate.Fleet](t, resp.Data), nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return all
 }
 
@@ -65,9 +60,8 @@ func TestKeylimeRecordsFollowTheirHosts(t *testing.T) {
 			newKeylimeUpdate(2, true, keylimestate.Attested), newKeylimeUpdate(3, false, keylimestate.Attested), newKeylimeUpdate(4, true, keylimestate.Attested), newKeylimeUpdate(5, true, keylimestate.Attested),
 		}})
 		for _, name := range []string{"h2", "h3"} {
-			if _, err := f.request(logical.DeleteOperation, "host/"+name, nil); err != nil {
-				t.Fatal(err)
-			}
+			_, err := f.request(logical.DeleteOperation, "host/"+name, nil)
+			must.OK(t, err)
 		}
 		f.write("host/h4/replace", map[string]any{"tpm_ids": fakeTPMID(40)})
 		f.write("host/h5/rename", map[string]any{"to": "renamed"})

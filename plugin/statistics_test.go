@@ -8,13 +8,12 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestRepeatedAlarmsDoNotEvictOthers(t *testing.T) {
 	s, err := newStatistics(time.Time{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	s.addAlarm(alarm{Rule: attest.RuleClone, TPMID: "quiet"})
 	for i := range 3 * maxAlarms {
 		s.addAlarm(alarm{Rule: attest.RuleTicket, TPMID: "noisy", Detail: fmt.Sprint(i)})
