@@ -60,7 +60,7 @@ func TestApprovalEnrolsTPMOnFirstLogin(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
 		if id := f.mustApprove("web5", " "+strings.ToUpper(approvalCodeOf(t, tpm))); id != "" {
-			t.Errorf("%s waits", id)
+			t.Errorf("%s was unexpectedly pending", id)
 		}
 		record := f.read(approvalPrefix + "web5")
 		if record["code"] != approvalCodeOf(t, tpm) || !slices.Equal(record["roles"].([]string), []string{"pending", "allow-list"}) || record["expires"] == "" {
@@ -73,7 +73,7 @@ func TestApprovalEnrolsTPMOnFirstLogin(t *testing.T) {
 		l := loginAs(methodPending)
 		l.WantedName = "another"
 		if host := f.mustLogin(tpm, l); host != "web5" {
-			t.Errorf("it is host %s", host)
+			t.Errorf("logged in as host %s", host)
 		}
 		h := f.read("host/web5")
 		if ids := h["tpm_ids"].([]attest.TPMID); len(ids) != 1 || string(ids[0]) != tpmIDOf(t, tpm) || h["way_in"] != "pending" || h["state"] != "active" {
@@ -100,7 +100,7 @@ func TestApprovalEnrolsPendingTPMImmediately(t *testing.T) {
 			t.Errorf("waiting: %v", waiting)
 		}
 		if host := f.mustLogin(tpm, loginAs(methodPending)); host != "web5" {
-			t.Errorf("it is host %s", host)
+			t.Errorf("logged in as host %s", host)
 		}
 	})
 }
@@ -116,7 +116,7 @@ func TestApprovalRejectsAmbiguousCode(t *testing.T) {
 		before := f.snapshot()
 		msg := f.wantUserError(logical.UpdateOperation, approvalPrefix+"web5", map[string]any{"code": approvalCodeOf(t, tpm), "roles": "pending"})
 		if !strings.Contains(msg, "none was approved") || !strings.Contains(msg, "/approve") {
-			t.Errorf("an operator hears %q", msg)
+			t.Errorf("got error %q", msg)
 		}
 		f.wantStorageUnchanged(before)
 	})
@@ -171,7 +171,7 @@ func TestApprovalNeverChangesExistingHost(t *testing.T) {
 		for name, code := range map[string]string{"web5": approvalCodeOf(t, tpm), "web6": approvalCodeOf(t, host)} {
 			msg := f.wantUserError(logical.UpdateOperation, approvalPrefix+name, map[string]any{"code": code, "roles": "pending"})
 			if !strings.Contains(msg, "host web5") {
-				t.Errorf("an operator hears %q", msg)
+				t.Errorf("got error %q", msg)
 			}
 		}
 		f.wantStorageUnchanged(before)
@@ -197,7 +197,7 @@ func TestApprovalDoesNotOverrideTombstone(t *testing.T) {
 		f.wantLoginRejected(tpm, loginAs(methodPending), attest.RuleHostDisabled)
 		msg := f.wantUserError(logical.UpdateOperation, approvalPrefix+"web5", map[string]any{"code": approvalCodeOf(t, tpm), "roles": "pending"})
 		if !strings.Contains(msg, "tombstone") {
-			t.Errorf("an operator hears %q", msg)
+			t.Errorf("got error %q", msg)
 		}
 		f.mustRequest(logical.DeleteOperation, tombstonePrefix+tpmIDOf(t, tpm), nil)
 		f.mustLogin(tpm, loginAs(methodPending))
@@ -215,7 +215,7 @@ func TestApprovalExpires(t *testing.T) {
 		f.mustApprove("web7", approvalCodeOf(t, lateTPM))
 		msg := f.wantUserError(logical.UpdateOperation, approvalPrefix+"web6", map[string]any{"code": approvalCodeOf(t, tpm), "roles": "pending"})
 		if !strings.Contains(msg, "web5") {
-			t.Errorf("an operator hears %q", msg)
+			t.Errorf("got error %q", msg)
 		}
 		now = now.Add(time.Hour)
 		f.wantPending(lateTPM, loginAs(methodPending))
@@ -238,7 +238,7 @@ func TestApprovalRejectsInvalidInput(t *testing.T) {
 	for name, data := range map[string]map[string]any{
 		"no code": {"roles": "pending"}, "a whole TPM ID": {"code": tpmIDOf(t, f.newTPM()), "roles": "pending"},
 		"no role": {"code": code}, "no role to log in with": {"code": code, "roles": "allow-list,ticket,missing"},
-		"for ever": {"code": code, "roles": "pending", "ttl": "25h"}, "for no time": {"code": code, "roles": "pending", "ttl": 0},
+		"ttl too long": {"code": code, "roles": "pending", "ttl": "25h"}, "zero ttl": {"code": code, "roles": "pending", "ttl": 0},
 	} {
 		t.Run(name, func(*testing.T) { f.wantUserError(logical.UpdateOperation, approvalPrefix+"web5", data) })
 	}
@@ -268,7 +268,7 @@ func TestConcurrentApprovalAndLoginEnrolHost(t *testing.T) {
 			wg.Wait()
 			f.wantApprovals()
 			if host := f.mustLogin(tpm, loginAs(methodPending)); host != "web5" {
-				t.Errorf("it is host %s", host)
+				t.Errorf("logged in as host %s", host)
 			}
 			f.mustRequest(logical.DeleteOperation, "host/web5", nil)
 		}

@@ -64,7 +64,7 @@ func (m *testMount) serve(ctx context.Context, path string, message []byte) (*at
 	if err != nil {
 		coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol does not unwrap errors
 		if !ok || resp != nil {
-			return nil, fmt.Errorf("%T beside %v: %w", err, resp, err)
+			return nil, fmt.Errorf("%T together with the response %v: %w", err, resp, err)
 		}
 		return &attacker.Answer{Status: coded.Code(), Errors: []string{coded.Error()}}, nil
 	}
@@ -134,7 +134,7 @@ func (m *testMount) runAttack(t *testing.T, a attacker.Attack, setting attacker.
 	must.OK(t, err)
 	must.OK(t, a.Judge(resp, setting.Pinned))
 	if !maps.Equal(before, m.snapshot()) {
-		t.Error("what is stored has changed")
+		t.Error("the storage has changed")
 	}
 	must.OK(t, scene.Honest(t.Context(), scene.Host))
 	if bad := m.findUnprintableInLog(); bad != "" {

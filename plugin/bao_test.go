@@ -92,8 +92,8 @@ func TestLoginAgainstOpenBao(t *testing.T) {
 	t.Run("reload of another mount", func(t *testing.T) { s.withT(t).testReloadOfOtherMount(spire) })
 	t.Run("join document", func(t *testing.T) { s.withT(t).testJoinDocument() })
 	t.Run("quota of a role", func(t *testing.T) { s.withT(t).testRoleQuota(spire) })
-	t.Run("mount made anew", func(t *testing.T) { s.withT(t).testRemount(spire) })
-	t.Run("authorities in the TPM", func(t *testing.T) { s.withT(t).testOnDieCAChain() })
+	t.Run("remount", func(t *testing.T) { s.withT(t).testRemount(spire) })
+	t.Run("on-die CA chain", func(t *testing.T) { s.withT(t).testOnDieCAChain() })
 }
 
 func (s *baoServer) withT(t *testing.T) *baoServer {

@@ -64,11 +64,11 @@ func stopBao(t *testing.T, cmd *exec.Cmd, logPath string) {
 	select {
 	case <-exited:
 	case <-time.After(time.Minute):
-		t.Error("bao does not end")
+		t.Error("OpenBao did not exit")
 	}
 	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // in case a plugin has outlived the server
 	if text, err := os.ReadFile(logPath); err == nil && t.Failed() {
-		t.Logf("bao says:\n%s", text)
+		t.Logf("OpenBao log:\n%s", text)
 	}
 }
 

@@ -94,7 +94,7 @@ func TestBatchWriterReportsFailureToAllWaiters(t *testing.T) {
 			w.run()
 			for _, req := range requests {
 				if err := <-req.done; err == nil || strings.Contains(err.Error(), "nil pointer") {
-					t.Errorf("waiting login hears %v", err)
+					t.Errorf("waiter got error %v", err)
 				}
 			}
 			if wantCalls != tc.wantCalls {

@@ -107,7 +107,7 @@ func (f *bootFixture) mustLogin(boot string, logRequested bool) {
 	auth, gotLogRequested, err := f.tryLogin(f.spireTPM, "boot")
 	must.OK(f.t, err)
 	if auth.Metadata["boot"] != boot || gotLogRequested != logRequested {
-		f.t.Errorf("boot %s, values and log wanted: %v; want %s, %v", auth.Metadata["boot"], gotLogRequested, boot, logRequested)
+		f.t.Errorf("boot %s, event log requested: %v; want %s, %v", auth.Metadata["boot"], gotLogRequested, boot, logRequested)
 	}
 }
 
@@ -118,7 +118,7 @@ func (f *bootFixture) wantLoginRejected(want attest.Rule, mutations ...func(*att
 	_, logRequested, err := f.tryLogin(f.spireTPM, "boot", mutations...)
 	wantRefusal(f.t, err, want)
 	if !logRequested {
-		f.t.Error("values and log were not wanted")
+		f.t.Error("the event log was not requested")
 	}
 }
 
@@ -284,16 +284,16 @@ func TestLastRefusalIsShownUntilNextLogin(t *testing.T) {
 		return resp.Data["last_refusal"].(map[string]any)
 	}
 	if got := read(); len(got) != 0 {
-		t.Errorf("refused nothing, reads %v", got)
+		t.Errorf("last_refusal is %v before any refusal", got)
 	}
 	f.write("host/spire/disable", nil)
 	f.wantLoginRejected(f.spireTPM, "keylime", attest.RuleHostDisabled)
 	if got := read(); got["rule"] != "host-disabled" || !strings.Contains(got["detail"].(string), "spire is disabled") {
-		t.Errorf("reads %v", got)
+		t.Errorf("last_refusal is %v", got)
 	}
 	f.write("host/spire/enable", nil)
 	f.mustLogin(f.spireTPM, "keylime")
 	if got := read(); len(got) != 0 {
-		t.Errorf("got in, reads %v", got)
+		t.Errorf("last_refusal is %v after a successful login", got)
 	}
 }

@@ -88,7 +88,7 @@ func (f *bootFixture) wantCheckResult(check bootpolicy.Check, mode bootpolicy.Mo
 	case mode == bootpolicy.Off:
 		f.mustLogin(bootNotChecked, false)
 		if verdict := verdictPrefix + "spire/boot"; f.snapshot()[verdict] != before[verdict] {
-			f.t.Error("a verdict about what nobody checks")
+			f.t.Error("a verdict was stored although all checks are off")
 		}
 		return
 	case wantFinding == "":
@@ -114,7 +114,7 @@ func (f *bootFixture) wantCheckResult(check bootpolicy.Check, mode bootpolicy.Mo
 		f.t.Errorf("verdict %+v does not say %q", v, wantFinding)
 	}
 	if wantFinding == "" && len(v.Findings)+len(v.WouldRefuse) > 0 {
-		f.t.Errorf("verdict %+v about what is as captured", v)
+		f.t.Errorf("verdict %+v has findings for the baseline boot", v)
 	}
 }
 
@@ -162,7 +162,7 @@ func TestTamperedEventLogIsRejected(t *testing.T) {
 			l.Log = func(b []byte) []byte { return b[:bytes.Index(b, []byte("1\x00.\x00"))-110] }
 		}, wantRule: attest.RuleEventLog},
 		{name: "shim left out", boot: editLog(func(e []attacker.Event) []attacker.Event { return append(e[:eventShim:eventShim], e[eventGRUB:]...) }), wantRule: attest.RuleEventLog},
-		{name: "shim called not measured", boot: editLog(func(e []attacker.Event) []attacker.Event {
+		{name: "shim labeled as EV_NO_ACTION", boot: editLog(func(e []attacker.Event) []attacker.Event {
 			e[eventShim].Type = attacker.EventNoAction
 			return e
 		}), wantRule: attest.RuleEventLog},
@@ -199,11 +199,11 @@ func TestTamperedEventLogIsRejected(t *testing.T) {
 			return append(e[:9:9], e[10:]...) // drop the separator of PCR 3
 		}), wantRule: attest.RuleEventLog},
 
-		{name: "evil called a separator", boot: bootWith(append(defaultBootEvents(), relabel(evil, attacker.EventSeparator, "\x00\x00\x00\x00"))...),
+		{name: "evil image labeled as a separator", boot: bootWith(append(defaultBootEvents(), relabel(evil, attacker.EventSeparator, "\x00\x00\x00\x00"))...),
 			wantRule: attest.RuleBootPolicy, wantFinding: "PCR 4: event 18: digest "},
-		{name: "evil called an action", boot: bootWith(append(defaultBootEvents(), relabel(evil, 0x80000007, "Calling EFI Application from Boot Option"))...),
+		{name: "evil image labeled as an action", boot: bootWith(append(defaultBootEvents(), relabel(evil, 0x80000007, "Calling EFI Application from Boot Option"))...),
 			wantRule: attest.RuleBootPolicy, wantFinding: "PCR 4: Calling EFI Application from Boot Option: digest "},
-		{name: "evil called shim", boot: bootWith(bootEventsWith(eventShim, imageLoadEvent(`\EFI\debian\shimx64.efi`, "evil"))...),
+		{name: "evil image labeled as shim", boot: bootWith(bootEventsWith(eventShim, imageLoadEvent(`\EFI\debian\shimx64.efi`, "evil"))...),
 			wantRule: attest.RuleBootPolicy, wantFinding: "PCR 4: /EFI/debian/shimx64.efi: digest "},
 		{name: "Secure Boot off, said to be on", boot: func(f *bootFixture) {
 			disabledCheck := secureBootVariableEvent(globalVariableGUID, "SecureBoot", "\x00")
@@ -236,7 +236,7 @@ func TestTamperedEventLogIsRejected(t *testing.T) {
 			f.wantLoginRejected(tc.wantRule, mutations...)
 			if tc.wantFinding == "" {
 				if !maps.Equal(before, f.snapshot()) {
-					t.Error("what proves nothing was written down")
+					t.Error("an invalid log caused a write")
 				}
 				return
 			}

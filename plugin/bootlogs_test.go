@@ -135,7 +135,7 @@ func (f *realBootFixture) mustLogin(p *prover.Prover, boot string, logRequested 
 	auth, gotLogRequested, err := f.tryLogin(p)
 	must.OK(f.t, err)
 	if auth.Metadata["boot"] != boot || gotLogRequested != logRequested {
-		f.t.Errorf("boot %s, values and log wanted: %v; want %s, %v", auth.Metadata["boot"], gotLogRequested, boot, logRequested)
+		f.t.Errorf("boot %s, event log requested: %v; want %s, %v", auth.Metadata["boot"], gotLogRequested, boot, logRequested)
 	}
 }
 
@@ -211,7 +211,7 @@ func (f *realBootFixture) bootOtherLog(log, other *recordedLog) {
 	must.OK(f.t, p.Close())
 	wantRefusal(f.t, err, attest.RuleBootPolicy)
 	if !logRequested {
-		f.t.Error("refused without a look at values and log")
+		f.t.Error("rejected without requesting the event log")
 	}
 	v := f.readVerdict("spire", "boot")
 	f.wantStateMatches(v, other)
@@ -250,6 +250,6 @@ func (f *realBootFixture) wantUnknownComponentsNamed(v *verdictResponse, log, ot
 	if !slices.ContainsFunc(v.Findings, func(fi finding) bool {
 		return fi.Check == "pcr-values" && strings.Contains(fi.Text, "the closest is the entry from spire")
 	}) {
-		f.t.Errorf("nothing says from what it moved: %+v", v.Findings)
+		f.t.Errorf("no finding names the closest baseline entry: %+v", v.Findings)
 	}
 }

@@ -58,7 +58,7 @@ func TestBaselineEntryExpires(t *testing.T) {
 	f.write("baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID})
 	f.mustLogin(bootAccepted, true)
 	if v := f.readVerdict("spire", "boot"); v.Until != "" {
-		t.Errorf("verdict until %q, want for ever", v.Until)
+		t.Errorf("verdict until %q, want no expiry", v.Until)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestHostPCRDigestsAreEnforcedPerHost(t *testing.T) {
 	_, logRequested, err := f.tryLogin(f.secondTPM, "boot")
 	wantRefusal(t, err, attest.RuleBootPolicy)
 	if !logRequested {
-		t.Error("refused without a look")
+		t.Error("rejected without requesting the event log")
 	}
 	f.reboot(append(defaultBootEvents(), imageLoadEvent(`\EFI\evil.efi`, "evil"))...)
 	f.wantLoginRejected(attest.RuleBootPolicy)
@@ -147,7 +147,7 @@ func TestVerdictIsCachedPerHostAndRole(t *testing.T) {
 	_, logRequested, err := f.tryLogin(f.spireTPM, "other")
 	wantRefusal(t, err, attest.RuleBootPolicy)
 	if !logRequested {
-		t.Error("refused without a look")
+		t.Error("rejected without requesting the event log")
 	}
 	if v := f.readVerdict("spire", "boot"); !v.Accepted {
 		t.Errorf("another role changed the verdict to %+v", v)
@@ -156,7 +156,7 @@ func TestVerdictIsCachedPerHostAndRole(t *testing.T) {
 	auth, logRequested, err := f.tryLogin(f.spireTPM, "other")
 	must.OK(t, err)
 	if !logRequested || auth.Metadata["boot"] != bootMonitored {
-		t.Errorf("boot %s, looked at %v", auth.Metadata["boot"], logRequested)
+		t.Errorf("boot %s, event log requested: %v", auth.Metadata["boot"], logRequested)
 	}
 	f.mustLogin(bootAccepted, false)
 
@@ -165,7 +165,7 @@ func TestVerdictIsCachedPerHostAndRole(t *testing.T) {
 		auth, logRequested, err = f.tryLogin(f.secondTPM, "boot")
 		must.OK(t, err)
 		if logRequested != want || auth.Metadata["boot"] != bootAccepted {
-			t.Errorf("boot %s, looked at %v, want %v", auth.Metadata["boot"], logRequested, want)
+			t.Errorf("boot %s, event log requested: %v, want %v", auth.Metadata["boot"], logRequested, want)
 		}
 	}
 }
@@ -181,7 +181,7 @@ func TestPromoteRejectsStaleStateID(t *testing.T) {
 	f.mustLogin(bootMonitored, true)
 	before := f.snapshot()
 	if text := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion); !strings.Contains(text, "another state since") {
-		t.Errorf("operator is told %q", text)
+		t.Errorf("got error %q", text)
 	}
 	for _, override := range []map[string]any{
 		{"host": "second"}, {"host": "nobody"}, {"role": "other"}, {"state_id": ""}, {"ttl": -1}, {"host": ""},
@@ -242,7 +242,7 @@ func TestVerdictListsChangedPCRs(t *testing.T) {
 	f := newBootFixture(t, map[string]any{"secure_boot": "monitor", "baselines": ""})
 	f.mustLogin(bootMonitored, true)
 	if v := f.readVerdict("spire", "boot"); v.MovedAt != "" || len(v.Moved) > 0 {
-		t.Errorf("of the first boot it says %+v", v.Moved)
+		t.Errorf("the first boot has changes: %+v", v.Moved)
 	}
 	f.now = f.now.Add(time.Hour)
 	at := f.now.Format(time.RFC3339)
@@ -326,7 +326,7 @@ func TestDigestOnlyLoginKeepsVerdictDetails(t *testing.T) {
 func TestHostWithoutUsableLogPassesOnlyPCRValueCheck(t *testing.T) {
 	sha1Only, err := os.ReadFile("../attest/eventlog/testdata/logs/debian-10.bin")
 	must.OK(t, err)
-	for name, log := range map[string][]byte{"no log": nil, "log that is none": {1, 2, 3}, "log of SHA-1": sha1Only} {
+	for name, log := range map[string][]byte{"no log": nil, "garbage log": {1, 2, 3}, "log of SHA-1": sha1Only} {
 		t.Run(name, func(t *testing.T) {
 			f := newBootFixture(t, map[string]any{"pcr_values": "monitor"})
 			f.spireTPM.Events = nil

@@ -34,7 +34,7 @@ func TestPEMBundleFormats(t *testing.T) {
 			"nothing":            {"", ""},
 			"DER":                {sentDER, "DER"},
 			"a file's name":      {"/etc/vendor-roots.pem", "no certificate"},
-			"base64 alone":       {strings.Join(strings.Split(validPEM, "\n")[1:5], "\n"), "no certificate"},
+			"bare base64":        {strings.Join(strings.Split(validPEM, "\n")[1:5], "\n"), "no certificate"},
 			"a key":              {string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: []byte{1}})), "not a certificate"},
 			"cut":                {validPEM + validPEM[:len(validPEM)/2], "not PEM"},
 		} {
@@ -49,7 +49,7 @@ func TestPEMBundleFormats(t *testing.T) {
 				continue
 			}
 			if msg := f.wantUserError(logical.UpdateOperation, "config", map[string]any{field: tc.text}); !strings.Contains(msg, tc.wantErr) || !strings.Contains(msg, field) {
-				t.Errorf("%s: %s: the operator hears %q", field, name, msg)
+				t.Errorf("%s: %s: got error %q", field, name, msg)
 			}
 			f.wantStorageUnchanged(before)
 		}
@@ -77,7 +77,7 @@ func TestOversizedRecordErrorNamesLimit(t *testing.T) {
 	s.commitErr = errors.New("1 error occurred:\n\t* put failed due to value being too large; got 48 bytes, max 1048576 bytes\n\n")
 	for path, data := range map[string]map[string]any{"config": {"pending_limit": 7}, "baseline/fleet": {"components": ""}} {
 		if msg := f.wantUserError(logical.UpdateOperation, path, data); !strings.Contains(msg, "max_entry_size") {
-			t.Errorf("%s: the operator hears %q", path, msg)
+			t.Errorf("%s: got error %q", path, msg)
 		}
 	}
 }

@@ -315,7 +315,7 @@ func testRandomOperations(t *testing.T, steps int) {
 			logins := f.read("statistics")["logins"].(uint64)
 			t.Logf("%d logins, refused: %v", logins, f.read("statistics")["refused"])
 			if logins == 0 {
-				t.Error("nobody got in")
+				t.Error("no login succeeded")
 			}
 		})
 	}

@@ -95,7 +95,7 @@ func TestChallengeIsBoundToRoleProcessAndMount(t *testing.T) {
 		_, err = f.login(m)
 		must.OK(t, err)
 	})
-	t.Run("mount that is gone", func(t *testing.T) {
+	t.Run("removed mount", func(t *testing.T) {
 		m := f.spireTPM.Answer(t, f.mustChallenge(f.spireTPM, "keylime"), "keylime", testAudience)
 		f.backend.Cleanup(t.Context())
 		_, err := f.login(m)
@@ -126,7 +126,7 @@ func TestConcurrentLoginsWithSameChallengeYieldOneToken(t *testing.T) {
 				}
 				wg.Wait()
 				if accepted.Load() != 1 {
-					t.Fatalf("%d of 8 got in", accepted.Load())
+					t.Fatalf("%d of 8 logins succeeded", accepted.Load())
 				}
 			}
 		})
@@ -210,7 +210,7 @@ func TestConcurrentTPMsCannotPinSameAK(t *testing.T) {
 			}
 			wg.Wait()
 			if accepted.Load() != 1 {
-				t.Errorf("%d of 2 got in", accepted.Load())
+				t.Errorf("%d of 2 logins succeeded", accepted.Load())
 			}
 		})
 	}
@@ -326,7 +326,7 @@ func TestReplayWindow(t *testing.T) {
 		window.issue()
 	}
 	if !window.consume(first) || window.consume(first) {
-		t.Error("the oldest counter in the window is good once")
+		t.Error("the oldest counter in the window must be accepted exactly once")
 	}
 	second := first + 1
 	last := window.issue()
@@ -334,10 +334,10 @@ func TestReplayWindow(t *testing.T) {
 		t.Error("a counter came back when its slot was issued again")
 	}
 	if !window.consume(last) || window.consume(last) || window.consume(last+1) {
-		t.Error("the last counter is good once, the next not yet")
+		t.Error("the last counter must be accepted exactly once, and the next one not at all")
 	}
 	if !window.consume(second) {
-		t.Error("the oldest counter in the window is good")
+		t.Error("the oldest counter in the window was rejected")
 	}
 	window.issue()
 	if window.consume(second) || window.consume(1<<63) {

@@ -188,7 +188,7 @@ func TestAPIDocumentationIsComplete(t *testing.T) {
 		}
 		for name, field := range path.Fields {
 			if field.Description == "" && !strings.HasPrefix(name, "token_") {
-				t.Errorf("%s: %s says nothing", path.Pattern, name)
+				t.Errorf("%s: %s has no description", path.Pattern, name)
 			}
 		}
 		for op, handler := range path.Operations {
@@ -258,6 +258,6 @@ func TestListPathsDocumentPagination(t *testing.T) {
 		t.Errorf("%d lists", lists)
 	}
 	if roleResponseFields()["name"] != nil {
-		t.Error("the answer about a role names the role")
+		t.Error("the response schema of a role contains name")
 	}
 }

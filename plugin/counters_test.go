@@ -22,12 +22,12 @@ func TestDecreasingCountersAreRejectedAsClone(t *testing.T) {
 		mutate func(*attacker.TPM)
 		want   attest.Rule
 	}{
-		"goes on":                   {func(*attacker.TPM) {}, ""},
+		"no change":                 {func(*attacker.TPM) {}, ""},
 		"reset":                     {(*attacker.TPM).Reset, ""},
 		"restart":                   {(*attacker.TPM).Restart, ""},
 		"restart falls at reset":    {func(tpm *attacker.TPM) { tpm.Counters.Restart = 0; tpm.Counters.Reset++ }, ""},
 		"clock falls at a reset":    {func(tpm *attacker.TPM) { tpm.Reset(); tpm.Counters.Clock = 5 }, ""},
-		"clock stands":              {func(tpm *attacker.TPM) { tpm.Counters.Clock-- }, ""},
+		"clock unchanged":           {func(tpm *attacker.TPM) { tpm.Counters.Clock-- }, ""},
 		"clock falls":               {func(tpm *attacker.TPM) { tpm.Counters.Clock -= 2 }, attest.RuleClone},
 		"clock falls to zero":       {func(tpm *attacker.TPM) { tpm.Counters.Clock = 0 }, attest.RuleClone},
 		"reset falls":               {func(tpm *attacker.TPM) { tpm.Counters.Reset-- }, attest.RuleClone},
@@ -132,7 +132,7 @@ func TestOverlappingLoginsRaiseNoAlarm(t *testing.T) {
 			must.OK(t, err)
 		}
 		if accepted := f.loginConcurrently(bodies[3:]); accepted != 3 {
-			t.Errorf("%d of 3 got in", accepted)
+			t.Errorf("%d of 3 logins succeeded", accepted)
 		}
 		if n := f.alarmCount(attest.RuleClone); n != 0 {
 			t.Errorf("%d alarms", n)

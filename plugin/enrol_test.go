@@ -26,7 +26,7 @@ func TestRoleRequiresExactlyOneEnrolmentMethod(t *testing.T) {
 		}
 		resp, err := f.request(logical.UpdateOperation, "role/new", data)
 		if err == nil && !resp.IsError() {
-			t.Errorf("a role with the way in %v", method)
+			t.Errorf("a role with way_in %v was accepted", method)
 		}
 	}
 	if resp := f.mustRequest(logical.ReadOperation, "role/new", nil); resp != nil {
@@ -62,7 +62,7 @@ func TestHostListedByTPMIDCanLogIn(t *testing.T) {
 		})
 		for _, role := range []enrolmentMethod{methodAllowList, methodTicket, methodPending} {
 			if host := f.mustLogin(tpm, loginAs(role)); host != "spire" {
-				t.Errorf("it is host %s", host)
+				t.Errorf("logged in as host %s", host)
 			}
 		}
 		// The host's other TPM IDs are reserved and cannot log in.
@@ -104,7 +104,7 @@ func TestHostListedByCertificateIsBoundOnFirstLogin(t *testing.T) {
 					t.Fatalf("bound to %v before its first login", ids)
 				}
 				if host := f.mustLogin(tpm, loginAs(methodAllowList)); host != "spire" {
-					t.Errorf("it is host %s", host)
+					t.Errorf("logged in as host %s", host)
 				}
 				if ids := f.read("host/spire")["tpm_ids"].([]attest.TPMID); len(ids) != 1 || string(ids[0]) != tpmIDOf(t, tpm) {
 					t.Fatalf("bound to %v", ids)
@@ -136,10 +136,10 @@ func TestCertificateBelongsToOneHost(t *testing.T) {
 	// other stays without a TPM ID.
 	f.write("host/auth", map[string]any{"ek_issuer_serial": serial, "roles": "allow-list"})
 	if host := f.mustLogin(tpm, loginAs(methodAllowList)); host != "spire" {
-		t.Errorf("it is host %s", host)
+		t.Errorf("logged in as host %s", host)
 	}
 	if host := f.mustLogin(tpm, loginAs(methodAllowList)); host != "spire" {
-		t.Errorf("it is host %s", host)
+		t.Errorf("logged in as host %s", host)
 	}
 
 	// A record that already has a TPM ID does not get another through a certificate.
@@ -159,7 +159,7 @@ func TestConcurrentFirstLoginsBindTPMIDOnce(t *testing.T) {
 			bodies = append(bodies, data)
 		}
 		if accepted := f.loginConcurrently(bodies); accepted != 8 {
-			t.Errorf("%d of 8 got in", accepted)
+			t.Errorf("%d of 8 logins succeeded", accepted)
 		}
 		if ids := f.read("host/spire")["tpm_ids"].([]attest.TPMID); len(ids) != 1 {
 			t.Errorf("bound to %v", ids)
@@ -284,6 +284,6 @@ func TestIssuerSerialIgnoresCAWithSameName(t *testing.T) {
 	must.OK(t, err)
 	f.wantLoginRejected(forged, loginAs(methodAllowList), attest.RuleHostUnknown)
 	if host := f.mustLogin(honest, loginAs(methodAllowList)); host != "spire" {
-		t.Errorf("the chip is host %s", host)
+		t.Errorf("the real TPM logged in as host %s", host)
 	}
 }

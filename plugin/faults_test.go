@@ -72,7 +72,7 @@ func wantStorageFailure(t *testing.T, m *testMount, err, cause error) {
 	t.Helper()
 	coded, ok := err.(logical.HTTPCodedError) //nolint:errorlint // the plugin protocol does not unwrap errors
 	if !ok || coded.Code() != http.StatusInternalServerError || coded.Error() != storageFailedMessage {
-		t.Errorf("a host hears %v", err)
+		t.Errorf("client got error %v", err)
 	}
 	if !strings.Contains(m.logs.String(), cause.Error()) {
 		t.Errorf("log: %s", m.logs)

@@ -145,7 +145,7 @@ func (f *fleetFixture) wantStorageUnchanged(want map[string]string) {
 		}
 	}
 	if !maps.Equal(want, got) {
-		f.t.Fatal("what is stored has changed")
+		f.t.Fatal("the storage has changed")
 	}
 }
 
@@ -171,7 +171,7 @@ func (f *fleetFixture) wantRequestRejected(data map[string]any, want attest.Rule
 	f.t.Helper()
 	resp, err := f.request(logical.UpdateOperation, loginPath, data)
 	if resp != nil {
-		f.t.Fatalf("a response beside %v: %+v", err, resp)
+		f.t.Fatalf("a response together with the error %v: %+v", err, resp)
 	}
 	wantRefusal(f.t, err, want)
 }

@@ -272,6 +272,6 @@ func (f *loginFixture) wantLoginRejected(tpm *provertest.Liar, role string, want
 	_, err := f.login(tpm.Answer(f.t, c, role, testAudience))
 	wantRefusal(f.t, err, want)
 	if !maps.Equal(before, f.snapshot()) {
-		f.t.Fatal("a refused login changed what is stored")
+		f.t.Fatal("a refused login changed the storage")
 	}
 }

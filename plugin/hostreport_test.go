@@ -45,7 +45,7 @@ func TestHostReportLifecycle(t *testing.T) {
 		f.mustLogin(tpm, loginAs(methodAllowList))
 		f.write("host/web/replace", map[string]any{"tpm_ids": tpmIDOf(t, f.newTPM())})
 		if f.reportedVersion("web") != nil {
-			t.Error("the report of the old board is shown")
+			t.Error("the report of the previous TPM is still shown")
 		}
 		f.mustRequest(logical.DeleteOperation, "host/web", nil)
 		if slices.Contains(f.storedKeys(), reportPrefix+"web") {

@@ -143,7 +143,7 @@ func TestDeletedHostIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 		f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostUnknown)
 		f.enrol("spire", tpm)
 		if h := f.read("host/spire"); h["last_seen"] != "" || h["ak_name"] != "" || h["state"] != "active" {
-			t.Errorf("something is known of it: %v", h)
+			t.Errorf("the new host has old state: %v", h)
 		}
 		c, _ := f.prepareLogin(tpm, loginAs(methodAllowList))
 		if c.Kind != attest.KindActivate {
@@ -273,7 +273,7 @@ func TestLoginHonorsChangesSinceChallenge(t *testing.T) {
 		"deleted":        {func(f *fleetFixture, _ *attacker.TPM) { f.mustRequest(logical.DeleteOperation, "host/spire", nil) }, attest.RuleHostDisabled},
 		"without a role": {func(f *fleetFixture, _ *attacker.TPM) { f.write("host/spire", map[string]any{"roles": ""}) }, attest.RuleRole},
 		"role changed":   {func(f *fleetFixture, _ *attacker.TPM) { f.write("role/allow-list", map[string]any{"token_ttl": "1m"}) }, attest.RuleState},
-		"role's way in changed": {func(f *fleetFixture, _ *attacker.TPM) {
+		"enrolment method changed": {func(f *fleetFixture, _ *attacker.TPM) {
 			f.write("role/allow-list", map[string]any{"way_in": "ticket"})
 		}, attest.RuleState},
 		"role deleted":     {func(f *fleetFixture, _ *attacker.TPM) { f.mustRequest(logical.DeleteOperation, "role/allow-list", nil) }, attest.RuleState},
@@ -344,7 +344,7 @@ func TestDeletingHostListedByCertificateLeavesTombstone(t *testing.T) {
 				f.wantLoginRejected(tpm, l, attest.RuleHostDisabled)
 			}
 			if msg := f.wantUserError(logical.UpdateOperation, "host/other", map[string]any{field: name}); !strings.Contains(msg, "tombstone/"+prefix+name) {
-				t.Errorf("the operator hears %q", msg)
+				t.Errorf("got error %q", msg)
 			}
 			if !strings.Contains(f.lastRefusalLogLine(), "tombstone/"+prefix+name) {
 				t.Errorf("logged: %s", f.lastRefusalLogLine())

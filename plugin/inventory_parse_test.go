@@ -39,23 +39,23 @@ func TestInventoryAcceptedFormats(t *testing.T) {
 	array := `[{"name": "spire", "tpm_ids": ["` + id + `"], "roles": ["allow-list"]}]`
 	table := "name,tpm_ids,roles\nspire," + id + ",allow-list\n"
 	for name, hosts := range map[string]string{
-		"array":                  array,
-		"byte-order mark":        "\ufeff" + array,
-		"UTF-16":                 utf16File(t, array, false),
-		"UTF-16, big endian":     utf16File(t, array, true),
-		"payload":                `{"hosts": ` + array + `}`,
-		"hash alone":             strings.ReplaceAll(array, id, hash),
-		"capitals":               strings.ReplaceAll(strings.ReplaceAll(array, id, strings.ToUpper(hash)), "spire", "SPIRE"),
-		"table":                  table,
-		"table of Windows":       "\ufeff" + strings.ReplaceAll(table, "\n", "\r\n"),
-		"table in UTF-16":        utf16File(t, table, false),
-		"table with semicolons":  strings.ReplaceAll(table, ",", ";"),
-		"table with tabs":        strings.ReplaceAll(table, ",", "\t"),
-		"table with empty parts": "Name , tpm_ids,roles,pcr_digests\n,,,\nspire," + id + ",allow-list,\n,,,\n",
-		"table of Excel":         "sep=;\r\n" + strings.ReplaceAll(strings.ReplaceAll(table, ",", ";"), "\n", ";\r\n") + "   \r\n",
-		"table of a Macintosh":   strings.ReplaceAll(table, "\n", "\r"),
-		"names in words":         strings.Replace(table, "tpm_ids", "TPM IDs", 1),
-		"two roles":              "name,tpm_ids,roles\nspire," + id + ",\"allow-list, allow-list\"\n",
+		"array":                     array,
+		"byte-order mark":           "\ufeff" + array,
+		"UTF-16":                    utf16File(t, array, false),
+		"UTF-16, big endian":        utf16File(t, array, true),
+		"payload":                   `{"hosts": ` + array + `}`,
+		"bare hash":                 strings.ReplaceAll(array, id, hash),
+		"capitals":                  strings.ReplaceAll(strings.ReplaceAll(array, id, strings.ToUpper(hash)), "spire", "SPIRE"),
+		"table":                     table,
+		"table of Windows":          "\ufeff" + strings.ReplaceAll(table, "\n", "\r\n"),
+		"table in UTF-16":           utf16File(t, table, false),
+		"table with semicolons":     strings.ReplaceAll(table, ",", ";"),
+		"table with tabs":           strings.ReplaceAll(table, ",", "\t"),
+		"table with empty parts":    "Name , tpm_ids,roles,pcr_digests\n,,,\nspire," + id + ",allow-list,\n,,,\n",
+		"table of Excel":            "sep=;\r\n" + strings.ReplaceAll(strings.ReplaceAll(table, ",", ";"), "\n", ";\r\n") + "   \r\n",
+		"table of a Macintosh":      strings.ReplaceAll(table, "\n", "\r"),
+		"column titles with spaces": strings.Replace(table, "tpm_ids", "TPM IDs", 1),
+		"two roles":                 "name,tpm_ids,roles\nspire," + id + ",\"allow-list, allow-list\"\n",
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newTxFleetFixture(t)
@@ -91,7 +91,7 @@ func TestInventoryRejectsMalformedInput(t *testing.T) {
 		"fingerprint as TPM": {`[{"name": "spire", "tpm_ids": "` + strings.Repeat("AB:", 31) + `AB"}]`, "ek_certificate_sha256"},
 	} {
 		if _, msg := f.importRaw(false, tc.hosts); !strings.Contains(msg, tc.wantErr) {
-			t.Errorf("%s: the operator hears %q", name, msg)
+			t.Errorf("%s: got error %q", name, msg)
 		}
 		f.wantStorageUnchanged(before)
 	}

@@ -89,7 +89,7 @@ func (f *fleetFixture) importRaw(dryRun bool, hosts any) (got importResult, msg 
 		unchanged: data["unchanged"].([]string), refused: data["refused"].(map[string]any),
 	}
 	if !dryRun && (len(got.refused) > 0) != (msg != "") {
-		f.t.Errorf("refused %v, the operator hears %q", got.refused, msg)
+		f.t.Errorf("refused %v, got error %q", got.refused, msg)
 	}
 	return got, msg
 }
@@ -142,17 +142,17 @@ func TestInvalidInventoryChangesNothing(t *testing.T) {
 		lines               []inventoryLine
 		wantKey, wantReason string
 	}{
-		"null":          {[]inventoryLine{nil, good}, "line 1", "object"},
-		"no name":       {[]inventoryLine{good, {"tpm_ids": fakeTPMID(4)}}, "line 2", "name"},
-		"bad name":      {[]inventoryLine{{"name": "a.b", "tpm_ids": fakeTPMID(4)}}, "line 1", "name"},
-		"unknown field": {[]inventoryLine{{"name": "new", "tpm_id": fakeTPMID(4)}}, "line 1", "tpm_id"},
-		"wrong type":    {[]inventoryLine{{"name": "new", "allow_uncertified_ek": "perhaps"}}, "line 1", "allow_uncertified_ek"},
-		"no key":        {[]inventoryLine{good, {"name": "new"}}, "new", "missing endorsement key"},
-		"bad TPM ID":    {[]inventoryLine{{"name": "new", "tpm_ids": "sha256-0"}}, "new", "tpm_ids"},
-		"taken TPM ID":  {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(1)}}, "new", "taken"},
-		"buried TPM ID": {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(2)}}, "new", "tombstone"},
-		"TPM ID twice":  {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(3)}}, "new", "twice"},
-		"name twice":    {[]inventoryLine{good, {"name": "good", "tpm_ids": fakeTPMID(4)}}, "good", "twice"},
+		"null":                    {[]inventoryLine{nil, good}, "line 1", "object"},
+		"no name":                 {[]inventoryLine{good, {"tpm_ids": fakeTPMID(4)}}, "line 2", "name"},
+		"bad name":                {[]inventoryLine{{"name": "a.b", "tpm_ids": fakeTPMID(4)}}, "line 1", "name"},
+		"unknown field":           {[]inventoryLine{{"name": "new", "tpm_id": fakeTPMID(4)}}, "line 1", "tpm_id"},
+		"wrong type":              {[]inventoryLine{{"name": "new", "allow_uncertified_ek": "perhaps"}}, "line 1", "allow_uncertified_ek"},
+		"no key":                  {[]inventoryLine{good, {"name": "new"}}, "new", "missing endorsement key"},
+		"bad TPM ID":              {[]inventoryLine{{"name": "new", "tpm_ids": "sha256-0"}}, "new", "tpm_ids"},
+		"taken TPM ID":            {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(1)}}, "new", "taken"},
+		"TPM ID with a tombstone": {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(2)}}, "new", "tombstone"},
+		"TPM ID twice":            {[]inventoryLine{good, {"name": "new", "tpm_ids": fakeTPMID(3)}}, "new", "twice"},
+		"name twice":              {[]inventoryLine{good, {"name": "good", "tpm_ids": fakeTPMID(4)}}, "good", "twice"},
 		"certificate twice": {[]inventoryLine{
 			{"name": "new", "ek_certificate_sha256": sum}, {"name": "newer", "ek_certificate_sha256": strings.ToUpper(sum)},
 		}, "newer", "twice"},
@@ -164,7 +164,7 @@ func TestInvalidInventoryChangesNothing(t *testing.T) {
 				t.Errorf("refused: %v", got.refused)
 			}
 			if !strings.Contains(errText, "nothing was changed. "+tc.wantKey+": ") || len(got.created) != 0 {
-				t.Errorf("the operator hears %q, created: %v", errText, got.created)
+				t.Errorf("got error %q, created: %v", errText, got.created)
 			}
 			f.wantStorageUnchanged(before)
 		})
@@ -208,7 +208,7 @@ func TestInventoryReportsAllErrors(t *testing.T) {
 		l["tpm_ids"] = "nonsense"
 	}
 	if got := f.importHosts(false, lines...); len(got.refused) != len(lines) {
-		t.Errorf("%d of %d mistakes told", len(got.refused), len(lines))
+		t.Errorf("%d of %d errors reported", len(got.refused), len(lines))
 	}
 }
 
@@ -433,7 +433,7 @@ func TestInventoryRevalidatesBeforeWriting(t *testing.T) {
 		must.OK(t, f.backend.applyPlan(t.Context(), f.storage, plan, time.Now().Add(time.Hour)))
 		resp := plan.errorIfIncomplete(plan.response(false), false)
 		if err := resp.Error(); err == nil || !strings.Contains(err.Error(), "wrote 1 of 2 hosts. two: ") || !strings.Contains(err.Error(), "thief") {
-			t.Errorf("the operator hears %v", err)
+			t.Errorf("got error %v", err)
 		}
 		if created := resp.Data["data"].(map[string]any)["created"].([]string); !slices.Equal(created, []string{"one"}) {
 			t.Errorf("created: %v", created)
@@ -464,7 +464,7 @@ func TestInventoryTimeoutReportsProgress(t *testing.T) {
 	must.OK(t, f.backend.applyPlan(t.Context(), f.storage, plan, time.Now()))
 	err := plan.errorIfIncomplete(plan.response(false), false).Error()
 	if err == nil || !strings.Contains(err.Error(), "wrote 7 of 250 hosts; the request ran out of time") {
-		t.Errorf("the operator hears %v", err)
+		t.Errorf("got error %v", err)
 	}
 	if got := f.importHosts(false, lines...); len(got.created)+len(got.unchanged) != len(lines) || len(got.unchanged) == 0 {
 		t.Errorf("again: %d created, %d unchanged", len(got.created), len(got.unchanged))
@@ -482,7 +482,7 @@ func TestInventoryStorageFailureReportsProgress(t *testing.T) {
 	_, err := f.request(logical.UpdateOperation, "inventory", map[string]any{"hosts": inventoryJSON(t, lines)})
 	written := len(f.mustRequest(logical.ListOperation, "host/", nil).Data["keys"].([]string))
 	if want := fmt.Sprintf("wrote %d of 250 hosts, the last one is host-%05d", written, written-1); err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("the operator hears %v, want %s", err, want)
+		t.Errorf("got error %v, want %s", err, want)
 	}
 	l.enabled = false
 	if got := f.importHosts(false, lines...); len(got.created) != len(lines)-written || len(got.unchanged) != written {

@@ -83,7 +83,7 @@ func TestInvalidJoinDocumentIsRejected(t *testing.T) {
 	}
 	msg := m.wantUserError(logical.UpdateOperation, "join-document", map[string]any{"document": "{}"})
 	if !strings.Contains(msg, "bao delete auth/tpm/join-document/") {
-		t.Errorf("an operator hears %q", msg)
+		t.Errorf("got error %q", msg)
 	}
 	m.storeDocument(`{"version": 3}`) // already stored, so the limit does not apply
 	if len(m.storedKeys()) != maxJoinDocuments {
@@ -106,7 +106,7 @@ func TestJoinDocumentsAreServedFromCache(t *testing.T) {
 		m.wantDocument(joinDocumentHash(fmt.Append(nil, i)), "")
 	}
 	if len(s.keys) != 0 {
-		t.Errorf("strangers read %v", s.keys)
+		t.Errorf("unauthenticated requests read %v", s.keys)
 	}
 	if got := m.snapshot(); len(got) != len(before) {
 		t.Errorf("stored: %v", got)

@@ -63,7 +63,7 @@ func TestLegacyLastSeenIsMigrated(t *testing.T) {
 		if leftover := slices.DeleteFunc(f.storedKeys(), func(key string) bool {
 			return !strings.HasPrefix(key, lastSeenPrefix) || strings.HasPrefix(key, lastSeenPrefix+"2/")
 		}); len(leftover) != 0 {
-			t.Errorf("left of the first form: %v", leftover)
+			t.Errorf("legacy keys remain: %v", leftover)
 		}
 		before := f.snapshot()
 		next.runPeriodic()

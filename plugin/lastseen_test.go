@@ -57,7 +57,7 @@ func TestLastSeenIsFlushedPeriodically(t *testing.T) {
 			t.Errorf("last seen %s", got)
 		}
 		if got := f.lastSeen("auth"); got != "" {
-			t.Errorf("seen %s and never was", got)
+			t.Errorf("last_seen is %s for a host that never logged in", got)
 		}
 		if got := f.newProcess().lastSeen("spire"); got != "" {
 			t.Errorf("another process knows %s", got)

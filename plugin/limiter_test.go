@@ -56,10 +56,10 @@ func TestLimiterQueueOrder(t *testing.T) {
 			t.Errorf("order %q, want %q", order, want)
 		}
 		if l.free != 1 {
-			t.Errorf("%d places are free, want 1", l.free)
+			t.Errorf("%d slots are free, want 1", l.free)
 		}
 		if _, err := l.acquire(canceledCtx, true); !errors.Is(err, context.Canceled) || l.free != 1 {
-			t.Errorf("who is gone before enters: %v, %d free", err, l.free)
+			t.Errorf("acquire with a canceled context: %v, %d free", err, l.free)
 		}
 	})
 }
@@ -83,7 +83,7 @@ func TestLimiterDoesNotLeakSlots(t *testing.T) {
 				return
 			}
 			if n := active.Add(1); n > 4 {
-				t.Errorf("%d work at once", n)
+				t.Errorf("%d requests are active at once", n)
 			}
 			acquired.Add(1)
 			active.Add(-1)

@@ -79,7 +79,7 @@ func (c *unknownClients) sendRequest(n int) {
 			must.OK(f.t, err)
 		}
 		if f.tryLogin(c.tpms[n/50%len(c.tpms)], l).In() {
-			f.t.Fatal("a stranger got in")
+			f.t.Fatal("an unknown client logged in")
 		}
 	case n%4 == 1: // a nonexistent role
 		data := maps.Clone(c.requests[0])
@@ -284,7 +284,7 @@ func TestEKCacheIsBounded(t *testing.T) {
 		}
 	}
 	if n := f.backend.ekCache.entries.Len(); n != 1 {
-		t.Errorf("one certificate has %d judgements", n)
+		t.Errorf("one certificate has %d cache entries", n)
 	}
 	for range 100 {
 		var err error
@@ -295,7 +295,7 @@ func TestEKCacheIsBounded(t *testing.T) {
 		}
 	}
 	if n := f.backend.ekCache.entries.Len(); n != 64 {
-		t.Errorf("%d judgements of 101 are kept", n)
+		t.Errorf("%d of 101 certificates are cached", n)
 	}
 	before := f.backend.ekCache.entries.Keys()
 

@@ -126,7 +126,7 @@ func TestInvalidChallengeRequestIsRejected(t *testing.T) {
 		{name: "role is a list", mutateRaw: func(d map[string]any) { d["role"] = []any{"a", map[string]any{}} }, want: attest.RuleSyntax},
 		{name: "empty", mutateRaw: func(d map[string]any) { clear(d) }, want: attest.RuleSyntax},
 		{name: "no such role", mutate: func(m *attest.ChallengeRequest) { m.Role = "other" }, want: attest.RuleRole},
-		{name: "AK with a bit bent", mutate: func(m *attest.ChallengeRequest) { m.AKPublic[5] ^= 1 }, want: attest.RuleAKShape},
+		{name: "AK with a flipped bit", mutate: func(m *attest.ChallengeRequest) { m.AKPublic[5] ^= 1 }, want: attest.RuleAKShape},
 		{name: "software EK", mutate: func(m *attest.ChallengeRequest) { m.EKCertificate = provertest.SelfSign(t, f.spireTPM.EK) }, want: attest.RuleEKCertificate},
 		{name: "expired EK", mutate: func(m *attest.ChallengeRequest) { m.EKCertificate = expired }, want: attest.RuleEKCertificate},
 		{name: "malformed EK", mutate: func(m *attest.ChallengeRequest) { m.EKCertificate = []byte{0x30, 0x80} }, want: attest.RuleEKCertificate},
@@ -176,15 +176,15 @@ func TestInvalidLoginIsRejected(t *testing.T) {
 		{name: "long quote", mutateRequest: func(m *attest.LoginRequest) { m.Quote = make([]byte, 1025) }, wantKnown: attest.RuleSize},
 		{name: "audience with escapes", mutateRequest: func(m *attest.LoginRequest) { m.Audience = "https://\x1b[2J" }, wantKnown: attest.RuleSyntax},
 		{name: "unknown field", mutateRaw: func(d map[string]any) { d["tpm_id"] = f.tpmID(f.otherTPM) }, wantKnown: attest.RuleSyntax},
-		{name: "challenge bent", mutateRequest: func(m *attest.LoginRequest) { m.Challenge[20] ^= 1 }, wantKnown: attest.RuleChallenge},
-		{name: "counter bent", mutateRequest: func(m *attest.LoginRequest) { m.Challenge[7] ^= 1 }, wantKnown: attest.RuleChallenge},
+		{name: "challenge modified", mutateRequest: func(m *attest.LoginRequest) { m.Challenge[20] ^= 1 }, wantKnown: attest.RuleChallenge},
+		{name: "counter modified", mutateRequest: func(m *attest.LoginRequest) { m.Challenge[7] ^= 1 }, wantKnown: attest.RuleChallenge},
 		{name: "challenge cut", mutateRequest: func(m *attest.LoginRequest) { m.Challenge = m.Challenge[:sealedSize-1] }, wantKnown: attest.RuleChallenge},
-		{name: "challenge of ours with a byte more", mutateRequest: func(m *attest.LoginRequest) { m.Challenge = append(m.Challenge, 0) }, wantKnown: attest.RuleChallenge},
-		{name: "quote bent", mutateRequest: func(m *attest.LoginRequest) { m.Quote[70] ^= 1 }, wantKnown: attest.RuleSignature},
+		{name: "challenge with an extra byte", mutateRequest: func(m *attest.LoginRequest) { m.Challenge = append(m.Challenge, 0) }, wantKnown: attest.RuleChallenge},
+		{name: "quote modified", mutateRequest: func(m *attest.LoginRequest) { m.Quote[70] ^= 1 }, wantKnown: attest.RuleSignature},
 		{name: "signature of another key", mutateRequest: func(m *attest.LoginRequest) { m.Signature = f.otherTPM.Sign(t, m.Quote) }, wantKnown: attest.RuleSignature},
 		{name: "forged magic", mutateQuote: func(a *provertest.Attestation) { a.Magic++ }, wantKnown: attest.RuleQuoteType},
 		{name: "AK elsewhere", mutateQuote: func(a *provertest.Attestation) { a.Signer[5] ^= 1 }, wantKnown: attest.RuleAKHierarchy},
-		{name: "extraData bent", mutateQuote: func(a *provertest.Attestation) { a.ExtraData[0] ^= 1 }, wantKnown: attest.RuleFreshness, wantActivate: attest.RuleEKAK},
+		{name: "extraData modified", mutateQuote: func(a *provertest.Attestation) { a.ExtraData[0] ^= 1 }, wantKnown: attest.RuleFreshness, wantActivate: attest.RuleEKAK},
 		{name: "keys added", mutateRequest: func(m *attest.LoginRequest) { m.Keys = [][]byte{{1}} }, wantKnown: attest.RuleFreshness, wantActivate: attest.RuleEKAK},
 		{name: "fewer PCRs", mutateQuote: func(a *provertest.Attestation) { a.Selections[0].Bitmap[0] = 1 }, wantKnown: attest.RulePCRSelection},
 	} {
@@ -211,7 +211,7 @@ func TestInvalidLoginIsRejected(t *testing.T) {
 					t.Errorf("response %+v with an error", resp)
 				}
 				if !maps.Equal(before, f.snapshot()) {
-					t.Error("a refused login changed what is stored")
+					t.Error("a refused login changed the storage")
 				}
 			})
 		}

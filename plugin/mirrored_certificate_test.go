@@ -60,7 +60,7 @@ func TestHostListedByMirroredCertificateCanLogIn(t *testing.T) {
 		sum, _ := f.certificateHashes(f.withMirroredSignature(tpm).EKCertificate)
 		f.write("host/spire", map[string]any{"ek_certificate_sha256": sum, "roles": "allow-list"})
 		if host := f.mustLogin(tpm, loginAs(methodAllowList)); host != "spire" {
-			t.Errorf("it is host %s", host)
+			t.Errorf("logged in as host %s", host)
 		}
 	})
 }

@@ -123,7 +123,7 @@ func TestHostCRUD(t *testing.T) {
 			if resp := m.mustRequest(logical.CreateOperation, "host/spire", map[string]any{
 				"tpm_ids": []string{sequentialTPMID(1), sequentialTPMID(2)}, "roles": "keylime", "pcr_digests": digest,
 			}); resp != nil {
-				t.Errorf("a write with nothing to say: %v", resp)
+				t.Errorf("unexpected response to a write: %v", resp)
 			}
 			got := m.mustRequest(logical.ReadOperation, "host/spire", nil).Data
 			if got["state"] != "active" || got["way_in"] != "allow-list" || got["pcr_digests"].([]string)[0] != strings.ToLower(digest) {
@@ -137,14 +137,14 @@ func TestHostCRUD(t *testing.T) {
 			// A TPM ID belongs to one host, even if it is only reserved. After it is removed from
 			// the host, its tombstone blocks it.
 			if text := m.wantUserError(logical.CreateOperation, "host/auth", map[string]any{"tpm_ids": sequentialTPMID(2)}); !strings.Contains(text, "spire") {
-				t.Errorf("an operator hears %q", text)
+				t.Errorf("got error %q", text)
 			}
 			if resp := m.mustRequest(logical.ReadOperation, "host/auth", nil); resp != nil {
 				t.Errorf("a refused host is there: %v", resp)
 			}
 			m.write("host/spire", map[string]any{"tpm_ids": sequentialTPMID(1)})
 			if text := m.wantUserError(logical.CreateOperation, "host/auth", map[string]any{"tpm_ids": sequentialTPMID(2)}); !strings.Contains(text, "given up by host spire") {
-				t.Errorf("an operator hears %q", text)
+				t.Errorf("got error %q", text)
 			}
 			m.mustRequest(logical.DeleteOperation, "tombstone/"+sequentialTPMID(2), nil)
 			m.mustRequest(logical.CreateOperation, "host/auth", map[string]any{"tpm_ids": sequentialTPMID(2)})
@@ -221,7 +221,7 @@ func TestUnknownFieldsCauseWarning(t *testing.T) {
 		"config": {"audiences": testAudience}, "host/spire": {"roles": "keylime"},
 	} {
 		if resp := f.write(path, data); resp != nil {
-			t.Errorf("%s: nothing to say, but %+v", path, resp)
+			t.Errorf("%s: unexpected response %+v", path, resp)
 		}
 	}
 }
@@ -387,7 +387,7 @@ func TestRiskyWritesReturnWarnings(t *testing.T) {
 		"role of an inventory": {func() *logical.Response {
 			return f.write("inventory", map[string]any{"dry_run": true, "hosts": []any{map[string]any{"name": "x", "tpm_ids": sequentialTPMID(4), "roles": "nope"}}})
 		}, "unknown roles: nope"},
-		"board of an inventory": {func() *logical.Response {
+		"TPM replaced by an inventory": {func() *logical.Response {
 			return f.write("inventory", map[string]any{"dry_run": true, "hosts": []any{map[string]any{"name": "spire", "tpm_ids": sequentialTPMID(8)}}})
 		}, "1 hosts log in with another TPM now; their old TPMs are blocked or reserved: spire"},
 		"given up": {func() *logical.Response {
@@ -416,7 +416,7 @@ func TestRiskyWritesReturnWarnings(t *testing.T) {
 	}
 	f.write("baseline/unused", map[string]any{"components": ""})
 	if resp := f.mustRequest(logical.DeleteOperation, "baseline/unused", nil); resp != nil {
-		t.Errorf("baseline that is not: %+v", resp)
+		t.Errorf("unused baseline: %+v", resp)
 	}
 	f.wantUserError(logical.UpdateOperation, "host/spire/replace", map[string]any{"tpm_ids": newID})
 }

@@ -28,7 +28,7 @@ func (m *testMount) wantFleetConflict(revision any, substrings ...string) {
 	msg := m.wantUserError(logical.UpdateOperation, fleetKey, map[string]any{"revision": revision, "busy": "1m"})
 	for _, substr := range substrings {
 		if !strings.Contains(msg, substr) {
-			m.t.Errorf("an operator hears %q, without %q", msg, substr)
+			m.t.Errorf("got error %q, without %q", msg, substr)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestConcurrentFleetLockHasOneWinner(t *testing.T) {
 				}
 				wg.Wait()
 				if len(winners) != 1 {
-					t.Fatalf("%d go on", len(winners))
+					t.Fatalf("%d clients got the lock", len(winners))
 				}
 				revision = m.writeFleet(<-winners, map[string]any{"done": true})
 			}

@@ -37,7 +37,7 @@ func (f *fleetFixture) wantQuarantineOutcome(id, want string) {
 	f.t.Helper()
 	msg := f.write("quarantine", map[string]any{"tpm_id": id, "reason": "invalid quote", "failing_for": 120}).Data
 	if got := strings.TrimSpace(fmt.Sprint(msg["outcome"], " ", msg["host"])); got != want {
-		f.t.Errorf("%s, not %s", got, want)
+		f.t.Errorf("got %s, want %s", got, want)
 	}
 }
 
@@ -46,7 +46,7 @@ func (f *fleetFixture) wantStateChange(host, want string) {
 	record := f.read("host/" + host)
 	change, _ := record["state_change"].(map[string]any)
 	if got := fmt.Sprintf("%v by %v: %v", record["state"], change["by"], change["reason"]); got != want {
-		f.t.Errorf("%s, not %s", got, want)
+		f.t.Errorf("got %s, want %s", got, want)
 	}
 }
 

@@ -149,7 +149,7 @@ func TestConcurrentLoginsRespectPendingLimit(t *testing.T) {
 			}
 		}
 		if accepted := f.loginConcurrently(bodies); accepted != 0 {
-			t.Errorf("%d got in", accepted)
+			t.Errorf("%d logins succeeded", accepted)
 		}
 		if waiting := f.mustRequest(logical.ListOperation, pendingPrefix, nil).Data["keys"].([]string); len(waiting) != 3 {
 			t.Errorf("%d wait", len(waiting))
@@ -172,7 +172,7 @@ func TestApprovePendingCreatesHost(t *testing.T) {
 			t.Errorf("host is %v", h)
 		}
 		if resp := f.mustRequest(logical.ReadOperation, pendingPrefix+id, nil); resp != nil {
-			t.Errorf("it waits still: %v", resp.Data)
+			t.Errorf("the TPM is still pending: %v", resp.Data)
 		}
 		f.wantUserError(logical.UpdateOperation, pendingPrefix+id+"/approve", map[string]any{"name": "auth", "roles": "pending"})
 
@@ -259,7 +259,7 @@ func TestDeniedTPMIsBlockedUntilTombstoneIsRemoved(t *testing.T) {
 			t.Errorf("tombstone is %v", tomb)
 		}
 		if msg := f.wantUserError(logical.UpdateOperation, "host/spire", map[string]any{"tpm_ids": id}); !strings.Contains(msg, "denied") {
-			t.Errorf("an operator hears %q", msg)
+			t.Errorf("got error %q", msg)
 		}
 		f.mustRequest(logical.DeleteOperation, tombstonePrefix+id, nil)
 		f.wantPending(tpm, loginAs(methodPending))
@@ -286,10 +286,10 @@ func TestEnrolmentByOtherMethodRemovesPendingEntry(t *testing.T) {
 			f.wantPending(tpm, loginAs(methodPending))
 			enrol(tpm)
 			if f.read("host/" + name)["state"] != "active" {
-				t.Errorf("%s is no host", name)
+				t.Errorf("%s is not an active host", name)
 			}
 			if resp := f.mustRequest(logical.ReadOperation, pendingPrefix+tpmIDOf(t, tpm), nil); resp != nil {
-				t.Errorf("%s waits still: %v", name, resp.Data)
+				t.Errorf("%s is still pending: %v", name, resp.Data)
 			}
 		}
 	})
@@ -344,7 +344,7 @@ func TestTidyRemovesOldPendingEntries(t *testing.T) {
 			t.Errorf("removed %v", removed)
 		}
 		if resp := f.mustRequest(logical.ReadOperation, pendingPrefix+tpmIDOf(t, old), nil); resp != nil {
-			t.Error("it waits still")
+			t.Error("the TPM is still pending")
 		}
 		f.wantLoginRejected(recent, loginAs(methodPending), attest.RulePending)
 		now = now.Add(2 * time.Hour)
@@ -408,7 +408,7 @@ func TestApprovePendingRequiresExplicitRoles(t *testing.T) {
 		}
 		for _, data := range []map[string]any{{"name": "spire"}, {"name": "spire", "roles": ""}} {
 			if msg := f.wantUserError(logical.UpdateOperation, path+"/approve", data); !strings.Contains(msg, "admin") {
-				t.Errorf("the operator hears %q", msg)
+				t.Errorf("got error %q", msg)
 			}
 		}
 		f.write(path+"/approve", map[string]any{"name": "spire", "roles": "pending"})

@@ -99,7 +99,7 @@ func TestQuarantineWaitsForInFlightLogin(t *testing.T) {
 	close(g.changed)
 	wg.Wait()
 	if g.overtaken.Load() {
-		t.Error("the quarantine was answered while a login went on by the record before it")
+		t.Error("the quarantine returned while a login was still using the old record")
 	}
 	f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleHostDisabled)
 }

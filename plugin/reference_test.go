@@ -26,7 +26,7 @@ const (
 	regenerateCommand = "go test ./plugin -run TestReference -update"
 )
 
-var update = flag.Bool("update", false, "print "+referenceFile+" anew")
+var update = flag.Bool("update", false, "regenerate "+referenceFile+" and the golden files")
 
 // TestReference checks that the API reference matches the descriptions of the paths and the
 // examples in testdata. With -update, it regenerates the reference.
@@ -42,7 +42,7 @@ func TestReference(t *testing.T) {
 	current, err := os.ReadFile(referenceFile)
 	must.OK(t, err)
 	if string(current) != text {
-		t.Errorf("%s is old: %s", referenceFile, regenerateCommand)
+		t.Errorf("%s is out of date, run: %s", referenceFile, regenerateCommand)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestTokenBoundCIDRsRestrictLogin(t *testing.T) {
 	})
 	wantRefusal(t, err, attest.RuleRole)
 	if !maps.Equal(before, f.snapshot()) {
-		t.Error("a refused login changed what is stored")
+		t.Error("a refused login changed the storage")
 	}
 }
 

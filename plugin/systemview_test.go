@@ -48,6 +48,6 @@ func TestSystemViewIsCached(t *testing.T) {
 		request()
 	}
 	if view.stateCalls != 1 || view.localMountCalls != 1 {
-		t.Errorf("four requests asked %d times for the node's part since it was known, and %d times about the mount, want once each", view.stateCalls, view.localMountCalls)
+		t.Errorf("got %d ReplicationState calls after the state was known and %d LocalMount calls, want 1 each", view.stateCalls, view.localMountCalls)
 	}
 }

@@ -67,7 +67,7 @@ func TestTicketRequiresResponseWrapping(t *testing.T) {
 	good := map[string]any{"host": "spire", "role": "ticket", "any_tpm": true}
 	msg := f.wantUserError(logical.UpdateOperation, "ticket", good)
 	if !strings.Contains(msg, "wrapped") {
-		t.Errorf("an operator hears %q", msg)
+		t.Errorf("got error %q", msg)
 	}
 	resp := f.requestWrappedTicket(good)
 	must.OK(t, resp.Error())
@@ -108,21 +108,21 @@ func TestInvalidTicketRequestIsRejected(t *testing.T) {
 	id := tpmIDOf(t, f.newTPM())
 	before := f.snapshot()
 	for name, override := range map[string]map[string]any{
-		"no host":             {"host": ""},
-		"host with a dot":     {"host": "spire.client"},
-		"host root":           {"host": "root"},
-		"host that is there":  {"host": "taken"},
-		"no role":             {"role": ""},
-		"role that is none":   {"role": "none"},
-		"role of another way": {"role": "allow-list"},
-		"no TPM":              {"any_tpm": false},
-		"a TPM and any":       {"tpm_id": id},
-		"not a TPM ID":        {"any_tpm": false, "tpm_id": id[:len(id)-1]},
-		"roles without role":  {"roles": "other"},
-		"too many roles":      {"roles": "ticket" + strings.Repeat(",x", maxHostRoles)},
-		"no lifetime":         {"ttl": 0},
-		"negative lifetime":   {"ttl": -1},
-		"more than a day":     {"ttl": "24h1s"},
+		"no host":                  {"host": ""},
+		"host with a dot":          {"host": "spire.client"},
+		"host root":                {"host": "root"},
+		"existing host":            {"host": "taken"},
+		"no role":                  {"role": ""},
+		"unknown role":             {"role": "none"},
+		"role with another method": {"role": "allow-list"},
+		"no TPM":                   {"any_tpm": false},
+		"a TPM and any":            {"tpm_id": id},
+		"not a TPM ID":             {"any_tpm": false, "tpm_id": id[:len(id)-1]},
+		"roles without role":       {"roles": "other"},
+		"too many roles":           {"roles": "ticket" + strings.Repeat(",x", maxHostRoles)},
+		"no lifetime":              {"ttl": 0},
+		"negative lifetime":        {"ttl": -1},
+		"more than a day":          {"ttl": "24h1s"},
 	} {
 		data := map[string]any{"host": "spire", "role": "ticket", "any_tpm": true}
 		maps.Copy(data, override)
@@ -140,7 +140,7 @@ func TestTicketIsSingleUse(t *testing.T) {
 		secret := f.issueTicket(map[string]any{"host": "spire", "role": "ticket", "roles": "ticket,pending", "any_tpm": true})
 		tpm, thief := f.newTPM(), f.newTPM()
 		if host := f.mustLogin(tpm, loginWithTicket(secret)); host != "spire" {
-			t.Errorf("it is host %s", host)
+			t.Errorf("logged in as host %s", host)
 		}
 		h := f.read("host/spire")
 		if h["way_in"] != "ticket" || h["state"] != "active" || !slices.Equal(h["roles"].([]string), []string{"ticket", "pending"}) {
@@ -202,7 +202,7 @@ func TestTicketNeverChangesExistingHost(t *testing.T) {
 		f.write("host/listed", map[string]any{"ek_certificate_sha256": sum, "roles": "ticket"})
 		f.wantLoginRejected(listed, loginWithTicket(unnamed), attest.RuleTicket)
 		if host := f.mustLogin(listed, loginAs(methodTicket)); host != "listed" {
-			t.Errorf("it is host %s", host)
+			t.Errorf("logged in as host %s", host)
 		}
 	})
 }
@@ -257,7 +257,7 @@ func TestTicketIsBoundToQuote(t *testing.T) {
 		"sent and not quoted": {Message: func(m *attest.LoginRequest) { m.Ticket = secret }},
 		"quoted and not sent": {Ticket: secret, Message: func(m *attest.LoginRequest) { m.Ticket = nil }},
 		"exchanged":           {Ticket: secret, Message: func(m *attest.LoginRequest) { m.Ticket = other }},
-		"one bit turned":      {Ticket: secret, Message: func(m *attest.LoginRequest) { m.Ticket = slices.Clone(secret); m.Ticket[0] ^= 1 }},
+		"one bit flipped":     {Ticket: secret, Message: func(m *attest.LoginRequest) { m.Ticket = slices.Clone(secret); m.Ticket[0] ^= 1 }},
 	} {
 		t.Run(name, func(*testing.T) {
 			l.Role = string(methodTicket)

@@ -24,7 +24,7 @@ func TestConcurrentLoginsWithSameTicketCreateOneHost(t *testing.T) {
 				bodies = append(bodies, data)
 			}
 			if accepted := f.loginConcurrently(bodies); accepted != 1 {
-				t.Fatalf("%d of 6 got in", accepted)
+				t.Fatalf("%d of 6 logins succeeded", accepted)
 			}
 			if ids := f.read("host/spire")["tpm_ids"].([]attest.TPMID); string(ids[0]) != f.ticketRecord(secret)["spent_by"] {
 				t.Errorf("host has %v, ticket is %v", ids, f.ticketRecord(secret))
@@ -42,7 +42,7 @@ func TestConcurrentTicketsForSameNameCreateOneHost(t *testing.T) {
 			bodies = append(bodies, data)
 		}
 		if accepted := f.loginConcurrently(bodies); accepted != 1 {
-			t.Fatalf("%d of 6 got in", accepted)
+			t.Fatalf("%d of 6 logins succeeded", accepted)
 		}
 	})
 }

@@ -51,13 +51,13 @@ func TestSHA1OnlyTPMIsUnmeasuredUntilSHA256IsEnabled(t *testing.T) {
 	}
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID}
 	if msg := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion); !strings.Contains(msg, enableSHA256Command) {
-		t.Errorf("an operator hears %q", msg)
+		t.Errorf("got error %q", msg)
 	}
 	f.write("role/boot", map[string]any{"secure_boot": "enforce"})
 	_, logRequested, err := f.tryLogin(p)
 	wantRefusal(t, err, attest.RulePCRSelection)
 	if last := f.mustRequest(logical.ReadOperation, "verdict/spire", nil).Data["last_refusal"].(map[string]any); logRequested || !strings.Contains(last["detail"].(string), enableSHA256Command) {
-		t.Errorf("asked for the log: %v; an operator hears %v", logRequested, last)
+		t.Errorf("asked for the log: %v; got error %v", logRequested, last)
 	}
 	must.OK(t, p.Close())
 
@@ -94,7 +94,7 @@ func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 		_, logRequested, err := f.tryLogin(f.spireTPM, "boot", quoteNoPCRs)
 		wantRefusal(t, err, attest.RulePCRSelection)
 		if logRequested {
-			t.Error("values and log are wanted of a host that has none")
+			t.Error("the event log was requested from an unmeasured host")
 		}
 	}
 	noDigests := map[string]any{"pcr_digests": ""}
@@ -129,19 +129,19 @@ func TestEmptyQuoteDoesNotBypassBootChecks(t *testing.T) {
 func TestMalformedEmptyQuoteIsRejected(t *testing.T) {
 	f := newBootFixture(t, map[string]any{"secure_boot": "monitor"})
 	for name, mutate := range map[string]func(*attacker.Attestation){
-		"a digest of values":     func(a *attacker.Attestation) { clear(a.Selections[0].Bitmap); a.Digest = make([]byte, 32) },
-		"another bank":           func(a *attacker.Attestation) { a.Selections[0].Bank = uint16(tpm2.TPMAlgSHA1) },
-		"a short bitmap":         func(a *attacker.Attestation) { a.Selections[0].Bitmap = []byte{0} },
-		"the same bank twice":    func(a *attacker.Attestation) { a.Selections = append(a.Selections, a.Selections[0]) },
-		"one PCR":                func(a *attacker.Attestation) { a.Selections[0].Bitmap[0] = 1 },
-		"all, and none's digest": func(a *attacker.Attestation) { a.Selections[0].Bitmap = []byte{0xff, 1, 0} },
+		"a digest of values":             func(a *attacker.Attestation) { clear(a.Selections[0].Bitmap); a.Digest = make([]byte, 32) },
+		"another bank":                   func(a *attacker.Attestation) { a.Selections[0].Bank = uint16(tpm2.TPMAlgSHA1) },
+		"a short bitmap":                 func(a *attacker.Attestation) { a.Selections[0].Bitmap = []byte{0} },
+		"the same bank twice":            func(a *attacker.Attestation) { a.Selections = append(a.Selections, a.Selections[0]) },
+		"one PCR":                        func(a *attacker.Attestation) { a.Selections[0].Bitmap[0] = 1 },
+		"all PCRs with the empty digest": func(a *attacker.Attestation) { a.Selections[0].Bitmap = []byte{0xff, 1, 0} },
 	} {
 		_, _, err := f.tryLogin(f.spireTPM, "boot", func(l *attacker.Login) {
 			quoteNoPCRs(l)
 			emptyQuote := l.Quote
 			l.Quote = func(a *attacker.Attestation) { emptyQuote(a); mutate(a) }
 		})
-		if rule := ruleOf(err); rule != attest.RulePCRSelection && (name != "all, and none's digest" || rule != attest.RulePCRDigest) {
+		if rule := ruleOf(err); rule != attest.RulePCRSelection && (name != "all PCRs with the empty digest" || rule != attest.RulePCRDigest) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -157,7 +157,7 @@ func TestMalformedEmptyQuoteIsRejected(t *testing.T) {
 // Firmware that extends only the SHA-1 bank leaves the SHA-256 PCRs at zero. Any program can extend
 // those later, so they are worthless as a baseline.
 func TestAllZeroPCRsCannotBePromoted(t *testing.T) {
-	for name, roleSettings := range map[string]map[string]any{"values and log": allMonitored, "the digest alone": {"pcr_values": "monitor"}} {
+	for name, roleSettings := range map[string]map[string]any{"values and log": allMonitored, "digest only": {"pcr_values": "monitor"}} {
 		t.Run(name, func(t *testing.T) {
 			f := newBootFixture(t, roleSettings)
 			f.reboot(attacker.Event{PCR: 8, Type: attacker.EventIPL, Data: []byte("kernel_cmdline: quiet")})
@@ -168,7 +168,7 @@ func TestAllZeroPCRsCannotBePromoted(t *testing.T) {
 			}
 			msg := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID})
 			if !strings.Contains(msg, "all zero") {
-				t.Errorf("an operator hears %q", msg)
+				t.Errorf("got error %q", msg)
 			}
 		})
 	}

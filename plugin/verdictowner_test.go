@@ -46,7 +46,7 @@ func TestVerdictOfRejectedTPMIsNotInheritedByHost(t *testing.T) {
 		}
 		evil := rejectThief()
 		if msg := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promoteRequest(evil, methodTicket)); !strings.Contains(msg, tpmIDOf(t, thief)) {
-			t.Errorf("an operator hears %q", msg)
+			t.Errorf("got error %q", msg)
 		}
 
 		f.write("host/spire", map[string]any{"tpm_ids": sequentialTPMID(1), "roles": allRoles})
@@ -130,7 +130,7 @@ func TestVerdictsAreRemovedWhenTPMChanges(t *testing.T) {
 			f.readVerdict("spire", "boot") // the TPM is unchanged, so the verdict still exists
 			change(f)
 			if resp := f.mustRequest(logical.ReadOperation, "verdict/spire", nil); resp != nil {
-				t.Errorf("verdict of the board before: %v", resp.Data)
+				t.Errorf("verdict of the previous TPM still exists: %v", resp.Data)
 			}
 			f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", map[string]any{"host": "spire", "role": "boot", "state_id": state})
 			f.readVerdict("second", "boot")
